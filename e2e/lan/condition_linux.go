@@ -1,6 +1,7 @@
 package lan
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -12,20 +13,24 @@ type Condition struct {
 	Delay   time.Duration // for each packet
 	Blocked []uint16      // TCP and UDP ports that packets to them do not reach
 	Packets []uint16      // such ports of UDP alone
+	Largest int           // bytes of a UDP packet or fragment: larger ones are lost, and nobody is told; 0: no limit
 }
 
 // worse is the condition of a way whose parts have the conditions a and b.
 func worse(a, b Condition) Condition {
+	largest := cmp.Or(min(a.Largest, b.Largest), a.Largest, b.Largest)
 	return Condition{
-		Cut: a.Cut || b.Cut, Loss: max(a.Loss, b.Loss), Delay: max(a.Delay, b.Delay),
+		Largest: largest, Cut: a.Cut || b.Cut, Loss: max(a.Loss, b.Loss), Delay: max(a.Delay, b.Delay),
 		Blocked: slices.Concat(a.Blocked, b.Blocked), Packets: slices.Concat(a.Packets, b.Packets),
 	}
 }
 
-// passes reports whether a packet gets through, with luck from 0 to 1 as its chance.
-func (c Condition) passes(p packet, luck float64) bool {
+// passes reports whether a packet of that size gets through, with luck from 0 to 1 as its chance.
+func (c Condition) passes(p packet, size int, luck float64) bool {
 	switch {
 	case c.Cut, p.hasPorts && slices.Contains(c.Blocked, p.to), p.hasPorts && p.protocol == protocolUDP && slices.Contains(c.Packets, p.to):
+		return false
+	case c.Largest > 0 && p.protocol == protocolUDP && size > c.Largest:
 		return false
 	case p.neighbour:
 		return true

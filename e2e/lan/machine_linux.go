@@ -321,6 +321,13 @@ func (m *Machine) Delay(d time.Duration) {
 	m.In(set)
 }
 
+// Narrow lets UDP packets to and from the machine be lost that have more bytes, as on a line whose routers tell TCP alone what fits.
+func (m *Machine) Narrow(largest int) {
+	set := func(c *Condition) { c.Largest = largest }
+	m.Out(set)
+	m.In(set)
+}
+
 // Block drops what is sent to these TCP and UDP ports of the machine, besides others that are blocked.
 func (m *Machine) Block(ports ...uint16) {
 	m.In(func(c *Condition) { c.Blocked = slices.Concat(c.Blocked, ports) })

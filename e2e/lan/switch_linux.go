@@ -71,7 +71,7 @@ func (l *LAN) serve(m *Machine, tap *os.File) {
 				dice[to] = rand.New(rand.NewPCG(l.seed, uint64(m.number)<<32|uint64(to.number)))
 			}
 			condition := l.conditions.Load().of(way{m, to})
-			if !condition.passes(p, dice[to].Float64()) {
+			if !condition.passes(p, n-headerLength, dice[to].Float64()) {
 				m.meter.lost(n)
 				continue
 			}
