@@ -16,6 +16,8 @@ type ruleset struct {
 	sets   map[string]*nftables.Set
 	chains []string
 	rules  int
+	// held carries updates; nil: there was none yet. It stays open, as who closes one waits until the kernel has tidied up behind it, which takes many times as long as the update.
+	held *nftables.Conn
 }
 
 // replace begins to write the whole table in one step, which open connections do not notice. Nothing happens before the connection is flushed. Large is
@@ -25,6 +27,7 @@ func (r *ruleset) replace(large int) (*nftables.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.hangUp()
 	*r = ruleset{name: r.name, table: &nftables.Table{Name: r.name, Family: nftables.TableFamilyINet}, sets: map[string]*nftables.Set{}}
 	conn.AddTable(r.table) // so that there is one to delete
 	conn.DelTable(r.table)
@@ -32,9 +35,12 @@ func (r *ruleset) replace(large int) (*nftables.Conn, error) {
 	return conn, nil
 }
 
+// usual is how many elements fit into a usual buffer.
+const usual = 1000
+
 // connection speaks to the kernel about packet rules. What is sent in one step must fit into its buffer.
 func connection(large int) (*nftables.Conn, error) {
-	const usual, each = 1000, 256 // elements that fit into a usual buffer, bytes for one at most
+	const each = 256 // bytes for an element at most
 	if large < usual {
 		return nftables.New()
 	}
@@ -126,15 +132,20 @@ func (r *ruleset) each(at []place, of map[place]element, f func(*nftables.Set, [
 }
 
 // update writes the differences between two states of some elements, all or none.
-func (r *ruleset) update(have, want map[place]element) error {
+func (r *ruleset) update(have, want map[place]element) (err error) {
 	gone, added := missing(have, want), missing(want, have)
 	if len(gone)+len(added) == 0 {
 		return nil
 	}
-	conn, err := connection(len(gone) + len(added))
+	conn, err := r.hold(len(gone) + len(added))
 	if err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil { // what is not sent or not read would go with the next one
+			r.hangUp()
+		}
+	}()
 	if err := r.each(gone, have, conn.SetDeleteElements); err != nil {
 		return err
 	}
@@ -142,4 +153,23 @@ func (r *ruleset) update(have, want map[place]element) error {
 		return err
 	}
 	return conn.Flush()
+}
+
+// hold is the connection for an update of so many elements.
+func (r *ruleset) hold(large int) (conn *nftables.Conn, err error) {
+	if large >= usual {
+		return connection(large)
+	}
+	if r.held == nil {
+		r.held, err = nftables.New(nftables.AsLasting())
+	}
+	return r.held, err
+}
+
+// hangUp closes the connection that is held. The table stays.
+func (r *ruleset) hangUp() {
+	if r.held != nil {
+		r.held.CloseLasting()
+		r.held = nil
+	}
 }

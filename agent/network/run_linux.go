@@ -129,6 +129,9 @@ func (n *Networks) release() {
 		e.release()
 		delete(n.exposers, at)
 	}
+	n.table.hangUp()
+	n.services.hangUp()
+	n.access.hangUp()
 	if n.kernel != nil {
 		n.kernel.Close()
 		n.kernel = nil
