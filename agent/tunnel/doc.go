@@ -15,6 +15,8 @@
 //	tunnel          the type that the agent has, and what it says of itself
 //	peers           who is a peer, and what is to change on a device: values in, values out
 //	relay           who relays between two nodes to which nobody connects: the same
+//	greet           with whom a device is to begin anew: the same
+//	path, probe     how large packets to each peer may be: the same, and the packets that find it out
 //	run             the loop that brings the machine to that
 //	link            interface, addresses, routes and rules
 //	kernel          a device of the kernel

@@ -106,7 +106,7 @@ func (t *Tunnel) families(r cluster.AddressRange) cluster.AddressRange {
 
 // lead has packets for the peers go through the tunnel, and those for nobody come back at once. It returns the networks of this machine that are
 // in the way.
-func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers []peer) (inTheWay []netip.Prefix, err error) {
+func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers []peer, ways paths) (inTheWay []netip.Prefix, err error) {
 	for _, whole := range within.Prefixes() {
 		family := familyOf(whole)
 		source := own.IPv4
@@ -116,9 +116,14 @@ func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers
 		want := map[netip.Prefix]netlink.Route{whole: {Table: t.table(), Dst: ipNet(whole), Type: unix.RTN_UNREACHABLE, Priority: 1 << 20}}
 		for _, p := range peers {
 			for _, prefix := range p.subnet.Prefixes() {
-				if familyOf(prefix) == family {
-					want[prefix] = netlink.Route{Table: t.table(), Dst: ipNet(prefix), LinkIndex: link.Attrs().Index, Src: firstOf(source).AsSlice(), Scope: netlink.SCOPE_LINK}
+				if familyOf(prefix) != family {
+					continue
 				}
+				route := netlink.Route{Table: t.table(), Dst: ipNet(prefix), LinkIndex: link.Attrs().Index, Src: firstOf(source).AsSlice(), Scope: netlink.SCOPE_LINK}
+				if mtu := ways[p.key].mtu; mtu < MTU {
+					route.MTU, route.MTULock = mtu, true // older kernels heed no other for what they forward
+				}
+				want[prefix] = route
 			}
 		}
 		if err := t.route(family, t.table(), want); err != nil {
@@ -151,7 +156,9 @@ func (t *Tunnel) route(family, table int, want map[netip.Prefix]netlink.Route) e
 		p := prefixOf(r.Dst)
 		w, wanted := want[p]
 		if wanted && (w.Type == unix.RTN_UNREACHABLE) == (r.Type == unix.RTN_UNREACHABLE) && (w.LinkIndex == 0 || w.LinkIndex == r.LinkIndex && w.Src.Equal(r.Src)) {
-			delete(want, p)
+			if w.MTU == r.MTU { // else it is replaced, with no moment between
+				delete(want, p)
+			}
 		} else if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("remove route to %s: %w", p, err)
 		}
@@ -162,6 +169,21 @@ func (t *Tunnel) route(family, table int, want map[netip.Prefix]netlink.Route) e
 		}
 	}
 	return nil
+}
+
+// routedMTUs are those of our routes that have one.
+func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
+	have, err := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: t.table()}, netlink.RT_FILTER_TABLE)
+	if err != nil {
+		return nil, fmt.Errorf("read routes of the tunnel: %w", err)
+	}
+	all := map[netip.Prefix]int{}
+	for _, r := range have {
+		if leastMTU <= r.MTU && r.MTU < MTU {
+			all[prefixOf(r.Dst)] = r.MTU
+		}
+	}
+	return all, nil
 }
 
 // rules are those that lead to our table, for a range.

@@ -37,7 +37,8 @@ type peer struct {
 	// These are seen from this node; see spread.
 	allowed   []netip.Prefix // to which it carries packets, and from which
 	keepalive time.Duration
-	via       string // the name of the node that carries what is for this one; "": itself
+	carrier   cluster.TunnelKey // of the node to which the device sends what is for this one
+	via       string            // the name of the node that carries what is for this one; "": itself
 }
 
 // peerOf is a member that has a tunnel.

@@ -66,6 +66,7 @@ func spread(self peer, peers []peer, now time.Time) {
 			carrier = slices.IndexFunc(peers, func(p peer) bool { return p.node == relay.node })
 			peers[i].via = relay.name
 		}
+		peers[i].carrier = peers[carrier].key
 		peers[carrier].allowed = append(peers[carrier].allowed, p.subnet.Prefixes()...)
 	}
 }

@@ -18,10 +18,6 @@ const (
 	// look is how often all is looked at without a reason: what others removed is made again, silent peers are looked for where they say they are.
 	look = 15 * time.Second
 
-	// greeting is how long a new peer has at least to answer before it is greeted anew, greetings times.
-	greeting  = 700 * time.Millisecond
-	greetings = 3
-
 	// lookHidden is look for a node to which nobody connects.
 	lookHidden = 5 * time.Second
 
@@ -39,7 +35,7 @@ type served interface {
 // Run has the tunnel be there while Use says that allocations have networks and others have some too, until ctx ends. Then it stays as it is: what it
 // carries goes on. Faults are told in the log and by State, and tried again.
 func (t *Tunnel) Run(ctx context.Context) error {
-	r := &runner{Tunnel: t, ears: ears{}}
+	r := &runner{Tunnel: t, greeter: greeter{}, ears: ears{}, paths: paths{}}
 	defer r.leave()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -81,9 +77,15 @@ type runner struct {
 	unused time.Time // since when no allocation has a network; zero: one has
 	told   []netip.Prefix
 	within cluster.AddressRange // to which packets are led; zero: not known
-	// greeted is how often peers were greeted anew that have never been heard of.
-	greeted map[cluster.TunnelKey]int
+
+	greeter greeter
+	greet   time.Time // before which nobody is greeted anew
 	ears    ears
+
+	paths    paths
+	prober   *prober   // nil: no path is searched
+	probed   time.Time // when it sent last
+	unprobed bool      // it was told that there can be none
 }
 
 // never is as good as for ever: news wake Run.
@@ -99,6 +101,7 @@ func (r *runner) step(ctx context.Context) (next time.Duration, err error) {
 		return 0, fmt.Errorf("find interface %s: %w", r.config.Link, err)
 	}
 	if subnet == (cluster.Subnet{}) {
+		r.closeProber()
 		return r.retire(link != nil)
 	}
 	r.unused = time.Time{}
@@ -137,20 +140,85 @@ func (r *runner) step(ctx context.Context) (next time.Duration, err error) {
 	}
 	spread(self, peers, now)
 	c := changeOf(have, key, r.config.Port, peers, now)
-	again := r.greet(have, peers)
-	c.peers = append(c.peers, again...)
+	if !now.Before(r.greet) {
+		if c.peers = append(c.peers, r.greeter.again(have, peers, r.keyLife, now)...); len(c.peers) > 0 {
+			r.greet = now.Add(greeting + rand.N(greeting)) // or both ends would greet at once again
+		}
+	}
 	if !c.empty() {
 		if err := r.device.change(c); err != nil {
 			return 0, err
 		}
 	}
-	if len(again) > 0 || len(c.peers) > 0 {
-		return greeting + rand.N(greeting), nil // or both ends would greet at once again
+	if r.probe(have, peers, now) {
+		if err := r.pass(link, subnet, peers); err != nil {
+			return 0, err
+		}
 	}
+	return r.next(self, now), nil
+}
+
+// next is how long nothing is to do, unless news come.
+func (r *runner) next(self peer, now time.Time) time.Duration {
+	wait := look
 	if self.hidden() {
-		return lookHidden, nil
+		wait = lookHidden
 	}
-	return look, nil
+	if r.greet.After(now) {
+		wait = r.greet.Sub(now)
+	}
+	if r.prober != nil {
+		wait = min(wait, round-now.Sub(r.probed))
+	}
+	return wait
+}
+
+// probe takes the searches for what paths take one round further, if it is time, and reports whether the MTU of one has changed.
+func (r *runner) probe(have device, peers []peer, now time.Time) bool {
+	var returned []probe
+	if r.prober != nil {
+		if now.Sub(r.probed) < round {
+			return false
+		}
+		returned = r.prober.returned()
+	}
+	send, changed := r.paths.advance(have, peers, returned, now)
+	for _, p := range changed {
+		if mtu := r.paths[p.key].mtu; mtu < MTU {
+			r.config.Log.Info(fmt.Sprintf("the way to a node loses large packets: those of instances have %d bytes at most now", mtu), "peer", p.name)
+		} else {
+			r.config.Log.Info("the way to a node takes large packets again", "peer", p.name)
+		}
+	}
+	r.send(send, now)
+	return len(changed) > 0
+}
+
+// send sends the probes of a round. With none the socket goes.
+func (r *runner) send(probes []probe, now time.Time) {
+	if len(probes) == 0 {
+		r.closeProber()
+		return
+	}
+	if r.prober == nil {
+		var err error
+		if r.prober, err = openProber(r.config.Link, probes[0].peer); err != nil { // the tunnel works without, on nearly every path
+			if !r.unprobed {
+				r.config.Log.Warn("ways to other nodes that lose large packets are not found out: let the agent have CAP_NET_RAW", "err", err)
+			}
+			r.unprobed = true
+			return
+		}
+	}
+	r.prober.send(probes)
+	r.probed = now
+}
+
+func (r *runner) closeProber() {
+	if r.prober != nil {
+		r.prober.close()
+		r.prober = nil
+	}
 }
 
 // self is this node as others see it.
@@ -165,25 +233,6 @@ func (t *Tunnel) self() peer {
 	return self
 }
 
-// greet has the device greet peers anew that it has not heard of yet. WireGuard itself waits for five seconds, and the first word is often said before the
-// other end knows this node, or while that says its own.
-func (r *runner) greet(have device, peers []peer) (all []peerChange) {
-	greeted := map[cluster.TunnelKey]int{}
-	for _, p := range peers {
-		known, there := have.peers[p.key]
-		if !known.heard.IsZero() {
-			continue
-		}
-		greeted[p.key] = r.greeted[p.key]
-		if there && greeted[p.key] < greetings && p.endpoint.IsValid() {
-			greeted[p.key]++
-			all = append(all, peerChange{key: p.key, remove: true}, peerChange{key: p.key, endpoint: p.endpoint, allowed: p.allowed, keepalive: p.keepalive})
-		}
-	}
-	r.greeted = greeted
-	return all
-}
-
 // pass has packets find their way to the peers.
 func (r *runner) pass(link netlink.Link, subnet cluster.Subnet, peers []peer) error {
 	if r.within != subnet.Range && r.within != (cluster.AddressRange{}) { // another was chosen: what led to the old one is in the way of others
@@ -196,7 +245,15 @@ func (r *runner) pass(link netlink.Link, subnet cluster.Subnet, peers []peer) er
 	if err := r.dress(link, own); err != nil {
 		return err
 	}
-	inTheWay, err := r.lead(link, r.families(subnet.Range), own, peers)
+	var routed map[netip.Prefix]int
+	if len(r.paths) == 0 { // what an earlier agent has found holds until it is found anew
+		var err error
+		if routed, err = r.routedMTUs(); err != nil {
+			return err
+		}
+	}
+	r.paths.follow(peers, routed)
+	inTheWay, err := r.lead(link, r.families(subnet.Range), own, peers, r.paths)
 	if err != nil {
 		return err
 	}
@@ -255,6 +312,7 @@ func (r *runner) retire(there bool) (time.Duration, error) {
 
 // leave lets go of what encrypts, which goes on.
 func (r *runner) leave() {
+	r.closeProber()
 	if r.device != nil {
 		r.device.close()
 		r.device = nil
@@ -317,11 +375,16 @@ func (t *Tunnel) State() (State, error) {
 	if err != nil {
 		return s, err
 	}
+	routed, err := t.routedMTUs()
+	if err != nil {
+		return s, err
+	}
 	peers := peersOf(t.config.Self, s.Subnet, t.config.Members())
 	spread(t.self(), peers, time.Now())
 	for _, p := range peers {
 		c := have.peers[p.key]
-		s.Peers = append(s.Peers, Peer{Node: p.node, Name: p.name, Subnet: p.subnet, Via: p.via, Hidden: p.hidden(), Endpoint: c.endpoint, Heard: c.heard, Sent: c.sent, Received: c.received})
+		s.Peers = append(s.Peers, Peer{Node: p.node, Name: p.name, Subnet: p.subnet, Via: p.via, Hidden: p.hidden(), MTU: mtuOf(p.subnet, routed),
+			Endpoint: c.endpoint, Heard: c.heard, Sent: c.sent, Received: c.received})
 	}
 	return s, nil
 }

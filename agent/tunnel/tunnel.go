@@ -12,7 +12,7 @@ import (
 )
 
 // MTU is how large packets in the tunnel are at most: the least that IPv6 allows, so that nearly every path takes them whole. On one that does not they
-// go in fragments, which is slower.
+// go in fragments, and where these are lost they are made smaller: see Peer.MTU.
 const MTU = 1280
 
 // Config says whose tunnel it is. All but Port, Linger and Log must be set.
@@ -36,7 +36,8 @@ type Config struct {
 
 // Tunnel leads to the allocations of other nodes. All methods may be called concurrently.
 type Tunnel struct {
-	config Config
+	config  Config
+	keyLife time.Duration
 
 	mu     sync.Mutex
 	subnet cluster.Subnet    // of this node; zero: none of its allocations has a network
@@ -56,7 +57,7 @@ func New(config Config) *Tunnel {
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Tunnel{config: config, news: make(chan struct{})}
+	return &Tunnel{config: config, keyLife: keyLife, news: make(chan struct{})}
 }
 
 // Use says which addresses the allocations of this node have; the zero Subnet: none has a network any more. The same again changes nothing. An error
@@ -156,15 +157,19 @@ type Peer struct {
 	Subnet   cluster.AddressRange
 	Via      string         // the node that carries what is for this one, "": nobody does, packets go there themselves
 	Hidden   bool           // nobody connects to it
+	MTU      int            // of packets to it; less than MTU where the path was found to lose larger ones
 	Endpoint netip.AddrPort // where it was heard from last, or is looked for
-	Heard    time.Time      // when both agreed on keys last, which they do every two minutes; zero: never
+	Heard    time.Time      // when both agreed on keys last, which they do every two minutes; zero: not since it was last greeted as a stranger
 	Sent     uint64         // bytes
 	Received uint64
 }
 
 // Address is the node's own at the other end. Its kernel answers there.
-func (p Peer) Address() netip.Addr {
-	all := p.Subnet.Prefixes()
+func (p Peer) Address() netip.Addr { return addressOf(p.Subnet) }
+
+// addressOf is the first of a node's own addresses in its subnet.
+func addressOf(subnet cluster.AddressRange) netip.Addr {
+	all := subnet.Prefixes()
 	if len(all) == 0 {
 		return netip.Addr{}
 	}

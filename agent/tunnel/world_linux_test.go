@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -50,7 +51,8 @@ type orders struct {
 	Dir     string
 	Subnet  cluster.Subnet
 	Port    uint16
-	Members string // a file with all members
+	Members string        // a file with all members
+	KeyLife time.Duration // 0: the true one
 }
 
 // beAgent runs a tunnel as an agent does. It says its record and then its states, one in a line each time that it reads one.
@@ -97,6 +99,7 @@ func beAgent(text string) error {
 			serve.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 			return serve.Start()
 		}})
+	t.keyLife = cmp.Or(o.KeyLife, t.keyLife)
 	if err := t.Use(o.Subnet); err != nil {
 		return err
 	}
@@ -147,6 +150,7 @@ type node struct {
 	*lan.Machine
 	t      testing.TB
 	at     netip.Addr // where others reach it, if not by the LAN
+	behind netip.Addr // valid: nobody connects to it
 	orders orders
 	said   cluster.Tunnel
 	agent  *exec.Cmd
@@ -213,8 +217,16 @@ func (n *node) start() {
 	check(n.t, err)
 	check(n.t, n.agent.Start())
 	n.t.Cleanup(n.kill)
-	n.out = json.NewDecoder(out)
+	n.out, n.said = json.NewDecoder(out), cluster.Tunnel{}
 	check(n.t, n.out.Decode(&n.said))
+}
+
+// restart gives the node another agent, with other orders.
+func (n *node) restart(change func(*orders)) {
+	n.t.Helper()
+	n.kill()
+	change(&n.orders)
+	n.start()
 }
 
 // kill kills the node's agent.
@@ -234,7 +246,7 @@ func (w *world) meet() {
 		if !at.IsValid() {
 			at = n.Address()
 		}
-		members[n.orders.Self] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Name: n.Name, Address: at, Tunnel: &n.said}}
+		members[n.orders.Self] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Name: n.Name, Address: at, Behind: n.behind, Tunnel: &n.said}}
 	}
 	text, err := json.Marshal(members)
 	check(w.t, err)

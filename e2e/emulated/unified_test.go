@@ -152,7 +152,7 @@ var (
 		contained(tests("limits", "agent", "^TestRawExecHardLimits$")),
 		{Name: "a node", Group: unit, Command: []string{"/bin/timeout", "15m", "/bin/sh", "/container.sh"}},
 		tests("boxes", "container", "."),
-		encrypting(tests("tunnel", "tunnel", "^Test(AllocationsOfDifferentMachines.*|NothingReadable.*|TheTunnelSurvives.*|AnotherPort|ANarrowPath.*|ANetworkOfTheMachine.*)$")),
+		encrypting(tests("tunnel", "tunnel", "^Test(AllocationsOfDifferentMachines.*|NothingReadable.*|TheTunnelSurvives.*|AnotherPort|ANarrowPath.*|APathThatChanges|AClockThatIsSetBack|ANetworkOfTheMachine.*)$")),
 	}
 )
 

@@ -1,0 +1,45 @@
+package tunnel
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestWithWhomADeviceBeginsAnew(t *testing.T) {
+	at := netip.MustParseAddrPort("192.0.2.2:4649")
+	once := func(time.Duration) time.Time { return now }
+	for _, c := range []struct {
+		what  string
+		peer  peer
+		heard func(after time.Duration) time.Time // as the device says it
+		want  []time.Duration
+	}{
+		{"never heard", peer{endpoint: at, alive: true}, func(time.Duration) time.Time { return time.Time{} }, []time.Duration{0, look, 2 * look}},
+		{"never heard, and it comes by itself", peer{alive: true}, func(time.Duration) time.Time { return time.Time{} }, nil},
+		{"new keys in time", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(d.Truncate(165 * time.Second)) }, nil},
+		{"new keys while this clock goes back", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(-30 * d.Truncate(2*time.Minute)) }, nil},
+		{"no new keys", peer{endpoint: at, alive: true}, once, []time.Duration{keyLife}},
+		{"no new keys, and it comes by itself", peer{alive: true}, once, []time.Duration{keyLife}},
+		{"no new keys, and no gossip", peer{endpoint: at}, once, nil},
+	} {
+		g := greeter{}
+		var got []time.Duration
+		for after := time.Duration(0); after <= keyLife; after += look {
+			have := device{peers: map[cluster.TunnelKey]contact{c.peer.key: {endpoint: at, heard: c.heard(after)}}}
+			changes := g.again(have, []peer{c.peer}, keyLife, now.Add(after))
+			if len(changes) == 0 {
+				continue
+			}
+			if got = append(got, after); len(changes) != 2 || !changes[0].remove || changes[1].endpoint != at {
+				t.Errorf("%s: %+v", c.what, changes)
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: after %v, want %v", c.what, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package tunnel
+
+import (
+	"bytes"
+	"crypto/rand"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/e2e/lan"
+)
+
+// downloads sends a megabyte, which must come back.
+func downloads(t *testing.T, conn net.Conn) {
+	t.Helper()
+	sent := make([]byte, 1<<20)
+	rand.Read(sent)
+	check(t, conn.SetDeadline(time.Now().Add(2*time.Minute)))
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() { conn.Write(sent) }) // what fails does not come back
+	back := make([]byte, len(sent))
+	if n, err := io.ReadFull(conn, back); err != nil || !bytes.Equal(back, sent) {
+		t.Fatalf("%d of %d bytes came back: %v", n, len(sent), err)
+	}
+}
+
+// finds waits until packets to the node's only peer have that size.
+func (n *node) finds(mtu int) {
+	n.t.Helper()
+	eventually(n.t, "the MTU of "+n.Name, time.Minute, func() bool {
+		peers := n.tell("state").Peers
+		return len(peers) == 1 && peers[0].MTU == mtu
+	})
+}
+
+// TestANarrowPathIsNoBlackHole: the way between two machines takes less than a full packet of the tunnel, and a download passes all the same.
+func TestANarrowPathIsNoBlackHole(t *testing.T) {
+	t.Parallel()
+	const narrow = "ip route add $a dev eth0 mtu lock 1200; ip route add $b dev eth0 mtu lock 1200"
+	for name, c := range map[string]struct {
+		ends, router string // scripts
+		v6, inside6  bool   // between the machines; all that the cluster has
+		silent       int    // what is larger is lost
+		mtu          int
+	}{
+		"their own interfaces":       {ends: "ip link set eth0 mtu 1280", mtu: MTU},
+		"their own, by IPv6":         {ends: "ip link set eth0 mtu 1280", v6: true, mtu: MTU},
+		"a router":                   {router: narrow, mtu: MTU},
+		"a router that tells nobody": {router: narrow + "; ip rule add iif lo ipproto 1 blackhole", mtu: MTU}, // ICMP, whose name not every machine knows
+		"in silence":                 {silent: 1200, mtu: 1136},
+		"in silence, by IPv6":        {silent: 1280, v6: true, mtu: 1200},
+		"in silence, IPv6 inside":    {silent: 1300, inside6: true, mtu: 1232},
+		"in silence, the narrowest":  {silent: 576, mtu: leastMTU},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			a, b := w.add("a"), w.add("b")
+			if c.router != "" {
+				m, err := w.lan.Machine("router")
+				check(t, err)
+				names := strings.NewReplacer("$a", a.Address().String(), "$b", b.Address().String(), "$r", m.Address().String())
+				(&node{Machine: m, t: t}).run(names.Replace(`cd /proc/sys/net/ipv4; echo 1 >ip_forward; for x in all eth0; do echo 0 >conf/$x/send_redirects; done; ` + c.router))
+				a.run(names.Replace("ip route add $b via $r"))
+				b.run(names.Replace("ip route add $a via $r"))
+			}
+			b.Narrow(c.silent)
+			for i, n := range w.nodes {
+				if c.v6 {
+					n.at = netip.AddrFrom16([16]byte{0xfd, 0x02, 15: byte(i + 1)})
+					n.run("ip addr add " + n.at.String() + "/64 dev eth0 nodad")
+				}
+				if c.inside6 {
+					n.restart(func(o *orders) { o.Subnet.IPv4, o.Subnet.Range.IPv4 = netip.Prefix{}, netip.Prefix{} })
+				}
+				n.run(c.ends)
+			}
+			w.meet()
+			downloads(t, a.connect(b.allocation(5, c.inside6)))
+			a.finds(c.mtu)
+			b.finds(c.mtu)
+		})
+	}
+}
+
+// TestAPathThatChanges under an open connection, in one direction: it goes on, the next agent knows what was found, and a path that is wide again is used so.
+func TestAPathThatChanges(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "a", "b")
+	a, b := w.nodes[0], w.nodes[1]
+	conn := a.connect(b.allocation(5, false))
+	downloads(t, conn)
+	a.Out(func(c *lan.Condition) { c.Largest = 1000 })
+	downloads(t, conn)
+	a.finds(928)
+
+	a.kill()
+	a.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
+	b.run("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all") // so that it cannot be found anew
+	a.start()
+	w.meet()
+	downloads(t, a.connect(b.allocation(6, true)))
+	if peers := a.tell("state").Peers; len(peers) != 1 || peers[0].MTU != 928 {
+		t.Errorf("the next agent has %+v", peers)
+	}
+
+	a.Heal()
+	for _, n := range w.nodes {
+		n.run("echo 0 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
+	}
+	eventually(t, "the whole MTU", time.Minute, func() bool {
+		downloads(t, conn)
+		return a.tell("members").Peers[0].MTU == MTU
+	})
+}
+
+func FuzzWhatReturnsToAProber(f *testing.F) {
+	f.Add(append([]byte{0, 0, 0, 0, 0, 7, 2, 0}, make([]byte, 484)...))
+	f.Add([]byte{3, 4, 0, 0, 0, 0, 4, 0, 0x45})
+	f.Add([]byte{129, 0, 0, 0, 0, 7})
+	f.Fuzz(func(t *testing.T, packet []byte) {
+		for _, family := range []echoing{echoing4, echoing6} {
+			p := prober{id: 7, echoing: family}
+			if size, is := p.sizeOf(packet); is && (size != len(packet)+p.head || size < leastMTU || size > MTU) {
+				t.Errorf("%d bytes show that %d pass", len(packet), size)
+			}
+		}
+	})
+}

@@ -1,0 +1,110 @@
+package tunnel
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+	"golang.org/x/sys/unix"
+)
+
+// prober sends probes through the tunnel, as echo requests, and keeps those that return until it is asked. It never waits.
+type prober struct {
+	socket int
+	id     int // tells its echoes from those of others
+	echoing
+}
+
+// echoing is what differs between the two families of addresses.
+type echoing struct {
+	family, protocol int
+	request, reply   icmp.Type
+	head             int    // bytes before the message
+	whole            [3]int // the option that has packets leave in one piece, whatever their route takes
+}
+
+var (
+	echoing4 = echoing{unix.AF_INET, unix.IPPROTO_ICMP, ipv4.ICMPTypeEcho, ipv4.ICMPTypeEchoReply, ipv4.HeaderLen,
+		[3]int{unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE}}
+	echoing6 = echoing{unix.AF_INET6, unix.IPPROTO_ICMPV6, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply, ipv6.HeaderLen,
+		[3]int{unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE}}
+)
+
+const (
+	echoHead = 8 // bytes of a message before its data
+	// mostReturned bounds the packets that are read in one round: many times what is sent in one.
+	mostReturned = 1024
+)
+
+// openProber is one for addresses like this one. What it sends goes by the interface, also where a network of the machine has the same addresses.
+func openProber(link string, like netip.Addr) (*prober, error) {
+	p := &prober{id: rand.N(1 << 16), echoing: echoing4}
+	if like.Is6() {
+		p.echoing = echoing6
+	}
+	var err error
+	if p.socket, err = unix.Socket(p.family, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, p.protocol); err != nil {
+		return nil, fmt.Errorf("open a socket for ICMP: %w", err)
+	}
+	if err := errors.Join(unix.BindToDevice(p.socket, link), unix.SetsockoptInt(p.socket, p.whole[0], p.whole[1], p.whole[2])); err != nil {
+		p.close()
+		return nil, fmt.Errorf("set up a socket for ICMP: %w", err)
+	}
+	for _, buffer := range []int{unix.SO_RCVBUFFORCE, unix.SO_SNDBUFFORCE} {
+		unix.SetsockoptInt(p.socket, unix.SOL_SOCKET, buffer, 1<<19) // where that is not allowed some probes are lost, and sent again
+	}
+	return p, nil
+}
+
+// send sends the probes. One that cannot leave is one that does not return.
+func (p *prober) send(all []probe) {
+	for _, one := range all {
+		message := icmp.Message{Type: p.request, Body: &icmp.Echo{ID: p.id, Seq: one.size, Data: make([]byte, one.size-p.head-echoHead)}}
+		var to unix.Sockaddr = &unix.SockaddrInet6{Addr: one.peer.As16()}
+		if one.peer.Is4() {
+			to = &unix.SockaddrInet4{Addr: one.peer.As4()}
+		}
+		if packet, err := message.Marshal(nil); err == nil { // the checksum of IPv6 is the kernel's
+			unix.Sendto(p.socket, packet, 0, to)
+		}
+	}
+}
+
+// returned are the probes that have come back since the last call.
+func (p *prober) returned() (all []probe) {
+	buffer := make([]byte, 2*MTU)
+	for range mostReturned {
+		n, from, err := unix.Recvfrom(p.socket, buffer, 0)
+		if err != nil {
+			break
+		}
+		packet, peer := buffer[:n], netip.Addr{}
+		switch from := from.(type) {
+		case *unix.SockaddrInet4: // comes with its head
+			packet, peer = packet[min(n, p.head):], netip.AddrFrom4(from.Addr)
+		case *unix.SockaddrInet6:
+			peer = netip.AddrFrom16(from.Addr)
+		}
+		if size, is := p.sizeOf(packet); is {
+			all = append(all, probe{peer, size})
+		}
+	}
+	return all
+}
+
+// sizeOf is that of the probe which the message answers; false: it answers none of this prober's.
+func (p *prober) sizeOf(packet []byte) (size int, is bool) {
+	message, err := icmp.ParseMessage(p.protocol, packet)
+	if err != nil || message.Type != p.reply {
+		return 0, false
+	}
+	size = p.head + len(packet)
+	echo, is := message.Body.(*icmp.Echo)
+	return size, is && echo.ID == p.id && echo.Seq == size && leastMTU <= size && size <= MTU && size%grain == 0
+}
+
+func (p *prober) close() { unix.Close(p.socket) }
