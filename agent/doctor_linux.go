@@ -384,23 +384,7 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 	}
 	took, err := echo(ctx, from, to, smallEcho)
 	if err == nil {
-		_, err = echo(ctx, from, to, tunnel.MTU)
-		took = took.Round(10 * time.Microsecond)
-		switch {
-		case err != nil:
-		case p.Via != "":
-			f.notes(name, "answers after %s, relayed by node %s, as nobody connects to either", took, p.Via)
-			return
-		case p.Hidden && d.r.behind().IsValid():
-			f.notes(name, "answers after %s, directly, through the routers of both", took)
-			return
-		default:
-			f.works(name, "answers after %s, large packets too", took)
-			return
-		}
-		most := largestEcho(ctx, from, to)
-		f.fails(name, fmt.Errorf("packets of %d bytes pass, and larger ones do not: downloads stop where requests work", most),
-			fmt.Sprintf("let packets of %d bytes pass between the two machines: a router, VPN or switch on the way takes smaller ones", tunnel.MTU+p.Overhead()))
+		d.answering(ctx, f, name, from, p, took.Round(10*time.Microsecond))
 		return
 	}
 	if from != here {
@@ -417,16 +401,41 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 		f.fails(name, errors.New("nobody connects to either node, and there is no third one that both reach and that could relay"),
 			fmt.Sprintf("have a node take part that runs jobs, as root, and is reached by UDP port %d; or open that port on a router: see docs/networks.md", state.Port))
 	case p.Hidden && p.Heard.IsZero():
-		f.fails(name, errors.New("nobody connects to it, and it has never come"), fmt.Sprintf("let UDP port %d through to this machine", state.Port))
+		f.fails(name, errors.New("nobody connects to it, and it does not come"), fmt.Sprintf("let UDP port %d through to this machine", state.Port))
 	case !p.Endpoint.IsValid():
 		f.fails(name, errors.New("nobody knows where it is reached: it says no address of its own"), "give its agent one with -advertise")
 	case p.Heard.IsZero():
-		f.fails(name, fmt.Errorf("it has never answered at %s", p.Endpoint), ports)
+		f.fails(name, fmt.Errorf("it does not answer at %s", p.Endpoint), ports)
 	case !p.Alive(time.Now()):
 		f.fails(name, fmt.Errorf("it has not answered at %s for %s", p.Endpoint, time.Since(p.Heard).Round(time.Second)), ports+"; or its agent and its tunnel do not run")
 	default:
 		f.fails(name, fmt.Errorf("it answered %s ago, and now not: %w", time.Since(p.Heard).Round(time.Second), err), ports+"; or a firewall there drops what comes by its interface clt…")
 	}
+}
+
+// answering tells of a node that has answered a small packet after that time, and tries the largest that are sent to it.
+func (d *doctor) answering(ctx context.Context, f *findings, name, from string, p tunnel.Peer, took time.Duration) {
+	if _, err := echo(ctx, from, p.Address(), p.MTU); err != nil {
+		f.fails(name, fmt.Errorf("packets of %d bytes pass, and larger ones do not: downloads stop where requests work", largestEcho(ctx, from, p.Address(), p.MTU)),
+			fmt.Sprintf("try again in half a minute, in which the node finds that out and sends smaller ones. If it stays, let packets of %d bytes pass between the two machines: "+
+				"a router, VPN or switch on the way loses them", tunnel.MTU+p.Overhead()))
+		return
+	}
+	var how []string
+	switch {
+	case p.Via != "":
+		how = append(how, fmt.Sprintf("relayed by node %s, as nobody connects to either", p.Via))
+	case p.Hidden && d.r.behind().IsValid():
+		how = append(how, "directly, through the routers of both")
+	}
+	if p.MTU < tunnel.MTU {
+		how = append(how, fmt.Sprintf("with an MTU of %d, as the way loses packets of more than %d bytes", p.MTU, p.MTU+p.Overhead()))
+	}
+	if len(how) == 0 {
+		f.works(name, "answers after %s, large packets too", took)
+		return
+	}
+	f.notes(name, "answers after %s, %s", took, strings.Join(how, "; "))
 }
 
 // rehearse finds out what this machine could do, without changing anything there.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -15,8 +14,11 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+
 	"github.com/cluster/cluster/agent/network"
-	"github.com/cluster/cluster/agent/tunnel"
 )
 
 // here is the machine's own network namespace.
@@ -126,9 +128,15 @@ const smallEcho = 100
 
 // echo sends a packet of that size to an address, from a network namespace, and waits for it to come back. One that was lost is sent again.
 func echo(ctx context.Context, namespace string, to netip.Addr, size int) (took time.Duration, err error) {
-	protocol, kind, back, head := "ip4:icmp", byte(8), byte(0), 20
+	protocol, kind, back, head := "ip4:icmp", icmp.Type(ipv4.ICMPTypeEcho), byte(ipv4.ICMPTypeEchoReply), ipv4.HeaderLen
 	if to.Is6() {
-		protocol, kind, back, head = "ip6:ipv6-icmp", 128, 129, 40
+		protocol, kind, back, head = "ip6:ipv6-icmp", ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply), ipv6.HeaderLen
+	}
+	data := make([]byte, size-head-4) // behind kind, code and checksum
+	rand.Read(data)
+	packet, err := (&icmp.Message{Type: kind, Body: &icmp.RawBody{Data: data}}).Marshal(nil) // the checksum of IPv6 is the kernel's
+	if err != nil {
+		return 0, err
 	}
 	c, err := dialInside(ctx, namespace, protocol, to.String())
 	if err != nil {
@@ -136,11 +144,7 @@ func echo(ctx context.Context, namespace string, to netip.Addr, size int) (took 
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })()
-	packet := make([]byte, size-head)
-	packet[0] = kind
-	rand.Read(packet[4:])
-	binary.BigEndian.PutUint16(packet[2:], checksum(packet)) // of IPv6 the kernel does it
-	answer := make([]byte, size+60)                          // with what the kernel puts before it
+	answer := make([]byte, size+60) // with what the kernel puts before it
 	for range 3 {
 		sent := time.Now()
 		if _, err := c.Write(packet); err != nil {
@@ -152,7 +156,7 @@ func echo(ctx context.Context, namespace string, to netip.Addr, size int) (took 
 			if err != nil {
 				break
 			}
-			if n == len(packet) && answer[0] == back && bytes.Equal(answer[4:n], packet[4:]) {
+			if n == len(packet) && answer[0] == back && bytes.Equal(answer[4:n], data) {
 				return time.Since(sent), nil
 			}
 		}
@@ -163,24 +167,9 @@ func echo(ctx context.Context, namespace string, to netip.Addr, size int) (took 
 	return 0, errors.New("no answer")
 }
 
-// checksum is that of the internet's protocols.
-func checksum(packet []byte) uint16 {
-	sum := uint32(0)
-	for i := 0; i < len(packet)-1; i += 2 {
-		sum += uint32(packet[i])<<8 | uint32(packet[i+1])
-	}
-	if len(packet)%2 == 1 {
-		sum += uint32(packet[len(packet)-1]) << 8
-	}
-	for sum>>16 > 0 {
-		sum = sum&0xffff + sum>>16
-	}
-	return ^uint16(sum)
-}
-
-// largestEcho is about how large packets may be that come back, where the largest do not.
-func largestEcho(ctx context.Context, namespace string, to netip.Addr) int {
-	passes, not := smallEcho, tunnel.MTU
+// largestEcho is about how large packets may be that come back, where those of a size do not.
+func largestEcho(ctx context.Context, namespace string, to netip.Addr, not int) int {
+	passes := smallEcho
 	for not-passes > 16 && ctx.Err() == nil {
 		size := (passes + not) / 2
 		if _, err := echo(ctx, namespace, to, size); err == nil {
