@@ -30,7 +30,7 @@ var machineVerbs = map[string]struct {
 	"machines": {1, (*site).machines}, "start": {2, (*site).start}, "join": {3, (*site).join}, "again": {1, (*site).again},
 	"ready": {1, (*site).ready}, "off": {1, (*site).off}, "crash": {2, (*site).crash}, "end": {1, (*site).end},
 	"suspend": {1, (*site).suspend}, "resume": {1, (*site).resume}, "readdress": {1, (*site).readdress}, "inherit": {2, (*site).inherit},
-	"cut": {1, (*site).cut}, "loss": {1, (*site).loss}, "delay": {1, (*site).delay}, "block": {2, (*site).block},
+	"cut": {1, (*site).cut}, "loss": {1, (*site).loss}, "delay": {1, (*site).delay}, "narrow": {1, (*site).narrow}, "block": {2, (*site).block},
 	"heal": {0, (*site).heal}, "pause": {1, (*site).pause},
 	"eventually": {4, (*site).eventually}, "holds": {5, (*site).holds}, "runs": {2, (*site).runs}, "where": {2, (*site).where},
 	"leader": {1, (*site).leader}, "other": {1, (*site).other}, "leads": {0, (*site).leads},
@@ -227,6 +227,14 @@ func (s *site) delay(args []string) error {
 	d, err := time.ParseDuration(args[0])
 	for _, n := range s.chosen(args[1:]) {
 		n.Delay(d)
+	}
+	return err
+}
+
+func (s *site) narrow(args []string) error {
+	largest, err := strconv.Atoi(args[0])
+	for _, n := range s.chosen(args[1:]) {
+		n.Narrow(largest)
 	}
 	return err
 }

@@ -47,7 +47,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long the sc
 //	inherit A B                   gives A the addresses of B, and B others
 //	cut NODE…                     cuts the machines off from everybody
 //	cut A from B, cut A to B      cuts the way between two machines, or only what A sends to B
-//	loss PART [NODE…], delay TIME [NODE…], block NODE PORT[/udp]…   conditions of machines' traffic, see e2e/lan
+//	loss PART [NODE…], delay TIME [NODE…], narrow BYTES [NODE…], block NODE PORT[/udp]…   conditions of machines' traffic, see e2e/lan
 //	heal [NODE…]                  takes the machines' conditions away, or all
 //	pause TIME                    lets time pass
 //	eventually [TIME] REGEXP PROBE          repeats until the output, errors too, matches
