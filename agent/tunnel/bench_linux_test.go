@@ -16,8 +16,8 @@ import (
 // BenchmarkBetweenNodes sends from one machine to an allocation of another, on a cable of their own, as the tests' network carries less than that; and
 // without the tunnel. What the processes that encrypt use of the cores, on both sides, says what is possible where other work takes its part of them.
 func BenchmarkBetweenNodes(b *testing.B) {
-	w := newWorld(b, "a", "b")
-	from, to := w.nodes[0], w.nodes[1]
+	w := newWorld(b)
+	from, to := w.add("a"), w.add("b") // they meet when the cable is there: peers stay with the way by which they have heard each other
 	for i, args := range []string{"link add cable type veth peer name cable netns " + strconv.Itoa(to.Processes()[0]), "addr add 192.0.2.1/24 dev cable", "link set cable up",
 		"addr add 192.0.2.2/24 dev cable", "link set cable up"} {
 		n := from
@@ -32,6 +32,9 @@ func BenchmarkBetweenNodes(b *testing.B) {
 	w.meet()
 	inside := to.allocation(5, false)
 	eventually(b, "an answer", 10*time.Second, func() bool { _, err := from.reaches(inside, "hello"); return err == nil })
+	if at := from.tell("state").Peers[0].Endpoint; at.Addr() != to.at {
+		b.Fatalf("packets go to %s, and not by the cable", at)
+	}
 	for _, c := range []struct{ name, address string }{{"tunnel", strings.TrimSuffix(inside, ":80")}, {"plain", to.at.String()}} {
 		b.Run(c.name, func(b *testing.B) {
 			const size = 256 << 20
