@@ -53,6 +53,34 @@ func TestWhatOthersRemovedIsMadeAgain(t *testing.T) {
 	}
 }
 
+// TestAnUpdateAfterOneThatFailed: nothing of that is left on the connection that is held, which ends with Run.
+func TestAnUpdateAfterOneThatFailed(t *testing.T) {
+	w := newWorld(t)
+	stop := w.run()
+	w.join(Port{Port: 8080, To: 80})
+	of := func(last ...byte) map[place]element {
+		all := map[place]element{}
+		for _, b := range last {
+			a := netip.AddrFrom4([4]byte{10, 64, 3, b})
+			all[place{family(addresses, a), raw(a)}] = element{}
+		}
+		return all
+	}
+	w.mu.Lock()
+	failed := w.table.update(of(200), of(201)) // the first is not there
+	errs := errors.Join(w.table.update(nil, of(202)), w.table.update(of(202), of(203)))
+	partly := w.table.update(of(201), nil) == nil
+	errs = errors.Join(errs, w.table.update(of(203), nil))
+	held := w.table.held != nil
+	w.mu.Unlock()
+	if failed == nil || errs != nil || partly || !held {
+		t.Errorf("the wrong one: %v; those after it: %v; a part of it was done: %v; a connection is held: %v", failed, errs, partly, held)
+	}
+	if stop(); w.table.held != nil {
+		t.Error("a connection is held after Run")
+	}
+}
+
 // TestForwardingIsTurnedOnAgain: what people write for the whole machine is written for the interfaces of allocations, too.
 func TestForwardingIsTurnedOnAgain(t *testing.T) {
 	w := newWorld(t)
