@@ -429,7 +429,7 @@ func (d *doctor) answering(ctx context.Context, f *findings, name, from string, 
 		how = append(how, "directly, through the routers of both")
 	}
 	if p.MTU < tunnel.MTU {
-		how = append(how, fmt.Sprintf("with an MTU of %d, as the way loses packets of more than %d bytes", p.MTU, p.MTU+p.Overhead()))
+		how = append(how, fmt.Sprintf("with an MTU of %d, as the way was found to lose packets of more than %d bytes", p.MTU, p.MTU+p.Overhead()))
 	}
 	if len(how) == 0 {
 		f.works(name, "answers after %s, large packets too", took)

@@ -46,7 +46,7 @@ func (w *world) networkRoutes() map[api.Route]func(string, url.Values, []byte) (
 			}
 			return api.NetworkReport{NodeID: w.nodes[1].ID, NodeName: "n2", Wanted: true, Steps: []api.NetworkStep{works,
 				{Name: "other machines", Result: api.StepUntried, Found: "there is no other"},
-				{Name: "node n1", Result: api.StepFails, Found: "it has never answered at 192.0.2.7:4649", Advice: "let UDP port 4649 through"}}}, nil
+				{Name: "node n1", Result: api.StepFails, Found: "it does not answer at 192.0.2.7:4649", Advice: "let UDP port 4649 through"}}}, nil
 		},
 		api.NetworkRead: func(string, url.Values, []byte) (any, error) { return view, nil },
 		api.NetworkWrite: func(_ string, _ url.Values, body []byte) (any, error) {

@@ -17,6 +17,7 @@
 //	relay           who relays between two nodes to which nobody connects: the same
 //	greet           with whom a device is to begin anew: the same
 //	path, probe     how large packets to each peer may be: the same, and the packets that find it out
+//	rounds          when those are sent, between the steps of the loop
 //	run             the loop that brings the machine to that
 //	link            interface, addresses, routes and rules
 //	kernel          a device of the kernel

@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -28,7 +29,9 @@ const (
 
 	// A path may change unseen, so it is searched anew when so many bytes were sent by it, as a connection does that stands still, but not before it has rested.
 	inUse    = 4 << 10
-	pathRest = 10 * time.Second
+	pathRest = 4 * time.Second
+	// glance is how often it is asked whether one is due.
+	glance = 5 * time.Second
 )
 
 // probe is a packet to a peer's own address, or the one that came back from there.
@@ -39,19 +42,23 @@ type probe struct {
 
 // path is what is known of the way to one peer.
 type path struct {
-	mtu   int  // of packets in the tunnel
-	found bool // mtu is what a probe has shown
+	mtu int // of packets in the tunnel
 
-	// These say how it was when the last search ended.
-	searched time.Time
+	way      way       // of the last search, as it began
+	searched time.Time // when it ended
+	sent     uint64    // bytes to the carrier until then
+	search   *search   // nil: there is none now
+}
+
+// way is where packets to a peer go first.
+type way struct {
 	carrier  cluster.TunnelKey
-	then     contact // of the carrier
-
-	search *search // nil: there is none now
+	endpoint netip.AddrPort
 }
 
 // search is for the largest probe that returns.
 type search struct {
+	before int // the MTU until now
 	passes int // the largest so far
 	vain   int // rounds since it came
 }
@@ -93,53 +100,42 @@ func (all paths) advance(d device, peers []peer, returned []probe, now time.Time
 	var due []peer
 	searches := 0
 	for _, p := range peers {
-		way, address := all[p.key], addressOf(p.subnet)
+		to, address := all[p.key], addressOf(p.subnet)
 		switch {
-		case way.search == nil:
-			if way.due(p.carrier, d.peers[p.carrier], now) {
+		case to.search == nil:
+			if to.due(p.carrier, d.peers[p.carrier], now) {
 				due = append(due, p)
 			}
-		case way.search.hear(largest[address]):
+		case to.search.hear(largest[address]):
 			searches++
-			send = append(send, way.search.probes(address)...)
-		case way.conclude(p.carrier, d.peers[p.carrier], now):
+			send = append(send, to.search.probes(address)...)
+		case to.conclude(d.peers[p.carrier].sent, now):
 			changed = append(changed, p)
 		}
 	}
 	slices.SortStableFunc(due, func(a, b peer) int { return all[a.key].searched.Compare(all[b.key].searched) })
 	for _, p := range due[:min(len(due), mostSearches-searches)] {
-		way, address := all[p.key], addressOf(p.subnet)
-		way.search = &search{}
-		send = append(send, probe{address, MTU}) // which is all that most paths need
-		if way.mtu < MTU {
-			send = append(send, probe{address, way.mtu})
-		}
+		to := all[p.key]
+		to.way, to.search = way{p.carrier, d.peers[p.carrier].endpoint}, &search{before: to.mtu}
+		send = append(send, to.search.probes(addressOf(p.subnet))...)
 	}
 	return send, changed
 }
 
-// due reports whether it is time for a search, by what the device knows of the peer that carries the packets.
+// due reports whether it is time for a search, by what the device knows of the peer that carries the packets. For one that is silent it would keep all probes.
 func (p *path) due(carrier cluster.TunnelKey, c contact, now time.Time) bool {
-	switch {
-	case c.heard.IsZero():
+	if silent(c.heard, now) || now.Sub(p.searched) < pathRest {
 		return false
-	case carrier != p.carrier, c.endpoint != p.then.endpoint:
-		return true
-	case now.Sub(p.searched) < pathRest:
-		return false
-	case c.sent < p.then.sent, c.sent-p.then.sent >= inUse: // the first: it was made anew
-		return true
 	}
-	return (!p.found || p.mtu < MTU) && !c.heard.Equal(p.then.heard) // with every new key, which is some minutes
+	return p.way != way{carrier, c.endpoint} || c.sent >= p.sent+inUse || c.sent < p.sent // the last: it was made anew
 }
 
 // conclude ends the search, and reports whether the MTU has changed. Where nothing came back it stays: that says nothing of sizes.
-func (p *path) conclude(carrier cluster.TunnelKey, c contact, now time.Time) (changed bool) {
-	if p.found = p.search.passes > 0; p.found {
-		changed, p.mtu = p.mtu != p.search.passes, p.search.passes
-	}
-	p.searched, p.carrier, p.then, p.search = now, carrier, c, nil
-	return changed
+func (p *path) conclude(sent uint64, now time.Time) (changed bool) {
+	before := p.mtu
+	p.mtu = cmp.Or(p.search.passes, before)
+	p.searched, p.sent, p.search = now, sent, nil
+	return p.mtu != before
 }
 
 // hear takes in the size of the largest probe that returned in a round, 0 if none did, and reports whether the search goes on.
@@ -147,13 +143,15 @@ func (s *search) hear(size int) bool {
 	if s.vain++; size > s.passes {
 		s.passes, s.vain = size, 0
 	}
-	return s.passes < MTU && s.vain < vainRounds
+	return s.passes < MTU && s.passes != s.before && s.vain < vainRounds
 }
 
-// probes are those of the next round: all larger than what passes, and close together just above it. So one that is lost by chance is sent again.
+// probes are those of the next round, the largest first. Until one has returned they ask whether all is as before, which is all that most searches need. Then
+// they are all larger than what passes, and close together just above it: so one that is lost by chance is sent again.
 func (s *search) probes(to netip.Addr) (all []probe) {
-	for size := max(leastMTU, s.passes+grain); size <= MTU; size += grain {
-		if size%stride == 0 || size < s.passes+stride {
+	for size := MTU; size >= leastMTU && size > s.passes; size -= grain {
+		opening := size == MTU || size == s.before+grain || size == s.before || size == leastMTU
+		if s.passes == 0 && opening || s.passes > 0 && (size%stride == 0 || size < s.passes+stride) {
 			all = append(all, probe{to, size})
 		}
 	}

@@ -96,7 +96,9 @@ func TestAPathThatChanges(t *testing.T) {
 	conn := a.connect(b.allocation(5, false))
 	downloads(t, conn)
 	a.Out(func(c *lan.Condition) { c.Largest = 1000 })
+	began := time.Now()
 	downloads(t, conn)
+	t.Logf("the connection stood still for %v", time.Since(began))
 	a.finds(928)
 
 	a.kill()

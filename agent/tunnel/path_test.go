@@ -22,7 +22,8 @@ type lines struct {
 	dice    *rand.Rand // for that
 	late    int        // rounds after the next in which they return
 	flying  [][]probe
-	sent    int // bytes, to all
+	sent    int  // bytes, to all
+	gone    bool // no more keys are agreed on
 }
 
 func newLines(count, largest int) *lines {
@@ -58,7 +59,11 @@ func (l *lines) pass(d time.Duration, traffic uint64) {
 			}
 		}
 		l.flying, l.now = append(l.flying, back), l.now.Add(round)
-		l.all(func(c *contact) { c.sent += traffic })
+		l.all(func(c *contact) {
+			if c.sent += traffic; !l.gone && l.now.Sub(c.heard) > 2*time.Minute {
+				c.heard = l.now
+			}
+		})
 	}
 }
 
@@ -85,44 +90,62 @@ func TestEveryWidthOfAPathIsFound(t *testing.T) {
 }
 
 func TestWhenAPathIsSearchedAnew(t *testing.T) {
+	used := func(l *lines) { l.all(func(c *contact) { c.sent += 4 * MTU }) }
+	relayed := func(l *lines) { l.peers[0].carrier = l.peers[1].key }
 	for _, c := range []struct {
 		what          string
 		before, after int // that pass
-		change        func(*contact)
+		change        func(*lines)
 		want          int
 	}{
-		{"nothing is sent", MTU, 1000, func(*contact) {}, MTU},
-		{"new keys, where all is well", MTU, 1000, func(c *contact) { c.heard = c.heard.Add(time.Minute) }, MTU},
-		{"a connection sends its packet again and again", MTU, 1000, func(c *contact) { c.sent += 4 * MTU }, 992},
-		{"the peer speaks from elsewhere", MTU, 1000, func(c *contact) { c.endpoint = netip.MustParseAddrPort("198.51.100.2:4649") }, 992},
-		{"narrower still", 1000, 800, func(c *contact) { c.sent += 4 * MTU }, 800},
-		{"new keys, where it was narrow", 1000, MTU, func(c *contact) { c.heard = c.heard.Add(time.Minute) }, MTU},
-		{"new keys, where nothing came back", 0, 1000, func(c *contact) { c.heard = c.heard.Add(time.Minute) }, 992},
-		{"nothing comes back any more", 1000, 0, func(c *contact) { c.sent += 4 * MTU }, 992},
+		{"nothing is sent", MTU, 1000, func(*lines) {}, MTU},
+		{"a connection sends its packet again and again", MTU, 1000, used, 992},
+		{"the peer speaks from elsewhere", MTU, 1000, func(l *lines) {
+			l.all(func(c *contact) { c.endpoint = netip.MustParseAddrPort("198.51.100.2:4649") })
+		}, 992},
+		{"another one relays", MTU, 1000, relayed, 992},
+		{"narrower still", 1000, 800, used, 800},
+		{"a little wider", 1000, 1010, used, 1008},
+		{"much wider", 800, 1200, used, 1200},
+		{"wide again", 1000, MTU, used, MTU},
+		{"nothing came back at first", 0, 1000, used, 992},
+		{"nothing comes back any more", 1000, 0, used, 992},
 	} {
-		l := newLines(1, c.before)
+		l := newLines(2, c.before)
 		l.pass(time.Minute, 0)
 		l.largest = c.after
-		l.all(c.change)
-		if l.pass(time.Minute, 0); l.wrong(c.want) > 0 {
+		c.change(l)
+		if l.pass(time.Minute, 0); l.known[l.peers[0].key].mtu != c.want {
 			t.Errorf("%s: %+v, want %d", c.what, l.known[l.peers[0].key], c.want)
 		}
 	}
 }
 
+// TestWhatSearchesCost counts the bytes of probes to one peer in ten minutes, long after the first search.
 func TestWhatSearchesCost(t *testing.T) {
-	l := newLines(100, MTU)
-	l.all(func(c *contact) { c.heard = time.Time{} })
-	if l.pass(time.Minute, 0); l.sent > 0 {
-		t.Errorf("%d bytes to peers that were never heard", l.sent)
-	}
-	l.all(func(c *contact) { c.heard = now })
-	if l.pass(10*time.Minute, 0); l.sent != 100*MTU {
-		t.Errorf("%d bytes to idle peers, want one packet to each", l.sent)
-	}
-	l.sent = 0
-	if l.pass(time.Minute, 1<<20); l.sent > 100*MTU*int(time.Minute/pathRest) {
-		t.Errorf("%d bytes in a minute to busy peers", l.sent)
+	const idle, busy = 2, 1 << 20 // bytes in a round: keepalives and new keys are less than the first
+	for _, c := range []struct {
+		what    string
+		largest int
+		traffic uint64
+		gone    bool
+		most    int
+	}{
+		{"idle", MTU, idle, false, 2 << 10},
+		{"idle and narrow", 1000, idle, false, 4 << 10},
+		{"idle, and it ignores probes", 0, idle, false, 8 << 10},
+		{"busy", MTU, busy, false, 256 << 10},
+		{"busy and narrow", 1000, busy, false, 512 << 10},
+		{"busy, and it ignores probes", 0, busy, false, 1 << 20},
+		{"it is gone, and still called", 0, busy, true, 0},
+	} {
+		l := newLines(1, c.largest)
+		l.gone = c.gone
+		l.pass(5*time.Minute, c.traffic)
+		l.sent = 0
+		if l.pass(10*time.Minute, c.traffic); l.sent > c.most {
+			t.Errorf("%s: %d bytes, want %d at most", c.what, l.sent, c.most)
+		}
 	}
 }
 
@@ -139,7 +162,7 @@ func TestLossIsNoNarrowPath(t *testing.T) {
 	l.loss = 1 - 0.9*0.9
 	l.pass(5*time.Minute, 0)
 	for _, p := range l.known {
-		if !p.found || p.mtu < MTU-stride {
+		if p.searched.IsZero() || p.mtu < MTU-stride {
 			t.Errorf("one is %+v", p)
 		}
 	}

@@ -37,8 +37,6 @@ type served interface {
 func (t *Tunnel) Run(ctx context.Context) error {
 	r := &runner{Tunnel: t, greeter: greeter{}, ears: ears{}, paths: paths{}}
 	defer r.leave()
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	retry, deaths := shortestRetry, 0
 	for {
 		news, members := t.Changed(), t.config.Changed()
@@ -58,15 +56,29 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		} else {
 			retry, deaths = shortestRetry, 0
 		}
-		timer.Reset(wait)
+		if r.await(ctx, wait, news, members); ctx.Err() != nil {
+			return nil
+		}
+	}
+}
+
+// await returns when it is time for the next step, after wait at the latest. Meanwhile it searches paths.
+func (r *runner) await(ctx context.Context, wait time.Duration, news, members <-chan struct{}) {
+	over := time.NewTimer(wait)
+	defer over.Stop()
+	for {
 		select {
-		case <-timer.C:
+		case <-r.nextRound():
+			if !r.round() {
+				continue
+			}
+		case <-over.C:
 		case <-news:
 		case <-members:
 		case <-r.ended():
 		case <-ctx.Done():
-			return nil
 		}
+		return
 	}
 }
 
@@ -82,9 +94,10 @@ type runner struct {
 	greet   time.Time // before which nobody is greeted anew
 	ears    ears
 
+	peers    []peer // of the last step, each of which has a path
 	paths    paths
 	prober   *prober   // nil: no path is searched
-	probed   time.Time // when it sent last
+	roundAt  time.Time // when the next round is
 	unprobed bool      // it was told that there can be none
 }
 
@@ -101,7 +114,7 @@ func (r *runner) step(ctx context.Context) (next time.Duration, err error) {
 		return 0, fmt.Errorf("find interface %s: %w", r.config.Link, err)
 	}
 	if subnet == (cluster.Subnet{}) {
-		r.closeProber()
+		r.peers = nil
 		return r.retire(link != nil)
 	}
 	r.unused = time.Time{}
@@ -111,6 +124,7 @@ func (r *runner) step(ctx context.Context) (next time.Duration, err error) {
 	}
 	peers := peersOf(r.config.Self, subnet, r.config.Members())
 	if len(peers) == 0 && link == nil {
+		r.leave()
 		return never, nil
 	}
 	if link == nil {
@@ -150,75 +164,16 @@ func (r *runner) step(ctx context.Context) (next time.Duration, err error) {
 			return 0, err
 		}
 	}
-	if r.probe(have, peers, now) {
-		if err := r.pass(link, subnet, peers); err != nil {
-			return 0, err
-		}
+	if r.peers = peers; r.prober == nil {
+		r.roundAt = now // one may be new
 	}
-	return r.next(self, now), nil
-}
-
-// next is how long nothing is to do, unless news come.
-func (r *runner) next(self peer, now time.Time) time.Duration {
-	wait := look
-	if self.hidden() {
-		wait = lookHidden
+	switch {
+	case r.greet.After(now):
+		return r.greet.Sub(now), nil
+	case self.hidden():
+		return lookHidden, nil
 	}
-	if r.greet.After(now) {
-		wait = r.greet.Sub(now)
-	}
-	if r.prober != nil {
-		wait = min(wait, round-now.Sub(r.probed))
-	}
-	return wait
-}
-
-// probe takes the searches for what paths take one round further, if it is time, and reports whether the MTU of one has changed.
-func (r *runner) probe(have device, peers []peer, now time.Time) bool {
-	var returned []probe
-	if r.prober != nil {
-		if now.Sub(r.probed) < round {
-			return false
-		}
-		returned = r.prober.returned()
-	}
-	send, changed := r.paths.advance(have, peers, returned, now)
-	for _, p := range changed {
-		if mtu := r.paths[p.key].mtu; mtu < MTU {
-			r.config.Log.Info(fmt.Sprintf("the way to a node loses large packets: those of instances have %d bytes at most now", mtu), "peer", p.name)
-		} else {
-			r.config.Log.Info("the way to a node takes large packets again", "peer", p.name)
-		}
-	}
-	r.send(send, now)
-	return len(changed) > 0
-}
-
-// send sends the probes of a round. With none the socket goes.
-func (r *runner) send(probes []probe, now time.Time) {
-	if len(probes) == 0 {
-		r.closeProber()
-		return
-	}
-	if r.prober == nil {
-		var err error
-		if r.prober, err = openProber(r.config.Link, probes[0].peer); err != nil { // the tunnel works without, on nearly every path
-			if !r.unprobed {
-				r.config.Log.Warn("ways to other nodes that lose large packets are not found out: let the agent have CAP_NET_RAW", "err", err)
-			}
-			r.unprobed = true
-			return
-		}
-	}
-	r.prober.send(probes)
-	r.probed = now
-}
-
-func (r *runner) closeProber() {
-	if r.prober != nil {
-		r.prober.close()
-		r.prober = nil
-	}
+	return look, nil
 }
 
 // self is this node as others see it.
