@@ -23,6 +23,10 @@ type Virtual struct {
 // shares is in how many parts new connections are divided. Instances get as many parts as each other, or one more.
 const shares = 64
 
+// turnOf is when a share's turn is, among all. Shares that an instance gets lie side by side, and their turns far apart: from one turn to the next it goes
+// on by 39 shares, which is about the golden section. So connections that follow each other go to different instances, also if calls of other services come between.
+func turnOf(share int) uint32 { return uint32(share * 23 % shares) } // 23 × 39 = 1, modulo shares
+
 // divide says which endpoint gets which share. Few change when an endpoint comes or goes. Nodes with another salt divide otherwise: where there are more
 // endpoints than shares, each gets something from some node.
 func divide(endpoints []netip.AddrPort, salt string) (all [shares]netip.AddrPort) {
@@ -107,7 +111,7 @@ const interval = 8 * time.Second
 const (
 	virtual   = "services"  // addresses: what is sent there and leads nowhere is refused
 	paused    = "paused"    // addresses: what is sent there and leads nowhere gets no answer, for a while
-	instances = "instances" // address, port and share → address and port of an instance
+	instances = "instances" // address, port and turn → address and port of an instance
 )
 
 // elements adds what the table is to hold for the service, which shares has been divided for. Those that another state of it has, too, are left out.
@@ -117,7 +121,7 @@ func (v Virtual) elements(all map[place]element, shared, other *[shares]netip.Ad
 		if !to.IsValid() || to == other[share] {
 			continue
 		}
-		part, inside := string(binary.NativeEndian.AppendUint32(nil, uint32(share))), raw(to.Addr())+number(to.Port())+padding
+		part, inside := string(binary.NativeEndian.AppendUint32(nil, turnOf(share))), raw(to.Addr())+number(to.Port())+padding
 		for _, port := range v.Ports {
 			all[place{set, raw(v.Address) + number(port) + padding + part}] = element{value: inside}
 		}

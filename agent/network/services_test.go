@@ -112,3 +112,29 @@ func TestChanges(t *testing.T) {
 		t.Errorf("nothing changes %v", changed)
 	}
 }
+
+// TestInstancesTakeTurns: of a service that grew one by one, ten connections go to several instances, whatever other calls take turns between.
+func TestInstancesTakeTurns(t *testing.T) {
+	shared := divide(endpoints(0, 1), "a")
+	for n := 2; n <= 5; n++ {
+		shared = divideAnew(&shared, endpoints(0, n), "a")
+		var turns [shares]netip.AddrPort
+		for share, to := range shared {
+			turns[turnOf(share)] = to
+		}
+		if fmt.Sprint(counted(turns)) != fmt.Sprint(counted(shared)) {
+			t.Fatalf("of %d instances some have other turns than shares: %v", n, turns)
+		}
+		for every := 1; every <= 3; every++ {
+			for first := range shares {
+				got := map[netip.AddrPort]int{}
+				for i := range 10 {
+					at := turns[(first+i*every)%shares]
+					if got[at]++; got[at] > 7 {
+						t.Fatalf("one of %d instances gets most of ten connections from turn %d on, with every %d", n, first, every)
+					}
+				}
+			}
+		}
+	}
+}
