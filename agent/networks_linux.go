@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
@@ -72,7 +73,7 @@ func (r *running) openNetworks() (*allocNetworks, error) {
 		r.logger.Debug("groups with mode = \"bridge\" or \"none\" are not for this node", "err", err)
 		return nil, nil
 	}
-	found, err := network.Open(network.Config{Dir: r.dir.networks(), Prefix: fmt.Sprintf("cl%x-", r.id[:2]), Tunnel: tunnelLink(r.id), Services: serviceRange, Log: r.logger})
+	found, err := network.Open(network.Config{Dir: r.dir.networks(), Prefix: fmt.Sprintf("cl%x-", r.id[:2]), Tunnel: tunnelLink(r.id), MTU: tunnel.MTU, Services: serviceRange, Log: r.logger})
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +107,7 @@ func (n *allocNetworks) kept() (have cluster.Subnet, err error) {
 
 func (n *allocNetworks) use(subnet cluster.Subnet) {
 	n.subnet.Store(&subnet)
-	n.Assign(subnet.Prefixes())
+	n.Assign(subnet)
 	n.once.Do(func() { close(n.given) })
 }
 

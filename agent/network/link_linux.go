@@ -29,19 +29,20 @@ func linkName(prefix string, id cluster.ID) string {
 	return prefix + hex.EncodeToString(id[:])[:min(12, unix.IFNAMSIZ-1-len(prefix))]
 }
 
-// connect makes the pair of interfaces between the node and the allocation's namespace, or completes it.
-func connect(h *netlink.Handle, name, namespace string, r record) error {
-	err := connectOnce(h, name, namespace, r)
+// connect makes the pair of interfaces between the node and the allocation's namespace, or completes it. Narrow are the addresses to which packets are to be
+// smaller, with their MTU.
+func connect(h *netlink.Handle, name, namespace string, r record, narrow map[netip.Prefix]int) error {
+	err := connectOnce(h, name, namespace, r, narrow)
 	if errors.Is(err, errOtherEnd) || errors.Is(err, unix.ENODEV) { // the namespace that it led to was replaced, or is just going, and the interface with it
 		if err := removeLink(h, name); err != nil {
 			return err
 		}
-		err = connectOnce(h, name, namespace, r)
+		err = connectOnce(h, name, namespace, r, narrow)
 	}
 	return err
 }
 
-func connectOnce(h *netlink.Handle, name, namespace string, r record) error {
+func connectOnce(h *netlink.Handle, name, namespace string, r record, narrow map[netip.Prefix]int) error {
 	link, err := h.LinkByName(name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		link, err = makePair(h, name, namespace)
@@ -57,7 +58,7 @@ func connectOnce(h *netlink.Handle, name, namespace string, r record) error {
 	if err := lead(h, link, r.Addresses); err != nil {
 		return fmt.Errorf("set up interface %s: %w", name, err)
 	}
-	if err := furnish(namespace, link.Attrs(), r.Addresses); err != nil {
+	if err := furnish(namespace, link.Attrs(), r.Addresses, narrow); err != nil {
 		return fmt.Errorf("set up interface %s in %s: %w", Interface, namespace, err)
 	}
 	if err := carries(h, link); err != nil || !hasIPv6(r.Addresses) {
@@ -164,7 +165,7 @@ func lead(h *netlink.Handle, link netlink.Link, to []netip.Addr) error {
 }
 
 // furnish sets up the allocation's end.
-func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr) error {
+func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr, narrow map[netip.Prefix]int) error {
 	h, err := kernelOf(namespace)
 	if err != nil {
 		return err
@@ -196,6 +197,15 @@ func furnish(namespace string, outer *netlink.LinkAttrs, own []netip.Addr) error
 		route := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: way.AsSlice(), Flags: int(netlink.FLAG_ONLINK), Dst: network(all), Src: a.AsSlice()}
 		if err := h.RouteReplace(route); err != nil {
 			return fmt.Errorf("route by %s: %w", way, err)
+		}
+		for to, mtu := range narrow {
+			if to.Addr().Is6() != a.Is6() {
+				continue
+			}
+			route.Dst, route.MTU = network(to), mtu
+			if err := h.RouteReplace(route); err != nil {
+				return fmt.Errorf("route to %s: %w", to, err)
+			}
 		}
 		if a.Is6() {
 			if err := answers(h, link, a); err != nil {

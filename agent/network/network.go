@@ -22,6 +22,7 @@ type Config struct {
 	// two have the same first two letters, their allocations reach each other.
 	Prefix string
 	Tunnel string // the interface that leads to networks of other nodes: its name has the same first two letters. "": there is none
+	MTU    int    // of the tunnel, which allocations know from their first packet; 0: they find it out
 	// Services is where services' own addresses are, of IPv4. A kernel without nftables leads all of it to this process, which carries what is sent there.
 	Services netip.Prefix
 	Log      *slog.Logger

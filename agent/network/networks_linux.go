@@ -41,7 +41,8 @@ type Networks struct {
 
 	mu         sync.Mutex // guards what follows, and is held while something changes on the machine
 	prefixes   []netip.Prefix
-	last       uint32 // the number that an allocation got
+	within     cluster.AddressRange // of the cluster
+	last       uint32               // the number that an allocation got
 	records    map[cluster.ID]record
 	touched    bool // the machine's own settings or rules may be others than without networks: settingsFile is there
 	ready      bool // the machine forwards
@@ -138,15 +139,16 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Assign tells this node's part of the cluster's range, one prefix for each family. Until then Join waits. Networks that are there keep their addresses.
-func (n *Networks) Assign(prefixes []netip.Prefix) {
+// Assign tells this node's part of the cluster's range. Until then Join waits. Networks that are there keep their addresses.
+func (n *Networks) Assign(subnet cluster.Subnet) {
+	prefixes := subnet.Prefixes()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(prefixes) > 0 && n.prefixes == nil {
 		close(n.assigned)
 	}
 	if len(prefixes) > 0 {
-		n.prefixes = slices.Clone(prefixes)
+		n.prefixes, n.within = prefixes, subnet.Range
 	}
 }
 
@@ -298,10 +300,21 @@ func (n *Networks) makeLocked(r record) error {
 	if err != nil {
 		return err
 	}
-	if err := connect(h, linkName(n.config.Prefix, r.Alloc), n.namespace(r), r); err != nil {
+	if err := connect(h, linkName(n.config.Prefix, r.Alloc), n.namespace(r), r, n.tunneledLocked()); err != nil {
 		return err
 	}
 	return guideInside(n.namespace(r), r.Spec)
+}
+
+// tunneledLocked are the addresses that may be behind the tunnel, with its MTU. An allocation that does not know it loses the first large datagram to each.
+func (n *Networks) tunneledLocked() map[netip.Prefix]int {
+	all := map[netip.Prefix]int{}
+	for _, p := range append(n.within.Prefixes(), n.config.Services) {
+		if p.IsValid() && n.config.MTU > 0 {
+			all[p] = n.config.MTU
+		}
+	}
+	return all
 }
 
 func (n *Networks) kernelLocked() (*netlink.Handle, error) {

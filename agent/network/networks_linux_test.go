@@ -105,6 +105,8 @@ func TestTheMachineIsNoRouter(t *testing.T) {
 // TestOtherNodes: by the tunnel everything passes, with its true source, and in pieces that fit.
 func TestOtherNodes(t *testing.T) {
 	w := newWorld(t)
+	w.config.MTU = 1280
+	w.open()
 	far := filepath.Join(t.TempDir(), "far")
 	check(t, makeNamespace(far, nil))
 	t.Cleanup(func() { check(t, dropNamespace(far)) })
@@ -121,6 +123,15 @@ func TestOtherNodes(t *testing.T) {
 	own, other := made.Addresses[0], netip.MustParseAddr("10.64.4.2")
 	w.expect(far, own, 80, "web 10.64.4.2")
 	w.expect(made.Namespace, other, 80, "far "+own.String())
+
+	large := w.dial(made.Namespace, "udp", other, 80)
+	defer large.Close()
+	check(t, large.SetDeadline(time.Now().Add(10*time.Second)))
+	_, err = large.Write(make([]byte, 1400))
+	check(t, err)
+	if _, err := large.Read(make([]byte, 100)); err != nil {
+		t.Errorf("the first datagram that is larger than the tunnel's packets: %v", err)
+	}
 
 	var listener net.Listener
 	check(t, inside(far, func() (err error) { listener, err = net.Listen("tcp", ":81"); return err }))
@@ -241,7 +252,7 @@ func TestJoinWaitsForARange(t *testing.T) {
 	if _, err := n.Join(ctx, Spec{Alloc: w.alloc()}); err == nil || !strings.Contains(err.Error(), "no server has given this node a range") {
 		t.Errorf("the error is %v", err)
 	}
-	go n.Assign(ranges)
+	go n.Assign(subnet)
 	id := w.alloc()
 	_, err = n.Join(t.Context(), Spec{Alloc: id})
 	check(t, err)

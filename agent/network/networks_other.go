@@ -34,7 +34,7 @@ func (*Networks) Any() bool { return false }
 func (*Networks) Known(func(cluster.ID) bool) {}
 
 // Assign has no use for addresses.
-func (*Networks) Assign([]netip.Prefix) {}
+func (*Networks) Assign(cluster.Subnet) {}
 
 // Serve has nobody to serve.
 func (*Networks) Serve([]Virtual) {}

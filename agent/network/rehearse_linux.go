@@ -65,7 +65,7 @@ func rehearse(dir string, own netip.Addr, f func(*Networks) error) error {
 	}
 	defer n.release()
 	defer n.Known(func(cluster.ID) bool { return false })
-	n.Assign([]netip.Prefix{netip.MustParsePrefix("10.128.0.0/24")})
+	n.Assign(cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.128.0.0/24")}})
 	return f(n)
 }
 

@@ -346,7 +346,7 @@ func TestKills(t *testing.T) {
 	if dir := os.Getenv(mark); dir != "" {
 		n, err := Open(Config{Dir: dir})
 		check(t, err)
-		n.Assign(ranges)
+		n.Assign(subnet)
 		for i := byte(1); ; i = i%3 + 1 {
 			id := cluster.ID{0: i}
 			_, err := n.Join(t.Context(), Spec{Alloc: id, Ports: []Port{{Port: 8000 + uint16(i), To: 80}}})

@@ -99,7 +99,7 @@ func (n *Networks) openCarrierLocked() (err error) {
 	}
 	c.ports = map[uint16]*forwarder{}
 	name, whole := n.carrierLink(), n.config.Services
-	err = connect(h, name, c.path(), record{Addresses: []netip.Addr{whole.Addr()}})
+	err = connect(h, name, c.path(), record{Addresses: []netip.Addr{whole.Addr()}}, nil)
 	if err == nil {
 		err = allLocal(c.path(), whole)
 	}

@@ -53,6 +53,10 @@ func check(t testing.TB, err error) {
 
 var ranges = []netip.Prefix{netip.MustParsePrefix("10.64.3.0/24"), netip.MustParsePrefix("fd64:0:0:3::/64")}
 
+// subnet has these as the node's part.
+var subnet = cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: ranges[0], IPv6: ranges[1]},
+	Range: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.64.0.0/16"), IPv6: netip.MustParsePrefix("fd64::/48")}}
+
 // Addresses of the machine on its LAN, and of a client there.
 var (
 	node4, node6     = netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
@@ -162,7 +166,7 @@ func (w *world) open() {
 	}
 	n, err := Open(w.config)
 	check(w, err)
-	n.Assign(ranges)
+	n.Assign(subnet)
 	w.Networks = n
 }
 
