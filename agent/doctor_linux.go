@@ -387,11 +387,22 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 		d.answering(ctx, f, name, from, p, took.Round(10*time.Microsecond))
 		return
 	}
+	answersMachine := false
 	if from != here {
-		if _, second := echo(ctx, here, to, smallEcho); second == nil {
-			f.fails(name, fmt.Errorf("it answers this machine, and not its instances: %w", err), s.firewall())
+		_, second := echo(ctx, here, to, smallEcho)
+		answersMachine = second == nil
+	}
+	port := netip.AddrPortFrom(to, state.Port)
+	if !answersMachine && p.Alive(time.Now()) && knocks(ctx, here, port) {
+		if answersMachine = true; knocks(ctx, from, port) {
+			f.notes(name, "answers, but no pings: so nobody finds out whether the way loses large packets. Let it answer those that come by its interface clt…: "+
+				"net.ipv4.icmp_echo_ignore_all=0, or in its firewall")
 			return
 		}
+	}
+	if answersMachine {
+		f.fails(name, fmt.Errorf("it answers this machine, and not its instances: %w", err), s.firewall())
+		return
 	}
 	ports := fmt.Sprintf("let UDP port %d through between %s and this machine, in both directions", p.Endpoint.Port(), p.Endpoint.Addr())
 	switch {
@@ -416,9 +427,12 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 // answering tells of a node that has answered a small packet after that time, and tries the largest that are sent to it.
 func (d *doctor) answering(ctx context.Context, f *findings, name, from string, p tunnel.Peer, took time.Duration) {
 	if _, err := echo(ctx, from, p.Address(), p.MTU); err != nil {
-		f.fails(name, fmt.Errorf("packets of %d bytes pass, and larger ones do not: downloads stop where requests work", largestEcho(ctx, from, p.Address(), p.MTU)),
-			fmt.Sprintf("try again in half a minute, in which the node finds that out and sends smaller ones. If it stays, let packets of %d bytes pass between the two machines: "+
-				"a router, VPN or switch on the way loses them", tunnel.MTU+p.Overhead()))
+		most := largestEcho(ctx, from, p.Address(), p.MTU)
+		advice := fmt.Sprintf("let packets of %d bytes pass between the two machines: a router, VPN or switch on the way loses them", tunnel.MTU+p.Overhead())
+		if most >= tunnel.LeastMTU {
+			advice = "try again in ten seconds, in which the node finds that out and sends smaller ones. If it stays, " + advice
+		}
+		f.fails(name, fmt.Errorf("packets of about %d bytes pass between the machines, and larger ones do not: downloads stop where requests work", most+p.Overhead()), advice)
 		return
 	}
 	var how []string
@@ -429,7 +443,7 @@ func (d *doctor) answering(ctx context.Context, f *findings, name, from string, 
 		how = append(how, "directly, through the routers of both")
 	}
 	if p.MTU < tunnel.MTU {
-		how = append(how, fmt.Sprintf("with an MTU of %d, as the way was found to lose packets of more than %d bytes", p.MTU, p.MTU+p.Overhead()))
+		how = append(how, fmt.Sprintf("with an MTU of %d, as packets of more than %d bytes were lost between the machines", p.MTU, p.MTU+p.Overhead()))
 	}
 	if len(how) == 0 {
 		f.works(name, "answers after %s, large packets too", took)

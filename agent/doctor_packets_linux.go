@@ -91,6 +91,17 @@ func dialInside(ctx context.Context, namespace, protocol, address string) (c net
 	return c, said(err)
 }
 
+// knocks reports whether somebody answers who connects from the namespace, be it by refusing.
+func knocks(ctx context.Context, namespace string, at netip.AddrPort) bool {
+	c, err := dialInside(ctx, namespace, "tcp", at.String())
+	if err == nil {
+		c.Close()
+	}
+	return err == nil || errors.Is(err, errRefused)
+}
+
+var errRefused = errors.New("refused")
+
 // said is in short why there was no answer.
 func said(err error) error {
 	late, is := errors.AsType[net.Error](err)
@@ -98,7 +109,7 @@ func said(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return errors.New("refused")
+		return errRefused
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return errors.New("no way leads there")
 	case is && late.Timeout(), errors.Is(err, os.ErrDeadlineExceeded):

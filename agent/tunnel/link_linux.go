@@ -179,7 +179,7 @@ func (t *Tunnel) routedMTUs() (map[netip.Prefix]int, error) {
 	}
 	all := map[netip.Prefix]int{}
 	for _, r := range have {
-		if leastMTU <= r.MTU && r.MTU < MTU {
+		if LeastMTU <= r.MTU && r.MTU < MTU {
 			all[prefixOf(r.Dst)] = r.MTU
 		}
 	}

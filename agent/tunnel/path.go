@@ -14,9 +14,8 @@ import (
 
 // Sizes of probes, in bytes.
 const (
-	leastMTU = 512 // what is left of the 576 that every path of IPv4 takes
-	stride   = 64  // between probes, where the size is not known at all
-	grain    = 16  // between those that follow: WireGuard pads packets to multiples of it
+	stride = 64 // between probes, where the size is not known at all
+	grain  = 16 // between those that follow: WireGuard pads packets to multiples of it
 )
 
 const (
@@ -149,8 +148,8 @@ func (s *search) hear(size int) bool {
 // probes are those of the next round, the largest first. Until one has returned they ask whether all is as before, which is all that most searches need. Then
 // they are all larger than what passes, and close together just above it: so one that is lost by chance is sent again.
 func (s *search) probes(to netip.Addr) (all []probe) {
-	for size := MTU; size >= leastMTU && size > s.passes; size -= grain {
-		opening := size == MTU || size == s.before+grain || size == s.before || size == leastMTU
+	for size := MTU; size >= LeastMTU && size > s.passes; size -= grain {
+		opening := size == MTU || size == s.before+grain || size == s.before || size == LeastMTU
 		if s.passes == 0 && opening || s.passes > 0 && (size%stride == 0 || size < s.passes+stride) {
 			all = append(all, probe{to, size})
 		}

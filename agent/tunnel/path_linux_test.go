@@ -55,7 +55,7 @@ func TestANarrowPathIsNoBlackHole(t *testing.T) {
 		"in silence":                 {silent: 1200, mtu: 1136},
 		"in silence, by IPv6":        {silent: 1280, v6: true, mtu: 1200},
 		"in silence, IPv6 inside":    {silent: 1300, inside6: true, mtu: 1232},
-		"in silence, the narrowest":  {silent: 576, mtu: leastMTU},
+		"in silence, the narrowest":  {silent: 576, mtu: LeastMTU},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -128,7 +128,7 @@ func FuzzWhatReturnsToAProber(f *testing.F) {
 	f.Fuzz(func(t *testing.T, packet []byte) {
 		for _, family := range []echoing{echoing4, echoing6} {
 			p := prober{id: 7, echoing: family}
-			if size, is := p.sizeOf(packet); is && (size != len(packet)+p.head || size < leastMTU || size > MTU) {
+			if size, is := p.sizeOf(packet); is && (size != len(packet)+p.head || size < LeastMTU || size > MTU) {
 				t.Errorf("%d bytes show that %d pass", len(packet), size)
 			}
 		}

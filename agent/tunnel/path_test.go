@@ -78,7 +78,7 @@ func (l *lines) wrong(mtu int) (n int) {
 }
 
 func TestEveryWidthOfAPathIsFound(t *testing.T) {
-	for largest := leastMTU; largest <= MTU+grain; largest++ {
+	for largest := LeastMTU; largest <= MTU+grain; largest++ {
 		for late, within := range []time.Duration{4 * time.Second, 6 * time.Second, 8 * time.Second} {
 			l := newLines(1, largest)
 			l.late = late

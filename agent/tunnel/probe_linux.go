@@ -104,7 +104,7 @@ func (p *prober) sizeOf(packet []byte) (size int, is bool) {
 	}
 	size = p.head + len(packet)
 	echo, is := message.Body.(*icmp.Echo)
-	return size, is && echo.ID == p.id && echo.Seq == size && leastMTU <= size && size <= MTU && size%grain == 0
+	return size, is && echo.ID == p.id && echo.Seq == size && LeastMTU <= size && size <= MTU && size%grain == 0
 }
 
 func (p *prober) close() { unix.Close(p.socket) }

@@ -15,6 +15,9 @@ import (
 // go in fragments, and where these are lost they are made smaller: see Peer.MTU.
 const MTU = 1280
 
+// LeastMTU is the smallest that they are made: what is left of the 576 bytes that every path of IPv4 takes.
+const LeastMTU = 512
+
 // Config says whose tunnel it is. All but Port, Linger and Log must be set.
 type Config struct {
 	Self cluster.ID
