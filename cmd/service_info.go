@@ -151,7 +151,7 @@ func (c *call) showWithin(client *api.Client, instances []cluster.Offering, behi
 				ports[i] = strconv.Itoa(int(p))
 			}
 			c.out.line("")
-			c.out.pairs([]pair{{"Own Address", fmt.Sprintf("%s, port %s: for instances with networks of their own, on node %s", found.Address, strings.Join(ports, " and "), n.NodeName)},
+			c.out.pairs([]pair{{"Own Address", fmt.Sprintf("%s, port %s: for instances with networks of their own, as node %s has it", found.Address, strings.Join(ports, " and "), n.NodeName)},
 				{"Behind It", fmt.Sprintf("%d of %d instances", behind, len(instances))}})
 			return
 		}
