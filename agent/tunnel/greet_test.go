@@ -10,6 +10,7 @@ import (
 )
 
 func TestWithWhomADeviceBeginsAnew(t *testing.T) {
+	const between = 15 * time.Second // two looks at the device
 	at := netip.MustParseAddrPort("192.0.2.2:4649")
 	once := func(time.Duration) time.Time { return now }
 	for _, c := range []struct {
@@ -18,7 +19,7 @@ func TestWithWhomADeviceBeginsAnew(t *testing.T) {
 		heard func(after time.Duration) time.Time // as the device says it
 		want  []time.Duration
 	}{
-		{"never heard", peer{endpoint: at, alive: true}, func(time.Duration) time.Time { return time.Time{} }, []time.Duration{0, look, 2 * look}},
+		{"never heard", peer{endpoint: at, alive: true}, func(time.Duration) time.Time { return time.Time{} }, []time.Duration{0, between, 2 * between}},
 		{"never heard, and it comes by itself", peer{alive: true}, func(time.Duration) time.Time { return time.Time{} }, nil},
 		{"new keys in time", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(d.Truncate(165 * time.Second)) }, nil},
 		{"new keys while this clock goes back", peer{endpoint: at, alive: true}, func(d time.Duration) time.Time { return now.Add(-30 * d.Truncate(2*time.Minute)) }, nil},
@@ -28,7 +29,7 @@ func TestWithWhomADeviceBeginsAnew(t *testing.T) {
 	} {
 		g := greeter{}
 		var got []time.Duration
-		for after := time.Duration(0); after <= keyLife; after += look {
+		for after := time.Duration(0); after <= keyLife; after += between {
 			have := device{peers: map[cluster.TunnelKey]contact{c.peer.key: {endpoint: at, heard: c.heard(after)}}}
 			changes := g.again(have, []peer{c.peer}, keyLife, now.Add(after))
 			if len(changes) == 0 {

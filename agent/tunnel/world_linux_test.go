@@ -250,7 +250,8 @@ func (w *world) meet() {
 	}
 	text, err := json.Marshal(members)
 	check(w.t, err)
-	check(w.t, os.WriteFile(w.members, text, 0o600))
+	check(w.t, os.WriteFile(w.members+".new", text, 0o600)) // an agent that reads it meanwhile would lose all peers
+	check(w.t, os.Rename(w.members+".new", w.members))
 	for _, n := range w.nodes {
 		n.tell("members")
 	}
