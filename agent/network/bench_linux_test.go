@@ -17,6 +17,8 @@ import (
 // last one; p50 is the median of what a caller waits.
 func BenchmarkJoinLeave(b *testing.B) {
 	w := newWorld(b)
+	w.config.MTU, w.config.Services = 1280, netip.MustParsePrefix("169.254.64.0/18") // as an agent has it
+	w.open()
 	w.run()
 	for range 20 {
 		w.join(Port{Port: 9000 + uint16(w.next), To: 80})
