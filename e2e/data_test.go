@@ -294,7 +294,8 @@ func (k *keeper) move(strike func(context.Context) error) func(context.Context) 
 		if _, err := k.Named("s").CLI(ctx, "volume", "move", "redis", "-to", to); err != nil {
 			return err
 		}
-		return errors.Join(k.locate(ctx, to), k.updated(ctx))
+		// It may have been over before the strike, and then nothing has waited for the agent that the next deed needs.
+		return errors.Join(allReady(ctx, k.Fleet), k.locate(ctx, to), k.updated(ctx))
 	}
 }
 
