@@ -387,21 +387,20 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 		d.answering(ctx, f, name, from, p, took.Round(10*time.Microsecond))
 		return
 	}
-	answersMachine := false
+	notInstances := fmt.Errorf("it answers this machine, and not its instances: %w", err)
 	if from != here {
-		_, second := echo(ctx, here, to, smallEcho)
-		answersMachine = second == nil
-	}
-	port := netip.AddrPortFrom(to, state.Port)
-	if !answersMachine && p.Alive(time.Now()) && knocks(ctx, here, port) {
-		if answersMachine = true; knocks(ctx, from, port) {
-			f.notes(name, "answers, but no pings: so nobody finds out whether the way loses large packets. Let it answer those that come by its interface clt…: "+
-				"net.ipv4.icmp_echo_ignore_all=0, or in its firewall")
+		if _, second := echo(ctx, here, to, smallEcho); second == nil {
+			f.fails(name, notInstances, s.firewall())
 			return
 		}
 	}
-	if answersMachine {
-		f.fails(name, fmt.Errorf("it answers this machine, and not its instances: %w", err), s.firewall())
+	if port := netip.AddrPortFrom(to, state.Port); p.Alive(time.Now()) && knocks(ctx, here, port) {
+		if !knocks(ctx, from, port) {
+			f.fails(name, notInstances, s.firewall())
+			return
+		}
+		f.notes(name, "answers, but no pings: so nobody finds out whether the way loses large packets. Let it answer those that come by its interface clt…: "+
+			"net.ipv4.icmp_echo_ignore_all=0, or in its firewall")
 		return
 	}
 	ports := fmt.Sprintf("let UDP port %d through between %s and this machine, in both directions", p.Endpoint.Port(), p.Endpoint.Addr())
