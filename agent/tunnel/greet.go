@@ -33,7 +33,7 @@ type acquaintance struct {
 //
 // And with those that speak in the gossip, but have agreed on no keys for as long as keys live: WireGuard ignores a greeting that is dated before the last one,
 // so a node whose clock was set back would be ignored until it has caught up.
-func (g greeter) again(have device, peers []peer, keysLive time.Duration, now time.Time) (all []peerChange) {
+func (g greeter) again(have device, peers []peer, life time.Duration, now time.Time) (all []peerChange) {
 	wanted := make(map[cluster.TunnelKey]bool, len(peers))
 	for _, p := range peers {
 		known, there := have.peers[p.key]
@@ -42,7 +42,7 @@ func (g greeter) again(have device, peers []peer, keysLive time.Duration, now ti
 			a = acquaintance{heard: known.heard, since: now}
 		}
 		unheard := there && a.heard.IsZero() && a.greeted < greetings && p.endpoint.IsValid()
-		if unheard || !a.heard.IsZero() && p.alive && now.Sub(a.since) >= keysLive {
+		if unheard || !a.heard.IsZero() && p.alive && now.Sub(a.since) >= life {
 			a.greeted++
 			all = append(all, peerChange{key: p.key, remove: true}, peerChange{key: p.key, endpoint: cmp.Or(p.endpoint, known.endpoint), allowed: p.allowed, keepalive: p.keepalive})
 		}

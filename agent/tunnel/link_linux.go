@@ -106,7 +106,7 @@ func (t *Tunnel) families(r cluster.AddressRange) cluster.AddressRange {
 
 // lead has packets for the peers go through the tunnel, and those for nobody come back at once. It returns the networks of this machine that are
 // in the way.
-func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers []peer, ways paths) (inTheWay []netip.Prefix, err error) {
+func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers []peer, known paths) (inTheWay []netip.Prefix, err error) {
 	for _, whole := range within.Prefixes() {
 		family := familyOf(whole)
 		source := own.IPv4
@@ -120,7 +120,7 @@ func (t *Tunnel) lead(link netlink.Link, within, own cluster.AddressRange, peers
 					continue
 				}
 				route := netlink.Route{Table: t.table(), Dst: ipNet(prefix), LinkIndex: link.Attrs().Index, Src: firstOf(source).AsSlice(), Scope: netlink.SCOPE_LINK}
-				if mtu := ways[p.key].mtu; mtu < MTU {
+				if mtu := known[p.key].mtu; mtu < MTU {
 					route.MTU, route.MTULock = mtu, true // older kernels heed no other for what they forward
 				}
 				want[prefix] = route

@@ -121,7 +121,8 @@ func (all paths) advance(d device, peers []peer, returned []probe, now time.Time
 	return send, changed
 }
 
-// due reports whether it is time for a search, by what the device knows of the peer that carries the packets. For one that is silent it would keep all probes.
+// due reports whether it is time for a search, by what the device knows of the peer that carries the packets. One that is silent gets none: the
+// device would hold its probes in memory until there are keys.
 func (p *path) due(carrier cluster.TunnelKey, c contact, now time.Time) bool {
 	if silent(c.heard, now) || now.Sub(p.searched) < pathRest {
 		return false

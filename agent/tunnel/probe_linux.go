@@ -24,14 +24,17 @@ type echoing struct {
 	family, protocol int
 	request, reply   icmp.Type
 	head             int    // bytes before the message
-	whole            [3]int // the option that has packets leave in one piece, whatever their route takes
+	whole            option // has packets leave in one piece, whatever their route takes
 }
+
+// option is one of a socket.
+type option struct{ level, name, value int }
 
 var (
 	echoing4 = echoing{unix.AF_INET, unix.IPPROTO_ICMP, ipv4.ICMPTypeEcho, ipv4.ICMPTypeEchoReply, ipv4.HeaderLen,
-		[3]int{unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE}}
+		option{unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE}}
 	echoing6 = echoing{unix.AF_INET6, unix.IPPROTO_ICMPV6, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply, ipv6.HeaderLen,
-		[3]int{unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE}}
+		option{unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE}}
 )
 
 const (
@@ -50,7 +53,7 @@ func openProber(link string, like netip.Addr) (*prober, error) {
 	if p.socket, err = unix.Socket(p.family, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, p.protocol); err != nil {
 		return nil, fmt.Errorf("open a socket for ICMP: %w", err)
 	}
-	if err := errors.Join(unix.BindToDevice(p.socket, link), unix.SetsockoptInt(p.socket, p.whole[0], p.whole[1], p.whole[2])); err != nil {
+	if err := errors.Join(unix.BindToDevice(p.socket, link), unix.SetsockoptInt(p.socket, p.whole.level, p.whole.name, p.whole.value)); err != nil {
 		p.close()
 		return nil, fmt.Errorf("set up a socket for ICMP: %w", err)
 	}

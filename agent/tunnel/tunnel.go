@@ -40,7 +40,7 @@ type Config struct {
 // Tunnel leads to the allocations of other nodes. All methods may be called concurrently.
 type Tunnel struct {
 	config  Config
-	keyLife time.Duration
+	keyLife time.Duration // shorter in tests
 
 	mu     sync.Mutex
 	subnet cluster.Subnet    // of this node; zero: none of its allocations has a network
