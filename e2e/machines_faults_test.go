@@ -252,8 +252,7 @@ func TestASuspendedLeaderAnswersNothingOld(t *testing.T) {
 	f := gather(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
 	ctx := t.Context()
 	for value := 2; value < 12; value += 2 {
-		var asleep *fleet.Node
-		err := fleet.Wait(ctx, patience, "a leader", func(ctx context.Context) (err error) { asleep, err = f.Leader(ctx); return err })
+		asleep, err := f.AwaitLeader(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -171,6 +171,15 @@ func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	return nil, errors.New("no node leads")
 }
 
+// AwaitLeader waits until there is one.
+func (f *Fleet) AwaitLeader(ctx context.Context) (leader *Node, err error) {
+	err = Wait(ctx, time.Minute, "a leader", func(ctx context.Context) (err error) {
+		leader, err = f.Leader(ctx)
+		return err
+	})
+	return leader, err
+}
+
 // leads reports whether the node says that it is the leader.
 func (n *Node) leads(ctx context.Context) bool {
 	if !n.Running() {

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -116,6 +117,40 @@ func TestLifeOfANode(t *testing.T) {
 			return err
 		})
 	}))
+}
+
+// TestOnlyAgentsAreTakenForAgents looks all the time during upgrades, before each of which the supervisor has another child that is called "agent" check
+// the configuration.
+func TestOnlyAgentsAreTakenForAgents(t *testing.T) {
+	f := New(t, Config{Program: program(t)})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	n, err := f.Node("a")
+	check(t, err)
+	check(t, n.Start(Both, "-bootstrap"))
+	check(t, n.Ready(ctx))
+	taken := map[int]bool{}
+	supervisor, _, _ := n.current()
+	for range 3 {
+		before := n.Agent()
+		check(t, n.Signal(syscall.SIGHUP))
+		for now := before; now == before || now == 0; now = n.Agent() {
+			check(t, ctx.Err())
+			for _, pid := range n.Processes() { // each: which comes first depends on where the IDs wrap
+				if isAgent(pid, supervisor) {
+					taken[pid] = true
+				}
+			}
+		}
+		check(t, n.Ready(ctx))
+	}
+	log, err := os.ReadFile(n.Log())
+	check(t, err)
+	for pid := range taken {
+		if !strings.Contains(string(log), fmt.Sprintf("\"agent started\" pid=%d\n", pid)) {
+			t.Errorf("process %d was taken for an agent, and the supervisor has started none such", pid)
+		}
+	}
 }
 
 func TestWaitSaysWhy(t *testing.T) {

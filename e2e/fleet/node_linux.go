@@ -317,18 +317,24 @@ func (n *Node) Agent() int {
 // agent is the agent process of a supervisor, 0 if there is none.
 func (n *Node) agent(supervisor int) int {
 	for _, pid := range n.Processes() {
-		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		_, rest, _ := strings.Cut(string(stat), ") ")
-		fields := strings.Fields(rest)
-		if len(fields) < 2 || fields[0] == "Z" || fields[1] != strconv.Itoa(supervisor) {
-			continue
-		}
-		environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
-		if strings.HasPrefix(commandLine(pid), n.fleet.config.Program+" agent") && !bytes.Contains(environ, []byte("\x00CLUSTER_TASK_ID=")) {
+		if isAgent(pid, supervisor) {
 			return pid
 		}
 	}
 	return 0
+}
+
+// isAgent knows the agent by its connection to the supervisor. The command line does not tell: the check before an upgrade has the same, and so has
+// every child between fork and exec.
+func isAgent(pid, supervisor int) bool {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, rest, _ := strings.Cut(string(stat), ") ")
+	fields := strings.Fields(rest)
+	if len(fields) < 2 || fields[0] == "Z" || fields[1] != strconv.Itoa(supervisor) {
+		return false
+	}
+	environ, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
+	return bytes.Contains(environ, []byte("\x00CLUSTER_SUPERVISOR_FD="))
 }
 
 func commandLine(pid int) string {

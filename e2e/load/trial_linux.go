@@ -274,14 +274,14 @@ func renew(ctx context.Context, f *fleet.Fleet) error {
 
 // killLeader kills the leader's agent, and waits for the next leader and for the agent.
 func killLeader(ctx context.Context, f *fleet.Fleet) error {
-	leader, err := f.Leader(ctx)
+	leader, err := f.AwaitLeader(ctx)
 	if err != nil {
 		return err
 	}
 	if err := leader.Crash("agent"); err != nil {
 		return err
 	}
-	if err := fleet.Wait(ctx, time.Minute, "another leader", func(context.Context) error { _, err := f.Leader(ctx); return err }); err != nil {
+	if _, err := f.AwaitLeader(ctx); err != nil {
 		return err
 	}
 	return leader.Ready(ctx)
