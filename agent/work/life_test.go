@@ -1,7 +1,10 @@
 package work
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -82,6 +85,39 @@ func TestATaskThatCannotBeAskedToEndHasItsTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+// tardy is a driver that is still being asked to send a signal when the agent ends.
+type tardy struct{ *incarnation }
+
+func (tardy) Signal(ctx context.Context, _, _ string) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// An agent that is replaced while it asks a task to end leaves that to the next one, and warns of nothing.
+func TestTheNextAgentAsksATaskToEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		var said bytes.Buffer
+		n := w.start(0, func(c *Config) {
+			c.Drivers["fake"], c.Logger = tardy{c.Drivers["fake"].(*incarnation)}, slog.New(slog.NewTextHandler(&said, nil))
+		})
+		a := w.change(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Second)
+		w.change(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Second)
+		n.stop()
+		if strings.Contains(said.String(), "WARN") {
+			t.Errorf("the agent that ends says\n%s", &said)
+		}
+		n = w.start(0)
+		defer n.stop()
+		sleep(time.Second)
+		if want := []string{a.ID.String() + "/web/1 "}; len(w.running()) != 0 || !slices.Equal(w.sent(), want) {
+			t.Errorf("%v run, signals %q, want %q", w.running(), w.sent(), want)
+		}
+	})
 }
 
 // Nobody is sent to an instance that is ending: it leaves the names, all hear of that, and then it is asked to end.

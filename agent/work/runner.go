@@ -478,7 +478,7 @@ func (r *runner) signal(ctx context.Context, i int, patience time.Duration) {
 		begun := now()
 		for {
 			err := ask(ctx, d, id, how, r.node.config.MaxKillTimeout)
-			if err == nil || errors.Is(err, driver.ErrUnknown) {
+			if err == nil || errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil { // an agent that ends leaves it to the next
 				return
 			}
 			r.node.counted.driver.Add(1)
