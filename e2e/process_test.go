@@ -16,6 +16,7 @@ type process struct {
 	line        string // its command line, arguments between spaces
 	task        string // the task that it belongs to, "" if none
 	script      string // the world that it belongs to, "" if none
+	agent       bool   // it has a connection to a supervisor, unlike a check before an upgrade, whose command line is the same
 }
 
 // processes are all processes of the machine, ascending by ID. Of those that may not be read, and of zombies, only the
@@ -45,6 +46,7 @@ func processes() []process {
 			if value, ok := strings.CutPrefix(variable, markerEnv+"="); ok {
 				p.script = value
 			}
+			p.agent = p.agent || strings.HasPrefix(variable, "CLUSTER_SUPERVISOR_FD=")
 		}
 		if _, dir, ok := strings.Cut(p.line, " ingress-process "); ok && p.script == "" { // supervisors give it no environment
 			p.script = filepath.Dir(filepath.Dir(dir))

@@ -286,7 +286,7 @@ func (w *world) agentOf(supervisor int) int {
 		if p.script == w.dir && strings.HasPrefix(p.line, w.cluster+" agent -supervisor") {
 			return supervisor
 		}
-		if p.parent == supervisor && p.state != "Z" && p.task == "" && strings.HasPrefix(p.line, w.cluster+" agent") {
+		if p.parent == supervisor && p.agent {
 			return p.pid
 		}
 	}
