@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -150,13 +151,8 @@ func (n *successor) refusal() string {
 // coming is where a new program lies until it is whole.
 func (n *successor) coming() string { return n.path + ".new" }
 
-// write takes a part of a program. One that comes again is written again.
+// write takes a part of a program.
 func (n *successor) write(r *http.Request) (any, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if why := n.refusal(); why != "" {
-		return nil, cluster.Errorf(cluster.CodeRejected, "take program: %s", why)
-	}
 	offset, err := strconv.ParseInt(r.URL.Query().Get("offset"), 10, 64)
 	if err != nil || offset < 0 || offset > largestProgram {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "take program: ?offset is no place in a file of at most %d MB", largestProgram>>20)
@@ -165,7 +161,12 @@ func (n *successor) write(r *http.Request) (any, error) {
 	if err != nil || len(part) > api.MaxBody {
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "take program: send it in parts of at most %d MB", api.MaxBody>>20)
 	}
-	f, err := os.OpenFile(n.coming(), os.O_CREATE|os.O_WRONLY, 0o700)
+	n.mu.Lock() // not before: a part whose sender is lost would hold up the next
+	defer n.mu.Unlock()
+	if why := n.refusal(); why != "" {
+		return nil, cluster.Errorf(cluster.CodeRejected, "take program: %s", why)
+	}
+	f, err := os.OpenFile(n.coming(), os.O_CREATE|os.O_RDWR, 0o700)
 	if err != nil {
 		return nil, fmt.Errorf("take program: %w", err)
 	}
@@ -175,7 +176,7 @@ func (n *successor) write(r *http.Request) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "take program: %d bytes are here, and a part from %d on came: begin anew", about.Size(), offset)
 	}
 	if err == nil {
-		err = errors.Join(f.Truncate(offset), writeAt(f, part, offset), f.Close())
+		err = errors.Join(putPart(f, part, offset), f.Close())
 	}
 	if err != nil {
 		os.Remove(n.coming())
@@ -184,7 +185,15 @@ func (n *successor) write(r *http.Request) (any, error) {
 	return api.ProgramPart{Size: offset + int64(len(part))}, nil
 }
 
-func writeAt(f *os.File, part []byte, offset int64) error {
+// putPart makes the part the file's end, unless it is there already: one that was given up and sent anew may still come, after those that follow it.
+func putPart(f *os.File, part []byte, offset int64) error {
+	there := make([]byte, len(part))
+	if _, err := f.ReadAt(there, offset); err == nil && bytes.Equal(there, part) {
+		return nil
+	}
+	if err := f.Truncate(offset); err != nil {
+		return err
+	}
 	_, err := f.WriteAt(part, offset)
 	return err
 }
@@ -204,6 +213,7 @@ func (n *successor) install(r *http.Request) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "install program: version %s is being tried since %s", last.To, last.At.Format(time.TimeOnly))
 	}
 	if have, err := digestOf(n.coming()); err != nil || have != strings.ToLower(asked.SHA256) {
+		os.Remove(n.coming()) // or the rest of a longer one stays
 		return nil, cluster.Errorf(cluster.CodeInvalid, "install program: what has come is not the program with SHA-256 %.64s: send it again", asked.SHA256)
 	}
 	to, err := askVersion(r.Context(), n.coming(), n.drivers)

@@ -1,9 +1,16 @@
 package agent
 
 import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,5 +31,44 @@ func TestAnUpgradeThatNobodyWatchesIsJudgedByWhatRuns(t *testing.T) {
 		if got := a.settled(c.running, began.Add(c.later)); got.State != c.want || got.State == api.ProgramBack && c.state != c.want && got.Why == "" {
 			t.Errorf("%s, with the %s program after %v: %+v", c.state, c.running, c.later, got.ProgramChange)
 		}
+	}
+}
+
+// TestAPartThatComesAgainHarmsNoLaterOne: what was given up while a line was down is still delivered when it is back.
+func TestAPartThatComesAgainHarmsNoLaterOne(t *testing.T) {
+	type part struct {
+		offset int
+		text   string
+	}
+	for name, c := range map[string]struct {
+		parts []part
+		want  string
+	}{
+		"again at once":        {[]part{{0, "ab"}, {2, "cd"}, {2, "cd"}, {4, "e"}}, "abcde"},
+		"late":                 {[]part{{0, "ab"}, {2, "cd"}, {4, "ef"}, {2, "cd"}, {0, "ab"}, {6, "g"}}, "abcdefg"},
+		"of a shorter program": {[]part{{0, "ab"}, {2, "cd"}, {4, "ef"}, {0, "ab"}, {2, "x"}}, "abx"},
+	} {
+		n := &successor{path: filepath.Join(t.TempDir(), "cluster")}
+		for _, p := range c.parts {
+			got, err := n.write(httptest.NewRequest(http.MethodPut, "/?offset="+strconv.Itoa(p.offset), strings.NewReader(p.text)))
+			if want := (api.ProgramPart{Size: int64(p.offset + len(p.text))}); err != nil || got != want {
+				t.Errorf("%s: part %v is answered with %v, %v", name, p, got, err)
+			}
+		}
+		if got, err := os.ReadFile(n.coming()); string(got) != c.want {
+			t.Errorf("%s: %q has come, want %q: %v", name, got, c.want, err)
+		}
+	}
+}
+
+// TestWhatIsNotTheProgramIsThrownAway: else the rest of a longer one that begins alike would stay however often it is sent.
+func TestWhatIsNotTheProgramIsThrownAway(t *testing.T) {
+	n := &successor{path: filepath.Join(t.TempDir(), "cluster")}
+	if err := os.WriteFile(n.coming(), []byte("program and more"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := n.install(httptest.NewRequest(http.MethodPut, "/", strings.NewReader(`{"SHA256": "00"}`)))
+	if _, left := os.Stat(n.coming()); cluster.CodeOf(err) != cluster.CodeInvalid || left == nil {
+		t.Errorf("it is answered with %v, and is still there: %t", err, left == nil)
 	}
 }
