@@ -3,7 +3,6 @@ package cmd
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -203,23 +202,6 @@ func (p *pushing) send(node cluster.ID, i int, from int64) error {
 		}
 	}
 	return nil
-}
-
-// retried does something again while the agent, or who is behind it, cannot be reached for a moment.
-func retried[T any](ctx context.Context, do func() (T, error)) (T, error) {
-	const patience, pause = 30 * time.Second, 500 * time.Millisecond
-	until := time.Now().Add(patience)
-	for {
-		done, err := do()
-		if cluster.CodeOf(err) != cluster.CodeUnavailable || time.Now().After(until) {
-			return done, err
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return done, err
-		}
-	}
 }
 
 // awaitCopies waits for a while until a second node has the image, if one is to: it is the image as it is kept then.

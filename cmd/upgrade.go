@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -150,11 +151,8 @@ func (c *call) upgradeNode(client *api.Client, n *upgradee) (upgraded, error) {
 	}
 	began := c.program.now()
 	say("sending %d MB", len(program)>>20)
-	if err := client.SendProgram(c.ctx(), n.ID, program, func(int) {}); err != nil {
-		return upgraded{}, fmt.Errorf("upgrade node %s: %w", n.Name, err)
-	}
 	patience := c.Duration("patience")
-	if err := client.InstallProgram(c.ctx(), n.ID, api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: patience}); err != nil {
+	if err := n.deliver(c.ctx(), client, program, patience); err != nil {
 		return upgraded{}, fmt.Errorf("upgrade node %s: %w", n.Name, err)
 	}
 	now, err := c.awaitUpgrade(client, n, patience)
@@ -164,6 +162,33 @@ func (c *call) upgradeNode(client *api.Client, n *upgradee) (upgraded, error) {
 	took := c.program.now().Sub(began)
 	say("runs %s, was %s, in health after %s", now.To, now.From, took.Round(100*time.Millisecond))
 	return upgraded{ID: n.ID, Name: n.Name, From: now.From, To: now.To, Took: took}, nil
+}
+
+// deliver sends the program and has the node install it. It goes on where it was if the node is lost for a moment, as it may be for the
+// very load on its line.
+func (n *upgradee) deliver(ctx context.Context, client *api.Client, program []byte, patience time.Duration) (err error) {
+	for sent := 0; sent < len(program); {
+		if sent, err = retried(ctx, func() (int, error) { return client.SendProgram(ctx, n.ID, program, sent) }); err != nil {
+			return err
+		}
+	}
+	asked := false
+	_, err = retried(ctx, func() (none struct{}, err error) {
+		if asked { // the answer may be all that was lost
+			if now, err := client.Program(ctx, n.ID); err != nil || n.tries(now.Last) {
+				return none, err
+			}
+		}
+		asked = true
+		return none, client.InstallProgram(ctx, n.ID, api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: patience})
+	})
+	return err
+}
+
+// tries reports whether a change is to the node's new program, and none that it had made before this upgrade.
+func (n *upgradee) tries(change *api.ProgramChange) bool {
+	before := n.program.Last
+	return change != nil && change.SHA256 == n.build.sha256 && (before == nil || !before.At.Equal(change.At))
 }
 
 // awaitUpgrade waits for the node's own word, and for a server also until it has what the others have: else the next one could cost

@@ -1,14 +1,22 @@
 package cmd
 
 import (
+	"bytes"
 	"debug/buildinfo"
+	"encoding/json"
 	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
@@ -57,6 +65,73 @@ func TestNothingIsTouchedUnlessAllNodesCanBeUpgraded(t *testing.T) {
 		if len(todo) != c.todo || (err == nil) != (c.problem == "") || err != nil && !strings.Contains(err.Error(), c.problem) {
 			t.Errorf("%s: %d nodes, %v", c.name, len(todo), err)
 		}
+	}
+}
+
+// shakyNode takes a program as a node does, but for one request, which is lost on its way there or back.
+type shakyNode struct {
+	lost int  // counts from 1
+	back bool // it is the answer that is lost
+
+	mu       sync.Mutex
+	requests int
+	program  []byte
+	last     *api.ProgramChange
+	installs int
+}
+
+func (n *shakyNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.requests++
+	if n.requests != n.lost {
+		json.NewEncoder(w).Encode(n.do(r))
+		return
+	}
+	if n.back {
+		n.do(r)
+	}
+	http.Error(w, "the node was lost while it was asked", http.StatusServiceUnavailable)
+}
+
+func (n *shakyNode) do(r *http.Request) any {
+	switch {
+	case r.Method == http.MethodGet:
+		return api.Program{Last: n.last}
+	case r.URL.Path == api.ProgramInstall.Path:
+		n.installs++
+		n.last = &api.ProgramChange{SHA256: "new", At: worldTime, State: api.ProgramTried}
+		return nil
+	}
+	offset, _ := strconv.Atoi(r.URL.Query().Get("offset"))
+	part, _ := io.ReadAll(r.Body)
+	n.program = append(n.program[:offset], part...)
+	return api.ProgramPart{Size: int64(len(n.program))}
+}
+
+func TestAProgramComesWholeAndIsInstalledOnceThoughSomethingIsLost(t *testing.T) {
+	program := bytes.Repeat([]byte("seven b"), api.MaxBody/3) // three parts
+	failed := &api.ProgramChange{SHA256: "new", At: worldTime.Add(-time.Hour), State: api.ProgramBack}
+	for name, node := range map[string]*shakyNode{
+		"a part":                              {lost: 2},
+		"the answer to a part":                {lost: 2, back: true},
+		"the order":                           {lost: 4},
+		"the order, after an earlier attempt": {lost: 4, last: failed},
+		"the answer to the order":             {lost: 4, back: true, last: failed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := upgradee{program: &api.Program{Last: node.last}, build: build{sha256: "new"}}
+			server := httptest.NewServer(node)
+			client, err := api.New(api.Config{Address: server.URL})
+			if err == nil {
+				err = n.deliver(t.Context(), client, program, time.Minute)
+			}
+			server.Close()
+			if err != nil || !bytes.Equal(node.program, program) || node.installs != 1 {
+				t.Errorf("%d of %d bytes came and were installed %d times: %v", len(node.program), len(program), node.installs, err)
+			}
+		})
 	}
 }
 

@@ -62,22 +62,19 @@ func (c *Client) Program(ctx context.Context, node cluster.ID) (*Program, error)
 	return out, err
 }
 
-// SendProgram brings a program to the node, in parts. sent is called with the bytes that are there.
-func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byte, sent func(int)) error {
-	for at := 0; at < len(program); {
-		part := program[at:min(at+MaxBody, len(program))]
-		q := Query{}.with("node_id", node.String()).with("offset", strconv.Itoa(at))
-		var have ProgramPart
-		if _, err := c.Put(ctx, ProgramWrite.Path, q, bytes.NewReader(part), &have); err != nil {
-			return err
-		}
-		if have.Size != int64(at+len(part)) {
-			return fmt.Errorf("send program: node %s has %d bytes after %d were sent: somebody else sends one too", node.Short(), have.Size, at+len(part))
-		}
-		at += len(part)
-		sent(at)
+// SendProgram brings the node the next part of a program of which it has the bytes before from, and returns how many it has then. A part that
+// got no answer may be sent again.
+func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byte, from int) (int, error) {
+	until := min(from+MaxBody, len(program))
+	q := Query{}.with("node_id", node.String()).with("offset", strconv.Itoa(from))
+	var have ProgramPart
+	if _, err := c.Put(ctx, ProgramWrite.Path, q, bytes.NewReader(program[from:until]), &have); err != nil {
+		return 0, err
 	}
-	return nil
+	if have.Size != int64(until) {
+		return 0, fmt.Errorf("send program: node %s has %d bytes after %d were sent: somebody else sends one too", node.Short(), have.Size, until)
+	}
+	return until, nil
 }
 
 // InstallProgram has the node run what was sent. It returns before the node has begun to.
