@@ -166,15 +166,14 @@ func (n *successor) write(r *http.Request) (any, error) {
 	if why := n.refusal(); why != "" {
 		return nil, cluster.Errorf(cluster.CodeRejected, "take program: %s", why)
 	}
+	here := int64(0)
+	if about, err := os.Stat(n.coming()); err == nil {
+		here = about.Size()
+	}
+	if here < offset {
+		return nil, cluster.Errorf(cluster.CodeConflict, "take program: %d bytes are here, and a part from %d on came: begin anew", here, offset)
+	}
 	f, err := os.OpenFile(n.coming(), os.O_CREATE|os.O_RDWR, 0o700)
-	if err != nil {
-		return nil, fmt.Errorf("take program: %w", err)
-	}
-	defer f.Close()
-	about, err := f.Stat()
-	if err == nil && about.Size() < offset {
-		return nil, cluster.Errorf(cluster.CodeConflict, "take program: %d bytes are here, and a part from %d on came: begin anew", about.Size(), offset)
-	}
 	if err == nil {
 		err = errors.Join(putPart(f, part, offset), f.Close())
 	}
@@ -216,7 +215,7 @@ func (n *successor) install(r *http.Request) (any, error) {
 		os.Remove(n.coming()) // or the rest of a longer one stays
 		return nil, cluster.Errorf(cluster.CodeInvalid, "install program: what has come is not the program with SHA-256 %.64s: send it again", asked.SHA256)
 	}
-	to, err := askVersion(r.Context(), n.coming(), n.drivers)
+	to, err := askVersion(context.WithoutCancel(r.Context()), n.coming(), n.drivers) // that who asked is lost says nothing against the program
 	if err != nil {
 		os.Remove(n.coming())
 		return nil, cluster.Errorf(cluster.CodeRejected, "install program: %w", err)

@@ -1,6 +1,10 @@
 package agent
 
 import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -70,5 +74,20 @@ func TestWhatIsNotTheProgramIsThrownAway(t *testing.T) {
 	_, err := n.install(httptest.NewRequest(http.MethodPut, "/", strings.NewReader(`{"SHA256": "00"}`)))
 	if _, left := os.Stat(n.coming()); cluster.CodeOf(err) != cluster.CodeInvalid || left == nil {
 		t.Errorf("it is answered with %v, and is still there: %t", err, left == nil)
+	}
+}
+
+// TestAProgramIsJudgedThoughWhoAskedIsLost: it would be thrown away as one that does not run, and the order that is repeated find nothing.
+func TestAProgramIsJudgedThoughWhoAskedIsLost(t *testing.T) {
+	n := &successor{path: filepath.Join(t.TempDir(), "cluster")}
+	const program = "#!/bin/sh\necho something else\n"
+	if err := os.WriteFile(n.coming(), []byte(program), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	lost, cancel := context.WithCancel(t.Context())
+	cancel()
+	order := fmt.Sprintf(`{"SHA256": "%x"}`, sha256.Sum256([]byte(program)))
+	if _, err := n.install(httptest.NewRequestWithContext(lost, http.MethodPut, "/", strings.NewReader(order))); err == nil || errors.Is(err, context.Canceled) {
+		t.Errorf("it is answered with %v", err)
 	}
 }
