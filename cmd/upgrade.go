@@ -172,23 +172,43 @@ func (n *upgradee) deliver(ctx context.Context, client *api.Client, program []by
 			return err
 		}
 	}
-	asked := false
-	_, err = retried(ctx, func() (none struct{}, err error) {
-		if asked { // the answer may be all that was lost
-			if now, err := client.Program(ctx, n.ID); err != nil || n.tries(now.Last) {
-				return none, err
-			}
+	return n.install(ctx, client, patience)
+}
+
+// install gives the order until it is known to have come. Of one without an answer the node itself tells, and it may come late, so that the next is refused.
+func (n *upgradee) install(ctx context.Context, client *api.Client, patience time.Duration) error {
+	order := api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: patience}
+	err := client.InstallProgram(ctx, n.ID, order)
+	if cluster.CodeOf(err) != cluster.CodeUnavailable {
+		return err
+	}
+	_, err = retried(ctx, func() (bool, error) {
+		if tries, err := n.tries(ctx, client); tries || err != nil {
+			return tries, err
 		}
-		asked = true
-		return none, client.InstallProgram(ctx, n.ID, api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: patience})
+		refusal := client.InstallProgram(ctx, n.ID, order)
+		if refusal == nil {
+			return true, nil
+		}
+		if tries, err := n.tries(ctx, client); tries || err != nil {
+			return tries, err
+		}
+		return false, refusal
 	})
+	if cluster.CodeOf(err) == cluster.CodeUnavailable {
+		return fmt.Errorf("%w; it may have begun with the new version: look at `cluster status`, and run this again", err)
+	}
 	return err
 }
 
-// tries reports whether a change is to the node's new program, and none that it had made before this upgrade.
-func (n *upgradee) tries(change *api.ProgramChange) bool {
+// tries reports whether the node has changed to its new program since this upgrade began.
+func (n *upgradee) tries(ctx context.Context, client *api.Client) (bool, error) {
+	now, err := client.Program(ctx, n.ID)
+	if err != nil || now.Last == nil {
+		return false, err
+	}
 	before := n.program.Last
-	return change != nil && change.SHA256 == n.build.sha256 && (before == nil || !before.At.Equal(change.At))
+	return now.Last.SHA256 == n.build.sha256 && (before == nil || !before.At.Equal(now.Last.At)), nil
 }
 
 // awaitUpgrade waits for the node's own word, and for a server also until it has what the others have: else the next one could cost

@@ -72,6 +72,7 @@ func TestNothingIsTouchedUnlessAllNodesCanBeUpgraded(t *testing.T) {
 type shakyNode struct {
 	lost int  // counts from 1
 	back bool // it is the answer that is lost
+	late bool // it is an order, which comes just before the next
 
 	mu       sync.Mutex
 	requests int
@@ -84,6 +85,11 @@ func (n *shakyNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.requests++
+	if n.late && n.requests > n.lost && r.URL.Path == api.ProgramInstall.Path {
+		n.do(r)
+		http.Error(w, "a version is being tried", http.StatusConflict)
+		return
+	}
 	if n.requests != n.lost {
 		json.NewEncoder(w).Encode(n.do(r))
 		return
@@ -117,6 +123,7 @@ func TestAProgramComesWholeAndIsInstalledOnceThoughSomethingIsLost(t *testing.T)
 		"the answer to a part":                {lost: 2, back: true},
 		"the order":                           {lost: 4},
 		"the order, after an earlier attempt": {lost: 4, last: failed},
+		"the order, for a while":              {lost: 4, late: true},
 		"the answer to the order":             {lost: 4, back: true, last: failed},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -48,7 +47,7 @@ const (
 )
 
 // ProgramPart is the answer to a part of a program.
-type ProgramPart struct{ Size int64 } // of what has come, all parts together
+type ProgramPart struct{ Size int64 } // of the program up to the part's end
 
 // ProgramInstallRequest has a node run the program that has come.
 type ProgramInstallRequest struct {
@@ -62,17 +61,13 @@ func (c *Client) Program(ctx context.Context, node cluster.ID) (*Program, error)
 	return out, err
 }
 
-// SendProgram brings the node the next part of a program of which it has the bytes before from, and returns how many it has then. A part that
+// SendProgram brings the node the next part of a program of which it has the bytes before from, and returns where the part ends. One that
 // got no answer may be sent again.
 func (c *Client) SendProgram(ctx context.Context, node cluster.ID, program []byte, from int) (int, error) {
 	until := min(from+MaxBody, len(program))
 	q := Query{}.with("node_id", node.String()).with("offset", strconv.Itoa(from))
-	var have ProgramPart
-	if _, err := c.Put(ctx, ProgramWrite.Path, q, bytes.NewReader(program[from:until]), &have); err != nil {
+	if _, err := c.Put(ctx, ProgramWrite.Path, q, bytes.NewReader(program[from:until]), nil); err != nil {
 		return 0, err
-	}
-	if have.Size != int64(until) {
-		return 0, fmt.Errorf("send program: node %s has %d bytes after %d were sent: somebody else sends one too", node.Short(), have.Size, until)
 	}
 	return until, nil
 }
