@@ -42,23 +42,6 @@ func (p *prompt) AppendEntries(id raft.ServerID, target raft.ServerAddress, requ
 	return err
 }
 
-// AppendEntriesPipeline is the way for several requests at a time.
-func (p *prompt) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	pipeline, err := p.NetworkTransport.AppendEntriesPipeline(id, target)
-	if err != nil {
-		return nil, err
-	}
-	return portions{pipeline}, nil
-}
-
-type portions struct{ raft.AppendPipeline }
-
-// AppendEntries sends entries, or the first of them.
-func (p portions) AppendEntries(request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	request.Entries = portion(request.Entries, pipelinedSize)
-	return p.AppendPipeline.AppendEntries(request, response)
-}
-
 // patient is a connection whose deadlines are later by what the bytes that were written take on the slowest line. Raft gives a request
 // one time whatever its size: behind a slow line a server would get the same entries again and again, and never catch up.
 type patient struct {

@@ -121,40 +121,46 @@ func (s street) Dial(to raft.ServerAddress, patience time.Duration) (net.Conn, e
 	return s.lines[to].Dial(to, patience)
 }
 
-// TestManyLargeEntriesAreDecidedAtOnce writes 4 MiB to two servers with a fast line between them.
+// pair is the leader of two servers in a bubble, with a fast line between them. The follower has that log.
+func pair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
+	logger := slog.New(slog.DiscardHandler)
+	lines := map[raft.ServerAddress]*slowLine{}
+	var all raft.Configuration
+	for _, id := range []cluster.ID{{1}, {2}} {
+		server := raft.Server{ID: raft.ServerID(id.String()), Address: raft.ServerAddress(id.String())}
+		all.Servers = append(all.Servers, server)
+		lines[server.Address] = &slowLine{1e9 / 8, make(chan net.Conn, 10), make(chan struct{})}
+	}
+	for i, log := range []raft.LogStore{raft.NewInmemStore(), followers} {
+		server := all.Servers[i]
+		transport := newPrompt(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+			Stream: street{lines[server.Address], lines}, MaxPool: raftPool, Timeout: 2 * time.Second, Logger: raftLogger(logger)}))
+		id, _ := cluster.ParseID(string(server.ID))
+		settings, votes, snapshots := raftSettings(id, logger), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		if err := raft.BootstrapCluster(settings, log, votes, snapshots, transport, all); err != nil {
+			t.Fatal(err)
+		}
+		one, err := raft.NewRaft(settings, &raft.MockFSM{}, log, votes, snapshots, transport)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { one.Shutdown().Error() })
+		if i == 0 {
+			leader = one
+			transport.electNow()
+		}
+	}
+	time.Sleep(10 * time.Second)
+	if leader.State() != raft.Leader {
+		t.Fatalf("the first server is a %s", leader.State())
+	}
+	return leader
+}
+
+// TestManyLargeEntriesAreDecidedAtOnce writes 4 MiB to two servers.
 func TestManyLargeEntriesAreDecidedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		logger := slog.New(slog.DiscardHandler)
-		lines := map[raft.ServerAddress]*slowLine{}
-		var all raft.Configuration
-		for _, id := range []cluster.ID{{1}, {2}} {
-			server := raft.Server{ID: raft.ServerID(id.String()), Address: raft.ServerAddress(id.String())}
-			all.Servers = append(all.Servers, server)
-			lines[server.Address] = &slowLine{1e9 / 8, make(chan net.Conn, 10), make(chan struct{})}
-		}
-		var leader *raft.Raft
-		for i, server := range all.Servers {
-			transport := newPrompt(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-				Stream: street{lines[server.Address], lines}, MaxPool: raftPool, Timeout: 2 * time.Second, Logger: raftLogger(logger)}))
-			id, _ := cluster.ParseID(string(server.ID))
-			settings, log, snapshots := raftSettings(id, logger), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
-			if err := raft.BootstrapCluster(settings, log, log, snapshots, transport, all); err != nil {
-				t.Fatal(err)
-			}
-			one, err := raft.NewRaft(settings, &raft.MockFSM{}, log, log, snapshots, transport)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer func() { one.Shutdown().Error() }()
-			if i == 0 {
-				leader = one
-				transport.electNow()
-			}
-		}
-		time.Sleep(10 * time.Second)
-		if leader.State() != raft.Leader {
-			t.Fatalf("the first server is a %s", leader.State())
-		}
+		leader := pair(t, raft.NewInmemStore())
 		began := time.Now()
 		var written []raft.ApplyFuture
 		for range 256 {

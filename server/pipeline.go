@@ -1,0 +1,66 @@
+package server
+
+import (
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// pipeline is the way to one server for several requests at a time, which ends at the first that is refused.
+//
+// Raft reads no answer after a refusal, but may go on sending. The library's pipeline then waits for ever for room, and that server gets no more entries
+// from this leader, though its heartbeats go on (hashicorp/raft, issue 612).
+type pipeline struct {
+	raft.AppendPipeline
+	answers chan raft.AppendFuture
+	closed  chan struct{}
+	passing sync.WaitGroup
+}
+
+// AppendEntriesPipeline opens one.
+func (p *prompt) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := p.NetworkTransport.AppendEntriesPipeline(id, target)
+	if err != nil {
+		return nil, err
+	}
+	opened := &pipeline{AppendPipeline: inner, answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
+	opened.passing.Go(opened.pass)
+	return opened, nil
+}
+
+// AppendEntries sends entries, or the first of them.
+func (p *pipeline) AppendEntries(request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	request.Entries = portion(request.Entries, pipelinedSize)
+	return p.AppendPipeline.AppendEntries(request, response)
+}
+
+// Consumer has the answers.
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+
+// pass hands answers on, up to the last that Raft reads.
+func (p *pipeline) pass() {
+	defer p.AppendPipeline.Close() // which has no error, and frees who sends
+	for {
+		var answer raft.AppendFuture
+		select {
+		case answer = <-p.AppendPipeline.Consumer():
+		case <-p.closed:
+			return
+		}
+		select {
+		case p.answers <- answer:
+		case <-p.closed:
+			return
+		}
+		if response := answer.Response(); !response.Success || response.Term > answer.Request().Term {
+			return
+		}
+	}
+}
+
+// Close ends it. Raft calls it once.
+func (p *pipeline) Close() error {
+	close(p.closed)
+	p.passing.Wait()
+	return nil
+}

@@ -1,0 +1,40 @@
+package server
+
+import (
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// fickle is a log on a disk that takes its time, and is full at every seventh write.
+type fickle struct {
+	*raft.InmemStore
+	writes atomic.Int64
+}
+
+func (f *fickle) StoreLogs(entries []*raft.Log) error {
+	time.Sleep(3 * time.Millisecond)
+	if f.writes.Add(1)%7 == 0 {
+		return syscall.ENOSPC
+	}
+	return f.InmemStore.StoreLogs(entries)
+}
+
+// TestAServerThatRefusedEntriesGetsMore: whether Raft sends once more after a refusal is chance, so there are many.
+func TestAServerThatRefusedEntriesGetsMore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leader := pair(t, &fickle{InmemStore: raft.NewInmemStore()})
+		for range 1000 {
+			leader.Apply([]byte("entry"), 0)
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(time.Minute)
+		if decided, all := leader.CommitIndex(), leader.LastIndex(); decided != all || all < 1000 {
+			t.Errorf("%d of %d entries are decided", decided, all)
+		}
+	})
+}
