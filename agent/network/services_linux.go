@@ -46,8 +46,13 @@ func (n *Networks) servicesLocked() error {
 	if s.salt == "" {
 		s.salt = fmt.Sprint(n.prefixes)
 	}
+	changed := changes(s.served, n.wanted)
+	for _, c := range changed {
+		for _, e := range c[1].Endpoints { // some are back, and accept what comes
+			delete(n.left, instance{c[1].Address, e})
+		}
+	}
 	if s.served != nil {
-		changed := changes(s.served, n.wanted)
 		if err := s.pause(emptied(changed)); err != nil {
 			n.config.Log.Warn("who calls a service between two instances is refused", "err", err)
 		}

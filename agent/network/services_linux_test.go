@@ -184,6 +184,29 @@ func TestConnectionsThatNobodyAcceptsFindAnotherInstance(t *testing.T) {
 	}
 }
 
+// An instance may be missed for a moment, with its node. What begins with it when it is back is not taken for something that it will never answer.
+func TestWhatGoesToAnInstanceThatIsBackIsNotForgotten(t *testing.T) {
+	w := newWorld(t)
+	service := netip.MustParseAddr("10.99.0.3")
+	_, missed := w.join()
+	_, other := w.join()
+	_, caller := w.join()
+	w.answer(missed.Namespace, "missed", 80)
+	for _, by := range []Made{missed, other, missed} {
+		w.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{at(by.Addresses[0], 80)}}})
+	}
+	c := w.connect(caller.Namespace, "udp", service, 80)
+	defer c.Close()
+	w.eventually("an answer", func() bool { return told(c) != "" })
+	_, err := w.forgetFlows()
+	check(t, err)
+	kept := false
+	check(t, connections(selection{family: unix.AF_INET, answers: missed.Addresses[0]}, func(r remembered) { kept = kept || r.to == at(service, 80) }))
+	if !kept {
+		t.Error("the kernel has forgotten it")
+	}
+}
+
 // Between the list of what is to be forgotten and its turn, the caller may use the same port anew, and reach another instance: that stays.
 func TestWhatBeginsAnewIsNotForgotten(t *testing.T) {
 	w := newWorld(t)
