@@ -7,7 +7,7 @@
 // Where things are:
 //
 //	server                          Server itself
-//	raft, patient, stream           Raft, and its way to other servers
+//	raft, patient, pipeline, stream Raft, and its way to other servers
 //	keptlog, keptsnapshots, logfile Raft's files, also on a disk that cannot be written
 //	commit                          the way into the log
 //	leader                          a term of leadership

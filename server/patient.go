@@ -12,9 +12,6 @@ const (
 	// batchSize is how many bytes of entries go into one request, if it has more than one entry. Raft itself counts entries alone, of which
 	// one may be as large as a job.
 	batchSize = 128 << 10
-	// pipelinedSize is the same for a server that has caught up, to which Raft sends in a pipeline. There it rests after each request for up to
-	// twice commitTimeout if nothing new comes, be there more to send or not.
-	pipelinedSize = 4 << 20
 	// slowestLine is the speed, in bytes a second, at which a request of any size still arrives in time.
 	slowestLine = 64 << 10
 )

@@ -6,6 +6,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// pipelinedSize is batchSize for a server that has caught up, to which Raft sends in a pipeline. There it rests after each request for up to
+// twice commitTimeout if nothing new comes, be there more to send or not.
+const pipelinedSize = 4 << 20
+
 // pipeline is the way to one server for several requests at a time, which ends at the first that is refused.
 //
 // Raft reads no answer after a refusal, but may go on sending. The library's pipeline then waits for ever for room, and that server gets no more entries
