@@ -66,14 +66,13 @@ func (n *Networks) servicesLocked() error {
 			}
 			return nil
 		}
+		s.served, changed = nil, changes(nil, n.wanted)
 	}
-	s.served = nil
-	all := changes(nil, n.wanted)
-	if err := s.write(all); err != nil {
+	if err := s.write(changed); err != nil {
 		return fmt.Errorf("write rules of services: %w", err)
 	}
 	s.served = make(map[netip.Addr]Virtual, len(n.wanted))
-	change(s.served, all)
+	change(s.served, changed)
 	return nil
 }
 
