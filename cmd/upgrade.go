@@ -175,7 +175,8 @@ func (n *upgradee) deliver(ctx context.Context, client *api.Client, program []by
 	return n.install(ctx, client, patience)
 }
 
-// install gives the order until it is known to have come. Of one without an answer the node itself tells, and it may come late, so that the next is refused.
+// install gives the order until it is known to have come. After one without an answer it asks the node before it gives the next, and once more if
+// that is refused: the first may have come in between.
 func (n *upgradee) install(ctx context.Context, client *api.Client, patience time.Duration) error {
 	order := api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: patience}
 	err := client.InstallProgram(ctx, n.ID, order)
