@@ -5,12 +5,14 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -63,6 +65,20 @@ func TestAPartThatComesAgainHarmsNoLaterOne(t *testing.T) {
 			t.Errorf("%s: %q has come, want %q: %v", name, got, c.want, err)
 		}
 	}
+}
+
+func TestAPartThatStopsHalfwayHoldsUpNoOther(t *testing.T) {
+	n := &successor{path: filepath.Join(t.TempDir(), "cluster")}
+	body, sender := io.Pipe()
+	var stopped sync.WaitGroup
+	defer stopped.Wait()
+	defer sender.CloseWithError(io.ErrUnexpectedEOF)
+	stopped.Go(func() { n.write(httptest.NewRequest(http.MethodPut, "/?offset=0", body)) })
+	io.WriteString(sender, "a") // which returns when it has been read
+	if !n.mu.TryLock() {
+		t.Fatal("the next part would wait")
+	}
+	n.mu.Unlock()
 }
 
 // TestWhatIsNotTheProgramIsThrownAway: else the rest of a longer one that begins alike would stay however often it is sent.
