@@ -24,11 +24,12 @@ var mayImport = map[string][]string{
 	"agent":              {"*"},
 	"agent/certificate":  {"cluster/route"},
 	"agent/config":       {"jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
-	"agent/artifact":     {"agent/bucket"},
+	"agent/artifact":     {"agent/bucket", "agent/internal/fstree"},
 	"agent/archive":      {"agent/bucket", "agent/volume", "agent/bucket/buckettest"}, // the last in tests only
 	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
 	"agent/network":      {"driver/container"},
-	"agent/work":         {"driver", "agent/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/volume":       {"agent/internal/fstree"},
+	"agent/work":         {"driver", "agent/internal/fstree", "agent/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/ingress":      {"cluster/figure", "cluster/route"},
 	"agent/floating":     {"e2e/lan"}, // tests only
