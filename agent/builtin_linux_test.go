@@ -61,6 +61,7 @@ func savedProbe(t testing.TB) string {
 
 // TestContainersWithoutAnEngine is the drivers' suite for the docker driver as it is in a node that has no engine.
 func TestContainersWithoutAnEngine(t *testing.T) {
+	needsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

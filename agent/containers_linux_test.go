@@ -64,6 +64,7 @@ func TestTheFirstLookWarnsOfNothing(t *testing.T) {
 
 // TestAStoppedEngineThatIsStillNeeded has the volumes of a node that is to run containers itself.
 func TestAStoppedEngineThatIsStillNeeded(t *testing.T) {
+	needsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

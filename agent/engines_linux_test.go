@@ -102,9 +102,7 @@ func filled(t *testing.T, dir string) {
 // TestVolumesMoveWholeOrStay kills a node at every step of a change of engines. Whoever runs its containers after the next start has all of their volumes: with the
 // same configuration the new engine, with the one of before the old one.
 func TestVolumesMoveWholeOrStay(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("optional: only root gives files away")
-	}
+	needsRoot(t)
 	shared, err := os.MkdirTemp("/dev/shm", "volumes-")
 	if err != nil {
 		t.Skip("optional: there is no other disk: ", err)

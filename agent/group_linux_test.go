@@ -19,6 +19,7 @@ import (
 // TestGroupOfBothKinds has a container and a process in the network of one allocation: each reaches the other at 127.0.0.1.
 func TestGroupOfBothKinds(t *testing.T) {
 	t.Parallel()
+	needsRoot(t)
 	if exec.Command("docker", "version").Run() != nil {
 		t.Skip("no Docker engine answers here")
 	}

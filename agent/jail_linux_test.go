@@ -15,6 +15,7 @@ import (
 
 // TestJails is the drivers' suite for exec, exec2 and java, which the probe plays too.
 func TestJails(t *testing.T) {
+	needsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}
@@ -71,6 +72,7 @@ func TestJails(t *testing.T) {
 
 // TestJavaKnowsItsMemory runs the machine's own Java, which is to see what its task may use.
 func TestJavaKnowsItsMemory(t *testing.T) {
+	needsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

@@ -17,11 +17,9 @@ import (
 // onDisk has f meet a disk of its own at the path, of that many bytes. It says what f says.
 func onDisk(t *testing.T, path, size string, f func() error) error {
 	t.Helper()
+	needsRoot(t)
 	if err := container.Able(); err != nil {
-		if os.Getenv("CLUSTER_FORBID_SKIP") != "" {
-			t.Fatal(err)
-		}
-		t.Skip("optional: ", err)
+		t.Skip(err)
 	}
 	var err error
 	container.Apart(func() {

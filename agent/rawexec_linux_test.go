@@ -52,6 +52,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
+func needsRoot(t testing.TB) {
+	t.Helper()
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+}
+
 // houseConfig is what the processes of a house are told.
 type houseConfig struct {
 	Dir     string
@@ -611,6 +619,7 @@ func TestHouseFallsDown(t *testing.T) {
 // TestRawExecHardLimits gives a task a tenth of a core, of which it wants all.
 func TestRawExecHardLimits(t *testing.T) {
 	t.Parallel()
+	needsRoot(t)
 	core := work.CoreMHz(0)
 	if got := work.CoreMHz(500 * runtime.NumCPU()); got != 500 {
 		t.Errorf("a machine of 500 MHz for each core has cores of %d", got)
@@ -653,9 +662,7 @@ func TestRawExecHardLimits(t *testing.T) {
 // TestRawExecUnprivileged is the same for a user without any rights.
 func TestRawExecUnprivileged(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("it runs as an ordinary user already")
-	}
+	needsRoot(t)
 	runAs(t, 65534, "^TestRawExec$")
 }
 

@@ -83,9 +83,7 @@ func dialAs(network, address string) (io.Reader, error) {
 
 // TestVisitorsAreWhoTheyAre lets processes of several users and from several places knock.
 func TestVisitorsAreWhoTheyAre(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can be somebody else")
-	}
+	needsRoot(t)
 	dir, err := os.MkdirTemp("", "visitor-") // others must reach the socket by its path
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,9 @@ import (
 // A disk that is full costs nobody a file, and what is there stays the same file for those who have another name for it.
 func TestFormattingOnAFullDisk(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("needs root")
+	}
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=4k"); err != nil {
 		t.Skip("needs a tmpfs mount:", err)

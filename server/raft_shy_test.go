@@ -57,6 +57,9 @@ func TestALogThatCannotBeWritten(t *testing.T) {
 // TestAReadOnlyDisk has a server begin on a disk that nobody can write: it has its state, and leads as soon as the disk can be written
 // again.
 func TestAReadOnlyDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs root")
+	}
 	dir := t.TempDir()
 	if err := syscall.Mount("cluster", dir, "tmpfs", 0, "size=16m"); err != nil {
 		t.Skipf("this user may not mount a file system here: %v", err)

@@ -37,6 +37,7 @@ var inmate = sync.OnceValues(func() ([]byte, error) {
 // image is a root with nothing but the program of the tests of boxes.
 func (h *house) image() string {
 	h.t.Helper()
+	needsRoot(h.t)
 	if err := container.Boxes(); err != nil {
 		h.t.Skip("optional: ", err)
 	}

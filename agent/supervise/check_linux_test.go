@@ -90,9 +90,7 @@ func (h *house) try(spec Spec) error {
 
 // TestCheckUser says beforehand what the task's user may not do, as the start says it.
 func TestCheckUser(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root runs tasks as other users")
-	}
+	needsRoot(t)
 	h := newHouse(t).begin()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {

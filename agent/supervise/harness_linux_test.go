@@ -564,10 +564,10 @@ func (h *house) cgroups() *cgroups {
 	return c
 }
 
-// privileged skips a test that needs root.
-func privileged(t testing.TB) {
+// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
+func needsRoot(t testing.TB) {
 	t.Helper()
-	if os.Geteuid() != 0 {
+	if testing.Short() || os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 // A task sees its volumes where it wants them, with what runs in it, and nobody else does.
 func TestMounts(t *testing.T) {
+	needsRoot(t)
 	if err := container.Able(); err != nil {
 		t.Skip(err)
 	}
@@ -56,6 +57,7 @@ func TestMounts(t *testing.T) {
 
 // TestProgramInAMount has a task of another user run what it alone sees, in a folder that is there as well. The way to it on the machine is closed to that user.
 func TestProgramInAMount(t *testing.T) {
+	needsRoot(t)
 	if err := container.Able(); err != nil {
 		t.Skip(err)
 	}

@@ -33,6 +33,7 @@ func namespace(t *testing.T) string {
 
 // A task has the network, the host name and the files that it was given, with what runs in it, and also after the supervisor was killed.
 func TestNetwork(t *testing.T) {
+	needsRoot(t)
 	if err := container.Joins(); err != nil {
 		t.Skip(err)
 	}
@@ -82,6 +83,7 @@ func TestNetwork(t *testing.T) {
 
 // A task does not keep the network of another allocation, which would stay for as long as it runs.
 func TestNetworksOfOthers(t *testing.T) {
+	needsRoot(t)
 	if err := container.Joins(); err != nil {
 		t.Skip(err)
 	}
@@ -131,6 +133,7 @@ func TestOldSupervisor(t *testing.T) {
 // A task keeps its own files when the machine's are replaced, as DHCP clients and systemd-resolved do, whose socket it does not see. The machine is one of
 // this test: it has its own /etc and /run.
 func TestNamesStay(t *testing.T) {
+	needsRoot(t)
 	if err := container.Joins(); err != nil {
 		t.Skip(err)
 	}

@@ -352,7 +352,7 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 
 // The kernel refuses to hand some controllers down from a group with processes in it, and with others lets no process begin below.
 func TestProcessesInTheWayAreMoved(t *testing.T) {
-	privileged(t)
+	needsRoot(t)
 	mounts, err := cgroupMounts("/proc/self/mountinfo")
 	if err != nil {
 		t.Fatal(err)
@@ -494,7 +494,7 @@ func TestNoCgroups(t *testing.T) {
 
 // Without the unified hierarchy a bomb is frozen before it is killed; the real freezer takes part.
 func TestFreezerKillsABomb(t *testing.T) {
-	privileged(t)
+	needsRoot(t)
 	c, reason := openCgroups("/proc", "cluster-test-freezer", false, 0)
 	if c == nil {
 		t.Skip("no cgroups:", reason)

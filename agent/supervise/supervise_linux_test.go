@@ -16,7 +16,7 @@ import (
 // both runs a test with cgroups, if it can, and without.
 func both(t *testing.T, f func(t *testing.T, h *house)) {
 	t.Run("cgroup", func(t *testing.T) {
-		privileged(t)
+		needsRoot(t)
 		f(t, newHouse(t).begin())
 	})
 	t.Run("process group", func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestStartErrors(t *testing.T) {
 }
 
 func TestUser(t *testing.T) {
-	privileged(t)
+	needsRoot(t)
 	h := newHouse(t).begin()
 	for user, want := range map[string]string{
 		"nobody":      "65534 65534\n",
@@ -296,7 +296,7 @@ func TestForkBomb(t *testing.T) {
 
 // What befalls the agent for its memory must not befall the supervisor.
 func TestAgentHasItsOwnCgroup(t *testing.T) {
-	privileged(t)
+	needsRoot(t)
 	h := newHouse(t).begin()
 	groups := func(pid int) map[string]string {
 		own, err := ownCgroups(fmt.Sprintf("/proc/%d/cgroup", pid))
@@ -334,7 +334,7 @@ func TestAgentHasItsOwnCgroup(t *testing.T) {
 }
 
 func TestLimits(t *testing.T) {
-	privileged(t)
+	needsRoot(t)
 	h := newHouse(t).begin()
 	if m := h.c.Mode(); !m.Cgroup || m.String() != "cgroup" {
 		t.Fatalf("mode %+v", m)

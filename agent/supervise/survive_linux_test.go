@@ -471,7 +471,7 @@ func TestUpgradeRefused(t *testing.T) {
 }
 
 func TestFullDisk(t *testing.T) {
-	privileged(t)
+	needsRoot(t)
 	h := newHouse(t)
 	h.begin()
 	if err := syscall.Mount("tmpfs", h.logs, "tmpfs", 0, "size=8m"); err != nil {

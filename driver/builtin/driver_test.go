@@ -50,8 +50,8 @@ func (a *asked) List(context.Context) ([]rawexec.Status, error) { return nil, ni
 // published is an image in a registry on loopback.
 func published(t *testing.T) string {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("optional: layers are unpacked as root")
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
 	}
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(server.Close)

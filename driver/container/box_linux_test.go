@@ -39,9 +39,18 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
+// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
+func needsRoot(t testing.TB) {
+	t.Helper()
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+}
+
 // layer makes an image of one layer: the inmate, and the files given.
 func layer(t *testing.T, files map[string]string) string {
 	t.Helper()
+	needsRoot(t)
 	if err := Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}
@@ -348,6 +357,7 @@ func TestBoxTrusted(t *testing.T) {
 
 // TestStacks tries a file system that does for containers, and an overlay, which does not.
 func TestStacks(t *testing.T) {
+	needsRoot(t)
 	if err := Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

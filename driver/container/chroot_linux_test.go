@@ -104,6 +104,7 @@ func staysInChroot(t *testing.T, root string) {
 
 // TestChrootWithVolumes is the same for a task that is no container.
 func TestChrootWithVolumes(t *testing.T) {
+	needsRoot(t)
 	if err := Able(); err != nil {
 		t.Skip("optional: ", err)
 	}

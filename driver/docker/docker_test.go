@@ -59,7 +59,7 @@ func freePort(t *testing.T) int32 {
 func TestPorts(t *testing.T) {
 	endpoint := sharedEngine(t)
 	if slices.Contains(shared.engine.args, "none") {
-		skip(t, "there is no network bridge for the Docker engine")
+		t.Skip("there is no network bridge for the Docker engine")
 	}
 	d := open(t, Config{Options: options(endpoint), Dir: t.TempDir()})
 	task := probeTask(t, d, "listen", ":80", ":81")

@@ -64,7 +64,7 @@ func TestContainersAskTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(gateways) == 0 {
-		skip(t, "the engine has no default network")
+		t.Skip("the engine has no default network")
 	}
 	answerNames(t, gateways[0], netip.MustParseAddr("192.0.2.7"))
 	resolve := func(network, server string) string {

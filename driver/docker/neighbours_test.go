@@ -82,9 +82,7 @@ func (n *neighbour) Look(ctx context.Context, name string, layers []oci.Digest) 
 // stored is a node without an engine that has pulled the registry's image.
 func stored(t *testing.T, name string) *image.Store {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		skip(t, "layers are unpacked as root")
-	}
+	needsRoot(t)
 	s, err := image.Open(t.TempDir(), image.Settings{})
 	if err != nil {
 		t.Fatal(err)

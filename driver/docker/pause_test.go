@@ -19,9 +19,7 @@ import (
 
 // The program joins the network, and waits, whatever it is told but to end.
 func TestPauseProgram(t *testing.T) {
-	if os.Geteuid() != 0 {
-		skip(t, "only root has networks")
-	}
+	needsRoot(t)
 	network := drivertest.Namespace(t)
 	root := filepath.Dir(network)
 	if filepath.Base(network) != filepath.Base(pauseNetwork) {

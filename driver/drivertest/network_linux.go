@@ -95,6 +95,9 @@ func testNetwork(w *world) {
 	if !able {
 		w.Skip("optional: tasks of this driver join no networks")
 	}
+	if testing.Short() {
+		w.Skip("needs root")
+	}
 	if err := n.Networks(); err != nil {
 		w.Skip("optional:", err)
 	}

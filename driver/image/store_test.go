@@ -154,8 +154,8 @@ func parse(t testing.TB, text string) reference.Named {
 
 func open(t testing.TB, dir string, c Settings) *Store {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("optional: layers are unpacked as root")
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
 	}
 	s, err := Open(dir, c)
 	if err != nil {
