@@ -78,7 +78,7 @@ func without(described string, names ...string) string {
 
 // TestAVolumeIsCarriedWithItsDevices to another disk of the same machine, and to no other machine.
 func TestAVolumeIsCarriedWithItsDevices(t *testing.T) {
-	from, to := t.TempDir(), t.TempDir()
+	from, to := tempDir(t), tempDir(t)
 	odd(t, from)
 	if left, err := Carry(t.Context(), from, to); err != nil || len(left) > 0 {
 		t.Fatal(left, err)
@@ -89,7 +89,7 @@ func TestAVolumeIsCarriedWithItsDevices(t *testing.T) {
 	if have, want := numbers(t, to), numbers(t, from); have != want || !strings.Contains(want, "disk 300:70000 1") || !strings.Contains(want, "void 1:3 2") {
 		t.Errorf("the devices are\n%s\nwant\n%s", have, want)
 	}
-	c := &Copy{from: from, to: t.TempDir(), known: map[string]mark{}}
+	c := &Copy{from: from, to: tempDir(t), known: map[string]mark{}}
 	if err := c.Update(t.Context()); err == nil || !strings.Contains(err.Error(), "belongs to its machine") {
 		t.Errorf("a copy for another machine: %v", err)
 	}
@@ -97,7 +97,7 @@ func TestAVolumeIsCarriedWithItsDevices(t *testing.T) {
 
 // TestAVolumeIsCarriedWithoutTheRightToMakeDevices: then these alone stay behind, and are named.
 func TestAVolumeIsCarriedWithoutTheRightToMakeDevices(t *testing.T) {
-	from, to := t.TempDir(), t.TempDir()
+	from, to := tempDir(t), tempDir(t)
 	odd(t, from)
 	described := make(chan error)
 	var left []string

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -94,7 +95,7 @@ func usedBy(folder string) (used int64) {
 func (c *Copy) Folder() string { return c.to }
 
 // Close removes the copy.
-func (c *Copy) Close() error { return os.RemoveAll(c.to) }
+func (c *Copy) Close() error { return fstree.RemoveAll(c.to) }
 
 // Update makes the copy like the volume is now. While tasks write, it may have of each file some of before and some of after: another Update makes good
 // for that, once they do not.
@@ -132,7 +133,7 @@ func (c *Copy) Update(ctx context.Context) error {
 	}
 	for name := range c.known {
 		if gone(name, next) {
-			if err := to.RemoveAll(name); err != nil {
+			if err := fstree.RemoveAllIn(to, name); err != nil {
 				return fmt.Errorf("copy volume: %w", err)
 			}
 		}
@@ -183,11 +184,11 @@ func (c *Copy) file(from, to *os.Root, name string, next map[string]mark, folder
 	if f.kind == tar.TypeDir {
 		next[name], folders[name] = now, f.header()
 		if there, err := to.Lstat(name); err == nil && there.IsDir() {
-			return nil
+			return to.Chmod(name, there.Mode()|0o700) // Update sets the final mode after the content
 		}
 	}
 	first, several := linked.meet(f.id, name, f.links > 1)
-	if err := to.RemoveAll(name); err != nil {
+	if err := fstree.RemoveAllIn(to, name); err != nil {
 		return err
 	}
 	if f.kind == tar.TypeDir {

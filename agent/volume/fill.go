@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -34,7 +35,12 @@ func (k *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 		return Sum{}, err
 	}
 	coming, made := k.coming(v)
-	if err := os.RemoveAll(coming); err != nil { // of an attempt that was cut off
+	parent, err := os.OpenRoot(filepath.Dir(coming))
+	if err != nil {
+		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
+	}
+	defer parent.Close()
+	if err := fstree.RemoveAllIn(parent, comingFolder); err != nil { // of an attempt that was cut off
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
 	}
 	old, err := os.ReadDir(v.HostPath)
@@ -46,7 +52,7 @@ func (k *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 	}
 	r.Filling = true
 	if err = k.change(id, func(r *record) { r.Filling = true }); err == nil {
-		err = os.Mkdir(coming, 0o700)
+		err = fstree.WithAccess(parent, func() error { return parent.Mkdir(comingFolder, 0o700) }, ".")
 	}
 	if err != nil {
 		return Sum{}, fmt.Errorf("restore volume %q: %w", v.Name, err)
@@ -60,9 +66,9 @@ func (k *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 			err = k.note(r, false)
 		}
 	} else {
-		err = k.refill(r, coming, old)
+		err = k.refill(r, parent, old)
 	}
-	if err == nil {
+	if err == nil && made { // the parent of a registered directory is unchanged, and may be unreadable
 		err = syncFolder(filepath.Dir(v.HostPath))
 	}
 	if err == nil {
@@ -86,7 +92,12 @@ func (k *Keeper) coming(v cluster.Volume) (folder string, made bool) {
 // clean removes what a restore left beside the volume's content.
 func (k *Keeper) clean(v cluster.Volume) error {
 	coming, _ := k.coming(v)
-	if err := os.RemoveAll(coming); err != nil {
+	parent, err := os.OpenRoot(filepath.Dir(coming))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	if err := fstree.RemoveAllIn(parent, comingFolder); err != nil {
 		return err
 	}
 	return k.change(v.ID, func(r *record) { r.Filling = false })
@@ -94,21 +105,23 @@ func (k *Keeper) clean(v cluster.Volume) error {
 
 // refill puts what is whole in place of what a registered folder has. The folder itself may be where a disk is mounted, so it stays. The record says
 // meanwhile that no task may have it.
-func (k *Keeper) refill(r record, coming string, old []fs.DirEntry) error {
+func (k *Keeper) refill(r record, root *os.Root, old []fs.DirEntry) error {
 	if err := k.note(r, true); err != nil {
 		return err
 	}
 	for _, entry := range old {
-		if err := os.RemoveAll(filepath.Join(r.Volume.HostPath, entry.Name())); err != nil {
+		if err := fstree.RemoveAllIn(root, entry.Name()); err != nil {
 			return err
 		}
 	}
+	coming := filepath.Join(r.Volume.HostPath, comingFolder)
 	entries, err := os.ReadDir(coming)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
-		if err := os.Rename(filepath.Join(coming, entry.Name()), filepath.Join(r.Volume.HostPath, entry.Name())); err != nil {
+		from := filepath.Join(comingFolder, entry.Name())
+		if err := fstree.WithAccess(root, func() error { return root.Rename(from, entry.Name()) }, from); err != nil {
 			return err
 		}
 	}

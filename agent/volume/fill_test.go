@@ -12,7 +12,7 @@ import (
 
 // TestACopyFollows: it is like the volume each time that it is brought up to date.
 func TestACopyFollows(t *testing.T) {
-	k := open(t, t.TempDir())
+	k := open(t, tempDir(t))
 	v, err := k.Make(wanted(1, "data"))
 	if err != nil {
 		t.Fatal(err)
@@ -53,14 +53,14 @@ func TestACopyFollows(t *testing.T) {
 
 // TestARestoreIsWholeOrNone, into folders of either kind.
 func TestARestoreIsWholeOrNone(t *testing.T) {
-	from := t.TempDir()
+	from := tempDir(t)
 	furnish(t, from)
 	var stream bytes.Buffer
 	if _, err := Write(t.Context(), &stream, from); err != nil {
 		t.Fatal(err)
 	}
-	k := open(t, t.TempDir())
-	for number, registered := range []string{"", t.TempDir()} {
+	k := open(t, tempDir(t))
+	for number, registered := range []string{"", tempDir(t)} {
 		asked := wanted(byte(number+1), "data"+registered)
 		asked.HostPath = registered
 		v, err := k.Make(asked)

@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -154,6 +155,9 @@ func (w *writer) changed(root *os.Root, name string, before, next map[string]mar
 	w.files++
 	switch {
 	case several && f.links > 1 && f.kind != tar.TypeDir:
+		if err := w.within(root, first); err != nil { // the receiver must be able to reach the target
+			return err
+		}
 		f.kind, f.target = tar.TypeLink, first
 		return w.head(f, nil)
 	case f.kind != tar.TypeReg:
@@ -162,17 +166,26 @@ func (w *writer) changed(root *os.Root, name string, before, next map[string]mar
 	return w.content(f, from)
 }
 
-// within tells of the folder of a file that is written anew, as writing there changes the folder's time, and may need other rights than it gives.
+// within sends the headers of the directories above name, outermost first and once per stream. The
+// receiver makes each of them writable, and restores its mode and time at the end of the stream.
 func (w *writer) within(root *os.Root, name string) error {
 	folder := path.Dir(name)
 	if w.told[folder] || name == "." {
 		return nil
 	}
+	if err := w.within(root, folder); err != nil {
+		return err
+	}
 	f, from, err := look(root, folder)
+	if from != nil {
+		from.Close()
+	}
+	if errors.Is(err, fs.ErrNotExist) || err == nil && f.kind != tar.TypeDir {
+		return nil // a task removed or replaced it after the walk: the next stream has that change
+	}
 	if err != nil {
 		return err
 	}
-	from.Close()
 	w.told[folder] = true
 	w.files++
 	return w.head(f, nil)
@@ -211,7 +224,7 @@ func Follow(ctx context.Context, from io.Reader, folder, has string) (copied str
 			if !filepath.IsLocal(gone) || gone != path.Clean(gone) || gone == "." {
 				return fmt.Errorf("it removes %.100q", gone)
 			}
-			if err := root.RemoveAll(gone); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+			if err := fstree.RemoveAllIn(root, gone); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 				return err
 			}
 			return nil
@@ -220,7 +233,7 @@ func Follow(ctx context.Context, from io.Reader, folder, has string) (copied str
 			folders[h.Name] = h
 			return makeWritable(root, h.Name)
 		}
-		if err := root.RemoveAll(h.Name); err != nil {
+		if err := fstree.RemoveAllIn(root, h.Name); err != nil {
 			return err
 		}
 		return r.place(root, h, content)
@@ -246,7 +259,7 @@ func makeWritable(root *os.Root, name string) error {
 		return root.Chmod(name, 0o700)
 	}
 	if err == nil {
-		err = root.RemoveAll(name)
+		err = fstree.RemoveAllIn(root, name)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -265,7 +278,7 @@ func clear(root *os.Root) error {
 		return err
 	}
 	for _, name := range names {
-		if err := root.RemoveAll(name); err != nil {
+		if err := fstree.RemoveAllIn(root, name); err != nil {
 			return err
 		}
 	}

@@ -27,7 +27,7 @@ func (n *narrow) Write(p []byte) (int, error) {
 
 // A node that follows has after each stream what the other had.
 func TestAnotherNodeFollows(t *testing.T) {
-	from, into := t.TempDir(), t.TempDir()
+	from, into := tempDir(t), tempDir(t)
 	furnish(t, from)
 	must := func(err error) {
 		t.Helper()
@@ -125,7 +125,7 @@ func TestAnotherNodeFollows(t *testing.T) {
 
 // Whatever another node sends, nothing outside of the folder changes, and what is damaged is refused.
 func TestDamagedStreamsOfAnotherNode(t *testing.T) {
-	from, dir := t.TempDir(), t.TempDir()
+	from, dir := tempDir(t), tempDir(t)
 	furnish(t, from)
 	into := filepath.Join(dir, "volume")
 	for name, text := range map[string]string{"beside": "mine", "volume/old": "x"} {

@@ -31,6 +31,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -82,7 +83,7 @@ func Open(dir string) (k *Keeper, problems []error, err error) {
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
 		if strings.HasPrefix(entry.Name(), newPrefix) || strings.HasPrefix(entry.Name(), gonePrefix) {
-			if err := os.RemoveAll(path); err != nil {
+			if err := fstree.RemoveAll(path); err != nil {
 				problems = append(problems, fmt.Errorf("remove what is left of a volume: %w", err))
 			}
 			continue
@@ -195,10 +196,10 @@ func (k *Keeper) create(v cluster.Volume) (r record, err error) {
 	if err != nil {
 		return r, err
 	}
-	if err := os.RemoveAll(coming); err != nil {
+	if err := fstree.RemoveAll(coming); err != nil {
 		return r, err
 	}
-	defer os.RemoveAll(coming) // there is nothing once it has its name
+	defer fstree.RemoveAll(coming) // there is nothing once it has its name
 	if err := os.Mkdir(coming, 0o711); err != nil {
 		return r, err
 	}
@@ -411,7 +412,7 @@ func (k *Keeper) removeIf(id cluster.ID, which func(record) bool) error {
 	}
 	k.mu.Unlock()
 	if err == nil && there {
-		err = os.RemoveAll(going) // which takes its time
+		err = fstree.RemoveAll(going) // which takes its time
 	}
 	if err != nil {
 		return fmt.Errorf("remove volume %q: %w", r.Volume.Name, err)

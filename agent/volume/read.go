@@ -278,17 +278,29 @@ func finish(root *os.Root, to *os.File, h *tar.Header) error {
 	if err := own(to.Chown, h); err != nil {
 		return err
 	}
+	// Setting a user attribute requires write permission, which the mode or an ACL may take away.
+	if err := setAttributes(to, h, true); err != nil {
+		return err
+	}
 	if err := to.Chmod(h.FileInfo().Mode()); err != nil {
 		return err
 	}
+	if err := setAttributes(to, h, false); err != nil {
+		return err
+	}
+	return root.Chtimes(h.Name, h.ModTime, h.ModTime)
+}
+
+// setAttributes sets either the extended attributes in the "user" namespace or all the others.
+func setAttributes(to *os.File, h *tar.Header, user bool) error {
 	for key, value := range h.PAXRecords {
-		if name, is := strings.CutPrefix(key, attributes); is {
+		if name, is := strings.CutPrefix(key, attributes); is && strings.HasPrefix(name, "user.") == user {
 			if err := setAttribute(to, name, value); err != nil {
 				return fmt.Errorf("set attribute %.100q: %w", name, err)
 			}
 		}
 	}
-	return root.Chtimes(h.Name, h.ModTime, h.ModTime)
+	return nil
 }
 
 // finishNamed is finish for a folder or a pipe.

@@ -111,7 +111,7 @@ func describe(t testing.TB, dir string) string {
 }
 
 func TestAStreamKeepsAll(t *testing.T) {
-	from, to := t.TempDir(), t.TempDir()
+	from, to := tempDir(t), tempDir(t)
 	furnish(t, from)
 	var stream bytes.Buffer
 	wrote, err := Write(t.Context(), &stream, from)

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"os"
 	"time"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
 )
 
 // Only Linux tells what the other system file asks. Elsewhere volumes work, and are not guarded against a disk that is not mounted; copies of them have
@@ -27,7 +29,7 @@ func freeOf(string) int64                              { return -1 }
 func occupied(about os.FileInfo) int64                 { return about.Size() }
 
 func exchange(one, other string) error {
-	if err := os.RemoveAll(other); err != nil {
+	if err := fstree.RemoveAll(other); err != nil {
 		return err
 	}
 	return os.Rename(one, other)

@@ -3,6 +3,7 @@ package volume
 import (
 	"os"
 	"path/filepath"
+	"strconv"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
@@ -16,7 +17,7 @@ func TestUnclaimed(t *testing.T) {
 	}
 	there := t.TempDir()
 	for i, v := range []cluster.Volume{
-		{Name: "new"}, {Name: "owned", Parameters: map[string]string{"uid": "0"}}, {Name: "registered", HostPath: there},
+		{Name: "new"}, {Name: "owned", Parameters: map[string]string{"uid": strconv.Itoa(os.Geteuid())}}, {Name: "registered", HostPath: there},
 	} {
 		v.ID, v.Namespace = cluster.ID{byte(i) + 1}, "default"
 		made, err := k.Make(v)
