@@ -50,5 +50,5 @@ func (d allocDir) reveal(task string) error {
 			return fmt.Errorf("unmount secrets of task %s: %w", task, err)
 		}
 	}
-	return empty(dir)
+	return d.clearSecrets(task)
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -69,13 +70,17 @@ func (d allocDir) deliver(task, path, owner string, payload []byte) (err error) 
 	}
 	defer root.Close()
 	path = filepath.Clean(strings.TrimLeft(path, "/"))
-	if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return failed(err)
-	}
-	if err := root.RemoveAll(path); err != nil {
-		return failed(err)
-	}
-	file, err := root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	var file *os.File
+	err = fstree.WithAccess(root, func() (err error) {
+		if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return err
+		}
+		if err := fstree.RemoveAllIn(root, path); err != nil {
+			return err
+		}
+		file, err = root.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+		return err
+	}, filepath.Dir(path))
 	if err != nil {
 		return failed(err)
 	}
@@ -88,6 +93,19 @@ func (d allocDir) deliver(task, path, owner string, payload []byte) (err error) 
 		return failed(err)
 	}
 	return nil
+}
+
+// clearSecrets removes the content of the task's secrets directory, which may not exist.
+func (d allocDir) clearSecrets(task string) error {
+	root, err := os.OpenRoot(string(d))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return clearDir(root, task+"/secrets", func(string) bool { return false })
 }
 
 // lookupOwner finds the user that a task runs as, if this process may give files away. Users of an image are not known

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/shirou/gopsutil/v4/disk"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -109,7 +109,7 @@ func (n *Node) diskUse() float64 {
 // remove forgets an allocation that has ended, its files first: as long as they may be there, the journal says so.
 func (n *Node) remove(r *runner) error {
 	n.forgetSecrets(r)
-	if err := os.RemoveAll(string(n.dirs(r.id))); err != nil {
+	if err := fstree.RemoveAll(string(n.dirs(r.id))); err != nil {
 		return fmt.Errorf("remove allocation directory: %w", err)
 	}
 	if err := n.journal.remove(r.id); err != nil {

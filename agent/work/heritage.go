@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -200,8 +201,8 @@ func (r *runner) fetch(ctx context.Context, rec record, from *cluster.Forebear, 
 	defer body.Close()
 	dir := string(r.node.dirs(r.id))
 	arriving := filepath.Join(dir, ".arriving")
-	defer os.RemoveAll(arriving)
-	if err := errors.Join(os.RemoveAll(arriving), os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755), os.Mkdir(arriving, 0o700)); err != nil {
+	defer fstree.RemoveAll(arriving)
+	if err := errors.Join(fstree.RemoveAll(arriving), os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755), os.Mkdir(arriving, 0o700)); err != nil {
 		return err
 	}
 	if err := unpack(body, arriving); err != nil {
@@ -233,36 +234,53 @@ func (r *runner) receive(rec record, from string) error {
 			return err
 		}
 	}
+	root, err := os.OpenRoot(r.node.config.AllocDir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if from, err = filepath.Rel(root.Name(), from); err != nil {
+		return err
+	}
 	for _, folder := range rec.heirlooms() {
-		if about, err := os.Lstat(filepath.Join(from, folder)); err != nil || !about.IsDir() {
+		source := filepath.Join(from, folder)
+		var info fs.FileInfo
+		err := fstree.WithAccess(root, func() (err error) {
+			info, err = root.Lstat(source)
+			return err
+		}, source)
+		if err != nil || !info.IsDir() {
 			continue // of a task that there was not; a link would lead elsewhere
 		}
-		if err := merge(filepath.Join(from, folder), filepath.Join(string(dirs), folder)); err != nil {
+		if err := merge(root, source, filepath.Join(r.id.String(), folder)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// merge moves a file or folder. Of folders that are on both sides it moves what is in them; of all else what is there stays.
-func merge(from, to string) error {
-	about, err := os.Lstat(from)
-	if err != nil {
+// merge moves a file or directory within root. Directories that exist on both sides are merged
+// recursively; in any other conflict the destination wins. Read-only directories keep their modes.
+func merge(root *os.Root, from, to string) error {
+	return fstree.WithAccess(root, func() error {
+		source, err := root.Lstat(from)
+		if err != nil {
+			return err
+		}
+		target, err := root.Lstat(to)
+		if errors.Is(err, fs.ErrNotExist) {
+			return root.Rename(from, to)
+		}
+		if err != nil || !source.IsDir() || !target.IsDir() {
+			return err
+		}
+		if fstree.WithAccess(root, func() error { return root.Remove(to) }, filepath.Dir(to)) == nil { // it was empty
+			return root.Rename(from, to)
+		}
+		names, err := namesIn(root, from)
+		for _, name := range names {
+			err = errors.Join(err, merge(root, filepath.Join(from, name), filepath.Join(to, name)))
+		}
 		return err
-	}
-	there, err := os.Lstat(to)
-	if errors.Is(err, fs.ErrNotExist) {
-		return os.Rename(from, to)
-	}
-	if err != nil || !about.IsDir() || !there.IsDir() {
-		return err
-	}
-	if os.Remove(to) == nil { // it was empty
-		return os.Rename(from, to)
-	}
-	entries, err := os.ReadDir(from)
-	for _, entry := range entries {
-		err = errors.Join(err, merge(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name())))
-	}
-	return err
+	}, from, to)
 }

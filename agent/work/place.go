@@ -7,9 +7,9 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -43,12 +43,16 @@ type ownership struct {
 }
 
 // replaceIn writes a file in the root so that readers see the old one or the new one, whole. No link leads out of the root.
-func replaceIn(root *os.Root, place string, text []byte, owner ownership) (err error) {
+func replaceIn(root *os.Root, place string, text []byte, owner ownership) error {
+	return fstree.WithAccess(root, func() error { return writeAndRename(root, place, text, owner) }, path.Dir(place))
+}
+
+func writeAndRename(root *os.Root, place string, text []byte, owner ownership) error {
 	if err := root.MkdirAll(path.Dir(place), 0o755); err != nil {
 		return err
 	}
 	beside := path.Join(path.Dir(place), "."+path.Base(place)+".new")
-	if err := root.RemoveAll(beside); err != nil {
+	if err := fstree.RemoveAllIn(root, beside); err != nil {
 		return err
 	}
 	file, err := root.OpenFile(beside, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -100,14 +104,30 @@ func readFile(file *os.File, place string, most int64) ([]byte, error) {
 	return text, err
 }
 
-// empty removes all that is in a directory, which may not be there.
-func empty(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+// namesIn lists a directory in the root. Unlike an fs.FS, it accepts paths that are not UTF-8.
+func namesIn(root *os.Root, dir string) ([]string, error) {
+	file, err := root.OpenFile(dir, os.O_RDONLY|nonBlocking, 0)
+	if err != nil {
+		return nil, err
 	}
-	for _, entry := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, entry.Name())))
-	}
-	return err
+	defer file.Close()
+	return file.Readdirnames(-1)
+}
+
+// clearDir removes the entries of a directory in the root, except those for which keep returns true.
+// The directory keeps its mode. It is not an error if it is missing or is not a directory.
+func clearDir(root *os.Root, dir string, keep func(name string) bool) error {
+	return fstree.WithAccess(root, func() error {
+		info, err := root.Lstat(dir)
+		if errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
+			return nil
+		}
+		names, err := namesIn(root, dir)
+		for _, name := range names {
+			if !keep(name) {
+				err = errors.Join(err, fstree.RemoveAllIn(root, path.Join(dir, name)))
+			}
+		}
+		return err
+	}, dir)
 }

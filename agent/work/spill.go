@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path"
 	"regexp"
@@ -134,14 +133,10 @@ func (d allocDir) empty(tasks []string) error {
 		err = errors.Join(err, d.reveal(task))
 	}
 	for _, folder := range append([]string{"alloc", "alloc/logs"}, tasks...) {
-		entries, _ := fs.ReadDir(root.FS(), folder)
-		for _, entry := range entries {
-			name := path.Join(folder, entry.Name())
-			stays := name == "alloc/logs" || folder == "alloc/logs" && output.MatchString(name) || entry.Name() == "secrets" && slices.Contains(tasks, folder)
-			if !stays {
-				err = errors.Join(err, root.RemoveAll(name))
-			}
-		}
+		err = errors.Join(err, clearDir(root, folder, func(entry string) bool {
+			name := path.Join(folder, entry)
+			return name == "alloc/logs" || folder == "alloc/logs" && output.MatchString(name) || entry == "secrets" && slices.Contains(tasks, folder)
+		}))
 	}
 	return err
 }
