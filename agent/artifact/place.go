@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -332,7 +333,7 @@ func (p *placement) folder(name string) error {
 			return err
 		}
 	}
-	if err := p.root.Mkdir(name, 0o755); err != nil {
+	if err := fstree.WithAccess(p.root, func() error { return p.root.Mkdir(name, 0o755) }, path.Dir(name)); err != nil {
 		return err
 	}
 	if p.chown {
@@ -369,11 +370,11 @@ func (p *placement) move(from, to string) error {
 		return err
 	}
 	if there, err := p.root.Lstat(to); err == nil && there.IsDir() != what.IsDir() {
-		if p.root.Remove(to) != nil {
+		if fstree.WithAccess(p.root, func() error { return p.root.Remove(to) }, path.Dir(to)) != nil {
 			return fmt.Errorf("%s is a folder with files in it, and the artifact has a file of that name: write another destination", to)
 		}
 	}
-	return p.root.Rename(from, to)
+	return fstree.WithAccess(p.root, func() error { return p.root.Rename(from, to) }, path.Dir(to))
 }
 
 // list is what is in a folder. Unlike an fs.FS it takes names that are no UTF-8, as old archives have them.
