@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/server"
 )
@@ -101,7 +102,7 @@ func agentDir(c config.Agent) (dir dataDir, remove func(), err error) {
 			}
 			os.Setenv(envDevDir, path)
 		}
-		remove = func() { os.RemoveAll(path) }
+		remove = func() { fstree.RemoveAll(path) }
 	}
 	if dir, err = openDataDir(path); err == nil {
 		err = dir.finishLeaving()

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -90,7 +91,7 @@ func (d dataDir) forgetLeft() error {
 		}
 	}
 	for _, path := range all {
-		if err := os.RemoveAll(path); err != nil {
+		if err := fstree.RemoveAll(path); err != nil {
 			return err
 		}
 	}
@@ -102,7 +103,7 @@ func replace(from, to string) error {
 	if _, err := os.Lstat(from); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(to); err != nil {
+	if err := fstree.RemoveAll(to); err != nil {
 		return err
 	}
 	return os.Rename(from, to)
