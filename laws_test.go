@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/mod/zip"
@@ -65,7 +66,9 @@ var mayImport = map[string][]string{
 	"e2e/load":           {"e2e/fleet"},
 
 	// What tests alone use.
-	"agent/bucket/buckettest": {"agent/bucket"},
+	"e2e/emulated":                {"e2e/internal/testreport"},
+	"e2e/internal/cmd/testreport": {"e2e/internal/testreport"},
+	"agent/bucket/buckettest":     {"agent/bucket"},
 
 	// What writes pages of the manual.
 	"jobspec/reference":      {"jobspec/reference/manual"},
@@ -170,9 +173,20 @@ func (s source) isTest() bool { return strings.HasSuffix(s.path, "_test.go") }
 
 var fset = token.NewFileSet()
 
-// sources parses every Go file of the module. Folders with a go.mod of their own are other modules.
+// sources returns every Go file of the module, parsed once for all tests.
 func sources(t *testing.T) []source {
 	t.Helper()
+	all, err := parsedSources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+var parsedSources = sync.OnceValues(parseSources)
+
+// parseSources leaves out directories with their own go.mod, which are other modules.
+func parseSources() ([]source, error) {
 	var all []source
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -201,10 +215,7 @@ func sources(t *testing.T) []source {
 		all = append(all, source{folder, filepath.ToSlash(path), file})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return all
+	return all, err
 }
 
 func imports(s source) []string {
@@ -527,7 +538,7 @@ func TestTheExampleOfADriverBuilds(t *testing.T) {
 }
 
 func TestTopLevelIsAsAgreed(t *testing.T) {
-	allowed := []string{"cluster", "agent", "server", "jobspec", "scheduler", "driver", "cmd", "e2e", "docs", "examples", "bin", "dist", ".ci", ".git"}
+	allowed := []string{"cluster", "agent", "server", "jobspec", "scheduler", "driver", "cmd", "e2e", "docs", "examples", "bin", "dist", ".ci", ".git", ".github"}
 	entries, err := os.ReadDir(".")
 	if err != nil {
 		t.Fatal(err)

@@ -2,7 +2,7 @@
 // groups alone, as most machines have it today.
 //
 // The emulated machine has no network but its own loopback, and a disk with nothing on it but what its tests need. Its first process is the program in init. Where
-// the processor's help is there it is used; without, everything takes ten times as long as elsewhere, so that what runs by itself is a short suite. All steps, or
+// the processor's help is there it is used; without, everything takes ten times as long as elsewhere, so `make test-all` runs a short suite. All steps, or
 // one of them:
 //
 //	make emulated

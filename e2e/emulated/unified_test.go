@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/e2e/internal/testreport"
 )
 
 var (
@@ -159,6 +161,9 @@ var (
 // TestUnifiedControlGroups runs tests of what the kernel does for tasks where it has the unified hierarchy alone, in the group of a unit of systemd and in a
 // container. Each step has a machine of its own.
 func TestUnifiedControlGroups(t *testing.T) {
+	if !*all && os.Getenv("CLUSTER_TEST_ALL") == "" {
+		t.Skip("test-all: boots an emulated kernel")
+	}
 	k := findKernel(t)
 	steps := short
 	if *all {
@@ -174,31 +179,32 @@ func TestUnifiedControlGroups(t *testing.T) {
 				live = &lines{name: s.Name}
 			}
 			out := m.run(t, s, limit+5*time.Minute, live)
-			summary := exec.Command("awk", "-f", "../../.ci/summary.awk")
-			summary.Stdin = strings.NewReader(out)
-			summary.Env = []string{"PATH=" + os.Getenv("PATH"), "CLUSTER_FORBID_SKIP=1"}
-			result, err := summary.CombinedOutput()
-			t.Logf("%s", result)
-			if err != nil || !strings.Contains(out, "\nok  \t"+s.Name+"\t") {
-				t.Errorf("it has not passed: %v; tests that had begun and not ended: %q", err, unended(out))
+			if !strings.Contains(out, "\nok  \t"+s.Name+"\t") {
+				t.Errorf("the step failed; its output ends with:\n%s", out[max(0, len(out)-8000):])
+			}
+			if slices.Contains(s.Command, "-test.v") {
+				checkTests(t, s.Name, out)
 			}
 		})
 	}
 }
 
-// unended are the tests that the output says have begun, and not that they have ended.
-func unended(out string) []string {
-	var names []string
-	for line := range strings.Lines(out) {
-		words := strings.Fields(line)
-		switch {
-		case strings.HasPrefix(line, "=== RUN ") && len(words) == 3:
-			names = append(names, words[2])
-		case len(words) == 4 && words[0] == "---":
-			names = slices.DeleteFunc(names, func(name string) bool { return name == words[2] })
-		}
+// checkTests fails unless every test in the verbose output passed or was skipped as optional.
+func checkTests(t *testing.T, name, output string) {
+	t.Helper()
+	convert := exec.Command("go", "tool", "test2json", "-p", name)
+	convert.Stdin = strings.NewReader(output)
+	events, err := convert.Output()
+	if err != nil {
+		t.Fatalf("go tool test2json: %v", err)
 	}
-	return names
+	report := testreport.New(t.Output())
+	if err := report.Read(bytes.NewReader(events)); err != nil {
+		t.Fatal(err)
+	}
+	if !report.WriteSummary(t.Output(), testreport.Summary{Strict: true, AllowedSkips: []string{"optional:"}}) {
+		t.Fail()
+	}
 }
 
 // lines writes whole lines to the terminal, with a name before each.
