@@ -116,7 +116,7 @@ var badTasks = []struct{ name, config, more, says string }{
 
 // TestBadInput gives a working agent what it cannot use. Each row is a mistake of people, with all that they read.
 func TestBadInput(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	w.begin(t)
 	for _, rows := range [][]mishap{badCommandLines, badJobFiles} {
@@ -132,7 +132,7 @@ func TestBadInput(t *testing.T) {
 
 // TestBadTasks runs jobs that cannot work, all at once.
 func TestBadTasks(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	w.begin(t)
 	for name, text := range map[string]string{"script": "#!/no/such/interpreter\n", "noprogram": "\x00\x01\x02", "foreign": foreignProgram} {
@@ -205,7 +205,7 @@ var badStarts = []mishap{
 
 // TestBadStarts starts agents that cannot work. What they say is their last word: status 1, no stack, nothing left.
 func TestBadStarts(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	w.write(t, "ok", agentConfig)
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
@@ -248,7 +248,7 @@ func overwritten(text string) func([]byte) []byte { return func([]byte) []byte {
 // TestDamage damages one file after the other. The agent says which and what to do, whether or not it was told to begin
 // a cluster; with the file restored everything is there again.
 func TestDamage(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := damaged(t)
 	for _, row := range damages {
 		t.Run(row.name, func(t *testing.T) {
@@ -283,7 +283,7 @@ func TestDamage(t *testing.T) {
 
 // TestUnwritable puts the data directory where nothing can be written.
 func TestUnwritable(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	w.write(t, "ok", agentConfig)
 	full := w.mount(t, "full", "size=16k")
@@ -320,7 +320,7 @@ func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 // TestFullDisk takes the data directory's space away while a task writes: the task waits, what was accepted stays, and
 // everything goes on when there is space.
 func TestFullDisk(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	disk := w.mount(t, "one", "size=8m")
 	w.write(t, "one.hcl", "client {\n  disk_total_mb = 2000\n}\n")
@@ -380,7 +380,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestBadRequests sends the API what no client of ours would.
 func TestBadRequests(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	w.begin(t)
 	base, err := w.address("one")
@@ -452,7 +452,7 @@ func clip(text string, most int) string { return text[:min(len(text), most)] }
 
 // TestGarbageOnPorts sends to every port what no protocol of ours is. The agent goes on, and answers at once.
 func TestGarbageOnPorts(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	w.begin(t)
 	base, err := w.address("one")
@@ -534,7 +534,7 @@ const dockerJob = `job "web" {
 // TestBadEngines gives the node engines that hang, speak nonsense or are not there. The agent starts, runs other work,
 // and says of the engine what is wrong.
 func TestBadEngines(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	released := make(chan struct{})
 	t.Cleanup(func() { close(released) }) // when the parallel tests have ended
 	for _, row := range []struct {
@@ -591,7 +591,7 @@ func TestBadEngines(t *testing.T) {
 
 // TestMissingImage runs an image that no registry has, on an engine that vanishes after that.
 func TestMissingImage(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	e := newEngine(t, w, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Api-Version", "1.44")
@@ -624,11 +624,8 @@ func TestMissingImage(t *testing.T) {
 		out, _, _ := w.feed("", "operator", "api", "/v1/nodes")
 		return strings.Contains(out, "the Docker engine is away: there is none at unix://"+e.path)
 	}
-	const word = "the node to say that its engine is away" // it looks every half minute
-	if w.wait(word, away) != nil {
-		if err := w.wait(word, away); err != nil {
-			t.Error(err)
-		}
+	if err := w.wait("the node to say that its engine is away", away); err != nil { // it checks every 30 s
+		t.Error(err)
 	}
 	w.alive(t)
 }

@@ -16,7 +16,7 @@ var browserRun = flag.String("browser.run", ".", "run these tests of the module 
 
 // TestInterface has the module browser look at the web interface of three nodes with a real browser.
 func TestInterface(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	if _, err := exec.LookPath("chromium"); err != nil {
 		t.Skip("optional: this machine has no chromium, and nobody looks at the web interface; on Debian `apt-get install chromium` brings it")
 	}
@@ -70,7 +70,7 @@ func TestInterface(t *testing.T) {
 	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+programs.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
 	out, err := test.CombinedOutput()
 	t.Logf("%s", out)
-	t.Logf("note: the pictures are in %s", pictures)
+	t.Logf("the pictures are in %s", pictures)
 	if err != nil {
 		t.Error(err)
 	}
@@ -85,7 +85,7 @@ func checker(t *testing.T, dir string) string {
 		if os.Getenv("CLUSTER_FORBID_SKIP") != "" {
 			t.Fatalf("npm pack axe-core: %v\n%s", err, out)
 		}
-		t.Log("note: optional: without npm and its registry nobody looks whether everybody can use the web interface")
+		t.Log("accessibility is not checked: that needs npm and its registry")
 		return ""
 	}
 	return filepath.Join(dir, "package", "axe.min.js")

@@ -122,7 +122,8 @@ func (w *world) open(addresses ...string) error {
 
 // TestCertificates: a job with a host name is reached by HTTPS, with a certificate that a real authority has signed, by each of its proofs.
 func TestCertificates(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
+	buildsThirdParty(t)
 	for _, challenge := range []string{"http-01", "tls-alpn-01", "dns-01"} {
 		t.Run(challenge, func(t *testing.T) {
 			w := scratch(t)
@@ -196,7 +197,8 @@ func TestCertificates(t *testing.T) {
 // TestCertificatesOfThreeNodes has three ingresses, and a name that points to each. Whichever node orders, the one that the authority asks answers, and
 // all show the certificate.
 func TestCertificatesOfThreeNodes(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
+	buildsThirdParty(t)
 	w := scratch(t)
 	plain, secure := freePort(t), freePort(t)
 	dir, url := startAuthority(t, w, plain, secure)

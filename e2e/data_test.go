@@ -51,7 +51,7 @@ type place struct {
 // TestDataStays writes numbers to a Redis whose data is on a volume, while it is updated, killed, drained and stopped, while what runs it is killed or
 // loses its power, and while the volume is backed up, restored and moved. No number that was acknowledged is lost, and no two processes ever have the data.
 func TestDataStays(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	program, err := redis(t.TempDir())
 	if err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
 		t.Skip(err)

@@ -29,7 +29,7 @@ func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 
 // TestTheExampleOfADriverPassesTheSuite runs the tests that the example shows.
 func TestTheExampleOfADriverPassesTheSuite(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	test := exec.CommandContext(t.Context(), "go", "test", "-count=1", "./...")
 	test.Dir = exampleDriver
 	if out, err := test.CombinedOutput(); err != nil {

@@ -14,7 +14,7 @@ var eventsTime = flag.Duration("events.time", 25*time.Second, "how long TestEven
 
 // TestEventsOverLostServers has the ecosystem's own client read events of three servers, of which one after the other is killed.
 func TestEventsOverLostServers(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	servers := []string{"one", "two", "three"}
 	var addresses []string

@@ -100,7 +100,7 @@ type churn struct {
 // TestKill kills the agent, its supervisor or both at random moments while jobs come, change, end by themselves and are
 // stopped. Afterwards exactly what is wanted runs, exit codes and restart counts are right, and no line of a log is lost.
 func TestKill(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	seed := *killSeed
 	if seed == 0 {
 		seed = rand.Uint64()

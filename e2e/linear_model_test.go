@@ -61,7 +61,7 @@ func TestModelOfJobs(t *testing.T) {
 
 // TestJobsAreLinearizableAlone crashes the agent of a machine that is alone while clients read and write.
 func TestJobsAreLinearizableAlone(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	f := fleet.New(t, fleet.Config{Program: programs.cluster})
 	n, err := f.Node("a")
 	if err == nil {

@@ -111,7 +111,7 @@ func revived(f *fleet.Fleet, n, _ *fleet.Node) error {
 
 // TestJobsAreLinearizable does one harm after another to three servers while clients of all of them read and write.
 func TestJobsAreLinearizable(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	seed := *linearSeed
 	if seed == 0 {
 		seed = rand.Uint64()
@@ -147,7 +147,7 @@ func TestJobsAreLinearizable(t *testing.T) {
 // TestNothingRunsTwice kills an agent and cuts its machine off at once, again and again, while it runs work that must not
 // run twice: what was there has written its last before the replacement writes its first.
 func TestNothingRunsTwice(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	f := gather(t, "s", map[string]fleet.Role{"s": fleet.Server, "a": fleet.Client, "b": fleet.Client})
 	dir := t.TempDir()
 	ctx := t.Context()
@@ -248,7 +248,7 @@ func spans(t *testing.T, dir string) error {
 // TestASuspendedLeaderAnswersNothingOld asks a leader while its machine sleeps, and others have gone on. What the others have written is
 // what it answers when it wakes up, though it finds their old consent in its sockets.
 func TestASuspendedLeaderAnswersNothingOld(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	f := gather(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
 	ctx := t.Context()
 	for value := 2; value < 12; value += 2 {

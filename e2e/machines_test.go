@@ -50,7 +50,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long the sc
 //	loss PART [NODE…], delay TIME [NODE…], narrow BYTES [NODE…], block NODE PORT[/udp]…   conditions of machines' traffic, see e2e/lan
 //	heal [NODE…]                  takes the machines' conditions away, or all
 //	pause TIME                    lets time pass
-//	eventually [TIME] REGEXP PROBE          repeats until the output, errors too, matches
+//	eventually [TIME] REGEXP PROBE          repeats until the output, errors too, matches; TIME replaces the default timeout
 //	holds TIME REGEXP PROBE       repeats for this long, and every output must match
 //	runs JOB N [not NODE…]        waits until so many instances run, none of them on those machines
 //	where VARIABLE JOB[I]         the machine on which the instance runs, JOB's only group having its name
@@ -75,7 +75,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long the sc
 // The program of all machines is the file cluster in the script's directory. The files testdata/machines/*.hcl are in
 // the script's directory, $EXAMPLES is the folder of that name, $HELLO the program of examples/hello; "$LOAD load serve PORT" has endless pages, too.
 func TestMachines(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	files, err := filepath.Glob("testdata/machines/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("there are no scripts: %v", err)
@@ -87,7 +87,10 @@ func TestMachines(t *testing.T) {
 const killedAgents = "testdata/machines/agents.txt"
 
 // TestMachinesAlone runs a script with no other test beside it.
-func TestMachinesAlone(t *testing.T) { runMachines(t, []string{killedAgents}) }
+func TestMachinesAlone(t *testing.T) {
+	skipIfShort(t)
+	runMachines(t, []string{killedAgents})
+}
 
 func runMachines(t *testing.T, files []string) {
 	t.Helper()
@@ -134,6 +137,8 @@ const released = "8048afd"
 func machineCondition(name string) (bool, error) {
 	var missing error
 	switch name {
+	case "all":
+		return testAll, nil
 	case "docker":
 		missing = fleet.MissingEngine()
 	case "history":

@@ -8,14 +8,15 @@ import (
 
 // TestOfficialClient runs the tests of the module nomadapi, which has the ecosystem's own client, against an agent.
 func TestOfficialClient(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	testModule(t, "nomadapi", "-skip", "^TestEventsOverLostServers$") // which our test of that name runs
 }
 
 // TestProgramsOfOthers runs the tests of the module discovery, which has Traefik's provider and Prometheus' discovery,
 // against an agent.
 func TestProgramsOfOthers(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
+	buildsThirdParty(t)
 	testModule(t, "discovery")
 }
 

@@ -12,7 +12,7 @@ import (
 // TestPatterns runs testdata/patterns/*.txt: jobs as people write them for data that stays and for tasks that live with others, each on what it
 // promises. They have the commands of TestScripts, and all the same agent, which offers the volumes below.
 func TestPatterns(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	w := scratch(t)
 	var config strings.Builder
 	config.WriteString("client {\n")

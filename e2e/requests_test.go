@@ -13,7 +13,7 @@ import (
 // TestUsersNoticeNothing has a service asked all the time while a node is drained, the service updated, and a machine lost. `make bench-failover` does the
 // same for longer, with more requests.
 func TestUsersNoticeNothing(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	if err := lan.Missing(); err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
 		t.Skipf("machines cannot be made: %v", err)
 	}

@@ -51,7 +51,7 @@ job "hosts" {
 // TestTenThousandRoutes has an ingress serve 10,000 rules of 500 services: the first, a middle one and the last are answered, another one comes soon,
 // and what serves them stays small and calm.
 func TestTenThousandRoutes(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	const jobs = 10
 	w := scratch(t)
 	plain := freePort(t)

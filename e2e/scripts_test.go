@@ -89,7 +89,7 @@ func program(variable, pkg, path string) (string, error) {
 //	serve NAME FOLDER             serves the folder's files on loopback until the script has ended; $NAME is where
 //	sequence FILE                 the file's lines count up by one from the first, none lost, none twice
 func TestScripts(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata", RequireExplicitExec: true, RequireUniqueNames: true, Condition: condition, Setup: setup, Cmds: commands(),
 	})
@@ -97,7 +97,7 @@ func TestScripts(t *testing.T) {
 
 // TestUnprivileged runs a script as a user who has no rights at all.
 func TestUnprivileged(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	if os.Geteuid() != 0 {
 		t.Skip("only root can become another user; for this one TestScripts/first shows the same")
 	}

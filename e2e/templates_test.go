@@ -12,7 +12,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the jobs of TestTemplates 
 // TestTemplates runs testdata/templates/*.txt: jobs whose tasks get their files as people write that, and print them. They have the
 // commands of TestScripts, and all the same agent: what a script stores and runs has names of its own.
 func TestTemplates(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	together(t, scratch(t), "testdata/templates")
 }
 

@@ -12,7 +12,7 @@ import (
 
 // TestTwins has the same images and jobs behave alike under a Docker engine and without one.
 func TestTwins(t *testing.T) {
-	t.Parallel()
+	endToEnd(t)
 	if os.Geteuid() != 0 {
 		t.Skip("optional: only root can run containers without an engine, and nobody compares them with those of one")
 	}

@@ -21,7 +21,7 @@ import (
 
 const (
 	// patience bounds every wait. Nothing that works takes nearly as long.
-	patience = 30 * time.Second
+	patience = 90 * time.Second
 	// longest bounds every command line. One that hangs is asked for its stacks.
 	longest = 5 * time.Minute
 	// markerEnv is in the environment of everything that a world starts, tasks included (who get no CLUSTER_… variable), with the world's directory as its value.

@@ -23,7 +23,7 @@ func TestPagesAreThereSoon(t *testing.T) {
 		p.visit(path)
 		const painted = `performance.getEntriesByName("first-contentful-paint")[0]?.startTime`
 		p.until("the first text", painted)
-		t.Logf("note: %s is there after %.0f ms, whole after %d ms; answered after %.0f ms", path, get(p, chromedp.Evaluate[float64](painted)), time.Since(begun).Milliseconds(),
+		t.Logf("%s is there after %.0f ms, whole after %d ms; answered after %.0f ms", path, get(p, chromedp.Evaluate[float64](painted)), time.Since(begun).Milliseconds(),
 			get(p, chromedp.Evaluate[float64](`performance.getEntriesByType("navigation")[0].responseEnd`)))
 		if waits := get(p, chromedp.Evaluate[int](`performance.getEntriesByType("resource").filter(one => one.renderBlockingStatus === "blocking").length`)); waits > 0 {
 			t.Errorf("%s: nothing is shown before %d other answers have come", path, waits)

@@ -18,6 +18,9 @@ import (
 // program builds the program under test, unless the environment names it.
 func program(t *testing.T) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("needs root")
+	}
 	if given := os.Getenv("CLUSTER_BIN"); given != "" {
 		return given
 	}

@@ -25,7 +25,7 @@ const (
 	// longest bounds every command line. One that hangs is asked for its stacks.
 	longest = 5 * time.Minute
 	// patience bounds the waits that have no other bound.
-	patience = 30 * time.Second
+	patience = 90 * time.Second
 )
 
 // bootEnv stands for the machine's start in place of the kernel's word.

@@ -13,7 +13,7 @@ import (
 func (one trial) compare(t *testing.T, engine, own outcome) {
 	wanted := cmp.Or(one.ends, "exit 0")
 	if starved := "exit 137 out of memory"; wanted == starved && engine.ended == "exit 137" {
-		t.Log("note: the engine did not notice that memory ran out") // which it hears of apart from the end, or not at all
+		t.Log("the engine did not notice that memory ran out") // which it hears of apart from the end, or not at all
 		engine.ended = starved
 	}
 	one.check(t, "engine", engine, wanted)
