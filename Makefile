@@ -12,7 +12,7 @@ CASES ?= 20000
 export GOFLAGS += -trimpath -tags=urfave_cli_no_docs
 export CGO_ENABLED ?= 0
 
-.PHONY: build bin/hello demo test e2e emulated picture churn chaos bench bench-failover check fuzz properties cross release clean
+.PHONY: build bin/hello demo test test-all race e2e emulated picture churn chaos bench bench-failover check fuzz properties cross release clean
 
 build: ## bin/cluster
 	go build -ldflags '$(LDFLAGS)' -o bin/cluster ./cmd/cluster
@@ -23,15 +23,25 @@ bin/hello: ## without the libraries of this machine, as it is all that there is 
 demo: build bin/hello ## the main job, end to end
 	examples/demo.sh
 
-# The race detector needs a C compiler.
-RACE := $(shell command -v gcc >/dev/null && echo -race)
+# CONTRIBUTING.md describes the test tiers. EVENTS names a file that keeps the `go test -json` output.
+EVENTS ?= /dev/null
+GOTEST := go test -json -count=1 -shuffle=on -vet=off
+REPORT := 2>&1 | tee $(EVENTS) | go run ./e2e/internal/cmd/testreport
+# The slowest packages start first, so that the others fill the time in which they wait.
+SLOW := ./agent ./server ./agent/work ./cmd ./agent/supervise
 
-test: ## all that this machine can run; says what it skipped and why
-	$(if $(RACE),CGO_ENABLED=1) go test $(RACE) -p 3 -timeout 20m -count=1 -shuffle=on -v $$(go list ./... | grep -v /e2e) 2>&1 | awk -f .ci/summary.awk
+test: ## the tests that need neither root nor extra software
+	@echo "Running the fast tier. Root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
+	@$(GOTEST) -short -p 5 -parallel 8 -timeout 15m $(SLOW) ./... $(REPORT)
 
-e2e: build bin/hello ## real binaries, real processes, real containers
-	{ CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -parallel 3 -shuffle=on -timeout 40m -v $$(go list ./e2e/... | grep -v /emulated) || :; \
-		go test -count=1 -timeout 1h -v ./e2e/emulated || :; } 2>&1 | awk -f .ci/summary.awk # which fails if one of them did; an emulated machine wants the real one for itself
+test-all: ## everything, including the tests that .ci/run leaves out; needs root
+	.ci/run -all
+
+race: ## the package tests with the race detector, including those that need root or Docker
+	CGO_ENABLED=1 $(GOTEST) -race -p 4 -parallel 8 -timeout 40m $(SLOW) $$(go list ./... | grep -vE '/e2e(/fleet|/emulated)?$$') $(REPORT)
+
+e2e: build bin/hello ## real binaries, processes and containers
+	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 8 -timeout 40m ./e2e ./e2e/fleet $(FLAGS) $(REPORT)
 
 emulated: ## tests of what the kernel does for tasks on Debian's kernel, in an emulated machine: all of them, which takes long without FLAGS=-kvm, or FLAGS="-run /STEP"
 	go test -count=1 -timeout 4h -v ./e2e/emulated -all $(FLAGS)
@@ -46,15 +56,12 @@ churn: build bin/hello ## a reader of events over killed servers, for SECONDS, b
 chaos: build ## a database through whatever may happen to it, for SECONDS; says what it does, and how to do it once more
 	CLUSTER_BIN=$(CURDIR)/bin/cluster go test -count=1 -timeout 0 -v ./e2e -run '^TestDataStays$$' -data.time $(SECONDS)s $(FLAGS)
 
-check: ## format, vet, staticcheck, laws, each benchmark once, all platforms
+# The modules with third-party programs take minutes to compile: `make test-all` checks them.
+MODULES ?= . .ci/platforms examples/script e2e/nomadapi e2e/browser
+
+check: ## format, vet and staticcheck, tests included
 	test -z "$$(gofmt -l .)" || { gofmt -l .; exit 1; }
-	go vet ./...
-	cd examples/script && go vet ./...
-	go run $(STATICCHECK) ./...
-	go test -count=1 .
-	if [ -x ../shared/released/names ]; then ../shared/released/names; fi # what other programs use of released versions
-	out=$$(go test -short -run '^$$' -bench . -benchtime 1x $$(go list ./... | grep -v /e2e) 2>&1) || { echo "$$out"; exit 1; }
-	$(MAKE) --no-print-directory cross
+	for module in $(MODULES); do (cd $$module && go vet ./... && go run $(STATICCHECK) ./...); done
 
 cross: build ## the command line compiles everywhere; the agent is Linux's
 	go run ./.ci/platforms linux/arm64 linux/arm darwin/arm64 windows/amd64

@@ -1,0 +1,57 @@
+# shellcheck shell=bash
+# Stage timing and leak detection for .ci/run, which sets $run to its temporary directory.
+: "${run:?}"
+
+# stage NAME COMMAND... runs the command with NAME before each output line, and records its time
+# and result. A failure does not stop the run: the other stages are still worth knowing.
+stage() {
+	local name=$1 start=$SECONDS result=ok status
+	shift
+	echo "== $name"
+	set +e # errexit would be ignored inside a command that is tested with `||` or `if`
+	(set -e; "$@") </dev/null 2>&1 | sed -u "s/^/[$name] /"
+	status=${PIPESTATUS[0]}
+	set -e
+	[ "$status" = 0 ] || result=FAILED
+	printf '  %-16s %5ds  %s\n' "$name" $((SECONDS - start)) $result >>"$run/stages"
+}
+
+# Every process of a run inherits a unique limit on file locks. Linux does not enforce that limit,
+# and unlike a variable or a process group it survives setsid, setuid and an emptied environment.
+process_tag=$((1000000000 + $$))
+
+# tagged COMMAND... runs the command so that tagged_processes finds it and all its descendants.
+tagged() { (ulimit -S -x $process_tag; "$@"); }
+
+# tagged_processes prints the IDs of those that are still running.
+tagged_processes() {
+	local pid
+	{ grep -lsE "^Max file locks +$process_tag " /proc/[0-9]*/limits || :; } | cut -d/ -f3 | while read -r pid; do
+		if grep -qsE '^State:\s+[^Z]' "/proc/$pid/status"; then echo "$pid"; fi
+	done
+}
+
+# run_mounts prints the mount points in the run's directory, deepest first.
+run_mounts() { awk -v dir="$run/" 'index($2, dir) == 1 {print $2}' /proc/self/mounts | sort -r; }
+
+# check_leaks fails if the run left a process or a mount. Only those can keep a namespace alive.
+check_leaks() {
+	local pid leaks
+	for _ in $(seq 100); do # a process that was just killed needs a moment to exit
+		[ -n "$(tagged_processes)" ] || break
+		sleep 0.1
+	done
+	leaks=$(
+		for pid in $(tagged_processes); do
+			echo "process $pid in $(readlink "/proc/$pid/cwd"): $(tr '\0' ' ' <"/proc/$pid/cmdline")"
+		done
+		run_mounts | sed 's/^/mount /'
+	)
+	[ -z "$leaks" ] || { printf 'The tests left these behind:\n%s\n' "$leaks"; return 1; }
+}
+
+# remove_leaks kills the run's processes and removes its mounts.
+remove_leaks() {
+	tagged_processes | xargs -r kill -KILL 2>/dev/null || :
+	run_mounts | xargs -r -n1 umount -l || :
+}
