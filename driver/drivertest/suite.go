@@ -38,6 +38,10 @@ type Config struct {
 	Program string
 	// Terminal has the task that Command has made begin at a terminal. Nil: the driver gives none.
 	Terminal func(task *driver.Task)
+	// Parallel runs the suite's subtests in parallel. The callbacks above must then be safe for
+	// concurrent use. The subtests start after the calling test function returns, so release shared
+	// resources with t.Cleanup, not with defer.
+	Parallel bool
 }
 
 // Test runs the suite.
@@ -79,7 +83,12 @@ func Test(t *testing.T, c Config) {
 		{"Stats", testStats},
 		{"Concurrent", testConcurrent},
 	} {
-		t.Run(test.name, func(t *testing.T) { test.run(newWorld(t, c)) })
+		t.Run(test.name, func(t *testing.T) {
+			if c.Parallel {
+				t.Parallel()
+			}
+			test.run(newWorld(t, c))
+		})
 	}
 }
 

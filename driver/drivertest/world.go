@@ -13,6 +13,8 @@ import (
 	"sort"
 	"strconv"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -29,17 +31,40 @@ var patience = func() time.Duration {
 	return 90 * time.Second
 }()
 
-// Probe builds the program that the suite's tasks run, a static one, and returns its path.
+// Probe returns the path of the static binary that the suite's tasks run. The binary is built once
+// per process; each call gets its own copy, which is removed when the test ends.
 func Probe(t testing.TB) string {
 	t.Helper()
+	binary, err := buildProbe()
+	if err != nil {
+		t.Fatalf("build the probe: %v", err)
+	}
 	path := filepath.Join(t.TempDir(), "probe")
-	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/drivertest/probe")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the probe: %v\n%s", err, out)
+	// A child forked during the write would inherit the open file, and executing the probe would
+	// fail with ETXTBSY.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.WriteFile(path, binary, 0o755); err != nil {
+		t.Fatal(err)
 	}
 	return path
 }
+
+// buildProbe returns the contents of the probe binary and leaves no file behind.
+var buildProbe = sync.OnceValues(func() ([]byte, error) {
+	dir, err := os.MkdirTemp("", "probe")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, "probe")
+	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/drivertest/probe")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("%w\n%s", err, out)
+	}
+	return os.ReadFile(path)
+})
 
 // Task is a complete task of an allocation of its own, with directories that the test's end removes. It has no Config.
 func Task(t testing.TB, name string) driver.Task {

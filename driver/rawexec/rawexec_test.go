@@ -3,6 +3,7 @@
 package rawexec_test
 
 import (
+	"sync"
 	"testing"
 
 	"github.com/cluster/cluster/driver"
@@ -12,9 +13,13 @@ import (
 
 func TestConformance(t *testing.T) {
 	probe := drivertest.Probe(t)
+	var mu sync.Mutex // guards nodes
 	nodes := map[string]func(rawexec.Config) *rawexec.Driver{}
 	drivertest.Test(t, drivertest.Config{
+		Parallel: true,
 		Open: func(t *testing.T) driver.Driver {
+			mu.Lock()
+			defer mu.Unlock()
 			if nodes[t.Name()] == nil {
 				nodes[t.Name()] = drivertest.Processes(t)
 			}
