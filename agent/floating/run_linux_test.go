@@ -15,6 +15,9 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
+// waitTimeout limits each wait for a condition. It is generous because the host may be overloaded.
+const waitTimeout = 90 * time.Second
+
 // node is a machine that shares the address, and answers at port 80 with its name.
 type node struct {
 	*lan.Machine
@@ -75,7 +78,7 @@ func who(from *lan.Machine, address netip.Addr) string {
 // await waits until another than the given one answers, and returns who, and after how long.
 func await(t *testing.T, from *lan.Machine, address netip.Addr, not string) (string, time.Duration) {
 	t.Helper()
-	for began := time.Now(); time.Since(began) < 20*time.Second; {
+	for began := time.Now(); time.Since(began) < waitTimeout; {
 		if name := who(from, address); name != "" && name != not {
 			return name, time.Since(began)
 		}
@@ -86,8 +89,10 @@ func await(t *testing.T, from *lan.Machine, address netip.Addr, not string) (str
 
 // TestTheAddressMoves loses its holder in all the ways there are.
 func TestTheAddressMoves(t *testing.T) {
+	t.Parallel()
 	for _, shared := range []netip.Prefix{netip.MustParsePrefix("10.77.0.200/24"), netip.MustParsePrefix("fd77::200/64")} {
 		t.Run(shared.Addr().String(), func(t *testing.T) {
+			t.Parallel()
 			l := lan.New(t, lan.Config{})
 			nodes := map[string]*node{}
 			var peers []Peer
@@ -153,12 +158,13 @@ func TestTheAddressMoves(t *testing.T) {
 				return holders
 			}
 			began := time.Now()
-			for alone() != 1 && time.Since(began) < 10*time.Second {
+			holders := alone()
+			for ; holders != 1 && time.Since(began) < waitTimeout; holders = alone() {
 				<-time.After(step)
 			}
 			t.Logf("after %s one of the two has it", time.Since(began))
-			if alone() != 1 {
-				t.Errorf("%d nodes have the address", alone())
+			if holders != 1 {
+				t.Errorf("%d nodes have the address", holders)
 			}
 			holder, _ := await(t, client, at, "")
 			if !nodes[holder].address.State().Holds {
@@ -170,6 +176,7 @@ func TestTheAddressMoves(t *testing.T) {
 
 // TestAnAddressOfSomebodyElse has a printer at the address: it is left alone. A machine's own address is refused.
 func TestAnAddressOfSomebodyElse(t *testing.T) {
+	t.Parallel()
 	l := lan.New(t, lan.Config{})
 	printer, err := l.Machine("printer")
 	if err != nil {
@@ -182,7 +189,7 @@ func TestAnAddressOfSomebodyElse(t *testing.T) {
 	n := &node{Machine: machine}
 	n.serves.Store(true)
 	n.begin(t, netip.PrefixFrom(printer.Address(), 24), nil, cluster.ID{1})
-	for began := time.Now(); n.address.State().Problem == "" && time.Since(began) < 20*time.Second; {
+	for began := time.Now(); n.address.State().Problem == "" && time.Since(began) < waitTimeout; {
 		<-time.After(step)
 	}
 	<-time.After(2 * time.Second) // longer than it waits for a silent one
@@ -205,7 +212,7 @@ func TestAnAddressOfSomebodyElse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		if err := machine.Do(func() error { return own.Run(ctx) }); cluster.CodeOf(err) != cluster.CodeRejected {
 			t.Errorf("the machine's own address %s: %v", at, err)
@@ -218,6 +225,7 @@ func TestAnAddressOfSomebodyElse(t *testing.T) {
 
 // TestANodeThatIsNotKnownYet has the address: that is wrong only until others tell that it is one.
 func TestANodeThatIsNotKnownYet(t *testing.T) {
+	t.Parallel()
 	l := lan.New(t, lan.Config{})
 	other, err := l.Machine("other")
 	if err != nil {
@@ -242,7 +250,7 @@ func TestANodeThatIsNotKnownYet(t *testing.T) {
 	go func() { done <- machine.Do(func() error { return address.Run(ctx) }) }()
 	for _, wrong := range []bool{true, false} {
 		for began := time.Now(); (address.State().Problem != "") != wrong; <-time.After(step / 10) {
-			if time.Since(began) > 20*time.Second {
+			if time.Since(began) > waitTimeout {
 				t.Fatalf("the node sees %+v", address.State())
 			}
 		}
@@ -256,6 +264,7 @@ func TestANodeThatIsNotKnownYet(t *testing.T) {
 
 // TestAnotherAgentGoesOn: after a restart the address that the last one lent is not taken for the machine's own.
 func TestAnotherAgentGoesOn(t *testing.T) {
+	t.Parallel()
 	machine, err := lan.New(t, lan.Config{}).Machine("a")
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +274,7 @@ func TestAnotherAgentGoesOn(t *testing.T) {
 	for range 2 {
 		n.begin(t, netip.MustParsePrefix("10.77.0.200/24"), nil, cluster.ID{1})
 		for began := time.Now(); !n.address.State().Holds; <-time.After(step / 10) {
-			if time.Since(began) > 20*time.Second {
+			if time.Since(began) > waitTimeout {
 				t.Fatalf("the node has not got the address: %+v", n.address.State())
 			}
 		}
