@@ -32,25 +32,26 @@ func rule(action, source, destination string) cluster.ServiceRule {
 	return r
 }
 
-// call is what comes of a call from inside, nil if somebody answers.
-func (w *world) call(namespace string, protocol string, to netip.AddrPort) error {
+// call connects from the namespace and returns nil if the peer responds. A UDP peer that is silent
+// for udpTimeout counts as refusing.
+func (w *world) call(namespace string, protocol string, to netip.AddrPort, udpTimeout time.Duration) error {
 	w.Helper()
 	return Inside(namespace, func() error {
-		c, err := net.DialTimeout(protocol, to.String(), 5*time.Second)
+		c, err := net.DialTimeout(protocol, to.String(), waitTimeout)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		if protocol == "udp" && told(c) == "" { // the kernel says only now and then that nobody is there
+		if protocol == "udp" && responseWithin(c, udpTimeout) == "" { // the kernel says only now and then that nobody is there
 			return unix.ECONNREFUSED
 		}
 		return nil
 	})
 }
 
-func (w *world) refuses(namespace string, protocol string, to netip.AddrPort) bool {
+func (w *world) refuses(namespace string, protocol string, to netip.AddrPort, udpTimeout time.Duration) bool {
 	w.Helper()
-	began, err := time.Now(), w.call(namespace, protocol, to)
+	began, err := time.Now(), w.call(namespace, protocol, to, udpTimeout)
 	if err != nil && !errors.Is(err, unix.ECONNREFUSED) {
 		w.Errorf("%s %s: %v after %s, want a refusal at once", protocol, to, err, time.Since(began))
 	}
@@ -82,7 +83,11 @@ func TestCallsAreRefused(t *testing.T) {
 					if protocol == "udp" && to.Port() == 5432 { // it answers from another address
 						continue
 					}
-					if got, want := w.refuses(caller.Namespace, protocol, to), strings.Contains(refused[name], what+","); got != want {
+					want, udpTimeout := strings.Contains(refused[name], what+","), waitTimeout
+					if want {
+						udpTimeout = pollTimeout
+					}
+					if got := w.refuses(caller.Namespace, protocol, to, udpTimeout); got != want {
 						t.Errorf("with %v %s calls %s by %s: refused %t", rules, name, what, protocol, got)
 					}
 				}
@@ -95,12 +100,12 @@ func TestCallsAreRefused(t *testing.T) {
 	look([]cluster.ServiceRule{rule("deny", "*", "api"), rule("allow", "job", "api")}, map[string]string{"web": all})
 	look([]cluster.ServiceRule{rule("deny", "*", "*"), rule("allow", "job", "*"), rule("deny", "job", "db")}, map[string]string{"web": all + "program of the machine,", "job": "program of the machine,"})
 	w.expect(w.client, node4, 20000, "api "+client4.String()) // the LAN may
-	if got := w.ask(here, "tcp", api.Addresses[0], 80); !strings.HasPrefix(got, "api") {
+	if got := w.query(here, "tcp", api.Addresses[0], 80); !strings.HasPrefix(got, "api") {
 		t.Errorf("the machine itself is refused: %q", got)
 	}
 	w.flush()
 	w.eventually("the rules are there again", func() bool { // which may end a call that has just begun
-		return errors.Is(w.call(web.Namespace, "tcp", places["instance"]), unix.ECONNREFUSED)
+		return errors.Is(w.call(web.Namespace, "tcp", places["instance"], pollTimeout), unix.ECONNREFUSED)
 	})
 	w.Guard(nil)
 	w.eventually("nothing is left", func() bool { return w.rules() == without })
@@ -116,7 +121,7 @@ func TestOpenCallsEnd(t *testing.T) {
 	var listener net.Listener
 	check(t, Inside(api.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
 	defer listener.Close()
-	caller := w.dial(web.Namespace, "tcp", api.Addresses[0], 80)
+	caller := w.mustDial(web.Namespace, "tcp", api.Addresses[0], 80)
 	defer caller.Close()
 	called, err := listener.Accept()
 	check(t, err)
@@ -124,7 +129,7 @@ func TestOpenCallsEnd(t *testing.T) {
 	rules := cluster.ServiceRules{Rules: []cluster.ServiceRule{rule("deny", "web", "api")}}
 	w.Guard(rules.Calls([]cluster.ServiceInstance{instanceOf("web", web), instanceOf("api", api)}, nil))
 	for _, c := range []net.Conn{caller, called} {
-		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = c.SetDeadline(time.Now().Add(waitTimeout))
 		_, _ = c.Write([]byte("still there?"))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
 			t.Errorf("the connection goes on: %v", err)

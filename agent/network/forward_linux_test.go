@@ -41,7 +41,7 @@ func TestEachSideEnds(t *testing.T) {
 	var listener net.Listener
 	check(t, inside(made.Namespace, func() (err error) { listener, err = net.Listen("tcp", ":80"); return err }))
 	defer listener.Close()
-	c := w.dial(here, "tcp", loopback4, 8080).(*net.TCPConn)
+	c := w.mustDial(here, "tcp", loopback4, 8080).(*net.TCPConn)
 	defer c.Close()
 	_, err := io.WriteString(c, "question")
 	check(t, err)

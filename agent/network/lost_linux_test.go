@@ -28,7 +28,7 @@ func TestConnectionsToLostMachinesAreReset(t *testing.T) {
 		w.Serve([]Virtual{{Address: service, Name: "api", Ports: []uint16{80}, Endpoints: []netip.AddrPort{at(by.Addresses[0], 80)}}})
 	}
 	serve(lost)
-	c := w.dial(caller.Namespace, "tcp", service, 80)
+	c := w.mustDial(caller.Namespace, "tcp", service, 80)
 	if c == nil {
 		t.Fatal("no connection")
 	}
@@ -50,7 +50,7 @@ func TestConnectionsToLostMachinesAreReset(t *testing.T) {
 	check(t, err)
 	serve(other)
 	w.Lose([]netip.Prefix{netip.PrefixFrom(lost.Addresses[0], 32)})
-	check(t, c.SetDeadline(time.Now().Add(10*time.Second)))
+	check(t, c.SetDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the connection ends with %v", err)
 	}

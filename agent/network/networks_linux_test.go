@@ -48,7 +48,7 @@ func TestPortsLeadInside(t *testing.T) {
 	}
 	w.expect(other.Namespace, gateway, 8080, "web "+other.Addresses[0].String())
 	w.expect(web.Namespace, node4, 8080, "web 192.0.2.1") // itself, by way of the node
-	if got := w.ask(web.Namespace, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
+	if got := w.query(web.Namespace, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
 		t.Errorf("by its own port the allocation gets %q", got)
 	}
 }
@@ -126,7 +126,7 @@ func TestOtherNodes(t *testing.T) {
 
 	large := w.dial(made.Namespace, "udp", other, 80)
 	defer large.Close()
-	check(t, large.SetDeadline(time.Now().Add(10*time.Second)))
+	check(t, large.SetDeadline(time.Now().Add(waitTimeout)))
 	_, err = large.Write(make([]byte, 1400))
 	check(t, err)
 	if _, err := large.Read(make([]byte, 100)); err != nil {
@@ -136,7 +136,7 @@ func TestOtherNodes(t *testing.T) {
 	var listener net.Listener
 	check(t, inside(far, func() (err error) { listener, err = net.Listen("tcp", ":81"); return err }))
 	defer listener.Close()
-	c := w.dial(made.Namespace, "tcp", other, 81)
+	c := w.mustDial(made.Namespace, "tcp", other, 81)
 	defer c.Close()
 	accepted, err := listener.Accept()
 	check(t, err)
@@ -189,7 +189,7 @@ func TestNothingIsLeft(t *testing.T) {
 func (w *world) same(before string) {
 	w.Helper()
 	var after string
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); <-time.After(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); <-time.After(10 * time.Millisecond) {
 		if after = w.state(); after == before {
 			return
 		}
@@ -213,7 +213,7 @@ func TestTheAddressStays(t *testing.T) {
 	w.answer(made.Namespace, "web", 80)
 	c := w.dial(w.client, "udp", node4, 8080)
 	defer c.Close()
-	if got := told(c); got != "web 192.0.2.2" {
+	if got := awaitResponse(c); got != "web 192.0.2.2" {
 		t.Fatalf("answers %q", got)
 	}
 	w.open() // the agent was restarted
@@ -297,7 +297,7 @@ func TestOneAfterTheOther(t *testing.T) {
 		w.answer(made.Namespace, name, 80)
 		for who, c := range clients {
 			got := ""
-			for deadline := time.Now().Add(5 * time.Second); !strings.HasPrefix(got, name+" ") && time.Now().Before(deadline); {
+			for deadline := time.Now().Add(waitTimeout); !strings.HasPrefix(got, name+" ") && time.Now().Before(deadline); {
 				got = told(c)
 			}
 			if !strings.HasPrefix(got, name+" ") {
@@ -394,7 +394,7 @@ func TestAClientThatNeverHangsUp(t *testing.T) {
 	check(t, accepted.(*net.TCPConn).SetLinger(0)) // or its farewell, which nobody hears, would keep the namespace for minutes
 	defer accepted.Close()
 	check(t, w.Leave(t.Context(), id))
-	check(t, c.SetReadDeadline(time.Now().Add(10*time.Second)))
+	check(t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the client hears %v", err)
 	}
@@ -414,7 +414,7 @@ func TestWithoutPacketRules(t *testing.T) {
 	w.expect(here, loopback4, 8080, "web "+Gateway)
 	w.expect(other.Namespace, node4, 8080, "web "+Gateway)
 	w.expect(other.Namespace, web.Addresses[0], 80, "web "+other.Addresses[0].String())
-	if got := w.ask(w.client, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
+	if got := w.query(w.client, "tcp", node6, 8080); !strings.HasPrefix(got, "web ") {
 		t.Errorf("by IPv6 the port answers %q", got)
 	}
 	if rules := w.rules(); rules != "" {

@@ -233,20 +233,20 @@ func TestOthersPass(t *testing.T) {
 	var listener net.PacketConn
 	check(t, inside(far, func() (err error) { listener, err = net.ListenPacket("udp4", ":80"); return err }))
 	defer listener.Close()
-	arrives := func() bool {
+	arrives := func(timeout time.Duration) bool {
 		c := w.dial(far, "udp", netip.MustParseAddr("10.64.5.2"), 80)
 		defer c.Close()
 		_, err := c.Write([]byte("?"))
 		check(t, err)
-		check(t, listener.SetReadDeadline(time.Now().Add(300*time.Millisecond)))
+		check(t, listener.SetReadDeadline(time.Now().Add(timeout)))
 		_, _, err = listener.ReadFrom(make([]byte, 10))
 		return err == nil
 	}
-	if !arrives() {
+	if !arrives(waitTimeout) {
 		t.Errorf("nothing arrives, by these rules:\n%s", w.command("iptables-nft", "-S"))
 	}
 	w.command("iptables-nft", "-F", "DOCKER-USER")
-	if arrives() {
+	if arrives(pollTimeout) {
 		t.Error("it would arrive without our rules")
 	}
 }

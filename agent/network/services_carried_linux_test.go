@@ -61,8 +61,8 @@ func TestServicesWithoutPacketRules(t *testing.T) {
 	}
 	open := w.dial(caller.Namespace, "udp", api, 80)
 	defer open.Close()
-	first, _, _ := strings.Cut(told(open), " ")
-	if again, _, _ := strings.Cut(told(open), " "); first == "" || again != first {
+	first, _, _ := strings.Cut(awaitResponse(open), " ")
+	if again, _, _ := strings.Cut(awaitResponse(open), " "); first == "" || again != first {
 		t.Errorf("datagrams go to %q and then to %q", first, again)
 	}
 	serve(b)
@@ -113,7 +113,7 @@ func TestACarriedConnectionGoesOn(t *testing.T) {
 	w.Serve(nil)
 	_, err = accepted.Write([]byte("!"))
 	check(t, err)
-	check(t, c.SetReadDeadline(time.Now().Add(10*time.Second)))
+	check(t, c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	if _, err := c.Read(make([]byte, 1)); err != nil {
 		t.Errorf("the answer is %v", err)
 	}

@@ -38,7 +38,7 @@ func TestServicesHaveAddresses(t *testing.T) {
 	who := func(protocol string, address netip.Addr, port uint16) string {
 		seen := map[string]int{}
 		for range 2 * shares {
-			name, source, _ := strings.Cut(w.ask(caller.Namespace, protocol, address, port), " ")
+			name, source, _ := strings.Cut(w.query(caller.Namespace, protocol, address, port), " ")
 			seen[name]++
 			if own := caller.Addresses[0]; address.Is4() && name != "" && name != "far" && source != own.String() {
 				t.Errorf("%s sees %s instead of %s", name, source, own)
@@ -68,7 +68,7 @@ func TestServicesHaveAddresses(t *testing.T) {
 	open := w.dial(caller.Namespace, "udp", service4, 80)
 	defer open.Close()
 	serve(0)
-	if got := w.ask(a.Namespace, "tcp", service4, 80); !strings.HasPrefix(got, "a ") {
+	if got := w.query(a.Namespace, "tcp", service4, 80); !strings.HasPrefix(got, "a ") {
 		t.Errorf("an instance that asks for its own service gets %q", got)
 	}
 	serve(2)
@@ -108,7 +108,7 @@ func TestCallersWaitForTheNextInstance(t *testing.T) {
 		w.Serve([]Virtual{v})
 	}
 	serve(first)
-	if got := w.ask(caller.Namespace, "tcp", service, 80); !strings.HasPrefix(got, "first ") {
+	if got := w.query(caller.Namespace, "tcp", service, 80); !strings.HasPrefix(got, "first ") {
 		t.Fatal(got)
 	}
 	serve()
@@ -122,7 +122,7 @@ func TestCallersWaitForTheNextInstance(t *testing.T) {
 			return "", err
 		}
 		defer c.Close()
-		return told(c), nil
+		return awaitResponse(c), nil
 	}
 	var wrong net.Error
 	if _, err := call(100 * time.Millisecond); !errors.As(err, &wrong) || !wrong.Timeout() {
@@ -164,7 +164,7 @@ func TestConnectionsThatNobodyAcceptsFindAnotherInstance(t *testing.T) {
 	go func() {
 		var c net.Conn
 		err := inside(caller.Namespace, func() (err error) {
-			c, err = net.DialTimeout("tcp", at(service, 80).String(), 10*time.Second)
+			c, err = net.DialTimeout("tcp", at(service, 80).String(), waitTimeout)
 			return err
 		})
 		if err != nil {
@@ -172,7 +172,7 @@ func TestConnectionsThatNobodyAcceptsFindAnotherInstance(t *testing.T) {
 			return
 		}
 		defer c.Close()
-		said <- told(c)
+		said <- awaitResponse(c)
 	}()
 	w.eventually("the first try has left", func() (left bool) {
 		check(t, connections(selection{family: unix.AF_INET, answers: lost.Addresses[0]}, func(r remembered) { left = left || r.to == at(service, 80) && !r.open }))

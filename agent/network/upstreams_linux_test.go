@@ -89,7 +89,7 @@ func TestUpstreamsWithoutPacketRules(t *testing.T) {
 	}))
 	to := netip.MustParseAddr("127.0.0.1")
 	for _, protocol := range []string{"tcp", "udp"} {
-		if got := w.ask(caller.Namespace, protocol, to, 8080); !strings.HasPrefix(got, "a ") {
+		if got := w.query(caller.Namespace, protocol, to, 8080); !strings.HasPrefix(got, "a ") {
 			t.Errorf("by %s: %q", protocol, got)
 		}
 	}
@@ -130,11 +130,11 @@ func TestServicesAtLoopbackAreReached(t *testing.T) {
 	})
 	own, from := made.Addresses[0], caller.Addresses[0]
 	for _, port := range []uint16{9001, 80} {
-		if got := w.ask(caller.Namespace, "tcp", own, port); got != "local "+from.String() {
+		if got := w.query(caller.Namespace, "tcp", own, port); got != "local "+from.String() {
 			t.Errorf("port %d: %q", port, got)
 		}
 	}
-	if got := w.ask(w.client, "tcp", node4, 7000); got != "local "+client4.String() {
+	if got := w.query(w.client, "tcp", node4, 7000); got != "local "+client4.String() {
 		t.Errorf("by the node's port: %q", got)
 	}
 }

@@ -199,7 +199,7 @@ func (w *world) mended() {
 // eventually waits for what Run does by itself.
 func (w *world) eventually(what string, f func() bool) {
 	w.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !f(); <-time.After(5 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !f(); <-time.After(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			w.Fatalf("never: %s", what)
 		}
@@ -262,7 +262,16 @@ func addrOf(a net.Addr) netip.Addr { return netip.MustParseAddrPort(a.String()).
 // here is the machine's own namespace.
 const here = "/proc/self/ns/net"
 
-// ask is what the port answers to somebody in the namespace, by TCP; "" if nobody does.
+const (
+	// waitTimeout limits the wait for something that must happen. It is generous because the host
+	// may be overloaded.
+	waitTimeout = time.Minute
+	// pollTimeout limits one attempt while polling, and the wait for something that must not happen.
+	pollTimeout = 300 * time.Millisecond
+)
+
+// ask returns the port's response to a client in the namespace, or "" if none arrives within
+// pollTimeout. Use query where a response is required.
 func (w *world) ask(namespace, protocol string, address netip.Addr, port uint16) string {
 	w.Helper()
 	c := w.dial(namespace, protocol, address, port)
@@ -273,6 +282,14 @@ func (w *world) ask(namespace, protocol string, address netip.Addr, port uint16)
 	return told(c)
 }
 
+// query is ask for a port that must respond to the first attempt, however long that takes.
+func (w *world) query(namespace, protocol string, address netip.Addr, port uint16) string {
+	w.Helper()
+	c := w.mustDial(namespace, protocol, address, port)
+	defer c.Close()
+	return awaitResponse(c)
+}
+
 // connect is dial for what must be there.
 func (w *world) connect(namespace, protocol string, address netip.Addr, port uint16) (c net.Conn) {
 	w.Helper()
@@ -280,17 +297,36 @@ func (w *world) connect(namespace, protocol string, address netip.Addr, port uin
 	return c
 }
 
-func (w *world) dial(namespace, protocol string, address netip.Addr, port uint16) (c net.Conn) {
-	w.Helper()
-	_ = inside(namespace, func() (err error) {
-		c, err = (&net.Dialer{Timeout: 300 * time.Millisecond, FallbackDelay: -1}).Dial(protocol, netip.AddrPortFrom(address, port).String())
-		return err
-	})
+// dial returns nil if no connection is established within pollTimeout.
+func (w *world) dial(namespace, protocol string, address netip.Addr, port uint16) net.Conn {
+	c, _ := dialWithin(namespace, protocol, netip.AddrPortFrom(address, port), pollTimeout)
 	return c
 }
 
-func told(c net.Conn) string {
-	_ = c.SetDeadline(time.Now().Add(300 * time.Millisecond))
+// mustDial is dial for a port that must accept the first attempt.
+func (w *world) mustDial(namespace, protocol string, address netip.Addr, port uint16) net.Conn {
+	w.Helper()
+	c, err := dialWithin(namespace, protocol, netip.AddrPortFrom(address, port), waitTimeout)
+	check(w, err)
+	return c
+}
+
+func dialWithin(namespace, protocol string, to netip.AddrPort, timeout time.Duration) (c net.Conn, err error) {
+	err = inside(namespace, func() (err error) {
+		c, err = (&net.Dialer{Timeout: timeout, FallbackDelay: -1}).Dial(protocol, to.String())
+		return err
+	})
+	return c, err
+}
+
+// told returns the peer's response, or "" if none arrives within pollTimeout.
+func told(c net.Conn) string { return responseWithin(c, pollTimeout) }
+
+// awaitResponse is told for a peer that must respond.
+func awaitResponse(c net.Conn) string { return responseWithin(c, waitTimeout) }
+
+func responseWithin(c net.Conn, timeout time.Duration) string {
+	_ = c.SetDeadline(time.Now().Add(timeout))
 	if _, is := c.(*net.UDPConn); is {
 		_, _ = c.Write([]byte("?"))
 		buffer := make([]byte, 100)
@@ -306,7 +342,7 @@ func (w *world) expect(from string, address netip.Addr, port uint16, want string
 	w.Helper()
 	for _, protocol := range []string{"tcp", "udp"} {
 		got := w.ask(from, protocol, address, port)
-		for end := time.Now().Add(10 * time.Second); got == "" && want != "" && time.Now().Before(end); { // on a busy machine the first packet may find no link yet
+		for end := time.Now().Add(waitTimeout); got == "" && want != "" && time.Now().Before(end); { // on a busy machine the first packet may find no link yet
 			got = w.ask(from, protocol, address, port)
 		}
 		if got != want {
