@@ -310,6 +310,7 @@ func TestHostileLayers(t *testing.T) {
 
 // TestRegistryStops has a registry that ends, or falls silent, in the middle of a layer: the pull goes on where it was.
 func TestRegistryStops(t *testing.T) {
+	t.Parallel()
 	r := newShelf(t)
 	ref := r.push(t, "app:1", imageOf(t, layerOf(t, plain("big", noise(3<<20)))))
 	folder := t.TempDir()
@@ -548,11 +549,13 @@ func TestDiskFull(t *testing.T) {
 
 // TestAMirrorThatHangs leaves the registry some of the time that there is.
 func TestAMirrorThatHangs(t *testing.T) {
+	t.Parallel()
 	r := newShelf(t)
 	ref := r.push(t, "app:1", imageOf(t, layerOf(t, plain("a", "a"))))
 	mirror := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) { <-q.Context().Done() }))
 	defer mirror.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	// The mirror uses up half of this. The rest must be enough for the registry on an overloaded host.
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	found, _, err := Registries{Mirrors: map[string][]string{r.host(): {mirror.URL}}}.find(ctx, ref, nil)
 	if err != nil {
