@@ -145,7 +145,17 @@ const (
 
 // sourceLine is the line of a text at a place, cut where it becomes unreadable.
 func sourceLine(text []byte, at hcl.Pos) string {
-	for range at.Line - 1 {
+	// Skip whole chunks first: a large file can have thousands of diagnostics.
+	const chunk = 1024
+	skip := at.Line - 1
+	for len(text) > chunk {
+		lines := bytes.Count(text[:chunk], []byte("\n"))
+		if lines >= skip {
+			break
+		}
+		text, skip = text[chunk:], skip-lines
+	}
+	for range skip {
 		_, rest, found := bytes.Cut(text, []byte("\n"))
 		if !found {
 			return ""
