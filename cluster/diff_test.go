@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -413,6 +414,15 @@ func TestDiffMeansWhatSpecMeans(t *testing.T) {
 	})
 }
 
+// allocations counts the heap allocations of the process during one call of f.
+func allocations(f func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return after.Mallocs - before.Mallocs
+}
+
 func TestAListOfManyThingsIsComparedQuickly(t *testing.T) {
 	long := func(value string) *Job {
 		j := DefaultJob(JobTypeService)
@@ -422,10 +432,11 @@ func TestAListOfManyThingsIsComparedQuickly(t *testing.T) {
 		}
 		return &j
 	}
-	began := time.Now()
-	d := Diff(long("a"), long("b"), true)
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("it took %s", took)
+	was, is := long("a"), long("b")
+	var d *JobDiff
+	// Comparing each entry with every other would take thousands of allocations per entry.
+	if n := allocations(func() { d = Diff(was, is, true) }) / 40000; n > 200 {
+		t.Errorf("%d allocations per entry", n)
 	}
 	if len(d.Objects) != 40000 {
 		t.Errorf("%d objects differ", len(d.Objects))
@@ -444,10 +455,10 @@ func FuzzDiff(f *testing.F) {
 		if err != nil || err2 != nil {
 			return
 		}
-		began := time.Now()
-		there, back := Diff(a, b, true), Diff(b, a, false)
-		if took := time.Since(began); took > 10*time.Second {
-			t.Errorf("it took %s", took)
+		var there, back *JobDiff
+		limit := uint64(100_000 + 10_000*(len(was)+len(is))) // "{}" can stand for a group with all its defaults
+		if n := allocations(func() { there, back = Diff(a, b, true), Diff(b, a, false) }); n > limit {
+			t.Errorf("%d allocations, want at most %d", n, limit)
 		}
 		if again := Diff(a, b, true); !reflect.DeepEqual(there, again) {
 			t.Errorf("at first\n%s\nthen\n%s", tell(there), tell(again))
