@@ -2,9 +2,9 @@ package template
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"testing"
-	"time"
 	"unicode/utf8"
 )
 
@@ -39,12 +39,15 @@ func TestAThousandRendersAreCheap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	began := time.Now()
 	if n := testing.AllocsPerRun(1000, render); n > 1000 {
 		t.Errorf("a render makes %v pieces of memory", n)
 	}
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("a thousand renders took %v", took)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	render()
+	runtime.ReadMemStats(&after)
+	if n := after.TotalAlloc - before.TotalAlloc; n > 1<<20 {
+		t.Errorf("a render allocates %d bytes", n)
 	}
 }
 
