@@ -61,8 +61,8 @@ func leaves(commands []*cli.Command, path []string, visit func(path []string, c 
 
 // TestFlagOrder gives every flag of every command once before and once after the arguments: both must mean the same.
 func TestFlagOrder(t *testing.T) {
-	p := newSession(t).program(io.Discard, io.Discard)
-	leaves(p.commands(nil), nil, func(path []string, c *cli.Command) {
+	commands := newSession(t).program(io.Discard, io.Discard).commands(nil)
+	leaves(commands, nil, func(path []string, c *cli.Command) {
 		if strings.HasSuffix(c.ArgsUsage, behindCommand) {
 			return // flags behind its arguments are another program's
 		}
@@ -74,9 +74,9 @@ func TestFlagOrder(t *testing.T) {
 				} else if takesValue(f) {
 					flag = []string{"-" + name, "value"}
 				}
-				before, err1 := arrange(p.commands(nil), slices.Concat(path, flag, []string{"one", "two"}))
-				after, err2 := arrange(p.commands(nil), slices.Concat(path, []string{"one", "two"}, flag))
-				double, err3 := arrange(p.commands(nil), slices.Concat(path, []string{"one", "-" + flag[0]}, flag[1:], []string{"two"}))
+				before, err1 := arrange(commands, slices.Concat(path, flag, []string{"one", "two"}))
+				after, err2 := arrange(commands, slices.Concat(path, []string{"one", "two"}, flag))
+				double, err3 := arrange(commands, slices.Concat(path, []string{"one", "-" + flag[0]}, flag[1:], []string{"two"}))
 				if err1 != nil || err2 != nil || err3 != nil {
 					t.Errorf("%v %v: %v %v %v", path, flag, err1, err2, err3)
 				}
@@ -91,8 +91,8 @@ func TestFlagOrder(t *testing.T) {
 // TestHelp asks every command for help: each has an example, and every example is a command line that can be read.
 func TestHelp(t *testing.T) {
 	s := newSession(t)
-	p := s.program(io.Discard, io.Discard)
-	leaves(p.commands(nil), nil, func(path []string, c *cli.Command) {
+	commands := s.program(io.Discard, io.Discard).commands(nil)
+	leaves(commands, nil, func(path []string, c *cli.Command) {
 		for _, flag := range []string{"-h", "--help"} {
 			words := []string{"some", "argument", flag}
 			if strings.HasSuffix(c.ArgsUsage, behindCommand) {
@@ -115,7 +115,7 @@ func TestHelp(t *testing.T) {
 					t.Errorf("%v: %q is no cluster command", path, example)
 					continue
 				}
-				if line, err := arrange(p.commands(nil), words[1:]); err != nil || line.help || !slices.Contains(c.Names(), line.path[len(line.path)-1].Name) && !c.Hidden {
+				if line, err := arrange(commands, words[1:]); err != nil || line.help || !slices.Contains(c.Names(), line.path[len(line.path)-1].Name) && !c.Hidden {
 					t.Errorf("%v: example %q cannot be read as this command: %v", path, example, err)
 				}
 			}

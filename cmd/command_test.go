@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +17,11 @@ import (
 )
 
 var rewrite = flag.Bool("rewrite", false, "write what the commands print into testdata")
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // every command builds the whole command tree, and the live heap is small
+	m.Run()
+}
 
 // session runs commands against a world, as one user would.
 type session struct {
@@ -53,6 +59,7 @@ func (s *session) program(stdout, stderr io.Writer) *program {
 // TestScripts runs the sessions of testdata: lines that begin with "$ " are commands, with "% " changes of the world or
 // of the user's surroundings, with "#" remarks; what follows a command is what it prints.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scripts", err)

@@ -1,6 +1,8 @@
 package cmd
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"strings"
 	"testing"
@@ -61,7 +63,9 @@ func TestCompletion(t *testing.T) {
 			t.Errorf("%q completes to %q, want %q (status %d)", line, got, want, status)
 		}
 	}
-	s.env["CLUSTER_ADDR"] = "http://127.0.0.1:1"
+	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer broken.Close()
+	s.env["CLUSTER_ADDR"] = broken.URL
 	if out, status := s.run("__complete", "--", "job", "status", ""); status != exitDone || out != "" {
 		t.Errorf("without an agent: status %d, %q", status, out)
 	}

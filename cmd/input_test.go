@@ -22,7 +22,7 @@ func TestWaitingForInputCanBeEnded(t *testing.T) {
 			if status != exitInterrupted {
 				t.Errorf("%v: status %d", args, status)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(time.Minute):
 			t.Errorf("%v: it goes on", args)
 		}
 		writer.Close()

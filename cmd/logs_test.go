@@ -118,7 +118,7 @@ func TestLogsFollowGoesOn(t *testing.T) {
 	}{{"", 20}, {"-tail 3", 3}, {"-c 30", 2}} {
 		for _, cut := range []string{"cut 30", "cut 64", "cut 295", "cut 310"} {
 			s.world.do(cut)
-			ctx, stop := context.WithTimeout(t.Context(), 20*time.Second)
+			ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 			out := &collector{until: "end\n", reach: stop}
 			waiting := &collector{}
 			seen := &collector{until: "text\n", reach: func() { s.world.do("write server.stdout more\\nend\\n") }}

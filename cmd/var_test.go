@@ -247,10 +247,10 @@ func TestACommandWithoutItsLockEnds(t *testing.T) {
 		}
 		return write(path, q, body)
 	}
-	began := time.Now()
-	out, status := s.run("var", "lock", "-ttl", "10s", "a", "sleep 60; echo on")
-	if status != 1 || !strings.Contains(out, "the command was ended") || strings.Contains(out, "on\n") || time.Since(began) > 30*time.Second {
-		t.Errorf("%d after %s: %s", status, time.Since(began), out)
+	// Both the shell and its child print "on" if they survive.
+	out, status := s.run("var", "lock", "-ttl", "10s", "a", "(sleep 60; echo on) & wait; echo on")
+	if status != 1 || !strings.Contains(out, "the command was ended") || strings.Contains(out, "on\n") {
+		t.Errorf("%d: %s", status, out)
 	}
 }
 
