@@ -252,6 +252,7 @@ func TestManyWhoAskTheSameMakeOneQuestion(t *testing.T) {
 // TestWeAreNotAskedByOurselves: a resolver that is this server is passed over; one that asks us back ends in a failure,
 // not in a storm.
 func TestWeAreNotAskedByOurselves(t *testing.T) {
+	t.Parallel()
 	var us atomic.Pointer[string]
 	w := start(t, func(c *dns.Config) {
 		c.Listen = []string{"0.0.0.0:0"}

@@ -86,6 +86,7 @@ func TestSlowClientsAreLeft(t *testing.T) {
 // TestTheEndOfTheServerEndsItsConnections: Run returns while clients hold connections open, and while an answer of
 // others is awaited.
 func TestTheEndOfTheServerEndsItsConnections(t *testing.T) {
+	t.Parallel()
 	quiet := resolve(t, func(string, *upstream.Msg) *upstream.Msg { return nil })
 	w := start(t, asking(quiet), demo()...)
 	conn, err := net.Dial("tcp", w.address)
