@@ -77,12 +77,7 @@ func TestFindsServices(t *testing.T) {
 	defer service.Close()
 	_, text, _ := net.SplitHostPort(service.Listener.Addr().String())
 	port, _ := strconv.ParseUint(text, 10, 16)
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	gone := uint16(closed.Addr().(*net.TCPAddr).Port)
-	closed.Close()
+	gone := uint16(refusingAddress(t).Port)
 
 	dns := resolver(nameServer(t, gone, uint16(port)))
 	client := http.Client{Transport: &http.Transport{DialContext: dialService(dns), DisableKeepAlives: true}}
@@ -102,4 +97,26 @@ func TestFindsServices(t *testing.T) {
 	if err := fetch(&out, &client, "http://nothing.test/"); err == nil {
 		t.Error("a service that is not there answers")
 	}
+}
+
+// refusingAddress returns an address that refuses connections. A connection that stays open on the
+// port keeps the kernel from giving it to another listener.
+func refusingAddress(t *testing.T) *net.TCPAddr {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	client, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	server, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { server.Close() })
+	return listener.Addr().(*net.TCPAddr)
 }
