@@ -11,12 +11,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/cluster/cluster/cluster"
 )
 
-// free is a port that nobody has.
+// free reserves a port for the test. A connection that stays open on it keeps the kernel from giving
+// the port to another process, but does not prevent a new listener.
 func free(t *testing.T) int {
 	t.Helper()
 	l, err := net.Listen("tcp", ":0")
@@ -24,7 +24,18 @@ func free(t *testing.T) int {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
+	port := l.Addr().(*net.TCPAddr).Port
+	client, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { server.Close() })
+	return port
 }
 
 // begin serves until the returned function is called.
@@ -33,16 +44,14 @@ func begin(t *testing.T, c Config) (stop func()) {
 	c.Log = slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
+	listening := make(chan struct{})
+	c.Listening = func() { close(listening) }
 	go func() { done <- Serve(ctx, c) }()
-	for _, l := range c.Ingress.Listeners {
-		for {
-			conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", l.Port))
-			if err == nil {
-				conn.Close()
-				break
-			}
-			<-time.After(time.Millisecond)
-		}
+	select {
+	case <-listening:
+	case err := <-done:
+		cancel()
+		t.Fatalf("the gateway did not start: %v", err)
 	}
 	return func() {
 		cancel()
