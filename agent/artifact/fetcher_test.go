@@ -310,9 +310,9 @@ func TestAServerThatStalls(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	defer slow.Close()
-	w.config.Allow, w.config.Stall = only(slow), time.Second
+	w.config.Allow, w.config.Stall = only(slow), 5*time.Second // the first 99 bytes must arrive within it
 	err := New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: slow.URL + "/a"}, w.place, nil)
-	w.refuse(err, "has said nothing for 1s, after 99 of 100 bytes")
+	w.refuse(err, "has said nothing for 5s, after 99 of 100 bytes")
 	w.config.Stall, w.config.Timeout = time.Minute, 50*time.Millisecond
 	err = New(w.config).Fetch(t.Context(), cluster.Artifact{GetterSource: slow.URL + "/a"}, w.place, nil)
 	w.refuse(err, "it took longer than 50ms")
