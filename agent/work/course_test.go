@@ -254,10 +254,11 @@ func TestWhatStandsByMakesAllReady(t *testing.T) {
 
 // TestTheOrderHoldsOverCrashes kills the agent at every point of a life with everything in it.
 func TestTheOrderHoldsOverCrashes(t *testing.T) {
+	t.Parallel()
 	var points []string
 	live := func(t *testing.T, dieAt int, away time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTmpfsWorld(t)
 			brief := func(int) script { return script{runs: time.Second} }
 			w.scripts = map[string]func(int) script{"setup": brief, "notify": brief, "clean": brief}
 			n := w.start(dieAt)

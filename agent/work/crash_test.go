@@ -111,7 +111,7 @@ func (s *story) check(t *testing.T, name string) {
 // play runs the story with an agent that is killed when it comes to a point, and another that takes over.
 func play(t *testing.T, dieAt int, away time.Duration) (points []string) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTmpfsWorld(t)
 		s := tell(t, w)
 		n := w.start(dieAt)
 		begun := time.Now()
@@ -146,6 +146,7 @@ func play(t *testing.T, dieAt int, away time.Duration) (points []string) {
 // TestAnAgentKilledAtAnyPointGoesOn kills the agent before and after everything that it does to the disk, the driver
 // and the servers, each in a life of its own, for a moment or so long that tasks end meanwhile.
 func TestAnAgentKilledAtAnyPointGoesOn(t *testing.T) {
+	t.Parallel()
 	points := play(t, 0, 0)
 	if len(points) < 60 {
 		t.Fatalf("only %d points: %v", len(points), points)

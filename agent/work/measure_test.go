@@ -29,6 +29,7 @@ func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster
 }
 
 func TestFiguresAreKeptForHours(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		began := time.Now()

@@ -319,6 +319,7 @@ func TestFramesOfAFile(t *testing.T) {
 }
 
 func TestAStreamSaysThatItLives(t *testing.T) {
+	t.Parallel()
 	files, _ := library(t)
 	s, err := openFile(files, "alloc/data/plain", 0, true)
 	if err != nil {
@@ -328,8 +329,8 @@ func TestAStreamSaysThatItLives(t *testing.T) {
 	pr, pw := io.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	begun := time.Now() // before the pump starts its timer
 	go pump(ctx, s, &sink{w: pw, flush: func() {}}, true)
-	begun := time.Now()
 	got := make([]byte, 10)
 	n, err := pr.Read(got)
 	if err != nil || string(got[:n]) != "{}" || time.Since(begun) < streamBeat {
@@ -345,12 +346,7 @@ func site(t *testing.T) (*world, *incarnation, *cluster.Allocation, *httptest.Se
 	a := w.change(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 		j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Name: "alive", Type: "tcp", Interval: time.Second, Timeout: time.Second}}}}
 	}, "web"), nil)
-	for deadline := time.Now().Add(20 * time.Second); w.alloc(a.ID).Passing != 1; {
-		if time.Now().After(deadline) {
-			t.Fatal("the allocation does not run")
-		}
-		rest(t.Context(), time.Millisecond)
-	}
+	until(t, "the allocation runs", func() bool { return w.alloc(a.ID).Passing == 1 })
 	server := httptest.NewServer(n.node.Handler())
 	t.Cleanup(server.Close)
 	dir := string(n.node.dirs(a.ID))
@@ -442,7 +438,7 @@ func TestRoutes(t *testing.T) {
 
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !holds(); rest(t.Context(), time.Millisecond) {
+	for deadline := time.Now().Add(90 * time.Second); !holds(); rest(t.Context(), time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("in vain: %s", what)
 		}

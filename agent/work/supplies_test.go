@@ -525,7 +525,7 @@ func TestAThousandTemplatesAreOneQuestion(t *testing.T) {
 	heap := map[int]uint64{}
 	for _, count := range []int{0, each} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTmpfsWorld(t)
 			w.store(secretOf("shop/db", map[string]string{"password": "first"}))
 			n := w.start(0)
 			defer n.stop()

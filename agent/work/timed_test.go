@@ -33,6 +33,7 @@ func TestMaxRunDuration(t *testing.T) {
 
 // A task with a schedule runs between its starts and ends, and what is beside it does all the time.
 func TestTasksRestOutsideOfTheirSchedule(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // it is midnight
 		w := newWorld(t)
 		n := w.start(0)

@@ -134,9 +134,10 @@ func (l *line) alone() {
 
 // TestALineOfReplacementsRunsOneAtATime holds the invariant of follows through lives of its own.
 func TestALineOfReplacementsRunsOneAtATime(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTmpfsWorld(t)
 			l := &line{world: w, dice: rand.New(rand.NewPCG(seed, 0))}
 			luck := rand.New(rand.NewPCG(seed, 1)) // the drivers' own: they ask for scripts one at a time, beside the story
 			w.scripts["db"] = func(int) script { return script{stubborn: luck.IntN(2) == 0} }

@@ -158,6 +158,7 @@ func TestAVolumeGoesToAnotherNode(t *testing.T) {
 
 // Whoever dies on the way, and whenever, one node has the data in the end, and until then nobody has an empty volume, nor have two the volume.
 func TestAJourneySurvivesAll(t *testing.T) {
+	t.Parallel()
 	for dying := range 2 { // each of the two nodes
 		for at := 1; at < 12; at++ {
 			for _, back := range []bool{false, true} {

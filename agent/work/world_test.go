@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/shirou/gopsutil/v4/disk"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -82,8 +85,29 @@ type process struct {
 	script script
 }
 
-func newWorld(t *testing.T) *world {
-	return &world{t: t, dir: t.TempDir(), boot: "boot-1", scripts: map[string]func(int) script{}, tasks: map[string]*process{},
+func newWorld(t *testing.T) *world { return newWorldIn(t, t.TempDir()) }
+
+// newTmpfsWorld is newWorld with its files on tmpfs, if the host has one with free space. It is for
+// tests that replay a scenario many times, where a disk's file system would take most of the time.
+func newTmpfsWorld(t *testing.T) *world {
+	const tmpfs, minFree = "/dev/shm", 1 << 30
+	if usage, err := disk.Usage(tmpfs); err != nil || usage.Free < minFree {
+		return newWorld(t)
+	}
+	dir, err := os.MkdirTemp(tmpfs, "cluster-test-")
+	if err != nil {
+		return newWorld(t)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return newWorldIn(t, dir)
+}
+
+func newWorldIn(t *testing.T, dir string) *world {
+	return &world{t: t, dir: dir, boot: "boot-1", scripts: map[string]func(int) script{}, tasks: map[string]*process{},
 		driver: cluster.DriverState{Detected: true, Healthy: true}, index: 1, allocs: map[cluster.ID]*cluster.Allocation{},
 		changed: map[cluster.ID]uint64{}, news: make(chan struct{}), status: cluster.NodeStatusReady}
 }
