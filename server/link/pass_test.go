@@ -143,12 +143,7 @@ func TestTheFirstThatAnswersIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	gone, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	gone.Close()
-	places := map[cluster.ID]string{otherID: living, {1}: silent.Addr().String(), {2}: gone.Addr().String(), {3}: silent.Addr().String()}
+	places := map[cluster.ID]string{otherID: living, {1}: silent.Addr().String(), {2}: refusingAddress(t).String(), {3}: silent.Addr().String()}
 	dialer := NewDialer(DialerConfig{Identity: us.identity(nodeID, pki.RoleClient),
 		Address: func(id cluster.ID) (string, bool) { place, ok := places[id]; return place, ok }})
 	for _, c := range []struct {
@@ -174,4 +169,26 @@ func TestTheFirstThatAnswersIsFound(t *testing.T) {
 			t.Errorf("%s: %s, in vain %v", c.name, first, failures)
 		}
 	}
+}
+
+// refusingAddress returns an address that refuses connections. A connection that stays open on the
+// port keeps the kernel from giving it to another listener.
+func refusingAddress(t *testing.T) *net.TCPAddr {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	client, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	server, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { server.Close() })
+	return listener.Addr().(*net.TCPAddr)
 }

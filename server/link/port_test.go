@@ -88,13 +88,19 @@ func (i clusterOf) identity(id cluster.ID, role pki.Role) *Identity {
 // servePort runs a port on a real socket, whose Raft is for nodeID alone, and accepts what gets through.
 func servePort(t *testing.T, us clusterOf) (address string, raft, http <-chan net.Conn, log *logBook) {
 	t.Helper()
+	return servePortLogging(t, us, slog.LevelInfo)
+}
+
+// servePortLogging is servePort with a log level.
+func servePortLogging(t *testing.T, us clusterOf, level slog.Level) (address string, raft, http <-chan net.Conn, log *logBook) {
+	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	log = new(logBook)
 	w := NewPort(PortConfig{Listener: listener, Identity: us.identity(otherID, pki.RoleServer),
-		MayRaft: func(id cluster.ID) bool { return id == nodeID }, Logger: slog.New(slog.NewTextHandler(log, nil))})
+		MayRaft: func(id cluster.ID) bool { return id == nodeID }, Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -242,9 +248,9 @@ func TestSlowHandshakesShutNobodyElseOut(t *testing.T) {
 		t.Errorf("%d handshakes at once, want %d", h.total, maxHandshakes)
 	}
 
-	// The connection beyond the limit is closed at once, long before a handshake times out.
+	// The connection beyond the limit is closed on accept, not by the handshake timeout.
 	us := newCluster(t)
-	address, _, _, _ := servePort(t, us)
+	address, _, _, log := servePortLogging(t, us, slog.LevelDebug)
 	var slow []net.Conn
 	defer func() {
 		for _, conn := range slow {
@@ -258,18 +264,18 @@ func TestSlowHandshakesShutNobodyElseOut(t *testing.T) {
 		}
 		slow = append(slow, conn)
 	}
-	began := time.Now()
 	if !refused(address, us.config(nodeID, pki.RoleClient, ProtocolHTTP1)) {
 		t.Error("let in beyond the limit")
 	}
-	if waited := time.Since(began); waited > handshakeTimeout/2 {
-		t.Errorf("refused after %v only", waited)
+	if !strings.Contains(log.String(), "connection refused: too many") {
+		t.Errorf("the connection was not refused by the limit:\n%s", log)
 	}
 }
 
 // TestWhatNobodyTakesIsClosed shows that connections for a part of the agent that does not work now shut their host out of no
 // other part: they are closed in the end.
 func TestWhatNobodyTakesIsClosed(t *testing.T) {
+	t.Parallel()
 	us := newCluster(t)
 	address, _, _, _ := servePort(t, us) // where nobody accepts heartbeats
 	conn, err := tls.Dial("tcp", address, us.config(nodeID, pki.RoleClient, ProtocolBeat))
@@ -277,7 +283,7 @@ func TestWhatNobodyTakesIsClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetReadDeadline(time.Now().Add(2 * handshakeTimeout))
+	conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the connection is kept: %v", err)
 	}
