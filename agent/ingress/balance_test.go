@@ -21,12 +21,29 @@ import (
 // nowhere is an address that refuses connections.
 func nowhere(t *testing.T) route.Endpoint {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	return endpointOf(refusingAddress(t))
+}
+
+// refusingAddress returns an address that refuses connections. A connection that stays open on the
+// port keeps the kernel from giving it to another listener.
+func refusingAddress(t *testing.T) *net.TCPAddr {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
-	return endpointOf(l.Addr())
+	defer listener.Close()
+	client, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	server, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { server.Close() })
+	return listener.Addr().(*net.TCPAddr)
 }
 
 func TestAnEndpointThatRefusesRestsAndNobodyNotices(t *testing.T) {

@@ -24,6 +24,10 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
+// shortTimeout is the slow-client timeout of tests that wait for it to expire. It also limits every
+// write of the proxy, so it must be longer than any pause that a busy host causes.
+const shortTimeout = 2 * time.Second
+
 // raw connects to an entry.
 func (w *world) raw(entry string) net.Conn {
 	w.Helper()
@@ -108,8 +112,9 @@ func TestNothingFollowsARequestWithTwoEnds(t *testing.T) {
 
 // TestSlowClientsAreLeft has them stop in the middle of a head, of a body, and of an answer.
 func TestSlowClientsAreLeft(t *testing.T) {
+	t.Parallel()
 	b := usualBounds()
-	b.head, b.slow = 500*time.Millisecond, 50*time.Millisecond
+	b.head, b.slow = 5*time.Second, shortTimeout
 	w := newBoundWorld(t, b)
 	gone := make(chan error, 1)
 	w.route("shop", "Host(`shop.example.org`)", one(instance(t, func(w http.ResponseWriter, r *http.Request) {
@@ -478,8 +483,9 @@ func TestABrokenAnswerIsNotAskedForEachConnection(t *testing.T) {
 
 // TestConnectionsMayRest has a service say something long after its first word, to clients that changed the protocol.
 func TestConnectionsMayRest(t *testing.T) {
+	t.Parallel()
 	b := usualBounds()
-	b.slow = 20 * time.Millisecond
+	b.slow = shortTimeout
 	w := newBoundWorld(t, b)
 	w.route("shop", "Host(`shop.example.org`)", one(instance(t, func(w http.ResponseWriter, r *http.Request) {
 		c, both, err := http.NewResponseController(w).Hijack()

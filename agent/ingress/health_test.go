@@ -27,9 +27,12 @@ func TestAnInstanceThatIsNotWellIsPassedOver(t *testing.T) {
 	w.route("shop", "Host(`shop.example.org`)", s)
 	w.serves()
 	until := func(resting bool) {
+		deadline := time.After(time.Minute)
 		for w.state().Routes[0].Endpoints[1].Resting != resting {
-			if t.Context().Err() != nil {
-				t.Fatal(t.Context().Err())
+			select {
+			case <-time.After(10 * time.Millisecond):
+			case <-deadline:
+				t.Fatalf("timed out waiting for Resting to become %v", resting)
 			}
 		}
 	}

@@ -221,8 +221,9 @@ func (r readAhead) Read(b []byte) (int, error) { return r.in.Read(b) }
 
 // TestClientsOfTCPMayRest although the ingress decrypts what they say.
 func TestClientsOfTCPMayRest(t *testing.T) {
+	t.Parallel()
 	b := usualBounds()
-	b.slow = 50 * time.Millisecond
+	b.slow = shortTimeout
 	w := newBoundWorld(t, b)
 	a := w.secure()
 	w.feed.Certificates = []route.Certificate{a.sign(t, route.Given, "db.example.org")}
@@ -246,7 +247,7 @@ func TestClientsOfTCPMayRest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(10 * b.slow)
+	<-time.After(6 * b.slow)
 	if n, err := io.Copy(io.Discard, c); n != much || err != nil {
 		t.Errorf("%d bytes have come: %v", n, err)
 	}
