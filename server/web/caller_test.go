@@ -219,6 +219,7 @@ func TestTokensComeInEitherHeader(t *testing.T) {
 
 // TestANodesCertificateIsNoPersons asks a real server over port 4647 with a client's certificate.
 func TestANodesCertificateIsNoPersons(t *testing.T) {
+	t.Parallel()
 	first := newTown(t).found()
 	who, err := join(t, first.token(api.JoinTokenRequest{Role: "client"}), nil)
 	if err != nil {

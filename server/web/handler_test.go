@@ -603,41 +603,43 @@ func TestOrdersToNodesAreRepeatedUnderOneName(t *testing.T) {
 	w := newWorld(t)
 	w.handler.(*apiHandler).patience = 10 * time.Millisecond
 	alloc := w.populate("web")[0]
-	lost := cluster.Errorf(cluster.CodeUnavailable, "ask node %s: connection reset", nodeID)
-	unsent := fmt.Errorf("%w (%w)", lost, link.ErrUnsent)
-	restart, logs := "/v1/client/allocation/"+alloc.ID.String()+"/restart", "/v1/client/fs/logs/"+alloc.ID.String()
-	for _, c := range []struct {
-		method, path string
-		first        error
-		then         error // ever after; nil: it answers
-		status       int
-		code         cluster.Code
-		repeated     bool
-	}{
-		{"PUT", restart, lost, nil, http.StatusOK, "", true},
-		{"POST", restart, lost, nil, http.StatusOK, "", true},
-		{"PUT", restart, lost, lost, http.StatusBadGateway, "", true},
-		{"PUT", restart, lost, unsent, http.StatusBadGateway, "", true},
-		{"PUT", restart, unsent, nil, http.StatusNotFound, cluster.CodeUnavailable, false},
-		{"GET", logs, lost, nil, http.StatusInternalServerError, cluster.CodeUnavailable, false},
-	} {
-		var names, bodies []string
-		w.carry = func(w http.ResponseWriter, r *http.Request) error {
-			body, _ := io.ReadAll(r.Body)
-			names, bodies = append(names, r.Header.Get(api.HeaderRequestID)), append(bodies, string(body))
-			if len(names) == 1 {
-				return c.first
+	synctest.Test(t, func(t *testing.T) { // in real time, the first attempt alone could exceed the timeout
+		lost := cluster.Errorf(cluster.CodeUnavailable, "ask node %s: connection reset", nodeID)
+		unsent := fmt.Errorf("%w (%w)", lost, link.ErrUnsent)
+		restart, logs := "/v1/client/allocation/"+alloc.ID.String()+"/restart", "/v1/client/fs/logs/"+alloc.ID.String()
+		for _, c := range []struct {
+			method, path string
+			first        error
+			then         error // ever after; nil: it answers
+			status       int
+			code         cluster.Code
+			repeated     bool
+		}{
+			{"PUT", restart, lost, nil, http.StatusOK, "", true},
+			{"POST", restart, lost, nil, http.StatusOK, "", true},
+			{"PUT", restart, lost, lost, http.StatusBadGateway, "", true},
+			{"PUT", restart, lost, unsent, http.StatusBadGateway, "", true},
+			{"PUT", restart, unsent, nil, http.StatusNotFound, cluster.CodeUnavailable, false},
+			{"GET", logs, lost, nil, http.StatusInternalServerError, cluster.CodeUnavailable, false},
+		} {
+			var names, bodies []string
+			w.carry = func(w http.ResponseWriter, r *http.Request) error {
+				body, _ := io.ReadAll(r.Body)
+				names, bodies = append(names, r.Header.Get(api.HeaderRequestID)), append(bodies, string(body))
+				if len(names) == 1 {
+					return c.first
+				}
+				return c.then
 			}
-			return c.then
+			got := w.call(c.method, c.path, `{"AllTasks":true}`)
+			if got.Code != c.status || got.Header().Get(cluster.HeaderError) != string(c.code) || c.repeated != (len(names) > 1) {
+				t.Errorf("%s %s, %v, then %v: %d %q %q, asked %d times", c.method, c.path, c.first, c.then, got.Code, got.Header().Get(cluster.HeaderError), got.Body, len(names))
+			}
+			if len(slices.Compact(names)) != 1 || len(slices.Compact(bodies)) != 1 || c.method != "GET" && names[0] == "" {
+				t.Errorf("%s %s: asked as %q with %q", c.method, c.path, names, bodies)
+			}
 		}
-		got := w.ask(c.method, c.path, `{"AllTasks":true}`)
-		if got.status != c.status || got.header.Get(cluster.HeaderError) != string(c.code) || c.repeated != (len(names) > 1) {
-			t.Errorf("%s %s, %v, then %v: %d %q %q, asked %d times", c.method, c.path, c.first, c.then, got.status, got.header.Get(cluster.HeaderError), got.body, len(names))
-		}
-		if len(slices.Compact(names)) != 1 || len(slices.Compact(bodies)) != 1 || c.method != "GET" && names[0] == "" {
-			t.Errorf("%s %s: asked as %q with %q", c.method, c.path, names, bodies)
-		}
-	}
+	})
 }
 
 func TestNodesAnswerThroughTheServer(t *testing.T) {

@@ -104,6 +104,30 @@ func (l *logBook) String() string {
 	return l.text.String()
 }
 
+// deadEnd returns the address of a listener that closes every connection without a response.
+func deadEnd(t testing.TB) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var accepting sync.WaitGroup
+	accepting.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			conn.Close()
+		}
+	})
+	t.Cleanup(func() {
+		listener.Close()
+		accepting.Wait()
+	})
+	return listener.Addr().String()
+}
+
 func newID(t testing.TB) cluster.ID {
 	t.Helper()
 	return cluster.IDFrom(dice(), 0)
@@ -244,6 +268,7 @@ func join(t testing.TB, token link.Token, edit func(*link.JoinConfig)) (*link.Id
 }
 
 func TestServersJoinAndIssueAfterTheFounderIsGone(t *testing.T) {
+	t.Parallel()
 	c := newTown(t)
 	first := c.found()
 	token := first.token(api.JoinTokenRequest{Role: "server"})
@@ -306,6 +331,7 @@ type badJoin struct {
 }
 
 func TestTokensOfNoUseAreRefusedInWords(t *testing.T) {
+	t.Parallel()
 	first, foreign := newTown(t).found(), newTown(t).found()
 	ctx := context.Background()
 	server := first.token(api.JoinTokenRequest{Role: "server"})
@@ -371,6 +397,7 @@ func TestTokensOfNoUseAreRefusedInWords(t *testing.T) {
 }
 
 func TestExpiredAndUsedUpTokens(t *testing.T) {
+	t.Parallel()
 	first := newTown(t).found()
 	once := first.token(api.JoinTokenRequest{Role: "client", Uses: 1})
 	if _, err := join(t, once, nil); err != nil {
@@ -410,6 +437,7 @@ func (h *house) age(token link.Token) {
 const stateTokens = "join-token/"
 
 func TestOneUseLetsOneOfTwoIn(t *testing.T) {
+	t.Parallel()
 	first := newTown(t).found()
 	once := first.token(api.JoinTokenRequest{Role: "client", Uses: 1})
 	errs := make(chan error, 8)
@@ -433,6 +461,7 @@ func TestOneUseLetsOneOfTwoIn(t *testing.T) {
 }
 
 func TestAJoinWhoseAnswerWasLostIsRepeated(t *testing.T) {
+	t.Parallel()
 	first := newTown(t).found()
 	once := first.token(api.JoinTokenRequest{Role: "client", Uses: 1})
 	dir, id := filepath.Join(t.TempDir(), "identity"), newID(t)
@@ -478,6 +507,7 @@ func (c deafConn) Read(p []byte) (int, error) {
 }
 
 func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
+	t.Parallel()
 	a, b := newTown(t).found(), newTown(t).found()
 	token := a.token(api.JoinTokenRequest{Role: "server"})
 	token.Addresses = []string{b.address, a.address} // the first was a's once
@@ -502,6 +532,7 @@ func TestClustersWithReusedAddressesNeverMix(t *testing.T) {
 }
 
 func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
+	t.Parallel()
 	first := newTown(t).found()
 	client := first.token(api.JoinTokenRequest{Role: "client"})
 	who, err := join(t, client, nil)
@@ -516,7 +547,8 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 	if err := who.Install(old); err != nil {
 		t.Fatal(err)
 	}
-	renewal := link.Renewal{Identity: who, Addresses: func() []string { return []string{"127.0.0.1:1", first.address} }, Logger: slog.New(slog.DiscardHandler),
+	unreachable := deadEnd(t)
+	renewal := link.Renewal{Identity: who, Addresses: func() []string { return []string{unreachable, first.address} }, Logger: slog.New(slog.DiscardHandler),
 		Ask: func(context.Context, []byte) ([]byte, error) { return nil, errors.New("certificate expired") }}
 	if err := renewal.RenewIfDue(t.Context(), time.Now()); err != nil || time.Until(who.Leaf().NotAfter) < pki.LeafLifetime-time.Hour {
 		t.Fatalf("valid until %v: %v", who.Leaf().NotAfter, err)
@@ -580,6 +612,7 @@ func TestExpiredCertificatesRenewByTheirKey(t *testing.T) {
 
 // TestNodesThatABackupDoesNotKnowStay: they joined after it was written, and register with the servers that went on from it.
 func TestNodesThatABackupDoesNotKnowStay(t *testing.T) {
+	t.Parallel()
 	first := newTown(t).found()
 	client := first.token(api.JoinTokenRequest{Role: "client"})
 	for _, c := range []struct{ registers, wentOn, removed, old bool }{{registers: true}, {registers: true, wentOn: true}, {wentOn: true}, {registers: true, wentOn: true, removed: true}, {registers: true, wentOn: true, old: true}} {
@@ -634,6 +667,7 @@ func TestNodesThatABackupDoesNotKnowStay(t *testing.T) {
 
 // TestAServerThatABackupDoesNotKnowGetsTheKey at once: it may be the next to lead.
 func TestAServerThatABackupDoesNotKnowGetsTheKey(t *testing.T) {
+	t.Parallel()
 	c := newTown(t)
 	first, dir := c.found(), t.TempDir()
 	who, err := join(t, first.token(api.JoinTokenRequest{Role: "server"}), func(j *link.JoinConfig) { j.Dir = filepath.Join(dir, "identity") })
@@ -683,6 +717,7 @@ func (h *house) asNode(who *link.Identity) (*api.Client, *link.Dialer) {
 func second[T any](_ T, err error) error { return err }
 
 func TestForgedCertificatesAreNotRenewed(t *testing.T) {
+	t.Parallel()
 	first, foreign := newTown(t).found(), newTown(t).found()
 	who, err := join(t, foreign.token(api.JoinTokenRequest{Role: "client"}), nil)
 	if err != nil {
@@ -709,6 +744,7 @@ func TestForgedCertificatesAreNotRenewed(t *testing.T) {
 }
 
 func TestGossipKeysAreRotatedWithoutAGap(t *testing.T) {
+	t.Parallel()
 	c := newTown(t)
 	first := c.found()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -824,6 +860,8 @@ func TestTheGateKeepsAFloodShort(t *testing.T) {
 
 // TestStrangersAreFew shows that who keeps connections open after the handshake shuts out himself alone, and only for as long.
 func TestStrangersAreFew(t *testing.T) {
+	// Not parallel: the server closes idle connections after joinReadTime, and all of them must be
+	// open at once. Other tests that generate keys would slow down the handshakes.
 	first := newTown(t).found()
 	key, _, err := pki.NewKey()
 	if err != nil {
@@ -853,7 +891,6 @@ func TestStrangersAreFew(t *testing.T) {
 	// Of one more than may be kept, one ends at once; which one is chance.
 	var kept []net.Conn
 	ended := make(chan struct{}, maxStrangersPerHost+1)
-	began := time.Now()
 	for range maxStrangersPerHost + 1 {
 		conn := dial("127.0.0.1")
 		kept = append(kept, conn)
@@ -863,8 +900,8 @@ func TestStrangersAreFew(t *testing.T) {
 		}()
 	}
 	<-ended
-	if took := time.Since(began); took > joinReadTime/2 {
-		t.Errorf("one host may keep any number of connections: the first ends after %v", took)
+	if refused := first.port.refused.Load(); refused != 1 {
+		t.Errorf("%d connections were refused, want the one over the limit per host", refused)
 	}
 	if !answered(dial("127.0.0.2")) {
 		t.Error("one host shuts out another")

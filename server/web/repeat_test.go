@@ -62,6 +62,7 @@ func (c *town) enlarge(first *house) []*house {
 
 // TestTrustIsChangedOnceByARequest repeats requests whose answers were lost, at the same leader and at the next.
 func TestTrustIsChangedOnceByARequest(t *testing.T) {
+	t.Parallel()
 	c := newTown(t)
 	houses := c.enlarge(c.found())
 	first, second := houses[0], houses[1]

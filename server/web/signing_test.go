@@ -20,6 +20,7 @@ func TestThereIsNoKeyBeforeAClusterHasBegun(t *testing.T) {
 }
 
 func TestTheKeyForTokensIsPublished(t *testing.T) {
+	t.Parallel()
 	h := newTown(t).found()
 	h.eventually("a key for tokens", func() bool {
 		answer := httptest.NewRecorder()

@@ -31,6 +31,7 @@ func listen(t *testing.T, who *link.Identity, address string) string {
 // TestANodeGetsACertificateForWhereItIs and for nothing else, whatever it says of itself: people who trust the authority would take it for
 // a server.
 func TestANodeGetsACertificateForWhereItIs(t *testing.T) {
+	t.Parallel()
 	c := newTown(t)
 	first := c.found()
 	who, err := join(t, first.token(api.JoinTokenRequest{Role: "client"}), nil)
@@ -46,7 +47,7 @@ func TestANodeGetsACertificateForWhereItIs(t *testing.T) {
 	_, port, _ := net.SplitHostPort(own)
 	for _, says := range []struct{ rpc, refusal string }{
 		{first.address, "another node answers at " + first.address},
-		{"127.0.0.2:1", "does not reach it"},
+		{deadEnd(t), "does not reach it"},
 		{own, ""},
 	} {
 		c.add(cluster.Member{Record: cluster.Record{Node: who.ID(), Name: pki.ServerName, RPC: says.rpc, HTTP: "192.0.2.1:4646"}, State: cluster.MemberAlive})

@@ -151,6 +151,7 @@ func TestAVolumeOfALostNodeIsForgottenWithWhatWaitsForIt(t *testing.T) {
 
 // Whatever is cut off in between, the same command again heals it.
 func TestAVolumeThatIsHalfMadeIsFinished(t *testing.T) {
+	t.Parallel()
 	w, node := newShelf(t)
 	ctx := context.Background()
 	create := func() error {
