@@ -315,9 +315,13 @@ func probeTask(t *testing.T, d *Driver, args ...string) driver.Task {
 
 func TestConformance(t *testing.T) {
 	endpoint := sharedEngine(t)
+	var mu sync.Mutex // guards dirs
 	dirs := map[string]string{}
 	drivertest.Test(t, drivertest.Config{
+		Parallel: true,
 		Open: func(t *testing.T) driver.Driver {
+			mu.Lock()
+			defer mu.Unlock()
 			if dirs[t.Name()] == "" {
 				dirs[t.Name()] = t.TempDir()
 			}

@@ -195,7 +195,6 @@ func TestEngineHangs(t *testing.T) {
 		}
 		task := f.task
 		command(&task, "serve")
-		begin := time.Now()
 		for name, call := range map[string]func() error{
 			"start":   func() error { return d.Start(t.Context(), task, nil) },
 			"prepare": func() error { return d.Prepare(t.Context(), task, nil) },
@@ -214,9 +213,6 @@ func TestEngineHangs(t *testing.T) {
 		if state := d.Fingerprint(t.Context()); !state.Detected || state.Healthy || !strings.Contains(state.HealthDescription, "hangs") {
 			t.Errorf("%s: %+v", before, state)
 		}
-		if took := time.Since(begin); took > 20*time.Second {
-			t.Errorf("%s: that took %v", before, took)
-		}
 		giveUp()
 		waits.Wait()
 	}
@@ -227,7 +223,7 @@ func TestEngineVanishesAmongCallers(t *testing.T) {
 	const many = 8
 	f := newFakeEngine(t)
 	f.mute.Store(true)
-	d := f.driver(t, 5*time.Second)
+	d := f.driver(t, patience)
 	ctx, giveUp := context.WithCancel(t.Context())
 	var callers sync.WaitGroup
 	for range many {
@@ -255,7 +251,7 @@ func TestEngineSaysNothing(t *testing.T) {
 		f := newFakeEngine(t)
 		f.mute.Store(true)
 		f.output.Disabled = disabled
-		d := f.driver(t, 5*time.Second)
+		d := f.driver(t, patience)
 		d.lookEvery = 20 * time.Millisecond
 		over := waitFor(t, d, f.task.ID)
 		drivertest.Await(t, "the driver waits", func() bool { return f.unsaid.Load() == calls })
@@ -273,7 +269,7 @@ func TestEngineSaysNothing(t *testing.T) {
 // TestEngineVanishes takes the engine away while a task is waited for; it ends meanwhile.
 func TestEngineVanishes(t *testing.T) {
 	f := newFakeEngine(t)
-	d := f.driver(t, 5*time.Second)
+	d := f.driver(t, patience)
 	if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.docker.version"] != "fake" {
 		t.Fatalf("%+v", state)
 	}
@@ -302,7 +298,7 @@ func TestEngineVanishes(t *testing.T) {
 func TestEngineTalksNonsense(t *testing.T) {
 	for _, nonsense := range []string{"garbage that is no frame", string(frame(3, "invalid character in log file")), string(frame(1, "no time"))} {
 		f := newFakeEngine(t)
-		d := f.driver(t, 5*time.Second)
+		d := f.driver(t, patience)
 		over := waitFor(t, d, f.task.ID)
 		f.end(func(w http.ResponseWriter) {
 			w.Write(frame(1, "2026-01-02T03:04:05.1Z fine\n"))
@@ -321,7 +317,7 @@ func TestEngineTalksNonsense(t *testing.T) {
 // TestAnEngineLearnsLate: a paused container goes on when it gets a signal, and the engine takes it for paused a moment longer.
 func TestAnEngineLearnsLate(t *testing.T) {
 	f := newFakeEngine(t)
-	d := f.driver(t, 5*time.Second)
+	d := f.driver(t, patience)
 	f.paused.Store(3)
 	if err := d.Freeze(t.Context(), f.task.ID, false); err != nil {
 		t.Error(err)

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
 
@@ -159,7 +158,7 @@ func networkEngine(t *testing.T, network string) *Driver {
 	server.Listener = listener
 	server.Start()
 	t.Cleanup(server.Close)
-	return open(t, Config{Options: options("unix://" + filepath.Join(dir, "sock")), Dir: t.TempDir(), CallTimeout: 10 * time.Second})
+	return open(t, Config{Options: options("unix://" + filepath.Join(dir, "sock")), Dir: t.TempDir(), CallTimeout: patience})
 }
 
 func TestGateways(t *testing.T) {

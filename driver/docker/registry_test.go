@@ -50,6 +50,7 @@ func newImageServer(t *testing.T) *imageServer { return newImageServerOf(t, 1) }
 
 func newImageServerOf(t *testing.T, layers int) *imageServer {
 	t.Helper()
+	needsRoot(t) // all callers do; skip before building and compressing the image
 	r := &imageServer{blobs: map[string][]byte{}}
 	for range layers {
 		r.grow(t)
@@ -91,7 +92,7 @@ func (r *imageServer) add(plain []byte) {
 		return map[string]any{"mediaType": kind, "size": len(content), "digest": digest(content)}
 	}
 	var packed bytes.Buffer
-	z := gzip.NewWriter(&packed)
+	z, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // fails only for an invalid level
 	z.Write(plain)
 	z.Close()
 	r.contents, r.layers = append(r.contents, digest(plain)), append(r.layers, part("application/vnd.docker.image.rootfs.diff.tar.gzip", packed.Bytes()))

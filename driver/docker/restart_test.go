@@ -41,6 +41,7 @@ func waitFor(t *testing.T, d *Driver, id string) <-chan outcome {
 
 // TestEngineRestartLive stops an engine whose containers live on: nothing of the task is lost.
 func TestEngineRestartLive(t *testing.T) {
+	t.Parallel()
 	engine := newDockerd(t, true)
 	t.Cleanup(func() {
 		if err := engine.end(); err != nil {
@@ -93,6 +94,7 @@ func TestEngineRestartLive(t *testing.T) {
 
 // TestEngineRestartDead stops an engine that ends its containers: the end is known when it is back.
 func TestEngineRestartDead(t *testing.T) {
+	t.Parallel()
 	engine := newDockerd(t, false)
 	t.Cleanup(func() {
 		if err := engine.end(); err != nil {
@@ -126,8 +128,10 @@ func TestEngineRestartDead(t *testing.T) {
 
 // TestEngineRestartInNetwork stops an engine whose containers are in the network of their allocation. Those that come afterwards are in the same.
 func TestEngineRestartInNetwork(t *testing.T) {
+	t.Parallel()
 	for name, live := range map[string]bool{"live": true, "dead": false} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			engine := newDockerd(t, live)
 			t.Cleanup(func() {
 				if err := engine.end(); err != nil {

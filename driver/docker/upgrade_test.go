@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 )
 
 // An engine is upgraded, or replaced by an older one, while the agent runs: the driver speaks the version that it has now.
@@ -44,7 +43,7 @@ func TestTheEngineIsAnotherRelease(t *testing.T) {
 	})}}
 	engine.Start()
 	defer engine.Close()
-	d := open(t, Config{Options: options("unix://" + listener.Addr().String()), Dir: t.TempDir(), CallTimeout: 10 * time.Second})
+	d := open(t, Config{Options: options("unix://" + listener.Addr().String()), Dir: t.TempDir(), CallTimeout: patience})
 	for _, speaks := range []string{"1.44", "1.46", "1.43"} {
 		version.Store(&speaks)
 		if state := d.Fingerprint(t.Context()); !state.Healthy || state.Attributes["driver.docker.version"] != "speaks "+speaks {
