@@ -2,6 +2,7 @@ package server
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -11,7 +12,7 @@ import (
 // cutOff runs one instance of a job with that disconnect block on two nodes, and has the leader give up the node that
 // has it. It returns the instance, and when its node was heard of last.
 func cutOff(t *testing.T, d cluster.DisconnectStrategy) (l *living, original cluster.ID, heard time.Time) {
-	l = start(t, t.TempDir())
+	l = startOffline(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.node(otherID, 1000)
 	stops := map[cluster.ID]func(){nodeID: l.serve(nodeID), otherID: l.serve(otherID)}
@@ -47,6 +48,7 @@ func elsewhere(sn *state.Snapshot, original cluster.ID) *cluster.Allocation {
 }
 
 func TestANodeThatIsBackInTimeKeepsItsWork(t *testing.T) {
+	t.Parallel()
 	l, original, _ := cutOff(t, cluster.DisconnectStrategy{LostAfter: time.Hour, Replace: true, Reconcile: cluster.ReconcileKeepOriginal})
 	sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return elsewhere(sn, original) != nil })
 	replacement, node := elsewhere(sn, original), sn.Alloc(original).NodeID
@@ -68,6 +70,7 @@ func TestANodeThatIsBackInTimeKeepsItsWork(t *testing.T) {
 
 // What has its data on one node alone is given to nobody meanwhile, so the node that is back keeps it running.
 func TestANodeThatIsBackKeepsWhatHasItsDataThere(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	node := sized(nodeID, 1000)
 	node.Attributes["unique.host_volume.data"], node.Attributes["driver.raw_exec."+cluster.AttributeVolumes] = "/srv/data", "1"
@@ -100,32 +103,38 @@ func TestANodeThatIsBackKeepsWhatHasItsDataThere(t *testing.T) {
 }
 
 func TestANodeThatIsAwayForTooLongIsDown(t *testing.T) {
-	l, original, _ := cutOff(t, cluster.DisconnectStrategy{LostAfter: 500 * time.Millisecond, Replace: true, Reconcile: cluster.ReconcileBestScore})
-	node := l.Snapshot().Alloc(original).NodeID
-	l.eventually("the node to be down", func(sn *state.Snapshot) bool {
-		return sn.Node(node).Status == cluster.NodeStatusDown && sn.Alloc(original).ClientStatus == cluster.ClientLost
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, original, _ := cutOff(t, cluster.DisconnectStrategy{LostAfter: 500 * time.Millisecond, Replace: true, Reconcile: cluster.ReconcileBestScore})
+		node := l.Snapshot().Alloc(original).NodeID
+		l.eventually("the node to be down", func(sn *state.Snapshot) bool {
+			return sn.Node(node).Status == cluster.NodeStatusDown && sn.Alloc(original).ClientStatus == cluster.ClientLost
+		})
+		_, err := l.Heartbeat(t.Context(), node)
+		l.must(err)
+		l.must(l.Report(t.Context(), node, []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}))
+		if a := l.Snapshot().Alloc(original); a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
+			t.Errorf("what was lost is %v, wanted %v", a.ClientStatus, a.DesiredStatus)
+		}
 	})
-	_, err := l.Heartbeat(t.Context(), node)
-	l.must(err)
-	l.must(l.Report(t.Context(), node, []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}))
-	if a := l.Snapshot().Alloc(original); a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
-		t.Errorf("what was lost is %v, wanted %v", a.ClientStatus, a.DesiredStatus)
-	}
 }
 
 func TestFencedWorkMovesAfterItsDeadline(t *testing.T) {
-	const after = time.Second
-	l, original, heard := cutOff(t, cluster.DisconnectStrategy{StopOnClientAfter: after, Replace: true, Reconcile: cluster.ReconcileBestScore})
-	if n := len(wanted(l.Snapshot(), "web")); n != 1 {
-		t.Errorf("%d instances before the deadline", n)
-	}
-	sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return elsewhere(sn, original) != nil })
-	if took := time.Since(heard); took < after+2*time.Second {
-		t.Errorf("replaced %v after the last renewal", took)
-	}
-	if status := sn.Alloc(original).ClientStatus; status != cluster.ClientLost {
-		t.Errorf("the original is %v", status)
-	}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const after = time.Second
+		l, original, heard := cutOff(t, cluster.DisconnectStrategy{StopOnClientAfter: after, Replace: true, Reconcile: cluster.ReconcileBestScore})
+		if n := len(wanted(l.Snapshot(), "web")); n != 1 {
+			t.Errorf("%d instances before the deadline", n)
+		}
+		sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return elsewhere(sn, original) != nil })
+		if took := time.Since(heard); took < after+2*time.Second {
+			t.Errorf("replaced %v after the last renewal", took)
+		}
+		if status := sn.Alloc(original).ClientStatus; status != cluster.ClientLost {
+			t.Errorf("the original is %v", status)
+		}
+	})
 }
 
 // What a new leader heard as a follower does not count: the one before it may have renewed the lease later.

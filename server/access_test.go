@@ -31,6 +31,7 @@ func (s *seatedServer) seats(other *seatedServer) bool {
 // TestAClosedClusterTakesInNobodyWhoServesEverybody: a server of the first release neither gets a seat in a closed cluster nor keeps one
 // without a vote, until it is upgraded or the cluster opened; and while there is one, no cluster is closed.
 func TestAClosedClusterTakesInNobodyWhoServesEverybody(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -17,6 +18,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 	"github.com/cluster/cluster/server/vars"
 )
+
+// Tests that make a backup with a passphrase are not parallel: scrypt needs much memory and CPU
+// time, which would starve the Raft timers of the tests beside them.
 
 // store stores a variable, as the API does.
 func (l *living) store(path, value string) {
@@ -59,56 +63,59 @@ func TestABackupHoldsTheStateAndWhatOpensItsSecrets(t *testing.T) {
 	}
 }
 
+// The test runs in fake time, so that its node does not time out while scrypt runs.
 func TestAClusterGoesBackToABackup(t *testing.T) {
-	s := start(t, t.TempDir())
-	ctx := context.Background()
-	s.node(otherID, 1000)
-	go s.obey(t.Context(), otherID)
-	s.register(newJob("web", 1, 100))
-	s.store("shop/db", "old")
-	s.eventually("web", func(sn *state.Snapshot) bool { return len(wanted(sn, "web")) == 1 && quiet(sn) })
-	file, err := s.Backup(s.Snapshot(), "9.8.7", "correct horse")
-	s.must(err)
+	synctest.Test(t, func(t *testing.T) {
+		s := startOffline(t, t.TempDir())
+		ctx := context.Background()
+		s.node(otherID, 1000)
+		go s.obey(t.Context(), otherID)
+		s.register(newJob("web", 1, 100))
+		s.store("shop/db", "old")
+		s.eventually("web", func(sn *state.Snapshot) bool { return len(wanted(sn, "web")) == 1 && quiet(sn) })
+		file, err := s.Backup(s.Snapshot(), "9.8.7", "correct horse")
+		s.must(err)
 
-	s.store("shop/new", "new")
-	s.register(newJob("later", 1, 100))
-	s.eventually("later", func(sn *state.Snapshot) bool { return len(wanted(sn, "later")) == 1 })
-	_, err = s.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: cluster.DefaultNamespace, ID: "web", Purge: true})
-	s.must(err)
+		s.store("shop/new", "new")
+		s.register(newJob("later", 1, 100))
+		s.eventually("later", func(sn *state.Snapshot) bool { return len(wanted(sn, "later")) == 1 })
+		_, err = s.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: cluster.DefaultNamespace, ID: "web", Purge: true})
+		s.must(err)
 
-	for why, try := range map[string]func() error{
-		"the passphrase is wrong":        func() error { return s.Restore(ctx, "", file, "battery staple") },
-		"the file is damaged or was cut": func() error { return s.Restore(ctx, "", file[:len(file)/2], "") },
-		"this is no backup of a cluster": func() error { return s.Restore(ctx, "", []byte("x"), "") },
-	} {
-		if err := try(); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("want %q, got %v", why, err)
+		for why, try := range map[string]func() error{
+			"the passphrase is wrong":        func() error { return s.Restore(ctx, "", file, "battery staple") },
+			"the file is damaged or was cut": func() error { return s.Restore(ctx, "", file[:len(file)/2], "") },
+			"this is no backup of a cluster": func() error { return s.Restore(ctx, "", []byte("x"), "") },
+		} {
+			if err := try(); err == nil || !strings.Contains(err.Error(), why) {
+				t.Errorf("want %q, got %v", why, err)
+			}
 		}
-	}
-	if s.Snapshot().Job(cluster.DefaultNamespace, "later") == nil {
-		t.Error("a refused backup has changed something")
-	}
-	before := s.Leadership().Epoch
-	s.must(s.Restore(ctx, "once", file, ""))
-	index := s.Snapshot().Index()
-	s.must(s.Restore(ctx, "once", file, ""))
-	if again := replacedAt(s.Snapshot()); again > index {
-		t.Error("the same request does it twice")
-	}
-	sn := s.eventually("the state of the backup, planned anew", func(sn *state.Snapshot) bool { return len(wanted(sn, "web")) == 1 && quiet(sn) && s.Leadership().Self })
-	keys := vars.Keys{Safe: s}
-	old, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/db")
-	s.must(err)
-	newer, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/new")
-	s.must(err)
-	if old.Items["value"] != "old" || newer != nil || sn.Job(cluster.DefaultNamespace, "later") != nil {
-		t.Errorf("variables %v, %v; jobs: later is there: %v", old, newer, sn.Job(cluster.DefaultNamespace, "later") != nil)
-	}
-	if s.Leadership().Epoch == before {
-		t.Error("nodes would take the older state for a part of the newer one")
-	}
-	s.register(newJob("next", 1, 100))
-	s.eventually("what comes after", func(sn *state.Snapshot) bool { return len(wanted(sn, "next")) == 1 })
+		if s.Snapshot().Job(cluster.DefaultNamespace, "later") == nil {
+			t.Error("a refused backup has changed something")
+		}
+		before := s.Leadership().Epoch
+		s.must(s.Restore(ctx, "once", file, ""))
+		index := s.Snapshot().Index()
+		s.must(s.Restore(ctx, "once", file, ""))
+		if again := replacedAt(s.Snapshot()); again > index {
+			t.Error("the same request does it twice")
+		}
+		sn := s.eventually("the state of the backup, planned anew", func(sn *state.Snapshot) bool { return len(wanted(sn, "web")) == 1 && quiet(sn) && s.Leadership().Self })
+		keys := vars.Keys{Safe: s}
+		old, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/db")
+		s.must(err)
+		newer, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/new")
+		s.must(err)
+		if old.Items["value"] != "old" || newer != nil || sn.Job(cluster.DefaultNamespace, "later") != nil {
+			t.Errorf("variables %v, %v; jobs: later is there: %v", old, newer, sn.Job(cluster.DefaultNamespace, "later") != nil)
+		}
+		if s.Leadership().Epoch == before {
+			t.Error("nodes would take the older state for a part of the newer one")
+		}
+		s.register(newJob("next", 1, 100))
+		s.eventually("what comes after", func(sn *state.Snapshot) bool { return len(wanted(sn, "next")) == 1 })
+	})
 }
 
 func TestANewServerTakesThePlaceOfALostCluster(t *testing.T) {
@@ -226,6 +233,7 @@ func TestEveryFactStaysOrGoesBack(t *testing.T) {
 // TestARestoreSurvivesItsLeader has the leader die when half of the backup is in the log: nothing has changed, and the next one does it whole, on
 // all servers.
 func TestARestoreSurvivesItsLeader(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	r.commands = map[byte]int{1: state.NewestKind, 2: state.NewestKind, 3: state.NewestKind}
 	a := r.start(1)
@@ -333,6 +341,7 @@ func TestALostSealComesBackFromABackup(t *testing.T) {
 
 // TestALeaderWithoutItsSealLetsAnotherLead: that one can give it the key again.
 func TestALeaderWithoutItsSealLetsAnotherLead(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
@@ -349,6 +358,7 @@ func TestALeaderWithoutItsSealLetsAnotherLead(t *testing.T) {
 
 // TestAPassphraseThatNobodyNeedsDoesNoHarm: it may be that of other backups, from the environment.
 func TestAPassphraseThatNobodyNeedsDoesNoHarm(t *testing.T) {
+	t.Parallel()
 	s := start(t, t.TempDir())
 	file, err := s.Backup(s.Snapshot(), "9.8.7", "")
 	s.must(err)

@@ -44,6 +44,7 @@ func TestTheMiddleOfTheClocksCounts(t *testing.T) {
 
 // TestAClockThatIsYearsOffMisleadsNobody: the server that has it goes by the others, and they do not go by it.
 func TestAClockThatIsYearsOffMisleadsNobody(t *testing.T) {
+	t.Parallel()
 	const years = 2 * 365 * 24 * time.Hour
 	for _, off := range []time.Duration{years, -years} {
 		r := newRealm(t)

@@ -58,6 +58,14 @@ func start(t testing.TB, dir string) *living {
 	return l
 }
 
+// startOffline is start without a socket, for tests that run in fake time.
+func startOffline(t testing.TB, dir string) *living {
+	t.Helper()
+	l := openOn(t, dir, newSilence())
+	l.run()
+	return l
+}
+
 func open(t testing.TB, dir string) *living {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -131,7 +139,7 @@ func (l *living) begin() {
 // eventually waits until the state is as wanted.
 func (l *living) eventually(what string, wanted func(*state.Snapshot) bool) *state.Snapshot {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for {
 		sn := l.Snapshot()
@@ -275,6 +283,7 @@ func saved(t testing.TB, sn *state.Snapshot) string {
 }
 
 func TestStateSurvivesARestart(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name                    string
 		before, snapshot, after bool
@@ -317,6 +326,7 @@ func TestStateSurvivesARestart(t *testing.T) {
 }
 
 func TestADeploymentGoesOnAfterARestart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	l := start(t, dir)
 	l.node(nodeID, 4000)
@@ -358,6 +368,7 @@ func TestADeploymentGoesOnAfterARestart(t *testing.T) {
 }
 
 func TestManyJobsAtOnceNeverOvercommit(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	nodes := []cluster.ID{nodeID, otherID, {0xcc, 8: 1}}
 	for _, id := range nodes {
@@ -411,6 +422,7 @@ func (l *living) deregister(job string) error {
 }
 
 func TestASilentNodesWorkMovesAndItComesBack(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.register(newJob("web", 2, 100))
@@ -443,6 +455,7 @@ func TestASilentNodesWorkMovesAndItComesBack(t *testing.T) {
 
 // TestANodeThatIsBackIsPlannedForOnce has the heartbeats of a node that was down come several ways at once, as after a cut.
 func TestANodeThatIsBackIsPlannedForOnce(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.register(newJob("web", 1, 100))
@@ -480,6 +493,7 @@ func TestANodeThatIsBackIsPlannedForOnce(t *testing.T) {
 // TestADecisionAboutANodeIsAboutWhatWasSeen shows that what a node or a person says between a decision against the node and its
 // commit is not overruled, and that a heartbeat meanwhile is answered afterwards.
 func TestADecisionAboutANodeIsAboutWhatWasSeen(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	before := l.Snapshot().Node(nodeID)
@@ -546,6 +560,7 @@ func (l *living) heartbeats(id cluster.ID) (stop func()) {
 }
 
 func TestSilenceCountsFromTheLastHeartbeatAndFromTheLastElection(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		l := openOn(t, dir, newSilence())
@@ -599,6 +614,7 @@ func TestSilenceCountsFromTheLastHeartbeatAndFromTheLastElection(t *testing.T) {
 }
 
 func TestRegistrationIsOneEntry(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	before := l.eventually("all that a new cluster is given", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }).Index()
 	l.node(nodeID, 1000)
@@ -613,6 +629,7 @@ func TestRegistrationIsOneEntry(t *testing.T) {
 }
 
 func TestReportsOfManyNodesGoTogether(t *testing.T) {
+	t.Parallel()
 	sn := state.New().Snapshot()
 	foreign := cluster.IDFrom([16]byte{1}, 1)
 	command := merged(sn, []report{{node: nodeID, updates: []cluster.AllocUpdate{{ID: foreign}}}}, [16]byte{}, time.Unix(1, 0))
@@ -637,6 +654,7 @@ func TestReportsOfManyNodesGoTogether(t *testing.T) {
 }
 
 func TestCallersMayLeaveAndComeLate(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	gone, cancel := context.WithCancelCause(context.Background())
 	why := errors.New("the caller has gone home")
@@ -663,6 +681,7 @@ func TestCallersMayLeaveAndComeLate(t *testing.T) {
 }
 
 func TestAnEntryOfANewerProgramEndsTheServer(t *testing.T) {
+	t.Parallel()
 	l := open(t, t.TempDir())
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -721,6 +740,7 @@ func TestASnapshotOfANewerProgramIsRefused(t *testing.T) {
 }
 
 func TestASecondAgentOnTheSameDirectoryIsRefused(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	start(t, dir)
 	if _, err := openLog(filepath.Join(dir, "raft.db"), time.Millisecond); err == nil || !strings.Contains(err.Error(), "another agent") {
@@ -729,6 +749,7 @@ func TestASecondAgentOnTheSameDirectoryIsRefused(t *testing.T) {
 }
 
 func TestWorkGoesOnAfterAVainTransferOfLeadership(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	future := l.replica.raft.LeadershipTransfer() // there is nobody to take it
@@ -741,6 +762,7 @@ func TestWorkGoesOnAfterAVainTransferOfLeadership(t *testing.T) {
 
 // TestALivingNodeKeepsItsWorkWhenItIsPurged purges one while something waits for room, which is planned whenever a node comes or goes.
 func TestALivingNodeKeepsItsWorkWhenItIsPurged(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.register(newJob("web", 3, 400))
@@ -756,6 +778,7 @@ func TestALivingNodeKeepsItsWorkWhenItIsPurged(t *testing.T) {
 }
 
 func TestNothingOldWritesNothing(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.register(newJob("web", 1, 100))

@@ -57,6 +57,7 @@ func typed(job *cluster.Job, kind string) *cluster.Job {
 
 // Services leave one by one, system jobs when nothing else is left, and the diary says so.
 func TestADrainedNodeIsLeftInOrder(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 2000)
 	l.serve(nodeID)
@@ -106,6 +107,7 @@ func healthyOf(sn *state.Snapshot, job string) []*cluster.Allocation {
 
 // Nothing of a drain is in the leader's memory: one that begins in the middle goes on.
 func TestADrainOutlivesItsLeader(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	l := start(t, dir)
 	l.node(nodeID, 2000)
@@ -132,6 +134,7 @@ func TestADrainOutlivesItsLeader(t *testing.T) {
 
 // Without room elsewhere services stay, and a batch job stays anyway, until the deadline.
 func TestTheDeadlineEndsADrain(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.serve(nodeID)
@@ -174,6 +177,7 @@ func TestTheDeadlineEndsADrain(t *testing.T) {
 
 // A drain without a wait takes all at once, but for what it is told to leave.
 func TestADrainAtOnceLeavesWhatItIsTold(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.node(nodeID, 1000)
 	l.node(otherID, 1000)

@@ -29,6 +29,7 @@ type realm struct {
 	t         testing.TB
 	authority *pki.Authority
 	dir       string
+	deadEnd   string                 // an address that closes every connection
 	ahead     map[byte]time.Duration // how far clocks of servers are ahead, set before they start
 	version   map[byte]string        // that servers say they run, and
 	commands  map[byte]int           // the newest that they know; set before they start
@@ -52,8 +53,32 @@ type seatedServer struct {
 }
 
 func newRealm(t testing.TB) *realm {
-	return &realm{t: t, dir: t.TempDir(), members: map[cluster.ID]cluster.Member{}, changed: make(chan struct{}),
+	return &realm{t: t, dir: t.TempDir(), deadEnd: deadEnd(t), members: map[cluster.ID]cluster.Member{}, changed: make(chan struct{}),
 		deaf: map[cluster.ID]bool{}, moved: map[cluster.ID]bool{}}
+}
+
+// deadEnd returns the address of a listener that closes every connection without a response.
+func deadEnd(t testing.TB) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var accepting sync.WaitGroup
+	accepting.Go(func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			conn.Close()
+		}
+	})
+	t.Cleanup(func() {
+		listener.Close()
+		accepting.Wait()
+	})
+	return listener.Addr().String()
 }
 
 func serverID(n byte) cluster.ID { return cluster.ID{n, 1, 2, 3, 4, 5, 0x46, 7, 0x88} }
@@ -72,7 +97,7 @@ func (r *realm) address(id cluster.ID) (string, bool) {
 	defer r.mu.Unlock()
 	m, ok := r.members[id]
 	if r.moved[id] {
-		return "127.0.0.1:1", true
+		return r.deadEnd, true
 	}
 	return m.RPC, ok
 }
@@ -225,7 +250,7 @@ func (r *realm) startAt(address string, n byte, remembered ...byte) *seatedServe
 // eventually waits until the condition holds.
 func (r *realm) eventually(what string, holds func() bool) {
 	r.t.Helper()
-	for until := time.Now().Add(30 * time.Second); !holds(); {
+	for until := time.Now().Add(time.Minute); !holds(); {
 		if time.Now().After(until) {
 			r.t.Fatalf("waited in vain for %s", what)
 		}
@@ -278,7 +303,7 @@ func (s *seatedServer) began() {
 		if !errors.Is(err, ErrAnew) {
 			s.t.Fatalf("server ended with %v, not to begin anew", err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		s.t.Fatal("the server goes on")
 	}
 	s.stop()
@@ -305,6 +330,7 @@ func three(t testing.TB) (r *realm, a, b, c *seatedServer) {
 // TestQuorumIsRecovered loses two of three servers, goes on with the third, and has the two come back with their old copies at
 // once, which would be a majority: neither ever answers from its copy, both follow the new epoch.
 func TestQuorumIsRecovered(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	write(r, "before", a, b, c)
 	r.eventually("copies", func() bool { return a.has("before") && b.has("before") && c.has("before") })
@@ -353,6 +379,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 
 // TestTwoRecoveries re-forms a cluster on two servers that are cut off from one another: one of the two copies wins.
 func TestTwoRecoveries(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	c.stop()
 	a.stop()
@@ -386,6 +413,7 @@ func TestTwoRecoveries(t *testing.T) {
 
 // TestOldCopyKeepsSilent starts a server whose copy is superseded while nobody of the new epoch answers.
 func TestOldCopyKeepsSilent(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	write(r, "x", a, b, c)
 	a.stop()
@@ -435,6 +463,7 @@ func TestRecoveryIsJudged(t *testing.T) {
 
 // TestNewServerJoinsReformedCluster has a server that knows of no epoch follow one.
 func TestNewServerJoinsReformedCluster(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	write(r, "x", a)
@@ -451,6 +480,7 @@ func TestNewServerJoinsReformedCluster(t *testing.T) {
 
 // TestFounderWithoutLogBeginsOnce has the first server put its copy aside: with -bootstrap it must follow, and not begin a log.
 func TestFounderWithoutLogBeginsOnce(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	write(r, "x", a, b, c)
 	a.stop()
@@ -468,6 +498,7 @@ func TestFounderWithoutLogBeginsOnce(t *testing.T) {
 
 // TestLeadershipIsHandedOver ends the leader politely: another leads long before it would be missed.
 func TestLeadershipIsHandedOver(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	missed := func() int { return strings.Count(b.log.String()+c.log.String(), "heartbeat timeout reached") }
 	before := missed()
@@ -482,6 +513,7 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 
 // TestWhoMayLeave: not the last server. One whose others are silent for a moment, as after a cut, is not the last, and may soon.
 func TestWhoMayLeave(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
@@ -509,6 +541,7 @@ func TestWhoMayLeave(t *testing.T) {
 
 // TestWhoLeftIsForgotten: a node that left for good is no member any more, and is in no list once nothing runs there.
 func TestWhoLeftIsForgotten(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })

@@ -14,6 +14,7 @@ import (
 
 // TestOldTokensMakeRoomForNewOnes: what nobody can join with any more is remembered, and counts for nothing.
 func TestOldTokensMakeRoomForNewOnes(t *testing.T) {
+	t.Parallel()
 	s := start(t, t.TempDir())
 	now := time.Now()
 	fill := &state.SwapMeta{At: now.UnixNano()}

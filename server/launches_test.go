@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -33,60 +34,66 @@ func slots(sn *state.Snapshot) (all []int64) {
 // A server is stopped and started again while a job is launched every second: each slot has a launch or is told as missed, none
 // has two, and the latest of those that were missed runs.
 func TestSlotsOverARestart(t *testing.T) {
-	dir := t.TempDir()
-	l := start(t, dir)
-	if _, err := l.Apply(context.Background(), &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecond(true)}); err != nil {
-		t.Fatal(err)
-	}
-	l.eventually("two launches", func(sn *state.Snapshot) bool { return len(slots(sn)) >= 2 })
-	if err := l.stop(); err != nil {
-		t.Fatal(err)
-	}
-	last := slots(l.Snapshot())
-	awake, cancel := context.WithDeadline(context.Background(), time.Unix(last[len(last)-1]+4, 0))
-	<-awake.Done() // some slots pass
-	cancel()
-	l = start(t, dir)
-	before := len(last)
-	sn := l.eventually("more launches", func(sn *state.Snapshot) bool { return len(slots(sn)) >= before+3 })
-	all, launches := slots(sn), sn.Launches("default", "tick")
-	if missed := int(launches.Last-all[0]) + 1 - len(all); missed < 2 || int(launches.Missed) != missed {
-		t.Errorf("%d launches, %d told as missed: %v, %+v", len(all), launches.Missed, all, launches)
-	}
-	after := before
-	for i := before + 1; i < len(all); i++ {
-		if all[i] > all[i-1]+1 { // a slow machine has missed some since
-			after = i
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		l := startOffline(t, dir)
+		if _, err := l.Apply(context.Background(), &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecond(true)}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if launches.LastMissed.To+1 != all[after] {
-		t.Errorf("after %v the launches are %v, missed were %+v", last, all, launches.LastMissed)
-	}
-	for _, slot := range all {
-		evals := slices.Collect(sn.EvalsByJob("default", fmt.Sprintf("tick/periodic-%d", slot)))
-		if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return e.TriggeredBy == cluster.TriggerPeriodicJob }) {
-			t.Errorf("slot %d has evaluations %+v", slot, evals)
+		l.eventually("two launches", func(sn *state.Snapshot) bool { return len(slots(sn)) >= 2 })
+		if err := l.stop(); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if !strings.Contains(l.log.String(), "launches missed") {
-		t.Error("the log says nothing of missed launches")
-	}
+		last := slots(l.Snapshot())
+		awake, cancel := context.WithDeadline(context.Background(), time.Unix(last[len(last)-1]+4, 0))
+		<-awake.Done() // some slots pass
+		cancel()
+		l = startOffline(t, dir)
+		before := len(last)
+		sn := l.eventually("more launches", func(sn *state.Snapshot) bool { return len(slots(sn)) >= before+3 })
+		all, launches := slots(sn), sn.Launches("default", "tick")
+		if missed := int(launches.Last-all[0]) + 1 - len(all); missed < 2 || int(launches.Missed) != missed {
+			t.Errorf("%d launches, %d told as missed: %v, %+v", len(all), launches.Missed, all, launches)
+		}
+		after := before
+		for i := before + 1; i < len(all); i++ {
+			if all[i] > all[i-1]+1 { // a slow machine has missed some since
+				after = i
+			}
+		}
+		if launches.LastMissed.To+1 != all[after] {
+			t.Errorf("after %v the launches are %v, missed were %+v", last, all, launches.LastMissed)
+		}
+		for _, slot := range all {
+			evals := slices.Collect(sn.EvalsByJob("default", fmt.Sprintf("tick/periodic-%d", slot)))
+			if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return e.TriggeredBy == cluster.TriggerPeriodicJob }) {
+				t.Errorf("slot %d has evaluations %+v", slot, evals)
+			}
+		}
+		if !strings.Contains(l.log.String(), "launches missed") {
+			t.Error("the log says nothing of missed launches")
+		}
+	})
 }
 
 // While one launch has not ended (there is no node for it) no other begins, and those that were left out are counted.
 func TestLaunchesDoNotOverlap(t *testing.T) {
-	l := start(t, t.TempDir())
-	ctx := context.Background()
-	if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecond(false)}); err != nil {
-		t.Fatal(err)
-	}
-	sn := l.eventually("two skipped", func(sn *state.Snapshot) bool { return sn.Launches("default", "tick").Skipped >= 2 })
-	first := slots(sn)
-	if len(first) != 1 {
-		t.Fatalf("launches: %v", first)
-	}
-	if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", first[0])}); err != nil {
-		t.Fatal(err)
-	}
-	l.eventually("another launch", func(sn *state.Snapshot) bool { return len(slots(sn)) == 2 })
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := startOffline(t, t.TempDir())
+		ctx := context.Background()
+		if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecond(false)}); err != nil {
+			t.Fatal(err)
+		}
+		sn := l.eventually("two skipped", func(sn *state.Snapshot) bool { return sn.Launches("default", "tick").Skipped >= 2 })
+		first := slots(sn)
+		if len(first) != 1 {
+			t.Fatalf("launches: %v", first)
+		}
+		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", first[0])}); err != nil {
+			t.Fatal(err)
+		}
+		l.eventually("another launch", func(sn *state.Snapshot) bool { return len(slots(sn)) == 2 })
+	})
 }

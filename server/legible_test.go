@@ -53,6 +53,7 @@ func TestRulesNeedServersThatKnowThem(t *testing.T) {
 
 // TestWhatServersUnderstandIsRememberedOverAPowerCut: two of three come back, and gossip has not met the third.
 func TestWhatServersUnderstandIsRememberedOverAPowerCut(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	r.commands = map[byte]int{1: state.NewestKind, 2: state.NewestKind, 3: state.NewestKind}
 	a := r.start(1)

@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -10,8 +12,20 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
+// beatUntilPassed sends heartbeats, as a node does, until the response is the leader's. On a busy
+// host the leader may take longer than passPatience to respond to any one of them.
+func (s *seatedServer) beatUntilPassed(ctx context.Context, id cluster.ID) (link.Standing, error) {
+	for deadline := time.Now().Add(time.Minute); ; {
+		got, err := s.beat(ctx, id, true)
+		if err != nil || got.Leader || time.Now().After(deadline) {
+			return got, err
+		}
+	}
+}
+
 // TestHeartbeatsArePassedOnToTheLeader has nodes that only other servers hear, one of which was given up.
 func TestHeartbeatsArePassedOnToTheLeader(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	ctx := t.Context()
 	r.must(a.Register(ctx, newNode(nodeID, "one")))
@@ -37,11 +51,7 @@ func TestHeartbeatsArePassedOnToTheLeader(t *testing.T) {
 		for _, id := range []cluster.ID{nodeID, otherID} {
 			for range 20 {
 				beats.Go(func() {
-					got, err := s.beat(ctx, id, true)
-					for again := 0; err == nil && !got.Leader && again < 10; again++ { // the leader's disk took its time; nodes ask again, too
-						got, err = s.beat(ctx, id, true)
-					}
-					if err != nil || got != ready {
+					if got, err := s.beatUntilPassed(ctx, id); err != nil || got != ready {
 						t.Errorf("passed on: %+v, %v", got, err)
 					}
 				})
@@ -52,7 +62,7 @@ func TestHeartbeatsArePassedOnToTheLeader(t *testing.T) {
 	if !a.leases.last(nodeID).After(before) || !a.Snapshot().Node(nodeID).Ready() {
 		t.Errorf("the node is %s", a.Snapshot().Node(nodeID).Status)
 	}
-	if got, err := b.beat(ctx, cluster.ID{1}, true); err != nil || got != (link.Standing{Leader: true, Unknown: true, Passed: true}) {
+	if got, err := b.beatUntilPassed(ctx, cluster.ID{1}); err != nil || got != (link.Standing{Leader: true, Unknown: true, Passed: true}) {
 		t.Errorf("a node that nobody knows: %+v, %v", got, err)
 	}
 	if got, err := a.beat(ctx, nodeID, true); err != nil || got != (link.Standing{Status: cluster.NodeStatusReady, Leader: true}) {
@@ -65,12 +75,21 @@ func TestHeartbeatsArePassedOnToTheLeader(t *testing.T) {
 	}
 
 	// A leader that does not answer is not waited for any longer than the node waits for this server.
+	// The stub shares b's view of the leader, but nothing forwards its heartbeats.
+	synctest.Test(t, func(t *testing.T) {
+		stub := &Server{config: b.config, store: b.store, replica: b.replica, passing: make(chan passing, 1)}
+		began := time.Now()
+		if got, err := stub.beat(t.Context(), nodeID, true); err != nil || got.Leader || time.Since(began) > passPatience {
+			t.Errorf("with a leader that does not respond: %+v, %v, after %v", got, err, time.Since(began))
+		}
+	})
 	r.change(func() { r.moved[a.id] = true })
-	b.config.Dialer.Close()
-	began := time.Now()
-	if got, err := b.beat(ctx, nodeID, true); err != nil || got.Leader || time.Since(began) > 2*passPatience {
-		t.Errorf("with no way to the leader: %+v, %v, after %v", got, err, time.Since(began))
-	}
+	r.eventually("a response without the leader", func() bool {
+		b.config.Dialer.Close() // closes idle connections only: one may still be in use or being dialed
+		got, err := b.beat(ctx, nodeID, true)
+		r.must(err)
+		return !got.Leader
+	})
 }
 
 func TestLeasesKnowWhoRenewedThem(t *testing.T) {

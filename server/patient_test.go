@@ -55,6 +55,7 @@ func (s slow) Write(p []byte) (written int, err error) {
 // TestASlowLineCarriesWhatThereIs sends 4 MiB over lines on which that takes longer than Raft waits for one answer: as many entries, and
 // as a single one.
 func TestASlowLineCarriesWhatThereIs(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct{ speed, entries, size int }{
 		"10 Mbit/s": {10e6 / 8, 256, 16 << 10}, "1 Mbit/s": {1e6 / 8, 256, 16 << 10}, "one entry": {1e6 / 8, 1, 4 << 20},
 	} {
@@ -159,6 +160,7 @@ func pair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 
 // TestManyLargeEntriesAreDecidedAtOnce writes 4 MiB to two servers.
 func TestManyLargeEntriesAreDecidedAtOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		leader := pair(t, raft.NewInmemStore())
 		began := time.Now()
@@ -179,6 +181,7 @@ func TestManyLargeEntriesAreDecidedAtOnce(t *testing.T) {
 
 // TestNobodyIsWaitedForLong: where nobody reads, a request ends with its own time and that of its bytes.
 func TestNobodyIsWaitedForLong(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		here, there := net.Pipe()
 		defer there.Close()

@@ -26,6 +26,7 @@ func (f *fickle) StoreLogs(entries []*raft.Log) error {
 
 // TestAServerThatRefusedEntriesGetsMore: whether Raft sends once more after a refusal is chance, so there are many.
 func TestAServerThatRefusedEntriesGetsMore(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		leader := pair(t, &fickle{InmemStore: raft.NewInmemStore()})
 		for range 1000 {

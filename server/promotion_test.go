@@ -79,6 +79,7 @@ func (h *hurried) AddSampleWithLabels(key []string, _ float32, labels []metrics.
 // TestAPromotionNeedsNoOtherChange: a server whose vote is needed for its own promotion may answer before the leader counts its vote.
 // Raft forgets that answer, and would wait for the next change: in a quiet cluster for hours.
 func TestAPromotionNeedsNoOtherChange(t *testing.T) {
+	// Not parallel: the metrics sink is global.
 	r, a, b, c := three(t)
 	c.stop()
 	sink := &hurried{early: serverID(4).String(), late: b.id.String(), answers: make(chan struct{}, 1)}

@@ -57,6 +57,7 @@ func TestALogThatCannotBeWritten(t *testing.T) {
 // TestAReadOnlyDisk has a server begin on a disk that nobody can write: it has its state, and leads as soon as the disk can be written
 // again.
 func TestAReadOnlyDisk(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("needs root")
 	}

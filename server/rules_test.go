@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -32,6 +33,7 @@ func (l *living) claimed() int { return l.Snapshot().ClaimedBy("small").Instance
 
 // Whoever proposes a change of a job, the leader commits it with the rules of the job's namespace.
 func TestManyAtOnceDoNotPassAQuota(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	l.limit(7)
 	var passed atomic.Int64
@@ -54,24 +56,27 @@ func TestManyAtOnceDoNotPassAQuota(t *testing.T) {
 
 // A launch for which there is no room waits, and comes when there is some.
 func TestAPeriodicLaunchWaitsForRoom(t *testing.T) {
-	l := start(t, t.TempDir())
-	l.limit(2)
-	ctx := context.Background()
-	if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecond(true)}); err != nil {
-		t.Fatal(err)
-	}
-	l.eventually("two launches", func(sn *state.Snapshot) bool { return len(slots(sn)) == 2 })
-	l.eventually("a launch that waits", func(*state.Snapshot) bool {
-		return strings.Contains(l.log.String(), "launch waits until its namespace allows it")
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := startOffline(t, t.TempDir())
+		l.limit(2)
+		ctx := context.Background()
+		if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecond(true)}); err != nil {
+			t.Fatal(err)
+		}
+		l.eventually("two launches", func(sn *state.Snapshot) bool { return len(slots(sn)) == 2 })
+		l.eventually("a launch that waits", func(*state.Snapshot) bool {
+			return strings.Contains(l.log.String(), "launch waits until its namespace allows it")
+		})
+		if all := slots(l.Snapshot()); len(all) != 2 {
+			t.Fatalf("launches: %v", all)
+		}
+		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", slots(l.Snapshot())[0])}); err != nil {
+			t.Fatal(err)
+		}
+		l.eventually("a third launch", func(sn *state.Snapshot) bool { return len(slots(sn)) == 3 })
+		if l.claimed() != 2 {
+			t.Errorf("%d instances are counted", l.claimed())
+		}
 	})
-	if all := slots(l.Snapshot()); len(all) != 2 {
-		t.Fatalf("launches: %v", all)
-	}
-	if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", slots(l.Snapshot())[0])}); err != nil {
-		t.Fatal(err)
-	}
-	l.eventually("a third launch", func(sn *state.Snapshot) bool { return len(slots(sn)) == 3 })
-	if l.claimed() != 2 {
-		t.Errorf("%d instances are counted", l.claimed())
-	}
 }

@@ -33,6 +33,7 @@ func (l *living) published() []api.PublicKey {
 }
 
 func TestTheKeyForTokensOutlivesTheServer(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	l := start(t, dir)
 	first := l.signingKeys(1)[0]
@@ -59,6 +60,7 @@ func TestTheKeyForTokensOutlivesTheServer(t *testing.T) {
 
 // A key that no server can use any more is replaced, and still verifies what it signed.
 func TestAKeyThatCannotSignGetsASuccessor(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	l := start(t, dir)
 	spoilt := l.signingKeys(1)
@@ -84,6 +86,7 @@ func TestAKeyThatCannotSignGetsASuccessor(t *testing.T) {
 
 // A new cluster numbers its first allocation so that its short ID does not come back.
 func TestANewClusterNumbersItsAllocations(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	if !l.Snapshot().Numbered(0) {
 		t.Error("this server leads, and short IDs would come back")

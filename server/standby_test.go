@@ -11,6 +11,7 @@ import (
 
 // TestWhatCannotStartReplacesNothing: a new version is placed beside the old one, which is touched when the new one is ready and not before.
 func TestWhatCannotStartReplacesNothing(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	node := sized(nodeID, 100) // room for one: the two share it
 	node.Attributes[cluster.AttributeStandby] = "1"

@@ -12,6 +12,7 @@ import (
 )
 
 func TestNodesThatAskAtOnceGetDifferentAddresses(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	l := start(t, dir)
 	const nodes = 8
@@ -67,6 +68,7 @@ func TestNodesThatAskAtOnceGetDifferentAddresses(t *testing.T) {
 
 // TestOlderServersHaveNoAddresses: one of the first release that led would not know the question.
 func TestOlderServersHaveNoAddresses(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })

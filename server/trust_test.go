@@ -16,6 +16,7 @@ import (
 )
 
 func TestCertificatesAreRenewedWhileTheServerRuns(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		identity, err := identityIn(dir, nodeID)
@@ -68,6 +69,7 @@ func TestCertificatesAreRenewedWhileTheServerRuns(t *testing.T) {
 }
 
 func TestOnlyTheLeadersClockIssues(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		identity, err := identityIn(dir, nodeID)

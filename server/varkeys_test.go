@@ -11,6 +11,7 @@ import (
 
 // TestAnotherKeySealsWhatThereIs: the leader goes on with it after a restart, and the variable stays as it was for people.
 func TestAnotherKeySealsWhatThereIs(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	l := start(t, dir)
 	apply := func(swaps ...state.MetaSwap) {

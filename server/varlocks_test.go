@@ -11,6 +11,7 @@ import (
 
 // TestALockIsLostWithoutItsHolder: the leader takes it away, and after its delay anybody may have it.
 func TestALockIsLostWithoutItsHolder(t *testing.T) {
+	t.Parallel()
 	l := start(t, t.TempDir())
 	keys := vars.Keys{Safe: l}
 	r := &vars.Record{Namespace: "default", Path: "leader", Lock: &vars.Lock{ID: "a", TTL: time.Millisecond, Delay: time.Millisecond}}

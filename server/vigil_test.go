@@ -127,6 +127,7 @@ func TestANodeThatRegistersIsNotForgotten(t *testing.T) {
 
 // TestARemovedNodeIsGivenUpThoughItRuns: gossip has it alive for as long as it knows the key. Its work moves, and the key can be replaced without it.
 func TestARemovedNodeIsGivenUpThoughItRuns(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })

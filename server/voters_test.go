@@ -123,6 +123,7 @@ func asFirstRelease(leader *seatedServer, servers ...*seatedServer) {
 // TestAnAddressIsUsedAgain: a new server comes to the address of one that is gone for good, and then another to that of one which
 // lives elsewhere. Both take their seats, also in a configuration of the first release.
 func TestAnAddressIsUsedAgain(t *testing.T) {
+	// Not parallel: another test could take a port between its two uses.
 	r, a, b, c := three(t)
 	c.stop()
 	asFirstRelease(a, a, c)
@@ -146,6 +147,7 @@ func TestAnAddressIsUsedAgain(t *testing.T) {
 
 // TestAServerThatWasAwayFollowsANewOne: its own copy says nothing of the server that leads now.
 func TestAServerThatWasAwayFollowsANewOne(t *testing.T) {
+	t.Parallel()
 	r, a, b, c := three(t)
 	c.stop()
 	d := r.start(4, 1, 2)
@@ -174,6 +176,7 @@ func TestAServerThatWasAwayFollowsANewOne(t *testing.T) {
 // TestARefusedSeatHurtsNobodyElse has Raft refuse a new server, as its address is taken by a seat that this program cannot even read. The
 // leader goes on leading, and seats others.
 func TestARefusedSeatHurtsNobodyElse(t *testing.T) {
+	t.Parallel()
 	r := newRealm(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
