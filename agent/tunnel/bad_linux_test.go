@@ -28,6 +28,7 @@ func (n *node) connect(address string) net.Conn {
 
 // TestAFloodOfJunk at the tunnel's port, of which most begins as its own messages do, ends no connection and keeps no new node out.
 func TestAFloodOfJunk(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, "a", "b")
 	a, b := w.nodes[0], w.nodes[1]
 	at := b.allocation(5, false)

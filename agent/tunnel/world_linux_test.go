@@ -326,16 +326,21 @@ func (n *node) answer(address netip.Addr) string {
 	return listener.Addr().String()
 }
 
-// reaches reports whether a text comes back from an address, and from which one it was sent.
+// reaches is reachesWithin with a short timeout, for polling and for addresses that must not answer.
 func (n *node) reaches(address, text string) (netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(n.t.Context(), 2*time.Second)
+	return n.reachesWithin(address, text, 2*time.Second)
+}
+
+// reachesWithin checks that an address echoes a text, and returns the connection's source address.
+func (n *node) reachesWithin(address, text string, timeout time.Duration) (netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(n.t.Context(), timeout)
 	defer cancel()
 	conn, err := n.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	defer conn.Close()
-	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr(), echoes(conn, text, 2*time.Second)
+	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr(), echoes(conn, text, timeout)
 }
 
 // echoes sends a text and waits for it to come back.
