@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/gossip/gossiptest"
 	"github.com/cluster/cluster/agent/supervise"
@@ -39,7 +41,27 @@ import (
 
 var bubbleSeed = flag.Uint64("bubble.seed", 0, "live through the hour of this seed alone")
 
-// bubble is a machine in memory and the agent on it: time is fake, the log and the journals lie on a real disk. The
+// tmpfsDir is t.TempDir on tmpfs, if the host has one with free space. A simulation calls fsync
+// thousands of times and never loses the page cache, so a disk would only add waiting.
+func tmpfsDir(t testing.TB) string {
+	const tmpfs, minFree = "/dev/shm", 1 << 30
+	var fs unix.Statfs_t
+	if err := unix.Statfs(tmpfs, &fs); err != nil || fs.Bavail*uint64(fs.Bsize) < minFree {
+		return t.TempDir()
+	}
+	dir, err := os.MkdirTemp(tmpfs, "cluster-test-")
+	if err != nil {
+		return t.TempDir()
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
+}
+
+// bubble is a machine in memory and the agent on it: time is fake, the log and the journals are real files. The
 // tasks outlive the agent, as a supervisor's do.
 type bubble struct {
 	t       testing.TB
@@ -395,7 +417,7 @@ func TestAnHourOfChangesAndCrashes(t *testing.T) {
 	}
 	for _, seed := range seeds {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
-			log, dir := new(strings.Builder), t.TempDir()
+			log, dir := new(strings.Builder), tmpfsDir(t)
 			defer func() {
 				if t.Failed() {
 					t.Logf("again with -bubble.seed=%d; the agent's log:\n%s", seed, log)

@@ -67,13 +67,9 @@ func TestContainersWithoutAnEngine(t *testing.T) {
 	}
 	t.Parallel()
 	saved := savedProbe(t)
-	houses := map[string]containerHouse{}
 	drivertest.Test(t, drivertest.Config{
-		Open: func(t *testing.T) driver.Driver {
-			if h, again := houses[t.Name()]; again {
-				h.crash()
-				return h
-			}
+		Parallel: true,
+		Open: openOrRestart(func(t *testing.T) containerHouse {
 			dir := t.TempDir()
 			images, err := image.Open(filepath.Join(dir, "images"), image.Settings{})
 			if err == nil {
@@ -82,10 +78,8 @@ func TestContainersWithoutAnEngine(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			h := containerHouse{newHouse(t, houseConfig{Containers: dir})}
-			houses[t.Name()] = h
-			return h
-		},
+			return containerHouse{newHouse(t, houseConfig{Containers: dir})}
+		}),
 		Command: func(task *driver.Task, args ...string) {
 			list := make([]any, len(args))
 			for i := range args {

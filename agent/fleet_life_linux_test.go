@@ -328,7 +328,7 @@ func (f *fleet) close() {
 
 // live is one fleet's life with a story; without, it is a random one.
 func live(t *testing.T, seed uint64, servers, clients int, story func(f *fleet)) {
-	path := t.TempDir()
+	path := tmpfsDir(t)
 	var f *fleet
 	defer func() {
 		if f == nil {

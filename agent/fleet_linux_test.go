@@ -24,7 +24,7 @@ import (
 )
 
 // fleet is a whole cluster in memory: several machines, each with its agent, on a network that can be cut. The logs and
-// journals lie on a real disk.
+// journals are real files.
 type fleet struct {
 	t       testing.TB
 	dice    *rand.Rand

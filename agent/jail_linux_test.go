@@ -15,6 +15,7 @@ import (
 
 // TestJails is the drivers' suite for exec, exec2 and java, which the probe plays too.
 func TestJails(t *testing.T) {
+	t.Parallel()
 	needsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
@@ -34,17 +35,11 @@ func TestJails(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			houses := map[string]containerHouse{}
 			drivertest.Test(t, drivertest.Config{
-				Open: func(t *testing.T) driver.Driver {
-					if h, again := houses[t.Name()]; again {
-						h.crash()
-						return h
-					}
-					h := containerHouse{newHouse(t, houseConfig{Jail: name, Programs: programs})}
-					houses[t.Name()] = h
-					return h
-				},
+				Parallel: true,
+				Open: openOrRestart(func(t *testing.T) containerHouse {
+					return containerHouse{newHouse(t, houseConfig{Jail: name, Programs: programs})}
+				}),
 				Command: func(task *driver.Task, args ...string) {
 					// Its tasks are nobody's, who may write where agents let him.
 					if err := os.Chmod(filepath.Join(task.AllocDir, "data"), 0o777); err != nil {

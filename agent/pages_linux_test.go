@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -96,6 +97,7 @@ func browse(t testing.TB, pages http.Handler, path string) *httptest.ResponseRec
 
 // The first page comes whole over a slow line, also of a large cluster.
 func TestTheFirstPageIsSmall(t *testing.T) {
+	t.Parallel()
 	_, pages := many(t)
 	hr := httptest.NewRequest(http.MethodGet, "/ui/", nil)
 	rw := httptest.NewRecorder()
@@ -112,7 +114,7 @@ func TestTheFirstPageIsSmall(t *testing.T) {
 }
 
 // awaitPage does what the script of an open page does, until the page shows something.
-func awaitPage(t testing.TB, url string, ticks *bufio.Reader, shown string) {
+func awaitPage(t testing.TB, client *http.Client, url string, ticks *bufio.Reader, shown string) {
 	t.Helper()
 	for {
 		line, err := ticks.ReadString('\n')
@@ -122,7 +124,7 @@ func awaitPage(t testing.TB, url string, ticks *bufio.Reader, shown string) {
 		if !strings.HasPrefix(line, "data:") {
 			continue
 		}
-		answer, err := http.Get(url)
+		answer, err := client.Get(url)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -137,14 +139,22 @@ func awaitPage(t testing.TB, url string, ticks *bufio.Reader, shown string) {
 	}
 }
 
-// An open page shows at once what has happened, also in a large cluster. The bound leaves room for a machine that has other work.
+// An open page shows a change promptly, also in a large cluster. The test uses fake time, so it
+// measures the delays that timers add and not the host's speed; BenchmarkPages measures CPU time.
 func TestOpenPagesShowAChangeSoon(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, testOpenPagesShowAChangeSoon)
+}
+
+func testOpenPagesShowAChangeSoon(t *testing.T) {
 	s, pages := many(t)
-	server := httptest.NewServer(pages)
+	listener, server := newLoopback("pages"), &http.Server{Handler: pages}
+	go server.Serve(listener)
 	defer server.Close()
-	url := server.URL + "/ui/"
+	client := listener.client()
+	const url = "http://localhost/ui/"
 	index := s.Snapshot().Index()
-	stream, err := http.Get(fmt.Sprintf("%schanges?topic=Job&topic=Allocation&topic=Deployment&topic=Node&index=%d", url, index))
+	stream, err := client.Get(fmt.Sprintf("%schanges?topic=Job&topic=Allocation&topic=Deployment&topic=Node&index=%d", url, index))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +174,7 @@ func TestOpenPagesShowAChangeSoon(t *testing.T) {
 			t.Fatal(err, results)
 		}
 		begun := time.Now()
-		awaitPage(t, url, ticks, job.ID)
+		awaitPage(t, client, url, ticks, job.ID)
 		took = append(took, time.Since(begun))
 	}
 	slices.Sort(took)

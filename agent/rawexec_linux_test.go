@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -48,6 +49,10 @@ func TestMain(m *testing.M) {
 		os.Exit(keepHouse())
 	case "visitor":
 		os.Exit(visit())
+	}
+	// The simulations allocate quickly and keep little, so the default collects far too often.
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
 	}
 	os.Exit(m.Run())
 }
@@ -350,6 +355,8 @@ func newHouse(t testing.TB, c houseConfig) *house {
 	defer log.Close()
 	cmd := exec.Command(self)
 	cmd.Env = append(os.Environ(), envRole+"=supervisor", envHouse+"="+string(text))
+	// By default the race detector delays each exit by one second.
+	cmd.Env = append(cmd.Env, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -564,6 +571,27 @@ func (h *house) crash() {
 	drivertest.Await(h.t, "there is another agent", func() bool { return h.pid(h.t.Context()) != pid })
 }
 
+// restartableDriver is a driver in an agent process that a test can kill.
+type restartableDriver interface {
+	driver.Driver
+	crash()
+}
+
+// openOrRestart returns a drivertest.Config.Open that is safe for parallel subtests. The first call
+// in a subtest starts a node; each later call kills that node's agent and waits for the next one.
+func openOrRestart[D restartableDriver](start func(*testing.T) D) func(*testing.T) driver.Driver {
+	var nodes sync.Map // *testing.T to D
+	return func(t *testing.T) driver.Driver {
+		if node, ok := nodes.Load(t); ok {
+			node.(D).crash()
+			return node.(D)
+		}
+		node := start(t)
+		nodes.Store(t, node)
+		return node
+	}
+}
+
 // runProbe makes the task run the probe, which it builds unless the environment has it.
 func runProbe(t testing.TB) func(task *driver.Task, args ...string) {
 	t.Helper()
@@ -584,17 +612,11 @@ func runProbe(t testing.TB) func(task *driver.Task, args ...string) {
 // suite wants another.
 func TestRawExec(t *testing.T) {
 	t.Parallel()
-	houses := map[string]*house{}
 	drivertest.Test(t, drivertest.Config{
-		Open: func(t *testing.T) driver.Driver {
-			if h := houses[t.Name()]; h != nil {
-				h.crash()
-				return h
-			}
-			h := newHouse(t, houseConfig{Options: rawexec.Options{Enabled: true}})
-			houses[t.Name()] = h
-			return h
-		},
+		Parallel: true,
+		Open: openOrRestart(func(t *testing.T) *house {
+			return newHouse(t, houseConfig{Options: rawexec.Options{Enabled: true}})
+		}),
 		Command: runProbe(t),
 	})
 }
