@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -16,9 +17,6 @@ import (
 	"testing"
 	"time"
 )
-
-// slack is how much later than its deadline something may die on a busy machine.
-var slack = 3 * time.Second * pace
 
 // guard renews the lease of one allocation now.
 func (h *house) guard(alloc string, after time.Duration) (sent time.Duration, fallen []string) {
@@ -38,19 +36,20 @@ func (h *house) attempt(id, script string) Spec {
 	return s
 }
 
-// diesAt waits for a process to be gone and checks that it was there until that time of CLOCK_BOOTTIME (or at most so much
-// earlier), and not much longer.
+// diesAt waits for a process to exit and checks that it lived until the CLOCK_BOOTTIME deadline at,
+// less the tolerance early. TestTheFenceOnDisk checks the exact deadline with a fake clock.
 func (h *house) diesAt(pid int, at, early time.Duration) {
 	h.t.Helper()
 	h.eventually("the end of a fenced task", func() bool { return !alive(pid) })
-	if now := boottime(); now < at-early || now > at+slack {
-		h.t.Errorf("it ended %v after its deadline", now-at)
+	if now := boottime(); now < at-early {
+		h.t.Errorf("the process exited %v before its deadline", at-now)
 	}
 }
 
 // What is guarded dies at its deadline whatever becomes of the agent, and not while the lease is renewed.
 func TestAFencedTaskDiesWithoutTheAgent(t *testing.T) {
-	for _, row := range []struct {
+	t.Parallel()
+	for i, row := range []struct {
 		name string
 		what func(h *house)
 	}{
@@ -68,14 +67,19 @@ func TestAFencedTaskDiesWithoutTheAgent(t *testing.T) {
 		{"upgrade by exec", func(h *house) { h.cmd.Process.Signal(syscall.SIGHUP) }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
 			h := newHouse(t).begin()
-			after := 1500 * time.Millisecond * pace
-			h.guard("a1", after)
-			st := h.start(h.attempt("a1/main/1", "sleep 1000 & sleep 1000"))
-			free := h.start(h.attempt("a2/main/1", "sleep 1000"))
+			guarded, unguarded := fmt.Sprint("guarded-", i), fmt.Sprint("unguarded-", i)
+			h.guard(guarded, time.Hour) // the lease must not expire while the tasks start
+			st := h.start(h.attempt(guarded+"/main/1", "sleep 1000 & sleep 1000"))
+			free := h.start(h.attempt(unguarded+"/main/1", "sleep 1000"))
+			// The lease must outlast any pause between two renewals on an overloaded host.
+			after := max(5*time.Second, 1500*time.Millisecond*pace)
+			renew := time.NewTicker(20 * time.Millisecond)
+			defer renew.Stop()
 			var sent time.Duration
-			for begun := boottime(); boottime()-begun < after+after/2; {
-				sent, _ = h.guard("a1", after)
+			for begun := boottime(); boottime()-begun < after+after/2; <-renew.C {
+				sent, _ = h.guard(guarded, after)
 			}
 			if !alive(st.PID) {
 				t.Fatal("it died although its lease was renewed")
@@ -90,10 +94,12 @@ func TestAFencedTaskDiesWithoutTheAgent(t *testing.T) {
 }
 
 func TestAFallenAllocationStaysDown(t *testing.T) {
+	t.Parallel()
 	h := newHouse(t).begin()
-	after := 2 * time.Second * pace // long enough for the start
-	sent, _ := h.guard("a1", after)
+	h.guard("a1", time.Hour) // the lease must not expire while the task starts
 	st := h.start(h.attempt("a1/main/1", "sleep 1000"))
+	const after = 2 * time.Second
+	sent, _ := h.guard("a1", after)
 	h.diesAt(st.PID, sent+after, 0)
 	if _, fallen := h.guard("a1", time.Hour); !reflect.DeepEqual(fallen, []string{"a1"}) {
 		t.Errorf("fallen after another renewal: %v", fallen)
@@ -205,8 +211,8 @@ func TestAFenceAroundContainers(t *testing.T) {
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(func() { c.Process.Kill(); c.Wait() })
 	}
-	defer func() { bystander.Process.Kill(); bystander.Wait() }()
 
 	h := newHouse(t).begin()
 	sent := boottime()

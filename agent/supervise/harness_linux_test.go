@@ -210,6 +210,20 @@ func (p *proxy) serve(ctx context.Context, conn net.Conn) {
 	}
 }
 
+// numberedLine has the format "line %012d\n". Tests write and check millions of lines, and counting
+// in place is much cheaper than formatting each of them.
+type numberedLine []byte
+
+func firstLine() numberedLine { return fmt.Appendf(nil, "line %012d\n", 0) }
+
+func (l numberedLine) increment() {
+	i := len(l) - 2
+	for ; l[i] == '9'; i-- {
+		l[i] = '0'
+	}
+	l[i]++
+}
+
 // linesRole writes numbered lines until it has written so many, or until it is told to by a signal.
 func linesRole() int {
 	n, _ := strconv.Atoi(os.Getenv("LINES"))
@@ -218,6 +232,7 @@ func linesRole() int {
 	w := bufio.NewWriterSize(os.Stdout, 4096)
 	tick := time.NewTicker(time.Millisecond * pace) // without a number: 256 lines a millisecond are enough, and more than a slow machine can
 	defer tick.Stop()
+	line := firstLine()
 	for i := 0; n == 0 || i < n; i++ {
 		select {
 		case <-last:
@@ -226,7 +241,8 @@ func linesRole() int {
 			return 0
 		default:
 		}
-		fmt.Fprintf(w, "line %012d\n", i)
+		w.Write(line)
+		line.increment()
 		if n == 0 && i%256 == 0 {
 			w.Flush()
 			<-tick.C
@@ -404,6 +420,9 @@ func (h *house) ctx() context.Context {
 }
 
 // sh is a task that runs a shell script, with its output in the files named after its ID.
+//
+// Without cgroups, a supervisor finds a task's processes by the task ID in their environment, across
+// the whole host. Tests that run in parallel must therefore use different task IDs.
 func (h *house) sh(id, script string) Spec {
 	return Spec{
 		ID:      id,

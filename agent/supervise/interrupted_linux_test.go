@@ -211,6 +211,7 @@ func TestKilledAfterTheEnd(t *testing.T) {
 
 // Killed at any moment of a start, the supervisor leaves a task that the next one starts or finds: it runs once.
 func TestKilledAtAnyMomentOfAStart(t *testing.T) {
+	t.Parallel()
 	both(t, func(t *testing.T, h *house) {
 		for i := range 15 {
 			s := h.sh(fmt.Sprint("task-", i), "echo ran; exit 3")

@@ -55,6 +55,7 @@ func TestOutputAndExitOfATaskThatEndedAlone(t *testing.T) {
 }
 
 func TestKeeperLife(t *testing.T) {
+	t.Parallel()
 	h := newHouse(t).begin()
 	if h.keeperPID() != 0 {
 		t.Error("there is a keeper before there is a task")

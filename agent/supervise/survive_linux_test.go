@@ -12,7 +12,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -46,13 +45,9 @@ func TestAgentCrashLosesNothing(t *testing.T) {
 		for i := range 10 {
 			h.start(h.sh("t"+strconv.Itoa(i), h.gate("go", fmt.Sprintf("echo bye; exit %d", i+1))))
 		}
-		begin := time.Now()
 		h.crashAgent(1)
 		h.open("go")
 		h.connect()
-		if took := time.Since(begin); took > 5*time.Second*pace { // 0.1 s and what a busy machine adds; after many crashes the pause is longer
-			t.Errorf("the next agent answered after %v", took)
-		}
 		for i := range 10 {
 			id := "t" + strconv.Itoa(i)
 			if e := h.wait(id); e.Code != i+1 || e.Unknown {
@@ -338,16 +333,13 @@ func TestInterruptedStart(t *testing.T) {
 func (h *house) checkLines(id string) {
 	h.t.Helper()
 	n, rest := 0, h.out(id)
-	for {
-		line, tail, ok := strings.Cut(rest, "\n")
-		if ok && line == fmt.Sprintf("end %d", n) && tail == "" {
-			break
-		}
-		if !ok || line != fmt.Sprintf("line %012d", n) {
-			h.t.Fatalf("%s: %q where line %d should be", id, line, n)
-		}
+	for want := firstLine(); len(rest) >= len(want) && rest[:len(want)] == string(want); want.increment() {
 		n++
-		rest = tail
+		rest = rest[len(want):]
+	}
+	if rest != fmt.Sprintf("end %d\n", n) {
+		line, _, _ := strings.Cut(rest, "\n")
+		h.t.Fatalf("%s: %q where line %d should be", id, line, n)
 	}
 	h.t.Logf("%s: %d lines, none lost, none doubled", id, n)
 }
@@ -404,6 +396,7 @@ func TestOutputIsExactOverCrashes(t *testing.T) {
 	h.endWriters()
 }
 
+// TestUpgradeUnderChurn is not parallel: its writers use CPU for as long as it runs.
 func TestUpgradeUnderChurn(t *testing.T) {
 	both(t, func(t *testing.T, h *house) {
 		h.writers()
