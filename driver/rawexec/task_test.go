@@ -204,8 +204,12 @@ func (c *checker) Check(p rawexec.Process) error {
 func TestPrepare(t *testing.T) {
 	task := drivertest.Task(t, "web")
 	task.Config = map[string]any{"command": executable(t, filepath.Join(task.LocalDir, "run"))}
+	deniedUID := "65534"
+	if os.Geteuid() == 65534 { // the test's own user must be allowed
+		deniedUID = "1"
+	}
 	c := &checker{}
-	d := rawexec.New(rawexec.Config{Processes: c, Options: rawexec.Options{Enabled: true, DeniedUIDs: "65534"}})
+	d := rawexec.New(rawexec.Config{Processes: c, Options: rawexec.Options{Enabled: true, DeniedUIDs: deniedUID}})
 	if err := d.Prepare(t.Context(), task, nil); err != nil || c.started.ID != "" {
 		t.Errorf("it started %q, %v", c.started.ID, err)
 	}
@@ -217,7 +221,7 @@ func TestPrepare(t *testing.T) {
 		t.Errorf("what the supervisor would fail at is %v", err)
 	}
 	denied, missing := task, task
-	denied.User = "65534"
+	denied.User = deniedUID
 	missing.Config = map[string]any{"command": "/none"}
 	for name, d := range map[string]*rawexec.Driver{"enabled": d, "disabled": rawexec.New(rawexec.Config{Processes: c})} {
 		for _, task := range []driver.Task{denied, missing} {
