@@ -38,7 +38,7 @@ var machineVerbs = map[string]struct {
 	"hangup": {1, (*site).hangup}, "engine": {1, (*site).engine}, "old": {1, (*site).old}, "image": {1, (*site).image}, "token": {3, (*site).token},
 	"upstream": {3, (*site).upstream}, "disk": {2, (*site).disk}, "fill": {1, (*site).fill}, "free": {1, (*site).free},
 	"freeze": {1, (*site).freeze}, "thaw": {1, (*site).thaw},
-	"flood": {3, (*site).flood}, "router": {1, (*site).router}, "crowd": {4, (*site).crowd}, "disperse": {1, (*site).disperse},
+	"flood": {2, (*site).flood}, "router": {1, (*site).router}, "crowd": {4, (*site).crowd}, "disperse": {1, (*site).disperse},
 }
 
 func machineCommands() map[string]func(*testscript.TestScript, bool, []string) {

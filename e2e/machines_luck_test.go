@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -88,17 +89,14 @@ func ignore(err, expected error) error {
 	return err
 }
 
-// flood has a machine send garbage to all ports of the nodes for some time, and returns at once.
+// flood has a machine send garbage to all ports of the nodes until the script ends, and returns at once.
 func (s *site) flood(args []string) error {
-	d, err := time.ParseDuration(args[1])
-	if err != nil {
-		return err
-	}
 	from := s.node(args[0])
-	ctx, cancel := context.WithTimeout(context.Background(), d)
-	begin := func(torrent func(context.Context)) { s.floods.Go(func() { torrent(ctx) }) }
-	s.floods.Go(func() { <-ctx.Done(); cancel() })
-	for _, name := range args[2:] {
+	ctx, cancel := context.WithCancel(context.Background())
+	var senders sync.WaitGroup
+	s.ts.Defer(func() { cancel(); senders.Wait() })
+	begin := func(torrent func(context.Context)) { senders.Go(func() { torrent(ctx) }) }
+	for _, name := range args[1:] {
 		to := s.node(name)
 		host := to.Address().String()
 		for _, port := range []string{"4648", "8600"} {

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -65,7 +64,7 @@ var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long the sc
 //	disk NODE SIZE                gives the machine's agent, before its start, a disk of its own, of so many MiB
 //	fill NODE…, free NODE…        fills those disks to the last byte; gives it back
 //	freeze NODE…, thaw NODE…      makes those disks read-only while the machines are off; lets them be written again
-//	flood A TIME NODE…            A sends garbage to all ports of the nodes' agents, in the background
+//	flood A NODE…                 A sends garbage to all ports of the nodes' agents, until the script ends
 //	crowd NAME A URL NODE…        many browsers on A ask those nodes for the page, and for the endless one at URL + "download", until
 //	disperse NAME                 ends it, and fails if anything that somebody asked for did not come
 //	hangup NODE                   sends SIGHUP to the supervisor: an upgrade to the program that is there now
@@ -160,7 +159,6 @@ type site struct {
 	program string // the program under test
 	begun   bool   // a first agent has been started
 	behind  map[string]*background
-	floods  sync.WaitGroup
 	crowds  map[string]*crowd
 }
 
@@ -220,7 +218,6 @@ func setupMachines(env *testscript.Env) error {
 				env.T().Log(name, "ended with", b.err, "and said:", b.cmd.Stderr)
 			}
 		}
-		s.floods.Wait()
 		fleet.Unmount(s.dir)
 	})
 	return nil
