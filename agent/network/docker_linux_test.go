@@ -11,9 +11,7 @@ import (
 
 // TestBesideDocker: a real engine comes after the first network, drops what it does not know, is restarted, and stays when the last network goes.
 func TestBesideDocker(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs root and Docker")
-	}
+	needsRoot(t)
 	for _, program := range []string{"dockerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {
 			t.Skip(err)

@@ -426,6 +426,7 @@ func TestWithoutPacketRules(t *testing.T) {
 
 // TestWithoutPacketRulesNothingIsLeft: neither are doors in iptables of the old kind, nor something to do for an agent that begins after the machine did.
 func TestWithoutPacketRulesNothingIsLeft(t *testing.T) {
+	needsRoot(t)
 	const x = "iptables-legacy"
 	if out, err := exec.Command(x, "-S").CombinedOutput(); err != nil {
 		t.Skipf("%s: %v: %s", x, err, out)

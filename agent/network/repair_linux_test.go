@@ -115,6 +115,7 @@ func TestForwardingIsTurnedOnAgain(t *testing.T) {
 
 // TestBesideAFirewall: Docker, and ufw, drop what no rule of theirs lets pass.
 func TestBesideAFirewall(t *testing.T) {
+	needsRoot(t)
 	for _, kind := range []string{"nft", "legacy"} {
 		for name, c := range map[string]struct{ script, again string }{
 			"docker": {"$x -w 60 -N DOCKER-USER; $x -w 60 -A DOCKER-USER -j RETURN; $x -w 60 -A FORWARD -j DOCKER-USER; $x -w 60 -P FORWARD DROP", "$x -w 60 -F; $x -w 60 -A FORWARD -j DOCKER-USER"},
@@ -176,6 +177,7 @@ func TestBesideAFirewall(t *testing.T) {
 
 // TestPeoplesRulesStay, and what they say of allocations goes first, whichever instance comes after them.
 func TestPeoplesRulesStay(t *testing.T) {
+	needsRoot(t)
 	for _, kind := range []string{"nft", "legacy"} {
 		t.Run(kind, func(t *testing.T) {
 			x := "iptables-" + kind

@@ -46,6 +46,17 @@ func TestMain(m *testing.M) {
 	}
 }
 
+// needsRoot skips the test unless TestMain has moved it into a network namespace of its own.
+func needsRoot(t testing.TB) {
+	t.Helper()
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	if err := Able(); err != nil {
+		t.Skip(err)
+	}
+}
+
 func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -77,12 +88,7 @@ type world struct {
 // newWorld makes one whose interfaces and settings are those of a machine that has never had networks. Prefixes are assigned.
 func newWorld(t testing.TB) *world {
 	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
-	if err := Able(); err != nil {
-		t.Skip(err)
-	}
+	needsRoot(t)
 	w := &world{TB: t, config: Config{Dir: filepath.Join(t.TempDir(), "networks"), Tunnel: "cl-tunnel"}}
 	if testing.Verbose() {
 		w.config.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))

@@ -18,6 +18,9 @@ import (
 // odd fills a folder with one of each file that is no data: devices with two names for one of them, a pipe, and a socket whose process has ended.
 func odd(t *testing.T, dir string) {
 	t.Helper()
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
 	furnish(t, dir)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	if err := unix.Mknod(at("null"), unix.S_IFCHR|0o600, int(unix.Mkdev(1, 3))); err != nil {

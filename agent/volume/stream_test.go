@@ -139,9 +139,12 @@ func TestAStreamKeepsAll(t *testing.T) {
 
 // TestOtherProgramsReadIt: a backup is of use where there is no cluster any more.
 func TestOtherProgramsReadIt(t *testing.T) {
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
 	program, err := exec.LookPath("tar")
-	if err != nil || os.Geteuid() != 0 {
-		t.Skip("this needs tar, and root")
+	if err != nil {
+		t.Skip("needs tar")
 	}
 	from, to := t.TempDir(), t.TempDir()
 	furnish(t, from)
