@@ -16,17 +16,17 @@ stage() {
 	printf '  %-16s %5ds  %s\n' "$name" $((SECONDS - start)) $result >>"$run/stages"
 }
 
-# Every process of a run inherits a unique limit on file locks. Linux does not enforce that limit,
-# and unlike a variable or a process group it survives setsid, setuid and an emptied environment.
-process_tag=$((1000000000 + $$))
+# Every process of a run inherits a timer slack slightly above the default of 50,000 ns. Unlike a
+# variable or a process group, this tag survives setsid, setuid and an emptied environment.
+process_tag=$((50001 + $$ % 40000))
 
 # tagged COMMAND... runs the command so that tagged_processes finds it and all its descendants.
-tagged() { (ulimit -S -x $process_tag; "$@"); }
+tagged() { (echo $process_tag >/proc/self/timerslack_ns; "$@"); }
 
 # tagged_processes prints the IDs of those that are still running.
 tagged_processes() {
 	local pid
-	{ grep -lsE "^Max file locks +$process_tag " /proc/[0-9]*/limits || :; } | cut -d/ -f3 | while read -r pid; do
+	{ grep -lsx $process_tag /proc/[0-9]*/timerslack_ns || :; } | cut -d/ -f3 | while read -r pid; do
 		if grep -qsE '^State:\s+[^Z]' "/proc/$pid/status"; then echo "$pid"; fi
 	done
 }
