@@ -28,7 +28,7 @@ EVENTS ?= /dev/null
 GOTEST := go test -json -count=1 -shuffle=on -vet=off
 REPORT := 2>&1 | tee $(EVENTS) | go run ./e2e/internal/cmd/testreport
 # The slowest packages start first, so that the others fill the time in which they wait.
-SLOW := ./agent ./server ./agent/work ./cmd ./agent/supervise
+SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./jobspec ./server ./cmd
 
 test: ## the tests that need neither root nor extra software
 	@echo "Running the fast tier. Root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
