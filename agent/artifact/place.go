@@ -113,7 +113,7 @@ func (p *placement) done() bool {
 
 // open makes the folder in which the artifact is made, without what an earlier attempt left.
 func (p *placement) open() (*os.Root, error) {
-	if err := errors.Join(p.root.RemoveAll(p.box), p.root.RemoveAll(p.record)); err != nil {
+	if err := errors.Join(fstree.RemoveAllIn(p.root, p.box), fstree.RemoveAllIn(p.root, p.record)); err != nil {
 		return nil, err
 	}
 	if err := p.folder(path.Dir(path.Dir(p.box))); err != nil {
@@ -122,7 +122,7 @@ func (p *placement) open() (*os.Root, error) {
 	if err := p.root.MkdirAll(path.Dir(p.box), 0o700); err != nil {
 		return nil, err
 	}
-	if err := p.root.Mkdir(p.box, 0o700); err != nil {
+	if err := fstree.WithAccess(p.root, func() error { return p.root.Mkdir(p.box, 0o700) }, path.Dir(p.box)); err != nil {
 		return nil, err
 	}
 	return p.root.OpenRoot(p.box)
@@ -130,7 +130,7 @@ func (p *placement) open() (*os.Root, error) {
 
 func (p *placement) close(box *os.Root) {
 	box.Close()
-	p.root.RemoveAll(p.box) // what remains goes with the next attempt, or the allocation
+	fstree.RemoveAllIn(p.root, p.box) // what remains goes with the next attempt, or the allocation
 }
 
 // full says what a person can do where there is no room.

@@ -32,3 +32,20 @@ func TestFetchIntoReadOnlyDirectory(t *testing.T) {
 		t.Errorf("the destination did not keep mode 0555: %v, %v", info, err)
 	}
 }
+
+// An artifact for the secrets directory is staged inside that directory.
+func TestFetchIntoReadOnlySecretsDirectory(t *testing.T) {
+	w := newWorld(t)
+	secrets := filepath.Join(w.place.Root, "web/secrets")
+	if err := errors.Join(os.MkdirAll(secrets, 0o755), os.Chmod(secrets, 0o555)); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.Chmod(secrets, 0o755) })
+	w.files["/key"] = []byte("1")
+	if err := w.fetch("/key", "any", "secrets/"); err != nil {
+		t.Fatal(err)
+	}
+	if entries, err := os.ReadDir(secrets); err != nil || len(entries) != 1 || entries[0].Name() != "key" {
+		t.Errorf("the directory has %v, want only the key: %v", entries, err)
+	}
+}
