@@ -83,7 +83,7 @@ type docker struct {
 
 func newDocker(w *world) *docker {
 	if testing.Short() {
-		w.Skip("takes seconds")
+		w.Skip("needs root")
 	}
 	for _, program := range []string{"dockerd", "docker", "containerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {
