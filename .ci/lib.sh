@@ -34,9 +34,21 @@ tagged_processes() {
 # run_mounts prints the mount points in the run's directory, deepest first.
 run_mounts() { awk -v dir="$run/" 'index($2, dir) == 1 {print $2}' /proc/self/mounts | sort -r; }
 
-# check_leaks fails if the run left a process or a mount. Only those can keep a namespace alive.
+# host_objects prints the running containers, and the mounts that keep a namespace alive.
+host_objects() {
+	docker ps --format 'container {{.Names}}' || :
+	awk '$3 == "nsfs" && $2 !~ "^/run/docker/" {print "namespace", $2}' /proc/self/mounts
+}
+
+# record_existing notes the host objects that are not the run's.
+record_existing() { host_objects >"$run/existing"; }
+
+# check_leaks STOP... fails if the run left a process, mount, namespace or container. The command
+# STOP stops the services that the run started, which would also stop leaked containers.
 check_leaks() {
-	local pid leaks
+	local pid leaks objects
+	objects=$(host_objects | grep -vxFf "$run/existing" || :)
+	"$@"
 	for _ in $(seq 100); do # a process that was just killed needs a moment to exit
 		[ -n "$(tagged_processes)" ] || break
 		sleep 0.1
@@ -46,6 +58,7 @@ check_leaks() {
 			echo "process $pid in $(readlink "/proc/$pid/cwd"): $(tr '\0' ' ' <"/proc/$pid/cmdline")"
 		done
 		run_mounts | sed 's/^/mount /'
+		echo "$objects"
 	)
 	[ -z "$leaks" ] || { printf 'The tests left these behind:\n%s\n' "$leaks"; return 1; }
 }
