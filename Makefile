@@ -28,17 +28,23 @@ EVENTS ?= /dev/null
 GOTEST := go test -json -count=1 -shuffle=on -vet=off
 REPORT := 2>&1 | tee $(EVENTS) | go run ./e2e/internal/cmd/testreport
 # The slowest packages start first, so that the others fill the time in which they wait.
-SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./jobspec ./server ./cmd
+SLOW := ./agent ./agent/work ./agent/supervise ./driver/docker ./server ./cmd
+# With -short, rapid divides its checks by 5 and its steps by 2. This restores its defaults.
+FULL_PROPERTIES := RAPID_CHECKS=500 RAPID_STEPS=60
+# The race stage leaves out the packages that drive real agents. Except in `make test-all`, it also
+# leaves out those that start no goroutine and take minutes with the race detector.
+NOT_RACED := e2e e2e/fleet e2e/emulated $(if $(CLUSTER_TEST_ALL),,cluster jobspec server/backup)
 
 test: ## the tests that need neither root nor extra software
 	@echo "Running the fast tier. Root, Docker, race and end-to-end tests are left out: see CONTRIBUTING.md."
-	@$(GOTEST) -short -p 5 -parallel 8 -timeout 15m $(SLOW) ./... $(REPORT)
+	@$(FULL_PROPERTIES) $(GOTEST) -short -p 5 -parallel 8 -timeout 15m $(SLOW) ./... $(REPORT)
 
 test-all: ## everything, including the tests that .ci/run leaves out; needs root
 	.ci/run -all
 
 race: ## the package tests with the race detector, including those that need root or Docker
-	CGO_ENABLED=1 $(GOTEST) -race -p 4 -parallel 8 -timeout 40m $(SLOW) $$(go list ./... | grep -vE '/e2e(/fleet|/emulated)?$$') $(REPORT)
+	CGO_ENABLED=1 $(GOTEST) -race -p 3 -parallel 8 -timeout 40m $(SLOW) \
+		$$(go list ./... | grep -vxF "$$(go list $(addprefix ./,$(NOT_RACED)))") $(REPORT)
 
 e2e: build bin/hello ## real binaries, processes and containers
 	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello $(GOTEST) -parallel 8 -timeout 40m ./e2e ./e2e/fleet $(FLAGS) $(REPORT)
