@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cluster/cluster/agent/config"
 )
 
@@ -65,7 +67,7 @@ func TestAReloadPassesWhileNoAgentRuns(t *testing.T) {
 
 // TestAPortIsHeldAtAnAddress: another program with the same port elsewhere is in nobody's way.
 func TestAPortIsHeldAtAnAddress(t *testing.T) {
-	port := ""
+	port := reservePort(t)
 	open := func(host string) map[string]bool { // its socket
 		t.Helper()
 		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
@@ -73,7 +75,6 @@ func TestAPortIsHeldAtAnAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { listener.Close() })
-		_, port, _ = net.SplitHostPort(listener.Addr().String())
 		raw, err := listener.(*net.TCPListener).SyscallConn()
 		if err != nil {
 			t.Fatal(err)
@@ -94,4 +95,26 @@ func TestAPortIsHeldAtAnAddress(t *testing.T) {
 			t.Errorf("port %s of %q is held: %t, want %t", port, c.host, got, c.want)
 		}
 	}
+}
+
+// reservePort returns a TCP port that is free on every IPv4 address. The kernel assigns it to no other
+// socket until the test ends, but the test can listen on it.
+func reservePort(t *testing.T) string {
+	t.Helper()
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { unix.Close(fd) })
+	if err := unix.Bind(fd, &unix.SockaddrInet4{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
+		t.Fatal(err)
+	}
+	address, err := unix.Getsockname(fd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strconv.Itoa(address.(*unix.SockaddrInet4).Port)
 }
