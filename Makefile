@@ -43,7 +43,7 @@ test-all: ## everything, including the tests that .ci/run leaves out; needs root
 	.ci/run -all
 
 race: ## the package tests with the race detector, including those that need root or Docker
-	CGO_ENABLED=1 $(GOTEST) -race -p 3 -parallel 8 -timeout 40m $(SLOW) \
+	CGO_ENABLED=1 $(GOTEST) -race -p 3 -parallel 4 -timeout 40m $(SLOW) \
 		$$(go list ./... | grep -vxF "$$(go list $(addprefix ./,$(NOT_RACED)))") $(REPORT)
 
 e2e: build bin/hello ## real binaries, processes and containers

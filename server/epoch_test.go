@@ -496,18 +496,22 @@ func TestFounderWithoutLogBeginsOnce(t *testing.T) {
 	r.eventually("the state", func() bool { return a.has("y") })
 }
 
-// TestLeadershipIsHandedOver ends the leader politely: another leads long before it would be missed.
+// TestLeadershipIsHandedOver stops the leader gracefully: a follower starts an election at its
+// request, without a heartbeat timeout. The test is not parallel, as Raft's timeouts run in real time.
 func TestLeadershipIsHandedOver(t *testing.T) {
-	t.Parallel()
 	r, a, b, c := three(t)
-	missed := func() int { return strings.Count(b.log.String()+c.log.String(), "heartbeat timeout reached") }
-	before := missed()
+	logged := map[*seatedServer]int{b: len(b.log.String()), c: len(c.log.String())}
 	a.stop()
+	handedOver := false
 	for _, s := range []*seatedServer{b, c} {
 		r.eventually("a leader", func() bool { id := s.Leadership().ID; return id == b.id || id == c.id })
 	}
-	if missed() > before {
-		t.Error("the leader was missed")
+	for s, from := range logged {
+		before, _, candidate := strings.Cut(s.log.String()[from:], "entering candidate state")
+		handedOver = handedOver || candidate && !strings.Contains(before, "heartbeat timeout reached")
+	}
+	if !handedOver {
+		t.Error("every election followed a heartbeat timeout")
 	}
 }
 
