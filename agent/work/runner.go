@@ -374,23 +374,25 @@ func (r *runner) start(ctx context.Context, i int) {
 	id := taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt)
 	rehearses := rec.Standby || rec.Tasks[i].Rehearsal
 	kind := cluster.EventSetupFailure
-	notices := r.notices(ctx, i)
+	notices := r.startNotices(ctx, i)
 	var err error
 	var ready *preparation
 	r.act(ctx, i, func() {
 		defer cancel()
+		defer notices.close()
 		if err = r.node.enclose(attempt, rec.Alloc); err != nil {
 			return
 		}
 		if !rehearses {
-			if err = r.inherit(attempt, notices); err != nil {
+			if err = r.inherit(attempt, notices.send); err != nil {
 				return
 			}
 		}
 		if rec, err = r.connect(attempt, rec); err != nil {
 			return
 		}
-		if ready, err = r.node.prepare(attempt, rec, i, id, d, notices); err == nil {
+		if ready, err = r.node.prepare(attempt, rec, i, id, d, notices.send); err == nil {
+			r.reportGaps(ctx, i, ready, notices)
 			kind = cluster.EventDriverFailure
 			begin := d.Start
 			if rehearses {
@@ -424,22 +426,6 @@ func rehearsal(d driver.Driver) func(context.Context, driver.Task, func(string))
 		return p.Prepare
 	}
 	return func(context.Context, driver.Task, func(string)) error { return nil }
-}
-
-// notices takes what a driver says while it starts a task, at most one a second.
-func (r *runner) notices(ctx context.Context, i int) func(string) {
-	var last atomic.Int64
-	return func(text string) {
-		before := last.Load()
-		if now()-before < int64(time.Second) || !last.CompareAndSwap(before, now()) {
-			return
-		}
-		r.post(ctx, func() {
-			if r.rec.Tasks[i].Stage == stageStarting {
-				r.set(r.rec.noticed(i, text, now()), keepNothing)
-			}
-		})
-	}
 }
 
 func (r *runner) watch(ctx context.Context, i int) {

@@ -26,6 +26,7 @@ func (n *Node) supply(ctx context.Context, a *cluster.Allocation, spec *cluster.
 	reader.remember(n.dirs(a.ID).kept(spec.Name))
 	s := n.supplier(a, spec, d)
 	s.plain = !templates
+	waited := false
 	for {
 		news := reader.heard()
 		k, err := s.make(ctx, reader.snapshot())
@@ -37,8 +38,8 @@ func (n *Node) supply(ctx context.Context, a *cluster.Allocation, spec *cluster.
 			if err := k.write(s.dirs, func(*kitFile) bool { return true }); err != nil {
 				return k, err
 			}
-			if len(k.gaps) > 0 {
-				notice(strings.Join(k.gaps, ", ") + ": the task begins without")
+			if waited {
+				notice("The wait is over; starting the task")
 			}
 			if !templates { // the step that makes those keeps all
 				return k, nil
@@ -52,6 +53,7 @@ func (n *Node) supply(ctx context.Context, a *cluster.Allocation, spec *cluster.
 			return k, fmt.Errorf("give the task its files: the servers say that %s", refused)
 		}
 		if !k.asking {
+			waited = true
 			notice("waiting: " + strings.Join(k.missing, "; "))
 		}
 		select {

@@ -1,0 +1,95 @@
+package work
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// noticeInterval is the minimum time between two progress notices of a starting task.
+const noticeInterval = time.Second
+
+// noticeThrottle passes on at most one notice per interval. A notice that comes too early is
+// delayed, and replaced by any newer one, so the newest state is always delivered. Its methods may
+// be called concurrently.
+type noticeThrottle struct {
+	mu      sync.Mutex // guards the fields below, and keeps deliveries in order
+	deliver func(string)
+	pending string      // the delayed notice; "" if there is none
+	timer   *time.Timer // runs for one interval after each delivery; nil otherwise
+	closed  bool
+}
+
+func (t *noticeThrottle) send(text string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return
+	}
+	t.pending = text
+	if t.timer == nil {
+		t.flushLocked()
+		t.timer = time.AfterFunc(noticeInterval, t.intervalOver)
+	}
+}
+
+func (t *noticeThrottle) intervalOver() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.pending == "" {
+		t.timer = nil
+		return
+	}
+	t.flushLocked()
+	t.timer.Reset(noticeInterval)
+}
+
+// flush delivers the delayed notice now, if there is one.
+func (t *noticeThrottle) flush() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.flushLocked()
+}
+
+func (t *noticeThrottle) flushLocked() {
+	if t.pending != "" {
+		t.deliver(t.pending)
+		t.pending = ""
+	}
+}
+
+// close delivers the delayed notice, and drops all later ones.
+func (t *noticeThrottle) close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.flushLocked()
+	t.closed = true
+	if t.timer != nil {
+		t.timer.Stop()
+	}
+}
+
+// startNotices turns progress notices into events of the i-th task while it is starting.
+func (r *runner) startNotices(ctx context.Context, i int) *noticeThrottle {
+	return &noticeThrottle{deliver: func(text string) {
+		r.post(ctx, func() {
+			if r.rec.Tasks[i].Stage == stageStarting {
+				r.set(r.rec.noticed(i, text, now()), keepNothing)
+			}
+		})
+	}}
+}
+
+// reportGaps records which values the templates of a prepared task were rendered without. This is
+// not a notice, because the driver's next progress notice would replace it.
+func (r *runner) reportGaps(ctx context.Context, i int, p *preparation, notices *noticeThrottle) {
+	if p.kit == nil || len(p.kit.gaps) == 0 {
+		return
+	}
+	notices.flush()
+	text := p.hush.text(strings.Join(p.kit.gaps, ", ") + ": the task starts without it")
+	r.post(ctx, func() { r.set(r.rec.event(i, cluster.EventHookMessage, text, now()), keepNothing) })
+}
