@@ -17,6 +17,9 @@ func (r *running) view(ctx context.Context) api.ClusterView {
 	view := api.ClusterView{Authority: authority[:], Node: r.id, Name: r.agent.Name, Server: r.server != nil, Epoch: cluster.EpochNumber(r.directory.NewestEpoch()),
 		Servers: []api.ServerView{}, Conflicts: r.gossip.Conflicts(), Namesakes: r.directory.Namesakes(),
 		Unreached: unreached(r.directory.Members(), r.directory.gossipAddress)}
+	if r.client != nil {
+		view.Waiting = r.client.WaitingForServers()
+	}
 	members := map[cluster.ID]cluster.Member{}
 	var ids []cluster.ID
 	for _, m := range r.directory.Members() {

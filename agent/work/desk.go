@@ -121,6 +121,13 @@ func (r *reader) refresh() {
 	}
 }
 
+// answered reports whether a server has answered all that the task wants.
+func (r *reader) answered() bool {
+	r.desk.mu.Lock()
+	defer r.desk.mu.Unlock()
+	return r.since > 0
+}
+
 // renew has everything asked anew for the task. The mutex is held.
 func (r *reader) renew() {
 	r.since, r.serial = 0, r.serial+1

@@ -42,6 +42,7 @@ type Node struct {
 	usage   usage // for the statistics routes
 	ledger  ledger
 	counted counters
+	offline offlineTasks
 
 	self    atomic.Pointer[cluster.Node] // what the node says of itself; replaced, never modified
 	changed chan struct{}                // holds one token while self has news for the servers

@@ -27,6 +27,9 @@ func (n *Node) supply(ctx context.Context, a *cluster.Allocation, spec *cluster.
 	s := n.supplier(a, spec, d)
 	s.plain = !templates
 	waited := false
+	serverDeadline := time.After(serverWait)
+	offline := false // no server answered within serverWait
+	defer n.offline.clear(a.ID, spec.Name)
 	for {
 		news := reader.heard()
 		k, err := s.make(ctx, reader.snapshot())
@@ -35,6 +38,9 @@ func (n *Node) supply(ctx context.Context, a *cluster.Allocation, spec *cluster.
 		}
 		reader.want(k.asked)
 		if len(k.missing) == 0 {
+			if offline && !reader.answered() {
+				n.log.Info("no server is reachable; the task starts with the values that its templates had", "alloc", a.ID.String(), "job", a.JobID(), "task", spec.Name)
+			}
 			if err := k.write(s.dirs, func(*kitFile) bool { return true }); err != nil {
 				return k, err
 			}
@@ -52,12 +58,24 @@ func (n *Node) supply(ctx context.Context, a *cluster.Allocation, spec *cluster.
 		if refused := reader.refused(); refused != "" {
 			return k, fmt.Errorf("give the task its files: the servers say that %s", refused)
 		}
-		if !k.asking {
-			waited = true
+		switch {
+		case !k.asking:
+			waited, offline, serverDeadline = true, false, nil
+			n.offline.clear(a.ID, spec.Name)
 			notice("waiting: " + strings.Join(k.missing, "; "))
+		case offline:
+			waited = true
+			needs := k.unanswered()
+			if n.offline.set(a, spec.Name, needs) {
+				n.log.Warn("task cannot start until a server is reachable", "alloc", a.ID.String(), "job", a.JobID(), "task", spec.Name, "for", needs)
+			}
+			notice("waiting: no server is reachable to provide " + needs)
 		}
 		select {
 		case <-news:
+		case <-serverDeadline:
+			offline = true
+			reader.remember(s.dirs.offlineLookups(spec.Name))
 		case <-ctx.Done():
 			return k, context.Cause(ctx)
 		}

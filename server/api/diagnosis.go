@@ -98,5 +98,5 @@ func (v *ClusterView) Oddities() []string {
 	for _, text := range v.Conflicts {
 		lines = append(lines, "Seen: "+text+".")
 	}
-	return slices.Concat(lines, v.Namesakes, v.Unreached, v.Unfit)
+	return slices.Concat(lines, v.Namesakes, v.Unreached, v.Unfit, v.Waiting)
 }

@@ -64,6 +64,7 @@ type ClusterView struct {
 	Namesakes  []string // nodes that live under one name, in words
 	Unreached  []string `json:",omitempty"` // nodes that others do not reach, or whose packets do not pass, in words
 	Unfit      []string `json:",omitempty"` // servers that the cluster does not take in, or that have lost what they need, in words
+	Waiting    []string `json:",omitempty"` // tasks of the agent's node that cannot start without a server, one sentence each
 	Authority  []byte   `json:",omitempty"` // SHA-256 of the public key of the cluster's authority, by which its servers are recognised
 }
 
