@@ -35,6 +35,9 @@ func Run(ctx context.Context, start Start) error {
 		}
 		return nil
 	}
+	// Tasks of any user must be able to read what the node creates for them. Private files are
+	// created with explicit modes.
+	syscall.Umask(0o022)
 	client, err := supervise.Inherited()
 	if errors.Is(err, supervise.ErrNoSupervisor) && start.isService() {
 		return runService(ctx, start)

@@ -209,6 +209,10 @@ type Task struct {
 	LogConfig  cluster.LogConfig
 	Volumes    []Volume // for an Attacher
 	Network    Network  // for a Networker
+
+	// SetOwner gives the files that the node wrote for the task to its user. A driver that finds
+	// users in an image calls it in Start, before the task runs, and fails if it does. It may be nil.
+	SetOwner func(uid, gid int) error `json:"-"`
 }
 
 // PlainHosts is what /etc/hosts says in every container, whatever its network.

@@ -90,6 +90,7 @@ func destination(into Place, written string) (string, error) {
 // placed is what is on record of an artifact that is in its place.
 type placed struct {
 	Asked string
+	Owner string   `json:",omitempty"` // "uid:gid" that Fetcher.Chown gave them to
 	Names []string // of the files and folders that were put there, as seen from the allocation's directory
 }
 
@@ -410,7 +411,7 @@ func (p *placement) remember(names []string) error {
 	if err := p.root.MkdirAll(path.Dir(p.record), 0o700); err != nil {
 		return err
 	}
-	text, err := json.Marshal(placed{p.asked, names})
+	text, err := json.Marshal(placed{Asked: p.asked, Names: names})
 	if err != nil {
 		return err
 	}

@@ -10,16 +10,16 @@ import (
 
 // conceal has the task's secrets in memory alone, where this process may mount: then they are on no disk. megabytes is how much they may
 // take; 0 is 1.
-func (d allocDir) conceal(task, owner string, megabytes int) error {
+func (d allocDir) conceal(task, owner string, mode os.FileMode, megabytes int) error {
 	dir := d.secret(task)
 	if os.Geteuid() != 0 || concealed(dir) {
 		return nil
 	}
-	uid, gid, ok := lookupOwner(owner)
+	uid, gid, ok := d.owner(task, owner)
 	if !ok {
 		uid, gid = 0, 0
 	}
-	options := fmt.Sprintf("size=%dm,mode=0700,uid=%d,gid=%d", max(megabytes, 1), uid, max(gid, 0))
+	options := fmt.Sprintf("size=%dm,mode=%o,uid=%d,gid=%d", max(megabytes, 1), uint32(mode), uid, max(gid, 0))
 	mount := func(options string) error {
 		return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
 	}

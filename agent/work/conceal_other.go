@@ -2,6 +2,8 @@
 
 package work
 
-func (d allocDir) conceal(string, string, int) error { return nil }
+import "os"
+
+func (d allocDir) conceal(string, string, os.FileMode, int) error { return nil }
 
 func (d allocDir) reveal(task string) error { return d.clearSecrets(task) }

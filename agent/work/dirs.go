@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/user"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"github.com/cluster/cluster/agent/internal/fstree"
@@ -23,23 +21,23 @@ func (d allocDir) task(name string) string   { return filepath.Join(string(d), n
 func (d allocDir) local(task string) string  { return filepath.Join(string(d), task, "local") }
 func (d allocDir) secret(task string) string { return filepath.Join(string(d), task, "secrets") }
 
-// make creates what is missing of the directories that the task uses. Others may write where tasks of any user must;
-// secrets are the task's user's alone.
-func (d allocDir) make(task, owner string) error {
-	uid, gid, chown := lookupOwner(owner)
+// make creates the directories of a task that are missing, and restricts access to them as the
+// layout says. user is the task's user in the job.
+func (d allocDir) make(task, user string, l layout) error {
+	uid, gid, chown := d.owner(task, user)
 	for _, dir := range []struct {
-		path  string
-		mode  os.FileMode
-		owned bool
+		path     string
+		mode     os.FileMode
+		taskOwns bool
 	}{
-		{string(d), 0o755, false},
-		{d.shared(), 0o755, false},
+		{string(d), 0o700, false},
+		{d.shared(), l.sharedMode, false},
 		{filepath.Join(d.shared(), "data"), 0o777, false},
 		{filepath.Join(d.shared(), "logs"), 0o755, false},
 		{filepath.Join(d.shared(), "tmp"), 0o777 | os.ModeSticky, false},
-		{d.task(task), 0o755, true},
+		{d.task(task), l.taskMode, !l.closesTask()},
 		{d.local(task), 0o777, true},
-		{d.secret(task), 0o700, true},
+		{d.secret(task), l.secretsMode, true},
 		{filepath.Join(d.task(task), "private"), 0o700, false},
 		{filepath.Join(d.task(task), "tmp"), 0o777 | os.ModeSticky, true},
 	} {
@@ -50,12 +48,15 @@ func (d allocDir) make(task, owner string) error {
 		if err == nil {
 			err = os.Chmod(dir.path, dir.mode) // whatever the umask
 		}
-		if err == nil && dir.owned && chown {
+		if err == nil && dir.taskOwns && chown {
 			err = os.Chown(dir.path, uid, gid)
 		}
 		if err != nil {
 			return fmt.Errorf("make task directory: %w", err)
 		}
+	}
+	if err := d.restrict(task, l); err != nil {
+		return fmt.Errorf("restrict access to the allocation directory: %w", err)
 	}
 	return nil
 }
@@ -85,7 +86,7 @@ func (d allocDir) deliver(task, path, owner string, payload []byte) (err error) 
 		return failed(err)
 	}
 	if _, err = file.Write(payload); err == nil {
-		if uid, gid, chown := lookupOwner(owner); chown {
+		if uid, gid, chown := d.owner(task, owner); chown {
 			err = file.Chown(uid, gid)
 		}
 	}
@@ -106,25 +107,6 @@ func (d allocDir) clearSecrets(task string) error {
 	}
 	defer root.Close()
 	return clearDir(root, task+"/secrets", func(string) bool { return false })
-}
-
-// lookupOwner finds the user that a task runs as, if this process may give files away. Users of an image are not known
-// here: their directories stay ours.
-func lookupOwner(name string) (uid, gid int, ok bool) {
-	name, _, _ = strings.Cut(name, ":")
-	if name == "" || os.Geteuid() != 0 {
-		return 0, 0, false
-	}
-	found, err := user.Lookup(name)
-	if err != nil {
-		if uid, err := strconv.Atoi(name); err == nil {
-			return uid, -1, true
-		}
-		return 0, 0, false
-	}
-	uid, _ = strconv.Atoi(found.Uid)
-	gid, _ = strconv.Atoi(found.Gid)
-	return uid, gid, true
 }
 
 // dirs is the directory of an allocation.

@@ -50,7 +50,7 @@ func TestATaskIsPrepared(t *testing.T) {
 func TestDeliverPayload(t *testing.T) {
 	outside := t.TempDir()
 	dirs := allocDir(filepath.Join(t.TempDir(), "alloc"))
-	if err := dirs.make("main", ""); err != nil {
+	if err := dirs.make("main", "", layoutFor(nil, 0)); err != nil {
 		t.Fatal(err)
 	}
 	local := dirs.local("main")

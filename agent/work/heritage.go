@@ -202,7 +202,7 @@ func (r *runner) fetch(ctx context.Context, rec record, from *cluster.Forebear, 
 	dir := string(r.node.dirs(r.id))
 	arriving := filepath.Join(dir, ".arriving")
 	defer fstree.RemoveAll(arriving)
-	if err := errors.Join(fstree.RemoveAll(arriving), os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755), os.Mkdir(arriving, 0o700)); err != nil {
+	if err := errors.Join(fstree.RemoveAll(arriving), os.MkdirAll(dir, 0o700), os.Mkdir(arriving, 0o700)); err != nil {
 		return err
 	}
 	if err := unpack(body, arriving); err != nil {
@@ -230,7 +230,7 @@ func (r *runner) receive(rec record, from string) error {
 	for i := range rec.Tasks {
 		spec := rec.spec(i)
 		user := r.node.preparation(rec, i, "", r.node.config.Drivers[spec.Driver], nil).task.User
-		if err := dirs.make(spec.Name, user); err != nil {
+		if err := dirs.make(spec.Name, user, r.node.layout(rec.Alloc, spec)); err != nil {
 			return err
 		}
 	}

@@ -26,6 +26,9 @@ type preparation struct {
 	task   driver.Task  // what its driver needs to know, as far as it is known
 	notice func(string) // is told what takes long
 	hush   hush         // of what the scope has had so far
+
+	payload   string             // the dispatch payload's path in local/; "" if there is none
+	artifacts []cluster.Artifact // those that were fetched, interpolated
 }
 
 // preparations are the steps of it, in their order. Each is taken before every start, and finds what the one before that has left.
@@ -37,6 +40,7 @@ var preparations = []func(*preparation, context.Context) error{
 	(*preparation).attach,
 	(*preparation).joins,
 	(*preparation).configure,
+	(*preparation).awaitImageUser,
 }
 
 // prepare makes the directories of the i-th task, with what belongs into them, and says all that its driver needs to know. Its error
@@ -97,13 +101,14 @@ func resident(d driver.Driver) string {
 }
 
 func (p *preparation) makeDirs(context.Context) error {
-	if err := p.dirs.make(p.spec.Name, p.task.User); err != nil {
+	l := p.on.layout(p.alloc, p.spec)
+	if err := p.dirs.make(p.spec.Name, p.task.User, l); err != nil {
 		return err
 	}
 	if !p.spec.Informed() {
 		return nil
 	}
-	return p.dirs.conceal(p.spec.Name, p.task.User, p.spec.Resources.SecretsMB)
+	return p.dirs.conceal(p.spec.Name, p.task.User, l.secretsMode, p.spec.Resources.SecretsMB)
 }
 
 // deliverPayload gives the task of a dispatched job what the job was launched with, if it asks for it.
@@ -111,8 +116,8 @@ func (p *preparation) deliverPayload(context.Context) error {
 	if p.spec.DispatchPayload == nil || len(p.alloc.Job.Payload) == 0 {
 		return nil
 	}
-	file := strings.TrimPrefix(p.scope.Interpolate(p.spec.DispatchPayload.File), p.seen.Local+"/") // as the task names it
-	return p.dirs.deliver(p.spec.Name, file, p.task.User, p.alloc.Job.Payload)
+	p.payload = strings.TrimPrefix(p.scope.Interpolate(p.spec.DispatchPayload.File), p.seen.Local+"/") // as the task names it
+	return p.dirs.deliver(p.spec.Name, p.payload, p.task.User, p.alloc.Job.Payload)
 }
 
 // fetchArtifacts brings what the task needs from elsewhere, one after the other: a later one may replace what an earlier one brought.
@@ -151,6 +156,7 @@ func (p *preparation) fetchArtifacts(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		p.artifacts = append(p.artifacts, a)
 	}
 	return nil
 }

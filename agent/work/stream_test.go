@@ -28,7 +28,7 @@ func library(t *testing.T) (tree, string) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := allocDir(dir).make("web", ""); err != nil {
+	if err := allocDir(dir).make("web", "", layoutFor(nil, 0)); err != nil {
 		t.Fatal(err)
 	}
 	write(t, dir, "alloc/data/page.html", "<html><script>x</script>")

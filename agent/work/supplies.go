@@ -34,7 +34,9 @@ type supplier struct {
 	known map[cluster.Lookup]*cluster.Found // while a kit is made
 	plain bool                              // without the files of its templates
 
-	machine bool // templates may read any file of the machine
+	machine  bool   // templates may read any file of the machine
+	isolated bool   // the task has a file system of its own
+	user     string // that its driver runs it as by default
 }
 
 // kit is what a task is given at a moment.
@@ -51,12 +53,13 @@ type kit struct {
 
 // kitFile is one file of it, and what follows when another takes its place.
 type kitFile struct {
-	what   string // in words, for the task's diary
-	place  string // in the allocation's directory
-	text   []byte
-	owner  ownership
-	read   map[cluster.Lookup]*cluster.Found // what it was made of
-	change change
+	what      string // in words, for the task's diary
+	place     string // in the allocation's directory
+	text      []byte
+	owner     ownership
+	userOwned bool                              // it belongs to the task's user, who could not read it otherwise
+	read      map[cluster.Lookup]*cluster.Found // what it was made of
+	change    change
 }
 
 // change is what follows when a file is another one while its task runs.
@@ -161,7 +164,11 @@ func (s *supplier) identities(k *kit) {
 					place = named
 				}
 			}
-			k.files = append(k.files, kitFile{what: "token " + file, place: place, text: []byte(found.Token.Text), owner: s.owner(0o600),
+			mode := fs.FileMode(0o600)
+			if s.isolated && strings.HasPrefix(place, s.spec.Name+"/secrets/") {
+				mode = 0o644 // an entrypoint may switch to any user, and the directories keep others out
+			}
+			k.files = append(k.files, kitFile{what: "token " + file, place: place, text: []byte(found.Token.Text), owner: s.owner(mode), userOwned: true,
 				change: change{mode: cmp.Or(identity.ChangeMode, "noop"), signal: identity.ChangeSignal}})
 		}
 	}
@@ -278,6 +285,10 @@ func (s *supplier) template(ctx context.Context, root *os.Root, k *kit, t *clust
 	}
 	mode, _ := strconv.ParseUint(cmp.Or(t.Perms, "0644"), 8, 12)
 	owner := ownership{fs.FileMode(mode), -1, -1}
+	userOwned := t.Uid == nil && t.Gid == nil && mode&0o004 == 0
+	if userOwned {
+		owner = s.owner(owner.mode)
+	}
 	if t.Uid != nil {
 		owner.uid = *t.Uid
 	}
@@ -288,7 +299,7 @@ func (s *supplier) template(ctx context.Context, root *os.Root, k *kit, t *clust
 	for _, q := range result.Asked {
 		read[q], _ = s.find(q)
 	}
-	file := kitFile{what: what, place: place, text: result.Text, owner: owner, read: read,
+	file := kitFile{what: what, place: place, text: result.Text, owner: owner, userOwned: userOwned, read: read,
 		change: change{cmp.Or(t.ChangeMode, "restart"), t.ChangeSignal, t.ChangeScript, t.Splay, t.Wait, t.Once}}
 	k.files = append(k.files, file)
 	if t.Envvars {
@@ -347,7 +358,7 @@ func (s *supplier) read(root *os.Root, written string) ([]byte, error) {
 
 // owner is the task's user.
 func (s *supplier) owner(mode fs.FileMode) ownership {
-	uid, gid, ok := lookupOwner(s.alloc.TaskScope(s.node, s.spec.Name, s.seen).Interpolate(s.spec.User))
+	uid, gid, ok := s.dirs.owner(s.spec.Name, cmp.Or(taskUser(s.alloc, s.spec, s.node), s.user))
 	if !ok {
 		uid, gid = -1, -1
 	}

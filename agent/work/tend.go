@@ -15,7 +15,8 @@ import (
 // supplier is the task's.
 func (n *Node) supplier(a *cluster.Allocation, spec *cluster.Task, d driver.Driver) *supplier {
 	dirs := n.dirs(a.ID)
-	return &supplier{alloc: a, spec: spec, node: n.self.Load(), dirs: dirs, seen: mounts(d, dirs, spec.Name), machine: n.config.MachineFiles}
+	return &supplier{alloc: a, spec: spec, node: n.self.Load(), dirs: dirs, seen: mounts(d, dirs, spec.Name), machine: n.config.MachineFiles,
+		isolated: isolated(d), user: resident(d)}
 }
 
 // supply makes all that the task is given, or all but the files of its templates, and puts it in place. It waits for what is not there yet,

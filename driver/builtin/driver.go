@@ -203,7 +203,15 @@ func (d *Driver) ready(ctx context.Context, t driver.Task, holder string, notice
 	if err != nil {
 		return rawexec.Process{}, naming(t, err)
 	}
-	return d.process(t, c, found)
+	process, err := d.process(t, c, found)
+	if err != nil || t.SetOwner == nil {
+		return process, err
+	}
+	uid, gid, err := docker.ImageUser(process.User, found, found.Open)
+	if err != nil {
+		return process, nil // the runtime reports an unknown user
+	}
+	return process, naming(t, t.SetOwner(uid, gid))
 }
 
 // image has the task's image on the node, and held. The one that was made ready for the task is new enough, however it is to be pulled: nothing of the task may

@@ -172,16 +172,15 @@ type Files interface {
 	Readlink(name string) (string, error)
 }
 
-// Lacks says why the container could not run a command, "" if it could or that cannot be told: something else may be mounted there. dir and env are those that it
-// will have.
-func (c Container) Lacks(image Files, command, dir string, env []string) string {
+// filesOf adapts an unpacked image to the path lookup that is also used with an engine.
+func filesOf(image Files) *imageFiles {
 	missing := func(err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return errdefs.ErrNotFound
 		}
 		return err
 	}
-	files := &imageFiles{
+	return &imageFiles{
 		look: func(name string) (container.PathStat, error) {
 			about, err := image.Lstat(name)
 			if err != nil {
@@ -194,8 +193,13 @@ func (c Container) Lacks(image Files, command, dir string, env []string) string 
 			return target, missing(err)
 		},
 	}
+}
+
+// Lacks says why the container could not run a command, "" if it could or that cannot be told: something else may be mounted there. dir and env are those that it
+// will have.
+func (c Container) Lacks(image Files, command, dir string, env []string) string {
 	places, searched := commandPlaces(command, &container.Config{WorkingDir: dir, Env: env})
-	why, err := files.lacks(places, targets(c.Host))
+	why, err := filesOf(image).lacks(places, targets(c.Host))
 	if why == "" || err != nil {
 		return ""
 	}

@@ -175,6 +175,9 @@ func (d *Driver) Fingerprint(ctx context.Context) cluster.DriverState {
 		return strings.HasPrefix(o, "name=userns") || strings.HasPrefix(o, "name=rootless")
 	}))
 	state.Detected, state.Healthy, state.HealthDescription = true, true, d.config.Remarked(d.answers(ctx, state.Attributes))
+	if d.secluded.Load() {
+		state.Attributes["driver.docker.userns"] = "true"
+	}
 	state.Attributes["driver.docker.version"] = info.Info.ServerVersion
 	state.Attributes["driver.docker.os_type"] = info.Info.OSType
 	state.Attributes["driver.docker.runtimes"] = strings.Join(slices.Sorted(maps.Keys(info.Info.Runtimes)), ",")
@@ -334,7 +337,9 @@ func (d *Driver) run(ctx context.Context, t driver.Task, create client.Container
 		return refusal(t, err)
 	}
 	d.giveVolumes(ctx, id, t)
-	err = d.prepareOutput(id, create.Config.Labels)
+	if err = d.setOwner(ctx, id, t); err == nil {
+		err = d.prepareOutput(id, create.Config.Labels)
+	}
 	if err == nil {
 		err = d.engine.callFor(ctx, 4*d.engine.limit, func(ctx context.Context) error {
 			_, err := d.engine.api().ContainerStart(ctx, id, client.ContainerStartOptions{})

@@ -28,6 +28,18 @@ func (i Image) Readlink(name string) (string, error) {
 	return root.Readlink(inLayer(name))
 }
 
+// Open opens a regular file of the image. Links in its path are not followed.
+func (i Image) Open(name string) (fs.File, error) {
+	about, layer, err := i.find(name)
+	if err != nil {
+		return nil, err
+	}
+	if !about.Mode().IsRegular() {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
+	}
+	return os.OpenInRoot(layer, inLayer(name))
+}
+
 func inLayer(name string) string { return path.Join(".", strings.TrimLeft(path.Clean(name), "/")) }
 
 // find looks through the layers, the uppermost first, until one has the file or hides those below.

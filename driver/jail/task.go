@@ -277,6 +277,11 @@ func (d *Driver) process(ctx context.Context, t driver.Task) (rawexec.Process, e
 	}
 	p.Mounts = append(p.Mounts, container.Mount{Source: t.AllocDir, Target: inside.AllocDir}, container.Mount{Source: t.LocalDir, Target: inside.LocalDir},
 		container.Mount{Source: t.SecretsDir, Target: inside.SecretsDir})
+	// As a mount point, logs/ cannot be replaced by a link that root would follow when it writes logs.
+	logs := filepath.Join(t.AllocDir, "logs")
+	if info, err := os.Lstat(logs); err == nil && info.IsDir() {
+		p.Mounts = append(p.Mounts, container.Mount{Source: logs, Target: path.Join(inside.AllocDir, "logs")})
+	}
 	if c.Machine != nil {
 		err := c.Machine.emulate(t, &p, o.ImagePaths)
 		if err == nil && len(o.EmulatorsAllowlist) > 0 {

@@ -1,0 +1,132 @@
+package docker
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/client"
+
+	"github.com/cluster/cluster/driver"
+)
+
+// maxUserFile limits how much of an image's /etc/passwd or /etc/group is read.
+const maxUserFile = 1 << 20
+
+// setOwner gives the task's files to the user that its container runs as.
+func (d *Driver) setOwner(ctx context.Context, containerID string, t driver.Task) error {
+	if t.SetOwner == nil {
+		return nil
+	}
+	uid, gid, err := d.userOf(ctx, containerID)
+	if err != nil { // the engine reports an unknown user when it starts the container
+		d.log.Warn("cannot find the container's user; the task's files keep their owner", "task", t.ID, "err", err)
+		return nil
+	}
+	return t.SetOwner(uid, gid)
+}
+
+// userOf returns the user and group that a created container will run as.
+func (d *Driver) userOf(ctx context.Context, containerID string) (uid, gid int, err error) {
+	details, err := d.inspect(ctx, containerID)
+	if err != nil {
+		return 0, 0, err
+	}
+	return resolveUser(details.Config.User, func(name string) (string, error) { return d.textOf(ctx, containerID, name) })
+}
+
+// ImageUser resolves "user" or "user:group", as names or numbers, in the files of an image.
+// open opens a regular file of the image by a path that contains no links.
+func ImageUser(user string, image Files, open func(name string) (fs.File, error)) (uid, gid int, err error) {
+	return resolveUser(user, func(name string) (string, error) {
+		name, _, err := filesOf(image).walk(name, nil)
+		if err != nil {
+			return "", err
+		}
+		file, err := open(name)
+		if err != nil {
+			return "", err
+		}
+		defer file.Close()
+		text, err := io.ReadAll(io.LimitReader(file, maxUserFile))
+		return string(text), err
+	})
+}
+
+// resolveUser resolves a container's user as the engine does. read returns a file of the container.
+func resolveUser(spec string, read func(name string) (string, error)) (uid, gid int, err error) {
+	if spec == "" {
+		return 0, 0, nil
+	}
+	name, group, grouped := strings.Cut(spec, ":")
+	passwd, err := read("/etc/passwd")
+	if err != nil && !isMissing(err) && !errors.Is(err, fs.ErrNotExist) {
+		return 0, 0, err
+	}
+	user := entry(passwd, name)
+	if uid, err = strconv.Atoi(name); err != nil {
+		uid, err = number(user, 2)
+	}
+	if err != nil {
+		return 0, 0, err
+	}
+	if !grouped {
+		gid, _ = number(user, 3) // as the engine has it: root's, if the image knows no such user
+		return uid, gid, nil
+	}
+	if gid, err = strconv.Atoi(group); err == nil {
+		return uid, gid, nil
+	}
+	groups, err := read("/etc/group")
+	if err != nil {
+		return 0, 0, err
+	}
+	gid, err = number(entry(groups, group), 2)
+	return uid, gid, err
+}
+
+// entry is the line of a file such as /etc/passwd that is about a name, or about a number where that names nobody; nil if there is none.
+func entry(text, name string) []string {
+	var numbered []string
+	for line := range strings.Lines(text) {
+		fields := strings.Split(strings.TrimSpace(line), ":")
+		if fields[0] == name {
+			return fields
+		}
+		if numbered == nil && len(fields) > 2 && fields[2] == name {
+			numbered = fields
+		}
+	}
+	return numbered
+}
+
+func number(fields []string, i int) (int, error) {
+	if i >= len(fields) {
+		return 0, driver.Invalidf("the image does not know the user or group")
+	}
+	n, err := strconv.ParseUint(fields[i], 10, 31)
+	return int(n), err
+}
+
+// textOf is a small file of a container.
+func (d *Driver) textOf(ctx context.Context, containerID, path string) (text string, err error) {
+	err = d.engine.call(ctx, func(ctx context.Context) error {
+		answer, err := d.engine.api().CopyFromContainer(ctx, containerID, client.CopyFromContainerOptions{SourcePath: path})
+		if err != nil {
+			return err
+		}
+		defer answer.Content.Close()
+		archive := tar.NewReader(answer.Content)
+		if _, err := archive.Next(); err != nil {
+			return err
+		}
+		raw, err := io.ReadAll(io.LimitReader(archive, maxUserFile))
+		text = string(raw)
+		return err
+	})
+	return text, err
+}
