@@ -210,6 +210,9 @@ type Task struct {
 	Volumes    []Volume // for an Attacher
 	Network    Network  // for a Networker
 
+	// Verbatim has, by variable, the sorted byte offsets in Env at which "$" is data. See ExpandEnv.
+	Verbatim map[string][]int `json:",omitempty"`
+
 	// SetOwner gives the files that the node wrote for the task to its user. A driver that finds
 	// users in an image calls it in Start, before the task runs, and fails if it does. It may be nil.
 	SetOwner func(uid, gid int) error `json:"-"`

@@ -184,13 +184,16 @@ func (p *preparation) configure(context.Context) error {
 		return fmt.Errorf("give the task its devices: %s is not there any more", missing)
 	}
 	p.task.Devices = paths
+	var given cluster.Given
+	if p.kit != nil {
+		given = p.kit.given
+	}
 	p.task.Env = p.scope.Env()
+	if p.kit != nil || p.alloc.Job.Dispatched {
+		p.task.Verbatim = p.verbatim(given)
+	}
 	p.task.Config, _ = p.scope.InterpolateValue(p.spec.Config).(map[string]any)
 	if _, ok := p.driver.(driver.Mounter); ok {
-		var given cluster.Given
-		if p.kit != nil {
-			given = p.kit.given
-		}
 		onNode := p.alloc.TaskScopeWith(p.node, p.spec.Name, p.dirs.mounts(p.spec.Name), given)
 		p.task.NodeConfig, _ = onNode.InterpolateValue(p.spec.Config).(map[string]any)
 	}

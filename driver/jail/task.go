@@ -356,7 +356,7 @@ func environment(t driver.Task) map[string]string {
 	env := map[string]string{"PATH": usualPath}
 	for name, value := range t.Env {
 		if name == "PATH" {
-			value = strings.ReplaceAll(value, "${PATH}", usualPath)
+			value = t.ExpandEnv(name, map[string]string{"PATH": usualPath})
 		}
 		env[name] = value
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -121,7 +120,7 @@ func (d *Driver) process(t driver.Task) (Process, error) {
 	if err := d.config.Options.Allow(t, "raw_exec"); err != nil {
 		return Process{}, err
 	}
-	env := d.env(t.Env, c.DeniedEnv)
+	env := d.env(t, c.DeniedEnv)
 	dir, err := workDir(t, c.WorkDir)
 	if err != nil && d.config.Command != nil {
 		return Process{}, driver.Invalidf("start task %q: its driver runs it in %q, which is no directory of this node", t.Name, c.WorkDir)
@@ -162,7 +161,7 @@ func (d *Driver) errand(t driver.Task, command []string, terminal bool) (Process
 	if err != nil {
 		return Process{}, err
 	}
-	env := d.env(t.Env, c.DeniedEnv)
+	env := d.env(t, c.DeniedEnv)
 	if terminal && env["TERM"] == "" {
 		env["TERM"] = "xterm"
 	}
@@ -189,27 +188,20 @@ func lines(env map[string]string) []string {
 	return all
 }
 
-var reference = regexp.MustCompile(`\$\{\w+\}`)
-
 // env is the task's own environment above the inherited one, which it may name as in PATH = "/opt/bin:${PATH}". Of neither it gets what is denied,
 // nor may it name that. The job's metadata names nothing: whoever launches the job gives texts.
-func (d *Driver) env(own map[string]string, denied []string) map[string]string {
+func (d *Driver) env(t driver.Task, denied []string) map[string]string {
 	denied = slices.Concat(d.config.Options.DeniedEnv, denied)
 	isDenied := func(name, _ string) bool { return anyMatch(denied, name) }
 	inherited := maps.Clone(d.environ)
 	maps.DeleteFunc(inherited, isDenied)
 	all := maps.Clone(inherited)
-	for name, value := range own {
+	for name, value := range t.Env {
 		if strings.HasPrefix(name, "NOMAD_META_") || strings.HasPrefix(name, "CLUSTER_META_") {
 			all[name] = value
 			continue
 		}
-		all[name] = reference.ReplaceAllStringFunc(value, func(found string) string {
-			if value, ok := inherited[found[2:len(found)-1]]; ok {
-				return value
-			}
-			return found
-		})
+		all[name] = t.ExpandEnv(name, inherited)
 	}
 	maps.DeleteFunc(all, isDenied)
 	return all
