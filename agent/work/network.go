@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
@@ -78,6 +79,9 @@ func (r *runner) connect(ctx context.Context, rec record) (record, error) {
 	own := ownNetwork{Hostname: scope.Interpolate(asked.Hostname)}
 	if own.Hostname == "" {
 		own.Hostname = r.id.Short()
+	}
+	if err := checkNames(own.Hostname, asked.DNS, scope); err != nil {
+		return rec, err
 	}
 	made, err := r.node.config.Networks.Join(ctx, r.node.networkOf(rec.Alloc))
 	if err != nil {
@@ -295,6 +299,22 @@ func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
 func (f networkFiles) remove() error {
 	if err := os.RemoveAll(string(f)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
+	}
+	return nil
+}
+
+// checkNames refuses interpolated values that would add entries to /etc/hosts or resolv.conf.
+func checkNames(hostname string, dns *cluster.DNSConfig, scope cluster.Scope) error {
+	if strings.ContainsFunc(hostname, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) || r == '#' }) {
+		return driver.Invalidf("set up the allocation's network: hostname %.100q is not a valid DNS name: correct the value that it refers to", hostname)
+	}
+	if dns == nil {
+		return nil
+	}
+	for _, value := range slices.Concat(dns.Servers, dns.Searches, dns.Options) {
+		if value = scope.Interpolate(value); strings.ContainsFunc(value, unicode.IsControl) {
+			return driver.Invalidf("set up the allocation's network: %.100q in the dns block contains a line break or control character: remove it", value)
+		}
 	}
 	return nil
 }

@@ -224,3 +224,30 @@ func TestANetworkFollowsTheJob(t *testing.T) {
 		}
 	})
 }
+
+func TestLineBreakInMetaFailsTheTask(t *testing.T) {
+	const reference = "${NOMAD_META_name}"
+	for name, network := range map[string]cluster.Network{
+		"hostname": {Hostname: reference},
+		"servers":  {DNS: &cluster.DNSConfig{Servers: []string{reference}}},
+		"searches": {DNS: &cluster.DNSConfig{Searches: []string{reference}}},
+		"options":  {DNS: &cluster.DNSConfig{Options: []string{reference}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				n := w.wired()
+				defer n.stop()
+				network.Mode = cluster.NetworkBridge
+				a := w.change(testAlloc(1, "batch", func(j *cluster.Job) {
+					j.Meta = map[string]string{"name": "a\n192.0.2.9 db"}
+					j.TaskGroups[0].Networks = []cluster.Network{network}
+				}, "web"), nil)
+				sleep(3 * time.Second)
+				if state := taskOf(t, w.alloc(a.ID), "web"); len(w.begun()) != 0 || !state.Failed {
+					t.Errorf("%v started; events: %s", w.begun(), diary(state))
+				}
+			})
+		})
+	}
+}

@@ -162,6 +162,7 @@ func (o Options) decode(t driver.Task) (taskConfig, error) {
 	if c.Runtime != "" && !slices.Contains(o.AllowRuntimes, c.Runtime) {
 		deny("runtime", c.Runtime, "its docker plugin config allows "+strings.Join(o.AllowRuntimes, " "))
 	}
+	problems = append(problems, c.lineBreaks()...)
 	if err := pullTimeout(c.ImagePullTimeout); err != nil {
 		problems = append(problems, `option "image_pull_timeout": `+err.Error())
 	}

@@ -283,6 +283,25 @@ func hostLines(extra []string) (string, error) {
 	return lines.String(), nil
 }
 
+// lineBreaks reports the options that would add lines to the container's hosts, hostname or
+// resolv.conf file.
+func (c taskConfig) lineBreaks() (problems []string) {
+	for _, option := range []struct {
+		name   string
+		values []string
+	}{
+		{"hostname", []string{c.Hostname}}, {"extra_hosts", c.ExtraHosts},
+		{"dns_servers", c.DNSServers}, {"dns_search_domains", c.DNSSearch}, {"dns_options", c.DNSOptions},
+	} {
+		for _, value := range option.values {
+			if strings.ContainsFunc(value, unicode.IsControl) {
+				problems = append(problems, fmt.Sprintf("option %q: %.100q contains a line break or control character: remove it", option.name, value))
+			}
+		}
+	}
+	return problems
+}
+
 // resolv is a resolv.conf with what the task says in the place of what that says.
 func (c taskConfig) resolv(text string) string {
 	var own strings.Builder

@@ -189,3 +189,16 @@ func FuzzNames(f *testing.F) {
 		}
 	})
 }
+
+func TestLineBreakInNameOptionIsRefused(t *testing.T) {
+	const injected = "a\nnameserver 192.0.2.9"
+	for option, value := range map[string]any{
+		"hostname": injected, "extra_hosts": []any{injected + ":192.0.2.1"},
+		"dns_servers": []any{injected}, "dns_search_domains": []any{injected}, "dns_options": []any{injected},
+	} {
+		_, err := Options{}.decode(driver.Task{Name: "web", Config: map[string]any{"image": "app", option: value}})
+		if !errors.Is(err, driver.ErrInvalid) || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%s: got %v", option, err)
+		}
+	}
+}
