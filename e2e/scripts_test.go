@@ -66,7 +66,8 @@ func program(variable, pkg, path string) (string, error) {
 // and a script that fails shows the end of what its agents logged.
 //
 //	agent NAME [flag…]            starts an agent on the directory NAME (again), with NAME.hcl as its configuration if the
-//	                              script has that file, and waits until its node is ready; later commands talk to it
+//	                              script has that file, and waits until its node is ready; later commands talk to it.
+//	                              The file NAME.umask sets its umask
 //	crash NAME agent|supervisor|both    kills with SIGKILL
 //	halt                          kills everything with SIGKILL, tasks included
 //	end NAME                      sends SIGTERM to the supervisor and waits for its end, with status 0

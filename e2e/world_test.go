@@ -212,6 +212,9 @@ func (w *world) launch(name string, flags ...string) error {
 	}
 	defer log.Close()
 	cmd := w.command(context.Background(), append(argv, flags...)...)
+	if umask, err := os.ReadFile(filepath.Join(w.dir, name+".umask")); err == nil {
+		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", `umask $0; exec "$@"`, string(umask), cmd.Path}, cmd.Args[1:]...)
+	}
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return err

@@ -3,6 +3,7 @@
 package artifact
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -31,6 +32,43 @@ func TestOwners(t *testing.T) {
 		if s := info.Sys().(*syscall.Stat_t); int(s.Uid) != w.place.UID || int(s.Gid) != w.place.GID {
 			t.Errorf("%s belongs to %d:%d", name, s.Uid, s.Gid)
 		}
+	}
+}
+
+func TestChownAfterFetch(t *testing.T) {
+	if testing.Short() || os.Getuid() != 0 {
+		t.Skip("needs root")
+	}
+	w := newWorld(t)
+	w.files["/a"] = []byte("1")
+	a, fetcher := cluster.Artifact{GetterSource: w.server.URL + "/a", RelativeDest: "local/x/y", Chown: true}, New(w.config)
+	imageUser := w.place
+	imageUser.UID, imageUser.GID = 1234, 2345
+	start := func() {
+		t.Helper()
+		if err := errors.Join(fetcher.Fetch(t.Context(), a, w.place, nil), fetcher.Chown(a, imageUser)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expect := func(uid uint32, names ...string) {
+		t.Helper()
+		for _, name := range names {
+			var stat syscall.Stat_t
+			if err := syscall.Stat(filepath.Join(w.place.Root, "web", name), &stat); err != nil || stat.Uid != uid {
+				t.Errorf("%s belongs to %d, want %d: %v", name, stat.Uid, uid, err)
+			}
+		}
+	}
+	start()
+	expect(1234, "local/x", "local/x/y", "local/x/y/a")
+	expect(0, ".", "local")
+	if err := os.Chown(filepath.Join(w.place.Root, "web/local/x/y/a"), 7, 7); err != nil {
+		t.Fatal(err)
+	}
+	start()
+	expect(7, "local/x/y/a")
+	if asked := w.asked.Load(); asked != 1 {
+		t.Errorf("the artifact was downloaded %d times", asked)
 	}
 }
 
