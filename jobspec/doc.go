@@ -13,6 +13,9 @@
 //	diagnostics, mistakes, kind    what is wrong, in words that help
 //	warnings                       what is allowed and surprises
 //	nesting, outline, meter        bounds: a few lines can ask for more than any machine has
+//	bounded                        the same limits for HCL with another schema, such as ACL policies
+//	literals                       long heredocs and strings, parsed in linear time
+//	object, verbatim               files that describe a namespace, a volume or a variable
 //	format, names                  for the commands that format files and keep variables
 //
 // # What holds

@@ -86,7 +86,7 @@ func nativeExpression(expr hcl.Expression) (hclsyntax.Expression, hcl.Diagnostic
 	start := at.Start
 	start.Column++ // the quote
 	start.Byte++
-	return hclsyntax.ParseTemplate(text, at.Filename, start)
+	return parseTemplate(text, at.Filename, start)
 }
 
 // resolver prepares a syntax tree for evaluation in a scope: literals get their text, and what can multiply is metered.
@@ -117,27 +117,8 @@ func (r *resolver) Enter(node hclsyntax.Node) hcl.Diagnostics {
 		r.locals = append(r.locals, n.LocalNames)
 	case *hclsyntax.FunctionCallExpr:
 		return r.call(n)
-	case *hclsyntax.LiteralValueExpr:
-		if err := checkNumber(n.Val); err != nil {
-			return hcl.Diagnostics{{Severity: hcl.DiagError, Summary: "Number out of range", Detail: err.Error(), Subject: n.SrcRange.Ptr()}}
-		}
-	case *hclsyntax.TemplateExpr:
-		for i := range n.Parts {
-			n.Parts[i] = r.meter(n.Parts[i])
-		}
-	case *hclsyntax.ConditionalExpr:
-		n.TrueResult, n.FalseResult = r.meter(n.TrueResult), r.meter(n.FalseResult)
-	case *hclsyntax.SplatExpr:
-		n.Source, n.Each = r.meter(n.Source), r.meter(n.Each)
-	case *hclsyntax.BinaryOpExpr:
-		n.LHS, n.RHS = r.meter(n.LHS), r.meter(n.RHS)
-	case *hclsyntax.ForExpr:
-		n.CollExpr, n.ValExpr = r.meter(n.CollExpr), r.meter(n.ValExpr)
-		if n.KeyExpr != nil {
-			n.KeyExpr = r.meter(n.KeyExpr)
-		}
 	}
-	return nil
+	return r.instrument(node)
 }
 
 // Exit implements hclsyntax.Walker.

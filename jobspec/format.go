@@ -25,7 +25,7 @@ func Format(f File) ([]byte, error) {
 	if problem != nil {
 		p.diags = hcl.Diagnostics{problem}
 	} else {
-		_, p.diags = hclsyntax.ParseConfig(f.Text, f.Name, hcl.InitialPos)
+		_, p.diags = parseConfig(f.Text, f.Name)
 	}
 	if p.diags.HasErrors() {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "%w", p.diagnostics(p.diags))

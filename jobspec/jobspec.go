@@ -146,6 +146,7 @@ type parser struct {
 	ranges     map[cluster.Path]hcl.Range    // where the parts of the job were written
 	aliases    map[cluster.Path]cluster.Path // parts of the job that were written as others
 	budget     int                           // what expressions may still cost
+	steps      int                           // syntax nodes that loops have evaluated
 	expanded   int                           // blocks made by dynamic blocks
 	shorthands []any                         // groups made of tasks that stand directly in the job
 	root       *hcl.EvalContext              // var, local and the functions
@@ -227,13 +228,17 @@ func (p *parser) parse(f File) hcl.Body {
 			p.diags = append(p.diags, problem)
 			return nil
 		}
-		file, diags = hcljson.Parse(f.Text, f.Name)
+		if file, diags = hcljson.Parse(f.Text, f.Name); !diags.HasErrors() {
+			if problem := checkJSONNumbers(f); problem != nil {
+				diags = append(diags, problem)
+			}
+		}
 	} else {
 		if problem := checkNesting(f, hclsyntax.LexConfig); problem != nil {
 			p.diags = append(p.diags, problem)
 			return nil
 		}
-		file, diags = hclsyntax.ParseConfig(f.Text, f.Name, hcl.InitialPos)
+		file, diags = parseConfig(f.Text, f.Name)
 		diags = mistakes(f, diags)
 	}
 	if diags.HasErrors() {

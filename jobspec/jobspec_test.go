@@ -309,7 +309,7 @@ func TestBombs(t *testing.T) {
 		{"iterator in JSON", `{"job": {"a": {"dynamic": {"group": {"for_each": [1], "iterator": "` + strings.Repeat("a[", 9_000) + `", "content": {}}}}}}`, "Invalid iterator"},
 		{"each compared with each", big + meta(`length(distinct([for i, x in local.big : i]))`), tooMany},
 		{"list of very many types", meta(`length(concat([` + strings.Repeat("1,", 60_000) + `]))`), tooMany},
-		{"splats of splats", big + meta(`length(local.big`+strings.Repeat("[*]", 2400)+`)`), tooMany},
+		{"splats of splats", big + meta(`length(local.big`+strings.Repeat("[*]", 2400)+`)`), "more than 2 million steps"},
 		{"large choices", big + meta(`[`+strings.Repeat("true ? local.big : local.big,", 4000)+`]`), tooMany},
 		{"large conversions", big + meta(`[`+strings.Repeat("convert(local.big, list(string)),", 4000)+`]`), tooMany},
 		{"large expressions of texts", meta(`regex_replace("` + strings.Repeat("a", 90_000) + `", "` + strings.Repeat("[ab]{999}x|[ac]{999}x|", 30) + `", "")`), tooMany},

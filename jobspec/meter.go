@@ -13,17 +13,58 @@ import (
 // strings that double, a dynamic block over a product of lists. Three things keep it small: how deep and how long the
 // syntax may be, a budget for all values that expressions of one file make, and a bound on dynamic blocks.
 const (
-	maxWork     = 8 << 20 // bytes of text that the expressions of a file may make
-	stepCost    = 16      // of a value and of each of its elements, beside their text: what it takes to make and to walk over them
-	maxExponent = 1100    // of a number, in bits: a little more than a float64 holds
+	maxWork     = 8 << 20   // bytes of text that the expressions of a file may make
+	stepCost    = 16        // of a value and of each of its elements, beside their text: what it takes to make and to walk over them
+	maxSteps    = 2_000_000 // syntax nodes that the loops of a file may evaluate
+	errorSteps  = 10        // what an error in a loop counts as
+	maxExponent = 1100      // of a number, in bits: a little more than a float64 holds
 )
 
 var errTooMuch = fmt.Errorf("the expressions of this file make more than %d MB of values; make lists and texts smaller", maxWork>>20)
 
+var errTooManySteps = fmt.Errorf("the loops of this file take more than %d million steps; make them shorter", maxSteps/1_000_000)
+
 // metered is an expression whose every value is paid for.
 type metered struct {
 	hclsyntax.Expression
-	parser *parser
+	parser  *parser
+	steps   int  // syntax nodes, if it is the body of a loop
+	operand bool // its value is converted to a number
+}
+
+// instrument meters the children of a node that can multiply work or memory. It is idempotent.
+func (r *resolver) instrument(node hclsyntax.Node) hcl.Diagnostics {
+	switch n := node.(type) {
+	case *hclsyntax.LiteralValueExpr:
+		if err := checkNumber(n.Val); err != nil {
+			return hcl.Diagnostics{tooMuch(n.SrcRange, "Number out of range", err.Error())}
+		}
+	case *hclsyntax.TemplateExpr:
+		for i := range n.Parts {
+			n.Parts[i] = r.meter(n.Parts[i])
+		}
+	case *hclsyntax.ConditionalExpr:
+		n.TrueResult, n.FalseResult = r.meter(n.TrueResult), r.meter(n.FalseResult)
+	case *hclsyntax.SplatExpr:
+		n.Source, n.Each = r.meter(n.Source), r.meterBody(n.Each)
+	case *hclsyntax.UnaryOpExpr:
+		n.Val = r.meterOperand(n.Val)
+	case *hclsyntax.BinaryOpExpr:
+		meter := r.meterOperand
+		if n.Op == hclsyntax.OpEqual || n.Op == hclsyntax.OpNotEqual {
+			meter = r.meter
+		}
+		n.LHS, n.RHS = meter(n.LHS), meter(n.RHS)
+	case *hclsyntax.ForExpr:
+		n.CollExpr, n.ValExpr = r.meter(n.CollExpr), r.meterBody(n.ValExpr)
+		if n.KeyExpr != nil {
+			n.KeyExpr = r.meterBody(n.KeyExpr)
+		}
+		if n.CondExpr != nil {
+			n.CondExpr = r.meterBody(n.CondExpr)
+		}
+	}
+	return nil
 }
 
 func (r *resolver) meter(e hclsyntax.Expression) hclsyntax.Expression {
@@ -31,20 +72,58 @@ func (r *resolver) meter(e hclsyntax.Expression) hclsyntax.Expression {
 	case *metered, *hclsyntax.LiteralValueExpr:
 		return e
 	}
-	return &metered{e, r.parser}
+	return &metered{Expression: e, parser: r.parser}
+}
+
+func (r *resolver) meterOperand(e hclsyntax.Expression) hclsyntax.Expression {
+	e = r.meter(e)
+	if m, ok := e.(*metered); ok {
+		m.operand = true
+	}
+	return e
+}
+
+// meterBody also charges for the size of an expression, which can be large although its value is small.
+func (r *resolver) meterBody(e hclsyntax.Expression) hclsyntax.Expression {
+	e = r.meter(e)
+	if m, ok := e.(*metered); ok && m.steps == 0 {
+		hclsyntax.VisitAll(m.Expression, func(hclsyntax.Node) hcl.Diagnostics {
+			m.steps++
+			return nil
+		})
+	}
+	return e
 }
 
 // Value implements hcl.Expression.
 func (m *metered) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
+	p := m.parser
+	if p.steps += m.steps; p.steps > maxSteps {
+		return m.refuse(errTooManySteps)
+	}
+	if p.budget < 0 {
+		return m.refuse(errTooMuch)
+	}
 	value, diags := m.Expression.Value(ctx)
 	if diags.HasErrors() {
+		if m.steps > 0 { // a loop keeps the errors of every iteration
+			p.steps += len(diags) * errorSteps
+			diags = diags[:1]
+		}
 		return value, diags
 	}
-	if err := m.parser.charge(value); err != nil {
-		return cty.DynamicVal, append(diags, &hcl.Diagnostic{Severity: hcl.DiagError, Summary: "Expression too large",
-			Detail: err.Error(), Subject: m.Range().Ptr()})
+	err := p.charge(value)
+	if err == nil && m.operand {
+		err = checkOperand(value)
+	}
+	if err != nil {
+		return m.refuse(err)
 	}
 	return value, diags
+}
+
+func (m *metered) refuse(err error) (cty.Value, hcl.Diagnostics) {
+	return cty.DynamicVal, hcl.Diagnostics{tooMuch(m.Range(), "Expression too large", err.Error())}
 }
 
 // charge takes the cost of a value from the budget. It walks no further than the budget reaches: values share their
@@ -83,12 +162,24 @@ func (p *parser) chargeAt(value cty.Value, depth int) error {
 }
 
 func (p *parser) spend(cost int) error {
+	if p.steps > maxSteps { // try() must not hide it
+		p.budget = -1
+		return errTooManySteps
+	}
 	if cost > p.budget {
 		p.budget = -1
 		return errTooMuch
 	}
 	p.budget -= cost
 	return nil
+}
+
+// checkOperand is checkNumber for a value that can also be a string with a number in it.
+func checkOperand(value cty.Value) error {
+	if value.Type() == cty.String && value.IsKnown() && !value.IsNull() {
+		value, _ = cty.ParseNumberVal(value.AsString()) // NilVal if it is not a number
+	}
+	return checkNumber(value)
 }
 
 // checkNumber refuses numbers that take megabytes to write down.

@@ -11,16 +11,29 @@ import (
 
 // Object reads a file about a noun that is no job, such as a namespace, into the API's JSON. Where the noun has a label the file holds one block of
 // that type, else what stands in it. There are no variables, and no functions that read files. Its errors are like those of Parse.
+// For a cluster.Variable, numbers among the items keep their spelling and errors show no values.
 func Object(f File, noun reflect.Type, block string) (json.RawMessage, error) {
 	if err := cluster.CheckJobSize(f.Name, len(f.Text)); err != nil {
 		return nil, err
 	}
 	p := &parser{config: Config{File: f}, files: map[string][]byte{}, ranges: map[cluster.Path]hcl.Range{}, aliases: map[cluster.Path]cluster.Path{},
 		budget: maxWork, hidden: map[string]string{}, root: newScope()}
-	body := p.parse(f)
-	if body == nil {
-		return nil, p.failure()
+	secret := noun == reflect.TypeFor[cluster.Variable]()
+	var raw json.RawMessage
+	if body := p.parse(f); body != nil {
+		if secret {
+			p.keepItemsVerbatim(body, f.Name)
+		}
+		raw = p.object(body, noun, block)
 	}
+	if secret {
+		p.redact()
+	}
+	return raw, p.failure()
+}
+
+// object converts the body of a file to JSON. Problems are in p.diags afterwards.
+func (p *parser) object(body hcl.Body, noun reflect.Type, block string) json.RawMessage {
 	whole := &hcl.Block{Type: block, Body: body, DefRange: body.MissingItemRange()}
 	if label := cluster.Label(noun); label != nil {
 		content, diags := body.Content(&hcl.BodySchema{Blocks: []hcl.BlockHeaderSchema{{Type: block, LabelNames: []string{"name"}}}})
@@ -29,7 +42,7 @@ func Object(f File, noun reflect.Type, block string) (json.RawMessage, error) {
 			p.problem(body.MissingItemRange(), "Want one "+block+" block", "The file has to hold one block: "+block+` "name" { … }.`)
 		}
 		if p.diags.HasErrors() {
-			return nil, p.failure()
+			return nil
 		}
 		whole = content.Blocks[0]
 	}
@@ -37,6 +50,5 @@ func Object(f File, noun reflect.Type, block string) (json.RawMessage, error) {
 	if label := cluster.Label(noun); label != nil {
 		tree[label.Name] = whole.Labels[0]
 	}
-	raw := p.json(whole, tree)
-	return raw, p.failure()
+	return p.json(whole, tree)
 }

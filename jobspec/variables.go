@@ -240,7 +240,7 @@ func (p *parser) assignText(v *variable, text, source string) {
 		p.diags = append(p.diags, problem)
 		return
 	}
-	expr, diags := hclsyntax.ParseExpression([]byte(text), at.Filename, hcl.InitialPos)
+	expr, diags := parseExpression([]byte(text), at.Filename)
 	p.diags = append(p.diags, diags...)
 	if !diags.HasErrors() {
 		p.assignConstant(v, expr)

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclparse"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -132,22 +133,32 @@ func texts(capabilities []api.Capability) []string {
 // levels are the words of a LevelRule, the strongest last.
 var levels = []string{"list", "read", "write", deny}
 
-// Parse reads the rules of a policy, in HCL or JSON.
+// Parse reads the rules of a new policy, in HCL or JSON. It limits their size, nesting and expansion.
 func Parse(rules string) (*Policy, error) {
 	if len(rules) > MaxRules {
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "read rules: they have %d bytes and may have %d", len(rules), MaxRules)
 	}
+	return decodePolicy(jobspec.ParseBounded(jobspec.File{Name: "rules", Text: []byte(rules)}))
+}
+
+// parseStored reads the rules of a stored policy without limits, because it can predate them.
+func parseStored(rules string) (*Policy, error) {
 	parser := hclparse.NewParser()
-	var file *hcl.File
-	var faults hcl.Diagnostics
+	parse := parser.ParseHCL
 	if strings.HasPrefix(strings.TrimSpace(rules), "{") {
-		file, faults = parser.ParseJSON([]byte(rules), "rules")
-	} else {
-		file, faults = parser.ParseHCL([]byte(rules), "rules")
+		parse = parser.ParseJSON
 	}
+	file, faults := parse([]byte(rules), "rules")
+	if faults.HasErrors() {
+		return decodePolicy(nil, faults)
+	}
+	return decodePolicy(file.Body, nil)
+}
+
+func decodePolicy(body hcl.Body, faults hcl.Diagnostics) (*Policy, error) {
 	p := new(Policy)
 	if !faults.HasErrors() {
-		faults = append(faults, gohcl.DecodeBody(file.Body, nil, p)...)
+		faults = gohcl.DecodeBody(body, nil, p)
 	}
 	if faults.HasErrors() {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read rules: %w", firstOf(faults))

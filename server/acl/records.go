@@ -214,7 +214,7 @@ func RightsFrom(sn *state.Snapshot, names ...string) (*Rights, error) {
 		if found == nil {
 			continue
 		}
-		p, err := Parse(found.Rules)
+		p, err := parseStored(found.Rules)
 		if err != nil {
 			return nil, fmt.Errorf("policy %q: %w", name, err)
 		}

@@ -47,7 +47,7 @@ func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Ri
 			continue
 		}
 		since = max(since, policy.ModifyIndex)
-		rules, err := Parse(policy.Rules)
+		rules, err := parseStored(policy.Rules)
 		if err != nil {
 			return nil, fmt.Errorf("policy %q: %w", policy.Name, err)
 		}
