@@ -48,27 +48,28 @@ func (p *program) snapshotSave() *cli.Command {
 					return err
 				}
 			}
-			file, err := client.SaveSnapshot(c.ctx(), passphrase, api.Query{Stale: c.Bool("stale")})
+			file, err := client.DownloadSnapshot(c.ctx(), passphrase, api.Query{Stale: c.Bool("stale")})
 			if err != nil {
 				return err
 			}
+			defer file.Close()
 			name := c.Args().First()
 			if name == "" {
 				name = "cluster-state-" + c.program.now().UTC().Format("20060102-150405") + ".snap"
 			}
-			archive, err := backup.Save(name, file, passphrase)
+			about, err := backup.SaveStream(name, file, passphrase)
 			if err != nil {
 				return fmt.Errorf("save %s: %w: nothing was written", name, err)
 			}
 			if passphrase != "" && !c.Bool("stale") {
-				if err := client.NoteBackup(c.ctx(), api.KeptBackup{At: archive.At, Index: archive.Index}, false); err != nil {
+				if err := client.NoteBackup(c.ctx(), api.KeptBackup{At: about.At, Index: about.Index}, false); err != nil {
 					c.out.warn("the backup is there, but `cluster status` does not know of it: %v", err)
 				}
 			}
 			if c.asObject() {
-				return c.object(archive.About)
+				return c.object(about)
 			}
-			c.out.line("Saved in %s and read back: %s", name, contentsOf(&archive.About))
+			c.out.line("Saved in %s and read back: %s", name, contentsOf(about))
 			if passphrase == "" {
 				c.out.warn("only the servers of this cluster can open it")
 			}
@@ -85,10 +86,11 @@ func (p *program) snapshotInspect() *cli.Command {
 			"cluster operator snapshot inspect -passphrase-file /root/backup-passphrase cluster.snap",
 		flags: []cli.Flag{passphraseFlag(), jsonFlag(), templateFlag()},
 		run: func(c *call) error {
-			_, archive, err := readBackup(c.Args().First())
+			file, archive, err := readBackup(c.Args().First())
 			if err != nil {
 				return err
 			}
+			defer file.Close()
 			opens := "with its passphrase"
 			if archive.Lock == nil {
 				opens = "for servers of its own cluster alone: it was saved without a passphrase"
@@ -132,12 +134,16 @@ func (p *program) snapshotRestore() *cli.Command {
 			if err != nil {
 				return err
 			}
+			defer file.Close()
+			if file.Reader().Size() > api.MaxBackup {
+				return cluster.Errorf(cluster.CodeTooLarge, "restore backup: %s is over the limit of %d MB; nothing was changed", name, api.MaxBackup>>20)
+			}
 			passphrase, err := c.passphraseOf(archive)
 			if err != nil {
 				return err
 			}
 			if c.Bool("only-key") {
-				if err := client.RestoreKey(c.ctx(), file, passphrase); err != nil {
+				if err := client.UploadSnapshot(c.ctx(), api.SnapshotKey, file.Reader(), passphrase); err != nil {
 					return err
 				}
 				c.out.line("The servers have the key of the cluster's authority; all else is as it was")
@@ -150,7 +156,7 @@ func (p *program) snapshotRestore() *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := client.RestoreSnapshot(c.ctx(), file, passphrase); err != nil {
+			if err := client.UploadSnapshot(c.ctx(), api.SnapshotRestore, file.Reader(), passphrase); err != nil {
 				return err
 			}
 			if !isOf(view, archive) {
@@ -196,14 +202,18 @@ func (c *call) confirmRestore(a *backup.About) error {
 	return nil
 }
 
-// readBackup reads the file and checks it whole.
-func readBackup(name string) ([]byte, *backup.Archive, error) {
-	file, err := os.ReadFile(name)
+// readBackup opens the file and verifies its checksums. The caller closes it.
+func readBackup(name string) (*backup.Source, *backup.Archive, error) {
+	file, err := backup.OpenSource(name, api.MaxBackup)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read backup: %w", err)
+		return nil, nil, err
 	}
-	archive, err := backup.Read(file)
-	return file, archive, err
+	archive, err := backup.ReadSection(file.Reader())
+	if err != nil {
+		file.Close()
+		return nil, nil, err
+	}
+	return file, archive, nil
 }
 
 func contentsOf(a *backup.About) string {
@@ -267,7 +277,7 @@ func (c *call) passphraseOf(archive *backup.Archive) (string, error) {
 	}
 	passphrase, err := c.passphrase()
 	if err == nil && passphrase != "" {
-		_, err = archive.Open(passphrase)
+		err = archive.Verify(passphrase)
 	}
 	return passphrase, err
 }

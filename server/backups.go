@@ -87,12 +87,17 @@ var facts = map[string]bool{
 // passphrase may be empty, as the cluster opens its own backups. request makes it harmless to ask again. With a backup of another cluster a server
 // that has only begun becomes that cluster's: see takeOver. For the leader.
 func (s *Server) Restore(ctx context.Context, request string, file []byte, passphrase string) error {
-	if _, done := s.Snapshot().Answered(request, time.Now().UnixNano()); done {
-		return nil
-	}
 	archive, err := backup.Read(file)
 	if err != nil {
 		return err
+	}
+	return s.RestoreArchive(ctx, request, archive, passphrase)
+}
+
+// RestoreArchive is Restore for a file that has been checked and need not be in memory.
+func (s *Server) RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error {
+	if _, done := s.Snapshot().Answered(request, time.Now().UnixNano()); done {
+		return nil
 	}
 	if !s.isOwn(archive) {
 		return s.takeOver(archive, passphrase)
@@ -123,10 +128,15 @@ func (s *Server) RestoreKey(ctx context.Context, file []byte, passphrase string)
 	if err != nil {
 		return err
 	}
+	return s.RestoreArchiveKey(ctx, archive, passphrase)
+}
+
+// RestoreArchiveKey is RestoreKey for a file that has been checked and need not be in memory.
+func (s *Server) RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error {
 	if !s.isOwn(archive) {
 		return cluster.Errorf(cluster.CodeRejected, "restore key: the backup is of cluster %s, and this is cluster %s", archive.Cluster, s.config.Identity.Cluster())
 	}
-	_, err = s.regained(ctx, archive, passphrase)
+	_, err := s.regained(ctx, archive, passphrase)
 	return err
 }
 

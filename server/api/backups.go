@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"hash"
 	"io"
 	"net/http"
 	"time"
@@ -48,38 +49,66 @@ const (
 // Digest is what stands in HeaderDigest for a file.
 func Digest(file []byte) string {
 	sum := sha256.Sum256(file)
-	return "sha-256=" + base64.StdEncoding.EncodeToString(sum[:])
+	return formatDigest(sum[:])
 }
+
+func formatDigest(sum []byte) string { return "sha-256=" + base64.StdEncoding.EncodeToString(sum) }
 
 // SaveSnapshot is a backup of the cluster, sealed with the passphrase; "": only this cluster can open it. What was changed on the way is refused.
 func (c *Client) SaveSnapshot(ctx context.Context, passphrase string, q Query) ([]byte, error) {
+	stream, err := c.DownloadSnapshot(ctx, passphrase, q)
+	if err != nil {
+		return nil, err
+	}
+	defer stream.Close()
+	file, err := io.ReadAll(stream)
+	if err != nil {
+		return nil, err
+	}
+	return file, nil
+}
+
+// DownloadSnapshot is SaveSnapshot as a stream, which the caller closes. If the digest does not match,
+// the stream ends with an error instead of io.EOF.
+func (c *Client) DownloadSnapshot(ctx context.Context, passphrase string, q Query) (io.ReadCloser, error) {
 	resp, err := c.sendWith(ctx, http.MethodGet, SnapshotSave.Path, q, nil, sealing(passphrase))
 	if err != nil {
 		return nil, err
 	}
-	defer resp.Body.Close()
-	var file bytes.Buffer
-	if _, err := io.Copy(&file, resp.Body); err != nil {
-		return nil, fmt.Errorf("read backup from the agent: %w", err)
+	return &digestReader{resp.Body, sha256.New(), resp.Header.Get(HeaderDigest)}, nil
+}
+
+type digestReader struct {
+	io.ReadCloser
+	sum  hash.Hash
+	want string
+}
+
+func (r *digestReader) Read(p []byte) (int, error) {
+	n, err := r.ReadCloser.Read(p)
+	r.sum.Write(p[:n])
+	switch {
+	case err == io.EOF && formatDigest(r.sum.Sum(nil)) != r.want:
+		err = cluster.Errorf(cluster.CodeUnavailable, "read backup from the agent: what came is not what was sent: try again")
+	case err != nil && err != io.EOF:
+		err = fmt.Errorf("read backup from the agent: %w", err)
 	}
-	if want := resp.Header.Get(HeaderDigest); want != Digest(file.Bytes()) {
-		return nil, cluster.Errorf(cluster.CodeUnavailable, "read backup from the agent: what came is not what was sent: try again")
-	}
-	return file.Bytes(), nil
+	return n, err
 }
 
 // RestoreSnapshot has the cluster go back to a backup. Its own ones need no passphrase.
 func (c *Client) RestoreSnapshot(ctx context.Context, file []byte, passphrase string) error {
-	return c.sendBackup(ctx, SnapshotRestore, file, passphrase)
+	return c.UploadSnapshot(ctx, SnapshotRestore, bytes.NewReader(file), passphrase)
 }
 
 // RestoreKey gives the leader back the key of the cluster's authority, out of a backup, if it has lost it.
 func (c *Client) RestoreKey(ctx context.Context, file []byte, passphrase string) error {
-	return c.sendBackup(ctx, SnapshotKey, file, passphrase)
+	return c.UploadSnapshot(ctx, SnapshotKey, bytes.NewReader(file), passphrase)
 }
 
-func (c *Client) sendBackup(ctx context.Context, to Route, file []byte, passphrase string) error {
-	resp, err := c.sendWith(ctx, to.Method, to.Path, Query{}, bytes.NewReader(file), sealing(passphrase))
+// UploadSnapshot streams a backup to the route SnapshotRestore or SnapshotKey.
+func (c *Client) UploadSnapshot(ctx context.Context, to Route, file io.Reader, passphrase string) error {
+	resp, err := c.sendWith(ctx, to.Method, to.Path, Query{}, file, sealing(passphrase))
 	if err != nil {
 		return err
 	}

@@ -8,11 +8,11 @@ import (
 	"crypto/cipher"
 	"crypto/rand"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/scrypt"
@@ -41,9 +41,13 @@ const (
 	work      = 1 << 16
 	blockSize = 8
 	// mostWork is what a file may ask of who opens it.
-	mostWork = 1 << 20
+	mostWork = 1 << 17
 	// maxAbout bounds the plain part.
 	maxAbout = 1 << 20
+	// maxPadding bounds what follows the last member.
+	maxPadding = 16 << 20
+	// maxVerified is the largest encrypted state that Verify decrypts. AES-GCM needs all of it in memory.
+	maxVerified = 64 << 20
 )
 
 // About is what a backup says of itself without being opened. It holds no secret.
@@ -74,8 +78,10 @@ type Lock struct {
 // Archive is a backup that was read and found whole.
 type Archive struct {
 	About
-	about []byte // as it stands in the file
-	state []byte // sealed
+	about     []byte // as it stands in the file
+	file      *io.SectionReader
+	stateSize int64 // of the sealed state
+	stateSum  [sha256.Size]byte
 }
 
 // Contents is a backup that was opened.
@@ -134,7 +140,8 @@ func sealState(key, about []byte, places []Place, persist func(io.Writer) error)
 // pack makes the archive.
 func pack(at time.Time, about, state []byte) ([]byte, error) {
 	var out bytes.Buffer
-	z, err := gzip.NewWriterLevel(&out, gzip.NoCompression) // what is sealed cannot be compressed
+	out.Grow(len(state) + len(state)/1000 + len(about) + 8<<10) // with headers and padding
+	z, err := gzip.NewWriterLevel(&out, gzip.NoCompression)     // what is sealed cannot be compressed
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
@@ -142,7 +149,7 @@ func pack(at time.Time, about, state []byte) ([]byte, error) {
 	for _, member := range []struct {
 		name string
 		text []byte
-	}{{memberAbout, about}, {memberState, state}, {memberSums, sums(about, state)}} {
+	}{{memberAbout, about}, {memberState, state}, {memberSums, sums(about, sha256.Sum256(state))}} {
 		head := &tar.Header{Name: member.name, Mode: 0o600, Size: int64(len(member.text)), ModTime: at.Truncate(time.Second), Typeflag: tar.TypeReg}
 		if err := archive.WriteHeader(head); err != nil {
 			return nil, fmt.Errorf("write backup: %w", err)
@@ -157,16 +164,8 @@ func pack(at time.Time, about, state []byte) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-func sums(about, state []byte) []byte {
-	var b bytes.Buffer
-	for _, member := range []struct {
-		name string
-		text []byte
-	}{{memberAbout, about}, {memberState, state}} {
-		sum := sha256.Sum256(member.text)
-		fmt.Fprintf(&b, "%s  %s\n", hex.EncodeToString(sum[:]), member.name)
-	}
-	return b.Bytes()
+func sums(about []byte, stateSum [sha256.Size]byte) []byte {
+	return fmt.Appendf(nil, "%x  %s\n%x  %s\n", sha256.Sum256(about), memberAbout, stateSum, memberState)
 }
 
 // Recognised is the SHA-256 of the public key of the cluster's authority, nil if that cannot be read.
@@ -187,17 +186,19 @@ var (
 	errNoWord    = cluster.Errorf(cluster.CodeRejected, "open backup: it is of another cluster and needs the passphrase that it was saved with: write -passphrase-file")
 )
 
-// Read reads a file whole and checks it. Nothing in it is opened.
+// Read is ReadSection for a file in memory.
 func Read(file []byte) (*Archive, error) {
-	z, err := gzip.NewReader(bytes.NewReader(file))
+	return ReadSection(io.NewSectionReader(bytes.NewReader(file), 0, int64(len(file))))
+}
+
+// ReadSection verifies the checksums of a file in constant memory, and decrypts nothing. The archive
+// reads the file again when it is opened.
+func ReadSection(file *io.SectionReader) (*Archive, error) {
+	r, about, err := readAbout(io.NewSectionReader(file, 0, file.Size()))
 	if err != nil {
-		return nil, errForeign
-	}
-	archive := tar.NewReader(z)
-	a := &Archive{}
-	if a.about, err = member(archive, memberAbout, maxAbout); err != nil {
 		return nil, err
 	}
+	a := &Archive{about: about, file: file}
 	if err := json.Unmarshal(a.about, &a.About); err != nil {
 		return nil, errDamaged
 	}
@@ -205,32 +206,62 @@ func Read(file []byte) (*Archive, error) {
 		return nil, cluster.Errorf(cluster.CodeRejected, "read backup: version %s of the program wrote it, in format %d, and this program knows %d: use that version or a later one",
 			a.Version, a.Format, format)
 	}
-	if a.state, err = member(archive, memberState, int64(len(file))); err != nil {
+	if err := r.next(memberState, file.Size()); err != nil {
 		return nil, err
 	}
-	written, err := member(archive, memberSums, maxAbout)
+	sum := sha256.New()
+	if a.stateSize, err = io.Copy(sum, r); err != nil {
+		return nil, errDamaged
+	}
+	a.stateSum = [sha256.Size]byte(sum.Sum(nil))
+	written, err := r.readMember(memberSums)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := io.Copy(io.Discard, z); err != nil { // to the checksum of the whole
+	if _, err := io.CopyN(io.Discard, r.gzip, maxPadding); err != io.EOF { // to the checksum of the whole
 		return nil, errDamaged
 	}
-	if !bytes.Equal(written, sums(a.about, a.state)) {
+	if !bytes.Equal(written, sums(a.about, a.stateSum)) {
 		return nil, errDamaged
 	}
 	return a, nil
 }
 
-// member reads the next member of the archive, which must have that name.
-func member(archive *tar.Reader, name string, limit int64) ([]byte, error) {
-	head, err := archive.Next()
+// memberReader reads the members of an archive in order.
+type memberReader struct {
+	*tar.Reader
+	gzip *gzip.Reader
+}
+
+// readAbout reads the first member, and returns the reader for the others.
+func readAbout(file io.Reader) (*memberReader, []byte, error) {
+	z, err := gzip.NewReader(file)
+	if err != nil {
+		return nil, nil, errForeign
+	}
+	r := &memberReader{tar.NewReader(z), z}
+	about, err := r.readMember(memberAbout)
+	return r, about, err
+}
+
+// next advances to the next member, which must have that name and at most limit bytes.
+func (r *memberReader) next(name string, limit int64) error {
+	head, err := r.Next()
 	switch {
 	case err == nil && head.Name != name && name == memberAbout, errors.Is(err, tar.ErrHeader) && name == memberAbout:
-		return nil, errForeign
+		return errForeign
 	case err != nil, head.Name != name, head.Size > limit:
-		return nil, errDamaged
+		return errDamaged
 	}
-	text, err := io.ReadAll(archive)
+	return nil
+}
+
+// readMember reads the next member, one of the two small ones.
+func (r *memberReader) readMember(name string) ([]byte, error) {
+	if err := r.next(name, maxAbout); err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(r)
 	if err != nil {
 		return nil, errDamaged
 	}
@@ -239,17 +270,61 @@ func member(archive *tar.Reader, name string, limit int64) ([]byte, error) {
 
 // Open opens the backup with its passphrase.
 func (a *Archive) Open(passphrase string) (*Contents, error) {
+	key, err := a.unlock(passphrase)
+	if err != nil {
+		return nil, err
+	}
+	return a.open(key)
+}
+
+// Verify checks in bounded memory that the passphrase opens the backup. For a state over 64 MB it
+// checks the keys only, and relies on the checksums for the rest.
+func (a *Archive) Verify(passphrase string) error {
+	key, err := a.unlock(passphrase)
+	if err != nil {
+		return err
+	}
+	if _, err := pki.Unseal([]byte(a.Authority), a.Sealed, key); err != nil {
+		return errDamaged
+	}
+	if a.stateSize > maxVerified {
+		return nil
+	}
+	_, err = a.decryptState(key)
+	return err
+}
+
+// unlock returns the file's key.
+func (a *Archive) unlock(passphrase string) ([]byte, error) {
 	switch {
 	case a.Lock == nil:
 		return nil, errNoLock
 	case passphrase == "":
 		return nil, errNoWord
 	}
-	key, err := a.Lock.open(passphrase)
-	if err != nil {
-		return nil, err
+	return a.Lock.open(passphrase)
+}
+
+// decryptState reads the state into memory and decrypts it in place. The result is still compressed.
+func (a *Archive) decryptState(key []byte) ([]byte, error) {
+	r, _, err := readAbout(io.NewSectionReader(a.file, 0, a.file.Size()))
+	if err != nil || r.next(memberState, a.stateSize) != nil {
+		return nil, errDamaged
 	}
-	return a.open(key)
+	aead, err := newAEAD(key)
+	if err != nil || a.stateSize < int64(aead.NonceSize()) {
+		return nil, errDamaged
+	}
+	state := make([]byte, a.stateSize)
+	if _, err := io.ReadFull(r, state); err != nil {
+		return nil, errDamaged
+	}
+	nonce, sealed := state[:aead.NonceSize()], state[aead.NonceSize():]
+	packed, err := aead.Open(sealed[:0], nonce, sealed, a.about)
+	if err != nil {
+		return nil, errDamaged
+	}
+	return packed, nil
 }
 
 // OpenOwn opens a backup of the authority's own cluster.
@@ -267,9 +342,9 @@ func (a *Archive) open(key []byte) (*Contents, error) {
 	if err != nil {
 		return nil, errDamaged
 	}
-	packed, err := unseal(key, a.state, a.about)
+	packed, err := a.decryptState(key)
 	if err != nil {
-		return nil, errDamaged
+		return nil, err
 	}
 	z, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
@@ -306,7 +381,10 @@ func (l *Lock) open(passphrase string) ([]byte, error) {
 	if err != nil {
 		return nil, errDamaged
 	}
-	key, err := unseal(derived, l.Sealed, nil)
+	key, err := unseal(derived, l.Sealed)
+	if err != nil && passphrase != strings.TrimSpace(passphrase) {
+		return nil, cluster.Errorf(cluster.CodeRejected, "%w: it starts or ends with a space, which counts as part of it", errWrongLock)
+	}
 	if err != nil {
 		return nil, errWrongLock
 	}
@@ -324,7 +402,7 @@ func seal(key, plain, belongs []byte) ([]byte, error) {
 	return aead.Seal(nonce, nonce, plain, belongs), nil
 }
 
-func unseal(key, sealed, belongs []byte) ([]byte, error) {
+func unseal(key, sealed []byte) ([]byte, error) {
 	aead, err := newAEAD(key)
 	if err != nil {
 		return nil, err
@@ -332,7 +410,7 @@ func unseal(key, sealed, belongs []byte) ([]byte, error) {
 	if len(sealed) < aead.NonceSize() {
 		return nil, errDamaged
 	}
-	return aead.Open(nil, sealed[:aead.NonceSize()], sealed[aead.NonceSize():], belongs)
+	return aead.Open(nil, sealed[:aead.NonceSize()], sealed[aead.NonceSize():], nil)
 }
 
 func newAEAD(key []byte) (cipher.AEAD, error) {

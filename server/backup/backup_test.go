@@ -103,7 +103,7 @@ func TestADamagedFileIsRefusedWhole(t *testing.T) {
 		damaged := bytes.Clone(file)
 		damaged[i] ^= 0x10
 		found, err := Read(damaged) // gzip has bits that mean nothing
-		if err == nil && (!bytes.Equal(found.about, whole.about) || !bytes.Equal(found.state, whole.state)) {
+		if err == nil && (!bytes.Equal(found.about, whole.about) || found.stateSum != whole.stateSum) {
 			t.Fatalf("damage in byte %d of %d goes unnoticed", i, len(file))
 		}
 	}

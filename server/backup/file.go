@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,33 +15,47 @@ import (
 // Save gives a backup its name when it is whole: it was written, read back, and opens with the passphrase, unless that is empty. Else
 // nothing is there, or what was there before. Its mode is 0600.
 func Save(path string, text []byte, passphrase string) (*Archive, error) {
+	if _, err := SaveStream(path, bytes.NewReader(text), passphrase); err != nil {
+		return nil, err
+	}
+	return Read(text)
+}
+
+// SaveStream is Save in bounded memory.
+func SaveStream(path string, from io.Reader, passphrase string) (*About, error) {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
 	defer os.Remove(file.Name()) // fails once the file has its name
-	_, err = file.Write(text)
+	size, err := io.Copy(file, from)
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
-	written, err := os.ReadFile(file.Name())
-	if err == nil && !bytes.Equal(written, text) {
-		err = errors.New("what stands there is not what was written: look at the disk")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read back backup: %w", err)
-	}
-	archive, err := Read(written)
-	if err == nil && passphrase != "" {
-		_, err = archive.Open(passphrase)
-	}
+	about, err := readBack(file.Name(), size, passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("read back backup: %w", err)
 	}
 	if err := os.Rename(file.Name(), path); err != nil {
 		return nil, fmt.Errorf("write backup: %w", err)
 	}
-	return archive, nil
+	return about, nil
+}
+
+func readBack(path string, size int64, passphrase string) (*About, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	archive, err := ReadSection(io.NewSectionReader(file, 0, size))
+	if err == nil && passphrase != "" {
+		err = archive.Verify(passphrase)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &archive.About, nil
 }
 
 // maxPassphrase bounds a passphrase in bytes: a file whose first line is longer is another one.

@@ -1,0 +1,68 @@
+package backup
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	_, small := written(t, "")
+	large, err := pack(time.Time{}, read(t, small).about, make([]byte, 80<<20))
+	if err != nil {
+		t.Fatal(err)
+	}
+	junk := filepath.Join(t.TempDir(), "volume.tar")
+	if err := os.WriteFile(junk, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Truncate(junk, 3<<30); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		open func() (*Source, error)
+		want error
+	}{
+		"another file":   {func() (*Source, error) { return OpenSource(junk, 1<<30) }, errForeign},
+		"endless device": {func() (*Source, error) { return OpenSource("/dev/zero", 1<<30) }, errForeign},
+		"stream":         {func() (*Source, error) { return Spool(bytes.NewReader(large), 1<<30) }, nil},
+		"cut stream":     {func() (*Source, error) { return Spool(bytes.NewReader(large[:70<<20]), 1<<30) }, errDamaged},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		source, err := c.open()
+		if err == nil {
+			_, err = ReadSection(source.Reader())
+			source.Close()
+		}
+		runtime.ReadMemStats(&after)
+		if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; err != c.want || allocated > 64 {
+			t.Errorf("%s: allocated %d MB, got %v, want %v", name, allocated, err, c.want)
+		}
+	}
+	if _, err := Spool(io.MultiReader(bytes.NewReader(large)), 20<<20); cluster.CodeOf(err) != cluster.CodeTooLarge {
+		t.Errorf("over the limit: %v", err)
+	}
+	if left, _ := os.ReadDir(os.TempDir()); len(left) > 0 {
+		t.Errorf("temporary files are left: %v", left)
+	}
+}
+
+func TestVerifyDetectsAReplacedState(t *testing.T) {
+	_, file := written(t, "correct horse")
+	archive := read(t, file)
+	forged, err := pack(time.Time{}, archive.about, make([]byte, 100))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := read(t, forged).Verify("correct horse"); err != errDamaged {
+		t.Error(err)
+	}
+}
