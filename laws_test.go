@@ -36,7 +36,7 @@ var mayImport = map[string][]string{
 	"agent/floating":     {"e2e/lan"}, // tests only
 	"agent/tunnel":       {"e2e/lan"}, // tests only
 	"cmd/cluster":        {"cmd"},
-	"cmd":                {"agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
+	"cmd":                {"cmd/internal/dotenv", "agent", "cluster/route", "agent/ingress", "agent/archive", "agent/volume", "agent/bucket/buckettest", "agent/config", "agent/gateway", "agent/tunnel", "driver", "driver/docker", "driver/image", "jobspec", "server/acl", "server/api", "server/backup", "server/link", "scheduler"},
 	"agent/supervise":    {"driver/container"},
 	"driver/docker":      {"driver", "driver/container", "driver/image"},
 	"driver/image":       {"driver"},
@@ -45,7 +45,7 @@ var mayImport = map[string][]string{
 	"driver/rawexec":     {"driver", "driver/container"},
 	"driver/jail":        {"driver", "driver/container", "driver/rawexec"},
 	"driver/wait":        {"driver"},
-	"server/acl":         {"server/api", "server/state"},
+	"server/acl":         {"jobspec", "server/api", "server/state"},
 	"server/vars":        {"server/state"},
 	"server/signin":      {"server/signin/signintest"}, // tests only
 	"server/backup":      {"server/pki"},
@@ -57,7 +57,7 @@ var mayImport = map[string][]string{
 	"server/link":        {"server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"agent/ingress", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"agent/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"agent/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/twins"},
 	"e2e/bench":          {"server/api"},
 	"e2e/twins":          {"server/api"},
@@ -128,7 +128,11 @@ var mayUse = map[string][]string{
 	"golang.org/x/sys":                     {"agent", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/inmate", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec"},
-	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "jobspec", "agent/gossip"},
+	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
+
+	// Tests only: Compose's parser as the reference for env files, and the logger that it warns through.
+	"github.com/compose-spec/compose-go/v2": {"cmd/internal/dotenv"},
+	"github.com/sirupsen/logrus":            {"cmd/internal/dotenv"},
 
 	// Which system calls containers have, as every engine has it.
 	"github.com/moby/profiles":               {"driver/container"},

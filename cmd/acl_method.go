@@ -101,7 +101,7 @@ func (c *call) changeMethod(m *cluster.ACLAuthMethod) (*cluster.ACLAuthMethod, e
 	if m.Config == nil {
 		m.Config = new(cluster.ACLAuthMethodConfig)
 	}
-	if err := json.Unmarshal([]byte(given), m.Config); err != nil {
+	if err := decodeStrictly([]byte(given), m.Config); err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read flag -config: %w", err)
 	}
 	return m, nil

@@ -6,7 +6,42 @@ import (
 	"os"
 
 	"golang.org/x/term"
+
+	"github.com/cluster/cluster/cluster"
 )
+
+// maxInputFile is the default size limit of a file that a command reads, in bytes.
+const maxInputFile = 1 << 20
+
+// readFile reads a file of at most maxInputFile bytes, or standard input for "-". shown is its
+// name for messages.
+func readFile(c *call, name string) (text []byte, shown string, err error) {
+	return readFileUpTo(c, name, maxInputFile)
+}
+
+// readFileUpTo is readFile with another limit, a multiple of 1 MB.
+func readFileUpTo(c *call, name string, limit int) (text []byte, shown string, err error) {
+	text, shown, err = readPrefix(c, name, limit+1)
+	if err == nil && len(text) > limit {
+		return nil, shown, cluster.Errorf(cluster.CodeTooLarge, "%s is over the limit of %d MB: check that it is the right file, or split it", shown, limit>>20)
+	}
+	return text, shown, err
+}
+
+// readPrefix reads at most n bytes. The caller must detect that the input was longer.
+func readPrefix(c *call, name string, n int) (text []byte, shown string, err error) {
+	from, shown := c.input(), "<stdin>"
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, name, err
+		}
+		defer f.Close()
+		from, shown = f, name
+	}
+	text, err = io.ReadAll(io.LimitReader(from, int64(n)))
+	return text, shown, err
+}
 
 // input is standard input for a command that ends when its user ends it. A read cannot be interrupted: it is left behind, and ends with the
 // program.

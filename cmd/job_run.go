@@ -320,28 +320,13 @@ func readJobFile(c *call, name string) (jobFile, error) {
 	return file, nil
 }
 
-// readSource reads a job file: as readFile does, or what is at an address of http or https.
+// readSource reads a job file: a file, standard input, or what is at an address of http or https.
 func readSource(c *call, name string) (text []byte, shown string, err error) {
 	if isAddress(name) {
 		text, err := fetch(c.ctx(), name)
 		return text, withoutPassword(name), err
 	}
-	return readFile(c, name)
-}
-
-// readFile reads a file, or standard input for "-", no further than a job may be long.
-func readFile(c *call, name string) (text []byte, shown string, err error) {
-	from, shown := c.input(), "<stdin>"
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, name, err
-		}
-		defer f.Close()
-		from, shown = f, name
-	}
-	text, err = io.ReadAll(io.LimitReader(from, cluster.MaxJobSize+1))
-	return text, shown, err
+	return readPrefix(c, name, cluster.MaxJobSize+1) // the parser reports the limit
 }
 
 func isAddress(name string) bool {

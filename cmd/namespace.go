@@ -42,7 +42,7 @@ func (c *call) applyNamespaceFile(client *api.Client, file string) error {
 	if err := c.withoutFlags("write it into the file", "cpu", "memory", "disk", "instances", "description", "quota", "drivers", "network-modes", "pools"); err != nil {
 		return err
 	}
-	spec, name, err := c.readSpec(file, reflect.TypeFor[cluster.Namespace](), "namespace")
+	spec, name, err := c.readSpec(file, reflect.TypeFor[cluster.Namespace](), new(namespaceJSON), "namespace")
 	if err != nil {
 		return err
 	}

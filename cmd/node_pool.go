@@ -106,7 +106,7 @@ func (p *program) nodePoolApply() *cli.Command {
 			if err != nil {
 				return err
 			}
-			spec, name, err := c.readSpec(c.Args().First(), reflect.TypeFor[cluster.NodePool](), "node_pool")
+			spec, name, err := c.readSpec(c.Args().First(), reflect.TypeFor[cluster.NodePool](), new(nodePoolJSON), "node_pool")
 			if err != nil {
 				return err
 			}

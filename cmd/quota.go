@@ -91,7 +91,7 @@ func (p *program) quotaApply() *cli.Command {
 					return err
 				}
 				var spec any
-				if spec, name, err = c.readSpec(name, reflect.TypeFor[cluster.QuotaSpec](), "quota"); err == nil {
+				if spec, name, err = c.readSpec(name, reflect.TypeFor[cluster.QuotaSpec](), new(quotaJSON), "quota"); err == nil {
 					warnings, err = client.PutQuota(c.ctx(), name, spec)
 				}
 			} else {

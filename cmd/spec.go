@@ -32,14 +32,66 @@ func isFile(arg string) bool {
 	return err == nil && !info.IsDir()
 }
 
-// readSpec reads a file about a noun that is no job, and the name that it gives.
-func (c *call) readSpec(arg string, noun reflect.Type, block string) (spec json.RawMessage, name string, err error) {
+// namespaceJSON, quotaJSON and nodePoolJSON have the keys that JSON files may contain. The fields of
+// type any are Nomad's: the server accepts them if they are empty, and otherwise explains why not.
+type (
+	namespaceJSON struct {
+		cluster.Namespace
+		VaultConfiguration, ConsulConfiguration, RequiredExtraClaims, OptionalExtraClaims, Hash any
+	}
+	nodePoolJSON struct {
+		cluster.NodePool
+		NodeIdentityTTL, Hash any
+	}
+	quotaJSON struct {
+		cluster.QuotaSpec
+		Hash   any
+		Limits []struct {
+			cluster.QuotaLimit
+			VariablesLimit any
+			RegionLimit    struct {
+				cluster.QuotaResources
+				Cores, MemoryMaxMB, SecretsMB, IOPS, Networks, Devices, NUMA, Storage, NodePools any
+			}
+		}
+	}
+)
+
+// decodeStrictly decodes a JSON file and refuses unknown keys, which would be dropped.
+func decodeStrictly(text []byte, into any) error {
+	unknown, err := cluster.DecodeJSON(text, into)
+	if err != nil {
+		return err
+	}
+	return refuseUnknownKeys(unknown)
+}
+
+func refuseUnknownKeys(unknown []cluster.UnknownKey) error {
+	if len(unknown) == 0 {
+		return nil
+	}
+	return cluster.Errorf(cluster.CodeInvalid, "%s\nNothing was changed: correct or remove each unknown key.", strings.Join(texts(unknown), "\n"))
+}
+
+// isJSONObject reports whether a file starts like a JSON object, in any supported encoding.
+func isJSONObject(file []byte) bool {
+	if text, err := cluster.DecodeText(file); err == nil {
+		file = text
+	}
+	return bytes.HasPrefix(bytes.TrimSpace(file), []byte("{"))
+}
+
+// readSpec reads a file about a noun that is no job, and the name that it gives. HCL must match noun,
+// and JSON the struct that schema points to.
+func (c *call) readSpec(arg string, noun reflect.Type, schema any, block string) (spec json.RawMessage, name string, err error) {
 	text, shown, err := readFile(c, arg)
 	if err != nil {
 		return nil, "", fmt.Errorf("read %s: %w", block, err)
 	}
-	if c.Bool("json") || bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
-		spec, err = cluster.Text(text)
+	if c.Bool("json") || isJSONObject(text) {
+		if spec, err = cluster.Text(text); err == nil {
+			err = decodeStrictly(spec, schema)
+		}
 	} else {
 		spec, err = jobspec.Object(jobspec.File{Name: shown, Text: text}, noun, block)
 	}

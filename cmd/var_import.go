@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -17,6 +18,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
+// maxImportFile is the size limit of a file for `var import`, in bytes.
+const maxImportFile = 16 << 20
+
 // found is what a file of another program has for variables.
 type found struct {
 	variables []*cluster.Variable
@@ -26,8 +30,8 @@ type found struct {
 
 // parseForeign reads what `vault kv get -format=json` or `consul kv export` printed, or an env file of Compose. Of the first and the last it does
 // not stand there where they are kept: at the path. Neither errors nor notes show values.
-func parseForeign(text []byte, path string) (found, error) {
-	text = bytes.TrimSpace(text)
+func parseForeign(file []byte, path string) (found, error) {
+	text := bytes.TrimSpace(file)
 	switch {
 	case len(text) == 0:
 		return found{}, errors.New("it is empty")
@@ -41,17 +45,19 @@ func parseForeign(text []byte, path string) (found, error) {
 			return found{}, err
 		}
 		for _, key := range slices.Sorted(maps.Keys(secret)) {
+			if err := checkJSONItem(key, secret[key]); err != nil {
+				return found{}, err
+			}
 			value, plain := itemText(secret[key])
 			if items[key] = value; !plain {
 				notes = append(notes, fmt.Sprintf("%q is no text: its JSON is stored", clip(key)))
 			}
 		}
 	} else {
-		env, err := parseEnv(string(text))
-		if err != nil {
+		var err error
+		if items, notes, err = parseEnv(string(file)); err != nil {
 			return found{}, err
 		}
-		items, notes = env.values, env.notes
 	}
 	if path == "" {
 		return found{}, errors.New("it does not say where its items belong: name the path of the variable behind the file; what Vault has at secret/db is read at secret/db")
@@ -91,6 +97,25 @@ func itemText(raw json.RawMessage) (text string, plain bool) {
 		return b.String(), false
 	}
 	return string(raw), true
+}
+
+// jsonEscape matches one escape sequence of a JSON string, a surrogate pair counting as one. Its
+// group matches a surrogate that is not part of a pair.
+var jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
+
+// checkJSONItem refuses a string that encoding/json would decode with replacement characters.
+func checkJSONItem(key string, raw json.RawMessage) error {
+	for rest := []byte(raw); bytes.HasPrefix(raw, []byte(`"`)); {
+		match := jsonEscape.FindSubmatchIndex(rest)
+		if match == nil {
+			break
+		}
+		if match[2] >= 0 {
+			return fmt.Errorf("the item %q has an unpaired UTF-16 surrogate, which is not text: store it as base64", clip(key))
+		}
+		rest = rest[match[1]:]
+	}
+	return nil
 }
 
 // parseVault finds the items in what Vault answers: those of its second kind of store lie deeper.
@@ -202,11 +227,11 @@ func (p *program) varImport() *cli.Command {
 			&cli.BoolFlag{Name: "force", Usage: "replace variables that have other items"},
 			&cli.BoolFlag{Name: "skip", Usage: "leave out what cannot be stored"}},
 		run: func(c *call) error {
-			raw, shown, err := readFile(c, c.Args().First())
+			raw, shown, err := readFileUpTo(c, c.Args().First(), maxImportFile)
 			if err != nil {
 				return fmt.Errorf("import variables: %w", err)
 			}
-			text, err := cluster.Text(raw)
+			text, err := cluster.DecodeText(raw)
 			if err != nil {
 				return fmt.Errorf("import %s: %w", shown, err)
 			}

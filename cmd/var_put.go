@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -29,6 +30,7 @@ func (p *program) varPut() *cli.Command {
 			checkIndexFlag("replace it"),
 			&cli.BoolFlag{Name: "merge", Usage: "keep the items that are not named"},
 			&cli.BoolFlag{Name: "force", Usage: "replace whatever there is"},
+			&cli.BoolFlag{Name: "raw", Usage: "with KEY=@FILE, also keep a byte-order mark and the line ending of a single line"},
 			&cli.StringFlag{Name: "in", Usage: "the file is `FORMAT`: hcl or json (by what is in it)"},
 			&cli.BoolFlag{Name: "verbose", Usage: "for those who have the habit", Hidden: true}),
 		run: func(c *call) error {
@@ -92,6 +94,9 @@ func (c *call) variableToPut() (*cluster.Variable, error) {
 		key, value, err := in.item(arg)
 		if err != nil {
 			return nil, err
+		}
+		if !utf8.ValidString(key) || !utf8.ValidString(value) {
+			return nil, fmt.Errorf("read item %q: it is not valid UTF-8: store binary data as base64", clip(key))
 		}
 		if v.Items == nil {
 			v.Items = map[string]string{}
@@ -166,16 +171,22 @@ func (s *itemSource) value(key, name string) (string, error) {
 	if len(raw) == 0 {
 		return "", fmt.Errorf("read %s: %s is empty: write %s= for an empty value", what, shown, clip(key))
 	}
-	text, err := cluster.Text(raw)
+	if s.Bool("raw") {
+		return string(raw), nil
+	}
+	text, err := cluster.DecodeText(raw)
 	if err != nil {
 		return "", fmt.Errorf("read %s of %s: %w: or store what is no text as base64", what, shown, err)
 	}
 	value := string(text)
 	if line, ended := strings.CutSuffix(value, "\n"); ended && !strings.Contains(line, "\n") {
-		return line, nil
+		return strings.TrimSuffix(line, "\r"), nil
 	}
 	if !bytes.Equal(text, raw) {
-		s.out.warn("%s is stored in UTF-8 and with the line ends of Linux: %s was saved otherwise", what, shown)
+		s.out.warn("%s is stored as UTF-8 without the byte-order mark of %s", what, shown)
+	}
+	if strings.Contains(value, "\r") {
+		s.out.warn("%s is stored with the carriage returns of %s: convert the file first if tasks expect LF line endings", what, shown)
 	}
 	return value, nil
 }
@@ -219,22 +230,31 @@ func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 		return nil, fmt.Errorf("there is no format %q: want hcl or json", clip(format))
 	case format == "hcl" || format == "" && !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		if spec, err = jobspec.Object(jobspec.File{Name: name, Text: text}, reflect.TypeFor[cluster.Variable](), "variable"); err != nil {
-			return nil, withoutSource(err)
+			return nil, err
 		}
 	}
 	var read struct {
 		Namespace, Path string
 		ModifyIndex     uint64
 		Items           map[string]json.RawMessage
+
+		CreateIndex, CreateTime, ModifyTime, Lock any // in the output of `var get`
 	}
-	if err := json.Unmarshal(spec, &read); err != nil {
+	unknown, err := cluster.DecodeJSON(spec, &read)
+	if err != nil {
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 			return nil, fmt.Errorf("its JSON is broken at line %d", 1+bytes.Count(text[:min(int(syntax.Offset), len(text))], []byte("\n")))
 		}
 		return nil, fmt.Errorf("it is no variable: want {\"Path\": …, \"Items\": {…}}")
 	}
+	if err := refuseUnknownKeys(unknown); err != nil {
+		return nil, err
+	}
 	v := &cluster.Variable{Namespace: read.Namespace, Path: strings.Trim(read.Path, "/"), ModifyIndex: read.ModifyIndex, Items: map[string]string{}}
 	for key, value := range read.Items {
+		if err := checkJSONItem(key, value); err != nil {
+			return nil, err
+		}
 		item, plain := itemText(value)
 		if !plain {
 			return nil, fmt.Errorf("the item %q is no text: put it in quotes", clip(key))
@@ -242,15 +262,6 @@ func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 		v.Items[key] = item
 	}
 	return v, nil
-}
-
-// withoutSource is the error without the lines that it shows of the file: there are secrets in them.
-func withoutSource(err error) error {
-	lines := slices.DeleteFunc(strings.Split(err.Error(), "\n"), func(line string) bool {
-		number, _, shown := strings.Cut(strings.TrimSpace(line), " |")
-		return shown && strings.Trim(number, "0123456789") == ""
-	})
-	return errors.New(strings.Join(lines, "\n"))
 }
 
 // putVariable stores the variable as the flags say. One that is there already is replaced only if they do.

@@ -118,12 +118,17 @@ func TestForeignFiles(t *testing.T) {
 		{"Consul, no text", `[{"key": "a/b", "value": "/w=="}]`, "", `fault: "a/b" is no text in UTF-8: store it as base64`},
 		{"Consul, no base64", `[{"key": "a/b", "value": "hunter2!"}]`, "", "error: the value of \"a/b\" is no base64, as `consul kv export` prints it"},
 		{"env file", "# of the shop\nUSER=app\nexport PASSWORD='a # $b'\nURL=\"db://$USER:${PASSWORD}@${HOST:-db}\" # the whole\nEMPTY=\nCOST=5$ or $$6 # comment\nKEY=\"a\nb\\n\"\nYAML: x", "x",
-			`x COST="5$ or $6" EMPTY="" KEY="a\nb\n" PASSWORD="a # $b" URL="db://app:a # $b@db" USER="app" YAML="x"`},
-		{"env file, twice", "A=1\nA=2", "x", `x A="2" note: A stands on line 1 and on line 2, which counts`},
-		{"env file, of the environment", "A=1\nHOME", "x", "error: line 2: there is no value: Compose takes it from its own environment: write NAME=VALUE"},
-		{"env file, of the environment", "A=hunter2$HOME", "x", "error: line 1: HOME is not set before it: Compose takes it from its own environment: write its value there, or $$ for a dollar sign"},
-		{"env file, open quotes", "A=1\nB=\"hunter2\nC=3", "x", "error: line 2: the quotes do not end"},
-		{"env file, two words", "hunter2 x", "x", "error: line 1: want KEY=VALUE"},
+			`x COST="5$ or $6" EMPTY="" KEY="a\nb\n" PASSWORD="a # $b" URL="db://app:a # $b@db" USER="app" YAML="x" note: line 9: YAML is written like YAML, but the file is parsed as an env file`},
+		{"env file, twice", "A=1\nA=2", "x", `x A="2" note: line 2: A overrides the value on line 1`},
+		{"env file, of the environment", "A=1\nHOME", "x", "error: line 2: the key has no value: write KEY=VALUE"},
+		{"env file, of the environment", "\nA=hunter2$HOME", "x", "error: line 2: the value of A refers to an unset variable: set it on an earlier line, or put the value in single quotes to keep a $"},
+		{"env file, leading #", "A=#alerts", "x", `x A="#alerts"`},
+		{"env file, CR line endings", "A=1\rB=2\r", "x", `x A="1" B="2"`},
+		{"YAML, nested", "db:\n  password: one\n", "x", "error: line 1: nested and multi-line YAML is not supported: convert the file to KEY=VALUE lines"},
+		{"YAML, folded", "a: 1\nnote: >-\n  see: below\n", "x", "error: line 2: nested and multi-line YAML is not supported: convert the file to KEY=VALUE lines"},
+		{"Vault, surrogates", `{"data": {"a": "\ud83d\ude00 \\ud83d", "b": "\ud83d"}}`, "x", `error: the item "b" has an unpaired UTF-16 surrogate, which is not text: store it as base64`},
+		{"env file, open quotes", "A=1\nB=\"hunter2\nC=3", "x", "error: line 2: the value of B has no closing quote: add one"},
+		{"env file, two words", "hunter2 x", "x", "error: line 1: want KEY=VALUE, with letters, digits and _.-[] in the key"},
 		{"nothing", " \n", "x", "error: it is empty"},
 		{"comments alone", "# a", "x", "error: nothing is in it"},
 		{"no path", "A=1", "a.b", `fault: invalid path "a.b": a variable's path has 1 to 128 letters, digits and characters of -_~/`},
@@ -185,6 +190,48 @@ func TestVariablesOfOtherSystems(t *testing.T) {
 			if out != "map[key:café n:5]\n" {
 				t.Errorf("%s, %s: %q", name, args, out)
 			}
+		}
+	}
+}
+
+// TestVariablesKeepTheirBytes: a value is stored unchanged, or refused without being shown.
+func TestVariablesKeepTheirBytes(t *testing.T) {
+	padding := strings.Repeat("# "+strings.Repeat("x", 1021)+"\n", 1024)
+	for _, c := range []struct{ args, file, want, refusal string }{
+		{args: "import FILE a", file: padding + "k=last\n", want: "last"},
+		{args: "import FILE a", file: strings.Repeat(padding, 17), refusal: "over the limit of 16 MB"},
+		{args: "import FILE a", file: "k='a\r\nb\rc'\r\n", want: "a\r\nb\rc"},
+		{args: "put a k=@FILE", file: "a\r\nb\r\n", want: "a\r\nb\r\n"},
+		{args: "put a k=@FILE", file: "a\rb\n", want: "a\rb"},
+		{args: "put -raw a k=@FILE", file: "\ufeffa\n", want: "\ufeffa\n"},
+		{args: "put a k=Secret\xff", refusal: "not valid UTF-8"},
+		{args: "put a @FILE", file: "items { k = 01234 }", want: "01234"},
+		{args: "put a @FILE", file: "items = { k = -1.10 }", want: "-1.10"},
+		{args: "put a @FILE", file: "items { k = 60 * 60 }", want: "3600"},
+		{args: "put a @FILE", file: "items { k = 2026-01-15 }", refusal: "Put it in quotes"},
+		{args: "put a @FILE", file: "items { k = Secret }", refusal: "Put it in quotes"},
+		{args: "put a @FILE", file: "items { k = \"Secrete\u0301\" }", refusal: "Unicode NFC"},
+		{args: "put a @FILE", file: `items { k = "a${Secret(1)}" }`, refusal: "unknown function"},
+		{args: "put a @FILE", file: `{"Items": {"k": "Secret\udc00"}}`, refusal: "surrogate"},
+	} {
+		file := filepath.Join(t.TempDir(), "in")
+		if err := os.WriteFile(file, []byte(c.file), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"var"}
+		for arg := range strings.FieldsSeq(c.args) {
+			args = append(args, strings.Replace(arg, "FILE", file, 1))
+		}
+		s := newSession(t)
+		out, status := s.run(args...)
+		if (status != 0) != (c.refusal != "") || !strings.Contains(out, c.refusal) || strings.Contains(out, "Secret") {
+			t.Errorf("%s of %.40q: status %d: %s", c.args, c.file, status, out)
+		}
+		if status != 0 {
+			continue
+		}
+		if got, _ := s.run("var", "get", "-t", `{{printf "%q" .Items.k}}`, "a"); got != strconv.Quote(c.want)+"\n" {
+			t.Errorf("%s of %.40q: stored %s", c.args, c.file, got)
 		}
 	}
 }
