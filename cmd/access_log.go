@@ -74,7 +74,7 @@ func (p *program) accessLog() *cli.Command {
 func (c *call) followChanges(notes []cluster.AccessNote) error {
 	for _, n := range notes {
 		if !c.Bool("json") {
-			c.out.line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), printable(sentence(n, c.Bool("verbose"))))
+			c.out.line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), oneLine(sentence(n, c.Bool("verbose"))))
 			continue
 		}
 		text, err := json.Marshal(n)

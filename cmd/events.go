@@ -78,7 +78,7 @@ func showEvents(c *call) error {
 		}
 		for i := range e.Events {
 			if text := t.Tell(&e.Events[i]).Text; text != "" {
-				c.out.line("%s  %s", c.out.when(e.Time), c.out.status(printable(text)))
+				c.out.line("%s  %s", c.out.when(e.Time), c.out.status(oneLine(text)))
 			}
 		}
 		return nil

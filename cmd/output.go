@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -33,10 +34,24 @@ func (p *program) output(plain bool) *output {
 // none stands where there is nothing to show.
 const none = "<none>"
 
-// line prints a line of plain text.
+// line prints text without terminal escapes, except the colors of paint. Newlines stay: a caller that
+// prints rows passes user text through oneLine.
 func (o *output) line(format string, args ...any) {
-	fmt.Fprintf(o.w, format+"\n", args...)
+	text := fmt.Sprintf(format, args...)
+	var b strings.Builder
+	for o.colours {
+		color := ownColor.FindStringIndex(text)
+		if color == nil {
+			break
+		}
+		b.WriteString(printable(text[:color[0]]) + text[color[0]:color[1]])
+		text = text[color[1]:]
+	}
+	fmt.Fprintln(o.w, b.String()+printable(text))
 }
+
+// ownColor matches the escape sequences that paint writes.
+var ownColor = regexp.MustCompile(`\x1b\[([012]|[39][1-6])m`)
 
 // text prints a text that came from elsewhere: as it is for programs, and harmless to a terminal.
 func (o *output) text(text string) {
@@ -47,7 +62,7 @@ func (o *output) text(text string) {
 }
 
 // heading prints the title of a section, an empty line before it.
-func (o *output) heading(title string) { fmt.Fprintf(o.w, "\n%s\n", o.bold(title)) }
+func (o *output) heading(title string) { fmt.Fprintf(o.w, "\n%s\n", o.bold(oneLine(title))) }
 
 // fail prints why the command did not do what it was asked.
 func (o *output) fail(err error) {
@@ -56,7 +71,7 @@ func (o *output) fail(err error) {
 
 // warn prints a line that is no part of the answer.
 func (o *output) warn(format string, args ...any) {
-	fmt.Fprintf(o.errors, "Warning: "+format+"\n", args...)
+	fmt.Fprintf(o.errors, "Warning: %s\n", printable(fmt.Sprintf(format, args...)))
 }
 
 // json prints an object of the API as it came.
@@ -74,10 +89,10 @@ type pair struct{ key, value string }
 func (o *output) pairs(list []pair) {
 	widest := 0
 	for _, p := range list {
-		widest = max(widest, utf8.RuneCountInString(p.key))
+		widest = max(widest, utf8.RuneCountInString(oneLine(p.key)))
 	}
 	for _, p := range list {
-		fmt.Fprintf(o.w, "%s = %s\n", o.bold(pad(p.key, widest)), o.status(printable(orNone(p.value))))
+		fmt.Fprintf(o.w, "%s = %s\n", o.bold(pad(oneLine(p.key), widest)), o.status(oneLine(orNone(p.value))))
 	}
 }
 
@@ -96,14 +111,14 @@ func (o *output) rows(rows [][]string) []string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(printable(orNone(cell))))
+			widths[i] = max(widths[i], utf8.RuneCountInString(oneLine(orNone(cell))))
 		}
 	}
 	lines := make([]string, len(rows))
 	for r, row := range rows {
 		var b strings.Builder
 		for i, cell := range row {
-			text := printable(orNone(cell))
+			text := oneLine(orNone(cell))
 			space := ""
 			if i < len(row)-1 {
 				space = strings.Repeat(" ", widths[i]-utf8.RuneCountInString(text)+2)
@@ -143,6 +158,12 @@ func printable(text string) string {
 		return r
 	}, text)
 }
+
+// oneLine is printable for a table cell, key or value: newlines and tabs are shown as escapes, so that
+// user text cannot forge a row or a column.
+func oneLine(text string) string { return separatorEscapes.Replace(printable(text)) }
+
+var separatorEscapes = strings.NewReplacer("\n", `\n`, "\t", `\t`, "\u2028", `\u2028`, "\u2029", `\u2029`)
 
 func pad(text string, width int) string {
 	return text + strings.Repeat(" ", max(0, width-utf8.RuneCountInString(text)))
