@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 	"strings"
+
+	"github.com/cluster/cluster/cluster"
 )
 
 // EnvJoin is where a join token may stand instead of on the command line.
@@ -43,6 +45,9 @@ func (s JoinSource) read() (string, error) {
 
 func readToken(from io.Reader) (string, error) {
 	text, err := io.ReadAll(io.LimitReader(from, maxTokenFile))
+	if err == nil {
+		text, err = cluster.Text(text)
+	}
 	if err != nil {
 		return "", fmt.Errorf("read join token: %w", err)
 	}

@@ -47,3 +47,11 @@ func TestJoinTokensAreReadFromWhereverTheyAre(t *testing.T) {
 		}
 	}
 }
+
+func TestJoinTokenFilesInOtherEncodings(t *testing.T) {
+	for _, file := range []string{"\xef\xbb\xbfab\r\n", "\xff\xfea\x00b\x00\r\x00\n\x00"} {
+		if got, err := (JoinSource{Spec: "-", Stdin: strings.NewReader(file)}).read(); err != nil || got != "ab\n" {
+			t.Errorf("%q: %q, %v", file, got, err)
+		}
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf16"
 
 	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
@@ -58,10 +60,26 @@ type item struct {
 // maxConfigDepth bounds how deeply a configuration file may nest.
 const maxConfigDepth = 32
 
+// maxConfigSymbols bounds the ASCII punctuation and newlines of a file. Each can be a token, and the
+// scanner keeps all tokens in memory before nesting can be checked.
+const maxConfigSymbols = 250_000
+
+func countSymbols(text []byte) (n int) {
+	for _, c := range text {
+		if c < unicode.MaxASCII && c != ' ' && !unicode.IsLetter(rune(c)) && !unicode.IsDigit(rune(c)) {
+			n++
+		}
+	}
+	return n
+}
+
 // parseConfig reads a file in the language of agent configurations. That is HCL in its first version: several settings
 // may stand on a line, keys may be quoted, blocks may repeat, nothing is evaluated; JSON is a part of it. The words are
 // split by the library's scanner, whose second version of the language is stricter than the files people have.
 func parseConfig(name string, text []byte) (value, error) {
+	if countSymbols(text) > maxConfigSymbols {
+		return value{}, fmt.Errorf("%s is over the limit of %d punctuation marks and newlines: split it into several files", name, maxConfigSymbols)
+	}
 	tokens, diagnostics := hclsyntax.LexConfig(text, name, hcl.InitialPos)
 	if diagnostics.HasErrors() {
 		return value{}, diagnosticError(name, diagnostics)
@@ -301,6 +319,11 @@ func unescape(at place, raw string) (string, error) {
 			raw = rest[1:]
 			continue
 		}
+		if r, ok := surrogatePair(rest); ok {
+			b.WriteRune(r)
+			raw = rest[len(`uD83D\uDE00`):]
+			continue
+		}
 		r, _, tail, err := strconv.UnquoteChar(`\`+rest, '"')
 		if err != nil {
 			return "", fmt.Errorf("%s: the text holds the unknown escape `\\%s`", at, rest[:min(1, len(rest))])
@@ -308,6 +331,18 @@ func unescape(at place, raw string) (string, error) {
 		b.WriteRune(r)
 		raw = tail
 	}
+}
+
+// surrogatePair decodes the two escapes that JSON uses for a character above U+FFFF. text follows the
+// first backslash.
+func surrogatePair(text string) (rune, bool) {
+	if len(text) < len(`uD83D\uDE00`) || text[0] != 'u' || text[5:7] != `\u` {
+		return 0, false
+	}
+	high, _ := strconv.ParseUint(text[1:5], 16, 16) // 0, which is not a surrogate, on error
+	low, _ := strconv.ParseUint(text[7:11], 16, 16)
+	r := utf16.DecodeRune(rune(high), rune(low))
+	return r, r != unicode.ReplacementChar
 }
 
 // heredoc reads `<<END` up to a line END; with `<<-END` the indentation that all lines share is dropped.

@@ -1,0 +1,23 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestJSONSurrogatePairs(t *testing.T) {
+	root, err := parseConfig("a.json", []byte(`{"name": "\ud83d\uDE00 \u00e9\u00e8"}`))
+	if err != nil || root.items[0].value.text != "😀 éè" {
+		t.Errorf("%+v, %v", root, err)
+	}
+	if _, err := parseConfig("a.json", []byte(`{"name": "\ud83d\u0041"}`)); err == nil {
+		t.Error("an unpaired surrogate was accepted")
+	}
+}
+
+func TestTooManyTokensAreRefusedBeforeScanning(t *testing.T) {
+	_, err := parseConfig("a.hcl", []byte("a = "+strings.Repeat("[", maxConfigSymbols)))
+	if err == nil || !strings.Contains(err.Error(), "over the limit of 250000") {
+		t.Error(err)
+	}
+}
