@@ -51,8 +51,9 @@ func decodeJob(raw []byte, draft bool) (*Job, error) {
 
 // readTree reads the JSON of a job as far as it is an object within the limits.
 func readTree(raw []byte) (map[string]any, error) {
-	if err := CheckJobSize("job", len(raw)); err != nil {
-		return nil, err
+	if len(raw) > MaxJobSize {
+		return nil, Errorf(CodeTooLarge, "read job: %.1f MB is over the limit of 1 MB for a job's JSON, which includes the defaults of all groups and tasks; "+
+			"split the job, or fetch large files with an artifact block", float64(len(raw))/MaxJobSize)
 	}
 	raw, err := DecodeText(raw)
 	if err != nil {
@@ -81,12 +82,12 @@ func readTree(raw []byte) (map[string]any, error) {
 }
 
 // CheckJobSize is an error of CodeTooLarge if a job's text (named what) is longer than MaxJobSize.
+// It does not state the size, because callers stop reading at the limit.
 func CheckJobSize(what string, size int) error {
 	if size <= MaxJobSize {
 		return nil
 	}
-	return Errorf(CodeTooLarge, "read %s: %.1f MB is over the limit of 1 MB; fetch large files from the task instead of writing them into the job",
-		what, float64(size)/MaxJobSize)
+	return Errorf(CodeTooLarge, "read %s: it is over the limit of 1 MB; fetch large files from the task instead of writing them into the job", what)
 }
 
 // describeJSON adds the line to errors that have an offset.

@@ -344,7 +344,7 @@ func TestDecodeJobRefuses(t *testing.T) {
 		{"a list", `[]`, CodeInvalid, `parse job as JSON: want an object, have a list`},
 		{"two jobs", `{} {}`, CodeInvalid, `parse job as JSON: something follows the job; send one object`},
 		{"long", `{"ID": "` + strings.Repeat("x", MaxJobSize) + `"}`, CodeTooLarge,
-			`read job: 1.0 MB is over the limit of 1 MB; fetch large files from the task instead of writing them into the job`},
+			`read job: 1.0 MB is over the limit of 1 MB for a job's JSON, which includes the defaults of all groups and tasks; split the job, or fetch large files with an artifact block`},
 		{"deep", `{"TaskGroups":` + strings.Repeat("[", 500) + strings.Repeat("]", 500) + `}`, CodeTooLarge, `parse job: nested more than 64 levels deep; flatten it`},
 		{"wrong kinds", `{"ID": 5, "Priority": "high", "Datacenters": "dc1", "TaskGroups": {}, "Meta": {"a": true}, "Update": [], "Stop": 1}`, CodeInvalid,
 			"invalid job: 7 problems:\n" +
