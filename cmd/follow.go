@@ -148,7 +148,9 @@ func (c *call) attend(ctx context.Context, client *api.Client, f following, wake
 			next = lastPause
 		} else {
 			away = time.Time{}
-			show.scene(s)
+			if !s.carriedOver() {
+				show.scene(s)
+			}
 			v := s.verdict()
 			if v.over && v.doubtful {
 				if doubt.IsZero() || doubted != v.text {
@@ -156,12 +158,15 @@ func (c *call) attend(ctx context.Context, client *api.Client, f following, wake
 				}
 				next = settleTime - now.Sub(doubt)
 			}
-			if v.over && (!v.doubtful || next <= 0) {
+			over := v.over && (!v.doubtful || next <= 0)
+			if over || s.carriedOver() {
 				if scaled := s.rescaled(ctx, client); scaled != nil {
 					show.note(fmt.Sprintf("Job %q was scaled meanwhile, and is followed as version %d", f.job.ID, scaled.job.Version))
 					f, show.last, doubt = *scaled, nil, time.Time{}
 					continue
 				}
+			}
+			if over {
 				return c.conclude(ctx, client, s, v)
 			}
 			if !v.over {
@@ -210,7 +215,7 @@ func look(ctx context.Context, client *api.Client, f following) (*scene, error) 
 				return nil, err
 			}
 			for _, d := range all {
-				if d.JobVersion == f.job.Version && d.JobCreateIndex == f.job.CreateIndex && (s.deployment == nil || d.CreateIndex > s.deployment.CreateIndex) {
+				if rollsOut(d, f.job) && (s.deployment == nil || d.CreateIndex > s.deployment.CreateIndex) {
 					s.deployment = d
 				}
 			}

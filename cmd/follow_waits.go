@@ -124,7 +124,7 @@ func (s *scene) promotion() string {
 
 // rescaled is what to follow instead of a version whose deployment was overtaken by a scaling, which changed counts alone; nil if that is not so.
 func (s *scene) rescaled(ctx context.Context, client *api.Client) *following {
-	if s.goal != placed || s.deployment == nil || s.deployment.Status != cluster.DeploymentCancelled {
+	if s.goal != placed || s.deployment == nil || s.deployment.Status != cluster.DeploymentCancelled && !s.carriedOver() {
 		return nil
 	}
 	job, _, err := client.Job(ctx, s.job.ID, api.Query{Namespace: s.job.Namespace})
@@ -132,6 +132,7 @@ func (s *scene) rescaled(ctx context.Context, client *api.Client) *following {
 		return nil
 	}
 	next, scalings := s.following, uint64(0)
+	next.inherited = !s.scalesOnly()
 	for _, e := range s.evals {
 		if e.TriggeredBy != cluster.TriggerJobScaling || e.JobModifyIndex <= s.job.JobModifyIndex {
 			continue

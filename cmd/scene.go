@@ -30,6 +30,8 @@ type following struct {
 	again string // the command that runs the job again once it has ended
 	// patient is who waits for the deployment's end, also while that waits for a promotion.
 	patient bool
+	// inherited is set when eval belongs to a scaling that happened while a rollout was followed.
+	inherited bool
 }
 
 // name is an ID as the follower wants to see it.
@@ -133,6 +135,9 @@ func (s *scene) verdict() verdict {
 	case e != nil && len(e.FailedTGAllocs) > 0:
 		// room may be about to appear: a node that registers, a port that its last holder gives up
 		return verdict{over: true, doubtful: true, status: exitUnplaced, text: s.unplaced(e)}
+	}
+	if s.scalesOnly() {
+		return s.scaledVerdict()
 	}
 	if s.deployment != nil {
 		return s.deployed()

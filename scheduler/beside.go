@@ -207,7 +207,7 @@ func (p *planner) role(a *ask) cluster.Role {
 	case !p.in.Roles:
 	case a.role != cluster.RoleOrdinary:
 		return a.role
-	case a.keep || a.reason == "" || !p.live(old) || p.unknown(old) || old.ClientStatus != cluster.ClientRunning || old.Job.CreateIndex != a.job.CreateIndex:
+	case a.keep || a.like != nil || a.reason == "" || !p.live(old) || p.unknown(old) || old.ClientStatus != cluster.ClientRunning || old.Job.CreateIndex != a.job.CreateIndex:
 	case strategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).Overlap() != "":
 	case p.expelled(old):
 	default:

@@ -14,6 +14,7 @@
 //	rollout, change            the way to a new version; watch has Watch, which judges a deployment
 //	beside, standby            which of two instances goes first, and canaries
 //	steer, goback              what people do to a deployment, and the way back to a version that ran well
+//	scaled                     scaling while a deployment is failed, paused or waiting for promotion
 //	brake                      bounds on what the cluster does by itself
 //	reschedule                 replacing what failed
 //	drain, absent, rebalance   nodes that are to be left, nodes that are not heard of, and nodes that have too much to do

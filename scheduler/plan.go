@@ -18,6 +18,9 @@ type Input struct {
 	Evals      []*cluster.Evaluation // the job's other unfinished ones: blocked, pending, waiting for their time
 	Returning  *cluster.Job          // the version to which the job is on its way back, as func Returning says; nil if to none. Watch does without
 
+	// ScalingEvents are the job's, by group. They tell which versions were created by scaling.
+	ScalingEvents map[string][]cluster.ScalingEvent
+
 	// Standby says that all servers know what it means that an allocation stands by, see standby.go.
 	Standby bool
 	// Roles says that all servers know the roles of allocations, see beside.go.

@@ -82,7 +82,7 @@ func TestEveryCourseConverges(t *testing.T) {
 // disturb lets one thing happen.
 func disturb(t *rapid.T, w *world, kind string) {
 	anyNode := func() string { return rapid.SampledFrom(w.nodes).Draw(t, "node").Name }
-	switch rapid.SampledFrom([]string{"agents", "agents", "watch", "advance", "job", "down", "disconnected", "ready", "ineligible", "drain", "report", "user-stop", "steer", "servers", "back"}).Draw(t, "event") {
+	switch rapid.SampledFrom([]string{"agents", "agents", "watch", "advance", "job", "down", "disconnected", "ready", "ineligible", "drain", "report", "user-stop", "steer", "servers", "back", "scale", "scale", "fail"}).Draw(t, "event") {
 	case "back":
 		if d := w.deployment(); d != nil && d.Active() {
 			steer(w, cluster.DeploymentFailed)
@@ -92,6 +92,17 @@ func disturb(t *rapid.T, w *world, kind string) {
 					t.Fatalf("the way back waits for somebody: %s", describeDeployment(w, d))
 				}
 			}
+		}
+	case "scale":
+		if g := rapid.SampledFrom(w.job.TaskGroups).Draw(t, "group"); kind == "service" {
+			if count := rapid.IntRange(0, 6).Draw(t, "count"); count != g.Count {
+				t.Logf("> scale %s %d", g.Name, count)
+				w.scale(g.Name, count)
+			}
+		}
+	case "fail":
+		if d := w.deployment(); d != nil && d.Active() {
+			w.storeDeployment(ended(d, cluster.DeploymentFailed, deploymentFailedByUs))
 		}
 	case "servers":
 		w.older = !w.older

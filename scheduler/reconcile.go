@@ -47,6 +47,10 @@ type work struct {
 	changed  bool         // it changes in place what runs of an older one
 	stopped  bool         // it stops some of that
 
+	serving      *cluster.Allocation // caches planner.serving, if servingKnown
+	servingKnown bool
+	scaledAway   []*cluster.Allocation // of the serving version, stopped by this plan's scale-down
+
 	asks    []ask // to be placed at once
 	steps   []ask // to be placed as the rollout allows, best first
 	leaving []ask // to be placed as the drain of their nodes allows
@@ -138,9 +142,11 @@ func (p *planner) wanted(w *work) int {
 	return total
 }
 
-// current reports whether the allocation runs the newest version of the job.
+// current reports whether the allocation runs the newest version of the job, or one that differs
+// from it only by scaling that the deployment was carried over.
 func (p *planner) current(a *cluster.Allocation) bool {
-	return a.Job.Version == p.in.Job.Version && a.Job.CreateIndex == p.in.Job.CreateIndex
+	return a.Job.CreateIndex == p.in.Job.CreateIndex &&
+		(a.Job.Version == p.in.Job.Version || p.scaled() && a.Job.JobModifyIndex >= p.rollout.since)
 }
 
 // survey sorts the group's allocations into slots and stops those that have none.
@@ -158,7 +164,7 @@ func (p *planner) survey(w *work) {
 		}
 		if p.current(a) {
 			w.begun = true
-			if a.CreateIndex < p.in.Job.JobModifyIndex {
+			if a.CreateIndex < p.versionIndex() {
 				w.adopted = max(w.adopted, a.CreateIndex)
 			}
 		} else if a.Job.CreateIndex == p.in.Job.CreateIndex && (w.prior == nil || a.Job.Version > w.prior.Version) {
@@ -229,7 +235,10 @@ func (p *planner) indexSlots(w *work) func(*cluster.Allocation) *slot {
 			return &w.slots[a.Index]
 		}
 		if p.live(a) {
-			p.stop(a, fmt.Sprintf("count is now %d", w.group.Count))
+			if p.scaled() && p.servedBefore(p.rollout.deployment, a) {
+				w.scaledAway = append(w.scaledAway, a)
+			}
+			p.stop(a, fmt.Sprint(scaledDown, w.group.Count))
 		}
 		return nil
 	}
@@ -346,6 +355,7 @@ func (p *planner) decide(w *work, s *slot) {
 	switch {
 	case a == nil:
 		p.fill(w, s)
+	case p.revertsSlot(w, s):
 	case p.unknown(a): // it keeps its place as it is
 	case p.live(a) && p.leave(w, s):
 	case p.live(a) && p.current(a) && p.rollout.again != nil && a.Health != cluster.HealthHealthy:
@@ -401,6 +411,10 @@ func (p *planner) fill(w *work, s *slot) {
 		w.resting++
 		return
 	}
+	if p.addedByScaling(w, s) {
+		p.scaleUp(w, s)
+		return
+	}
 	next := ask{index: s.index, node: s.node, job: p.in.Job, previous: s.before}
 	if s.before != nil && p.current(s.before) {
 		next.reschedules = s.before.Details().Reschedules
@@ -443,7 +457,11 @@ func (p *planner) fill(w *work, s *slot) {
 // over, one that took the place of an older: nothing else runs there.
 func (p *planner) proven(a *cluster.Allocation, w *work) bool {
 	d := p.rollout.deployment
-	return w.prior == nil || a.Health == cluster.HealthHealthy || a.CreateIndex < d.CreateIndex ||
+	outside := a.CreateIndex < d.CreateIndex // not placed by the rollout
+	if p.scaled() {
+		outside = a.CreateIndex < p.rollout.since || a.DeploymentID.IsZero()
+	}
+	return w.prior == nil || a.Health == cluster.HealthHealthy || outside ||
 		p.in.Now.Before(d.TaskGroups[w.group.Name].RequireProgressBy)
 }
 
@@ -453,7 +471,7 @@ func (p *planner) interrupted(w *work, a *cluster.Allocation) bool {
 	if p.current(a) || a.Job.CreateIndex != p.in.Job.CreateIndex || !p.destructive(a) {
 		return false
 	}
-	return p.gone[a.ID] || a.ClientStatus == cluster.ClientLost || p.unknown(a) || a.ServerTerminal() && a.AllocModifyIndex > p.in.Job.JobModifyIndex ||
+	return p.gone[a.ID] || a.ClientStatus == cluster.ClientLost || p.unknown(a) || a.ServerTerminal() && a.AllocModifyIndex > p.versionIndex() ||
 		w.prior != nil && a.Job.Version == w.prior.Version && a.CreateIndex >= w.adopted
 }
 

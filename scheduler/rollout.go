@@ -26,6 +26,7 @@ type rollout struct {
 	begun      bool                // by this plan
 	changed    bool
 	again      *cluster.Deployment // the one that failed, of a version that somebody has asked for once more since; nil if none
+	since      uint64              // JobSpecModifyIndex of a deployment that was carried over, else 0
 }
 
 // mayBegin reports whether this plan may begin a deployment of the version: there is none, or one that has ended well. That
@@ -38,7 +39,7 @@ func (r *rollout) mayBegin() bool {
 // askedAgain is the version's deployment if it failed before the evaluation's job was registered once more: what it missed may be there now, and
 // whoever asks wants to see.
 func askedAgain(d *cluster.Deployment, eval *cluster.Evaluation) *cluster.Deployment {
-	if d != nil && d.Status == cluster.DeploymentFailed && eval.TriggeredBy == cluster.TriggerJobRegister && eval.CreateIndex > d.ModifyIndex {
+	if d != nil && d.Status == cluster.DeploymentFailed && eval != nil && eval.TriggeredBy == cluster.TriggerJobRegister && eval.CreateIndex > d.ModifyIndex {
 		return d
 	}
 	return nil

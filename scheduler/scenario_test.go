@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -26,6 +27,7 @@ import (
 //	plan, plan blocked, plan woken, plan due    a fresh evaluation is planned and carried out, or the blocked one (made
 //	                            pending or not), or one whose time has come
 //	again                       the same version is registered once more, and planned
+//	scale GROUP COUNT           the group is scaled, and the job is planned
 //	look                        what a plan would do is counted, and not carried out
 //	agents                      the nodes do what they should
 //	report NAME STATUS [HEALTH], user-stop NAME; the status ready is that of one that stands by
@@ -93,6 +95,13 @@ func (w *world) command(t *testing.T, text string) string {
 		eval.CreateIndex = w.index + 1
 		plan := w.plan(eval)
 		return w.describe(&plan)
+	case "scale":
+		count, err := strconv.Atoi(words[1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.scale(words[0], count)
+		return w.planCommand(t, "")
 	case "look":
 		return describeDesired(Look(w.input(w.newEval())).Desired)
 	case "plan":

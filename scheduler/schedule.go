@@ -31,6 +31,7 @@ func (p *planner) run() {
 		p.goOn()
 	}
 	p.finishAbsent()
+	p.renumber()
 	p.finish()
 }
 
@@ -90,9 +91,13 @@ func newPlanner(in Input) *planner {
 	if in.Job != nil {
 		p.plan.CreateIndex, p.plan.Version = in.Job.CreateIndex, in.Job.Version
 	}
-	if d := in.Deployment; d != nil && ofVersion(d, in.Job) {
+	p.carryOver()
+	if d := p.in.Deployment; d != nil && ofVersion(d, in.Job) {
 		p.rollout.deployment = cloneDeployment(d)
 		p.rollout.again = askedAgain(d, in.Eval)
+		if d.JobSpecModifyIndex < in.Job.JobModifyIndex {
+			p.rollout.since = d.JobSpecModifyIndex
+		}
 	}
 	p.next = p.successors()
 	return p

@@ -23,6 +23,10 @@ type Progress struct {
 // evaluation is pending.
 func Watch(in Input) Progress {
 	d := in.Deployment
+	if d != nil && d.Active() && onlyScaledSince(d, &in) && !pending(in) {
+		// A progress update that was decided before the scaling has overwritten the carry-over.
+		return Progress{Eval: step(in)}
+	}
 	if d == nil || d.Status != cluster.DeploymentRunning || outdated(d, in.Job) != "" {
 		return Progress{}
 	}
@@ -40,6 +44,9 @@ func Watch(in Input) Progress {
 			continue
 		}
 		complete = false
+		if part.AwaitsPromotion() && in.Job.TaskGroups[i].Count == 0 {
+			continue // the canaries return with the next scale-up
+		}
 		if c.hopeless() {
 			return failed(in, next, deploymentUnhealthyFail)
 		}

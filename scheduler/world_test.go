@@ -28,8 +28,9 @@ type world struct {
 	volumes     []*cluster.Volume
 	claims      []*cluster.VolumeClaim
 	holders     map[string]string // of other jobs, by the name of the volume and the ID of its node
-	older       bool              // a server of an older version takes part
-	slow        bool              // what stands by does not get ready
+	scalings    map[string][]cluster.ScalingEvent
+	older       bool // a server of an older version takes part
+	slow        bool // what stands by does not get ready
 }
 
 func newWorld() *world {
@@ -128,6 +129,20 @@ func (w *world) register(j cluster.Job) {
 	}
 	j.ModifyIndex, j.JobModifyIndex, j.Stable = w.index, w.index, false
 	w.job = &j
+}
+
+// scale registers the job with another count, and records the scaling event.
+func (w *world) scale(group string, count int) {
+	next := *w.job
+	next.TaskGroups = slices.Clone(next.TaskGroups)
+	before := next.Group(group).Count
+	next.Group(group).Count = count
+	w.register(next)
+	if w.scalings == nil {
+		w.scalings = map[string][]cluster.ScalingEvent{}
+	}
+	event := cluster.ScalingEvent{Count: new(int64(count)), PreviousCount: int64(before), CreateIndex: w.index}
+	w.scalings[group] = append(w.scalings[group], event)
 }
 
 // versions are the job's, the newest first. Stable are those of which a deployment was successful.
@@ -298,7 +313,7 @@ func (w *world) deployment() *cluster.Deployment {
 func (w *world) input(eval *cluster.Evaluation) Input {
 	in := Input{Now: w.now, Seed: w.id('s'), Eval: eval, Job: w.job, Deployment: w.deployment(), SnapshotIndex: w.index, Standby: true, Roles: !w.older}
 	in.Allocs, in.Returning = slices.Clone(w.allocs), Returning(w.versions(), w.deployments)
-	in.Volumes, in.Claims = w.volumes, w.claims
+	in.Volumes, in.Claims, in.ScalingEvents = w.volumes, w.claims, w.scalings
 	in.VolumeHolder = func(node cluster.ID, volume string, _ bool) string { return w.holders[volume+node.String()] }
 	for _, e := range w.evals {
 		if !e.Done() && (eval == nil || e.ID != eval.ID) {

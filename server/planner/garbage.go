@@ -2,9 +2,11 @@ package planner
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -49,7 +51,7 @@ func (s *Planner) collect(ctx context.Context, all bool) error {
 // garbage is what may go: nothing that is not over, and nothing that what stays refers to. The state would refuse that,
 // and an entry would be written at every look, for nothing.
 func garbage(snapshot *state.Snapshot, now time.Time, all bool) *state.Reap {
-	c := collection{snapshot: snapshot, going: map[cluster.ID]bool{},
+	c := collection{snapshot: snapshot, going: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
 		old: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
 		if job.Status == cluster.JobStatusDead && (job.Stop || job.RunsToEnd()) {
@@ -80,6 +82,7 @@ type collection struct {
 	old      func(nanos int64, age time.Duration) bool
 	going    map[cluster.ID]bool // evaluations, allocations and deployments
 	jobs     []cluster.JobKey
+	serving  map[groupKey]*cluster.Allocation // caches lastServing
 }
 
 // whole takes a job that is over with all that hangs on it, if all of that has been over for long.
@@ -118,7 +121,21 @@ func (c *collection) whole(job *cluster.Job) {
 // judges reports whether the deployment says how the version went that its job still has: one that failed would be rolled out once more without it.
 func (c *collection) judges(d *cluster.Deployment) bool {
 	job := c.snapshot.Job(d.Namespace, d.JobID)
-	return job != nil && !job.Stop && job.CreateIndex == d.JobCreateIndex && job.Version == d.JobVersion
+	if job == nil || job.Stop || job.CreateIndex != d.JobCreateIndex {
+		return false
+	}
+	// After scaling, the newest deployment is needed until a plan has carried it over.
+	return job.Version == d.JobVersion || c.snapshot.LatestDeployment(d.Namespace, d.JobID) == d && c.planning(job)
+}
+
+// planning reports whether an evaluation of the job is pending.
+func (c *collection) planning(job *cluster.Job) bool {
+	for eval := range c.snapshot.EvalsByJob(job.Namespace, job.ID) {
+		if eval.Status == cluster.EvalPending {
+			return true
+		}
+	}
+	return false
 }
 
 // ended takes the allocations of an evaluation that nothing more will come of, and that have been over for long themselves.
@@ -140,6 +157,9 @@ func (c *collection) counts(a *cluster.Allocation) bool {
 	if job.RunsToEnd() {
 		return !a.ServerTerminal()
 	}
+	if c.lastServing(job, a.TaskGroup) == a {
+		return true
+	}
 	group, lost := job.Group(a.TaskGroup), a.ClientStatus == cluster.ClientLost
 	switch {
 	case group == nil || !a.Details().NextAllocation.IsZero() || a.Role.Beside() || a.ServerTerminal() && !lost:
@@ -148,6 +168,22 @@ func (c *collection) counts(a *cluster.Allocation) bool {
 		return !lost // with its node, which begins anew
 	}
 	return int(a.Index) < group.Count
+}
+
+// lastServing is the allocation whose version a scale-up of the group places while the job's
+// deployment is unfinished or failed, or nil.
+func (c *collection) lastServing(job *cluster.Job, group string) *cluster.Allocation {
+	d := c.snapshot.LatestDeployment(job.Namespace, job.ID)
+	if d == nil || !c.judges(d) || !d.Active() && d.Status != cluster.DeploymentFailed {
+		return nil
+	}
+	key := groupKey{job.Key(), group}
+	last, known := c.serving[key]
+	if !known {
+		last = scheduler.LastServing(d, job, slices.Collect(c.snapshot.AllocsByJob(job.Namespace, job.ID)), group)
+		c.serving[key] = last
+	}
+	return last
 }
 
 // reap names what goes and is not referred to by what stays.

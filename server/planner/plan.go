@@ -153,6 +153,9 @@ func (s *Planner) planOne(ctx context.Context, id cluster.ID, tries *tries) erro
 			return err
 		}
 		if result.Plan.Whole() {
+			for i := range plan.Deployments {
+				s.goBack(ctx, &plan.Deployments[i]) // scaling may have overtaken an automatic revert
+			}
 			return nil
 		}
 		s.logger.Debug("plan carried out in part, planning again", "eval", id, "job", eval.JobID,
@@ -235,6 +238,7 @@ func (s *Planner) input(snapshot *state.Snapshot, eval *cluster.Evaluation) sche
 		Deployment:    snapshot.LatestDeployment(eval.Namespace, eval.JobID),
 		Nodes:         s.silences(s.withoutSilent(s.overlay.nodes(snapshot, cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID})), time.Now()),
 		SnapshotIndex: snapshot.Index(),
+		ScalingEvents: snapshot.ScalingEvents(eval.Namespace, eval.JobID),
 		Standby:       s.config.Understood(state.KindNumberAllocs) == nil, // which came with it
 		Roles:         s.config.Understood(state.KindCommitRoles) == nil,
 		Config:        s.placing(snapshot, snapshot.Job(eval.Namespace, eval.JobID)),

@@ -50,6 +50,7 @@ func (s *Planner) watched(snapshot *state.Snapshot, d *cluster.Deployment, now t
 		Standby: s.config.Understood(state.KindNumberAllocs) == nil,
 		Roles:   s.config.Understood(state.KindCommitRoles) == nil,
 	}
+	in.ScalingEvents = snapshot.ScalingEvents(d.Namespace, d.JobID)
 	for eval := range snapshot.EvalsByJob(d.Namespace, d.JobID) {
 		if !eval.Done() {
 			in.Evals = append(in.Evals, eval)

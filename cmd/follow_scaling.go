@@ -1,0 +1,60 @@
+package cmd
+
+import (
+	"fmt"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// rollsOut reports whether the deployment is for this version of the job, or was until scaling
+// carried it over to a later version.
+func rollsOut(d *cluster.Deployment, job *cluster.Job) bool {
+	carried := d.JobVersion > job.Version && d.JobSpecModifyIndex != 0 && d.JobSpecModifyIndex <= job.JobModifyIndex
+	return d.JobCreateIndex == job.CreateIndex && (d.JobVersion == job.Version || carried)
+}
+
+// carriedOver reports whether scaling has moved the followed deployment to a later version.
+func (s *scene) carriedOver() bool {
+	return s.deployment != nil && s.deployment.JobVersion > s.job.Version
+}
+
+// scalesOnly reports whether the followed change is a scaling that leaves a failed, paused or
+// unpromoted deployment as it is.
+func (s *scene) scalesOnly() bool {
+	d, e := s.deployment, s.evaluation()
+	return d != nil && e != nil && e.TriggeredBy == cluster.TriggerJobScaling && !s.inherited &&
+		d.JobSpecModifyIndex < s.job.JobModifyIndex &&
+		(d.Status == cluster.DeploymentFailed || d.Status == cluster.DeploymentPaused || d.AwaitsPromotion())
+}
+
+// scaledVerdict judges such a scaling by the allocations of all versions.
+func (s *scene) scaledVerdict() verdict {
+	running := 0
+	for _, a := range s.allocs {
+		switch {
+		case a.DesiredStatus != cluster.DesiredRun:
+		case a.ClientStatus == cluster.ClientPending:
+			return verdict{}
+		case a.ClientStatus == cluster.ClientRunning:
+			running++
+		}
+	}
+	state := "is still " + s.deployment.Status
+	switch s.deployment.Status {
+	case cluster.DeploymentRunning:
+		state = "still waits for promotion"
+	case cluster.DeploymentFailed:
+		state = "has failed and is not retried"
+	}
+	v := verdict{over: true, text: fmt.Sprintf("Job %q is scaled (running allocations: %d). Deployment %q %s",
+		s.job.ID, running, s.name(s.deployment.ID), state)}
+	wanted := 0
+	for i := range s.job.TaskGroups {
+		wanted += s.job.TaskGroups[i].Count
+	}
+	if running < wanted && !s.job.OnEveryNode() {
+		v.doubtful, v.status = true, exitUnplaced
+		v.text += fmt.Sprintf("\nThe job needs %d: see `cluster job why %s`", wanted, s.job.ID)
+	}
+	return v
+}

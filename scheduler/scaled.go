@@ -1,0 +1,184 @@
+package scheduler
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Scaling creates a job version, but must not advance a deployment that is failed, paused or
+// waiting for promotion. Such a deployment is carried over to the scaled version: its JobVersion
+// and JobModifyIndex follow the job, while JobSpecModifyIndex keeps naming the version that it
+// started with. All versions from that one on count as the current version.
+
+const (
+	// carriedPrefix starts the description of a failed deployment that was carried over.
+	carriedPrefix = "Scaled without a new rollout: "
+	// scaledDown starts the description of an allocation that a lower count stopped.
+	scaledDown = "count is now "
+)
+
+// onlyScaledSince reports whether the job has newer versions than the deployment's, all of which
+// were created by scaling.
+func onlyScaledSince(d *cluster.Deployment, in *Input) bool {
+	j := in.Job
+	if j == nil || j.Stop || j.CreateIndex != d.JobCreateIndex || j.Version <= d.JobVersion {
+		return false
+	}
+	scalings := uint64(0)
+	for _, events := range in.ScalingEvents {
+		for _, e := range events {
+			if e.CreateIndex > d.JobModifyIndex && e.Count != nil && *e.Count != e.PreviousCount {
+				scalings++
+			}
+		}
+	}
+	return scalings == j.Version-d.JobVersion
+}
+
+// carryOver moves the job's newest deployment to the scaled version, if it holds a rollout back.
+// An active deployment keeps its ID. A failed one is immutable, so the scaled version gets a copy.
+func (p *planner) carryOver() {
+	d, j := p.in.Deployment, p.in.Job
+	if d == nil || !onlyScaledSince(d, &p.in) || !p.holdsBack(d) {
+		return
+	}
+	next := cloneDeployment(d)
+	next.JobVersion, next.JobModifyIndex = j.Version, j.ModifyIndex
+	if !d.Active() {
+		next.ID, next.CreateIndex = p.newID(), 0
+		next.StatusDescription = carriedPrefix + strings.TrimPrefix(d.StatusDescription, carriedPrefix)
+	}
+	for name, part := range next.TaskGroups {
+		g := j.Group(name)
+		if g == nil || j.OnEveryNode() || part.DesiredTotal == g.Count {
+			continue
+		}
+		part.DesiredTotal = g.Count
+		if part.AwaitsPromotion() {
+			// Keep one canary at count 0, or scaling down would amount to a promotion.
+			part.DesiredCanaries = min(part.DesiredCanaries, max(g.Count, 1))
+		}
+		if d.Active() {
+			part = renewed(part, p.in.Now)
+		}
+		next.TaskGroups[name] = part
+	}
+	p.in.Deployment, p.rollout.changed = next, true
+}
+
+// holdsBack reports whether a new deployment would override the decision that d stands for. That
+// is not so if d failed by itself and no older version is left, as after a scale-up that found no
+// capacity.
+func (p *planner) holdsBack(d *cluster.Deployment) bool {
+	if d.Status != cluster.DeploymentFailed {
+		return d.Status == cluster.DeploymentPaused || d.AwaitsPromotion()
+	}
+	return strings.Contains(d.StatusDescription, deploymentFailedByUs) || d.WentBackTo() != nil ||
+		slices.ContainsFunc(p.in.Allocs, func(a *cluster.Allocation) bool { return p.servedBefore(d, a) })
+}
+
+// servedBefore reports whether the allocation runs an older version than d rolls out, or did so
+// during the rollout and was not replaced.
+func (p *planner) servedBefore(d *cluster.Deployment, a *cluster.Allocation) bool {
+	switch {
+	case a.Job.CreateIndex != d.JobCreateIndex || a.Job.JobModifyIndex >= d.JobSpecModifyIndex,
+		a.Role.Beside() || p.in.Job.Group(a.TaskGroup) == nil || !p.destructive(a),
+		a.ServerTerminal() && a.AllocModifyIndex <= d.JobSpecModifyIndex:
+		return false
+	}
+	// A canary that stood beside it looks like a replacement once it has been garbage collected.
+	return !a.Terminal() || !p.followed(a) || strings.HasPrefix(a.Details().DesiredDescription, scaledDown)
+}
+
+// LastServing returns the group's newest allocation of the version that d was to replace, or nil.
+// A scale-up copies its version, so it must not be garbage collected. allocs are the job's.
+func LastServing(d *cluster.Deployment, j *cluster.Job, allocs []*cluster.Allocation, group string) *cluster.Allocation {
+	p := planner{in: Input{Job: j, Allocs: allocs}, change: map[filterKey]bool{}}
+	return p.lastServing(d, group)
+}
+
+func (p *planner) lastServing(d *cluster.Deployment, group string) (last *cluster.Allocation) {
+	for _, a := range p.in.Allocs {
+		if a.TaskGroup == group && (last == nil || a.CreateIndex > last.CreateIndex) && p.servedBefore(d, a) {
+			last = a
+		}
+	}
+	return last
+}
+
+// scaled reports whether the deployment was carried over to the job's newest version.
+func (p *planner) scaled() bool { return p.rollout.since != 0 }
+
+// versionIndex is the Raft index at which the current version was submitted, ignoring scaling that
+// the deployment was carried over.
+func (p *planner) versionIndex() uint64 {
+	if p.scaled() {
+		return p.rollout.since
+	}
+	return p.in.Job.JobModifyIndex
+}
+
+// addedByScaling reports whether the empty slot was added while the group's rollout is held back.
+func (p *planner) addedByScaling(w *work, s *slot) bool {
+	return p.scaled() && (w.phase == held || w.phase == frozen) &&
+		(s.before == nil || s.before.ServerTerminal() && s.before.AllocModifyIndex < p.in.Job.JobModifyIndex)
+}
+
+// scaleUp fills the slot with the serving version: the older one, unless none of it is left.
+func (p *planner) scaleUp(w *work, s *slot) {
+	next := ask{index: s.index, node: s.node, job: p.in.Job, previous: s.before}
+	if old := p.serving(w); old != nil {
+		if !p.in.Roles {
+			w.resting++ // an older server cannot place a version other than the newest
+			return
+		}
+		next.job, next.like, next.previous = old.Job, old, nil
+	}
+	w.asks = append(w.asks, next)
+}
+
+// serving is an allocation of the group's older, serving version, or nil.
+func (p *planner) serving(w *work) *cluster.Allocation {
+	if !w.servingKnown {
+		w.servingKnown = true
+		if w.serving = p.model(w); w.serving == nil {
+			w.serving = p.lastServing(p.rollout.deployment, w.group.Name)
+		}
+	}
+	return w.serving
+}
+
+// revertsSlot puts the serving version into a slot whose allocation of the failed version is not
+// healthy, once for each serving allocation that a scale-down stops. Scaling down stops the highest
+// indexes and a rollout starts at the lowest, so only the broken allocations would remain otherwise.
+func (p *planner) revertsSlot(w *work, s *slot) bool {
+	a := s.alloc
+	if len(w.scaledAway) == 0 || w.phase != frozen || !p.in.Roles || a == nil || !p.current(a) ||
+		p.unknown(a) || p.live(a) && (a.Health == cluster.HealthHealthy || a.DeploymentID.IsZero()) {
+		return false
+	}
+	old := w.scaledAway[0]
+	w.scaledAway = w.scaledAway[1:]
+	w.asks = append(w.asks, ask{index: s.index, node: s.node, job: old.Job, like: old, previous: a,
+		reason: "replaced by the serving version after a scale-down"})
+	return true
+}
+
+// renumber updates the live allocations of the current version to its newest number, in place.
+// They keep their deployment and their health.
+func (p *planner) renumber() {
+	if !p.scaled() {
+		return
+	}
+	updated := make(map[cluster.ID]bool, len(p.plan.Updates))
+	for _, u := range p.plan.Updates {
+		updated[u.ID] = true
+	}
+	for _, a := range p.in.Allocs {
+		if p.live(a) && !p.unknown(a) && p.current(a) && a.Job.Version != p.in.Job.Version && !updated[a.ID] {
+			p.plan.Updates = append(p.plan.Updates, Update{ID: a.ID})
+		}
+	}
+}
