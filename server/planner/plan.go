@@ -10,81 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/state"
 )
-
-// plansInFlight bounds how many jobs are planned at once. Most of a plan's time is the wait for its commit.
-const plansInFlight = 16
-
-// planEvaluations plans pending evaluations, and blocked ones for which there may be room again, until ctx ends: one at
-// a time per job, several jobs at once.
-func (s *Planner) planEvaluations(ctx context.Context) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(plansInFlight)
-	busy := jobSet{done: make(chan struct{}, 1)}
-	tries := tries{}
-	group.Go(func() error {
-		s.rouse(ctx, func() {
-			tries.rouse()
-			busy.wake()
-		})
-		return nil
-	})
-	for ctx.Err() == nil {
-		snapshot := s.store.Snapshot()
-		due, next := s.due(snapshot, &tries, time.Now())
-		due, next, err := s.braked(ctx, snapshot, due, next, time.Now())
-		if err != nil {
-			group.Go(func() error { return err }) // ends the others
-			break
-		}
-		for _, eval := range due {
-			key := cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID}
-			if !busy.take(key) {
-				continue
-			}
-			group.Go(func() error {
-				defer busy.release(key)
-				return s.planOne(ctx, eval.ID, &tries)
-			})
-		}
-		Await(ctx, s.store, snapshot.Index(), next, busy.done,
-			state.TableKey(state.Evals), state.TableKey(state.Nodes), state.TableKey(state.Room), state.TableKey(state.Volumes))
-	}
-	return group.Wait()
-}
-
-// due are the evaluations to be planned now, pending ones first, and when there may be more without any change.
-func (s *Planner) due(snapshot *state.Snapshot, tries *tries, now time.Time) (due []*cluster.Evaluation, next time.Time) {
-	for eval := range snapshot.PendingEvals() {
-		if at := time.Unix(0, eval.WaitUntil); at.After(now) {
-			next = Earlier(next, at)
-			continue
-		}
-		due = append(due, eval)
-	}
-	tries.forget(snapshot)
-	nodes, all := s.overlay.room(snapshot)
-	for eval := range snapshot.BlockedEvals() {
-		room := nodes
-		if scheduler.AwaitsRoom(eval) {
-			room = all
-		}
-		at, wanted := tries.next(eval, room)
-		switch {
-		case !wanted:
-		case at.After(now):
-			next = Earlier(next, at)
-		default:
-			due = append(due, eval)
-		}
-	}
-	return due, next
-}
 
 // braked is what of the due evaluations may be planned now, see scheduler.Brake. Those that have to wait say why.
 func (s *Planner) braked(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, next time.Time, now time.Time) ([]*cluster.Evaluation, time.Time, error) {
@@ -123,45 +52,44 @@ func (s *Planner) braked(ctx context.Context, snapshot *state.Snapshot, due []*c
 	return free, next, err
 }
 
-// planOne plans one evaluation on the newest state and commits the plan. A plan that other plans made impossible
-// is made again; one that the state dropped in part leaves its evaluation as it was.
-func (s *Planner) planOne(ctx context.Context, id cluster.ID, tries *tries) error {
-	for ctx.Err() == nil {
-		snapshot := s.config.Snapshot()
-		eval := snapshot.Eval(id)
-		if eval == nil || eval.Done() {
-			return nil
-		}
-		if d := snapshot.Deployment(eval.DeploymentID); d != nil && d.Status == cluster.DeploymentFailed && s.goBack(ctx, d) {
-			continue // somebody failed it: what is planned now is the version that ran well
-		}
-		plan := s.schedule(snapshot, eval)
-		if futile(&plan, eval) {
-			tries.failed(id, snapshot.Index(), time.Now())
-			return nil
-		}
-		if !s.overlay.admit(s.store.Snapshot(), &plan) {
-			continue
-		}
-		command := &state.CommitPlan{At: time.Now().UnixNano(), Seed: dice(), Plan: plan}
-		result, err := s.config.Apply(ctx, command)
-		s.overlay.settle(id, result.Index, err == nil && !result.Plan.Whole())
-		if err != nil && s.config.Understood(state.Needs(command)) != nil {
-			return s.postpone(ctx, eval, err)
-		}
-		if err != nil {
-			return err
-		}
-		if result.Plan.Whole() {
-			for i := range plan.Deployments {
-				s.goBack(ctx, &plan.Deployments[i]) // scaling may have overtaken an automatic revert
-			}
-			return nil
-		}
-		s.logger.Debug("plan carried out in part, planning again", "eval", id, "job", eval.JobID,
-			"stale", result.Plan.Stale, "dropped", len(result.Plan.Dropped))
+// prepare plans the evaluation and reserves the plan's capacity in the overlay. It returns nil if
+// there is nothing to commit.
+func (s *Planner) prepare(ctx context.Context, snapshot *state.Snapshot, eval *cluster.Evaluation, q *queue) *cluster.Plan {
+	if d := snapshot.Deployment(eval.DeploymentID); d != nil && d.Status == cluster.DeploymentFailed && s.goBack(ctx, d) {
+		q.wake() // the next round plans the version that the job was reverted to
+		return nil
 	}
-	return nil
+	plan := s.schedule(snapshot, eval)
+	if futile(&plan, eval) {
+		q.tries.failed(eval.ID, snapshot.Index(), time.Now())
+		return nil
+	}
+	if !s.overlay.admit(s.store.Snapshot(), &plan) {
+		q.wake() // the snapshot is outdated
+		return nil
+	}
+	return &plan
+}
+
+// commit applies an admitted plan. If the state drops part of it, its evaluation stays as it was
+// and is planned again.
+func (s *Planner) commit(ctx context.Context, eval *cluster.Evaluation, plan *cluster.Plan) (commitResult, error) {
+	command := &state.CommitPlan{At: time.Now().UnixNano(), Seed: dice(), Plan: *plan}
+	result, err := s.config.Apply(ctx, command)
+	outcome := commitResult{plan: plan, index: result.Index, void: err == nil && !result.Plan.Whole()}
+	switch {
+	case err != nil && s.config.Understood(state.Needs(command)) != nil:
+		err = s.postpone(ctx, eval, err)
+	case err != nil:
+	case outcome.void:
+		s.logger.Debug("plan carried out in part, planning again", "eval", eval.ID, "job", eval.JobID,
+			"stale", result.Plan.Stale, "dropped", len(result.Plan.Dropped))
+	default:
+		for i := range plan.Deployments {
+			s.goBack(ctx, &plan.Deployments[i]) // scaling may have overtaken an automatic revert
+		}
+	}
+	return outcome, err
 }
 
 // upgradePause is between two tries of a plan that an older server would not understand.
@@ -309,6 +237,7 @@ func (s *Planner) silences(nodes []scheduler.Node, now time.Time) []scheduler.No
 
 const (
 	// firstRest and longestRest are between two vain tries of one blocked evaluation; each is twice the one before.
+	// They do not delay an evaluation for which a node has capacity, see mayFit.
 	firstRest   = 50 * time.Millisecond
 	longestRest = 5 * time.Second
 )
@@ -340,6 +269,13 @@ func (t *tries) next(eval *cluster.Evaluation, room uint64) (at time.Time, wante
 	return last.until, room > max(eval.SnapshotIndex, last.index) || t.roused > last.roused
 }
 
+// backingOff reports whether the evaluation was tried in vain too recently to be planned again.
+func (t *tries) backingOff(id cluster.ID, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.inVain[id].until.After(now)
+}
+
 // failed notes a try in vain.
 func (t *tries) failed(id cluster.ID, index uint64, now time.Time) {
 	t.mu.Lock()
@@ -366,41 +302,6 @@ func (t *tries) forget(snapshot *state.Snapshot) {
 		if eval := snapshot.Eval(id); eval == nil || eval.Status != cluster.EvalBlocked {
 			delete(t.inVain, id)
 		}
-	}
-}
-
-// jobSet is the jobs being planned now.
-type jobSet struct {
-	mu   sync.Mutex // guards jobs
-	jobs map[cluster.JobKey]bool
-	done chan struct{} // has room for one: a job was released
-}
-
-func (b *jobSet) take(key cluster.JobKey) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.jobs[key] {
-		return false
-	}
-	if b.jobs == nil {
-		b.jobs = map[cluster.JobKey]bool{}
-	}
-	b.jobs[key] = true
-	return true
-}
-
-func (b *jobSet) release(key cluster.JobKey) {
-	b.mu.Lock()
-	delete(b.jobs, key)
-	b.mu.Unlock()
-	b.wake()
-}
-
-// wake makes the planner look again.
-func (b *jobSet) wake() {
-	select {
-	case b.done <- struct{}{}:
-	default:
 	}
 }
 

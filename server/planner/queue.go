@@ -1,0 +1,235 @@
+package planner
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler"
+	"github.com/cluster/cluster/server/state"
+)
+
+// Evaluations are planned in rounds. A round plans on one snapshot, one evaluation after the other
+// in queue order, so each job sees only the capacity that the jobs ahead of it could not use.
+// Commits run concurrently.
+
+const (
+	// plansInFlight limits concurrent commits. Most of a plan's time is the wait for its commit.
+	plansInFlight = 16
+	// pendingPerRound limits the pending evaluations of a round, which keeps its snapshot fresh.
+	pendingPerRound = 4 * plansInFlight
+)
+
+// queue is the state that planEvaluations keeps between rounds.
+type queue struct {
+	tries *tries
+	// committing holds the plans whose commit has not been collected. Only rounds use it.
+	committing map[cluster.JobKey]*cluster.Plan
+	wakeup     chan struct{} // buffered: another round is needed
+
+	mu       sync.Mutex // guards finished
+	finished []commitResult
+}
+
+// commitResult is the outcome of a plan's commit.
+type commitResult struct {
+	plan  *cluster.Plan
+	index uint64
+	void  bool // the state dropped all or part of the plan
+}
+
+func newQueue() *queue {
+	return &queue{tries: new(tries), committing: map[cluster.JobKey]*cluster.Plan{}, wakeup: make(chan struct{}, 1)}
+}
+
+func (q *queue) wake() {
+	select {
+	case q.wakeup <- struct{}{}:
+	default:
+	}
+}
+
+func (q *queue) finish(result commitResult) {
+	q.mu.Lock()
+	q.finished = append(q.finished, result)
+	q.mu.Unlock()
+	q.wake()
+}
+
+// collect releases the jobs and the reserved capacity of finished commits. It runs between rounds,
+// because a round's snapshot does not contain the plans that were committed during it.
+func (q *queue) collect(o *overlay) {
+	q.mu.Lock()
+	finished := q.finished
+	q.finished = nil
+	q.mu.Unlock()
+	for _, c := range finished {
+		o.settle(c.plan.Eval.ID, c.index, c.void)
+		delete(q.committing, cluster.JobKey{Namespace: c.plan.Namespace, ID: c.plan.JobID})
+	}
+}
+
+// planEvaluations plans pending evaluations, and blocked ones that may fit now, until ctx ends.
+func (s *Planner) planEvaluations(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(plansInFlight + 1)
+	q := newQueue()
+	defer q.collect(&s.overlay)
+	group.Go(func() error {
+		s.rouse(ctx, func() {
+			q.tries.rouse()
+			q.wake()
+		})
+		return nil
+	})
+	for ctx.Err() == nil {
+		q.collect(&s.overlay)
+		snapshot := s.config.Snapshot()
+		due, next := s.due(snapshot, q.tries, time.Now())
+		due, next, err := s.braked(ctx, snapshot, due, next, time.Now())
+		if err != nil {
+			group.Go(func() error { return err }) // ends the others
+			break
+		}
+		s.planRound(ctx, snapshot, due, q, group)
+		Await(ctx, s.store, snapshot.Index(), next, q.wakeup,
+			state.TableKey(state.Evals), state.TableKey(state.Nodes), state.TableKey(state.Room), state.TableKey(state.Volumes))
+	}
+	return group.Wait()
+}
+
+// due returns the evaluations to consider, in queue order, and the time at which more become due
+// without a state change. It includes blocked evaluations that are backing off.
+func (s *Planner) due(snapshot *state.Snapshot, tries *tries, now time.Time) (due []*cluster.Evaluation, next time.Time) {
+	for eval := range snapshot.PendingEvals() {
+		if at := time.Unix(0, eval.WaitUntil); at.After(now) {
+			next = Earlier(next, at)
+			continue
+		}
+		due = append(due, eval)
+	}
+	tries.forget(snapshot)
+	nodes, all := s.overlay.room(snapshot)
+	for eval := range snapshot.BlockedEvals() {
+		room := nodes
+		if scheduler.AwaitsRoom(eval) {
+			room = all
+		}
+		at, wanted := tries.next(eval, room)
+		if !wanted {
+			continue
+		}
+		if at.After(now) {
+			next = Earlier(next, at)
+		}
+		due = append(due, eval)
+	}
+	sortQueue(snapshot, due)
+	return due, next
+}
+
+func jobOf(eval *cluster.Evaluation) cluster.JobKey {
+	return cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID}
+}
+
+// sortQueue orders evaluations by priority, and then by when their job was last submitted. An
+// evaluation's own age would not do: a job gets a new one when it becomes blocked.
+func sortQueue(snapshot *state.Snapshot, evals []*cluster.Evaluation) {
+	type entry struct {
+		eval      *cluster.Evaluation
+		priority  int
+		submitted uint64
+	}
+	entries := make([]entry, len(evals))
+	for i, eval := range evals {
+		e := entry{eval: eval, priority: eval.Priority}
+		if job := snapshot.Job(eval.Namespace, eval.JobID); job != nil {
+			e.submitted = job.JobModifyIndex
+			if eval.JobModifyIndex != job.JobModifyIndex { // the priority may have changed since
+				e.priority = job.Priority
+			}
+		}
+		entries[i] = e
+	}
+	slices.SortStableFunc(entries, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.submitted, b.submitted))
+	})
+	for i := range entries {
+		evals[i] = entries[i].eval
+	}
+}
+
+// planRound plans the evaluations in order and starts their commits in the group. It may stop
+// early; a finishing commit then wakes the queue.
+func (s *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, q *queue, commits *errgroup.Group) {
+	_, freed := s.overlay.room(snapshot)
+	var nodes []scheduler.Node // for mayFit; nil when outdated
+	pending := 0
+	for _, eval := range due {
+		if ctx.Err() != nil || pending == pendingPerRound {
+			return
+		}
+		if plan := q.committing[jobOf(eval)]; plan != nil {
+			if freed > plan.SnapshotIndex && scheduler.AwaitsRoom(&plan.Eval) {
+				return // this job has not been offered the freed capacity yet
+			}
+			continue
+		}
+		if q.tries.backingOff(eval.ID, time.Now()) {
+			if nodes == nil {
+				nodes = s.overlay.nodes(snapshot, cluster.JobKey{})
+			}
+			if !mayFit(snapshot, eval, nodes) {
+				continue
+			}
+		}
+		plan := s.prepare(ctx, snapshot, eval, q)
+		if plan == nil {
+			continue
+		}
+		if len(plan.Places) > 0 {
+			nodes = nil
+		}
+		if eval.Status == cluster.EvalPending {
+			pending++
+		}
+		q.committing[jobOf(eval)] = plan
+		commits.Go(func() error {
+			result, err := s.commit(ctx, eval, plan)
+			q.finish(result)
+			return err
+		})
+	}
+}
+
+// mayFit is a cheap check whether some node has the capacity for a group that the blocked
+// evaluation waits to place. If so, the evaluation skips its backoff.
+func mayFit(snapshot *state.Snapshot, eval *cluster.Evaluation, nodes []scheduler.Node) bool {
+	job := snapshot.Job(eval.Namespace, eval.JobID)
+	if job == nil {
+		return true
+	}
+	for name := range eval.FailedTGAllocs {
+		group := job.Group(name)
+		if group == nil {
+			return true
+		}
+		placement := cluster.Placement{Needs: group.Resources()}
+		for i := range nodes {
+			if nodes[i].Ready() && nodes[i].Lacks(&placement) == "" {
+				return true
+			}
+		}
+	}
+	for a := range snapshot.AllocsByJob(job.Namespace, job.ID) {
+		if a.Occupies() && a.Job.Version != job.Version {
+			return true // its replacement can reuse its capacity
+		}
+	}
+	return false
+}

@@ -1,0 +1,118 @@
+package planner
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// planOne plans and commits one evaluation on the newest state, ignoring its backoff.
+func (s *Planner) planOne(ctx context.Context, id cluster.ID, attempts *tries) error {
+	for {
+		snapshot, q := s.config.Snapshot(), newQueue()
+		q.tries = attempts
+		eval := snapshot.Eval(id)
+		if eval == nil || eval.Done() {
+			return nil
+		}
+		plan := s.prepare(ctx, snapshot, eval, q)
+		if plan == nil && len(q.wakeup) > 0 {
+			continue
+		}
+		if plan == nil {
+			return nil
+		}
+		result, err := s.commit(ctx, eval, plan)
+		s.overlay.settle(id, result.index, result.void)
+		if !result.void {
+			return err
+		}
+	}
+}
+
+// submit registers a batch job whose allocations each need the given share of the node's 4000 MHz.
+func (l *ledger) submit(id string, priority, count, share int) {
+	job := newJob(id, count, share)
+	job.Type, job.Priority = cluster.JobTypeBatch, priority
+	l.register(job)
+}
+
+// occupants lists the job of each allocation that uses the node, sorted.
+func (l *ledger) occupants() (jobs []string) {
+	for a := range l.Snapshot().AllocsByNode(nodeID) {
+		if a.Occupies() {
+			jobs = append(jobs, a.JobID())
+		}
+	}
+	slices.Sort(jobs)
+	return jobs
+}
+
+// complete ends the allocations of the job.
+func (l *ledger) complete(job string) {
+	for a := range l.Snapshot().AllocsByJob("default", job) {
+		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
+	}
+}
+
+// The clock stands still in this test, so no placement can depend on a backoff running out.
+func TestFreedCapacityGoesToHighestPriorityThenOldest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t)
+		l.readyNode()
+		p, _ := l.planner()
+		go p.planEvaluations(t.Context())
+		l.submit("first", 1, 1, 3000)
+		synctest.Wait()
+		l.submit("too-large", 100, 1, 9000)
+		l.submit("low", 10, 1, 3000)
+		var normal []string
+		for i := range 2 * pendingPerRound {
+			normal = append(normal, fmt.Sprint("normal-", 1000-i))
+			l.submit(normal[i], 50, 1, 3000)
+		}
+		synctest.Wait()
+		l.submit("high", 100, 1, 3000)
+		for _, want := range slices.Concat([]string{"first", "high"}, normal, []string{"low"}) {
+			synctest.Wait()
+			if got := l.occupants(); !slices.Equal(got, []string{want}) {
+				t.Fatalf("running %v, want %s", got, want)
+			}
+			l.complete(want)
+		}
+	})
+}
+
+func TestNewJobDoesNotOvertakeWaitingJob(t *testing.T) {
+	l := newLedger(t)
+	l.readyNode()
+	p, _ := l.planner()
+	q := newQueue()
+	var commits errgroup.Group
+	round := func() {
+		due, _ := p.due(l.Snapshot(), q.tries, time.Now())
+		p.planRound(t.Context(), l.Snapshot(), due, q, &commits)
+		if err := commits.Wait(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.submit("first", 50, 1, 3000)
+	l.submit("waiting", 50, 1, 3000)
+	round()
+	l.complete("first")
+	l.submit("new", 50, 1, 3000)
+	round() // the commit that blocked "waiting" has not been collected yet
+	q.collect(&p.overlay)
+	round()
+	if got := l.occupants(); !slices.Equal(got, []string{"waiting"}) {
+		t.Errorf("running %v, want the job that waited", got)
+	}
+}
