@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -76,17 +77,51 @@ func introduce(r *http.Request, c *conn, t *table) netip.Addr {
 	return client
 }
 
-// firstStranger is the last address in a list that is no trusted proxy: all before it may be invented.
+// firstStranger returns the rightmost address of an X-Forwarded-For list that is not a trusted
+// proxy; the client can forge everything left of it. If that entry is not an address, the client is
+// unknown and the result is 0.0.0.0, so that the client never passes as the proxy.
 func firstStranger(list string, last netip.Addr, proxies []netip.Prefix) netip.Addr {
 	for list != "" && inside(proxies, last) {
 		i := strings.LastIndexByte(list, ',')
-		a, err := netip.ParseAddr(strings.TrimSpace(list[i+1:]))
-		if err != nil {
-			break
+		if entry := strings.TrimSpace(list[i+1:]); entry != "" {
+			last = cmp.Or(forwardedAddr(entry), netip.IPv4Unspecified())
 		}
-		last, list = a.Unmap(), list[:max(i, 0)]
+		list = list[:max(i, 0)]
 	}
 	return last
+}
+
+// forwardedAddr parses an X-Forwarded-For entry: an IP address, optionally in brackets and with a
+// port. It returns the zero Addr for anything else.
+func forwardedAddr(entry string) netip.Addr {
+	entry = strings.Trim(entry, " \t\"")
+	if withPort, err := netip.ParseAddrPort(entry); err == nil {
+		return withPort.Addr().Unmap().WithZone("")
+	}
+	if len(entry) > 2 && entry[0] == '[' && entry[len(entry)-1] == ']' {
+		entry = entry[1 : len(entry)-1]
+	}
+	addr, _ := netip.ParseAddr(entry)
+	return addr.Unmap().WithZone("")
+}
+
+// clientScheme returns the scheme that the client used according to X-Forwarded-Proto. In a list,
+// the first entry is the client's.
+func clientScheme(r *http.Request) string {
+	first, _, _ := strings.Cut(r.Header.Get(forwardedProto), ",")
+	return httpScheme(first)
+}
+
+// httpScheme returns the scheme in lower case, with ws and wss as http and https.
+func httpScheme(text string) string {
+	switch scheme := strings.ToLower(strings.TrimSpace(text)); scheme {
+	case "ws":
+		return "http"
+	case "wss":
+		return "https"
+	default:
+		return scheme
+	}
 }
 
 // portOf is the port that the client has asked for.
@@ -94,7 +129,7 @@ func portOf(r *http.Request, c *conn) []string {
 	if _, port, err := net.SplitHostPort(r.Host); err == nil && port != "" {
 		return []string{port}
 	}
-	return defaultPorts[r.Header[forwardedProto][0] == "https"]
+	return defaultPorts[clientScheme(r) == "https"]
 }
 
 var defaultPorts = map[bool][]string{false: {"80"}, true: {"443"}}

@@ -175,10 +175,10 @@ func allowFrom(m route.AllowFrom, next http.Handler) http.Handler {
 			all := strings.Split(strings.Join(r.Header[forwardedFor], ","), ",")
 			client = netip.Addr{}
 			if i := len(all) - 1 - m.Depth; i >= 0 {
-				client, _ = netip.ParseAddr(strings.TrimSpace(all[i]))
+				client = forwardedAddr(all[i])
 			}
 		}
-		if !lets(m, client.Unmap()) {
+		if !lets(m, client) {
 			refuse(w, m.Status, http.StatusText(m.Status))
 			return
 		}

@@ -87,7 +87,7 @@ func of(r *http.Request) *visit { return r.Context().Value(visitKey{}).(*visit) 
 func (p *process) redirectScheme(m route.RedirectScheme, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v := of(r)
-		if r.Header[forwardedProto][0] == m.Scheme && (m.Port == "" || m.Port == portOf(r, v.conn)[0]) {
+		if clientScheme(r) == httpScheme(m.Scheme) && (m.Port == "" || m.Port == portOf(r, v.conn)[0]) {
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -107,7 +107,7 @@ func redirectRegex(m route.Replacement, next http.Handler) (http.Handler, error)
 		return nil, err
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked := r.Header[forwardedProto][0] + "://" + r.Host + r.URL.RequestURI()
+		asked := clientScheme(r) + "://" + r.Host + r.URL.RequestURI()
 		to := exp.ReplaceAllString(asked, m.With)
 		if _, err := url.Parse(to); err != nil || to == asked {
 			next.ServeHTTP(w, r)

@@ -152,7 +152,7 @@ func (p *process) proof(ctx context.Context, token string) string {
 // encrypts reports whether the client is to come back by HTTPS: where the service wants that, or nobody has chosen an entry point and the client will
 // trust the certificate.
 func (p *process) encrypts(t *table, router *route.Router, r *http.Request, c *conn) bool {
-	if c.entry.TLS || p.https.Load() == 0 || r.Header[forwardedProto][0] == "https" {
+	if c.entry.TLS || p.https.Load() == 0 || clientScheme(r) == "https" {
 		return false
 	}
 	return router.TLS != nil || len(router.Entries) == 0 && t.certificate(hostOf(r)).trusted(time.Now())
