@@ -410,8 +410,12 @@ func (n *allocNetworks) tell() {
 		if !ok {
 			continue
 		}
-		virtual = append(virtual, network.Virtual{Address: address, Name: s.Namespace + "/" + s.Service, Ports: s.Ports, Endpoints: s.Endpoints})
-		ports[s.ServiceName] = netip.AddrPortFrom(address, s.Ports[0])
+		virtual = append(virtual, network.Virtual{Address: address, Name: s.Namespace + "/" + s.Service, Ports: s.Ports, Endpoints: s.Endpoints, ByPort: s.ByPort})
+		port := s.Ports[0]
+		if _, secondary := s.ByPort[port]; secondary {
+			port = 80
+		}
+		ports[s.ServiceName] = netip.AddrPortFrom(address, port)
 	}
 	if n.beside != nil {
 		virtual = append(virtual, *n.beside)

@@ -10,6 +10,8 @@ type ServiceWithin struct {
 	ServiceName
 	Ports     []uint16         // of that address: 80, and those that the instances have in common
 	Endpoints []netip.AddrPort // where instances listen, in their own networks if they have some; of IPv4, as that address is
+	// ByPort has the endpoints of the ports that do not lead to Endpoints, which are those of port 80.
+	ByPort map[uint16][]netip.AddrPort
 }
 
 // maxCommonPorts is how many ports an instance may have in common with others.
@@ -34,41 +36,87 @@ func (c *Catalog) Within(node ID) []ServiceWithin {
 }
 
 func (o *offer) within(name ServiceName, node ID) (ServiceWithin, bool) {
-	s := ServiceWithin{ServiceName: name, Ports: []uint16{80}}
-	endpoints := o.shown
-	if len(endpoints) == 0 {
-		endpoints = o.hidden
+	all := o.shown
+	if len(all) == 0 {
+		all = o.hidden
 	}
-	outside := uint16(0) // the port of all nodes, if they have the same
-	var local []netip.AddrPort
-	for _, e := range endpoints {
-		at := e.within()
-		if !at.Addr().Is4() || at.Port() == 0 { // who names no port is found by instances' own addresses
+	usable := matching(all, func(e *CatalogEndpoint) bool { // one without a port is found by its own address
+		return e.within().Addr().Is4() && e.within().Port() != 0
+	})
+	s := ServiceWithin{ServiceName: name, Ports: servicePorts(usable)}
+	s.Endpoints = backends(behindPort(usable, 80), node)
+	for _, port := range s.Ports {
+		if port == 80 {
 			continue
 		}
-		s.Endpoints = append(s.Endpoints, at)
-		if e.Node == node && slices.ContainsFunc(e.Tags, func(tag string) bool { return lower(tag) == preferLocal }) {
-			local = append(local, at)
-		}
-		if !slices.Contains(s.Ports, at.Port()) && e.Inner.IsValid() && len(s.Ports) < maxCommonPorts {
-			s.Ports = append(s.Ports, at.Port())
-		}
-		if len(s.Endpoints) == 1 || outside == e.Port {
-			outside = e.Port
-		} else {
-			outside = 0
+		if list := backends(behindPort(usable, port), node); !slices.Equal(list, s.Endpoints) {
+			if s.ByPort == nil {
+				s.ByPort = map[uint16][]netip.AddrPort{}
+			}
+			s.ByPort[port] = list
 		}
 	}
-	if outside != 0 && !slices.Contains(s.Ports, outside) {
-		s.Ports = append(s.Ports, outside)
+	return s, len(usable) > 0 || len(all) == 0
+}
+
+// matching returns the endpoints for which keep is true. The result may share memory with all.
+func matching(all []*CatalogEndpoint, keep func(*CatalogEndpoint) bool) []*CatalogEndpoint {
+	drop := func(e *CatalogEndpoint) bool { return !keep(e) }
+	if !slices.ContainsFunc(all, drop) {
+		return all
 	}
-	if len(local) > 0 { // the ports stay those of all: they are the same on each node
-		s.Endpoints = local
+	return slices.DeleteFunc(slices.Clone(all), drop)
+}
+
+// servicePorts returns the sorted ports of a service address: 80, the ports that endpoints listen on
+// in their own networks, and the node port if all primary, or all secondary, endpoints have the same.
+func servicePorts(endpoints []*CatalogEndpoint) []uint16 {
+	ports := []uint16{80}
+	for _, e := range endpoints {
+		if e.Inner.IsValid() && len(ports) < maxCommonPorts && !slices.Contains(ports, e.Inner.Port()) {
+			ports = append(ports, e.Inner.Port())
+		}
 	}
-	slices.SortFunc(s.Endpoints, netip.AddrPort.Compare)
-	s.Endpoints = slices.Compact(s.Endpoints)
-	slices.Sort(s.Ports)
-	return s, len(s.Endpoints) > 0 || len(endpoints) == 0
+	for _, secondary := range []bool{false, true} {
+		some := matching(endpoints, func(e *CatalogEndpoint) bool { return e.Secondary == secondary })
+		if len(some) > 0 && some[0].Port != 0 && !slices.ContainsFunc(some, func(e *CatalogEndpoint) bool { return e.Port != some[0].Port }) {
+			ports = append(ports, some[0].Port)
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// behindPort returns the endpoints that a port of the service address leads to: those that listen
+// on it or are published at it. If none listens on port 80, that leads to the primary endpoints.
+func behindPort(endpoints []*CatalogEndpoint, port uint16) []*CatalogEndpoint {
+	listening := func(e *CatalogEndpoint) bool { return e.within().Port() == port }
+	switch {
+	case slices.ContainsFunc(endpoints, listening):
+		return matching(endpoints, func(e *CatalogEndpoint) bool {
+			return listening(e) || e.Port == port && !slices.ContainsFunc(endpoints, func(other *CatalogEndpoint) bool {
+				return other.Alloc == e.Alloc && listening(other)
+			})
+		})
+	case port == 80:
+		return matching(endpoints, func(e *CatalogEndpoint) bool { return !e.Secondary })
+	}
+	return matching(endpoints, func(e *CatalogEndpoint) bool { return e.Port == port })
+}
+
+// backends returns the sorted addresses of the endpoints, only those on the node if they prefer it.
+func backends(endpoints []*CatalogEndpoint, node ID) (all []netip.AddrPort) {
+	local := func(e *CatalogEndpoint) bool {
+		return e.Node == node && slices.ContainsFunc(e.Tags, func(tag string) bool { return lower(tag) == preferLocal })
+	}
+	if slices.ContainsFunc(endpoints, local) {
+		endpoints = matching(endpoints, local)
+	}
+	for _, e := range endpoints {
+		all = append(all, e.within())
+	}
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	return slices.Compact(all)
 }
 
 // within is where the endpoint is reached from networks of allocations.

@@ -103,3 +103,52 @@ func TestEndpointsSayWhereTheyAreInside(t *testing.T) {
 		}
 	}
 }
+
+func TestServiceAddressKeepsPortsApart(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		inner   []uint16 // in the order of the service blocks
+		failing uint16
+		want    string
+	}{
+		{"the first block gets port 80", []uint16{9000, 8080}, 0, "80:[9000] 8080:[8080] 9000:[9000]"},
+		{"a block on port 80 keeps it", []uint16{9000, 80}, 0, "80:[80] 9000:[9000]"},
+		{"a failing port is not replaced by another", []uint16{8080, 9000}, 8080, "80:[] 9000:[9000]"},
+	} {
+		record := Record{Node: ID{1}}
+		for _, port := range c.inner {
+			record.Endpoints = append(record.Endpoints, Endpoint{Alloc: ID{1}, Namespace: "default", Service: "web", Address: netip.MustParseAddr("192.0.2.1"),
+				Inner: netip.AddrPortFrom(netip.MustParseAddr("10.9.1.2"), port), Passing: port != c.failing})
+		}
+		markSecondary(record.Endpoints)
+		s := NewCatalog([]Member{{State: MemberAlive, Record: record}}).Within(ID{1})[0]
+		got := ""
+		for _, port := range s.Ports {
+			endpoints, differs := s.ByPort[port]
+			if !differs {
+				endpoints = s.Endpoints
+			}
+			ports := []uint16{}
+			for _, e := range endpoints {
+				ports = append(ports, e.Port())
+			}
+			got += fmt.Sprintf(" %d:%v", port, ports)
+		}
+		if got[1:] != c.want {
+			t.Errorf("%s: got%s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestSecondPortOfAServiceNameIsSecondary(t *testing.T) {
+	a, n := networked(t, "bridge")
+	a.ClientStatus, a.DesiredStatus = ClientRunning, DesiredRun
+	a.Job.TaskGroups[0].Services = []Service{{Name: "web"}, {Name: "web", PortLabel: "http"}, {Name: "web", PortLabel: "9000"}, {Name: "admin", PortLabel: "9000"}}
+	var got []bool
+	for _, e := range Endpoints(a, n, 0) {
+		got = append(got, e.Secondary)
+	}
+	if want := []bool{false, false, true, false}; !slices.Equal(got, want) {
+		t.Errorf("secondary: %v, want %v", got, want)
+	}
+}

@@ -45,6 +45,8 @@ type Endpoint struct {
 	Passing   bool       `json:"o,omitzero"`
 	// Inner is where it listens in a network of its allocation's own: zero if it has none. With port 0 it does not listen, and calls others from there.
 	Inner netip.AddrPort `json:"i,omitzero"`
+	// Secondary marks a further port that the allocation registers under the same service name.
+	Secondary bool `json:"2,omitzero"`
 	// Outside says whose service it is, where that asks for a way in from outside. Nil: it does not, or its node is of a version that does not say it.
 	Outside *Outside `json:"x,omitempty"`
 }

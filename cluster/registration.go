@@ -90,7 +90,26 @@ func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
 		}
 		all = append(all, e)
 	})
+	markSecondary(all)
 	return all
+}
+
+// markSecondary marks all ports of a service name but one: port 80, or else the first.
+func markSecondary(all []Endpoint) {
+	if len(all) < 2 {
+		return
+	}
+	primary := map[string]netip.AddrPort{}
+	for i := range all {
+		name, at := lower(all[i].Service), all[i].within()
+		if primary[name].Port() == 0 || at.Port() == 80 {
+			primary[name] = at
+		}
+	}
+	for i := range all {
+		at := all[i].within()
+		all[i].Secondary = at.Port() != 0 && at != primary[lower(all[i].Service)]
+	}
 }
 
 // inner is where the service listens in the allocation's own network, zero if that has none. The port is 0 if it has none.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"hash/fnv"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -14,10 +15,38 @@ import (
 type Virtual struct {
 	Address   netip.Addr
 	Name      string           // for people who list the rules
-	Ports     []uint16         // of the address, TCP and UDP; each leads to all instances
+	Ports     []uint16         // of the address, TCP and UDP; each leads to Endpoints unless ByPort has it
 	Endpoints []netip.AddrPort // the instances, of the address's family: where they listen, not ports of this node that lead to them. None: who asks waits for the next for a moment, and is refused then
+	// ByPort has the endpoints of the ports that lead to other endpoints than the rest.
+	ByPort map[uint16][]netip.AddrPort
 
-	shared *[shares]netip.AddrPort // which endpoint gets which share; nil before the kernel is told
+	shared       *[shares]netip.AddrPort // which endpoint gets which share; nil before the kernel is told
+	sharedByPort map[uint16]*[shares]netip.AddrPort
+}
+
+// endpointsAt returns the endpoints that one of the ports leads to.
+func (v *Virtual) endpointsAt(port uint16) []netip.AddrPort {
+	if own, found := v.ByPort[port]; found {
+		return own
+	}
+	return v.Endpoints
+}
+
+// allEndpoints returns the endpoints of all ports, possibly with duplicates.
+func (v *Virtual) allEndpoints() []netip.AddrPort {
+	all := slices.Clip(v.Endpoints)
+	for _, own := range v.ByPort {
+		all = append(all, own...)
+	}
+	return all
+}
+
+// sharesAt returns which endpoint gets which share of a port: none if the service lacks the port.
+func (v *Virtual) sharesAt(port uint16) *[shares]netip.AddrPort {
+	if v.shared == nil || !slices.Contains(v.Ports, port) {
+		return new([shares]netip.AddrPort)
+	}
+	return cmp.Or(v.sharedByPort[port], v.shared)
 }
 
 // shares is in how many parts new connections are divided. Instances get as many parts as each other, or one more.
@@ -115,14 +144,15 @@ const (
 )
 
 // elements adds what the table is to hold for the service, which shares has been divided for. Those that another state of it has, too, are left out.
-func (v Virtual) elements(all map[place]element, shared, other *[shares]netip.AddrPort) {
+func (v *Virtual) elements(all map[place]element, other *Virtual) {
 	set := family(instances, v.Address)
-	for share, to := range shared {
-		if !to.IsValid() || to == other[share] {
-			continue
-		}
-		part, inside := string(binary.NativeEndian.AppendUint32(nil, turnOf(share))), raw(to.Addr())+number(to.Port())+padding
-		for _, port := range v.Ports {
+	for _, port := range v.Ports {
+		known := other.sharesAt(port)
+		for share, to := range v.sharesAt(port) {
+			if !to.IsValid() || to == known[share] {
+				continue
+			}
+			part, inside := string(binary.NativeEndian.AppendUint32(nil, turnOf(share))), raw(to.Addr())+number(to.Port())+padding
 			all[place{set, raw(v.Address) + number(port) + padding + part}] = element{value: inside}
 		}
 	}
@@ -130,24 +160,27 @@ func (v Virtual) elements(all map[place]element, shared, other *[shares]netip.Ad
 
 // divide says which endpoint gets which share of the service's, which was another before.
 func (v *Virtual) divide(before Virtual, salt string) {
-	shared := divideAnew(before.shared, slices.DeleteFunc(slices.Clone(v.Endpoints), func(e netip.AddrPort) bool { return e.Addr().Is6() != v.Address.Is6() }), salt)
-	v.shared = &shared
+	divided := func(before *[shares]netip.AddrPort, endpoints []netip.AddrPort) *[shares]netip.AddrPort {
+		usable := slices.DeleteFunc(slices.Clone(endpoints), func(e netip.AddrPort) bool { return e.Addr().Is6() != v.Address.Is6() })
+		return new(divideAnew(before, usable, salt))
+	}
+	v.shared, v.sharedByPort = divided(before.shared, v.Endpoints), nil
+	for port, endpoints := range v.ByPort {
+		if v.sharedByPort == nil {
+			v.sharedByPort = map[uint16]*[shares]netip.AddrPort{}
+		}
+		v.sharedByPort[port] = divided(before.sharedByPort[port], endpoints)
+	}
 }
 
 // differ are the elements in which two states of the services differ, of which it divides the second. Where a service comes or goes, its other state is zero.
 func differ(changes [][2]Virtual, salt string) (have, want map[place]element) {
 	have, want = map[place]element{}, map[place]element{}
-	var none [shares]netip.AddrPort
 	for i := range changes {
 		c := &changes[i]
 		c[1].divide(c[0], salt)
-		was, is := cmp.Or(c[0].shared, &none), c[1].shared
-		before, after := was, is
-		if !slices.Equal(c[0].Ports, c[1].Ports) {
-			before, after = &none, &none
-		}
-		c[0].elements(have, was, after)
-		c[1].elements(want, is, before)
+		c[0].elements(have, &c[1])
+		c[1].elements(want, &c[0])
 		for i, all := range []map[place]element{have, want} {
 			if c[i].Address.IsValid() {
 				all[place{family(virtual, c[i].Address), raw(c[i].Address)}] = element{owner: c[i].Name}
@@ -168,7 +201,8 @@ func emptied(changes [][2]Virtual) (all []netip.Addr) {
 }
 
 func equalVirtual(a, b Virtual) bool {
-	return a.Name == b.Name && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints)
+	return a.Name == b.Name && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Endpoints, b.Endpoints) &&
+		maps.EqualFunc(a.ByPort, b.ByPort, slices.Equal)
 }
 
 // changes are the services that differ, as they were and as they are wanted, which are no two of one address. One that came or went is zero on the other side.
@@ -219,10 +253,10 @@ type instance struct {
 func left(changes [][2]Virtual) map[instance]bool {
 	all := map[instance]bool{}
 	for _, c := range changes {
-		for _, e := range c[0].Endpoints {
+		for _, e := range c[0].allEndpoints() {
 			all[instance{c[0].Address, e}] = true
 		}
-		for _, e := range c[1].Endpoints {
+		for _, e := range c[1].allEndpoints() {
 			delete(all, instance{c[1].Address, e})
 		}
 	}

@@ -157,12 +157,13 @@ func (c *carrier) choose(from netip.Addr, at, last netip.AddrPort) (forward, boo
 		return forward{}, false
 	}
 	may := func(to netip.AddrPort) bool { return to.Addr().Is4() && !now.calls.Refuses(from, to) }
-	if slices.Contains(v.Endpoints, last) && may(last) {
+	endpoints := v.endpointsAt(at.Port())
+	if slices.Contains(endpoints, last) && may(last) {
 		return forward{To: last}, true
 	}
 	first := c.turn.Add(1)
-	for i := range v.Endpoints {
-		if to := v.Endpoints[(first+uint64(i))%uint64(len(v.Endpoints))]; may(to) {
+	for i := range endpoints {
+		if to := endpoints[(first+uint64(i))%uint64(len(endpoints))]; may(to) {
 			return forward{To: to}, true
 		}
 	}

@@ -48,7 +48,7 @@ func (n *Networks) servicesLocked() error {
 	}
 	changed := changes(s.served, n.wanted)
 	for _, c := range changed {
-		for _, e := range c[1].Endpoints { // some are back, and accept what comes
+		for _, e := range c[1].allEndpoints() { // some are back, and accept what comes
 			delete(n.left, instance{c[1].Address, e})
 		}
 	}

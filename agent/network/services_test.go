@@ -138,3 +138,31 @@ func TestInstancesTakeTurns(t *testing.T) {
 		}
 	}
 }
+
+func TestPortsHaveTheirOwnEndpoints(t *testing.T) {
+	public, admin, next := endpoints(0, 1), endpoints(1, 1), endpoints(2, 1)
+	before := Virtual{Address: netip.MustParseAddr("10.99.0.1"), Ports: []uint16{80, 9000}, Endpoints: public, ByPort: map[uint16][]netip.AddrPort{9000: admin}}
+	after := before
+	after.ByPort = map[uint16][]netip.AddrPort{9000: next}
+	targets := func(elements map[place]element, to []netip.AddrPort) (n int) {
+		for _, e := range elements {
+			if e.value == raw(to[0].Addr())+number(to[0].Port())+padding {
+				n++
+			}
+		}
+		return n
+	}
+	served := map[netip.Addr]Virtual{}
+	first := changes(served, []Virtual{before})
+	if _, want := differ(first, ""); targets(want, public) != shares || targets(want, admin) != shares {
+		t.Errorf("%d rules lead to the public port and %d to the admin port", targets(want, public), targets(want, admin))
+	}
+	change(served, first)
+	second := changes(served, []Virtual{after})
+	if have, want := differ(second, ""); targets(have, admin) != shares || targets(want, next) != shares || targets(want, public) != 0 {
+		t.Errorf("a change of one port replaces %v by %v", have, want)
+	}
+	if gone := left(second); len(gone) != 1 || !gone[instance{before.Address, admin[0]}] {
+		t.Errorf("removed endpoints: %v", gone)
+	}
+}

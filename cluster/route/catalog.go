@@ -3,6 +3,7 @@ package route
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
@@ -13,6 +14,7 @@ import (
 func Offers(c *cluster.Catalog, domains []string) []Offer {
 	var all []Offer
 	known := map[string]int{}
+	var allocs [][]string // by offer: its allocations whose checks fail
 	for e, answered := range c.Outside {
 		whose := cmp.Or(e.Outside, &cluster.Outside{})
 		key := strings.Join(append([]string{e.Namespace, e.Service, whose.Job, whose.Group}, e.Tags...), "\x00")
@@ -21,15 +23,37 @@ func Offers(c *cluster.Catalog, domains []string) []Offer {
 			i = len(all)
 			known[key] = i
 			all = append(all, Offer{Origin: Origin{Namespace: e.Namespace, Job: whose.Job, From: e.Service, Age: whose.Age}, Group: whose.Group, Tags: e.Tags, Domains: domains})
+			allocs = append(allocs, nil)
 		}
 		if !answered {
+			allocs[i] = append(allocs[i], e.Alloc.String())
 			continue
 		}
 		if at, found := EndpointOf(&e.Endpoint); found {
 			all[i].Endpoints = append(all[i].Endpoints, at)
 		}
 	}
+	markStarting(all, allocs)
 	return all
+}
+
+// markStarting marks the offers without endpoints whose service is served by other allocations.
+// failing lists the allocations of each such offer.
+func markStarting(all []Offer, failing [][]string) {
+	empty := map[whose][]int{}
+	for i := range all {
+		if o := &all[i]; len(o.Endpoints) == 0 {
+			empty[whose{o.Origin, o.Group}] = append(empty[whose{o.Origin, o.Group}], i)
+		}
+	}
+	partlyUp := map[int]bool{} // offers of an allocation that serves on another port
+	for i := range all {
+		serving := all[i].Endpoints
+		for _, k := range empty[whose{all[i].Origin, all[i].Group}] {
+			partlyUp[k] = partlyUp[k] || slices.ContainsFunc(serving, func(e Endpoint) bool { return slices.Contains(failing[k], e.ID) })
+			all[k].starting = !partlyUp[k] && (all[k].starting || len(serving) > 0)
+		}
+	}
 }
 
 // EndpointOf is where the endpoint takes requests, if it has a port.

@@ -48,7 +48,7 @@ func (r *reader) fabio(t tag) error {
 	service := r.service(protocol, name)
 	service.private = true
 	a := r.router(protocol, name)
-	a.Service, a.former = name, true
+	a.Service, a.former, a.Specific = name, true, protocol == HTTP
 	a.said.note("rule", t.index)
 	switch {
 	case speaks == "tcp":

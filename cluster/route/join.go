@@ -3,7 +3,6 @@ package route
 import (
 	"cmp"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"net/netip"
 	"reflect"
@@ -36,7 +35,7 @@ func Join(parts []Part, entries []string) (Table, []Problem) {
 	}
 	slices.SortFunc(j.parts, func(a, b Part) int {
 		return cmp.Or(cmp.Compare(a.offer.Age, b.offer.Age), a.offer.Origin.compare(b.offer.Origin), // of one service the part with most instances goes first
-			cmp.Compare(len(b.offer.Endpoints), len(a.offer.Endpoints)), slices.Compare(a.offer.Tags, b.offer.Tags))
+			compareCanary(a.canary, b.canary), cmp.Compare(len(b.offer.Endpoints), len(a.offer.Endpoints)), slices.Compare(a.offer.Tags, b.offer.Tags))
 	})
 	for i := range j.parts {
 		j.note(&j.parts[i])
@@ -46,8 +45,19 @@ func Join(parts []Part, entries []string) (Table, []Problem) {
 			j.router(&j.parts[i], &j.parts[i].routers[k])
 		}
 	}
-	j.settle()
+	j.pool()
 	return j.table, j.problems
+}
+
+// compareCanary orders a part that is marked as a canary after the others.
+func compareCanary(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
 }
 
 // Rivals returns what tells whether a service of the name with these tags may matter to the parts: it may want the same, or be named by one of them. It is
@@ -115,7 +125,8 @@ type joiner struct {
 	names    map[string]int     // of routers, and where they are in the table
 	middles  map[string][]*Part // that define the middleware of a protocol and name
 	offered  map[string][]*Part // that define or are the service of a namespace and name
-	chain    []string           // middlewares that are being made, each used by the one before
+	bindings []binding
+	chain    []string // middlewares that are being made, each used by the one before
 }
 
 // innerPort is a port in the network of an allocation.
@@ -139,7 +150,8 @@ func (j *joiner) router(p *Part, a *asked) {
 		return
 	}
 	var found bool
-	if r.Service, found = j.service(p, a); !found {
+	b := binding{part: p, cases: claims(a.rule), index: -1}
+	if b.backend, b.name, found = j.service(p, a); !found {
 		return
 	}
 	r.Middlewares = nil
@@ -157,17 +169,19 @@ func (j *joiner) router(p *Part, a *asked) {
 	same := false // as that of other instances of the service, which have other tags besides: these have come to them
 	r.Name = unused(qualified(a.Name, r.Origin), func(name string) bool {
 		i, taken := j.names[name]
-		same = taken && j.table.Routers[i].Protocol == r.Protocol && j.table.Routers[i].Rule == r.Rule && j.table.Routers[i].Origin == r.Origin
+		same = taken && j.table.Routers[i].Protocol == r.Protocol && j.table.Routers[i].Rule == r.Rule && j.table.Routers[i].Origin == r.Origin &&
+			slices.Equal(j.table.Routers[i].Entries, r.Entries)
 		return !taken || same
 	})
-	if same {
-		return
+	if !same {
+		if !j.claim(p, a, &r, b.cases) {
+			return
+		}
+		b.index, j.names[r.Name] = len(j.table.Routers), len(j.table.Routers)
+		j.table.Routers = append(j.table.Routers, r)
 	}
-	if !j.claim(p, a, &r) {
-		return
-	}
-	j.names[r.Name] = len(j.table.Routers)
-	j.table.Routers = append(j.table.Routers, r)
+	b.router = r
+	j.bindings = append(j.bindings, b)
 }
 
 // place is the tag with the option; that of the rule if none has it.
@@ -222,10 +236,9 @@ func (j *joiner) settleEntries(p *Part, a *asked, r *Router) bool {
 }
 
 // claim gives the router what no older one has, and reports whether that is anything. What others have already stays theirs, as they come first.
-func (j *joiner) claim(p *Part, a *asked, r *Router) (some bool) {
-	all := claims(a.rule)
+func (j *joiner) claim(p *Part, a *asked, r *Router, all []string) (some bool) {
 	if len(all) == 0 {
-		r.Priority = min(r.Priority, 1)
+		r.Priority, r.Specific = min(r.Priority, 1), false
 		j.tell(p, a.said.at("rule"), false, "has too many cases to compare them with other rules, so those go first: write several routers")
 		return true
 	}
@@ -242,7 +255,7 @@ func (j *joiner) claim(p *Part, a *asked, r *Router) (some bool) {
 				}
 				continue
 			}
-			r.Priority = min(r.Priority, owner.Priority)
+			r.Priority, r.Specific = min(r.Priority, owner.Priority), r.Specific && owner.Specific
 			if lost[owner] == nil {
 				owners = append(owners, owner)
 			}
@@ -300,24 +313,23 @@ func claims(rule expr) []string {
 	return all
 }
 
-// service is the key of the service that gets the router's requests.
-func (j *joiner) service(p *Part, a *asked) (string, bool) {
+// service returns the backend that gets the router's requests, and its preferred key.
+func (j *joiner) service(p *Part, a *asked) (backend Service, key string, found bool) {
 	name, from, _ := strings.Cut(a.Service, "@")
 	if from == "internal" {
 		j.tell(p, a.place("service"), true, "is not served: %q is a page of Traefik's own; `cluster ingress status` shows what the ingress does", a.Service)
-		return "", false
+		return Service{}, "", false
 	}
-	if s, found := p.define(a.Protocol, name, a.Name); found {
-		return j.serviceOf(p, s), true
-	}
-	for _, other := range j.offered[p.offer.Namespace+" "+name] {
-		if s, found := other.define(a.Protocol, name, ""); found {
-			return j.serviceOf(other, s), true
+	s, own := p.define(a.Protocol, name, a.Name)
+	if !own {
+		if backend, key, found = j.namedBackend(p.offer.Namespace, a.Protocol, name); found {
+			return backend, key, true
 		}
+		j.tell(p, a.place("service"), false, "there is no service %q: requests go to the service with this tag", name)
+		s, _ = p.define(a.Protocol, "", a.Name)
 	}
-	j.tell(p, a.place("service"), false, "there is no service %q: requests go to the service with this tag", name)
-	s, _ := p.define(a.Protocol, "", a.Name)
-	return j.serviceOf(p, s), true
+	backend, key = j.backend(p, s)
+	return backend, key, true
 }
 
 // define is what the tags say of the service with the name; nil if they say nothing of it. "" is what a router means that names none.
@@ -347,44 +359,6 @@ func (p *Part) define(protocol, name, router string) (s *served, found bool) {
 		return public[0], true
 	}
 	return nil, true
-}
-
-// serviceOf puts the service into the table, and gives its key.
-func (j *joiner) serviceOf(p *Part, s *served) string {
-	name := strings.ToLower(p.offer.From)
-	made := Service{}
-	if s != nil {
-		made, name = s.Service, s.name
-	}
-	if made.Origin, made.Group = p.offer.Origin, p.offer.Group; p.offer.Wakes {
-		made.Wakes = &Group{p.offer.Namespace, p.offer.Job, p.offer.Group}
-	}
-	made.Endpoints = j.endpoints(p, s)
-	if p.canary {
-		name += "-canary" // it has its requests by a rule of its own, or none
-	}
-	key := qualified(name, p.offer.Origin)
-	if made.Sticky != nil && made.Sticky.Cookie == "" {
-		sticky, sum := *made.Sticky, fnv.New32a()
-		sum.Write([]byte(key))
-		sticky.Cookie = fmt.Sprintf("_%08x", sum.Sum32())
-		made.Sticky = &sticky
-	}
-	key = unused(key, func(key string) bool {
-		before, taken := j.table.Services[key]
-		return !taken || alike(before, made)
-	})
-	made.Endpoints = append(made.Endpoints, j.table.Services[key].Endpoints...)
-	slices.SortFunc(made.Endpoints, func(a, b Endpoint) int { return cmp.Or(cmp.Compare(a.ID, b.ID), a.Address.Compare(b.Address)) })
-	made.Endpoints = slices.Compact(made.Endpoints)
-	j.table.Services[key] = made
-	return key
-}
-
-// alike reports whether the services differ in nothing but instances.
-func alike(a, b Service) bool {
-	a.Endpoints, b.Endpoints = nil, nil
-	return reflect.DeepEqual(a, b)
 }
 
 // inside is the endpoint that is the port in the network of the allocation.
@@ -519,15 +493,6 @@ func (j *joiner) findMiddle(p *Part, protocol, name string) (*Part, *middle) {
 		}
 	}
 	return nil, nil
-}
-
-// settle leaves out the services that no router leads to.
-func (j *joiner) settle() {
-	used := map[string]bool{}
-	for _, r := range j.table.Routers {
-		used[r.Service] = true
-	}
-	maps.DeleteFunc(j.table.Services, func(key string, _ Service) bool { return !used[key] })
 }
 
 // qualified is the name of something of the job's, for all jobs.

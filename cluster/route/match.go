@@ -28,6 +28,12 @@ type door struct{ protocol, entry string }
 type index struct {
 	lists   map[spot][]*candidate // best first
 	lengths map[spot][]int        // of the paths that lists has of a host, without one
+
+	specific *index // the routers that are Specific, nil if there are none
+}
+
+func newIndex() *index {
+	return &index{lists: map[spot][]*candidate{}, lengths: map[spot][]int{}}
 }
 
 type spot struct {
@@ -64,7 +70,11 @@ func Compile(t Table) (*Matcher, []Problem) {
 		c.rank = rank
 		spots := spotsOf(c.rule)
 		for _, entry := range c.router.doors() {
-			m.index(door{c.router.Protocol, entry}).add(c, spots)
+			if x := m.index(door{c.router.Protocol, entry}); c.router.Specific && c.router.Protocol == HTTP {
+				x.addSpecific(c, spots)
+			} else {
+				x.add(c, spots)
+			}
 		}
 		if c.router.TLS == nil && c.router.Protocol == HTTP && len(c.router.Entries) > 0 {
 			led := *c.router
@@ -94,7 +104,7 @@ func (r *Router) doors() []string {
 func (m *Matcher) index(at door) *index {
 	x := m.doors[at]
 	if x == nil {
-		x = &index{map[spot][]*candidate{}, map[spot][]int{}}
+		x = newIndex()
 		m.doors[at] = x
 	}
 	return x
@@ -113,11 +123,8 @@ func (x *index) add(c *candidate, spots []spot) {
 	}
 }
 
-// find is the best router whose rule matches; nil if there is none.
-func (x *index) find(c *call) *Router {
-	if x == nil {
-		return nil
-	}
+// highestRanked returns the router of highest priority whose rule matches, or nil.
+func (x *index) highestRanked(c *call) *Router {
 	var best *candidate
 	_, above, _ := strings.Cut(c.host, ".")
 	for _, at := range [...]spot{{host: c.host}, {host: above, below: true}, {}} {

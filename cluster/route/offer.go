@@ -12,6 +12,8 @@ type Offer struct {
 	// Domains are those below which a service has a name that asks to be served and names no host: shop.example.org of the service shop. Its own name alone
 	// leads to it, too. Without any it is cluster.IngressDomain, and a Problem says so: that is for who tells people about a job before it runs.
 	Domains []string
+
+	starting bool // it has no endpoint, while other allocations of the group serve with other tags
 }
 
 // Part is what one service asks for. Join makes a table of all.

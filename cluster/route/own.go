@@ -134,9 +134,15 @@ func (r *reader) below(names []string, path string) {
 	a := r.another(HTTP)
 	a.said.note("rule", r.own.tag)
 	var hosts []string
+	shortest := ""
 	for _, host := range names {
 		hosts = append(hosts, "Host("+quote(host)+")")
-		a.Priority = max(a.Priority, len(hosts[len(hosts)-1])) // a service with many names has no more right to them than others
+		if shortest == "" || len(host) < len(shortest) {
+			shortest = host
+		}
+	}
+	if len(names) > 0 || path != "" {
+		a.Specific, a.Priority = true, equivalentLength(strings.TrimPrefix(shortest, "*."), path)
 	}
 	a.Rule = strings.Join(hosts, " || ")
 	switch {
@@ -149,11 +155,10 @@ func (r *reader) below(names []string, path string) {
 	case path == "" || path == "/":
 		return
 	}
-	a.Priority = len(a.Rule) + len(path)
 	below := fmt.Sprintf("Path(%s) || PathPrefix(%s)", quote(path), quote(path+"/"))
 	switch len(hosts) {
 	case 0:
-		a.Rule, a.Priority = below, len("PathPrefix("+quote(path)+")")
+		a.Rule = below
 	case 1:
 		a.Rule += " && (" + below + ")"
 	default:

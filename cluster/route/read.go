@@ -343,7 +343,9 @@ func (r *reader) finish() {
 	current := slices.ContainsFunc(r.routers, func(a asked) bool { return a.Protocol == HTTP && !a.former })
 	for i := range r.routers {
 		if a := &r.routers[i]; a.former && current && !a.preferred {
-			a.Priority = 1
+			a.Priority, a.Specific = 1, false
+		} else if a.preferred {
+			a.Specific = false
 		}
 		r.finishRouter(&r.routers[i])
 	}

@@ -30,6 +30,9 @@ type Router struct {
 	TLS         *TLS     `json:",omitempty"` // nil: what the entry point says. With it EntryHTTP only leads to EntryHTTPS
 	Middlewares []string `json:",omitempty"` // in the order in which they see a request
 	Service     string   // key of Table.Services
+	// Specific marks a generated rule. Such routers are ordered by the host and path that match, and
+	// Priority is only their lower limit against other routers.
+	Specific bool `json:",omitempty"`
 	Origin
 }
 

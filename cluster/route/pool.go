@@ -1,0 +1,178 @@
+package route
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// A service can have several parts: its versions during a deployment, canaries with canary_tags, or
+// several service blocks with one name. A request goes only to the endpoints of the parts whose own
+// tags ask for it.
+
+// binding is a router of one part, with that part's backend.
+type binding struct {
+	part    *Part
+	router  Router
+	cases   []string // see claims
+	name    string   // preferred key in Table.Services
+	backend Service
+	index   int // in Table.Routers; -1 if another part's router stands for it
+}
+
+// backend returns the service as one part defines it, and its preferred key.
+func (j *joiner) backend(p *Part, s *served) (Service, string) {
+	name := strings.ToLower(p.offer.From)
+	made := Service{}
+	if s != nil {
+		made, name = s.Service, s.name
+	}
+	if made.Origin, made.Group = p.offer.Origin, p.offer.Group; p.offer.Wakes {
+		made.Wakes = &Group{p.offer.Namespace, p.offer.Job, p.offer.Group}
+	}
+	made.Endpoints = j.endpoints(p, s)
+	if p.canary {
+		name += "-canary" // it has its requests by a rule of its own, or none
+	}
+	key := qualified(name, p.offer.Origin)
+	if made.Sticky != nil && made.Sticky.Cookie == "" {
+		sticky, sum := *made.Sticky, fnv.New32a()
+		sum.Write([]byte(key))
+		sticky.Cookie = fmt.Sprintf("_%08x", sum.Sum32())
+		made.Sticky = &sticky
+	}
+	return made, key
+}
+
+// namedBackend returns the service that a router of another service refers to by name: the
+// endpoints of all parts that define it alike, one port per allocation.
+func (j *joiner) namedBackend(namespace, protocol, name string) (made Service, key string, found bool) {
+	for _, p := range j.offered[namespace+" "+name] {
+		s, defined := p.define(protocol, name, "")
+		if !defined {
+			continue
+		}
+		next, nextKey := j.backend(p, s)
+		if !found {
+			made, key, found = next, nextKey, true
+			continue
+		}
+		if nextKey != key || !alike(made, next) {
+			continue
+		}
+		for _, e := range next.Endpoints {
+			if !slices.ContainsFunc(made.Endpoints, func(have Endpoint) bool { return have.ID == e.ID }) {
+				made.Endpoints = append(made.Endpoints, e)
+			}
+		}
+	}
+	return made, key, found
+}
+
+// pool gives each router in the table its service.
+func (j *joiner) pool() {
+	byOrigin := make(map[Origin][]*binding, len(j.bindings))
+	for i := range j.bindings {
+		b := &j.bindings[i]
+		byOrigin[b.router.Origin] = append(byOrigin[b.router.Origin], b)
+	}
+	for i := range j.bindings {
+		b := &j.bindings[i]
+		if b.index < 0 {
+			continue
+		}
+		var whole, partial []*binding // of other parts, that ask for all of b's cases or for some
+		for _, other := range byOrigin[b.router.Origin] {
+			switch {
+			case !b.poolsWith(other):
+			case b.router.Rule == other.router.Rule || len(b.cases) > 0 && containsAll(other.cases, b.cases):
+				whole = append(whole, other)
+			default:
+				partial = append(partial, other)
+			}
+		}
+		r := &j.table.Routers[b.index]
+		r.Service = j.addService(b, whole)
+		if b.part.offer.starting && len(j.table.Services[r.Service].Endpoints) == 0 {
+			r.Priority, r.Specific = 1, false // the version that serves keeps the requests for now
+			continue
+		}
+		j.shareCases(b, whole, partial)
+	}
+}
+
+// poolsWith reports whether b's router can send a request that both match to the other's endpoints.
+func (b *binding) poolsWith(other *binding) bool {
+	return other.part != b.part && other.part.canary == b.part.canary && other.router.Protocol == b.router.Protocol &&
+		containsAll(other.router.doors(), b.router.doors()) && slices.Equal(other.router.Middlewares, b.router.Middlewares) &&
+		alike(other.backend, b.backend)
+}
+
+func containsAll(list, wanted []string) bool {
+	return !slices.ContainsFunc(wanted, func(one string) bool { return !slices.Contains(list, one) })
+}
+
+// shareCases adds routers for those cases of b's rule that more parts ask for than the whole rule,
+// such as the old host name during an update that adds a second one.
+func (j *joiner) shareCases(b *binding, whole, partial []*binding) {
+	if len(partial) == 0 {
+		return
+	}
+	type share struct {
+		parts []*binding
+		cases []string
+	}
+	var shares []share
+	for _, when := range b.cases {
+		parts := slices.DeleteFunc(slices.Clone(partial), func(other *binding) bool { return !slices.Contains(other.cases, when) })
+		if len(parts) == 0 || when == "" {
+			continue
+		}
+		i := slices.IndexFunc(shares, func(s share) bool { return slices.Equal(s.parts, parts) })
+		if i < 0 {
+			i, shares = len(shares), append(shares, share{parts: parts})
+		}
+		shares[i].cases = append(shares[i].cases, when)
+	}
+	for _, s := range shares {
+		r := j.table.Routers[b.index]
+		r.Rule = strings.Join(s.cases, " || ")
+		if _, _, wrong := parse(r.Protocol, r.Rule); wrong != nil {
+			continue // too long when written out
+		}
+		// "+" sorts before "@", so the new router wins the tie with the one that it is made from.
+		r.Name = unused(strings.Replace(r.Name, "@", "+shared@", 1), func(name string) bool {
+			_, taken := j.names[name]
+			return !taken
+		})
+		r.Service = j.addService(b, slices.Concat(whole, s.parts))
+		j.names[r.Name] = len(j.table.Routers)
+		j.table.Routers = append(j.table.Routers, r)
+	}
+}
+
+// addService puts b's backend into the table, with the endpoints of the others, and returns its key.
+func (j *joiner) addService(b *binding, others []*binding) string {
+	made := b.backend
+	made.Endpoints = slices.Clone(made.Endpoints)
+	for _, other := range others {
+		made.Endpoints = append(made.Endpoints, other.backend.Endpoints...)
+	}
+	slices.SortFunc(made.Endpoints, func(a, b Endpoint) int { return cmp.Or(cmp.Compare(a.ID, b.ID), a.Address.Compare(b.Address)) })
+	made.Endpoints = slices.Compact(made.Endpoints)
+	key := unused(b.name, func(key string) bool {
+		before, taken := j.table.Services[key]
+		return !taken || slices.Equal(before.Endpoints, made.Endpoints) && alike(before, made)
+	})
+	j.table.Services[key] = made
+	return key
+}
+
+// alike reports whether the services differ in nothing but endpoints.
+func alike(a, b Service) bool {
+	a.Endpoints, b.Endpoints = nil, nil
+	return reflect.DeepEqual(a, b)
+}
