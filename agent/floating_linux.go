@@ -25,6 +25,7 @@ func (w *wayIn) float(ctx context.Context) error {
 	}
 	var serves atomic.Bool
 	address, err := floating.New(floating.Config{Address: at, Interface: w.agent.Ingress.Interface, Self: w.id, Log: w.logger, Ready: serves.Load,
+		Drained: w.drained.Load, DrainedPeers: w.drainedPeers,
 		Peers: func() (all []floating.Peer) {
 			for _, m := range w.directory.Members() {
 				if m.State == cluster.MemberAlive && m.Ingress == at.Addr() {
@@ -40,12 +41,26 @@ func (w *wayIn) float(ctx context.Context) error {
 	w.floating.Store(address)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return address.Run(ctx) })
+	if w.control != nil {
+		group.Go(func() error {
+			w.followDrain(ctx)
+			return nil
+		})
+	}
 	group.Go(func() error {
 		look := time.NewTicker(floatingLook)
 		defer look.Stop()
+		var gossiped virtualIPState
 		for {
 			state, err := w.process.State(ctx)
 			serves.Store(err == nil && serving(state))
+			if now := w.virtualIP(); now != gossiped {
+				gossiped = now
+				select {
+				case w.reachNews <- struct{}{}:
+				default:
+				}
+			}
 			select {
 			case <-look.C:
 			case <-ctx.Done():

@@ -194,6 +194,8 @@ func (r *running) record() cluster.Record {
 	}
 	record.Behind = r.behind()
 	record.Ingress = r.ingressAddress()
+	vip := r.wayIn.Load().virtualIP()
+	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.holds, vip.yields
 	if r.client != nil {
 		record.Endpoints = r.client.Endpoints()
 	}

@@ -47,6 +47,7 @@ const (
 // wayIn feeds the process by which people outside reach services.
 type wayIn struct {
 	*running
+	drained      atomic.Bool // the node is draining or drained; followed only with a virtual IP
 	parent       parent
 	process      ingress.Client
 	certificates *certificate.Keeper

@@ -32,6 +32,12 @@ type Record struct {
 	Tunnel     *Tunnel    `json:"w,omitzero"` // nil unless its allocations have, or had just now, networks of their own
 	Down       []ID       `json:"-"`          // servers: nodes that the leader has decided to be down
 	Endpoints  []Endpoint `json:"-"`
+
+	// HoldsVirtualIP is set while Ingress is a virtual IP that this node holds.
+	HoldsVirtualIP bool `json:"vh,omitzero"`
+	// YieldsVirtualIP is this node's MAC address while it is drained. Another ingress node that finds
+	// the virtual IP at that MAC address takes it over.
+	YieldsVirtualIP string `json:"vy,omitzero"`
 }
 
 // Endpoint is one address of a service on a node, be its checks passing or not.

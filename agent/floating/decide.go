@@ -9,6 +9,8 @@ const (
 	silence = 6
 	// lastTurn bounds how long the last of many nodes waits.
 	lastTurn = 4
+	// handoverTurn is how many looks each node leaves the one before it to take over from a drained node.
+	handoverTurn = 4
 	// asleep is the time between two looks after which the machine may have slept.
 	asleep = 2 * time.Second
 	// doubts is how many looks a node that slept, or has just begun, believes everybody else.
@@ -26,6 +28,8 @@ type look struct {
 	rank  int       // its turn
 	own   hardware
 	other hardware // who else was heard to have the address since the look before; zero: nobody
+
+	drained, otherDrained bool // this node, and the node that other belongs to
 }
 
 // move is what a node does about the address.
@@ -47,6 +51,7 @@ type keeper struct {
 	said     int       // times in a row that it was said to somebody who went on
 	heard    time.Time // of somebody else, while it holds
 	unready  int       // looks in a row
+	offered  int       // looks in a row in which a drained node answered
 	announce int       // times that are left to tell where the address is now
 }
 
@@ -67,11 +72,13 @@ func (k *keeper) next(l look) move {
 	if k.holds {
 		return k.keep(l)
 	}
-	if l.other != (hardware{}) {
-		k.silent = 0
-		return stay
+	if k.offered++; !l.otherDrained || l.drained || !l.ready {
+		k.offered = 0
 	}
-	if k.silent++; !l.ready || k.silent < silence+l.rank {
+	if k.silent++; l.other != (hardware{}) {
+		k.silent = 0
+	}
+	if k.offered <= l.rank*handoverTurn && (!l.ready || k.silent < silence+l.rank) {
 		return stay
 	}
 	*k = keeper{holds: true, last: l.now, announce: 3}
@@ -94,7 +101,10 @@ func (k *keeper) keep(l look) move {
 			return tell
 		}
 		return stay
-	case doubtful, l.other.compare(l.own) < 0, k.said >= quarrel:
+	case l.otherDrained && !l.drained:
+		k.announce = max(k.announce, 2) // again after the other has stopped answering
+		return tell
+	case doubtful, l.drained && !l.otherDrained, l.other.compare(l.own) < 0, k.said >= quarrel:
 		return k.give(l)
 	}
 	k.said, k.heard = k.said+1, l.now

@@ -29,17 +29,27 @@ func TestWhoHasTheAddress(t *testing.T) {
 		{"somebody does not listen", keeper{holds: true}, 0, ">>>>>>", "tttL--"},
 		{"it slept, and another has taken it", keeper{holds: true}, 0, ".z>...", "--L---"},
 		{"it slept, and nobody has", keeper{holds: true}, 0, ".z......", "----t---"},
+		// d a drained node answers, D this node is drained and hears a higher address, E both are drained, n a drained node answers and this one does not serve
+		{"it takes over from a drained node", keeper{}, 0, "<ddd....", "-Tttttt-"},
+		{"the next one leaves that to the first", keeper{}, 1, "dd<<ddddd", "--------T"},
+		{"it does not take over unless it serves", keeper{}, 0, "nnnn", "----"},
+		{"a drained node gives way", keeper{holds: true}, 0, ".D", "-L"},
+		{"a drained node does not take over from another", keeper{}, 0, "EEEE", "----"},
 		{"another agent began with it", resume(), 0, "......", "---t--"},
 	} {
 		k, now, did := c.begin, time.Unix(1000, 0), ""
 		for _, what := range c.see {
 			now = now.Add(step)
-			l := look{ready: what != 'x', rank: c.rank, own: own}
+			l := look{ready: what != 'x' && what != 'n', rank: c.rank, own: own}
 			switch what {
 			case '<':
 				l.other = low
 			case '>':
 				l.other = high
+			case 'd', 'n', 'E':
+				l.other, l.otherDrained, l.drained = low, true, what == 'E'
+			case 'D':
+				l.other, l.drained = high, true
 			case 'z':
 				now = now.Add(time.Minute)
 			}

@@ -7,6 +7,7 @@
 //
 //   - It stays where it is: a node that comes back asks, hears an answer, and leaves it there.
 //   - A node that does not serve gives it up.
+//   - A drained node keeps it until a node that serves has taken it over, so there is no gap.
 //   - Two parts of a network that do not hear each other have one holder each, as each has its own clients. When they meet again both hear the other, and
 //     the one with the lower hardware address keeps it.
 //   - A machine that slept asks before it believes that it still has the address.

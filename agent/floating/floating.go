@@ -3,6 +3,8 @@ package floating
 import (
 	"bytes"
 	"log/slog"
+	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -18,6 +20,11 @@ type Config struct {
 	Peers     func() []Peer // the living nodes with the same address in their settings; this one may be among them. nil: none
 	Ready     func() bool   // whether this node serves what comes to the address; nil: always
 	Log       *slog.Logger
+
+	// Drained reports whether this node should hold the address only if no other can. nil: never.
+	Drained func() bool
+	// DrainedPeers returns the State.Hardware of each peer that is drained. nil: none is.
+	DrainedPeers func() map[cluster.ID]string
 }
 
 // Peer is a node that may have the address as well.
@@ -27,24 +34,41 @@ type Peer struct{ ID cluster.ID }
 type State struct {
 	Address   netip.Prefix
 	Interface string
+	Hardware  string    // the interface's MAC address, "" until it is known
 	Holds     bool      // this node has it
 	Since     time.Time // for how long it has been so
 	Holder    string    // the hardware address of who else has it, "" if nobody was heard
 	Problem   string    // why this node can neither take nor hear anything, or whose the address is if it is no node's; "": all is well
 }
 
-// rank is this node's turn among those that live: the first takes an address first.
+// rank is this node's turn among those that live: the first takes an address first. Drained nodes
+// come last.
 func (c *Config) rank() int {
 	if c.Peers == nil {
 		return 0
 	}
-	turn := 0
+	turn, drained, drainedPeers := 0, c.drained(), c.drainedPeers()
 	for _, p := range c.Peers() {
-		if p.ID.Compare(c.Self) < 0 {
+		_, yields := drainedPeers[p.ID]
+		if p.ID != c.Self && (drained && !yields || drained == yields && p.ID.Compare(c.Self) < 0) {
 			turn++
 		}
 	}
 	return min(turn, lastTurn)
+}
+
+func (c *Config) drained() bool { return c.Drained != nil && c.Drained() }
+
+// yields reports whether the MAC address belongs to a drained peer.
+func (c *Config) yields(other hardware) bool {
+	return slices.Contains(slices.Collect(maps.Values(c.drainedPeers())), other.String())
+}
+
+func (c *Config) drainedPeers() map[cluster.ID]string {
+	if c.DrainedPeers == nil {
+		return nil
+	}
+	return c.DrainedPeers()
 }
 
 // alone reports whether no other node has the address in its settings: whoever answers to it then is none.
@@ -56,3 +80,11 @@ func (c *Config) alone() bool {
 type hardware [6]byte
 
 func (h hardware) compare(other hardware) int { return bytes.Compare(h[:], other[:]) }
+
+// String is the address as people write it, "" for none.
+func (h hardware) String() string {
+	if h == (hardware{}) {
+		return ""
+	}
+	return net.HardwareAddr(h[:]).String()
+}

@@ -102,7 +102,9 @@ func (a *Address) work(ctx context.Context) error {
 		return err
 	}
 	defer w.close()
-	a.tellState(func(s *State) { s.Interface, s.Problem, s.Holds = link.Attrs().Name, "", k.holds })
+	a.tellState(func(s *State) {
+		s.Interface, s.Hardware, s.Problem, s.Holds = link.Attrs().Name, w.own.String(), "", k.holds
+	})
 	ticker := time.NewTicker(step)
 	defer ticker.Stop()
 	var renewed time.Time
@@ -129,7 +131,8 @@ func (a *Address) work(ctx context.Context) error {
 		}
 		now := sinceBoot()
 		held := k.holds
-		did := k.next(look{now: now, ready: a.config.Ready == nil || a.config.Ready(), rank: a.config.rank(), own: w.own, other: other})
+		did := k.next(look{now: now, ready: a.config.Ready == nil || a.config.Ready(), rank: a.config.rank(), own: w.own, other: other,
+			drained: a.config.drained(), otherDrained: a.config.yields(other)})
 		if other != (hardware{}) || k.holds {
 			holder = other
 		}
@@ -208,14 +211,6 @@ func sinceBoot() time.Time {
 		return time.Now()
 	}
 	return time.Unix(t.Unix())
-}
-
-// String is the address as people write it, "" for none.
-func (h hardware) String() string {
-	if h == (hardware{}) {
-		return ""
-	}
-	return net.HardwareAddr(h[:]).String()
 }
 
 // wire is the network that the address is in, seen from one interface.

@@ -13,10 +13,12 @@ var (
 	NodeDrain    = Route{Method: "PUT", Path: "/v1/node/{node}/drain", Needs: WriteNode, Kind: Write, Global: true}
 	NodeEvaluate = Route{Method: "PUT", Path: "/v1/node/{node}/evaluate", Needs: WriteNode, Kind: Write, Global: true}
 	NodePurge    = Route{Method: "PUT", Path: "/v1/node/{node}/purge", Needs: WriteNode, Kind: Write, Global: true}
+	// SelfDrained tells the calling node whether it is draining or drained.
+	SelfDrained = Route{Method: "GET", Path: "/v1/internal/node/{node}/drained", Needs: ActAsNode, Global: true}
 )
 
 func drainRoutes() []Route {
-	return []Route{NodeLeaving, NodeDrain, NodeEvaluate, NodePurge}
+	return []Route{NodeLeaving, NodeDrain, NodeEvaluate, NodePurge, SelfDrained}
 }
 
 // NodeDrainRequest says how a node is to be drained; without a DrainSpec, that it is not to be any more.
@@ -53,4 +55,10 @@ func (c *Client) PurgeNode(ctx context.Context, id cluster.ID) (*NodeUpdateRespo
 	var out NodeUpdateResponse
 	_, err := c.Put(ctx, NodePurge.URL(id.String()), Query{}, nil, &out)
 	return &out, err
+}
+
+// Drained reports whether the calling node is draining, or has been drained and is still ineligible.
+// It blocks until the node changes after q.Index.
+func (c *Client) Drained(ctx context.Context, node cluster.ID, q Query) (bool, Meta, error) {
+	return read[bool](ctx, c, SelfDrained.URL(node.String()), q)
 }

@@ -29,7 +29,11 @@ func (s *Planner) driveDrains(ctx context.Context) error {
 				next = Earlier(next, at)
 			}
 			left := leaving(snapshot, node)
-			if len(left) == 0 {
+			switch {
+			case len(left) > 0:
+			case awaitsHandover(node, s.config.Members(), now):
+				next = Earlier(next, now.Add(drainPause))
+			default:
 				if err := s.endDrain(ctx, node, now); err != nil {
 					return err
 				}
@@ -50,6 +54,23 @@ func (s *Planner) driveDrains(ctx context.Context) error {
 		Await(ctx, s.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
+}
+
+// handoverTimeout is how long after its start a drain waits for the virtual IP to move.
+const handoverTimeout = 10 * time.Second
+
+// awaitsHandover reports whether the draining node holds a virtual IP that another node can take.
+func awaitsHandover(node *cluster.Node, members map[cluster.ID]cluster.Member, now time.Time) bool {
+	self := members[node.ID]
+	if !self.HoldsVirtualIP || self.State != cluster.MemberAlive || now.Sub(node.DrainStrategy.StartedAt).Abs() >= handoverTimeout {
+		return false
+	}
+	for id, m := range members {
+		if id != node.ID && m.State == cluster.MemberAlive && m.Ingress == self.Ingress && m.YieldsVirtualIP == "" {
+			return true
+		}
+	}
+	return false
 }
 
 // leaving are the allocations that a drain of the node waits for: those whose tasks may be running.

@@ -21,7 +21,15 @@ func (h *apiHandler) drainEndpoints() map[api.Route]endpoint {
 		api.NodeDrain:    {write: h.drainNode},
 		api.NodeEvaluate: {write: h.evaluateNode},
 		api.NodePurge:    {write: h.purgeNode},
+		api.SelfDrained:  {read: readOwnDrain},
 	}
+}
+
+func readOwnDrain(r *request, sn *state.Snapshot) (reading, error) {
+	n := sn.Node(r.caller.Node)
+	drained := n != nil && (n.DrainStrategy != nil ||
+		n.SchedulingEligibility == cluster.NodeIneligible && n.LastDrain != nil && n.LastDrain.Status == cluster.DrainStatusComplete)
+	return constant(drained, state.NodeKey(r.caller.Node)), nil
 }
 
 // writtenNode is the node that a write is about, and the state that it is in.
