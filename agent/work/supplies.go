@@ -17,8 +17,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/go-envparse"
-
 	"github.com/cluster/cluster/agent/template"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -303,7 +301,7 @@ func (s *supplier) template(ctx context.Context, root *os.Root, k *kit, t *clust
 		change: change{cmp.Or(t.ChangeMode, "restart"), t.ChangeSignal, t.ChangeScript, t.Splay, t.Wait, t.Once}}
 	k.files = append(k.files, file)
 	if t.Envvars {
-		variables, err := envparse.Parse(bytes.NewReader(bytes.TrimPrefix(result.Text, []byte("\ufeff"))))
+		variables, err := parseEnvTemplate(result.Text)
 		if err != nil {
 			return driver.Invalidf("make %s: env = true wants lines of NAME=VALUE: %w", what, err)
 		}
