@@ -192,6 +192,9 @@ func (h *apiHandler) here(w *reply, r *request, e endpoint) error {
 		}
 		return h.toNode(w, r, id)
 	}
+	if r.route.Kind == api.Local {
+		return h.serveLocally(w, r, e)
+	}
 	switch r.route {
 	case api.JobsRegister, api.JobRegister, api.JobPlan:
 		r.namespace = r.jobNamespace()

@@ -169,21 +169,26 @@ func (h *apiHandler) serve(w *reply, hr *http.Request, found match) error {
 	if err := r.nameNode(); err != nil {
 		return err
 	}
-	if e := found.endpoint; e.write != nil || e.read != nil && !r.stale {
+	if e := found.endpoint; e.write != nil || e.read != nil && !r.stale || h.lagsBehind(r) {
 		return h.byLeader(w, r, e)
 	}
 	if e := found.endpoint; e.node != nil {
 		return h.onNode(w, r, e)
 	}
+	return h.serveLocally(w, r, found.endpoint)
+}
+
+// serveLocally answers a stale read or a local route from this server's own state.
+func (h *apiHandler) serveLocally(w *reply, r *request, e endpoint) error {
 	if err := h.checkNamespace(r); err != nil {
 		return err
 	}
-	if found.endpoint.read == nil {
+	if e.read == nil {
 		if err := h.permitSoon(r); err != nil {
 			return err
 		}
 	}
-	switch e := found.endpoint; {
+	switch {
 	case e.read != nil:
 		if refusal := h.Core.Leadership().Refusal; refusal != "" {
 			return cluster.Errorf(cluster.CodeUnavailable, "%s", refusal)
@@ -198,7 +203,7 @@ func (h *apiHandler) serve(w *reply, hr *http.Request, found match) error {
 	case e.raw != nil:
 		return e.raw(r, w)
 	}
-	return cluster.Errorf(cluster.CodeRejected, "answer %s: this agent is no server and cannot do that", hr.URL.Path)
+	return cluster.Errorf(cluster.CodeRejected, "answer %s: this agent is no server and cannot do that", r.URL.Path)
 }
 
 // written is what came of a write: the answer's body (nil prints null, noBody nothing) and the index of the change.
