@@ -37,6 +37,9 @@ type volumeKeeper struct {
 	archive *archive.Archive
 	next    map[cluster.ID]time.Time // when a volume's next one is due
 	note    func(context.Context, cluster.Volume, cluster.VolumeBackup)
+	// oldCopy reports whether the servers no longer know the volume. Backups of an old copy would
+	// look newer than those of the volume that replaced it. nil: there are no old copies.
+	oldCopy func(context.Context, cluster.Volume) bool
 }
 
 // keepVolumeBackups writes backups of this node's volumes as the configuration wants, until ctx ends. What is there says when the next is due.
@@ -53,6 +56,10 @@ func (r *running) keepVolumeBackups(ctx context.Context) error {
 			r.logger.Warn("the cluster does not know of a backup", "volume", v.Name, "err", err)
 		}
 	}}
+	k.oldCopy = func(ctx context.Context, v cluster.Volume) bool {
+		known, err := r.control.client.SelfVolume(ctx, r.id, api.SelfVolumeRequest{ID: v.ID, Step: cluster.VolumeLook})
+		return err == nil && known == nil
+	}
 	for {
 		if err := k.run(ctx, time.Now); err != nil && ctx.Err() == nil {
 			r.logger.Error("no backups of volumes can be written", "path", plan.To, "err", err)
@@ -81,6 +88,10 @@ func (k *volumeKeeper) run(ctx context.Context, now func() time.Time) error {
 			return fits || pattern == v.Name
 		})
 		if !wanted || now().Before(k.next[v.ID]) || ctx.Err() != nil {
+			continue
+		}
+		if k.oldCopy != nil && k.oldCopy(ctx, v) {
+			k.next[v.ID] = now().Add(volumeRetry) // it may be adopted
 			continue
 		}
 		began := now()

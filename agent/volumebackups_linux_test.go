@@ -79,5 +79,9 @@ func TestVolumesAreBackedUpByTheClock(t *testing.T) {
 		if notes != 7 || last.Fault != "" {
 			t.Errorf("%s: it was not tried again in time: %+v", to, last)
 		}
+		k.oldCopy = func(context.Context, cluster.Volume) bool { return true }
+		if pass(2 * time.Hour); notes != 7 {
+			t.Errorf("%s: an old copy was backed up", to)
+		}
 	}
 }

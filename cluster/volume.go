@@ -130,6 +130,7 @@ const AttributeVolumes = "host_volumes"
 const (
 	noVolume    = "missing host volume "
 	takenVolume = "one instance at a time may have host volume "
+	lostVolume  = ", which held data before"
 	hasVolume   = " has it"
 	unmade      = " is not made yet: create it again to go on"
 	boundVolume = " that the instance used before is on node "
@@ -152,6 +153,9 @@ func (n *Node) Standing() string {
 
 // NoVolume is that reason where no node has the volume, or others have.
 func NoVolume(name string) string { return noVolume + strconv.Quote(name) }
+
+// DeletedVolume is that reason where the volume was force-deleted, so an empty one must not be advised.
+func DeletedVolume(name string) string { return NoVolume(name) + lostVolume }
 
 // AwaitedVolume is that reason where who has the volume cannot take the group. Bound says that another volume of the name would not do.
 func AwaitedVolume(name, node, why string, bound bool) string {
@@ -207,7 +211,7 @@ func VolumeAdvice(reason, namespace string) string {
 		case closedNode[1:]:
 			return fmt.Sprintf("it waits for that node, which `cluster node eligibility -enable %s` opens again", node)
 		}
-		return "it waits for that node, and never begins with other data by itself; to have it do so, see `cluster volume claim delete -h`"
+		return "it waits for that node and never starts on other data; if the node is lost, restore a backup (`cluster volume restore -h`), or see `cluster volume claim delete -h` for a host_volume in its configuration"
 	}
 	if _, at, found := strings.Cut(reason, onNode); found && strings.HasPrefix(reason, "host volume ") {
 		switch node, why, _ := strings.Cut(at, ","); why {
@@ -217,6 +221,8 @@ func VolumeAdvice(reason, namespace string) string {
 			return fmt.Sprintf("it waits for that node, which `cluster node drain -disable %s` opens again", node)
 		case closedNode[1:]:
 			return fmt.Sprintf("it waits for that node, which `cluster node eligibility -enable %s` opens again", node)
+		case " which is gone":
+			return "that node was removed from the cluster: restore a backup (`cluster volume restore -h`)"
 		default:
 			return fmt.Sprintf("it waits for that node: `cluster node status %s` says since when; see whether the machine runs and has its network", node)
 		}
@@ -225,11 +231,16 @@ func VolumeAdvice(reason, namespace string) string {
 	if !found {
 		return ""
 	}
+	name, lost := strings.CutSuffix(name, lostVolume)
 	plain := typed(name)
 	if namespace != "" && namespace != DefaultNamespace {
 		plain += " -namespace " + namespace
 	}
-	return fmt.Sprintf("make it with `cluster volume create -name %s`, or add it to a node's configuration: client { host_volume %s { path = \"/srv/…\" } }", plain, name)
+	restore := fmt.Sprintf("restore a backup with `cluster volume restore %s BACKUP`", plain)
+	if lost {
+		return restore
+	}
+	return fmt.Sprintf("if it is new, make it with `cluster volume create -name %s`, or add it to a node's configuration: client { host_volume %s { path = \"/srv/…\" } }; if it was lost, %s", plain, name, restore)
 }
 
 // typed is the quoted name of a volume as people type it into a shell, which reads brackets.

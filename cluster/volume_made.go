@@ -72,6 +72,12 @@ func (v *Volume) Holder() ID {
 	return v.NodeID
 }
 
+// Lost reports whether the volume was ready and the node with its data is down or was removed.
+// holder is the node that Holder names, nil if the cluster no longer has it.
+func (v *Volume) Lost(holder *Node) bool {
+	return v.State == VolumeReady && (holder == nil || !holder.Alive())
+}
+
 // VolumeBackup is what is known of a volume's backups.
 type VolumeBackup struct {
 	At    int64  // when the newest good one was begun, in unix ns; 0: there is none
@@ -99,6 +105,8 @@ const (
 	VolumePending     VolumeState = "pending"     // its node has not said yet that it is there
 	VolumeReady       VolumeState = "ready"       // jobs may use it
 	VolumeUnavailable VolumeState = "unavailable" // its node does not have it any more, or is gone
+	// VolumeOldCopy is the state of a VolumeCopy in listings. It is never stored.
+	VolumeOldCopy VolumeState = "old-copy"
 )
 
 // Validate says what is wrong with a volume that somebody asks for.

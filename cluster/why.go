@@ -142,6 +142,11 @@ type Evidence struct {
 	Summary     *JobSummary
 	Launch      *Diagnosis // of the newest launch, for a job that runs nothing itself; nil: there is none
 
+	// Volumes, Claims and Images are optional. They add recovery advice, and change no condition.
+	Volumes []*Volume      // of the job's namespace
+	Claims  []*VolumeClaim // of the job
+	Images  []*PushedImage // of the job's namespace
+
 	nodes   map[ID]*Node
 	allocs  map[ID]*Allocation
 	lacking map[string]*Cause // by group, see unplaced
@@ -329,10 +334,13 @@ func (e *Evidence) examine(d *Diagnosis) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		c := *all[key]
 		c.Text = e.wording(&c)
+		e.explainVolumes(&c, wards[c.TaskGroup])
 		d.Causes = append(d.Causes, c)
 	}
 	d.Since = newest
 	d.Notes = append(d.Notes, e.called(wards)...)
+	d.Notes = append(d.Notes, e.drainNotes()...)
+	e.explainImages(d)
 	e.rollout(d, old)
 	d.sort()
 	e.describe(d, complete, old)

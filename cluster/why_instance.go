@@ -397,6 +397,8 @@ func (t *TaskState) waits(c *Cause, notice string) {
 			command, _, _ = strings.Cut(command, "; ")
 			c.Remedies = append(c.Remedies, Remedy{"cluster var put " + command, "gives it what it waits for; it starts by itself then"})
 		}
+	case awaitsRestore(notice):
+		c.Code = CauseVolumeMissing
 	case strings.HasPrefix(notice, "waiting for "), strings.HasPrefix(notice, "It waits for "):
 		c.Code = CauseWaitsForOther
 	default:
@@ -409,7 +411,7 @@ var beginnings = []struct {
 	text string
 	code CauseCode
 }{
-	{"fetch artifact", CauseFileMissing}, {"pull image", CauseImageMissing}, {"look for image", CauseImageMissing}, {"is not the name of an image", CauseImageMissing},
+	{"fetch artifact", CauseFileMissing}, {"pull image", CauseImageMissing}, {"look for image", CauseImageMissing}, {"take image", CauseImageMissing}, {"is not the name of an image", CauseImageMissing},
 	{"port is already allocated", CausePortTaken}, {"address already in use", CausePortTaken}, {"host volume", CauseVolumeMissing},
 }
 

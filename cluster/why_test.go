@@ -15,7 +15,7 @@ import (
 //
 //	job TYPE key=value…             a version of the job "web" with a group "web" of one task "app": count, version, stable=VERSION, check, to=PORT, every=CRON, datacenter, pool, where=TARGET=VALUE,
 //	                                memory, namespace, stop
-//	node NAME [STATUS|closed]
+//	node NAME [STATUS|closed|draining]
 //	alloc NAME NODE STATUS key…     an instance such as web[0]: healthy, unhealthy, passing, stop, canary, version=N, purged (of a job of that name before this one), ago=TIME, replaces=NODE, deployed, again=TIME
 //	task KEY=VALUE…                 the task of the last instance: running, pending, dead, failed, restarts=N
 //	event TYPE AGO [MESSAGE]        of that task; Terminated has exit=N or oom, others may have oom MESSAGE
@@ -23,6 +23,8 @@ import (
 //	deployment STATUS key…          version=N, canaries=HEALTHY/DESIRED, and the rest is its description
 //	scaled FROM TO AGO MESSAGE
 //	unscaled AGO MESSAGE, what keeps the group from being scaled
+//	volume NAME NODE key…           that the group uses: backup=AGO, claimed
+//	image NAME NODE…                a pushed image that the task uses, and the nodes that keep it
 //	why
 func TestWhy(t *testing.T) {
 	storytest.Play(t, "testdata/why", func(t *testing.T, text string) string {
@@ -106,6 +108,10 @@ func (s *tale) do(t *testing.T, text string) string {
 	case "node":
 		n := &Node{ID: s.id(0x40), Name: words[0], Datacenter: DefaultDatacenter, NodePool: DefaultNodePool, Status: NodeStatusReady, SchedulingEligibility: NodeEligible}
 		for _, word := range words[1:] {
+			if word == "draining" {
+				n.DrainStrategy = &DrainStrategy{ForceDeadline: s.Now.Add(time.Hour)}
+				continue
+			}
 			if word == "closed" {
 				n.SchedulingEligibility = NodeIneligible
 				continue
@@ -123,6 +129,14 @@ func (s *tale) do(t *testing.T, text string) string {
 		s.eval(rest)
 	case "deployment":
 		s.deployment(words)
+	case "volume":
+		s.volume(words)
+	case "image":
+		image := &PushedImage{Namespace: s.Job.Namespace, Name: "docker.io/library/" + words[0]}
+		for _, name := range words[1:] {
+			image.Holders = append(image.Holders, ImageHolder{NodeID: s.nodeID(name), Whole: true})
+		}
+		s.Images, s.Job.TaskGroups[0].Tasks[0].Config = append(s.Images, image), map[string]any{"image": words[0]}
 	case "scaled":
 		from, _ := strconv.ParseInt(words[0], 10, 64)
 		to, _ := strconv.ParseInt(words[1], 10, 64)
@@ -136,6 +150,32 @@ func (s *tale) do(t *testing.T, text string) string {
 		t.Fatalf("unknown command %q", verb)
 	}
 	return ""
+}
+
+// nodeID is the ID of the named node. An unknown name stands for a node that was removed.
+func (s *tale) nodeID(name string) ID {
+	for _, n := range s.Nodes {
+		if n.Name == name {
+			return n.ID
+		}
+	}
+	return ID{0xff}
+}
+
+func (s *tale) volume(words []string) {
+	v := &Volume{ID: s.id(0x70), Namespace: s.Job.Namespace, Name: words[0], NodeID: s.nodeID(words[1]), State: VolumeReady}
+	for _, word := range words[2:] {
+		if ago, found := strings.CutPrefix(word, "backup="); found {
+			v.Backup = &VolumeBackup{At: s.ago(ago), Place: "/mnt/my backups/" + v.Name + ".tar.zst"}
+			continue
+		}
+		s.Claims = append(s.Claims, &VolumeClaim{TaskGroupName: "web", VolumeName: v.Name, VolumeID: v.ID})
+	}
+	g := &s.Job.TaskGroups[0]
+	if g.Volumes == nil {
+		g.Volumes = map[string]*VolumeRequest{}
+	}
+	s.Volumes, g.Volumes[v.Name] = append(s.Volumes, v), &VolumeRequest{Source: v.Name}
 }
 
 func (s *tale) job(words []string) {

@@ -65,7 +65,7 @@ func (c *call) volumesOf(client *api.Client, job *cluster.Job) (whereabouts, err
 		return there, err
 	}
 	for _, v := range made {
-		there.half[v.Name] = v.State != cluster.VolumeReady && (there.half[v.Name] || len(there.nodes[v.Name]) == 0)
+		there.half[v.Name] = v.State != cluster.VolumeReady && !v.NodeLost && (there.half[v.Name] || len(there.nodes[v.Name]) == 0)
 		there.nodes[v.Name] = append(there.nodes[v.Name], v.NodeID)
 	}
 	for _, n := range nodes {

@@ -38,7 +38,7 @@ func (p *program) volumeCreate() *cli.Command {
 	return p.command(verb{
 		name: "create", short: "make a volume: a folder of a node, for data that stays", args: "[FILE|-]", max: 1,
 		long: "Jobs use it by its name: volume \"data\" { type = \"host\", source = \"data\" }. Without -node it goes where there is most room. One of that name that is\n" +
-			"there already is no error, and one that was left half made is finished. A file says the same in HCL or the API's JSON.",
+			"there already is updated with the given settings, and one that was left half made is finished. A file says the same in HCL or the API's JSON.",
 		example: "cluster volume create -name data\ncluster volume create -name postgres -node db1 -capacity 10GB -mode 0750 -owner 999:999 -access single-node-writer\ncluster volume create volume.hcl",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "what jobs call it, `NAME`; \"NAME[0]\", \"NAME[1]\" … are for per_alloc"},
@@ -288,12 +288,22 @@ func (c *call) listVolumes() error {
 	if err != nil {
 		return err
 	}
-	if c.asObject() {
+	copies, err := c.oldCopies(client, "")
+	if err != nil {
+		return err
+	}
+	if c.asObject() && len(copies) == 0 {
 		return c.printObject(client, api.VolumesList.Path, api.Query{Params: url.Values{"type": {"host"}}})
 	}
 	list, _, err := client.Volumes(c.ctx(), api.Query{})
 	if err != nil {
 		return err
+	}
+	for _, old := range copies {
+		list = append(list, oldCopyStub(old))
+	}
+	if c.asObject() {
+		return c.object(list)
 	}
 	if len(list) == 0 {
 		c.out.line("No volumes found")
@@ -312,6 +322,9 @@ func (c *call) listVolumes() error {
 		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), string(v.State), c.backupWord(v.Backup)})
 	}
 	c.out.table(rows)
+	if len(copies) > 0 {
+		c.out.line("\n%s", oldCopyAdvice("ID"))
+	}
 	return nil
 }
 
@@ -376,10 +389,10 @@ func (p *program) volumeStatus() *cli.Command {
 				return err
 			}
 			id, err := c.volumeID(client, c.Args().First())
-			if err != nil {
-				return err
+			if err == nil {
+				err = c.volumeByID(client, id)
 			}
-			return c.volumeByID(client, id)
+			return c.orOldCopy(client, c.Args().First(), err, func(old cluster.VolumeCopy) error { return c.showOldCopy(client, old) })
 		},
 	})
 }
@@ -409,10 +422,14 @@ func (c *call) showVolume(client *api.Client, v *api.VolumeView) {
 		list = append(list, pair{"Access", strings.Join(modes, ", ")})
 	}
 	c.out.pairs(append(list, c.backupPairs(client, v.Volume)...))
-	switch v.State {
-	case cluster.VolumePending:
+	switch {
+	case v.NodeLost:
+		c.showLostVolume(client, v.Volume)
+	case v.State == cluster.VolumePending && createdForRestore(v.Volume):
+		c.out.line("\nIt was being created for a restore: run `cluster volume restore` again.")
+	case v.State == cluster.VolumePending:
 		c.out.line("\nIts node has not said yet that it is there: `cluster volume create` with the same name goes on.")
-	case cluster.VolumeUnavailable:
+	case v.State == cluster.VolumeUnavailable:
 		c.out.line("\nIt was to be deleted: `cluster volume delete %s` goes on.", v.ID.Short())
 	}
 	c.out.heading("Allocations")
@@ -426,7 +443,7 @@ func (c *call) showVolume(client *api.Client, v *api.VolumeView) {
 func (p *program) volumeDelete() *cli.Command {
 	return p.command(verb{
 		name: "delete", short: "delete a volume with all that is in it", args: "VOLUME", min: 1, max: 1,
-		long:    "It is refused while an instance uses it. Of a registered volume the folder stays as it is.",
+		long:    "It is refused while an instance uses it. Of a registered volume the folder stays as it is.\nAn old copy is deleted by its ID, with or without -force.",
 		example: "cluster volume delete old-data\ncluster volume delete -force 8d3c1f7a",
 		flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "forget the volume though its node does not answer: what is there stays"}, volumeKindFlag(),
 			&cli.StringFlag{Name: "secret", Usage: "known to older scripts", Hidden: true}},
@@ -439,11 +456,11 @@ func (p *program) volumeDelete() *cli.Command {
 				return err
 			}
 			id, err := c.volumeID(client, c.Args().First())
-			if err != nil {
-				return err
+			if err == nil {
+				err = client.DeleteVolume(c.ctx(), id, c.Bool("force"))
 			}
-			if err := client.DeleteVolume(c.ctx(), id, c.Bool("force")); err != nil {
-				return err
+			if err != nil {
+				return c.orOldCopy(client, c.Args().First(), err, func(old cluster.VolumeCopy) error { return c.deleteOldCopy(client, old) })
 			}
 			c.out.line("Volume %s is deleted", c.Args().First())
 			return nil

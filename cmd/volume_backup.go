@@ -55,7 +55,11 @@ func (p *program) volumeBackup() *cli.Command {
 				return err
 			}
 			done := cluster.VolumeBackup{At: began.UnixNano(), Place: to.In(name), Bytes: sum.Bytes}
-			if err := client.NoteVolumeBackup(c.ctx(), v.ID, done); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // who may read need not write
+			noted := done
+			if path, err := filepath.Abs(done.Place); err == nil && !strings.HasPrefix(done.Place, "s3://") {
+				noted.Place = path // `job why` prints it in a command that runs from any directory
+			}
+			if err := client.NoteVolumeBackup(c.ctx(), v.ID, noted); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // a read-only token cannot record it
 				c.out.warn("the backup is there, but `cluster volume status` does not know of it: %v", err)
 			}
 			if c.asObject() {
@@ -166,13 +170,16 @@ func (c *call) backupWord(b *cluster.VolumeBackup) string {
 	return c.out.ago(b.At)
 }
 
-// tellBackups says which volumes could not be backed up.
+// tellBackups says which volumes are unavailable or could not be backed up.
 func (c *call) tellBackups(client *api.Client) {
 	list, _, err := client.Volumes(c.ctx(), api.Query{Namespace: cluster.AllNamespaces})
 	if err != nil { // older servers have none, and not everybody may see them
 		return
 	}
 	for _, v := range list {
+		if v.NodeLost {
+			c.out.line("\nVolume %q is unavailable because its node is down or was removed: `cluster volume status %s` shows how to restore it", v.Name, v.ID.Short())
+		}
 		if v.Backup != nil && v.Backup.Fault != "" {
 			c.out.line("\nVolume %q could not be backed up: `cluster volume status %s` says why", v.Name, v.ID.Short())
 		}
@@ -184,43 +191,64 @@ func (p *program) volumeRestore() *cli.Command {
 		name: "restore", short: "put a backup into a volume", args: "VOLUME FILE|DIR|s3://BUCKET/FOLDER|-", min: 2, max: 2,
 		long: "Of a folder the newest backup of the volume is taken. A volume that is not there is made, on the node that is named or where there is most room;\n" +
 			"no task gets it before all of the backup is in it. One that is there must be in nobody's use, and empty or -replace is said. Until the backup is\n" +
-			"there whole, the volume is as it was.\n" + bucketHelp,
-		example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst",
+			"there whole, the volume is as it was. An interrupted restore can be run again while a job waits for the volume.\n" +
+			"With -lost, a volume whose node is down is given up and restored on another node, after confirmation. Writes since the backup are lost.\n" + bucketHelp,
+		example: "cluster volume restore postgres /mnt/backup\ncluster volume restore -node db2 postgres s3://backups/cluster/\ncluster volume restore -replace postgres postgres.tar.zst\ncluster volume restore -lost postgres /mnt/backup",
 		flags: []cli.Flag{&cli.StringFlag{Name: "node", Usage: "the `NODE` that is to have the volume, if it is made"},
-			&cli.BoolFlag{Name: "replace", Usage: "remove what is in the volume now"}, jsonFlag(), templateFlag()},
+			&cli.BoolFlag{Name: "replace", Usage: "remove what is in the volume now"},
+			&cli.BoolFlag{Name: "lost", Usage: "give up the volume on its node, which is down, and restore it on another"},
+			&cli.BoolFlag{Name: "yes", Usage: "do not ask for confirmation of -lost"}, jsonFlag(), templateFlag()},
 		run: (*call).restoreVolume,
 	})
 }
 
 func (c *call) restoreVolume() error {
-	client, v, err := c.volume(c.Args().First())
-	if cluster.CodeOf(err) != cluster.CodeNotFound && err != nil {
+	client, err := c.client()
+	if err != nil {
 		return err
+	}
+	target, err := c.restoreTarget(client)
+	if err != nil {
+		return err
+	}
+	var v *cluster.Volume
+	if target != nil {
+		v = target.Volume
 	}
 	from, shown, err := c.openBackup(c.Args().First(), v)
 	if err != nil {
 		return err
 	}
-	defer from.Close()
-	made := v == nil
-	if made {
-		if v, err = c.volumeForBackup(client, c.Args().First()); err != nil {
+	defer func() { from.Close() }()
+	switch {
+	case target == nil:
+		v, err = c.volumeForBackup(client, c.Args().First())
+	case target.NodeLost:
+		if v, err = c.replaceLostVolume(client, v, shown); err != nil {
 			return err
 		}
-	} else if err := c.sameNode(client, v); err != nil {
+		reopened, _, err := c.openBackup(v.Name, target.Volume) // a download may have timed out meanwhile
+		if err != nil {
+			return fmt.Errorf("%w; %s", err, restoreAgain(v))
+		}
+		from.Close()
+		from = reopened
+	default:
+		v, err = c.resumeVolume(client, v)
+	}
+	if err != nil {
 		return err
 	}
 	gauge := c.newGauge("restored")
 	err = client.FillVolume(c.ctx(), v.ID, gauge.reader(from), c.Bool("replace"))
 	gauge.end()
 	if gauge.fault != nil {
-		err = fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, shown, gauge.fault)
+		err = fmt.Errorf("restore volume %q: its content is unchanged: %s: %w", v.Name, shown, gauge.fault)
 	}
 	if err != nil {
-		if made {
-			if fault := client.DeleteVolume(context.WithoutCancel(c.ctx()), v.ID, false); fault != nil {
-				c.out.warn("the volume that was made for the backup is left, empty: `cluster volume delete %s` removes it: %v", v.ID.Short(), fault)
-			}
+		// A volume that was created here is deleted again, unless a job already waits for it.
+		if target == nil && client.DeleteVolume(context.WithoutCancel(c.ctx()), v.ID, false) != nil || target != nil && target.NodeLost {
+			c.out.warn("%s", restoreAgain(v))
 		}
 		return err
 	}
@@ -229,6 +257,21 @@ func (c *call) restoreVolume() error {
 	}
 	c.out.line("Volume %q on node %s has what is in %s: %s", v.Name, c.nodeName(client, v.NodeID), shown, bytesOf(gauge.sum))
 	return nil
+}
+
+// restoreAgain is the advice for a volume that still waits for its backup.
+func restoreAgain(v *cluster.Volume) string {
+	return fmt.Sprintf("volume %q stays empty, and no task can open it: run `cluster volume restore` again; jobs that wait for it need not be stopped", v.Name)
+}
+
+// resumeVolume returns the existing volume to restore into. It finishes creating one that an
+// interrupted restore left pending.
+func (c *call) resumeVolume(client *api.Client, v *cluster.Volume) (*cluster.Volume, error) {
+	if err := c.sameNode(client, v); err != nil || v.State != cluster.VolumePending || !createdForRestore(v) {
+		return v, err
+	}
+	answer, err := client.CreateVolume(c.ctx(), &cluster.Volume{ID: v.ID, Namespace: v.Namespace, Name: v.Name})
+	return answer.Volume, err
 }
 
 // sameNode refuses to restore into a volume that is on another node than the one that was named.
@@ -240,7 +283,7 @@ func (c *call) sameNode(client *api.Client, v *cluster.Volume) error {
 	if err != nil || id == v.NodeID {
 		return err
 	}
-	return fmt.Errorf("restore volume %q: it is on node %s: move it with `cluster volume move`, or, if that node is lost for good, forget it with `cluster volume delete -force %[1]s` and restore again", v.Name, c.nodeName(client, v.NodeID))
+	return fmt.Errorf("restore volume %q: it is on node %s: move it with `cluster volume move`, or leave out -node", v.Name, c.nodeName(client, v.NodeID))
 }
 
 // volumeForBackup makes a volume that nobody gets before there is something in it.

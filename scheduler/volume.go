@@ -147,6 +147,10 @@ func (p *planner) find(name string) whereabouts {
 		if v.State == cluster.VolumePending {
 			w.reason = cluster.UnmadeVolume(name)
 		}
+		if v.State == cluster.VolumeReady && p.node(v.NodeID) < 0 {
+			node, why := p.standing(v.NodeID)
+			w.reason = cluster.AwaitedVolume(name, node, why, false)
+		}
 	}
 	for i := range p.nodes {
 		n := p.nodes[i].Node
@@ -161,8 +165,24 @@ func (p *planner) find(name string) whereabouts {
 			w.reason, w.open = cluster.AwaitedVolume(name, node, why, false), why == ""
 		}
 	}
+	if w.reason == "" && p.forceDeleted(name) {
+		w.reason = cluster.DeletedVolume(name)
+	}
 	p.stock.found[name] = w
 	return w
+}
+
+// forceDeleted reports whether a volume that no longer exists held data that was left on a node:
+// the node reported a copy of it, or was lost with an allocation that used it.
+func (p *planner) forceDeleted(name string) bool {
+	for i := range p.nodes {
+		if p.nodes[i].HasVolumeCopy(p.in.Job.Namespace, name) && len(p.stock.made[name]) == 0 {
+			return true
+		}
+	}
+	return slices.ContainsFunc(p.in.Allocs, func(a *cluster.Allocation) bool {
+		return (a.ClientStatus == cluster.ClientLost || p.gone[a.ID]) && a.Uses(&cluster.Volume{Namespace: a.Namespace(), Name: name, NodeID: a.NodeID})
+	})
 }
 
 // awaitsHome is the reason for which the group's instance waits for this very node, which takes nothing; "" if it does not.

@@ -80,6 +80,14 @@ func (k *Keeper) Fill(ctx context.Context, id cluster.ID, from io.Reader, replac
 	return sum, nil
 }
 
+// AwaitsRestore reports whether the volume was created for a restore that has not finished, or was
+// left incomplete by one. No task can open it in that state.
+func (k *Keeper) AwaitsRestore(id cluster.ID) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.kept[id].Half
+}
+
 // coming is where new content of the volume lies until it is whole, and whether the cluster made the volume's folder.
 func (k *Keeper) coming(v cluster.Volume) (folder string, made bool) {
 	own := filepath.Join(k.dir, v.ID.String())

@@ -16,6 +16,7 @@
 //	keeper          which volumes there are, making and removing them
 //	write, read     the content of a volume as a stream: a tar that ends with its sum
 //	copy, fill      a copy on the same disk to read from while tasks write, and a restore
+//	update          changes to the name, access modes and owner of a volume
 //	follow, travel  how a volume goes to another node while tasks write
 package volume
 
@@ -324,7 +325,7 @@ func (r record) check() error {
 	case r.Mount != mountOf(v.HostPath):
 		return cluster.Errorf(cluster.CodeRejected, "open volume %q: its disk was mounted at %s, and is not: mount it; if the data has moved, delete the volume and register its folder anew", v.Name, r.Mount)
 	case r.Half:
-		return cluster.Errorf(cluster.CodeUnavailable, "open volume %q: it waits for a backup: `cluster volume restore` goes on", v.Name)
+		return cluster.Errorf(cluster.CodeUnavailable, "open volume %q: %s", v.Name, cluster.VolumeAwaitsRestore)
 	case r.Coming:
 		return cluster.Errorf(cluster.CodeUnavailable, "open volume %q: it is on its way here from another node: it is to be had when all of it has come", v.Name)
 	case r.Given:

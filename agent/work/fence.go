@@ -46,6 +46,8 @@ type guards struct {
 	wished chan struct{} // closed when the servers have said what they want of the node, the first time
 	told   map[cluster.ID]bool
 	asked  bool // what a process before this one had guarded was gone through
+
+	graceEnd time.Time // of assignmentGrace; zero until a task needs a volume
 }
 
 // guarded says how the allocation is to be guarded; false: not at all.

@@ -51,7 +51,7 @@ func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.
 			return cluster.Errorf(cluster.CodeInvalid, "the parameter replace must be true or false, not %.40q", text)
 		}
 	}
-	release, err := n.hold(v, "a backup is being restored into it")
+	release, err := n.holdForRestore(r.Context(), v)
 	if err != nil {
 		return err
 	}
@@ -104,6 +104,7 @@ func (n *Node) still(ctx context.Context, v cluster.Volume) (folder string, rele
 }
 
 // Volumes are those that the cluster made here and that are nowhere on their way.
+// Volumes that wait for a restore have no content yet, and are left out.
 func (n *Node) Volumes() (all []cluster.Volume) {
 	if n.volumes == nil {
 		return nil
@@ -111,7 +112,7 @@ func (n *Node) Volumes() (all []cluster.Volume) {
 	coming, given := n.volumes.Travelling()
 	away := slices.Concat(coming, given)
 	return slices.DeleteFunc(n.volumes.All(), func(v cluster.Volume) bool {
-		return slices.ContainsFunc(away, func(other cluster.Volume) bool { return other.ID == v.ID })
+		return n.volumes.AwaitsRestore(v.ID) || slices.ContainsFunc(away, func(other cluster.Volume) bool { return other.ID == v.ID })
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
 )
 
 // volume is the node's volume that jobs of the namespace call by that name: one of the configuration, which all namespaces share, or one that the
@@ -24,18 +25,61 @@ const heldRest = 500 * time.Millisecond
 
 // volume is the node's volume of that name. While something is done to it, such as a backup, the task waits.
 func (p *preparation) volume(ctx context.Context, name string) (v cluster.HostVolume, there bool, err error) {
-	for told := false; ; told = true {
+	if _, configured := p.node.HostVolume(name); !configured {
+		if err := p.confirmAssignment(ctx, name); err != nil {
+			return v, false, err
+		}
+	}
+	for reported := ""; ; {
 		v, there, err = p.on.volume(p.alloc.Namespace(), name)
 		if cluster.CodeOf(err) != cluster.CodeUnavailable {
 			return v, there, err
 		}
-		if !told {
-			p.notice(err.Error())
+		if reported != err.Error() {
+			reported = err.Error()
+			p.notice(reported)
 		}
 		if !rest(ctx, heldRest) {
 			return v, there, context.Cause(ctx)
 		}
 	}
+}
+
+// assignmentGrace is how long tasks with a volume wait for the servers, once per agent start.
+const assignmentGrace = 20 * time.Second
+
+// confirmAssignment keeps a task from the journal off a volume that was restored on another node
+// while this one was down. It waits for the servers' first list of allocations. If none arrives
+// within assignmentGrace the task starts, so that a database survives a power loss without servers.
+func (p *preparation) confirmAssignment(ctx context.Context, volume string) error {
+	n := p.on
+	n.fencing.Lock()
+	if n.guards.graceEnd.IsZero() {
+		n.guards.graceEnd = time.Now().Add(assignmentGrace)
+	}
+	timeout := time.NewTimer(time.Until(n.guards.graceEnd))
+	n.fencing.Unlock()
+	defer timeout.Stop()
+	select {
+	case <-n.guards.wished:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-timeout.C:
+	}
+	select {
+	case <-n.guards.wished:
+	default:
+		n.log.Warn("no server confirms that the volume is still current; the task starts on the local data", "volume", volume, "alloc", p.alloc.ID.String())
+	}
+	r := n.runner(p.alloc.ID)
+	switch {
+	case r == nil:
+	case r.record().Orphan, r.record().Alloc.ClientStatus == cluster.ClientLost: // this includes poststop tasks
+		return driver.Invalidf("the servers gave the allocation up, so the data on this node may be an old copy")
+	case r.record().Alloc.Terminal() && p.spec.Hook() != cluster.HookPoststop:
+		return errUnwanted
+	}
+	return nil
 }
 
 // shares reports whether both allocations mean the same volume by the name.
@@ -78,6 +122,27 @@ func (n *Node) hold(v cluster.Volume, what string) (release func(), err error) {
 	return release, nil
 }
 
+// restoreHandover is how long a restore waits for an interrupted one to release the volume.
+const restoreHandover = 10 * time.Second
+
+// holdForRestore is hold for a restore. Allocations that wait for an unfinished restore have not
+// opened the volume, so they do not prevent another attempt.
+func (n *Node) holdForRestore(ctx context.Context, v cluster.Volume) (release func(), err error) {
+	const what = "a backup is being restored into it"
+	for deadline := time.Now().Add(restoreHandover); n.volumes.AwaitsRestore(v.ID); {
+		release, err = n.volumes.Hold(v.ID, what)
+		switch {
+		case err == nil && n.volumes.AwaitsRestore(v.ID):
+			return release, nil
+		case err == nil: // another restore has just finished
+			release()
+		case time.Now().After(deadline) || !rest(ctx, heldRest):
+			return nil, err
+		}
+	}
+	return n.hold(v, what)
+}
+
 // onVolume finds the volume that the route names.
 func (n *Node) onVolume(serve func(cluster.Volume, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
 	return n.withVolumes(func(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
@@ -104,6 +169,7 @@ func (n *Node) withVolumes(serve func(cluster.ID, http.ResponseWriter, *http.Req
 }
 
 func (n *Node) serveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
+	defer n.publishVolumes()
 	if r.Method == http.MethodDelete {
 		return n.serveRemoveVolume(id, w, r)
 	}
@@ -118,6 +184,9 @@ func (n *Node) serveMakeVolume(id cluster.ID, w http.ResponseWriter, r *http.Req
 	if asked.ID != id {
 		return cluster.Errorf(cluster.CodeInvalid, "make volume %s: the body describes %s", id, asked.ID)
 	}
+	if r.URL.Query().Get("update") == "true" {
+		return n.serveUpdateVolume(asked, w, r)
+	}
 	if asked.Move != nil { // then another node has the data, and what was given away before is of no use
 		if err := n.volumes.LetGo(id); err != nil {
 			return err
@@ -129,6 +198,24 @@ func (n *Node) serveMakeVolume(id cluster.ID, w http.ResponseWriter, r *http.Req
 	}
 	n.travels.stir()
 	return writeJSON(w, r, made)
+}
+
+func (n *Node) serveUpdateVolume(asked cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	v, err := n.volumes.Volume(asked.ID)
+	if err != nil {
+		return err
+	}
+	if asked.Name != v.Name { // tasks find their volume by its name
+		release, err := n.hold(v, "it is being renamed")
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
+	if v, err = n.volumes.Update(asked); err != nil {
+		return err
+	}
+	return writeJSON(w, r, v)
 }
 
 func (n *Node) serveRemoveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {

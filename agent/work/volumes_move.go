@@ -95,6 +95,7 @@ func (t *travels) tell(id cluster.ID, change func(*cluster.VolumeProgress)) {
 
 // keepMoving brings volumes here that are to come, and has those go that another node has, until ctx ends.
 func (n *Node) keepMoving(ctx context.Context) {
+	n.publishVolumes()
 	if n.volumes == nil || n.config.Movers == nil {
 		return
 	}
@@ -105,6 +106,7 @@ func (n *Node) keepMoving(ctx context.Context) {
 		for _, v := range given {
 			n.letGo(ctx, v)
 		}
+		n.publishVolumes()
 		for _, v := range coming {
 			if n.travels.begin(v.ID) {
 				bringing.Go(func() {

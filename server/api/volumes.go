@@ -19,7 +19,8 @@ var (
 )
 
 func volumeRoutes() []Route {
-	return []Route{VolumesList, VolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete}
+	return []Route{VolumesList, VolumeCreate, VolumePut, VolumeRegister, VolumeRead, VolumeDelete, VolumeClaimsList, VolumeClaimDelete,
+		VolumeReplace, VolumeCopiesList, VolumeCopyDelete, VolumeCopyAdopt}
 }
 
 // VolumeStub is a volume as lists show it.
@@ -37,12 +38,14 @@ type VolumeStub struct {
 	CreateTime    int64
 	ModifyIndex   uint64
 	ModifyTime    int64
+	NodeLost      bool `json:",omitempty"` // State is unavailable because the node is down or was removed
 }
 
 // VolumeView is a volume with the allocations that have it.
 type VolumeView struct {
 	*cluster.Volume
 	Allocations []AllocListStub
+	NodeLost    bool `json:",omitempty"` // State is unavailable because the node is down or was removed
 }
 
 // VolumeRequest asks for a volume.
@@ -68,7 +71,7 @@ func (c *Client) Volume(ctx context.Context, id cluster.ID, q Query) (*VolumeVie
 }
 
 // CreateVolume has a node make a volume. One that is there already, by its name and, if it is given, its node, is no error: what was left half done is
-// done.
+// done, and settings that differ are updated or refused with CodeInvalid.
 func (c *Client) CreateVolume(ctx context.Context, v *cluster.Volume) (*VolumeResponse, error) {
 	return c.putVolume(ctx, VolumeCreate, v)
 }

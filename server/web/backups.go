@@ -64,7 +64,10 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 			if err != nil {
 				return written{}, err
 			}
-			err = b.Restore(r.Context(), r.requestID(), text, passphrase)
+			before := h.Core.Snapshot()
+			if err = b.Restore(r.Context(), r.requestID(), text, passphrase); err == nil {
+				h.dropSuperseded(r.Context(), before)
+			}
 			return written{index: h.Core.Snapshot().Index()}, err
 		}},
 		api.SnapshotKey: {write: func(r *request) (written, error) {

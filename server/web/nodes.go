@@ -85,7 +85,7 @@ func readNode(r *request, sn *state.Snapshot) (reading, error) {
 		return reading{}, err
 	}
 	if n := sn.Node(id); n != nil {
-		return constant(api.ViewOf(n), state.NodeKey(id)), nil
+		return constant(withCreatedVolumes(r, sn, api.ViewOf(n)), state.NodeKey(id), state.TableKey(state.Volumes)), nil
 	}
 	return missing("node", state.NodeKey(id)), nil
 }

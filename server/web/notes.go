@@ -51,6 +51,7 @@ var deeds = map[api.Route]string{
 	api.ACLLogin: "sign in", api.ACLAuthURL: "", api.ACLCompleteAuth: "sign in",
 	api.AccessWrite:     "make cluster", // closed or open
 	api.VolumeDataWrite: "restore volume", api.VolumeMove: "move volume", api.VolumeNote: "",
+	api.VolumeReplace: "replace lost volume", api.VolumeCopyDelete: "delete old copy of volume", api.VolumeCopyAdopt: "adopt old copy of volume",
 	api.ImagePush: "push image", api.ImageDelete: "remove image", api.ImagePartWrite: "",
 	api.ProgramWrite: "send program to node", api.ProgramInstall: "install program on node",
 }

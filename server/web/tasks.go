@@ -186,7 +186,9 @@ func absentVolumes(sn *state.Snapshot, job *cluster.Job) cluster.Problems {
 					break
 				}
 				advice := cluster.VolumeAdvice(cluster.NoVolume(source), job.Namespace)
-				if near := cluster.Nearest(source, slices.Sorted(maps.Keys(known))); near != "" {
+				if slices.ContainsFunc(slices.Collect(sn.Nodes()), func(n *cluster.Node) bool { return n.HasVolumeCopy(job.Namespace, source) }) {
+					advice = cluster.VolumeAdvice(cluster.DeletedVolume(source), job.Namespace)
+				} else if near := cluster.Nearest(source, slices.Sorted(maps.Keys(known))); near != "" {
 					advice = fmt.Sprintf("did you mean %q? Otherwise %s", near, advice)
 				}
 				absent = append(absent, cluster.Problem{Path: cluster.Path("").Label("group", g.Name).Label("volume", name).Field("source"),

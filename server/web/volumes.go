@@ -31,11 +31,37 @@ func (h *apiHandler) volumeEndpoints() map[api.Route]endpoint {
 		api.VolumeDelete:      {write: h.deleteVolume},
 		api.VolumeClaimsList:  {read: listVolumeClaims},
 		api.VolumeClaimDelete: {write: h.deleteVolumeClaim},
+		api.VolumeReplace:     {write: h.replaceVolume},
+		api.VolumeCopiesList:  {read: listOldCopies},
+		api.VolumeCopyDelete:  {write: h.deleteOldCopy},
+		api.VolumeCopyAdopt:   {write: h.adoptOldCopy},
 	}
 }
 
+// shownVolume is the volume as the API reports it: unavailable while its node is lost. That state
+// is never stored, so the volume is ready again as soon as the node is.
+func shownVolume(sn *state.Snapshot, v *cluster.Volume) (shown *cluster.Volume, nodeLost bool) {
+	if !v.Lost(sn.Node(v.Holder())) {
+		return v, false
+	}
+	unavailable := *v
+	unavailable.State = cluster.VolumeUnavailable
+	return &unavailable, true
+}
+
+// withCreatedVolumes adds the node's dynamic volumes that the caller may read to those of its configuration.
+func withCreatedVolumes(r *request, sn *state.Snapshot, view api.NodeView) api.NodeView {
+	for v := range sn.Volumes(cluster.AllNamespaces) {
+		_, taken := view.Volumes[v.Name]
+		if v.NodeID == view.ID && v.State == cluster.VolumeReady && !taken && r.rights.May(api.ReadVolume, acl.Subject{Namespace: v.Namespace}) {
+			view.Volumes[v.Name] = cluster.HostVolume{Name: v.Name, Path: v.HostPath, ID: v.ID.String()}
+		}
+	}
+	return view
+}
+
 func listVolumes(r *request, sn *state.Snapshot) (reading, error) {
-	keys := []state.Key{state.TableKey(state.Volumes)}
+	keys := []state.Key{state.TableKey(state.Volumes), state.TableKey(state.Nodes)}
 	switch kind := r.query.Get("type"); kind {
 	case "host":
 	case "", "csi":
@@ -46,8 +72,9 @@ func listVolumes(r *request, sn *state.Snapshot) (reading, error) {
 	views := lister[cluster.Volume, api.VolumeStub]{
 		at: func(v *cluster.Volume) cursor { return cursor{namespace: v.Namespace, id: v.ID.String()} },
 		view: func(v *cluster.Volume) api.VolumeStub {
+			v, lost := shownVolume(sn, v)
 			return api.VolumeStub{Namespace: v.Namespace, ID: v.ID, Name: v.Name, PluginID: v.PluginID, NodePool: v.NodePool, NodeID: v.NodeID, CapacityBytes: v.CapacityBytes, Backup: v.Backup,
-				State: v.State, CreateIndex: v.CreateIndex, CreateTime: v.CreateTime, ModifyIndex: v.ModifyIndex, ModifyTime: v.ModifyTime}
+				State: v.State, CreateIndex: v.CreateIndex, CreateTime: v.CreateTime, ModifyIndex: v.ModifyIndex, ModifyTime: v.ModifyTime, NodeLost: lost}
 		},
 	}
 	node, pool := r.query.Get("node_id"), r.query.Get("node_pool")
@@ -66,8 +93,9 @@ func readVolume(r *request, sn *state.Snapshot) (reading, error) {
 	if v == nil {
 		return missing("volume", state.VolumeKey(id)), nil
 	}
-	return reading{[]state.Key{state.VolumeKey(id)}, func(api.Meta) (any, error) {
-		view := api.VolumeView{Volume: v, Allocations: []api.AllocListStub{}}
+	return reading{[]state.Key{state.VolumeKey(id), state.NodeKey(v.Holder())}, func(api.Meta) (any, error) {
+		view := api.VolumeView{Allocations: []api.AllocListStub{}}
+		view.Volume, view.NodeLost = shownVolume(sn, v)
 		for a := range sn.VolumeUsers(v) {
 			if r.rights.May(api.ReadJob, subjectOf(a)) {
 				view.Allocations = append(view.Allocations, api.AllocListStub{AllocFields: api.AllocFields(a.Lean())})
@@ -142,7 +170,7 @@ func (h *apiHandler) makeVolume(r *request, wanted *cluster.Volume) (written, er
 		return written{}, err
 	}
 	if v.State == cluster.VolumeReady {
-		return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+		return h.updateVolume(r, v, wanted)
 	}
 	made, order := new(cluster.Volume), *v
 	order.RequestedCapacityMaxBytes = 0 // see boundless
@@ -164,6 +192,9 @@ func (h *apiHandler) makeVolume(r *request, wanted *cluster.Volume) (written, er
 		if now := h.Core.Snapshot().Volume(v.ID); now == nil || now.State != cluster.VolumeReady { // else somebody asked for the same at once
 			return written{}, err
 		}
+	}
+	if now := h.Core.Snapshot().Volume(v.ID); now != nil && !sameSettings(now, updatedVolume(now, wanted)) { // an earlier request left it pending
+		return h.updateVolume(r, now, wanted)
 	}
 	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(slices.Concat(boundless(v), h.namesakes(v)), "\n")}, index: result.Index}, nil
 }
@@ -204,10 +235,20 @@ func (h *apiHandler) placeVolume(r *request, wanted *cluster.Volume) (*cluster.V
 	defer h.homes.mu.Unlock()
 	sn := h.Core.Snapshot()
 	all := slices.Collect(sn.Volumes(cluster.AllNamespaces))
+	if v := sn.Volume(wanted.ID); v != nil {
+		if err := checkIdentity(v, wanted); err != nil {
+			return nil, err
+		}
+	}
 	if v := sameVolume(wanted, all); v != nil {
 		return v, suits(v, wanted)
 	}
-	home, err := scheduler.Home(wanted, slices.Collect(sn.Nodes()), all)
+	home, err := scheduler.Home(wanted, nodesWithoutCopy(sn, wanted), all)
+	if err != nil { // with all nodes, the error names the real obstacle
+		if home, err = scheduler.Home(wanted, slices.Collect(sn.Nodes()), all); err == nil {
+			err = checkNoCopy(sn, home, wanted)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -269,7 +310,11 @@ func (h *apiHandler) deleteVolume(r *request) (written, error) {
 		sn = h.Core.Snapshot()
 	}
 	for a := range sn.VolumeUsers(v) {
-		return written{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: stop the job first", v.Name, a.ID.Short(), a.JobID())
+		advice := "stop the job first"
+		if v.Lost(sn.Node(v.Holder())) {
+			advice += "; its node is down, and `cluster volume status " + v.ID.Short() + "` shows how to restore it on another"
+		}
+		return written{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: %s", v.Name, a.ID.Short(), a.JobID(), advice)
 	}
 	if v.Move != nil && !force {
 		return written{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: it is on its way to node %s: wait until it is there", v.Name, h.nodeName(v.Move.To))
@@ -285,8 +330,6 @@ func (h *apiHandler) deleteVolume(r *request) (written, error) {
 
 // letGo gives up the instances that wait for the volume alone, on a node that does not answer: they may begin on other data.
 func (h *apiHandler) letGo(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
-	now := time.Now()
-	command := &state.StopAllocs{At: now.UnixNano()}
 	if n := sn.Node(v.NodeID); n != nil && n.Alive() {
 		return nil
 	}
@@ -294,6 +337,15 @@ func (h *apiHandler) letGo(ctx context.Context, sn *state.Snapshot, v *cluster.V
 		if !a.Tied() { // for its sake the volume stays
 			return nil
 		}
+	}
+	return h.loseUsers(ctx, sn, v)
+}
+
+// loseUsers marks the volume's allocations as lost. Their node stops them when it hears of that.
+func (h *apiHandler) loseUsers(ctx context.Context, sn *state.Snapshot, v *cluster.Volume) error {
+	now := time.Now()
+	command := &state.StopAllocs{At: now.UnixNano()}
+	for a := range sn.VolumeUsers(v) {
 		command.Stops = append(command.Stops, cluster.Stop{ID: a.ID, Description: "its volume " + v.Name + " was given up", Lost: true})
 		command.Evals = append(command.Evals, a.Job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerAllocStop, now))
 	}
@@ -315,6 +367,7 @@ func (h *apiHandler) emptyVolume(ctx context.Context, v *cluster.Volume) error {
 	}
 	err := h.tellNode(ctx, v.NodeID, http.MethodDelete, v, nil)
 	if err == nil {
+		h.awaitRemoval(ctx, v)
 		return nil
 	}
 	if code := cluster.CodeOf(err); code != cluster.CodeUnavailable && before == cluster.VolumeReady { // it is as it was

@@ -73,7 +73,7 @@ func (h *apiHandler) moveVolume(r *request) (written, error) {
 		}
 	}
 	order := *v
-	order.HostPath, order.State = "", cluster.VolumePending
+	order.HostPath, order.State, order.RequestedCapacityMaxBytes = "", cluster.VolumePending, 0 // see boundless
 	if err := h.tellNode(r.Context(), to, http.MethodPut, &order, nil); err != nil {
 		if !begins && cluster.CodeOf(err) == cluster.CodeUnavailable { // it was told before, and goes on when it is back
 			return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
@@ -101,6 +101,9 @@ func (h *apiHandler) mayMove(v *cluster.Volume, to cluster.ID) error {
 	others := slices.DeleteFunc(slices.Collect(sn.Volumes(cluster.AllNamespaces)), func(other *cluster.Volume) bool { return other.ID == v.ID })
 	if _, err := scheduler.Home(&wanted, slices.Collect(sn.Nodes()), others); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "move volume: %w", err)
+	}
+	if err := checkNoCopy(sn, sn.Node(to), v); err != nil {
+		return cluster.Errorf(cluster.CodeRejected, "move volume %q: %w", v.Name, err)
 	}
 	for _, id := range []cluster.ID{v.NodeID, to} {
 		n := sn.Node(id)

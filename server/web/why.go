@@ -13,7 +13,23 @@ import (
 // readJobWhy says how a job is, and why.
 func readJobWhy(r *request, sn *state.Snapshot) (reading, error) {
 	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
-	return ofJob(r, sn, func(j *cluster.Job) any { return evidence(sn, j, slices.Collect(sn.Nodes()), time.Now()).Diagnose() }, keys...)
+	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
+	return ofJob(r, sn, func(j *cluster.Job) any {
+		return evidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.Evidence) { addStorage(r, sn, e) }).Diagnose()
+	}, keys...)
+}
+
+// addStorage adds the volumes and pushed images that the caller may read.
+func addStorage(r *request, sn *state.Snapshot, e *cluster.Evidence) {
+	namespace := e.Job.Namespace
+	if r.rights.May(api.ReadVolume, acl.Subject{Namespace: namespace}) {
+		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
+	}
+	for image := range sn.Images(namespace) {
+		if image.UsedBy(e.Job) || r.rights.May(api.ImagesList.Needs, subjectOfImage(namespace, image.Name)) {
+			e.Images = append(e.Images, image)
+		}
+	}
 }
 
 // listJobConditions says of each job how it is.
@@ -30,7 +46,8 @@ func (h *apiHandler) listJobConditions(r *request, sn *state.Snapshot) (reading,
 }
 
 // evidence is all that the state knows of how the job is. The nodes are all there are.
-func evidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time) *cluster.Evidence {
+// extras add what only the full diagnosis needs, also to the evidence of the newest launch.
+func evidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now time.Time, extras ...func(*cluster.Evidence)) *cluster.Evidence {
 	e := &cluster.Evidence{
 		Now: now, Job: job, Versions: sn.JobVersions(job.Namespace, job.ID), Evals: slices.Collect(sn.EvalsByJob(job.Namespace, job.ID)),
 		Deployments: slices.Collect(sn.DeploymentsByJob(job.Namespace, job.ID)), Allocs: slices.Collect(sn.AllocsByJob(job.Namespace, job.ID)),
@@ -39,6 +56,9 @@ func evidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now t
 	e.Evals = slices.DeleteFunc(e.Evals, func(eval *cluster.Evaluation) bool {
 		return eval.JobModifyIndex != 0 && eval.JobModifyIndex < job.CreateIndex
 	}) // of a purged job
+	for _, add := range extras {
+		add(e)
+	}
 	if !job.IsTemplate() {
 		return e
 	}
@@ -51,7 +71,7 @@ func evidence(sn *state.Snapshot, job *cluster.Job, nodes []*cluster.Node, now t
 		}
 	}
 	if newest != nil && !newest.IsTemplate() {
-		e.Launch = evidence(sn, newest, nodes, now).Diagnose()
+		e.Launch = evidence(sn, newest, nodes, now, extras...).Diagnose()
 	}
 	return e
 }

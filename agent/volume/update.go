@@ -1,0 +1,65 @@
+package volume
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Update gives a volume the name, access modes, minimum capacity and parameters of wanted, and
+// returns the result. A changed mode, uid or gid applies to the top directory of a volume that the
+// cluster created, not to its content. The caller holds the volume if the name changes.
+func (k *Keeper) Update(wanted cluster.Volume) (cluster.Volume, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r, there := k.kept[wanted.ID]
+	if !there {
+		return wanted, cluster.Errorf(cluster.CodeNotFound, "volume %s not found: this node does not have it", wanted.ID)
+	}
+	old := r.Volume
+	if k.busy[old.ID] != "" && wanted.Name == old.Name {
+		return old, cluster.Errorf(cluster.CodeRejected, "%s: try again when that is done", k.busy[old.ID])
+	}
+	for id, other := range k.kept {
+		if id != old.ID && !other.Given && other.Volume.Namespace == old.Namespace && other.Volume.Name == wanted.Name {
+			return old, cluster.Errorf(cluster.CodeRejected, "this node has another volume named %q, %s", wanted.Name, id.Short())
+		}
+	}
+	if wanted.RequestedCapacityMinBytes > old.RequestedCapacityMinBytes {
+		if free := freeOf(old.HostPath); free >= 0 && free < wanted.RequestedCapacityMinBytes-old.RequestedCapacityMinBytes {
+			return old, cluster.Errorf(cluster.CodeRejected, "it cannot grow to %d MB: %d MB are free on its disk", wanted.RequestedCapacityMinBytes>>20, free>>20)
+		}
+	}
+	if err := k.applyOwner(old, wanted.Parameters); err != nil {
+		return old, err
+	}
+	r.Volume.Name, r.Volume.Parameters = wanted.Name, wanted.Parameters
+	r.Volume.RequestedCapabilities, r.Volume.RequestedCapacityMinBytes = wanted.RequestedCapabilities, wanted.RequestedCapacityMinBytes
+	if err := r.write(filepath.Join(k.dir, old.ID.String())); err != nil {
+		return old, fmt.Errorf("write volume record: %w", err)
+	}
+	k.kept[old.ID] = r
+	return r.Volume, nil
+}
+
+// applyOwner sets the mode and owner that parameters change. A removed parameter changes nothing.
+func (k *Keeper) applyOwner(v cluster.Volume, parameters map[string]string) error {
+	changed := maps.Clone(parameters)
+	maps.DeleteFunc(changed, func(name, value string) bool { return v.Parameters[name] == value })
+	o, err := ownerOf(changed)
+	if _, created := k.coming(v); err != nil || !created {
+		return err
+	}
+	if o.uid >= 0 || o.gid >= 0 {
+		if err := os.Chown(v.HostPath, o.uid, o.gid); err != nil {
+			return err
+		}
+	}
+	if changed["mode"] == "" {
+		return nil
+	}
+	return os.Chmod(v.HostPath, o.mode)
+}

@@ -1,0 +1,124 @@
+package cmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// lostVolumeCommand is the command line that restores a lost volume from the backup on another node.
+func lostVolumeCommand(v *cluster.Volume, typed, backup string) string {
+	line := "cluster volume restore -lost "
+	if v.Namespace != cluster.DefaultNamespace {
+		line += "-namespace=" + shellQuoted(v.Namespace) + " "
+	}
+	return line + shellQuoted(typed) + " " + shellQuoted(backup)
+}
+
+// showLostVolume explains the state of a volume whose node is lost, and how to restore it.
+func (c *call) showLostVolume(client *api.Client, v *cluster.Volume) {
+	backup, age := "BACKUP", "No backup is recorded"
+	if v.Backup != nil && v.Backup.At > 0 {
+		backup, age = v.Backup.Place, "The newest backup was made "+c.out.ago(v.Backup.At)
+	}
+	c.out.line("\nIts node %s is down or was removed. No data is lost if the node returns.", c.nodeName(client, v.Holder()))
+	c.out.line("%s. To restore the volume on another node, and lose all writes since the backup:", age)
+	c.out.line("  %s", printable(lostVolumeCommand(v, v.Name, backup)))
+}
+
+// restoreTarget is the volume that `volume restore` writes to, or nil if it has to be created.
+func (c *call) restoreTarget(client *api.Client) (*api.VolumeView, error) {
+	typed, lost := c.Args().First(), c.Bool("lost")
+	if lost && c.Bool("replace") {
+		return nil, errors.New("restore volume: -lost and -replace exclude each other: -lost never overwrites the data of a node that has returned")
+	}
+	var v *api.VolumeView
+	id, err := c.volumeID(client, typed)
+	if err == nil {
+		v, _, err = client.Volume(c.ctx(), id, api.Query{})
+	}
+	switch {
+	case cluster.CodeOf(err) == cluster.CodeNotFound && lost:
+		return nil, fmt.Errorf("restore volume %q: there is no such volume to give up: run the command with the volume's name and without -lost", clip(typed))
+	case cluster.CodeOf(err) == cluster.CodeNotFound:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case v.NodeLost && !lost:
+		return nil, fmt.Errorf("restore volume %q: its node %s is down or was removed: wait for the node, or give up its data with `%s`",
+			v.Name, c.nodeName(client, v.Holder()), lostVolumeCommand(v.Volume, typed, c.Args().Get(1)))
+	case !v.NodeLost && lost && !createdForRestore(v.Volume): // otherwise this may repeat an interrupted restore
+		return nil, fmt.Errorf("restore volume %q: the volume is not lost, so nothing was changed: its node %s is up, or the leader is too old for -lost",
+			v.Name, c.nodeName(client, v.Holder()))
+	}
+	return v, nil
+}
+
+// createdForRestore reports whether the volume started as the target of a restore.
+func createdForRestore(v *cluster.Volume) bool { return v.Parameters["content"] == "backup" }
+
+// replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the
+// volume with one that waits for the backup. The node may only be partitioned, so a backup that
+// cannot be read must not cost its data.
+func (c *call) replaceLostVolume(client *api.Client, v *cluster.Volume, backup string) (*cluster.Volume, error) {
+	var node cluster.ID
+	var err error
+	if typed := c.String("node"); typed != "" {
+		if node, err = c.nodeID(client, typed); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.confirmLostVolume(client, v, backup); err != nil {
+		return nil, err
+	}
+	if err := c.verifyBackup(v); err != nil {
+		return nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
+	}
+	answer, err := client.ReplaceVolume(c.ctx(), v.ID, node)
+	if err != nil {
+		return nil, err
+	}
+	c.told(answer.Warnings)
+	return answer.Volume, nil
+}
+
+// verifyBackup reads the backup to its end. Standard input can be read only once, and is not verified.
+func (c *call) verifyBackup(v *cluster.Volume) error {
+	if c.Args().Get(1) == "-" {
+		return nil
+	}
+	from, _, err := c.openBackup(v.Name, v)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	gauge := c.newGauge("verified")
+	defer gauge.end()
+	if _, err = volume.Verify(c.ctx(), gauge.reader(from)); err == nil {
+		_, err = io.Copy(io.Discard, from) // the compressed file's checksum comes last
+	}
+	return err
+}
+
+func (c *call) confirmLostVolume(client *api.Client, v *cluster.Volume, backup string) error {
+	if c.Bool("yes") {
+		return nil
+	}
+	if v.Backup != nil && v.Backup.Place == backup {
+		backup += ", made " + c.out.ago(v.Backup.At)
+	}
+	node := c.nodeName(client, v.Holder())
+	c.out.warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost. "+
+		"If the node returns, it stops those tasks and keeps its data as an old copy.", node, v.Name, printable(backup))
+	if _, terminal := c.program.terminal(); !terminal || c.Args().Get(1) == "-" {
+		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
+	}
+	if !c.askYes(fmt.Sprintf("Give up volume %q on node %s and restore it on another node?", v.Name, node)) {
+		return fmt.Errorf("restore volume %q: canceled, nothing was changed", v.Name)
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package cmd
+
+import (
+	"bytes"
+	"net/url"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// newLostVolume is a cluster with the volume "db" on node n1, and a good and a truncated backup.
+func newLostVolume(t *testing.T) (c *cellar, v *cluster.Volume, good, truncated string) {
+	c, dir := newCellar(t), t.TempDir()
+	var stream bytes.Buffer
+	if _, err := volume.Write(t.Context(), &stream, t.TempDir()); err != nil {
+		t.Fatal(err)
+	}
+	good, truncated = filepath.Join(dir, "good.tar"), filepath.Join(dir, "truncated.tar")
+	for path, content := range map[string][]byte{good: stream.Bytes(), truncated: stream.Bytes()[:600]} {
+		if err := os.WriteFile(path, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.want(exitDone, "is made", "volume", "create", "-name", "db", "-node", "n1")
+	return c, c.session.world.volumes[0], good, truncated
+}
+
+func TestRestoringALostVolumeNeedsConfirmationAndAGoodBackup(t *testing.T) {
+	c, v, good, truncated := newLostVolume(t)
+	w, lost, replaced := c.session.world, false, 0
+	w.handler[api.VolumeRead] = func(string, url.Values, []byte) (any, error) { return api.VolumeView{Volume: v, NodeLost: lost}, nil }
+	w.handler[api.VolumeReplace] = func(string, url.Values, []byte) (any, error) {
+		replaced++
+		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2}, Name: "db", NodeID: w.nodesID(1)}}, nil
+	}
+	c.want(exitError, "the volume is not lost", "volume", "restore", "-lost", "-yes", "db", good)
+	lost = true
+	c.want(exitDone, "cluster volume restore -lost db BACKUP", "volume", "status", "db")
+	c.want(exitError, "`cluster volume restore -lost db "+good+"`", "volume", "restore", "db", good)
+	c.want(exitError, "add -yes to confirm", "volume", "restore", "-lost", "db", good)
+	c.want(exitError, "exclude each other", "volume", "restore", "-lost", "-replace", "db", good)
+	c.want(exitError, "no such volume to give up", "volume", "restore", "-lost", "-yes", "typo", good)
+	c.want(exitError, "nothing was changed", "volume", "restore", "-lost", "-yes", "db", truncated)
+	c.session.size, c.session.stdin = terminalSize{80, 24}, "n\n"
+	c.want(exitError, "canceled", "volume", "restore", "-lost", "db", good)
+	if replaced > 0 {
+		t.Fatal("the volume was given up")
+	}
+	c.session.stdin = "y\n"
+	c.want(exitDone, `Volume "db" on node n2 has what is in`, "volume", "restore", "-lost", "db", good)
+}
+
+func TestARestoreFinishesAPendingVolume(t *testing.T) {
+	c, v, good, _ := newLostVolume(t)
+	v.State, v.Parameters = cluster.VolumePending, map[string]string{"content": "backup"}
+	c.session.world.handler[api.VolumeCreate] = func(string, url.Values, []byte) (any, error) {
+		v.State = cluster.VolumeReady
+		return api.VolumeResponse{Volume: v}, nil
+	}
+	c.want(exitDone, "has what is in", "volume", "restore", "db", good)
+	if v.State != cluster.VolumeReady {
+		t.Errorf("the volume is %s", v.State)
+	}
+}
+
+func TestOldCopiesAreAddressedByID(t *testing.T) {
+	c := newCellar(t)
+	w, deleted := c.session.world, 0
+	old := cluster.VolumeCopy{ID: cluster.ID{0xab, 0xcd}, Namespace: "default", Name: "db", NodeID: w.nodesID(0), HostPath: "/volumes/old"}
+	w.handler[api.VolumeCopiesList] = func(string, url.Values, []byte) (any, error) { return []cluster.VolumeCopy{old}, nil }
+	w.handler[api.VolumeCopyDelete] = func(string, url.Values, []byte) (any, error) { deleted++; return nil, nil }
+	w.handler[api.VolumeCopyAdopt] = func(_ string, q url.Values, _ []byte) (any, error) {
+		return api.VolumeResponse{Volume: &cluster.Volume{Name: q.Get("name")}}, nil
+	}
+	c.want(exitDone, "abcd0000  db    default    n1    old-copy", "volume", "list")
+	c.want(exitDone, `"State": "old-copy"`, "volume", "list", "-json")
+	c.want(exitDone, "/volumes/old", "volume", "status", "abcd")
+	c.want(exitError, "there is none of that name", "volume", "delete", "-force", "db")
+	c.want(exitDone, "Deleted the old copy", "volume", "delete", "abcd")
+	c.want(exitDone, "Deleted the old copy", "volume", "delete", "-force", old.ID.String())
+	if deleted != 2 {
+		t.Errorf("%d deletions, want 2", deleted)
+	}
+}

@@ -1,0 +1,46 @@
+package api
+
+import (
+	"context"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// The routes for recovering from the loss of a volume's node. The routes of one old copy need its
+// namespace in ?namespace.
+var (
+	VolumeReplace    = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/replace", Needs: DeleteVolume, Kind: Write} // ?node_id chooses the node
+	VolumeCopiesList = Route{Method: "GET", Path: "/v1/volumes/copies", Needs: ReadVolume}
+	VolumeCopyDelete = Route{Method: "DELETE", Path: "/v1/volumes/copy/{copy}", Needs: DeleteVolume, Kind: Write}
+	VolumeCopyAdopt  = Route{Method: "PUT", Path: "/v1/volumes/copy/{copy}", Needs: CreateVolume, Kind: Write} // ?name renames it
+)
+
+// ReplaceVolume gives up a volume whose node is lost, stops its allocations, and creates a volume
+// with the same settings on another node. No task can open that volume before FillVolume succeeds.
+// With a zero node the servers choose one.
+func (c *Client) ReplaceVolume(ctx context.Context, id, node cluster.ID) (*VolumeResponse, error) {
+	q, out := Query{}, new(VolumeResponse)
+	if !node.IsZero() {
+		q = q.with("node_id", node.String())
+	}
+	_, err := c.Put(ctx, VolumeReplace.URL(id.String()), q, nil, out)
+	return out, err
+}
+
+// OldVolumeCopies lists the data that live nodes still have of volumes that no longer exist.
+func (c *Client) OldVolumeCopies(ctx context.Context, q Query) ([]cluster.VolumeCopy, Meta, error) {
+	return read[[]cluster.VolumeCopy](ctx, c, VolumeCopiesList.Path, q)
+}
+
+// DeleteVolumeCopy deletes an old copy from its node. A registered directory keeps its content.
+func (c *Client) DeleteVolumeCopy(ctx context.Context, old cluster.VolumeCopy) error {
+	_, err := c.Delete(ctx, VolumeCopyDelete.URL(old.ID.String()), Query{Namespace: old.Namespace}, nil)
+	return err
+}
+
+// AdoptVolumeCopy makes an old copy a volume again. An empty name keeps the one that it had.
+func (c *Client) AdoptVolumeCopy(ctx context.Context, old cluster.VolumeCopy, name string) (*VolumeResponse, error) {
+	out := new(VolumeResponse)
+	_, err := c.Put(ctx, VolumeCopyAdopt.URL(old.ID.String()), Query{Namespace: old.Namespace}.with("name", name), nil, out)
+	return out, err
+}

@@ -1,0 +1,154 @@
+package web
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/state"
+)
+
+// A volume with this parameter was created for a restore. Updates keep it as it is.
+const contentParameter, contentBackup = "content", "backup"
+
+// updatedVolume is v with the settings that a create or register request asks for. A request that
+// has the volume's ID and any setting replaces them all; any other changes only those that it has.
+func updatedVolume(v, wanted *cluster.Volume) *cluster.Volume {
+	parameters := maps.Clone(wanted.Parameters)
+	delete(parameters, contentParameter)
+	all := !wanted.ID.IsZero() && !sameSettings(wanted, &cluster.Volume{})
+	next := *v
+	if all || len(wanted.RequestedCapabilities) > 0 {
+		next.RequestedCapabilities = wanted.RequestedCapabilities
+	}
+	if all || len(wanted.Constraints) > 0 {
+		next.Constraints = wanted.Constraints
+	}
+	if all || wanted.RequestedCapacityMinBytes > 0 {
+		next.RequestedCapacityMinBytes = wanted.RequestedCapacityMinBytes
+	}
+	if all || wanted.RequestedCapacityMaxBytes > 0 {
+		next.RequestedCapacityMaxBytes = wanted.RequestedCapacityMaxBytes
+	}
+	next.Parameters = map[string]string{}
+	for name, value := range v.Parameters {
+		if !all || name == contentParameter {
+			next.Parameters[name] = value
+		}
+	}
+	maps.Copy(next.Parameters, parameters)
+	return &next
+}
+
+// sameSettings compares everything that an update can change.
+func sameSettings(a, b *cluster.Volume) bool {
+	return sameOnNode(a, b) && slices.Equal(a.Constraints, b.Constraints) && a.RequestedCapacityMaxBytes == b.RequestedCapacityMaxBytes
+}
+
+// sameOnNode compares the settings that the volume's node acts on.
+func sameOnNode(a, b *cluster.Volume) bool {
+	return sameAccess(a, b) && maps.Equal(a.Parameters, b.Parameters) && a.RequestedCapacityMinBytes == b.RequestedCapacityMinBytes
+}
+
+// sameAccess compares access modes. There is only one attachment mode, which may be left out.
+func sameAccess(a, b *cluster.Volume) bool {
+	return slices.EqualFunc(a.RequestedCapabilities, b.RequestedCapabilities, func(x, y cluster.VolumeCapability) bool { return x.AccessMode == y.AccessMode })
+}
+
+// checkIdentity refuses a request that has the ID of v and another name, node or path.
+func checkIdentity(v, wanted *cluster.Volume) error {
+	problem := ""
+	switch {
+	case v.Namespace != wanted.Namespace:
+		problem = "its ID belongs to a volume in another namespace, and a namespace cannot be changed"
+	case v.Name != wanted.Name:
+		problem = fmt.Sprintf("its ID belongs to volume %q, which cannot be renamed: restore a backup under the new name", v.Name)
+	case !wanted.NodeID.IsZero() && wanted.NodeID != v.NodeID:
+		problem = "an update cannot change its node: use `cluster volume move`"
+	case wanted.HostPath != "" && wanted.HostPath != v.HostPath:
+		problem = "an update cannot change its path: delete the volume and register the other directory"
+	default:
+		return nil
+	}
+	return cluster.Errorf(cluster.CodeInvalid, "update volume %q: %s", wanted.Name, problem)
+}
+
+// updateObstacle is why v cannot become next, "" if it can.
+func updateObstacle(sn *state.Snapshot, v, next *cluster.Volume) string {
+	node := sn.Node(v.NodeID)
+	switch {
+	case v.Move != nil:
+		return "it is being moved: try again when the move is done"
+	case v.Lost(node):
+		return "its node is down: try again when the node is back"
+	case next.RequestedCapacityMaxBytes > 0 && next.RequestedCapacityMinBytes > next.RequestedCapacityMaxBytes:
+		return "capacity_max would be less than capacity_min"
+	}
+	for _, c := range next.Constraints {
+		if !slices.Contains(v.Constraints, c) && !c.Matches(node) {
+			return fmt.Sprintf("its node %s does not meet the constraint %s: move it first with `cluster volume move`", node.Name, c)
+		}
+	}
+	if !sameAccess(v, next) {
+		for a := range sn.VolumeUsers(v) {
+			return fmt.Sprintf("its access modes cannot change while allocation %s of job %q uses it: stop the job first", a.ID.Short(), a.JobID())
+		}
+	}
+	return ""
+}
+
+// updateVolume applies a create or register request to a volume that is ready, or refuses it.
+func (h *apiHandler) updateVolume(r *request, v, wanted *cluster.Volume) (written, error) {
+	refuse := func(problem any) (written, error) {
+		return written{}, cluster.Errorf(cluster.CodeInvalid, "update volume %q: %v", v.Name, problem)
+	}
+	sn, next := h.Core.Snapshot(), updatedVolume(v, wanted)
+	if pool := wanted.NodePool; pool != "" && pool != cluster.AllNodePool && pool != v.NodePool {
+		if node := sn.Node(v.NodeID); node == nil || node.NodePool != pool {
+			return refuse(fmt.Sprintf("it exists on node %s, which is not in node pool %q: use `cluster volume move`", h.nodeName(v.NodeID), pool))
+		}
+		next.NodePool = pool
+	}
+	if sameSettings(v, next) && v.NodePool == next.NodePool {
+		return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
+	}
+	if problem := updateObstacle(sn, v, next); problem != "" {
+		return refuse(problem)
+	}
+	if !sameOnNode(v, next) {
+		if err := h.updateOnNode(r.Context(), next); err != nil {
+			return refuse(err)
+		}
+	}
+	r.doing("update volume")
+	done, err := h.changeVolume(r.Context(), v, next)
+	if err != nil {
+		return written{}, err
+	}
+	return written{value: api.VolumeResponse{Volume: h.Core.Snapshot().Volume(v.ID), Warnings: strings.Join(boundless(next), "\n")}, index: done.index}, nil
+}
+
+// updateOnNode has the volume's node apply its name and settings.
+func (h *apiHandler) updateOnNode(ctx context.Context, v *cluster.Volume) error {
+	ctx, cancel := context.WithTimeout(ctx, tellPatience)
+	defer cancel()
+	body, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	var applied cluster.Volume
+	path := api.NodeVolumeMake.URL(v.ID.String()) + "?update=true&node_id=" + v.NodeID.String()
+	if err := AskNode(ctx, h.ID, v.NodeID, h.Reach, http.MethodPut, path, body, &applied); err != nil {
+		return err
+	}
+	if !sameOnNode(v, &applied) { // it ignored ?update
+		return cluster.Errorf(cluster.CodeRejected, "node %s runs an older version, which cannot update volumes: upgrade it first", h.nodeName(v.NodeID))
+	}
+	return nil
+}
