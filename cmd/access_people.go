@@ -232,7 +232,7 @@ func (p *program) accessShow() *cli.Command {
 			}
 			for _, policy := range one.Policies {
 				c.out.heading("Policy " + policy.Name)
-				c.out.text(strings.TrimSpace(policy.Rules))
+				c.out.line("%s", strings.TrimSpace(policy.Rules))
 			}
 			return nil
 		},

@@ -82,7 +82,7 @@ func (d differences) content(depth int, kind string, fields []cluster.FieldDiff,
 	fields = d.said(fields)
 	marked, named := 0, 0
 	for _, f := range fields {
-		marked, named = max(marked, len(marks[f.Type].text)), max(named, len([]rune(printable(f.Name))))
+		marked, named = max(marked, len(marks[f.Type].text)), max(named, len([]rune(oneLine(f.Name))))
 	}
 	for _, o := range objects {
 		marked = max(marked, len(marks[o.Type].text))
@@ -92,20 +92,20 @@ func (d differences) content(depth int, kind string, fields []cluster.FieldDiff,
 		if len(f.Annotations) > 0 && kind == cluster.DiffEdited {
 			notes = " (" + strings.Join(f.Annotations, ", ") + ")"
 		}
-		head := indentation(depth) + d.mark(f.Type, marked) + " " + printable(f.Name) + ":"
+		head := indentation(depth) + d.mark(f.Type, marked) + " " + oneLine(f.Name) + ":"
 		if strings.Contains(f.Old+f.New, "\n") {
 			d.line("%s%s", head, notes)
 			d.text(indentation(depth)+strings.Repeat(" ", marked+3), f.Old, f.New)
 			continue
 		}
-		d.line("%s%s %s%s", head, strings.Repeat(" ", named-len([]rune(printable(f.Name)))), change(f), notes)
+		d.line("%s%s %s%s", head, strings.Repeat(" ", named-len([]rune(oneLine(f.Name)))), change(f), notes)
 	}
 	for _, o := range objects {
 		notes := ""
 		if o.Type != cluster.DiffEdited && kind == cluster.DiffEdited && replacing(o) {
 			notes = " (" + cluster.ForcesDestructiveUpdate + ")"
 		}
-		d.line("%s%s %s {%s", indentation(depth), d.mark(o.Type, marked), d.bold(printable(o.Name)), notes)
+		d.line("%s%s %s {%s", indentation(depth), d.mark(o.Type, marked), d.bold(oneLine(o.Name)), notes)
 		d.content(depth+1, o.Type, o.Fields, o.Objects)
 		d.line("%s%s }", indentation(depth), strings.Repeat(" ", marked))
 	}

@@ -153,7 +153,7 @@ func (c *call) showNetwork(r api.NetworkReport, whole bool) {
 		case api.StepFails:
 			result = c.out.paint("31", result)
 		}
-		c.out.line("  %s  %s  %s", result, pad(printable(s.Name), widest), printable(s.Found))
+		c.out.line("  %s  %s  %s", result, pad(oneLine(s.Name), widest), oneLine(s.Found))
 		if s.Advice != "" {
 			c.out.line("  %s  What to do: %s", strings.Repeat(" ", len(api.StepUntried)+2+widest), printable(s.Advice))
 		}

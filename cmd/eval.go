@@ -100,7 +100,7 @@ func showEvaluation(c *call, client *api.Client, id cluster.ID) error {
 	if len(e.FailedTGAllocs) > 0 {
 		c.out.heading("Failed Placements")
 		for _, line := range placementFailures(e) {
-			c.out.line("%s", line)
+			c.out.line("%s", oneLine(line))
 		}
 	}
 	allocs, _, err := client.EvaluationAllocations(c.ctx(), id, api.Query{Namespace: e.Namespace})

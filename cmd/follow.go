@@ -249,7 +249,7 @@ func (w *show) scene(s *scene) {
 		return
 	}
 	for _, l := range lines {
-		w.out.line("%s: %s", w.out.clock(), printable(l))
+		w.out.line("%s: %s", w.out.clock(), oneLine(l))
 	}
 }
 

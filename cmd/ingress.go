@@ -119,7 +119,7 @@ func (c *call) showRoutes(all []ingressNode) error {
 		c.out.instancesOf(routes)
 	}
 	for _, p := range problems {
-		c.out.line("\n%s: %s", c.out.bold(printable(p.Place)), printable(p.Text))
+		c.out.line("\n%s: %s", c.out.bold(oneLine(p.Place)), oneLine(p.Text))
 	}
 	return nil
 }

@@ -100,7 +100,7 @@ func showJob(c *call, client *api.Client, key cluster.JobKey) error {
 	if blocked := blockedEvaluation(evals); blocked != nil && !job.Stop {
 		c.out.heading("Placement Failure")
 		for _, line := range placementFailures(blocked) {
-			c.out.line("%s", line)
+			c.out.line("%s", oneLine(line))
 		}
 	}
 	deployment, _, err := client.JobDeployment(c.ctx(), key.ID, q)

@@ -37,6 +37,6 @@ func (o *output) variables(s *api.JobSubmission) {
 		o.line("# %s", printable(strings.TrimRight(line, "\r\n")))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
-		o.line("# -var %s", printable(shellQuoted(name+"="+s.VariableFlags[name])))
+		o.line("# -var %s", oneLine(shellQuoted(name+"="+s.VariableFlags[name])))
 	}
 }

@@ -191,7 +191,7 @@ func (p *program) namespaceStatus() *cli.Command {
 			if len(n.Broken) > 0 {
 				c.out.heading("Beyond the Rules")
 				for _, text := range n.Broken {
-					c.out.line("%s", printable(text))
+					c.out.line("%s", oneLine(text))
 				}
 			}
 			return nil

@@ -81,7 +81,7 @@ func isJSONObject(file []byte) bool {
 	return bytes.HasPrefix(bytes.TrimSpace(file), []byte("{"))
 }
 
-// readSpec reads a file about a noun that is no job, and the name that it gives. HCL must match noun,
+// readSpec reads a namespace, quota or node pool file, and the name in it. HCL must match noun,
 // and JSON the struct that schema points to.
 func (c *call) readSpec(arg string, noun reflect.Type, schema any, block string) (spec json.RawMessage, name string, err error) {
 	text, shown, err := readFile(c, arg)
