@@ -207,15 +207,15 @@ func (p *configParser) key() (string, error) {
 	case hclsyntax.TokenOQuote:
 		return p.quoted()
 	case hclsyntax.TokenIdent:
-		key := string(p.next().Bytes)
+		key := []string{string(p.next().Bytes)}
 		for p.peek().Type == hclsyntax.TokenDot {
 			p.next()
 			if p.peek().Type != hclsyntax.TokenIdent {
 				return "", p.unexpected("a name after the dot")
 			}
-			key += "." + string(p.next().Bytes)
+			key = append(key, string(p.next().Bytes))
 		}
-		return key, nil
+		return strings.Join(key, "."), nil
 	}
 	return "", p.unexpected("a name")
 }

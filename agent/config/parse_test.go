@@ -1,6 +1,7 @@
 package config
 
 import (
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -19,5 +20,16 @@ func TestTooManyTokensAreRefusedBeforeScanning(t *testing.T) {
 	_, err := parseConfig("a.hcl", []byte("a = "+strings.Repeat("[", maxConfigSymbols)))
 	if err == nil || !strings.Contains(err.Error(), "over the limit of 250000") {
 		t.Error(err)
+	}
+}
+
+func TestDottedKeysAreNotCopiedForEachPart(t *testing.T) {
+	text := []byte("a" + strings.Repeat(".abcdefghijk", 10_000) + " = 1")
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := parseConfig("a.hcl", text)
+	runtime.ReadMemStats(&after)
+	if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; err != nil || allocated > 100 {
+		t.Errorf("allocated %d MB, %v", allocated, err)
 	}
 }
