@@ -85,6 +85,7 @@ func (p *pushedImages) serve(mux *http.ServeMux) {
 			json.NewEncoder(w).Encode(value) // the caller has gone if this fails
 		}
 	}
+	mux.HandleFunc("GET "+api.ImagePartRead.Path, p.exportPart)
 	mux.HandleFunc("PUT "+api.NodeImageParts.Path, answer(func(request *http.Request, depot *image.Depot) (any, error) {
 		var asked cluster.PushedImage
 		if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&asked); err != nil {

@@ -2,11 +2,11 @@ package cmd
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -249,7 +249,7 @@ func (p *program) imageList() *cli.Command {
 			if c.asObject() {
 				return c.printObject(client, api.ImagesList.Path, api.Query{})
 			}
-			list, _, err := client.Images(c.ctx(), api.Query{})
+			list, _, err := client.ImageList(c.ctx(), api.Query{})
 			if err != nil {
 				return err
 			}
@@ -263,20 +263,37 @@ func (p *program) imageList() *cli.Command {
 			}
 			rows := [][]string{{"Image", "Namespace", "For", "Size", "Pushed", "Kept by"}}
 			for _, one := range list {
-				var kept []string
-				for _, h := range one.Holders {
-					if h.Whole {
-						kept = append(kept, name(h.NodeID))
-					} else {
-						kept = append(kept, name(h.NodeID)+" (on its way)")
-					}
-				}
-				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, bytesOf(one.Size()), c.out.ago(one.PushTime), cmp.Or(strings.Join(kept, ", "), "nobody: push it again")})
+				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, bytesOf(one.Size()), c.out.ago(one.PushTime), holdersText(&one, name)})
 			}
 			c.out.table(rows)
+			if slices.ContainsFunc(list, func(one api.ImageListStub) bool { return !one.Available() }) {
+				c.out.warn("an image that no live node has cannot be pulled, so its tasks may not start: start a node that keeps it, or push it again with `cluster image push`")
+			}
 			return nil
 		},
 	})
+}
+
+// holdersText lists the nodes that keep the image, and says if none of them can provide it.
+func holdersText(img *api.ImageListStub, name func(cluster.ID) string) string {
+	var kept []string
+	for _, h := range img.Holders {
+		switch {
+		case slices.Contains(img.DownHolders, h.NodeID):
+			kept = append(kept, name(h.NodeID)+" (down)")
+		case h.Whole:
+			kept = append(kept, name(h.NodeID))
+		default:
+			kept = append(kept, name(h.NodeID)+" (on its way)")
+		}
+	}
+	switch {
+	case len(kept) == 0:
+		return "no live node: push it again"
+	case !img.Available():
+		return "no live node: " + strings.Join(kept, ", ")
+	}
+	return strings.Join(kept, ", ")
 }
 
 func (p *program) imageRemove() *cli.Command {

@@ -32,7 +32,8 @@ func (p *program) snapshotSave() *cli.Command {
 		name: "save", short: "write a backup of the whole cluster to a file", args: "[FILE]", max: 1,
 		long: "The file has all that the servers know: jobs, variables, tokens, and the key of the cluster's authority. It is encrypted, and opens with the\n" +
 			"passphrase alone, on any machine: keep the two apart. On a terminal the passphrase is asked for. The file appears when it is whole and was\n" +
-			"read back. Data of tasks is not in it.",
+			"read back. It does not contain volume data (`cluster volume backup`), pushed images\n" +
+			"(`cluster image save`), task logs or agent configuration.",
 		example: "cluster operator snapshot save cluster.snap\ncluster operator snapshot save -passphrase-file /root/backup-passphrase /mnt/backup/cluster.snap",
 		flags: []cli.Flag{passphraseFlag(),
 			&cli.BoolFlag{Name: "no-passphrase", Usage: "only the servers of this cluster can open it: of no use when they are lost"},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
@@ -16,6 +17,8 @@ var (
 	ImageDelete = Route{Method: "DELETE", Path: "/v1/image/{image}", Needs: SubmitJob, Kind: Write}
 	// ImagePartWrite takes a piece of a part: ?node_id says who keeps it, ?from where the piece begins, and ?size how large the whole is.
 	ImagePartWrite = Route{Method: "PUT", Path: "/v1/client/image/{part}", Needs: SubmitJob, Kind: OnNode}
+	// ImagePartRead returns the part ?digest of an image from the node ?node_id, compressed with zstd.
+	ImagePartRead = Route{Method: "GET", Path: "/v1/client/image-content/{image}", Needs: SubmitJob, Kind: OnNode}
 	// NodeImageParts tells a server how much of an image's parts a node has.
 	NodeImageParts = Route{Method: "PUT", Path: "/v1/client/images", Needs: ActAsServer, Kind: OnNode, Global: true}
 )
@@ -30,7 +33,7 @@ var (
 )
 
 func imageRoutes() []Route {
-	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
+	return []Route{ImagesList, ImagePush, ImageDelete, ImagePartWrite, ImagePartRead, NodeImageParts, SelfImages, SelfImageNote, SelfImage, SelfImageUse, SelfImageLike}
 }
 
 // MaxImagePiece is how many bytes of content a piece may have, unpacked, and about as many packed.
@@ -70,6 +73,28 @@ type SelfImageUseResponse struct{ May bool }
 // Images lists what was pushed for a namespace, or for all.
 func (c *Client) Images(ctx context.Context, q Query) ([]cluster.PushedImage, Meta, error) {
 	return read[[]cluster.PushedImage](ctx, c, ImagesList.Path, q)
+}
+
+// ImageListStub is a pushed image as ImagesList returns it.
+type ImageListStub struct {
+	cluster.PushedImage
+	DownHolders []cluster.ID `json:",omitempty"` // holders that are down; older servers report none
+}
+
+// Available reports whether a live node has the whole image.
+func (i *ImageListStub) Available() bool {
+	return slices.ContainsFunc(i.Holders, func(h cluster.ImageHolder) bool { return h.Whole && !slices.Contains(i.DownHolders, h.NodeID) })
+}
+
+// ImageList is Images with the status of the holders.
+func (c *Client) ImageList(ctx context.Context, q Query) ([]ImageListStub, Meta, error) {
+	return read[[]ImageListStub](ctx, c, ImagesList.Path, q)
+}
+
+// ReadImagePart streams a compressed part of the image from one of its holders.
+func (c *Client) ReadImagePart(ctx context.Context, image *cluster.PushedImage, node cluster.ID, part cluster.ImagePart) (io.ReadCloser, error) {
+	q := Query{Namespace: image.Namespace, Params: url.Values{"node_id": {node.String()}, "digest": {part.Digest}}}
+	return c.Stream(ctx, ImagePartRead.URL(image.Name), q)
 }
 
 // PushImage gives the cluster an image, or learns what is missing of it: send that with PushImagePart, and call it again.

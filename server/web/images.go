@@ -24,6 +24,7 @@ func (h *apiHandler) imageEndpoints() map[api.Route]endpoint {
 		api.ImagePush:      {write: h.pushImage},
 		api.ImageDelete:    {write: h.deleteImage},
 		api.ImagePartWrite: {node: h.nodeOfQuery},
+		api.ImagePartRead:  {node: h.nodeOfImagePart},
 		api.NodeImageParts: {node: h.nodeOfQuery},
 		api.SelfImages:     {read: h.readOwnImages},
 		api.SelfImageNote:  {write: h.noteImage},
@@ -41,11 +42,11 @@ func subjectOfImage(namespace, name string) acl.Subject {
 }
 
 func listImages(r *request, sn *state.Snapshot) (reading, error) {
-	return reading{[]state.Key{state.ImagesKey()}, func(api.Meta) (any, error) {
-		all := []*cluster.PushedImage{}
+	return reading{[]state.Key{state.ImagesKey(), state.TableKey(state.Nodes)}, func(api.Meta) (any, error) {
+		all := []api.ImageListStub{}
 		for image := range sn.Images(r.namespace) {
 			if r.shows(subjectOfImage(image.Namespace, image.Name)) {
-				all = append(all, image)
+				all = append(all, api.ImageListStub{PushedImage: *image, DownHolders: downHolders(sn, image)})
 			}
 		}
 		return all, nil

@@ -216,3 +216,35 @@ func TestImagesNeedRightsInTheirNamespace(t *testing.T) {
 		t.Errorf("%d %s", got.Code, got.Body)
 	}
 }
+
+func TestImageContentAndAvailability(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	w.node = &imageKeeper{t, func(_ int, p cluster.ImagePart) int64 { return p.Size }}
+	node := newNode(nodeID, "one")
+	node.Attributes[cluster.AttributeImages] = "1"
+	if err := w.Register(ctx, node); err != nil {
+		t.Fatal(err)
+	}
+	pushed, err := w.client.PushImage(ctx, "default", api.ImagePushRequest{Image: someImage("docker.io/library/app:1", 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.node = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	body, err := w.client.ReadImagePart(ctx, pushed.Image, nodeID, pushed.Image.Parts[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	body.Close()
+	if _, err := w.client.ReadImagePart(ctx, pushed.Image, nodeID, cluster.ImagePart{Digest: digestNumber(9)}); cluster.CodeOf(err) != cluster.CodeNotFound {
+		t.Errorf("a part of another image: %v", err)
+	}
+	for _, status := range []string{cluster.NodeStatusDown, cluster.NodeStatusReady} {
+		if _, err := w.Apply(ctx, &state.NodeStatus{At: 1, ID: nodeID, Status: status}); err != nil {
+			t.Fatal(err)
+		}
+		list, _, err := w.client.ImageList(ctx, api.Query{})
+		if err != nil || len(list) != 1 || list[0].Available() != (status == cluster.NodeStatusReady) {
+			t.Errorf("with its node %s: %+v, %v", status, list, err)
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package agent
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/web"
+)
+
+// exportPart serves api.ImagePartRead. A server has checked that the caller may read the part.
+func (p *pushedImages) exportPart(w http.ResponseWriter, request *http.Request) {
+	query, depot := request.URL.Query(), p.depot.Load()
+	if depot == nil {
+		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node keeps no images"))
+		return
+	}
+	file, err := depot.Open(cmp.Or(query.Get("namespace"), cluster.DefaultNamespace), query.Get("digest"))
+	if err != nil {
+		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the part"))
+		return
+	}
+	defer file.Close()
+	http.NewResponseController(w).SetWriteDeadline(time.Time{})
+	w.Header().Set("Content-Type", "application/octet-stream")
+	io.Copy(w, file) // the caller detects a short copy by the part's size
+}

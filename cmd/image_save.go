@@ -1,0 +1,165 @@
+package cmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/image"
+	"github.com/cluster/cluster/server/api"
+)
+
+func (p *program) imageSave() *cli.Command {
+	return p.command(verb{
+		name: "save", short: "export a pushed image as a tar archive", args: "IMAGE [FILE]", min: 1, max: 2,
+		long: "`docker load` and `cluster image push -file` read the archive. Without a file, or with -, it is\n" +
+			"written to standard output. An existing file is replaced only by a complete archive.\n" +
+			"Snapshots do not contain pushed images: save those that you cannot rebuild.",
+		example: "cluster image save app:1 app.tar\ncluster image save -namespace shop web:2 | docker load",
+		flags: []cli.Flag{
+			&cli.StringFlag{Name: "output", Aliases: []string{"o", "file"}, Usage: "write the archive to `FILE`, like the second argument"},
+			jsonFlag(), templateFlag()},
+		run: (*call).saveImage,
+	})
+}
+
+// savedImage is the -json output of image save.
+type savedImage struct {
+	cluster.PushedImage
+	File string
+}
+
+func (c *call) saveImage() error {
+	file, err := c.imageOutput()
+	if err != nil {
+		return err
+	}
+	client, err := c.client()
+	if err != nil {
+		return err
+	}
+	img, err := c.findImage(client)
+	if err != nil {
+		return err
+	}
+	if !img.Available() {
+		return fmt.Errorf("save image %q: no live node has it: start a node that `cluster image list` names, or push the image again", img.ShortName())
+	}
+	name, err := c.nodeNames(client)
+	if err != nil {
+		return err
+	}
+	progress := c.newGauge("received")
+	var sources []image.PartSource
+	for _, holder := range img.Holders {
+		if !holder.Whole || slices.Contains(img.DownHolders, holder.NodeID) {
+			continue
+		}
+		var unreachable error // do not wait for the same node at every layer
+		sources = append(sources, func(part cluster.ImagePart) (io.ReadCloser, error) {
+			if unreachable != nil {
+				return nil, unreachable
+			}
+			body, err := client.ReadImagePart(c.ctx(), &img.PushedImage, holder.NodeID, part)
+			if err != nil {
+				unreachable = fmt.Errorf("node %s: %w", name(holder.NodeID), err)
+				return nil, unreachable
+			}
+			return struct {
+				io.Reader
+				io.Closer
+			}{progress.reader(body), body}, nil
+		})
+	}
+	write := func(to io.Writer) error { return image.Save(to, &img.PushedImage, sources) }
+	if file == "-" {
+		err = write(c.program.stdout)
+	} else {
+		err = replaceFile(file, write)
+	}
+	progress.end()
+	switch {
+	case cluster.CodeOf(err) == cluster.CodeNotFound:
+		return fmt.Errorf("save image %q: %w; if the servers or those nodes run an older version, upgrade them first", img.ShortName(), err)
+	case err != nil:
+		return fmt.Errorf("save image %q: %w", img.ShortName(), err)
+	case c.asObject():
+		return c.object(savedImage{img.PushedImage, file})
+	case file != "-":
+		c.out.line("Saved %s to %s: %s in %s", img.ShortName(), file, bytesOf(img.Size()), counted(len(img.Parts)-1, "layer"))
+	}
+	return nil
+}
+
+// imageOutput returns the file to write the archive to, "-" for standard output.
+func (c *call) imageOutput() (string, error) {
+	file, flag := c.Args().Get(1), c.String("output")
+	if file != "" && flag != "" {
+		return "", errors.New("save image: specify the file either as an argument or with -output")
+	}
+	if file += flag; file != "" && file != "-" {
+		return file, nil
+	}
+	if c.asObject() {
+		return "", errors.New("save image: the archive and -json cannot both go to standard output: specify a file")
+	}
+	if f, ok := c.program.stdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		return "", errors.New("save image: standard output is a terminal: specify a file or use a pipe")
+	}
+	return "-", nil
+}
+
+// findImage returns the pushed image that the first argument names.
+func (c *call) findImage(client *api.Client) (*api.ImageListStub, error) {
+	ref, err := image.Parse(c.Args().First())
+	if err != nil {
+		return nil, fmt.Errorf("save image: %w", err)
+	}
+	namespace := c.namespace(cluster.DefaultNamespace)
+	if namespace == cluster.AllNamespaces {
+		return nil, errors.New("save image: an image belongs to one namespace: specify it with -namespace")
+	}
+	list, _, err := client.ImageList(c.ctx(), api.Query{Namespace: namespace})
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(list, func(one api.ImageListStub) bool { return one.Name == ref.String() })
+	if i < 0 {
+		return nil, fmt.Errorf("save image: %q was not pushed to namespace %q: `cluster image list -namespace '*'` lists the pushed images", c.Args().First(), namespace)
+	}
+	return &list[i], nil
+}
+
+// replaceFile replaces the file with what write produces, unless that fails. Devices and pipes are
+// written in place.
+func replaceFile(name string, write func(io.Writer) error) error {
+	if target, err := filepath.EvalSymlinks(name); err == nil {
+		name = target
+	}
+	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
+		out, err := os.OpenFile(name, os.O_WRONLY, 0)
+		if err != nil {
+			return err
+		}
+		return errors.Join(write(out), out.Close())
+	}
+	temp, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(temp.Name())
+	if err = write(temp); err == nil {
+		err = temp.Sync()
+	}
+	if err = errors.Join(err, temp.Close()); err != nil {
+		return err
+	}
+	return os.Rename(temp.Name(), name)
+}

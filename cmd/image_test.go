@@ -1,0 +1,48 @@
+package cmd
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+func TestImageListSaysWhenNoLiveNodeHasAnImage(t *testing.T) {
+	a, b := cluster.ID{'a'}, cluster.ID{'b'}
+	for want, c := range map[string]struct {
+		holders []cluster.ImageHolder
+		down    []cluster.ID
+	}{
+		"a (down), b":                            {[]cluster.ImageHolder{{NodeID: a, Whole: true}, {NodeID: b, Whole: true}}, []cluster.ID{a}},
+		"no live node: a (down), b (on its way)": {[]cluster.ImageHolder{{NodeID: a, Whole: true}, {NodeID: b}}, []cluster.ID{a}},
+		"no live node: push it again":            {},
+	} {
+		img := api.ImageListStub{PushedImage: cluster.PushedImage{Holders: c.holders}, DownHolders: c.down}
+		if got := holdersText(&img, func(id cluster.ID) string { return string(id[:1]) }); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestFailedSaveKeepsTheOldFile(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "app.tar")
+	for _, c := range []struct {
+		text string
+		err  error
+	}{{"complete", nil}, {"partial", io.ErrUnexpectedEOF}} {
+		err := replaceFile(file, func(w io.Writer) error {
+			_, err := io.WriteString(w, c.text)
+			return errors.Join(err, c.err)
+		})
+		content, _ := os.ReadFile(file)
+		entries, _ := os.ReadDir(dir)
+		if !errors.Is(err, c.err) || string(content) != "complete" || len(entries) != 1 {
+			t.Errorf("after the %s write: %v, content %q, files %v", c.text, err, content, entries)
+		}
+	}
+}
