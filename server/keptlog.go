@@ -25,6 +25,8 @@ type keptLog struct {
 	path    string
 	trouble atomic.Pointer[error] // why the newest write failed; nil after one that did not
 	turned  chan struct{}         // has room for one: trouble began or ended
+	size    atomic.Int64          // an upper bound of the bytes in all entries; compaction corrects it
+	grew    chan struct{}         // has room for one: size is above minLogLimit
 
 	mu       sync.RWMutex // held while the file is opened anew; guards what follows
 	file     *raftboltdb.BoltStore
@@ -47,7 +49,7 @@ func openLog(path string, patience time.Duration) (*keptLog, error) {
 	if err != nil && !errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, fmt.Errorf("open log %s: %w: restore it from a copy, or move the data directory away to begin anew", path, err)
 	}
-	l := &keptLog{path: path, turned: make(chan struct{}, 1)}
+	l := &keptLog{path: path, turned: make(chan struct{}, 1), grew: make(chan struct{}, 1)}
 	if err == nil {
 		err = l.openLocked(patience)
 	}
@@ -56,6 +58,9 @@ func openLog(path string, patience time.Duration) (*keptLog, error) {
 		return nil, fmt.Errorf("open log %s: another agent has it open: end that one, or choose another data directory", path)
 	case err != nil:
 		return nil, fmt.Errorf("open log %s: %w", path, err)
+	}
+	if info, err := os.Stat(path); err == nil {
+		l.grow(info.Size())
 	}
 	return l, nil
 }
@@ -227,7 +232,13 @@ func (l *keptLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log
 
 // StoreLogs implements raft.LogStore.
 func (l *keptLog) StoreLogs(logs []*raft.Log) error {
-	return l.write(func(f *raftboltdb.BoltStore) error { return f.StoreLogs(logs) })
+	if err := l.write(func(f *raftboltdb.BoltStore) error { return f.StoreLogs(logs) }); err != nil {
+		return err
+	}
+	for _, entry := range logs {
+		l.grow(int64(len(entry.Data)))
+	}
+	return nil
 }
 
 // DeleteRange implements raft.LogStore.

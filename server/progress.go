@@ -31,6 +31,7 @@ type Progress struct {
 	Voters  []cluster.ID // of these those who decide
 	Heard   int64        // when it heard of a leader last, 0: never since its start. Unix nanoseconds
 	Clock   int64        // what it says the time is, unix nanoseconds; 0: it is older than this field
+	Disk    string       `json:",omitempty"` // why it cannot write its log; "" if it can
 
 	// StateIndex is the index of its state snapshot, which skips Raft's own entries. Older servers report 0.
 	StateIndex uint64
@@ -48,6 +49,7 @@ func (s *Server) Progress() Progress {
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
 		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID, Clock: s.now().UnixNano()}
 	p.StateIndex = s.Snapshot().Index()
+	p.Disk = s.replica.bolt.diskProblem()
 	p.LogTerm, _ = strconv.ParseUint(r.Stats()["last_log_term"], 10, 64)
 	var entry raft.Log
 	if s.replica.bolt.GetLog(p.Last, &entry) == nil && !entry.AppendedAt.IsZero() {

@@ -47,6 +47,8 @@ type replica struct {
 	self      raft.ServerID
 	standing  atomic.Bool // it takes part in elections
 	settling  sync.Mutex  // held while Raft's settings change
+
+	snapshotSize atomic.Int64 // of the last snapshot that compact took
 }
 
 // openReplica opens (with bootstrap: begins) the log in dir. With eager it takes part in elections at once, and a cluster

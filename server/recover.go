@@ -46,7 +46,7 @@ func (p Progress) View() *api.Copy {
 		return time.Unix(0, ns).UTC()
 	}
 	return &api.Copy{Epoch: cluster.EpochNumber(p.Epoch), LastIndex: p.Last, LastTerm: p.LogTerm, LastAt: moment(p.LastAt), Heard: moment(p.Heard),
-		Leader: p.Leader, Voters: p.Voters, Outdated: p.Known > p.Epoch}
+		Leader: p.Leader, Voters: p.Voters, Outdated: p.Known > p.Epoch, Disk: p.Disk}
 }
 
 // Compare orders copies by what they hold: negative if p is older than o.

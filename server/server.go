@@ -151,6 +151,7 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.takeReports(ctx) })
 	group.Go(func() error { return s.takePassing(ctx) })
 	group.Go(func() error { return s.replica.watch(ctx, s.logger) })
+	group.Go(func() error { s.replica.compactBySize(ctx, s.logger); return nil })
 	group.Go(func() error { return s.keepCertificate(ctx, s.led) })
 	if s.config.Beats != nil {
 		group.Go(func() error { return link.ServeBeats(ctx, s.config.Beats, s.beat) })

@@ -49,7 +49,7 @@ func (s *ServerView) Title() string {
 func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 	newest, voters := v.Newest(), v.Voters()
 	var missing, behind []string
-	known := 0
+	known, unwritable := 0, 0
 	for i := range v.Servers {
 		s := &v.Servers[i]
 		if s.Status == "left" {
@@ -61,6 +61,11 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 			missing = append(missing, s.Title())
 		case s.Copy != nil && s.Copy.Outdated:
 			behind = append(behind, fmt.Sprintf("%s has a copy of epoch %d and answers nothing", s.Title(), s.Copy.Epoch))
+		case s.Copy != nil && s.Copy.Disk != "":
+			behind = append(behind, fmt.Sprintf("Server %s cannot write its Raft log: %s.", s.Title(), s.Copy.Disk))
+			if voters[s.ID] {
+				unwritable++
+			}
 		}
 	}
 	slices.Sort(missing)
@@ -87,6 +92,8 @@ func (v *ClusterView) Diagnose() (lines []string, healthy bool) {
 		return append(behind, fmt.Sprintf("No leader: %d of %d voters answer, which is no majority.", answering, len(voters)),
 			fmt.Sprintf("Bring one of these back, and the cluster goes on by itself: %s.", strings.Join(missing, ", ")),
 			fmt.Sprintf("If they are lost for good: `cluster recover` on %s.", newest.Title())), false
+	case 2*(answering-unwritable) <= len(voters):
+		return append(behind, fmt.Sprintf("No leader: %d of %d voters can write, which is not a quorum. The cluster recovers when more can.", answering-unwritable, len(voters))), false
 	}
 	return append(behind, fmt.Sprintf("No leader yet: %d of %d voters answer, enough for an election, which takes some seconds.", answering, len(voters)),
 		"If none comes about, look at the servers' logs."), false

@@ -9,7 +9,7 @@ import (
 )
 
 // serversFrom reads servers from words such as "a:V b:- c:old": V votes and answers, - is a voter that does not answer, old answers with a
-// copy of an older epoch than it knows of, n has no vote. The newest epoch is given.
+// copy of an older epoch than it knows of, n has no vote, full cannot write. The newest epoch is given.
 func serversFrom(text string, epoch uint64, leader string) *ClusterView {
 	view := &ClusterView{Epoch: epoch}
 	var voters []cluster.ID
@@ -23,6 +23,8 @@ func serversFrom(text string, epoch uint64, leader string) *ClusterView {
 		switch what {
 		case "-":
 			s.Status = "failed"
+		case "full":
+			s.Copy = &Copy{Epoch: epoch, LastIndex: 20, Disk: "the disk is full"}
 		case "old":
 			s.Copy = &Copy{Epoch: epoch - 1, LastIndex: 10, Outdated: true}
 		default:
@@ -62,6 +64,8 @@ func TestDiagnosis(t *testing.T) {
 		{"a:- b:old c:old", 2, "", false, "re-formed as epoch 2, and no server of that answers"},
 		{"a:- b:old c:old", 2, "", false, "b (10.0.0.2:4647) has a copy of epoch 1 and answers nothing"},
 		{"a:V b:old", 2, "a", true, "has a copy of epoch 1"},
+		{"a:V b:V c:full", 0, "a", true, "Server c (10.0.0.3:4647) cannot write its Raft log: the disk is full."},
+		{"a:full", 0, "", false, "No leader: 0 of 1 voters can write"},
 		{"a:V b:n", 0, "a", true, ""},
 	} {
 		lines, healthy := serversFrom(c.servers, c.epoch, c.leader).Diagnose()

@@ -91,7 +91,8 @@ type Copy struct {
 	Heard     time.Time // when it heard of a leader last; zero: not since its start
 	Leader    cluster.ID
 	Voters    []cluster.ID
-	Outdated  bool // it knows of a newer epoch and answers nothing
+	Outdated  bool   // it knows of a newer epoch and answers nothing
+	Disk      string `json:",omitempty"` // why it cannot write its Raft log; "" if it can
 }
 
 // Compare orders copies by what they hold: negative if k is older than o.

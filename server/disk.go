@@ -1,0 +1,25 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"syscall"
+)
+
+// minFreeSpace is the free space below which a disk counts as full.
+const minFreeSpace = 1 << 20
+
+// diskProblem says why the log cannot be written and what to do, or is "". A full disk is reported
+// even if the last write succeeded: small entries still fit into free pages of the file.
+func (l *keptLog) diskProblem() string {
+	dir, err := filepath.Dir(l.path), l.failing()
+	free, known := freeSpace(dir)
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), err == nil && known && free < minFreeSpace:
+		return fmt.Sprintf("the disk of %s is full. Free some space there", dir)
+	case err != nil:
+		return fmt.Sprintf("%v. Repair that disk, or make it writable", err)
+	}
+	return ""
+}
