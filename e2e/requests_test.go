@@ -12,8 +12,11 @@ import (
 
 // TestUsersNoticeNothing has a service asked all the time while a node is drained, the service updated, and a machine lost. `make bench-failover` does the
 // same for longer, with more requests.
+//
+// It does not run in parallel with other tests. Agents that get no CPU miss gossip probes, are
+// declared dead and lose their connections, which is correct but is not one of the trial's events.
 func TestUsersNoticeNothing(t *testing.T) {
-	endToEnd(t)
+	skipIfShort(t)
 	if err := lan.Missing(); err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
 		t.Skipf("machines cannot be made: %v", err)
 	}
