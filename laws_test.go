@@ -150,7 +150,7 @@ var pure = []string{"cluster", "jobspec", "scheduler", "scheduler/scaling", "ser
 
 // logKeys are the names of facts in the log: first those of everything, then those that a few messages need.
 var logKeys = []string{
-	"node", "job", "group", "alloc", "eval", "index", "epoch", "err",
+	"node", "namespace", "job", "group", "alloc", "eval", "index", "epoch", "err",
 	"task", "deployment", "status", "why", "code", "signal", "unknown", "pid", "mode", "delay", "grace", "until", "for",
 	"volume", "file", "executable", "plugin", "option", "container", "image", "warning",
 	"slot", "peer", "name", "protocol", "method", "path", "objects", "stale", "dropped", "stack",

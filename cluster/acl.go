@@ -30,6 +30,31 @@ type ACLToken struct {
 	ExpirationTTL  Lifetime   // with which it was made
 	CreateIndex    uint64
 	ModifyIndex    uint64
+
+	// VariableGrants is set only in the response that creates the cluster's first token. It is not stored.
+	VariableGrants *VariableGrants `json:",omitempty"`
+}
+
+// VariableGrants lists the policies that were created with the first token. Without tokens a task
+// may read every variable of its namespace; the policies keep what the registered jobs used.
+type VariableGrants struct {
+	Granted      []VariableGrant
+	Undetermined []UndeterminedJob
+}
+
+// VariableGrant is a policy that lets the tasks of one job read variables of its namespace.
+type VariableGrant struct {
+	Namespace string
+	JobID     string
+	Policy    string
+	Paths     []string
+}
+
+// UndeterminedJob is a job that may read more variables than it was granted.
+type UndeterminedJob struct {
+	Namespace string
+	JobID     string
+	Reasons   []string
 }
 
 // Lifetime is how long something is valid; 0: for ever. JSON has it as a text such as "1h0m0s".

@@ -51,10 +51,12 @@ func (p *program) accessAdd() *cli.Command {
 			if g.rules != "" {
 				token.Type, token.Policies = cluster.ACLTokenClient, []string{name}
 			}
+			first := c.isFirst(client)
 			var made *cluster.ACLToken
 			if err := c.give(client, g, func() error { made, err = client.CreateToken(c.ctx(), token); return err }); err != nil {
 				return err
 			}
+			c.reportGrants(client, made, first)
 			login.Secret = made.SecretID
 			if g.rules != "" && g.namespace != cluster.DefaultNamespace && !strings.Contains(g.namespace, "*") {
 				login.Namespace = g.namespace
@@ -112,34 +114,7 @@ func (c *call) prepare(client *api.Client, g grant) (link.Login, error) {
 	if err := c.vacate(client, g.name, all); err != nil {
 		return link.Login{}, err
 	}
-	if len(all) == 0 {
-		if err := c.warnOfTasks(client); err != nil {
-			return link.Login{}, err
-		}
-	}
 	return login, c.doubt(client, g)
-}
-
-// isFirst reports whether nobody has been given access yet, as far as the caller may know.
-func (c *call) isFirst(client *api.Client) bool {
-	all, err := c.people(client)
-	return err == nil && len(all) == 0
-}
-
-// warnOfTasks says what the first access that is given changes for tasks, where it can.
-func (c *call) warnOfTasks(client *api.Client) error {
-	known, _, err := client.Variables(c.ctx(), api.Query{Namespace: "*"})
-	if err != nil {
-		return err
-	}
-	for _, v := range known {
-		if !strings.HasPrefix(v.Path+"/", "nomad/jobs/") {
-			c.out.warn("this is the first access that you give. From now on tasks that start read the variables of their own job alone, and others, "+
-				"such as %q, by a policy: `cluster job plan` says which a job lacks, `cluster acl policy apply -job JOB` permits them", v.Path)
-			return nil
-		}
-	}
-	return nil
 }
 
 // doubt warns of jobs that the words name and that are not there: they may be to come, and may be misspelt.

@@ -163,6 +163,9 @@ func (p *program) accessPipeline() *cli.Command {
 			if err != nil {
 				return err
 			}
+			if c.isFirst(client) {
+				c.warnOfFirstToken(client, "the first sign-in creates the cluster's first token. Registered jobs keep the variables that they read; later jobs")
+			}
 			rule := &cluster.ACLBindingRule{Description: g.name, AuthMethod: at.method, Selector: at.selector(project, c.String("branch")), BindType: cluster.ACLBindManagement}
 			if g.rules != "" {
 				rule.BindType, rule.BindName = cluster.ACLBindPolicy, g.name

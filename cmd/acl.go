@@ -40,11 +40,7 @@ func (p *program) aclBootstrap() *cli.Command {
 			if err := c.showToken(token, err); err != nil {
 				return err
 			}
-			if first {
-				if err := c.warnOfTasks(client); err != nil {
-					return err
-				}
-			}
+			c.reportGrants(client, token, first)
 			if access, err := client.Access(c.ctx()); err == nil && !access.Closed {
 				c.out.warn("whoever is on one of the cluster's machines may go on without a token: `cluster access close` changes that")
 			}
@@ -92,9 +88,11 @@ func (p *program) policyApply() *cli.Command {
 				job.Namespace = c.namespace(cluster.DefaultNamespace)
 				policy.JobACL = &job
 			}
+			before, _, _ := client.Policy(c.ctx(), policy.Name, api.Query{}) // nil if it is new; the write reports other errors
 			if err := client.WritePolicy(c.ctx(), policy); err != nil {
 				return err
 			}
+			c.warnRebound(before, policy)
 			c.out.line("Successfully wrote %q ACL policy!", policy.Name)
 			return nil
 		},

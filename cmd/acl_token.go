@@ -82,10 +82,11 @@ func (p *program) tokenCreate() *cli.Command {
 			if err == nil {
 				c.warnMissing(client, made.Policies)
 			}
-			if err := c.showToken(made, err); err != nil || !first {
+			if err := c.showToken(made, err); err != nil {
 				return err
 			}
-			return c.warnOfTasks(client)
+			c.reportGrants(client, made, first)
+			return nil
 		},
 	})
 }

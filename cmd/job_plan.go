@@ -197,6 +197,10 @@ func (o *output) planVariables(uses []api.VariableUse) {
 	for _, use := range uses {
 		state := "there"
 		switch {
+		case use.Optional && use.Refused:
+			state = "optional; the task may not read it"
+		case use.Optional:
+			state = "optional"
 		case use.Refused && use.Missing:
 			state = o.paint("33", "missing, and the task may not read it")
 		case use.Refused:

@@ -27,6 +27,7 @@ type World struct {
 	Now  time.Time
 
 	Namespace string // of the task: where to put what a template lacks
+	Inspect   bool   // also fill Result.Unreached and Result.Computed
 }
 
 // Result is what became of a render.
@@ -43,6 +44,10 @@ type Result struct {
 	// Gaps are the fields that were to be printed and are not there, such as items that a variable does not have, in words. The text has
 	// nothing in their place, or "<no value>".
 	Gaps []string
+	// Unreached are constant lookups in parts of the template that did not run. They are not in Asked.
+	Unreached []cluster.Lookup
+	// Computed reports that the template may read variables whose paths are not constants.
+	Computed bool
 }
 
 // Missing is something that does not exist yet, or that the task may not read.
@@ -73,8 +78,10 @@ func within(ctx context.Context, b budget, t Template, w World) (Result, error) 
 	err = compiled.Execute(out, nil)
 	waits := r.unknown || len(r.missing) > 0
 	result := Result{Asked: r.order, Missing: r.missing}
+	result.Computed = w.Inspect && (p.computed || len(p.probes) > maxProbes)
 	switch fatal := (*fault)(nil); {
 	case err != nil && (!waits || errors.As(err, &fatal) && fatal.final):
+		result.Unreached = r.unreached(compiled)
 		return result, explain(err)
 	case waits:
 		r.probe(compiled)
@@ -82,6 +89,7 @@ func within(ctx context.Context, b budget, t Template, w World) (Result, error) 
 		return result, nil
 	}
 	result.Text, result.Gaps = out.text, r.gaps
+	result.Unreached = r.unreached(compiled)
 	if result.Text == nil {
 		result.Text = []byte{}
 	}

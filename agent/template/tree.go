@@ -29,6 +29,8 @@ type program struct {
 	words  map[string]bool     // the fields and texts in its actions
 	shown  []string            // the fields that are printed as they are, with their lines
 	fields map[string][]string // by the text of what is read, such as `secret "shop/db"`: the names that are taken of it
+
+	computed bool // it reads a variable whose path is not a constant
 }
 
 func (p *program) line(at parse.Pos) int {
@@ -247,6 +249,7 @@ const probeDepth = 10
 
 // pipe notes what a pipeline does. It becomes a probe if it can be one, else what is inside, so many parentheses deep.
 func (w *walker) pipe(p *parse.PipeNode, depth int) {
+	w.computed = w.computed || computesPath(p)
 	if depth > 0 {
 		closed, reads := judge(p)
 		first := p.Cmds
@@ -329,6 +332,9 @@ func (w *walker) uses(p *parse.PipeNode, in *parse.ListNode) {
 		return
 	}
 	t := taken{read: p.Cmds[0].String(), program: w.program}
+	if chain, ok := p.Cmds[0].Args[0].(*parse.ChainNode); ok && slices.Equal(chain.Field, []string{"Data", "data"}[:min(len(chain.Field), 2)]) {
+		t.read = chain.Node.String() // with (secret "shop/db").Data.data
+	}
 	if len(p.Decl) > 0 {
 		t.variable = p.Decl[0].Ident[0]
 	}

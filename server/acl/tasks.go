@@ -57,11 +57,15 @@ func TaskRights(sn *state.Snapshot, alloc *cluster.Allocation, task string) (*Ri
 	if err != nil {
 		return nil, err
 	}
-	own := OwnPath(alloc.Job)
 	rights.since = since
-	rights.task = ownPaths{namespace: namespace, all: !Any(sn),
-		paths: []string{"nomad/jobs", own, own + cluster.VariablePath("/"+alloc.TaskGroup), own + cluster.VariablePath("/"+alloc.TaskGroup+"/"+task)}}
+	rights.task = ownPaths{namespace: namespace, all: !Any(sn), paths: taskPaths(alloc.Job, alloc.TaskGroup, task)}
 	return rights, nil
+}
+
+// taskPaths are the variables that a task may always read.
+func taskPaths(job *cluster.Job, group, task string) []string {
+	own := OwnPath(job)
+	return []string{"nomad/jobs", own, own + cluster.VariablePath("/"+group), own + cluster.VariablePath("/"+group+"/"+task)}
 }
 
 // Since is the index at which the policies of a task last changed, 0 if there are none.

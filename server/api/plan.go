@@ -39,6 +39,7 @@ type VariableUse struct {
 	Namespace, Path string
 	Missing         bool     `json:",omitempty"` // there is none: the task waits for it. Of a refused one that is said to who may list it
 	Refused         bool     `json:",omitempty"` // the task may not read it
+	Optional        bool     `json:",omitempty"` // the task starts without it: its template has a fallback, or reads it only under a condition
 	Items           []string `json:",omitempty"` // of a missing one, what is taken of it, as far as that is known
 }
 

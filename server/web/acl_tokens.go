@@ -138,7 +138,7 @@ func (a access) createToken(r *request) (written, error) {
 func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapshot, accessor string) ([]state.MetaSwap, error)) (written, error) {
 	now := a.Core.Time()
 	t.AccessorID, t.SecretID = cmp.Or(t.AccessorID, newUUID()), cmp.Or(t.SecretID, newUUID())
-	t.CreateTime, t.CreateIndex = now.UTC(), 0
+	t.CreateTime, t.CreateIndex, t.VariableGrants = now.UTC(), 0, nil
 	if t.ExpirationTime == nil && t.ExpirationTTL > 0 {
 		t.ExpirationTime = new(now.UTC().Add(time.Duration(t.ExpirationTTL)))
 	}
@@ -151,6 +151,7 @@ func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapsh
 	}
 	r.about("", cmp.Or(t.Name, t.AccessorID))
 	made := r.requestID()
+	var grants *cluster.VariableGrants
 	return a.change(r, accessChange{
 		decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
 			if also != nil {
@@ -170,15 +171,24 @@ func (a access) store(r *request, t cluster.ACLToken, also func(sn *state.Snapsh
 			if record.Roles, err = linkRoles(sn, t.Roles); err != nil {
 				return nil, err
 			}
+			var policies []state.MetaSwap
+			if grants, policies, err = a.keepVariableAccess(r.Context(), sn); err != nil {
+				return nil, err
+			}
 			more, err := acl.PutToken(sn, record, t.SecretID)
-			return append(swaps, more...), err
+			return slices.Concat(swaps, policies, more), err
 		},
 		answer: func(sn *state.Snapshot) (any, error) {
+			a.logGrants(grants)
 			record, err := madeBy(sn, t.AccessorID, made)
 			if err != nil {
 				return nil, err
 			}
-			return a.withSecret(sn, record)
+			token, err := a.withSecret(sn, record)
+			if err == nil && (token.Type == cluster.ACLTokenManagement || r.managesAccess()) { // not for everybody who signs in
+				token.VariableGrants = grants
+			}
+			return token, err
 		},
 	})
 }

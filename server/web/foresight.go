@@ -3,6 +3,7 @@ package web
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -39,11 +40,26 @@ func brokenTemplates(job *cluster.Job) (all cluster.Problems) {
 	return all
 }
 
-// foresee says which variables the tasks of the job read, each once for each task, by path, and what they will lack. That one is missing which
-// its task may not read, the caller is told only if he may list it.
+// forecast is what the tasks of a job will read.
+type forecast struct {
+	uses    []api.VariableUse // each variable once per task, by path
+	certain []api.VariableUse // those whose path does not depend on the allocation or its node
+	gaps    cluster.Problems  // fields that templates print and that do not exist
+	unknown []string          // why uses may be incomplete
+}
+
+// foresee returns the variables that the job's tasks read, and warnings about what they will lack.
 func (h *apiHandler) foresee(r *request, sn *state.Snapshot, job *cluster.Job) (uses []api.VariableUse, lacks cluster.Problems) {
-	ctx, cancel := context.WithTimeout(r.Context(), foreseeing)
+	f := h.forecast(r.Context(), r.rights, sn, job)
+	return f.uses, slices.Concat(unready(f.uses), f.gaps)
+}
+
+// forecast renders the job's templates against the current variables. If a task may not read a
+// variable, only a caller who may list it learns that it is missing.
+func (h *apiHandler) forecast(ctx context.Context, caller *acl.Rights, sn *state.Snapshot, job *cluster.Job) *forecast {
+	ctx, cancel := context.WithTimeout(ctx, foreseeing)
 	defer cancel()
+	all := new(forecast)
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		alloc := &cluster.Allocation{Job: job, TaskGroup: g.Name}
@@ -54,75 +70,204 @@ func (h *apiHandler) foresee(r *request, sn *state.Snapshot, job *cluster.Job) (
 			}
 			rights, err := acl.TaskRights(sn, alloc, t.Name)
 			if err != nil {
+				all.unknown = append(all.unknown, fmt.Sprintf("task %q: %v", t.Name, err))
 				continue
 			}
-			of := foresight{sn: sn, rights: rights, caller: r.rights, namespace: job.Namespace, group: g.Name, task: t.Name}
-			for _, q := range secretsOf(t, job.Namespace) {
-				of.note(q, []template.Missing{{Lookup: q}})
-			}
-			env := alloc.TaskScope(nil, t.Name, cluster.TaskDirs{Alloc: "/alloc", Local: "/local", Secrets: "/secrets"}).Env()
-			for n, it := range t.Templates {
-				result, _ := template.Render(ctx, template.Template{Text: it.EmbeddedTmpl, Left: it.LeftDelim, Right: it.RightDelim}, template.World{
-					Env:  func(name string) (string, bool) { value, ok := env[name]; return value, ok },
-					File: func(string) ([]byte, error) { return nil, fmt.Errorf("it is not there yet") },
-					Find: func(q cluster.Lookup) (*cluster.Found, bool) { return h.known(sn, rights, job.Namespace, q) },
-					Now:  time.Now(),
-				})
-				for _, q := range result.Asked {
-					of.note(q, slices.Concat(result.Missing, result.Ahead))
-				}
-				for _, gap := range result.Gaps {
-					at := cluster.Path("").Label("group", g.Name).Label("task", t.Name).Index("template", n)
-					lacks = append(lacks, cluster.Problem{Path: at, Text: gap + ": the file has nothing in its place"})
-				}
-			}
-			uses = append(uses, of.uses...)
+			of := foresight{forecast: all, h: h, sn: sn, rights: rights, caller: caller, alloc: alloc, task: t, noted: map[[2]string]bool{}}
+			of.run(ctx)
 		}
 	}
-	slices.SortStableFunc(uses, func(a, b api.VariableUse) int { return strings.Compare(a.Path, b.Path) })
-	return uses, slices.Concat(unready(uses), lacks)
+	slices.SortStableFunc(all.uses, func(a, b api.VariableUse) int { return strings.Compare(a.Path, b.Path) })
+	return all
 }
 
-// foresight gathers what one task reads.
+// foresight adds what one task reads to a forecast.
 type foresight struct {
-	sn          *state.Snapshot
-	rights      *acl.Rights // the task's
-	caller      *acl.Rights
-	namespace   string
-	group, task string
-	uses        []api.VariableUse
+	*forecast
+	h      *apiHandler
+	sn     *state.Snapshot
+	rights *acl.Rights // the task's
+	caller *acl.Rights
+	alloc  *cluster.Allocation // a stand-in without a node
+	task   *cluster.Task
+	noted  map[[2]string]bool // by namespace and path: whether the use is optional
 }
 
-// note adds a variable, unless it is neither there nor waited for: a template may ask whether there is one.
-func (f *foresight) note(q cluster.Lookup, waited []template.Missing) {
-	use := api.VariableUse{Group: f.group, Task: f.task, Namespace: cmp.Or(q.Namespace, f.namespace), Path: q.Name}
-	whole := barred(f.sn, f.rights, cluster.Lookup{Kind: q.Kind, Namespace: use.Namespace, Name: q.Name})
+// trial is one template, rendered before there is an allocation.
+type trial struct {
+	template.Result
+	blocking []template.Missing // what it waits for when refusals count too
+	guessed  bool               // paths were computed from values that are only known at run time
+}
+
+func (f *foresight) run(ctx context.Context) {
+	for _, q := range secretsOf(f.task, f.alloc.Namespace()) {
+		f.note(q, &trial{Result: template.Result{Missing: []template.Missing{{Lookup: q}}}}, true)
+	}
+	env := f.alloc.TaskScope(nil, f.task.Name, cluster.TaskDirs{Alloc: "/alloc", Local: "/local", Secrets: "/secrets"}).Env()
+	trials := make([]*trial, len(f.task.Templates))
+	for n, it := range f.task.Templates {
+		at := cluster.Path("").Label("group", f.alloc.TaskGroup).Label("task", f.task.Name).Index("template", n)
+		trials[n] = f.render(ctx, at, &it, env)
+		for _, q := range trials[n].Asked {
+			f.note(q, trials[n], true)
+		}
+		for _, gap := range trials[n].Gaps {
+			f.gaps = append(f.gaps, cluster.Problem{Path: at, Text: gap + ": the file has nothing in its place"})
+		}
+	}
+	for _, t := range trials { // last, because another template may need the same variable
+		for _, q := range t.Unreached {
+			f.note(q, t, false)
+		}
+	}
+}
+
+func (f *foresight) render(ctx context.Context, at cluster.Path, it *cluster.Template, env map[string]string) *trial {
+	runtime, refused := false, false // it read a value that is only known at run time; a variable that it may not read
+	world := template.World{
+		Env: func(name string) (string, bool) {
+			value, ok := env[name]
+			runtime = runtime || !ok || !f.constant(name)
+			return value, ok
+		},
+		File: func(string) ([]byte, error) { runtime = true; return nil, errors.New("it is not there yet") },
+		Find: func(q cluster.Lookup) (*cluster.Found, bool) {
+			runtime = runtime || q.Kind != cluster.LookupVariable && !byPrefix(q)
+			refused = refused || f.refuses(q)
+			return f.known(q), true
+		},
+		Now: time.Now(), Inspect: true,
+	}
+	text := template.Template{Text: it.EmbeddedTmpl, Left: it.LeftDelim, Right: it.RightDelim}
+	result, err := template.Render(ctx, text, world)
+	t := &trial{Result: result, guessed: result.Computed && runtime}
+	if refused {
+		world.Inspect, world.Find = false, func(q cluster.Lookup) (*cluster.Found, bool) {
+			if f.refuses(q) {
+				return &cluster.Found{Refused: "refused"}, true
+			}
+			return f.known(q), true
+		}
+		again, _ := template.Render(ctx, text, world) // an error is the same as above
+		t.blocking = slices.Concat(again.Missing, again.Ahead)
+	}
+	why := ""
 	switch {
-	case whole:
+	case it.EmbeddedTmpl == "" && it.SourcePath != "":
+		why = "its text is in a file on the node"
+	case ctx.Err() != nil:
+		why = "rendering it took too long"
+	case t.guessed:
+		why = "it computes paths from values that are only known at run time"
+	case result.Computed && (err != nil || len(result.Missing) > 0):
+		why = "it computes paths, and cannot be rendered now"
+	case slices.ContainsFunc(slices.Concat(result.Asked, result.Unreached), byPrefix):
+		why = "it reads all variables under a prefix, including future ones"
+	}
+	if why != "" {
+		f.unknown = append(f.unknown, string(at)+": "+why)
+	}
+	return t
+}
+
+// constant reports whether an environment variable has the same value in every allocation of the job.
+func (f *foresight) constant(name string) bool {
+	if value, own := f.task.Env[name]; own {
+		return !strings.Contains(value, "${")
+	}
+	name = strings.TrimPrefix(strings.TrimPrefix(name, "NOMAD_"), "CLUSTER_")
+	if strings.HasPrefix(name, "META_") || name == "JOB_ID" || name == "JOB_NAME" {
+		return !f.alloc.Job.IsTemplate()
+	}
+	return slices.Contains([]string{"GROUP_NAME", "TASK_NAME", "NAMESPACE", "REGION"}, name)
+}
+
+func byPrefix(q cluster.Lookup) bool {
+	return q.Kind == cluster.LookupVariables || q.Kind == cluster.LookupPaths
+}
+
+func (f *foresight) namespaceOf(q cluster.Lookup) string {
+	return cmp.Or(q.Namespace, f.alloc.Namespace())
+}
+
+func (f *foresight) refuses(q cluster.Lookup) bool {
+	return q.Kind == cluster.LookupVariable && !f.rights.Variable(acl.ReadVariable, f.namespaceOf(q), q.Name)
+}
+
+// known answers a lookup with the variables that the task may read, so that the template goes on to
+// what depends on them. All other answers are empty.
+func (f *foresight) known(q cluster.Lookup) *cluster.Found {
+	found, keys := new(cluster.Found), &f.h.variables.keys
+	q.Namespace = f.namespaceOf(q)
+	switch {
+	case keys.Safe == nil, f.refuses(q):
+	case byPrefix(q):
+		found.Variables, _ = variablesUnder(f.sn, f.rights, keys, q) // the task will report an error
+	case q.Kind == cluster.LookupVariable:
+		if v, err := vars.Get(f.sn, keys.Open, q.Namespace, q.Name); err == nil && v != nil {
+			found.Variables = []*cluster.Variable{v}
+		}
+	}
+	return found
+}
+
+// note adds the variables of a lookup. reached is false if the template did not get to it.
+func (f *foresight) note(q cluster.Lookup, t *trial, reached bool) {
+	use := api.VariableUse{Namespace: f.namespaceOf(q), Path: q.Name, Optional: !reached}
+	switch {
+	case barred(f.sn, f.rights, cluster.Lookup{Kind: q.Kind, Namespace: use.Namespace, Name: q.Name}):
 		use.Path, use.Refused = strings.TrimSuffix(q.Name, "/")+"/*", true // as policies name it
-	case q.Kind != cluster.LookupVariable, q.Name == "", strings.Contains(q.Name, "${"):
-		return
-	}
-	if slices.ContainsFunc(f.uses, func(old api.VariableUse) bool { return old.Namespace == use.Namespace && old.Path == use.Path }) {
-		return
-	}
-	if whole {
-		f.uses = append(f.uses, use)
-		return
-	}
-	use.Refused = !f.rights.Variable(acl.ReadVariable, use.Namespace, use.Path)
-	there, err := vars.Find(f.sn, use.Namespace, use.Path)
-	use.Missing = err == nil && there == nil
-	if use.Missing {
-		at := slices.IndexFunc(waited, func(m template.Missing) bool { return m.Lookup == q })
-		if at < 0 {
-			return
+		f.add(use, t)
+	case byPrefix(q):
+		for r, err := range vars.Records(f.sn, use.Namespace, q.Name) {
+			if err == nil && f.rights.Variable(acl.ListVariable, use.Namespace, r.Path) && f.caller.Variable(acl.ListVariable, use.Namespace, r.Path) {
+				use.Path = r.Path
+				f.add(use, t)
+			}
 		}
-		if use.Missing = !use.Refused || f.caller.Variable(acl.ListVariable, use.Namespace, use.Path); use.Missing {
-			use.Items = waited[at].Items
+	case q.Kind == cluster.LookupVariable && q.Name != "" && !strings.Contains(q.Name, "${"):
+		use.Refused = f.refuses(q)
+		if there, err := vars.Find(f.sn, use.Namespace, use.Path); reached && err == nil && there == nil {
+			f.describeAbsent(&use, q, t)
 		}
+		f.add(use, t)
 	}
+}
+
+// describeAbsent says whether the task waits for a variable that does not exist. A template may only
+// test for it, but then still waits if it may not read it.
+func (f *foresight) describeAbsent(use *api.VariableUse, q cluster.Lookup, t *trial) {
+	same := func(m template.Missing) bool { return m.Lookup == q }
+	waited := slices.Concat(t.Missing, t.Ahead)
+	at := slices.IndexFunc(waited, same)
+	if at < 0 {
+		use.Optional = !use.Refused || !slices.ContainsFunc(t.blocking, same)
+		return
+	}
+	if use.Missing = !use.Refused || f.caller.Variable(acl.ListVariable, use.Namespace, use.Path); use.Missing {
+		use.Items = waited[at].Items
+	}
+}
+
+// add records a use once per task. A required use replaces an optional one.
+func (f *foresight) add(use api.VariableUse, t *trial) {
+	use.Group, use.Task = f.alloc.TaskGroup, f.task.Name
+	key := [2]string{use.Namespace, use.Path}
+	optional, noted := f.noted[key]
+	if noted && (use.Optional || !optional) {
+		return
+	}
+	if noted {
+		f.uses = slices.DeleteFunc(f.uses, func(old api.VariableUse) bool {
+			return old.Group == use.Group && old.Task == use.Task && old.Namespace == use.Namespace && old.Path == use.Path
+		})
+	}
+	f.noted[key] = use.Optional
 	f.uses = append(f.uses, use)
+	if !t.guessed {
+		f.certain = append(f.certain, use)
+	}
 }
 
 // secretsOf are the variables that a task's secret blocks name.
@@ -140,27 +285,12 @@ func secretsOf(t *cluster.Task, namespace string) (all []cluster.Lookup) {
 	return all
 }
 
-// known is what a template finds that is made to see what it reads: variables, so that it goes on to what depends on them.
-func (h *apiHandler) known(sn *state.Snapshot, rights *acl.Rights, namespace string, q cluster.Lookup) (*cluster.Found, bool) {
-	if q.Namespace == "" {
-		q.Namespace = namespace
-	}
-	if q.Kind != cluster.LookupVariable || h.variables.keys.Safe == nil || !rights.Variable(acl.ReadVariable, q.Namespace, q.Name) {
-		return new(cluster.Found), true
-	}
-	v, err := vars.Get(sn, h.variables.keys.Open, q.Namespace, q.Name)
-	if err != nil || v == nil {
-		return new(cluster.Found), true
-	}
-	return &cluster.Found{Variables: []*cluster.Variable{v}}, true
-}
-
 // unready warns of variables that tasks would wait for.
 func unready(uses []api.VariableUse) (all cluster.Problems) {
 	for _, use := range uses {
 		at := cluster.Path("").Label("group", use.Group).Label("task", use.Task)
-		if use.Refused {
-			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("it waits until it may read the variable %q: bind a policy to the job with `cluster acl policy apply -job`", use.Path)})
+		if use.Refused && !use.Optional {
+			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("it waits until it may read the variable %q: bind a policy to the job with `cluster acl policy apply -job JOB NAME FILE`", use.Path)})
 		}
 		if use.Missing {
 			all = append(all, cluster.Problem{Path: at, Text: fmt.Sprintf("it waits for the variable %q: `%s`", use.Path, template.HowToPut(use.Namespace, use.Path, use.Items...))})

@@ -36,7 +36,7 @@ func (h *apiHandler) jobEndpoints() map[api.Route]endpoint {
 		api.JobDeploysList:   {read: listJobDeployments},
 		api.JobLatestDeploy:  {read: readJobDeployment},
 		api.JobSummaryRead:   {read: readJobSummary},
-		api.JobWhyRead:       {read: readJobWhy},
+		api.JobWhyRead:       {read: h.readJobWhy},
 		api.JobsConditions:   {read: h.listJobConditions},
 		api.JobsMoves:        {read: h.listMoves},
 		api.JobRebalance:     {write: h.rebalanceJob},

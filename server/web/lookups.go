@@ -191,22 +191,9 @@ func (l *lookups) look(sn *state.Snapshot, t *taskAsking, q cluster.Lookup) (*cl
 		}
 		return found, err
 	case cluster.LookupVariables, cluster.LookupPaths:
-		capability, open := acl.ReadVariable, l.keys.Open
-		if q.Kind == cluster.LookupPaths {
-			capability, open = acl.ListVariable, nil
-		}
-		for r, err := range vars.Records(sn, q.Namespace, q.Name) {
-			if err != nil {
-				return nil, err
-			}
-			if !t.rights.Variable(capability, q.Namespace, r.Path) {
-				continue
-			}
-			v, err := r.Variable(sn, open)
-			if err != nil {
-				return nil, err
-			}
-			found.Variables = append(found.Variables, v)
+		var err error
+		if found.Variables, err = variablesUnder(sn, t.rights, l.keys, q); err != nil {
+			return nil, err
 		}
 		if len(found.Variables) == 0 && barred(sn, t.rights, q) { // which is not the same as that there are none
 			return &cluster.Found{Refused: t.mayNotRead(fmt.Sprintf("any of the variables below %q", q.Name), q.Namespace)}, nil
@@ -232,6 +219,28 @@ func (l *lookups) look(sn *state.Snapshot, t *taskAsking, q cluster.Lookup) (*cl
 		return nil, cluster.Errorf(cluster.CodeInvalid, "look up %.40q: this server does not know that: it is older than the node", q.Kind)
 	}
 	return found, nil
+}
+
+// variablesUnder answers a lookup by prefix with the variables that the rights permit.
+func variablesUnder(sn *state.Snapshot, rights *acl.Rights, keys *vars.Keys, q cluster.Lookup) (all []*cluster.Variable, _ error) {
+	capability, open := acl.ReadVariable, keys.Open
+	if q.Kind == cluster.LookupPaths {
+		capability, open = acl.ListVariable, nil
+	}
+	for r, err := range vars.Records(sn, q.Namespace, q.Name) {
+		if err != nil {
+			return nil, err
+		}
+		if !rights.Variable(capability, q.Namespace, r.Path) {
+			continue
+		}
+		v, err := r.Variable(sn, open)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, v)
+	}
+	return all, nil
 }
 
 // barred reports whether the lookup is of all in a folder that has variables, and the task may read none of them.

@@ -11,11 +11,12 @@ import (
 )
 
 // readJobWhy says how a job is, and why.
-func readJobWhy(r *request, sn *state.Snapshot) (reading, error) {
+func (h *apiHandler) readJobWhy(r *request, sn *state.Snapshot) (reading, error) {
 	keys := []state.Key{state.JobAllocsKey(r.namespace, r.arg), state.JobEvalsKey(r.namespace, r.arg), state.TableKey(state.Deployments), state.TableKey(state.Nodes)}
 	keys = append(keys, state.TableKey(state.Volumes), state.ImagesKey())
 	return ofJob(r, sn, func(j *cluster.Job) any {
-		return evidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.Evidence) { addStorage(r, sn, e) }).Diagnose()
+		d := evidence(sn, j, slices.Collect(sn.Nodes()), time.Now(), func(e *cluster.Evidence) { addStorage(r, sn, e) }).Diagnose()
+		return h.flagBlockedRestart(r, sn, j, d)
 	}, keys...)
 }
 

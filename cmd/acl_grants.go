@@ -1,0 +1,90 @@
+package cmd
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// isFirst reports whether the cluster has no token yet, as far as the caller may know.
+func (c *call) isFirst(client *api.Client) bool {
+	all, err := c.people(client)
+	return err == nil && len(all) == 0
+}
+
+// reportGrants says on standard error what the cluster's first token changed for tasks. first is
+// the result of isFirst before the token was created.
+func (c *call) reportGrants(client *api.Client, token *cluster.ACLToken, first bool) {
+	grants := token.VariableGrants
+	if grants == nil {
+		if first { // the leader runs a release that grants nothing
+			c.warnOfFirstToken(client, "this is the cluster's first token. Tasks that start from now on")
+		}
+		return
+	}
+	c.warnOfFirstToken(client, "this is the cluster's first token. Registered jobs keep the variables that they read; later jobs")
+	for _, g := range grants.Granted {
+		fmt.Fprintf(c.out.errors, "Granted %s read access to %s (policy %s)\n", jobIn(g.Namespace, g.JobID), strings.Join(g.Paths, ", "), g.Policy)
+	}
+	for _, u := range grants.Undetermined {
+		c.out.warn("cannot determine all variables that %s reads (%s). Its tasks may not start again until you bind a policy to it: `%s`",
+			jobIn(u.Namespace, u.JobID), strings.Join(u.Reasons, "; "), bindCommand(u.Namespace, u.JobID))
+	}
+}
+
+// warnOfFirstToken says which tasks need a policy now, if the cluster has a variable that needs one.
+func (c *call) warnOfFirstToken(client *api.Client, subject string) {
+	known, _, _ := client.Variables(c.ctx(), api.Query{Namespace: "*"}) // the token exists, so an error must not hide it
+	for _, v := range known {
+		if !strings.HasPrefix(v.Path+"/", "nomad/jobs/") {
+			c.out.warn("%s need a policy for variables outside nomad/jobs/JOB, such as %q: `cluster job plan` lists them, "+
+				"and `cluster acl policy apply -job JOB NAME FILE` grants them", subject, v.Path)
+			return
+		}
+	}
+}
+
+// warnRebound warns if writing a policy took it from the tasks that it was bound to. before is nil
+// for a new policy.
+func (c *call) warnRebound(before, after *cluster.ACLPolicy) {
+	if before == nil || before.JobACL == nil {
+		return
+	}
+	old := *before.JobACL
+	if now := after.JobACL; now != nil && now.Namespace == old.Namespace && (now.JobID == "" || now.JobID == old.JobID) &&
+		(now.Group == "" || now.Group == old.Group) && (now.Task == "" || now.Task == old.Task) {
+		return
+	}
+	holder := jobIn(old.Namespace, old.JobID)
+	if old.JobID == "" {
+		holder = fmt.Sprintf("all jobs of namespace %q", old.Namespace)
+	}
+	if old.Group != "" {
+		holder = fmt.Sprintf("group %q of %s", old.Group, holder)
+	}
+	if old.Task != "" {
+		holder = fmt.Sprintf("task %q in %s", old.Task, holder)
+	}
+	c.out.warn("policy %q was bound to %s, and a policy has only one binding: those tasks lose its permissions. "+
+		"To keep them, apply the rules under another name: `%s`", after.Name, holder, bindCommand(old.Namespace, old.JobID))
+}
+
+func jobIn(namespace, job string) string {
+	if namespace == cluster.DefaultNamespace {
+		return fmt.Sprintf("job %q", job)
+	}
+	return fmt.Sprintf("job %q in namespace %q", job, namespace)
+}
+
+func bindCommand(namespace, job string) string {
+	command := "cluster acl policy apply"
+	if namespace != cluster.DefaultNamespace {
+		command += " -namespace " + shellQuoted(namespace)
+	}
+	if job == "" {
+		job = "JOB"
+	}
+	return command + " -job " + shellQuoted(job) + " NAME FILE"
+}

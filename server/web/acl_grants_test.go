@@ -1,0 +1,119 @@
+package web
+
+import (
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+)
+
+// registerReading registers a job whose task has the template. fields are more members of the job.
+func (w *world) registerReading(id, fields, template string) {
+	w.t.Helper()
+	job := strings.Replace(string(readingJob(template)), `"ID": "shop", "Type": "service"`, `"ID": "`+id+`"`+fields, 1)
+	if got := w.askAs(root, "", "PUT", "/v1/jobs", `{"Job": `+job+`}`); got.Code != http.StatusOK {
+		w.t.Fatal(got.Body)
+	}
+}
+
+func (w *world) taskMayRead(job, path string) bool {
+	w.t.Helper()
+	sn := w.Snapshot()
+	rights, err := acl.TaskRights(sn, &cluster.Allocation{Job: sn.Job("default", job), TaskGroup: "app"}, "main")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return rights.Variable(acl.ReadVariable, "default", path)
+}
+
+func TestFirstTokenKeepsVariablesOfJobs(t *testing.T) {
+	const periodic, parameterized = `, "Type": "batch", "Periodic": {"Specs": ["@yearly"]}`, `, "Type": "batch", "ParameterizedJob": {"MetaRequired": ["who"]}`
+	jobs := []struct {
+		id, fields, template string
+		paths                []string
+		undetermined         bool
+	}{
+		{"db", "", `{{ with nomadVar "shop/db" }}{{ with nomadVar (printf "%s" .next) }}{{ end }}{{ end }}`, []string{"shop/db", "shop/next"}, false},
+		{"dump", periodic, `{{ with nomadVar "shop/db" }}{{ end }}`, []string{"shop/db"}, false},
+		{"fallback", "", `{{ if nomadVarExists "shop/absent" }}{{ nomadVar "shop/unreached" }}{{ end }}`, []string{"shop/absent", "shop/unreached"}, false},
+		{"named.by.job", "", `{{ nomadVar (printf "by/%s" (env "NOMAD_GROUP_NAME")) }}`, []string{"by/app"}, false},
+		{"own", "", `{{ nomadVar "nomad/jobs/own" }}{{ nomadVar "shop/db@other" }}`, nil, false},
+		{"wildcard", "", `{{ nomadVarExists "shop/*" }}`, nil, false},
+		{"lister", "", `{{ range nomadVarList "shop" }}{{ .Path }}{{ end }}`, []string{"shop/db", "shop/next"}, true},
+		{"report", parameterized, `{{ nomadVar "shop/db" }}{{ nomadVar (printf "users/%s" (env "NOMAD_META_who")) }}`, []string{"shop/db", "users"}, true},
+		{"shadowed", "", `{{ nomadVar "shop/db" }}`, []string{"shop/db"}, true},
+	}
+	for _, route := range [][2]string{
+		{"/v1/acl/bootstrap", ""},
+		{"/v1/acl/token", `{"Type": "management"}`},
+		{"/v1/acl/token/11111111-1111-4111-8111-111111111111", `{"Type": "client", "Policies": ["p"], "SecretID": "22222222-2222-4222-8222-222222222222"}`},
+	} {
+		t.Run(route[0], func(t *testing.T) {
+			w := closed(t, nil)
+			w.populate()
+			w.putVariable("shop/db", map[string]string{"next": "shop/next"})
+			w.putVariable("shop/next", map[string]string{"k": "v"})
+			w.putVariable("by/app", map[string]string{"k": "v"})
+			w.putVariable("other", map[string]string{"k": "v"})
+			w.rule("shadowed", `namespace "*" { policy = "read" }`)
+			for _, job := range jobs {
+				w.registerReading(job.id, job.fields, job.template)
+			}
+			grants := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", route[0], route[1])).VariableGrants
+			if grants == nil {
+				t.Fatal("the response lists no grants")
+			}
+			for _, job := range jobs {
+				var paths []string
+				for _, g := range grants.Granted {
+					if g.JobID == job.id {
+						paths = append(paths, g.Paths...)
+					}
+				}
+				undetermined := slices.ContainsFunc(grants.Undetermined, func(u cluster.UndeterminedJob) bool { return u.JobID == job.id })
+				if !reflect.DeepEqual(paths, job.paths) || undetermined != job.undetermined {
+					t.Errorf("job %s: granted %q, undetermined %v; want %q, %v", job.id, paths, undetermined, job.paths, job.undetermined)
+				}
+				for _, path := range append(job.paths, "other", "shop/future") {
+					if got := w.taskMayRead(job.id, path); got != slices.Contains(job.paths, path) {
+						t.Errorf("job %s may read %s: %v", job.id, path, got)
+					}
+				}
+			}
+			w.registerReading("later", "", `{{ nomadVar "shop/db" }}`)
+			second := answerTo[cluster.ACLToken](t, w.askAs(root, "", "PUT", "/v1/acl/token", `{"Type": "management"}`))
+			if second.VariableGrants != nil || w.taskMayRead("later", "shop/db") {
+				t.Errorf("the second token granted %+v", second.VariableGrants)
+			}
+		})
+	}
+}
+
+func TestWhyFlagsJobThatCouldNotStartAgain(t *testing.T) {
+	const periodic = `, "Type": "batch", "Periodic": {"Specs": ["@yearly"]}`
+	w := newWorld(t)
+	w.populate()
+	w.putVariable("shop/db", map[string]string{"k": "v"})
+	w.closeTo("somebody")
+	for id, test := range map[string]struct{ template, want string }{
+		"denied":   {`{{ nomadVar "shop/db" }}`, "cluster acl policy apply -job denied NAME FILE"},
+		"tests":    {`{{ nomadVarExists "shop/absent" }}`, "cluster acl policy apply -job tests NAME FILE"},
+		"missing":  {`{{ with nomadVar "nomad/jobs/missing" }}{{ .k }}{{ end }}`, "cluster var put nomad/jobs/missing k=VALUE"},
+		"fallback": {`{{ if nomadVarExists "nomad/jobs/fallback" }}{{ nomadVar "shop/db" }}{{ end }}`, ""},
+		"by-node":  {`{{ nomadVar (printf "nodes/x%s" (env "node.unique.name")) }}`, ""},
+	} {
+		w.registerReading(id, periodic, test.template)
+		d, _, err := w.client.JobWhy(t.Context(), id, api.Query{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if flagged := d.Condition == cluster.ConditionIll; flagged != (test.want != "") || flagged && d.Causes[0].Remedies[0].Command != test.want {
+			t.Errorf("job %s: %+v, want the remedy %q", id, d, test.want)
+		}
+	}
+}
