@@ -58,6 +58,7 @@ func TestWhatIsMissingIsWaitedFor(t *testing.T) {
 		`{{ with secret "db/creds/web" }}{{ .Data.username }}{{ end }}`:                     `secret "db/creds/web": Vault makes this on demand, the cluster does not: store one of your own: cluster var put db/creds/web username=VALUE`,
 		`{{ with pkiCert "pki/issue/web" }}{{ .Key }}{{ end }}`:                             `pkiCert "pki/issue/web": Vault makes this on demand, the cluster does not: store one of your own: cluster var put pki/issue/web certificate=VALUE private_key=VALUE issuing_ca=VALUE`,
 		`{{ with $s := secret "kv/x" }}{{ $s.Data.data.a }}{{ index .Data.data "b-c" }}{{ printf "%s" (.Data.d | toUpper) }}{{ range service "db" }}{{ .Port }}{{ end }}{{ end }}`: `secret "kv/x": variable "kv/x" does not exist: cluster var put kv/x a=VALUE b-c=VALUE d=VALUE`,
+		`{{ with (secret "kv/x").Data.data }}{{ .password }}{{ end }}`:   `secret "kv/x": variable "kv/x" does not exist: cluster var put kv/x password=VALUE`,
 		`{{ key "app/config/none" }}`:                                    `key "app/config/none" does not exist: cluster var put app/config/none value=VALUE`,
 		`{{ range safeLs "none" }}{{ end }}`:                             `there are no keys below "none": cluster var put none KEY=VALUE`,
 		`{{ nomadVarListSafe "none" }}`:                                  `there are no variables below "none"`,
