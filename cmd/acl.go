@@ -146,7 +146,7 @@ func (p *program) policyInfo() *cli.Command {
 			}
 			c.out.pairs(pairs)
 			c.out.heading("Rules")
-			c.out.text(strings.TrimSuffix(cmp.Or(policy.Rules, none), "\n"))
+			c.out.line("%s", strings.TrimSuffix(cmp.Or(policy.Rules, none), "\n"))
 			return nil
 		},
 	})

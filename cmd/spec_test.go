@@ -15,6 +15,8 @@ func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {
 		{"quota apply FILE", `{"Name":"teams","Limits":[{"RegionLimit":{"memory":1}}]}`, `"Limits[0].RegionLimit.memory"; did you mean "MemoryMB"?`},
 		{"quota apply FILE", `{"Name":"teams","Limits":[{"RegionLimit":{"CPU":"1"}}]}`, `CPU: want a whole number`},
 		{"node pool apply FILE", `{"name":"big","scheduler_config":{}}`, `unknown key "scheduler_config"`},
+		{"volume create FILE", `{"name":"data","node_pool":"a"}`, `unknown key "node_pool"`},
+		{"volume create FILE", `{"Volume":{"Name":"data"},"NodePool":"a"}`, `unknown key "NodePool"`},
 		{"var put @FILE", `{"Path":"a","Items":{"k":"v"},"Namespce":"b"}`, `unknown key "Namespce"`},
 		{"acl auth-method create -name ci -type JWT -max-token-ttl 1m -config @FILE", `{"bound_audiences":["a"]}`, `unknown key "bound_audiences"`},
 	} {

@@ -1,7 +1,6 @@
 package cmd
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	_ "embed"
@@ -167,7 +166,7 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := json.Unmarshal(spec, &wanted); err != nil {
+		if err := decodeStrictly(spec, &wanted); err != nil {
 			return nil, fmt.Errorf("read volume of %s: %w", c.Args().First(), err)
 		}
 	} else if err := c.volumeFlags(&wanted.Volume, &wanted.CapacityMin); err != nil {
@@ -203,13 +202,16 @@ func readVolumeFile(c *call, name string) (json.RawMessage, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read volume: %w", err)
 	}
-	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
+	if !isJSONObject(text) {
 		return jobspec.Object(jobspec.File{Name: shown, Text: text}, reflect.TypeFor[volumeFile](), "volume")
 	}
 	text, err = cluster.Text(text)
-	var whole struct{ Volume json.RawMessage }
+	var whole struct {
+		Volume         json.RawMessage
+		PolicyOverride any // Nomad's; there are no policies to override
+	}
 	if err == nil && json.Unmarshal(text, &whole) == nil && len(whole.Volume) > 0 { // as the API wants it
-		return whole.Volume, nil
+		return whole.Volume, decodeStrictly(text, &whole)
 	}
 	return text, err
 }

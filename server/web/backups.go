@@ -3,20 +3,22 @@ package web
 import (
 	"context"
 	"encoding/base64"
+	"io"
 	"net/http"
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/backup"
 	"github.com/cluster/cluster/server/state"
 )
 
 // backuper is what a server does for backups. A core may be one.
 type backuper interface {
 	Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error)
-	Restore(ctx context.Context, request string, file []byte, passphrase string) error
-	RestoreKey(ctx context.Context, file []byte, passphrase string) error
+	RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error
+	RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error
 	NoteBackup(context.Context, api.KeptBackup) error
 }
 
@@ -26,9 +28,13 @@ var _ backuper = (*server.Server)(nil)
 type noBackuper struct{}
 
 func (noBackuper) Backup(*state.Snapshot, string, string) ([]byte, error) { return nil, errNoServer }
-func (noBackuper) Restore(context.Context, string, []byte, string) error  { return errNoServer }
-func (noBackuper) RestoreKey(context.Context, []byte, string) error       { return errNoServer }
-func (noBackuper) NoteBackup(context.Context, api.KeptBackup) error       { return errNoServer }
+func (noBackuper) RestoreArchive(context.Context, string, *backup.Archive, string) error {
+	return errNoServer
+}
+func (noBackuper) RestoreArchiveKey(context.Context, *backup.Archive, string) error {
+	return errNoServer
+}
+func (noBackuper) NoteBackup(context.Context, api.KeptBackup) error { return errNoServer }
 
 func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 	b, able := h.Core.(backuper)
@@ -60,38 +66,57 @@ func (h *apiHandler) backupEndpoints() map[api.Route]endpoint {
 			}}, err
 		}},
 		api.SnapshotRestore: {write: func(r *request) (written, error) {
-			passphrase, text, err := r.backup()
+			passphrase, archive, err := r.backup()
 			if err != nil {
 				return written{}, err
 			}
 			before := h.Core.Snapshot()
-			if err = b.Restore(r.Context(), r.requestID(), text, passphrase); err == nil {
+			if err = b.RestoreArchive(r.Context(), r.requestID(), archive, passphrase); err == nil {
 				h.dropSuperseded(r.Context(), before)
 			}
 			return written{index: h.Core.Snapshot().Index()}, err
 		}},
 		api.SnapshotKey: {write: func(r *request) (written, error) {
-			passphrase, text, err := r.backup()
+			passphrase, archive, err := r.backup()
 			if err != nil {
 				return written{}, err
 			}
-			return written{index: h.Core.Snapshot().Index()}, b.RestoreKey(r.Context(), text, passphrase)
+			return written{index: h.Core.Snapshot().Index()}, b.RestoreArchiveKey(r.Context(), archive, passphrase)
 		}},
 	}
 }
 
-// backup is the backup that the request brings, and its passphrase.
-func (r *request) backup() (passphrase string, text []byte, err error) {
+// spoolBackup receives the request's body without holding a large one in memory. The function it
+// returns rewinds the body. The caller closes r.upload.
+func (r *request) spoolBackup() (rewind func(), err error) {
+	if r.ContentLength > api.MaxBackup {
+		return nil, r.refuseBody("backup", api.MaxBackup)
+	}
+	if r.upload, err = backup.Spool(r.Body, api.MaxBackup); err != nil {
+		io.CopyN(io.Discard, r.Body, drainLimit)
+		return nil, err
+	}
+	r.endBody()
+	r.Request = r.Clone(r.Context())
+	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(r.upload.Reader()), nil }
+	return func() {
+		if r.ContentLength != 0 {
+			r.Body = io.NopCloser(r.upload.Reader())
+		}
+	}, nil
+}
+
+// backup is the backup that spoolBackup has received, and its passphrase.
+func (r *request) backup() (passphrase string, archive *backup.Archive, err error) {
 	if passphrase, err = r.passphrase(); err != nil {
 		return "", nil, err
 	}
-	if text, err = r.body("backup", api.MaxBackup); err != nil {
-		return "", nil, err
-	}
-	if len(text) == 0 {
+	file := r.upload.Reader()
+	if file.Size() == 0 {
 		return "", nil, cluster.Errorf(cluster.CodeInvalid, "Request body is empty")
 	}
-	return passphrase, text, nil
+	archive, err = backup.ReadSection(file)
+	return passphrase, archive, err
 }
 
 // passphrase is that of the backup that the request is about, "" if it has none.

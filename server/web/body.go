@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -31,7 +32,7 @@ func (r *request) decodeUpTo(limit int64, what string, value any) error {
 	if len(text) == 0 {
 		return cluster.Errorf(cluster.CodeInvalid, "Request body is empty")
 	}
-	return decodeJSON(what, text, value)
+	return r.decodeBody(what, text, value)
 }
 
 // decodeIfAny is decode for a body that may be missing.
@@ -40,7 +41,24 @@ func (r *request) decodeIfAny(what string, value any) error {
 	if err != nil || len(text) == 0 {
 		return err
 	}
-	return decodeJSON(what, text, value)
+	return r.decodeBody(what, text, value)
+}
+
+// decodeBody is decodeJSON that warns of unknown keys, except in the frequent requests between nodes.
+func (r *request) decodeBody(what string, text []byte, value any) error {
+	if strings.HasPrefix(r.route.Path, "/v1/internal/") {
+		return decodeJSON(what, text, value)
+	}
+	text, err := cluster.DecodeText(text)
+	var unknown []cluster.UnknownKey
+	if err == nil {
+		unknown, err = cluster.DecodeJSON(text, value)
+	}
+	if err != nil {
+		return cluster.Errorf(cluster.CodeInvalid, "read %s: %w", what, err)
+	}
+	r.noteUnknownKeys(unknown)
+	return nil
 }
 
 func decodeJSON(what string, text []byte, value any) error {
@@ -58,8 +76,7 @@ func decodeJSON(what string, text []byte, value any) error {
 // the connection is of no further use, and its deadline stays as it is.
 func (r *request) body(what string, limit int64) ([]byte, error) {
 	if r.ContentLength > limit {
-		io.CopyN(io.Discard, r.Body, drainLimit)
-		return nil, cluster.Errorf(cluster.CodeTooLarge, "read %s: %.1f MB is over the limit of %d MB", what, float64(r.ContentLength)/(1<<20), limit>>20)
+		return nil, r.refuseBody(what, limit)
 	}
 	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
 	if err != nil {
@@ -71,6 +88,12 @@ func (r *request) body(what string, limit int64) ([]byte, error) {
 	}
 	r.endBody()
 	return text, nil
+}
+
+// refuseBody is the error for a body whose declared length is over the limit.
+func (r *request) refuseBody(what string, limit int64) error {
+	io.CopyN(io.Discard, r.Body, drainLimit)
+	return cluster.Errorf(cluster.CodeTooLarge, "read %s: %.1f MB is over the limit of %d MB", what, float64(r.ContentLength)/(1<<20), limit>>20)
 }
 
 // beginBody gives the caller readPatience to send the body, if there is one. Not every connection has deadlines: one

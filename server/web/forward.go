@@ -85,14 +85,19 @@ func (h *apiHandler) leader(ctx context.Context, came string, asideAfter time.Du
 func (h *apiHandler) byLeader(w *reply, r *request, e endpoint) error {
 	came := r.came()
 	r.Request = named(r.Request)
+	receive := r.rewindable
 	if r.route == api.SnapshotRestore || r.route == api.SnapshotKey { // nobody else may send so much
 		if err := h.permitSoon(r); err != nil {
 			return err
 		}
+		receive = r.spoolBackup
 	}
-	body, err := r.rewindable()
+	body, err := receive()
 	if err != nil {
 		return err
+	}
+	if r.upload != nil {
+		defer r.upload.Close()
 	}
 	until, asideAfter := time.Now().Add(h.patience), time.Duration(0)
 	end := time.Now().Add(insistence)
@@ -271,14 +276,10 @@ func (r *request) rewindable() (rewind func(), err error) {
 	if r.ContentLength == 0 || r.route.Streams() {
 		return func() {}, nil
 	}
-	limit := int64(maxReport)
-	if r.route == api.SnapshotRestore || r.route == api.SnapshotKey {
-		limit = api.MaxBackup
-	}
-	if r.ContentLength > limit {
+	if r.ContentLength > maxReport {
 		return func() {}, nil // which whoever decodes it refuses
 	}
-	text, err := r.body("request", limit)
+	text, err := r.body("request", maxReport)
 	if err != nil {
 		return nil, err
 	}

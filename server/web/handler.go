@@ -230,6 +230,7 @@ func (h *apiHandler) write(w *reply, r *request, e endpoint) error {
 	if done.index > 0 {
 		w.Header().Set(api.HeaderIndex, formatIndex(done.index))
 	}
+	done.value = r.withWarnings(w, done.value)
 	if done.value == (noBody{}) {
 		w.WriteHeader(http.StatusNoContent)
 		return nil

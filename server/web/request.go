@@ -15,6 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/backup"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -32,6 +33,8 @@ type request struct {
 	token     *cluster.ACLToken            // as person has it, found with the rights
 	note      *cluster.AccessNote          // of the change that is being made; nil: none is written
 	text      []byte                       // the body, once rewindable has read it
+	upload    *backup.Source               // the body of a restore, once spoolBackup has read it
+	warnings  []string                     // about ignored keys of the body
 	index     uint64                       // of a blocking read; 0: answer at once
 	changedAt func(*state.Snapshot) uint64 // the index of the newest change that matters, where not each of what is read does; else nil
 	wait      time.Duration

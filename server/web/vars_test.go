@@ -28,7 +28,7 @@ func TestWhatNoVariableMayBe(t *testing.T) {
 	}{
 		{"PUT", "/v1/var/a", `{}`, 400, "variable missing required Items object"},
 		{"PUT", "/v1/var/a", ``, 400, "Request body is empty"},
-		{"PUT", "/v1/var/a", `{"Items": {"a": 1}}`, 400, "cannot unmarshal number"},
+		{"PUT", "/v1/var/a", `{"Items": {"a": 1}}`, 400, "Items: want a string, have a JSON number"},
 		{"PUT", "/v1/var/a", `{"Items": {"": "hunter2"}}`, 400, "an item has no key"},
 		{"PUT", "/v1/var/a", `{"Items": {"a": "` + strings.Repeat("x", 64<<10) + `"}}`, 413, "its items have 65537 bytes and may have 65536 together"},
 		{"PUT", "/v1/var/a.b", items, 400, `invalid path "a.b"`},
