@@ -288,3 +288,22 @@ func TestAnAgentThatServedNothing(t *testing.T) {
 		t.Errorf("there are rules:\n%s", left)
 	}
 }
+
+func TestEachPortReachesItsOwnEndpoints(t *testing.T) {
+	w := newWorld(t)
+	w.run()
+	service := netip.MustParseAddr("10.99.0.1")
+	_, server := w.join()
+	_, caller := w.join()
+	w.answer(server.Namespace, "public", 8080)
+	w.answer(server.Namespace, "admin", 9000)
+	w.Serve([]Virtual{{Address: service, Name: "web", Ports: []uint16{80, 8080, 9000}, Endpoints: []netip.AddrPort{at(server.Addresses[0], 8080)},
+		ByPort: map[uint16][]netip.AddrPort{9000: {at(server.Addresses[0], 9000)}}}})
+	for port, want := range map[uint16]string{80: "public", 8080: "public", 9000: "admin"} {
+		for range 8 {
+			if got, _, _ := strings.Cut(w.query(caller.Namespace, "tcp", service, port), " "); got != want {
+				t.Fatalf("port %d reached %q, want %q", port, got, want)
+			}
+		}
+	}
+}
