@@ -115,6 +115,7 @@ func Open(config Config) (*Node, error) {
 		n.boot = bootID()
 	}
 	n.self.Store(fingerprint(config, id))
+	n.publishVolumes()
 	n.warnOfNetworks()
 	n.reports = newReports(func(ctx context.Context, updates []cluster.AllocUpdate) error {
 		err := config.Control.Report(ctx, id, updates)

@@ -95,7 +95,6 @@ func (t *travels) tell(id cluster.ID, change func(*cluster.VolumeProgress)) {
 
 // keepMoving brings volumes here that are to come, and has those go that another node has, until ctx ends.
 func (n *Node) keepMoving(ctx context.Context) {
-	n.publishVolumes()
 	if n.volumes == nil || n.config.Movers == nil {
 		return
 	}
