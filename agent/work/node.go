@@ -574,6 +574,10 @@ func (n *Node) distrust(ctx context.Context) {
 	n.mu.Lock()
 	clear(n.gone)
 	n.mu.Unlock()
+	n.change(func(self *cluster.Node) (*cluster.Node, bool) { // a restored state has an old registration
+		again := *self
+		return &again, true
+	})
 	for _, r := range n.all() {
 		r.acked.Store(false)
 		r.post(ctx, func() { r.compare = true })

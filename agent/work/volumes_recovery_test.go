@@ -128,5 +128,13 @@ func TestANodeReportsAndUpdatesItsVolumes(t *testing.T) {
 		reports("old logs")
 		asks(n, "DELETE", path, nil)
 		reports("logs")
+		w.mu.Lock()
+		w.epoch++ // a snapshot with an older registration is restored
+		w.mu.Unlock()
+		before := len(w.registrations())
+		w.forget(cluster.ID{})
+		if reports("logs"); len(w.registrations()) == before {
+			t.Error("the node did not register again")
+		}
 	})
 }
