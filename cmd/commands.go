@@ -27,7 +27,7 @@ func (p *program) commands(args []string) []*cli.Command {
 		p.top(),
 		p.wait(),
 		p.variable(),
-		noun("volume", "manage persistent volumes", p.volumeCreate(), p.volumeList(), p.volumeStatus(), p.volumeDelete(), p.volumeBackup(), p.volumeRestore(), p.volumeMove(), p.volumeRegister(), p.volumeInit(),
+		noun("volume", "manage persistent volumes", p.volumeCreate(), p.volumeList(), p.volumeStatus(), p.volumeDelete(), p.volumeBackup(), p.volumeRestore(), p.volumeMove(), p.volumeAdopt(), p.volumeRegister(), p.volumeInit(),
 			noun("claim", "look at which instances are bound to which data, and free them", p.claimList(), p.claimDelete())),
 		noun("image", "give the cluster images, so that it needs no registry", p.imagePush(), p.imageSave(), p.imageList(), p.imageRemove()),
 		noun("service", "look at services by name, and say who may call whom", p.serviceList(), p.serviceInfo(), p.serviceAllow(), p.serviceDeny(),

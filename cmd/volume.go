@@ -378,7 +378,7 @@ func (c *call) volumeID(client *api.Client, typed string) (cluster.ID, error) {
 func (p *program) volumeStatus() *cli.Command {
 	return p.command(verb{
 		name: "status", short: "show a volume, where it is and who uses it; without one, list them", args: "[VOLUME]", max: 1,
-		example: "cluster volume status postgres\ncluster volume status 8d3c1f7a", flags: []cli.Flag{verboseFlag(), jsonFlag(), templateFlag(), volumeKindFlag()},
+		example: "cluster volume status postgres\ncluster volume status 8d3c1f7a", flags: []cli.Flag{verboseFlag(), oldCopyNodeFlag(), jsonFlag(), templateFlag(), volumeKindFlag()},
 		run: func(c *call) error {
 			if c.NArg() == 0 {
 				return c.listVolumes()
@@ -447,7 +447,7 @@ func (p *program) volumeDelete() *cli.Command {
 		name: "delete", short: "delete a volume with all that is in it", args: "VOLUME", min: 1, max: 1,
 		long:    "It is refused while an instance uses it. Of a registered volume the folder stays as it is.\nAn old copy is deleted by its ID, with or without -force.",
 		example: "cluster volume delete old-data\ncluster volume delete -force 8d3c1f7a",
-		flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "forget the volume though its node does not answer: what is there stays"}, volumeKindFlag(),
+		flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "forget the volume though its node does not answer: what is there stays"}, volumeKindFlag(), oldCopyNodeFlag(),
 			&cli.StringFlag{Name: "secret", Usage: "known to older scripts", Hidden: true}},
 		run: func(c *call) error {
 			if err := c.checkKind(c.String("type")); err != nil {
@@ -458,6 +458,9 @@ func (p *program) volumeDelete() *cli.Command {
 				return err
 			}
 			id, err := c.volumeID(client, c.Args().First())
+			if c.IsSet("node") { // this must never delete a volume
+				err = cluster.Errorf(cluster.CodeNotFound, "find old copy %q: node %s has none with that ID", clip(c.Args().First()), clip(c.String("node")))
+			}
 			if err == nil {
 				err = client.DeleteVolume(c.ctx(), id, c.Bool("force"))
 			}

@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -19,6 +20,11 @@ func (c *call) oldCopies(client *api.Client, namespace string) ([]cluster.Volume
 	return copies, err
 }
 
+// oldCopyNodeFlag chooses between copies with one ID, which an interrupted move can leave.
+func oldCopyNodeFlag() cli.Flag {
+	return &cli.StringFlag{Name: "node", Usage: "the `NODE` of an old copy, if several nodes have one with that ID"}
+}
+
 // oldCopyStub is an old copy as a row of `volume list`.
 func oldCopyStub(old cluster.VolumeCopy) api.VolumeStub {
 	return api.VolumeStub{ID: old.ID, Namespace: old.Namespace, Name: old.Name, NodeID: old.NodeID, State: cluster.VolumeOldCopy}
@@ -31,13 +37,20 @@ func (c *call) oldCopyByID(client *api.Client, typed string) (*cluster.VolumeCop
 	if err != nil || len(typed) < leastID {
 		return nil, err
 	}
+	if c.String("node") != "" {
+		node, err := c.nodeID(client, c.String("node"))
+		if err != nil {
+			return nil, err
+		}
+		copies = slices.DeleteFunc(copies, func(old cluster.VolumeCopy) bool { return old.NodeID != node })
+	}
 	var found *cluster.VolumeCopy
 	for i := range copies {
 		if copies[i].Name == typed || !strings.HasPrefix(copies[i].ID.String(), strings.ToLower(typed)) {
 			continue
 		}
 		if found != nil {
-			return nil, fmt.Errorf("find old copy %q: several match: write more of the ID", clip(typed))
+			return nil, fmt.Errorf("find old copy %q: several match: write more of the ID, or choose a node with -node", clip(typed))
 		}
 		found = &copies[i]
 	}
@@ -88,7 +101,7 @@ func (p *program) volumeAdopt() *cli.Command {
 		long: "A node that returns after its volume was restored elsewhere or force-deleted keeps the data as an old copy.\n" +
 			"`cluster volume list` shows its ID. While another volume has its name, adopt it under a new one with -name.",
 		example: "cluster volume adopt 8d3c1f7a\ncluster volume adopt -name postgres-old 8d3c1f7a",
-		flags:   []cli.Flag{&cli.StringFlag{Name: "name", Usage: "a new `NAME` for the volume"}, jsonFlag(), templateFlag()},
+		flags:   []cli.Flag{&cli.StringFlag{Name: "name", Usage: "a new `NAME` for the volume"}, oldCopyNodeFlag(), jsonFlag(), templateFlag()},
 		run: func(c *call) error {
 			client, err := c.client()
 			if err != nil {

@@ -79,8 +79,11 @@ func TestOldCopiesAreAddressedByID(t *testing.T) {
 	c.want(exitDone, "abcd0000  db    default    n1    old-copy", "volume", "list")
 	c.want(exitDone, `"State": "old-copy"`, "volume", "list", "-json")
 	c.want(exitDone, "/volumes/old", "volume", "status", "abcd")
+	c.want(exitDone, `as volume "salvage"`, "volume", "adopt", "-name", "salvage", "abcd")
+	c.want(exitError, "no live node has one", "volume", "adopt", "db")
 	c.want(exitError, "there is none of that name", "volume", "delete", "-force", "db")
-	c.want(exitDone, "Deleted the old copy", "volume", "delete", "abcd")
+	c.want(exitError, "has none with that ID", "volume", "delete", "-node", "n2", "abcd")
+	c.want(exitDone, "Deleted the old copy", "volume", "delete", "-node", "n1", "abcd")
 	c.want(exitDone, "Deleted the old copy", "volume", "delete", "-force", old.ID.String())
 	if deleted != 2 {
 		t.Errorf("%d deletions, want 2", deleted)

@@ -7,7 +7,7 @@ import (
 )
 
 // The routes for recovering from the loss of a volume's node. The routes of one old copy need its
-// namespace in ?namespace.
+// namespace in ?namespace, and take ?node_id if several nodes have it.
 var (
 	VolumeReplace    = Route{Method: "PUT", Path: "/v1/volume/host/{volume}/replace", Needs: DeleteVolume, Kind: Write} // ?node_id chooses the node
 	VolumeCopiesList = Route{Method: "GET", Path: "/v1/volumes/copies", Needs: ReadVolume}
@@ -34,13 +34,21 @@ func (c *Client) OldVolumeCopies(ctx context.Context, q Query) ([]cluster.Volume
 
 // DeleteVolumeCopy deletes an old copy from its node. A registered directory keeps its content.
 func (c *Client) DeleteVolumeCopy(ctx context.Context, old cluster.VolumeCopy) error {
-	_, err := c.Delete(ctx, VolumeCopyDelete.URL(old.ID.String()), Query{Namespace: old.Namespace}, nil)
+	_, err := c.Delete(ctx, VolumeCopyDelete.URL(old.ID.String()), copyQuery(old), nil)
 	return err
 }
 
 // AdoptVolumeCopy makes an old copy a volume again. An empty name keeps the one that it had.
 func (c *Client) AdoptVolumeCopy(ctx context.Context, old cluster.VolumeCopy, name string) (*VolumeResponse, error) {
 	out := new(VolumeResponse)
-	_, err := c.Put(ctx, VolumeCopyAdopt.URL(old.ID.String()), Query{Namespace: old.Namespace}.with("name", name), nil, out)
+	_, err := c.Put(ctx, VolumeCopyAdopt.URL(old.ID.String()), copyQuery(old).with("name", name), nil, out)
 	return out, err
+}
+
+func copyQuery(old cluster.VolumeCopy) Query {
+	q := Query{Namespace: old.Namespace}
+	if old.NodeID.IsZero() {
+		return q
+	}
+	return q.with("node_id", old.NodeID.String())
 }

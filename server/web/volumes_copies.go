@@ -71,10 +71,10 @@ func (h *apiHandler) oldCopyOf(r *request) (*cluster.Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	sn := h.Core.Snapshot()
+	sn, node := h.Core.Snapshot(), r.query.Get("node_id")
 	for n := range sn.Nodes() {
 		for _, c := range oldCopies(sn, n) {
-			if c.ID == id && c.Namespace == r.namespace && n.Alive() {
+			if c.ID == id && c.Namespace == r.namespace && n.Alive() && (node == "" || node == n.ID.String()) {
 				r.about(c.Namespace, fmt.Sprintf("%s (%s)", c.Name, c.ID))
 				return &cluster.Volume{ID: c.ID, Namespace: c.Namespace, Name: c.Name, NodeID: n.ID, NodePool: n.NodePool, State: cluster.VolumeReady}, nil
 			}
