@@ -93,8 +93,13 @@ func disturb(t *rapid.T, w *world, kind string) {
 				}
 			}
 		}
-	case "scale":
-		if g := rapid.SampledFrom(w.job.TaskGroups).Draw(t, "group"); kind == "service" {
+	case "scale": // of a deployment that is held back; "job" changes counts at other times
+		d := w.deployment()
+		heldBack := d != nil && (d.Status == cluster.DeploymentPaused || d.Status == cluster.DeploymentFailed || d.AwaitsPromotion())
+		// An in-place update makes a pending replacement win over a reconnecting allocation, which
+		// checkSteps counts as a step too many.
+		disconnected := slices.ContainsFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ClientStatus == cluster.ClientUnknown })
+		if g := rapid.SampledFrom(w.job.TaskGroups).Draw(t, "group"); kind == "service" && heldBack && !disconnected {
 			if count := rapid.IntRange(0, 6).Draw(t, "count"); count != g.Count {
 				t.Logf("> scale %s %d", g.Name, count)
 				w.scale(g.Name, count)

@@ -73,10 +73,23 @@ func (p *planner) carryOver() {
 // capacity.
 func (p *planner) holdsBack(d *cluster.Deployment) bool {
 	if d.Status != cluster.DeploymentFailed {
-		return d.Status == cluster.DeploymentPaused || d.AwaitsPromotion()
+		return d.Status == cluster.DeploymentPaused || d.Active() && p.needsPromotion(d)
 	}
 	return strings.Contains(d.StatusDescription, deploymentFailedByUs) || d.WentBackTo() != nil ||
 		slices.ContainsFunc(p.in.Allocs, func(a *cluster.Allocation) bool { return p.servedBefore(d, a) })
+}
+
+// needsPromotion reports whether d waits for a manual promotion, or has canaries in a group that is
+// or was scaled to zero. Other deployments with auto_promote restart like rolling ones: released
+// CLIs follow them to their end, and lose track of a deployment whose version changes.
+func (p *planner) needsPromotion(d *cluster.Deployment) bool {
+	for name, part := range d.TaskGroups {
+		g := p.in.Job.Group(name)
+		if part.AwaitsPromotion() && (!part.AutoPromote || part.DesiredTotal == 0 || g != nil && g.Count == 0) {
+			return true
+		}
+	}
+	return false
 }
 
 // servedBefore reports whether the allocation runs an older version than d rolls out, or did so
