@@ -177,7 +177,7 @@ func (h *apiHandler) makeVolume(r *request, wanted *cluster.Volume) (written, er
 	if err := h.tellNode(r.Context(), v.NodeID, http.MethodPut, &order, made); err != nil {
 		switch cluster.CodeOf(err) {
 		case cluster.CodeConflict:
-			err = cluster.Errorf(cluster.CodeRejected, "%w: ask for it by that ID to have it again, with its data", err)
+			err = cmp.Or(h.oldCopyConflict(err, v.NodeID, v), cluster.Errorf(cluster.CodeRejected, "%w: ask for it by that ID to have it again, with its data", err))
 			fallthrough
 		case cluster.CodeInvalid, cluster.CodeRejected, cluster.CodeNotFound: // nothing came of it, and nothing will
 			_, forgotten := h.Core.Apply(r.Context(), &state.DeleteVolume{At: time.Now().UnixNano(), ID: v.ID})
@@ -244,10 +244,8 @@ func (h *apiHandler) placeVolume(r *request, wanted *cluster.Volume) (*cluster.V
 		return v, suits(v, wanted)
 	}
 	home, err := scheduler.Home(wanted, nodesWithoutCopy(sn, wanted), all)
-	if err != nil { // with all nodes, the error names the real obstacle
-		if home, err = scheduler.Home(wanted, slices.Collect(sn.Nodes()), all); err == nil {
-			err = checkNoCopy(sn, home, wanted)
-		}
+	if err != nil { // the node decides whether its old copy is an obstacle
+		home, err = scheduler.Home(wanted, slices.Collect(sn.Nodes()), all)
 	}
 	if err != nil {
 		return nil, err

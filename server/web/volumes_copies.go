@@ -22,7 +22,7 @@ func oldCopies(sn *state.Snapshot, n *cluster.Node) []cluster.VolumeCopy {
 	return slices.DeleteFunc(n.VolumeCopies(), func(c cluster.VolumeCopy) bool { return sn.Volume(c.ID) != nil })
 }
 
-// blockingCopy is the old copy that keeps the node from having v, because it has the same name.
+// blockingCopy is the old copy that may keep the node from having v, because it has the same name.
 func blockingCopy(sn *state.Snapshot, n *cluster.Node, v *cluster.Volume) (cluster.VolumeCopy, bool) {
 	for _, c := range oldCopies(sn, n) {
 		if c.Namespace == v.Namespace && c.Name == v.Name && c.ID != v.ID {
@@ -40,10 +40,13 @@ func nodesWithoutCopy(sn *state.Snapshot, v *cluster.Volume) []*cluster.Node {
 	})
 }
 
-// checkNoCopy refuses to put v on a node that has an old copy of its name.
-func checkNoCopy(sn *state.Snapshot, n *cluster.Node, v *cluster.Volume) error {
+// oldCopyConflict explains a node's refusal of v if an old copy is the reason, and is nil otherwise.
+// Only the node can refuse: it accepts v beside the leftover of a finished move.
+func (h *apiHandler) oldCopyConflict(refusal error, node cluster.ID, v *cluster.Volume) error {
+	sn := h.Core.Snapshot()
+	n := sn.Node(node)
 	c, blocked := blockingCopy(sn, n, v)
-	if !blocked {
+	if !blocked || cluster.CodeOf(refusal) != cluster.CodeConflict {
 		return nil
 	}
 	return cluster.Errorf(cluster.CodeRejected, "node %s has an old copy of volume %q, %s: delete it with `cluster volume delete %[4]s`, or keep it with `cluster volume adopt %[4]s`",

@@ -85,6 +85,9 @@ func (h *apiHandler) moveVolume(r *request) (written, error) {
 				h.Logger.Warn("volume "+v.Name+" is marked as to be moved, and is not: move it to where it is", "err", fault)
 			}
 		}
+		if conflict := h.oldCopyConflict(err, to, v); conflict != nil {
+			return written{}, cluster.Errorf(cluster.CodeRejected, "move volume %q: %w", v.Name, conflict)
+		}
 		return written{}, cluster.Errorf(cluster.CodeOf(err), "move volume %q: node %s does not take it: %w", v.Name, h.nodeName(to), err)
 	}
 	return written{value: api.VolumeResponse{Volume: v}, index: v.ModifyIndex}, nil
@@ -101,9 +104,6 @@ func (h *apiHandler) mayMove(v *cluster.Volume, to cluster.ID) error {
 	others := slices.DeleteFunc(slices.Collect(sn.Volumes(cluster.AllNamespaces)), func(other *cluster.Volume) bool { return other.ID == v.ID })
 	if _, err := scheduler.Home(&wanted, slices.Collect(sn.Nodes()), others); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "move volume: %w", err)
-	}
-	if err := checkNoCopy(sn, sn.Node(to), v); err != nil {
-		return cluster.Errorf(cluster.CodeRejected, "move volume %q: %w", v.Name, err)
 	}
 	for _, id := range []cluster.ID{v.NodeID, to} {
 		n := sn.Node(id)

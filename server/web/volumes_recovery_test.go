@@ -18,6 +18,7 @@ type volumeFleet struct {
 	*world
 	disks    map[cluster.ID]map[cluster.ID]cluster.Volume // by node, then by volume
 	names    map[cluster.ID]string
+	moved    bool // the copies are leftovers of moves, which block nothing
 	oldAgent bool // the nodes ignore ?update
 }
 
@@ -48,6 +49,12 @@ func (f *volumeFleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodDelete {
 		delete(f.disks[node], v.ID)
 		return
+	}
+	for id, other := range f.disks[node] {
+		if id != v.ID && other.Name == v.Name && !f.moved {
+			Refuse(w, cluster.Errorf(cluster.CodeConflict, "this node has one of that name"))
+			return
+		}
 	}
 	if old, there := f.disks[node][v.ID]; there && (f.oldAgent || !r.URL.Query().Has("update")) {
 		v = old
@@ -186,6 +193,15 @@ func TestAnOldCopyBlocksItsNodeUntilItIsDeleted(t *testing.T) {
 		t.Fatalf("%v; left: %v", err, f.disks[nodeID])
 	}
 	if _, err := f.client.MoveVolume(t.Context(), replacement.ID, nodeID); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestTheLeftoverOfAMoveBlocksNothing(t *testing.T) {
+	f := newVolumeFleet(t)
+	f.replaced()
+	f.moved = true
+	if _, err := f.client.CreateVolume(t.Context(), &cluster.Volume{Name: "data", NodeID: nodeID}); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -90,7 +91,7 @@ func (h *apiHandler) createReplacement(ctx context.Context, lost *cluster.Volume
 				return nil, fault
 			}
 		}
-		return nil, fmt.Errorf("create it on node %s: %w", h.nodeName(v.NodeID), err)
+		return nil, cmp.Or(h.oldCopyConflict(err, v.NodeID, v), fmt.Errorf("create it on node %s: %w", h.nodeName(v.NodeID), err))
 	}
 	next := *v
 	next.HostPath, next.CapacityBytes = made.HostPath, made.CapacityBytes
@@ -134,9 +135,6 @@ func (h *apiHandler) placeReplacement(ctx context.Context, lost *cluster.Volume,
 func replacementHome(sn *state.Snapshot, lost, v *cluster.Volume) (*cluster.Node, error) {
 	volumes := slices.Collect(sn.Volumes(cluster.AllNamespaces))
 	if !v.NodeID.IsZero() {
-		if err := checkNoCopy(sn, sn.Node(v.NodeID), v); err != nil {
-			return nil, err
-		}
 		return scheduler.Home(v, slices.Collect(sn.Nodes()), volumes)
 	}
 	nodes, companions := nodesWithoutCopy(sn, v), map[string]bool{}
