@@ -23,6 +23,10 @@ func parseEnv(text string) (items map[string]string, warnings []string, err erro
 		if isYAMLStructure(e, entries[i+1:]) {
 			return nil, nil, fmt.Errorf("line %d: nested and multi-line YAML is not supported: convert the file to KEY=VALUE lines", e.Line)
 		}
+		if !e.Quoted && strings.HasPrefix(e.Value, "-----BEGIN ") && !strings.Contains(e.Value, "-----END ") {
+			// The lines that follow would become keys, which are printed.
+			return nil, nil, fmt.Errorf("line %d: %s starts a PEM block without quotes: put the whole value in double quotes", e.Line, clip(e.Key))
+		}
 		warn := func(what string) {
 			warnings = append(warnings, fmt.Sprintf("line %d: %s %s", e.Line, clip(e.Key), what))
 		}

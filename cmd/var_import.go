@@ -21,6 +21,8 @@ import (
 // maxImportFile is the size limit of a file for `var import`, in bytes.
 const maxImportFile = 16 << 20
 
+var iniSection = regexp.MustCompile(`^\[[\pL_][^]\n]*\]`)
+
 // found is what a file of another program has for variables.
 type found struct {
 	variables []*cluster.Variable
@@ -35,6 +37,8 @@ func parseForeign(file []byte, path string) (found, error) {
 	switch {
 	case len(text) == 0:
 		return found{}, errors.New("it is empty")
+	case iniSection.Match(text):
+		return found{}, errors.New("it starts with an INI section, which is not supported: convert the file to KEY=VALUE lines")
 	case text[0] == '[':
 		return parseConsul(text, path)
 	}

@@ -107,6 +107,8 @@ func TestForeignFiles(t *testing.T) {
 		{"Vault, deleted", `{"data": {"data": null, "metadata": {"deletion_time": "x"}}}`, "x", `error: the newest version of the secret was deleted: get an older one with -version`},
 		{"Vault, no path", `{"data": {"a": "b"}}`, "", `error: it does not say where its items belong: name the path of the variable behind the file; what Vault has at secret/db is read at secret/db`},
 		{"Vault, a list of names", `["a", "b"]`, "", "error: its JSON is no answer of `vault kv get -format=json` or `consul kv export`"},
+		{"INI", "[db]\nA=1\n", "x", "error: it starts with an INI section, which is not supported: convert the file to KEY=VALUE lines"},
+		{"unquoted PEM", "KEY=-----BEGIN PRIVATE KEY-----\naHVudGVyMg==\n", "x", "error: line 1: KEY starts a PEM block without quotes: put the whole value in double quotes"},
 		{"broken", `{"data": hunter2`, "x", "error: its JSON is broken at byte 10"},
 		{"Consul", `[{"key": "app/config/port", "flags": 0, "value": "ODA="}, {"key": "app/config/", "flags": 0, "value": ""}, {"key": "app/config/host", "flags": 0, "value": "YQ=="}, {"key": "top", "flags": 0, "value": "eA=="},
 			{"key": "app.d/x", "flags": 0, "value": ""}]`, "",
