@@ -45,7 +45,7 @@ func TestFirstTokenKeepsVariablesOfJobs(t *testing.T) {
 		{"own", "", `{{ nomadVar "nomad/jobs/own" }}{{ nomadVar "shop/db@other" }}`, nil, false},
 		{"wildcard", "", `{{ nomadVarExists "shop/*" }}`, nil, false},
 		{"lister", "", `{{ range nomadVarList "shop" }}{{ .Path }}{{ end }}`, []string{"shop/db", "shop/next"}, true},
-		{"report", parameterized, `{{ nomadVar "shop/db" }}{{ nomadVar (printf "users/%s" (env "NOMAD_META_who")) }}`, []string{"shop/db", "users"}, true},
+		{"report", parameterized, `{{ nomadVar "shop/db" }}{{ nomadVar (printf "users/%s" (env "NOMAD_META_who")) }}`, []string{"shop/db"}, true},
 		{"shadowed", "", `{{ nomadVar "shop/db" }}`, []string{"shop/db"}, true},
 	}
 	for _, route := range [][2]string{
@@ -105,6 +105,7 @@ func TestWhyFlagsJobThatCouldNotStartAgain(t *testing.T) {
 		"tests":    {`{{ nomadVarExists "shop/absent" }}`, "cluster acl policy apply -job tests NAME FILE"},
 		"missing":  {`{{ with nomadVar "nomad/jobs/missing" }}{{ .k }}{{ end }}`, "cluster var put nomad/jobs/missing k=VALUE"},
 		"fallback": {`{{ if nomadVarExists "nomad/jobs/fallback" }}{{ nomadVar "shop/db" }}{{ end }}`, ""},
+		"mixed":    {`{{ nomadVar (printf "nodes/x%s" (env "node.unique.name")) }}{{ nomadVar "shop/db" }}`, "cluster acl policy apply -job mixed NAME FILE"},
 		"by-node":  {`{{ nomadVar (printf "nodes/x%s" (env "node.unique.name")) }}`, ""},
 	} {
 		w.registerReading(id, periodic, test.template)

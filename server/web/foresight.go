@@ -97,7 +97,7 @@ type foresight struct {
 type trial struct {
 	template.Result
 	blocking []template.Missing // what it waits for when refusals count too
-	guessed  bool               // paths were computed from values that are only known at run time
+	guessed  []cluster.Lookup   // those whose path was computed from a value that is only known at run time
 }
 
 func (f *foresight) run(ctx context.Context) {
@@ -141,7 +141,11 @@ func (f *foresight) render(ctx context.Context, at cluster.Path, it *cluster.Tem
 	}
 	text := template.Template{Text: it.EmbeddedTmpl, Left: it.LeftDelim, Right: it.RightDelim}
 	result, err := template.Render(ctx, text, world)
-	t := &trial{Result: result, guessed: result.Computed && runtime}
+	t := &trial{Result: result}
+	dynamic := result.Computed && runtime
+	if dynamic {
+		t.guessed = f.guesses(ctx, text, world, result)
+	}
 	if refused {
 		world.Inspect, world.Find = false, func(q cluster.Lookup) (*cluster.Found, bool) {
 			if f.refuses(q) {
@@ -158,7 +162,7 @@ func (f *foresight) render(ctx context.Context, at cluster.Path, it *cluster.Tem
 		why = "its text is in a file on the node"
 	case ctx.Err() != nil:
 		why = "rendering it took too long"
-	case t.guessed:
+	case dynamic:
 		why = "it computes paths from values that are only known at run time"
 	case result.Computed && (err != nil || len(result.Missing) > 0):
 		why = "it computes paths, and cannot be rendered now"
@@ -169,6 +173,21 @@ func (f *foresight) render(ctx context.Context, at cluster.Path, it *cluster.Tem
 		f.unknown = append(f.unknown, string(at)+": "+why)
 	}
 	return t
+}
+
+// guesses returns the lookups of a render that change with other run-time values in the environment.
+func (f *foresight) guesses(ctx context.Context, text template.Template, world template.World, first template.Result) []cluster.Lookup {
+	env := world.Env
+	world.Env = func(name string) (string, bool) {
+		value, ok := env(name)
+		if !ok || !f.constant(name) {
+			return value + "1", true
+		}
+		return value, ok
+	}
+	second, _ := template.Render(ctx, text, world) // after an error, what it did not reach counts as guessed
+	stable := slices.Concat(second.Asked, second.Unreached)
+	return slices.DeleteFunc(slices.Concat(first.Asked, first.Unreached), func(q cluster.Lookup) bool { return slices.Contains(stable, q) })
 }
 
 // constant reports whether an environment variable has the same value in every allocation of the job.
@@ -215,23 +234,29 @@ func (f *foresight) known(q cluster.Lookup) *cluster.Found {
 // note adds the variables of a lookup. reached is false if the template did not get to it.
 func (f *foresight) note(q cluster.Lookup, t *trial, reached bool) {
 	use := api.VariableUse{Namespace: f.namespaceOf(q), Path: q.Name, Optional: !reached}
+	guessed := slices.Contains(t.guessed, q)
 	switch {
 	case barred(f.sn, f.rights, cluster.Lookup{Kind: q.Kind, Namespace: use.Namespace, Name: q.Name}):
 		use.Path, use.Refused = strings.TrimSuffix(q.Name, "/")+"/*", true // as policies name it
-		f.add(use, t)
+		f.add(use, guessed)
 	case byPrefix(q):
 		for r, err := range vars.Records(f.sn, use.Namespace, q.Name) {
 			if err == nil && f.rights.Variable(acl.ListVariable, use.Namespace, r.Path) && f.caller.Variable(acl.ListVariable, use.Namespace, r.Path) {
 				use.Path = r.Path
-				f.add(use, t)
+				f.add(use, guessed)
 			}
 		}
 	case q.Kind == cluster.LookupVariable && q.Name != "" && !strings.Contains(q.Name, "${"):
 		use.Refused = f.refuses(q)
-		if there, err := vars.Find(f.sn, use.Namespace, use.Path); reached && err == nil && there == nil {
+		there, err := vars.Find(f.sn, use.Namespace, use.Path)
+		absent := err == nil && there == nil
+		if absent && guessed {
+			return // no task is likely to read this path
+		}
+		if absent && reached {
 			f.describeAbsent(&use, q, t)
 		}
-		f.add(use, t)
+		f.add(use, guessed)
 	}
 }
 
@@ -251,7 +276,7 @@ func (f *foresight) describeAbsent(use *api.VariableUse, q cluster.Lookup, t *tr
 }
 
 // add records a use once per task. A required use replaces an optional one.
-func (f *foresight) add(use api.VariableUse, t *trial) {
+func (f *foresight) add(use api.VariableUse, guessed bool) {
 	use.Group, use.Task = f.alloc.TaskGroup, f.task.Name
 	key := [2]string{use.Namespace, use.Path}
 	optional, noted := f.noted[key]
@@ -265,7 +290,7 @@ func (f *foresight) add(use api.VariableUse, t *trial) {
 	}
 	f.noted[key] = use.Optional
 	f.uses = append(f.uses, use)
-	if !t.guessed {
+	if !guessed {
 		f.certain = append(f.certain, use)
 	}
 }
