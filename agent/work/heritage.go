@@ -57,7 +57,7 @@ func (r record) inherited(what string, now int64) record {
 }
 
 // inherit gives the allocation what it is to begin with, unless it has that.
-func (r *runner) inherit(ctx context.Context, notice func(string)) error {
+func (r *runner) inherit(ctx context.Context, notices *noticeThrottle) error {
 	if !r.record().group().EphemeralDisk.Inherits() {
 		return nil
 	}
@@ -71,7 +71,8 @@ func (r *runner) inherit(ctx context.Context, notice func(string)) error {
 	if rec.leaves() || rec.Alloc.Details().PreviousAllocation.IsZero() {
 		return nil
 	}
-	what, err := r.takeOver(ctx, rec, notice)
+	what, err := r.takeOver(ctx, rec, notices.send)
+	notices.flush() // a delayed notice must not follow the result
 	if err != nil {
 		return fmt.Errorf("take over the disk of the instance before: %w", err)
 	}

@@ -74,10 +74,12 @@ func (t *noticeThrottle) close() {
 
 // startNotices turns progress notices into events of the i-th task while it is starting.
 func (r *runner) startNotices(ctx context.Context, i int) *noticeThrottle {
+	previous := "" // used by the runner's loop only
 	return &noticeThrottle{deliver: func(text string) {
 		r.post(ctx, func() {
 			if r.rec.Tasks[i].Stage == stageStarting {
-				r.set(r.rec.noticed(i, text, now()), keepNothing)
+				r.set(r.rec.noticed(i, text, previous, now()), keepNothing)
+				previous = text
 			}
 		})
 	}}

@@ -81,3 +81,15 @@ func TestStartingTaskReportsNewestState(t *testing.T) {
 		w.finish(n, a)
 	})
 }
+
+func TestNoticeReplacesOnlyTheNoticeBefore(t *testing.T) {
+	r := record{Alloc: testAlloc(1, cluster.JobTypeService, nil, "web"), Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "web"}}}}
+	r = r.noticed(0, "copying", "", 1).inherited("has the data", 2).noticed(0, "pulling 1 %", "copying", 3).noticed(0, "pulling 2 %", "pulling 1 %", 4)
+	var got []string
+	for _, e := range r.Tasks[0].Events {
+		got = append(got, e.DisplayMessage())
+	}
+	if want := []string{"copying", "has the data", "pulling 2 %"}; !slices.Equal(got, want) {
+		t.Errorf("events: %q, want %q", got, want)
+	}
+}

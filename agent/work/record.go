@@ -263,11 +263,12 @@ func (r record) readied(i int, now int64) record {
 	})
 }
 
-// noticed is the record after the driver said what takes it long. Of notices in a row the newest stays.
-func (r record) noticed(i int, text string, now int64) record {
+// noticed is the record after a progress notice. It replaces the previous notice if that is the
+// task's last event.
+func (r record) noticed(i int, text, previous string, now int64) record {
 	return r.change(i, func(t *taskRecord) {
 		event := cluster.TaskEvent{Time: now, Type: cluster.EventDriver, Details: &cluster.EventDetails{Message: text}}
-		if n := len(t.Events); n > 0 && t.Events[n-1].Type == cluster.EventDriver {
+		if n := len(t.Events); n > 0 && t.Events[n-1].Type == cluster.EventDriver && slices.Contains([]string{previous, text}, t.Events[n-1].DisplayMessage()) {
 			t.Events = append(slices.Clone(t.Events[:n-1]), event)
 			return
 		}

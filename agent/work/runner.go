@@ -384,7 +384,7 @@ func (r *runner) start(ctx context.Context, i int) {
 			return
 		}
 		if !rehearses {
-			if err = r.inherit(attempt, notices.send); err != nil {
+			if err = r.inherit(attempt, notices); err != nil {
 				return
 			}
 		}
