@@ -76,6 +76,9 @@ func methodFlags() []cli.Flag {
 
 // changeMethod gives the method what the flags say. Of its configuration what is given replaces the same alone.
 func (c *call) changeMethod(m *cluster.ACLAuthMethod) (*cluster.ACLAuthMethod, error) {
+	if err := c.readMethodConfig(m); err != nil {
+		return nil, err
+	}
 	for name, field := range map[string]*string{"type": &m.Type, "token-locality": &m.TokenLocality, "token-name-format": &m.TokenNameFormat} {
 		if c.IsSet(name) {
 			*field = c.String(name)
@@ -87,24 +90,38 @@ func (c *call) changeMethod(m *cluster.ACLAuthMethod) (*cluster.ACLAuthMethod, e
 	if c.IsSet("default") {
 		m.Default = c.Bool("default")
 	}
+	return m, nil
+}
+
+// readMethodConfig applies -config, which is a configuration or a whole method as -json prints it.
+func (c *call) readMethodConfig(m *cluster.ACLAuthMethod) error {
 	given := c.String("config")
 	if given == "" {
-		return m, nil
+		return nil
 	}
 	if name, file := strings.CutPrefix(given, "@"); file || given == "-" {
 		text, err := readText(c, name)
 		if err != nil {
-			return nil, fmt.Errorf("read flag -config: %w", err)
+			return fmt.Errorf("read flag -config: %w", err)
 		}
 		given = text
 	}
 	if m.Config == nil {
 		m.Config = new(cluster.ACLAuthMethodConfig)
 	}
-	if err := decodeStrictly([]byte(given), m.Config); err != nil {
-		return nil, cluster.Errorf(cluster.CodeInvalid, "read flag -config: %w", err)
+	var into any = m.Config
+	var whole struct{ Config json.RawMessage }
+	if json.Unmarshal([]byte(given), &whole) == nil && whole.Config != nil {
+		into = m
 	}
-	return m, nil
+	name := m.Name
+	if err := decodeStrictly([]byte(given), into); err != nil {
+		return cluster.Errorf(cluster.CodeInvalid, "read flag -config: %w", err)
+	}
+	if name != "" { // the command line says which method is written
+		m.Name = name
+	}
+	return nil
 }
 
 func (p *program) methodCreate() *cli.Command {

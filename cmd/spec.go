@@ -90,6 +90,7 @@ func (c *call) readSpec(arg string, noun reflect.Type, schema any, block string)
 	}
 	if c.Bool("json") || isJSONObject(text) {
 		if spec, err = cluster.Text(text); err == nil {
+			spec = withoutStatus(spec, block)
 			err = decodeStrictly(spec, schema)
 		}
 	} else {
@@ -106,6 +107,26 @@ func (c *call) readSpec(arg string, noun reflect.Type, schema any, block string)
 		return nil, "", fmt.Errorf("read %s of %s: %w", block, shown, err)
 	}
 	return spec, named.Name, nil
+}
+
+// withoutStatus reduces the output of `namespace status -json` or `quota inspect` to the
+// specification in it. It returns any other document unchanged.
+func withoutStatus(text json.RawMessage, block string) json.RawMessage {
+	var keys map[string]json.RawMessage
+	if json.Unmarshal(text, &keys) != nil {
+		return text
+	}
+	switch {
+	case block == "quota" && len(keys) == 2 && keys["Spec"] != nil && keys["Usage"] != nil:
+		return keys["Spec"]
+	case block == "namespace" && keys["Resources"] != nil && keys["Broken"] != nil:
+		delete(keys, "Resources")
+		delete(keys, "Broken")
+		if spec, err := json.Marshal(keys); err == nil {
+			return spec
+		}
+	}
+	return text
 }
 
 // told prints what an answer warns of, a line each.

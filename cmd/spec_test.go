@@ -31,3 +31,25 @@ func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {
 		}
 	}
 }
+
+// The other kinds of specification are in e2e/testdata/json_round_trip.txt.
+func TestAuthMethodsAcceptTheirJSONOutput(t *testing.T) {
+	s := newSession(t)
+	run := func(command string) string {
+		t.Helper()
+		out, status := s.run(strings.Fields("acl auth-method " + command)...)
+		if status != exitDone {
+			t.Fatalf("%s: status %d: %s", command, status, out)
+		}
+		return out
+	}
+	run(`create -name ci -type JWT -max-token-ttl 1m -config {"JWKSURL":"https://ci.example/keys","BoundAudiences":["shop"]}`)
+	s.stdin = run("info -json ci")
+	run(`update -max-token-ttl 1h -config {"BoundAudiences":["other"]} ci`)
+	if got := run("update -json -config - ci"); got != s.stdin {
+		t.Errorf("got %s, want %s", got, s.stdin)
+	}
+	if got := run(`create -name copy -max-token-ttl 2m -config - -t {{.Name}},{{.Type}},{{.MaxTokenTTL}}`); got != "copy,JWT,2m0s\n" {
+		t.Errorf("flags do not override the file: %s", got)
+	}
+}

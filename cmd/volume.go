@@ -153,6 +153,7 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 	var wanted struct {
 		cluster.Volume
 		Type, CapacityMin, CapacityMax string
+		Allocations, NodeLost          any // in the output of `volume status -json`
 	}
 	node := c.String("node")
 	if c.NArg() == 1 {
@@ -176,6 +177,9 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 		return nil, err
 	}
 	v := &wanted.Volume
+	if c.Command.Name == "create" && v.CreateIndex > 0 && v.PluginID == cluster.VolumeFolder {
+		v.HostPath = "" // -json output has the path that the node chose, which a request cannot set
+	}
 	for text, bytes := range map[*string]*int64{&wanted.CapacityMin: &v.RequestedCapacityMinBytes, &wanted.CapacityMax: &v.RequestedCapacityMaxBytes} {
 		if *text == "" {
 			continue
