@@ -147,6 +147,8 @@ type Evidence struct {
 	Claims  []*VolumeClaim // of the job
 	Images  []*PushedImage // of the job's namespace
 
+	BackupHosts map[ID]BackupHost // by volume ID; optional
+
 	nodes   map[ID]*Node
 	allocs  map[ID]*Allocation
 	lacking map[string]*Cause // by group, see unplaced

@@ -14,7 +14,7 @@ import (
 // TestWhy tells the stories in testdata/why: a line that begins with "> " is a fact or the question, the lines under the question are the answer.
 //
 //	job TYPE key=value…             a version of the job "web" with a group "web" of one task "app": count, version, stable=VERSION, check, to=PORT, every=CRON, datacenter, pool, where=TARGET=VALUE,
-//	                                memory, namespace, stop
+//	                                memory, namespace, stop, unreplaced
 //	node NAME [STATUS|closed|draining]
 //	alloc NAME NODE STATUS key…     an instance such as web[0]: healthy, unhealthy, passing, stop, canary, version=N, purged (of a job of that name before this one), ago=TIME, replaces=NODE, deployed, again=TIME
 //	task KEY=VALUE…                 the task of the last instance: running, pending, dead, failed, restarts=N
@@ -23,7 +23,7 @@ import (
 //	deployment STATUS key…          version=N, canaries=HEALTHY/DESIRED, and the rest is its description
 //	scaled FROM TO AGO MESSAGE
 //	unscaled AGO MESSAGE, what keeps the group from being scaled
-//	volume NAME NODE key…           that the group uses: backup=AGO, claimed
+//	volume NAME NODE key…           that the group uses: backup=AGO, claimed, by=NODE or host=HOSTNAME (that wrote the backup)
 //	image NAME NODE…                a pushed image that the task uses, and the nodes that keep it
 //	why
 func TestWhy(t *testing.T) {
@@ -107,6 +107,7 @@ func (s *tale) do(t *testing.T, text string) string {
 		s.job(words)
 	case "node":
 		n := &Node{ID: s.id(0x40), Name: words[0], Datacenter: DefaultDatacenter, NodePool: DefaultNodePool, Status: NodeStatusReady, SchedulingEligibility: NodeEligible}
+		n.Attributes = map[string]string{"unique.hostname": n.Name + ".example"}
 		for _, word := range words[1:] {
 			if word == "draining" {
 				n.DrainStrategy = &DrainStrategy{ForceDeadline: s.Now.Add(time.Hour)}
@@ -163,10 +164,18 @@ func (s *tale) nodeID(name string) ID {
 }
 
 func (s *tale) volume(words []string) {
-	v := &Volume{ID: s.id(0x70), Namespace: s.Job.Namespace, Name: words[0], NodeID: s.nodeID(words[1]), State: VolumeReady}
+	v := &Volume{ID: s.id(0x70), Namespace: s.Job.Namespace, Name: words[0], NodeID: s.nodeID(words[1]), State: VolumeReady, CreateIndex: uint64(s.made)}
 	for _, word := range words[2:] {
 		if ago, found := strings.CutPrefix(word, "backup="); found {
 			v.Backup = &VolumeBackup{At: s.ago(ago), Place: "/mnt/my backups/" + v.Name + ".tar.zst"}
+			continue
+		}
+		if kind, name, found := strings.Cut(word, "="); found {
+			host := BackupHost{Hostname: name}
+			if kind == "by" {
+				host = BackupHost{NodeID: s.nodeID(name)}
+			}
+			s.BackupHosts = map[ID]BackupHost{v.ID: host}
 			continue
 		}
 		s.Claims = append(s.Claims, &VolumeClaim{TaskGroupName: "web", VolumeName: v.Name, VolumeID: v.ID})
@@ -207,6 +216,8 @@ func (s *tale) job(words []string) {
 			j.Namespace = value
 		case "stop":
 			j.Stop = true
+		case "unreplaced":
+			g.Disconnect = &DisconnectStrategy{Replace: false}
 		case "every":
 			j.Periodic = &PeriodicConfig{Enabled: true, Specs: []string{strings.ReplaceAll(value, "_", " ")}, TimeZone: "UTC"}
 		case "check":

@@ -19,14 +19,18 @@ func awaitsRestore(notice string) bool { return strings.Contains(notice, ": it w
 // wards are those of the cause's group.
 func (e *Evidence) explainVolumes(c *Cause, wards []*ward) {
 	g := e.Job.Group(c.TaskGroup)
-	if g == nil || len(g.Volumes) == 0 {
+	if g == nil {
 		return
 	}
 	switch {
 	case c.Code == CauseVolumeMissing && awaitsRestore(c.Text):
 		e.explainUnfinishedRestore(c)
 	case c.Code == CauseNodeLost, c.Code == CauseWaitsForNode, c.Code == CauseVolumeMissing, c.Code == CauseNoNode:
-		e.explainLostVolumes(c, e.lostVolumes(g, wards))
+		lost := e.lostVolumes(g, wards)
+		e.explainLostVolumes(c, lost)
+		if !e.explainUnreplaced(c, wards) && len(lost) == 0 && len(g.Volumes) > 1 {
+			e.explainSplitVolumes(c, g, wards)
+		}
 	}
 }
 
@@ -49,8 +53,8 @@ func (e *Evidence) explainLostVolumes(c *Cause, lost []*Volume) {
 		restore := Remedy{Command: e.restoreCommand(v, "-lost")}
 		if b := v.Backup; b != nil && b.At > 0 {
 			age := backupAge(e.Now.Sub(time.Unix(0, b.At)))
-			c.Details = append(c.Details, fmt.Sprintf("its newest backup is %s old: %s", age, b.Place))
 			restore.Text = fmt.Sprintf("restores the volume on another node, after confirmation; the backup is %s old, and all later writes are lost", age)
+			c.Details = append(c.Details, e.locateBackup(v, fmt.Sprintf("its newest backup is %s old: %s", age, b.Place), &restore)...)
 		} else {
 			c.Details = append(c.Details, "no backup of it is recorded")
 			restore.Text = "restores the volume on another node from a backup file of your own, after confirmation; all later writes are lost"
@@ -78,17 +82,23 @@ func (e *Evidence) explainUnfinishedRestore(c *Cause) {
 
 // restoreCommand restores the volume's newest backup, or the placeholder BACKUP if none is recorded.
 func (e *Evidence) restoreCommand(v *Volume, flags ...string) string {
-	if v.Namespace != DefaultNamespace {
-		flags = append(flags, "-namespace="+v.Namespace)
-	}
-	name, backup := v.Name, "BACKUP"
-	if slices.ContainsFunc(e.Volumes, func(other *Volume) bool { return other.Name == v.Name && other.ID != v.ID }) {
-		name = v.ID.Short()
-	}
+	backup := "BACKUP"
 	if v.Backup != nil && v.Backup.At > 0 {
 		backup = v.Backup.Place
 	}
-	return commandLine(slices.Concat([]string{"cluster", "volume", "restore"}, flags, []string{name, backup})...)
+	return e.volumeCommand("restore", v, flags, backup)
+}
+
+// volumeCommand is a command line about the volume, which it names by ID if the name is ambiguous.
+func (e *Evidence) volumeCommand(verb string, v *Volume, flags []string, args ...string) string {
+	if v.Namespace != DefaultNamespace {
+		flags = append(flags, "-namespace="+v.Namespace)
+	}
+	name := v.Name
+	if slices.ContainsFunc(e.Volumes, func(other *Volume) bool { return other.Name == v.Name && other.ID != v.ID }) {
+		name = v.ID.Short()
+	}
+	return commandLine(slices.Concat([]string{"cluster", "volume", verb}, flags, []string{name}, args)...)
 }
 
 // drainNotes warn of volumes in use on a draining node: their allocations cannot migrate.
@@ -122,7 +132,7 @@ func (e *Evidence) lostVolumes(g *TaskGroup, wards []*ward) (lost []*Volume) {
 	return lost
 }
 
-// dependsOn reports whether the allocation of that index has no alternative to the lost volume: it
+// dependsOn reports whether the allocation of that index has no alternative to the volume: it
 // has a claim on it, or no live node has another volume of the name.
 func (e *Evidence) dependsOn(g *TaskGroup, index int, v *Volume) bool {
 	for _, claim := range e.Claims {
@@ -131,7 +141,7 @@ func (e *Evidence) dependsOn(g *TaskGroup, index int, v *Volume) bool {
 		}
 	}
 	created := slices.ContainsFunc(e.Volumes, func(other *Volume) bool {
-		return other.Name == v.Name && other.State == VolumeReady && !other.Lost(e.node(other.Holder()))
+		return other.ID != v.ID && other.Name == v.Name && other.State == VolumeReady && !other.Lost(e.node(other.Holder()))
 	})
 	return !created && !slices.ContainsFunc(e.Nodes, func(n *Node) bool {
 		_, configured := n.HostVolume(v.Name)

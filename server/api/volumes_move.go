@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"io"
+	"net/url"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -41,7 +42,17 @@ func (c *Client) VolumeProgress(ctx context.Context, id cluster.ID) (cluster.Vol
 
 // NoteVolumeBackup says what became of a backup of a volume.
 func (c *Client) NoteVolumeBackup(ctx context.Context, id cluster.ID, b cluster.VolumeBackup) error {
-	_, err := c.Put(ctx, VolumeNote.URL(id.String()), Query{}, b, nil)
+	return c.NoteVolumeBackupOn(ctx, id, b, "")
+}
+
+// NoteVolumeBackupOn is NoteVolumeBackup with the hostname of the machine that holds the backup
+// file, or "" if that is not known. Older servers ignore the hostname.
+func (c *Client) NoteVolumeBackupOn(ctx context.Context, id cluster.ID, b cluster.VolumeBackup, hostname string) error {
+	var q Query
+	if hostname != "" {
+		q.Params = url.Values{"hostname": {hostname}}
+	}
+	_, err := c.Put(ctx, VolumeNote.URL(id.String()), q, b, nil)
 	return err
 }
 

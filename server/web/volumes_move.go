@@ -145,7 +145,7 @@ func (h *apiHandler) selfVolume(r *request) (written, error) {
 	mine := v.Move != nil && v.Move.To == r.caller.Node
 	switch {
 	case say.Backup != nil && v.NodeID == r.caller.Node:
-		next.Backup = afterBackup(v.Backup, say.Backup)
+		return h.recordBackup(r.Context(), v, say.Backup, cluster.BackupHost{NodeID: v.NodeID})
 	case say.Step == cluster.VolumeTake && mine:
 		if next.NodeID = v.Move.To; v.NodeID != v.Move.To {
 			if _, err := h.changeVolume(r.Context(), v, &next); err != nil {
@@ -223,9 +223,11 @@ func (h *apiHandler) noteBackup(r *request) (written, error) {
 		return written{}, err
 	}
 	r.about(v.Namespace, v.Name)
-	next := *v
-	next.Backup = afterBackup(v.Backup, &told)
-	return h.changeVolume(r.Context(), v, &next)
+	host := r.query.Get("hostname")
+	if len(host) > maxHostname {
+		return written{}, cluster.Errorf(cluster.CodeInvalid, "record backup of volume %q: hostname is longer than %d bytes: shorten or omit it", v.Name, maxHostname)
+	}
+	return h.recordBackup(r.Context(), v, &told, cluster.BackupHost{Hostname: host})
 }
 
 // afterBackup is what is known of backups after another attempt: one that failed leaves the last good one.

@@ -116,10 +116,27 @@ func wantRefusal(t *testing.T, err error, text string) {
 	}
 }
 
+func TestOnlyTheHostOfTheNewestBackupIsKept(t *testing.T) {
+	f := newVolumeFleet(t)
+	v, _ := f.database("")
+	for i, host := range []string{"old", "new"} {
+		if err := f.client.NoteVolumeBackupOn(t.Context(), v.ID, cluster.VolumeBackup{At: int64(i + 1), Place: "/backup/data.tar"}, host); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var records []string
+	for _, value := range f.Snapshot().Metas(metaBackupHosts) {
+		records = append(records, string(value))
+	}
+	if len(records) != 1 || !strings.Contains(records[0], `"new"`) {
+		t.Errorf("records: %q", records)
+	}
+}
+
 func TestAVolumeIsUnavailableWhileItsNodeIsLost(t *testing.T) {
 	f := newVolumeFleet(t)
 	v, _ := f.database("")
-	if err := f.client.NoteVolumeBackup(t.Context(), v.ID, cluster.VolumeBackup{At: 5, Place: "/backup/data.tar"}); err != nil {
+	if err := f.client.NoteVolumeBackupOn(t.Context(), v.ID, cluster.VolumeBackup{At: 5, Place: "/backup/data.tar"}, "nas"); err != nil {
 		t.Fatal(err)
 	}
 	check := func(want cluster.VolumeState) {
@@ -131,6 +148,9 @@ func TestAVolumeIsUnavailableWhileItsNodeIsLost(t *testing.T) {
 		}
 		if view, _, err := f.client.Volume(t.Context(), v.ID, api.Query{}); err != nil || view.State != want || view.NodeLost != lost {
 			t.Errorf("read: %+v, %v, want %s", view, err, want)
+		}
+		if why := f.ask("GET", "/v1/job/db/why", "").body; strings.Contains(why, "/backup/data.tar on host nas") != lost {
+			t.Errorf("the backup's host in job why: %s", why)
 		}
 		if why := f.ask("GET", "/v1/job/db/why", "").body; strings.Contains(why, "cluster volume restore -lost data /backup/data.tar") != lost {
 			t.Errorf("while it is %s: %s", want, why)

@@ -25,6 +25,7 @@ func addStorage(r *request, sn *state.Snapshot, e *cluster.Evidence) {
 	namespace := e.Job.Namespace
 	if r.rights.May(api.ReadVolume, acl.Subject{Namespace: namespace}) {
 		e.Volumes, e.Claims = slices.Collect(sn.Volumes(namespace)), slices.Collect(sn.ClaimsOfJob(e.Job))
+		e.BackupHosts = backupHosts(sn, e.Volumes)
 	}
 	for image := range sn.Images(namespace) {
 		if image.UsedBy(e.Job) || r.rights.May(api.ImagesList.Needs, subjectOfImage(namespace, image.Name)) {

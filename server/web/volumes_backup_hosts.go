@@ -1,0 +1,78 @@
+package web
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// metaBackupHosts prefixes the keys that record which machine holds a volume's newest backup. They
+// are metadata, and not a field of the volume, so that servers of every release can store them.
+const metaBackupHosts = "volume-backup-hosts/"
+
+// maxHostname is the length limit of a DNS name.
+const maxHostname = 253
+
+// backupHostKey identifies the volume's newest backup, or is "" if it has none. The key omits the
+// volume's ID, because the replacement of a lost volume inherits the backup.
+func backupHostKey(v *cluster.Volume) string {
+	if v.Backup == nil || v.Backup.At == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s%s/%s/%d", metaBackupHosts, v.Namespace, v.Name, v.Backup.At)
+}
+
+// backupHosts are the known hosts of the volumes' newest backups, by volume ID.
+func backupHosts(sn *state.Snapshot, volumes []*cluster.Volume) map[cluster.ID]cluster.BackupHost {
+	hosts := map[cluster.ID]cluster.BackupHost{}
+	for _, v := range volumes {
+		var host cluster.BackupHost
+		if json.Unmarshal(sn.Meta(backupHostKey(v)), &host) == nil {
+			hosts[v.ID] = host
+		}
+	}
+	return hosts
+}
+
+// recordBackup stores the result of a backup and, for a new backup file, the machine that holds it.
+func (h *apiHandler) recordBackup(ctx context.Context, v *cluster.Volume, told *cluster.VolumeBackup, host cluster.BackupHost) (written, error) {
+	next := *v
+	next.Backup = afterBackup(v.Backup, told)
+	done, err := h.changeVolume(ctx, v, &next)
+	if err != nil || told.At == 0 || host == (cluster.BackupHost{}) || strings.HasPrefix(told.Place, "s3://") {
+		return done, err
+	}
+	if err := h.storeBackupHost(ctx, &next, host); err != nil {
+		h.Logger.Warn("cannot record which machine holds a volume backup; job why shows only its path", "volume", v.Name, "err", err)
+	}
+	return done, nil
+}
+
+// storeBackupHost also deletes the records of superseded backups and of deleted volumes.
+func (h *apiHandler) storeBackupHost(ctx context.Context, v *cluster.Volume, host cluster.BackupHost) error {
+	value, err := json.Marshal(host)
+	if err != nil {
+		return err
+	}
+	if _, err := h.Core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: backupHostKey(v), Value: value}); err != nil {
+		return err
+	}
+	sn, current := h.Core.Snapshot(), map[string]bool{}
+	for other := range sn.Volumes(cluster.AllNamespaces) {
+		current[backupHostKey(other)] = true
+	}
+	for key := range sn.Metas(metaBackupHosts) {
+		if current[key] {
+			continue
+		}
+		if _, err := h.Core.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
