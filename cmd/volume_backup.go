@@ -59,7 +59,8 @@ func (p *program) volumeBackup() *cli.Command {
 			if path, err := filepath.Abs(done.Place); err == nil && !strings.HasPrefix(done.Place, "s3://") {
 				noted.Place = path // `job why` prints it in a command that runs from any directory
 			}
-			if err := client.NoteVolumeBackup(c.ctx(), v.ID, noted); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // a read-only token cannot record it
+			hostname, _ := os.Hostname()                                                                                                      // without it `job why` shows only the path
+			if err := client.NoteVolumeBackupOn(c.ctx(), v.ID, noted, hostname); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // a read-only token cannot record it
 				c.out.warn("the backup is there, but `cluster volume status` does not know of it: %v", err)
 			}
 			if c.asObject() {
@@ -224,12 +225,9 @@ func (c *call) restoreVolume() error {
 	case target == nil:
 		v, err = c.volumeForBackup(client, c.Args().First())
 	case target.NodeLost:
-		if v, err = c.replaceLostVolume(client, v, shown); err != nil {
+		var reopened io.ReadCloser
+		if v, reopened, err = c.replaceLostVolume(client, v, from, shown); err != nil {
 			return err
-		}
-		reopened, _, err := c.openBackup(v.Name, target.Volume) // a download may have timed out meanwhile
-		if err != nil {
-			return fmt.Errorf("%w; %s", err, restoreAgain(v))
 		}
 		from.Close()
 		from = reopened
@@ -307,7 +305,10 @@ func (c *call) volumeForBackup(client *api.Client, name string) (*cluster.Volume
 func (c *call) openBackup(volume string, v *cluster.Volume) (from io.ReadCloser, shown string, err error) {
 	typed := c.Args().Get(1)
 	if typed == "-" {
-		return io.NopCloser(c.input()), "standard input", nil
+		if from, err = archive.Decompress(c.input()); err != nil {
+			return nil, "", fmt.Errorf("read backup from standard input: %w", err)
+		}
+		return from, "standard input", nil
 	}
 	place, name := c.backupPlace(typed)
 	at, err := archive.Open(place, c.program.getenv)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
@@ -63,39 +64,53 @@ func createdForRestore(v *cluster.Volume) bool { return v.Parameters["content"] 
 
 // replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the
 // volume with one that waits for the backup. The node may only be partitioned, so a backup that
-// cannot be read must not cost its data.
-func (c *call) replaceLostVolume(client *api.Client, v *cluster.Volume, backup string) (*cluster.Volume, error) {
+// cannot be read must not cost its data. It consumes from, and returns a new reader of the backup.
+func (c *call) replaceLostVolume(client *api.Client, v *cluster.Volume, from io.Reader, backup string) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
 	var node cluster.ID
-	var err error
 	if typed := c.String("node"); typed != "" {
 		if node, err = c.nodeID(client, typed); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	if err := c.confirmLostVolume(client, v, backup); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	if err := c.verifyBackup(v); err != nil {
-		return nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
+	if isStream(c.Args().Get(1)) {
+		reopened, err = c.spoolBackup(from)
+	} else {
+		err = c.verifyBackupFile(v)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
 	}
 	answer, err := client.ReplaceVolume(c.ctx(), v.ID, node)
 	if err != nil {
-		return nil, err
+		if reopened != nil {
+			reopened.Close()
+		}
+		return nil, nil, err
 	}
 	c.told(answer.Warnings)
-	return answer.Volume, nil
+	if reopened == nil {
+		if reopened, _, err = c.openBackup(v.Name, v); err != nil {
+			return nil, nil, fmt.Errorf("%w; %s", err, restoreAgain(answer.Volume))
+		}
+	}
+	return answer.Volume, reopened, nil
 }
 
-// verifyBackup reads the backup to its end. Standard input can be read only once, and is not verified.
-func (c *call) verifyBackup(v *cluster.Volume) error {
-	if c.Args().Get(1) == "-" {
-		return nil
-	}
+// verifyBackupFile opens the backup again, because a download may time out during the confirmation.
+func (c *call) verifyBackupFile(v *cluster.Volume) error {
 	from, _, err := c.openBackup(v.Name, v)
 	if err != nil {
 		return err
 	}
 	defer from.Close()
+	return c.verifyBackup(from)
+}
+
+// verifyBackup reads a backup to its end.
+func (c *call) verifyBackup(from io.Reader) (err error) {
 	gauge := c.newGauge("verified")
 	defer gauge.end()
 	if _, err = volume.Verify(c.ctx(), gauge.reader(from)); err == nil {
@@ -104,7 +119,30 @@ func (c *call) verifyBackup(v *cluster.Volume) error {
 	return err
 }
 
+// oldAgentWarning warns of a node whose agent does not handle old copies, and is "" for any other.
+// An agent that handles them reports its volumes. node is nil if it cannot be read.
+func oldAgentWarning(node *cluster.Node, v *cluster.Volume) string {
+	const consequence = "when it returns, it may start the old tasks on its copy of volume %q until it reaches a server, " +
+		"and `cluster volume list` does not show that copy. Upgrade the node's binary before its agent starts again"
+	switch {
+	case node == nil:
+		return fmt.Sprintf("cannot check the version of node %s. If it runs an older version, then "+consequence, v.Holder().Short(), v.Name)
+	case !slices.ContainsFunc(node.VolumeCopies(), func(c cluster.VolumeCopy) bool { return c.ID == v.ID }):
+		return fmt.Sprintf("node %s runs an older version: "+consequence, node.Name, v.Name)
+	}
+	return ""
+}
+
 func (c *call) confirmLostVolume(client *api.Client, v *cluster.Volume, backup string) error {
+	holder, _, err := client.Node(c.ctx(), v.Holder(), api.Query{})
+	if err != nil { // the node was removed, or the token cannot read nodes
+		holder = nil
+	}
+	onReturn := " If the node returns, it stops those tasks and keeps its data as an old copy."
+	if warning := oldAgentWarning(holder, v); warning != "" {
+		c.out.warn("%s", warning)
+		onReturn = ""
+	}
 	if c.Bool("yes") {
 		return nil
 	}
@@ -112,8 +150,8 @@ func (c *call) confirmLostVolume(client *api.Client, v *cluster.Volume, backup s
 		backup += ", made " + c.out.ago(v.Backup.At)
 	}
 	node := c.nodeName(client, v.Holder())
-	c.out.warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost. "+
-		"If the node returns, it stops those tasks and keeps its data as an old copy.", node, v.Name, printable(backup))
+	c.out.warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost.%s",
+		node, v.Name, printable(backup), onReturn)
 	if _, terminal := c.program.terminal(); !terminal || c.Args().Get(1) == "-" {
 		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
 	}

@@ -5,7 +5,10 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
@@ -52,6 +55,73 @@ func TestRestoringALostVolumeNeedsConfirmationAndAGoodBackup(t *testing.T) {
 	}
 	c.session.stdin = "y\n"
 	c.want(exitDone, `Volume "db" on node n2 has what is in`, "volume", "restore", "-lost", "db", good)
+}
+
+// loseNode reports the volume as lost, and counts how often it is given up.
+func (c *cellar) loseNode(v *cluster.Volume) (replaced *int) {
+	w, replaced := c.session.world, new(int)
+	w.handler[api.VolumeRead] = func(string, url.Values, []byte) (any, error) { return api.VolumeView{Volume: v, NodeLost: true}, nil }
+	w.handler[api.VolumeReplace] = func(string, url.Values, []byte) (any, error) {
+		*replaced++
+		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2, byte(*replaced)}, Name: "db", NodeID: w.nodesID(1)}}, nil
+	}
+	return replaced
+}
+
+func TestRestoreFromStandardInput(t *testing.T) {
+	c, v, good, _ := newLostVolume(t)
+	plain, err := os.ReadFile(good)
+	if err != nil {
+		t.Fatal(err)
+	}
+	encoder, err := zstd.NewWriter(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	compressed := string(encoder.EncodeAll(plain, nil))
+	c.session.stdin = compressed
+	c.want(exitDone, "has what is in standard input", "volume", "restore", "db", "-")
+
+	replaced, tmp := c.loseNode(v), t.TempDir()
+	restore := []string{"volume", "restore", "-lost", "-yes", "db", "-"}
+	c.session.env["TMPDIR"] = filepath.Join(tmp, "missing")
+	c.want(exitError, "set TMPDIR", restore...)
+	c.session.env["TMPDIR"] = tmp
+	for input, want := range map[string]string{
+		"":                             "not a volume backup",
+		"SELECT 1;":                    "not a volume backup",
+		string(plain[:len(plain)-600]): "nothing was changed",
+		compressed[:len(compressed)-2]: "cut off",
+	} {
+		c.session.stdin = input
+		c.want(exitError, want, restore...)
+	}
+	if *replaced > 0 {
+		t.Fatal("the volume was given up")
+	}
+	for _, c.session.stdin = range []string{compressed, string(plain)} {
+		c.want(exitDone, "on node n2 has what is in standard input", restore...)
+	}
+	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
+		t.Errorf("temporary files: %v, %v", left, err)
+	}
+}
+
+func TestRestoringALostVolumeWarnsOfAnOldAgent(t *testing.T) {
+	c, v, good, _ := newLostVolume(t)
+	c.loseNode(v)
+	const warning = "node n1 runs an older version"
+	c.want(exitDone, warning, "volume", "restore", "-lost", "-yes", "db", good)
+	c.session.size, c.session.stdin = terminalSize{80, 24}, "n\n"
+	out, _ := c.session.run("volume", "restore", "-lost", "db", good)
+	if before, _, asked := strings.Cut(out, "Give up volume"); !asked || !strings.Contains(before, warning) {
+		t.Errorf("no warning before the question:\n%s", out)
+	}
+	node := c.session.world.nodes[0]
+	*node = *node.WithVolumeCopies([]cluster.Volume{*v})
+	if out, _ := c.session.run("volume", "restore", "-lost", "db", good); strings.Contains(out, "older version") {
+		t.Errorf("warning for a current agent:\n%s", out)
+	}
 }
 
 func TestARestoreFinishesAPendingVolume(t *testing.T) {

@@ -249,6 +249,10 @@ type unpacked struct{ io.Writer }
 
 func (unpacked) Close() error { return nil }
 
+// Decompress reads a backup from a stream as volume.Read wants it. It detects zstd compression by
+// its magic bytes. Closing the result does not close from.
+func Decompress(from io.Reader) (io.ReadCloser, error) { return unpack(io.NopCloser(from)) }
+
 // unpack reads what pack wrote, whatever it is called now. It closes from with what it returns, or with its error.
 func unpack(from io.ReadCloser) (io.ReadCloser, error) {
 	begin := bufio.NewReaderSize(from, 1<<20)

@@ -109,7 +109,8 @@ func (r *reader) begin(greeted string) (*tar.Reader, *tar.Header, error) {
 	first, err := archive.Next()
 	if err != nil || first.Typeflag != tar.TypeXGlobalHeader || first.PAXRecords["comment"] != greeted {
 		if err == nil || errors.Is(err, tar.ErrHeader) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, nil, cluster.Errorf(cluster.CodeInvalid, "read backup of a volume: it is none, or was made by a newer version of this program")
+			return nil, nil, cluster.Errorf(cluster.CodeInvalid, "read backup of a volume: the input is not a volume backup, or is from a newer version: "+
+				"use a .tar or .tar.zst file that `cluster volume backup` wrote, and decompress other formats first")
 		}
 		return nil, nil, fmt.Errorf("read backup of a volume: %w", err)
 	}
