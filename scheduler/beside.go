@@ -89,6 +89,9 @@ func (p *planner) takeOver(w *work, s *slot) bool {
 		p.stop(old, "moved to another node")
 	case there:
 		p.stop(old, p.replacedBy())
+	case p.revertsSlot(w, &slot{index: s.index, node: s.node, open: s.open, alloc: next}):
+		s.alloc, s.beside = next, nil
+		return false
 	}
 	update := Update{ID: next.ID, Settled: p.in.Roles}
 	if !p.current(next) {

@@ -49,7 +49,7 @@ type work struct {
 
 	serving      *cluster.Allocation // caches planner.serving, if servingKnown
 	servingKnown bool
-	scaledAway   []*cluster.Allocation // of the serving version, stopped by this plan's scale-down
+	scaledAway   int // allocations of the serving version that this plan's scale-down stops
 
 	asks    []ask // to be placed at once
 	steps   []ask // to be placed as the rollout allows, best first
@@ -236,7 +236,7 @@ func (p *planner) indexSlots(w *work) func(*cluster.Allocation) *slot {
 		}
 		if p.live(a) {
 			if p.scaled() && p.servedBefore(p.rollout.deployment, a) {
-				w.scaledAway = append(w.scaledAway, a)
+				w.scaledAway++
 			}
 			p.stop(a, fmt.Sprint(scaledDown, w.group.Count))
 		}

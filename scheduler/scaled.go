@@ -13,8 +13,8 @@ import (
 // started with. All versions from that one on count as the current version.
 
 const (
-	// carriedPrefix starts the description of a failed deployment that was carried over.
-	carriedPrefix = "Scaled without a new rollout: "
+	// carriedNote follows the cause in the description of a failed deployment that was carried over.
+	carriedNote = " (before the job was scaled)"
 	// scaledDown starts the description of an allocation that a lower count stopped.
 	scaledDown = "count is now "
 )
@@ -48,7 +48,7 @@ func (p *planner) carryOver() {
 	next.JobVersion, next.JobModifyIndex = j.Version, j.ModifyIndex
 	if !d.Active() {
 		next.ID, next.CreateIndex = p.newID(), 0
-		next.StatusDescription = carriedPrefix + strings.TrimPrefix(d.StatusDescription, carriedPrefix)
+		next.StatusDescription = carriedDescription(d.StatusDescription)
 	}
 	for name, part := range next.TaskGroups {
 		g := j.Group(name)
@@ -68,15 +68,22 @@ func (p *planner) carryOver() {
 	p.in.Deployment, p.rollout.changed = next, true
 }
 
+// carriedDescription adds carriedNote once. A remark about auto_revert stays at the end, where
+// Deployment.WentBackTo parses it.
+func carriedDescription(description string) string {
+	cause, _, _ := strings.Cut(description, " - ")
+	return strings.TrimSuffix(cause, carriedNote) + carriedNote + description[len(cause):]
+}
+
 // holdsBack reports whether a new deployment would override the decision that d stands for. That
-// is not so if d failed by itself and no older version is left, as after a scale-up that found no
-// capacity.
+// is not so if d failed by itself and there is no older version to scale, as after a scale-up that
+// found no capacity.
 func (p *planner) holdsBack(d *cluster.Deployment) bool {
 	if d.Status != cluster.DeploymentFailed {
 		return d.Status == cluster.DeploymentPaused || d.Active() && p.needsPromotion(d)
 	}
 	return strings.Contains(d.StatusDescription, deploymentFailedByUs) || d.WentBackTo() != nil ||
-		slices.ContainsFunc(p.in.Allocs, func(a *cluster.Allocation) bool { return p.servedBefore(d, a) })
+		slices.ContainsFunc(p.in.Job.TaskGroups, func(g cluster.TaskGroup) bool { return p.lastServing(d, g.Name) != nil })
 }
 
 // needsPromotion reports whether d waits for a manual promotion, or has canaries in a group that is
@@ -92,13 +99,22 @@ func (p *planner) needsPromotion(d *cluster.Deployment) bool {
 	return false
 }
 
+// olderVersion reports whether the allocation's version is older than the one that d rolls out, and
+// cannot be updated to it in place.
+func (p *planner) olderVersion(d *cluster.Deployment, a *cluster.Allocation) bool {
+	return a.Job.CreateIndex == d.JobCreateIndex && a.Job.JobModifyIndex < d.JobSpecModifyIndex &&
+		!a.Role.Beside() && p.in.Job.Group(a.TaskGroup) != nil && p.destructive(a)
+}
+
+// stoppedBefore reports whether the allocation was stopped before d's version was submitted.
+func stoppedBefore(d *cluster.Deployment, a *cluster.Allocation) bool {
+	return a.ServerTerminal() && a.AllocModifyIndex <= d.JobSpecModifyIndex
+}
+
 // servedBefore reports whether the allocation runs an older version than d rolls out, or did so
 // during the rollout and was not replaced.
 func (p *planner) servedBefore(d *cluster.Deployment, a *cluster.Allocation) bool {
-	switch {
-	case a.Job.CreateIndex != d.JobCreateIndex || a.Job.JobModifyIndex >= d.JobSpecModifyIndex,
-		a.Role.Beside() || p.in.Job.Group(a.TaskGroup) == nil || !p.destructive(a),
-		a.ServerTerminal() && a.AllocModifyIndex <= d.JobSpecModifyIndex:
+	if stoppedBefore(d, a) || !p.olderVersion(d, a) {
 		return false
 	}
 	// A canary that stood beside it looks like a replacement once it has been garbage collected.
@@ -117,6 +133,35 @@ func (p *planner) lastServing(d *cluster.Deployment, group string) (last *cluste
 		if a.TaskGroup == group && (last == nil || a.CreateIndex > last.CreateIndex) && p.servedBefore(d, a) {
 			last = a
 		}
+	}
+	if last == nil {
+		return p.lastReplaced(d, group)
+	}
+	return last
+}
+
+// lastReplaced returns the newest allocation that d replaced in the group. If that was unhealthy
+// too, it returns the nearest predecessor that was not. The result is nil if there is none, or if
+// d's version has a healthy allocation and so is the serving version itself.
+func (p *planner) lastReplaced(d *cluster.Deployment, group string) (last *cluster.Allocation) {
+	byID := map[cluster.ID]*cluster.Allocation{}
+	for _, a := range p.in.Allocs {
+		if a.TaskGroup != group || a.Job.CreateIndex != d.JobCreateIndex {
+			continue
+		}
+		if a.Job.JobModifyIndex >= d.JobSpecModifyIndex && a.Health == cluster.HealthHealthy && a.ClientStatus != cluster.ClientFailed {
+			return nil
+		}
+		if !p.olderVersion(d, a) {
+			continue
+		}
+		byID[a.ID] = a
+		if !stoppedBefore(d, a) && (last == nil || a.CreateIndex > last.CreateIndex) {
+			last = a
+		}
+	}
+	for last != nil && last.Health == cluster.HealthUnhealthy {
+		last = byID[last.Details().PreviousAllocation]
 	}
 	return last
 }
@@ -139,7 +184,7 @@ func (p *planner) addedByScaling(w *work, s *slot) bool {
 		(s.before == nil || s.before.ServerTerminal() && s.before.AllocModifyIndex < p.in.Job.JobModifyIndex)
 }
 
-// scaleUp fills the slot with the serving version: the older one, unless none of it is left.
+// scaleUp fills the slot with the serving version: the older one, if there is one.
 func (p *planner) scaleUp(w *work, s *slot) {
 	next := ask{index: s.index, node: s.node, job: p.in.Job, previous: s.before}
 	if old := p.serving(w); old != nil {
@@ -163,19 +208,32 @@ func (p *planner) serving(w *work) *cluster.Allocation {
 	return w.serving
 }
 
-// revertsSlot puts the serving version into a slot whose allocation of the failed version is not
-// healthy, once for each serving allocation that a scale-down stops. Scaling down stops the highest
-// indexes and a rollout starts at the lowest, so only the broken allocations would remain otherwise.
+// revertsSlot puts the serving version into a slot whose allocation of a failed or paused version
+// does not serve, so that a scaled group has its full count. Scaling down stops the highest indexes
+// and a rollout starts at the lowest, so only the broken allocations would remain otherwise.
 func (p *planner) revertsSlot(w *work, s *slot) bool {
 	a := s.alloc
-	if len(w.scaledAway) == 0 || w.phase != frozen || !p.in.Roles || a == nil || !p.current(a) ||
-		p.unknown(a) || p.live(a) && (a.Health == cluster.HealthHealthy || a.DeploymentID.IsZero()) {
+	paused := w.phase == held && !p.awaitsPromotion(w.group.Name)
+	if !p.scaled() || w.phase != frozen && !paused || !p.in.Roles || !s.open || !p.current(a) || p.unknown(a) {
 		return false
 	}
-	old := w.scaledAway[0]
-	w.scaledAway = w.scaledAway[1:]
+	switch {
+	case p.live(a) && (a.Health == cluster.HealthHealthy || a.DeploymentID.IsZero()):
+		return false
+	case a.Health == cluster.HealthHealthy, paused && p.live(a) && a.Health == cluster.HealthUnknown:
+		// It will be rescheduled, or can still become healthy. Only a serving allocation that this
+		// plan stops takes its slot.
+		if w.scaledAway == 0 {
+			return false
+		}
+	}
+	old := p.serving(w)
+	if old == nil || !p.destructive(old) {
+		return false
+	}
+	w.scaledAway = max(w.scaledAway-1, 0)
 	w.asks = append(w.asks, ask{index: s.index, node: s.node, job: old.Job, like: old, previous: a,
-		reason: "replaced by the serving version after a scale-down"})
+		reason: "replaced by the serving version after scaling"})
 	return true
 }
 
