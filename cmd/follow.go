@@ -167,6 +167,7 @@ func (c *call) attend(ctx context.Context, client *api.Client, f following, wake
 				}
 			}
 			if over {
+				v.text += s.startedVersions()
 				return c.conclude(ctx, client, s, v)
 			}
 			if !v.over {

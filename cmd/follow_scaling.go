@@ -2,6 +2,8 @@ package cmd
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/cluster/cluster/cluster"
 )
@@ -25,6 +27,32 @@ func (s *scene) scalesOnly() bool {
 	return d != nil && e != nil && e.TriggeredBy == cluster.TriggerJobScaling && !s.inherited &&
 		d.JobSpecModifyIndex < s.job.JobModifyIndex &&
 		(d.Status == cluster.DeploymentFailed || d.Status == cluster.DeploymentPaused || d.AwaitsPromotion())
+}
+
+// startedVersions lists the job versions that a followed scaling has started, each on a new line.
+// It is empty for other changes.
+func (s *scene) startedVersions() (text string) {
+	if e := s.evaluation(); e == nil || e.TriggeredBy != cluster.TriggerJobScaling || s.inherited {
+		return ""
+	}
+	started := map[uint64]int{}
+	for _, a := range s.allocs {
+		if a.CreateIndex > s.job.JobModifyIndex && a.DesiredStatus == cluster.DesiredRun {
+			started[a.JobVersion]++
+		}
+	}
+	for _, version := range slices.Sorted(maps.Keys(started)) {
+		text += fmt.Sprintf("\nStarted %s of version %d", counted(started[version], "allocation"), version)
+		switch {
+		case version < s.job.Version:
+			text += ", which served before the deployment"
+		case s.scalesOnly():
+			text += ", the deployment's version with the new count"
+		default:
+			text += ", the newest version with the new count"
+		}
+	}
+	return text
 }
 
 // scaledVerdict judges such a scaling by the allocations of all versions.
