@@ -6,7 +6,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
@@ -21,6 +23,7 @@ func (p *program) imageSave() *cli.Command {
 		name: "save", short: "export a pushed image as a tar archive", args: "IMAGE [FILE]", min: 1, max: 2,
 		long: "`docker load` and `cluster image push -file` read the archive. Without a file, or with -, it is\n" +
 			"written to standard output. An existing file is replaced only by a complete archive.\n" +
+			"The archive holds one image and is not compressed.\n" +
 			"Snapshots do not contain pushed images: save those that you cannot rebuild.",
 		example: "cluster image save app:1 app.tar\ncluster image save -namespace shop web:2 | docker load",
 		flags: []cli.Flag{
@@ -105,7 +108,7 @@ func (c *call) imageOutput() (string, error) {
 		return "", errors.New("save image: specify the file either as an argument or with -output")
 	}
 	if file += flag; file != "" && file != "-" {
-		return file, nil
+		return file, checkArchiveName(file, flag == "")
 	}
 	if c.asObject() {
 		return "", errors.New("save image: the archive and -json cannot both go to standard output: specify a file")
@@ -114,6 +117,27 @@ func (c *call) imageOutput() (string, error) {
 		return "", errors.New("save image: standard output is a terminal: specify a file or use a pipe")
 	}
 	return "-", nil
+}
+
+// taggedImage matches an image reference with a tag or digest. Paths that start with . or /, and
+// Windows paths, do not match.
+var taggedImage = regexp.MustCompile(`^[a-z0-9][\w.:/-]*(:\w[\w.-]*|@sha256:[0-9a-f]+)$`)
+
+// checkArchiveName refuses a name that promises compression, which `image push -file` cannot read,
+// and an argument that is probably a second image, as `docker save` accepts.
+func checkArchiveName(file string, argument bool) error {
+	switch suffix := strings.ToLower(filepath.Ext(file)); suffix {
+	case ".gz", ".tgz", ".zst", ".tzst", ".bz2", ".tbz", ".tbz2", ".xz", ".txz", ".lz4", ".lzma", ".zip", ".7z":
+		return fmt.Errorf("save image: the archive is not compressed, but %q ends in %s: use a name that ends in .tar, "+
+			"or a pipe such as `cluster image save IMAGE | gzip > image.tar.gz`", file, suffix)
+	case ".tar":
+		return nil
+	}
+	if argument && taggedImage.MatchString(file) {
+		return fmt.Errorf("save image: %q looks like an image, but the second argument is the file to write: "+
+			"save each image with its own command, or use -output %s if that is the file name", file, file)
+	}
+	return nil
 }
 
 // findImage returns the pushed image that the first argument names.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
@@ -25,6 +26,21 @@ func TestImageListSaysWhenNoLiveNodeHasAnImage(t *testing.T) {
 		if got := holdersText(&img, func(id cluster.ID) string { return string(id[:1]) }); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestSaveChecksTheFileName(t *testing.T) {
+	for file, want := range map[string]string{
+		"num:1": "looks like an image", "localhost:5000/team/num:1.2": "looks like an image",
+		"num@sha256:0a1b": "looks like an image", "app.tar.gz": "not compressed", "app.TZST": "not compressed",
+		"app": "", "app:1.tar": "", "./num:1": "", `c:\app`: "", "/dev/stdout": "",
+	} {
+		if err := checkArchiveName(file, true); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", file, err, want)
+		}
+	}
+	if err := checkArchiveName("num:1", false); err != nil {
+		t.Errorf("with -output: %v", err)
 	}
 }
 
