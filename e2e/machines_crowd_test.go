@@ -57,8 +57,9 @@ func gatherCrowd(ctx context.Context, n *fleet.Node, site string, nodes []*fleet
 			who := fmt.Sprintf("%s at %s", protocol, node.Name)
 			for range alike {
 				c.browsers.Go(func() { c.browse(browser(true), who+", connection kept", site) })
-				c.browsers.Go(func() { c.browse(browser(false), who+", new connection", site) })
 			}
+			// Only one, because TLS handshakes take CPU from the upgrade and from parallel tests.
+			c.browsers.Go(func() { c.browse(browser(false), who+", new connection", site) })
 			c.browsers.Go(func() { c.download(browser(true), who+", download", site+"download") })
 		}
 	}
