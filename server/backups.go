@@ -79,6 +79,7 @@ var facts = map[string]bool{
 	"access/first": false, "access/once/": false, "access/method/": false, "access/rule/": false,
 	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, "autoscaling": false, state.MetaTrackedVersions: false,
 	"ingress/certificates/": false, // a new cluster has them from the backup; what has ended since then is ordered anew
+	"volume-backup-hosts/":  false, // belongs to the backup records of the volumes
 
 	state.MetaReplaced: false, "replacing/": false, // the state itself looks after these
 }
