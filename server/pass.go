@@ -53,9 +53,8 @@ func (s *Server) beat(ctx context.Context, id cluster.ID, pass bool) (link.Stand
 
 // leaderElsewhere is the other server that leads; zero if none is known.
 func (s *Server) leaderElsewhere() cluster.ID {
-	_, name := s.replica.raft.LeaderWithID()
-	id, err := cluster.ParseID(string(name))
-	if err != nil || id == s.config.Identity.ID() {
+	id := s.replica.leader()
+	if id == s.config.Identity.ID() {
 		return cluster.ID{}
 	}
 	return id

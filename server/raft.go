@@ -176,6 +176,17 @@ func (r *replica) start(c Config, settings *raft.Config, epochs *epochs) error {
 	return nil
 }
 
+// leader returns the current leader, or zero if none is known. A candidate has none, although Raft
+// keeps naming the old leader if one of its heartbeats arrived just after a leadership transfer.
+func (r *replica) leader() cluster.ID {
+	_, name := r.raft.LeaderWithID()
+	id, err := cluster.ParseID(string(name))
+	if err != nil || r.raft.State() == raft.Candidate {
+		return cluster.ID{}
+	}
+	return id
+}
+
 // alone reports whether this server is the only voter.
 func alone(r *raft.Raft, id raft.ServerID) bool {
 	future := r.GetConfiguration()

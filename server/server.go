@@ -249,11 +249,7 @@ type term struct {
 
 // Leadership is who leads, as far as this server knows.
 func (s *Server) Leadership() Leadership {
-	_, name := s.replica.raft.LeaderWithID()
-	id, err := cluster.ParseID(string(name))
-	if err != nil {
-		id = cluster.ID{}
-	}
+	id := s.replica.leader()
 	if refusal := s.refusal(); refusal != "" {
 		return Leadership{Refusal: refusal}
 	}
