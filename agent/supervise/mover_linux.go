@@ -1,8 +1,10 @@
 package supervise
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -23,7 +25,8 @@ const (
 type mover struct {
 	log   *slog.Logger
 	epoll int
-	event int // eventfd: queue has grown
+	ready *os.File // epoll, for Go's own poller
+	event int      // eventfd: queue has grown
 	done  chan struct{}
 
 	mu    sync.Mutex
@@ -64,9 +67,13 @@ func openMover(log *slog.Logger) (*mover, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start output: %w", err)
 	}
+	if err := unix.SetNonblock(epoll, true); err != nil {
+		return nil, fmt.Errorf("start output: %w", err)
+	}
 	m := &mover{
 		log:     log,
 		epoll:   epoll,
+		ready:   os.NewFile(uintptr(epoll), "epoll"),
 		event:   event,
 		done:    make(chan struct{}),
 		streams: map[int]*stream{},
@@ -176,7 +183,7 @@ func (m *mover) run() {
 	defer close(m.done)
 	events := make([]unix.EpollEvent, 64)
 	for !m.stopped {
-		n, err := unix.EpollWait(m.epoll, events, m.timeout())
+		n, err := m.await(events)
 		if err != nil && err != unix.EINTR {
 			m.log.Error("wait for output", "err", err)
 			return
@@ -191,6 +198,31 @@ func (m *mover) run() {
 			unix.Poll([]unix.PollFd{{Fd: int32(m.event), Events: unix.POLLIN}}, 2)
 		}
 	}
+}
+
+// await waits for events, or until a stalled sink is due. It waits in Go's poller and not in
+// epoll_wait: in Go 1.26, a garbage collection that starts just as a goroutine enters a blocking
+// system call stops the whole process until the call returns, or for up to a minute.
+func (m *mover) await(events []unix.EpollEvent) (n int, err error) {
+	var deadline time.Time
+	if ms := m.timeout(); ms >= 0 {
+		deadline = time.Now().Add(time.Duration(ms) * time.Millisecond)
+	}
+	conn, err := m.ready.SyscallConn()
+	if err == nil {
+		err = m.ready.SetReadDeadline(deadline)
+	}
+	if err != nil {
+		return 0, err
+	}
+	waited := conn.Read(func(uintptr) bool {
+		n, err = unix.EpollWait(m.epoll, events, 0)
+		return n != 0
+	})
+	if waited != nil && !errors.Is(waited, os.ErrDeadlineExceeded) {
+		return 0, waited
+	}
+	return n, err
 }
 
 func (m *mover) handle(fd int) int64 {
