@@ -15,7 +15,7 @@ import (
 func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	_, small := written(t, "")
-	large, err := pack(time.Time{}, read(t, small).about, make([]byte, 80<<20))
+	large, err := pack(time.Time{}, read(t, small).about, make([]byte, 160<<20))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 		"another file":   {func() (*Source, error) { return OpenSource(junk, 1<<30) }, errForeign},
 		"endless device": {func() (*Source, error) { return OpenSource("/dev/zero", 1<<30) }, errForeign},
 		"stream":         {func() (*Source, error) { return Spool(bytes.NewReader(large), 1<<30) }, nil},
-		"cut stream":     {func() (*Source, error) { return Spool(bytes.NewReader(large[:70<<20]), 1<<30) }, errDamaged},
+		"cut stream":     {func() (*Source, error) { return Spool(bytes.NewReader(large[:150<<20]), 1<<30) }, errDamaged},
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -43,7 +43,7 @@ func TestLargeFilesAreCheckedInBoundedMemory(t *testing.T) {
 			source.Close()
 		}
 		runtime.ReadMemStats(&after)
-		if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; err != c.want || allocated > 64 {
+		if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; err != c.want || allocated > 96 { // the race detector doubles what buffers allocate
 			t.Errorf("%s: allocated %d MB, got %v, want %v", name, allocated, err, c.want)
 		}
 	}
