@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
@@ -224,14 +226,22 @@ func (w *world) launch(name string, flags ...string) error {
 	return nil
 }
 
-// ready waits until the newest agent's node is, and its slowest driver, the last that answers, is known. An agent whose supervisor was killed may
-// answer for a moment: it does not count.
+// ready waits until the newest agent's node is ready and has fingerprinted the drivers that the
+// tests use. An agent whose supervisor was killed can respond for a moment; it does not count.
 func (w *world) ready() error {
 	said := ""
 	err := w.wait("a ready node", func() bool {
 		out, errs, err := w.run("node", "status", "-self", "-json")
 		said = out + errs
-		return err == nil && strings.Contains(out, `"Status": "ready"`) && strings.Contains(out, `"docker": {`) && w.agentOf(w.agents[w.newest].Process.Pid) != 0
+		var node struct {
+			Status  string
+			Drivers map[string]cluster.DriverState
+		}
+		if err != nil || json.Unmarshal([]byte(out), &node) != nil || node.Status != cluster.NodeStatusReady {
+			return false
+		}
+		return fleet.Fingerprinted(node.Drivers, "docker", "raw_exec", "exec", "qemu", "wait") == nil &&
+			w.agentOf(w.agents[w.newest].Process.Pid) != 0
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, said)

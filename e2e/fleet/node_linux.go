@@ -242,8 +242,8 @@ func (n *Node) current() (pid int, end <-chan struct{}, ok bool) {
 	}
 }
 
-// Ready waits until the agent of this machine says that its node takes work, or, for a server alone, that there is a
-// leader.
+// Ready waits until the agent reports that its node is ready and has fingerprinted the docker and
+// raw_exec drivers. For a server-only node it waits until there is a leader.
 func (n *Node) Ready(ctx context.Context) error {
 	return Wait(ctx, patience, "agent of "+n.Name, func(ctx context.Context) error {
 		if !n.Running() {
@@ -266,13 +266,22 @@ func (n *Node) Ready(ctx context.Context) error {
 			if stub.Name != n.Name || stub.Status != cluster.NodeStatusReady {
 				continue
 			}
-			if _, known := stub.Drivers["docker"]; !known { // the slowest answers last, maybe after the node has registered
-				return errors.New("its driver docker has not answered")
-			}
-			return nil
+			return Fingerprinted(stub.Drivers, "docker", "raw_exec")
 		}
 		return fmt.Errorf("it is none of %d nodes that are ready", len(nodes))
 	})
+}
+
+// Fingerprinted returns an error unless a node's drivers include all the named ones. A node
+// registers without waiting for slow drivers, in any order, and until a driver is listed the
+// scheduler places its tasks on other nodes.
+func Fingerprinted(drivers map[string]cluster.DriverState, names ...string) error {
+	for _, name := range names {
+		if _, listed := drivers[name]; !listed {
+			return fmt.Errorf("driver %s has not been fingerprinted yet", name)
+		}
+	}
+	return nil
 }
 
 // crashPatience is how long an agent that is to be killed may take to be there.
