@@ -231,14 +231,26 @@ func imports(s source) []string {
 	return paths
 }
 
+// owner returns the package whose import rules apply to dir. A package under P/internal is a part
+// of P, unless mayImport mentions it.
+func owner(dir string) string {
+	for importer, allowed := range mayImport {
+		if importer == dir || slices.Contains(allowed, dir) {
+			return dir
+		}
+	}
+	parent, _, _ := strings.Cut(dir, "/internal/")
+	return parent
+}
+
 func TestFoldersImportOnlyWhatTheyMay(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, path := range imports(s) {
 			inner, ours := strings.CutPrefix(path, module+"/")
-			if !ours || inner == s.folder || inner == "cluster" {
+			if !ours || inner == "cluster" || inner == s.folder || owner(inner) == owner(s.folder) {
 				continue
 			}
-			allowed := mayImport[s.folder]
+			allowed := mayImport[owner(s.folder)]
 			if s.isTest() && inner == "driver/drivertest" && strings.HasPrefix(s.folder, "driver/") {
 				continue
 			}
@@ -290,7 +302,7 @@ func TestLibrariesHaveKnownUsers(t *testing.T) {
 			library := libraryOf(path)
 			if library == "" {
 				t.Errorf("%s imports %s: the library is not listed", s.path, path)
-			} else if !slices.Contains(mayUse[library], s.folder) {
+			} else if !slices.Contains(mayUse[library], s.folder) && !slices.Contains(mayUse[library], owner(s.folder)) {
 				t.Errorf("%s imports %s: only %q may", s.path, path, mayUse[library])
 			}
 		}
@@ -346,7 +358,7 @@ func TestEveryPackageSaysWhatItIs(t *testing.T) {
 func TestDecidingCodeHasNoClockAndNoDice(t *testing.T) {
 	clock := []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"}
 	for _, s := range sources(t) {
-		if s.isTest() || !slices.Contains(pure, s.folder) {
+		if s.isTest() || !slices.Contains(pure, owner(s.folder)) {
 			continue
 		}
 		for _, path := range imports(s) {
