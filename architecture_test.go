@@ -30,7 +30,8 @@ var mayImport = map[string][]string{
 	"agent/bucket":       {"agent/bucket/buckettest"},                                 // tests only
 	"agent/network":      {"driver/container"},
 	"agent/volume":       {"agent/internal/fstree"},
-	"agent/work":         {"driver", "agent/internal/fstree", "agent/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
+	"agent/template":     {"jobspec/template"},
+	"agent/work":         {"driver", "agent/internal/fstree", "jobspec/template", "agent/artifact", "agent/history", "agent/volume", "agent/network"},
 	"agent/gossip":       {"agent/gossip/gossiptest"}, // tests only
 	"agent/ingress":      {"cluster/figure", "cluster/route"},
 	"agent/floating":     {"e2e/lan"}, // tests only
@@ -57,7 +58,7 @@ var mayImport = map[string][]string{
 	"server/link":        {"server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"agent/ingress", "cluster/route", "jobspec", "server/api", "server/link"},
-	"server/web":         {"agent/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
+	"server/web":         {"jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/twins"},
 	"e2e/bench":          {"server/api"},
 	"e2e/twins":          {"server/api"},
@@ -77,9 +78,9 @@ var mayImport = map[string][]string{
 
 // mayUse says which folders may import a library. "" is the root, whose tests these are.
 var mayUse = map[string][]string{
-	"github.com/BurntSushi/toml":           {"agent/template"},
-	"github.com/Masterminds/sprig/v3":      {"agent/template"},
-	"go.yaml.in/yaml/v2":                   {"agent/template"},
+	"github.com/BurntSushi/toml":           {"jobspec/template"},
+	"github.com/Masterminds/sprig/v3":      {"jobspec/template"},
+	"go.yaml.in/yaml/v2":                   {"jobspec/template"},
 	"github.com/bmatcuk/doublestar/v4":     {"jobspec"},
 	"github.com/coreos/go-oidc/v3":         {"server/signin"},
 	"github.com/go-jose/go-jose/v4":        {"server", "server/signin", "server/signin/signintest"},
@@ -89,7 +90,7 @@ var mayUse = map[string][]string{
 	"github.com/armon/go-metrics":          {"server"}, // its tests: the hook that Raft offers
 	"github.com/hashicorp/go-envparse":     {"agent/work"},
 	"github.com/hashicorp/go-hclog":        {"server"},
-	"github.com/hashicorp/go-sockaddr":     {"agent/config", "agent/template"},
+	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
 	"github.com/hashicorp/go-version":      {"cluster", "scheduler"},
 	"github.com/hashicorp/hcl/v2":          {"jobspec", "agent/config", "server/acl"},
 	"github.com/hashicorp/memberlist":      {"agent/gossip", "agent/gossip/gossiptest"},
@@ -146,7 +147,7 @@ var mayUse = map[string][]string{
 }
 
 // pure lists the folders that decide: no clock and no dice in them.
-var pure = []string{"cluster", "jobspec", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "agent/template", "cluster/figure", "cluster/route"}
+var pure = []string{"cluster", "jobspec", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
 // logKeys are the names of facts in the log: first those of everything, then those that a few messages need.
 var logKeys = []string{

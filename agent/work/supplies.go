@@ -17,9 +17,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cluster/cluster/agent/template"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/jobspec/template"
 )
 
 // supplier makes what a task is given of what is known of the cluster. It looks nothing up and writes nothing.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cluster/cluster/agent/template"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/jobspec/template"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cluster/cluster/agent/template"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/jobspec/template"
 	"github.com/cluster/cluster/server/acl"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/state"
