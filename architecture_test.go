@@ -57,7 +57,7 @@ var mayImport = map[string][]string{
 	"server":             {"scheduler", "server/acl", "server/api", "server/backup", "server/state", "server/pki", "server/link", "server/planner", "server/vars"},
 	"server/link":        {"server/pki"},
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
-	"server/ui":          {"agent/ingress", "cluster/route", "jobspec", "server/api", "server/link"},
+	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
 	"server/web":         {"jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
 	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/twins"},
 	"e2e/bench":          {"server/api"},
@@ -257,6 +257,18 @@ func TestFoldersImportOnlyWhatTheyMay(t *testing.T) {
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {
 				t.Errorf("%s imports %s: %q may import %v", s.path, path, s.folder, allowed)
+			}
+		}
+	}
+}
+
+// TestServerDoesNotImportAgent holds whatever mayImport lists: the agent wires up the server, never
+// the reverse.
+func TestServerDoesNotImportAgent(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, path := range imports(s) {
+			if strings.HasPrefix(s.path, "server/") && strings.HasPrefix(path+"/", module+"/agent/") {
+				t.Errorf("%s imports %s: move the shared code out of agent", s.path, path)
 			}
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
@@ -30,8 +29,8 @@ func (p *program) ingressStatus() *cli.Command {
 type ingressNode struct {
 	NodeID   cluster.ID
 	NodeName string
-	Error    string        `json:",omitempty"` // why it says nothing
-	State    ingress.State `json:",omitzero"`
+	Error    string             `json:",omitempty"` // why it says nothing
+	State    route.IngressState `json:",omitzero"`
 }
 
 func (c *call) showIngress() error {
@@ -91,15 +90,15 @@ func (o *output) ingresses(all []ingressNode) {
 // showRoutes lists the routes of all nodes together, or those of the services that were named.
 func (c *call) showRoutes(all []ingressNode) error {
 	wanted := c.Args().Slice()
-	states := make([]ingress.State, len(all))
+	states := make([]route.IngressState, len(all))
 	for i := range all {
 		states[i] = all[i].State
 	}
-	routes, problems := ingress.Together(states)
+	routes, problems := route.MergeStates(states)
 	mine := func(o route.Origin) bool {
 		return len(wanted) == 0 || slices.ContainsFunc(wanted, func(w string) bool { return strings.EqualFold(w, o.From) || w == o.Job })
 	}
-	routes = slices.DeleteFunc(routes, func(r ingress.RouteState) bool { return !mine(r.Origin) })
+	routes = slices.DeleteFunc(routes, func(r route.RouterState) bool { return !mine(r.Origin) })
 	problems = slices.DeleteFunc(problems, func(p route.Problem) bool { return !mine(p.Origin) })
 	if len(wanted) > 0 && len(routes) == 0 && len(problems) == 0 {
 		return cluster.Errorf(cluster.CodeNotFound, "find service %q: it has no ingress route: add a tag such as ingress.host=shop.example.org", clip(wanted[0]))
@@ -126,9 +125,9 @@ func (c *call) showRoutes(all []ingressNode) error {
 }
 
 // ruleAmong is the route's rule, with the router's name if another route has the same: they differ in entry points or in what they change.
-func ruleAmong(routes []ingress.RouteState, r ingress.RouteState) string {
+func ruleAmong(routes []route.RouterState, r route.RouterState) string {
 	rule := cmp.Or(r.Rule, r.Protocol)
-	if slices.ContainsFunc(routes, func(other ingress.RouteState) bool {
+	if slices.ContainsFunc(routes, func(other route.RouterState) bool {
 		return other.Name != r.Name && cmp.Or(other.Rule, other.Protocol) == rule
 	}) {
 		rule += " (" + r.Name + ")"
@@ -137,10 +136,10 @@ func ruleAmong(routes []ingress.RouteState, r ingress.RouteState) string {
 }
 
 // instancesOf lists what each instance was sent. That is counted for its service, by whichever rules it came.
-func (o *output) instancesOf(routes []ingress.RouteState) {
+func (o *output) instancesOf(routes []route.RouterState) {
 	rows := [][]string{{"Service", "Backend", "Address", "Requests", "Errors", "Active", "Last Error"}}
-	routes = slices.SortedStableFunc(slices.Values(routes), func(a, b ingress.RouteState) int { return strings.Compare(a.Service, b.Service) })
-	for _, r := range slices.CompactFunc(routes, func(a, b ingress.RouteState) bool { return a.Service == b.Service }) {
+	routes = slices.SortedStableFunc(slices.Values(routes), func(a, b route.RouterState) int { return strings.Compare(a.Service, b.Service) })
+	for _, r := range slices.CompactFunc(routes, func(a, b route.RouterState) bool { return a.Service == b.Service }) {
 		for _, e := range r.Endpoints {
 			rows = append(rows, []string{printable(r.Service), fmt.Sprintf("%.8s", e.ID), e.Address, fmt.Sprint(e.Total), fmt.Sprint(e.Errors), fmt.Sprint(e.Open), cmp.Or(printable(e.Trouble), "<none>")})
 		}

@@ -57,7 +57,7 @@ func TestCountsThatDoNotFitTogether(t *testing.T) {
 		{Requests{Total: 1, Open: 3}, 0},
 		{Requests{Total: 5, Open: 1, Within: []uint64{2, 6}}, 6},
 	} {
-		if got := c.r.ended(); got != c.want {
+		if got := completedRequests(c.r); got != c.want {
 			t.Errorf("%+v: %d have ended, want %d", c.r, got, c.want)
 		}
 	}

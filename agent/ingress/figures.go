@@ -29,7 +29,7 @@ func (s State) Figures() (all []figure.Figure) {
 		}
 		open("open_requests", "In-flight requests by route.", r.Open, labels...)
 		total("errors", "Requests that no backend answered completely.", r.Errors, labels...)
-		times := &figure.Histogram{Within: r.Within, Count: r.ended(), Sum: r.Seconds}
+		times := &figure.Histogram{Within: r.Within, Count: completedRequests(r), Sum: r.Seconds}
 		for i := range r.Within {
 			times.Steps = append(times.Steps, Steps[i].Seconds())
 		}

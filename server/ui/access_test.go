@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -62,7 +62,7 @@ func (w *world) populateAccess() {
 		"GET " + api.ServicesList.Path:                       filled[[]api.ServiceList](),
 		"GET " + api.ServiceInstancesRead.URL("x"):           filled[[]cluster.Offering](),
 		"GET " + api.ServiceRead.URL("x"):                    filled[[]cluster.ServiceRegistration](),
-		"GET /v1/client/ingress":                             filled[ingress.State](),
+		"GET /v1/client/ingress":                             filled[route.IngressState](),
 		"GET " + api.CertificatesList.Path:                   filled[[]cluster.CertificateStatus](),
 		"GET " + api.VariablesList.Path:                      filled[[]cluster.Variable](),
 		"GET " + api.VariableRead.URL("x"):                   filled[cluster.Variable](),

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
@@ -41,7 +40,7 @@ type gate struct {
 
 // way leads from what people ask for to a service.
 type way struct {
-	ingress.RouteState
+	route.RouterState
 	Title     string // where it begins, in words
 	Link      string // for a browser, "" if it is not for one or nobody can tell
 	Entries   []string
@@ -72,7 +71,7 @@ func showWaysIn(v *visit) error {
 	for i, n := range nodes {
 		p.Gates = append(p.Gates, gatesOf(&n, &states[i], refused[i])...)
 	}
-	routes, problems := ingress.Together(states)
+	routes, problems := route.MergeStates(states)
 	p.All = len(routes)
 	for _, r := range routes {
 		if hasText(p.Find, r.From, r.Job, r.Rule, r.Name) {
@@ -99,10 +98,10 @@ func least[T any](list []T, most int) ([]T, int) {
 }
 
 // ingresses is what these nodes say they serve, or why they say nothing.
-func (v *visit) ingresses(ctx context.Context, nodes []api.NodeListStub) ([]ingress.State, []error) {
+func (v *visit) ingresses(ctx context.Context, nodes []api.NodeListStub) ([]route.IngressState, []error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	states, refused := make([]ingress.State, len(nodes)), make([]error, len(nodes))
+	states, refused := make([]route.IngressState, len(nodes)), make([]error, len(nodes))
 	free := make(chan struct{}, asksAtOnce)
 	var asked sync.WaitGroup
 	for i, n := range nodes {
@@ -116,7 +115,7 @@ func (v *visit) ingresses(ctx context.Context, nodes []api.NodeListStub) ([]ingr
 	return states, refused
 }
 
-func gatesOf(n *api.NodeListStub, s *ingress.State, refused error) (gates []gate) {
+func gatesOf(n *api.NodeListStub, s *route.IngressState, refused error) (gates []gate) {
 	trouble := ""
 	switch {
 	case refused != nil && cluster.CodeOf(refused) == cluster.CodeUnavailable:
@@ -138,8 +137,8 @@ func gatesOf(n *api.NodeListStub, s *ingress.State, refused error) (gates []gate
 // plainRule is a rule that names one host, and perhaps what its paths begin with.
 var plainRule = regexp.MustCompile("^Host\\(`([a-zA-Z0-9.-]+)`\\)(?: && PathPrefix\\(`([^`]+)`\\))?$")
 
-func wayOf(r ingress.RouteState, gates []gate) way {
-	w := way{RouteState: r, Title: cmp.Or(r.Rule, r.Protocol), Entries: r.Entries, Condition: cluster.ConditionWell}
+func wayOf(r route.RouterState, gates []gate) way {
+	w := way{RouterState: r, Title: cmp.Or(r.Rule, r.Protocol), Entries: r.Entries, Condition: cluster.ConditionWell}
 	if len(w.Entries) == 0 { // as route.Router says
 		w.Entries = map[string][]string{route.HTTP: {route.EntryHTTP, route.EntryHTTPS}, route.TCP: {route.EntryHTTPS}}[r.Protocol]
 	}

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/api"
@@ -27,7 +26,7 @@ func TestWhereWaysBegin(t *testing.T) {
 		{route.TCP, "HostSNI(`db.example.org`)", "https", "HostSNI(`db.example.org`)", ""},
 		{route.UDP, "", "pg", "port 5432", ""},
 	} {
-		got := wayOf(ingress.RouteState{Protocol: c.protocol, Rule: c.rule, Entries: strings.Fields(c.entries)}, gates)
+		got := wayOf(route.RouterState{Protocol: c.protocol, Rule: c.rule, Entries: strings.Fields(c.entries)}, gates)
 		if got.Title != c.title || got.Link != c.link {
 			t.Errorf("%s at %q: %q leads to %q, want %q to %q", c.rule, c.entries, got.Title, got.Link, c.title, c.link)
 		}
