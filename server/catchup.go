@@ -31,7 +31,7 @@ func (s *Server) CatchUp(ctx context.Context) (lagging bool) {
 	defer cancel()
 	// Raft counts an entry as applied before the state shows it, so its index alone is only an
 	// approximation, for leaders that report no StateIndex.
-	for s.Snapshot().Index() < target.StateIndex || target.StateIndex == 0 && s.replica.raft.AppliedIndex() < target.Applied {
+	for s.Snapshot().Index() < target.StateIndex || target.StateIndex == 0 && s.raftNode.raft.AppliedIndex() < target.Applied {
 		if ctx.Err() != nil {
 			return true
 		}

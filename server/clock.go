@@ -17,23 +17,23 @@ import (
 // two it is the later one: clocks that lost their battery are behind. Each server asks the others, and counts on by itself meanwhile.
 
 const (
-	// clockInterval is between two times that a server asks the others what time it is. After its start it asks more often: they may be
-	// starting too. The first rest is firstClockRest, each following one twice as long.
-	clockInterval  = time.Minute
-	firstClockRest = time.Second
-	// clockTrust is how long their answers count while none of them answers any more.
-	clockTrust = time.Hour
+	// clockSyncInterval is between two times that a server asks the others what time it is. After its start it asks more often: they may be
+	// starting too. The first rest is firstClockSyncDelay, each following one twice as long.
+	clockSyncInterval   = time.Minute
+	firstClockSyncDelay = time.Second
+	// clockReadingTTL is how long their answers count while none of them answers any more.
+	clockReadingTTL = time.Hour
 )
 
-// reading is the cluster's time as it was at a moment. How long ago that is does not depend on what this machine's clock is set to.
-type reading struct{ cluster, here time.Time }
+// clockReading is the cluster's time as it was at a moment. How long ago that is does not depend on what this machine's clock is set to.
+type clockReading struct{ cluster, local time.Time }
 
 // skew is how much later this machine's clock says that it is than it does, a duration such as "17520h". Only a program that is built to see what
 // a wrong clock does has one (-ldflags "-X …/server.skew=17520h").
 var skew string
 
-// thisClock is what this machine's clock says.
-func thisClock() time.Time {
+// hostClock is what this machine's clock says.
+func hostClock() time.Time {
 	off, _ := time.ParseDuration(skew)
 	return time.Now().Add(off)
 }
@@ -41,41 +41,41 @@ func thisClock() time.Time {
 // Time is the time by which the cluster says that something has ended.
 func (s *Server) Time() time.Time {
 	if r := s.clock.Load(); r != nil {
-		return r.cluster.Add(time.Since(r.here))
+		return r.cluster.Add(time.Since(r.local))
 	}
 	return s.now()
 }
 
-// keepTime compares this server's clock with those of the others, until ctx ends.
-func (s *Server) keepTime(ctx context.Context) error {
+// syncClock compares this server's clock with those of the others, until ctx ends.
+func (s *Server) syncClock(ctx context.Context) error {
 	wrong := false
-	for rest := firstClockRest; ctx.Err() == nil; rest = min(2*rest, clockInterval) {
-		asked, others := time.Now(), s.others()
+	for delay := firstClockSyncDelay; ctx.Err() == nil; delay = min(2*delay, clockSyncInterval) {
+		queriedAt, others := time.Now(), s.otherServers()
 		own := s.now().Round(0)
-		answers, _ := AskCopies(ctx, s.config.Dialer, others, s.Epoch())
-		middle, known := middleTime(own, slices.Collect(maps.Values(answers)))
+		responses, _ := AskCopies(ctx, s.config.Dialer, others, s.Epoch())
+		median, known := medianTime(own, slices.Collect(maps.Values(responses)))
 		switch before := s.clock.Load(); {
 		case known:
-			s.clock.Store(&reading{middle, asked})
-			words := link.ClockWords(middle, own, own)
-			if words != "" && !wrong {
-				s.logger.Warn(words)
+			s.clock.Store(&clockReading{median, queriedAt})
+			warning := link.ClockWords(median, own, own)
+			if warning != "" && !wrong {
+				s.logger.Warn(warning)
 			}
-			wrong = words != ""
-		case before != nil && (len(others) == 0 || time.Since(before.here) > clockTrust):
+			wrong = warning != ""
+		case before != nil && (len(others) == 0 || time.Since(before.local) > clockReadingTTL):
 			s.clock.Store(nil)
 		}
-		planner.Pause(ctx, rest)
+		planner.Pause(ctx, delay)
 	}
 	return nil
 }
 
-// middleTime is the middle one of the own time and those that other servers say, of two the later. It is not known if nobody says one.
-func middleTime(own time.Time, others []Progress) (at time.Time, known bool) {
+// medianTime is the middle one of the own time and those that other servers say, of two the later. It is not known if nobody says one.
+func medianTime(own time.Time, others []Progress) (at time.Time, known bool) {
 	all := []time.Time{own}
-	for _, theirs := range others {
-		if theirs.Clock != 0 {
-			all = append(all, time.Unix(0, theirs.Clock))
+	for _, remote := range others {
+		if remote.Clock != 0 {
+			all = append(all, time.Unix(0, remote.Clock))
 		}
 	}
 	slices.SortFunc(all, time.Time.Compare)
@@ -83,19 +83,19 @@ func middleTime(own time.Time, others []Progress) (at time.Time, known bool) {
 }
 
 const (
-	// tokensInterval is between two looks at which tokens have ended.
-	tokensInterval = 5 * time.Minute
-	// tokensStay is how long a token stays to be seen after its end. As long must this server have led: a clock that was
+	// tokenGCInterval is between two looks at which tokens have ended.
+	tokenGCInterval = 5 * time.Minute
+	// expiredTokenRetention is how long a token stays to be seen after its end. As long must this server have led: a clock that was
 	// wrong may be put right meanwhile, and what is forgotten does not come back.
-	tokensStay = time.Hour
+	expiredTokenRetention = time.Hour
 )
 
-// forgetTokens forgets tokens that ended long ago, until ctx ends.
-func (s *Server) forgetTokens(ctx context.Context) error {
-	for planner.Pause(ctx, tokensStay); ctx.Err() == nil; planner.Pause(ctx, tokensInterval) {
+// gcExpiredTokens forgets tokens that ended long ago, until ctx ends.
+func (s *Server) gcExpiredTokens(ctx context.Context) error {
+	for planner.Pause(ctx, expiredTokenRetention); ctx.Err() == nil; planner.Pause(ctx, tokenGCInterval) {
 		for more := true; more && ctx.Err() == nil; {
-			err := s.swap(ctx, swap{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
-				over, err = acl.Over(sn, s.Time().Add(-tokensStay))
+			err := s.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
+				over, err = acl.Over(sn, s.Time().Add(-expiredTokenRetention))
 				more = len(over) > 0
 				return over, err
 			}})

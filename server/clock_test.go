@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestTheMiddleOfTheClocksCounts: how far each server's clock is off, the own one first, and how far the cluster's time is.
-func TestTheMiddleOfTheClocksCounts(t *testing.T) {
+// TestClusterTimeIsMedianOfClocks: how far each server's clock is off, the own one first, and how far the cluster's time is.
+func TestClusterTimeIsMedianOfClocks(t *testing.T) {
 	const (
 		year   = 365 * 24 * time.Hour
 		silent = 100 * year
@@ -30,28 +30,28 @@ func TestTheMiddleOfTheClocksCounts(t *testing.T) {
 	} {
 		var others []Progress
 		for _, off := range c.off[1:] {
-			theirs := Progress{Clock: now.Add(off).UnixNano()}
+			remote := Progress{Clock: now.Add(off).UnixNano()}
 			if off == silent {
-				theirs.Clock = 0
+				remote.Clock = 0
 			}
-			others = append(others, theirs)
+			others = append(others, remote)
 		}
-		if at, known := middleTime(now.Add(c.off[0]), others); !at.Equal(now.Add(c.want)) || known != c.known {
+		if at, known := medianTime(now.Add(c.off[0]), others); !at.Equal(now.Add(c.want)) || known != c.known {
 			t.Errorf("%v: %v, %v", c.off, at.Sub(now), known)
 		}
 	}
 }
 
-// TestAClockThatIsYearsOffMisleadsNobody: the server that has it goes by the others, and they do not go by it.
-func TestAClockThatIsYearsOffMisleadsNobody(t *testing.T) {
+// TestSkewedClockDoesNotAffectClusterTime: the server that has it goes by the others, and they do not go by it.
+func TestSkewedClockDoesNotAffectClusterTime(t *testing.T) {
 	t.Parallel()
 	const years = 2 * 365 * 24 * time.Hour
 	for _, off := range []time.Duration{years, -years} {
-		r := newRealm(t)
-		r.ahead = map[byte]time.Duration{2: off}
+		r := newTestCluster(t)
+		r.clockOffset = map[byte]time.Duration{2: off}
 		a := r.start(1)
 		r.eventually("a leader", func() bool { return a.Leadership().Self })
-		right := func(s *seatedServer) func() bool {
+		right := func(s *clusterServer) func() bool {
 			return func() bool { return s.clock.Load() != nil && time.Until(s.Time()).Abs() < time.Minute }
 		}
 		c, b := r.start(3), r.start(2)

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// applyPatience is how long a command may wait to be taken by Raft before its caller is told to try again.
-	applyPatience = 10 * time.Second
+	// applyTimeout is how long a command may wait to be taken by Raft before its caller is told to try again.
+	applyTimeout = 10 * time.Second
 	// maxInFlight bounds the commands that Raft has taken and not yet answered.
 	maxInFlight = 256
 )
@@ -24,145 +24,145 @@ const (
 // have no channel to select on. The committer's goroutines are those of run; a caller that leaves leaves nothing
 // behind.
 type committer struct {
-	raft     *raft.Raft
-	self     raft.ServerID
-	consents *consents
-	commands chan command
-	asks     chan chan<- confirmation // that this server leads
-	ended    chan struct{}            // closed when run has returned
+	raft           *raft.Raft
+	self           raft.ServerID
+	acks           *leaderAcks
+	commands       chan commitRequest
+	verifyRequests chan chan<- verifyResult // that this server leads
+	stopped        chan struct{}            // closed when run has returned
 }
 
-// command is one entry on its way into the log.
-type command struct {
-	text []byte
-	done chan<- committed // has room for one
+// commitRequest is one entry on its way into the log.
+type commitRequest struct {
+	data []byte
+	done chan<- commitResult // has room for one
 }
 
-type committed struct {
+type commitResult struct {
 	reply state.Reply
 	err   error
 }
 
-// flight is a command that Raft has taken.
-type flight struct {
+// inflightCommit is a command that Raft has taken.
+type inflightCommit struct {
 	future raft.ApplyFuture
-	done   chan<- committed
+	done   chan<- commitResult
 }
 
-// confirmation is the term in which this server leads, or why it may not.
-type confirmation struct {
+// verifyResult is the term in which this server leads, or why it may not.
+type verifyResult struct {
 	term uint64
 	err  error
 }
 
-func newCommitter(r *replica) *committer {
-	return &committer{raft: r.raft, self: r.self, consents: r.transport.consents, commands: make(chan command), asks: make(chan chan<- confirmation), ended: make(chan struct{})}
+func newCommitter(r *raftNode) *committer {
+	return &committer{raft: r.raft, self: r.self, acks: r.transport.acks, commands: make(chan commitRequest), verifyRequests: make(chan chan<- verifyResult), stopped: make(chan struct{})}
 }
 
 // run serves callers until ctx ends and Raft has answered for all it was given. It may be called once.
 func (c *committer) run(ctx context.Context) error {
-	defer close(c.ended)
+	defer close(c.stopped)
 	group := new(errgroup.Group)
-	flights := make(chan flight, maxInFlight)
-	group.Go(func() error { defer close(flights); c.submit(ctx, flights); return nil })
-	group.Go(func() error { land(flights); return nil })
-	group.Go(func() error { c.confirm(ctx); return nil })
+	inflight := make(chan inflightCommit, maxInFlight)
+	group.Go(func() error { defer close(inflight); c.submit(ctx, inflight); return nil })
+	group.Go(func() error { collectResults(inflight); return nil })
+	group.Go(func() error { c.serveVerifyRequests(ctx); return nil })
 	return group.Wait()
 }
 
 // submit hands commands to Raft in the order in which they come. Raft itself writes what waits there with one sync.
-func (c *committer) submit(ctx context.Context, flights chan<- flight) {
+func (c *committer) submit(ctx context.Context, inflight chan<- inflightCommit) {
 	for {
 		select {
 		case next := <-c.commands:
-			flights <- flight{c.raft.Apply(next.text, applyPatience), next.done}
+			inflight <- inflightCommit{c.raft.Apply(next.data, applyTimeout), next.done}
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// land waits for Raft's answers, which come in order, and passes them on.
-func land(flights <-chan flight) {
-	for f := range flights {
+// collectResults waits for Raft's answers, which come in order, and passes them on.
+func collectResults(inflight <-chan inflightCommit) {
+	for f := range inflight {
 		if err := f.future.Error(); err != nil {
-			f.done <- committed{err: explain(err)}
+			f.done <- commitResult{err: translateRaftError(err)}
 			continue
 		}
-		f.done <- committed{reply: f.future.Response().(state.Reply)}
+		f.done <- commitResult{reply: f.future.Response().(state.Reply)}
 	}
 }
 
-// confirm asks the other servers whether this one still leads, once for all callers who have come by then.
-func (c *committer) confirm(ctx context.Context) {
+// serveVerifyRequests asks the other servers whether this one still leads, once for all callers who have come by then.
+func (c *committer) serveVerifyRequests(ctx context.Context) {
 	for {
-		var waiting []chan<- confirmation
+		var waiting []chan<- verifyResult
 		select {
-		case ask := <-c.asks:
-			waiting = append(waiting, ask)
+		case request := <-c.verifyRequests:
+			waiting = append(waiting, request)
 		case <-ctx.Done():
 			return
 		}
 		for more := true; more; {
 			select {
-			case ask := <-c.asks:
-				waiting = append(waiting, ask)
+			case request := <-c.verifyRequests:
+				waiting = append(waiting, request)
 			default:
 				more = false
 			}
 		}
-		answer := c.ask()
-		for _, ask := range waiting {
-			ask <- answer
+		probeReply := c.verifyLeader()
+		for _, request := range waiting {
+			request <- probeReply
 		}
 	}
 }
 
-// consentRest is how long the others may take to agree before Raft is asked whether it leads at all by now.
-const consentRest = 50 * time.Millisecond
+// ackRecheckInterval is how long the others may take to agree before Raft is asked whether it leads at all by now.
+const ackRecheckInterval = 50 * time.Millisecond
 
-// ask asks the other servers. Raft sends the question, and says when this server leads no more.
-func (c *committer) ask() confirmation {
-	round := c.consents.ask()
+// verifyLeader asks the other servers. Raft sends the question, and says when this server leads no more.
+func (c *committer) verifyLeader() verifyResult {
+	round := c.acks.startRound()
 	for {
-		if err := explain(c.raft.VerifyLeader().Error()); err != nil {
-			return confirmation{err: err}
+		if err := translateRaftError(c.raft.VerifyLeader().Error()); err != nil {
+			return verifyResult{err: err}
 		}
 		servers := c.raft.GetConfiguration()
 		if err := servers.Error(); err != nil {
-			return confirmation{err: explain(err)}
+			return verifyResult{err: translateRaftError(err)}
 		}
-		for rest := time.After(consentRest); rest != nil; {
+		for delay := time.After(ackRecheckInterval); delay != nil; {
 			term := c.raft.CurrentTerm()
-			enough, changed := c.consents.most(c.self, servers.Configuration().Servers, round, term)
+			enough, changed := c.acks.hasQuorum(c.self, servers.Configuration().Servers, round, term)
 			if enough {
-				return confirmation{term: term}
+				return verifyResult{term: term}
 			}
 			select {
 			case <-changed:
-			case <-rest:
-				rest = nil
+			case <-delay:
+				delay = nil
 			}
 		}
 	}
 }
 
 var (
-	errBusy  = cluster.Errorf(cluster.CodeUnavailable, "commit command: the leader is too busy, try again")
-	errEnded = cluster.Errorf(cluster.CodeUnavailable, "commit command: this server is shutting down")
+	errBusy         = cluster.Errorf(cluster.CodeUnavailable, "commit command: the leader is too busy, try again")
+	errShuttingDown = cluster.Errorf(cluster.CodeUnavailable, "commit command: this server is shutting down")
 )
 
 // apply commits one entry. See Server.Apply.
 func (c *committer) apply(ctx context.Context, text []byte) (state.Reply, error) {
-	done := make(chan committed, 1)
-	timer := time.NewTimer(applyPatience)
+	done := make(chan commitResult, 1)
+	timer := time.NewTimer(applyTimeout)
 	defer timer.Stop()
 	select {
-	case c.commands <- command{text, done}:
+	case c.commands <- commitRequest{text, done}:
 	case <-timer.C:
 		return state.Reply{}, errBusy
-	case <-c.ended:
-		return state.Reply{}, errEnded
+	case <-c.stopped:
+		return state.Reply{}, errShuttingDown
 	case <-ctx.Done():
 		return state.Reply{}, context.Cause(ctx)
 	}
@@ -176,11 +176,11 @@ func (c *committer) apply(ctx context.Context, text []byte) (state.Reply, error)
 
 // verify returns when the other servers have agreed, after the call, that this one leads, and in which term it does.
 func (c *committer) verify(ctx context.Context) (term uint64, err error) {
-	done := make(chan confirmation, 1)
+	done := make(chan verifyResult, 1)
 	select {
-	case c.asks <- done:
-	case <-c.ended:
-		return 0, errEnded
+	case c.verifyRequests <- done:
+	case <-c.stopped:
+		return 0, errShuttingDown
 	case <-ctx.Done():
 		return 0, context.Cause(ctx)
 	}
@@ -192,8 +192,8 @@ func (c *committer) verify(ctx context.Context) (term uint64, err error) {
 	}
 }
 
-// explain gives Raft's errors the cluster's codes and words.
-func explain(err error) error {
+// translateRaftError gives Raft's errors the cluster's codes and words.
+func translateRaftError(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -202,9 +202,9 @@ func explain(err error) error {
 	case errors.Is(err, raft.ErrEnqueueTimeout):
 		return errBusy
 	case errors.Is(err, raft.ErrRaftShutdown):
-		return errEnded
-	case unwritable(err):
-		return cluster.Errorf(cluster.CodeUnavailable, "commit command: %w: %s", err, mendDisk(err))
+		return errShuttingDown
+	case isUnwritable(err):
+		return cluster.Errorf(cluster.CodeUnavailable, "commit command: %w: %s", err, diskAdvice(err))
 	}
 	return fmt.Errorf("commit command: %w", err)
 }

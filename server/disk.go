@@ -12,8 +12,8 @@ const minFreeSpace = 1 << 20
 
 // diskProblem says why the log cannot be written and what to do, or is "". A full disk is reported
 // even if the last write succeeded: small entries still fit into free pages of the file.
-func (l *keptLog) diskProblem() string {
-	dir, err := filepath.Dir(l.path), l.failing()
+func (l *logStore) diskProblem() string {
+	dir, err := filepath.Dir(l.path), l.writeError()
 	free, known := freeSpace(dir)
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), err == nil && known && free < minFreeSpace:

@@ -11,19 +11,19 @@ import (
 )
 
 // drain begins, changes or ends the drain of a node.
-func (l *living) drain(id cluster.ID, spec *cluster.DrainSpec) {
-	l.t.Helper()
+func (s *testServer) drain(id cluster.ID, spec *cluster.DrainSpec) {
+	s.t.Helper()
 	now := time.Now()
 	command := &state.DrainNode{At: now.UnixNano(), ID: id, Spec: spec, MarkEligible: true}
 	if spec == nil {
-		command.Evals = EvalsForNode(l.Snapshot(), l.Snapshot().Node(id), now)
+		command.Evals = EvalsForNode(s.Snapshot(), s.Snapshot().Node(id), now)
 	}
-	_, err := l.Apply(context.Background(), command)
-	l.must(err)
+	_, err := s.Apply(context.Background(), command)
+	s.must(err)
 }
 
-// onNode are the job's allocations on the node whose tasks may be running.
-func onNode(sn *state.Snapshot, job string, id cluster.ID) (allocs []*cluster.Allocation) {
+// allocsOnNode are the job's allocations on the node whose tasks may be running.
+func allocsOnNode(sn *state.Snapshot, job string, id cluster.ID) (allocs []*cluster.Allocation) {
 	for a := range sn.AllocsByNode(id) {
 		if a.JobID() == job && a.Occupies() {
 			allocs = append(allocs, a)
@@ -32,21 +32,21 @@ func onNode(sn *state.Snapshot, job string, id cluster.ID) (allocs []*cluster.Al
 	return allocs
 }
 
-// undrained reports whether the node's drain has come to that end.
-func undrained(sn *state.Snapshot, id cluster.ID, status string) bool {
+// drainEndedWith reports whether the node's drain has come to that end.
+func drainEndedWith(sn *state.Snapshot, id cluster.ID, status string) bool {
 	n := sn.Node(id)
 	return n.DrainStrategy == nil && n.LastDrain != nil && n.LastDrain.Status == status
 }
 
 // setEligible says whether a node may take new work.
-func (l *living) setEligible(id cluster.ID, eligibility string) {
-	l.t.Helper()
-	_, err := l.Apply(context.Background(), &state.NodeEligibility{At: 1, ID: id, Eligibility: eligibility})
-	l.must(err)
+func (s *testServer) setEligible(id cluster.ID, eligibility string) {
+	s.t.Helper()
+	_, err := s.Apply(context.Background(), &state.NodeEligibility{At: 1, ID: id, Eligibility: eligibility})
+	s.must(err)
 }
 
-// typed is a job of another type.
-func typed(job *cluster.Job, kind string) *cluster.Job {
+// withJobType is a job of another type.
+func withJobType(job *cluster.Job, kind string) *cluster.Job {
 	next := cluster.DefaultJob(kind)
 	next.ID, next.Name = job.ID, job.Name
 	group := cluster.DefaultGroup(&next)
@@ -56,32 +56,32 @@ func typed(job *cluster.Job, kind string) *cluster.Job {
 }
 
 // Services leave one by one, system jobs when nothing else is left, and the diary says so.
-func TestADrainedNodeIsLeftInOrder(t *testing.T) {
+func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 	t.Parallel()
-	l := start(t, t.TempDir())
-	l.node(nodeID, 2000)
-	l.serve(nodeID)
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 2000)
+	l.startClients(nodeID)
 	l.register(newJob("web", 3, 100))
-	l.register(typed(newJob("agent", 1, 10), cluster.JobTypeSystem))
+	l.register(withJobType(newJob("agent", 1, 10), cluster.JobTypeSystem))
 	l.eventually("all healthy", func(sn *state.Snapshot) bool {
-		return len(healthyOf(sn, "web")) == 3 && len(healthyOf(sn, "agent")) == 1 && quiet(sn)
+		return len(healthyAllocs(sn, "web")) == 3 && len(healthyAllocs(sn, "agent")) == 1 && noPendingEvals(sn)
 	})
-	l.node(otherID, 2000)
-	l.serve(otherID)
-	l.eventually("the second node's share", func(sn *state.Snapshot) bool { return len(healthyOf(sn, "agent")) == 2 && quiet(sn) })
+	l.registerNode(otherID, 2000)
+	l.startClients(otherID)
+	l.eventually("the second node's share", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "agent")) == 2 && noPendingEvals(sn) })
 	from := l.Snapshot().Index()
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
 	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool {
-		if n := 3 - len(healthyOf(sn, "web")); n > 1 {
+		if n := 3 - len(healthyAllocs(sn, "web")); n > 1 {
 			t.Fatalf("%d instances are down at a time", n)
 		}
-		if len(onNode(sn, "web", nodeID)) > 0 && len(onNode(sn, "agent", nodeID)) == 0 {
+		if len(allocsOnNode(sn, "web", nodeID)) > 0 && len(allocsOnNode(sn, "agent", nodeID)) == 0 {
 			t.Fatal("the system job's instance has left first")
 		}
-		return undrained(sn, nodeID, cluster.DrainStatusComplete)
+		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete)
 	})
 	node := sn.Node(nodeID)
-	if node.SchedulingEligibility != cluster.NodeIneligible || len(healthyOf(sn, "web")) != 3 || len(onNode(sn, "agent", otherID)) != 1 {
+	if node.SchedulingEligibility != cluster.NodeIneligible || len(healthyAllocs(sn, "web")) != 3 || len(allocsOnNode(sn, "agent", otherID)) != 1 {
 		t.Errorf("after the drain: %+v", node)
 	}
 	last := node.Events[len(node.Events)-1]
@@ -98,62 +98,62 @@ func TestADrainedNodeIsLeftInOrder(t *testing.T) {
 		t.Errorf("the moves were planned by %+v", moved)
 	}
 	l.drain(nodeID, nil)
-	l.eventually("the node's share", func(sn *state.Snapshot) bool { return sn.Node(nodeID).Ready() && len(healthyOf(sn, "agent")) == 2 })
+	l.eventually("the node's share", func(sn *state.Snapshot) bool { return sn.Node(nodeID).Ready() && len(healthyAllocs(sn, "agent")) == 2 })
 }
 
-func healthyOf(sn *state.Snapshot, job string) []*cluster.Allocation {
-	return slices.DeleteFunc(wanted(sn, job), func(a *cluster.Allocation) bool { return a.Health != cluster.HealthHealthy })
+func healthyAllocs(sn *state.Snapshot, job string) []*cluster.Allocation {
+	return slices.DeleteFunc(activeAllocs(sn, job), func(a *cluster.Allocation) bool { return a.Health != cluster.HealthHealthy })
 }
 
 // Nothing of a drain is in the leader's memory: one that begins in the middle goes on.
-func TestADrainOutlivesItsLeader(t *testing.T) {
+func TestDrainSurvivesLeaderRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	l := start(t, dir)
-	l.node(nodeID, 2000)
-	stop := l.serve(nodeID)
+	l := startServer(t, dir)
+	l.registerNode(nodeID, 2000)
+	stop := l.startClients(nodeID)
 	l.register(newJob("web", 2, 100))
-	l.eventually("all healthy", func(sn *state.Snapshot) bool { return len(healthyOf(sn, "web")) == 2 && quiet(sn) })
+	l.eventually("all healthy", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
 	stop()
-	l.node(otherID, 2000)
+	l.registerNode(otherID, 2000)
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
 	l.eventually("the first to leave", func(sn *state.Snapshot) bool {
-		return len(wanted(sn, "web")) == 2 && len(onNode(sn, "web", otherID)) == 1 && quiet(sn)
+		return len(activeAllocs(sn, "web")) == 2 && len(allocsOnNode(sn, "web", otherID)) == 1 && noPendingEvals(sn)
 	})
 	l.must(l.stop())
-	l = start(t, dir)
+	l = startServer(t, dir)
 	if l.Snapshot().Node(nodeID).DrainStrategy == nil {
 		t.Fatal("the drain is forgotten")
 	}
-	l.serve(nodeID, otherID)
-	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool { return undrained(sn, nodeID, cluster.DrainStatusComplete) })
-	if len(onNode(sn, "web", otherID)) != 2 {
+	l.startClients(nodeID, otherID)
+	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool { return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) })
+	if len(allocsOnNode(sn, "web", otherID)) != 2 {
 		t.Error("not all is on the other node")
 	}
 }
 
 // Without room elsewhere services stay, and a batch job stays anyway, until the deadline.
-func TestTheDeadlineEndsADrain(t *testing.T) {
+func TestDrainEndsAtDeadline(t *testing.T) {
 	t.Parallel()
-	l := start(t, t.TempDir())
-	l.node(nodeID, 1000)
-	l.serve(nodeID)
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.startClients(nodeID)
 	l.register(newJob("web", 2, 300))
-	batch := typed(newJob("work", 1, 100), cluster.JobTypeBatch)
+	batch := withJobType(newJob("work", 1, 100), cluster.JobTypeBatch)
 	l.register(batch)
 	l.eventually("all running", func(sn *state.Snapshot) bool {
-		return len(healthyOf(sn, "web")) == 2 && len(wanted(sn, "work")) == 1 && quiet(sn)
+		return len(healthyAllocs(sn, "web")) == 2 && len(activeAllocs(sn, "work")) == 1 && noPendingEvals(sn)
 	})
-	l.node(otherID, 200)
-	l.serve(otherID)
+	l.registerNode(otherID, 200)
+	l.startClients(otherID)
 	l.drain(nodeID, &cluster.DrainSpec{})
 	sn := l.eventually("a blocked evaluation", func(sn *state.Snapshot) bool {
 		for range sn.BlockedEvals() {
-			return quiet(sn)
+			return noPendingEvals(sn)
 		}
 		return false
 	})
-	if len(onNode(sn, "web", nodeID)) != 2 || len(onNode(sn, "work", nodeID)) != 1 {
+	if len(allocsOnNode(sn, "web", nodeID)) != 2 || len(allocsOnNode(sn, "work", nodeID)) != 1 {
 		t.Error("something has left without a place to go to")
 	}
 	for eval := range sn.BlockedEvals() {
@@ -163,35 +163,37 @@ func TestTheDeadlineEndsADrain(t *testing.T) {
 	}
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: 500 * time.Millisecond})
 	sn = l.eventually("the end of the drain", func(sn *state.Snapshot) bool {
-		return undrained(sn, nodeID, cluster.DrainStatusComplete) && len(onNode(sn, "work", otherID)) == 1
+		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) && len(allocsOnNode(sn, "work", otherID)) == 1
 	})
 	if events := sn.Node(nodeID).Events; events[len(events)-1].Details["deadline_reached"] != "true" {
 		t.Errorf("the diary ends with %+v", events[len(events)-1])
 	}
-	if len(wanted(sn, "web")) != 0 {
-		t.Errorf("%d instances have found room", len(wanted(sn, "web")))
+	if len(activeAllocs(sn, "web")) != 0 {
+		t.Errorf("%d instances have found room", len(activeAllocs(sn, "web")))
 	}
 	l.drain(nodeID, nil)
-	l.eventually("all to run again", func(sn *state.Snapshot) bool { return len(healthyOf(sn, "web")) == 2 })
+	l.eventually("all to run again", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "web")) == 2 })
 }
 
 // A drain without a wait takes all at once, but for what it is told to leave.
-func TestADrainAtOnceLeavesWhatItIsTold(t *testing.T) {
+func TestForcedDrainCanIgnoreSystemJobs(t *testing.T) {
 	t.Parallel()
-	l := start(t, t.TempDir())
-	l.node(nodeID, 1000)
-	l.node(otherID, 1000)
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.registerNode(otherID, 1000)
 	l.setEligible(otherID, cluster.NodeIneligible)
-	l.serve(nodeID, otherID)
+	l.startClients(nodeID, otherID)
 	l.register(newJob("web", 3, 100))
-	l.register(typed(newJob("agent", 1, 10), cluster.JobTypeSystem))
+	l.register(withJobType(newJob("agent", 1, 10), cluster.JobTypeSystem))
 	l.eventually("all running", func(sn *state.Snapshot) bool {
-		return len(healthyOf(sn, "web")) == 3 && len(healthyOf(sn, "agent")) == 1 && quiet(sn)
+		return len(healthyAllocs(sn, "web")) == 3 && len(healthyAllocs(sn, "agent")) == 1 && noPendingEvals(sn)
 	})
 	l.setEligible(otherID, cluster.NodeEligible)
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: -1, IgnoreSystemJobs: true})
-	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool { return undrained(sn, nodeID, cluster.DrainStatusComplete) && quiet(sn) })
-	if len(onNode(sn, "web", nodeID)) != 0 || len(onNode(sn, "agent", nodeID)) != 1 || len(wanted(sn, "web")) != 3 {
+	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool {
+		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) && noPendingEvals(sn)
+	})
+	if len(allocsOnNode(sn, "web", nodeID)) != 0 || len(allocsOnNode(sn, "agent", nodeID)) != 1 || len(activeAllocs(sn, "web")) != 3 {
 		t.Error("it took too little or too much")
 	}
 	plans := 0

@@ -23,42 +23,42 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// realm is a cluster of real servers on real sockets. Gossip is the realm itself: each server sees those that run, and of those that
+// testCluster is a cluster of real servers on real sockets. Gossip is the realm itself: each server sees those that run, and of those that
 // have ended what they said last, unless it is deaf.
-type realm struct {
-	t         testing.TB
-	authority *pki.Authority
-	dir       string
-	deadEnd   string                 // an address that closes every connection
-	ahead     map[byte]time.Duration // how far clocks of servers are ahead, set before they start
-	version   map[byte]string        // that servers say they run, and
-	commands  map[byte]int           // the newest that they know; set before they start
-	before    cluster.Record         // what the servers' disks have of others of whom gossip knows nothing
+type testCluster struct {
+	t           testing.TB
+	authority   *pki.Authority
+	dir         string
+	closingAddr string                 // an address that closes every connection
+	clockOffset map[byte]time.Duration // how far clocks of servers are ahead, set before they start
+	version     map[byte]string        // that servers say they run, and
+	commands    map[byte]int           // the newest that they know; set before they start
+	remembered  cluster.Record         // what the servers' disks have of others of whom gossip knows nothing
 
-	mu      sync.Mutex // guards what follows
-	members map[cluster.ID]cluster.Member
-	changed chan struct{}
-	deaf    map[cluster.ID]bool // hear of nobody by gossip
-	moved   map[cluster.ID]bool // their addresses are known to nobody else
+	mu       sync.Mutex // guards what follows
+	members  map[cluster.ID]cluster.Member
+	changed  chan struct{}
+	noGossip map[cluster.ID]bool // hear of nobody by gossip
+	moved    map[cluster.ID]bool // their addresses are known to nobody else
 }
 
-// seatedServer is one server of a realm.
-type seatedServer struct {
-	*realm
+// clusterServer is one server of a realm.
+type clusterServer struct {
+	*testCluster
 	*Server
 	id    cluster.ID
-	log   *logBook
+	log   *logBuffer
 	ended chan error // what Run returned
 	stop  func()
 }
 
-func newRealm(t testing.TB) *realm {
-	return &realm{t: t, dir: t.TempDir(), deadEnd: deadEnd(t), members: map[cluster.ID]cluster.Member{}, changed: make(chan struct{}),
-		deaf: map[cluster.ID]bool{}, moved: map[cluster.ID]bool{}}
+func newTestCluster(t testing.TB) *testCluster {
+	return &testCluster{t: t, dir: t.TempDir(), closingAddr: closingListener(t), members: map[cluster.ID]cluster.Member{}, changed: make(chan struct{}),
+		noGossip: map[cluster.ID]bool{}, moved: map[cluster.ID]bool{}}
 }
 
-// deadEnd returns the address of a listener that closes every connection without a response.
-func deadEnd(t testing.TB) string {
+// closingListener returns the address of a listener that closes every connection without a response.
+func closingListener(t testing.TB) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -83,100 +83,100 @@ func deadEnd(t testing.TB) string {
 
 func serverID(n byte) cluster.ID { return cluster.ID{n, 1, 2, 3, 4, 5, 0x46, 7, 0x88} }
 
-// change edits what gossip knows.
-func (r *realm) change(edit func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// updateGossip edits what gossip knows.
+func (c *testCluster) updateGossip(edit func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	edit()
-	close(r.changed)
-	r.changed = make(chan struct{})
+	close(c.changed)
+	c.changed = make(chan struct{})
 }
 
-func (r *realm) address(id cluster.ID) (string, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m, ok := r.members[id]
-	if r.moved[id] {
-		return r.deadEnd, true
+func (c *testCluster) address(id cluster.ID) (string, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m, ok := c.members[id]
+	if c.moved[id] {
+		return c.closingAddr, true
 	}
 	return m.RPC, ok
 }
 
-// ears are what gossip tells one server.
-type ears struct {
-	*realm
-	of cluster.ID
+// fakeMembers are what gossip tells one server.
+type fakeMembers struct {
+	*testCluster
+	self cluster.ID
 }
 
-func (e ears) Members() []cluster.Member {
+func (e fakeMembers) Members() []cluster.Member {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var all []cluster.Member
 	for id, m := range e.members {
-		if !e.deaf[e.of] && (!e.deaf[id] || id == e.of) {
+		if !e.noGossip[e.self] && (!e.noGossip[id] || id == e.self) {
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-func (e ears) Understands(id cluster.ID) (commands int, version string) {
+func (e fakeMembers) Understands(id cluster.ID) (commands int, version string) {
 	for _, m := range e.Members() {
 		if m.Node == id && m.Version != "" {
 			return m.Commands, m.Version
 		}
 	}
-	return e.before.Commands, e.before.Version
+	return e.remembered.Commands, e.remembered.Version
 }
 
-func (e ears) Changed() <-chan struct{} {
+func (e fakeMembers) Changed() <-chan struct{} {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.changed
 }
 
 // identity is that of the server, made at first use; the first server founds the cluster.
-func (r *realm) identity(n byte) *link.Identity {
-	r.t.Helper()
-	id, dir := serverID(n), r.serverDir(n)
-	within := filepath.Join(dir, "identity")
-	if link.HasIdentity(within) {
-		who, err := link.OpenIdentity(within)
-		r.must(err)
-		return who
+func (c *testCluster) identity(n byte) *link.Identity {
+	c.t.Helper()
+	id, dir := serverID(n), c.serverDir(n)
+	subdir := filepath.Join(dir, "identity")
+	if link.HasIdentity(subdir) {
+		identityDir, err := link.OpenIdentity(subdir)
+		c.must(err)
+		return identityDir
 	}
 	if n == 1 {
-		r.must(Found(dir, within, id, time.Now()))
-		who, err := link.OpenIdentity(within)
-		r.must(err)
-		v := vault{dir: dir, identity: who, sealed: func() []byte { return nil }}
-		r.authority, err = v.open()
-		r.must(err)
-		return who
+		c.must(Found(dir, subdir, id, time.Now()))
+		identityDir, err := link.OpenIdentity(subdir)
+		c.must(err)
+		v := caKeyStore{dir: dir, identity: identityDir, sealedInState: func() []byte { return nil }}
+		c.authority, err = v.open()
+		c.must(err)
+		return identityDir
 	}
 	key, public, err := pki.NewKey()
-	r.must(err)
-	certificate, err := r.authority.Issue(id, pki.RoleServer, public, time.Now())
-	r.must(err)
-	r.must(link.WriteIdentity(within, r.authority.PEM(), key, certificate))
-	who, err := link.OpenIdentity(within)
-	r.must(err)
-	return who
+	c.must(err)
+	certificate, err := c.authority.Issue(id, pki.RoleServer, public, time.Now())
+	c.must(err)
+	c.must(link.WriteIdentity(subdir, c.authority.PEM(), key, certificate))
+	identityDir, err := link.OpenIdentity(subdir)
+	c.must(err)
+	return identityDir
 }
 
-func (r *realm) serverDir(n byte) string { return filepath.Join(r.dir, string('a'+rune(n)-1)) }
+func (c *testCluster) serverDir(n byte) string { return filepath.Join(c.dir, string('a'+rune(n)-1)) }
 
-func (r *realm) must(err error) {
-	r.t.Helper()
+func (c *testCluster) must(err error) {
+	c.t.Helper()
 	if err != nil {
-		r.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 }
 
 // start opens and runs a server. remembered are those that it knew before.
-func (r *realm) start(n byte, remembered ...byte) *seatedServer {
-	r.t.Helper()
-	return r.startAt(loopback()+":0", n, remembered...)
+func (c *testCluster) start(n byte, remembered ...byte) *clusterServer {
+	c.t.Helper()
+	return c.startAt(loopback()+":0", n, remembered...)
 }
 
 // loopback is an address of this process alone where there is one: elsewhere a port that a server has left may be taken by any connection.
@@ -189,35 +189,35 @@ func loopback() string {
 }
 
 // startAt is start at an address.
-func (r *realm) startAt(address string, n byte, remembered ...byte) *seatedServer {
-	r.t.Helper()
+func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clusterServer {
+	c.t.Helper()
 	listener, err := net.Listen("tcp", address)
-	r.must(err)
-	who := r.identity(n)
-	s := &seatedServer{realm: r, id: who.ID(), log: new(logBook), ended: make(chan error, 1)}
+	c.must(err)
+	identityDir := c.identity(n)
+	s := &clusterServer{testCluster: c, id: identityDir.ID(), log: new(logBuffer), ended: make(chan error, 1)}
 	logger := slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("server", string('a'+rune(n)-1))
 	var known []cluster.ID
 	for _, n := range remembered {
 		known = append(known, serverID(n))
 	}
-	port := link.NewPort(link.PortConfig{Listener: listener, Identity: who, Logger: logger,
+	port := link.NewPort(link.PortConfig{Listener: listener, Identity: identityDir, Logger: logger,
 		MayRaft: func(id cluster.ID) bool { return s.Server.MayRaft(id) }})
-	dialer := link.NewDialer(link.DialerConfig{Identity: who, Address: r.address})
-	s.Server, err = Open(Config{Dir: r.serverDir(n), Identity: who, Bootstrap: n == 1, Raft: port.Raft(), Advertise: listener.Addr().String(),
-		Dialer: dialer, Members: ears{r, s.id}, Remembered: known, Logger: logger})
+	dialer := link.NewDialer(link.DialerConfig{Identity: identityDir, Address: c.address})
+	s.Server, err = Open(Config{Dir: c.serverDir(n), Identity: identityDir, Bootstrap: n == 1, Raft: port.Raft(), Advertise: listener.Addr().String(),
+		Dialer: dialer, Members: fakeMembers{c, s.id}, Remembered: known, Logger: logger})
 	if err != nil {
 		listener.Close()
-		r.t.Fatal(err)
+		c.t.Fatal(err)
 	}
-	s.now = func() time.Time { return time.Now().Add(r.ahead[n]) }
-	r.change(func() {
-		r.members[s.id] = cluster.Member{State: cluster.MemberAlive, Since: time.Now(), Record: cluster.Record{
-			Node: s.id, Name: string('a' + rune(n) - 1), RPC: listener.Addr().String(), Server: true, Epoch: s.Epoch(), Version: r.version[n], Commands: r.commands[n]}}
+	s.now = func() time.Time { return time.Now().Add(c.clockOffset[n]) }
+	c.updateGossip(func() {
+		c.members[s.id] = cluster.Member{State: cluster.MemberAlive, Since: time.Now(), Record: cluster.Record{
+			Node: s.id, Name: string('a' + rune(n) - 1), RPC: listener.Addr().String(), Server: true, Epoch: s.Epoch(), Version: c.version[n], Commands: c.commands[n]}}
 	})
 	ctx, cancel := context.WithCancel(context.Background())
-	wired, cut := context.WithCancel(context.Background())
+	portCtx, cut := context.WithCancel(context.Background())
 	var parts sync.WaitGroup
-	parts.Go(func() { port.Run(wired) })
+	parts.Go(func() { port.Run(portCtx) })
 	mux := http.NewServeMux()
 	path, progress := s.ProgressHandler()
 	mux.Handle(path, progress)
@@ -227,10 +227,10 @@ func (r *realm) startAt(address string, n byte, remembered ...byte) *seatedServe
 	parts.Go(func() { web.Serve(port.HTTP()) })
 	parts.Go(func() {
 		err := s.Run(ctx)
-		r.change(func() {
-			m := r.members[s.id]
+		c.updateGossip(func() {
+			m := c.members[s.id]
 			m.State = cluster.MemberDead
-			r.members[s.id] = m
+			c.members[s.id] = m
 		})
 		cut()
 		web.Close()
@@ -238,52 +238,52 @@ func (r *realm) startAt(address string, n byte, remembered ...byte) *seatedServe
 		s.ended <- err
 	})
 	s.stop = sync.OnceFunc(func() { cancel(); parts.Wait() })
-	r.t.Cleanup(func() {
+	c.t.Cleanup(func() {
 		s.stop()
-		if r.t.Failed() {
-			r.t.Logf("log of %s:\n%s", string('a'+rune(n)-1), s.log)
+		if c.t.Failed() {
+			c.t.Logf("log of %s:\n%s", string('a'+rune(n)-1), s.log)
 		}
 	})
 	return s
 }
 
 // eventually waits until the condition holds.
-func (r *realm) eventually(what string, holds func() bool) {
-	r.t.Helper()
+func (c *testCluster) eventually(what string, holds func() bool) {
+	c.t.Helper()
 	for until := time.Now().Add(time.Minute); !holds(); {
 		if time.Now().After(until) {
-			r.t.Fatalf("waited in vain for %s", what)
+			c.t.Fatalf("waited in vain for %s", what)
 		}
 		<-time.After(10 * time.Millisecond)
 	}
 }
 
-// reform begins the cluster anew from the copy of a server that has lost the others. A vote that one of them gave before may make it lead once more, for a moment.
-func (r *realm) reform(s *seatedServer, older bool) (begun *api.RecoverResponse) {
-	r.t.Helper()
-	r.eventually("no leader", func() bool {
+// recoverFrom begins the cluster anew from the copy of a server that has lost the others. A vote that one of them gave before may make it lead once more, for a moment.
+func (c *testCluster) recoverFrom(s *clusterServer, older bool) (started *api.RecoverResponse) {
+	c.t.Helper()
+	c.eventually("no leader", func() bool {
 		var err error
-		if begun, err = s.Recover(r.t.Context(), older); err != nil && !strings.Contains(err.Error(), " is the leader, ") {
-			r.t.Fatal(err)
+		if started, err = s.Recover(c.t.Context(), older); err != nil && !strings.Contains(err.Error(), " is the leader, ") {
+			c.t.Fatal(err)
 		}
 		return err == nil
 	})
-	return begun
+	return started
 }
 
-// voters waits until so many servers vote.
-func (r *realm) voters(n int, servers ...*seatedServer) {
-	r.t.Helper()
+// waitForVoters waits until so many servers vote.
+func (c *testCluster) waitForVoters(n int, servers ...*clusterServer) {
+	c.t.Helper()
 	for _, s := range servers {
-		r.eventually("voters", func() bool { return len(s.Progress().Voters) == n })
+		c.eventually("voters", func() bool { return len(s.Progress().Voters) == n })
 	}
 }
 
-// write stores a fact through whichever of the servers leads.
-func write(r *realm, key string, servers ...*seatedServer) {
+// writeMeta stores a fact through whichever of the servers leads.
+func writeMeta(r *testCluster, key string, servers ...*clusterServer) {
 	r.t.Helper()
 	r.eventually("a leader that writes", func() bool {
-		return slices.ContainsFunc(servers, func(s *seatedServer) bool {
+		return slices.ContainsFunc(servers, func(s *clusterServer) bool {
 			if !s.Leadership().Self {
 				return false
 			}
@@ -293,10 +293,10 @@ func write(r *realm, key string, servers ...*seatedServer) {
 	})
 }
 
-func (s *seatedServer) has(key string) bool { return s.Snapshot().Meta(key) != nil }
+func (s *clusterServer) has(key string) bool { return s.Snapshot().Meta(key) != nil }
 
-// began waits until the server has ended to begin anew.
-func (s *seatedServer) began() {
+// waitForRestart waits until the server has ended to begin anew.
+func (s *clusterServer) waitForRestart() {
 	s.t.Helper()
 	select {
 	case err := <-s.ended:
@@ -309,15 +309,15 @@ func (s *seatedServer) began() {
 	s.stop()
 }
 
-// three are three voting servers.
-func three(t testing.TB) (r *realm, a, b, c *seatedServer) {
-	r = newRealm(t)
+// startThreeServers are three voting servers.
+func startThreeServers(t testing.TB) (r *testCluster, a, b, c *clusterServer) {
+	r = newTestCluster(t)
 	a = r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	b, c = r.start(2), r.start(3)
-	r.voters(3, a, b, c)
+	r.waitForVoters(3, a, b, c)
 	r.eventually("the first to lead", func() bool { // on a slow machine another may have taken over meanwhile
-		for _, s := range []*seatedServer{b, c} {
+		for _, s := range []*clusterServer{b, c} {
 			if s.Leadership().Self {
 				_, _ = s.Transfer(a.id)
 			}
@@ -331,18 +331,18 @@ func three(t testing.TB) (r *realm, a, b, c *seatedServer) {
 // once, which would be a majority: neither ever answers from its copy, both follow the new epoch.
 func TestQuorumIsRecovered(t *testing.T) {
 	t.Parallel()
-	r, a, b, c := three(t)
-	write(r, "before", a, b, c)
+	r, a, b, c := startThreeServers(t)
+	writeMeta(r, "before", a, b, c)
 	r.eventually("copies", func() bool { return a.has("before") && b.has("before") && c.has("before") })
 	b.stop()
 	c.stop()
-	begun := r.reform(a, false)
-	if begun.Epoch != 1 {
-		t.Fatalf("re-formed as epoch %d", begun.Epoch)
+	started := r.recoverFrom(a, false)
+	if started.Epoch != 1 {
+		t.Fatalf("re-formed as epoch %d", started.Epoch)
 	}
-	a.began()
+	a.waitForRestart()
 	a = r.start(1, 2, 3)
-	write(r, "after", a)
+	writeMeta(r, "after", a)
 	if !a.has("before") || a.Snapshot().Meta(metaEpoch) == nil {
 		t.Fatal("the state before is gone, or the epoch is not in it")
 	}
@@ -350,51 +350,51 @@ func TestQuorumIsRecovered(t *testing.T) {
 		t.Error("short IDs that the other servers gave may come back")
 	}
 	// They know no address of the other side, and gossip has not met it.
-	r.change(func() { r.moved[a.id], r.deaf[b.id], r.deaf[c.id] = true, true, true })
+	r.updateGossip(func() { r.moved[a.id], r.noGossip[b.id], r.noGossip[c.id] = true, true, true })
 	b, c = r.start(2, 1, 3), r.start(3, 1, 2)
-	b.began()
-	c.began()
+	b.waitForRestart()
+	c.waitForRestart()
 	if strings.Contains(b.log.String()+c.log.String(), "entering leader state") {
 		t.Error("an old copy was led")
 	}
 	b, c = r.start(2, 1, 3), r.start(3, 1, 2)
-	for _, s := range []*seatedServer{b, c} {
+	for _, s := range []*clusterServer{b, c} {
 		if l := s.Leadership(); l.Self || !strings.Contains(l.Refusal, "cluster recover") {
 			t.Errorf("an old copy answers: %+v", l)
 		}
 	}
-	r.change(func() { clear(r.deaf); clear(r.moved) })
-	b.began()
-	c.began()
+	r.updateGossip(func() { clear(r.noGossip); clear(r.moved) })
+	b.waitForRestart()
+	c.waitForRestart()
 	b, c = r.start(2, 1, 3), r.start(3, 1, 2)
-	r.voters(3, a, b, c)
+	r.waitForVoters(3, a, b, c)
 	r.eventually("the state", func() bool { return b.has("after") && c.has("after") })
 	for _, n := range []byte{2, 3} {
-		old, _ := filepath.Glob(filepath.Join(r.serverDir(n), oldPrefix+"*", fileLog))
+		old, _ := filepath.Glob(filepath.Join(r.serverDir(n), oldEpochPrefix+"*", logFileName))
 		if len(old) != 1 {
 			t.Errorf("old copies of server %d: %q", n, old)
 		}
 	}
 }
 
-// TestTwoRecoveries re-forms a cluster on two servers that are cut off from one another: one of the two copies wins.
-func TestTwoRecoveries(t *testing.T) {
+// TestConcurrentRecoveriesConverge re-forms a cluster on two servers that are cut off from one another: one of the two copies wins.
+func TestConcurrentRecoveriesConverge(t *testing.T) {
 	t.Parallel()
-	r, a, b, c := three(t)
+	r, a, b, c := startThreeServers(t)
 	c.stop()
 	a.stop()
-	r.reform(b, false)
-	b.began()
-	r.change(func() { r.deaf[a.id], r.deaf[b.id], r.moved[a.id], r.moved[b.id] = true, true, true, true })
+	r.recoverFrom(b, false)
+	b.waitForRestart()
+	r.updateGossip(func() { r.noGossip[a.id], r.noGossip[b.id], r.moved[a.id], r.moved[b.id] = true, true, true, true })
 	b = r.start(2)
-	write(r, "b", b)
+	writeMeta(r, "b", b)
 	a = r.start(1)
 	r.eventually("a start", func() bool { return a.Progress().Last > 0 })
 	_, err := a.Recover(t.Context(), false)
 	r.must(err)
-	a.began()
+	a.waitForRestart()
 	a = r.start(1)
-	write(r, "a", a)
+	writeMeta(r, "a", a)
 	if a.Epoch() == b.Epoch() || cluster.EpochNumber(a.Epoch()) != 1 || cluster.EpochNumber(b.Epoch()) != 1 {
 		t.Fatalf("epochs %x and %x", a.Epoch(), b.Epoch())
 	}
@@ -402,39 +402,39 @@ func TestTwoRecoveries(t *testing.T) {
 	if b.Epoch() > a.Epoch() {
 		winner, loser, n = b, a, 1
 	}
-	r.change(func() { clear(r.deaf); clear(r.moved) })
-	loser.began() // once or twice: by the other's call, and when gossip has it
+	r.updateGossip(func() { clear(r.noGossip); clear(r.moved) })
+	loser.waitForRestart() // once or twice: by the other's call, and when gossip has it
 	if loser = r.start(n); loser.Superseded() != 0 {
-		loser.began()
+		loser.waitForRestart()
 		loser = r.start(n)
 	}
-	r.voters(2, winner, loser)
+	r.waitForVoters(2, winner, loser)
 }
 
-// TestOldCopyKeepsSilent starts a server whose copy is superseded while nobody of the new epoch answers.
-func TestOldCopyKeepsSilent(t *testing.T) {
+// TestSupersededServerRejectsRequests starts a server whose copy is superseded while nobody of the new epoch answers.
+func TestSupersededServerRejectsRequests(t *testing.T) {
 	t.Parallel()
-	r, a, b, c := three(t)
-	write(r, "x", a, b, c)
+	r, a, b, c := startThreeServers(t)
+	writeMeta(r, "x", a, b, c)
 	a.stop()
 	b.stop()
-	c.hearEpoch(cluster.NextEpoch(0, 7))
-	c.began()
+	c.observeEpoch(cluster.NextEpoch(0, 7))
+	c.waitForRestart()
 	c = r.start(3, 1, 2)
 	if !strings.Contains(c.Leadership().Refusal, "epoch 1") {
 		t.Errorf("an old copy answers: %+v", c.Leadership())
 	}
-	begun, err := c.Recover(t.Context(), false) // which is how it goes on
+	started, err := c.Recover(t.Context(), false) // which is how it goes on
 	r.must(err)
-	if begun.Epoch != 2 {
-		t.Errorf("re-formed as epoch %d, want 2", begun.Epoch)
+	if started.Epoch != 2 {
+		t.Errorf("re-formed as epoch %d, want 2", started.Epoch)
 	}
-	c.began()
+	c.waitForRestart()
 	c = r.start(3)
-	write(r, "y", c)
+	writeMeta(r, "y", c)
 }
 
-func TestRecoveryIsJudged(t *testing.T) {
+func TestCheckRecovery(t *testing.T) {
 	a, b, c := serverID(1), serverID(2), serverID(3)
 	one := cluster.NextEpoch(0, 1)
 	for _, test := range []struct {
@@ -454,56 +454,56 @@ func TestRecoveryIsJudged(t *testing.T) {
 		{"later term there", []Progress{{Node: a, Last: 10, LogTerm: 2}, {Node: b, Last: 9, LogTerm: 3}}, false, "newer copy"},
 		{"later epoch here", []Progress{{Node: a, Last: 10, LogTerm: 2, Epoch: one, Known: one}, {Node: b, Last: 99, LogTerm: 3}}, false, ""},
 	} {
-		err := judgeRecovery(test.copies, a, test.older)
+		err := checkRecovery(test.copies, a, test.older)
 		if test.want == "" && err != nil || test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: %v, want %q", test.name, err, test.want)
 		}
 	}
 }
 
-// TestNewServerJoinsReformedCluster has a server that knows of no epoch follow one.
-func TestNewServerJoinsReformedCluster(t *testing.T) {
+// TestNewServerJoinsRecoveredCluster has a server that knows of no epoch follow one.
+func TestNewServerJoinsRecoveredCluster(t *testing.T) {
 	t.Parallel()
-	r := newRealm(t)
+	r := newTestCluster(t)
 	a := r.start(1)
-	write(r, "x", a)
-	r.must(a.epochs.decide(&epochPurpose{Epoch: cluster.NextEpoch(0, 3), Reform: true}))
-	a.began()
+	writeMeta(r, "x", a)
+	r.must(a.epochs.scheduleTransition(&epochTransition{Epoch: cluster.NextEpoch(0, 3), Reform: true}))
+	a.waitForRestart()
 	a = r.start(1)
 	b := r.start(2)
 	for ; b.Epoch() == 0; b = r.start(2) {
-		b.began()
+		b.waitForRestart()
 	}
-	r.voters(2, a, b)
+	r.waitForVoters(2, a, b)
 	r.eventually("the state", func() bool { return b.has("x") })
 }
 
-// TestFounderWithoutLogBeginsOnce has the first server put its copy aside: with -bootstrap it must follow, and not begin a log.
-func TestFounderWithoutLogBeginsOnce(t *testing.T) {
+// TestBootstrapServerDoesNotBootstrapTwice has the first server put its copy aside: with -bootstrap it must follow, and not begin a log.
+func TestBootstrapServerDoesNotBootstrapTwice(t *testing.T) {
 	t.Parallel()
-	r, a, b, c := three(t)
-	write(r, "x", a, b, c)
+	r, a, b, c := startThreeServers(t)
+	writeMeta(r, "x", a, b, c)
 	a.stop()
 	c.stop()
-	r.reform(b, true)
-	b.began()
+	r.recoverFrom(b, true)
+	b.waitForRestart()
 	b = r.start(2)
-	write(r, "y", b)
+	writeMeta(r, "y", b)
 	for a = r.start(1); a.Epoch() == 0; a = r.start(1) {
-		a.began()
+		a.waitForRestart()
 	}
-	r.voters(2, a, b)
+	r.waitForVoters(2, a, b)
 	r.eventually("the state", func() bool { return a.has("y") })
 }
 
 // TestLeadershipIsHandedOver stops the leader gracefully: a follower starts an election at its
 // request, without a heartbeat timeout. The test is not parallel, as Raft's timeouts run in real time.
 func TestLeadershipIsHandedOver(t *testing.T) {
-	r, a, b, c := three(t)
-	logged := map[*seatedServer]int{b: len(b.log.String()), c: len(c.log.String())}
+	r, a, b, c := startThreeServers(t)
+	logged := map[*clusterServer]int{b: len(b.log.String()), c: len(c.log.String())}
 	a.stop()
 	handedOver := false
-	for _, s := range []*seatedServer{b, c} {
+	for _, s := range []*clusterServer{b, c} {
 		r.eventually("a leader", func() bool { id := s.Leadership().ID; return id == b.id || id == c.id })
 	}
 	for s, from := range logged {
@@ -515,38 +515,38 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 	}
 }
 
-// TestWhoMayLeave: not the last server. One whose others are silent for a moment, as after a cut, is not the last, and may soon.
-func TestWhoMayLeave(t *testing.T) {
+// TestMayLeaveRejectsLastServer: not the last server. One whose others are silent for a moment, as after a cut, is not the last, and may soon.
+func TestMayLeaveRejectsLastServer(t *testing.T) {
 	t.Parallel()
-	r := newRealm(t)
+	r := newTestCluster(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	if err := a.MayLeave(); cluster.CodeOf(err) != cluster.CodeRejected || !strings.Contains(err.Error(), "last server") {
 		t.Errorf("the only server: %v", err)
 	}
 	b := r.start(2)
-	r.voters(2, a, b)
-	heard := func(state cluster.MemberState) {
-		r.change(func() {
+	r.waitForVoters(2, a, b)
+	lastHeard := func(state cluster.MemberState) {
+		r.updateGossip(func() {
 			m := r.members[b.id]
 			m.State = state
 			r.members[b.id] = m
 		})
 	}
-	heard(cluster.MemberDead)
+	lastHeard(cluster.MemberDead)
 	if err := a.MayLeave(); cluster.CodeOf(err) != cluster.CodeUnavailable || strings.Contains(err.Error(), "last server") {
 		t.Errorf("with a silent one: %v", err)
 	}
-	heard(cluster.MemberAlive)
+	lastHeard(cluster.MemberAlive)
 	if err := a.MayLeave(); err != nil {
 		t.Errorf("with another: %v", err)
 	}
 }
 
-// TestWhoLeftIsForgotten: a node that left for good is no member any more, and is in no list once nothing runs there.
-func TestWhoLeftIsForgotten(t *testing.T) {
+// TestDepartedNodeIsGarbageCollected: a node that left for good is no member any more, and is in no list once nothing runs there.
+func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 	t.Parallel()
-	r := newRealm(t)
+	r := newTestCluster(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	gone, stays := serverID(7), serverID(8)
@@ -555,7 +555,7 @@ func TestWhoLeftIsForgotten(t *testing.T) {
 		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
 		r.must(err)
 	}
-	r.change(func() {
+	r.updateGossip(func() {
 		r.members[gone] = cluster.Member{State: cluster.MemberLeft, Record: cluster.Record{Node: gone}}
 		r.members[stays] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: stays}}
 	})
@@ -568,9 +568,9 @@ func TestWhoLeftIsForgotten(t *testing.T) {
 	}
 }
 
-func TestSeatsAreTakenByHand(t *testing.T) {
+func TestCheckRemovePeer(t *testing.T) {
 	for _, c := range []struct {
-		servers string // as TestServersTakeAndLoseTheirSeats has them; the first leads
+		servers string // as TestNextMembershipChange has them; the first leads
 		id      byte
 		want    string
 	}{
@@ -582,29 +582,29 @@ func TestSeatsAreTakenByHand(t *testing.T) {
 		{"Vvv", 3, "would have no quorum (1 of 2 alive)"},
 		{"VVn", 3, ""},
 	} {
-		err := mayUnseat(seats(c.servers), serverOf(c.id), serverOf(1))
+		err := checkRemovePeer(parsePeers(c.servers), shortID(c.id), shortID(1))
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s, remove %d: %v, want %q", c.servers, c.id, err, c.want)
 		}
 	}
 }
 
-func serverOf(n byte) cluster.ID { return cluster.ID{n} }
+func shortID(n byte) cluster.ID { return cluster.ID{n} }
 
-// TestPuttingAsideCanBeInterrupted does it half, then again.
-func TestPuttingAsideCanBeInterrupted(t *testing.T) {
+// TestMoveStateAsideIsResumable does it half, then again.
+func TestMoveStateAsideIsResumable(t *testing.T) {
 	dir := t.TempDir()
-	purpose := &epochPurpose{Epoch: 1 << 32, Aside: oldPrefix + "0-now"}
-	for _, name := range []string{fileLog, snapshots, oldPrefix + "0-before", oldPrefix + "0-now"} {
+	purpose := &epochTransition{Epoch: 1 << 32, Aside: oldEpochPrefix + "0-now"}
+	for _, name := range []string{logFileName, snapshotDirName, oldEpochPrefix + "0-before", oldEpochPrefix + "0-now"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Rename(filepath.Join(dir, snapshots), filepath.Join(dir, purpose.Aside, snapshots)); err != nil {
+	if err := os.Rename(filepath.Join(dir, snapshotDirName), filepath.Join(dir, purpose.Aside, snapshotDirName)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := putAside(dir, purpose); err != nil {
+		if err := moveStateAside(dir, purpose); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -615,16 +615,16 @@ func TestPuttingAsideCanBeInterrupted(t *testing.T) {
 	}
 }
 
-// TestEpochsDoNotTalk has servers of two epochs greet one another: both refuse, and the older learns of the newer.
-func TestEpochsDoNotTalk(t *testing.T) {
+// TestHandshakeRejectsDifferentEpoch has servers of two epochs greet one another: both refuse, and the older learns of the newer.
+func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 	for _, c := range []struct{ ours, theirs uint64 }{{0, 0}, {1 << 32, 1 << 32}, {0, 1 << 32}, {2 << 32, 1 << 32}, {1<<32 | 1, 1<<32 | 2}} {
-		one := &epochs{dir: t.TempDir(), news: make(chan struct{}, 1), file: epochFile{Epoch: c.ours}}
-		two := &epochs{dir: t.TempDir(), news: make(chan struct{}, 1), file: epochFile{Epoch: c.theirs}}
+		one := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.ours}}
+		two := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.theirs}}
 		here, there := net.Pipe()
 		answers := make(chan error, 1)
-		go func() { answers <- two.greet(there) }()
+		go func() { answers <- two.handshake(there) }()
 		// a pipe has no buffer, so that two who speak at once would wait for each other
-		err := one.greet(buffered{here})
+		err := one.handshake(bufferedConn{here})
 		if other := <-answers; (err == nil) != (c.ours == c.theirs) || (other == nil) != (err == nil) {
 			t.Errorf("%x meets %x: %v, %v", c.ours, c.theirs, err, other)
 		}
@@ -633,7 +633,7 @@ func TestEpochsDoNotTalk(t *testing.T) {
 			if c.theirs == older {
 				loser = two
 			}
-			if !loser.now().superseded() {
+			if !loser.current().isSuperseded() {
 				t.Errorf("%x meets %x: the older does not know", c.ours, c.theirs)
 			}
 		}
@@ -642,10 +642,10 @@ func TestEpochsDoNotTalk(t *testing.T) {
 	}
 }
 
-// buffered writes without waiting for the reader.
-type buffered struct{ net.Conn }
+// bufferedConn writes without waiting for the reader.
+type bufferedConn struct{ net.Conn }
 
-func (b buffered) Write(p []byte) (int, error) {
+func (b bufferedConn) Write(p []byte) (int, error) {
 	text := slices.Clone(p)
 	go func() { b.Conn.Write(text) }()
 	return len(p), nil

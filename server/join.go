@@ -26,21 +26,21 @@ import (
 
 // The keys of facts about trust in the state.
 const (
-	metaToken   = "join-token/" // + tokenRecord.ID
-	metaMember  = "member/"     // + memberRecord.ID
-	metaBegan   = "began"       // began, if the cluster went on from a backup or a copy
-	MetaRemoved = "removed"     // []cluster.ID, ascending: nodes that were members and are none any more
+	metaToken     = "join-token/" // + tokenRecord.ID
+	metaMember    = "member/"     // + memberRecord.ID
+	metaRecovered = "began"       // began, if the cluster went on from a backup or a copy
+	MetaRemoved   = "removed"     // []cluster.ID, ascending: nodes that were members and are none any more
 )
 
 const (
-	tokenTTL        = time.Hour
-	longestTokenTTL = 365 * 24 * time.Hour
-	// tokenMemory is how long an expired token is remembered, so that who uses it is told why it is of no use.
-	tokenMemory = 7 * 24 * time.Hour
-	maxTokens   = 1000
-	maxNodeName = 128
-	// swapAttempts is how often a decision is made anew because others changed the same facts meanwhile.
-	swapAttempts = 20
+	defaultTokenTTL = time.Hour
+	maxTokenTTL     = 365 * 24 * time.Hour
+	// joinTokenRetention is how long an expired token is remembered, so that who uses it is told why it is of no use.
+	joinTokenRetention = 7 * 24 * time.Hour
+	maxTokens          = 1000
+	maxNodeName        = 128
+	// maxSwapAttempts is how often a decision is made anew because others changed the same facts meanwhile.
+	maxSwapAttempts = 20
 )
 
 // tokenRecord is a join token as the state keeps it: without its secret.
@@ -78,7 +78,7 @@ type Admission struct {
 	Key   []byte // its public key, DER; it has proven that it has the private one
 }
 
-func (a *Admission) check() error {
+func (a *Admission) validate() error {
 	switch {
 	case a.Node.IsZero():
 		return cluster.Errorf(cluster.CodeInvalid, "join: missing or invalid node ID")
@@ -90,18 +90,18 @@ func (a *Admission) check() error {
 	return nil
 }
 
-// joinFacts are what the state knows that matters for one admission.
-type joinFacts struct {
-	token       *tokenRecord
-	member      *memberRecord
-	tokenText   []byte // as stored
-	memberText  []byte
-	removedText []byte
-	removed     []cluster.ID
+// joinState are what the state knows that matters for one admission.
+type joinState struct {
+	token      *tokenRecord
+	member     *memberRecord
+	rawToken   []byte // as stored
+	rawMember  []byte
+	rawRemoved []byte
+	removed    []cluster.ID
 }
 
-// errToken refuses a token. Role is the one that a better token should have.
-func errToken(role pki.Role, why string) error {
+// joinTokenError refuses a token. Role is the one that a better token should have.
+func joinTokenError(role pki.Role, why string) error {
 	return cluster.Errorf(cluster.CodeForbidden, "%s: create a new one on a server with `cluster join-token %s`", why, role)
 }
 
@@ -110,45 +110,45 @@ func errToken(role pki.Role, why string) error {
 //
 // A token is spent by a node, not by a request. The node has its key on disk before it asks, and joins again with it
 // for nothing. Another key under a known ID is that of a copied disk.
-func decideJoin(f joinFacts, a *Admission, now time.Time) ([]state.MetaSwap, error) {
-	if err := a.check(); err != nil {
+func decideJoin(f joinState, a *Admission, now time.Time) ([]state.MetaSwap, error) {
+	if err := a.validate(); err != nil {
 		return nil, err
 	}
 	t := f.token
 	switch {
 	case t == nil:
-		return nil, errToken(a.Role, "the token is unknown to this cluster, or expired long ago")
+		return nil, joinTokenError(a.Role, "the token is unknown to this cluster, or expired long ago")
 	case !bytes.Equal(t.Hash, a.Hash):
-		return nil, errToken(a.Role, "the token's secret is wrong")
+		return nil, joinTokenError(a.Role, "the token's secret is wrong")
 	case t.Rotated != 0:
-		return nil, errToken(a.Role, "the token was revoked at "+moment(t.Rotated))
+		return nil, joinTokenError(a.Role, "the token was revoked at "+formatTime(t.Rotated))
 	case t.Role != a.Role:
-		return nil, errToken(a.Role, fmt.Sprintf("the token is for role %s, but this node is joining as a %s", t.Role, a.Role))
+		return nil, joinTokenError(a.Role, fmt.Sprintf("the token is for role %s, but this node is joining as a %s", t.Role, a.Role))
 	}
 	key := sha256.Sum256(a.Key)
 	if m := f.member; m != nil && !bytes.Equal(m.Key, key[:]) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "node ID %s is already in use: node %q joined with it at %s, with a different key: if this data directory was copied "+
 			"from that node, move it away to join as a new node; if that node is permanently gone, run `cluster operator member remove %s` on a server first",
-			a.Node, m.Name, moment(m.Joined), a.Node)
+			a.Node, m.Name, formatTime(m.Joined), a.Node)
 	} else if m != nil && m.Role == a.Role && m.Token == t.ID {
 		return nil, nil // the answer to its first request was lost
 	}
 	switch {
 	case now.UnixNano() >= t.Expires:
-		return nil, errToken(a.Role, "the token expired at "+moment(t.Expires))
+		return nil, joinTokenError(a.Role, "the token expired at "+formatTime(t.Expires))
 	case t.Limited && t.Uses == 0:
-		return nil, errToken(a.Role, "the token has reached its use limit")
+		return nil, joinTokenError(a.Role, "the token has reached its use limit")
 	}
-	return admit(f, a, now, key[:])
+	return admissionSwaps(f, a, now, key[:])
 }
 
-// admit is how the state changes when the node becomes a member.
-func admit(f joinFacts, a *Admission, now time.Time, key []byte) ([]state.MetaSwap, error) {
+// admissionSwaps is how the state changes when the node becomes a member.
+func admissionSwaps(f joinState, a *Admission, now time.Time, key []byte) ([]state.MetaSwap, error) {
 	member, err := json.Marshal(memberRecord{ID: a.Node, Name: a.Name, Role: a.Role, Key: key, Joined: now.UnixNano(), Token: a.Token})
 	if err != nil {
 		return nil, fmt.Errorf("write member: %w", err)
 	}
-	swaps := []state.MetaSwap{{Key: metaMember + a.Node.String(), Old: f.memberText, New: member}}
+	swaps := []state.MetaSwap{{Key: metaMember + a.Node.String(), Old: f.rawMember, New: member}}
 	token := *f.token
 	if token.Limited {
 		token.Uses--
@@ -158,9 +158,9 @@ func admit(f joinFacts, a *Admission, now time.Time, key []byte) ([]state.MetaSw
 	if err != nil {
 		return nil, fmt.Errorf("write join token: %w", err)
 	}
-	swaps = append(swaps, state.MetaSwap{Key: metaToken + token.ID, Old: f.tokenText, New: text})
+	swaps = append(swaps, state.MetaSwap{Key: metaToken + token.ID, Old: f.rawToken, New: text})
 	if i, gone := slices.BinarySearchFunc(f.removed, a.Node, cluster.ID.Compare); gone {
-		swaps = append(swaps, removedSwap(f.removedText, slices.Delete(slices.Clone(f.removed), i, i+1)))
+		swaps = append(swaps, removedSwap(f.rawRemoved, slices.Delete(slices.Clone(f.removed), i, i+1)))
 	}
 	return swaps, nil
 }
@@ -173,8 +173,8 @@ func removedSwap(old []byte, removed []cluster.ID) state.MetaSwap {
 	return state.MetaSwap{Key: MetaRemoved, Old: old, New: text}
 }
 
-// shutOut puts a node on the list of those that were removed, if it is not there.
-func shutOut(sn *state.Snapshot, node cluster.ID) ([]state.MetaSwap, error) {
+// markRemoved puts a node on the list of those that were removed, if it is not there.
+func markRemoved(sn *state.Snapshot, node cluster.ID) ([]state.MetaSwap, error) {
 	removed, text, err := removedNodes(sn)
 	i, found := slices.BinarySearchFunc(removed, node, cluster.ID.Compare)
 	if err != nil || found {
@@ -183,10 +183,12 @@ func shutOut(sn *state.Snapshot, node cluster.ID) ([]state.MetaSwap, error) {
 	return []state.MetaSwap{removedSwap(text, slices.Insert(slices.Clone(removed), i, node))}, nil
 }
 
-func moment(nanoseconds int64) string { return time.Unix(0, nanoseconds).UTC().Format(time.RFC3339) }
+func formatTime(nanoseconds int64) string {
+	return time.Unix(0, nanoseconds).UTC().Format(time.RFC3339)
+}
 
-// fact reads a fact of the state; nil if it is not there.
-func fact[T any](sn *state.Snapshot, key string) (*T, []byte, error) {
+// readMeta reads a fact of the state; nil if it is not there.
+func readMeta[T any](sn *state.Snapshot, key string) (*T, []byte, error) {
 	text := sn.Meta(key)
 	if text == nil {
 		return nil, nil, nil
@@ -200,48 +202,48 @@ func fact[T any](sn *state.Snapshot, key string) (*T, []byte, error) {
 
 // removedNodes are the nodes that were removed, ascending.
 func removedNodes(sn *state.Snapshot) ([]cluster.ID, []byte, error) {
-	ids, text, err := fact[[]cluster.ID](sn, MetaRemoved)
+	ids, text, err := readMeta[[]cluster.ID](sn, MetaRemoved)
 	if ids == nil || err != nil {
 		return nil, nil, err
 	}
 	return *ids, text, nil
 }
 
-func joinFactsOf(sn *state.Snapshot, a *Admission) (f joinFacts, err error) {
-	if f.token, f.tokenText, err = fact[tokenRecord](sn, metaToken+a.Token); err != nil {
+func loadJoinState(sn *state.Snapshot, a *Admission) (f joinState, err error) {
+	if f.token, f.rawToken, err = readMeta[tokenRecord](sn, metaToken+a.Token); err != nil {
 		return f, err
 	}
-	if f.member, f.memberText, err = fact[memberRecord](sn, metaMember+a.Node.String()); err != nil {
+	if f.member, f.rawMember, err = readMeta[memberRecord](sn, metaMember+a.Node.String()); err != nil {
 		return f, err
 	}
-	f.removed, f.removedText, err = removedNodes(sn)
+	f.removed, f.rawRemoved, err = removedNodes(sn)
 	return f, err
 }
 
-// swap is what changes facts about trust at a moment: for the request of that ID, if it has one, only once.
-type swap struct {
-	now     time.Time
-	request string
+// metaUpdate is what changes facts about trust at a moment: for the request of that ID, if it has one, only once.
+type metaUpdate struct {
+	now       time.Time
+	requestID string
 	// decide says on a state what is to change; nothing, if nothing is.
 	decide func(*state.Snapshot) ([]state.MetaSwap, error)
 }
 
-// swap decides on the newest state and stores the decision, again and again while others are faster.
-func (s *Server) swap(ctx context.Context, c swap) error {
+// updateMeta decides on the newest state and stores the decision, again and again while others are faster.
+func (s *Server) updateMeta(ctx context.Context, c metaUpdate) error {
 	for attempt := 1; ; attempt++ {
 		sn := s.Snapshot()
-		if _, done := sn.Answered(c.request, c.now.UnixNano()); done {
+		if _, done := sn.Answered(c.requestID, c.now.UnixNano()); done {
 			return nil
 		}
 		swaps, err := c.decide(sn)
 		if err != nil || len(swaps) == 0 {
 			return err
 		}
-		_, err = s.Apply(ctx, &state.SwapMeta{At: c.now.UnixNano(), RequestID: c.request, Swaps: swaps})
+		_, err = s.Apply(ctx, &state.SwapMeta{At: c.now.UnixNano(), RequestID: c.requestID, Swaps: swaps})
 		if err == nil || cluster.CodeOf(err) != cluster.CodeConflict {
 			return err
 		}
-		if attempt == swapAttempts {
+		if attempt == maxSwapAttempts {
 			return cluster.Errorf(cluster.CodeUnavailable, "too many concurrent updates: %w", err)
 		}
 	}
@@ -253,11 +255,11 @@ func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, err
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "join: %w", err)
 	}
-	authority, err := s.openVault()
+	authority, err := s.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
-	ring, _, err := fact[cluster.Keyring](s.Snapshot(), MetaKeyring)
+	ring, _, err := readMeta[cluster.Keyring](s.Snapshot(), MetaKeyring)
 	if err == nil && ring == nil {
 		err = cluster.Errorf(cluster.CodeUnavailable, "join: the leader is still initializing: try again")
 	}
@@ -265,8 +267,8 @@ func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, err
 		return nil, err
 	}
 	now := time.Now()
-	err = s.swap(ctx, swap{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		f, err := joinFactsOf(sn, a)
+	err = s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		f, err := loadJoinState(sn, a)
 		if err != nil {
 			return nil, err
 		}
@@ -283,9 +285,9 @@ func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, err
 	return &link.JoinAnswer{Certificate: string(certificate), Authority: string(authority.PEM()), Servers: s.serverAddresses(), Keyring: *ring, Time: now.UnixNano()}, nil
 }
 
-// openVault is the authority; CodeUnavailable while this server does not have its key.
-func (s *Server) openVault() (*pki.Authority, error) {
-	authority, err := s.vault.open()
+// openForIssuing is the authority; CodeUnavailable while this server does not have its key.
+func (s *Server) openForIssuing() (*pki.Authority, error) {
+	authority, err := s.caKeys.open()
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "the leader cannot issue certificates: %w", err)
 	}
@@ -294,9 +296,9 @@ func (s *Server) openVault() (*pki.Authority, error) {
 
 // serverAddresses are where the servers are reached; those that gossip has as alive come first.
 func (s *Server) serverAddresses() []link.ServerAddress {
-	var living, others []link.ServerAddress
+	var alive, others []link.ServerAddress
 	members := s.membersByID()
-	configuration := s.replica.raft.GetConfiguration()
+	configuration := s.raftNode.raft.GetConfiguration()
 	if configuration.Error() != nil {
 		return nil
 	}
@@ -313,12 +315,12 @@ func (s *Server) serverAddresses() []link.ServerAddress {
 			at.Gossip = s.config.Gossip(id)
 		}
 		if id == s.config.Identity.ID() || members[id].State == cluster.MemberAlive {
-			living = append(living, at)
+			alive = append(alive, at)
 		} else if server.Suffrage == raft.Voter {
 			others = append(others, at)
 		}
 	}
-	return append(living, others...)
+	return append(alive, others...)
 }
 
 // Removed reports whether the node was removed from the cluster. It is for link.PortConfig.
@@ -344,25 +346,25 @@ func CheckTrusted(sn *state.Snapshot, node cluster.ID) error {
 // the leader.
 func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error) {
 	if r.TTL == 0 {
-		r.TTL = tokenTTL
+		r.TTL = defaultTokenTTL
 	}
 	role := pki.Role(r.Role)
 	switch {
 	case role != pki.RoleServer && role != pki.RoleClient && !(r.Rotate && r.Role == api.RoleAll):
 		return nil, cluster.Errorf(cluster.CodeInvalid, "create join token: invalid role %.20q: expected server or client (or all, to revoke all tokens with -rotate)", r.Role)
-	case r.TTL < time.Second || r.TTL > longestTokenTTL:
-		return nil, cluster.Errorf(cluster.CodeInvalid, "create join token: invalid TTL %s: expected 1s to %s", r.TTL, longestTokenTTL)
+	case r.TTL < time.Second || r.TTL > maxTokenTTL:
+		return nil, cluster.Errorf(cluster.CodeInvalid, "create join token: invalid TTL %s: expected 1s to %s", r.TTL, maxTokenTTL)
 	case r.Uses < 0 || r.Uses > 1_000_000:
 		return nil, cluster.Errorf(cluster.CodeInvalid, "create join token: invalid number of uses %d: expected 1 to 1000000, or 0 for unlimited", r.Uses)
 	}
-	authority, err := s.openVault()
+	authority, err := s.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now()
 	request = cmp.Or(request, rand.Text())
-	err = s.swap(ctx, swap{now, request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		swaps, err := changeTokens(sn, request, r, now)
+	err = s.updateMeta(ctx, metaUpdate{now, request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		swaps, err := pruneAndRevokeTokens(sn, request, r, now)
 		if err != nil || r.Role == api.RoleAll {
 			return swaps, err
 		}
@@ -380,7 +382,7 @@ func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenR
 	if err != nil {
 		return nil, err
 	}
-	return s.madeToken(authority, request, r, now)
+	return s.joinTokenResponse(authority, request, r, now)
 }
 
 // tokenSecret is the secret of the token of that ID. It follows from the authority's key, so that every leader can say it again
@@ -391,8 +393,8 @@ func tokenSecret(authority *pki.Authority, id [8]byte) (secret [16]byte, err err
 	return secret, err
 }
 
-// madeToken is the answer to the request that made or rotated tokens, from the state.
-func (s *Server) madeToken(authority *pki.Authority, request string, r api.JoinTokenRequest, now time.Time) (*api.JoinToken, error) {
+// joinTokenResponse is the answer to the request that made or rotated tokens, from the state.
+func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r api.JoinTokenRequest, now time.Time) (*api.JoinToken, error) {
 	out := &api.JoinToken{Role: r.Role}
 	recent := func(at int64) bool { return now.UnixNano()-at < state.RequestWindow }
 	var made *tokenRecord
@@ -434,15 +436,15 @@ func (s *Server) fillToken(out *api.JoinToken, authority *pki.Authority, t *toke
 	return nil
 }
 
-// changeTokens forgets tokens that are long over and makes others invalid if that is asked for.
-func changeTokens(sn *state.Snapshot, request string, r api.JoinTokenRequest, now time.Time) (swaps []state.MetaSwap, err error) {
+// pruneAndRevokeTokens forgets tokens that are long over and makes others invalid if that is asked for.
+func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenRequest, now time.Time) (swaps []state.MetaSwap, err error) {
 	valid := 0
 	for key, text := range sn.Metas(metaToken) {
 		var t tokenRecord
 		if err := json.Unmarshal(text, &t); err != nil {
 			return nil, fmt.Errorf("read %q from the state: %w", key, err)
 		}
-		if now.Sub(time.Unix(0, t.Expires)) > tokenMemory {
+		if now.Sub(time.Unix(0, t.Expires)) > joinTokenRetention {
 			swaps = append(swaps, state.MetaSwap{Key: key, Old: text})
 			continue
 		}
@@ -471,7 +473,7 @@ func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	if err := s.readmit(ctx, node, r); err != nil {
 		return nil, err
 	}
-	member, err := s.member(node)
+	member, err := s.lookupMember(node)
 	if err != nil {
 		return nil, err
 	}
@@ -483,7 +485,7 @@ func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "%w", err)
 	}
-	authority, err := s.openVault()
+	authority, err := s.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
@@ -495,16 +497,16 @@ func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	return &api.SelfRenewResponse{Certificate: string(certificate), Time: now.UnixNano()}, nil
 }
 
-// began is when the cluster went on from a backup, or from the copy of one server, and as which epoch.
-type began struct {
+// recoveryRecord is when the cluster went on from a backup, or from the copy of one server, and as which epoch.
+type recoveryRecord struct {
 	Epoch uint64
 	At    int64 // unix nanoseconds
 }
 
-// forgetful reports whether nodes may be members that the state does not know: they joined after the backup was written from which the cluster went on,
+// mayHaveUnknownMembers reports whether nodes may be members that the state does not know: they joined after the backup was written from which the cluster went on,
 // and still have the certificates that they got then.
-func forgetful(sn *state.Snapshot, now time.Time) (since time.Time, is bool) {
-	from, _, err := fact[began](sn, metaBegan)
+func mayHaveUnknownMembers(sn *state.Snapshot, now time.Time) (since time.Time, is bool) {
+	from, _, err := readMeta[recoveryRecord](sn, metaRecovered)
 	if err != nil || from == nil {
 		return since, false
 	}
@@ -528,8 +530,8 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	}
 	key, now := sha256.Sum256(r.Key), time.Now()
 	name := s.membersByID()[node].Name // of a server that is no client, which does not register
-	return s.swap(ctx, swap{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		since, may := forgetful(sn, now)
+	return s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		since, may := mayHaveUnknownMembers(sn, now)
 		if !may || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // clocks differ
 			sn.Meta(metaMember+node.String()) != nil || CheckTrusted(sn, node) != nil {
 			return nil, nil
@@ -547,12 +549,12 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	}})
 }
 
-// member is the node's record; CodeForbidden if it is no member.
-func (s *Server) member(node cluster.ID) (*memberRecord, error) {
+// lookupMember is the node's record; CodeForbidden if it is no member.
+func (s *Server) lookupMember(node cluster.ID) (*memberRecord, error) {
 	if err := CheckTrusted(s.Snapshot(), node); err != nil {
 		return nil, err
 	}
-	member, _, err := fact[memberRecord](s.Snapshot(), metaMember+node.String())
+	member, _, err := readMeta[memberRecord](s.Snapshot(), metaMember+node.String())
 	if err == nil && member == nil {
 		err = cluster.Errorf(cluster.CodeForbidden, "node %s is not a member of the cluster: join it with a token", node)
 	}
@@ -561,17 +563,17 @@ func (s *Server) member(node cluster.ID) (*memberRecord, error) {
 
 // SealFor stores the authority's key sealed with a server's own. For the leader.
 func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error {
-	member, err := s.member(node)
+	member, err := s.lookupMember(node)
 	if err != nil {
 		return err
 	}
 	if member.Role != pki.RoleServer {
 		return cluster.Errorf(cluster.CodeForbidden, "node %s is not a server and cannot issue certificates", node)
 	}
-	if len(key) != sealSize {
-		return cluster.Errorf(cluster.CodeInvalid, "a seal key must be %d bytes, got %d", sealSize, len(key))
+	if len(key) != sealKeySize {
+		return cluster.Errorf(cluster.CodeInvalid, "a seal key must be %d bytes, got %d", sealKeySize, len(key))
 	}
-	authority, err := s.openVault()
+	authority, err := s.openForIssuing()
 	if err != nil {
 		return err
 	}
@@ -592,18 +594,18 @@ func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error
 // RemoveMember takes the cluster's trust from a node: it can neither connect nor renew its certificate any more. What the
 // node ran and its seat among the servers are for others to clear. For the leader.
 func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.ID) error {
-	return s.swap(ctx, swap{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		member, text, err := fact[memberRecord](sn, metaMember+node.String())
+	return s.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		member, text, err := readMeta[memberRecord](sn, metaMember+node.String())
 		if err != nil {
 			return nil, err
 		}
-		if _, may := forgetful(sn, time.Now()); member == nil && !may && sn.Node(node) == nil {
+		if _, may := mayHaveUnknownMembers(sn, time.Now()); member == nil && !may && sn.Node(node) == nil {
 			return nil, cluster.Errorf(cluster.CodeNotFound, "remove node %s: not a member of the cluster", node)
 		}
 		if node == s.config.Identity.ID() {
 			return nil, cluster.Errorf(cluster.CodeRejected, "remove node %s: it is the leader: run `cluster leave` on it, or stop it first", node)
 		}
-		swaps, err := shutOut(sn, node)
+		swaps, err := markRemoved(sn, node)
 		if err != nil {
 			return nil, err
 		}
@@ -630,23 +632,23 @@ func ListTrusted(sn *state.Snapshot) ([]api.Trusted, error) {
 	return list, nil
 }
 
-// establishTrust stores what joining needs: that this server is a member, and the first gossip key.
-func (s *Server) establishTrust(ctx context.Context) error {
+// initTrust stores what joining needs: that this server is a member, and the first gossip key.
+func (s *Server) initTrust(ctx context.Context) error {
 	identity, now := s.config.Identity, time.Now()
 	key, err := identity.PublicDER()
 	if err != nil {
 		return fmt.Errorf("write member: %w", err)
 	}
 	sum := sha256.Sum256(key)
-	return s.swap(ctx, swap{now: now, decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
-		if from, text, err := fact[began](sn, metaBegan); err != nil {
+	return s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
+		if from, text, err := readMeta[recoveryRecord](sn, metaRecovered); err != nil {
 			return nil, err
 		} else if epoch := s.Epoch(); epoch > 0 && (from == nil || from.Epoch != epoch) {
-			next, err := json.Marshal(began{epoch, now.UnixNano()})
+			next, err := json.Marshal(recoveryRecord{epoch, now.UnixNano()})
 			if err != nil {
 				return nil, fmt.Errorf("write recovery time: %w", err)
 			}
-			swaps = append(swaps, state.MetaSwap{Key: metaBegan, Old: text, New: next})
+			swaps = append(swaps, state.MetaSwap{Key: metaRecovered, Old: text, New: next})
 		}
 		if at := metaMember + identity.ID().String(); sn.Meta(at) == nil {
 			text, err := json.Marshal(memberRecord{ID: identity.ID(), Name: s.config.Name, Role: identity.Role(), Key: sum[:], Joined: now.UnixNano()})
@@ -656,7 +658,7 @@ func (s *Server) establishTrust(ctx context.Context) error {
 			swaps = append(swaps, state.MetaSwap{Key: at, New: text})
 		}
 		if sn.Meta(MetaKeyring) == nil {
-			text, err := json.Marshal(s.firstKeyring())
+			text, err := json.Marshal(s.initialKeyring())
 			if err != nil {
 				return nil, fmt.Errorf("write gossip keys: %w", err)
 			}

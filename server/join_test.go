@@ -12,10 +12,10 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestOldTokensMakeRoomForNewOnes: what nobody can join with any more is remembered, and counts for nothing.
-func TestOldTokensMakeRoomForNewOnes(t *testing.T) {
+// TestRevokedJoinTokensDoNotCountTowardLimit: what nobody can join with any more is remembered, and counts for nothing.
+func TestRevokedJoinTokensDoNotCountTowardLimit(t *testing.T) {
 	t.Parallel()
-	s := start(t, t.TempDir())
+	s := startServer(t, t.TempDir())
 	now := time.Now()
 	fill := &state.SwapMeta{At: now.UnixNano()}
 	for i := range maxTokens {

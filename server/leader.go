@@ -16,30 +16,30 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// leadPause is how long a leader whose work failed waits before it begins anew. A part of it that fails again and again waits
-// ever longer, up to longestLeadPause.
+// leaderRetryDelay is how long a leader whose work failed waits before it begins anew. A part of it that fails again and again waits
+// ever longer, up to maxLeaderRetryDelay.
 const (
-	leadPause        = 500 * time.Millisecond
-	longestLeadPause = 8 * time.Second
+	leaderRetryDelay    = 500 * time.Millisecond
+	maxLeaderRetryDelay = 8 * time.Second
 )
 
-// follow runs lead for as long as this server leads, again and again, until ctx ends.
-func (s *Server) follow(ctx context.Context) error {
-	changes := s.replica.raft.LeaderCh()
-	var end func()
-	resign := func() {
-		if end != nil {
-			end()
-			end = nil
+// monitorLeadership runs lead for as long as this server leads, again and again, until ctx ends.
+func (s *Server) monitorLeadership(ctx context.Context) error {
+	changes := s.raftNode.raft.LeaderCh()
+	var stop func()
+	stepDown := func() {
+		if stop != nil {
+			stop()
+			stop = nil
 		}
 	}
-	defer resign()
+	defer stepDown()
 	for {
 		select {
 		case leads := <-changes:
-			resign()
+			stepDown()
 			if leads {
-				end = s.begin(ctx)
+				stop = s.startLeaderLoop(ctx)
 			}
 		case <-ctx.Done():
 			return nil
@@ -47,16 +47,16 @@ func (s *Server) follow(ctx context.Context) error {
 	}
 }
 
-// begin starts a term of leadership; the function it returns ends it and waits until all of it has ended.
-func (s *Server) begin(ctx context.Context) (end func()) {
+// startLeaderLoop starts a term of leadership; the function it returns ends it and waits until all of it has ended.
+func (s *Server) startLeaderLoop(ctx context.Context) (stop func()) {
 	term, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for term.Err() == nil {
-			if err := s.lead(term); err != nil && term.Err() == nil {
+			if err := s.leaderLoop(term); err != nil && term.Err() == nil {
 				s.logger.Warn("leader loop failed, restarting it", "err", err)
-				planner.Pause(term, leadPause)
+				planner.Pause(term, leaderRetryDelay)
 			}
 		}
 	}()
@@ -66,62 +66,62 @@ func (s *Server) begin(ctx context.Context) (end func()) {
 	}
 }
 
-// lead does all that a leader does, until ctx ends or it cannot begin. The state alone says what is to be done:
+// leaderLoop does all that a leader does, until ctx ends or it cannot begin. The state alone says what is to be done:
 // each part looks at the newest snapshot, does what is missing and waits for a newer one.
-func (s *Server) lead(ctx context.Context) error {
-	number := s.replica.raft.CurrentTerm()
-	if err := s.catchUp(); err != nil {
+func (s *Server) leaderLoop(ctx context.Context) error {
+	number := s.raftNode.raft.CurrentTerm()
+	if err := s.waitForLogApplied(); err != nil {
 		return err
 	}
-	if now := s.replica.raft.CurrentTerm(); now != number {
+	if now := s.raftNode.raft.CurrentTerm(); now != number {
 		return fmt.Errorf("catch up with the log: the term changed from %d to %d", number, now)
 	}
-	if err := s.establish(ctx); err != nil {
+	if err := s.establishLeadership(ctx); err != nil {
 		return err
 	}
-	s.leases.begin(time.Now())
-	s.notes.Forget()
-	ctx, end := context.WithCancel(ctx)
-	defer end()
-	s.leading.Store(&term{ctx, number})
+	s.leases.startTerm(time.Now())
+	s.audit.Forget()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s.leading.Store(&leaderTerm{ctx, number})
 	defer s.leading.Store(nil)
-	var parts sync.WaitGroup
-	for what, part := range map[string]func(context.Context) error{
-		"node heartbeats": s.watchNodes, "disconnected nodes": s.watchAbsent, "Raft membership": s.driveServers, "departed nodes": s.forgetDeparted, "servers of older epochs": s.herald,
-		"gossip keys": s.driveKeys, "state migration": s.adopt, "expired tokens": s.forgetTokens,
-		"variable locks": s.watchLocks, "variable keys": s.renewVariables,
+	var tasks sync.WaitGroup
+	for name, task := range map[string]func(context.Context) error{
+		"node heartbeats": s.watchNodes, "disconnected nodes": s.watchDisconnected, "Raft membership": s.reconcilePeers, "departed nodes": s.gcDepartedNodes, "servers of older epochs": s.announceEpoch,
+		"gossip keys": s.runKeyRotation, "state migration": s.enableFeatures, "expired tokens": s.gcExpiredTokens,
+		"variable locks": s.expireVariableLocks, "variable keys": s.reencryptVariables,
 	} {
-		parts.Go(func() { s.persevere(ctx, what, part) })
+		tasks.Go(func() { s.runLeaderTask(ctx, name, task) })
 	}
-	parts.Go(func() { s.planner.Run(ctx) })
-	parts.Go(func() { defer end(); s.watchReplaced(ctx) })
-	parts.Wait()
+	tasks.Go(func() { s.planner.Run(ctx) })
+	tasks.Go(func() { defer cancel(); s.waitForRestore(ctx) })
+	tasks.Wait()
 	return nil
 }
 
-// persevere runs one part of the leader's work until it is done or ctx ends. A part that fails begins anew by itself: the others go
+// runLeaderTask runs one part of the leader's work until it is done or ctx ends. A part that fails begins anew by itself: the others go
 // on, and so do those whom the leader answers.
-func (s *Server) persevere(ctx context.Context, what string, part func(context.Context) error) {
-	for rest := leadPause; ; rest = min(2*rest, longestLeadPause) {
-		began := time.Now()
-		err := part(ctx)
+func (s *Server) runLeaderTask(ctx context.Context, name string, task func(context.Context) error) {
+	for delay := leaderRetryDelay; ; delay = min(2*delay, maxLeaderRetryDelay) {
+		start := time.Now()
+		err := task(ctx)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if time.Since(began) > longestLeadPause {
-			rest = leadPause
+		if time.Since(start) > maxLeaderRetryDelay {
+			delay = leaderRetryDelay
 		}
-		s.logger.Warn("leader task for "+what+" failed, restarting it", "err", err)
-		planner.Pause(ctx, rest)
-		for ctx.Err() == nil && s.catchUp() != nil { // what the part had on its way may still come
-			planner.Pause(ctx, leadPause)
+		s.logger.Warn("leader task for "+name+" failed, restarting it", "err", err)
+		planner.Pause(ctx, delay)
+		for ctx.Err() == nil && s.waitForLogApplied() != nil { // what the part had on its way may still come
+			planner.Pause(ctx, leaderRetryDelay)
 		}
 	}
 }
 
-// catchUp returns when the state has all that was in the log before the call.
-func (s *Server) catchUp() error {
-	if err := explain(s.replica.raft.Barrier(0).Error()); err != nil { // Raft answers also when leadership ends
+// waitForLogApplied returns when the state has all that was in the log before the call.
+func (s *Server) waitForLogApplied() error {
+	if err := translateRaftError(s.raftNode.raft.Barrier(0).Error()); err != nil { // Raft answers also when leadership ends
 		return fmt.Errorf("catch up with the log: %w", err)
 	}
 	return nil
@@ -139,8 +139,8 @@ type clusterRecord struct {
 	CreatedAt int64
 }
 
-// establish stores, once in a cluster's life, who it is.
-func (s *Server) establish(ctx context.Context) error {
+// establishLeadership stores, once in a cluster's life, who it is.
+func (s *Server) establishLeadership(ctx context.Context) error {
 	snapshot := s.Snapshot()
 	if snapshot.Meta(metaCluster) == nil {
 		now := time.Now().UnixNano()
@@ -148,39 +148,39 @@ func (s *Server) establish(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("write cluster record: %w", err)
 		}
-		founding := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{{Key: metaCluster, New: text}}}
+		bootstrap := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{{Key: metaCluster, New: text}}}
 		if s.config.Closed { // from the first moment on
 			closed, err := acl.Close(snapshot, true, now)
 			if err != nil {
 				return fmt.Errorf("require authentication: %w", err)
 			}
-			founding.Swaps = append(founding.Swaps, closed)
+			bootstrap.Swaps = append(bootstrap.Swaps, closed)
 		}
-		_, err = s.Apply(ctx, founding)
+		_, err = s.Apply(ctx, bootstrap)
 		if err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
 			return fmt.Errorf("write cluster record: %w", err)
 		}
 	}
-	if err := s.establishTrust(ctx); err != nil {
+	if err := s.initTrust(ctx); err != nil {
 		return err
 	}
-	if err := s.establishEpoch(ctx); err != nil {
+	if err := s.storeEpoch(ctx); err != nil {
 		return err
 	}
-	if err := s.forgetParts(ctx); err != nil {
+	if err := s.deleteRestoreParts(ctx); err != nil {
 		return err
 	}
-	if err := s.establishTracked(ctx); err != nil {
+	if err := s.storeTrackedVersions(ctx); err != nil {
 		return err
 	}
-	if _, err := s.establishNumbers(ctx); err != nil { // before the first allocation, if all servers understand it
+	if _, err := s.enableAllocNumbering(ctx); err != nil { // before the first allocation, if all servers understand it
 		return err
 	}
 	key := metaSealedBy + s.config.Identity.ID().String()
 	if snapshot.Meta(key) != nil {
 		return nil
 	}
-	sealed, err := s.vault.text()
+	sealed, err := s.caKeys.sealedKey()
 	if err != nil || sealed == nil {
 		return err
 	}
@@ -190,8 +190,8 @@ func (s *Server) establish(ctx context.Context) error {
 	return nil
 }
 
-// establishTracked lets all servers keep as many versions of jobs as this one is told to.
-func (s *Server) establishTracked(ctx context.Context) error {
+// storeTrackedVersions lets all servers keep as many versions of jobs as this one is told to.
+func (s *Server) storeTrackedVersions(ctx context.Context) error {
 	stored := s.Snapshot().Meta(state.MetaTrackedVersions)
 	want := strconv.Itoa(cmp.Or(s.config.TrackedVersions, state.DefaultTrackedVersions))
 	if cmp.Or(string(stored), strconv.Itoa(state.DefaultTrackedVersions)) == want {

@@ -8,78 +8,78 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// leases remembers when this server last heard of each node. Nodes renew them with every server, so that a new leader
+// leaseTable remembers when this server last heard of each node. Nodes renew them with every server, so that a new leader
 // need not wait. Losing them does no harm: a lease that was never renewed here began when leadership did.
-type leases struct {
-	mu    sync.Mutex // guards what follows
-	since time.Time  // when leadership began, or this server stood still
-	seen  map[cluster.ID]renewed
-	tried map[cluster.ID]chan struct{} // nodes that are being given up; closed when that is decided
+type leaseTable struct {
+	mu          sync.Mutex // guards what follows
+	since       time.Time  // when leadership began, or this server stood still
+	seen        map[cluster.ID]leaseRenewal
+	pendingDown map[cluster.ID]chan struct{} // nodes that are being given up; closed when that is decided
 }
 
-// condemn reports whether the node has not been heard of after that time. If so, whoever hears of it from now on waits for
+// beginMarkDown reports whether the node has not been heard of after that time. If so, whoever hears of it from now on waits for
 // the verdict, which the returned function says is there: no lease is renewed that a decision on its way overrules.
-func (l *leases) condemn(id cluster.ID, after time.Time) (decided func(), silent bool) {
+func (l *leaseTable) beginMarkDown(id cluster.ID, after time.Time) (decided func(), silent bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.seen[id].at.After(after) || l.since.After(after) || l.tried[id] != nil {
+	if l.seen[id].at.After(after) || l.since.After(after) || l.pendingDown[id] != nil {
 		return nil, false
 	}
-	if l.tried == nil {
-		l.tried = map[cluster.ID]chan struct{}{}
+	if l.pendingDown == nil {
+		l.pendingDown = map[cluster.ID]chan struct{}{}
 	}
-	verdict := make(chan struct{})
-	l.tried[id] = verdict
+	done := make(chan struct{})
+	l.pendingDown[id] = done
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		delete(l.tried, id)
-		close(verdict)
+		delete(l.pendingDown, id)
+		close(done)
 	}, true
 }
 
-// awaitVerdict returns when the node is not about to be given up, or when ctx ends.
-func (l *leases) awaitVerdict(ctx context.Context, id cluster.ID) {
+// awaitMarkDown returns when the node is not about to be given up, or when ctx ends.
+func (l *leaseTable) awaitMarkDown(ctx context.Context, id cluster.ID) {
 	l.mu.Lock()
-	verdict := l.tried[id]
+	done := l.pendingDown[id]
 	l.mu.Unlock()
-	if verdict == nil {
+	if done == nil {
 		return
 	}
 	select {
-	case <-verdict:
+	case <-done:
 	case <-ctx.Done():
 	}
 }
 
-// renewed is when a node's lease was renewed last, and when by the node itself; not direct is what other servers heard of it.
-type renewed struct{ at, direct time.Time }
+// leaseRenewal is when a node's lease was renewed last, and when by the node itself; not direct is what other servers heard of it.
+type leaseRenewal struct{ at, direct time.Time }
 
-// begin is the beginning of a term of leadership.
-func (l *leases) begin(now time.Time) {
+// startTerm is the beginning of a term of leadership.
+func (l *leaseTable) startTerm(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = now
 }
 
-// distrust gives every node a new lease.
-func (l *leases) distrust(now time.Time) {
+// resetAll gives every node a new lease.
+func (l *leaseTable) resetAll(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since, l.seen = now, nil
 }
 
 // renew is for a node that was heard of by this server.
-func (l *leases) renew(id cluster.ID, now time.Time) { l.put(id, now, true) }
+func (l *leaseTable) renew(id cluster.ID, now time.Time) { l.put(id, now, true) }
 
-// vouch is for a node that another server has heard of.
-func (l *leases) vouch(id cluster.ID, now time.Time) { l.put(id, now, false) }
+// renewRelayed is for a node that another server has heard of.
+func (l *leaseTable) renewRelayed(id cluster.ID, now time.Time) { l.put(id, now, false) }
 
-func (l *leases) put(id cluster.ID, now time.Time, direct bool) {
+func (l *leaseTable) put(id cluster.ID, now time.Time, direct bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.seen == nil {
-		l.seen = map[cluster.ID]renewed{}
+		l.seen = map[cluster.ID]leaseRenewal{}
 	}
 	r := l.seen[id]
 	r.at = now
@@ -89,16 +89,16 @@ func (l *leases) put(id cluster.ID, now time.Time, direct bool) {
 	l.seen[id] = r
 }
 
-// passed reports whether the node's lease is renewed through other servers alone, and would have lapsed without them.
-func (l *leases) passed(id cluster.ID, ttl time.Duration) bool {
+// isRelayedOnly reports whether the node's lease is renewed through other servers alone, and would have lapsed without them.
+func (l *leaseTable) isRelayedOnly(id cluster.ID, ttl time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r, ok := l.seen[id]
 	return ok && r.at.Sub(r.direct) >= ttl
 }
 
-// last is when the node was last heard of.
-func (l *leases) last(id cluster.ID) time.Time {
+// lastRenewal is when the node was last heard of.
+func (l *leaseTable) lastRenewal(id cluster.ID) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if r, ok := l.seen[id]; ok {
@@ -108,53 +108,53 @@ func (l *leases) last(id cluster.ID) time.Time {
 }
 
 // leadingFor is for how long this server has led, or trusted what it hears.
-func (l *leases) leadingFor(now time.Time) time.Duration {
+func (l *leaseTable) leadingFor(now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return now.Sub(l.since)
 }
 
-// registrationTime is how long a node may take from being heard of to being known.
-const registrationTime = time.Minute
+// registrationGrace is how long a node may take from being heard of to being known.
+const registrationGrace = time.Minute
 
-// forget drops the leases of nodes that are not known any more, but not of those that are about to be: they would begin in silence.
-func (l *leases) forget(known func(cluster.ID) bool, now time.Time) {
+// prune drops the leases of nodes that are not known any more, but not of those that are about to be: they would begin in silence.
+func (l *leaseTable) prune(known func(cluster.ID) bool, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, r := range l.seen {
-		if !known(id) && now.Sub(r.at) > registrationTime {
+		if !known(id) && now.Sub(r.at) > registrationGrace {
 			delete(l.seen, id)
 		}
 	}
 }
 
-// assurance remembers when the other servers confirmed last that this one leads.
-type assurance struct {
-	turn  chan struct{} // has room for one, who may look at asked and asks for all
-	asked time.Time
+// leadershipCache remembers when the other servers confirmed last that this one leads.
+type leadershipCache struct {
+	lock       chan struct{} // has room for one, who may look at asked and asks for all
+	verifiedAt time.Time
 }
 
-func newAssurance() *assurance { return &assurance{turn: make(chan struct{}, 1)} }
+func newLeadershipCache() *leadershipCache { return &leadershipCache{lock: make(chan struct{}, 1)} }
 
-// assuredFor is how long a confirmation of leadership counts for leases: those who fence their work off by a lease wait
+// leadershipCacheTTL is how long a confirmation of leadership counts for leases: those who fence their work off by a lease wait
 // longer than that beyond its end.
-const assuredFor = 300 * time.Millisecond
+const leadershipCacheTTL = 300 * time.Millisecond
 
-// fresh reports whether leadership was confirmed a moment ago, or is now.
-func (a *assurance) fresh(ctx context.Context, confirm func(context.Context) error) bool {
+// verify reports whether leadership was confirmed a moment ago, or is now.
+func (c *leadershipCache) verify(ctx context.Context, confirm func(context.Context) error) bool {
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return false
 	}
 	now := time.Now()
-	if now.Sub(a.asked) < assuredFor {
+	if now.Sub(c.verifiedAt) < leadershipCacheTTL {
 		return true
 	}
 	if confirm(ctx) != nil {
 		return false
 	}
-	a.asked = now
+	c.verifiedAt = now
 	return true
 }

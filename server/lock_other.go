@@ -4,5 +4,5 @@ package server
 
 import "time"
 
-// whileLocked calls look. Servers do not run on this system.
-func whileLocked(_ string, _ time.Duration, look func() error) error { return look() }
+// withFileLock calls look. Servers do not run on this system.
+func withFileLock(_ string, _ time.Duration, fn func() error) error { return fn() }

@@ -14,21 +14,21 @@ import (
 // The layout of a bbolt file, version 2, in the byte order of the machine: pages with a header of 16 bytes (its own
 // number, flags, how many elements, how many further pages it spans), the first two of them metas.
 const (
-	boltMagic    = 0xED0CDAED
-	boltVersion  = 2
-	pageHeader   = 16
-	elementSize  = 16
-	branchPage   = 0x01
-	leafPage     = 0x02
-	bucketLeaf   = 0x01
-	smallestPage = 1 << 9
-	largestPage  = 1 << 16
-	metaSize     = 64      // of which the last 8 are the checksum of the others
-	maxSpan      = 1 << 16 // pages of one element
+	boltMagic      = 0xED0CDAED
+	boltVersion    = 2
+	pageHeaderSize = 16
+	elementSize    = 16
+	branchPage     = 0x01
+	leafPage       = 0x02
+	bucketLeaf     = 0x01
+	minPageSize    = 1 << 9
+	maxPageSize    = 1 << 16
+	metaSize       = 64      // of which the last 8 are the checksum of the others
+	maxSpan        = 1 << 16 // pages of one element
 )
 
-// logFile is a log's file, being looked at.
-type logFile struct {
+// boltFile is a log's file, being looked at.
+type boltFile struct {
 	io.ReaderAt
 	pageSize int64
 	pages    uint64 // numbers of pages are below this
@@ -42,31 +42,31 @@ type logFile struct {
 func checkLog(path string) error {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return checkAbsence(path)
+		return checkMissingLog(path)
 	}
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	about, err := file.Stat()
+	info, err := file.Stat()
 	if err != nil {
 		return err
 	}
-	if about.Size() == 0 {
-		return checkAbsence(path)
+	if info.Size() == 0 {
+		return checkMissingLog(path)
 	}
-	f := &logFile{ReaderAt: file, seen: map[uint64]bool{}}
+	f := &boltFile{ReaderAt: file, seen: map[uint64]bool{}}
 	if err := f.readMeta(); err != nil {
 		return err
 	}
-	if want := int64(f.pages) * f.pageSize; about.Size() < want {
-		return fmt.Errorf("the file is truncated: it has %d of at least %d bytes", about.Size(), want)
+	if want := int64(f.pages) * f.pageSize; info.Size() < want {
+		return fmt.Errorf("the file is truncated: it has %d of at least %d bytes", info.Size(), want)
 	}
 	return f.checkPage(f.root)
 }
 
-// checkAbsence reports whether a log may be missing: the folder of its snapshots is made after it, and stays.
-func checkAbsence(path string) error {
+// checkMissingLog reports whether a log may be missing: the folder of its snapshots is made after it, and stays.
+func checkMissingLog(path string) error {
 	if _, err := os.Stat(filepath.Join(filepath.Dir(path), "snapshots")); err == nil {
 		return errors.New("it is missing or empty, although this node was in a cluster")
 	}
@@ -74,26 +74,26 @@ func checkAbsence(path string) error {
 }
 
 // readMeta takes what bbolt would: the newer of the metas that are whole.
-func (f *logFile) readMeta() error {
+func (f *boltFile) readMeta() error {
 	var newest uint64
 	try := func(at int64) {
-		page := make([]byte, pageHeader+metaSize)
+		page := make([]byte, pageHeaderSize+metaSize)
 		if _, err := f.ReadAt(page, at); err != nil {
 			return
 		}
-		meta := page[pageHeader:]
+		meta := page[pageHeaderSize:]
 		sum := fnv.New64a()
 		sum.Write(meta[:metaSize-8])
 		size := int64(binary.NativeEndian.Uint32(meta[8:]))
-		whole := binary.NativeEndian.Uint32(meta) == boltMagic && binary.NativeEndian.Uint32(meta[4:]) == boltVersion &&
-			binary.NativeEndian.Uint64(meta[metaSize-8:]) == sum.Sum64() && size >= smallestPage && size <= largestPage
-		if txid := binary.NativeEndian.Uint64(meta[48:]); whole && (f.pageSize == 0 || txid > newest) {
+		valid := binary.NativeEndian.Uint32(meta) == boltMagic && binary.NativeEndian.Uint32(meta[4:]) == boltVersion &&
+			binary.NativeEndian.Uint64(meta[metaSize-8:]) == sum.Sum64() && size >= minPageSize && size <= maxPageSize
+		if txid := binary.NativeEndian.Uint64(meta[48:]); valid && (f.pageSize == 0 || txid > newest) {
 			f.pageSize, newest = size, txid
 			f.root, f.pages = binary.NativeEndian.Uint64(meta[16:]), binary.NativeEndian.Uint64(meta[40:])
 		}
 	}
 	try(0)
-	for size := int64(smallestPage); size <= largestPage; size *= 2 { // the second stands behind a page of unknown size
+	for size := int64(minPageSize); size <= maxPageSize; size *= 2 { // the second stands behind a page of unknown size
 		try(size)
 	}
 	if f.pageSize == 0 {
@@ -106,12 +106,12 @@ func (f *logFile) readMeta() error {
 }
 
 // checkPage looks at a page and at all below it.
-func (f *logFile) checkPage(number uint64) error {
+func (f *boltFile) checkPage(number uint64) error {
 	if number < 2 || number >= f.pages || f.seen[number] {
 		return fmt.Errorf("invalid reference to page %d", number)
 	}
 	f.seen[number] = true
-	header := make([]byte, pageHeader)
+	header := make([]byte, pageHeaderSize)
 	if _, err := f.ReadAt(header, int64(number)*f.pageSize); err != nil {
 		return err
 	}
@@ -124,12 +124,12 @@ func (f *logFile) checkPage(number uint64) error {
 	if _, err := f.ReadAt(page, int64(number)*f.pageSize); err != nil {
 		return err
 	}
-	if pageHeader+int(count)*elementSize > len(page) {
+	if pageHeaderSize+int(count)*elementSize > len(page) {
 		return fmt.Errorf("page %d is corrupt", number)
 	}
 	for i := range int(count) {
-		at := pageHeader + i*elementSize
-		below, err := f.element(page, at, flags)
+		at := pageHeaderSize + i*elementSize
+		below, err := f.checkElement(page, at, flags)
 		if err != nil {
 			return fmt.Errorf("page %d is corrupt: %w", number, err)
 		}
@@ -142,8 +142,8 @@ func (f *logFile) checkPage(number uint64) error {
 	return nil
 }
 
-// element checks one entry of a page and returns the page that it leads to, 0 for none.
-func (f *logFile) element(page []byte, at int, flags uint16) (below uint64, err error) {
+// checkElement checks one entry of a page and returns the page that it leads to, 0 for none.
+func (f *boltFile) checkElement(page []byte, at int, flags uint16) (below uint64, err error) {
 	element := page[at:]
 	if flags == branchPage {
 		position, key := binary.NativeEndian.Uint32(element), binary.NativeEndian.Uint32(element[4:])

@@ -69,7 +69,7 @@ func TestCheckLog(t *testing.T) {
 	}{
 		"empty":         {func([]byte) []byte { return nil }, ""},
 		"garbage":       {func([]byte) []byte { return []byte("garbage") }, "it has no valid header"},
-		"first header":  {func(b []byte) []byte { b[pageHeader] ^= 1; return b }, ""}, // the second says the same or less
+		"first header":  {func(b []byte) []byte { b[pageHeaderSize] ^= 1; return b }, ""}, // the second says the same or less
 		"both headers":  {func(b []byte) []byte { clear(b[:2*page]); return b }, "it has no valid header"},
 		"cut":           {func(b []byte) []byte { return b[:len(b)/8] }, "the file is truncated: it has"},
 		"zeros":         {func(b []byte) []byte { clear(b[2*page:]); return b }, "is corrupt"},

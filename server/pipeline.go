@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipelinedSize is batchSize for a server that has caught up, to which Raft sends in a pipeline. There it rests after each request for up to
+// maxPipelinedBytes is maxBatchBytes for a server that has caught up, to which Raft sends in a pipeline. There it rests after each request for up to
 // twice commitTimeout if nothing new comes, be there more to send or not.
-const pipelinedSize = 4 << 20
+const maxPipelinedBytes = 4 << 20
 
 // pipeline is the way to one server for several requests at a time, which ends at the first that is refused.
 //
@@ -16,33 +16,33 @@ const pipelinedSize = 4 << 20
 // from this leader, though its heartbeats go on (hashicorp/raft, issue 612).
 type pipeline struct {
 	raft.AppendPipeline
-	answers chan raft.AppendFuture
-	closed  chan struct{}
-	passing sync.WaitGroup
+	responses chan raft.AppendFuture
+	closed    chan struct{}
+	forwarder sync.WaitGroup
 }
 
 // AppendEntriesPipeline opens one.
-func (p *prompt) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	inner, err := p.NetworkTransport.AppendEntriesPipeline(id, target)
+func (t *electionTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
-	opened := &pipeline{AppendPipeline: inner, answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
-	opened.passing.Go(opened.pass)
+	opened := &pipeline{AppendPipeline: inner, responses: make(chan raft.AppendFuture), closed: make(chan struct{})}
+	opened.forwarder.Go(opened.forwardResponses)
 	return opened, nil
 }
 
 // AppendEntries sends entries, or the first of them.
 func (p *pipeline) AppendEntries(request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	request.Entries = portion(request.Entries, pipelinedSize)
+	request.Entries = limitBatch(request.Entries, maxPipelinedBytes)
 	return p.AppendPipeline.AppendEntries(request, response)
 }
 
 // Consumer has the answers.
-func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
-// pass hands answers on, up to the last that Raft reads.
-func (p *pipeline) pass() {
+// forwardResponses hands answers on, up to the last that Raft reads.
+func (p *pipeline) forwardResponses() {
 	defer p.AppendPipeline.Close() // which has no error, and frees who sends
 	for {
 		var answer raft.AppendFuture
@@ -52,7 +52,7 @@ func (p *pipeline) pass() {
 			return
 		}
 		select {
-		case p.answers <- answer:
+		case p.responses <- answer:
 		case <-p.closed:
 			return
 		}
@@ -65,6 +65,6 @@ func (p *pipeline) pass() {
 // Close ends it. Raft calls it once.
 func (p *pipeline) Close() error {
 	close(p.closed)
-	p.passing.Wait()
+	p.forwarder.Wait()
 	return nil
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fickle is a log on a disk that takes its time, and is full at every seventh write.
-type fickle struct {
+// flakyLogStore is a log on a disk that takes its time, and is full at every seventh write.
+type flakyLogStore struct {
 	*raft.InmemStore
 	writes atomic.Int64
 }
 
-func (f *fickle) StoreLogs(entries []*raft.Log) error {
+func (f *flakyLogStore) StoreLogs(entries []*raft.Log) error {
 	time.Sleep(3 * time.Millisecond)
 	if f.writes.Add(1)%7 == 0 {
 		return syscall.ENOSPC
@@ -24,11 +24,11 @@ func (f *fickle) StoreLogs(entries []*raft.Log) error {
 	return f.InmemStore.StoreLogs(entries)
 }
 
-// TestAServerThatRefusedEntriesGetsMore: whether Raft sends once more after a refusal is chance, so there are many.
-func TestAServerThatRefusedEntriesGetsMore(t *testing.T) {
+// TestPipelineRecoversAfterRejectedEntries: whether Raft sends once more after a refusal is chance, so there are many.
+func TestPipelineRecoversAfterRejectedEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		leader := pair(t, &fickle{InmemStore: raft.NewInmemStore()})
+		leader := startRaftPair(t, &flakyLogStore{InmemStore: raft.NewInmemStore()})
 		for range 1000 {
 			leader.Apply([]byte("entry"), 0)
 			time.Sleep(time.Millisecond)

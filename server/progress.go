@@ -45,14 +45,14 @@ const progressTimeout = time.Second
 
 // Progress is how far this server's copy goes.
 func (s *Server) Progress() Progress {
-	r, epoch := s.replica.raft, s.epochs.now()
+	r, epoch := s.raftNode.raft, s.epochs.current()
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
 		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID, Clock: s.now().UnixNano()}
 	p.StateIndex = s.Snapshot().Index()
-	p.Disk = s.replica.bolt.diskProblem()
+	p.Disk = s.raftNode.logs.diskProblem()
 	p.LogTerm, _ = strconv.ParseUint(r.Stats()["last_log_term"], 10, 64)
 	var entry raft.Log
-	if s.replica.bolt.GetLog(p.Last, &entry) == nil && !entry.AppendedAt.IsZero() {
+	if s.raftNode.logs.GetLog(p.Last, &entry) == nil && !entry.AppendedAt.IsZero() {
 		p.LastAt = entry.AppendedAt.UnixNano()
 	}
 	if at := r.LastContact(); !at.IsZero() {
@@ -77,7 +77,7 @@ func (s *Server) Progress() Progress {
 func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	return progressPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64); err == nil && link.FromServer(r) {
-			s.hearEpoch(epoch)
+			s.observeEpoch(epoch)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(s.Progress())
@@ -94,15 +94,15 @@ func AskProgress(ctx context.Context, dialer *link.Dialer, id cluster.ID, epoch 
 }
 
 const (
-	// spreadPatience is how long a change waits for servers that live and do not say that they have it.
-	spreadPatience = 500 * time.Millisecond
-	// spreadLook is between two looks who has it.
-	spreadLook = 5 * time.Millisecond
+	// replicationTimeout is how long a change waits for servers that live and do not say that they have it.
+	replicationTimeout = 500 * time.Millisecond
+	// replicationPollInterval is between two looks who has it.
+	replicationPollInterval = 5 * time.Millisecond
 )
 
-// Spread returns when all servers that live have the entry in their state, or after spreadPatience. For the leader.
+// Spread returns when all servers that live have the entry in their state, or after replicationTimeout. For the leader.
 func (s *Server) Spread(ctx context.Context, index uint64) {
-	ctx, cancel := context.WithTimeout(ctx, spreadPatience)
+	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()
 	var behind []cluster.ID
 	for id, m := range s.membersByID() {
@@ -114,7 +114,7 @@ func (s *Server) Spread(ctx context.Context, index uint64) {
 		copies, _ := AskCopies(ctx, s.config.Dialer, behind, s.Epoch())
 		behind = slices.DeleteFunc(behind, func(id cluster.ID) bool { return copies[id].Applied >= index })
 		if len(behind) > 0 {
-			planner.Pause(ctx, spreadLook)
+			planner.Pause(ctx, replicationPollInterval)
 		}
 	}
 }

@@ -22,14 +22,14 @@ func TestCandidateKnowsNoLeader(t *testing.T) {
 		oldAddress, old := raft.NewInmemTransport("old")
 		address, transport := raft.NewInmemTransport("successor")
 		old.Connect(address, transport)
-		settings := raftSettings(id, slog.New(slog.DiscardHandler))
+		settings := newRaftConfig(id, slog.New(slog.DiscardHandler))
 		store, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 		must(raft.BootstrapCluster(settings, store, store, snapshots, transport, raft.Configuration{Servers: []raft.Server{
 			{ID: raft.ServerID(oldID.String()), Address: oldAddress}, {ID: settings.LocalID, Address: address}}}))
-		node, err := raft.NewRaft(settings, &machine{}, store, store, snapshots, transport)
+		node, err := raft.NewRaft(settings, &raftFSM{}, store, store, snapshots, transport)
 		must(err)
 		defer func() { must(node.Shutdown().Error()) }()
-		successor := &replica{raft: node}
+		successor := &raftNode{raft: node}
 
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(oldID.String()), Addr: []byte(oldAddress)}
 		heartbeat := func() {

@@ -10,7 +10,7 @@ import (
 // SealSecret is the secret as the state may have it: servers alone can open it. purpose says what it is. CodeUnavailable while this server does
 // not have the authority's key.
 func (s *Server) SealSecret(purpose string, secret []byte) ([]byte, error) {
-	authority, err := s.authority()
+	authority, err := s.openForSecrets()
 	if err != nil {
 		return nil, err
 	}
@@ -19,16 +19,16 @@ func (s *Server) SealSecret(purpose string, secret []byte) ([]byte, error) {
 
 // OpenSecret is what SealSecret sealed, on any server.
 func (s *Server) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
-	authority, err := s.authority()
+	authority, err := s.openForSecrets()
 	if err != nil {
 		return nil, err
 	}
 	return authority.OpenSecret(purpose, sealed)
 }
 
-func (s *Server) authority() (*pki.Authority, error) {
-	authority, err := s.vault.open()
-	if errors.Is(err, errNoAuthority) {
+func (s *Server) openForSecrets() (*pki.Authority, error) {
+	authority, err := s.caKeys.open()
+	if errors.Is(err, errNoCAKey) {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "this server cannot decrypt secrets yet: %w", err)
 	}
 	return authority, err

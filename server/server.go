@@ -66,33 +66,33 @@ type Members interface {
 
 // Server is one server of the cluster. Its methods may be called concurrently from Open on.
 type Server struct {
-	config   Config
-	logger   *slog.Logger
-	store    *state.Store
-	replica  *replica
-	epochs   *epochs
-	vault    vault
-	commits  *committer
-	reports  chan report
-	passing  chan passing
-	leases   leases
-	assured  *assurance
-	holders  holders
-	leading  atomic.Pointer[term] // nil unless lead runs and has caught up with the log
-	planner  *planner.Planner
-	notes    acl.Notes     // of who made a change
-	renewals vars.Renewals // of locks
-	dataKeys vars.Keys
-	clock    atomic.Pointer[reading]
-	anew     chan struct{}    // has room for one: the server is to go on as that of another cluster
-	now      func() time.Time // what this machine's clock says, where it is compared with others
+	config       Config
+	logger       *slog.Logger
+	store        *state.Store
+	raftNode     *raftNode
+	epochs       *epochStore
+	caKeys       caKeyStore
+	commits      *committer
+	reports      chan allocReport
+	relayQueue   chan relayedHeartbeat
+	leases       leaseTable
+	leaderCache  *leadershipCache
+	keyringAcks  keyringAcks
+	leading      atomic.Pointer[leaderTerm] // nil unless lead runs and has caught up with the log
+	planner      *planner.Planner
+	audit        acl.Notes     // of who made a change
+	lockRenewals vars.Renewals // of locks
+	dataKeys     vars.Keys
+	clock        atomic.Pointer[clockReading]
+	restart      chan struct{}    // has room for one: the server is to go on as that of another cluster
+	now          func() time.Time // what this machine's clock says, where it is compared with others
 
-	renewing sync.RWMutex // held for reading while a state is taken to be planned on, see Renew
+	renewMu sync.RWMutex // held for reading while a state is taken to be planned on, see Renew
 }
 
 // Open reads the server's directory and joins (or begins) its cluster. Run must follow.
 func Open(c Config) (*Server, error) {
-	s := &Server{config: c, logger: c.Logger, store: state.New(), assured: newAssurance(), reports: make(chan report), passing: make(chan passing), anew: make(chan struct{}, 1), now: thisClock}
+	s := &Server{config: c, logger: c.Logger, store: state.New(), leaderCache: newLeadershipCache(), reports: make(chan allocReport), relayQueue: make(chan relayedHeartbeat), restart: make(chan struct{}, 1), now: hostClock}
 	s.dataKeys.Safe = s
 	if c.Measure == nil {
 		c.Measure = func(context.Context, *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
@@ -107,59 +107,59 @@ func Open(c Config) (*Server, error) {
 	if c.Services == nil {
 		c.Services = func(string) []netip.AddrPort { return nil }
 	}
-	s.planner = planner.New(planner.Config{Store: s.store, Snapshot: s.plannable, Apply: s.Apply, Acknowledged: s.leases.acknowledged,
-		Members: s.membersByID, MembersChanged: s.membersChanged, Understood: s.Understood, Measure: c.Measure, Count: c.Count, Services: c.Services, Persevere: s.persevere, Logger: s.logger})
-	s.vault = vault{c.Dir, c.Identity, func() []byte { return s.store.Snapshot().Meta(metaSealedBy + c.Identity.ID().String()) }}
-	reformed, err := false, error(nil)
-	if s.epochs, reformed, err = openEpochs(&c); err != nil {
+	s.planner = planner.New(planner.Config{Store: s.store, Snapshot: s.planningSnapshot, Apply: s.Apply, Acknowledged: s.leases.lastAcknowledged,
+		Members: s.membersByID, MembersChanged: s.membersChanged, Understood: s.Understood, Measure: c.Measure, Count: c.Count, Services: c.Services, Persevere: s.runLeaderTask, Logger: s.logger})
+	s.caKeys = caKeyStore{c.Dir, c.Identity, func() []byte { return s.store.Snapshot().Meta(metaSealedBy + c.Identity.ID().String()) }}
+	recovered, err := false, error(nil)
+	if s.epochs, recovered, err = openEpochStore(&c); err != nil {
 		return nil, err
 	}
-	if s.replica, err = openReplica(c, s.store, s.epochs, reformed); err != nil {
+	if s.raftNode, err = openRaftNode(c, s.store, s.epochs, recovered); err != nil {
 		return nil, err
 	}
-	s.commits = newCommitter(s.replica)
+	s.commits = newCommitter(s.raftNode)
 	return s, nil
 }
 
 // Run works until ctx ends, then hands over leadership, closes the log and returns. An error says what failed; ErrAnew is
 // none, but asks for another Open. The ways to other servers should work until it has returned: they learn of the end.
 func (s *Server) Run(ctx context.Context) error {
-	asked := ctx.Done()
-	working, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
+	stopRequested := ctx.Done()
+	working, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
 	group, ctx := errgroup.WithContext(working)
 	group.Go(func() error {
 		select {
-		case <-asked:
-			s.handOver()
-			end()
+		case <-stopRequested:
+			s.handOverLeadership()
+			cancel()
 		case <-ctx.Done():
 		}
 		return nil
 	})
-	group.Go(func() error { return s.guardEpoch(ctx) })
+	group.Go(func() error { return s.watchEpoch(ctx) })
 	group.Go(func() error {
 		select {
-		case <-s.anew:
+		case <-s.restart:
 			return ErrAnew
 		case <-ctx.Done():
 			return nil
 		}
 	})
-	group.Go(func() error { return s.follow(ctx) })
+	group.Go(func() error { return s.monitorLeadership(ctx) })
 	group.Go(func() error { return s.commits.run(ctx) })
-	group.Go(func() error { return s.takeReports(ctx) })
-	group.Go(func() error { return s.takePassing(ctx) })
-	group.Go(func() error { return s.replica.watch(ctx, s.logger) })
-	group.Go(func() error { s.replica.compactBySize(ctx, s.logger); return nil })
-	group.Go(func() error { return s.keepCertificate(ctx, s.led) })
+	group.Go(func() error { return s.commitReports(ctx) })
+	group.Go(func() error { return s.runRelay(ctx) })
+	group.Go(func() error { return s.raftNode.watch(ctx, s.logger) })
+	group.Go(func() error { s.raftNode.compactBySize(ctx, s.logger); return nil })
+	group.Go(func() error { return s.runCertRenewal(ctx, s.hasRemoteLeader) })
 	if s.config.Beats != nil {
-		group.Go(func() error { return link.ServeBeats(ctx, s.config.Beats, s.beat) })
+		group.Go(func() error { return link.ServeBeats(ctx, s.config.Beats, s.handleHeartbeat) })
 	}
-	group.Go(func() error { return s.fetchSeal(ctx) })
-	group.Go(func() error { return s.keepTime(ctx) })
+	group.Go(func() error { return s.maintainCAKey(ctx) })
+	group.Go(func() error { return s.syncClock(ctx) })
 	err := group.Wait() // Raft still answers: nobody waits for it in vain
-	return errors.Join(err, s.replica.close())
+	return errors.Join(err, s.raftNode.close())
 }
 
 // ScalingLooks are what this server, if it leads, last saw of the groups that it scales.
@@ -188,10 +188,10 @@ func Watched(ctx context.Context) (watched context.Context, committed *atomic.Bo
 // may not have been committed then. What changes a job obeys the rules of its namespace, whoever proposes it.
 func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result, error) {
 	command = s.store.Snapshot().Rule(command)
-	if err := s.legible(command); err != nil {
+	if err := s.checkCommandSupported(command); err != nil {
 		return state.Result{}, err
 	}
-	commands, err := s.notes.Beside(ctx, s.Snapshot(), command, time.Now().UnixNano())
+	commands, err := s.audit.Beside(ctx, s.Snapshot(), command, time.Now().UnixNano())
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -236,24 +236,24 @@ func (s *Server) Barrier(ctx context.Context) error {
 		return err
 	}
 	if leading := s.leading.Load(); leading == nil || leading.number != term { // it has lost its leadership and has it again: others have written meanwhile
-		return errLeaderless
+		return errNoLeader
 	}
 	return nil
 }
 
-// term is a time in which this server leads. Its context ends with it.
-type term struct {
+// leaderTerm is a time in which this server leads. Its context ends with it.
+type leaderTerm struct {
 	context.Context
 	number uint64 // Raft's
 }
 
 // Leadership is who leads, as far as this server knows.
 func (s *Server) Leadership() Leadership {
-	id := s.replica.leader()
-	if refusal := s.refusal(); refusal != "" {
+	id := s.raftNode.leader()
+	if refusal := s.supersededReason(); refusal != "" {
 		return Leadership{Refusal: refusal}
 	}
-	l := Leadership{ID: id, Term: s.term(), Trouble: s.replica.bolt.failing(), Epoch: s.Epoch() + replacedAt(s.Snapshot())}
+	l := Leadership{ID: id, Term: s.leaderContext(), Trouble: s.raftNode.logs.writeError(), Epoch: s.Epoch() + lastRestoreIndex(s.Snapshot())}
 	l.Self = l.Term != nil
 	l.Address = s.addressOf(id)
 	switch {
@@ -261,9 +261,9 @@ func (s *Server) Leadership() Leadership {
 	case id == s.config.Identity.ID():
 		l.ID, l.Address = cluster.ID{}, "" // elected, but not yet able to lead
 	default:
-		l.LastContact = time.Since(s.replica.raft.LastContact())
+		l.LastContact = time.Since(s.raftNode.raft.LastContact())
 	}
-	if future := s.replica.raft.GetConfiguration(); future.Error() == nil {
+	if future := s.raftNode.raft.GetConfiguration(); future.Error() == nil {
 		for _, member := range future.Configuration().Servers {
 			if id, err := cluster.ParseID(string(member.ID)); err == nil && s.addressOf(id) != "" {
 				l.Peers = append(l.Peers, s.addressOf(id))
@@ -273,15 +273,15 @@ func (s *Server) Leadership() Leadership {
 	return l
 }
 
-// term is the context of this server's leadership, nil if it does not lead.
-func (s *Server) term() context.Context {
+// leaderContext is the context of this server's leadership, nil if it does not lead.
+func (s *Server) leaderContext() context.Context {
 	if leading := s.leading.Load(); leading != nil {
 		return leading.Context
 	}
 	return nil
 }
 
-// addressOf is where the server is reached now, "" if nobody knows. Raft's configuration does not say it: see seatAddress.
+// addressOf is where the server is reached now, "" if nobody knows. Raft's configuration does not say it: see raftAddress.
 func (s *Server) addressOf(id cluster.ID) string {
 	if id == s.config.Identity.ID() {
 		return s.config.Advertise
@@ -294,10 +294,10 @@ func (s *Server) addressOf(id cluster.ID) string {
 func (s *Server) Address() string { return s.config.Advertise }
 
 // Stats are Raft's own figures, for people.
-func (s *Server) Stats() map[string]string { return s.replica.raft.Stats() }
+func (s *Server) Stats() map[string]string { return s.raftNode.raft.Stats() }
 
-// dice draws the random bytes that identities are made from.
-func dice() (seed [16]byte) {
+// randomSeed draws the random bytes that identities are made from.
+func randomSeed() (seed [16]byte) {
 	rand.Read(seed[:])
 	return seed
 }
@@ -315,12 +315,12 @@ type Leadership struct {
 	Trouble     error    // why this server can neither lead nor follow: it cannot write its log; nil if it can
 }
 
-var errLeaderless = cluster.Errorf(cluster.CodeUnavailable, "No cluster leader")
+var errNoLeader = cluster.Errorf(cluster.CodeUnavailable, "No cluster leader")
 
 // Leaderless is the error of what needs a leader while there is none, with the reason if it is this server's.
 func (l Leadership) Leaderless() error {
 	if l.Trouble != nil {
-		return cluster.Errorf(cluster.CodeUnavailable, "No cluster leader: this server cannot write its log: %w: %s", l.Trouble, mendDisk(l.Trouble))
+		return cluster.Errorf(cluster.CodeUnavailable, "No cluster leader: this server cannot write its log: %w: %s", l.Trouble, diskAdvice(l.Trouble))
 	}
-	return errLeaderless
+	return errNoLeader
 }

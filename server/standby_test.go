@@ -9,14 +9,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestWhatCannotStartReplacesNothing: a new version is placed beside the old one, which is touched when the new one is ready and not before.
-func TestWhatCannotStartReplacesNothing(t *testing.T) {
+// TestFailedStandbyDoesNotReplaceOldAlloc: a new version is placed beside the old one, which is touched when the new one is ready and not before.
+func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 	t.Parallel()
-	l := start(t, t.TempDir())
-	node := sized(nodeID, 100) // room for one: the two share it
+	l := startServer(t, t.TempDir())
+	node := nodeWithCapacity(nodeID, 100) // room for one: the two share it
 	node.Attributes[cluster.AttributeStandby] = "1"
 	l.must(l.Register(context.Background(), node))
-	stop := l.serve(nodeID)
+	stop := l.startClients(nodeID)
 	l.register(newJob("web", 1, 100))
 	ended := func(version uint64, status string) func(*state.Snapshot) bool {
 		return func(sn *state.Snapshot) bool {
@@ -26,7 +26,7 @@ func TestWhatCannotStartReplacesNothing(t *testing.T) {
 	}
 	l.eventually("the first version", ended(0, cluster.DeploymentSuccessful))
 	stop()
-	old := wanted(l.Snapshot(), "web")[0]
+	old := activeAllocs(l.Snapshot(), "web")[0]
 
 	// placed registers a version with that command and returns its instance.
 	placed := func(version uint64, command string) *cluster.Allocation {
@@ -36,7 +36,7 @@ func TestWhatCannotStartReplacesNothing(t *testing.T) {
 		l.register(job)
 		var next *cluster.Allocation
 		l.eventually("an instance beside the old one", func(sn *state.Snapshot) bool {
-			for _, a := range wanted(sn, "web") {
+			for _, a := range activeAllocs(sn, "web") {
 				if a.Job.Version == version {
 					next = a
 				}
@@ -59,6 +59,6 @@ func TestWhatCannotStartReplacesNothing(t *testing.T) {
 	if next = sn.Alloc(next.ID); next.Terminal() || next.StandsBy(sn.Alloc(old.ID)) {
 		t.Errorf("it is to %s, and stands by: %v", next.DesiredStatus, next.StandsBy(sn.Alloc(old.ID)))
 	}
-	l.serve(nodeID)
+	l.startClients(nodeID)
 	l.eventually("the third version", ended(2, cluster.DeploymentSuccessful))
 }

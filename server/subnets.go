@@ -10,15 +10,15 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// subnetTries is how often a subnet is decided anew while others are given.
-const subnetTries = 20
+// maxSubnetAttempts is how often a subnet is decided anew while others are given.
+const maxSubnetAttempts = 20
 
 // GiveSubnet tells a node which addresses its allocations have, and decides it when the node asks for the first time. For the leader.
 func (s *Server) GiveSubnet(ctx context.Context, node cluster.ID, ask cluster.SubnetAsk) (given cluster.Subnet, err error) {
 	if err := s.MayClose(); err != nil { // an older one that leads later would answer no node
 		return given, cluster.Errorf(cluster.CodeUnavailable, "assign node subnet: %w", err)
 	}
-	for range subnetTries {
+	for range maxSubnetAttempts {
 		now := time.Now().UnixNano()
 		var swaps []state.MetaSwap
 		given, swaps, err = s.Snapshot().GiveSubnet(node, ask, s.subnetsInUse(node), s.networkSeed(), now)

@@ -11,15 +11,15 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func TestNodesThatAskAtOnceGetDifferentAddresses(t *testing.T) {
+func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	l := start(t, dir)
+	l := startServer(t, dir)
 	const nodes = 8
 	ids := make([]cluster.ID, nodes)
 	for i := range ids {
 		ids[i] = cluster.IDFrom([16]byte{7}, uint32(i))
-		l.node(ids[i], 100)
+		l.registerNode(ids[i], 100)
 	}
 	var asking sync.WaitGroup
 	given := make([]cluster.Subnet, nodes)
@@ -43,7 +43,7 @@ func TestNodesThatAskAtOnceGetDifferentAddresses(t *testing.T) {
 
 	first := given[0]
 	l.must(l.stop())
-	l = start(t, dir)
+	l = startServer(t, dir)
 	written := func() uint64 { return l.Snapshot().KeyIndex(state.MetasKey("network/nodes/")) } // a server that begins writes other things
 	index := written()
 	if ask(0); given[0] != first {
@@ -59,23 +59,23 @@ func TestNodesThatAskAtOnceGetDifferentAddresses(t *testing.T) {
 		t.Errorf("a purged node: %v", err)
 	}
 	ids[0] = cluster.IDFrom([16]byte{8}, 0)
-	l.node(ids[0], 100)
+	l.registerNode(ids[0], 100)
 	if ask(0); given[0].AddressRange != first.AddressRange {
 		t.Errorf("the next node has %v, not those of the purged one, %v", given[0], first)
 	}
 	l.must(l.stop())
 }
 
-// TestOlderServersHaveNoAddresses: one of the first release that led would not know the question.
-func TestOlderServersHaveNoAddresses(t *testing.T) {
+// TestSubnetsRequireUpgradedServers: one of the first release that led would not know the question.
+func TestSubnetsRequireUpgradedServers(t *testing.T) {
 	t.Parallel()
-	r := newRealm(t)
+	r := newTestCluster(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
-	r.runs(1, "2.0.0", state.NewestKind)
-	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: newestReleased}
+	r.setVersion(1, "2.0.0", state.NewestKind)
+	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: firstReleaseNewestKind}
 	b := r.start(2)
-	r.eventually("a seat", func() bool { return a.seats(b) })
+	r.eventually("a seat", func() bool { return a.hasPeer(b) })
 	_, err := a.GiveSubnet(context.Background(), nodeID, cluster.SubnetAsk{})
 	if err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") || !strings.Contains(err.Error(), "upgrade it first") {
 		t.Errorf("with an older server: %v", err)

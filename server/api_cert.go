@@ -1,0 +1,88 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/pki"
+)
+
+// Site makes a key and a certificate with which this server offers the API to people; see pki.Authority.Site.
+func (s *Server) Site(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
+	authority, err := s.caKeys.open()
+	if err != nil {
+		return nil, err
+	}
+	return authority.Site(names, addresses, now)
+}
+
+// SiteFor issues a certificate with which a node that is no server offers its API. What it is for the node does not choose: it is where the
+// leader finds that very node now, and the node's own machine. So nobody who has a node can pass for a server, or for another node, before
+// people who trust the authority. For the leader.
+func (s *Server) SiteFor(ctx context.Context, node cluster.ID, key []byte) (*api.SelfSiteResponse, error) {
+	if _, err := s.lookupMember(node); err != nil {
+		return nil, err
+	}
+	public, err := pki.ParsePublic(key)
+	if err != nil {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "%w", err)
+	}
+	host, err := s.verifiedHost(ctx, node)
+	if err != nil {
+		return nil, cluster.Errorf(cluster.CodeOf(err), "issue API certificate for node %s: %w", node, err)
+	}
+	authority, err := s.openForIssuing()
+	if err != nil {
+		return nil, err
+	}
+	names, addresses := []string{"localhost"}, []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}
+	if ip := net.ParseIP(host); ip != nil {
+		addresses = append(addresses, ip)
+	} else {
+		names = append(names, host)
+	}
+	certificate, err := authority.SiteFor(public, names, addresses, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	return &api.SelfSiteResponse{Certificate: certificate}, nil
+}
+
+// verifiedHost is the host at which the node answers, if no server is known by it.
+func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, error) {
+	address := s.addressOf(node)
+	conn, err := s.config.Dialer.DialAddress(ctx, address, link.ProtocolHTTP1)
+	if err != nil {
+		return "", cluster.Errorf(cluster.CodeUnavailable, "the leader cannot reach it at %q: %w", address, err)
+	}
+	conn.Close()
+	host := hostOf(address)
+	if there, _ := conn.Peer(); there != node || host == pki.ServerName {
+		return "", cluster.Errorf(cluster.CodeRejected, "a different node responds at %s", address)
+	}
+	if host == "127.0.0.1" || host == "::1" { // which every machine is to itself
+		return host, nil
+	}
+	for id, m := range s.membersByID() {
+		if id != node && m.Server && (hostOf(m.RPC) == host || hostOf(m.HTTP) == host) {
+			return "", cluster.Errorf(cluster.CodeRejected, "server %s also uses address %s", m.Name, host)
+		}
+	}
+	return host, nil
+}
+
+// hostOf is the host of host:port, in one spelling.
+func hostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address)
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return ip.Unmap().WithZone("").String()
+	}
+	return strings.ToLower(strings.TrimRight(host, "."))
+}

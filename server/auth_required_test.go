@@ -1,0 +1,83 @@
+package server
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/state"
+)
+
+// firstReleaseNewestKind is the newest kind of command that the first release knows.
+const firstReleaseNewestKind = int(state.KindMarkVersion)
+
+// setVersion has a server say which version it runs, and which commands that knows.
+func (c *testCluster) setVersion(n byte, version string, commands int) {
+	c.updateGossip(func() {
+		m := c.members[serverID(n)]
+		m.Version, m.Commands = version, commands
+		c.members[serverID(n)] = m
+	})
+}
+
+// hasPeer reports whether the server has a seat, as the other sees it.
+func (s *clusterServer) hasPeer(other *clusterServer) bool {
+	return slices.Contains(s.Progress().Seats, other.id)
+}
+
+// TestAuthRequiredRejectsServersWithoutAuth: a server of the first release neither gets a seat in a closed cluster nor keeps one
+// without a vote, until it is upgraded or the cluster opened; and while there is one, no cluster is closed.
+func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	r.setVersion(1, "2.0.0", state.NewestKind)
+	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: firstReleaseNewestKind}
+	b := r.start(2)
+	r.eventually("a seat in the open cluster", func() bool { return a.hasPeer(b) })
+	if err := a.MayClose(); err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") {
+		t.Errorf("may it be closed? %v", err)
+	}
+	b.stop()
+	r.eventually("the end of its seat", func() bool { return a.Unseat(context.Background(), b.id) == nil || !a.hasPeer(b) })
+
+	set := func(closed bool) {
+		swap, err := acl.Close(a.Snapshot(), closed, 1)
+		r.must(err)
+		_, err = a.Apply(context.Background(), &state.SwapMeta{Swaps: []state.MetaSwap{swap}})
+		r.must(err)
+	}
+	set(true)
+	b = r.start(2)
+	c := r.start(3)
+	r.setVersion(3, "2.0.0", state.NewestKind)
+	r.eventually("a seat of the new one", func() bool { return a.hasPeer(c) })
+	r.eventually("no seat of the old one", func() bool {
+		return !a.hasPeer(b) && strings.Contains(a.log.String(), "not admitted: it runs version 0.0.1")
+	})
+	r.setVersion(2, "2.0.0", state.NewestKind)
+	r.waitForVoters(3, a, b, c)
+	if err := a.MayClose(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestUnfitDetectsServersWithoutAuth(t *testing.T) {
+	for _, c := range []struct {
+		record cluster.Record
+		unfit  bool
+	}{
+		{cluster.Record{Server: true, Version: "0.0.1", Commands: firstReleaseNewestKind}, true},
+		{cluster.Record{Server: true, Version: "2.0.0", Commands: state.NewestKind}, false},
+		{cluster.Record{Version: "0.0.1"}, false}, // no server
+		{cluster.Record{Server: true}, false},     // which has said nothing yet
+	} {
+		if why := Unfit(cluster.Member{Record: c.record}); (why != "") != c.unfit {
+			t.Errorf("%+v: %q", c.record, why)
+		}
+	}
+}

@@ -1,0 +1,311 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// parsePeers reads servers from a text: one letter each, in the order of their IDs. V votes and lives, v votes and is dead, o votes and is
+// dead for a day, N follows and has caught up, b follows and is behind, n follows and is dead, A is new, L left and has a seat.
+func parsePeers(text string) []raftPeer {
+	var peers []raftPeer
+	for i, letter := range text {
+		p := raftPeer{id: cluster.ID{byte(i + 1)}, inConfig: letter != 'A', voter: strings.ContainsRune("VvoL", letter),
+			alive: strings.ContainsRune("VNbAL", letter), left: letter == 'L', caughtUp: strings.ContainsRune("VN", letter)}
+		switch letter {
+		case 'v', 'n':
+			p.deadFor = time.Minute
+		case 'o':
+			p.deadFor = deadServerTimeout
+		}
+		peers = append(peers, p)
+	}
+	return peers
+}
+
+func TestNextMembershipChange(t *testing.T) {
+	for _, c := range []struct{ servers, want string }{
+		{"V", ""},
+		{"VA", "add 2"},
+		{"Vb", ""},
+		{"VN", "promote 2"},
+		{"VV", ""},
+		{"VVN", "promote 3"},
+		{"VVVN", ""}, // four would be no safer than three
+		{"VVVNA", "add 5"},
+		{"VVVNN", "promote 4"},
+		{"VVVVN", "promote 5"},
+		{"VVVVV", ""},
+		{"VVVVVNN", ""},
+		{"VVVVVVV", "demote 7"},
+		{"VVv", ""}, // two of three still decide; two of two would decide no more than that
+		{"VVvA", "add 4"},
+		{"VVvb", ""},
+		{"VVvN", "promote 4"},
+		{"VVvV", "remove 3"},
+		{"Vvv", ""},
+		{"VVo", "remove 3"},
+		{"Vo", ""}, // never without a majority that lives
+		{"VVVV", "demote 4"},
+		{"VVVL", "remove 4"},
+		{"VVL", "remove 3"},
+		{"VVVn", ""},
+		{"VVVVv", ""},
+		{"VVVVVv", "remove 6"},
+	} {
+		change := nextMembershipChange(parsePeers(c.servers), cluster.ID{1})
+		got := ""
+		if change.op != opNone {
+			got = fmt.Sprintf("%s %d", change.op, change.peer.id[0])
+		}
+		if got != c.want {
+			t.Errorf("%s: %q, want %q", c.servers, got, c.want)
+		}
+	}
+}
+
+// TestRejectedMembershipChangeBacksOff shows that what Raft refuses is tried again ever later, and that other changes do not wait for it.
+func TestRejectedMembershipChangeBacksOff(t *testing.T) {
+	refusals := changeBackoffs{}
+	for _, step := range []struct {
+		servers string
+		now     time.Duration
+		want    string
+		refuse  bool
+	}{
+		{"VAA", 0, "add 2", true},
+		{"VAA", 100 * time.Millisecond, "add 3", false},
+		{"VAN", 200 * time.Millisecond, "promote 3", false},
+		{"VAV", 300 * time.Millisecond, "", false},
+		{"VNV", 400 * time.Millisecond, "promote 2", false}, // another change of the same server
+		{"VAV", changeBackoff, "add 2", true},
+		{"VAV", 2*changeBackoff + changeBackoff/2, "", false},
+		{"VLV", 2*changeBackoff + changeBackoff/2, "remove 2", false},
+		{"VAV", 3 * changeBackoff, "add 2", false},
+	} {
+		peers := parsePeers(step.servers)
+		next := refusals.mark(peers, step.now, time.Hour)
+		change, got := nextMembershipChange(peers, cluster.ID{1}), ""
+		if change.op != opNone {
+			got = fmt.Sprintf("%s %d", change.op, change.peer.id[0])
+		}
+		if got != step.want {
+			t.Errorf("%s after %v: %q, want %q", step.servers, step.now, got, step.want)
+		}
+		if rests := peers[1].backoffOp != opNone; rests != (next <= maxChangeBackoff) {
+			t.Errorf("%s after %v: the next look is in %v", step.servers, step.now, next)
+		}
+		if step.refuse {
+			refusals.recordFailure(change, step.now)
+		}
+	}
+}
+
+// useLegacyAddresses gives the servers' seats the addresses that release 8048afd wrote: where they were when they got them. They do not run, or
+// lead: Raft reads without a lock what it changes here as soon as a server answers.
+func useLegacyAddresses(leader *clusterServer, servers ...*clusterServer) {
+	leader.t.Helper()
+	for _, s := range servers {
+		leader.must(leader.raftNode.raft.AddVoter(raft.ServerID(s.id.String()), raft.ServerAddress(s.Address()), 0, 0).Error())
+	}
+}
+
+// TestServerAddressCanBeReused: a new server comes to the address of one that is gone for good, and then another to that of one which
+// lives elsewhere. Both take their seats, also in a configuration of the first release.
+func TestServerAddressCanBeReused(t *testing.T) {
+	// Not parallel: another test could take a port between its two uses.
+	r, a, b, c := startThreeServers(t)
+	c.stop()
+	useLegacyAddresses(a, a, c)
+	d := r.startAt(c.Address(), 4)
+	r.eventually("the new server in place of the old", func() bool {
+		voters := a.Progress().Voters
+		return len(voters) == 3 && slices.Contains(voters, d.id) && !slices.Contains(voters, c.id)
+	})
+	old := b.Address()
+	b.stop()
+	useLegacyAddresses(a, b)
+	b = r.start(2, 1, 4)
+	e := r.startAt(old, 5)
+	r.eventually("a seat", func() bool { return slices.Contains(a.Progress().Seats, e.id) })
+	writeMeta(r, "after", a, b, d, e)
+	r.eventually("copies", func() bool { return b.has("after") && d.has("after") && e.has("after") })
+	if strings.Contains(a.log.String(), "failed, restarting") {
+		t.Error("the leader's work failed")
+	}
+}
+
+// TestReturningServerFollowsUnknownLeader: its own copy says nothing of the server that leads now.
+func TestReturningServerFollowsUnknownLeader(t *testing.T) {
+	t.Parallel()
+	r, a, b, c := startThreeServers(t)
+	c.stop()
+	d := r.start(4, 1, 2)
+	r.eventually("the new server in place of the one that is away", func() bool {
+		voters := a.Progress().Voters
+		return len(voters) == 3 && slices.Contains(voters, d.id) && !slices.Contains(voters, c.id)
+	})
+	lead := func() bool { // it may lose that again on a busy machine
+		for _, s := range []*clusterServer{a, b} {
+			if s.Leadership().Self {
+				_, _ = s.Transfer(d.id)
+			}
+		}
+		return d.Leadership().Self
+	}
+	r.eventually("the new server to lead", lead)
+	c = r.start(3, 1, 2)
+	r.eventually("what the new server writes", func() bool {
+		if lead() {
+			_, _ = d.Apply(context.Background(), &state.SetMeta{At: 1, Key: "after", Value: []byte("here")})
+		}
+		return c.has("after")
+	})
+}
+
+// TestRejectedPeerDoesNotBlockOthers has Raft refuse a new server, as its address is taken by a seat that this program cannot even read. The
+// leader goes on leading, and seats others.
+func TestRejectedPeerDoesNotBlockOthers(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	taken := raftAddress(raft.ServerID(serverID(2).String()))
+	r.must(a.raftNode.raft.AddNonvoter("somebody", taken, 0, 0).Error())
+	b := r.start(2, 1)
+	r.eventually("a refusal", func() bool { return strings.Contains(a.log.String(), "duplicate address") })
+	c := r.start(3, 1)
+	r.eventually("a seat", func() bool { return slices.Contains(a.Progress().Voters, c.id) })
+	if !a.Leadership().Self || strings.Contains(a.log.String(), "failed, restarting it") {
+		t.Error("the leader's work failed")
+	}
+	r.must(a.raftNode.raft.RemoveServer("somebody", 0, 0).Error())
+	r.waitForVoters(3, a, b, c)
+}
+
+// TestDeadServerTimeoutUsesLeaderClock shows that a seat is lost after a day of one leader's own count, whatever the wall clock says.
+func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
+	self, gone := cluster.ID{1}, deadSince{}
+	fn := func(servers string, now time.Duration) string {
+		peers := parsePeers(servers) // which says how long they are dead by some clock: that does not count
+		gone.update(peers, now)
+		change := nextMembershipChange(peers, self)
+		if change.op == opNone {
+			return ""
+		}
+		return fmt.Sprintf("%s %d", change.op, change.peer.id[0])
+	}
+	const day = deadServerTimeout
+	for _, step := range []struct {
+		servers string
+		now     time.Duration
+		want    string
+	}{
+		{"VVo", 0, ""}, // the clock says that it is a day
+		{"VVo", day - time.Second, ""},
+		{"VVV", day - time.Second/2, ""}, // it was there for a moment
+		{"VVo", day, ""},
+		{"VVo", 2*day - time.Second, ""},
+		{"VVo", 2 * day, "remove 3"},
+		{"VVv", 2 * day, "remove 3"},
+	} {
+		if got := fn(step.servers, step.now); got != step.want {
+			t.Errorf("%s after %v: %q, want %q", step.servers, step.now, got, step.want)
+		}
+	}
+	gone = deadSince{} // of the next leader
+	if got := fn("VVo", 3*day); got != "" {
+		t.Errorf("a new leader: %q", got)
+	}
+	if fn("VV", 3*day); len(gone) > 0 {
+		t.Errorf("servers without a seat are remembered: %v", gone)
+	}
+}
+
+// TestMembershipChangesConverge starts from any servers and carries out what is decided until nothing is. It shows that this ends, that
+// the living keep a majority that they had, and that the number of voters is one, two or odd if all who live have caught up.
+func TestMembershipChangesConverge(t *testing.T) {
+	for seed := range uint64(2000) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		text := "V"
+		for range rng.IntN(8) {
+			text += string("VvoNnAL"[rng.IntN(7)])
+		}
+		peers := parsePeers(text)
+		decides := hasQuorum(peers)
+		if !decides {
+			continue // then nobody leads
+		}
+		for step := 0; ; step++ {
+			change := nextMembershipChange(peers, cluster.ID{1})
+			if change.op == opNone {
+				break
+			}
+			if step > 40 {
+				t.Fatalf("%s never comes to rest: %+v", text, change)
+			}
+			peers = withChange(peers, change)
+			if !hasQuorum(peers) {
+				t.Fatalf("%s: after %s the living are no majority", text, change.op)
+			}
+		}
+		voters, dead := 0, 0
+		for _, p := range peers {
+			if p.voter {
+				voters++
+				if !p.alive {
+					dead++
+				}
+			}
+		}
+		if voters > maxVoters || voters > 2 && voters%2 == 0 {
+			t.Errorf("%s comes to rest with %d voters, %d of them dead", text, voters, dead)
+		}
+	}
+}
+
+func hasQuorum(peers []raftPeer) bool {
+	voters, alive := 0, 0
+	for _, p := range peers {
+		if p.voter {
+			voters++
+			if p.alive {
+				alive++
+			}
+		}
+	}
+	return 2*alive > voters
+}
+
+// withChange is what becomes of the peers.
+func withChange(peers []raftPeer, change membershipChange) []raftPeer {
+	var after []raftPeer
+	for _, p := range peers {
+		if p.id == change.peer.id {
+			switch change.op {
+			case opAdd:
+				p.inConfig, p.caughtUp = true, true
+			case opPromote:
+				p.voter = true
+			case opDemote:
+				p.voter = false
+			case opRemove:
+				if p.inConfig, p.voter = false, false; !p.alive || p.left {
+					continue
+				}
+			}
+		}
+		after = append(after, p)
+	}
+	return after
+}

@@ -1,0 +1,338 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
+)
+
+// Backup is the state as a file to keep elsewhere: see the package backup. version is that of the program. CodeUnavailable while this server does not
+// have the authority's key.
+func (s *Server) Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error) {
+	authority, err := s.openForSecrets()
+	if err != nil {
+		return nil, fmt.Errorf("save backup: %w", err)
+	}
+	about := backup.About{At: time.Now().UTC().Truncate(time.Second), Cluster: s.config.Identity.Cluster(), Version: version, Index: sn.Index(), Allocs: sn.AllocCount()}
+	if text := sn.Meta(metaEpoch); text != nil {
+		if err := json.Unmarshal(text, &about.Epoch); err != nil {
+			return nil, fmt.Errorf("save backup: read %q from the state: %w", metaEpoch, err)
+		}
+	}
+	for range sn.Jobs(cluster.AllNamespaces, "") {
+		about.Jobs++
+	}
+	for range sn.Nodes() {
+		about.Nodes++
+	}
+	for range vars.Records(sn, cluster.AllNamespaces, "") {
+		about.Variables++
+	}
+	return backup.Write(about, authority, passphrase, s.nodeAddresses(), sn.Persist)
+}
+
+// nodeAddresses are where the nodes are that gossip knows.
+func (s *Server) nodeAddresses() []backup.Place {
+	places := []backup.Place{}
+	for id, m := range s.membersByID() {
+		if m.State == cluster.MemberLeft || m.Left || m.RPC == "" {
+			continue
+		}
+		place := backup.Place{Node: id, RPC: m.RPC}
+		if s.config.Gossip != nil {
+			place.Gossip = s.config.Gossip(id)
+		}
+		places = append(places, place)
+	}
+	slices.SortFunc(places, func(a, b backup.Place) int { return a.Node.Compare(b.Node) })
+	return places
+}
+
+// restorePartSize is how much of a saved state one entry of the log has.
+const restorePartSize = 512 << 10
+
+// keptOnRestore says of every fact of the state what becomes of it when the cluster goes back to a backup: true if it stays as it is now. What stays is who and
+// what the cluster is, which nodes belong to it and what they hold, and who did what.
+var keptOnRestore = map[string]bool{
+	metaCluster: true, metaSealedBy: true, metaEpoch: true, metaRecovered: true, metaSigning: true, MetaKeyring: true, metaMember: true, MetaRemoved: true, metaToken: true,
+	"access/log/": true, metaBackup: true,
+	"network/range": true, "network/nodes/": true, // allocations that run have these addresses
+	"images/": true, // nodes keep what was pushed since then, and no more what was removed
+
+	"access": false, "access/policy/": false, "access/role/": false, "access/named/": false, "access/token/": false, "access/secret/": false, "access/used": false,
+	"access/first": false, "access/once/": false, "access/method/": false, "access/rule/": false,
+	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, "autoscaling": false, state.MetaTrackedVersions: false,
+	"ingress/certificates/": false, // a new cluster has them from the backup; what has ended since then is ordered anew
+	"volume-backup-hosts/":  false, // belongs to the backup records of the volumes
+
+	state.MetaReplaced: false, "replacing/": false, // the state itself looks after these
+}
+
+// Restore goes back to a backup of this cluster: all servers do so at the same entry of the log. The file is checked whole before. The
+// passphrase may be empty, as the cluster opens its own backups. request makes it harmless to ask again. With a backup of another cluster a server
+// that has only begun becomes that cluster's: see restoreForeignBackup. For the leader.
+func (s *Server) Restore(ctx context.Context, request string, file []byte, passphrase string) error {
+	archive, err := backup.Read(file)
+	if err != nil {
+		return err
+	}
+	return s.RestoreArchive(ctx, request, archive, passphrase)
+}
+
+// RestoreArchive is Restore for a file that has been checked and need not be in memory.
+func (s *Server) RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error {
+	if _, done := s.Snapshot().Answered(request, time.Now().UnixNano()); done {
+		return nil
+	}
+	if !s.isOwnBackup(archive) {
+		return s.restoreForeignBackup(archive, passphrase)
+	}
+	authority, err := s.openOrRestoreCA(ctx, archive, passphrase)
+	if err != nil {
+		return err
+	}
+	var found *backup.Contents
+	if passphrase != "" && archive.Lock != nil {
+		found, err = archive.Open(passphrase)
+	} else {
+		found, err = archive.OpenOwn(authority)
+	}
+	if err != nil {
+		return err
+	}
+	old := state.New()
+	if err := old.Restore(bytes.NewReader(found.State)); err != nil {
+		return cluster.Errorf(cluster.CodeRejected, "restore backup: %w", err)
+	}
+	return s.replaceState(ctx, request, found.State, old.Snapshot())
+}
+
+// RestoreKey brings back the key of the cluster's authority, if this server has lost it, and nothing else. For the leader.
+func (s *Server) RestoreKey(ctx context.Context, file []byte, passphrase string) error {
+	archive, err := backup.Read(file)
+	if err != nil {
+		return err
+	}
+	return s.RestoreArchiveKey(ctx, archive, passphrase)
+}
+
+// RestoreArchiveKey is RestoreKey for a file that has been checked and need not be in memory.
+func (s *Server) RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error {
+	if !s.isOwnBackup(archive) {
+		return cluster.Errorf(cluster.CodeRejected, "restore key: the backup belongs to cluster %s, but this is cluster %s", archive.Cluster, s.config.Identity.Cluster())
+	}
+	_, err := s.openOrRestoreCA(ctx, archive, passphrase)
+	return err
+}
+
+// isOwnBackup reports whether the backup is of this server's cluster.
+func (s *Server) isOwnBackup(archive *backup.Archive) bool {
+	return archive.Authority == string(pki.PEM(s.config.Identity.Authority()))
+}
+
+// openOrRestoreCA is the authority. If this server has lost what opens its key, the backup of its cluster brings it back.
+func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, passphrase string) (*pki.Authority, error) {
+	authority, err := s.caKeys.open()
+	if err == nil {
+		return authority, nil
+	}
+	if errors.Is(err, errNoCAKey) {
+		return nil, cluster.Errorf(cluster.CodeUnavailable, "restore backup: %w", err)
+	}
+	if archive.Lock != nil && passphrase == "" {
+		return nil, cluster.Errorf(cluster.CodeRejected, "restore backup: this server has lost the key that decrypts its cluster's backups: pass -passphrase-file with the passphrase that the backup was saved with")
+	}
+	found, err := archive.Open(passphrase)
+	if err != nil {
+		return nil, err
+	}
+	seal, err := s.caKeys.newSealKey()
+	if err != nil {
+		return nil, fmt.Errorf("restore key: %w", err)
+	}
+	sealed, err := found.Authority.Seal(seal)
+	if err != nil {
+		return nil, fmt.Errorf("restore key: %w", err)
+	}
+	key := metaSealedBy + s.config.Identity.ID().String()
+	if _, err := s.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key, Value: sealed}); err != nil {
+		return nil, fmt.Errorf("restore key: %w", err)
+	}
+	s.logger.Warn("CA key restored from a backup", "index", archive.Index)
+	return found.Authority, s.caKeys.saveSealedKey(sealed)
+}
+
+// replaceState replaces the state by a saved one, which old shows.
+func (s *Server) replaceState(ctx context.Context, request string, saved []byte, old *state.Snapshot) error {
+	now := time.Now()
+	command := &state.ReplaceState{At: now.UnixNano(), RequestID: request, Name: rand.Text(), Parts: (len(saved) + restorePartSize - 1) / restorePartSize, Evals: evalsForAllJobs(old, now)}
+	for key, stays := range keptOnRestore {
+		if stays {
+			command.Keep = append(command.Keep, key)
+		}
+	}
+	slices.Sort(command.Keep)
+	if err := s.checkCommandSupported(command); err != nil {
+		return err
+	}
+	if err := s.advanceLogTo(ctx, old.Index()); err != nil {
+		return fmt.Errorf("restore backup: nothing was changed: %w", err)
+	}
+	command.Stops = allocsStoppedSince(old, s.Snapshot()) // that may have taken a while
+	number := 0
+	for part := range slices.Chunk(saved, restorePartSize) {
+		if err := s.commitUnaudited(ctx, state.PutPart(now.UnixNano(), command.Name, number, part)); err != nil {
+			return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), s.deleteRestoreParts(context.WithoutCancel(ctx)))
+		}
+		number++
+	}
+	s.logger.Warn("restoring the cluster state from a backup", "index", old.Index())
+	if _, err := s.Apply(ctx, command); err != nil {
+		return errors.Join(fmt.Errorf("restore backup: %w", err), s.deleteRestoreParts(context.WithoutCancel(ctx)))
+	}
+	return nil
+}
+
+// maxSkippedEntries is how many entries are written for nothing at most: that takes a minute on a busy machine, and some 200 MB of the log until it is next cut.
+const maxSkippedEntries = 1 << 20
+
+// advanceLogTo has the log go on behind the index, with entries that say nothing: indexes of a state are those of the entries that it came of, and never go back.
+// A backup is ahead of its own cluster when that went on from an older one.
+func (s *Server) advanceLogTo(ctx context.Context, index uint64) error {
+	log := s.raftNode.raft
+	if now := log.LastIndex(); index > now+maxSkippedEntries {
+		return cluster.Errorf(cluster.CodeRejected, "the backup is %d changes ahead of this cluster, which was restored from a much older one: restore it on a new host, "+
+			"after starting `cluster agent -bootstrap` with an empty data directory", index-now)
+	}
+	for log.LastIndex() < index {
+		var last raft.Future
+		for range min(index-log.LastIndex(), maxInFlight) {
+			last = log.Barrier(applyTimeout)
+		}
+		if err := translateRaftError(last.Error()); err != nil {
+			return err
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// allocsStoppedSince are the allocations that ran in the old state and do not any more. A batch that has done its work meanwhile is none: its node says so.
+func allocsStoppedSince(old, now *state.Snapshot) (stops []cluster.Stop) {
+	for a := range old.Allocs() {
+		present := now.Alloc(a.ID)
+		done := present != nil && present.ClientStatus == cluster.ClientComplete && present.DesiredStatus == cluster.DesiredRun && a.Job.Type == cluster.JobTypeBatch
+		if !a.Terminal() && !done && (present == nil || present.Terminal()) {
+			stops = append(stops, cluster.Stop{ID: a.ID, Description: "stopped after the restored backup was taken", Lost: true})
+		}
+	}
+	return stops
+}
+
+// evalsForAllJobs has every job looked at: what runs now is not what ran then.
+func evalsForAllJobs(sn *state.Snapshot, now time.Time) (evals []cluster.Evaluation) {
+	seed := randomSeed()
+	for job := range sn.Jobs(cluster.AllNamespaces, "") {
+		if !job.Stop && !job.IsTemplate() {
+			evals = append(evals, job.NewEval(cluster.IDFrom(seed, uint32(len(evals))), cluster.TriggerJobRegister, now))
+		}
+	}
+	return evals
+}
+
+// commitUnaudited commits a command that nobody is noted for.
+func (s *Server) commitUnaudited(ctx context.Context, command state.Command) error {
+	text, err := state.Encode(command)
+	if err != nil {
+		return err
+	}
+	reply, err := s.commits.apply(ctx, text)
+	if err == nil {
+		err = reply.Err
+	}
+	return err
+}
+
+// deleteRestoreParts forgets parts of saved states that replaced nothing: who stored them has ended, or was told so. For the leader.
+func (s *Server) deleteRestoreParts(ctx context.Context) error {
+	for _, key := range s.Snapshot().Parts() {
+		if err := s.commitUnaudited(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
+			return fmt.Errorf("discard uploaded backup parts: %w", err)
+		}
+	}
+	return nil
+}
+
+// lastRestoreIndex is the index at which the state was replaced last, 0: never.
+func lastRestoreIndex(sn *state.Snapshot) uint64 {
+	if sn.Meta(state.MetaReplaced) == nil {
+		return 0
+	}
+	return sn.KeyIndex(state.MetaKey(state.MetaReplaced))
+}
+
+// waitForRestore returns when the state was replaced, or ctx ends. What a leader has in mind is of no use then: it begins anew.
+func (s *Server) waitForRestore(ctx context.Context) {
+	key := state.MetaKey(state.MetaReplaced)
+	sn := s.Snapshot()
+	for start := lastRestoreIndex(sn); ctx.Err() == nil && lastRestoreIndex(sn) == start; {
+		sn, _ = s.store.Wait(ctx, sn.KeyIndex(key), key)
+	}
+}
+
+// metaBackup is where the state has the newest backup that was read back: api.KeptBackup.
+const metaBackup = "backup"
+
+// NoteBackup takes note of a backup that was written and read back. For the leader.
+func (s *Server) NoteBackup(ctx context.Context, kept api.KeptBackup) error {
+	text, err := json.Marshal(kept)
+	if err != nil {
+		return fmt.Errorf("record backup: %w", err)
+	}
+	_, err = s.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaBackup, Value: text})
+	return err
+}
+
+// ReportBackup has the leader take note of a backup that this server has written and read back.
+func (s *Server) ReportBackup(ctx context.Context, kept api.KeptBackup) error {
+	leader := s.Leadership()
+	if leader.Self {
+		return s.NoteBackup(ctx, kept)
+	}
+	if leader.ID.IsZero() {
+		return errNoLeader
+	}
+	transport := s.config.Dialer.Transport()
+	defer transport.CloseIdleConnections()
+	client, err := api.New(api.Config{Address: link.URL(leader.ID), HTTP: &http.Client{Transport: transport}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderRequestTimeout)
+	defer cancel()
+	return client.NoteBackup(ctx, kept, true)
+}
+
+// NewestBackup is the newest backup that was read back, nil if there is none.
+func NewestBackup(sn *state.Snapshot) (*api.KeptBackup, error) {
+	kept, _, err := readMeta[api.KeptBackup](sn, metaBackup)
+	return kept, err
+}

@@ -1,0 +1,370 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
+)
+
+// Tests that make a backup with a passphrase are not parallel: scrypt needs much memory and CPU
+// time, which would starve the Raft timers of the tests beside them.
+
+// putVariable stores a variable, as the API does.
+func (s *testServer) putVariable(path, value string) {
+	s.t.Helper()
+	keys := vars.Keys{Safe: s}
+	sn, now := s.Snapshot(), time.Now().UnixNano()
+	record := &vars.Record{Namespace: cluster.DefaultNamespace, Path: path, CreateTime: now, ModifyTime: now}
+	swaps, err := keys.Seal(sn, record, map[string]string{"value": value}, now)
+	s.must(err)
+	put, err := vars.Put(sn, record)
+	s.must(err)
+	_, err = s.Apply(context.Background(), &state.SwapMeta{At: now, Swaps: append(swaps, put)})
+	s.must(err)
+}
+
+func TestBackupContainsStateAndCAKey(t *testing.T) {
+	s := startServer(t, t.TempDir())
+	s.registerNode(otherID, 1000)
+	s.register(newJob("web", 1, 100))
+	s.putVariable("shop/db", "hunter2")
+	sn := s.Snapshot()
+	file, err := s.Backup(sn, "9.8.7", "correct horse")
+	s.must(err)
+	archive, err := backup.Read(file)
+	s.must(err)
+	if a := archive.About; a.Index != sn.Index() || a.Jobs != 1 || a.Nodes != 1 || a.Variables != 1 || a.Version != "9.8.7" || a.Cluster != s.config.Identity.Cluster() {
+		t.Errorf("it says %+v", a)
+	}
+	found, err := archive.Open("correct horse")
+	s.must(err)
+	elsewhere := state.New()
+	s.must(elsewhere.Restore(bytes.NewReader(found.State)))
+	keys := vars.Keys{Safe: found.Authority}
+	v, err := vars.Get(elsewhere.Snapshot(), keys.Open, cluster.DefaultNamespace, "shop/db")
+	if err != nil || v.Items["value"] != "hunter2" {
+		t.Errorf("the variable: %+v, %v", v, err)
+	}
+	if bytes.Contains(found.State, []byte("hunter2")) {
+		t.Error("the state has the secret in plain text")
+	}
+}
+
+// The test runs in fake time, so that its node does not time out while scrypt runs.
+func TestRestoreRevertsClusterState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startOffline(t, t.TempDir())
+		ctx := context.Background()
+		s.registerNode(otherID, 1000)
+		go s.simulateClient(t.Context(), otherID)
+		s.register(newJob("web", 1, 100))
+		s.putVariable("shop/db", "old")
+		s.eventually("web", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
+		file, err := s.Backup(s.Snapshot(), "9.8.7", "correct horse")
+		s.must(err)
+
+		s.putVariable("shop/new", "new")
+		s.register(newJob("later", 1, 100))
+		s.eventually("later", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "later")) == 1 })
+		_, err = s.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: cluster.DefaultNamespace, ID: "web", Purge: true})
+		s.must(err)
+
+		for why, try := range map[string]func() error{
+			"the passphrase is wrong":          func() error { return s.Restore(ctx, "", file, "battery staple") },
+			"the file is corrupt or truncated": func() error { return s.Restore(ctx, "", file[:len(file)/2], "") },
+			"not a cluster backup":             func() error { return s.Restore(ctx, "", []byte("x"), "") },
+		} {
+			if err := try(); err == nil || !strings.Contains(err.Error(), why) {
+				t.Errorf("want %q, got %v", why, err)
+			}
+		}
+		if s.Snapshot().Job(cluster.DefaultNamespace, "later") == nil {
+			t.Error("a refused backup has changed something")
+		}
+		before := s.Leadership().Epoch
+		s.must(s.Restore(ctx, "once", file, ""))
+		index := s.Snapshot().Index()
+		s.must(s.Restore(ctx, "once", file, ""))
+		if again := lastRestoreIndex(s.Snapshot()); again > index {
+			t.Error("the same request does it twice")
+		}
+		sn := s.eventually("the state of the backup, planned anew", func(sn *state.Snapshot) bool {
+			return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) && s.Leadership().Self
+		})
+		keys := vars.Keys{Safe: s}
+		old, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/db")
+		s.must(err)
+		newer, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/new")
+		s.must(err)
+		if old.Items["value"] != "old" || newer != nil || sn.Job(cluster.DefaultNamespace, "later") != nil {
+			t.Errorf("variables %v, %v; jobs: later is there: %v", old, newer, sn.Job(cluster.DefaultNamespace, "later") != nil)
+		}
+		if s.Leadership().Epoch == before {
+			t.Error("nodes would take the older state for a part of the newer one")
+		}
+		s.register(newJob("next", 1, 100))
+		s.eventually("what comes after", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "next")) == 1 })
+	})
+}
+
+func TestNewServerRestoresLostCluster(t *testing.T) {
+	lost := startServer(t, t.TempDir())
+	lost.register(newJob("web", 1, 100))
+	lost.putVariable("shop/db", "hunter2")
+	file, err := lost.Backup(lost.Snapshot(), "9.8.7", "correct horse")
+	lost.must(err)
+	index, id := lost.Snapshot().Index(), lost.config.Identity.Cluster()
+	lost.must(lost.stop())
+
+	dir := t.TempDir()
+	s := startServer(t, dir)
+	if err := s.Restore(t.Context(), "", file, ""); err == nil || !strings.Contains(err.Error(), "requires the passphrase") {
+		t.Errorf("without the passphrase: %v", err)
+	}
+	s.must(s.Restore(t.Context(), "", file, "correct horse"))
+	if err := s.stop(); !errors.Is(err, ErrAnew) {
+		t.Fatalf("the server ended with %v", err)
+	}
+	s.stop = func() error { return nil }
+	for _, want := range []bool{true, false} {
+		if taken, err := FinishTakeOver(dir, filepath.Join(dir, "identity")); err != nil || taken != want {
+			t.Fatalf("taken %v, %v", taken, err)
+		}
+	}
+
+	s = startServer(t, dir)
+	sn := s.eventually("the job to be planned", func(sn *state.Snapshot) bool {
+		return sn.Job(cluster.DefaultNamespace, "web") != nil && noPendingEvals(sn)
+	})
+	keys := vars.Keys{Safe: s}
+	v, err := vars.Get(sn, keys.Open, cluster.DefaultNamespace, "shop/db")
+	if err != nil || v.Items["value"] != "hunter2" {
+		t.Errorf("the variable: %+v, %v", v, err)
+	}
+	if s.config.Identity.Cluster() != id || sn.Index() <= index || cluster.EpochNumber(s.Epoch()) == 0 {
+		t.Errorf("cluster %s at index %d in epoch %d, after cluster %s at index %d", s.config.Identity.Cluster(), sn.Index(), s.Epoch(), id, index)
+	}
+	s.putVariable("shop/db", "new")
+	if _, err := s.MakeToken(t.Context(), "", api.JoinTokenRequest{Role: "server"}); err != nil {
+		t.Errorf("let others join: %v", err)
+	}
+}
+
+// TestNewerBackupRestoresOverOlder: somebody takes over with the wrong file, and then finds the right one.
+func TestNewerBackupRestoresOverOlder(t *testing.T) {
+	lost := startServer(t, t.TempDir())
+	older, err := lost.Backup(lost.Snapshot(), "9.8.7", "correct horse")
+	lost.must(err)
+	for range 300 {
+		_, err := lost.Apply(t.Context(), &state.SetMeta{At: 1, Key: "scheduler", Value: []byte("{}")})
+		lost.must(err)
+	}
+	lost.putVariable("shop/db", "hunter2")
+	newer, err := lost.Backup(lost.Snapshot(), "9.8.7", "")
+	lost.must(err)
+	lost.must(lost.stop())
+
+	dir := t.TempDir()
+	s := startServer(t, dir)
+	s.must(s.Restore(t.Context(), "", older, "correct horse"))
+	if err := s.stop(); !errors.Is(err, ErrAnew) {
+		t.Fatalf("the server ended with %v", err)
+	}
+	s.stop = func() error { return nil }
+	_, err = FinishTakeOver(dir, filepath.Join(dir, "identity"))
+	s.must(err)
+	s = startServer(t, dir)
+	s.must(s.Restore(t.Context(), "", newer, ""))
+	keys := vars.Keys{Safe: s}
+	if v, err := vars.Get(s.Snapshot(), keys.Open, cluster.DefaultNamespace, "shop/db"); err != nil || v == nil || v.Items["value"] != "hunter2" {
+		t.Errorf("the variable: %+v, %v", v, err)
+	}
+}
+
+func TestForeignBackupRejectedByNonEmptyCluster(t *testing.T) {
+	s, other := startServer(t, t.TempDir()), startServer(t, t.TempDir())
+	file, err := other.Backup(other.Snapshot(), "9.8.7", "correct horse")
+	s.must(err)
+	s.register(newJob("web", 1, 100))
+	err = s.Restore(t.Context(), "", file, "correct horse")
+	if err == nil || !strings.Contains(err.Error(), "it belongs to cluster "+other.config.Identity.Cluster().String()) || !strings.Contains(err.Error(), `which already has the job "web"`) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// Whoever adds a fact to the state says what becomes of it when the cluster goes back to a backup.
+func TestEveryMetaKeyHasRestorePolicy(t *testing.T) {
+	name := regexp.MustCompile(`(?m)^(?:const |\t)([mM]eta[A-Z]\w*)\s*=\s*"([^"]+)"`)
+	files, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	more, err := filepath.Glob("*/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := 0
+	for _, path := range append(files, more...) {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, fact := range name.FindAllStringSubmatch(string(text), -1) {
+			found++
+			if _, known := keptOnRestore[fact[2]]; !known {
+				t.Errorf("%s: %s (%q) is not in facts: does it stay as it is when restoring the cluster state from a backup?", path, fact[1], fact[2])
+			}
+		}
+	}
+	if found < len(keptOnRestore)-2 {
+		t.Errorf("%d facts found, and there are %d", found, len(keptOnRestore))
+	}
+}
+
+// TestRestoreSurvivesLeaderFailure has the leader die when half of the backup is in the log: nothing has changed, and the next one does it whole, on
+// all servers.
+func TestRestoreSurvivesLeaderFailure(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	r.commands = map[byte]int{1: state.NewestKind, 2: state.NewestKind, 3: state.NewestKind}
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	b, c := r.start(2), r.start(3)
+	r.waitForVoters(3, a, b, c)
+	for _, s := range []*clusterServer{b, c} { // as maintainCAKey does over the API, which nobody serves here
+		var seal []byte
+		r.eventually("its own seal", func() bool {
+			var err error
+			seal, err = s.caKeys.readSealKey()
+			return err == nil
+		})
+		sealed, err := r.authority.Seal(seal)
+		r.must(err)
+		_, err = a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaSealedBy + s.id.String(), Value: sealed})
+		r.must(err)
+	}
+	writeMeta(r, "node_pool/old", a, b, c)
+	file, err := a.Backup(a.Snapshot(), "9.8.7", "")
+	r.must(err)
+	writeMeta(r, "node_pool/new", a, b, c)
+	r.eventually("copies", func() bool { return a.has("node_pool/new") && b.has("node_pool/new") && c.has("node_pool/new") })
+	r.must(a.commitUnaudited(t.Context(), state.PutPart(1, "half", 0, []byte("of a backup"))))
+	r.eventually("the part", func() bool { return len(b.Snapshot().Parts()) == 1 && len(c.Snapshot().Parts()) == 1 })
+	a.stop()
+	var next *clusterServer
+	r.eventually("another leader that has forgotten the half", func() bool {
+		for _, s := range []*clusterServer{b, c} {
+			if s.Leadership().Self && len(s.Snapshot().Parts()) == 0 {
+				next = s
+				return true
+			}
+		}
+		return false
+	})
+	if !next.has("node_pool/new") {
+		t.Fatal("half a backup has changed something")
+	}
+	r.must(next.Restore(t.Context(), "again", file, ""))
+	a = r.start(1, 2, 3)
+	r.eventually("all servers in the old state", func() bool {
+		for _, s := range []*clusterServer{a, b, c} {
+			if s.has("node_pool/new") || !s.has("node_pool/old") || !s.has(metaMember+a.id.String()) || s.Snapshot().Index() != next.Snapshot().Index() {
+				return false
+			}
+		}
+		return true
+	})
+	r.waitForVoters(3, a, b, c)
+	writeMeta(r, "after", a, b, c)
+}
+
+// TestLostSealKeyRestoredFromBackup has the only server lose the file that opens the authority's key. It says what is lost, and a backup brings the key
+// back: alone, with what was changed since, or with the state of then.
+func TestLostSealKeyRestoredFromBackup(t *testing.T) {
+	dir := t.TempDir()
+	s := startServer(t, dir)
+	ctx := t.Context()
+	s.putVariable("shop/db", "old")
+	file, err := s.Backup(s.Snapshot(), "9.8.7", "correct horse")
+	s.must(err)
+	s.putVariable("shop/db", "new")
+	value := func() string {
+		t.Helper()
+		keys := vars.Keys{Safe: s}
+		v, err := vars.Get(s.Snapshot(), keys.Open, cluster.DefaultNamespace, "shop/db")
+		s.must(err)
+		return v.Items["value"]
+	}
+	for _, try := range []struct {
+		want    string
+		restore func() error
+	}{
+		{"new", func() error { return s.RestoreKey(ctx, file, "correct horse") }},
+		{"old", func() error { return s.Restore(ctx, "", file, "correct horse") }},
+	} {
+		s.must(s.stop())
+		s.must(os.Remove(filepath.Join(dir, sealKeyFile)))
+		s = startServer(t, dir)
+		s.eventually("what is lost to be said", func(*state.Snapshot) bool { return strings.Contains(s.log.String(), "variables cannot be read") })
+		if lost := s.Lost(); !strings.Contains(lost, "has lost the cluster's CA key") {
+			t.Errorf("it says that it has lost %q", lost)
+		}
+		if _, err := s.SealSecret("x", nil); err == nil || !strings.Contains(err.Error(), "operator snapshot restore -only-key") {
+			t.Errorf("without the seal: %v", err)
+		}
+		if err := s.Restore(ctx, "", file, ""); err == nil || !strings.Contains(err.Error(), "pass -passphrase-file") {
+			t.Errorf("without the passphrase: %v", err)
+		}
+		s.must(try.restore())
+		if lost := s.Lost(); lost != "" {
+			t.Errorf("it still says %q", lost)
+		}
+		if got := value(); got != try.want {
+			t.Errorf("the variable is %q, want %q", got, try.want)
+		}
+		s.must(s.stop())
+		s = startServer(t, dir)
+		if got := value(); got != try.want {
+			t.Errorf("after another start the variable is %q, want %q", got, try.want)
+		}
+	}
+}
+
+// TestLeaderWithoutSealKeyTransfersLeadership: that one can give it the key again.
+func TestLeaderWithoutSealKeyTransfersLeadership(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	b, c := r.start(2), r.start(3)
+	r.waitForVoters(3, a, b, c)
+	r.must(os.Remove(filepath.Join(a.caKeys.dir, sealKeyFile)))
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- a.maintainCAKey(ctx) }()
+	r.eventually("another leader", func() bool { return b.Leadership().Self || c.Leadership().Self })
+	cancel()
+	r.must(<-done)
+}
+
+// TestUnneededPassphraseIsIgnored: it may be that of other backups, from the environment.
+func TestUnneededPassphraseIsIgnored(t *testing.T) {
+	t.Parallel()
+	s := startServer(t, t.TempDir())
+	file, err := s.Backup(s.Snapshot(), "9.8.7", "")
+	s.must(err)
+	s.must(s.Restore(t.Context(), "", file, "correct horse"))
+}

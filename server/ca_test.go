@@ -1,0 +1,121 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/pki"
+)
+
+func TestCertificateIsRenewedWhileRunning(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		identity, err := ensureIdentity(dir, nodeID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		log := new(logBuffer)
+		s := &Server{config: Config{Identity: identity}, logger: slog.New(slog.NewTextHandler(log, nil)),
+			caKeys: caKeyStore{dir, identity, func() []byte { return nil }}}
+		config := identity.TLS(link.ProtocolHTTP1)
+		first, err := config.GetCertificate(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- s.runCertRenewal(ctx, func() bool { return false }) }()
+		for range 3 {
+			before := identity.Leaf()
+			<-time.After(pki.LeafLifetime/2 + certRenewalInterval)
+			synctest.Wait()
+			now, err := config.GetCertificate(nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if now.Leaf == before || now.Leaf.NotAfter.Before(time.Now().Add(pki.LeafLifetime-time.Hour)) {
+				t.Fatalf("after half its life the certificate is valid until %v", now.Leaf.NotAfter)
+			}
+		}
+		cancel()
+		if err := <-done; err != nil || log.String() != "" {
+			t.Errorf("keepCertificate returned %v and logged %q", err, log)
+		}
+		again, err := ensureIdentity(dir, nodeID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again.Leaf().SerialNumber.Cmp(first.Leaf.SerialNumber) == 0 {
+			t.Error("the renewed certificate is not on disk")
+		}
+		// A clock that was set back by years makes certificates of a time to come; they are replaced.
+		s.config.Identity = again
+		if err := s.renewCertificate(time.Now().AddDate(-2, 0, 0)); err != nil {
+			t.Fatal(err)
+		}
+		if leaf := again.Leaf(); leaf.NotBefore.After(time.Now().AddDate(-2, 0, 0)) {
+			t.Errorf("the certificate is valid from %v", leaf.NotBefore)
+		}
+	})
+}
+
+func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		identity, err := ensureIdentity(dir, nodeID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := &Server{config: Config{Identity: identity}, logger: slog.New(slog.DiscardHandler), caKeys: caKeyStore{dir, identity, func() []byte { return nil }}}
+		ctx, cancel := context.WithCancel(t.Context())
+		var led atomic.Bool
+		led.Store(true)
+		done := make(chan error, 1)
+		go func() { done <- s.runCertRenewal(ctx, led.Load) }()
+		first := identity.Leaf()
+		<-time.After(2 * 365 * 24 * time.Hour) // as when the clock jumps
+		synctest.Wait()
+		if identity.Leaf() != first {
+			t.Error("led by another server it issued a certificate to itself")
+		}
+		led.Store(false)
+		<-time.After(certRenewalInterval)
+		synctest.Wait()
+		if identity.Leaf() == first {
+			t.Error("with nobody else to lead it has no certificate")
+		}
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestDamagedSealKeyIsRegenerated: a file that was cut off is no seal, and the leader seals for no such one.
+func TestDamagedSealKeyIsRegenerated(t *testing.T) {
+	v := caKeyStore{dir: t.TempDir()}
+	for _, before := range [][]byte{nil, {}, make([]byte, sealKeySize-1), make([]byte, sealKeySize+1)} {
+		if before != nil {
+			if err := os.WriteFile(filepath.Join(v.dir, sealKeyFile), before, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		drawn, err := v.ensureSealKey()
+		if err != nil || len(drawn) != sealKeySize {
+			t.Errorf("instead of %d bytes it has %d: %v", len(before), len(drawn), err)
+		}
+		if again, err := v.ensureSealKey(); err != nil || !bytes.Equal(again, drawn) {
+			t.Errorf("a good seal does not stay: %v", err)
+		}
+	}
+}

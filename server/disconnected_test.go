@@ -1,0 +1,153 @@
+package server
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// disconnectNode runs one instance of a job with that disconnect block on two nodes, and has the leader give up the node that
+// has it. It returns the instance, and when its node was heard of last.
+func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, original cluster.ID, lastHeard time.Time) {
+	l = startOffline(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.registerNode(otherID, 1000)
+	stops := map[cluster.ID]func(){nodeID: l.startClients(nodeID), otherID: l.startClients(otherID)}
+	job := newJob("web", 1, 100)
+	job.TaskGroups[0].Disconnect = &d
+	l.register(job)
+	sn := l.eventually("the job to run", func(sn *state.Snapshot) bool {
+		all := activeAllocs(sn, "web")
+		return len(all) == 1 && all[0].ClientStatus == cluster.ClientRunning && noPendingEvals(sn)
+	})
+	a := activeAllocs(sn, "web")[0]
+	stops[a.NodeID]()
+	lastHeard = time.Now() // the lease is renewed after that, on a slow machine long before the answer is here
+	_, err := l.Heartbeat(t.Context(), a.NodeID)
+	l.must(err)
+	// The leader may have changed the node since sn, on a slow machine also by believing in it anew: what it is now is given up.
+	l.must(l.markDown(t.Context(), l.Snapshot().Node(a.NodeID), "test"))
+	if status := l.Snapshot().Node(a.NodeID).Status; status != cluster.NodeStatusDisconnected {
+		t.Errorf("the node that was given up is %s", status)
+	}
+	l.eventually("the instance to be unknown, or lost", func(sn *state.Snapshot) bool { return sn.Alloc(a.ID).ClientStatus != cluster.ClientRunning })
+	return l, a.ID, lastHeard
+}
+
+// replacementAlloc is the instance that runs and is not the given one, nil if there is none.
+func replacementAlloc(sn *state.Snapshot, original cluster.ID) *cluster.Allocation {
+	for _, a := range activeAllocs(sn, "web") {
+		if a.ID != original && a.ClientStatus == cluster.ClientRunning {
+			return a
+		}
+	}
+	return nil
+}
+
+func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
+	t.Parallel()
+	l, original, _ := disconnectNode(t, cluster.DisconnectStrategy{LostAfter: time.Hour, Replace: true, Reconcile: cluster.ReconcileKeepOriginal})
+	sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return replacementAlloc(sn, original) != nil })
+	replacement, node := replacementAlloc(sn, original), sn.Alloc(original).NodeID
+	news := []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}
+	l.must(l.Report(t.Context(), node, news)) // before the leader believes in it
+	if status := l.Snapshot().Alloc(original).ClientStatus; status != cluster.ClientUnknown {
+		t.Errorf("a node that is not believed in made its allocation %v", status)
+	}
+	_, err := l.Heartbeat(t.Context(), node)
+	l.must(err)
+	l.must(l.Report(t.Context(), node, news))
+	l.eventually("one of the two to stop", func(sn *state.Snapshot) bool {
+		return sn.Alloc(replacement.ID).ClientStatus == cluster.ClientComplete && noPendingEvals(sn)
+	})
+	if a := l.Snapshot().Alloc(original); a.Terminal() || a.ClientStatus != cluster.ClientRunning {
+		t.Errorf("the original is %v, wanted %v", a.ClientStatus, a.DesiredStatus)
+	}
+}
+
+// What has its data on one node alone is given to nobody meanwhile, so the node that is back keeps it running.
+func TestReconnectingNodeKeepsAllocWithHostVolume(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	node := nodeWithCapacity(nodeID, 1000)
+	node.Attributes["unique.host_volume.data"], node.Attributes["driver.raw_exec."+cluster.AttributeVolumes] = "/srv/data", "1"
+	l.must(l.Register(t.Context(), node))
+	l.registerNode(otherID, 1000)
+	stop := l.startClients(nodeID)
+	l.startClients(otherID)
+	job := newJob("db", 1, 100)
+	group := &job.TaskGroups[0]
+	group.Volumes = map[string]*cluster.VolumeRequest{"data": {Name: "data", Type: "host", Source: "data"}}
+	group.Tasks[0].VolumeMounts = []cluster.VolumeMount{{Volume: "data", Destination: "/data"}}
+	l.register(job)
+	sn := l.eventually("the job to run", func(sn *state.Snapshot) bool {
+		all := activeAllocs(sn, "db")
+		return len(all) == 1 && all[0].ClientStatus == cluster.ClientRunning && noPendingEvals(sn)
+	})
+	id := activeAllocs(sn, "db")[0].ID
+	stop()
+	_, err := l.Heartbeat(t.Context(), nodeID)
+	l.must(err)
+	l.must(l.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
+	l.eventually("the instance to be unknown", func(sn *state.Snapshot) bool { return sn.Alloc(id).ClientStatus == cluster.ClientUnknown })
+	_, err = l.Heartbeat(t.Context(), nodeID)
+	l.must(err)
+	l.must(l.Report(t.Context(), nodeID, []cluster.AllocUpdate{{ID: id, ClientStatus: cluster.ClientRunning}}))
+	l.eventually("the instance to go on", func(sn *state.Snapshot) bool {
+		all := activeAllocs(sn, "db")
+		return len(all) == 1 && all[0].ID == id && all[0].ClientStatus == cluster.ClientRunning && noPendingEvals(sn)
+	})
+}
+
+func TestNodeDisconnectedTooLongIsDown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, original, _ := disconnectNode(t, cluster.DisconnectStrategy{LostAfter: 500 * time.Millisecond, Replace: true, Reconcile: cluster.ReconcileBestScore})
+		node := l.Snapshot().Alloc(original).NodeID
+		l.eventually("the node to be down", func(sn *state.Snapshot) bool {
+			return sn.Node(node).Status == cluster.NodeStatusDown && sn.Alloc(original).ClientStatus == cluster.ClientLost
+		})
+		_, err := l.Heartbeat(t.Context(), node)
+		l.must(err)
+		l.must(l.Report(t.Context(), node, []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}))
+		if a := l.Snapshot().Alloc(original); a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
+			t.Errorf("what was lost is %v, wanted %v", a.ClientStatus, a.DesiredStatus)
+		}
+	})
+}
+
+func TestFencedAllocIsReplacedAfterDeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const after = time.Second
+		l, original, lastHeard := disconnectNode(t, cluster.DisconnectStrategy{StopOnClientAfter: after, Replace: true, Reconcile: cluster.ReconcileBestScore})
+		if n := len(activeAllocs(l.Snapshot(), "web")); n != 1 {
+			t.Errorf("%d instances before the deadline", n)
+		}
+		sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return replacementAlloc(sn, original) != nil })
+		if took := time.Since(lastHeard); took < after+2*time.Second {
+			t.Errorf("replaced %v after the last renewal", took)
+		}
+		if status := sn.Alloc(original).ClientStatus; status != cluster.ClientLost {
+			t.Errorf("the original is %v", status)
+		}
+	})
+}
+
+// What a new leader heard as a follower does not count: the one before it may have renewed the lease later.
+func TestNewLeaderRestartsLeaseClock(t *testing.T) {
+	var l leaseTable
+	started := time.Now()
+	l.renew(nodeID, started.Add(-time.Minute))
+	l.startTerm(started)
+	if got := l.lastAcknowledged(nodeID); !got.Equal(started) {
+		t.Errorf("the lease counts from %v before the term", started.Sub(got))
+	}
+	l.renew(nodeID, started.Add(time.Second))
+	if got := l.lastAcknowledged(nodeID); !got.Equal(started.Add(time.Second)) {
+		t.Errorf("the lease counts from %v", got)
+	}
+}

@@ -1,0 +1,267 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/server/state"
+)
+
+// MetaKeyring is where the state has the gossip's cluster.Keyring.
+const MetaKeyring = "gossip-keyring"
+
+// keyringPollInterval is between two looks at who holds a new keyring while one is spread.
+const keyringPollInterval = 250 * time.Millisecond
+
+// keyringAcks is which keyring each node said that it holds. It is only the leader's memory: nodes say it with each
+// question for the next one, so that a new leader hears it within 20 s. Who was down meanwhile gets the keyring the
+// same way, over port 4647, which needs no gossip.
+type keyringAcks struct {
+	mu       sync.Mutex // guards held
+	versions map[cluster.ID]uint64
+}
+
+func (k *keyringAcks) record(node cluster.ID, version uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.versions == nil {
+		k.versions = map[cluster.ID]uint64{}
+	}
+	k.versions[node] = version
+}
+
+// missing are those of the nodes that are not known to hold the version or a later one.
+func (k *keyringAcks) missing(nodes []cluster.ID, version uint64) []cluster.ID {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(nodes), func(id cluster.ID) bool { return k.versions[id] >= version })
+}
+
+// nextKeyring is what follows the keyring now that these living nodes do not hold it yet; not ok: nothing.
+func nextKeyring(ring cluster.Keyring, lacking []cluster.ID) (next cluster.Keyring, ok bool) {
+	if len(lacking) > 0 {
+		return ring, false
+	}
+	return ring.Next()
+}
+
+// gossipMembers are the nodes whose gossip must go on while keys change: those that live, as far as gossip knows, and belong to the cluster. Without
+// gossip it is this node.
+func (s *Server) gossipMembers() []cluster.ID {
+	if s.config.Members == nil {
+		return []cluster.ID{s.config.Identity.ID()}
+	}
+	var ids []cluster.ID
+	removed, _, _ := removedNodes(s.Snapshot()) // without them all count
+	for _, m := range s.config.Members.Members() {
+		if _, gone := slices.BinarySearchFunc(removed, m.Node, cluster.ID.Compare); m.State == cluster.MemberAlive && !m.Left && !gone {
+			ids = append(ids, m.Node)
+		}
+	}
+	slices.SortFunc(ids, cluster.ID.Compare)
+	return ids
+}
+
+// runKeyRotation leads a rotation of the gossip's key to its end, whenever one has begun, until ctx ends.
+func (s *Server) runKeyRotation(ctx context.Context) error {
+	for ctx.Err() == nil {
+		sn := s.Snapshot()
+		ring, text, err := readMeta[cluster.Keyring](sn, MetaKeyring)
+		if err != nil {
+			return err
+		}
+		if ring == nil || len(ring.Keys) < 2 {
+			if _, err := s.store.Wait(ctx, sn.KeyIndex(state.MetaKey(MetaKeyring)), state.MetaKey(MetaKeyring)); err != nil && ctx.Err() == nil {
+				return fmt.Errorf("wait for gossip keys: %w", err)
+			}
+			continue
+		}
+		next, ok := nextKeyring(*ring, s.keyringAcks.missing(s.gossipMembers(), ring.Version))
+		if !ok {
+			planner.Pause(ctx, keyringPollInterval)
+			continue
+		}
+		if err := s.putKeyring(ctx, text, next); err != nil {
+			return fmt.Errorf("rotate gossip keys: %w", err)
+		}
+		if len(next.Keys) == 1 {
+			s.logger.Info("gossip key rotated on all nodes; save a cluster backup now, because nodes cannot reach a server restored from an older one")
+		}
+	}
+	return nil
+}
+
+// putKeyring replaces the keyring. That somebody else was faster is no error.
+func (s *Server) putKeyring(ctx context.Context, old []byte, next cluster.Keyring) error {
+	text, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{{Key: MetaKeyring, Old: old, New: text}}})
+	if cluster.CodeOf(err) == cluster.CodeConflict {
+		return nil
+	}
+	return err
+}
+
+// initialKeyring is what the founder's gossip began with, or a new one.
+func (s *Server) initialKeyring() cluster.Keyring {
+	if ring, err := link.ReadKeyring(s.config.Identity.Dir()); err == nil {
+		return ring
+	}
+	return newKeyring()
+}
+
+func newKeyring() cluster.Keyring { return cluster.Keyring{Version: 1, Keys: [][]byte{newGossipKey()}} }
+
+func newGossipKey() []byte {
+	key := make([]byte, cluster.KeyringKeySize)
+	rand.Read(key)
+	return key
+}
+
+// RotateKeyring begins a rotation, for the same request once. For the leader.
+func (s *Server) RotateKeyring(ctx context.Context, request string) (*api.KeyringView, error) {
+	err := s.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+		ring, old, err := readMeta[cluster.Keyring](sn, MetaKeyring)
+		if err != nil {
+			return nil, err
+		}
+		if ring == nil {
+			return nil, cluster.Errorf(cluster.CodeUnavailable, "rotate gossip keys: the leader is still initializing: try again")
+		}
+		next, ok := ring.Rotate(newGossipKey())
+		if !ok {
+			return nil, cluster.Errorf(cluster.CodeRejected, "rotate gossip keys: a rotation is in progress: `cluster operator gossip keyring list` shows which nodes it is waiting for")
+		}
+		text, err := json.Marshal(next)
+		if err != nil {
+			return nil, fmt.Errorf("rotate gossip keys: %w", err)
+		}
+		return []state.MetaSwap{{Key: MetaKeyring, Old: old, New: text}}, nil
+	}})
+	if err != nil {
+		return nil, err
+	}
+	return s.KeyringView()
+}
+
+// KeyringView is the keyring as people see it.
+func (s *Server) KeyringView() (*api.KeyringView, error) {
+	ring, _, err := readMeta[cluster.Keyring](s.Snapshot(), MetaKeyring)
+	if err != nil {
+		return nil, err
+	}
+	if ring == nil {
+		return &api.KeyringView{Keys: []string{}}, nil
+	}
+	view := &api.KeyringView{Version: ring.Version, Keys: []string{}, Rotating: len(ring.Keys) > 1}
+	for _, key := range ring.Keys {
+		view.Keys = append(view.Keys, cluster.KeyName(key))
+	}
+	if view.Rotating {
+		view.Waiting = s.keyringAcks.missing(s.gossipMembers(), ring.Version)
+	}
+	return view, nil
+}
+
+// OwnKeyring is what the node that asks is told of the gossip's keys, and of the cluster. CodeUnavailable while there are none.
+func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
+	ring, _, err := readMeta[cluster.Keyring](sn, MetaKeyring)
+	if err != nil {
+		return api.SelfKeyringResponse{}, err
+	}
+	if ring == nil {
+		return api.SelfKeyringResponse{}, cluster.Errorf(cluster.CodeUnavailable, "read gossip keys: the leader is still initializing: try again")
+	}
+	removed, _, err := removedNodes(sn)
+	return api.SelfKeyringResponse{Keyring: *ring, Removed: append([]cluster.ID{}, removed...), Closed: acl.IsClosed(sn)}, err
+}
+
+// caKeyFetchInterval is between two attempts of a server to get the authority's key.
+const caKeyFetchInterval = time.Second
+
+// leaderRequestTimeout is how long the leader may take to answer one.
+const leaderRequestTimeout = 5 * time.Second
+
+// maintainCAKey gets the authority's key from the leader, sealed for this server, whenever this server does not have it, until ctx ends. Any server
+// may lead one day, and must issue certificates then. One that has lost its seal gets the key the same way. If it leads, it lets another one lead;
+// where there is none that has the key, it says what is lost, and waits for a backup.
+func (s *Server) maintainCAKey(ctx context.Context) error {
+	transport := s.config.Dialer.Transport()
+	defer transport.CloseIdleConnections()
+	failing, logged, handedOver := false, false, false
+	for ctx.Err() == nil {
+		_, missing := s.caKeys.open()
+		if missing == nil {
+			if logged {
+				s.logger.Info("CA key is available again")
+			}
+			if err := s.caKeys.saveSealedKey(s.caKeys.sealedInState()); err != nil {
+				s.logger.Warn("fetched the CA key, but cannot save it for the next start", "err", err)
+			}
+			failing, logged, handedOver = false, false, false
+			planner.Pause(ctx, certRenewalInterval)
+			continue
+		}
+		lost := !errors.Is(missing, errNoCAKey) && s.Leadership().Self
+		switch {
+		case lost && !handedOver && s.hasLiveSuccessor() && s.handOverLeadership() == nil:
+			handedOver = true // once: if that one has lost it, too, somebody must lead
+		case lost && !logged:
+			s.logger.Error("CA key is lost: variables cannot be read or written, nodes cannot join, certificates cannot be renewed, and backups cannot be saved",
+				"until", s.config.Identity.Leaf().NotAfter, "err", missing)
+			logged = true
+		}
+		err := s.requestCAKey(ctx, transport)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.logger.Debug("CA key is not available yet", "err", err)
+		}
+		failing = err != nil
+		planner.Pause(ctx, caKeyFetchInterval)
+	}
+	return nil
+}
+
+// Holds notes which keyring a node says that it has. For the leader.
+func (s *Server) Holds(node cluster.ID, version uint64) { s.keyringAcks.record(node, version) }
+
+// requestCAKey gives the leader this server's seal.
+func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) error {
+	leader := s.Leadership()
+	if leader.ID.IsZero() || leader.Self {
+		return errNoCAKey
+	}
+	seal, err := s.caKeys.ensureSealKey()
+	if err != nil {
+		return err
+	}
+	client, err := api.New(api.Config{Address: link.URL(leader.ID), HTTP: &http.Client{Transport: transport}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderRequestTimeout)
+	defer cancel()
+	self := s.config.Identity
+	err = client.SealFor(ctx, self.ID(), seal)
+	if cluster.CodeOf(err) != cluster.CodeForbidden {
+		return err
+	}
+	// It may have joined after the backup from which the cluster went on: see readmit.
+	if _, again := client.Put(ctx, api.SelfRenew.URL(self.ID().String()), api.Query{}, api.SelfRenewRequest{Key: self.Leaf().RawSubjectPublicKeyInfo, Certificate: self.Leaf().Raw}, nil); again != nil {
+		return err
+	}
+	return client.SealFor(ctx, self.ID(), seal)
+}

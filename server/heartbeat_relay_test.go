@@ -1,0 +1,112 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/state"
+)
+
+// heartbeatUntilRelayed sends heartbeats, as a node does, until the response is the leader's. On a busy
+// host the leader may take longer than relayTimeout to respond to any one of them.
+func (s *clusterServer) heartbeatUntilRelayed(ctx context.Context, id cluster.ID) (link.Standing, error) {
+	for deadline := time.Now().Add(time.Minute); ; {
+		got, err := s.handleHeartbeat(ctx, id, true)
+		if err != nil || got.Leader || time.Now().After(deadline) {
+			return got, err
+		}
+	}
+}
+
+// TestHeartbeatsAreRelayedToLeader has nodes that only other servers hear, one of which was given up.
+func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
+	t.Parallel()
+	r, a, b, c := startThreeServers(t)
+	ctx := t.Context()
+	r.must(a.Register(ctx, newNode(nodeID, "one")))
+	r.must(a.Register(ctx, newNode(otherID, "two")))
+	_, err := a.Apply(ctx, &state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusDown})
+	r.must(err)
+	r.eventually("the nodes", func() bool {
+		return b.Snapshot().Node(nodeID) != nil && b.Snapshot().Node(nodeID).Status == cluster.NodeStatusDown && b.Leadership().ID == a.id && c.Leadership().ID == a.id
+	})
+
+	// Without being asked to, a server passes nothing on.
+	if got, err := b.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.Standing{Status: cluster.NodeStatusDown}) {
+		t.Errorf("told: %+v, %v", got, err)
+	}
+	before := time.Now()
+	if a.leases.lastRenewal(nodeID).After(before) {
+		t.Error("the leader heard of it")
+	}
+
+	ready := link.Standing{Status: cluster.NodeStatusReady, Leader: true, Passed: true}
+	var beats sync.WaitGroup
+	for _, s := range []*clusterServer{b, c} {
+		for _, id := range []cluster.ID{nodeID, otherID} {
+			for range 20 {
+				beats.Go(func() {
+					if got, err := s.heartbeatUntilRelayed(ctx, id); err != nil || got != ready {
+						t.Errorf("passed on: %+v, %v", got, err)
+					}
+				})
+			}
+		}
+	}
+	beats.Wait()
+	if !a.leases.lastRenewal(nodeID).After(before) || !a.Snapshot().Node(nodeID).Ready() {
+		t.Errorf("the node is %s", a.Snapshot().Node(nodeID).Status)
+	}
+	if got, err := b.heartbeatUntilRelayed(ctx, cluster.ID{1}); err != nil || got != (link.Standing{Leader: true, Unknown: true, Passed: true}) {
+		t.Errorf("a node that nobody knows: %+v, %v", got, err)
+	}
+	if got, err := a.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.Standing{Status: cluster.NodeStatusReady, Leader: true}) {
+		t.Errorf("the leader itself: %+v, %v", got, err)
+	}
+
+	// Who does not lead renews nothing in the name of the leader.
+	if got, err := c.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.Standing{}) {
+		t.Errorf("a server that does not lead: %+v, %v", got, err)
+	}
+
+	// A leader that does not answer is not waited for any longer than the node waits for this server.
+	// The stub shares b's view of the leader, but nothing forwards its heartbeats.
+	synctest.Test(t, func(t *testing.T) {
+		stub := &Server{config: b.config, store: b.store, raftNode: b.raftNode, relayQueue: make(chan relayedHeartbeat, 1)}
+		start := time.Now()
+		if got, err := stub.handleHeartbeat(t.Context(), nodeID, true); err != nil || got.Leader || time.Since(start) > relayTimeout {
+			t.Errorf("with a leader that does not respond: %+v, %v, after %v", got, err, time.Since(start))
+		}
+	})
+	r.updateGossip(func() { r.moved[a.id] = true })
+	r.eventually("a response without the leader", func() bool {
+		b.config.Dialer.Close() // closes idle connections only: one may still be in use or being dialed
+		got, err := b.handleHeartbeat(ctx, nodeID, true)
+		r.must(err)
+		return !got.Leader
+	})
+}
+
+func TestLeasesTrackRelayedRenewals(t *testing.T) {
+	var l leaseTable
+	now := time.Now()
+	at := func(s float64) time.Time { return now.Add(time.Duration(s * float64(time.Second))) }
+	l.renew(nodeID, at(0))
+	l.renewRelayed(nodeID, at(1))
+	if l.isRelayedOnly(nodeID, leaseTTL) || !l.lastRenewal(nodeID).Equal(at(1)) {
+		t.Error("a node that was here a second ago is taken for one that comes through others alone")
+	}
+	l.renewRelayed(nodeID, at(2))
+	if !l.isRelayedOnly(nodeID, leaseTTL) || !l.lastRenewal(nodeID).Equal(at(2)) {
+		t.Error("a node that comes through others alone is not noticed")
+	}
+	l.renew(nodeID, at(3))
+	if l.isRelayedOnly(nodeID, leaseTTL) || l.isRelayedOnly(otherID, leaseTTL) {
+		t.Error("a node that is here again, or never was, is taken for one that comes through others")
+	}
+}

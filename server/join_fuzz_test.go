@@ -1,0 +1,26 @@
+package server
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/pki"
+)
+
+// FuzzAdmission has nodes ask to join that have no token: none is let in, whatever it says.
+func FuzzAdmission(f *testing.F) {
+	good, _ := json.Marshal(Admission{Node: cluster.ID{1}, Name: "n", Role: pki.RoleClient, Token: "0102", Hash: []byte{1}})
+	f.Add(good)
+	f.Add([]byte(`{"Role": "server"}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var a Admission
+		if json.Unmarshal(text, &a) != nil {
+			return
+		}
+		if swaps, err := decideJoin(joinState{}, &a, time.Unix(0, 0)); err == nil || swaps != nil {
+			t.Errorf("%q is let in without a token", text)
+		}
+	})
+}

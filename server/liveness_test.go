@@ -1,0 +1,166 @@
+package server
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+func TestSingleWitnessGraceExpires(t *testing.T) {
+	a, b := cluster.ID{1}, cluster.ID{2}
+	one, two, none := []cluster.ID{a}, []cluster.ID{a, b}, []cluster.ID(nil)
+	type round struct {
+		after    time.Duration
+		self     bool
+		vouchers []cluster.ID
+		want     bool
+	}
+	for _, c := range []struct {
+		name   string
+		rounds []round
+	}{
+		{"nobody reaches it", []round{{0, false, none, false}}},
+		{"the leader does", []round{{0, true, none, true}, {time.Hour, true, none, true}}},
+		{"one does", []round{{0, false, one, true}, {singleWitnessGrace - 1, false, one, true}, {1, false, one, false}}},
+		{"two do", []round{{0, false, two, true}, {time.Hour, false, two, true}}},
+		{"now one does, now the other", []round{{0, false, one, true}, {20 * time.Second, false, []cluster.ID{b}, true}, {20 * time.Second, false, one, true}}},
+		{"two did, one goes on", []round{{0, false, two, true}, {singleWitnessGrace, false, one, true}, {singleWitnessGrace, false, one, false}}},
+		{"one does, and the leader once", []round{{0, false, one, true}, {singleWitnessGrace - 1, true, none, true}, {1, false, one, true}, {singleWitnessGrace, false, one, false}}},
+		{"one did, and then nobody", []round{{0, false, one, true}, {time.Second, false, none, false}}},
+	} {
+		var d probeState
+		now := time.Unix(1000, 0)
+		for i, r := range c.rounds {
+			now = now.Add(r.after)
+			next, reachable := d.update(r.self, r.vouchers, now)
+			if reachable != r.want || reachable && !now.Before(next.until) {
+				t.Errorf("%s: in round %d it is spared: %v, until %v", c.name, i, reachable, next.until.Sub(now))
+			}
+			d = next
+		}
+	}
+}
+
+func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
+	var l leaseTable
+	start := time.Unix(1000, 0)
+	l.startTerm(start)
+	l.renew(nodeID, start.Add(2*time.Second))
+	if _, silent := l.beginMarkDown(nodeID, start.Add(time.Second)); silent {
+		t.Error("a node that was heard of since is given up")
+	}
+	decided, silent := l.beginMarkDown(nodeID, start.Add(3*time.Second))
+	if !silent {
+		t.Fatal("a node that nobody heard of is not given up")
+	}
+	if _, again := l.beginMarkDown(nodeID, start.Add(3*time.Second)); again {
+		t.Error("it is given up twice at once")
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	l.awaitMarkDown(ctx, nodeID) // who leaves does not wait
+	l.awaitMarkDown(t.Context(), otherID)
+	lastHeard := make(chan struct{})
+	go func() { defer close(lastHeard); l.awaitMarkDown(t.Context(), nodeID) }()
+	select {
+	case <-lastHeard:
+		t.Error("its heartbeat is answered before the verdict")
+	default:
+	}
+	decided()
+	<-lastHeard
+	l.resetAll(start.Add(time.Minute))
+	if _, silent := l.beginMarkDown(nodeID, start.Add(time.Minute-1)); silent {
+		t.Error("a node is given up by a leader that stood still")
+	}
+}
+
+func TestNodeIsSuspectWithoutGossipAndLease(t *testing.T) {
+	const lease = leaseTTL
+	for _, c := range []struct {
+		name string
+		sign livenessState
+		want livenessVerdict
+		next time.Duration
+	}{
+		{"heard of, and in gossip", livenessState{time.Second, cluster.MemberAlive, time.Hour, false}, verdictAlive, time.Second},
+		{"heard of, though gossip has it dead", livenessState{time.Second, cluster.MemberDead, time.Hour, false}, verdictAlive, time.Second},
+		{"silent, though gossip has it", livenessState{time.Hour, cluster.MemberAlive, time.Hour, false}, verdictNoHeartbeat, livenessInterval},
+		{"silent and dead", livenessState{lease, cluster.MemberDead, 0, false}, verdictSuspect, 0},
+		{"silent and dead, restarting", livenessState{lease, cluster.MemberDead, 10 * time.Second, true}, verdictAlive, restartGrace - 10*time.Second},
+		{"silent and dead, restarting for too long", livenessState{time.Hour, cluster.MemberDead, restartGrace, true}, verdictSuspect, 0},
+		{"silent and never met", livenessState{lease, 0, 0, false}, verdictAlive, restartGrace - lease},
+		{"silent for long and never met", livenessState{restartGrace, 0, 0, false}, verdictSuspect, 0},
+		{"said goodbye", livenessState{0, cluster.MemberLeft, 0, false}, verdictLeft, 0},
+	} {
+		if got, next := c.sign.evaluate(lease); got != c.want || next != c.next {
+			t.Errorf("%s: verdict %d, again after %v; want %d, %v", c.name, got, next, c.want, c.next)
+		}
+	}
+	for nodes, want := range map[int]time.Duration{0: lease, 1: lease, 1000: lease, 1001: 2 * lease, 5000: 5 * lease} {
+		if got := leaseTTLFor(nodes); got != want {
+			t.Errorf("leases among %d nodes last %v, want %v", nodes, got, want)
+		}
+	}
+}
+
+// The state may not have a node yet that was heard of. Its lease counts from then.
+func TestLeaseOfRegisteringNodeIsNotPruned(t *testing.T) {
+	var l leaseTable
+	begin := time.Unix(1_700_000_000, 0)
+	l.startTerm(begin)
+	lastHeard := begin.Add(time.Hour)
+	l.renew(nodeID, lastHeard)
+	nobody := func(cluster.ID) bool { return false }
+	l.prune(nobody, lastHeard.Add(time.Second))
+	if last := l.lastRenewal(nodeID); !last.Equal(lastHeard) {
+		t.Errorf("heard of at %v, which became %v", lastHeard, last)
+	}
+	l.prune(nobody, lastHeard.Add(time.Hour))
+	if last := l.lastRenewal(nodeID); !last.Equal(begin) {
+		t.Errorf("it never came, and its lease is of %v", last)
+	}
+}
+
+// TestRemovedNodeIsMarkedDownWhileRunning: gossip has it alive for as long as it knows the key. Its work moves, and the key can be replaced without it.
+func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
+	t.Parallel()
+	r := newTestCluster(t)
+	a := r.start(1)
+	r.eventually("a leader", func() bool { return a.Leadership().Self })
+	l := &testServer{Server: a.Server, t: t}
+	removed, stays := serverID(7), serverID(8)
+	joins := func(id cluster.ID) {
+		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
+		r.must(err)
+		l.registerNode(id, 1000)
+		r.updateGossip(func() {
+			r.members[id] = cluster.Member{State: cluster.MemberAlive, Since: time.Now(), Record: cluster.Record{Node: id}}
+		})
+	}
+	joins(removed)
+	l.register(newJob("web", 1, 100))
+	l.eventually("work", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
+	joins(stays)
+	r.must(a.RemoveMember(t.Context(), "", removed))
+	l.eventually("the work to move", func(sn *state.Snapshot) bool {
+		allocs := activeAllocs(sn, "web")
+		return len(allocs) == 1 && allocs[0].NodeID == stays
+	})
+	if asked := a.chooseWitnesses(stays); len(asked) > 0 {
+		t.Errorf("%v are asked whether another node lives", asked)
+	}
+	ring, err := a.RotateKeyring(t.Context(), "")
+	r.must(err)
+	r.eventually("another key of the gossip", func() bool {
+		now, err := a.KeyringView()
+		r.must(err)
+		for _, id := range []cluster.ID{a.id, stays} { // as they say when they ask for the keys
+			a.Holds(id, now.Version)
+		}
+		return !now.Rotating && now.Version > ring.Version
+	})
+}

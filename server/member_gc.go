@@ -1,0 +1,103 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/server/state"
+)
+
+// gcDepartedNodes takes nodes that left for good, by their own signed word, from the members, and them and those that were removed from the
+// lists of nodes as soon as nothing runs there any more, until ctx ends.
+func (s *Server) gcDepartedNodes(ctx context.Context) error {
+	for ctx.Err() == nil {
+		changed, snapshot := s.membersChanged(), s.Snapshot()
+		left := map[cluster.ID]bool{}
+		for id, m := range s.membersByID() {
+			if m.State != cluster.MemberLeft || id == s.config.Identity.ID() {
+				continue
+			}
+			left[id] = true
+			if _, may := mayHaveUnknownMembers(snapshot, time.Now()); snapshot.Meta(metaMember+id.String()) == nil && (!may || s.Removed(id)) {
+				continue
+			}
+			if err := s.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return departureSwaps(sn, id, time.Now()) }}); err != nil {
+				return err
+			}
+		}
+		keys := []state.Key{state.TableKey(state.Nodes), state.TableKey(state.Meta)}
+		for node := range snapshot.Nodes() {
+			if !left[node.ID] && !s.Removed(node.ID) {
+				continue
+			}
+			if err := s.releaseTiedAllocs(ctx, snapshot, node); err != nil {
+				return err
+			}
+			if node.Status != cluster.NodeStatusDown || hasActiveAllocs(snapshot, node.ID) {
+				keys = append(keys, state.TableKey(state.Allocs))
+				continue
+			}
+			now := time.Now()
+			_, err := s.Apply(ctx, &state.DeleteNode{At: now.UnixNano(), ID: node.ID, Evals: EvalsForNode(snapshot, node, now)})
+			if cluster.CodeOf(err) == cluster.CodeNotFound { // somebody purged it meanwhile
+				continue
+			}
+			if err != nil {
+				return err
+			}
+			s.logger.Info("removed a node that left the cluster permanently", "node", node.ID)
+		}
+		planner.Await(ctx, s.store, snapshot.Index(), time.Time{}, changed, keys...)
+	}
+	return nil
+}
+
+// releaseTiedAllocs gives up what waits for its data on a node that does not come back.
+func (s *Server) releaseTiedAllocs(ctx context.Context, snapshot *state.Snapshot, node *cluster.Node) error {
+	now := time.Now()
+	command := &state.StopAllocs{At: now.UnixNano()}
+	seed, asked := randomSeed(), map[cluster.JobKey]bool{}
+	for a := range snapshot.AllocsByNode(node.ID) {
+		if !a.Tied() || node.Alive() {
+			continue
+		}
+		command.Stops = append(command.Stops, cluster.Stop{ID: a.ID, Description: "node " + a.NodeName + " left the cluster permanently", Lost: true})
+		if key := a.Job.Key(); !asked[key] {
+			asked[key] = true
+			command.Evals = append(command.Evals, a.Job.NewEval(cluster.IDFrom(seed, uint32(len(asked))), cluster.TriggerNodeUpdate, now))
+		}
+	}
+	if len(command.Stops) == 0 {
+		return nil
+	}
+	_, err := s.Apply(ctx, command)
+	return err
+}
+
+// departureSwaps is what is forgotten of a member that left: its certificate is not renewed any more. Its key is gone with its directory, so it
+// need not be kept out by name as one that was removed, unless nodes may be members that the state does not know.
+func departureSwaps(sn *state.Snapshot, id cluster.ID, now time.Time) (swaps []state.MetaSwap, err error) {
+	if _, may := mayHaveUnknownMembers(sn, now); may {
+		if swaps, err = markRemoved(sn, id); err != nil {
+			return nil, err
+		}
+	}
+	for _, key := range []string{metaMember + id.String(), metaSealedBy + id.String()} {
+		if old := sn.Meta(key); old != nil {
+			swaps = append(swaps, state.MetaSwap{Key: key, Old: old})
+		}
+	}
+	return swaps, nil
+}
+
+// hasActiveAllocs reports whether something runs, or may run, on the node.
+func hasActiveAllocs(snapshot *state.Snapshot, id cluster.ID) bool {
+	for alloc := range snapshot.AllocsByNode(id) {
+		if alloc.Occupies() {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,99 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state"
+)
+
+// everySecondJob is a job that is launched every second.
+func everySecondJob(overlap bool) *cluster.Job {
+	job := newJob("tick", 1, 100)
+	job.Type, job.Periodic = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Specs: []string{"* * * * * * *"}, TimeZone: "UTC", ProhibitOverlap: !overlap}
+	return job
+}
+
+// launchSlots are those of the launches that are there, ascending.
+func launchSlots(sn *state.Snapshot) (all []int64) {
+	for launch := range sn.Launched("default", "tick") {
+		var slot int64
+		fmt.Sscanf(launch.ID, "tick/periodic-%d", &slot)
+		all = append(all, slot)
+	}
+	slices.Sort(all)
+	return all
+}
+
+// A server is stopped and started again while a job is launched every second: each slot has a launch or is told as missed, none
+// has two, and the latest of those that were missed runs.
+func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		l := startOffline(t, dir)
+		if _, err := l.Apply(context.Background(), &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecondJob(true)}); err != nil {
+			t.Fatal(err)
+		}
+		l.eventually("two launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= 2 })
+		if err := l.stop(); err != nil {
+			t.Fatal(err)
+		}
+		last := launchSlots(l.Snapshot())
+		awake, cancel := context.WithDeadline(context.Background(), time.Unix(last[len(last)-1]+4, 0))
+		<-awake.Done() // some slots pass
+		cancel()
+		l = startOffline(t, dir)
+		before := len(last)
+		sn := l.eventually("more launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= before+3 })
+		all, launches := launchSlots(sn), sn.Launches("default", "tick")
+		if missed := int(launches.Last-all[0]) + 1 - len(all); missed < 2 || int(launches.Missed) != missed {
+			t.Errorf("%d launches, %d told as missed: %v, %+v", len(all), launches.Missed, all, launches)
+		}
+		after := before
+		for i := before + 1; i < len(all); i++ {
+			if all[i] > all[i-1]+1 { // a slow machine has missed some since
+				after = i
+			}
+		}
+		if launches.LastMissed.To+1 != all[after] {
+			t.Errorf("after %v the launches are %v, missed were %+v", last, all, launches.LastMissed)
+		}
+		for _, slot := range all {
+			evals := slices.Collect(sn.EvalsByJob("default", fmt.Sprintf("tick/periodic-%d", slot)))
+			if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return e.TriggeredBy == cluster.TriggerPeriodicJob }) {
+				t.Errorf("slot %d has evaluations %+v", slot, evals)
+			}
+		}
+		if !strings.Contains(l.log.String(), "launches missed") {
+			t.Error("the log says nothing of missed launches")
+		}
+	})
+}
+
+// While one launch has not ended (there is no node for it) no other begins, and those that were left out are counted.
+func TestLaunchesDoNotOverlap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := startOffline(t, t.TempDir())
+		ctx := context.Background()
+		if _, err := l.Apply(ctx, &state.RegisterJob{At: time.Now().UnixNano(), Job: everySecondJob(false)}); err != nil {
+			t.Fatal(err)
+		}
+		sn := l.eventually("two skipped", func(sn *state.Snapshot) bool { return sn.Launches("default", "tick").Skipped >= 2 })
+		first := launchSlots(sn)
+		if len(first) != 1 {
+			t.Fatalf("launches: %v", first)
+		}
+		if _, err := l.Apply(ctx, &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: fmt.Sprintf("tick/periodic-%d", first[0])}); err != nil {
+			t.Fatal(err)
+		}
+		l.eventually("another launch", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) == 2 })
+	})
+}

@@ -1,0 +1,275 @@
+package server
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	bolt "go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+)
+
+// logStore is the log's file and what Raft remembers beside it. Whatever keeps it from being written, a full disk or one that has turned
+// read-only, costs this server its vote and nothing else: it reads on, and writes again as soon as that works.
+//
+// Raft ends the process if its term cannot be written. So a term that cannot is kept in memory, and goes to the disk before anything
+// else does: this server promises nothing in a term that it may forget, neither a vote nor an entry. It may be used concurrently.
+type logStore struct {
+	path          string
+	writeErr      atomic.Pointer[error] // why the newest write failed; nil after one that did not
+	healthChanged chan struct{}         // has room for one: trouble began or ended
+	size          atomic.Int64          // an upper bound of the bytes in all entries; compaction corrects it
+	oversized     chan struct{}         // has room for one: size is above minLogLimit
+
+	mu          sync.RWMutex // held while the file is opened anew; guards what follows
+	file        *raftboltdb.BoltStore
+	readOnly    bool    // it could not be opened for writing
+	pendingTerm *uint64 // that could not be written, nil: none
+}
+
+var (
+	_ raft.LogStore    = (*logStore)(nil)
+	_ raft.StableStore = (*logStore)(nil)
+)
+
+// currentTermKey is Raft's name for its current term.
+const currentTermKey = "CurrentTerm"
+
+// openLog opens the log's file. One that somebody has open is waited for, and is looked at only then: until it ends
+// a predecessor writes.
+func openLog(path string, timeout time.Duration) (*logStore, error) {
+	err := withFileLock(path, timeout, func() error { return checkLog(path) })
+	if err != nil && !errors.Is(err, bolterrors.ErrTimeout) {
+		return nil, fmt.Errorf("open log %s: %w: restore it from a copy, or move the data directory away to start over", path, err)
+	}
+	l := &logStore{path: path, healthChanged: make(chan struct{}, 1), oversized: make(chan struct{}, 1)}
+	if err == nil {
+		err = l.openLocked(timeout)
+	}
+	switch {
+	case errors.Is(err, bolterrors.ErrTimeout):
+		return nil, fmt.Errorf("open log %s: it is in use by another agent: stop that agent, or choose another data directory", path)
+	case err != nil:
+		return nil, fmt.Errorf("open log %s: %w", path, err)
+	}
+	if info, err := os.Stat(path); err == nil {
+		l.addSize(info.Size())
+	}
+	return l, nil
+}
+
+// openLocked opens the file for writing or, if the disk lets nobody write, for reading.
+func (l *logStore) openLocked(timeout time.Duration) error {
+	options := raftboltdb.Options{
+		Path:                    l.path,
+		BoltOptions:             &bolt.Options{Timeout: timeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType},
+		MsgpackUseNewTimeFormat: true,
+	}
+	file, writeErr := raftboltdb.New(options)
+	if writeErr == nil {
+		l.file, l.readOnly = file, false
+		return nil
+	}
+	options.BoltOptions.ReadOnly = true
+	if !isUnwritable(writeErr) || !isInitializedLog(l.path, options.BoltOptions) {
+		return writeErr
+	}
+	file, err := raftboltdb.New(options)
+	if err != nil {
+		return err
+	}
+	l.file, l.readOnly = file, true
+	l.recordWrite(writeErr)
+	return nil
+}
+
+// isInitializedLog reports whether the file is a log, be it an empty one.
+func isInitializedLog(path string, readOnly *bolt.Options) bool {
+	file, err := bolt.Open(path, 0, readOnly)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return file.View(func(tx *bolt.Tx) error {
+		if tx.Bucket([]byte("logs")) == nil || tx.Bucket([]byte("conf")) == nil {
+			return bolterrors.ErrBucketNotFound
+		}
+		return nil
+	}) == nil
+}
+
+// isUnwritable reports whether the error is a disk's that cannot be written and may be read.
+func isUnwritable(err error) bool {
+	for _, cause := range []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO} {
+		if errors.Is(err, cause) {
+			return true
+		}
+	}
+	return false
+}
+
+// diskAdvice is what to do about a disk that was written with the error.
+func diskAdvice(err error) string {
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return "free some disk space and try again; committed data is safe"
+	}
+	return "repair the disk and make it writable; committed data is safe"
+}
+
+// recordWrite takes in how a write went.
+func (l *logStore) recordWrite(err error) {
+	var writeErr *error
+	if err != nil {
+		writeErr = &err
+	}
+	if before := l.writeErr.Swap(writeErr); (before == nil) != (writeErr == nil) {
+		select {
+		case l.healthChanged <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// writeError is why the log cannot be written, nil if it can.
+func (l *logStore) writeError() error {
+	if err := l.writeErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// write lets do write to the file, after a term that is still to be written.
+func (l *logStore) write(do func(*raftboltdb.BoltStore) error) error {
+	err := l.resumeWrites()
+	if err == nil {
+		l.mu.RLock()
+		err = do(l.file)
+		l.mu.RUnlock()
+	}
+	l.recordWrite(err)
+	return err
+}
+
+// resumeWrites makes up for what failed before, if anything did.
+func (l *logStore) resumeWrites() error {
+	l.mu.RLock()
+	healthy := !l.readOnly && l.pendingTerm == nil
+	l.mu.RUnlock()
+	if healthy {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.readOnly {
+		if probe, err := os.OpenFile(l.path, os.O_RDWR, 0); err != nil { // what can be read stays open
+			return err
+		} else if err := errors.Join(probe.Close(), l.file.Close()); err != nil {
+			return err
+		}
+		if err := l.openLocked(time.Second); err != nil {
+			return err
+		}
+		if l.readOnly {
+			return l.writeError()
+		}
+	}
+	if l.pendingTerm != nil {
+		if err := l.file.SetUint64([]byte(currentTermKey), *l.pendingTerm); err != nil {
+			return err
+		}
+		l.pendingTerm = nil
+	}
+	return nil
+}
+
+// SetUint64 implements raft.StableStore. A term is always taken.
+func (l *logStore) SetUint64(key []byte, value uint64) error {
+	if string(key) != currentTermKey {
+		return l.write(func(f *raftboltdb.BoltStore) error { return f.SetUint64(key, value) })
+	}
+	l.mu.Lock()
+	l.pendingTerm = &value
+	l.mu.Unlock()
+	l.recordWrite(l.resumeWrites())
+	return nil
+}
+
+// GetUint64 implements raft.StableStore.
+func (l *logStore) GetUint64(key []byte) (uint64, error) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if string(key) == currentTermKey && l.pendingTerm != nil {
+		return *l.pendingTerm, nil
+	}
+	return l.file.GetUint64(key)
+}
+
+// Set implements raft.StableStore.
+func (l *logStore) Set(key, value []byte) error {
+	return l.write(func(f *raftboltdb.BoltStore) error { return f.Set(key, value) })
+}
+
+// Get implements raft.StableStore.
+func (l *logStore) Get(key []byte) ([]byte, error) {
+	if string(key) == currentTermKey {
+		term, err := l.GetUint64(key)
+		return binary.BigEndian.AppendUint64(nil, term), err
+	}
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.file.Get(key)
+}
+
+// StoreLog implements raft.LogStore.
+func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements raft.LogStore.
+func (l *logStore) StoreLogs(logs []*raft.Log) error {
+	if err := l.write(func(f *raftboltdb.BoltStore) error { return f.StoreLogs(logs) }); err != nil {
+		return err
+	}
+	for _, entry := range logs {
+		l.addSize(int64(len(entry.Data)))
+	}
+	return nil
+}
+
+// DeleteRange implements raft.LogStore.
+func (l *logStore) DeleteRange(from, to uint64) error {
+	return l.write(func(f *raftboltdb.BoltStore) error { return f.DeleteRange(from, to) })
+}
+
+// FirstIndex implements raft.LogStore.
+func (l *logStore) FirstIndex() (uint64, error) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.file.FirstIndex()
+}
+
+// LastIndex implements raft.LogStore.
+func (l *logStore) LastIndex() (uint64, error) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.file.LastIndex()
+}
+
+// GetLog implements raft.LogStore.
+func (l *logStore) GetLog(index uint64, log *raft.Log) error {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.file.GetLog(index, log)
+}
+
+// Close ends the use of the file.
+func (l *logStore) Close() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.file.Close()
+}

@@ -1,0 +1,122 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+)
+
+// snapshotStore are the snapshots in a server's directory. On a disk that cannot be written they can be read, and are written again as
+// soon as that works. It may be used concurrently.
+type snapshotStore struct {
+	dir    string
+	logger hclog.Logger
+
+	mu      sync.Mutex // guards what follows
+	files   raft.SnapshotStore
+	linkDir string // where files has them while the disk cannot be written, "" while it can
+}
+
+var _ raft.SnapshotStore = (*snapshotStore)(nil)
+
+func openSnapshots(dir string, logger hclog.Logger) (*snapshotStore, error) {
+	k := &snapshotStore{dir: dir, logger: logger}
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, retainedSnapshots, logger)
+	if err == nil {
+		k.files = files
+		return k, nil
+	}
+	if fallbackErr := k.openReadOnly(); fallbackErr != nil {
+		return nil, fmt.Errorf("open snapshots in %s: %w", dir, errors.Join(err, fallbackErr, k.Close()))
+	}
+	return k, nil
+}
+
+// openReadOnly reads the snapshots through links in a folder that can be written: Raft's store opens no other.
+func (s *snapshotStore) openReadOnly() (err error) {
+	for _, parent := range []string{os.TempDir(), "/run", "/dev/shm"} {
+		if s.linkDir, err = os.MkdirTemp(parent, "cluster-snapshots-*"); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return err
+	}
+	subdir, err := filepath.Abs(filepath.Join(s.dir, snapshotDirName))
+	if err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(subdir)
+	if err != nil {
+		return err
+	}
+	for _, snapshot := range entries {
+		from, to := filepath.Join(subdir, snapshot.Name()), filepath.Join(s.linkDir, snapshotDirName, snapshot.Name())
+		files, err := os.ReadDir(from)
+		if err != nil || os.MkdirAll(to, 0o700) != nil {
+			continue // a file of nobody's
+		}
+		for _, file := range files {
+			if err := os.Symlink(filepath.Join(from, file.Name()), filepath.Join(to, file.Name())); err != nil {
+				return err
+			}
+		}
+	}
+	s.files, err = raft.NewFileSnapshotStoreWithLogger(s.linkDir, retainedSnapshots, s.logger)
+	return err
+}
+
+// current is the store as it is.
+func (s *snapshotStore) current() raft.SnapshotStore {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.files
+}
+
+// Create implements raft.SnapshotStore.
+func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, at uint64, transport raft.Transport) (raft.SnapshotSink, error) {
+	if err := s.resumeWrites(); err != nil {
+		return nil, err
+	}
+	return s.current().Create(version, index, term, servers, at, transport)
+}
+
+// resumeWrites goes back to the directory itself if it can be written again.
+func (s *snapshotStore) resumeWrites() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.linkDir == "" {
+		return nil
+	}
+	files, err := raft.NewFileSnapshotStoreWithLogger(s.dir, retainedSnapshots, s.logger)
+	if err != nil {
+		return err
+	}
+	err = os.RemoveAll(s.linkDir)
+	s.files, s.linkDir = files, ""
+	return err
+}
+
+// List implements raft.SnapshotStore.
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) { return s.current().List() }
+
+// Open implements raft.SnapshotStore.
+func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	return s.current().Open(id)
+}
+
+// Close removes what is aside.
+func (s *snapshotStore) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.linkDir == "" {
+		return nil
+	}
+	return os.RemoveAll(s.linkDir)
+}

@@ -1,0 +1,42 @@
+package server
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// TestLeaderAcksIgnoreStaleResponses holds back the answer of a server to a request from before the question, as the sockets of a machine that
+// slept do.
+func TestLeaderAcksIgnoreStaleResponses(t *testing.T) {
+	servers := []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "c"}, {ID: "d", Suffrage: raft.Nonvoter}}
+	c := newLeaderAcks()
+	before := c.currentRound()
+	question := c.startRound()
+	most := func(term uint64) bool { enough, _ := c.hasQuorum("a", servers, question, term); return enough }
+	_, changed := c.hasQuorum("a", servers, question, 7)
+	c.recordAck("b", before, 7)
+	if most(7) {
+		t.Error("an answer from before the question is taken for one to it")
+	}
+	<-changed
+	c.recordAck("d", c.currentRound(), 7)
+	if most(7) {
+		t.Error("a server without a vote counts")
+	}
+	c.recordAck("c", c.currentRound(), 6)
+	if most(7) {
+		t.Error("an answer in an older term counts")
+	}
+	c.recordAck("b", c.currentRound(), 7)
+	if !most(7) {
+		t.Error("two of three are not enough")
+	}
+	c.recordAck("b", before, 7) // another connection's, which comes late
+	if !most(7) {
+		t.Error("an older answer takes a newer one's place")
+	}
+	if enough, _ := c.hasQuorum("a", servers[:1], c.startRound(), 7); !enough {
+		t.Error("a server that is alone asks others")
+	}
+}

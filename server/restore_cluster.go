@@ -1,0 +1,212 @@
+package server
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/state"
+)
+
+// When all servers of a cluster are lost, a new one takes their place with a backup. It has founded a cluster of its own, in which nothing is yet, and gives
+// that up: from the backup it has the authority, which issues a certificate to it, the keys of the gossip and the state. So nodes that live take it for
+// one of their servers. All of that is made beside what the server works with, in a folder whose name says when it is whole; then the
+// server begins anew (ErrAnew), and what is in the folder takes the place of what was (FinishTakeOver).
+
+const (
+	restoredDir         = "restored"     // the folder, whole
+	restoringDir        = "restored.tmp" // the same while it is made
+	restoredServerDir   = "server"       // in it: what belongs into the server's directory
+	restoredIdentityDir = "identity"     // … and into that of the identity
+	restoredLogTerm     = 1              // of the log that begins with a backup
+)
+
+// restoreForeignBackup makes this server that of the backup's cluster, if there is nothing in its own.
+func (s *Server) restoreForeignBackup(archive *backup.Archive, passphrase string) error {
+	if why := s.existingData(); why != "" {
+		return cluster.Errorf(cluster.CodeRejected, "restore backup: it belongs to cluster %s, but this is cluster %s, which already has %s: restore it on a new host, "+
+			"after starting `cluster agent -bootstrap` with an empty data directory; join other nodes afterwards", archive.Cluster, s.config.Identity.Cluster(), why)
+	}
+	found, err := archive.Open(passphrase)
+	if err != nil {
+		return err
+	}
+	old := state.New()
+	if err := old.Restore(bytes.NewReader(found.State)); err != nil {
+		return cluster.Errorf(cluster.CodeRejected, "restore backup: %w", err)
+	}
+	if err := s.deleteOwnRecords(old); err != nil {
+		return fmt.Errorf("restore backup: %w", err)
+	}
+	if err := s.stageRestore(found, old.Snapshot(), cluster.NextEpoch(archive.Epoch+epochsToSkip(archive.At, time.Now()), rand.Uint32())); err != nil {
+		return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), os.RemoveAll(filepath.Join(s.config.Dir, restoringDir)))
+	}
+	s.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", old.Snapshot().Index())
+	select {
+	case s.restart <- struct{}{}:
+	default: // it is under way
+	}
+	return nil
+}
+
+// deleteOwnRecords forgets what the state knows of a node with this server's ID: its keys were others.
+func (s *Server) deleteOwnRecords(old *state.Store) error {
+	self, now := s.config.Identity.ID().String(), time.Now().UnixNano()
+	entry, err := state.Encode(&state.SetMeta{At: now, Key: metaSealedBy + self}, &state.SetMeta{At: now, Key: metaMember + self})
+	if err != nil {
+		return err
+	}
+	_, err = old.Apply(old.Snapshot().Index()+1, entry)
+	return err
+}
+
+// epochsToSkip are the epochs that are left out after a backup, one for each minute: the cluster may have been re-formed since, and another server may
+// have taken over with this very backup. Nodes that heard of those must find this one newer.
+func epochsToSkip(written, now time.Time) uint64 {
+	return uint64(max(0, now.Sub(written)/time.Minute)) * cluster.NextEpoch(0, 0)
+}
+
+// existingData says what this server's cluster has that would be lost, "" if it has only begun.
+func (s *Server) existingData() string {
+	sn := s.Snapshot()
+	for job := range sn.Jobs(cluster.AllNamespaces, "") {
+		return fmt.Sprintf("the job %q", job.ID)
+	}
+	for range sn.Metas("vars/") {
+		return "variables"
+	}
+	for key := range sn.Metas(metaMember) {
+		if key != metaMember+s.config.Identity.ID().String() {
+			return "other nodes"
+		}
+	}
+	return ""
+}
+
+// stageRestore makes the folder with all that the server will be.
+func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch uint64) error {
+	subdir := filepath.Join(s.config.Dir, restoringDir)
+	if err := os.RemoveAll(subdir); err != nil {
+		return err
+	}
+	dir, identityDir := filepath.Join(subdir, restoredServerDir), filepath.Join(subdir, restoredIdentityDir)
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(identityDir, 0o700)); err != nil {
+		return err
+	}
+	if err := errors.Join(s.stageLog(dir, old), s.stageIdentity(identityDir, found, old)); err != nil {
+		return err
+	}
+	seal, err := s.caKeys.ensureSealKey()
+	if err != nil {
+		return err
+	}
+	sealed, err := found.Authority.Seal(seal)
+	if err != nil {
+		return err
+	}
+	epochs, err := json.Marshal(epochFile{Epoch: epoch, Known: epoch, Behind: serverMembers(old)})
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(link.WriteFile(filepath.Join(dir, sealedCAKeyFile), sealed), link.WriteFile(filepath.Join(dir, epochFileName), epochs)); err != nil {
+		return err
+	}
+	return os.Rename(subdir, filepath.Join(s.config.Dir, restoredDir))
+}
+
+// stageIdentity has the backup's authority issue a certificate for this server's key.
+func (s *Server) stageIdentity(dir string, found *backup.Contents, old *state.Snapshot) error {
+	identity := s.config.Identity
+	certificate, err := found.Authority.Issue(identity.ID(), pki.RoleServer, identity.Public(), time.Now())
+	if err != nil {
+		return err
+	}
+	ring, _, err := readMeta[cluster.Keyring](old, MetaKeyring)
+	if err != nil {
+		return err
+	}
+	if ring != nil {
+		if err := link.WriteKeyring(dir, *ring); err != nil {
+			return err
+		}
+	}
+	servers := map[cluster.ID]bool{}
+	for _, id := range serverMembers(old) {
+		servers[id] = true
+	}
+	var others []link.ServerAddress
+	for _, p := range found.Places {
+		others = append(others, link.ServerAddress{ID: p.Node, Address: p.RPC, Gossip: p.Gossip, Client: !servers[p.Node]})
+	}
+	return errors.Join(link.WriteServers(dir, others), identity.Reissue(dir, found.Authority.PEM(), certificate))
+}
+
+// stageLog begins a log with the state, in which this server alone decides.
+func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
+	log, err := openLog(filepath.Join(dir, logFileName), logLockTimeout) // first: beside a snapshot it would be missed
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(log.SetUint64([]byte("CurrentTerm"), restoredLogTerm), log.Close()); err != nil {
+		return err
+	}
+	settings := newRaftConfig(s.config.Identity.ID(), s.logger)
+	snapshots, err := openSnapshots(dir, settings.Logger)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, snapshots.Close()) }()
+	_, transport := raft.NewInmemTransport(raftAddress(settings.LocalID))
+	defer transport.Close()
+	singleVoter := raft.Configuration{Servers: []raft.Server{{ID: settings.LocalID, Address: raftAddress(settings.LocalID)}}}
+	sink, err := snapshots.Create(1, old.Index(), restoredLogTerm, singleVoter, 1, transport)
+	if err != nil {
+		return err
+	}
+	return fsmSnapshot{old}.Persist(sink)
+}
+
+// serverMembers are the servers that belonged to the cluster.
+func serverMembers(sn *state.Snapshot) (ids []cluster.ID) {
+	for _, text := range sn.Metas(metaMember) {
+		var m memberRecord
+		if json.Unmarshal(text, &m) == nil && m.Role == pki.RoleServer {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// FinishTakeOver puts what restoreForeignBackup has made in the place of what was, in the directories of the server and its identity. It reports whether there was
+// anything. It may be interrupted and done again.
+func FinishTakeOver(dir, identityDir string) (taken bool, err error) {
+	subdir := filepath.Join(dir, restoredDir)
+	if _, err := os.Stat(subdir); errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	for from, to := range map[string]string{restoredServerDir: dir, restoredIdentityDir: identityDir} {
+		entries, err := os.ReadDir(filepath.Join(subdir, from))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, fmt.Errorf("restore backup: %w", err)
+		}
+		for _, entry := range entries {
+			target := filepath.Join(to, entry.Name())
+			if err := errors.Join(os.RemoveAll(target), os.Rename(filepath.Join(subdir, from, entry.Name()), target)); err != nil {
+				return false, fmt.Errorf("restore backup: %w", err)
+			}
+		}
+	}
+	return true, os.RemoveAll(subdir)
+}

@@ -1,0 +1,795 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/server/state"
+)
+
+// testServer is a server that runs on a directory, with a real log and a real socket.
+type testServer struct {
+	*Server
+	t    testing.TB
+	port *link.Port
+	log  *logBuffer
+	stop func() error // ends it and says what Run returned
+}
+
+// logBuffer collects what a server logs.
+type logBuffer struct {
+	mu   sync.Mutex // guards text
+	text strings.Builder
+}
+
+func (l *logBuffer) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// startServer opens a server on the directory, runs it and waits until it leads.
+func startServer(t testing.TB, dir string) *testServer {
+	t.Helper()
+	l := openServer(t, dir)
+	l.run()
+	return l
+}
+
+// startOffline is start without a socket, for tests that run in fake time.
+func startOffline(t testing.TB, dir string) *testServer {
+	t.Helper()
+	l := openServerOn(t, dir, newIdleListener())
+	l.run()
+	return l
+}
+
+func openServer(t testing.TB, dir string) *testServer {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return openServerOn(t, dir, listener)
+}
+
+func openServerOn(t testing.TB, dir string, listener net.Listener) *testServer {
+	t.Helper()
+	l := &testServer{t: t, log: new(logBuffer)}
+	logger := slog.New(slog.NewTextHandler(l.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	identity, err := ensureIdentity(dir, nodeID)
+	if err == nil {
+		l.port = link.NewPort(link.PortConfig{Listener: listener, Identity: identity, Logger: logger,
+			MayRaft: func(id cluster.ID) bool { return l.Server.MayRaft(id) }})
+		l.Server, err = Open(Config{Dir: dir, Identity: identity, Bootstrap: true, Raft: l.port.Raft(), Advertise: listener.Addr().String(),
+			Dialer: link.NewDialer(link.DialerConfig{Identity: identity, Address: func(cluster.ID) (string, bool) { return "", false }}),
+			Logger: logger})
+	}
+	if err != nil {
+		listener.Close()
+		t.Fatal(err)
+	}
+	return l
+}
+
+// ensureIdentity is that of the cluster that was, or now is, founded in the directory.
+func ensureIdentity(dir string, id cluster.ID) (*link.Identity, error) {
+	subdir := filepath.Join(dir, "identity")
+	if !link.HasIdentity(subdir) {
+		if err := Found(dir, subdir, id, time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	return link.OpenIdentity(subdir)
+}
+
+// run runs the server and waits until it leads.
+func (s *testServer) run() {
+	s.t.Helper()
+	s.runInBackground()
+	s.eventually("a leader", func(*state.Snapshot) bool { return s.Leadership().Self })
+}
+
+// runInBackground runs the server.
+func (s *testServer) runInBackground() {
+	s.t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	portCtx, cut := context.WithCancel(context.Background())
+	portDone := make(chan error, 1)
+	go func() { portDone <- s.port.Run(portCtx) }()
+	go func() {
+		err := s.Run(ctx)
+		cut()
+		done <- errors.Join(err, <-portDone)
+	}()
+	s.stop = sync.OnceValue(func() error { cancel(); return <-done })
+	s.t.Cleanup(func() {
+		if err := s.stop(); err != nil {
+			s.t.Errorf("run server: %v", err)
+		}
+		if s.t.Failed() {
+			s.t.Logf("the server's log:\n%s", s.log)
+		}
+	})
+}
+
+// eventually waits until the state is as wanted.
+func (s *testServer) eventually(what string, wanted func(*state.Snapshot) bool) *state.Snapshot {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	for {
+		sn := s.Snapshot()
+		if wanted(sn) {
+			return sn
+		}
+		if ctx.Err() != nil {
+			s.t.Fatalf("waited in vain for %s at index %d", what, sn.Index())
+		}
+		fn, enough := context.WithTimeout(ctx, 20*time.Millisecond) // leadership is not in the state
+		s.Store().Wait(fn, sn.Index(), allTableKeys...)
+		enough()
+	}
+}
+
+var allTableKeys = []state.Key{state.TableKey(state.Jobs), state.TableKey(state.Nodes), state.TableKey(state.Allocs),
+	state.TableKey(state.Evals), state.TableKey(state.Deployments), state.TableKey(state.Meta)}
+
+func (s *testServer) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+var (
+	nodeID  = cluster.ID{0xaa, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
+	otherID = cluster.ID{0xbb, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
+)
+
+// newNode is a node that may run work.
+func newNode(id cluster.ID, name string) *cluster.Node {
+	n := &cluster.Node{ID: id, Name: name, Datacenter: "dc1", NodePool: "default", HTTPAddr: "127.0.0.1:4646",
+		Attributes: map[string]string{"os.name": "linux"}, SchedulingEligibility: cluster.NodeEligible,
+		Drivers: map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true}}}
+	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB, n.NodeResources.Disk.DiskMB = 4000, 8000, 50000
+	n.NodeResources.NodeNetworks = []cluster.NodeNetwork{{Mode: "host", Device: "lo",
+		Addresses: []cluster.NodeAddress{{Family: "ipv4", Alias: "default", Address: "127.0.0.1"}}}}
+	return n
+}
+
+// nodeWithCapacity is a node of that many MHz and MB.
+func nodeWithCapacity(id cluster.ID, share int) *cluster.Node {
+	n := newNode(id, "n"+id.Short())
+	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB = share, share
+	return n
+}
+
+// registerNode registers a node of that size.
+func (s *testServer) registerNode(id cluster.ID, share int) {
+	s.t.Helper()
+	s.must(s.Register(context.Background(), nodeWithCapacity(id, share)))
+}
+
+// newJob is a job of count instances, each of that many MHz and MB.
+func newJob(id string, count, share int) *cluster.Job {
+	job := cluster.DefaultJob(cluster.JobTypeService)
+	job.ID, job.Name, job.Namespace, job.Datacenters = id, id, cluster.DefaultNamespace, []string{"*"}
+	group := cluster.DefaultGroup(&job)
+	group.Name, group.Count = "app", count
+	task := cluster.DefaultTask(&group)
+	task.Name, task.Driver, task.Config = "main", "raw_exec", map[string]any{"command": "/bin/true"}
+	task.Resources.CPU, task.Resources.MemoryMB = share, share
+	group.Tasks = []cluster.Task{task}
+	job.TaskGroups = []cluster.TaskGroup{group}
+	return &job
+}
+
+// register hands in a job, as the API does.
+func (s *testServer) register(job *cluster.Job) {
+	s.t.Helper()
+	now := time.Now()
+	eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
+	_, err := s.Apply(context.Background(), &state.RegisterJob{At: now.UnixNano(), Job: job, Eval: &eval})
+	s.must(err)
+}
+
+// allocs are the job's allocations that are wanted.
+func activeAllocs(sn *state.Snapshot, job string) (allocs []*cluster.Allocation) {
+	for a := range sn.AllocsByJob(cluster.DefaultNamespace, job) {
+		if !a.Terminal() {
+			allocs = append(allocs, a)
+		}
+	}
+	return allocs
+}
+
+// noPendingEvals reports whether nothing is left to be planned.
+func noPendingEvals(sn *state.Snapshot) bool {
+	for range sn.PendingEvals() {
+		return false
+	}
+	return true
+}
+
+// simulateClient plays a node that does at once what it is told: what should run is running and healthy, what should stop has.
+func (s *testServer) simulateClient(ctx context.Context, id cluster.ID) {
+	for ctx.Err() == nil {
+		sn := s.Snapshot()
+		var updates []cluster.AllocUpdate
+		for a := range sn.AllocsByNode(id) {
+			switch {
+			case a.ClientStatus == cluster.ClientPending && !a.ServerTerminal():
+				updates = append(updates, cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientRunning,
+					Health: cluster.HealthHealthy, HealthTime: time.Now().UnixNano()})
+			case a.Occupies() && a.ServerTerminal():
+				updates = append(updates, cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientComplete})
+			}
+		}
+		if len(updates) > 0 {
+			if err := s.Report(ctx, id, updates); err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeUnavailable {
+				s.t.Errorf("report: %v", err)
+				return
+			}
+			continue
+		}
+		s.Store().Wait(ctx, sn.Index(), state.NodeAllocsKey(id))
+	}
+}
+
+// startClients runs obedient nodes until the returned function is called.
+func (s *testServer) startClients(ids ...cluster.ID) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var nodes sync.WaitGroup
+	for _, id := range ids {
+		nodes.Go(func() { s.simulateClient(ctx, id) })
+	}
+	stop = sync.OnceFunc(func() { cancel(); nodes.Wait() })
+	s.t.Cleanup(stop)
+	return stop
+}
+
+// persistedState is the state as bytes: equal states are saved equally.
+func persistedState(t testing.TB, sn *state.Snapshot) string {
+	t.Helper()
+	var b strings.Builder
+	if err := sn.Persist(&b); err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+func TestStateSurvivesRestart(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name                    string
+		before, snapshot, after bool
+	}{
+		{"log alone", true, false, false},
+		{"snapshot alone", true, true, false},
+		{"snapshot and log", true, true, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			l := startServer(t, dir)
+			l.registerNode(nodeID, 1000)
+			l.register(newJob("web", 2, 100))
+			l.eventually("two allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
+			l.eventually("all that a leader begins with", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }) // or the next one writes it
+			if c.snapshot {
+				l.must(l.raftNode.raft.Snapshot().Error())
+			}
+			if c.after {
+				l.register(newJob("api", 1, 100))
+				l.eventually("another", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "api")) == 1 && noPendingEvals(sn) })
+			}
+			l.must(l.stop())
+			want, index := persistedState(t, l.Snapshot()), l.Snapshot().Index()
+			again := openServer(t, dir)
+			before := again.Snapshot().Index()
+			if c.snapshot != (before > 0) {
+				t.Errorf("after opening the state has index %d", before)
+			}
+			// The first index after all that is old is a leader's own, which holds no command.
+			again.run()
+			again.eventually("the old index", func(sn *state.Snapshot) bool { return sn.Index() >= index })
+			if got := persistedState(t, again.Snapshot()); got != want {
+				t.Errorf("the state has changed: index %d, before %d", again.Snapshot().Index(), index)
+			}
+			again.register(newJob("more", 1, 100))
+			again.eventually("work goes on", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "more")) == 1 })
+		})
+	}
+}
+
+func TestDeploymentContinuesAfterRestart(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	l := startServer(t, dir)
+	l.registerNode(nodeID, 4000)
+	stop := l.startClients(nodeID)
+	job := newJob("web", 4, 100)
+	l.register(job)
+	deployed := func(version uint64) func(*state.Snapshot) bool {
+		return func(sn *state.Snapshot) bool {
+			d := sn.LatestDeployment("default", "web")
+			return d != nil && d.JobVersion == version && d.Status == cluster.DeploymentSuccessful
+		}
+	}
+	l.eventually("the first deployment", deployed(0))
+	stop()
+	next := *job
+	next.TaskGroups = slices.Clone(job.TaskGroups)
+	next.TaskGroups[0].Tasks = slices.Clone(job.TaskGroups[0].Tasks)
+	next.TaskGroups[0].Tasks[0].Config = map[string]any{"command": "/bin/false"}
+	l.register(&next)
+	l.eventually("the first step", func(sn *state.Snapshot) bool {
+		d := sn.LatestDeployment("default", "web")
+		return d != nil && d.JobVersion == 1 && d.TaskGroups["app"].PlacedAllocs == 1 && noPendingEvals(sn)
+	})
+	l.must(l.stop())
+	again := startServer(t, dir)
+	again.startClients(nodeID)
+	sn := again.eventually("the second deployment", deployed(1))
+	for _, a := range activeAllocs(sn, "web") {
+		if a.Job.Version != 1 {
+			t.Errorf("%s still runs version %d", a.Name(), a.Job.Version)
+		}
+	}
+	if n := len(activeAllocs(sn, "web")); n != 4 {
+		t.Errorf("%d instances, want 4", n)
+	}
+	if !sn.Job("default", "web").Stable {
+		t.Error("the new version is not marked stable")
+	}
+}
+
+func TestConcurrentJobsNeverOvercommit(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	nodes := []cluster.ID{nodeID, otherID, {0xcc, 8: 1}}
+	for _, id := range nodes {
+		l.registerNode(id, 1000)
+	}
+	const jobs, share = 40, 100 // 120 instances are wanted, 30 fit
+	var all sync.WaitGroup
+	for i := range jobs {
+		all.Go(func() { l.register(newJob(fmt.Sprintf("job-%d", i), 3, share)) })
+	}
+	all.Wait()
+	sn := l.eventually("all planned", noPendingEvals)
+	placed := 0
+	for node, used := range sn.Usages() {
+		if used.Capacity.CPU > 1000 || used.Capacity.MemoryMB > 1000 {
+			t.Errorf("node %s has %+v placed on it", node.Name, used.Capacity)
+		}
+		placed += used.Capacity.CPU / share
+	}
+	if placed != 30 {
+		t.Errorf("%d instances run, 30 fit", placed)
+	}
+	// Whatever makes room is used, and what is still too much goes on waiting under its ID.
+	blocked := map[cluster.ID]bool{}
+	for eval := range sn.BlockedEvals() {
+		blocked[eval.ID] = true
+	}
+	l.startClients(nodes...)
+	for a := range sn.Allocs() {
+		l.must(l.deregister(a.JobID()))
+		break
+	}
+	sn = l.eventually("full again", func(sn *state.Snapshot) bool {
+		placed := 0
+		for _, used := range sn.Usages() {
+			placed += used.Capacity.CPU / share
+		}
+		return placed == 30 && noPendingEvals(sn)
+	})
+	for eval := range sn.BlockedEvals() {
+		if !blocked[eval.ID] {
+			t.Errorf("blocked evaluation %s of %s is new", eval.ID, eval.JobID)
+		}
+	}
+}
+
+func (s *testServer) deregister(job string) error {
+	eval := s.Snapshot().Job("default", job).NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobDeregister, time.Now())
+	_, err := s.Apply(context.Background(), &state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: job, Eval: &eval})
+	return err
+}
+
+func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.register(newJob("web", 2, 100))
+	l.eventually("two allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
+	l.registerNode(otherID, 1000)
+	l.startClients(otherID)
+	// The leader hears of the other node alone, and looks at a time when the first was silent for long enough.
+	l.leases.renew(otherID, time.Now().Add(time.Hour))
+	l.leases.renew(nodeID, time.Now().Add(-restartGrace))
+	sn := l.eventually("the work to move", func(sn *state.Snapshot) bool {
+		allocs := activeAllocs(sn, "web")
+		return sn.Node(nodeID).Status == cluster.NodeStatusDown && len(allocs) == 2 && allocs[0].NodeID == otherID && allocs[1].NodeID == otherID &&
+			allocs[0].ClientStatus == cluster.ClientRunning
+	})
+	for a := range sn.AllocsByNode(nodeID) {
+		if a.ClientStatus != cluster.ClientLost || a.DesiredStatus != cluster.DesiredStop {
+			t.Errorf("%s on the lost node is %v, desired %v", a.Name(), a.ClientStatus, a.DesiredStatus)
+		}
+	}
+	_, err := l.Heartbeat(context.Background(), nodeID)
+	l.must(err)
+	l.eventually("the node to be ready", func(sn *state.Snapshot) bool { return sn.Node(nodeID).Ready() && noPendingEvals(sn) })
+	if n := len(activeAllocs(l.Snapshot(), "web")); n != 2 {
+		t.Errorf("%d instances after the node came back, want 2", n)
+	}
+	if reply, err := l.Heartbeat(context.Background(), cluster.ID{1}); err != nil || !reply.Unknown {
+		t.Errorf("an unknown node's heartbeat: %+v, %v", reply, err)
+	}
+}
+
+// TestReturningNodeIsEvaluatedOnce has the heartbeats of a node that was down come several ways at once, as after a cut.
+func TestReturningNodeIsEvaluatedOnce(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.register(newJob("web", 1, 100))
+	l.eventually("an allocation", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
+	planned := func() (n int) {
+		for e := range l.Snapshot().EvalsByJob("default", "web") {
+			if e.TriggeredBy == cluster.TriggerNodeUpdate {
+				n++
+			}
+		}
+		return n
+	}
+	for round := range 3 {
+		l.must(l.setNodeStatus(t.Context(), l.Snapshot().Node(nodeID), cluster.NodeStatusDown, "test"))
+		before, events := planned(), len(l.Snapshot().Node(nodeID).Events)
+		var ways sync.WaitGroup
+		for i := range 10 {
+			ways.Go(func() {
+				reply, err := l.Heartbeat(t.Context(), nodeID)
+				if i%2 == 0 {
+					reply, err = l.handleRelayedHeartbeat(t.Context(), nodeID)
+				}
+				if err != nil || reply.Status != cluster.NodeStatusReady {
+					t.Errorf("round %d: %+v, %v", round, reply, err)
+				}
+			})
+		}
+		ways.Wait()
+		if more, lines := planned()-before, len(l.Snapshot().Node(nodeID).Events)-events; more > 1 || lines != 1 || !l.Snapshot().Node(nodeID).Ready() {
+			t.Errorf("round %d: planned %d times, %d lines in the node's diary", round, more, lines)
+		}
+	}
+}
+
+// TestMarkDownDoesNotOverrideConcurrentChange shows that what a node or a person says between a decision against the node and its
+// commit is not overruled, and that a heartbeat meanwhile is answered afterwards.
+func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	before := l.Snapshot().Node(nodeID)
+	_, err := l.Apply(t.Context(), &state.NodeEligibility{At: 1, ID: nodeID, Eligibility: cluster.NodeIneligible})
+	l.must(err)
+	l.must(l.markDown(t.Context(), before, "test"))
+	if now := l.Snapshot().Node(nodeID); now.Status != cluster.NodeStatusReady {
+		t.Errorf("a node that changed meanwhile is %s", now.Status)
+	}
+
+	decided, silent := l.leases.beginMarkDown(nodeID, time.Now())
+	if !silent {
+		t.Fatal("it was heard of")
+	}
+	answered := make(chan link.Standing, 1)
+	go func() {
+		reply, err := l.Heartbeat(t.Context(), nodeID)
+		if err != nil {
+			t.Error(err)
+		}
+		answered <- reply
+	}()
+	limited, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	if reply, err := l.handleRelayedHeartbeat(limited, nodeID); err == nil {
+		t.Errorf("a heartbeat that another server passes on is answered %+v before that", reply)
+	}
+	l.must(l.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
+	if status := l.Snapshot().Node(nodeID).Status; status != cluster.NodeStatusDown {
+		t.Errorf("a node that was given up is %s", status)
+	}
+	select {
+	case reply := <-answered:
+		t.Errorf("a heartbeat is answered %+v before it is known what becomes of the node", reply)
+	default:
+	}
+	decided()
+	if reply := <-answered; reply.Status != cluster.NodeStatusReady || l.Snapshot().Node(nodeID).Status != cluster.NodeStatusReady {
+		t.Errorf("after its heartbeat the node is %s, and hears %+v", l.Snapshot().Node(nodeID).Status, reply)
+	}
+}
+
+// idleListener is a listener to which nobody connects.
+type idleListener struct{ closed chan struct{} }
+
+func newIdleListener() idleListener { return idleListener{make(chan struct{})} }
+
+func (s idleListener) Accept() (net.Conn, error) { <-s.closed; return nil, net.ErrClosed }
+func (s idleListener) Close() error              { close(s.closed); return nil }
+func (s idleListener) Addr() net.Addr            { return &net.TCPAddr{} }
+
+// startHeartbeats renews a node's lease twice a second until the returned function is called.
+func (s *testServer) startHeartbeats(id cluster.ID) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for ctx.Err() == nil {
+			s.Heartbeat(ctx, id)
+			planner.Pause(ctx, 500*time.Millisecond)
+		}
+	}()
+	return func() { cancel(); <-done }
+}
+
+func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		l := openServerOn(t, dir, newIdleListener())
+		l.run()
+		l.registerNode(nodeID, 1000)
+		l.registerNode(otherID, 1000)
+		stop, stopOther := l.startHeartbeats(nodeID), l.startHeartbeats(otherID)
+		l.register(newJob("web", 2, 100))
+		l.register(newJob("old", 2, 100))
+		l.eventually("all planned", func(sn *state.Snapshot) bool {
+			return len(activeAllocs(sn, "web")) == 2 && len(activeAllocs(sn, "old")) == 2 && noPendingEvals(sn)
+		})
+		_, err := l.Apply(t.Context(), &state.DeregisterJob{At: 1, Namespace: "default", ID: "old", Purge: true})
+		l.must(err)
+		status := func() string { return l.Snapshot().Node(nodeID).Status }
+		stop()
+		<-time.After(restartGrace - time.Second)
+		if status() != cluster.NodeStatusReady {
+			t.Errorf("down too early")
+		}
+		<-time.After(2*livenessInterval + time.Second)
+		if status() != cluster.NodeStatusDown {
+			t.Errorf("%s after %v of silence", status(), restartGrace+2*livenessInterval)
+		}
+		sn := l.eventually("all planned", noPendingEvals)
+		for a := range sn.AllocsByNode(nodeID) {
+			if a.ClientStatus != cluster.ClientLost {
+				t.Errorf("%s on the lost node is %v", a.Name(), a.ClientStatus)
+			}
+		}
+		if len(activeAllocs(sn, "web")) != 2 || len(activeAllocs(sn, "old")) != 0 {
+			t.Errorf("%d of web and %d of the purged job are wanted", len(activeAllocs(sn, "web")), len(activeAllocs(sn, "old")))
+		}
+		stopOther()
+		l.must(l.stop())
+
+		// Nobody knows how long the other node has been silent: the next leader grants it a whole lease.
+		<-time.After(time.Hour)
+		l = openServerOn(t, dir, newIdleListener())
+		l.run()
+		<-time.After(restartGrace - time.Second)
+		if got := l.Snapshot().Node(otherID).Status; got != cluster.NodeStatusReady {
+			t.Errorf("a new leader takes a node for %s too early", got)
+		}
+		<-time.After(2*livenessInterval + time.Second)
+		if got := l.Snapshot().Node(otherID).Status; got != cluster.NodeStatusDown {
+			t.Errorf("a node that a new leader never heard of is %s", got)
+		}
+		l.must(l.stop())
+	})
+}
+
+func TestRegistrationIsOneEntry(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	before := l.eventually("all that a new cluster is given", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }).Index()
+	l.registerNode(nodeID, 1000)
+	if sn := l.Snapshot(); sn.Index() != before+1 || !sn.Node(nodeID).Ready() {
+		t.Errorf("registration took entries %d to %d, the node is %s", before+1, sn.Index(), sn.Node(nodeID).Status)
+	}
+	index := l.Snapshot().TableIndex(state.Nodes)
+	l.registerNode(nodeID, 1000)
+	if got := l.Snapshot().TableIndex(state.Nodes); got != index {
+		t.Error("the same registration changed the node")
+	}
+}
+
+func TestAllocReportsAreBatched(t *testing.T) {
+	t.Parallel()
+	sn := state.New().Snapshot()
+	foreign := cluster.IDFrom([16]byte{1}, 1)
+	command := mergeReports(sn, []allocReport{{node: nodeID, updates: []cluster.AllocUpdate{{ID: foreign}}}}, [16]byte{}, time.Unix(1, 0))
+	if len(command.Updates) != 0 {
+		t.Error("what is not known is passed on")
+	}
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.registerNode(otherID, 1000)
+	l.register(newJob("web", 6, 200))
+	sn = l.eventually("six allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 6 && noPendingEvals(sn) })
+	var batch []allocReport
+	for _, id := range []cluster.ID{nodeID, otherID} {
+		for a := range sn.Allocs() { // each speaks of all, and is believed for its own alone
+			batch = append(batch, allocReport{node: id, updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientFailed}}})
+		}
+	}
+	command = mergeReports(sn, batch, [16]byte{1}, time.Unix(1, 0))
+	if len(command.Updates) != 6 || len(command.Evals) != 1 {
+		t.Errorf("%d updates and %d evaluations, want 6 and 1", len(command.Updates), len(command.Evals))
+	}
+}
+
+func TestApplyHandlesCanceledAndLateCallers(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	gone, cancel := context.WithCancelCause(context.Background())
+	why := errors.New("the caller has gone home")
+	cancel(why)
+	for range 100 {
+		if _, err := l.Apply(gone, &state.SetMeta{At: 1, Key: "k"}); err != nil && !errors.Is(err, why) {
+			t.Fatal(err)
+		}
+		if err := l.Barrier(gone); err != nil && !errors.Is(err, why) {
+			t.Fatal(err)
+		}
+	}
+	l.must(l.Barrier(context.Background()))
+	l.must(l.stop())
+	if _, err := l.Apply(context.Background(), &state.SetMeta{At: 1, Key: "k"}); cluster.CodeOf(err) != cluster.CodeUnavailable {
+		t.Errorf("a write after the end: %v", err)
+	}
+	if err := l.Barrier(context.Background()); cluster.CodeOf(err) != cluster.CodeUnavailable {
+		t.Errorf("a read after the end: %v", err)
+	}
+	if err := l.Report(context.Background(), nodeID, nil); cluster.CodeOf(err) != cluster.CodeUnavailable {
+		t.Errorf("a report after the end: %v", err)
+	}
+}
+
+func TestEntryFromNewerVersionStopsServer(t *testing.T) {
+	t.Parallel()
+	l := openServer(t, t.TempDir())
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	done := make(chan error, 1)
+	portCtx, cut := context.WithCancel(context.Background())
+	portDone := make(chan error, 1)
+	go func() { portDone <- l.port.Run(portCtx) }()
+	go func() {
+		err := l.Run(ctx)
+		cut()
+		done <- errors.Join(err, <-portDone)
+	}()
+	l.eventually("a leader", func(*state.Snapshot) bool { return l.Leadership().Self })
+	_, err := l.commits.apply(ctx, []byte{250, 1, 0})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = <-done
+	if !errors.Is(err, state.ErrNewer) || !strings.Contains(err.Error(), "upgrade this server") {
+		t.Errorf("Run returned %v", err)
+	}
+}
+
+// TestNoSnapshotAfterUnreadableEntry: the state stands still before an entry that it cannot read, and Raft, which goes on, gets no snapshot.
+func TestNoSnapshotAfterUnreadableEntry(t *testing.T) {
+	m := &raftFSM{store: state.New(), fatal: make(chan error, 1)}
+	text, err := state.Encode(&state.SetMeta{At: 1, Key: "k"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Apply(&raft.Log{Index: 1, Data: text})
+	if _, err := m.Snapshot(); err != nil {
+		t.Error(err)
+	}
+	m.ApplyBatch([]*raft.Log{{Index: 2, Data: text}, {Index: 3, Data: []byte{250, 1, 0}}, {Index: 4, Data: text}})
+	if _, err := m.Snapshot(); !errors.Is(err, state.ErrNewer) {
+		t.Errorf("with the state at %d a snapshot is made: %v", m.store.Snapshot().Index(), err)
+	}
+}
+
+func TestSnapshotFromNewerVersionIsRejected(t *testing.T) {
+	m := &raftFSM{store: state.New(), fatal: make(chan error, 1)}
+	var b strings.Builder
+	if err := state.New().Snapshot().Persist(&b); err != nil {
+		t.Fatal(err)
+	}
+	text := []byte(b.String())
+	at := slices.IndexFunc(text, func(c byte) bool { return c < ' ' }) // the version follows the words
+	text[at] = 200
+	if err := m.Restore(io.NopCloser(strings.NewReader(string(text)))); !errors.Is(err, state.ErrNewer) {
+		t.Fatalf("restored a newer snapshot: %v", err)
+	}
+	if err := (&raftNode{fsm: m, logs: new(logStore)}).watch(context.Background(), slog.New(slog.DiscardHandler)); !errors.Is(err, state.ErrNewer) {
+		t.Errorf("the server goes on: %v", err)
+	}
+}
+
+func TestSecondAgentOnSameDirectoryIsRejected(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	startServer(t, dir)
+	if _, err := openLog(filepath.Join(dir, "raft.db"), time.Millisecond); err == nil || !strings.Contains(err.Error(), "another agent") {
+		t.Errorf("opened twice: %v", err)
+	}
+}
+
+func TestSchedulingContinuesAfterFailedLeadershipTransfer(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	future := l.raftNode.raft.LeadershipTransfer() // there is nobody to take it
+	if err := future.Error(); err == nil || errors.Is(err, raft.ErrRaftShutdown) {
+		t.Fatalf("transferred leadership to nobody: %v", err)
+	}
+	l.register(newJob("web", 1, 100))
+	l.eventually("work goes on", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 })
+}
+
+// TestPurgedLiveNodeKeepsAllocs purges one while something waits for room, which is planned whenever a node comes or goes.
+func TestPurgedLiveNodeKeepsAllocs(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.register(newJob("web", 3, 400))
+	before := activeAllocs(l.eventually("two that run and one that waits", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) }), "web")
+	for range 20 {
+		_, err := l.Renew(t.Context(), &state.DeleteNode{At: time.Now().UnixNano(), ID: nodeID}, nodeWithCapacity(nodeID, 1000))
+		l.must(err)
+		after := activeAllocs(l.eventually("all to be planned", noPendingEvals), "web")
+		if len(after) != 2 || after[0].ID != before[0].ID || after[1].ID != before[1].ID {
+			t.Fatalf("it ran %v, and runs %v", before, after)
+		}
+	}
+}
+
+func TestEmptyGCWritesNothing(t *testing.T) {
+	t.Parallel()
+	l := startServer(t, t.TempDir())
+	l.registerNode(nodeID, 1000)
+	l.register(newJob("web", 1, 100))
+	l.eventually("all planned", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
+	l.signingKeys(1)
+	before := l.Snapshot().Index()
+	l.must(l.Collect(context.Background()))
+	if after := l.Snapshot().Index(); after != before {
+		t.Errorf("collecting nothing wrote entries %d to %d", before+1, after)
+	}
+	if got := len(activeAllocs(l.Snapshot(), "web")); got != 1 {
+		t.Errorf("%d instances after collecting, want 1", got)
+	}
+}

@@ -1,0 +1,148 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/state"
+)
+
+// metaSigning is where the state has the keys for tokens of tasks: []signingKey. The first signs; the others are published as long
+// as tokens that they signed may be shown to somebody.
+const metaSigning = "token-keys"
+
+// signingKey signs tokens that say which task their holder is. Others verify them by the public key alone, so it is of the kind
+// that every consumer of OIDC tokens takes.
+type signingKey struct {
+	ID        string // stands in each token
+	Algorithm string // of its signatures, as JWTs name it
+	Public    []byte // DER
+	Sealed    []byte // the private key (PKCS #8), by pki.Authority.SealSecret
+	Created   int64  // unix nanoseconds
+}
+
+const (
+	signingAlgorithm = "RS256"
+	signingBits      = 2048
+	signingPurpose   = "key that signs tokens of tasks"
+)
+
+func newSigningKey(authority *pki.Authority, now time.Time) (k signingKey, err error) {
+	private, err := rsa.GenerateKey(rand.Reader, signingBits)
+	if err != nil {
+		return k, fmt.Errorf("generate signing key: %w", err)
+	}
+	text, err := x509.MarshalPKCS8PrivateKey(private)
+	if err != nil {
+		return k, fmt.Errorf("generate signing key: %w", err)
+	}
+	k = signingKey{ID: cluster.IDFrom(randomSeed(), 0).String(), Algorithm: signingAlgorithm, Public: x509.MarshalPKCS1PublicKey(&private.PublicKey), Created: now.UnixNano()}
+	k.Sealed, err = authority.SealSecret(signingPurpose, text)
+	return k, err
+}
+
+// decrypt is the private key.
+func (k *signingKey) decrypt(authority *pki.Authority) (*rsa.PrivateKey, error) {
+	text, err := authority.OpenSecret(signingPurpose, k.Sealed)
+	if err != nil {
+		return nil, err
+	}
+	key, err := x509.ParsePKCS8PrivateKey(text)
+	if err != nil {
+		return nil, fmt.Errorf("decrypt signing key %s: %w", k.ID, err)
+	}
+	private, ok := key.(*rsa.PrivateKey)
+	if !ok {
+		return nil, fmt.Errorf("decrypt signing key %s: unexpected key type %T", k.ID, key)
+	}
+	return private, nil
+}
+
+// publicJWK is the public key as others read it (RFC 7517).
+func (k *signingKey) publicJWK() (api.PublicKey, error) {
+	public, err := x509.ParsePKCS1PublicKey(k.Public)
+	if err != nil {
+		return api.PublicKey{}, fmt.Errorf("publish signing key %s: %w", k.ID, err)
+	}
+	encoded := base64.RawURLEncoding.EncodeToString
+	return api.PublicKey{Use: "sig", Type: "RSA", ID: k.ID, Algorithm: k.Algorithm,
+		Modulus: encoded(public.N.Bytes()), Exponent: encoded(big.NewInt(int64(public.E)).Bytes())}, nil
+}
+
+// initSigningKey makes the first key for tokens of tasks, and another one where the first cannot be opened: what it signed is still
+// verified. done is false while this server does not have the authority's key. For the leader.
+func (s *Server) initSigningKey(ctx context.Context) (done bool, err error) {
+	sn := s.Snapshot()
+	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	if err != nil {
+		return false, err
+	}
+	authority, err := s.caKeys.open()
+	if err != nil {
+		return false, nil // what is wrong with it maintainCAKey says
+	}
+	if keys != nil && len(*keys) > 0 {
+		_, err := (*keys)[0].decrypt(authority)
+		if err == nil {
+			return true, nil
+		}
+		s.logger.Warn("the workload identity signing key is unusable; replacing it", "err", err)
+	}
+	swap, err := NextSigningKey(sn, authority, time.Now())
+	if err != nil {
+		return false, err
+	}
+	_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
+	if err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
+		return false, fmt.Errorf("write signing key: %w", err)
+	}
+	return err == nil, nil
+}
+
+// NextSigningKey is the change that has a new key sign the tokens of tasks.
+func NextSigningKey(sn *state.Snapshot, authority *pki.Authority, now time.Time) (state.MetaSwap, error) {
+	keys, old, err := readMeta[[]signingKey](sn, metaSigning)
+	if err != nil {
+		return state.MetaSwap{}, err
+	}
+	key, err := newSigningKey(authority, now)
+	if err != nil {
+		return state.MetaSwap{}, err
+	}
+	all := []signingKey{key}
+	if keys != nil {
+		all = append(all, *keys...)
+	}
+	text, err := json.Marshal(all)
+	if err != nil {
+		return state.MetaSwap{}, fmt.Errorf("write signing key: %w", err)
+	}
+	return state.MetaSwap{Key: metaSigning, Old: old, New: text}, nil
+}
+
+// PublicKeys are the keys by which tokens of tasks are verified, the one that signs first; nil while a cluster begins.
+func PublicKeys(sn *state.Snapshot) ([]api.PublicKey, error) {
+	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	if err != nil || keys == nil {
+		return nil, err
+	}
+	public := []api.PublicKey{}
+	for _, key := range *keys {
+		published, err := key.publicJWK()
+		if err != nil {
+			return nil, err
+		}
+		public = append(public, published)
+	}
+	return public, nil
+}

@@ -1,0 +1,70 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/planner"
+	"github.com/cluster/cluster/server/state"
+	"github.com/cluster/cluster/server/vars"
+)
+
+// reencryptVariables seals variables anew after another key was made for them, and forgets the keys that nothing needs. It goes on where a leader before
+// ended.
+func (s *Server) reencryptVariables(ctx context.Context) error {
+	for ctx.Err() == nil {
+		sn := s.Snapshot()
+		old, err := vars.Old(sn)
+		if err != nil {
+			return err
+		}
+		renewed, lost := 0, 0
+		for _, r := range old {
+			swaps, err := s.dataKeys.Renew(sn, r, time.Now().UnixNano())
+			if cluster.CodeOf(err) == cluster.CodeUnavailable {
+				return err // until this server has the authority's key
+			}
+			if err != nil {
+				lost++
+				continue
+			}
+			_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: swaps})
+			if err != nil && cluster.CodeOf(err) != cluster.CodeConflict { // somebody was changing it
+				return err
+			}
+			renewed++
+		}
+		if renewed > 0 {
+			continue // with what has changed meanwhile
+		}
+		if lost > 0 {
+			s.logger.Warn("cannot decrypt variables because their key is lost; write them again", "objects", lost)
+		}
+		swap, some, err := vars.Retire(sn)
+		if err != nil {
+			return err
+		}
+		if some {
+			if _, err := s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}}); err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
+				return err
+			}
+			continue
+		}
+		if err := s.awaitDataKey(ctx, sn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitDataKey returns when another key seals than in the snapshot, or ctx ends.
+func (s *Server) awaitDataKey(ctx context.Context, sn *state.Snapshot) error {
+	before, _, err := vars.DataKeys(sn)
+	for now := before; err == nil && ctx.Err() == nil && len(now) == len(before) && (len(now) == 0 || now[0].ID == before[0].ID); {
+		planner.Await(ctx, s.store, sn.KeyIndex(vars.KeysKey()), time.Time{}, nil, vars.KeysKey())
+		sn = s.Snapshot()
+		now, _, err = vars.DataKeys(sn)
+	}
+	return err
+}

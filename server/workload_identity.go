@@ -1,0 +1,144 @@
+package server
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/state"
+)
+
+// TaskClaims are what a task's token says of it.
+type TaskClaims struct {
+	jwt.Claims
+	Namespace string `json:"nomad_namespace"`
+	JobID     string `json:"nomad_job_id"`
+	Alloc     string `json:"nomad_allocation_id"`
+	Task      string `json:"nomad_task"`
+}
+
+// clusterAudience is whom the tokens are for that tasks show to the cluster itself. Others find the same one in the ecosystem's clusters.
+const clusterAudience = "nomadproject.io"
+
+// ClaimsOf are what the token of a task's identity says at a time, and when the next one is due (unix nanoseconds, 0: never). The same moment
+// gives the same claims on every server, and so the same token: a new leader changes none. issuer is the cluster's address for others, if it has one.
+func ClaimsOf(alloc *cluster.Allocation, task string, identity *cluster.WorkloadIdentity, issuer string, now time.Time) (c TaskClaims, renew int64) {
+	job := acl.Family(alloc.Job)
+	name, audience := cluster.DefaultIdentity, []string{clusterAudience}
+	issued := time.Unix(0, alloc.CreateTime)
+	c = TaskClaims{Namespace: alloc.Namespace(), JobID: job, Alloc: alloc.ID.String(), Task: task}
+	if identity != nil {
+		if name = cmp.Or(identity.Name, name); len(identity.Audience) > 0 {
+			audience = identity.Audience
+		}
+		if identity.TTL > 0 {
+			half := max(identity.TTL/2, 1)
+			issued = issued.Add(max(now.Sub(issued), 0) / half * half)
+			c.Expiry, renew = jwt.NewNumericDate(issued.Add(identity.TTL)), issued.Add(half).UnixNano()
+		}
+	}
+	c.Subject = strings.Join([]string{cluster.GlobalRegion, c.Namespace, job, alloc.TaskGroup, task, name}, ":")
+	c.Issuer = issuer
+	c.Audience, c.IssuedAt, c.NotBefore = audience, jwt.NewNumericDate(issued), jwt.NewNumericDate(issued)
+	c.ID = fmt.Sprintf("%s-%s-%d", alloc.ID, name, issued.Unix())
+	return c, renew
+}
+
+// TaskSigner signs the tokens of tasks. The zero one is ready; it may be used concurrently.
+type TaskSigner struct {
+	mu     sync.Mutex // guards what follows
+	id     string     // of the key that signs
+	signer jose.Signer
+}
+
+// Sign is the token that says the claims. open is Server.OpenSecret.
+func (s *TaskSigner) Sign(sn *state.Snapshot, open func(purpose string, sealed []byte) ([]byte, error), c TaskClaims) (string, error) {
+	signer, err := s.currentSigner(sn, open)
+	if err != nil {
+		return "", err
+	}
+	text, err := jwt.Signed(signer).Claims(c).Serialize()
+	if err != nil {
+		return "", fmt.Errorf("sign identity token for task %q: %w", c.Task, err)
+	}
+	return text, nil
+}
+
+// currentSigner is the signer with the newest key.
+func (s *TaskSigner) currentSigner(sn *state.Snapshot, open func(purpose string, sealed []byte) ([]byte, error)) (jose.Signer, error) {
+	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	if err != nil {
+		return nil, err
+	}
+	if keys == nil || len(*keys) == 0 {
+		return nil, cluster.Errorf(cluster.CodeUnavailable, "sign identity token: the cluster has no signing key yet")
+	}
+	key := (*keys)[0]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.id == key.ID {
+		return s.signer, nil
+	}
+	text, err := open(signingPurpose, key.Sealed)
+	if err != nil {
+		return nil, err
+	}
+	private, err := x509.ParsePKCS8PrivateKey(text)
+	if err != nil {
+		return nil, fmt.Errorf("decrypt signing key %s: %w", key.ID, err)
+	}
+	options := (&jose.SignerOptions{}).WithType("JWT").WithHeader("kid", key.ID)
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.SignatureAlgorithm(key.Algorithm), Key: private}, options)
+	if err != nil {
+		return nil, fmt.Errorf("use signing key %s: %w", key.ID, err)
+	}
+	s.id, s.signer = key.ID, signer
+	return signer, nil
+}
+
+// IsTaskToken reports whether the text looks like a task's token: those of people are UUIDs.
+func IsTaskToken(text string) bool {
+	return strings.HasPrefix(text, "ey") && strings.Count(text, ".") == 2
+}
+
+// VerifyTask is what a task's token says, if one of the cluster's keys has signed it, it is for the cluster itself and has not ended.
+func VerifyTask(sn *state.Snapshot, text string, now time.Time) (*TaskClaims, error) {
+	token, err := jwt.ParseSigned(text, []jose.SignatureAlgorithm{signingAlgorithm})
+	if err != nil || len(token.Headers) != 1 {
+		return nil, errors.New("read token: not a workload identity token")
+	}
+	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
+	if err != nil {
+		return nil, fmt.Errorf("read token: %w", err)
+	}
+	if keys == nil {
+		return nil, errors.New("read token: the cluster has no workload identity keys")
+	}
+	for _, key := range *keys {
+		if key.ID != token.Headers[0].KeyID {
+			continue
+		}
+		public, err := x509.ParsePKCS1PublicKey(key.Public)
+		if err != nil {
+			return nil, fmt.Errorf("read signing key %s: %w", key.ID, err)
+		}
+		var c TaskClaims
+		if err := token.Claims(public, &c); err != nil {
+			return nil, errors.New("read token: invalid signature")
+		}
+		if err := c.ValidateWithLeeway(jwt.Expected{AnyAudience: jwt.Audience{clusterAudience}, Time: now}, time.Minute); err != nil {
+			return nil, fmt.Errorf("read token: %w", err)
+		}
+		return &c, nil
+	}
+	return nil, errors.New("read token: signed with a key unknown to this cluster")
+}
