@@ -15,7 +15,7 @@ type ReportAllocs struct {
 	Updates []cluster.AllocUpdate
 	Evals   []cluster.Evaluation
 
-	as Kind // what it is read as; zero when it is not being read
+	decodeAs Kind // what it is read as; zero when it is not being read
 }
 
 // StopAllocs is a user's wish to stop allocations.
@@ -49,11 +49,11 @@ func (w *writer) alloc(id cluster.ID) *cluster.Allocation {
 	return w.allocs.find(id)
 }
 
-// insert stores a new allocation with all that is derived from it. Its place is free.
-func (w *writer) insert(a *cluster.Allocation) {
-	w.link(a)
-	w.note(Change{Object: a})
-	w.change(Allocs)
+// insertAlloc stores a new allocation with all that is derived from it. Its place is free.
+func (w *writer) insertAlloc(a *cluster.Allocation) {
+	w.linkAlloc(a)
+	w.recordChange(Change{Object: a})
+	w.markChanged(Allocs)
 	w.touched.allocs = append(w.touched.allocs, a.ID)
 	w.touchNodeAllocs(w.nodeForWrite(a.NodeID))
 	w.touchJob(w.jobOfAlloc(a), jobAllocs)
@@ -66,33 +66,33 @@ func (w *writer) insert(a *cluster.Allocation) {
 	}
 }
 
-// link stores an allocation and what is derived from it, but for what a snapshot holds by itself.
-func (w *writer) link(a *cluster.Allocation) {
-	slot := w.allocs.slot(a.ID)
-	w.used.take(slot & w.allocs.mask)
+// linkAlloc stores an allocation and what is derived from it, but for what a snapshot holds by itself.
+func (w *writer) linkAlloc(a *cluster.Allocation) {
+	slot := w.allocs.slotOf(a.ID)
+	w.usedSlots.take(slot & w.allocs.mask)
 	w.allocs.set(slot, a)
 	node := w.nodeForWrite(a.NodeID)
 	w.addSlot(&node.slots, slot)
-	w.occupy(node, a)
+	w.addUsage(node, a)
 	job := w.jobOfAlloc(a)
 	w.addSlot(&job.slots, slot)
 	job.version(a.Job.CreateIndex, a.Job.Version).allocs++
-	w.tally(job, a, 1)
-	w.announce(a)
+	w.countAlloc(job, a, 1)
+	w.registerServices(a)
 }
 
-// replace stores an allocation in place of an older state of it.
-func (w *writer) replace(old, next *cluster.Allocation) {
-	w.allocs.set(w.allocs.slot(next.ID), next)
-	w.note(Change{Object: next, Before: old})
-	w.change(Allocs)
+// replaceAlloc stores an allocation in place of an older state of it.
+func (w *writer) replaceAlloc(old, next *cluster.Allocation) {
+	w.allocs.set(w.allocs.slotOf(next.ID), next)
+	w.recordChange(Change{Object: next, Before: old})
+	w.markChanged(Allocs)
 	w.touched.allocs = append(w.touched.allocs, next.ID)
 	if old.Occupies() != next.Occupies() || old.Job != next.Job {
 		node := w.nodeForWrite(next.NodeID)
-		w.vacate(node, old)
-		w.occupy(node, next)
+		w.removeUsage(node, old)
+		w.addUsage(node, next)
 		if old.Occupies() && !next.Occupies() {
-			w.change(Room)
+			w.markChanged(Room)
 		}
 	}
 	if next.AllocModifyIndex == w.index {
@@ -100,12 +100,12 @@ func (w *writer) replace(old, next *cluster.Allocation) {
 	}
 	job := w.jobOfAlloc(next)
 	w.touchJob(job, jobAllocs)
-	if job.job == nil && old.Occupies() && !w.occupies(job) { // the last of a job that was purged
+	if job.job == nil && old.Occupies() && !w.hasActiveAllocs(job) { // the last of a job that was purged
 		w.dropClaimsOf(job.key.Namespace, job.key.ID)
 	}
 	if old.ClientStatus != next.ClientStatus || old.DesiredStatus != next.DesiredStatus || old.Job.CreateIndex != next.Job.CreateIndex {
-		w.tally(job, old, -1)
-		w.tally(job, next, 1)
+		w.countAlloc(job, old, -1)
+		w.countAlloc(job, next, 1)
 	}
 	if old.Job != next.Job {
 		job.version(old.Job.CreateIndex, old.Job.Version).allocs--
@@ -113,8 +113,8 @@ func (w *writer) replace(old, next *cluster.Allocation) {
 	}
 	switch before, after := old.Registered(), next.Registered(); {
 	case before != after, old.Job != next.Job && after != 0:
-		w.withdraw(old)
-		w.announce(next)
+		w.deregisterServices(old)
+		w.registerServices(next)
 	case old.Passing != next.Passing, old.NetworkStatus != next.NetworkStatus:
 		w.eachService(next, func(*btree.BTreeG[endpoint], endpoint) {})
 	}
@@ -149,63 +149,63 @@ func addHealth(g cluster.DeploymentGroup, health cluster.HealthStatus, by int) c
 // jobOfAlloc is the entry of an allocation's job, for writing.
 func (w *writer) jobOfAlloc(a *cluster.Allocation) *jobEntry { return w.jobByNumber(w.specOf[a.Job]) }
 
-// tally adds an allocation to its job's counts, or takes it away.
-func (w *writer) tally(job *jobEntry, a *cluster.Allocation, by int) {
+// countAlloc adds an allocation to its job's counts, or takes it away.
+func (w *writer) countAlloc(job *jobEntry, a *cluster.Allocation, by int) {
 	job.count(a.Job.CreateIndex, a.TaskGroup, a.ClientStatus, int32(by))
 	if !a.Terminal() {
-		job.living += by
+		job.liveAllocs += by
 	}
 }
 
-// occupy adds to a node's usage what an allocation takes of it, vacate takes it back.
-func (w *writer) occupy(node *nodeEntry, a *cluster.Allocation) {
+// addUsage adds to a node's usage what an allocation takes of it, vacate takes it back.
+func (w *writer) addUsage(node *nodeEntry, a *cluster.Allocation) {
 	if !a.Occupies() {
 		return
 	}
 	node.used = node.used.Plus(a.Group().Resources())
 	node.units = node.units.Plus(a.Units())
 	for _, port := range a.Ports {
-		switch held := held(port); {
-		case node.holds(held):
-			node.twice = append(slices.Clone(node.twice), held)
+		switch held := heldPortOf(port); {
+		case node.holdsPort(held):
+			node.sharedPorts = append(slices.Clone(node.sharedPorts), held)
 		case held.address != "":
-			node.elsewhere = node.elsewhere.With(held.address, int(held.port))
+			node.addressPorts = node.addressPorts.With(held.address, int(held.port))
 		default:
 			node.ports = node.ports.With(int(held.port))
 		}
 	}
 }
 
-func (w *writer) vacate(node *nodeEntry, a *cluster.Allocation) {
+func (w *writer) removeUsage(node *nodeEntry, a *cluster.Allocation) {
 	if !a.Occupies() {
 		return
 	}
 	node.used = node.used.Minus(a.Group().Resources())
 	node.units = node.units.Minus(a.Units())
 	for _, port := range a.Ports {
-		held := held(port)
-		if i := slices.Index(node.twice, held); i >= 0 {
-			node.twice = slices.Delete(slices.Clone(node.twice), i, i+1)
+		held := heldPortOf(port)
+		if i := slices.Index(node.sharedPorts, held); i >= 0 {
+			node.sharedPorts = slices.Delete(slices.Clone(node.sharedPorts), i, i+1)
 			continue
 		}
 		if held.address != "" {
-			node.elsewhere = node.elsewhere.Without(held.address, int(held.port))
+			node.addressPorts = node.addressPorts.Without(held.address, int(held.port))
 			continue
 		}
 		node.ports = node.ports.Without(int(held.port))
 	}
 }
 
-func held(p cluster.AllocatedPort) heldPort {
+func heldPortOf(p cluster.AllocatedPort) heldPort {
 	if p.Named {
 		return heldPort{p.HostIP, p.Value}
 	}
 	return heldPort{port: p.Value}
 }
 
-func (node *nodeEntry) holds(p heldPort) bool {
+func (node *nodeEntry) holdsPort(p heldPort) bool {
 	if p.address != "" {
-		return node.elsewhere[p.address].Has(int(p.port))
+		return node.addressPorts[p.address].Has(int(p.port))
 	}
 	return node.ports.Has(int(p.port))
 }
@@ -219,20 +219,20 @@ func (c *ReportAllocs) apply(w *writer) (Result, error) {
 			result.Unknown = append(result.Unknown, u.ID)
 			continue
 		}
-		if next := w.reported(old, u); next != nil {
+		if next := w.applyAllocUpdate(old, u); next != nil {
 			next.ModifyIndex, next.ModifyTime = w.index, w.at
-			w.replace(old, next)
+			w.replaceAlloc(old, next)
 		}
 	}
 	w.putEvals(c.Evals)
 	return result, nil
 }
 
-// reported is the allocation after its node's report, nil if nothing changes. Statuses move forward alone, but for an
+// applyAllocUpdate is the allocation after its node's report, nil if nothing changes. Statuses move forward alone, but for an
 // unknown one, which becomes what the report says once the leader believes that the node is there again. One that has
 // ended learns only how its tasks ended. Without the leader's belief a node that reaches a follower and not the leader
 // would chase the decision for ever.
-func (w *writer) reported(old *cluster.Allocation, u *cluster.AllocUpdate) *cluster.Allocation {
+func (w *writer) applyAllocUpdate(old *cluster.Allocation, u *cluster.AllocUpdate) *cluster.Allocation {
 	next := *old
 	if old.ClientStatus.Terminal() {
 		if !u.ClientStatus.Terminal() || sameTasks(old.TaskStates, u.TaskStates) || len(u.TaskStates) == 0 {
@@ -245,7 +245,7 @@ func (w *writer) reported(old *cluster.Allocation, u *cluster.AllocUpdate) *clus
 	switch {
 	case !unknown:
 		next.ClientStatus = max(old.ClientStatus, u.ClientStatus)
-	case u.ClientStatus.Terminal() || w.alive(old.NodeID):
+	case u.ClientStatus.Terminal() || w.isNodeAlive(old.NodeID):
 		next.ClientStatus, unknown = u.ClientStatus, false
 		next.Rare = old.WithDetails(func(r *cluster.AllocationRare) { r.FollowupEvalID = cluster.ID{} }).Rare
 	}
@@ -295,13 +295,13 @@ func (c *StopAllocs) apply(w *writer) (Result, error) {
 		if len(c.Stops) == 0 { // then nothing that has ended begins anew
 			break
 		}
-		if err := w.obeyAgain(w.job(c.Evals[i].Namespace, c.Evals[i].JobID)); err != nil {
+		if err := w.checkRerunRules(w.job(c.Evals[i].Namespace, c.Evals[i].JobID)); err != nil {
 			return Result{}, err
 		}
 	}
 	var result Result
 	for i := range c.Stops {
-		if !w.stop(&c.Stops[i]) {
+		if !w.stopAlloc(&c.Stops[i]) {
 			result.Unknown = append(result.Unknown, c.Stops[i].ID)
 		}
 	}
@@ -312,8 +312,8 @@ func (c *StopAllocs) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-// stop ends an allocation; it reports whether there is such a one.
-func (w *writer) stop(s *cluster.Stop) bool {
+// stopAlloc ends an allocation; it reports whether there is such a one.
+func (w *writer) stopAlloc(s *cluster.Stop) bool {
 	old := w.alloc(s.ID)
 	if old == nil {
 		return false
@@ -336,45 +336,47 @@ func (w *writer) stop(s *cluster.Stop) bool {
 	if lose {
 		next.ClientStatus, next.Passing = cluster.ClientLost, 0
 	}
-	w.replaceByServers(old, next)
+	w.replaceAllocAndNotify(old, next)
 	return true
 }
 
-// unreachable is why an allocation is unknown.
-const unreachable = "its node cannot be reached"
+// nodeUnreachableDescription is why an allocation is unknown.
+const nodeUnreachableDescription = "its node cannot be reached"
 
-// doubt makes an allocation unknown. One that has ended stays as it is.
-func (w *writer) doubt(id cluster.ID) {
+// markAllocUnknown makes an allocation unknown. One that has ended stays as it is.
+func (w *writer) markAllocUnknown(id cluster.ID) {
 	old := w.alloc(id)
 	if old == nil || old.ClientStatus.Terminal() || old.ClientStatus == cluster.ClientUnknown {
 		return
 	}
-	next := old.WithDetails(func(r *cluster.AllocationRare) { r.ClientDescription, r.FollowupEvalID = unreachable, cluster.ID{} })
+	next := old.WithDetails(func(r *cluster.AllocationRare) {
+		r.ClientDescription, r.FollowupEvalID = nodeUnreachableDescription, cluster.ID{}
+	})
 	next.ClientStatus, next.Passing = cluster.ClientUnknown, 0
-	w.replaceByServers(old, next)
+	w.replaceAllocAndNotify(old, next)
 }
 
-// alive reports whether the leader believes that the node is there.
-func (w *writer) alive(id cluster.ID) bool {
+// isNodeAlive reports whether the leader believes that the node is there.
+func (w *writer) isNodeAlive(id cluster.ID) bool {
 	node := w.node(id)
 	return node != nil && node.Alive()
 }
 
-// askAgain has a node that is back say once more what became of its unknown allocations: reports that came while it was
+// touchUnknownAllocs has a node that is back say once more what became of its unknown allocations: reports that came while it was
 // not believed to be there left them as they were.
-func (w *writer) askAgain(node cluster.ID) {
+func (w *writer) touchUnknownAllocs(node cluster.ID) {
 	for _, slot := range slices.Clone(w.nodeForWrite(node).slots) {
 		if a := w.allocs.at(slot); a != nil && a.ClientStatus == cluster.ClientUnknown {
 			next := *a
-			w.replaceByServers(a, &next)
+			w.replaceAllocAndNotify(a, &next)
 		}
 	}
 }
 
-// replaceByServers is replace for a change that the allocation's node has to learn of.
-func (w *writer) replaceByServers(old, next *cluster.Allocation) {
+// replaceAllocAndNotify is replace for a change that the allocation's node has to learn of.
+func (w *writer) replaceAllocAndNotify(old, next *cluster.Allocation) {
 	next.ModifyIndex, next.AllocModifyIndex, next.ModifyTime = w.index, w.index, w.at
-	w.replace(old, next)
+	w.replaceAlloc(old, next)
 }
 
 func (c *ReportAllocs) encode(e *encoder) {
@@ -417,14 +419,14 @@ func (c *ReportAllocs) decode(d *decoder) {
 	c.Evals = decodeEvals(d)
 	for i := range c.Updates {
 		u := &c.Updates[i]
-		if c.as >= KindReportNetworks {
+		if c.decodeAs >= KindReportNetworks {
 			u.NetworkStatus = decodeOptional(d, decodeNetwork)
 		}
-		if c.as == KindReportDeployments {
+		if c.decodeAs == KindReportDeployments {
 			u.DeploymentID = d.rawID()
 		}
 	}
-	c.as = 0
+	c.decodeAs = 0
 }
 
 func (c *StopAllocs) encode(e *encoder) {
@@ -485,7 +487,7 @@ func encodeAlloc(e *encoder, a *cluster.Allocation, node, version uint64, nodeNa
 	e.id(a.EvalID)
 	e.uint(node)
 	e.uint(version)
-	e.uint(groupNumber(a))
+	e.uint(groupIndex(a))
 	e.int(int64(a.Index))
 	e.byte(byte(a.ClientStatus) | byte(a.DesiredStatus)<<4)
 	e.uint(a.CreateIndex)
@@ -522,8 +524,8 @@ func encodeAlloc(e *encoder, a *cluster.Allocation, node, version uint64, nodeNa
 	encodeTasks(e, a.TaskStates)
 }
 
-// groupNumber is the place of an allocation's group in its job.
-func groupNumber(a *cluster.Allocation) uint64 {
+// groupIndex is the place of an allocation's group in its job.
+func groupIndex(a *cluster.Allocation) uint64 {
 	for i := range a.Job.TaskGroups {
 		if a.Job.TaskGroups[i].Name == a.TaskGroup {
 			return uint64(i)
@@ -532,7 +534,7 @@ func groupNumber(a *cluster.Allocation) uint64 {
 	panic("state: allocation " + a.ID.String() + " has no group " + a.TaskGroup)
 }
 
-func decodeAlloc(d *decoder, nodes []*nodeEntry, versions []*version) *cluster.Allocation {
+func decodeAlloc(d *decoder, nodes []*nodeEntry, versions []*jobVersionEntry) *cluster.Allocation {
 	flags := d.byte()
 	a := &cluster.Allocation{ID: d.rawID(), EvalID: d.id()}
 	node, v, group := d.uint(), d.uint(), d.uint()
@@ -543,7 +545,7 @@ func decodeAlloc(d *decoder, nodes []*nodeEntry, versions []*version) *cluster.A
 	a.NodeID = nodes[node].id
 	a.Job = versions[v].spec
 	a.TaskGroup = a.Job.TaskGroups[group].Name
-	a.Index = d.small()
+	a.Index = d.int32()
 	status := d.byte()
 	a.ClientStatus, a.DesiredStatus = cluster.ClientStatus(status&15), cluster.DesiredStatus(status>>4)
 	if a.ClientStatus > cluster.ClientUnknown || a.DesiredStatus > cluster.DesiredEvict {

@@ -10,12 +10,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func ended(code int) []cluster.TaskState {
+func deadTaskStates(code int) []cluster.TaskState {
 	return []cluster.TaskState{{Name: "server", State: cluster.TaskDead, FinishedAt: 9,
 		Events: []cluster.TaskEvent{{Time: 9, Type: cluster.EventTerminated, Details: &cluster.EventDetails{ExitCode: code}}}}}
 }
 
-func TestStatusesMoveForwardAlone(t *testing.T) {
+func TestClientStatusOnlyMovesForward(t *testing.T) {
 	for _, c := range []struct {
 		from, report, want cluster.ClientStatus
 	}{
@@ -27,7 +27,7 @@ func TestStatusesMoveForwardAlone(t *testing.T) {
 		{cluster.ClientFailed, cluster.ClientComplete, cluster.ClientFailed},
 		{cluster.ClientFailed, cluster.ClientRunning, cluster.ClientFailed},
 	} {
-		s, ids := running(t)
+		s, ids := storeWithAllocs(t)
 		s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: c.from})
 		s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: c.report})
 		if got := s.Snapshot().Alloc(ids[0]).ClientStatus; got != c.want {
@@ -36,27 +36,27 @@ func TestStatusesMoveForwardAlone(t *testing.T) {
 	}
 }
 
-func TestWhatHasEndedLearnsOnlyHow(t *testing.T) {
-	s, ids := running(t)
+func TestTerminalAllocOnlyUpdatesTaskStates(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Lost: true, Description: "node lost"}}})
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "server"}}, Passing: 1})
 	if a := s.Snapshot().Alloc(ids[0]); a.ClientStatus != cluster.ClientLost || a.TaskStates != nil || a.Passing != 0 {
 		t.Fatalf("after late news: %+v", a)
 	}
-	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: ended(143)})
+	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)})
 	a := s.Snapshot().Alloc(ids[0])
 	if a.ClientStatus != cluster.ClientLost || a.Task("server").Events[0].Details.ExitCode != 143 {
 		t.Fatalf("after the news of its end: %+v", a)
 	}
 	index := a.ModifyIndex
-	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: ended(143)})
+	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)})
 	if s.Snapshot().Alloc(ids[0]).ModifyIndex != index {
 		t.Fatal("the same news is no change")
 	}
 }
 
-func TestAReportIsNotTheServersChange(t *testing.T) {
-	s, ids := running(t)
+func TestClientReportKeepsAllocModifyIndex(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	placed := s.index
 	r := s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, ClientDescription: "fine"},
 		cluster.AllocUpdate{ID: id(77), ClientStatus: cluster.ClientRunning})
@@ -73,9 +73,9 @@ func TestAReportIsNotTheServersChange(t *testing.T) {
 	}
 }
 
-func TestStop(t *testing.T) {
-	s, ids := running(t)
-	r := s.do(&StopAllocs{At: s.now, Stops: []cluster.Stop{{ID: ids[0], Description: "asked"}, {ID: id(77)}},
+func TestStopAllocs(t *testing.T) {
+	s, ids := storeWithAllocs(t)
+	r := s.mustApply(&StopAllocs{At: s.now, Stops: []cluster.Stop{{ID: ids[0], Description: "asked"}, {ID: id(77)}},
 		Evals: []cluster.Evaluation{*testEval(5, testJob("web"))}})[0]
 	if !slices.Equal(r.Unknown, []cluster.ID{id(77)}) {
 		t.Fatalf("result: %+v", r)
@@ -90,8 +90,8 @@ func TestStop(t *testing.T) {
 	}
 }
 
-func TestUsageAndSummaryFollowTheAllocations(t *testing.T) {
-	s, ids := running(t)
+func TestUsageAndSummaryTrackAllocs(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning})
 	// The follower takes the port of the one that stops, before that has ended.
 	s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0]}}, Places: []cluster.Placement{
@@ -108,15 +108,15 @@ func TestUsageAndSummaryFollowTheAllocations(t *testing.T) {
 	}
 	blocked := *testEval(6, testJob("web"))
 	blocked.Status, blocked.QueuedAllocations = cluster.EvalBlocked, map[string]int{"web": 4, "gone": 1}
-	s.do(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{blocked}})
+	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{blocked}})
 	summary := s.Snapshot().JobSummary("default", "web")
 	if got := summary.Summary["web"]; got != (cluster.GroupSummary{Queued: 4, Complete: 1, Failed: 1, Starting: 1}) || len(summary.Summary) != 1 {
 		t.Fatalf("summary: %+v", summary)
 	}
 }
 
-func TestAJobsStatus(t *testing.T) {
-	s, ids := running(t)
+func TestJobStatusIsDerivedFromAllocsAndEvals(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	want := func(status string) {
 		t.Helper()
 		if got := s.Snapshot().Job("default", "web"); got.Status != status || got.JobModifyIndex != got.CreateIndex {
@@ -126,14 +126,14 @@ func TestAJobsStatus(t *testing.T) {
 	want(cluster.JobStatusRunning)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete}, cluster.AllocUpdate{ID: ids[1], ClientStatus: cluster.ClientFailed})
 	want(cluster.JobStatusDead)
-	s.do(&UpsertEvals{Evals: []cluster.Evaluation{*testEval(6, testJob("web"))}})
+	s.mustApply(&UpsertEvals{Evals: []cluster.Evaluation{*testEval(6, testJob("web"))}})
 	want(cluster.JobStatusPending)
 	s.place("web", 1)
 	want(cluster.JobStatusRunning)
 }
 
-func TestServicesAreThoseOfTasksThatRunAndShould(t *testing.T) {
-	s, ids := running(t)
+func TestServicesListOnlyRunningAllocs(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	endpoints := func() (names string) {
 		for service := range s.Snapshot().Services("*") {
 			for a, i := range service.Endpoints() {
@@ -162,14 +162,14 @@ func TestServicesAreThoseOfTasksThatRunAndShould(t *testing.T) {
 	if got := s.Snapshot().Service("default", "site"); got.Index != s.index || got.endpoints.Len() != 1 || old.endpoints.Len() != 2 {
 		t.Fatalf("the task of one ends: %+v, before: %+v", got, old)
 	}
-	s.do(&StopAllocs{Stops: []cluster.Stop{{ID: ids[1]}}})
+	s.mustApply(&StopAllocs{Stops: []cluster.Stop{{ID: ids[1]}}})
 	if got := s.Snapshot().Service("default", "site"); endpoints() != "" || got.Index != s.index {
 		t.Fatalf("none: %+v", got)
 	}
 }
 
-func TestIDsMayBeShortened(t *testing.T) {
-	s, ids := running(t)
+func TestLookupByIDPrefix(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	sn := s.Snapshot()
 	for _, c := range []struct {
 		text string
@@ -197,58 +197,58 @@ func TestIDsMayBeShortened(t *testing.T) {
 	}
 }
 
-func TestNodesKeepWhatTheServersSay(t *testing.T) {
-	s := newStore(t)
+func TestNodeReregistrationKeepsServerFields(t *testing.T) {
+	s := newTestStore(t)
 	fresh := testNode(1)
 	fresh.Status = ""
-	s.do(&RegisterNode{At: 5e9, Node: fresh, Event: &cluster.NodeEvent{Message: "registered"}})
+	s.mustApply(&RegisterNode{At: 5e9, Node: fresh, Event: &cluster.NodeEvent{Message: "registered"}})
 	n := s.Snapshot().Node(id(1))
 	if n.Status != cluster.NodeStatusInitializing || n.SchedulingEligibility != cluster.NodeEligible || n.StatusUpdatedAt != 5 || n.Events[0].CreateIndex != s.index {
 		t.Fatalf("node: %+v", n)
 	}
-	s.do(&NodeStatus{At: 6e9, ID: id(1), Status: cluster.NodeStatusReady})
-	s.do(&NodeEligibility{ID: id(1), Eligibility: cluster.NodeIneligible})
+	s.mustApply(&NodeStatus{At: 6e9, ID: id(1), Status: cluster.NodeStatusReady})
+	s.mustApply(&NodeEligibility{ID: id(1), Eligibility: cluster.NodeIneligible})
 	again := testNode(1)
 	again.Name, again.Status = "renamed", cluster.NodeStatusDown
-	s.do(&RegisterNode{At: 9e9, Node: again})
+	s.mustApply(&RegisterNode{At: 9e9, Node: again})
 	n = s.Snapshot().Node(id(1))
 	if n.Name != "renamed" || n.Status != cluster.NodeStatusReady || n.SchedulingEligibility != cluster.NodeIneligible ||
 		n.CreateIndex != 10 || n.ModifyIndex != s.index || n.StatusUpdatedAt != 6 || len(n.Events) != 1 {
 		t.Fatalf("node: %+v", n)
 	}
 	changed := n.ModifyIndex
-	s.do(&RegisterNode{At: 10e9, Node: again}, &NodeStatus{ID: id(1), Status: cluster.NodeStatusReady}, &NodeEligibility{ID: id(1), Eligibility: cluster.NodeIneligible})
+	s.mustApply(&RegisterNode{At: 10e9, Node: again}, &NodeStatus{ID: id(1), Status: cluster.NodeStatusReady}, &NodeEligibility{ID: id(1), Eligibility: cluster.NodeIneligible})
 	if n = s.Snapshot().Node(id(1)); n.ModifyIndex != changed {
 		t.Fatal("nothing new, but the node has changed")
 	}
-	s.refused(cluster.CodeConflict, "update status of node "+id(1).String()+": it was modified concurrently", &NodeStatus{ID: id(1), ModifyIndex: changed - 1, Status: cluster.NodeStatusDown})
+	s.wantError(cluster.CodeConflict, "update status of node "+id(1).String()+": it was modified concurrently", &NodeStatus{ID: id(1), ModifyIndex: changed - 1, Status: cluster.NodeStatusDown})
 	if n = s.Snapshot().Node(id(1)); n.ModifyIndex != changed {
 		t.Fatal("a decision about another state of the node was carried out")
 	}
-	s.do(&NodeStatus{ID: id(1), ModifyIndex: changed, Status: cluster.NodeStatusDown})
+	s.mustApply(&NodeStatus{ID: id(1), ModifyIndex: changed, Status: cluster.NodeStatusDown})
 	if n = s.Snapshot().Node(id(1)); n.Status != cluster.NodeStatusDown {
 		t.Fatal("a decision about the node as it is was not carried out")
 	}
-	s.do(&DeleteNode{ID: id(1)})
+	s.mustApply(&DeleteNode{ID: id(1)})
 	if s.Snapshot().Node(id(1)) != nil {
 		t.Fatal("a deleted node is there")
 	}
-	s.refused(cluster.CodeNotFound, "delete node "+id(1).String()+": node not found", &DeleteNode{ID: id(1)})
-	s.refused(cluster.CodeNotFound, "update status of node "+id(1).String()+": node not found", &NodeStatus{ID: id(1)})
-	s.refused(cluster.CodeNotFound, "update eligibility of node "+id(1).String()+": node not found", &NodeEligibility{ID: id(1)})
+	s.wantError(cluster.CodeNotFound, "delete node "+id(1).String()+": node not found", &DeleteNode{ID: id(1)})
+	s.wantError(cluster.CodeNotFound, "update status of node "+id(1).String()+": node not found", &NodeStatus{ID: id(1)})
+	s.wantError(cluster.CodeNotFound, "update eligibility of node "+id(1).String()+": node not found", &NodeEligibility{ID: id(1)})
 }
 
-func TestOnlyWhatIsOverAndUnreferredIsReaped(t *testing.T) {
-	s, ids := running(t)
+func TestGCDeletesOnlyTerminalUnreferencedObjects(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	sn := s.Snapshot()
 	eval := sn.Alloc(ids[0]).EvalID
 	all := &Reap{Allocs: ids, Evals: []cluster.ID{eval, id(99)}, Jobs: []cluster.JobKey{{Namespace: "default", ID: "web"}, {ID: "none"}},
 		Nodes: []cluster.ID{id(1), id(99)}, Deployments: []cluster.ID{id(98)}}
-	if r := s.do(all)[0]; r.Reaped != 0 {
+	if r := s.mustApply(all)[0]; r.Reaped != 0 {
 		t.Fatalf("%d reaped of what lives", r.Reaped)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete})
-	if r := s.do(all)[0]; r.Reaped != 1 || s.Snapshot().Alloc(ids[0]) != nil || s.Snapshot().Eval(eval) == nil {
+	if r := s.mustApply(all)[0]; r.Reaped != 1 || s.Snapshot().Alloc(ids[0]) != nil || s.Snapshot().Eval(eval) == nil {
 		t.Fatalf("%d reaped", r.Reaped)
 	}
 	if sn := s.Snapshot(); sn.KeyIndex(AllocKey(ids[0])) != s.index || sn.KeyIndex(NodeAllocsKey(id(1))) != s.index || sn.AllocCount() != 1 {
@@ -259,12 +259,12 @@ func TestOnlyWhatIsOverAndUnreferredIsReaped(t *testing.T) {
 		t.Fatalf("slot %d is to be used again by another ID", ids[0].Slot())
 	}
 	s.report(cluster.AllocUpdate{ID: ids[1], ClientStatus: cluster.ClientComplete}, cluster.AllocUpdate{ID: reused[0], ClientStatus: cluster.ClientComplete})
-	s.do(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown})
+	s.mustApply(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown})
 	all.Allocs = append(all.Allocs, reused...)
 	for eval := range s.Snapshot().EvalsByJob("default", "web") {
 		all.Evals = append(all.Evals, eval.ID)
 	}
-	if r := s.do(all)[0]; r.Reaped != 2+2+1+1 {
+	if r := s.mustApply(all)[0]; r.Reaped != 2+2+1+1 {
 		t.Fatalf("%d reaped", r.Reaped)
 	}
 	sn = s.Snapshot()
@@ -273,10 +273,10 @@ func TestOnlyWhatIsOverAndUnreferredIsReaped(t *testing.T) {
 	}
 }
 
-// TestServicesWithoutAPassingEndpointAreNotSaved holds a saved state to what servers of release 8048afd read: a service of which nothing
+// TestServicesWithoutPassingEndpointAreNotSaved holds a saved state to what servers of release 8048afd read: a service of which nothing
 // passes is damage to them. Its index is that of all services, so that a state which was read again is as the one that was saved.
-func TestServicesWithoutAPassingEndpointAreNotSaved(t *testing.T) {
-	s, ids := running(t)
+func TestServicesWithoutPassingEndpointAreNotSaved(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "server", State: cluster.TaskRunning}}})
 	saved := func() bool {
 		var b bytes.Buffer
@@ -291,7 +291,7 @@ func TestServicesWithoutAPassingEndpointAreNotSaved(t *testing.T) {
 			t.Errorf("read again it is %+v, before %+v", got, want)
 		}
 		r, frame := bufio.NewReader(&b), new(bytes.Buffer)
-		r.Discard(len(magic) + 1)
+		r.Discard(len(snapshotMagic) + 1)
 		for {
 			switch kind, err := readFrame(r, frame); {
 			case err != nil:
@@ -312,10 +312,10 @@ func TestServicesWithoutAPassingEndpointAreNotSaved(t *testing.T) {
 	}
 }
 
-func TestTheSummaryDoesNotCountWhatWasPurged(t *testing.T) {
-	s, ids := running(t)
+func TestSummaryExcludesPurgedJobAllocs(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientFailed}, cluster.AllocUpdate{ID: ids[1], ClientStatus: cluster.ClientRunning})
-	s.do(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
+	s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
 	s.register(testJob("web"))
 	if got := s.Snapshot().JobSummary("default", "web").Summary["web"]; got != (cluster.GroupSummary{}) {
 		t.Errorf("a new job begins with %+v", got)

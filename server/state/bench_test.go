@@ -192,7 +192,7 @@ func benchWake(b *testing.B, s *Store, index uint64) {
 		})
 	}
 	ready.Wait()
-	for s.waiting() < benchNodes {
+	for s.waiterCount() < benchNodes {
 		runtime.Gosched()
 	}
 	var total, longest time.Duration
@@ -216,12 +216,12 @@ func benchWake(b *testing.B, s *Store, index uint64) {
 	b.ReportMetric(float64(longest.Nanoseconds())/1e3, "longest-wake-us")
 }
 
-// waiting is the number of waits under way.
-func (s *Store) waiting() int {
-	s.watch.mu.Lock()
-	defer s.watch.mu.Unlock()
+// waiterCount is the number of waits under way.
+func (s *Store) waiterCount() int {
+	s.watches.mu.Lock()
+	defer s.watches.mu.Unlock()
 	n := 0
-	for _, list := range s.watch.waiters {
+	for _, list := range s.watches.waiters {
 		n += len(list)
 	}
 	return n

@@ -230,8 +230,8 @@ func (d *decoder) json(v any) {
 	}
 }
 
-// small bounds a number that becomes an int32.
-func (d *decoder) small() int32 {
+// int32 bounds a number that becomes an int32.
+func (d *decoder) int32() int32 {
 	v := d.int()
 	if int64(int32(v)) != v {
 		d.fail("number %d is out of range", v)

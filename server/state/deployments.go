@@ -41,15 +41,15 @@ func (w *writer) putDeployment(given *cluster.Deployment) {
 	if exists && !old.Active() {
 		return
 	}
-	next := w.counted(given)
+	next := w.withStoredCounts(given)
 	if exists {
-		keepSteered(old, next)
+		keepOperatorChanges(old, next)
 	}
 	w.storeDeployment(next)
 }
 
-// counted is the given deployment with what the state keeps of it, to be stored.
-func (w *writer) counted(given *cluster.Deployment) *cluster.Deployment {
+// withStoredCounts is the given deployment with what the state keeps of it, to be stored.
+func (w *writer) withStoredCounts(given *cluster.Deployment) *cluster.Deployment {
 	old, exists := w.deployments.get(given.ID)
 	next := *given
 	next.CreateIndex, next.CreateTime = w.index, w.at
@@ -73,16 +73,16 @@ func (w *writer) counted(given *cluster.Deployment) *cluster.Deployment {
 // storeDeployment stores a deployment as it is now, made for this batch.
 func (w *writer) storeDeployment(d *cluster.Deployment) {
 	d.ModifyIndex, d.ModifyTime = w.index, w.at
-	w.note(Change{Object: d})
+	w.recordChange(Change{Object: d})
 	w.touchJob(w.linkDeployment(d), jobDeployments)
-	w.change(Deployments)
+	w.markChanged(Deployments)
 	w.touched.add(DeploymentKey(d.ID))
-	w.counting[d.ID] = d
+	w.batchDeployments[d.ID] = d
 }
 
 // linkDeployment stores a deployment and what is derived from it. It returns the entry of its job.
 func (w *writer) linkDeployment(d *cluster.Deployment) *jobEntry {
-	age := created{d.CreateIndex, d.ID}
+	age := ageKey{d.CreateIndex, d.ID}
 	w.deployments.set(d.ID, d)
 	if d.Active() {
 		w.active.set(age, d)
@@ -90,13 +90,13 @@ func (w *writer) linkDeployment(d *cluster.Deployment) *jobEntry {
 		w.active.remove(age)
 	}
 	entry := w.jobForWrite(d.Namespace, d.JobID)
-	entry.deployments = inserted(entry.deployments, age, created.compare)
+	entry.deployments = insertSorted(entry.deployments, age, ageKey.compare)
 	return entry
 }
 
 // countDeployment adds to the counts of a group of a deployment.
 func (w *writer) countDeployment(id cluster.ID, group string, add cluster.DeploymentGroup) {
-	old, fresh := w.counting[id]
+	old, fresh := w.batchDeployments[id]
 	if !fresh {
 		old, _ = w.deployments.get(id)
 	}

@@ -39,12 +39,12 @@ func (c *EndDrain) request() string  { return "" }
 func (c *DrainNode) apply(w *writer) (Result, error) {
 	old := w.node(c.ID)
 	if old == nil {
-		return Result{}, errNoNode("drain", c.ID)
+		return Result{}, nodeNotFoundError("drain", c.ID)
 	}
 	next := *old
-	changed := c.begin(&next, w.moment())
+	changed := c.startDrain(&next, w.commandTime())
 	if c.Spec == nil {
-		changed = c.end(&next, w.moment())
+		changed = c.cancelDrain(&next, w.commandTime())
 	}
 	if changed {
 		w.putNode(&next, c.Event)
@@ -53,8 +53,8 @@ func (c *DrainNode) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// begin drains the node by the new strategy. One that is being drained already goes on, counting its deadline anew.
-func (c *DrainNode) begin(n *cluster.Node, now time.Time) bool {
+// startDrain drains the node by the new strategy. One that is being drained already goes on, counting its deadline anew.
+func (c *DrainNode) startDrain(n *cluster.Node, now time.Time) bool {
 	if c.Spec == nil {
 		return false
 	}
@@ -74,11 +74,11 @@ func (c *DrainNode) begin(n *cluster.Node, now time.Time) bool {
 	return true
 }
 
-// end stops the node's drain, if there is one.
-func (c *DrainNode) end(n *cluster.Node, now time.Time) (changed bool) {
+// cancelDrain stops the node's drain, if there is one.
+func (c *DrainNode) cancelDrain(n *cluster.Node, now time.Time) (changed bool) {
 	if n.DrainStrategy != nil {
 		n.DrainStrategy, changed = nil, true
-		n.LastDrain = lastDrain(n.LastDrain, cluster.DrainStatusCanceled, now)
+		n.LastDrain = finishedDrain(n.LastDrain, cluster.DrainStatusCanceled, now)
 		n.LastDrain.Meta = mergedMeta(n.LastDrain.Meta, c.Meta)
 	}
 	if c.MarkEligible && n.SchedulingEligibility != cluster.NodeEligible {
@@ -94,13 +94,13 @@ func (c *EndDrain) apply(w *writer) (Result, error) {
 	}
 	next := *old
 	next.DrainStrategy = nil
-	next.LastDrain = lastDrain(old.LastDrain, cluster.DrainStatusComplete, w.moment())
+	next.LastDrain = finishedDrain(old.LastDrain, cluster.DrainStatusComplete, w.commandTime())
 	w.putNode(&next, c.Event)
 	return Result{}, nil
 }
 
-// lastDrain is the record of a drain that has come to an end.
-func lastDrain(of *cluster.LastDrain, status string, now time.Time) *cluster.LastDrain {
+// finishedDrain is the record of a drain that has come to an end.
+func finishedDrain(of *cluster.LastDrain, status string, now time.Time) *cluster.LastDrain {
 	next := *of
 	next.Status, next.UpdatedAt = status, now
 	return &next
@@ -116,8 +116,8 @@ func mergedMeta(old, more map[string]string) map[string]string {
 	return merged
 }
 
-// moment is the time of the command that is applied.
-func (w *writer) moment() time.Time { return time.Unix(0, w.at).UTC() }
+// commandTime is the time of the command that is applied.
+func (w *writer) commandTime() time.Time { return time.Unix(0, w.at).UTC() }
 
 func (c *DrainNode) encode(e *encoder) {
 	e.bytes(c.RequestID)

@@ -26,13 +26,13 @@ func dump(t interface {
 	fmt.Fprintf(&b, "\nallocations %d\n", sn.allocCount)
 	for id, number := range sn.nodeNumbers.all() {
 		n := sn.nodes.at(number)
-		twice := slices.SortedFunc(slices.Values(n.twice), func(a, b heldPort) int { return cmp.Or(cmp.Compare(a.address, b.address), cmp.Compare(a.port, b.port)) })
-		fmt.Fprintf(&b, "node %s slots %v used %v ports %v %v twice %v changed %d %d\n", id.Short(), n.slots, n.used, n.ports, n.elsewhere, twice, n.changed, n.allocsChanged)
+		twice := slices.SortedFunc(slices.Values(n.sharedPorts), func(a, b heldPort) int { return cmp.Or(cmp.Compare(a.address, b.address), cmp.Compare(a.port, b.port)) })
+		fmt.Fprintf(&b, "node %s slots %v used %v ports %v %v twice %v changed %d %d\n", id.Short(), n.slots, n.used, n.ports, n.addressPorts, twice, n.changed, n.allocsChanged)
 	}
 	for _, number := range sn.jobNumbers.all() {
 		j := sn.jobs.at(number)
 		fmt.Fprintf(&b, "job %v slots %v groups %v living %d evals %v open %d deployments %v changed %v dirty %v\n",
-			j.key, j.slots, j.groups, j.living, j.evals, j.open, j.deployments, j.changed, j.dirty)
+			j.key, j.slots, j.groups, j.liveAllocs, j.evals, j.openEvals, j.deployments, j.changed, j.dirty)
 		for _, v := range j.versions {
 			fmt.Fprintf(&b, "  version %d/%d allocations %d newest %v\n", v.spec.CreateIndex, v.spec.Version, v.allocs, v.job == j.job)
 		}
@@ -56,7 +56,7 @@ func dump(t interface {
 }
 
 // place plans and commits instances of the job's first group on the nodes, and gives their IDs.
-func (s *store) place(job string, nodes ...uint32) []cluster.ID {
+func (s *testStore) place(job string, nodes ...uint32) []cluster.ID {
 	s.t.Helper()
 	var places []cluster.Placement
 	for i, n := range nodes {
@@ -77,7 +77,7 @@ func (s *store) place(job string, nodes ...uint32) []cluster.ID {
 }
 
 // plan commits a plan for the job as it stands, for a new evaluation that is complete with it.
-func (s *store) plan(job string, p cluster.Plan) PlanResult {
+func (s *testStore) plan(job string, p cluster.Plan) PlanResult {
 	s.t.Helper()
 	sn := s.Snapshot()
 	p.Namespace, p.JobID = "default", job
@@ -90,8 +90,8 @@ func (s *store) plan(job string, p cluster.Plan) PlanResult {
 		p.SnapshotIndex = sn.Index()
 	}
 	eval := testEval(uint32(1000+s.index), stored)
-	s.do(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{*eval}})
+	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{*eval}})
 	eval.Status = cluster.EvalComplete
 	p.Eval = *eval
-	return s.do(&CommitPlan{At: s.now, Seed: [16]byte{8: byte(s.index), 9: byte(s.index >> 8)}, Plan: p})[0].Plan
+	return s.mustApply(&CommitPlan{At: s.now, Seed: [16]byte{8: byte(s.index), 9: byte(s.index >> 8)}, Plan: p})[0].Plan
 }

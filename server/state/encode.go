@@ -45,12 +45,12 @@ var kinds = [...]struct {
 	KindUpsertVolume:      {"UpsertVolume", 1, func() Command { return new(UpsertVolume) }},
 	KindDeleteVolume:      {"DeleteVolume", 1, func() Command { return new(DeleteVolume) }},
 	KindDeleteVolumeClaim: {"DeleteVolumeClaim", 1, func() Command { return new(DeleteVolumeClaim) }},
-	KindCommitGrants:      {"CommitGrants", 3, func() Command { return &CommitPlan{granting: true} }},
-	KindReportNetworks:    {"ReportNetworks", 1, func() Command { return &ReportAllocs{as: KindReportNetworks} }},
-	KindReportDeployments: {"ReportDeployments", 1, func() Command { return &ReportAllocs{as: KindReportDeployments} }},
-	KindCommitRoles:       {"CommitRoles", 4, func() Command { return &CommitPlan{granting: true} }},
+	KindCommitGrants:      {"CommitGrants", 3, func() Command { return &CommitPlan{hasGrants: true} }},
+	KindReportNetworks:    {"ReportNetworks", 1, func() Command { return &ReportAllocs{decodeAs: KindReportNetworks} }},
+	KindReportDeployments: {"ReportDeployments", 1, func() Command { return &ReportAllocs{decodeAs: KindReportDeployments} }},
+	KindCommitRoles:       {"CommitRoles", 4, func() Command { return &CommitPlan{hasGrants: true} }},
 	KindSteerDeployment:   {"SteerDeployment", 1, func() Command { return new(SteerDeployment) }},
-	KindDeregisterExact:   {"DeregisterExact", 1, func() Command { return &DeregisterJob{exact: true} }},
+	KindDeregisterExact:   {"DeregisterExact", 1, func() Command { return &DeregisterJob{hasModifyIndex: true} }},
 	KindEventCauses:       {"EventCauses", 0, nil}, // no version can be decoded
 }
 

@@ -11,13 +11,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// samples has one command of each kind with every field filled.
-func samples(t testing.TB) []Command {
+// sampleCommands has one command of each kind with every field filled.
+func sampleCommands(t testing.TB) []Command {
 	job := testJob("web")
 	eval := testEval(1, job)
-	fill(t, reflect.ValueOf(eval).Elem())
+	fillNonZero(t, reflect.ValueOf(eval).Elem())
 	eval.Status = cluster.EvalPending
-	fill(t, reflect.ValueOf(job).Elem())
+	fillNonZero(t, reflect.ValueOf(job).Elem())
 	var node cluster.Node
 	var event cluster.NodeEvent
 	var deployment cluster.Deployment
@@ -27,7 +27,7 @@ func samples(t testing.TB) []Command {
 	var scaled cluster.ScalingEvent
 	var volume cluster.Volume
 	for _, v := range []any{&node, &event, &deployment, &plan, &update, &launches, &scaled, &volume} {
-		fill(t, reflect.ValueOf(v).Elem())
+		fillNonZero(t, reflect.ValueOf(v).Elem())
 	}
 	update.ClientStatus, update.Health = cluster.ClientFailed, cluster.HealthUnhealthy
 	for i := range update.TaskStates {
@@ -90,15 +90,15 @@ func samples(t testing.TB) []Command {
 	}
 }
 
-// fill gives every field of a value something other than zero, so that a field that the encoding forgets is noticed.
-func fill(t testing.TB, v reflect.Value) {
+// fillNonZero gives every field of a value something other than zero, so that a field that the encoding forgets is noticed.
+func fillNonZero(t testing.TB, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Bool:
 		v.SetBool(true)
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		v.SetInt(7)
 	case reflect.Uint8:
-		v.SetUint(min(7, uint64(largest(v.Type()))))
+		v.SetUint(min(7, uint64(maxByteValue(v.Type()))))
 	case reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		v.SetUint(7)
 	case reflect.String:
@@ -106,21 +106,21 @@ func fill(t testing.TB, v reflect.Value) {
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 2, 2))
 		for i := range 2 {
-			fill(t, v.Index(i))
+			fillNonZero(t, v.Index(i))
 		}
 	case reflect.Array:
 		for i := range v.Len() {
-			fill(t, v.Index(i))
+			fillNonZero(t, v.Index(i))
 		}
 	case reflect.Map:
 		v.Set(reflect.MakeMap(v.Type()))
 		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-		fill(t, key)
-		fill(t, value)
+		fillNonZero(t, key)
+		fillNonZero(t, value)
 		v.SetMapIndex(key, value)
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		fill(t, v.Elem())
+		fillNonZero(t, v.Elem())
 	case reflect.Interface:
 		v.Set(reflect.ValueOf("text"))
 	case reflect.Struct:
@@ -130,7 +130,7 @@ func fill(t testing.TB, v reflect.Value) {
 		}
 		for i := range v.NumField() {
 			if tag := v.Type().Field(i).Tag; tag.Get("hcl") == "" || tag.Get("json") != "-" { // else it is only for who reads a job file
-				fill(t, v.Field(i))
+				fillNonZero(t, v.Field(i))
 			}
 		}
 	default:
@@ -138,16 +138,16 @@ func fill(t testing.TB, v reflect.Value) {
 	}
 }
 
-// largest is what a byte of the type may be at most.
-func largest(kind reflect.Type) uint8 {
+// maxByteValue is what a byte of the type may be at most.
+func maxByteValue(kind reflect.Type) uint8 {
 	if kind == reflect.TypeFor[cluster.Role]() {
 		return uint8(cluster.RoleFirst)
 	}
 	return 255
 }
 
-func TestCommandsComeBackAsTheyWere(t *testing.T) {
-	commands := samples(t)
+func TestCommandEncodingRoundTrips(t *testing.T) {
+	commands := sampleCommands(t)
 	var joined []byte
 	for _, c := range commands {
 		entry, err := Encode(c)
@@ -156,8 +156,8 @@ func TestCommandsComeBackAsTheyWere(t *testing.T) {
 		}
 		joined = append(joined, entry...)
 	}
-	together, err := Encode(commands...)
-	if err != nil || !bytes.Equal(joined, together) {
+	shared, err := Encode(commands...)
+	if err != nil || !bytes.Equal(joined, shared) {
 		t.Fatalf("entries joined differ from an entry of all: %v", err)
 	}
 	decoded, err := decodeEntry(joined, nil)
@@ -181,7 +181,7 @@ func TestCommandsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-func TestEntriesThatCannotBeRead(t *testing.T) {
+func TestDecodeRejectsInvalidEntries(t *testing.T) {
 	good, _ := Encode(&DeleteNamespace{Name: "prod"})
 	newer := bytes.Clone(good)
 	newer[1] = 9
@@ -207,8 +207,8 @@ func TestEntriesThatCannotBeRead(t *testing.T) {
 	}
 }
 
-func TestAStoreStopsAtAnEntryOfANewerRelease(t *testing.T) {
-	s, _ := running(t)
+func TestStoreHaltsAtEntryFromNewerRelease(t *testing.T) {
+	s, _ := storeWithAllocs(t)
 	saved := save(t, s.Store)
 	good, _ := Encode(&SetMeta{Key: "k", Value: []byte{1}})
 	if _, err := s.Apply(s.index+1, good[:2]); err == nil || errors.Is(err, ErrNewer) {
@@ -233,7 +233,7 @@ func TestAStoreStopsAtAnEntryOfANewerRelease(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, c := range samples(f) {
+	for _, c := range sampleCommands(f) {
 		entry, err := Encode(c)
 		if err != nil {
 			f.Fatal(err)
@@ -252,7 +252,7 @@ func FuzzDecode(f *testing.F) {
 		if back, err := decodeEntry(again, nil); err != nil || !reflect.DeepEqual(back, commands) {
 			t.Fatalf("%+v\nbecame %v\n%+v", commands, err, back)
 		}
-		s, _ := running(t)
+		s, _ := storeWithAllocs(t)
 		s.Apply(s.index+1, entry)
 		restored(t, s.Store)
 	})

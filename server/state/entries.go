@@ -17,8 +17,8 @@ type nodeEntry struct {
 	slots         []uint32
 	used          cluster.Capacity
 	ports         cluster.PortSet
-	elsewhere     cluster.AddressPorts
-	twice         []heldPort // ports that more allocations hold: the one that stops and the one that follows
+	addressPorts  cluster.AddressPorts
+	sharedPorts   []heldPort // ports that more allocations hold: the one that stops and the one that follows
 	units         cluster.Units
 	changed       uint64
 	allocsChanged uint64 // by the servers
@@ -46,26 +46,26 @@ type jobEntry struct {
 	batch       uint64
 	dirty       bool // listed in writer.dirty
 	key         cluster.JobKey
-	job         *cluster.Job // the newest version as it stands; nil: purged, but something hangs on it
-	versions    []version    // ascending by CreateIndex and Version
+	job         *cluster.Job      // the newest version as it stands; nil: purged, but something hangs on it
+	versions    []jobVersionEntry // ascending by CreateIndex and Version
 	slots       []uint32
 	groups      []groupCount                      // ascending by created and name
-	living      int                               // allocations that are not Terminal
-	evals       []created                         // oldest first
-	open        int                               // evaluations that are not done
-	deployments []created                         // oldest first
+	liveAllocs  int                               // allocations that are not Terminal
+	evals       []ageKey                          // oldest first
+	openEvals   int                               // evaluations that are not done
+	deployments []ageKey                          // oldest first
 	scaling     map[string][]cluster.ScalingEvent // by group, the newest first; replaced, never changed
 	changed     [jobChanges]uint64
 	launches    *cluster.Launches // of a periodic job, else nil
 }
 
-// version is one version of a job.
-type version struct {
-	spec   *cluster.Job // as it was registered; what allocations share
-	job    *cluster.Job // the same with its status and tag as they stand
-	source *Submission
-	allocs int                // that run or ran it
-	sum    *[sha256.Size]byte // see uncounted, nil until somebody wants to know
+// jobVersionEntry is one version of a job.
+type jobVersionEntry struct {
+	spec     *cluster.Job // as it was registered; what allocations share
+	job      *cluster.Job // the same with its status and tag as they stand
+	source   *Submission
+	allocs   int                // that run or ran it
+	specHash *[sha256.Size]byte // see uncounted, nil until somebody wants to know
 }
 
 type groupCount struct {
@@ -74,7 +74,7 @@ type groupCount struct {
 	counts  [cluster.ClientUnknown + 1]int32
 }
 
-func (j *jobEntry) version(createIndex, number uint64) *version {
+func (j *jobEntry) version(createIndex, number uint64) *jobVersionEntry {
 	for i := len(j.versions) - 1; i >= 0; i-- {
 		if v := &j.versions[i]; v.spec.CreateIndex == createIndex && v.spec.Version == number {
 			return v
@@ -84,14 +84,14 @@ func (j *jobEntry) version(createIndex, number uint64) *version {
 }
 
 // newest is the version that the job stands at, nil if the job is not registered.
-func (j *jobEntry) newest() *version {
+func (j *jobEntry) newest() *jobVersionEntry {
 	if j == nil || j.job == nil {
 		return nil
 	}
 	return j.version(j.job.CreateIndex, j.job.Version)
 }
 
-func (j *jobEntry) empty() bool {
+func (j *jobEntry) isEmpty() bool {
 	return j.job == nil && len(j.slots) == 0 && len(j.evals) == 0 && len(j.deployments) == 0
 }
 
@@ -113,7 +113,7 @@ func (j *jobEntry) count(created uint64, group string, status cluster.ClientStat
 func (w *writer) nodeForWrite(id cluster.ID) *nodeEntry {
 	number, ok := w.nodeOf[id]
 	if !ok {
-		number = take(&w.freeNodes, len(w.nodeOf))
+		number = takeNumber(&w.freeNodes, len(w.nodeOf))
 		w.nodeOf[id] = number
 		w.nodeNumbers.set(id, number)
 		entry := &nodeEntry{batch: w.batch, id: id, changed: w.index, allocsChanged: w.index}
@@ -131,8 +131,8 @@ func (w *writer) nodeForWrite(id cluster.ID) *nodeEntry {
 	return entry
 }
 
-// take is a free number, or the next one that was never used.
-func take(free *[]uint32, used int) uint32 {
+// takeNumber is a free number, or the next one that was never used.
+func takeNumber(free *[]uint32, used int) uint32 {
 	n := len(*free)
 	if n == 0 {
 		return uint32(used)
@@ -153,14 +153,14 @@ func (w *writer) dropNode(id cluster.ID) {
 		delete(w.nodeOf, id)
 		w.nodeNumbers.remove(id)
 		w.freeNodes = append(w.freeNodes, number)
-		w.remove(Nodes)
+		w.markRemoved(Nodes)
 	}
 }
 
 // touchNode notes a change of the node itself.
 func (w *writer) touchNode(entry *nodeEntry) {
 	entry.changed = w.index
-	w.change(Nodes)
+	w.markChanged(Nodes)
 	w.touched.add(NodeKey(entry.id))
 }
 
@@ -185,7 +185,7 @@ func (w *writer) jobForWrite(namespace, id string) *jobEntry {
 	key := cluster.JobKey{Namespace: namespace, ID: id}
 	number, ok := w.jobOf[key]
 	if !ok {
-		number = take(&w.freeJobs, len(w.jobOf))
+		number = takeNumber(&w.freeJobs, len(w.jobOf))
 		w.jobOf[key] = number
 		w.jobNumbers.set(key, number)
 		entry := &jobEntry{batch: w.batch, key: key}
@@ -223,19 +223,19 @@ func (w *writer) touchJob(entry *jobEntry, what jobChange) {
 	}
 }
 
-// settleJob derives what follows from a job's parts at the end of an entry: its status, which versions are
+// finalizeJob derives what follows from a job's parts at the end of an entry: its status, which versions are
 // kept, and whether anything is left of it.
-func (w *writer) settleJob(number uint32) {
+func (w *writer) finalizeJob(number uint32) {
 	entry := w.jobs.at(number)
 	entry.dirty = false
 	w.dropVersions(entry)
-	w.listByClock(number, entry)
-	if entry.empty() {
+	w.indexPeriodic(number, entry)
+	if entry.isEmpty() {
 		w.jobs.set(number, nil)
 		delete(w.jobOf, entry.key)
 		w.jobNumbers.remove(entry.key)
 		w.freeJobs = append(w.freeJobs, number)
-		w.remove(Jobs)
+		w.markRemoved(Jobs)
 		w.touched.add(JobKey(entry.key.Namespace, entry.key.ID))
 		return
 	}
@@ -251,13 +251,13 @@ func (w *writer) settleJob(number uint32) {
 // status derives a job's status from what hangs on it.
 func (j *jobEntry) status() string {
 	switch {
-	case j.living > 0:
+	case j.liveAllocs > 0:
 		return cluster.JobStatusRunning
 	case j.job.Stop:
 		return cluster.JobStatusDead
 	case j.job.IsTemplate():
 		return cluster.JobStatusRunning // its launches are jobs of their own
-	case j.open > 0 || len(j.evals) == 0 && len(j.slots) == 0:
+	case j.openEvals > 0 || len(j.evals) == 0 && len(j.slots) == 0:
 		return cluster.JobStatusPending
 	case j.job.Type == cluster.JobTypeSystem:
 		return cluster.JobStatusRunning // it waits for nodes
@@ -272,7 +272,7 @@ func (w *writer) changeJob(entry *jobEntry, edit func(*cluster.Job)) {
 	next.ModifyIndex = w.index
 	entry.job = &next
 	entry.newest().job = &next
-	w.note(Change{Object: &next})
-	w.change(Jobs)
+	w.recordChange(Change{Object: &next})
+	w.markChanged(Jobs)
 	w.touchJob(entry, jobItself)
 }

@@ -43,14 +43,14 @@ func (w *writer) putEval(given *cluster.Evaluation) {
 	}
 	next.ModifyIndex, next.ModifyTime = w.index, w.at
 	w.touchJob(w.linkEval(next), jobEvals)
-	w.note(Change{Object: next})
-	w.change(Evals)
+	w.recordChange(Change{Object: next})
+	w.markChanged(Evals)
 	w.touched.add(EvalKey(next.ID))
 }
 
 // linkEval stores an evaluation and what is derived from it. It returns the entry of its job.
 func (w *writer) linkEval(eval *cluster.Evaluation) *jobEntry {
-	age := created{eval.CreateIndex, eval.ID}
+	age := ageKey{eval.CreateIndex, eval.ID}
 	w.evals.set(eval.ID, eval)
 	switch eval.Status {
 	case cluster.EvalPending:
@@ -59,16 +59,16 @@ func (w *writer) linkEval(eval *cluster.Evaluation) *jobEntry {
 		w.blocked.set(age, eval)
 	}
 	entry := w.jobForWrite(eval.Namespace, eval.JobID)
-	entry.evals = inserted(entry.evals, age, created.compare)
+	entry.evals = insertSorted(entry.evals, age, ageKey.compare)
 	if !eval.Done() {
-		entry.open++
+		entry.openEvals++
 	}
 	return entry
 }
 
 // unlinkEval takes back what was derived from an evaluation, but for its place in the job's list.
 func (w *writer) unlinkEval(eval *cluster.Evaluation) {
-	age := created{eval.CreateIndex, eval.ID}
+	age := ageKey{eval.CreateIndex, eval.ID}
 	switch eval.Status {
 	case cluster.EvalPending:
 		w.pending.remove(age)
@@ -76,25 +76,25 @@ func (w *writer) unlinkEval(eval *cluster.Evaluation) {
 		w.blocked.remove(age)
 	}
 	if !eval.Done() {
-		w.jobForWrite(eval.Namespace, eval.JobID).open--
+		w.jobForWrite(eval.Namespace, eval.JobID).openEvals--
 	}
 }
 
-// inserted is the sorted list with one more. It may share memory with the old list, which stays as it was.
-func inserted[T any](list []T, one T, compare func(a, b T) int) []T {
-	i, ok := slices.BinarySearchFunc(list, one, compare)
+// insertSorted is the sorted list with one more. It may share memory with the old list, which stays as it was.
+func insertSorted[T any](list []T, item T, compare func(a, b T) int) []T {
+	i, ok := slices.BinarySearchFunc(list, item, compare)
 	if ok {
 		return list
 	}
 	if i == len(list) {
-		return append(list, one)
+		return append(list, item)
 	}
-	return slices.Insert(slices.Clone(list), i, one)
+	return slices.Insert(slices.Clone(list), i, item)
 }
 
-// removed is the sorted list without one; the old list stays as it was.
-func removed[T any](list []T, one T, compare func(a, b T) int) []T {
-	i, ok := slices.BinarySearchFunc(list, one, compare)
+// removeSorted is the sorted list without one; the old list stays as it was.
+func removeSorted[T any](list []T, item T, compare func(a, b T) int) []T {
+	i, ok := slices.BinarySearchFunc(list, item, compare)
 	if !ok {
 		return list
 	}

@@ -13,9 +13,9 @@ func encodedEvent(kind cluster.EventType, details cluster.EventDetails) []byte {
 	return e.b
 }
 
-// TestEventCausesUseTheReleasedEncoding pins the stored numbers, and checks that an event with a
+// TestEventCausesUseReleasedEncoding pins the stored numbers, and checks that an event with a
 // cause has the bytes that released servers read and write for an event with a negative signal.
-func TestEventCausesUseTheReleasedEncoding(t *testing.T) {
+func TestEventCausesUseReleasedEncoding(t *testing.T) {
 	for i, code := range []cluster.CauseCode{"well", "image-missing", "file-missing", "volume-missing", "port-taken",
 		"start-failed", "check-failing", "waits-for-variable", "waits-for-other"} {
 		details := cluster.EventDetails{Message: "text", Cause: code}

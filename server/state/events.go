@@ -19,7 +19,7 @@ type News struct {
 	// read it anew.
 	Missed string
 
-	weight int // about how many bytes it keeps alive
+	size int // about how many bytes it keeps alive
 }
 
 // The reasons for Missed.
@@ -48,17 +48,17 @@ type Values struct{ Was, Is []byte }
 type Fact string
 
 const (
-	// keptNews is how many bytes of news are kept for those who come later.
-	keptNews = 8 << 20
-	// owedNews is how many are kept at most while somebody who listens has not read them.
-	owedNews = 8 * keptNews
-	// newsAtOnce is how many entries Next returns at most.
-	newsAtOnce = 512
+	// eventBufferBytes is how many bytes of news are kept for those who come later.
+	eventBufferBytes = 8 << 20
+	// maxEventBufferBytes is how many are kept at most while somebody who listens has not read them.
+	maxEventBufferBytes = 8 * eventBufferBytes
+	// maxBatchesPerRead is how many entries Next returns at most.
+	maxBatchesPerRead = 512
 )
 
-// note adds a change to the news of the entry that is being applied.
-func (w *writer) note(c Change) {
-	c.By = w.by
+// recordChange adds a change to the news of the entry that is being applied.
+func (w *writer) recordChange(c Change) {
+	c.By = w.commandKind
 	w.changes = append(w.changes, c)
 }
 
@@ -77,64 +77,64 @@ func causeOf(c Command) Kind {
 	return c.kind()
 }
 
-// told is the news of the entry that was applied just now, nil if it changed nothing.
-func (w *writer) told(entry []byte) *News {
+// takeEvents is the news of the entry that was applied just now, nil if it changed nothing.
+func (w *writer) takeEvents(entry []byte) *News {
 	if len(w.changes) == 0 {
 		return nil
 	}
-	n := &News{Index: w.index, Missed: MissedReplaced, weight: 200}
+	n := &News{Index: w.index, Missed: MissedReplaced, size: 200}
 	if w.changes[0].Object != nil { // else the whole state was replaced
-		n = &News{Index: w.index, At: w.at, Changes: slices.Clone(w.changes), weight: 200 + 2*len(entry) + 700*len(w.changes)}
+		n = &News{Index: w.index, At: w.at, Changes: slices.Clone(w.changes), size: 200 + 2*len(entry) + 700*len(w.changes)}
 	}
 	clear(w.changes)
 	w.changes = w.changes[:0]
 	return n
 }
 
-// feed keeps the newest news and those who listen. The zero feed is ready.
-type feed struct {
-	mu        sync.Mutex // guards what follows
-	news      []*News    // the oldest first
-	first     uint64     // the number of news[0]; each has the number after the one before
-	weight    int        // of all news
-	begin     uint64     // the index up to which news is not here any more
-	forgot    int64      // the time of that news
-	index     uint64     // up to which all that changed was told
-	listeners []*Listener
+// eventBroker keeps the newest news and those who listen. The zero feed is ready.
+type eventBroker struct {
+	mu           sync.Mutex // guards what follows
+	batches      []*News    // the oldest first
+	first        uint64     // the number of news[0]; each has the number after the one before
+	size         int        // of all news
+	evictedIndex uint64     // the index up to which news is not here any more
+	evictedAt    int64      // the time of that news
+	index        uint64     // up to which all that changed was told
+	listeners    []*Listener
 }
 
-// add tells news. It takes a moment whoever listens: nobody is waited for.
-func (f *feed) add(index uint64, news []*News) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.index = index; len(news) == 0 {
+// publish tells news. It takes a moment whoever listens: nobody is waited for.
+func (b *eventBroker) publish(index uint64, batches []*News) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.index = index; len(batches) == 0 {
 		return
 	}
-	f.news = append(f.news, news...)
-	for _, n := range news {
-		f.weight += n.weight
+	b.batches = append(b.batches, batches...)
+	for _, n := range batches {
+		b.size += n.size
 	}
-	owed := f.first + uint64(len(f.news))
-	for _, l := range f.listeners {
-		owed = min(owed, l.next)
+	oldestUnread := b.first + uint64(len(b.batches))
+	for _, l := range b.listeners {
+		oldestUnread = min(oldestUnread, l.next)
 		select {
 		case l.wake <- struct{}{}:
 		default:
 		}
 	}
-	for len(f.news) > 1 && f.weight > keptNews && (f.first < owed || f.weight > owedNews) {
-		f.weight -= f.news[0].weight
-		f.begin, f.forgot = f.news[0].Index, max(f.forgot, f.news[0].At)
-		f.news[0] = nil
-		f.news = f.news[1:]
-		f.first++
+	for len(b.batches) > 1 && b.size > eventBufferBytes && (b.first < oldestUnread || b.size > maxEventBufferBytes) {
+		b.size -= b.batches[0].size
+		b.evictedIndex, b.evictedAt = b.batches[0].Index, max(b.evictedAt, b.batches[0].At)
+		b.batches[0] = nil
+		b.batches = b.batches[1:]
+		b.first++
 	}
 }
 
 // Listener gets the news of a store in their order. It is for one goroutine; Close ends it.
 type Listener struct {
-	feed *feed
-	wake chan struct{} // has room for one wish to look again
+	broker *eventBroker
+	wake   chan struct{} // has room for one wish to look again
 
 	next   uint64 // the number of the news that come next; guarded by feed.mu
 	missed *News  // to be told before these
@@ -142,44 +142,44 @@ type Listener struct {
 
 // Listen begins with the news of that index, or the first after it. Where they are not here any more, the first thing told is that.
 func (s *Store) Listen(index uint64) *Listener {
-	f := &s.feed
+	f := &s.events
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	at, _ := slices.BinarySearchFunc(f.news, index, func(n *News, index uint64) int {
+	at, _ := slices.BinarySearchFunc(f.batches, index, func(n *News, index uint64) int {
 		if n.Index < index {
 			return -1
 		}
 		return 1
 	})
 	l := f.listenLocked(at)
-	if index <= f.begin {
-		l.missed = &News{Index: f.begin, Missed: MissedEarlier}
+	if index <= f.evictedIndex {
+		l.missed = &News{Index: f.evictedIndex, Missed: MissedEarlier}
 	}
 	return l
 }
 
 // ListenSince begins with the first news of that time or later (unix nanoseconds), but no more than the given number of entries back. Where some of that
 // time may not be here, the first thing told is that; with time 0 any news will do.
-func (s *Store) ListenSince(at int64, most int) *Listener {
-	f := &s.feed
+func (s *Store) ListenSince(at int64, maxEntries int) *Listener {
+	f := &s.events
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	begin := max(0, len(f.news)-most)
-	missed := f.forgot >= at
-	for begin < len(f.news) && (f.news[begin].At < at || f.news[begin].Missed != "") {
-		missed = f.news[begin].Missed != "" // nobody knows from when on the state was another
-		begin++
+	start := max(0, len(f.batches)-maxEntries)
+	missed := f.evictedAt >= at
+	for start < len(f.batches) && (f.batches[start].At < at || f.batches[start].Missed != "") {
+		missed = f.batches[start].Missed != "" // nobody knows from when on the state was another
+		start++
 	}
-	l := f.listenLocked(begin)
+	l := f.listenLocked(start)
 	if at > 0 && missed {
-		l.missed = &News{Index: f.begin, Missed: MissedEarlier}
+		l.missed = &News{Index: f.evictedIndex, Missed: MissedEarlier}
 	}
 	return l
 }
 
-func (f *feed) listenLocked(at int) *Listener {
-	l := &Listener{feed: f, wake: make(chan struct{}, 1), next: f.first + uint64(at)}
-	f.listeners = append(f.listeners, l)
+func (b *eventBroker) listenLocked(at int) *Listener {
+	l := &Listener{broker: b, wake: make(chan struct{}, 1), next: b.first + uint64(at)}
+	b.listeners = append(b.listeners, l)
 	return l
 }
 
@@ -187,8 +187,8 @@ func (f *feed) listenLocked(at int) *Listener {
 // that there would be too many is told so by News with Missed, and goes on with what is still there. When ctx ends first it returns the context's error.
 func (l *Listener) Next(ctx context.Context) ([]*News, error) {
 	for {
-		if news := l.take(); len(news) > 0 {
-			return news, nil
+		if batches := l.take(); len(batches) > 0 {
+			return batches, nil
 		}
 		select {
 		case <-l.wake:
@@ -202,45 +202,45 @@ func (l *Listener) Next(ctx context.Context) ([]*News, error) {
 func (l *Listener) Ready() []*News { return l.take() }
 
 func (l *Listener) take() []*News {
-	f := l.feed
+	f := l.broker
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var news []*News
+	var batches []*News
 	if l.missed != nil {
-		news, l.missed = append(news, l.missed), nil
+		batches, l.missed = append(batches, l.missed), nil
 	}
 	if l.next < f.first {
-		news, l.next = append(news, &News{Index: f.begin, Missed: MissedSlow}), f.first
+		batches, l.next = append(batches, &News{Index: f.evictedIndex, Missed: MissedSlow}), f.first
 	}
 	from := int(l.next - f.first)
-	to := min(len(f.news), from+newsAtOnce)
+	to := min(len(f.batches), from+maxBatchesPerRead)
 	l.next += uint64(to - from)
-	return append(news, f.news[from:to]...)
+	return append(batches, f.batches[from:to]...)
 }
 
 // Index is the index up to which all news has been returned: who goes on elsewhere asks for the next one.
 func (l *Listener) Index() uint64 {
-	f := l.feed
+	f := l.broker
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch at := l.next - f.first; {
 	case l.next < f.first:
-		return f.begin
-	case at < uint64(len(f.news)):
-		return f.news[at].Index - 1
+		return f.evictedIndex
+	case at < uint64(len(f.batches)):
+		return f.batches[at].Index - 1
 	}
 	return f.index
 }
 
 // Close ends the listener: what was kept for it is not any more.
 func (l *Listener) Close() {
-	l.feed.mu.Lock()
-	defer l.feed.mu.Unlock()
-	l.feed.listeners = slices.DeleteFunc(l.feed.listeners, func(other *Listener) bool { return other == l })
+	l.broker.mu.Lock()
+	defer l.broker.mu.Unlock()
+	l.broker.listeners = slices.DeleteFunc(l.broker.listeners, func(other *Listener) bool { return other == l })
 }
 
-// isPart reports whether a fact is a part of a saved state on its way: nobody's news.
-func isPart(key string) bool { return strings.HasPrefix(key, metaPart) }
+// isRestorePart reports whether a fact is a part of a saved state on its way: nobody's news.
+func isRestorePart(key string) bool { return strings.HasPrefix(key, metaRestorePart) }
 
 // NodePool is the name of the node pool that people wrote about, if the fact is that.
 func (f Fact) NodePool() (name string, ok bool) { return strings.CutPrefix(string(f), metaNodePool) }

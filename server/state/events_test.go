@@ -14,10 +14,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// tell writes news as a reader of a test likes them.
-func tell(news []*News) string {
+// formatEvents writes news as a reader of a test likes them.
+func formatEvents(batches []*News) string {
 	var b strings.Builder
-	for _, n := range news {
+	for _, n := range batches {
 		if n.Missed != "" {
 			fmt.Fprintf(&b, "%d missed\n", n.Index)
 			continue
@@ -51,15 +51,15 @@ func nameOf(object any) string {
 	return fmt.Sprintf("%T", object)
 }
 
-// TestNewsAreTheSameOnAllServers applies what is random one by one, all at once, and after a restore half-way: whoever listens hears the same.
-func TestNewsAreTheSameOnAllServers(t *testing.T) {
+// TestEventsAreIdenticalOnAllServers applies what is random one by one, all at once, and after a restore half-way: whoever listens hears the same.
+func TestEventsAreIdenticalOnAllServers(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		one := New()
-		w := &world{t: rt, now: 1_700_000_000e9}
+		w := &commandGenerator{t: rt, now: 1_700_000_000e9}
 		var entries []Entry
 		half := rapid.IntRange(0, 30).Draw(rt, "half")
 		var saved bytes.Buffer
-		begun := uint64(0)
+		started := uint64(0)
 		for i := range 60 {
 			w.sn = one.Snapshot()
 			w.now += 1e9
@@ -76,7 +76,7 @@ func TestNewsAreTheSameOnAllServers(t *testing.T) {
 				if err := one.Snapshot().Persist(&saved); err != nil {
 					rt.Fatal(err)
 				}
-				begun = one.Snapshot().Index()
+				started = one.Snapshot().Index()
 			}
 		}
 		all, later := New(), New()
@@ -87,25 +87,25 @@ func TestNewsAreTheSameOnAllServers(t *testing.T) {
 			}
 		}
 		later.ApplyBatch(entries)
-		want := tell(one.Listen(1).Ready())
-		if got := tell(all.Listen(1).Ready()); got != want {
+		want := formatEvents(one.Listen(1).Ready())
+		if got := formatEvents(all.Listen(1).Ready()); got != want {
 			rt.Fatalf("at once:\n%s\none by one:\n%s", got, want)
 		}
-		want = tell(one.Listen(begun + 1).Ready())
-		if got := tell(later.Listen(begun + 1).Ready()); got != want {
+		want = formatEvents(one.Listen(started + 1).Ready())
+		if got := formatEvents(later.Listen(started + 1).Ready()); got != want {
 			rt.Fatalf("after a restore:\n%s\nelse:\n%s", got, want)
 		}
 	})
 }
 
-// TestNewsMakeTheState keeps a picture of the state from the news alone.
-func TestNewsMakeTheState(t *testing.T) {
+// TestEventsReproduceState keeps a picture of the state from the news alone.
+func TestEventsReproduceState(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := New()
 		l := s.Listen(1)
 		defer l.Close()
-		w := &world{t: rt, now: 1_700_000_000e9}
-		picture := map[string]any{}
+		w := &commandGenerator{t: rt, now: 1_700_000_000e9}
+		replica := map[string]any{}
 		for i := range 60 {
 			w.sn = s.Snapshot()
 			w.now += 1e9
@@ -118,27 +118,27 @@ func TestNewsMakeTheState(t *testing.T) {
 			}
 			for _, n := range l.Ready() {
 				if n.Missed != "" {
-					picture = pictureOf(s.Snapshot())
+					replica = objectsOf(s.Snapshot())
 				}
 				for _, c := range n.Changes {
-					if _, fact := c.Object.(Fact); fact {
+					if _, entry := c.Object.(Fact); entry {
 						continue
 					}
 					if c.Gone {
-						delete(picture, keyOfObject(c.Object))
+						delete(replica, keyOfObject(c.Object))
 					} else {
-						picture[keyOfObject(c.Object)] = c.Object
+						replica[keyOfObject(c.Object)] = c.Object
 					}
 				}
 			}
-			want := pictureOf(s.Snapshot())
+			want := objectsOf(s.Snapshot())
 			for key := range want {
-				if picture[key] != want[key] {
-					rt.Fatalf("%s is not what the news said: %v, %v", key, picture[key], want[key])
+				if replica[key] != want[key] {
+					rt.Fatalf("%s is not what the news said: %v, %v", key, replica[key], want[key])
 				}
 			}
-			if len(picture) != len(want) {
-				rt.Fatalf("%d objects by the news, %d are there", len(picture), len(want))
+			if len(replica) != len(want) {
+				rt.Fatalf("%d objects by the news, %d are there", len(replica), len(want))
 			}
 		}
 	})
@@ -162,9 +162,9 @@ func keyOfObject(object any) string {
 	return nameOf(object)
 }
 
-func pictureOf(sn *Snapshot) map[string]any {
-	picture := map[string]any{}
-	add := func(o any) { picture[keyOfObject(o)] = o }
+func objectsOf(sn *Snapshot) map[string]any {
+	replica := map[string]any{}
+	add := func(o any) { replica[keyOfObject(o)] = o }
 	for o := range sn.Jobs(cluster.AllNamespaces, "") {
 		add(o)
 	}
@@ -188,60 +188,60 @@ func pictureOf(sn *Snapshot) map[string]any {
 	for o := range sn.volumes.values() {
 		add(o)
 	}
-	return picture
+	return replica
 }
 
-// TestASlowListenerIsTold has somebody listen who does not read.
-func TestASlowListenerIsTold(t *testing.T) {
-	s := newStore(t)
+// TestSlowSubscriberGetsMissedEvent has somebody listen who does not read.
+func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
+	s := newTestStore(t)
 	slow, fast := s.Listen(1), s.Listen(1)
-	heard := 0
+	received := 0
 	for range 400 {
-		s.do(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
-		heard += len(fast.Ready())
+		s.mustApply(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
+		received += len(fast.Ready())
 	}
-	if heard != 400 {
-		t.Errorf("who reads hears %d of 400", heard)
+	if received != 400 {
+		t.Errorf("who reads hears %d of 400", received)
 	}
-	if s.feed.weight > owedNews {
-		t.Errorf("%d bytes are kept", s.feed.weight)
+	if s.events.size > maxEventBufferBytes {
+		t.Errorf("%d bytes are kept", s.events.size)
 	}
-	news := slow.Ready()
-	if news[0].Missed != MissedSlow || news[1].Index != news[0].Index+1 {
-		t.Errorf("who does not read is told: %s", tell(news[:2]))
+	batches := slow.Ready()
+	if batches[0].Missed != MissedSlow || batches[1].Index != batches[0].Index+1 {
+		t.Errorf("who does not read is told: %s", formatEvents(batches[:2]))
 	}
 	slow.Close()
-	s.do(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
-	if s.feed.weight > keptNews {
-		t.Errorf("%d bytes are kept for nobody", s.feed.weight)
+	s.mustApply(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
+	if s.events.size > eventBufferBytes {
+		t.Errorf("%d bytes are kept for nobody", s.events.size)
 	}
 	if late := s.Listen(11).Ready(); late[0].Missed != MissedEarlier {
-		t.Errorf("who asks for what is gone is told: %s", tell(late[:1]))
+		t.Errorf("who asks for what is gone is told: %s", formatEvents(late[:1]))
 	}
 	if late := s.ListenSince(1, 1<<30).Ready(); late[0].Missed != MissedEarlier {
-		t.Errorf("who asks for a time that is gone is told: %s", tell(late[:1]))
+		t.Errorf("who asks for a time that is gone is told: %s", formatEvents(late[:1]))
 	}
 	if newest := s.ListenSince(0, 1).Ready(); len(newest) != 1 || newest[0].Missed != "" {
-		t.Errorf("who wants the newest is told: %s", tell(newest))
+		t.Errorf("who wants the newest is told: %s", formatEvents(newest))
 	}
 	if now := s.Listen(s.index + 1).Ready(); len(now) != 0 {
-		t.Errorf("who asks for what comes is told: %s", tell(now))
+		t.Errorf("who asks for what comes is told: %s", formatEvents(now))
 	}
 }
 
-func TestNextWaits(t *testing.T) {
+func TestNextBlocksUntilEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStore(t)
+		s := newTestStore(t)
 		l := s.Listen(1)
 		got := make(chan []*News)
 		go func() {
-			news, _ := l.Next(t.Context())
-			got <- news
+			batches, _ := l.Next(t.Context())
+			got <- batches
 		}()
 		synctest.Wait()
-		s.do(&SetMeta{At: s.now, Key: "a", Value: []byte("1")})
-		if news := <-got; len(news) != 1 || news[0].Index != s.index {
-			t.Errorf("got %s", tell(news))
+		s.mustApply(&SetMeta{At: s.now, Key: "a", Value: []byte("1")})
+		if batches := <-got; len(batches) != 1 || batches[0].Index != s.index {
+			t.Errorf("got %s", formatEvents(batches))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -16,8 +16,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew instead of comparing with them")
 
-// story is a log that uses every command: what a release writes, all later ones must read.
-func story(t testing.TB) []Command {
+// baseLog is a log that uses every command: what a release writes, all later ones must read.
+func baseLog(t testing.TB) []Command {
 	job, other := testJob("web"), testJob("api")
 	changed := testJob("web")
 	changed.TaskGroups[0].Tasks[0].Env = map[string]string{"A": "1"}
@@ -53,7 +53,7 @@ func story(t testing.TB) []Command {
 			Stops:  []cluster.Stop{{ID: first, Description: "updated"}},
 			Places: []cluster.Placement{{NodeID: id(2), TaskGroup: "web", Previous: first, DeploymentID: id(200), Ports: port}}}},
 		&ReportAllocs{At: 1e18 + 5, Updates: []cluster.AllocUpdate{
-			{ID: first, ClientStatus: cluster.ClientComplete, TaskStates: ended(143)},
+			{ID: first, ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)},
 			{ID: second, ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 1e18 + 5, Passing: 1}}},
 		&UpsertDeployments{At: 1e18 + 6, Deployments: []cluster.Deployment{finished}, StableJob: &JobVersion{"default", "web", 14, 1}},
 		&RegisterJob{At: 1e18 + 7, Job: other, Eval: testEval(103, other)},
@@ -70,8 +70,8 @@ func story(t testing.TB) []Command {
 	}
 }
 
-// versionStory is a log of the commands about versions of jobs and counts of groups, which came with format 3.
-func versionStory(t testing.TB) []Command {
+// versionLog is a log of the commands about versions of jobs and counts of groups, which came with format 3.
+func versionLog(t testing.TB) []Command {
 	job, changed := testJob("web"), testJob("web")
 	changed.Meta = map[string]string{"release": "2"}
 	first := JobVersion{"default", "web", 10, 0}
@@ -88,8 +88,8 @@ func versionStory(t testing.TB) []Command {
 	}
 }
 
-// slotStory is a log in which slots begin to grow, which came with format 4.
-func slotStory(t testing.TB) []Command {
+// slotLog is a log in which slots begin to grow, which came with format 4.
+func slotLog(t testing.TB) []Command {
 	place := func(job string, index uint64, n uint32, nodes ...uint32) Command {
 		eval := *testEval(n, testJob(job))
 		eval.Status = cluster.EvalComplete
@@ -116,8 +116,8 @@ func slotStory(t testing.TB) []Command {
 	}
 }
 
-// ruleStory is a log with a namespace that has rules, which came with format 5.
-func ruleStory(testing.TB) []Command {
+// rulesLog is a log with a namespace that has rules, which came with format 5.
+func rulesLog(testing.TB) []Command {
 	web, api := testJob("web"), testJob("api")
 	web.Namespace, api.Namespace = "shop", "shop"
 	return []Command{
@@ -131,8 +131,8 @@ func ruleStory(testing.TB) []Command {
 	}
 }
 
-// volumeStory is a log with volumes and claims on them, which came with format 6.
-func volumeStory(t testing.TB) []Command {
+// volumeLog is a log with volumes and claims on them, which came with format 6.
+func volumeLog(t testing.TB) []Command {
 	db := testJob("db")
 	done := *testEval(101, db)
 	done.Status = cluster.EvalComplete
@@ -158,8 +158,8 @@ func volumeStory(t testing.TB) []Command {
 	}
 }
 
-// grantStory is a log with tasks that are granted something, which came with format 7.
-func grantStory(t testing.TB) []Command {
+// grantLog is a log with tasks that are granted something, which came with format 7.
+func grantLog(t testing.TB) []Command {
 	web := testJob("web")
 	eval := *testEval(101, web)
 	eval.Status = cluster.EvalComplete
@@ -171,16 +171,16 @@ func grantStory(t testing.TB) []Command {
 	}
 }
 
-// networkStory is a log with an allocation that has a network of its own, which came with format 8.
-func networkStory(t testing.TB) []Command {
-	return append(grantStory(t), &ReportAllocs{At: 1e18 + 2, Updates: []cluster.AllocUpdate{
+// networkLog is a log with an allocation that has a network of its own, which came with format 8.
+func networkLog(t testing.TB) []Command {
+	return append(grantLog(t), &ReportAllocs{At: 1e18 + 2, Updates: []cluster.AllocUpdate{
 		{ID: cluster.IDFrom([16]byte{15: 1}, 0).WithSlot(0), ClientStatus: cluster.ClientRunning, NetworkStatus: &cluster.AllocNetwork{
 			InterfaceName: "eth0", Address: "10.1.2.3", AddressIPv6: "fd00::3", DNS: &cluster.DNSConfig{Servers: []string{"10.1.2.1"}}}},
 		{ID: cluster.IDFrom([16]byte{15: 1}, 1).WithSlot(1), ClientStatus: cluster.ClientRunning}}})
 }
 
-// roleStory is a log with a canary and with an instance that has its place for itself again, which came with format 9.
-func roleStory(t testing.TB) []Command {
+// roleLog is a log with a canary and with an instance that has its place for itself again, which came with format 9.
+func roleLog(t testing.TB) []Command {
 	web := testJob("web")
 	plan := func(n uint32) cluster.Plan {
 		eval := *testEval(n, web)
@@ -199,8 +199,8 @@ func roleStory(t testing.TB) []Command {
 	}
 }
 
-// steeredStory is a log with a deployment that somebody pauses, which came with format 9.
-func steeredStory(t testing.TB) []Command {
+// pausedDeploymentLog is a log with a deployment that somebody pauses, which came with format 9.
+func pausedDeploymentLog(t testing.TB) []Command {
 	web := testJob("web")
 	d := cluster.Deployment{ID: id(200), Namespace: "default", JobID: "web", JobCreateIndex: 10, Status: cluster.DeploymentRunning, ModifyIndex: 11,
 		TaskGroups: map[string]cluster.DeploymentGroup{"web": {DesiredTotal: 1, DesiredCanaries: 1}}}
@@ -223,7 +223,7 @@ func describe(sn *Snapshot) string {
 	for ns := range sn.Namespaces() {
 		fmt.Fprintf(&b, "namespace %s\n", ns.Name)
 		if ns.HasRules() {
-			fmt.Fprintf(&b, "  quota %q, %+v, %+v, claimed %+v\n", ns.Quota, ns.Capabilities, ns.NodePoolConfiguration, sn.claimedIn(ns.Name))
+			fmt.Fprintf(&b, "  quota %q, %+v, %+v, claimed %+v\n", ns.Quota, ns.Capabilities, ns.NodePoolConfiguration, sn.namespaceUsage(ns.Name))
 		}
 	}
 	for n, usage := range sn.Usages() {
@@ -243,7 +243,7 @@ func describe(sn *Snapshot) string {
 	}
 	for a := range sn.Allocs() {
 		fmt.Fprintf(&b, "allocation %s %s version %d, desired %d, client %d, health %d, ports %s, changed %d by servers %d\n", a.ID, a.Name(), a.Job.Version,
-			a.DesiredStatus, a.ClientStatus, a.Health, described(a.Ports), a.ModifyIndex, a.AllocModifyIndex)
+			a.DesiredStatus, a.ClientStatus, a.Health, describePorts(a.Ports), a.ModifyIndex, a.AllocModifyIndex)
 		if a.Role != cluster.RoleOrdinary {
 			fmt.Fprintf(&b, "  has the role %d\n", a.Role)
 		}
@@ -275,8 +275,8 @@ func describe(sn *Snapshot) string {
 	return b.String()
 }
 
-// described are ports as the first release would print them, with what came later behind.
-func described(ports []cluster.AllocatedPort) string {
+// describePorts are ports as the first release would print them, with what came later behind.
+func describePorts(ports []cluster.AllocatedPort) string {
 	all := make([]string, len(ports))
 	for i, p := range ports {
 		all[i] = fmt.Sprintf("{Label:%s HostIP:%s Value:%d To:%d}", p.Label, p.HostIP, p.Value, p.To)
@@ -308,14 +308,14 @@ func golden(t *testing.T, name string, content []byte) []byte {
 
 // The golden logs and snapshots of a format never change again; a new format gets files of its own.
 func TestOldLogsAndSnapshotsAreRead(t *testing.T) {
-	for name, story := range map[string]func(testing.TB) []Command{"v1": story, "v3": versionStory, "v4": slotStory, "v5": ruleStory, "v6": volumeStory, "v7": grantStory, "v8": networkStory, "v9": roleStory, "v9-steered": steeredStory} {
-		t.Run(name, func(t *testing.T) { testGolden(t, name, story(t)) })
+	for name, commands := range map[string]func(testing.TB) []Command{"v1": baseLog, "v3": versionLog, "v4": slotLog, "v5": rulesLog, "v6": volumeLog, "v7": grantLog, "v8": networkLog, "v9": roleLog, "v9-steered": pausedDeploymentLog} {
+		t.Run(name, func(t *testing.T) { testGolden(t, name, commands(t)) })
 	}
 }
 
-func testGolden(t *testing.T, name string, story []Command) {
+func testGolden(t *testing.T, name string, commands []Command) {
 	var log []byte
-	for i, c := range story {
+	for i, c := range commands {
 		entry, err := Encode(c)
 		if err != nil {
 			t.Fatal(err)
@@ -337,9 +337,9 @@ func testGolden(t *testing.T, name string, story []Command) {
 			t.Fatalf("entry %d: %v %+v", index, err, results)
 		}
 	}
-	told := golden(t, name+".txt", []byte(describe(applied.Snapshot())))
-	if got := describe(applied.Snapshot()); got != string(told) {
-		t.Errorf("the log leads to\n%s\nwant\n%s", got, told)
+	batch := golden(t, name+".txt", []byte(describe(applied.Snapshot())))
+	if got := describe(applied.Snapshot()); got != string(batch) {
+		t.Errorf("the log leads to\n%s\nwant\n%s", got, batch)
 	}
 
 	saved := golden(t, name+".snapshot", save(t, applied).Bytes())

@@ -17,7 +17,7 @@ func imageKey(namespace, name string) string { return metaImages + namespace + "
 
 // Image is what people pushed under a complete name for the namespace, nil if there is none.
 func (sn *Snapshot) Image(namespace, name string) (*cluster.PushedImage, error) {
-	image, _, err := readFact[cluster.PushedImage](&sn.content, imageKey(namespace, name))
+	image, _, err := readMeta[cluster.PushedImage](&sn.stateData, imageKey(namespace, name))
 	return image, err
 }
 

@@ -41,7 +41,7 @@ type DeregisterJob struct {
 	// JobModifyIndex refuses it unless that is the stored job's; 0: whatever that is.
 	JobModifyIndex uint64
 
-	exact bool // it is being read, and has a JobModifyIndex
+	hasModifyIndex bool // it is being read, and has a JobModifyIndex
 }
 
 func (c *RegisterJob) kind() Kind        { return KindRegisterJob }
@@ -65,22 +65,22 @@ func (c *RegisterJob) apply(w *writer) (Result, error) {
 		old = entry.job
 	}
 	_, known := w.namespaces.get(job.Namespace)
-	if err := admits(known, old, job); err != nil {
+	if err := checkJobUpdate(known, old, job); err != nil {
 		return Result{}, err
 	}
-	if err := c.enforce(old); err != nil {
+	if err := c.checkModifyIndex(old); err != nil {
 		return Result{}, err
 	}
 	result := Result{NewVersion: old == nil || !SameSpec(old, job)}
 	if result.NewVersion {
-		if err := w.obey(w.job(job.Namespace, job.ID), job); err != nil {
+		if err := w.checkRules(w.job(job.Namespace, job.ID), job); err != nil {
 			return Result{}, err
 		}
 	}
 	entry := w.jobForWrite(job.Namespace, job.ID)
 	if result.NewVersion {
 		w.addVersion(entry, job, c.Source)
-		w.beginSchedule(entry, old)
+		w.initSchedule(entry, old)
 	}
 	result.JobModifyIndex = entry.job.JobModifyIndex
 	result.EvalID = w.evalForJob(c.Eval, entry.job)
@@ -90,29 +90,29 @@ func (c *RegisterJob) apply(w *writer) (Result, error) {
 // Admits is the error with which the state refuses the job whatever its author expects of the one that is there, nil if it does not.
 func (sn *Snapshot) Admits(job *cluster.Job) error {
 	old := sn.Job(job.Namespace, job.ID)
-	if err := admits(sn.Namespace(job.Namespace) != nil, old, job); err != nil {
+	if err := checkJobUpdate(sn.Namespace(job.Namespace) != nil, old, job); err != nil {
 		return err
 	}
 	if old != nil && SameSpec(old, job) {
 		return nil
 	}
-	return sn.allows(sn.job(job.Namespace, job.ID), job)
+	return sn.checkAdmission(sn.job(job.Namespace, job.ID), job)
 }
 
-func admits(known bool, old, job *cluster.Job) error {
+func checkJobUpdate(known bool, old, job *cluster.Job) error {
 	switch {
 	case !known:
 		return cluster.Errorf(cluster.CodeRejected, "job %q is in nonexistent namespace %q", job.ID, job.Namespace)
 	case old != nil && old.Type != job.Type:
 		return cluster.Errorf(cluster.CodeRejected, "cannot update job from type %q to %q", old.Type, job.Type)
 	case old != nil:
-		return sameTemplate(old, job)
+		return checkSameTemplateKind(old, job)
 	}
 	return nil
 }
 
-// enforce refuses a registration that was made for another state of the job.
-func (c *RegisterJob) enforce(old *cluster.Job) error {
+// checkModifyIndex refuses a registration that was made for another state of the job.
+func (c *RegisterJob) checkModifyIndex(old *cluster.Job) error {
 	switch {
 	case !c.EnforceIndex:
 		return nil
@@ -130,9 +130,9 @@ func (c *RegisterJob) enforce(old *cluster.Job) error {
 }
 
 // SameSpec reports whether two jobs say the same, but for what the servers write.
-func SameSpec(a, b *cluster.Job) bool { return bytes.Equal(specOf(a), specOf(b)) }
+func SameSpec(a, b *cluster.Job) bool { return bytes.Equal(specJSON(a), specJSON(b)) }
 
-func specOf(j *cluster.Job) []byte {
+func specJSON(j *cluster.Job) []byte {
 	text, err := json.Marshal((*plainJob)(j.Spec()))
 	if err != nil {
 		panic("state: cannot re-encode a job that was decoded from JSON: " + err.Error())
@@ -157,11 +157,11 @@ func (w *writer) addVersion(entry *jobEntry, job *cluster.Job, source *Submissio
 		live.Status = cluster.JobStatusPending
 	}
 	entry.job = &live
-	entry.versions = append(entry.versions, version{spec: &spec, job: &live, source: source})
+	entry.versions = append(entry.versions, jobVersionEntry{spec: &spec, job: &live, source: source})
 	w.specOf[&spec] = w.jobOf[entry.key]
-	w.noteToken(&live)
-	w.note(Change{Object: &live})
-	w.change(Jobs)
+	w.indexLaunchToken(&live)
+	w.recordChange(Change{Object: &live})
+	w.markChanged(Jobs)
 	w.touchJob(entry, jobItself)
 	w.touchParent(&live)
 }
@@ -194,7 +194,7 @@ func (c *DeregisterJob) apply(w *writer) (Result, error) {
 			return Result{}, err
 		}
 	}
-	if c.Purge && (entry == nil || !w.occupies(entry)) { // else they go with the last instance
+	if c.Purge && (entry == nil || !w.hasActiveAllocs(entry)) { // else they go with the last instance
 		w.dropClaimsOf(c.Namespace, c.ID)
 	}
 	if entry == nil || entry.job == nil {
@@ -202,7 +202,7 @@ func (c *DeregisterJob) apply(w *writer) (Result, error) {
 	}
 	entry = w.jobForWrite(c.Namespace, c.ID)
 	if c.Purge {
-		w.purge(entry)
+		w.purgeJob(entry)
 		return Result{JobModifyIndex: w.index, EvalID: w.evalForJob(c.Eval, nil)}, nil
 	}
 	if !entry.job.Stop {
@@ -213,13 +213,13 @@ func (c *DeregisterJob) apply(w *writer) (Result, error) {
 	return Result{JobModifyIndex: entry.job.JobModifyIndex, EvalID: w.evalForJob(c.Eval, entry.job)}, nil
 }
 
-// purge forgets a job. What hangs on it keeps its entry alive.
-func (w *writer) purge(entry *jobEntry) {
+// purgeJob forgets a job. What hangs on it keeps its entry alive.
+func (w *writer) purgeJob(entry *jobEntry) {
 	w.touchParent(entry.job)
-	w.forgetToken(entry.job)
-	w.note(Change{Object: entry.job, Gone: true})
+	w.removeLaunchToken(entry.job)
+	w.recordChange(Change{Object: entry.job, Gone: true})
 	entry.job, entry.launches, entry.scaling = nil, nil, nil
-	w.remove(Jobs)
+	w.markRemoved(Jobs)
 	w.touchJob(entry, jobItself)
 }
 
@@ -274,8 +274,8 @@ func (c *DeregisterJob) decode(d *decoder) {
 	c.ID = d.string()
 	c.Purge = d.bool()
 	c.Eval = decodeOptional(d, decodeEval)
-	if c.exact {
-		c.JobModifyIndex, c.exact = d.uint(), false
+	if c.hasModifyIndex {
+		c.JobModifyIndex, c.hasModifyIndex = d.uint(), false
 	}
 }
 

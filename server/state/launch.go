@@ -45,10 +45,10 @@ func Needs(c Command) Kind {
 			return KindRuled
 		}
 	case *CommitPlan:
-		if slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return demanding(p.Ports) }) {
+		if slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return needsPortFlags(p.Ports) }) {
 			return KindReportNetworks
 		}
-		if c.claims() {
+		if c.hasClaims() {
 			return max(KindUpsertVolume, c.kind())
 		}
 	case *Ruled:
@@ -65,7 +65,7 @@ func (c *LaunchJob) apply(w *writer) (Result, error) {
 	if c.Launches != nil && (parent.launches == nil || parent.launches.Index != c.Launches.Index) {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "launch job %q: it was launched concurrently", c.ParentID)
 	}
-	result, err := w.launch(c)
+	result, err := w.storeLaunch(c)
 	if err != nil || c.Launches == nil {
 		return result, err
 	}
@@ -73,20 +73,20 @@ func (c *LaunchJob) apply(w *writer) (Result, error) {
 	next.Index = w.index
 	parent = w.jobForWrite(c.Namespace, c.ParentID)
 	parent.launches = &next
-	w.change(Jobs)
+	w.markChanged(Jobs)
 	w.touchJob(parent, jobItself)
 	return result, nil
 }
 
-// launch stores the command's job, if there is one and it is not there already.
-func (w *writer) launch(c *LaunchJob) (Result, error) {
+// storeLaunch stores the command's job, if there is one and it is not there already.
+func (w *writer) storeLaunch(c *LaunchJob) (Result, error) {
 	if c.Job == nil {
 		return Result{}, nil
 	}
 	if c.Job.Namespace != c.Namespace || c.Job.ParentID != c.ParentID || !strings.HasPrefix(c.Job.ID, c.ParentID+"/") {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "launch job %q: job %q is not one of its child jobs", c.ParentID, c.Job.ID)
 	}
-	if launch := w.launchedBefore(c.Job); launch != nil {
+	if launch := w.findLaunchByToken(c.Job); launch != nil {
 		return Result{LaunchID: launch.ID, JobModifyIndex: launch.JobModifyIndex}, nil
 	}
 	if entry := w.job(c.Namespace, c.Job.ID); entry != nil && entry.job != nil {
@@ -95,12 +95,12 @@ func (w *writer) launch(c *LaunchJob) (Result, error) {
 		}
 		return Result{LaunchID: c.Job.ID, JobModifyIndex: entry.job.JobModifyIndex}, nil
 	}
-	if err := w.obey(nil, c.Job); err != nil {
+	if err := w.checkRules(nil, c.Job); err != nil {
 		return Result{}, err
 	}
 	entry := w.jobForWrite(c.Namespace, c.Job.ID)
 	w.addVersion(entry, c.Job, nil)
-	w.beginSchedule(entry, nil)
+	w.initSchedule(entry, nil)
 	return Result{LaunchID: c.Job.ID, JobModifyIndex: w.index, NewVersion: true, EvalID: w.evalForJob(c.Eval, entry.job)}, nil
 }
 
@@ -114,8 +114,8 @@ func tokenOf(launch *cluster.Job) launchToken {
 	return launchToken{cluster.JobKey{Namespace: launch.Namespace, ID: launch.ParentID}, launch.DispatchIdempotencyToken}
 }
 
-// launchedBefore is the launch that is there and was asked for with the token of the given one, nil if none was.
-func (w *writer) launchedBefore(launch *cluster.Job) *cluster.Job {
+// findLaunchByToken is the launch that is there and was asked for with the token of the given one, nil if none was.
+func (w *writer) findLaunchByToken(launch *cluster.Job) *cluster.Job {
 	if launch.DispatchIdempotencyToken == "" {
 		return nil
 	}
@@ -126,22 +126,22 @@ func (w *writer) launchedBefore(launch *cluster.Job) *cluster.Job {
 	return entry.job
 }
 
-// noteToken notes the token that the job, which is there, was asked for with.
-func (w *writer) noteToken(job *cluster.Job) {
+// indexLaunchToken notes the token that the job, which is there, was asked for with.
+func (w *writer) indexLaunchToken(job *cluster.Job) {
 	if job.DispatchIdempotencyToken != "" {
 		w.launchOf[tokenOf(job)] = job.ID
 	}
 }
 
-// forgetToken forgets the token of a job that goes.
-func (w *writer) forgetToken(job *cluster.Job) {
+// removeLaunchToken forgets the token of a job that goes.
+func (w *writer) removeLaunchToken(job *cluster.Job) {
 	if w.launchOf[tokenOf(job)] == job.ID {
 		delete(w.launchOf, tokenOf(job))
 	}
 }
 
-// beginSchedule notes when the schedule of a job that was registered just now began, unless it is that of the version before.
-func (w *writer) beginSchedule(entry *jobEntry, old *cluster.Job) {
+// initSchedule notes when the schedule of a job that was registered just now began, unless it is that of the version before.
+func (w *writer) initSchedule(entry *jobEntry, old *cluster.Job) {
 	switch job := entry.job; {
 	case !job.IsPeriodic():
 		entry.launches = nil
@@ -152,10 +152,10 @@ func (w *writer) beginSchedule(entry *jobEntry, old *cluster.Job) {
 	}
 }
 
-// keepLaunches takes over what another state knows of the launches of jobs that both have: what has run does not run again.
-func (w *writer) keepLaunches(of *writer) {
-	for key, number := range of.jobNumbers.all() {
-		known, entry := of.jobs.at(number), w.job(key.Namespace, key.ID)
+// carryOverLaunches takes over what another state knows of the launches of jobs that both have: what has run does not run again.
+func (w *writer) carryOverLaunches(from *writer) {
+	for key, number := range from.jobNumbers.all() {
+		known, entry := from.jobs.at(number), w.job(key.Namespace, key.ID)
 		if known.job == nil || known.launches == nil || entry == nil || entry.job == nil || entry.launches == nil ||
 			entry.job.CreateIndex != known.job.CreateIndex || !sameSchedule(entry.job.Periodic, known.job.Periodic) {
 			continue
@@ -176,20 +176,20 @@ func sameSchedule(a, b *cluster.PeriodicConfig) bool {
 	return same
 }
 
-// sameTemplate refuses to make a job of another kind out of one by an update: what hangs on it would mean something else.
-func sameTemplate(old, next *cluster.Job) error {
+// checkSameTemplateKind refuses to make a job of another kind out of one by an update: what hangs on it would mean something else.
+func checkSameTemplateKind(old, next *cluster.Job) error {
 	for _, rule := range []struct {
-		what     string
-		was, now bool
+		what          string
+		previous, now bool
 	}{
 		{"periodic", old.IsPeriodic(), next.IsPeriodic()},
 		{"parameterized", old.IsParameterized(), next.IsParameterized()},
 	} {
-		if rule.was == rule.now {
+		if rule.previous == rule.now {
 			continue
 		}
 		from, to := "non-"+rule.what, rule.what
-		if rule.was {
+		if rule.previous {
 			from, to = to, from
 		}
 		return cluster.Errorf(cluster.CodeRejected, "cannot update %s job to being %s: stop and purge it first, or give the new one another ID", from, to)
@@ -207,17 +207,17 @@ func (w *writer) touchParent(j *cluster.Job) {
 	}
 }
 
-// listByClock keeps the list of jobs that the clock launches.
-func (w *writer) listByClock(number uint32, entry *jobEntry) {
+// indexPeriodic keeps the list of jobs that the clock launches.
+func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
 	if entry.job != nil && entry.job.ByClock() && entry.launches != nil {
-		w.byClock.set(entry.key, number)
-	} else if _, listed := w.byClock.get(entry.key); listed {
-		w.byClock.remove(entry.key)
+		w.periodic.set(entry.key, number)
+	} else if _, listed := w.periodic.get(entry.key); listed {
+		w.periodic.remove(entry.key)
 	}
 }
 
-// launched goes through the launches of a job that are there, by their IDs.
-func (c *content) launched(namespace, id string) iter.Seq[*cluster.Job] {
+// childJobs goes through the launches of a job that are there, by their IDs.
+func (c *stateData) childJobs(namespace, id string) iter.Seq[*cluster.Job] {
 	prefix := id + "/"
 	return func(yield func(*cluster.Job) bool) {
 		for key, number := range c.jobNumbers.from(cluster.JobKey{Namespace: namespace, ID: prefix}) {
@@ -233,7 +233,7 @@ func (c *content) launched(namespace, id string) iter.Seq[*cluster.Job] {
 
 // Launched goes through the launches of a periodic or parameterized job that are there, by their IDs.
 func (sn *Snapshot) Launched(namespace, id string) iter.Seq[*cluster.Job] {
-	return sn.content.launched(namespace, id)
+	return sn.stateData.childJobs(namespace, id)
 }
 
 // Launches is what is remembered of the launches of a periodic job, nil if it is none.
@@ -247,7 +247,7 @@ func (sn *Snapshot) Launches(namespace, id string) *cluster.Launches {
 // ByClock goes through the jobs that the clock launches, by namespace and ID, with what is remembered of their launches.
 func (sn *Snapshot) ByClock() iter.Seq2[*cluster.Job, *cluster.Launches] {
 	return func(yield func(*cluster.Job, *cluster.Launches) bool) {
-		for _, number := range sn.byClock.all() {
+		for _, number := range sn.periodic.all() {
 			if entry := sn.jobs.at(number); !yield(entry.job, entry.launches) {
 				return
 			}

@@ -20,7 +20,7 @@ func templateJob(name string) *cluster.Job {
 }
 
 // launch launches the job for a slot, with what is to be remembered of it.
-func (s *store) launch(parent string, slot int64) *LaunchJob {
+func (s *testStore) launch(parent string, slot int64) *LaunchJob {
 	s.t.Helper()
 	sn := s.Snapshot()
 	job := sn.Job("default", parent)
@@ -31,20 +31,20 @@ func (s *store) launch(parent string, slot int64) *LaunchJob {
 		Eval: testEval(uint32(5000+slot), child), Launches: &after}
 }
 
-func TestALaunchIsStoredWithWhatIsRememberedOfIt(t *testing.T) {
-	s := newStore(t)
-	r := s.do(&RegisterJob{At: s.now, Job: templateJob("p")})[0]
+func TestLaunchStoresChildJobAndHistory(t *testing.T) {
+	s := newTestStore(t)
+	r := s.mustApply(&RegisterJob{At: s.now, Job: templateJob("p")})[0]
 	parent := s.Snapshot().Job("default", "p")
 	if parent.Status != cluster.JobStatusRunning || !r.EvalID.IsZero() {
 		t.Fatalf("parent: %+v", parent)
 	}
-	begun := s.Snapshot().Launches("default", "p")
-	if begun.Since != parent.SubmitTime || begun.Index != s.index {
-		t.Fatalf("begun: %+v", begun)
+	started := s.Snapshot().Launches("default", "p")
+	if started.Since != parent.SubmitTime || started.Index != s.index {
+		t.Fatalf("begun: %+v", started)
 	}
 	before := s.Snapshot().KeyIndex(JobKey("default", "p"))
 	first := s.launch("p", 100)
-	r = s.do(first)[0]
+	r = s.mustApply(first)[0]
 	launch := s.Snapshot().Job("default", "p/periodic-100")
 	if launch == nil || launch.ParentID != "p" || launch.Periodic != nil || launch.Status != cluster.JobStatusPending || launch.SubmitTime == 0 {
 		t.Fatalf("launch: %+v", launch)
@@ -56,49 +56,49 @@ func TestALaunchIsStoredWithWhatIsRememberedOfIt(t *testing.T) {
 		t.Fatalf("remembered: %+v", l)
 	}
 	// The same again, as of a leader that does not know what became of it, changes nothing.
-	s.refused(cluster.CodeConflict, `launch job "p": it was launched concurrently`, first)
+	s.wantError(cluster.CodeConflict, `launch job "p": it was launched concurrently`, first)
 	if children := slices.Collect(s.Snapshot().Launched("default", "p")); len(children) != 1 {
 		t.Fatalf("launches: %v", children)
 	}
 	// A slot that is skipped is remembered as well.
 	skipped := s.launch("p", 200)
 	skipped.Job, skipped.Eval = nil, nil
-	if r := s.do(skipped)[0]; r.LaunchID != "" || s.Snapshot().Launches("default", "p").Last != 200 {
+	if r := s.mustApply(skipped)[0]; r.LaunchID != "" || s.Snapshot().Launches("default", "p").Last != 200 {
 		t.Fatalf("skipped: %+v", r)
 	}
 	// What is there as the launch of a slot is that.
 	again := s.launch("p", 100)
-	if r := s.do(again)[0]; r.LaunchID != "p/periodic-100" || r.NewVersion || !r.EvalID.IsZero() || r.JobModifyIndex != launch.JobModifyIndex {
+	if r := s.mustApply(again)[0]; r.LaunchID != "p/periodic-100" || r.NewVersion || !r.EvalID.IsZero() || r.JobModifyIndex != launch.JobModifyIndex {
 		t.Fatalf("there already: %+v", r)
 	}
 }
 
-func TestLaunchesThatAreRefused(t *testing.T) {
-	s := newStore(t)
+func TestInvalidLaunchesAreRejected(t *testing.T) {
+	s := newTestStore(t)
 	s.register(templateJob("p"))
 	good := s.launch("p", 100)
 	other := *good
 	other.CreateIndex++
-	s.refused(cluster.CodeConflict, `launch job "p": it was stopped or replaced concurrently`, &other)
+	s.wantError(cluster.CodeConflict, `launch job "p": it was stopped or replaced concurrently`, &other)
 	other = *good
 	other.ParentID = "q"
-	s.refused(cluster.CodeConflict, `launch job "q": it was stopped or replaced concurrently`, &other)
+	s.wantError(cluster.CodeConflict, `launch job "q": it was stopped or replaced concurrently`, &other)
 	for _, edit := range []func(*cluster.Job){func(j *cluster.Job) { j.Namespace = "other" }, func(j *cluster.Job) { j.ParentID = "q" }, func(j *cluster.Job) { j.ID = "elsewhere" }} {
 		other, stray := *good, *good.Job
 		edit(&stray)
 		other.Job = &stray
-		s.refused(cluster.CodeRejected, fmt.Sprintf("launch job \"p\": job %q is not one of its child jobs", stray.ID), &other)
+		s.wantError(cluster.CodeRejected, fmt.Sprintf("launch job \"p\": job %q is not one of its child jobs", stray.ID), &other)
 	}
 	taken := *good
 	taken.Launches = nil
-	s.do(&taken)
-	s.refused(cluster.CodeConflict, `launch job "p": job "p/periodic-100" already exists: try again`, &taken)
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "p"})
-	s.refused(cluster.CodeConflict, `launch job "p": it was stopped or replaced concurrently`, good)
+	s.mustApply(&taken)
+	s.wantError(cluster.CodeConflict, `launch job "p": job "p/periodic-100" already exists: try again`, &taken)
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p"})
+	s.wantError(cluster.CodeConflict, `launch job "p": it was stopped or replaced concurrently`, good)
 }
 
-func TestTheSameTokenIsTheSameLaunch(t *testing.T) {
-	s := newStore(t)
+func TestDispatchTokenIsIdempotent(t *testing.T) {
+	s := newTestStore(t)
 	job := testJob("p")
 	job.Type, job.ParameterizedJob = cluster.JobTypeBatch, &cluster.ParameterizedJobConfig{}
 	s.register(job)
@@ -106,7 +106,7 @@ func TestTheSameTokenIsTheSameLaunch(t *testing.T) {
 	dispatch := func(name, token, request string) Result {
 		launch := parent.PeriodicLaunch(1)
 		launch.ID, launch.Dispatched, launch.DispatchIdempotencyToken, launch.Payload = "p/"+name, true, token, []byte{0, 1}
-		return s.do(&LaunchJob{At: s.now, RequestID: request, Namespace: "default", ParentID: "p", CreateIndex: parent.CreateIndex, Job: launch, Eval: testEval(uint32(len(name)), launch)})[0]
+		return s.mustApply(&LaunchJob{At: s.now, RequestID: request, Namespace: "default", ParentID: "p", CreateIndex: parent.CreateIndex, Job: launch, Eval: testEval(uint32(len(name)), launch)})[0]
 	}
 	first := dispatch("a", "once", "r")
 	if again := dispatch("bb", "once", ""); again.LaunchID != "p/a" || !again.EvalID.IsZero() || again.NewVersion || again.JobModifyIndex != first.JobModifyIndex {
@@ -125,7 +125,7 @@ func TestTheSameTokenIsTheSameLaunch(t *testing.T) {
 	if again := dispatch("eeeee", "twice", ""); again.LaunchID != "p/dddd" {
 		t.Errorf("the token after a restart: %+v", again)
 	}
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "p/dddd", Purge: true})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p/dddd", Purge: true})
 	if other := dispatch("ffffff", "twice", ""); other.LaunchID != "p/ffffff" {
 		t.Errorf("the token of a launch that is forgotten: %+v", other)
 	}
@@ -140,12 +140,12 @@ func TestTheSameTokenIsTheSameLaunch(t *testing.T) {
 	}
 }
 
-func TestWhenAScheduleBegins(t *testing.T) {
-	s := newStore(t)
+func TestScheduleRestartsOnlyWhenChanged(t *testing.T) {
+	s := newTestStore(t)
 	since := func() int64 { return s.Snapshot().Launches("default", "p").Since }
 	s.register(templateJob("p"))
 	first := since()
-	s.do(s.launch("p", 100))
+	s.mustApply(s.launch("p", 100))
 	changed := templateJob("p")
 	changed.Meta = map[string]string{"a": "b"}
 	if s.register(changed); since() != first || s.Snapshot().Job("default", "p").Version != 1 {
@@ -167,7 +167,7 @@ func TestWhenAScheduleBegins(t *testing.T) {
 		t.Error("a schedule that rested goes on as before")
 	}
 	third := since()
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "p"})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p"})
 	if job := s.Snapshot().Job("default", "p"); job.Status != cluster.JobStatusDead {
 		t.Errorf("stopped: %s", job.Status)
 	}
@@ -177,34 +177,34 @@ func TestWhenAScheduleBegins(t *testing.T) {
 	if s.register(changed); since() <= third {
 		t.Error("a job that was stopped goes on as before")
 	}
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "p", Purge: true})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "p", Purge: true})
 	if s.Snapshot().Launches("default", "p") != nil || s.Snapshot().Job("default", "p/periodic-100") == nil {
 		t.Error("a purge forgets the launches, or leaves what is remembered of them")
 	}
 }
 
-func TestAJobStaysWhatItIs(t *testing.T) {
-	s := newStore(t)
+func TestJobCannotChangeTemplateKind(t *testing.T) {
+	s := newTestStore(t)
 	plain := testJob("plain")
 	plain.Type = cluster.JobTypeBatch
 	s.register(plain)
 	s.register(templateJob("p"))
 	periodic := templateJob("plain")
-	s.refused(cluster.CodeRejected, "cannot update non-periodic job to being periodic: stop and purge it first, or give the new one another ID", &RegisterJob{Job: periodic})
+	s.wantError(cluster.CodeRejected, "cannot update non-periodic job to being periodic: stop and purge it first, or give the new one another ID", &RegisterJob{Job: periodic})
 	plain = testJob("p")
 	plain.Type = cluster.JobTypeBatch
-	s.refused(cluster.CodeRejected, "cannot update periodic job to being non-periodic: stop and purge it first, or give the new one another ID", &RegisterJob{Job: plain})
+	s.wantError(cluster.CodeRejected, "cannot update periodic job to being non-periodic: stop and purge it first, or give the new one another ID", &RegisterJob{Job: plain})
 	both := templateJob("p")
 	both.ParameterizedJob = &cluster.ParameterizedJobConfig{}
-	s.refused(cluster.CodeRejected, "cannot update non-parameterized job to being parameterized: stop and purge it first, or give the new one another ID", &RegisterJob{Job: both})
+	s.wantError(cluster.CodeRejected, "cannot update non-parameterized job to being parameterized: stop and purge it first, or give the new one another ID", &RegisterJob{Job: both})
 }
 
-func TestLaunchesAreCountedAndTold(t *testing.T) {
-	s := newStore(t)
+func TestLaunchesUpdateParentSummary(t *testing.T) {
+	s := newTestStore(t)
 	s.register(templateJob("p"))
 	s.register(templateJob("p/periodic-other")) // nobody's launch, whatever its name is
-	s.do(s.launch("p", 100), &UpsertNamespace{Namespace: &cluster.Namespace{Name: "other"}})
-	s.do(s.launch("p", 200))
+	s.mustApply(s.launch("p", 100), &UpsertNamespace{Namespace: &cluster.Namespace{Name: "other"}})
+	s.mustApply(s.launch("p", 200))
 	children := func() cluster.ChildrenSummary { return s.Snapshot().JobSummary("default", "p").Children }
 	if got := children(); got != (cluster.ChildrenSummary{Pending: 2}) {
 		t.Fatalf("launched: %+v", got)
@@ -212,7 +212,7 @@ func TestLaunchesAreCountedAndTold(t *testing.T) {
 	index := s.Snapshot().KeyIndex(JobKey("default", "p"))
 	done := *testEval(5100, s.Snapshot().Job("default", "p/periodic-100"))
 	done.Status = cluster.EvalComplete
-	s.do(&UpsertEvals{Evals: []cluster.Evaluation{done}})
+	s.mustApply(&UpsertEvals{Evals: []cluster.Evaluation{done}})
 	if got := children(); got != (cluster.ChildrenSummary{Pending: 1, Dead: 1}) {
 		t.Fatalf("one done: %+v", got)
 	}
@@ -221,7 +221,7 @@ func TestLaunchesAreCountedAndTold(t *testing.T) {
 	} else {
 		index = next
 	}
-	s.do(&DeregisterJob{Namespace: "default", ID: "p/periodic-100", Purge: true})
+	s.mustApply(&DeregisterJob{Namespace: "default", ID: "p/periodic-100", Purge: true})
 	if s.Snapshot().KeyIndex(JobKey("default", "p")) <= index || children() != (cluster.ChildrenSummary{Pending: 1}) {
 		t.Errorf("one purged: %+v", children())
 	}
@@ -231,7 +231,7 @@ func TestLaunchesAreCountedAndTold(t *testing.T) {
 	restored(t, s.Store)
 }
 
-func TestWhatServersMustKnowOfACommand(t *testing.T) {
+func TestNeedsReturnsRequiredKind(t *testing.T) {
 	for _, c := range []struct {
 		command Command
 		want    Kind
@@ -249,7 +249,7 @@ func TestWhatServersMustKnowOfACommand(t *testing.T) {
 
 // The second format of saved states, and the commands that brought it, are read for ever.
 func TestLaunchesStayReadable(t *testing.T) {
-	s := newStore(t)
+	s := newTestStore(t)
 	at := int64(1e18)
 	child := templateJob("p").PeriodicLaunch(1e9)
 	eval := testEval(700, child)
@@ -276,9 +276,9 @@ func TestLaunchesStayReadable(t *testing.T) {
 		}
 		log = log[n+int(length):]
 	}
-	told := fmt.Sprintf("%s%+v\n", describe(s.Snapshot()), *s.Snapshot().Launches("default", "p"))
-	if want := string(golden(t, "v2.txt", []byte(told))); told != want {
-		t.Errorf("the log leads to\n%s\nwant\n%s", told, want)
+	batch := fmt.Sprintf("%s%+v\n", describe(s.Snapshot()), *s.Snapshot().Launches("default", "p"))
+	if want := string(golden(t, "v2.txt", []byte(batch))); batch != want {
+		t.Errorf("the log leads to\n%s\nwant\n%s", batch, want)
 	}
 	next := New()
 	if err := next.Restore(bytes.NewReader(golden(t, "v2.snapshot", save(t, s.Store).Bytes()))); err != nil {
@@ -287,7 +287,7 @@ func TestLaunchesStayReadable(t *testing.T) {
 	if got, want := dump(t, next.Snapshot()), dump(t, s.Snapshot()); got != want {
 		t.Errorf("the snapshot holds\n%s\nthe log led to\n%s", got, want)
 	}
-	if r := s.do(&LaunchJob{At: at + 3, RequestID: "r"})[0]; !r.Repeated || r.LaunchID != "p/periodic-1000000000" {
+	if r := s.mustApply(&LaunchJob{At: at + 3, RequestID: "r"})[0]; !r.Repeated || r.LaunchID != "p/periodic-1000000000" {
 		t.Errorf("the request again: %+v", r)
 	}
 }

@@ -30,9 +30,9 @@ func (c *UpsertNamespace) apply(w *writer) (Result, error) {
 		next.CreateIndex = old.CreateIndex
 	}
 	w.namespaces.set(next.Name, &next)
-	w.change(Namespaces)
+	w.markChanged(Namespaces)
 	w.touched.add(NamespaceKey(next.Name))
-	w.note(Change{Object: &next})
+	w.recordChange(Change{Object: &next})
 	return Result{}, nil
 }
 
@@ -60,14 +60,14 @@ func (c *DeleteNamespace) apply(w *writer) (Result, error) {
 	}
 	for _, id := range dead {
 		if entry := w.jobForWrite(c.Name, id); entry.job != nil {
-			w.purge(entry)
+			w.purgeJob(entry)
 		}
 	}
 	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.Namespace == c.Name })
 	w.namespaces.remove(c.Name)
-	w.remove(Namespaces)
+	w.markRemoved(Namespaces)
 	w.touched.add(NamespaceKey(c.Name))
-	w.note(Change{Object: old, Gone: true})
+	w.recordChange(Change{Object: old, Gone: true})
 	return Result{}, nil
 }
 

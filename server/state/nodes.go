@@ -64,7 +64,7 @@ func (c *RegisterNode) apply(w *writer) (Result, error) {
 	next := *c.Node
 	old := w.node(next.ID)
 	if old != nil {
-		inheritNode(&next, old)
+		copyServerFields(&next, old)
 		if sameNode(&next, old) {
 			return Result{}, nil
 		}
@@ -83,8 +83,8 @@ func (c *RegisterNode) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// inheritNode keeps the servers' part of a node that registers again.
-func inheritNode(next, old *cluster.Node) {
+// copyServerFields keeps the servers' part of a node that registers again.
+func copyServerFields(next, old *cluster.Node) {
 	next.Status, next.StatusDescription, next.StatusUpdatedAt = old.Status, old.StatusDescription, old.StatusUpdatedAt
 	next.SchedulingEligibility = old.SchedulingEligibility
 	next.DrainStrategy, next.LastDrain = old.DrainStrategy, old.LastDrain
@@ -111,25 +111,25 @@ func (w *writer) node(id cluster.ID) *cluster.Node {
 func (w *writer) putNode(next *cluster.Node, event *cluster.NodeEvent) {
 	next.ModifyIndex = w.index
 	if event != nil {
-		line := *event
-		line.CreateIndex = w.index
+		stored := *event
+		stored.CreateIndex = w.index
 		kept := next.Events[max(0, len(next.Events)+1-maxNodeEvents):]
-		next.Events = append(append(make([]cluster.NodeEvent, 0, len(kept)+1), kept...), line)
+		next.Events = append(append(make([]cluster.NodeEvent, 0, len(kept)+1), kept...), stored)
 	}
 	entry := w.nodeForWrite(next.ID)
 	entry.node = next
 	w.touchNode(entry)
-	w.note(Change{Object: next})
+	w.recordChange(Change{Object: next})
 }
 
-func errNoNode(verb string, id cluster.ID) error {
+func nodeNotFoundError(verb string, id cluster.ID) error {
 	return cluster.Errorf(cluster.CodeNotFound, "%s node %s: node not found", verb, id)
 }
 
 func (c *NodeStatus) apply(w *writer) (Result, error) {
 	old := w.node(c.ID)
 	if old == nil {
-		return Result{}, errNoNode("update status of", c.ID)
+		return Result{}, nodeNotFoundError("update status of", c.ID)
 	}
 	if c.ModifyIndex != 0 && old.ModifyIndex != c.ModifyIndex {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "update status of node %s: it was modified concurrently", c.ID)
@@ -139,7 +139,7 @@ func (c *NodeStatus) apply(w *writer) (Result, error) {
 		next.Status, next.StatusDescription, next.StatusUpdatedAt = c.Status, c.Description, w.at/1e9
 		w.putNode(&next, c.Event)
 		if next.Alive() && !old.Alive() {
-			w.askAgain(c.ID)
+			w.touchUnknownAllocs(c.ID)
 		}
 	}
 	w.putEvals(c.Evals)
@@ -149,7 +149,7 @@ func (c *NodeStatus) apply(w *writer) (Result, error) {
 func (c *NodeEligibility) apply(w *writer) (Result, error) {
 	old := w.node(c.ID)
 	if old == nil {
-		return Result{}, errNoNode("update eligibility of", c.ID)
+		return Result{}, nodeNotFoundError("update eligibility of", c.ID)
 	}
 	if old.DrainStrategy != nil && c.Eligibility == cluster.NodeEligible {
 		return Result{}, cluster.Errorf(cluster.CodeRejected,
@@ -166,7 +166,7 @@ func (c *NodeEligibility) apply(w *writer) (Result, error) {
 
 func (c *DeleteNode) apply(w *writer) (Result, error) {
 	if w.node(c.ID) == nil {
-		return Result{}, errNoNode("delete", c.ID)
+		return Result{}, nodeNotFoundError("delete", c.ID)
 	}
 	w.deleteNode(c.ID)
 	w.putEvals(c.Evals)
@@ -175,10 +175,10 @@ func (c *DeleteNode) apply(w *writer) (Result, error) {
 
 func (w *writer) deleteNode(id cluster.ID) {
 	entry := w.nodeForWrite(id)
-	w.note(Change{Object: entry.node, Gone: true})
+	w.recordChange(Change{Object: entry.node, Gone: true})
 	entry.node = nil
 	w.touchNode(entry)
-	w.remove(Nodes)
+	w.markRemoved(Nodes)
 	w.dropNode(id)
 }
 

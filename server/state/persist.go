@@ -14,10 +14,10 @@ import (
 // come in their order, each in as many frames as it needs; a frame stands for itself, so that none needs
 // much memory. Jobs, versions and nodes are numbered as they come, and later parts refer to the numbers.
 const (
-	magic         = "clusterS"
-	formatVersion = 9         // the newest that is read; see Snapshot.format for the one that is written
-	fullFrame     = 128 << 10 // a frame is closed when it is longer
-	longestFrame  = 64 << 20  // a longer one is not read
+	snapshotMagic  = "clusterS"
+	formatVersion  = 9         // the newest that is read; see Snapshot.format for the one that is written
+	frameFlushSize = 128 << 10 // a frame is closed when it is longer
+	maxFrameSize   = 64 << 20  // a longer one is not read
 )
 
 // frameKind tells the parts apart. A number, once released, keeps its meaning: a new one stands at the end.
@@ -40,8 +40,8 @@ const (
 	frameClaims
 )
 
-// parts are all that a saved state consists of, in the order in which they stand there: save writes the items of a part, load reads one.
-var parts = []struct {
+// snapshotSections are all that a saved state consists of, in the order in which they stand there: save writes the items of a part, load reads one.
+var snapshotSections = []struct {
 	kind frameKind
 	save func(*Snapshot, *saver)
 	load func(*loader, *decoder)
@@ -62,10 +62,10 @@ var parts = []struct {
 	{frameEnd, (*Snapshot).saveEnd, (*loader).loadEnd},
 }
 
-// placeOf is where the parts of a kind stand, -1 if there are none.
-func placeOf(kind frameKind) int {
-	for i := range parts {
-		if parts[i].kind == kind {
+// sectionIndex is where the parts of a kind stand, -1 if there are none.
+func sectionIndex(kind frameKind) int {
+	for i := range snapshotSections {
+		if snapshotSections[i].kind == kind {
 			return i
 		}
 	}
@@ -90,7 +90,7 @@ type saver struct {
 
 // item begins an item of the part that is being written, made at about the given time; the caller writes it with the encoder.
 func (s *saver) item(time int64) *encoder {
-	if s.e != nil && len(s.e.b) > fullFrame {
+	if s.e != nil && len(s.e.b) > frameFlushSize {
 		s.flush()
 	}
 	if s.e == nil {
@@ -129,10 +129,10 @@ func (s *saver) flush() {
 // while the store goes on.
 func (sn *Snapshot) Persist(out io.Writer) error {
 	s := &saver{out: out, format: sn.format(), nodes: map[cluster.ID]numberedNode{}, versions: map[*cluster.Job]uint64{}}
-	if _, err := io.WriteString(out, magic+string(rune(s.format))); err != nil {
+	if _, err := io.WriteString(out, snapshotMagic+string(rune(s.format))); err != nil {
 		return fmt.Errorf("save state: %w", err)
 	}
-	for _, part := range parts {
+	for _, part := range snapshotSections {
 		s.kind = part.kind
 		part.save(sn, s)
 		s.flush()
@@ -149,23 +149,23 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 // grants of allocations, the seventh no networks of theirs, nor ports on host networks, the eighth no roles, nor
 // deployments that are paused.
 func (sn *Snapshot) format() byte {
-	granted, networked := false, false
+	hasGrants, hasNetworks := false, false
 	for a := range sn.Allocs() {
 		if a.Role != cluster.RoleOrdinary {
 			return 9
 		}
-		networked = networked || a.NetworkStatus != nil || demanding(a.Ports)
-		granted = granted || len(a.Grants()) > 0
+		hasNetworks = hasNetworks || a.NetworkStatus != nil || needsPortFlags(a.Ports)
+		hasGrants = hasGrants || len(a.Grants()) > 0
 	}
 	for d := range sn.ActiveDeployments() {
 		if d.Status == cluster.DeploymentPaused {
 			return 9
 		}
 	}
-	if networked {
+	if hasNetworks {
 		return 8
 	}
-	if granted {
+	if hasGrants {
 		return 7
 	}
 	if sn.tables[Volumes].changed > 0 {
@@ -176,7 +176,7 @@ func (sn *Snapshot) format() byte {
 			return 5
 		}
 	}
-	if sn.allocs.grows() {
+	if sn.allocs.isMonotonic() {
 		return 4
 	}
 	format := byte(1)
@@ -196,29 +196,29 @@ func (sn *Snapshot) format() byte {
 	return format
 }
 
-// tablesOf is how many tables a format knows.
-func tablesOf(format byte) Table {
+// tableCountOf is how many tables a format knows.
+func tableCountOf(format byte) Table {
 	if format < 6 {
 		return Volumes
 	}
-	return tables
+	return tableCount
 }
 
 func (sn *Snapshot) saveHead(s *saver) {
 	e := s.item(0)
 	e.uint(sn.index)
-	known := tablesOf(s.format)
+	known := tableCountOf(s.format)
 	e.uint(uint64(known))
 	for _, t := range sn.tables[:known] {
 		e.uint(t.changed)
 		e.uint(t.removed)
 	}
-	grows := sn.allocs.grows()
+	grows := sn.allocs.isMonotonic()
 	if s.format >= 5 {
 		e.bool(grows)
 	}
 	if grows { // as all of format 4 do
-		sn.allocs.numbering.encode(e)
+		sn.allocs.slotNumbering.encode(e)
 	}
 }
 

@@ -30,10 +30,10 @@ func restored(t testing.TB, s *Store) *Store {
 	return next
 }
 
-func TestARestoredStoreIsTheSameAndSharesAgain(t *testing.T) {
-	s, ids := running(t)
-	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: ended(3), Passing: 1})
-	s.do(&DeleteNode{ID: id(2)})
+func TestRestoredStoreIsEqualAndSharesJobs(t *testing.T) {
+	s, ids := storeWithAllocs(t)
+	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: deadTaskStates(3), Passing: 1})
+	s.mustApply(&DeleteNode{ID: id(2)})
 	next := restored(t, s.Store)
 	if a, b := dump(t, s.Snapshot()), dump(t, next.Snapshot()); a != b {
 		t.Fatalf("saved\n%s\nrestored\n%s", a, b)
@@ -48,8 +48,8 @@ func TestARestoredStoreIsTheSameAndSharesAgain(t *testing.T) {
 	}
 }
 
-func TestADamagedSavedStateIsRefusedAndChangesNothing(t *testing.T) {
-	s, _ := running(t)
+func TestCorruptSnapshotIsRejected(t *testing.T) {
+	s, _ := storeWithAllocs(t)
 	saved := save(t, s.Store).Bytes()
 	before := dump(t, s.Snapshot())
 	for cut := range len(saved) {
@@ -69,9 +69,9 @@ func TestADamagedSavedStateIsRefusedAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestANewerSavedStateIsRefusedInWords(t *testing.T) {
+func TestNewerSnapshotFormatIsRejected(t *testing.T) {
 	saved := save(t, New()).Bytes()
-	saved[len(magic)] = formatVersion + 1
+	saved[len(snapshotMagic)] = formatVersion + 1
 	err := New().Restore(bytes.NewReader(saved))
 	want := fmt.Sprintf("restore state: its format is version %d, but this release supports up to %d: written by a newer release: upgrade this server", formatVersion+1, formatVersion)
 	if !errors.Is(err, ErrNewer) || err.Error() != want {
@@ -85,11 +85,11 @@ func TestANewerSavedStateIsRefusedInWords(t *testing.T) {
 
 // frames takes a saved state apart and puts it together again with true checksums, so that fuzzing gets behind them.
 func reframe(saved []byte) []byte {
-	if len(saved) < len(magic)+1 {
+	if len(saved) < len(snapshotMagic)+1 {
 		return saved
 	}
-	out := append([]byte(nil), saved[:len(magic)+1]...)
-	rest := saved[len(magic)+1:]
+	out := append([]byte(nil), saved[:len(snapshotMagic)+1]...)
+	rest := saved[len(snapshotMagic)+1:]
 	for len(rest) > 1 {
 		length, n := binary.Uvarint(rest[1:])
 		if n <= 0 || length > uint64(len(rest)-1-n) {
@@ -106,11 +106,11 @@ func reframe(saved []byte) []byte {
 }
 
 func FuzzRestore(f *testing.F) {
-	s, ids := running(f)
-	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: ended(3), Passing: 1})
+	s, ids := storeWithAllocs(f)
+	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: deadTaskStates(3), Passing: 1})
 	f.Add(save(f, s.Store).Bytes())
 	f.Add(save(f, New()).Bytes())
-	s.do(&ScaleJob{At: s.now, Namespace: "default", ID: "web", Group: "web", JobModifyIndex: s.Snapshot().Job("default", "web").JobModifyIndex,
+	s.mustApply(&ScaleJob{At: s.now, Namespace: "default", ID: "web", Group: "web", JobModifyIndex: s.Snapshot().Job("default", "web").JobModifyIndex,
 		Event: cluster.ScalingEvent{Count: new(int64(2)), Message: "more", Meta: map[string]any{"by": 1.5}}})
 	f.Add(save(f, s.Store).Bytes())
 	f.Fuzz(func(t *testing.T, saved []byte) {

@@ -16,7 +16,7 @@ type CommitPlan struct {
 	Seed [16]byte     // random, drawn for this command: allocation IDs derive from it and the place in Places
 	Plan cluster.Plan // one without Eval.ID belongs to no evaluation
 
-	granting bool // it is being read, and its placements say what their tasks are granted
+	hasGrants bool // it is being read, and its placements say what their tasks are granted
 }
 
 // PlanResult is what became of a plan.
@@ -47,24 +47,24 @@ func (c *CommitPlan) request() string { return "" }
 func (c *CommitPlan) apply(w *writer) (Result, error) {
 	p := &c.Plan
 	job := w.job(p.Namespace, p.JobID)
-	if stale := w.stale(p, job); stale != "" {
+	if stale := w.staleReason(p, job); stale != "" {
 		return Result{Plan: PlanResult{Stale: stale}}, nil
 	}
-	dropped, unreplaced := w.unplaceable(p, job.newest())
+	dropped, unreplaced := w.findDroppedPlacements(p, job.newest())
 	w.putDeployments(p.Deployments)
 	for i := range p.Stops {
 		if s := &p.Stops[i]; s.Lost || !slices.Contains(unreplaced, s.ID) {
-			w.stop(s)
+			w.stopAlloc(s)
 		}
 	}
 	w.updateInPlace(p, job.newest())
 	for _, id := range p.Unknown {
-		w.doubt(id)
+		w.markAllocUnknown(id)
 	}
 	for _, wait := range p.Waits {
-		w.noteWait(wait)
+		w.setFollowupEval(wait)
 	}
-	w.place(c, job.newest(), dropped)
+	w.createAllocs(c, job.newest(), dropped)
 	for i := range p.Evals {
 		if len(dropped) == 0 || p.Evals[i].Status != cluster.EvalBlocked {
 			w.putEval(&p.Evals[i])
@@ -76,8 +76,8 @@ func (c *CommitPlan) apply(w *writer) (Result, error) {
 	return Result{Plan: PlanResult{Placed: len(p.Places) - len(dropped), Dropped: dropped}}, nil
 }
 
-// stale says why nothing of a plan can be carried out, "" if it can.
-func (w *writer) stale(p *cluster.Plan, job *jobEntry) string {
+// staleReason says why nothing of a plan can be carried out, "" if it can.
+func (w *writer) staleReason(p *cluster.Plan, job *jobEntry) string {
 	if !p.Eval.ID.IsZero() {
 		eval, ok := w.evals.get(p.Eval.ID)
 		if !ok {
@@ -98,13 +98,13 @@ func (w *writer) stale(p *cluster.Plan, job *jobEntry) string {
 	return ""
 }
 
-// unplaceable lists the positions of the placements that cannot be carried out, and the allocations that they
+// findDroppedPlacements lists the positions of the placements that cannot be carried out, and the allocations that they
 // would have replaced.
-func (w *writer) unplaceable(p *cluster.Plan, v *version) (dropped []int, unreplaced []cluster.ID) {
+func (w *writer) findDroppedPlacements(p *cluster.Plan, v *jobVersionEntry) (dropped []int, unreplaced []cluster.ID) {
 	for i := range p.Places {
 		place := &p.Places[i]
 		node := w.node(place.NodeID)
-		if node != nil && node.Ready() && node.ModifyIndex <= p.SnapshotIndex && w.specFor(place, v).Group(place.TaskGroup) != nil && w.offers(place) {
+		if node != nil && node.Ready() && node.ModifyIndex <= p.SnapshotIndex && w.specFor(place, v).Group(place.TaskGroup) != nil && w.hasClaimedVolumes(place) {
 			continue
 		}
 		dropped = append(dropped, i)
@@ -116,7 +116,7 @@ func (w *writer) unplaceable(p *cluster.Plan, v *version) (dropped []int, unrepl
 }
 
 // specFor is the version of the job that a placement runs.
-func (w *writer) specFor(place *cluster.Placement, v *version) *cluster.Job {
+func (w *writer) specFor(place *cluster.Placement, v *jobVersionEntry) *cluster.Job {
 	model := place.Like
 	if place.KeepVersion {
 		model = place.Previous
@@ -129,8 +129,8 @@ func (w *writer) specFor(place *cluster.Placement, v *version) *cluster.Job {
 	return v.spec
 }
 
-// place makes the plan's new allocations, but for the dropped ones.
-func (w *writer) place(c *CommitPlan, v *version, dropped []int) {
+// createAllocs makes the plan's new allocations, but for the dropped ones.
+func (w *writer) createAllocs(c *CommitPlan, v *jobVersionEntry, dropped []int) {
 	for i := range c.Plan.Places {
 		if len(dropped) > 0 && dropped[0] == i {
 			dropped = dropped[1:]
@@ -139,7 +139,7 @@ func (w *writer) place(c *CommitPlan, v *version, dropped []int) {
 		place := &c.Plan.Places[i]
 		spec := w.specFor(place, v)
 		a := &cluster.Allocation{
-			ID:           w.allocs.hide(cluster.IDFrom(c.Seed, uint32(i)), w.nextSlot()),
+			ID:           w.allocs.embedSlot(cluster.IDFrom(c.Seed, uint32(i)), w.nextSlot()),
 			EvalID:       c.Plan.Eval.ID,
 			NodeID:       place.NodeID,
 			DeploymentID: place.DeploymentID,
@@ -155,18 +155,18 @@ func (w *writer) place(c *CommitPlan, v *version, dropped []int) {
 		if !place.Previous.IsZero() || len(place.Reschedules) > 0 || len(place.Grants) > 0 {
 			a.Rare = &cluster.AllocationRare{PreviousAllocation: place.Previous, Reschedules: place.Reschedules, Grants: place.Grants}
 		}
-		w.insert(a)
-		w.bind(c, uint32(i), spec)
+		w.insertAlloc(a)
+		w.bindClaims(c, uint32(i), spec)
 		if old := w.alloc(place.Previous); old != nil && !place.Previous.IsZero() {
 			next := old.WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = a.ID })
 			next.ModifyIndex, next.ModifyTime = w.index, w.at
-			w.replace(old, next)
+			w.replaceAlloc(old, next)
 		}
 	}
 }
 
 // updateInPlace gives allocations the plan's version of the job.
-func (w *writer) updateInPlace(p *cluster.Plan, v *version) {
+func (w *writer) updateInPlace(p *cluster.Plan, v *jobVersionEntry) {
 	for _, u := range p.Updates {
 		old := w.alloc(u.ID)
 		if old == nil || old.Terminal() || v.spec.Group(old.TaskGroup) == nil || old.Job.Key() != v.spec.Key() {
@@ -184,7 +184,7 @@ func (w *writer) updateInPlace(p *cluster.Plan, v *version) {
 		if !u.DeploymentID.IsZero() {
 			next.DeploymentID, next.Health, next.HealthTime = u.DeploymentID, cluster.HealthUnknown, 0
 		}
-		w.replaceByServers(old, &next)
+		w.replaceAllocAndNotify(old, &next)
 	}
 }
 
@@ -192,15 +192,15 @@ func sameServices(a, b *cluster.TaskGroup) bool {
 	return slices.EqualFunc(a.AllServices(), b.AllServices(), func(x, y *cluster.Service) bool { return x.Name == y.Name })
 }
 
-// noteWait notes on an allocation which evaluation will replace it.
-func (w *writer) noteWait(wait cluster.Wait) {
+// setFollowupEval notes on an allocation which evaluation will replace it.
+func (w *writer) setFollowupEval(wait cluster.Wait) {
 	old := w.alloc(wait.ID)
 	if old == nil || old.Details().FollowupEvalID == wait.FollowupEvalID {
 		return
 	}
 	next := old.WithDetails(func(r *cluster.AllocationRare) { r.FollowupEvalID = wait.FollowupEvalID })
 	next.ModifyIndex, next.ModifyTime = w.index, w.at
-	w.replace(old, next)
+	w.replaceAlloc(old, next)
 }
 
 func (c *CommitPlan) encode(e *encoder) {
@@ -249,7 +249,7 @@ func (c *CommitPlan) version() byte {
 	if c.hasRoles() {
 		return 4
 	}
-	if c.claims() {
+	if c.hasClaims() {
 		return 3
 	}
 	if len(c.Plan.Unknown) > 0 {
@@ -280,11 +280,11 @@ func (c *CommitPlan) decode(d *decoder) {
 	if d.version >= 2 {
 		p.Unknown = decodeIDs(d)
 	}
-	if c.granting {
+	if c.hasGrants {
 		for i := range p.Places {
 			p.Places[i].Grants = decodeGrants(d)
 		}
-		c.granting = false
+		c.hasGrants = false
 	}
 }
 
@@ -347,7 +347,7 @@ func decodePlacement(d *decoder, p *cluster.Placement) {
 	p.KeepVersion = flags&placeKeepVersion != 0
 	p.NodeID = d.id()
 	p.TaskGroup = d.string()
-	p.Index = d.small()
+	p.Index = d.int32()
 	p.Ports = decodePorts(d)
 	p.DeploymentID = d.id()
 	if flags&placePrevious != 0 {

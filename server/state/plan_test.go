@@ -8,21 +8,21 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// running is a store with two ready nodes, the job "web" and one instance on each node.
-func running(t testing.TB) (*store, []cluster.ID) {
-	s := newStore(t)
-	s.do(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterNode{At: s.now, Node: testNode(2)})
+// storeWithAllocs is a store with two ready nodes, the job "web" and one instance on each node.
+func storeWithAllocs(t testing.TB) (*testStore, []cluster.ID) {
+	s := newTestStore(t)
+	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterNode{At: s.now, Node: testNode(2)})
 	s.register(testJob("web"))
 	return s, s.place("web", 1, 2)
 }
 
-func (s *store) report(updates ...cluster.AllocUpdate) Result {
+func (s *testStore) report(updates ...cluster.AllocUpdate) Result {
 	s.t.Helper()
-	return s.do(&ReportAllocs{At: s.now, Updates: updates})[0]
+	return s.mustApply(&ReportAllocs{At: s.now, Updates: updates})[0]
 }
 
-func TestAPlanIsCarriedOutWhole(t *testing.T) {
-	s, ids := running(t)
+func TestPlanIsAppliedInFull(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	sn := s.Snapshot()
 	a := sn.Alloc(ids[1])
 	if a.NodeID != id(2) || a.NodeName != "node" || a.TaskGroup != "web" || a.Index != 1 || a.Name() != "web.web[1]" ||
@@ -45,31 +45,31 @@ func TestAPlanIsCarriedOutWhole(t *testing.T) {
 	}
 }
 
-func TestWhatAPlanWasNotMadeForIsNotCarriedOut(t *testing.T) {
+func TestPlacementsOnChangedNodesAreDropped(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		change  func(*store)
+		change  func(*testStore)
 		places  []uint32
 		dropped []int
 	}{
-		{"nothing changed", func(*store) {}, []uint32{1, 2}, nil},
-		{"a node is down", func(s *store) { s.do(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown}) }, []uint32{1, 2, 1}, []int{0, 2}},
-		{"a node is closed", func(s *store) { s.do(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible}) }, []uint32{1, 2}, []int{1}},
-		{"a node is gone", func(s *store) { s.do(&DeleteNode{ID: id(2)}) }, []uint32{1, 2}, []int{1}},
-		{"a node is not known", func(*store) {}, []uint32{1, 9}, []int{1}},
-		{"a node has other attributes", func(s *store) {
+		{"nothing changed", func(*testStore) {}, []uint32{1, 2}, nil},
+		{"a node is down", func(s *testStore) { s.mustApply(&NodeStatus{ID: id(1), Status: cluster.NodeStatusDown}) }, []uint32{1, 2, 1}, []int{0, 2}},
+		{"a node is closed", func(s *testStore) { s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible}) }, []uint32{1, 2}, []int{1}},
+		{"a node is gone", func(s *testStore) { s.mustApply(&DeleteNode{ID: id(2)}) }, []uint32{1, 2}, []int{1}},
+		{"a node is not known", func(*testStore) {}, []uint32{1, 9}, []int{1}},
+		{"a node has other attributes", func(s *testStore) {
 			n := testNode(1)
 			n.Attributes = map[string]string{"a": "b"}
-			s.do(&RegisterNode{Node: n})
+			s.mustApply(&RegisterNode{Node: n})
 		}, []uint32{1, 2}, []int{0}},
-		{"a node says the same again", func(s *store) { s.do(&RegisterNode{Node: testNode(1)}) }, []uint32{1, 2}, nil},
+		{"a node says the same again", func(s *testStore) { s.mustApply(&RegisterNode{Node: testNode(1)}) }, []uint32{1, 2}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, _ := running(t)
+			s, _ := storeWithAllocs(t)
 			planned := s.Snapshot().Index()
 			c.change(s)
 			eval := *testEval(500, testJob("web"))
-			s.do(&UpsertEvals{Evals: []cluster.Evaluation{eval}})
+			s.mustApply(&UpsertEvals{Evals: []cluster.Evaluation{eval}})
 			eval.Status = cluster.EvalComplete
 			blocked, later := *testEval(501, testJob("web")), *testEval(502, testJob("web"))
 			blocked.Status = cluster.EvalBlocked
@@ -78,7 +78,7 @@ func TestWhatAPlanWasNotMadeForIsNotCarriedOut(t *testing.T) {
 			for i, n := range c.places {
 				p.Places = append(p.Places, cluster.Placement{NodeID: id(n), TaskGroup: "web", Index: int32(i + 2)})
 			}
-			r := s.do(&CommitPlan{Seed: [16]byte{9: 3}, Plan: p})[0].Plan
+			r := s.mustApply(&CommitPlan{Seed: [16]byte{9: 3}, Plan: p})[0].Plan
 			if !slices.Equal(r.Dropped, c.dropped) || r.Placed != len(c.places)-len(c.dropped) || r.Stale != "" {
 				t.Fatalf("result: %+v", r)
 			}
@@ -94,30 +94,32 @@ func TestWhatAPlanWasNotMadeForIsNotCarriedOut(t *testing.T) {
 	}
 }
 
-func TestAPlanForAnotherJobOrADoneEvaluationIsStale(t *testing.T) {
+func TestPlanForChangedJobOrDoneEvalIsStale(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		change func(*store, *cluster.Plan)
+		change func(*testStore, *cluster.Plan)
 		want   string
 	}{
-		{"other version", func(_ *store, p *cluster.Plan) { p.Version = 7 }, `job "web" is now at version 0 (create index 11)`},
-		{"other life", func(_ *store, p *cluster.Plan) { p.CreateIndex = 3 }, `job "web" is now at version 0 (create index 11)`},
-		{"purged", func(s *store, p *cluster.Plan) { s.do(&DeregisterJob{Namespace: "default", ID: "web", Purge: true}) }, `job "web" was purged`},
-		{"evaluation done", func(s *store, p *cluster.Plan) {
+		{"other version", func(_ *testStore, p *cluster.Plan) { p.Version = 7 }, `job "web" is now at version 0 (create index 11)`},
+		{"other life", func(_ *testStore, p *cluster.Plan) { p.CreateIndex = 3 }, `job "web" is now at version 0 (create index 11)`},
+		{"purged", func(s *testStore, p *cluster.Plan) {
+			s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
+		}, `job "web" was purged`},
+		{"evaluation done", func(s *testStore, p *cluster.Plan) {
 			eval := p.Eval
 			eval.Status = cluster.EvalCanceled
-			s.do(&UpsertEvals{Evals: []cluster.Evaluation{eval}})
+			s.mustApply(&UpsertEvals{Evals: []cluster.Evaluation{eval}})
 		}, "evaluation " + id(500).String() + " is canceled"},
-		{"evaluation unknown", func(_ *store, p *cluster.Plan) { p.Eval.ID = id(99) }, "evaluation " + id(99).String() + " not found"},
+		{"evaluation unknown", func(_ *testStore, p *cluster.Plan) { p.Eval.ID = id(99) }, "evaluation " + id(99).String() + " not found"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, ids := running(t)
+			s, ids := storeWithAllocs(t)
 			eval := *testEval(500, testJob("web"))
-			s.do(&UpsertEvals{Evals: []cluster.Evaluation{eval}})
+			s.mustApply(&UpsertEvals{Evals: []cluster.Evaluation{eval}})
 			p := cluster.Plan{Namespace: "default", JobID: "web", CreateIndex: s.Snapshot().Job("default", "web").CreateIndex,
 				SnapshotIndex: s.index, Eval: eval, Stops: []cluster.Stop{{ID: ids[0]}}}
 			c.change(s, &p)
-			if r := s.do(&CommitPlan{Plan: p})[0].Plan; r.Stale != c.want || r.Whole() {
+			if r := s.mustApply(&CommitPlan{Plan: p})[0].Plan; r.Stale != c.want || r.Whole() {
 				t.Fatalf("got %+v, want %q", r, c.want)
 			}
 			if s.Snapshot().Alloc(ids[0]).ServerTerminal() {
@@ -127,9 +129,9 @@ func TestAPlanForAnotherJobOrADoneEvaluationIsStale(t *testing.T) {
 	}
 }
 
-func TestAPurgedJobsAllocationsCanBeStopped(t *testing.T) {
-	s, ids := running(t)
-	s.do(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
+func TestPurgedJobAllocsCanBeStopped(t *testing.T) {
+	s, ids := storeWithAllocs(t)
+	s.mustApply(&DeregisterJob{Namespace: "default", ID: "web", Purge: true})
 	if r := s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Description: "purged"}}}); !r.Whole() {
 		t.Fatalf("plan: %+v", r)
 	}
@@ -139,12 +141,12 @@ func TestAPurgedJobsAllocationsCanBeStopped(t *testing.T) {
 	}
 }
 
-func TestAReplacementIsLinkedAndItsStopWaitsForIt(t *testing.T) {
-	s, ids := running(t)
+func TestDroppedReplacementKeepsPreviousAlloc(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	replace := cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Description: "update"}},
 		Places: []cluster.Placement{{NodeID: id(2), TaskGroup: "web", Previous: ids[0]}}}
 	planned := s.index
-	s.do(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible})
+	s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeIneligible})
 	replace.SnapshotIndex = planned
 	if r := s.plan("web", replace); len(r.Dropped) != 1 {
 		t.Fatalf("plan: %+v", r)
@@ -157,7 +159,7 @@ func TestAReplacementIsLinkedAndItsStopWaitsForIt(t *testing.T) {
 	if a := s.Snapshot().Alloc(ids[0]); a.ClientStatus != cluster.ClientLost || a.Details().ClientDescription != "update" {
 		t.Fatalf("what is lost is lost: %+v", a)
 	}
-	s.do(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeEligible})
+	s.mustApply(&NodeEligibility{ID: id(2), Eligibility: cluster.NodeEligible})
 	replace.SnapshotIndex = 0
 	if r := s.plan("web", replace); !r.Whole() {
 		t.Fatalf("plan: %+v", r)
@@ -169,8 +171,8 @@ func TestAReplacementIsLinkedAndItsStopWaitsForIt(t *testing.T) {
 	}
 }
 
-func TestAnInPlaceUpdateTakesTheNewVersionAndJoinsTheDeployment(t *testing.T) {
-	s, ids := running(t)
+func TestInPlaceUpdateTakesVersionAndDeployment(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 5, Passing: 1})
 	job := testJob("web")
 	job.TaskGroups[0].Tasks[0].Resources.CPU = 700
@@ -211,8 +213,8 @@ func TestAnInPlaceUpdateTakesTheNewVersionAndJoinsTheDeployment(t *testing.T) {
 	}
 }
 
-func TestAWaitNamesItsEvaluation(t *testing.T) {
-	s, ids := running(t)
+func TestPlanWaitSetsFollowupEval(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	later := *testEval(600, testJob("web"))
 	later.WaitUntil = s.now + 30e9
 	before := s.Snapshot().Alloc(ids[0])
@@ -230,8 +232,8 @@ func TestAWaitNamesItsEvaluation(t *testing.T) {
 	}
 }
 
-func TestAPlacementMayKeepTheVersionOfWhatItReplaces(t *testing.T) {
-	s, ids := running(t)
+func TestPlacementCanKeepPreviousVersion(t *testing.T) {
+	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientFailed})
 	job := testJob("web")
 	job.TaskGroups[0].Count = 5
@@ -250,18 +252,18 @@ func TestAPlacementMayKeepTheVersionOfWhatItReplaces(t *testing.T) {
 	}
 }
 
-func TestADeploymentEndsOnceAndMakesItsVersionStable(t *testing.T) {
-	s := newStore(t)
+func TestSuccessfulDeploymentIsFinalAndMarksVersionStable(t *testing.T) {
+	s := newTestStore(t)
 	job := s.register(testJob("web"))
 	d := cluster.Deployment{ID: id(50), Namespace: "default", JobID: "web", JobCreateIndex: job.CreateIndex, Status: cluster.DeploymentRunning}
-	s.do(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}})
+	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}})
 	if sn := s.Snapshot(); len(slices.Collect(sn.ActiveDeployments())) != 1 || sn.LatestDeployment("default", "web") == nil {
 		t.Fatal("the deployment is not active")
 	}
 	d.Status = cluster.DeploymentSuccessful
-	s.do(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}, StableJob: &JobVersion{"default", "web", job.CreateIndex, 0}})
+	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}, StableJob: &JobVersion{"default", "web", job.CreateIndex, 0}})
 	d.Status = cluster.DeploymentFailed
-	s.do(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}})
+	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{d}})
 	sn := s.Snapshot()
 	if got := sn.Deployment(d.ID); got.Status != cluster.DeploymentSuccessful || len(slices.Collect(sn.ActiveDeployments())) != 0 {
 		t.Fatalf("deployment: %+v", got)
@@ -272,17 +274,17 @@ func TestADeploymentEndsOnceAndMakesItsVersionStable(t *testing.T) {
 	job2 := testJob("web")
 	job2.Priority = 70
 	s.register(job2)
-	s.do(&UpsertDeployments{StableJob: &JobVersion{"default", "web", job.CreateIndex, 0}})
+	s.mustApply(&UpsertDeployments{StableJob: &JobVersion{"default", "web", job.CreateIndex, 0}})
 	if versions := s.Snapshot().JobVersions("default", "web"); versions[0].Stable || !versions[1].Stable {
 		t.Fatal("stability belongs to a version")
 	}
 }
 
 func TestPendingAndBlockedEvaluations(t *testing.T) {
-	s := newStore(t)
+	s := newTestStore(t)
 	job := testJob("web")
 	a, b := *testEval(2, job), *testEval(1, job)
-	s.do(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}}, &UpsertEvals{At: s.now, Evals: []cluster.Evaluation{b}})
+	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}}, &UpsertEvals{At: s.now, Evals: []cluster.Evaluation{b}})
 	list := func() (pending, blocked string) {
 		for eval := range s.Snapshot().PendingEvals() {
 			pending += eval.ID.Short() + " "
@@ -296,23 +298,23 @@ func TestPendingAndBlockedEvaluations(t *testing.T) {
 		t.Fatalf("pending %q", pending)
 	}
 	a.Status = cluster.EvalBlocked
-	s.do(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
+	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
 	if pending, blocked := list(); pending != b.ID.Short() || blocked != a.ID.Short() {
 		t.Fatalf("pending %q, blocked %q", pending, blocked)
 	}
 	a.Status = cluster.EvalCanceled
-	s.do(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
+	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
 	a.Status = cluster.EvalPending
-	s.do(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
+	s.mustApply(&UpsertEvals{At: s.now, Evals: []cluster.Evaluation{a}})
 	if pending, blocked := list(); pending != b.ID.Short() || blocked != "" {
 		t.Fatalf("what is done stays done: pending %q, blocked %q", pending, blocked)
 	}
 }
 
 // What a purged job left is counted for the next one of its ID from when that takes it over.
-func TestTheNextJobOfAnIDCountsWhatItTakesOver(t *testing.T) {
-	s, ids := running(t)
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
+func TestReregisteredJobCountsAdoptedAllocs(t *testing.T) {
+	s, ids := storeWithAllocs(t)
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
 	s.register(testJob("web"))
 	s.plan("web", cluster.Plan{Updates: []cluster.Update{{ID: ids[0]}}})
 	if g := s.Snapshot().JobSummary("default", "web").Summary["web"]; g.Starting != 1 {

@@ -9,9 +9,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// check recomputes from a snapshot's allocations what it holds ready, so that a snapshot that changes under its reader,
+// checkConsistent recomputes from a snapshot's allocations what it holds ready, so that a snapshot that changes under its reader,
 // or is half published, is noticed.
-func check(t *testing.T, sn *Snapshot) {
+func checkConsistent(t *testing.T, sn *Snapshot) {
 	type count struct{ starting, running int }
 	used := make(map[cluster.ID]cluster.Capacity)
 	counts := make(map[string]count)
@@ -69,10 +69,10 @@ func check(t *testing.T, sn *Snapshot) {
 	}
 }
 
-func TestReadersSeeWholeStatesWhileTheWriterGoesOn(t *testing.T) {
-	s, _ := running(t)
+func TestConcurrentReadersSeeConsistentSnapshots(t *testing.T) {
+	s, _ := storeWithAllocs(t)
 	s.register(testJob("api"))
-	dice := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	stop := make(chan struct{})
 	var readers sync.WaitGroup
 	for range 3 {
@@ -88,32 +88,32 @@ func TestReadersSeeWholeStatesWhileTheWriterGoesOn(t *testing.T) {
 				held = append(held, s.Snapshot())
 				held = held[max(0, len(held)-5):]
 				for _, sn := range held {
-					check(t, sn)
+					checkConsistent(t, sn)
 				}
 			}
 		})
 	}
 	for range 150 {
-		job := []string{"web", "api"}[dice.IntN(2)]
+		job := []string{"web", "api"}[rng.IntN(2)]
 		var nodes []uint32
-		for range dice.IntN(6) {
-			nodes = append(nodes, uint32(1+dice.IntN(2)))
+		for range rng.IntN(6) {
+			nodes = append(nodes, uint32(1+rng.IntN(2)))
 		}
 		s.place(job, nodes...)
 		reap := &Reap{At: s.now}
 		report := &ReportAllocs{At: s.now}
 		for a := range s.Snapshot().Allocs() {
-			if dice.IntN(3) == 0 {
-				report.Updates = append(report.Updates, cluster.AllocUpdate{ID: a.ID, Passing: uint64(dice.IntN(2)),
-					ClientStatus: a.ClientStatus + cluster.ClientStatus(dice.IntN(2))*min(1, cluster.ClientFailed-min(a.ClientStatus, cluster.ClientFailed))})
+			if rng.IntN(3) == 0 {
+				report.Updates = append(report.Updates, cluster.AllocUpdate{ID: a.ID, Passing: uint64(rng.IntN(2)),
+					ClientStatus: a.ClientStatus + cluster.ClientStatus(rng.IntN(2))*min(1, cluster.ClientFailed-min(a.ClientStatus, cluster.ClientFailed))})
 			}
-			if dice.IntN(2) == 0 {
+			if rng.IntN(2) == 0 {
 				reap.Allocs = append(reap.Allocs, a.ID)
 			}
 		}
-		s.do(report, reap)
+		s.mustApply(report, reap)
 	}
 	close(stop)
 	readers.Wait()
-	check(t, s.Snapshot())
+	checkConsistent(t, s.Snapshot())
 }

@@ -13,11 +13,11 @@ import (
 // MetaReplaced is there once the state was replaced by an older one; its index is when that was last.
 const MetaReplaced = "replaced"
 
-// metaPart begins the keys of the parts of a saved state that is to replace this one.
-const metaPart = "replacing/"
+// metaRestorePart begins the keys of the parts of a saved state that is to replace this one.
+const metaRestorePart = "replacing/"
 
-// mostParts is what a damaged number of parts may cost.
-const mostParts = 1 << 20
+// maxRestoreParts is what a damaged number of parts may cost.
+const maxRestoreParts = 1 << 20
 
 // ReplaceState replaces the state by a saved one of the same cluster, whose parts were stored before: see PutPart. Like any other command it does so on all
 // servers at the same index. What was remembered of requests stays, and so do the facts of Keep.
@@ -36,11 +36,13 @@ func PutPart(at int64, name string, number int, part []byte) *SetMeta {
 	return &SetMeta{At: at, Key: partKey(name, number), Value: part}
 }
 
-func partKey(name string, number int) string { return fmt.Sprintf("%s%s/%06d", metaPart, name, number) }
+func partKey(name string, number int) string {
+	return fmt.Sprintf("%s%s/%06d", metaRestorePart, name, number)
+}
 
 // Parts are the keys of all parts that wait to replace the state.
 func (sn *Snapshot) Parts() (keys []string) {
-	for key := range sn.Metas(metaPart) {
+	for key := range sn.Metas(metaRestorePart) {
 		keys = append(keys, key)
 	}
 	return keys
@@ -61,8 +63,8 @@ func (c *ReplaceState) apply(w *writer) (Result, error) {
 	}
 	next, err := load(io.MultiReader(parts...))
 	if errors.Is(err, ErrNewer) {
-		w.unread = fmt.Errorf("replace state: %w", err)
-		return Result{}, w.unread
+		w.restoreErr = fmt.Errorf("replace state: %w", err)
+		return Result{}, w.restoreErr
 	}
 	if err != nil {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "replace state: %w", err)
@@ -70,20 +72,20 @@ func (c *ReplaceState) apply(w *writer) (Result, error) {
 	if next.index > w.index {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "replace state: its index is %d, but the current index is %d", next.index, w.index)
 	}
-	w.become(next, c.Keep)
+	w.switchTo(next, c.Keep)
 	for i := range c.Stops {
-		w.stop(&c.Stops[i])
+		w.stopAlloc(&c.Stops[i])
 	}
 	w.putEvals(c.Evals)
 	w.changes = []Change{{}} // all else is no news beside it
 	return Result{}, nil
 }
 
-// become goes on as another state.
-func (w *writer) become(next *writer, keep []string) {
+// switchTo goes on as another state.
+func (w *writer) switchTo(next *writer, keep []string) {
 	next.index, next.at, next.batch = w.index, w.at, w.batch
 	next.requests, next.requestAges = w.requests, w.requestAges
-	if next.allocs.key == w.allocs.key && next.allocs.grows() { // no short ID comes back
+	if next.allocs.key == w.allocs.key && next.allocs.isMonotonic() { // no short ID comes back
 		next.allocs.next, next.allocs.epoch = w.allocs.next, w.allocs.epoch
 	}
 	stays := func(key string) bool {
@@ -96,7 +98,7 @@ func (w *writer) become(next *writer, keep []string) {
 	}
 	var gone []string
 	for key := range next.meta.all() {
-		if stays(key) || strings.HasPrefix(key, metaPart) {
+		if stays(key) || strings.HasPrefix(key, metaRestorePart) {
 			gone = append(gone, key)
 		}
 	}
@@ -108,8 +110,8 @@ func (w *writer) become(next *writer, keep []string) {
 			next.meta.set(key, entry)
 		}
 	}
-	next.keepVolumes(w)
-	next.keepLaunches(w)
+	next.carryOverVolumes(w)
+	next.carryOverLaunches(w)
 	next.setMeta(MetaReplaced, []byte("1"))
 	next.replaced = true
 	*w = *next
@@ -128,7 +130,7 @@ func (c *ReplaceState) decode(d *decoder) {
 	c.At = d.base
 	c.RequestID = string(d.bytes())
 	c.Name = string(d.bytes())
-	if c.Parts = int(d.uint()); c.Parts < 0 || c.Parts > mostParts {
+	if c.Parts = int(d.uint()); c.Parts < 0 || c.Parts > maxRestoreParts {
 		d.fail("%d parts", c.Parts)
 	}
 	c.Keep = decodeSlice(d, func(k *string) { *k = d.string() })

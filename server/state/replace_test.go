@@ -13,38 +13,38 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// put stores the saved state in parts of that many bytes, and returns how many there are.
-func (s *store) put(name string, saved []byte, size int) (parts int) {
+// putParts stores the saved state in parts of that many bytes, and returns how many there are.
+func (s *testStore) putParts(name string, saved []byte, size int) (parts int) {
 	s.t.Helper()
 	for part := range slices.Chunk(saved, size) {
-		s.do(PutPart(s.now, name, parts, part))
+		s.mustApply(PutPart(s.now, name, parts, part))
 		parts++
 	}
 	return parts
 }
 
-func TestAStateGoesBackToASavedOneAndOn(t *testing.T) {
-	s, ids := running(t)
-	s.do(&SetMeta{At: s.now, Key: "secret/a", Value: []byte("old")})
-	s.do(&SetMeta{At: s.now, Key: "members/a", Value: []byte("old")})
+func TestReplaceStateRestoresSavedState(t *testing.T) {
+	s, ids := storeWithAllocs(t)
+	s.mustApply(&SetMeta{At: s.now, Key: "secret/a", Value: []byte("old")})
+	s.mustApply(&SetMeta{At: s.now, Key: "members/a", Value: []byte("old")})
 	saved := save(t, s.Store).Bytes()
 	before := s.Snapshot()
 
-	s.do(&SetMeta{At: s.now, Key: "secret/a", Value: []byte("new")})
-	s.do(&SetMeta{At: s.now, Key: "secret/b", Value: []byte("new")})
-	s.do(&SetMeta{At: s.now, Key: "members/a", Value: []byte("new")})
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
+	s.mustApply(&SetMeta{At: s.now, Key: "secret/a", Value: []byte("new")})
+	s.mustApply(&SetMeta{At: s.now, Key: "secret/b", Value: []byte("new")})
+	s.mustApply(&SetMeta{At: s.now, Key: "members/a", Value: []byte("new")})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
 	job := testJob("later")
-	s.do(&RegisterJob{At: s.now, RequestID: "asked before", Job: job})
+	s.mustApply(&RegisterJob{At: s.now, RequestID: "asked before", Job: job})
 
-	parts := s.put("one", saved, 100)
+	parts := s.putParts("one", saved, 100)
 	index := s.Snapshot().Index()
 	waiting := make(chan *Snapshot, 1)
 	go func() {
 		sn, _ := s.Wait(context.Background(), index, MetaKey("secret/none"))
 		waiting <- sn
 	}()
-	s.do(&ReplaceState{At: s.now, RequestID: "back", Name: "one", Parts: parts, Keep: []string{"members/"}, Stops: []cluster.Stop{{ID: ids[1], Description: "gone", Lost: true}}})
+	s.mustApply(&ReplaceState{At: s.now, RequestID: "back", Name: "one", Parts: parts, Keep: []string{"members/"}, Stops: []cluster.Stop{{ID: ids[1], Description: "gone", Lost: true}}})
 	select {
 	case <-waiting:
 	case <-time.After(10 * time.Second):
@@ -64,38 +64,38 @@ func TestAStateGoesBackToASavedOneAndOn(t *testing.T) {
 	if sn.Index() != index+1 || sn.KeyIndex(JobKey("default", "web")) != sn.Index() || sn.KeyIndex(JobKey("default", "later")) != sn.Index() {
 		t.Error("not everything counts as changed")
 	}
-	if _, there := sn.Answered("asked before", s.now); !there {
+	if _, exists := sn.Answered("asked before", s.now); !exists {
 		t.Error("a request of before may be done twice")
 	}
 	if before.Job("default", "web") == nil || string(before.Meta("members/a")) != "old" {
 		t.Error("what readers hold has changed")
 	}
-	s.do(&RegisterJob{At: s.now, Job: job})
+	s.mustApply(&RegisterJob{At: s.now, Job: job})
 	if next := restored(t, s.Store); dump(t, next.Snapshot()) != dump(t, s.Snapshot()) || next.Snapshot().KeyIndex(JobKey("default", "web")) != index+1 {
 		t.Error("saved and restored it is another state")
 	}
 }
 
-func TestAStateThatCannotBeReadReplacesNothing(t *testing.T) {
-	s, _ := running(t)
+func TestReplaceStateRejectsCorruptSnapshot(t *testing.T) {
+	s, _ := storeWithAllocs(t)
 	saved := save(t, s.Store).Bytes()
 	damaged := bytes.Clone(saved)
 	damaged[len(damaged)/2] ^= 1
-	parts := s.put("damaged", damaged, 1000)
+	parts := s.putParts("damaged", damaged, 1000)
 	before := dump(t, s.Snapshot())
-	s.refused(cluster.CodeRejected, "replace state: checksum mismatch: the snapshot is corrupt", &ReplaceState{At: s.now, Name: "damaged", Parts: parts})
-	s.refused(cluster.CodeConflict, fmt.Sprintf("replace state: part %d of %d no longer exists", parts+1, parts+1), &ReplaceState{At: s.now, Name: "damaged", Parts: parts + 1})
-	s.refused(cluster.CodeRejected, "replace state: not a state snapshot", &ReplaceState{At: s.now, Name: "damaged"})
+	s.wantError(cluster.CodeRejected, "replace state: checksum mismatch: the snapshot is corrupt", &ReplaceState{At: s.now, Name: "damaged", Parts: parts})
+	s.wantError(cluster.CodeConflict, fmt.Sprintf("replace state: part %d of %d no longer exists", parts+1, parts+1), &ReplaceState{At: s.now, Name: "damaged", Parts: parts + 1})
+	s.wantError(cluster.CodeRejected, "replace state: not a state snapshot", &ReplaceState{At: s.now, Name: "damaged"})
 	if after := dump(t, s.Snapshot()); after[strings.Index(after, "\n"):] != before[strings.Index(before, "\n"):] {
 		t.Error("it has changed the state")
 	}
 }
 
-func TestAServerThatCannotReadTheOtherStateStops(t *testing.T) {
-	s, _ := running(t)
+func TestReplaceStateHaltsOnNewerFormat(t *testing.T) {
+	s, _ := storeWithAllocs(t)
 	saved := save(t, s.Store).Bytes()
-	saved[len(magic)] = formatVersion + 1
-	parts := s.put("newer", saved, 1000)
+	saved[len(snapshotMagic)] = formatVersion + 1
+	parts := s.putParts("newer", saved, 1000)
 	entry, err := Encode(&ReplaceState{At: s.now, Name: "newer", Parts: parts})
 	if err != nil {
 		t.Fatal(err)
@@ -107,25 +107,25 @@ func TestAServerThatCannotReadTheOtherStateStops(t *testing.T) {
 	}
 }
 
-// TestWhatHasRunDoesNotRunAgain: a state that goes back remembers the launches since.
-func TestWhatHasRunDoesNotRunAgain(t *testing.T) {
-	s := newStore(t)
+// TestReplaceStateKeepsLaunchHistory: a state that goes back remembers the launches since.
+func TestReplaceStateKeepsLaunchHistory(t *testing.T) {
+	s := newTestStore(t)
 	nightly, changed := testJob("nightly"), testJob("changed")
 	for _, job := range []*cluster.Job{nightly, changed} {
 		job.Type, job.Periodic = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Spec: "30 2 * * *"}
-		s.do(&RegisterJob{At: s.now, Job: job})
+		s.mustApply(&RegisterJob{At: s.now, Job: job})
 	}
 	saved := save(t, s.Store).Bytes()
 	other := *changed
 	other.Periodic = &cluster.PeriodicConfig{Enabled: true, Spec: "30 3 * * *"}
-	s.do(&RegisterJob{At: s.now, Job: &other})
+	s.mustApply(&RegisterJob{At: s.now, Job: &other})
 	const slot = 1_800_000_000
 	for _, id := range []string{"nightly", "changed"} {
 		after := *s.Snapshot().Launches("default", id)
 		after.Ran, after.Last = []cluster.SlotRange{{From: slot, To: slot}}, slot
-		s.do(&LaunchJob{At: s.now, Namespace: "default", ParentID: id, CreateIndex: s.Snapshot().Job("default", id).CreateIndex, Launches: &after})
+		s.mustApply(&LaunchJob{At: s.now, Namespace: "default", ParentID: id, CreateIndex: s.Snapshot().Job("default", id).CreateIndex, Launches: &after})
 	}
-	s.do(&ReplaceState{At: s.now, Name: "one", Parts: s.put("one", saved, 1000)})
+	s.mustApply(&ReplaceState{At: s.now, Name: "one", Parts: s.putParts("one", saved, 1000)})
 	if l := s.Snapshot().Launches("default", "nightly"); l == nil || l.Last != slot {
 		t.Errorf("what ran since is forgotten: %+v", l)
 	}

@@ -23,47 +23,47 @@ func (s *Store) Restore(in io.Reader) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.w, s.frozen = w, nil
+	s.w, s.haltErr = w, nil
 	s.published.Store(w.publish())
-	s.watch.rouseAll()
-	s.feed.add(w.index, []*News{{Index: w.index, Missed: MissedRestored, weight: 200}})
+	s.watches.wakeAll()
+	s.events.publish(w.index, []*News{{Index: w.index, Missed: MissedRestored, size: 200}})
 	return nil
 }
 
 // loader builds a writer from frames.
 type loader struct {
-	w        *writer
-	format   byte
-	tables   [tables]tableIndex
-	last     frameKind
-	frames   uint64
-	ended    bool
-	nodes    []*nodeEntry
-	jobs     []*jobEntry
-	present  []bool // jobs that are registered
-	versions []*version
-	ahead    []*allocFrame // being decoded, in their order
+	w             *writer
+	format        byte
+	tables        [tableCount]tableIndex
+	last          frameKind
+	frames        uint64
+	ended         bool
+	nodes         []*nodeEntry
+	jobs          []*jobEntry
+	present       []bool // jobs that are registered
+	versions      []*jobVersionEntry
+	pendingFrames []*allocFrame // being decoded, in their order
 }
 
 func load(in io.Reader) (*writer, error) {
 	r := bufio.NewReaderSize(in, 256<<10)
-	head := make([]byte, len(magic)+1)
-	if _, err := io.ReadFull(r, head); err != nil || string(head[:len(magic)]) != magic {
+	head := make([]byte, len(snapshotMagic)+1)
+	if _, err := io.ReadFull(r, head); err != nil || string(head[:len(snapshotMagic)]) != snapshotMagic {
 		return nil, errors.New("not a state snapshot")
 	}
-	if v := head[len(magic)]; v > formatVersion {
+	if v := head[len(snapshotMagic)]; v > formatVersion {
 		return nil, fmt.Errorf("its format is version %d, but this release supports up to %d: %w", v, formatVersion, ErrNewer)
 	}
-	l := &loader{w: newWriter(), format: head[len(magic)]}
+	l := &loader{w: newWriter(), format: head[len(snapshotMagic)]}
 	l.w.namespaces.remove(cluster.DefaultNamespace)
 	var frame bytes.Buffer
 	for !l.ended {
 		kind, err := readFrame(r, &frame)
 		if err == nil {
-			err = l.frame(kind, frame.Bytes())
+			err = l.loadFrame(kind, frame.Bytes())
 		}
 		if err != nil {
-			l.link(0)
+			l.linkPendingFrames(0)
 			return nil, err
 		}
 	}
@@ -74,22 +74,22 @@ func load(in io.Reader) (*writer, error) {
 func readFrame(r *bufio.Reader, frame *bytes.Buffer) (frameKind, error) {
 	kind, err := r.ReadByte()
 	if err != nil {
-		return 0, cut(err)
+		return 0, truncationError(err)
 	}
 	length, err := binary.ReadUvarint(r)
 	if err != nil {
-		return 0, cut(err)
+		return 0, truncationError(err)
 	}
-	if length > longestFrame {
+	if length > maxFrameSize {
 		return 0, fmt.Errorf("a part of %d bytes exceeds the maximum size: the snapshot is corrupt", length)
 	}
 	frame.Reset()
 	if _, err := io.CopyN(frame, r, int64(length)); err != nil {
-		return 0, cut(err)
+		return 0, truncationError(err)
 	}
 	var tail [4]byte
 	if _, err := io.ReadFull(r, tail[:]); err != nil {
-		return 0, cut(err)
+		return 0, truncationError(err)
 	}
 	sum := crc32.Update(crc32.Checksum([]byte{kind}, castagnoli), castagnoli, frame.Bytes())
 	if sum != binary.LittleEndian.Uint32(tail[:]) {
@@ -98,17 +98,17 @@ func readFrame(r *bufio.Reader, frame *bytes.Buffer) (frameKind, error) {
 	return frameKind(kind), nil
 }
 
-// cut says in words that the input ended where it should not.
-func cut(err error) error {
+// truncationError says in words that the input ended where it should not.
+func truncationError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the snapshot is truncated")
 	}
 	return err
 }
 
-func (l *loader) frame(kind frameKind, body []byte) error {
-	place := placeOf(kind)
-	if place < 0 || place < placeOf(l.last) || l.last == 0 && kind != frameHead {
+func (l *loader) loadFrame(kind frameKind, body []byte) error {
+	section := sectionIndex(kind)
+	if section < 0 || section < sectionIndex(l.last) || l.last == 0 && kind != frameHead {
 		return fmt.Errorf("a part of kind %d follows one of kind %d: the snapshot is corrupt", kind, l.last)
 	}
 	l.last = kind
@@ -116,10 +116,10 @@ func (l *loader) frame(kind frameKind, body []byte) error {
 		l.frames++
 		return l.decodeAhead(body)
 	}
-	if err := l.link(0); err != nil {
+	if err := l.linkPendingFrames(0); err != nil {
 		return err
 	}
-	if err := decodeFrame(kind, body, &decoder{intern: &l.w.intern, version: l.format}, func(d *decoder) { parts[place].load(l, d) }); err != nil {
+	if err := decodeFrame(kind, body, &decoder{intern: &l.w.intern, version: l.format}, func(d *decoder) { snapshotSections[section].load(l, d) }); err != nil {
 		return err
 	}
 	l.frames++
@@ -164,17 +164,17 @@ func (l *loader) decodeAhead(body []byte) error {
 			f.allocs = append(f.allocs, decodeAlloc(d, nodes, versions))
 		})
 	}()
-	l.ahead = append(l.ahead, f)
-	return l.link(runtime.GOMAXPROCS(0))
+	l.pendingFrames = append(l.pendingFrames, f)
+	return l.linkPendingFrames(runtime.GOMAXPROCS(0))
 }
 
-// link waits for frames of allocations and stores them in their order, until no more than the given number are left.
+// linkPendingFrames waits for frames of allocations and stores them in their order, until no more than the given number are left.
 // After a fault it waits for all.
-func (l *loader) link(left int) error {
+func (l *loader) linkPendingFrames(left int) error {
 	var err error
-	for len(l.ahead) > left || err != nil && len(l.ahead) > 0 {
-		f := l.ahead[0]
-		l.ahead = l.ahead[1:]
+	for len(l.pendingFrames) > left || err != nil && len(l.pendingFrames) > 0 {
+		f := l.pendingFrames[0]
+		l.pendingFrames = l.pendingFrames[1:]
 		<-f.done
 		if err == nil {
 			err = f.err
@@ -183,24 +183,24 @@ func (l *loader) link(left int) error {
 			if err != nil {
 				break
 			}
-			err = l.store(a)
+			err = l.storeAlloc(a)
 		}
 	}
 	return err
 }
 
-// store stores an allocation, if its place is free.
-func (l *loader) store(a *cluster.Allocation) error {
-	if slot := l.w.allocs.slot(a.ID); !l.w.allocs.grows() && slot >= firstGrowing || l.w.allocs.at(slot) != nil {
+// storeAlloc stores an allocation, if its place is free.
+func (l *loader) storeAlloc(a *cluster.Allocation) error {
+	if slot := l.w.allocs.slotOf(a.ID); !l.w.allocs.isMonotonic() && slot >= firstMonotonicSlot || l.w.allocs.at(slot) != nil {
 		return fmt.Errorf("allocation %s has slot %d, which is taken or too high", a.ID, slot)
 	}
-	l.w.link(a)
+	l.w.linkAlloc(a)
 	return nil
 }
 
 func (l *loader) loadHead(d *decoder) {
 	l.w.index = d.uint()
-	known := tablesOf(d.version)
+	known := tableCountOf(d.version)
 	if n := d.uint(); n != uint64(known) {
 		d.fail("%d tables, not %d", n, known)
 		return
@@ -209,7 +209,7 @@ func (l *loader) loadHead(d *decoder) {
 		l.tables[i] = tableIndex{d.uint(), d.uint()}
 	}
 	if d.version == 4 || d.version >= 5 && d.bool() {
-		l.w.allocs.numbering.decode(d)
+		l.w.allocs.slotNumbering.decode(d)
 	}
 }
 
@@ -231,14 +231,14 @@ func (l *loader) finish() (*writer, error) {
 			return nil, fmt.Errorf("job %q has no version: the snapshot is corrupt", entry.key.ID)
 		}
 		if l.present[i] {
-			w.noteToken(entry.job)
+			w.indexLaunchToken(entry.job)
 		}
 		entry.dirty = false
-		w.listByClock(w.jobOf[entry.key], entry)
+		w.indexPeriodic(w.jobOf[entry.key], entry)
 	}
 	slices.SortFunc(w.requestAges, compareAges)
 	w.dirty = w.dirty[:0]
-	w.settle()
+	w.finalizeEntry()
 	w.tables = l.tables
 	w.touched.reset()
 	w.changes = nil

@@ -11,22 +11,22 @@ import (
 // serviceKey is where a service is: its namespace and its name as the job has it, after unresolved if only a node can resolve the name.
 type serviceKey struct{ namespace, name string }
 
-// unresolved sorts before every name.
-const unresolved = "\x00"
+// unresolvedPrefix sorts before every name.
+const unresolvedPrefix = "\x00"
 
 func keyOfService(namespace, name string) serviceKey {
 	if strings.Contains(name, "${") {
-		name = unresolved + name
+		name = unresolvedPrefix + name
 	}
 	return serviceKey{namespace, name}
 }
 
-// written is the service's name as the job has it.
-func (a serviceKey) written() string { return strings.TrimPrefix(a.name, unresolved) }
+// jobName is the service's name as the job has it.
+func (a serviceKey) jobName() string { return strings.TrimPrefix(a.name, unresolvedPrefix) }
 
-// watched is the key by which changes of the service are waited for.
-func (a serviceKey) watched() Key {
-	if strings.HasPrefix(a.name, unresolved) {
+// watchKey is the key by which changes of the service are waited for.
+func (a serviceKey) watchKey() Key {
+	if strings.HasPrefix(a.name, unresolvedPrefix) {
 		return UnresolvedServicesKey(a.namespace)
 	}
 	return ServiceKey(a.namespace, a.name)
@@ -62,16 +62,16 @@ func (a endpoint) compare(b endpoint) int {
 	return int(a.service) - int(b.service)
 }
 
-// announce makes an allocation's registered services findable, withdraw the opposite.
-func (w *writer) announce(a *cluster.Allocation) {
-	w.eachService(a, func(all *btree.BTreeG[endpoint], one endpoint) { all.Set(one) })
+// registerServices makes an allocation's registered services findable, withdraw the opposite.
+func (w *writer) registerServices(a *cluster.Allocation) {
+	w.eachService(a, func(all *btree.BTreeG[endpoint], ep endpoint) { all.Set(ep) })
 }
 
-func (w *writer) withdraw(a *cluster.Allocation) {
-	w.eachService(a, func(all *btree.BTreeG[endpoint], one endpoint) { all.Delete(one) })
+func (w *writer) deregisterServices(a *cluster.Allocation) {
+	w.eachService(a, func(all *btree.BTreeG[endpoint], ep endpoint) { all.Delete(ep) })
 }
 
-func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[endpoint], one endpoint)) {
+func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[endpoint], ep endpoint)) {
 	bits := a.Registered()
 	if bits == 0 {
 		return
@@ -80,10 +80,10 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 		if i > 63 || bits>>i&1 == 0 {
 			continue
 		}
-		key, one := keyOfService(a.Namespace(), service.Name), endpoint{w.allocs.slot(a.ID), uint8(i)}
+		key, ep := keyOfService(a.Namespace(), service.Name), endpoint{w.allocs.slotOf(a.ID), uint8(i)}
 		entry, ok := w.services.get(key)
 		if ok && entry.changed == w.index { // nobody has seen it yet
-			if edit(entry.endpoints, one); entry.endpoints.Len() > 0 {
+			if edit(entry.endpoints, ep); entry.endpoints.Len() > 0 {
 				continue
 			}
 		}
@@ -92,25 +92,25 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 			next = entry.endpoints.Copy
 		}
 		all := next()
-		if edit(all, one); all.Len() > 0 {
+		if edit(all, ep); all.Len() > 0 {
 			w.services.set(key, &serviceEntry{endpoints: all, changed: w.index})
-			w.change(Services)
+			w.markChanged(Services)
 		} else {
 			w.services.remove(key)
-			w.remove(Services)
+			w.markRemoved(Services)
 		}
-		w.touched.add(key.watched())
+		w.touched.add(key.watchKey())
 	}
 }
 
 func (sn *Snapshot) saveServices(s *saver) {
 	for key, entry := range sn.services.all() {
-		if !sn.service(key, entry).passes() {
+		if !sn.service(key, entry).hasPassingEndpoint() {
 			continue // servers of release 8048afd have no such services, and take one for damage
 		}
 		e := s.item(0)
 		e.string(key.namespace)
-		e.string(key.written())
+		e.string(key.jobName())
 		e.uint(entry.changed)
 	}
 }

@@ -2,16 +2,16 @@ package state
 
 import "math/bits"
 
-// slots is the set of an allocTable's places that are taken. Which one is next depends on the set alone, not on how it came
+// slotSet is the set of an allocTable's places that are taken. Which one is next depends on the set alone, not on how it came
 // about, so that a restored store goes on like the one that was saved. The zero value is empty.
-type slots struct {
+type slotSet struct {
 	words []uint64 // bit i: place i is taken
 	low   int      // all words below are full
 	n     int
 }
 
-// next is the lowest place that is free; it does not take it.
-func (s *slots) next() uint32 {
+// lowestFree is the lowest place that is free; it does not take it.
+func (s *slotSet) lowestFree() uint32 {
 	for s.low < len(s.words) && s.words[s.low] == ^uint64(0) {
 		s.low++
 	}
@@ -22,22 +22,22 @@ func (s *slots) next() uint32 {
 }
 
 // has reports whether a place is taken.
-func (s *slots) has(place uint32) bool {
-	return int(place>>6) < len(s.words) && s.words[place>>6]>>(place&63)&1 == 1
+func (s *slotSet) has(pos uint32) bool {
+	return int(pos>>6) < len(s.words) && s.words[pos>>6]>>(pos&63)&1 == 1
 }
 
 // take marks a place that is free.
-func (s *slots) take(place uint32) {
-	for int(place>>6) >= len(s.words) {
+func (s *slotSet) take(pos uint32) {
+	for int(pos>>6) >= len(s.words) {
 		s.words = append(s.words, 0)
 	}
-	s.words[place>>6] |= 1 << (place & 63)
+	s.words[pos>>6] |= 1 << (pos & 63)
 	s.n++
 }
 
 // free unmarks a place that is taken.
-func (s *slots) free(place uint32) {
-	s.words[place>>6] &^= 1 << (place & 63)
-	s.low = min(s.low, int(place>>6))
+func (s *slotSet) free(pos uint32) {
+	s.words[pos>>6] &^= 1 << (pos & 63)
+	s.low = min(s.low, int(pos>>6))
 	s.n--
 }

@@ -21,9 +21,9 @@ const (
 	Services
 	Namespaces
 	Meta
-	Room    // no objects: it changes when an allocation stops taking its share of a node
-	Volumes // with the claims on them
-	tables  // how many there are
+	Room       // no objects: it changes when an allocation stops taking its share of a node
+	Volumes    // with the claims on them
+	tableCount // how many there are
 )
 
 // tableIndex tells when a table last changed.
@@ -36,42 +36,42 @@ type tableIndex struct {
 // come in an order that has no meaning but is stable and the same on every server.
 type Snapshot struct {
 	index      uint64
-	tables     [tables]tableIndex
+	tables     [tableCount]tableIndex
 	allocCount int
-	floor      uint64 // when the state was replaced last, 0: never. Whatever was then counts as changed
-	content
+	restoredAt uint64 // when the state was replaced last, 0: never. Whatever was then counts as changed
+	stateData
 }
 
-// content is what is stored.
-type content struct {
+// stateData is what is stored.
+type stateData struct {
 	allocs      allocTable
 	nodes       vector[nodeEntry]
 	jobs        vector[jobEntry]
 	nodeNumbers *table[cluster.ID, uint32]
 	jobNumbers  *table[cluster.JobKey, uint32]
-	byClock     *table[cluster.JobKey, uint32] // jobs that the clock launches
+	periodic    *table[cluster.JobKey, uint32] // jobs that the clock launches
 	evals       *table[cluster.ID, *cluster.Evaluation]
-	pending     *table[created, *cluster.Evaluation]
-	blocked     *table[created, *cluster.Evaluation]
+	pending     *table[ageKey, *cluster.Evaluation]
+	blocked     *table[ageKey, *cluster.Evaluation]
 	deployments *table[cluster.ID, *cluster.Deployment]
-	active      *table[created, *cluster.Deployment]
+	active      *table[ageKey, *cluster.Deployment]
 	services    *table[serviceKey, *serviceEntry]
 	namespaces  *table[string, *cluster.Namespace]
 	meta        *table[string, metaEntry]
-	requests    *table[string, remembered]
+	requests    *table[string, requestResult]
 	volumes     *table[cluster.ID, *cluster.Volume]
 	claims      *table[claimKey, *cluster.VolumeClaim]
 }
 
 // freeze is the content as it is now; the receiver may be changed afterwards.
-func (c *content) freeze() content {
-	return content{
+func (c *stateData) freeze() stateData {
+	return stateData{
 		allocs:      c.allocs.freeze(),
 		nodes:       c.nodes.freeze(),
 		jobs:        c.jobs.freeze(),
 		nodeNumbers: c.nodeNumbers.freeze(),
 		jobNumbers:  c.jobNumbers.freeze(),
-		byClock:     c.byClock.freeze(),
+		periodic:    c.periodic.freeze(),
 		evals:       c.evals.freeze(),
 		pending:     c.pending.freeze(),
 		blocked:     c.blocked.freeze(),
@@ -90,7 +90,7 @@ func (c *content) freeze() content {
 func (sn *Snapshot) Index() uint64 { return sn.index }
 
 // TableIndex is the index of the table's last change, 0 if it never changed.
-func (sn *Snapshot) TableIndex(t Table) uint64 { return max(sn.tables[t].changed, sn.floor) }
+func (sn *Snapshot) TableIndex(t Table) uint64 { return max(sn.tables[t].changed, sn.restoredAt) }
 
 func compareJobKeys(a, b cluster.JobKey) int {
 	if c := strings.Compare(a.Namespace, b.Namespace); c != 0 {

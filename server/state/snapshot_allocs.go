@@ -111,7 +111,7 @@ func (sn *Snapshot) Usages() iter.Seq2[*cluster.Node, Usage] {
 	return func(yield func(*cluster.Node, Usage) bool) {
 		for _, number := range sn.nodeNumbers.all() {
 			entry := sn.nodes.at(number)
-			if entry.node != nil && !yield(entry.node, Usage{entry.used, entry.ports, entry.units, entry.elsewhere}) {
+			if entry.node != nil && !yield(entry.node, Usage{entry.used, entry.ports, entry.units, entry.addressPorts}) {
 				return
 			}
 		}
@@ -121,7 +121,7 @@ func (sn *Snapshot) Usages() iter.Seq2[*cluster.Node, Usage] {
 // Usage is what is taken of one node, zero for one that is not there.
 func (sn *Snapshot) Usage(id cluster.ID) Usage {
 	if entry := sn.node(id); entry != nil {
-		return Usage{entry.used, entry.ports, entry.units, entry.elsewhere}
+		return Usage{entry.used, entry.ports, entry.units, entry.addressPorts}
 	}
 	return Usage{}
 }
@@ -135,8 +135,8 @@ type Service struct {
 	allocs    allocTable
 }
 
-// passes reports whether the checks of one of the endpoints pass.
-func (s *Service) passes() bool {
+// hasPassingEndpoint reports whether the checks of one of the endpoints pass.
+func (s *Service) hasPassingEndpoint() bool {
 	for a, i := range s.Endpoints() {
 		if a.Passing>>i&1 != 0 {
 			return true
@@ -188,8 +188,8 @@ func (sn *Snapshot) ServicesCalled(namespace, name string) iter.Seq[*Service] {
 // unresolvedServices are those whose names only nodes resolve.
 func (sn *Snapshot) unresolvedServices(namespace string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
-		for key, entry := range sn.services.from(serviceKey{namespace, unresolved}) {
-			if key.namespace != namespace || !strings.HasPrefix(key.name, unresolved) || !yield(sn.service(key, entry)) {
+		for key, entry := range sn.services.from(serviceKey{namespace, unresolvedPrefix}) {
+			if key.namespace != namespace || !strings.HasPrefix(key.name, unresolvedPrefix) || !yield(sn.service(key, entry)) {
 				return
 			}
 		}
@@ -208,18 +208,18 @@ func (sn *Snapshot) Service(namespace, name string) *Service {
 
 // service is the entry as a value. The index of one of which nothing passes is that of all services: a saved state has none for it.
 func (sn *Snapshot) service(key serviceKey, entry *serviceEntry) *Service {
-	s := &Service{key.namespace, key.written(), entry.changed, entry.endpoints, sn.allocs}
-	if !s.passes() {
+	s := &Service{key.namespace, key.jobName(), entry.changed, entry.endpoints, sn.allocs}
+	if !s.hasPassingEndpoint() {
 		s.Index = sn.tables[Services].changed
 	}
 	return s
 }
 
-// prefix is the beginning of an ID's text.
-type prefix string
+// idPrefix is the beginning of an ID's text.
+type idPrefix string
 
-// low is the lowest ID that may have the prefix; ok is false when none can.
-func (p prefix) low() (id cluster.ID, ok bool) {
+// lowestID is the lowest ID that may have the prefix; ok is false when none can.
+func (p idPrefix) lowestID() (id cluster.ID, ok bool) {
 	const pattern = "00000000-0000-0000-0000-000000000000"
 	if len(p) > len(pattern) {
 		return id, false
@@ -228,18 +228,18 @@ func (p prefix) low() (id cluster.ID, ok bool) {
 	return id, err == nil
 }
 
-func (p prefix) of(id cluster.ID) bool { return strings.HasPrefix(id.String(), string(p)) }
+func (p idPrefix) matches(id cluster.ID) bool { return strings.HasPrefix(id.String(), string(p)) }
 
 // byPrefix collects the values of a table whose ID begins with the text.
 func byPrefix[V any](t *table[cluster.ID, V], text string, keep func(V) bool) []V {
-	p := prefix(strings.ToLower(text))
-	low, ok := p.low()
+	p := idPrefix(strings.ToLower(text))
+	low, ok := p.lowestID()
 	if !ok {
 		return nil
 	}
 	var found []V
 	for id, value := range t.from(low) {
-		if !p.of(id) {
+		if !p.matches(id) {
 			break
 		}
 		if keep(value) {
@@ -252,13 +252,13 @@ func byPrefix[V any](t *table[cluster.ID, V], text string, keep func(V) bool) []
 // AllocsByPrefix lists the allocations whose ID begins with the text, in upper or lower case. Eight characters
 // or more find theirs at once, fewer look at all.
 func (sn *Snapshot) AllocsByPrefix(text string) []*cluster.Allocation {
-	p := prefix(strings.ToLower(text))
-	low, ok := p.low()
+	p := idPrefix(strings.ToLower(text))
+	low, ok := p.lowestID()
 	if !ok {
 		return nil
 	}
 	if len(p) >= 8 {
-		if a := sn.allocs.at(sn.allocs.slot(low)); a != nil && p.of(a.ID) {
+		if a := sn.allocs.at(sn.allocs.slotOf(low)); a != nil && p.matches(a.ID) {
 			return []*cluster.Allocation{a}
 		}
 		return nil

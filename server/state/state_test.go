@@ -6,20 +6,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// store is a Store that tests drive by commands.
-type store struct {
+// testStore is a Store that tests drive by commands.
+type testStore struct {
 	*Store
 	t     testing.TB
 	index uint64
 	now   int64
 }
 
-func newStore(t testing.TB) *store { return &store{Store: New(), t: t, index: 9, now: 1_700_000_000e9} }
+func newTestStore(t testing.TB) *testStore {
+	return &testStore{Store: New(), t: t, index: 9, now: 1_700_000_000e9}
+}
 
-// do applies commands as one entry and fails the test if any is refused.
-func (s *store) do(commands ...Command) []Result {
+// mustApply applies commands as one entry and fails the test if any is refused.
+func (s *testStore) mustApply(commands ...Command) []Result {
 	s.t.Helper()
-	results := s.try(commands...)
+	results := s.tryApply(commands...)
 	for i, r := range results {
 		if r.Err != nil {
 			s.t.Fatalf("%s: %v", commands[i].kind(), r.Err)
@@ -28,7 +30,7 @@ func (s *store) do(commands ...Command) []Result {
 	return results
 }
 
-func (s *store) try(commands ...Command) []Result {
+func (s *testStore) tryApply(commands ...Command) []Result {
 	s.t.Helper()
 	entry, err := Encode(commands...)
 	if err != nil {
@@ -68,11 +70,11 @@ func testEval(n uint32, job *cluster.Job) *cluster.Evaluation {
 		TriggeredBy: cluster.TriggerJobRegister, Status: cluster.EvalPending}
 }
 
-func TestAJobIsPlacedRunsAndStops(t *testing.T) {
-	s := newStore(t)
+func TestJobLifecycle(t *testing.T) {
+	s := newTestStore(t)
 	job := testJob("web")
-	s.do(&RegisterNode{At: s.now, Node: testNode(1)})
-	r := s.do(&RegisterJob{At: s.now, Job: job, Eval: testEval(100, job)})[0]
+	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)})
+	r := s.mustApply(&RegisterJob{At: s.now, Job: job, Eval: testEval(100, job)})[0]
 	if !r.NewVersion || r.EvalID != id(100) || r.JobModifyIndex != s.index {
 		t.Fatalf("register: %+v", r)
 	}
@@ -83,7 +85,7 @@ func TestAJobIsPlacedRunsAndStops(t *testing.T) {
 	}
 	eval := *testEval(100, job)
 	eval.Status = cluster.EvalComplete
-	r = s.do(&CommitPlan{At: s.now, Seed: [16]byte{9: 7}, Plan: cluster.Plan{
+	r = s.mustApply(&CommitPlan{At: s.now, Seed: [16]byte{9: 7}, Plan: cluster.Plan{
 		Namespace: "default", JobID: "web", CreateIndex: stored.CreateIndex, SnapshotIndex: sn.Index(), Eval: eval,
 		Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web", Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000}}}},
 	}})[0]

@@ -10,12 +10,12 @@ import (
 // Store holds the state of one server. See the package comment.
 type Store struct {
 	published atomic.Pointer[Snapshot]
-	watch     watch
-	feed      feed
+	watches   watchSet
+	events    eventBroker
 
-	mu     sync.Mutex // guards what follows; held by Apply and Restore
-	w      *writer
-	frozen error // the entry that this release cannot read; nothing is applied any more
+	mu      sync.Mutex // guards what follows; held by Apply and Restore
+	w       *writer
+	haltErr error // the entry that this release cannot read; nothing is applied any more
 }
 
 // New is a store that holds nothing but the default namespace.
@@ -57,47 +57,47 @@ func (s *Store) ApplyBatch(entries []Entry) []Reply {
 	defer s.mu.Unlock()
 	replies := make([]Reply, len(entries))
 	changed := false
-	var news []*News
+	var batches []*News
 	for i, entry := range entries {
-		if entry.Index <= s.w.index && s.frozen == nil {
+		if entry.Index <= s.w.index && s.haltErr == nil {
 			continue
 		}
 		replies[i] = s.applyLocked(entry)
-		if told := s.w.told(entry.Command); told != nil && s.frozen == nil {
-			news = append(news, told)
+		if batch := s.w.takeEvents(entry.Command); batch != nil && s.haltErr == nil {
+			batches = append(batches, batch)
 		}
-		changed = changed || s.frozen == nil
+		changed = changed || s.haltErr == nil
 	}
 	if changed {
 		s.published.Store(s.w.publish())
 		if s.w.replaced {
-			s.watch.rouseAll()
+			s.watches.wakeAll()
 		} else {
-			s.watch.notify(&s.w.touched)
+			s.watches.notify(&s.w.touched)
 		}
 		s.w.replaced = false
 		s.w.touched.reset()
-		s.feed.add(s.w.index, news)
+		s.events.publish(s.w.index, batches)
 	}
 	return replies
 }
 
 func (s *Store) applyLocked(entry Entry) Reply {
-	if s.frozen != nil {
-		return Reply{Err: s.frozen}
+	if s.haltErr != nil {
+		return Reply{Err: s.haltErr}
 	}
 	commands, err := decodeEntry(entry.Command, &s.w.intern)
 	if errors.Is(err, ErrNewer) {
-		s.frozen = fmt.Errorf("apply entry %d: %w", entry.Index, err)
-		return Reply{Err: s.frozen}
+		s.haltErr = fmt.Errorf("apply entry %d: %w", entry.Index, err)
+		return Reply{Err: s.haltErr}
 	}
 	if err != nil {
 		err = fmt.Errorf("apply entry %d: %w", entry.Index, err)
 	}
 	results := s.w.apply(entry.Index, commands)
-	if s.w.unread != nil { // other servers may have read it: this one must not go on beside them
-		s.frozen = fmt.Errorf("apply entry %d: %w", entry.Index, s.w.unread)
-		return Reply{Err: s.frozen}
+	if s.w.restoreErr != nil { // other servers may have read it: this one must not go on beside them
+		s.haltErr = fmt.Errorf("apply entry %d: %w", entry.Index, s.w.restoreErr)
+		return Reply{Err: s.haltErr}
 	}
 	return Reply{Results: results, Err: err}
 }

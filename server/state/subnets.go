@@ -15,15 +15,15 @@ const (
 	metaSubnet = "network/nodes/" // + node ID: cluster.Subnet
 )
 
-// addressRange is the range as it is kept. Changes of subnets change it too, so that of two which are under way at once only one passes.
-type addressRange struct {
+// addressRangeRecord is the range as it is kept. Changes of subnets change it too, so that of two which are under way at once only one passes.
+type addressRangeRecord struct {
 	cluster.AddressRange
 	Changes uint64 // of subnets
 }
 
 // AddressRange is where allocations get addresses from, zero if nobody has wanted one yet.
 func (sn *Snapshot) AddressRange() (cluster.AddressRange, error) {
-	r, _, err := readFact[addressRange](&sn.content, metaRange)
+	r, _, err := readMeta[addressRangeRecord](&sn.stateData, metaRange)
 	if r == nil || err != nil {
 		return cluster.AddressRange{}, err
 	}
@@ -41,7 +41,7 @@ func (sn *Snapshot) Subnets() (map[cluster.ID]cluster.Subnet, error) {
 		if err != nil {
 			return nil, cluster.Errorf(cluster.CodeInternal, "read %q from the state: %w", key, err)
 		}
-		subnet, _, err := readFact[cluster.Subnet](&sn.content, key)
+		subnet, _, err := readMeta[cluster.Subnet](&sn.stateData, key)
 		if err != nil {
 			return nil, err
 		}
@@ -52,19 +52,19 @@ func (sn *Snapshot) Subnets() (map[cluster.ID]cluster.Subnet, error) {
 
 // GiveSubnet decides which subnet a node has, and the changes that store it: none if all stays. used are the subnets that other nodes say they use. The
 // range is chosen with the first of them, beside the routes of all nodes; seed is for that.
-func (sn *Snapshot) GiveSubnet(node cluster.ID, ask cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte, at int64) (cluster.Subnet, []MetaSwap, error) {
+func (sn *Snapshot) GiveSubnet(node cluster.ID, request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte, at int64) (cluster.Subnet, []MetaSwap, error) {
 	if sn.Node(node) == nil {
 		return cluster.Subnet{}, nil, cluster.Errorf(cluster.CodeNotFound, "assign a subnet to node %s: the node is not registered", node)
 	}
-	within, err := sn.AddressRange()
+	addressRange, err := sn.AddressRange()
 	if err != nil {
 		return cluster.Subnet{}, nil, err
 	}
-	if within == (cluster.AddressRange{}) {
+	if addressRange == (cluster.AddressRange{}) {
 		for n := range sn.Nodes() {
-			ask.Routes = append(slices.Clip(ask.Routes), n.Routes()...)
+			request.Routes = append(slices.Clip(request.Routes), n.Routes()...)
 		}
-		if within, err = chooseRange(ask, used, seed); err != nil {
+		if addressRange, err = chooseRange(request, used, seed); err != nil {
 			return cluster.Subnet{}, nil, err
 		}
 	}
@@ -82,32 +82,32 @@ func (sn *Snapshot) GiveSubnet(node cluster.ID, ask cluster.SubnetAsk, used map[
 			delete(known, id)
 		}
 	}
-	given, changed, err := within.Give(node, ask.Have, known, used, nodes, at)
+	given, changed, err := addressRange.Give(node, request.Have, known, used, nodes, at)
 	if err != nil || len(changed) == 0 {
 		return given, nil, err
 	}
 	maps.Copy(gone, changed)
-	swaps, err := sn.putSubnets(within, gone)
+	swaps, err := sn.putSubnets(addressRange, gone)
 	return given, swaps, err
 }
 
 // chooseRange is the range that nodes use already, as after going back to an old backup, else one beside all that is known.
-func chooseRange(ask cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte) (cluster.AddressRange, error) {
-	if ask.Have.Range.Check() == nil {
-		return ask.Have.Range, nil
+func chooseRange(request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte) (cluster.AddressRange, error) {
+	if request.Have.Range.Check() == nil {
+		return request.Have.Range, nil
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(used), cluster.ID.Compare) {
 		if used[id].Range.Check() == nil {
 			return used[id].Range, nil
 		}
 	}
-	return cluster.ChooseRange(seed, ask.Routes)
+	return cluster.ChooseRange(seed, request.Routes)
 }
 
 // putSubnets is the change that stores a range with subnets of it; zero ones go.
-func (sn *Snapshot) putSubnets(within cluster.AddressRange, changed map[cluster.ID]cluster.Subnet) ([]MetaSwap, error) {
-	next := addressRange{AddressRange: within, Changes: 1}
-	old, _, err := readFact[addressRange](&sn.content, metaRange)
+func (sn *Snapshot) putSubnets(addressRange cluster.AddressRange, changed map[cluster.ID]cluster.Subnet) ([]MetaSwap, error) {
+	next := addressRangeRecord{AddressRange: addressRange, Changes: 1}
+	old, _, err := readMeta[addressRangeRecord](&sn.stateData, metaRange)
 	if err != nil {
 		return nil, err
 	}

@@ -72,13 +72,13 @@ func (t *table[K, V]) freeze() *table[K, V] {
 	return t.frozen
 }
 
-// created orders objects by age.
-type created struct {
+// ageKey orders objects by age.
+type ageKey struct {
 	index uint64
 	id    cluster.ID
 }
 
-func (a created) compare(b created) int {
+func (a ageKey) compare(b ageKey) int {
 	switch {
 	case a.index < b.index:
 		return -1

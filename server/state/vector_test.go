@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestAFrozenVectorNeverChanges(t *testing.T) {
+func TestFrozenVectorNeverChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var v vector[int]
 		type copied struct {
@@ -51,23 +51,23 @@ func TestAFrozenVectorNeverChanges(t *testing.T) {
 	})
 }
 
-func TestTheLowestFreeSlotIsNext(t *testing.T) {
-	var s slots
+func TestSlotSetReturnsLowestFree(t *testing.T) {
+	var s slotSet
 	for i := range uint32(200) {
-		if s.next() != i {
-			t.Fatalf("next is %d, want %d", s.next(), i)
+		if s.lowestFree() != i {
+			t.Fatalf("next is %d, want %d", s.lowestFree(), i)
 		}
 		s.take(i)
 	}
 	for _, free := range []uint32{150, 64, 63, 0} {
 		s.free(free)
-		if s.next() != free {
-			t.Fatalf("next is %d, want %d", s.next(), free)
+		if s.lowestFree() != free {
+			t.Fatalf("next is %d, want %d", s.lowestFree(), free)
 		}
 	}
 	for _, next := range []uint32{0, 63, 64, 150, 200} {
-		if s.next() != next {
-			t.Fatalf("next is %d, want %d", s.next(), next)
+		if s.lowestFree() != next {
+			t.Fatalf("next is %d, want %d", s.lowestFree(), next)
 		}
 		s.take(next)
 	}

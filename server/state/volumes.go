@@ -45,31 +45,31 @@ func (c *DeleteVolumeClaim) request() string { return c.RequestID }
 
 func (c *UpsertVolume) apply(w *writer) (Result, error) {
 	next := *c.Volume
-	old, there := w.volumes.get(next.ID)
-	if there != (c.Seen != 0) || there && old.ModifyIndex != c.Seen {
+	old, exists := w.volumes.get(next.ID)
+	if exists != (c.Seen != 0) || exists && old.ModifyIndex != c.Seen {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "write volume %q: it was modified concurrently", next.Name)
 	}
 	if _, known := w.namespaces.get(next.Namespace); !known {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "write volume %q: namespace %q does not exist", next.Name, next.Namespace)
 	}
-	if other := w.volumeLike(&next); other != nil {
+	if other := w.conflictingVolume(&next); other != nil {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "write volume %q: its node already has a volume with that name, %s", next.Name, other.ID.Short())
 	}
 	next.CreateIndex, next.CreateTime = w.index, w.at
-	if there {
+	if exists {
 		next.CreateIndex, next.CreateTime = old.CreateIndex, old.CreateTime
 	}
 	next.ModifyIndex, next.ModifyTime = w.index, w.at
 	w.volumes.set(next.ID, &next)
-	w.change(Volumes)
+	w.markChanged(Volumes)
 	w.touched.add(VolumeKey(next.ID))
-	w.note(Change{Object: &next})
+	w.recordChange(Change{Object: &next})
 	return Result{}, nil
 }
 
 func (c *DeleteVolume) apply(w *writer) (Result, error) {
-	v, there := w.volumes.get(c.ID)
-	if !there {
+	v, exists := w.volumes.get(c.ID)
+	if !exists {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 	}
 	for a := range w.usersOf(v) {
@@ -77,9 +77,9 @@ func (c *DeleteVolume) apply(w *writer) (Result, error) {
 	}
 	w.volumes.remove(c.ID)
 	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.VolumeID == c.ID })
-	w.remove(Volumes)
+	w.markRemoved(Volumes)
 	w.touched.add(VolumeKey(c.ID))
-	w.note(Change{Object: v, Gone: true})
+	w.recordChange(Change{Object: v, Gone: true})
 	return Result{}, nil
 }
 
@@ -102,27 +102,27 @@ func (k claimKey) compare(other claimKey) int {
 	return cmp.Or(compareJobKeys(k.job, other.job), strings.Compare(k.group, other.group), cmp.Compare(k.index, other.index), strings.Compare(k.volume, other.volume))
 }
 
-func keyOf(c *cluster.VolumeClaim) claimKey {
+func claimKeyOf(c *cluster.VolumeClaim) claimKey {
 	return claimKey{cluster.JobKey{Namespace: c.Namespace, ID: c.JobID}, c.TaskGroupName, c.Index, c.VolumeName}
 }
 
-// claims reports whether the plan binds an instance to a volume.
-func (c *CommitPlan) claims() bool {
+// hasClaims reports whether the plan binds an instance to a volume.
+func (c *CommitPlan) hasClaims() bool {
 	return slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return len(p.Claims) > 0 })
 }
 
-// offers reports whether the placement's node has the volumes to which the instance is to be bound: they may have been moved or deleted meanwhile.
-func (w *writer) offers(place *cluster.Placement) bool {
+// hasClaimedVolumes reports whether the placement's node has the volumes to which the instance is to be bound: they may have been moved or deleted meanwhile.
+func (w *writer) hasClaimedVolumes(place *cluster.Placement) bool {
 	for _, id := range place.Claims {
-		if v, there := w.volumes.get(id); !id.IsZero() && (!there || v.State != cluster.VolumeReady || v.NodeID != place.NodeID) {
+		if v, exists := w.volumes.get(id); !id.IsZero() && (!exists || v.State != cluster.VolumeReady || v.NodeID != place.NodeID) {
 			return false
 		}
 	}
 	return true
 }
 
-// bind binds the instance that was placed at that position of the plan.
-func (w *writer) bind(c *CommitPlan, position uint32, job *cluster.Job) {
+// bindClaims binds the instance that was placed at that position of the plan.
+func (w *writer) bindClaims(c *CommitPlan, position uint32, job *cluster.Job) {
 	place := &c.Plan.Places[position]
 	for i, name := range slices.Sorted(maps.Keys(place.Claims)) {
 		next := &cluster.VolumeClaim{
@@ -133,14 +133,14 @@ func (w *writer) bind(c *CommitPlan, position uint32, job *cluster.Job) {
 		if next.VolumeID.IsZero() {
 			next.NodeID = place.NodeID
 		}
-		if old, there := w.claims.get(keyOf(next)); there {
+		if old, exists := w.claims.get(claimKeyOf(next)); exists {
 			if old.VolumeID == next.VolumeID && old.NodeID == next.NodeID {
 				continue
 			}
 			next.ID, next.CreateIndex = old.ID, old.CreateIndex
 		}
-		w.claims.set(keyOf(next), next)
-		w.change(Volumes)
+		w.claims.set(claimKeyOf(next), next)
+		w.markChanged(Volumes)
 	}
 }
 
@@ -154,13 +154,13 @@ func (w *writer) dropClaims(which func(*cluster.VolumeClaim) bool) bool {
 	}
 	for _, key := range gone {
 		w.claims.remove(key)
-		w.remove(Volumes)
+		w.markRemoved(Volumes)
 	}
 	return len(gone) > 0
 }
 
-// occupies reports whether something of the job may run.
-func (w *writer) occupies(entry *jobEntry) bool {
+// hasActiveAllocs reports whether something of the job may run.
+func (w *writer) hasActiveAllocs(entry *jobEntry) bool {
 	return slices.ContainsFunc(entry.slots, func(slot uint32) bool { return w.allocs.at(slot).Occupies() })
 }
 
@@ -168,30 +168,30 @@ func (w *writer) dropClaimsOf(namespace, job string) {
 	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.Namespace == namespace && claim.JobID == job })
 }
 
-// keepVolumes takes over what another state knows of volumes, as the disks of nodes do not go back in time with it. What that one does not know
+// carryOverVolumes takes over what another state knows of volumes, as the disks of nodes do not go back in time with it. What that one does not know
 // stays, unless it stands in the way.
-func (w *writer) keepVolumes(of *writer) {
-	for id, v := range of.volumes.all() {
-		if ns, there := of.namespaces.get(v.Namespace); there {
+func (w *writer) carryOverVolumes(from *writer) {
+	for id, v := range from.volumes.all() {
+		if ns, exists := from.namespaces.get(v.Namespace); exists {
 			if _, known := w.namespaces.get(v.Namespace); !known {
 				w.namespaces.set(v.Namespace, ns)
-				w.change(Namespaces)
+				w.markChanged(Namespaces)
 			}
 		}
-		if other := w.volumeLike(v); other != nil {
+		if other := w.conflictingVolume(v); other != nil {
 			w.volumes.remove(other.ID)
 		}
 		w.volumes.set(id, v)
-		w.change(Volumes)
+		w.markChanged(Volumes)
 	}
-	for key, claim := range of.claims.all() {
+	for key, claim := range from.claims.all() {
 		w.claims.set(key, claim)
-		w.change(Volumes)
+		w.markChanged(Volumes)
 	}
 }
 
-// volumeLike is another volume whose place the given one would take, nil if there is none.
-func (c *content) volumeLike(v *cluster.Volume) *cluster.Volume {
+// conflictingVolume is another volume whose place the given one would take, nil if there is none.
+func (c *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
 	for other := range c.volumesOf(v.Namespace) {
 		if other.ID != v.ID && other.Name == v.Name && other.NodeID == v.NodeID {
 			return other
@@ -201,7 +201,7 @@ func (c *content) volumeLike(v *cluster.Volume) *cluster.Volume {
 }
 
 // volumesOf goes through the volumes of a namespace (or cluster.AllNamespaces).
-func (c *content) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
+func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 	return func(yield func(*cluster.Volume) bool) {
 		for v := range c.volumes.values() {
 			if (namespace == cluster.AllNamespaces || v.Namespace == namespace) && !yield(v) {
@@ -212,10 +212,10 @@ func (c *content) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 }
 
 // usersOf goes through the allocations that have not ended and may use the volume.
-func (c *content) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
+func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
-		number, there := c.nodeNumbers.get(v.NodeID)
-		if !there {
+		number, exists := c.nodeNumbers.get(v.NodeID)
+		if !exists {
 			return
 		}
 		entry := c.nodes.at(number)
@@ -320,5 +320,5 @@ func (sn *Snapshot) saveClaims(s *saver) {
 func (l *loader) loadClaim(d *decoder) {
 	claim := new(cluster.VolumeClaim)
 	d.json(claim)
-	l.w.claims.set(keyOf(claim), claim)
+	l.w.claims.set(claimKeyOf(claim), claim)
 }

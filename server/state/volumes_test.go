@@ -15,8 +15,8 @@ func dataJob(name string) *cluster.Job {
 	return job
 }
 
-// bound has a job's first instance placed with a claim on the volume.
-func (s *store) bound(job string, node uint32, volume cluster.ID) cluster.ID {
+// placeWithClaim has a job's first instance placed with a claim on the volume.
+func (s *testStore) placeWithClaim(job string, node uint32, volume cluster.ID) cluster.ID {
 	s.t.Helper()
 	s.plan(job, cluster.Plan{Places: []cluster.Placement{{NodeID: id(node), TaskGroup: "web", Claims: map[string]cluster.ID{"data": volume}}}})
 	for a := range s.Snapshot().AllocsByJob("default", job) {
@@ -28,76 +28,76 @@ func (s *store) bound(job string, node uint32, volume cluster.ID) cluster.ID {
 	return cluster.ID{}
 }
 
-func (s *store) refuses(c Command, code cluster.Code, want string) {
+func (s *testStore) wantErrorContaining(c Command, code cluster.Code, want string) {
 	s.t.Helper()
-	if err := s.try(c)[0].Err; cluster.CodeOf(err) != code || !strings.Contains(err.Error(), want) {
+	if err := s.tryApply(c)[0].Err; cluster.CodeOf(err) != code || !strings.Contains(err.Error(), want) {
 		s.t.Errorf("%s: %v, want %q", c.kind(), err, want)
 	}
 }
 
-func TestVolumesStayWhileSomethingNeedsThem(t *testing.T) {
-	s := newStore(t)
-	s.do(&RegisterNode{At: s.now, Node: testNode(1)}, &UpsertNamespace{At: s.now, Namespace: &cluster.Namespace{Name: "shop"}})
+func TestVolumeInUseCannotBeDeleted(t *testing.T) {
+	s := newTestStore(t)
+	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &UpsertNamespace{At: s.now, Namespace: &cluster.Namespace{Name: "shop"}})
 	data := cluster.Volume{ID: id(300), Namespace: "default", Name: "data", NodeID: id(1), State: cluster.VolumeReady}
-	s.do(&UpsertVolume{At: s.now, Volume: &data})
+	s.mustApply(&UpsertVolume{At: s.now, Volume: &data})
 	twin, far := data, data
 	twin.ID, far.ID, far.Namespace = id(301), id(302), "shop"
-	s.refuses(&UpsertVolume{At: s.now, Volume: &data}, cluster.CodeConflict, "it was modified concurrently")
-	s.refuses(&UpsertVolume{At: s.now, Volume: &twin}, cluster.CodeRejected, "its node already has a volume with that name")
-	s.do(&UpsertVolume{At: s.now, Volume: &far})
-	s.refuses(&DeleteNamespace{At: s.now, Name: "shop"}, cluster.CodeRejected, `it has volumes, such as "data"`)
-	s.do(&DeleteVolume{At: s.now, ID: far.ID}, &DeleteNamespace{At: s.now, Name: "shop"})
+	s.wantErrorContaining(&UpsertVolume{At: s.now, Volume: &data}, cluster.CodeConflict, "it was modified concurrently")
+	s.wantErrorContaining(&UpsertVolume{At: s.now, Volume: &twin}, cluster.CodeRejected, "its node already has a volume with that name")
+	s.mustApply(&UpsertVolume{At: s.now, Volume: &far})
+	s.wantErrorContaining(&DeleteNamespace{At: s.now, Name: "shop"}, cluster.CodeRejected, `it has volumes, such as "data"`)
+	s.mustApply(&DeleteVolume{At: s.now, ID: far.ID}, &DeleteNamespace{At: s.now, Name: "shop"})
 
-	s.do(&RegisterJob{At: s.now, Job: dataJob("db")})
-	alloc := s.bound("db", 1, data.ID)
-	s.refuses(&DeleteVolume{At: s.now, ID: data.ID}, cluster.CodeRejected, `of job "db" uses it: stop the job first`)
-	s.do(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
-	s.do(&DeleteVolume{At: s.now, ID: data.ID})
+	s.mustApply(&RegisterJob{At: s.now, Job: dataJob("db")})
+	alloc := s.placeWithClaim("db", 1, data.ID)
+	s.wantErrorContaining(&DeleteVolume{At: s.now, ID: data.ID}, cluster.CodeRejected, `of job "db" uses it: stop the job first`)
+	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
+	s.mustApply(&DeleteVolume{At: s.now, ID: data.ID})
 	if claims := slices.Collect(s.Snapshot().VolumeClaims()); len(claims) > 0 {
 		t.Errorf("the claims are left: %+v", claims)
 	}
-	s.refuses(&DeleteVolume{At: s.now, ID: data.ID}, cluster.CodeNotFound, "volume not found")
+	s.wantErrorContaining(&DeleteVolume{At: s.now, ID: data.ID}, cluster.CodeNotFound, "volume not found")
 }
 
 // A claim outlives everything but a purge and its own end.
-func TestClaimsStayUntilTheJobIsPurged(t *testing.T) {
-	s := newStore(t)
-	s.do(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterNode{At: s.now, Node: testNode(2)}, &RegisterJob{At: s.now, Job: dataJob("db")})
+func TestClaimsStayUntilJobIsPurged(t *testing.T) {
+	s := newTestStore(t)
+	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterNode{At: s.now, Node: testNode(2)}, &RegisterJob{At: s.now, Job: dataJob("db")})
 	claim := func() *cluster.VolumeClaim {
 		for c := range s.Snapshot().ClaimsOfJob(testJob("db")) {
 			return c
 		}
 		return nil
 	}
-	alloc := s.bound("db", 1, cluster.ID{})
+	alloc := s.placeWithClaim("db", 1, cluster.ID{})
 	first := claim()
 	if first == nil || first.NodeID != id(1) || !first.VolumeID.IsZero() || first.VolumeName != "data" {
 		t.Fatalf("%+v", first)
 	}
-	s.do(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "db"})
-	s.do(&Reap{At: s.now, Allocs: []cluster.ID{alloc}, Evals: evalsOf(s), Jobs: []cluster.JobKey{{Namespace: "default", ID: "db"}}})
+	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "db"})
+	s.mustApply(&Reap{At: s.now, Allocs: []cluster.ID{alloc}, Evals: evalsOf(s), Jobs: []cluster.JobKey{{Namespace: "default", ID: "db"}}})
 	if s.Snapshot().Job("default", "db") != nil || claim() != first {
 		t.Fatalf("after the job was reaped: %+v", claim())
 	}
-	s.do(&DeleteVolumeClaim{At: s.now, ID: first.ID})
-	s.refuses(&DeleteVolumeClaim{At: s.now, ID: first.ID}, cluster.CodeNotFound, "claim not found")
-	s.do(&RegisterJob{At: s.now, Job: dataJob("db")})
-	alloc = s.bound("db", 2, cluster.ID{})
+	s.mustApply(&DeleteVolumeClaim{At: s.now, ID: first.ID})
+	s.wantErrorContaining(&DeleteVolumeClaim{At: s.now, ID: first.ID}, cluster.CodeNotFound, "claim not found")
+	s.mustApply(&RegisterJob{At: s.now, Job: dataJob("db")})
+	alloc = s.placeWithClaim("db", 2, cluster.ID{})
 	if c := claim(); c.NodeID != id(2) {
 		t.Fatalf("%+v", c)
 	}
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "db", Purge: true})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "db", Purge: true})
 	if claim() == nil {
 		t.Error("the job was purged, and while its instance runs another may begin elsewhere")
 	}
-	s.do(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
+	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
 	if claim() != nil {
 		t.Error("the job was purged and nothing of it is left but the claim")
 	}
 }
 
-func evalsOf(s *store) (ids []cluster.ID) {
+func evalsOf(s *testStore) (ids []cluster.ID) {
 	for eval := range s.Snapshot().Evals() {
 		ids = append(ids, eval.ID)
 	}
@@ -105,16 +105,16 @@ func evalsOf(s *store) (ids []cluster.ID) {
 }
 
 // A state that goes back in time takes no disk with it.
-func TestAnOlderStateKnowsTheVolumesOfNow(t *testing.T) {
-	s := newStore(t)
+func TestReplaceStateKeepsCurrentVolumes(t *testing.T) {
+	s := newTestStore(t)
 	v := func(n uint32, name, namespace string) *cluster.Volume {
 		return &cluster.Volume{ID: id(n), Namespace: namespace, Name: name, NodeID: id(1)}
 	}
-	s.do(&UpsertVolume{At: s.now, Volume: v(300, "data", "default")}, &UpsertVolume{At: s.now, Volume: v(301, "old", "default")})
+	s.mustApply(&UpsertVolume{At: s.now, Volume: v(300, "data", "default")}, &UpsertVolume{At: s.now, Volume: v(301, "old", "default")})
 	saved := save(t, s.Store).Bytes()
-	s.do(&DeleteVolume{At: s.now, ID: id(300)}, &UpsertVolume{At: s.now, Volume: v(302, "data", "default")})
-	s.do(&UpsertNamespace{At: s.now, Namespace: &cluster.Namespace{Name: "shop"}}, &UpsertVolume{At: s.now, Volume: v(303, "new", "shop")})
-	s.do(&ReplaceState{At: s.now, Name: "one", Parts: s.put("one", saved, 1<<20)})
+	s.mustApply(&DeleteVolume{At: s.now, ID: id(300)}, &UpsertVolume{At: s.now, Volume: v(302, "data", "default")})
+	s.mustApply(&UpsertNamespace{At: s.now, Namespace: &cluster.Namespace{Name: "shop"}}, &UpsertVolume{At: s.now, Volume: v(303, "new", "shop")})
+	s.mustApply(&ReplaceState{At: s.now, Name: "one", Parts: s.putParts("one", saved, 1<<20)})
 	var got []string
 	for v := range s.Snapshot().Volumes(cluster.AllNamespaces) {
 		got = append(got, v.Name+" "+v.ID.String()[:8])

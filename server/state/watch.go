@@ -80,7 +80,7 @@ func ServiceKey(namespace, name string) Key {
 }
 
 // UnresolvedServicesKey is any change of the endpoints of services whose names only nodes resolve; each may have any name.
-func UnresolvedServicesKey(namespace string) Key { return ServiceKey(namespace, unresolved) }
+func UnresolvedServicesKey(namespace string) Key { return ServiceKey(namespace, unresolvedPrefix) }
 
 // NamespaceKey is any change of a namespace.
 func NamespaceKey(name string) Key { return Key{kind: keyNamespace, name: cluster.JobKey{ID: name}} }
@@ -89,14 +89,14 @@ func NamespaceKey(name string) Key { return Key{kind: keyNamespace, name: cluste
 func MetaKey(key string) Key { return Key{kind: keyMeta, name: cluster.JobKey{ID: key}} }
 
 // MetasKey is any change of what SetMeta stores under keys that begin with the folder, which ends in a slash.
-func MetasKey(folder string) Key { return Key{kind: keyMetas, name: cluster.JobKey{ID: folder}} }
+func MetasKey(prefix string) Key { return Key{kind: keyMetas, name: cluster.JobKey{ID: prefix}} }
 
 // VolumeKey is any change of a volume, but not of the claims on it.
 func VolumeKey(id cluster.ID) Key { return Key{kind: keyVolume, id: id} }
 
 // KeyIndex is the index of the key's last change. For what is not there it is the index at which anything of its
 // table last went, so that waiting for it to appear works, and a key's index never falls.
-func (sn *Snapshot) KeyIndex(key Key) uint64 { return max(sn.keyIndex(key), sn.floor) }
+func (sn *Snapshot) KeyIndex(key Key) uint64 { return max(sn.keyIndex(key), sn.restoredAt) }
 
 func (sn *Snapshot) keyIndex(key Key) uint64 {
 	switch key.kind {
@@ -125,7 +125,7 @@ func (sn *Snapshot) keyIndex(key Key) uint64 {
 		}
 		return sn.tables[Deployments].removed
 	case keyService:
-		if key.name.ID == unresolved {
+		if key.name.ID == unresolvedPrefix {
 			index := sn.tables[Services].removed
 			for service := range sn.unresolvedServices(key.name.Namespace) {
 				index = max(index, service.Index)
@@ -178,16 +178,16 @@ func (s *Store) Wait(ctx context.Context, index uint64, keys ...Key) (*Snapshot,
 	if sn := s.Snapshot(); sn.changed(keys, index) {
 		return sn, nil
 	}
-	me := &waiter{wake: make(chan struct{}, 1)}
-	s.watch.add(me, keys)
-	defer s.watch.drop(me, keys)
+	self := &waiter{wake: make(chan struct{}, 1)}
+	s.watches.add(self, keys)
+	defer s.watches.remove(self, keys)
 	for {
 		// The writer publishes before it looks for waiters, so nothing falls between this look and the wait.
-		if sn := s.Snapshot(); sn.changed(keys, index) || me.restored.Load() {
+		if sn := s.Snapshot(); sn.changed(keys, index) || self.restored.Load() {
 			return sn, nil
 		}
 		select {
-		case <-me.wake:
+		case <-self.wake:
 		case <-ctx.Done():
 			return s.Snapshot(), context.Cause(ctx)
 		}
@@ -204,38 +204,38 @@ type waiter struct {
 	restored atomic.Bool   // return whatever the indexes say
 }
 
-func (wt *waiter) rouse() {
+func (wt *waiter) signal() {
 	select {
 	case wt.wake <- struct{}{}:
 	default:
 	}
 }
 
-// watch knows who waits for what.
-type watch struct {
+// watchSet knows who waits for what.
+type watchSet struct {
 	mu      sync.Mutex // guards waiters and perKind
 	waiters map[Key][]*waiter
 	perKind [keyKinds]int
 }
 
-func (w *watch) add(me *waiter, keys []Key) {
+func (w *watchSet) add(self *waiter, keys []Key) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.waiters == nil {
 		w.waiters = make(map[Key][]*waiter)
 	}
 	for _, key := range keys {
-		w.waiters[key] = append(w.waiters[key], me)
+		w.waiters[key] = append(w.waiters[key], self)
 		w.perKind[key.kind]++
 	}
 }
 
-func (w *watch) drop(me *waiter, keys []Key) {
+func (w *watchSet) remove(self *waiter, keys []Key) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, key := range keys {
 		list := w.waiters[key]
-		if i := slices.Index(list, me); i >= 0 {
+		if i := slices.Index(list, self); i >= 0 {
 			list = slices.Delete(list, i, i+1)
 			w.perKind[key.kind]--
 		}
@@ -246,7 +246,7 @@ func (w *watch) drop(me *waiter, keys []Key) {
 }
 
 // notify rouses those who wait for something that was touched.
-func (w *watch) notify(t *touched) {
+func (w *watchSet) notify(t *changeSet) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.waiters) == 0 {
@@ -254,55 +254,55 @@ func (w *watch) notify(t *touched) {
 	}
 	for i := range t.keys {
 		if key := t.keys[i]; w.perKind[key.kind] > 0 {
-			w.rouseLocked(key)
+			w.wakeLocked(key)
 		}
 		if name := t.keys[i].name.ID; t.keys[i].kind == keyMeta && w.perKind[keyMetas] > 0 {
 			for end := range len(name) {
 				if name[end] == '/' {
-					w.rouseLocked(MetasKey(name[:end+1]))
+					w.wakeLocked(MetasKey(name[:end+1]))
 				}
 			}
 		}
 	}
 	if w.perKind[keyAlloc] > 0 {
 		for _, id := range t.allocs {
-			w.rouseLocked(AllocKey(id))
+			w.wakeLocked(AllocKey(id))
 		}
 	}
 	if w.perKind[keyTable] > 0 {
 		for table, changed := range t.tables {
 			if changed {
-				w.rouseLocked(TableKey(Table(table)))
+				w.wakeLocked(TableKey(Table(table)))
 			}
 		}
 	}
 }
 
-func (w *watch) rouseLocked(key Key) {
+func (w *watchSet) wakeLocked(key Key) {
 	for _, wt := range w.waiters[key] {
-		wt.rouse()
+		wt.signal()
 	}
 }
 
-// rouseAll makes every waiter return.
-func (w *watch) rouseAll() {
+// wakeAll makes every waiter return.
+func (w *watchSet) wakeAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, list := range w.waiters {
 		for _, wt := range list {
 			wt.restored.Store(true)
-			wt.rouse()
+			wt.signal()
 		}
 	}
 }
 
-// touched collects what a batch changed.
-type touched struct {
-	tables [tables]bool
+// changeSet collects what a batch changed.
+type changeSet struct {
+	tables [tableCount]bool
 	keys   []Key
 	allocs []cluster.ID
 }
 
-func (t *touched) add(key Key) { t.keys = append(t.keys, key) }
+func (t *changeSet) add(key Key) { t.keys = append(t.keys, key) }
 
-func (t *touched) reset() { *t = touched{keys: t.keys[:0], allocs: t.allocs[:0]} }
+func (t *changeSet) reset() { *t = changeSet{keys: t.keys[:0], allocs: t.allocs[:0]} }

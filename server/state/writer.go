@@ -14,33 +14,33 @@ const RequestWindow = int64(600e9)
 
 // writer is the state as its one writer sees it: like a Snapshot, but changing.
 type writer struct {
-	index   uint64
-	at      int64 // time of the command being applied
-	batch   uint64
-	intern  interner
-	touched touched
-	changes []Change // of the entry being applied
-	by      Kind     // the command being applied
-	used    slots    // places of allocs that are taken
-	tables  [tables]tableIndex
-	content
+	index       uint64
+	at          int64 // time of the command being applied
+	batch       uint64
+	intern      interner
+	touched     changeSet
+	changes     []Change // of the entry being applied
+	commandKind Kind     // the command being applied
+	usedSlots   slotSet  // places of allocs that are taken
+	tables      [tableCount]tableIndex
+	stateData
 
 	// What follows is the writer's own, to find things faster; the tables say the same.
-	nodeOf      map[cluster.ID]uint32
-	jobOf       map[cluster.JobKey]uint32
-	specOf      map[*cluster.Job]uint32 // every version that is kept → its job's number
-	launchOf    map[launchToken]string  // … → the ID of the launch that was asked for with it last
-	freeNodes   []uint32
-	freeJobs    []uint32
-	requestAges []requestAge                       // oldest first
-	dirty       []uint32                           // jobs whose status is to be derived again
-	unsorted    []*[]uint32                        // lists of slots that became unsorted
-	counting    map[cluster.ID]*cluster.Deployment // made for this batch, not yet published
+	nodeOf           map[cluster.ID]uint32
+	jobOf            map[cluster.JobKey]uint32
+	specOf           map[*cluster.Job]uint32 // every version that is kept → its job's number
+	launchOf         map[launchToken]string  // … → the ID of the launch that was asked for with it last
+	freeNodes        []uint32
+	freeJobs         []uint32
+	requestAges      []requestAge                       // oldest first
+	dirty            []uint32                           // jobs whose status is to be derived again
+	unsorted         []*[]uint32                        // lists of slots that became unsorted
+	batchDeployments map[cluster.ID]*cluster.Deployment // made for this batch, not yet published
 
 	trackedVersions int   // what MetaTrackedVersions says
-	ruled           bool  // the command being applied obeys the rules of its namespace
+	enforceRules    bool  // the command being applied obeys the rules of its namespace
 	replaced        bool  // the state was replaced in this batch
-	unread          error // why a saved state that is to replace this one cannot be read here; nil: there was none
+	restoreErr      error // why a saved state that is to replace this one cannot be read here; nil: there was none
 }
 
 type metaEntry struct {
@@ -48,8 +48,8 @@ type metaEntry struct {
 	index uint64
 }
 
-// remembered is the answer to a request.
-type remembered struct {
+// requestResult is the answer to a request.
+type requestResult struct {
 	at     int64
 	result Result
 }
@@ -65,28 +65,28 @@ func compareIDs(a, b cluster.ID) int { return bytes.Compare(a[:], b[:]) }
 func newWriter() *writer {
 	w := &writer{
 		batch: 1,
-		content: content{
-			allocs:      allocTable{numbering: numbering{mask: ^uint32(0)}},
+		stateData: stateData{
+			allocs:      allocTable{slotNumbering: slotNumbering{mask: ^uint32(0)}},
 			nodeNumbers: newTable[cluster.ID, uint32](compareIDs),
 			jobNumbers:  newTable[cluster.JobKey, uint32](compareJobKeys),
-			byClock:     newTable[cluster.JobKey, uint32](compareJobKeys),
+			periodic:    newTable[cluster.JobKey, uint32](compareJobKeys),
 			evals:       newTable[cluster.ID, *cluster.Evaluation](compareIDs),
-			pending:     newTable[created, *cluster.Evaluation](created.compare),
-			blocked:     newTable[created, *cluster.Evaluation](created.compare),
+			pending:     newTable[ageKey, *cluster.Evaluation](ageKey.compare),
+			blocked:     newTable[ageKey, *cluster.Evaluation](ageKey.compare),
 			deployments: newTable[cluster.ID, *cluster.Deployment](compareIDs),
-			active:      newTable[created, *cluster.Deployment](created.compare),
+			active:      newTable[ageKey, *cluster.Deployment](ageKey.compare),
 			services:    newTable[serviceKey, *serviceEntry](serviceKey.compare),
 			namespaces:  newTable[string, *cluster.Namespace](strings.Compare),
 			meta:        newTable[string, metaEntry](strings.Compare),
-			requests:    newTable[string, remembered](strings.Compare),
+			requests:    newTable[string, requestResult](strings.Compare),
 			volumes:     newTable[cluster.ID, *cluster.Volume](compareIDs),
 			claims:      newTable[claimKey, *cluster.VolumeClaim](claimKey.compare),
 		},
-		nodeOf:   make(map[cluster.ID]uint32),
-		jobOf:    make(map[cluster.JobKey]uint32),
-		specOf:   make(map[*cluster.Job]uint32),
-		launchOf: make(map[launchToken]string),
-		counting: make(map[cluster.ID]*cluster.Deployment),
+		nodeOf:           make(map[cluster.ID]uint32),
+		jobOf:            make(map[cluster.JobKey]uint32),
+		specOf:           make(map[*cluster.Job]uint32),
+		launchOf:         make(map[launchToken]string),
+		batchDeployments: make(map[cluster.ID]*cluster.Deployment),
 
 		trackedVersions: DefaultTrackedVersions,
 	}
@@ -99,15 +99,15 @@ func (w *writer) apply(index uint64, commands []Command) []Result {
 	w.index = index
 	results := make([]Result, len(commands))
 	for i, c := range commands {
-		results[i] = w.answer(c)
+		results[i] = w.applyCommand(c)
 	}
-	w.settle()
+	w.finalizeEntry()
 	return results
 }
 
-// answer applies one command, or repeats what the same request was answered before.
-func (w *writer) answer(c Command) Result {
-	w.at, w.by = c.at(), causeOf(c)
+// applyCommand applies one command, or repeats what the same request was answered before.
+func (w *writer) applyCommand(c Command) Result {
+	w.at, w.commandKind = c.at(), causeOf(c)
 	request := c.request()
 	if old, ok := w.requests.get(request); ok && request != "" && w.at-old.at < RequestWindow {
 		old.result.Repeated = true
@@ -119,12 +119,12 @@ func (w *writer) answer(c Command) Result {
 		return Result{Index: w.index, Err: err}
 	}
 	if request != "" {
-		w.remember(request, remembered{w.at, result})
+		w.cacheResult(request, requestResult{w.at, result})
 	}
 	return result
 }
 
-func (w *writer) remember(request string, answer remembered) {
+func (w *writer) cacheResult(request string, result requestResult) {
 	expired := 0
 	for _, age := range w.requestAges {
 		if w.at-age.at < RequestWindow {
@@ -136,20 +136,20 @@ func (w *writer) remember(request string, answer remembered) {
 		expired++
 	}
 	w.requestAges = w.requestAges[expired:]
-	w.requests.set(request, answer)
-	age := requestAge{answer.at, request}
-	place, _ := slices.BinarySearchFunc(w.requestAges, age, compareAges)
-	w.requestAges = slices.Insert(w.requestAges, place, age)
+	w.requests.set(request, result)
+	age := requestAge{result.at, request}
+	pos, _ := slices.BinarySearchFunc(w.requestAges, age, compareAges)
+	w.requestAges = slices.Insert(w.requestAges, pos, age)
 }
 
 func compareAges(a, b requestAge) int {
 	return cmp.Or(cmp.Compare(a.at, b.at), strings.Compare(a.id, b.id))
 }
 
-// settle brings what is derived up to date at the end of an entry.
-func (w *writer) settle() {
+// finalizeEntry brings what is derived up to date at the end of an entry.
+func (w *writer) finalizeEntry() {
 	for i := 0; i < len(w.dirty); i++ { // which grows: what became of a launch is news of its parent
-		w.settleJob(w.dirty[i])
+		w.finalizeJob(w.dirty[i])
 	}
 	w.dirty = w.dirty[:0]
 	for _, list := range w.unsorted {
@@ -181,24 +181,24 @@ func withoutSlots(list []uint32, gone map[uint32]bool) []uint32 {
 	return rest
 }
 
-// change notes that something in a table changed, remove that something went.
-func (w *writer) change(t Table) {
+// markChanged notes that something in a table changed, remove that something went.
+func (w *writer) markChanged(t Table) {
 	w.tables[t].changed = w.index
 	w.touched.tables[t] = true
 }
 
-func (w *writer) remove(t Table) {
+func (w *writer) markRemoved(t Table) {
 	w.tables[t].removed = w.index
-	w.change(t)
+	w.markChanged(t)
 }
 
 // publish is the state as it stands, for readers.
 func (w *writer) publish() *Snapshot {
 	w.batch++
-	clear(w.counting)
-	sn := &Snapshot{index: w.index, tables: w.tables, allocCount: w.used.n, content: w.content.freeze()}
+	clear(w.batchDeployments)
+	sn := &Snapshot{index: w.index, tables: w.tables, allocCount: w.usedSlots.n, stateData: w.stateData.freeze()}
 	if entry, ok := w.meta.get(MetaReplaced); ok {
-		sn.floor = entry.index
+		sn.restoredAt = entry.index
 	}
 	return sn
 }
@@ -221,7 +221,7 @@ func (sn *Snapshot) saveRequests(s *saver) {
 
 func (l *loader) loadRequest(d *decoder) {
 	id := string(d.bytes())
-	r := remembered{at: d.time()}
+	r := requestResult{at: d.time()}
 	r.result.Index = d.uint()
 	r.result.JobModifyIndex = d.uint()
 	r.result.EvalID = d.rawID()

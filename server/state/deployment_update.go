@@ -27,30 +27,30 @@ func (c *SteerDeployment) apply(w *writer) (Result, error) {
 	if old.ModifyIndex != c.Deployment.ModifyIndex || !old.Active() {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "update deployment %s: it was modified concurrently", old.ID.Short())
 	}
-	w.storeDeployment(w.counted(&c.Deployment))
+	w.storeDeployment(w.withStoredCounts(&c.Deployment))
 	for _, id := range c.Healthy {
-		w.judge(id, old.ID, cluster.HealthHealthy)
+		w.setAllocHealth(id, old.ID, cluster.HealthHealthy)
 	}
 	for _, id := range c.Unhealthy {
-		w.judge(id, old.ID, cluster.HealthUnhealthy)
+		w.setAllocHealth(id, old.ID, cluster.HealthUnhealthy)
 	}
 	return Result{EvalID: w.evalForJob(c.Eval, nil)}, nil
 }
 
-// judge gives an instance of the deployment the health that somebody found.
-func (w *writer) judge(id, deployment cluster.ID, health cluster.HealthStatus) {
+// setAllocHealth gives an instance of the deployment the health that somebody found.
+func (w *writer) setAllocHealth(id, deployment cluster.ID, health cluster.HealthStatus) {
 	old := w.alloc(id)
 	if old == nil || old.DeploymentID != deployment || old.Health == health {
 		return
 	}
 	next := *old
 	next.Health, next.HealthTime, next.ModifyIndex, next.ModifyTime = health, w.at, w.index, w.at
-	w.replace(old, &next)
+	w.replaceAlloc(old, &next)
 }
 
-// keepSteered puts into a deployment that goes on what people have said of it meanwhile: whoever decided on an older state of it neither takes a
+// keepOperatorChanges puts into a deployment that goes on what people have said of it meanwhile: whoever decided on an older state of it neither takes a
 // promotion back nor ends a pause.
-func keepSteered(old, next *cluster.Deployment) {
+func keepOperatorChanges(old, next *cluster.Deployment) {
 	if next.Active() && next.Status != old.Status {
 		next.Status, next.StatusDescription = old.Status, old.StatusDescription
 	}

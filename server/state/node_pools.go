@@ -15,7 +15,7 @@ const metaNodePool = "node_pool/"
 func (sn *Snapshot) NodePools() ([]*cluster.NodePool, error) {
 	var all []*cluster.NodePool
 	for key := range sn.Metas(metaNodePool) {
-		pool, index, err := readFact[cluster.NodePool](&sn.content, key)
+		pool, index, err := readMeta[cluster.NodePool](&sn.stateData, key)
 		if err != nil {
 			return nil, err
 		}
@@ -44,7 +44,7 @@ const metaScheduler = "scheduler"
 
 // SchedulerConfig is how jobs are placed in the whole cluster, zero but for its indexes if nobody has said.
 func (sn *Snapshot) SchedulerConfig() (cluster.SchedulerConfig, error) {
-	config, index, err := readFact[cluster.SchedulerConfig](&sn.content, metaScheduler)
+	config, index, err := readMeta[cluster.SchedulerConfig](&sn.stateData, metaScheduler)
 	if config == nil || err != nil {
 		return cluster.SchedulerConfig{}, err
 	}
@@ -55,7 +55,7 @@ func (sn *Snapshot) SchedulerConfig() (cluster.SchedulerConfig, error) {
 // SchedulerConfigOf is how the jobs of a node pool are placed. Settings that a newer server wrote, and that cannot be read here, are as if there were none.
 func (sn *Snapshot) SchedulerConfigOf(pool string) cluster.SchedulerConfig {
 	config, _ := sn.SchedulerConfig()
-	own, _, _ := readFact[cluster.NodePool](&sn.content, metaNodePool+pool)
+	own, _, _ := readMeta[cluster.NodePool](&sn.stateData, metaNodePool+pool)
 	return config.In(own)
 }
 

@@ -76,7 +76,7 @@ func (c *ScaleJob) apply(w *writer) (Result, error) {
 		next.TaskGroups = slices.Clone(next.TaskGroups)
 		next.Group(c.Group).Count = int(*event.Count)
 		if next.Group(c.Group).Count > group.Count {
-			if err := w.obey(entry, &next); err != nil {
+			if err := w.checkRules(entry, &next); err != nil {
 				return Result{}, err
 			}
 		}
@@ -87,12 +87,12 @@ func (c *ScaleJob) apply(w *writer) (Result, error) {
 	if result.EvalID = w.evalForJob(c.Eval, entry.job); c.Eval != nil {
 		event.EvalID = &result.EvalID
 	}
-	w.noteScaling(w.jobForWrite(c.Namespace, c.ID), c.Group, event)
+	w.addScalingEvent(w.jobForWrite(c.Namespace, c.ID), c.Group, event)
 	return result, nil
 }
 
-// noteScaling adds an event to those of a group, the newest first.
-func (w *writer) noteScaling(entry *jobEntry, group string, event cluster.ScalingEvent) {
+// addScalingEvent adds an event to those of a group, the newest first.
+func (w *writer) addScalingEvent(entry *jobEntry, group string, event cluster.ScalingEvent) {
 	events := append([]cluster.ScalingEvent{event}, entry.scaling[group]...)
 	entry.scaling = maps.Clone(entry.scaling)
 	if entry.scaling == nil {
@@ -153,7 +153,7 @@ func (w *writer) changeVersion(entry *jobEntry, of JobVersion, edit func(*cluste
 	edit(&next)
 	next.ModifyIndex = w.index
 	v.job = &next
-	w.change(Jobs)
+	w.markChanged(Jobs)
 	w.touchJob(entry, jobItself)
 }
 
@@ -163,7 +163,7 @@ func (w *writer) dropVersions(entry *jobEntry) {
 	if len(entry.versions) == 0 || len(entry.versions) == 1 && entry.job != nil && entry.versions[0].job == entry.job {
 		return
 	}
-	keep := w.tracked(entry)
+	keep := w.trackedVersionSet(entry)
 	kept := entry.versions[:0]
 	for i, v := range entry.versions {
 		if v.allocs > 0 || keep[i] {
@@ -176,9 +176,9 @@ func (w *writer) dropVersions(entry *jobEntry) {
 	entry.versions = kept
 }
 
-// tracked are the places of the versions that are kept for people.
-func (w *writer) tracked(entry *jobEntry) map[int]bool {
-	keep, room, stable := make(map[int]bool), w.trackedVersions, -1
+// trackedVersionSet are the places of the versions that are kept for people.
+func (w *writer) trackedVersionSet(entry *jobEntry) map[int]bool {
+	keep, remaining, stable := make(map[int]bool), w.trackedVersions, -1
 	oldest := -1 // of those that are kept for being new, but for the newest
 	for i := len(entry.versions) - 1; i >= 0; i-- {
 		v := &entry.versions[i]
@@ -187,14 +187,14 @@ func (w *writer) tracked(entry *jobEntry) map[int]bool {
 		case v.job == entry.job:
 			keep[i] = true
 			if v.job.VersionTag == nil {
-				room--
+				remaining--
 			}
 		case v.job.VersionTag != nil:
 			keep[i] = true
-		case w.onlyScaled(entry, i):
-		case room > 0:
+		case w.differsOnlyInCounts(entry, i):
+		case remaining > 0:
 			keep[i], oldest = true, i
-			room--
+			remaining--
 		}
 		if v.job.Stable && stable < 0 && entry.job != nil && v.spec.CreateIndex == entry.job.CreateIndex {
 			stable = i
@@ -202,7 +202,7 @@ func (w *writer) tracked(entry *jobEntry) map[int]bool {
 	}
 	switch {
 	case stable < 0 || keep[stable]:
-	case room > 0:
+	case remaining > 0:
 		keep[stable] = true
 	case oldest >= 0:
 		delete(keep, oldest)
@@ -211,30 +211,30 @@ func (w *writer) tracked(entry *jobEntry) map[int]bool {
 	return keep
 }
 
-// onlyScaled reports whether the version after this one says the same but for counts. Where the cluster changes counts by itself, such versions would
+// differsOnlyInCounts reports whether the version after this one says the same but for counts. Where the cluster changes counts by itself, such versions would
 // soon be all that there are. While nobody has said whether it does, they are kept as in the first release, whose servers may be among the others.
-func (w *writer) onlyScaled(entry *jobEntry, i int) bool {
-	if _, said := w.meta.get(metaAutoscaling); !said || i+1 >= len(entry.versions) {
+func (w *writer) differsOnlyInCounts(entry *jobEntry, i int) bool {
+	if _, configured := w.meta.get(metaAutoscaling); !configured || i+1 >= len(entry.versions) {
 		return false
 	}
-	return entry.versions[i].uncounted() == entry.versions[i+1].uncounted()
+	return entry.versions[i].hashWithoutCounts() == entry.versions[i+1].hashWithoutCounts()
 }
 
-// uncounted is a sum of what the version says but for the counts of its groups.
-func (v *version) uncounted() [sha256.Size]byte {
-	if v.sum == nil {
+// hashWithoutCounts is a sum of what the version says but for the counts of its groups.
+func (v *jobVersionEntry) hashWithoutCounts() [sha256.Size]byte {
+	if v.specHash == nil {
 		job := *v.spec
 		job.TaskGroups = slices.Clone(job.TaskGroups)
 		for i := range job.TaskGroups {
 			job.TaskGroups[i].Count = 0
 		}
-		v.sum = new(sha256.Sum256(specOf(&job)))
+		v.specHash = new(sha256.Sum256(specJSON(&job)))
 	}
-	return *v.sum
+	return *v.specHash
 }
 
-// readTracked is the number that MetaTrackedVersions holds.
-func readTracked(value []byte) int {
+// parseTrackedVersions is the number that MetaTrackedVersions holds.
+func parseTrackedVersions(value []byte) int {
 	n, err := strconv.Atoi(string(value))
 	if err != nil || n < 1 {
 		return DefaultTrackedVersions
@@ -358,7 +358,7 @@ func (l *loader) loadVersion(d *decoder) {
 		d.fail("version %d of job %q does not belong here", spec.Version, entry.key.ID)
 		return
 	}
-	v := version{spec: spec, job: &live, source: decodeOptional(d, decodeSubmission)}
+	v := jobVersionEntry{spec: spec, job: &live, source: decodeOptional(d, decodeSubmission)}
 	entry.versions = append(entry.versions, v)
 	l.w.specOf[spec] = l.w.jobOf[entry.key]
 	l.versions = append(l.versions, &v)

@@ -9,24 +9,24 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestFactsAreSwappedTogetherOrNotAtAll(t *testing.T) {
-	s := newStore(t)
-	s.do(&SetMeta{Key: "token/1", Value: []byte("one use")})
-	s.do(&SwapMeta{Swaps: []MetaSwap{{Key: "token/1", Old: []byte("one use"), New: []byte("none")}, {Key: "member/1", New: []byte("a")}}})
-	s.refused(cluster.CodeConflict, `update "token/1": it was modified concurrently`,
+func TestSwapMetaIsAtomic(t *testing.T) {
+	s := newTestStore(t)
+	s.mustApply(&SetMeta{Key: "token/1", Value: []byte("one use")})
+	s.mustApply(&SwapMeta{Swaps: []MetaSwap{{Key: "token/1", Old: []byte("one use"), New: []byte("none")}, {Key: "member/1", New: []byte("a")}}})
+	s.wantError(cluster.CodeConflict, `update "token/1": it was modified concurrently`,
 		&SwapMeta{Swaps: []MetaSwap{{Key: "member/2", New: []byte("b")}, {Key: "token/1", Old: []byte("one use"), New: []byte("none")}}})
-	s.refused(cluster.CodeConflict, `update "member/1": it was modified concurrently`, &SwapMeta{Swaps: []MetaSwap{{Key: "member/1", New: []byte("c")}}})
-	s.refused(cluster.CodeConflict, `update "member/3": it was modified concurrently`, &SwapMeta{Swaps: []MetaSwap{{Key: "member/3", Old: []byte{}, New: []byte("c")}}})
-	s.do(&SwapMeta{Swaps: []MetaSwap{{Key: "token/1", Old: []byte("none")}}})
+	s.wantError(cluster.CodeConflict, `update "member/1": it was modified concurrently`, &SwapMeta{Swaps: []MetaSwap{{Key: "member/1", New: []byte("c")}}})
+	s.wantError(cluster.CodeConflict, `update "member/3": it was modified concurrently`, &SwapMeta{Swaps: []MetaSwap{{Key: "member/3", Old: []byte{}, New: []byte("c")}}})
+	s.mustApply(&SwapMeta{Swaps: []MetaSwap{{Key: "token/1", Old: []byte("none")}}})
 	if got := maps.Collect(s.Snapshot().Metas("")); len(got) != 1 || string(got["member/1"]) != "a" {
 		t.Errorf("facts are %q", got)
 	}
 }
 
-func TestFactsAreListedByPrefix(t *testing.T) {
-	s := newStore(t)
+func TestMetasListsByPrefix(t *testing.T) {
+	s := newTestStore(t)
 	for _, key := range []string{"a", "b/2", "b/1", "b", "c"} {
-		s.do(&SetMeta{Key: key, Value: []byte{1}})
+		s.mustApply(&SetMeta{Key: key, Value: []byte{1}})
 	}
 	var keys []string
 	for key := range s.Snapshot().Metas("b/") {
@@ -38,7 +38,7 @@ func TestFactsAreListedByPrefix(t *testing.T) {
 }
 
 // The bytes of a command, once released, never change.
-func TestSwapsAreWrittenAsEver(t *testing.T) {
+func TestSwapMetaEncodingIsStable(t *testing.T) {
 	text, err := Encode(&SwapMeta{At: 1, RequestID: "r", Swaps: []MetaSwap{{Key: "k", Old: []byte{1}, New: []byte{}}}})
 	if err != nil {
 		t.Fatal(err)

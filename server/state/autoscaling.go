@@ -12,7 +12,7 @@ const metaAutoscaling = "autoscaling"
 
 // Autoscaling is whether the cluster changes counts by itself, zero if nobody has said.
 func (sn *Snapshot) Autoscaling() (cluster.AutoscalingConfig, error) {
-	config, index, err := readFact[cluster.AutoscalingConfig](&sn.content, metaAutoscaling)
+	config, index, err := readMeta[cluster.AutoscalingConfig](&sn.stateData, metaAutoscaling)
 	if config == nil || err != nil {
 		return cluster.AutoscalingConfig{}, err
 	}

@@ -11,7 +11,7 @@ const metaServiceRules = "services/rules"
 
 // ServiceRules are the rules about who may call whom, in order.
 func (sn *Snapshot) ServiceRules() ([]cluster.ServiceRule, error) {
-	rules, _, err := readFact[[]cluster.ServiceRule](&sn.content, metaServiceRules)
+	rules, _, err := readMeta[[]cluster.ServiceRule](&sn.stateData, metaServiceRules)
 	if rules == nil {
 		return nil, err
 	}

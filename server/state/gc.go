@@ -20,7 +20,7 @@ func (c *Reap) request() string { return "" }
 
 func (c *Reap) apply(w *writer) (Result, error) {
 	reaped := w.reapAllocs(c.Allocs)
-	referred := w.referred(c)
+	referred := w.referencedIDs(c)
 	for _, id := range c.Evals {
 		if eval, ok := w.evals.get(id); ok && eval.Done() && !referred[id] {
 			w.deleteEval(eval)
@@ -42,7 +42,7 @@ func (c *Reap) apply(w *writer) (Result, error) {
 		if entry.job.ParentID != "" { // of others the claims stay: who runs the job again looks for its data
 			w.dropClaimsOf(key.Namespace, key.ID)
 		}
-		w.purge(w.jobForWrite(key.Namespace, key.ID))
+		w.purgeJob(w.jobForWrite(key.Namespace, key.ID))
 		reaped++
 	}
 	for _, id := range c.Nodes {
@@ -65,17 +65,17 @@ func (w *writer) reapAllocs(ids []cluster.ID) (reaped int) {
 		if a == nil || !a.ClientStatus.Terminal() {
 			continue
 		}
-		slot := w.allocs.slot(id)
+		slot := w.allocs.slotOf(id)
 		w.allocs.set(slot, nil)
-		w.used.free(slot & w.allocs.mask)
+		w.usedSlots.free(slot & w.allocs.mask)
 		job := w.jobOfAlloc(a)
 		job.version(a.Job.CreateIndex, a.Job.Version).allocs--
-		w.tally(job, a, -1)
-		mark(nodes, a.NodeID, slot)
-		mark(jobs, job.key, slot)
+		w.countAlloc(job, a, -1)
+		addToSet(nodes, a.NodeID, slot)
+		addToSet(jobs, job.key, slot)
 		w.touched.allocs = append(w.touched.allocs, id)
-		w.remove(Allocs)
-		w.note(Change{Object: a, Before: a, Gone: true})
+		w.markRemoved(Allocs)
+		w.recordChange(Change{Object: a, Before: a, Gone: true})
 		reaped++
 	}
 	for id, gone := range nodes {
@@ -92,15 +92,15 @@ func (w *writer) reapAllocs(ids []cluster.ID) (reaped int) {
 	return reaped
 }
 
-func mark[K comparable](sets map[K]map[uint32]bool, key K, slot uint32) {
+func addToSet[K comparable](sets map[K]map[uint32]bool, key K, slot uint32) {
 	if sets[key] == nil {
 		sets[key] = make(map[uint32]bool)
 	}
 	sets[key][slot] = true
 }
 
-// referred collects the evaluations and deployments to be deleted that an allocation of their job still refers to.
-func (w *writer) referred(c *Reap) map[cluster.ID]bool {
+// referencedIDs collects the evaluations and deployments to be deleted that an allocation of their job still refers to.
+func (w *writer) referencedIDs(c *Reap) map[cluster.ID]bool {
 	jobs := make(map[cluster.JobKey]bool)
 	for _, id := range c.Evals {
 		if eval, ok := w.evals.get(id); ok {
@@ -126,21 +126,21 @@ func (w *writer) referred(c *Reap) map[cluster.ID]bool {
 func (w *writer) deleteEval(eval *cluster.Evaluation) {
 	w.unlinkEval(eval)
 	w.evals.remove(eval.ID)
-	w.note(Change{Object: eval, Gone: true})
+	w.recordChange(Change{Object: eval, Gone: true})
 	entry := w.jobForWrite(eval.Namespace, eval.JobID)
-	entry.evals = removed(entry.evals, created{eval.CreateIndex, eval.ID}, created.compare)
-	w.remove(Evals)
+	entry.evals = removeSorted(entry.evals, ageKey{eval.CreateIndex, eval.ID}, ageKey.compare)
+	w.markRemoved(Evals)
 	w.touched.add(EvalKey(eval.ID))
 	w.touchJob(entry, jobEvals)
 }
 
 func (w *writer) deleteDeployment(d *cluster.Deployment) {
 	w.deployments.remove(d.ID)
-	w.note(Change{Object: d, Gone: true})
-	delete(w.counting, d.ID)
+	w.recordChange(Change{Object: d, Gone: true})
+	delete(w.batchDeployments, d.ID)
 	entry := w.jobForWrite(d.Namespace, d.JobID)
-	entry.deployments = removed(entry.deployments, created{d.CreateIndex, d.ID}, created.compare)
-	w.remove(Deployments)
+	entry.deployments = removeSorted(entry.deployments, ageKey{d.CreateIndex, d.ID}, ageKey.compare)
+	w.markRemoved(Deployments)
 	w.touched.add(DeploymentKey(d.ID))
 	w.touchJob(entry, jobDeployments)
 }

@@ -7,26 +7,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// inDeployment is a job with two instances in a deployment that goes on.
-func inDeployment(t testing.TB) (*store, *cluster.Deployment, []cluster.ID) {
-	s, ids := running(t)
+// storeWithDeployment is a job with two instances in a deployment that goes on.
+func storeWithDeployment(t testing.TB) (*testStore, *cluster.Deployment, []cluster.ID) {
+	s, ids := storeWithAllocs(t)
 	d := cluster.Deployment{ID: id(50), Namespace: "default", JobID: "web", JobCreateIndex: s.Snapshot().Job("default", "web").CreateIndex, Status: cluster.DeploymentRunning,
 		TaskGroups: map[string]cluster.DeploymentGroup{"web": {DesiredCanaries: 1, DesiredTotal: 2, ProgressDeadline: time.Minute, RequireProgressBy: time.Unix(100, 0).UTC()}}}
 	s.plan("web", cluster.Plan{Deployments: []cluster.Deployment{d}, Updates: []cluster.Update{{ID: ids[0], DeploymentID: d.ID}, {ID: ids[1], DeploymentID: d.ID}}})
 	return s, s.Snapshot().Deployment(d.ID), ids
 }
 
-func TestWhoSteersADeploymentSawItAsItIs(t *testing.T) {
-	s, d, ids := inDeployment(t)
+func TestDeploymentUpdateRejectsStaleIndex(t *testing.T) {
+	s, d, ids := storeWithDeployment(t)
 	paused := *d
 	paused.Status, paused.StatusDescription = cluster.DeploymentPaused, "why"
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 5})
-	if r := s.try(&SteerDeployment{At: s.now, Deployment: paused})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
+	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: paused})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
 		t.Fatalf("an instance became healthy meanwhile: %+v", r)
 	}
 	paused.ModifyIndex = s.Snapshot().Deployment(d.ID).ModifyIndex
 	eval := testEval(300, testJob("web"))
-	r := s.do(&SteerDeployment{At: s.now, Deployment: paused, Eval: eval})[0]
+	r := s.mustApply(&SteerDeployment{At: s.now, Deployment: paused, Eval: eval})[0]
 	got := s.Snapshot().Deployment(d.ID)
 	if got.Status != cluster.DeploymentPaused || got.TaskGroups["web"].HealthyAllocs != 1 || r.EvalID != eval.ID || s.Snapshot().Eval(eval.ID) == nil {
 		t.Errorf("paused: %+v, %+v", got, r)
@@ -36,39 +36,39 @@ func TestWhoSteersADeploymentSawItAsItIs(t *testing.T) {
 	}
 	failed := *got
 	failed.Status = cluster.DeploymentFailed
-	s.do(&SteerDeployment{At: s.now, Deployment: failed})
+	s.mustApply(&SteerDeployment{At: s.now, Deployment: failed})
 	failed.ModifyIndex = s.index
-	if r := s.try(&SteerDeployment{At: s.now, Deployment: failed})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
+	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: failed})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
 		t.Errorf("steered after its end: %+v", r)
 	}
-	if r := s.try(&SteerDeployment{At: s.now, Deployment: cluster.Deployment{ID: id(51)}})[0]; cluster.CodeOf(r.Err) != cluster.CodeNotFound {
+	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: cluster.Deployment{ID: id(51)}})[0]; cluster.CodeOf(r.Err) != cluster.CodeNotFound {
 		t.Errorf("steered without being there: %+v", r)
 	}
 }
 
 // A plan or a watcher that decided on an older state of the deployment takes nothing back.
-func TestWhatPeopleSayOfADeploymentStays(t *testing.T) {
-	s, d, _ := inDeployment(t)
-	steered := *d
+func TestPauseAndPromotionSurviveStaleUpsert(t *testing.T) {
+	s, d, _ := storeWithDeployment(t)
+	updated := *d
 	later := d.TaskGroups["web"].RequireProgressBy.Add(time.Hour)
-	steered.Status, steered.TaskGroups = cluster.DeploymentPaused, map[string]cluster.DeploymentGroup{"web": {DesiredCanaries: 1, Promoted: true, RequireProgressBy: later}}
-	s.do(&SteerDeployment{At: s.now, Deployment: steered})
-	s.do(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{*d}})
+	updated.Status, updated.TaskGroups = cluster.DeploymentPaused, map[string]cluster.DeploymentGroup{"web": {DesiredCanaries: 1, Promoted: true, RequireProgressBy: later}}
+	s.mustApply(&SteerDeployment{At: s.now, Deployment: updated})
+	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{*d}})
 	got := s.Snapshot().Deployment(d.ID)
 	if g := got.TaskGroups["web"]; got.Status != cluster.DeploymentPaused || !g.Promoted || !g.RequireProgressBy.Equal(later) || g.PlacedAllocs != 2 {
 		t.Errorf("the older state is back: %+v", got)
 	}
 	ended := *d
 	ended.Status = cluster.DeploymentFailed
-	s.do(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{ended}})
+	s.mustApply(&UpsertDeployments{At: s.now, Deployments: []cluster.Deployment{ended}})
 	if got := s.Snapshot().Deployment(d.ID); got.Status != cluster.DeploymentFailed {
 		t.Errorf("it cannot end: %+v", got)
 	}
 }
 
-func TestSomebodySaysWhatIsHealthy(t *testing.T) {
-	s, d, ids := inDeployment(t)
-	s.do(&SteerDeployment{At: s.now, Deployment: *d, Healthy: []cluster.ID{ids[0], id(77)}, Unhealthy: []cluster.ID{ids[1]}})
+func TestOperatorSetsAllocHealth(t *testing.T) {
+	s, d, ids := storeWithDeployment(t)
+	s.mustApply(&SteerDeployment{At: s.now, Deployment: *d, Healthy: []cluster.ID{ids[0], id(77)}, Unhealthy: []cluster.ID{ids[1]}})
 	sn := s.Snapshot()
 	if a, b := sn.Alloc(ids[0]), sn.Alloc(ids[1]); a.Health != cluster.HealthHealthy || a.HealthTime == 0 || b.Health != cluster.HealthUnhealthy {
 		t.Errorf("health %d at %d, %d", a.Health, a.HealthTime, b.Health)

@@ -47,8 +47,8 @@ func (c *SetMeta) apply(w *writer) (Result, error) {
 
 func (c *SwapMeta) apply(w *writer) (Result, error) {
 	for _, s := range c.Swaps {
-		entry, there := w.meta.get(s.Key)
-		if there != (s.Old != nil) || there && !bytes.Equal(entry.value, s.Old) {
+		entry, exists := w.meta.get(s.Key)
+		if exists != (s.Old != nil) || exists && !bytes.Equal(entry.value, s.Old) {
 			return Result{}, cluster.Errorf(cluster.CodeConflict, "update %q: it was modified concurrently", s.Key)
 		}
 	}
@@ -62,20 +62,20 @@ func (c *SwapMeta) apply(w *writer) (Result, error) {
 func (w *writer) setMeta(key string, value []byte) {
 	w.touched.add(MetaKey(key))
 	value = slices.Clone(value)
-	if !isPart(key) {
+	if !isRestorePart(key) {
 		was, _ := w.meta.get(key)
-		w.note(Change{Object: Fact(key), Gone: value == nil, Values: &Values{was.value, value}})
+		w.recordChange(Change{Object: Fact(key), Gone: value == nil, Values: &Values{was.value, value}})
 	}
 	if key == MetaTrackedVersions {
-		w.trackedVersions = readTracked(value)
+		w.trackedVersions = parseTrackedVersions(value)
 	}
 	if value == nil {
 		w.meta.remove(key)
-		w.remove(Meta)
+		w.markRemoved(Meta)
 		return
 	}
 	w.meta.set(key, metaEntry{value, w.index})
-	w.change(Meta)
+	w.markChanged(Meta)
 }
 
 func (c *SetMeta) encode(e *encoder) {
@@ -139,6 +139,6 @@ func (l *loader) loadMeta(d *decoder) {
 	value := metaEntry{slices.Clone(d.bytes()), d.uint()}
 	l.w.meta.set(key, value)
 	if key == MetaTrackedVersions {
-		l.w.trackedVersions = readTracked(value.value)
+		l.w.trackedVersions = parseTrackedVersions(value.value)
 	}
 }

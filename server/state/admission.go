@@ -18,8 +18,8 @@ func (c *Ruled) at() int64       { return c.Change.at() }
 func (c *Ruled) request() string { return c.Change.request() }
 
 func (c *Ruled) apply(w *writer) (Result, error) {
-	w.ruled = true
-	defer func() { w.ruled = false }()
+	w.enforceRules = true
+	defer func() { w.enforceRules = false }()
 	return c.Change.apply(w)
 }
 
@@ -46,31 +46,31 @@ func (sn *Snapshot) Rule(c Command) Command {
 	return c
 }
 
-// obey refuses what the job would become, if the command that is applied obeys rules.
-func (w *writer) obey(entry *jobEntry, next *cluster.Job) error {
-	if !w.ruled {
+// checkRules refuses what the job would become, if the command that is applied obeys rules.
+func (w *writer) checkRules(entry *jobEntry, next *cluster.Job) error {
+	if !w.enforceRules {
 		return nil
 	}
-	return w.allows(entry, next)
+	return w.checkAdmission(entry, next)
 }
 
-// obeyAgain refuses to have a job that has ended run what of it did not end well, if the command that is applied obeys rules.
-func (w *writer) obeyAgain(entry *jobEntry) error {
-	if !w.ruled || entry == nil || entry.job == nil || entry.job.Status != cluster.JobStatusDead {
+// checkRerunRules refuses to have a job that has ended run what of it did not end well, if the command that is applied obeys rules.
+func (w *writer) checkRerunRules(entry *jobEntry) error {
+	if !w.enforceRules || entry == nil || entry.job == nil || entry.job.Status != cluster.JobStatusDead {
 		return nil
 	}
-	return w.allowsClaim(entry, entry.job, w.rest(entry))
+	return w.checkAdmissionOf(entry, entry.job, w.remainingUsage(entry))
 }
 
 // metaQuota is the key of a fact that holds a quota, with its name. The state reads it itself.
 const metaQuota = "quota/"
 
-// allows refuses a job's next version that the rules of its namespace do not allow. entry is nil for a job that is not there.
-func (c *content) allows(entry *jobEntry, next *cluster.Job) error {
-	return c.allowsClaim(entry, next, c.wants(next))
+// checkAdmission refuses a job's next version that the rules of its namespace do not allow. entry is nil for a job that is not there.
+func (c *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
+	return c.checkAdmissionOf(entry, next, c.fullUsage(next))
 }
 
-func (c *content) allowsClaim(entry *jobEntry, next *cluster.Job, wants cluster.Claim) error {
+func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, requested cluster.Claim) error {
 	ns, _ := c.namespaces.get(next.Namespace)
 	if ns == nil || !ns.HasRules() || next.Stop {
 		return nil
@@ -86,31 +86,31 @@ func (c *content) allowsClaim(entry *jobEntry, next *cluster.Job, wants cluster.
 		return cluster.Errorf(cluster.CodeRejected, "job %q: namespace %q refers to quota %q, which does not exist: create the quota, or remove it from the namespace", next.ID, ns.Name, ns.Quota)
 	}
 	if next.IsTemplate() { // each launch has to find room; one that never could is told so now
-		return quota.Allows(next.ID, cluster.Claim{}, cluster.Claim{}, wants)
+		return quota.Allows(next.ID, cluster.Claim{}, cluster.Claim{}, requested)
 	}
-	return quota.Allows(next.ID, c.claimed(ns.Quota), c.claim(entry), wants)
+	return quota.Allows(next.ID, c.quotaUsage(ns.Quota), c.jobUsage(entry), requested)
 }
 
 // quota reads a quota, nil if there is none.
-func (c *content) quota(name string) (*cluster.QuotaSpec, error) {
-	quota, index, err := readFact[cluster.QuotaSpec](c, metaQuota+name)
+func (c *stateData) quota(name string) (*cluster.QuotaSpec, error) {
+	quota, index, err := readMeta[cluster.QuotaSpec](c, metaQuota+name)
 	if quota != nil {
 		quota.CreateIndex, quota.ModifyIndex = cmp.Or(quota.CreateIndex, index), index
 	}
 	return quota, err
 }
 
-// readFact reads a fact that is written as JSON, and the index of its last change; nil if there is none.
-func readFact[T any](c *content, key string) (*T, uint64, error) {
-	fact, ok := c.meta.get(key)
+// readMeta reads a fact that is written as JSON, and the index of its last change; nil if there is none.
+func readMeta[T any](c *stateData, key string) (*T, uint64, error) {
+	entry, ok := c.meta.get(key)
 	if !ok {
 		return nil, 0, nil
 	}
 	value := new(T)
-	if err := json.Unmarshal(fact.value, value); err != nil {
+	if err := json.Unmarshal(entry.value, value); err != nil {
 		return nil, 0, cluster.Errorf(cluster.CodeInternal, "read %q from the state: %w", key, err)
 	}
-	return value, fact.index, nil
+	return value, entry.index, nil
 }
 
 // QuotaKey is the key of a quota, to wait for its change.
@@ -144,64 +144,64 @@ func (sn *Snapshot) DropQuota(name string) MetaSwap {
 }
 
 // Claimed is what the jobs of a namespace take, and those of all namespaces that have its quota; the same if it has none.
-func (sn *Snapshot) Claimed(ns *cluster.Namespace) (here, together cluster.Claim) {
-	here = sn.claimedIn(ns.Name)
+func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.Claim) {
+	own = sn.namespaceUsage(ns.Name)
 	if ns.Quota == "" {
-		return here, here
+		return own, own
 	}
-	return here, sn.claimed(ns.Quota)
+	return own, sn.quotaUsage(ns.Quota)
 }
 
 // ClaimedBy is what the jobs of all namespaces with the quota take.
-func (sn *Snapshot) ClaimedBy(quota string) cluster.Claim { return sn.claimed(quota) }
+func (sn *Snapshot) ClaimedBy(quota string) cluster.Claim { return sn.quotaUsage(quota) }
 
-// claimed is what the jobs of all namespaces with the quota take.
-func (c *content) claimed(quota string) cluster.Claim {
+// quotaUsage is what the jobs of all namespaces with the quota take.
+func (c *stateData) quotaUsage(quota string) cluster.Claim {
 	var total cluster.Claim
 	for ns := range c.namespaces.values() {
 		if ns.Quota == quota {
-			total = total.Plus(c.claimedIn(ns.Name))
+			total = total.Plus(c.namespaceUsage(ns.Name))
 		}
 	}
 	return total
 }
 
-// claimedIn is what the jobs of a namespace take.
-func (c *content) claimedIn(namespace string) cluster.Claim {
+// namespaceUsage is what the jobs of a namespace take.
+func (c *stateData) namespaceUsage(namespace string) cluster.Claim {
 	var total cluster.Claim
 	for key, number := range c.jobNumbers.from(cluster.JobKey{Namespace: namespace}) {
 		if key.Namespace != namespace {
 			break
 		}
-		total = total.Plus(c.claim(c.jobs.at(number)))
+		total = total.Plus(c.jobUsage(c.jobs.at(number)))
 	}
 	return total
 }
 
-// claim is what a job takes as it stands: its instances for as long as it wants them to run, wherever they are. Of a batch job those that have ended
+// jobUsage is what a job takes as it stands: its instances for as long as it wants them to run, wherever they are. Of a batch job those that have ended
 // well are done. While a version follows another only the newer one counts.
-func (c *content) claim(entry *jobEntry) cluster.Claim {
+func (c *stateData) jobUsage(entry *jobEntry) cluster.Claim {
 	if entry == nil || entry.job == nil || entry.job.Stop || entry.job.IsTemplate() || entry.job.RunsToEnd() && entry.job.Status == cluster.JobStatusDead {
 		return cluster.Claim{}
 	}
 	if !entry.job.RunsToEnd() && !entry.job.OnEveryNode() {
-		return c.wants(entry.job)
+		return c.fullUsage(entry.job)
 	}
-	return c.rest(entry)
+	return c.remainingUsage(entry)
 }
 
-// rest is what the instances take that have not ended well, of a job that runs to its end or on every node.
-func (c *content) rest(entry *jobEntry) cluster.Claim {
+// remainingUsage is what the instances take that have not ended well, of a job that runs to its end or on every node.
+func (c *stateData) remainingUsage(entry *jobEntry) cluster.Claim {
 	var total cluster.Claim
 	for i := range entry.job.TaskGroups {
 		g := &entry.job.TaskGroups[i]
-		total = total.Plus(g.Claim(c.unfinished(entry, g)))
+		total = total.Plus(g.Claim(c.countUnfinished(entry, g)))
 	}
 	return total
 }
 
-// unfinished counts the instances of a group that run or are to run, of a job that runs to its end or on every node.
-func (c *content) unfinished(entry *jobEntry, g *cluster.TaskGroup) int {
+// countUnfinished counts the instances of a group that run or are to run, of a job that runs to its end or on every node.
+func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 	job := entry.job
 	nodes, done := map[cluster.ID]bool{}, map[cluster.ID]bool{}
 	indexes := map[int32]bool{} // that are done
@@ -220,7 +220,7 @@ func (c *content) unfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 		return max(g.Count-len(indexes), 0)
 	}
 	if g.Count > 0 {
-		c.eachFitting(job, g, func(id cluster.ID) { nodes[id] = true })
+		c.eachFeasibleNode(job, g, func(id cluster.ID) { nodes[id] = true })
 	}
 	for id := range done {
 		delete(nodes, id)
@@ -228,23 +228,23 @@ func (c *content) unfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 	return len(nodes)
 }
 
-// wants is what a job takes of which nothing has run.
-func (c *content) wants(job *cluster.Job) cluster.Claim {
+// fullUsage is what a job takes of which nothing has run.
+func (c *stateData) fullUsage(job *cluster.Job) cluster.Claim {
 	var total cluster.Claim
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		count := g.Count
 		if job.OnEveryNode() && count > 0 {
 			count = 0
-			c.eachFitting(job, g, func(cluster.ID) { count++ })
+			c.eachFeasibleNode(job, g, func(cluster.ID) { count++ })
 		}
 		total = total.Plus(g.Claim(count))
 	}
 	return total
 }
 
-// eachFitting calls f for each node that could run the group.
-func (c *content) eachFitting(job *cluster.Job, g *cluster.TaskGroup, f func(cluster.ID)) {
+// eachFeasibleNode calls f for each node that could run the group.
+func (c *stateData) eachFeasibleNode(job *cluster.Job, g *cluster.TaskGroup, f func(cluster.ID)) {
 	fits := job.MayRun(g)
 	for id, number := range c.nodeNumbers.all() {
 		if node := c.nodes.at(number).node; node != nil && fits(node) {

@@ -71,7 +71,7 @@ func encodeEval(e *encoder, v *cluster.Evaluation) {
 func decodeEval(d *decoder, v *cluster.Evaluation) {
 	v.ID = d.rawID()
 	v.Namespace = d.string()
-	v.Priority = int(d.small())
+	v.Priority = int(d.int32())
 	v.Type = d.string()
 	v.TriggeredBy = d.string()
 	v.JobID = d.string()
@@ -88,7 +88,7 @@ func decodeEval(d *decoder, v *cluster.Evaluation) {
 	if d.bool() {
 		d.json(&v.FailedTGAllocs)
 	}
-	v.QueuedAllocations = decodeMap(d, func() int { return int(d.small()) })
+	v.QueuedAllocations = decodeMap(d, func() int { return int(d.int32()) })
 	v.SnapshotIndex = d.uint()
 	v.CreateIndex = d.uint()
 	v.ModifyIndex = d.uint()
@@ -149,15 +149,15 @@ func decodeDeployment(d *decoder, v *cluster.Deployment) {
 		if d.bool() {
 			g.RequireProgressBy = time.Unix(0, d.int()).UTC()
 		}
-		g.DesiredTotal = int(d.small())
-		g.PlacedAllocs = int(d.small())
-		g.HealthyAllocs = int(d.small())
-		g.UnhealthyAllocs = int(d.small())
+		g.DesiredTotal = int(d.int32())
+		g.PlacedAllocs = int(d.int32())
+		g.HealthyAllocs = int(d.int32())
+		g.UnhealthyAllocs = int(d.int32())
 		g.AutoRevert = d.bool()
 		g.AutoPromote = d.bool()
 		g.Promoted = d.bool()
 		g.PlacedCanaries = decodeSlice(d, func(id *cluster.ID) { *id = d.rawID() })
-		g.DesiredCanaries = int(d.small())
+		g.DesiredCanaries = int(d.int32())
 		return g
 	})
 	v.Status = d.string()
@@ -174,8 +174,8 @@ const (
 	portNamed
 )
 
-// demanding reports whether older servers could not read one of the ports.
-func demanding(ports []cluster.AllocatedPort) bool {
+// needsPortFlags reports whether older servers could not read one of the ports.
+func needsPortFlags(ports []cluster.AllocatedPort) bool {
 	return slices.ContainsFunc(ports, func(p cluster.AllocatedPort) bool { return p.IgnoreCollision || p.Named })
 }
 
@@ -205,7 +205,7 @@ func decodePorts(d *decoder) []cluster.AllocatedPort {
 		if d.err != nil {
 			return nil
 		}
-		p := cluster.AllocatedPort{Label: d.string(), HostIP: d.string(), Value: d.small(), To: d.small()}
+		p := cluster.AllocatedPort{Label: d.string(), HostIP: d.string(), Value: d.int32(), To: d.int32()}
 		if p.Value > 0 {
 			p.IgnoreCollision, p.Named = p.Value&portIgnoresCollision != 0, p.Value&portNamed != 0
 			p.Value &^= portIgnoresCollision | portNamed

@@ -7,15 +7,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ruled is a store with a namespace "shop" whose jobs may have so many instances, and two nodes.
-func ruled(t *testing.T, instances string) *store {
-	s := newStore(t)
+// storeWithQuota is a store with a namespace "shop" whose jobs may have so many instances, and two nodes.
+func storeWithQuota(t *testing.T, instances string) *testStore {
+	s := newTestStore(t)
 	for n := range uint32(2) {
 		node := testNode(n + 1)
 		node.NodePool, node.SchedulingEligibility, node.Drivers = "default", cluster.NodeEligible, map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true}}
-		s.do(&RegisterNode{At: s.now, Node: node})
+		s.mustApply(&RegisterNode{At: s.now, Node: node})
 	}
-	s.do(&SetMeta{At: s.now, Key: "quota/small", Value: []byte(`{"Name": "small", "Limits": [{"Region": "global", "RegionLimit": {"Instances": ` + instances + `}}]}`)},
+	s.mustApply(&SetMeta{At: s.now, Key: "quota/small", Value: []byte(`{"Name": "small", "Limits": [{"Region": "global", "RegionLimit": {"Instances": ` + instances + `}}]}`)},
 		&UpsertNamespace{At: s.now, Namespace: &cluster.Namespace{Name: "shop", Quota: "small"}})
 	return s
 }
@@ -27,9 +27,9 @@ func shopJob(name, kind string, count int) *cluster.Job {
 }
 
 // propose applies the command as a leader would, and gives why it was refused.
-func (s *store) propose(c Command) string {
+func (s *testStore) propose(c Command) string {
 	s.t.Helper()
-	if err := s.try(s.Snapshot().Rule(c))[0].Err; err != nil {
+	if err := s.tryApply(s.Snapshot().Rule(c))[0].Err; err != nil {
 		if cluster.CodeOf(err) != cluster.CodeRejected {
 			s.t.Errorf("%v has the code %q", err, cluster.CodeOf(err))
 		}
@@ -38,15 +38,15 @@ func (s *store) propose(c Command) string {
 	return ""
 }
 
-func (s *store) wantUsed(instances int) {
+func (s *testStore) wantUsed(instances int) {
 	s.t.Helper()
-	if got := s.Snapshot().claimed("small").Instances; got != instances {
+	if got := s.Snapshot().quotaUsage("small").Instances; got != instances {
 		s.t.Errorf("%d instances are counted, want %d", got, instances)
 	}
 }
 
-func TestAQuotaHoldsForEverythingThatChangesAJob(t *testing.T) {
-	s := ruled(t, "5")
+func TestQuotaAppliesToAllJobChanges(t *testing.T) {
+	s := storeWithQuota(t, "5")
 	index := func(id string) uint64 { return s.Snapshot().Job("shop", id).JobModifyIndex }
 	scale := func(id string, count int64) Command {
 		return &ScaleJob{At: s.now, Namespace: "shop", ID: id, Group: "web", JobModifyIndex: index(id), Event: cluster.ScalingEvent{Count: &count}}
@@ -80,22 +80,22 @@ func TestAQuotaHoldsForEverythingThatChangesAJob(t *testing.T) {
 	want(s.propose(&RegisterJob{At: s.now, Job: shopJob("all", "system", 1)}), "it requests 2 more allocations")
 
 	// What is there when the quota shrinks goes on, may change and get smaller, and not grow.
-	s.do(&SetMeta{At: s.now, Key: "quota/small", Value: []byte(`{"Name": "small", "Limits": [{"RegionLimit": {"Instances": 1}}]}`)})
+	s.mustApply(&SetMeta{At: s.now, Key: "quota/small", Value: []byte(`{"Name": "small", "Limits": [{"RegionLimit": {"Instances": 1}}]}`)})
 	changed := shopJob("web", "service", 2)
 	changed.Meta = map[string]string{"release": "2"}
 	want(s.propose(&RegisterJob{At: s.now, Job: changed}), "")
 	want(s.propose(scale("web", 3)), "limit 1, 5 used, 0 left")
-	s.do(&SetMeta{At: s.now, Key: "quota/small"})
+	s.mustApply(&SetMeta{At: s.now, Key: "quota/small"})
 	want(s.propose(scale("web", 3)), `refers to quota "small", which does not exist`)
 }
 
-func TestWhatABatchJobHasDoneIsNotCounted(t *testing.T) {
-	s := ruled(t, "0")
+func TestCompletedBatchAllocsUseNoQuota(t *testing.T) {
+	s := storeWithQuota(t, "0")
 	s.propose(&RegisterJob{At: s.now, Job: shopJob("sum", "batch", 2), Eval: testEval(1, shopJob("sum", "batch", 2))})
 	s.wantUsed(2)
 	eval := *testEval(1, shopJob("sum", "batch", 2))
 	eval.Status = cluster.EvalComplete
-	result := s.do(&CommitPlan{At: s.now, Seed: [16]byte{15: 1}, Plan: cluster.Plan{Namespace: "shop", JobID: "sum", CreateIndex: s.Snapshot().Job("shop", "sum").CreateIndex,
+	result := s.mustApply(&CommitPlan{At: s.now, Seed: [16]byte{15: 1}, Plan: cluster.Plan{Namespace: "shop", JobID: "sum", CreateIndex: s.Snapshot().Job("shop", "sum").CreateIndex,
 		SnapshotIndex: s.index, Eval: eval, Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web"}, {NodeID: id(2), TaskGroup: "web", Index: 1}}}})[0]
 	if len(result.Plan.Dropped) > 0 || result.Plan.Stale != "" {
 		t.Fatalf("%+v", result.Plan)
@@ -103,7 +103,7 @@ func TestWhatABatchJobHasDoneIsNotCounted(t *testing.T) {
 	for i, left := range []int{1, 0} {
 		for a := range s.Snapshot().AllocsByJob("shop", "sum") {
 			if int(a.Index) == i {
-				s.report(cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientComplete, TaskStates: ended(0)})
+				s.report(cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(0)})
 			}
 		}
 		s.wantUsed(left)
@@ -111,17 +111,17 @@ func TestWhatABatchJobHasDoneIsNotCounted(t *testing.T) {
 }
 
 // What failed for good holds nothing, and has to find room again when somebody has it run anew.
-func TestWhatIsTriedAgainNeedsRoom(t *testing.T) {
-	s := ruled(t, "2")
+func TestRerunNeedsQuota(t *testing.T) {
+	s := storeWithQuota(t, "2")
 	job := shopJob("sum", "batch", 1)
 	s.propose(&RegisterJob{At: s.now, Job: job, Eval: testEval(1, job)})
 	eval := *testEval(1, job)
 	eval.Status = cluster.EvalComplete
-	s.do(&CommitPlan{At: s.now, Seed: [16]byte{15: 1}, Plan: cluster.Plan{Namespace: "shop", JobID: "sum", CreateIndex: s.Snapshot().Job("shop", "sum").CreateIndex,
+	s.mustApply(&CommitPlan{At: s.now, Seed: [16]byte{15: 1}, Plan: cluster.Plan{Namespace: "shop", JobID: "sum", CreateIndex: s.Snapshot().Job("shop", "sum").CreateIndex,
 		SnapshotIndex: s.index, Eval: eval, Places: []cluster.Placement{{NodeID: id(1), TaskGroup: "web"}}}})
 	var again *StopAllocs
 	for a := range s.Snapshot().AllocsByJob("shop", "sum") {
-		s.report(cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientFailed, TaskStates: ended(1)})
+		s.report(cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientFailed, TaskStates: deadTaskStates(1)})
 		again = &StopAllocs{At: s.now, Stops: []cluster.Stop{{ID: a.ID}}, Evals: []cluster.Evaluation{*testEval(2, job)}}
 	}
 	s.wantUsed(0)

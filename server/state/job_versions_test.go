@@ -8,34 +8,34 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// change registers the job's next version.
-func (s *store) change(name string) *cluster.Job {
+// registerNextVersion registers the job's next version.
+func (s *testStore) registerNextVersion(name string) *cluster.Job {
 	s.t.Helper()
 	job := testJob(name)
 	job.Meta = map[string]string{"at": fmt.Sprint(s.index)}
-	s.do(&RegisterJob{At: s.now, Job: job, Source: &Submission{Source: fmt.Sprint("source ", s.index)}})
+	s.mustApply(&RegisterJob{At: s.now, Job: job, Source: &Submission{Source: fmt.Sprint("source ", s.index)}})
 	return s.Snapshot().Job("default", name)
 }
 
-func (s *store) mark(version uint64, edit func(*MarkVersion)) Result {
+func (s *testStore) mark(version uint64, edit func(*MarkVersion)) Result {
 	s.t.Helper()
 	c := &MarkVersion{At: s.now, Version: JobVersion{"default", "web", s.Snapshot().Job("default", "web").CreateIndex, version}}
 	edit(c)
-	return s.try(c)[0]
+	return s.tryApply(c)[0]
 }
 
-func (s *store) tag(version uint64, name string) Result {
+func (s *testStore) tag(version uint64, name string) Result {
 	return s.mark(version, func(c *MarkVersion) { c.Tag = &cluster.JobVersionTag{Name: name, Description: "why"} })
 }
 
-func (s *store) scale(group string, event cluster.ScalingEvent, eval *cluster.Evaluation) Result {
+func (s *testStore) scale(group string, event cluster.ScalingEvent, eval *cluster.Evaluation) Result {
 	s.t.Helper()
-	return s.try(&ScaleJob{At: s.now, Namespace: "default", ID: "web", Group: group, Event: event, Eval: eval,
+	return s.tryApply(&ScaleJob{At: s.now, Namespace: "default", ID: "web", Group: group, Event: event, Eval: eval,
 		JobModifyIndex: s.Snapshot().Job("default", "web").JobModifyIndex})[0]
 }
 
-// kept are the numbers of the versions that are there, the newest first.
-func (s *store) kept() []uint64 {
+// keptVersions are the numbers of the versions that are there, the newest first.
+func (s *testStore) keptVersions() []uint64 {
 	var numbers []uint64
 	for _, j := range s.Snapshot().JobVersions("default", "web") {
 		numbers = append(numbers, j.Version)
@@ -43,65 +43,65 @@ func (s *store) kept() []uint64 {
 	return numbers
 }
 
-func (s *store) wantKept(want ...uint64) {
+func (s *testStore) wantKept(want ...uint64) {
 	s.t.Helper()
-	if got := s.kept(); !reflect.DeepEqual(got, want) {
+	if got := s.keptVersions(); !reflect.DeepEqual(got, want) {
 		s.t.Errorf("versions %v are kept, want %v", got, want)
 	}
 }
 
-func TestHowManyVersionsAreKept(t *testing.T) {
-	s := newStore(t)
+func TestTrackedVersionsLimit(t *testing.T) {
+	s := newTestStore(t)
 	for range 10 {
-		s.change("web")
+		s.registerNextVersion("web")
 	}
 	s.wantKept(9, 8, 7, 6, 5, 4)
-	s.do(&SetMeta{Key: MetaTrackedVersions, Value: []byte("3")})
-	s.change("web")
+	s.mustApply(&SetMeta{Key: MetaTrackedVersions, Value: []byte("3")})
+	s.registerNextVersion("web")
 	s.wantKept(10, 9, 8)
 	if s.Snapshot().Submission("default", "web", 7) != nil || s.Snapshot().Submission("default", "web", 8) == nil {
 		t.Error("a version's text is kept as long as the version, no longer")
 	}
-	moved := &store{Store: restored(t, s.Store), t: t, index: s.index, now: s.now}
-	moved.change("web")
+	moved := &testStore{Store: restored(t, s.Store), t: t, index: s.index, now: s.now}
+	moved.registerNextVersion("web")
 	moved.wantKept(11, 10, 9)
-	s.do(&SetMeta{Key: MetaTrackedVersions, Value: []byte("1")})
-	s.change("web")
+	s.mustApply(&SetMeta{Key: MetaTrackedVersions, Value: []byte("1")})
+	s.registerNextVersion("web")
 	s.wantKept(11)
 	for _, nonsense := range []string{"", "-1", "0", "many"} {
-		if n := readTracked([]byte(nonsense)); n != DefaultTrackedVersions {
+		if n := parseTrackedVersions([]byte(nonsense)); n != DefaultTrackedVersions {
 			t.Errorf("%q is read as %d", nonsense, n)
 		}
 	}
 }
 
-func TestTaggedVersionsAndTheNewestStableOneAreKept(t *testing.T) {
-	s := newStore(t)
+func TestTaggedAndNewestStableVersionsAreKept(t *testing.T) {
+	s := newTestStore(t)
 	for range 3 {
-		s.change("web")
+		s.registerNextVersion("web")
 	}
 	if r := s.tag(1, "good"); r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	s.mark(0, func(c *MarkVersion) { c.Stable = new(true) })
 	for range 9 {
-		s.change("web")
+		s.registerNextVersion("web")
 	}
 	s.wantKept(11, 10, 9, 8, 7, 1, 0)
 	s.mark(10, func(c *MarkVersion) { c.Stable = new(true) })
-	s.change("web")
+	s.registerNextVersion("web")
 	s.wantKept(12, 11, 10, 9, 8, 7, 1)
 	s.tag(12, "newest")
-	s.change("web")
+	s.registerNextVersion("web")
 	s.wantKept(13, 12, 11, 10, 9, 8, 7, 1)
 	s.mark(1, func(c *MarkVersion) { c.Untag = true })
 	s.wantKept(13, 12, 11, 10, 9, 8, 7)
 }
 
-func TestTagsNameOneVersion(t *testing.T) {
-	s := newStore(t)
-	s.change("web")
-	s.change("web")
+func TestVersionTagsAreUnique(t *testing.T) {
+	s := newTestStore(t)
+	s.registerNextVersion("web")
+	s.registerNextVersion("web")
 	if r := s.tag(7, "good"); cluster.CodeOf(r.Err) != cluster.CodeNotFound {
 		t.Errorf("a version that is not there: %v", r.Err)
 	}
@@ -117,10 +117,10 @@ func TestTagsNameOneVersion(t *testing.T) {
 		t.Errorf("tagged version: %+v, tag %+v", v, v.VersionTag)
 	}
 	s.tag(1, "now")
-	if tag := s.change("web").VersionTag; tag != nil {
+	if tag := s.registerNextVersion("web").VersionTag; tag != nil {
 		t.Errorf("the next version has the tag %+v", tag)
 	}
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "web"})
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web"})
 	if job := s.Snapshot().Job("default", "web"); job.Version != 3 || job.VersionTag != nil {
 		t.Errorf("the stopped version: %+v", job)
 	}
@@ -133,9 +133,9 @@ func TestTagsNameOneVersion(t *testing.T) {
 	}
 }
 
-func TestScalingChangesTheCountAndIsNoted(t *testing.T) {
-	s := newStore(t)
-	job := s.change("web")
+func TestScalingChangesCountAndRecordsEvent(t *testing.T) {
+	s := newTestStore(t)
+	job := s.registerNextVersion("web")
 	eval := testEval(300, job)
 	r := s.scale("web", cluster.ScalingEvent{Count: new(int64(5)), Message: "busy"}, eval)
 	if r.Err != nil || !r.NewVersion || r.EvalID != id(300) {
@@ -170,17 +170,17 @@ func TestScalingChangesTheCountAndIsNoted(t *testing.T) {
 		t.Errorf("%d events are kept", len(events))
 	}
 	s.wantKept(1, 0)
-	s.do(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
-	s.change("web")
+	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})
+	s.registerNextVersion("web")
 	if events := s.Snapshot().ScalingEvents("default", "web"); len(events) > 0 {
 		t.Errorf("after a purge there are %v", events)
 	}
 }
 
-func TestScalingIsRefusedWhenTheJobIsAnother(t *testing.T) {
-	s := newStore(t)
-	old := s.change("web")
-	s.change("web")
+func TestScalingRejectsChangedJob(t *testing.T) {
+	s := newTestStore(t)
+	old := s.registerNextVersion("web")
+	s.registerNextVersion("web")
 	before := dump(t, s.Snapshot())
 	for _, c := range []struct {
 		command ScaleJob
@@ -191,7 +191,7 @@ func TestScalingIsRefusedWhenTheJobIsAnother(t *testing.T) {
 		{ScaleJob{ID: "web", Group: "none", JobModifyIndex: s.index}, cluster.CodeInvalid},
 	} {
 		c.command.Namespace, c.command.Event.Count = "default", new(int64(3))
-		if r := s.try(&c.command)[0]; cluster.CodeOf(r.Err) != c.want {
+		if r := s.tryApply(&c.command)[0]; cluster.CodeOf(r.Err) != c.want {
 			t.Errorf("%+v: %v", c.command, r.Err)
 		}
 	}
@@ -200,38 +200,38 @@ func TestScalingIsRefusedWhenTheJobIsAnother(t *testing.T) {
 	}
 }
 
-func TestAStateThatNeedsNothingNewIsWrittenInTheOldFormat(t *testing.T) {
-	s := newStore(t)
-	s.change("web")
+func TestSnapshotUsesOldestSufficientFormat(t *testing.T) {
+	s := newTestStore(t)
+	s.registerNextVersion("web")
 	s.tag(0, "good")
-	if saved := save(t, s.Store).Bytes(); saved[len(magic)] != 1 {
-		t.Errorf("it is written in format %d", saved[len(magic)])
+	if saved := save(t, s.Store).Bytes(); saved[len(snapshotMagic)] != 1 {
+		t.Errorf("it is written in format %d", saved[len(snapshotMagic)])
 	}
 	s.scale("web", cluster.ScalingEvent{Count: new(int64(2))}, nil)
-	if saved := save(t, s.Store).Bytes(); saved[len(magic)] != 3 {
-		t.Errorf("with scaling events it is written in format %d", saved[len(magic)])
+	if saved := save(t, s.Store).Bytes(); saved[len(snapshotMagic)] != 3 {
+		t.Errorf("with scaling events it is written in format %d", saved[len(snapshotMagic)])
 	}
 }
 
-// TestScalingPushesNoVersionOut: with autoscaling, what people wrote stays however often a count changes in between.
-func TestScalingPushesNoVersionOut(t *testing.T) {
-	s := newStore(t)
-	s.change("web")
-	s.change("web")
+// TestScalingDoesNotEvictVersions: with autoscaling, what people wrote stays however often a count changes in between.
+func TestScalingDoesNotEvictVersions(t *testing.T) {
+	s := newTestStore(t)
+	s.registerNextVersion("web")
+	s.registerNextVersion("web")
 	scale := func(times int) {
 		t.Helper()
 		for range times {
 			job := s.Snapshot().Job("default", "web")
-			s.do(&ScaleJob{Namespace: "default", ID: "web", Group: job.TaskGroups[0].Name, JobModifyIndex: job.JobModifyIndex,
+			s.mustApply(&ScaleJob{Namespace: "default", ID: "web", Group: job.TaskGroups[0].Name, JobModifyIndex: job.JobModifyIndex,
 				Event: cluster.ScalingEvent{Count: new(int64(job.TaskGroups[0].Count + 1))}})
 		}
 	}
 	scale(2)
 	s.wantKept(3, 2, 1, 0)
-	s.do(&SetMeta{Key: metaAutoscaling, Value: []byte("{}")})
+	s.mustApply(&SetMeta{Key: metaAutoscaling, Value: []byte("{}")})
 	scale(30)
 	s.wantKept(33, 0)
-	s.change("web")
+	s.registerNextVersion("web")
 	scale(1)
 	s.wantKept(35, 33, 0)
 }

@@ -1,0 +1,183 @@
+package state
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// testKey makes slots grow.
+var testKey = [16]byte{3, 1, 4, 1, 5, 9, 2, 6, 5, 3, 5, 8, 9, 7, 9, 3}
+
+func TestMonotonicSlotRoundTripsThroughID(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		n := slotNumbering{key: [16]byte(rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "key"))}
+		slot := rapid.Uint32Min(firstMonotonicSlot).Draw(t, "slot")
+		id := n.embedSlot(id(1), slot)
+		if got := n.slotOf(id); n.isMonotonic() && got != slot {
+			t.Fatalf("slot %d came back as %d", slot, got)
+		}
+		if n.isMonotonic() && id.Slot() < firstMonotonicSlot {
+			t.Fatalf("slot %d has the short ID %s of one that does not grow", slot, id.Short())
+		}
+	})
+}
+
+func TestShortIDsDifferBetweenClusters(t *testing.T) {
+	seen := map[string]bool{}
+	beginnings := map[string]int{}
+	for cluster := range byte(20) {
+		n := slotNumbering{key: [16]byte{cluster + 1}}
+		for i := range uint32(100) {
+			short := n.embedSlot(id(1), firstMonotonicSlot+i).Short()
+			if seen[short] {
+				t.Errorf("%s comes twice", short)
+			}
+			seen[short] = true
+			beginnings[short[:2]]++
+		}
+	}
+	for beginning, n := range beginnings {
+		if n > 2000/256*4 {
+			t.Errorf("%d of 2000 begin with %s", n, beginning)
+		}
+	}
+}
+
+// placeMany places instances of a job without ports.
+func (s *testStore) placeMany(job string, n int) []cluster.ID {
+	s.t.Helper()
+	plan := cluster.Plan{}
+	for i := range n {
+		plan.Places = append(plan.Places, cluster.Placement{NodeID: id(1), TaskGroup: "web", Index: int32(i)})
+	}
+	if r := s.plan(job, plan); !r.Whole() {
+		s.t.Fatalf("plan: %+v", r)
+	}
+	var ids []cluster.ID
+	for a := range s.Snapshot().AllocsByJob("default", job) {
+		if a.CreateIndex == s.index {
+			ids = append(ids, a.ID)
+		}
+	}
+	return ids
+}
+
+// completeAndReap ends allocations and forgets them.
+func (s *testStore) completeAndReap(ids []cluster.ID) {
+	s.t.Helper()
+	var updates []cluster.AllocUpdate
+	for _, id := range ids {
+		updates = append(updates, cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientComplete})
+	}
+	if r := s.mustApply(&ReportAllocs{At: s.now, Updates: updates}, &Reap{At: s.now, Allocs: ids})[1]; r.Reaped != len(ids) {
+		s.t.Fatalf("%d of %d reaped", r.Reaped, len(ids))
+	}
+}
+
+// A cluster is upgraded while allocations run, and then makes so many more that the table grows and its places are
+// used again and again. A second copy of the state is saved and restored now and then.
+func TestShortIDsAreNotReused(t *testing.T) {
+	s := newTestStore(t)
+	job := testJob("web")
+	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterJob{At: s.now, Job: job})
+	first := s.placeMany("web", 400)
+	s.completeAndReap(first[:100])
+	s.mustApply(&NumberAllocs{At: s.now, Key: testKey})
+	remembered := map[string]bool{}
+	for _, id := range first {
+		remembered[id.Short()] = true
+	}
+	live := first[100:]
+	copied := &testStore{Store: New(), t: t}
+	for round := range 12 {
+		if round%5 == 0 {
+			if err := copied.Restore(save(t, s.Store)); err != nil {
+				t.Fatal(err)
+			}
+			copied.index, copied.now = s.index, s.now
+		}
+		ids := s.placeMany("web", 900)
+		if got := copied.placeMany("web", 900); !slices.Equal(got, ids) {
+			t.Fatalf("round %d: the copy numbers otherwise", round)
+		}
+		for _, id := range ids {
+			if remembered[id.Short()] {
+				t.Fatalf("round %d: short ID %s comes back", round, id.Short())
+			}
+			remembered[id.Short()] = true
+		}
+		s.completeAndReap(ids[:700])
+		copied.completeAndReap(ids[:700])
+		live = append(live, ids[700:]...)
+	}
+	sn := s.Snapshot()
+	if sn.AllocCount() != len(live) || sn.allocs.mask+1 != 8192 {
+		t.Fatalf("%d allocations of %d in a table of %d", sn.AllocCount(), len(live), sn.allocs.mask+1)
+	}
+	for _, id := range live {
+		if a, found := sn.Alloc(id), sn.AllocsByPrefix(id.Short()); a == nil || len(found) != 1 || found[0] != a {
+			t.Fatalf("%s is not found, but %v", id, found)
+		}
+	}
+	if dump(t, copied.Snapshot()) != dump(t, sn) {
+		t.Error("the copy differs")
+	}
+}
+
+func TestSlotsWrapAround(t *testing.T) {
+	s := newTestStore(t)
+	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterJob{At: s.now, Job: testJob("web")}, &NumberAllocs{At: s.now, Key: testKey})
+	ids := s.placeMany("web", 3)
+	s.w.allocs.next = 1<<32 - 2
+	ids = append(ids, s.placeMany("web", 3)...)
+	if next := s.Snapshot().allocs.next; next != firstMonotonicSlot+4 {
+		t.Errorf("three are in use, two were left: the next slot is %d", next-firstMonotonicSlot)
+	}
+	slices.SortFunc(ids, cluster.ID.Compare)
+	if len(slices.Compact(ids)) != 6 {
+		t.Error("an ID came twice")
+	}
+}
+
+func TestRecoveredClusterSkipsSlots(t *testing.T) {
+	s := newTestStore(t)
+	s.mustApply(&NumberAllocs{At: s.now, Key: testKey, Epoch: 1})
+	if sn := s.Snapshot(); !sn.Numbered(1) || sn.Numbered(2) {
+		t.Error("numbered for another epoch")
+	}
+	for _, again := range []uint64{0, 1} {
+		s.mustApply(&NumberAllocs{At: s.now, Key: [16]byte{1}, Epoch: again})
+	}
+	s.mustApply(&NumberAllocs{At: s.now, Key: [16]byte{1}, Epoch: 2})
+	if got, want := s.Snapshot().allocs.slotNumbering, (slotNumbering{key: testKey, epoch: 2, next: firstMonotonicSlot + epochSlotGap, mask: minTableSize - 1}); got != want {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+	if r := s.tryApply(&NumberAllocs{At: s.now})[0]; cluster.CodeOf(r.Err) != cluster.CodeInvalid {
+		t.Errorf("no key: %+v", r)
+	}
+}
+
+func TestCorruptNumberingIsRejected(t *testing.T) {
+	for name, n := range map[string]slotNumbering{
+		"no key":            {next: firstMonotonicSlot, mask: 1},
+		"a slot too low":    {key: testKey, next: 7, mask: 1},
+		"no power of two":   {key: testKey, next: firstMonotonicSlot, mask: 2},
+		"too many places":   {key: testKey, next: firstMonotonicSlot, mask: 1<<28 - 1},
+		"all ones":          {key: testKey, next: firstMonotonicSlot, mask: 1<<32 - 1},
+		"nothing at all":    {},
+		"this one is right": {key: testKey, next: firstMonotonicSlot, mask: 1},
+	} {
+		e := newEncoder(0)
+		n.encode(e)
+		d := &decoder{b: bytes.Clone(e.b)}
+		var got slotNumbering
+		if got.decode(d); (d.err == nil) != (name == "this one is right") {
+			t.Errorf("%s: %v", name, d.err)
+		}
+	}
+}
