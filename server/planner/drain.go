@@ -11,14 +11,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// drainPause is the shortest time between two looks at what is being drained: a busy cluster changes more often, and
+// drainCheckInterval is the shortest time between two looks at what is being drained: a busy cluster changes more often, and
 // what to look at costs a plan of each job concerned.
-const drainPause = 100 * time.Millisecond
+const drainCheckInterval = 100 * time.Millisecond
 
-// driveDrains asks for the plans that move what runs on nodes that are being drained, and ends drains that are complete.
-func (s *Planner) driveDrains(ctx context.Context) error {
+// watchDrains asks for the plans that move what runs on nodes that are being drained, and ends drains that are complete.
+func (p *Planner) watchDrains(ctx context.Context) error {
 	for ctx.Err() == nil {
-		snapshot, now := s.store.Snapshot(), time.Now()
+		snapshot, now := p.store.Snapshot(), time.Now()
 		next, keys := time.Time{}, []state.Key{state.TableKey(state.Nodes)}
 		jobs := map[cluster.JobKey]bool{}
 		for node := range snapshot.Nodes() {
@@ -28,13 +28,13 @@ func (s *Planner) driveDrains(ctx context.Context) error {
 			if at := node.DrainStrategy.ForceDeadline; at.After(now) {
 				next = Earlier(next, at)
 			}
-			left := leaving(snapshot, node)
+			left := drainingAllocs(snapshot, node)
 			switch {
 			case len(left) > 0:
-			case awaitsHandover(node, s.config.Members(), now):
-				next = Earlier(next, now.Add(drainPause))
+			case awaitsHandover(node, p.config.Members(), now):
+				next = Earlier(next, now.Add(drainCheckInterval))
 			default:
-				if err := s.endDrain(ctx, node, now); err != nil {
+				if err := p.endDrain(ctx, node, now); err != nil {
 					return err
 				}
 			}
@@ -45,13 +45,13 @@ func (s *Planner) driveDrains(ctx context.Context) error {
 			}
 			keys = []state.Key{state.TableKey(state.Nodes), state.TableKey(state.Allocs), state.TableKey(state.Evals), state.TableKey(state.Jobs)}
 		}
-		if err := s.moveOff(ctx, snapshot, jobs, now); err != nil {
+		if err := p.createDrainEvals(ctx, snapshot, jobs, now); err != nil {
 			return err
 		}
 		if len(keys) > 1 {
-			Pause(ctx, drainPause)
+			Pause(ctx, drainCheckInterval)
 		}
-		Await(ctx, s.store, snapshot.Index(), next, nil, keys...)
+		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
 }
@@ -73,8 +73,8 @@ func awaitsHandover(node *cluster.Node, members map[cluster.ID]cluster.Member, n
 	return false
 }
 
-// leaving are the allocations that a drain of the node waits for: those whose tasks may be running.
-func leaving(snapshot *state.Snapshot, node *cluster.Node) []*cluster.Allocation {
+// drainingAllocs are the allocations that a drain of the node waits for: those whose tasks may be running.
+func drainingAllocs(snapshot *state.Snapshot, node *cluster.Node) []*cluster.Allocation {
 	return slices.Collect(func(yield func(*cluster.Allocation) bool) {
 		for alloc := range snapshot.AllocsByNode(node.ID) {
 			stays := alloc.Job.Type == cluster.JobTypeSystem && node.DrainStrategy.IgnoreSystemJobs
@@ -85,8 +85,8 @@ func leaving(snapshot *state.Snapshot, node *cluster.Node) []*cluster.Allocation
 	})
 }
 
-// emptied reports whether the node is being drained and runs nothing but the work of system jobs.
-func emptied(snapshot *state.Snapshot, node *cluster.Node) bool {
+// hasOnlySystemAllocs reports whether the node is being drained and runs nothing but the work of system jobs.
+func hasOnlySystemAllocs(snapshot *state.Snapshot, node *cluster.Node) bool {
 	if node.DrainStrategy == nil {
 		return false
 	}
@@ -98,11 +98,11 @@ func emptied(snapshot *state.Snapshot, node *cluster.Node) bool {
 	return true
 }
 
-// moveOff asks for a plan of each of the jobs that would move something off a node that is being drained.
-func (s *Planner) moveOff(ctx context.Context, snapshot *state.Snapshot, jobs map[cluster.JobKey]bool, now time.Time) error {
+// createDrainEvals asks for a plan of each of the jobs that would move something off a node that is being drained.
+func (p *Planner) createDrainEvals(ctx context.Context, snapshot *state.Snapshot, jobs map[cluster.JobKey]bool, now time.Time) error {
 	command := &state.UpsertEvals{At: now.UnixNano()}
 	for key := range jobs {
-		in := s.input(snapshot, &cluster.Evaluation{Namespace: key.Namespace, JobID: key.ID})
+		in := p.schedulerInput(snapshot, &cluster.Evaluation{Namespace: key.Namespace, JobID: key.ID})
 		in.Eval = nil
 		if eval := scheduler.Drain(in); eval != nil {
 			eval.CreateTime, eval.ModifyTime = command.At, command.At
@@ -115,17 +115,17 @@ func (s *Planner) moveOff(ctx context.Context, snapshot *state.Snapshot, jobs ma
 	slices.SortFunc(command.Evals, func(a, b cluster.Evaluation) int {
 		return strings.Compare(a.Namespace+"\x00"+a.JobID, b.Namespace+"\x00"+b.JobID)
 	})
-	_, err := s.config.Apply(ctx, command)
+	_, err := p.config.Apply(ctx, command)
 	return err
 }
 
 // endDrain says that nothing is left on the node. It stays closed for new work.
-func (s *Planner) endDrain(ctx context.Context, node *cluster.Node, now time.Time) error {
+func (p *Planner) endDrain(ctx context.Context, node *cluster.Node, now time.Time) error {
 	event := &cluster.NodeEvent{Message: "Node drain complete", Subsystem: "Drain", Timestamp: now.UTC().Format(time.RFC3339)}
 	if node.DrainStrategy.Deadline != 0 && node.DrainStrategy.Forced(now) {
 		event.Details = map[string]string{"deadline_reached": "true"}
 	}
-	s.logger.Info("node drain complete", "node", node.ID)
-	_, err := s.config.Apply(ctx, &state.EndDrain{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Event: event})
+	p.logger.Info("node drain complete", "node", node.ID)
+	_, err := p.config.Apply(ctx, &state.EndDrain{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Event: event})
 	return err
 }

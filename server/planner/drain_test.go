@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func TestDrainWaitsForTheVirtualIP(t *testing.T) {
+func TestDrainWaitsForVirtualIP(t *testing.T) {
 	vip := netip.MustParseAddr("192.0.2.200")
 	peer := cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{2}, Ingress: vip}}
 	drainedPeer := peer
@@ -26,7 +26,7 @@ func TestDrainWaitsForTheVirtualIP(t *testing.T) {
 		"not for a drained node":   {drainedPeer, time.Hour, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := newLedger(t)
+			l := newTestState(t)
 			l.readyNode()
 			p, _ := l.planner()
 			start := time.Now()
@@ -37,7 +37,7 @@ func TestDrainWaitsForTheVirtualIP(t *testing.T) {
 				return map[cluster.ID]cluster.Member{nodeID: self, c.peer.Node: c.peer}
 			}
 			l.apply(&state.DrainNode{At: start.UnixNano(), ID: nodeID, Spec: &cluster.DrainSpec{Deadline: time.Hour}})
-			go p.driveDrains(t.Context())
+			go p.watchDrains(t.Context())
 			for sn := l.Snapshot(); sn.Node(nodeID).DrainStrategy != nil; sn = l.Snapshot() {
 				l.store.Wait(t.Context(), sn.Index(), state.NodeKey(nodeID))
 			}

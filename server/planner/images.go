@@ -10,13 +10,13 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// imagesInterval is between two looks at who keeps pushed images, where nothing has changed but the time.
-const imagesInterval = time.Minute
+// imageCheckInterval is between two looks at who keeps pushed images, where nothing has changed but the time.
+const imageCheckInterval = time.Minute
 
-// keepImages has enough nodes keep each image that was pushed, until ctx ends.
-func (s *Planner) keepImages(ctx context.Context) error {
+// replicateImages has enough nodes keep each image that was pushed, until ctx ends.
+func (p *Planner) replicateImages(ctx context.Context) error {
 	for ctx.Err() == nil {
-		now, sn := time.Now(), s.store.Snapshot()
+		now, sn := time.Now(), p.store.Snapshot()
 		var swaps []state.MetaSwap
 		nodes := slices.Collect(sn.Nodes())
 		for image := range sn.Images(cluster.AllNamespaces) {
@@ -32,11 +32,11 @@ func (s *Planner) keepImages(ctx context.Context) error {
 			swaps = append(swaps, swap)
 		}
 		for some := range slices.Chunk(swaps, 100) {
-			if _, err := s.config.Apply(ctx, &state.SwapMeta{At: now.UnixNano(), Swaps: some}); err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
+			if _, err := p.config.Apply(ctx, &state.SwapMeta{At: now.UnixNano(), Swaps: some}); err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
 				return err
 			}
 		}
-		Await(ctx, s.store, sn.Index(), now.Add(imagesInterval), nil, state.ImagesKey(), state.TableKey(state.Nodes))
+		Await(ctx, p.store, sn.Index(), now.Add(imageCheckInterval), nil, state.ImagesKey(), state.TableKey(state.Nodes))
 	}
 	return nil
 }

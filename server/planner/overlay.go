@@ -10,70 +10,70 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// overlay is what plans on their way into the state will take of the nodes: it keeps plans made at the same time from
+// planOverlay is what plans on their way into the state will take of the nodes: it keeps plans made at the same time from
 // giving the same room away twice. The state does not check that; only the leader does, against its newest snapshot and
 // the overlay. Losing it does no harm but more plans to make again.
 //
 // A plan is on its way as long as its evaluation is there as it was planned (the same ModifyIndex). So nothing is
 // counted twice, or not at all, between commit and settling. If the state drops a plan, the room that it had reserved
 // is worth another try of what is blocked.
-type overlay struct {
-	mu    sync.Mutex                   // guards what follows
-	plans map[cluster.ID]*cluster.Plan // by evaluation, admitted and not yet settled
-	freed uint64                       // the last index at which it showed that a plan does not take all it was to take
+type planOverlay struct {
+	mu         sync.Mutex                   // guards what follows
+	plans      map[cluster.ID]*cluster.Plan // by evaluation, admitted and not yet settled
+	freedIndex uint64                       // the last index at which it showed that a plan does not take all it was to take
 }
 
-func (o *overlay) reset() {
+func (o *planOverlay) reset() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.plans, o.freed = map[cluster.ID]*cluster.Plan{}, 0
+	o.plans, o.freedIndex = map[cluster.ID]*cluster.Plan{}, 0
 }
 
-// room is the index after which the snapshot may have more room than before: for everything (nodes, and their volumes) and for what some
+// capacityIndexes is the index after which the snapshot may have more room than before: for everything (nodes, and their volumes) and for what some
 // node was too full for (all).
-func (o *overlay) room(snapshot *state.Snapshot) (nodes, all uint64) {
+func (o *planOverlay) capacityIndexes(snapshot *state.Snapshot) (nodes, all uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	nodes = max(snapshot.TableIndex(state.Nodes), snapshot.TableIndex(state.Volumes))
-	return nodes, max(nodes, snapshot.TableIndex(state.Room), o.freed)
+	return nodes, max(nodes, snapshot.TableIndex(state.Room), o.freedIndex)
 }
 
 // nodes are all nodes, ascending by ID, as a plan of the job sees them: with what is taken of them in the snapshot and by plans under way.
 // A plan that the snapshot already has is not counted twice.
-func (o *overlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
+func (o *planOverlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
 	var nodes []scheduler.Node
 	for node, used := range snapshot.Usages() {
-		nodes = append(nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports, Elsewhere: used.Elsewhere, Units: used.Units, Emptied: emptied(snapshot, node)})
+		nodes = append(nodes, scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports, Elsewhere: used.Elsewhere, Units: used.Units, Emptied: hasOnlySystemAllocs(snapshot, node)})
 	}
-	for old, next := range pairs(snapshot, job) {
-		if at, found := position(nodes, old.NodeID); found {
+	for old, next := range standbyPairs(snapshot, job) {
+		if at, found := findNode(nodes, old.NodeID); found {
 			nodes[at].Used = nodes[at].Used.Minus(next.Shared(old))
 		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, plan := range o.plans {
-		if !underWay(snapshot, plan) {
+		if !isInFlight(snapshot, plan) {
 			continue
 		}
 		for i := range plan.Places {
 			place := &plan.Places[i]
-			if at, found := position(nodes, place.NodeID); found {
-				nodes[at] = nodes[at].With(beside(snapshot, place))
+			if at, found := findNode(nodes, place.NodeID); found {
+				nodes[at] = nodes[at].With(withoutSharedCapacity(snapshot, place))
 			}
 		}
 	}
 	return nodes
 }
 
-// position is where the node of that ID is.
-func position(nodes []scheduler.Node, id cluster.ID) (at int, found bool) {
+// findNode is where the node of that ID is.
+func findNode(nodes []scheduler.Node, id cluster.ID) (at int, found bool) {
 	return slices.BinarySearchFunc(nodes, id, func(n scheduler.Node, id cluster.ID) int { return n.ID.Compare(id) })
 }
 
-// pairs are, of the job and of all rollouts under way, the instances that wait on their node for the end of the one that they replace, after
+// standbyPairs are, of the job and of all rollouts under way, the instances that wait on their node for the end of the one that they replace, after
 // that one.
-func pairs(snapshot *state.Snapshot, job cluster.JobKey) iter.Seq2[*cluster.Allocation, *cluster.Allocation] {
+func standbyPairs(snapshot *state.Snapshot, job cluster.JobKey) iter.Seq2[*cluster.Allocation, *cluster.Allocation] {
 	jobs := []cluster.JobKey{job}
 	for d := range snapshot.ActiveDeployments() {
 		if key := (cluster.JobKey{Namespace: d.Namespace, ID: d.JobID}); key != job && d.JobVersion > 0 { // the first version replaces nothing
@@ -95,8 +95,8 @@ func pairs(snapshot *state.Snapshot, job cluster.JobKey) iter.Seq2[*cluster.Allo
 	}
 }
 
-// beside is the placement with what it needs beside the instance that it waits for, if that is on the same node.
-func beside(snapshot *state.Snapshot, p *cluster.Placement) *cluster.Placement {
+// withoutSharedCapacity is the placement with what it needs beside the instance that it waits for, if that is on the same node.
+func withoutSharedCapacity(snapshot *state.Snapshot, p *cluster.Placement) *cluster.Placement {
 	old := snapshot.Alloc(p.Previous)
 	if p.Role.Beside() || old == nil || old.NodeID != p.NodeID || !old.Occupies() {
 		return p
@@ -108,22 +108,22 @@ func beside(snapshot *state.Snapshot, p *cluster.Placement) *cluster.Placement {
 
 // admit checks that the plan's placements fit on top of the snapshot and the plans under way, and if so counts
 // them in until settle. What the plan stops on a node makes room there: the node starts the new one after the old.
-func (o *overlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
+func (o *planOverlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	touched := map[cluster.ID]scheduler.Node{}
 	for i := range plan.Places {
 		if node := snapshot.Node(plan.Places[i].NodeID); node != nil {
-			touched[node.ID] = usage(snapshot, node)
+			touched[node.ID] = schedulerNode(snapshot, node)
 		}
 	}
 	for _, other := range o.plans {
-		if !underWay(snapshot, other) {
+		if !isInFlight(snapshot, other) {
 			continue
 		}
 		for i := range other.Places {
 			if node, ok := touched[other.Places[i].NodeID]; ok {
-				touched[node.ID] = node.With(beside(snapshot, &other.Places[i]))
+				touched[node.ID] = node.With(withoutSharedCapacity(snapshot, &other.Places[i]))
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func (o *overlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 			}
 		}
 	}
-	for old, next := range pairs(snapshot, cluster.JobKey{Namespace: plan.Namespace, ID: plan.JobID}) {
+	for old, next := range standbyPairs(snapshot, cluster.JobKey{Namespace: plan.Namespace, ID: plan.JobID}) {
 		if node, ok := touched[old.NodeID]; ok && !gone[old.ID] && !gone[next.ID] {
 			node.Used = node.Used.Minus(next.Shared(old))
 			touched[node.ID] = node
@@ -163,7 +163,7 @@ func (o *overlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	}
 	if job := snapshot.Job(plan.Namespace, plan.JobID); job != nil {
 		for i := range plan.Places {
-			if o.contests(snapshot, job, &plan.Places[i]) {
+			if o.hasVolumeConflict(snapshot, job, &plan.Places[i]) {
 				return false
 			}
 		}
@@ -172,24 +172,24 @@ func (o *overlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	return true
 }
 
-// underWay reports whether the snapshot does not have the plan yet: its evaluation is there as it was planned.
-func underWay(snapshot *state.Snapshot, plan *cluster.Plan) bool {
+// isInFlight reports whether the snapshot does not have the plan yet: its evaluation is there as it was planned.
+func isInFlight(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	eval := snapshot.Eval(plan.Eval.ID)
 	return eval != nil && eval.ModifyIndex == plan.Eval.ModifyIndex
 }
 
-// usage is a node as the scheduler sees it.
-func usage(snapshot *state.Snapshot, node *cluster.Node) scheduler.Node {
+// schedulerNode is a node as the scheduler sees it.
+func schedulerNode(snapshot *state.Snapshot, node *cluster.Node) scheduler.Node {
 	used := snapshot.Usage(node.ID)
 	return scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports, Elsewhere: used.Elsewhere, Units: used.Units}
 }
 
-// settle forgets a plan that is in the state or, at that index, turned out to be void in whole or in part.
-func (o *overlay) settle(eval cluster.ID, index uint64, void bool) {
+// release forgets a plan that is in the state or, at that index, turned out to be void in whole or in part.
+func (o *planOverlay) release(eval cluster.ID, index uint64, dropped bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.plans, eval)
-	if void {
-		o.freed = max(o.freed, index)
+	if dropped {
+		o.freedIndex = max(o.freedIndex, index)
 	}
 }

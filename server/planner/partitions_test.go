@@ -13,26 +13,26 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// torn is a cluster in fake time whose network breaks all the time: its nodes are cut off one after the other, and each time another server leads. The
+// partitionedCluster is a cluster in fake time whose network breaks all the time: its nodes are cut off one after the other, and each time another server leads. The
 // agents do what the servers want as soon as they hear of it; instances of the version that runs the command "bad" crash.
-type torn struct {
-	*ledger
-	nodes []cluster.ID
-	cut   cluster.ID // the node that is cut off; zero: none
-	since time.Time  // when it was
-	lead  func()     // another server leads
-	kind  string     // of the job's tasks
-	most  int        // how many instances were to run at a time, at most
+type partitionedCluster struct {
+	*testState
+	nodes        []cluster.ID
+	cut          cluster.ID // the node that is cut off; zero: none
+	since        time.Time  // when it was
+	changeLeader func()     // another server leads
+	kind         string     // of the job's tasks
+	maxRunning   int        // how many instances were to run at a time, at most
 }
 
 const (
-	tornCount = 3
-	cutEvery  = 30 * time.Second
-	lostAfter = 12 * time.Second
+	partitionedJobCount = 3
+	partitionInterval   = 30 * time.Second
+	lostAfter           = 12 * time.Second
 )
 
-func newTorn(t *testing.T, kind string) *torn {
-	w := &torn{ledger: newLedger(t), kind: kind}
+func newPartitionedCluster(t *testing.T, kind string) *partitionedCluster {
+	w := &partitionedCluster{testState: newTestState(t), kind: kind}
 	for i := range 4 {
 		id := cluster.ID{byte(i + 1), 6: 0x40, 8: 0x80}
 		w.nodes = append(w.nodes, id)
@@ -42,7 +42,7 @@ func newTorn(t *testing.T, kind string) *torn {
 		w.setStatus(id, cluster.NodeStatusReady)
 	}
 	end := func() {}
-	w.lead = func() {
+	w.changeLeader = func() {
 		end()
 		ctx, cancel := context.WithCancel(context.Background())
 		ended := make(chan struct{})
@@ -57,24 +57,24 @@ func newTorn(t *testing.T, kind string) *torn {
 		}
 	}
 	t.Cleanup(func() { end() })
-	w.lead()
+	w.changeLeader()
 	return w
 }
 
 // setStatus decides about a node, and has the jobs on it planned.
-func (w *torn) setStatus(id cluster.ID, status string) {
+func (w *partitionedCluster) setStatus(id cluster.ID, status string) {
 	w.t.Helper()
 	now := time.Now()
 	command := &state.NodeStatus{At: now.UnixNano(), ID: id, Status: status}
 	for job := range w.Snapshot().Jobs(cluster.AllNamespaces, "") {
-		command.Evals = append(command.Evals, job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerNodeUpdate, now))
+		command.Evals = append(command.Evals, job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerNodeUpdate, now))
 	}
 	w.apply(command)
 }
 
 // service is a version of the job, which goes back by itself. A process waits for the end of the older one, a container runs beside it, and a canary too.
-func (w *torn) service(command string) *cluster.Job {
-	job := newJob("web", tornCount, 100)
+func (w *partitionedCluster) service(command string) *cluster.Job {
+	job := newJob("web", partitionedJobCount, 100)
 	group := &job.TaskGroups[0]
 	group.Tasks[0].Config["command"] = command
 	group.Update.AutoRevert = true
@@ -89,30 +89,30 @@ func (w *torn) service(command string) *cluster.Job {
 	return job
 }
 
-// live lets time pass, a second at a time.
-func (w *torn) live(span time.Duration, breaking bool) {
+// advance lets time pass, a second at a time.
+func (w *partitionedCluster) advance(span time.Duration, breaking bool) {
 	for end := time.Now().Add(span); time.Now().Before(end); {
 		<-time.After(time.Second)
 		synctest.Wait()
 		away := time.Since(w.since)
 		switch {
-		case !w.cut.IsZero() && (away >= cutEvery || !breaking):
+		case !w.cut.IsZero() && (away >= partitionInterval || !breaking):
 			w.setStatus(w.cut, cluster.NodeStatusReady)
 			w.cut = cluster.ID{}
 		case !w.cut.IsZero() && w.Snapshot().Node(w.cut).Alive() && away >= lostAfter:
 			w.setStatus(w.cut, cluster.NodeStatusDown)
 		case w.cut.IsZero() && breaking:
-			at := slices.Index(w.nodes, w.cut) + 1 + int(time.Now().Unix()/int64(cutEvery/time.Second))
+			at := slices.Index(w.nodes, w.cut) + 1 + int(time.Now().Unix()/int64(partitionInterval/time.Second))
 			w.cut, w.since = w.nodes[at%len(w.nodes)], time.Now()
-			w.lead()
+			w.changeLeader()
 		}
-		w.agents()
-		w.count()
+		w.simulateClients()
+		w.recordRunning()
 	}
 }
 
-// agents has each node that is reached do and report what is next for each of its allocations.
-func (w *torn) agents() {
+// simulateClients has each node that is reached do and report what is next for each of its allocations.
+func (w *partitionedCluster) simulateClients() {
 	sn, now := w.Snapshot(), time.Now()
 	report := &state.ReportAllocs{At: now.UnixNano()}
 	for a := range sn.AllocsByJob("default", "web") {
@@ -130,7 +130,7 @@ func (w *torn) agents() {
 			next.ClientStatus = cluster.ClientRunning
 		case bad && running > 5*time.Second:
 			next.ClientStatus, next.Health, next.HealthTime = cluster.ClientFailed, cluster.HealthUnhealthy, now.UnixNano()
-			report.Evals = append(report.Evals, a.Job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerAllocFailure, now))
+			report.Evals = append(report.Evals, a.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerAllocFailure, now))
 		case !bad && running > 12*time.Second && a.Health == cluster.HealthUnknown:
 			next.Health, next.HealthTime = cluster.HealthHealthy, now.UnixNano()
 		}
@@ -143,42 +143,42 @@ func (w *torn) agents() {
 	}
 }
 
-// count notes how many instances are to run now.
-func (w *torn) count() {
+// recordRunning notes how many instances are to run now.
+func (w *partitionedCluster) recordRunning() {
 	sn, n := w.Snapshot(), 0
 	for a := range sn.AllocsByJob("default", "web") {
 		if !a.Terminal() && !a.StandsBy(sn.Alloc(a.Details().PreviousAllocation)) {
 			n++
 		}
 	}
-	w.most = max(w.most, n)
+	w.maxRunning = max(w.maxRunning, n)
 }
 
-// TestABadVersionWhileTheNetworkBreaks: every 30 seconds another node is cut off and another server leads, and the job goes back once, for one reason.
-func TestABadVersionWhileTheNetworkBreaks(t *testing.T) {
+// TestBadVersionRevertsOnceDuringPartitions: every 30 seconds another node is cut off and another server leads, and the job goes back once, for one reason.
+func TestBadVersionRevertsOnceDuringPartitions(t *testing.T) {
 	for _, kind := range []string{"process", "container", "canary"} {
 		t.Run(kind, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { breakNetwork(t, newTorn(t, kind)) })
+			synctest.Test(t, func(t *testing.T) { breakNetwork(t, newPartitionedCluster(t, kind)) })
 		})
 	}
 }
 
-func breakNetwork(t *testing.T, w *torn) {
+func breakNetwork(t *testing.T, w *partitionedCluster) {
 	w.register(w.service("good"))
-	w.live(3*time.Minute, false)
+	w.advance(3*time.Minute, false)
 	if job := w.Snapshot().Job("default", "web"); !job.Stable {
 		t.Fatalf("the first version did not run well: %+v", w.Snapshot().LatestDeployment("default", "web"))
 	}
 	w.register(w.service("bad"))
-	w.live(20*time.Minute, true)
-	w.live(15*time.Minute, false)
+	w.advance(20*time.Minute, true)
+	w.advance(15*time.Minute, false)
 
 	sn := w.Snapshot()
 	if job := sn.Job("default", "web"); job.Version != 2 || job.TaskGroups[0].Tasks[0].Config["command"] != "good" {
 		t.Errorf("the job has version %d, which runs %v", job.Version, job.TaskGroups[0].Tasks[0].Config)
 	}
-	if u := w.service("").TaskGroups[0].Update; w.most > tornCount+u.MaxParallel+u.Canary {
-		t.Errorf("%d instances were to run at a time, %d may", w.most, tornCount+u.MaxParallel+u.Canary)
+	if u := w.service("").TaskGroups[0].Update; w.maxRunning > partitionedJobCount+u.MaxParallel+u.Canary {
+		t.Errorf("%d instances were to run at a time, %d may", w.maxRunning, partitionedJobCount+u.MaxParallel+u.Canary)
 	}
 	var reasons []string
 	for d := range sn.DeploymentsByJob("default", "web") {
@@ -195,12 +195,12 @@ func breakNetwork(t *testing.T, w *torn) {
 			good++
 		}
 	}
-	if good != tornCount {
-		t.Errorf("%d instances of the version that runs well are there, want %d", good, tornCount)
+	if good != partitionedJobCount {
+		t.Errorf("%d instances of the version that runs well are there, want %d", good, partitionedJobCount)
 	}
 	evals := 0
 	for range sn.EvalsByJob("default", "web") {
 		evals++
 	}
-	t.Logf("at most %d instances, %d evaluations: %s", w.most, evals, reasons)
+	t.Logf("at most %d instances, %d evaluations: %s", w.maxRunning, evals, reasons)
 }

@@ -13,70 +13,70 @@ import (
 )
 
 const (
-	// launchPause is the shortest time between two looks at the schedules, of which a busy cluster has many.
-	launchPause = 20 * time.Millisecond
-	// longestSleep is how long the leader trusts its timer, which does not see that the clock was set or the machine slept.
-	longestSleep = 30 * time.Second
-	// launchRetry is after how long a job that could not be launched is tried again.
-	launchRetry = 5 * time.Second
-	// launchesInFlight bounds how many jobs are launched at once. Most of a launch's time is the wait for its commit.
-	launchesInFlight = 64
+	// periodicCheckDelay is the shortest time between two looks at the schedules, of which a busy cluster has many.
+	periodicCheckDelay = 20 * time.Millisecond
+	// maxPeriodicSleep is how long the leader trusts its timer, which does not see that the clock was set or the machine slept.
+	maxPeriodicSleep = 30 * time.Second
+	// launchRetryDelay is after how long a job that could not be launched is tried again.
+	launchRetryDelay = 5 * time.Second
+	// maxConcurrentLaunches bounds how many jobs are launched at once. Most of a launch's time is the wait for its commit.
+	maxConcurrentLaunches = 64
 )
 
-// schedules are the schedules that have been read, by job. Losing them costs reading them again.
-type schedules map[cluster.JobKey]schedule
+// scheduleCache are the schedules that have been read, by job. Losing them costs reading them again.
+type scheduleCache map[cluster.JobKey]cachedSchedule
 
-type schedule struct {
-	job      *cluster.Job
-	launches *cluster.Launches
-	slots    *cluster.Schedule
-	next     time.Time // when there is something to do; zero: never
-	seen     time.Time // when next was found
+type cachedSchedule struct {
+	job        *cluster.Job
+	launches   *cluster.Launches
+	slots      *cluster.Schedule
+	next       time.Time // when there is something to do; zero: never
+	computedAt time.Time // when next was found
 }
 
-// drivePeriodic launches periodic jobs when their time has come, until ctx ends. What was launched is in the state alone.
-func (s *Planner) drivePeriodic(ctx context.Context) error {
-	known := schedules{}
+// runPeriodic launches periodic jobs when their time has come, until ctx ends. What was launched is in the state alone.
+func (p *Planner) runPeriodic(ctx context.Context) error {
+	known := scheduleCache{}
 	for ctx.Err() == nil {
-		snapshot, now := s.store.Snapshot(), time.Now()
-		due, next := known.due(snapshot, now, s.logger)
+		snapshot, now := p.store.Snapshot(), time.Now()
+		due, next := known.due(snapshot, now, p.logger)
 		group := new(errgroup.Group)
-		group.SetLimit(launchesInFlight)
+		group.SetLimit(maxConcurrentLaunches)
 		failed := make([]bool, len(due))
 		for i, plan := range due {
 			group.Go(func() error {
-				failed[i] = !s.launchPeriodic(ctx, snapshot, plan, now)
+				failed[i] = !p.launchPeriodic(ctx, snapshot, plan, now)
 				return nil
 			})
 		}
 		group.Wait()
 		if slices.Contains(failed, true) {
-			next = Earlier(next, now.Add(launchRetry))
+			next = Earlier(next, now.Add(launchRetryDelay))
 		} else if len(due) > 0 {
 			continue
 		}
 		if len(known) > 0 {
-			Pause(ctx, launchPause)
-			next = Earlier(next, now.Add(longestSleep))
+			Pause(ctx, periodicCheckDelay)
+			next = Earlier(next, now.Add(maxPeriodicSleep))
 		}
-		Await(ctx, s.store, snapshot.Index(), next, nil, state.TableKey(state.Jobs))
+		Await(ctx, p.store, snapshot.Index(), next, nil, state.TableKey(state.Jobs))
 	}
 	return nil
 }
 
-// turn is a job whose turn it is.
-type turn struct {
+// dueLaunch is a job whose turn it is.
+type dueLaunch struct {
 	job *cluster.Job
 	cluster.Turn
 }
 
 // due are the jobs to do something about now, and when there will be some without any change.
-func (known schedules) due(snapshot *state.Snapshot, now time.Time, log *slog.Logger) (due []turn, next time.Time) {
-	there := map[cluster.JobKey]bool{}
+func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Logger) (due []dueLaunch, next time.Time) {
+	seen := map[cluster.JobKey]bool{}
 	for job, launches := range snapshot.ByClock() {
 		key := job.Key()
-		there[key] = true
-		s, read := known[key]
+		seen[key] = true
+		s, read := c[key]
 		same := read && s.job == job && s.launches == launches
 		if !same || s.slots == nil {
 			slots := s.slots
@@ -86,69 +86,69 @@ func (known schedules) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 					log.Warn("periodic job not launched: this server cannot parse its schedule", "job", job.ID, "err", err)
 				}
 			}
-			s = schedule{job: job, launches: launches, slots: slots}
+			s = cachedSchedule{job: job, launches: launches, slots: slots}
 			same = false
 		}
 		if s.slots == nil {
-			known[key] = s
+			c[key] = s
 			continue
 		}
-		back := now.Before(s.seen) // the clock was set
+		back := now.Before(s.computedAt) // the clock was set
 		if !same || back || !s.next.IsZero() && !now.Before(s.next) {
 			t := launches.Turn(s.slots, now)
-			s.next, s.seen = t.Next, now
+			s.next, s.computedAt = t.Next, now
 			if t.After != nil {
-				due = append(due, turn{job, t})
+				due = append(due, dueLaunch{job, t})
 				s.next = now // until it is done
 			}
 		}
-		known[key] = s
+		c[key] = s
 		if !s.next.IsZero() && s.next.After(now) {
 			next = Earlier(next, s.next)
 		}
 	}
-	for key := range known {
-		if !there[key] {
-			delete(known, key)
+	for key := range c {
+		if !seen[key] {
+			delete(c, key)
 		}
 	}
 	return due, next
 }
 
 // launchPeriodic does what the turn says, and reports whether that went well: another may have done it before.
-func (s *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, t turn, now time.Time) bool {
+func (p *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, t dueLaunch, now time.Time) bool {
 	command := &state.LaunchJob{At: now.UnixNano(), Namespace: t.job.Namespace, ParentID: t.job.ID, CreateIndex: t.job.CreateIndex, Launches: t.After}
-	log := s.logger.With("job", t.job.ID)
+	log := p.logger.With("job", t.job.ID)
 	switch {
 	case t.Restated:
 		log.Warn("schedule start is in the future, probably due to clock skew; starting it now", "until", time.Unix(0, snapshot.Launches(t.job.Namespace, t.job.ID).Since))
-	case t.job.Periodic.ProhibitOverlap && overlaps(snapshot, t.job):
+	case t.job.Periodic.ProhibitOverlap && hasActiveLaunch(snapshot, t.job):
 		log.Info("launch skipped: the previous launch is still running", "slot", time.Unix(t.Slot, 0).UTC())
 		command.Launches = t.Skip()
 	default:
 		command.Job = t.job.PeriodicLaunch(t.Slot)
 		if !command.Job.IsTemplate() {
-			eval := command.Job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerPeriodicJob, now)
+			eval := command.Job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerPeriodicJob, now)
 			command.Eval = &eval
 		}
 	}
 	if t.Missed > 0 {
 		log.Warn("launches missed", "objects", t.Missed, "slot", time.Unix(t.Range.From, 0).UTC(), "until", time.Unix(t.Range.To, 0).UTC())
 	}
-	_, err := s.config.Apply(ctx, command)
+	_, err := p.config.Apply(ctx, command)
 	switch {
 	case err == nil, cluster.CodeOf(err) == cluster.CodeConflict, ctx.Err() != nil:
 		return true
 	case cluster.CodeOf(err) != cluster.CodeRejected:
 		log.Warn("launch failed, retrying", "err", err)
-	case now.Sub(time.Unix(t.Slot, 0)) < launchRetry:
+	case now.Sub(time.Unix(t.Slot, 0)) < launchRetryDelay:
 		log.Warn("launch is blocked until its namespace allows it", "slot", time.Unix(t.Slot, 0).UTC(), "err", err)
 	}
 	return false
 }
 
-// overlaps reports whether a launch of the job has not ended. One that was stopped has when its tasks have.
-func overlaps(snapshot *state.Snapshot, job *cluster.Job) bool {
+// hasActiveLaunch reports whether a launch of the job has not ended. One that was stopped has when its tasks have.
+func hasActiveLaunch(snapshot *state.Snapshot, job *cluster.Job) bool {
 	for launch := range snapshot.Launched(job.Namespace, job.ID) {
 		if launch.Status != cluster.JobStatusDead {
 			return true

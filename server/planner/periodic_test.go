@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// launching registers a batch job that is launched by the clock.
-func (l *ledger) launching(id string, periodic cluster.PeriodicConfig) *cluster.Job {
+// registerPeriodic registers a batch job that is launched by the clock.
+func (l *testState) registerPeriodic(id string, periodic cluster.PeriodicConfig) *cluster.Job {
 	l.t.Helper()
 	job := newJob(id, 1, 100)
 	job.Type, job.Periodic = cluster.JobTypeBatch, &periodic
@@ -19,58 +19,58 @@ func (l *ledger) launching(id string, periodic cluster.PeriodicConfig) *cluster.
 }
 
 // launch launches the job for the slot, as somebody does by hand: its schedule knows nothing of that.
-func (l *ledger) launch(job *cluster.Job, slot int64) cluster.Evaluation {
+func (l *testState) launch(job *cluster.Job, slot int64) cluster.Evaluation {
 	l.t.Helper()
 	launch := job.PeriodicLaunch(slot)
-	eval := launch.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerPeriodicJob, time.Now())
+	eval := launch.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerPeriodicJob, time.Now())
 	result := l.apply(&state.LaunchJob{At: time.Now().UnixNano(), Namespace: "default", ParentID: job.ID, CreateIndex: job.CreateIndex, Job: launch, Eval: &eval})
 	return *l.Snapshot().Eval(result.EvalID)
 }
 
 // A schedule that rests is not looked at: it may be wrong.
-func TestARestingScheduleMayBeWrong(t *testing.T) {
-	l := newLedger(t)
-	l.launching("none", cluster.PeriodicConfig{})
-	l.launching("wrong", cluster.PeriodicConfig{Specs: []string{"30-10 * * * *"}, TimeZone: "Nowhere"})
-	l.launching("always", cluster.PeriodicConfig{Specs: []string{"* * * * * * *"}})
-	if due, _ := (schedules{}).due(l.Snapshot(), time.Now(), slog.New(slog.DiscardHandler)); len(due) != 0 {
+func TestDisabledScheduleIsNotParsed(t *testing.T) {
+	l := newTestState(t)
+	l.registerPeriodic("none", cluster.PeriodicConfig{})
+	l.registerPeriodic("wrong", cluster.PeriodicConfig{Specs: []string{"30-10 * * * *"}, TimeZone: "Nowhere"})
+	l.registerPeriodic("always", cluster.PeriodicConfig{Specs: []string{"* * * * * * *"}})
+	if due, _ := (scheduleCache{}).due(l.Snapshot(), time.Now(), slog.New(slog.DiscardHandler)); len(due) != 0 {
 		t.Errorf("due are %+v", due)
 	}
 }
 
 // A launch that was stopped has not ended before its tasks have.
-func TestAStoppedLaunchOverlapsUntilItsTasksHaveEnded(t *testing.T) {
-	l := newLedger(t)
+func TestStoppedLaunchOverlapsUntilTasksExit(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
-	job := l.launching("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}, ProhibitOverlap: true})
-	if overlaps(l.Snapshot(), job) {
+	job := l.registerPeriodic("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}, ProhibitOverlap: true})
+	if hasActiveLaunch(l.Snapshot(), job) {
 		t.Error("without a launch")
 	}
 	eval := l.launch(job, 86400)
 	alloc := l.place(eval.JobID, eval)
 	l.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: eval.JobID})
 	l.apply(&state.StopAllocs{At: 1, Stops: []cluster.Stop{{ID: alloc.ID}}})
-	if launch := l.Snapshot().Job("default", eval.JobID); launch.Status != cluster.JobStatusDead || !overlaps(l.Snapshot(), job) {
+	if launch := l.Snapshot().Job("default", eval.JobID); launch.Status != cluster.JobStatusDead || !hasActiveLaunch(l.Snapshot(), job) {
 		t.Errorf("its tasks are ending, the launch is %s", launch.Status)
 	}
 	l.apply(&state.ReportAllocs{At: 2, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete}}})
-	if overlaps(l.Snapshot(), job) {
+	if hasActiveLaunch(l.Snapshot(), job) {
 		t.Error("its tasks have ended")
 	}
 }
 
 // What waits is what is due: a job that rests, one that is stopped and one that is parameterized are left alone.
-func TestWhoseTurnItIs(t *testing.T) {
-	l := newLedger(t)
+func TestOnlyEnabledPeriodicJobsAreDue(t *testing.T) {
+	l := newTestState(t)
 	for _, id := range []string{"hourly", "broken", "stopped"} {
-		l.launching(id, cluster.PeriodicConfig{Enabled: true, Specs: []string{"@hourly"}})
+		l.registerPeriodic(id, cluster.PeriodicConfig{Enabled: true, Specs: []string{"@hourly"}})
 	}
-	l.launching("resting", cluster.PeriodicConfig{Specs: []string{"@hourly"}})
+	l.registerPeriodic("resting", cluster.PeriodicConfig{Specs: []string{"@hourly"}})
 	template := newJob("template", 1, 100)
 	template.Type, template.Periodic, template.ParameterizedJob = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Specs: []string{"@hourly"}}, &cluster.ParameterizedJobConfig{}
 	l.apply(&state.RegisterJob{At: 1, Job: template})
 	l.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: "stopped"})
-	known, log := schedules{}, slog.New(slog.DiscardHandler)
+	known, log := scheduleCache{}, slog.New(slog.DiscardHandler)
 	now := time.Now()
 	next := now.Truncate(time.Hour).Add(time.Hour)
 	due, wake := known.due(l.Snapshot(), now, log)

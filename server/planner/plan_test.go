@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-func TestHoldersOfPortsAreNamed(t *testing.T) {
-	l := newLedger(t)
+func TestPortHolderIsNamed(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
 	job := newJob("web", 1, 100)
 	eval := job.NewEval(cluster.ID{1}, cluster.TriggerJobRegister, time.Now())
@@ -37,14 +37,14 @@ func TestHoldersOfPortsAreNamed(t *testing.T) {
 	}
 }
 
-func TestTriesInVainWriteNothing(t *testing.T) {
-	l := newLedger(t)
+func TestFailedBlockedRetryWritesNothing(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
 	p, _ := l.planner()
-	plan := func(tries *tries) {
-		due, _ := p.due(l.Snapshot(), tries, time.Now())
+	plan := func(blocked *blockedEvals) {
+		due, _ := p.dueEvals(l.Snapshot(), blocked, time.Now())
 		for _, eval := range due {
-			if err := p.planOne(t.Context(), eval.ID, tries); err != nil {
+			if err := p.planOne(t.Context(), eval.ID, blocked); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -52,40 +52,40 @@ func TestTriesInVainWriteNothing(t *testing.T) {
 	l.register(newJob("big", 1, 3600))
 	l.register(newJob("small", 1, 200))
 	l.register(newJob("huge", 1, 8000))
-	before := tries{}
+	before := blockedEvals{}
 	plan(&before)
-	eval := l.Snapshot().Job("default", "small").NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobDeregister, time.Now())
+	eval := l.Snapshot().Job("default", "small").NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobDeregister, time.Now())
 	l.apply(&state.DeregisterJob{At: time.Now().UnixNano(), Namespace: "default", ID: "small", Eval: &eval})
 	plan(&before)
 	for alloc := range l.Snapshot().AllocsByJob("default", "small") {
 		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete}}})
 	}
-	if _, all := p.overlay.room(l.Snapshot()); all != l.Snapshot().Index() {
+	if _, all := p.overlay.capacityIndexes(l.Snapshot()); all != l.Snapshot().Index() {
 		t.Fatalf("small has ended at index %d, and left room at %d", l.Snapshot().Index(), all)
 	}
-	tries := tries{}
-	due, _ := p.due(l.Snapshot(), &tries, time.Now())
+	blocked := blockedEvals{}
+	due, _ := p.dueEvals(l.Snapshot(), &blocked, time.Now())
 	if len(due) != 1 || due[0].JobID != "huge" {
 		t.Fatalf("due after room appeared: %v", due)
 	}
 	index := l.Snapshot().Index()
-	plan(&tries)
+	plan(&blocked)
 	if after := l.Snapshot().Index(); after != index {
 		t.Errorf("a try in vain wrote entries %d to %d", index+1, after)
 	}
-	if due, _ := p.due(l.Snapshot(), &tries, time.Now().Add(time.Hour)); len(due) != 0 {
+	if due, _ := p.dueEvals(l.Snapshot(), &blocked, time.Now().Add(time.Hour)); len(due) != 0 {
 		t.Errorf("it is tried again although nothing changed")
 	}
 }
 
-func TestACrashOfTheSchedulerIsThatOfOneEvaluation(t *testing.T) {
-	l := newLedger(t)
+func TestSchedulerPanicFailsOnlyOneEval(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
 	l.register(newJob("poison", 1, 100))
 	l.register(newJob("web", 1, 100))
 	p, log := l.planner()
-	plan := p.planner
-	p.planner = func(in scheduler.Input) cluster.Plan {
+	plan := p.scheduleFn
+	p.scheduleFn = func(in scheduler.Input) cluster.Plan {
 		if in.Eval.JobID == "poison" {
 			panic("poisoned")
 		}
@@ -118,8 +118,8 @@ func TestACrashOfTheSchedulerIsThatOfOneEvaluation(t *testing.T) {
 }
 
 // A full node has room for the new versions of two jobs at once: each of them waits for the end of its own old instance.
-func TestWhatWaitsSharesItsRoom(t *testing.T) {
-	l := newLedger(t)
+func TestStandbyAllocSharesCapacity(t *testing.T) {
+	l := newTestState(t)
 	node := newNode(nodeID, "one")
 	node.Attributes[cluster.AttributeStandby] = "1"
 	l.apply(&state.RegisterNode{At: 1, Node: node})
@@ -127,9 +127,9 @@ func TestWhatWaitsSharesItsRoom(t *testing.T) {
 	p, _ := l.planner()
 	plan := func(want int) {
 		t.Helper()
-		due, _ := p.due(l.Snapshot(), new(tries), time.Now())
+		due, _ := p.dueEvals(l.Snapshot(), new(blockedEvals), time.Now())
 		for _, eval := range due {
-			if err := p.planOne(t.Context(), eval.ID, new(tries)); err != nil {
+			if err := p.planOne(t.Context(), eval.ID, new(blockedEvals)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -155,9 +155,9 @@ func TestWhatWaitsSharesItsRoom(t *testing.T) {
 	}
 }
 
-// TestAPlanWaitsForOlderServers, and holds up no other.
-func TestAPlanWaitsForOlderServers(t *testing.T) {
-	w := newLedger(t)
+// TestPlanIsPostponedForOlderServers, and holds up no other.
+func TestPlanIsPostponedForOlderServers(t *testing.T) {
+	w := newTestState(t)
 	w.readyNode()
 	job, now := newJob("web", 1, 100), time.Now()
 	eval := job.NewEval(cluster.ID{1}, cluster.TriggerJobRegister, now)
@@ -171,7 +171,7 @@ func TestAPlanWaitsForOlderServers(t *testing.T) {
 		}
 		return w.Apply(ctx, c)
 	}
-	if err := p.planOne(t.Context(), eval.ID, &tries{}); err != nil {
+	if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
 		t.Error(err)
 	}
 	if got := w.Snapshot().Eval(eval.ID); got.Status != cluster.EvalPending || got.WaitUntil <= now.UnixNano() || got.StatusDescription != older.Error() {

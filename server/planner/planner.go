@@ -43,42 +43,42 @@ type Config struct {
 
 // Planner plans the work of a cluster while its server leads. Its methods may be called concurrently, but for Run.
 type Planner struct {
-	config  Config
-	store   *state.Store
-	logger  *slog.Logger
-	overlay overlay
-	planner func(scheduler.Input) cluster.Plan // scheduler.Schedule
-	looks   atomic.Pointer[lookout]            // of the term, nil before the first
-	outside *http.Client                       // for figures of others
-	crowd   crowd
+	config        Config
+	store         *state.Store
+	logger        *slog.Logger
+	overlay       planOverlay
+	scheduleFn    func(scheduler.Input) cluster.Plan // scheduler.Schedule
+	autoscaler    atomic.Pointer[autoscaler]         // of the term, nil before the first
+	metricsClient *http.Client                       // for figures of others
+	ingressStats  ingressStats
 }
 
 // New returns a planner that does nothing yet.
 func New(c Config) *Planner {
-	return &Planner{config: c, store: c.Store, logger: c.Logger, planner: scheduler.Schedule, outside: outsider(c.Services)}
+	return &Planner{config: c, store: c.Store, logger: c.Logger, scheduleFn: scheduler.Schedule, metricsClient: newMetricsClient(c.Services)}
 }
 
 // Run does all that a leader does about work, for a term: until ctx ends.
-func (s *Planner) Run(ctx context.Context) {
-	s.overlay.reset()
-	var duties sync.WaitGroup
-	for what, duty := range map[string]func(context.Context) error{
-		"plans":             s.planEvaluations,
-		"rollouts":          s.driveDeployments,
-		"drains":            s.driveDrains,
-		"periodic launches": s.drivePeriodic,
-		"garbage":           s.collectGarbage,
-		"pushed images":     s.keepImages,
-		"scaling":           s.driveScaling,
-		"sizing":            s.driveSizing,
+func (p *Planner) Run(ctx context.Context) {
+	p.overlay.reset()
+	var tasks sync.WaitGroup
+	for name, task := range map[string]func(context.Context) error{
+		"plans":             p.planEvaluations,
+		"rollouts":          p.watchDeployments,
+		"drains":            p.watchDrains,
+		"periodic launches": p.runPeriodic,
+		"garbage":           p.runGC,
+		"pushed images":     p.replicateImages,
+		"scaling":           p.runAutoscaler,
+		"sizing":            p.runSizing,
 	} {
-		duties.Go(func() { s.config.Persevere(ctx, what, duty) })
+		tasks.Go(func() { p.config.Persevere(ctx, name, task) })
 	}
-	duties.Wait()
+	tasks.Wait()
 }
 
-// dice draws the random bytes that identities are made from.
-func dice() (seed [16]byte) {
+// randomSeed draws the random bytes that identities are made from.
+func randomSeed() (seed [16]byte) {
 	rand.Read(seed[:])
 	return seed
 }

@@ -19,15 +19,15 @@ import (
 // Commits run concurrently.
 
 const (
-	// plansInFlight limits concurrent commits. Most of a plan's time is the wait for its commit.
-	plansInFlight = 16
-	// pendingPerRound limits the pending evaluations of a round, which keeps its snapshot fresh.
-	pendingPerRound = 4 * plansInFlight
+	// maxConcurrentCommits limits concurrent commits. Most of a plan's time is the wait for its commit.
+	maxConcurrentCommits = 16
+	// maxPendingPerRound limits the pending evaluations of a round, which keeps its snapshot fresh.
+	maxPendingPerRound = 4 * maxConcurrentCommits
 )
 
-// queue is the state that planEvaluations keeps between rounds.
-type queue struct {
-	tries *tries
+// evalQueue is the state that planEvaluations keeps between rounds.
+type evalQueue struct {
+	blocked *blockedEvals
 	// committing holds the plans whose commit has not been collected. Only rounds use it.
 	committing map[cluster.JobKey]*cluster.Plan
 	wakeup     chan struct{} // buffered: another round is needed
@@ -38,23 +38,23 @@ type queue struct {
 
 // commitResult is the outcome of a plan's commit.
 type commitResult struct {
-	plan  *cluster.Plan
-	index uint64
-	void  bool // the state dropped all or part of the plan
+	plan    *cluster.Plan
+	index   uint64
+	dropped bool // the state dropped all or part of the plan
 }
 
-func newQueue() *queue {
-	return &queue{tries: new(tries), committing: map[cluster.JobKey]*cluster.Plan{}, wakeup: make(chan struct{}, 1)}
+func newEvalQueue() *evalQueue {
+	return &evalQueue{blocked: new(blockedEvals), committing: map[cluster.JobKey]*cluster.Plan{}, wakeup: make(chan struct{}, 1)}
 }
 
-func (q *queue) wake() {
+func (q *evalQueue) wake() {
 	select {
 	case q.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-func (q *queue) finish(result commitResult) {
+func (q *evalQueue) finish(result commitResult) {
 	q.mu.Lock()
 	q.finished = append(q.finished, result)
 	q.mu.Unlock()
@@ -63,49 +63,49 @@ func (q *queue) finish(result commitResult) {
 
 // collect releases the jobs and the reserved capacity of finished commits. It runs between rounds,
 // because a round's snapshot does not contain the plans that were committed during it.
-func (q *queue) collect(o *overlay) {
+func (q *evalQueue) collect(o *planOverlay) {
 	q.mu.Lock()
 	finished := q.finished
 	q.finished = nil
 	q.mu.Unlock()
 	for _, c := range finished {
-		o.settle(c.plan.Eval.ID, c.index, c.void)
+		o.release(c.plan.Eval.ID, c.index, c.dropped)
 		delete(q.committing, cluster.JobKey{Namespace: c.plan.Namespace, ID: c.plan.JobID})
 	}
 }
 
 // planEvaluations plans pending evaluations, and blocked ones that may fit now, until ctx ends.
-func (s *Planner) planEvaluations(ctx context.Context) error {
+func (p *Planner) planEvaluations(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(plansInFlight + 1)
-	q := newQueue()
-	defer q.collect(&s.overlay)
+	group.SetLimit(maxConcurrentCommits + 1)
+	q := newEvalQueue()
+	defer q.collect(&p.overlay)
 	group.Go(func() error {
-		s.rouse(ctx, func() {
-			q.tries.rouse()
+		p.watchRevivedNodes(ctx, func() {
+			q.blocked.retryAll()
 			q.wake()
 		})
 		return nil
 	})
 	for ctx.Err() == nil {
-		q.collect(&s.overlay)
-		snapshot := s.config.Snapshot()
-		due, next := s.due(snapshot, q.tries, time.Now())
-		due, next, err := s.braked(ctx, snapshot, due, next, time.Now())
+		q.collect(&p.overlay)
+		snapshot := p.config.Snapshot()
+		due, next := p.dueEvals(snapshot, q.blocked, time.Now())
+		due, next, err := p.throttleEvals(ctx, snapshot, due, next, time.Now())
 		if err != nil {
 			group.Go(func() error { return err }) // ends the others
 			break
 		}
-		s.planRound(ctx, snapshot, due, q, group)
-		Await(ctx, s.store, snapshot.Index(), next, q.wakeup,
+		p.planRound(ctx, snapshot, due, q, group)
+		Await(ctx, p.store, snapshot.Index(), next, q.wakeup,
 			state.TableKey(state.Evals), state.TableKey(state.Nodes), state.TableKey(state.Room), state.TableKey(state.Volumes))
 	}
 	return group.Wait()
 }
 
-// due returns the evaluations to consider, in queue order, and the time at which more become due
+// dueEvals returns the evaluations to consider, in queue order, and the time at which more become due
 // without a state change. It includes blocked evaluations that are backing off.
-func (s *Planner) due(snapshot *state.Snapshot, tries *tries, now time.Time) (due []*cluster.Evaluation, next time.Time) {
+func (p *Planner) dueEvals(snapshot *state.Snapshot, blocked *blockedEvals, now time.Time) (due []*cluster.Evaluation, next time.Time) {
 	for eval := range snapshot.PendingEvals() {
 		if at := time.Unix(0, eval.WaitUntil); at.After(now) {
 			next = Earlier(next, at)
@@ -113,14 +113,14 @@ func (s *Planner) due(snapshot *state.Snapshot, tries *tries, now time.Time) (du
 		}
 		due = append(due, eval)
 	}
-	tries.forget(snapshot)
-	nodes, all := s.overlay.room(snapshot)
+	blocked.prune(snapshot)
+	nodes, all := p.overlay.capacityIndexes(snapshot)
 	for eval := range snapshot.BlockedEvals() {
-		room := nodes
+		semaphore := nodes
 		if scheduler.AwaitsRoom(eval) {
-			room = all
+			semaphore = all
 		}
-		at, wanted := tries.next(eval, room)
+		at, wanted := blocked.nextAttempt(eval, semaphore)
 		if !wanted {
 			continue
 		}
@@ -166,12 +166,12 @@ func sortQueue(snapshot *state.Snapshot, evals []*cluster.Evaluation) {
 
 // planRound plans the evaluations in order and starts their commits in the group. It may stop
 // early; a finishing commit then wakes the queue.
-func (s *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, q *queue, commits *errgroup.Group) {
-	_, freed := s.overlay.room(snapshot)
+func (p *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, q *evalQueue, commits *errgroup.Group) {
+	_, freed := p.overlay.capacityIndexes(snapshot)
 	var nodes []scheduler.Node // for mayFit; nil when outdated
 	pending := 0
 	for _, eval := range due {
-		if ctx.Err() != nil || pending == pendingPerRound {
+		if ctx.Err() != nil || pending == maxPendingPerRound {
 			return
 		}
 		if plan := q.committing[jobOf(eval)]; plan != nil {
@@ -180,15 +180,15 @@ func (s *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due [
 			}
 			continue
 		}
-		if q.tries.backingOff(eval.ID, time.Now()) {
+		if q.blocked.isBackingOff(eval.ID, time.Now()) {
 			if nodes == nil {
-				nodes = s.overlay.nodes(snapshot, cluster.JobKey{})
+				nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
 			}
 			if !mayFit(snapshot, eval, nodes) {
 				continue
 			}
 		}
-		plan := s.prepare(ctx, snapshot, eval, q)
+		plan := p.prepare(ctx, snapshot, eval, q)
 		if plan == nil {
 			continue
 		}
@@ -200,7 +200,7 @@ func (s *Planner) planRound(ctx context.Context, snapshot *state.Snapshot, due [
 		}
 		q.committing[jobOf(eval)] = plan
 		commits.Go(func() error {
-			result, err := s.commit(ctx, eval, plan)
+			result, err := p.commit(ctx, eval, plan)
 			q.finish(result)
 			return err
 		})

@@ -15,38 +15,38 @@ import (
 )
 
 // planOne plans and commits one evaluation on the newest state, ignoring its backoff.
-func (s *Planner) planOne(ctx context.Context, id cluster.ID, attempts *tries) error {
+func (p *Planner) planOne(ctx context.Context, id cluster.ID, attempts *blockedEvals) error {
 	for {
-		snapshot, q := s.config.Snapshot(), newQueue()
-		q.tries = attempts
+		snapshot, q := p.config.Snapshot(), newEvalQueue()
+		q.blocked = attempts
 		eval := snapshot.Eval(id)
 		if eval == nil || eval.Done() {
 			return nil
 		}
-		plan := s.prepare(ctx, snapshot, eval, q)
+		plan := p.prepare(ctx, snapshot, eval, q)
 		if plan == nil && len(q.wakeup) > 0 {
 			continue
 		}
 		if plan == nil {
 			return nil
 		}
-		result, err := s.commit(ctx, eval, plan)
-		s.overlay.settle(id, result.index, result.void)
-		if !result.void {
+		result, err := p.commit(ctx, eval, plan)
+		p.overlay.release(id, result.index, result.dropped)
+		if !result.dropped {
 			return err
 		}
 	}
 }
 
 // submit registers a batch job whose allocations each need the given share of the node's 4000 MHz.
-func (l *ledger) submit(id string, priority, count, share int) {
+func (l *testState) submit(id string, priority, count, share int) {
 	job := newJob(id, count, share)
 	job.Type, job.Priority = cluster.JobTypeBatch, priority
 	l.register(job)
 }
 
 // occupants lists the job of each allocation that uses the node, sorted.
-func (l *ledger) occupants() (jobs []string) {
+func (l *testState) occupants() (jobs []string) {
 	for a := range l.Snapshot().AllocsByNode(nodeID) {
 		if a.Occupies() {
 			jobs = append(jobs, a.JobID())
@@ -57,7 +57,7 @@ func (l *ledger) occupants() (jobs []string) {
 }
 
 // complete ends the allocations of the job.
-func (l *ledger) complete(job string) {
+func (l *testState) complete(job string) {
 	for a := range l.Snapshot().AllocsByJob("default", job) {
 		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
 	}
@@ -66,7 +66,7 @@ func (l *ledger) complete(job string) {
 // The clock stands still in this test, so no placement can depend on a backoff running out.
 func TestFreedCapacityGoesToHighestPriorityThenOldest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t)
+		l := newTestState(t)
 		l.readyNode()
 		p, _ := l.planner()
 		go p.planEvaluations(t.Context())
@@ -75,7 +75,7 @@ func TestFreedCapacityGoesToHighestPriorityThenOldest(t *testing.T) {
 		l.submit("too-large", 100, 1, 9000)
 		l.submit("low", 10, 1, 3000)
 		var normal []string
-		for i := range 2 * pendingPerRound {
+		for i := range 2 * maxPendingPerRound {
 			normal = append(normal, fmt.Sprint("normal-", 1000-i))
 			l.submit(normal[i], 50, 1, 3000)
 		}
@@ -92,13 +92,13 @@ func TestFreedCapacityGoesToHighestPriorityThenOldest(t *testing.T) {
 }
 
 func TestNewJobDoesNotOvertakeWaitingJob(t *testing.T) {
-	l := newLedger(t)
+	l := newTestState(t)
 	l.readyNode()
 	p, _ := l.planner()
-	q := newQueue()
+	q := newEvalQueue()
 	var commits errgroup.Group
 	round := func() {
-		due, _ := p.due(l.Snapshot(), q.tries, time.Now())
+		due, _ := p.dueEvals(l.Snapshot(), q.blocked, time.Now())
 		p.planRound(t.Context(), l.Snapshot(), due, q, &commits)
 		if err := commits.Wait(); err != nil {
 			t.Fatal(err)

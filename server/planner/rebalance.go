@@ -8,16 +8,16 @@ import (
 
 // Moves are the moves that would spread the instances of the jobs more evenly, one job after the other: each finds the nodes as those before leave them.
 // stays says of a job's group why it keeps its nodes.
-func (s *Planner) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) (all []cluster.Move, stays []cluster.Stay) {
+func (p *Planner) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) (all []cluster.Move, stays []cluster.Stay) {
 	for _, job := range jobs {
-		in := s.input(snapshot, &cluster.Evaluation{Namespace: job.Namespace, JobID: job.ID})
+		in := p.schedulerInput(snapshot, &cluster.Evaluation{Namespace: job.Namespace, JobID: job.ID})
 		in.Eval = nil
 		for _, m := range all {
 			a := snapshot.Alloc(m.AllocID)
-			if from, found := position(in.Nodes, m.FromID); found {
+			if from, found := findNode(in.Nodes, m.FromID); found {
 				in.Nodes[from] = in.Nodes[from].Minus(a)
 			}
-			if to, found := position(in.Nodes, m.ToID); found {
+			if to, found := findNode(in.Nodes, m.ToID); found {
 				in.Nodes[to].Used = in.Nodes[to].Used.Plus(a.Group().Resources())
 			}
 		}

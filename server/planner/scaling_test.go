@@ -25,7 +25,7 @@ func scaledJob(cooldown string) *cluster.Job {
 	return job
 }
 
-func (l *ledger) autoscaling(config cluster.AutoscalingConfig) {
+func (l *testState) autoscaling(config cluster.AutoscalingConfig) {
 	l.t.Helper()
 	swap, err := l.Snapshot().PutAutoscaling(config)
 	if err != nil {
@@ -34,11 +34,11 @@ func (l *ledger) autoscaling(config cluster.AutoscalingConfig) {
 	l.apply(&state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
 }
 
-// TestAGroupFollowsItsFigures: nothing happens until an operator has switched it on, then there are as many instances as the processors need, the
+// TestGroupScalesWithResourceUsage: nothing happens until an operator has switched it on, then there are as many instances as the processors need, the
 // reason stands with the job, and nothing is said twice.
-func TestAGroupFollowsItsFigures(t *testing.T) {
+func TestGroupScalesWithResourceUsage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t)
+		l := newTestState(t)
 		l.apply(&state.RegisterNode{At: time.Now().UnixNano(), Node: newNode(nodeID, "one")})
 		l.apply(&state.NodeStatus{At: time.Now().UnixNano(), ID: nodeID, Status: cluster.NodeStatusReady})
 		l.register(scaledJob("1m"))
@@ -60,7 +60,7 @@ func TestAGroupFollowsItsFigures(t *testing.T) {
 		}
 		ctx, end := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- p.driveScaling(ctx) }()
+		go func() { done <- p.runAutoscaler(ctx) }()
 		count := func(after time.Duration) int {
 			time.Sleep(after)
 			synctest.Wait()
@@ -103,10 +103,10 @@ func TestAGroupFollowsItsFigures(t *testing.T) {
 	})
 }
 
-// TestEachTroubleIsTold: also a second one within the hour, and their ends; but a source that comes and goes fills no list.
-func TestEachTroubleIsTold(t *testing.T) {
+// TestScalingProblemsAreRecordedWithLimit: also a second one within the hour, and their ends; but a source that comes and goes fills no list.
+func TestScalingProblemsAreRecordedWithLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t)
+		l := newTestState(t)
 		l.apply(&state.RegisterNode{At: time.Now().UnixNano(), Node: newNode(nodeID, "one")})
 		l.apply(&state.NodeStatus{At: time.Now().UnixNano(), ID: nodeID, Status: cluster.NodeStatusReady})
 		l.register(scaledJob("1m"))
@@ -115,22 +115,22 @@ func TestEachTroubleIsTold(t *testing.T) {
 		}
 		<-time.After(time.Hour)
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
-		var fault atomic.Value
+		var panicValue atomic.Value
 		var asked atomic.Int64
-		fault.Store("")
+		panicValue.Store("")
 		p, _ := l.planner()
 		p.config.Measure = func(context.Context, *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
-			if fault.Load() != "" {
-				return use, fmt.Errorf("%s from port %d", fault.Load(), asked.Add(1))
+			if panicValue.Load() != "" {
+				return use, fmt.Errorf("%s from port %d", panicValue.Load(), asked.Add(1))
 			}
 			use.ResourceUsage.CpuStats.TotalTicks = 70
 			return use, nil
 		}
 		ctx, end := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- p.driveScaling(ctx) }()
+		go func() { done <- p.runAutoscaler(ctx) }()
 		after := func(span time.Duration, what string) []cluster.ScalingEvent {
-			fault.Store(what)
+			panicValue.Store(what)
 			<-time.After(span)
 			synctest.Wait()
 			return l.Snapshot().ScalingEvents("default", "web")["app"]
@@ -142,7 +142,7 @@ func TestEachTroubleIsTold(t *testing.T) {
 		}
 		for range 20 {
 			after(time.Minute, "")
-			if events := after(time.Minute, "reset"); len(events) > mostNotes || !events[0].Error {
+			if events := after(time.Minute, "reset"); len(events) > maxProblemEvents || !events[0].Error {
 				t.Errorf("while it comes and goes there are %+v", events)
 				break
 			}
@@ -157,10 +157,10 @@ func TestEachTroubleIsTold(t *testing.T) {
 	})
 }
 
-// TestWhatIsRefusedIsSaidOnce: a quota, for one, may be full for hours.
-func TestWhatIsRefusedIsSaidOnce(t *testing.T) {
+// TestRejectedScalingIsRecordedOnce: a quota, for one, may be full for hours.
+func TestRejectedScalingIsRecordedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t)
+		l := newTestState(t)
 		job := scaledJob("1m")
 		job.TaskGroups[0].Scaling.Policy["check"] = map[string]any{"three": map[string]any{"strategy": map[string]any{"fixed-value": map[string]any{"value": 3.0}}}}
 		l.register(job)
@@ -174,7 +174,7 @@ func TestWhatIsRefusedIsSaidOnce(t *testing.T) {
 		}
 		ctx, end := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- p.driveScaling(ctx) }()
+		go func() { done <- p.runAutoscaler(ctx) }()
 		time.Sleep(90 * time.Minute)
 		end()
 		if err := <-done; err != nil {
@@ -190,10 +190,10 @@ func TestWhatIsRefusedIsSaidOnce(t *testing.T) {
 	})
 }
 
-func TestNumbersOfOthers(t *testing.T) {
+func TestQueryExternalMetric(t *testing.T) {
 	answers := map[string]string{
 		"/plain": " 42\n", "/json": `{"messages": {"ready": 7, "text": "8.5"}, "queues": [{"length": 9}], "a.b": 10}`, "/word": "many", "/nan": "NaN",
-		"/long": strings.Repeat("1", maxAnswer+1),
+		"/long": strings.Repeat("1", maxResponseBytes+1),
 	}
 	prometheus := map[string]string{
 		"scalar(a)": `{"status":"success","data":{"resultType":"scalar","result":[1.5,"3.25"]}}`,
@@ -204,7 +204,7 @@ func TestNumbersOfOthers(t *testing.T) {
 		"range":     `{"status":"success","data":{"resultType":"matrix","result":[]}}`,
 	}
 	var here netip.AddrPort
-	client := outsider(func(host string) []netip.AddrPort {
+	client := newMetricsClient(func(host string) []netip.AddrPort {
 		if host != "queue.cluster.internal" {
 			return nil
 		}
@@ -262,7 +262,7 @@ func TestNumbersOfOthers(t *testing.T) {
 		if strings.HasPrefix(query, "/") {
 			query = server.URL + query
 		}
-		n, err := ask(t.Context(), client, server.URL+"/prom/", &cluster.ScalingCheck{Source: c.source, Query: query})
+		n, err := queryExternalMetric(t.Context(), client, server.URL+"/prom/", &cluster.ScalingCheck{Source: c.source, Query: query})
 		if got := fmt.Sprint(n); err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s %s: %v, %v", c.source, c.query, n, err)
 		}
@@ -271,7 +271,7 @@ func TestNumbersOfOthers(t *testing.T) {
 		t.Errorf("%d questions were asked", n)
 	}
 	for _, query := range []string{strings.Replace(server.URL, "//", "//ann:secret@", 1) + "/cut?token=secret", "http://a/\x7f?token=secret"} {
-		if _, err := ask(t.Context(), client, "", &cluster.ScalingCheck{Source: "url", Query: query}); err == nil || strings.Contains(err.Error(), "secret") {
+		if _, err := queryExternalMetric(t.Context(), client, "", &cluster.ScalingCheck{Source: "url", Query: query}); err == nil || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v", query, err)
 		}
 	}

@@ -16,54 +16,54 @@ import (
 )
 
 const (
-	// keptUses bounds how many uses of a task are remembered, the newest.
-	keptUses = 1000
-	// adviceRest is how long a group gets no other advice. Events of its scalings, which its cooldown counts from, stand beside it, and are few.
-	adviceRest = 24 * time.Hour
-	// aboutSizes is what advice is about.
-	aboutSizes = "sizes"
+	// maxUsageSamples bounds how many uses of a task are remembered, the newest.
+	maxUsageSamples = 1000
+	// recommendationInterval is how long a group gets no other advice. Events of its scalings, which its cooldown counts from, stand beside it, and are few.
+	recommendationInterval = 24 * time.Hour
+	// topicSizes is what advice is about.
+	topicSizes = "sizes"
 )
 
-// sizedGroup is a group of which tasks are sized. Losing what is known of it only makes the next advice come later.
-type sizedGroup struct {
-	parts   map[sizedPart]*sized
-	advised time.Time
+// groupSizing is a group of which tasks are sized. Losing what is known of it only makes the next advice come later.
+type groupSizing struct {
+	resources     map[taskResource]*resourceSizing
+	recommendedAt time.Time
 }
 
-// sizedPart names one resource of a task.
-type sizedPart struct{ task, kind string }
+// taskResource names one resource of a task.
+type taskResource struct{ task, kind string }
 
-type sized struct {
-	uses []float64
-	next time.Time
-	size int    // what would do, 0 if that is what the task reserves
-	text string // says so
+type resourceSizing struct {
+	samples []float64
+	next    time.Time
+	size    int    // what would do, 0 if that is what the task reserves
+	text    string // says so
 }
 
-// driveSizing advises what tasks should reserve, where their scaling blocks ask for that and an operator has switched autoscaling on.
-func (s *Planner) driveSizing(ctx context.Context) error {
-	known := map[groupKey]*sizedGroup{}
+// runSizing advises what tasks should reserve, where their scaling blocks ask for that and an operator has switched autoscaling on.
+func (p *Planner) runSizing(ctx context.Context) error {
+	known := map[groupKey]*groupSizing{}
 	for ctx.Err() == nil {
-		snapshot, now := s.store.Snapshot(), time.Now()
+		snapshot, now := p.store.Snapshot(), time.Now()
 		config, err := snapshot.Autoscaling()
 		if err != nil {
 			return err
 		}
 		next := time.Time{}
 		if config.Enabled {
-			next = now.Add(scalingSweep)
-			s.sizeAll(ctx, snapshot, known, now)
+			next = now.Add(policyScanInterval)
+			p.sizeAll(ctx, snapshot, known, now)
 		} else {
 			clear(known)
 		}
-		Await(ctx, s.store, snapshot.Index(), next, nil, state.AutoscalingKey())
+		Await(ctx, p.store, snapshot.Index(), next, nil, state.AutoscalingKey())
 	}
 	return nil
 }
 
 // sizeAll looks at the tasks whose time has come.
-func (s *Planner) sizeAll(ctx context.Context, snapshot *state.Snapshot, known map[groupKey]*sizedGroup, now time.Time) {
-	there := map[groupKey]bool{}
+func (p *Planner) sizeAll(ctx context.Context, snapshot *state.Snapshot, known map[groupKey]*groupSizing, now time.Time) {
+	seen := map[groupKey]bool{}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
 		for i := range job.TaskGroups {
 			g := &job.TaskGroups[i]
@@ -71,22 +71,22 @@ func (s *Planner) sizeAll(ctx context.Context, snapshot *state.Snapshot, known m
 				continue
 			}
 			key := groupKey{job.Key(), g.Name}
-			if there[key] = true; known[key] == nil {
-				known[key] = &sizedGroup{parts: map[sizedPart]*sized{}}
+			if seen[key] = true; known[key] == nil {
+				known[key] = &groupSizing{resources: map[taskResource]*resourceSizing{}}
 			}
-			s.sizeGroup(ctx, snapshot, job, g, known[key], now)
+			p.sizeGroup(ctx, snapshot, job, g, known[key], now)
 		}
 	}
-	maps.DeleteFunc(known, func(key groupKey, _ *sizedGroup) bool { return !there[key] })
+	maps.DeleteFunc(known, func(key groupKey, _ *groupSizing) bool { return !seen[key] })
 }
 
 // sizeGroup looks at a group's tasks, and says in one event what all of them should reserve.
-func (s *Planner) sizeGroup(ctx context.Context, snapshot *state.Snapshot, job *cluster.Job, g *cluster.TaskGroup, group *sizedGroup, now time.Time) {
-	there, looked := map[sizedPart]bool{}, false
-	measure := sync.OnceValue(func() []used {
-		asking, cancel := context.WithTimeout(ctx, longestQuery)
+func (p *Planner) sizeGroup(ctx context.Context, snapshot *state.Snapshot, job *cluster.Job, g *cluster.TaskGroup, group *groupSizing, now time.Time) {
+	seen, updated := map[taskResource]bool{}, false
+	measure := sync.OnceValue(func() []allocUsage {
+		queryCtx, cancel := context.WithTimeout(ctx, metricQueryTimeout)
 		defer cancel()
-		return s.measure(asking, running(snapshot, job, g), now.Add(-time.Minute))
+		return p.queryUsage(queryCtx, runningAllocs(snapshot, job, g), now.Add(-time.Minute))
 	})
 	for i := range g.Tasks {
 		t := &g.Tasks[i]
@@ -95,76 +95,76 @@ func (s *Planner) sizeGroup(ctx context.Context, snapshot *state.Snapshot, job *
 			if policy.Enabled != nil && !*policy.Enabled {
 				continue
 			}
-			key := sizedPart{t.Name, policy.Type}
-			if there[key] = true; group.parts[key] == nil {
-				group.parts[key] = &sized{}
+			key := taskResource{t.Name, policy.Type}
+			if seen[key] = true; group.resources[key] == nil {
+				group.resources[key] = &resourceSizing{}
 			}
-			if part := group.parts[key]; !part.next.After(now) {
-				part.look(t, policy, measure(), now)
-				looked = true
+			if part := group.resources[key]; !part.next.After(now) {
+				part.update(t, policy, measure(), now)
+				updated = true
 			}
 		}
 	}
-	maps.DeleteFunc(group.parts, func(key sizedPart, _ *sized) bool { return !there[key] })
-	if !looked || now.Sub(group.advised) < adviceRest {
+	maps.DeleteFunc(group.resources, func(key taskResource, _ *resourceSizing) bool { return !seen[key] })
+	if !updated || now.Sub(group.recommendedAt) < recommendationInterval {
 		return
 	}
 	sizes, texts := map[string]any{}, []string{}
-	for _, key := range slices.SortedFunc(maps.Keys(group.parts), func(a, b sizedPart) int {
+	for _, key := range slices.SortedFunc(maps.Keys(group.resources), func(a, b taskResource) int {
 		return cmp.Or(strings.Compare(a.task, b.task), strings.Compare(a.kind, b.kind))
 	}) {
-		if part := group.parts[key]; part.size != 0 {
-			sizes[key.task+" "+fieldOf(key.kind)] = float64(part.size)
+		if part := group.resources[key]; part.size != 0 {
+			sizes[key.task+" "+resourceField(key.kind)] = float64(part.size)
 			texts = append(texts, part.text)
 		}
 	}
-	if len(texts) == 0 || advised(snapshot, job, g, sizes, now) {
+	if len(texts) == 0 || alreadyRecommended(snapshot, job, g, sizes, now) {
 		return
 	}
-	if s.note(ctx, snapshot, job, g, aboutSizes, cluster.ScalingEvent{Meta: sizes, Message: strings.Join(texts, "; ")}) {
-		group.advised = now
+	if p.recordScalingEvent(ctx, snapshot, job, g, topicSizes, cluster.ScalingEvent{Meta: sizes, Message: strings.Join(texts, "; ")}) {
+		group.recommendedAt = now
 	}
 }
 
-// fieldOf is the field of a task's resources that a policy of the type is about.
-func fieldOf(kind string) string {
+// resourceField is the field of a task's resources that a policy of the type is about.
+func resourceField(kind string) string {
 	if kind == "vertical_mem" {
 		return "memory"
 	}
 	return "cpu"
 }
 
-// look adds what instances use now, and finds what the task should reserve.
-func (part *sized) look(t *cluster.Task, policy *cluster.TaskScalingPolicy, uses []used, now time.Time) {
+// update adds what instances use now, and finds what the task should reserve.
+func (r *resourceSizing) update(t *cluster.Task, policy *cluster.TaskScalingPolicy, uses []allocUsage, now time.Time) {
 	rules, _ := policy.Rules()
-	part.next = now.Add(rules.Interval)
+	r.next = now.Add(rules.Interval)
 	in := scaling.Sizing{Parts: rules.Parts, Reserved: t.Resources.CPU, Min: policy.Min, Max: policy.Max}
-	unit, field := "MHz", fieldOf(policy.Type)
+	unit, field := "MHz", resourceField(policy.Type)
 	if field == "memory" {
 		in.Memory, in.Reserved, unit = true, t.Resources.MemoryMB, "MB"
 	}
 	for _, u := range uses {
 		if use, runs := u.Tasks[t.Name]; u.err == nil && runs {
 			mhz, mb := scaling.Uses(use.ResourceUsage)
-			part.uses = append(part.uses, map[bool]float64{false: mhz, true: mb}[in.Memory])
+			r.samples = append(r.samples, map[bool]float64{false: mhz, true: mb}[in.Memory])
 		}
 	}
-	part.uses = part.uses[max(0, len(part.uses)-keptUses):]
-	in.Uses = part.uses
+	r.samples = r.samples[max(0, len(r.samples)-maxUsageSamples):]
+	in.Uses = r.samples
 	size, why := scaling.Size(in)
-	if part.size = size; in.Reserved == 0 {
-		part.size = 0
+	if r.size = size; in.Reserved == 0 {
+		r.size = 0
 	}
-	part.text = fmt.Sprintf("task %q reserves %d %s, and %s: %s = %d is recommended", t.Name, in.Reserved, unit, why, field, size)
+	r.text = fmt.Sprintf("task %q reserves %d %s, and %s: %s = %d is recommended", t.Name, in.Reserved, unit, why, field, size)
 }
 
-// advised reports whether the newest advice said the same, more or less, or is of the last day.
-func advised(snapshot *state.Snapshot, job *cluster.Job, g *cluster.TaskGroup, sizes map[string]any, now time.Time) bool {
+// alreadyRecommended reports whether the newest advice said the same, more or less, or is of the last day.
+func alreadyRecommended(snapshot *state.Snapshot, job *cluster.Job, g *cluster.TaskGroup, sizes map[string]any, now time.Time) bool {
 	for _, e := range snapshot.ScalingEvents(job.Namespace, job.ID)[g.Name] {
-		if e.Meta[aboutKey] != aboutSizes {
+		if e.Meta[topicKey] != topicSizes {
 			continue
 		}
-		if now.Sub(time.Unix(0, e.Time)) < adviceRest {
+		if now.Sub(time.Unix(0, e.Time)) < recommendationInterval {
 			return true
 		}
 		for what, size := range sizes {

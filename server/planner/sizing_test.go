@@ -13,9 +13,9 @@ import (
 )
 
 // What a task should reserve is said once, and again when it has changed; nothing is said before an operator has switched that on.
-func TestTasksAreSized(t *testing.T) {
+func TestSizingRecommendsTaskResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t)
+		l := newTestState(t)
 		l.apply(&state.RegisterNode{At: time.Now().UnixNano(), Node: newNode(nodeID, "one")})
 		l.apply(&state.NodeStatus{At: time.Now().UnixNano(), ID: nodeID, Status: cluster.NodeStatusReady})
 		job := newJob("web", 1, 100)
@@ -41,8 +41,8 @@ func TestTasksAreSized(t *testing.T) {
 		}
 		ctx, end := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- p.driveSizing(ctx) }()
-		said := func(after time.Duration) (all []string) {
+		go func() { done <- p.runSizing(ctx) }()
+		repeated := func(after time.Duration) (all []string) {
 			time.Sleep(after)
 			synctest.Wait()
 			for _, e := range l.Snapshot().ScalingEvents("default", "web")["app"] {
@@ -50,18 +50,18 @@ func TestTasksAreSized(t *testing.T) {
 			}
 			return all
 		}
-		if got := said(time.Hour); len(got) != 0 {
+		if got := repeated(time.Hour); len(got) != 0 {
 			t.Errorf("switched off: %q", got)
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
-		if got := said(2 * time.Hour); len(got) != 1 || !strings.Contains(got[0], "reserves 1000 MB, and it uses 200 at peak") || !strings.Contains(got[0], "memory = 221 is recommended") {
+		if got := repeated(2 * time.Hour); len(got) != 1 || !strings.Contains(got[0], "reserves 1000 MB, and it uses 200 at peak") || !strings.Contains(got[0], "memory = 221 is recommended") {
 			t.Errorf("after two hours: %q", got)
 		}
 		mb.Store(400)
-		if got := said(2 * time.Hour); len(got) != 1 {
+		if got := repeated(2 * time.Hour); len(got) != 1 {
 			t.Errorf("twice within a day: %q", got)
 		}
-		if got := said(24 * time.Hour); len(got) != 2 || !strings.Contains(got[0], "memory = 441 is recommended") || !strings.Contains(got[0], "; task \"other\" reserves 1000 MB") {
+		if got := repeated(24 * time.Hour); len(got) != 2 || !strings.Contains(got[0], "memory = 441 is recommended") || !strings.Contains(got[0], "; task \"other\" reserves 1000 MB") {
 			t.Errorf("after it has grown: %q", got)
 		}
 		end()

@@ -7,8 +7,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// stock are the volumes that a job may use, and the claims of its instances; nothing for a job that is not there.
-func stock(snapshot *state.Snapshot, job *cluster.Job) ([]*cluster.Volume, []*cluster.VolumeClaim) {
+// volumesAndClaims are the volumes that a job may use, and the claims of its instances; nothing for a job that is not there.
+func volumesAndClaims(snapshot *state.Snapshot, job *cluster.Job) ([]*cluster.Volume, []*cluster.VolumeClaim) {
 	if job == nil {
 		return nil, nil
 	}
@@ -16,39 +16,39 @@ func stock(snapshot *state.Snapshot, job *cluster.Job) ([]*cluster.Volume, []*cl
 }
 
 // volumeHolder is scheduler.Input.VolumeHolder for the job, with what plans under way are about to place.
-func (o *overlay) volumeHolder(snapshot *state.Snapshot, job cluster.JobKey) func(cluster.ID, string, bool) string {
-	return func(node cluster.ID, volume string, alone bool) string {
+func (o *planOverlay) volumeHolder(snapshot *state.Snapshot, job cluster.JobKey) func(cluster.ID, string, bool) string {
+	return func(node cluster.ID, volume string, exclusive bool) string {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		return o.holderLocked(snapshot, job, node, volume, alone)
+		return o.holderLocked(snapshot, job, node, volume, exclusive)
 	}
 }
 
-func (o *overlay) holderLocked(snapshot *state.Snapshot, job cluster.JobKey, node cluster.ID, volume string, alone bool) string {
+func (o *planOverlay) holderLocked(snapshot *state.Snapshot, job cluster.JobKey, node cluster.ID, volume string, exclusive bool) string {
 	n := snapshot.Node(node)
 	if n == nil {
 		return ""
 	}
 	_, configured := n.HostVolume(volume) // which all namespaces share
-	rivals := func(other cluster.JobKey, g *cluster.TaskGroup, index int32) bool {
+	conflicts := func(other cluster.JobKey, g *cluster.TaskGroup, index int32) bool {
 		if g == nil || other == job || !configured && other.Namespace != job.Namespace {
 			return false
 		}
 		writes, single := g.WritesTo(volume, int(index))
-		return writes && (alone || single)
+		return writes && (exclusive || single)
 	}
 	for a := range snapshot.AllocsByNode(node) {
-		if a.Occupies() && rivals(a.Job.Key(), a.Group(), a.Index) {
+		if a.Occupies() && conflicts(a.Job.Key(), a.Group(), a.Index) {
 			return cluster.AllocationName(a.JobID(), a.TaskGroup, int(a.Index))
 		}
 	}
 	for _, plan := range o.plans {
 		other := snapshot.Job(plan.Namespace, plan.JobID)
-		if other == nil || !underWay(snapshot, plan) {
+		if other == nil || !isInFlight(snapshot, plan) {
 			continue
 		}
 		for i := range plan.Places {
-			if place := &plan.Places[i]; place.NodeID == node && rivals(other.Key(), other.Group(place.TaskGroup), place.Index) {
+			if place := &plan.Places[i]; place.NodeID == node && conflicts(other.Key(), other.Group(place.TaskGroup), place.Index) {
 				return cluster.AllocationName(plan.JobID, place.TaskGroup, int(place.Index))
 			}
 		}
@@ -56,17 +56,17 @@ func (o *overlay) holderLocked(snapshot *state.Snapshot, job cluster.JobKey, nod
 	return ""
 }
 
-// contests reports whether the placement would write to a volume that an instance of another job has come to have since the plan was made, and one of both
+// hasVolumeConflict reports whether the placement would write to a volume that an instance of another job has come to have since the plan was made, and one of both
 // is to be alone with it. The caller has the lock.
-func (o *overlay) contests(snapshot *state.Snapshot, job *cluster.Job, place *cluster.Placement) bool {
+func (o *planOverlay) hasVolumeConflict(snapshot *state.Snapshot, job *cluster.Job, place *cluster.Placement) bool {
 	g := job.Group(place.TaskGroup)
 	if g == nil {
 		return false
 	}
 	for _, r := range g.Volumes {
 		volume := r.Of(int(place.Index))
-		alone := r.Alone() || slices.ContainsFunc(slices.Collect(snapshot.Volumes(job.Namespace)), func(v *cluster.Volume) bool { return v.Name == volume && v.Alone() })
-		if !r.ReadOnly && o.holderLocked(snapshot, job.Key(), place.NodeID, volume, alone) != "" {
+		exclusive := r.Alone() || slices.ContainsFunc(slices.Collect(snapshot.Volumes(job.Namespace)), func(v *cluster.Volume) bool { return v.Name == volume && v.Alone() })
+		if !r.ReadOnly && o.holderLocked(snapshot, job.Key(), place.NodeID, volume, exclusive) != "" {
 			return true
 		}
 	}

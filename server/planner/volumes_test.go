@@ -11,8 +11,8 @@ import (
 )
 
 // Two jobs on a volume for one writer: one runs, the other waits and is told for whom, until nothing is left of the first.
-func TestOneJobAtATimeHasAVolumeForOneWriter(t *testing.T) {
-	l := newLedger(t)
+func TestSingleWriterVolumeAdmitsOneJob(t *testing.T) {
+	l := newTestState(t)
 	node := newNode(nodeID, "one")
 	node.Attributes = map[string]string{"driver.raw_exec.host_volumes": "1"}
 	cluster.HostVolume{Name: "data", Path: "/srv/data"}.Tell(node.Attributes)
@@ -25,26 +25,26 @@ func TestOneJobAtATimeHasAVolumeForOneWriter(t *testing.T) {
 		l.register(job)
 	}
 	p, _ := l.planner()
-	tries := tries{}
+	blocked := blockedEvals{}
 	plan := func() string {
-		due, _ := p.due(l.Snapshot(), &tries, time.Now().Add(time.Hour))
+		due, _ := p.dueEvals(l.Snapshot(), &blocked, time.Now().Add(time.Hour))
 		for _, eval := range due {
-			if err := p.planOne(t.Context(), eval.ID, &tries); err != nil {
+			if err := p.planOne(t.Context(), eval.ID, &blocked); err != nil {
 				t.Fatal(err)
 			}
 		}
-		var told strings.Builder
+		var updated strings.Builder
 		for _, name := range []string{"first", "second"} {
 			for a := range l.Snapshot().AllocsByJob("default", name) {
-				told.WriteString(name + " " + string(a.ClientStatus.String()) + "\n")
+				updated.WriteString(name + " " + string(a.ClientStatus.String()) + "\n")
 			}
 		}
 		for eval := range l.Snapshot().BlockedEvals() {
 			for reason := range maps.Keys(eval.FailedTGAllocs["app"].ConstraintFiltered) {
-				told.WriteString(eval.JobID + " waits: " + reason + "\n")
+				updated.WriteString(eval.JobID + " waits: " + reason + "\n")
 			}
 		}
-		return told.String()
+		return updated.String()
 	}
 	if got, want := plan(), "first pending\nsecond waits: one instance at a time may have host volume \"data\": first.app[0] has it\n"; got != want {
 		t.Fatalf("%s\nwant %s", got, want)
@@ -52,7 +52,7 @@ func TestOneJobAtATimeHasAVolumeForOneWriter(t *testing.T) {
 	for a := range l.Snapshot().AllocsByJob("default", "first") {
 		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
 	}
-	eval := l.Snapshot().Job("default", "first").NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobDeregister, time.Now())
+	eval := l.Snapshot().Job("default", "first").NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobDeregister, time.Now())
 	l.apply(&state.DeregisterJob{At: 1, Namespace: "default", ID: "first", Eval: &eval})
 	if got, want := plan(), "first complete\nsecond pending\n"; got != want {
 		t.Fatalf("%s\nwant %s", got, want)
@@ -60,8 +60,8 @@ func TestOneJobAtATimeHasAVolumeForOneWriter(t *testing.T) {
 }
 
 // What is on its way into the state has its volumes already.
-func TestPlansMadeAtOnceDoNotShareAVolumeForOneWriter(t *testing.T) {
-	l := newLedger(t)
+func TestConcurrentPlansDoNotShareSingleWriterVolume(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
 	plans := map[string]cluster.Plan{}
 	for _, name := range []string{"first", "second", "reader"} {

@@ -12,81 +12,81 @@ import (
 
 // How long the leader keeps what is over, and how often it looks.
 const (
-	garbageInterval = 5 * time.Minute
-	evalAge         = time.Hour
-	deploymentAge   = time.Hour
-	jobAge          = 4 * time.Hour
-	nodeAge         = 24 * time.Hour
-	batchEvalAge    = 24 * time.Hour // a batch job's ended allocations say that its work is done
+	gcInterval      = 5 * time.Minute
+	evalGCAge       = time.Hour
+	deploymentGCAge = time.Hour
+	jobGCAge        = 4 * time.Hour
+	nodeGCAge       = 24 * time.Hour
+	batchEvalGCAge  = 24 * time.Hour // a batch job's ended allocations say that its work is done
 )
 
-// collectGarbage forgets what has been over for long, until ctx ends. Nothing is written when nothing is old.
-func (s *Planner) collectGarbage(ctx context.Context) error {
+// runGC forgets what has been over for long, until ctx ends. Nothing is written when nothing is old.
+func (p *Planner) runGC(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := s.collect(ctx, false); err != nil {
+		if err := p.collect(ctx, false); err != nil {
 			return err
 		}
-		Pause(ctx, garbageInterval)
+		Pause(ctx, gcInterval)
 	}
 	return nil
 }
 
 // Collect forgets what is over, however young.
-func (s *Planner) Collect(ctx context.Context) error { return s.collect(ctx, true) }
+func (p *Planner) Collect(ctx context.Context) error { return p.collect(ctx, true) }
 
-func (s *Planner) collect(ctx context.Context, all bool) error {
+func (p *Planner) collect(ctx context.Context, all bool) error {
 	now := time.Now()
-	reap := garbage(s.store.Snapshot(), now, all)
+	reap := findGarbage(p.store.Snapshot(), now, all)
 	if len(reap.Allocs)+len(reap.Evals)+len(reap.Deployments)+len(reap.Jobs)+len(reap.Nodes) == 0 {
 		return nil
 	}
 	reap.At = now.UnixNano()
-	result, err := s.config.Apply(ctx, reap)
+	result, err := p.config.Apply(ctx, reap)
 	if err == nil {
-		s.logger.Debug("garbage collected", "objects", result.Reaped)
+		p.logger.Debug("garbage collected", "objects", result.Reaped)
 	}
 	return err
 }
 
-// garbage is what may go: nothing that is not over, and nothing that what stays refers to. The state would refuse that,
+// findGarbage is what may go: nothing that is not over, and nothing that what stays refers to. The state would refuse that,
 // and an entry would be written at every look, for nothing.
-func garbage(snapshot *state.Snapshot, now time.Time, all bool) *state.Reap {
-	c := collection{snapshot: snapshot, going: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
-		old: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
+func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.Reap {
+	c := garbageSet{snapshot: snapshot, marked: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
+		isOld: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
 		if job.Status == cluster.JobStatusDead && (job.Stop || job.RunsToEnd()) {
-			c.whole(job)
+			c.markJob(job)
 		}
 	}
 	for eval := range snapshot.Evals() {
-		age := evalAge
+		age := evalGCAge
 		if eval.Type == cluster.JobTypeBatch || eval.Type == cluster.JobTypeSysBatch {
-			age = batchEvalAge
+			age = batchEvalGCAge
 		}
-		if eval.Done() && c.old(eval.ModifyTime, age) {
-			c.going[eval.ID] = true
-			c.ended(eval)
+		if eval.Done() && c.isOld(eval.ModifyTime, age) {
+			c.marked[eval.ID] = true
+			c.markEvalAllocs(eval)
 		}
 	}
 	for deployment := range snapshot.Deployments() {
-		if !deployment.Active() && c.old(deployment.ModifyTime, deploymentAge) && !c.judges(deployment) {
-			c.going[deployment.ID] = true
+		if !deployment.Active() && c.isOld(deployment.ModifyTime, deploymentGCAge) && !c.isDeploymentNeeded(deployment) {
+			c.marked[deployment.ID] = true
 		}
 	}
-	return c.reap()
+	return c.command()
 }
 
-// collection is what garbage has found so far.
-type collection struct {
+// garbageSet is what garbage has found so far.
+type garbageSet struct {
 	snapshot *state.Snapshot
-	old      func(nanos int64, age time.Duration) bool
-	going    map[cluster.ID]bool // evaluations, allocations and deployments
+	isOld    func(nanos int64, age time.Duration) bool
+	marked   map[cluster.ID]bool // evaluations, allocations and deployments
 	jobs     []cluster.JobKey
 	serving  map[groupKey]*cluster.Allocation // caches lastServing
 }
 
-// whole takes a job that is over with all that hangs on it, if all of that has been over for long.
-func (c *collection) whole(job *cluster.Job) {
+// markJob takes a job that is over with all that hangs on it, if all of that has been over for long.
+func (c *garbageSet) markJob(job *cluster.Job) {
 	for range c.snapshot.Launched(job.Namespace, job.ID) {
 		return // they say whose launches they are
 	}
@@ -109,27 +109,27 @@ func (c *collection) whole(job *cluster.Job) {
 		}
 		last, ids = max(last, deployment.ModifyTime), append(ids, deployment.ID)
 	}
-	if !c.old(last, jobAge) {
+	if !c.isOld(last, jobGCAge) {
 		return
 	}
 	c.jobs = append(c.jobs, job.Key())
 	for _, id := range ids {
-		c.going[id] = true
+		c.marked[id] = true
 	}
 }
 
-// judges reports whether the deployment says how the version went that its job still has: one that failed would be rolled out once more without it.
-func (c *collection) judges(d *cluster.Deployment) bool {
+// isDeploymentNeeded reports whether the deployment says how the version went that its job still has: one that failed would be rolled out once more without it.
+func (c *garbageSet) isDeploymentNeeded(d *cluster.Deployment) bool {
 	job := c.snapshot.Job(d.Namespace, d.JobID)
 	if job == nil || job.Stop || job.CreateIndex != d.JobCreateIndex {
 		return false
 	}
 	// After scaling, the newest deployment is needed until a plan has carried it over.
-	return job.Version == d.JobVersion || c.snapshot.LatestDeployment(d.Namespace, d.JobID) == d && c.planning(job)
+	return job.Version == d.JobVersion || c.snapshot.LatestDeployment(d.Namespace, d.JobID) == d && c.hasPendingEval(job)
 }
 
-// planning reports whether an evaluation of the job is pending.
-func (c *collection) planning(job *cluster.Job) bool {
+// hasPendingEval reports whether an evaluation of the job is pending.
+func (c *garbageSet) hasPendingEval(job *cluster.Job) bool {
 	for eval := range c.snapshot.EvalsByJob(job.Namespace, job.ID) {
 		if eval.Status == cluster.EvalPending {
 			return true
@@ -138,18 +138,18 @@ func (c *collection) planning(job *cluster.Job) bool {
 	return false
 }
 
-// ended takes the allocations of an evaluation that nothing more will come of, and that have been over for long themselves.
-func (c *collection) ended(eval *cluster.Evaluation) {
+// markEvalAllocs takes the allocations of an evaluation that nothing more will come of, and that have been over for long themselves.
+func (c *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
 	for alloc := range c.snapshot.AllocsByEval(eval.ID) {
-		if !alloc.Occupies() && c.old(alloc.ModifyTime, evalAge) && !c.counts(alloc) {
-			c.going[alloc.ID] = true
+		if !alloc.Occupies() && c.isOld(alloc.ModifyTime, evalGCAge) && !c.isAllocNeeded(alloc) {
+			c.marked[alloc.ID] = true
 		}
 	}
 }
 
-// counts reports whether it still matters how an allocation ended. That a batch's completed keeps its work from being done again. Of a service that the
+// isAllocNeeded reports whether it still matters how an allocation ended. That a batch's completed keeps its work from being done again. Of a service that the
 // last of a place ended says what comes there, when, and whether anything may: one that was lost may run on where it was.
-func (c *collection) counts(a *cluster.Allocation) bool {
+func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	job := c.snapshot.Job(a.Namespace(), a.JobID())
 	if job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex {
 		return false
@@ -172,9 +172,9 @@ func (c *collection) counts(a *cluster.Allocation) bool {
 
 // lastServing is the allocation whose version a scale-up of the group places while the job's
 // deployment is unfinished or failed, or nil.
-func (c *collection) lastServing(job *cluster.Job, group string) *cluster.Allocation {
+func (c *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Allocation {
 	d := c.snapshot.LatestDeployment(job.Namespace, job.ID)
-	if d == nil || !c.judges(d) || !d.Active() && d.Status != cluster.DeploymentFailed {
+	if d == nil || !c.isDeploymentNeeded(d) || !d.Active() && d.Status != cluster.DeploymentFailed {
 		return nil
 	}
 	key := groupKey{job.Key(), group}
@@ -186,12 +186,12 @@ func (c *collection) lastServing(job *cluster.Job, group string) *cluster.Alloca
 	return last
 }
 
-// reap names what goes and is not referred to by what stays.
-func (c *collection) reap() *state.Reap {
+// command names what goes and is not referred to by what stays.
+func (c *garbageSet) command() *state.Reap {
 	reap := &state.Reap{Jobs: c.jobs}
 	held := map[cluster.ID]bool{} // evaluations, deployments and nodes
 	for alloc := range c.snapshot.Allocs() {
-		if c.going[alloc.ID] {
+		if c.marked[alloc.ID] {
 			reap.Allocs = append(reap.Allocs, alloc.ID)
 			continue
 		}
@@ -199,17 +199,17 @@ func (c *collection) reap() *state.Reap {
 		held[alloc.Details().FollowupEvalID] = true
 	}
 	for eval := range c.snapshot.Evals() {
-		if c.going[eval.ID] && !held[eval.ID] {
+		if c.marked[eval.ID] && !held[eval.ID] {
 			reap.Evals = append(reap.Evals, eval.ID)
 		}
 	}
 	for deployment := range c.snapshot.Deployments() {
-		if c.going[deployment.ID] && !held[deployment.ID] {
+		if c.marked[deployment.ID] && !held[deployment.ID] {
 			reap.Deployments = append(reap.Deployments, deployment.ID)
 		}
 	}
 	for node := range c.snapshot.Nodes() {
-		if node.Status == cluster.NodeStatusDown && c.old(node.StatusUpdatedAt*int64(time.Second), nodeAge) && !held[node.ID] {
+		if node.Status == cluster.NodeStatusDown && c.isOld(node.StatusUpdatedAt*int64(time.Second), nodeGCAge) && !held[node.ID] {
 			reap.Nodes = append(reap.Nodes, node.ID)
 		}
 	}

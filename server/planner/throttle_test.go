@@ -11,19 +11,19 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestAPlanWithTooMuchIsNotCarriedOut: a mistake in planning must not flood the nodes.
-func TestAPlanWithTooMuchIsNotCarriedOut(t *testing.T) {
-	l := newLedger(t)
+// TestPlanWithSurplusPlacementsIsRejected: a mistake in planning must not flood the nodes.
+func TestPlanWithSurplusPlacementsIsRejected(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
 	l.register(newJob("web", 1, 100))
 	p, log := l.planner()
-	p.planner = func(in scheduler.Input) cluster.Plan {
+	p.scheduleFn = func(in scheduler.Input) cluster.Plan {
 		plan := scheduler.Schedule(in)
 		plan.Places = append(plan.Places, plan.Places[0], plan.Places[0])
 		return plan
 	}
 	for eval := range l.Snapshot().PendingEvals() {
-		if err := p.planOne(t.Context(), eval.ID, &tries{}); err != nil {
+		if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
 			t.Fatal(err)
 		}
 		if got := l.Snapshot().Eval(eval.ID); got.Status != cluster.EvalFailed || !strings.Contains(got.StatusDescription, "plan rejected, which is a bug: it places allocation web.app[0], which is a duplicate") {
@@ -35,13 +35,13 @@ func TestAPlanWithTooMuchIsNotCarriedOut(t *testing.T) {
 	}
 }
 
-// TestAJobThatIsPlannedAllTheTimeWaits, and says why; a person's change does not.
-func TestAJobThatIsPlannedAllTheTimeWaits(t *testing.T) {
-	l := newLedger(t)
+// TestFrequentEvalsAreThrottled, and says why; a person's change does not.
+func TestFrequentEvalsAreThrottled(t *testing.T) {
+	l := newTestState(t)
 	job := newJob("web", 1, 100)
 	l.apply(&state.RegisterJob{At: time.Now().UnixNano(), Job: job})
 	ask := func(trigger, status string) cluster.ID {
-		eval := job.NewEval(cluster.IDFrom(dice(), 0), trigger, time.Now())
+		eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), trigger, time.Now())
 		eval.Status = status
 		l.apply(&state.UpsertEvals{At: time.Now().UnixNano(), Evals: []cluster.Evaluation{eval}})
 		return eval.ID
@@ -53,8 +53,8 @@ func TestAJobThatIsPlannedAllTheTimeWaits(t *testing.T) {
 	p, _ := l.planner()
 	for range 2 { // told once
 		sn, now := l.Snapshot(), time.Now()
-		due, next := p.due(sn, &tries{}, now)
-		due, next, err := p.braked(t.Context(), sn, due, next, now)
+		due, next := p.dueEvals(sn, &blockedEvals{}, now)
+		due, next, err := p.throttleEvals(t.Context(), sn, due, next, now)
 		if err != nil || len(due) != 1 || due[0].ID != persons || next.Before(now.Add(20*time.Second)) {
 			t.Fatalf("planned now are %v, the next at %s, %v", slices.Collect(slices.Values(due)), next, err)
 		}

@@ -10,64 +10,64 @@ import (
 )
 
 // What is over, how old it is, and whether it goes. Everything in the row's state happened at the same time.
-var garbageRules = []struct {
+var gcCases = []struct {
 	name  string
-	build func(w *ledger)
+	build func(w *testState)
 	age   time.Duration
 	all   bool
-	want  reaped
+	want  gcCounts
 }{
-	{"a job that runs stays", func(w *ledger) { w.jobOf("service", cluster.ClientRunning, false) }, 1000 * time.Hour, true, reaped{}},
-	{"how the last of a job's place ended stays, with its rollout", func(w *ledger) { w.jobOf("service", cluster.ClientFailed, false) }, 1000 * time.Hour, true, reaped{}},
-	{"so does one that was lost", func(w *ledger) {
-		w.jobOf("service", cluster.ClientRunning, false)
+	{"a job that runs stays", func(w *testState) { w.addJob("service", cluster.ClientRunning, false) }, 1000 * time.Hour, true, gcCounts{}},
+	{"how the last of a job's place ended stays, with its rollout", func(w *testState) { w.addJob("service", cluster.ClientFailed, false) }, 1000 * time.Hour, true, gcCounts{}},
+	{"so does one that was lost", func(w *testState) {
+		w.addJob("service", cluster.ClientRunning, false)
 		for a := range w.Snapshot().Allocs() {
 			w.apply(&state.StopAllocs{At: garbageTime, Stops: []cluster.Stop{{ID: a.ID, Lost: true}}})
 		}
-	}, 1000 * time.Hour, true, reaped{}},
-	{"a stopped job, young", func(w *ledger) { w.jobOf("service", cluster.ClientComplete, true) }, 59 * time.Minute, false, reaped{}},
-	{"a stopped job's work after an hour", func(w *ledger) { w.jobOf("service", cluster.ClientComplete, true) }, 61 * time.Minute, false,
-		reaped{allocs: 1, evals: 1, deployments: 1}},
-	{"a stopped job itself after four", func(w *ledger) { w.jobOf("service", cluster.ClientComplete, true) }, 241 * time.Minute, false,
-		reaped{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
-	{"a stopped job, asked for", func(w *ledger) { w.jobOf("service", cluster.ClientComplete, true) }, time.Second, true,
-		reaped{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
-	{"a stopped job whose work has not ended", func(w *ledger) { w.jobOf("service", cluster.ClientRunning, true) }, 1000 * time.Hour, true, reaped{}},
-	{"a batch job that is done, young", func(w *ledger) { w.jobOf("batch", cluster.ClientComplete, false) }, 239 * time.Minute, false, reaped{}},
-	{"a batch job that is done after four hours", func(w *ledger) { w.jobOf("batch", cluster.ClientComplete, false) }, 241 * time.Minute, false,
-		reaped{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
-	{"a batch job that stands keeps the proof", func(w *ledger) {
-		w.jobOf("batch", cluster.ClientComplete, false)
+	}, 1000 * time.Hour, true, gcCounts{}},
+	{"a stopped job, young", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 59 * time.Minute, false, gcCounts{}},
+	{"a stopped job's work after an hour", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 61 * time.Minute, false,
+		gcCounts{allocs: 1, evals: 1, deployments: 1}},
+	{"a stopped job itself after four", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, 241 * time.Minute, false,
+		gcCounts{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
+	{"a stopped job, asked for", func(w *testState) { w.addJob("service", cluster.ClientComplete, true) }, time.Second, true,
+		gcCounts{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
+	{"a stopped job whose work has not ended", func(w *testState) { w.addJob("service", cluster.ClientRunning, true) }, 1000 * time.Hour, true, gcCounts{}},
+	{"a batch job that is done, young", func(w *testState) { w.addJob("batch", cluster.ClientComplete, false) }, 239 * time.Minute, false, gcCounts{}},
+	{"a batch job that is done after four hours", func(w *testState) { w.addJob("batch", cluster.ClientComplete, false) }, 241 * time.Minute, false,
+		gcCounts{allocs: 1, evals: 1, deployments: 1, jobs: 1}},
+	{"a batch job that stands keeps the proof", func(w *testState) {
+		w.addJob("batch", cluster.ClientComplete, false)
 		more := w.Snapshot().Job("default", "web").NewEval(cluster.ID{3}, cluster.TriggerQueuedAllocs, time.Unix(0, garbageTime))
 		more.Status = cluster.EvalBlocked
 		w.apply(&state.UpsertEvals{At: garbageTime, Evals: []cluster.Evaluation{more}})
-	}, 1000 * time.Hour, true, reaped{}},
-	{"a purged job's work", func(w *ledger) {
-		w.jobOf("batch", cluster.ClientComplete, false)
+	}, 1000 * time.Hour, true, gcCounts{}},
+	{"a purged job's work", func(w *testState) {
+		w.addJob("batch", cluster.ClientComplete, false)
 		w.apply(&state.DeregisterJob{At: garbageTime, Namespace: "default", ID: "web", Purge: true})
-	}, 25 * time.Hour, false, reaped{allocs: 1, evals: 1, deployments: 1}},
-	{"a node that is down, for less than a day", func(w *ledger) { w.downNode() }, 23 * time.Hour, false, reaped{}},
-	{"a node that is down, for more", func(w *ledger) { w.downNode() }, 25 * time.Hour, false, reaped{nodes: 1}},
-	{"a node that is ready stays", func(w *ledger) { w.readyNode() }, 1000 * time.Hour, true, reaped{}},
+	}, 25 * time.Hour, false, gcCounts{allocs: 1, evals: 1, deployments: 1}},
+	{"a node that is down, for less than a day", func(w *testState) { w.downNode() }, 23 * time.Hour, false, gcCounts{}},
+	{"a node that is down, for more", func(w *testState) { w.downNode() }, 25 * time.Hour, false, gcCounts{nodes: 1}},
+	{"a node that is ready stays", func(w *testState) { w.readyNode() }, 1000 * time.Hour, true, gcCounts{}},
 }
 
-// reaped counts what garbage names.
-type reaped struct{ jobs, evals, allocs, deployments, nodes int }
+// gcCounts counts what garbage names.
+type gcCounts struct{ jobs, evals, allocs, deployments, nodes int }
 
 const garbageTime = int64(1_700_000_000e9)
 
-func (w *ledger) readyNode() {
+func (w *testState) readyNode() {
 	w.apply(&state.RegisterNode{At: garbageTime, Node: newNode(nodeID, "one")})
 	w.apply(&state.NodeStatus{At: garbageTime, ID: nodeID, Status: cluster.NodeStatusReady})
 }
 
-func (w *ledger) downNode() {
+func (w *testState) downNode() {
 	w.readyNode()
 	w.apply(&state.NodeStatus{At: garbageTime, ID: nodeID, Status: cluster.NodeStatusDown})
 }
 
-// jobOf is a job of that type whose one allocation is as the status says, and whose deployment is over.
-func (w *ledger) jobOf(kind string, status cluster.ClientStatus, stop bool) {
+// addJob is a job of that type whose one allocation is as the status says, and whose deployment is over.
+func (w *testState) addJob(kind string, status cluster.ClientStatus, stop bool) {
 	w.readyNode()
 	job := newJob("web", 1, 100)
 	job.Type, job.SubmitTime = kind, garbageTime
@@ -91,20 +91,20 @@ func (w *ledger) jobOf(kind string, status cluster.ClientStatus, stop bool) {
 	}
 }
 
-func TestGarbageIsWhatHasBeenOverForLong(t *testing.T) {
-	for _, c := range garbageRules {
+func TestGCCollectsOldTerminalObjects(t *testing.T) {
+	for _, c := range gcCases {
 		t.Run(c.name, func(t *testing.T) {
-			w := newLedger(t)
+			w := newTestState(t)
 			c.build(w)
-			reap := garbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
-			got := reaped{len(reap.Jobs), len(reap.Evals), len(reap.Allocs), len(reap.Deployments), len(reap.Nodes)}
+			reap := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
+			got := gcCounts{len(reap.Jobs), len(reap.Evals), len(reap.Allocs), len(reap.Deployments), len(reap.Nodes)}
 			if got != c.want {
 				t.Errorf("after %v goes %+v, want %+v", c.age, got, c.want)
 			}
 			if result := w.apply(reap); result.Reaped != got.jobs+got.evals+got.allocs+got.deployments+got.nodes {
 				t.Errorf("the state took %d of %+v", result.Reaped, got)
 			}
-			again := garbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
+			again := findGarbage(w.Snapshot(), time.Unix(0, garbageTime).Add(c.age), c.all)
 			if len(again.Jobs)+len(again.Evals)+len(again.Allocs)+len(again.Deployments)+len(again.Nodes) > 0 {
 				t.Errorf("there is still garbage: %+v", again)
 			}
@@ -113,13 +113,13 @@ func TestGarbageIsWhatHasBeenOverForLong(t *testing.T) {
 }
 
 // The launches of a template are forgotten before it is, which must be stopped.
-func TestGarbageOfLaunches(t *testing.T) {
-	w := newLedger(t)
-	job := w.launching("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}})
+func TestGCCollectsLaunchesBeforeParent(t *testing.T) {
+	w := newTestState(t)
+	job := w.registerPeriodic("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}})
 	eval := w.launch(job, 86400)
 	later := time.Now().Add(1000 * time.Hour)
 	collected := func() (names []string) {
-		reap := garbage(w.Snapshot(), later, false)
+		reap := findGarbage(w.Snapshot(), later, false)
 		for _, key := range reap.Jobs {
 			names = append(names, key.ID)
 		}
@@ -141,9 +141,9 @@ func TestGarbageOfLaunches(t *testing.T) {
 	}
 }
 
-func TestNothingOldIsNoCommand(t *testing.T) {
-	w := newLedger(t)
-	w.jobOf("service", cluster.ClientRunning, false)
+func TestEmptyGCWritesNothing(t *testing.T) {
+	w := newTestState(t)
+	w.addJob("service", cluster.ClientRunning, false)
 	p, _ := w.planner()
 	before := w.Snapshot().Index()
 	if err := p.collect(t.Context(), false); err != nil {
@@ -154,17 +154,17 @@ func TestNothingOldIsNoCommand(t *testing.T) {
 	}
 }
 
-// TestWhatHasJustEndedStays: an instance that ran for days was planned long ago.
-func TestWhatHasJustEndedStays(t *testing.T) {
-	w := newLedger(t)
-	w.jobOf("service", cluster.ClientRunning, false)
+// TestGCKeepsRecentlyStoppedAllocs: an instance that ran for days was planned long ago.
+func TestGCKeepsRecentlyStoppedAllocs(t *testing.T) {
+	w := newTestState(t)
+	w.addJob("service", cluster.ClientRunning, false)
 	ended := time.Unix(0, garbageTime).Add(48 * time.Hour)
 	for a := range w.Snapshot().Allocs() {
 		w.apply(&state.StopAllocs{At: ended.UnixNano(), Stops: []cluster.Stop{{ID: a.ID}}})
 		w.apply(&state.ReportAllocs{At: ended.UnixNano(), Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})
 	}
 	for after, want := range map[time.Duration]int{59 * time.Minute: 0, 61 * time.Minute: 1} {
-		if reap := garbage(w.Snapshot(), ended.Add(after), false); len(reap.Allocs) != want {
+		if reap := findGarbage(w.Snapshot(), ended.Add(after), false); len(reap.Allocs) != want {
 			t.Errorf("%v after its end %d instances go, want %d", after, len(reap.Allocs), want)
 		}
 	}

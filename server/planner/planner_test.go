@@ -13,20 +13,20 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// ledger is a state without Raft: commands are applied one after the other, by the test.
-type ledger struct {
+// testState is a state without Raft: commands are applied one after the other, by the test.
+type testState struct {
 	t     testing.TB
 	store *state.Store
 	mu    sync.Mutex // guards index, and orders what is applied
 	index uint64
 }
 
-func newLedger(t testing.TB) *ledger { return &ledger{t: t, store: state.New(), index: 10} }
+func newTestState(t testing.TB) *testState { return &testState{t: t, store: state.New(), index: 10} }
 
-func (l *ledger) Snapshot() *state.Snapshot { return l.store.Snapshot() }
+func (l *testState) Snapshot() *state.Snapshot { return l.store.Snapshot() }
 
 // apply applies a command that must be good.
-func (l *ledger) apply(command state.Command) state.Result {
+func (l *testState) apply(command state.Command) state.Result {
 	l.t.Helper()
 	result, err := l.Apply(l.t.Context(), command)
 	if err != nil {
@@ -36,7 +36,7 @@ func (l *ledger) apply(command state.Command) state.Result {
 }
 
 // Apply is the planner's way into the state.
-func (l *ledger) Apply(_ context.Context, command state.Command) (state.Result, error) {
+func (l *testState) Apply(_ context.Context, command state.Command) (state.Result, error) {
 	text, err := state.Encode(command)
 	if err != nil {
 		return state.Result{}, err
@@ -52,7 +52,7 @@ func (l *ledger) Apply(_ context.Context, command state.Command) (state.Result, 
 }
 
 // planner is one that plans what the ledger has, alone in the world. It logs into the returned text, which is complete when it has ended.
-func (l *ledger) planner() (*Planner, *strings.Builder) {
+func (l *testState) planner() (*Planner, *strings.Builder) {
 	log := new(strings.Builder)
 	p := New(Config{Store: l.store, Snapshot: l.Snapshot, Apply: l.Apply, Understood: func(state.Kind) error { return nil }, Logger: slog.New(slog.NewTextHandler(log, nil)),
 		Acknowledged: func(cluster.ID) time.Time { return time.Time{} },
@@ -71,10 +71,10 @@ func (l *ledger) planner() (*Planner, *strings.Builder) {
 }
 
 // register hands in a job, as the API does.
-func (l *ledger) register(job *cluster.Job) {
+func (l *testState) register(job *cluster.Job) {
 	l.t.Helper()
 	now := time.Now()
-	eval := job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobRegister, now)
+	eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobRegister, now)
 	l.apply(&state.RegisterJob{At: now.UnixNano(), Job: job, Eval: &eval})
 }
 
@@ -104,7 +104,7 @@ func newJob(id string, count, share int) *cluster.Job {
 }
 
 // place runs one instance of the job as a plan for the evaluation would, on the node that readyNode makes.
-func (l *ledger) place(job string, eval cluster.Evaluation, ports ...cluster.AllocatedPort) *cluster.Allocation {
+func (l *testState) place(job string, eval cluster.Evaluation, ports ...cluster.AllocatedPort) *cluster.Allocation {
 	l.t.Helper()
 	sn := l.Snapshot()
 	planned := sn.Job("default", job)

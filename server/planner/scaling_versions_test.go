@@ -12,13 +12,13 @@ import (
 
 // Neither more scalings than the state keeps events for, nor garbage collection at count 0, make
 // the cluster forget which version was failed and which one served.
-func TestScalingNeverPlacesAFailedVersion(t *testing.T) {
-	l := newLedger(t)
+func TestScalingNeverPlacesFailedVersion(t *testing.T) {
+	l := newTestState(t)
 	l.readyNode()
 	p, _ := l.planner()
 	settle := func() (commands []any) {
 		for eval := range l.Snapshot().PendingEvals() {
-			if err := p.planOne(t.Context(), eval.ID, new(tries)); err != nil {
+			if err := p.planOne(t.Context(), eval.ID, new(blockedEvals)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -46,7 +46,7 @@ func TestScalingNeverPlacesAFailedVersion(t *testing.T) {
 
 	for i := range 2 * cluster.KeptScalingEvents {
 		job, count := l.Snapshot().Job("default", "web"), i%4
-		eval := job.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerJobScaling, time.Now())
+		eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobScaling, time.Now())
 		l.apply(&state.ScaleJob{At: 1, Namespace: "default", ID: "web", Group: "app", JobModifyIndex: job.JobModifyIndex,
 			Event: cluster.ScalingEvent{Count: new(int64(count))}, Eval: &eval})
 		if err := p.collect(t.Context(), true); err != nil {

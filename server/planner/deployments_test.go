@@ -9,9 +9,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestAJobGoesBackUnderTheNextLeader: one leader noted that the deployment failed, and could do no more.
-func TestAJobGoesBackUnderTheNextLeader(t *testing.T) {
-	l := newLedger(t)
+// TestNextLeaderCompletesAutoRevert: one leader noted that the deployment failed, and could do no more.
+func TestNextLeaderCompletesAutoRevert(t *testing.T) {
+	l := newTestState(t)
 	job := func(command string) *cluster.Job {
 		return &cluster.Job{ID: "web", Name: "web", Namespace: "default", Type: cluster.JobTypeService, TaskGroups: []cluster.TaskGroup{{Name: "web", Tasks: []cluster.Task{{
 			Name: "web", Driver: "raw_exec", Config: map[string]any{"command": command}}}}}}
@@ -25,7 +25,7 @@ func TestAJobGoesBackUnderTheNextLeader(t *testing.T) {
 
 	p, _ := l.planner()
 	for range 2 { // the second time there is nothing left to do
-		p.goBackAll(t.Context())
+		p.autoRevertAll(t.Context())
 	}
 	now := l.Snapshot().Job("default", "web")
 	if now.Version != 2 || now.TaskGroups[0].Tasks[0].Config["command"] != "good" || now.Stable {
@@ -42,9 +42,9 @@ func TestAJobGoesBackUnderTheNextLeader(t *testing.T) {
 	}
 }
 
-// TestAJobGoesBackWhenSomebodyFailsItsDeployment: who plans what he left behind takes the job back first.
-func TestAJobGoesBackWhenSomebodyFailsItsDeployment(t *testing.T) {
-	l := newLedger(t)
+// TestManuallyFailedDeploymentAutoReverts: who plans what he left behind takes the job back first.
+func TestManuallyFailedDeploymentAutoReverts(t *testing.T) {
+	l := newTestState(t)
 	l.apply(&state.RegisterNode{At: 1, Node: newNode(nodeID, "one")})
 	l.register(newJob("web", 1, 100))
 	created := l.Snapshot().Job("default", "web").CreateIndex
@@ -58,11 +58,11 @@ func TestAJobGoesBackWhenSomebodyFailsItsDeployment(t *testing.T) {
 		t.Fatal(err)
 	}
 	failed.StatusDescription += cluster.RollingBack + "0"
-	eval := scheduler.Step(failed, l.Snapshot().Job("default", "web"), dice())
+	eval := scheduler.Step(failed, l.Snapshot().Job("default", "web"), randomSeed())
 	l.apply(&state.SteerDeployment{At: 2, Deployment: *failed, Eval: eval})
 
 	p, _ := l.planner()
-	if err := p.planOne(t.Context(), eval.ID, &tries{}); err != nil {
+	if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
 		t.Fatal(err)
 	}
 	sn := l.Snapshot()
@@ -71,9 +71,9 @@ func TestAJobGoesBackWhenSomebodyFailsItsDeployment(t *testing.T) {
 	}
 }
 
-// TestTheWayBackNeedsNoPromotion: a leader that knows only the state replaces what is left of the bad version.
-func TestTheWayBackNeedsNoPromotion(t *testing.T) {
-	l := newLedger(t)
+// TestAutoRevertNeedsNoPromotion: a leader that knows only the state replaces what is left of the bad version.
+func TestAutoRevertNeedsNoPromotion(t *testing.T) {
+	l := newTestState(t)
 	l.apply(&state.RegisterNode{At: 1, Node: newNode(nodeID, "one")})
 	l.apply(&state.NodeStatus{At: 1, ID: nodeID, Status: cluster.NodeStatusReady})
 	version := func(cpu int) *cluster.Job {
@@ -84,7 +84,7 @@ func TestTheWayBackNeedsNoPromotion(t *testing.T) {
 	plan := func() *cluster.Deployment {
 		p, _ := l.planner()
 		for eval := range l.Snapshot().EvalsByJob("default", "web") {
-			if err := p.planOne(t.Context(), eval.ID, &tries{}); err != nil {
+			if err := p.planOne(t.Context(), eval.ID, &blockedEvals{}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -100,16 +100,16 @@ func TestTheWayBackNeedsNoPromotion(t *testing.T) {
 	failed.StatusDescription += cluster.RollingBack + "0"
 	l.apply(&state.SteerDeployment{At: 2, Deployment: *failed})
 	p, _ := l.planner()
-	p.goBackAll(t.Context())
+	p.autoRevertAll(t.Context())
 	if d := plan(); d.JobVersion != 2 || !d.Active() || d.AwaitsPromotion() {
 		t.Errorf("the way back is %+v", d)
 	}
 }
 
-// TestAVersionThatFailedAsItCompletedIsNotStable: somebody fails the deployment before the leader's word that it succeeded is committed.
-func TestAVersionThatFailedAsItCompletedIsNotStable(t *testing.T) {
+// TestConcurrentlyFailedDeploymentIsNotStable: somebody fails the deployment before the leader's word that it succeeded is committed.
+func TestConcurrentlyFailedDeploymentIsNotStable(t *testing.T) {
 	for _, before := range []bool{false, true} { // what an earlier deployment of the same version has proven stays
-		l := newLedger(t)
+		l := newTestState(t)
 		l.register(newJob("web", 1, 100))
 		created := l.Snapshot().Job("default", "web").CreateIndex
 		if before {
@@ -122,11 +122,11 @@ func TestAVersionThatFailedAsItCompletedIsNotStable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.apply(&state.SteerDeployment{At: 2, Deployment: *failed, Eval: scheduler.Step(failed, l.Snapshot().Job("default", "web"), dice())})
+		l.apply(&state.SteerDeployment{At: 2, Deployment: *failed, Eval: scheduler.Step(failed, l.Snapshot().Job("default", "web"), randomSeed())})
 		done := *seen
 		done.Status = cluster.DeploymentSuccessful
 		p, _ := l.planner()
-		if err := p.record(t.Context(), seen, scheduler.Progress{Deployment: &done, Stable: true}, time.Now()); err != nil {
+		if err := p.recordProgress(t.Context(), seen, scheduler.Progress{Deployment: &done, Stable: true}, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		if sn := l.Snapshot(); sn.Deployment(seen.ID).Status != cluster.DeploymentFailed || sn.Job("default", "web").Stable != before {

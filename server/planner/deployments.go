@@ -10,45 +10,45 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// driveDeployments carries rollouts on: it judges progress and asks for the next step when one is due.
-func (s *Planner) driveDeployments(ctx context.Context) error {
-	s.goBackAll(ctx)
+// watchDeployments carries rollouts on: it judges progress and asks for the next step when one is due.
+func (p *Planner) watchDeployments(ctx context.Context) error {
+	p.autoRevertAll(ctx)
 	for ctx.Err() == nil {
-		snapshot, now := s.store.Snapshot(), time.Now()
+		snapshot, now := p.store.Snapshot(), time.Now()
 		next := time.Time{}
 		var nodes []scheduler.Node
 		keys := []state.Key{state.TableKey(state.Deployments)}
 		for deployment := range snapshot.ActiveDeployments() {
 			if len(keys) == 1 { // the first: without any, nothing else is of interest
-				nodes = s.overlay.nodes(snapshot, cluster.JobKey{})
+				nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
 				keys = append(keys, state.TableKey(state.Evals), state.TableKey(state.Allocs), state.TableKey(state.Nodes))
 			}
-			in := s.watched(snapshot, deployment, now)
+			in := p.deploymentInput(snapshot, deployment, now)
 			in.Nodes = nodes
 			progress := scheduler.Watch(in)
 			if !progress.Wake.IsZero() {
 				next = Earlier(next, progress.Wake)
 			}
-			if err := s.record(ctx, deployment, progress, now); err != nil {
+			if err := p.recordProgress(ctx, deployment, progress, now); err != nil {
 				return err
 			}
 			if progress.Deployment != nil {
-				s.goBack(ctx, progress.Deployment)
+				p.autoRevert(ctx, progress.Deployment)
 			}
 		}
-		Await(ctx, s.store, snapshot.Index(), next, nil, keys...)
+		Await(ctx, p.store, snapshot.Index(), next, nil, keys...)
 	}
 	return nil
 }
 
-// watched is what a deployment is judged by.
-func (s *Planner) watched(snapshot *state.Snapshot, d *cluster.Deployment, now time.Time) scheduler.Input {
+// deploymentInput is what a deployment is judged by.
+func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deployment, now time.Time) scheduler.Input {
 	in := scheduler.Input{
-		Now: now, Seed: dice(), Deployment: d, SnapshotIndex: snapshot.Index(),
+		Now: now, Seed: randomSeed(), Deployment: d, SnapshotIndex: snapshot.Index(),
 		Job:     snapshot.Job(d.Namespace, d.JobID),
 		Allocs:  slices.Collect(snapshot.AllocsByJob(d.Namespace, d.JobID)),
-		Standby: s.config.Understood(state.KindNumberAllocs) == nil,
-		Roles:   s.config.Understood(state.KindCommitRoles) == nil,
+		Standby: p.config.Understood(state.KindNumberAllocs) == nil,
+		Roles:   p.config.Understood(state.KindCommitRoles) == nil,
 	}
 	in.ScalingEvents = snapshot.ScalingEvents(d.Namespace, d.JobID)
 	for eval := range snapshot.EvalsByJob(d.Namespace, d.JobID) {
@@ -59,8 +59,8 @@ func (s *Planner) watched(snapshot *state.Snapshot, d *cluster.Deployment, now t
 	return in
 }
 
-// record stores what became of a deployment, if anything did.
-func (s *Planner) record(ctx context.Context, d *cluster.Deployment, progress scheduler.Progress, now time.Time) error {
+// recordProgress stores what became of a deployment, if anything did.
+func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, progress scheduler.Progress, now time.Time) error {
 	if progress.Deployment == nil && progress.Eval == nil {
 		return nil
 	}
@@ -68,51 +68,51 @@ func (s *Planner) record(ctx context.Context, d *cluster.Deployment, progress sc
 	if progress.Deployment != nil {
 		command.Deployments = []cluster.Deployment{*progress.Deployment}
 		if progress.Deployment.Status != d.Status {
-			snapshot := s.store.Snapshot()
+			snapshot := p.store.Snapshot()
 			_, remark := scheduler.GoesBack(progress.Deployment, snapshot.JobVersions(d.Namespace, d.JobID), slices.Collect(snapshot.DeploymentsByJob(d.Namespace, d.JobID)), state.SameSpec, now)
 			progress.Deployment.StatusDescription += remark
 			command.Deployments[0] = *progress.Deployment
-			s.logger.Info("deployment finished", "deployment", d.ID, "job", d.JobID, "status", progress.Deployment.Status, "why", progress.Deployment.StatusDescription)
+			p.logger.Info("deployment finished", "deployment", d.ID, "job", d.JobID, "status", progress.Deployment.Status, "why", progress.Deployment.StatusDescription)
 		}
 	}
 	if progress.Eval != nil {
 		command.Evals = []cluster.Evaluation{*progress.Eval}
 	}
 	if !progress.Stable {
-		_, err := s.config.Apply(ctx, command)
+		_, err := p.config.Apply(ctx, command)
 		return err
 	}
 	version := state.JobVersion{Namespace: d.Namespace, ID: d.JobID, CreateIndex: d.JobCreateIndex, Version: d.JobVersion}
 	command.StableJob = &version
-	before := s.store.Snapshot().JobVersion(d.Namespace, d.JobID, d.JobVersion)
-	if _, err := s.config.Apply(ctx, command); err != nil {
+	before := p.store.Snapshot().JobVersion(d.Namespace, d.JobID, d.JobVersion)
+	if _, err := p.config.Apply(ctx, command); err != nil {
 		return err
 	}
 	// Somebody may have failed the deployment meanwhile: that stands, and the state has marked the version all the same.
-	if now := s.store.Snapshot().Deployment(d.ID); now == nil || now.Status != cluster.DeploymentFailed || before == nil || before.Stable {
+	if now := p.store.Snapshot().Deployment(d.ID); now == nil || now.Status != cluster.DeploymentFailed || before == nil || before.Stable {
 		return nil
 	}
-	_, err := s.config.Apply(ctx, &state.MarkVersion{At: now.UnixNano(), Version: version, Stable: new(false)})
+	_, err := p.config.Apply(ctx, &state.MarkVersion{At: now.UnixNano(), Version: version, Stable: new(false)})
 	if cluster.CodeOf(err) == cluster.CodeNotFound { // the job was purged
 		return nil
 	}
 	return err
 }
 
-// goBackAll has jobs go back of which an earlier leader could only note that their deployments failed.
-func (s *Planner) goBackAll(ctx context.Context) {
-	snapshot := s.store.Snapshot()
+// autoRevertAll has jobs go back of which an earlier leader could only note that their deployments failed.
+func (p *Planner) autoRevertAll(ctx context.Context) {
+	snapshot := p.store.Snapshot()
 	for d := range snapshot.Deployments() {
 		if snapshot.LatestDeployment(d.Namespace, d.JobID) == d {
-			s.goBack(ctx, d)
+			p.autoRevert(ctx, d)
 		}
 	}
 }
 
-// goBack has the job of a deployment that has failed go back to the version that ran well, if the deployment says so. Where that cannot be it stays, and the next leader
+// autoRevert has the job of a deployment that has failed go back to the version that ran well, if the deployment says so. Where that cannot be it stays, and the next leader
 // tries again: other rollouts do not wait for it. It reports whether the job went back.
-func (s *Planner) goBack(ctx context.Context, d *cluster.Deployment) bool {
-	snapshot, now := s.store.Snapshot(), time.Now()
+func (p *Planner) autoRevert(ctx context.Context, d *cluster.Deployment) bool {
+	snapshot, now := p.store.Snapshot(), time.Now()
 	target := scheduler.BackTo(d, snapshot.JobVersions(d.Namespace, d.JobID))
 	if target == nil {
 		return false
@@ -122,13 +122,13 @@ func (s *Planner) goBack(ctx context.Context, d *cluster.Deployment) bool {
 		next = *target.KeepingScaled(snapshot.Job(d.Namespace, d.JobID))
 	}
 	next.Status, next.StatusDescription, next.Stable, next.VersionTag = "", "", false, nil
-	eval := next.NewEval(cluster.IDFrom(dice(), 0), cluster.TriggerDeploymentWatcher, now)
-	_, err := s.config.Apply(ctx, &state.RegisterJob{
+	eval := next.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerDeploymentWatcher, now)
+	_, err := p.config.Apply(ctx, &state.RegisterJob{
 		At: now.UnixNano(), Job: &next, Eval: &eval, Source: snapshot.Submission(d.Namespace, d.JobID, target.Version),
 		EnforceIndex: true, JobModifyIndex: snapshot.Job(d.Namespace, d.JobID).JobModifyIndex,
 	})
 	if err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeConflict { // else somebody was faster
-		s.logger.Warn("cannot roll the job back to its stable version", "deployment", d.ID, "job", d.JobID, "err", err)
+		p.logger.Warn("cannot roll the job back to its stable version", "deployment", d.ID, "job", d.JobID, "err", err)
 	}
 	return err == nil
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestAGroupFollowsWhatPeopleAskFor: two ingresses count requests for it, one of them begins anew, one of them is away, and one has gone for good.
-func TestAGroupFollowsWhatPeopleAskFor(t *testing.T) {
+// TestGroupScalesWithIngressRequests: two ingresses count requests for it, one of them begins anew, one of them is away, and one has gone for good.
+func TestGroupScalesWithIngressRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLedger(t)
+		l := newTestState(t)
 		job := scaledJob("1m")
 		job.TaskGroups[0].Scaling.Min = new(int64(0))
 		job.TaskGroups[0].Scaling.Policy["check"] = map[string]any{"people": map[string]any{"source": "ingress", "query": "requests", "strategy": map[string]any{"per-instance": map[string]any{"target": 10.0}}}}
@@ -24,7 +24,7 @@ func TestAGroupFollowsWhatPeopleAskFor(t *testing.T) {
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
 		p, _ := l.planner()
 		one, two, gone := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
-		began := time.Now()
+		start := time.Now()
 		var later, rate, open atomic.Int64 // when the first began anew, how many requests come at each, how many of them stay
 		var away atomic.Bool
 		rate.Store(10)
@@ -34,7 +34,7 @@ func TestAGroupFollowsWhatPeopleAskFor(t *testing.T) {
 				gone: {Record: ingress, State: cluster.MemberDead}, {4}: {State: cluster.MemberAlive}}
 		}
 		p.config.Count = func(_ context.Context, id cluster.ID) (c cluster.IngressCount, err error) {
-			if c.Age = time.Since(began); id == one {
+			if c.Age = time.Since(start); id == one {
 				c.Age -= time.Duration(later.Load())
 			}
 			if id != one && id != two || id == two && away.Load() {
@@ -46,7 +46,7 @@ func TestAGroupFollowsWhatPeopleAskFor(t *testing.T) {
 		}
 		ctx, end := context.WithCancel(t.Context())
 		done := make(chan error)
-		go func() { done <- p.driveScaling(ctx) }()
+		go func() { done <- p.runAutoscaler(ctx) }()
 		count := func(after time.Duration) int {
 			time.Sleep(after)
 			synctest.Wait()

@@ -21,82 +21,82 @@ import (
 )
 
 const (
-	// maxAnswer is how much of an answer is read.
-	maxAnswer = 1 << 20
-	// nodesInFlight bounds how many nodes are asked at once about one group.
-	nodesInFlight = 16
+	// maxResponseBytes is how much of an answer is read.
+	maxResponseBytes = 1 << 20
+	// maxConcurrentNodeQueries bounds how many nodes are asked at once about one group.
+	maxConcurrentNodeQueries = 16
 )
 
-// figures asks for what the checks want to know, for all at once. What nobody answers in time is missing.
-func (s *Planner) figures(ctx context.Context, config cluster.AutoscalingConfig, g *watched, group *cluster.TaskGroup, instances []instance, now time.Time) []scaling.Figure {
+// collectMetrics asks for what the checks want to know, for all at once. What nobody answers in time is missing.
+func (p *Planner) collectMetrics(ctx context.Context, config cluster.AutoscalingConfig, g *scaledGroup, group *cluster.TaskGroup, allocs []runningAlloc, now time.Time) []scaling.Figure {
 	rules := g.rules
-	ctx, cancel := context.WithTimeout(ctx, longestQuery)
+	ctx, cancel := context.WithTimeout(ctx, metricQueryTimeout)
 	defer cancel()
 	all := make([]scaling.Figure, len(rules.Checks))
-	var asked sync.WaitGroup
-	use := sync.OnceValue(func() []used { return s.measure(ctx, instances, now.Add(-rules.Interval)) })
-	outside := sync.OnceValue(func() demand { return g.asked.follow(s.count(ctx), g.groupKey, group.Count) })
+	var wg sync.WaitGroup
+	use := sync.OnceValue(func() []allocUsage { return p.queryUsage(ctx, allocs, now.Add(-rules.Interval)) })
+	ingress := sync.OnceValue(func() ingressDemand { return g.requests.update(p.sampleIngresses(ctx), g.groupKey, group.Count) })
 	for i := range rules.Checks {
 		check := &rules.Checks[i]
 		if check.Fault != "" || check.Strategy.Name == cluster.ScaleFixed || !check.Hours.Open(now) || !rules.Hours.Open(now) {
 			continue
 		}
-		asked.Go(func() {
+		wg.Go(func() {
 			if check.Source == cluster.ScalingSourceUse {
-				all[i] = figureOf(check, use(), group.Count)
+				all[i] = aggregateUsage(check, use(), group.Count)
 				return
 			}
 			if check.Source == cluster.ScalingSourceIngress {
-				people := outside()
-				all[i] = people.figure(check)
+				demand := ingress()
+				all[i] = demand.metric(check)
 				return
 			}
 			err := config.May(check)
 			if err == nil {
-				all[i].Value, err = ask(ctx, s.outside, config.Prometheus, check)
+				all[i].Value, err = queryExternalMetric(ctx, p.metricsClient, config.Prometheus, check)
 			}
 			if err != nil {
 				all[i].Missing = err.Error()
 			}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	return all
 }
 
-// used is what an instance uses, or why nobody knows.
-type used struct {
+// allocUsage is what an instance uses, or why nobody knows.
+type allocUsage struct {
 	alloc *cluster.Allocation
 	cluster.ResourceUsage
 	Tasks map[string]cluster.TaskResourceUsage
 	err   error
 }
 
-// measure asks the nodes of the instances what these use, but for those that are younger than the given time: what a start costs says
+// queryUsage asks the nodes of the instances what these use, but for those that are younger than the given time: what a start costs says
 // nothing about the work.
-func (s *Planner) measure(ctx context.Context, instances []instance, since time.Time) []used {
-	var all []used
-	for _, i := range instances {
+func (p *Planner) queryUsage(ctx context.Context, allocs []runningAlloc, since time.Time) []allocUsage {
+	var all []allocUsage
+	for _, i := range allocs {
 		if !i.since.After(since) {
-			all = append(all, used{alloc: i.alloc})
+			all = append(all, allocUsage{alloc: i.alloc})
 		}
 	}
-	var asked sync.WaitGroup
-	room := make(chan struct{}, nodesInFlight)
+	var wg sync.WaitGroup
+	semaphore := make(chan struct{}, maxConcurrentNodeQueries)
 	for i := range all {
-		asked.Go(func() {
-			room <- struct{}{}
-			defer func() { <-room }()
-			use, err := s.config.Measure(ctx, all[i].alloc)
+		wg.Go(func() {
+			semaphore <- struct{}{}
+			defer func() { <-semaphore }()
+			use, err := p.config.Measure(ctx, all[i].alloc)
 			all[i].ResourceUsage, all[i].Tasks, all[i].err = use.ResourceUsage, use.Tasks, err
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	return all
 }
 
-// figureOf is what a check wants to know of what instances use.
-func figureOf(check *cluster.ScalingCheck, all []used, count int) scaling.Figure {
+// aggregateUsage is what a check wants to know of what instances use.
+func aggregateUsage(check *cluster.ScalingCheck, all []allocUsage, count int) scaling.Figure {
 	query, err := cluster.ParseUseQuery(check.Query)
 	if err != nil {
 		return scaling.Figure{Missing: err.Error()}
@@ -104,18 +104,18 @@ func figureOf(check *cluster.ScalingCheck, all []used, count int) scaling.Figure
 	var values []float64
 	for _, u := range all {
 		if u.err == nil {
-			values = append(values, valueOf(query.Metric, &u))
+			values = append(values, usageValue(query.Metric, &u))
 		} else {
 			err = u.err
 		}
 	}
-	whole := query.Operation == "avg" && check.Strategy.Name == cluster.ScaleToTarget // else those that are missing would count as idle
+	toleratesMissing := query.Operation == "avg" && check.Strategy.Name == cluster.ScaleToTarget // else those that are missing would count as idle
 	switch {
 	case count == 0:
 		return scaling.Figure{}
 	case len(values) == 0 && err == nil:
 		return scaling.Figure{Missing: "no allocation has been running long enough"}
-	case len(values) == 0 || err != nil && !whole:
+	case len(values) == 0 || err != nil && !toleratesMissing:
 		return scaling.Figure{Missing: err.Error()}
 	}
 	f := scaling.Figure{Value: values[0], Of: len(values)}
@@ -135,7 +135,7 @@ func figureOf(check *cluster.ScalingCheck, all []used, count int) scaling.Figure
 	return f
 }
 
-func valueOf(metric string, u *used) float64 {
+func usageValue(metric string, u *allocUsage) float64 {
 	reserved := cluster.Capacity{}
 	g := u.alloc.Group()
 	for i := range g.Tasks {
@@ -155,20 +155,20 @@ func valueOf(metric string, u *used) float64 {
 	return 100 * memory / float64(max(reserved.MemoryMB, 1)) / (1 << 20)
 }
 
-// outsider asks servers that are not the cluster's, and services that run in it. It goes nowhere else than it was told: an operator has allowed that
+// newMetricsClient asks servers that are not the cluster's, and services that run in it. It goes nowhere else than it was told: an operator has allowed that
 // address.
-func outsider(services func(host string) []netip.AddrPort) *http.Client {
+func newMetricsClient(services func(host string) []netip.AddrPort) *http.Client {
 	dial := func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 		var plain net.Dialer
 		host, port, err := net.SplitHostPort(address)
 		if err != nil {
 			return nil, err
 		}
-		places := services(host)
-		if len(places) == 0 {
+		endpoints := services(host)
+		if len(endpoints) == 0 {
 			return plain.DialContext(ctx, network, address)
 		}
-		for _, at := range places[:min(len(places), 3)] {
+		for _, at := range endpoints[:min(len(endpoints), 3)] {
 			if port != "80" && port != "443" { // else the service's own
 				address = net.JoinHostPort(at.Addr().String(), port)
 			} else {
@@ -184,69 +184,69 @@ func outsider(services func(host string) []netip.AddrPort) *http.Client {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-// ask is the number that the source of a check answers.
-func ask(ctx context.Context, client *http.Client, prometheus string, check *cluster.ScalingCheck) (float64, error) {
+// queryExternalMetric is the number that the source of a check answers.
+func queryExternalMetric(ctx context.Context, client *http.Client, prometheus string, check *cluster.ScalingCheck) (float64, error) {
 	if check.Source == cluster.ScalingSourceURL {
-		address, place, _ := strings.Cut(check.Query, "#")
+		address, path, _ := strings.Cut(check.Query, "#")
 		text, err := fetch(ctx, client, address)
 		if err != nil {
 			return 0, err
 		}
-		return numberIn(text, place)
+		return extractNumber(text, path)
 	}
 	address := strings.TrimSuffix(prometheus, "/") + "/api/v1/query?query=" + url.QueryEscape(check.Query)
 	text, err := fetch(ctx, client, address)
 	if err != nil {
 		return 0, fmt.Errorf("query Prometheus: %w", err)
 	}
-	return sample(text)
+	return parsePrometheusValue(text)
 }
 
 func fetch(ctx context.Context, client *http.Client, address string) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return nil, cluster.Errorf(cluster.CodeInvalid, "parse URL: %w", reason(err))
+		return nil, cluster.Errorf(cluster.CodeInvalid, "parse URL: %w", withoutURL(err))
 	}
 	request.Header.Set("Accept", "application/json, text/plain")
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", cluster.WithoutSecrets(request.URL), reason(err))
+		return nil, fmt.Errorf("%s: %w", cluster.WithoutSecrets(request.URL), withoutURL(err))
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, maxAnswer+1))
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
 	switch {
 	case err != nil:
 		return nil, err
-	case answer.StatusCode >= 300 && answer.StatusCode < 400:
-		return nil, fmt.Errorf("it returned %s, and redirects are not followed: use the final URL", answer.Status)
-	case answer.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("it returned %s: %.100s", answer.Status, strings.TrimSpace(string(text)))
-	case len(text) > maxAnswer:
-		return nil, fmt.Errorf("the response exceeds the limit of %d MB", maxAnswer>>20)
+	case response.StatusCode >= 300 && response.StatusCode < 400:
+		return nil, fmt.Errorf("it returned %s, and redirects are not followed: use the final URL", response.Status)
+	case response.StatusCode != http.StatusOK:
+		return nil, fmt.Errorf("it returned %s: %.100s", response.Status, strings.TrimSpace(string(text)))
+	case len(text) > maxResponseBytes:
+		return nil, fmt.Errorf("the response exceeds the limit of %d MB", maxResponseBytes>>20)
 	}
 	return text, nil
 }
 
-// reason is the error without the whole address, which may have a password or a token: more people read messages than job files.
-func reason(err error) error {
+// withoutURL is the error without the whole address, which may have a password or a token: more people read messages than job files.
+func withoutURL(err error) error {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err
 	}
 	return err
 }
 
-// numberIn is the number in an answer: all of it, or what stands at a place in its JSON, such as messages.ready or queues.0.length.
-func numberIn(text []byte, place string) (float64, error) {
-	if place == "" {
-		return number(strings.TrimSpace(string(text)))
+// extractNumber is the number in an answer: all of it, or what stands at a place in its JSON, such as messages.ready or queues.0.length.
+func extractNumber(text []byte, path string) (float64, error) {
+	if path == "" {
+		return parseNumber(strings.TrimSpace(string(text)))
 	}
 	var value any
 	if err := json.Unmarshal(text, &value); err != nil {
 		return 0, fmt.Errorf("the response is not valid JSON: %w", err)
 	}
-	steps := strings.Split(place, ".")
-	if rest, pointer := strings.CutPrefix(place, "/"); pointer { // for names with a dot
-		steps = strings.Split(rest, "/")
+	steps := strings.Split(path, ".")
+	if delay, pointer := strings.CutPrefix(path, "/"); pointer { // for names with a dot
+		steps = strings.Split(delay, "/")
 	}
 	for i, step := range steps {
 		found := false
@@ -266,10 +266,10 @@ func numberIn(text []byte, place string) (float64, error) {
 	if n, ok := value.(float64); ok {
 		return n, nil
 	}
-	return number(fmt.Sprint(value))
+	return parseNumber(fmt.Sprint(value))
 }
 
-func number(text string) (float64, error) {
+func parseNumber(text string) (float64, error) {
 	n, err := strconv.ParseFloat(text, 64)
 	if err != nil || math.IsNaN(n) || math.IsInf(n, 0) {
 		return 0, fmt.Errorf("%.60q is not a number", text)
@@ -277,43 +277,43 @@ func number(text string) (float64, error) {
 	return n, nil
 }
 
-// sample is the one value of an answer of Prometheus.
-func sample(text []byte) (float64, error) {
-	var answer struct {
+// parsePrometheusValue is the one value of an answer of Prometheus.
+func parsePrometheusValue(text []byte) (float64, error) {
+	var response struct {
 		Error string
 		Data  struct {
 			ResultType string
 			Result     json.RawMessage
 		}
 	}
-	if err := json.Unmarshal(text, &answer); err != nil {
+	if err := json.Unmarshal(text, &response); err != nil {
 		return 0, fmt.Errorf("query Prometheus: read response: %w", err)
 	}
-	if answer.Error != "" {
-		return 0, fmt.Errorf("query Prometheus: %.200s", answer.Error)
+	if response.Error != "" {
+		return 0, fmt.Errorf("query Prometheus: %.200s", response.Error)
 	}
 	type point [2]any // when, and the value as text
 	var values []point
-	switch answer.Data.ResultType {
+	switch response.Data.ResultType {
 	case "scalar":
 		var one point
-		if err := json.Unmarshal(answer.Data.Result, &one); err != nil {
+		if err := json.Unmarshal(response.Data.Result, &one); err != nil {
 			return 0, fmt.Errorf("query Prometheus: read response: %w", err)
 		}
 		values = append(values, one)
 	case "vector":
 		var series []struct{ Value point }
-		if err := json.Unmarshal(answer.Data.Result, &series); err != nil {
+		if err := json.Unmarshal(response.Data.Result, &series); err != nil {
 			return 0, fmt.Errorf("query Prometheus: read response: %w", err)
 		}
 		for _, one := range series {
 			values = append(values, one.Value)
 		}
 	default:
-		return 0, fmt.Errorf("query Prometheus: the query returned a %.20q: expected a single value", answer.Data.ResultType)
+		return 0, fmt.Errorf("query Prometheus: the query returned a %.20q: expected a single value", response.Data.ResultType)
 	}
 	if len(values) != 1 {
 		return 0, fmt.Errorf("query Prometheus: the query returned %d values: expected one, as from avg(…) or sum(…)", len(values))
 	}
-	return number(fmt.Sprint(values[0][1]))
+	return parseNumber(fmt.Sprint(values[0][1]))
 }

@@ -1,0 +1,139 @@
+package planner
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/scheduler/scaling"
+	"github.com/cluster/cluster/server/state"
+)
+
+// ingressSampleTTL is for how long the ingresses are not asked again: groups that are looked at together share an answer.
+const ingressSampleTTL = 500 * time.Millisecond
+
+// ingressStats is what the ingresses have last said of what people ask for.
+type ingressStats struct {
+	mu   sync.Mutex // guards last, not what it points to
+	last *ingressSample
+}
+
+// ingressSample is an answer of all ingresses.
+type ingressSample struct {
+	done   chan struct{} // closed when there is the rest
+	at     time.Time
+	byNode map[cluster.ID]cluster.IngressCount
+	err    error // of one that does not answer: nobody knows then what is asked for
+}
+
+// sampleIngresses asks all ingresses what they have counted, or returns what they have just said.
+func (p *Planner) sampleIngresses(ctx context.Context) *ingressSample {
+	p.ingressStats.mu.Lock()
+	last := p.ingressStats.last
+	if now := time.Now(); last == nil || now.Sub(last.at) >= ingressSampleTTL {
+		last = &ingressSample{done: make(chan struct{}), at: now, byNode: map[cluster.ID]cluster.IngressCount{}}
+		p.ingressStats.last = last
+		p.ingressStats.mu.Unlock()
+		p.queryIngresses(ctx, last)
+		close(last.done)
+		return last
+	}
+	p.ingressStats.mu.Unlock()
+	select {
+	case <-last.done:
+		return last
+	case <-ctx.Done():
+		return &ingressSample{at: last.at, err: ctx.Err()}
+	}
+}
+
+func (p *Planner) queryIngresses(ctx context.Context, into *ingressSample) {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	semaphore := make(chan struct{}, maxConcurrentNodeQueries)
+	for _, id := range ingressNodes(p.store.Snapshot(), p.config.Members()) {
+		wg.Go(func() {
+			semaphore <- struct{}{}
+			defer func() { <-semaphore }()
+			count, err := p.config.Count(ctx, id)
+			mu.Lock()
+			defer mu.Unlock()
+			if into.byNode[id] = count; err != nil {
+				into.err = fmt.Errorf("query ingress %s: %w", id.Short(), err)
+			}
+		})
+	}
+	wg.Wait()
+	if len(into.byNode) == 0 {
+		into.err = cluster.Errorf(cluster.CodeNotFound, "ingress is not enabled on any node: add an ingress { } block to a node's configuration")
+	}
+}
+
+// ingressNodes are the nodes that serve people outside. One that gossip misses is none when the leader has given it up, too.
+func ingressNodes(sn *state.Snapshot, members map[cluster.ID]cluster.Member) (all []cluster.ID) {
+	for id, m := range members {
+		if !m.Ingress.IsValid() || m.Left || m.State == cluster.MemberLeft {
+			continue
+		}
+		if n := sn.Node(id); m.State == cluster.MemberAlive || n != nil && n.Status != cluster.NodeStatusDown {
+			all = append(all, id)
+		}
+	}
+	return all
+}
+
+// requestCounter is what a group had been asked for when it was looked at last.
+type requestCounter struct {
+	at     time.Time // zero: it never was
+	totals map[cluster.ID]uint64
+}
+
+// ingressDemand is what people ask of a group now.
+type ingressDemand struct {
+	requests float64 // each second, since the last look
+	first    bool    // there was none
+	open     int64
+	busy     bool // it is at work
+	err      error
+}
+
+// update is the demand for a group of so many instances, by what the ingresses have counted.
+func (c *requestCounter) update(now *ingressSample, key groupKey, allocs int) ingressDemand {
+	if now.err != nil {
+		return ingressDemand{err: now.err}
+	}
+	d, totals := ingressDemand{first: c.at.IsZero()}, map[cluster.ID]uint64{}
+	for id, count := range now.byNode {
+		total := uint64(0)
+		for _, g := range count.Groups {
+			if g.Namespace == key.job.Namespace && g.Job == key.job.ID && g.Group == key.group {
+				total, d.open = g.Total, d.open+g.Open
+			}
+		}
+		passed := now.at.Sub(c.at)
+		if before, known := c.totals[id]; known && count.Age >= passed && total >= before {
+			d.requests += float64(total-before) / passed.Seconds()
+		} else { // it has begun to count since, or nobody knows when these came
+			d.requests += float64(total) / max(count.Age, time.Second).Seconds()
+		}
+		totals[id] = total
+		d.busy = d.busy || d.open > 0 || count.Heir && allocs > 0
+	}
+	c.at, c.totals = now.at, totals
+	return d
+}
+
+// metric is what a check wants to know of it.
+func (d *ingressDemand) metric(check *cluster.ScalingCheck) scaling.Figure {
+	switch {
+	case d.err != nil:
+		return scaling.Figure{Missing: d.err.Error()}
+	case check.Query == cluster.AskedOpen:
+		return scaling.Figure{Value: float64(d.open), Busy: d.busy}
+	case d.first:
+		return scaling.Figure{Missing: "request counting has just started"}
+	}
+	return scaling.Figure{Value: d.requests, Busy: d.busy}
+}
