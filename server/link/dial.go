@@ -19,20 +19,20 @@ import (
 var ErrUnsent = errors.New("nothing was sent")
 
 const (
-	dialTimeout = 3 * time.Second
-	idle        = 90 * time.Second
-	idlePerNode = 8
-	maxMessage  = 64 << 10 // bytes of an error's text
+	dialTimeout         = 3 * time.Second
+	idleConnTimeout     = 90 * time.Second
+	maxIdleConnsPerNode = 8
+	maxMessageBytes     = 64 << 10 // bytes of an error's text
 )
 
 // Dialer is the way to other nodes by their IDs. It may be used concurrently.
 type Dialer struct {
-	identity *Identity
-	address  func(cluster.ID) (string, bool)
-	dial     func(ctx context.Context, network, address string) (net.Conn, error)
-	through  func(cluster.ID) []cluster.ID
-	hidden   hiddenNodes
-	http     *http.Transport
+	identity     *Identity
+	address      func(cluster.ID) (string, bool)
+	dial         func(ctx context.Context, network, address string) (net.Conn, error)
+	relayServers func(cluster.ID) []cluster.ID
+	reverse      reverseConns
+	http         *http.Transport
 }
 
 // DialerConfig is what a Dialer is made of.
@@ -48,9 +48,9 @@ type DialerConfig struct {
 
 // NewDialer makes one; it does not connect.
 func NewDialer(c DialerConfig) *Dialer {
-	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, through: c.Through}
+	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through}
 	if d.dial == nil {
-		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: impatient}).DialContext
+		d.dial = (&net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive, Control: setUserTimeout}).DialContext
 	}
 	d.http = d.Transport()
 	return d
@@ -69,9 +69,9 @@ func (d *Dialer) DialNode(ctx context.Context, id cluster.ID, protocol string) (
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "reach node %s: %w", id, err)
 	}
-	if there, role := conn.Peer(); there != id {
+	if peer, role := conn.Peer(); peer != id {
 		defer conn.Close()
-		return nil, cluster.Errorf(cluster.CodeUnavailable, "reach node %s at %s: that address belongs to node %s", id, conn.RemoteAddr(), there)
+		return nil, cluster.Errorf(cluster.CodeUnavailable, "reach node %s at %s: that address belongs to node %s", id, conn.RemoteAddr(), peer)
 	} else if protocol == ProtocolRaft && role != pki.RoleServer {
 		defer conn.Close()
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "reach server %s at %s: that node is not a server", id, conn.RemoteAddr())
@@ -81,10 +81,10 @@ func (d *Dialer) DialNode(ctx context.Context, id cluster.ID, protocol string) (
 
 func (d *Dialer) dialNode(ctx context.Context, id cluster.ID, protocol string) (Conn, error) {
 	var servers []cluster.ID
-	if d.through != nil {
-		servers = d.through(id)
+	if d.relayServers != nil {
+		servers = d.relayServers(id)
 	}
-	if len(servers) == 0 && !d.hidden.waits(id) {
+	if len(servers) == 0 && !d.reverse.hasIdle(id) {
 		return d.dialDirect(ctx, id, protocol)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
@@ -98,14 +98,14 @@ func (d *Dialer) dialNode(ctx context.Context, id cluster.ID, protocol string) (
 		func() (Conn, error) {
 			conn, err := d.dialDirect(ctx, id, protocol)
 			if err == nil {
-				if there, _ := conn.Peer(); there != id { // who has that address here
+				if peer, _ := conn.Peer(); peer != id { // who has that address here
 					conn.Close()
-					err = fmt.Errorf("that address belongs to node %s", there)
+					err = fmt.Errorf("that address belongs to node %s", peer)
 				}
 			}
 			return conn, err
 		},
-		func() (Conn, error) { return d.dialHidden(ctx, id, protocol, servers) },
+		func() (Conn, error) { return d.dialReverse(ctx, id, protocol, servers) },
 	} {
 		go func() {
 			conn, err := try()
@@ -153,11 +153,11 @@ func (d *Dialer) DialAddress(ctx context.Context, address, protocol string) (Con
 	if err != nil {
 		return Conn{}, err
 	}
-	return d.shake(ctx, raw, protocol)
+	return d.handshake(ctx, raw, protocol)
 }
 
-// shake makes sure that who is at the other end is of this cluster; if not, it closes the connection.
-func (d *Dialer) shake(ctx context.Context, raw net.Conn, protocol string) (Conn, error) {
+// handshake makes sure that who is at the other end is of this cluster; if not, it closes the connection.
+func (d *Dialer) handshake(ctx context.Context, raw net.Conn, protocol string) (Conn, error) {
 	conn := tls.Client(raw, d.identity.TLS(protocol))
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
@@ -182,10 +182,10 @@ func (d *Dialer) Transport() *http.Transport {
 			if err != nil {
 				return nil, fmt.Errorf("%w (%w)", err, ErrUnsent)
 			}
-			return newPatient(conn), nil
+			return newTimeoutConn(conn), nil
 		},
-		MaxIdleConnsPerHost: idlePerNode,
-		IdleConnTimeout:     idle,
+		MaxIdleConnsPerHost: maxIdleConnsPerNode,
+		IdleConnTimeout:     idleConnTimeout,
 		DisableCompression:  true,
 	}
 }
@@ -209,63 +209,63 @@ func (d *Dialer) Carry(id cluster.ID, w http.ResponseWriter, r *http.Request) er
 	if r.Header.Get("Upgrade") != "" {
 		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, r.Header["Upgrade"]
 	}
-	answer, err := d.http.RoundTrip(out)
+	response, err := d.http.RoundTrip(out)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "request to node %s: %w", id, err)
 	}
-	defer answer.Body.Close()
-	if answer.Header.Get(cluster.HeaderError) == string(cluster.CodeUnavailable) {
-		text, err := io.ReadAll(io.LimitReader(answer.Body, maxMessage))
+	defer response.Body.Close()
+	if response.Header.Get(cluster.HeaderError) == string(cluster.CodeUnavailable) {
+		text, err := io.ReadAll(io.LimitReader(response.Body, maxMessageBytes))
 		if err != nil {
 			return cluster.Errorf(cluster.CodeUnavailable, "request to node %s: %w", id, err)
 		}
 		return cluster.Errorf(cluster.CodeUnavailable, "%s", text)
 	}
-	for name, values := range answer.Header {
+	for name, values := range response.Header {
 		w.Header()[name] = values
 	}
-	if answer.StatusCode == http.StatusSwitchingProtocols {
-		return join(r.Context(), w, answer)
+	if response.StatusCode == http.StatusSwitchingProtocols {
+		return proxyUpgrade(r.Context(), w, response)
 	}
-	w.WriteHeader(answer.StatusCode)
-	if err := copyNow(w, answer.Body); err != nil {
+	w.WriteHeader(response.StatusCode)
+	if err := copyAndFlush(w, response.Body); err != nil {
 		panic(http.ErrAbortHandler)
 	}
 	return nil
 }
 
-// join connects who asked to the node that answered, in the protocol that they agreed on, until either has ended or ctx has.
-func join(ctx context.Context, w http.ResponseWriter, answer *http.Response) error {
-	there, ok := answer.Body.(io.ReadWriteCloser)
+// proxyUpgrade connects who asked to the node that answered, in the protocol that they agreed on, until either has ended or ctx has.
+func proxyUpgrade(ctx context.Context, w http.ResponseWriter, response *http.Response) error {
+	upstream, ok := response.Body.(io.ReadWriteCloser)
 	if !ok {
-		return cluster.Errorf(cluster.CodeInternal, "upgrade to protocol %q: the connection to the node does not support it", answer.Header.Get("Upgrade"))
+		return cluster.Errorf(cluster.CodeInternal, "upgrade to protocol %q: the connection to the node does not support it", response.Header.Get("Upgrade"))
 	}
-	here, buffered, err := http.NewResponseController(w).Hijack()
+	downstream, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		return cluster.Errorf(cluster.CodeInternal, "upgrade to protocol %q: %w", answer.Header.Get("Upgrade"), err)
+		return cluster.Errorf(cluster.CodeInternal, "upgrade to protocol %q: %w", response.Header.Get("Upgrade"), err)
 	}
-	end := func() {
-		here.Close()
-		there.Close()
+	closeBoth := func() {
+		downstream.Close()
+		upstream.Close()
 	}
-	defer end()
-	defer context.AfterFunc(ctx, end)()
-	head := http.Response{StatusCode: answer.StatusCode, ProtoMajor: 1, ProtoMinor: 1, Header: w.Header()}
+	defer closeBoth()
+	defer context.AfterFunc(ctx, closeBoth)()
+	head := http.Response{StatusCode: response.StatusCode, ProtoMajor: 1, ProtoMinor: 1, Header: w.Header()}
 	if err := errors.Join(head.Write(buffered), buffered.Flush()); err != nil {
 		return nil // who asked has gone
 	}
-	over := make(chan struct{}, 2)
+	done := make(chan struct{}, 2)
 	go func() {
-		io.Copy(there, buffered) // which may have read ahead
-		over <- struct{}{}
+		io.Copy(upstream, buffered) // which may have read ahead
+		done <- struct{}{}
 	}()
 	go func() {
-		io.Copy(here, there)
-		over <- struct{}{}
+		io.Copy(downstream, upstream)
+		done <- struct{}{}
 	}()
-	<-over
-	end()
-	<-over
+	<-done
+	closeBoth()
+	<-done
 	return nil
 }
 
@@ -275,22 +275,22 @@ func (d *Dialer) Ask(ctx context.Context, id cluster.ID, path string, value any)
 	if err != nil {
 		return fmt.Errorf("query node %s: %w", id, err)
 	}
-	answer, err := d.http.RoundTrip(request)
+	response, err := d.http.RoundTrip(request)
 	if err != nil {
 		return fmt.Errorf("query node %s: %w", id, err)
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return fmt.Errorf("query node %s: it returned %s", id, answer.Status)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("query node %s: it returned %s", id, response.Status)
 	}
-	if err := json.NewDecoder(io.LimitReader(answer.Body, maxMessage)).Decode(value); err != nil {
+	if err := json.NewDecoder(io.LimitReader(response.Body, maxMessageBytes)).Decode(value); err != nil {
 		return fmt.Errorf("query node %s: %w", id, err)
 	}
 	return nil
 }
 
-// copyNow copies and passes on at once what has come: streams are read by people.
-func copyNow(w http.ResponseWriter, from io.Reader) error {
+// copyAndFlush copies and passes on at once what has come: streams are read by people.
+func copyAndFlush(w http.ResponseWriter, from io.Reader) error {
 	control := http.NewResponseController(w)
 	buffer := make([]byte, 32<<10)
 	for {

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// impatient does nothing: agents run on Linux alone.
-func impatient(_, _ string, _ syscall.RawConn) error { return nil }
+// setUserTimeout does nothing: agents run on Linux alone.
+func setUserTimeout(_, _ string, _ syscall.RawConn) error { return nil }
 
-// wait does nothing either.
-func wait(syscall.RawConn, time.Duration) time.Duration { return 0 }
+// swapUserTimeout does nothing either.
+func swapUserTimeout(syscall.RawConn, time.Duration) time.Duration { return 0 }
 
-// holds cannot tell here.
-func holds(syscall.RawConn) bool { return false }
+// hasUnsentData cannot tell here.
+func hasUnsentData(syscall.RawConn) bool { return false }

@@ -20,9 +20,9 @@ import (
 
 // The files of a node's identity, all 0600.
 const (
-	fileAuthority   = "ca.crt"   // the authority's certificate
-	fileCertificate = "node.crt" // the node's own, issued by it; written last, it says that all is there
-	fileKey         = "node.key"
+	caCertFile   = "ca.crt"   // the authority's certificate
+	nodeCertFile = "node.crt" // the node's own, issued by it; written last, it says that all is there
+	nodeKeyFile  = "node.key"
 )
 
 // AdviceLost ends messages about files that only a copy can bring back.
@@ -49,7 +49,7 @@ func WriteIdentity(dir string, authority, key, certificate []byte) error {
 	for _, file := range []struct {
 		name string
 		text []byte
-	}{{fileAuthority, authority}, {fileKey, key}, {fileCertificate, certificate}} {
+	}{{caCertFile, authority}, {nodeKeyFile, key}, {nodeCertFile, certificate}} {
 		if err := WriteFile(filepath.Join(dir, file.name), file.text); err != nil {
 			return fmt.Errorf("write identity: %w", err)
 		}
@@ -59,7 +59,7 @@ func WriteIdentity(dir string, authority, key, certificate []byte) error {
 
 // HasIdentity reports whether the directory holds an identity, be it readable or not.
 func HasIdentity(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, fileCertificate))
+	_, err := os.Stat(filepath.Join(dir, nodeCertFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
@@ -69,7 +69,7 @@ func OpenIdentity(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("read identity in %s: %w", dir, ErrNoIdentity)
 	}
 	i := &Identity{dir: dir}
-	path := filepath.Join(dir, fileAuthority)
+	path := filepath.Join(dir, caCertFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read CA certificate: %w: %s", err, AdviceLost)
@@ -82,7 +82,7 @@ func OpenIdentity(dir string) (*Identity, error) {
 
 // load reads the node's certificate and key.
 func (i *Identity) load() error {
-	certificate, err := tls.LoadX509KeyPair(filepath.Join(i.dir, fileCertificate), filepath.Join(i.dir, fileKey))
+	certificate, err := tls.LoadX509KeyPair(filepath.Join(i.dir, nodeCertFile), filepath.Join(i.dir, nodeKeyFile))
 	if err != nil {
 		return fmt.Errorf("read node certificate in %s: %w: %s", i.dir, err, AdviceLost)
 	}
@@ -137,7 +137,7 @@ func (i *Identity) Install(certificate []byte) error {
 	if !ok || id != i.id || role != i.role || !isEC || !public.Equal(i.Public()) || leaf.CheckSignatureFrom(i.authority) != nil {
 		return fmt.Errorf("install node certificate: it was not issued to this node by this cluster")
 	}
-	if err := WriteFile(filepath.Join(i.dir, fileCertificate), certificate); err != nil {
+	if err := WriteFile(filepath.Join(i.dir, nodeCertFile), certificate); err != nil {
 		return fmt.Errorf("install node certificate: %w", err)
 	}
 	next := *i.certificate.Load()
@@ -148,7 +148,7 @@ func (i *Identity) Install(certificate []byte) error {
 
 // Reissue writes the identity of the same node with the same key into another directory, as one of another cluster.
 func (i *Identity) Reissue(dir string, authority, certificate []byte) error {
-	key, err := os.ReadFile(filepath.Join(i.dir, fileKey))
+	key, err := os.ReadFile(filepath.Join(i.dir, nodeKeyFile))
 	if err != nil {
 		return fmt.Errorf("write identity: %w", err)
 	}
@@ -160,8 +160,8 @@ func (i *Identity) TLS(protocols ...string) *tls.Config {
 	return pki.TLS(i.authority, i.certificate.Load, time.Now, protocols...)
 }
 
-// withAuthority is the node's certificate followed by the authority's: who joins has only the authority's fingerprint.
-func (i *Identity) withAuthority(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+// certWithCA is the node's certificate followed by the authority's: who joins has only the authority's fingerprint.
+func (i *Identity) certWithCA(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	chain := *i.certificate.Load()
 	chain.Certificate = [][]byte{chain.Leaf.Raw, i.authority.Raw}
 	return &chain, nil

@@ -31,11 +31,11 @@ const (
 )
 
 const (
-	joinTimeout   = 20 * time.Second // of one question to one server: it may wait for a leader
-	maxJoinAnswer = 256 << 10
-	// firstJoinPause and longestJoinPause are between two rounds of all servers; each is twice the one before.
-	firstJoinPause   = 500 * time.Millisecond
-	longestJoinPause = 5 * time.Second
+	joinTimeout          = 20 * time.Second // of one question to one server: it may wait for a leader
+	maxJoinResponseBytes = 256 << 10
+	// joinRetryDelay and maxJoinRetryDelay are between two rounds of all servers; each is twice the one before.
+	joinRetryDelay    = 500 * time.Millisecond
+	maxJoinRetryDelay = 5 * time.Second
 	// clockTolerance is how far a joiner's clock may be off without a word about it.
 	clockTolerance = time.Minute
 )
@@ -78,8 +78,8 @@ type JoinConfig struct {
 	Logger *slog.Logger
 }
 
-// errForeign says that a server of another cluster answers.
-var errForeign = errors.New("that server belongs to a different cluster")
+// errWrongCluster says that a server of another cluster answers.
+var errWrongCluster = errors.New("that server belongs to a different cluster")
 
 // Join makes this node a member of the token's cluster and leaves its identity, keyring and servers in the directory. It
 // tries all servers again and again until one has decided or ctx ends. To call it again after a failure does no harm: the
@@ -95,70 +95,70 @@ func Join(ctx context.Context, c JoinConfig) (*Identity, error) {
 	if c.Role != c.Token.Role {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "join cluster: the token is for a server, but this node is configured as a client: use one from `cluster join-token client`")
 	}
-	key, err := c.key()
+	key, err := c.loadOrCreateKey()
 	if err != nil {
 		return nil, fmt.Errorf("join cluster: %w", err)
 	}
-	proof, err := pki.SelfSigned(key)
+	selfSigned, err := pki.SelfSigned(key)
 	if err != nil {
 		return nil, fmt.Errorf("join cluster: %w", err)
 	}
 	request := JoinRequest{Node: c.Node, Name: c.Name, Role: c.Role, Token: c.Token.Name(), Secret: c.Token.Secret[:]}
-	var answer JoinAnswer
-	began := time.Now()
-	ask := stranger{dial: c.Dial, fingerprint: c.Token.Authority, proof: &proof}
-	err = c.persist(ctx, func(address string) error {
-		began = time.Now()
-		return ask.post(ctx, address, PathJoin, request, &answer)
+	var response JoinAnswer
+	start := time.Now()
+	client := joinClient{dial: c.Dial, fingerprint: c.Token.Authority, clientCert: &selfSigned}
+	err = c.tryServers(ctx, func(address string) error {
+		start = time.Now()
+		return client.post(ctx, address, PathJoin, request, &response)
 	})
 	if err != nil {
 		return nil, err
 	}
-	if words := ClockWords(time.Unix(0, answer.Time), began, time.Now()); words != "" {
-		c.Logger.Warn("joined the cluster, but " + words)
+	if warning := ClockWords(time.Unix(0, response.Time), start, time.Now()); warning != "" {
+		c.Logger.Warn("joined the cluster, but " + warning)
 	}
-	return c.settle(answer, key, proof.Leaf)
+	return c.saveIdentity(response, key, selfSigned.Leaf)
 }
 
-// persist asks one server after another until one decides.
-func (c *JoinConfig) persist(ctx context.Context, ask func(address string) error) error {
-	rest, told := firstJoinPause, false
+// tryServers asks one server after another until one decides.
+func (c *JoinConfig) tryServers(ctx context.Context, attempt func(address string) error) error {
+	delay, warned := joinRetryDelay, false
 	for {
-		var faults []string
+		var failures []string
 		var last error
 		foreign := 0
 		for _, address := range c.Token.Addresses {
-			last = ask(address)
+			last = attempt(address)
 			switch {
 			case last == nil:
 				return nil
-			case errors.Is(last, errForeign):
+			case errors.Is(last, errWrongCluster):
 				foreign++
 			case cluster.CodeOf(last) != cluster.CodeUnavailable:
 				return fmt.Errorf("join cluster: %w", last)
 			}
-			faults = append(faults, fmt.Sprintf("%s: %v", address, last))
+			failures = append(failures, fmt.Sprintf("%s: %v", address, last))
 		}
-		all := strings.Join(faults, "; ")
+		all := strings.Join(failures, "; ")
 		if foreign == len(c.Token.Addresses) {
 			return cluster.Errorf(cluster.CodeRejected, "join cluster: %s: the token's cluster is no longer at that address, or was replaced by another: "+
 				"create a new token on the current cluster", all)
 		}
-		if !told {
-			told = true
+		if !warned {
+			warned = true
 			c.Logger.Warn("none of the token's servers has accepted this node yet, retrying", "err", all)
 		}
-		pause(ctx, rest)
+		sleep(ctx, delay)
 		if ctx.Err() != nil {
 			return cluster.Errorf(cluster.CodeUnavailable, "join cluster: none of the token's servers responded: %s: check that one of them is running and that its port is reachable from this host", all)
 		}
-		rest = min(2*rest, longestJoinPause)
+		delay = min(2*delay, maxJoinRetryDelay)
 	}
 }
 
-// key is the node's own, which is kept when joining has to be tried again.
-func (c *JoinConfig) key() ([]byte, error) {
-	path := filepath.Join(c.Dir, fileKey)
+// loadOrCreateKey is the node's own, which is kept when joining has to be tried again.
+func (c *JoinConfig) loadOrCreateKey() ([]byte, error) {
+	path := filepath.Join(c.Dir, nodeKeyFile)
 	key, err := os.ReadFile(path)
 	if err == nil {
 		if _, err = pki.SelfSigned(key); err == nil {
@@ -180,24 +180,24 @@ func (c *JoinConfig) key() ([]byte, error) {
 	return key, nil
 }
 
-// settle checks what a server answered and writes it down. The certificate is last: it says that all is there.
-func (c *JoinConfig) settle(answer JoinAnswer, key []byte, proof *x509.Certificate) (*Identity, error) {
-	authority, err := pki.ParseCertificate([]byte(answer.Authority))
+// saveIdentity checks what a server answered and writes it down. The certificate is last: it says that all is there.
+func (c *JoinConfig) saveIdentity(response JoinAnswer, key []byte, selfSigned *x509.Certificate) (*Identity, error) {
+	authority, err := pki.ParseCertificate([]byte(response.Authority))
 	if err != nil || pki.Fingerprint(authority) != c.Token.Authority || authority.CheckSignatureFrom(authority) != nil {
 		return nil, fmt.Errorf("join cluster: the server's CA does not match the token")
 	}
-	leaf, err := pki.ParseCertificate([]byte(answer.Certificate))
+	leaf, err := pki.ParseCertificate([]byte(response.Certificate))
 	if err != nil {
 		return nil, fmt.Errorf("join cluster: %w", err)
 	}
 	id, role, ok := pki.Identity(leaf)
-	if !ok || id != c.Node || role != c.Role || leaf.CheckSignatureFrom(authority) != nil || !bytes.Equal(leaf.RawSubjectPublicKeyInfo, proof.RawSubjectPublicKeyInfo) {
+	if !ok || id != c.Node || role != c.Role || leaf.CheckSignatureFrom(authority) != nil || !bytes.Equal(leaf.RawSubjectPublicKeyInfo, selfSigned.RawSubjectPublicKeyInfo) {
 		return nil, fmt.Errorf("join cluster: the server sent a certificate that is not for this node")
 	}
-	if !answer.Keyring.Valid() {
+	if !response.Keyring.Valid() {
 		return nil, fmt.Errorf("join cluster: the server sent no usable gossip keys")
 	}
-	if err := errors.Join(WriteKeyring(c.Dir, answer.Keyring), WriteServers(c.Dir, answer.Servers)); err != nil {
+	if err := errors.Join(WriteKeyring(c.Dir, response.Keyring), WriteServers(c.Dir, response.Servers)); err != nil {
 		return nil, fmt.Errorf("join cluster: %w", err)
 	}
 	if err := WriteIdentity(c.Dir, pki.PEM(authority), key, pki.PEM(leaf)); err != nil {
@@ -208,8 +208,8 @@ func (c *JoinConfig) settle(answer JoinAnswer, key []byte, proof *x509.Certifica
 
 // ClockWords says how far this machine's clock is from a server's, which told its time between two moments; "" if that is
 // no matter.
-func ClockWords(server, asked, answered time.Time) string {
-	middle := asked.Add(answered.Sub(asked) / 2).Round(0)
+func ClockWords(server, sentAt, receivedAt time.Time) string {
+	middle := sentAt.Add(receivedAt.Sub(sentAt) / 2).Round(0)
 	behind := server.Sub(middle)
 	if behind.Abs() <= clockTolerance {
 		return ""
@@ -218,11 +218,11 @@ func ClockWords(server, asked, answered time.Time) string {
 	if behind < 0 {
 		direction = "ahead of"
 	}
-	return fmt.Sprintf("this host's clock is %s %s the servers': synchronize it (NTP), or certificate checks and log timestamps will be wrong", roughly(behind.Abs()), direction)
+	return fmt.Sprintf("this host's clock is %s %s the servers': synchronize it (NTP), or certificate checks and log timestamps will be wrong", formatLongDuration(behind.Abs()), direction)
 }
 
-// roughly is a long time in two units.
-func roughly(d time.Duration) string {
+// formatLongDuration is a long time in two units.
+func formatLongDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	count := func(n time.Duration, unit string) string {
 		if n != 1 {
@@ -239,36 +239,36 @@ func roughly(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// stranger asks servers over join/1.
-type stranger struct {
+// joinClient asks servers over join/1.
+type joinClient struct {
 	dial        DialFunc
 	fingerprint [sha256.Size]byte // of the authority
-	proof       *tls.Certificate
+	clientCert  *tls.Certificate
 }
 
 // post asks the server at the address. A server that does not decide now has CodeUnavailable, one of another cluster
-// errForeign; else the error is the server's own.
-func (s *stranger) post(ctx context.Context, address, path string, in, out any) error {
+// errWrongCluster; else the error is the server's own.
+func (c *joinClient) post(ctx context.Context, address, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	conn, err := s.connect(ctx, address)
+	conn, err := c.connect(ctx, address)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	answer, err := exchange(ctx, conn, path, in)
+	response, err := sendRequest(ctx, conn, path, in)
 	if err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "%w", err)
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, maxJoinAnswer))
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, maxJoinResponseBytes))
 	if err != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "read response: %w", err)
 	}
-	if answer.StatusCode != http.StatusOK {
-		code := cluster.Code(answer.Header.Get(cluster.HeaderError))
+	if response.StatusCode != http.StatusOK {
+		code := cluster.Code(response.Header.Get(cluster.HeaderError))
 		if code == cluster.CodeInternal {
 			code = cluster.CodeUnavailable
 		}
@@ -280,8 +280,8 @@ func (s *stranger) post(ctx context.Context, address, path string, in, out any) 
 	return nil
 }
 
-// exchange sends one request and reads the head of the answer.
-func exchange(ctx context.Context, conn net.Conn, path string, in any) (*http.Response, error) {
+// sendRequest sends one request and reads the head of the answer.
+func sendRequest(ctx context.Context, conn net.Conn, path string, in any) (*http.Response, error) {
 	text, err := json.Marshal(in)
 	if err != nil {
 		return nil, err
@@ -294,18 +294,18 @@ func exchange(ctx context.Context, conn net.Conn, path string, in any) (*http.Re
 	if err := request.Write(conn); err != nil {
 		return nil, fmt.Errorf("send request: %w", err)
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxJoinAnswer)), request)
+	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxJoinResponseBytes)), request)
 	if err != nil {
 		return nil, fmt.Errorf("read response: %w", err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // connect shakes hands with the server at the address, whose chain must lead to the authority of the fingerprint. It
 // must be a server's: a client could otherwise collect secrets. None is sent before that, to a reused address of
 // another cluster neither. Times play no part: this machine's clock may be years off.
-func (s *stranger) connect(ctx context.Context, address string) (net.Conn, error) {
-	raw, err := s.dial(ctx, "tcp", address)
+func (c *joinClient) connect(ctx context.Context, address string) (net.Conn, error) {
+	raw, err := c.dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "%w", err)
 	}
@@ -313,29 +313,29 @@ func (s *stranger) connect(ctx context.Context, address string) (net.Conn, error
 		MinVersion:           tls.VersionTLS13,
 		NextProtos:           []string{ProtocolJoin},
 		InsecureSkipVerify:   true, // VerifyConnection checks the chain
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return s.proof, nil },
-		VerifyConnection:     s.verify,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.clientCert, nil },
+		VerifyConnection:     c.verify,
 	})
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(limited); err != nil {
 		raw.Close()
-		if errors.Is(err, errForeign) {
-			return nil, errForeign
+		if errors.Is(err, errWrongCluster) {
+			return nil, errWrongCluster
 		}
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "TLS handshake: %w", err)
 	}
 	return conn, nil
 }
 
-func (s *stranger) verify(state tls.ConnectionState) error {
+func (c *joinClient) verify(state tls.ConnectionState) error {
 	chain := state.PeerCertificates
 	if state.NegotiatedProtocol != ProtocolJoin || len(chain) != 2 {
 		return errors.New("the peer is not a cluster server")
 	}
 	leaf, authority := chain[0], chain[1]
-	if pki.Fingerprint(authority) != s.fingerprint {
-		return errForeign
+	if pki.Fingerprint(authority) != c.fingerprint {
+		return errWrongCluster
 	}
 	if authority.CheckSignatureFrom(authority) != nil || leaf.CheckSignatureFrom(authority) != nil {
 		return errors.New("its certificate is forged")

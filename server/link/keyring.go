@@ -16,8 +16,8 @@ import (
 
 // What a node remembers beside its identity, so that a restart needs no server.
 const (
-	fileKeyring = "gossip.keys"  // cluster.Keyring
-	fileServers = "servers.json" // []ServerAddress
+	keyringFile = "gossip.keys"  // cluster.Keyring
+	serversFile = "servers.json" // []ServerAddress
 )
 
 // ServerAddress is where a server's port 4647 is, or that of another node through which the servers are found.
@@ -31,18 +31,18 @@ type ServerAddress struct {
 // ReadKeyring is the keyring in an identity's directory; fs.ErrNotExist is in the chain of the error if there is none yet.
 func ReadKeyring(dir string) (cluster.Keyring, error) {
 	var ring cluster.Keyring
-	if err := readJSON(filepath.Join(dir, fileKeyring), &ring); err != nil {
+	if err := readJSON(filepath.Join(dir, keyringFile), &ring); err != nil {
 		return cluster.Keyring{}, fmt.Errorf("read gossip keys: %w", err)
 	}
 	if !ring.Valid() {
-		return cluster.Keyring{}, fmt.Errorf("read gossip keys: %s is corrupt: remove it, and the servers will send the keys again", filepath.Join(dir, fileKeyring))
+		return cluster.Keyring{}, fmt.Errorf("read gossip keys: %s is corrupt: remove it, and the servers will send the keys again", filepath.Join(dir, keyringFile))
 	}
 	return ring, nil
 }
 
 // WriteKeyring stores the keyring in an identity's directory.
 func WriteKeyring(dir string, ring cluster.Keyring) error {
-	if err := writeJSON(filepath.Join(dir, fileKeyring), ring); err != nil {
+	if err := writeJSON(filepath.Join(dir, keyringFile), ring); err != nil {
 		return fmt.Errorf("write gossip keys: %w", err)
 	}
 	return nil
@@ -51,7 +51,7 @@ func WriteKeyring(dir string, ring cluster.Keyring) error {
 // ReadServers are the servers that were remembered in an identity's directory, none if there are none.
 func ReadServers(dir string) ([]ServerAddress, error) {
 	var servers []ServerAddress
-	err := readJSON(filepath.Join(dir, fileServers), &servers)
+	err := readJSON(filepath.Join(dir, serversFile), &servers)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read servers: %w", err)
 	}
@@ -60,7 +60,7 @@ func ReadServers(dir string) ([]ServerAddress, error) {
 
 // WriteServers remembers servers in an identity's directory.
 func WriteServers(dir string, servers []ServerAddress) error {
-	if err := writeJSON(filepath.Join(dir, fileServers), servers); err != nil {
+	if err := writeJSON(filepath.Join(dir, serversFile), servers); err != nil {
 		return fmt.Errorf("write servers: %w", err)
 	}
 	return nil
@@ -104,11 +104,11 @@ type KeyringConfig struct {
 	Logger  *slog.Logger
 }
 
-// keyringPause is between two questions of which the first failed.
-const keyringPause = time.Second
+// keyringRetryDelay is between two questions of which the first failed.
+const keyringRetryDelay = time.Second
 
-// keyringNotable is how many questions fail in a row before it is said; fewer belong to every change of leaders.
-const keyringNotable = 3
+// keyringWarnAfterFailures is how many questions fail in a row before it is said; fewer belong to every change of leaders.
+const keyringWarnAfterFailures = 3
 
 // KeepKeyring keeps the node's keyring the one that the servers have, until ctx ends. A keyring that was in the directory
 // when it began is taken to be in use.
@@ -119,20 +119,20 @@ func KeepKeyring(ctx context.Context, c KeyringConfig) error {
 	}
 	index, failures := uint64(0), 0
 	for ctx.Err() == nil {
-		news, err := c.Ask(ctx, index, ring.Version)
+		update, err := c.Ask(ctx, index, ring.Version)
 		if err == nil {
-			ring, err = c.install(ring, news.Keyring)
+			ring, err = c.install(ring, update.Keyring)
 		}
 		if err != nil {
-			if failures++; failures == keyringNotable && ctx.Err() == nil {
+			if failures++; failures == keyringWarnAfterFailures && ctx.Err() == nil {
 				c.Logger.Warn("cannot fetch gossip keys, retrying", "err", err)
 			}
-			pause(ctx, keyringPause)
+			sleep(ctx, keyringRetryDelay)
 			continue
 		}
-		index, failures = news.Index, 0
+		index, failures = update.Index, 0
 		if c.Removed != nil {
-			c.Removed(news.Removed)
+			c.Removed(update.Removed)
 		}
 	}
 	return nil
@@ -155,8 +155,8 @@ func (c *KeyringConfig) install(held, next cluster.Keyring) (cluster.Keyring, er
 	return next, nil
 }
 
-// pause waits for d or the end of ctx.
-func pause(ctx context.Context, d time.Duration) {
+// sleep waits for d or the end of ctx.
+func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

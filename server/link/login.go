@@ -29,8 +29,8 @@ type Login struct {
 	CertFile, KeyFile string
 }
 
-// loginWord is how logins are written. The body is the fingerprint, the addresses, the secret, and behind a NUL the namespace, if there is one.
-var loginWord = word{prefix: "clusterlogin1_", name: "login token", source: "`cluster access add NAME` on a server"}
+// loginCodec is how logins are written. The body is the fingerprint, the addresses, the secret, and behind a NUL the namespace, if there is one.
+var loginCodec = tokenCodec{prefix: "clusterlogin1_", name: "login token", source: "`cluster access add NAME` on a server"}
 
 // String names the cluster's addresses and keeps the secret.
 func (l Login) String() string { return "login to " + strings.Join(l.Addresses, ", ") }
@@ -41,19 +41,19 @@ func (l Login) Text() string {
 	if l.Namespace != "" {
 		body = append(append(body, 0), l.Namespace...)
 	}
-	return loginWord.write(body)
+	return loginCodec.encode(body)
 }
 
 // ParseLogin reads what Text wrote, as ParseToken does.
 func ParseLogin(text string) (Login, error) {
-	body, err := loginWord.read(text, sha256.Size+1)
+	body, err := loginCodec.decode(text, sha256.Size+1)
 	if err != nil {
 		return Login{}, err
 	}
 	l := Login{Authority: [sha256.Size]byte(body)}
 	addresses, rest, ok := cutAddresses(body[sha256.Size:])
 	if !ok {
-		return Login{}, loginWord.damaged()
+		return Login{}, loginCodec.corruptError()
 	}
 	l.Addresses = addresses
 	l.Secret, l.Namespace, _ = strings.Cut(string(rest), "\x00")
@@ -73,8 +73,8 @@ func ParseKept(text string) (Login, error) {
 	return l, err
 }
 
-// show is the user's certificate, for a server that asks for one.
-func (l Login) show(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+// clientCertificate is the user's certificate, for a server that asks for one.
+func (l Login) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	if l.CertFile == "" {
 		return &tls.Certificate{}, nil
 	}
@@ -85,15 +85,15 @@ func (l Login) show(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	return &pair, nil
 }
 
-// answerTime is how long one server may take to be connected and to say who it is, before the next is tried.
-const answerTime = 3 * time.Second
+// loginDialTimeout is how long one server may take to be connected and to say who it is, before the next is tried.
+const loginDialTimeout = 3 * time.Second
 
 // Transport carries requests to the first of the servers that answers, whatever host they name.
 func (l Login) Transport() *http.Transport {
 	var last atomic.Int64 // the one that answered; others are asked behind it
 	return &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second,
 		DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			var faults []string
+			var failures []string
 			foreign := 0
 			for i := range l.Addresses {
 				at := (int(last.Load()) + i) % len(l.Addresses)
@@ -108,9 +108,9 @@ func (l Login) Transport() *http.Transport {
 				if errors.Is(err, pki.ErrForeign) {
 					foreign++
 				}
-				faults = append(faults, fmt.Sprintf("%s: %v", l.Addresses[at], err))
+				failures = append(failures, fmt.Sprintf("%s: %v", l.Addresses[at], err))
 			}
-			all := strings.Join(faults, "; ")
+			all := strings.Join(failures, "; ")
 			if foreign == len(l.Addresses) {
 				return nil, cluster.Errorf(cluster.CodeRejected, "reach the cluster: %s: the cluster was replaced or recreated: ask its administrator for a new login token", all)
 			}
@@ -119,10 +119,10 @@ func (l Login) Transport() *http.Transport {
 }
 
 func (l Login) dial(ctx context.Context, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, loginDialTimeout)
 	defer cancel()
 	config := pki.SiteTLS(l.Authority)
-	config.GetClientCertificate = l.show
+	config.GetClientCertificate = l.clientCertificate
 	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
 	if err != nil && ctx.Err() != nil {
 		return nil, errors.New("no response")

@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-func TestLoginsAreReadBack(t *testing.T) {
+func TestLoginTokenRoundTrips(t *testing.T) {
 	want := Login{Authority: testToken().Authority, Addresses: []string{"192.0.2.7:4646", "[fd00::2]:4646"}, Secret: "5e3c8a53-6b4e-4b6e-9bd2-0f6a2f4f8a11"}
 	text := want.Text()
 	for _, form := range []string{text, " " + text + "\n", text[:50] + "\n  " + text[50:]} {
@@ -44,8 +44,8 @@ func TestLoginsAreReadBack(t *testing.T) {
 	}
 }
 
-// TestALoginMayHaveANamespace; one that was written before there were any has none.
-func TestALoginMayHaveANamespace(t *testing.T) {
+// TestLoginNamespaceIsOptional; one that was written before there were any has none.
+func TestLoginNamespaceIsOptional(t *testing.T) {
 	const old = "clusterlogin1_abnaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaabbyytsmrogaxdelrxhi2dmnbwmiydambqgrrwillcgaydaljugaydaljygaydaljqgaydambqgaydambqgq24gig3"
 	login, err := ParseLogin(old)
 	if err != nil || login.Namespace != "" || login.Text() != old {
@@ -57,8 +57,8 @@ func TestALoginMayHaveANamespace(t *testing.T) {
 	}
 }
 
-// apiOf is a server's API that says its name, with a certificate that the authority made years ago. It shakes no hands while it is ill.
-func apiOf(t *testing.T, authority *pki.Authority, name string, ill *atomic.Bool) (server *httptest.Server, address string) {
+// startAPIServer is a server's API that says its name, with a certificate that the authority made years ago. It shakes no hands while it is ill.
+func startAPIServer(t *testing.T, authority *pki.Authority, name string, failing *atomic.Bool) (server *httptest.Server, address string) {
 	t.Helper()
 	made, err := authority.Site([]string{pki.ServerName}, nil, time.Now().AddDate(-5, 0, 0))
 	if err != nil {
@@ -66,7 +66,7 @@ func apiOf(t *testing.T, authority *pki.Authority, name string, ill *atomic.Bool
 	}
 	server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, name) }))
 	server.TLS = &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if ill.Load() {
+		if failing.Load() {
 			return nil, errors.New("ill")
 		}
 		return made, nil
@@ -77,49 +77,49 @@ func apiOf(t *testing.T, authority *pki.Authority, name string, ill *atomic.Bool
 	return server, server.Listener.Addr().String()
 }
 
-func TestTheNextServerAnswersWhenOneDoesNot(t *testing.T) {
-	ours, err := pki.NewAuthority(cluster.ID{1})
+func TestLoginFailsOverToNextServer(t *testing.T) {
+	ca, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs, err := pki.NewAuthority(cluster.ID{2})
+	otherCA, err := pki.NewAuthority(cluster.ID{2})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var ill, well atomic.Bool
-	first, one := apiOf(t, ours, "one", &ill)
-	_, two := apiOf(t, ours, "two", &well)
-	_, foreign := apiOf(t, theirs, "foreign", &well)
+	var failing, healthy atomic.Bool
+	first, buf := startAPIServer(t, ca, "one", &failing)
+	_, two := startAPIServer(t, ca, "two", &healthy)
+	_, foreign := startAPIServer(t, otherCA, "foreign", &healthy)
 	ask := func(addresses ...string) func() string {
-		client := &http.Client{Transport: Login{Authority: pki.Fingerprint(ours.Certificate), Addresses: addresses}.Transport()}
+		client := &http.Client{Transport: Login{Authority: pki.Fingerprint(ca.Certificate), Addresses: addresses}.Transport()}
 		t.Cleanup(client.CloseIdleConnections)
 		return func() string {
 			request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+addresses[0], nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer, err := client.Do(request)
+			response, err := client.Do(request)
 			if err != nil {
 				return err.Error()
 			}
-			defer answer.Body.Close()
-			text, err := io.ReadAll(answer.Body)
+			defer response.Body.Close()
+			text, err := io.ReadAll(response.Body)
 			if err != nil {
 				t.Fatal(err)
 			}
 			return string(text)
 		}
 	}
-	both := ask(foreign, one, two)
+	both := ask(foreign, buf, two)
 	if got := both(); got != "one" {
 		t.Errorf("%q answers", got)
 	}
-	ill.Store(true)
+	failing.Store(true)
 	first.CloseClientConnections()
 	if got := both(); got != "two" {
 		t.Errorf("%q answers when one has ended", got)
 	}
-	if got := ask(one)(); !strings.Contains(got, "none of the login token's servers responded: "+one+": ") {
+	if got := ask(buf)(); !strings.Contains(got, "none of the login token's servers responded: "+buf+": ") {
 		t.Error(got)
 	}
 	if got := ask(foreign)(); !strings.Contains(got, "replaced or recreated") {
@@ -127,9 +127,9 @@ func TestTheNextServerAnswersWhenOneDoesNot(t *testing.T) {
 	}
 }
 
-// TestALoginShowsItsCertificate to a server that wants one of its callers, also when it was read from the user's file.
-func TestALoginShowsItsCertificate(t *testing.T) {
-	ours, err := pki.NewAuthority(cluster.ID{1})
+// TestLoginPresentsClientCertificate to a server that wants one of its callers, also when it was read from the user's file.
+func TestLoginPresentsClientCertificate(t *testing.T) {
+	ca, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,17 +137,17 @@ func TestALoginShowsItsCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	certificate, err := ours.Issue(cluster.ID{3}, pki.RoleClient, public, time.Now())
+	certificate, err := ca.Issue(cluster.ID{3}, pki.RoleClient, public, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if err := WriteIdentity(dir, ours.PEM(), key, certificate); err != nil {
+	if err := WriteIdentity(dir, ca.PEM(), key, certificate); err != nil {
 		t.Fatal(err)
 	}
-	server, at := apiOf(t, ours, "one", new(atomic.Bool))
+	server, at := startAPIServer(t, ca, "one", new(atomic.Bool))
 	server.TLS.ClientAuth = tls.RequireAnyClientCert
-	l := Login{Authority: pki.Fingerprint(ours.Certificate), Addresses: []string{at}, Secret: "secret"}
+	l := Login{Authority: pki.Fingerprint(ca.Certificate), Addresses: []string{at}, Secret: "secret"}
 	ask := func(l Login) error {
 		t.Helper()
 		kept, err := ParseKept(l.Kept())
@@ -156,16 +156,16 @@ func TestALoginShowsItsCertificate(t *testing.T) {
 		}
 		client := &http.Client{Transport: kept.Transport()}
 		defer client.CloseIdleConnections()
-		answer, err := client.Get("https://" + at)
+		response, err := client.Get("https://" + at)
 		if err == nil {
-			answer.Body.Close()
+			response.Body.Close()
 		}
 		return err
 	}
 	if err := ask(l); err == nil || !strings.Contains(err.Error(), "certificate required") {
 		t.Errorf("without one: %v", err)
 	}
-	l.CertFile, l.KeyFile = filepath.Join(dir, fileCertificate), filepath.Join(dir, fileKey)
+	l.CertFile, l.KeyFile = filepath.Join(dir, nodeCertFile), filepath.Join(dir, nodeKeyFile)
 	if err := ask(l); err != nil {
 		t.Error(err)
 	}
@@ -178,9 +178,9 @@ func TestALoginShowsItsCertificate(t *testing.T) {
 	}
 }
 
-// TestAServerThatHangsIsPassedOver: it is connected, and says nothing.
-func TestAServerThatHangsIsPassedOver(t *testing.T) {
-	ours, err := pki.NewAuthority(cluster.ID{1})
+// TestLoginDialTimesOutOnSilentServer: it is connected, and says nothing.
+func TestLoginDialTimesOutOnSilentServer(t *testing.T) {
+	ca, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func TestAServerThatHangsIsPassedOver(t *testing.T) {
 	defer silent.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	l := Login{Authority: pki.Fingerprint(ours.Certificate)}
+	l := Login{Authority: pki.Fingerprint(ca.Certificate)}
 	if _, err := l.dial(ctx, silent.Addr().String()); err == nil || err.Error() != "no response" {
 		t.Error(err)
 	}

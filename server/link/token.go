@@ -26,11 +26,11 @@ const (
 	maxAddresses = 8
 )
 
-// joinWord is how join tokens are written.
-var joinWord = word{prefix: tokenPrefix, name: "join token", source: "`cluster join-token server` (or client) on a server"}
+// joinTokenCodec is how join tokens are written.
+var joinTokenCodec = tokenCodec{prefix: tokenPrefix, name: "join token", source: "`cluster join-token server` (or client) on a server"}
 
 // The body of a token is a byte for the role, when it expires (unix seconds, 8 bytes), ID, secret, fingerprint, and the addresses.
-const tokenFixed = 1 + 8 + 8 + 16 + sha256.Size + 1
+const tokenFixedSize = 1 + 8 + 8 + 16 + sha256.Size + 1
 
 var roleLetters = map[pki.Role]byte{pki.RoleServer: 's', pki.RoleClient: 'c'}
 
@@ -47,13 +47,13 @@ func (t Token) Text() string {
 	body = append(body, t.ID[:]...)
 	body = append(body, t.Secret[:]...)
 	body = append(body, t.Authority[:]...)
-	return joinWord.write(appendAddresses(body, t.Addresses))
+	return joinTokenCodec.encode(appendAddresses(body, t.Addresses))
 }
 
 // ParseToken reads what Text wrote; spaces and line ends that came in when it was copied do not matter. Its errors say what
 // to do and repeat nothing of the text.
 func ParseToken(text string) (Token, error) {
-	body, err := joinWord.read(text, tokenFixed)
+	body, err := joinTokenCodec.decode(text, tokenFixedSize)
 	if err != nil {
 		return Token{}, err
 	}
@@ -75,7 +75,7 @@ func parseTokenBody(body []byte) (Token, error) {
 	rest = rest[copy(t.Authority[:], rest):]
 	addresses, rest, ok := cutAddresses(rest)
 	if t.Addresses = addresses; t.Role == "" || !ok || len(rest) > 0 {
-		return Token{}, joinWord.damaged()
+		return Token{}, joinTokenCodec.corruptError()
 	}
 	return t, nil
 }

@@ -22,16 +22,16 @@ func testToken() Token {
 	return t
 }
 
-func same(a, b Token) bool {
+func sameToken(a, b Token) bool {
 	return a.ID == b.ID && a.Secret == b.Secret && a.Role == b.Role && a.Authority == b.Authority && a.Expires.Equal(b.Expires) &&
 		strings.Join(a.Addresses, " ") == strings.Join(b.Addresses, " ")
 }
 
-func TestTokensAreReadBack(t *testing.T) {
+func TestJoinTokenRoundTrips(t *testing.T) {
 	want := testToken()
 	text := want.Text()
 	for _, form := range []string{text, " " + text + "\n", strings.ToUpper(text), text[:50] + "\n  " + text[50:]} {
-		if got, err := ParseToken(form); err != nil || !same(got, want) {
+		if got, err := ParseToken(form); err != nil || !sameToken(got, want) {
 			t.Errorf("%q reads as %+v, %v", form, got, err)
 		}
 	}
@@ -46,7 +46,7 @@ func TestTokensAreReadBack(t *testing.T) {
 	}
 }
 
-func TestTokensOfNoUseSayWhatToDo(t *testing.T) {
+func TestInvalidTokenErrorsGiveRemedy(t *testing.T) {
 	text := testToken().Text()
 	other := strings.NewReplacer("a", "b", "b", "a")
 	for given, want := range map[string]string{
@@ -89,13 +89,13 @@ func FuzzToken(f *testing.F) {
 			return
 		}
 		again, err := ParseToken(token.Text())
-		if err != nil || !same(again, token) {
+		if err != nil || !sameToken(again, token) {
 			t.Errorf("%q reads as %+v, then as %+v, %v", text, token, again, err)
 		}
 	})
 }
 
-func TestClocksThatAreOffAreSaid(t *testing.T) {
+func TestClockSkewWarning(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for off, want := range map[time.Duration]string{
 		0:                            "",

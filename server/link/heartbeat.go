@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// beatTimeout is how long a heartbeat may take before it is sent anew over a new connection: on a bad line TCP waits
+	// heartbeatTimeout is how long a heartbeat may take before it is sent anew over a new connection: on a bad line TCP waits
 	// longer and longer.
-	beatTimeout = 1500 * time.Millisecond
-	// beatIdle is how long a server keeps a connection on which nothing comes.
-	beatIdle = 30 * time.Second
+	heartbeatTimeout = 1500 * time.Millisecond
+	// heartbeatIdleTimeout is how long a server keeps a connection on which nothing comes.
+	heartbeatIdleTimeout = 30 * time.Second
 )
 
 // Standing is what a server thinks of a node that renewed its lease with it. It travels as one byte.
@@ -31,52 +31,52 @@ type Standing struct {
 	Passed  bool   // the leader was told by the server that was asked, and has renewed the lease for that
 }
 
-// standings are the statuses as they travel. A number, once released, keeps its meaning.
-var standings = []string{"", cluster.NodeStatusInitializing, cluster.NodeStatusReady, cluster.NodeStatusDown, cluster.NodeStatusDisconnected}
+// wireStatuses are the statuses as they travel. A number, once released, keeps its meaning.
+var wireStatuses = []string{"", cluster.NodeStatusInitializing, cluster.NodeStatusReady, cluster.NodeStatusDown, cluster.NodeStatusDisconnected}
 
 const (
-	beatAsk     = 1 // renew my lease with you
-	beatPass    = 2 // and with the leader, which I do not reach. Servers of older releases end the connection
-	beatLeader  = 0x80
-	beatUnknown = 0x40
-	beatPassed  = 0x20
-	beatStatus  = 0x1f
+	opRenew         = 1 // renew my lease with you
+	opRenewAndRelay = 2 // and with the leader, which I do not reach. Servers of older releases end the connection
+	flagLeader      = 0x80
+	flagUnknown     = 0x40
+	flagRelayed     = 0x20
+	statusMask      = 0x1f
 )
 
 func (s Standing) encode() byte {
 	var b byte
-	for i, status := range standings {
+	for i, status := range wireStatuses {
 		if status == s.Status {
 			b = byte(i)
 		}
 	}
 	if s.Leader {
-		b |= beatLeader
+		b |= flagLeader
 	}
 	if s.Unknown {
-		b |= beatUnknown
+		b |= flagUnknown
 	}
 	if s.Passed {
-		b |= beatPassed
+		b |= flagRelayed
 	}
 	return b
 }
 
-func decodeStanding(b byte) Standing {
-	s := Standing{Leader: b&beatLeader != 0, Unknown: b&beatUnknown != 0, Passed: b&beatPassed != 0}
-	if i := int(b & beatStatus); i < len(standings) {
-		s.Status = standings[i]
+func decodeHeartbeatReply(b byte) Standing {
+	s := Standing{Leader: b&flagLeader != 0, Unknown: b&flagUnknown != 0, Passed: b&flagRelayed != 0}
+	if i := int(b & statusMask); i < len(wireStatuses) {
+		s.Status = wireStatuses[i]
 	}
 	return s
 }
 
 // Renew renews a node's lease with this server; with pass, which a node asks for that does not reach the leader, with the leader
 // too. It is called concurrently for different nodes. An error ends the connection, and the node tries again.
-type Renew func(ctx context.Context, node cluster.ID, pass bool) (Standing, error)
+type Renew func(ctx context.Context, node cluster.ID, relay bool) (Standing, error)
 
 // ServeBeats answers heartbeats on the connections of the listener until ctx ends, and closes it.
 func ServeBeats(ctx context.Context, listener net.Listener, renew Renew) error {
-	var hosts beatHosts
+	var hosts heartbeatConns
 	group := new(errgroup.Group)
 	defer group.Wait()
 	defer hosts.closeAll()
@@ -98,39 +98,39 @@ func ServeBeats(ctx context.Context, listener net.Listener, renew Renew) error {
 			continue
 		}
 		group.Go(func() error {
-			defer hosts.end(id, conn)
-			answerBeats(ctx, conn, id, renew)
+			defer hosts.remove(id, conn)
+			serveHeartbeatConn(ctx, conn, id, renew)
 			return nil
 		})
 	}
 }
 
-func answerBeats(ctx context.Context, conn net.Conn, id cluster.ID, renew Renew) {
-	one := make([]byte, 1)
+func serveHeartbeatConn(ctx context.Context, conn net.Conn, id cluster.ID, renew Renew) {
+	buf := make([]byte, 1)
 	for ctx.Err() == nil {
-		conn.SetDeadline(time.Now().Add(beatIdle))
-		if _, err := conn.Read(one); err != nil || one[0] != beatAsk && one[0] != beatPass {
+		conn.SetDeadline(time.Now().Add(heartbeatIdleTimeout))
+		if _, err := conn.Read(buf); err != nil || buf[0] != opRenew && buf[0] != opRenewAndRelay {
 			return
 		}
-		standing, err := renew(ctx, id, one[0] == beatPass)
+		reply, err := renew(ctx, id, buf[0] == opRenewAndRelay)
 		if err != nil {
 			return
 		}
-		one[0] = standing.encode()
-		if _, err := conn.Write(one); err != nil {
+		buf[0] = reply.encode()
+		if _, err := conn.Write(buf); err != nil {
 			return
 		}
 	}
 }
 
-// beatHosts are the connections for heartbeats, one of each node: a new one replaces the last.
-type beatHosts struct {
+// heartbeatConns are the connections for heartbeats, one of each node: a new one replaces the last.
+type heartbeatConns struct {
 	mu     sync.Mutex // guards what follows
 	conns  map[cluster.ID]net.Conn
 	closed bool
 }
 
-func (h *beatHosts) replace(id cluster.ID, conn net.Conn) bool {
+func (h *heartbeatConns) replace(id cluster.ID, conn net.Conn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
@@ -146,7 +146,7 @@ func (h *beatHosts) replace(id cluster.ID, conn net.Conn) bool {
 	return true
 }
 
-func (h *beatHosts) end(id cluster.ID, conn net.Conn) {
+func (h *heartbeatConns) remove(id cluster.ID, conn net.Conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	conn.Close()
@@ -155,7 +155,7 @@ func (h *beatHosts) end(id cluster.ID, conn net.Conn) {
 	}
 }
 
-func (h *beatHosts) closeAll() {
+func (h *heartbeatConns) closeAll() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.closed = true
@@ -176,26 +176,26 @@ func (d *Dialer) Beater(server cluster.ID) *Beater { return &Beater{dialer: d, s
 
 // Beat renews the lease; with pass also with the leader if that is another server, which the node does not reach. A connection on
 // which nothing came back in time is not used again.
-func (b *Beater) Beat(ctx context.Context, pass bool) (Standing, error) {
-	ctx, cancel := context.WithTimeout(ctx, beatTimeout)
+func (b *Beater) Beat(ctx context.Context, relay bool) (Standing, error) {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
-	ask := byte(beatAsk)
-	if pass {
-		ask = beatPass
+	op := byte(opRenew)
+	if relay {
+		op = opRenewAndRelay
 	}
-	standing, err := b.beat(ctx, ask)
-	if pass && errors.Is(err, io.EOF) { // a server of an older release, most likely
+	reply, err := b.roundTrip(ctx, op)
+	if relay && errors.Is(err, io.EOF) { // a server of an older release, most likely
 		b.Close()
-		standing, err = b.beat(ctx, beatAsk)
+		reply, err = b.roundTrip(ctx, opRenew)
 	}
 	if err != nil {
 		b.Close()
 		return Standing{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease with server %s: %w", b.server, err)
 	}
-	return standing, nil
+	return reply, nil
 }
 
-func (b *Beater) beat(ctx context.Context, ask byte) (Standing, error) {
+func (b *Beater) roundTrip(ctx context.Context, op byte) (Standing, error) {
 	if b.conn == nil {
 		conn, err := b.dialer.DialNode(ctx, b.server, ProtocolBeat)
 		if err != nil {
@@ -205,14 +205,14 @@ func (b *Beater) beat(ctx context.Context, ask byte) (Standing, error) {
 	}
 	deadline, _ := ctx.Deadline()
 	b.conn.SetDeadline(deadline)
-	one := []byte{ask}
-	if _, err := b.conn.Write(one); err != nil {
+	buf := []byte{op}
+	if _, err := b.conn.Write(buf); err != nil {
 		return Standing{}, err
 	}
-	if _, err := b.conn.Read(one); err != nil {
+	if _, err := b.conn.Read(buf); err != nil {
 		return Standing{}, err
 	}
-	return decodeStanding(one[0]), nil
+	return decodeHeartbeatReply(buf[0]), nil
 }
 
 // Close ends the connection; the next Beat makes a new one.

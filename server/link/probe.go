@@ -12,15 +12,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// reachPath is where a node is asked whether it reaches another; the other's ID follows.
-const reachPath = "/v1/internal/reach/"
+// probePath is where a node is asked whether it reaches another; the other's ID follows.
+const probePath = "/v1/internal/reach/"
 
-// reachTimeout is how long a fresh attempt to reach a node may take.
-const reachTimeout = 800 * time.Millisecond
+// probeTimeout is how long a fresh attempt to reach a node may take.
+const probeTimeout = 800 * time.Millisecond
 
 // Reached reports whether a fresh connection to the node's port 4647 comes about.
 func (d *Dialer) Reached(ctx context.Context, id cluster.ID) bool {
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := d.DialNode(ctx, id, ProtocolHTTP1)
 	if err != nil {
@@ -31,10 +31,10 @@ func (d *Dialer) Reached(ctx context.Context, id cluster.ID) bool {
 }
 
 const (
-	// headStart is how much sooner than the next node one is tried.
-	headStart = 150 * time.Millisecond
-	// firstTimeout is how long First tries in all.
-	firstTimeout = 2500 * time.Millisecond
+	// dialStagger is how much sooner than the next node one is tried.
+	dialStagger = 150 * time.Millisecond
+	// firstReachableTimeout is how long First tries in all.
+	firstReachableTimeout = 2500 * time.Millisecond
 )
 
 // First is the first of the nodes to which a new connection comes about. They are tried in their order, each a moment after the one
@@ -47,10 +47,10 @@ func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.I
 	outcomes := make(chan outcome, len(nodes))
 	var trying sync.WaitGroup
 	defer trying.Wait()
-	ctx, cancel := context.WithTimeout(ctx, firstTimeout)
+	ctx, cancel := context.WithTimeout(ctx, firstReachableTimeout)
 	defer cancel()
-	turn := time.NewTicker(headStart)
-	defer turn.Stop()
+	ticker := time.NewTicker(dialStagger)
+	defer ticker.Stop()
 	failures = map[cluster.ID]error{}
 	for tried := 0; len(failures) < len(nodes); {
 		if tried < len(nodes) {
@@ -66,7 +66,7 @@ func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.I
 		}
 		for waiting := true; waiting && len(failures) < len(nodes); {
 			select {
-			case <-turn.C:
+			case <-ticker.C:
 				waiting = tried == len(nodes)
 			case out := <-outcomes:
 				if out.err == nil {
@@ -81,31 +81,31 @@ func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.I
 }
 
 // Reaches asks the node via whether it reaches the node about. An error says that it could not be asked.
-func (d *Dialer) Reaches(ctx context.Context, via, about cluster.ID) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*reachTimeout)
+func (d *Dialer) Reaches(ctx context.Context, via, target cluster.ID) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(via)+reachPath+about.String(), nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(via)+probePath+target.String(), nil)
 	if err != nil {
-		return false, fmt.Errorf("ask node %s to probe node %s: %w", via, about, err)
+		return false, fmt.Errorf("ask node %s to probe node %s: %w", via, target, err)
 	}
-	answer, err := d.http.RoundTrip(request)
+	response, err := d.http.RoundTrip(request)
 	if err != nil {
-		return false, fmt.Errorf("ask node %s to probe node %s: %w", via, about, err)
+		return false, fmt.Errorf("ask node %s to probe node %s: %w", via, target, err)
 	}
-	answer.Body.Close()
-	switch answer.StatusCode {
+	response.Body.Close()
+	switch response.StatusCode {
 	case http.StatusNoContent:
 		return true, nil
 	case http.StatusGone:
 		return false, nil
 	}
-	return false, fmt.Errorf("ask node %s to probe node %s: it returned %s", via, about, answer.Status)
+	return false, fmt.Errorf("ask node %s to probe node %s: it returned %s", via, target, response.Status)
 }
 
 // ReachHandler answers Reaches. It is for nodes of the cluster alone: it connects to where the caller says.
 func (d *Dialer) ReachHandler() (path string, handler http.Handler) {
-	return reachPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		id, err := cluster.ParseID(strings.TrimPrefix(r.URL.Path, reachPath))
+	return probePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		id, err := cluster.ParseID(strings.TrimPrefix(r.URL.Path, probePath))
 		switch {
 		case err != nil || r.Method != http.MethodGet:
 			http.Error(w, errors.Join(err, errors.New("expected GET with a node ID")).Error(), http.StatusBadRequest)

@@ -15,16 +15,16 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// passPath is where a server tells the leader which nodes it hears that do not reach the leader.
-const passPath = "/v1/internal/beats"
+// relayPath is where a server tells the leader which nodes it hears that do not reach the leader.
+const relayPath = "/v1/internal/beats"
 
 const (
 	// MostPassed is how many heartbeats are passed on at once.
 	MostPassed = 8192
-	// passedAtOnce is how many leases the leader renews at a time: those of nodes that were down are written to the log.
-	passedAtOnce = 64
-	// passWait is how long the leader's answer about all waits for that about one: less than those who ask wait for it.
-	passWait = 400 * time.Millisecond
+	// maxConcurrentRenewals is how many leases the leader renews at a time: those of nodes that were down are written to the log.
+	maxConcurrentRenewals = 64
+	// relayRenewTimeout is how long the leader's answer about all waits for that about one: less than those who ask wait for it.
+	relayRenewTimeout = 400 * time.Millisecond
 )
 
 // Pass renews the leases of nodes, at most MostPassed of them, with the leader, which they do not reach. It returns
@@ -35,60 +35,60 @@ func (d *Dialer) Pass(ctx context.Context, leader cluster.ID, nodes []cluster.ID
 	for _, id := range nodes {
 		body = append(body, id[:]...)
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPut, URL(leader)+passPath, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPut, URL(leader)+relayPath, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("relay heartbeats to server %s: %w", leader, err)
 	}
-	answer, err := d.http.RoundTrip(request)
+	response, err := d.http.RoundTrip(request)
 	if err != nil {
 		return nil, fmt.Errorf("relay heartbeats to server %s: %w", leader, err)
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("relay heartbeats to server %s: it returned %s", leader, answer.Status)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("relay heartbeats to server %s: it returned %s", leader, response.Status)
 	}
-	text, err := io.ReadAll(io.LimitReader(answer.Body, MostPassed))
+	text, err := io.ReadAll(io.LimitReader(response.Body, MostPassed))
 	if err == nil && len(text) != len(nodes) {
 		err = fmt.Errorf("%d results for %d nodes", len(text), len(nodes))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("relay heartbeats to server %s: %w", leader, err)
 	}
-	standings := make([]Standing, len(nodes))
+	replies := make([]Standing, len(nodes))
 	for i, b := range text {
-		standings[i] = decodeStanding(b)
+		replies[i] = decodeHeartbeatReply(b)
 	}
-	return standings, nil
+	return replies, nil
 }
 
 // PassHandler answers Pass by calling renew, concurrently, for each of the nodes; its error leaves the lease as it is, and so does the
 // end of its context: one node that is waited for keeps no other from its lease. The handler is for the nodes of the cluster, and refuses all but servers: these vouch for nodes that they have heard.
 func PassHandler(renew func(context.Context, cluster.ID) (Standing, error)) (path string, handler http.Handler) {
-	return passPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return relayPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !FromServer(r) {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
-		nodes, err := readPassed(r)
+		nodes, err := readRelayedNodes(r)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), passWait)
+		ctx, cancel := context.WithTimeout(r.Context(), relayRenewTimeout)
 		defer cancel()
-		answers := make([]byte, len(nodes))
+		replies := make([]byte, len(nodes))
 		group := new(errgroup.Group)
-		group.SetLimit(passedAtOnce)
+		group.SetLimit(maxConcurrentRenewals)
 		for i, id := range nodes {
 			group.Go(func() error {
-				if standing, err := renew(ctx, id); err == nil {
-					answers[i] = standing.encode()
+				if reply, err := renew(ctx, id); err == nil {
+					replies[i] = reply.encode()
 				}
 				return nil
 			})
 		}
 		group.Wait()
-		w.Write(answers)
+		w.Write(replies)
 	})
 }
 
@@ -101,7 +101,7 @@ func FromServer(r *http.Request) bool {
 	return ok && role == pki.RoleServer
 }
 
-func readPassed(r *http.Request) ([]cluster.ID, error) {
+func readRelayedNodes(r *http.Request) ([]cluster.ID, error) {
 	const size = len(cluster.ID{})
 	text, err := io.ReadAll(io.LimitReader(r.Body, MostPassed*int64(size)+1))
 	switch {

@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// TestANodeMaySpeakAndStillRest: a word from it, as that it is there, is no proof that it has taken what was sent.
-func TestANodeMaySpeakAndStillRest(t *testing.T) {
+// TestBulkWriteTimeoutSurvivesEarlyResponse: a word from it, as that it is there, is no proof that it has taken what was sent.
+func TestBulkWriteTimeoutSurvivesEarlyResponse(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	plain, err := (&net.Dialer{Control: impatient}).DialContext(t.Context(), "tcp", l.Addr().String())
+	plain, err := (&net.Dialer{Control: setUserTimeout}).DialContext(t.Context(), "tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := newPatient(plain)
+	c := newTimeoutConn(plain)
 	defer c.Close()
 	there, err := l.Accept()
 	if err != nil {
@@ -32,7 +32,7 @@ func TestANodeMaySpeakAndStillRest(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(unheard + 2*time.Second)
+	<-time.After(tcpUserTimeout + 2*time.Second)
 	there.SetReadDeadline(time.Now().Add(time.Minute))
 	if n, err := io.CopyN(io.Discard, there, int64(sent)); err != nil {
 		t.Fatalf("the node has read %d of %d bytes: %v", n, sent, err)
@@ -41,7 +41,7 @@ func TestANodeMaySpeakAndStillRest(t *testing.T) {
 	if _, err := c.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	if now := wait(c.raw, unheard); now != unheard {
+	if now := swapUserTimeout(c.raw, tcpUserTimeout); now != tcpUserTimeout {
 		t.Errorf("a node that has taken all is waited for for %s", now)
 	}
 }

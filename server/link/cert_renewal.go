@@ -26,39 +26,39 @@ type Renewal struct {
 // renewalInterval is how often KeepCertificate looks: often enough for a clock that was corrected by years.
 const renewalInterval = time.Minute
 
-// renewalPause is between two attempts while the certificate has expired: without it the node is cut off.
-const renewalPause = 5 * time.Second
+// expiredRetryDelay is between two attempts while the certificate has expired: without it the node is cut off.
+const expiredRetryDelay = 5 * time.Second
 
-// renewalRest follows a renewal that leaves the certificate as due as it was by this machine's clock, which is wrong then, or
+// clockSkewRenewalDelay follows a renewal that leaves the certificate as due as it was by this machine's clock, which is wrong then, or
 // by that of who issued it.
-const renewalRest = 10 * time.Minute
+const clockSkewRenewalDelay = 10 * time.Minute
 
 // KeepCertificate renews the node's certificate when half of its life is over, and also when all of it is, until ctx ends.
 // What fails is tried again and said once.
 func KeepCertificate(ctx context.Context, r Renewal) error {
-	failing, off := "", false
+	failing, skewed := "", false
 	for ctx.Err() == nil {
-		rest := renewalInterval
+		delay := renewalInterval
 		err := r.RenewIfDue(ctx, time.Now())
 		if err == nil {
 			failing = ""
 			if leaf := r.Identity.Leaf(); r.Identity.Due(time.Now()) {
-				rest = renewalRest
-				if !off {
+				delay = clockSkewRenewalDelay
+				if !skewed {
 					r.Logger.Warn("this host's clock is outside the validity period of the renewed node certificate; correct the clock", "until", leaf.NotAfter)
 				}
 			}
-			off = rest == renewalRest
+			skewed = delay == clockSkewRenewalDelay
 		} else if ctx.Err() == nil {
 			if failing != err.Error() {
 				r.Logger.Error("cannot renew the node certificate, retrying", "until", r.Identity.Leaf().NotAfter, "err", err)
 			}
 			failing = err.Error()
 			if time.Now().After(r.Identity.Leaf().NotAfter) {
-				rest = renewalPause
+				delay = expiredRetryDelay
 			}
 		}
-		pause(ctx, rest)
+		sleep(ctx, delay)
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (r *Renewal) RenewIfDue(ctx context.Context, now time.Time) error {
 }
 
 func (r *Renewal) renew(ctx context.Context) ([]byte, error) {
-	var faults error = cluster.Errorf(cluster.CodeUnavailable, "no known servers")
+	var failures error = cluster.Errorf(cluster.CodeUnavailable, "no known servers")
 	if r.Ask != nil {
 		key, err := r.Identity.PublicDER()
 		if err != nil {
@@ -86,27 +86,27 @@ func (r *Renewal) renew(ctx context.Context) ([]byte, error) {
 		if err == nil {
 			return certificate, nil
 		}
-		faults = err
+		failures = err
 	}
 	dial := r.Dial
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	}
-	ask := stranger{dial: dial, fingerprint: pki.Fingerprint(r.Identity.Authority()), proof: r.Identity.certificate.Load()}
+	client := joinClient{dial: dial, fingerprint: pki.Fingerprint(r.Identity.Authority()), clientCert: r.Identity.certificate.Load()}
 	for _, address := range r.Addresses() {
-		var answer RenewAnswer
-		began := time.Now()
-		err := ask.post(ctx, address, PathRenew, struct{}{}, &answer)
+		var response RenewAnswer
+		start := time.Now()
+		err := client.post(ctx, address, PathRenew, struct{}{}, &response)
 		if err == nil {
-			if words := ClockWords(time.Unix(0, answer.Time), began, time.Now()); words != "" {
-				r.Logger.Warn("the certificate was renewed, but " + words)
+			if warning := ClockWords(time.Unix(0, response.Time), start, time.Now()); warning != "" {
+				r.Logger.Warn("the certificate was renewed, but " + warning)
 			}
-			return []byte(answer.Certificate), nil
+			return []byte(response.Certificate), nil
 		}
-		faults = fmt.Errorf("%s: %w", address, err)
+		failures = fmt.Errorf("%s: %w", address, err)
 		if code := cluster.CodeOf(err); code == cluster.CodeForbidden {
 			break // a server has decided
 		}
 	}
-	return nil, faults
+	return nil, failures
 }

@@ -28,12 +28,12 @@ const (
 // Port is port 4647: one listener, split by what the peer asks for in its TLS handshake.
 type Port struct {
 	PortConfig
-	raft    *queue
-	http    *queue
-	join    *queue
-	beats   *queue
-	hidden  *queue
-	shaking *Crowd // who has not yet shown who it is
+	raft       *connQueue
+	http       *connQueue
+	join       *connQueue
+	heartbeats *connQueue
+	reverse    *connQueue
+	handshakes *Crowd // who has not yet shown who it is
 }
 
 // PortConfig is what a Port is made of.
@@ -50,42 +50,44 @@ type PortConfig struct {
 // NewPort makes a port that accepts nothing before Run.
 func NewPort(c PortConfig) *Port {
 	at := c.Listener.Addr()
-	return &Port{PortConfig: c, raft: newQueue(at), http: newQueue(at), join: newQueue(at), beats: newQueue(at), hidden: newQueue(at), shaking: NewCrowd(maxHandshakes, maxHandshakesPerHost)}
+	return &Port{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewCrowd(maxHandshakes, maxHandshakesPerHost)}
 }
 
 // Raft hands out connections of servers that may speak Raft to us.
-func (w *Port) Raft() net.Listener { return w.raft }
+func (p *Port) Raft() net.Listener { return p.raft }
 
 // HTTP hands out connections of nodes that speak HTTP. They are *tls.Conn whose certificates are verified.
-func (w *Port) HTTP() net.Listener { return w.http }
+func (p *Port) HTTP() net.Listener { return p.http }
 
 // Join hands out connections of those who want to join or to renew a certificate: whoever that is. They are *tls.Conn; a
 // certificate that the peer shows has not been verified.
-func (w *Port) Join() net.Listener { return w.join }
+func (p *Port) Join() net.Listener { return p.join }
 
 // Beats hands out connections of nodes that renew their leases, on servers; see ServeBeats.
-func (w *Port) Beats() net.Listener { return w.beats }
+func (p *Port) Beats() net.Listener { return p.heartbeats }
 
 // Hidden hands out connections from and for nodes to which nobody connects, on servers; see Dialer.ServeHidden.
-func (w *Port) Hidden() net.Listener { return w.hidden }
+func (p *Port) Hidden() net.Listener { return p.reverse }
 
 // Serve takes in a connection that this node made itself, to be asked on it, as if it had come from there.
-func (w *Port) Serve(ctx context.Context, conn net.Conn) { w.admit(ctx, tls.Server(conn, w.config())) }
+func (p *Port) Serve(ctx context.Context, conn net.Conn) {
+	p.dispatch(ctx, tls.Server(conn, p.tlsConfig()))
+}
 
 // Run accepts until ctx ends, and returns when every handshake going on has ended.
-func (w *Port) Run(ctx context.Context) error {
-	defer w.raft.Close()
-	defer w.http.Close()
-	defer w.join.Close()
-	defer w.beats.Close()
-	defer w.hidden.Close()
-	stop := context.AfterFunc(ctx, func() { w.Listener.Close() })
+func (p *Port) Run(ctx context.Context) error {
+	defer p.raft.Close()
+	defer p.http.Close()
+	defer p.join.Close()
+	defer p.heartbeats.Close()
+	defer p.reverse.Close()
+	stop := context.AfterFunc(ctx, func() { p.Listener.Close() })
 	defer stop()
 	group := new(errgroup.Group)
 	defer group.Wait()
-	config := w.config()
+	config := p.tlsConfig()
 	for {
-		conn, err := w.Listener.Accept()
+		conn, err := p.Listener.Accept()
 		if ctx.Err() != nil {
 			if err == nil {
 				conn.Close()
@@ -93,10 +95,10 @@ func (w *Port) Run(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("accept on %s: %w", w.Listener.Addr(), err)
+			return fmt.Errorf("accept on %s: %w", p.Listener.Addr(), err)
 		}
 		if err != nil { // out of descriptors, most likely: give others time to close some
-			w.Logger.Warn("cannot accept connection", "err", err)
+			p.Logger.Warn("cannot accept connection", "err", err)
 			select {
 			case <-time.After(100 * time.Millisecond):
 			case <-ctx.Done():
@@ -104,87 +106,87 @@ func (w *Port) Run(ctx context.Context) error {
 			continue
 		}
 		host := HostOf(conn.RemoteAddr())
-		if !w.shaking.Enter(host) {
-			w.Logger.Debug("connection refused: too many unauthenticated connections", "peer", host.String())
+		if !p.handshakes.Enter(host) {
+			p.Logger.Debug("connection refused: too many unauthenticated connections", "peer", host.String())
 			conn.Close()
 			continue
 		}
 		group.Go(func() error {
-			defer w.shaking.Leave(host)
-			w.admit(ctx, tls.Server(conn, config))
+			defer p.handshakes.Leave(host)
+			p.dispatch(ctx, tls.Server(conn, config))
 			return nil
 		})
 	}
 }
 
-// admit shakes hands and hands the connection to whoever speaks its protocol; one that nobody takes in time (its part of the
+// dispatch shakes hands and hands the connection to whoever speaks its protocol; one that nobody takes in time (its part of the
 // agent does not work now) is closed, or it would count as a handshake for ever. Whatever comes from outside instead of a
 // handshake is of no interest to an operator.
-func (w *Port) admit(ctx context.Context, conn *tls.Conn) {
+func (p *Port) dispatch(ctx context.Context, conn *tls.Conn) {
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(limited); err != nil {
-		w.Logger.Debug("TLS handshake rejected", "peer", conn.RemoteAddr().String(), "err", err)
+		p.Logger.Debug("TLS handshake rejected", "peer", conn.RemoteAddr().String(), "err", err)
 		conn.Close()
 		return
 	}
 	protocol := conn.ConnectionState().NegotiatedProtocol
 	if protocol == ProtocolJoin {
-		w.join.put(limited, conn)
+		p.join.put(limited, conn)
 		return
 	}
 	id, role := Conn{conn}.Peer()
 	switch {
-	case w.Removed != nil && w.Removed(id):
-		w.Logger.Debug("connection refused: the node was removed from the cluster", "node", id, "peer", conn.RemoteAddr().String())
+	case p.Removed != nil && p.Removed(id):
+		p.Logger.Debug("connection refused: the node was removed from the cluster", "node", id, "peer", conn.RemoteAddr().String())
 		conn.Close()
 	case protocol == ProtocolHTTP1:
-		w.http.put(limited, conn)
-	case protocol == ProtocolBeat && w.MayRaft != nil:
-		w.beats.put(limited, conn)
-	case (protocol == ProtocolBack || protocol == ProtocolVia) && w.MayRaft != nil:
-		w.hidden.put(limited, conn)
-	case protocol == ProtocolRaft && role == pki.RoleServer && w.MayRaft != nil && w.MayRaft(id):
-		w.raft.put(limited, conn)
+		p.http.put(limited, conn)
+	case protocol == ProtocolBeat && p.MayRaft != nil:
+		p.heartbeats.put(limited, conn)
+	case (protocol == ProtocolBack || protocol == ProtocolVia) && p.MayRaft != nil:
+		p.reverse.put(limited, conn)
+	case protocol == ProtocolRaft && role == pki.RoleServer && p.MayRaft != nil && p.MayRaft(id):
+		p.raft.put(limited, conn)
 	default:
-		w.Logger.Warn("connection refused: not a server of this cluster", "node", id, "protocol", protocol)
+		p.Logger.Warn("connection refused: not a server of this cluster", "node", id, "protocol", protocol)
 		conn.Close()
 	}
 }
 
-// config asks for a certificate of the cluster, except from those who want to join.
-func (w *Port) config() *tls.Config {
-	members := w.Identity.TLS(ProtocolRaft, ProtocolHTTP1, ProtocolBeat, ProtocolBack, ProtocolVia)
-	strangers := &tls.Config{
+// tlsConfig asks for a certificate of the cluster, except from those who want to join.
+func (p *Port) tlsConfig() *tls.Config {
+	members := p.Identity.TLS(ProtocolRaft, ProtocolHTTP1, ProtocolBeat, ProtocolBack, ProtocolVia)
+	joinConfig := &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     []string{ProtocolJoin},
 		ClientAuth:     tls.RequestClientCert,
-		GetCertificate: w.Identity.withAuthority,
+		GetCertificate: p.Identity.certWithCA,
 	}
 	config := members.Clone()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if slices.Equal(hello.SupportedProtos, []string{ProtocolJoin}) {
-			return strangers, nil
+			return joinConfig, nil
 		}
 		return members, nil
 	}
 	return config
 }
 
-// queue is a net.Listener whose connections are put in by somebody else.
-type queue struct {
+// connQueue is a net.Listener whose connections are put in by somebody else.
+type connQueue struct {
 	address net.Addr
 	conns   chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
 }
 
-func newQueue(address net.Addr) *queue {
-	return &queue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
+func newConnQueue(address net.Addr) *connQueue {
+	return &connQueue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
 // put waits until somebody accepts the connection, or closes it when the queue is closed or ctx ends.
-func (q *queue) put(ctx context.Context, conn net.Conn) {
+func (q *connQueue) put(ctx context.Context, conn net.Conn) {
 	select {
 	case q.conns <- conn:
 	case <-q.closed:
@@ -195,7 +197,7 @@ func (q *queue) put(ctx context.Context, conn net.Conn) {
 }
 
 // Accept waits for the next connection; net.ErrClosed after Close.
-func (q *queue) Accept() (net.Conn, error) {
+func (q *connQueue) Accept() (net.Conn, error) {
 	select {
 	case conn := <-q.conns:
 		return conn, nil
@@ -205,10 +207,10 @@ func (q *queue) Accept() (net.Conn, error) {
 }
 
 // Close ends Accept. It may be called several times.
-func (q *queue) Close() error {
+func (q *connQueue) Close() error {
 	q.once.Do(func() { close(q.closed) })
 	return nil
 }
 
 // Addr is the address that the connections come in at.
-func (q *queue) Addr() net.Addr { return q.address }
+func (q *connQueue) Addr() net.Addr { return q.address }

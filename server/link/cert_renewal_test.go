@@ -12,20 +12,20 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-func TestAWrongClockRenewsWithoutHaste(t *testing.T) {
+func TestSkewedClockDoesNotCauseRenewalLoop(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, off := range []time.Duration{2 * year, -2 * year, -20 * 24 * time.Hour} { // of the issuer's clock, by this machine's
 		synctest.Test(t, func(t *testing.T) {
-			us := newCluster(t)
-			log := new(logBook)
+			ca := newTestCA(t)
+			log := new(logBuffer)
 			var asked atomic.Int32
 			var wrong atomic.Int64
 			wrong.Store(int64(off))
-			who := us.identity(nodeID, pki.RoleClient)
-			renewal := Renewal{Identity: who, Logger: slog.New(slog.NewTextHandler(log, nil)), Addresses: func() []string { return nil },
+			identity := ca.identity(nodeID, pki.RoleClient)
+			renewal := Renewal{Identity: identity, Logger: slog.New(slog.NewTextHandler(log, nil)), Addresses: func() []string { return nil },
 				Ask: func(context.Context, []byte) ([]byte, error) {
 					asked.Add(1)
-					return us.authority.Issue(who.ID(), who.Role(), who.Public(), time.Now().Add(time.Duration(wrong.Load())))
+					return ca.authority.Issue(identity.ID(), identity.Role(), identity.Public(), time.Now().Add(time.Duration(wrong.Load())))
 				}}
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
@@ -39,10 +39,10 @@ func TestAWrongClockRenewsWithoutHaste(t *testing.T) {
 				t.Errorf("off by %v: it said so %d times:\n%s", off, n, log)
 			}
 			wrong.Store(0)
-			<-time.After(renewalRest + time.Second)
+			<-time.After(clockSkewRenewalDelay + time.Second)
 			synctest.Wait()
-			if now := time.Now(); who.Due(now) {
-				t.Errorf("with right clocks again the certificate is valid until %v, at %v", who.Leaf().NotAfter, now)
+			if now := time.Now(); identity.Due(now) {
+				t.Errorf("with right clocks again the certificate is valid until %v, at %v", identity.Leaf().NotAfter, now)
 			}
 			cancel()
 			if err := <-done; err != nil {

@@ -22,119 +22,119 @@ import (
 // know who is there.
 
 const (
-	// waiting says that a connection is only waiting, so that routers go on knowing it; wanted that it is used from now on.
-	waiting = 0
-	wanted  = 1
+	// signalIdle says that a connection is only waiting, so that routers go on knowing it; wanted that it is used from now on.
+	signalIdle     = 0
+	signalActivate = 1
 
-	waitingEvery = 20 * time.Second
-	// mostWaiting is how many connections of one node wait at a server. Of more the oldest end.
-	mostWaiting = 4
-	// joinedAtOnce is how many connections a server carries for others, and of one host.
-	joinedAtOnce, joinedPerHost = 512, 128
+	reverseKeepAliveInterval = 20 * time.Second
+	// maxIdleReverseConns is how many connections of one node wait at a server. Of more the oldest end.
+	maxIdleReverseConns = 4
+	// maxRelayedConns is how many connections a server carries for others, and of one host.
+	maxRelayedConns, maxRelayedConnsPerHost = 512, 128
 )
 
 // Waiting is how many connections a hidden node has wait at each server.
 const Waiting = 2
 
-// hiddenNodes are the connections that wait. It may be used concurrently.
-type hiddenNodes struct {
+// reverseConns are the connections that wait. It may be used concurrently.
+type reverseConns struct {
 	mu   sync.Mutex
-	idle map[cluster.ID][]*waiter // the newest last
+	idle map[cluster.ID][]*reverseConn // the newest last
 }
 
-type waiter struct {
+type reverseConn struct {
 	mu    sync.Mutex // held while something is written
 	conn  net.Conn
 	taken chan struct{} // closed when the connection is another's
 }
 
-// keep has the connection wait until somebody takes it, it breaks or ctx ends.
-func (h *hiddenNodes) keep(ctx context.Context, id cluster.ID, conn net.Conn) {
-	w := &waiter{conn: conn, taken: make(chan struct{})}
-	h.mu.Lock()
-	if h.idle == nil {
-		h.idle = map[cluster.ID][]*waiter{}
+// hold has the connection wait until somebody takes it, it breaks or ctx ends.
+func (r *reverseConns) hold(ctx context.Context, id cluster.ID, conn net.Conn) {
+	w := &reverseConn{conn: conn, taken: make(chan struct{})}
+	r.mu.Lock()
+	if r.idle == nil {
+		r.idle = map[cluster.ID][]*reverseConn{}
 	}
-	all := append(h.idle[id], w)
-	if len(all) > mostWaiting {
+	all := append(r.idle[id], w)
+	if len(all) > maxIdleReverseConns {
 		all[0].conn.Close() // its next word finds out
 		all = slices.Clone(all[1:])
 	}
-	h.idle[id] = all
-	h.mu.Unlock()
-	tick := time.NewTicker(waitingEvery)
+	r.idle[id] = all
+	r.mu.Unlock()
+	tick := time.NewTicker(reverseKeepAliveInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-w.taken:
 			return
 		case <-tick.C:
-			if w.say(waiting) == nil {
+			if w.signal(signalIdle) == nil {
 				continue
 			}
 		case <-ctx.Done():
 		}
-		if h.remove(id, w) {
+		if r.remove(id, w) {
 			conn.Close()
 		}
 		return
 	}
 }
 
-// say writes a word, but none of waiting on a connection that is another's: it would be in the way of what that says.
-func (w *waiter) say(word byte) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if word == waiting {
+// signal writes a word, but none of waiting on a connection that is another's: it would be in the way of what that says.
+func (c *reverseConn) signal(signal byte) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if signal == signalIdle {
 		select {
-		case <-w.taken:
+		case <-c.taken:
 			return nil
 		default:
 		}
 	}
-	w.conn.SetWriteDeadline(time.Now().Add(beatTimeout))
-	defer w.conn.SetWriteDeadline(time.Time{})
-	_, err := w.conn.Write([]byte{word})
+	c.conn.SetWriteDeadline(time.Now().Add(heartbeatTimeout))
+	defer c.conn.SetWriteDeadline(time.Time{})
+	_, err := c.conn.Write([]byte{signal})
 	return err
 }
 
 // remove reports whether the connection was waiting until now.
-func (h *hiddenNodes) remove(id cluster.ID, w *waiter) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	i := slices.Index(h.idle[id], w)
+func (r *reverseConns) remove(id cluster.ID, w *reverseConn) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := slices.Index(r.idle[id], w)
 	if i < 0 {
 		return false
 	}
-	h.idle[id] = slices.Delete(slices.Clone(h.idle[id]), i, i+1)
-	if len(h.idle[id]) == 0 {
-		delete(h.idle, id)
+	r.idle[id] = slices.Delete(slices.Clone(r.idle[id]), i, i+1)
+	if len(r.idle[id]) == 0 {
+		delete(r.idle, id)
 	}
 	return true
 }
 
-// waits reports whether a connection of the node waits.
-func (h *hiddenNodes) waits(id cluster.ID) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.idle[id]) > 0
+// hasIdle reports whether a connection of the node waits.
+func (r *reverseConns) hasIdle(id cluster.ID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.idle[id]) > 0
 }
 
 // take is a connection to the node on which it expects to be asked, nil if none waits.
-func (h *hiddenNodes) take(id cluster.ID) net.Conn {
+func (r *reverseConns) take(id cluster.ID) net.Conn {
 	for {
-		h.mu.Lock()
-		all := h.idle[id]
-		h.mu.Unlock()
+		r.mu.Lock()
+		all := r.idle[id]
+		r.mu.Unlock()
 		if len(all) == 0 {
 			return nil
 		}
 		w := all[len(all)-1]
-		if !h.remove(id, w) {
+		if !r.remove(id, w) {
 			continue
 		}
 		close(w.taken)
-		if w.say(wanted) == nil {
+		if w.signal(signalActivate) == nil {
 			return w.conn
 		}
 		w.conn.Close()
@@ -150,14 +150,14 @@ func (d *Dialer) Await(ctx context.Context, server cluster.ID, serve func(net.Co
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	for {
-		one := make([]byte, 1)
-		conn.SetReadDeadline(time.Now().Add(3 * waitingEvery))
-		if _, err := conn.Read(one); err != nil {
+		buf := make([]byte, 1)
+		conn.SetReadDeadline(time.Now().Add(3 * reverseKeepAliveInterval))
+		if _, err := conn.Read(buf); err != nil {
 			stop()
 			conn.Close()
 			return fmt.Errorf("hold reverse connection to server %s: %w", server, err)
 		}
-		if one[0] == wanted {
+		if buf[0] == signalActivate {
 			break
 		}
 	}
@@ -171,7 +171,7 @@ func (d *Dialer) Await(ctx context.Context, server cluster.ID, serve func(net.Co
 
 // ServeHidden keeps connections of hidden nodes, and joins others with them, until ctx ends; it closes the listener.
 func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
-	joined := NewCrowd(joinedAtOnce, joinedPerHost)
+	limiter := NewCrowd(maxRelayedConns, maxRelayedConnsPerHost)
 	group := new(errgroup.Group)
 	defer group.Wait()
 	defer context.AfterFunc(ctx, func() { listener.Close() })()
@@ -187,73 +187,73 @@ func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
 		group.Go(func() error {
 			if secure.ConnectionState().NegotiatedProtocol == ProtocolBack {
 				id, _ := secure.Peer()
-				d.hidden.keep(ctx, id, conn)
+				d.reverse.hold(ctx, id, conn)
 				return nil
 			}
 			defer conn.Close()
 			host := HostOf(conn.RemoteAddr())
-			if joined.Enter(host) {
-				defer joined.Leave(host)
-				d.join(ctx, conn)
+			if limiter.Enter(host) {
+				defer limiter.Leave(host)
+				d.relay(ctx, conn)
 			}
 			return nil
 		})
 	}
 }
 
-// join carries what comes on the connection to the node that its first bytes name, and back.
-func (d *Dialer) join(ctx context.Context, conn net.Conn) {
+// relay carries what comes on the connection to the node that its first bytes name, and back.
+func (d *Dialer) relay(ctx context.Context, conn net.Conn) {
 	var id cluster.ID
 	conn.SetDeadline(time.Now().Add(dialTimeout))
 	if _, err := io.ReadFull(conn, id[:]); err != nil {
 		return
 	}
-	there := d.hidden.take(id)
-	if there == nil {
+	upstream := d.reverse.take(id)
+	if upstream == nil {
 		if address, known := d.address(id); known {
 			limited, cancel := context.WithTimeout(ctx, dialTimeout)
-			there, _ = d.dial(limited, "tcp", address) // nil after an error
+			upstream, _ = d.dial(limited, "tcp", address) // nil after an error
 			cancel()
 		}
 	}
-	answer := []byte{wanted}
-	if there == nil {
-		answer[0] = waiting
+	response := []byte{signalActivate}
+	if upstream == nil {
+		response[0] = signalIdle
 	}
-	if _, err := conn.Write(answer); err != nil || there == nil {
-		if there != nil {
-			there.Close()
+	if _, err := conn.Write(response); err != nil || upstream == nil {
+		if upstream != nil {
+			upstream.Close()
 		}
 		return
 	}
 	conn.SetDeadline(time.Time{})
-	end := func() {
+	closeBoth := func() {
 		conn.Close()
-		there.Close()
+		upstream.Close()
 	}
-	defer end()
-	defer context.AfterFunc(ctx, end)()
+	defer closeBoth()
+	defer context.AfterFunc(ctx, closeBoth)()
 	var other sync.WaitGroup
 	defer other.Wait()
-	defer end()
+	defer closeBoth()
 	other.Go(func() {
-		io.Copy(there, conn)
-		end()
+		io.Copy(upstream, conn)
+		closeBoth()
 	})
-	io.Copy(conn, there)
+	io.Copy(conn, upstream)
 }
 
-// errNotThere says that a server does not reach a hidden node either.
-var errNotThere = errors.New("the server cannot reach it either")
+// errRelayUnreachable says that a server does not reach a hidden node either.
+var errRelayUnreachable = errors.New("the server cannot reach it either")
 
-// dialHidden connects to a node that waits here, or at one of the servers. protocol is what is spoken with it.
-func (d *Dialer) dialHidden(ctx context.Context, id cluster.ID, protocol string, servers []cluster.ID) (Conn, error) {
-	for raw := d.hidden.take(id); raw != nil; raw = d.hidden.take(id) { // some may have broken
-		if conn, err := d.shake(ctx, raw, protocol); err == nil {
+// dialReverse connects to a node that waits here, or at one of the servers. protocol is what is spoken with it.
+func (d *Dialer) dialReverse(ctx context.Context, id cluster.ID, protocol string, servers []cluster.ID) (Conn, error) {
+	for raw := d.reverse.take(id); raw != nil; raw = d.reverse.take(id) { // some may have broken
+		if conn, err := d.handshake(ctx, raw, protocol); err == nil {
 			return conn, nil
 		}
 	}
-	err := errNotThere
+	err := errRelayUnreachable
 	for _, server := range servers {
 		var via Conn
 		if address, known := d.address(server); !known {
@@ -263,12 +263,12 @@ func (d *Dialer) dialHidden(ctx context.Context, id cluster.ID, protocol string,
 		}
 		deadline, _ := ctx.Deadline()
 		via.SetDeadline(deadline)
-		one := make([]byte, 1)
+		buf := make([]byte, 1)
 		if _, err = via.Write(id[:]); err == nil {
-			_, err = io.ReadFull(via, one)
+			_, err = io.ReadFull(via, buf)
 		}
-		if err == nil && one[0] != wanted {
-			err = errNotThere
+		if err == nil && buf[0] != signalActivate {
+			err = errRelayUnreachable
 		}
 		if err != nil {
 			via.Close()
@@ -276,7 +276,7 @@ func (d *Dialer) dialHidden(ctx context.Context, id cluster.ID, protocol string,
 		}
 		via.SetDeadline(time.Time{})
 		var conn Conn
-		if conn, err = d.shake(ctx, via, protocol); err == nil {
+		if conn, err = d.handshake(ctx, via, protocol); err == nil {
 			return conn, nil
 		}
 	}

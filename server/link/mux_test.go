@@ -24,87 +24,87 @@ var (
 	otherID = cluster.ID{0xbb, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
 )
 
-// logBook collects what is logged.
-type logBook struct {
+// logBuffer collects what is logged.
+type logBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
 }
 
-func (l *logBook) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-func (l *logBook) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
-// clusterOf makes identities of one authority.
-type clusterOf struct {
+// testCA makes identities of one authority.
+type testCA struct {
 	t         testing.TB
 	authority *pki.Authority
 }
 
-func newCluster(t testing.TB) clusterOf {
+func newTestCA(t testing.TB) testCA {
 	t.Helper()
 	a, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return clusterOf{t, a}
+	return testCA{t, a}
 }
 
 // config is how the node of that ID and role speaks.
-func (i clusterOf) config(id cluster.ID, role pki.Role, protocols ...string) *tls.Config {
-	i.t.Helper()
-	return i.identity(id, role).TLS(protocols...)
+func (c testCA) config(id cluster.ID, role pki.Role, protocols ...string) *tls.Config {
+	c.t.Helper()
+	return c.identity(id, role).TLS(protocols...)
 }
 
 // identity is one of a node, on disk.
-func (i clusterOf) identity(id cluster.ID, role pki.Role) *Identity {
-	i.t.Helper()
+func (c testCA) identity(id cluster.ID, role pki.Role) *Identity {
+	c.t.Helper()
 	key, public, err := pki.NewKey()
 	if err != nil {
-		i.t.Fatal(err)
+		c.t.Fatal(err)
 	}
-	certificate, err := i.authority.Issue(id, role, public, time.Now())
+	certificate, err := c.authority.Issue(id, role, public, time.Now())
 	if err != nil {
-		i.t.Fatal(err)
+		c.t.Fatal(err)
 	}
-	dir := i.t.TempDir()
-	if err := WriteIdentity(dir, i.authority.PEM(), key, certificate); err != nil {
-		i.t.Fatal(err)
+	dir := c.t.TempDir()
+	if err := WriteIdentity(dir, c.authority.PEM(), key, certificate); err != nil {
+		c.t.Fatal(err)
 	}
 	identity, err := OpenIdentity(dir)
 	if err != nil {
-		i.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	return identity
 }
 
 // servePort runs a port on a real socket, whose Raft is for nodeID alone, and accepts what gets through.
-func servePort(t *testing.T, us clusterOf) (address string, raft, http <-chan net.Conn, log *logBook) {
+func servePort(t *testing.T, ca testCA) (address string, raft, http <-chan net.Conn, log *logBuffer) {
 	t.Helper()
-	return servePortLogging(t, us, slog.LevelInfo)
+	return servePortLogging(t, ca, slog.LevelInfo)
 }
 
 // servePortLogging is servePort with a log level.
-func servePortLogging(t *testing.T, us clusterOf, level slog.Level) (address string, raft, http <-chan net.Conn, log *logBook) {
+func servePortLogging(t *testing.T, ca testCA, level slog.Level) (address string, raft, http <-chan net.Conn, log *logBuffer) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	log = new(logBook)
-	w := NewPort(PortConfig{Listener: listener, Identity: us.identity(otherID, pki.RoleServer),
+	log = new(logBuffer)
+	w := NewPort(PortConfig{Listener: listener, Identity: ca.identity(otherID, pki.RoleServer),
 		MayRaft: func(id cluster.ID) bool { return id == nodeID }, Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: level}))})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
-	accept := func(q *queue) <-chan net.Conn {
+	accept := func(q *connQueue) <-chan net.Conn {
 		conns := make(chan net.Conn, 10)
 		go func() {
 			defer close(conns)
@@ -134,8 +134,8 @@ func servePortLogging(t *testing.T, us clusterOf, level slog.Level) (address str
 	return listener.Addr().String(), raft, http, log
 }
 
-// refused reports whether the connection comes to nothing.
-func refused(address string, config *tls.Config) bool {
+// isRefused reports whether the connection comes to nothing.
+func isRefused(address string, config *tls.Config) bool {
 	conn, err := tls.Dial("tcp", address, config)
 	if err != nil {
 		return true
@@ -146,28 +146,28 @@ func refused(address string, config *tls.Config) bool {
 	return err != nil && !errors.Is(err, context.DeadlineExceeded) && !strings.Contains(err.Error(), "timeout")
 }
 
-func TestTheWireLetsInWhoBelongs(t *testing.T) {
-	us, them := newCluster(t), newCluster(t)
-	address, raft, http, _ := servePort(t, us)
+func TestPortAdmitsOnlyAuthorizedPeers(t *testing.T) {
+	ca, otherCA := newTestCA(t), newTestCA(t)
+	address, raft, http, _ := servePort(t, ca)
 	for _, c := range []struct {
 		name   string
 		config *tls.Config
 		to     <-chan net.Conn // nil: refused
 	}{
-		{"a member's Raft", us.config(nodeID, pki.RoleServer, ProtocolRaft), raft},
-		{"a server's requests", us.config(nodeID, pki.RoleServer, ProtocolHTTP1), http},
-		{"a client's requests", us.config(nodeID, pki.RoleClient, ProtocolHTTP1), http},
-		{"a client's Raft", us.config(nodeID, pki.RoleClient, ProtocolRaft), nil},
-		{"Raft of a server that is no member", us.config(otherID, pki.RoleServer, ProtocolRaft), nil},
-		{"another cluster's server", trusting(them.config(nodeID, pki.RoleServer, ProtocolRaft)), nil},
-		{"another cluster's client", trusting(them.config(nodeID, pki.RoleClient, ProtocolHTTP1)), nil},
-		{"a protocol of another version", trusting(us.config(nodeID, pki.RoleServer, "raft/2")), nil},
-		{"no protocol", trusting(us.config(nodeID, pki.RoleServer)), nil},
+		{"a member's Raft", ca.config(nodeID, pki.RoleServer, ProtocolRaft), raft},
+		{"a server's requests", ca.config(nodeID, pki.RoleServer, ProtocolHTTP1), http},
+		{"a client's requests", ca.config(nodeID, pki.RoleClient, ProtocolHTTP1), http},
+		{"a client's Raft", ca.config(nodeID, pki.RoleClient, ProtocolRaft), nil},
+		{"Raft of a server that is no member", ca.config(otherID, pki.RoleServer, ProtocolRaft), nil},
+		{"another cluster's server", skipVerify(otherCA.config(nodeID, pki.RoleServer, ProtocolRaft)), nil},
+		{"another cluster's client", skipVerify(otherCA.config(nodeID, pki.RoleClient, ProtocolHTTP1)), nil},
+		{"a protocol of another version", skipVerify(ca.config(nodeID, pki.RoleServer, "raft/2")), nil},
+		{"no protocol", skipVerify(ca.config(nodeID, pki.RoleServer)), nil},
 		{"no certificate", &tls.Config{InsecureSkipVerify: true, NextProtos: []string{ProtocolHTTP1}}, nil},
-		{"old TLS", old(us.config(nodeID, pki.RoleServer, ProtocolHTTP1)), nil},
+		{"old TLS", withTLS12(ca.config(nodeID, pki.RoleServer, ProtocolHTTP1)), nil},
 	} {
 		if c.to == nil {
-			if !refused(address, c.config) {
+			if !isRefused(address, c.config) {
 				t.Errorf("%s: let in", c.name)
 			}
 			continue
@@ -185,20 +185,20 @@ func TestTheWireLetsInWhoBelongs(t *testing.T) {
 	}
 }
 
-// trusting takes whatever certificate the other side shows.
-func trusting(c *tls.Config) *tls.Config {
+// skipVerify takes whatever certificate the other side shows.
+func skipVerify(c *tls.Config) *tls.Config {
 	c.VerifyConnection = nil
 	return c
 }
 
-func old(c *tls.Config) *tls.Config {
+func withTLS12(c *tls.Config) *tls.Config {
 	c.MinVersion, c.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-	return trusting(c)
+	return skipVerify(c)
 }
 
-func TestGarbageOnTheWireIsIgnored(t *testing.T) {
-	us := newCluster(t)
-	address, _, http, log := servePort(t, us)
+func TestPortIgnoresNonTLSInput(t *testing.T) {
+	ca := newTestCA(t)
+	address, _, http, log := servePort(t, ca)
 	for _, text := range []string{"", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "\x16\x03\x01\xff\xff" + strings.Repeat("A", 70000),
 		"\x16\x03\x01\x00\x05\x01\x00\x00\x01\x00", strings.Repeat("\x00", 1<<16), "SSH-2.0-x\r\n", "\x80\x2e\x01\x03\x01"} {
 		conn, err := net.Dial("tcp", address)
@@ -210,7 +210,7 @@ func TestGarbageOnTheWireIsIgnored(t *testing.T) {
 		io.Copy(io.Discard, conn)
 		conn.Close()
 	}
-	conn, err := tls.Dial("tcp", address, us.config(nodeID, pki.RoleClient, ProtocolHTTP1))
+	conn, err := tls.Dial("tcp", address, ca.config(nodeID, pki.RoleClient, ProtocolHTTP1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestGarbageOnTheWireIsIgnored(t *testing.T) {
 	}
 }
 
-func TestSlowHandshakesShutNobodyElseOut(t *testing.T) {
+func TestHandshakeLimitIsPerHost(t *testing.T) {
 	h := NewCrowd(maxHandshakes, maxHandshakesPerHost)
 	flooder := netip.MustParseAddr("192.0.2.1")
 	for range maxHandshakesPerHost {
@@ -249,8 +249,8 @@ func TestSlowHandshakesShutNobodyElseOut(t *testing.T) {
 	}
 
 	// The connection beyond the limit is closed on accept, not by the handshake timeout.
-	us := newCluster(t)
-	address, _, _, log := servePortLogging(t, us, slog.LevelDebug)
+	ca := newTestCA(t)
+	address, _, _, log := servePortLogging(t, ca, slog.LevelDebug)
 	var slow []net.Conn
 	defer func() {
 		for _, conn := range slow {
@@ -264,7 +264,7 @@ func TestSlowHandshakesShutNobodyElseOut(t *testing.T) {
 		}
 		slow = append(slow, conn)
 	}
-	if !refused(address, us.config(nodeID, pki.RoleClient, ProtocolHTTP1)) {
+	if !isRefused(address, ca.config(nodeID, pki.RoleClient, ProtocolHTTP1)) {
 		t.Error("let in beyond the limit")
 	}
 	if !strings.Contains(log.String(), "connection refused: too many") {
@@ -272,13 +272,13 @@ func TestSlowHandshakesShutNobodyElseOut(t *testing.T) {
 	}
 }
 
-// TestWhatNobodyTakesIsClosed shows that connections for a part of the agent that does not work now shut their host out of no
+// TestUnacceptedConnectionIsClosed shows that connections for a part of the agent that does not work now shut their host out of no
 // other part: they are closed in the end.
-func TestWhatNobodyTakesIsClosed(t *testing.T) {
+func TestUnacceptedConnectionIsClosed(t *testing.T) {
 	t.Parallel()
-	us := newCluster(t)
-	address, _, _, _ := servePort(t, us) // where nobody accepts heartbeats
-	conn, err := tls.Dial("tcp", address, us.config(nodeID, pki.RoleClient, ProtocolBeat))
+	ca := newTestCA(t)
+	address, _, _, _ := servePort(t, ca) // where nobody accepts heartbeats
+	conn, err := tls.Dial("tcp", address, ca.config(nodeID, pki.RoleClient, ProtocolBeat))
 	if err != nil {
 		t.Fatal(err)
 	}

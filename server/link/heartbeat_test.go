@@ -11,36 +11,36 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-func TestStandingsTravelAsOneByte(t *testing.T) {
-	for _, status := range standings {
+func TestHeartbeatReplyRoundTrips(t *testing.T) {
+	for _, status := range wireStatuses {
 		for bits := range 8 {
 			want := Standing{Status: status, Leader: bits&1 != 0, Unknown: bits&2 != 0, Passed: bits&4 != 0}
-			if got := decodeStanding(want.encode()); got != want {
+			if got := decodeHeartbeatReply(want.encode()); got != want {
 				t.Errorf("%+v arrives as %+v", want, got)
 			}
 		}
 	}
 	for b := range 256 {
-		decodeStanding(byte(b)) // whatever comes
+		decodeHeartbeatReply(byte(b)) // whatever comes
 	}
 }
 
 func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
-	us := newCluster(t)
+	ca := newTestCA(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	counted := &counting{Listener: listener}
-	port := NewPort(PortConfig{Listener: counted, Identity: us.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
+	counted := &countingListener{Listener: listener}
+	port := NewPort(PortConfig{Listener: counted, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
 		MayRaft: func(cluster.ID) bool { return false }})
-	wired, cut := context.WithCancel(t.Context())
+	portCtx, cut := context.WithCancel(t.Context())
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 2)
 	var renewed atomic.Int32
-	go func() { ended <- port.Run(wired) }()
+	go func() { ended <- port.Run(portCtx) }()
 	go func() {
-		ended <- ServeBeats(ctx, port.Beats(), func(_ context.Context, id cluster.ID, pass bool) (Standing, error) {
+		ended <- ServeBeats(ctx, port.Beats(), func(_ context.Context, id cluster.ID, relay bool) (Standing, error) {
 			if id != nodeID {
 				t.Errorf("node %s renews", id)
 			}
@@ -50,7 +50,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 			return Standing{Status: cluster.NodeStatusReady, Leader: true}, nil
 		})
 	}()
-	dialer := NewDialer(DialerConfig{Identity: us.identity(nodeID, pki.RoleClient),
+	dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient),
 		Address: func(cluster.ID) (string, bool) { return listener.Addr().String(), true }})
 	beater := dialer.Beater(otherID)
 	want := Standing{Status: cluster.NodeStatusReady, Leader: true}
@@ -85,13 +85,13 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	beater.Close()
 }
 
-// counting counts the connections that it accepts.
-type counting struct {
+// countingListener counts the connections that it accepts.
+type countingListener struct {
 	net.Listener
 	conns atomic.Int32
 }
 
-func (c *counting) Accept() (net.Conn, error) {
+func (c *countingListener) Accept() (net.Conn, error) {
 	conn, err := c.Listener.Accept()
 	if err == nil {
 		c.conns.Add(1)

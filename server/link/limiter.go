@@ -9,7 +9,7 @@ import (
 // Crowd bounds how many there are of something at once, of one host and in all: who keeps many shuts out nobody but himself. It may be
 // used concurrently.
 type Crowd struct {
-	most, mostPerHost int
+	maxTotal, maxPerHost int
 
 	mu    sync.Mutex // guards what follows
 	hosts map[netip.Addr]int
@@ -17,15 +17,15 @@ type Crowd struct {
 }
 
 // NewCrowd makes an empty one.
-func NewCrowd(most, mostPerHost int) *Crowd {
-	return &Crowd{most: most, mostPerHost: mostPerHost, hosts: map[netip.Addr]int{}}
+func NewCrowd(maxTotal, maxPerHost int) *Crowd {
+	return &Crowd{maxTotal: maxTotal, maxPerHost: maxPerHost, hosts: map[netip.Addr]int{}}
 }
 
 // Enter counts one of the host in, if there is room; it must Leave then.
 func (c *Crowd) Enter(host netip.Addr) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.total >= c.most || c.hosts[host] >= c.mostPerHost {
+	if c.total >= c.maxTotal || c.hosts[host] >= c.maxPerHost {
 		return false
 	}
 	c.total++

@@ -19,8 +19,8 @@ import (
 // slowID is of a node about which the leader says nothing for long.
 var slowID = cluster.ID{0xcc}
 
-// servePasses is a leader of whom one node is known, one not, and of the others nothing can be said.
-func servePasses(t *testing.T, us clusterOf) (address string) {
+// startRelayLeader is a leader of whom one node is known, one not, and of the others nothing can be said.
+func startRelayLeader(t *testing.T, ca testCA) (address string) {
 	t.Helper()
 	mux := http.NewServeMux()
 	mux.Handle(PassHandler(func(ctx context.Context, id cluster.ID) (Standing, error) {
@@ -35,7 +35,7 @@ func servePasses(t *testing.T, us clusterOf) (address string) {
 		}
 		return Standing{Status: cluster.NodeStatusReady, Leader: true}, errors.New("not now")
 	}))
-	listener, err := tls.Listen("tcp", "127.0.0.1:0", us.config(otherID, pki.RoleServer, ProtocolHTTP1))
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", ca.config(otherID, pki.RoleServer, ProtocolHTTP1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,11 +45,11 @@ func servePasses(t *testing.T, us clusterOf) (address string) {
 	return listener.Addr().String()
 }
 
-func TestServersPassHeartbeatsOn(t *testing.T) {
-	us := newCluster(t)
-	address := servePasses(t, us)
+func TestServersRelayHeartbeats(t *testing.T) {
+	ca := newTestCA(t)
+	address := startRelayLeader(t, ca)
 	dialer := func(role pki.Role) *Dialer {
-		d := NewDialer(DialerConfig{Identity: us.identity(nodeID, role), Address: func(cluster.ID) (string, bool) { return address, true }})
+		d := NewDialer(DialerConfig{Identity: ca.identity(nodeID, role), Address: func(cluster.ID) (string, bool) { return address, true }})
 		t.Cleanup(d.Close)
 		return d
 	}
@@ -81,26 +81,26 @@ func TestServersPassHeartbeatsOn(t *testing.T) {
 	}
 }
 
-func FuzzPassedHeartbeats(f *testing.F) {
+func FuzzRelayedHeartbeats(f *testing.F) {
 	f.Add("PUT", []byte{})
 	f.Add("PUT", nodeID[:])
 	f.Add("GET", append(nodeID[:], 1))
 	f.Fuzz(func(t *testing.T, method string, body []byte) {
-		r, err := http.NewRequest(method, passPath, strings.NewReader(string(body)))
+		r, err := http.NewRequest(method, relayPath, strings.NewReader(string(body)))
 		if err != nil {
 			return
 		}
-		nodes, err := readPassed(r)
+		nodes, err := readRelayedNodes(r)
 		if whole := method == "PUT" && len(body)%16 == 0; (err == nil) != whole || err == nil && len(nodes) != len(body)/16 {
 			t.Errorf("%s of %d bytes: %d nodes, %v", method, len(body), len(nodes), err)
 		}
 	})
 }
 
-// TestServersOfOlderReleasesPassNothingOn has a server that ends the connection at what it does not know.
-func TestServersOfOlderReleasesPassNothingOn(t *testing.T) {
-	us := newCluster(t)
-	listener, err := tls.Listen("tcp", "127.0.0.1:0", us.config(otherID, pki.RoleServer, ProtocolBeat))
+// TestRelayFallsBackOnOlderServers has a server that ends the connection at what it does not know.
+func TestRelayFallsBackOnOlderServers(t *testing.T) {
+	ca := newTestCA(t)
+	listener, err := tls.Listen("tcp", "127.0.0.1:0", ca.config(otherID, pki.RoleServer, ProtocolBeat))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,9 +112,9 @@ func TestServersOfOlderReleasesPassNothingOn(t *testing.T) {
 			if err != nil {
 				return
 			}
-			one := make([]byte, 1)
+			buf := make([]byte, 1)
 			for {
-				if _, err := conn.Read(one); err != nil || one[0] != beatAsk {
+				if _, err := conn.Read(buf); err != nil || buf[0] != opRenew {
 					break
 				}
 				conn.Write([]byte{Standing{Status: cluster.NodeStatusReady}.encode()})
@@ -122,11 +122,11 @@ func TestServersOfOlderReleasesPassNothingOn(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	dialer := NewDialer(DialerConfig{Identity: us.identity(nodeID, pki.RoleClient),
+	dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient),
 		Address: func(cluster.ID) (string, bool) { return listener.Addr().String(), true }})
 	beater := dialer.Beater(otherID)
-	for _, pass := range []bool{true, false, true} {
-		if got, err := beater.Beat(t.Context(), pass); err != nil || got != (Standing{Status: cluster.NodeStatusReady}) {
+	for _, relay := range []bool{true, false, true} {
+		if got, err := beater.Beat(t.Context(), relay); err != nil || got != (Standing{Status: cluster.NodeStatusReady}) {
 			t.Errorf("%+v, %v", got, err)
 		}
 	}
@@ -135,16 +135,16 @@ func TestServersOfOlderReleasesPassNothingOn(t *testing.T) {
 	<-done
 }
 
-func TestTheFirstThatAnswersIsFound(t *testing.T) {
-	us := newCluster(t)
-	living := servePasses(t, us)
+func TestFirstReturnsFirstReachableNode(t *testing.T) {
+	ca := newTestCA(t)
+	living := startRelayLeader(t, ca)
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and says nothing
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer silent.Close()
 	places := map[cluster.ID]string{otherID: living, {1}: silent.Addr().String(), {2}: refusingAddress(t).String(), {3}: silent.Addr().String()}
-	dialer := NewDialer(DialerConfig{Identity: us.identity(nodeID, pki.RoleClient),
+	dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient),
 		Address: func(id cluster.ID) (string, bool) { place, ok := places[id]; return place, ok }})
 	for _, c := range []struct {
 		name   string

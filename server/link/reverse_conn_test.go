@@ -14,9 +14,9 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// TestHiddenNodeIsReached has a server and a third node connect to one that nobody can connect to.
-func TestHiddenNodeIsReached(t *testing.T) {
-	us := newCluster(t)
+// TestNodeBehindNATIsReachable has a server and a third node connect to one that nobody can connect to.
+func TestNodeBehindNATIsReachable(t *testing.T) {
+	ca := newTestCA(t)
 	server, hidden, third := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -35,7 +35,7 @@ func TestHiddenNodeIsReached(t *testing.T) {
 	defer cancel()
 	log := slog.New(slog.DiscardHandler)
 
-	at := us.identity(server, pki.RoleServer)
+	at := ca.identity(server, pki.RoleServer)
 	port := NewPort(PortConfig{Listener: listener, Identity: at, MayRaft: func(cluster.ID) bool { return false }, Logger: log})
 	dialer := NewDialer(DialerConfig{Identity: at, Address: address})
 	running.Go(func() { port.Run(ctx) })
@@ -45,8 +45,8 @@ func TestHiddenNodeIsReached(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	who := us.identity(hidden, pki.RoleClient)
-	inside := NewPort(PortConfig{Listener: nowhere, Identity: who, Logger: log})
+	identity := ca.identity(hidden, pki.RoleClient)
+	inside := NewPort(PortConfig{Listener: nowhere, Identity: identity, Logger: log})
 	running.Go(func() { inside.Run(ctx) })
 	running.Go(func() { // answers each connection with a word
 		for {
@@ -58,7 +58,7 @@ func TestHiddenNodeIsReached(t *testing.T) {
 			conn.Close()
 		}
 	})
-	out := NewDialer(DialerConfig{Identity: who, Address: address})
+	out := NewDialer(DialerConfig{Identity: identity, Address: address})
 	for range Waiting {
 		running.Go(func() {
 			for ctx.Err() == nil {
@@ -67,7 +67,7 @@ func TestHiddenNodeIsReached(t *testing.T) {
 		})
 	}
 
-	other := NewDialer(DialerConfig{Identity: us.identity(third, pki.RoleClient), Address: address, Through: through})
+	other := NewDialer(DialerConfig{Identity: ca.identity(third, pki.RoleClient), Address: address, Through: through})
 	for name, from := range map[string]*Dialer{"the server": dialer, "a third node": other} {
 		for range 20 { // more than wait at a time
 			reached := func() error {
@@ -97,13 +97,13 @@ func TestHiddenNodeIsReached(t *testing.T) {
 }
 
 // A tick that comes as somebody takes the connection says nothing: the next word there is of TLS.
-func TestTakenConnectionDoesNotWait(t *testing.T) {
+func TestTakenReverseConnSendsNoKeepAlive(t *testing.T) {
 	here, there := net.Pipe()
 	defer here.Close()
 	defer there.Close()
-	w := &waiter{conn: here, taken: make(chan struct{})}
+	w := &reverseConn{conn: here, taken: make(chan struct{})}
 	close(w.taken)
-	if err := w.say(waiting); err != nil { // nobody reads
+	if err := w.signal(signalIdle); err != nil { // nobody reads
 		t.Error(err)
 	}
 }

@@ -16,15 +16,15 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// TestANodeMayRestBeforeItReads, as while its disk is busy, although much is on its way to it.
-func TestANodeMayRestBeforeItReads(t *testing.T) {
+// TestBulkWriteToleratesStalledReader, as while its disk is busy, although much is on its way to it.
+func TestBulkWriteToleratesStalledReader(t *testing.T) {
 	t.Parallel()
-	us := newCluster(t)
+	ca := newTestCA(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := NewPort(PortConfig{Listener: listener, Identity: us.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
+	port := NewPort(PortConfig{Listener: listener, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
 		MayRaft: func(cluster.ID) bool { return false }})
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -39,16 +39,16 @@ func TestANodeMayRestBeforeItReads(t *testing.T) {
 	defer server.Close()
 	all.Go(func() { server.Serve(port.HTTP()) })
 
-	dialer := NewDialer(DialerConfig{Identity: us.identity(nodeID, pki.RoleClient), Address: func(cluster.ID) (string, bool) { return listener.Addr().String(), true }})
+	dialer := NewDialer(DialerConfig{Identity: ca.identity(nodeID, pki.RoleClient), Address: func(cluster.ID) (string, bool) { return listener.Addr().String(), true }})
 	defer dialer.Close()
 	const much = 32 << 20
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPut, URL(otherID), bytes.NewReader(make([]byte, much)))
-	answer, err := dialer.http.RoundTrip(r)
+	response, err := dialer.http.RoundTrip(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	if text, err := io.ReadAll(answer.Body); string(text) != fmt.Sprint(much, nil) {
+	defer response.Body.Close()
+	if text, err := io.ReadAll(response.Body); string(text) != fmt.Sprint(much, nil) {
 		t.Errorf("the node has read %q (%v)", text, err)
 	}
 }
