@@ -64,7 +64,7 @@ func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, err
 	}
 	conn.Close()
 	host := hostOf(address)
-	if there, _ := conn.Peer(); there != node || host == pki.ServerName {
+	if peer, _ := conn.Peer(); peer != node || host == pki.ServerName {
 		return "", cluster.Errorf(cluster.CodeRejected, "a different node responds at %s", address)
 	}
 	if host == "127.0.0.1" || host == "::1" { // which every machine is to itself

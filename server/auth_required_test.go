@@ -68,15 +68,15 @@ func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 
 func TestUnfitDetectsServersWithoutAuth(t *testing.T) {
 	for _, c := range []struct {
-		record cluster.Record
-		unfit  bool
+		record   cluster.Record
+		rejected bool
 	}{
 		{cluster.Record{Server: true, Version: "0.0.1", Commands: firstReleaseNewestKind}, true},
 		{cluster.Record{Server: true, Version: "2.0.0", Commands: state.NewestKind}, false},
 		{cluster.Record{Version: "0.0.1"}, false}, // no server
 		{cluster.Record{Server: true}, false},     // which has said nothing yet
 	} {
-		if why := Unfit(cluster.Member{Record: c.record}); (why != "") != c.unfit {
+		if why := Unfit(cluster.Member{Record: c.record}); (why != "") != c.rejected {
 			t.Errorf("%+v: %q", c.record, why)
 		}
 	}

@@ -252,8 +252,8 @@ func (s *Server) listPeers(ctx context.Context) ([]raftPeer, time.Duration, erro
 		p.left = p.left || closed && !p.voter && Unfit(members[p.id]) != ""
 	}
 	for id, m := range members {
-		seated := slices.ContainsFunc(peers, func(p raftPeer) bool { return p.id == id })
-		if !seated && !(closed && Unfit(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == s.Epoch() && !s.Removed(id) {
+		inConfig := slices.ContainsFunc(peers, func(p raftPeer) bool { return p.id == id })
+		if !inConfig && !(closed && Unfit(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == s.Epoch() && !s.Removed(id) {
 			peers = append(peers, raftPeer{id: id, alive: true})
 		}
 	}

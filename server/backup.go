@@ -49,19 +49,19 @@ func (s *Server) Backup(sn *state.Snapshot, version, passphrase string) ([]byte,
 
 // nodeAddresses are where the nodes are that gossip knows.
 func (s *Server) nodeAddresses() []backup.Place {
-	places := []backup.Place{}
+	addresses := []backup.Place{}
 	for id, m := range s.membersByID() {
 		if m.State == cluster.MemberLeft || m.Left || m.RPC == "" {
 			continue
 		}
-		place := backup.Place{Node: id, RPC: m.RPC}
+		address := backup.Place{Node: id, RPC: m.RPC}
 		if s.config.Gossip != nil {
-			place.Gossip = s.config.Gossip(id)
+			address.Gossip = s.config.Gossip(id)
 		}
-		places = append(places, place)
+		addresses = append(addresses, address)
 	}
-	slices.SortFunc(places, func(a, b backup.Place) int { return a.Node.Compare(b.Node) })
-	return places
+	slices.SortFunc(addresses, func(a, b backup.Place) int { return a.Node.Compare(b.Node) })
+	return addresses
 }
 
 // restorePartSize is how much of a saved state one entry of the log has.
@@ -162,11 +162,11 @@ func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, p
 	if err != nil {
 		return nil, err
 	}
-	seal, err := s.caKeys.newSealKey()
+	sealKey, err := s.caKeys.newSealKey()
 	if err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
-	sealed, err := found.Authority.Seal(seal)
+	sealed, err := found.Authority.Seal(sealKey)
 	if err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
@@ -182,8 +182,8 @@ func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, p
 func (s *Server) replaceState(ctx context.Context, request string, saved []byte, old *state.Snapshot) error {
 	now := time.Now()
 	command := &state.ReplaceState{At: now.UnixNano(), RequestID: request, Name: rand.Text(), Parts: (len(saved) + restorePartSize - 1) / restorePartSize, Evals: evalsForAllJobs(old, now)}
-	for key, stays := range keptOnRestore {
-		if stays {
+	for key, keep := range keptOnRestore {
+		if keep {
 			command.Keep = append(command.Keep, key)
 		}
 	}

@@ -225,12 +225,12 @@ func TestEveryMetaKeyHasRestorePolicy(t *testing.T) {
 		for _, fact := range name.FindAllStringSubmatch(string(text), -1) {
 			found++
 			if _, known := keptOnRestore[fact[2]]; !known {
-				t.Errorf("%s: %s (%q) is not in facts: does it stay as it is when restoring the cluster state from a backup?", path, fact[1], fact[2])
+				t.Errorf("%s: %s (%q) is not in keptOnRestore: decide whether a restore keeps its current value", path, fact[1], fact[2])
 			}
 		}
 	}
 	if found < len(keptOnRestore)-2 {
-		t.Errorf("%d facts found, and there are %d", found, len(keptOnRestore))
+		t.Errorf("found %d meta keys in the source, but keptOnRestore has %d", found, len(keptOnRestore))
 	}
 }
 
@@ -245,13 +245,13 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	b, c := r.start(2), r.start(3)
 	r.waitForVoters(3, a, b, c)
 	for _, s := range []*clusterServer{b, c} { // as maintainCAKey does over the API, which nobody serves here
-		var seal []byte
+		var sealKey []byte
 		r.eventually("its own seal", func() bool {
 			var err error
-			seal, err = s.caKeys.readSealKey()
+			sealKey, err = s.caKeys.readSealKey()
 			return err == nil
 		})
-		sealed, err := r.authority.Seal(seal)
+		sealed, err := r.authority.Seal(sealKey)
 		r.must(err)
 		_, err = a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaSealedBy + s.id.String(), Value: sealed})
 		r.must(err)

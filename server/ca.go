@@ -36,9 +36,9 @@ func Found(dir, identityDir string, id cluster.ID, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	seal := make([]byte, sealKeySize)
-	rand.Read(seal)
-	sealed, err := authority.Seal(seal)
+	sealKey := make([]byte, sealKeySize)
+	rand.Read(sealKey)
+	sealed, err := authority.Seal(sealKey)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func Found(dir, identityDir string, id cluster.ID, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if err := link.WriteFile(filepath.Join(dir, sealKeyFile), seal); err != nil {
+	if err := link.WriteFile(filepath.Join(dir, sealKeyFile), sealKey); err != nil {
 		return fmt.Errorf("write seal key: %w", err)
 	}
 	if err := link.WriteFile(filepath.Join(dir, sealedCAKeyFile), sealed); err != nil {
@@ -84,30 +84,30 @@ const adviceRestoreKey = "restore the file from a copy, or the key from a backup
 
 // readSealKey is this server's own 32 bytes.
 func (k *caKeyStore) readSealKey() ([]byte, error) {
-	seal, err := os.ReadFile(filepath.Join(k.dir, sealKeyFile))
+	sealKey, err := os.ReadFile(filepath.Join(k.dir, sealKeyFile))
 	if err != nil {
 		return nil, fmt.Errorf("read seal key: %w: %s", err, adviceRestoreKey)
 	}
-	return seal, nil
+	return sealKey, nil
 }
 
 // ensureSealKey is seal, drawn if this server has none, or what is left of one: what was sealed with one that is lost is to be sealed anew.
 func (k *caKeyStore) ensureSealKey() ([]byte, error) {
-	seal, err := k.readSealKey()
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(seal) != sealKeySize {
+	sealKey, err := k.readSealKey()
+	if errors.Is(err, fs.ErrNotExist) || err == nil && len(sealKey) != sealKeySize {
 		return k.newSealKey()
 	}
-	return seal, err
+	return sealKey, err
 }
 
 // newSealKey draws another seal. What was sealed with the one before cannot be opened any more.
 func (k *caKeyStore) newSealKey() ([]byte, error) {
-	seal := make([]byte, sealKeySize)
-	rand.Read(seal)
-	if err := link.WriteFile(filepath.Join(k.dir, sealKeyFile), seal); err != nil {
+	sealKey := make([]byte, sealKeySize)
+	rand.Read(sealKey)
+	if err := link.WriteFile(filepath.Join(k.dir, sealKeyFile), sealKey); err != nil {
 		return nil, fmt.Errorf("write seal key: %w", err)
 	}
-	return seal, nil
+	return sealKey, nil
 }
 
 // saveSealedKey has the cluster's first server find the sealed key at its next start, too, before it has read its log. nil changes nothing.
@@ -152,11 +152,11 @@ func (k *caKeyStore) open() (*pki.Authority, error) {
 	if sealed == nil {
 		return nil, errNoCAKey
 	}
-	seal, err := k.readSealKey()
+	sealKey, err := k.readSealKey()
 	if err != nil {
 		return nil, err
 	}
-	authority, err := pki.Unseal(pki.PEM(k.identity.Authority()), sealed, seal)
+	authority, err := pki.Unseal(pki.PEM(k.identity.Authority()), sealed, sealKey)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt CA key with %s in %s: %w: %s", sealKeyFile, k.dir, err, adviceRestoreKey)
 	}

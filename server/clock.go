@@ -48,7 +48,7 @@ func (s *Server) Time() time.Time {
 
 // syncClock compares this server's clock with those of the others, until ctx ends.
 func (s *Server) syncClock(ctx context.Context) error {
-	wrong := false
+	skewed := false
 	for delay := firstClockSyncDelay; ctx.Err() == nil; delay = min(2*delay, clockSyncInterval) {
 		queriedAt, others := time.Now(), s.otherServers()
 		own := s.now().Round(0)
@@ -58,10 +58,10 @@ func (s *Server) syncClock(ctx context.Context) error {
 		case known:
 			s.clock.Store(&clockReading{median, queriedAt})
 			warning := link.ClockWords(median, own, own)
-			if warning != "" && !wrong {
+			if warning != "" && !skewed {
 				s.logger.Warn(warning)
 			}
-			wrong = warning != ""
+			skewed = warning != ""
 		case before != nil && (len(others) == 0 || time.Since(before.local) > clockReadingTTL):
 			s.clock.Store(nil)
 		}

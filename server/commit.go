@@ -134,8 +134,8 @@ func (c *committer) verifyLeader() verifyResult {
 		}
 		for delay := time.After(ackRecheckInterval); delay != nil; {
 			term := c.raft.CurrentTerm()
-			enough, changed := c.acks.hasQuorum(c.self, servers.Configuration().Servers, round, term)
-			if enough {
+			ok, changed := c.acks.hasQuorum(c.self, servers.Configuration().Servers, round, term)
+			if ok {
 				return verifyResult{term: term}
 			}
 			select {

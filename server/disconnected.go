@@ -64,8 +64,8 @@ func (l *leaseTable) lastAcknowledged(id cluster.ID) time.Time {
 func affectedJobs(snapshot *state.Snapshot, node cluster.ID) []*cluster.Job {
 	jobs := map[cluster.JobKey]*cluster.Job{}
 	for alloc := range snapshot.AllocsByNode(node) {
-		alone := alloc.ClientStatus == cluster.ClientLost && alloc.Group().Unique() && alloc.Details().NextAllocation.IsZero()
-		if alloc.Occupies() || alone {
+		lostSingleton := alloc.ClientStatus == cluster.ClientLost && alloc.Group().Unique() && alloc.Details().NextAllocation.IsZero()
+		if alloc.Occupies() || lostSingleton {
 			jobs[alloc.Job.Key()] = alloc.Job
 		}
 	}

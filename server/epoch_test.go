@@ -549,21 +549,21 @@ func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 	r := newTestCluster(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
-	gone, stays := serverID(7), serverID(8)
-	for _, id := range []cluster.ID{gone, stays} {
+	gone, keep := serverID(7), serverID(8)
+	for _, id := range []cluster.ID{gone, keep} {
 		r.must(a.Register(t.Context(), newNode(id, "n"+id.Short())))
 		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
 		r.must(err)
 	}
 	r.updateGossip(func() {
 		r.members[gone] = cluster.Member{State: cluster.MemberLeft, Record: cluster.Record{Node: gone}}
-		r.members[stays] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: stays}}
+		r.members[keep] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: keep}}
 	})
 	r.eventually("its end", func() bool {
 		sn := a.Snapshot()
 		return sn.Node(gone) == nil && sn.Meta(metaMember+gone.String()) == nil
 	})
-	if sn := a.Snapshot(); sn.Node(stays) == nil || sn.Meta(metaMember+stays.String()) == nil {
+	if sn := a.Snapshot(); sn.Node(keep) == nil || sn.Meta(metaMember+keep.String()) == nil {
 		t.Error("another is forgotten")
 	}
 }
@@ -617,28 +617,28 @@ func TestMoveStateAsideIsResumable(t *testing.T) {
 
 // TestHandshakeRejectsDifferentEpoch has servers of two epochs greet one another: both refuse, and the older learns of the newer.
 func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
-	for _, c := range []struct{ ours, theirs uint64 }{{0, 0}, {1 << 32, 1 << 32}, {0, 1 << 32}, {2 << 32, 1 << 32}, {1<<32 | 1, 1<<32 | 2}} {
-		one := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.ours}}
-		two := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.theirs}}
-		here, there := net.Pipe()
+	for _, c := range []struct{ local, remote uint64 }{{0, 0}, {1 << 32, 1 << 32}, {0, 1 << 32}, {2 << 32, 1 << 32}, {1<<32 | 1, 1<<32 | 2}} {
+		one := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.local}}
+		two := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.remote}}
+		here, peer := net.Pipe()
 		answers := make(chan error, 1)
-		go func() { answers <- two.handshake(there) }()
+		go func() { answers <- two.handshake(peer) }()
 		// a pipe has no buffer, so that two who speak at once would wait for each other
 		err := one.handshake(bufferedConn{here})
-		if other := <-answers; (err == nil) != (c.ours == c.theirs) || (other == nil) != (err == nil) {
-			t.Errorf("%x meets %x: %v, %v", c.ours, c.theirs, err, other)
+		if other := <-answers; (err == nil) != (c.local == c.remote) || (other == nil) != (err == nil) {
+			t.Errorf("%x meets %x: %v, %v", c.local, c.remote, err, other)
 		}
-		if older := min(c.ours, c.theirs); older != max(c.ours, c.theirs) {
+		if older := min(c.local, c.remote); older != max(c.local, c.remote) {
 			loser := one
-			if c.theirs == older {
+			if c.remote == older {
 				loser = two
 			}
 			if !loser.current().isSuperseded() {
-				t.Errorf("%x meets %x: the older does not know", c.ours, c.theirs)
+				t.Errorf("%x meets %x: the older does not know", c.local, c.remote)
 			}
 		}
 		here.Close()
-		there.Close()
+		peer.Close()
 	}
 }
 

@@ -50,8 +50,8 @@ func (k *keyringAcks) missing(nodes []cluster.ID, version uint64) []cluster.ID {
 }
 
 // nextKeyring is what follows the keyring now that these living nodes do not hold it yet; not ok: nothing.
-func nextKeyring(ring cluster.Keyring, lacking []cluster.ID) (next cluster.Keyring, ok bool) {
-	if len(lacking) > 0 {
+func nextKeyring(ring cluster.Keyring, missing []cluster.ID) (next cluster.Keyring, ok bool) {
+	if len(missing) > 0 {
 		return ring, false
 	}
 	return ring.Next()
@@ -244,7 +244,7 @@ func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) 
 	if leader.ID.IsZero() || leader.Self {
 		return errNoCAKey
 	}
-	seal, err := s.caKeys.ensureSealKey()
+	sealKey, err := s.caKeys.ensureSealKey()
 	if err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) 
 	ctx, cancel := context.WithTimeout(ctx, leaderRequestTimeout)
 	defer cancel()
 	self := s.config.Identity
-	err = client.SealFor(ctx, self.ID(), seal)
+	err = client.SealFor(ctx, self.ID(), sealKey)
 	if cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
 	}
@@ -263,5 +263,5 @@ func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) 
 	if _, again := client.Put(ctx, api.SelfRenew.URL(self.ID().String()), api.Query{}, api.SelfRenewRequest{Key: self.Leaf().RawSubjectPublicKeyInfo, Certificate: self.Leaf().Raw}, nil); again != nil {
 		return err
 	}
-	return client.SealFor(ctx, self.ID(), seal)
+	return client.SealFor(ctx, self.ID(), sealKey)
 }

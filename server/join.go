@@ -397,7 +397,7 @@ func tokenSecret(authority *pki.Authority, id [8]byte) (secret [16]byte, err err
 func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r api.JoinTokenRequest, now time.Time) (*api.JoinToken, error) {
 	out := &api.JoinToken{Role: r.Role}
 	recent := func(at int64) bool { return now.UnixNano()-at < state.RequestWindow }
-	var made *tokenRecord
+	var created *tokenRecord
 	for key, text := range s.Snapshot().Metas(metaToken) {
 		var t tokenRecord
 		if err := json.Unmarshal(text, &t); err != nil {
@@ -407,12 +407,12 @@ func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r a
 			out.Rotated++
 		}
 		if t.MadeBy == request && recent(t.Made) {
-			made = &t
+			created = &t
 		}
 	}
 	switch {
-	case made != nil:
-		return out, s.fillToken(out, authority, made, r.Uses)
+	case created != nil:
+		return out, s.fillToken(out, authority, created, r.Uses)
 	case r.Role != api.RoleAll:
 		return nil, cluster.Errorf(cluster.CodeConflict, "create join token: this request already created a token that is no longer valid: use another %s", api.HeaderRequestID)
 	}
@@ -531,8 +531,8 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	key, now := sha256.Sum256(r.Key), time.Now()
 	name := s.membersByID()[node].Name // of a server that is no client, which does not register
 	return s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
-		since, may := mayHaveUnknownMembers(sn, now)
-		if !may || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // clocks differ
+		since, possible := mayHaveUnknownMembers(sn, now)
+		if !possible || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // clocks differ
 			sn.Meta(metaMember+node.String()) != nil || CheckTrusted(sn, node) != nil {
 			return nil, nil
 		}
@@ -599,7 +599,7 @@ func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.
 		if err != nil {
 			return nil, err
 		}
-		if _, may := mayHaveUnknownMembers(sn, time.Now()); member == nil && !may && sn.Node(node) == nil {
+		if _, possible := mayHaveUnknownMembers(sn, time.Now()); member == nil && !possible && sn.Node(node) == nil {
 			return nil, cluster.Errorf(cluster.CodeNotFound, "remove node %s: not a member of the cluster", node)
 		}
 		if node == s.config.Identity.ID() {

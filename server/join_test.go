@@ -30,8 +30,8 @@ func TestRevokedJoinTokensDoNotCountTowardLimit(t *testing.T) {
 	if _, err := s.MakeToken(t.Context(), "", client); err == nil || !strings.Contains(err.Error(), "-rotate") {
 		t.Errorf("beside %d tokens: %v", maxTokens, err)
 	}
-	if made, err := s.MakeToken(t.Context(), "", api.JoinTokenRequest{Role: "client", Rotate: true}); err != nil || made.Rotated != maxTokens {
-		t.Errorf("made invalid: %+v, %v", made, err)
+	if created, err := s.MakeToken(t.Context(), "", api.JoinTokenRequest{Role: "client", Rotate: true}); err != nil || created.Rotated != maxTokens {
+		t.Errorf("made invalid: %+v, %v", created, err)
 	}
 	if _, err := s.MakeToken(t.Context(), "", client); err != nil {
 		t.Errorf("beside one that is valid: %v", err)

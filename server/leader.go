@@ -36,9 +36,9 @@ func (s *Server) monitorLeadership(ctx context.Context) error {
 	defer stepDown()
 	for {
 		select {
-		case leads := <-changes:
+		case isLeader := <-changes:
 			stepDown()
-			if leads {
+			if isLeader {
 				stop = s.startLeaderLoop(ctx)
 			}
 		case <-ctx.Done():

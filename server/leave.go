@@ -48,12 +48,12 @@ func (s *Server) Leave(ctx context.Context) error {
 				s.logger.Info("leadership transfer is not complete, retrying", "err", err)
 			}
 		}
-		obstacle := s.leaveBlocker(ctx)
-		if obstacle == "" {
+		blocker := s.leaveBlocker(ctx)
+		if blocker == "" {
 			return nil
 		}
 		if ctx.Err() == nil { // what is said of the last question after it, is only that it was broken off
-			why = obstacle
+			why = blocker
 		}
 		planner.Pause(ctx, leavePollInterval)
 		if ctx.Err() != nil {

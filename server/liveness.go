@@ -239,9 +239,9 @@ const maxConcurrentProbes = 512
 // of meanwhile, each as soon as that is known. Those that somebody reaches are in doubt for a moment.
 func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.Node, probes map[cluster.ID]probeState) error {
 	type probeResult struct {
-		node     *cluster.Node
-		self     bool
-		vouchers []cluster.ID
+		node      *cluster.Node
+		self      bool
+		witnesses []cluster.ID
 	}
 	suspects = suspects[:min(len(suspects), maxConcurrentProbes)] // the others at the next look
 	results := make(chan probeResult, len(suspects))
@@ -261,10 +261,10 @@ func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.No
 			return nil
 		}
 		id, why := found.node.ID, "no gossip or heartbeats, and no other node can reach it"
-		if len(found.vouchers) > 0 {
-			why = "no gossip or heartbeats, and only node " + found.vouchers[0].Short() + " reports reaching it"
+		if len(found.witnesses) > 0 {
+			why = "no gossip or heartbeats, and only node " + found.witnesses[0].Short() + " reports reaching it"
 		}
-		next, reachable := probes[id].update(found.self, found.vouchers, time.Now())
+		next, reachable := probes[id].update(found.self, found.witnesses, time.Now())
 		if reachable {
 			probes[id] = next
 			continue

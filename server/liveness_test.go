@@ -13,10 +13,10 @@ func TestSingleWitnessGraceExpires(t *testing.T) {
 	a, b := cluster.ID{1}, cluster.ID{2}
 	one, two, none := []cluster.ID{a}, []cluster.ID{a, b}, []cluster.ID(nil)
 	type round struct {
-		after    time.Duration
-		self     bool
-		vouchers []cluster.ID
-		want     bool
+		after     time.Duration
+		self      bool
+		witnesses []cluster.ID
+		want      bool
 	}
 	for _, c := range []struct {
 		name   string
@@ -35,7 +35,7 @@ func TestSingleWitnessGraceExpires(t *testing.T) {
 		now := time.Unix(1000, 0)
 		for i, r := range c.rounds {
 			now = now.Add(r.after)
-			next, reachable := d.update(r.self, r.vouchers, now)
+			next, reachable := d.update(r.self, r.witnesses, now)
 			if reachable != r.want || reachable && !now.Before(next.until) {
 				t.Errorf("%s: in round %d it is spared: %v, until %v", c.name, i, reachable, next.until.Sub(now))
 			}
@@ -81,10 +81,10 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 func TestNodeIsSuspectWithoutGossipAndLease(t *testing.T) {
 	const lease = leaseTTL
 	for _, c := range []struct {
-		name string
-		sign livenessState
-		want livenessVerdict
-		next time.Duration
+		name  string
+		state livenessState
+		want  livenessVerdict
+		next  time.Duration
 	}{
 		{"heard of, and in gossip", livenessState{time.Second, cluster.MemberAlive, time.Hour, false}, verdictAlive, time.Second},
 		{"heard of, though gossip has it dead", livenessState{time.Second, cluster.MemberDead, time.Hour, false}, verdictAlive, time.Second},
@@ -96,7 +96,7 @@ func TestNodeIsSuspectWithoutGossipAndLease(t *testing.T) {
 		{"silent for long and never met", livenessState{restartGrace, 0, 0, false}, verdictSuspect, 0},
 		{"said goodbye", livenessState{0, cluster.MemberLeft, 0, false}, verdictLeft, 0},
 	} {
-		if got, next := c.sign.evaluate(lease); got != c.want || next != c.next {
+		if got, next := c.state.evaluate(lease); got != c.want || next != c.next {
 			t.Errorf("%s: verdict %d, again after %v; want %d, %v", c.name, got, next, c.want, c.next)
 		}
 	}
@@ -132,7 +132,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	l := &testServer{Server: a.Server, t: t}
-	removed, stays := serverID(7), serverID(8)
+	removed, keep := serverID(7), serverID(8)
 	joins := func(id cluster.ID) {
 		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
 		r.must(err)
@@ -144,13 +144,13 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	joins(removed)
 	l.register(newJob("web", 1, 100))
 	l.eventually("work", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
-	joins(stays)
+	joins(keep)
 	r.must(a.RemoveMember(t.Context(), "", removed))
 	l.eventually("the work to move", func(sn *state.Snapshot) bool {
 		allocs := activeAllocs(sn, "web")
-		return len(allocs) == 1 && allocs[0].NodeID == stays
+		return len(allocs) == 1 && allocs[0].NodeID == keep
 	})
-	if asked := a.chooseWitnesses(stays); len(asked) > 0 {
+	if asked := a.chooseWitnesses(keep); len(asked) > 0 {
 		t.Errorf("%v are asked whether another node lives", asked)
 	}
 	ring, err := a.RotateKeyring(t.Context(), "")
@@ -158,7 +158,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	r.eventually("another key of the gossip", func() bool {
 		now, err := a.KeyringView()
 		r.must(err)
-		for _, id := range []cluster.ID{a.id, stays} { // as they say when they ask for the keys
+		for _, id := range []cluster.ID{a.id, keep} { // as they say when they ask for the keys
 			a.Holds(id, now.Version)
 		}
 		return !now.Rotating && now.Version > ring.Version

@@ -20,7 +20,7 @@ func (s *Server) gcDepartedNodes(ctx context.Context) error {
 				continue
 			}
 			left[id] = true
-			if _, may := mayHaveUnknownMembers(snapshot, time.Now()); snapshot.Meta(metaMember+id.String()) == nil && (!may || s.Removed(id)) {
+			if _, possible := mayHaveUnknownMembers(snapshot, time.Now()); snapshot.Meta(metaMember+id.String()) == nil && (!possible || s.Removed(id)) {
 				continue
 			}
 			if err := s.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return departureSwaps(sn, id, time.Now()) }}); err != nil {
@@ -79,7 +79,7 @@ func (s *Server) releaseTiedAllocs(ctx context.Context, snapshot *state.Snapshot
 // departureSwaps is what is forgotten of a member that left: its certificate is not renewed any more. Its key is gone with its directory, so it
 // need not be kept out by name as one that was removed, unless nodes may be members that the state does not know.
 func departureSwaps(sn *state.Snapshot, id cluster.ID, now time.Time) (swaps []state.MetaSwap, err error) {
-	if _, may := mayHaveUnknownMembers(sn, now); may {
+	if _, possible := mayHaveUnknownMembers(sn, now); possible {
 		if swaps, err = markRemoved(sn, id); err != nil {
 			return nil, err
 		}

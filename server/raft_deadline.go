@@ -18,10 +18,10 @@ const (
 
 // limitBatch is what goes into one request of the entries that are to be sent. The rest follows in the next: Raft looks at what the
 // request had.
-func limitBatch(entries []*raft.Log, most int) []*raft.Log {
+func limitBatch(entries []*raft.Log, maxBytes int) []*raft.Log {
 	size := 0
 	for i, entry := range entries {
-		if size += len(entry.Data) + len(entry.Extensions); size > most && i > 0 {
+		if size += len(entry.Data) + len(entry.Extensions); size > maxBytes && i > 0 {
 			return entries[:i]
 		}
 	}
@@ -68,13 +68,13 @@ func (c *deadlineConn) set(t time.Time, deadlines ...*time.Time) error {
 
 // Write implements net.Conn.
 func (c *deadlineConn) Write(p []byte) (int, error) {
-	takes := time.Duration(len(p)) * time.Second / minBandwidth
+	transferTime := time.Duration(len(p)) * time.Second / minBandwidth
 	c.mu.Lock()
 	if now := time.Now(); c.deliveredBy.Before(now) {
 		c.deliveredBy = now
 	}
-	c.deliveredBy = c.deliveredBy.Add(takes)
-	err := c.extendLocked(takes, &c.read, &c.write)
+	c.deliveredBy = c.deliveredBy.Add(transferTime)
+	err := c.extendLocked(transferTime, &c.read, &c.write)
 	c.mu.Unlock()
 	if err != nil {
 		return 0, err

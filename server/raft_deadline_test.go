@@ -32,8 +32,8 @@ func (l *slowStreamLayer) Close() error   { close(l.closed); return nil }
 func (l *slowStreamLayer) Addr() net.Addr { return &net.TCPAddr{} }
 
 func (l *slowStreamLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
-	here, there := net.Pipe()
-	l.accepted <- there
+	here, peer := net.Pipe()
+	l.accepted <- peer
 	return &deadlineConn{Conn: slowConn{here, l.speed}}, nil
 }
 
@@ -183,8 +183,8 @@ func TestManyLargeEntriesCommitQuickly(t *testing.T) {
 func TestDeadlineConnTimesOutWithoutReader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		here, there := net.Pipe()
-		defer there.Close()
+		here, peer := net.Pipe()
+		defer peer.Close()
 		conn := &deadlineConn{Conn: here}
 		defer conn.Close()
 		start := time.Now()

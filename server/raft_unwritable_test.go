@@ -94,11 +94,11 @@ func TestServerStartsOnReadOnlyDisk(t *testing.T) {
 // TestUnwritableServerDelaysElection: others have two full timeouts, of one to two times theirs each, before it stands.
 func TestUnwritableServerDelaysElection(t *testing.T) {
 	for _, c := range []struct {
-		stands, shy bool
-		want        string
+		electable, degraded bool
+		want                string
 	}{{true, false, "700ms"}, {true, true, "2.8s"}, {false, false, "24h0m0s"}, {false, true, "24h0m0s"}} {
-		if got := electionTimeout(c.stands, c.shy).String(); got != c.want {
-			t.Errorf("stands %v, shy %v: %v, want %v", c.stands, c.shy, got, c.want)
+		if got := electionTimeout(c.electable, c.degraded).String(); got != c.want {
+			t.Errorf("stands %v, shy %v: %v, want %v", c.electable, c.degraded, got, c.want)
 		}
 	}
 	if raftDegradedTimeout < 4*raftTimeout {

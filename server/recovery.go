@@ -39,13 +39,13 @@ func AskCopies(ctx context.Context, dialer *link.Dialer, servers []cluster.ID, e
 
 // View is the copy as people see it.
 func (p Progress) View() *api.Copy {
-	moment := func(ns int64) time.Time {
+	toTime := func(ns int64) time.Time {
 		if ns == 0 {
 			return time.Time{}
 		}
 		return time.Unix(0, ns).UTC()
 	}
-	return &api.Copy{Epoch: cluster.EpochNumber(p.Epoch), LastIndex: p.Last, LastTerm: p.LogTerm, LastAt: moment(p.LastAt), Heard: moment(p.Heard),
+	return &api.Copy{Epoch: cluster.EpochNumber(p.Epoch), LastIndex: p.Last, LastTerm: p.LogTerm, LastAt: toTime(p.LastAt), Heard: toTime(p.Heard),
 		Leader: p.Leader, Voters: p.Voters, Outdated: p.Known > p.Epoch, Disk: p.Disk}
 }
 

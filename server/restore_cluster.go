@@ -108,11 +108,11 @@ func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch
 	if err := errors.Join(s.stageLog(dir, old), s.stageIdentity(identityDir, found, old)); err != nil {
 		return err
 	}
-	seal, err := s.caKeys.ensureSealKey()
+	sealKey, err := s.caKeys.ensureSealKey()
 	if err != nil {
 		return err
 	}
-	sealed, err := found.Authority.Seal(seal)
+	sealed, err := found.Authority.Seal(sealKey)
 	if err != nil {
 		return err
 	}

@@ -125,9 +125,9 @@ func Open(c Config) (*Server, error) {
 // none, but asks for another Open. The ways to other servers should work until it has returned: they learn of the end.
 func (s *Server) Run(ctx context.Context) error {
 	stopRequested := ctx.Done()
-	working, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	group, ctx := errgroup.WithContext(working)
+	group, ctx := errgroup.WithContext(runCtx)
 	group.Go(func() error {
 		select {
 		case <-stopRequested:
