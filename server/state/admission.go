@@ -1,3 +1,5 @@
+// This file implements admission control: quotas and other namespace rules.
+
 package state
 
 import (
@@ -8,9 +10,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Ruled is a registration, a scaling or a launch, or what has a job run again that has ended, that is refused (CodeRejected) unless the rules of the job's namespace allow it, as they and what is
-// used are when it is applied: so of two that are under way at once only the one passes that there is room for. Of what older servers wrote nothing
-// is refused; they know no rules.
+// Ruled wraps a command with admission checks: a registration, scaling, launch, or rerun of a dead
+// job. The command fails with CodeRejected unless the namespace's rules allow it, given the rules
+// and usage at the time it is applied. Two concurrent commands therefore cannot exceed a quota
+// together. Commands from older servers, which have no rules, are never rejected.
 type Ruled struct{ Change Command }
 
 func (c *Ruled) kind() Kind      { return KindRuled }
@@ -23,7 +26,8 @@ func (c *Ruled) apply(w *writer) (Result, error) {
 	return c.Change.apply(w)
 }
 
-// Rule is the command as it must be committed: Ruled if it changes a job whose namespace has rules.
+// Rule returns the command to commit: c wrapped in [Ruled] if it changes a job whose namespace has
+// rules, and otherwise c.
 func (sn *Snapshot) Rule(c Command) Command {
 	var namespaces []string
 	switch c := c.(type) {
@@ -46,7 +50,8 @@ func (sn *Snapshot) Rule(c Command) Command {
 	return c
 }
 
-// checkRules refuses what the job would become, if the command that is applied obeys rules.
+// checkRules checks the job's next version against its namespace's rules, if the current command
+// enforces them.
 func (w *writer) checkRules(entry *jobEntry, next *cluster.Job) error {
 	if !w.enforceRules {
 		return nil
@@ -54,7 +59,8 @@ func (w *writer) checkRules(entry *jobEntry, next *cluster.Job) error {
 	return w.checkAdmission(entry, next)
 }
 
-// checkRerunRules refuses to have a job that has ended run what of it did not end well, if the command that is applied obeys rules.
+// checkRerunRules checks a rerun of a dead job's unsuccessful allocations against its namespace's
+// rules, if the current command enforces them.
 func (w *writer) checkRerunRules(entry *jobEntry) error {
 	if !w.enforceRules || entry == nil || entry.job == nil || entry.job.Status != cluster.JobStatusDead {
 		return nil
@@ -62,10 +68,11 @@ func (w *writer) checkRerunRules(entry *jobEntry) error {
 	return w.checkAdmissionOf(entry, entry.job, w.remainingUsage(entry))
 }
 
-// metaQuota is the key of a fact that holds a quota, with its name. The state reads it itself.
+// metaQuota is the key prefix of quotas. The name follows. The state store itself reads these keys.
 const metaQuota = "quota/"
 
-// checkAdmission refuses a job's next version that the rules of its namespace do not allow. entry is nil for a job that is not there.
+// checkAdmission returns an error if the namespace's rules do not allow the job's next version.
+// entry is nil for a new job.
 func (c *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
 	return c.checkAdmissionOf(entry, next, c.fullUsage(next))
 }
@@ -85,13 +92,13 @@ func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, request
 	if quota == nil {
 		return cluster.Errorf(cluster.CodeRejected, "job %q: namespace %q refers to quota %q, which does not exist: create the quota, or remove it from the namespace", next.ID, ns.Name, ns.Quota)
 	}
-	if next.IsTemplate() { // each launch has to find room; one that never could is told so now
+	if next.IsTemplate() { // each launch is checked separately; reject now a job that could never fit
 		return quota.Allows(next.ID, cluster.Claim{}, cluster.Claim{}, requested)
 	}
 	return quota.Allows(next.ID, c.quotaUsage(ns.Quota), c.jobUsage(entry), requested)
 }
 
-// quota reads a quota, nil if there is none.
+// quota returns a quota, or nil if it does not exist.
 func (c *stateData) quota(name string) (*cluster.QuotaSpec, error) {
 	quota, index, err := readMeta[cluster.QuotaSpec](c, metaQuota+name)
 	if quota != nil {
@@ -100,7 +107,8 @@ func (c *stateData) quota(name string) (*cluster.QuotaSpec, error) {
 	return quota, err
 }
 
-// readMeta reads a fact that is written as JSON, and the index of its last change; nil if there is none.
+// readMeta decodes the JSON value of a meta key, and returns it with the index of its last change.
+// The value is nil if the key does not exist.
 func readMeta[T any](c *stateData, key string) (*T, uint64, error) {
 	entry, ok := c.meta.get(key)
 	if !ok {
@@ -113,10 +121,10 @@ func readMeta[T any](c *stateData, key string) (*T, uint64, error) {
 	return value, entry.index, nil
 }
 
-// QuotaKey is the key of a quota, to wait for its change.
+// QuotaKey returns the watch key for a quota.
 func QuotaKey(name string) Key { return MetaKey(metaQuota + name) }
 
-// Quota is the quota of that name, nil if there is none.
+// Quota returns the named quota, or nil.
 func (sn *Snapshot) Quota(name string) (*cluster.QuotaSpec, error) { return sn.quota(name) }
 
 // Quotas lists the quotas by name.
@@ -132,18 +140,19 @@ func (sn *Snapshot) Quotas() ([]*cluster.QuotaSpec, error) {
 	return all, nil
 }
 
-// PutQuota is the change that stores a quota.
+// PutQuota returns the change that stores a quota.
 func (sn *Snapshot) PutQuota(quota *cluster.QuotaSpec) (MetaSwap, error) {
 	text, err := json.Marshal(quota)
 	return MetaSwap{Key: metaQuota + quota.Name, Old: sn.Meta(metaQuota + quota.Name), New: text}, err
 }
 
-// DropQuota is the change that forgets a quota.
+// DropQuota returns the change that deletes a quota.
 func (sn *Snapshot) DropQuota(name string) MetaSwap {
 	return MetaSwap{Key: metaQuota + name, Old: sn.Meta(metaQuota + name)}
 }
 
-// Claimed is what the jobs of a namespace take, and those of all namespaces that have its quota; the same if it has none.
+// Claimed returns the quota usage of a namespace, and of all namespaces that share its quota. Both
+// are equal if it has no quota.
 func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.Claim) {
 	own = sn.namespaceUsage(ns.Name)
 	if ns.Quota == "" {
@@ -152,10 +161,10 @@ func (sn *Snapshot) Claimed(ns *cluster.Namespace) (own, shared cluster.Claim) {
 	return own, sn.quotaUsage(ns.Quota)
 }
 
-// ClaimedBy is what the jobs of all namespaces with the quota take.
+// ClaimedBy returns the usage of all namespaces that have the quota.
 func (sn *Snapshot) ClaimedBy(quota string) cluster.Claim { return sn.quotaUsage(quota) }
 
-// quotaUsage is what the jobs of all namespaces with the quota take.
+// quotaUsage returns the usage of all namespaces that have the quota.
 func (c *stateData) quotaUsage(quota string) cluster.Claim {
 	var total cluster.Claim
 	for ns := range c.namespaces.values() {
@@ -166,7 +175,7 @@ func (c *stateData) quotaUsage(quota string) cluster.Claim {
 	return total
 }
 
-// namespaceUsage is what the jobs of a namespace take.
+// namespaceUsage returns the quota usage of a namespace's jobs.
 func (c *stateData) namespaceUsage(namespace string) cluster.Claim {
 	var total cluster.Claim
 	for key, number := range c.jobNumbers.from(cluster.JobKey{Namespace: namespace}) {
@@ -178,8 +187,8 @@ func (c *stateData) namespaceUsage(namespace string) cluster.Claim {
 	return total
 }
 
-// jobUsage is what a job takes as it stands: its instances for as long as it wants them to run, wherever they are. Of a batch job those that have ended
-// well are done. While a version follows another only the newer one counts.
+// jobUsage returns a job's quota usage: the allocations that it wants to run, wherever they are.
+// Completed batch allocations do not count. During an update only the newer version counts.
 func (c *stateData) jobUsage(entry *jobEntry) cluster.Claim {
 	if entry == nil || entry.job == nil || entry.job.Stop || entry.job.IsTemplate() || entry.job.RunsToEnd() && entry.job.Status == cluster.JobStatusDead {
 		return cluster.Claim{}
@@ -190,7 +199,8 @@ func (c *stateData) jobUsage(entry *jobEntry) cluster.Claim {
 	return c.remainingUsage(entry)
 }
 
-// remainingUsage is what the instances take that have not ended well, of a job that runs to its end or on every node.
+// remainingUsage returns the usage of the allocations that have not completed, for a batch or
+// system job.
 func (c *stateData) remainingUsage(entry *jobEntry) cluster.Claim {
 	var total cluster.Claim
 	for i := range entry.job.TaskGroups {
@@ -200,11 +210,12 @@ func (c *stateData) remainingUsage(entry *jobEntry) cluster.Claim {
 	return total
 }
 
-// countUnfinished counts the instances of a group that run or are to run, of a job that runs to its end or on every node.
+// countUnfinished counts the allocations of a group that are running or still have to run, for a
+// batch or system job.
 func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 	job := entry.job
 	nodes, done := map[cluster.ID]bool{}, map[cluster.ID]bool{}
-	indexes := map[int32]bool{} // that are done
+	indexes := map[int32]bool{} // indexes of completed allocations
 	for _, slot := range entry.slots {
 		a := c.allocs.at(slot)
 		if a.TaskGroup != g.Name || a.Job.CreateIndex != job.CreateIndex {
@@ -228,7 +239,7 @@ func (c *stateData) countUnfinished(entry *jobEntry, g *cluster.TaskGroup) int {
 	return len(nodes)
 }
 
-// fullUsage is what a job takes of which nothing has run.
+// fullUsage returns the usage of a job of which nothing has run yet.
 func (c *stateData) fullUsage(job *cluster.Job) cluster.Claim {
 	var total cluster.Claim
 	for i := range job.TaskGroups {

@@ -7,7 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// storeWithQuota is a store with a namespace "shop" whose jobs may have so many instances, and two nodes.
+// storeWithQuota returns a store with two nodes and a namespace "shop" that is limited to the given
+// number of allocations.
 func storeWithQuota(t *testing.T, instances string) *testStore {
 	s := newTestStore(t)
 	for n := range uint32(2) {
@@ -26,7 +27,7 @@ func shopJob(name, kind string, count int) *cluster.Job {
 	return job
 }
 
-// propose applies the command as a leader would, and gives why it was refused.
+// propose applies the command as a leader would, and returns the rejection message, or "".
 func (s *testStore) propose(c Command) string {
 	s.t.Helper()
 	if err := s.tryApply(s.Snapshot().Rule(c))[0].Err; err != nil {
@@ -79,7 +80,7 @@ func TestQuotaAppliesToAllJobChanges(t *testing.T) {
 	want(s.propose(launch(4)), `job "p/periodic-4" exceeds quota`)
 	want(s.propose(&RegisterJob{At: s.now, Job: shopJob("all", "system", 1)}), "it requests 2 more allocations")
 
-	// What is there when the quota shrinks goes on, may change and get smaller, and not grow.
+	// When the quota shrinks, existing jobs keep running and may change or shrink, but not grow.
 	s.mustApply(&SetMeta{At: s.now, Key: "quota/small", Value: []byte(`{"Name": "small", "Limits": [{"RegionLimit": {"Instances": 1}}]}`)})
 	changed := shopJob("web", "service", 2)
 	changed.Meta = map[string]string{"release": "2"}
@@ -110,7 +111,7 @@ func TestCompletedBatchAllocsUseNoQuota(t *testing.T) {
 	}
 }
 
-// What failed for good holds nothing, and has to find room again when somebody has it run anew.
+// A permanently failed job uses no quota, and needs quota again for a rerun.
 func TestRerunNeedsQuota(t *testing.T) {
 	s := storeWithQuota(t, "2")
 	job := shopJob("sum", "batch", 1)

@@ -1,3 +1,5 @@
+// This file assigns allocation IDs and finds allocations by ID.
+
 package state
 
 import (
@@ -8,42 +10,45 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// An allocation's slot is the number that the first four bytes of its ID hide, those that people type: it finds the allocation
-// without an index. There are two ways to give slots.
+// An allocation's slot is a number embedded in the first four bytes of its ID, the short ID that
+// users type. It locates the allocation without an index. There are two ways to assign slots.
 //
-// The first is all that the first release knows: the lowest slot that is free, hidden alike in every cluster. A short ID soon
-// comes back there for another allocation.
+// The first release assigns the lowest free slot, and embeds it the same way in every cluster.
+// Short IDs are then soon reused.
 //
-// After the command NumberAllocs, slots grow. They are hidden by a key of the cluster, so that other clusters have other short IDs, and none comes
-// back before billions of allocations were made. The slots below firstMonotonicSlot, and all short IDs that hide them, are left to the
-// first way, so that an allocation from before and a later one never have the same.
+// After the NumberAllocs command, slots are monotonic. They are shuffled with a key of the cluster,
+// so short IDs differ between clusters and are not reused for billions of allocations. Slots below
+// firstMonotonicSlot, and their short IDs, are reserved for the first scheme, so that old and new
+// allocations never collide.
+
+// firstMonotonicSlot is the lowest slot that is assigned after NumberAllocs.
 const firstMonotonicSlot = 1 << 26
 
 const (
-	minTableSize = 1 << 11 // of a table whose slots grow
-	maxTableSize = 1 << 27 // what a damaged size may cost
+	minTableSize = 1 << 11 // of a table with monotonic slots
+	maxTableSize = 1 << 27 // bounds the memory that a corrupt size can cost
 )
 
-// epochSlotGap is how many slots a re-formed cluster leaves out: more than the servers that it lost may have given after the copy of the state
-// from which it goes on.
+// epochSlotGap is the number of slots that a recovered cluster skips. It exceeds what the lost
+// servers may have assigned after the recovered copy of the state.
 const epochSlotGap = 1 << 22
 
-// slotNumbering is how slots are given and hidden.
+// slotNumbering describes how slots are assigned and embedded in IDs.
 type slotNumbering struct {
-	key   [16]byte // zero: slots do not grow
-	epoch uint64   // of the cluster when slots were last left out
-	next  uint32   // the slot to try first, if slots grow
-	mask  uint32   // the place of a slot in the table is slot&mask; all ones if slots do not grow
+	key   [16]byte // zero if slots are not monotonic
+	epoch uint64   // the cluster's epoch when slots were last skipped
+	next  uint32   // the next slot to try, if slots are monotonic
+	mask  uint32   // a slot's position in the table is slot&mask; all ones if slots are not monotonic
 }
 
 func (n *slotNumbering) isMonotonic() bool { return n.key != [16]byte{} }
 
-// embedSlot puts a slot into an ID.
+// embedSlot returns the ID with the slot embedded.
 func (n *slotNumbering) embedSlot(id cluster.ID, slot uint32) cluster.ID {
 	if !n.isMonotonic() {
 		return id.WithSlot(slot)
 	}
-	// The first number on this path that is not left to the first way belongs to no other slot.
+	// Cycle walking: the first value outside the reserved range belongs to no other slot.
 	slot = n.shuffle(slot)
 	for slot < firstMonotonicSlot {
 		slot = n.shuffle(slot)
@@ -51,7 +56,7 @@ func (n *slotNumbering) embedSlot(id cluster.ID, slot uint32) cluster.ID {
 	return id.WithSlot(slot)
 }
 
-// slotOf is what hide put into an ID.
+// slotOf is the inverse of embedSlot.
 func (n *slotNumbering) slotOf(id cluster.ID) uint32 {
 	slot := id.Slot()
 	if slot < firstMonotonicSlot || !n.isMonotonic() {
@@ -64,8 +69,8 @@ func (n *slotNumbering) slotOf(id cluster.ID) uint32 {
 	return slot
 }
 
-// shuffle is a bijection of 32 bits that the key chooses, a Feistel network of four rounds. It keeps no secret: it makes clusters
-// differ.
+// shuffle is a keyed 32-bit permutation, a four-round Feistel network. It is not meant to be
+// secure, only to make clusters differ.
 func (n *slotNumbering) shuffle(x uint32) uint32 {
 	left, right := x>>16, x&0xffff
 	for i := 0; i < len(n.key); i += 4 {
@@ -87,20 +92,20 @@ func (n *slotNumbering) feistelRound(i int, half uint32) uint32 {
 	return (half ^ binary.LittleEndian.Uint32(n.key[i:])) * 0x9E3779B1 >> 16
 }
 
-// slotAfter is the slot after this one. The highest is followed by the first that grew.
+// slotAfter returns the next slot. The highest wraps around to firstMonotonicSlot.
 func slotAfter(slot uint32) uint32 { return max(slot+1, firstMonotonicSlot) }
 
-// allocTable finds allocations by their slots. Where slots grow it is a ring: a slot whose place is taken is passed over, and at most half of the
-// places are.
+// allocTable finds allocations by slot. With monotonic slots it is a ring that is at most half
+// full, and a slot whose position is taken is skipped.
 type allocTable struct {
 	slotNumbering
 	entries vector[cluster.Allocation]
 }
 
-// at is the allocation at the place of a slot: that of the slot, if it is in use.
+// at returns the allocation at the slot's position. If the slot is in use, that is its allocation.
 func (t *allocTable) at(slot uint32) *cluster.Allocation { return t.entries.at(slot & t.mask) }
 
-// find is the allocation of that ID, nil if there is none.
+// find returns the allocation with the ID, or nil.
 func (t *allocTable) find(id cluster.ID) *cluster.Allocation {
 	if a := t.at(t.slotOf(id)); a != nil && a.ID == id {
 		return a
@@ -110,13 +115,13 @@ func (t *allocTable) find(id cluster.ID) *cluster.Allocation {
 
 func (t *allocTable) set(slot uint32, a *cluster.Allocation) { t.entries.set(slot&t.mask, a) }
 
-// all goes through the allocations in the order of their places.
+// all iterates over the allocations in table order.
 func (t *allocTable) all() iter.Seq[*cluster.Allocation] { return t.entries.all() }
 
-// freeze is a copy that later changes leave alone.
+// freeze returns an immutable copy.
 func (t *allocTable) freeze() allocTable { return allocTable{t.slotNumbering, t.entries.freeze()} }
 
-// nextSlot is for a new allocation, which must be stored before the next slot is asked for.
+// nextSlot returns the slot for a new allocation, which must be stored before the next call.
 func (w *writer) nextSlot() uint32 {
 	t := &w.allocs
 	if !t.isMonotonic() {
@@ -134,11 +139,11 @@ func (w *writer) nextSlot() uint32 {
 	}
 }
 
-// resizeAllocTable gives the table another size, in which each allocation must have a place of its own.
+// resizeAllocTable resizes the table. Each allocation must have its own position in the new size.
 func (w *writer) resizeAllocTable(mask uint32) {
 	old := w.allocs
 	w.allocs.mask, w.allocs.entries, w.usedSlots = mask, old.entries.empty(), slotSet{}
-	for node := range w.nodes.all() { // which know the slots of all allocations, without a look at each
+	for node := range w.nodes.all() { // nodes list all slots, so the allocations need not be read
 		for _, slot := range node.slots {
 			w.allocs.set(slot, old.at(slot))
 			w.usedSlots.take(slot & mask)
@@ -146,12 +151,12 @@ func (w *writer) resizeAllocTable(mask uint32) {
 	}
 }
 
-// NumberAllocs makes the slots of allocations grow from here on, so that no short ID comes back. Where they do already, the next epoch leaves some
-// out, and all else changes nothing.
+// NumberAllocs makes allocation slots monotonic, so that short IDs are not reused. If they already
+// are, a newer epoch skips a range of slots, and any other command changes nothing.
 type NumberAllocs struct {
 	At    int64
 	Key   [16]byte // random
-	Epoch uint64   // of the cluster: how often it was re-formed
+	Epoch uint64   // the cluster's epoch, which changes with each recovery
 }
 
 func (c *NumberAllocs) kind() Kind      { return KindNumberAllocs }
@@ -187,7 +192,7 @@ func (c *NumberAllocs) decode(d *decoder) {
 	c.Epoch = d.uint()
 }
 
-// Numbered reports whether there is nothing left to do for NumberAllocs in the epoch.
+// Numbered reports whether NumberAllocs has already been applied for the epoch.
 func (sn *Snapshot) Numbered(epoch uint64) bool {
 	return sn.allocs.isMonotonic() && sn.allocs.epoch >= epoch
 }

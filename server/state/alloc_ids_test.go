@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// testKey makes slots grow.
+// testKey enables monotonic slots.
 var testKey = [16]byte{3, 1, 4, 1, 5, 9, 2, 6, 5, 3, 5, 8, 9, 7, 9, 3}
 
 func TestMonotonicSlotRoundTripsThroughID(t *testing.T) {
@@ -48,7 +48,7 @@ func TestShortIDsDifferBetweenClusters(t *testing.T) {
 	}
 }
 
-// placeMany places instances of a job without ports.
+// placeMany places allocations of a job without ports.
 func (s *testStore) placeMany(job string, n int) []cluster.ID {
 	s.t.Helper()
 	plan := cluster.Plan{}
@@ -67,7 +67,7 @@ func (s *testStore) placeMany(job string, n int) []cluster.ID {
 	return ids
 }
 
-// completeAndReap ends allocations and forgets them.
+// completeAndReap completes allocations and garbage-collects them.
 func (s *testStore) completeAndReap(ids []cluster.ID) {
 	s.t.Helper()
 	var updates []cluster.AllocUpdate
@@ -79,8 +79,8 @@ func (s *testStore) completeAndReap(ids []cluster.ID) {
 	}
 }
 
-// A cluster is upgraded while allocations run, and then makes so many more that the table grows and its places are
-// used again and again. A second copy of the state is saved and restored now and then.
+// A cluster is upgraded while allocations run, and then creates so many that the table grows and
+// its positions are reused. A second copy of the state is saved and restored periodically.
 func TestShortIDsAreNotReused(t *testing.T) {
 	s := newTestStore(t)
 	job := testJob("web")

@@ -1,3 +1,5 @@
+// This file applies and encodes changes of allocations: status reports, stops and derived counts.
+
 package state
 
 import (
@@ -9,16 +11,17 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ReportAllocs is news from nodes. It also stores the evaluations that the leader made of it.
+// ReportAllocs stores allocation updates from clients, and the evaluations that the leader created
+// for them.
 type ReportAllocs struct {
 	At      int64
 	Updates []cluster.AllocUpdate
 	Evals   []cluster.Evaluation
 
-	decodeAs Kind // what it is read as; zero when it is not being read
+	decodeAs Kind // the kind being decoded; zero outside decoding
 }
 
-// StopAllocs is a user's wish to stop allocations.
+// StopAllocs stops allocations at a user's request.
 type StopAllocs struct {
 	At        int64
 	RequestID string
@@ -26,8 +29,9 @@ type StopAllocs struct {
 	Evals     []cluster.Evaluation
 }
 
-// kind is the oldest one that says all that is in the report: KindReportNetworks has the networks of allocations as well,
-// KindReportDeployments also the deployments that their health belongs to.
+// kind returns the oldest kind that can encode the whole report. KindReportNetworks adds the
+// allocations' network status, and KindReportDeployments also the deployments that their health
+// refers to.
 func (c *ReportAllocs) kind() Kind {
 	if slices.ContainsFunc(c.Updates, func(u cluster.AllocUpdate) bool { return !u.DeploymentID.IsZero() }) {
 		return KindReportDeployments
@@ -44,12 +48,12 @@ func (c *StopAllocs) at() int64         { return c.At }
 func (c *ReportAllocs) request() string { return "" }
 func (c *StopAllocs) request() string   { return c.RequestID }
 
-// alloc is an allocation as the writer sees it, nil if there is none.
+// alloc returns an allocation from the writer's working copy, or nil.
 func (w *writer) alloc(id cluster.ID) *cluster.Allocation {
 	return w.allocs.find(id)
 }
 
-// insertAlloc stores a new allocation with all that is derived from it. Its place is free.
+// insertAlloc stores a new allocation and updates all derived data. Its slot must be free.
 func (w *writer) insertAlloc(a *cluster.Allocation) {
 	w.linkAlloc(a)
 	w.recordChange(Change{Object: a})
@@ -66,7 +70,8 @@ func (w *writer) insertAlloc(a *cluster.Allocation) {
 	}
 }
 
-// linkAlloc stores an allocation and what is derived from it, but for what a snapshot holds by itself.
+// linkAlloc stores an allocation and updates the derived data that a saved snapshot does not
+// contain.
 func (w *writer) linkAlloc(a *cluster.Allocation) {
 	slot := w.allocs.slotOf(a.ID)
 	w.usedSlots.take(slot & w.allocs.mask)
@@ -81,7 +86,7 @@ func (w *writer) linkAlloc(a *cluster.Allocation) {
 	w.registerServices(a)
 }
 
-// replaceAlloc stores an allocation in place of an older state of it.
+// replaceAlloc replaces an allocation with a newer version of it.
 func (w *writer) replaceAlloc(old, next *cluster.Allocation) {
 	w.allocs.set(w.allocs.slotOf(next.ID), next)
 	w.recordChange(Change{Object: next, Before: old})
@@ -100,7 +105,7 @@ func (w *writer) replaceAlloc(old, next *cluster.Allocation) {
 	}
 	job := w.jobOfAlloc(next)
 	w.touchJob(job, jobAllocs)
-	if job.job == nil && old.Occupies() && !w.hasActiveAllocs(job) { // the last of a job that was purged
+	if job.job == nil && old.Occupies() && !w.hasActiveAllocs(job) { // the last allocation of a purged job
 		w.dropClaimsOf(job.key.Namespace, job.key.ID)
 	}
 	if old.ClientStatus != next.ClientStatus || old.DesiredStatus != next.DesiredStatus || old.Job.CreateIndex != next.Job.CreateIndex {
@@ -123,7 +128,7 @@ func (w *writer) replaceAlloc(old, next *cluster.Allocation) {
 	}
 }
 
-// countHealth keeps the counts of the deployments that the change concerns.
+// countHealth updates the health counts of the allocation's deployment.
 func (w *writer) countHealth(old, next *cluster.Allocation) {
 	if next.DeploymentID.IsZero() {
 		return
@@ -146,10 +151,10 @@ func addHealth(g cluster.DeploymentGroup, health cluster.HealthStatus, by int) c
 	return g
 }
 
-// jobOfAlloc is the entry of an allocation's job, for writing.
+// jobOfAlloc returns the writable entry of an allocation's job.
 func (w *writer) jobOfAlloc(a *cluster.Allocation) *jobEntry { return w.jobByNumber(w.specOf[a.Job]) }
 
-// countAlloc adds an allocation to its job's counts, or takes it away.
+// countAlloc adds an allocation to its job's counts, or subtracts it if by is negative.
 func (w *writer) countAlloc(job *jobEntry, a *cluster.Allocation, by int) {
 	job.count(a.Job.CreateIndex, a.TaskGroup, a.ClientStatus, int32(by))
 	if !a.Terminal() {
@@ -157,7 +162,7 @@ func (w *writer) countAlloc(job *jobEntry, a *cluster.Allocation, by int) {
 	}
 }
 
-// addUsage adds to a node's usage what an allocation takes of it, vacate takes it back.
+// addUsage adds an allocation's resources to its node's usage. removeUsage reverses it.
 func (w *writer) addUsage(node *nodeEntry, a *cluster.Allocation) {
 	if !a.Occupies() {
 		return
@@ -228,10 +233,12 @@ func (c *ReportAllocs) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-// applyAllocUpdate is the allocation after its node's report, nil if nothing changes. Statuses move forward alone, but for an
-// unknown one, which becomes what the report says once the leader believes that the node is there again. One that has
-// ended learns only how its tasks ended. Without the leader's belief a node that reaches a follower and not the leader
-// would chase the decision for ever.
+// applyAllocUpdate returns the allocation after its node's update, or nil if nothing changes. The
+// client status only moves forward, and a terminal allocation accepts only its final task states.
+//
+// The exception is an unknown allocation, which takes the reported status once the leader has
+// marked its node alive again. Without that condition, a node that reaches a follower but not the
+// leader would undo the leader's decision forever.
 func (w *writer) applyAllocUpdate(old *cluster.Allocation, u *cluster.AllocUpdate) *cluster.Allocation {
 	next := *old
 	if old.ClientStatus.Terminal() {
@@ -256,7 +263,7 @@ func (w *writer) applyAllocUpdate(old *cluster.Allocation, u *cluster.AllocUpdat
 	if next.ClientStatus.Terminal() || unknown {
 		next.Passing = 0
 	}
-	if u.Health > old.Health && (u.DeploymentID.IsZero() || u.DeploymentID == old.DeploymentID) { // else it was decided before its node knew of this deployment
+	if u.Health > old.Health && (u.DeploymentID.IsZero() || u.DeploymentID == old.DeploymentID) { // otherwise the node decided before it knew this deployment
 		next.Health, next.HealthTime = u.Health, u.HealthTime
 	}
 	moved := u.NetworkStatus != nil && !reflect.DeepEqual(u.NetworkStatus, old.NetworkStatus)
@@ -292,7 +299,7 @@ func sameEvent(a, b cluster.TaskEvent) bool {
 
 func (c *StopAllocs) apply(w *writer) (Result, error) {
 	for i := range c.Evals {
-		if len(c.Stops) == 0 { // then nothing that has ended begins anew
+		if len(c.Stops) == 0 { // without stops, no dead job is rerun
 			break
 		}
 		if err := w.checkRerunRules(w.job(c.Evals[i].Namespace, c.Evals[i].JobID)); err != nil {
@@ -312,7 +319,7 @@ func (c *StopAllocs) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-// stopAlloc ends an allocation; it reports whether there is such a one.
+// stopAlloc stops an allocation and reports whether it exists.
 func (w *writer) stopAlloc(s *cluster.Stop) bool {
 	old := w.alloc(s.ID)
 	if old == nil {
@@ -340,10 +347,10 @@ func (w *writer) stopAlloc(s *cluster.Stop) bool {
 	return true
 }
 
-// nodeUnreachableDescription is why an allocation is unknown.
+// nodeUnreachableDescription is the client description of an unknown allocation.
 const nodeUnreachableDescription = "its node cannot be reached"
 
-// markAllocUnknown makes an allocation unknown. One that has ended stays as it is.
+// markAllocUnknown sets an allocation's client status to unknown, unless it is terminal.
 func (w *writer) markAllocUnknown(id cluster.ID) {
 	old := w.alloc(id)
 	if old == nil || old.ClientStatus.Terminal() || old.ClientStatus == cluster.ClientUnknown {
@@ -356,14 +363,14 @@ func (w *writer) markAllocUnknown(id cluster.ID) {
 	w.replaceAllocAndNotify(old, next)
 }
 
-// isNodeAlive reports whether the leader believes that the node is there.
+// isNodeAlive reports whether the state records the node as alive.
 func (w *writer) isNodeAlive(id cluster.ID) bool {
 	node := w.node(id)
 	return node != nil && node.Alive()
 }
 
-// touchUnknownAllocs has a node that is back say once more what became of its unknown allocations: reports that came while it was
-// not believed to be there left them as they were.
+// touchUnknownAllocs makes a reconnected node report its unknown allocations again. Reports that
+// arrived while the node was not marked alive did not change their status.
 func (w *writer) touchUnknownAllocs(node cluster.ID) {
 	for _, slot := range slices.Clone(w.nodeForWrite(node).slots) {
 		if a := w.allocs.at(slot); a != nil && a.ClientStatus == cluster.ClientUnknown {
@@ -373,7 +380,8 @@ func (w *writer) touchUnknownAllocs(node cluster.ID) {
 	}
 }
 
-// replaceAllocAndNotify is replace for a change that the allocation's node has to learn of.
+// replaceAllocAndNotify is like replaceAlloc, for a change that the allocation's node must learn
+// of.
 func (w *writer) replaceAllocAndNotify(old, next *cluster.Allocation) {
 	next.ModifyIndex, next.AllocModifyIndex, next.ModifyTime = w.index, w.index, w.at
 	w.replaceAlloc(old, next)
@@ -463,13 +471,13 @@ func (sn *Snapshot) saveAllocs(s *saver) {
 	}
 }
 
-// Which rare parts of an allocation follow.
+// Flags for the optional parts of an encoded allocation.
 const (
 	allocDeployment = 1 << iota
 	allocRare
 	allocHealth
 	allocPassing
-	allocNodeName // differs from the node's
+	allocNodeName // the name differs from the node's current name
 	allocGrants
 	allocNetwork
 	allocRole
@@ -524,7 +532,7 @@ func encodeAlloc(e *encoder, a *cluster.Allocation, node, version uint64, nodeNa
 	encodeTasks(e, a.TaskStates)
 }
 
-// groupIndex is the place of an allocation's group in its job.
+// groupIndex returns the index of an allocation's group in its job.
 func groupIndex(a *cluster.Allocation) uint64 {
 	for i := range a.Job.TaskGroups {
 		if a.Job.TaskGroups[i].Name == a.TaskGroup {

@@ -93,7 +93,7 @@ func TestStopAllocs(t *testing.T) {
 func TestUsageAndSummaryTrackAllocs(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning})
-	// The follower takes the port of the one that stops, before that has ended.
+	// The replacement takes the port of the stopping allocation before that has exited.
 	s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0]}}, Places: []cluster.Placement{
 		{NodeID: id(1), TaskGroup: "web", Previous: ids[0], Ports: []cluster.AllocatedPort{{Label: "http", Value: 20000}}}}})
 	if u := s.Snapshot().Usage(id(1)); u.Capacity.CPU != 200 || u.Ports.String() != "20000" {
@@ -273,8 +273,8 @@ func TestGCDeletesOnlyTerminalUnreferencedObjects(t *testing.T) {
 	}
 }
 
-// TestServicesWithoutPassingEndpointAreNotSaved holds a saved state to what servers of release 8048afd read: a service of which nothing
-// passes is damage to them. Its index is that of all services, so that a state which was read again is as the one that was saved.
+// Release 8048afd treats a saved service without a passing endpoint as corruption. Such a service
+// has the index of the services table, so that a restored state equals the saved one.
 func TestServicesWithoutPassingEndpointAreNotSaved(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "server", State: cluster.TaskRunning}}})

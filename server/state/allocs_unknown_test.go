@@ -6,7 +6,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// storeWithUnknownAlloc makes the first allocation of a job unknown: its node is disconnected.
+// storeWithUnknownAlloc returns a store in which a job's first allocation is unknown because its
+// node is disconnected.
 func storeWithUnknownAlloc(t *testing.T) (*testStore, cluster.ID) {
 	s, ids := storeWithAllocs(t)
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Passing: 1, Health: cluster.HealthHealthy, HealthTime: 3})
@@ -67,7 +68,7 @@ func TestUnknownAllocCanCompleteOrBeLost(t *testing.T) {
 	}
 }
 
-// A plan is written as the first release knew it unless it says what that did not know.
+// A plan is written in the first release's format unless it needs a newer one.
 func TestPlanUsesOldestSufficientVersion(t *testing.T) {
 	for version, plan := range map[byte]cluster.Plan{1: {Namespace: "default"}, 2: {Namespace: "default", Unknown: []cluster.ID{id(1)}}} {
 		entry, err := Encode(&CommitPlan{Plan: plan})

@@ -1,3 +1,5 @@
+// This file stores the autoscaling configuration.
+
 package state
 
 import (
@@ -7,10 +9,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// metaAutoscaling is the key of a fact that holds whether the cluster changes counts by itself.
+// metaAutoscaling is the meta key of the autoscaling configuration.
 const metaAutoscaling = "autoscaling"
 
-// Autoscaling is whether the cluster changes counts by itself, zero if nobody has said.
+// Autoscaling returns the autoscaling configuration, or the zero value if none was set.
 func (sn *Snapshot) Autoscaling() (cluster.AutoscalingConfig, error) {
 	config, index, err := readMeta[cluster.AutoscalingConfig](&sn.stateData, metaAutoscaling)
 	if config == nil || err != nil {
@@ -20,11 +22,11 @@ func (sn *Snapshot) Autoscaling() (cluster.AutoscalingConfig, error) {
 	return *config, nil
 }
 
-// PutAutoscaling is the change that stores it.
+// PutAutoscaling returns the change that stores the autoscaling configuration.
 func (sn *Snapshot) PutAutoscaling(config cluster.AutoscalingConfig) (MetaSwap, error) {
 	text, err := json.Marshal(config)
 	return MetaSwap{Key: metaAutoscaling, Old: sn.Meta(metaAutoscaling), New: text}, err
 }
 
-// AutoscalingKey is what to wait for where it is told.
+// AutoscalingKey returns the watch key for the autoscaling configuration.
 func AutoscalingKey() Key { return MetaKey(metaAutoscaling) }

@@ -13,17 +13,18 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// benchJobs is how many jobs there are.
+// benchJobs is the number of jobs.
 var benchJobs = 1_000
 
 const (
 	benchNodes     = 5_000
-	benchInstances = 1_000 // of each job
+	benchInstances = 1_000 // per job
 	benchReport    = 4_000 // updates in one entry
 )
 
-// BenchmarkState1M fills a store with a million running allocations (one task, one port, three events each) and
-// measures every part of its life. One round is all: go test -bench State1M -benchtime 1x. With -short there are fewer, to see that it works.
+// BenchmarkState1M fills a store with a million running allocations (one task, one port and three
+// events each) and measures each phase of its use. One round is enough: go test -bench State1M
+// -benchtime 1x. With -short it uses fewer allocations, as a smoke test.
 func BenchmarkState1M(b *testing.B) {
 	if testing.Short() {
 		benchJobs = 20
@@ -107,7 +108,7 @@ func benchFill(b *testing.B, s *Store, index uint64) uint64 {
 	return index
 }
 
-// benchPlan registers a job and plans all of its instances, each node in turn.
+// benchPlan registers a job and places its allocations round-robin on the nodes.
 func benchPlan(b *testing.B, s *Store, index uint64, j int, now int64) *CommitPlan {
 	job := testJob(fmt.Sprintf("job-%04d", j))
 	job.TaskGroups[0].Count = benchInstances
@@ -174,8 +175,8 @@ func benchReads(b *testing.B, s *Store) {
 	b.ReportMetric(float64(time.Since(start).Microseconds()), "usages-us")
 }
 
-// benchWake lets every node wait for its allocations and measures, for each, the time from the start of
-// Apply to the waiter's return.
+// benchWake starts a blocking query for each node's allocations, and measures the time from the
+// start of Apply to each waiter's return.
 func benchWake(b *testing.B, s *Store, index uint64) {
 	type woken struct{ at time.Time }
 	wakes := make(chan woken, benchNodes)
@@ -216,7 +217,7 @@ func benchWake(b *testing.B, s *Store, index uint64) {
 	b.ReportMetric(float64(longest.Nanoseconds())/1e3, "longest-wake-us")
 }
 
-// waiterCount is the number of waits under way.
+// waiterCount returns the number of active waits.
 func (s *Store) waiterCount() int {
 	s.watches.mu.Lock()
 	defer s.watches.mu.Unlock()
@@ -227,7 +228,7 @@ func (s *Store) waiterCount() int {
 	return n
 }
 
-// benchChurn ends, reaps and places again a part of the allocations.
+// benchChurn completes, garbage-collects and replaces some of the allocations.
 func benchChurn(b *testing.B, s *Store, index uint64) {
 	sn := s.Snapshot()
 	now := int64(1_700_001_000e9)

@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// encoder appends values to a buffer. Strings and IDs that repeat within one encoder are written once and
-// referred to afterwards, so that a plan of a thousand placements names its group once.
+// encoder appends values to a buffer. Strings and IDs that repeat within one encoder are written
+// once and referred to afterwards, so that a plan of a thousand placements names its group once.
 type encoder struct {
 	b       []byte
 	base    int64 // times are written as differences from it
@@ -96,8 +96,8 @@ func encodeSlice[T any](e *encoder, s []T, item func(*T)) {
 	}
 }
 
-// decoder reads what an encoder wrote. After the first fault every read yields zero and err tells the fault;
-// nothing is allocated in proportion to a length that the input merely claims.
+// decoder reads what an encoder wrote. After the first fault every read yields zero and err tells
+// the fault; nothing is allocated in proportion to a length that the input merely claims.
 type decoder struct {
 	b       []byte
 	base    int64
@@ -276,7 +276,8 @@ func decodeSlice[T any](d *decoder, item func(*T)) []T {
 	return slices.Clip(s)
 }
 
-// interner gives equal short strings one memory. It forgets everything when it grows too large; nil interns nothing.
+// interner gives equal short strings one memory. It forgets everything when it grows too large; nil
+// interns nothing.
 type interner struct{ known map[string]string }
 
 const (

@@ -1,13 +1,15 @@
+// This file defines the commands in the Raft log and their results.
+
 package state
 
 import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Kind tells commands apart in the log. A number, once released, keeps its meaning.
+// Kind identifies the type of a command in the log. A released number never changes its meaning.
 type Kind byte
 
-// The kinds of commands.
+// The command kinds.
 const (
 	KindRegisterJob Kind = iota + 1
 	KindDeregisterJob
@@ -45,37 +47,41 @@ const (
 	// KindEventCauses is never written. A server that announces it knows the cause codes of task
 	// events, which reports carry in their existing encoding (see eventCauses).
 	KindEventCauses
-	kindEnd // not a kind: new ones stand above
+	kindEnd // not a kind; add new kinds above
 )
 
-// NewestKind is the newest kind of command that this program understands.
+// NewestKind is the newest command kind that this version supports.
 const NewestKind = int(kindEnd) - 1
 
-// Command is one change of the state as it stands in the log. At is always the proposer's time in unix
-// nanoseconds: the state has no clock. Where a command has a RequestID that is not empty, the same ID within
-// RequestWindow yields the first result again and changes nothing; refused commands are not remembered.
+// Command is one state change, as stored in the log. At is always the proposer's time in Unix
+// nanoseconds, because the state has no clock. If a command has a non-empty RequestID, repeating
+// that ID within RequestWindow returns the first result and changes nothing. Rejected commands are
+// not remembered.
 //
-// Indexes and times inside the values given (CreateIndex, ModifyIndex, CreateTime, ModifyTime and their like) are
-// the state's to write. What is given belongs to the state afterwards and must not be modified.
+// The state sets the indexes and times in the given objects (CreateIndex, ModifyIndex, CreateTime,
+// ModifyTime and similar). It takes ownership of the objects, which must not be modified
+// afterwards.
 type Command interface {
 	kind() Kind
 	at() int64
-	request() string // "" when retries are harmless anyway
+	request() string // "" if the command is idempotent anyway
 	encode(*encoder)
 	decode(*decoder)
 	apply(*writer) (Result, error)
 }
 
-// Result is what became of one command. Fields that do not belong to its kind are zero.
+// Result is the outcome of one command. Fields that do not apply to its kind are zero.
 type Result struct {
-	Err            error // why it was refused, an *cluster.Error; then nothing was changed
+	Err            error // a *cluster.Error if the command was rejected; nothing was changed then
 	Index          uint64
-	LaunchID       string       // LaunchJob: the job that is the launch, "" if the slot was skipped
-	JobModifyIndex uint64       // RegisterJob, DeregisterJob, ScaleJob: the job's afterwards; LaunchJob: the launch's
-	EvalID         cluster.ID   // RegisterJob, DeregisterJob, ScaleJob, LaunchJob, StopAllocs, SteerDeployment: the (first) evaluation that was stored
-	NewVersion     bool         // RegisterJob, ScaleJob, LaunchJob: the job was new or changed
-	Unknown        []cluster.ID // ReportAllocs, StopAllocs: allocations that are not there
-	Plan           PlanResult   // CommitPlan
-	Reaped         int          // Reap
-	Repeated       bool         // the answer to an earlier request of the same ID
+	LaunchID       string // LaunchJob: ID of the child job, or "" if the slot was skipped
+	JobModifyIndex uint64 // RegisterJob, DeregisterJob, ScaleJob: the job's new index; LaunchJob: the child job's
+	// RegisterJob, DeregisterJob, ScaleJob, LaunchJob, StopAllocs, SteerDeployment: the (first)
+	// evaluation that was stored
+	EvalID     cluster.ID
+	NewVersion bool         // RegisterJob, ScaleJob, LaunchJob: the job was new or changed
+	Unknown    []cluster.ID // ReportAllocs, StopAllocs: allocations that do not exist
+	Plan       PlanResult   // CommitPlan
+	Reaped     int          // [Reap]: number of deleted objects
+	Repeated   bool         // this is the cached result of an earlier request with the same ID
 }

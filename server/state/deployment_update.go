@@ -1,17 +1,20 @@
+// This file implements an operator's updates of a deployment: promote, pause, fail and set
+// allocation health.
+
 package state
 
 import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// SteerDeployment is what somebody wants of a deployment that goes on, decided on the deployment as it was at its ModifyIndex: refused
-// (CodeConflict) if it has changed since.
+// SteerDeployment applies an operator's update to an active deployment. It fails with CodeConflict
+// if the stored deployment's ModifyIndex differs from the given one.
 type SteerDeployment struct {
 	At         int64
 	RequestID  string
-	Deployment cluster.Deployment // whole, but for its counts
-	Healthy    []cluster.ID       // instances of the deployment that somebody found to be healthy …
-	Unhealthy  []cluster.ID       // … and not
+	Deployment cluster.Deployment // complete, except for its counts
+	Healthy    []cluster.ID       // allocations of the deployment to mark healthy
+	Unhealthy  []cluster.ID       // allocations of the deployment to mark unhealthy
 	Eval       *cluster.Evaluation
 }
 
@@ -37,7 +40,7 @@ func (c *SteerDeployment) apply(w *writer) (Result, error) {
 	return Result{EvalID: w.evalForJob(c.Eval, nil)}, nil
 }
 
-// setAllocHealth gives an instance of the deployment the health that somebody found.
+// setAllocHealth sets the health of an allocation of the deployment.
 func (w *writer) setAllocHealth(id, deployment cluster.ID, health cluster.HealthStatus) {
 	old := w.alloc(id)
 	if old == nil || old.DeploymentID != deployment || old.Health == health {
@@ -48,8 +51,8 @@ func (w *writer) setAllocHealth(id, deployment cluster.ID, health cluster.Health
 	w.replaceAlloc(old, &next)
 }
 
-// keepOperatorChanges puts into a deployment that goes on what people have said of it meanwhile: whoever decided on an older state of it neither takes a
-// promotion back nor ends a pause.
+// keepOperatorChanges copies an operator's changes into an update of an active deployment, so that
+// an update based on an older state neither undoes a promotion nor ends a pause.
 func keepOperatorChanges(old, next *cluster.Deployment) {
 	if next.Active() && next.Status != old.Status {
 		next.Status, next.StatusDescription = old.Status, old.StatusDescription

@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// storeWithDeployment is a job with two instances in a deployment that goes on.
+// storeWithDeployment returns a store with a job that has two allocations in an active deployment.
 func storeWithDeployment(t testing.TB) (*testStore, *cluster.Deployment, []cluster.ID) {
 	s, ids := storeWithAllocs(t)
 	d := cluster.Deployment{ID: id(50), Namespace: "default", JobID: "web", JobCreateIndex: s.Snapshot().Job("default", "web").CreateIndex, Status: cluster.DeploymentRunning,
@@ -46,7 +46,7 @@ func TestDeploymentUpdateRejectsStaleIndex(t *testing.T) {
 	}
 }
 
-// A plan or a watcher that decided on an older state of the deployment takes nothing back.
+// A plan or watcher that used an older state of the deployment does not undo an operator's change.
 func TestPauseAndPromotionSurviveStaleUpsert(t *testing.T) {
 	s, d, _ := storeWithDeployment(t)
 	updated := *d

@@ -1,3 +1,5 @@
+// This file stores deployments and maintains their allocation counts.
+
 package state
 
 import (
@@ -7,13 +9,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// UpsertDeployments creates or changes deployments, given whole but for their counts. One that is final stays as it is.
+// UpsertDeployments creates or updates deployments. Each is given in full, except for its counts. A
+// terminal deployment is not changed.
 type UpsertDeployments struct {
 	At          int64
 	RequestID   string
 	Deployments []cluster.Deployment
 	Evals       []cluster.Evaluation
-	StableJob   *JobVersion // becomes stable; nil for none
+	StableJob   *JobVersion // job version to mark stable, or nil
 }
 
 func (c *UpsertDeployments) kind() Kind      { return KindUpsertDeployments }
@@ -35,7 +38,8 @@ func (w *writer) putDeployments(deployments []cluster.Deployment) {
 	}
 }
 
-// putDeployment creates or changes a deployment; one that is final stays as it is. Its counts are kept, not taken.
+// putDeployment creates or updates a deployment, unless it is terminal. It keeps the stored counts
+// and ignores the given ones.
 func (w *writer) putDeployment(given *cluster.Deployment) {
 	old, exists := w.deployments.get(given.ID)
 	if exists && !old.Active() {
@@ -48,7 +52,8 @@ func (w *writer) putDeployment(given *cluster.Deployment) {
 	w.storeDeployment(next)
 }
 
-// withStoredCounts is the given deployment with what the state keeps of it, to be stored.
+// withStoredCounts returns a copy of the deployment with the counts and other fields that the state
+// maintains.
 func (w *writer) withStoredCounts(given *cluster.Deployment) *cluster.Deployment {
 	old, exists := w.deployments.get(given.ID)
 	next := *given
@@ -70,7 +75,7 @@ func (w *writer) withStoredCounts(given *cluster.Deployment) *cluster.Deployment
 	return &next
 }
 
-// storeDeployment stores a deployment as it is now, made for this batch.
+// storeDeployment stores a deployment, which must be a copy made in this batch.
 func (w *writer) storeDeployment(d *cluster.Deployment) {
 	d.ModifyIndex, d.ModifyTime = w.index, w.at
 	w.recordChange(Change{Object: d})
@@ -80,7 +85,7 @@ func (w *writer) storeDeployment(d *cluster.Deployment) {
 	w.batchDeployments[d.ID] = d
 }
 
-// linkDeployment stores a deployment and what is derived from it. It returns the entry of its job.
+// linkDeployment stores a deployment and updates the indexes. It returns the entry of its job.
 func (w *writer) linkDeployment(d *cluster.Deployment) *jobEntry {
 	age := ageKey{d.CreateIndex, d.ID}
 	w.deployments.set(d.ID, d)
@@ -94,7 +99,7 @@ func (w *writer) linkDeployment(d *cluster.Deployment) *jobEntry {
 	return entry
 }
 
-// countDeployment adds to the counts of a group of a deployment.
+// countDeployment adds to the counts of one group of a deployment.
 func (w *writer) countDeployment(id cluster.ID, group string, add cluster.DeploymentGroup) {
 	old, fresh := w.batchDeployments[id]
 	if !fresh {
@@ -112,7 +117,7 @@ func (w *writer) countDeployment(id cluster.ID, group string, add cluster.Deploy
 	counts.UnhealthyAllocs += add.UnhealthyAllocs
 	counts.PlacedCanaries = append(slices.Clip(counts.PlacedCanaries), add.PlacedCanaries...)
 	if fresh && old.ModifyIndex == w.index {
-		old.TaskGroups[group] = counts // nobody has seen it yet
+		old.TaskGroups[group] = counts // not published yet
 		return
 	}
 	next := *old

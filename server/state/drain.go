@@ -1,3 +1,5 @@
+// This file implements the commands that start, cancel and complete node drains.
+
 package state
 
 import (
@@ -7,21 +9,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// DrainNode begins the drain of a node or changes how it is done, and without a Spec ends it. A node that is being
-// drained takes no new work; one whose drain is ended takes some again only if it is marked so. Where that changes
-// nothing, nothing is stored.
+// DrainNode starts or changes the drain of a node, or cancels it if Spec is nil. A draining node is
+// ineligible for new allocations, and stays so after the drain unless MarkEligible is set. If the
+// command changes nothing, the node is not written.
 type DrainNode struct {
 	At           int64
 	RequestID    string
 	ID           cluster.ID
-	Spec         *cluster.DrainSpec // nil: no drain
-	MarkEligible bool               // counts only without a Spec
-	Meta         map[string]string  // added to what the drain's user noted before
+	Spec         *cluster.DrainSpec // nil cancels the drain
+	MarkEligible bool               // applies only if Spec is nil
+	Meta         map[string]string  // merged into the drain's existing metadata
 	Event        *cluster.NodeEvent
 	Evals        []cluster.Evaluation
 }
 
-// EndDrain says that a node's drain is complete. It changes nothing unless the node is as it was at ModifyIndex.
+// EndDrain marks a node's drain as complete. It changes nothing if the node was modified after
+// ModifyIndex.
 type EndDrain struct {
 	At          int64
 	ID          cluster.ID
@@ -53,7 +56,8 @@ func (c *DrainNode) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// startDrain drains the node by the new strategy. One that is being drained already goes on, counting its deadline anew.
+// startDrain sets the node's drain strategy. A drain in progress continues, with its deadline
+// counted from now.
 func (c *DrainNode) startDrain(n *cluster.Node, now time.Time) bool {
 	if c.Spec == nil {
 		return false
@@ -74,7 +78,7 @@ func (c *DrainNode) startDrain(n *cluster.Node, now time.Time) bool {
 	return true
 }
 
-// cancelDrain stops the node's drain, if there is one.
+// cancelDrain cancels the node's drain, if there is one.
 func (c *DrainNode) cancelDrain(n *cluster.Node, now time.Time) (changed bool) {
 	if n.DrainStrategy != nil {
 		n.DrainStrategy, changed = nil, true
@@ -99,7 +103,7 @@ func (c *EndDrain) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// finishedDrain is the record of a drain that has come to an end.
+// finishedDrain returns a copy of the drain record with its final status.
 func finishedDrain(of *cluster.LastDrain, status string, now time.Time) *cluster.LastDrain {
 	next := *of
 	next.Status, next.UpdatedAt = status, now
@@ -116,7 +120,7 @@ func mergedMeta(old, more map[string]string) map[string]string {
 	return merged
 }
 
-// commandTime is the time of the command that is applied.
+// commandTime returns the time of the command being applied.
 func (w *writer) commandTime() time.Time { return time.Unix(0, w.at).UTC() }
 
 func (c *DrainNode) encode(e *encoder) {

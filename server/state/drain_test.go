@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// storeWithNode is a store with a node, and what a drain makes of it.
+// storeWithNode returns a store with one node, and a function that reads the node.
 func storeWithNode(t *testing.T) (s *testStore, node func() *cluster.Node) {
 	s = newTestStore(t)
 	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)})
@@ -30,7 +30,7 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 		t.Errorf("the diary ends with %+v", e)
 	}
 
-	// A node that registers again, from a file that knows no drains, is still drained.
+	// A node that registers again without drain information keeps draining.
 	again := testNode(1)
 	again.NodeClass, again.SchedulingEligibility = "big", cluster.NodeEligible
 	s.mustApply(&RegisterNode{At: s.now, Node: again})
@@ -42,7 +42,7 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 	}
 	s.mustApply(&NodeEligibility{At: s.now, ID: id(1), Eligibility: cluster.NodeIneligible})
 
-	// The drain is changed: it goes on, with a new deadline.
+	// A changed drain continues with a new deadline.
 	s.mustApply(&DrainNode{At: start.Add(time.Minute).UnixNano(), ID: id(1), Spec: &cluster.DrainSpec{Deadline: -1, IgnoreSystemJobs: true}, Meta: map[string]string{"who": "me"}})
 	n = node()
 	if d := n.DrainStrategy; !d.StartedAt.Equal(start) || !d.ForceDeadline.Equal(start.Add(time.Minute)) || !d.IgnoreSystemJobs ||
@@ -50,7 +50,7 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 		t.Errorf("after the change: %+v, %+v", d, n.LastDrain)
 	}
 
-	// An end that was decided before the change does not count.
+	// An EndDrain based on the state before the change is ignored.
 	s.mustApply(&EndDrain{At: s.now, ID: id(1), ModifyIndex: n.ModifyIndex - 1})
 	if node().DrainStrategy == nil {
 		t.Fatal("ended by a decision about an older drain")
@@ -91,7 +91,7 @@ func TestDrainCanBeCanceled(t *testing.T) {
 	}
 }
 
-// What a release has written, all later ones must read.
+// Later releases must read what any release has written.
 func TestDrainCommandsStayReadable(t *testing.T) {
 	node := cluster.ID{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
 	for text, want := range map[string]Command{
@@ -110,12 +110,13 @@ func TestDrainCommandsStayReadable(t *testing.T) {
 	}
 }
 
-// What waited says nothing of what waits once another evaluation has taken over, also in the same plan.
+// The queued count of a canceled evaluation is ignored once another has superseded it, even in the
+// same plan.
 func TestCanceledEvaluationsQueueNothing(t *testing.T) {
 	s := newTestStore(t)
 	job := testJob("web")
 	s.mustApply(&RegisterJob{At: s.now, Job: job, Eval: testEval(1, job)})
-	for _, waiting := range []uint32{2, 0xffff} { // IDs below and above
+	for _, waiting := range []uint32{2, 0xffff} { // a lower and a higher ID
 		done, canceled := *testEval(1, job), *testEval(waiting, job)
 		done.ID, canceled.ID = id(1000+waiting), id(2000-waiting%1000)
 		canceled.Status, canceled.QueuedAllocations = cluster.EvalBlocked, map[string]int{"web": 1}

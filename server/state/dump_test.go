@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// dump shows everything that a snapshot holds: what is saved, and what is derived from it. Two states are
-// the same if and only if their dumps are.
+// dump renders all saved and derived data of a snapshot. Two states are equal if and only if their
+// dumps are.
 func dump(t interface {
 	Helper()
 	Fatal(...any)
@@ -55,7 +55,7 @@ func dump(t interface {
 	return b.String()
 }
 
-// place plans and commits instances of the job's first group on the nodes, and gives their IDs.
+// place commits allocations of the job's first group on the nodes, and returns their IDs.
 func (s *testStore) place(job string, nodes ...uint32) []cluster.ID {
 	s.t.Helper()
 	var places []cluster.Placement
@@ -76,7 +76,7 @@ func (s *testStore) place(job string, nodes ...uint32) []cluster.ID {
 	return ids
 }
 
-// plan commits a plan for the job as it stands, for a new evaluation that is complete with it.
+// plan commits a plan for the job's current version, with a new evaluation that it completes.
 func (s *testStore) plan(job string, p cluster.Plan) PlanResult {
 	s.t.Helper()
 	sn := s.Snapshot()

@@ -1,3 +1,5 @@
+// This file encodes and decodes Raft log entries.
+
 package state
 
 import (
@@ -8,11 +10,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ErrNewer is in the chain of the errors for commands and snapshots that a newer release wrote. Such a command
-// must never have been written while a voter did not know it, so a store that meets one stops: see Store.Apply.
+// ErrNewer is wrapped by the errors for commands and snapshots that a newer release wrote. Such a
+// command should never be written while a voter does not support it, so a store that encounters one
+// halts; see Store.Apply.
 var ErrNewer = errors.New("written by a newer release: upgrade this server")
 
-// kinds lists what this release reads: the newest version of each command (see versionOf for the one it writes), and a value to decode it into.
+// kinds lists the commands that this release can decode, each with its newest version and a
+// constructor. versionOf chooses the version to write.
 var kinds = [...]struct {
 	name    string
 	version byte
@@ -54,7 +58,7 @@ var kinds = [...]struct {
 	KindEventCauses:       {"EventCauses", 0, nil}, // no version can be decoded
 }
 
-// String is the command's name.
+// String returns the command's name.
 func (k Kind) String() string {
 	if k == 0 || int(k) >= len(kinds) {
 		return fmt.Sprintf("command kind %d", byte(k))
@@ -62,8 +66,8 @@ func (k Kind) String() string {
 	return kinds[k].name
 }
 
-// Encode is the form of the commands in one log entry; they are applied in order. Encoded entries may be joined
-// by appending one to another. An entry of no commands is empty.
+// Encode encodes commands as one log entry, in the order in which they are applied. Encoded entries
+// can be concatenated. An entry without commands is empty.
 func Encode(commands ...Command) ([]byte, error) {
 	var entry []byte
 	for _, c := range commands {
@@ -80,7 +84,7 @@ func Encode(commands ...Command) ([]byte, error) {
 	return entry, nil
 }
 
-// versionOf is the version that a command is written in: the oldest one that can say it.
+// versionOf returns the version in which a command is written: the oldest that can express it.
 func versionOf(c Command) byte {
 	if v, ok := c.(interface{ version() byte }); ok {
 		return v.version()
@@ -88,7 +92,7 @@ func versionOf(c Command) byte {
 	return 1
 }
 
-// decodeEntry is the inverse of Encode. Without an interner every string is one of its own.
+// decodeEntry is the inverse of Encode. If intern is nil, strings are not shared.
 func decodeEntry(entry []byte, intern *interner) ([]Command, error) {
 	var commands []Command
 	for len(entry) > 0 {

@@ -1,3 +1,5 @@
+// This file encodes the objects inside commands and snapshots.
+
 package state
 
 import (
@@ -7,9 +9,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Here is how the nouns are written inside commands and snapshots. Jobs, nodes and namespaces are JSON of their fields
-// (the types below take the API's own JSON methods away at the top, so that the wire may change without the log);
-// what comes by the thousand is binary.
+// Jobs, nodes and namespaces are encoded as the JSON of their fields. The types below strip their
+// top-level JSON methods, so that the API format can change without affecting the log. Objects that
+// occur by the thousand have a binary encoding.
 
 type plainJob cluster.Job
 type plainNode cluster.Node
@@ -168,13 +170,13 @@ func decodeDeployment(d *decoder, v *cluster.Deployment) {
 	v.ModifyTime = d.time()
 }
 
-// What a port may be, above its number. Servers of the releases before read neither: see demanding.
+// Port flags, stored above the port number. Older releases cannot read them; see needsPortFlags.
 const (
 	portIgnoresCollision = 1 << (16 + iota)
 	portNamed
 )
 
-// needsPortFlags reports whether older servers could not read one of the ports.
+// needsPortFlags reports whether any port needs a flag that older servers cannot read.
 func needsPortFlags(ports []cluster.AllocatedPort) bool {
 	return slices.ContainsFunc(ports, func(p cluster.AllocatedPort) bool { return p.IgnoreCollision || p.Named })
 }
@@ -265,7 +267,7 @@ func decodeReschedules(d *decoder) []cluster.RescheduleEvent {
 	})
 }
 
-// A task's flags, one bit each.
+// Flags of an encoded task state.
 const (
 	taskFailed = 1 << iota
 	taskStarted

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// sampleCommands has one command of each kind with every field filled.
+// sampleCommands returns one command of each kind with every field set.
 func sampleCommands(t testing.TB) []Command {
 	job := testJob("web")
 	eval := testEval(1, job)
@@ -37,7 +37,7 @@ func sampleCommands(t testing.TB) []Command {
 		events[1].Details.Signal, events[1].Details.Cause = 0, cluster.CauseImageMissing
 	}
 	for i := range plan.Places {
-		plan.Places[i].Needs = cluster.Capacity{} // follows from the group
+		plan.Places[i].Needs = cluster.Capacity{} // derived from the group
 	}
 	evals := []cluster.Evaluation{*eval, *eval}
 	return []Command{
@@ -90,7 +90,7 @@ func sampleCommands(t testing.TB) []Command {
 	}
 }
 
-// fillNonZero gives every field of a value something other than zero, so that a field that the encoding forgets is noticed.
+// fillNonZero sets every field of a value to non-zero, to detect fields that the encoding omits.
 func fillNonZero(t testing.TB, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Bool:
@@ -129,7 +129,7 @@ func fillNonZero(t testing.TB, v reflect.Value) {
 			return
 		}
 		for i := range v.NumField() {
-			if tag := v.Type().Field(i).Tag; tag.Get("hcl") == "" || tag.Get("json") != "-" { // else it is only for who reads a job file
+			if tag := v.Type().Field(i).Tag; tag.Get("hcl") == "" || tag.Get("json") != "-" { // other fields are used only by the job file parser
 				fillNonZero(t, v.Field(i))
 			}
 		}
@@ -138,7 +138,7 @@ func fillNonZero(t testing.TB, v reflect.Value) {
 	}
 }
 
-// maxByteValue is what a byte of the type may be at most.
+// maxByteValue returns the highest valid value of a byte-sized type.
 func maxByteValue(kind reflect.Type) uint8 {
 	if kind == reflect.TypeFor[cluster.Role]() {
 		return uint8(cluster.RoleFirst)

@@ -1,3 +1,5 @@
+// This file defines the copy-on-write entries that hold a node or job with its derived data.
+
 package state
 
 import (
@@ -9,28 +11,29 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// nodeEntry is a node with what hangs on it. One whose batch is over is never changed.
+// nodeEntry is a node with its allocations and resource usage. It is immutable once its batch is
+// published.
 type nodeEntry struct {
 	batch         uint64
 	id            cluster.ID
-	node          *cluster.Node // nil: deleted, but there are allocations
+	node          *cluster.Node // nil if the node was deleted but still has allocations
 	slots         []uint32
 	used          cluster.Capacity
 	ports         cluster.PortSet
 	addressPorts  cluster.AddressPorts
-	sharedPorts   []heldPort // ports that more allocations hold: the one that stops and the one that follows
+	sharedPorts   []heldPort // ports held by several allocations, such as a stopping one and its replacement
 	units         cluster.Units
 	changed       uint64
-	allocsChanged uint64 // by the servers
+	allocsChanged uint64 // index of the last change by the servers
 }
 
-// heldPort is a port that an allocation holds: at an address, "" where the job names no host network.
+// heldPort is a port that an allocation holds. address is "" if the job names no host network.
 type heldPort struct {
 	address string
 	port    int32
 }
 
-// jobChange is what of a job changed.
+// jobChange identifies which part of a job entry changed.
 type jobChange uint8
 
 const (
@@ -38,15 +41,16 @@ const (
 	jobAllocs
 	jobEvals
 	jobDeployments
-	jobChanges // how many there are
+	jobChanges // number of values
 )
 
-// jobEntry is a job with what hangs on it. One whose batch is over is never changed.
+// jobEntry is a job with its versions, allocations, evaluations and deployments. It is immutable
+// once its batch is published.
 type jobEntry struct {
 	batch       uint64
 	dirty       bool // listed in writer.dirty
 	key         cluster.JobKey
-	job         *cluster.Job      // the newest version as it stands; nil: purged, but something hangs on it
+	job         *cluster.Job      // the current version; nil if the job was purged but related objects remain
 	versions    []jobVersionEntry // ascending by CreateIndex and Version
 	slots       []uint32
 	groups      []groupCount                      // ascending by created and name
@@ -54,22 +58,24 @@ type jobEntry struct {
 	evals       []ageKey                          // oldest first
 	openEvals   int                               // evaluations that are not done
 	deployments []ageKey                          // oldest first
-	scaling     map[string][]cluster.ScalingEvent // by group, the newest first; replaced, never changed
+	scaling     map[string][]cluster.ScalingEvent // by group, newest first; copied on write
 	changed     [jobChanges]uint64
-	launches    *cluster.Launches // of a periodic job, else nil
+	launches    *cluster.Launches // nil unless the job is periodic
 }
 
 // jobVersionEntry is one version of a job.
 type jobVersionEntry struct {
-	spec     *cluster.Job // as it was registered; what allocations share
-	job      *cluster.Job // the same with its status and tag as they stand
+	spec     *cluster.Job // the job as registered, which allocations share
+	job      *cluster.Job // the same with its current status and tag
 	source   *Submission
-	allocs   int                // that run or ran it
-	specHash *[sha256.Size]byte // see uncounted, nil until somebody wants to know
+	allocs   int                // number of allocations that run or ran this version
+	specHash *[sha256.Size]byte // cached by hashWithoutCounts, or nil
 }
 
 type groupCount struct {
-	created uint64 // the job's CreateIndex: a purged job's allocations are counted apart from those of the next one of its ID
+	// the job's CreateIndex, which separates a purged job's allocations from those of a later job
+	// with the same ID
+	created uint64
 	name    string
 	counts  [cluster.ClientUnknown + 1]int32
 }
@@ -83,7 +89,7 @@ func (j *jobEntry) version(createIndex, number uint64) *jobVersionEntry {
 	return nil
 }
 
-// newest is the version that the job stands at, nil if the job is not registered.
+// newest returns the job's current version, or nil if the job is not registered.
 func (j *jobEntry) newest() *jobVersionEntry {
 	if j == nil || j.job == nil {
 		return nil
@@ -109,7 +115,8 @@ func (j *jobEntry) count(created uint64, group string, status cluster.ClientStat
 	}
 }
 
-// nodeForWrite is the entry of a node, made if need be, which may be changed until the batch ends.
+// nodeForWrite returns a node's entry, creating it if necessary. The entry is writable until the
+// batch ends.
 func (w *writer) nodeForWrite(id cluster.ID) *nodeEntry {
 	number, ok := w.nodeOf[id]
 	if !ok {
@@ -131,7 +138,7 @@ func (w *writer) nodeForWrite(id cluster.ID) *nodeEntry {
 	return entry
 }
 
-// takeNumber is a free number, or the next one that was never used.
+// takeNumber returns a free number, or else the next unused one.
 func takeNumber(free *[]uint32, used int) uint32 {
 	n := len(*free)
 	if n == 0 {
@@ -142,7 +149,7 @@ func takeNumber(free *[]uint32, used int) uint32 {
 	return number
 }
 
-// dropNode forgets a node's entry if nothing is left of it.
+// dropNode deletes a node's entry if it has neither a node nor allocations.
 func (w *writer) dropNode(id cluster.ID) {
 	number, ok := w.nodeOf[id]
 	if !ok {
@@ -157,14 +164,14 @@ func (w *writer) dropNode(id cluster.ID) {
 	}
 }
 
-// touchNode notes a change of the node itself.
+// touchNode records a change of the node itself.
 func (w *writer) touchNode(entry *nodeEntry) {
 	entry.changed = w.index
 	w.markChanged(Nodes)
 	w.touched.add(NodeKey(entry.id))
 }
 
-// touchNodeAllocs notes a change by the servers of the node's allocations.
+// touchNodeAllocs records that the servers changed the node's allocations.
 func (w *writer) touchNodeAllocs(entry *nodeEntry) {
 	if entry.allocsChanged != w.index {
 		entry.allocsChanged = w.index
@@ -180,7 +187,8 @@ func (w *writer) job(namespace, id string) *jobEntry {
 	return w.jobs.at(number)
 }
 
-// jobForWrite is the entry of a job, made if need be, which may be changed until the batch ends.
+// jobForWrite returns a job's entry, creating it if necessary. The entry is writable until the
+// batch ends.
 func (w *writer) jobForWrite(namespace, id string) *jobEntry {
 	key := cluster.JobKey{Namespace: namespace, ID: id}
 	number, ok := w.jobOf[key]
@@ -215,7 +223,7 @@ func (w *writer) jobByNumber(number uint32) *jobEntry {
 	return entry
 }
 
-// touchJob notes a change of a job or of what hangs on it.
+// touchJob records a change of a job or of its related objects.
 func (w *writer) touchJob(entry *jobEntry, what jobChange) {
 	if entry.changed[what] != w.index || what == jobItself {
 		entry.changed[what] = w.index
@@ -223,8 +231,8 @@ func (w *writer) touchJob(entry *jobEntry, what jobChange) {
 	}
 }
 
-// finalizeJob derives what follows from a job's parts at the end of an entry: its status, which versions are
-// kept, and whether anything is left of it.
+// finalizeJob updates a job at the end of a log entry: it derives the status, prunes versions, and
+// deletes the job's entry if it is empty.
 func (w *writer) finalizeJob(number uint32) {
 	entry := w.jobs.at(number)
 	entry.dirty = false
@@ -248,7 +256,7 @@ func (w *writer) finalizeJob(number uint32) {
 	}
 }
 
-// status derives a job's status from what hangs on it.
+// status derives a job's status from its allocations and evaluations.
 func (j *jobEntry) status() string {
 	switch {
 	case j.liveAllocs > 0:
@@ -256,7 +264,7 @@ func (j *jobEntry) status() string {
 	case j.job.Stop:
 		return cluster.JobStatusDead
 	case j.job.IsTemplate():
-		return cluster.JobStatusRunning // its launches are jobs of their own
+		return cluster.JobStatusRunning // its launches are separate jobs
 	case j.openEvals > 0 || len(j.evals) == 0 && len(j.slots) == 0:
 		return cluster.JobStatusPending
 	case j.job.Type == cluster.JobTypeSystem:
@@ -265,7 +273,8 @@ func (j *jobEntry) status() string {
 	return cluster.JobStatusDead
 }
 
-// changeJob replaces the newest version as it stands. What allocations share stays as it is.
+// changeJob edits a copy of the job's current version. The spec that allocations share is
+// unchanged.
 func (w *writer) changeJob(entry *jobEntry, edit func(*cluster.Job)) {
 	next := *entry.job
 	edit(&next)

@@ -1,3 +1,5 @@
+// This file stores evaluations.
+
 package state
 
 import (
@@ -6,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// UpsertEvals creates or changes evaluations. One that is done stays as it is.
+// UpsertEvals creates or updates evaluations. A terminal evaluation is not changed.
 type UpsertEvals struct {
 	At    int64
 	Evals []cluster.Evaluation
@@ -27,13 +29,13 @@ func (w *writer) putEvals(evals []cluster.Evaluation) {
 	}
 }
 
-// putEval creates or changes an evaluation; one that is done stays as it is.
+// putEval creates or updates an evaluation, unless it is terminal.
 func (w *writer) putEval(given *cluster.Evaluation) {
 	old, exists := w.evals.get(given.ID)
 	if exists && old.Done() {
 		return
 	}
-	copied := *given // which lies within its command
+	copied := *given // given points into its command
 	next := &copied
 	next.CreateIndex, next.CreateTime = w.index, w.at
 	if exists {
@@ -48,7 +50,7 @@ func (w *writer) putEval(given *cluster.Evaluation) {
 	w.touched.add(EvalKey(next.ID))
 }
 
-// linkEval stores an evaluation and what is derived from it. It returns the entry of its job.
+// linkEval stores an evaluation and updates the indexes. It returns the entry of its job.
 func (w *writer) linkEval(eval *cluster.Evaluation) *jobEntry {
 	age := ageKey{eval.CreateIndex, eval.ID}
 	w.evals.set(eval.ID, eval)
@@ -66,7 +68,7 @@ func (w *writer) linkEval(eval *cluster.Evaluation) *jobEntry {
 	return entry
 }
 
-// unlinkEval takes back what was derived from an evaluation, but for its place in the job's list.
+// unlinkEval removes an evaluation from the indexes, except for its job's list.
 func (w *writer) unlinkEval(eval *cluster.Evaluation) {
 	age := ageKey{eval.CreateIndex, eval.ID}
 	switch eval.Status {
@@ -80,7 +82,8 @@ func (w *writer) unlinkEval(eval *cluster.Evaluation) {
 	}
 }
 
-// insertSorted is the sorted list with one more. It may share memory with the old list, which stays as it was.
+// insertSorted returns the sorted list with the item added. The result may share memory with the
+// old list, whose elements are unchanged.
 func insertSorted[T any](list []T, item T, compare func(a, b T) int) []T {
 	i, ok := slices.BinarySearchFunc(list, item, compare)
 	if ok {
@@ -92,7 +95,7 @@ func insertSorted[T any](list []T, item T, compare func(a, b T) int) []T {
 	return slices.Insert(slices.Clone(list), i, item)
 }
 
-// removeSorted is the sorted list without one; the old list stays as it was.
+// removeSorted returns the sorted list without the item. The old list is unchanged.
 func removeSorted[T any](list []T, item T, compare func(a, b T) int) []T {
 	i, ok := slices.BinarySearchFunc(list, item, compare)
 	if !ok {

@@ -13,8 +13,8 @@ func encodedEvent(kind cluster.EventType, details cluster.EventDetails) []byte {
 	return e.b
 }
 
-// TestEventCausesUseReleasedEncoding pins the stored numbers, and checks that an event with a
-// cause has the bytes that released servers read and write for an event with a negative signal.
+// TestEventCausesUseReleasedEncoding pins the stored numbers, and checks that an event with a cause
+// has the bytes that released servers read and write for an event with a negative signal.
 func TestEventCausesUseReleasedEncoding(t *testing.T) {
 	for i, code := range []cluster.CauseCode{"well", "image-missing", "file-missing", "volume-missing", "port-taken",
 		"start-failed", "check-failing", "waits-for-variable", "waits-for-other"} {
@@ -47,8 +47,8 @@ func TestEventCausesLeaveSignalsAlone(t *testing.T) {
 	}
 }
 
-// TestEventCausesNeedUpgradedServers: a report with a cause keeps its released kind in the log, but
-// is committed only if all servers know causes.
+// A report with a cause keeps its released kind in the log, but is committed only if all servers
+// support causes.
 func TestEventCausesNeedUpgradedServers(t *testing.T) {
 	for cause, want := range map[cluster.CauseCode]Kind{"": KindReportAllocs, cluster.CauseImageMissing: KindEventCauses} {
 		events := []cluster.TaskEvent{{Type: cluster.EventReceived}, {Type: cluster.EventDriverFailure, Details: &cluster.EventDetails{Cause: cause}}}

@@ -1,3 +1,5 @@
+// This file implements the event stream of state changes.
+
 package state
 
 import (
@@ -9,17 +11,18 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// News is what one log entry changed. It follows from the entry and the state before, so all servers have the same under the same index.
-// It is shared by all who listen and must not be modified.
+// News is the batch of change events of one log entry. It depends only on the entry and the
+// previous state, so all servers have the same batch at the same index. It is shared by all
+// subscribers and must not be modified.
 type News struct {
 	Index   uint64
-	At      int64 // the proposer's time in unix nanoseconds; 0 where Missed is set
+	At      int64 // the proposer's time in Unix nanoseconds; 0 if Missed is set
 	Changes []Change
-	// Missed says why what happened up to Index is not all told, "" if it is: then there are no Changes, and who keeps a picture of the state should
-	// read it anew.
+	// Missed is the reason why some events up to Index were not delivered, or "". If it is set,
+	// Changes is empty, and a subscriber that mirrors the state should read it again.
 	Missed string
 
-	size int // about how many bytes it keeps alive
+	size int // approximate number of bytes that it retains
 }
 
 // The reasons for Missed.
@@ -30,39 +33,43 @@ const (
 	MissedSlow     = "the client read events too slowly"
 )
 
-// Change is one object as a command left it. An object may stand in several changes of one entry: the last one counts.
+// Change is one object as a command left it. An object may appear in several changes of one entry;
+// the last one is current.
 type Change struct {
-	// Object is the *cluster.Job, *cluster.Allocation, *cluster.Evaluation, *cluster.Deployment, *cluster.Node, *cluster.Namespace, *cluster.Volume or Fact;
-	// of one that is gone, what it was.
+	// Object is a *cluster.Job, *cluster.Allocation, *cluster.Evaluation, *cluster.Deployment,
+	// *cluster.Node, *cluster.Namespace, *cluster.Volume or [Fact]. For a deleted object it is the
+	// last version.
 	Object any
-	Before *cluster.Allocation // of an allocation, what it was; nil: it is new
+	Before *cluster.Allocation // an allocation's previous version; nil if it is new
 	Gone   bool
-	By     Kind    // of the command that made the change
-	Values *Values // of a Fact; else nil
+	By     Kind    // kind of the command that made the change
+	Values *Values // set only for a [Fact]
 }
 
-// Values are what a fact was before a change and is after it, nil where there was or is none. They are no news for everybody.
+// Values holds a meta key's value before and after a change, each nil if the key does not exist.
+// They must not be shown to every subscriber.
 type Values struct{ Was, Is []byte }
 
-// Fact is the key of a small fact about the cluster itself that has changed.
+// Fact is a meta key that has changed.
 type Fact string
 
 const (
-	// eventBufferBytes is how many bytes of news are kept for those who come later.
+	// eventBufferBytes is the size of the events that are kept for later subscribers.
 	eventBufferBytes = 8 << 20
-	// maxEventBufferBytes is how many are kept at most while somebody who listens has not read them.
+	// maxEventBufferBytes limits the buffer while a subscriber has unread events.
 	maxEventBufferBytes = 8 * eventBufferBytes
-	// maxBatchesPerRead is how many entries Next returns at most.
+	// maxBatchesPerRead limits the batches that Next returns.
 	maxBatchesPerRead = 512
 )
 
-// recordChange adds a change to the news of the entry that is being applied.
+// recordChange adds a change to the events of the entry being applied.
 func (w *writer) recordChange(c Change) {
 	c.By = w.commandKind
 	w.changes = append(w.changes, c)
 }
 
-// causeOf is the kind of the command that changes something, without what is said around it. A kind tells apart commands, not their formats.
+// causeOf returns the kind to report for a command. It unwraps [Ruled] and maps format variants to
+// their base kind.
 func causeOf(c Command) Kind {
 	switch c := c.(type) {
 	case *Ruled:
@@ -77,13 +84,13 @@ func causeOf(c Command) Kind {
 	return c.kind()
 }
 
-// takeEvents is the news of the entry that was applied just now, nil if it changed nothing.
+// takeEvents returns the events of the entry that was just applied, or nil if it changed nothing.
 func (w *writer) takeEvents(entry []byte) *News {
 	if len(w.changes) == 0 {
 		return nil
 	}
 	n := &News{Index: w.index, Missed: MissedReplaced, size: 200}
-	if w.changes[0].Object != nil { // else the whole state was replaced
+	if w.changes[0].Object != nil { // otherwise the whole state was replaced
 		n = &News{Index: w.index, At: w.at, Changes: slices.Clone(w.changes), size: 200 + 2*len(entry) + 700*len(w.changes)}
 	}
 	clear(w.changes)
@@ -91,19 +98,19 @@ func (w *writer) takeEvents(entry []byte) *News {
 	return n
 }
 
-// eventBroker keeps the newest news and those who listen. The zero feed is ready.
+// eventBroker buffers recent events and tracks subscribers. The zero value is ready to use.
 type eventBroker struct {
-	mu           sync.Mutex // guards what follows
-	batches      []*News    // the oldest first
-	first        uint64     // the number of news[0]; each has the number after the one before
-	size         int        // of all news
-	evictedIndex uint64     // the index up to which news is not here any more
-	evictedAt    int64      // the time of that news
-	index        uint64     // up to which all that changed was told
+	mu           sync.Mutex // guards the fields below
+	batches      []*News    // oldest first
+	first        uint64     // sequence number of batches[0]; the others are consecutive
+	size         int        // total size of batches
+	evictedIndex uint64     // index up to which events have been evicted
+	evictedAt    int64      // time of the evicted events
+	index        uint64     // index up to which all changes have been published
 	listeners    []*Listener
 }
 
-// publish tells news. It takes a moment whoever listens: nobody is waited for.
+// publish adds event batches. It never waits for subscribers.
 func (b *eventBroker) publish(index uint64, batches []*News) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -131,16 +138,18 @@ func (b *eventBroker) publish(index uint64, batches []*News) {
 	}
 }
 
-// Listener gets the news of a store in their order. It is for one goroutine; Close ends it.
+// Listener is a subscription that receives a store's events in order. It must be used by one
+// goroutine, and released with Close.
 type Listener struct {
 	broker *eventBroker
-	wake   chan struct{} // has room for one wish to look again
+	wake   chan struct{} // has capacity 1; signaled when events are published
 
-	next   uint64 // the number of the news that come next; guarded by feed.mu
-	missed *News  // to be told before these
+	next   uint64 // sequence number of the next batch; guarded by broker.mu
+	missed *News  // a Missed batch to deliver first, or nil
 }
 
-// Listen begins with the news of that index, or the first after it. Where they are not here any more, the first thing told is that.
+// Listen subscribes to the events from the given index on. If some have been evicted, the first
+// batch has Missed set.
 func (s *Store) Listen(index uint64) *Listener {
 	f := &s.events
 	f.mu.Lock()
@@ -158,8 +167,9 @@ func (s *Store) Listen(index uint64) *Listener {
 	return l
 }
 
-// ListenSince begins with the first news of that time or later (unix nanoseconds), but no more than the given number of entries back. Where some of that
-// time may not be here, the first thing told is that; with time 0 any news will do.
+// ListenSince subscribes to the events from the given time on (Unix nanoseconds), but at most
+// maxEntries entries back. If some events since that time may be missing, the first batch has
+// Missed set, unless the time is 0.
 func (s *Store) ListenSince(at int64, maxEntries int) *Listener {
 	f := &s.events
 	f.mu.Lock()
@@ -167,7 +177,7 @@ func (s *Store) ListenSince(at int64, maxEntries int) *Listener {
 	start := max(0, len(f.batches)-maxEntries)
 	missed := f.evictedAt >= at
 	for start < len(f.batches) && (f.batches[start].At < at || f.batches[start].Missed != "") {
-		missed = f.batches[start].Missed != "" // nobody knows from when on the state was another
+		missed = f.batches[start].Missed != "" // the time of a state replacement is unknown
 		start++
 	}
 	l := f.listenLocked(start)
@@ -183,8 +193,9 @@ func (b *eventBroker) listenLocked(at int) *Listener {
 	return l
 }
 
-// Next returns the news that there are, at most some hundred entries at once, and waits for some while there are none. A listener who reads so slowly
-// that there would be too many is told so by News with Missed, and goes on with what is still there. When ctx ends first it returns the context's error.
+// Next returns the available batches, at most several hundred, and blocks while there are none. A
+// subscriber that falls too far behind gets a batch with Missed set, and continues with the
+// buffered events. If ctx is done first, Next returns its error.
 func (l *Listener) Next(ctx context.Context) ([]*News, error) {
 	for {
 		if batches := l.take(); len(batches) > 0 {
@@ -198,7 +209,7 @@ func (l *Listener) Next(ctx context.Context) ([]*News, error) {
 	}
 }
 
-// Ready returns the news that there are, without waiting.
+// Ready returns the available batches without blocking.
 func (l *Listener) Ready() []*News { return l.take() }
 
 func (l *Listener) take() []*News {
@@ -218,7 +229,8 @@ func (l *Listener) take() []*News {
 	return append(batches, f.batches[from:to]...)
 }
 
-// Index is the index up to which all news has been returned: who goes on elsewhere asks for the next one.
+// Index returns the index up to which all events have been returned. To resume elsewhere, subscribe
+// from the next index.
 func (l *Listener) Index() uint64 {
 	f := l.broker
 	f.mu.Lock()
@@ -232,15 +244,16 @@ func (l *Listener) Index() uint64 {
 	return f.index
 }
 
-// Close ends the listener: what was kept for it is not any more.
+// Close ends the subscription, so that the buffer no longer keeps events for it.
 func (l *Listener) Close() {
 	l.broker.mu.Lock()
 	defer l.broker.mu.Unlock()
 	l.broker.listeners = slices.DeleteFunc(l.broker.listeners, func(other *Listener) bool { return other == l })
 }
 
-// isRestorePart reports whether a fact is a part of a saved state on its way: nobody's news.
+// isRestorePart reports whether a meta key holds part of an uploaded snapshot. Such keys produce no
+// events.
 func isRestorePart(key string) bool { return strings.HasPrefix(key, metaRestorePart) }
 
-// NodePool is the name of the node pool that people wrote about, if the fact is that.
+// NodePool returns the name of the node pool whose definition the key holds, if it holds one.
 func (f Fact) NodePool() (name string, ok bool) { return strings.CutPrefix(string(f), metaNodePool) }

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// formatEvents writes news as a reader of a test likes them.
+// formatEvents renders events as readable text.
 func formatEvents(batches []*News) string {
 	var b strings.Builder
 	for _, n := range batches {
@@ -51,7 +51,8 @@ func nameOf(object any) string {
 	return fmt.Sprintf("%T", object)
 }
 
-// TestEventsAreIdenticalOnAllServers applies what is random one by one, all at once, and after a restore half-way: whoever listens hears the same.
+// The test applies random commands one by one, as one batch, and after a restore halfway.
+// Subscribers must get the same events.
 func TestEventsAreIdenticalOnAllServers(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		one := New()
@@ -98,7 +99,7 @@ func TestEventsAreIdenticalOnAllServers(t *testing.T) {
 	})
 }
 
-// TestEventsReproduceState keeps a picture of the state from the news alone.
+// The test rebuilds the state from the events alone.
 func TestEventsReproduceState(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := New()
@@ -181,7 +182,7 @@ func objectsOf(sn *Snapshot) map[string]any {
 		add(o)
 	}
 	for o := range sn.Namespaces() {
-		if o.CreateIndex > 0 { // the default one was there before all news
+		if o.CreateIndex > 0 { // the default namespace precedes all events
 			add(o)
 		}
 	}
@@ -191,7 +192,7 @@ func objectsOf(sn *Snapshot) map[string]any {
 	return replica
 }
 
-// TestSlowSubscriberGetsMissedEvent has somebody listen who does not read.
+// One subscriber never reads.
 func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 	s := newTestStore(t)
 	slow, fast := s.Listen(1), s.Listen(1)

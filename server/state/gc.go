@@ -1,10 +1,12 @@
+// This file implements the garbage collection command.
+
 package state
 
 import "github.com/cluster/cluster/cluster"
 
-// Reap deletes what is over: terminal allocations, evaluations that are done, final deployments, dead jobs and
-// nodes that are down. What is not over, or is still referred to, stays; Result.Reaped counts what went. Allocations go first,
-// then what referred to nothing else.
+// Reap garbage-collects terminal allocations, evaluations and deployments, dead jobs and down
+// nodes. Objects that are not terminal or are still referenced stay. Result.Reaped counts the
+// deleted objects. Allocations are deleted first, so that the objects they referenced can follow.
 type Reap struct {
 	At          int64
 	Allocs      []cluster.ID
@@ -39,7 +41,7 @@ func (c *Reap) apply(w *writer) (Result, error) {
 			len(entry.slots)+len(entry.evals)+len(entry.deployments) > 0 {
 			continue
 		}
-		if entry.job.ParentID != "" { // of others the claims stay: who runs the job again looks for its data
+		if entry.job.ParentID != "" { // other jobs keep their claims, so that a rerun finds its data
 			w.dropClaimsOf(key.Namespace, key.ID)
 		}
 		w.purgeJob(w.jobForWrite(key.Namespace, key.ID))
@@ -56,7 +58,7 @@ func (c *Reap) apply(w *writer) (Result, error) {
 	return Result{Reaped: reaped}, nil
 }
 
-// reapAllocs deletes those of the allocations whose tasks have ended for good.
+// reapAllocs deletes those of the allocations whose client status is terminal.
 func (w *writer) reapAllocs(ids []cluster.ID) (reaped int) {
 	nodes := make(map[cluster.ID]map[uint32]bool)
 	jobs := make(map[cluster.JobKey]map[uint32]bool)
@@ -99,7 +101,8 @@ func addToSet[K comparable](sets map[K]map[uint32]bool, key K, slot uint32) {
 	sets[key][slot] = true
 }
 
-// referencedIDs collects the evaluations and deployments to be deleted that an allocation of their job still refers to.
+// referencedIDs returns the evaluations and deployments that the allocations of the affected jobs
+// still reference.
 func (w *writer) referencedIDs(c *Reap) map[cluster.ID]bool {
 	jobs := make(map[cluster.JobKey]bool)
 	for _, id := range c.Evals {

@@ -16,7 +16,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the golden files anew instead of comparing with them")
 
-// baseLog is a log that uses every command: what a release writes, all later ones must read.
+// baseLog returns a log that uses every command. Later releases must read what any release has
+// written.
 func baseLog(t testing.TB) []Command {
 	job, other := testJob("web"), testJob("api")
 	changed := testJob("web")
@@ -70,7 +71,7 @@ func baseLog(t testing.TB) []Command {
 	}
 }
 
-// versionLog is a log of the commands about versions of jobs and counts of groups, which came with format 3.
+// versionLog returns a log of the commands for job versions and scaling, which format 3 added.
 func versionLog(t testing.TB) []Command {
 	job, changed := testJob("web"), testJob("web")
 	changed.Meta = map[string]string{"release": "2"}
@@ -88,7 +89,7 @@ func versionLog(t testing.TB) []Command {
 	}
 }
 
-// slotLog is a log in which slots begin to grow, which came with format 4.
+// slotLog returns a log that enables monotonic slots, which format 4 added.
 func slotLog(t testing.TB) []Command {
 	place := func(job string, index uint64, n uint32, nodes ...uint32) Command {
 		eval := *testEval(n, testJob(job))
@@ -116,7 +117,7 @@ func slotLog(t testing.TB) []Command {
 	}
 }
 
-// rulesLog is a log with a namespace that has rules, which came with format 5.
+// rulesLog returns a log with namespace rules, which format 5 added.
 func rulesLog(testing.TB) []Command {
 	web, api := testJob("web"), testJob("api")
 	web.Namespace, api.Namespace = "shop", "shop"
@@ -131,7 +132,7 @@ func rulesLog(testing.TB) []Command {
 	}
 }
 
-// volumeLog is a log with volumes and claims on them, which came with format 6.
+// volumeLog returns a log with volumes and claims, which format 6 added.
 func volumeLog(t testing.TB) []Command {
 	db := testJob("db")
 	done := *testEval(101, db)
@@ -158,7 +159,7 @@ func volumeLog(t testing.TB) []Command {
 	}
 }
 
-// grantLog is a log with tasks that are granted something, which came with format 7.
+// grantLog returns a log with task grants, which format 7 added.
 func grantLog(t testing.TB) []Command {
 	web := testJob("web")
 	eval := *testEval(101, web)
@@ -171,7 +172,7 @@ func grantLog(t testing.TB) []Command {
 	}
 }
 
-// networkLog is a log with an allocation that has a network of its own, which came with format 8.
+// networkLog returns a log with an allocation on a bridge network, which format 8 added.
 func networkLog(t testing.TB) []Command {
 	return append(grantLog(t), &ReportAllocs{At: 1e18 + 2, Updates: []cluster.AllocUpdate{
 		{ID: cluster.IDFrom([16]byte{15: 1}, 0).WithSlot(0), ClientStatus: cluster.ClientRunning, NetworkStatus: &cluster.AllocNetwork{
@@ -179,7 +180,8 @@ func networkLog(t testing.TB) []Command {
 		{ID: cluster.IDFrom([16]byte{15: 1}, 1).WithSlot(1), ClientStatus: cluster.ClientRunning}}})
 }
 
-// roleLog is a log with a canary and with an instance that has its place for itself again, which came with format 9.
+// roleLog returns a log with a canary and an allocation whose role is cleared, which format 9
+// added.
 func roleLog(t testing.TB) []Command {
 	web := testJob("web")
 	plan := func(n uint32) cluster.Plan {
@@ -199,7 +201,7 @@ func roleLog(t testing.TB) []Command {
 	}
 }
 
-// pausedDeploymentLog is a log with a deployment that somebody pauses, which came with format 9.
+// pausedDeploymentLog returns a log in which an operator pauses a deployment, which format 9 added.
 func pausedDeploymentLog(t testing.TB) []Command {
 	web := testJob("web")
 	d := cluster.Deployment{ID: id(200), Namespace: "default", JobID: "web", JobCreateIndex: 10, Status: cluster.DeploymentRunning, ModifyIndex: 11,
@@ -210,13 +212,13 @@ func pausedDeploymentLog(t testing.TB) []Command {
 		&RegisterJob{At: 1e18, Job: web},
 		&UpsertDeployments{At: 1e18 + 1, Deployments: []cluster.Deployment{d}},
 		&SteerDeployment{At: 1e18 + 2, RequestID: "pause", Deployment: paused, Healthy: []cluster.ID{id(1)}, Unhealthy: []cluster.ID{id(2)}, Eval: testEval(101, web)},
-		&UpsertDeployments{At: 1e18 + 3, Deployments: []cluster.Deployment{d}}, // decided before
+		&UpsertDeployments{At: 1e18 + 3, Deployments: []cluster.Deployment{d}}, // based on the state before the pause
 	}
 }
 
 var grants = []cluster.Grant{{Task: "web", MemoryMaxMB: 1024}, {Task: "log", MemoryMaxMB: -1}}
 
-// describe says in lines what a log has led to.
+// describe renders the state as lines of text.
 func describe(sn *Snapshot) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "index %d\n", sn.Index())
@@ -275,7 +277,7 @@ func describe(sn *Snapshot) string {
 	return b.String()
 }
 
-// describePorts are ports as the first release would print them, with what came later behind.
+// describePorts formats ports as the first release did, followed by the newer fields.
 func describePorts(ports []cluster.AllocatedPort) string {
 	all := make([]string, len(ports))
 	for i, p := range ports {
@@ -287,7 +289,7 @@ func describePorts(ports []cluster.AllocatedPort) string {
 	return "[" + strings.Join(all, " ") + "]"
 }
 
-// golden gives the file's content, after writing it if asked to.
+// golden returns the file's content, after rewriting it if -rewrite is set.
 func golden(t *testing.T, name string, content []byte) []byte {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -306,7 +308,7 @@ func golden(t *testing.T, name string, content []byte) []byte {
 	return content
 }
 
-// The golden logs and snapshots of a format never change again; a new format gets files of its own.
+// The golden logs and snapshots of a format never change. A new format gets its own files.
 func TestOldLogsAndSnapshotsAreRead(t *testing.T) {
 	for name, commands := range map[string]func(testing.TB) []Command{"v1": baseLog, "v3": versionLog, "v4": slotLog, "v5": rulesLog, "v6": volumeLog, "v7": grantLog, "v8": networkLog, "v9": roleLog, "v9-steered": pausedDeploymentLog} {
 		t.Run(name, func(t *testing.T) { testGolden(t, name, commands(t)) })

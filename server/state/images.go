@@ -1,3 +1,5 @@
+// This file stores the records of container images that users pushed to the cluster.
+
 package state
 
 import (
@@ -7,21 +9,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// metaImages begins the keys of images that people gave the cluster: namespace and name, and then a cluster.PushedImage. Only who keeps them stands here.
+// metaImages is the key prefix of pushed images. The namespace and name follow, and the value is a
+// cluster.PushedImage. The state records only which nodes hold an image.
 const metaImages = "images/"
 
-// ImagesKey is any change of pushed images, to wait for it.
+// ImagesKey returns the watch key for any change of pushed images.
 func ImagesKey() Key { return MetasKey(metaImages) }
 
 func imageKey(namespace, name string) string { return metaImages + namespace + "/" + name }
 
-// Image is what people pushed under a complete name for the namespace, nil if there is none.
+// Image returns the image pushed to the namespace under the full name, or nil.
 func (sn *Snapshot) Image(namespace, name string) (*cluster.PushedImage, error) {
 	image, _, err := readMeta[cluster.PushedImage](&sn.stateData, imageKey(namespace, name))
 	return image, err
 }
 
-// Images goes through the images that were pushed for a namespace (or cluster.AllNamespaces), by namespace and name. One that cannot be read is passed over.
+// Images iterates over the images pushed to a namespace (or cluster.AllNamespaces), by namespace
+// and name. It skips records that cannot be decoded.
 func (sn *Snapshot) Images(namespace string) iter.Seq[*cluster.PushedImage] {
 	prefix := imageKey(namespace, "")
 	if namespace == cluster.AllNamespaces {
@@ -37,14 +41,14 @@ func (sn *Snapshot) Images(namespace string) iter.Seq[*cluster.PushedImage] {
 	}
 }
 
-// PutImage is the change that stores an image in place of what has its name.
+// PutImage returns the change that stores an image, replacing one with the same name.
 func (sn *Snapshot) PutImage(image *cluster.PushedImage) (MetaSwap, error) {
 	key := imageKey(image.Namespace, image.Name)
 	text, err := json.Marshal(image)
 	return MetaSwap{Key: key, Old: sn.Meta(key), New: text}, err
 }
 
-// DropImage is the change that forgets an image.
+// DropImage returns the change that deletes an image.
 func (sn *Snapshot) DropImage(namespace, name string) MetaSwap {
 	key := imageKey(namespace, name)
 	return MetaSwap{Key: key, Old: sn.Meta(key)}

@@ -1,3 +1,5 @@
+// This file implements job versions: scaling, tags, stability and retention.
+
 package state
 
 import (
@@ -9,15 +11,16 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// DefaultTrackedVersions is how many versions of a job are kept while MetaTrackedVersions says nothing else.
+// DefaultTrackedVersions is the number of job versions to keep if MetaTrackedVersions is not set.
 const DefaultTrackedVersions = 6
 
-// MetaTrackedVersions is the key of a fact about the cluster that the state itself reads: a number of at least 1, as text. It
-// counts the versions of a job that are kept besides those that are tagged or that an allocation runs or ran. A job takes
-// it up at its next change. It is no setting of each server: those with different ones would forget different versions.
+// MetaTrackedVersions is the meta key for the number of job versions to keep, besides tagged ones
+// and those that an allocation runs or ran. The value is a decimal number of at least 1, and the
+// state store itself reads it. It applies to a job at its next change. It is replicated because
+// servers with different limits would delete different versions.
 const MetaTrackedVersions = "job_tracked_versions"
 
-// JobVersion names one version of a job.
+// JobVersion identifies one version of a job.
 type JobVersion struct {
 	Namespace   string
 	ID          string
@@ -25,27 +28,28 @@ type JobVersion struct {
 	Version     uint64
 }
 
-// ScaleJob changes how many instances of a job's group are wanted, as the job's next version, and notes that; or only notes
-// something.
+// ScaleJob sets the count of a task group, as a new job version, and records a scaling event.
+// Without a new count it only records the event.
 type ScaleJob struct {
 	At             int64
 	RequestID      string
 	Namespace      string
 	ID             string
 	Group          string
-	JobModifyIndex uint64               // refuse (CodeConflict) unless the job's is this one
-	Event          cluster.ScalingEvent // with the Count that is wanted; Time, PreviousCount, EvalID and CreateIndex are the state's
-	Eval           *cluster.Evaluation  // nil for none
+	JobModifyIndex uint64 // fail with CodeConflict unless the job has this index
+	// holds the new Count; the state sets Time, PreviousCount, EvalID and CreateIndex
+	Event cluster.ScalingEvent
+	Eval  *cluster.Evaluation // may be nil
 }
 
-// MarkVersion says something about one version of a job that changes nothing of what runs.
+// MarkVersion sets the stability or tag of a job version. It does not affect running allocations.
 type MarkVersion struct {
 	At        int64
 	RequestID string
 	Version   JobVersion
-	Stable    *bool                  // nil leaves it
-	Tag       *cluster.JobVersionTag // a name that no other version has, to be given; nil gives none. TaggedTime is the state's
-	Untag     bool                   // takes the name that it has
+	Stable    *bool                  // nil keeps the current value
+	Tag       *cluster.JobVersionTag // tag to set, which no other version may have, or nil; the state sets TaggedTime
+	Untag     bool                   // remove the current tag
 }
 
 func (c *ScaleJob) kind() Kind         { return KindScaleJob }
@@ -91,7 +95,7 @@ func (c *ScaleJob) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-// addScalingEvent adds an event to those of a group, the newest first.
+// addScalingEvent prepends an event to a group's scaling events.
 func (w *writer) addScalingEvent(entry *jobEntry, group string, event cluster.ScalingEvent) {
 	events := append([]cluster.ScalingEvent{event}, entry.scaling[group]...)
 	entry.scaling = maps.Clone(entry.scaling)
@@ -133,7 +137,7 @@ func (c *MarkVersion) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// markStable notes that a version of a job proved good, if it is still kept.
+// markStable marks a job version as stable, if it is still retained.
 func (w *writer) markStable(v JobVersion) {
 	entry := w.job(v.Namespace, v.ID)
 	if entry == nil || entry.job == nil || entry.version(v.CreateIndex, v.Version) == nil {
@@ -142,7 +146,7 @@ func (w *writer) markStable(v JobVersion) {
 	w.changeVersion(w.jobForWrite(v.Namespace, v.ID), v, func(j *cluster.Job) { j.Stable = true })
 }
 
-// changeVersion replaces a version, which is there, as it stands. What allocations share stays as it is.
+// changeVersion edits a copy of an existing version. The spec that allocations share is unchanged.
 func (w *writer) changeVersion(entry *jobEntry, of JobVersion, edit func(*cluster.Job)) {
 	v := entry.version(of.CreateIndex, of.Version)
 	if v.job == entry.job {
@@ -157,8 +161,9 @@ func (w *writer) changeVersion(entry *jobEntry, of JobVersion, edit func(*cluste
 	w.touchJob(entry, jobItself)
 }
 
-// dropVersions forgets the versions that are neither tagged, nor among the newest, nor run by any allocation. The newest stable
-// one is among the newest however old it is, for somebody may want to go back to it.
+// dropVersions deletes the versions that are not tagged, recent or used by an allocation. The
+// newest stable version counts as recent regardless of its age, so that the job can be reverted to
+// it.
 func (w *writer) dropVersions(entry *jobEntry) {
 	if len(entry.versions) == 0 || len(entry.versions) == 1 && entry.job != nil && entry.versions[0].job == entry.job {
 		return
@@ -176,10 +181,10 @@ func (w *writer) dropVersions(entry *jobEntry) {
 	entry.versions = kept
 }
 
-// trackedVersionSet are the places of the versions that are kept for people.
+// trackedVersionSet returns the indexes of the versions that are retained for users.
 func (w *writer) trackedVersionSet(entry *jobEntry) map[int]bool {
 	keep, remaining, stable := make(map[int]bool), w.trackedVersions, -1
-	oldest := -1 // of those that are kept for being new, but for the newest
+	oldest := -1 // oldest version retained for being recent, other than the current one
 	for i := len(entry.versions) - 1; i >= 0; i-- {
 		v := &entry.versions[i]
 		switch {
@@ -211,8 +216,9 @@ func (w *writer) trackedVersionSet(entry *jobEntry) map[int]bool {
 	return keep
 }
 
-// differsOnlyInCounts reports whether the version after this one says the same but for counts. Where the cluster changes counts by itself, such versions would
-// soon be all that there are. While nobody has said whether it does, they are kept as in the first release, whose servers may be among the others.
+// differsOnlyInCounts reports whether the version after index i differs only in group counts. With
+// autoscaling, such versions would soon displace all others. It returns false until autoscaling has
+// been configured, to match the first release, whose servers may still be in the cluster.
 func (w *writer) differsOnlyInCounts(entry *jobEntry, i int) bool {
 	if _, configured := w.meta.get(metaAutoscaling); !configured || i+1 >= len(entry.versions) {
 		return false
@@ -220,7 +226,7 @@ func (w *writer) differsOnlyInCounts(entry *jobEntry, i int) bool {
 	return entry.versions[i].hashWithoutCounts() == entry.versions[i+1].hashWithoutCounts()
 }
 
-// hashWithoutCounts is a sum of what the version says but for the counts of its groups.
+// hashWithoutCounts returns a hash of the version's spec, ignoring group counts.
 func (v *jobVersionEntry) hashWithoutCounts() [sha256.Size]byte {
 	if v.specHash == nil {
 		job := *v.spec
@@ -233,7 +239,7 @@ func (v *jobVersionEntry) hashWithoutCounts() [sha256.Size]byte {
 	return *v.specHash
 }
 
-// parseTrackedVersions is the number that MetaTrackedVersions holds.
+// parseTrackedVersions parses the value of MetaTrackedVersions, or returns the default.
 func parseTrackedVersions(value []byte) int {
 	n, err := strconv.Atoi(string(value))
 	if err != nil || n < 1 {
@@ -242,7 +248,7 @@ func parseTrackedVersions(value []byte) int {
 	return n
 }
 
-// ScalingEvents are what happened to the counts of a job's groups, by group and the newest first. They must not be modified.
+// ScalingEvents returns a job's scaling events by group, newest first. They must not be modified.
 func (sn *Snapshot) ScalingEvents(namespace, id string) map[string][]cluster.ScalingEvent {
 	if entry := sn.job(namespace, id); entry != nil && entry.job != nil {
 		return entry.scaling
@@ -282,7 +288,7 @@ func (c *ScaleJob) decode(d *decoder) {
 	}
 }
 
-// maxCount bounds what a damaged count can cost.
+// maxCount bounds the damage from a corrupt count.
 const maxCount = 1 << 31
 
 func (c *MarkVersion) encode(e *encoder) {
@@ -363,6 +369,6 @@ func (l *loader) loadVersion(d *decoder) {
 	l.w.specOf[spec] = l.w.jobOf[entry.key]
 	l.versions = append(l.versions, &v)
 	if l.present[number] {
-		entry.job = &live // the newest comes last
+		entry.job = &live // the newest version comes last
 	}
 }

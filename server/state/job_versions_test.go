@@ -34,7 +34,7 @@ func (s *testStore) scale(group string, event cluster.ScalingEvent, eval *cluste
 		JobModifyIndex: s.Snapshot().Job("default", "web").JobModifyIndex})[0]
 }
 
-// keptVersions are the numbers of the versions that are there, the newest first.
+// keptVersions returns the numbers of the retained versions, newest first.
 func (s *testStore) keptVersions() []uint64 {
 	var numbers []uint64
 	for _, j := range s.Snapshot().JobVersions("default", "web") {
@@ -213,7 +213,7 @@ func TestSnapshotUsesOldestSufficientFormat(t *testing.T) {
 	}
 }
 
-// TestScalingDoesNotEvictVersions: with autoscaling, what people wrote stays however often a count changes in between.
+// With autoscaling, versions submitted by users are retained however often the count changes.
 func TestScalingDoesNotEvictVersions(t *testing.T) {
 	s := newTestStore(t)
 	s.registerNextVersion("web")

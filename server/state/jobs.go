@@ -1,3 +1,5 @@
+// This file implements job registration, deregistration and purging.
+
 package state
 
 import (
@@ -7,21 +9,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// RegisterJob stores a job, complete and valid. Where it says the same as the stored one (but for what the servers
-// write), nothing but the evaluation is stored; else it becomes the next version.
+// RegisterJob stores a job, which must be complete and valid. If its spec equals the stored one,
+// ignoring server-set fields, only the evaluation is stored. Otherwise the job becomes the next
+// version.
 type RegisterJob struct {
-	At             int64
-	RequestID      string
-	Job            *cluster.Job
-	Eval           *cluster.Evaluation // pending; nil for none. The state fills in JobModifyIndex
-	EnforceIndex   bool                // refuse unless the stored job's JobModifyIndex is this one, 0: unless there is none
+	At        int64
+	RequestID string
+	Job       *cluster.Job
+	Eval      *cluster.Evaluation // a pending evaluation, or nil; the state sets its JobModifyIndex
+	// reject unless the stored job has JobModifyIndex, or does not exist if that is 0
+	EnforceIndex   bool
 	JobModifyIndex uint64
-	Source         *Submission // nil when the job did not come as text
+	Source         *Submission // nil if the job was not submitted as text
 }
 
-// Submission is the text that a version of a job was submitted as, with the values of its variables: those of the
-// environment too where the file declares them, as the text could not be read again without. So values of variables are
-// no secrets.
+// Submission is the source text of a job version, with the values of its variables. It includes
+// values from the environment if the file declares them, because the text cannot be parsed without
+// them. Variable values are therefore not secret.
 type Submission struct {
 	Source        string
 	Format        string // hcl2 or json
@@ -29,8 +33,8 @@ type Submission struct {
 	Variables     string
 }
 
-// DeregisterJob stops a job, and with Purge forgets it; its allocations stay until they are reaped. A job that is
-// not there is no error, and then there is no evaluation either.
+// DeregisterJob stops a job, and with Purge deletes it. Its allocations stay until they are
+// garbage-collected. A missing job is not an error, and stores no evaluation.
 type DeregisterJob struct {
 	At        int64
 	RequestID string
@@ -38,10 +42,10 @@ type DeregisterJob struct {
 	ID        string
 	Purge     bool
 	Eval      *cluster.Evaluation
-	// JobModifyIndex refuses it unless that is the stored job's; 0: whatever that is.
+	// JobModifyIndex, unless it is 0, must match the stored job's.
 	JobModifyIndex uint64
 
-	hasModifyIndex bool // it is being read, and has a JobModifyIndex
+	hasModifyIndex bool // set during decoding if a JobModifyIndex follows
 }
 
 func (c *RegisterJob) kind() Kind        { return KindRegisterJob }
@@ -50,7 +54,8 @@ func (c *DeregisterJob) at() int64       { return c.At }
 func (c *RegisterJob) request() string   { return c.RequestID }
 func (c *DeregisterJob) request() string { return c.RequestID }
 
-// kind is KindDeregisterExact for a command that older servers would carry out whatever the job has become.
+// kind returns KindDeregisterExact if the command has an index check, which older servers would
+// ignore.
 func (c *DeregisterJob) kind() Kind {
 	if c.JobModifyIndex > 0 {
 		return KindDeregisterExact
@@ -87,7 +92,8 @@ func (c *RegisterJob) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-// Admits is the error with which the state refuses the job whatever its author expects of the one that is there, nil if it does not.
+// Admits returns the error with which the state would reject the job, ignoring any index check, or
+// nil.
 func (sn *Snapshot) Admits(job *cluster.Job) error {
 	old := sn.Job(job.Namespace, job.ID)
 	if err := checkJobUpdate(sn.Namespace(job.Namespace) != nil, old, job); err != nil {
@@ -111,7 +117,7 @@ func checkJobUpdate(known bool, old, job *cluster.Job) error {
 	return nil
 }
 
-// checkModifyIndex refuses a registration that was made for another state of the job.
+// checkModifyIndex rejects a registration that expects a different version of the job.
 func (c *RegisterJob) checkModifyIndex(old *cluster.Job) error {
 	switch {
 	case !c.EnforceIndex:
@@ -129,7 +135,7 @@ func (c *RegisterJob) checkModifyIndex(old *cluster.Job) error {
 	return nil
 }
 
-// SameSpec reports whether two jobs say the same, but for what the servers write.
+// SameSpec reports whether two jobs are equal, ignoring server-set fields.
 func SameSpec(a, b *cluster.Job) bool { return bytes.Equal(specJSON(a), specJSON(b)) }
 
 func specJSON(j *cluster.Job) []byte {
@@ -166,7 +172,7 @@ func (w *writer) addVersion(entry *jobEntry, job *cluster.Job, source *Submissio
 	w.touchParent(&live)
 }
 
-// evalForJob stores the evaluation that a change of a job comes with, if there is one.
+// evalForJob stores the evaluation that accompanies a job change, if there is one.
 func (w *writer) evalForJob(eval *cluster.Evaluation, job *cluster.Job) cluster.ID {
 	if eval == nil {
 		return cluster.ID{}
@@ -179,7 +185,7 @@ func (w *writer) evalForJob(eval *cluster.Evaluation, job *cluster.Job) cluster.
 	return next.ID
 }
 
-// ChangedSince is nil if the job is as it was at that JobModifyIndex, and else a CodeConflict.
+// ChangedSince returns a CodeConflict error unless the job has the given JobModifyIndex.
 func ChangedSince(job *cluster.Job, index uint64) error {
 	if job.JobModifyIndex == index {
 		return nil
@@ -194,7 +200,7 @@ func (c *DeregisterJob) apply(w *writer) (Result, error) {
 			return Result{}, err
 		}
 	}
-	if c.Purge && (entry == nil || !w.hasActiveAllocs(entry)) { // else they go with the last instance
+	if c.Purge && (entry == nil || !w.hasActiveAllocs(entry)) { // otherwise the claims are dropped with the last allocation
 		w.dropClaimsOf(c.Namespace, c.ID)
 	}
 	if entry == nil || entry.job == nil {
@@ -213,7 +219,7 @@ func (c *DeregisterJob) apply(w *writer) (Result, error) {
 	return Result{JobModifyIndex: entry.job.JobModifyIndex, EvalID: w.evalForJob(c.Eval, entry.job)}, nil
 }
 
-// purgeJob forgets a job. What hangs on it keeps its entry alive.
+// purgeJob deletes a job. Its entry remains while related objects exist.
 func (w *writer) purgeJob(entry *jobEntry) {
 	w.touchParent(entry.job)
 	w.removeLaunchToken(entry.job)

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// wantError fails the test unless the command is refused with the code and words.
+// wantError fails the test unless the command is rejected with the code and message.
 func (s *testStore) wantError(code cluster.Code, message string, c Command) {
 	s.t.Helper()
 	before := dump(s.t, s.Snapshot())

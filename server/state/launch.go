@@ -1,3 +1,5 @@
+// This file stores the launches (child jobs) of periodic and parameterized jobs.
+
 package state
 
 import (
@@ -8,28 +10,31 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// LaunchJob launches a periodic or parameterized job: it stores the launch, a job of its own, and what is to be
-// remembered of the launches, both or neither. It is refused (CodeConflict) unless the parent is as its proposer saw it. A
-// launch that is there already, by its token or as the job of a slot, is left as it is. So a leader that does not know whether its command
-// was committed may repeat it, and a second leader can only be refused.
+// LaunchJob launches a periodic or parameterized job. It atomically stores the child job and the
+// parent's launch history. It fails with CodeConflict if the parent has changed since the proposer
+// read it. An existing launch with the same idempotency token or slot is left unchanged. A leader
+// that does not know whether its command was committed can therefore repeat it, and a second leader
+// can only be rejected.
 type LaunchJob struct {
 	At          int64
 	RequestID   string
 	Namespace   string
 	ParentID    string
 	CreateIndex uint64              // of the parent
-	Job         *cluster.Job        // nil: none, the slot is skipped
-	Eval        *cluster.Evaluation // pending; nil for none. The state fills in JobModifyIndex
-	Launches    *cluster.Launches   // of the parent, from now on; its Index is that which they must have had. nil: they stay
+	Job         *cluster.Job        // the child job; nil skips the slot
+	Eval        *cluster.Evaluation // a pending evaluation, or nil; the state sets its JobModifyIndex
+	// the parent's new launch history, whose Index must match the stored one; nil keeps it
+	Launches *cluster.Launches
 }
 
 func (c *LaunchJob) kind() Kind      { return KindLaunchJob }
 func (c *LaunchJob) at() int64       { return c.At }
 func (c *LaunchJob) request() string { return c.RequestID }
 
-// Needs is the newest kind of command that a server must understand to make of c what its proposer does. It is the
-// command's own, but for a job that runs nothing itself, which older servers would plan as any other, for a namespace with rules, for a report with cause codes, and for a plan that binds
-// instances to volumes or has ports on host networks.
+// Needs returns the newest command kind that a server must support to apply c as its proposer
+// intends. That is c's own kind, except for a periodic or parameterized job (which older servers
+// would schedule like any other), a namespace with rules, a report with cause codes, and a plan
+// with volume claims or ports on host networks.
 func Needs(c Command) Kind {
 	switch c := c.(type) {
 	case *RegisterJob:
@@ -78,7 +83,7 @@ func (c *LaunchJob) apply(w *writer) (Result, error) {
 	return result, nil
 }
 
-// storeLaunch stores the command's job, if there is one and it is not there already.
+// storeLaunch stores the command's child job, if it has one that does not exist yet.
 func (w *writer) storeLaunch(c *LaunchJob) (Result, error) {
 	if c.Job == nil {
 		return Result{}, nil
@@ -104,7 +109,7 @@ func (w *writer) storeLaunch(c *LaunchJob) (Result, error) {
 	return Result{LaunchID: c.Job.ID, JobModifyIndex: w.index, NewVersion: true, EvalID: w.evalForJob(c.Eval, entry.job)}, nil
 }
 
-// launchToken is a token with the parent of the launch that was asked for with it.
+// launchToken is a dispatch idempotency token, scoped to the parent job.
 type launchToken struct {
 	parent cluster.JobKey
 	token  string
@@ -114,7 +119,7 @@ func tokenOf(launch *cluster.Job) launchToken {
 	return launchToken{cluster.JobKey{Namespace: launch.Namespace, ID: launch.ParentID}, launch.DispatchIdempotencyToken}
 }
 
-// findLaunchByToken is the launch that is there and was asked for with the token of the given one, nil if none was.
+// findLaunchByToken returns the existing launch with the same idempotency token, or nil.
 func (w *writer) findLaunchByToken(launch *cluster.Job) *cluster.Job {
 	if launch.DispatchIdempotencyToken == "" {
 		return nil
@@ -126,21 +131,22 @@ func (w *writer) findLaunchByToken(launch *cluster.Job) *cluster.Job {
 	return entry.job
 }
 
-// indexLaunchToken notes the token that the job, which is there, was asked for with.
+// indexLaunchToken indexes a stored job by its idempotency token.
 func (w *writer) indexLaunchToken(job *cluster.Job) {
 	if job.DispatchIdempotencyToken != "" {
 		w.launchOf[tokenOf(job)] = job.ID
 	}
 }
 
-// removeLaunchToken forgets the token of a job that goes.
+// removeLaunchToken removes a deleted job's token from the index.
 func (w *writer) removeLaunchToken(job *cluster.Job) {
 	if w.launchOf[tokenOf(job)] == job.ID {
 		delete(w.launchOf, tokenOf(job))
 	}
 }
 
-// initSchedule notes when the schedule of a job that was registered just now began, unless it is that of the version before.
+// initSchedule records the start of a newly registered job's schedule, unless the previous version
+// had the same schedule.
 func (w *writer) initSchedule(entry *jobEntry, old *cluster.Job) {
 	switch job := entry.job; {
 	case !job.IsPeriodic():
@@ -152,7 +158,8 @@ func (w *writer) initSchedule(entry *jobEntry, old *cluster.Job) {
 	}
 }
 
-// carryOverLaunches takes over what another state knows of the launches of jobs that both have: what has run does not run again.
+// carryOverLaunches copies the launch history of jobs that exist in both states, so that past
+// launches do not run again.
 func (w *writer) carryOverLaunches(from *writer) {
 	for key, number := range from.jobNumbers.all() {
 		known, entry := from.jobs.at(number), w.job(key.Namespace, key.ID)
@@ -164,7 +171,7 @@ func (w *writer) carryOverLaunches(from *writer) {
 	}
 }
 
-// sameSchedule reports whether two blocks launch a job at the same times.
+// sameSchedule reports whether two periodic blocks launch a job at the same times.
 func sameSchedule(a, b *cluster.PeriodicConfig) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -176,7 +183,8 @@ func sameSchedule(a, b *cluster.PeriodicConfig) bool {
 	return same
 }
 
-// checkSameTemplateKind refuses to make a job of another kind out of one by an update: what hangs on it would mean something else.
+// checkSameTemplateKind rejects an update that changes whether a job is periodic or parameterized,
+// because its related objects would change their meaning.
 func checkSameTemplateKind(old, next *cluster.Job) error {
 	for _, rule := range []struct {
 		what          string
@@ -197,7 +205,8 @@ func checkSameTemplateKind(old, next *cluster.Job) error {
 	return nil
 }
 
-// touchParent notes a change of a launch with the job that it is a launch of: who waits for the summary of that one hears of it.
+// touchParent records a change of a child job on its parent, to wake blocking queries for the
+// parent's summary.
 func (w *writer) touchParent(j *cluster.Job) {
 	if j.ParentID == "" {
 		return
@@ -207,7 +216,7 @@ func (w *writer) touchParent(j *cluster.Job) {
 	}
 }
 
-// indexPeriodic keeps the list of jobs that the clock launches.
+// indexPeriodic maintains the index of jobs that are launched on a schedule.
 func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
 	if entry.job != nil && entry.job.ByClock() && entry.launches != nil {
 		w.periodic.set(entry.key, number)
@@ -216,7 +225,7 @@ func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
 	}
 }
 
-// childJobs goes through the launches of a job that are there, by their IDs.
+// childJobs iterates over the existing launches of a job, by ID.
 func (c *stateData) childJobs(namespace, id string) iter.Seq[*cluster.Job] {
 	prefix := id + "/"
 	return func(yield func(*cluster.Job) bool) {
@@ -231,12 +240,12 @@ func (c *stateData) childJobs(namespace, id string) iter.Seq[*cluster.Job] {
 	}
 }
 
-// Launched goes through the launches of a periodic or parameterized job that are there, by their IDs.
+// Launched iterates over the existing launches of a periodic or parameterized job, by ID.
 func (sn *Snapshot) Launched(namespace, id string) iter.Seq[*cluster.Job] {
 	return sn.stateData.childJobs(namespace, id)
 }
 
-// Launches is what is remembered of the launches of a periodic job, nil if it is none.
+// Launches returns the launch history of a periodic job, or nil for other jobs.
 func (sn *Snapshot) Launches(namespace, id string) *cluster.Launches {
 	if entry := sn.job(namespace, id); entry != nil && entry.job != nil {
 		return entry.launches
@@ -244,7 +253,8 @@ func (sn *Snapshot) Launches(namespace, id string) *cluster.Launches {
 	return nil
 }
 
-// ByClock goes through the jobs that the clock launches, by namespace and ID, with what is remembered of their launches.
+// ByClock iterates over the jobs that are launched on a schedule, by namespace and ID, with their
+// launch history.
 func (sn *Snapshot) ByClock() iter.Seq2[*cluster.Job, *cluster.Launches] {
 	return func(yield func(*cluster.Job, *cluster.Launches) bool) {
 		for _, number := range sn.periodic.all() {

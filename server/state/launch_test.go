@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// templateJob is a batch job that is launched every hour.
+// templateJob returns an hourly periodic batch job.
 func templateJob(name string) *cluster.Job {
 	job := testJob(name)
 	job.Type = cluster.JobTypeBatch
@@ -19,7 +19,7 @@ func templateJob(name string) *cluster.Job {
 	return job
 }
 
-// launch launches the job for a slot, with what is to be remembered of it.
+// launch returns the command that launches the job for a slot and updates its launch history.
 func (s *testStore) launch(parent string, slot int64) *LaunchJob {
 	s.t.Helper()
 	sn := s.Snapshot()
@@ -55,18 +55,18 @@ func TestLaunchStoresChildJobAndHistory(t *testing.T) {
 	if l := s.Snapshot().Launches("default", "p"); l.Last != 100 || l.Index != s.index || s.Snapshot().KeyIndex(JobKey("default", "p")) <= before {
 		t.Fatalf("remembered: %+v", l)
 	}
-	// The same again, as of a leader that does not know what became of it, changes nothing.
+	// Repeating the command, as a leader does that missed the result, changes nothing.
 	s.wantError(cluster.CodeConflict, `launch job "p": it was launched concurrently`, first)
 	if children := slices.Collect(s.Snapshot().Launched("default", "p")); len(children) != 1 {
 		t.Fatalf("launches: %v", children)
 	}
-	// A slot that is skipped is remembered as well.
+	// A skipped slot is recorded too.
 	skipped := s.launch("p", 200)
 	skipped.Job, skipped.Eval = nil, nil
 	if r := s.mustApply(skipped)[0]; r.LaunchID != "" || s.Snapshot().Launches("default", "p").Last != 200 {
 		t.Fatalf("skipped: %+v", r)
 	}
-	// What is there as the launch of a slot is that.
+	// An existing job for the slot counts as its launch.
 	again := s.launch("p", 100)
 	if r := s.mustApply(again)[0]; r.LaunchID != "p/periodic-100" || r.NewVersion || !r.EvalID.IsZero() || r.JobModifyIndex != launch.JobModifyIndex {
 		t.Fatalf("there already: %+v", r)
@@ -202,7 +202,7 @@ func TestJobCannotChangeTemplateKind(t *testing.T) {
 func TestLaunchesUpdateParentSummary(t *testing.T) {
 	s := newTestStore(t)
 	s.register(templateJob("p"))
-	s.register(templateJob("p/periodic-other")) // nobody's launch, whatever its name is
+	s.register(templateJob("p/periodic-other")) // not a launch, despite its name
 	s.mustApply(s.launch("p", 100), &UpsertNamespace{Namespace: &cluster.Namespace{Name: "other"}})
 	s.mustApply(s.launch("p", 200))
 	children := func() cluster.ChildrenSummary { return s.Snapshot().JobSummary("default", "p").Children }
@@ -247,7 +247,7 @@ func TestNeedsReturnsRequiredKind(t *testing.T) {
 	}
 }
 
-// The second format of saved states, and the commands that brought it, are read for ever.
+// Snapshot format 2 and the commands that came with it must stay readable.
 func TestLaunchesStayReadable(t *testing.T) {
 	s := newTestStore(t)
 	at := int64(1e18)

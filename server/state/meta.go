@@ -1,3 +1,5 @@
+// This file implements meta keys, a small key-value store for cluster-wide data.
+
 package state
 
 import (
@@ -7,26 +9,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// SetMeta stores a small fact about the cluster itself.
+// SetMeta sets a meta key.
 type SetMeta struct {
 	At     int64
 	Key    string
 	Value  []byte // nil removes the key
-	Create bool   // refuse (CodeConflict) if the key is there
+	Create bool   // fail with CodeConflict if the key exists
 }
 
-// SwapMeta changes small facts about the cluster together, or, if one of them is not as its proposer saw it, none of them
-// (CodeConflict). A key may stand in it once.
+// SwapMeta is an atomic compare-and-swap of several meta keys. If any old value differs, it changes
+// nothing and fails with CodeConflict. Each key may appear only once.
 type SwapMeta struct {
 	At        int64
 	RequestID string
 	Swaps     []MetaSwap
 }
 
-// MetaSwap is what becomes of one key.
+// MetaSwap is the change of one meta key.
 type MetaSwap struct {
 	Key string
-	Old []byte // the value that it must have; nil: it must not be there
+	Old []byte // the expected value; nil if the key must not exist
 	New []byte // nil removes the key
 }
 
@@ -58,7 +60,7 @@ func (c *SwapMeta) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// setMeta stores a fact; nil removes it.
+// setMeta sets a meta key, or deletes it if value is nil.
 func (w *writer) setMeta(key string, value []byte) {
 	w.touched.add(MetaKey(key))
 	value = slices.Clone(value)
@@ -110,7 +112,7 @@ func (c *SwapMeta) decode(d *decoder) {
 	})
 }
 
-// encodeValue writes a fact's value, which may be empty without being nil.
+// encodeValue writes a meta value, distinguishing empty from nil.
 func encodeValue(e *encoder, value []byte) {
 	e.bool(value != nil)
 	e.bytes(string(value))

@@ -37,7 +37,7 @@ func TestMetasListsByPrefix(t *testing.T) {
 	}
 }
 
-// The bytes of a command, once released, never change.
+// The encoding of a released command never changes.
 func TestSwapMetaEncodingIsStable(t *testing.T) {
 	text, err := Encode(&SwapMeta{At: 1, RequestID: "r", Swaps: []MetaSwap{{Key: "k", Old: []byte{1}, New: []byte{}}}})
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file stores namespaces.
+
 package state
 
 import "github.com/cluster/cluster/cluster"
@@ -9,7 +11,7 @@ type UpsertNamespace struct {
 	Namespace *cluster.Namespace
 }
 
-// DeleteNamespace removes a namespace with its dead jobs; it is refused while one is not dead.
+// DeleteNamespace deletes a namespace and its dead jobs. It is rejected if any job is not dead.
 type DeleteNamespace struct {
 	At        int64
 	RequestID string
@@ -71,7 +73,7 @@ func (c *DeleteNamespace) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// version is 2 for a namespace with rules: servers that do not know them would forget them.
+// version returns 2 for a namespace with rules, which older servers would drop.
 func (c *UpsertNamespace) version() byte {
 	if c.Namespace.HasRules() {
 		return 2

@@ -1,3 +1,5 @@
+// This file stores the network policy, the rules for calls between services.
+
 package state
 
 import (
@@ -6,10 +8,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// metaServiceRules is the key of all rules about who may call whom: []cluster.ServiceRule. Nodes wait for its change. Once written it stays.
+// metaServiceRules is the meta key of the network policy, a []cluster.ServiceRule. Nodes watch it.
+// Once written, it is never deleted.
 const metaServiceRules = "services/rules"
 
-// ServiceRules are the rules about who may call whom, in order.
+// ServiceRules returns the network policy rules, in order.
 func (sn *Snapshot) ServiceRules() ([]cluster.ServiceRule, error) {
 	rules, _, err := readMeta[[]cluster.ServiceRule](&sn.stateData, metaServiceRules)
 	if rules == nil {
@@ -18,10 +21,11 @@ func (sn *Snapshot) ServiceRules() ([]cluster.ServiceRule, error) {
 	return *rules, err
 }
 
-// ServiceRulesKey is the key of the rules, to wait for their change.
+// ServiceRulesKey returns the watch key for the network policy.
 func ServiceRulesKey() Key { return MetaKey(metaServiceRules) }
 
-// PutServiceRules is the change that stores these rules, without those of namespaces that are gone.
+// PutServiceRules returns the change that stores the rules, without those that refer to deleted
+// namespaces.
 func (sn *Snapshot) PutServiceRules(rules []cluster.ServiceRule) (MetaSwap, error) {
 	next := []cluster.ServiceRule{}
 	for _, r := range rules {

@@ -1,3 +1,5 @@
+// This file stores node pools and the scheduler configuration.
+
 package state
 
 import (
@@ -8,10 +10,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// metaNodePool is the key of a fact that holds what people wrote about a node pool, with its name.
+// metaNodePool is the key prefix of node pool definitions. The name follows.
 const metaNodePool = "node_pool/"
 
-// NodePools goes through what people wrote about node pools, by name. Pools that only nodes name are not there.
+// NodePools returns the defined node pools, by name. Pools that are only named by nodes are not
+// included.
 func (sn *Snapshot) NodePools() ([]*cluster.NodePool, error) {
 	var all []*cluster.NodePool
 	for key := range sn.Metas(metaNodePool) {
@@ -28,21 +31,22 @@ func (sn *Snapshot) NodePools() ([]*cluster.NodePool, error) {
 	return all, nil
 }
 
-// PutNodePool is the change that stores what people write about a node pool.
+// PutNodePool returns the change that stores a node pool definition.
 func (sn *Snapshot) PutNodePool(pool *cluster.NodePool) (MetaSwap, error) {
 	text, err := json.Marshal(pool)
 	return MetaSwap{Key: metaNodePool + pool.Name, Old: sn.Meta(metaNodePool + pool.Name), New: text}, err
 }
 
-// DropNodePool is the change that forgets it.
+// DropNodePool returns the change that deletes a node pool definition.
 func (sn *Snapshot) DropNodePool(name string) MetaSwap {
 	return MetaSwap{Key: metaNodePool + name, Old: sn.Meta(metaNodePool + name)}
 }
 
-// metaScheduler is the key of a fact that holds how jobs are placed.
+// metaScheduler is the meta key of the scheduler configuration.
 const metaScheduler = "scheduler"
 
-// SchedulerConfig is how jobs are placed in the whole cluster, zero but for its indexes if nobody has said.
+// SchedulerConfig returns the cluster-wide scheduler configuration, or the zero value if none was
+// set.
 func (sn *Snapshot) SchedulerConfig() (cluster.SchedulerConfig, error) {
 	config, index, err := readMeta[cluster.SchedulerConfig](&sn.stateData, metaScheduler)
 	if config == nil || err != nil {
@@ -52,18 +56,19 @@ func (sn *Snapshot) SchedulerConfig() (cluster.SchedulerConfig, error) {
 	return *config, nil
 }
 
-// SchedulerConfigOf is how the jobs of a node pool are placed. Settings that a newer server wrote, and that cannot be read here, are as if there were none.
+// SchedulerConfigOf returns the scheduler configuration of a node pool. Settings from a newer
+// server that cannot be decoded count as unset.
 func (sn *Snapshot) SchedulerConfigOf(pool string) cluster.SchedulerConfig {
 	config, _ := sn.SchedulerConfig()
 	own, _, _ := readMeta[cluster.NodePool](&sn.stateData, metaNodePool+pool)
 	return config.In(own)
 }
 
-// PutSchedulerConfig is the change that stores how jobs are placed.
+// PutSchedulerConfig returns the change that stores the scheduler configuration.
 func (sn *Snapshot) PutSchedulerConfig(config cluster.SchedulerConfig) (MetaSwap, error) {
 	text, err := json.Marshal(config)
 	return MetaSwap{Key: metaScheduler, Old: sn.Meta(metaScheduler), New: text}, err
 }
 
-// SchedulerConfigKey is what to wait for where the settings are told.
+// SchedulerConfigKey returns the watch key for the scheduler configuration.
 func SchedulerConfigKey() Key { return MetaKey(metaScheduler) }

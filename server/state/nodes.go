@@ -1,3 +1,5 @@
+// This file stores nodes, with their status and eligibility.
+
 package state
 
 import (
@@ -7,27 +9,28 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// RegisterNode stores what a node says of itself. Of a known node the servers' part stays: status, eligibility,
-// events, CreateIndex. The same again changes nothing and needs no evaluations.
+// RegisterNode stores a node's registration. For a known node, the server-set fields are kept:
+// status, eligibility, events and CreateIndex. An identical registration changes nothing and stores
+// no evaluations.
 type RegisterNode struct {
 	At    int64
 	Node  *cluster.Node
-	Event *cluster.NodeEvent // a line for the node's diary if something changed; may be nil
+	Event *cluster.NodeEvent // node event to add if something changed; may be nil
 	Evals []cluster.Evaluation
 }
 
-// NodeStatus is the leader's decision about a node.
+// NodeStatus sets a node's status, as decided by the leader.
 type NodeStatus struct {
 	At          int64
 	ID          cluster.ID
-	ModifyIndex uint64 // of the node that the decision was made about: nothing is done if it changed since; 0: whatever it is
+	ModifyIndex uint64 // unless 0, the command fails if the node's ModifyIndex differs
 	Status      string
 	Description string
 	Event       *cluster.NodeEvent
 	Evals       []cluster.Evaluation
 }
 
-// NodeEligibility opens or closes a node for new work.
+// NodeEligibility marks a node as eligible or ineligible for new allocations.
 type NodeEligibility struct {
 	At          int64
 	RequestID   string
@@ -37,7 +40,7 @@ type NodeEligibility struct {
 	Evals       []cluster.Evaluation
 }
 
-// DeleteNode forgets a node. Its allocations stay; the evaluations are to replace them.
+// DeleteNode deletes a node. Its allocations stay, and the evaluations replace them.
 type DeleteNode struct {
 	At        int64
 	RequestID string
@@ -83,7 +86,7 @@ func (c *RegisterNode) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// copyServerFields keeps the servers' part of a node that registers again.
+// copyServerFields copies the server-set fields to a node that registers again.
 func copyServerFields(next, old *cluster.Node) {
 	next.Status, next.StatusDescription, next.StatusUpdatedAt = old.Status, old.StatusDescription, old.StatusUpdatedAt
 	next.SchedulingEligibility = old.SchedulingEligibility
@@ -98,7 +101,7 @@ func sameNode(a, b *cluster.Node) bool {
 	return errA == nil && errB == nil && bytes.Equal(textA, textB)
 }
 
-// node is a registered node, nil if there is none.
+// node returns a registered node, or nil.
 func (w *writer) node(id cluster.ID) *cluster.Node {
 	number, ok := w.nodeOf[id]
 	if !ok {
@@ -107,7 +110,7 @@ func (w *writer) node(id cluster.ID) *cluster.Node {
 	return w.nodes.at(number).node
 }
 
-// putNode stores a node that has changed, with a line in its diary.
+// putNode stores a changed node, and adds the event to its history.
 func (w *writer) putNode(next *cluster.Node, event *cluster.NodeEvent) {
 	next.ModifyIndex = w.index
 	if event != nil {
@@ -206,7 +209,7 @@ func (c *NodeStatus) encode(e *encoder) {
 	}
 }
 
-// version is 2 for a decision about a node as it was seen.
+// version returns 2 if the command checks the node's ModifyIndex.
 func (c *NodeStatus) version() byte {
 	if c.ModifyIndex != 0 {
 		return 2
@@ -259,7 +262,7 @@ func (c *DeleteNode) decode(d *decoder) {
 func encodeNodeEvent(e *encoder, v *cluster.NodeEvent) { e.json(v) }
 func decodeNodeEvent(d *decoder, v *cluster.NodeEvent) { d.json(v) }
 
-// numberedNode is a node as allocations refer to it.
+// numberedNode is a saved node, as saved allocations refer to it.
 type numberedNode struct {
 	number uint64
 	name   string

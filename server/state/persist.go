@@ -1,3 +1,5 @@
+// This file writes snapshots of the state and defines their format.
+
 package state
 
 import (
@@ -9,18 +11,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A saved state is the magic, a format version and then frames: a kind byte, the length of the body as a varint, the
-// body, and the CRC-32C of kind and body. A body is a base time, the number of its items and the items. Parts
-// come in their order, each in as many frames as it needs; a frame stands for itself, so that none needs
-// much memory. Jobs, versions and nodes are numbered as they come, and later parts refer to the numbers.
+// A saved snapshot consists of snapshotMagic, a format version and frames. A frame is a kind byte,
+// the body length as a varint, the body, and the CRC-32C of kind and body. A body is a base time,
+// an item count and the items.
+//
+// Sections appear in a fixed order, each in as many frames as it needs. Frames are self-contained,
+// so none needs much memory. Jobs, versions and nodes are numbered in order of appearance, and
+// later sections refer to these numbers.
 const (
 	snapshotMagic  = "clusterS"
-	formatVersion  = 9         // the newest that is read; see Snapshot.format for the one that is written
-	frameFlushSize = 128 << 10 // a frame is closed when it is longer
-	maxFrameSize   = 64 << 20  // a longer one is not read
+	formatVersion  = 9         // newest version that can be read; Snapshot.format chooses the one to write
+	frameFlushSize = 128 << 10 // a longer frame is flushed
+	maxFrameSize   = 64 << 20  // a longer frame is rejected
 )
 
-// frameKind tells the parts apart. A number, once released, keeps its meaning: a new one stands at the end.
+// frameKind identifies a section. A released number never changes its meaning, so add new ones at
+// the end.
 type frameKind byte
 
 const (
@@ -40,7 +46,8 @@ const (
 	frameClaims
 )
 
-// snapshotSections are all that a saved state consists of, in the order in which they stand there: save writes the items of a part, load reads one.
+// snapshotSections lists the sections of a saved snapshot in order. save writes all items of a
+// section, and load reads one item.
 var snapshotSections = []struct {
 	kind frameKind
 	save func(*Snapshot, *saver)
@@ -55,14 +62,14 @@ var snapshotSections = []struct {
 	{frameVersions, (*Snapshot).saveVersions, (*loader).loadVersion},
 	{frameEvals, (*Snapshot).saveEvals, (*loader).loadEval},
 	{frameDeployments, (*Snapshot).saveDeployments, (*loader).loadDeployment},
-	{frameAllocs, (*Snapshot).saveAllocs, nil}, // they are most of a state: see decodeAhead
+	{frameAllocs, (*Snapshot).saveAllocs, nil}, // the bulk of a state; see decodeAhead
 	{frameServices, (*Snapshot).saveServices, (*loader).loadService},
 	{frameVolumes, (*Snapshot).saveVolumes, (*loader).loadVolume},
 	{frameClaims, (*Snapshot).saveClaims, (*loader).loadClaim},
 	{frameEnd, (*Snapshot).saveEnd, (*loader).loadEnd},
 }
 
-// sectionIndex is where the parts of a kind stand, -1 if there are none.
+// sectionIndex returns the position of a section in snapshotSections, or -1.
 func sectionIndex(kind frameKind) int {
 	for i := range snapshotSections {
 		if snapshotSections[i].kind == kind {
@@ -74,7 +81,7 @@ func sectionIndex(kind frameKind) int {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// saver writes frames. After the first fault it writes nothing more.
+// saver writes frames. After the first error it writes nothing more.
 type saver struct {
 	out    io.Writer
 	format byte
@@ -84,11 +91,12 @@ type saver struct {
 	frames uint64
 	err    error
 
-	nodes    map[cluster.ID]numberedNode // that are written
-	versions map[*cluster.Job]uint64     // that are written, with their numbers
+	nodes    map[cluster.ID]numberedNode // nodes written so far
+	versions map[*cluster.Job]uint64     // job versions written so far, with their numbers
 }
 
-// item begins an item of the part that is being written, made at about the given time; the caller writes it with the encoder.
+// item starts an item of the current section and returns the encoder to write it with. time is the
+// item's approximate time.
 func (s *saver) item(time int64) *encoder {
 	if s.e != nil && len(s.e.b) > frameFlushSize {
 		s.flush()
@@ -125,8 +133,8 @@ func (s *saver) flush() {
 	s.frames++
 }
 
-// Persist writes the whole state in a form that Restore reads; equal states are written alike. It may run
-// while the store goes on.
+// Persist writes the whole state in the format that Restore reads. Equal states have equal
+// encodings. It may run while the store applies entries.
 func (sn *Snapshot) Persist(out io.Writer) error {
 	s := &saver{out: out, format: sn.format(), nodes: map[cluster.ID]numberedNode{}, versions: map[*cluster.Job]uint64{}}
 	if _, err := io.WriteString(out, snapshotMagic+string(rune(s.format))); err != nil {
@@ -143,11 +151,10 @@ func (sn *Snapshot) Persist(out io.Writer) error {
 	return nil
 }
 
-// format is the version that the state is written in: the oldest one that can say it, so that servers of the release
-// before go on reading what needs nothing new. The first did not know launches, the second
-// not what happened to the counts of groups, the third no slots that grow, the fourth no rules of namespaces, the fifth no volumes, the sixth no
-// grants of allocations, the seventh no networks of theirs, nor ports on host networks, the eighth no roles, nor
-// deployments that are paused.
+// format returns the oldest format version that can express the state, so that servers of the
+// previous release can read a state without new features. Version 2 added launches, 3 scaling
+// events, 4 monotonic slots, 5 namespace rules, 6 volumes, 7 allocation grants, 8 allocation
+// networks and ports on host networks, and 9 allocation roles and paused deployments.
 func (sn *Snapshot) format() byte {
 	hasGrants, hasNetworks := false, false
 	for a := range sn.Allocs() {
@@ -196,7 +203,7 @@ func (sn *Snapshot) format() byte {
 	return format
 }
 
-// tableCountOf is how many tables a format knows.
+// tableCountOf returns the number of tables in a format version.
 func tableCountOf(format byte) Table {
 	if format < 6 {
 		return Volumes
@@ -217,7 +224,7 @@ func (sn *Snapshot) saveHead(s *saver) {
 	if s.format >= 5 {
 		e.bool(grows)
 	}
-	if grows { // as all of format 4 do
+	if grows { // always true in format 4
 		sn.allocs.slotNumbering.encode(e)
 	}
 }

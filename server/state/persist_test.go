@@ -83,7 +83,7 @@ func TestNewerSnapshotFormatIsRejected(t *testing.T) {
 	}
 }
 
-// frames takes a saved state apart and puts it together again with true checksums, so that fuzzing gets behind them.
+// reframe recomputes the checksums of a saved snapshot, so that fuzzing gets past them.
 func reframe(saved []byte) []byte {
 	if len(saved) < len(snapshotMagic)+1 {
 		return saved

@@ -1,3 +1,5 @@
+// This file applies and encodes the scheduler's plans.
+
 package state
 
 import (
@@ -7,30 +9,31 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// CommitPlan carries out a plan. Nothing of it happens when its job or evaluation is no longer what was planned;
-// a placement is dropped when its node is not ready or has changed since, together with the stop of the allocation
-// that it would have replaced (unless that was lost). While placements were dropped the plan's evaluation stays as it was and
-// its blocked ones are not stored, so that the leader plans again: see PlanResult.
+// CommitPlan applies a plan. Nothing is applied if its job or evaluation has changed since it was
+// planned. A placement is dropped if its node is not ready or has changed, together with the stop
+// of the allocation that it replaces (unless that is lost). If any placement is dropped, the plan's
+// evaluation stays unchanged and its blocked evaluations are not stored, so that the leader plans
+// again; see PlanResult.
 type CommitPlan struct {
 	At   int64
-	Seed [16]byte     // random, drawn for this command: allocation IDs derive from it and the place in Places
-	Plan cluster.Plan // one without Eval.ID belongs to no evaluation
+	Seed [16]byte     // random for each command; allocation IDs derive from it and the index in Places
+	Plan cluster.Plan // without Eval.ID, the plan belongs to no evaluation
 
-	hasGrants bool // it is being read, and its placements say what their tasks are granted
+	hasGrants bool // set during decoding if the placements' grants follow
 }
 
-// PlanResult is what became of a plan.
+// PlanResult is the outcome of a CommitPlan.
 type PlanResult struct {
-	Stale   string // why nothing of it was carried out; "" if something was
+	Stale   string // why nothing was applied, or ""
 	Placed  int
-	Dropped []int // the positions in Places that were not carried out, ascending: plan the evaluation again
+	Dropped []int // ascending indexes in Places that were not applied; the evaluation must be planned again
 }
 
-// Whole reports whether all of the plan was carried out.
+// Whole reports whether the entire plan was applied.
 func (r PlanResult) Whole() bool { return r.Stale == "" && len(r.Dropped) == 0 }
 
-// kind is KindCommitGrants for a plan that grants something to tasks, and KindCommitRoles for one in which instances have roles: older servers would
-// forget either.
+// kind returns KindCommitGrants for a plan with task grants, and KindCommitRoles for one with
+// allocation roles. Older servers would drop either.
 func (c *CommitPlan) kind() Kind {
 	if c.hasRoles() {
 		return KindCommitRoles
@@ -76,7 +79,7 @@ func (c *CommitPlan) apply(w *writer) (Result, error) {
 	return Result{Plan: PlanResult{Placed: len(p.Places) - len(dropped), Dropped: dropped}}, nil
 }
 
-// staleReason says why nothing of a plan can be carried out, "" if it can.
+// staleReason returns why no part of a plan can be applied, or "".
 func (w *writer) staleReason(p *cluster.Plan, job *jobEntry) string {
 	if !p.Eval.ID.IsZero() {
 		eval, ok := w.evals.get(p.Eval.ID)
@@ -98,8 +101,8 @@ func (w *writer) staleReason(p *cluster.Plan, job *jobEntry) string {
 	return ""
 }
 
-// findDroppedPlacements lists the positions of the placements that cannot be carried out, and the allocations that they
-// would have replaced.
+// findDroppedPlacements returns the indexes of the placements that cannot be applied, and the
+// allocations that they would have replaced.
 func (w *writer) findDroppedPlacements(p *cluster.Plan, v *jobVersionEntry) (dropped []int, unreplaced []cluster.ID) {
 	for i := range p.Places {
 		place := &p.Places[i]
@@ -115,7 +118,7 @@ func (w *writer) findDroppedPlacements(p *cluster.Plan, v *jobVersionEntry) (dro
 	return dropped, unreplaced
 }
 
-// specFor is the version of the job that a placement runs.
+// specFor returns the job version that a placement runs.
 func (w *writer) specFor(place *cluster.Placement, v *jobVersionEntry) *cluster.Job {
 	model := place.Like
 	if place.KeepVersion {
@@ -129,7 +132,7 @@ func (w *writer) specFor(place *cluster.Placement, v *jobVersionEntry) *cluster.
 	return v.spec
 }
 
-// createAllocs makes the plan's new allocations, but for the dropped ones.
+// createAllocs creates the plan's new allocations, except the dropped ones.
 func (w *writer) createAllocs(c *CommitPlan, v *jobVersionEntry, dropped []int) {
 	for i := range c.Plan.Places {
 		if len(dropped) > 0 && dropped[0] == i {
@@ -176,7 +179,7 @@ func (w *writer) updateInPlace(p *cluster.Plan, v *jobVersionEntry) {
 		next.Job = v.spec
 		next.TaskGroup = v.spec.Group(old.TaskGroup).Name
 		if !sameServices(old.Group(), next.Group()) {
-			next.Passing = 0 // until the node has looked at them
+			next.Passing = 0 // until the node has checked the new services
 		}
 		if u.Settled {
 			next.Role = cluster.RoleOrdinary
@@ -192,7 +195,7 @@ func sameServices(a, b *cluster.TaskGroup) bool {
 	return slices.EqualFunc(a.AllServices(), b.AllServices(), func(x, y *cluster.Service) bool { return x.Name == y.Name })
 }
 
-// setFollowupEval notes on an allocation which evaluation will replace it.
+// setFollowupEval records on an allocation the evaluation that will replace it.
 func (w *writer) setFollowupEval(wait cluster.Wait) {
 	old := w.alloc(wait.ID)
 	if old == nil || old.Details().FollowupEvalID == wait.FollowupEvalID {
@@ -237,14 +240,15 @@ func (c *CommitPlan) encode(e *encoder) {
 	}
 }
 
-// hasRoles reports whether the plan gives an instance a role, or ends one, or has one run what another does that has none.
+// hasRoles reports whether the plan sets or clears an allocation's role, or places an allocation
+// with the job version of another (Like).
 func (c *CommitPlan) hasRoles() bool {
 	return slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return p.Role != cluster.RoleOrdinary || !p.Like.IsZero() }) ||
 		slices.ContainsFunc(c.Plan.Updates, func(u cluster.Update) bool { return u.Settled })
 }
 
-// version is 2 for a plan that makes allocations unknown, which the first release did not know, 3 for one that binds instances to volumes, and 4 for
-// one in which instances have roles.
+// version returns 2 for a plan that marks allocations unknown, which the first release does not
+// support, 3 for one with volume claims, and 4 for one with roles.
 func (c *CommitPlan) version() byte {
 	if c.hasRoles() {
 		return 4
@@ -288,7 +292,7 @@ func (c *CommitPlan) decode(d *decoder) {
 	}
 }
 
-// A placement's flags: what of its rare parts follows.
+// Flags for the optional parts of an encoded placement.
 const (
 	placeKeepVersion = 1 << iota
 	placePrevious
@@ -298,7 +302,7 @@ const (
 	placeLike
 )
 
-// encodePlacement leaves out Needs, which follows from the group.
+// encodePlacement omits Needs, which is derived from the group.
 func encodePlacement(e *encoder, p *cluster.Placement) {
 	flags := byte(0)
 	if p.KeepVersion {

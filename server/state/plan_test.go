@@ -8,7 +8,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// storeWithAllocs is a store with two ready nodes, the job "web" and one instance on each node.
+// storeWithAllocs returns a store with two ready nodes, the job "web" and one allocation on each
+// node.
 func storeWithAllocs(t testing.TB) (*testStore, []cluster.ID) {
 	s := newTestStore(t)
 	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterNode{At: s.now, Node: testNode(2)})
@@ -311,7 +312,7 @@ func TestPendingAndBlockedEvaluations(t *testing.T) {
 	}
 }
 
-// What a purged job left is counted for the next one of its ID from when that takes it over.
+// A purged job's allocations count for a new job with the same ID once it updates them in place.
 func TestReregisteredJobCountsAdoptedAllocs(t *testing.T) {
 	s, ids := storeWithAllocs(t)
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "web", Purge: true})

@@ -12,12 +12,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// commandGenerator draws random commands, mostly sensible ones: they look at the state that they are to change.
+// commandGenerator draws random commands. Most are valid, because they are based on the current
+// state.
 type commandGenerator struct {
 	t      *rapid.T
 	sn     *Snapshot
 	now    int64
-	nextID uint32 // the next ID that nobody has
+	nextID uint32 // counter for new IDs
 }
 
 func (g *commandGenerator) pick(label string, n int) int {
@@ -60,7 +61,8 @@ func (g *commandGenerator) allocs() []*cluster.Allocation {
 	return sample(g, "alloc", slices.Collect(g.sn.Allocs()))
 }
 
-// command is one that a leader may propose: what changes a job obeys the rules of its namespace, if the leader has heard of them.
+// command returns a command that a leader might propose. Job changes are subject to namespace
+// rules, unless the leader has not seen the rules yet.
 func (g *commandGenerator) command() Command {
 	c := g.proposal()
 	if g.pick("heard", 8) == 0 {
@@ -126,7 +128,7 @@ func (g *commandGenerator) proposal() Command {
 	return g.reap()
 }
 
-// volume changes a volume, or forgets it or a claim.
+// volume returns a command that changes a volume, or deletes it or a claim.
 func (g *commandGenerator) volume() Command {
 	for claim := range g.sn.VolumeClaims() {
 		if g.pick("free", 4) == 0 {
@@ -144,7 +146,7 @@ func (g *commandGenerator) volume() Command {
 	return &UpsertVolume{At: g.now, Volume: v, Seen: old.ModifyIndex - uint64(g.pick("stale", 5)/4)}
 }
 
-// restore keeps the state, or goes back to one that was kept.
+// restore returns a command that uploads the current state, or restores an uploaded one.
 func (g *commandGenerator) restore() Command {
 	if len(g.sn.Parts()) > 0 {
 		return &ReplaceState{At: g.now, Name: "kept", Parts: 1, Keep: []string{g.jobID()}}
@@ -156,7 +158,7 @@ func (g *commandGenerator) restore() Command {
 	return PutPart(g.now, "kept", 0, saved.Bytes())
 }
 
-// launch registers a job that is launched, or launches it by the clock or by hand.
+// launch returns a command that registers a periodic job, or launches it on schedule or manually.
 func (g *commandGenerator) launch() Command {
 	parent := g.sn.Job("default", "p")
 	if parent == nil || g.pick("register", 4) == 0 {
@@ -346,8 +348,8 @@ func (g *commandGenerator) reap() Command {
 	return c
 }
 
-// The same log leads to the same state, however it is applied: entry by entry, in batches, twice over, or
-// with a save and a restore in the middle, which derives everything anew.
+// The same log yields the same state however it is applied: entry by entry, in batches, twice, or
+// with a save and restore in the middle, which rebuilds all derived data.
 func TestSameLogYieldsSameState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &commandGenerator{t: t, now: 1_700_000_000e9}
@@ -390,7 +392,7 @@ func TestSameLogYieldsSameState(t *testing.T) {
 	})
 }
 
-// checkInvariants looks for what must never be.
+// checkInvariants checks the invariants of the state.
 func checkInvariants(t *rapid.T, sn *Snapshot) {
 	short := map[string]bool{}
 	for a := range sn.Allocs() {

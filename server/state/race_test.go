@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// checkConsistent recomputes from a snapshot's allocations what it holds ready, so that a snapshot that changes under its reader,
-// or is half published, is noticed.
+// checkConsistent recomputes a snapshot's derived data from its allocations, to detect a snapshot
+// that is mutated or only partly published.
 func checkConsistent(t *testing.T, sn *Snapshot) {
 	type count struct{ starting, running int }
 	used := make(map[cluster.ID]cluster.Capacity)
@@ -84,7 +84,7 @@ func TestConcurrentReadersSeeConsistentSnapshots(t *testing.T) {
 					return
 				default:
 				}
-				// Old snapshots are looked at again: they must not have changed.
+				// Check old snapshots again: they must not have changed.
 				held = append(held, s.Snapshot())
 				held = held[max(0, len(held)-5):]
 				for _, sn := range held {

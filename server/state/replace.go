@@ -1,3 +1,5 @@
+// This file replaces the state with a backup through the Raft log.
+
 package state
 
 import (
@@ -10,28 +12,31 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// MetaReplaced is there once the state was replaced by an older one; its index is when that was last.
+// MetaReplaced is a meta key that exists once the state has been restored from a backup. Its index
+// is that of the last restore.
 const MetaReplaced = "replaced"
 
-// metaRestorePart begins the keys of the parts of a saved state that is to replace this one.
+// metaRestorePart is the key prefix of the parts of an uploaded snapshot.
 const metaRestorePart = "replacing/"
 
-// maxRestoreParts is what a damaged number of parts may cost.
+// maxRestoreParts bounds the memory that a corrupt part count can cost.
 const maxRestoreParts = 1 << 20
 
-// ReplaceState replaces the state by a saved one of the same cluster, whose parts were stored before: see PutPart. Like any other command it does so on all
-// servers at the same index. What was remembered of requests stays, and so do the facts of Keep.
+// ReplaceState replaces the state with a saved snapshot of the same cluster, whose parts were
+// stored earlier; see PutPart. Like any command, it applies on all servers at the same index.
+// Cached request results and the meta keys in Keep are preserved.
 type ReplaceState struct {
 	At        int64
 	RequestID string
-	Name      string         // of the parts
-	Parts     int            // how many there are
-	Keep      []string       // keys of facts that stay as they are, and, with a slash at the end, folders of them
-	Stops     []cluster.Stop // allocations of the saved state that have ended since
+	Name      string         // name of the upload
+	Parts     int            // number of parts
+	Keep      []string       // meta keys that keep their current values; a trailing slash makes a prefix
+	Stops     []cluster.Stop // allocations in the snapshot that have stopped since
 	Evals     []cluster.Evaluation
 }
 
-// PutPart is the command that stores a part of a saved state. Parts may be of any size; whoever stores them forgets them if nothing comes of it.
+// PutPart returns the command that stores one part of a saved snapshot. Parts can have any size.
+// The caller must delete them if the restore does not happen.
 func PutPart(at int64, name string, number int, part []byte) *SetMeta {
 	return &SetMeta{At: at, Key: partKey(name, number), Value: part}
 }
@@ -40,7 +45,7 @@ func partKey(name string, number int) string {
 	return fmt.Sprintf("%s%s/%06d", metaRestorePart, name, number)
 }
 
-// Parts are the keys of all parts that wait to replace the state.
+// Parts returns the keys of all uploaded snapshot parts.
 func (sn *Snapshot) Parts() (keys []string) {
 	for key := range sn.Metas(metaRestorePart) {
 		keys = append(keys, key)
@@ -77,15 +82,15 @@ func (c *ReplaceState) apply(w *writer) (Result, error) {
 		w.stopAlloc(&c.Stops[i])
 	}
 	w.putEvals(c.Evals)
-	w.changes = []Change{{}} // all else is no news beside it
+	w.changes = []Change{{}} // a marker that supersedes all other events
 	return Result{}, nil
 }
 
-// switchTo goes on as another state.
+// switchTo replaces the writer's state with next.
 func (w *writer) switchTo(next *writer, keep []string) {
 	next.index, next.at, next.batch = w.index, w.at, w.batch
 	next.requests, next.requestAges = w.requests, w.requestAges
-	if next.allocs.key == w.allocs.key && next.allocs.isMonotonic() { // no short ID comes back
+	if next.allocs.key == w.allocs.key && next.allocs.isMonotonic() { // do not reuse short IDs
 		next.allocs.next, next.allocs.epoch = w.allocs.next, w.allocs.epoch
 	}
 	stays := func(key string) bool {

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// putParts stores the saved state in parts of that many bytes, and returns how many there are.
+// putParts uploads the saved state in parts of the given size, and returns their number.
 func (s *testStore) putParts(name string, saved []byte, size int) (parts int) {
 	s.t.Helper()
 	for part := range slices.Chunk(saved, size) {
@@ -107,7 +107,7 @@ func TestReplaceStateHaltsOnNewerFormat(t *testing.T) {
 	}
 }
 
-// TestReplaceStateKeepsLaunchHistory: a state that goes back remembers the launches since.
+// A restored state keeps the launches since the backup, so that they do not run again.
 func TestReplaceStateKeepsLaunchHistory(t *testing.T) {
 	s := newTestStore(t)
 	nightly, changed := testJob("nightly"), testJob("changed")

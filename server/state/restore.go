@@ -1,3 +1,5 @@
+// This file loads a saved snapshot of the state.
+
 package state
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Restore replaces the whole state by a saved one and makes all waiters return. When it fails, for whatever reason,
+// Restore replaces the whole state with a saved snapshot and wakes all waiters. If it fails,
 // nothing has changed.
 func (s *Store) Restore(in io.Reader) error {
 	w, err := load(in)
@@ -40,9 +42,9 @@ type loader struct {
 	ended         bool
 	nodes         []*nodeEntry
 	jobs          []*jobEntry
-	present       []bool // jobs that are registered
+	present       []bool // whether each job is registered
 	versions      []*jobVersionEntry
-	pendingFrames []*allocFrame // being decoded, in their order
+	pendingFrames []*allocFrame // frames being decoded, in order
 }
 
 func load(in io.Reader) (*writer, error) {
@@ -70,7 +72,7 @@ func load(in io.Reader) (*writer, error) {
 	return l.finish()
 }
 
-// readFrame reads the next frame's body into the buffer, and verifies it.
+// readFrame reads the next frame's body into the buffer and verifies its checksum.
 func readFrame(r *bufio.Reader, frame *bytes.Buffer) (frameKind, error) {
 	kind, err := r.ReadByte()
 	if err != nil {
@@ -98,7 +100,7 @@ func readFrame(r *bufio.Reader, frame *bytes.Buffer) (frameKind, error) {
 	return frameKind(kind), nil
 }
 
-// truncationError says in words that the input ended where it should not.
+// truncationError turns an unexpected end of input into a readable error.
 func truncationError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("the snapshot is truncated")
@@ -145,15 +147,16 @@ func decodeFrame(kind frameKind, body []byte, d *decoder, item func(*decoder)) e
 	return nil
 }
 
-// allocFrame is a frame of allocations that a goroutine of its own decodes: they are most of a state, and
-// depend on nothing but the nodes and versions before them.
+// allocFrame is a frame of allocations that is decoded on its own goroutine. Allocations are the
+// bulk of a state, and depend only on the nodes and versions before them.
 type allocFrame struct {
 	allocs []*cluster.Allocation
 	err    error
 	done   chan struct{}
 }
 
-// decodeAhead begins to decode a frame of allocations, and stores those that were begun long before.
+// decodeAhead starts decoding a frame of allocations, and stores the oldest frames if too many are
+// pending.
 func (l *loader) decodeAhead(body []byte) error {
 	f := &allocFrame{done: make(chan struct{})}
 	body = bytes.Clone(body)
@@ -168,8 +171,8 @@ func (l *loader) decodeAhead(body []byte) error {
 	return l.linkPendingFrames(runtime.GOMAXPROCS(0))
 }
 
-// linkPendingFrames waits for frames of allocations and stores them in their order, until no more than the given number are left.
-// After a fault it waits for all.
+// linkPendingFrames waits for pending frames and stores their allocations in order, until at most
+// left frames remain. After an error it waits for all of them.
 func (l *loader) linkPendingFrames(left int) error {
 	var err error
 	for len(l.pendingFrames) > left || err != nil && len(l.pendingFrames) > 0 {
@@ -189,7 +192,7 @@ func (l *loader) linkPendingFrames(left int) error {
 	return err
 }
 
-// storeAlloc stores an allocation, if its place is free.
+// storeAlloc stores an allocation if its slot is free.
 func (l *loader) storeAlloc(a *cluster.Allocation) error {
 	if slot := l.w.allocs.slotOf(a.ID); !l.w.allocs.isMonotonic() && slot >= firstMonotonicSlot || l.w.allocs.at(slot) != nil {
 		return fmt.Errorf("allocation %s has slot %d, which is taken or too high", a.ID, slot)
@@ -220,7 +223,7 @@ func (l *loader) loadEnd(d *decoder) {
 	l.ended = true
 }
 
-// finish completes what needed all parts.
+// finish does the checks and indexing that need all sections.
 func (l *loader) finish() (*writer, error) {
 	w := l.w
 	if _, ok := w.namespaces.get(cluster.DefaultNamespace); !ok {

@@ -1,3 +1,5 @@
+// This file maintains the service catalog, an index of allocations by service name.
+
 package state
 
 import (
@@ -8,7 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// serviceKey is where a service is: its namespace and its name as the job has it, after unresolved if only a node can resolve the name.
+// serviceKey identifies a service by its namespace and its name in the job. The name starts with
+// unresolvedPrefix if only a node can interpolate it.
 type serviceKey struct{ namespace, name string }
 
 // unresolvedPrefix sorts before every name.
@@ -21,10 +24,10 @@ func keyOfService(namespace, name string) serviceKey {
 	return serviceKey{namespace, name}
 }
 
-// jobName is the service's name as the job has it.
+// jobName returns the service's name as written in the job.
 func (a serviceKey) jobName() string { return strings.TrimPrefix(a.name, unresolvedPrefix) }
 
-// watchKey is the key by which changes of the service are waited for.
+// watchKey returns the watch key for the service.
 func (a serviceKey) watchKey() Key {
 	if strings.HasPrefix(a.name, unresolvedPrefix) {
 		return UnresolvedServicesKey(a.namespace)
@@ -39,9 +42,9 @@ func (a serviceKey) compare(b serviceKey) int {
 	return strings.Compare(a.name, b.name)
 }
 
-// serviceEntry is never changed once it is published; its endpoints share memory with a later one's.
+// serviceEntry is immutable once published. Its endpoints share memory with later entries.
 type serviceEntry struct {
-	endpoints *btree.BTreeG[endpoint] // ascending: also of a service with very many each change costs the same
+	endpoints *btree.BTreeG[endpoint] // ascending; a tree keeps changes cheap for very large services
 	changed   uint64
 }
 
@@ -49,7 +52,7 @@ func newEndpoints() *btree.BTreeG[endpoint] {
 	return btree.NewBTreeGOptions(func(a, b endpoint) bool { return a.compare(b) < 0 }, btree.Options{NoLocks: true, Degree: 16})
 }
 
-// endpoint is a service of an allocation: its place in the group's AllServices.
+// endpoint is one service of an allocation, identified by its index in the group's AllServices.
 type endpoint struct {
 	slot    uint32
 	service uint8
@@ -62,7 +65,8 @@ func (a endpoint) compare(b endpoint) int {
 	return int(a.service) - int(b.service)
 }
 
-// registerServices makes an allocation's registered services findable, withdraw the opposite.
+// registerServices adds an allocation's registered services to the catalog. deregisterServices
+// removes them.
 func (w *writer) registerServices(a *cluster.Allocation) {
 	w.eachService(a, func(all *btree.BTreeG[endpoint], ep endpoint) { all.Set(ep) })
 }
@@ -82,7 +86,7 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 		}
 		key, ep := keyOfService(a.Namespace(), service.Name), endpoint{w.allocs.slotOf(a.ID), uint8(i)}
 		entry, ok := w.services.get(key)
-		if ok && entry.changed == w.index { // nobody has seen it yet
+		if ok && entry.changed == w.index { // not published yet
 			if edit(entry.endpoints, ep); entry.endpoints.Len() > 0 {
 				continue
 			}
@@ -106,7 +110,7 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 func (sn *Snapshot) saveServices(s *saver) {
 	for key, entry := range sn.services.all() {
 		if !sn.service(key, entry).hasPassingEndpoint() {
-			continue // servers of release 8048afd have no such services, and take one for damage
+			continue // release 8048afd does not index such services, and would treat one as corruption
 		}
 		e := s.item(0)
 		e.string(key.namespace)

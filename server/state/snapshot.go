@@ -1,3 +1,6 @@
+// This file defines Snapshot and its queries for jobs, evaluations, deployments, namespaces and
+// meta keys.
+
 package state
 
 import (
@@ -8,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Table is a kind of object; each has an index of its last change.
+// Table identifies a type of object. Each table has the index of its last change.
 type Table uint8
 
 // The tables.
@@ -21,35 +24,36 @@ const (
 	Services
 	Namespaces
 	Meta
-	Room       // no objects: it changes when an allocation stops taking its share of a node
-	Volumes    // with the claims on them
-	tableCount // how many there are
+	Room       // has no objects; changes when an allocation releases its capacity on a node
+	Volumes    // includes volume claims
+	tableCount // number of tables
 )
 
-// tableIndex tells when a table last changed.
+// tableIndex records when a table last changed.
 type tableIndex struct {
 	changed uint64
-	removed uint64 // when an object last went; the index of objects that are not there
+	removed uint64 // index of the last deletion, which is the index of objects that do not exist
 }
 
-// Snapshot is the state at one index. It is immutable, and what it gives out must not be modified. Lists of allocations
-// come in an order that has no meaning but is stable and the same on every server.
+// Snapshot is the state at one index. It is immutable, and the objects that it returns must not be
+// modified. Allocations are listed in an arbitrary order that is stable and the same on every
+// server.
 type Snapshot struct {
 	index      uint64
 	tables     [tableCount]tableIndex
 	allocCount int
-	restoredAt uint64 // when the state was replaced last, 0: never. Whatever was then counts as changed
+	restoredAt uint64 // index of the last state replacement, or 0; every key counts as changed at this index
 	stateData
 }
 
-// stateData is what is stored.
+// stateData holds the stored objects and their indexes.
 type stateData struct {
 	allocs      allocTable
 	nodes       vector[nodeEntry]
 	jobs        vector[jobEntry]
 	nodeNumbers *table[cluster.ID, uint32]
 	jobNumbers  *table[cluster.JobKey, uint32]
-	periodic    *table[cluster.JobKey, uint32] // jobs that the clock launches
+	periodic    *table[cluster.JobKey, uint32] // jobs that are launched on a schedule
 	evals       *table[cluster.ID, *cluster.Evaluation]
 	pending     *table[ageKey, *cluster.Evaluation]
 	blocked     *table[ageKey, *cluster.Evaluation]
@@ -63,7 +67,7 @@ type stateData struct {
 	claims      *table[claimKey, *cluster.VolumeClaim]
 }
 
-// freeze is the content as it is now; the receiver may be changed afterwards.
+// freeze returns an immutable copy. The receiver can still be changed.
 func (c *stateData) freeze() stateData {
 	return stateData{
 		allocs:      c.allocs.freeze(),
@@ -86,10 +90,10 @@ func (c *stateData) freeze() stateData {
 	}
 }
 
-// Index is the index of the last entry applied.
+// Index returns the index of the last applied entry.
 func (sn *Snapshot) Index() uint64 { return sn.index }
 
-// TableIndex is the index of the table's last change, 0 if it never changed.
+// TableIndex returns the index of the table's last change, or 0 if it never changed.
 func (sn *Snapshot) TableIndex(t Table) uint64 { return max(sn.tables[t].changed, sn.restoredAt) }
 
 func compareJobKeys(a, b cluster.JobKey) int {
@@ -115,7 +119,7 @@ func (sn *Snapshot) node(id cluster.ID) *nodeEntry {
 	return sn.nodes.at(number)
 }
 
-// Job is the newest version of a job, nil if there is none.
+// Job returns the newest version of a job, or nil.
 func (sn *Snapshot) Job(namespace, id string) *cluster.Job {
 	if entry := sn.job(namespace, id); entry != nil {
 		return entry.job
@@ -123,7 +127,8 @@ func (sn *Snapshot) Job(namespace, id string) *cluster.Job {
 	return nil
 }
 
-// Jobs goes through the jobs of a namespace (or cluster.AllNamespaces) whose ID has the prefix, by namespace and ID.
+// Jobs iterates over the jobs of a namespace (or cluster.AllNamespaces) whose ID has the prefix, by
+// namespace and ID.
 func (sn *Snapshot) Jobs(namespace, prefix string) iter.Seq[*cluster.Job] {
 	start := cluster.JobKey{Namespace: namespace, ID: prefix}
 	if namespace == cluster.AllNamespaces {
@@ -142,8 +147,8 @@ func (sn *Snapshot) Jobs(namespace, prefix string) iter.Seq[*cluster.Job] {
 	}
 }
 
-// JobVersions lists the versions of a job that are kept, the newest first: as many of the newest as the cluster keeps (see
-// MetaTrackedVersions), those with a tag, and those that an allocation runs or ran.
+// JobVersions returns the retained versions of a job, newest first: the most recent ones (see
+// MetaTrackedVersions), tagged ones, and those that an allocation runs or ran.
 func (sn *Snapshot) JobVersions(namespace, id string) []*cluster.Job {
 	var jobs []*cluster.Job
 	entry := sn.job(namespace, id)
@@ -158,7 +163,7 @@ func (sn *Snapshot) JobVersions(namespace, id string) []*cluster.Job {
 	return jobs
 }
 
-// JobVersion is one version of a job, nil if it is not kept.
+// JobVersion returns one version of a job, or nil if it is not retained.
 func (sn *Snapshot) JobVersion(namespace, id string, version uint64) *cluster.Job {
 	for _, job := range sn.JobVersions(namespace, id) {
 		if job.Version == version {
@@ -168,7 +173,7 @@ func (sn *Snapshot) JobVersion(namespace, id string, version uint64) *cluster.Jo
 	return nil
 }
 
-// Submission is the text that a version of a job was submitted as, nil if there is none.
+// Submission returns the source of a job version, or nil.
 func (sn *Snapshot) Submission(namespace, id string, version uint64) *Submission {
 	entry := sn.job(namespace, id)
 	if entry == nil || entry.job == nil {
@@ -180,7 +185,8 @@ func (sn *Snapshot) Submission(namespace, id string, version uint64) *Submission
 	return nil
 }
 
-// JobSummary counts the job's allocations, by group; not those of a purged job of the same ID. It is nil for a job that is not there.
+// JobSummary counts the job's allocations by group, excluding those of a purged job with the same
+// ID. It returns nil if the job does not exist.
 func (sn *Snapshot) JobSummary(namespace, id string) *cluster.JobSummary {
 	entry := sn.job(namespace, id)
 	if entry == nil || entry.job == nil {
@@ -212,7 +218,7 @@ func (sn *Snapshot) JobSummary(namespace, id string) *cluster.JobSummary {
 	var newest *cluster.Evaluation
 	for eval := range sn.EvalsByJob(namespace, id) {
 		if eval.QueuedAllocations == nil || eval.Status == cluster.EvalCanceled || eval.CreateIndex < entry.job.CreateIndex {
-			continue // what is canceled was overtaken by the other one of the same plan
+			continue // a canceled evaluation was superseded by the other one of the same plan
 		}
 		if newest == nil || cmp.Or(cmp.Compare(eval.ModifyIndex, newest.ModifyIndex), eval.ID.Compare(newest.ID)) > 0 {
 			newest = eval
@@ -229,22 +235,23 @@ func (sn *Snapshot) JobSummary(namespace, id string) *cluster.JobSummary {
 	return summary
 }
 
-// Eval is an evaluation, nil if there is none.
+// Eval returns an evaluation, or nil.
 func (sn *Snapshot) Eval(id cluster.ID) *cluster.Evaluation {
 	eval, _ := sn.evals.get(id)
 	return eval
 }
 
-// Evals goes through all evaluations by ID.
+// Evals iterates over all evaluations, by ID.
 func (sn *Snapshot) Evals() iter.Seq[*cluster.Evaluation] { return sn.evals.values() }
 
-// PendingEvals goes through the evaluations to be planned, also those whose WaitUntil has not come, oldest first.
+// PendingEvals iterates over the pending evaluations, oldest first. It includes those whose
+// WaitUntil is in the future.
 func (sn *Snapshot) PendingEvals() iter.Seq[*cluster.Evaluation] { return sn.pending.values() }
 
-// BlockedEvals goes through the evaluations that wait for room, oldest first.
+// BlockedEvals iterates over the evaluations that wait for capacity, oldest first.
 func (sn *Snapshot) BlockedEvals() iter.Seq[*cluster.Evaluation] { return sn.blocked.values() }
 
-// EvalsByJob goes through a job's evaluations, also of a purged one, in order of their creation.
+// EvalsByJob iterates over a job's evaluations in order of creation, even if the job was purged.
 func (sn *Snapshot) EvalsByJob(namespace, id string) iter.Seq[*cluster.Evaluation] {
 	return func(yield func(*cluster.Evaluation) bool) {
 		entry := sn.job(namespace, id)
@@ -259,19 +266,19 @@ func (sn *Snapshot) EvalsByJob(namespace, id string) iter.Seq[*cluster.Evaluatio
 	}
 }
 
-// Deployment is a deployment, nil if there is none.
+// Deployment returns a deployment, or nil.
 func (sn *Snapshot) Deployment(id cluster.ID) *cluster.Deployment {
 	d, _ := sn.deployments.get(id)
 	return d
 }
 
-// Deployments goes through all deployments by ID.
+// Deployments iterates over all deployments, by ID.
 func (sn *Snapshot) Deployments() iter.Seq[*cluster.Deployment] { return sn.deployments.values() }
 
-// ActiveDeployments goes through those that go on, oldest first.
+// ActiveDeployments iterates over the active deployments, oldest first.
 func (sn *Snapshot) ActiveDeployments() iter.Seq[*cluster.Deployment] { return sn.active.values() }
 
-// DeploymentsByJob goes through a job's deployments, also of a purged one, oldest first.
+// DeploymentsByJob iterates over a job's deployments, oldest first, even if the job was purged.
 func (sn *Snapshot) DeploymentsByJob(namespace, id string) iter.Seq[*cluster.Deployment] {
 	return func(yield func(*cluster.Deployment) bool) {
 		entry := sn.job(namespace, id)
@@ -286,7 +293,7 @@ func (sn *Snapshot) DeploymentsByJob(namespace, id string) iter.Seq[*cluster.Dep
 	}
 }
 
-// LatestDeployment is the newest deployment of the job as it is registered now, nil if there is none.
+// LatestDeployment returns the newest deployment of the currently registered job, or nil.
 func (sn *Snapshot) LatestDeployment(namespace, id string) *cluster.Deployment {
 	entry := sn.job(namespace, id)
 	if entry == nil || entry.job == nil {
@@ -301,16 +308,16 @@ func (sn *Snapshot) LatestDeployment(namespace, id string) *cluster.Deployment {
 	return latest
 }
 
-// Namespace is a namespace, nil if there is none.
+// Namespace returns a namespace, or nil.
 func (sn *Snapshot) Namespace(name string) *cluster.Namespace {
 	ns, _ := sn.namespaces.get(name)
 	return ns
 }
 
-// Namespaces goes through the namespaces by name.
+// Namespaces iterates over the namespaces, by name.
 func (sn *Snapshot) Namespaces() iter.Seq[*cluster.Namespace] { return sn.namespaces.values() }
 
-// Metas goes through the keys that begin with the prefix, and their values, in the order of the keys.
+// Metas iterates over the meta keys with the prefix and their values, in key order.
 func (sn *Snapshot) Metas(prefix string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		for key, entry := range sn.meta.from(prefix) {
@@ -321,14 +328,14 @@ func (sn *Snapshot) Metas(prefix string) iter.Seq2[string, []byte] {
 	}
 }
 
-// Meta is the value that SetMeta stored under the key, nil if there is none.
+// Meta returns the value of a meta key, or nil.
 func (sn *Snapshot) Meta(key string) []byte {
 	entry, _ := sn.meta.get(key)
 	return entry.value
 }
 
-// Answered is the result of an earlier request of that ID, if one that is proposed at that time (unix nanoseconds) would be answered
-// with it.
+// Answered returns the cached result of an earlier request with the ID, if a command proposed at
+// the given time (Unix nanoseconds) would get that result.
 func (sn *Snapshot) Answered(request string, at int64) (Result, bool) {
 	old, ok := sn.requests.get(request)
 	if !ok || request == "" || at-old.at >= RequestWindow {

@@ -1,3 +1,5 @@
+// This file implements the Snapshot queries for allocations, nodes, services and ID prefixes.
+
 package state
 
 import (
@@ -9,15 +11,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Alloc is an allocation, nil if there is none.
+// Alloc returns an allocation, or nil.
 func (sn *Snapshot) Alloc(id cluster.ID) *cluster.Allocation {
 	return sn.allocs.find(id)
 }
 
-// AllocCount is the number of allocations.
+// AllocCount returns the number of allocations.
 func (sn *Snapshot) AllocCount() int { return sn.allocCount }
 
-// Allocs goes through all allocations.
+// Allocs iterates over all allocations.
 func (sn *Snapshot) Allocs() iter.Seq[*cluster.Allocation] { return sn.allocs.all() }
 
 func (sn *Snapshot) inSlots(slots []uint32) iter.Seq[*cluster.Allocation] {
@@ -30,7 +32,7 @@ func (sn *Snapshot) inSlots(slots []uint32) iter.Seq[*cluster.Allocation] {
 	}
 }
 
-// AllocsByJob goes through a job's allocations of all versions, also of a purged job.
+// AllocsByJob iterates over a job's allocations of all versions, even if the job was purged.
 func (sn *Snapshot) AllocsByJob(namespace, id string) iter.Seq[*cluster.Allocation] {
 	entry := sn.job(namespace, id)
 	if entry == nil {
@@ -39,7 +41,7 @@ func (sn *Snapshot) AllocsByJob(namespace, id string) iter.Seq[*cluster.Allocati
 	return sn.inSlots(entry.slots)
 }
 
-// AllocsByNode goes through a node's allocations, also of a node that was deleted.
+// AllocsByNode iterates over a node's allocations, even if the node was deleted.
 func (sn *Snapshot) AllocsByNode(id cluster.ID) iter.Seq[*cluster.Allocation] {
 	entry := sn.node(id)
 	if entry == nil {
@@ -48,7 +50,7 @@ func (sn *Snapshot) AllocsByNode(id cluster.ID) iter.Seq[*cluster.Allocation] {
 	return sn.inSlots(entry.slots)
 }
 
-// AllocsByEval goes through the allocations that an evaluation placed.
+// AllocsByEval iterates over the allocations that an evaluation placed.
 func (sn *Snapshot) AllocsByEval(id cluster.ID) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
 		eval := sn.Eval(id)
@@ -63,7 +65,7 @@ func (sn *Snapshot) AllocsByEval(id cluster.ID) iter.Seq[*cluster.Allocation] {
 	}
 }
 
-// AllocsByDeployment goes through the allocations that a deployment placed or took over.
+// AllocsByDeployment iterates over the allocations that a deployment placed or updated in place.
 func (sn *Snapshot) AllocsByDeployment(id cluster.ID) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
 		d := sn.Deployment(id)
@@ -78,7 +80,7 @@ func (sn *Snapshot) AllocsByDeployment(id cluster.ID) iter.Seq[*cluster.Allocati
 	}
 }
 
-// Node is a node, nil if there is none.
+// Node returns a node, or nil.
 func (sn *Snapshot) Node(id cluster.ID) *cluster.Node {
 	if entry := sn.node(id); entry != nil {
 		return entry.node
@@ -86,7 +88,7 @@ func (sn *Snapshot) Node(id cluster.ID) *cluster.Node {
 	return nil
 }
 
-// Nodes goes through the nodes by ID.
+// Nodes iterates over the nodes, by ID.
 func (sn *Snapshot) Nodes() iter.Seq[*cluster.Node] {
 	return func(yield func(*cluster.Node) bool) {
 		for node := range sn.Usages() {
@@ -97,16 +99,17 @@ func (sn *Snapshot) Nodes() iter.Seq[*cluster.Node] {
 	}
 }
 
-// Usage is what a node's allocations take of it, those whose tasks may still run (Allocation.Occupies).
+// Usage is the resources of a node that are used by allocations whose tasks may still run
+// (Allocation.Occupies).
 type Usage struct {
 	Capacity cluster.Capacity
 	Ports    cluster.PortSet
 	Units    cluster.Units
-	// Elsewhere are ports at the addresses of host networks that jobs name.
+	// Elsewhere holds the ports used on named host networks, by address.
 	Elsewhere cluster.AddressPorts
 }
 
-// Usages goes through the nodes by ID, each with what is taken of it.
+// Usages iterates over the nodes by ID, each with its usage.
 func (sn *Snapshot) Usages() iter.Seq2[*cluster.Node, Usage] {
 	return func(yield func(*cluster.Node, Usage) bool) {
 		for _, number := range sn.nodeNumbers.all() {
@@ -118,7 +121,7 @@ func (sn *Snapshot) Usages() iter.Seq2[*cluster.Node, Usage] {
 	}
 }
 
-// Usage is what is taken of one node, zero for one that is not there.
+// Usage returns the usage of one node, or zero if it does not exist.
 func (sn *Snapshot) Usage(id cluster.ID) Usage {
 	if entry := sn.node(id); entry != nil {
 		return Usage{entry.used, entry.ports, entry.units, entry.addressPorts}
@@ -126,16 +129,16 @@ func (sn *Snapshot) Usage(id cluster.ID) Usage {
 	return Usage{}
 }
 
-// Service is a name with what stands behind it.
+// Service is a service name with its endpoints.
 type Service struct {
 	Namespace string
-	Name      string                  // as jobs have it: nodes may have to resolve it
-	Index     uint64                  // of the last change of its endpoints
-	endpoints *btree.BTreeG[endpoint] // nil: none
+	Name      string                  // as written in jobs; nodes may have to interpolate it
+	Index     uint64                  // index of the last change of its endpoints
+	endpoints *btree.BTreeG[endpoint] // nil if there are none
 	allocs    allocTable
 }
 
-// hasPassingEndpoint reports whether the checks of one of the endpoints pass.
+// hasPassingEndpoint reports whether the health checks of any endpoint pass.
 func (s *Service) hasPassingEndpoint() bool {
 	for a, i := range s.Endpoints() {
 		if a.Passing>>i&1 != 0 {
@@ -145,8 +148,8 @@ func (s *Service) hasPassingEndpoint() bool {
 	return false
 }
 
-// Endpoints goes through the endpoints of the service: running allocations, whether their checks pass or not, and the place of the
-// service in the group's AllServices.
+// Endpoints iterates over the service's running allocations, healthy or not, each with the index of
+// the service in the group's AllServices.
 func (s *Service) Endpoints() iter.Seq2[*cluster.Allocation, int] {
 	return func(yield func(*cluster.Allocation, int) bool) {
 		if s.endpoints != nil {
@@ -155,8 +158,8 @@ func (s *Service) Endpoints() iter.Seq2[*cluster.Allocation, int] {
 	}
 }
 
-// Services goes through the services of a namespace (or cluster.AllNamespaces) that have an endpoint, by namespace
-// and name.
+// Services iterates over the services of a namespace (or cluster.AllNamespaces) that have an
+// endpoint, by namespace and name.
 func (sn *Snapshot) Services(namespace string) iter.Seq[*Service] {
 	start := serviceKey{namespace: namespace}
 	if namespace == cluster.AllNamespaces {
@@ -174,8 +177,8 @@ func (sn *Snapshot) Services(namespace string) iter.Seq[*Service] {
 	}
 }
 
-// ServicesCalled goes through the services that may have endpoints of that name: the one whose name it is, and those whose names only nodes
-// resolve.
+// ServicesCalled iterates over the services that may have endpoints with the name: the service of
+// that name, and all whose names only nodes can interpolate.
 func (sn *Snapshot) ServicesCalled(namespace, name string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
 		if !strings.Contains(name, "${") && !yield(sn.Service(namespace, name)) {
@@ -185,7 +188,7 @@ func (sn *Snapshot) ServicesCalled(namespace, name string) iter.Seq[*Service] {
 	}
 }
 
-// unresolvedServices are those whose names only nodes resolve.
+// unresolvedServices iterates over the services whose names only nodes can interpolate.
 func (sn *Snapshot) unresolvedServices(namespace string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
 		for key, entry := range sn.services.from(serviceKey{namespace, unresolvedPrefix}) {
@@ -196,7 +199,7 @@ func (sn *Snapshot) unresolvedServices(namespace string) iter.Seq[*Service] {
 	}
 }
 
-// Service is one service, by its name as jobs have it; one that has no endpoint is empty.
+// Service returns a service by its name as written in jobs. A service without endpoints is empty.
 func (sn *Snapshot) Service(namespace, name string) *Service {
 	key := keyOfService(namespace, name)
 	entry, ok := sn.services.get(key)
@@ -206,7 +209,8 @@ func (sn *Snapshot) Service(namespace, name string) *Service {
 	return sn.service(key, entry)
 }
 
-// service is the entry as a value. The index of one of which nothing passes is that of all services: a saved state has none for it.
+// service converts an entry to a Service. A service without a passing endpoint gets the index of
+// the services table, because a saved snapshot has no index for it.
 func (sn *Snapshot) service(key serviceKey, entry *serviceEntry) *Service {
 	s := &Service{key.namespace, key.jobName(), entry.changed, entry.endpoints, sn.allocs}
 	if !s.hasPassingEndpoint() {
@@ -215,10 +219,10 @@ func (sn *Snapshot) service(key serviceKey, entry *serviceEntry) *Service {
 	return s
 }
 
-// idPrefix is the beginning of an ID's text.
+// idPrefix is a prefix of an ID's text form.
 type idPrefix string
 
-// lowestID is the lowest ID that may have the prefix; ok is false when none can.
+// lowestID returns the lowest ID with the prefix. ok is false if no ID can have it.
 func (p idPrefix) lowestID() (id cluster.ID, ok bool) {
 	const pattern = "00000000-0000-0000-0000-000000000000"
 	if len(p) > len(pattern) {
@@ -230,7 +234,7 @@ func (p idPrefix) lowestID() (id cluster.ID, ok bool) {
 
 func (p idPrefix) matches(id cluster.ID) bool { return strings.HasPrefix(id.String(), string(p)) }
 
-// byPrefix collects the values of a table whose ID begins with the text.
+// byPrefix returns the values of a table whose ID starts with the text.
 func byPrefix[V any](t *table[cluster.ID, V], text string, keep func(V) bool) []V {
 	p := idPrefix(strings.ToLower(text))
 	low, ok := p.lowestID()
@@ -249,8 +253,8 @@ func byPrefix[V any](t *table[cluster.ID, V], text string, keep func(V) bool) []
 	return found
 }
 
-// AllocsByPrefix lists the allocations whose ID begins with the text, in upper or lower case. Eight characters
-// or more find theirs at once, fewer look at all.
+// AllocsByPrefix returns the allocations whose ID starts with the text, ignoring case. A prefix of
+// eight or more characters is a direct lookup; a shorter one scans all allocations.
 func (sn *Snapshot) AllocsByPrefix(text string) []*cluster.Allocation {
 	p := idPrefix(strings.ToLower(text))
 	low, ok := p.lowestID()
@@ -272,7 +276,7 @@ func (sn *Snapshot) AllocsByPrefix(text string) []*cluster.Allocation {
 	return found
 }
 
-// hasNibbles reports whether the first n < 8 hexadecimal digits of the two are the same.
+// hasNibbles reports whether the first n < 8 hexadecimal digits of a and b are equal.
 func hasNibbles(a, b cluster.ID, n int) bool {
 	for i := range n / 2 {
 		if a[i] != b[i] {
@@ -282,7 +286,7 @@ func hasNibbles(a, b cluster.ID, n int) bool {
 	return n%2 == 0 || a[n/2]>>4 == b[n/2]>>4
 }
 
-// NodesByPrefix lists the nodes whose ID begins with the text.
+// NodesByPrefix returns the nodes whose ID starts with the text.
 func (sn *Snapshot) NodesByPrefix(text string) []*cluster.Node {
 	numbers := byPrefix(sn.nodeNumbers, text, func(number uint32) bool { return sn.nodes.at(number).node != nil })
 	var nodes []*cluster.Node
@@ -292,12 +296,12 @@ func (sn *Snapshot) NodesByPrefix(text string) []*cluster.Node {
 	return nodes
 }
 
-// EvalsByPrefix lists the evaluations whose ID begins with the text.
+// EvalsByPrefix returns the evaluations whose ID starts with the text.
 func (sn *Snapshot) EvalsByPrefix(text string) []*cluster.Evaluation {
 	return byPrefix(sn.evals, text, func(*cluster.Evaluation) bool { return true })
 }
 
-// DeploymentsByPrefix lists the deployments whose ID begins with the text.
+// DeploymentsByPrefix returns the deployments whose ID starts with the text.
 func (sn *Snapshot) DeploymentsByPrefix(text string) []*cluster.Deployment {
 	return byPrefix(sn.deployments, text, func(*cluster.Deployment) bool { return true })
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// testStore is a Store that tests drive by commands.
+// testStore wraps a Store with helpers that apply commands.
 type testStore struct {
 	*Store
 	t     testing.TB
@@ -18,7 +18,7 @@ func newTestStore(t testing.TB) *testStore {
 	return &testStore{Store: New(), t: t, index: 9, now: 1_700_000_000e9}
 }
 
-// mustApply applies commands as one entry and fails the test if any is refused.
+// mustApply applies commands as one entry and fails the test if any is rejected.
 func (s *testStore) mustApply(commands ...Command) []Result {
 	s.t.Helper()
 	results := s.tryApply(commands...)

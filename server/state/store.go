@@ -1,3 +1,5 @@
+// This file defines Store, which applies Raft log entries and publishes snapshots.
+
 package state
 
 import (
@@ -13,45 +15,47 @@ type Store struct {
 	watches   watchSet
 	events    eventBroker
 
-	mu      sync.Mutex // guards what follows; held by Apply and Restore
+	mu      sync.Mutex // guards the fields below; held by Apply and Restore
 	w       *writer
-	haltErr error // the entry that this release cannot read; nothing is applied any more
+	haltErr error // error of an entry that this release cannot read; no further entries are applied
 }
 
-// New is a store that holds nothing but the default namespace.
+// New returns a store that contains only the default namespace.
 func New() *Store {
 	s := &Store{w: newWriter()}
 	s.published.Store(s.w.publish())
 	return s
 }
 
-// Snapshot is the newest published state. It never blocks.
+// Snapshot returns the newest published state. It never blocks.
 func (s *Store) Snapshot() *Snapshot { return s.published.Load() }
 
-// Entry is one log entry: the commands that Encode made of it, under the index that Raft gave it.
+// Entry is one Raft log entry: its index, and commands encoded by Encode.
 type Entry struct {
 	Index   uint64
 	Command []byte
 }
 
-// Reply is what became of one entry.
+// Reply is the outcome of one entry.
 type Reply struct {
-	Results []Result // one for each command of the entry, in their order; nil when the entry was applied before
-	Err     error    // the entry could not be read: nothing of it was applied
+	Results []Result // one per command, in order; nil if the entry was already applied
+	Err     error    // the entry could not be decoded, and nothing was applied
 }
 
-// Apply applies one entry and publishes the state after it. An index that has been applied already is ignored.
+// Apply applies one entry and publishes the resulting state. It ignores an index that was already
+// applied.
 //
-// An error means that the entry could not be read. One that is garbage is skipped, on every server alike. One that a
-// newer release wrote (ErrNewer) must never have been written, and skipping it would let this server's state part
-// from the others': the store stops at the index before, goes on to answer readers, and returns the same error for every
-// later entry until a Restore. The server should then end and tell its operator to upgrade.
+// An error means that the entry could not be decoded. A corrupt entry is skipped, identically on
+// every server. An entry from a newer release (ErrNewer) should never have been written, and
+// skipping it would make this server's state diverge. The store then halts at the previous index,
+// keeps serving readers, and returns the same error for every later entry until a Restore. The
+// server should stop and ask its operator to upgrade.
 func (s *Store) Apply(index uint64, command []byte) ([]Result, error) {
 	reply := s.ApplyBatch([]Entry{{index, command}})[0]
 	return reply.Results, reply.Err
 }
 
-// ApplyBatch is Apply for several entries in ascending order, which become visible together.
+// ApplyBatch is like Apply for several entries in ascending order, which become visible together.
 func (s *Store) ApplyBatch(entries []Entry) []Reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +99,7 @@ func (s *Store) applyLocked(entry Entry) Reply {
 		err = fmt.Errorf("apply entry %d: %w", entry.Index, err)
 	}
 	results := s.w.apply(entry.Index, commands)
-	if s.w.restoreErr != nil { // other servers may have read it: this one must not go on beside them
+	if s.w.restoreErr != nil { // other servers may have applied it, so continuing would diverge
 		s.haltErr = fmt.Errorf("apply entry %d: %w", entry.Index, s.w.restoreErr)
 		return Reply{Err: s.haltErr}
 	}

@@ -1,3 +1,5 @@
+// This file stores the cluster's address range and the subnets of nodes.
+
 package state
 
 import (
@@ -9,19 +11,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The keys of facts about the addresses of allocations.
+// Meta keys for allocation addresses.
 const (
 	metaRange  = "network/range"  // addressRange
 	metaSubnet = "network/nodes/" // + node ID: cluster.Subnet
 )
 
-// addressRangeRecord is the range as it is kept. Changes of subnets change it too, so that of two which are under way at once only one passes.
+// addressRangeRecord is the stored address range. Every subnet change also updates it, so that only
+// one of two concurrent changes succeeds.
 type addressRangeRecord struct {
 	cluster.AddressRange
-	Changes uint64 // of subnets
+	Changes uint64 // number of subnet changes
 }
 
-// AddressRange is where allocations get addresses from, zero if nobody has wanted one yet.
+// AddressRange returns the range of allocation addresses, or zero if none has been chosen yet.
 func (sn *Snapshot) AddressRange() (cluster.AddressRange, error) {
 	r, _, err := readMeta[addressRangeRecord](&sn.stateData, metaRange)
 	if r == nil || err != nil {
@@ -30,10 +33,11 @@ func (sn *Snapshot) AddressRange() (cluster.AddressRange, error) {
 	return r.AddressRange, nil
 }
 
-// AddressRangeKey is what to wait for where the range and the subnets are told.
+// AddressRangeKey returns the watch key for the address range and the subnets.
 func AddressRangeKey() Key { return MetaKey(metaRange) }
 
-// Subnets are those that nodes have, also nodes that are gone and whose subnet nobody has needed since.
+// Subnets returns the subnets of nodes, including deleted nodes whose subnets have not been
+// reclaimed yet.
 func (sn *Snapshot) Subnets() (map[cluster.ID]cluster.Subnet, error) {
 	all := map[cluster.ID]cluster.Subnet{}
 	for key := range sn.Metas(metaSubnet) {
@@ -50,8 +54,9 @@ func (sn *Snapshot) Subnets() (map[cluster.ID]cluster.Subnet, error) {
 	return all, nil
 }
 
-// GiveSubnet decides which subnet a node has, and the changes that store it: none if all stays. used are the subnets that other nodes say they use. The
-// range is chosen with the first of them, beside the routes of all nodes; seed is for that.
+// GiveSubnet returns a node's subnet and the changes that store it, which are empty if nothing
+// changes. used holds the subnets that other nodes announce. The first call also chooses the
+// address range, using seed and avoiding the routes of all nodes.
 func (sn *Snapshot) GiveSubnet(node cluster.ID, request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte, at int64) (cluster.Subnet, []MetaSwap, error) {
 	if sn.Node(node) == nil {
 		return cluster.Subnet{}, nil, cluster.Errorf(cluster.CodeNotFound, "assign a subnet to node %s: the node is not registered", node)
@@ -91,7 +96,8 @@ func (sn *Snapshot) GiveSubnet(node cluster.ID, request cluster.SubnetAsk, used 
 	return given, swaps, err
 }
 
-// chooseRange is the range that nodes use already, as after going back to an old backup, else one beside all that is known.
+// chooseRange returns the range that nodes already use, as after a restore of an old backup.
+// Otherwise it chooses one that avoids all known routes.
 func chooseRange(request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, seed [32]byte) (cluster.AddressRange, error) {
 	if request.Have.Range.Check() == nil {
 		return request.Have.Range, nil
@@ -104,7 +110,8 @@ func chooseRange(request cluster.SubnetAsk, used map[cluster.ID]cluster.Subnet, 
 	return cluster.ChooseRange(seed, request.Routes)
 }
 
-// putSubnets is the change that stores a range with subnets of it; zero ones go.
+// putSubnets returns the changes that store a range and subnets within it. Zero subnets are
+// deleted.
 func (sn *Snapshot) putSubnets(addressRange cluster.AddressRange, changed map[cluster.ID]cluster.Subnet) ([]MetaSwap, error) {
 	next := addressRangeRecord{AddressRange: addressRange, Changes: 1}
 	old, _, err := readMeta[addressRangeRecord](&sn.stateData, metaRange)
@@ -133,7 +140,8 @@ func (sn *Snapshot) putSubnets(addressRange cluster.AddressRange, changed map[cl
 	return swaps, nil
 }
 
-// PutAddressRange is the change that stores another range, and takes back all subnets. It is refused while an allocation has a network.
+// PutAddressRange returns the changes that store a new range and release all subnets. It fails
+// while any allocation uses a bridge network.
 func (sn *Snapshot) PutAddressRange(next cluster.AddressRange) ([]MetaSwap, error) {
 	if err := next.Check(); err != nil {
 		return nil, err

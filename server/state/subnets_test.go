@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestAddressRangeAvoidsRoutesOfAllNodes, whoever asks first. Older nodes tell none.
+// The result must not depend on which node asks first. Older nodes report no routes.
 func TestAddressRangeAvoidsRoutesOfAllNodes(t *testing.T) {
 	s := newTestStore(t)
 	other := testNode(2)

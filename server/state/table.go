@@ -14,8 +14,9 @@ type row[K, V any] struct {
 	value V
 }
 
-// table is an ordered persistent map for what is few: one writer, frozen copies that never change. Its tree has pointers, as the compiler makes one tree for all
-// of these, and of values one for each kind: 1.7 MB of the program.
+// table is an ordered persistent map for what is few: one writer, frozen copies that never change.
+// Its tree has pointers, as the compiler makes one tree for all of these, and of values one for
+// each kind: 1.7 MB of the program.
 type table[K, V any] struct {
 	tree   *btree.BTreeG[*row[K, V]]
 	frozen *table[K, V] // the newest frozen copy while nothing has changed since
@@ -44,7 +45,8 @@ func (t *table[K, V]) remove(key K) {
 	t.tree.Delete(&row[K, V]{key: key})
 }
 
-// from goes through the rows in ascending order, beginning with the first key that is not below the given one.
+// from goes through the rows in ascending order, beginning with the first key that is not below the
+// given one.
 func (t *table[K, V]) from(key K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
 		t.tree.Ascend(&row[K, V]{key: key}, func(r *row[K, V]) bool { return yield(r.key, r.value) })
@@ -72,7 +74,7 @@ func (t *table[K, V]) freeze() *table[K, V] {
 	return t.frozen
 }
 
-// ageKey orders objects by age.
+// ageKey orders objects by creation.
 type ageKey struct {
 	index uint64
 	id    cluster.ID

@@ -21,8 +21,8 @@ type mid[T any] struct {
 	leaves [midSize]*leaf[T]
 }
 
-// vector is a persistent array of pointers. One writer changes it in place between two freezes, copying what a
-// frozen copy shares; frozen copies never change. The zero vector is empty.
+// vector is a persistent array of pointers. One writer changes it in place between two freezes,
+// copying what a frozen copy shares; frozen copies never change. The zero vector is empty.
 type vector[T any] struct {
 	mids   []*mid[T]
 	batch  uint64

@@ -18,7 +18,7 @@ func TestFrozenVectorNeverChanges(t *testing.T) {
 		now := map[uint32]int{}
 		var frozen []copied
 		for range rapid.IntRange(1, 60).Draw(t, "changes") {
-			// Places near the borders of leaves and mids.
+			// Indexes near the boundaries of leaves and branches.
 			i := uint32(rapid.SampledFrom([]int{0, 1, 31, 32, 33, 2047, 2048, 5000}).Draw(t, "place"))
 			value := rapid.IntRange(0, 9).Draw(t, "value")
 			if value == 0 {

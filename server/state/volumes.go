@@ -1,3 +1,5 @@
+// This file stores volumes and the claims that bind allocations to them.
+
 package state
 
 import (
@@ -10,23 +12,25 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// UpsertVolume creates or changes a volume. It is refused (CodeConflict) unless the stored one of its ID is as its proposer saw it, and
-// (CodeRejected) where the node has another of that name for the namespace.
+// UpsertVolume creates or updates a volume. It fails with CodeConflict if the stored volume has
+// changed since the proposer read it, and with CodeRejected if the node has another volume with
+// that name in the namespace.
 type UpsertVolume struct {
 	At        int64
 	RequestID string
 	Volume    *cluster.Volume
-	Seen      uint64 // the ModifyIndex that the stored one must have; 0: there must be none
+	Seen      uint64 // the expected ModifyIndex of the stored volume; 0 if it must not exist
 }
 
-// DeleteVolume forgets a volume and the claims on it. It is refused (CodeRejected) while an allocation that has not ended may use it.
+// DeleteVolume deletes a volume and its claims. It fails with CodeRejected while a non-terminal
+// allocation may use the volume.
 type DeleteVolume struct {
 	At        int64
 	RequestID string
 	ID        cluster.ID
 }
 
-// DeleteVolumeClaim forgets to which data an instance is bound: the next one may begin on any.
+// DeleteVolumeClaim deletes a claim, so that the next allocation can start on any volume.
 type DeleteVolumeClaim struct {
 	At        int64
 	RequestID string
@@ -90,7 +94,7 @@ func (c *DeleteVolumeClaim) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-// claimKey is what is bound: an instance, and the name of a volume that it uses.
+// claimKey identifies a claim by allocation name (job, group and index) and volume name.
 type claimKey struct {
 	job    cluster.JobKey
 	group  string
@@ -106,12 +110,13 @@ func claimKeyOf(c *cluster.VolumeClaim) claimKey {
 	return claimKey{cluster.JobKey{Namespace: c.Namespace, ID: c.JobID}, c.TaskGroupName, c.Index, c.VolumeName}
 }
 
-// hasClaims reports whether the plan binds an instance to a volume.
+// hasClaims reports whether the plan binds an allocation to a volume.
 func (c *CommitPlan) hasClaims() bool {
 	return slices.ContainsFunc(c.Plan.Places, func(p cluster.Placement) bool { return len(p.Claims) > 0 })
 }
 
-// hasClaimedVolumes reports whether the placement's node has the volumes to which the instance is to be bound: they may have been moved or deleted meanwhile.
+// hasClaimedVolumes reports whether the placement's node has the claimed volumes, which may have
+// been moved or deleted since planning.
 func (w *writer) hasClaimedVolumes(place *cluster.Placement) bool {
 	for _, id := range place.Claims {
 		if v, exists := w.volumes.get(id); !id.IsZero() && (!exists || v.State != cluster.VolumeReady || v.NodeID != place.NodeID) {
@@ -121,7 +126,7 @@ func (w *writer) hasClaimedVolumes(place *cluster.Placement) bool {
 	return true
 }
 
-// bindClaims binds the instance that was placed at that position of the plan.
+// bindClaims stores the claims of the placement at the given position of the plan.
 func (w *writer) bindClaims(c *CommitPlan, position uint32, job *cluster.Job) {
 	place := &c.Plan.Places[position]
 	for i, name := range slices.Sorted(maps.Keys(place.Claims)) {
@@ -144,7 +149,7 @@ func (w *writer) bindClaims(c *CommitPlan, position uint32, job *cluster.Job) {
 	}
 }
 
-// dropClaims forgets claims, and reports whether there were any.
+// dropClaims deletes the matching claims, and reports whether there were any.
 func (w *writer) dropClaims(which func(*cluster.VolumeClaim) bool) bool {
 	var gone []claimKey
 	for key, claim := range w.claims.all() {
@@ -159,7 +164,7 @@ func (w *writer) dropClaims(which func(*cluster.VolumeClaim) bool) bool {
 	return len(gone) > 0
 }
 
-// hasActiveAllocs reports whether something of the job may run.
+// hasActiveAllocs reports whether any allocation of the job may be running.
 func (w *writer) hasActiveAllocs(entry *jobEntry) bool {
 	return slices.ContainsFunc(entry.slots, func(slot uint32) bool { return w.allocs.at(slot).Occupies() })
 }
@@ -168,8 +173,9 @@ func (w *writer) dropClaimsOf(namespace, job string) {
 	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.Namespace == namespace && claim.JobID == job })
 }
 
-// carryOverVolumes takes over what another state knows of volumes, as the disks of nodes do not go back in time with it. What that one does not know
-// stays, unless it stands in the way.
+// carryOverVolumes copies the volumes and claims of the current state into a restored one, because
+// a restore does not roll back the nodes' disks. Volumes that only the restored state has are kept
+// unless they conflict.
 func (w *writer) carryOverVolumes(from *writer) {
 	for id, v := range from.volumes.all() {
 		if ns, exists := from.namespaces.get(v.Namespace); exists {
@@ -190,7 +196,7 @@ func (w *writer) carryOverVolumes(from *writer) {
 	}
 }
 
-// conflictingVolume is another volume whose place the given one would take, nil if there is none.
+// conflictingVolume returns another volume with the same namespace, name and node, or nil.
 func (c *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
 	for other := range c.volumesOf(v.Namespace) {
 		if other.ID != v.ID && other.Name == v.Name && other.NodeID == v.NodeID {
@@ -200,7 +206,7 @@ func (c *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
 	return nil
 }
 
-// volumesOf goes through the volumes of a namespace (or cluster.AllNamespaces).
+// volumesOf iterates over the volumes of a namespace (or cluster.AllNamespaces).
 func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 	return func(yield func(*cluster.Volume) bool) {
 		for v := range c.volumes.values() {
@@ -211,7 +217,7 @@ func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 	}
 }
 
-// usersOf goes through the allocations that have not ended and may use the volume.
+// usersOf iterates over the non-terminal allocations that may use the volume.
 func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
 		number, exists := c.nodeNumbers.get(v.NodeID)
@@ -220,7 +226,7 @@ func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 		}
 		entry := c.nodes.at(number)
 		if entry.node != nil {
-			if _, configured := entry.node.HostVolume(v.Name); configured { // which goes first
+			if _, configured := entry.node.HostVolume(v.Name); configured { // a host volume from the node's configuration takes precedence
 				return
 			}
 		}
@@ -232,26 +238,27 @@ func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	}
 }
 
-// Volume is a volume that the cluster made or was told of, nil if there is none.
+// Volume returns a created or registered volume, or nil.
 func (sn *Snapshot) Volume(id cluster.ID) *cluster.Volume {
 	v, _ := sn.volumes.get(id)
 	return v
 }
 
-// Volumes goes through the volumes of a namespace (or cluster.AllNamespaces) that the cluster made or was told of, by ID.
+// Volumes iterates over the created and registered volumes of a namespace (or
+// cluster.AllNamespaces), by ID.
 func (sn *Snapshot) Volumes(namespace string) iter.Seq[*cluster.Volume] {
 	return sn.volumesOf(namespace)
 }
 
-// VolumeUsers goes through the allocations that have not ended and may use the volume.
+// VolumeUsers iterates over the non-terminal allocations that may use the volume.
 func (sn *Snapshot) VolumeUsers(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	return sn.usersOf(v)
 }
 
-// VolumeClaims goes through the claims on volumes by namespace, job, group and instance.
+// VolumeClaims iterates over the volume claims by namespace, job, group and allocation index.
 func (sn *Snapshot) VolumeClaims() iter.Seq[*cluster.VolumeClaim] { return sn.claims.values() }
 
-// ClaimsOfJob goes through the claims of a job's instances.
+// ClaimsOfJob iterates over a job's volume claims.
 func (sn *Snapshot) ClaimsOfJob(job *cluster.Job) iter.Seq[*cluster.VolumeClaim] {
 	return func(yield func(*cluster.VolumeClaim) bool) {
 		of := cluster.JobKey{Namespace: job.Namespace, ID: job.Claimant()}

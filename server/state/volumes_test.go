@@ -8,14 +8,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// dataJob is a job whose instance uses the volume "data".
+// dataJob returns a job that uses the volume "data".
 func dataJob(name string) *cluster.Job {
 	job := testJob(name)
 	job.TaskGroups[0].Volumes = map[string]*cluster.VolumeRequest{"d": {Name: "d", Type: "host", Source: "data", AccessMode: "single-node-writer"}}
 	return job
 }
 
-// placeWithClaim has a job's first instance placed with a claim on the volume.
+// placeWithClaim places a job's first allocation with a claim on the volume.
 func (s *testStore) placeWithClaim(job string, node uint32, volume cluster.ID) cluster.ID {
 	s.t.Helper()
 	s.plan(job, cluster.Plan{Places: []cluster.Placement{{NodeID: id(node), TaskGroup: "web", Claims: map[string]cluster.ID{"data": volume}}}})
@@ -59,7 +59,7 @@ func TestVolumeInUseCannotBeDeleted(t *testing.T) {
 	s.wantErrorContaining(&DeleteVolume{At: s.now, ID: data.ID}, cluster.CodeNotFound, "volume not found")
 }
 
-// A claim outlives everything but a purge and its own end.
+// A claim is removed only by a purge or by its own deletion.
 func TestClaimsStayUntilJobIsPurged(t *testing.T) {
 	s := newTestStore(t)
 	s.mustApply(&RegisterNode{At: s.now, Node: testNode(1)}, &RegisterNode{At: s.now, Node: testNode(2)}, &RegisterJob{At: s.now, Job: dataJob("db")})
@@ -104,7 +104,7 @@ func evalsOf(s *testStore) (ids []cluster.ID) {
 	return ids
 }
 
-// A state that goes back in time takes no disk with it.
+// A restore does not roll back the nodes' disks.
 func TestReplaceStateKeepsCurrentVolumes(t *testing.T) {
 	s := newTestStore(t)
 	v := func(n uint32, name, namespace string) *cluster.Volume {

@@ -1,3 +1,5 @@
+// This file implements the watches behind blocking queries.
+
 package state
 
 import (
@@ -14,7 +16,7 @@ type keyKind uint8
 
 const (
 	keyTable keyKind = iota
-	keyJob           // the four of a job, in the order of jobChange
+	keyJob           // the four job keys are in the order of jobChange
 	keyJobAllocs
 	keyJobEvals
 	keyJobDeployments
@@ -28,10 +30,10 @@ const (
 	keyMeta
 	keyMetas
 	keyVolume
-	keyKinds // how many there are
+	keyKinds // number of kinds
 )
 
-// Key names something that can be waited for.
+// Key identifies a part of the state that a blocking query can wait for.
 type Key struct {
 	kind  keyKind
 	table Table
@@ -39,63 +41,65 @@ type Key struct {
 	name  cluster.JobKey
 }
 
-// TableKey is any change in a table.
+// TableKey returns the key for any change in a table.
 func TableKey(t Table) Key { return Key{kind: keyTable, table: t} }
 
-// JobKey is any change of a job itself, its status included.
+// JobKey returns the key for changes of a job itself, including its status.
 func JobKey(namespace, id string) Key { return jobKey(jobItself, namespace, id) }
 
-// JobAllocsKey is any change of a job's allocations.
+// JobAllocsKey returns the key for changes of a job's allocations.
 func JobAllocsKey(namespace, id string) Key { return jobKey(jobAllocs, namespace, id) }
 
-// JobEvalsKey is any change of a job's evaluations.
+// JobEvalsKey returns the key for changes of a job's evaluations.
 func JobEvalsKey(namespace, id string) Key { return jobKey(jobEvals, namespace, id) }
 
-// JobDeploymentsKey is any change of a job's deployments.
+// JobDeploymentsKey returns the key for changes of a job's deployments.
 func JobDeploymentsKey(namespace, id string) Key { return jobKey(jobDeployments, namespace, id) }
 
 func jobKey(what jobChange, namespace, id string) Key {
 	return Key{kind: keyJob + keyKind(what), name: cluster.JobKey{Namespace: namespace, ID: id}}
 }
 
-// NodeKey is any change of a node itself.
+// NodeKey returns the key for changes of a node itself.
 func NodeKey(id cluster.ID) Key { return Key{kind: keyNode, id: id} }
 
-// NodeAllocsKey is any change of a node's allocations by the servers: new ones, stops, restarts, deletions. The
-// node's own reports are none.
+// NodeAllocsKey returns the key for the servers' changes of a node's allocations: placements,
+// stops, restarts and deletions. The node's own reports do not count.
 func NodeAllocsKey(id cluster.ID) Key { return Key{kind: keyNodeAllocs, id: id} }
 
-// AllocKey is any change of an allocation.
+// AllocKey returns the key for changes of an allocation.
 func AllocKey(id cluster.ID) Key { return Key{kind: keyAlloc, id: id} }
 
-// EvalKey is any change of an evaluation.
+// EvalKey returns the key for changes of an evaluation.
 func EvalKey(id cluster.ID) Key { return Key{kind: keyEval, id: id} }
 
-// DeploymentKey is any change of a deployment, its counts included.
+// DeploymentKey returns the key for changes of a deployment, including its counts.
 func DeploymentKey(id cluster.ID) Key { return Key{kind: keyDeployment, id: id} }
 
-// ServiceKey is any change of a service's endpoints.
+// ServiceKey returns the key for changes of a service's endpoints.
 func ServiceKey(namespace, name string) Key {
 	return Key{kind: keyService, name: cluster.JobKey{Namespace: namespace, ID: name}}
 }
 
-// UnresolvedServicesKey is any change of the endpoints of services whose names only nodes resolve; each may have any name.
+// UnresolvedServicesKey returns the key for endpoint changes of the services whose names only nodes
+// can interpolate. Each of these may have any name.
 func UnresolvedServicesKey(namespace string) Key { return ServiceKey(namespace, unresolvedPrefix) }
 
-// NamespaceKey is any change of a namespace.
+// NamespaceKey returns the key for changes of a namespace.
 func NamespaceKey(name string) Key { return Key{kind: keyNamespace, name: cluster.JobKey{ID: name}} }
 
-// MetaKey is any change of what SetMeta stores under the key.
+// MetaKey returns the key for changes of a meta key.
 func MetaKey(key string) Key { return Key{kind: keyMeta, name: cluster.JobKey{ID: key}} }
 
-// MetasKey is any change of what SetMeta stores under keys that begin with the folder, which ends in a slash.
+// MetasKey returns the key for changes of all meta keys with the prefix, which must end in a slash.
 func MetasKey(prefix string) Key { return Key{kind: keyMetas, name: cluster.JobKey{ID: prefix}} }
 
-// VolumeKey is any change of a volume, but not of the claims on it.
+// VolumeKey returns the key for changes of a volume, excluding its claims.
 func VolumeKey(id cluster.ID) Key { return Key{kind: keyVolume, id: id} }
 
-// KeyIndex is the index of the key's last change. For what is not there it is the index at which anything of its
-// table last went, so that waiting for it to appear works, and a key's index never falls.
+// KeyIndex returns the index of the key's last change. For a missing object it returns the index of
+// the table's last deletion, so that waiting for the object to appear works and a key's index never
+// decreases.
 func (sn *Snapshot) KeyIndex(key Key) uint64 { return max(sn.keyIndex(key), sn.restoredAt) }
 
 func (sn *Snapshot) keyIndex(key Key) uint64 {
@@ -172,8 +176,9 @@ func (sn *Snapshot) nodeIndex(key Key) uint64 {
 	return entry.allocsChanged
 }
 
-// Wait returns the newest snapshot as soon as the index of one of the keys is above the given one, or the state was
-// replaced by a restore. When ctx ends first it returns the newest snapshot with the context's error.
+// Wait returns the newest snapshot as soon as the index of any key exceeds index, or the state is
+// replaced by a restore. If ctx is done first, it returns the newest snapshot with the context's
+// error.
 func (s *Store) Wait(ctx context.Context, index uint64, keys ...Key) (*Snapshot, error) {
 	if sn := s.Snapshot(); sn.changed(keys, index) {
 		return sn, nil
@@ -182,7 +187,8 @@ func (s *Store) Wait(ctx context.Context, index uint64, keys ...Key) (*Snapshot,
 	s.watches.add(self, keys)
 	defer s.watches.remove(self, keys)
 	for {
-		// The writer publishes before it looks for waiters, so nothing falls between this look and the wait.
+		// The writer publishes before it notifies waiters, so no change is missed between this
+		// check and the wait.
 		if sn := s.Snapshot(); sn.changed(keys, index) || self.restored.Load() {
 			return sn, nil
 		}
@@ -200,8 +206,8 @@ func (sn *Snapshot) changed(keys []Key, index uint64) bool {
 
 // waiter is one call of Wait.
 type waiter struct {
-	wake     chan struct{} // holds one wish to look again
-	restored atomic.Bool   // return whatever the indexes say
+	wake     chan struct{} // has capacity 1; signaled to check again
+	restored atomic.Bool   // return regardless of the indexes
 }
 
 func (wt *waiter) signal() {
@@ -211,7 +217,7 @@ func (wt *waiter) signal() {
 	}
 }
 
-// watchSet knows who waits for what.
+// watchSet tracks the waiters for each key.
 type watchSet struct {
 	mu      sync.Mutex // guards waiters and perKind
 	waiters map[Key][]*waiter
@@ -245,7 +251,7 @@ func (w *watchSet) remove(self *waiter, keys []Key) {
 	}
 }
 
-// notify rouses those who wait for something that was touched.
+// notify wakes the waiters for the changed keys.
 func (w *watchSet) notify(t *changeSet) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -296,7 +302,7 @@ func (w *watchSet) wakeAll() {
 	}
 }
 
-// changeSet collects what a batch changed.
+// changeSet collects the keys that a batch changed.
 type changeSet struct {
 	tables [tableCount]bool
 	keys   []Key

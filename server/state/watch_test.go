@@ -9,7 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// startWait starts a wait for the key's next change, and tells whether it has returned.
+// startWait starts waiting for the next change of the keys. The returned function reports whether
+// the wait has returned.
 func (s *testStore) startWait(ctx context.Context, keys ...Key) func() bool {
 	var index uint64
 	for _, key := range keys {
@@ -33,7 +34,7 @@ func (s *testStore) startWait(ctx context.Context, keys ...Key) func() bool {
 	}
 }
 
-// wakeCases says for each key which changes wake those who wait for it.
+// wakeCases lists, for each key, which changes wake its waiters.
 var wakeCases = []struct {
 	name   string
 	key    func(ids []cluster.ID) Key

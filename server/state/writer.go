@@ -1,3 +1,5 @@
+// This file implements the state's single writer and the cache that makes requests idempotent.
+
 package state
 
 import (
@@ -9,38 +11,38 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// RequestWindow is how long the answer to a request is remembered, in nanoseconds of the commands' time.
+// RequestWindow is how long the result of a request is cached, in nanoseconds of command time.
 const RequestWindow = int64(600e9)
 
-// writer is the state as its one writer sees it: like a Snapshot, but changing.
+// writer is the mutable working copy of the state, from which snapshots are published.
 type writer struct {
 	index       uint64
 	at          int64 // time of the command being applied
 	batch       uint64
 	intern      interner
 	touched     changeSet
-	changes     []Change // of the entry being applied
-	commandKind Kind     // the command being applied
-	usedSlots   slotSet  // places of allocs that are taken
+	changes     []Change // changes of the entry being applied
+	commandKind Kind     // kind of the command being applied
+	usedSlots   slotSet  // occupied positions in allocs
 	tables      [tableCount]tableIndex
 	stateData
 
-	// What follows is the writer's own, to find things faster; the tables say the same.
+	// The fields below are the writer's private indexes, which duplicate the tables for speed.
 	nodeOf           map[cluster.ID]uint32
 	jobOf            map[cluster.JobKey]uint32
-	specOf           map[*cluster.Job]uint32 // every version that is kept → its job's number
-	launchOf         map[launchToken]string  // … → the ID of the launch that was asked for with it last
+	specOf           map[*cluster.Job]uint32 // job number of each retained version
+	launchOf         map[launchToken]string  // ID of the latest launch with each token
 	freeNodes        []uint32
 	freeJobs         []uint32
 	requestAges      []requestAge                       // oldest first
-	dirty            []uint32                           // jobs whose status is to be derived again
-	unsorted         []*[]uint32                        // lists of slots that became unsorted
-	batchDeployments map[cluster.ID]*cluster.Deployment // made for this batch, not yet published
+	dirty            []uint32                           // jobs whose status must be derived again
+	unsorted         []*[]uint32                        // slot lists that need sorting
+	batchDeployments map[cluster.ID]*cluster.Deployment // copied in this batch and not yet published
 
-	trackedVersions int   // what MetaTrackedVersions says
-	enforceRules    bool  // the command being applied obeys the rules of its namespace
+	trackedVersions int   // value of MetaTrackedVersions
+	enforceRules    bool  // the command being applied is subject to namespace rules
 	replaced        bool  // the state was replaced in this batch
-	restoreErr      error // why a saved state that is to replace this one cannot be read here; nil: there was none
+	restoreErr      error // set if ReplaceState met a snapshot that this release cannot read
 }
 
 type metaEntry struct {
@@ -48,7 +50,7 @@ type metaEntry struct {
 	index uint64
 }
 
-// requestResult is the answer to a request.
+// requestResult is the cached result of a request.
 type requestResult struct {
 	at     int64
 	result Result
@@ -59,7 +61,7 @@ type requestAge struct {
 	id string
 }
 
-// compareIDs is cluster.ID.Compare without its copies; trees spend their time in it.
+// compareIDs is cluster.ID.Compare without the copies. Tree lookups spend most of their time in it.
 func compareIDs(a, b cluster.ID) int { return bytes.Compare(a[:], b[:]) }
 
 func newWriter() *writer {
@@ -94,7 +96,7 @@ func newWriter() *writer {
 	return w
 }
 
-// apply applies the commands of one entry in order. A command that is refused changes nothing.
+// apply applies the commands of one entry in order. A rejected command changes nothing.
 func (w *writer) apply(index uint64, commands []Command) []Result {
 	w.index = index
 	results := make([]Result, len(commands))
@@ -105,7 +107,7 @@ func (w *writer) apply(index uint64, commands []Command) []Result {
 	return results
 }
 
-// applyCommand applies one command, or repeats what the same request was answered before.
+// applyCommand applies one command, or returns the cached result of the same request.
 func (w *writer) applyCommand(c Command) Result {
 	w.at, w.commandKind = c.at(), causeOf(c)
 	request := c.request()
@@ -146,9 +148,9 @@ func compareAges(a, b requestAge) int {
 	return cmp.Or(cmp.Compare(a.at, b.at), strings.Compare(a.id, b.id))
 }
 
-// finalizeEntry brings what is derived up to date at the end of an entry.
+// finalizeEntry updates derived data at the end of an entry.
 func (w *writer) finalizeEntry() {
-	for i := 0; i < len(w.dirty); i++ { // which grows: what became of a launch is news of its parent
+	for i := 0; i < len(w.dirty); i++ { // the list grows, because a change of a child job marks its parent
 		w.finalizeJob(w.dirty[i])
 	}
 	w.dirty = w.dirty[:0]
@@ -160,7 +162,7 @@ func (w *writer) finalizeEntry() {
 	w.unsorted = w.unsorted[:0]
 }
 
-// addSlot appends a slot in place, behind what published copies of the list show.
+// addSlot appends a slot in place, beyond the length of published copies of the list.
 func (w *writer) addSlot(list *[]uint32, slot uint32) {
 	if n := len(*list); n > 0 && (*list)[n-1] > slot {
 		if len(w.unsorted) == 0 || w.unsorted[len(w.unsorted)-1] != list {
@@ -170,7 +172,7 @@ func (w *writer) addSlot(list *[]uint32, slot uint32) {
 	*list = append(*list, slot)
 }
 
-// withoutSlots is a copy of the list without the given slots.
+// withoutSlots returns a copy of the list without the given slots.
 func withoutSlots(list []uint32, gone map[uint32]bool) []uint32 {
 	rest := make([]uint32, 0, len(list))
 	for _, slot := range list {
@@ -181,7 +183,7 @@ func withoutSlots(list []uint32, gone map[uint32]bool) []uint32 {
 	return rest
 }
 
-// markChanged notes that something in a table changed, remove that something went.
+// markChanged records a change in a table. markRemoved records a deletion.
 func (w *writer) markChanged(t Table) {
 	w.tables[t].changed = w.index
 	w.touched.tables[t] = true
@@ -192,7 +194,7 @@ func (w *writer) markRemoved(t Table) {
 	w.markChanged(t)
 }
 
-// publish is the state as it stands, for readers.
+// publish returns a snapshot of the current state for readers.
 func (w *writer) publish() *Snapshot {
 	w.batch++
 	clear(w.batchDeployments)
