@@ -1,3 +1,5 @@
+// This file implements the deployment watcher: rolling updates and automatic reverts.
+
 package planner
 
 import (
@@ -10,7 +12,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// watchDeployments carries rollouts on: it judges progress and asks for the next step when one is due.
+// watchDeployments checks the progress of active deployments, and creates an evaluation when the
+// next step is due.
 func (p *Planner) watchDeployments(ctx context.Context) error {
 	p.autoRevertAll(ctx)
 	for ctx.Err() == nil {
@@ -19,7 +22,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 		var nodes []scheduler.Node
 		keys := []state.Key{state.TableKey(state.Deployments)}
 		for deployment := range snapshot.ActiveDeployments() {
-			if len(keys) == 1 { // the first: without any, nothing else is of interest
+			if len(keys) == 1 { // the other tables matter only if there is an active deployment
 				nodes = p.overlay.nodes(snapshot, cluster.JobKey{})
 				keys = append(keys, state.TableKey(state.Evals), state.TableKey(state.Allocs), state.TableKey(state.Nodes))
 			}
@@ -41,7 +44,7 @@ func (p *Planner) watchDeployments(ctx context.Context) error {
 	return nil
 }
 
-// deploymentInput is what a deployment is judged by.
+// deploymentInput builds the input for checking a deployment's progress.
 func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deployment, now time.Time) scheduler.Input {
 	in := scheduler.Input{
 		Now: now, Seed: randomSeed(), Deployment: d, SnapshotIndex: snapshot.Index(),
@@ -59,7 +62,7 @@ func (p *Planner) deploymentInput(snapshot *state.Snapshot, d *cluster.Deploymen
 	return in
 }
 
-// recordProgress stores what became of a deployment, if anything did.
+// recordProgress commits the changes of a deployment, if there are any.
 func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, progress scheduler.Progress, now time.Time) error {
 	if progress.Deployment == nil && progress.Eval == nil {
 		return nil
@@ -88,7 +91,8 @@ func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, pro
 	if _, err := p.config.Apply(ctx, command); err != nil {
 		return err
 	}
-	// Somebody may have failed the deployment meanwhile: that stands, and the state has marked the version all the same.
+	// An operator may have failed the deployment meanwhile. That status stays, but the state has
+	// marked the version stable anyway.
 	if now := p.store.Snapshot().Deployment(d.ID); now == nil || now.Status != cluster.DeploymentFailed || before == nil || before.Stable {
 		return nil
 	}
@@ -99,7 +103,8 @@ func (p *Planner) recordProgress(ctx context.Context, d *cluster.Deployment, pro
 	return err
 }
 
-// autoRevertAll has jobs go back of which an earlier leader could only note that their deployments failed.
+// autoRevertAll reverts the jobs whose deployments an earlier leader marked as failed but did not
+// revert.
 func (p *Planner) autoRevertAll(ctx context.Context) {
 	snapshot := p.store.Snapshot()
 	for d := range snapshot.Deployments() {
@@ -109,8 +114,9 @@ func (p *Planner) autoRevertAll(ctx context.Context) {
 	}
 }
 
-// autoRevert has the job of a deployment that has failed go back to the version that ran well, if the deployment says so. Where that cannot be it stays, and the next leader
-// tries again: other rollouts do not wait for it. It reports whether the job went back.
+// autoRevert reverts the job of a failed deployment to its stable version, if the deployment asks
+// for that, and reports whether it did. If the revert fails, the next leader tries again; other
+// deployments do not wait for it.
 func (p *Planner) autoRevert(ctx context.Context, d *cluster.Deployment) bool {
 	snapshot, now := p.store.Snapshot(), time.Now()
 	target := scheduler.BackTo(d, snapshot.JobVersions(d.Namespace, d.JobID))
@@ -127,7 +133,7 @@ func (p *Planner) autoRevert(ctx context.Context, d *cluster.Deployment) bool {
 		At: now.UnixNano(), Job: &next, Eval: &eval, Source: snapshot.Submission(d.Namespace, d.JobID, target.Version),
 		EnforceIndex: true, JobModifyIndex: snapshot.Job(d.Namespace, d.JobID).JobModifyIndex,
 	})
-	if err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeConflict { // else somebody was faster
+	if err != nil && ctx.Err() == nil && cluster.CodeOf(err) != cluster.CodeConflict { // a conflict means that the job was changed concurrently
 		p.logger.Warn("cannot roll the job back to its stable version", "deployment", d.ID, "job", d.JobID, "err", err)
 	}
 	return err == nil

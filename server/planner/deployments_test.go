@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestNextLeaderCompletesAutoRevert: one leader noted that the deployment failed, and could do no more.
+// The previous leader marked the deployment as failed, but did not revert the job.
 func TestNextLeaderCompletesAutoRevert(t *testing.T) {
 	l := newTestState(t)
 	job := func(command string) *cluster.Job {
@@ -24,7 +24,7 @@ func TestNextLeaderCompletesAutoRevert(t *testing.T) {
 		Status: cluster.DeploymentFailed, StatusDescription: "why" + cluster.RollingBack + "0", TaskGroups: map[string]cluster.DeploymentGroup{"web": {AutoRevert: true}}}}})
 
 	p, _ := l.planner()
-	for range 2 { // the second time there is nothing left to do
+	for range 2 { // the second run has nothing to do
 		p.autoRevertAll(t.Context())
 	}
 	now := l.Snapshot().Job("default", "web")
@@ -42,7 +42,7 @@ func TestNextLeaderCompletesAutoRevert(t *testing.T) {
 	}
 }
 
-// TestManuallyFailedDeploymentAutoReverts: who plans what he left behind takes the job back first.
+// The job is reverted before the evaluation from the operator's update is planned.
 func TestManuallyFailedDeploymentAutoReverts(t *testing.T) {
 	l := newTestState(t)
 	l.apply(&state.RegisterNode{At: 1, Node: newNode(nodeID, "one")})
@@ -71,7 +71,7 @@ func TestManuallyFailedDeploymentAutoReverts(t *testing.T) {
 	}
 }
 
-// TestAutoRevertNeedsNoPromotion: a leader that knows only the state replaces what is left of the bad version.
+// A new leader, which has only the state, replaces the remaining allocations of the bad version.
 func TestAutoRevertNeedsNoPromotion(t *testing.T) {
 	l := newTestState(t)
 	l.apply(&state.RegisterNode{At: 1, Node: newNode(nodeID, "one")})
@@ -106,9 +106,10 @@ func TestAutoRevertNeedsNoPromotion(t *testing.T) {
 	}
 }
 
-// TestConcurrentlyFailedDeploymentIsNotStable: somebody fails the deployment before the leader's word that it succeeded is committed.
+// An operator fails the deployment before the leader's update that marks it successful is
+// committed.
 func TestConcurrentlyFailedDeploymentIsNotStable(t *testing.T) {
-	for _, before := range []bool{false, true} { // what an earlier deployment of the same version has proven stays
+	for _, before := range []bool{false, true} { // stability from an earlier deployment of the same version is kept
 		l := newTestState(t)
 		l.register(newJob("web", 1, 100))
 		created := l.Snapshot().Job("default", "web").CreateIndex

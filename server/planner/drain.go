@@ -1,3 +1,5 @@
+// This file advances node drains.
+
 package planner
 
 import (
@@ -11,11 +13,12 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// drainCheckInterval is the shortest time between two looks at what is being drained: a busy cluster changes more often, and
-// what to look at costs a plan of each job concerned.
+// drainCheckInterval is the minimum time between checks of draining nodes. A busy cluster changes
+// more often, and each check costs a scheduler run for every affected job.
 const drainCheckInterval = 100 * time.Millisecond
 
-// watchDrains asks for the plans that move what runs on nodes that are being drained, and ends drains that are complete.
+// watchDrains creates the evaluations that migrate allocations off draining nodes, and completes
+// finished drains.
 func (p *Planner) watchDrains(ctx context.Context) error {
 	for ctx.Err() == nil {
 		snapshot, now := p.store.Snapshot(), time.Now()
@@ -73,7 +76,8 @@ func awaitsHandover(node *cluster.Node, members map[cluster.ID]cluster.Member, n
 	return false
 }
 
-// drainingAllocs are the allocations that a drain of the node waits for: those whose tasks may be running.
+// drainingAllocs returns the allocations that the node's drain waits for: those whose tasks may be
+// running.
 func drainingAllocs(snapshot *state.Snapshot, node *cluster.Node) []*cluster.Allocation {
 	return slices.Collect(func(yield func(*cluster.Allocation) bool) {
 		for alloc := range snapshot.AllocsByNode(node.ID) {
@@ -85,7 +89,7 @@ func drainingAllocs(snapshot *state.Snapshot, node *cluster.Node) []*cluster.All
 	})
 }
 
-// hasOnlySystemAllocs reports whether the node is being drained and runs nothing but the work of system jobs.
+// hasOnlySystemAllocs reports whether the node is draining and runs only system jobs.
 func hasOnlySystemAllocs(snapshot *state.Snapshot, node *cluster.Node) bool {
 	if node.DrainStrategy == nil {
 		return false
@@ -98,7 +102,8 @@ func hasOnlySystemAllocs(snapshot *state.Snapshot, node *cluster.Node) bool {
 	return true
 }
 
-// createDrainEvals asks for a plan of each of the jobs that would move something off a node that is being drained.
+// createDrainEvals creates an evaluation for each of the jobs that can now migrate an allocation
+// off a draining node.
 func (p *Planner) createDrainEvals(ctx context.Context, snapshot *state.Snapshot, jobs map[cluster.JobKey]bool, now time.Time) error {
 	command := &state.UpsertEvals{At: now.UnixNano()}
 	for key := range jobs {
@@ -119,7 +124,7 @@ func (p *Planner) createDrainEvals(ctx context.Context, snapshot *state.Snapshot
 	return err
 }
 
-// endDrain says that nothing is left on the node. It stays closed for new work.
+// endDrain marks the node's drain as complete. The node stays ineligible.
 func (p *Planner) endDrain(ctx context.Context, node *cluster.Node, now time.Time) error {
 	event := &cluster.NodeEvent{Message: "Node drain complete", Subsystem: "Drain", Timestamp: now.UTC().Format(time.RFC3339)}
 	if node.DrainStrategy.Deadline != 0 && node.DrainStrategy.Forced(now) {

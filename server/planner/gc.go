@@ -1,3 +1,5 @@
+// This file implements garbage collection of jobs, evaluations, allocations, deployments and nodes.
+
 package planner
 
 import (
@@ -10,17 +12,17 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// How long the leader keeps what is over, and how often it looks.
+// How often garbage collection runs, and how long terminal objects are kept.
 const (
 	gcInterval      = 5 * time.Minute
 	evalGCAge       = time.Hour
 	deploymentGCAge = time.Hour
 	jobGCAge        = 4 * time.Hour
 	nodeGCAge       = 24 * time.Hour
-	batchEvalGCAge  = 24 * time.Hour // a batch job's ended allocations say that its work is done
+	batchEvalGCAge  = 24 * time.Hour // a batch job's completed allocations record that its work is done
 )
 
-// runGC forgets what has been over for long, until ctx ends. Nothing is written when nothing is old.
+// runGC collects old terminal objects until ctx is done. It writes nothing if there are none.
 func (p *Planner) runGC(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if err := p.collect(ctx, false); err != nil {
@@ -31,7 +33,7 @@ func (p *Planner) runGC(ctx context.Context) error {
 	return nil
 }
 
-// Collect forgets what is over, however young.
+// Collect garbage-collects all terminal objects, regardless of their age.
 func (p *Planner) Collect(ctx context.Context) error { return p.collect(ctx, true) }
 
 func (p *Planner) collect(ctx context.Context, all bool) error {
@@ -48,8 +50,9 @@ func (p *Planner) collect(ctx context.Context, all bool) error {
 	return err
 }
 
-// findGarbage is what may go: nothing that is not over, and nothing that what stays refers to. The state would refuse that,
-// and an entry would be written at every look, for nothing.
+// findGarbage returns the command that deletes terminal objects that no remaining object
+// references. The state would skip any others, so including them would write a useless entry on
+// every run.
 func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.Reap {
 	c := garbageSet{snapshot: snapshot, marked: map[cluster.ID]bool{}, serving: map[groupKey]*cluster.Allocation{},
 		isOld: func(nanos int64, age time.Duration) bool { return all || now.Sub(time.Unix(0, nanos)) > age }}
@@ -76,7 +79,7 @@ func findGarbage(snapshot *state.Snapshot, now time.Time, all bool) *state.Reap 
 	return c.command()
 }
 
-// garbageSet is what garbage has found so far.
+// garbageSet holds the objects that findGarbage has marked so far.
 type garbageSet struct {
 	snapshot *state.Snapshot
 	isOld    func(nanos int64, age time.Duration) bool
@@ -85,10 +88,11 @@ type garbageSet struct {
 	serving  map[groupKey]*cluster.Allocation // caches lastServing
 }
 
-// markJob takes a job that is over with all that hangs on it, if all of that has been over for long.
+// markJob marks a dead job and all its related objects, if all of them have been terminal for long
+// enough.
 func (c *garbageSet) markJob(job *cluster.Job) {
 	for range c.snapshot.Launched(job.Namespace, job.ID) {
-		return // they say whose launches they are
+		return // its launches still refer to it
 	}
 	last, ids := job.SubmitTime, []cluster.ID{}
 	for eval := range c.snapshot.EvalsByJob(job.Namespace, job.ID) {
@@ -118,7 +122,8 @@ func (c *garbageSet) markJob(job *cluster.Job) {
 	}
 }
 
-// isDeploymentNeeded reports whether the deployment says how the version went that its job still has: one that failed would be rolled out once more without it.
+// isDeploymentNeeded reports whether the deployment records the outcome of the job's current
+// version. Without it, a failed version would be deployed again.
 func (c *garbageSet) isDeploymentNeeded(d *cluster.Deployment) bool {
 	job := c.snapshot.Job(d.Namespace, d.JobID)
 	if job == nil || job.Stop || job.CreateIndex != d.JobCreateIndex {
@@ -138,7 +143,8 @@ func (c *garbageSet) hasPendingEval(job *cluster.Job) bool {
 	return false
 }
 
-// markEvalAllocs takes the allocations of an evaluation that nothing more will come of, and that have been over for long themselves.
+// markEvalAllocs marks those allocations of a terminal evaluation that have been terminal for long
+// enough and are no longer needed.
 func (c *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
 	for alloc := range c.snapshot.AllocsByEval(eval.ID) {
 		if !alloc.Occupies() && c.isOld(alloc.ModifyTime, evalGCAge) && !c.isAllocNeeded(alloc) {
@@ -147,8 +153,9 @@ func (c *garbageSet) markEvalAllocs(eval *cluster.Evaluation) {
 	}
 }
 
-// isAllocNeeded reports whether it still matters how an allocation ended. That a batch's completed keeps its work from being done again. Of a service that the
-// last of a place ended says what comes there, when, and whether anything may: one that was lost may run on where it was.
+// isAllocNeeded reports whether the scheduler still needs a terminal allocation. A completed batch
+// allocation keeps its work from running again. The last allocation at an index of a service
+// determines whether, when and how it is replaced: a lost one may still be running on its node.
 func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	job := c.snapshot.Job(a.Namespace(), a.JobID())
 	if job == nil || job.Stop || job.CreateIndex != a.Job.CreateIndex {
@@ -165,12 +172,12 @@ func (c *garbageSet) isAllocNeeded(a *cluster.Allocation) bool {
 	case group == nil || !a.Details().NextAllocation.IsZero() || a.Role.Beside() || a.ServerTerminal() && !lost:
 		return false
 	case job.OnEveryNode():
-		return !lost // with its node, which begins anew
+		return !lost // a lost one went down with its node, which starts over
 	}
 	return int(a.Index) < group.Count
 }
 
-// lastServing is the allocation whose version a scale-up of the group places while the job's
+// lastServing returns the allocation whose version a scale-up of the group places while the job's
 // deployment is unfinished or failed, or nil.
 func (c *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Allocation {
 	d := c.snapshot.LatestDeployment(job.Namespace, job.ID)
@@ -186,7 +193,7 @@ func (c *garbageSet) lastServing(job *cluster.Job, group string) *cluster.Alloca
 	return last
 }
 
-// command names what goes and is not referred to by what stays.
+// command returns the command that deletes the marked objects that no remaining object references.
 func (c *garbageSet) command() *state.Reap {
 	reap := &state.Reap{Jobs: c.jobs}
 	held := map[cluster.ID]bool{} // evaluations, deployments and nodes

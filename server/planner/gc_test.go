@@ -9,7 +9,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// What is over, how old it is, and whether it goes. Everything in the row's state happened at the same time.
+// gcCases lists states, their age, and what is collected. All objects of a case have the same
+// timestamp.
 var gcCases = []struct {
 	name  string
 	build func(w *testState)
@@ -51,7 +52,7 @@ var gcCases = []struct {
 	{"a node that is ready stays", func(w *testState) { w.readyNode() }, 1000 * time.Hour, true, gcCounts{}},
 }
 
-// gcCounts counts what garbage names.
+// gcCounts counts the objects that findGarbage returns.
 type gcCounts struct{ jobs, evals, allocs, deployments, nodes int }
 
 const garbageTime = int64(1_700_000_000e9)
@@ -66,7 +67,8 @@ func (w *testState) downNode() {
 	w.apply(&state.NodeStatus{At: garbageTime, ID: nodeID, Status: cluster.NodeStatusDown})
 }
 
-// addJob is a job of that type whose one allocation is as the status says, and whose deployment is over.
+// addJob adds a job of the given type, with one allocation in the given status and a finished
+// deployment.
 func (w *testState) addJob(kind string, status cluster.ClientStatus, stop bool) {
 	w.readyNode()
 	job := newJob("web", 1, 100)
@@ -112,7 +114,7 @@ func TestGCCollectsOldTerminalObjects(t *testing.T) {
 	}
 }
 
-// The launches of a template are forgotten before it is, which must be stopped.
+// Launches are collected before their parent, which must be stopped.
 func TestGCCollectsLaunchesBeforeParent(t *testing.T) {
 	w := newTestState(t)
 	job := w.registerPeriodic("nightly", cluster.PeriodicConfig{Enabled: true, Specs: []string{"@daily"}})
@@ -154,7 +156,8 @@ func TestEmptyGCWritesNothing(t *testing.T) {
 	}
 }
 
-// TestGCKeepsRecentlyStoppedAllocs: an instance that ran for days was planned long ago.
+// The evaluation of an allocation that ran for days is old, but the allocation has only just
+// stopped.
 func TestGCKeepsRecentlyStoppedAllocs(t *testing.T) {
 	w := newTestState(t)
 	w.addJob("service", cluster.ClientRunning, false)

@@ -1,3 +1,5 @@
+// This file chooses the nodes that hold replicas of pushed images.
+
 package planner
 
 import (
@@ -10,10 +12,10 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// imageCheckInterval is between two looks at who keeps pushed images, where nothing has changed but the time.
+// imageCheckInterval is the time between checks of image holders if the state does not change.
 const imageCheckInterval = time.Minute
 
-// replicateImages has enough nodes keep each image that was pushed, until ctx ends.
+// replicateImages assigns enough nodes to hold each pushed image, until ctx is done.
 func (p *Planner) replicateImages(ctx context.Context) error {
 	for ctx.Err() == nil {
 		now, sn := time.Now(), p.store.Snapshot()

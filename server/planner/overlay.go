@@ -1,3 +1,5 @@
+// This file reserves node capacity for plans that are being committed, to prevent overcommitment.
+
 package planner
 
 import (
@@ -10,17 +12,18 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// planOverlay is what plans on their way into the state will take of the nodes: it keeps plans made at the same time from
-// giving the same room away twice. The state does not check that; only the leader does, against its newest snapshot and
-// the overlay. Losing it does no harm but more plans to make again.
+// planOverlay tracks the capacity that in-flight plans will use, so that concurrent plans do not
+// assign the same capacity twice. The state store does not check capacity; only the leader does,
+// against its newest snapshot and the overlay. Losing the overlay only causes more replanning.
 //
-// A plan is on its way as long as its evaluation is there as it was planned (the same ModifyIndex). So nothing is
-// counted twice, or not at all, between commit and settling. If the state drops a plan, the room that it had reserved
-// is worth another try of what is blocked.
+// A plan is in flight while its evaluation still has the ModifyIndex that it was planned with.
+// Capacity is therefore counted exactly once between commit and release. If the state drops a plan,
+// its reserved capacity triggers a retry of blocked evaluations.
 type planOverlay struct {
-	mu         sync.Mutex                   // guards what follows
-	plans      map[cluster.ID]*cluster.Plan // by evaluation, admitted and not yet settled
-	freedIndex uint64                       // the last index at which it showed that a plan does not take all it was to take
+	mu    sync.Mutex                   // guards the fields below
+	plans map[cluster.ID]*cluster.Plan // admitted and not yet released, by evaluation
+	// last index at which a plan turned out to use less capacity than it reserved
+	freedIndex uint64
 }
 
 func (o *planOverlay) reset() {
@@ -29,8 +32,9 @@ func (o *planOverlay) reset() {
 	o.plans, o.freedIndex = map[cluster.ID]*cluster.Plan{}, 0
 }
 
-// capacityIndexes is the index after which the snapshot may have more room than before: for everything (nodes, and their volumes) and for what some
-// node was too full for (all).
+// capacityIndexes returns the last indexes at which capacity may have appeared. nodes covers
+// changes of nodes and volumes, which matter to every blocked evaluation. all also covers freed
+// capacity, which matters only if some node was too full.
 func (o *planOverlay) capacityIndexes(snapshot *state.Snapshot) (nodes, all uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -38,8 +42,9 @@ func (o *planOverlay) capacityIndexes(snapshot *state.Snapshot) (nodes, all uint
 	return nodes, max(nodes, snapshot.TableIndex(state.Room), o.freedIndex)
 }
 
-// nodes are all nodes, ascending by ID, as a plan of the job sees them: with what is taken of them in the snapshot and by plans under way.
-// A plan that the snapshot already has is not counted twice.
+// nodes returns all nodes, ascending by ID, with the usage that a plan for the job must assume:
+// that in the snapshot plus that of in-flight plans. A plan that is already in the snapshot is not
+// counted twice.
 func (o *planOverlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []scheduler.Node {
 	var nodes []scheduler.Node
 	for node, used := range snapshot.Usages() {
@@ -66,13 +71,13 @@ func (o *planOverlay) nodes(snapshot *state.Snapshot, job cluster.JobKey) []sche
 	return nodes
 }
 
-// findNode is where the node of that ID is.
+// findNode returns the index of the node with the ID.
 func findNode(nodes []scheduler.Node, id cluster.ID) (at int, found bool) {
 	return slices.BinarySearchFunc(nodes, id, func(n scheduler.Node, id cluster.ID) int { return n.ID.Compare(id) })
 }
 
-// standbyPairs are, of the job and of all rollouts under way, the instances that wait on their node for the end of the one that they replace, after
-// that one.
+// standbyPairs iterates over pairs of an allocation and its replacement that waits on the same node
+// for it to stop. It covers the job and all active deployments.
 func standbyPairs(snapshot *state.Snapshot, job cluster.JobKey) iter.Seq2[*cluster.Allocation, *cluster.Allocation] {
 	jobs := []cluster.JobKey{job}
 	for d := range snapshot.ActiveDeployments() {
@@ -95,7 +100,8 @@ func standbyPairs(snapshot *state.Snapshot, job cluster.JobKey) iter.Seq2[*clust
 	}
 }
 
-// withoutSharedCapacity is the placement with what it needs beside the instance that it waits for, if that is on the same node.
+// withoutSharedCapacity returns the placement with its needs reduced by the capacity that it shares
+// with the allocation that it waits for, if that is on the same node.
 func withoutSharedCapacity(snapshot *state.Snapshot, p *cluster.Placement) *cluster.Placement {
 	old := snapshot.Alloc(p.Previous)
 	if p.Role.Beside() || old == nil || old.NodeID != p.NodeID || !old.Occupies() {
@@ -106,8 +112,9 @@ func withoutSharedCapacity(snapshot *state.Snapshot, p *cluster.Placement) *clus
 	return &next
 }
 
-// admit checks that the plan's placements fit on top of the snapshot and the plans under way, and if so counts
-// them in until settle. What the plan stops on a node makes room there: the node starts the new one after the old.
+// admit reports whether the plan's placements fit on top of the snapshot and the in-flight plans.
+// If so, it reserves their capacity until release. The plan's stops free capacity, because a node
+// starts a new allocation after the old one has stopped.
 func (o *planOverlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -131,9 +138,9 @@ func (o *planOverlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	for _, stop := range plan.Stops {
 		gone[stop.ID] = true
 	}
-	for i := range plan.Places { // what stands by uses no room before what it replaces has left its own, or what that waited for
+	for i := range plan.Places { // a standby allocation uses no capacity until its predecessors on the node have released theirs
 		before := snapshot.Alloc(plan.Places[i].Previous)
-		if plan.Places[i].Role.Beside() { // both run
+		if plan.Places[i].Role.Beside() { // both run at once
 			continue
 		}
 		for before != nil && before.NodeID == plan.Places[i].NodeID && before.Occupies() {
@@ -172,19 +179,21 @@ func (o *planOverlay) admit(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	return true
 }
 
-// isInFlight reports whether the snapshot does not have the plan yet: its evaluation is there as it was planned.
+// isInFlight reports whether the snapshot does not contain the plan yet, that is, its evaluation is
+// unchanged.
 func isInFlight(snapshot *state.Snapshot, plan *cluster.Plan) bool {
 	eval := snapshot.Eval(plan.Eval.ID)
 	return eval != nil && eval.ModifyIndex == plan.Eval.ModifyIndex
 }
 
-// schedulerNode is a node as the scheduler sees it.
+// schedulerNode returns a node with its usage, as the scheduler needs it.
 func schedulerNode(snapshot *state.Snapshot, node *cluster.Node) scheduler.Node {
 	used := snapshot.Usage(node.ID)
 	return scheduler.Node{Node: node, Used: used.Capacity, Ports: used.Ports, Elsewhere: used.Elsewhere, Units: used.Units}
 }
 
-// release forgets a plan that is in the state or, at that index, turned out to be void in whole or in part.
+// release removes a plan that was committed at the index. dropped is set if the state dropped all
+// or part of it.
 func (o *planOverlay) release(eval cluster.ID, index uint64, dropped bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -13,16 +13,17 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// partitionedCluster is a cluster in fake time whose network breaks all the time: its nodes are cut off one after the other, and each time another server leads. The
-// agents do what the servers want as soon as they hear of it; instances of the version that runs the command "bad" crash.
+// partitionedCluster is a cluster in fake time with constant network partitions. Its nodes are cut
+// off in turn, each time with a leader change. Clients act on their allocations as soon as they are
+// reachable, and tasks with the command "bad" crash.
 type partitionedCluster struct {
 	*testState
 	nodes        []cluster.ID
-	cut          cluster.ID // the node that is cut off; zero: none
-	since        time.Time  // when it was
-	changeLeader func()     // another server leads
-	kind         string     // of the job's tasks
-	maxRunning   int        // how many instances were to run at a time, at most
+	cut          cluster.ID // the partitioned node, or zero
+	since        time.Time  // start of the partition
+	changeLeader func()     // simulates a leader change
+	kind         string     // kind of the job's tasks
+	maxRunning   int        // highest number of allocations that were meant to run at once
 }
 
 const (
@@ -61,7 +62,7 @@ func newPartitionedCluster(t *testing.T, kind string) *partitionedCluster {
 	return w
 }
 
-// setStatus decides about a node, and has the jobs on it planned.
+// setStatus sets a node's status and creates evaluations for the jobs.
 func (w *partitionedCluster) setStatus(id cluster.ID, status string) {
 	w.t.Helper()
 	now := time.Now()
@@ -72,7 +73,8 @@ func (w *partitionedCluster) setStatus(id cluster.ID, status string) {
 	w.apply(command)
 }
 
-// service is a version of the job, which goes back by itself. A process waits for the end of the older one, a container runs beside it, and a canary too.
+// service returns a version of the job, with auto_revert. A process waits for the old allocation to
+// stop, whereas a container or canary runs alongside it.
 func (w *partitionedCluster) service(command string) *cluster.Job {
 	job := newJob("web", partitionedJobCount, 100)
 	group := &job.TaskGroups[0]
@@ -89,7 +91,7 @@ func (w *partitionedCluster) service(command string) *cluster.Job {
 	return job
 }
 
-// advance lets time pass, a second at a time.
+// advance lets time pass in steps of one second.
 func (w *partitionedCluster) advance(span time.Duration, breaking bool) {
 	for end := time.Now().Add(span); time.Now().Before(end); {
 		<-time.After(time.Second)
@@ -111,7 +113,7 @@ func (w *partitionedCluster) advance(span time.Duration, breaking bool) {
 	}
 }
 
-// simulateClients has each node that is reached do and report what is next for each of its allocations.
+// simulateClients has each reachable node report the next status of each of its allocations.
 func (w *partitionedCluster) simulateClients() {
 	sn, now := w.Snapshot(), time.Now()
 	report := &state.ReportAllocs{At: now.UnixNano()}
@@ -143,7 +145,7 @@ func (w *partitionedCluster) simulateClients() {
 	}
 }
 
-// recordRunning notes how many instances are to run now.
+// recordRunning updates maxRunning.
 func (w *partitionedCluster) recordRunning() {
 	sn, n := w.Snapshot(), 0
 	for a := range sn.AllocsByJob("default", "web") {
@@ -154,7 +156,8 @@ func (w *partitionedCluster) recordRunning() {
 	w.maxRunning = max(w.maxRunning, n)
 }
 
-// TestBadVersionRevertsOnceDuringPartitions: every 30 seconds another node is cut off and another server leads, and the job goes back once, for one reason.
+// Every 30 seconds another node is partitioned and the leader changes. The job must be reverted
+// once, for one reason.
 func TestBadVersionRevertsOnceDuringPartitions(t *testing.T) {
 	for _, kind := range []string{"process", "container", "canary"} {
 		t.Run(kind, func(t *testing.T) {

@@ -1,3 +1,5 @@
+// This file launches periodic (cron) jobs.
+
 package planner
 
 import (
@@ -13,28 +15,31 @@ import (
 )
 
 const (
-	// periodicCheckDelay is the shortest time between two looks at the schedules, of which a busy cluster has many.
+	// periodicCheckDelay is the minimum time between checks of the schedules, which job changes in
+	// a busy cluster would trigger often.
 	periodicCheckDelay = 20 * time.Millisecond
-	// maxPeriodicSleep is how long the leader trusts its timer, which does not see that the clock was set or the machine slept.
+	// maxPeriodicSleep limits the timer, which does not notice a clock change or a suspended host.
 	maxPeriodicSleep = 30 * time.Second
-	// launchRetryDelay is after how long a job that could not be launched is tried again.
+	// launchRetryDelay is the delay before a failed launch is retried.
 	launchRetryDelay = 5 * time.Second
-	// maxConcurrentLaunches bounds how many jobs are launched at once. Most of a launch's time is the wait for its commit.
+	// maxConcurrentLaunches limits concurrent launches. A launch spends most of its time waiting
+	// for its commit.
 	maxConcurrentLaunches = 64
 )
 
-// scheduleCache are the schedules that have been read, by job. Losing them costs reading them again.
+// scheduleCache holds the parsed schedules, by job. Losing it only costs parsing them again.
 type scheduleCache map[cluster.JobKey]cachedSchedule
 
 type cachedSchedule struct {
 	job        *cluster.Job
 	launches   *cluster.Launches
 	slots      *cluster.Schedule
-	next       time.Time // when there is something to do; zero: never
-	computedAt time.Time // when next was found
+	next       time.Time // when the job is next due; zero for never
+	computedAt time.Time // when next was computed
 }
 
-// runPeriodic launches periodic jobs when their time has come, until ctx ends. What was launched is in the state alone.
+// runPeriodic launches periodic jobs when they are due, until ctx is done. The launch history is
+// only in the state.
 func (p *Planner) runPeriodic(ctx context.Context) error {
 	known := scheduleCache{}
 	for ctx.Err() == nil {
@@ -64,13 +69,14 @@ func (p *Planner) runPeriodic(ctx context.Context) error {
 	return nil
 }
 
-// dueLaunch is a job whose turn it is.
+// dueLaunch is a periodic job that is due.
 type dueLaunch struct {
 	job *cluster.Job
 	cluster.Turn
 }
 
-// due are the jobs to do something about now, and when there will be some without any change.
+// due returns the jobs that are due now, and the time at which the next one becomes due without a
+// state change.
 func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Logger) (due []dueLaunch, next time.Time) {
 	seen := map[cluster.JobKey]bool{}
 	for job, launches := range snapshot.ByClock() {
@@ -82,7 +88,7 @@ func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 			slots := s.slots
 			if !read || s.job.JobModifyIndex != job.JobModifyIndex || s.job.CreateIndex != job.CreateIndex {
 				var err error
-				if slots, err = job.Periodic.Schedule(); err != nil { // at its registration it could be read
+				if slots, err = job.Periodic.Schedule(); err != nil { // it was valid at registration
 					log.Warn("periodic job not launched: this server cannot parse its schedule", "job", job.ID, "err", err)
 				}
 			}
@@ -93,13 +99,13 @@ func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 			c[key] = s
 			continue
 		}
-		back := now.Before(s.computedAt) // the clock was set
+		back := now.Before(s.computedAt) // the clock was set back
 		if !same || back || !s.next.IsZero() && !now.Before(s.next) {
 			t := launches.Turn(s.slots, now)
 			s.next, s.computedAt = t.Next, now
 			if t.After != nil {
 				due = append(due, dueLaunch{job, t})
-				s.next = now // until it is done
+				s.next = now // stays due until the launch is committed
 			}
 		}
 		c[key] = s
@@ -115,7 +121,8 @@ func (c scheduleCache) due(snapshot *state.Snapshot, now time.Time, log *slog.Lo
 	return due, next
 }
 
-// launchPeriodic does what the turn says, and reports whether that went well: another may have done it before.
+// launchPeriodic launches or skips the due slot, and reports whether that succeeded. A conflict
+// with an earlier launch counts as success.
 func (p *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, t dueLaunch, now time.Time) bool {
 	command := &state.LaunchJob{At: now.UnixNano(), Namespace: t.job.Namespace, ParentID: t.job.ID, CreateIndex: t.job.CreateIndex, Launches: t.After}
 	log := p.logger.With("job", t.job.ID)
@@ -147,7 +154,8 @@ func (p *Planner) launchPeriodic(ctx context.Context, snapshot *state.Snapshot, 
 	return false
 }
 
-// hasActiveLaunch reports whether a launch of the job has not ended. One that was stopped has when its tasks have.
+// hasActiveLaunch reports whether a launch of the job is unfinished. A stopped launch is finished
+// once its tasks have exited.
 func hasActiveLaunch(snapshot *state.Snapshot, job *cluster.Job) bool {
 	for launch := range snapshot.Launched(job.Namespace, job.ID) {
 		if launch.Status != cluster.JobStatusDead {

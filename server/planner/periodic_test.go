@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// registerPeriodic registers a batch job that is launched by the clock.
+// registerPeriodic registers a periodic batch job.
 func (l *testState) registerPeriodic(id string, periodic cluster.PeriodicConfig) *cluster.Job {
 	l.t.Helper()
 	job := newJob(id, 1, 100)
@@ -18,7 +18,7 @@ func (l *testState) registerPeriodic(id string, periodic cluster.PeriodicConfig)
 	return l.Snapshot().Job("default", id)
 }
 
-// launch launches the job for the slot, as somebody does by hand: its schedule knows nothing of that.
+// launch force-launches the job for the slot, without updating its launch history.
 func (l *testState) launch(job *cluster.Job, slot int64) cluster.Evaluation {
 	l.t.Helper()
 	launch := job.PeriodicLaunch(slot)
@@ -27,7 +27,7 @@ func (l *testState) launch(job *cluster.Job, slot int64) cluster.Evaluation {
 	return *l.Snapshot().Eval(result.EvalID)
 }
 
-// A schedule that rests is not looked at: it may be wrong.
+// A disabled schedule is not parsed, so it may be invalid.
 func TestDisabledScheduleIsNotParsed(t *testing.T) {
 	l := newTestState(t)
 	l.registerPeriodic("none", cluster.PeriodicConfig{})
@@ -38,7 +38,7 @@ func TestDisabledScheduleIsNotParsed(t *testing.T) {
 	}
 }
 
-// A launch that was stopped has not ended before its tasks have.
+// A stopped launch is unfinished until its tasks have exited.
 func TestStoppedLaunchOverlapsUntilTasksExit(t *testing.T) {
 	l := newTestState(t)
 	l.readyNode()
@@ -59,7 +59,7 @@ func TestStoppedLaunchOverlapsUntilTasksExit(t *testing.T) {
 	}
 }
 
-// What waits is what is due: a job that rests, one that is stopped and one that is parameterized are left alone.
+// Disabled, stopped and parameterized jobs are never due.
 func TestOnlyEnabledPeriodicJobsAreDue(t *testing.T) {
 	l := newTestState(t)
 	for _, id := range []string{"hourly", "broken", "stopped"} {

@@ -1,3 +1,6 @@
+// This file runs the scheduler for an evaluation, commits its plan, and retries blocked
+// evaluations.
+
 package planner
 
 import (
@@ -15,7 +18,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// throttleEvals is what of the due evaluations may be planned now, see scheduler.Brake. Those that have to wait say why.
+// throttleEvals returns the due evaluations that may be planned now; see scheduler.Brake. The
+// others get a status description that explains the delay.
 func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, due []*cluster.Evaluation, next time.Time, now time.Time) ([]*cluster.Evaluation, time.Time, error) {
 	command := &state.UpsertEvals{At: now.UnixNano()}
 	allowed := due[:0]
@@ -71,7 +75,7 @@ func (p *Planner) prepare(ctx context.Context, snapshot *state.Snapshot, eval *c
 	return &plan
 }
 
-// commit applies an admitted plan. If the state drops part of it, its evaluation stays as it was
+// commit applies an admitted plan. If the state drops part of it, its evaluation stays unchanged
 // and is planned again.
 func (p *Planner) commit(ctx context.Context, eval *cluster.Evaluation, plan *cluster.Plan) (commitResult, error) {
 	command := &state.CommitPlan{At: time.Now().UnixNano(), Seed: randomSeed(), Plan: *plan}
@@ -92,10 +96,11 @@ func (p *Planner) commit(ctx context.Context, eval *cluster.Evaluation, plan *cl
 	return outcome, err
 }
 
-// upgradeRetryDelay is between two tries of a plan that an older server would not understand.
+// upgradeRetryDelay is the time between attempts of a plan that an older server does not support.
 const upgradeRetryDelay = 10 * time.Second
 
-// postponeEval has an evaluation wait while a server is older than what its plan needs. Those of other jobs go on.
+// postponeEval delays an evaluation while a server is too old for its plan. Other jobs are not
+// affected.
 func (p *Planner) postponeEval(ctx context.Context, eval *cluster.Evaluation, why error) error {
 	later, now := *eval, time.Now()
 	later.WaitUntil, later.StatusDescription = now.Add(upgradeRetryDelay).UnixNano(), why.Error()
@@ -103,7 +108,7 @@ func (p *Planner) postponeEval(ctx context.Context, eval *cluster.Evaluation, wh
 	return err
 }
 
-// schedule makes the plan. An evaluation that crashes the scheduler fails, and the others go on.
+// schedule runs the scheduler. If it panics, only this evaluation fails.
 func (p *Planner) schedule(snapshot *state.Snapshot, eval *cluster.Evaluation) (plan cluster.Plan) {
 	in := p.schedulerInput(snapshot, eval)
 	defer func() {
@@ -122,7 +127,7 @@ func (p *Planner) schedule(snapshot *state.Snapshot, eval *cluster.Evaluation) (
 	return plan
 }
 
-// failedPlan is the plan that changes nothing but the evaluation, which has failed.
+// failedPlan returns a plan that only marks the evaluation as failed.
 func failedPlan(in scheduler.Input, why string) cluster.Plan {
 	plan := cluster.Plan{Namespace: in.Eval.Namespace, JobID: in.Eval.JobID, SnapshotIndex: in.SnapshotIndex, Eval: *in.Eval}
 	if in.Job != nil {
@@ -132,8 +137,9 @@ func failedPlan(in scheduler.Input, why string) cluster.Plan {
 	return plan
 }
 
-// isNoopRetry reports whether a blocked evaluation stays as it is but for the state that it was tried on. (One that a plan
-// has made names no deployment, although the plan may have begun one.)
+// isNoopRetry reports whether the plan leaves a blocked evaluation unchanged, apart from its
+// snapshot index. It also ignores the deployment ID, which a blocked evaluation lacks even if the
+// plan that created it started a deployment.
 func isNoopRetry(plan *cluster.Plan, eval *cluster.Evaluation) bool {
 	if eval.Status != cluster.EvalBlocked || !plan.Empty() {
 		return false
@@ -145,7 +151,8 @@ func isNoopRetry(plan *cluster.Plan, eval *cluster.Evaluation) bool {
 	return reflect.DeepEqual(after, before)
 }
 
-// stableFailureReasons are why groups found no place, without what changes with everything else that runs: it is no news that is worth a write.
+// stableFailureReasons returns the placement failures without the details that change with other
+// allocations, which are not worth a write.
 func stableFailureReasons(failed map[string]cluster.AllocMetric) map[string]cluster.AllocMetric {
 	kept := maps.Clone(failed)
 	for group, metric := range kept {
@@ -155,7 +162,7 @@ func stableFailureReasons(failed map[string]cluster.AllocMetric) map[string]clus
 	return kept
 }
 
-// schedulerInput is what the scheduler decides from.
+// schedulerInput builds the scheduler's input for an evaluation.
 func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluation) scheduler.Input {
 	in := scheduler.Input{
 		Now:           time.Now(),
@@ -167,7 +174,7 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 		Nodes:         p.addSilenceDurations(p.excludeGossipDead(p.overlay.nodes(snapshot, cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID})), time.Now()),
 		SnapshotIndex: snapshot.Index(),
 		ScalingEvents: snapshot.ScalingEvents(eval.Namespace, eval.JobID),
-		Standby:       p.config.Understood(state.KindNumberAllocs) == nil, // which came with it
+		Standby:       p.config.Understood(state.KindNumberAllocs) == nil, // released together with standby
 		Roles:         p.config.Understood(state.KindCommitRoles) == nil,
 		Config:        p.schedulerConfig(snapshot, snapshot.Job(eval.Namespace, eval.JobID)),
 		PortHolder:    func(node cluster.ID, port int) string { return portHolder(snapshot, node, port) },
@@ -183,7 +190,8 @@ func (p *Planner) schedulerInput(snapshot *state.Snapshot, eval *cluster.Evaluat
 	return in
 }
 
-// schedulerConfig is how a job, which may be nil, is placed. While a server would forget how much memory a task may use, none may use more than it reserves.
+// schedulerConfig returns the scheduler configuration for a job, which may be nil. Memory
+// oversubscription is disabled while any server would drop the memory limits of tasks.
 func (p *Planner) schedulerConfig(snapshot *state.Snapshot, job *cluster.Job) cluster.SchedulerConfig {
 	if job == nil {
 		return cluster.SchedulerConfig{}
@@ -195,7 +203,8 @@ func (p *Planner) schedulerConfig(snapshot *state.Snapshot, job *cluster.Job) cl
 	return config
 }
 
-// portHolder says who has a port of a node: what no allocation has and the node does not keep, a plan has just given away.
+// portHolder describes what uses a port on a node. If neither an allocation nor the node's
+// reservation does, a plan has just assigned it.
 func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 	n := snapshot.Node(node)
 	if n == nil {
@@ -212,7 +221,8 @@ func portHolder(snapshot *state.Snapshot, node cluster.ID, port int) string {
 	return fmt.Sprintf("an allocation just placed on node %s: a static port can be used only once per node", n.Name)
 }
 
-// excludeGossipDead closes those of the nodes for new work that gossip says are dead: whether they are down is not decided.
+// excludeGossipDead marks nodes as ineligible that gossip reports dead but that are not marked down
+// yet.
 func (p *Planner) excludeGossipDead(nodes []scheduler.Node) []scheduler.Node {
 	members := p.config.Members()
 	for i := range nodes {
@@ -225,7 +235,8 @@ func (p *Planner) excludeGossipDead(nodes []scheduler.Node) []scheduler.Node {
 	return nodes
 }
 
-// addSilenceDurations notes on the nodes that are not alive how long this leader has not heard of them.
+// addSilenceDurations sets, on each node that is not alive, the time since this leader last heard
+// from it.
 func (p *Planner) addSilenceDurations(nodes []scheduler.Node, now time.Time) []scheduler.Node {
 	for i := range nodes {
 		if !nodes[i].Alive() {
@@ -236,32 +247,34 @@ func (p *Planner) addSilenceDurations(nodes []scheduler.Node, now time.Time) []s
 }
 
 const (
-	// blockedRetryDelay and maxBlockedRetryDelay are between two vain tries of one blocked evaluation; each is twice the one before.
-	// They do not delay an evaluation for which a node has capacity, see mayFit.
+	// blockedRetryDelay and maxBlockedRetryDelay bound the exponential backoff between failed
+	// attempts of a blocked evaluation. They do not delay an evaluation for which a node has
+	// capacity; see mayFit.
 	blockedRetryDelay    = 50 * time.Millisecond
 	maxBlockedRetryDelay = 5 * time.Second
 )
 
-// blockedEvals remembers which blocked evaluations were tried in vain since the state last heard of them. Losing it costs but
-// one more try of each.
+// blockedEvals records the failed attempts of blocked evaluations since they were last written.
+// Losing it costs one more attempt for each.
 //
-// They are tried where they lie, without being made pending first, and a try that changes nothing writes nothing. Worth
-// a try is what may bring room: a node that changes or, where some node was too full, an allocation that ends. Reports
-// of health and restarts do not count.
+// Blocked evaluations are retried in place, without becoming pending, and an attempt that changes
+// nothing writes nothing. They are retried when capacity may have appeared: when a node changes or,
+// if some node was too full, when an allocation ends. Health reports and restarts do not count.
 type blockedEvals struct {
 	mu         sync.Mutex // guards attempts
 	attempts   map[cluster.ID]failedAttempt
-	generation uint64 // how often everything became worth another try, whatever the state says
+	generation uint64 // incremented to retry all evaluations, regardless of the state
 }
 
 type failedAttempt struct {
-	generation uint64 // tries.roused at that time
-	index      uint64 // of the state that was too full
+	generation uint64 // blockedEvals.generation at the time of the attempt
+	index      uint64 // index of the state that had no capacity
 	delay      time.Duration
-	until      time.Time // not again before
+	until      time.Time // end of the backoff
 }
 
-// nextAttempt is when the evaluation may be tried again, if room that appeared at the given index makes it worth while.
+// nextAttempt returns when the evaluation's backoff ends, and whether it should be retried given
+// that capacity last appeared at the given index.
 func (b *blockedEvals) nextAttempt(eval *cluster.Evaluation, semaphore uint64) (at time.Time, wanted bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -269,14 +282,14 @@ func (b *blockedEvals) nextAttempt(eval *cluster.Evaluation, semaphore uint64) (
 	return last.until, semaphore > max(eval.SnapshotIndex, last.index) || b.generation > last.generation
 }
 
-// isBackingOff reports whether the evaluation was tried in vain too recently to be planned again.
+// isBackingOff reports whether the evaluation's last attempt failed too recently for another.
 func (b *blockedEvals) isBackingOff(id cluster.ID, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.attempts[id].until.After(now)
 }
 
-// recordFailure notes a try in vain.
+// recordFailure records a failed attempt.
 func (b *blockedEvals) recordFailure(id cluster.ID, index uint64, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -287,14 +300,14 @@ func (b *blockedEvals) recordFailure(id cluster.ID, index uint64, now time.Time)
 	b.attempts[id] = failedAttempt{b.generation, index, delay, now.Add(delay)}
 }
 
-// retryAll makes every blocked evaluation worth another try.
+// retryAll makes every blocked evaluation due for another attempt.
 func (b *blockedEvals) retryAll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.generation++
 }
 
-// prune drops what is blocked no more.
+// prune drops the evaluations that are no longer blocked.
 func (b *blockedEvals) prune(snapshot *state.Snapshot) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -305,7 +318,7 @@ func (b *blockedEvals) prune(snapshot *state.Snapshot) {
 	}
 }
 
-// watchRevivedNodes calls f whenever a node that gossip took for dead lives again, until ctx ends.
+// watchRevivedNodes calls f whenever a node that was dead in gossip comes back, until ctx is done.
 func (p *Planner) watchRevivedNodes(ctx context.Context, f func()) {
 	if p.config.MembersChanged() == nil {
 		return
@@ -332,7 +345,8 @@ func (p *Planner) watchRevivedNodes(ctx context.Context, f func()) {
 	}
 }
 
-// Preview plans the evaluation of a job that is not registered, as the leader would now, or of a drain that has not begun. Nothing comes of it.
+// Preview schedules an evaluation as the leader would now, for a job that is not registered or a
+// drain that has not started. It changes nothing.
 func (p *Planner) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation) scheduler.Preview {
 	in := p.schedulerInput(snapshot, eval)
 	in.Job, in.Config = job, p.schedulerConfig(snapshot, job)

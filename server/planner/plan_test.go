@@ -117,7 +117,8 @@ func TestSchedulerPanicFailsOnlyOneEval(t *testing.T) {
 	}
 }
 
-// A full node has room for the new versions of two jobs at once: each of them waits for the end of its own old instance.
+// A full node has capacity for the new versions of two jobs at once, because each waits for its own
+// old allocation to stop.
 func TestStandbyAllocSharesCapacity(t *testing.T) {
 	l := newTestState(t)
 	node := newNode(nodeID, "one")
@@ -155,7 +156,7 @@ func TestStandbyAllocSharesCapacity(t *testing.T) {
 	}
 }
 
-// TestPlanIsPostponedForOlderServers, and holds up no other.
+// The postponed plan does not block others.
 func TestPlanIsPostponedForOlderServers(t *testing.T) {
 	w := newTestState(t)
 	w.readyNode()

@@ -1,3 +1,5 @@
+// This file defines Planner and starts its loops.
+
 package planner
 
 import (
@@ -15,50 +17,57 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Config is what a planner needs of the server around it. All of it is needed, and all functions may be called concurrently.
+// Config holds a Planner's dependencies. All fields are required, and all functions must be safe
+// for concurrent use.
 type Config struct {
 	Store *state.Store // the server's copy of the state
-	// Snapshot is the newest state that may be planned on. It blocks while the server changes the state in several steps that belong together.
+	// Snapshot returns the newest state to plan on. It blocks while the server makes a change that
+	// takes several steps.
 	Snapshot func() *state.Snapshot
-	// Apply commits a command and returns what came of it, with the error that refused it.
+	// Apply commits a command and returns its result, or the error that rejected it.
 	Apply func(context.Context, state.Command) (state.Result, error)
-	// Acknowledged is the latest that a node may have been told that its lease is renewed.
+	// Acknowledged returns the latest time at which a node's lease may have been confirmed to it.
 	Acknowledged func(cluster.ID) time.Time
-	// Members is what gossip knows of all nodes; nothing if this server is alone.
+	// Members returns the gossip members, or nil without gossip.
 	Members func() map[cluster.ID]cluster.Member
-	// MembersChanged is closed when gossip knows something new; nil if this server is alone.
+	// MembersChanged returns a channel that is closed when the gossip members change, or nil
+	// without gossip.
 	MembersChanged func() <-chan struct{}
-	// Understood is nil if all servers have said that they understand the kind of command, and so whatever came with it.
+	// Understood returns nil if all servers have announced support for the command kind, and so for
+	// the features released with it.
 	Understood func(state.Kind) error
-	// Measure asks the node of an allocation what its tasks use.
+	// Measure queries an allocation's node for the resource usage of its tasks.
 	Measure func(context.Context, *cluster.Allocation) (cluster.AllocResourceUsage, error)
-	// Count asks an ingress what people have asked for there.
+	// Count queries a node's ingress for its request counts.
 	Count func(context.Context, cluster.ID) (cluster.IngressCount, error)
-	// Services is where the services of the cluster listen that the host of an address names; nothing for other hosts.
+	// Services resolves a host name to the endpoints of a cluster service. It returns nothing for
+	// other hosts.
 	Services func(host string) []netip.AddrPort
-	// Persevere runs a part of the leader's work until it is done or the context ends. One that fails begins anew.
+	// Persevere runs a leader task until it finishes or the context is done, and restarts it if it
+	// fails.
 	Persevere func(ctx context.Context, what string, part func(context.Context) error)
 	Logger    *slog.Logger
 }
 
-// Planner plans the work of a cluster while its server leads. Its methods may be called concurrently, but for Run.
+// Planner schedules the cluster's jobs while its server is the leader. Its methods are safe for
+// concurrent use, except that only one Run may be active.
 type Planner struct {
 	config        Config
 	store         *state.Store
 	logger        *slog.Logger
 	overlay       planOverlay
 	scheduleFn    func(scheduler.Input) cluster.Plan // scheduler.Schedule
-	autoscaler    atomic.Pointer[autoscaler]         // of the term, nil before the first
-	metricsClient *http.Client                       // for figures of others
+	autoscaler    atomic.Pointer[autoscaler]         // the current term's autoscaler, or nil
+	metricsClient *http.Client                       // for external autoscaling metrics
 	ingressStats  ingressStats
 }
 
-// New returns a planner that does nothing yet.
+// New returns a planner. It does nothing until Run is called.
 func New(c Config) *Planner {
 	return &Planner{config: c, store: c.Store, logger: c.Logger, scheduleFn: scheduler.Schedule, metricsClient: newMetricsClient(c.Services)}
 }
 
-// Run does all that a leader does about work, for a term: until ctx ends.
+// Run runs the scheduling loops for one term of leadership, until ctx is done.
 func (p *Planner) Run(ctx context.Context) {
 	p.overlay.reset()
 	var tasks sync.WaitGroup
@@ -77,7 +86,7 @@ func (p *Planner) Run(ctx context.Context) {
 	tasks.Wait()
 }
 
-// randomSeed draws the random bytes that identities are made from.
+// randomSeed returns random bytes from which to derive IDs.
 func randomSeed() (seed [16]byte) {
 	rand.Read(seed[:])
 	return seed

@@ -13,11 +13,11 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// testState is a state without Raft: commands are applied one after the other, by the test.
+// testState is a state store without Raft, to which the test applies commands sequentially.
 type testState struct {
 	t     testing.TB
 	store *state.Store
-	mu    sync.Mutex // guards index, and orders what is applied
+	mu    sync.Mutex // guards index and serializes commands
 	index uint64
 }
 
@@ -25,7 +25,7 @@ func newTestState(t testing.TB) *testState { return &testState{t: t, store: stat
 
 func (l *testState) Snapshot() *state.Snapshot { return l.store.Snapshot() }
 
-// apply applies a command that must be good.
+// apply applies a command that must succeed.
 func (l *testState) apply(command state.Command) state.Result {
 	l.t.Helper()
 	result, err := l.Apply(l.t.Context(), command)
@@ -35,7 +35,7 @@ func (l *testState) apply(command state.Command) state.Result {
 	return result
 }
 
-// Apply is the planner's way into the state.
+// Apply implements Config.Apply.
 func (l *testState) Apply(_ context.Context, command state.Command) (state.Result, error) {
 	text, err := state.Encode(command)
 	if err != nil {
@@ -51,7 +51,8 @@ func (l *testState) Apply(_ context.Context, command state.Command) (state.Resul
 	return results[0], results[0].Err
 }
 
-// planner is one that plans what the ledger has, alone in the world. It logs into the returned text, which is complete when it has ended.
+// planner returns a Planner for the state, without gossip, and its log. The log is complete once
+// the planner has stopped.
 func (l *testState) planner() (*Planner, *strings.Builder) {
 	log := new(strings.Builder)
 	p := New(Config{Store: l.store, Snapshot: l.Snapshot, Apply: l.Apply, Understood: func(state.Kind) error { return nil }, Logger: slog.New(slog.NewTextHandler(log, nil)),
@@ -70,7 +71,7 @@ func (l *testState) planner() (*Planner, *strings.Builder) {
 	return p, log
 }
 
-// register hands in a job, as the API does.
+// register submits a job, as the API does.
 func (l *testState) register(job *cluster.Job) {
 	l.t.Helper()
 	now := time.Now()
@@ -80,7 +81,7 @@ func (l *testState) register(job *cluster.Job) {
 
 var nodeID = cluster.ID{0xaa, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
 
-// newNode is a node that may run work.
+// newNode returns a node that is eligible for allocations.
 func newNode(id cluster.ID, name string) *cluster.Node {
 	n := &cluster.Node{ID: id, Name: name, Datacenter: "dc1", NodePool: "default", HTTPAddr: "127.0.0.1:4646",
 		Attributes: map[string]string{"os.name": "linux"}, SchedulingEligibility: cluster.NodeEligible,
@@ -89,7 +90,7 @@ func newNode(id cluster.ID, name string) *cluster.Node {
 	return n
 }
 
-// newJob is a job of count instances, each of that many MHz and MB.
+// newJob returns a job of count allocations, each with the given number of MHz and MB.
 func newJob(id string, count, share int) *cluster.Job {
 	job := cluster.DefaultJob(cluster.JobTypeService)
 	job.ID, job.Name, job.Namespace, job.Datacenters = id, id, cluster.DefaultNamespace, []string{"*"}
@@ -103,7 +104,7 @@ func newJob(id string, count, share int) *cluster.Job {
 	return &job
 }
 
-// place runs one instance of the job as a plan for the evaluation would, on the node that readyNode makes.
+// place commits one allocation of the job for the evaluation, on the node that readyNode creates.
 func (l *testState) place(job string, eval cluster.Evaluation, ports ...cluster.AllocatedPort) *cluster.Allocation {
 	l.t.Helper()
 	sn := l.Snapshot()

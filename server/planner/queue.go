@@ -1,3 +1,5 @@
+// This file implements the evaluation queue, ordered by priority.
+
 package planner
 
 import (
@@ -19,7 +21,8 @@ import (
 // Commits run concurrently.
 
 const (
-	// maxConcurrentCommits limits concurrent commits. Most of a plan's time is the wait for its commit.
+	// maxConcurrentCommits limits concurrent commits. A plan spends most of its time waiting for
+	// its commit.
 	maxConcurrentCommits = 16
 	// maxPendingPerRound limits the pending evaluations of a round, which keeps its snapshot fresh.
 	maxPendingPerRound = 4 * maxConcurrentCommits
@@ -74,7 +77,7 @@ func (q *evalQueue) collect(o *planOverlay) {
 	}
 }
 
-// planEvaluations plans pending evaluations, and blocked ones that may fit now, until ctx ends.
+// planEvaluations plans pending evaluations, and blocked ones that may fit now, until ctx is done.
 func (p *Planner) planEvaluations(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentCommits + 1)
@@ -93,7 +96,7 @@ func (p *Planner) planEvaluations(ctx context.Context) error {
 		due, next := p.dueEvals(snapshot, q.blocked, time.Now())
 		due, next, err := p.throttleEvals(ctx, snapshot, due, next, time.Now())
 		if err != nil {
-			group.Go(func() error { return err }) // ends the others
+			group.Go(func() error { return err }) // cancels the other goroutines
 			break
 		}
 		p.planRound(ctx, snapshot, due, q, group)

@@ -56,7 +56,7 @@ func (l *testState) occupants() (jobs []string) {
 	return jobs
 }
 
-// complete ends the allocations of the job.
+// complete reports the job's allocations as complete.
 func (l *testState) complete(job string) {
 	for a := range l.Snapshot().AllocsByJob("default", job) {
 		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientComplete}}})

@@ -1,3 +1,5 @@
+// This file plans the moves that rebalance allocations across nodes.
+
 package planner
 
 import (
@@ -6,8 +8,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Moves are the moves that would spread the instances of the jobs more evenly, one job after the other: each finds the nodes as those before leave them.
-// stays says of a job's group why it keeps its nodes.
+// Moves returns the moves that would spread the jobs' allocations more evenly. Jobs are processed
+// in order, each seeing the moves of those before it. stays explains why a group stays on its
+// nodes.
 func (p *Planner) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) (all []cluster.Move, stays []cluster.Stay) {
 	for _, job := range jobs {
 		in := p.schedulerInput(snapshot, &cluster.Evaluation{Namespace: job.Namespace, JobID: job.ID})

@@ -1,3 +1,5 @@
+// This file implements the horizontal autoscaler.
+
 package planner
 
 import (
@@ -19,50 +21,55 @@ import (
 )
 
 const (
-	// policyScanInterval is how long it takes at most until a new job's groups are looked after.
+	// policyScanInterval is the longest delay until the autoscaler notices a new job's policies.
 	policyScanInterval = 5 * time.Second
-	// maxConcurrentChecks bounds how many groups are looked at at once. Most of a look's time is the wait for answers.
+	// maxConcurrentChecks limits the groups that are evaluated at once. An evaluation spends most
+	// of its time waiting for metrics.
 	maxConcurrentChecks = 64
-	// metricQueryTimeout is how long the answer to one query may take.
+	// metricQueryTimeout limits a metric query.
 	metricQueryTimeout = 5 * time.Second
-	// rejectedScaleDelay is how long nobody asks again for a count that was refused: each time is a write.
+	// rejectedScaleDelay is the delay before a rejected count is requested again, because each
+	// attempt is a write.
 	rejectedScaleDelay = time.Minute
-	// eventRepeatInterval is how long nothing more is said about the same trouble of a group.
+	// eventRepeatInterval is how long the same problem of a group is not reported again.
 	eventRepeatInterval = time.Hour
-	// maxProblemEvents bounds how often within eventRepeatInterval troubles and their ends are told of a group whose count stays as it is.
+	// maxProblemEvents limits the problem and recovery events within eventRepeatInterval for a
+	// group whose count does not change.
 	maxProblemEvents = 6
 )
 
-// groupKey names a group of a job.
+// groupKey identifies a task group.
 type groupKey struct {
 	job   cluster.JobKey
 	group string
 }
 
-// autoscaler remembers the groups that the cluster scales. Losing it only makes the next instances be stopped later.
+// autoscaler tracks the groups that have scaling policies. Losing it only delays the next
+// scale-down.
 type autoscaler struct {
-	mu        sync.Mutex // guards groups, and what they point to but while they are busy
+	mu        sync.Mutex // guards groups, and each group unless it is busy
 	groups    map[groupKey]*scaledGroup
-	jobsIndex uint64        // index of the jobs that were gone through last
-	done      chan struct{} // has room for one: a look has ended
+	jobsIndex uint64        // index of the jobs table at the last scan
+	done      chan struct{} // has capacity 1; signaled when a group's evaluation finishes
 }
 
-// scaledGroup is a group that the cluster scales.
+// scaledGroup is the autoscaler's state for one group.
 type scaledGroup struct {
 	groupKey
 	policy        *cluster.ScalingPolicy
 	rules         *cluster.ScalingRules
 	past          scaling.Past
 	requests      requestCounter
-	next          time.Time // of the next look
+	next          time.Time // time of the next evaluation
 	busy          bool
-	lastResult    cluster.ScalingLook // by the last look
-	published     cluster.ScalingLook // the same, from the end of the look on; it may be read while the group is busy
-	problemKind   string              // the kind of the last look
-	problemStreak int                 // how many looks in a row had it
+	lastResult    cluster.ScalingLook // result of the last evaluation
+	published     cluster.ScalingLook // copy of lastResult that can be read while the group is busy
+	problemKind   string              // kind of problem in the last evaluation
+	problemStreak int                 // consecutive evaluations with that kind
 }
 
-// runAutoscaler changes the counts of groups as their policies say, while an operator has switched that on. What was done is in the state alone.
+// runAutoscaler scales groups according to their policies while an operator has enabled
+// autoscaling. The scaling history is only in the state.
 func (p *Planner) runAutoscaler(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentChecks)
@@ -91,7 +98,8 @@ func (p *Planner) runAutoscaler(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Looks are what the leader last saw of the groups that it scales; nothing from another server.
+// Looks returns the autoscaler's latest result for each scaled group, or nil if this server is not
+// the leader.
 func (p *Planner) Looks() (all []cluster.ScalingLook) {
 	scaler := p.autoscaler.Load()
 	if scaler == nil {
@@ -107,7 +115,8 @@ func (p *Planner) Looks() (all []cluster.ScalingLook) {
 	return all
 }
 
-// due are the groups to be looked at now, which are busy then. next becomes the time of the next look, if that is earlier.
+// due returns the groups to evaluate now and marks them busy. It lowers next to the time of the
+// next evaluation.
 func (a *autoscaler) due(snapshot *state.Snapshot, now time.Time, next *time.Time) (due []*scaledGroup) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -128,7 +137,7 @@ func (a *autoscaler) due(snapshot *state.Snapshot, now time.Time, next *time.Tim
 	return due
 }
 
-// scanPolicies finds the groups that are to be scaled. A policy that has changed is looked after anew.
+// scanPolicies finds the groups to scale. A group whose policy has changed starts with fresh state.
 func (a *autoscaler) scanPolicies(snapshot *state.Snapshot, now time.Time) {
 	seen := map[groupKey]bool{}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
@@ -147,7 +156,7 @@ func (a *autoscaler) scanPolicies(snapshot *state.Snapshot, now time.Time) {
 			case same:
 				seen[key] = true
 			case known != nil && known.busy:
-				a.jobsIndex = 0 // look again when it is not
+				a.jobsIndex = 0 // scan again when it is no longer busy
 			default:
 				if rules, _ := g.Scaling.Rules(); rules != nil {
 					a.groups[key] = &scaledGroup{groupKey: key, policy: g.Scaling, rules: rules, next: now}
@@ -159,7 +168,7 @@ func (a *autoscaler) scanPolicies(snapshot *state.Snapshot, now time.Time) {
 	maps.DeleteFunc(a.groups, func(key groupKey, g *scaledGroup) bool { return !g.busy && !seen[key] })
 }
 
-// release says that a look has ended.
+// release marks the end of a group's evaluation.
 func (a *autoscaler) release(g *scaledGroup) {
 	a.mu.Lock()
 	g.busy, g.published = false, g.lastResult
@@ -170,7 +179,7 @@ func (a *autoscaler) release(g *scaledGroup) {
 	}
 }
 
-// evaluateGroup asks for a group's figures and does what follows from them.
+// evaluateGroup collects a group's metrics and acts on the scaling decision.
 func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingConfig, g *scaledGroup) {
 	start := time.Now()
 	g.next = start.Add(g.rules.Interval)
@@ -217,7 +226,7 @@ func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingC
 		if p.scale(ctx, job, group, d, values) {
 			g.next = start.Add(max(g.rules.Interval, rejectedScaleDelay))
 		}
-	case g.problemStreak < 3: // what passes by itself is no news
+	case g.problemStreak < 3: // do not report transient conditions
 	case d.Trouble.Kind != "":
 		p.recordScalingEvent(ctx, snapshot, job, group, d.Trouble.Kind, cluster.ScalingEvent{Message: d.Trouble.Text, Error: true, Meta: values})
 	default:
@@ -225,7 +234,7 @@ func (p *Planner) evaluateGroup(ctx context.Context, config cluster.AutoscalingC
 	}
 }
 
-// scale has the job's next version with another count, and reports whether that was refused.
+// scale commits a new job version with the decided count, and reports whether that was rejected.
 func (p *Planner) scale(ctx context.Context, job *cluster.Job, group *cluster.TaskGroup, d scaling.Decision, values map[string]any) (refused bool) {
 	now := time.Now()
 	eval := job.NewEval(cluster.IDFrom(randomSeed(), 0), cluster.TriggerJobScaling, now)
@@ -234,7 +243,7 @@ func (p *Planner) scale(ctx context.Context, job *cluster.Job, group *cluster.Ta
 	switch {
 	case err == nil:
 		p.logger.Info("group scaled", "job", job.ID, "group", group.Name, "objects", d.Count, "why", d.Why)
-	case ctx.Err() != nil, cluster.CodeOf(err) == cluster.CodeConflict: // somebody was faster: the next look sees it
+	case ctx.Err() != nil, cluster.CodeOf(err) == cluster.CodeConflict: // the next evaluation sees the concurrent change
 	default:
 		if p.recordScalingEvent(ctx, p.store.Snapshot(), job, group, "refused", cluster.ScalingEvent{Error: true, Meta: values,
 			Message: fmt.Sprintf("cannot scale to %d: %v", d.Count, err)}) {
@@ -246,15 +255,19 @@ func (p *Planner) scale(ctx context.Context, job *cluster.Job, group *cluster.Ta
 }
 
 const (
-	// topicKey is under what an event's figures say what else it is about: a kind of trouble, or one of those below.
+	// topicKey is the key in an event's Meta that holds its topic: a kind of problem, or one of the
+	// topic constants.
 	topicKey       = "about"
-	topicDryRun    = "dry run, " // and the count
-	topicRecovered = "end"       // of a trouble
+	topicDryRun    = "dry run, " // followed by the count
+	topicRecovered = "end"       // a problem has ended
 )
 
-// shouldRecordEvent reports whether an event that changes nothing is worth a write after the group's events, the newest first. A dry run is told once within
-// eventRepeatInterval for each count. A trouble is told unless it is the last word anyway, whatever numbers its text has by now; its end only while there is room
-// to tell the next, so that the last word about a source that comes and goes is a warning.
+// shouldRecordEvent reports whether an informational event is worth a write, given the group's
+// events, newest first.
+//
+// A dry run is recorded once per count within eventRepeatInterval. A problem is recorded unless the
+// latest event has the same text, ignoring numbers. A recovery is recorded only if the limit leaves
+// space for another problem, so that the last event about a flapping source is a warning.
 func shouldRecordEvent(events []cluster.ScalingEvent, topic, message string, now time.Time) bool {
 	recent := events
 	if old := slices.IndexFunc(events, func(e cluster.ScalingEvent) bool { return now.Sub(time.Unix(0, e.Time)) >= eventRepeatInterval }); old >= 0 {
@@ -279,12 +292,13 @@ func shouldRecordEvent(events []cluster.ScalingEvent, topic, message string, now
 	return !repeated && problems < maxProblemEvents
 }
 
-// words are those of a text, without its numbers.
+// words returns the words of a text, without numbers.
 func words(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return !unicode.IsLetter(r) })
 }
 
-// recordScalingEvent writes an event about a group that changes nothing, if it is news, and reports whether it did.
+// recordScalingEvent writes an informational event for a group if shouldRecordEvent allows it, and
+// reports whether it did.
 func (p *Planner) recordScalingEvent(ctx context.Context, snapshot *state.Snapshot, job *cluster.Job, group *cluster.TaskGroup, topic string, event cluster.ScalingEvent) bool {
 	now := time.Now()
 	if !shouldRecordEvent(snapshot.ScalingEvents(job.Namespace, job.ID)[group.Name], topic, event.Message, now) {
@@ -299,7 +313,8 @@ func (p *Planner) recordScalingEvent(ctx context.Context, snapshot *state.Snapsh
 	return err == nil
 }
 
-// lastScaledAt is when the group's count was last changed, by whomever. A job that is younger than its events was made anew.
+// lastScaledAt returns the time of the group's last scaling event that changed its count, whoever
+// requested it, or zero.
 func lastScaledAt(snapshot *state.Snapshot, job *cluster.Job, group *cluster.TaskGroup) time.Time {
 	for _, e := range snapshot.ScalingEvents(job.Namespace, job.ID)[group.Name] {
 		if e.Count != nil && *e.Count != e.PreviousCount {
@@ -309,14 +324,14 @@ func lastScaledAt(snapshot *state.Snapshot, job *cluster.Job, group *cluster.Tas
 	return time.Time{}
 }
 
-// runningAlloc is one of a group that runs.
+// runningAlloc is a running allocation with its start time.
 type runningAlloc struct {
 	alloc *cluster.Allocation
 	since time.Time
 }
 
-// runningAllocs are the group's instances whose tasks run. Their nodes' clocks count no further than between the servers' notes of their beginning and of
-// the last that was heard of them.
+// runningAllocs returns the group's running allocations. Start times come from the nodes' clocks,
+// so they are clamped between the allocation's CreateTime and ModifyTime.
 func runningAllocs(snapshot *state.Snapshot, job *cluster.Job, group *cluster.TaskGroup) (all []runningAlloc) {
 	for a := range snapshot.AllocsByJob(job.Namespace, job.ID) {
 		if a.TaskGroup != group.Name || a.ServerTerminal() || a.ClientStatus != cluster.ClientRunning {

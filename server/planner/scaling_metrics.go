@@ -1,3 +1,5 @@
+// This file collects autoscaling metrics from nodes, Prometheus and URLs.
+
 package planner
 
 import (
@@ -21,13 +23,14 @@ import (
 )
 
 const (
-	// maxResponseBytes is how much of an answer is read.
+	// maxResponseBytes limits the response of a metric source.
 	maxResponseBytes = 1 << 20
-	// maxConcurrentNodeQueries bounds how many nodes are asked at once about one group.
+	// maxConcurrentNodeQueries limits the nodes that are queried at once for one group.
 	maxConcurrentNodeQueries = 16
 )
 
-// collectMetrics asks for what the checks want to know, for all at once. What nobody answers in time is missing.
+// collectMetrics queries the metrics of all checks concurrently. A metric that does not arrive in
+// time is marked missing.
 func (p *Planner) collectMetrics(ctx context.Context, config cluster.AutoscalingConfig, g *scaledGroup, group *cluster.TaskGroup, allocs []runningAlloc, now time.Time) []scaling.Figure {
 	rules := g.rules
 	ctx, cancel := context.WithTimeout(ctx, metricQueryTimeout)
@@ -64,7 +67,7 @@ func (p *Planner) collectMetrics(ctx context.Context, config cluster.Autoscaling
 	return all
 }
 
-// allocUsage is what an instance uses, or why nobody knows.
+// allocUsage is an allocation's resource usage, or the error from querying it.
 type allocUsage struct {
 	alloc *cluster.Allocation
 	cluster.ResourceUsage
@@ -72,8 +75,8 @@ type allocUsage struct {
 	err   error
 }
 
-// queryUsage asks the nodes of the instances what these use, but for those that are younger than the given time: what a start costs says
-// nothing about the work.
+// queryUsage queries the resource usage of the allocations. It skips those that started after
+// since, because startup cost says nothing about load.
 func (p *Planner) queryUsage(ctx context.Context, allocs []runningAlloc, since time.Time) []allocUsage {
 	var all []allocUsage
 	for _, i := range allocs {
@@ -95,7 +98,7 @@ func (p *Planner) queryUsage(ctx context.Context, allocs []runningAlloc, since t
 	return all
 }
 
-// aggregateUsage is what a check wants to know of what instances use.
+// aggregateUsage computes the check's metric from the allocations' usage.
 func aggregateUsage(check *cluster.ScalingCheck, all []allocUsage, count int) scaling.Figure {
 	query, err := cluster.ParseUseQuery(check.Query)
 	if err != nil {
@@ -109,7 +112,7 @@ func aggregateUsage(check *cluster.ScalingCheck, all []allocUsage, count int) sc
 			err = u.err
 		}
 	}
-	toleratesMissing := query.Operation == "avg" && check.Strategy.Name == cluster.ScaleToTarget // else those that are missing would count as idle
+	toleratesMissing := query.Operation == "avg" && check.Strategy.Name == cluster.ScaleToTarget // otherwise missing allocations would count as idle
 	switch {
 	case count == 0:
 		return scaling.Figure{}
@@ -155,8 +158,8 @@ func usageValue(metric string, u *allocUsage) float64 {
 	return 100 * memory / float64(max(reserved.MemoryMB, 1)) / (1 << 20)
 }
 
-// newMetricsClient asks servers that are not the cluster's, and services that run in it. It goes nowhere else than it was told: an operator has allowed that
-// address.
+// newMetricsClient returns the HTTP client for external metric sources and cluster services. It
+// follows no redirects, because an operator has allowed only the configured address.
 func newMetricsClient(services func(host string) []netip.AddrPort) *http.Client {
 	dial := func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 		var plain net.Dialer
@@ -169,7 +172,7 @@ func newMetricsClient(services func(host string) []netip.AddrPort) *http.Client 
 			return plain.DialContext(ctx, network, address)
 		}
 		for _, at := range endpoints[:min(len(endpoints), 3)] {
-			if port != "80" && port != "443" { // else the service's own
+			if port != "80" && port != "443" { // for a default port, use the service's own
 				address = net.JoinHostPort(at.Addr().String(), port)
 			} else {
 				address = at.String()
@@ -184,7 +187,7 @@ func newMetricsClient(services func(host string) []netip.AddrPort) *http.Client 
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-// queryExternalMetric is the number that the source of a check answers.
+// queryExternalMetric returns the value of a check from its URL or from Prometheus.
 func queryExternalMetric(ctx context.Context, client *http.Client, prometheus string, check *cluster.ScalingCheck) (float64, error) {
 	if check.Source == cluster.ScalingSourceURL {
 		address, path, _ := strings.Cut(check.Query, "#")
@@ -227,7 +230,8 @@ func fetch(ctx context.Context, client *http.Client, address string) ([]byte, er
 	return text, nil
 }
 
-// withoutURL is the error without the whole address, which may have a password or a token: more people read messages than job files.
+// withoutURL strips the URL from an error. The URL may contain a password or token, and more users
+// can read messages than job files.
 func withoutURL(err error) error {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err
@@ -235,7 +239,8 @@ func withoutURL(err error) error {
 	return err
 }
 
-// extractNumber is the number in an answer: all of it, or what stands at a place in its JSON, such as messages.ready or queues.0.length.
+// extractNumber returns the number in a response: the whole text, or the JSON value at a path such
+// as messages.ready or queues.0.length.
 func extractNumber(text []byte, path string) (float64, error) {
 	if path == "" {
 		return parseNumber(strings.TrimSpace(string(text)))
@@ -245,7 +250,7 @@ func extractNumber(text []byte, path string) (float64, error) {
 		return 0, fmt.Errorf("the response is not valid JSON: %w", err)
 	}
 	steps := strings.Split(path, ".")
-	if delay, pointer := strings.CutPrefix(path, "/"); pointer { // for names with a dot
+	if delay, pointer := strings.CutPrefix(path, "/"); pointer { // for names that contain a dot
 		steps = strings.Split(delay, "/")
 	}
 	for i, step := range steps {
@@ -277,7 +282,7 @@ func parseNumber(text string) (float64, error) {
 	return n, nil
 }
 
-// parsePrometheusValue is the one value of an answer of Prometheus.
+// parsePrometheusValue returns the single value in a Prometheus response.
 func parsePrometheusValue(text []byte) (float64, error) {
 	var response struct {
 		Error string
@@ -292,7 +297,7 @@ func parsePrometheusValue(text []byte) (float64, error) {
 	if response.Error != "" {
 		return 0, fmt.Errorf("query Prometheus: %.200s", response.Error)
 	}
-	type point [2]any // when, and the value as text
+	type point [2]any // timestamp, and the value as text
 	var values []point
 	switch response.Data.ResultType {
 	case "scalar":

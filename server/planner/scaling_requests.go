@@ -1,3 +1,5 @@
+// This file collects ingress request counts for autoscaling.
+
 package planner
 
 import (
@@ -11,24 +13,25 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// ingressSampleTTL is for how long the ingresses are not asked again: groups that are looked at together share an answer.
+// ingressSampleTTL is how long a sample is reused, so that groups that are evaluated together share
+// it.
 const ingressSampleTTL = 500 * time.Millisecond
 
-// ingressStats is what the ingresses have last said of what people ask for.
+// ingressStats caches the latest sample of ingress request counts.
 type ingressStats struct {
 	mu   sync.Mutex // guards last, not what it points to
 	last *ingressSample
 }
 
-// ingressSample is an answer of all ingresses.
+// ingressSample holds the request counts of all ingress nodes.
 type ingressSample struct {
-	done   chan struct{} // closed when there is the rest
+	done   chan struct{} // closed when the other fields are complete
 	at     time.Time
 	byNode map[cluster.ID]cluster.IngressCount
-	err    error // of one that does not answer: nobody knows then what is asked for
+	err    error // set if any ingress did not respond, which makes the demand unknown
 }
 
-// sampleIngresses asks all ingresses what they have counted, or returns what they have just said.
+// sampleIngresses queries all ingress nodes for their counts, or returns a recent sample.
 func (p *Planner) sampleIngresses(ctx context.Context) *ingressSample {
 	p.ingressStats.mu.Lock()
 	last := p.ingressStats.last
@@ -71,7 +74,8 @@ func (p *Planner) queryIngresses(ctx context.Context, into *ingressSample) {
 	}
 }
 
-// ingressNodes are the nodes that serve people outside. One that gossip misses is none when the leader has given it up, too.
+// ingressNodes returns the nodes that run an ingress. A node that is dead in gossip is excluded
+// only once the leader has marked it down.
 func ingressNodes(sn *state.Snapshot, members map[cluster.ID]cluster.Member) (all []cluster.ID) {
 	for id, m := range members {
 		if !m.Ingress.IsValid() || m.Left || m.State == cluster.MemberLeft {
@@ -84,22 +88,23 @@ func ingressNodes(sn *state.Snapshot, members map[cluster.ID]cluster.Member) (al
 	return all
 }
 
-// requestCounter is what a group had been asked for when it was looked at last.
+// requestCounter holds a group's request totals at its last evaluation.
 type requestCounter struct {
-	at     time.Time // zero: it never was
+	at     time.Time // zero before the first evaluation
 	totals map[cluster.ID]uint64
 }
 
-// ingressDemand is what people ask of a group now.
+// ingressDemand is the current load on a group from external clients.
 type ingressDemand struct {
-	requests float64 // each second, since the last look
-	first    bool    // there was none
+	requests float64 // per second, since the last evaluation
+	first    bool    // there was no previous evaluation
 	open     int64
-	busy     bool // it is at work
+	busy     bool // the group may be serving requests
 	err      error
 }
 
-// update is the demand for a group of so many instances, by what the ingresses have counted.
+// update returns the demand for a group with the given number of allocations, and stores the
+// sample's totals.
 func (c *requestCounter) update(now *ingressSample, key groupKey, allocs int) ingressDemand {
 	if now.err != nil {
 		return ingressDemand{err: now.err}
@@ -115,7 +120,7 @@ func (c *requestCounter) update(now *ingressSample, key groupKey, allocs int) in
 		passed := now.at.Sub(c.at)
 		if before, known := c.totals[id]; known && count.Age >= passed && total >= before {
 			d.requests += float64(total-before) / passed.Seconds()
-		} else { // it has begun to count since, or nobody knows when these came
+		} else { // the counter has restarted, or there is no previous total
 			d.requests += float64(total) / max(count.Age, time.Second).Seconds()
 		}
 		totals[id] = total
@@ -125,7 +130,7 @@ func (c *requestCounter) update(now *ingressSample, key groupKey, allocs int) in
 	return d
 }
 
-// metric is what a check wants to know of it.
+// metric returns the value that the check queries.
 func (d *ingressDemand) metric(check *cluster.ScalingCheck) scaling.Figure {
 	switch {
 	case d.err != nil:

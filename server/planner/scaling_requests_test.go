@@ -13,7 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestGroupScalesWithIngressRequests: two ingresses count requests for it, one of them begins anew, one of them is away, and one has gone for good.
+// Several ingress nodes count the group's requests. One restarts its counters, one becomes
+// unreachable, and one has left permanently.
 func TestGroupScalesWithIngressRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestState(t)
@@ -25,7 +26,7 @@ func TestGroupScalesWithIngressRequests(t *testing.T) {
 		p, _ := l.planner()
 		one, two, gone := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
 		start := time.Now()
-		var later, rate, open atomic.Int64 // when the first began anew, how many requests come at each, how many of them stay
+		var later, rate, open atomic.Int64 // when the first ingress restarted, the request rate at each, and the open requests
 		var away atomic.Bool
 		rate.Store(10)
 		p.config.Members = func() map[cluster.ID]cluster.Member {

@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// scaledJob is a job whose one group is to be 70 % busy.
+// scaledJob returns a job whose only group targets 70 % CPU usage.
 func scaledJob(cooldown string) *cluster.Job {
 	job := newJob("web", 1, 100)
 	job.TaskGroups[0].Scaling = &cluster.ScalingPolicy{Enabled: true, Type: "horizontal", Min: new(int64(1)), Max: new(int64(5)), Policy: map[string]any{
@@ -34,8 +34,8 @@ func (l *testState) autoscaling(config cluster.AutoscalingConfig) {
 	l.apply(&state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
 }
 
-// TestGroupScalesWithResourceUsage: nothing happens until an operator has switched it on, then there are as many instances as the processors need, the
-// reason stands with the job, and nothing is said twice.
+// Nothing happens until an operator enables autoscaling. The count then follows CPU usage, the
+// reason is recorded on the job, and no event is repeated.
 func TestGroupScalesWithResourceUsage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestState(t)
@@ -103,7 +103,8 @@ func TestGroupScalesWithResourceUsage(t *testing.T) {
 	})
 }
 
-// TestScalingProblemsAreRecordedWithLimit: also a second one within the hour, and their ends; but a source that comes and goes fills no list.
+// A second problem within the hour and recoveries are recorded too, but a flapping source does not
+// fill the event list.
 func TestScalingProblemsAreRecordedWithLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestState(t)
@@ -157,7 +158,7 @@ func TestScalingProblemsAreRecordedWithLimit(t *testing.T) {
 	})
 }
 
-// TestRejectedScalingIsRecordedOnce: a quota, for one, may be full for hours.
+// A quota, for example, can stay exhausted for hours.
 func TestRejectedScalingIsRecordedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestState(t)

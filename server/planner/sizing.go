@@ -1,3 +1,5 @@
+// This file recommends CPU and memory reservations for tasks (vertical scaling).
+
 package planner
 
 import (
@@ -16,31 +18,33 @@ import (
 )
 
 const (
-	// maxUsageSamples bounds how many uses of a task are remembered, the newest.
+	// maxUsageSamples limits the recent usage samples that are kept per task resource.
 	maxUsageSamples = 1000
-	// recommendationInterval is how long a group gets no other advice. Events of its scalings, which its cooldown counts from, stand beside it, and are few.
+	// recommendationInterval is the minimum time between recommendations for a group. They share a
+	// short event list with its scaling events, from which its cooldown is computed.
 	recommendationInterval = 24 * time.Hour
-	// topicSizes is what advice is about.
+	// topicSizes is the topic of recommendation events.
 	topicSizes = "sizes"
 )
 
-// groupSizing is a group of which tasks are sized. Losing what is known of it only makes the next advice come later.
+// groupSizing is the sizing state of a group. Losing it only delays the next recommendation.
 type groupSizing struct {
 	resources     map[taskResource]*resourceSizing
 	recommendedAt time.Time
 }
 
-// taskResource names one resource of a task.
+// taskResource identifies one resource of a task.
 type taskResource struct{ task, kind string }
 
 type resourceSizing struct {
 	samples []float64
 	next    time.Time
-	size    int    // what would do, 0 if that is what the task reserves
-	text    string // says so
+	size    int    // recommended size, or 0 if the reservation is right
+	text    string // the recommendation as a message
 }
 
-// runSizing advises what tasks should reserve, where their scaling blocks ask for that and an operator has switched autoscaling on.
+// runSizing recommends resources for tasks with a scaling block, while an operator has enabled
+// autoscaling.
 func (p *Planner) runSizing(ctx context.Context) error {
 	known := map[groupKey]*groupSizing{}
 	for ctx.Err() == nil {
@@ -61,7 +65,7 @@ func (p *Planner) runSizing(ctx context.Context) error {
 	return nil
 }
 
-// sizeAll looks at the tasks whose time has come.
+// sizeAll samples the tasks that are due.
 func (p *Planner) sizeAll(ctx context.Context, snapshot *state.Snapshot, known map[groupKey]*groupSizing, now time.Time) {
 	seen := map[groupKey]bool{}
 	for job := range snapshot.Jobs(cluster.AllNamespaces, "") {
@@ -80,7 +84,7 @@ func (p *Planner) sizeAll(ctx context.Context, snapshot *state.Snapshot, known m
 	maps.DeleteFunc(known, func(key groupKey, _ *groupSizing) bool { return !seen[key] })
 }
 
-// sizeGroup looks at a group's tasks, and says in one event what all of them should reserve.
+// sizeGroup samples a group's tasks, and records the recommendations for all of them in one event.
 func (p *Planner) sizeGroup(ctx context.Context, snapshot *state.Snapshot, job *cluster.Job, g *cluster.TaskGroup, group *groupSizing, now time.Time) {
 	seen, updated := map[taskResource]bool{}, false
 	measure := sync.OnceValue(func() []allocUsage {
@@ -126,7 +130,7 @@ func (p *Planner) sizeGroup(ctx context.Context, snapshot *state.Snapshot, job *
 	}
 }
 
-// resourceField is the field of a task's resources that a policy of the type is about.
+// resourceField returns the field of a task's resources that a policy type applies to.
 func resourceField(kind string) string {
 	if kind == "vertical_mem" {
 		return "memory"
@@ -134,7 +138,7 @@ func resourceField(kind string) string {
 	return "cpu"
 }
 
-// update adds what instances use now, and finds what the task should reserve.
+// update adds the current usage samples and computes the recommendation.
 func (r *resourceSizing) update(t *cluster.Task, policy *cluster.TaskScalingPolicy, uses []allocUsage, now time.Time) {
 	rules, _ := policy.Rules()
 	r.next = now.Add(rules.Interval)
@@ -158,7 +162,7 @@ func (r *resourceSizing) update(t *cluster.Task, policy *cluster.TaskScalingPoli
 	r.text = fmt.Sprintf("task %q reserves %d %s, and %s: %s = %d is recommended", t.Name, in.Reserved, unit, why, field, size)
 }
 
-// alreadyRecommended reports whether the newest advice said the same, more or less, or is of the last day.
+// alreadyRecommended reports whether the latest recommendation is similar, or less than a day old.
 func alreadyRecommended(snapshot *state.Snapshot, job *cluster.Job, g *cluster.TaskGroup, sizes map[string]any, now time.Time) bool {
 	for _, e := range snapshot.ScalingEvents(job.Namespace, job.ID)[g.Name] {
 		if e.Meta[topicKey] != topicSizes {

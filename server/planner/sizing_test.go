@@ -12,7 +12,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// What a task should reserve is said once, and again when it has changed; nothing is said before an operator has switched that on.
+// A recommendation is recorded once, and again when it changes. None is recorded before an operator
+// enables autoscaling.
 func TestSizingRecommendsTaskResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestState(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestPlanWithSurplusPlacementsIsRejected: a mistake in planning must not flood the nodes.
+// A scheduler bug must not flood the nodes with allocations.
 func TestPlanWithSurplusPlacementsIsRejected(t *testing.T) {
 	l := newTestState(t)
 	l.readyNode()
@@ -35,7 +35,7 @@ func TestPlanWithSurplusPlacementsIsRejected(t *testing.T) {
 	}
 }
 
-// TestFrequentEvalsAreThrottled, and says why; a person's change does not.
+// A job that is evaluated constantly is throttled, with an explanation. A user's change is not.
 func TestFrequentEvalsAreThrottled(t *testing.T) {
 	l := newTestState(t)
 	job := newJob("web", 1, 100)
@@ -51,7 +51,7 @@ func TestFrequentEvalsAreThrottled(t *testing.T) {
 	}
 	own, persons := ask(cluster.TriggerNodeUpdate, cluster.EvalPending), ask(cluster.TriggerJobRegister, cluster.EvalPending)
 	p, _ := l.planner()
-	for range 2 { // told once
+	for range 2 { // the explanation is written only once
 		sn, now := l.Snapshot(), time.Now()
 		due, next := p.dueEvals(sn, &blockedEvals{}, now)
 		due, next, err := p.throttleEvals(t.Context(), sn, due, next, now)

@@ -1,3 +1,5 @@
+// This file detects conflicts between jobs over single-writer volumes.
+
 package planner
 
 import (
@@ -7,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// volumesAndClaims are the volumes that a job may use, and the claims of its instances; nothing for a job that is not there.
+// volumesAndClaims returns the volumes that a job may use and its claims, or nothing if job is nil.
 func volumesAndClaims(snapshot *state.Snapshot, job *cluster.Job) ([]*cluster.Volume, []*cluster.VolumeClaim) {
 	if job == nil {
 		return nil, nil
@@ -15,7 +17,8 @@ func volumesAndClaims(snapshot *state.Snapshot, job *cluster.Job) ([]*cluster.Vo
 	return slices.Collect(snapshot.Volumes(job.Namespace)), slices.Collect(snapshot.ClaimsOfJob(job))
 }
 
-// volumeHolder is scheduler.Input.VolumeHolder for the job, with what plans under way are about to place.
+// volumeHolder returns scheduler.Input.VolumeHolder for the job, taking in-flight plans into
+// account.
 func (o *planOverlay) volumeHolder(snapshot *state.Snapshot, job cluster.JobKey) func(cluster.ID, string, bool) string {
 	return func(node cluster.ID, volume string, exclusive bool) string {
 		o.mu.Lock()
@@ -29,7 +32,7 @@ func (o *planOverlay) holderLocked(snapshot *state.Snapshot, job cluster.JobKey,
 	if n == nil {
 		return ""
 	}
-	_, configured := n.HostVolume(volume) // which all namespaces share
+	_, configured := n.HostVolume(volume) // host volumes are shared by all namespaces
 	conflicts := func(other cluster.JobKey, g *cluster.TaskGroup, index int32) bool {
 		if g == nil || other == job || !configured && other.Namespace != job.Namespace {
 			return false
@@ -56,8 +59,8 @@ func (o *planOverlay) holderLocked(snapshot *state.Snapshot, job cluster.JobKey,
 	return ""
 }
 
-// hasVolumeConflict reports whether the placement would write to a volume that an instance of another job has come to have since the plan was made, and one of both
-// is to be alone with it. The caller has the lock.
+// hasVolumeConflict reports whether the placement would write to a volume that another job has
+// acquired since planning, while either needs exclusive access. The caller must hold o.mu.
 func (o *planOverlay) hasVolumeConflict(snapshot *state.Snapshot, job *cluster.Job, place *cluster.Placement) bool {
 	g := job.Group(place.TaskGroup)
 	if g == nil {

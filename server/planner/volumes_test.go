@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Two jobs on a volume for one writer: one runs, the other waits and is told for whom, until nothing is left of the first.
+// Of two jobs that share a single-writer volume, one runs. The other is blocked, with a message
+// that names the holder, until the first has stopped completely.
 func TestSingleWriterVolumeAdmitsOneJob(t *testing.T) {
 	l := newTestState(t)
 	node := newNode(nodeID, "one")
@@ -59,7 +60,7 @@ func TestSingleWriterVolumeAdmitsOneJob(t *testing.T) {
 	}
 }
 
-// What is on its way into the state has its volumes already.
+// An in-flight plan already holds its volumes.
 func TestConcurrentPlansDoNotShareSingleWriterVolume(t *testing.T) {
 	l := newTestState(t)
 	l.readyNode()

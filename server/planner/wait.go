@@ -1,3 +1,5 @@
+// This file has the wait helpers for the leader's loops.
+
 package planner
 
 import (
@@ -7,8 +9,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Await returns when one of the keys changes after index, at next (unless it is zero), when also has something, or
-// when ctx ends, whichever is first.
+// Await returns when one of the keys changes after index, next is reached (unless it is zero), also
+// is ready, or ctx is done.
 func Await(ctx context.Context, store *state.Store, index uint64, next time.Time, also <-chan struct{}, keys ...state.Key) {
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -33,7 +35,7 @@ func Await(ctx context.Context, store *state.Store, index uint64, next time.Time
 	}
 }
 
-// Pause waits for d or the end of ctx.
+// Pause waits for d, or until ctx is done.
 func Pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -43,7 +45,7 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// Earlier is the earlier of two times, of which the first may be zero: never.
+// Earlier returns the earlier of two times. A zero a means never.
 func Earlier(a, b time.Time) time.Time {
 	if a.IsZero() || b.Before(a) {
 		return b
