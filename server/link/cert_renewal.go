@@ -1,3 +1,5 @@
+// This file renews a node's certificate.
+
 package link
 
 import (
@@ -11,30 +13,33 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Renewal is how a node gets a new certificate.
+// Renewal configures how a node renews its certificate.
 type Renewal struct {
 	Identity *Identity
-	// Ask asks over a connection of members, which needs a certificate that is still valid; nil: there is no such way. The
-	// key is the node's public one, DER; the answer is a certificate, PEM.
+	// Ask requests a certificate over a member connection, which needs a certificate that is still
+	// valid. It may be nil. key is the node's public key in DER, and the result is PEM.
 	Ask func(ctx context.Context, key []byte) (certificate []byte, err error)
-	// Addresses are where servers' port 4647 may be, for a node whose certificate has expired.
+	// Addresses returns possible addresses of the servers' port 4647, for a node whose certificate
+	// has expired.
 	Addresses func() []string
-	Dial      DialFunc // nil: the machine's network
+	Dial      DialFunc // nil uses the host's network
 	Logger    *slog.Logger
 }
 
-// renewalInterval is how often KeepCertificate looks: often enough for a clock that was corrected by years.
+// renewalInterval is how often KeepCertificate checks the certificate. It is short, to handle a
+// clock that was corrected by years.
 const renewalInterval = time.Minute
 
-// expiredRetryDelay is between two attempts while the certificate has expired: without it the node is cut off.
+// expiredRetryDelay is the time between attempts while the certificate is expired, which cuts the
+// node off.
 const expiredRetryDelay = 5 * time.Second
 
-// clockSkewRenewalDelay follows a renewal that leaves the certificate as due as it was by this machine's clock, which is wrong then, or
-// by that of who issued it.
+// clockSkewRenewalDelay is the delay after a renewal that leaves the certificate still due, because
+// this host's clock or the issuer's is wrong.
 const clockSkewRenewalDelay = 10 * time.Minute
 
-// KeepCertificate renews the node's certificate when half of its life is over, and also when all of it is, until ctx ends.
-// What fails is tried again and said once.
+// KeepCertificate renews the node's certificate when half of its lifetime has passed, even if it
+// has expired, until ctx is done. Failures are retried and logged once.
 func KeepCertificate(ctx context.Context, r Renewal) error {
 	failing, skewed := "", false
 	for ctx.Err() == nil {
@@ -63,7 +68,7 @@ func KeepCertificate(ctx context.Context, r Renewal) error {
 	return nil
 }
 
-// RenewIfDue replaces the node's certificate if that is due.
+// RenewIfDue renews the node's certificate if it is due.
 func (r *Renewal) RenewIfDue(ctx context.Context, now time.Time) error {
 	if !r.Identity.Due(now) {
 		return nil
@@ -105,7 +110,7 @@ func (r *Renewal) renew(ctx context.Context) ([]byte, error) {
 		}
 		failures = fmt.Errorf("%s: %w", address, err)
 		if code := cluster.CodeOf(err); code == cluster.CodeForbidden {
-			break // a server has decided
+			break // a server has rejected the node
 		}
 	}
 	return nil, failures

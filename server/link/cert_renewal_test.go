@@ -14,7 +14,7 @@ import (
 
 func TestSkewedClockDoesNotCauseRenewalLoop(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	for _, off := range []time.Duration{2 * year, -2 * year, -20 * 24 * time.Hour} { // of the issuer's clock, by this machine's
+	for _, off := range []time.Duration{2 * year, -2 * year, -20 * 24 * time.Hour} { // offset of the issuer's clock from this host's
 		synctest.Test(t, func(t *testing.T) {
 			ca := newTestCA(t)
 			log := new(logBuffer)

@@ -1,3 +1,5 @@
+// This file dials other nodes by ID over mutual TLS, and forwards HTTP requests to them.
+
 package link
 
 import (
@@ -15,17 +17,17 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// ErrUnsent says that of a request nothing was sent: it can be sent again, even if it writes.
+// ErrUnsent means that no part of a request was sent, so it can be retried even if it is a write.
 var ErrUnsent = errors.New("nothing was sent")
 
 const (
 	dialTimeout         = 3 * time.Second
 	idleConnTimeout     = 90 * time.Second
 	maxIdleConnsPerNode = 8
-	maxMessageBytes     = 64 << 10 // bytes of an error's text
+	maxMessageBytes     = 64 << 10 // limits an error message or JSON response
 )
 
-// Dialer is the way to other nodes by their IDs. It may be used concurrently.
+// Dialer connects to other nodes by ID. It is safe for concurrent use.
 type Dialer struct {
 	identity     *Identity
 	address      func(cluster.ID) (string, bool)
@@ -35,18 +37,19 @@ type Dialer struct {
 	http         *http.Transport
 }
 
-// DialerConfig is what a Dialer is made of.
+// DialerConfig configures a Dialer.
 type DialerConfig struct {
 	Identity *Identity
-	// Address is where the node's port 4647 is, by the newest that is known; it is asked at each dial.
+	// Address returns the latest known address of the node's port 4647. It is called for each dial.
 	Address func(cluster.ID) (hostPort string, known bool)
-	// Through are the servers by which a node is reached to which nobody connects; none for others. nil: there are no such nodes.
+	// Through returns the servers that can relay to a node behind NAT, and nothing for other nodes.
+	// nil means that there are no such nodes.
 	Through func(cluster.ID) []cluster.ID
-	// Dial connects; nil is the machine's network.
+	// Dial opens a connection. nil uses the host's network.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// NewDialer makes one; it does not connect.
+// NewDialer returns a Dialer. It opens no connections.
 func NewDialer(c DialerConfig) *Dialer {
 	d := &Dialer{identity: c.Identity, address: c.Address, dial: c.Dial, relayServers: c.Through}
 	if d.dial == nil {
@@ -56,14 +59,15 @@ func NewDialer(c DialerConfig) *Dialer {
 	return d
 }
 
-// Address is where the node's port 4647 is, by the newest that is known.
+// Address returns the latest known address of the node's port 4647.
 func (d *Dialer) Address(id cluster.ID) (hostPort string, known bool) { return d.address(id) }
 
-// keepAlive finds out about a peer that vanished while nothing was being sent. Within the time that the kernel waits there are two questions, as one may be lost.
+// keepAlive detects a peer that vanished from an idle connection. Two probes fit into the TCP user
+// timeout, because one may be lost.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3}
 
-// DialNode connects to the node's port 4647 and makes sure that it is that node which answers. One to which nobody connects is reached by a connection of
-// its own, here or at a server.
+// DialNode connects to the node's port 4647 and verifies the node's identity. A node behind NAT is
+// reached through one of its reverse connections, to this node or to a server.
 func (d *Dialer) DialNode(ctx context.Context, id cluster.ID, protocol string) (net.Conn, error) {
 	conn, err := d.dialNode(ctx, id, protocol)
 	if err != nil {
@@ -93,12 +97,12 @@ func (d *Dialer) dialNode(ctx context.Context, id cluster.ID, protocol string) (
 		conn Conn
 		err  error
 	}
-	outcomes := make(chan outcome, 2) // it may be in the same LAN, and then be reached at its address
+	outcomes := make(chan outcome, 2) // it may be in the same LAN, and reachable directly
 	for _, try := range []func() (Conn, error){
 		func() (Conn, error) {
 			conn, err := d.dialDirect(ctx, id, protocol)
 			if err == nil {
-				if peer, _ := conn.Peer(); peer != id { // who has that address here
+				if peer, _ := conn.Peer(); peer != id { // another node has that address in this network
 					conn.Close()
 					err = fmt.Errorf("that address belongs to node %s", peer)
 				}
@@ -139,13 +143,13 @@ func (d *Dialer) dialDirect(ctx context.Context, id cluster.ID, protocol string)
 // Conn is a connection to a node of this cluster.
 type Conn struct{ *tls.Conn }
 
-// Peer is the node at the other end.
+// Peer returns the ID and role of the node at the other end.
 func (c Conn) Peer() (cluster.ID, pki.Role) {
 	id, role, _ := pki.Identity(c.ConnectionState().PeerCertificates[0]) // pki.TLS has verified that there is one
 	return id, role
 }
 
-// DialAddress connects to whichever node of this cluster has its port 4647 at the address.
+// DialAddress connects to whichever node of this cluster listens at the address.
 func (d *Dialer) DialAddress(ctx context.Context, address, protocol string) (Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -156,7 +160,8 @@ func (d *Dialer) DialAddress(ctx context.Context, address, protocol string) (Con
 	return d.handshake(ctx, raw, protocol)
 }
 
-// handshake makes sure that who is at the other end is of this cluster; if not, it closes the connection.
+// handshake performs the TLS handshake, which verifies that the peer belongs to this cluster. It
+// closes the connection on failure.
 func (d *Dialer) handshake(ctx context.Context, raw net.Conn, protocol string) (Conn, error) {
 	conn := tls.Client(raw, d.identity.TLS(protocol))
 	if err := conn.HandshakeContext(ctx); err != nil {
@@ -166,7 +171,8 @@ func (d *Dialer) handshake(ctx context.Context, raw net.Conn, protocol string) (
 	return Conn{conn}, nil
 }
 
-// Transport is an http.RoundTripper with connections of its own, for URLs https://<node ID>/….
+// Transport returns an http.RoundTripper with its own connection pool, for URLs of the form
+// https://<node ID>/….
 func (d *Dialer) Transport() *http.Transport {
 	return &http.Transport{
 		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
@@ -190,16 +196,16 @@ func (d *Dialer) Transport() *http.Transport {
 	}
 }
 
-// Close ends connections that nobody uses.
+// Close closes idle connections.
 func (d *Dialer) Close() { d.http.CloseIdleConnections() }
 
-// URL is the beginning of a node's URLs for Transport.
+// URL returns the base URL of a node, for use with Transport.
 func URL(id cluster.ID) string { return "https://" + id.String() }
 
-// Carry sends the request to the node's API and copies the answer as it comes. If it returns an error, nothing was
-// written to w, and the node answered that it cannot answer now, or not at all; with errors.Is(err, ErrUnsent) nothing was
-// sent either. It panics with http.ErrAbortHandler when the answer is
-// cut off in the middle, so that half an answer does not look like a whole one.
+// Carry proxies the request to the node's API and streams the response. If it returns an error,
+// nothing was written to w, and the node was unavailable or did not respond. If the error is
+// ErrUnsent, nothing was sent either. It panics with http.ErrAbortHandler if the response is cut
+// off, so that a partial response does not look complete.
 func (d *Dialer) Carry(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
 	out := r.Clone(r.Context())
 	out.URL.Scheme, out.URL.Host, out.Host, out.RequestURI = "https", id.String(), id.String(), ""
@@ -234,7 +240,8 @@ func (d *Dialer) Carry(id cluster.ID, w http.ResponseWriter, r *http.Request) er
 	return nil
 }
 
-// proxyUpgrade connects who asked to the node that answered, in the protocol that they agreed on, until either has ended or ctx has.
+// proxyUpgrade copies data between the caller and the node after a protocol upgrade, until either
+// side closes or ctx is done.
 func proxyUpgrade(ctx context.Context, w http.ResponseWriter, response *http.Response) error {
 	upstream, ok := response.Body.(io.ReadWriteCloser)
 	if !ok {
@@ -252,11 +259,11 @@ func proxyUpgrade(ctx context.Context, w http.ResponseWriter, response *http.Res
 	defer context.AfterFunc(ctx, closeBoth)()
 	head := http.Response{StatusCode: response.StatusCode, ProtoMajor: 1, ProtoMinor: 1, Header: w.Header()}
 	if err := errors.Join(head.Write(buffered), buffered.Flush()); err != nil {
-		return nil // who asked has gone
+		return nil // the caller has disconnected
 	}
 	done := make(chan struct{}, 2)
 	go func() {
-		io.Copy(upstream, buffered) // which may have read ahead
+		io.Copy(upstream, buffered) // the reader may hold buffered data
 		done <- struct{}{}
 	}()
 	go func() {
@@ -269,7 +276,7 @@ func proxyUpgrade(ctx context.Context, w http.ResponseWriter, response *http.Res
 	return nil
 }
 
-// Ask reads what the node has at the path, which is JSON, into value.
+// Ask sends a GET request for the path to the node, and decodes the JSON response into value.
 func (d *Dialer) Ask(ctx context.Context, id cluster.ID, path string, value any) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, URL(id)+path, nil)
 	if err != nil {
@@ -289,7 +296,7 @@ func (d *Dialer) Ask(ctx context.Context, id cluster.ID, path string, value any)
 	return nil
 }
 
-// copyAndFlush copies and passes on at once what has come: streams are read by people.
+// copyAndFlush copies a response and flushes after each read, because users follow streams live.
 func copyAndFlush(w http.ResponseWriter, from io.Reader) error {
 	control := http.NewResponseController(w)
 	buffer := make([]byte, 32<<10)

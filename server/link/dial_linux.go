@@ -1,3 +1,5 @@
+// This file sets the TCP user timeout, which detects dead peers quickly.
+
 package link
 
 import (
@@ -7,10 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tcpUserTimeout is how long what was sent may stay unconfirmed before the connection counts as dead.
+// tcpUserTimeout is how long sent data may stay unacknowledged before the connection counts as
+// dead.
 const tcpUserTimeout = 5 * time.Second
 
-// setUserTimeout makes the kernel give up a connection whose peer confirms nothing, instead of after a quarter of an hour.
+// setUserTimeout makes the kernel drop a connection after tcpUserTimeout without acknowledgements,
+// instead of after 15 minutes.
 func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	var failed error
 	err := c.Control(func(fd uintptr) {
@@ -22,9 +26,10 @@ func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	return failed
 }
 
-// swapUserTimeout has the kernel wait longer or shorter for a peer than it did, and returns what that was; 0: it waits as long as it likes, and goes on so.
+// swapUserTimeout sets the TCP user timeout and returns the previous one. If none was set, it
+// changes nothing and returns 0.
 func swapUserTimeout(c syscall.RawConn, next time.Duration) (before time.Duration) {
-	_ = c.Control(func(fd uintptr) { // a connection that was closed waits for nobody
+	_ = c.Control(func(fd uintptr) { // fails only on a closed connection
 		was, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT)
 		if err == nil && was > 0 && unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(next.Milliseconds())) == nil {
 			before = time.Duration(was) * time.Millisecond
@@ -33,9 +38,10 @@ func swapUserTimeout(c syscall.RawConn, next time.Duration) (before time.Duratio
 	return before
 }
 
-// hasUnsentData reports whether the kernel still has something to send, for which the peer has had no room so far.
+// hasUnsentData reports whether the kernel holds data that it could not send yet, because the
+// peer's window is full.
 func hasUnsentData(c syscall.RawConn) bool {
 	left := 0
-	_ = c.Control(func(fd uintptr) { left, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQNSD) }) // nothing waits on a connection that was closed
+	_ = c.Control(func(fd uintptr) { left, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQNSD) }) // a closed connection has no unsent data
 	return left > 0
 }

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// setUserTimeout does nothing: agents run on Linux alone.
+// setUserTimeout does nothing, because agents run only on Linux.
 func setUserTimeout(_, _ string, _ syscall.RawConn) error { return nil }
 
-// swapUserTimeout does nothing either.
+// swapUserTimeout does nothing on this platform.
 func swapUserTimeout(syscall.RawConn, time.Duration) time.Duration { return 0 }
 
-// hasUnsentData cannot tell here.
+// hasUnsentData always returns false on this platform.
 func hasUnsentData(syscall.RawConn) bool { return false }

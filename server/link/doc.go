@@ -1,16 +1,18 @@
-// Package link is the wire between the nodes of a cluster: who a node is (its certificate and key on disk), port 4647
-// (one listener, split by what the peer asks for), and the way to another node by its ID.
+// Package link implements RPC connections between nodes: node identities (certificate and key on
+// disk), the multiplexed listener on port 4647, dialing by node ID, heartbeats and joining.
 //
-// Everything here speaks TLS 1.3 with certificates of the cluster's own authority on both sides; only a node that joins
-// shows none. Addresses and host names prove nothing: the node ID in the certificate does.
+// All connections use mutual TLS 1.3 with certificates from the cluster's CA. Only a joining node
+// has no such certificate. Addresses and host names prove nothing; the node ID in the certificate
+// does.
 package link
 
-// The protocols of port 4647. A new version of one gets a new name beside the old.
+// The ALPN protocols of port 4647. A new version of a protocol gets a new name, and the old one
+// stays.
 const (
-	ProtocolRaft  = "raft/1"   // servers, about the replicated log
+	ProtocolRaft  = "raft/1"   // Raft, between servers
 	ProtocolHTTP1 = "http/1.1" // the API, for every node
-	ProtocolBeat  = "beat/1"   // heartbeats: a byte each way, from nodes to servers
-	ProtocolBack  = "back/1"   // from a node to which nobody connects to a server, which asks on it
-	ProtocolVia   = "via/1"    // to a server, which joins the connection with one of such a node
-	ProtocolJoin  = "join/1"   // joining and renewing, for whoever has no valid certificate
+	ProtocolBeat  = "beat/1"   // heartbeats from nodes to servers, one byte each way
+	ProtocolBack  = "back/1"   // a reverse connection from a node behind NAT to a server
+	ProtocolVia   = "via/1"    // to a server, which relays the connection to a node behind NAT
+	ProtocolJoin  = "join/1"   // joining and certificate renewal, for peers without a valid certificate
 )

@@ -1,3 +1,5 @@
+// This file implements the heartbeat protocol, with which nodes renew their leases.
+
 package link
 
 import (
@@ -16,27 +18,27 @@ import (
 )
 
 const (
-	// heartbeatTimeout is how long a heartbeat may take before it is sent anew over a new connection: on a bad line TCP waits
-	// longer and longer.
+	// heartbeatTimeout is how long a heartbeat may take before it is retried on a new connection.
+	// On a lossy link, TCP backs off exponentially.
 	heartbeatTimeout = 1500 * time.Millisecond
-	// heartbeatIdleTimeout is how long a server keeps a connection on which nothing comes.
+	// heartbeatIdleTimeout is how long a server keeps an idle heartbeat connection.
 	heartbeatIdleTimeout = 30 * time.Second
 )
 
-// Standing is what a server thinks of a node that renewed its lease with it. It travels as one byte.
+// Standing is a server's reply to a heartbeat: its view of the node. It is encoded in one byte.
 type Standing struct {
-	Status  string // cluster.NodeStatus…, "" if the server does not know the node (yet)
-	Leader  bool   // it is the opinion of the leader, which alone counts
-	Unknown bool   // the leader does not know the node: it must register
-	Passed  bool   // the leader was told by the server that was asked, and has renewed the lease for that
+	Status  string // a cluster.NodeStatus constant, or "" if the server does not know the node
+	Leader  bool   // the reply is the leader's, the only authoritative one
+	Unknown bool   // the leader does not know the node, which must register
+	Passed  bool   // the heartbeat was relayed to the leader, which renewed the lease
 }
 
-// wireStatuses are the statuses as they travel. A number, once released, keeps its meaning.
+// wireStatuses maps wire numbers to statuses. A released number never changes its meaning.
 var wireStatuses = []string{"", cluster.NodeStatusInitializing, cluster.NodeStatusReady, cluster.NodeStatusDown, cluster.NodeStatusDisconnected}
 
 const (
-	opRenew         = 1 // renew my lease with you
-	opRenewAndRelay = 2 // and with the leader, which I do not reach. Servers of older releases end the connection
+	opRenew         = 1 // renew the lease with this server
+	opRenewAndRelay = 2 // also relay to the leader; servers of older releases close the connection
 	flagLeader      = 0x80
 	flagUnknown     = 0x40
 	flagRelayed     = 0x20
@@ -70,11 +72,12 @@ func decodeHeartbeatReply(b byte) Standing {
 	return s
 }
 
-// Renew renews a node's lease with this server; with pass, which a node asks for that does not reach the leader, with the leader
-// too. It is called concurrently for different nodes. An error ends the connection, and the node tries again.
+// Renew renews a node's lease with this server. If relay is set, because the node cannot reach the
+// leader, it also renews it with the leader. It is called concurrently for different nodes. An
+// error closes the connection, and the node retries.
 type Renew func(ctx context.Context, node cluster.ID, relay bool) (Standing, error)
 
-// ServeBeats answers heartbeats on the connections of the listener until ctx ends, and closes it.
+// ServeBeats serves heartbeats on the listener until ctx is done, and then closes it.
 func ServeBeats(ctx context.Context, listener net.Listener, renew Renew) error {
 	var hosts heartbeatConns
 	group := new(errgroup.Group)
@@ -92,7 +95,7 @@ func ServeBeats(ctx context.Context, listener net.Listener, renew Renew) error {
 			}
 			return fmt.Errorf("accept heartbeats: %w", err)
 		}
-		id, _ := Conn{conn.(*tls.Conn)}.Peer() // Port puts in nothing else
+		id, _ := Conn{conn.(*tls.Conn)}.Peer() // [Port] delivers only TLS connections
 		if !hosts.replace(id, conn) {
 			conn.Close()
 			continue
@@ -123,9 +126,10 @@ func serveHeartbeatConn(ctx context.Context, conn net.Conn, id cluster.ID, renew
 	}
 }
 
-// heartbeatConns are the connections for heartbeats, one of each node: a new one replaces the last.
+// heartbeatConns holds one heartbeat connection per node. A new connection replaces the previous
+// one.
 type heartbeatConns struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	conns  map[cluster.ID]net.Conn
 	closed bool
 }
@@ -164,18 +168,19 @@ func (h *heartbeatConns) closeAll() {
 	}
 }
 
-// Beater renews a node's lease with one server, over a connection of its own that it keeps. It is for one caller at a time.
+// Beater sends a node's heartbeats to one server, over a dedicated persistent connection. It is not
+// safe for concurrent use.
 type Beater struct {
 	dialer *Dialer
 	server cluster.ID
-	conn   net.Conn // nil: to be dialed
+	conn   net.Conn // nil until dialed
 }
 
-// Beater makes one for the server; it does not connect.
+// Beater returns a heartbeat client for the server. It does not connect yet.
 func (d *Dialer) Beater(server cluster.ID) *Beater { return &Beater{dialer: d, server: server} }
 
-// Beat renews the lease; with pass also with the leader if that is another server, which the node does not reach. A connection on
-// which nothing came back in time is not used again.
+// Beat renews the lease. If relay is set and another server is the leader, the server relays the
+// heartbeat to it. A connection that timed out is not reused.
 func (b *Beater) Beat(ctx context.Context, relay bool) (Standing, error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
@@ -184,7 +189,7 @@ func (b *Beater) Beat(ctx context.Context, relay bool) (Standing, error) {
 		op = opRenewAndRelay
 	}
 	reply, err := b.roundTrip(ctx, op)
-	if relay && errors.Is(err, io.EOF) { // a server of an older release, most likely
+	if relay && errors.Is(err, io.EOF) { // probably a server of an older release
 		b.Close()
 		reply, err = b.roundTrip(ctx, opRenew)
 	}
@@ -215,7 +220,7 @@ func (b *Beater) roundTrip(ctx context.Context, op byte) (Standing, error) {
 	return decodeHeartbeatReply(buf[0]), nil
 }
 
-// Close ends the connection; the next Beat makes a new one.
+// Close closes the connection. The next Beat opens a new one.
 func (b *Beater) Close() {
 	if b.conn != nil {
 		b.conn.Close()

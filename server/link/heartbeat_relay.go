@@ -1,3 +1,5 @@
+// This file implements the protocol that relays heartbeats from a follower to the leader.
+
 package link
 
 import (
@@ -15,21 +17,23 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// relayPath is where a server tells the leader which nodes it hears that do not reach the leader.
+// relayPath is the path at which the leader receives relayed heartbeats.
 const relayPath = "/v1/internal/beats"
 
 const (
-	// MostPassed is how many heartbeats are passed on at once.
+	// MostPassed is the maximum number of heartbeats in one relay request.
 	MostPassed = 8192
-	// maxConcurrentRenewals is how many leases the leader renews at a time: those of nodes that were down are written to the log.
+	// maxConcurrentRenewals limits the leases that the leader renews at once. Renewals for down
+	// nodes write to the log.
 	maxConcurrentRenewals = 64
-	// relayRenewTimeout is how long the leader's answer about all waits for that about one: less than those who ask wait for it.
+	// relayRenewTimeout is how long the response to a batch waits for a single renewal. It is
+	// shorter than the caller's timeout.
 	relayRenewTimeout = 400 * time.Millisecond
 )
 
-// Pass renews the leases of nodes, at most MostPassed of them, with the leader, which they do not reach. It returns
-// what the leader thinks of each, in their order; of one whose lease it did not renew, Standing{}. Each costs 16 bytes
-// there and one back.
+// Pass relays the heartbeats of at most [MostPassed] nodes to the leader. It returns the leader's
+// reply for each node, in order, or the zero value if the lease was not renewed. Each node costs 16
+// bytes in the request and one in the response.
 func (d *Dialer) Pass(ctx context.Context, leader cluster.ID, nodes []cluster.ID) ([]Standing, error) {
 	body := make([]byte, 0, len(nodes)*len(cluster.ID{}))
 	for _, id := range nodes {
@@ -61,8 +65,10 @@ func (d *Dialer) Pass(ctx context.Context, leader cluster.ID, nodes []cluster.ID
 	return replies, nil
 }
 
-// PassHandler answers Pass by calling renew, concurrently, for each of the nodes; its error leaves the lease as it is, and so does the
-// end of its context: one node that is waited for keeps no other from its lease. The handler is for the nodes of the cluster, and refuses all but servers: these vouch for nodes that they have heard.
+// PassHandler returns the handler for [Dialer.Pass]. It calls renew concurrently for each node. If
+// renew fails or its context expires, that lease is not renewed, so one slow node does not delay
+// the others. The handler must be served only to cluster members. It accepts only servers, which
+// vouch for the nodes that they have heard from.
 func PassHandler(renew func(context.Context, cluster.ID) (Standing, error)) (path string, handler http.Handler) {
 	return relayPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !FromServer(r) {
@@ -92,7 +98,7 @@ func PassHandler(renew func(context.Context, cluster.ID) (Standing, error)) (pat
 	})
 }
 
-// FromServer reports whether a request on port 4647 came with the certificate of a server.
+// FromServer reports whether a request on port 4647 was made with a server certificate.
 func FromServer(r *http.Request) bool {
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return false

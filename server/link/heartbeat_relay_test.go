@@ -16,10 +16,11 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// slowID is of a node about which the leader says nothing for long.
+// slowID is a node whose renewal blocks on the leader.
 var slowID = cluster.ID{0xcc}
 
-// startRelayLeader is a leader of whom one node is known, one not, and of the others nothing can be said.
+// startRelayLeader starts a leader that knows one node, reports another as unknown, and fails for
+// all others.
 func startRelayLeader(t *testing.T, ca testCA) (address string) {
 	t.Helper()
 	mux := http.NewServeMux()
@@ -97,7 +98,7 @@ func FuzzRelayedHeartbeats(f *testing.F) {
 	})
 }
 
-// TestRelayFallsBackOnOlderServers has a server that ends the connection at what it does not know.
+// The server closes the connection on an unknown operation.
 func TestRelayFallsBackOnOlderServers(t *testing.T) {
 	ca := newTestCA(t)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", ca.config(otherID, pki.RoleServer, ProtocolBeat))
@@ -138,7 +139,7 @@ func TestRelayFallsBackOnOlderServers(t *testing.T) {
 func TestFirstReturnsFirstReachableNode(t *testing.T) {
 	ca := newTestCA(t)
 	living := startRelayLeader(t, ca)
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections and says nothing
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and sends nothing
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +162,7 @@ func TestFirstReturnsFirstReachableNode(t *testing.T) {
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		if c.name == "none" {
-			cancel() // else it takes its time
+			cancel() // otherwise it waits for the timeout
 		}
 		first, failures := dialer.First(ctx, c.nodes)
 		cancel()

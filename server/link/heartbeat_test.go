@@ -21,7 +21,7 @@ func TestHeartbeatReplyRoundTrips(t *testing.T) {
 		}
 	}
 	for b := range 256 {
-		decodeHeartbeatReply(byte(b)) // whatever comes
+		decodeHeartbeatReply(byte(b)) // must not panic on any input
 	}
 }
 
@@ -71,7 +71,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	if n := counted.conns.Load(); n != 2 {
 		t.Errorf("the fifth heartbeat took connection %d, want the second", n)
 	}
-	cancel() // the port goes on
+	cancel() // the port keeps running
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}

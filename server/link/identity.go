@@ -1,3 +1,5 @@
+// This file stores a node's identity: its certificate, its key and the CA certificate.
+
 package link
 
 import (
@@ -18,20 +20,22 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// The files of a node's identity, all 0600.
+// The files of a node's identity, all with mode 0600.
 const (
-	caCertFile   = "ca.crt"   // the authority's certificate
-	nodeCertFile = "node.crt" // the node's own, issued by it; written last, it says that all is there
+	caCertFile   = "ca.crt"   // the CA certificate
+	nodeCertFile = "node.crt" // the node certificate; written last, so it marks the identity as complete
 	nodeKeyFile  = "node.key"
 )
 
-// AdviceLost ends messages about files that only a copy can bring back.
+// AdviceLost ends error messages about files that can only be restored from a copy.
 const AdviceLost = "restore the file from a copy, or move the data directory away to start over"
 
-// ErrNoIdentity says that a directory holds no identity yet: its node has not joined a cluster.
+// ErrNoIdentity means that a directory has no identity yet, because its node has not joined a
+// cluster.
 var ErrNoIdentity = errors.New("this node has not joined a cluster yet")
 
-// Identity is who a node is, and whom it believes. Its methods may be called concurrently.
+// Identity is a node's certificate and key, with the CA that it trusts. It is safe for concurrent
+// use.
 type Identity struct {
 	dir         string
 	id          cluster.ID
@@ -41,7 +45,8 @@ type Identity struct {
 	certificate atomic.Pointer[tls.Certificate]
 }
 
-// WriteIdentity stores an identity (all in PEM) in the directory, which it makes with mode 0700.
+// WriteIdentity stores an identity, given in PEM, in the directory, which it creates with mode
+// 0700.
 func WriteIdentity(dir string, authority, key, certificate []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("write identity: %w", err)
@@ -57,13 +62,13 @@ func WriteIdentity(dir string, authority, key, certificate []byte) error {
 	return nil
 }
 
-// HasIdentity reports whether the directory holds an identity, be it readable or not.
+// HasIdentity reports whether the directory has an identity, even an unreadable one.
 func HasIdentity(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, nodeCertFile))
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// OpenIdentity reads the identity in the directory; ErrNoIdentity if there is none.
+// OpenIdentity reads the identity in the directory. It fails with ErrNoIdentity if there is none.
 func OpenIdentity(dir string) (*Identity, error) {
 	if !HasIdentity(dir) {
 		return nil, fmt.Errorf("read identity in %s: %w", dir, ErrNoIdentity)
@@ -99,34 +104,35 @@ func (i *Identity) load() error {
 	return nil
 }
 
-// ID is the node's.
+// ID returns the node's ID.
 func (i *Identity) ID() cluster.ID { return i.id }
 
-// Role is what the node's certificate lets it do.
+// Role returns the role in the node's certificate.
 func (i *Identity) Role() pki.Role { return i.role }
 
-// Cluster is the ID of the cluster that the node belongs to.
+// Cluster returns the ID of the node's cluster.
 func (i *Identity) Cluster() cluster.ID { return pki.ClusterID(i.authority) }
 
-// Authority is the certificate of the cluster's authority.
+// Authority returns the CA certificate.
 func (i *Identity) Authority() *x509.Certificate { return i.authority }
 
-// Leaf is the node's certificate as it is now.
+// Leaf returns the node's current certificate.
 func (i *Identity) Leaf() *x509.Certificate { return i.certificate.Load().Leaf }
 
-// Public is the node's public key.
+// Public returns the node's public key.
 func (i *Identity) Public() *ecdsa.PublicKey { return &i.key.PublicKey }
 
-// PublicDER is the node's public key, DER.
+// PublicDER returns the node's public key in DER.
 func (i *Identity) PublicDER() ([]byte, error) { return x509.MarshalPKIXPublicKey(i.Public()) }
 
-// Dir is the directory that the identity is in.
+// Dir returns the identity's directory.
 func (i *Identity) Dir() string { return i.dir }
 
 // Due reports whether the node's certificate should be renewed.
 func (i *Identity) Due(now time.Time) bool { return pki.Due(i.Leaf(), now) }
 
-// Install replaces the node's certificate by a new one (PEM) for the same key, on disk and for new connections.
+// Install replaces the node's certificate with a new one (PEM) for the same key, on disk and for
+// new connections.
 func (i *Identity) Install(certificate []byte) error {
 	leaf, err := pki.ParseCertificate(certificate)
 	if err != nil {
@@ -146,7 +152,8 @@ func (i *Identity) Install(certificate []byte) error {
 	return nil
 }
 
-// Reissue writes the identity of the same node with the same key into another directory, as one of another cluster.
+// Reissue writes an identity with this node's key and another cluster's certificates to another
+// directory.
 func (i *Identity) Reissue(dir string, authority, certificate []byte) error {
 	key, err := os.ReadFile(filepath.Join(i.dir, nodeKeyFile))
 	if err != nil {
@@ -155,12 +162,14 @@ func (i *Identity) Reissue(dir string, authority, certificate []byte) error {
 	return WriteIdentity(dir, authority, key, certificate)
 }
 
-// TLS is the configuration for connections of the given protocols. It goes along when the certificate is renewed.
+// TLS returns the configuration for connections with the given protocols. It picks up renewed
+// certificates.
 func (i *Identity) TLS(protocols ...string) *tls.Config {
 	return pki.TLS(i.authority, i.certificate.Load, time.Now, protocols...)
 }
 
-// certWithCA is the node's certificate followed by the authority's: who joins has only the authority's fingerprint.
+// certWithCA returns the node's certificate followed by the CA's, because a joining node has only
+// the CA's fingerprint.
 func (i *Identity) certWithCA(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	chain := *i.certificate.Load()
 	chain.Certificate = [][]byte{chain.Leaf.Raw, i.authority.Raw}
@@ -172,8 +181,8 @@ func (i *Identity) Sign(digest []byte) ([]byte, error) {
 	return ecdsa.SignASN1(rand.Reader, i.key, digest)
 }
 
-// Verify checks that the node signed the digest: that the certificate (DER) is one of this cluster for that node, however
-// old, and the signature its key's.
+// Verify checks that the node signed the digest. The certificate (DER) must have been issued to
+// that node by this cluster, but may be expired.
 func (i *Identity) Verify(node cluster.ID, certificate, digest, signature []byte) error {
 	leaf, err := x509.ParseCertificate(certificate)
 	if err != nil {
@@ -190,13 +199,14 @@ func (i *Identity) Verify(node cluster.ID, certificate, digest, signature []byte
 	return nil
 }
 
-// WriteFile replaces a file so that after a crash either the old or the new text is there. Its mode is 0600.
+// WriteFile atomically replaces a file, so that it has either the old or the new content after a
+// crash. Its mode is 0600.
 func WriteFile(path string, text []byte) error {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {
 		return err
 	}
-	defer os.Remove(file.Name()) // fails once the file has its name
+	defer os.Remove(file.Name()) // fails harmlessly after the rename
 	_, err = file.Write(text)
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return err

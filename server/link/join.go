@@ -1,3 +1,5 @@
+// This file implements the client side of joining a cluster with a join token.
+
 package link
 
 import (
@@ -24,66 +26,69 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// The paths of protocol join/1, both POST. Who asks proves with the certificate of the handshake which key is its own.
+// The paths of protocol join/1, both POST. The caller proves possession of its key with the
+// certificate in the TLS handshake.
 const (
-	PathJoin  = "/join"  // JoinRequest to JoinAnswer; the certificate says nothing but the key
-	PathRenew = "/renew" // nothing to RenewAnswer; the certificate is the node's, however old
+	PathJoin  = "/join"  // JoinRequest to JoinAnswer; only the certificate's key matters
+	PathRenew = "/renew" // no body to RenewAnswer; the certificate is the node's, and may be expired
 )
 
 const (
-	joinTimeout          = 20 * time.Second // of one question to one server: it may wait for a leader
+	joinTimeout          = 20 * time.Second // for one request to one server, which may wait for a leader
 	maxJoinResponseBytes = 256 << 10
-	// joinRetryDelay and maxJoinRetryDelay are between two rounds of all servers; each is twice the one before.
+	// joinRetryDelay and maxJoinRetryDelay bound the exponential backoff between rounds over all
+	// servers.
 	joinRetryDelay    = 500 * time.Millisecond
 	maxJoinRetryDelay = 5 * time.Second
-	// clockTolerance is how far a joiner's clock may be off without a word about it.
+	// clockTolerance is the clock skew that is accepted without a warning.
 	clockTolerance = time.Minute
 )
 
-// JoinRequest is what a node says that wants to join.
+// JoinRequest is a node's request to join the cluster.
 type JoinRequest struct {
 	Node   cluster.ID
 	Name   string
 	Role   pki.Role
 	Token  string // Token.Name
-	Secret []byte // of the token
+	Secret []byte // the token's secret
 }
 
-// JoinAnswer makes it a member.
+// JoinAnswer is the response that makes the node a member.
 type JoinAnswer struct {
-	Certificate string // the node's, PEM
-	Authority   string // the cluster's, PEM
+	Certificate string // the node certificate, PEM
+	Authority   string // the CA certificate, PEM
 	Servers     []ServerAddress
 	Keyring     cluster.Keyring
-	Time        int64 // the server's clock, unix nanoseconds
+	Time        int64 // the server's clock, in Unix nanoseconds
 }
 
-// RenewAnswer is a node's new certificate.
+// RenewAnswer is the response with a node's new certificate.
 type RenewAnswer struct {
 	Certificate string // PEM
-	Time        int64  // the server's clock, unix nanoseconds
+	Time        int64  // the server's clock, in Unix nanoseconds
 }
 
 // DialFunc connects to an address.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// JoinConfig is what Join needs.
+// JoinConfig configures Join.
 type JoinConfig struct {
 	Token  Token
 	Node   cluster.ID
 	Name   string
 	Role   pki.Role
-	Dir    string   // where the identity will be
-	Dial   DialFunc // nil: the machine's network
+	Dir    string   // directory for the identity
+	Dial   DialFunc // nil uses the host's network
 	Logger *slog.Logger
 }
 
-// errWrongCluster says that a server of another cluster answers.
+// errWrongCluster means that the responding server belongs to another cluster.
 var errWrongCluster = errors.New("that server belongs to a different cluster")
 
-// Join makes this node a member of the token's cluster and leaves its identity, keyring and servers in the directory. It
-// tries all servers again and again until one has decided or ctx ends. To call it again after a failure does no harm: the
-// node's key is kept, and by it the servers know that the node has joined already.
+// Join makes this node a member of the token's cluster, and writes its identity, keyring and server
+// list to the directory. It retries all servers until one accepts or rejects the node, or ctx is
+// done. It is safe to call again after a failure: the node's key is kept, and the servers recognize
+// the node by it.
 func Join(ctx context.Context, c JoinConfig) (*Identity, error) {
 	if c.Dial == nil {
 		c.Dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
@@ -120,7 +125,7 @@ func Join(ctx context.Context, c JoinConfig) (*Identity, error) {
 	return c.saveIdentity(response, key, selfSigned.Leaf)
 }
 
-// tryServers asks one server after another until one decides.
+// tryServers tries the token's servers in turn until one gives a definite response.
 func (c *JoinConfig) tryServers(ctx context.Context, attempt func(address string) error) error {
 	delay, warned := joinRetryDelay, false
 	for {
@@ -156,7 +161,7 @@ func (c *JoinConfig) tryServers(ctx context.Context, attempt func(address string
 	}
 }
 
-// loadOrCreateKey is the node's own, which is kept when joining has to be tried again.
+// loadOrCreateKey returns the node's key, which is saved so that a retried join uses the same one.
 func (c *JoinConfig) loadOrCreateKey() ([]byte, error) {
 	path := filepath.Join(c.Dir, nodeKeyFile)
 	key, err := os.ReadFile(path)
@@ -180,7 +185,8 @@ func (c *JoinConfig) loadOrCreateKey() ([]byte, error) {
 	return key, nil
 }
 
-// saveIdentity checks what a server answered and writes it down. The certificate is last: it says that all is there.
+// saveIdentity verifies a server's response and writes it to disk. The certificate is written last,
+// because it marks the identity as complete.
 func (c *JoinConfig) saveIdentity(response JoinAnswer, key []byte, selfSigned *x509.Certificate) (*Identity, error) {
 	authority, err := pki.ParseCertificate([]byte(response.Authority))
 	if err != nil || pki.Fingerprint(authority) != c.Token.Authority || authority.CheckSignatureFrom(authority) != nil {
@@ -206,8 +212,8 @@ func (c *JoinConfig) saveIdentity(response JoinAnswer, key []byte, selfSigned *x
 	return OpenIdentity(c.Dir)
 }
 
-// ClockWords says how far this machine's clock is from a server's, which told its time between two moments; "" if that is
-// no matter.
+// ClockWords returns a warning about the skew between this host's clock and a server's, or "" if it
+// is negligible. The server reported its time between sentAt and receivedAt.
 func ClockWords(server, sentAt, receivedAt time.Time) string {
 	middle := sentAt.Add(receivedAt.Sub(sentAt) / 2).Round(0)
 	behind := server.Sub(middle)
@@ -221,7 +227,7 @@ func ClockWords(server, sentAt, receivedAt time.Time) string {
 	return fmt.Sprintf("this host's clock is %s %s the servers': synchronize it (NTP), or certificate checks and log timestamps will be wrong", formatLongDuration(behind.Abs()), direction)
 }
 
-// formatLongDuration is a long time in two units.
+// formatLongDuration formats a long duration with two units.
 func formatLongDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	count := func(n time.Duration, unit string) string {
@@ -239,15 +245,16 @@ func formatLongDuration(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// joinClient asks servers over join/1.
+// joinClient sends requests to servers over join/1.
 type joinClient struct {
 	dial        DialFunc
-	fingerprint [sha256.Size]byte // of the authority
+	fingerprint [sha256.Size]byte // of the CA
 	clientCert  *tls.Certificate
 }
 
-// post asks the server at the address. A server that does not decide now has CodeUnavailable, one of another cluster
-// errWrongCluster; else the error is the server's own.
+// post sends a request to the server at the address. The error has CodeUnavailable if the server
+// cannot decide now, and is errWrongCluster if it belongs to another cluster. Any other error is
+// the server's own.
 func (c *joinClient) post(ctx context.Context, address, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -280,7 +287,7 @@ func (c *joinClient) post(ctx context.Context, address, path string, in, out any
 	return nil
 }
 
-// sendRequest sends one request and reads the head of the answer.
+// sendRequest sends one request and reads the response headers.
 func sendRequest(ctx context.Context, conn net.Conn, path string, in any) (*http.Response, error) {
 	text, err := json.Marshal(in)
 	if err != nil {
@@ -301,9 +308,10 @@ func sendRequest(ctx context.Context, conn net.Conn, path string, in any) (*http
 	return response, nil
 }
 
-// connect shakes hands with the server at the address, whose chain must lead to the authority of the fingerprint. It
-// must be a server's: a client could otherwise collect secrets. None is sent before that, to a reused address of
-// another cluster neither. Times play no part: this machine's clock may be years off.
+// connect performs the TLS handshake with the server at the address. Its chain must lead to the CA
+// with the fingerprint, and it must have the server role, because a client could otherwise collect
+// token secrets. No secret is sent before that check, so none reaches another cluster at a reused
+// address. Validity periods are ignored, because this host's clock may be years off.
 func (c *joinClient) connect(ctx context.Context, address string) (net.Conn, error) {
 	raw, err := c.dial(ctx, "tcp", address)
 	if err != nil {

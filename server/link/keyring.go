@@ -1,3 +1,5 @@
+// This file persists the gossip keyring and the server list, and keeps the keyring up to date.
+
 package link
 
 import (
@@ -14,21 +16,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What a node remembers beside its identity, so that a restart needs no server.
+// Files that a node stores with its identity, so that it can restart without a server.
 const (
 	keyringFile = "gossip.keys"  // cluster.Keyring
 	serversFile = "servers.json" // []ServerAddress
 )
 
-// ServerAddress is where a server's port 4647 is, or that of another node through which the servers are found.
+// ServerAddress is the address of port 4647 of a server, or of another node through which servers
+// can be found.
 type ServerAddress struct {
 	ID      cluster.ID
 	Address string
-	Gossip  string // host:port of its gossip, "" if that is not known
-	Client  bool   `json:",omitempty"` // it is no server
+	Gossip  string // gossip host:port, or "" if unknown
+	Client  bool   `json:",omitempty"` // the node is not a server
 }
 
-// ReadKeyring is the keyring in an identity's directory; fs.ErrNotExist is in the chain of the error if there is none yet.
+// ReadKeyring reads the keyring in an identity's directory. The error wraps fs.ErrNotExist if there
+// is none yet.
 func ReadKeyring(dir string) (cluster.Keyring, error) {
 	var ring cluster.Keyring
 	if err := readJSON(filepath.Join(dir, keyringFile), &ring); err != nil {
@@ -48,7 +52,7 @@ func WriteKeyring(dir string, ring cluster.Keyring) error {
 	return nil
 }
 
-// ReadServers are the servers that were remembered in an identity's directory, none if there are none.
+// ReadServers reads the server list in an identity's directory. A missing file is an empty list.
 func ReadServers(dir string) ([]ServerAddress, error) {
 	var servers []ServerAddress
 	err := readJSON(filepath.Join(dir, serversFile), &servers)
@@ -58,7 +62,7 @@ func ReadServers(dir string) ([]ServerAddress, error) {
 	return servers, nil
 }
 
-// WriteServers remembers servers in an identity's directory.
+// WriteServers stores the server list in an identity's directory.
 func WriteServers(dir string, servers []ServerAddress) error {
 	if err := writeJSON(filepath.Join(dir, serversFile), servers); err != nil {
 		return fmt.Errorf("write servers: %w", err)
@@ -85,33 +89,35 @@ func writeJSON(path string, value any) error {
 	return WriteFile(path, text)
 }
 
-// KeyringNews is what the servers tell a node about keys and about nodes that are none any more.
+// KeyringNews is an update from the servers, with the gossip keys and the removed nodes.
 type KeyringNews struct {
 	Keyring cluster.Keyring
 	Removed []cluster.ID // ascending
-	Index   uint64       // of the state
+	Index   uint64       // index of the state
 }
 
-// KeyringConfig is what KeepKeyring needs.
+// KeyringConfig configures KeepKeyring.
 type KeyringConfig struct {
-	Dir string // the identity's
-	// Ask waits until the servers have news after the index, and tells them which version the node holds.
+	Dir string // the identity's directory
+	// Ask is a blocking query for an update after index. held reports the node's keyring version to
+	// the servers.
 	Ask func(ctx context.Context, index, held uint64) (KeyringNews, error)
-	// Install puts a keyring to use; it has been stored before.
+	// Install activates a keyring, after it has been stored.
 	Install func(cluster.Keyring) error
-	// Removed is told all nodes that were removed from the cluster; nil: nobody asks.
+	// Removed receives all nodes that were removed from the cluster. It may be nil.
 	Removed func([]cluster.ID)
 	Logger  *slog.Logger
 }
 
-// keyringRetryDelay is between two questions of which the first failed.
+// keyringRetryDelay is the delay after a failed query.
 const keyringRetryDelay = time.Second
 
-// keyringWarnAfterFailures is how many questions fail in a row before it is said; fewer belong to every change of leaders.
+// keyringWarnAfterFailures is the number of consecutive failures before a warning. Fewer are normal
+// during a leader change.
 const keyringWarnAfterFailures = 3
 
-// KeepKeyring keeps the node's keyring the one that the servers have, until ctx ends. A keyring that was in the directory
-// when it began is taken to be in use.
+// KeepKeyring keeps the node's keyring in sync with the servers' until ctx is done. It assumes that
+// a keyring already in the directory is active.
 func KeepKeyring(ctx context.Context, c KeyringConfig) error {
 	ring, err := ReadKeyring(c.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -138,7 +144,7 @@ func KeepKeyring(ctx context.Context, c KeyringConfig) error {
 	return nil
 }
 
-// install puts the next keyring to use if it is another one.
+// install stores and activates the next keyring if its version differs.
 func (c *KeyringConfig) install(held, next cluster.Keyring) (cluster.Keyring, error) {
 	if next.Version == held.Version {
 		return held, nil
@@ -155,7 +161,7 @@ func (c *KeyringConfig) install(held, next cluster.Keyring) (cluster.Keyring, er
 	return next, nil
 }
 
-// sleep waits for d or the end of ctx.
+// sleep waits for d, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -1,3 +1,5 @@
+// This file limits concurrent connections, per host and in total.
+
 package link
 
 import (
@@ -6,22 +8,23 @@ import (
 	"sync"
 )
 
-// Crowd bounds how many there are of something at once, of one host and in all: who keeps many shuts out nobody but himself. It may be
-// used concurrently.
+// Crowd limits concurrent connections or requests, per host and in total, so that a host that holds
+// many blocks only itself. It is safe for concurrent use.
 type Crowd struct {
 	maxTotal, maxPerHost int
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	hosts map[netip.Addr]int
 	total int
 }
 
-// NewCrowd makes an empty one.
+// NewCrowd returns a limiter with the given limits.
 func NewCrowd(maxTotal, maxPerHost int) *Crowd {
 	return &Crowd{maxTotal: maxTotal, maxPerHost: maxPerHost, hosts: map[netip.Addr]int{}}
 }
 
-// Enter counts one of the host in, if there is room; it must Leave then.
+// Enter takes a slot for the host and reports whether one was available. If so, the caller must
+// call Leave.
 func (c *Crowd) Enter(host netip.Addr) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -33,7 +36,7 @@ func (c *Crowd) Enter(host netip.Addr) bool {
 	return true
 }
 
-// Leave counts one of the host out.
+// Leave releases one of the host's slots.
 func (c *Crowd) Leave(host netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -43,7 +46,8 @@ func (c *Crowd) Leave(host netip.Addr) {
 	}
 }
 
-// HostOf is who connects; the zero Addr if it has no IP address. Of IPv6 addresses it is the network, which is what one host has.
+// HostOf returns the host of a remote address, or the zero Addr if it has no IP address. For IPv6
+// it returns the /64 network, because one host typically has all of it.
 func HostOf(address net.Addr) netip.Addr {
 	tcp, ok := address.(*net.TCPAddr)
 	if !ok {

@@ -1,3 +1,5 @@
+// This file implements login tokens, with which users connect to the API.
+
 package link
 
 import (
@@ -17,25 +19,26 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Login is all that a person's machine needs to use a cluster: where its API is, by what its servers are recognised, and the token by which
-// they recognise the person.
+// Login holds everything that a user's host needs to access a cluster: the API addresses, the CA
+// fingerprint that authenticates the servers, and the ACL token that authenticates the user.
 type Login struct {
-	Authority [sha256.Size]byte // pki.Fingerprint of the cluster's authority
-	Addresses []string          // host:port of the API of servers, by HTTPS
-	Secret    string            // of the token; "": none yet
-	Namespace string            // that commands are about unless they choose one; "": the default
-	// CertFile and KeyFile hold the certificate that is shown to servers that want one of their callers; "": there is none. They are of this
-	// machine, and not in Text.
+	Authority [sha256.Size]byte // pki.Fingerprint of the cluster's CA
+	Addresses []string          // host:port of the servers' HTTPS API
+	Secret    string            // secret of the ACL token, or "" if there is none yet
+	Namespace string            // default namespace for commands; "" is the default namespace
+	// CertFile and KeyFile name the client certificate for servers that require one, or are "".
+	// They are local paths, and not part of Text.
 	CertFile, KeyFile string
 }
 
-// loginCodec is how logins are written. The body is the fingerprint, the addresses, the secret, and behind a NUL the namespace, if there is one.
+// loginCodec encodes login tokens. The body is the fingerprint, the addresses, the secret and,
+// after a NUL, the optional namespace.
 var loginCodec = tokenCodec{prefix: "clusterlogin1_", name: "login token", source: "`cluster access add NAME` on a server"}
 
-// String names the cluster's addresses and keeps the secret.
+// String returns the cluster's addresses, without the secret.
 func (l Login) String() string { return "login to " + strings.Join(l.Addresses, ", ") }
 
-// Text is the login as one word for people to carry. It holds the secret.
+// Text returns the login token, a single word that users can copy. It contains the secret.
 func (l Login) Text() string {
 	body := append(appendAddresses(l.Authority[:], l.Addresses), l.Secret...)
 	if l.Namespace != "" {
@@ -44,7 +47,7 @@ func (l Login) Text() string {
 	return loginCodec.encode(body)
 }
 
-// ParseLogin reads what Text wrote, as ParseToken does.
+// ParseLogin parses the output of Text, as leniently as ParseToken.
 func ParseLogin(text string) (Login, error) {
 	body, err := loginCodec.decode(text, sha256.Size+1)
 	if err != nil {
@@ -60,10 +63,11 @@ func ParseLogin(text string) (Login, error) {
 	return l, nil
 }
 
-// Kept is the login as a file of the user has it: Text, and the files of his certificate, each in a line.
+// Kept returns the login in the format of the user's login file: Text, CertFile and KeyFile, each
+// on its own line.
 func (l Login) Kept() string { return l.Text() + "\n" + l.CertFile + "\n" + l.KeyFile + "\n" }
 
-// ParseKept reads what Kept wrote.
+// ParseKept parses the output of [Login.Kept].
 func ParseKept(text string) (Login, error) {
 	text, files, _ := strings.Cut(text, "\n")
 	l, err := ParseLogin(text)
@@ -73,7 +77,7 @@ func ParseKept(text string) (Login, error) {
 	return l, err
 }
 
-// clientCertificate is the user's certificate, for a server that asks for one.
+// clientCertificate returns the user's certificate, for a server that requests one.
 func (l Login) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	if l.CertFile == "" {
 		return &tls.Certificate{}, nil
@@ -85,12 +89,14 @@ func (l Login) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate,
 	return &pair, nil
 }
 
-// loginDialTimeout is how long one server may take to be connected and to say who it is, before the next is tried.
+// loginDialTimeout limits the connection and TLS handshake with one server, before the next is
+// tried.
 const loginDialTimeout = 3 * time.Second
 
-// Transport carries requests to the first of the servers that answers, whatever host they name.
+// Transport returns a transport that sends requests to the first responding server, regardless of
+// the host in the URL.
 func (l Login) Transport() *http.Transport {
-	var last atomic.Int64 // the one that answered; others are asked behind it
+	var last atomic.Int64 // the last server that responded, which is tried first
 	return &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: 90 * time.Second,
 		DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			var failures []string

@@ -44,7 +44,7 @@ func TestLoginTokenRoundTrips(t *testing.T) {
 	}
 }
 
-// TestLoginNamespaceIsOptional; one that was written before there were any has none.
+// A login token from before namespaces were added has none.
 func TestLoginNamespaceIsOptional(t *testing.T) {
 	const old = "clusterlogin1_abnaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaabbyytsmrogaxdelrxhi2dmnbwmiydambqgrrwillcgaydaljugaydaljygaydaljqgaydambqgaydambqgq24gig3"
 	login, err := ParseLogin(old)
@@ -57,7 +57,8 @@ func TestLoginNamespaceIsOptional(t *testing.T) {
 	}
 }
 
-// startAPIServer is a server's API that says its name, with a certificate that the authority made years ago. It shakes no hands while it is ill.
+// startAPIServer starts an API server that responds with its name, with a certificate issued years
+// ago. Handshakes fail while failing is set.
 func startAPIServer(t *testing.T, authority *pki.Authority, name string, failing *atomic.Bool) (server *httptest.Server, address string) {
 	t.Helper()
 	made, err := authority.Site([]string{pki.ServerName}, nil, time.Now().AddDate(-5, 0, 0))
@@ -127,7 +128,8 @@ func TestLoginFailsOverToNextServer(t *testing.T) {
 	}
 }
 
-// TestLoginPresentsClientCertificate to a server that wants one of its callers, also when it was read from the user's file.
+// The certificate is presented to a server that requires one, also after the login was read from
+// the user's file.
 func TestLoginPresentsClientCertificate(t *testing.T) {
 	ca, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
@@ -178,7 +180,7 @@ func TestLoginPresentsClientCertificate(t *testing.T) {
 	}
 }
 
-// TestLoginDialTimesOutOnSilentServer: it is connected, and says nothing.
+// The server accepts the connection and sends nothing.
 func TestLoginDialTimesOutOnSilentServer(t *testing.T) {
 	ca, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file multiplexes port 4647 by ALPN protocol.
+
 package link
 
 import (
@@ -19,13 +21,14 @@ import (
 
 const (
 	handshakeTimeout = 5 * time.Second
-	// maxHandshakes and maxHandshakesPerHost bound connections that have not yet shown who they are. What comes
-	// beyond them is closed at once: who keeps many open shuts out nobody but himself.
+	// maxHandshakes and maxHandshakesPerHost limit unauthenticated connections. Excess connections
+	// are closed immediately, so a host that holds many open blocks only itself.
 	maxHandshakes        = 1024
 	maxHandshakesPerHost = 32
 )
 
-// Port is port 4647: one listener, split by what the peer asks for in its TLS handshake.
+// Port is the listener on port 4647. It dispatches connections by the ALPN protocol in the TLS
+// handshake.
 type Port struct {
 	PortConfig
 	raft       *connQueue
@@ -33,48 +36,51 @@ type Port struct {
 	join       *connQueue
 	heartbeats *connQueue
 	reverse    *connQueue
-	handshakes *Crowd // who has not yet shown who it is
+	handshakes *Crowd // limits unauthenticated connections
 }
 
-// PortConfig is what a Port is made of.
+// PortConfig configures a [Port].
 type PortConfig struct {
 	Listener net.Listener // closed when Run returns
 	Identity *Identity
-	// MayRaft says whether a server of that ID may speak Raft to us; nil: we are no server.
+	// MayRaft reports whether the server with the ID may open Raft connections. It is nil on a
+	// client.
 	MayRaft func(cluster.ID) bool
-	// Removed says whether the node of that ID is none of the cluster any more; nil: nobody was removed.
+	// Removed reports whether the node was removed from the cluster. nil means that no node was.
 	Removed func(cluster.ID) bool
 	Logger  *slog.Logger
 }
 
-// NewPort makes a port that accepts nothing before Run.
+// NewPort returns a [Port]. It accepts no connections until Run is called.
 func NewPort(c PortConfig) *Port {
 	at := c.Listener.Addr()
 	return &Port{PortConfig: c, raft: newConnQueue(at), http: newConnQueue(at), join: newConnQueue(at), heartbeats: newConnQueue(at), reverse: newConnQueue(at), handshakes: NewCrowd(maxHandshakes, maxHandshakesPerHost)}
 }
 
-// Raft hands out connections of servers that may speak Raft to us.
+// Raft returns the listener for Raft connections from permitted servers.
 func (p *Port) Raft() net.Listener { return p.raft }
 
-// HTTP hands out connections of nodes that speak HTTP. They are *tls.Conn whose certificates are verified.
+// HTTP returns the listener for HTTP connections from nodes. They are *tls.Conn with verified
+// certificates.
 func (p *Port) HTTP() net.Listener { return p.http }
 
-// Join hands out connections of those who want to join or to renew a certificate: whoever that is. They are *tls.Conn; a
-// certificate that the peer shows has not been verified.
+// Join returns the listener for join and certificate renewal requests, from unauthenticated peers.
+// The connections are *tls.Conn, and any peer certificate is unverified.
 func (p *Port) Join() net.Listener { return p.join }
 
-// Beats hands out connections of nodes that renew their leases, on servers; see ServeBeats.
+// Beats returns the listener for heartbeat connections, on servers; see [ServeBeats].
 func (p *Port) Beats() net.Listener { return p.heartbeats }
 
-// Hidden hands out connections from and for nodes to which nobody connects, on servers; see Dialer.ServeHidden.
+// Hidden returns the listener for reverse and relayed connections of nodes behind NAT, on servers;
+// see [Dialer.ServeHidden].
 func (p *Port) Hidden() net.Listener { return p.reverse }
 
-// Serve takes in a connection that this node made itself, to be asked on it, as if it had come from there.
+// Serve handles a reverse connection that this node opened, as if it had been accepted.
 func (p *Port) Serve(ctx context.Context, conn net.Conn) {
 	p.dispatch(ctx, tls.Server(conn, p.tlsConfig()))
 }
 
-// Run accepts until ctx ends, and returns when every handshake going on has ended.
+// Run accepts connections until ctx is done, and returns when all handshakes have finished.
 func (p *Port) Run(ctx context.Context) error {
 	defer p.raft.Close()
 	defer p.http.Close()
@@ -97,7 +103,7 @@ func (p *Port) Run(ctx context.Context) error {
 		if errors.Is(err, net.ErrClosed) {
 			return fmt.Errorf("accept on %s: %w", p.Listener.Addr(), err)
 		}
-		if err != nil { // out of descriptors, most likely: give others time to close some
+		if err != nil { // probably out of file descriptors; wait for some to be closed
 			p.Logger.Warn("cannot accept connection", "err", err)
 			select {
 			case <-time.After(100 * time.Millisecond):
@@ -119,9 +125,10 @@ func (p *Port) Run(ctx context.Context) error {
 	}
 }
 
-// dispatch shakes hands and hands the connection to whoever speaks its protocol; one that nobody takes in time (its part of the
-// agent does not work now) is closed, or it would count as a handshake for ever. Whatever comes from outside instead of a
-// handshake is of no interest to an operator.
+// dispatch performs the TLS handshake and queues the connection for its protocol. A connection that
+// is not accepted in time, because that part of the agent is not running, is closed; otherwise it
+// would count as a handshake forever. Failed handshakes are logged only at debug level, because
+// they are noise to an operator.
 func (p *Port) dispatch(ctx context.Context, conn *tls.Conn) {
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -154,7 +161,8 @@ func (p *Port) dispatch(ctx context.Context, conn *tls.Conn) {
 	}
 }
 
-// tlsConfig asks for a certificate of the cluster, except from those who want to join.
+// tlsConfig returns a configuration that requires a cluster certificate, except for the join
+// protocol.
 func (p *Port) tlsConfig() *tls.Config {
 	members := p.Identity.TLS(ProtocolRaft, ProtocolHTTP1, ProtocolBeat, ProtocolBack, ProtocolVia)
 	joinConfig := &tls.Config{
@@ -173,7 +181,7 @@ func (p *Port) tlsConfig() *tls.Config {
 	return config
 }
 
-// connQueue is a net.Listener whose connections are put in by somebody else.
+// connQueue is a net.Listener whose connections are supplied by put.
 type connQueue struct {
 	address net.Addr
 	conns   chan net.Conn
@@ -185,7 +193,8 @@ func newConnQueue(address net.Addr) *connQueue {
 	return &connQueue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
-// put waits until somebody accepts the connection, or closes it when the queue is closed or ctx ends.
+// put waits until the connection is accepted. It closes the connection if the queue is closed or
+// ctx is done first.
 func (q *connQueue) put(ctx context.Context, conn net.Conn) {
 	select {
 	case q.conns <- conn:
@@ -196,7 +205,7 @@ func (q *connQueue) put(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// Accept waits for the next connection; net.ErrClosed after Close.
+// Accept waits for the next connection. It returns net.ErrClosed after Close.
 func (q *connQueue) Accept() (net.Conn, error) {
 	select {
 	case conn := <-q.conns:
@@ -206,11 +215,11 @@ func (q *connQueue) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept. It may be called several times.
+// Close unblocks Accept. It may be called several times.
 func (q *connQueue) Close() error {
 	q.once.Do(func() { close(q.closed) })
 	return nil
 }
 
-// Addr is the address that the connections come in at.
+// Addr returns the address of the underlying listener.
 func (q *connQueue) Addr() net.Addr { return q.address }

@@ -24,7 +24,7 @@ var (
 	otherID = cluster.ID{0xbb, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
 )
 
-// logBuffer collects what is logged.
+// logBuffer collects log output.
 type logBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -42,7 +42,7 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// testCA makes identities of one authority.
+// testCA issues identities from one CA.
 type testCA struct {
 	t         testing.TB
 	authority *pki.Authority
@@ -57,13 +57,13 @@ func newTestCA(t testing.TB) testCA {
 	return testCA{t, a}
 }
 
-// config is how the node of that ID and role speaks.
+// config returns the TLS configuration of a node with the ID and role.
 func (c testCA) config(id cluster.ID, role pki.Role, protocols ...string) *tls.Config {
 	c.t.Helper()
 	return c.identity(id, role).TLS(protocols...)
 }
 
-// identity is one of a node, on disk.
+// identity creates a node's identity on disk.
 func (c testCA) identity(id cluster.ID, role pki.Role) *Identity {
 	c.t.Helper()
 	key, public, err := pki.NewKey()
@@ -85,7 +85,8 @@ func (c testCA) identity(id cluster.ID, role pki.Role) *Identity {
 	return identity
 }
 
-// servePort runs a port on a real socket, whose Raft is for nodeID alone, and accepts what gets through.
+// servePort runs a port on a real socket, which allows Raft only for nodeID, and accepts the
+// admitted connections.
 func servePort(t *testing.T, ca testCA) (address string, raft, http <-chan net.Conn, log *logBuffer) {
 	t.Helper()
 	return servePortLogging(t, ca, slog.LevelInfo)
@@ -134,7 +135,7 @@ func servePortLogging(t *testing.T, ca testCA, level slog.Level) (address string
 	return listener.Addr().String(), raft, http, log
 }
 
-// isRefused reports whether the connection comes to nothing.
+// isRefused reports whether the server rejects the connection.
 func isRefused(address string, config *tls.Config) bool {
 	conn, err := tls.Dial("tcp", address, config)
 	if err != nil {
@@ -142,7 +143,7 @@ func isRefused(address string, config *tls.Config) bool {
 	}
 	defer conn.Close()
 	conn.SetReadDeadline(time.Now().Add(10 * time.Second))
-	_, err = conn.Read(make([]byte, 1)) // with TLS 1.3 the server's verdict comes after the client's handshake
+	_, err = conn.Read(make([]byte, 1)) // in TLS 1.3 the server's rejection arrives after the client's handshake
 	return err != nil && !errors.Is(err, context.DeadlineExceeded) && !strings.Contains(err.Error(), "timeout")
 }
 
@@ -152,7 +153,7 @@ func TestPortAdmitsOnlyAuthorizedPeers(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		config *tls.Config
-		to     <-chan net.Conn // nil: refused
+		to     <-chan net.Conn // nil if the connection must be refused
 	}{
 		{"a member's Raft", ca.config(nodeID, pki.RoleServer, ProtocolRaft), raft},
 		{"a server's requests", ca.config(nodeID, pki.RoleServer, ProtocolHTTP1), http},
@@ -185,7 +186,7 @@ func TestPortAdmitsOnlyAuthorizedPeers(t *testing.T) {
 	}
 }
 
-// skipVerify takes whatever certificate the other side shows.
+// skipVerify makes the configuration accept any peer certificate.
 func skipVerify(c *tls.Config) *tls.Config {
 	c.VerifyConnection = nil
 	return c
@@ -205,7 +206,7 @@ func TestPortIgnoresNonTLSInput(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		io.Copy(conn, bytes.NewReader([]byte(text))) // which may be cut off
+		io.Copy(conn, bytes.NewReader([]byte(text))) // the server may close the connection early
 		conn.(*net.TCPConn).CloseWrite()
 		io.Copy(io.Discard, conn)
 		conn.Close()
@@ -272,12 +273,12 @@ func TestHandshakeLimitIsPerHost(t *testing.T) {
 	}
 }
 
-// TestUnacceptedConnectionIsClosed shows that connections for a part of the agent that does not work now shut their host out of no
-// other part: they are closed in the end.
+// Connections for a part of the agent that is not running are eventually closed, so that they do
+// not use up their host's handshake limit.
 func TestUnacceptedConnectionIsClosed(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)
-	address, _, _, _ := servePort(t, ca) // where nobody accepts heartbeats
+	address, _, _, _ := servePort(t, ca) // nothing accepts heartbeats here
 	conn, err := tls.Dial("tcp", address, ca.config(nodeID, pki.RoleClient, ProtocolBeat))
 	if err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
+// This file probes whether nodes are reachable, directly or through another node.
+
 package link
 
 import (
@@ -12,13 +14,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// probePath is where a node is asked whether it reaches another; the other's ID follows.
+// probePath is the path at which a node probes another on request. The target's ID follows.
 const probePath = "/v1/internal/reach/"
 
-// probeTimeout is how long a fresh attempt to reach a node may take.
+// probeTimeout limits a probe.
 const probeTimeout = 800 * time.Millisecond
 
-// Reached reports whether a fresh connection to the node's port 4647 comes about.
+// Reached reports whether a new connection to the node's port 4647 succeeds.
 func (d *Dialer) Reached(ctx context.Context, id cluster.ID) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -31,14 +33,15 @@ func (d *Dialer) Reached(ctx context.Context, id cluster.ID) bool {
 }
 
 const (
-	// dialStagger is how much sooner than the next node one is tried.
+	// dialStagger is the delay between the attempts of [Dialer.First].
 	dialStagger = 150 * time.Millisecond
-	// firstReachableTimeout is how long First tries in all.
+	// firstReachableTimeout limits all attempts of [Dialer.First] together.
 	firstReachableTimeout = 2500 * time.Millisecond
 )
 
-// First is the first of the nodes to which a new connection comes about. They are tried in their order, each a moment after the one
-// before, or at once if all before have failed. Without one it is zero; failures says why of each that was tried in vain.
+// First returns the first of the nodes to which a new connection succeeds, or zero. Nodes are tried
+// in order, each shortly after the previous one, or immediately if all previous attempts have
+// failed. failures holds the error of each failed attempt.
 func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.ID, failures map[cluster.ID]error) {
 	type outcome struct {
 		node cluster.ID
@@ -80,7 +83,8 @@ func (d *Dialer) First(ctx context.Context, nodes []cluster.ID) (first cluster.I
 	return cluster.ID{}, failures
 }
 
-// Reaches asks the node via whether it reaches the node about. An error says that it could not be asked.
+// Reaches asks the node via whether it can reach target. An error means that via could not be
+// asked.
 func (d *Dialer) Reaches(ctx context.Context, via, target cluster.ID) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
 	defer cancel()
@@ -102,7 +106,8 @@ func (d *Dialer) Reaches(ctx context.Context, via, target cluster.ID) (bool, err
 	return false, fmt.Errorf("ask node %s to probe node %s: it returned %s", via, target, response.Status)
 }
 
-// ReachHandler answers Reaches. It is for nodes of the cluster alone: it connects to where the caller says.
+// ReachHandler returns the handler for [Dialer.Reaches]. It must be served only to cluster members,
+// because it connects to a node of the caller's choice.
 func (d *Dialer) ReachHandler() (path string, handler http.Handler) {
 	return probePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		id, err := cluster.ParseID(strings.TrimPrefix(r.URL.Path, probePath))

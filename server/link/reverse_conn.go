@@ -1,3 +1,5 @@
+// This file reaches nodes behind NAT through reverse connections.
+
 package link
 
 import (
@@ -16,39 +18,43 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A node behind a router that translates addresses (NAT) and lets nothing in is hidden: nobody connects to it. So it connects to each server and waits there (Await).
-// When the server wants to reach it, it says so on such a connection, and the two change places: the server asks, as if it had connected. Other nodes have
-// a server join their connection with one of these (ProtocolVia). They speak TLS with the hidden node through it, so the server reads nothing, and both ends
-// know who is there.
+// A node behind NAT (a "hidden" node) accepts no incoming connections. It therefore keeps idle
+// connections open to each server (Await). To reach the node, a server activates one of them, and
+// the roles swap: the server acts as if it had dialed. Other nodes ask a server to relay their
+// connection onto one of these (ProtocolVia). They run TLS end to end through the relay, so the
+// server can read nothing and both ends authenticate each other.
 
 const (
-	// signalIdle says that a connection is only waiting, so that routers go on knowing it; wanted that it is used from now on.
+	// signalIdle is a keep-alive that preserves the NAT mapping. signalActivate means that the
+	// connection is in use from now on.
 	signalIdle     = 0
 	signalActivate = 1
 
 	reverseKeepAliveInterval = 20 * time.Second
-	// maxIdleReverseConns is how many connections of one node wait at a server. Of more the oldest end.
+	// maxIdleReverseConns limits the idle connections of one node at a server. The oldest are
+	// closed first.
 	maxIdleReverseConns = 4
-	// maxRelayedConns is how many connections a server carries for others, and of one host.
+	// maxRelayedConns and maxRelayedConnsPerHost limit the connections that a server relays for
+	// other nodes.
 	maxRelayedConns, maxRelayedConnsPerHost = 512, 128
 )
 
-// Waiting is how many connections a hidden node has wait at each server.
+// Waiting is the number of idle reverse connections that a node behind NAT keeps to each server.
 const Waiting = 2
 
-// reverseConns are the connections that wait. It may be used concurrently.
+// reverseConns is the pool of idle reverse connections. It is safe for concurrent use.
 type reverseConns struct {
 	mu   sync.Mutex
-	idle map[cluster.ID][]*reverseConn // the newest last
+	idle map[cluster.ID][]*reverseConn // newest last
 }
 
 type reverseConn struct {
-	mu    sync.Mutex // held while something is written
+	mu    sync.Mutex // held during writes
 	conn  net.Conn
-	taken chan struct{} // closed when the connection is another's
+	taken chan struct{} // closed when the connection is taken from the pool
 }
 
-// hold has the connection wait until somebody takes it, it breaks or ctx ends.
+// hold keeps the connection in the pool until it is taken, it breaks, or ctx is done.
 func (r *reverseConns) hold(ctx context.Context, id cluster.ID, conn net.Conn) {
 	w := &reverseConn{conn: conn, taken: make(chan struct{})}
 	r.mu.Lock()
@@ -57,7 +63,7 @@ func (r *reverseConns) hold(ctx context.Context, id cluster.ID, conn net.Conn) {
 	}
 	all := append(r.idle[id], w)
 	if len(all) > maxIdleReverseConns {
-		all[0].conn.Close() // its next word finds out
+		all[0].conn.Close() // its next keep-alive notices
 		all = slices.Clone(all[1:])
 	}
 	r.idle[id] = all
@@ -81,7 +87,8 @@ func (r *reverseConns) hold(ctx context.Context, id cluster.ID, conn net.Conn) {
 	}
 }
 
-// signal writes a word, but none of waiting on a connection that is another's: it would be in the way of what that says.
+// signal writes one signal byte. It skips a keep-alive on a connection that was taken, where it
+// would corrupt the stream.
 func (c *reverseConn) signal(signal byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +105,7 @@ func (c *reverseConn) signal(signal byte) error {
 	return err
 }
 
-// remove reports whether the connection was waiting until now.
+// remove removes the connection from the pool, and reports whether it was there.
 func (r *reverseConns) remove(id cluster.ID, w *reverseConn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -113,14 +120,14 @@ func (r *reverseConns) remove(id cluster.ID, w *reverseConn) bool {
 	return true
 }
 
-// hasIdle reports whether a connection of the node waits.
+// hasIdle reports whether the node has an idle connection.
 func (r *reverseConns) hasIdle(id cluster.ID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.idle[id]) > 0
 }
 
-// take is a connection to the node on which it expects to be asked, nil if none waits.
+// take activates and returns an idle connection to the node, or nil if there is none.
 func (r *reverseConns) take(id cluster.ID) net.Conn {
 	for {
 		r.mu.Lock()
@@ -141,8 +148,9 @@ func (r *reverseConns) take(id cluster.ID) net.Conn {
 	}
 }
 
-// Await connects to the server and waits until that wants to reach this node, then gives the connection to serve, which is called as if it had come from
-// there, and returns. An error says that there is no connection any more.
+// Await opens a reverse connection to the server and waits until the server activates it. It then
+// passes the connection to serve, as if it had been accepted, and returns. An error means that the
+// connection is closed.
 func (d *Dialer) Await(ctx context.Context, server cluster.ID, serve func(net.Conn)) error {
 	conn, err := d.DialNode(ctx, server, ProtocolBack)
 	if err != nil {
@@ -169,7 +177,8 @@ func (d *Dialer) Await(ctx context.Context, server cluster.ID, serve func(net.Co
 	return nil
 }
 
-// ServeHidden keeps connections of hidden nodes, and joins others with them, until ctx ends; it closes the listener.
+// ServeHidden holds the reverse connections of nodes behind NAT and relays other connections to
+// them. It runs until ctx is done, and then closes the listener.
 func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
 	limiter := NewCrowd(maxRelayedConns, maxRelayedConnsPerHost)
 	group := new(errgroup.Group)
@@ -183,7 +192,7 @@ func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
 			}
 			return fmt.Errorf("accept connections from nodes behind NAT: %w", err)
 		}
-		secure := Conn{conn.(*tls.Conn)} // Port puts in nothing else
+		secure := Conn{conn.(*tls.Conn)} // [Port] delivers only TLS connections
 		group.Go(func() error {
 			if secure.ConnectionState().NegotiatedProtocol == ProtocolBack {
 				id, _ := secure.Peer()
@@ -201,7 +210,7 @@ func (d *Dialer) ServeHidden(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// relay carries what comes on the connection to the node that its first bytes name, and back.
+// relay reads a node ID from the connection, and then copies data to and from that node.
 func (d *Dialer) relay(ctx context.Context, conn net.Conn) {
 	var id cluster.ID
 	conn.SetDeadline(time.Now().Add(dialTimeout))
@@ -243,12 +252,13 @@ func (d *Dialer) relay(ctx context.Context, conn net.Conn) {
 	io.Copy(conn, upstream)
 }
 
-// errRelayUnreachable says that a server does not reach a hidden node either.
+// errRelayUnreachable means that the relaying server cannot reach the node either.
 var errRelayUnreachable = errors.New("the server cannot reach it either")
 
-// dialReverse connects to a node that waits here, or at one of the servers. protocol is what is spoken with it.
+// dialReverse connects to a node through a reverse connection to this node or to one of the
+// servers. protocol is the ALPN protocol to use with the node.
 func (d *Dialer) dialReverse(ctx context.Context, id cluster.ID, protocol string, servers []cluster.ID) (Conn, error) {
-	for raw := d.reverse.take(id); raw != nil; raw = d.reverse.take(id) { // some may have broken
+	for raw := d.reverse.take(id); raw != nil; raw = d.reverse.take(id) { // some may be broken
 		if conn, err := d.handshake(ctx, raw, protocol); err == nil {
 			return conn, nil
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// TestNodeBehindNATIsReachable has a server and a third node connect to one that nobody can connect to.
+// A server and a third node connect to a node that accepts no connections.
 func TestNodeBehindNATIsReachable(t *testing.T) {
 	ca := newTestCA(t)
 	server, hidden, third := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}
@@ -41,14 +41,14 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 	running.Go(func() { port.Run(ctx) })
 	running.Go(func() { dialer.ServeHidden(ctx, port.Hidden()) })
 
-	nowhere, err := net.Listen("tcp", "127.0.0.1:0") // of the hidden node, and nobody knows it
+	nowhere, err := net.Listen("tcp", "127.0.0.1:0") // the listener of the node behind NAT, whose address no other node knows
 	if err != nil {
 		t.Fatal(err)
 	}
 	identity := ca.identity(hidden, pki.RoleClient)
 	inside := NewPort(PortConfig{Listener: nowhere, Identity: identity, Logger: log})
 	running.Go(func() { inside.Run(ctx) })
-	running.Go(func() { // answers each connection with a word
+	running.Go(func() { // responds to each connection with a fixed word
 		for {
 			conn, err := inside.HTTP().Accept()
 			if err != nil {
@@ -69,7 +69,7 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 
 	other := NewDialer(DialerConfig{Identity: ca.identity(third, pki.RoleClient), Address: address, Through: through})
 	for name, from := range map[string]*Dialer{"the server": dialer, "a third node": other} {
-		for range 20 { // more than wait at a time
+		for range 20 { // more than the number of idle connections
 			reached := func() error {
 				conn, err := from.DialNode(ctx, hidden, ProtocolHTTP1)
 				if err != nil {
@@ -84,7 +84,7 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 				return err
 			}
 			err := reached()
-			for deadline := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(deadline); err = reached() { // none waits at this moment
+			for deadline := time.Now().Add(10 * time.Second); err != nil && time.Now().Before(deadline); err = reached() { // no connection is idle at the moment
 			}
 			if err != nil {
 				t.Fatalf("%s does not reach it: %v", name, err)
@@ -96,14 +96,15 @@ func TestNodeBehindNATIsReachable(t *testing.T) {
 	}
 }
 
-// A tick that comes as somebody takes the connection says nothing: the next word there is of TLS.
+// A keep-alive that races with the activation must not be sent, because the next bytes belong to
+// TLS.
 func TestTakenReverseConnSendsNoKeepAlive(t *testing.T) {
 	here, there := net.Pipe()
 	defer here.Close()
 	defer there.Close()
 	w := &reverseConn{conn: here, taken: make(chan struct{})}
 	close(w.taken)
-	if err := w.signal(signalIdle); err != nil { // nobody reads
+	if err := w.signal(signalIdle); err != nil { // a write would fail, because there is no reader
 		t.Error(err)
 	}
 }

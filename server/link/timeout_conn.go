@@ -1,3 +1,5 @@
+// This file extends the TCP user timeout during large uploads.
+
 package link
 
 import (
@@ -8,21 +10,22 @@ import (
 )
 
 const (
-	// bulkWriteTimeout is how long a node may take nothing of much that is sent to it.
+	// bulkWriteTimeout is how long a node may stop reading during a large request.
 	bulkWriteTimeout = time.Minute
-	// bulkWriteThreshold fits into the buffers of any node.
+	// bulkWriteThreshold is an amount of data that fits into any node's socket buffers.
 	bulkWriteThreshold = 64 << 10
 )
 
-// timeoutConn is a connection for requests. To the kernel a node that takes nothing for a while, as while its disk is busy, is the same as one that is lost,
-// about which requests are to hear soon: so it may take longer only while more is on the way than buffers hold.
+// timeoutConn is a connection for HTTP requests. The kernel cannot tell a node that stops reading,
+// for example because its disk is busy, from a dead one, which requests should detect quickly. The
+// timeout is therefore extended only while more data is in flight than the buffers hold.
 type timeoutConn struct {
 	net.Conn
-	raw syscall.RawConn // nil: it is none of the kernel's
+	raw syscall.RawConn // nil if the connection is not a kernel socket
 
-	mu            sync.Mutex    // guards what follows
-	sent          int           // bytes since something came last while the kernel held nothing back
-	normalTimeout time.Duration // what the kernel waited before; 0: it was told nothing else
+	mu            sync.Mutex    // guards the fields below
+	sent          int           // bytes written since the last read at which the kernel had no unsent data
+	normalTimeout time.Duration // the timeout to restore; 0 if it was not extended
 }
 
 func newTimeoutConn(conn net.Conn) *timeoutConn {
@@ -40,7 +43,7 @@ func newTimeoutConn(conn net.Conn) *timeoutConn {
 	return p
 }
 
-// Write sends a part of a request.
+// Write sends part of a request.
 func (c *timeoutConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	if c.sent += len(b); c.sent > bulkWriteThreshold && c.normalTimeout == 0 && c.raw != nil {
@@ -50,7 +53,8 @@ func (c *timeoutConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Read is what the node has answered next. It may say something, as that it is there, and still take nothing.
+// Read reads from the node. Receiving data, such as a keep-alive, does not prove that the node is
+// reading.
 func (c *timeoutConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestBulkWriteTimeoutSurvivesEarlyResponse: a word from it, as that it is there, is no proof that it has taken what was sent.
+// Data from the node, such as a keep-alive, does not prove that it has read the request.
 func TestBulkWriteTimeoutSurvivesEarlyResponse(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

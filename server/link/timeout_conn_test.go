@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// TestBulkWriteToleratesStalledReader, as while its disk is busy, although much is on its way to it.
+// A node may stop reading during a large request, for example while its disk is busy.
 func TestBulkWriteToleratesStalledReader(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t)

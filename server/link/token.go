@@ -1,3 +1,5 @@
+// This file implements the format of join tokens.
+
 package link
 
 import (
@@ -9,16 +11,16 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Token lets a node join: where the servers are, by what they are recognised, and the secret by which they recognise
-// it. Servers are recognised by the fingerprint of the authority's key: a joiner needs no clock, no name and no address
-// to know whom it talks to.
+// Token is a join token: the servers' addresses, the CA fingerprint that authenticates them, and
+// the secret that authenticates the node. With the fingerprint, a joining node needs no clock, name
+// or address to verify a server.
 type Token struct {
-	ID        [8]byte // what the servers know it by; no secret
+	ID        [8]byte // identifies the token to the servers; not secret
 	Secret    [16]byte
 	Role      pki.Role
-	Authority [sha256.Size]byte // pki.Fingerprint of the cluster's authority
-	Expires   time.Time         // by the servers' clocks, to the second
-	Addresses []string          // host:port of port 4647 of servers
+	Authority [sha256.Size]byte // pki.Fingerprint of the cluster's CA
+	Expires   time.Time         // by the servers' clocks, in whole seconds
+	Addresses []string          // host:port of the servers' port 4647
 }
 
 const (
@@ -26,21 +28,22 @@ const (
 	maxAddresses = 8
 )
 
-// joinTokenCodec is how join tokens are written.
+// joinTokenCodec encodes join tokens.
 var joinTokenCodec = tokenCodec{prefix: tokenPrefix, name: "join token", source: "`cluster join-token server` (or client) on a server"}
 
-// The body of a token is a byte for the role, when it expires (unix seconds, 8 bytes), ID, secret, fingerprint, and the addresses.
+// tokenFixedSize is the minimum size of a token's body: a role byte, the expiry (Unix seconds, 8
+// bytes), the ID, the secret, the fingerprint and the address count. The addresses follow.
 const tokenFixedSize = 1 + 8 + 8 + 16 + sha256.Size + 1
 
 var roleLetters = map[pki.Role]byte{pki.RoleServer: 's', pki.RoleClient: 'c'}
 
-// Name is the token's ID as text, for records and logs.
+// Name returns the token's ID as text, for records and logs.
 func (t Token) Name() string { return hex.EncodeToString(t.ID[:]) }
 
-// String names the token and keeps its secret.
+// String identifies the token without revealing its secret.
 func (t Token) String() string { return "join token " + t.Name() }
 
-// Text is the token as one word for people to carry. It holds the secret.
+// Text returns the token as a single word that users can copy. It contains the secret.
 func (t Token) Text() string {
 	body := []byte{roleLetters[t.Role]}
 	body = binary.BigEndian.AppendUint64(body, uint64(t.Expires.Unix()))
@@ -50,8 +53,8 @@ func (t Token) Text() string {
 	return joinTokenCodec.encode(appendAddresses(body, t.Addresses))
 }
 
-// ParseToken reads what Text wrote; spaces and line ends that came in when it was copied do not matter. Its errors say what
-// to do and repeat nothing of the text.
+// ParseToken parses the output of Text, ignoring whitespace that copying may have added. Its errors
+// give a remedy and never quote the input.
 func ParseToken(text string) (Token, error) {
 	body, err := joinTokenCodec.decode(text, tokenFixedSize)
 	if err != nil {
@@ -60,7 +63,7 @@ func ParseToken(text string) (Token, error) {
 	return parseTokenBody(body)
 }
 
-// parseTokenBody reads a body whose checksum is right; it may have been made by somebody else all the same.
+// parseTokenBody parses a body with a valid checksum, which may still be forged.
 func parseTokenBody(body []byte) (Token, error) {
 	var t Token
 	for role, letter := range roleLetters {

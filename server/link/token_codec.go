@@ -1,3 +1,5 @@
+// This file implements the text encoding of join and login tokens.
+
 package link
 
 import (
@@ -10,18 +12,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// tokenCodec is how secrets are written that people carry: as one word behind a prefix that says what it is. In it are the length of all (2 bytes),
-// the body, and the CRC-32C of both (4 bytes).
+// tokenCodec encodes a secret that users copy as a single word with an identifying prefix. The
+// encoded data is the total length (2 bytes), the body, and the CRC-32C of both (4 bytes).
 type tokenCodec struct {
-	prefix string // kind, version and a low line
-	name   string // of the kind, for people
-	source string // what makes one
+	prefix string // kind, version and an underscore
+	name   string // name of the kind, for messages
+	source string // the command that creates such a token
 }
 
-// maxTokenLength is how many characters are looked at.
+// maxTokenLength limits the length of the input.
 const maxTokenLength = 4096
 
-// tokenEncoding has letters and digits alone, so that a double click selects all of it, and no cases.
+// tokenEncoding uses only digits and letters of one case, so that a double click selects the whole
+// token.
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -36,10 +39,11 @@ func (c tokenCodec) invalidError(why string) error {
 	return cluster.Errorf(cluster.CodeInvalid, "read %s: %s", c.name, why)
 }
 
-// corruptError is the error about a body that is whole and makes no sense.
+// corruptError returns the error for a body that has a valid checksum but invalid content.
 func (c tokenCodec) corruptError() error { return c.invalidError("it is corrupt: create a new one") }
 
-// decode is the body of the text, which has at least so many bytes. Somebody else may have made it all the same.
+// decode returns the body of a token, which has at least minSize bytes. The body may still be
+// forged.
 func (c tokenCodec) decode(text string, minSize int) ([]byte, error) {
 	if len(text) > maxTokenLength {
 		return nil, c.invalidError("it is too long: copy it again")
@@ -57,7 +61,7 @@ func (c tokenCodec) decode(text string, minSize int) ([]byte, error) {
 		return nil, c.invalidError("it was created by a different version: use the same version as the servers")
 	}
 	text = text[len(c.prefix):]
-	whole := len(text) - map[int]int{1: 1, 3: 1, 6: 1}[len(text)%8] // a cut may leave bits that make no byte
+	whole := len(text) - map[int]int{1: 1, 3: 1, 6: 1}[len(text)%8] // truncation may leave bits that do not form a byte
 	all, err := tokenEncoding.DecodeString(text[:whole])
 	if err != nil {
 		return nil, c.invalidError("it contains a wrong character: copy it again")
@@ -72,7 +76,7 @@ func (c tokenCodec) decode(text string, minSize int) ([]byte, error) {
 	return all[2:sum], nil
 }
 
-// appendAddresses writes how many there are and each after its length, maxAddresses at most.
+// appendAddresses appends a count and at most maxAddresses length-prefixed addresses.
 func appendAddresses(body []byte, addresses []string) []byte {
 	addresses = addresses[:min(len(addresses), maxAddresses)]
 	body = append(body, byte(len(addresses)))
@@ -82,7 +86,8 @@ func appendAddresses(body []byte, addresses []string) []byte {
 	return body
 }
 
-// cutAddresses reads what appendAddresses wrote, at least one, and returns what follows.
+// cutAddresses parses the output of appendAddresses, which must have at least one address, and
+// returns the rest.
 func cutAddresses(body []byte) (addresses []string, rest []byte, ok bool) {
 	if len(body) == 0 || body[0] == 0 || body[0] > maxAddresses {
 		return nil, nil, false
