@@ -1,3 +1,5 @@
+// This file batches the allocation status reports of clients into Raft commands.
+
 package server
 
 import (
@@ -9,18 +11,19 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// maxReportBatch bounds how many updates of allocations go into one command.
+// maxReportBatch limits the allocation updates in one command.
 const maxReportBatch = 4096
 
-// allocReport is what a node said, on its way into the state.
+// allocReport is a node's report that waits to be committed.
 type allocReport struct {
 	node    cluster.ID
 	updates []cluster.AllocUpdate
-	done    chan<- error // has room for one
+	done    chan<- error // has capacity 1
 }
 
-// Report takes in what a node says of its allocations; what it says of others' is not looked at. Work that ended
-// although it should run is planned anew. It returns when the report is in the state.
+// Report commits a node's updates of its own allocations, and ignores updates of other allocations.
+// Allocations that ended although they should run cause an evaluation. It returns when the report
+// is in the state.
 func (s *Server) Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error {
 	done := make(chan error, 1)
 	select {
@@ -38,8 +41,9 @@ func (s *Server) Report(ctx context.Context, node cluster.ID, updates []cluster.
 	}
 }
 
-// commitReports commits reports until ctx ends: those that came while the last ones were written go together, as one
-// command. No other commands are merged: what they create takes its identity from the entry's index.
+// commitReports commits reports until ctx is done. Reports that arrive during a commit are merged
+// into the next command. No other commands are merged, because the objects that they create take
+// their identity from the entry's index.
 func (s *Server) commitReports(ctx context.Context) error {
 	for {
 		select {
@@ -59,7 +63,8 @@ func (s *Server) commitReports(ctx context.Context) error {
 	}
 }
 
-// downgradeReport leaves out of the report what another server does not understand: one of an older release that came back must not hold up all reports.
+// downgradeReport strips the fields that another server does not support, so that a returning
+// server of an older release does not block all reports.
 func (s *Server) downgradeReport(command *state.ReportAllocs) {
 	for _, strip := range []func(*cluster.AllocUpdate){
 		dropEventCauses,
@@ -92,7 +97,7 @@ func dropEventCauses(u *cluster.AllocUpdate) {
 	}
 }
 
-// collectReportBatch is the report and those that wait now.
+// collectReportBatch returns first and the reports that are waiting.
 func (s *Server) collectReportBatch(first allocReport) []allocReport {
 	batch := []allocReport{first}
 	for size := len(first.updates); size < maxReportBatch; {
@@ -106,8 +111,9 @@ func (s *Server) collectReportBatch(first allocReport) []allocReport {
 	return batch
 }
 
-// mergeReports is the command for several reports, with an evaluation for every job that lost work that should run, or of
-// whose unknown work something is heard again, or whose work may take its place now.
+// mergeReports returns one command for several reports. It adds an evaluation for every job with an
+// allocation that ended although it should run, an unknown allocation that reconnected, or an
+// allocation that can now replace its predecessor.
 func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, now time.Time) *state.ReportAllocs {
 	command := &state.ReportAllocs{At: now.UnixNano()}
 	lost := map[cluster.JobKey]bool{}
@@ -123,11 +129,11 @@ func mergeReports(snapshot *state.Snapshot, batch []allocReport, seed [16]byte, 
 			case alloc.Terminal():
 				continue
 			case alloc.ClientStatus == cluster.ClientUnknown && !update.ClientStatus.Terminal() && !isNodeAlive(snapshot, r.node):
-				continue // it says so again when it is believed in
+				continue // the node reports it again once it is marked ready
 			case alloc.ClientStatus == cluster.ClientUnknown:
 				trigger = cluster.TriggerReconnect
 			case alloc.Role.Beside() && alloc.Health == cluster.HealthUnknown && update.Health == cluster.HealthHealthy:
-				trigger = cluster.TriggerDeploymentWatcher // it takes the place of the one that it runs beside
+				trigger = cluster.TriggerDeploymentWatcher // it replaces the allocation that it runs alongside
 			case !update.ClientStatus.Terminal():
 				continue
 			}

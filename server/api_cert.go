@@ -1,3 +1,5 @@
+// This file issues the TLS certificates with which agents serve the HTTPS API.
+
 package server
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Site makes a key and a certificate with which this server offers the API to people; see pki.Authority.Site.
+// Site creates a key and a certificate for this server's HTTPS API; see pki.Authority.Site.
 func (s *Server) Site(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
 	authority, err := s.caKeys.open()
 	if err != nil {
@@ -23,9 +25,10 @@ func (s *Server) Site(names []string, addresses []net.IP, now time.Time) (*tls.C
 	return authority.Site(names, addresses, now)
 }
 
-// SiteFor issues a certificate with which a node that is no server offers its API. What it is for the node does not choose: it is where the
-// leader finds that very node now, and the node's own machine. So nobody who has a node can pass for a server, or for another node, before
-// people who trust the authority. For the leader.
+// SiteFor issues a certificate for the HTTPS API of a client node. The node cannot choose the
+// names: they are localhost and the host at which the leader currently reaches that node. The owner
+// of a node therefore cannot impersonate a server or another node to users who trust the CA. It
+// must be called on the leader.
 func (s *Server) SiteFor(ctx context.Context, node cluster.ID, key []byte) (*api.SelfSiteResponse, error) {
 	if _, err := s.lookupMember(node); err != nil {
 		return nil, err
@@ -55,7 +58,8 @@ func (s *Server) SiteFor(ctx context.Context, node cluster.ID, key []byte) (*api
 	return &api.SelfSiteResponse{Certificate: certificate}, nil
 }
 
-// verifiedHost is the host at which the node answers, if no server is known by it.
+// verifiedHost returns the host at which the node responds. It fails if a server also uses that
+// host.
 func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, error) {
 	address := s.addressOf(node)
 	conn, err := s.config.Dialer.DialAddress(ctx, address, link.ProtocolHTTP1)
@@ -67,7 +71,7 @@ func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, err
 	if peer, _ := conn.Peer(); peer != node || host == pki.ServerName {
 		return "", cluster.Errorf(cluster.CodeRejected, "a different node responds at %s", address)
 	}
-	if host == "127.0.0.1" || host == "::1" { // which every machine is to itself
+	if host == "127.0.0.1" || host == "::1" { // loopback is local to every host
 		return host, nil
 	}
 	for id, m := range s.membersByID() {
@@ -78,7 +82,7 @@ func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, err
 	return host, nil
 }
 
-// hostOf is the host of host:port, in one spelling.
+// hostOf returns the host of host:port in canonical form.
 func hostOf(address string) string {
 	host, _, _ := net.SplitHostPort(address)
 	if ip, err := netip.ParseAddr(host); err == nil {

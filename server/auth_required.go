@@ -1,3 +1,6 @@
+// This file keeps servers that cannot authenticate callers out of a cluster that requires
+// authentication, and reads the ACL bootstrap reset file.
+
 package server
 
 import (
@@ -13,21 +16,24 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// firstAuthKind is the first kind of command that the first release does not know. Servers that know it ask who their callers are.
+// firstAuthKind is the first command kind that the first release does not support. Servers that
+// support it also authenticate their callers.
 const firstAuthKind = state.KindNumberAllocs
 
-// MayClose is nil if all servers ask who their callers are: those of the first release serve whoever comes.
+// MayClose returns nil if all servers authenticate their callers, so that the cluster can require
+// authentication. Servers of the first release accept any caller.
 func (s *Server) MayClose() error {
 	if err := s.Understood(firstAuthKind); err != nil {
 		return err
 	}
-	for id, m := range s.serversWithoutAuth() { // it is about to get a seat
+	for id, m := range s.serversWithoutAuth() { // it is about to become a Raft peer
 		return checkPeerSupports(raftPeer{id: id, alive: true}, m, firstAuthKind)
 	}
 	return nil
 }
 
-// serversWithoutAuth are the living servers that a closed cluster does not take in.
+// serversWithoutAuth returns the live servers that a cluster does not admit if it requires
+// authentication.
 func (s *Server) serversWithoutAuth() map[cluster.ID]cluster.Member {
 	members := s.membersByID()
 	maps.DeleteFunc(members, func(id cluster.ID, m cluster.Member) bool {
@@ -36,7 +42,8 @@ func (s *Server) serversWithoutAuth() map[cluster.ID]cluster.Member {
 	return members
 }
 
-// Unfit says what is wrong with a server that a closed cluster does not take in, "" if nothing is.
+// Unfit returns the reason why a cluster that requires authentication does not admit the server, or
+// "" if it does.
 func Unfit(m cluster.Member) string {
 	if !m.Server || m.Version == "" || m.Commands >= int(firstAuthKind) {
 		return ""
@@ -44,7 +51,8 @@ func Unfit(m cluster.Member) string {
 	return fmt.Sprintf("runs version %s, which does not authenticate local callers: this cluster requires authentication, and admits the server once it is upgraded", m.Version)
 }
 
-// warnServersWithoutAuth says of each server once that it is not taken in, and reports whether there are any.
+// warnServersWithoutAuth logs one warning for each server that is not admitted, and reports whether
+// there are any.
 func (s *Server) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bool) {
 	if !acl.IsClosed(s.Snapshot()) {
 		return false
@@ -58,14 +66,16 @@ func (s *Server) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bool) 
 	return some
 }
 
-// Established reports whether this server's copy of the state says which cluster it is of, and so who may what. One that has just begun
-// has to be told first.
+// Established reports whether this server's state contains the cluster record, and therefore the
+// ACLs. A new server must first receive it from the leader.
 func (s *Server) Established() bool { return s.Snapshot().Meta(metaCluster) != nil }
 
-// aclResetFile is where who has the data directory writes which first token another may follow, as for other programs of this kind.
+// aclResetFile is the file in which an operator with access to the data directory allows another
+// ACL bootstrap, as in Nomad. It holds the index of the previous bootstrap.
 const aclResetFile = "acl-bootstrap-reset"
 
-// Reset is the index of the first token after which another may be made, 0 if nobody has said so on this server's disk.
+// Reset returns the ACL bootstrap index in this server's reset file, or 0 if there is none. Another
+// bootstrap token may be created after the one with that index.
 func (s *Server) Reset() uint64 {
 	text, err := os.ReadFile(filepath.Join(s.config.Dir, aclResetFile))
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// firstReleaseNewestKind is the newest kind of command that the first release knows.
+// firstReleaseNewestKind is the newest command kind that the first release supports.
 const firstReleaseNewestKind = int(state.KindMarkVersion)
 
-// setVersion has a server say which version it runs, and which commands that knows.
+// setVersion sets the version and the newest command kind that a server announces.
 func (c *testCluster) setVersion(n byte, version string, commands int) {
 	c.updateGossip(func() {
 		m := c.members[serverID(n)]
@@ -23,13 +23,14 @@ func (c *testCluster) setVersion(n byte, version string, commands int) {
 	})
 }
 
-// hasPeer reports whether the server has a seat, as the other sees it.
+// hasPeer reports whether other is in the Raft configuration of s.
 func (s *clusterServer) hasPeer(other *clusterServer) bool {
 	return slices.Contains(s.Progress().Seats, other.id)
 }
 
-// TestAuthRequiredRejectsServersWithoutAuth: a server of the first release neither gets a seat in a closed cluster nor keeps one
-// without a vote, until it is upgraded or the cluster opened; and while there is one, no cluster is closed.
+// In a cluster that requires authentication, a server of the first release is neither added to Raft
+// nor kept as a non-voter, until it is upgraded or the requirement is lifted. While such a server
+// exists, authentication cannot be required.
 func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -73,8 +74,8 @@ func TestUnfitDetectsServersWithoutAuth(t *testing.T) {
 	}{
 		{cluster.Record{Server: true, Version: "0.0.1", Commands: firstReleaseNewestKind}, true},
 		{cluster.Record{Server: true, Version: "2.0.0", Commands: state.NewestKind}, false},
-		{cluster.Record{Version: "0.0.1"}, false}, // no server
-		{cluster.Record{Server: true}, false},     // which has said nothing yet
+		{cluster.Record{Version: "0.0.1"}, false}, // not a server
+		{cluster.Record{Server: true}, false},     // has announced nothing yet
 	} {
 		if why := Unfit(cluster.Member{Record: c.record}); (why != "") != c.rejected {
 			t.Errorf("%+v: %q", c.record, why)

@@ -1,3 +1,6 @@
+// This file implements autopilot, which manages Raft membership: it adds, promotes, demotes and
+// removes servers.
+
 package server
 
 import (
@@ -16,34 +19,35 @@ import (
 )
 
 const (
-	// maxVoters is how many servers decide at most; more make every decision slower and none safer.
+	// maxVoters limits the number of voters. More would slow every commit without adding safety.
 	maxVoters = 5
-	// deadServerTimeout is after how long a server that is gone loses its seat with nobody to take it. One leader must have missed it
-	// for all of that time, by its own count: clocks jump.
+	// deadServerTimeout is how long a dead server stays a Raft peer if no other server replaces it.
+	// A single leader must observe it as dead for the whole time, by its monotonic clock, because
+	// wall clocks jump.
 	deadServerTimeout = 24 * time.Hour
-	// maxPromotionLag is how many entries a server may be behind to become a voter.
+	// maxPromotionLag is how many entries a server may lag behind and still be promoted to voter.
 	maxPromotionLag = 500
-	// lagCheckInterval is between two looks at servers that are behind.
+	// lagCheckInterval is the time between checks of lagging servers.
 	lagCheckInterval = 250 * time.Millisecond
-	// changeBackoff is how long a change of seats rests when Raft has refused it; each further time twice as long, up to
-	// maxChangeBackoff.
+	// changeBackoff is the delay before a membership change that Raft rejected is retried. It
+	// doubles up to maxChangeBackoff.
 	changeBackoff    = 500 * time.Millisecond
 	maxChangeBackoff = time.Minute
 )
 
-// raftPeer is one server as the leader sees it.
+// raftPeer is the leader's view of one server.
 type raftPeer struct {
 	id        cluster.ID
-	inConfig  bool // is in Raft's configuration
+	inConfig  bool // it is in the Raft configuration
 	voter     bool
 	alive     bool
-	left      bool          // or was removed from the cluster
-	backoffOp membershipOp  // the change that Raft did not take, while it rests
-	deadFor   time.Duration // for how long this leader has known that it is not living
-	caughtUp  bool          // living and not far behind
+	left      bool          // it left, or was removed from the cluster
+	backoffOp membershipOp  // the rejected change that is backing off
+	deadFor   time.Duration // how long this leader has observed it as dead
+	caughtUp  bool          // it is alive and does not lag far behind
 }
 
-// membershipChange is one change of Raft's configuration.
+// membershipChange is one change of the Raft configuration.
 type membershipChange struct {
 	op   membershipOp
 	peer raftPeer
@@ -53,13 +57,13 @@ type membershipOp string
 
 const (
 	opNone    membershipOp = ""
-	opAdd     membershipOp = "add"     // to follow without a vote
-	opPromote membershipOp = "promote" // to a voter
+	opAdd     membershipOp = "add"     // add as a non-voter
+	opPromote membershipOp = "promote" // make a voter
 	opDemote  membershipOp = "demote"
 	opRemove  membershipOp = "remove"
 )
 
-// targetVoters is how many of so many living servers should vote: one, two, or an odd number.
+// targetVoters returns how many of the live servers should vote: one, two, or an odd number.
 func targetVoters(alive int) int {
 	if alive > 2 {
 		alive -= (alive + 1) % 2
@@ -67,9 +71,12 @@ func targetVoters(alive int) int {
 	return min(alive, maxVoters)
 }
 
-// nextMembershipChange is what to change next about who votes; the peers are in an order that stays, self is the leader. A dead voter
-// goes when a living server has taken its place, so that the number of voters is odd again, or after a day: to remove it
-// sooner would make the next death cost more. A change that was refused and rests is passed over: the others do not wait for it.
+// nextMembershipChange returns the next change of the Raft configuration. peers must be in a stable
+// order, and self is the leader.
+//
+// A dead voter is removed when a live server has replaced it, so that the number of voters is odd
+// again, or after a day. Removing it sooner would make the next failure more costly. A change that
+// is backing off is skipped, so that it does not block others.
 func nextMembershipChange(peers []raftPeer, self cluster.ID) membershipChange {
 	alive, voters, aliveVoters := 0, 0, 0
 	for _, p := range peers {
@@ -92,7 +99,7 @@ func nextMembershipChange(peers []raftPeer, self cluster.ID) membershipChange {
 	}
 	if p, ok := first(opRemove, func(p raftPeer) bool { return p.inConfig && p.left && p.id != self }); ok {
 		dead, some := first(opRemove, func(p raftPeer) bool { return p.voter && !p.alive })
-		if p.voter && some && 2*aliveVoters <= voters-1 { // who stays must be more than half
+		if p.voter && some && 2*aliveVoters <= voters-1 { // the remaining voters must keep a quorum
 			return membershipChange{opRemove, dead}
 		}
 		return membershipChange{opRemove, p}
@@ -122,10 +129,11 @@ func nextMembershipChange(peers []raftPeer, self cluster.ID) membershipChange {
 	return membershipChange{}
 }
 
-// deadSince remembers since when a leader has missed servers, in time since it began to lead.
+// deadSince records when the leader first saw each server as dead, relative to the start of its
+// term.
 type deadSince map[cluster.ID]time.Duration
 
-// update says of each peer for how long it has been missed.
+// update sets deadFor on each peer.
 func (d deadSince) update(peers []raftPeer, now time.Duration) {
 	gone := make(map[cluster.ID]bool, len(peers))
 	for i := range peers {
@@ -143,7 +151,8 @@ func (d deadSince) update(peers []raftPeer, now time.Duration) {
 	maps.DeleteFunc(d, func(id cluster.ID, _ time.Duration) bool { return !gone[id] })
 }
 
-// changeBackoffs are the changes that Raft did not take, by server; in time since the leader began to lead.
+// changeBackoffs records the changes that Raft rejected, by server. Times are relative to the start
+// of the leader's term.
 type changeBackoffs map[cluster.ID]backoffState
 
 type backoffState struct {
@@ -151,7 +160,7 @@ type backoffState struct {
 	delay, until time.Duration
 }
 
-// recordFailure takes in that Raft refused the change.
+// recordFailure records that Raft rejected the change.
 func (b changeBackoffs) recordFailure(change membershipChange, now time.Duration) {
 	delay := changeBackoff
 	if last := b[change.peer.id]; last.op == change.op {
@@ -160,7 +169,8 @@ func (b changeBackoffs) recordFailure(change membershipChange, now time.Duration
 	b[change.peer.id] = backoffState{change.op, delay, now + delay}
 }
 
-// mark says of each peer what rests for it, and returns how long it is until one of that is due again, at most next.
+// mark sets backoffOp on each peer. It returns the time until the first backoff expires, but at
+// most next.
 func (b changeBackoffs) mark(peers []raftPeer, now, next time.Duration) time.Duration {
 	for i := range peers {
 		if last, refused := b[peers[i].id]; refused && now < last.until {
@@ -170,12 +180,12 @@ func (b changeBackoffs) mark(peers []raftPeer, now, next time.Duration) time.Dur
 	return next
 }
 
-// reconcilePeers keeps as many living servers voting as is good, until ctx ends.
+// reconcilePeers keeps the right number of live servers voting, until ctx is done.
 func (s *Server) reconcilePeers(ctx context.Context) error {
 	if s.config.Members == nil {
 		return nil
 	}
-	gone, start := deadSince{}, time.Now() // whose difference to a later moment does not jump with the clock
+	gone, start := deadSince{}, time.Now() // monotonic, so unaffected by clock jumps
 	backoffs, warned := changeBackoffs{}, map[cluster.ID]bool{}
 	for ctx.Err() == nil {
 		changed := s.membersChanged()
@@ -185,7 +195,7 @@ func (s *Server) reconcilePeers(ctx context.Context) error {
 		}
 		gone.update(peers, time.Since(start))
 		next = backoffs.mark(peers, time.Since(start), next)
-		if s.warnServersWithoutAuth(warned) { // until the cluster is opened
+		if s.warnServersWithoutAuth(warned) { // poll, because the cluster may stop requiring authentication
 			next = min(next, maxChangeBackoff)
 		}
 		if change := nextMembershipChange(peers, s.config.Identity.ID()); change.op != opNone {
@@ -208,12 +218,12 @@ func (s *Server) reconcilePeers(ctx context.Context) error {
 	return nil
 }
 
-// raftAddress is what a server has for an address in Raft's configuration, which refuses two servers with one. It says nothing of
-// where the server is: that changes, and another may be there tomorrow. (Configurations of the first release have host:port, as
-// it was once; nobody reads them either.)
+// raftAddress returns a server's address in the Raft configuration, which must be unique. It is the
+// ID and not a network address, because those change and get reused. Configurations from the first
+// release hold an outdated host:port, which is not used either.
 func raftAddress(id raft.ServerID) raft.ServerAddress { return raft.ServerAddress(id) }
 
-// applyChange carries out a change of Raft's configuration.
+// applyChange applies a change to the Raft configuration.
 func (s *Server) applyChange(ctx context.Context, change membershipChange) error {
 	id := raft.ServerID(change.peer.id.String())
 	var future raft.IndexFuture
@@ -222,15 +232,16 @@ func (s *Server) applyChange(ctx context.Context, change membershipChange) error
 		future = s.raftNode.raft.AddNonvoter(id, raftAddress(id), 0, 0)
 	case opPromote:
 		future = s.raftNode.raft.AddVoter(id, raftAddress(id), 0, 0)
-		// Raft forgets a server's answer for this entry if it is here before the leader counts that server's vote. Where the vote is needed
-		// for its own promotion, nothing would change until the next entry: so there is one.
+		// Raft ignores a server's acknowledgement of this entry if it arrives before the leader
+		// counts that server as a voter. If the promotion needs that vote, it would stall until the
+		// next entry, so append one.
 		s.raftNode.raft.Barrier(0)
 	case opDemote:
 		future = s.raftNode.raft.DemoteVoter(id, 0, 0)
 	case opRemove:
 		future = s.raftNode.raft.RemoveServer(id, 0, 0)
 	}
-	if err := translateRaftError(future.Error()); err != nil { // Raft answers also when leadership ends
+	if err := translateRaftError(future.Error()); err != nil { // Raft also completes the future when leadership is lost
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -240,14 +251,15 @@ func (s *Server) applyChange(ctx context.Context, change membershipChange) error
 	return nil
 }
 
-// listPeers are the servers of Raft's configuration and of gossip, in the order of their IDs, and after how long to look again.
+// listPeers returns the servers in the Raft configuration and in gossip, sorted by ID, and the
+// delay until the next check.
 func (s *Server) listPeers(ctx context.Context) ([]raftPeer, time.Duration, error) {
 	future := s.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return nil, 0, translateRaftError(err)
 	}
 	peers, members, closed := s.configuredPeers(future.Configuration()), s.membersByID(), acl.IsClosed(s.Snapshot())
-	for i := range peers { // one that was away when the cluster was closed
+	for i := range peers { // drop non-voters that were down when the cluster began to require authentication
 		p := &peers[i]
 		p.left = p.left || closed && !p.voter && Unfit(members[p.id]) != ""
 	}
@@ -266,7 +278,7 @@ func (s *Server) listPeers(ctx context.Context) ([]raftPeer, time.Duration, erro
 	return peers, next, nil
 }
 
-// configuredPeers are the servers of the configuration.
+// configuredPeers returns the servers in the Raft configuration.
 func (s *Server) configuredPeers(configuration raft.Configuration) []raftPeer {
 	var peers []raftPeer
 	members := s.membersByID()
@@ -287,7 +299,7 @@ func (s *Server) configuredPeers(configuration raft.Configuration) []raftPeer {
 	return peers
 }
 
-// checkLag finds out which servers without a vote have caught up, and reports whether some have not.
+// checkLag sets caughtUp on the live non-voters, and reports whether any of them lag.
 func (s *Server) checkLag(ctx context.Context, peers []raftPeer) (behind bool) {
 	local := s.raftNode.raft.AppliedIndex()
 	group := new(errgroup.Group)
@@ -304,7 +316,7 @@ func (s *Server) checkLag(ctx context.Context, peers []raftPeer) (behind bool) {
 	return slices.ContainsFunc(peers, func(p raftPeer) bool { return p.inConfig && !p.voter && p.alive && !p.caughtUp })
 }
 
-// RaftServers lists who has the log.
+// RaftServers lists the Raft peers.
 func (s *Server) RaftServers() (*api.RaftServers, error) {
 	future := s.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
@@ -328,7 +340,7 @@ func (s *Server) RaftServers() (*api.RaftServers, error) {
 	return list, nil
 }
 
-// checkRemovePeer reports why the server must not lose its seat by hand, nil if it may.
+// checkRemovePeer returns an error if an operator must not remove the server from Raft.
 func checkRemovePeer(peers []raftPeer, id, self cluster.ID) error {
 	i := slices.IndexFunc(peers, func(p raftPeer) bool { return p.id == id && p.inConfig })
 	if i < 0 {
@@ -354,7 +366,7 @@ func checkRemovePeer(peers []raftPeer, id, self cluster.ID) error {
 	return nil
 }
 
-// Unseat takes its seat from a server that is gone. For the leader.
+// Unseat removes a dead server from the Raft configuration. It must be called on the leader.
 func (s *Server) Unseat(ctx context.Context, id cluster.ID) error {
 	future := s.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
@@ -366,7 +378,8 @@ func (s *Server) Unseat(ctx context.Context, id cluster.ID) error {
 	return s.applyChange(ctx, membershipChange{opRemove, raftPeer{id: id}})
 }
 
-// Transfer gives leadership to the server, or to the one that is the least behind. For the leader.
+// Transfer transfers leadership to the given server or, if to is zero, to the most up-to-date one.
+// It must be called on the leader.
 func (s *Server) Transfer(to cluster.ID) (*api.TransferResponse, error) {
 	self := s.config.Identity.ID()
 	answer := &api.TransferResponse{From: api.RaftTarget{ID: self.String(), Address: s.config.Advertise}}

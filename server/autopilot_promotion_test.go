@@ -10,17 +10,18 @@ import (
 	"github.com/armon/go-metrics"
 )
 
-// promotionRaceSink makes one server answer early and another late. Once the early one has a seat, the next entry is held up at the leader between
-// the moment at which it is on its way and the one at which the leader knows who votes by it, until the early one has answered; what the
-// late one answers counts after that. Raft measures at all these places, and that is the only way to be there.
+// promotionRaceSink makes one server respond early and another late. Once the early server is
+// added, the leader is paused after it dispatches the next entry and before it updates the voters,
+// until the early server has responded. The late server's responses count only after that. Raft
+// emits metrics at all these points, which is the only hook available.
 type promotionRaceSink struct {
 	metrics.BlackholeSink
 	early, late string
-	answers     chan struct{} // one for each time the early one took entries, or none
+	answers     chan struct{} // receives once for each AppendEntries request that the early server handled
 
 	mu    sync.Mutex
-	added bool          // the early one has a seat
-	held  chan struct{} // nil before the entry; closed when the late one's answers count
+	added bool          // the early server is in the configuration
+	held  chan struct{} // nil before the entry; closed when the late server's responses count
 }
 
 func (h *promotionRaceSink) SetGaugeWithLabels(key []string, _ float32, _ []metrics.Label) {
@@ -65,7 +66,7 @@ func (h *promotionRaceSink) AddSampleWithLabels(key []string, _ float32, labels 
 	}
 	held := h.held
 	h.mu.Unlock()
-	for range 5 { // older answers, the one for the entry, and one more, by which that one has been taken in
+	for range 5 { // older responses, the one for the entry, and one more that shows it was processed
 		select {
 		case <-held: // a later entry
 			return
@@ -76,8 +77,9 @@ func (h *promotionRaceSink) AddSampleWithLabels(key []string, _ float32, labels 
 	}
 }
 
-// TestPromotionCommitsWithoutFurtherWrites: a server whose vote is needed for its own promotion may answer before the leader counts its vote.
-// Raft forgets that answer, and would wait for the next change: in a quiet cluster for hours.
+// A server whose vote is needed for its own promotion may respond before the leader counts it as a
+// voter. Raft ignores that response and would wait for the next write, which can take hours in an
+// idle cluster.
 func TestPromotionCommitsWithoutFurtherWrites(t *testing.T) {
 	// Not parallel: the metrics sink is global.
 	r, a, b, c := startThreeServers(t)

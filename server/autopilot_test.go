@@ -15,8 +15,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// parsePeers reads servers from a text: one letter each, in the order of their IDs. V votes and lives, v votes and is dead, o votes and is
-// dead for a day, N follows and has caught up, b follows and is behind, n follows and is dead, A is new, L left and has a seat.
+// parsePeers parses one letter per server, in ID order: V is a live voter, v a dead voter, o a
+// voter that has been dead for a day, N a caught-up non-voter, b a lagging non-voter, n a dead
+// non-voter, A a new server, and L a peer that left.
 func parsePeers(text string) []raftPeer {
 	var peers []raftPeer
 	for i, letter := range text {
@@ -41,21 +42,21 @@ func TestNextMembershipChange(t *testing.T) {
 		{"VN", "promote 2"},
 		{"VV", ""},
 		{"VVN", "promote 3"},
-		{"VVVN", ""}, // four would be no safer than three
+		{"VVVN", ""}, // four voters would be no safer than three
 		{"VVVNA", "add 5"},
 		{"VVVNN", "promote 4"},
 		{"VVVVN", "promote 5"},
 		{"VVVVV", ""},
 		{"VVVVVNN", ""},
 		{"VVVVVVV", "demote 7"},
-		{"VVv", ""}, // two of three still decide; two of two would decide no more than that
+		{"VVv", ""}, // two of three are a quorum; two of two would be no better
 		{"VVvA", "add 4"},
 		{"VVvb", ""},
 		{"VVvN", "promote 4"},
 		{"VVvV", "remove 3"},
 		{"Vvv", ""},
 		{"VVo", "remove 3"},
-		{"Vo", ""}, // never without a majority that lives
+		{"Vo", ""}, // never without a live quorum
 		{"VVVV", "demote 4"},
 		{"VVVL", "remove 4"},
 		{"VVL", "remove 3"},
@@ -74,7 +75,7 @@ func TestNextMembershipChange(t *testing.T) {
 	}
 }
 
-// TestRejectedMembershipChangeBacksOff shows that what Raft refuses is tried again ever later, and that other changes do not wait for it.
+// A change that Raft rejects is retried with growing backoff, and does not block other changes.
 func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 	refusals := changeBackoffs{}
 	for _, step := range []struct {
@@ -87,7 +88,7 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 		{"VAA", 100 * time.Millisecond, "add 3", false},
 		{"VAN", 200 * time.Millisecond, "promote 3", false},
 		{"VAV", 300 * time.Millisecond, "", false},
-		{"VNV", 400 * time.Millisecond, "promote 2", false}, // another change of the same server
+		{"VNV", 400 * time.Millisecond, "promote 2", false}, // a different change for the same server
 		{"VAV", changeBackoff, "add 2", true},
 		{"VAV", 2*changeBackoff + changeBackoff/2, "", false},
 		{"VLV", 2*changeBackoff + changeBackoff/2, "remove 2", false},
@@ -111,8 +112,9 @@ func TestRejectedMembershipChangeBacksOff(t *testing.T) {
 	}
 }
 
-// useLegacyAddresses gives the servers' seats the addresses that release 8048afd wrote: where they were when they got them. They do not run, or
-// lead: Raft reads without a lock what it changes here as soon as a server answers.
+// useLegacyAddresses sets the peers' Raft addresses to their network addresses, as release 8048afd
+// did. The servers must be stopped or be the leader: Raft reads the address without a lock whenever
+// a server responds.
 func useLegacyAddresses(leader *clusterServer, servers ...*clusterServer) {
 	leader.t.Helper()
 	for _, s := range servers {
@@ -120,8 +122,8 @@ func useLegacyAddresses(leader *clusterServer, servers ...*clusterServer) {
 	}
 }
 
-// TestServerAddressCanBeReused: a new server comes to the address of one that is gone for good, and then another to that of one which
-// lives elsewhere. Both take their seats, also in a configuration of the first release.
+// One new server reuses the address of a dead server, and another that of a server that has moved.
+// Both become peers, even in a configuration from the first release.
 func TestServerAddressCanBeReused(t *testing.T) {
 	// Not parallel: another test could take a port between its two uses.
 	r, a, b, c := startThreeServers(t)
@@ -145,7 +147,7 @@ func TestServerAddressCanBeReused(t *testing.T) {
 	}
 }
 
-// TestReturningServerFollowsUnknownLeader: its own copy says nothing of the server that leads now.
+// The returning server's own Raft configuration does not contain the current leader.
 func TestReturningServerFollowsUnknownLeader(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
@@ -155,7 +157,7 @@ func TestReturningServerFollowsUnknownLeader(t *testing.T) {
 		voters := a.Progress().Voters
 		return len(voters) == 3 && slices.Contains(voters, d.id) && !slices.Contains(voters, c.id)
 	})
-	lead := func() bool { // it may lose that again on a busy machine
+	lead := func() bool { // it may lose leadership again on a busy host
 		for _, s := range []*clusterServer{a, b} {
 			if s.Leadership().Self {
 				_, _ = s.Transfer(d.id)
@@ -173,8 +175,8 @@ func TestReturningServerFollowsUnknownLeader(t *testing.T) {
 	})
 }
 
-// TestRejectedPeerDoesNotBlockOthers has Raft refuse a new server, as its address is taken by a seat that this program cannot even read. The
-// leader goes on leading, and seats others.
+// Raft rejects a new server, because a peer with an invalid ID has its address. The leader keeps
+// leading and adds other servers.
 func TestRejectedPeerDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -193,11 +195,11 @@ func TestRejectedPeerDoesNotBlockOthers(t *testing.T) {
 	r.waitForVoters(3, a, b, c)
 }
 
-// TestDeadServerTimeoutUsesLeaderClock shows that a seat is lost after a day of one leader's own count, whatever the wall clock says.
+// A dead peer is removed after one leader has observed it for a day, regardless of the wall clock.
 func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 	self, gone := cluster.ID{1}, deadSince{}
 	fn := func(servers string, now time.Duration) string {
-		peers := parsePeers(servers) // which says how long they are dead by some clock: that does not count
+		peers := parsePeers(servers) // the deadFor values that this sets must be ignored
 		gone.update(peers, now)
 		change := nextMembershipChange(peers, self)
 		if change.op == opNone {
@@ -211,9 +213,9 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 		now     time.Duration
 		want    string
 	}{
-		{"VVo", 0, ""}, // the clock says that it is a day
+		{"VVo", 0, ""}, // dead for a day by the wall clock
 		{"VVo", day - time.Second, ""},
-		{"VVV", day - time.Second/2, ""}, // it was there for a moment
+		{"VVV", day - time.Second/2, ""}, // briefly alive
 		{"VVo", day, ""},
 		{"VVo", 2*day - time.Second, ""},
 		{"VVo", 2 * day, "remove 3"},
@@ -223,7 +225,7 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 			t.Errorf("%s after %v: %q, want %q", step.servers, step.now, got, step.want)
 		}
 	}
-	gone = deadSince{} // of the next leader
+	gone = deadSince{} // a new leader
 	if got := fn("VVo", 3*day); got != "" {
 		t.Errorf("a new leader: %q", got)
 	}
@@ -232,8 +234,9 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 	}
 }
 
-// TestMembershipChangesConverge starts from any servers and carries out what is decided until nothing is. It shows that this ends, that
-// the living keep a majority that they had, and that the number of voters is one, two or odd if all who live have caught up.
+// The test applies membership changes to random clusters until none is left. It checks that this
+// terminates, that a live quorum is never lost, and that the number of voters is one, two or odd
+// once all live servers have caught up.
 func TestMembershipChangesConverge(t *testing.T) {
 	for seed := range uint64(2000) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -244,7 +247,7 @@ func TestMembershipChangesConverge(t *testing.T) {
 		peers := parsePeers(text)
 		decides := hasQuorum(peers)
 		if !decides {
-			continue // then nobody leads
+			continue // there would be no leader
 		}
 		for step := 0; ; step++ {
 			change := nextMembershipChange(peers, cluster.ID{1})
@@ -287,7 +290,7 @@ func hasQuorum(peers []raftPeer) bool {
 	return 2*alive > voters
 }
 
-// withChange is what becomes of the peers.
+// withChange returns the peers after the change.
 func withChange(peers []raftPeer, change membershipChange) []raftPeer {
 	var after []raftPeer
 	for _, p := range peers {

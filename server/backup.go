@@ -1,3 +1,5 @@
+// This file saves backups of the cluster state and restores them into the same cluster.
+
 package server
 
 import (
@@ -22,8 +24,8 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// Backup is the state as a file to keep elsewhere: see the package backup. version is that of the program. CodeUnavailable while this server does not
-// have the authority's key.
+// Backup returns the state as a backup file; see package backup. version is the version of this
+// binary. It fails with CodeUnavailable while this server does not have the CA key.
 func (s *Server) Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error) {
 	authority, err := s.openForSecrets()
 	if err != nil {
@@ -47,7 +49,7 @@ func (s *Server) Backup(sn *state.Snapshot, version, passphrase string) ([]byte,
 	return backup.Write(about, authority, passphrase, s.nodeAddresses(), sn.Persist)
 }
 
-// nodeAddresses are where the nodes are that gossip knows.
+// nodeAddresses returns the addresses of the nodes that gossip knows.
 func (s *Server) nodeAddresses() []backup.Place {
 	addresses := []backup.Place{}
 	for id, m := range s.membersByID() {
@@ -64,29 +66,33 @@ func (s *Server) nodeAddresses() []backup.Place {
 	return addresses
 }
 
-// restorePartSize is how much of a saved state one entry of the log has.
+// restorePartSize is the number of snapshot bytes in one log entry during a restore.
 const restorePartSize = 512 << 10
 
-// keptOnRestore says of every fact of the state what becomes of it when the cluster goes back to a backup: true if it stays as it is now. What stays is who and
-// what the cluster is, which nodes belong to it and what they hold, and who did what.
+// keptOnRestore lists every meta key and key prefix of the state. The value is true if a restore
+// keeps the current value, and false if it takes the value from the backup. A restore keeps the
+// cluster's identity, its members, the resources that they hold, and the audit log.
 var keptOnRestore = map[string]bool{
 	metaCluster: true, metaSealedBy: true, metaEpoch: true, metaRecovered: true, metaSigning: true, MetaKeyring: true, metaMember: true, MetaRemoved: true, metaToken: true,
 	"access/log/": true, metaBackup: true,
-	"network/range": true, "network/nodes/": true, // allocations that run have these addresses
-	"images/": true, // nodes keep what was pushed since then, and no more what was removed
+	"network/range": true, "network/nodes/": true, // running allocations use these addresses
+	"images/": true, // nodes hold the images pushed since the backup, and not those removed since
 
 	"access": false, "access/policy/": false, "access/role/": false, "access/named/": false, "access/token/": false, "access/secret/": false, "access/used": false,
 	"access/first": false, "access/once/": false, "access/method/": false, "access/rule/": false,
 	"vars/": false, "data-keys": false, "quota/": false, "services/rules": false, "node_pool/": false, "scheduler": false, "autoscaling": false, state.MetaTrackedVersions: false,
-	"ingress/certificates/": false, // a new cluster has them from the backup; what has ended since then is ordered anew
+	"ingress/certificates/": false, // a new cluster gets them from the backup; expired ones are ordered again
 	"volume-backup-hosts/":  false, // belongs to the backup records of the volumes
 
-	state.MetaReplaced: false, "replacing/": false, // the state itself looks after these
+	state.MetaReplaced: false, "replacing/": false, // managed by the state store itself
 }
 
-// Restore goes back to a backup of this cluster: all servers do so at the same entry of the log. The file is checked whole before. The
-// passphrase may be empty, as the cluster opens its own backups. request makes it harmless to ask again. With a backup of another cluster a server
-// that has only begun becomes that cluster's: see restoreForeignBackup. For the leader.
+// Restore replaces the state with a backup of this cluster. All servers do so at the same log
+// entry. The whole file is verified first. The passphrase may be empty, because a cluster can
+// decrypt its own backups. request is an ID that makes retries safe.
+//
+// If the backup belongs to another cluster and this server is newly bootstrapped, the server
+// becomes a server of that cluster; see restoreForeignBackup. It must be called on the leader.
 func (s *Server) Restore(ctx context.Context, request string, file []byte, passphrase string) error {
 	archive, err := backup.Read(file)
 	if err != nil {
@@ -95,7 +101,7 @@ func (s *Server) Restore(ctx context.Context, request string, file []byte, passp
 	return s.RestoreArchive(ctx, request, archive, passphrase)
 }
 
-// RestoreArchive is Restore for a file that has been checked and need not be in memory.
+// RestoreArchive is like Restore, for a file that is already verified and need not be in memory.
 func (s *Server) RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error {
 	if _, done := s.Snapshot().Answered(request, time.Now().UnixNano()); done {
 		return nil
@@ -123,7 +129,8 @@ func (s *Server) RestoreArchive(ctx context.Context, request string, archive *ba
 	return s.replaceState(ctx, request, found.State, old.Snapshot())
 }
 
-// RestoreKey brings back the key of the cluster's authority, if this server has lost it, and nothing else. For the leader.
+// RestoreKey restores only the CA key from a backup, if this server has lost it. It must be called
+// on the leader.
 func (s *Server) RestoreKey(ctx context.Context, file []byte, passphrase string) error {
 	archive, err := backup.Read(file)
 	if err != nil {
@@ -132,7 +139,8 @@ func (s *Server) RestoreKey(ctx context.Context, file []byte, passphrase string)
 	return s.RestoreArchiveKey(ctx, archive, passphrase)
 }
 
-// RestoreArchiveKey is RestoreKey for a file that has been checked and need not be in memory.
+// RestoreArchiveKey is like RestoreKey, for a file that is already verified and need not be in
+// memory.
 func (s *Server) RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error {
 	if !s.isOwnBackup(archive) {
 		return cluster.Errorf(cluster.CodeRejected, "restore key: the backup belongs to cluster %s, but this is cluster %s", archive.Cluster, s.config.Identity.Cluster())
@@ -141,12 +149,13 @@ func (s *Server) RestoreArchiveKey(ctx context.Context, archive *backup.Archive,
 	return err
 }
 
-// isOwnBackup reports whether the backup is of this server's cluster.
+// isOwnBackup reports whether the backup belongs to this server's cluster.
 func (s *Server) isOwnBackup(archive *backup.Archive) bool {
 	return archive.Authority == string(pki.PEM(s.config.Identity.Authority()))
 }
 
-// openOrRestoreCA is the authority. If this server has lost what opens its key, the backup of its cluster brings it back.
+// openOrRestoreCA returns the CA. If this server has lost its seal key, it restores the CA key from
+// the backup, which must belong to this cluster.
 func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, passphrase string) (*pki.Authority, error) {
 	authority, err := s.caKeys.open()
 	if err == nil {
@@ -178,7 +187,8 @@ func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, p
 	return found.Authority, s.caKeys.saveSealedKey(sealed)
 }
 
-// replaceState replaces the state by a saved one, which old shows.
+// replaceState replaces the state with the encoded snapshot saved. old is the same snapshot,
+// decoded.
 func (s *Server) replaceState(ctx context.Context, request string, saved []byte, old *state.Snapshot) error {
 	now := time.Now()
 	command := &state.ReplaceState{At: now.UnixNano(), RequestID: request, Name: rand.Text(), Parts: (len(saved) + restorePartSize - 1) / restorePartSize, Evals: evalsForAllJobs(old, now)}
@@ -194,7 +204,7 @@ func (s *Server) replaceState(ctx context.Context, request string, saved []byte,
 	if err := s.advanceLogTo(ctx, old.Index()); err != nil {
 		return fmt.Errorf("restore backup: nothing was changed: %w", err)
 	}
-	command.Stops = allocsStoppedSince(old, s.Snapshot()) // that may have taken a while
+	command.Stops = allocsStoppedSince(old, s.Snapshot()) // advancing the log may have taken a while
 	number := 0
 	for part := range slices.Chunk(saved, restorePartSize) {
 		if err := s.commitUnaudited(ctx, state.PutPart(now.UnixNano(), command.Name, number, part)); err != nil {
@@ -209,11 +219,13 @@ func (s *Server) replaceState(ctx context.Context, request string, saved []byte,
 	return nil
 }
 
-// maxSkippedEntries is how many entries are written for nothing at most: that takes a minute on a busy machine, and some 200 MB of the log until it is next cut.
+// maxSkippedEntries limits the empty entries that advanceLogTo writes. This many take a minute on a
+// busy host, and about 200 MB of log until the next compaction.
 const maxSkippedEntries = 1 << 20
 
-// advanceLogTo has the log go on behind the index, with entries that say nothing: indexes of a state are those of the entries that it came of, and never go back.
-// A backup is ahead of its own cluster when that went on from an older one.
+// advanceLogTo appends empty entries until the log has reached the index. The indexes in a state
+// are those of the log entries that produced it, and must never decrease. A backup is ahead of its
+// own cluster if the cluster was restored from an older backup.
 func (s *Server) advanceLogTo(ctx context.Context, index uint64) error {
 	log := s.raftNode.raft
 	if now := log.LastIndex(); index > now+maxSkippedEntries {
@@ -235,7 +247,9 @@ func (s *Server) advanceLogTo(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// allocsStoppedSince are the allocations that ran in the old state and do not any more. A batch that has done its work meanwhile is none: its node says so.
+// allocsStoppedSince returns stops for the allocations that were running in the old state and no
+// longer are. It omits batch allocations that have completed since, because their nodes report
+// that.
 func allocsStoppedSince(old, now *state.Snapshot) (stops []cluster.Stop) {
 	for a := range old.Allocs() {
 		present := now.Alloc(a.ID)
@@ -247,7 +261,8 @@ func allocsStoppedSince(old, now *state.Snapshot) (stops []cluster.Stop) {
 	return stops
 }
 
-// evalsForAllJobs has every job looked at: what runs now is not what ran then.
+// evalsForAllJobs returns an evaluation for every runnable job, because the running allocations
+// differ from those in the backup.
 func evalsForAllJobs(sn *state.Snapshot, now time.Time) (evals []cluster.Evaluation) {
 	seed := randomSeed()
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
@@ -258,7 +273,7 @@ func evalsForAllJobs(sn *state.Snapshot, now time.Time) (evals []cluster.Evaluat
 	return evals
 }
 
-// commitUnaudited commits a command that nobody is noted for.
+// commitUnaudited commits a command without an audit log record.
 func (s *Server) commitUnaudited(ctx context.Context, command state.Command) error {
 	text, err := state.Encode(command)
 	if err != nil {
@@ -271,7 +286,8 @@ func (s *Server) commitUnaudited(ctx context.Context, command state.Command) err
 	return err
 }
 
-// deleteRestoreParts forgets parts of saved states that replaced nothing: who stored them has ended, or was told so. For the leader.
+// deleteRestoreParts deletes the uploaded snapshot parts of a restore that failed or whose leader
+// has stopped. It runs on the leader.
 func (s *Server) deleteRestoreParts(ctx context.Context) error {
 	for _, key := range s.Snapshot().Parts() {
 		if err := s.commitUnaudited(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
@@ -281,7 +297,7 @@ func (s *Server) deleteRestoreParts(ctx context.Context) error {
 	return nil
 }
 
-// lastRestoreIndex is the index at which the state was replaced last, 0: never.
+// lastRestoreIndex returns the index at which the state was last replaced, or 0 if it never was.
 func lastRestoreIndex(sn *state.Snapshot) uint64 {
 	if sn.Meta(state.MetaReplaced) == nil {
 		return 0
@@ -289,7 +305,8 @@ func lastRestoreIndex(sn *state.Snapshot) uint64 {
 	return sn.KeyIndex(state.MetaKey(state.MetaReplaced))
 }
 
-// waitForRestore returns when the state was replaced, or ctx ends. What a leader has in mind is of no use then: it begins anew.
+// waitForRestore returns when the state is replaced or ctx is done. A restore invalidates the
+// leader's in-memory state, so the leader loop then restarts.
 func (s *Server) waitForRestore(ctx context.Context) {
 	key := state.MetaKey(state.MetaReplaced)
 	sn := s.Snapshot()
@@ -298,10 +315,10 @@ func (s *Server) waitForRestore(ctx context.Context) {
 	}
 }
 
-// metaBackup is where the state has the newest backup that was read back: api.KeptBackup.
+// metaBackup is the meta key of the newest verified backup, an api.KeptBackup.
 const metaBackup = "backup"
 
-// NoteBackup takes note of a backup that was written and read back. For the leader.
+// NoteBackup records a backup that was written and read back. It must be called on the leader.
 func (s *Server) NoteBackup(ctx context.Context, kept api.KeptBackup) error {
 	text, err := json.Marshal(kept)
 	if err != nil {
@@ -311,7 +328,7 @@ func (s *Server) NoteBackup(ctx context.Context, kept api.KeptBackup) error {
 	return err
 }
 
-// ReportBackup has the leader take note of a backup that this server has written and read back.
+// ReportBackup asks the leader to record a backup that this server has written and read back.
 func (s *Server) ReportBackup(ctx context.Context, kept api.KeptBackup) error {
 	leader := s.Leadership()
 	if leader.Self {
@@ -331,7 +348,7 @@ func (s *Server) ReportBackup(ctx context.Context, kept api.KeptBackup) error {
 	return client.NoteBackup(ctx, kept, true)
 }
 
-// NewestBackup is the newest backup that was read back, nil if there is none.
+// NewestBackup returns the newest backup that was read back, or nil if there is none.
 func NewestBackup(sn *state.Snapshot) (*api.KeptBackup, error) {
 	kept, _, err := readMeta[api.KeptBackup](sn, metaBackup)
 	return kept, err

@@ -163,7 +163,7 @@ func TestNewServerRestoresLostCluster(t *testing.T) {
 	}
 }
 
-// TestNewerBackupRestoresOverOlder: somebody takes over with the wrong file, and then finds the right one.
+// An operator restores the wrong backup first, and then the right one.
 func TestNewerBackupRestoresOverOlder(t *testing.T) {
 	lost := startServer(t, t.TempDir())
 	older, err := lost.Backup(lost.Snapshot(), "9.8.7", "correct horse")
@@ -205,7 +205,7 @@ func TestForeignBackupRejectedByNonEmptyCluster(t *testing.T) {
 	}
 }
 
-// Whoever adds a fact to the state says what becomes of it when the cluster goes back to a backup.
+// Every new meta key must be listed in keptOnRestore.
 func TestEveryMetaKeyHasRestorePolicy(t *testing.T) {
 	name := regexp.MustCompile(`(?m)^(?:const |\t)([mM]eta[A-Z]\w*)\s*=\s*"([^"]+)"`)
 	files, err := filepath.Glob("*.go")
@@ -234,8 +234,8 @@ func TestEveryMetaKeyHasRestorePolicy(t *testing.T) {
 	}
 }
 
-// TestRestoreSurvivesLeaderFailure has the leader die when half of the backup is in the log: nothing has changed, and the next one does it whole, on
-// all servers.
+// The leader stops when half of the backup is in the log. Nothing has changed then, and the next
+// leader restores the whole backup on all servers.
 func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -244,7 +244,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	b, c := r.start(2), r.start(3)
 	r.waitForVoters(3, a, b, c)
-	for _, s := range []*clusterServer{b, c} { // as maintainCAKey does over the API, which nobody serves here
+	for _, s := range []*clusterServer{b, c} { // as maintainCAKey does over the API, which this test does not serve
 		var sealKey []byte
 		r.eventually("its own seal", func() bool {
 			var err error
@@ -291,8 +291,8 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	writeMeta(r, "after", a, b, c)
 }
 
-// TestLostSealKeyRestoredFromBackup has the only server lose the file that opens the authority's key. It says what is lost, and a backup brings the key
-// back: alone, with what was changed since, or with the state of then.
+// The only server loses its seal key and reports that. A backup then restores either only the CA
+// key, which keeps later changes, or the whole state.
 func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 	dir := t.TempDir()
 	s := startServer(t, dir)
@@ -343,7 +343,7 @@ func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 	}
 }
 
-// TestLeaderWithoutSealKeyTransfersLeadership: that one can give it the key again.
+// The new leader can then send it the CA key again.
 func TestLeaderWithoutSealKeyTransfersLeadership(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -360,7 +360,7 @@ func TestLeaderWithoutSealKeyTransfersLeadership(t *testing.T) {
 	r.must(<-done)
 }
 
-// TestUnneededPassphraseIsIgnored: it may be that of other backups, from the environment.
+// The passphrase may come from the environment and be meant for other backups.
 func TestUnneededPassphraseIsIgnored(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, t.TempDir())

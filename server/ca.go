@@ -1,3 +1,6 @@
+// This file implements the certificate authority (CA): its bootstrap, the storage of its key, and
+// the renewal of this server's certificate.
+
 package server
 
 import (
@@ -17,17 +20,18 @@ import (
 	"github.com/cluster/cluster/server/planner"
 )
 
-// The files of a server's part of the authority, 0600 in the server's directory.
+// The CA files in the server's directory, with mode 0600.
 const (
-	sealedCAKeyFile = "ca.sealed" // of the cluster's first server: the authority's key, sealed with sealKeyFile
-	sealKeyFile     = "seal.key"  // this server's 32 bytes
+	sealedCAKeyFile = "ca.sealed" // on the bootstrap server only: the CA key, encrypted with the seal key
+	sealKeyFile     = "seal.key"  // this server's 32-byte seal key
 )
 
-// sealKeySize is the length of a seal's key in bytes.
+// sealKeySize is the length of a seal key in bytes.
 const sealKeySize = 32
 
-// Found begins a cluster: it makes an authority, whose key it leaves sealed in the server's directory, and the first
-// server's identity. If that was begun before and not ended, it begins anew.
+// Found bootstraps a cluster. It creates a CA, stores the encrypted CA key in the server's
+// directory, and creates the first server's identity. If an earlier call was interrupted, it starts
+// over.
 func Found(dir, identityDir string, id cluster.ID, now time.Time) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create server directory: %w", err)
@@ -65,24 +69,26 @@ func Found(dir, identityDir string, id cluster.ID, now time.Time) error {
 	return link.WriteIdentity(identityDir, authority.PEM(), key, certificate)
 }
 
-// isBootstrapDir reports whether the cluster of this server began in the directory: only there the log may begin.
+// isBootstrapDir reports whether the cluster was bootstrapped in the directory. Only there may a
+// new log be created.
 func isBootstrapDir(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, sealedCAKeyFile))
 	return err == nil
 }
 
-// caKeyStore holds the authority's key as this server has it: sealed with a key that lies on its disk alone. The sealed key
-// is in the state once the cluster has one.
+// caKeyStore holds this server's copy of the CA key, encrypted with a seal key that exists only on
+// its disk. The encrypted key is in the state once the cluster has one.
 type caKeyStore struct {
 	dir           string
 	identity      *link.Identity
-	sealedInState func() []byte // from the state, nil if it is not there yet
+	sealedInState func() []byte // returns the encrypted key from the state, or nil
 }
 
-// adviceRestoreKey ends messages about a seal that is lost: no other server has it, and a backup has what it sealed.
+// adviceRestoreKey ends messages about a lost seal key. No other server has that key, but a backup
+// has the CA key.
 const adviceRestoreKey = "restore the file from a copy, or the key from a backup: `cluster operator snapshot restore -only-key -passphrase-file FILE BACKUP`"
 
-// readSealKey is this server's own 32 bytes.
+// readSealKey reads this server's seal key.
 func (k *caKeyStore) readSealKey() ([]byte, error) {
 	sealKey, err := os.ReadFile(filepath.Join(k.dir, sealKeyFile))
 	if err != nil {
@@ -91,7 +97,8 @@ func (k *caKeyStore) readSealKey() ([]byte, error) {
 	return sealKey, nil
 }
 
-// ensureSealKey is seal, drawn if this server has none, or what is left of one: what was sealed with one that is lost is to be sealed anew.
+// ensureSealKey returns the seal key, and generates one if it is missing or has the wrong length.
+// Data encrypted with a lost key must be encrypted again.
 func (k *caKeyStore) ensureSealKey() ([]byte, error) {
 	sealKey, err := k.readSealKey()
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(sealKey) != sealKeySize {
@@ -100,7 +107,8 @@ func (k *caKeyStore) ensureSealKey() ([]byte, error) {
 	return sealKey, err
 }
 
-// newSealKey draws another seal. What was sealed with the one before cannot be opened any more.
+// newSealKey generates a new seal key. Data encrypted with the previous one can no longer be
+// decrypted.
 func (k *caKeyStore) newSealKey() ([]byte, error) {
 	sealKey := make([]byte, sealKeySize)
 	rand.Read(sealKey)
@@ -110,7 +118,8 @@ func (k *caKeyStore) newSealKey() ([]byte, error) {
 	return sealKey, nil
 }
 
-// saveSealedKey has the cluster's first server find the sealed key at its next start, too, before it has read its log. nil changes nothing.
+// saveSealedKey writes the encrypted CA key to disk on the bootstrap server, so that it is
+// available at the next start before the log is read. A nil key changes nothing.
 func (k *caKeyStore) saveSealedKey(sealed []byte) error {
 	if sealed == nil || !isBootstrapDir(k.dir) {
 		return nil
@@ -125,7 +134,7 @@ func (k *caKeyStore) saveSealedKey(sealed []byte) error {
 	return nil
 }
 
-// sealedKey is the sealed key, nil if this server has none yet.
+// sealedKey returns the encrypted CA key, or nil if this server has none yet.
 func (k *caKeyStore) sealedKey() ([]byte, error) {
 	if sealed := k.sealedInState(); sealed != nil {
 		return sealed, nil
@@ -140,10 +149,10 @@ func (k *caKeyStore) sealedKey() ([]byte, error) {
 	return sealed, nil
 }
 
-// errNoCAKey says that this server cannot issue certificates yet.
+// errNoCAKey means that this server cannot issue certificates yet.
 var errNoCAKey = errors.New("this server has not received the CA key yet")
 
-// open is the authority.
+// open decrypts the CA key and returns the CA.
 func (k *caKeyStore) open() (*pki.Authority, error) {
 	sealed, err := k.sealedKey()
 	if err != nil {
@@ -163,7 +172,7 @@ func (k *caKeyStore) open() (*pki.Authority, error) {
 	return authority, nil
 }
 
-// Lost says for people what this server has lost that it cannot do without, "" if nothing.
+// Lost returns a message for operators if this server has lost the CA key, and "" otherwise.
 func (s *Server) Lost() string {
 	if _, err := s.caKeys.open(); err != nil && !errors.Is(err, errNoCAKey) {
 		return "This server has lost the cluster's CA key: while it is the leader, variables cannot be read or written, and no node can join. " + err.Error()
@@ -171,12 +180,14 @@ func (s *Server) Lost() string {
 	return ""
 }
 
-// certRenewalInterval is how often runCertRenewal looks: often enough for a clock that was corrected by years.
+// certRenewalInterval is how often runCertRenewal checks the certificate. It is short, to handle a
+// clock that was corrected by years.
 const certRenewalInterval = time.Minute
 
-// runCertRenewal renews this server's certificate in time, until ctx ends, as long as no other server leads: the leader is
-// asked by all nodes, and its clock is the one that the cluster works by. One that issued certificates to itself by a clock that
-// is years off would shut itself out. What fails is tried again.
+// runCertRenewal renews this server's certificate when it is due, until ctx is done, and retries
+// failures. It does nothing while another server is the leader: all nodes then renew with the
+// leader, whose clock the cluster relies on. A server that issued its own certificate with a clock
+// that is years off would lock itself out.
 func (s *Server) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool) error {
 	failing := false
 	for planner.Pause(ctx, certRenewalInterval); ctx.Err() == nil; planner.Pause(ctx, certRenewalInterval) {
@@ -192,13 +203,14 @@ func (s *Server) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool
 	return nil
 }
 
-// hasRemoteLeader reports whether another server leads.
+// hasRemoteLeader reports whether another server is the leader.
 func (s *Server) hasRemoteLeader() bool {
 	id := s.Leadership().ID
 	return !id.IsZero() && id != s.config.Identity.ID()
 }
 
-// renewCertificate replaces the node's certificate when half of its life is over, or if it is of a time to come.
+// renewCertificate replaces the node's certificate if half of its lifetime has passed or it is not
+// yet valid.
 func (s *Server) renewCertificate(now time.Time) error {
 	identity := s.config.Identity
 	if !identity.Due(now) {

@@ -57,7 +57,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 		if again.Leaf().SerialNumber.Cmp(first.Leaf.SerialNumber) == 0 {
 			t.Error("the renewed certificate is not on disk")
 		}
-		// A clock that was set back by years makes certificates of a time to come; they are replaced.
+		// After the clock is set back by years, the certificate is not yet valid and is replaced.
 		s.config.Identity = again
 		if err := s.renewCertificate(time.Now().AddDate(-2, 0, 0)); err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- s.runCertRenewal(ctx, led.Load) }()
 		first := identity.Leaf()
-		<-time.After(2 * 365 * 24 * time.Hour) // as when the clock jumps
+		<-time.After(2 * 365 * 24 * time.Hour) // simulates a clock jump
 		synctest.Wait()
 		if identity.Leaf() != first {
 			t.Error("led by another server it issued a certificate to itself")
@@ -101,7 +101,7 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 	})
 }
 
-// TestDamagedSealKeyIsRegenerated: a file that was cut off is no seal, and the leader seals for no such one.
+// A truncated seal key is invalid, and the leader would reject it.
 func TestDamagedSealKeyIsRegenerated(t *testing.T) {
 	v := caKeyStore{dir: t.TempDir()}
 	for _, before := range [][]byte{nil, {}, make([]byte, sealKeySize-1), make([]byte, sealKeySize+1)} {

@@ -1,3 +1,5 @@
+// This file lets a follower catch up with the leader before it serves a read.
+
 package server
 
 import (
@@ -11,7 +13,7 @@ const (
 	// catchUpTimeout is how long a follower waits for entries that the leader has applied. In an
 	// idle cluster it learns of a commit after up to twice commitTimeout.
 	catchUpTimeout = 3 * commitTimeout
-	// catchUpPoll is the interval at which it checks for them.
+	// catchUpPoll is the interval at which the follower checks for these entries.
 	catchUpPoll = 5 * time.Millisecond
 )
 

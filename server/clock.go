@@ -1,3 +1,6 @@
+// This file computes the cluster time, which tolerates clock skew, and garbage-collects expired ACL
+// tokens.
+
 package server
 
 import (
@@ -12,33 +15,36 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Whether somebody may still do something is not judged by one machine's clock: one that is years ahead would lock everybody out, and
-// one that woke up in 1970 would let in who has no business here any more. The time that counts is the middle one of the servers' clocks. Of
-// two it is the later one: clocks that lost their battery are behind. Each server asks the others, and counts on by itself meanwhile.
+// Expiry is not decided by a single host's clock. A clock that is years ahead would lock everyone
+// out, and one that was reset to 1970 would accept expired tokens. The cluster time is therefore
+// the median of the servers' clocks. With two clocks it is the later one, because a clock that lost
+// its battery is behind. Each server queries the others periodically and extrapolates in between.
 
 const (
-	// clockSyncInterval is between two times that a server asks the others what time it is. After its start it asks more often: they may be
-	// starting too. The first rest is firstClockSyncDelay, each following one twice as long.
+	// clockSyncInterval is the time between queries of the other servers' clocks. After startup a
+	// server queries more often, because the others may be starting too: the delay starts at
+	// firstClockSyncDelay and doubles.
 	clockSyncInterval   = time.Minute
 	firstClockSyncDelay = time.Second
-	// clockReadingTTL is how long their answers count while none of them answers any more.
+	// clockReadingTTL is how long the last reading stays valid while no other server responds.
 	clockReadingTTL = time.Hour
 )
 
-// clockReading is the cluster's time as it was at a moment. How long ago that is does not depend on what this machine's clock is set to.
+// clockReading is the cluster time at a local instant. The time elapsed since then is measured with
+// the monotonic clock, so setting the host's clock does not affect it.
 type clockReading struct{ cluster, local time.Time }
 
-// skew is how much later this machine's clock says that it is than it does, a duration such as "17520h". Only a program that is built to see what
-// a wrong clock does has one (-ldflags "-X …/server.skew=17520h").
+// skew is an offset added to the host's clock, a duration such as "17520h". It is set only in
+// binaries built to test clock skew (-ldflags "-X …/server.skew=17520h").
 var skew string
 
-// hostClock is what this machine's clock says.
+// hostClock returns the time according to this host's clock.
 func hostClock() time.Time {
 	off, _ := time.ParseDuration(skew)
 	return time.Now().Add(off)
 }
 
-// Time is the time by which the cluster says that something has ended.
+// Time returns the cluster time, which decides whether something has expired.
 func (s *Server) Time() time.Time {
 	if r := s.clock.Load(); r != nil {
 		return r.cluster.Add(time.Since(r.local))
@@ -46,7 +52,7 @@ func (s *Server) Time() time.Time {
 	return s.now()
 }
 
-// syncClock compares this server's clock with those of the others, until ctx ends.
+// syncClock compares this server's clock with those of the other servers until ctx is done.
 func (s *Server) syncClock(ctx context.Context) error {
 	skewed := false
 	for delay := firstClockSyncDelay; ctx.Err() == nil; delay = min(2*delay, clockSyncInterval) {
@@ -70,7 +76,8 @@ func (s *Server) syncClock(ctx context.Context) error {
 	return nil
 }
 
-// medianTime is the middle one of the own time and those that other servers say, of two the later. It is not known if nobody says one.
+// medianTime returns the median of the local time and the times that other servers report, or the
+// later of the two middle values. known is false if no other server reports a time.
 func medianTime(own time.Time, others []Progress) (at time.Time, known bool) {
 	all := []time.Time{own}
 	for _, remote := range others {
@@ -83,14 +90,15 @@ func medianTime(own time.Time, others []Progress) (at time.Time, known bool) {
 }
 
 const (
-	// tokenGCInterval is between two looks at which tokens have ended.
+	// tokenGCInterval is the time between checks for expired ACL tokens.
 	tokenGCInterval = 5 * time.Minute
-	// expiredTokenRetention is how long a token stays to be seen after its end. As long must this server have led: a clock that was
-	// wrong may be put right meanwhile, and what is forgotten does not come back.
+	// expiredTokenRetention is how long a token stays visible after it expires. This server must
+	// also have been the leader for that long before it deletes any: a wrong clock may be corrected
+	// meanwhile, and deletion is permanent.
 	expiredTokenRetention = time.Hour
 )
 
-// gcExpiredTokens forgets tokens that ended long ago, until ctx ends.
+// gcExpiredTokens deletes ACL tokens that expired long ago, until ctx is done.
 func (s *Server) gcExpiredTokens(ctx context.Context) error {
 	for planner.Pause(ctx, expiredTokenRetention); ctx.Err() == nil; planner.Pause(ctx, tokenGCInterval) {
 		for more := true; more && ctx.Err() == nil; {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestClusterTimeIsMedianOfClocks: how far each server's clock is off, the own one first, and how far the cluster's time is.
+// Each case lists the offsets of the servers' clocks, the local one first, and the expected offset
+// of the cluster time.
 func TestClusterTimeIsMedianOfClocks(t *testing.T) {
 	const (
 		year   = 365 * 24 * time.Hour
@@ -42,7 +43,7 @@ func TestClusterTimeIsMedianOfClocks(t *testing.T) {
 	}
 }
 
-// TestSkewedClockDoesNotAffectClusterTime: the server that has it goes by the others, and they do not go by it.
+// The server with the wrong clock uses the time of the others, and they ignore its clock.
 func TestSkewedClockDoesNotAffectClusterTime(t *testing.T) {
 	t.Parallel()
 	const years = 2 * 365 * 24 * time.Hour

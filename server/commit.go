@@ -1,3 +1,5 @@
+// This file commits commands to the Raft log and verifies leadership on behalf of callers.
+
 package server
 
 import (
@@ -14,28 +16,29 @@ import (
 )
 
 const (
-	// applyTimeout is how long a command may wait to be taken by Raft before its caller is told to try again.
+	// applyTimeout is how long a command may wait for Raft to accept it before the caller is asked
+	// to retry.
 	applyTimeout = 10 * time.Second
-	// maxInFlight bounds the commands that Raft has taken and not yet answered.
+	// maxInFlight limits the commands that Raft has accepted and not yet completed.
 	maxInFlight = 256
 )
 
-// committer stands between callers, who may leave at any time, and Raft, whose answers must be waited for: its futures
-// have no channel to select on. The committer's goroutines are those of run; a caller that leaves leaves nothing
-// behind.
+// committer sits between callers, which may cancel at any time, and Raft, whose futures must be
+// waited for and have no channel to select on. All of its goroutines belong to run, so a caller
+// that cancels leaks nothing.
 type committer struct {
 	raft           *raft.Raft
 	self           raft.ServerID
 	acks           *leaderAcks
 	commands       chan commitRequest
-	verifyRequests chan chan<- verifyResult // that this server leads
+	verifyRequests chan chan<- verifyResult // requests to verify leadership
 	stopped        chan struct{}            // closed when run has returned
 }
 
-// commitRequest is one entry on its way into the log.
+// commitRequest is an encoded entry that waits to be appended to the log.
 type commitRequest struct {
 	data []byte
-	done chan<- commitResult // has room for one
+	done chan<- commitResult // has capacity 1
 }
 
 type commitResult struct {
@@ -43,13 +46,14 @@ type commitResult struct {
 	err   error
 }
 
-// inflightCommit is a command that Raft has taken.
+// inflightCommit is a command that Raft has accepted.
 type inflightCommit struct {
 	future raft.ApplyFuture
 	done   chan<- commitResult
 }
 
-// verifyResult is the term in which this server leads, or why it may not.
+// verifyResult is the term in which this server is the leader, or the reason why that could not be
+// verified.
 type verifyResult struct {
 	term uint64
 	err  error
@@ -59,7 +63,8 @@ func newCommitter(r *raftNode) *committer {
 	return &committer{raft: r.raft, self: r.self, acks: r.transport.acks, commands: make(chan commitRequest), verifyRequests: make(chan chan<- verifyResult), stopped: make(chan struct{})}
 }
 
-// run serves callers until ctx ends and Raft has answered for all it was given. It may be called once.
+// run serves callers until ctx is done and Raft has completed all submitted commands. It must be
+// called only once.
 func (c *committer) run(ctx context.Context) error {
 	defer close(c.stopped)
 	group := new(errgroup.Group)
@@ -70,7 +75,7 @@ func (c *committer) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// submit hands commands to Raft in the order in which they come. Raft itself writes what waits there with one sync.
+// submit passes commands to Raft in arrival order. Raft batches the waiting commands into one sync.
 func (c *committer) submit(ctx context.Context, inflight chan<- inflightCommit) {
 	for {
 		select {
@@ -82,7 +87,7 @@ func (c *committer) submit(ctx context.Context, inflight chan<- inflightCommit) 
 	}
 }
 
-// collectResults waits for Raft's answers, which come in order, and passes them on.
+// collectResults waits for Raft's results, which arrive in order, and delivers them to the callers.
 func collectResults(inflight <-chan inflightCommit) {
 	for f := range inflight {
 		if err := f.future.Error(); err != nil {
@@ -93,7 +98,7 @@ func collectResults(inflight <-chan inflightCommit) {
 	}
 }
 
-// serveVerifyRequests asks the other servers whether this one still leads, once for all callers who have come by then.
+// serveVerifyRequests verifies leadership once for each batch of waiting callers.
 func (c *committer) serveVerifyRequests(ctx context.Context) {
 	for {
 		var waiting []chan<- verifyResult
@@ -118,10 +123,12 @@ func (c *committer) serveVerifyRequests(ctx context.Context) {
 	}
 }
 
-// ackRecheckInterval is how long the others may take to agree before Raft is asked whether it leads at all by now.
+// ackRecheckInterval is how long to wait for a quorum of acknowledgements before asking Raft again
+// whether this server is still the leader.
 const ackRecheckInterval = 50 * time.Millisecond
 
-// verifyLeader asks the other servers. Raft sends the question, and says when this server leads no more.
+// verifyLeader waits until a quorum acknowledges this server as the leader. Raft sends the
+// requests, and reports a loss of leadership.
 func (c *committer) verifyLeader() verifyResult {
 	round := c.acks.startRound()
 	for {
@@ -174,7 +181,8 @@ func (c *committer) apply(ctx context.Context, text []byte) (state.Reply, error)
 	}
 }
 
-// verify returns when the other servers have agreed, after the call, that this one leads, and in which term it does.
+// verify waits until a quorum has acknowledged this server as the leader after the call began, and
+// returns the term.
 func (c *committer) verify(ctx context.Context) (term uint64, err error) {
 	done := make(chan verifyResult, 1)
 	select {
@@ -192,7 +200,7 @@ func (c *committer) verify(ctx context.Context) (term uint64, err error) {
 	}
 }
 
-// translateRaftError gives Raft's errors the cluster's codes and words.
+// translateRaftError converts Raft's errors to the cluster's error codes and messages.
 func translateRaftError(err error) error {
 	switch {
 	case err == nil:

@@ -1,3 +1,5 @@
+// This file tracks whether nodes that stopped sending heartbeats are disconnected or down.
+
 package server
 
 import (
@@ -11,8 +13,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// watchDisconnected keeps the status of nodes that are not alive true: such a node is disconnected while something on it is
-// waited for, else down. For planning the two are the same, so nothing is planned anew.
+// watchDisconnected maintains the status of nodes that are not alive. Such a node is disconnected
+// while one of its allocations may still reconnect, and down otherwise. The scheduler treats both
+// alike, so the change creates no evaluations.
 func (s *Server) watchDisconnected(ctx context.Context) error {
 	for ctx.Err() == nil {
 		snapshot := s.Snapshot()
@@ -21,7 +24,7 @@ func (s *Server) watchDisconnected(ctx context.Context) error {
 			if node.Alive() {
 				continue
 			}
-			if len(keys) == 1 { // without such a node the allocations are of no interest
+			if len(keys) == 1 { // allocations matter only if some node is not alive
 				keys = append(keys, state.TableKey(state.Allocs))
 			}
 			status := cluster.AbsentStatus(snapshot.AllocsByNode(node.ID))
@@ -40,15 +43,15 @@ func (s *Server) watchDisconnected(ctx context.Context) error {
 	return nil
 }
 
-// isNodeAlive reports whether the leader believes that the node is there.
+// isNodeAlive reports whether the state records the node as alive.
 func isNodeAlive(snapshot *state.Snapshot, id cluster.ID) bool {
 	node := snapshot.Node(id)
 	return node != nil && node.Alive()
 }
 
-// lastAcknowledged is the latest that the node may have been told, by this leader or one before it, that its lease is
-// renewed. It is not in the state, since the next leader's clock may be another: each counts from its own beginning at
-// the earliest.
+// lastAcknowledged returns the latest time at which this leader or an earlier one may have
+// confirmed the node's lease. The time is not stored in the state, because the next leader's clock
+// may differ. Each leader counts from the start of its own term at the earliest.
 func (l *leaseTable) lastAcknowledged(id cluster.ID) time.Time {
 	last := l.lastRenewal(id)
 	l.mu.Lock()
@@ -59,8 +62,9 @@ func (l *leaseTable) lastAcknowledged(id cluster.ID) time.Time {
 	return last
 }
 
-// affectedJobs are the jobs that the coming or going of the node concerns: those with work on it, be it only ending or the
-// job purged, those whose only instance was lost with it, and every system job, which may fit it now.
+// affectedJobs returns the jobs to evaluate when the node comes or goes: jobs with allocations on
+// it (even if they are stopping or the job was purged), jobs whose only allocation was lost with
+// it, and all system jobs, which may now fit on it.
 func affectedJobs(snapshot *state.Snapshot, node cluster.ID) []*cluster.Job {
 	jobs := map[cluster.JobKey]*cluster.Job{}
 	for alloc := range snapshot.AllocsByNode(node) {

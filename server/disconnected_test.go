@@ -9,8 +9,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// disconnectNode runs one instance of a job with that disconnect block on two nodes, and has the leader give up the node that
-// has it. It returns the instance, and when its node was heard of last.
+// disconnectNode runs one allocation with the given disconnect block in a cluster of two nodes, and
+// has the leader mark its node down. It returns the allocation and the time of that node's last
+// heartbeat.
 func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, original cluster.ID, lastHeard time.Time) {
 	l = startOffline(t, t.TempDir())
 	l.registerNode(nodeID, 1000)
@@ -25,10 +26,11 @@ func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, 
 	})
 	a := activeAllocs(sn, "web")[0]
 	stops[a.NodeID]()
-	lastHeard = time.Now() // the lease is renewed after that, on a slow machine long before the answer is here
+	lastHeard = time.Now() // the lease is renewed after this, on a slow host long before the response arrives
 	_, err := l.Heartbeat(t.Context(), a.NodeID)
 	l.must(err)
-	// The leader may have changed the node since sn, on a slow machine also by believing in it anew: what it is now is given up.
+	// The leader may have changed the node since sn, on a slow host even by marking it ready again,
+	// so use its current version.
 	l.must(l.markDown(t.Context(), l.Snapshot().Node(a.NodeID), "test"))
 	if status := l.Snapshot().Node(a.NodeID).Status; status != cluster.NodeStatusDisconnected {
 		t.Errorf("the node that was given up is %s", status)
@@ -37,7 +39,7 @@ func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, 
 	return l, a.ID, lastHeard
 }
 
-// replacementAlloc is the instance that runs and is not the given one, nil if there is none.
+// replacementAlloc returns the running allocation other than original, or nil.
 func replacementAlloc(sn *state.Snapshot, original cluster.ID) *cluster.Allocation {
 	for _, a := range activeAllocs(sn, "web") {
 		if a.ID != original && a.ClientStatus == cluster.ClientRunning {
@@ -53,7 +55,7 @@ func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
 	sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return replacementAlloc(sn, original) != nil })
 	replacement, node := replacementAlloc(sn, original), sn.Alloc(original).NodeID
 	news := []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}
-	l.must(l.Report(t.Context(), node, news)) // before the leader believes in it
+	l.must(l.Report(t.Context(), node, news)) // before the leader marks the node ready
 	if status := l.Snapshot().Alloc(original).ClientStatus; status != cluster.ClientUnknown {
 		t.Errorf("a node that is not believed in made its allocation %v", status)
 	}
@@ -68,7 +70,8 @@ func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
 	}
 }
 
-// What has its data on one node alone is given to nobody meanwhile, so the node that is back keeps it running.
+// An allocation whose data is on a single node is not replaced, so it keeps running when the node
+// reconnects.
 func TestReconnectingNodeKeepsAllocWithHostVolume(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
@@ -137,7 +140,8 @@ func TestFencedAllocIsReplacedAfterDeadline(t *testing.T) {
 	})
 }
 
-// What a new leader heard as a follower does not count: the one before it may have renewed the lease later.
+// Heartbeats that a new leader received as a follower do not count, because the previous leader may
+// have renewed the lease later.
 func TestNewLeaderRestartsLeaseClock(t *testing.T) {
 	var l leaseTable
 	started := time.Now()

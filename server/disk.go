@@ -1,3 +1,5 @@
+// This file detects a full or failing disk under the Raft log.
+
 package server
 
 import (
@@ -10,8 +12,8 @@ import (
 // minFreeSpace is the free space below which a disk counts as full.
 const minFreeSpace = 1 << 20
 
-// diskProblem says why the log cannot be written and what to do, or is "". A full disk is reported
-// even if the last write succeeded: small entries still fit into free pages of the file.
+// diskProblem describes why the log cannot be written and what to do, or returns "". A full disk is
+// reported even if the last write succeeded: small entries still fit into free pages of the file.
 func (l *logStore) diskProblem() string {
 	dir, err := filepath.Dir(l.path), l.writeError()
 	free, known := freeSpace(dir)

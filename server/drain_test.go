@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// drain begins, changes or ends the drain of a node.
+// drain starts, changes or cancels the drain of a node.
 func (s *testServer) drain(id cluster.ID, spec *cluster.DrainSpec) {
 	s.t.Helper()
 	now := time.Now()
@@ -22,7 +22,7 @@ func (s *testServer) drain(id cluster.ID, spec *cluster.DrainSpec) {
 	s.must(err)
 }
 
-// allocsOnNode are the job's allocations on the node whose tasks may be running.
+// allocsOnNode returns the job's allocations on the node whose tasks may be running.
 func allocsOnNode(sn *state.Snapshot, job string, id cluster.ID) (allocs []*cluster.Allocation) {
 	for a := range sn.AllocsByNode(id) {
 		if a.JobID() == job && a.Occupies() {
@@ -32,20 +32,20 @@ func allocsOnNode(sn *state.Snapshot, job string, id cluster.ID) (allocs []*clus
 	return allocs
 }
 
-// drainEndedWith reports whether the node's drain has come to that end.
+// drainEndedWith reports whether the node's drain has ended with the given status.
 func drainEndedWith(sn *state.Snapshot, id cluster.ID, status string) bool {
 	n := sn.Node(id)
 	return n.DrainStrategy == nil && n.LastDrain != nil && n.LastDrain.Status == status
 }
 
-// setEligible says whether a node may take new work.
+// setEligible sets a node's scheduling eligibility.
 func (s *testServer) setEligible(id cluster.ID, eligibility string) {
 	s.t.Helper()
 	_, err := s.Apply(context.Background(), &state.NodeEligibility{At: 1, ID: id, Eligibility: eligibility})
 	s.must(err)
 }
 
-// withJobType is a job of another type.
+// withJobType returns a copy of the job with another type.
 func withJobType(job *cluster.Job, kind string) *cluster.Job {
 	next := cluster.DefaultJob(kind)
 	next.ID, next.Name = job.ID, job.Name
@@ -55,7 +55,8 @@ func withJobType(job *cluster.Job, kind string) *cluster.Job {
 	return &next
 }
 
-// Services leave one by one, system jobs when nothing else is left, and the diary says so.
+// Service allocations migrate one by one, system allocations stop last, and the node events record
+// it.
 func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
@@ -105,7 +106,7 @@ func healthyAllocs(sn *state.Snapshot, job string) []*cluster.Allocation {
 	return slices.DeleteFunc(activeAllocs(sn, job), func(a *cluster.Allocation) bool { return a.Health != cluster.HealthHealthy })
 }
 
-// Nothing of a drain is in the leader's memory: one that begins in the middle goes on.
+// The leader keeps no drain state in memory, so a new leader continues a drain in progress.
 func TestDrainSurvivesLeaderRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -132,7 +133,7 @@ func TestDrainSurvivesLeaderRestart(t *testing.T) {
 	}
 }
 
-// Without room elsewhere services stay, and a batch job stays anyway, until the deadline.
+// Until the deadline, services stay if there is no capacity elsewhere, and batch jobs always stay.
 func TestDrainEndsAtDeadline(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
@@ -175,7 +176,7 @@ func TestDrainEndsAtDeadline(t *testing.T) {
 	l.eventually("all to run again", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "web")) == 2 })
 }
 
-// A drain without a wait takes all at once, but for what it is told to leave.
+// A forced drain stops all allocations at once, except those that it is asked to ignore.
 func TestForcedDrainCanIgnoreSystemJobs(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())

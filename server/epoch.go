@@ -1,3 +1,5 @@
+// This file implements epochs, which fence off old servers after recovery from a lost quorum.
+
 package server
 
 import (
@@ -21,65 +23,71 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// When the quorum is lost for good, `cluster recover` re-forms the cluster from the copy of one server, in a new epoch.
-// The epoch says which history is valid (see cluster.NextEpoch). It stands in a file of each server, in the state, and
-// in what servers say by gossip. Only the word of a server's certificate counts there: a client could otherwise switch
-// all servers off.
+// When the quorum is lost permanently, `cluster recover` restarts the cluster from one server's
+// copy of the state, in a new epoch. The epoch identifies the valid history (see
+// cluster.NextEpoch). It is stored in a file on each server and in the state, and servers announce
+// it by gossip. Only announcements signed with a server certificate count; otherwise a client could
+// disable all servers.
 //
-//   - What is said in one epoch means nothing in another: connections of Raft and questions about progress begin with
-//     it.
-//   - A server that starts asks all others that it knows for their epoch before it stands for election. It follows
-//     meanwhile.
-//   - An old copy answers nothing, stale reads included. It is put aside only when a server of a newer epoch lives:
-//     otherwise it may be all that is left, and `cluster recover` goes on from it. Then the server begins anew within
-//     the agent's process (ErrAnew), and tasks notice nothing. Its seat comes as that of any new server.
+//   - Messages from one epoch are meaningless in another, so Raft connections and progress queries
+//     start with the epoch.
+//   - A starting server asks all known servers for their epoch before it stands for election. It
+//     acts as a follower meanwhile.
+//   - A server with a superseded copy serves nothing, not even stale reads. It moves its copy aside
+//     only when a server of a newer epoch is alive: otherwise the copy may be the last one, and
+//     `cluster recover` can continue from it. The server then restarts within the agent's process
+//     ([ErrAnew]), which does not affect tasks, and joins Raft like any new server.
 
-// ErrAnew says that Run ended so that Open can be called again, at once: it will go on from another copy of the state.
+// ErrAnew is returned by Run when the server must restart with another copy of the state. The
+// caller should call Open again immediately.
 var ErrAnew = errors.New("the server is restarting")
 
 const (
-	epochFileName   = "epoch.json" // epochFile, in the server's directory
+	epochFileName   = "epoch.json" // an epochFile, in the server's directory
 	logFileName     = "raft.db"
 	snapshotDirName = "snapshots"
-	oldEpochPrefix  = "old-epoch-" // directories of copies that are of no use any more; the newest is kept
-	metaEpoch       = "epoch"      // in the state: the epoch, JSON
+	oldEpochPrefix  = "old-epoch-" // prefix of the directories of superseded copies; only the newest is kept
+	metaEpoch       = "epoch"      // meta key of the epoch, as JSON
 )
 
 const (
-	// epochQueryTimeout is how long a server that starts asks the others for their epoch before it takes part in elections: a
-	// server of a newer epoch calls on it in this time (see epochAnnounceInterval).
+	// epochQueryTimeout is how long a starting server queries the others for their epoch before it
+	// takes part in elections. A server of a newer epoch contacts it within this time (see
+	// epochAnnounceInterval).
 	epochQueryTimeout  = 3 * time.Second
 	epochQueryInterval = 250 * time.Millisecond
-	// epochAnnounceInterval is how often the leader of a cluster that was re-formed looks for those who were left behind.
+	// epochAnnounceInterval is how often the leader of a recovered cluster tries to reach the
+	// servers that were left behind.
 	epochAnnounceInterval = time.Second
 )
 
-// epochFile is what a server knows of epochs, on disk.
+// epochFile is a server's persisted epoch information.
 type epochFile struct {
-	Epoch  uint64           // of this server's copy of the state
-	Known  uint64           // the newest that a server of the cluster said it has
-	Behind []cluster.ID     `json:",omitempty"` // servers that the newest re-forming left behind
-	Next   *epochTransition `json:",omitempty"` // what to do at the next start, nil: nothing
+	Epoch  uint64           // epoch of this server's copy of the state
+	Known  uint64           // newest epoch that any server of the cluster has reported
+	Behind []cluster.ID     `json:",omitempty"` // servers that the latest recovery left behind
+	Next   *epochTransition `json:",omitempty"` // transition to perform at the next start, or nil
 }
 
-// epochTransition is how a server comes into another epoch.
+// epochTransition describes how a server enters another epoch.
 type epochTransition struct {
 	Epoch  uint64
-	Reform bool         // its copy becomes that of the cluster; otherwise it is put aside
+	Reform bool         // recover the cluster from this copy; if false, move the copy aside
 	Behind []cluster.ID `json:",omitempty"`
-	Aside  string       `json:",omitempty"` // the directory for the copy that is put aside
+	Aside  string       `json:",omitempty"` // directory to move the copy to
 }
 
-// epochStore keeps a server's epoch. Its methods may be called concurrently.
+// epochStore persists a server's epoch. It is safe for concurrent use.
 type epochStore struct {
 	dir     string
-	changed chan struct{} // has room for one: Known or Next changed
+	changed chan struct{} // has capacity 1; signaled when Known or Next changes
 
 	mu   sync.Mutex // guards file
 	file epochFile
 }
 
-// openEpochStore reads the server's epoch, after doing what was decided before the server began anew.
+// openEpochStore reads the server's epoch, after performing any transition that was scheduled
+// before the restart.
 func openEpochStore(c *Config) (e *epochStore, recovered bool, err error) {
 	e = &epochStore{dir: c.Dir, changed: make(chan struct{}, 1)}
 	text, err := os.ReadFile(filepath.Join(c.Dir, epochFileName))
@@ -109,7 +117,7 @@ func openEpochStore(c *Config) (e *epochStore, recovered bool, err error) {
 	return e, next.Reform, nil
 }
 
-// write replaces the file, on disk and in memory.
+// write replaces the epoch file, on disk and in memory.
 func (e *epochStore) write(next epochFile) error {
 	text, err := json.Marshal(next)
 	if err == nil {
@@ -122,14 +130,15 @@ func (e *epochStore) write(next epochFile) error {
 	return nil
 }
 
-// current is what is known.
+// current returns the current epoch information.
 func (e *epochStore) current() epochFile {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.file
 }
 
-// observe takes in that a server of the cluster said it has the epoch. What cannot be written is still known until the end.
+// observe records an epoch that another server reported. If the write fails, the epoch is still
+// remembered in memory.
 func (e *epochStore) observe(epoch uint64) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -144,7 +153,7 @@ func (e *epochStore) observe(epoch uint64) error {
 	return err
 }
 
-// scheduleTransition writes down how the server goes on after it has begun anew.
+// scheduleTransition persists the transition to perform when the server restarts.
 func (e *epochStore) scheduleTransition(transition *epochTransition) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -157,15 +166,16 @@ func (e *epochStore) scheduleTransition(transition *epochTransition) error {
 func (e *epochStore) notify() {
 	select {
 	case e.changed <- struct{}{}:
-	default: // it is known already
+	default: // a signal is already pending
 	}
 }
 
-// isSuperseded reports whether this server's copy is of no use any more.
+// isSuperseded reports whether a newer epoch has invalidated this server's copy.
 func (f epochFile) isSuperseded() bool { return f.Known > f.Epoch }
 
-// recoverRaftState makes the copy in the server's directory that of a cluster in which this server alone decides. It may be done
-// twice. All that is in the log counts as decided: what was, is among it.
+// recoverRaftState rewrites the Raft state in the server's directory so that this server is the
+// only voter. It is idempotent. All log entries count as committed, which includes all that really
+// were.
 func recoverRaftState(c *Config, transition *epochTransition) error {
 	settings := newRaftConfig(c.Identity.ID(), c.Logger)
 	log, err := openLog(filepath.Join(c.Dir, logFileName), logLockTimeout)
@@ -188,7 +198,8 @@ func recoverRaftState(c *Config, transition *epochTransition) error {
 	return nil
 }
 
-// moveStateAside moves the log and its snapshots out of the way and forgets older copies. It may be done twice.
+// moveStateAside moves the log and its snapshots into a subdirectory and deletes older copies. It
+// is idempotent.
 func moveStateAside(dir string, transition *epochTransition) error {
 	aside := filepath.Join(dir, filepath.Base(transition.Aside))
 	if err := os.MkdirAll(aside, 0o700); err != nil {
@@ -214,10 +225,11 @@ func moveStateAside(dir string, transition *epochTransition) error {
 	return nil
 }
 
-// Epoch is that of this server's copy of the state.
+// Epoch returns the epoch of this server's copy of the state.
 func (s *Server) Epoch() uint64 { return s.epochs.current().Epoch }
 
-// Superseded is a newer epoch than this server's copy is of, 0 if none is known. Such a copy answers nothing.
+// Superseded returns the newest known epoch if it is newer than this server's, and 0 otherwise. A
+// superseded server rejects all requests.
 func (s *Server) Superseded() uint64 {
 	if now := s.epochs.current(); now.isSuperseded() {
 		return now.Known
@@ -225,7 +237,7 @@ func (s *Server) Superseded() uint64 {
 	return 0
 }
 
-// supersededReason says why this server's copy answers nothing, "" if it does.
+// supersededReason returns the reason why this server rejects all requests, or "" if it does not.
 func (s *Server) supersededReason() string {
 	now := s.epochs.current()
 	if !now.isSuperseded() {
@@ -235,14 +247,15 @@ func (s *Server) supersededReason() string {
 		"is reachable: bring one back, or continue from the newest remaining state with `cluster recover`", cluster.EpochNumber(now.Epoch), cluster.EpochNumber(now.Known))
 }
 
-// observeEpoch is told what another server says that it has.
+// observeEpoch records an epoch that another server reported, and logs any error.
 func (s *Server) observeEpoch(epoch uint64) {
 	if err := s.epochs.observe(epoch); err != nil {
 		s.logger.Error("cannot save the cluster's newer epoch", "epoch", cluster.EpochNumber(epoch), "err", err)
 	}
 }
 
-// otherServers are the servers that this one knows of: of Raft's configuration, of gossip and from before its start.
+// otherServers returns the other known servers, from the Raft configuration, from gossip and from
+// earlier runs.
 func (s *Server) otherServers() []cluster.ID {
 	var all []cluster.ID
 	if future := s.raftNode.raft.GetConfiguration(); future.Error() == nil {
@@ -262,8 +275,9 @@ func (s *Server) otherServers() []cluster.ID {
 	return slices.DeleteFunc(slices.Compact(all), func(id cluster.ID) bool { return id == s.config.Identity.ID() })
 }
 
-// watchEpoch keeps this server out of elections until the others have told their epoch, or had the time to, and for ever if its copy is
-// superseded. It ends with ErrAnew when the copy turns out to be that, or when the server should go on from another copy.
+// watchEpoch keeps this server out of elections until the other servers have reported their epoch
+// or the query times out, and permanently if its copy is superseded. It returns [ErrAnew] when the
+// copy becomes superseded, or when the server should continue from another copy.
 func (s *Server) watchEpoch(ctx context.Context) error {
 	superseded := s.epochs.current().isSuperseded()
 	if superseded {
@@ -294,7 +308,7 @@ func (s *Server) watchEpoch(ctx context.Context) error {
 				return err
 			}
 			return ErrAnew
-		case !superseded: // Raft may lead, follow or be asked for its vote: it must end, and after that it speaks with nobody
+		case !superseded: // Raft may be leading, following or voting, so it must stop; after the restart it talks to no peer
 			return ErrAnew
 		}
 		select {
@@ -306,7 +320,8 @@ func (s *Server) watchEpoch(ctx context.Context) error {
 	return nil
 }
 
-// newestEpoch is the newest epoch that a server has announced, and the newest of a server that lives.
+// newestEpoch returns the newest epoch that any server has announced, and the newest epoch of
+// another live server.
 func (s *Server) newestEpoch() (known, alive uint64) {
 	if s.config.NewestEpoch != nil {
 		known = s.config.NewestEpoch()
@@ -322,7 +337,8 @@ func (s *Server) newestEpoch() (known, alive uint64) {
 	return known, alive
 }
 
-// queryEpochs asks all other servers for their epoch, and tells them this one's, until each has answered or the time is over.
+// queryEpochs exchanges epochs with all other servers until each has responded or the timeout
+// expires.
 func (s *Server) queryEpochs(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, epochQueryTimeout)
 	defer cancel()
@@ -335,7 +351,8 @@ func (s *Server) queryEpochs(ctx context.Context) {
 	}
 }
 
-// exchangeEpochs asks the servers for their epoch and tells them this one's. It returns those that did not answer.
+// exchangeEpochs sends this server's epoch to the servers and records theirs. It returns the
+// servers that did not respond.
 func (s *Server) exchangeEpochs(ctx context.Context, servers []cluster.ID) (silent []cluster.ID) {
 	answered := make([]bool, len(servers))
 	var group sync.WaitGroup
@@ -356,10 +373,13 @@ func (s *Server) exchangeEpochs(ctx context.Context, servers []cluster.ID) (sile
 	return silent
 }
 
-// announceEpoch tells servers that a re-forming left behind of the epoch as soon as they come back, until ctx ends: two of them
-// might be a majority of what was, and they may know no address at which anybody answers. Gossip would need up to 15 s.
-// Cut off from all of the new epoch they do form the old cluster again, and no protocol can tell them: somebody said
-// that they were lost. That ends with the cut. For the leader.
+// announceEpoch sends the new epoch to the servers that a recovery left behind as soon as they
+// return, until ctx is done. Two of them could form a quorum of the old cluster, and they may know
+// no working address. Gossip would take up to 15 s.
+//
+// If they are partitioned from all servers of the new epoch, they do form the old cluster again
+// until the partition heals. No protocol can prevent that, because the operator declared them lost.
+// It runs on the leader.
 func (s *Server) announceEpoch(ctx context.Context) error {
 	for ctx.Err() == nil {
 		behind := s.serversLeftBehind()
@@ -372,7 +392,8 @@ func (s *Server) announceEpoch(ctx context.Context) error {
 	return nil
 }
 
-// serversLeftBehind are the servers that were left behind and have not come back.
+// serversLeftBehind returns the servers that the last recovery left behind and that have not
+// rejoined.
 func (s *Server) serversLeftBehind() []cluster.ID {
 	members, epoch := s.membersByID(), s.Epoch()
 	return slices.DeleteFunc(slices.Clone(s.epochs.current().Behind), func(id cluster.ID) bool {
@@ -381,7 +402,7 @@ func (s *Server) serversLeftBehind() []cluster.ID {
 	})
 }
 
-// storeEpoch writes the epoch into the state. For the leader.
+// storeEpoch writes the epoch into the state. It runs on the leader.
 func (s *Server) storeEpoch(ctx context.Context) error {
 	epoch := s.Epoch()
 	text, err := json.Marshal(epoch)

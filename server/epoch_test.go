@@ -23,32 +23,32 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// testCluster is a cluster of real servers on real sockets. Gossip is the realm itself: each server sees those that run, and of those that
-// have ended what they said last, unless it is deaf.
+// testCluster is a cluster of real servers on real sockets, with fake gossip. Unless it is in
+// noGossip, each server sees the running servers and the last records of stopped ones.
 type testCluster struct {
 	t           testing.TB
 	authority   *pki.Authority
 	dir         string
 	closingAddr string                 // an address that closes every connection
-	clockOffset map[byte]time.Duration // how far clocks of servers are ahead, set before they start
-	version     map[byte]string        // that servers say they run, and
-	commands    map[byte]int           // the newest that they know; set before they start
-	remembered  cluster.Record         // what the servers' disks have of others of whom gossip knows nothing
+	clockOffset map[byte]time.Duration // clock offsets of servers; set before they start
+	version     map[byte]string        // versions that servers announce
+	commands    map[byte]int           // newest command kinds that they support; set before they start
+	remembered  cluster.Record         // the record that servers have on disk for peers that gossip does not know
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	members  map[cluster.ID]cluster.Member
 	changed  chan struct{}
-	noGossip map[cluster.ID]bool // hear of nobody by gossip
-	moved    map[cluster.ID]bool // their addresses are known to nobody else
+	noGossip map[cluster.ID]bool // servers that receive no gossip
+	moved    map[cluster.ID]bool // servers whose addresses are unknown to the others
 }
 
-// clusterServer is one server of a realm.
+// clusterServer is one server of a testCluster.
 type clusterServer struct {
 	*testCluster
 	*Server
 	id    cluster.ID
 	log   *logBuffer
-	ended chan error // what Run returned
+	ended chan error // receives the result of Run
 	stop  func()
 }
 
@@ -57,7 +57,8 @@ func newTestCluster(t testing.TB) *testCluster {
 		noGossip: map[cluster.ID]bool{}, moved: map[cluster.ID]bool{}}
 }
 
-// closingListener returns the address of a listener that closes every connection without a response.
+// closingListener returns the address of a listener that closes every connection without a
+// response.
 func closingListener(t testing.TB) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -83,7 +84,7 @@ func closingListener(t testing.TB) string {
 
 func serverID(n byte) cluster.ID { return cluster.ID{n, 1, 2, 3, 4, 5, 0x46, 7, 0x88} }
 
-// updateGossip edits what gossip knows.
+// updateGossip changes the gossip state and notifies the servers.
 func (c *testCluster) updateGossip(edit func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -102,7 +103,7 @@ func (c *testCluster) address(id cluster.ID) (string, bool) {
 	return m.RPC, ok
 }
 
-// fakeMembers are what gossip tells one server.
+// fakeMembers is one server's view of the fake gossip.
 type fakeMembers struct {
 	*testCluster
 	self cluster.ID
@@ -135,7 +136,8 @@ func (e fakeMembers) Changed() <-chan struct{} {
 	return e.changed
 }
 
-// identity is that of the server, made at first use; the first server founds the cluster.
+// identity returns the server's identity, which it creates on first use. The first server
+// bootstraps the cluster.
 func (c *testCluster) identity(n byte) *link.Identity {
 	c.t.Helper()
 	id, dir := serverID(n), c.serverDir(n)
@@ -173,13 +175,14 @@ func (c *testCluster) must(err error) {
 	}
 }
 
-// start opens and runs a server. remembered are those that it knew before.
+// start opens and runs a server. remembered lists the servers that it knew in a previous run.
 func (c *testCluster) start(n byte, remembered ...byte) *clusterServer {
 	c.t.Helper()
 	return c.startAt(loopback()+":0", n, remembered...)
 }
 
-// loopback is an address of this process alone where there is one: elsewhere a port that a server has left may be taken by any connection.
+// loopback returns a loopback address unique to this process, where the OS has one. On a shared
+// address, any connection could take a port that a server has released.
 func loopback() string {
 	if runtime.GOOS != "linux" {
 		return "127.0.0.1"
@@ -188,7 +191,7 @@ func loopback() string {
 	return net.IPv4(127, byte(1+pid>>16&0x7f), byte(pid>>8), byte(pid)).String()
 }
 
-// startAt is start at an address.
+// startAt is like start, with a given address.
 func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clusterServer {
 	c.t.Helper()
 	listener, err := net.Listen("tcp", address)
@@ -258,7 +261,8 @@ func (c *testCluster) eventually(what string, holds func() bool) {
 	}
 }
 
-// recoverFrom begins the cluster anew from the copy of a server that has lost the others. A vote that one of them gave before may make it lead once more, for a moment.
+// recoverFrom recovers the cluster from a server that has lost its peers. It retries, because an
+// earlier vote can briefly make the server the leader again.
 func (c *testCluster) recoverFrom(s *clusterServer, older bool) (started *api.RecoverResponse) {
 	c.t.Helper()
 	c.eventually("no leader", func() bool {
@@ -271,7 +275,7 @@ func (c *testCluster) recoverFrom(s *clusterServer, older bool) (started *api.Re
 	return started
 }
 
-// waitForVoters waits until so many servers vote.
+// waitForVoters waits until the servers see n voters.
 func (c *testCluster) waitForVoters(n int, servers ...*clusterServer) {
 	c.t.Helper()
 	for _, s := range servers {
@@ -279,7 +283,7 @@ func (c *testCluster) waitForVoters(n int, servers ...*clusterServer) {
 	}
 }
 
-// writeMeta stores a fact through whichever of the servers leads.
+// writeMeta sets a meta key through whichever server is the leader.
 func writeMeta(r *testCluster, key string, servers ...*clusterServer) {
 	r.t.Helper()
 	r.eventually("a leader that writes", func() bool {
@@ -295,7 +299,7 @@ func writeMeta(r *testCluster, key string, servers ...*clusterServer) {
 
 func (s *clusterServer) has(key string) bool { return s.Snapshot().Meta(key) != nil }
 
-// waitForRestart waits until the server has ended to begin anew.
+// waitForRestart waits until Run has returned [ErrAnew].
 func (s *clusterServer) waitForRestart() {
 	s.t.Helper()
 	select {
@@ -309,14 +313,14 @@ func (s *clusterServer) waitForRestart() {
 	s.stop()
 }
 
-// startThreeServers are three voting servers.
+// startThreeServers starts a cluster of three voters.
 func startThreeServers(t testing.TB) (r *testCluster, a, b, c *clusterServer) {
 	r = newTestCluster(t)
 	a = r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	b, c = r.start(2), r.start(3)
 	r.waitForVoters(3, a, b, c)
-	r.eventually("the first to lead", func() bool { // on a slow machine another may have taken over meanwhile
+	r.eventually("the first to lead", func() bool { // on a slow host another server may have become the leader meanwhile
 		for _, s := range []*clusterServer{b, c} {
 			if s.Leadership().Self {
 				_, _ = s.Transfer(a.id)
@@ -327,8 +331,9 @@ func startThreeServers(t testing.TB) (r *testCluster, a, b, c *clusterServer) {
 	return r, a, b, c
 }
 
-// TestQuorumIsRecovered loses two of three servers, goes on with the third, and has the two come back with their old copies at
-// once, which would be a majority: neither ever answers from its copy, both follow the new epoch.
+// Two of three servers are lost, and the cluster is recovered from the third. The two then return
+// together with their old copies, which would form a quorum. Neither serves from its copy, and both
+// join the new epoch.
 func TestQuorumIsRecovered(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
@@ -349,7 +354,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 	if !a.Snapshot().Numbered(1) {
 		t.Error("short IDs that the other servers gave may come back")
 	}
-	// They know no address of the other side, and gossip has not met it.
+	// They know no address in the new epoch, and gossip has not reached them.
 	r.updateGossip(func() { r.moved[a.id], r.noGossip[b.id], r.noGossip[c.id] = true, true, true })
 	b, c = r.start(2, 1, 3), r.start(3, 1, 2)
 	b.waitForRestart()
@@ -377,7 +382,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 	}
 }
 
-// TestConcurrentRecoveriesConverge re-forms a cluster on two servers that are cut off from one another: one of the two copies wins.
+// Two partitioned servers each recover the cluster, and one of the two copies wins.
 func TestConcurrentRecoveriesConverge(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
@@ -403,7 +408,7 @@ func TestConcurrentRecoveriesConverge(t *testing.T) {
 		winner, loser, n = b, a, 1
 	}
 	r.updateGossip(func() { clear(r.noGossip); clear(r.moved) })
-	loser.waitForRestart() // once or twice: by the other's call, and when gossip has it
+	loser.waitForRestart() // once or twice: when the winner contacts it, and when gossip arrives
 	if loser = r.start(n); loser.Superseded() != 0 {
 		loser.waitForRestart()
 		loser = r.start(n)
@@ -411,7 +416,7 @@ func TestConcurrentRecoveriesConverge(t *testing.T) {
 	r.waitForVoters(2, winner, loser)
 }
 
-// TestSupersededServerRejectsRequests starts a server whose copy is superseded while nobody of the new epoch answers.
+// The test starts a server with a superseded copy while no server of the new epoch is reachable.
 func TestSupersededServerRejectsRequests(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
@@ -424,7 +429,7 @@ func TestSupersededServerRejectsRequests(t *testing.T) {
 	if !strings.Contains(c.Leadership().Refusal, "epoch 1") {
 		t.Errorf("an old copy answers: %+v", c.Leadership())
 	}
-	started, err := c.Recover(t.Context(), false) // which is how it goes on
+	started, err := c.Recover(t.Context(), false) // recovery is the way out
 	r.must(err)
 	if started.Epoch != 2 {
 		t.Errorf("re-formed as epoch %d, want 2", started.Epoch)
@@ -441,7 +446,7 @@ func TestCheckRecovery(t *testing.T) {
 		name   string
 		copies []Progress
 		older  bool
-		want   string // of the error
+		want   string // substring of the error
 	}{
 		{"alone", []Progress{{Node: a, Last: 10, LogTerm: 2}}, false, ""},
 		{"not there", []Progress{{Node: b, Last: 10, LogTerm: 2}}, false, "is unreachable"},
@@ -461,7 +466,7 @@ func TestCheckRecovery(t *testing.T) {
 	}
 }
 
-// TestNewServerJoinsRecoveredCluster has a server that knows of no epoch follow one.
+// A server without an epoch joins a recovered cluster.
 func TestNewServerJoinsRecoveredCluster(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -478,7 +483,8 @@ func TestNewServerJoinsRecoveredCluster(t *testing.T) {
 	r.eventually("the state", func() bool { return b.has("x") })
 }
 
-// TestBootstrapServerDoesNotBootstrapTwice has the first server put its copy aside: with -bootstrap it must follow, and not begin a log.
+// The bootstrap server moves its copy aside. Despite -bootstrap, it must then become a follower and
+// not create a new log.
 func TestBootstrapServerDoesNotBootstrapTwice(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
@@ -496,8 +502,8 @@ func TestBootstrapServerDoesNotBootstrapTwice(t *testing.T) {
 	r.eventually("the state", func() bool { return a.has("y") })
 }
 
-// TestLeadershipIsHandedOver stops the leader gracefully: a follower starts an election at its
-// request, without a heartbeat timeout. The test is not parallel, as Raft's timeouts run in real time.
+// The leader stops gracefully, and a follower starts an election at its request, without a
+// heartbeat timeout. The test is not parallel, as Raft's timeouts run in real time.
 func TestLeadershipIsHandedOver(t *testing.T) {
 	r, a, b, c := startThreeServers(t)
 	logged := map[*clusterServer]int{b: len(b.log.String()), c: len(c.log.String())}
@@ -515,7 +521,8 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 	}
 }
 
-// TestMayLeaveRejectsLastServer: not the last server. One whose others are silent for a moment, as after a cut, is not the last, and may soon.
+// The last server may not leave. A server whose peers are briefly unreachable is not the last one,
+// and gets a temporary error.
 func TestMayLeaveRejectsLastServer(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -543,7 +550,7 @@ func TestMayLeaveRejectsLastServer(t *testing.T) {
 	}
 }
 
-// TestDepartedNodeIsGarbageCollected: a node that left for good is no member any more, and is in no list once nothing runs there.
+// A node that left permanently loses its membership, and is deleted once it runs no allocations.
 func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -570,7 +577,7 @@ func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 
 func TestCheckRemovePeer(t *testing.T) {
 	for _, c := range []struct {
-		servers string // as TestNextMembershipChange has them; the first leads
+		servers string // in the notation of parsePeers; the first is the leader
 		id      byte
 		want    string
 	}{
@@ -591,7 +598,7 @@ func TestCheckRemovePeer(t *testing.T) {
 
 func shortID(n byte) cluster.ID { return cluster.ID{n} }
 
-// TestMoveStateAsideIsResumable does it half, then again.
+// The test starts from a half-finished move.
 func TestMoveStateAsideIsResumable(t *testing.T) {
 	dir := t.TempDir()
 	purpose := &epochTransition{Epoch: 1 << 32, Aside: oldEpochPrefix + "0-now"}
@@ -615,7 +622,7 @@ func TestMoveStateAsideIsResumable(t *testing.T) {
 	}
 }
 
-// TestHandshakeRejectsDifferentEpoch has servers of two epochs greet one another: both refuse, and the older learns of the newer.
+// Servers of different epochs both fail the handshake, and the older one learns the newer epoch.
 func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 	for _, c := range []struct{ local, remote uint64 }{{0, 0}, {1 << 32, 1 << 32}, {0, 1 << 32}, {2 << 32, 1 << 32}, {1<<32 | 1, 1<<32 | 2}} {
 		one := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.local}}
@@ -623,7 +630,7 @@ func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 		here, peer := net.Pipe()
 		answers := make(chan error, 1)
 		go func() { answers <- two.handshake(peer) }()
-		// a pipe has no buffer, so that two who speak at once would wait for each other
+		// A pipe has no buffer, so two simultaneous writers would deadlock.
 		err := one.handshake(bufferedConn{here})
 		if other := <-answers; (err == nil) != (c.local == c.remote) || (other == nil) != (err == nil) {
 			t.Errorf("%x meets %x: %v, %v", c.local, c.remote, err, other)

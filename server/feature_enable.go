@@ -1,3 +1,5 @@
+// This file enables new features in an upgraded cluster once all servers support them.
+
 package server
 
 import (
@@ -9,11 +11,13 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// featureCheckInterval is between two looks at whether all servers understand what a cluster of older ones does without.
+// featureCheckInterval is the time between checks whether all servers support a feature that is not
+// enabled yet.
 const featureCheckInterval = time.Second
 
-// enableFeatures gives a cluster that older servers founded what it does without, as soon as all of its servers understand it. It returns when nothing
-// is missing, or ctx ends. For the leader.
+// enableFeatures enables the features that a cluster bootstrapped by older servers lacks, as soon
+// as all servers support them. It returns when all are enabled or ctx is done. It runs on the
+// leader.
 func (s *Server) enableFeatures(ctx context.Context) error {
 	for _, establish := range []func(context.Context) (done bool, err error){s.enableAllocNumbering, s.initSigningKey} {
 		for ctx.Err() == nil {
@@ -30,8 +34,8 @@ func (s *Server) enableFeatures(ctx context.Context) error {
 	return nil
 }
 
-// enableAllocNumbering has no short ID of an allocation come back, see state.NumberAllocs. done is false while a server does not understand
-// it. For the leader.
+// enableAllocNumbering ensures that short allocation IDs are not reused; see state.NumberAllocs.
+// done is false while some server does not support it. It runs on the leader.
 func (s *Server) enableAllocNumbering(ctx context.Context) (done bool, err error) {
 	command := &state.NumberAllocs{At: time.Now().UnixNano(), Key: randomSeed(), Epoch: s.Epoch()}
 	if s.Snapshot().Numbered(command.Epoch) {

@@ -1,3 +1,5 @@
+// This file rotates the gossip encryption keys.
+
 package server
 
 import (
@@ -19,15 +21,16 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// MetaKeyring is where the state has the gossip's cluster.Keyring.
+// MetaKeyring is the meta key of the gossip keyring, a cluster.Keyring.
 const MetaKeyring = "gossip-keyring"
 
-// keyringPollInterval is between two looks at who holds a new keyring while one is spread.
+// keyringPollInterval is the time between checks whether all nodes have a new keyring.
 const keyringPollInterval = 250 * time.Millisecond
 
-// keyringAcks is which keyring each node said that it holds. It is only the leader's memory: nodes say it with each
-// question for the next one, so that a new leader hears it within 20 s. Who was down meanwhile gets the keyring the
-// same way, over port 4647, which needs no gossip.
+// keyringAcks records which keyring version each node has reported. It exists only in the leader's
+// memory. Nodes report their version with each blocking query for the next one, so a new leader
+// learns it within 20 s. A node that was down gets the keyring the same way, over port 4647, which
+// does not need gossip.
 type keyringAcks struct {
 	mu       sync.Mutex // guards held
 	versions map[cluster.ID]uint64
@@ -42,14 +45,15 @@ func (k *keyringAcks) record(node cluster.ID, version uint64) {
 	k.versions[node] = version
 }
 
-// missing are those of the nodes that are not known to hold the version or a later one.
+// missing returns the nodes that are not known to have the version or a later one.
 func (k *keyringAcks) missing(nodes []cluster.ID, version uint64) []cluster.ID {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(nodes), func(id cluster.ID) bool { return k.versions[id] >= version })
 }
 
-// nextKeyring is what follows the keyring now that these living nodes do not hold it yet; not ok: nothing.
+// nextKeyring returns the next step of a key rotation, given the live nodes that do not have ring
+// yet. ok is false if there is no step to take.
 func nextKeyring(ring cluster.Keyring, missing []cluster.ID) (next cluster.Keyring, ok bool) {
 	if len(missing) > 0 {
 		return ring, false
@@ -57,14 +61,14 @@ func nextKeyring(ring cluster.Keyring, missing []cluster.ID) (next cluster.Keyri
 	return ring.Next()
 }
 
-// gossipMembers are the nodes whose gossip must go on while keys change: those that live, as far as gossip knows, and belong to the cluster. Without
-// gossip it is this node.
+// gossipMembers returns the nodes whose gossip must keep working during a key rotation: the members
+// that are alive in gossip. Without gossip it returns this node.
 func (s *Server) gossipMembers() []cluster.ID {
 	if s.config.Members == nil {
 		return []cluster.ID{s.config.Identity.ID()}
 	}
 	var ids []cluster.ID
-	removed, _, _ := removedNodes(s.Snapshot()) // without them all count
+	removed, _, _ := removedNodes(s.Snapshot()) // on error, no node counts as removed
 	for _, m := range s.config.Members.Members() {
 		if _, gone := slices.BinarySearchFunc(removed, m.Node, cluster.ID.Compare); m.State == cluster.MemberAlive && !m.Left && !gone {
 			ids = append(ids, m.Node)
@@ -74,7 +78,7 @@ func (s *Server) gossipMembers() []cluster.ID {
 	return ids
 }
 
-// runKeyRotation leads a rotation of the gossip's key to its end, whenever one has begun, until ctx ends.
+// runKeyRotation completes any gossip key rotation that has started, until ctx is done.
 func (s *Server) runKeyRotation(ctx context.Context) error {
 	for ctx.Err() == nil {
 		sn := s.Snapshot()
@@ -103,7 +107,7 @@ func (s *Server) runKeyRotation(ctx context.Context) error {
 	return nil
 }
 
-// putKeyring replaces the keyring. That somebody else was faster is no error.
+// putKeyring replaces the keyring. Losing to a concurrent update is not an error.
 func (s *Server) putKeyring(ctx context.Context, old []byte, next cluster.Keyring) error {
 	text, err := json.Marshal(next)
 	if err != nil {
@@ -116,7 +120,7 @@ func (s *Server) putKeyring(ctx context.Context, old []byte, next cluster.Keyrin
 	return err
 }
 
-// initialKeyring is what the founder's gossip began with, or a new one.
+// initialKeyring returns the keyring that the bootstrap server's gossip started with, or a new one.
 func (s *Server) initialKeyring() cluster.Keyring {
 	if ring, err := link.ReadKeyring(s.config.Identity.Dir()); err == nil {
 		return ring
@@ -132,7 +136,8 @@ func newGossipKey() []byte {
 	return key
 }
 
-// RotateKeyring begins a rotation, for the same request once. For the leader.
+// RotateKeyring starts a gossip key rotation, at most once per request ID. It must be called on the
+// leader.
 func (s *Server) RotateKeyring(ctx context.Context, request string) (*api.KeyringView, error) {
 	err := s.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		ring, old, err := readMeta[cluster.Keyring](sn, MetaKeyring)
@@ -158,7 +163,7 @@ func (s *Server) RotateKeyring(ctx context.Context, request string) (*api.Keyrin
 	return s.KeyringView()
 }
 
-// KeyringView is the keyring as people see it.
+// KeyringView returns the keyring in its API form.
 func (s *Server) KeyringView() (*api.KeyringView, error) {
 	ring, _, err := readMeta[cluster.Keyring](s.Snapshot(), MetaKeyring)
 	if err != nil {
@@ -177,7 +182,8 @@ func (s *Server) KeyringView() (*api.KeyringView, error) {
 	return view, nil
 }
 
-// OwnKeyring is what the node that asks is told of the gossip's keys, and of the cluster. CodeUnavailable while there are none.
+// OwnKeyring returns the gossip keys and cluster settings that a node receives. It fails with
+// CodeUnavailable while there are no keys.
 func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
 	ring, _, err := readMeta[cluster.Keyring](sn, MetaKeyring)
 	if err != nil {
@@ -190,15 +196,19 @@ func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
 	return api.SelfKeyringResponse{Keyring: *ring, Removed: append([]cluster.ID{}, removed...), Closed: acl.IsClosed(sn)}, err
 }
 
-// caKeyFetchInterval is between two attempts of a server to get the authority's key.
+// caKeyFetchInterval is the time between a server's attempts to get the CA key.
 const caKeyFetchInterval = time.Second
 
-// leaderRequestTimeout is how long the leader may take to answer one.
+// leaderRequestTimeout limits a request from this server to the leader.
 const leaderRequestTimeout = 5 * time.Second
 
-// maintainCAKey gets the authority's key from the leader, sealed for this server, whenever this server does not have it, until ctx ends. Any server
-// may lead one day, and must issue certificates then. One that has lost its seal gets the key the same way. If it leads, it lets another one lead;
-// where there is none that has the key, it says what is lost, and waits for a backup.
+// maintainCAKey runs until ctx is done. Whenever this server does not have the CA key, it requests
+// the key from the leader, encrypted for this server. Any server may become the leader and must
+// then issue certificates.
+//
+// A server that has lost its seal key gets the CA key the same way. If it is the leader, it
+// transfers leadership first. If no other server has the key, it logs the consequences and waits
+// for a restore from a backup.
 func (s *Server) maintainCAKey(ctx context.Context) error {
 	transport := s.config.Dialer.Transport()
 	defer transport.CloseIdleConnections()
@@ -219,7 +229,7 @@ func (s *Server) maintainCAKey(ctx context.Context) error {
 		lost := !errors.Is(missing, errNoCAKey) && s.Leadership().Self
 		switch {
 		case lost && !handedOver && s.hasLiveSuccessor() && s.handOverLeadership() == nil:
-			handedOver = true // once: if that one has lost it, too, somebody must lead
+			handedOver = true // only once: if the successor has lost the key too, some server must still lead
 		case lost && !logged:
 			s.logger.Error("CA key is lost: variables cannot be read or written, nodes cannot join, certificates cannot be renewed, and backups cannot be saved",
 				"until", s.config.Identity.Leaf().NotAfter, "err", missing)
@@ -235,10 +245,11 @@ func (s *Server) maintainCAKey(ctx context.Context) error {
 	return nil
 }
 
-// Holds notes which keyring a node says that it has. For the leader.
+// Holds records the keyring version that a node reports. It must be called on the leader.
 func (s *Server) Holds(node cluster.ID, version uint64) { s.keyringAcks.record(node, version) }
 
-// requestCAKey gives the leader this server's seal.
+// requestCAKey sends this server's seal key to the leader, which stores the CA key encrypted with
+// it.
 func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) error {
 	leader := s.Leadership()
 	if leader.ID.IsZero() || leader.Self {
@@ -259,7 +270,7 @@ func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) 
 	if cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
 	}
-	// It may have joined after the backup from which the cluster went on: see readmit.
+	// This server may have joined after the restored backup was written; see readmit.
 	if _, again := client.Put(ctx, api.SelfRenew.URL(self.ID().String()), api.Query{}, api.SelfRenewRequest{Key: self.Leaf().RawSubjectPublicKeyInfo, Certificate: self.Leaf().Raw}, nil); again != nil {
 		return err
 	}

@@ -1,3 +1,5 @@
+// This file handles node heartbeats, node registration and node status changes.
+
 package server
 
 import (
@@ -9,8 +11,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Heartbeat renews a node's lease with this server, be it the leader or not. A node that was down is ready again when
-// the leader hears of it, and work that fits it is planned.
+// Heartbeat renews a node's lease with this server, whether or not it is the leader. When the
+// leader hears from a node that is down, the node becomes ready and the jobs that may fit on it are
+// evaluated.
 func (s *Server) Heartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
 	if err := CheckTrusted(s.Snapshot(), id); err != nil {
 		return link.Standing{}, err
@@ -19,10 +22,10 @@ func (s *Server) Heartbeat(ctx context.Context, id cluster.ID) (link.Standing, e
 	return s.heartbeatReply(ctx, id)
 }
 
-// heartbeatReply is what this server thinks of a node whose lease was renewed just now.
+// heartbeatReply returns this server's view of a node whose lease was just renewed.
 func (s *Server) heartbeatReply(ctx context.Context, id cluster.ID) (link.Standing, error) {
 	s.leases.awaitMarkDown(ctx, id)
-	if ctx.Err() != nil { // there may be none yet
+	if ctx.Err() != nil { // the decision may still be pending
 		return link.Standing{}, context.Cause(ctx)
 	}
 	reply := link.Standing{Leader: s.leading.Load() != nil && s.leaderCache.verify(ctx, s.Barrier)}
@@ -42,10 +45,11 @@ func (s *Server) heartbeatReply(ctx context.Context, id cluster.ID) (link.Standi
 	return reply, nil
 }
 
-// maxMarkReadyAttempts is how often it is tried to make a node ready while others change it.
+// maxMarkReadyAttempts limits the attempts to mark a node ready while it is modified concurrently.
 const maxMarkReadyAttempts = 5
 
-// markReady makes a node ready that is heard of and is not. Its heartbeats may come several ways at once: the first does it.
+// markReady sets a node's status to ready, unless it already is. Heartbeats may arrive by several
+// routes at once; the first one makes the change.
 func (s *Server) markReady(ctx context.Context, id cluster.ID, why string) (err error) {
 	for range maxMarkReadyAttempts {
 		node := s.Snapshot().Node(id)
@@ -59,10 +63,10 @@ func (s *Server) markReady(ctx context.Context, id cluster.ID, why string) (err 
 	return err
 }
 
-// Register stores what a node says of itself and counts as a heartbeat.
+// Register stores a node's registration. It also counts as a heartbeat.
 func (s *Server) Register(ctx context.Context, node *cluster.Node) error {
 	now := time.Now()
-	s.leases.renew(node.ID, now) // or a request that another server carried here: its heartbeats tell by and by
+	s.leases.renew(node.ID, now) // another server may have forwarded the request; later heartbeats show that
 	snapshot := s.Snapshot()
 	known := snapshot.Node(node.ID)
 	next := *node
@@ -78,9 +82,10 @@ func (s *Server) Register(ctx context.Context, node *cluster.Node) error {
 	return s.markReady(ctx, node.ID, "")
 }
 
-// Renew forgets a node that lives and has it register as if it had just come. It would register again anyway, but only
-// after a second in which its work could be taken for lost. So nothing is planned on a state without it: blocked
-// evaluations are tried again as soon as a node goes.
+// Renew purges a live node and immediately registers it as a new node. The node would register
+// again by itself, but only after a second in which its allocations could be considered lost. The
+// planner never sees the state without the node, which matters because blocked evaluations are
+// retried as soon as a node is removed.
 func (s *Server) Renew(ctx context.Context, purge *state.DeleteNode, node *cluster.Node) (state.Result, error) {
 	s.renewMu.Lock()
 	defer s.renewMu.Unlock()
@@ -94,14 +99,15 @@ func (s *Server) Renew(ctx context.Context, purge *state.DeleteNode, node *clust
 	return result, nil
 }
 
-// planningSnapshot is the newest state, but none of those in the middle of Renew.
+// planningSnapshot returns the newest state, but never one from the middle of [Server.Renew].
 func (s *Server) planningSnapshot() *state.Snapshot {
 	s.renewMu.RLock()
 	defer s.renewMu.RUnlock()
 	return s.Snapshot()
 }
 
-// registrationMessage is the line in a node's diary for what it now says of itself; known is the node as it was, nil if it is new.
+// registrationMessage returns the node event message for a registration. known is the stored node,
+// or nil if the node is new.
 func registrationMessage(known, node *cluster.Node) string {
 	switch {
 	case node.Impediment != "" && (known == nil || known.Impediment != node.Impediment):
@@ -114,8 +120,8 @@ func registrationMessage(known, node *cluster.Node) string {
 	return "Node re-registered"
 }
 
-// setNodeStatus decides a node's status and has the jobs that it concerns planned anew. A decision is about the node as it was seen:
-// CodeConflict if it has changed since.
+// setNodeStatus sets a node's status and creates evaluations for the affected jobs. It fails with
+// CodeConflict if the node has changed since the caller read it.
 func (s *Server) setNodeStatus(ctx context.Context, node *cluster.Node, status, why string) error {
 	now := time.Now()
 	event := &cluster.NodeEvent{Message: "Node status is " + status, Subsystem: "Cluster", Timestamp: now.UTC().Format(time.RFC3339)}
@@ -127,7 +133,8 @@ func (s *Server) setNodeStatus(ctx context.Context, node *cluster.Node, status, 
 	return err
 }
 
-// EvalsForNode are the evaluations that a change of the node asks for. Blocked work is tried again by itself.
+// EvalsForNode returns the evaluations that a change of the node requires. Blocked evaluations are
+// retried automatically.
 func EvalsForNode(snapshot *state.Snapshot, node *cluster.Node, now time.Time) []cluster.Evaluation {
 	seed := randomSeed()
 	var evals []cluster.Evaluation

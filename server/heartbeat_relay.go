@@ -1,3 +1,5 @@
+// This file relays heartbeats to the leader for nodes that cannot reach it.
+
 package server
 
 import (
@@ -9,24 +11,27 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// A node whose last heartbeat the leader left unanswered asks all servers to pass the next one on. It has its lease
-// when the leader has renewed it, not before: so its fence may count on that as on a direct answer, from the time of
-// sending.
+// A node whose last heartbeat got no response from the leader asks all servers to relay the next
+// one. Its lease is valid only once the leader has renewed it. Its fencing can therefore rely on a
+// relayed response as on a direct one, counting from the time of sending.
 //
-// Nothing is passed on that nobody asked for, so a whole network pays nothing. If servers reported unasked whom they
-// hear, that would cost traffic all the time, and the node would not know whether its lease holds.
+// Heartbeats are relayed only on request, so a healthy network pays nothing. If servers always
+// reported the nodes that they hear, that would cause constant traffic, and a node would not know
+// whether its lease is valid.
 
-// relayTimeout is how long a heartbeat may take from this server to the leader and back: less than the node waits for it.
+// relayTimeout limits the round trip from this server to the leader. It is shorter than the node's
+// own timeout.
 const relayTimeout = 700 * time.Millisecond
 
-// relayedHeartbeat is a heartbeat of a node that does not reach the leader, on its way there through this server.
+// relayedHeartbeat is a heartbeat that waits to be relayed to the leader.
 type relayedHeartbeat struct {
 	node  cluster.ID
-	reply chan<- link.Standing // has room for one; gets what the leader said, Standing{} if nothing
+	reply chan<- link.Standing // has capacity 1; receives the leader's reply, or the zero value on failure
 }
 
-// handleHeartbeat renews a node's lease with this server, and with pass, if another leads, with that one: what the node gets then is the
-// leader's own word, so that it may rely on it as if it had been there.
+// handleHeartbeat renews a node's lease with this server. If relay is set and another server is the
+// leader, it also renews the lease there and returns the leader's own reply, which the node can
+// rely on as if it had reached the leader.
 func (s *Server) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool) (link.Standing, error) {
 	local, err := s.Heartbeat(ctx, id)
 	if err != nil || local.Leader || !relay || s.remoteLeader().IsZero() {
@@ -51,7 +56,7 @@ func (s *Server) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool)
 	return local, nil
 }
 
-// remoteLeader is the other server that leads; zero if none is known.
+// remoteLeader returns the leader if it is another server, and zero otherwise.
 func (s *Server) remoteLeader() cluster.ID {
 	id := s.raftNode.leader()
 	if id == s.config.Identity.ID() {
@@ -60,7 +65,8 @@ func (s *Server) remoteLeader() cluster.ID {
 	return id
 }
 
-// runRelay passes heartbeats on to the leader until ctx ends: those that come while others are on their way go together.
+// runRelay relays heartbeats to the leader until ctx is done. Heartbeats that arrive during a
+// request are batched into the next one.
 func (s *Server) runRelay(ctx context.Context) error {
 	for {
 		select {
@@ -72,7 +78,7 @@ func (s *Server) runRelay(ctx context.Context) error {
 	}
 }
 
-// collectRelayBatch is the heartbeat and those that wait now.
+// collectRelayBatch returns first and the heartbeats that are waiting.
 func (s *Server) collectRelayBatch(first relayedHeartbeat) []relayedHeartbeat {
 	batch := []relayedHeartbeat{first}
 	for len(batch) < link.MostPassed {
@@ -107,12 +113,14 @@ func (s *Server) relayBatch(ctx context.Context, batch []relayedHeartbeat) {
 	}
 }
 
-// PassHandler takes in, as the leader, which nodes other servers have heard. It is for nodes of the cluster alone.
+// PassHandler returns the handler with which the leader receives relayed heartbeats. It must be
+// served only to cluster members.
 func (s *Server) PassHandler() (path string, handler http.Handler) {
 	return link.PassHandler(s.handleRelayedHeartbeat)
 }
 
-// handleRelayedHeartbeat renews the lease of a node that another server has heard, if this one leads.
+// handleRelayedHeartbeat renews the lease of a node that another server has heard from, if this
+// server is the leader.
 func (s *Server) handleRelayedHeartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
 	if s.leaderContext() == nil {
 		return link.Standing{}, nil

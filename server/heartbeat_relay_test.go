@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// heartbeatUntilRelayed sends heartbeats, as a node does, until the response is the leader's. On a busy
-// host the leader may take longer than relayTimeout to respond to any one of them.
+// heartbeatUntilRelayed sends heartbeats, as a node does, until the response is the leader's. On a
+// busy host the leader may take longer than relayTimeout to respond to any one of them.
 func (s *clusterServer) heartbeatUntilRelayed(ctx context.Context, id cluster.ID) (link.Standing, error) {
 	for deadline := time.Now().Add(time.Minute); ; {
 		got, err := s.handleHeartbeat(ctx, id, true)
@@ -23,7 +23,7 @@ func (s *clusterServer) heartbeatUntilRelayed(ctx context.Context, id cluster.ID
 	}
 }
 
-// TestHeartbeatsAreRelayedToLeader has nodes that only other servers hear, one of which was given up.
+// Two nodes reach only followers, and one of them is marked down.
 func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 	t.Parallel()
 	r, a, b, c := startThreeServers(t)
@@ -36,7 +36,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 		return b.Snapshot().Node(nodeID) != nil && b.Snapshot().Node(nodeID).Status == cluster.NodeStatusDown && b.Leadership().ID == a.id && c.Leadership().ID == a.id
 	})
 
-	// Without being asked to, a server passes nothing on.
+	// A server relays only on request.
 	if got, err := b.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.Standing{Status: cluster.NodeStatusDown}) {
 		t.Errorf("told: %+v, %v", got, err)
 	}
@@ -69,13 +69,13 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 		t.Errorf("the leader itself: %+v, %v", got, err)
 	}
 
-	// Who does not lead renews nothing in the name of the leader.
+	// A follower does not accept relayed heartbeats.
 	if got, err := c.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.Standing{}) {
 		t.Errorf("a server that does not lead: %+v, %v", got, err)
 	}
 
-	// A leader that does not answer is not waited for any longer than the node waits for this server.
-	// The stub shares b's view of the leader, but nothing forwards its heartbeats.
+	// A server waits no longer for an unresponsive leader than the node waits for the server. The
+	// stub shares b's view of the leader, but nothing forwards its heartbeats.
 	synctest.Test(t, func(t *testing.T) {
 		stub := &Server{config: b.config, store: b.store, raftNode: b.raftNode, relayQueue: make(chan relayedHeartbeat, 1)}
 		start := time.Now()

@@ -1,3 +1,6 @@
+// This file implements joining: join tokens, member records, certificate renewal and member
+// removal.
+
 package server
 
 import (
@@ -24,36 +27,38 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// The keys of facts about trust in the state.
+// Meta keys for join tokens and members.
 const (
 	metaToken     = "join-token/" // + tokenRecord.ID
 	metaMember    = "member/"     // + memberRecord.ID
-	metaRecovered = "began"       // began, if the cluster went on from a backup or a copy
-	MetaRemoved   = "removed"     // []cluster.ID, ascending: nodes that were members and are none any more
+	metaRecovered = "began"       // a recoveryRecord, if the cluster was restored from a backup or recovered
+	MetaRemoved   = "removed"     // []cluster.ID, ascending: former members that were removed
 )
 
 const (
 	defaultTokenTTL = time.Hour
 	maxTokenTTL     = 365 * 24 * time.Hour
-	// joinTokenRetention is how long an expired token is remembered, so that who uses it is told why it is of no use.
+	// joinTokenRetention is how long an expired token is kept, so that its user gets a precise
+	// error.
 	joinTokenRetention = 7 * 24 * time.Hour
 	maxTokens          = 1000
 	maxNodeName        = 128
-	// maxSwapAttempts is how often a decision is made anew because others changed the same facts meanwhile.
+	// maxSwapAttempts limits the attempts of a meta update that conflicts with concurrent updates.
 	maxSwapAttempts = 20
 )
 
-// tokenRecord is a join token as the state keeps it: without its secret.
+// tokenRecord is a join token as stored in the state, without its secret.
 type tokenRecord struct {
 	ID      string // link.Token.Name
 	Role    pki.Role
 	Hash    []byte // SHA-256 of the secret
-	Made    int64  // unix nanoseconds
+	Made    int64  // Unix nanoseconds
 	Expires int64
 	Limited bool
-	Uses    int   // left, if limited
-	Rotated int64 // when it was made invalid, 0 if it was not
-	// MadeBy and RotatedBy are the IDs of the requests that did that, "" where they had none.
+	Uses    int   // remaining uses, if Limited
+	Rotated int64 // when the token was revoked, or 0
+	// MadeBy and RotatedBy are the IDs of the requests that created and revoked the token, or "" if
+	// the request had no ID.
 	MadeBy    string `json:",omitempty"`
 	RotatedBy string `json:",omitempty"`
 }
@@ -64,18 +69,18 @@ type memberRecord struct {
 	Name   string
 	Role   pki.Role
 	Key    []byte // SHA-256 of its public key
-	Joined int64  // unix nanoseconds
-	Token  string // by which it joined, "" for the founder
+	Joined int64  // Unix nanoseconds
+	Token  string // ID of the join token, or "" for the bootstrap server
 }
 
-// Admission is a node that wants to join, as the server that it asked passes it on.
+// Admission is a join request, as the server that received it forwards it to the leader.
 type Admission struct {
 	Node  cluster.ID
 	Name  string
 	Role  pki.Role
 	Token string // link.Token.Name
-	Hash  []byte // SHA-256 of the secret that it showed
-	Key   []byte // its public key, DER; it has proven that it has the private one
+	Hash  []byte // SHA-256 of the secret that the node presented
+	Key   []byte // public key, DER; the node has proven that it holds the private key
 }
 
 func (a *Admission) validate() error {
@@ -90,7 +95,7 @@ func (a *Admission) validate() error {
 	return nil
 }
 
-// joinState are what the state knows that matters for one admission.
+// joinState is the part of the state that decides one join request.
 type joinState struct {
 	token      *tokenRecord
 	member     *memberRecord
@@ -100,16 +105,19 @@ type joinState struct {
 	removed    []cluster.ID
 }
 
-// joinTokenError refuses a token. Role is the one that a better token should have.
+// joinTokenError returns the error for a rejected join token. role is the role that a replacement
+// token needs.
 func joinTokenError(role pki.Role, why string) error {
 	return cluster.Errorf(cluster.CodeForbidden, "%s: create a new one on a server with `cluster join-token %s`", why, role)
 }
 
-// decideJoin is what admitting the node changes in the state, or why it is refused. It is decided anew when others were
-// faster: two joins with one use left cannot both pass, and a rotation stops a join that is under way.
+// decideJoin returns the meta changes that admit the node, or the reason for rejecting it. It is
+// called again after a conflict, so two joins cannot share a token's last use, and a revocation
+// stops a join in progress.
 //
-// A token is spent by a node, not by a request. The node has its key on disk before it asks, and joins again with it
-// for nothing. Another key under a known ID is that of a copied disk.
+// A token use is consumed per node, not per request. The node saves its key before it sends the
+// request, and can repeat the request with that key for free. A known ID with a different key
+// indicates a copied disk.
 func decideJoin(f joinState, a *Admission, now time.Time) ([]state.MetaSwap, error) {
 	if err := a.validate(); err != nil {
 		return nil, err
@@ -131,7 +139,7 @@ func decideJoin(f joinState, a *Admission, now time.Time) ([]state.MetaSwap, err
 			"from that node, move it away to join as a new node; if that node is permanently gone, run `cluster operator member remove %s` on a server first",
 			a.Node, m.Name, formatTime(m.Joined), a.Node)
 	} else if m != nil && m.Role == a.Role && m.Token == t.ID {
-		return nil, nil // the answer to its first request was lost
+		return nil, nil // the response to its first request was lost
 	}
 	switch {
 	case now.UnixNano() >= t.Expires:
@@ -142,7 +150,7 @@ func decideJoin(f joinState, a *Admission, now time.Time) ([]state.MetaSwap, err
 	return admissionSwaps(f, a, now, key[:])
 }
 
-// admissionSwaps is how the state changes when the node becomes a member.
+// admissionSwaps returns the meta changes that make the node a member.
 func admissionSwaps(f joinState, a *Admission, now time.Time, key []byte) ([]state.MetaSwap, error) {
 	member, err := json.Marshal(memberRecord{ID: a.Node, Name: a.Name, Role: a.Role, Key: key, Joined: now.UnixNano(), Token: a.Token})
 	if err != nil {
@@ -153,7 +161,7 @@ func admissionSwaps(f joinState, a *Admission, now time.Time, key []byte) ([]sta
 	if token.Limited {
 		token.Uses--
 	}
-	// An unlimited one stands among the swaps too: it must not have been rotated meanwhile.
+	// An unlimited token is swapped too, to detect a concurrent revocation.
 	text, err := json.Marshal(token)
 	if err != nil {
 		return nil, fmt.Errorf("write join token: %w", err)
@@ -168,12 +176,13 @@ func admissionSwaps(f joinState, a *Admission, now time.Time, key []byte) ([]sta
 func removedSwap(old []byte, removed []cluster.ID) state.MetaSwap {
 	text, err := json.Marshal(removed)
 	if err != nil || len(removed) == 0 {
-		text = nil // IDs are always written
+		text = nil // encoding IDs cannot fail
 	}
 	return state.MetaSwap{Key: MetaRemoved, Old: old, New: text}
 }
 
-// markRemoved puts a node on the list of those that were removed, if it is not there.
+// markRemoved returns the change that adds a node to the list of removed nodes, or nothing if it is
+// already listed.
 func markRemoved(sn *state.Snapshot, node cluster.ID) ([]state.MetaSwap, error) {
 	removed, text, err := removedNodes(sn)
 	i, found := slices.BinarySearchFunc(removed, node, cluster.ID.Compare)
@@ -187,7 +196,8 @@ func formatTime(nanoseconds int64) string {
 	return time.Unix(0, nanoseconds).UTC().Format(time.RFC3339)
 }
 
-// readMeta reads a fact of the state; nil if it is not there.
+// readMeta decodes the JSON value of a meta key, and also returns the raw value. Both are nil if
+// the key does not exist.
 func readMeta[T any](sn *state.Snapshot, key string) (*T, []byte, error) {
 	text := sn.Meta(key)
 	if text == nil {
@@ -200,7 +210,7 @@ func readMeta[T any](sn *state.Snapshot, key string) (*T, []byte, error) {
 	return value, text, nil
 }
 
-// removedNodes are the nodes that were removed, ascending.
+// removedNodes returns the removed nodes in ascending order, and the raw meta value.
 func removedNodes(sn *state.Snapshot) ([]cluster.ID, []byte, error) {
 	ids, text, err := readMeta[[]cluster.ID](sn, MetaRemoved)
 	if ids == nil || err != nil {
@@ -220,15 +230,16 @@ func loadJoinState(sn *state.Snapshot, a *Admission) (f joinState, err error) {
 	return f, err
 }
 
-// metaUpdate is what changes facts about trust at a moment: for the request of that ID, if it has one, only once.
+// metaUpdate is a compare-and-swap update of meta keys. If requestID is set, the update is applied
+// at most once.
 type metaUpdate struct {
 	now       time.Time
 	requestID string
-	// decide says on a state what is to change; nothing, if nothing is.
+	// decide returns the changes to make to the given state, or none.
 	decide func(*state.Snapshot) ([]state.MetaSwap, error)
 }
 
-// updateMeta decides on the newest state and stores the decision, again and again while others are faster.
+// updateMeta computes the update on the newest state and commits it, retrying on conflicts.
 func (s *Server) updateMeta(ctx context.Context, c metaUpdate) error {
 	for attempt := 1; ; attempt++ {
 		sn := s.Snapshot()
@@ -249,7 +260,7 @@ func (s *Server) updateMeta(ctx context.Context, c metaUpdate) error {
 	}
 }
 
-// Admit makes a node a member. For the leader.
+// Admit makes a node a member. It must be called on the leader.
 func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, error) {
 	public, err := pki.ParsePublic(a.Key)
 	if err != nil {
@@ -285,7 +296,8 @@ func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, err
 	return &link.JoinAnswer{Certificate: string(certificate), Authority: string(authority.PEM()), Servers: s.serverAddresses(), Keyring: *ring, Time: now.UnixNano()}, nil
 }
 
-// openForIssuing is the authority; CodeUnavailable while this server does not have its key.
+// openForIssuing returns the CA. It fails with CodeUnavailable while this server does not have the
+// CA key.
 func (s *Server) openForIssuing() (*pki.Authority, error) {
 	authority, err := s.caKeys.open()
 	if err != nil {
@@ -294,7 +306,8 @@ func (s *Server) openForIssuing() (*pki.Authority, error) {
 	return authority, nil
 }
 
-// serverAddresses are where the servers are reached; those that gossip has as alive come first.
+// serverAddresses returns the addresses of the servers. Servers that are alive in gossip come
+// first.
 func (s *Server) serverAddresses() []link.ServerAddress {
 	var alive, others []link.ServerAddress
 	members := s.membersByID()
@@ -323,14 +336,15 @@ func (s *Server) serverAddresses() []link.ServerAddress {
 	return append(alive, others...)
 }
 
-// Removed reports whether the node was removed from the cluster. It is for link.PortConfig.
+// Removed reports whether the node was removed from the cluster. It is meant for link.PortConfig.
 func (s *Server) Removed(id cluster.ID) bool {
 	removed, _, err := removedNodes(s.Snapshot())
 	_, found := slices.BinarySearchFunc(removed, id, cluster.ID.Compare)
 	return err == nil && found
 }
 
-// CheckTrusted refuses a node that was removed from the cluster. It may have connections of before.
+// CheckTrusted returns an error if the node was removed from the cluster. Such a node may still
+// have open connections.
 func CheckTrusted(sn *state.Snapshot, node cluster.ID) error {
 	if sn.Meta(MetaRemoved) == nil || node.IsZero() {
 		return nil
@@ -342,8 +356,8 @@ func CheckTrusted(sn *state.Snapshot, node cluster.ID) error {
 	return cluster.Errorf(cluster.CodeForbidden, "node %s was removed from the cluster: to rejoin, start it with a join token and an empty data directory", node)
 }
 
-// MakeToken makes a token, makes others invalid, or both. The same request again has the same answer, from another leader too. For
-// the leader.
+// MakeToken creates a join token, revokes others, or both. Repeating a request returns the same
+// response, even from another leader. It must be called on the leader.
 func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error) {
 	if r.TTL == 0 {
 		r.TTL = defaultTokenTTL
@@ -385,15 +399,16 @@ func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenR
 	return s.joinTokenResponse(authority, request, r, now)
 }
 
-// tokenSecret is the secret of the token of that ID. It follows from the authority's key, so that every leader can say it again
-// and no state has it.
+// tokenSecret returns the secret of the token with the given ID. It is derived from the CA key, so
+// that every leader can compute it and the state need not store it.
 func tokenSecret(authority *pki.Authority, id [8]byte) (secret [16]byte, err error) {
 	derived, err := authority.Derive("cluster join token "+hex.EncodeToString(id[:]), len(secret))
 	copy(secret[:], derived)
 	return secret, err
 }
 
-// joinTokenResponse is the answer to the request that made or rotated tokens, from the state.
+// joinTokenResponse builds, from the state, the response to the request that created or revoked
+// tokens.
 func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r api.JoinTokenRequest, now time.Time) (*api.JoinToken, error) {
 	out := &api.JoinToken{Role: r.Role}
 	recent := func(at int64) bool { return now.UnixNano()-at < state.RequestWindow }
@@ -419,7 +434,7 @@ func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r a
 	return out, nil
 }
 
-// fillToken writes the token of the record into the answer.
+// fillToken writes the token for the record into the response.
 func (s *Server) fillToken(out *api.JoinToken, authority *pki.Authority, t *tokenRecord, uses int) error {
 	token := link.Token{Role: t.Role, Authority: pki.Fingerprint(authority.Certificate), Expires: time.Unix(0, t.Expires).UTC()}
 	id, err := hex.DecodeString(t.ID)
@@ -436,7 +451,8 @@ func (s *Server) fillToken(out *api.JoinToken, authority *pki.Authority, t *toke
 	return nil
 }
 
-// pruneAndRevokeTokens forgets tokens that are long over and makes others invalid if that is asked for.
+// pruneAndRevokeTokens returns the changes that delete long-expired tokens and, if requested,
+// revoke others.
 func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenRequest, now time.Time) (swaps []state.MetaSwap, err error) {
 	valid := 0
 	for key, text := range sn.Metas(metaToken) {
@@ -467,8 +483,9 @@ func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenReq
 	return swaps, nil
 }
 
-// Certify issues a new certificate for a member's key, which must be the one that it joined with. That alone decides: a
-// node that was away for a year comes back, one that was removed does not. For the leader.
+// Certify issues a new certificate for a member's key, which must be the key that it joined with.
+// Only membership matters: a node that was offline for a year gets a certificate, and a removed
+// node does not. It must be called on the leader.
 func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) (*api.SelfRenewResponse, error) {
 	if err := s.readmit(ctx, node, r); err != nil {
 		return nil, err
@@ -497,14 +514,15 @@ func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	return &api.SelfRenewResponse{Certificate: string(certificate), Time: now.UnixNano()}, nil
 }
 
-// recoveryRecord is when the cluster went on from a backup, or from the copy of one server, and as which epoch.
+// recoveryRecord is the time and epoch at which the cluster was restored from a backup or recovered
+// from one server's copy.
 type recoveryRecord struct {
 	Epoch uint64
-	At    int64 // unix nanoseconds
+	At    int64 // Unix nanoseconds
 }
 
-// mayHaveUnknownMembers reports whether nodes may be members that the state does not know: they joined after the backup was written from which the cluster went on,
-// and still have the certificates that they got then.
+// mayHaveUnknownMembers reports whether the cluster may have members that the state does not know.
+// Such nodes joined after the restored backup was written, and their certificates are still valid.
 func mayHaveUnknownMembers(sn *state.Snapshot, now time.Time) (since time.Time, is bool) {
 	from, _, err := readMeta[recoveryRecord](sn, metaRecovered)
 	if err != nil || from == nil {
@@ -514,8 +532,8 @@ func mayHaveUnknownMembers(sn *state.Snapshot, now time.Time) (since time.Time, 
 	return since, now.Before(since.Add(pki.LeafLifetime))
 }
 
-// readmit makes a node a member again that the state does not know as one. The certificate that it has, of before the cluster went on, says as what it
-// joined, and with which key.
+// readmit restores the member record of a node that the state does not know. The node's
+// certificate, issued before the restore, proves its role and key.
 func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) error {
 	if r.Certificate == nil || s.Snapshot().Meta(metaMember+node.String()) != nil {
 		return nil
@@ -529,10 +547,10 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 		return cluster.Errorf(cluster.CodeForbidden, "the certificate of node %s does not belong to it", node)
 	}
 	key, now := sha256.Sum256(r.Key), time.Now()
-	name := s.membersByID()[node].Name // of a server that is no client, which does not register
+	name := s.membersByID()[node].Name // for a server that is not also a client, and so does not register
 	return s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		since, possible := mayHaveUnknownMembers(sn, now)
-		if !possible || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // clocks differ
+		if !possible || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // allow for clock skew
 			sn.Meta(metaMember+node.String()) != nil || CheckTrusted(sn, node) != nil {
 			return nil, nil
 		}
@@ -549,7 +567,8 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	}})
 }
 
-// lookupMember is the node's record; CodeForbidden if it is no member.
+// lookupMember returns the node's member record. It fails with CodeForbidden if the node is not a
+// member.
 func (s *Server) lookupMember(node cluster.ID) (*memberRecord, error) {
 	if err := CheckTrusted(s.Snapshot(), node); err != nil {
 		return nil, err
@@ -561,7 +580,8 @@ func (s *Server) lookupMember(node cluster.ID) (*memberRecord, error) {
 	return member, err
 }
 
-// SealFor stores the authority's key sealed with a server's own. For the leader.
+// SealFor stores the CA key encrypted with the given server's seal key. It must be called on the
+// leader.
 func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error {
 	member, err := s.lookupMember(node)
 	if err != nil {
@@ -591,8 +611,9 @@ func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error
 	return err
 }
 
-// RemoveMember takes the cluster's trust from a node: it can neither connect nor renew its certificate any more. What the
-// node ran and its seat among the servers are for others to clear. For the leader.
+// RemoveMember revokes a node's membership, so that it can neither connect nor renew its
+// certificate. Its allocations and its Raft membership are cleaned up elsewhere. It must be called
+// on the leader.
 func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.ID) error {
 	return s.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		member, text, err := readMeta[memberRecord](sn, metaMember+node.String())
@@ -619,7 +640,7 @@ func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.
 	}})
 }
 
-// ListTrusted are the members as people see them.
+// ListTrusted returns the members in their API form.
 func ListTrusted(sn *state.Snapshot) ([]api.Trusted, error) {
 	list := []api.Trusted{}
 	for key, text := range sn.Metas(metaMember) {
@@ -632,7 +653,8 @@ func ListTrusted(sn *state.Snapshot) ([]api.Trusted, error) {
 	return list, nil
 }
 
-// initTrust stores what joining needs: that this server is a member, and the first gossip key.
+// initTrust stores the records that joining depends on: this server's membership and the first
+// gossip key.
 func (s *Server) initTrust(ctx context.Context) error {
 	identity, now := s.config.Identity, time.Now()
 	key, err := identity.PublicDER()

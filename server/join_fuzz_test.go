@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// FuzzAdmission has nodes ask to join that have no token: none is let in, whatever it says.
+// FuzzAdmission checks that no join request is admitted without a token.
 func FuzzAdmission(f *testing.F) {
 	good, _ := json.Marshal(Admission{Node: cluster.ID{1}, Name: "n", Role: pki.RoleClient, Token: "0102", Hash: []byte{1}})
 	f.Add(good)

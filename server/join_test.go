@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestRevokedJoinTokensDoNotCountTowardLimit: what nobody can join with any more is remembered, and counts for nothing.
+// Unusable tokens are retained, but do not count toward the limit.
 func TestRevokedJoinTokensDoNotCountTowardLimit(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, t.TempDir())

@@ -1,3 +1,5 @@
+// This file implements the leader loop, which starts and stops the leader's tasks.
+
 package server
 
 import (
@@ -16,14 +18,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// leaderRetryDelay is how long a leader whose work failed waits before it begins anew. A part of it that fails again and again waits
-// ever longer, up to maxLeaderRetryDelay.
+// leaderRetryDelay is the delay before a failed leader loop restarts. A task that fails repeatedly
+// backs off up to maxLeaderRetryDelay.
 const (
 	leaderRetryDelay    = 500 * time.Millisecond
 	maxLeaderRetryDelay = 8 * time.Second
 )
 
-// monitorLeadership runs lead for as long as this server leads, again and again, until ctx ends.
+// monitorLeadership runs leaderLoop whenever this server is the leader, until ctx is done.
 func (s *Server) monitorLeadership(ctx context.Context) error {
 	changes := s.raftNode.raft.LeaderCh()
 	var stop func()
@@ -47,7 +49,8 @@ func (s *Server) monitorLeadership(ctx context.Context) error {
 	}
 }
 
-// startLeaderLoop starts a term of leadership; the function it returns ends it and waits until all of it has ended.
+// startLeaderLoop starts a term of leadership. The returned function ends the term and waits for
+// all of its goroutines.
 func (s *Server) startLeaderLoop(ctx context.Context) (stop func()) {
 	term, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -66,8 +69,9 @@ func (s *Server) startLeaderLoop(ctx context.Context) (stop func()) {
 	}
 }
 
-// leaderLoop does all that a leader does, until ctx ends or it cannot begin. The state alone says what is to be done:
-// each part looks at the newest snapshot, does what is missing and waits for a newer one.
+// leaderLoop runs all leader tasks until ctx is done, or returns an error if it cannot start them.
+// The state alone determines the work: each task reads the newest snapshot, does what is missing,
+// and waits for a newer one.
 func (s *Server) leaderLoop(ctx context.Context) error {
 	number := s.raftNode.raft.CurrentTerm()
 	if err := s.waitForLogApplied(); err != nil {
@@ -99,8 +103,8 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 	return nil
 }
 
-// runLeaderTask runs one part of the leader's work until it is done or ctx ends. A part that fails begins anew by itself: the others go
-// on, and so do those whom the leader answers.
+// runLeaderTask runs one leader task until it finishes or ctx is done. A failed task restarts on
+// its own, without interrupting other tasks or requests to the leader.
 func (s *Server) runLeaderTask(ctx context.Context, name string, task func(context.Context) error) {
 	for delay := leaderRetryDelay; ; delay = min(2*delay, maxLeaderRetryDelay) {
 		start := time.Now()
@@ -113,33 +117,35 @@ func (s *Server) runLeaderTask(ctx context.Context, name string, task func(conte
 		}
 		s.logger.Warn("leader task for "+name+" failed, restarting it", "err", err)
 		planner.Pause(ctx, delay)
-		for ctx.Err() == nil && s.waitForLogApplied() != nil { // what the part had on its way may still come
+		for ctx.Err() == nil && s.waitForLogApplied() != nil { // commands that the task had in flight may still commit
 			planner.Pause(ctx, leaderRetryDelay)
 		}
 	}
 }
 
-// waitForLogApplied returns when the state has all that was in the log before the call.
+// waitForLogApplied returns when the state includes all entries that were in the log before the
+// call.
 func (s *Server) waitForLogApplied() error {
-	if err := translateRaftError(s.raftNode.raft.Barrier(0).Error()); err != nil { // Raft answers also when leadership ends
+	if err := translateRaftError(s.raftNode.raft.Barrier(0).Error()); err != nil { // Raft also completes the future when leadership is lost
 		return fmt.Errorf("catch up with the log: %w", err)
 	}
 	return nil
 }
 
-// The keys of facts about the cluster itself in the state.
+// Meta keys that identify the cluster.
 const (
 	metaCluster  = "cluster" // clusterRecord
-	metaSealedBy = "ca-key/" // + server ID: the authority's key, sealed for that server
+	metaSealedBy = "ca-key/" // + server ID: the CA key, encrypted for that server
 )
 
-// clusterRecord is what all servers know of the cluster itself.
+// clusterRecord is the replicated identity of the cluster.
 type clusterRecord struct {
-	Authority string // its certificate, PEM
+	Authority string // CA certificate, PEM
 	CreatedAt int64
 }
 
-// establishLeadership stores, once in a cluster's life, who it is.
+// establishLeadership stores the records that a leader needs, such as the cluster's identity,
+// unless they exist.
 func (s *Server) establishLeadership(ctx context.Context) error {
 	snapshot := s.Snapshot()
 	if snapshot.Meta(metaCluster) == nil {
@@ -149,7 +155,7 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 			return fmt.Errorf("write cluster record: %w", err)
 		}
 		bootstrap := &state.SwapMeta{At: now, Swaps: []state.MetaSwap{{Key: metaCluster, New: text}}}
-		if s.config.Closed { // from the first moment on
+		if s.config.Closed { // require authentication from the first entry
 			closed, err := acl.Close(snapshot, true, now)
 			if err != nil {
 				return fmt.Errorf("require authentication: %w", err)
@@ -173,7 +179,7 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 	if err := s.storeTrackedVersions(ctx); err != nil {
 		return err
 	}
-	if _, err := s.enableAllocNumbering(ctx); err != nil { // before the first allocation, if all servers understand it
+	if _, err := s.enableAllocNumbering(ctx); err != nil { // before the first allocation, if all servers support it
 		return err
 	}
 	key := metaSealedBy + s.config.Identity.ID().String()
@@ -190,7 +196,7 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 	return nil
 }
 
-// storeTrackedVersions lets all servers keep as many versions of jobs as this one is told to.
+// storeTrackedVersions replicates this server's limit on job versions, so that all servers use it.
 func (s *Server) storeTrackedVersions(ctx context.Context) error {
 	stored := s.Snapshot().Meta(state.MetaTrackedVersions)
 	want := strconv.Itoa(cmp.Or(s.config.TrackedVersions, state.DefaultTrackedVersions))

@@ -1,3 +1,5 @@
+// This file tracks the heartbeat leases of nodes.
+
 package server
 
 import (
@@ -8,17 +10,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// leaseTable remembers when this server last heard of each node. Nodes renew them with every server, so that a new leader
-// need not wait. Losing them does no harm: a lease that was never renewed here began when leadership did.
+// leaseTable records when this server last heard from each node. Nodes renew their leases with
+// every server, so that a new leader need not wait. Losing the table is harmless: a lease that was
+// never renewed here counts from the start of leadership.
 type leaseTable struct {
-	mu          sync.Mutex // guards what follows
-	since       time.Time  // when leadership began, or this server stood still
-	seen        map[cluster.ID]leaseRenewal
-	pendingDown map[cluster.ID]chan struct{} // nodes that are being given up; closed when that is decided
+	mu    sync.Mutex // guards the fields below
+	since time.Time  // start of leadership, or end of the last stall of this server
+	seen  map[cluster.ID]leaseRenewal
+	// nodes that are being marked down; the channel is closed when that is decided
+	pendingDown map[cluster.ID]chan struct{}
 }
 
-// beginMarkDown reports whether the node has not been heard of after that time. If so, whoever hears of it from now on waits for
-// the verdict, which the returned function says is there: no lease is renewed that a decision on its way overrules.
+// beginMarkDown reports whether the node has been silent since the given time. If so, its
+// heartbeats block until the caller calls decided, so that no renewal is confirmed that the pending
+// decision would override.
 func (l *leaseTable) beginMarkDown(id cluster.ID, after time.Time) (decided func(), silent bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,7 +43,7 @@ func (l *leaseTable) beginMarkDown(id cluster.ID, after time.Time) (decided func
 	}, true
 }
 
-// awaitMarkDown returns when the node is not about to be given up, or when ctx ends.
+// awaitMarkDown returns when the node is no longer being marked down, or when ctx is done.
 func (l *leaseTable) awaitMarkDown(ctx context.Context, id cluster.ID) {
 	l.mu.Lock()
 	done := l.pendingDown[id]
@@ -52,10 +57,11 @@ func (l *leaseTable) awaitMarkDown(ctx context.Context, id cluster.ID) {
 	}
 }
 
-// leaseRenewal is when a node's lease was renewed last, and when by the node itself; not direct is what other servers heard of it.
+// leaseRenewal holds the time of a node's last renewal, and of its last renewal that was not
+// relayed by another server.
 type leaseRenewal struct{ at, direct time.Time }
 
-// startTerm is the beginning of a term of leadership.
+// startTerm records the start of a term of leadership.
 func (l *leaseTable) startTerm(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -69,10 +75,10 @@ func (l *leaseTable) resetAll(now time.Time) {
 	l.since, l.seen = now, nil
 }
 
-// renew is for a node that was heard of by this server.
+// renew records a heartbeat that this server received directly.
 func (l *leaseTable) renew(id cluster.ID, now time.Time) { l.put(id, now, true) }
 
-// renewRelayed is for a node that another server has heard of.
+// renewRelayed records a heartbeat that another server relayed.
 func (l *leaseTable) renewRelayed(id cluster.ID, now time.Time) { l.put(id, now, false) }
 
 func (l *leaseTable) put(id cluster.ID, now time.Time, direct bool) {
@@ -89,7 +95,7 @@ func (l *leaseTable) put(id cluster.ID, now time.Time, direct bool) {
 	l.seen[id] = r
 }
 
-// isRelayedOnly reports whether the node's lease is renewed through other servers alone, and would have lapsed without them.
+// isRelayedOnly reports whether the node's lease would have expired without relayed heartbeats.
 func (l *leaseTable) isRelayedOnly(id cluster.ID, ttl time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,7 +103,7 @@ func (l *leaseTable) isRelayedOnly(id cluster.ID, ttl time.Duration) bool {
 	return ok && r.at.Sub(r.direct) >= ttl
 }
 
-// lastRenewal is when the node was last heard of.
+// lastRenewal returns the time of the node's last heartbeat.
 func (l *leaseTable) lastRenewal(id cluster.ID) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,17 +113,18 @@ func (l *leaseTable) lastRenewal(id cluster.ID) time.Time {
 	return l.since
 }
 
-// leadingFor is for how long this server has led, or trusted what it hears.
+// leadingFor returns the time since this server became the leader or last reset all leases.
 func (l *leaseTable) leadingFor(now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return now.Sub(l.since)
 }
 
-// registrationGrace is how long a node may take from being heard of to being known.
+// registrationGrace is how long a node may take from a heartbeat to appearing in the state.
 const registrationGrace = time.Minute
 
-// prune drops the leases of nodes that are not known any more, but not of those that are about to be: they would begin in silence.
+// prune drops the leases of unknown nodes. It keeps those of nodes that may be about to register,
+// which would otherwise start with an expired lease.
 func (l *leaseTable) prune(known func(cluster.ID) bool, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,19 +135,20 @@ func (l *leaseTable) prune(known func(cluster.ID) bool, now time.Time) {
 	}
 }
 
-// leadershipCache remembers when the other servers confirmed last that this one leads.
+// leadershipCache caches the last successful leadership verification.
 type leadershipCache struct {
-	lock       chan struct{} // has room for one, who may look at asked and asks for all
+	lock       chan struct{} // has capacity 1; its holder may use verifiedAt and verifies on behalf of all callers
 	verifiedAt time.Time
 }
 
 func newLeadershipCache() *leadershipCache { return &leadershipCache{lock: make(chan struct{}, 1)} }
 
-// leadershipCacheTTL is how long a confirmation of leadership counts for leases: those who fence their work off by a lease wait
-// longer than that beyond its end.
+// leadershipCacheTTL is how long a leadership verification is valid for lease renewals. Fencing by
+// lease waits longer than this after the lease expires.
 const leadershipCacheTTL = 300 * time.Millisecond
 
-// verify reports whether leadership was confirmed a moment ago, or is now.
+// verify reports whether this server is the leader. It calls confirm unless a recent verification
+// is cached.
 func (c *leadershipCache) verify(ctx context.Context, confirm func(context.Context) error) bool {
 	select {
 	case c.lock <- struct{}{}:

@@ -1,3 +1,5 @@
+// This file implements leadership handover and a server's graceful leave.
+
 package server
 
 import (
@@ -12,8 +14,8 @@ import (
 	"github.com/cluster/cluster/server/planner"
 )
 
-// handOverLeadership gives leadership to another server, if this one leads and there is one that lives: it takes over in some
-// milliseconds, where an election would begin only when this server is missed.
+// handOverLeadership transfers leadership if this server is the leader and another voter is alive.
+// A transfer takes milliseconds, whereas an election starts only after a heartbeat timeout.
 func (s *Server) handOverLeadership() error {
 	if s.raftNode.raft.State() != raft.Leader || !s.hasLiveSuccessor() {
 		return nil
@@ -21,12 +23,12 @@ func (s *Server) handOverLeadership() error {
 	return translateRaftError(s.raftNode.raft.LeadershipTransfer().Error())
 }
 
-// hasLiveSuccessor reports whether another voter may live.
+// hasLiveSuccessor reports whether another voter appears to be alive.
 func (s *Server) hasLiveSuccessor() bool {
 	return slices.ContainsFunc(s.otherPeers(), func(p raftPeer) bool { return p.voter && p.alive })
 }
 
-// otherPeers are the servers that have the log, but for this one.
+// otherPeers returns the Raft peers other than this server.
 func (s *Server) otherPeers() []raftPeer {
 	future := s.raftNode.raft.GetConfiguration()
 	if future.Error() != nil {
@@ -35,11 +37,12 @@ func (s *Server) otherPeers() []raftPeer {
 	return slices.DeleteFunc(s.configuredPeers(future.Configuration()), func(p raftPeer) bool { return p.id == s.config.Identity.ID() })
 }
 
-// leavePollInterval is between two looks whether this server has lost its seat.
+// leavePollInterval is the time between checks whether this server has been removed from Raft.
 const leavePollInterval = 100 * time.Millisecond
 
-// Leave gives up this server's seat. Its node must have said before that it leaves: the leader takes seats from those. It
-// returns when another server leads without this one, or when ctx ends.
+// Leave waits for this server's removal from the Raft configuration. The node must already have
+// announced that it is leaving, because the leader removes such peers. Leave returns when another
+// server leads without this one, or when ctx is done.
 func (s *Server) Leave(ctx context.Context) error {
 	why := "no other server has reported a leader"
 	for {
@@ -52,7 +55,7 @@ func (s *Server) Leave(ctx context.Context) error {
 		if blocker == "" {
 			return nil
 		}
-		if ctx.Err() == nil { // what is said of the last question after it, is only that it was broken off
+		if ctx.Err() == nil { // after cancellation, the last query would only report the cancellation
 			why = blocker
 		}
 		planner.Pause(ctx, leavePollInterval)
@@ -63,7 +66,8 @@ func (s *Server) Leave(ctx context.Context) error {
 	}
 }
 
-// leaveBlocker says why this server still has its seat, "" once a living server leads and says that it has none.
+// leaveBlocker returns the reason why this server still counts as a Raft peer, or "" once a live
+// leader reports that it is not one.
 func (s *Server) leaveBlocker(ctx context.Context) string {
 	self, why := s.config.Identity.ID(), "this server is still the leader"
 	if s.raftNode.raft.State() != raft.Leader {
@@ -86,7 +90,8 @@ func (s *Server) leaveBlocker(ctx context.Context) string {
 	return why
 }
 
-// MayLeave reports why this server must not leave now, nil if it may. CodeUnavailable if that may change by itself.
+// MayLeave returns an error if this server must not leave now. The code is CodeUnavailable if the
+// condition may be temporary.
 func (s *Server) MayLeave() error {
 	others := slices.DeleteFunc(s.otherPeers(), func(p raftPeer) bool { return p.left })
 	switch {

@@ -1,3 +1,6 @@
+// This file implements failure detection: it decides when a node that missed its heartbeats is
+// down.
+
 package server
 
 import (
@@ -13,50 +16,52 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// A node is given up on two proofs and a question: gossip says that it is dead, its lease has lapsed, and neither the
-// leader nor other nodes reach it by a new connection. Gossip alone has false alarms under loss. Leases alone have
-// more, since TCP waits longer and longer. Together there are hardly any; docs/operations/troubleshooting.md has the times. Only the
-// leader judges.
+// The leader marks a node down when three conditions hold: gossip reports it dead, its lease has
+// expired, and neither the leader nor other nodes can open a new connection to it. Gossip alone has
+// false positives under packet loss. Leases alone have more, because TCP backs off exponentially.
+// Together they have almost none; docs/operations/troubleshooting.md lists the timings. Only the
+// leader decides.
 
 const (
-	// leaseTTL is how long a node's lease lasts after a heartbeat, of which there is one in a second. Above
-	// nodesPerLeaseStep it grows with their number.
+	// leaseTTL is how long a node's lease lasts after a heartbeat. Nodes send one per second. The
+	// TTL grows by this amount for every further nodesPerLeaseStep nodes.
 	leaseTTL          = 2 * time.Second
 	nodesPerLeaseStep = 1000
-	// restartGrace is how long a node that nobody hears keeps its work if it said that it restarts, or if gossip has not
-	// met it yet: all may be starting.
+	// restartGrace is how long a silent node keeps its allocations if it announced a restart, or if
+	// gossip has not seen it yet, as when the whole cluster is starting.
 	restartGrace = 30 * time.Second
-	// livenessInterval is how often the leader looks at least.
+	// livenessInterval is the longest time between two sweeps.
 	livenessInterval = time.Second
-	// maxLeaderPause is how much later than it wanted to the leader may look and still trust what it did not hear.
+	// maxLeaderPause is how late a sweep may run before the leader assumes that it was stalled
+	// itself and missed heartbeats.
 	maxLeaderPause = 5 * time.Second
-	// maxWitnesses is how many other nodes are asked before a node is given up.
+	// maxWitnesses is how many other nodes are asked to probe a node before it is marked down.
 	maxWitnesses = 3
-	// singleWitnessGrace is for how long the word of one witness, which nobody confirms, keeps a node from being given up: long
-	// enough for a second one to be asked by chance, or for the cut to end.
+	// singleWitnessGrace is how long a single witness can keep a node from being marked down. It is
+	// long enough for a second witness to be chosen at random, or for the partition to heal.
 	singleWitnessGrace = 30 * time.Second
 )
 
-// livenessState is what the leader knows of whether a node lives.
+// livenessState is the leader's evidence about whether a node is alive.
 type livenessState struct {
-	silentFor  time.Duration       // since the node's last heartbeat
-	member     cluster.MemberState // 0: gossip has not met it
-	memberFor  time.Duration       // for how long gossip says so
-	restarting bool                // it said that it would be back soon
+	silentFor  time.Duration       // time since the node's last heartbeat
+	member     cluster.MemberState // 0 if gossip has not seen the node
+	memberFor  time.Duration       // how long it has been in that gossip state
+	restarting bool                // it announced a restart
 }
 
-// livenessVerdict is what follows from a sign.
+// livenessVerdict is the conclusion drawn from a livenessState.
 type livenessVerdict uint8
 
 const (
-	verdictAlive       livenessVerdict = iota // it lives, or is given time
-	verdictNoHeartbeat                        // gossip has it, but it does not renew its lease
-	verdictSuspect                            // both proofs of life are gone
-	verdictLeft                               // it left for good, or was removed
+	verdictAlive       livenessVerdict = iota // alive, or within a grace period
+	verdictNoHeartbeat                        // alive in gossip, but not renewing its lease
+	verdictSuspect                            // dead in gossip, and its lease has expired
+	verdictLeft                               // left permanently, or was removed
 )
 
-// evaluate is the rule: a node is lost when gossip says that it is dead and its lease has lapsed. Another look is due after
-// the duration, if it is not zero.
+// evaluate returns the verdict: a node is suspect when gossip reports it dead and its lease has
+// expired. A non-zero duration is the time until the node should be evaluated again.
 func (s livenessState) evaluate(ttl time.Duration) (livenessVerdict, time.Duration) {
 	switch {
 	case s.member == cluster.MemberLeft:
@@ -73,29 +78,30 @@ func (s livenessState) evaluate(ttl time.Duration) (livenessVerdict, time.Durati
 	return verdictSuspect, 0
 }
 
-// leaseTTLFor is how long leases last among that many nodes.
+// leaseTTLFor returns the lease TTL for a cluster of the given size.
 func leaseTTLFor(nodes int) time.Duration {
 	return leaseTTL * time.Duration(max(1, (nodes+nodesPerLeaseStep-1)/nodesPerLeaseStep))
 }
 
-// sweepResult is one look at all nodes.
+// sweepResult is the outcome of one sweep over all nodes.
 type sweepResult struct {
 	suspects    []*cluster.Node
 	gone        []*cluster.Node
 	noHeartbeat []cluster.ID
-	relayed     []cluster.ID // whose leases other servers renew
-	next        time.Time    // of the next look
+	relayed     []cluster.ID // nodes whose heartbeats other servers relay
+	next        time.Time    // time of the next sweep
 }
 
-// probeState is what speaks for a node of which both proofs of life are gone: that it was reached afresh.
+// probeState records the successful probes of a suspect node.
 type probeState struct {
-	until       time.Time                // it counts as reached
-	witnessedAt map[cluster.ID]time.Time // the newest word of each witness that reached it
-	singleSince time.Time                // there has been one witness alone; zero: it is not so
+	until       time.Time                // the node counts as reachable until then
+	witnessedAt map[cluster.ID]time.Time // when each witness last reached it
+	singleSince time.Time                // since when only one witness has reached it, or zero
 }
 
-// update takes in what came of one round of questions, and reports whether the node is spared: if the leader reached it itself, if
-// two witnesses have of late, or if one has, but that for singleWitnessGrace at most. A witness that lies keeps no dead node alive.
+// update applies one round of probes and reports whether the node counts as reachable. It does if
+// the leader reached it, if two witnesses did recently, or if one did, for at most
+// singleWitnessGrace. A lying witness therefore cannot keep a dead node alive.
 func (p probeState) update(self bool, witnesses []cluster.ID, now time.Time) (next probeState, reachable bool) {
 	next = probeState{until: now.Add(livenessInterval)}
 	if self || len(witnesses) == 0 {
@@ -120,11 +126,11 @@ func (p probeState) update(self bool, witnesses []cluster.ID, now time.Time) (ne
 	return next, now.Sub(next.singleSince) < singleWitnessGrace
 }
 
-// sweep judges every node that is not down. Those in doubt were reached by somebody a moment ago; it forgets doubts that are none
-// any more.
+// sweep evaluates every node that the state has as alive. Suspects that a recent probe reached are
+// not reported as suspects. It deletes the probe state of nodes that are no longer suspect.
 func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeState, now time.Time) (result sweepResult) {
 	members, behind := s.membersByID(), s.epochs.current().Behind
-	removed, _, _ := removedNodes(snapshot) // what cannot be read removes nobody
+	removed, _, _ := removedNodes(snapshot) // on error, no node counts as removed
 	count := 0
 	for range snapshot.Nodes() {
 		count++
@@ -135,12 +141,12 @@ func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeStat
 			continue
 		}
 		liveness := livenessState{silentFor: now.Sub(s.leases.lastRenewal(node.ID))}
-		if slices.Contains(removed, node.ID) { // gossip has it alive for as long as it knows the key
+		if slices.Contains(removed, node.ID) { // it stays alive in gossip as long as it has the key
 			liveness.member = cluster.MemberLeft
 		} else if m, met := members[node.ID]; met {
 			liveness.member, liveness.memberFor, liveness.restarting = m.State, now.Sub(m.Since), m.Restarting
 		} else if slices.Contains(behind, node.ID) {
-			liveness.member = cluster.MemberDead // who re-formed the cluster gave it up
+			liveness.member = cluster.MemberDead // the operator who recovered the cluster declared it lost
 		}
 		verdict, again := liveness.evaluate(lease)
 		if d := probes[node.ID]; verdict != verdictSuspect {
@@ -154,7 +160,7 @@ func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeStat
 				result.relayed = append(result.relayed, node.ID)
 			}
 		case verdictNoHeartbeat:
-			if s.leases.leadingFor(now) >= 2*lease { // a new leader is heard of by and by
+			if s.leases.leadingFor(now) >= 2*lease { // heartbeats reach a new leader only gradually
 				result.noHeartbeat = append(result.noHeartbeat, node.ID)
 			}
 		case verdictSuspect:
@@ -169,8 +175,9 @@ func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeStat
 	return result
 }
 
-// watchNodes marks nodes that are lost as down, so that their work is done elsewhere. A leader that was itself stopped for
-// a while (a suspended machine, say) has heard nothing and gives every node a new lease.
+// watchNodes marks lost nodes as down, so that their allocations are rescheduled. A leader that was
+// itself stalled, for example on a suspended host, has missed heartbeats and gives every node a new
+// lease.
 func (s *Server) watchNodes(ctx context.Context) error {
 	probes := map[cluster.ID]probeState{}
 	warnedMissing, warnedRelayed := map[cluster.ID]bool{}, map[cluster.ID]bool{}
@@ -205,7 +212,8 @@ func (s *Server) watchNodes(ctx context.Context) error {
 	return nil
 }
 
-// markDown decides that a node is down, unless it has changed since it was looked at: then it is looked at again.
+// markDown marks a node as down or disconnected. If the node has changed since it was read, it is
+// left for the next sweep.
 func (s *Server) markDown(ctx context.Context, node *cluster.Node, why string) error {
 	silent := time.Since(s.leases.lastRenewal(node.ID)).Round(time.Millisecond)
 	s.logger.Warn("node is lost, rescheduling its allocations", "node", node.ID, "for", silent.String(), "why", why)
@@ -217,7 +225,7 @@ func (s *Server) markDown(ctx context.Context, node *cluster.Node, why string) e
 	return err
 }
 
-// warnOnce says it once of each of the nodes, and again when it has ended and begun anew.
+// warnOnce logs the message once for each node, and again if the condition clears and recurs.
 func (s *Server) warnOnce(warned map[cluster.ID]bool, nodes []cluster.ID, message string) {
 	for id := range warned {
 		if !slices.Contains(nodes, id) {
@@ -232,18 +240,18 @@ func (s *Server) warnOnce(warned map[cluster.ID]bool, nodes []cluster.ID, messag
 	}
 }
 
-// maxConcurrentProbes bounds how many nodes are asked for at once; each takes up to four connections.
+// maxConcurrentProbes limits the nodes that are probed at once. Each takes up to four connections.
 const maxConcurrentProbes = 512
 
-// markUnreachableDown gives up those of the suspects that neither this server nor other nodes reach afresh, and that were not heard
-// of meanwhile, each as soon as that is known. Those that somebody reaches are in doubt for a moment.
+// markUnreachableDown probes the suspects. It marks each one down as soon as its probes have
+// failed, unless it was heard from meanwhile. Reachable suspects are recorded in probes.
 func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.Node, probes map[cluster.ID]probeState) error {
 	type probeResult struct {
 		node      *cluster.Node
 		self      bool
 		witnesses []cluster.ID
 	}
-	suspects = suspects[:min(len(suspects), maxConcurrentProbes)] // the others at the next look
+	suspects = suspects[:min(len(suspects), maxConcurrentProbes)] // the rest wait for the next sweep
 	results := make(chan probeResult, len(suspects))
 	probedAt := time.Now()
 	group := new(errgroup.Group)
@@ -286,14 +294,14 @@ func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.No
 	return nil
 }
 
-// probe tries whether this server and a few other nodes reach the node with a new connection: whether this one does, and
-// else which of the others say so.
+// probe opens a new connection to the node, and asks a few other nodes to do the same. It reports
+// whether this server succeeded, and otherwise which witnesses did.
 func (s *Server) probe(ctx context.Context, id cluster.ID) (self bool, witnesses []cluster.ID) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	chosen := s.chooseWitnesses(id)
 	type probeReply struct {
-		via     cluster.ID // zero: this server
+		via     cluster.ID // zero for this server
 		reaches bool
 	}
 	replies := make(chan probeReply, len(chosen)+1)
@@ -311,7 +319,7 @@ func (s *Server) probe(ctx context.Context, id cluster.ID) (self bool, witnesses
 		switch got := <-replies; {
 		case got.reaches && got.via.IsZero():
 			self = true
-			cancel() // the others need not go on
+			cancel() // the other probes are no longer needed
 		case got.reaches:
 			witnesses = append(witnesses, got.via)
 		}
@@ -319,10 +327,10 @@ func (s *Server) probe(ctx context.Context, id cluster.ID) (self bool, witnesses
 	return self, witnesses
 }
 
-// chooseWitnesses are some other nodes that live, and belong to the cluster.
+// chooseWitnesses returns a random sample of other live members.
 func (s *Server) chooseWitnesses(about cluster.ID) []cluster.ID {
 	var alive []cluster.ID
-	removed, _, _ := removedNodes(s.Snapshot()) // without them all count
+	removed, _, _ := removedNodes(s.Snapshot()) // on error, no node counts as removed
 	for id, m := range s.membersByID() {
 		if _, gone := slices.BinarySearchFunc(removed, id, cluster.ID.Compare); m.State == cluster.MemberAlive && id != about && id != s.config.Identity.ID() && !gone {
 			alive = append(alive, id)
@@ -332,12 +340,12 @@ func (s *Server) chooseWitnesses(about cluster.ID) []cluster.ID {
 	return alive[:min(len(alive), maxWitnesses)]
 }
 
-// isAliveInGossip reports whether gossip has the node.
+// isAliveInGossip reports whether gossip has the node as alive.
 func (s *Server) isAliveInGossip(id cluster.ID) bool {
 	return s.membersByID()[id].State == cluster.MemberAlive
 }
 
-// membersByID is what gossip knows; nothing if this server is alone.
+// membersByID returns the gossip members, or nil without gossip.
 func (s *Server) membersByID() map[cluster.ID]cluster.Member {
 	if s.config.Members == nil {
 		return nil
@@ -350,7 +358,8 @@ func (s *Server) membersByID() map[cluster.ID]cluster.Member {
 	return byID
 }
 
-// membersChanged is closed when gossip knows something new; nil if this server is alone.
+// membersChanged returns a channel that is closed when the gossip members change, or nil without
+// gossip.
 func (s *Server) membersChanged() <-chan struct{} {
 	if s.config.Members == nil {
 		return nil

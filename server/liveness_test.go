@@ -61,7 +61,7 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	l.awaitMarkDown(ctx, nodeID) // who leaves does not wait
+	l.awaitMarkDown(ctx, nodeID) // a canceled caller does not wait
 	l.awaitMarkDown(t.Context(), otherID)
 	lastHeard := make(chan struct{})
 	go func() { defer close(lastHeard); l.awaitMarkDown(t.Context(), nodeID) }()
@@ -107,7 +107,7 @@ func TestNodeIsSuspectWithoutGossipAndLease(t *testing.T) {
 	}
 }
 
-// The state may not have a node yet that was heard of. Its lease counts from then.
+// A node may send a heartbeat before it is in the state. Its lease counts from that heartbeat.
 func TestLeaseOfRegisteringNodeIsNotPruned(t *testing.T) {
 	var l leaseTable
 	begin := time.Unix(1_700_000_000, 0)
@@ -125,7 +125,8 @@ func TestLeaseOfRegisteringNodeIsNotPruned(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeIsMarkedDownWhileRunning: gossip has it alive for as long as it knows the key. Its work moves, and the key can be replaced without it.
+// A removed node stays alive in gossip as long as it has the key. Its allocations are rescheduled,
+// and key rotation does not wait for it.
 func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)
@@ -158,7 +159,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	r.eventually("another key of the gossip", func() bool {
 		now, err := a.KeyringView()
 		r.must(err)
-		for _, id := range []cluster.ID{a.id, keep} { // as they say when they ask for the keys
+		for _, id := range []cluster.ID{a.id, keep} { // as nodes report when they query the keyring
 			a.Holds(id, now.Version)
 		}
 		return !now.Rotating && now.Version > ring.Version

@@ -4,5 +4,5 @@ package server
 
 import "time"
 
-// withFileLock calls look. Servers do not run on this system.
+// withFileLock calls fn. Servers do not run on this platform.
 func withFileLock(_ string, _ time.Duration, fn func() error) error { return fn() }

@@ -12,8 +12,9 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// withFileLock calls look while nobody has the log's file open, as bbolt's lock has it, and waits for that as bbolt
-// does: bolterrors.ErrTimeout when it takes longer than patience. A file that is not there is nobody's.
+// withFileLock calls fn while holding the lock that bbolt takes on the log file. Like bbolt, it
+// waits for the lock and returns bolterrors.ErrTimeout after timeout. If the file does not exist,
+// it calls fn without a lock.
 func withFileLock(path string, timeout time.Duration, fn func() error) error {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -22,7 +23,7 @@ func withFileLock(path string, timeout time.Duration, fn func() error) error {
 	if err != nil {
 		return err
 	}
-	defer file.Close() // which unlocks it
+	defer file.Close() // releases the lock
 	const delay = 10 * time.Millisecond
 	for until := time.Now().Add(timeout); ; time.Sleep(delay) {
 		err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)

@@ -1,3 +1,5 @@
+// This file checks the Raft log's bbolt file for corruption before it is opened.
+
 package server
 
 import (
@@ -11,8 +13,8 @@ import (
 	"path/filepath"
 )
 
-// The layout of a bbolt file, version 2, in the byte order of the machine: pages with a header of 16 bytes (its own
-// number, flags, how many elements, how many further pages it spans), the first two of them metas.
+// The layout of a bbolt file, version 2, in native byte order. Each page has a 16-byte header: page
+// number, flags, element count and overflow page count. The first two pages are meta pages.
 const (
 	boltMagic      = 0xED0CDAED
 	boltVersion    = 2
@@ -23,22 +25,23 @@ const (
 	bucketLeaf     = 0x01
 	minPageSize    = 1 << 9
 	maxPageSize    = 1 << 16
-	metaSize       = 64      // of which the last 8 are the checksum of the others
-	maxSpan        = 1 << 16 // pages of one element
+	metaSize       = 64      // the last 8 bytes are the checksum of the others
+	maxSpan        = 1 << 16 // maximum overflow pages of one element
 )
 
-// boltFile is a log's file, being looked at.
+// boltFile is a bbolt file that is being checked.
 type boltFile struct {
 	io.ReaderAt
 	pageSize int64
-	pages    uint64 // numbers of pages are below this
+	pages    uint64 // upper bound of page numbers, exclusive
 	root     uint64
 	seen     map[uint64]bool
 }
 
-// checkLog reports whether the structure of a log's file is whole, or not there because no log was begun. bbolt trusts its
-// file and reads it as memory: one that was cut short or overwritten would end the process with a fault that cannot be
-// caught. It costs as much as bbolt's own walk over the pages at every start.
+// checkLog returns an error if the log file is corrupt, or is missing although a log was started.
+// bbolt trusts its file and memory-maps it, so a truncated or overwritten file would crash the
+// process with a fault that cannot be recovered. The check costs as much as bbolt's own page walk
+// at every start.
 func checkLog(path string) error {
 	file, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +68,8 @@ func checkLog(path string) error {
 	return f.checkPage(f.root)
 }
 
-// checkMissingLog reports whether a log may be missing: the folder of its snapshots is made after it, and stays.
+// checkMissingLog returns an error if the log should exist. The snapshot directory proves that: it
+// is created after the log and never removed.
 func checkMissingLog(path string) error {
 	if _, err := os.Stat(filepath.Join(filepath.Dir(path), "snapshots")); err == nil {
 		return errors.New("it is missing or empty, although this node was in a cluster")
@@ -73,7 +77,7 @@ func checkMissingLog(path string) error {
 	return nil
 }
 
-// readMeta takes what bbolt would: the newer of the metas that are whole.
+// readMeta picks the meta page that bbolt would use: the newer of the valid ones.
 func (f *boltFile) readMeta() error {
 	var newest uint64
 	try := func(at int64) {
@@ -93,7 +97,7 @@ func (f *boltFile) readMeta() error {
 		}
 	}
 	try(0)
-	for size := int64(minPageSize); size <= maxPageSize; size *= 2 { // the second stands behind a page of unknown size
+	for size := int64(minPageSize); size <= maxPageSize; size *= 2 { // the second meta page follows a page of unknown size
 		try(size)
 	}
 	if f.pageSize == 0 {
@@ -105,7 +109,7 @@ func (f *boltFile) readMeta() error {
 	return nil
 }
 
-// checkPage looks at a page and at all below it.
+// checkPage checks a page and all pages below it.
 func (f *boltFile) checkPage(number uint64) error {
 	if number < 2 || number >= f.pages || f.seen[number] {
 		return fmt.Errorf("invalid reference to page %d", number)
@@ -142,7 +146,7 @@ func (f *boltFile) checkPage(number uint64) error {
 	return nil
 }
 
-// checkElement checks one entry of a page and returns the page that it leads to, 0 for none.
+// checkElement checks one element of a page and returns the page that it refers to, or 0.
 func (f *boltFile) checkElement(page []byte, at int, flags uint16) (below uint64, err error) {
 	element := page[at:]
 	if flags == branchPage {
@@ -160,5 +164,5 @@ func (f *boltFile) checkElement(page []byte, at int, flags uint16) (below uint64
 	if binary.NativeEndian.Uint32(element)&bucketLeaf == 0 || value < 16 {
 		return 0, nil
 	}
-	return binary.NativeEndian.Uint64(page[from:]), nil // 0 where the bucket is so small that it lies here
+	return binary.NativeEndian.Uint64(page[from:]), nil // 0 for an inline bucket
 }

@@ -11,7 +11,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// writeLog makes a log's file with a tree of several levels and returns its bytes.
+// writeLog creates a log file with a multi-level tree and returns its content.
 func writeLog(t *testing.T, path string) []byte {
 	t.Helper()
 	db, err := bolt.Open(path, 0o600, &bolt.Options{NoFreelistSync: true, NoSync: true})
@@ -46,7 +46,7 @@ func writeLog(t *testing.T, path string) []byte {
 	return text
 }
 
-// TestCheckLog damages a log in every way that bbolt would end the process for.
+// TestCheckLog corrupts a log in every way that would make bbolt crash the process.
 func TestCheckLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "raft.db")
 	if err := checkLog(path); err != nil {
@@ -69,7 +69,7 @@ func TestCheckLog(t *testing.T) {
 	}{
 		"empty":         {func([]byte) []byte { return nil }, ""},
 		"garbage":       {func([]byte) []byte { return []byte("garbage") }, "it has no valid header"},
-		"first header":  {func(b []byte) []byte { b[pageHeaderSize] ^= 1; return b }, ""}, // the second says the same or less
+		"first header":  {func(b []byte) []byte { b[pageHeaderSize] ^= 1; return b }, ""}, // the second meta page is as old or older
 		"both headers":  {func(b []byte) []byte { clear(b[:2*page]); return b }, "it has no valid header"},
 		"cut":           {func(b []byte) []byte { return b[:len(b)/8] }, "the file is truncated: it has"},
 		"zeros":         {func(b []byte) []byte { clear(b[2*page:]); return b }, "is corrupt"},
@@ -88,7 +88,7 @@ func TestCheckLog(t *testing.T) {
 	}
 }
 
-// FuzzCheckLog overwrites parts of a log: whatever is there, the check ends, and never by a fault.
+// FuzzCheckLog overwrites parts of a log. The check must always terminate without a fault.
 func FuzzCheckLog(f *testing.F) {
 	f.Add(uint32(40), []byte{1})
 	f.Add(uint32(8200), []byte("garbage"))

@@ -1,3 +1,5 @@
+// This file garbage-collects nodes that left the cluster or were removed from it.
+
 package server
 
 import (
@@ -9,8 +11,9 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// gcDepartedNodes takes nodes that left for good, by their own signed word, from the members, and them and those that were removed from the
-// lists of nodes as soon as nothing runs there any more, until ctx ends.
+// gcDepartedNodes runs until ctx is done. It deletes the member records of nodes that announced, in
+// a signed gossip record, that they left permanently. It deletes those nodes and removed nodes from
+// the node table once they run no allocations.
 func (s *Server) gcDepartedNodes(ctx context.Context) error {
 	for ctx.Err() == nil {
 		changed, snapshot := s.membersChanged(), s.Snapshot()
@@ -41,7 +44,7 @@ func (s *Server) gcDepartedNodes(ctx context.Context) error {
 			}
 			now := time.Now()
 			_, err := s.Apply(ctx, &state.DeleteNode{At: now.UnixNano(), ID: node.ID, Evals: EvalsForNode(snapshot, node, now)})
-			if cluster.CodeOf(err) == cluster.CodeNotFound { // somebody purged it meanwhile
+			if cluster.CodeOf(err) == cluster.CodeNotFound { // it was purged concurrently
 				continue
 			}
 			if err != nil {
@@ -54,7 +57,8 @@ func (s *Server) gcDepartedNodes(ctx context.Context) error {
 	return nil
 }
 
-// releaseTiedAllocs gives up what waits for its data on a node that does not come back.
+// releaseTiedAllocs marks as lost the allocations that wait for their data on a node that will not
+// return.
 func (s *Server) releaseTiedAllocs(ctx context.Context, snapshot *state.Snapshot, node *cluster.Node) error {
 	now := time.Now()
 	command := &state.StopAllocs{At: now.UnixNano()}
@@ -76,8 +80,10 @@ func (s *Server) releaseTiedAllocs(ctx context.Context, snapshot *state.Snapshot
 	return err
 }
 
-// departureSwaps is what is forgotten of a member that left: its certificate is not renewed any more. Its key is gone with its directory, so it
-// need not be kept out by name as one that was removed, unless nodes may be members that the state does not know.
+// departureSwaps returns the changes that delete the records of a member that left, so that its
+// certificate is no longer renewed. The node deleted its key with its data directory, so it need
+// not be on the list of removed nodes, unless the cluster may have members that the state does not
+// know.
 func departureSwaps(sn *state.Snapshot, id cluster.ID, now time.Time) (swaps []state.MetaSwap, err error) {
 	if _, possible := mayHaveUnknownMembers(sn, now); possible {
 		if swaps, err = markRemoved(sn, id); err != nil {
@@ -92,7 +98,7 @@ func departureSwaps(sn *state.Snapshot, id cluster.ID, now time.Time) (swaps []s
 	return swaps, nil
 }
 
-// hasActiveAllocs reports whether something runs, or may run, on the node.
+// hasActiveAllocs reports whether an allocation is running, or may be running, on the node.
 func hasActiveAllocs(snapshot *state.Snapshot, id cluster.ID) bool {
 	for alloc := range snapshot.AllocsByNode(id) {
 		if alloc.Occupies() {

@@ -13,14 +13,14 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// everySecondJob is a job that is launched every second.
+// everySecondJob returns a periodic job that launches every second.
 func everySecondJob(overlap bool) *cluster.Job {
 	job := newJob("tick", 1, 100)
 	job.Type, job.Periodic = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Specs: []string{"* * * * * * *"}, TimeZone: "UTC", ProhibitOverlap: !overlap}
 	return job
 }
 
-// launchSlots are those of the launches that are there, ascending.
+// launchSlots returns the slots of the existing launches, in ascending order.
 func launchSlots(sn *state.Snapshot) (all []int64) {
 	for launch := range sn.Launched("default", "tick") {
 		var slot int64
@@ -31,8 +31,8 @@ func launchSlots(sn *state.Snapshot) (all []int64) {
 	return all
 }
 
-// A server is stopped and started again while a job is launched every second: each slot has a launch or is told as missed, none
-// has two, and the latest of those that were missed runs.
+// A server restarts while a job launches every second. Each slot is either launched once or
+// reported as missed, and the latest missed slot is launched.
 func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 		}
 		last := launchSlots(l.Snapshot())
 		awake, cancel := context.WithDeadline(context.Background(), time.Unix(last[len(last)-1]+4, 0))
-		<-awake.Done() // some slots pass
+		<-awake.Done() // let some slots pass
 		cancel()
 		l = startOffline(t, dir)
 		before := len(last)
@@ -58,7 +58,7 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 		}
 		after := before
 		for i := before + 1; i < len(all); i++ {
-			if all[i] > all[i-1]+1 { // a slow machine has missed some since
+			if all[i] > all[i-1]+1 { // a slow host has missed more slots since
 				after = i
 			}
 		}
@@ -77,7 +77,8 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 	})
 }
 
-// While one launch has not ended (there is no node for it) no other begins, and those that were left out are counted.
+// While one launch is unfinished (there is no node for it), no other starts, and the skipped
+// launches are counted.
 func TestLaunchesDoNotOverlap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,3 +1,5 @@
+// This file works around a deadlock in Raft's replication pipeline.
+
 package server
 
 import (
@@ -6,14 +8,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxPipelinedBytes is maxBatchBytes for a server that has caught up, to which Raft sends in a pipeline. There it rests after each request for up to
-// twice commitTimeout if nothing new comes, be there more to send or not.
+// maxPipelinedBytes replaces maxBatchBytes for a follower that has caught up, to which Raft sends
+// in a pipeline. There Raft waits up to twice its commit timeout after each request unless new
+// entries arrive, even if more are left to send.
 const maxPipelinedBytes = 4 << 20
 
-// pipeline is the way to one server for several requests at a time, which ends at the first that is refused.
+// pipeline sends several requests at a time to one follower, and closes at the first rejection.
 //
-// Raft reads no answer after a refusal, but may go on sending. The library's pipeline then waits for ever for room, and that server gets no more entries
-// from this leader, though its heartbeats go on (hashicorp/raft, issue 612).
+// After a rejection Raft reads no more responses but may keep sending. The library's pipeline then
+// blocks forever, and the follower gets no more entries from this leader, although heartbeats
+// continue (hashicorp/raft, issue 612).
 type pipeline struct {
 	raft.AppendPipeline
 	responses chan raft.AppendFuture
@@ -21,7 +25,7 @@ type pipeline struct {
 	forwarder sync.WaitGroup
 }
 
-// AppendEntriesPipeline opens one.
+// AppendEntriesPipeline opens a pipeline to a follower.
 func (t *electionTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
@@ -32,18 +36,18 @@ func (t *electionTransport) AppendEntriesPipeline(id raft.ServerID, target raft.
 	return opened, nil
 }
 
-// AppendEntries sends entries, or the first of them.
+// AppendEntries sends the request, possibly with only the leading entries.
 func (p *pipeline) AppendEntries(request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	request.Entries = limitBatch(request.Entries, maxPipelinedBytes)
 	return p.AppendPipeline.AppendEntries(request, response)
 }
 
-// Consumer has the answers.
+// Consumer returns the channel of responses.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
-// forwardResponses hands answers on, up to the last that Raft reads.
+// forwardResponses forwards responses, up to the last one that Raft reads.
 func (p *pipeline) forwardResponses() {
-	defer p.AppendPipeline.Close() // which has no error, and frees who sends
+	defer p.AppendPipeline.Close() // cannot fail, and unblocks the sender
 	for {
 		var answer raft.AppendFuture
 		select {
@@ -62,7 +66,7 @@ func (p *pipeline) forwardResponses() {
 	}
 }
 
-// Close ends it. Raft calls it once.
+// Close closes the pipeline. Raft calls it once.
 func (p *pipeline) Close() error {
 	close(p.closed)
 	p.forwarder.Wait()

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// flakyLogStore is a log on a disk that takes its time, and is full at every seventh write.
+// flakyLogStore is a log on a slow disk that is full at every seventh write.
 type flakyLogStore struct {
 	*raft.InmemStore
 	writes atomic.Int64
@@ -24,7 +24,7 @@ func (f *flakyLogStore) StoreLogs(entries []*raft.Log) error {
 	return f.InmemStore.StoreLogs(entries)
 }
 
-// TestPipelineRecoversAfterRejectedEntries: whether Raft sends once more after a refusal is chance, so there are many.
+// Whether Raft sends again after a rejection depends on timing, so the test causes many rejections.
 func TestPipelineRecoversAfterRejectedEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,3 +1,5 @@
+// This file reports and queries the replication progress of servers.
+
 package server
 
 import (
@@ -16,34 +18,36 @@ import (
 	"github.com/cluster/cluster/server/planner"
 )
 
-// Progress is how far a server's copy of the state goes, and whom it follows.
+// Progress describes a server's replication progress and its view of the leader.
 type Progress struct {
 	Node    cluster.ID
-	Applied uint64       // the newest entry that its state shows
-	Last    uint64       // the newest entry that it has on disk
-	LogTerm uint64       // in which that was written
-	LastAt  int64        // when, by the clock of the leader that wrote it; 0 if that is not known. Unix nanoseconds
-	Term    uint64       // of its newest election
-	Epoch   uint64       // of its copy
-	Known   uint64       // the newest epoch that it has heard of
-	Leader  cluster.ID   // whom it follows, zero: nobody
-	Seats   []cluster.ID // who has the log, as far as it knows
-	Voters  []cluster.ID // of these those who decide
-	Heard   int64        // when it heard of a leader last, 0: never since its start. Unix nanoseconds
-	Clock   int64        // what it says the time is, unix nanoseconds; 0: it is older than this field
-	Disk    string       `json:",omitempty"` // why it cannot write its log; "" if it can
+	Applied uint64       // index of the last applied entry
+	Last    uint64       // index of the last entry on disk
+	LogTerm uint64       // term of that entry
+	LastAt  int64        // when the leader appended that entry, in Unix nanoseconds by the leader's clock; 0 if unknown
+	Term    uint64       // current Raft term
+	Epoch   uint64       // epoch of its copy of the state
+	Known   uint64       // newest epoch that it has seen
+	Leader  cluster.ID   // its leader, or zero
+	Seats   []cluster.ID // servers in its Raft configuration
+	Voters  []cluster.ID // the voters among Seats
+	Heard   int64        // last contact with a leader, in Unix nanoseconds; 0 if none since it started
+	Clock   int64        // its current time, in Unix nanoseconds; older servers report 0
+	Disk    string       `json:",omitempty"` // why it cannot write its log, or ""
 
-	// StateIndex is the index of its state snapshot, which skips Raft's own entries. Older servers report 0.
+	// StateIndex is the index of its state snapshot, which skips Raft's own entries. Older servers
+	// report 0.
 	StateIndex uint64
 }
 
-// progressPath is where a server tells other nodes its Progress. A server that asks adds its own epoch.
+// progressPath is the path at which a server reports its Progress to other nodes. A querying server
+// adds its own epoch.
 const progressPath = "/v1/internal/progress"
 
-// progressTimeout is what the answer may take.
+// progressTimeout limits a progress query.
 const progressTimeout = time.Second
 
-// Progress is how far this server's copy goes.
+// Progress returns this server's replication progress.
 func (s *Server) Progress() Progress {
 	r, epoch := s.raftNode.raft, s.epochs.current()
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
@@ -73,7 +77,7 @@ func (s *Server) Progress() Progress {
 	return p
 }
 
-// ProgressHandler answers AskProgress. It is for nodes of the cluster alone.
+// ProgressHandler returns the handler for [AskProgress]. It must be served only to cluster members.
 func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	return progressPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64); err == nil && link.FromServer(r) {
@@ -84,7 +88,7 @@ func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	})
 }
 
-// AskProgress asks a server for its Progress. It tells it the epoch of the server that asks; other nodes say 0.
+// AskProgress queries a server's Progress. epoch is the calling server's epoch; clients pass 0.
 func AskProgress(ctx context.Context, dialer *link.Dialer, id cluster.ID, epoch uint64) (Progress, error) {
 	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()
@@ -94,13 +98,15 @@ func AskProgress(ctx context.Context, dialer *link.Dialer, id cluster.ID, epoch 
 }
 
 const (
-	// replicationTimeout is how long a change waits for servers that live and do not say that they have it.
+	// replicationTimeout is how long [Server.Spread] waits for live servers that have not applied
+	// the entry.
 	replicationTimeout = 500 * time.Millisecond
-	// replicationPollInterval is between two looks who has it.
+	// replicationPollInterval is the time between its progress queries.
 	replicationPollInterval = 5 * time.Millisecond
 )
 
-// Spread returns when all servers that live have the entry in their state, or after replicationTimeout. For the leader.
+// Spread returns when all live servers have applied the entry at index, or after
+// replicationTimeout. It must be called on the leader.
 func (s *Server) Spread(ctx context.Context, index uint64) {
 	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// setQuota lets the default namespace have so many instances.
+// setQuota limits the default namespace to the given number of allocations.
 func (s *testServer) setQuota(instances int) {
 	s.t.Helper()
 	swap, err := s.Snapshot().PutQuota(&cluster.QuotaSpec{Name: "small", Limits: []cluster.QuotaLimit{{RegionLimit: &cluster.QuotaResources{Instances: &instances}}}})
@@ -31,7 +31,7 @@ func (s *testServer) setQuota(instances int) {
 
 func (s *testServer) quotaUsed() int { return s.Snapshot().ClaimedBy("small").Instances }
 
-// Whoever proposes a change of a job, the leader commits it with the rules of the job's namespace.
+// The leader applies the namespace's rules to every job change, regardless of the caller.
 func TestConcurrentJobsCannotExceedQuota(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
@@ -54,7 +54,7 @@ func TestConcurrentJobsCannotExceedQuota(t *testing.T) {
 	}
 }
 
-// A launch for which there is no room waits, and comes when there is some.
+// A launch that exceeds the quota waits until quota is available.
 func TestPeriodicLaunchWaitsForQuota(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

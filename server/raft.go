@@ -1,3 +1,5 @@
+// This file sets up the Raft node, its state machine and its logging.
+
 package server
 
 import (
@@ -21,23 +23,28 @@ import (
 )
 
 const (
-	// Measured: elections within 2 s of a leader's death, and few false ones on lossy networks.
-	// The lease is as long as the heartbeat, or a leader steps down at the first retransmission.
+	// raftTimeout is the heartbeat, election and leader lease timeout. In measurements it gave
+	// elections within 2 s of a leader's failure, and few spurious ones on lossy networks. With a
+	// shorter lease, a leader would step down at the first retransmission.
 	raftTimeout = 700 * time.Millisecond
-	// raftDegradedTimeout is the same for a server that cannot write its log: one with a full disk would be elected again as soon as
-	// it has stepped down, and step down again. Others stand long before it does.
+	// raftDegradedTimeout replaces raftTimeout for a server that cannot write its log, so that
+	// other servers stand for election long before it does. Otherwise a server with a full disk
+	// would be elected and step down repeatedly.
 	raftDegradedTimeout = 4 * raftTimeout
-	// commitTimeout is how long followers may wait to hear what is decided: the leader tells them so often, whether there is
-	// news or not. Nothing that the leader answers waits for it; 10 ms cost a leader of three 7 % of a core.
+	// commitTimeout is how long followers may wait to learn of a commit. The leader sends its
+	// commit index at this interval even when idle. No response of the leader waits for it, and 10
+	// ms cost the leader of three servers 7 % of a core.
 	commitTimeout = 200 * time.Millisecond
-	// retainedSnapshots older snapshots can be restored if the newest turns out to be damaged.
+	// retainedSnapshots is the number of snapshots kept, so that an older one can be restored if
+	// the newest is corrupt.
 	retainedSnapshots = 3
 	raftConnPoolSize  = 3
-	// logLockTimeout is how long a predecessor that is still ending may hold the log.
+	// logLockTimeout is how long to wait for a previous agent that is still exiting to release the
+	// log.
 	logLockTimeout = 10 * time.Second
 )
 
-// raftNode is the replicated log of one server: Raft, its files, and the state that the log's commands make.
+// raftNode is one server's Raft instance, with its stores and its state machine.
 type raftNode struct {
 	raft      *raft.Raft
 	transport *electionTransport
@@ -45,14 +52,15 @@ type raftNode struct {
 	snapshots *snapshotStore
 	fsm       *raftFSM
 	self      raft.ServerID
-	electable atomic.Bool // it takes part in elections
-	configMu  sync.Mutex  // held while Raft's settings change
+	electable atomic.Bool // the server takes part in elections
+	configMu  sync.Mutex  // held while Raft's configuration is reloaded
 
-	snapshotSize atomic.Int64 // of the last snapshot that compact took
+	snapshotSize atomic.Int64 // size of the last snapshot that compact took
 }
 
-// openRaftNode opens (with bootstrap: begins) the log in dir. With eager it takes part in elections at once, and a cluster
-// of this server alone elects it; otherwise it waits for stand.
+// openRaftNode opens the log in c.Dir, or creates it if c.Bootstrap is set. If electable is set,
+// the server takes part in elections at once, and elects itself if it is the only voter. Otherwise
+// it waits for enableElections.
 func openRaftNode(c Config, store *state.Store, epochs *epochStore, electable bool) (*raftNode, error) {
 	settings := newRaftConfig(c.Identity.ID(), c.Logger)
 	settings.HeartbeatTimeout, settings.ElectionTimeout = electionTimeout(electable, false), electionTimeout(electable, false)
@@ -71,15 +79,16 @@ func openRaftNode(c Config, store *state.Store, epochs *epochStore, electable bo
 		return nil, err
 	}
 	select {
-	case err := <-m.fatal: // Raft would go on with an older snapshot
+	case err := <-m.fatal: // Raft would continue with an older snapshot
 		return nil, errors.Join(err, opened.close())
 	default:
 		return opened, nil
 	}
 }
 
-// watch returns an error when the log or a snapshot turns out to be a newer program's: this one must not go on then.
-// Otherwise it returns when ctx ends. Meanwhile it lets other servers stand for election first while the log cannot be written.
+// watch returns an error if the log or a snapshot was written by a newer version, because this
+// server must then stop. Otherwise it returns when ctx is done. While the log cannot be written, it
+// lets other servers stand for election first.
 func (r *raftNode) watch(ctx context.Context, log *slog.Logger) error {
 	for {
 		select {
@@ -100,10 +109,10 @@ func (r *raftNode) watch(ctx context.Context, log *slog.Logger) error {
 	}
 }
 
-// noElectionTimeout is how long a server that must not stand for election waits for a leader.
+// noElectionTimeout is the election timeout of a server that must not stand for election.
 const noElectionTimeout = 24 * time.Hour
 
-// enableElections lets a server that was opened without being eager take part in elections.
+// enableElections lets a server that was not opened as electable take part in elections.
 func (r *raftNode) enableElections() error {
 	if isOnlyVoter(r.raft, r.self) {
 		r.transport.electNow()
@@ -112,8 +121,8 @@ func (r *raftNode) enableElections() error {
 	return r.updateElectionTimeout()
 }
 
-// updateElectionTimeout has Raft wait as long for a leader, before this server stands for election, as is right now. It may be called concurrently:
-// both look at what is so at the moment.
+// updateElectionTimeout sets Raft's election timeout to match the server's current condition.
+// Concurrent calls are safe, because each reads the condition under the lock.
 func (r *raftNode) updateElectionTimeout() error {
 	r.configMu.Lock()
 	defer r.configMu.Unlock()
@@ -126,8 +135,8 @@ func (r *raftNode) updateElectionTimeout() error {
 	return nil
 }
 
-// electionTimeout is how long a server waits for a leader before it stands for election itself: one that must not, and one that others
-// should take the turn of.
+// electionTimeout returns how long a server waits for a leader before it stands for election. A
+// degraded server, which cannot write its log, waits longer than the others.
 func electionTimeout(electable, degraded bool) time.Duration {
 	switch {
 	case !electable:
@@ -153,7 +162,7 @@ func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) er
 		Stream: &streamLayer{Listener: c.Raft, dialer: c.Dialer, epochs: epochs}, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: settings.Logger,
 		ServerAddressProvider: idAddressProvider{}})
 	r.transport = newElectionTransport(network)
-	first := isBootstrapDir(c.Dir) && epochs.current().Epoch == 0 // of the cluster that began here, and began but once
+	first := isBootstrapDir(c.Dir) && epochs.current().Epoch == 0 // this server bootstrapped the cluster, which was never recovered
 	self := raft.Server{ID: settings.LocalID, Address: raftAddress(settings.LocalID)}
 	switch {
 	case !existing && c.Bootstrap && first:
@@ -187,7 +196,7 @@ func (r *raftNode) leader() cluster.ID {
 	return id
 }
 
-// isOnlyVoter reports whether this server is the only voter.
+// isOnlyVoter reports whether the server is the only voter.
 func isOnlyVoter(r *raft.Raft, id raft.ServerID) bool {
 	future := r.GetConfiguration()
 	if future.Error() != nil {
@@ -212,24 +221,24 @@ func newRaftConfig(id cluster.ID, logger *slog.Logger) *raft.Config {
 	settings.ElectionTimeout = raftTimeout
 	settings.LeaderLeaseTimeout = raftTimeout
 	settings.CommitTimeout = commitTimeout
-	settings.BatchApplyCh = true // what waits is written with one sync
+	settings.BatchApplyCh = true // waiting entries are written with one sync
 	settings.MaxAppendEntries = 256
-	settings.ShutdownOnRemove = false // a server that was given up may come back
+	settings.ShutdownOnRemove = false // a removed server may rejoin
 	settings.Logger = raftLogger(logger)
 	return settings
 }
 
-// close ends Raft and then its files, in this order: Raft writes until it has ended.
+// close shuts down Raft before it closes the stores, because Raft writes until it has stopped.
 func (r *raftNode) close() error {
 	err := r.raft.Shutdown().Error()
 	return errors.Join(err, r.logs.Close(), r.snapshots.Close())
 }
 
-// raftFSM is the raft.FSM: it hands commands to the state in batches.
+// raftFSM is the Raft state machine. It applies commands to the state store in batches.
 type raftFSM struct {
 	store   *state.Store
-	fatal   chan error // has room for one: what a newer program wrote and this one cannot read
-	stopped error      // the same once it was met: the state stands still before it. Of the goroutine that Raft calls from
+	fatal   chan error // has capacity 1; receives the error for data from a newer version that this one cannot read
+	stopped error      // the same error, once the state has halted; used only by Raft's FSM goroutine
 }
 
 var _ raft.BatchingFSM = (*raftFSM)(nil)
@@ -254,7 +263,7 @@ func (f *raftFSM) ApplyBatch(entries []*raft.Log) []any {
 	return results
 }
 
-// checkFatal passes the error on if it means that the server must end.
+// checkFatal reports the error on the fatal channel if the server must stop because of it.
 func (f *raftFSM) checkFatal(err error) {
 	if !errors.Is(err, state.ErrNewer) {
 		return
@@ -262,12 +271,12 @@ func (f *raftFSM) checkFatal(err error) {
 	f.stopped = err
 	select {
 	case f.fatal <- err:
-	default: // it is known already
+	default: // an error is already pending
 	}
 }
 
-// Snapshot takes the newest state, which is free. There is none once the state has stopped: Raft would take it for one of the entries
-// after that, and throw those away.
+// Snapshot returns the newest state, which costs nothing. It fails once the state has halted: Raft
+// would assume that the snapshot covers the later entries, and discard them.
 func (f *raftFSM) Snapshot() (raft.FSMSnapshot, error) {
 	if f.stopped != nil {
 		return nil, f.stopped
@@ -293,11 +302,12 @@ func (f fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// Release does nothing: a snapshot holds nothing that must be given back.
+// Release does nothing, because a snapshot holds no resources.
 func (fsmSnapshot) Release() {}
 
-// electionTransport is a transport that can tell its own server to hold an election now, instead of waiting for a leader
-// that cannot exist: a cluster of one is ready some hundred milliseconds earlier.
+// electionTransport is a Raft transport that can make its own server start an election immediately,
+// instead of waiting for a leader that cannot exist. A single-server cluster is then ready several
+// hundred milliseconds earlier. It also limits batch sizes and records followers' acknowledgements.
 type electionTransport struct {
 	*raft.NetworkTransport
 	acks  *leaderAcks
@@ -312,10 +322,10 @@ func newElectionTransport(network *raft.NetworkTransport) *electionTransport {
 	return p
 }
 
-// Consumer is the requests of others and our own.
+// Consumer returns the channel of requests, from peers and from electNow.
 func (t *electionTransport) Consumer() <-chan raft.RPC { return t.inbox }
 
-// forward hands on the requests of others until Close.
+// forward forwards the requests of peers until Close is called.
 func (t *electionTransport) forward() {
 	defer close(t.done)
 	for {
@@ -339,7 +349,7 @@ func (t *electionTransport) deliver(rpc raft.RPC) bool {
 	}
 }
 
-// electNow makes the server a candidate. It returns when the server has taken note.
+// electNow makes the server a candidate. It returns when Raft has handled the request.
 func (t *electionTransport) electNow() {
 	reply := make(chan raft.RPCResponse, 1)
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
@@ -348,7 +358,7 @@ func (t *electionTransport) electNow() {
 	}
 }
 
-// Close ends the transport. Raft calls it once, when it has shut down.
+// Close closes the transport. Raft calls it once, after it has shut down.
 func (t *electionTransport) Close() error {
 	err := t.NetworkTransport.Close()
 	t.CloseStreams()
@@ -357,15 +367,17 @@ func (t *electionTransport) Close() error {
 	return err
 }
 
-// idAddressProvider has Raft dial servers by their IDs, so that a changed address is no event.
+// idAddressProvider makes Raft dial servers by ID, so that an address change needs no configuration
+// change.
 type idAddressProvider struct{}
 
-// ServerAddr is the server's ID.
+// ServerAddr returns the server's ID as its address.
 func (idAddressProvider) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return raftAddress(id), nil
 }
 
-// raftLogger passes Raft's messages on. What Raft finds worth a mention is a detail to an operator.
+// raftLogger returns a logger that forwards Raft's messages at a lower level, because they are
+// details to an operator.
 func raftLogger(logger *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Info, Output: io.Discard})
 	l.RegisterSink(raftLogSink{logger})
@@ -374,13 +386,14 @@ func raftLogger(logger *slog.Logger) hclog.Logger {
 
 type raftLogSink struct{ logger *slog.Logger }
 
-// noisyRaftMessages begin Raft's messages about servers that do not answer, and of what follows when they do again: there are several
-// in a second for each of them, and gossip has said so once. So it is with a log that cannot be written, of which watch tells.
+// noisyRaftMessages are the prefixes of Raft's messages about unreachable and returning servers.
+// Raft logs several per second for each server, and gossip has already logged the failure once. The
+// same applies to a log that cannot be written, which watch reports.
 var noisyRaftMessages = []string{"failed to heartbeat to", "failed to appendEntries to", "failed to make requestVote RPC", "failed to make pre-vote",
 	"failed to contact", "failed to pipeline", "appendEntries rejected", "failed to get previous log", "failed to decode incoming command",
 	"failed to flush response", "failed to persist vote", "failed to append to logs", "Election timeout reached", "rejecting pre-vote request", "peer has newer term"}
 
-// Accept writes one message of Raft's to our log, a level lower.
+// Accept writes one Raft message to the agent's log, at a lower level.
 func (s raftLogSink) Accept(_ string, level hclog.Level, message string, args ...any) {
 	to := slog.LevelDebug
 	if slices.ContainsFunc(noisyRaftMessages, func(begin string) bool { return strings.HasPrefix(message, begin) }) {

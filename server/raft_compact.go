@@ -12,14 +12,14 @@ import (
 	"github.com/cluster/cluster/server/planner"
 )
 
-// Raft takes a snapshot and trims its log after a number of entries, however large they are. This
-// file adds a limit in bytes.
+// This file compacts the Raft log by size. Raft itself takes a snapshot and trims its log only
+// after a number of entries, however large they are.
 
 const (
 	// minLogLimit is the size of all entries above which the log is trimmed. The file takes two to
 	// three times as much. It does not shrink, but its pages are reused.
 	minLogLimit = 12 << 20
-	// compactRetryDelay is the pause after a failed snapshot.
+	// compactRetryDelay is the delay after a failed snapshot.
 	compactRetryDelay = 10 * time.Second
 )
 
@@ -41,8 +41,8 @@ func (l *logStore) addSize(bytes int64) {
 	}
 }
 
-// measureTail returns the number and size of the newest entries that fit into limit bytes, and whether
-// these are all entries.
+// measureTail returns the number and size of the newest entries that fit into limit bytes, and
+// whether these are all entries.
 func (l *logStore) measureTail(limit int64) (count uint64, size int64, all bool, err error) {
 	last, err := l.LastIndex()
 	for ; err == nil && count < last; count++ {
@@ -61,7 +61,7 @@ func (l *logStore) measureTail(limit int64) (count uint64, size int64, all bool,
 	return count, size, true, err
 }
 
-// compactBySize trims the log whenever it exceeds its limit, until ctx ends.
+// compactBySize trims the log whenever it exceeds its limit, until ctx is done.
 func (r *raftNode) compactBySize(ctx context.Context, log *slog.Logger) {
 	for {
 		select {

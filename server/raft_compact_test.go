@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// The log is trimmed long before Raft's limit of entries, and a restart finds the whole state.
+// The log is trimmed long before Raft's entry limit, and the whole state survives a restart.
 func TestLogIsTrimmedBySize(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)

@@ -1,3 +1,5 @@
+// This file adapts Raft's batch sizes and timeouts to slow network links.
+
 package server
 
 import (
@@ -9,15 +11,16 @@ import (
 )
 
 const (
-	// maxBatchBytes is how many bytes of entries go into one request, if it has more than one entry. Raft itself counts entries alone, of which
-	// one may be as large as a job.
+	// maxBatchBytes limits the entry bytes in a request that has more than one entry. Raft itself
+	// only counts entries, and one entry can be as large as a job.
 	maxBatchBytes = 128 << 10
-	// minBandwidth is the speed, in bytes a second, at which a request of any size still arrives in time.
+	// minBandwidth is the lowest speed, in bytes per second, at which a request of any size still
+	// arrives in time.
 	minBandwidth = 64 << 10
 )
 
-// limitBatch is what goes into one request of the entries that are to be sent. The rest follows in the next: Raft looks at what the
-// request had.
+// limitBatch returns the leading entries that fit into maxBytes, but at least one. Raft sends the
+// rest in the next request, because it checks which entries a request contained.
 func limitBatch(entries []*raft.Log, maxBytes int) []*raft.Log {
 	size := 0
 	for i, entry := range entries {
@@ -28,7 +31,7 @@ func limitBatch(entries []*raft.Log, maxBytes int) []*raft.Log {
 	return entries
 }
 
-// AppendEntries sends entries, or the first of them.
+// AppendEntries sends the request, possibly with only the leading entries.
 func (t *electionTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
 	request.Entries = limitBatch(request.Entries, maxBatchBytes)
 	round := t.acks.currentRound()
@@ -39,13 +42,14 @@ func (t *electionTransport) AppendEntries(id raft.ServerID, target raft.ServerAd
 	return err
 }
 
-// deadlineConn is a connection whose deadlines are later by what the bytes that were written take on the slowest line. Raft gives a request
-// one time whatever its size: behind a slow line a server would get the same entries again and again, and never catch up.
+// deadlineConn extends its deadlines by the time that the written bytes take at minBandwidth. Raft
+// uses the same timeout for requests of any size, so a server behind a slow link would otherwise
+// receive the same entries repeatedly and never catch up.
 type deadlineConn struct {
 	net.Conn
-	mu          sync.Mutex // guards what follows
-	read, write time.Time  // the deadlines; zero: none
-	deliveredBy time.Time  // when all that was written has arrived at the latest, if somebody is there
+	mu          sync.Mutex // guards the fields below
+	read, write time.Time  // deadlines; zero means none
+	deliveredBy time.Time  // latest time at which all written bytes reach a live peer
 }
 
 // SetDeadline implements net.Conn.
@@ -82,7 +86,8 @@ func (c *deadlineConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// extendLocked makes those of the deadlines that there are later, and has the connection keep all.
+// extendLocked extends those of the given deadlines that are set, and applies both deadlines to the
+// connection.
 func (c *deadlineConn) extendLocked(by time.Duration, deadlines ...*time.Time) error {
 	for _, d := range deadlines {
 		if !d.IsZero() {

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// slowStreamLayer is a raft.StreamLayer to itself, of so many bytes a second.
+// slowStreamLayer is a raft.StreamLayer that connects to itself, limited to speed bytes per second.
 type slowStreamLayer struct {
 	speed    int
 	accepted chan net.Conn
@@ -52,8 +52,8 @@ func (s slowConn) Write(p []byte) (written int, err error) {
 	return written, err
 }
 
-// TestSlowLinkDeliversAllEntries sends 4 MiB over lines on which that takes longer than Raft waits for one answer: as many entries, and
-// as a single one.
+// The test sends 4 MiB, as many entries and as one, over links on which that takes longer than
+// Raft's timeout.
 func TestSlowLinkDeliversAllEntries(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ speed, entries, size int }{
@@ -84,7 +84,7 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for together := true; len(delay) > 0; together = !together { // as Raft sends them: the two ways, each what the other left
+				for together := true; len(delay) > 0; together = !together { // alternate between both ways in which Raft sends, each continuing where the other stopped
 					request, response := &raft.AppendEntriesRequest{Entries: delay}, new(raft.AppendEntriesResponse)
 					if together {
 						future, err := pipeline.AppendEntries(request, response)
@@ -112,7 +112,7 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 	}
 }
 
-// meshStreamLayer has each of several servers reach the others by lines of theirs.
+// meshStreamLayer connects a server to the others through their stream layers.
 type meshStreamLayer struct {
 	*slowStreamLayer
 	lines map[raft.ServerAddress]*slowStreamLayer
@@ -122,7 +122,8 @@ func (s meshStreamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net
 	return s.lines[to].Dial(to, timeout)
 }
 
-// startRaftPair is the leader of two servers in a bubble, with a fast line between them. The follower has that log.
+// startRaftPair starts two servers with a fast link in a synctest bubble and returns the leader.
+// The follower uses the given log store.
 func startRaftPair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 	logger := slog.New(slog.DiscardHandler)
 	lines := map[raft.ServerAddress]*slowStreamLayer{}
@@ -158,7 +159,7 @@ func startRaftPair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 	return leader
 }
 
-// TestManyLargeEntriesCommitQuickly writes 4 MiB to two servers.
+// The test writes 4 MiB to two servers.
 func TestManyLargeEntriesCommitQuickly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -179,7 +180,7 @@ func TestManyLargeEntriesCommitQuickly(t *testing.T) {
 	})
 }
 
-// TestDeadlineConnTimesOutWithoutReader: where nobody reads, a request ends with its own time and that of its bytes.
+// Without a reader, a write fails after its timeout plus the transfer time of its bytes.
 func TestDeadlineConnTimesOutWithoutReader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

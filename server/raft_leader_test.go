@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader hands over and stops, and its successor has no quorum. If the successor went on naming
-// the old leader, it would refuse `cluster recover` for ever.
+// A leader hands over and stops, and its successor has no quorum. If the successor kept naming the
+// old leader, it would refuse `cluster recover` forever.
 func TestCandidateKnowsNoLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {

@@ -1,3 +1,5 @@
+// This file implements a Raft log store that survives a full or read-only disk.
+
 package server
 
 import (
@@ -16,22 +18,24 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// logStore is the log's file and what Raft remembers beside it. Whatever keeps it from being written, a full disk or one that has turned
-// read-only, costs this server its vote and nothing else: it reads on, and writes again as soon as that works.
+// logStore is the Raft log store and stable store, in one bbolt file. If the file cannot be
+// written, because the disk is full or read-only, the server only loses its vote. It keeps reading,
+// and resumes writing as soon as it can.
 //
-// Raft ends the process if its term cannot be written. So a term that cannot is kept in memory, and goes to the disk before anything
-// else does: this server promises nothing in a term that it may forget, neither a vote nor an entry. It may be used concurrently.
+// Raft panics if it cannot write its term. A term that cannot be written is therefore kept in
+// memory and written before anything else, so the server never persists a vote or an entry in a
+// term that it could forget. It is safe for concurrent use.
 type logStore struct {
 	path          string
-	writeErr      atomic.Pointer[error] // why the newest write failed; nil after one that did not
-	healthChanged chan struct{}         // has room for one: trouble began or ended
-	size          atomic.Int64          // an upper bound of the bytes in all entries; compaction corrects it
-	oversized     chan struct{}         // has room for one: size is above minLogLimit
+	writeErr      atomic.Pointer[error] // error of the last write, or nil if it succeeded
+	healthChanged chan struct{}         // has capacity 1; signaled when writes start or stop failing
+	size          atomic.Int64          // upper bound of the bytes in all entries; compaction corrects it
+	oversized     chan struct{}         // has capacity 1; signaled when size exceeds minLogLimit
 
-	mu          sync.RWMutex // held while the file is opened anew; guards what follows
+	mu          sync.RWMutex // guards the fields below; write-locked while the file is reopened
 	file        *raftboltdb.BoltStore
-	readOnly    bool    // it could not be opened for writing
-	pendingTerm *uint64 // that could not be written, nil: none
+	readOnly    bool    // the file could not be opened for writing
+	pendingTerm *uint64 // a term that could not be written, or nil
 }
 
 var (
@@ -39,11 +43,11 @@ var (
 	_ raft.StableStore = (*logStore)(nil)
 )
 
-// currentTermKey is Raft's name for its current term.
+// currentTermKey is the key under which Raft stores its current term.
 const currentTermKey = "CurrentTerm"
 
-// openLog opens the log's file. One that somebody has open is waited for, and is looked at only then: until it ends
-// a predecessor writes.
+// openLog opens the log file. If another process has it open, openLog waits up to timeout and
+// verifies the file only afterwards, because a previous agent writes until it exits.
 func openLog(path string, timeout time.Duration) (*logStore, error) {
 	err := withFileLock(path, timeout, func() error { return checkLog(path) })
 	if err != nil && !errors.Is(err, bolterrors.ErrTimeout) {
@@ -65,7 +69,7 @@ func openLog(path string, timeout time.Duration) (*logStore, error) {
 	return l, nil
 }
 
-// openLocked opens the file for writing or, if the disk lets nobody write, for reading.
+// openLocked opens the file for writing, or read-only if the disk is not writable.
 func (l *logStore) openLocked(timeout time.Duration) error {
 	options := raftboltdb.Options{
 		Path:                    l.path,
@@ -90,7 +94,7 @@ func (l *logStore) openLocked(timeout time.Duration) error {
 	return nil
 }
 
-// isInitializedLog reports whether the file is a log, be it an empty one.
+// isInitializedLog reports whether the file is a Raft log, possibly an empty one.
 func isInitializedLog(path string, readOnly *bolt.Options) bool {
 	file, err := bolt.Open(path, 0, readOnly)
 	if err != nil {
@@ -105,7 +109,8 @@ func isInitializedLog(path string, readOnly *bolt.Options) bool {
 	}) == nil
 }
 
-// isUnwritable reports whether the error is a disk's that cannot be written and may be read.
+// isUnwritable reports whether the error comes from a disk that cannot be written but may still be
+// readable.
 func isUnwritable(err error) bool {
 	for _, cause := range []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO} {
 		if errors.Is(err, cause) {
@@ -115,7 +120,7 @@ func isUnwritable(err error) bool {
 	return false
 }
 
-// diskAdvice is what to do about a disk that was written with the error.
+// diskAdvice returns the remedy for a failed disk write, for use in messages.
 func diskAdvice(err error) string {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return "free some disk space and try again; committed data is safe"
@@ -123,7 +128,7 @@ func diskAdvice(err error) string {
 	return "repair the disk and make it writable; committed data is safe"
 }
 
-// recordWrite takes in how a write went.
+// recordWrite records the outcome of a write.
 func (l *logStore) recordWrite(err error) {
 	var writeErr *error
 	if err != nil {
@@ -137,7 +142,7 @@ func (l *logStore) recordWrite(err error) {
 	}
 }
 
-// writeError is why the log cannot be written, nil if it can.
+// writeError returns the reason why the log cannot be written, or nil if it can.
 func (l *logStore) writeError() error {
 	if err := l.writeErr.Load(); err != nil {
 		return *err
@@ -145,7 +150,7 @@ func (l *logStore) writeError() error {
 	return nil
 }
 
-// write lets do write to the file, after a term that is still to be written.
+// write calls do with the file, after writing any pending term.
 func (l *logStore) write(do func(*raftboltdb.BoltStore) error) error {
 	err := l.resumeWrites()
 	if err == nil {
@@ -157,7 +162,7 @@ func (l *logStore) write(do func(*raftboltdb.BoltStore) error) error {
 	return err
 }
 
-// resumeWrites makes up for what failed before, if anything did.
+// resumeWrites reopens a read-only file for writing and writes any pending term.
 func (l *logStore) resumeWrites() error {
 	l.mu.RLock()
 	healthy := !l.readOnly && l.pendingTerm == nil
@@ -168,7 +173,7 @@ func (l *logStore) resumeWrites() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.readOnly {
-		if probe, err := os.OpenFile(l.path, os.O_RDWR, 0); err != nil { // what can be read stays open
+		if probe, err := os.OpenFile(l.path, os.O_RDWR, 0); err != nil { // keep the readable file open
 			return err
 		} else if err := errors.Join(probe.Close(), l.file.Close()); err != nil {
 			return err
@@ -189,7 +194,7 @@ func (l *logStore) resumeWrites() error {
 	return nil
 }
 
-// SetUint64 implements raft.StableStore. A term is always taken.
+// SetUint64 implements raft.StableStore. Setting the term always succeeds.
 func (l *logStore) SetUint64(key []byte, value uint64) error {
 	if string(key) != currentTermKey {
 		return l.write(func(f *raftboltdb.BoltStore) error { return f.SetUint64(key, value) })
@@ -267,7 +272,7 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	return l.file.GetLog(index, log)
 }
 
-// Close ends the use of the file.
+// Close closes the file.
 func (l *logStore) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

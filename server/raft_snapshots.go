@@ -1,3 +1,5 @@
+// This file implements a Raft snapshot store that can be opened on a read-only disk.
+
 package server
 
 import (
@@ -12,15 +14,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotStore are the snapshots in a server's directory. On a disk that cannot be written they can be read, and are written again as
-// soon as that works. It may be used concurrently.
+// snapshotStore holds the Raft snapshots in a server's directory. If the disk is not writable,
+// snapshots can still be read, and writing resumes as soon as possible. It is safe for concurrent
+// use.
 type snapshotStore struct {
 	dir    string
 	logger hclog.Logger
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	files   raft.SnapshotStore
-	linkDir string // where files has them while the disk cannot be written, "" while it can
+	linkDir string // temporary directory of symlinks that files uses while the disk is not writable, or ""
 }
 
 var _ raft.SnapshotStore = (*snapshotStore)(nil)
@@ -38,7 +41,8 @@ func openSnapshots(dir string, logger hclog.Logger) (*snapshotStore, error) {
 	return k, nil
 }
 
-// openReadOnly reads the snapshots through links in a folder that can be written: Raft's store opens no other.
+// openReadOnly reads the snapshots through symlinks in a temporary directory, because Raft's store
+// opens only writable directories.
 func (s *snapshotStore) openReadOnly() (err error) {
 	for _, parent := range []string{os.TempDir(), "/run", "/dev/shm"} {
 		if s.linkDir, err = os.MkdirTemp(parent, "cluster-snapshots-*"); err == nil {
@@ -60,7 +64,7 @@ func (s *snapshotStore) openReadOnly() (err error) {
 		from, to := filepath.Join(subdir, snapshot.Name()), filepath.Join(s.linkDir, snapshotDirName, snapshot.Name())
 		files, err := os.ReadDir(from)
 		if err != nil || os.MkdirAll(to, 0o700) != nil {
-			continue // a file of nobody's
+			continue // not a snapshot
 		}
 		for _, file := range files {
 			if err := os.Symlink(filepath.Join(from, file.Name()), filepath.Join(to, file.Name())); err != nil {
@@ -72,7 +76,7 @@ func (s *snapshotStore) openReadOnly() (err error) {
 	return err
 }
 
-// current is the store as it is.
+// current returns the underlying store.
 func (s *snapshotStore) current() raft.SnapshotStore {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +91,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return s.current().Create(version, index, term, servers, at, transport)
 }
 
-// resumeWrites goes back to the directory itself if it can be written again.
+// resumeWrites switches back to the real directory if it is writable again.
 func (s *snapshotStore) resumeWrites() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,7 +115,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return s.current().Open(id)
 }
 
-// Close removes what is aside.
+// Close removes the temporary directory, if there is one.
 func (s *snapshotStore) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,3 +1,5 @@
+// This file implements Raft's connections between servers, with an epoch handshake.
+
 package server
 
 import (
@@ -17,23 +19,24 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// streamLayer is the raft.StreamLayer over port 4647. Both sides of a connection begin with their epoch, eight bytes,
-// and go on only if it is the same: what is said in one epoch means nothing in another. A name of ALPN for each epoch
-// would refuse as well, but the older side would not learn why.
+// streamLayer is the raft.StreamLayer over port 4647. Both sides of a connection first send their
+// epoch, in eight bytes, and continue only if the epochs match. An ALPN name per epoch would also
+// reject the connection, but the older side would not learn why.
 type streamLayer struct {
 	net.Listener
 	dialer *link.Dialer
 	epochs *epochStore
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	accepted map[*handshakeConn]bool
 	closed   bool
 }
 
-// handshakeTimeout is how long the other side may take to say its epoch.
+// handshakeTimeout is how long the peer may take to send its epoch.
 const handshakeTimeout = 2 * time.Second
 
-// Dial connects to another server's Raft; its address is its ID, which the dialer knows the way to.
+// Dial opens a Raft connection to another server. The address is the server's ID, which the dialer
+// resolves.
 func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, err := cluster.ParseID(string(address))
 	if err != nil {
@@ -52,7 +55,8 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return &deadlineConn{Conn: conn}, nil
 }
 
-// Accept takes the next connection. Its epoch is looked at by the first read, so that nobody holds up the others.
+// Accept returns the next connection. The handshake happens on its first read, so that a slow peer
+// does not block others.
 func (s *streamLayer) Accept() (net.Conn, error) {
 	conn, err := s.Listener.Accept()
 	if err != nil {
@@ -72,7 +76,8 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	return wrapped, nil
 }
 
-// Close ends Accept, and the connections that it returned: Raft leaves them to those who dialed.
+// Close closes the listener and all accepted connections, which Raft leaves to the dialing side to
+// close.
 func (s *streamLayer) Close() error {
 	err := s.Listener.Close()
 	s.mu.Lock()
@@ -85,14 +90,14 @@ func (s *streamLayer) Close() error {
 	return err
 }
 
-// handshakeConn is a connection whose first read looks at the other side's epoch.
+// handshakeConn is an accepted connection that performs the handshake on its first read.
 type handshakeConn struct {
 	net.Conn
 	stream    *streamLayer
 	handshake func() error
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *handshakeConn) Close() error {
 	c.stream.mu.Lock()
 	delete(c.stream.accepted, c)
@@ -100,7 +105,7 @@ func (c *handshakeConn) Close() error {
 	return c.Conn.Close()
 }
 
-// Read reads what follows the epoch.
+// Read reads the data that follows the handshake.
 func (c *handshakeConn) Read(p []byte) (int, error) {
 	if err := c.handshake(); err != nil {
 		return 0, err
@@ -108,7 +113,8 @@ func (c *handshakeConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// handshake tells the other side this server's epoch and hears its own.
+// handshake exchanges epochs with the peer. It fails if they differ or this server's copy is
+// superseded.
 func (e *epochStore) handshake(conn net.Conn) error {
 	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestUnwritableLogKeepsTermInMemory tells that once, when it begins and when it ends, and keeps what Raft cannot do without in memory: what
-// this server promises is on the disk, and so is then the term in which it does.
+// An unwritable log signals once when writes start failing and once when they recover, and keeps
+// the term in memory. Votes and entries reach the disk only after their term.
 func TestUnwritableLogKeepsTermInMemory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	log, err := openLog(path, logLockTimeout)
@@ -57,8 +57,8 @@ func TestUnwritableLogKeepsTermInMemory(t *testing.T) {
 	}
 }
 
-// TestServerStartsOnReadOnlyDisk has a server begin on a disk that nobody can write: it has its state, and leads as soon as the disk can be written
-// again.
+// A server starts on a read-only disk with its state, and becomes the leader as soon as the disk is
+// writable again.
 func TestServerStartsOnReadOnlyDisk(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -91,7 +91,7 @@ func TestServerStartsOnReadOnlyDisk(t *testing.T) {
 	l.must(l.stop())
 }
 
-// TestUnwritableServerDelaysElection: others have two full timeouts, of one to two times theirs each, before it stands.
+// The other servers get two full election timeouts, each randomized up to double, before it stands.
 func TestUnwritableServerDelaysElection(t *testing.T) {
 	for _, c := range []struct {
 		electable, degraded bool

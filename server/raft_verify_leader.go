@@ -1,3 +1,5 @@
+// This file tracks followers' acknowledgements, to verify leadership for consistent reads.
+
 package server
 
 import (
@@ -6,24 +8,26 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// leaderAcks are what other servers have said to being led by this one. Raft takes the answer to any request for consent, be it one that lay in
-// a socket since before the question: while this machine slept, or its network did, another may have begun to lead. So it counts which answers
-// belong to requests that were sent after a question.
+// leaderAcks records which followers have acknowledged this server as their leader, and in which
+// round. Raft's own check accepts any response, even one that sat in a socket buffer since before
+// the check began. Another server may have become the leader meanwhile, for example while this host
+// was suspended. leaderAcks therefore counts only responses to requests that were sent after a
+// round started.
 type leaderAcks struct {
-	mu       sync.Mutex // guards what follows
-	round    uint64     // the newest question
+	mu       sync.Mutex // guards the fields below
+	round    uint64     // the newest round
 	byServer map[raft.ServerID]leaderAck
-	changed  chan struct{} // closed when of changes
+	changed  chan struct{} // closed when byServer changes
 }
 
-// leaderAck is the newest question before a request to which a server has agreed, and in which term.
+// leaderAck is the round and term of the newest request that a follower has acknowledged.
 type leaderAck struct{ round, term uint64 }
 
 func newLeaderAcks() *leaderAcks {
 	return &leaderAcks{byServer: map[raft.ServerID]leaderAck{}, changed: make(chan struct{})}
 }
 
-// startRound begins a question.
+// startRound starts a verification round and returns its number.
 func (a *leaderAcks) startRound() (round uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -31,14 +35,15 @@ func (a *leaderAcks) startRound() (round uint64) {
 	return a.round
 }
 
-// currentRound is what a request that is sent now can answer.
+// currentRound returns the round that a request sent now belongs to.
 func (a *leaderAcks) currentRound() (round uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.round
 }
 
-// recordAck notes that a server follows the leader of the term, having answered what was sent in that round.
+// recordAck records that a server accepted the leader of the term, in response to a request sent in
+// the given round.
 func (a *leaderAcks) recordAck(id raft.ServerID, round, term uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -50,7 +55,8 @@ func (a *leaderAcks) recordAck(id raft.ServerID, round, term uint64) {
 	a.changed = make(chan struct{})
 }
 
-// hasQuorum reports whether, with this server itself, most voters have agreed to the question in that term, and when to look again.
+// hasQuorum reports whether a quorum of voters, including self, has acknowledged the round in the
+// given term. The returned channel is closed when the result may have changed.
 func (a *leaderAcks) hasQuorum(self raft.ServerID, servers []raft.Server, round, term uint64) (bool, <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestLeaderAcksIgnoreStaleResponses holds back the answer of a server to a request from before the question, as the sockets of a machine that
-// slept do.
+// The test delays the response to a request that was sent before the round started, as the socket
+// buffers of a suspended host do.
 func TestLeaderAcksIgnoreStaleResponses(t *testing.T) {
 	servers := []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "c"}, {ID: "d", Suffrage: raft.Nonvoter}}
 	c := newLeaderAcks()
@@ -32,7 +32,7 @@ func TestLeaderAcksIgnoreStaleResponses(t *testing.T) {
 	if !most(7) {
 		t.Error("two of three are not enough")
 	}
-	c.recordAck("b", before, 7) // another connection's, which comes late
+	c.recordAck("b", before, 7) // a late response on another connection
 	if !most(7) {
 		t.Error("an older answer takes a newer one's place")
 	}

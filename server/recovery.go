@@ -1,3 +1,5 @@
+// This file implements `cluster recover`, which recovers from a permanent loss of quorum.
+
 package server
 
 import (
@@ -14,8 +16,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// AskCopies asks servers, all at once, how far their copies of the state go. What is missing in the answer did not answer, and
-// why stands in the errors.
+// AskCopies queries the Progress of the servers concurrently. Servers that did not respond are in
+// the error map instead.
 func AskCopies(ctx context.Context, dialer *link.Dialer, servers []cluster.ID, epoch uint64) (map[cluster.ID]Progress, map[cluster.ID]error) {
 	answers, errs := make([]Progress, len(servers)), make([]error, len(servers))
 	group := new(errgroup.Group)
@@ -37,7 +39,7 @@ func AskCopies(ctx context.Context, dialer *link.Dialer, servers []cluster.ID, e
 	return found, failed
 }
 
-// View is the copy as people see it.
+// View returns the progress in its API form.
 func (p Progress) View() *api.Copy {
 	toTime := func(ns int64) time.Time {
 		if ns == 0 {
@@ -49,14 +51,15 @@ func (p Progress) View() *api.Copy {
 		Leader: p.Leader, Voters: p.Voters, Outdated: p.Known > p.Epoch, Disk: p.Disk}
 }
 
-// Compare orders copies by what they hold: negative if p is older than o.
+// Compare orders copies of the state by how recent they are. The result is negative if p is older
+// than o.
 func (p Progress) Compare(o Progress) int {
 	return cmp.Or(cmp.Compare(p.Epoch, o.Epoch), cmp.Compare(p.LogTerm, o.LogTerm), cmp.Compare(p.Last, o.Last))
 }
 
-// checkRecovery reports why the cluster must not be re-formed from the copy of that server, nil if it may be: nobody
-// who answers may have a leader or a newer copy. Whether a server that does not answer goes on elsewhere, nobody can
-// know.
+// checkRecovery returns an error if the cluster must not be recovered from the given server's copy.
+// No responding server may have a leader or, unless older is set, a newer copy. Whether an
+// unreachable server is still running cannot be known.
 func checkRecovery(copies []Progress, from cluster.ID, older bool) error {
 	i := slices.IndexFunc(copies, func(p Progress) bool { return p.Node == from })
 	if i < 0 {
@@ -80,8 +83,8 @@ func checkRecovery(copies []Progress, from cluster.ID, older bool) error {
 	return nil
 }
 
-// Recover re-forms the cluster from this server's copy: once begun, Run ends with ErrAnew, and the server begins anew as
-// the only one that decides, in a new epoch.
+// Recover recovers the cluster from this server's copy of the state. On success, Run returns
+// [ErrAnew], and the server restarts as the only voter, in a new epoch.
 func (s *Server) Recover(ctx context.Context, older bool) (*api.RecoverResponse, error) {
 	self := s.config.Identity.ID()
 	others := s.otherServers()

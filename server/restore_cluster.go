@@ -1,3 +1,5 @@
+// This file restores a lost cluster from a backup onto a new server.
+
 package server
 
 import (
@@ -20,20 +22,24 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// When all servers of a cluster are lost, a new one takes their place with a backup. It has founded a cluster of its own, in which nothing is yet, and gives
-// that up: from the backup it has the authority, which issues a certificate to it, the keys of the gossip and the state. So nodes that live take it for
-// one of their servers. All of that is made beside what the server works with, in a folder whose name says when it is whole; then the
-// server begins anew (ErrAnew), and what is in the folder takes the place of what was (FinishTakeOver).
+// When all servers of a cluster are lost, a new server replaces them using a backup. The new server
+// has bootstrapped an empty cluster of its own, which it discards. From the backup it takes the CA,
+// which issues it a certificate, the gossip keys and the state, so surviving nodes accept it as one
+// of their servers.
+//
+// The new files are staged in a separate directory, which is renamed when it is complete. The
+// server then restarts ([ErrAnew]), and [FinishTakeOver] moves the staged files into place.
 
 const (
-	restoredDir         = "restored"     // the folder, whole
-	restoringDir        = "restored.tmp" // the same while it is made
-	restoredServerDir   = "server"       // in it: what belongs into the server's directory
-	restoredIdentityDir = "identity"     // … and into that of the identity
-	restoredLogTerm     = 1              // of the log that begins with a backup
+	restoredDir         = "restored"     // the complete staging directory
+	restoringDir        = "restored.tmp" // the staging directory while it is written
+	restoredServerDir   = "server"       // its subdirectory of server files
+	restoredIdentityDir = "identity"     // its subdirectory of identity files
+	restoredLogTerm     = 1              // term of a log that starts from a backup
 )
 
-// restoreForeignBackup makes this server that of the backup's cluster, if there is nothing in its own.
+// restoreForeignBackup makes this server a server of the backup's cluster, provided that its own
+// cluster is empty.
 func (s *Server) restoreForeignBackup(archive *backup.Archive, passphrase string) error {
 	if why := s.existingData(); why != "" {
 		return cluster.Errorf(cluster.CodeRejected, "restore backup: it belongs to cluster %s, but this is cluster %s, which already has %s: restore it on a new host, "+
@@ -56,12 +62,13 @@ func (s *Server) restoreForeignBackup(archive *backup.Archive, passphrase string
 	s.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", old.Snapshot().Index())
 	select {
 	case s.restart <- struct{}{}:
-	default: // it is under way
+	default: // a restart is already pending
 	}
 	return nil
 }
 
-// deleteOwnRecords forgets what the state knows of a node with this server's ID: its keys were others.
+// deleteOwnRecords deletes the backup's records for this server's ID, which refer to different
+// keys.
 func (s *Server) deleteOwnRecords(old *state.Store) error {
 	self, now := s.config.Identity.ID().String(), time.Now().UnixNano()
 	entry, err := state.Encode(&state.SetMeta{At: now, Key: metaSealedBy + self}, &state.SetMeta{At: now, Key: metaMember + self})
@@ -72,13 +79,15 @@ func (s *Server) deleteOwnRecords(old *state.Store) error {
 	return err
 }
 
-// epochsToSkip are the epochs that are left out after a backup, one for each minute: the cluster may have been re-formed since, and another server may
-// have taken over with this very backup. Nodes that heard of those must find this one newer.
+// epochsToSkip returns the epochs to skip after a backup, one per minute of its age. The cluster
+// may have been recovered since, or another server may have restored the same backup. Nodes that
+// saw those epochs must consider this one newer.
 func epochsToSkip(written, now time.Time) uint64 {
 	return uint64(max(0, now.Sub(written)/time.Minute)) * cluster.NextEpoch(0, 0)
 }
 
-// existingData says what this server's cluster has that would be lost, "" if it has only begun.
+// existingData describes what a restore would destroy in this server's cluster, or returns "" if
+// the cluster is empty.
 func (s *Server) existingData() string {
 	sn := s.Snapshot()
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
@@ -95,7 +104,7 @@ func (s *Server) existingData() string {
 	return ""
 }
 
-// stageRestore makes the folder with all that the server will be.
+// stageRestore writes the staging directory.
 func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch uint64) error {
 	subdir := filepath.Join(s.config.Dir, restoringDir)
 	if err := os.RemoveAll(subdir); err != nil {
@@ -126,7 +135,8 @@ func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch
 	return os.Rename(subdir, filepath.Join(s.config.Dir, restoredDir))
 }
 
-// stageIdentity has the backup's authority issue a certificate for this server's key.
+// stageIdentity issues a certificate for this server's key from the backup's CA, and writes the
+// identity to dir.
 func (s *Server) stageIdentity(dir string, found *backup.Contents, old *state.Snapshot) error {
 	identity := s.config.Identity
 	certificate, err := found.Authority.Issue(identity.ID(), pki.RoleServer, identity.Public(), time.Now())
@@ -153,9 +163,9 @@ func (s *Server) stageIdentity(dir string, found *backup.Contents, old *state.Sn
 	return errors.Join(link.WriteServers(dir, others), identity.Reissue(dir, found.Authority.PEM(), certificate))
 }
 
-// stageLog begins a log with the state, in which this server alone decides.
+// stageLog creates a log that starts from the state, with this server as the only voter.
 func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
-	log, err := openLog(filepath.Join(dir, logFileName), logLockTimeout) // first: beside a snapshot it would be missed
+	log, err := openLog(filepath.Join(dir, logFileName), logLockTimeout) // create it first: next to a snapshot it would count as lost
 	if err != nil {
 		return err
 	}
@@ -178,7 +188,7 @@ func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
 	return fsmSnapshot{old}.Persist(sink)
 }
 
-// serverMembers are the servers that belonged to the cluster.
+// serverMembers returns the members with the server role.
 func serverMembers(sn *state.Snapshot) (ids []cluster.ID) {
 	for _, text := range sn.Metas(metaMember) {
 		var m memberRecord
@@ -189,8 +199,8 @@ func serverMembers(sn *state.Snapshot) (ids []cluster.ID) {
 	return ids
 }
 
-// FinishTakeOver puts what restoreForeignBackup has made in the place of what was, in the directories of the server and its identity. It reports whether there was
-// anything. It may be interrupted and done again.
+// FinishTakeOver moves the files that a restore has staged into the server and identity
+// directories. It reports whether there were any. It can safely be repeated after an interruption.
 func FinishTakeOver(dir, identityDir string) (taken bool, err error) {
 	subdir := filepath.Join(dir, restoredDir)
 	if _, err := os.Stat(subdir); errors.Is(err, fs.ErrNotExist) {

@@ -1,3 +1,5 @@
+// This file encrypts secrets at rest with the CA key.
+
 package server
 
 import (
@@ -7,8 +9,9 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// SealSecret is the secret as the state may have it: servers alone can open it. purpose says what it is. CodeUnavailable while this server does
-// not have the authority's key.
+// SealSecret encrypts a secret for storage in the state, so that only servers can decrypt it.
+// purpose names the kind of secret. It fails with CodeUnavailable while this server does not have
+// the CA key.
 func (s *Server) SealSecret(purpose string, secret []byte) ([]byte, error) {
 	authority, err := s.openForSecrets()
 	if err != nil {
@@ -17,7 +20,7 @@ func (s *Server) SealSecret(purpose string, secret []byte) ([]byte, error) {
 	return authority.SealSecret(purpose, secret)
 }
 
-// OpenSecret is what SealSecret sealed, on any server.
+// OpenSecret decrypts a secret that SealSecret encrypted on any server.
 func (s *Server) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
 	authority, err := s.openForSecrets()
 	if err != nil {

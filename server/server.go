@@ -1,3 +1,5 @@
+// This file defines Server and its lifecycle.
+
 package server
 
 import (
@@ -23,48 +25,53 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// Config is what a server needs to know.
+// Config configures a Server.
 type Config struct {
-	Dir       string // the server's own, mode 0700
+	Dir       string // the server's own directory, mode 0700
 	Identity  *link.Identity
-	Name      string                  // of this node, for people
-	Bootstrap bool                    // begin the log if it was not begun and the cluster was founded in Dir
-	Closed    bool                    // a cluster that begins here asks from its first moment on who its callers are
-	Raft      net.Listener            // of other servers' connections for Raft
-	Beats     net.Listener            // of nodes' connections for heartbeats; nil: none come
-	Dialer    *link.Dialer            // to other servers
+	Name      string                  // this node's display name
+	Bootstrap bool                    // create the log if there is none and the cluster was bootstrapped in Dir
+	Closed    bool                    // a cluster bootstrapped here requires authentication from the start
+	Raft      net.Listener            // accepts Raft connections from other servers
+	Beats     net.Listener            // accepts heartbeat connections from nodes; may be nil
+	Dialer    *link.Dialer            // connects to other servers
 	Advertise string                  // host:port at which other servers reach this one
-	Gossip    func(cluster.ID) string // host:port of a node's gossip, "" if not known; nil: nobody knows
-	Members   Members                 // nil: this server is alone
+	Gossip    func(cluster.ID) string // returns a node's gossip host:port, or "" if unknown; may be nil
+	Members   Members                 // nil if this server runs without gossip
 	Logger    *slog.Logger
-	// Remembered are the servers that this node knew when it ran before. With none of them, and none in its log, it does not
-	// ask before it takes part in elections.
+	// Remembered lists the servers that this node knew in its previous run. If there are none here
+	// or in its log, the server takes part in elections without querying epochs first.
 	Remembered []cluster.ID
-	// NewestEpoch is the newest epoch that servers have announced, as far as this node knows or remembers; nil: 0.
+	// NewestEpoch returns the newest epoch that servers have announced, as far as this node knows
+	// or remembers. nil means 0.
 	NewestEpoch func() uint64
-	// TrackedVersions is how many versions of a job are kept besides those that are tagged or run; 0 is the default, 6. What the
-	// leader says counts.
+	// TrackedVersions is the number of job versions to keep, besides tagged and running ones. 0
+	// means the default, 6. The leader's value applies.
 	TrackedVersions int
-	// Measure asks the node of an allocation what its tasks use; nil: nobody can tell.
+	// Measure queries an allocation's node for the resource usage of its tasks. If it is nil, usage
+	// is unavailable.
 	Measure func(context.Context, *cluster.Allocation) (cluster.AllocResourceUsage, error)
-	// Count asks the ingress of a node what people have asked for there; nil: nobody can tell.
+	// Count queries a node's ingress for its request counts. If it is nil, counts are unavailable.
 	Count func(context.Context, cluster.ID) (cluster.IngressCount, error)
-	// Services is where the services of the cluster listen that the host of an address names; nil: nobody knows.
+	// Services resolves a host name to the endpoints of a cluster service. If it is nil, no name
+	// resolves.
 	Services func(host string) []netip.AddrPort
 }
 
-// Members is what gossip knows of all nodes. Its methods may be called concurrently.
+// Members is the gossip view of all nodes. Its methods must be safe for concurrent use.
 type Members interface {
-	// Members are all nodes that gossip knows, this one among them. They must not be modified.
+	// Members returns all nodes that gossip knows, including this one. The result must not be
+	// modified.
 	Members() []cluster.Member
-	// Changed is closed when Members would answer otherwise than at the call of Changed.
+	// Changed returns a channel that is closed when the result of Members changes.
 	Changed() <-chan struct{}
-	// Understands is the newest kind of command that the server said it understands, and its version: also before this node's start, as long as gossip
-	// has heard nothing newer. Both are zero if nobody remembers it.
+	// Understands returns the newest command kind that the server announced support for, and its
+	// version. Values from before this node started apply until gossip has newer ones. Both are
+	// zero if unknown.
 	Understands(server cluster.ID) (commands int, version string)
 }
 
-// Server is one server of the cluster. Its methods may be called concurrently from Open on.
+// Server is one server of the cluster. It is safe for concurrent use once Open has returned.
 type Server struct {
 	config       Config
 	logger       *slog.Logger
@@ -78,19 +85,20 @@ type Server struct {
 	leases       leaseTable
 	leaderCache  *leadershipCache
 	keyringAcks  keyringAcks
-	leading      atomic.Pointer[leaderTerm] // nil unless lead runs and has caught up with the log
+	leading      atomic.Pointer[leaderTerm] // nil unless leaderLoop is running and has caught up with the log
 	planner      *planner.Planner
-	audit        acl.Notes     // of who made a change
-	lockRenewals vars.Renewals // of locks
+	audit        acl.Notes     // audit log
+	lockRenewals vars.Renewals // renewals of variable locks
 	dataKeys     vars.Keys
 	clock        atomic.Pointer[clockReading]
-	restart      chan struct{}    // has room for one: the server is to go on as that of another cluster
-	now          func() time.Time // what this machine's clock says, where it is compared with others
+	restart      chan struct{}    // has capacity 1; signaled to restart as a server of another cluster
+	now          func() time.Time // the host's clock, for comparison with other servers
 
-	renewMu sync.RWMutex // held for reading while a state is taken to be planned on, see Renew
+	renewMu sync.RWMutex // read-locked while the planner takes a snapshot; see [Server.Renew]
 }
 
-// Open reads the server's directory and joins (or begins) its cluster. Run must follow.
+// Open reads the server's directory and joins or bootstraps its cluster. The caller must then call
+// Run.
 func Open(c Config) (*Server, error) {
 	s := &Server{config: c, logger: c.Logger, store: state.New(), leaderCache: newLeadershipCache(), reports: make(chan allocReport), relayQueue: make(chan relayedHeartbeat), restart: make(chan struct{}, 1), now: hostClock}
 	s.dataKeys.Safe = s
@@ -121,8 +129,9 @@ func Open(c Config) (*Server, error) {
 	return s, nil
 }
 
-// Run works until ctx ends, then hands over leadership, closes the log and returns. An error says what failed; ErrAnew is
-// none, but asks for another Open. The ways to other servers should work until it has returned: they learn of the end.
+// Run runs the server until ctx is done, then transfers leadership and closes the log. [ErrAnew] is
+// not a failure but a request to call Open again. Connections to other servers should keep working
+// until Run returns, so that they learn of the shutdown.
 func (s *Server) Run(ctx context.Context) error {
 	stopRequested := ctx.Done()
 	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -158,34 +167,38 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { return s.maintainCAKey(ctx) })
 	group.Go(func() error { return s.syncClock(ctx) })
-	err := group.Wait() // Raft still answers: nobody waits for it in vain
+	err := group.Wait() // Raft is still running, so no goroutine blocks on it forever
 	return errors.Join(err, s.raftNode.close())
 }
 
-// ScalingLooks are what this server, if it leads, last saw of the groups that it scales.
+// ScalingLooks returns the autoscaler's latest result for each scaled group, if this server is the
+// leader.
 func (s *Server) ScalingLooks() []cluster.ScalingLook { return s.planner.Looks() }
 
-// MayRaft reports whether the server of that ID may speak Raft to this one: any that belongs to the cluster. This server's copy does not say who has a
-// seat now: one that joined while this server was away may lead. Raft itself gives no vote to a server without a seat.
+// MayRaft reports whether the server with the given ID may open Raft connections to this one. Any
+// member may. This server's Raft configuration can be outdated: a server that joined while this one
+// was down may be the leader. Raft itself grants no vote to a server outside the configuration.
 func (s *Server) MayRaft(id cluster.ID) bool { return !s.Removed(id) }
 
-// Snapshot is the newest state that this server knows.
+// Snapshot returns this server's newest state.
 func (s *Server) Snapshot() *state.Snapshot { return s.store.Snapshot() }
 
-// Store is the server's copy of the state, for waiting.
+// Store returns this server's state store, for blocking queries.
 func (s *Server) Store() *state.Store { return s.store }
 
 type committedKey struct{}
 
-// Watched is a context by which Apply says that it has committed something: only a server that leads can.
+// Watched returns a context and a flag that Apply sets when it commits a command under that
+// context. Only the leader can commit.
 func Watched(ctx context.Context) (watched context.Context, committed *atomic.Bool) {
 	committed = new(atomic.Bool)
 	return context.WithValue(ctx, committedKey{}, committed), committed
 }
 
-// Apply commits a command and returns what came of it and its index. It blocks until the command is in the state
-// of this server. CodeUnavailable if this server does not lead or stopped leading meanwhile: the command may or
-// may not have been committed then. What changes a job obeys the rules of its namespace, whoever proposes it.
+// Apply commits a command and returns its result and index. It blocks until the command is applied
+// to this server's state. It fails with CodeUnavailable if this server is not the leader or loses
+// leadership meanwhile; the command may or may not have been committed then. Job changes are
+// subject to the rules of their namespace, regardless of the caller.
 func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result, error) {
 	command = s.store.Snapshot().Rule(command)
 	if err := s.checkCommandSupported(command); err != nil {
@@ -215,39 +228,42 @@ func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result
 	return reply.Results[0], reply.Results[0].Err
 }
 
-// Collect forgets what is over, however young.
+// Collect garbage-collects all terminal objects, regardless of their age.
 func (s *Server) Collect(ctx context.Context) error { return s.planner.Collect(ctx) }
 
-// Preview plans the evaluation of a job that is not registered, as the leader would now. Nothing comes of it.
+// Preview schedules an evaluation for a job that is not registered, as the leader would now. It
+// changes nothing.
 func (s *Server) Preview(snapshot *state.Snapshot, job *cluster.Job, eval *cluster.Evaluation) scheduler.Preview {
 	return s.planner.Preview(snapshot, job, eval)
 }
 
-// Moves are the moves that would spread the instances of the jobs more evenly, and which groups keep their nodes.
+// Moves returns the moves that would spread the jobs' allocations more evenly, and the groups that
+// stay on their nodes.
 func (s *Server) Moves(snapshot *state.Snapshot, jobs []*cluster.Job) ([]cluster.Move, []cluster.Stay) {
 	return s.planner.Moves(snapshot, jobs)
 }
 
-// Barrier returns when Snapshot shows everything that was committed before the call. CodeUnavailable if this server
-// does not lead.
+// Barrier returns when Snapshot includes everything that was committed before the call. It fails
+// with CodeUnavailable if this server is not the leader.
 func (s *Server) Barrier(ctx context.Context) error {
 	term, err := s.commits.verify(ctx)
 	if err != nil {
 		return err
 	}
-	if leading := s.leading.Load(); leading == nil || leading.number != term { // it has lost its leadership and has it again: others have written meanwhile
+	if leading := s.leading.Load(); leading == nil || leading.number != term { // leadership was lost and regained, so other leaders may have written meanwhile
 		return errNoLeader
 	}
 	return nil
 }
 
-// leaderTerm is a time in which this server leads. Its context ends with it.
+// leaderTerm is a period in which this server is the leader. Its context is canceled when the
+// period ends.
 type leaderTerm struct {
 	context.Context
-	number uint64 // Raft's
+	number uint64 // Raft term
 }
 
-// Leadership is who leads, as far as this server knows.
+// Leadership returns this server's view of the leader.
 func (s *Server) Leadership() Leadership {
 	id := s.raftNode.leader()
 	if refusal := s.supersededReason(); refusal != "" {
@@ -259,7 +275,7 @@ func (s *Server) Leadership() Leadership {
 	switch {
 	case l.Self:
 	case id == s.config.Identity.ID():
-		l.ID, l.Address = cluster.ID{}, "" // elected, but not yet able to lead
+		l.ID, l.Address = cluster.ID{}, "" // elected, but not yet ready to lead
 	default:
 		l.LastContact = time.Since(s.raftNode.raft.LastContact())
 	}
@@ -273,7 +289,7 @@ func (s *Server) Leadership() Leadership {
 	return l
 }
 
-// leaderContext is the context of this server's leadership, nil if it does not lead.
+// leaderContext returns the context of this server's leadership, or nil if it is not the leader.
 func (s *Server) leaderContext() context.Context {
 	if leading := s.leading.Load(); leading != nil {
 		return leading.Context
@@ -281,7 +297,8 @@ func (s *Server) leaderContext() context.Context {
 	return nil
 }
 
-// addressOf is where the server is reached now, "" if nobody knows. Raft's configuration does not say it: see raftAddress.
+// addressOf returns the node's current address, or "" if it is unknown. The Raft configuration
+// holds no addresses; see raftAddress.
 func (s *Server) addressOf(id cluster.ID) string {
 	if id == s.config.Identity.ID() {
 		return s.config.Advertise
@@ -290,34 +307,37 @@ func (s *Server) addressOf(id cluster.ID) string {
 	return address
 }
 
-// Address is the host:port at which other servers reach this one.
+// Address returns the host:port at which other servers reach this one.
 func (s *Server) Address() string { return s.config.Advertise }
 
-// Stats are Raft's own figures, for people.
+// Stats returns Raft's statistics, for display.
 func (s *Server) Stats() map[string]string { return s.raftNode.raft.Stats() }
 
-// randomSeed draws the random bytes that identities are made from.
+// randomSeed returns random bytes from which to derive IDs.
 func randomSeed() (seed [16]byte) {
 	rand.Read(seed[:])
 	return seed
 }
 
-// Leadership is who leads the cluster, as one server knows it.
+// Leadership is one server's view of the cluster's leader.
 type Leadership struct {
-	ID          cluster.ID      // zero if nobody is known to lead
-	Address     string          // of port 4647
-	Self        bool            // this server leads and may answer consistently
-	Term        context.Context // ends when this server stops leading; nil if it does not lead, or for ever
+	ID      cluster.ID // zero if no leader is known
+	Address string     // the leader's address on port 4647
+	Self    bool       // this server is the leader and can serve consistent reads
+	// canceled when this server loses leadership; nil if it is not the leader, or its term never
+	// ends
+	Term        context.Context
 	LastContact time.Duration
-	Epoch       uint64   // another one for each history of the state: after the cluster was re-formed, and after it went back to a backup
+	Epoch       uint64   // differs for each history of the state: it changes after a recovery and after a restore
 	Peers       []string // addresses of all servers
-	Refusal     string   // why this server answers nothing from its state, "" if it does
-	Trouble     error    // why this server can neither lead nor follow: it cannot write its log; nil if it can
+	Refusal     string   // why this server rejects all requests, or ""
+	Trouble     error    // why this server cannot write its log, and so can neither lead nor follow; nil if it can
 }
 
 var errNoLeader = cluster.Errorf(cluster.CodeUnavailable, "No cluster leader")
 
-// Leaderless is the error of what needs a leader while there is none, with the reason if it is this server's.
+// Leaderless returns the error for a request that needs a leader while there is none. It includes
+// the cause if that is this server's disk.
 func (l Leadership) Leaderless() error {
 	if l.Trouble != nil {
 		return cluster.Errorf(cluster.CodeUnavailable, "No cluster leader: this server cannot write its log: %w: %s", l.Trouble, diskAdvice(l.Trouble))

@@ -29,10 +29,10 @@ type testServer struct {
 	t    testing.TB
 	port *link.Port
 	log  *logBuffer
-	stop func() error // ends it and says what Run returned
+	stop func() error // stops the server and returns the result of Run
 }
 
-// logBuffer collects what a server logs.
+// logBuffer collects a server's log output.
 type logBuffer struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -50,7 +50,7 @@ func (l *logBuffer) String() string {
 	return l.text.String()
 }
 
-// startServer opens a server on the directory, runs it and waits until it leads.
+// startServer opens a server on the directory, runs it and waits until it is the leader.
 func startServer(t testing.TB, dir string) *testServer {
 	t.Helper()
 	l := openServer(t, dir)
@@ -58,7 +58,7 @@ func startServer(t testing.TB, dir string) *testServer {
 	return l
 }
 
-// startOffline is start without a socket, for tests that run in fake time.
+// startOffline is like startServer without a socket, for tests that run in fake time.
 func startOffline(t testing.TB, dir string) *testServer {
 	t.Helper()
 	l := openServerOn(t, dir, newIdleListener())
@@ -94,7 +94,8 @@ func openServerOn(t testing.TB, dir string, listener net.Listener) *testServer {
 	return l
 }
 
-// ensureIdentity is that of the cluster that was, or now is, founded in the directory.
+// ensureIdentity returns the identity in the directory, and bootstraps a cluster there if there is
+// none.
 func ensureIdentity(dir string, id cluster.ID) (*link.Identity, error) {
 	subdir := filepath.Join(dir, "identity")
 	if !link.HasIdentity(subdir) {
@@ -105,14 +106,14 @@ func ensureIdentity(dir string, id cluster.ID) (*link.Identity, error) {
 	return link.OpenIdentity(subdir)
 }
 
-// run runs the server and waits until it leads.
+// run runs the server and waits until it is the leader.
 func (s *testServer) run() {
 	s.t.Helper()
 	s.runInBackground()
 	s.eventually("a leader", func(*state.Snapshot) bool { return s.Leadership().Self })
 }
 
-// runInBackground runs the server.
+// runInBackground runs the server without waiting for leadership.
 func (s *testServer) runInBackground() {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -136,7 +137,7 @@ func (s *testServer) runInBackground() {
 	})
 }
 
-// eventually waits until the state is as wanted.
+// eventually waits until the state satisfies the condition.
 func (s *testServer) eventually(what string, wanted func(*state.Snapshot) bool) *state.Snapshot {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -149,7 +150,7 @@ func (s *testServer) eventually(what string, wanted func(*state.Snapshot) bool) 
 		if ctx.Err() != nil {
 			s.t.Fatalf("waited in vain for %s at index %d", what, sn.Index())
 		}
-		fn, enough := context.WithTimeout(ctx, 20*time.Millisecond) // leadership is not in the state
+		fn, enough := context.WithTimeout(ctx, 20*time.Millisecond) // poll, because leadership is not in the state
 		s.Store().Wait(fn, sn.Index(), allTableKeys...)
 		enough()
 	}
@@ -170,7 +171,7 @@ var (
 	otherID = cluster.ID{0xbb, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
 )
 
-// newNode is a node that may run work.
+// newNode returns a node that is eligible for allocations.
 func newNode(id cluster.ID, name string) *cluster.Node {
 	n := &cluster.Node{ID: id, Name: name, Datacenter: "dc1", NodePool: "default", HTTPAddr: "127.0.0.1:4646",
 		Attributes: map[string]string{"os.name": "linux"}, SchedulingEligibility: cluster.NodeEligible,
@@ -181,20 +182,20 @@ func newNode(id cluster.ID, name string) *cluster.Node {
 	return n
 }
 
-// nodeWithCapacity is a node of that many MHz and MB.
+// nodeWithCapacity returns a node with the given number of MHz and MB.
 func nodeWithCapacity(id cluster.ID, share int) *cluster.Node {
 	n := newNode(id, "n"+id.Short())
 	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB = share, share
 	return n
 }
 
-// registerNode registers a node of that size.
+// registerNode registers a node with the given capacity.
 func (s *testServer) registerNode(id cluster.ID, share int) {
 	s.t.Helper()
 	s.must(s.Register(context.Background(), nodeWithCapacity(id, share)))
 }
 
-// newJob is a job of count instances, each of that many MHz and MB.
+// newJob returns a job of count allocations, each with the given number of MHz and MB.
 func newJob(id string, count, share int) *cluster.Job {
 	job := cluster.DefaultJob(cluster.JobTypeService)
 	job.ID, job.Name, job.Namespace, job.Datacenters = id, id, cluster.DefaultNamespace, []string{"*"}
@@ -208,7 +209,7 @@ func newJob(id string, count, share int) *cluster.Job {
 	return &job
 }
 
-// register hands in a job, as the API does.
+// register submits a job, as the API does.
 func (s *testServer) register(job *cluster.Job) {
 	s.t.Helper()
 	now := time.Now()
@@ -217,7 +218,7 @@ func (s *testServer) register(job *cluster.Job) {
 	s.must(err)
 }
 
-// allocs are the job's allocations that are wanted.
+// activeAllocs returns the job's non-terminal allocations.
 func activeAllocs(sn *state.Snapshot, job string) (allocs []*cluster.Allocation) {
 	for a := range sn.AllocsByJob(cluster.DefaultNamespace, job) {
 		if !a.Terminal() {
@@ -227,7 +228,7 @@ func activeAllocs(sn *state.Snapshot, job string) (allocs []*cluster.Allocation)
 	return allocs
 }
 
-// noPendingEvals reports whether nothing is left to be planned.
+// noPendingEvals reports whether all evaluations have been processed.
 func noPendingEvals(sn *state.Snapshot) bool {
 	for range sn.PendingEvals() {
 		return false
@@ -235,7 +236,8 @@ func noPendingEvals(sn *state.Snapshot) bool {
 	return true
 }
 
-// simulateClient plays a node that does at once what it is told: what should run is running and healthy, what should stop has.
+// simulateClient simulates a client that immediately reports new allocations as running and
+// healthy, and stopped ones as complete.
 func (s *testServer) simulateClient(ctx context.Context, id cluster.ID) {
 	for ctx.Err() == nil {
 		sn := s.Snapshot()
@@ -260,7 +262,7 @@ func (s *testServer) simulateClient(ctx context.Context, id cluster.ID) {
 	}
 }
 
-// startClients runs obedient nodes until the returned function is called.
+// startClients runs simulated clients until the returned function is called.
 func (s *testServer) startClients(ids ...cluster.ID) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var nodes sync.WaitGroup
@@ -272,7 +274,7 @@ func (s *testServer) startClients(ids ...cluster.ID) (stop func()) {
 	return stop
 }
 
-// persistedState is the state as bytes: equal states are saved equally.
+// persistedState returns the encoded state. Equal states have equal encodings.
 func persistedState(t testing.TB, sn *state.Snapshot) string {
 	t.Helper()
 	var b strings.Builder
@@ -298,7 +300,7 @@ func TestStateSurvivesRestart(t *testing.T) {
 			l.registerNode(nodeID, 1000)
 			l.register(newJob("web", 2, 100))
 			l.eventually("two allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
-			l.eventually("all that a leader begins with", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }) // or the next one writes it
+			l.eventually("all that a leader begins with", func(sn *state.Snapshot) bool { return sn.Meta(metaSigning) != nil }) // otherwise the next leader writes it
 			if c.snapshot {
 				l.must(l.raftNode.raft.Snapshot().Error())
 			}
@@ -313,7 +315,8 @@ func TestStateSurvivesRestart(t *testing.T) {
 			if c.snapshot != (before > 0) {
 				t.Errorf("after opening the state has index %d", before)
 			}
-			// The first index after all that is old is a leader's own, which holds no command.
+			// The first index after the old entries is the new leader's own entry, which holds no
+			// command.
 			again.run()
 			again.eventually("the old index", func(sn *state.Snapshot) bool { return sn.Index() >= index })
 			if got := persistedState(t, again.Snapshot()); got != want {
@@ -374,7 +377,7 @@ func TestConcurrentJobsNeverOvercommit(t *testing.T) {
 	for _, id := range nodes {
 		l.registerNode(id, 1000)
 	}
-	const jobs, share = 40, 100 // 120 instances are wanted, 30 fit
+	const jobs, share = 40, 100 // 120 allocations are requested, and 30 fit
 	var all sync.WaitGroup
 	for i := range jobs {
 		all.Go(func() { l.register(newJob(fmt.Sprintf("job-%d", i), 3, share)) })
@@ -391,7 +394,8 @@ func TestConcurrentJobsNeverOvercommit(t *testing.T) {
 	if placed != 30 {
 		t.Errorf("%d instances run, 30 fit", placed)
 	}
-	// Whatever makes room is used, and what is still too much goes on waiting under its ID.
+	// Freed capacity is used, and the evaluations that still do not fit stay blocked under the same
+	// ID.
 	blocked := map[cluster.ID]bool{}
 	for eval := range sn.BlockedEvals() {
 		blocked[eval.ID] = true
@@ -429,7 +433,7 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 	l.eventually("two allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 2 && noPendingEvals(sn) })
 	l.registerNode(otherID, 1000)
 	l.startClients(otherID)
-	// The leader hears of the other node alone, and looks at a time when the first was silent for long enough.
+	// Only the other node sends heartbeats, and the first has been silent for long enough.
 	l.leases.renew(otherID, time.Now().Add(time.Hour))
 	l.leases.renew(nodeID, time.Now().Add(-restartGrace))
 	sn := l.eventually("the work to move", func(sn *state.Snapshot) bool {
@@ -453,7 +457,7 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 	}
 }
 
-// TestReturningNodeIsEvaluatedOnce has the heartbeats of a node that was down come several ways at once, as after a cut.
+// The heartbeats of a node that was down arrive by several routes at once, as after a partition.
 func TestReturningNodeIsEvaluatedOnce(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
@@ -490,8 +494,8 @@ func TestReturningNodeIsEvaluatedOnce(t *testing.T) {
 	}
 }
 
-// TestMarkDownDoesNotOverrideConcurrentChange shows that what a node or a person says between a decision against the node and its
-// commit is not overruled, and that a heartbeat meanwhile is answered afterwards.
+// A change by the node or an operator between the decision to mark a node down and its commit is
+// not overridden. A heartbeat in that window gets its response after the commit.
 func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
@@ -536,7 +540,7 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	}
 }
 
-// idleListener is a listener to which nobody connects.
+// idleListener is a listener that never accepts a connection.
 type idleListener struct{ closed chan struct{} }
 
 func newIdleListener() idleListener { return idleListener{make(chan struct{})} }
@@ -597,7 +601,8 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 		stopOther()
 		l.must(l.stop())
 
-		// Nobody knows how long the other node has been silent: the next leader grants it a whole lease.
+		// The next leader cannot know how long the other node has been silent, and grants it a full
+		// lease.
 		<-time.After(time.Hour)
 		l = openServerOn(t, dir, newIdleListener())
 		l.run()
@@ -643,7 +648,7 @@ func TestAllocReportsAreBatched(t *testing.T) {
 	sn = l.eventually("six allocations", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 6 && noPendingEvals(sn) })
 	var batch []allocReport
 	for _, id := range []cluster.ID{nodeID, otherID} {
-		for a := range sn.Allocs() { // each speaks of all, and is believed for its own alone
+		for a := range sn.Allocs() { // each node reports all allocations, but only its own are accepted
 			batch = append(batch, allocReport{node: id, updates: []cluster.AllocUpdate{{ID: a.ID, ClientStatus: cluster.ClientFailed}}})
 		}
 	}
@@ -705,7 +710,7 @@ func TestEntryFromNewerVersionStopsServer(t *testing.T) {
 	}
 }
 
-// TestNoSnapshotAfterUnreadableEntry: the state stands still before an entry that it cannot read, and Raft, which goes on, gets no snapshot.
+// The state halts before an entry that it cannot read. Raft continues, and must not get a snapshot.
 func TestNoSnapshotAfterUnreadableEntry(t *testing.T) {
 	m := &raftFSM{store: state.New(), fatal: make(chan error, 1)}
 	text, err := state.Encode(&state.SetMeta{At: 1, Key: "k"})
@@ -729,7 +734,7 @@ func TestSnapshotFromNewerVersionIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := []byte(b.String())
-	at := slices.IndexFunc(text, func(c byte) bool { return c < ' ' }) // the version follows the words
+	at := slices.IndexFunc(text, func(c byte) bool { return c < ' ' }) // the version follows the magic string
 	text[at] = 200
 	if err := m.Restore(io.NopCloser(strings.NewReader(string(text)))); !errors.Is(err, state.ErrNewer) {
 		t.Fatalf("restored a newer snapshot: %v", err)
@@ -752,7 +757,7 @@ func TestSchedulingContinuesAfterFailedLeadershipTransfer(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
 	l.registerNode(nodeID, 1000)
-	future := l.raftNode.raft.LeadershipTransfer() // there is nobody to take it
+	future := l.raftNode.raft.LeadershipTransfer() // there is no server to take over
 	if err := future.Error(); err == nil || errors.Is(err, raft.ErrRaftShutdown) {
 		t.Fatalf("transferred leadership to nobody: %v", err)
 	}
@@ -760,7 +765,8 @@ func TestSchedulingContinuesAfterFailedLeadershipTransfer(t *testing.T) {
 	l.eventually("work goes on", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 })
 }
 
-// TestPurgedLiveNodeKeepsAllocs purges one while something waits for room, which is planned whenever a node comes or goes.
+// The node is purged while an evaluation is blocked. That evaluation is retried whenever a node is
+// added or removed.
 func TestPurgedLiveNodeKeepsAllocs(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())

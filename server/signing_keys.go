@@ -1,3 +1,5 @@
+// This file manages the keys that sign workload identity tokens.
+
 package server
 
 import (
@@ -17,18 +19,18 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// metaSigning is where the state has the keys for tokens of tasks: []signingKey. The first signs; the others are published as long
-// as tokens that they signed may be shown to somebody.
+// metaSigning is the meta key of the workload identity keys, a []signingKey. The first key signs.
+// The others stay published while tokens that they signed may still be in use.
 const metaSigning = "token-keys"
 
-// signingKey signs tokens that say which task their holder is. Others verify them by the public key alone, so it is of the kind
-// that every consumer of OIDC tokens takes.
+// signingKey signs workload identity tokens. Third parties verify them with the public key alone,
+// so it uses the algorithm that every OIDC consumer supports.
 type signingKey struct {
-	ID        string // stands in each token
-	Algorithm string // of its signatures, as JWTs name it
+	ID        string // appears in each token
+	Algorithm string // JWT name of the signature algorithm
 	Public    []byte // DER
-	Sealed    []byte // the private key (PKCS #8), by pki.Authority.SealSecret
-	Created   int64  // unix nanoseconds
+	Sealed    []byte // the private key (PKCS #8), encrypted by pki.Authority.SealSecret
+	Created   int64  // Unix nanoseconds
 }
 
 const (
@@ -51,7 +53,7 @@ func newSigningKey(authority *pki.Authority, now time.Time) (k signingKey, err e
 	return k, err
 }
 
-// decrypt is the private key.
+// decrypt returns the private key.
 func (k *signingKey) decrypt(authority *pki.Authority) (*rsa.PrivateKey, error) {
 	text, err := authority.OpenSecret(signingPurpose, k.Sealed)
 	if err != nil {
@@ -68,7 +70,7 @@ func (k *signingKey) decrypt(authority *pki.Authority) (*rsa.PrivateKey, error) 
 	return private, nil
 }
 
-// publicJWK is the public key as others read it (RFC 7517).
+// publicJWK returns the public key as a JSON Web Key (RFC 7517).
 func (k *signingKey) publicJWK() (api.PublicKey, error) {
 	public, err := x509.ParsePKCS1PublicKey(k.Public)
 	if err != nil {
@@ -79,8 +81,9 @@ func (k *signingKey) publicJWK() (api.PublicKey, error) {
 		Modulus: encoded(public.N.Bytes()), Exponent: encoded(big.NewInt(int64(public.E)).Bytes())}, nil
 }
 
-// initSigningKey makes the first key for tokens of tasks, and another one where the first cannot be opened: what it signed is still
-// verified. done is false while this server does not have the authority's key. For the leader.
+// initSigningKey creates the first signing key, or a new one if the current key cannot be
+// decrypted. Tokens signed by the old key remain valid. done is false while this server does not
+// have the CA key. It runs on the leader.
 func (s *Server) initSigningKey(ctx context.Context) (done bool, err error) {
 	sn := s.Snapshot()
 	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
@@ -89,7 +92,7 @@ func (s *Server) initSigningKey(ctx context.Context) (done bool, err error) {
 	}
 	authority, err := s.caKeys.open()
 	if err != nil {
-		return false, nil // what is wrong with it maintainCAKey says
+		return false, nil // maintainCAKey logs the problem
 	}
 	if keys != nil && len(*keys) > 0 {
 		_, err := (*keys)[0].decrypt(authority)
@@ -109,7 +112,7 @@ func (s *Server) initSigningKey(ctx context.Context) (done bool, err error) {
 	return err == nil, nil
 }
 
-// NextSigningKey is the change that has a new key sign the tokens of tasks.
+// NextSigningKey returns the meta change that adds a new key and makes it the signing key.
 func NextSigningKey(sn *state.Snapshot, authority *pki.Authority, now time.Time) (state.MetaSwap, error) {
 	keys, old, err := readMeta[[]signingKey](sn, metaSigning)
 	if err != nil {
@@ -130,7 +133,8 @@ func NextSigningKey(sn *state.Snapshot, authority *pki.Authority, now time.Time)
 	return state.MetaSwap{Key: metaSigning, Old: old, New: text}, nil
 }
 
-// PublicKeys are the keys by which tokens of tasks are verified, the one that signs first; nil while a cluster begins.
+// PublicKeys returns the keys that verify workload identity tokens, the signing key first. It
+// returns nil while the cluster is initializing.
 func PublicKeys(sn *state.Snapshot) ([]api.PublicKey, error) {
 	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
 	if err != nil || keys == nil {

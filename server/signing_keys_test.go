@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// signingKeys waits until the cluster has so many keys for tokens.
+// signingKeys waits until the cluster has n signing keys.
 func (s *testServer) signingKeys(n int) []signingKey {
 	s.t.Helper()
 	var keys *[]signingKey
@@ -24,7 +24,7 @@ func (s *testServer) signingKeys(n int) []signingKey {
 	return *keys
 }
 
-// publicKeys are the keys that everybody is shown.
+// publicKeys returns the published keys.
 func (s *testServer) publicKeys() []api.PublicKey {
 	s.t.Helper()
 	keys, err := PublicKeys(s.Snapshot())
@@ -58,7 +58,7 @@ func TestSigningKeySurvivesRestart(t *testing.T) {
 	}
 }
 
-// A key that no server can use any more is replaced, and still verifies what it signed.
+// A key that cannot be decrypted is replaced, and still verifies the tokens that it signed.
 func TestUnusableSigningKeyIsReplaced(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -84,7 +84,7 @@ func TestUnusableSigningKeyIsReplaced(t *testing.T) {
 	}
 }
 
-// A new cluster numbers its first allocation so that its short ID does not come back.
+// A new cluster enables numbering before its first allocation, so that short IDs are not reused.
 func TestNewClusterEnablesAllocNumbering(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())

@@ -9,11 +9,12 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestFailedStandbyDoesNotReplaceOldAlloc: a new version is placed beside the old one, which is touched when the new one is ready and not before.
+// A new version is placed alongside the old allocation, which is stopped only when the new one is
+// ready.
 func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())
-	node := nodeWithCapacity(nodeID, 100) // room for one: the two share it
+	node := nodeWithCapacity(nodeID, 100) // capacity for one allocation, which the two share
 	node.Attributes[cluster.AttributeStandby] = "1"
 	l.must(l.Register(context.Background(), node))
 	stop := l.startClients(nodeID)
@@ -28,7 +29,7 @@ func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 	stop()
 	old := activeAllocs(l.Snapshot(), "web")[0]
 
-	// placed registers a version with that command and returns its instance.
+	// placed registers a version with the command and returns its allocation.
 	placed := func(version uint64, command string) *cluster.Allocation {
 		t.Helper()
 		job := newJob("web", 1, 100)

@@ -1,3 +1,5 @@
+// This file assigns bridge network subnets to nodes.
+
 package server
 
 import (
@@ -10,12 +12,13 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// maxSubnetAttempts is how often a subnet is decided anew while others are given.
+// maxSubnetAttempts limits the attempts to assign a subnet while others are assigned concurrently.
 const maxSubnetAttempts = 20
 
-// GiveSubnet tells a node which addresses its allocations have, and decides it when the node asks for the first time. For the leader.
+// GiveSubnet returns the subnet for a node's allocations, and assigns one on the node's first
+// request. It must be called on the leader.
 func (s *Server) GiveSubnet(ctx context.Context, node cluster.ID, request cluster.SubnetAsk) (given cluster.Subnet, err error) {
-	if err := s.MayClose(); err != nil { // an older one that leads later would answer no node
+	if err := s.MayClose(); err != nil { // an older server that became the leader could not answer these requests
 		return given, cluster.Errorf(cluster.CodeUnavailable, "assign node subnet: %w", err)
 	}
 	for range maxSubnetAttempts {
@@ -36,10 +39,11 @@ func (s *Server) GiveSubnet(ctx context.Context, node cluster.ID, request cluste
 	return given, nil
 }
 
-// networkSeed is where the cluster begins to look for addresses: the same after it went back to a backup.
+// networkSeed returns the seed for choosing the address range. It is the same after a restore.
 func (s *Server) networkSeed() [32]byte { return sha256.Sum256(s.Snapshot().Meta(metaCluster)) }
 
-// subnetsInUse are those that other members say they have, also those that the state has forgotten since.
+// subnetsInUse returns the subnets that other members announce by gossip, including those that the
+// state no longer has.
 func (s *Server) subnetsInUse(except cluster.ID) map[cluster.ID]cluster.Subnet {
 	all := map[cluster.ID]cluster.Subnet{}
 	for id, m := range s.membersByID() {

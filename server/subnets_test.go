@@ -44,7 +44,7 @@ func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 	first := given[0]
 	l.must(l.stop())
 	l = startServer(t, dir)
-	written := func() uint64 { return l.Snapshot().KeyIndex(state.MetasKey("network/nodes/")) } // a server that begins writes other things
+	written := func() uint64 { return l.Snapshot().KeyIndex(state.MetasKey("network/nodes/")) } // a starting server writes other keys too
 	index := written()
 	if ask(0); given[0] != first {
 		t.Errorf("after a restart it has %v, not %v", given[0], first)
@@ -66,7 +66,7 @@ func TestConcurrentNodesGetDistinctSubnets(t *testing.T) {
 	l.must(l.stop())
 }
 
-// TestSubnetsRequireUpgradedServers: one of the first release that led would not know the question.
+// A leader of the first release could not answer subnet requests.
 func TestSubnetsRequireUpgradedServers(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)

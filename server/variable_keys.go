@@ -1,3 +1,5 @@
+// This file re-encrypts variables after a rotation of their encryption key.
+
 package server
 
 import (
@@ -10,8 +12,8 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// reencryptVariables seals variables anew after another key was made for them, and forgets the keys that nothing needs. It goes on where a leader before
-// ended.
+// reencryptVariables re-encrypts variables after a key rotation, and deletes keys that are no
+// longer used. It resumes the work of a previous leader.
 func (s *Server) reencryptVariables(ctx context.Context) error {
 	for ctx.Err() == nil {
 		sn := s.Snapshot()
@@ -23,20 +25,20 @@ func (s *Server) reencryptVariables(ctx context.Context) error {
 		for _, r := range old {
 			swaps, err := s.dataKeys.Renew(sn, r, time.Now().UnixNano())
 			if cluster.CodeOf(err) == cluster.CodeUnavailable {
-				return err // until this server has the authority's key
+				return err // retried until this server has the CA key
 			}
 			if err != nil {
 				lost++
 				continue
 			}
 			_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: swaps})
-			if err != nil && cluster.CodeOf(err) != cluster.CodeConflict { // somebody was changing it
+			if err != nil && cluster.CodeOf(err) != cluster.CodeConflict { // a conflict means a concurrent write
 				return err
 			}
 			renewed++
 		}
 		if renewed > 0 {
-			continue // with what has changed meanwhile
+			continue // pick up concurrent changes
 		}
 		if lost > 0 {
 			s.logger.Warn("cannot decrypt variables because their key is lost; write them again", "objects", lost)
@@ -58,7 +60,7 @@ func (s *Server) reencryptVariables(ctx context.Context) error {
 	return nil
 }
 
-// awaitDataKey returns when another key seals than in the snapshot, or ctx ends.
+// awaitDataKey returns when the encryption keys differ from those in the snapshot, or ctx is done.
 func (s *Server) awaitDataKey(ctx context.Context, sn *state.Snapshot) error {
 	before, _, err := vars.DataKeys(sn)
 	for now := before; err == nil && ctx.Err() == nil && len(now) == len(before) && (len(now) == 0 || now[0].ID == before[0].ID); {

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// TestKeyRotationReencryptsVariables: the leader goes on with it after a restart, and the variable stays as it was for people.
+// The leader resumes the rotation after a restart, and users see no change in the variables.
 func TestKeyRotationReencryptsVariables(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -30,7 +30,7 @@ func TestKeyRotationReencryptsVariables(t *testing.T) {
 	}
 	before, err := vars.Find(l.Snapshot(), "default", "a")
 	l.must(err)
-	stale := &vars.Record{Namespace: "default", Path: "c"} // on its way while the key changes
+	stale := &vars.Record{Namespace: "default", Path: "c"} // in flight during the key rotation
 	late, err := keys.Seal(l.Snapshot(), stale, map[string]string{"is": "c"}, 1)
 	l.must(err)
 	_, swap, err := keys.Rotate(l.Snapshot(), 2)

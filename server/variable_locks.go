@@ -1,3 +1,5 @@
+// This file renews and expires variable locks.
+
 package server
 
 import (
@@ -10,11 +12,13 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// RenewLock gives the lock of a variable its whole time again; false: it is being taken from its holder. For the leader. Whoever tells the
-// holder asks Barrier first: another server may lead by now.
+// RenewLock resets the TTL of a variable lock. It returns false if the lock is already being
+// revoked. It must be called on the leader. Call Barrier before responding to the holder, because
+// another server may have become the leader.
 func (s *Server) RenewLock(id string) bool { return s.lockRenewals.Renew(id, time.Now()) }
 
-// expireVariableLocks takes the locks of variables from holders who do not renew them, and has others hold those variables when their delay is over.
+// expireVariableLocks revokes variable locks that are not renewed, and makes them available again
+// after their lock delay.
 func (s *Server) expireVariableLocks(ctx context.Context) error {
 	s.lockRenewals.Forget()
 	key := vars.PrefixKey(cluster.AllNamespaces, "")
@@ -27,7 +31,7 @@ func (s *Server) expireVariableLocks(ctx context.Context) error {
 				return err
 			}
 			_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
-			if err != nil && cluster.CodeOf(err) != cluster.CodeConflict { // its holder was changing it: look again
+			if err != nil && cluster.CodeOf(err) != cluster.CodeConflict { // after a conflict with the holder, check again
 				return err
 			}
 		}
@@ -36,7 +40,7 @@ func (s *Server) expireVariableLocks(ctx context.Context) error {
 		}
 		planner.Await(ctx, s.store, sn.KeyIndex(key), next, nil, key)
 		if !next.IsZero() && time.Since(next) > maxLeaderPause {
-			s.lockRenewals.Forget() // this server stood still, and nobody could renew
+			s.lockRenewals.Forget() // this server was stalled, so no holder could renew
 		}
 	}
 	return nil

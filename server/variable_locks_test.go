@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
-// TestUnrenewedVariableLockExpires: the leader takes it away, and after its delay anybody may have it.
+// The leader revokes the lock, and the variable is free after the lock delay.
 func TestUnrenewedVariableLockExpires(t *testing.T) {
 	t.Parallel()
 	l := startServer(t, t.TempDir())

@@ -1,3 +1,5 @@
+// This file gates new commands during a rolling upgrade, until all servers support them.
+
 package server
 
 import (
@@ -7,10 +9,12 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// firstGatedKind is the first kind of command that some release does not know. All before it came with the first one.
+// firstGatedKind is the first command kind that some release does not support. All earlier kinds
+// are in the first release.
 const firstGatedKind = state.KindLaunchJob
 
-// checkCommandSupported refuses a command that another server with a seat does not understand, as far as it has said: its agent would have to end.
+// checkCommandSupported rejects a command that another Raft peer has not announced support for.
+// That server's agent would have to exit.
 func (s *Server) checkCommandSupported(command state.Command) error {
 	needs := state.Needs(command)
 	if needs < firstGatedKind {
@@ -22,7 +26,7 @@ func (s *Server) checkCommandSupported(command state.Command) error {
 	return nil
 }
 
-// Understood is nil if all servers with a seat have said that they understand the kind of command.
+// Understood returns nil if all Raft peers have announced support for the command kind.
 func (s *Server) Understood(needs state.Kind) error {
 	if s.config.Members == nil {
 		return nil
@@ -37,7 +41,7 @@ func (s *Server) Understood(needs state.Kind) error {
 			continue
 		}
 		m := members[server.id]
-		if m.Version == "" && m.Commands == 0 { // gossip has not met it since this server's start
+		if m.Version == "" && m.Commands == 0 { // not seen in gossip since this server started
 			m.Commands, m.Version = s.config.Members.Understands(server.id)
 		}
 		if err := checkPeerSupports(server, m, needs); err != nil {
@@ -47,8 +51,8 @@ func (s *Server) Understood(needs state.Kind) error {
 	return nil
 }
 
-// checkPeerSupports is nil if the server has said that it understands the kind of command. m is zero if it has said nothing. One that is away and
-// has no vote is not waited for.
+// checkPeerSupports returns nil if the server has announced support for the command kind. m is zero
+// if it has announced nothing. A non-voter that is not alive is ignored.
 func checkPeerSupports(server raftPeer, m cluster.Member, needs state.Kind) error {
 	switch {
 	case m.Commands >= int(needs), !server.voter && !server.alive:

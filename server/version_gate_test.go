@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// Servers of an older release get no command that they would stop at.
+// Servers of an older release get no command that would make them halt.
 func TestNewCommandsRejectedWithOlderServers(t *testing.T) {
 	for _, c := range []struct {
 		server raftPeer
@@ -35,7 +35,8 @@ func TestNewCommandsRejectedWithOlderServers(t *testing.T) {
 	}
 }
 
-// A namespace with rules, and what obeys them, needs servers that know rules; all else is as older ones know it.
+// A namespace with rules, and commands subject to them, need servers that support rules. Other
+// commands keep their old kinds.
 func TestAdmissionRulesRequireServerSupport(t *testing.T) {
 	job, plain, held := newJob("web", 1, 100), &cluster.Namespace{Name: "a"}, &cluster.Namespace{Name: "a", Quota: "q"}
 	for needs, commands := range map[state.Kind][]state.Command{
@@ -51,7 +52,7 @@ func TestAdmissionRulesRequireServerSupport(t *testing.T) {
 	}
 }
 
-// TestPeerVersionsSurviveFullRestart: two of three come back, and gossip has not met the third.
+// After a power failure two of three servers return, and gossip has not seen the third.
 func TestPeerVersionsSurviveFullRestart(t *testing.T) {
 	t.Parallel()
 	r := newTestCluster(t)

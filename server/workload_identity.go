@@ -1,3 +1,5 @@
+// This file signs and verifies workload identity tokens, the JWTs that identify tasks.
+
 package server
 
 import (
@@ -17,7 +19,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TaskClaims are what a task's token says of it.
+// TaskClaims are the claims of a workload identity token.
 type TaskClaims struct {
 	jwt.Claims
 	Namespace string `json:"nomad_namespace"`
@@ -26,11 +28,14 @@ type TaskClaims struct {
 	Task      string `json:"nomad_task"`
 }
 
-// clusterAudience is whom the tokens are for that tasks show to the cluster itself. Others find the same one in the ecosystem's clusters.
+// clusterAudience is the audience of the tokens that tasks present to the cluster itself. It is the
+// same as in Nomad, which other software expects.
 const clusterAudience = "nomadproject.io"
 
-// ClaimsOf are what the token of a task's identity says at a time, and when the next one is due (unix nanoseconds, 0: never). The same moment
-// gives the same claims on every server, and so the same token: a new leader changes none. issuer is the cluster's address for others, if it has one.
+// ClaimsOf returns the claims of a task's identity token at the given time, and when the next token
+// is due (Unix nanoseconds, 0 for never). The same time yields the same claims, and so the same
+// token, on every server: a leader change alters no token. issuer is the cluster's external
+// address, if it has one.
 func ClaimsOf(alloc *cluster.Allocation, task string, identity *cluster.WorkloadIdentity, issuer string, now time.Time) (c TaskClaims, renew int64) {
 	job := acl.Family(alloc.Job)
 	name, audience := cluster.DefaultIdentity, []string{clusterAudience}
@@ -53,14 +58,15 @@ func ClaimsOf(alloc *cluster.Allocation, task string, identity *cluster.Workload
 	return c, renew
 }
 
-// TaskSigner signs the tokens of tasks. The zero one is ready; it may be used concurrently.
+// TaskSigner signs workload identity tokens. The zero value is ready to use, and it is safe for
+// concurrent use.
 type TaskSigner struct {
-	mu     sync.Mutex // guards what follows
-	id     string     // of the key that signs
+	mu     sync.Mutex // guards the fields below
+	id     string     // ID of the signing key
 	signer jose.Signer
 }
 
-// Sign is the token that says the claims. open is Server.OpenSecret.
+// Sign returns a signed token with the claims. open is Server.OpenSecret.
 func (s *TaskSigner) Sign(sn *state.Snapshot, open func(purpose string, sealed []byte) ([]byte, error), c TaskClaims) (string, error) {
 	signer, err := s.currentSigner(sn, open)
 	if err != nil {
@@ -73,7 +79,7 @@ func (s *TaskSigner) Sign(sn *state.Snapshot, open func(purpose string, sealed [
 	return text, nil
 }
 
-// currentSigner is the signer with the newest key.
+// currentSigner returns a signer for the newest key.
 func (s *TaskSigner) currentSigner(sn *state.Snapshot, open func(purpose string, sealed []byte) ([]byte, error)) (jose.Signer, error) {
 	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
 	if err != nil {
@@ -105,12 +111,13 @@ func (s *TaskSigner) currentSigner(sn *state.Snapshot, open func(purpose string,
 	return signer, nil
 }
 
-// IsTaskToken reports whether the text looks like a task's token: those of people are UUIDs.
+// IsTaskToken reports whether the text looks like a workload identity token. ACL tokens are UUIDs.
 func IsTaskToken(text string) bool {
 	return strings.HasPrefix(text, "ey") && strings.Count(text, ".") == 2
 }
 
-// VerifyTask is what a task's token says, if one of the cluster's keys has signed it, it is for the cluster itself and has not ended.
+// VerifyTask returns the claims of a workload identity token. The token must be signed by one of
+// the cluster's keys, have the cluster as its audience, and not be expired.
 func VerifyTask(sn *state.Snapshot, text string, now time.Time) (*TaskClaims, error) {
 	token, err := jwt.ParseSigned(text, []jose.SignatureAlgorithm{signingAlgorithm})
 	if err != nil || len(token.Headers) != 1 {
