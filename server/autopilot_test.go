@@ -198,7 +198,7 @@ func TestRejectedPeerDoesNotBlockOthers(t *testing.T) {
 // A dead peer is removed after one leader has observed it for a day, regardless of the wall clock.
 func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 	self, gone := cluster.ID{1}, deadSince{}
-	fn := func(servers string, now time.Duration) string {
+	nextChange := func(servers string, now time.Duration) string {
 		peers := parsePeers(servers) // the deadFor values that this sets must be ignored
 		gone.update(peers, now)
 		change := nextMembershipChange(peers, self)
@@ -221,15 +221,15 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 		{"VVo", 2 * day, "remove 3"},
 		{"VVv", 2 * day, "remove 3"},
 	} {
-		if got := fn(step.servers, step.now); got != step.want {
+		if got := nextChange(step.servers, step.now); got != step.want {
 			t.Errorf("%s after %v: %q, want %q", step.servers, step.now, got, step.want)
 		}
 	}
 	gone = deadSince{} // a new leader
-	if got := fn("VVo", 3*day); got != "" {
+	if got := nextChange("VVo", 3*day); got != "" {
 		t.Errorf("a new leader: %q", got)
 	}
-	if fn("VV", 3*day); len(gone) > 0 {
+	if nextChange("VV", 3*day); len(gone) > 0 {
 		t.Errorf("servers without a seat are remembered: %v", gone)
 	}
 }

@@ -310,7 +310,7 @@ func lastRestoreIndex(sn *state.Snapshot) uint64 {
 func (s *Server) waitForRestore(ctx context.Context) {
 	key := state.MetaKey(state.MetaReplaced)
 	sn := s.Snapshot()
-	for start := lastRestoreIndex(sn); ctx.Err() == nil && lastRestoreIndex(sn) == start; {
+	for initial := lastRestoreIndex(sn); ctx.Err() == nil && lastRestoreIndex(sn) == initial; {
 		sn, _ = s.store.Wait(ctx, sn.KeyIndex(key), key)
 	}
 }

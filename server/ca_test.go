@@ -48,7 +48,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 		}
 		cancel()
 		if err := <-done; err != nil || log.String() != "" {
-			t.Errorf("keepCertificate returned %v and logged %q", err, log)
+			t.Errorf("runCertRenewal returned %v and logged %q", err, log)
 		}
 		again, err := ensureIdentity(dir, nodeID)
 		if err != nil {
@@ -110,11 +110,11 @@ func TestDamagedSealKeyIsRegenerated(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		drawn, err := v.ensureSealKey()
-		if err != nil || len(drawn) != sealKeySize {
-			t.Errorf("instead of %d bytes it has %d: %v", len(before), len(drawn), err)
+		generated, err := v.ensureSealKey()
+		if err != nil || len(generated) != sealKeySize {
+			t.Errorf("instead of %d bytes it has %d: %v", len(before), len(generated), err)
 		}
-		if again, err := v.ensureSealKey(); err != nil || !bytes.Equal(again, drawn) {
+		if again, err := v.ensureSealKey(); err != nil || !bytes.Equal(again, generated) {
 			t.Errorf("a good seal does not stay: %v", err)
 		}
 	}

@@ -139,7 +139,7 @@ func (c *committer) verifyLeader() verifyResult {
 		if err := servers.Error(); err != nil {
 			return verifyResult{err: translateRaftError(err)}
 		}
-		for delay := time.After(ackRecheckInterval); delay != nil; {
+		for recheck := time.After(ackRecheckInterval); recheck != nil; {
 			term := c.raft.CurrentTerm()
 			ok, changed := c.acks.hasQuorum(c.self, servers.Configuration().Servers, round, term)
 			if ok {
@@ -147,8 +147,8 @@ func (c *committer) verifyLeader() verifyResult {
 			}
 			select {
 			case <-changed:
-			case <-delay:
-				delay = nil
+			case <-recheck:
+				recheck = nil
 			}
 		}
 	}

@@ -143,27 +143,27 @@ func (c *testCluster) identity(n byte) *link.Identity {
 	id, dir := serverID(n), c.serverDir(n)
 	subdir := filepath.Join(dir, "identity")
 	if link.HasIdentity(subdir) {
-		identityDir, err := link.OpenIdentity(subdir)
+		identity, err := link.OpenIdentity(subdir)
 		c.must(err)
-		return identityDir
+		return identity
 	}
 	if n == 1 {
 		c.must(Found(dir, subdir, id, time.Now()))
-		identityDir, err := link.OpenIdentity(subdir)
+		identity, err := link.OpenIdentity(subdir)
 		c.must(err)
-		v := caKeyStore{dir: dir, identity: identityDir, sealedInState: func() []byte { return nil }}
+		v := caKeyStore{dir: dir, identity: identity, sealedInState: func() []byte { return nil }}
 		c.authority, err = v.open()
 		c.must(err)
-		return identityDir
+		return identity
 	}
 	key, public, err := pki.NewKey()
 	c.must(err)
 	certificate, err := c.authority.Issue(id, pki.RoleServer, public, time.Now())
 	c.must(err)
 	c.must(link.WriteIdentity(subdir, c.authority.PEM(), key, certificate))
-	identityDir, err := link.OpenIdentity(subdir)
+	identity, err := link.OpenIdentity(subdir)
 	c.must(err)
-	return identityDir
+	return identity
 }
 
 func (c *testCluster) serverDir(n byte) string { return filepath.Join(c.dir, string('a'+rune(n)-1)) }
@@ -196,17 +196,17 @@ func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clust
 	c.t.Helper()
 	listener, err := net.Listen("tcp", address)
 	c.must(err)
-	identityDir := c.identity(n)
-	s := &clusterServer{testCluster: c, id: identityDir.ID(), log: new(logBuffer), ended: make(chan error, 1)}
+	identity := c.identity(n)
+	s := &clusterServer{testCluster: c, id: identity.ID(), log: new(logBuffer), ended: make(chan error, 1)}
 	logger := slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug})).With("server", string('a'+rune(n)-1))
 	var known []cluster.ID
 	for _, n := range remembered {
 		known = append(known, serverID(n))
 	}
-	port := link.NewPort(link.PortConfig{Listener: listener, Identity: identityDir, Logger: logger,
+	port := link.NewPort(link.PortConfig{Listener: listener, Identity: identity, Logger: logger,
 		MayRaft: func(id cluster.ID) bool { return s.Server.MayRaft(id) }})
-	dialer := link.NewDialer(link.DialerConfig{Identity: identityDir, Address: c.address})
-	s.Server, err = Open(Config{Dir: c.serverDir(n), Identity: identityDir, Bootstrap: n == 1, Raft: port.Raft(), Advertise: listener.Addr().String(),
+	dialer := link.NewDialer(link.DialerConfig{Identity: identity, Address: c.address})
+	s.Server, err = Open(Config{Dir: c.serverDir(n), Identity: identity, Bootstrap: n == 1, Raft: port.Raft(), Advertise: listener.Addr().String(),
 		Dialer: dialer, Members: fakeMembers{c, s.id}, Remembered: known, Logger: logger})
 	if err != nil {
 		listener.Close()
@@ -218,7 +218,7 @@ func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clust
 			Node: s.id, Name: string('a' + rune(n) - 1), RPC: listener.Addr().String(), Server: true, Epoch: s.Epoch(), Version: c.version[n], Commands: c.commands[n]}}
 	})
 	ctx, cancel := context.WithCancel(context.Background())
-	portCtx, cut := context.WithCancel(context.Background())
+	portCtx, stopPort := context.WithCancel(context.Background())
 	var parts sync.WaitGroup
 	parts.Go(func() { port.Run(portCtx) })
 	mux := http.NewServeMux()
@@ -235,7 +235,7 @@ func (c *testCluster) startAt(address string, n byte, remembered ...byte) *clust
 			m.State = cluster.MemberDead
 			c.members[s.id] = m
 		})
-		cut()
+		stopPort()
 		web.Close()
 		dialer.Close()
 		s.ended <- err
@@ -255,7 +255,7 @@ func (c *testCluster) eventually(what string, holds func() bool) {
 	c.t.Helper()
 	for until := time.Now().Add(time.Minute); !holds(); {
 		if time.Now().After(until) {
-			c.t.Fatalf("waited in vain for %s", what)
+			c.t.Fatalf("timed out waiting for %s", what)
 		}
 		<-time.After(10 * time.Millisecond)
 	}
@@ -263,16 +263,16 @@ func (c *testCluster) eventually(what string, holds func() bool) {
 
 // recoverFrom recovers the cluster from a server that has lost its peers. It retries, because an
 // earlier vote can briefly make the server the leader again.
-func (c *testCluster) recoverFrom(s *clusterServer, older bool) (started *api.RecoverResponse) {
+func (c *testCluster) recoverFrom(s *clusterServer, older bool) (response *api.RecoverResponse) {
 	c.t.Helper()
 	c.eventually("no leader", func() bool {
 		var err error
-		if started, err = s.Recover(c.t.Context(), older); err != nil && !strings.Contains(err.Error(), " is the leader, ") {
+		if response, err = s.Recover(c.t.Context(), older); err != nil && !strings.Contains(err.Error(), " is the leader, ") {
 			c.t.Fatal(err)
 		}
 		return err == nil
 	})
-	return started
+	return response
 }
 
 // waitForVoters waits until the servers see n voters.
@@ -341,9 +341,9 @@ func TestQuorumIsRecovered(t *testing.T) {
 	r.eventually("copies", func() bool { return a.has("before") && b.has("before") && c.has("before") })
 	b.stop()
 	c.stop()
-	started := r.recoverFrom(a, false)
-	if started.Epoch != 1 {
-		t.Fatalf("re-formed as epoch %d", started.Epoch)
+	response := r.recoverFrom(a, false)
+	if response.Epoch != 1 {
+		t.Fatalf("re-formed as epoch %d", response.Epoch)
 	}
 	a.waitForRestart()
 	a = r.start(1, 2, 3)
@@ -429,10 +429,10 @@ func TestSupersededServerRejectsRequests(t *testing.T) {
 	if !strings.Contains(c.Leadership().Refusal, "epoch 1") {
 		t.Errorf("an old copy answers: %+v", c.Leadership())
 	}
-	started, err := c.Recover(t.Context(), false) // recovery is the way out
+	response, err := c.Recover(t.Context(), false) // recovery is the way out
 	r.must(err)
-	if started.Epoch != 2 {
-		t.Errorf("re-formed as epoch %d, want 2", started.Epoch)
+	if response.Epoch != 2 {
+		t.Errorf("re-formed as epoch %d, want 2", response.Epoch)
 	}
 	c.waitForRestart()
 	c = r.start(3)
@@ -533,18 +533,18 @@ func TestMayLeaveRejectsLastServer(t *testing.T) {
 	}
 	b := r.start(2)
 	r.waitForVoters(2, a, b)
-	lastHeard := func(state cluster.MemberState) {
+	setState := func(state cluster.MemberState) {
 		r.updateGossip(func() {
 			m := r.members[b.id]
 			m.State = state
 			r.members[b.id] = m
 		})
 	}
-	lastHeard(cluster.MemberDead)
+	setState(cluster.MemberDead)
 	if err := a.MayLeave(); cluster.CodeOf(err) != cluster.CodeUnavailable || strings.Contains(err.Error(), "last server") {
 		t.Errorf("with a silent one: %v", err)
 	}
-	lastHeard(cluster.MemberAlive)
+	setState(cluster.MemberAlive)
 	if err := a.MayLeave(); err != nil {
 		t.Errorf("with another: %v", err)
 	}
@@ -556,21 +556,21 @@ func TestDepartedNodeIsGarbageCollected(t *testing.T) {
 	r := newTestCluster(t)
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
-	gone, keep := serverID(7), serverID(8)
-	for _, id := range []cluster.ID{gone, keep} {
+	gone, remaining := serverID(7), serverID(8)
+	for _, id := range []cluster.ID{gone, remaining} {
 		r.must(a.Register(t.Context(), newNode(id, "n"+id.Short())))
 		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
 		r.must(err)
 	}
 	r.updateGossip(func() {
 		r.members[gone] = cluster.Member{State: cluster.MemberLeft, Record: cluster.Record{Node: gone}}
-		r.members[keep] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: keep}}
+		r.members[remaining] = cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{Node: remaining}}
 	})
 	r.eventually("its end", func() bool {
 		sn := a.Snapshot()
 		return sn.Node(gone) == nil && sn.Meta(metaMember+gone.String()) == nil
 	})
-	if sn := a.Snapshot(); sn.Node(keep) == nil || sn.Meta(metaMember+keep.String()) == nil {
+	if sn := a.Snapshot(); sn.Node(remaining) == nil || sn.Meta(metaMember+remaining.String()) == nil {
 		t.Error("another is forgotten")
 	}
 }
@@ -627,11 +627,11 @@ func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 	for _, c := range []struct{ local, remote uint64 }{{0, 0}, {1 << 32, 1 << 32}, {0, 1 << 32}, {2 << 32, 1 << 32}, {1<<32 | 1, 1<<32 | 2}} {
 		one := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.local}}
 		two := &epochStore{dir: t.TempDir(), changed: make(chan struct{}, 1), file: epochFile{Epoch: c.remote}}
-		here, peer := net.Pipe()
+		localConn, peer := net.Pipe()
 		answers := make(chan error, 1)
 		go func() { answers <- two.handshake(peer) }()
 		// A pipe has no buffer, so two simultaneous writers would deadlock.
-		err := one.handshake(bufferedConn{here})
+		err := one.handshake(bufferedConn{localConn})
 		if other := <-answers; (err == nil) != (c.local == c.remote) || (other == nil) != (err == nil) {
 			t.Errorf("%x meets %x: %v, %v", c.local, c.remote, err, other)
 		}
@@ -644,7 +644,7 @@ func TestHandshakeRejectsDifferentEpoch(t *testing.T) {
 				t.Errorf("%x meets %x: the older does not know", c.local, c.remote)
 			}
 		}
-		here.Close()
+		localConn.Close()
 		peer.Close()
 	}
 }

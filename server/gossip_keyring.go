@@ -214,8 +214,8 @@ func (s *Server) maintainCAKey(ctx context.Context) error {
 	defer transport.CloseIdleConnections()
 	failing, logged, handedOver := false, false, false
 	for ctx.Err() == nil {
-		_, missing := s.caKeys.open()
-		if missing == nil {
+		_, openErr := s.caKeys.open()
+		if openErr == nil {
 			if logged {
 				s.logger.Info("CA key is available again")
 			}
@@ -226,13 +226,13 @@ func (s *Server) maintainCAKey(ctx context.Context) error {
 			planner.Pause(ctx, certRenewalInterval)
 			continue
 		}
-		lost := !errors.Is(missing, errNoCAKey) && s.Leadership().Self
+		lost := !errors.Is(openErr, errNoCAKey) && s.Leadership().Self
 		switch {
 		case lost && !handedOver && s.hasLiveSuccessor() && s.handOverLeadership() == nil:
 			handedOver = true // only once: if the successor has lost the key too, some server must still lead
 		case lost && !logged:
 			s.logger.Error("CA key is lost: variables cannot be read or written, nodes cannot join, certificates cannot be renewed, and backups cannot be saved",
-				"until", s.config.Identity.Leaf().NotAfter, "err", missing)
+				"until", s.config.Identity.Leaf().NotAfter, "err", openErr)
 			logged = true
 		}
 		err := s.requestCAKey(ctx, transport)

@@ -63,15 +63,15 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 	cancel()
 	l.awaitMarkDown(ctx, nodeID) // a canceled caller does not wait
 	l.awaitMarkDown(t.Context(), otherID)
-	lastHeard := make(chan struct{})
-	go func() { defer close(lastHeard); l.awaitMarkDown(t.Context(), nodeID) }()
+	renewed := make(chan struct{})
+	go func() { defer close(renewed); l.awaitMarkDown(t.Context(), nodeID) }()
 	select {
-	case <-lastHeard:
+	case <-renewed:
 		t.Error("its heartbeat is answered before the verdict")
 	default:
 	}
 	decided()
-	<-lastHeard
+	<-renewed
 	l.resetAll(start.Add(time.Minute))
 	if _, silent := l.beginMarkDown(nodeID, start.Add(time.Minute-1)); silent {
 		t.Error("a node is given up by a leader that stood still")
@@ -133,7 +133,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	a := r.start(1)
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	l := &testServer{Server: a.Server, t: t}
-	removed, keep := serverID(7), serverID(8)
+	removed, remaining := serverID(7), serverID(8)
 	joins := func(id cluster.ID) {
 		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: metaMember + id.String(), Value: []byte("{}")})
 		r.must(err)
@@ -145,13 +145,13 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	joins(removed)
 	l.register(newJob("web", 1, 100))
 	l.eventually("work", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) })
-	joins(keep)
+	joins(remaining)
 	r.must(a.RemoveMember(t.Context(), "", removed))
 	l.eventually("the work to move", func(sn *state.Snapshot) bool {
 		allocs := activeAllocs(sn, "web")
-		return len(allocs) == 1 && allocs[0].NodeID == keep
+		return len(allocs) == 1 && allocs[0].NodeID == remaining
 	})
-	if asked := a.chooseWitnesses(keep); len(asked) > 0 {
+	if asked := a.chooseWitnesses(remaining); len(asked) > 0 {
 		t.Errorf("%v are asked whether another node lives", asked)
 	}
 	ring, err := a.RotateKeyring(t.Context(), "")
@@ -159,7 +159,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 	r.eventually("another key of the gossip", func() bool {
 		now, err := a.KeyringView()
 		r.must(err)
-		for _, id := range []cluster.ID{a.id, keep} { // as nodes report when they query the keyring
+		for _, id := range []cluster.ID{a.id, remaining} { // as nodes report when they query the keyring
 			a.Holds(id, now.Version)
 		}
 		return !now.Rotating && now.Version > ring.Version

@@ -32,9 +32,9 @@ func (l *slowStreamLayer) Close() error   { close(l.closed); return nil }
 func (l *slowStreamLayer) Addr() net.Addr { return &net.TCPAddr{} }
 
 func (l *slowStreamLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
-	here, peer := net.Pipe()
+	localConn, peer := net.Pipe()
 	l.accepted <- peer
-	return &deadlineConn{Conn: slowConn{here, l.speed}}, nil
+	return &deadlineConn{Conn: slowConn{localConn, l.speed}}, nil
 }
 
 type slowConn struct {
@@ -76,17 +76,17 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 						}
 					}
 				}()
-				var delay []*raft.Log
+				var remaining []*raft.Log
 				for i := range c.entries {
-					delay = append(delay, &raft.Log{Index: uint64(i + 1), Data: make([]byte, c.size)})
+					remaining = append(remaining, &raft.Log{Index: uint64(i + 1), Data: make([]byte, c.size)})
 				}
 				pipeline, err := transport.AppendEntriesPipeline("a", "a")
 				if err != nil {
 					t.Fatal(err)
 				}
-				for together := true; len(delay) > 0; together = !together { // alternate between both ways in which Raft sends, each continuing where the other stopped
-					request, response := &raft.AppendEntriesRequest{Entries: delay}, new(raft.AppendEntriesResponse)
-					if together {
+				for pipelined := true; len(remaining) > 0; pipelined = !pipelined { // alternate between both ways in which Raft sends, each continuing where the other stopped
+					request, response := &raft.AppendEntriesRequest{Entries: remaining}, new(raft.AppendEntriesResponse)
+					if pipelined {
 						future, err := pipeline.AppendEntries(request, response)
 						if err != nil {
 							t.Fatal(err)
@@ -97,7 +97,7 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 					} else if err := transport.AppendEntries("a", "a", request, response); err != nil {
 						t.Fatal(err)
 					}
-					delay = delay[len(request.Entries):]
+					remaining = remaining[len(request.Entries):]
 				}
 				if received != c.entries {
 					t.Errorf("%d of %d entries came", received, c.entries)
@@ -184,9 +184,9 @@ func TestManyLargeEntriesCommitQuickly(t *testing.T) {
 func TestDeadlineConnTimesOutWithoutReader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		here, peer := net.Pipe()
+		localConn, peer := net.Pipe()
 		defer peer.Close()
-		conn := &deadlineConn{Conn: here}
+		conn := &deadlineConn{Conn: localConn}
 		defer conn.Close()
 		start := time.Now()
 		if err := conn.SetDeadline(start.Add(2 * time.Second)); err != nil {

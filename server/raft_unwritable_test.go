@@ -98,7 +98,7 @@ func TestUnwritableServerDelaysElection(t *testing.T) {
 		want                string
 	}{{true, false, "700ms"}, {true, true, "2.8s"}, {false, false, "24h0m0s"}, {false, true, "24h0m0s"}} {
 		if got := electionTimeout(c.electable, c.degraded).String(); got != c.want {
-			t.Errorf("stands %v, shy %v: %v, want %v", c.electable, c.degraded, got, c.want)
+			t.Errorf("electable %v, degraded %v: %v, want %v", c.electable, c.degraded, got, c.want)
 		}
 	}
 	if raftDegradedTimeout < 4*raftTimeout {

@@ -106,11 +106,11 @@ func (s *Server) existingData() string {
 
 // stageRestore writes the staging directory.
 func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch uint64) error {
-	subdir := filepath.Join(s.config.Dir, restoringDir)
-	if err := os.RemoveAll(subdir); err != nil {
+	staging := filepath.Join(s.config.Dir, restoringDir)
+	if err := os.RemoveAll(staging); err != nil {
 		return err
 	}
-	dir, identityDir := filepath.Join(subdir, restoredServerDir), filepath.Join(subdir, restoredIdentityDir)
+	dir, identityDir := filepath.Join(staging, restoredServerDir), filepath.Join(staging, restoredIdentityDir)
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(identityDir, 0o700)); err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch
 	if err := errors.Join(link.WriteFile(filepath.Join(dir, sealedCAKeyFile), sealed), link.WriteFile(filepath.Join(dir, epochFileName), epochs)); err != nil {
 		return err
 	}
-	return os.Rename(subdir, filepath.Join(s.config.Dir, restoredDir))
+	return os.Rename(staging, filepath.Join(s.config.Dir, restoredDir))
 }
 
 // stageIdentity issues a certificate for this server's key from the backup's CA, and writes the
@@ -202,21 +202,21 @@ func serverMembers(sn *state.Snapshot) (ids []cluster.ID) {
 // FinishTakeOver moves the files that a restore has staged into the server and identity
 // directories. It reports whether there were any. It can safely be repeated after an interruption.
 func FinishTakeOver(dir, identityDir string) (taken bool, err error) {
-	subdir := filepath.Join(dir, restoredDir)
-	if _, err := os.Stat(subdir); errors.Is(err, fs.ErrNotExist) {
+	staging := filepath.Join(dir, restoredDir)
+	if _, err := os.Stat(staging); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	for from, to := range map[string]string{restoredServerDir: dir, restoredIdentityDir: identityDir} {
-		entries, err := os.ReadDir(filepath.Join(subdir, from))
+		entries, err := os.ReadDir(filepath.Join(staging, from))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, fmt.Errorf("restore backup: %w", err)
 		}
 		for _, entry := range entries {
 			target := filepath.Join(to, entry.Name())
-			if err := errors.Join(os.RemoveAll(target), os.Rename(filepath.Join(subdir, from, entry.Name()), target)); err != nil {
+			if err := errors.Join(os.RemoveAll(target), os.Rename(filepath.Join(staging, from, entry.Name()), target)); err != nil {
 				return false, fmt.Errorf("restore backup: %w", err)
 			}
 		}
 	}
-	return true, os.RemoveAll(subdir)
+	return true, os.RemoveAll(staging)
 }

@@ -118,12 +118,12 @@ func (s *testServer) runInBackground() {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	portCtx, cut := context.WithCancel(context.Background())
+	portCtx, stopPort := context.WithCancel(context.Background())
 	portDone := make(chan error, 1)
 	go func() { portDone <- s.port.Run(portCtx) }()
 	go func() {
 		err := s.Run(ctx)
-		cut()
+		stopPort()
 		done <- errors.Join(err, <-portDone)
 	}()
 	s.stop = sync.OnceValue(func() error { cancel(); return <-done })
@@ -148,11 +148,11 @@ func (s *testServer) eventually(what string, wanted func(*state.Snapshot) bool) 
 			return sn
 		}
 		if ctx.Err() != nil {
-			s.t.Fatalf("waited in vain for %s at index %d", what, sn.Index())
+			s.t.Fatalf("timed out waiting for %s at index %d", what, sn.Index())
 		}
-		fn, enough := context.WithTimeout(ctx, 20*time.Millisecond) // poll, because leadership is not in the state
-		s.Store().Wait(fn, sn.Index(), allTableKeys...)
-		enough()
+		pollCtx, cancelPoll := context.WithTimeout(ctx, 20*time.Millisecond) // poll, because leadership is not in the state
+		s.Store().Wait(pollCtx, sn.Index(), allTableKeys...)
+		cancelPoll()
 	}
 }
 
@@ -691,12 +691,12 @@ func TestEntryFromNewerVersionStopsServer(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	done := make(chan error, 1)
-	portCtx, cut := context.WithCancel(context.Background())
+	portCtx, stopPort := context.WithCancel(context.Background())
 	portDone := make(chan error, 1)
 	go func() { portDone <- l.port.Run(portCtx) }()
 	go func() {
 		err := l.Run(ctx)
-		cut()
+		stopPort()
 		done <- errors.Join(err, <-portDone)
 	}()
 	l.eventually("a leader", func(*state.Snapshot) bool { return l.Leadership().Self })

@@ -16,7 +16,7 @@ import (
 func (s *testServer) signingKeys(n int) []signingKey {
 	s.t.Helper()
 	var keys *[]signingKey
-	s.eventually("a key for tokens", func(sn *state.Snapshot) (peer bool) {
+	s.eventually("a key for tokens", func(sn *state.Snapshot) (found bool) {
 		var err error
 		keys, _, err = readMeta[[]signingKey](sn, metaSigning)
 		return err == nil && keys != nil && len(*keys) == n

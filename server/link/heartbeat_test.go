@@ -34,7 +34,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	counted := &countingListener{Listener: listener}
 	port := NewPort(PortConfig{Listener: counted, Identity: ca.identity(otherID, pki.RoleServer), Logger: slog.New(slog.DiscardHandler),
 		MayRaft: func(cluster.ID) bool { return false }})
-	portCtx, cut := context.WithCancel(t.Context())
+	portCtx, stopPort := context.WithCancel(t.Context())
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 2)
 	var renewed atomic.Int32
@@ -75,7 +75,7 @@ func TestLeasesAreRenewedOverOneConnection(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
-	cut()
+	stopPort()
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}

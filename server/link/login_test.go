@@ -88,7 +88,7 @@ func TestLoginFailsOverToNextServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	var failing, healthy atomic.Bool
-	first, buf := startAPIServer(t, ca, "one", &failing)
+	first, one := startAPIServer(t, ca, "one", &failing)
 	_, two := startAPIServer(t, ca, "two", &healthy)
 	_, foreign := startAPIServer(t, otherCA, "foreign", &healthy)
 	ask := func(addresses ...string) func() string {
@@ -111,7 +111,7 @@ func TestLoginFailsOverToNextServer(t *testing.T) {
 			return string(text)
 		}
 	}
-	both := ask(foreign, buf, two)
+	both := ask(foreign, one, two)
 	if got := both(); got != "one" {
 		t.Errorf("%q answers", got)
 	}
@@ -120,7 +120,7 @@ func TestLoginFailsOverToNextServer(t *testing.T) {
 	if got := both(); got != "two" {
 		t.Errorf("%q answers when one has ended", got)
 	}
-	if got := ask(buf)(); !strings.Contains(got, "none of the login token's servers responded: "+buf+": ") {
+	if got := ask(one)(); !strings.Contains(got, "none of the login token's servers responded: "+one+": ") {
 		t.Error(got)
 	}
 	if got := ask(foreign)(); !strings.Contains(got, "replaced or recreated") {

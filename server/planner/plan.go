@@ -24,7 +24,7 @@ func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, d
 	command := &state.UpsertEvals{At: now.UnixNano()}
 	allowed := due[:0]
 	for _, eval := range due {
-		allocs := func() int {
+		countAllocs := func() int {
 			n := 0
 			for a := range snapshot.AllocsByJob(eval.Namespace, eval.JobID) {
 				if !a.Terminal() {
@@ -35,7 +35,7 @@ func (p *Planner) throttleEvals(ctx context.Context, snapshot *state.Snapshot, d
 		}
 		at, why := time.Time{}, ""
 		if eval.Status == cluster.EvalPending {
-			at, why = scheduler.Brake(eval, snapshot.EvalsByJob(eval.Namespace, eval.JobID), allocs, now)
+			at, why = scheduler.Brake(eval, snapshot.EvalsByJob(eval.Namespace, eval.JobID), countAllocs, now)
 		}
 		if why == "" {
 			allowed = append(allowed, eval)
@@ -275,11 +275,11 @@ type failedAttempt struct {
 
 // nextAttempt returns when the evaluation's backoff ends, and whether it should be retried given
 // that capacity last appeared at the given index.
-func (b *blockedEvals) nextAttempt(eval *cluster.Evaluation, semaphore uint64) (at time.Time, wanted bool) {
+func (b *blockedEvals) nextAttempt(eval *cluster.Evaluation, capacityIndex uint64) (at time.Time, wanted bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	last := b.attempts[eval.ID]
-	return last.until, semaphore > max(eval.SnapshotIndex, last.index) || b.generation > last.generation
+	return last.until, capacityIndex > max(eval.SnapshotIndex, last.index) || b.generation > last.generation
 }
 
 // isBackingOff reports whether the evaluation's last attempt failed too recently for another.

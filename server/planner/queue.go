@@ -119,11 +119,11 @@ func (p *Planner) dueEvals(snapshot *state.Snapshot, blocked *blockedEvals, now 
 	blocked.prune(snapshot)
 	nodes, all := p.overlay.capacityIndexes(snapshot)
 	for eval := range snapshot.BlockedEvals() {
-		semaphore := nodes
+		capacityIndex := nodes
 		if scheduler.AwaitsRoom(eval) {
-			semaphore = all
+			capacityIndex = all
 		}
-		at, wanted := blocked.nextAttempt(eval, semaphore)
+		at, wanted := blocked.nextAttempt(eval, capacityIndex)
 		if !wanted {
 			continue
 		}

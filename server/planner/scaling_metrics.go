@@ -250,8 +250,8 @@ func extractNumber(text []byte, path string) (float64, error) {
 		return 0, fmt.Errorf("the response is not valid JSON: %w", err)
 	}
 	steps := strings.Split(path, ".")
-	if delay, pointer := strings.CutPrefix(path, "/"); pointer { // for names that contain a dot
-		steps = strings.Split(delay, "/")
+	if rest, pointer := strings.CutPrefix(path, "/"); pointer { // for names that contain a dot
+		steps = strings.Split(rest, "/")
 	}
 	for i, step := range steps {
 		found := false

@@ -43,7 +43,7 @@ func TestSizingRecommendsTaskResources(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- p.runSizing(ctx) }()
-		repeated := func(after time.Duration) (all []string) {
+		messagesAfter := func(after time.Duration) (all []string) {
 			time.Sleep(after)
 			synctest.Wait()
 			for _, e := range l.Snapshot().ScalingEvents("default", "web")["app"] {
@@ -51,18 +51,18 @@ func TestSizingRecommendsTaskResources(t *testing.T) {
 			}
 			return all
 		}
-		if got := repeated(time.Hour); len(got) != 0 {
+		if got := messagesAfter(time.Hour); len(got) != 0 {
 			t.Errorf("switched off: %q", got)
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
-		if got := repeated(2 * time.Hour); len(got) != 1 || !strings.Contains(got[0], "reserves 1000 MB, and it uses 200 at peak") || !strings.Contains(got[0], "memory = 221 is recommended") {
+		if got := messagesAfter(2 * time.Hour); len(got) != 1 || !strings.Contains(got[0], "reserves 1000 MB, and it uses 200 at peak") || !strings.Contains(got[0], "memory = 221 is recommended") {
 			t.Errorf("after two hours: %q", got)
 		}
 		mb.Store(400)
-		if got := repeated(2 * time.Hour); len(got) != 1 {
+		if got := messagesAfter(2 * time.Hour); len(got) != 1 {
 			t.Errorf("twice within a day: %q", got)
 		}
-		if got := repeated(24 * time.Hour); len(got) != 2 || !strings.Contains(got[0], "memory = 441 is recommended") || !strings.Contains(got[0], "; task \"other\" reserves 1000 MB") {
+		if got := messagesAfter(24 * time.Hour); len(got) != 2 || !strings.Contains(got[0], "memory = 441 is recommended") || !strings.Contains(got[0], "; task \"other\" reserves 1000 MB") {
 			t.Errorf("after it has grown: %q", got)
 		}
 		end()

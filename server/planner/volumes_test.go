@@ -34,18 +34,18 @@ func TestSingleWriterVolumeAdmitsOneJob(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		var updated strings.Builder
+		var explanation strings.Builder
 		for _, name := range []string{"first", "second"} {
 			for a := range l.Snapshot().AllocsByJob("default", name) {
-				updated.WriteString(name + " " + string(a.ClientStatus.String()) + "\n")
+				explanation.WriteString(name + " " + string(a.ClientStatus.String()) + "\n")
 			}
 		}
 		for eval := range l.Snapshot().BlockedEvals() {
 			for reason := range maps.Keys(eval.FailedTGAllocs["app"].ConstraintFiltered) {
-				updated.WriteString(eval.JobID + " waits: " + reason + "\n")
+				explanation.WriteString(eval.JobID + " waits: " + reason + "\n")
 			}
 		}
-		return updated.String()
+		return explanation.String()
 	}
 	if got, want := plan(), "first pending\nsecond waits: one instance at a time may have host volume \"data\": first.app[0] has it\n"; got != want {
 		t.Fatalf("%s\nwant %s", got, want)

@@ -156,8 +156,8 @@ func TestCommandEncodingRoundTrips(t *testing.T) {
 		}
 		joined = append(joined, entry...)
 	}
-	shared, err := Encode(commands...)
-	if err != nil || !bytes.Equal(joined, shared) {
+	combined, err := Encode(commands...)
+	if err != nil || !bytes.Equal(joined, combined) {
 		t.Fatalf("entries joined differ from an entry of all: %v", err)
 	}
 	decoded, err := decodeEntry(joined, nil)

@@ -339,9 +339,9 @@ func testGolden(t *testing.T, name string, commands []Command) {
 			t.Fatalf("entry %d: %v %+v", index, err, results)
 		}
 	}
-	batch := golden(t, name+".txt", []byte(describe(applied.Snapshot())))
-	if got := describe(applied.Snapshot()); got != string(batch) {
-		t.Errorf("the log leads to\n%s\nwant\n%s", got, batch)
+	description := golden(t, name+".txt", []byte(describe(applied.Snapshot())))
+	if got := describe(applied.Snapshot()); got != string(description) {
+		t.Errorf("the log leads to\n%s\nwant\n%s", got, description)
 	}
 
 	saved := golden(t, name+".snapshot", save(t, applied).Bytes())

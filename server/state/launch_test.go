@@ -276,9 +276,9 @@ func TestLaunchesStayReadable(t *testing.T) {
 		}
 		log = log[n+int(length):]
 	}
-	batch := fmt.Sprintf("%s%+v\n", describe(s.Snapshot()), *s.Snapshot().Launches("default", "p"))
-	if want := string(golden(t, "v2.txt", []byte(batch))); batch != want {
-		t.Errorf("the log leads to\n%s\nwant\n%s", batch, want)
+	description := fmt.Sprintf("%s%+v\n", describe(s.Snapshot()), *s.Snapshot().Launches("default", "p"))
+	if want := string(golden(t, "v2.txt", []byte(description))); description != want {
+		t.Errorf("the log leads to\n%s\nwant\n%s", description, want)
 	}
 	next := New()
 	if err := next.Restore(bytes.NewReader(golden(t, "v2.snapshot", save(t, s.Store).Bytes()))); err != nil {
