@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // Ruled wraps a command with admission checks: a registration, scaling, launch, or rerun of a dead
@@ -78,7 +79,7 @@ func (c *stateData) checkAdmission(entry *jobEntry, next *cluster.Job) error {
 }
 
 func (c *stateData) checkAdmissionOf(entry *jobEntry, next *cluster.Job, requested cluster.Claim) error {
-	ns, _ := c.namespaces.get(next.Namespace)
+	ns, _ := c.namespaces.Get(next.Namespace)
 	if ns == nil || !ns.HasRules() || next.Stop {
 		return nil
 	}
@@ -110,7 +111,7 @@ func (c *stateData) quota(name string) (*cluster.QuotaSpec, error) {
 // readMeta decodes the JSON value of a meta key, and returns it with the index of its last change.
 // The value is nil if the key does not exist.
 func readMeta[T any](c *stateData, key string) (*T, uint64, error) {
-	entry, ok := c.meta.get(key)
+	entry, ok := c.meta.Get(key)
 	if !ok {
 		return nil, 0, nil
 	}
@@ -167,7 +168,7 @@ func (sn *Snapshot) ClaimedBy(quota string) cluster.Claim { return sn.quotaUsage
 // quotaUsage returns the usage of all namespaces that have the quota.
 func (c *stateData) quotaUsage(quota string) cluster.Claim {
 	var total cluster.Claim
-	for ns := range c.namespaces.values() {
+	for ns := range c.namespaces.Values() {
 		if ns.Quota == quota {
 			total = total.Plus(c.namespaceUsage(ns.Name))
 		}
@@ -178,11 +179,11 @@ func (c *stateData) quotaUsage(quota string) cluster.Claim {
 // namespaceUsage returns the quota usage of a namespace's jobs.
 func (c *stateData) namespaceUsage(namespace string) cluster.Claim {
 	var total cluster.Claim
-	for key, number := range c.jobNumbers.from(cluster.JobKey{Namespace: namespace}) {
+	for key, number := range c.jobNumbers.From(cluster.JobKey{Namespace: namespace}) {
 		if key.Namespace != namespace {
 			break
 		}
-		total = total.Plus(c.jobUsage(c.jobs.at(number)))
+		total = total.Plus(c.jobUsage(c.jobs.At(number)))
 	}
 	return total
 }
@@ -257,31 +258,31 @@ func (c *stateData) fullUsage(job *cluster.Job) cluster.Claim {
 // eachFeasibleNode calls f for each node that could run the group.
 func (c *stateData) eachFeasibleNode(job *cluster.Job, g *cluster.TaskGroup, f func(cluster.ID)) {
 	fits := job.MayRun(g)
-	for id, number := range c.nodeNumbers.all() {
-		if node := c.nodes.at(number).node; node != nil && fits(node) {
+	for id, number := range c.nodeNumbers.All() {
+		if node := c.nodes.At(number).node; node != nil && fits(node) {
 			f(id)
 		}
 	}
 }
 
-func (c *Ruled) encode(e *encoder) {
-	e.byte(byte(c.Change.kind()))
-	e.byte(versionOf(c.Change))
+func (c *Ruled) encode(e *codec.Encoder) {
+	e.Byte(byte(c.Change.kind()))
+	e.Byte(versionOf(c.Change))
 	c.Change.encode(e)
 }
 
-func (c *Ruled) decode(d *decoder) {
-	kind, version := Kind(d.byte()), d.byte()
+func (c *Ruled) decode(d *codec.Decoder) {
+	kind, version := Kind(d.Byte()), d.Byte()
 	switch kind {
 	case KindRegisterJob, KindScaleJob, KindLaunchJob, KindStopAllocs:
 	default:
-		d.fail("%s is not subject to namespace rules", kind)
+		d.Fail("%s is not subject to namespace rules", kind)
 		return
 	}
 	if version == 0 || version > kinds[kind].version {
-		d.fail("%s has version %d, this release supports up to %d", kind, version, kinds[kind].version)
+		d.Fail("%s has version %d, this release supports up to %d", kind, version, kinds[kind].version)
 		return
 	}
-	c.Change, d.version = kinds[kind].make(), version
+	c.Change, d.Version = kinds[kind].make(), version
 	c.Change.decode(d)
 }

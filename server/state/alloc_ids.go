@@ -8,6 +8,8 @@ import (
 	"math/bits"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
+	"github.com/cluster/cluster/server/state/internal/cow"
 )
 
 // An allocation's slot is a number embedded in the first four bytes of its ID, the short ID that
@@ -99,11 +101,11 @@ func slotAfter(slot uint32) uint32 { return max(slot+1, firstMonotonicSlot) }
 // full, and a slot whose position is taken is skipped.
 type allocTable struct {
 	slotNumbering
-	entries vector[cluster.Allocation]
+	entries cow.Vector[cluster.Allocation]
 }
 
 // at returns the allocation at the slot's position. If the slot is in use, that is its allocation.
-func (t *allocTable) at(slot uint32) *cluster.Allocation { return t.entries.at(slot & t.mask) }
+func (t *allocTable) at(slot uint32) *cluster.Allocation { return t.entries.At(slot & t.mask) }
 
 // find returns the allocation with the ID, or nil.
 func (t *allocTable) find(id cluster.ID) *cluster.Allocation {
@@ -113,13 +115,13 @@ func (t *allocTable) find(id cluster.ID) *cluster.Allocation {
 	return nil
 }
 
-func (t *allocTable) set(slot uint32, a *cluster.Allocation) { t.entries.set(slot&t.mask, a) }
+func (t *allocTable) set(slot uint32, a *cluster.Allocation) { t.entries.Set(slot&t.mask, a) }
 
 // all iterates over the allocations in table order.
-func (t *allocTable) all() iter.Seq[*cluster.Allocation] { return t.entries.all() }
+func (t *allocTable) all() iter.Seq[*cluster.Allocation] { return t.entries.All() }
 
 // freeze returns an immutable copy.
-func (t *allocTable) freeze() allocTable { return allocTable{t.slotNumbering, t.entries.freeze()} }
+func (t *allocTable) freeze() allocTable { return allocTable{t.slotNumbering, t.entries.Freeze()} }
 
 // nextSlot returns the slot for a new allocation, which must be stored before the next call.
 func (w *writer) nextSlot() uint32 {
@@ -142,8 +144,8 @@ func (w *writer) nextSlot() uint32 {
 // resizeAllocTable resizes the table. Each allocation must have its own position in the new size.
 func (w *writer) resizeAllocTable(mask uint32) {
 	old := w.allocs
-	w.allocs.mask, w.allocs.entries, w.usedSlots = mask, old.entries.empty(), slotSet{}
-	for node := range w.nodes.all() { // nodes list all slots, so the allocations need not be read
+	w.allocs.mask, w.allocs.entries, w.usedSlots = mask, old.entries.Empty(), slotSet{}
+	for node := range w.nodes.All() { // nodes list all slots, so the allocations need not be read
 		for _, slot := range node.slots {
 			w.allocs.set(slot, old.at(slot))
 			w.usedSlots.take(slot & mask)
@@ -181,15 +183,15 @@ func (c *NumberAllocs) apply(w *writer) (Result, error) {
 	return Result{}, nil
 }
 
-func (c *NumberAllocs) encode(e *encoder) {
-	e.rawID(c.Key)
-	e.uint(c.Epoch)
+func (c *NumberAllocs) encode(e *codec.Encoder) {
+	e.RawID(c.Key)
+	e.Uint(c.Epoch)
 }
 
-func (c *NumberAllocs) decode(d *decoder) {
-	c.At = d.base
-	c.Key = d.rawID()
-	c.Epoch = d.uint()
+func (c *NumberAllocs) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.Key = d.RawID()
+	c.Epoch = d.Uint()
 }
 
 // Numbered reports whether NumberAllocs has already been applied for the epoch.
@@ -197,18 +199,18 @@ func (sn *Snapshot) Numbered(epoch uint64) bool {
 	return sn.allocs.isMonotonic() && sn.allocs.epoch >= epoch
 }
 
-func (n *slotNumbering) encode(e *encoder) {
-	e.rawID(n.key)
-	e.uint(n.epoch)
-	e.uint(uint64(n.next))
-	e.uint(uint64(n.mask))
+func (n *slotNumbering) encode(e *codec.Encoder) {
+	e.RawID(n.key)
+	e.Uint(n.epoch)
+	e.Uint(uint64(n.next))
+	e.Uint(uint64(n.mask))
 }
 
-func (n *slotNumbering) decode(d *decoder) {
-	n.key, n.epoch = d.rawID(), d.uint()
-	next, mask := d.uint(), d.uint()
+func (n *slotNumbering) decode(d *codec.Decoder) {
+	n.key, n.epoch = d.RawID(), d.Uint()
+	next, mask := d.Uint(), d.Uint()
 	if !n.isMonotonic() || next != uint64(uint32(next)) || next < firstMonotonicSlot || mask >= maxTableSize || mask&(mask+1) != 0 {
-		d.fail("next slot is %d in a table of size %d", next, mask+1)
+		d.Fail("next slot is %d in a table of size %d", next, mask+1)
 	}
 	n.next, n.mask = uint32(next), uint32(mask)
 }

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // testKey enables monotonic slots.
@@ -172,12 +173,12 @@ func TestCorruptNumberingIsRejected(t *testing.T) {
 		"nothing at all":    {},
 		"this one is right": {key: testKey, next: firstMonotonicSlot, mask: 1},
 	} {
-		e := newEncoder(0)
+		e := codec.NewEncoder(0)
 		n.encode(e)
-		d := &decoder{b: bytes.Clone(e.b)}
+		d := &codec.Decoder{Buf: bytes.Clone(e.Buf)}
 		var got slotNumbering
-		if got.decode(d); (d.err == nil) != (name == "this one is right") {
-			t.Errorf("%s: %v", name, d.err)
+		if got.decode(d); (d.Err == nil) != (name == "this one is right") {
+			t.Errorf("%s: %v", name, d.Err)
 		}
 	}
 }

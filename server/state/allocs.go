@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // ReportAllocs stores allocation updates from clients, and the evaluations that the leader created
@@ -387,80 +388,80 @@ func (w *writer) replaceAllocAndNotify(old, next *cluster.Allocation) {
 	w.replaceAlloc(old, next)
 }
 
-func (c *ReportAllocs) encode(e *encoder) {
-	encodeSlice(e, c.Updates, func(u *cluster.AllocUpdate) {
-		e.rawID(u.ID)
-		e.byte(byte(u.ClientStatus))
-		e.string(u.ClientDescription)
+func (c *ReportAllocs) encode(e *codec.Encoder) {
+	codec.EncodeSlice(e, c.Updates, func(u *cluster.AllocUpdate) {
+		e.RawID(u.ID)
+		e.Byte(byte(u.ClientStatus))
+		e.String(u.ClientDescription)
 		encodeTasks(e, u.TaskStates)
-		e.byte(byte(u.Health))
-		e.time(u.HealthTime)
-		e.uint(u.Passing)
+		e.Byte(byte(u.Health))
+		e.Time(u.HealthTime)
+		e.Uint(u.Passing)
 	})
 	encodeEvals(e, c.Evals)
 	as := c.kind()
 	for i := range c.Updates {
 		u := &c.Updates[i]
 		if as >= KindReportNetworks {
-			encodeOptional(e, u.NetworkStatus, encodeNetwork)
+			codec.EncodeOptional(e, u.NetworkStatus, encodeNetwork)
 		}
 		if as == KindReportDeployments {
-			e.rawID(u.DeploymentID)
+			e.RawID(u.DeploymentID)
 		}
 	}
 }
 
-func (c *ReportAllocs) decode(d *decoder) {
-	c.At = d.base
-	c.Updates = decodeSlice(d, func(u *cluster.AllocUpdate) {
-		u.ID = d.rawID()
-		u.ClientStatus = cluster.ClientStatus(d.byte())
-		u.ClientDescription = d.string()
+func (c *ReportAllocs) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.Updates = codec.DecodeSlice(d, func(u *cluster.AllocUpdate) {
+		u.ID = d.RawID()
+		u.ClientStatus = cluster.ClientStatus(d.Byte())
+		u.ClientDescription = d.String()
 		u.TaskStates = decodeTasks(d)
-		u.Health = cluster.HealthStatus(d.byte())
-		u.HealthTime = d.time()
-		u.Passing = d.uint()
+		u.Health = cluster.HealthStatus(d.Byte())
+		u.HealthTime = d.Time()
+		u.Passing = d.Uint()
 		if u.ClientStatus > cluster.ClientLost || u.Health > cluster.HealthUnhealthy {
-			d.fail("unknown client status %d or health %d", u.ClientStatus, u.Health)
+			d.Fail("unknown client status %d or health %d", u.ClientStatus, u.Health)
 		}
 	})
 	c.Evals = decodeEvals(d)
 	for i := range c.Updates {
 		u := &c.Updates[i]
 		if c.decodeAs >= KindReportNetworks {
-			u.NetworkStatus = decodeOptional(d, decodeNetwork)
+			u.NetworkStatus = codec.DecodeOptional(d, decodeNetwork)
 		}
 		if c.decodeAs == KindReportDeployments {
-			u.DeploymentID = d.rawID()
+			u.DeploymentID = d.RawID()
 		}
 	}
 	c.decodeAs = 0
 }
 
-func (c *StopAllocs) encode(e *encoder) {
-	e.bytes(c.RequestID)
+func (c *StopAllocs) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
 	encodeStops(e, c.Stops)
 	encodeEvals(e, c.Evals)
 }
 
-func (c *StopAllocs) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
+func (c *StopAllocs) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
 	c.Stops = decodeStops(d)
 	c.Evals = decodeEvals(d)
 }
 
-func encodeStops(e *encoder, stops []cluster.Stop) {
-	encodeSlice(e, stops, func(s *cluster.Stop) {
-		e.rawID(s.ID)
-		e.string(s.Description)
-		e.bool(s.Lost)
+func encodeStops(e *codec.Encoder, stops []cluster.Stop) {
+	codec.EncodeSlice(e, stops, func(s *cluster.Stop) {
+		e.RawID(s.ID)
+		e.String(s.Description)
+		e.Bool(s.Lost)
 	})
 }
 
-func decodeStops(d *decoder) []cluster.Stop {
-	return decodeSlice(d, func(s *cluster.Stop) {
-		*s = cluster.Stop{ID: d.rawID(), Description: d.string(), Lost: d.bool()}
+func decodeStops(d *codec.Decoder) []cluster.Stop {
+	return codec.DecodeSlice(d, func(s *cluster.Stop) {
+		*s = cluster.Stop{ID: d.RawID(), Description: d.String(), Lost: d.Bool()}
 	})
 }
 
@@ -483,41 +484,41 @@ const (
 	allocRole
 )
 
-func encodeAlloc(e *encoder, a *cluster.Allocation, node, version uint64, nodeName string) {
+func encodeAlloc(e *codec.Encoder, a *cluster.Allocation, node, version uint64, nodeName string) {
 	flags := byte(0)
 	for i, set := range [...]bool{!a.DeploymentID.IsZero(), a.Rare != nil, a.Health != 0 || a.HealthTime != 0, a.Passing != 0, a.NodeName != nodeName, len(a.Grants()) > 0, a.NetworkStatus != nil, a.Role != cluster.RoleOrdinary} {
 		if set {
 			flags |= 1 << i
 		}
 	}
-	e.byte(flags)
-	e.rawID(a.ID)
-	e.id(a.EvalID)
-	e.uint(node)
-	e.uint(version)
-	e.uint(groupIndex(a))
-	e.int(int64(a.Index))
-	e.byte(byte(a.ClientStatus) | byte(a.DesiredStatus)<<4)
-	e.uint(a.CreateIndex)
-	e.uint(a.ModifyIndex - a.CreateIndex)
-	e.uint(a.AllocModifyIndex - a.CreateIndex)
-	e.int(a.CreateTime - e.base)
-	e.int(a.ModifyTime - e.base)
+	e.Byte(flags)
+	e.RawID(a.ID)
+	e.ID(a.EvalID)
+	e.Uint(node)
+	e.Uint(version)
+	e.Uint(groupIndex(a))
+	e.Int(int64(a.Index))
+	e.Byte(byte(a.ClientStatus) | byte(a.DesiredStatus)<<4)
+	e.Uint(a.CreateIndex)
+	e.Uint(a.ModifyIndex - a.CreateIndex)
+	e.Uint(a.AllocModifyIndex - a.CreateIndex)
+	e.Int(a.CreateTime - e.Base)
+	e.Int(a.ModifyTime - e.Base)
 	if flags&allocDeployment != 0 {
-		e.id(a.DeploymentID)
+		e.ID(a.DeploymentID)
 	}
 	if flags&allocRare != 0 {
 		encodeRare(e, a.Rare)
 	}
 	if flags&allocHealth != 0 {
-		e.byte(byte(a.Health))
-		e.time(a.HealthTime)
+		e.Byte(byte(a.Health))
+		e.Time(a.HealthTime)
 	}
 	if flags&allocPassing != 0 {
-		e.uint(a.Passing)
+		e.Uint(a.Passing)
 	}
 	if flags&allocNodeName != 0 {
-		e.string(a.NodeName)
+		e.String(a.NodeName)
 	}
 	if flags&allocGrants != 0 {
 		encodeGrants(e, a.Grants())
@@ -526,7 +527,7 @@ func encodeAlloc(e *encoder, a *cluster.Allocation, node, version uint64, nodeNa
 		encodeNetwork(e, a.NetworkStatus)
 	}
 	if flags&allocRole != 0 {
-		e.byte(byte(a.Role))
+		e.Byte(byte(a.Role))
 	}
 	encodePorts(e, a.Ports)
 	encodeTasks(e, a.TaskStates)
@@ -542,46 +543,46 @@ func groupIndex(a *cluster.Allocation) uint64 {
 	panic("state: allocation " + a.ID.String() + " has no group " + a.TaskGroup)
 }
 
-func decodeAlloc(d *decoder, nodes []*nodeEntry, versions []*jobVersionEntry) *cluster.Allocation {
-	flags := d.byte()
-	a := &cluster.Allocation{ID: d.rawID(), EvalID: d.id()}
-	node, v, group := d.uint(), d.uint(), d.uint()
+func decodeAlloc(d *codec.Decoder, nodes []*nodeEntry, versions []*jobVersionEntry) *cluster.Allocation {
+	flags := d.Byte()
+	a := &cluster.Allocation{ID: d.RawID(), EvalID: d.ID()}
+	node, v, group := d.Uint(), d.Uint(), d.Uint()
 	if node >= uint64(len(nodes)) || v >= uint64(len(versions)) || group >= uint64(len(versions[v].spec.TaskGroups)) {
-		d.fail("allocation %s refers to node %d, job version %d, group %d", a.ID, node, v, group)
+		d.Fail("allocation %s refers to node %d, job version %d, group %d", a.ID, node, v, group)
 		return nil
 	}
 	a.NodeID = nodes[node].id
 	a.Job = versions[v].spec
 	a.TaskGroup = a.Job.TaskGroups[group].Name
-	a.Index = d.int32()
-	status := d.byte()
+	a.Index = d.Int32()
+	status := d.Byte()
 	a.ClientStatus, a.DesiredStatus = cluster.ClientStatus(status&15), cluster.DesiredStatus(status>>4)
 	if a.ClientStatus > cluster.ClientUnknown || a.DesiredStatus > cluster.DesiredEvict {
-		d.fail("allocation %s has status %#x", a.ID, status)
+		d.Fail("allocation %s has status %#x", a.ID, status)
 		return nil
 	}
-	a.CreateIndex = d.uint()
-	a.ModifyIndex = a.CreateIndex + d.uint()
-	a.AllocModifyIndex = a.CreateIndex + d.uint()
-	a.CreateTime = d.int() + d.base
-	a.ModifyTime = d.int() + d.base
+	a.CreateIndex = d.Uint()
+	a.ModifyIndex = a.CreateIndex + d.Uint()
+	a.AllocModifyIndex = a.CreateIndex + d.Uint()
+	a.CreateTime = d.Int() + d.Base
+	a.ModifyTime = d.Int() + d.Base
 	if flags&allocDeployment != 0 {
-		a.DeploymentID = d.id()
+		a.DeploymentID = d.ID()
 	}
 	if flags&allocRare != 0 {
 		a.Rare = decodeRare(d)
 	}
 	if flags&allocHealth != 0 {
-		a.Health, a.HealthTime = cluster.HealthStatus(d.byte()), d.time()
+		a.Health, a.HealthTime = cluster.HealthStatus(d.Byte()), d.Time()
 	}
 	if flags&allocPassing != 0 {
-		a.Passing = d.uint()
+		a.Passing = d.Uint()
 	}
 	if nodes[node].node != nil {
 		a.NodeName = nodes[node].node.Name
 	}
 	if flags&allocNodeName != 0 {
-		a.NodeName = d.string()
+		a.NodeName = d.String()
 	}
 	if flags&allocGrants != 0 && a.Rare != nil {
 		a.Rare.Grants = decodeGrants(d)
@@ -598,19 +599,19 @@ func decodeAlloc(d *decoder, nodes []*nodeEntry, versions []*jobVersionEntry) *c
 	return a
 }
 
-func encodeRare(e *encoder, r *cluster.AllocationRare) {
-	e.string(r.DesiredDescription)
-	e.string(r.ClientDescription)
-	e.id(r.PreviousAllocation)
-	e.id(r.NextAllocation)
-	e.id(r.FollowupEvalID)
+func encodeRare(e *codec.Encoder, r *cluster.AllocationRare) {
+	e.String(r.DesiredDescription)
+	e.String(r.ClientDescription)
+	e.ID(r.PreviousAllocation)
+	e.ID(r.NextAllocation)
+	e.ID(r.FollowupEvalID)
 	encodeReschedules(e, r.Reschedules)
 }
 
-func decodeRare(d *decoder) *cluster.AllocationRare {
+func decodeRare(d *codec.Decoder) *cluster.AllocationRare {
 	return &cluster.AllocationRare{
-		DesiredDescription: d.string(), ClientDescription: d.string(),
-		PreviousAllocation: d.id(), NextAllocation: d.id(), FollowupEvalID: d.id(),
+		DesiredDescription: d.String(), ClientDescription: d.String(),
+		PreviousAllocation: d.ID(), NextAllocation: d.ID(), FollowupEvalID: d.ID(),
 		Reschedules: decodeReschedules(d),
 	}
 }

@@ -4,6 +4,7 @@ package state
 
 import (
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // Kind identifies the type of a command in the log. A released number never changes its meaning.
@@ -65,8 +66,8 @@ type Command interface {
 	kind() Kind
 	at() int64
 	request() string // "" if the command is idempotent anyway
-	encode(*encoder)
-	decode(*decoder)
+	encode(*codec.Encoder)
+	decode(*codec.Decoder)
 	apply(*writer) (Result, error)
 }
 

@@ -5,6 +5,7 @@ package state
 
 import (
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // SteerDeployment applies an operator's update to an active deployment. It fails with CodeConflict
@@ -23,7 +24,7 @@ func (c *SteerDeployment) at() int64       { return c.At }
 func (c *SteerDeployment) request() string { return c.RequestID }
 
 func (c *SteerDeployment) apply(w *writer) (Result, error) {
-	old, ok := w.deployments.get(c.Deployment.ID)
+	old, ok := w.deployments.Get(c.Deployment.ID)
 	if !ok {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "deployment not found")
 	}
@@ -65,18 +66,18 @@ func keepOperatorChanges(old, next *cluster.Deployment) {
 	}
 }
 
-func (c *SteerDeployment) encode(e *encoder) {
-	e.bytes(c.RequestID)
+func (c *SteerDeployment) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
 	encodeDeployment(e, &c.Deployment)
-	encodeIDs(e, c.Healthy)
-	encodeIDs(e, c.Unhealthy)
-	encodeOptional(e, c.Eval, encodeEval)
+	codec.EncodeIDs(e, c.Healthy)
+	codec.EncodeIDs(e, c.Unhealthy)
+	codec.EncodeOptional(e, c.Eval, encodeEval)
 }
 
-func (c *SteerDeployment) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
+func (c *SteerDeployment) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
 	decodeDeployment(d, &c.Deployment)
-	c.Healthy, c.Unhealthy = decodeIDs(d), decodeIDs(d)
-	c.Eval = decodeOptional(d, decodeEval)
+	c.Healthy, c.Unhealthy = codec.DecodeIDs(d), codec.DecodeIDs(d)
+	c.Eval = codec.DecodeOptional(d, decodeEval)
 }

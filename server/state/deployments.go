@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // UpsertDeployments creates or updates deployments. Each is given in full, except for its counts. A
@@ -41,7 +42,7 @@ func (w *writer) putDeployments(deployments []cluster.Deployment) {
 // putDeployment creates or updates a deployment, unless it is terminal. It keeps the stored counts
 // and ignores the given ones.
 func (w *writer) putDeployment(given *cluster.Deployment) {
-	old, exists := w.deployments.get(given.ID)
+	old, exists := w.deployments.Get(given.ID)
 	if exists && !old.Active() {
 		return
 	}
@@ -55,7 +56,7 @@ func (w *writer) putDeployment(given *cluster.Deployment) {
 // withStoredCounts returns a copy of the deployment with the counts and other fields that the state
 // maintains.
 func (w *writer) withStoredCounts(given *cluster.Deployment) *cluster.Deployment {
-	old, exists := w.deployments.get(given.ID)
+	old, exists := w.deployments.Get(given.ID)
 	next := *given
 	next.CreateIndex, next.CreateTime = w.index, w.at
 	if exists {
@@ -88,11 +89,11 @@ func (w *writer) storeDeployment(d *cluster.Deployment) {
 // linkDeployment stores a deployment and updates the indexes. It returns the entry of its job.
 func (w *writer) linkDeployment(d *cluster.Deployment) *jobEntry {
 	age := ageKey{d.CreateIndex, d.ID}
-	w.deployments.set(d.ID, d)
+	w.deployments.Set(d.ID, d)
 	if d.Active() {
-		w.active.set(age, d)
+		w.active.Set(age, d)
 	} else {
-		w.active.remove(age)
+		w.active.Delete(age)
 	}
 	entry := w.jobForWrite(d.Namespace, d.JobID)
 	entry.deployments = insertSorted(entry.deployments, age, ageKey.compare)
@@ -103,7 +104,7 @@ func (w *writer) linkDeployment(d *cluster.Deployment) *jobEntry {
 func (w *writer) countDeployment(id cluster.ID, group string, add cluster.DeploymentGroup) {
 	old, fresh := w.batchDeployments[id]
 	if !fresh {
-		old, _ = w.deployments.get(id)
+		old, _ = w.deployments.Get(id)
 	}
 	if old == nil {
 		return
@@ -126,19 +127,19 @@ func (w *writer) countDeployment(id cluster.ID, group string, add cluster.Deploy
 	w.storeDeployment(&next)
 }
 
-func (c *UpsertDeployments) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	encodeSlice(e, c.Deployments, func(v *cluster.Deployment) { encodeDeployment(e, v) })
+func (c *UpsertDeployments) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	codec.EncodeSlice(e, c.Deployments, func(v *cluster.Deployment) { encodeDeployment(e, v) })
 	encodeEvals(e, c.Evals)
-	encodeOptional(e, c.StableJob, encodeJobVersion)
+	codec.EncodeOptional(e, c.StableJob, encodeJobVersion)
 }
 
-func (c *UpsertDeployments) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Deployments = decodeSlice(d, func(v *cluster.Deployment) { decodeDeployment(d, v) })
+func (c *UpsertDeployments) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Deployments = codec.DecodeSlice(d, func(v *cluster.Deployment) { decodeDeployment(d, v) })
 	c.Evals = decodeEvals(d)
-	c.StableJob = decodeOptional(d, decodeJobVersion)
+	c.StableJob = codec.DecodeOptional(d, decodeJobVersion)
 }
 
 func (sn *Snapshot) saveDeployments(s *saver) {
@@ -147,11 +148,11 @@ func (sn *Snapshot) saveDeployments(s *saver) {
 	}
 }
 
-func (l *loader) loadDeployment(d *decoder) {
+func (l *loader) loadDeployment(d *codec.Decoder) {
 	v := new(cluster.Deployment)
 	decodeDeployment(d, v)
-	if _, ok := l.w.deployments.get(v.ID); ok || d.err != nil {
-		d.fail("duplicate deployment %s", v.ID)
+	if _, ok := l.w.deployments.Get(v.ID); ok || d.Err != nil {
+		d.Fail("duplicate deployment %s", v.ID)
 		return
 	}
 	l.w.linkDeployment(v)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // DrainNode starts or changes the drain of a node, or cancels it if Spec is nil. A draining node is
@@ -123,41 +124,41 @@ func mergedMeta(old, more map[string]string) map[string]string {
 // commandTime returns the time of the command being applied.
 func (w *writer) commandTime() time.Time { return time.Unix(0, w.at).UTC() }
 
-func (c *DrainNode) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.rawID(c.ID)
-	encodeOptional(e, c.Spec, func(e *encoder, s *cluster.DrainSpec) {
-		e.int(int64(s.Deadline))
-		e.bool(s.IgnoreSystemJobs)
+func (c *DrainNode) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.RawID(c.ID)
+	codec.EncodeOptional(e, c.Spec, func(e *codec.Encoder, s *cluster.DrainSpec) {
+		e.Int(int64(s.Deadline))
+		e.Bool(s.IgnoreSystemJobs)
 	})
-	e.bool(c.MarkEligible)
-	encodeMap(e, c.Meta, e.bytes)
-	encodeOptional(e, c.Event, encodeNodeEvent)
+	e.Bool(c.MarkEligible)
+	codec.EncodeMap(e, c.Meta, e.Bytes)
+	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
 	encodeEvals(e, c.Evals)
 }
 
-func (c *DrainNode) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.ID = d.rawID()
-	c.Spec = decodeOptional(d, func(d *decoder, s *cluster.DrainSpec) {
-		*s = cluster.DrainSpec{Deadline: time.Duration(d.int()), IgnoreSystemJobs: d.bool()}
+func (c *DrainNode) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.ID = d.RawID()
+	c.Spec = codec.DecodeOptional(d, func(d *codec.Decoder, s *cluster.DrainSpec) {
+		*s = cluster.DrainSpec{Deadline: time.Duration(d.Int()), IgnoreSystemJobs: d.Bool()}
 	})
-	c.MarkEligible = d.bool()
-	c.Meta = decodeMap(d, func() string { return string(d.bytes()) })
-	c.Event = decodeOptional(d, decodeNodeEvent)
+	c.MarkEligible = d.Bool()
+	c.Meta = codec.DecodeMap(d, func() string { return string(d.Bytes()) })
+	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
 	c.Evals = decodeEvals(d)
 }
 
-func (c *EndDrain) encode(e *encoder) {
-	e.rawID(c.ID)
-	e.uint(c.ModifyIndex)
-	encodeOptional(e, c.Event, encodeNodeEvent)
+func (c *EndDrain) encode(e *codec.Encoder) {
+	e.RawID(c.ID)
+	e.Uint(c.ModifyIndex)
+	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
 }
 
-func (c *EndDrain) decode(d *decoder) {
-	c.At = d.base
-	c.ID = d.rawID()
-	c.ModifyIndex = d.uint()
-	c.Event = decodeOptional(d, decodeNodeEvent)
+func (c *EndDrain) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.ID = d.RawID()
+	c.ModifyIndex = d.Uint()
+	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
 }

@@ -24,13 +24,13 @@ func dump(t interface {
 		t.Fatal(err)
 	}
 	fmt.Fprintf(&b, "\nallocations %d\n", sn.allocCount)
-	for id, number := range sn.nodeNumbers.all() {
-		n := sn.nodes.at(number)
+	for id, number := range sn.nodeNumbers.All() {
+		n := sn.nodes.At(number)
 		twice := slices.SortedFunc(slices.Values(n.sharedPorts), func(a, b heldPort) int { return cmp.Or(cmp.Compare(a.address, b.address), cmp.Compare(a.port, b.port)) })
 		fmt.Fprintf(&b, "node %s slots %v used %v ports %v %v twice %v changed %d %d\n", id.Short(), n.slots, n.used, n.ports, n.addressPorts, twice, n.changed, n.allocsChanged)
 	}
-	for _, number := range sn.jobNumbers.all() {
-		j := sn.jobs.at(number)
+	for _, number := range sn.jobNumbers.All() {
+		j := sn.jobs.At(number)
 		fmt.Fprintf(&b, "job %v slots %v groups %v living %d evals %v open %d deployments %v changed %v dirty %v\n",
 			j.key, j.slots, j.groups, j.liveAllocs, j.evals, j.openEvals, j.deployments, j.changed, j.dirty)
 		for _, v := range j.versions {
@@ -40,16 +40,16 @@ func dump(t interface {
 	for job, launches := range sn.ByClock() {
 		fmt.Fprintf(&b, "by the clock %v %+v\n", job.Key(), *launches)
 	}
-	for key := range sn.pending.all() {
+	for key := range sn.pending.All() {
 		fmt.Fprintf(&b, "pending %v\n", key)
 	}
-	for key := range sn.blocked.all() {
+	for key := range sn.blocked.All() {
 		fmt.Fprintf(&b, "blocked %v\n", key)
 	}
-	for key := range sn.active.all() {
+	for key := range sn.active.All() {
 		fmt.Fprintf(&b, "active %v\n", key)
 	}
-	for key, entry := range sn.services.all() {
+	for key, entry := range sn.services.All() {
 		fmt.Fprintf(&b, "service %v %v %d\n", key, entry.endpoints.Items(), sn.service(key, entry).Index)
 	}
 	return b.String()

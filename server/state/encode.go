@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // ErrNewer is wrapped by the errors for commands and snapshots that a newer release wrote. Such a
@@ -71,15 +71,15 @@ func (k Kind) String() string {
 func Encode(commands ...Command) ([]byte, error) {
 	var entry []byte
 	for _, c := range commands {
-		e := newEncoder(c.at())
-		e.int(c.at())
+		e := codec.NewEncoder(c.at())
+		e.Int(c.at())
 		c.encode(e)
-		if e.err != nil {
-			return nil, fmt.Errorf("encode %s: %w", c.kind(), e.err)
+		if e.Err != nil {
+			return nil, fmt.Errorf("encode %s: %w", c.kind(), e.Err)
 		}
 		entry = append(entry, byte(c.kind()), versionOf(c))
-		entry = binary.AppendUvarint(entry, uint64(len(e.b)))
-		entry = append(entry, e.b...)
+		entry = binary.AppendUvarint(entry, uint64(len(e.Buf)))
+		entry = append(entry, e.Buf...)
 	}
 	return entry, nil
 }
@@ -93,7 +93,7 @@ func versionOf(c Command) byte {
 }
 
 // decodeEntry is the inverse of Encode. If intern is nil, strings are not shared.
-func decodeEntry(entry []byte, intern *interner) ([]Command, error) {
+func decodeEntry(entry []byte, intern *codec.Interner) ([]Command, error) {
 	var commands []Command
 	for len(entry) > 0 {
 		if len(entry) < 2 {
@@ -116,7 +116,7 @@ func decodeEntry(entry []byte, intern *interner) ([]Command, error) {
 		}
 		body := entry[2+n:]
 		body, entry = body[:length:length], body[length:]
-		c, err := decodeCommand(kind, &decoder{b: body, version: version, intern: intern})
+		c, err := decodeCommand(kind, &codec.Decoder{Buf: body, Version: version, Interner: intern})
 		if err != nil {
 			return nil, fmt.Errorf("decode %s: %w", kind, err)
 		}
@@ -125,36 +125,12 @@ func decodeEntry(entry []byte, intern *interner) ([]Command, error) {
 	return commands, nil
 }
 
-func decodeCommand(kind Kind, d *decoder) (Command, error) {
+func decodeCommand(kind Kind, d *codec.Decoder) (Command, error) {
 	c := kinds[kind].make()
-	d.base = d.int()
+	d.Base = d.Int()
 	c.decode(d)
-	if d.err == nil && len(d.b) > 0 {
-		d.fail("%d bytes left over", len(d.b))
+	if d.Err == nil && len(d.Buf) > 0 {
+		d.Fail("%d bytes left over", len(d.Buf))
 	}
-	return c, d.err
-}
-
-func encodeOptional[T any](e *encoder, v *T, encode func(*encoder, *T)) {
-	e.bool(v != nil)
-	if v != nil {
-		encode(e, v)
-	}
-}
-
-func decodeOptional[T any](d *decoder, decode func(*decoder, *T)) *T {
-	if !d.bool() {
-		return nil
-	}
-	v := new(T)
-	decode(d, v)
-	return v
-}
-
-func encodeIDs(e *encoder, ids []cluster.ID) {
-	encodeSlice(e, ids, func(id *cluster.ID) { e.rawID(*id) })
-}
-
-func decodeIDs(d *decoder) []cluster.ID {
-	return decodeSlice(d, func(id *cluster.ID) { *id = d.rawID() })
+	return c, d.Err
 }

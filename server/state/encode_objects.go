@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // Jobs, nodes and namespaces are encoded as the JSON of their fields. The types below strip their
@@ -17,157 +18,157 @@ type plainJob cluster.Job
 type plainNode cluster.Node
 type plainNamespace cluster.Namespace
 
-func encodeJob(e *encoder, j *cluster.Job) { e.json((*plainJob)(j)) }
+func encodeJob(e *codec.Encoder, j *cluster.Job) { e.JSON((*plainJob)(j)) }
 
-func decodeJob(d *decoder) *cluster.Job {
+func decodeJob(d *codec.Decoder) *cluster.Job {
 	j := new(cluster.Job)
-	d.json((*plainJob)(j))
+	d.JSON((*plainJob)(j))
 	return j
 }
 
-func encodeNode(e *encoder, n *cluster.Node) { e.json((*plainNode)(n)) }
+func encodeNode(e *codec.Encoder, n *cluster.Node) { e.JSON((*plainNode)(n)) }
 
-func decodeNode(d *decoder) *cluster.Node {
+func decodeNode(d *codec.Decoder) *cluster.Node {
 	n := new(cluster.Node)
-	d.json((*plainNode)(n))
+	d.JSON((*plainNode)(n))
 	return n
 }
 
-func encodeNamespace(e *encoder, n *cluster.Namespace) { e.json((*plainNamespace)(n)) }
+func encodeNamespace(e *codec.Encoder, n *cluster.Namespace) { e.JSON((*plainNamespace)(n)) }
 
-func decodeNamespace(d *decoder) *cluster.Namespace {
+func decodeNamespace(d *codec.Decoder) *cluster.Namespace {
 	n := new(cluster.Namespace)
-	d.json((*plainNamespace)(n))
+	d.JSON((*plainNamespace)(n))
 	return n
 }
 
-func encodeEval(e *encoder, v *cluster.Evaluation) {
-	e.rawID(v.ID)
-	e.string(v.Namespace)
-	e.int(int64(v.Priority))
-	e.string(v.Type)
-	e.string(v.TriggeredBy)
-	e.string(v.JobID)
-	e.uint(v.JobModifyIndex)
-	e.id(v.NodeID)
-	e.uint(v.NodeModifyIndex)
-	e.id(v.DeploymentID)
-	e.string(v.Status)
-	e.string(v.StatusDescription)
-	e.time(v.WaitUntil)
-	e.id(v.NextEval)
-	e.id(v.PreviousEval)
-	e.id(v.BlockedEval)
-	e.bool(len(v.FailedTGAllocs) > 0)
+func encodeEval(e *codec.Encoder, v *cluster.Evaluation) {
+	e.RawID(v.ID)
+	e.String(v.Namespace)
+	e.Int(int64(v.Priority))
+	e.String(v.Type)
+	e.String(v.TriggeredBy)
+	e.String(v.JobID)
+	e.Uint(v.JobModifyIndex)
+	e.ID(v.NodeID)
+	e.Uint(v.NodeModifyIndex)
+	e.ID(v.DeploymentID)
+	e.String(v.Status)
+	e.String(v.StatusDescription)
+	e.Time(v.WaitUntil)
+	e.ID(v.NextEval)
+	e.ID(v.PreviousEval)
+	e.ID(v.BlockedEval)
+	e.Bool(len(v.FailedTGAllocs) > 0)
 	if len(v.FailedTGAllocs) > 0 {
-		e.json(v.FailedTGAllocs)
+		e.JSON(v.FailedTGAllocs)
 	}
-	encodeMap(e, v.QueuedAllocations, func(n int) { e.int(int64(n)) })
-	e.uint(v.SnapshotIndex)
-	e.uint(v.CreateIndex)
-	e.uint(v.ModifyIndex)
-	e.time(v.CreateTime)
-	e.time(v.ModifyTime)
+	codec.EncodeMap(e, v.QueuedAllocations, func(n int) { e.Int(int64(n)) })
+	e.Uint(v.SnapshotIndex)
+	e.Uint(v.CreateIndex)
+	e.Uint(v.ModifyIndex)
+	e.Time(v.CreateTime)
+	e.Time(v.ModifyTime)
 }
 
-func decodeEval(d *decoder, v *cluster.Evaluation) {
-	v.ID = d.rawID()
-	v.Namespace = d.string()
-	v.Priority = int(d.int32())
-	v.Type = d.string()
-	v.TriggeredBy = d.string()
-	v.JobID = d.string()
-	v.JobModifyIndex = d.uint()
-	v.NodeID = d.id()
-	v.NodeModifyIndex = d.uint()
-	v.DeploymentID = d.id()
-	v.Status = d.string()
-	v.StatusDescription = d.string()
-	v.WaitUntil = d.time()
-	v.NextEval = d.id()
-	v.PreviousEval = d.id()
-	v.BlockedEval = d.id()
-	if d.bool() {
-		d.json(&v.FailedTGAllocs)
+func decodeEval(d *codec.Decoder, v *cluster.Evaluation) {
+	v.ID = d.RawID()
+	v.Namespace = d.String()
+	v.Priority = int(d.Int32())
+	v.Type = d.String()
+	v.TriggeredBy = d.String()
+	v.JobID = d.String()
+	v.JobModifyIndex = d.Uint()
+	v.NodeID = d.ID()
+	v.NodeModifyIndex = d.Uint()
+	v.DeploymentID = d.ID()
+	v.Status = d.String()
+	v.StatusDescription = d.String()
+	v.WaitUntil = d.Time()
+	v.NextEval = d.ID()
+	v.PreviousEval = d.ID()
+	v.BlockedEval = d.ID()
+	if d.Bool() {
+		d.JSON(&v.FailedTGAllocs)
 	}
-	v.QueuedAllocations = decodeMap(d, func() int { return int(d.int32()) })
-	v.SnapshotIndex = d.uint()
-	v.CreateIndex = d.uint()
-	v.ModifyIndex = d.uint()
-	v.CreateTime = d.time()
-	v.ModifyTime = d.time()
+	v.QueuedAllocations = codec.DecodeMap(d, func() int { return int(d.Int32()) })
+	v.SnapshotIndex = d.Uint()
+	v.CreateIndex = d.Uint()
+	v.ModifyIndex = d.Uint()
+	v.CreateTime = d.Time()
+	v.ModifyTime = d.Time()
 }
 
-func encodeEvals(e *encoder, evals []cluster.Evaluation) {
-	encodeSlice(e, evals, func(v *cluster.Evaluation) { encodeEval(e, v) })
+func encodeEvals(e *codec.Encoder, evals []cluster.Evaluation) {
+	codec.EncodeSlice(e, evals, func(v *cluster.Evaluation) { encodeEval(e, v) })
 }
 
-func decodeEvals(d *decoder) []cluster.Evaluation {
-	return decodeSlice(d, func(v *cluster.Evaluation) { decodeEval(d, v) })
+func decodeEvals(d *codec.Decoder) []cluster.Evaluation {
+	return codec.DecodeSlice(d, func(v *cluster.Evaluation) { decodeEval(d, v) })
 }
 
-func encodeDeployment(e *encoder, v *cluster.Deployment) {
-	e.rawID(v.ID)
-	e.string(v.Namespace)
-	e.string(v.JobID)
-	e.uint(v.JobVersion)
-	e.uint(v.JobModifyIndex)
-	e.uint(v.JobSpecModifyIndex)
-	e.uint(v.JobCreateIndex)
-	encodeMap(e, v.TaskGroups, func(g cluster.DeploymentGroup) {
-		e.int(int64(g.ProgressDeadline))
-		e.bool(!g.RequireProgressBy.IsZero())
+func encodeDeployment(e *codec.Encoder, v *cluster.Deployment) {
+	e.RawID(v.ID)
+	e.String(v.Namespace)
+	e.String(v.JobID)
+	e.Uint(v.JobVersion)
+	e.Uint(v.JobModifyIndex)
+	e.Uint(v.JobSpecModifyIndex)
+	e.Uint(v.JobCreateIndex)
+	codec.EncodeMap(e, v.TaskGroups, func(g cluster.DeploymentGroup) {
+		e.Int(int64(g.ProgressDeadline))
+		e.Bool(!g.RequireProgressBy.IsZero())
 		if !g.RequireProgressBy.IsZero() {
-			e.int(g.RequireProgressBy.UnixNano())
+			e.Int(g.RequireProgressBy.UnixNano())
 		}
-		e.int(int64(g.DesiredTotal))
-		e.int(int64(g.PlacedAllocs))
-		e.int(int64(g.HealthyAllocs))
-		e.int(int64(g.UnhealthyAllocs))
-		e.bool(g.AutoRevert)
-		e.bool(g.AutoPromote)
-		e.bool(g.Promoted)
-		encodeSlice(e, g.PlacedCanaries, func(id *cluster.ID) { e.rawID(*id) })
-		e.int(int64(g.DesiredCanaries))
+		e.Int(int64(g.DesiredTotal))
+		e.Int(int64(g.PlacedAllocs))
+		e.Int(int64(g.HealthyAllocs))
+		e.Int(int64(g.UnhealthyAllocs))
+		e.Bool(g.AutoRevert)
+		e.Bool(g.AutoPromote)
+		e.Bool(g.Promoted)
+		codec.EncodeSlice(e, g.PlacedCanaries, func(id *cluster.ID) { e.RawID(*id) })
+		e.Int(int64(g.DesiredCanaries))
 	})
-	e.string(v.Status)
-	e.string(v.StatusDescription)
-	e.uint(v.CreateIndex)
-	e.uint(v.ModifyIndex)
-	e.time(v.CreateTime)
-	e.time(v.ModifyTime)
+	e.String(v.Status)
+	e.String(v.StatusDescription)
+	e.Uint(v.CreateIndex)
+	e.Uint(v.ModifyIndex)
+	e.Time(v.CreateTime)
+	e.Time(v.ModifyTime)
 }
 
-func decodeDeployment(d *decoder, v *cluster.Deployment) {
-	v.ID = d.rawID()
-	v.Namespace = d.string()
-	v.JobID = d.string()
-	v.JobVersion = d.uint()
-	v.JobModifyIndex = d.uint()
-	v.JobSpecModifyIndex = d.uint()
-	v.JobCreateIndex = d.uint()
-	v.TaskGroups = decodeMap(d, func() (g cluster.DeploymentGroup) {
-		g.ProgressDeadline = time.Duration(d.int())
-		if d.bool() {
-			g.RequireProgressBy = time.Unix(0, d.int()).UTC()
+func decodeDeployment(d *codec.Decoder, v *cluster.Deployment) {
+	v.ID = d.RawID()
+	v.Namespace = d.String()
+	v.JobID = d.String()
+	v.JobVersion = d.Uint()
+	v.JobModifyIndex = d.Uint()
+	v.JobSpecModifyIndex = d.Uint()
+	v.JobCreateIndex = d.Uint()
+	v.TaskGroups = codec.DecodeMap(d, func() (g cluster.DeploymentGroup) {
+		g.ProgressDeadline = time.Duration(d.Int())
+		if d.Bool() {
+			g.RequireProgressBy = time.Unix(0, d.Int()).UTC()
 		}
-		g.DesiredTotal = int(d.int32())
-		g.PlacedAllocs = int(d.int32())
-		g.HealthyAllocs = int(d.int32())
-		g.UnhealthyAllocs = int(d.int32())
-		g.AutoRevert = d.bool()
-		g.AutoPromote = d.bool()
-		g.Promoted = d.bool()
-		g.PlacedCanaries = decodeSlice(d, func(id *cluster.ID) { *id = d.rawID() })
-		g.DesiredCanaries = int(d.int32())
+		g.DesiredTotal = int(d.Int32())
+		g.PlacedAllocs = int(d.Int32())
+		g.HealthyAllocs = int(d.Int32())
+		g.UnhealthyAllocs = int(d.Int32())
+		g.AutoRevert = d.Bool()
+		g.AutoPromote = d.Bool()
+		g.Promoted = d.Bool()
+		g.PlacedCanaries = codec.DecodeSlice(d, func(id *cluster.ID) { *id = d.RawID() })
+		g.DesiredCanaries = int(d.Int32())
 		return g
 	})
-	v.Status = d.string()
-	v.StatusDescription = d.string()
-	v.CreateIndex = d.uint()
-	v.ModifyIndex = d.uint()
-	v.CreateTime = d.time()
-	v.ModifyTime = d.time()
+	v.Status = d.String()
+	v.StatusDescription = d.String()
+	v.CreateIndex = d.Uint()
+	v.ModifyIndex = d.Uint()
+	v.CreateTime = d.Time()
+	v.ModifyTime = d.Time()
 }
 
 // Port flags, stored above the port number. Older releases cannot read them; see needsPortFlags.
@@ -181,10 +182,10 @@ func needsPortFlags(ports []cluster.AllocatedPort) bool {
 	return slices.ContainsFunc(ports, func(p cluster.AllocatedPort) bool { return p.IgnoreCollision || p.Named })
 }
 
-func encodePorts(e *encoder, ports []cluster.AllocatedPort) {
-	encodeSlice(e, ports, func(p *cluster.AllocatedPort) {
-		e.string(p.Label)
-		e.string(p.HostIP)
+func encodePorts(e *codec.Encoder, ports []cluster.AllocatedPort) {
+	codec.EncodeSlice(e, ports, func(p *cluster.AllocatedPort) {
+		e.String(p.Label)
+		e.String(p.HostIP)
 		value := int64(p.Value)
 		if p.IgnoreCollision {
 			value |= portIgnoresCollision
@@ -192,78 +193,78 @@ func encodePorts(e *encoder, ports []cluster.AllocatedPort) {
 		if p.Named {
 			value |= portNamed
 		}
-		e.int(value)
-		e.int(int64(p.To))
+		e.Int(value)
+		e.Int(int64(p.To))
 	})
 }
 
-func decodePorts(d *decoder) []cluster.AllocatedPort {
-	n := d.count()
+func decodePorts(d *codec.Decoder) []cluster.AllocatedPort {
+	n := d.Count()
 	if n == 0 {
 		return nil
 	}
 	ports := make([]cluster.AllocatedPort, 0, min(n, 64))
 	for range n {
-		if d.err != nil {
+		if d.Err != nil {
 			return nil
 		}
-		p := cluster.AllocatedPort{Label: d.string(), HostIP: d.string(), Value: d.int32(), To: d.int32()}
+		p := cluster.AllocatedPort{Label: d.String(), HostIP: d.String(), Value: d.Int32(), To: d.Int32()}
 		if p.Value > 0 {
 			p.IgnoreCollision, p.Named = p.Value&portIgnoresCollision != 0, p.Value&portNamed != 0
 			p.Value &^= portIgnoresCollision | portNamed
 		}
 		if p.Value < 0 || p.Value > cluster.MaxPort {
-			d.fail("port %d is out of range", p.Value)
+			d.Fail("port %d is out of range", p.Value)
 		}
 		ports = append(ports, p)
 	}
 	return ports
 }
 
-func encodeGrants(e *encoder, grants []cluster.Grant) {
-	e.bool(len(grants) > 0)
+func encodeGrants(e *codec.Encoder, grants []cluster.Grant) {
+	e.Bool(len(grants) > 0)
 	if len(grants) > 0 {
-		e.json(grants)
+		e.JSON(grants)
 	}
 }
 
-func decodeGrants(d *decoder) (grants []cluster.Grant) {
-	if d.bool() {
-		d.json(&grants)
+func decodeGrants(d *codec.Decoder) (grants []cluster.Grant) {
+	if d.Bool() {
+		d.JSON(&grants)
 	}
 	return grants
 }
 
-func encodeNetwork(e *encoder, n *cluster.AllocNetwork) {
-	e.string(n.InterfaceName)
-	e.bytes(n.Address)
-	e.bytes(n.AddressIPv6)
-	e.bool(n.DNS != nil)
+func encodeNetwork(e *codec.Encoder, n *cluster.AllocNetwork) {
+	e.String(n.InterfaceName)
+	e.Bytes(n.Address)
+	e.Bytes(n.AddressIPv6)
+	e.Bool(n.DNS != nil)
 	if n.DNS != nil {
-		e.json(n.DNS)
+		e.JSON(n.DNS)
 	}
 }
 
-func decodeNetwork(d *decoder, n *cluster.AllocNetwork) {
-	n.InterfaceName, n.Address, n.AddressIPv6 = d.string(), string(d.bytes()), string(d.bytes())
-	if d.bool() {
+func decodeNetwork(d *codec.Decoder, n *cluster.AllocNetwork) {
+	n.InterfaceName, n.Address, n.AddressIPv6 = d.String(), string(d.Bytes()), string(d.Bytes())
+	if d.Bool() {
 		n.DNS = new(cluster.DNSConfig)
-		d.json(n.DNS)
+		d.JSON(n.DNS)
 	}
 }
 
-func encodeReschedules(e *encoder, events []cluster.RescheduleEvent) {
-	encodeSlice(e, events, func(r *cluster.RescheduleEvent) {
-		e.time(r.RescheduleTime)
-		e.id(r.PrevAllocID)
-		e.id(r.PrevNodeID)
-		e.int(r.Delay)
+func encodeReschedules(e *codec.Encoder, events []cluster.RescheduleEvent) {
+	codec.EncodeSlice(e, events, func(r *cluster.RescheduleEvent) {
+		e.Time(r.RescheduleTime)
+		e.ID(r.PrevAllocID)
+		e.ID(r.PrevNodeID)
+		e.Int(r.Delay)
 	})
 }
 
-func decodeReschedules(d *decoder) []cluster.RescheduleEvent {
-	return decodeSlice(d, func(r *cluster.RescheduleEvent) {
-		*r = cluster.RescheduleEvent{RescheduleTime: d.time(), PrevAllocID: d.id(), PrevNodeID: d.id(), Delay: d.int()}
+func decodeReschedules(d *codec.Decoder) []cluster.RescheduleEvent {
+	return codec.DecodeSlice(d, func(r *cluster.RescheduleEvent) {
+		*r = cluster.RescheduleEvent{RescheduleTime: d.Time(), PrevAllocID: d.ID(), PrevNodeID: d.ID(), Delay: d.Int()}
 	})
 }
 
@@ -291,53 +292,53 @@ func taskFlags(t *cluster.TaskState) (flags byte) {
 	return flags
 }
 
-func encodeTasks(e *encoder, tasks []cluster.TaskState) {
-	encodeSlice(e, tasks, func(t *cluster.TaskState) {
-		e.string(t.Name)
-		e.byte(byte(t.State))
+func encodeTasks(e *codec.Encoder, tasks []cluster.TaskState) {
+	codec.EncodeSlice(e, tasks, func(t *cluster.TaskState) {
+		e.String(t.Name)
+		e.Byte(byte(t.State))
 		flags := taskFlags(t)
-		e.byte(flags)
+		e.Byte(flags)
 		if flags&taskStarted != 0 {
-			e.int(t.StartedAt - e.base)
+			e.Int(t.StartedAt - e.Base)
 		}
 		if flags&taskFinished != 0 {
-			e.int(t.FinishedAt - e.base)
+			e.Int(t.FinishedAt - e.Base)
 		}
 		if flags&taskRestarted != 0 {
-			e.time(t.LastRestart)
-			e.uint(uint64(t.Restarts))
+			e.Time(t.LastRestart)
+			e.Uint(uint64(t.Restarts))
 		}
-		encodeSlice(e, t.Events, func(v *cluster.TaskEvent) { encodeEvent(e, v) })
+		codec.EncodeSlice(e, t.Events, func(v *cluster.TaskEvent) { encodeEvent(e, v) })
 	})
 }
 
-func decodeTasks(d *decoder) []cluster.TaskState {
-	n := d.count()
+func decodeTasks(d *codec.Decoder) []cluster.TaskState {
+	n := d.Count()
 	if n == 0 {
 		return nil
 	}
 	tasks := make([]cluster.TaskState, 0, min(n, 16))
 	for range n {
-		if d.err != nil {
+		if d.Err != nil {
 			return nil
 		}
-		t := cluster.TaskState{Name: d.string(), State: cluster.TaskPhase(d.byte())}
-		flags := d.byte()
+		t := cluster.TaskState{Name: d.String(), State: cluster.TaskPhase(d.Byte())}
+		flags := d.Byte()
 		t.Failed = flags&taskFailed != 0
 		if flags&taskStarted != 0 {
-			t.StartedAt = d.int() + d.base
+			t.StartedAt = d.Int() + d.Base
 		}
 		if flags&taskFinished != 0 {
-			t.FinishedAt = d.int() + d.base
+			t.FinishedAt = d.Int() + d.Base
 		}
 		if flags&taskRestarted != 0 {
-			t.LastRestart = d.time()
-			restarts := d.uint()
+			t.LastRestart = d.Time()
+			restarts := d.Uint()
 			t.Restarts = uint32(min(restarts, 1<<32-1))
 		}
 		t.Events = decodeEvents(d)
 		if t.State > cluster.TaskDead {
-			d.fail("unknown task state %d", t.State)
+			d.Fail("unknown task state %d", t.State)
 		}
 		tasks = append(tasks, t)
 	}
@@ -384,39 +385,39 @@ func unpackSignal(v *cluster.TaskEvent) {
 	}
 }
 
-func encodeEvent(e *encoder, v *cluster.TaskEvent) {
+func encodeEvent(e *codec.Encoder, v *cluster.TaskEvent) {
 	if v.Details == nil {
-		e.byte(byte(v.Type) &^ eventDetailed)
-		e.int(v.Time - e.base)
+		e.Byte(byte(v.Type) &^ eventDetailed)
+		e.Int(v.Time - e.Base)
 		return
 	}
-	e.byte(byte(v.Type) | eventDetailed)
-	e.int(v.Time - e.base)
-	e.string(v.Details.Message)
-	e.int(int64(v.Details.ExitCode))
-	e.int(int64(packSignal(v)))
-	e.bool(v.Details.OOMKilled)
-	e.int(int64(v.Details.StartDelay))
-	e.int(int64(v.Details.Timeout))
-	e.bool(v.Details.FailsTask)
+	e.Byte(byte(v.Type) | eventDetailed)
+	e.Int(v.Time - e.Base)
+	e.String(v.Details.Message)
+	e.Int(int64(v.Details.ExitCode))
+	e.Int(int64(packSignal(v)))
+	e.Bool(v.Details.OOMKilled)
+	e.Int(int64(v.Details.StartDelay))
+	e.Int(int64(v.Details.Timeout))
+	e.Bool(v.Details.FailsTask)
 }
 
-func decodeEvents(d *decoder) []cluster.TaskEvent {
-	n := d.count()
+func decodeEvents(d *codec.Decoder) []cluster.TaskEvent {
+	n := d.Count()
 	if n == 0 {
 		return nil
 	}
 	events := make([]cluster.TaskEvent, 0, min(n, 64))
 	for range n {
-		if d.err != nil {
+		if d.Err != nil {
 			return nil
 		}
-		kind := d.byte()
-		v := cluster.TaskEvent{Type: cluster.EventType(kind &^ eventDetailed), Time: d.int() + d.base}
+		kind := d.Byte()
+		v := cluster.TaskEvent{Type: cluster.EventType(kind &^ eventDetailed), Time: d.Int() + d.Base}
 		if kind&eventDetailed != 0 {
 			v.Details = &cluster.EventDetails{
-				Message: d.string(), ExitCode: int(d.int()), Signal: int(d.int()), OOMKilled: d.bool(),
-				StartDelay: time.Duration(d.int()), Timeout: time.Duration(d.int()), FailsTask: d.bool(),
+				Message: d.String(), ExitCode: int(d.Int()), Signal: int(d.Int()), OOMKilled: d.Bool(),
+				StartDelay: time.Duration(d.Int()), Timeout: time.Duration(d.Int()), FailsTask: d.Bool(),
 			}
 			unpackSignal(&v)
 		}

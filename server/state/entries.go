@@ -122,18 +122,18 @@ func (w *writer) nodeForWrite(id cluster.ID) *nodeEntry {
 	if !ok {
 		number = takeNumber(&w.freeNodes, len(w.nodeOf))
 		w.nodeOf[id] = number
-		w.nodeNumbers.set(id, number)
+		w.nodeNumbers.Set(id, number)
 		entry := &nodeEntry{batch: w.batch, id: id, changed: w.index, allocsChanged: w.index}
-		w.nodes.set(number, entry)
+		w.nodes.Set(number, entry)
 		w.touched.add(NodeAllocsKey(id))
 		return entry
 	}
-	entry := w.nodes.at(number)
+	entry := w.nodes.At(number)
 	if entry.batch != w.batch {
 		copied := *entry
 		copied.batch = w.batch
 		entry = &copied
-		w.nodes.set(number, entry)
+		w.nodes.Set(number, entry)
 	}
 	return entry
 }
@@ -155,10 +155,10 @@ func (w *writer) dropNode(id cluster.ID) {
 	if !ok {
 		return
 	}
-	if entry := w.nodes.at(number); entry.node == nil && len(entry.slots) == 0 {
-		w.nodes.set(number, nil)
+	if entry := w.nodes.At(number); entry.node == nil && len(entry.slots) == 0 {
+		w.nodes.Set(number, nil)
 		delete(w.nodeOf, id)
-		w.nodeNumbers.remove(id)
+		w.nodeNumbers.Delete(id)
 		w.freeNodes = append(w.freeNodes, number)
 		w.markRemoved(Nodes)
 	}
@@ -184,7 +184,7 @@ func (w *writer) job(namespace, id string) *jobEntry {
 	if !ok {
 		return nil
 	}
-	return w.jobs.at(number)
+	return w.jobs.At(number)
 }
 
 // jobForWrite returns a job's entry, creating it if necessary. The entry is writable until the
@@ -195,26 +195,26 @@ func (w *writer) jobForWrite(namespace, id string) *jobEntry {
 	if !ok {
 		number = takeNumber(&w.freeJobs, len(w.jobOf))
 		w.jobOf[key] = number
-		w.jobNumbers.set(key, number)
+		w.jobNumbers.Set(key, number)
 		entry := &jobEntry{batch: w.batch, key: key}
 		for i := range entry.changed {
 			entry.changed[i] = w.index
 			w.touched.add(jobKey(jobChange(i), namespace, id))
 		}
-		w.jobs.set(number, entry)
+		w.jobs.Set(number, entry)
 	}
 	return w.jobByNumber(number)
 }
 
 func (w *writer) jobByNumber(number uint32) *jobEntry {
-	entry := w.jobs.at(number)
+	entry := w.jobs.At(number)
 	if entry.batch != w.batch {
 		copied := *entry
 		copied.batch = w.batch
 		copied.groups = slices.Clone(entry.groups)
 		copied.versions = slices.Clone(entry.versions)
 		entry = &copied
-		w.jobs.set(number, entry)
+		w.jobs.Set(number, entry)
 	}
 	if !entry.dirty {
 		entry.dirty = true
@@ -234,14 +234,14 @@ func (w *writer) touchJob(entry *jobEntry, what jobChange) {
 // finalizeJob updates a job at the end of a log entry: it derives the status, prunes versions, and
 // deletes the job's entry if it is empty.
 func (w *writer) finalizeJob(number uint32) {
-	entry := w.jobs.at(number)
+	entry := w.jobs.At(number)
 	entry.dirty = false
 	w.dropVersions(entry)
 	w.indexPeriodic(number, entry)
 	if entry.isEmpty() {
-		w.jobs.set(number, nil)
+		w.jobs.Set(number, nil)
 		delete(w.jobOf, entry.key)
-		w.jobNumbers.remove(entry.key)
+		w.jobNumbers.Delete(entry.key)
 		w.freeJobs = append(w.freeJobs, number)
 		w.markRemoved(Jobs)
 		w.touched.add(JobKey(entry.key.Namespace, entry.key.ID))
@@ -284,4 +284,20 @@ func (w *writer) changeJob(entry *jobEntry, edit func(*cluster.Job)) {
 	w.recordChange(Change{Object: &next})
 	w.markChanged(Jobs)
 	w.touchJob(entry, jobItself)
+}
+
+// ageKey orders objects by creation.
+type ageKey struct {
+	index uint64
+	id    cluster.ID
+}
+
+func (a ageKey) compare(b ageKey) int {
+	switch {
+	case a.index < b.index:
+		return -1
+	case a.index > b.index:
+		return 1
+	}
+	return compareIDs(a.id, b.id)
 }

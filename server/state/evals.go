@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // UpsertEvals creates or updates evaluations. A terminal evaluation is not changed.
@@ -31,7 +32,7 @@ func (w *writer) putEvals(evals []cluster.Evaluation) {
 
 // putEval creates or updates an evaluation, unless it is terminal.
 func (w *writer) putEval(given *cluster.Evaluation) {
-	old, exists := w.evals.get(given.ID)
+	old, exists := w.evals.Get(given.ID)
 	if exists && old.Done() {
 		return
 	}
@@ -53,12 +54,12 @@ func (w *writer) putEval(given *cluster.Evaluation) {
 // linkEval stores an evaluation and updates the indexes. It returns the entry of its job.
 func (w *writer) linkEval(eval *cluster.Evaluation) *jobEntry {
 	age := ageKey{eval.CreateIndex, eval.ID}
-	w.evals.set(eval.ID, eval)
+	w.evals.Set(eval.ID, eval)
 	switch eval.Status {
 	case cluster.EvalPending:
-		w.pending.set(age, eval)
+		w.pending.Set(age, eval)
 	case cluster.EvalBlocked:
-		w.blocked.set(age, eval)
+		w.blocked.Set(age, eval)
 	}
 	entry := w.jobForWrite(eval.Namespace, eval.JobID)
 	entry.evals = insertSorted(entry.evals, age, ageKey.compare)
@@ -73,9 +74,9 @@ func (w *writer) unlinkEval(eval *cluster.Evaluation) {
 	age := ageKey{eval.CreateIndex, eval.ID}
 	switch eval.Status {
 	case cluster.EvalPending:
-		w.pending.remove(age)
+		w.pending.Delete(age)
 	case cluster.EvalBlocked:
-		w.blocked.remove(age)
+		w.blocked.Delete(age)
 	}
 	if !eval.Done() {
 		w.jobForWrite(eval.Namespace, eval.JobID).openEvals--
@@ -104,8 +105,8 @@ func removeSorted[T any](list []T, item T, compare func(a, b T) int) []T {
 	return slices.Delete(slices.Clone(list), i, i+1)
 }
 
-func (c *UpsertEvals) encode(e *encoder) { encodeEvals(e, c.Evals) }
-func (c *UpsertEvals) decode(d *decoder) { c.At, c.Evals = d.base, decodeEvals(d) }
+func (c *UpsertEvals) encode(e *codec.Encoder) { encodeEvals(e, c.Evals) }
+func (c *UpsertEvals) decode(d *codec.Decoder) { c.At, c.Evals = d.Base, decodeEvals(d) }
 
 func (sn *Snapshot) saveEvals(s *saver) {
 	for eval := range sn.Evals() {
@@ -113,11 +114,11 @@ func (sn *Snapshot) saveEvals(s *saver) {
 	}
 }
 
-func (l *loader) loadEval(d *decoder) {
+func (l *loader) loadEval(d *codec.Decoder) {
 	eval := new(cluster.Evaluation)
 	decodeEval(d, eval)
-	if _, ok := l.w.evals.get(eval.ID); ok || d.err != nil {
-		d.fail("duplicate evaluation %s", eval.ID)
+	if _, ok := l.w.evals.Get(eval.ID); ok || d.Err != nil {
+		d.Fail("duplicate evaluation %s", eval.ID)
 		return
 	}
 	l.w.linkEval(eval)

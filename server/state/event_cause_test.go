@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 func encodedEvent(kind cluster.EventType, details cluster.EventDetails) []byte {
-	e := newEncoder(0)
-	encodeSlice(e, []cluster.TaskEvent{{Type: kind, Details: &details}}, func(v *cluster.TaskEvent) { encodeEvent(e, v) })
-	return e.b
+	e := codec.NewEncoder(0)
+	codec.EncodeSlice(e, []cluster.TaskEvent{{Type: kind, Details: &details}}, func(v *cluster.TaskEvent) { encodeEvent(e, v) })
+	return e.Buf
 }
 
 // TestEventCausesUseReleasedEncoding pins the stored numbers, and checks that an event with a cause
@@ -23,7 +24,7 @@ func TestEventCausesUseReleasedEncoding(t *testing.T) {
 		if released := encodedEvent(cluster.EventDriverFailure, cluster.EventDetails{Message: "text", Signal: -1 - i}); !bytes.Equal(stored, released) {
 			t.Errorf("%s is stored as %x, want %x", code, stored, released)
 		}
-		if got := decodeEvents(&decoder{b: stored, intern: new(interner)}); len(got) != 1 || *got[0].Details != details {
+		if got := decodeEvents(&codec.Decoder{Buf: stored, Interner: new(codec.Interner)}); len(got) != 1 || *got[0].Details != details {
 			t.Errorf("%s is read as %+v", code, got)
 		}
 	}
@@ -40,7 +41,7 @@ func TestEventCausesLeaveSignalsAlone(t *testing.T) {
 		{cluster.EventDriver, cluster.EventDetails{Signal: -99}, cluster.EventDetails{Signal: -99}},
 		{cluster.EventDriver, cluster.EventDetails{Cause: "from-a-newer-node"}, cluster.EventDetails{}},
 	} {
-		got := decodeEvents(&decoder{b: encodedEvent(c.kind, c.sent), intern: new(interner)})
+		got := decodeEvents(&codec.Decoder{Buf: encodedEvent(c.kind, c.sent), Interner: new(codec.Interner)})
 		if len(got) != 1 || *got[0].Details != c.want {
 			t.Errorf("%s event with %+v is read as %+v", c.kind, c.sent, got)
 		}

@@ -186,7 +186,7 @@ func objectsOf(sn *Snapshot) map[string]any {
 			add(o)
 		}
 	}
-	for o := range sn.volumes.values() {
+	for o := range sn.volumes.Values() {
 		add(o)
 	}
 	return replica

@@ -2,7 +2,10 @@
 
 package state
 
-import "github.com/cluster/cluster/cluster"
+import (
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
+)
 
 // Reap garbage-collects terminal allocations, evaluations and deployments, dead jobs and down
 // nodes. Objects that are not terminal or are still referenced stay. Result.Reaped counts the
@@ -24,13 +27,13 @@ func (c *Reap) apply(w *writer) (Result, error) {
 	reaped := w.reapAllocs(c.Allocs)
 	referred := w.referencedIDs(c)
 	for _, id := range c.Evals {
-		if eval, ok := w.evals.get(id); ok && eval.Done() && !referred[id] {
+		if eval, ok := w.evals.Get(id); ok && eval.Done() && !referred[id] {
 			w.deleteEval(eval)
 			reaped++
 		}
 	}
 	for _, id := range c.Deployments {
-		if d, ok := w.deployments.get(id); ok && !d.Active() && !referred[id] {
+		if d, ok := w.deployments.Get(id); ok && !d.Active() && !referred[id] {
 			w.deleteDeployment(d)
 			reaped++
 		}
@@ -49,7 +52,7 @@ func (c *Reap) apply(w *writer) (Result, error) {
 	}
 	for _, id := range c.Nodes {
 		node := w.node(id)
-		if node == nil || node.Status != cluster.NodeStatusDown || len(w.nodes.at(w.nodeOf[id]).slots) > 0 {
+		if node == nil || node.Status != cluster.NodeStatusDown || len(w.nodes.At(w.nodeOf[id]).slots) > 0 {
 			continue
 		}
 		w.deleteNode(id)
@@ -106,12 +109,12 @@ func addToSet[K comparable](sets map[K]map[uint32]bool, key K, slot uint32) {
 func (w *writer) referencedIDs(c *Reap) map[cluster.ID]bool {
 	jobs := make(map[cluster.JobKey]bool)
 	for _, id := range c.Evals {
-		if eval, ok := w.evals.get(id); ok {
+		if eval, ok := w.evals.Get(id); ok {
 			jobs[cluster.JobKey{Namespace: eval.Namespace, ID: eval.JobID}] = true
 		}
 	}
 	for _, id := range c.Deployments {
-		if d, ok := w.deployments.get(id); ok {
+		if d, ok := w.deployments.Get(id); ok {
 			jobs[cluster.JobKey{Namespace: d.Namespace, ID: d.JobID}] = true
 		}
 	}
@@ -128,7 +131,7 @@ func (w *writer) referencedIDs(c *Reap) map[cluster.ID]bool {
 
 func (w *writer) deleteEval(eval *cluster.Evaluation) {
 	w.unlinkEval(eval)
-	w.evals.remove(eval.ID)
+	w.evals.Delete(eval.ID)
 	w.recordChange(Change{Object: eval, Gone: true})
 	entry := w.jobForWrite(eval.Namespace, eval.JobID)
 	entry.evals = removeSorted(entry.evals, ageKey{eval.CreateIndex, eval.ID}, ageKey.compare)
@@ -138,7 +141,7 @@ func (w *writer) deleteEval(eval *cluster.Evaluation) {
 }
 
 func (w *writer) deleteDeployment(d *cluster.Deployment) {
-	w.deployments.remove(d.ID)
+	w.deployments.Delete(d.ID)
 	w.recordChange(Change{Object: d, Gone: true})
 	delete(w.batchDeployments, d.ID)
 	entry := w.jobForWrite(d.Namespace, d.JobID)
@@ -148,22 +151,22 @@ func (w *writer) deleteDeployment(d *cluster.Deployment) {
 	w.touchJob(entry, jobDeployments)
 }
 
-func (c *Reap) encode(e *encoder) {
-	encodeIDs(e, c.Allocs)
-	encodeIDs(e, c.Evals)
-	encodeIDs(e, c.Deployments)
-	encodeSlice(e, c.Jobs, func(k *cluster.JobKey) {
-		e.string(k.Namespace)
-		e.string(k.ID)
+func (c *Reap) encode(e *codec.Encoder) {
+	codec.EncodeIDs(e, c.Allocs)
+	codec.EncodeIDs(e, c.Evals)
+	codec.EncodeIDs(e, c.Deployments)
+	codec.EncodeSlice(e, c.Jobs, func(k *cluster.JobKey) {
+		e.String(k.Namespace)
+		e.String(k.ID)
 	})
-	encodeIDs(e, c.Nodes)
+	codec.EncodeIDs(e, c.Nodes)
 }
 
-func (c *Reap) decode(d *decoder) {
-	c.At = d.base
-	c.Allocs = decodeIDs(d)
-	c.Evals = decodeIDs(d)
-	c.Deployments = decodeIDs(d)
-	c.Jobs = decodeSlice(d, func(k *cluster.JobKey) { k.Namespace, k.ID = d.string(), d.string() })
-	c.Nodes = decodeIDs(d)
+func (c *Reap) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.Allocs = codec.DecodeIDs(d)
+	c.Evals = codec.DecodeIDs(d)
+	c.Deployments = codec.DecodeIDs(d)
+	c.Jobs = codec.DecodeSlice(d, func(k *cluster.JobKey) { k.Namespace, k.ID = d.String(), d.String() })
+	c.Nodes = codec.DecodeIDs(d)
 }

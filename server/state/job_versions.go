@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // DefaultTrackedVersions is the number of job versions to keep if MetaTrackedVersions is not set.
@@ -220,7 +221,7 @@ func (w *writer) trackedVersionSet(entry *jobEntry) map[int]bool {
 // autoscaling, such versions would soon displace all others. It returns false until autoscaling has
 // been configured, to match the first release, whose servers may still be in the cluster.
 func (w *writer) differsOnlyInCounts(entry *jobEntry, i int) bool {
-	if _, configured := w.meta.get(metaAutoscaling); !configured || i+1 >= len(entry.versions) {
+	if _, configured := w.meta.Get(metaAutoscaling); !configured || i+1 >= len(entry.versions) {
 		return false
 	}
 	return entry.versions[i].hashWithoutCounts() == entry.versions[i+1].hashWithoutCounts()
@@ -256,115 +257,115 @@ func (sn *Snapshot) ScalingEvents(namespace, id string) map[string][]cluster.Sca
 	return nil
 }
 
-func encodeScalingEvents(e *encoder, events []cluster.ScalingEvent) {
-	encodeSlice(e, events, func(v *cluster.ScalingEvent) { e.json(v) })
+func encodeScalingEvents(e *codec.Encoder, events []cluster.ScalingEvent) {
+	codec.EncodeSlice(e, events, func(v *cluster.ScalingEvent) { e.JSON(v) })
 }
 
-func decodeScalingEvents(d *decoder) []cluster.ScalingEvent {
-	return decodeSlice(d, func(v *cluster.ScalingEvent) { d.json(v) })
+func decodeScalingEvents(d *codec.Decoder) []cluster.ScalingEvent {
+	return codec.DecodeSlice(d, func(v *cluster.ScalingEvent) { d.JSON(v) })
 }
 
-func (c *ScaleJob) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.string(c.Namespace)
-	e.string(c.ID)
-	e.string(c.Group)
-	e.uint(c.JobModifyIndex)
-	e.json(&c.Event)
-	encodeOptional(e, c.Eval, encodeEval)
+func (c *ScaleJob) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.String(c.Namespace)
+	e.String(c.ID)
+	e.String(c.Group)
+	e.Uint(c.JobModifyIndex)
+	e.JSON(&c.Event)
+	codec.EncodeOptional(e, c.Eval, encodeEval)
 }
 
-func (c *ScaleJob) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Namespace = d.string()
-	c.ID = d.string()
-	c.Group = d.string()
-	c.JobModifyIndex = d.uint()
-	d.json(&c.Event)
-	c.Eval = decodeOptional(d, decodeEval)
+func (c *ScaleJob) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Namespace = d.String()
+	c.ID = d.String()
+	c.Group = d.String()
+	c.JobModifyIndex = d.Uint()
+	d.JSON(&c.Event)
+	c.Eval = codec.DecodeOptional(d, decodeEval)
 	if n := c.Event.Count; n != nil && (*n < 0 || *n > maxCount) {
-		d.fail("count %d is out of range", *n)
+		d.Fail("count %d is out of range", *n)
 	}
 }
 
 // maxCount bounds the damage from a corrupt count.
 const maxCount = 1 << 31
 
-func (c *MarkVersion) encode(e *encoder) {
-	e.bytes(c.RequestID)
+func (c *MarkVersion) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
 	encodeJobVersion(e, &c.Version)
-	encodeOptional(e, c.Stable, func(e *encoder, v *bool) { e.bool(*v) })
-	encodeOptional(e, c.Tag, func(e *encoder, t *cluster.JobVersionTag) {
-		e.bytes(t.Name)
-		e.bytes(t.Description)
+	codec.EncodeOptional(e, c.Stable, func(e *codec.Encoder, v *bool) { e.Bool(*v) })
+	codec.EncodeOptional(e, c.Tag, func(e *codec.Encoder, t *cluster.JobVersionTag) {
+		e.Bytes(t.Name)
+		e.Bytes(t.Description)
 	})
-	e.bool(c.Untag)
+	e.Bool(c.Untag)
 }
 
-func (c *MarkVersion) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
+func (c *MarkVersion) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
 	decodeJobVersion(d, &c.Version)
-	c.Stable = decodeOptional(d, func(d *decoder, v *bool) { *v = d.bool() })
-	c.Tag = decodeOptional(d, func(d *decoder, t *cluster.JobVersionTag) {
-		*t = cluster.JobVersionTag{Name: string(d.bytes()), Description: string(d.bytes())}
+	c.Stable = codec.DecodeOptional(d, func(d *codec.Decoder, v *bool) { *v = d.Bool() })
+	c.Tag = codec.DecodeOptional(d, func(d *codec.Decoder, t *cluster.JobVersionTag) {
+		*t = cluster.JobVersionTag{Name: string(d.Bytes()), Description: string(d.Bytes())}
 	})
-	c.Untag = d.bool()
+	c.Untag = d.Bool()
 }
 
-func encodeJobVersion(e *encoder, v *JobVersion) {
-	e.string(v.Namespace)
-	e.string(v.ID)
-	e.uint(v.CreateIndex)
-	e.uint(v.Version)
+func encodeJobVersion(e *codec.Encoder, v *JobVersion) {
+	e.String(v.Namespace)
+	e.String(v.ID)
+	e.Uint(v.CreateIndex)
+	e.Uint(v.Version)
 }
 
-func decodeJobVersion(d *decoder, v *JobVersion) {
-	*v = JobVersion{Namespace: d.string(), ID: d.string(), CreateIndex: d.uint(), Version: d.uint()}
+func decodeJobVersion(d *codec.Decoder, v *JobVersion) {
+	*v = JobVersion{Namespace: d.String(), ID: d.String(), CreateIndex: d.Uint(), Version: d.Uint()}
 }
 
 func (sn *Snapshot) saveVersions(s *saver) {
 	job := uint64(0)
-	for _, number := range sn.jobNumbers.all() {
-		entry := sn.jobs.at(number)
+	for _, number := range sn.jobNumbers.All() {
+		entry := sn.jobs.At(number)
 		for i := range entry.versions {
 			v := &entry.versions[i]
 			e := s.item(v.spec.SubmitTime)
-			e.uint(job)
+			e.Uint(job)
 			spec := *v.spec
 			spec.VersionTag = v.job.VersionTag
 			encodeJob(e, &spec)
-			e.string(v.job.Status)
-			e.string(v.job.StatusDescription)
-			e.bool(v.job.Stable)
-			e.uint(v.job.ModifyIndex)
-			encodeOptional(e, v.source, encodeSubmission)
+			e.String(v.job.Status)
+			e.String(v.job.StatusDescription)
+			e.Bool(v.job.Stable)
+			e.Uint(v.job.ModifyIndex)
+			codec.EncodeOptional(e, v.source, encodeSubmission)
 			s.versions[v.spec] = uint64(len(s.versions))
 		}
 		job++
 	}
 }
 
-func (l *loader) loadVersion(d *decoder) {
-	number := d.uint()
+func (l *loader) loadVersion(d *codec.Decoder) {
+	number := d.Uint()
 	spec := decodeJob(d)
-	if number >= uint64(len(l.jobs)) || d.err != nil {
-		d.fail("a version of job %d of %d", number, len(l.jobs))
+	if number >= uint64(len(l.jobs)) || d.Err != nil {
+		d.Fail("a version of job %d of %d", number, len(l.jobs))
 		return
 	}
 	live := *spec
 	spec.VersionTag = nil
-	live.Status = d.string()
-	live.StatusDescription = d.string()
-	live.Stable = d.bool()
-	live.ModifyIndex = d.uint()
+	live.Status = d.String()
+	live.StatusDescription = d.String()
+	live.Stable = d.Bool()
+	live.ModifyIndex = d.Uint()
 	entry := l.jobs[number]
 	if spec.Namespace != entry.key.Namespace || spec.ID != entry.key.ID || entry.version(spec.CreateIndex, spec.Version) != nil {
-		d.fail("version %d of job %q does not belong here", spec.Version, entry.key.ID)
+		d.Fail("version %d of job %q does not belong here", spec.Version, entry.key.ID)
 		return
 	}
-	v := jobVersionEntry{spec: spec, job: &live, source: decodeOptional(d, decodeSubmission)}
+	v := jobVersionEntry{spec: spec, job: &live, source: codec.DecodeOptional(d, decodeSubmission)}
 	entry.versions = append(entry.versions, v)
 	l.w.specOf[spec] = l.w.jobOf[entry.key]
 	l.versions = append(l.versions, &v)

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // RegisterJob stores a job, which must be complete and valid. If its spec equals the stored one,
@@ -69,7 +70,7 @@ func (c *RegisterJob) apply(w *writer) (Result, error) {
 	if entry := w.job(job.Namespace, job.ID); entry != nil {
 		old = entry.job
 	}
-	_, known := w.namespaces.get(job.Namespace)
+	_, known := w.namespaces.Get(job.Namespace)
 	if err := checkJobUpdate(known, old, job); err != nil {
 		return Result{}, err
 	}
@@ -229,97 +230,97 @@ func (w *writer) purgeJob(entry *jobEntry) {
 	w.touchJob(entry, jobItself)
 }
 
-func (c *RegisterJob) encode(e *encoder) {
-	e.bytes(c.RequestID)
+func (c *RegisterJob) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
 	encodeJob(e, c.Job)
-	encodeOptional(e, c.Eval, encodeEval)
-	e.bool(c.EnforceIndex)
-	e.uint(c.JobModifyIndex)
-	encodeOptional(e, c.Source, encodeSubmission)
+	codec.EncodeOptional(e, c.Eval, encodeEval)
+	e.Bool(c.EnforceIndex)
+	e.Uint(c.JobModifyIndex)
+	codec.EncodeOptional(e, c.Source, encodeSubmission)
 }
 
-func (c *RegisterJob) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
+func (c *RegisterJob) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
 	c.Job = decodeJob(d)
-	c.Eval = decodeOptional(d, decodeEval)
-	c.EnforceIndex = d.bool()
-	c.JobModifyIndex = d.uint()
-	c.Source = decodeOptional(d, decodeSubmission)
+	c.Eval = codec.DecodeOptional(d, decodeEval)
+	c.EnforceIndex = d.Bool()
+	c.JobModifyIndex = d.Uint()
+	c.Source = codec.DecodeOptional(d, decodeSubmission)
 }
 
-func encodeSubmission(e *encoder, s *Submission) {
-	e.bytes(s.Source)
-	e.string(s.Format)
-	encodeMap(e, s.VariableFlags, e.bytes)
-	e.bytes(s.Variables)
+func encodeSubmission(e *codec.Encoder, s *Submission) {
+	e.Bytes(s.Source)
+	e.String(s.Format)
+	codec.EncodeMap(e, s.VariableFlags, e.Bytes)
+	e.Bytes(s.Variables)
 }
 
-func decodeSubmission(d *decoder, s *Submission) {
-	s.Source = string(d.bytes())
-	s.Format = d.string()
-	s.VariableFlags = decodeMap(d, func() string { return string(d.bytes()) })
-	s.Variables = string(d.bytes())
+func decodeSubmission(d *codec.Decoder, s *Submission) {
+	s.Source = string(d.Bytes())
+	s.Format = d.String()
+	s.VariableFlags = codec.DecodeMap(d, func() string { return string(d.Bytes()) })
+	s.Variables = string(d.Bytes())
 }
 
-func (c *DeregisterJob) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.string(c.Namespace)
-	e.string(c.ID)
-	e.bool(c.Purge)
-	encodeOptional(e, c.Eval, encodeEval)
+func (c *DeregisterJob) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.String(c.Namespace)
+	e.String(c.ID)
+	e.Bool(c.Purge)
+	codec.EncodeOptional(e, c.Eval, encodeEval)
 	if c.JobModifyIndex > 0 {
-		e.uint(c.JobModifyIndex)
+		e.Uint(c.JobModifyIndex)
 	}
 }
 
-func (c *DeregisterJob) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Namespace = d.string()
-	c.ID = d.string()
-	c.Purge = d.bool()
-	c.Eval = decodeOptional(d, decodeEval)
+func (c *DeregisterJob) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Namespace = d.String()
+	c.ID = d.String()
+	c.Purge = d.Bool()
+	c.Eval = codec.DecodeOptional(d, decodeEval)
 	if c.hasModifyIndex {
-		c.JobModifyIndex, c.hasModifyIndex = d.uint(), false
+		c.JobModifyIndex, c.hasModifyIndex = d.Uint(), false
 	}
 }
 
 func (sn *Snapshot) saveJobs(s *saver) {
-	for key, number := range sn.jobNumbers.all() {
-		entry := sn.jobs.at(number)
+	for key, number := range sn.jobNumbers.All() {
+		entry := sn.jobs.At(number)
 		e := s.item(0)
-		e.string(key.Namespace)
-		e.string(key.ID)
-		e.bool(entry.job != nil)
+		e.String(key.Namespace)
+		e.String(key.ID)
+		e.Bool(entry.job != nil)
 		for _, index := range entry.changed {
-			e.uint(index)
+			e.Uint(index)
 		}
 		if s.format >= 2 {
-			encodeOptional(e, entry.launches, encodeLaunches)
+			codec.EncodeOptional(e, entry.launches, encodeLaunches)
 		}
 		if s.format >= 3 {
-			encodeMap(e, entry.scaling, func(events []cluster.ScalingEvent) { encodeScalingEvents(e, events) })
+			codec.EncodeMap(e, entry.scaling, func(events []cluster.ScalingEvent) { encodeScalingEvents(e, events) })
 		}
 	}
 }
 
-func (l *loader) loadJob(d *decoder) {
-	key := cluster.JobKey{Namespace: d.string(), ID: d.string()}
-	present := d.bool()
-	if _, ok := l.w.jobOf[key]; ok || d.err != nil {
-		d.fail("duplicate job %q", key.ID)
+func (l *loader) loadJob(d *codec.Decoder) {
+	key := cluster.JobKey{Namespace: d.String(), ID: d.String()}
+	present := d.Bool()
+	if _, ok := l.w.jobOf[key]; ok || d.Err != nil {
+		d.Fail("duplicate job %q", key.ID)
 		return
 	}
 	entry := l.w.jobForWrite(key.Namespace, key.ID)
 	for i := range entry.changed {
-		entry.changed[i] = d.uint()
+		entry.changed[i] = d.Uint()
 	}
-	if d.version >= 2 {
-		entry.launches = decodeOptional(d, decodeLaunches)
+	if d.Version >= 2 {
+		entry.launches = codec.DecodeOptional(d, decodeLaunches)
 	}
-	if d.version >= 3 {
-		entry.scaling = decodeMap(d, func() []cluster.ScalingEvent { return decodeScalingEvents(d) })
+	if d.Version >= 3 {
+		entry.scaling = codec.DecodeMap(d, func() []cluster.ScalingEvent { return decodeScalingEvents(d) })
 	}
 	l.jobs, l.present = append(l.jobs, entry), append(l.present, present)
 }

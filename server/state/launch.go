@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // LaunchJob launches a periodic or parameterized job. It atomically stores the child job and the
@@ -161,8 +162,8 @@ func (w *writer) initSchedule(entry *jobEntry, old *cluster.Job) {
 // carryOverLaunches copies the launch history of jobs that exist in both states, so that past
 // launches do not run again.
 func (w *writer) carryOverLaunches(from *writer) {
-	for key, number := range from.jobNumbers.all() {
-		known, entry := from.jobs.at(number), w.job(key.Namespace, key.ID)
+	for key, number := range from.jobNumbers.All() {
+		known, entry := from.jobs.At(number), w.job(key.Namespace, key.ID)
 		if known.job == nil || known.launches == nil || entry == nil || entry.job == nil || entry.launches == nil ||
 			entry.job.CreateIndex != known.job.CreateIndex || !sameSchedule(entry.job.Periodic, known.job.Periodic) {
 			continue
@@ -219,9 +220,9 @@ func (w *writer) touchParent(j *cluster.Job) {
 // indexPeriodic maintains the index of jobs that are launched on a schedule.
 func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
 	if entry.job != nil && entry.job.ByClock() && entry.launches != nil {
-		w.periodic.set(entry.key, number)
-	} else if _, listed := w.periodic.get(entry.key); listed {
-		w.periodic.remove(entry.key)
+		w.periodic.Set(entry.key, number)
+	} else if _, listed := w.periodic.Get(entry.key); listed {
+		w.periodic.Delete(entry.key)
 	}
 }
 
@@ -229,11 +230,11 @@ func (w *writer) indexPeriodic(number uint32, entry *jobEntry) {
 func (c *stateData) childJobs(namespace, id string) iter.Seq[*cluster.Job] {
 	prefix := id + "/"
 	return func(yield func(*cluster.Job) bool) {
-		for key, number := range c.jobNumbers.from(cluster.JobKey{Namespace: namespace, ID: prefix}) {
+		for key, number := range c.jobNumbers.From(cluster.JobKey{Namespace: namespace, ID: prefix}) {
 			if key.Namespace != namespace || !strings.HasPrefix(key.ID, prefix) {
 				return
 			}
-			if job := c.jobs.at(number).job; job != nil && job.ParentID == id && !yield(job) {
+			if job := c.jobs.At(number).job; job != nil && job.ParentID == id && !yield(job) {
 				return
 			}
 		}
@@ -257,39 +258,39 @@ func (sn *Snapshot) Launches(namespace, id string) *cluster.Launches {
 // launch history.
 func (sn *Snapshot) ByClock() iter.Seq2[*cluster.Job, *cluster.Launches] {
 	return func(yield func(*cluster.Job, *cluster.Launches) bool) {
-		for _, number := range sn.periodic.all() {
-			if entry := sn.jobs.at(number); !yield(entry.job, entry.launches) {
+		for _, number := range sn.periodic.All() {
+			if entry := sn.jobs.At(number); !yield(entry.job, entry.launches) {
 				return
 			}
 		}
 	}
 }
 
-func (c *LaunchJob) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.string(c.Namespace)
-	e.string(c.ParentID)
-	e.uint(c.CreateIndex)
-	e.bool(c.Job != nil)
+func (c *LaunchJob) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.String(c.Namespace)
+	e.String(c.ParentID)
+	e.Uint(c.CreateIndex)
+	e.Bool(c.Job != nil)
 	if c.Job != nil {
 		encodeJob(e, c.Job)
 	}
-	encodeOptional(e, c.Eval, encodeEval)
-	encodeOptional(e, c.Launches, encodeLaunches)
+	codec.EncodeOptional(e, c.Eval, encodeEval)
+	codec.EncodeOptional(e, c.Launches, encodeLaunches)
 }
 
-func (c *LaunchJob) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Namespace = d.string()
-	c.ParentID = d.string()
-	c.CreateIndex = d.uint()
-	if d.bool() {
+func (c *LaunchJob) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Namespace = d.String()
+	c.ParentID = d.String()
+	c.CreateIndex = d.Uint()
+	if d.Bool() {
 		c.Job = decodeJob(d)
 	}
-	c.Eval = decodeOptional(d, decodeEval)
-	c.Launches = decodeOptional(d, decodeLaunches)
+	c.Eval = codec.DecodeOptional(d, decodeEval)
+	c.Launches = codec.DecodeOptional(d, decodeLaunches)
 }
 
-func encodeLaunches(e *encoder, l *cluster.Launches) { e.json(l) }
-func decodeLaunches(d *decoder, l *cluster.Launches) { d.json(l) }
+func encodeLaunches(e *codec.Encoder, l *cluster.Launches) { e.JSON(l) }
+func decodeLaunches(d *codec.Decoder, l *cluster.Launches) { d.JSON(l) }

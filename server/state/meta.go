@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // SetMeta sets a meta key.
@@ -40,7 +41,7 @@ func (c *SetMeta) request() string  { return "" }
 func (c *SwapMeta) request() string { return c.RequestID }
 
 func (c *SetMeta) apply(w *writer) (Result, error) {
-	if _, ok := w.meta.get(c.Key); ok && c.Create {
+	if _, ok := w.meta.Get(c.Key); ok && c.Create {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "set %q: it is already set", c.Key)
 	}
 	w.setMeta(c.Key, c.Value)
@@ -49,7 +50,7 @@ func (c *SetMeta) apply(w *writer) (Result, error) {
 
 func (c *SwapMeta) apply(w *writer) (Result, error) {
 	for _, s := range c.Swaps {
-		entry, exists := w.meta.get(s.Key)
+		entry, exists := w.meta.Get(s.Key)
 		if exists != (s.Old != nil) || exists && !bytes.Equal(entry.value, s.Old) {
 			return Result{}, cluster.Errorf(cluster.CodeConflict, "update %q: it was modified concurrently", s.Key)
 		}
@@ -65,62 +66,62 @@ func (w *writer) setMeta(key string, value []byte) {
 	w.touched.add(MetaKey(key))
 	value = slices.Clone(value)
 	if !isRestorePart(key) {
-		was, _ := w.meta.get(key)
+		was, _ := w.meta.Get(key)
 		w.recordChange(Change{Object: Fact(key), Gone: value == nil, Values: &Values{was.value, value}})
 	}
 	if key == MetaTrackedVersions {
 		w.trackedVersions = parseTrackedVersions(value)
 	}
 	if value == nil {
-		w.meta.remove(key)
+		w.meta.Delete(key)
 		w.markRemoved(Meta)
 		return
 	}
-	w.meta.set(key, metaEntry{value, w.index})
+	w.meta.Set(key, metaEntry{value, w.index})
 	w.markChanged(Meta)
 }
 
-func (c *SetMeta) encode(e *encoder) {
-	e.string(c.Key)
+func (c *SetMeta) encode(e *codec.Encoder) {
+	e.String(c.Key)
 	encodeValue(e, c.Value)
-	e.bool(c.Create)
+	e.Bool(c.Create)
 }
 
-func (c *SetMeta) decode(d *decoder) {
-	c.At = d.base
-	c.Key = d.string()
+func (c *SetMeta) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.Key = d.String()
 	c.Value = decodeValue(d)
-	c.Create = d.bool()
+	c.Create = d.Bool()
 }
 
-func (c *SwapMeta) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	encodeSlice(e, c.Swaps, func(s *MetaSwap) {
-		e.string(s.Key)
+func (c *SwapMeta) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	codec.EncodeSlice(e, c.Swaps, func(s *MetaSwap) {
+		e.String(s.Key)
 		encodeValue(e, s.Old)
 		encodeValue(e, s.New)
 	})
 }
 
-func (c *SwapMeta) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Swaps = decodeSlice(d, func(s *MetaSwap) {
-		s.Key = d.string()
+func (c *SwapMeta) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Swaps = codec.DecodeSlice(d, func(s *MetaSwap) {
+		s.Key = d.String()
 		s.Old = decodeValue(d)
 		s.New = decodeValue(d)
 	})
 }
 
 // encodeValue writes a meta value, distinguishing empty from nil.
-func encodeValue(e *encoder, value []byte) {
-	e.bool(value != nil)
-	e.bytes(string(value))
+func encodeValue(e *codec.Encoder, value []byte) {
+	e.Bool(value != nil)
+	e.Bytes(string(value))
 }
 
-func decodeValue(d *decoder) []byte {
-	set := d.bool()
-	value := d.bytes()
+func decodeValue(d *codec.Decoder) []byte {
+	set := d.Bool()
+	value := d.Bytes()
 	if !set {
 		return nil
 	}
@@ -128,18 +129,18 @@ func decodeValue(d *decoder) []byte {
 }
 
 func (sn *Snapshot) saveMeta(s *saver) {
-	for key, entry := range sn.meta.all() {
+	for key, entry := range sn.meta.All() {
 		e := s.item(0)
-		e.string(key)
-		e.bytes(string(entry.value))
-		e.uint(entry.index)
+		e.String(key)
+		e.Bytes(string(entry.value))
+		e.Uint(entry.index)
 	}
 }
 
-func (l *loader) loadMeta(d *decoder) {
-	key := d.string()
-	value := metaEntry{slices.Clone(d.bytes()), d.uint()}
-	l.w.meta.set(key, value)
+func (l *loader) loadMeta(d *codec.Decoder) {
+	key := d.String()
+	value := metaEntry{slices.Clone(d.Bytes()), d.Uint()}
+	l.w.meta.Set(key, value)
 	if key == MetaTrackedVersions {
 		l.w.trackedVersions = parseTrackedVersions(value.value)
 	}

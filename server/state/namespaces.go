@@ -2,7 +2,10 @@
 
 package state
 
-import "github.com/cluster/cluster/cluster"
+import (
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
+)
 
 // UpsertNamespace creates or changes a namespace.
 type UpsertNamespace struct {
@@ -28,10 +31,10 @@ func (c *DeleteNamespace) request() string { return c.RequestID }
 func (c *UpsertNamespace) apply(w *writer) (Result, error) {
 	next := *c.Namespace
 	next.CreateIndex, next.ModifyIndex = w.index, w.index
-	if old, ok := w.namespaces.get(next.Name); ok {
+	if old, ok := w.namespaces.Get(next.Name); ok {
 		next.CreateIndex = old.CreateIndex
 	}
-	w.namespaces.set(next.Name, &next)
+	w.namespaces.Set(next.Name, &next)
 	w.markChanged(Namespaces)
 	w.touched.add(NamespaceKey(next.Name))
 	w.recordChange(Change{Object: &next})
@@ -42,16 +45,16 @@ func (c *DeleteNamespace) apply(w *writer) (Result, error) {
 	if c.Name == cluster.DefaultNamespace {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: the default namespace cannot be deleted", c.Name)
 	}
-	old, ok := w.namespaces.get(c.Name)
+	old, ok := w.namespaces.Get(c.Name)
 	if !ok {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "Namespace not found")
 	}
 	var dead []string
-	for key, number := range w.jobNumbers.from(cluster.JobKey{Namespace: c.Name}) {
+	for key, number := range w.jobNumbers.From(cluster.JobKey{Namespace: c.Name}) {
 		if key.Namespace != c.Name {
 			break
 		}
-		entry := w.jobs.at(number)
+		entry := w.jobs.At(number)
 		if entry.job != nil && entry.job.Status != cluster.JobStatusDead {
 			return Result{}, cluster.Errorf(cluster.CodeRejected, "delete namespace %q: job %q is %s: stop it first", c.Name, key.ID, entry.job.Status)
 		}
@@ -66,7 +69,7 @@ func (c *DeleteNamespace) apply(w *writer) (Result, error) {
 		}
 	}
 	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.Namespace == c.Name })
-	w.namespaces.remove(c.Name)
+	w.namespaces.Delete(c.Name)
 	w.markRemoved(Namespaces)
 	w.touched.add(NamespaceKey(c.Name))
 	w.recordChange(Change{Object: old, Gone: true})
@@ -81,26 +84,26 @@ func (c *UpsertNamespace) version() byte {
 	return 1
 }
 
-func (c *UpsertNamespace) encode(e *encoder) {
-	e.bytes(c.RequestID)
+func (c *UpsertNamespace) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
 	encodeNamespace(e, c.Namespace)
 }
 
-func (c *UpsertNamespace) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
+func (c *UpsertNamespace) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
 	c.Namespace = decodeNamespace(d)
 }
 
-func (c *DeleteNamespace) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.string(c.Name)
+func (c *DeleteNamespace) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.String(c.Name)
 }
 
-func (c *DeleteNamespace) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Name = d.string()
+func (c *DeleteNamespace) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Name = d.String()
 }
 
 func (sn *Snapshot) saveNamespaces(s *saver) {
@@ -109,7 +112,7 @@ func (sn *Snapshot) saveNamespaces(s *saver) {
 	}
 }
 
-func (l *loader) loadNamespace(d *decoder) {
+func (l *loader) loadNamespace(d *codec.Decoder) {
 	ns := decodeNamespace(d)
-	l.w.namespaces.set(ns.Name, ns)
+	l.w.namespaces.Set(ns.Name, ns)
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // RegisterNode stores a node's registration. For a known node, the server-set fields are kept:
@@ -107,7 +108,7 @@ func (w *writer) node(id cluster.ID) *cluster.Node {
 	if !ok {
 		return nil
 	}
-	return w.nodes.at(number).node
+	return w.nodes.At(number).node
 }
 
 // putNode stores a changed node, and adds the event to its history.
@@ -185,27 +186,27 @@ func (w *writer) deleteNode(id cluster.ID) {
 	w.dropNode(id)
 }
 
-func (c *RegisterNode) encode(e *encoder) {
+func (c *RegisterNode) encode(e *codec.Encoder) {
 	encodeNode(e, c.Node)
-	encodeOptional(e, c.Event, encodeNodeEvent)
+	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
 	encodeEvals(e, c.Evals)
 }
 
-func (c *RegisterNode) decode(d *decoder) {
-	c.At = d.base
+func (c *RegisterNode) decode(d *codec.Decoder) {
+	c.At = d.Base
 	c.Node = decodeNode(d)
-	c.Event = decodeOptional(d, decodeNodeEvent)
+	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
 	c.Evals = decodeEvals(d)
 }
 
-func (c *NodeStatus) encode(e *encoder) {
-	e.rawID(c.ID)
-	e.string(c.Status)
-	e.string(c.Description)
-	encodeOptional(e, c.Event, encodeNodeEvent)
+func (c *NodeStatus) encode(e *codec.Encoder) {
+	e.RawID(c.ID)
+	e.String(c.Status)
+	e.String(c.Description)
+	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
 	encodeEvals(e, c.Evals)
 	if c.version() >= 2 {
-		e.uint(c.ModifyIndex)
+		e.Uint(c.ModifyIndex)
 	}
 }
 
@@ -217,50 +218,50 @@ func (c *NodeStatus) version() byte {
 	return 1
 }
 
-func (c *NodeStatus) decode(d *decoder) {
-	c.At = d.base
-	c.ID = d.rawID()
-	c.Status = d.string()
-	c.Description = d.string()
-	c.Event = decodeOptional(d, decodeNodeEvent)
+func (c *NodeStatus) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.ID = d.RawID()
+	c.Status = d.String()
+	c.Description = d.String()
+	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
 	c.Evals = decodeEvals(d)
-	if d.version >= 2 {
-		c.ModifyIndex = d.uint()
+	if d.Version >= 2 {
+		c.ModifyIndex = d.Uint()
 	}
 }
 
-func (c *NodeEligibility) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.rawID(c.ID)
-	e.string(c.Eligibility)
-	encodeOptional(e, c.Event, encodeNodeEvent)
+func (c *NodeEligibility) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.RawID(c.ID)
+	e.String(c.Eligibility)
+	codec.EncodeOptional(e, c.Event, encodeNodeEvent)
 	encodeEvals(e, c.Evals)
 }
 
-func (c *NodeEligibility) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.ID = d.rawID()
-	c.Eligibility = d.string()
-	c.Event = decodeOptional(d, decodeNodeEvent)
+func (c *NodeEligibility) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.ID = d.RawID()
+	c.Eligibility = d.String()
+	c.Event = codec.DecodeOptional(d, decodeNodeEvent)
 	c.Evals = decodeEvals(d)
 }
 
-func (c *DeleteNode) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.rawID(c.ID)
+func (c *DeleteNode) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.RawID(c.ID)
 	encodeEvals(e, c.Evals)
 }
 
-func (c *DeleteNode) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.ID = d.rawID()
+func (c *DeleteNode) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.ID = d.RawID()
 	c.Evals = decodeEvals(d)
 }
 
-func encodeNodeEvent(e *encoder, v *cluster.NodeEvent) { e.json(v) }
-func decodeNodeEvent(d *decoder, v *cluster.NodeEvent) { d.json(v) }
+func encodeNodeEvent(e *codec.Encoder, v *cluster.NodeEvent) { e.JSON(v) }
+func decodeNodeEvent(d *codec.Decoder, v *cluster.NodeEvent) { d.JSON(v) }
 
 // numberedNode is a saved node, as saved allocations refer to it.
 type numberedNode struct {
@@ -269,13 +270,13 @@ type numberedNode struct {
 }
 
 func (sn *Snapshot) saveNodes(s *saver) {
-	for id, number := range sn.nodeNumbers.all() {
-		entry := sn.nodes.at(number)
+	for id, number := range sn.nodeNumbers.All() {
+		entry := sn.nodes.At(number)
 		e := s.item(0)
-		e.rawID(id)
-		encodeOptional(e, entry.node, encodeNode)
-		e.uint(entry.changed)
-		e.uint(entry.allocsChanged)
+		e.RawID(id)
+		codec.EncodeOptional(e, entry.node, encodeNode)
+		e.Uint(entry.changed)
+		e.Uint(entry.allocsChanged)
 		saved := numberedNode{number: uint64(len(s.nodes))}
 		if entry.node != nil {
 			saved.name = entry.node.Name
@@ -284,12 +285,12 @@ func (sn *Snapshot) saveNodes(s *saver) {
 	}
 }
 
-func (l *loader) loadNode(d *decoder) {
-	id := d.rawID()
-	node := decodeOptional(d, func(d *decoder, n *cluster.Node) { *n = *decodeNode(d) })
-	changed, allocsChanged := d.uint(), d.uint()
-	if _, ok := l.w.nodeOf[id]; ok || d.err != nil {
-		d.fail("duplicate node %s", id)
+func (l *loader) loadNode(d *codec.Decoder) {
+	id := d.RawID()
+	node := codec.DecodeOptional(d, func(d *codec.Decoder, n *cluster.Node) { *n = *decodeNode(d) })
+	changed, allocsChanged := d.Uint(), d.Uint()
+	if _, ok := l.w.nodeOf[id]; ok || d.Err != nil {
+		d.Fail("duplicate node %s", id)
 		return
 	}
 	entry := l.w.nodeForWrite(id)

@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // A saved snapshot consists of snapshotMagic, a format version and frames. A frame is a kind byte,
@@ -51,7 +52,7 @@ const (
 var snapshotSections = []struct {
 	kind frameKind
 	save func(*Snapshot, *saver)
-	load func(*loader, *decoder)
+	load func(*loader, *codec.Decoder)
 }{
 	{frameHead, (*Snapshot).saveHead, (*loader).loadHead},
 	{frameNamespaces, (*Snapshot).saveNamespaces, (*loader).loadNamespace},
@@ -86,7 +87,7 @@ type saver struct {
 	out    io.Writer
 	format byte
 	kind   frameKind
-	e      *encoder
+	e      *codec.Encoder
 	items  int
 	frames uint64
 	err    error
@@ -97,12 +98,12 @@ type saver struct {
 
 // item starts an item of the current section and returns the encoder to write it with. time is the
 // item's approximate time.
-func (s *saver) item(time int64) *encoder {
-	if s.e != nil && len(s.e.b) > frameFlushSize {
+func (s *saver) item(time int64) *codec.Encoder {
+	if s.e != nil && len(s.e.Buf) > frameFlushSize {
 		s.flush()
 	}
 	if s.e == nil {
-		s.e = newEncoder(time)
+		s.e = codec.NewEncoder(time)
 	}
 	s.items++
 	return s.e
@@ -112,18 +113,18 @@ func (s *saver) flush() {
 	if s.e == nil || s.err != nil {
 		return
 	}
-	if s.e.err != nil {
-		s.err = s.e.err
+	if s.e.Err != nil {
+		s.err = s.e.Err
 		return
 	}
-	head := binary.AppendVarint(nil, s.e.base)
+	head := binary.AppendVarint(nil, s.e.Base)
 	head = binary.AppendUvarint(head, uint64(s.items))
-	frame := append([]byte{byte(s.kind)}, binary.AppendUvarint(nil, uint64(len(head)+len(s.e.b)))...)
+	frame := append([]byte{byte(s.kind)}, binary.AppendUvarint(nil, uint64(len(head)+len(s.e.Buf)))...)
 	frame = append(frame, head...)
 	sum := crc32.Update(crc32.Checksum([]byte{byte(s.kind)}, castagnoli), castagnoli, head)
-	sum = crc32.Update(sum, castagnoli, s.e.b)
+	sum = crc32.Update(sum, castagnoli, s.e.Buf)
 	tail := binary.LittleEndian.AppendUint32(nil, sum)
-	for _, part := range [][]byte{frame, s.e.b, tail} {
+	for _, part := range [][]byte{frame, s.e.Buf, tail} {
 		if _, err := s.out.Write(part); err != nil {
 			s.err = err
 			return
@@ -187,15 +188,15 @@ func (sn *Snapshot) format() byte {
 		return 4
 	}
 	format := byte(1)
-	for _, number := range sn.jobNumbers.all() {
-		switch entry := sn.jobs.at(number); {
+	for _, number := range sn.jobNumbers.All() {
+		switch entry := sn.jobs.At(number); {
 		case len(entry.scaling) > 0:
 			return 3
 		case entry.launches != nil:
 			format = 2
 		}
 	}
-	for _, r := range sn.requests.all() {
+	for _, r := range sn.requests.All() {
 		if r.result.LaunchID != "" {
 			return 2
 		}
@@ -213,20 +214,20 @@ func tableCountOf(format byte) Table {
 
 func (sn *Snapshot) saveHead(s *saver) {
 	e := s.item(0)
-	e.uint(sn.index)
+	e.Uint(sn.index)
 	known := tableCountOf(s.format)
-	e.uint(uint64(known))
+	e.Uint(uint64(known))
 	for _, t := range sn.tables[:known] {
-		e.uint(t.changed)
-		e.uint(t.removed)
+		e.Uint(t.changed)
+		e.Uint(t.removed)
 	}
 	grows := sn.allocs.isMonotonic()
 	if s.format >= 5 {
-		e.bool(grows)
+		e.Bool(grows)
 	}
 	if grows { // always true in format 4
 		sn.allocs.slotNumbering.encode(e)
 	}
 }
 
-func (sn *Snapshot) saveEnd(s *saver) { s.item(0).uint(s.frames) }
+func (sn *Snapshot) saveEnd(s *saver) { s.item(0).Uint(s.frames) }

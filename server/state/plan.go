@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // CommitPlan applies a plan. Nothing is applied if its job or evaluation has changed since it was
@@ -82,7 +83,7 @@ func (c *CommitPlan) apply(w *writer) (Result, error) {
 // staleReason returns why no part of a plan can be applied, or "".
 func (w *writer) staleReason(p *cluster.Plan, job *jobEntry) string {
 	if !p.Eval.ID.IsZero() {
-		eval, ok := w.evals.get(p.Eval.ID)
+		eval, ok := w.evals.Get(p.Eval.ID)
 		if !ok {
 			return fmt.Sprintf("evaluation %s not found", p.Eval.ID)
 		}
@@ -206,32 +207,32 @@ func (w *writer) setFollowupEval(wait cluster.Wait) {
 	w.replaceAlloc(old, next)
 }
 
-func (c *CommitPlan) encode(e *encoder) {
+func (c *CommitPlan) encode(e *codec.Encoder) {
 	p := &c.Plan
-	e.rawID(c.Seed)
-	e.string(p.Namespace)
-	e.string(p.JobID)
-	e.uint(p.CreateIndex)
-	e.uint(p.Version)
-	e.uint(p.SnapshotIndex)
+	e.RawID(c.Seed)
+	e.String(p.Namespace)
+	e.String(p.JobID)
+	e.Uint(p.CreateIndex)
+	e.Uint(p.Version)
+	e.Uint(p.SnapshotIndex)
 	encodeEval(e, &p.Eval)
 	encodeStops(e, p.Stops)
-	encodeSlice(e, p.Places, func(v *cluster.Placement) { encodePlacement(e, v) })
-	encodeSlice(e, p.Updates, func(u *cluster.Update) {
-		e.rawID(u.ID)
-		e.id(u.DeploymentID)
+	codec.EncodeSlice(e, p.Places, func(v *cluster.Placement) { encodePlacement(e, v) })
+	codec.EncodeSlice(e, p.Updates, func(u *cluster.Update) {
+		e.RawID(u.ID)
+		e.ID(u.DeploymentID)
 		if c.version() >= 4 {
-			e.bool(u.Settled)
+			e.Bool(u.Settled)
 		}
 	})
-	encodeSlice(e, p.Waits, func(w *cluster.Wait) {
-		e.rawID(w.ID)
-		e.id(w.FollowupEvalID)
+	codec.EncodeSlice(e, p.Waits, func(w *cluster.Wait) {
+		e.RawID(w.ID)
+		e.ID(w.FollowupEvalID)
 	})
-	encodeSlice(e, p.Deployments, func(v *cluster.Deployment) { encodeDeployment(e, v) })
+	codec.EncodeSlice(e, p.Deployments, func(v *cluster.Deployment) { encodeDeployment(e, v) })
 	encodeEvals(e, p.Evals)
 	if c.version() >= 2 {
-		encodeIDs(e, p.Unknown)
+		codec.EncodeIDs(e, p.Unknown)
 	}
 	if c.kind() != KindCommitPlan {
 		for i := range p.Places {
@@ -262,27 +263,27 @@ func (c *CommitPlan) version() byte {
 	return 1
 }
 
-func (c *CommitPlan) decode(d *decoder) {
+func (c *CommitPlan) decode(d *codec.Decoder) {
 	p := &c.Plan
-	c.At = d.base
-	c.Seed = d.rawID()
-	p.Namespace = d.string()
-	p.JobID = d.string()
-	p.CreateIndex = d.uint()
-	p.Version = d.uint()
-	p.SnapshotIndex = d.uint()
+	c.At = d.Base
+	c.Seed = d.RawID()
+	p.Namespace = d.String()
+	p.JobID = d.String()
+	p.CreateIndex = d.Uint()
+	p.Version = d.Uint()
+	p.SnapshotIndex = d.Uint()
 	decodeEval(d, &p.Eval)
 	p.Stops = decodeStops(d)
-	p.Places = decodeSlice(d, func(v *cluster.Placement) { decodePlacement(d, v) })
-	p.Updates = decodeSlice(d, func(u *cluster.Update) {
-		u.ID, u.DeploymentID = d.rawID(), d.id()
-		u.Settled = d.version >= 4 && d.bool()
+	p.Places = codec.DecodeSlice(d, func(v *cluster.Placement) { decodePlacement(d, v) })
+	p.Updates = codec.DecodeSlice(d, func(u *cluster.Update) {
+		u.ID, u.DeploymentID = d.RawID(), d.ID()
+		u.Settled = d.Version >= 4 && d.Bool()
 	})
-	p.Waits = decodeSlice(d, func(w *cluster.Wait) { w.ID, w.FollowupEvalID = d.rawID(), d.id() })
-	p.Deployments = decodeSlice(d, func(v *cluster.Deployment) { decodeDeployment(d, v) })
+	p.Waits = codec.DecodeSlice(d, func(w *cluster.Wait) { w.ID, w.FollowupEvalID = d.RawID(), d.ID() })
+	p.Deployments = codec.DecodeSlice(d, func(v *cluster.Deployment) { decodeDeployment(d, v) })
 	p.Evals = decodeEvals(d)
-	if d.version >= 2 {
-		p.Unknown = decodeIDs(d)
+	if d.Version >= 2 {
+		p.Unknown = codec.DecodeIDs(d)
 	}
 	if c.hasGrants {
 		for i := range p.Places {
@@ -303,7 +304,7 @@ const (
 )
 
 // encodePlacement omits Needs, which is derived from the group.
-func encodePlacement(e *encoder, p *cluster.Placement) {
+func encodePlacement(e *codec.Encoder, p *cluster.Placement) {
 	flags := byte(0)
 	if p.KeepVersion {
 		flags |= placeKeepVersion
@@ -323,58 +324,58 @@ func encodePlacement(e *encoder, p *cluster.Placement) {
 	if !p.Like.IsZero() {
 		flags |= placeLike
 	}
-	e.byte(flags)
-	e.id(p.NodeID)
-	e.string(p.TaskGroup)
-	e.int(int64(p.Index))
+	e.Byte(flags)
+	e.ID(p.NodeID)
+	e.String(p.TaskGroup)
+	e.Int(int64(p.Index))
 	encodePorts(e, p.Ports)
-	e.id(p.DeploymentID)
+	e.ID(p.DeploymentID)
 	if flags&placePrevious != 0 {
-		e.rawID(p.Previous)
+		e.RawID(p.Previous)
 	}
 	if flags&placeReschedules != 0 {
 		encodeReschedules(e, p.Reschedules)
 	}
 	if flags&placeClaims != 0 {
-		encodeMap(e, p.Claims, e.id)
+		codec.EncodeMap(e, p.Claims, e.ID)
 	}
 	if flags&placeRole != 0 {
-		e.byte(byte(p.Role))
+		e.Byte(byte(p.Role))
 	}
 	if flags&placeLike != 0 {
-		e.rawID(p.Like)
+		e.RawID(p.Like)
 	}
 }
 
-func decodePlacement(d *decoder, p *cluster.Placement) {
-	flags := d.byte()
+func decodePlacement(d *codec.Decoder, p *cluster.Placement) {
+	flags := d.Byte()
 	p.KeepVersion = flags&placeKeepVersion != 0
-	p.NodeID = d.id()
-	p.TaskGroup = d.string()
-	p.Index = d.int32()
+	p.NodeID = d.ID()
+	p.TaskGroup = d.String()
+	p.Index = d.Int32()
 	p.Ports = decodePorts(d)
-	p.DeploymentID = d.id()
+	p.DeploymentID = d.ID()
 	if flags&placePrevious != 0 {
-		p.Previous = d.rawID()
+		p.Previous = d.RawID()
 	}
 	if flags&placeReschedules != 0 {
 		p.Reschedules = decodeReschedules(d)
 	}
 	if flags&placeClaims != 0 {
-		p.Claims = decodeMap(d, d.id)
+		p.Claims = codec.DecodeMap(d, d.ID)
 	}
 	if flags&placeRole != 0 {
 		p.Role = decodeRole(d)
 	}
 	if flags&placeLike != 0 {
-		p.Like = d.rawID()
+		p.Like = d.RawID()
 	}
 }
 
-func decodeRole(d *decoder) cluster.Role {
-	role := cluster.Role(d.byte())
+func decodeRole(d *codec.Decoder) cluster.Role {
+	role := cluster.Role(d.Byte())
 	if role > cluster.RoleFirst {
-		d.fail("unknown role %d", role)
+		d.Fail("unknown role %d", role)
 	}
 	return role
 }

@@ -418,7 +418,7 @@ func checkInvariants(t *rapid.T, sn *Snapshot) {
 			t.Fatalf("the clock launches %s, of which %+v is remembered", job.ID, launches)
 		}
 	}
-	for key := range sn.services.all() {
+	for key := range sn.services.All() {
 		if service := sn.Service(key.namespace, key.name); service.endpoints.Len() == 0 {
 			t.Fatalf("service %v has no endpoint", key)
 		}

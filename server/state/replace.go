@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // MetaReplaced is a meta key that exists once the state has been restored from a backup. Its index
@@ -60,7 +61,7 @@ func (c *ReplaceState) request() string { return c.RequestID }
 func (c *ReplaceState) apply(w *writer) (Result, error) {
 	parts := make([]io.Reader, c.Parts)
 	for i := range parts {
-		entry, ok := w.meta.get(partKey(c.Name, i))
+		entry, ok := w.meta.Get(partKey(c.Name, i))
 		if !ok {
 			return Result{}, cluster.Errorf(cluster.CodeConflict, "replace state: part %d of %d no longer exists", i+1, c.Parts)
 		}
@@ -102,17 +103,17 @@ func (w *writer) switchTo(next *writer, keep []string) {
 		return false
 	}
 	var gone []string
-	for key := range next.meta.all() {
+	for key := range next.meta.All() {
 		if stays(key) || strings.HasPrefix(key, metaRestorePart) {
 			gone = append(gone, key)
 		}
 	}
 	for _, key := range gone {
-		next.meta.remove(key)
+		next.meta.Delete(key)
 	}
-	for key, entry := range w.meta.all() {
+	for key, entry := range w.meta.All() {
 		if stays(key) {
-			next.meta.set(key, entry)
+			next.meta.Set(key, entry)
 		}
 	}
 	next.carryOverVolumes(w)
@@ -122,23 +123,23 @@ func (w *writer) switchTo(next *writer, keep []string) {
 	*w = *next
 }
 
-func (c *ReplaceState) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.bytes(c.Name)
-	e.uint(uint64(c.Parts))
-	encodeSlice(e, c.Keep, func(k *string) { e.string(*k) })
+func (c *ReplaceState) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.Bytes(c.Name)
+	e.Uint(uint64(c.Parts))
+	codec.EncodeSlice(e, c.Keep, func(k *string) { e.String(*k) })
 	encodeStops(e, c.Stops)
 	encodeEvals(e, c.Evals)
 }
 
-func (c *ReplaceState) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.Name = string(d.bytes())
-	if c.Parts = int(d.uint()); c.Parts < 0 || c.Parts > maxRestoreParts {
-		d.fail("%d parts", c.Parts)
+func (c *ReplaceState) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.Name = string(d.Bytes())
+	if c.Parts = int(d.Uint()); c.Parts < 0 || c.Parts > maxRestoreParts {
+		d.Fail("%d parts", c.Parts)
 	}
-	c.Keep = decodeSlice(d, func(k *string) { *k = d.string() })
+	c.Keep = codec.DecodeSlice(d, func(k *string) { *k = d.String() })
 	c.Stops = decodeStops(d)
 	c.Evals = decodeEvals(d)
 }

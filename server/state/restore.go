@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // Restore replaces the whole state with a saved snapshot and wakes all waiters. If it fails,
@@ -57,7 +58,7 @@ func load(in io.Reader) (*writer, error) {
 		return nil, fmt.Errorf("its format is version %d, but this release supports up to %d: %w", v, formatVersion, ErrNewer)
 	}
 	l := &loader{w: newWriter(), format: head[len(snapshotMagic)]}
-	l.w.namespaces.remove(cluster.DefaultNamespace)
+	l.w.namespaces.Delete(cluster.DefaultNamespace)
 	var frame bytes.Buffer
 	for !l.ended {
 		kind, err := readFrame(r, &frame)
@@ -121,7 +122,7 @@ func (l *loader) loadFrame(kind frameKind, body []byte) error {
 	if err := l.linkPendingFrames(0); err != nil {
 		return err
 	}
-	if err := decodeFrame(kind, body, &decoder{intern: &l.w.intern, version: l.format}, func(d *decoder) { snapshotSections[section].load(l, d) }); err != nil {
+	if err := decodeFrame(kind, body, &codec.Decoder{Interner: &l.w.intern, Version: l.format}, func(d *codec.Decoder) { snapshotSections[section].load(l, d) }); err != nil {
 		return err
 	}
 	l.frames++
@@ -129,20 +130,20 @@ func (l *loader) loadFrame(kind frameKind, body []byte) error {
 }
 
 // decodeFrame reads the items of a frame with a new decoder.
-func decodeFrame(kind frameKind, body []byte, d *decoder, item func(*decoder)) error {
-	d.b = body
-	d.base = d.int()
-	for range d.count() {
-		if d.err != nil {
+func decodeFrame(kind frameKind, body []byte, d *codec.Decoder, item func(*codec.Decoder)) error {
+	d.Buf = body
+	d.Base = d.Int()
+	for range d.Count() {
+		if d.Err != nil {
 			break
 		}
 		item(d)
 	}
-	if d.err == nil && len(d.b) > 0 {
-		d.fail("%d bytes left over", len(d.b))
+	if d.Err == nil && len(d.Buf) > 0 {
+		d.Fail("%d bytes left over", len(d.Buf))
 	}
-	if d.err != nil {
-		return fmt.Errorf("read part of kind %d: %w", kind, d.err)
+	if d.Err != nil {
+		return fmt.Errorf("read part of kind %d: %w", kind, d.Err)
 	}
 	return nil
 }
@@ -163,7 +164,7 @@ func (l *loader) decodeAhead(body []byte) error {
 	nodes, versions, format := l.nodes, l.versions, l.format
 	go func() {
 		defer close(f.done)
-		f.err = decodeFrame(frameAllocs, body, &decoder{intern: new(interner), version: format}, func(d *decoder) {
+		f.err = decodeFrame(frameAllocs, body, &codec.Decoder{Interner: new(codec.Interner), Version: format}, func(d *codec.Decoder) {
 			f.allocs = append(f.allocs, decodeAlloc(d, nodes, versions))
 		})
 	}()
@@ -201,24 +202,24 @@ func (l *loader) storeAlloc(a *cluster.Allocation) error {
 	return nil
 }
 
-func (l *loader) loadHead(d *decoder) {
-	l.w.index = d.uint()
-	known := tableCountOf(d.version)
-	if n := d.uint(); n != uint64(known) {
-		d.fail("%d tables, not %d", n, known)
+func (l *loader) loadHead(d *codec.Decoder) {
+	l.w.index = d.Uint()
+	known := tableCountOf(d.Version)
+	if n := d.Uint(); n != uint64(known) {
+		d.Fail("%d tables, not %d", n, known)
 		return
 	}
 	for i := range l.tables[:known] {
-		l.tables[i] = tableIndex{d.uint(), d.uint()}
+		l.tables[i] = tableIndex{d.Uint(), d.Uint()}
 	}
-	if d.version == 4 || d.version >= 5 && d.bool() {
+	if d.Version == 4 || d.Version >= 5 && d.Bool() {
 		l.w.allocs.slotNumbering.decode(d)
 	}
 }
 
-func (l *loader) loadEnd(d *decoder) {
-	if frames := d.uint(); frames != l.frames {
-		d.fail("%d parts were written, but %d were found", frames, l.frames)
+func (l *loader) loadEnd(d *codec.Decoder) {
+	if frames := d.Uint(); frames != l.frames {
+		d.Fail("%d parts were written, but %d were found", frames, l.frames)
 	}
 	l.ended = true
 }
@@ -226,7 +227,7 @@ func (l *loader) loadEnd(d *decoder) {
 // finish does the checks and indexing that need all sections.
 func (l *loader) finish() (*writer, error) {
 	w := l.w
-	if _, ok := w.namespaces.get(cluster.DefaultNamespace); !ok {
+	if _, ok := w.namespaces.Get(cluster.DefaultNamespace); !ok {
 		return nil, errors.New("the default namespace is missing: the snapshot is corrupt")
 	}
 	for i, entry := range l.jobs {

@@ -8,6 +8,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // serviceKey identifies a service by its namespace and its name in the job. The name starts with
@@ -85,7 +86,7 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 			continue
 		}
 		key, ep := keyOfService(a.Namespace(), service.Name), endpoint{w.allocs.slotOf(a.ID), uint8(i)}
-		entry, ok := w.services.get(key)
+		entry, ok := w.services.Get(key)
 		if ok && entry.changed == w.index { // not published yet
 			if edit(entry.endpoints, ep); entry.endpoints.Len() > 0 {
 				continue
@@ -97,10 +98,10 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 		}
 		all := next()
 		if edit(all, ep); all.Len() > 0 {
-			w.services.set(key, &serviceEntry{endpoints: all, changed: w.index})
+			w.services.Set(key, &serviceEntry{endpoints: all, changed: w.index})
 			w.markChanged(Services)
 		} else {
-			w.services.remove(key)
+			w.services.Delete(key)
 			w.markRemoved(Services)
 		}
 		w.touched.add(key.watchKey())
@@ -108,25 +109,25 @@ func (w *writer) eachService(a *cluster.Allocation, edit func(all *btree.BTreeG[
 }
 
 func (sn *Snapshot) saveServices(s *saver) {
-	for key, entry := range sn.services.all() {
+	for key, entry := range sn.services.All() {
 		if !sn.service(key, entry).hasPassingEndpoint() {
 			continue // release 8048afd does not index such services, and would treat one as corruption
 		}
 		e := s.item(0)
-		e.string(key.namespace)
-		e.string(key.jobName())
-		e.uint(entry.changed)
+		e.String(key.namespace)
+		e.String(key.jobName())
+		e.Uint(entry.changed)
 	}
 }
 
-func (l *loader) loadService(d *decoder) {
-	namespace := d.string()
-	key := keyOfService(namespace, d.string())
-	changed := d.uint()
-	entry, ok := l.w.services.get(key)
+func (l *loader) loadService(d *codec.Decoder) {
+	namespace := d.String()
+	key := keyOfService(namespace, d.String())
+	changed := d.Uint()
+	entry, ok := l.w.services.Get(key)
 	if !ok {
-		d.fail("service %q has no endpoint", key.name)
+		d.Fail("service %q has no endpoint", key.name)
 		return
 	}
-	l.w.services.set(key, &serviceEntry{entry.endpoints, changed})
+	l.w.services.Set(key, &serviceEntry{entry.endpoints, changed})
 }

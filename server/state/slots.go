@@ -1,3 +1,5 @@
+// This file tracks the occupied positions of the allocation table.
+
 package state
 
 import "math/bits"

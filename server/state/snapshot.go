@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/cow"
 )
 
 // Table identifies a type of object. Each table has the index of its last change.
@@ -49,44 +50,44 @@ type Snapshot struct {
 // stateData holds the stored objects and their indexes.
 type stateData struct {
 	allocs      allocTable
-	nodes       vector[nodeEntry]
-	jobs        vector[jobEntry]
-	nodeNumbers *table[cluster.ID, uint32]
-	jobNumbers  *table[cluster.JobKey, uint32]
-	periodic    *table[cluster.JobKey, uint32] // jobs that are launched on a schedule
-	evals       *table[cluster.ID, *cluster.Evaluation]
-	pending     *table[ageKey, *cluster.Evaluation]
-	blocked     *table[ageKey, *cluster.Evaluation]
-	deployments *table[cluster.ID, *cluster.Deployment]
-	active      *table[ageKey, *cluster.Deployment]
-	services    *table[serviceKey, *serviceEntry]
-	namespaces  *table[string, *cluster.Namespace]
-	meta        *table[string, metaEntry]
-	requests    *table[string, requestResult]
-	volumes     *table[cluster.ID, *cluster.Volume]
-	claims      *table[claimKey, *cluster.VolumeClaim]
+	nodes       cow.Vector[nodeEntry]
+	jobs        cow.Vector[jobEntry]
+	nodeNumbers *cow.Map[cluster.ID, uint32]
+	jobNumbers  *cow.Map[cluster.JobKey, uint32]
+	periodic    *cow.Map[cluster.JobKey, uint32] // jobs that are launched on a schedule
+	evals       *cow.Map[cluster.ID, *cluster.Evaluation]
+	pending     *cow.Map[ageKey, *cluster.Evaluation]
+	blocked     *cow.Map[ageKey, *cluster.Evaluation]
+	deployments *cow.Map[cluster.ID, *cluster.Deployment]
+	active      *cow.Map[ageKey, *cluster.Deployment]
+	services    *cow.Map[serviceKey, *serviceEntry]
+	namespaces  *cow.Map[string, *cluster.Namespace]
+	meta        *cow.Map[string, metaEntry]
+	requests    *cow.Map[string, requestResult]
+	volumes     *cow.Map[cluster.ID, *cluster.Volume]
+	claims      *cow.Map[claimKey, *cluster.VolumeClaim]
 }
 
 // freeze returns an immutable copy. The receiver can still be changed.
 func (c *stateData) freeze() stateData {
 	return stateData{
 		allocs:      c.allocs.freeze(),
-		nodes:       c.nodes.freeze(),
-		jobs:        c.jobs.freeze(),
-		nodeNumbers: c.nodeNumbers.freeze(),
-		jobNumbers:  c.jobNumbers.freeze(),
-		periodic:    c.periodic.freeze(),
-		evals:       c.evals.freeze(),
-		pending:     c.pending.freeze(),
-		blocked:     c.blocked.freeze(),
-		deployments: c.deployments.freeze(),
-		active:      c.active.freeze(),
-		services:    c.services.freeze(),
-		namespaces:  c.namespaces.freeze(),
-		meta:        c.meta.freeze(),
-		requests:    c.requests.freeze(),
-		volumes:     c.volumes.freeze(),
-		claims:      c.claims.freeze(),
+		nodes:       c.nodes.Freeze(),
+		jobs:        c.jobs.Freeze(),
+		nodeNumbers: c.nodeNumbers.Freeze(),
+		jobNumbers:  c.jobNumbers.Freeze(),
+		periodic:    c.periodic.Freeze(),
+		evals:       c.evals.Freeze(),
+		pending:     c.pending.Freeze(),
+		blocked:     c.blocked.Freeze(),
+		deployments: c.deployments.Freeze(),
+		active:      c.active.Freeze(),
+		services:    c.services.Freeze(),
+		namespaces:  c.namespaces.Freeze(),
+		meta:        c.meta.Freeze(),
+		requests:    c.requests.Freeze(),
+		volumes:     c.volumes.Freeze(),
+		claims:      c.claims.Freeze(),
 	}
 }
 
@@ -104,19 +105,19 @@ func compareJobKeys(a, b cluster.JobKey) int {
 }
 
 func (sn *Snapshot) job(namespace, id string) *jobEntry {
-	number, ok := sn.jobNumbers.get(cluster.JobKey{Namespace: namespace, ID: id})
+	number, ok := sn.jobNumbers.Get(cluster.JobKey{Namespace: namespace, ID: id})
 	if !ok {
 		return nil
 	}
-	return sn.jobs.at(number)
+	return sn.jobs.At(number)
 }
 
 func (sn *Snapshot) node(id cluster.ID) *nodeEntry {
-	number, ok := sn.nodeNumbers.get(id)
+	number, ok := sn.nodeNumbers.Get(id)
 	if !ok {
 		return nil
 	}
-	return sn.nodes.at(number)
+	return sn.nodes.At(number)
 }
 
 // Job returns the newest version of a job, or nil.
@@ -135,11 +136,11 @@ func (sn *Snapshot) Jobs(namespace, prefix string) iter.Seq[*cluster.Job] {
 		start = cluster.JobKey{}
 	}
 	return func(yield func(*cluster.Job) bool) {
-		for key, number := range sn.jobNumbers.from(start) {
+		for key, number := range sn.jobNumbers.From(start) {
 			if namespace != cluster.AllNamespaces && (key.Namespace != namespace || !strings.HasPrefix(key.ID, prefix)) {
 				return
 			}
-			entry := sn.jobs.at(number)
+			entry := sn.jobs.At(number)
 			if entry.job != nil && strings.HasPrefix(key.ID, prefix) && !yield(entry.job) {
 				return
 			}
@@ -237,19 +238,19 @@ func (sn *Snapshot) JobSummary(namespace, id string) *cluster.JobSummary {
 
 // Eval returns an evaluation, or nil.
 func (sn *Snapshot) Eval(id cluster.ID) *cluster.Evaluation {
-	eval, _ := sn.evals.get(id)
+	eval, _ := sn.evals.Get(id)
 	return eval
 }
 
 // Evals iterates over all evaluations, by ID.
-func (sn *Snapshot) Evals() iter.Seq[*cluster.Evaluation] { return sn.evals.values() }
+func (sn *Snapshot) Evals() iter.Seq[*cluster.Evaluation] { return sn.evals.Values() }
 
 // PendingEvals iterates over the pending evaluations, oldest first. It includes those whose
 // WaitUntil is in the future.
-func (sn *Snapshot) PendingEvals() iter.Seq[*cluster.Evaluation] { return sn.pending.values() }
+func (sn *Snapshot) PendingEvals() iter.Seq[*cluster.Evaluation] { return sn.pending.Values() }
 
 // BlockedEvals iterates over the evaluations that wait for capacity, oldest first.
-func (sn *Snapshot) BlockedEvals() iter.Seq[*cluster.Evaluation] { return sn.blocked.values() }
+func (sn *Snapshot) BlockedEvals() iter.Seq[*cluster.Evaluation] { return sn.blocked.Values() }
 
 // EvalsByJob iterates over a job's evaluations in order of creation, even if the job was purged.
 func (sn *Snapshot) EvalsByJob(namespace, id string) iter.Seq[*cluster.Evaluation] {
@@ -259,7 +260,7 @@ func (sn *Snapshot) EvalsByJob(namespace, id string) iter.Seq[*cluster.Evaluatio
 			return
 		}
 		for _, key := range entry.evals {
-			if eval, ok := sn.evals.get(key.id); ok && !yield(eval) {
+			if eval, ok := sn.evals.Get(key.id); ok && !yield(eval) {
 				return
 			}
 		}
@@ -268,15 +269,15 @@ func (sn *Snapshot) EvalsByJob(namespace, id string) iter.Seq[*cluster.Evaluatio
 
 // Deployment returns a deployment, or nil.
 func (sn *Snapshot) Deployment(id cluster.ID) *cluster.Deployment {
-	d, _ := sn.deployments.get(id)
+	d, _ := sn.deployments.Get(id)
 	return d
 }
 
 // Deployments iterates over all deployments, by ID.
-func (sn *Snapshot) Deployments() iter.Seq[*cluster.Deployment] { return sn.deployments.values() }
+func (sn *Snapshot) Deployments() iter.Seq[*cluster.Deployment] { return sn.deployments.Values() }
 
 // ActiveDeployments iterates over the active deployments, oldest first.
-func (sn *Snapshot) ActiveDeployments() iter.Seq[*cluster.Deployment] { return sn.active.values() }
+func (sn *Snapshot) ActiveDeployments() iter.Seq[*cluster.Deployment] { return sn.active.Values() }
 
 // DeploymentsByJob iterates over a job's deployments, oldest first, even if the job was purged.
 func (sn *Snapshot) DeploymentsByJob(namespace, id string) iter.Seq[*cluster.Deployment] {
@@ -286,7 +287,7 @@ func (sn *Snapshot) DeploymentsByJob(namespace, id string) iter.Seq[*cluster.Dep
 			return
 		}
 		for _, key := range entry.deployments {
-			if d, ok := sn.deployments.get(key.id); ok && !yield(d) {
+			if d, ok := sn.deployments.Get(key.id); ok && !yield(d) {
 				return
 			}
 		}
@@ -310,17 +311,17 @@ func (sn *Snapshot) LatestDeployment(namespace, id string) *cluster.Deployment {
 
 // Namespace returns a namespace, or nil.
 func (sn *Snapshot) Namespace(name string) *cluster.Namespace {
-	ns, _ := sn.namespaces.get(name)
+	ns, _ := sn.namespaces.Get(name)
 	return ns
 }
 
 // Namespaces iterates over the namespaces, by name.
-func (sn *Snapshot) Namespaces() iter.Seq[*cluster.Namespace] { return sn.namespaces.values() }
+func (sn *Snapshot) Namespaces() iter.Seq[*cluster.Namespace] { return sn.namespaces.Values() }
 
 // Metas iterates over the meta keys with the prefix and their values, in key order.
 func (sn *Snapshot) Metas(prefix string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
-		for key, entry := range sn.meta.from(prefix) {
+		for key, entry := range sn.meta.From(prefix) {
 			if !strings.HasPrefix(key, prefix) || !yield(key, entry.value) {
 				return
 			}
@@ -330,14 +331,14 @@ func (sn *Snapshot) Metas(prefix string) iter.Seq2[string, []byte] {
 
 // Meta returns the value of a meta key, or nil.
 func (sn *Snapshot) Meta(key string) []byte {
-	entry, _ := sn.meta.get(key)
+	entry, _ := sn.meta.Get(key)
 	return entry.value
 }
 
 // Answered returns the cached result of an earlier request with the ID, if a command proposed at
 // the given time (Unix nanoseconds) would get that result.
 func (sn *Snapshot) Answered(request string, at int64) (Result, bool) {
-	old, ok := sn.requests.get(request)
+	old, ok := sn.requests.Get(request)
 	if !ok || request == "" || at-old.at >= RequestWindow {
 		return Result{}, false
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/cow"
 )
 
 // Alloc returns an allocation, or nil.
@@ -112,8 +113,8 @@ type Usage struct {
 // Usages iterates over the nodes by ID, each with its usage.
 func (sn *Snapshot) Usages() iter.Seq2[*cluster.Node, Usage] {
 	return func(yield func(*cluster.Node, Usage) bool) {
-		for _, number := range sn.nodeNumbers.all() {
-			entry := sn.nodes.at(number)
+		for _, number := range sn.nodeNumbers.All() {
+			entry := sn.nodes.At(number)
 			if entry.node != nil && !yield(entry.node, Usage{entry.used, entry.ports, entry.units, entry.addressPorts}) {
 				return
 			}
@@ -166,7 +167,7 @@ func (sn *Snapshot) Services(namespace string) iter.Seq[*Service] {
 		start = serviceKey{}
 	}
 	return func(yield func(*Service) bool) {
-		for key, entry := range sn.services.from(start) {
+		for key, entry := range sn.services.From(start) {
 			if namespace != cluster.AllNamespaces && key.namespace != namespace {
 				return
 			}
@@ -191,7 +192,7 @@ func (sn *Snapshot) ServicesCalled(namespace, name string) iter.Seq[*Service] {
 // unresolvedServices iterates over the services whose names only nodes can interpolate.
 func (sn *Snapshot) unresolvedServices(namespace string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
-		for key, entry := range sn.services.from(serviceKey{namespace, unresolvedPrefix}) {
+		for key, entry := range sn.services.From(serviceKey{namespace, unresolvedPrefix}) {
 			if key.namespace != namespace || !strings.HasPrefix(key.name, unresolvedPrefix) || !yield(sn.service(key, entry)) {
 				return
 			}
@@ -202,7 +203,7 @@ func (sn *Snapshot) unresolvedServices(namespace string) iter.Seq[*Service] {
 // Service returns a service by its name as written in jobs. A service without endpoints is empty.
 func (sn *Snapshot) Service(namespace, name string) *Service {
 	key := keyOfService(namespace, name)
-	entry, ok := sn.services.get(key)
+	entry, ok := sn.services.Get(key)
 	if !ok {
 		return &Service{Namespace: namespace, Name: name, Index: sn.tables[Services].removed}
 	}
@@ -235,14 +236,14 @@ func (p idPrefix) lowestID() (id cluster.ID, ok bool) {
 func (p idPrefix) matches(id cluster.ID) bool { return strings.HasPrefix(id.String(), string(p)) }
 
 // byPrefix returns the values of a table whose ID starts with the text.
-func byPrefix[V any](t *table[cluster.ID, V], text string, keep func(V) bool) []V {
+func byPrefix[V any](t *cow.Map[cluster.ID, V], text string, keep func(V) bool) []V {
 	p := idPrefix(strings.ToLower(text))
 	low, ok := p.lowestID()
 	if !ok {
 		return nil
 	}
 	var found []V
-	for id, value := range t.from(low) {
+	for id, value := range t.From(low) {
 		if !p.matches(id) {
 			break
 		}
@@ -288,10 +289,10 @@ func hasNibbles(a, b cluster.ID, n int) bool {
 
 // NodesByPrefix returns the nodes whose ID starts with the text.
 func (sn *Snapshot) NodesByPrefix(text string) []*cluster.Node {
-	numbers := byPrefix(sn.nodeNumbers, text, func(number uint32) bool { return sn.nodes.at(number).node != nil })
+	numbers := byPrefix(sn.nodeNumbers, text, func(number uint32) bool { return sn.nodes.At(number).node != nil })
 	var nodes []*cluster.Node
 	for _, number := range numbers {
-		nodes = append(nodes, sn.nodes.at(number).node)
+		nodes = append(nodes, sn.nodes.At(number).node)
 	}
 	return nodes
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
 )
 
 // UpsertVolume creates or updates a volume. It fails with CodeConflict if the stored volume has
@@ -49,11 +50,11 @@ func (c *DeleteVolumeClaim) request() string { return c.RequestID }
 
 func (c *UpsertVolume) apply(w *writer) (Result, error) {
 	next := *c.Volume
-	old, exists := w.volumes.get(next.ID)
+	old, exists := w.volumes.Get(next.ID)
 	if exists != (c.Seen != 0) || exists && old.ModifyIndex != c.Seen {
 		return Result{}, cluster.Errorf(cluster.CodeConflict, "write volume %q: it was modified concurrently", next.Name)
 	}
-	if _, known := w.namespaces.get(next.Namespace); !known {
+	if _, known := w.namespaces.Get(next.Namespace); !known {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "write volume %q: namespace %q does not exist", next.Name, next.Namespace)
 	}
 	if other := w.conflictingVolume(&next); other != nil {
@@ -64,7 +65,7 @@ func (c *UpsertVolume) apply(w *writer) (Result, error) {
 		next.CreateIndex, next.CreateTime = old.CreateIndex, old.CreateTime
 	}
 	next.ModifyIndex, next.ModifyTime = w.index, w.at
-	w.volumes.set(next.ID, &next)
+	w.volumes.Set(next.ID, &next)
 	w.markChanged(Volumes)
 	w.touched.add(VolumeKey(next.ID))
 	w.recordChange(Change{Object: &next})
@@ -72,14 +73,14 @@ func (c *UpsertVolume) apply(w *writer) (Result, error) {
 }
 
 func (c *DeleteVolume) apply(w *writer) (Result, error) {
-	v, exists := w.volumes.get(c.ID)
+	v, exists := w.volumes.Get(c.ID)
 	if !exists {
 		return Result{}, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 	}
 	for a := range w.usersOf(v) {
 		return Result{}, cluster.Errorf(cluster.CodeRejected, "delete volume %q: allocation %s of job %q uses it: stop the job first", v.Name, a.ID.Short(), a.JobID())
 	}
-	w.volumes.remove(c.ID)
+	w.volumes.Delete(c.ID)
 	w.dropClaims(func(claim *cluster.VolumeClaim) bool { return claim.VolumeID == c.ID })
 	w.markRemoved(Volumes)
 	w.touched.add(VolumeKey(c.ID))
@@ -119,7 +120,7 @@ func (c *CommitPlan) hasClaims() bool {
 // been moved or deleted since planning.
 func (w *writer) hasClaimedVolumes(place *cluster.Placement) bool {
 	for _, id := range place.Claims {
-		if v, exists := w.volumes.get(id); !id.IsZero() && (!exists || v.State != cluster.VolumeReady || v.NodeID != place.NodeID) {
+		if v, exists := w.volumes.Get(id); !id.IsZero() && (!exists || v.State != cluster.VolumeReady || v.NodeID != place.NodeID) {
 			return false
 		}
 	}
@@ -138,13 +139,13 @@ func (w *writer) bindClaims(c *CommitPlan, position uint32, job *cluster.Job) {
 		if next.VolumeID.IsZero() {
 			next.NodeID = place.NodeID
 		}
-		if old, exists := w.claims.get(claimKeyOf(next)); exists {
+		if old, exists := w.claims.Get(claimKeyOf(next)); exists {
 			if old.VolumeID == next.VolumeID && old.NodeID == next.NodeID {
 				continue
 			}
 			next.ID, next.CreateIndex = old.ID, old.CreateIndex
 		}
-		w.claims.set(claimKeyOf(next), next)
+		w.claims.Set(claimKeyOf(next), next)
 		w.markChanged(Volumes)
 	}
 }
@@ -152,13 +153,13 @@ func (w *writer) bindClaims(c *CommitPlan, position uint32, job *cluster.Job) {
 // dropClaims deletes the matching claims, and reports whether there were any.
 func (w *writer) dropClaims(which func(*cluster.VolumeClaim) bool) bool {
 	var gone []claimKey
-	for key, claim := range w.claims.all() {
+	for key, claim := range w.claims.All() {
 		if which(claim) {
 			gone = append(gone, key)
 		}
 	}
 	for _, key := range gone {
-		w.claims.remove(key)
+		w.claims.Delete(key)
 		w.markRemoved(Volumes)
 	}
 	return len(gone) > 0
@@ -177,21 +178,21 @@ func (w *writer) dropClaimsOf(namespace, job string) {
 // a restore does not roll back the nodes' disks. Volumes that only the restored state has are kept
 // unless they conflict.
 func (w *writer) carryOverVolumes(from *writer) {
-	for id, v := range from.volumes.all() {
-		if ns, exists := from.namespaces.get(v.Namespace); exists {
-			if _, known := w.namespaces.get(v.Namespace); !known {
-				w.namespaces.set(v.Namespace, ns)
+	for id, v := range from.volumes.All() {
+		if ns, exists := from.namespaces.Get(v.Namespace); exists {
+			if _, known := w.namespaces.Get(v.Namespace); !known {
+				w.namespaces.Set(v.Namespace, ns)
 				w.markChanged(Namespaces)
 			}
 		}
 		if other := w.conflictingVolume(v); other != nil {
-			w.volumes.remove(other.ID)
+			w.volumes.Delete(other.ID)
 		}
-		w.volumes.set(id, v)
+		w.volumes.Set(id, v)
 		w.markChanged(Volumes)
 	}
-	for key, claim := range from.claims.all() {
-		w.claims.set(key, claim)
+	for key, claim := range from.claims.All() {
+		w.claims.Set(key, claim)
 		w.markChanged(Volumes)
 	}
 }
@@ -209,7 +210,7 @@ func (c *stateData) conflictingVolume(v *cluster.Volume) *cluster.Volume {
 // volumesOf iterates over the volumes of a namespace (or cluster.AllNamespaces).
 func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 	return func(yield func(*cluster.Volume) bool) {
-		for v := range c.volumes.values() {
+		for v := range c.volumes.Values() {
 			if (namespace == cluster.AllNamespaces || v.Namespace == namespace) && !yield(v) {
 				return
 			}
@@ -220,11 +221,11 @@ func (c *stateData) volumesOf(namespace string) iter.Seq[*cluster.Volume] {
 // usersOf iterates over the non-terminal allocations that may use the volume.
 func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 	return func(yield func(*cluster.Allocation) bool) {
-		number, exists := c.nodeNumbers.get(v.NodeID)
+		number, exists := c.nodeNumbers.Get(v.NodeID)
 		if !exists {
 			return
 		}
-		entry := c.nodes.at(number)
+		entry := c.nodes.At(number)
 		if entry.node != nil {
 			if _, configured := entry.node.HostVolume(v.Name); configured { // a host volume from the node's configuration takes precedence
 				return
@@ -240,7 +241,7 @@ func (c *stateData) usersOf(v *cluster.Volume) iter.Seq[*cluster.Allocation] {
 
 // Volume returns a created or registered volume, or nil.
 func (sn *Snapshot) Volume(id cluster.ID) *cluster.Volume {
-	v, _ := sn.volumes.get(id)
+	v, _ := sn.volumes.Get(id)
 	return v
 }
 
@@ -256,13 +257,13 @@ func (sn *Snapshot) VolumeUsers(v *cluster.Volume) iter.Seq[*cluster.Allocation]
 }
 
 // VolumeClaims iterates over the volume claims by namespace, job, group and allocation index.
-func (sn *Snapshot) VolumeClaims() iter.Seq[*cluster.VolumeClaim] { return sn.claims.values() }
+func (sn *Snapshot) VolumeClaims() iter.Seq[*cluster.VolumeClaim] { return sn.claims.Values() }
 
 // ClaimsOfJob iterates over a job's volume claims.
 func (sn *Snapshot) ClaimsOfJob(job *cluster.Job) iter.Seq[*cluster.VolumeClaim] {
 	return func(yield func(*cluster.VolumeClaim) bool) {
 		of := cluster.JobKey{Namespace: job.Namespace, ID: job.Claimant()}
-		for key, claim := range sn.claims.from(claimKey{job: of}) {
+		for key, claim := range sn.claims.From(claimKey{job: of}) {
 			if key.job != of || !yield(claim) {
 				return
 			}
@@ -270,62 +271,62 @@ func (sn *Snapshot) ClaimsOfJob(job *cluster.Job) iter.Seq[*cluster.VolumeClaim]
 	}
 }
 
-func (c *UpsertVolume) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.json(c.Volume)
-	e.uint(c.Seen)
+func (c *UpsertVolume) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.JSON(c.Volume)
+	e.Uint(c.Seen)
 }
 
-func (c *UpsertVolume) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
+func (c *UpsertVolume) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
 	c.Volume = new(cluster.Volume)
-	d.json(c.Volume)
-	c.Seen = d.uint()
+	d.JSON(c.Volume)
+	c.Seen = d.Uint()
 }
 
-func (c *DeleteVolume) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.rawID(c.ID)
+func (c *DeleteVolume) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.RawID(c.ID)
 }
 
-func (c *DeleteVolume) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.ID = d.rawID()
+func (c *DeleteVolume) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.ID = d.RawID()
 }
 
-func (c *DeleteVolumeClaim) encode(e *encoder) {
-	e.bytes(c.RequestID)
-	e.rawID(c.ID)
+func (c *DeleteVolumeClaim) encode(e *codec.Encoder) {
+	e.Bytes(c.RequestID)
+	e.RawID(c.ID)
 }
 
-func (c *DeleteVolumeClaim) decode(d *decoder) {
-	c.At = d.base
-	c.RequestID = string(d.bytes())
-	c.ID = d.rawID()
+func (c *DeleteVolumeClaim) decode(d *codec.Decoder) {
+	c.At = d.Base
+	c.RequestID = string(d.Bytes())
+	c.ID = d.RawID()
 }
 
 func (sn *Snapshot) saveVolumes(s *saver) {
-	for v := range sn.volumes.values() {
-		s.item(0).json(v)
+	for v := range sn.volumes.Values() {
+		s.item(0).JSON(v)
 	}
 }
 
-func (l *loader) loadVolume(d *decoder) {
+func (l *loader) loadVolume(d *codec.Decoder) {
 	v := new(cluster.Volume)
-	d.json(v)
-	l.w.volumes.set(v.ID, v)
+	d.JSON(v)
+	l.w.volumes.Set(v.ID, v)
 }
 
 func (sn *Snapshot) saveClaims(s *saver) {
-	for claim := range sn.claims.values() {
-		s.item(0).json(claim)
+	for claim := range sn.claims.Values() {
+		s.item(0).JSON(claim)
 	}
 }
 
-func (l *loader) loadClaim(d *decoder) {
+func (l *loader) loadClaim(d *codec.Decoder) {
 	claim := new(cluster.VolumeClaim)
-	d.json(claim)
-	l.w.claims.set(claimKeyOf(claim), claim)
+	d.JSON(claim)
+	l.w.claims.Set(claimKeyOf(claim), claim)
 }

@@ -143,13 +143,13 @@ func (sn *Snapshot) keyIndex(key Key) uint64 {
 		}
 		return sn.tables[Namespaces].removed
 	case keyMeta:
-		if entry, ok := sn.meta.get(key.name.ID); ok {
+		if entry, ok := sn.meta.Get(key.name.ID); ok {
 			return entry.index
 		}
 		return sn.tables[Meta].removed
 	case keyMetas:
 		index := sn.tables[Meta].removed
-		for name, entry := range sn.meta.from(key.name.ID) {
+		for name, entry := range sn.meta.From(key.name.ID) {
 			if !strings.HasPrefix(name, key.name.ID) {
 				break
 			}

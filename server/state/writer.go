@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/state/internal/codec"
+	"github.com/cluster/cluster/server/state/internal/cow"
 )
 
 // RequestWindow is how long the result of a request is cached, in nanoseconds of command time.
@@ -19,7 +21,7 @@ type writer struct {
 	index       uint64
 	at          int64 // time of the command being applied
 	batch       uint64
-	intern      interner
+	intern      codec.Interner
 	touched     changeSet
 	changes     []Change // changes of the entry being applied
 	commandKind Kind     // kind of the command being applied
@@ -69,20 +71,20 @@ func newWriter() *writer {
 		batch: 1,
 		stateData: stateData{
 			allocs:      allocTable{slotNumbering: slotNumbering{mask: ^uint32(0)}},
-			nodeNumbers: newTable[cluster.ID, uint32](compareIDs),
-			jobNumbers:  newTable[cluster.JobKey, uint32](compareJobKeys),
-			periodic:    newTable[cluster.JobKey, uint32](compareJobKeys),
-			evals:       newTable[cluster.ID, *cluster.Evaluation](compareIDs),
-			pending:     newTable[ageKey, *cluster.Evaluation](ageKey.compare),
-			blocked:     newTable[ageKey, *cluster.Evaluation](ageKey.compare),
-			deployments: newTable[cluster.ID, *cluster.Deployment](compareIDs),
-			active:      newTable[ageKey, *cluster.Deployment](ageKey.compare),
-			services:    newTable[serviceKey, *serviceEntry](serviceKey.compare),
-			namespaces:  newTable[string, *cluster.Namespace](strings.Compare),
-			meta:        newTable[string, metaEntry](strings.Compare),
-			requests:    newTable[string, requestResult](strings.Compare),
-			volumes:     newTable[cluster.ID, *cluster.Volume](compareIDs),
-			claims:      newTable[claimKey, *cluster.VolumeClaim](claimKey.compare),
+			nodeNumbers: cow.NewMap[cluster.ID, uint32](compareIDs),
+			jobNumbers:  cow.NewMap[cluster.JobKey, uint32](compareJobKeys),
+			periodic:    cow.NewMap[cluster.JobKey, uint32](compareJobKeys),
+			evals:       cow.NewMap[cluster.ID, *cluster.Evaluation](compareIDs),
+			pending:     cow.NewMap[ageKey, *cluster.Evaluation](ageKey.compare),
+			blocked:     cow.NewMap[ageKey, *cluster.Evaluation](ageKey.compare),
+			deployments: cow.NewMap[cluster.ID, *cluster.Deployment](compareIDs),
+			active:      cow.NewMap[ageKey, *cluster.Deployment](ageKey.compare),
+			services:    cow.NewMap[serviceKey, *serviceEntry](serviceKey.compare),
+			namespaces:  cow.NewMap[string, *cluster.Namespace](strings.Compare),
+			meta:        cow.NewMap[string, metaEntry](strings.Compare),
+			requests:    cow.NewMap[string, requestResult](strings.Compare),
+			volumes:     cow.NewMap[cluster.ID, *cluster.Volume](compareIDs),
+			claims:      cow.NewMap[claimKey, *cluster.VolumeClaim](claimKey.compare),
 		},
 		nodeOf:           make(map[cluster.ID]uint32),
 		jobOf:            make(map[cluster.JobKey]uint32),
@@ -92,7 +94,7 @@ func newWriter() *writer {
 
 		trackedVersions: DefaultTrackedVersions,
 	}
-	w.namespaces.set(cluster.DefaultNamespace, &cluster.Namespace{Name: cluster.DefaultNamespace, Description: "Default shared namespace"})
+	w.namespaces.Set(cluster.DefaultNamespace, &cluster.Namespace{Name: cluster.DefaultNamespace, Description: "Default shared namespace"})
 	return w
 }
 
@@ -111,7 +113,7 @@ func (w *writer) apply(index uint64, commands []Command) []Result {
 func (w *writer) applyCommand(c Command) Result {
 	w.at, w.commandKind = c.at(), causeOf(c)
 	request := c.request()
-	if old, ok := w.requests.get(request); ok && request != "" && w.at-old.at < RequestWindow {
+	if old, ok := w.requests.Get(request); ok && request != "" && w.at-old.at < RequestWindow {
 		old.result.Repeated = true
 		return old.result
 	}
@@ -132,13 +134,13 @@ func (w *writer) cacheResult(request string, result requestResult) {
 		if w.at-age.at < RequestWindow {
 			break
 		}
-		if old, ok := w.requests.get(age.id); ok && old.at == age.at {
-			w.requests.remove(age.id)
+		if old, ok := w.requests.Get(age.id); ok && old.at == age.at {
+			w.requests.Delete(age.id)
 		}
 		expired++
 	}
 	w.requestAges = w.requestAges[expired:]
-	w.requests.set(request, result)
+	w.requests.Set(request, result)
 	age := requestAge{result.at, request}
 	pos, _ := slices.BinarySearchFunc(w.requestAges, age, compareAges)
 	w.requestAges = slices.Insert(w.requestAges, pos, age)
@@ -199,39 +201,39 @@ func (w *writer) publish() *Snapshot {
 	w.batch++
 	clear(w.batchDeployments)
 	sn := &Snapshot{index: w.index, tables: w.tables, allocCount: w.usedSlots.n, stateData: w.stateData.freeze()}
-	if entry, ok := w.meta.get(MetaReplaced); ok {
+	if entry, ok := w.meta.Get(MetaReplaced); ok {
 		sn.restoredAt = entry.index
 	}
 	return sn
 }
 
 func (sn *Snapshot) saveRequests(s *saver) {
-	for id, r := range sn.requests.all() {
+	for id, r := range sn.requests.All() {
 		e := s.item(r.at)
-		e.bytes(id)
-		e.time(r.at)
-		e.uint(r.result.Index)
-		e.uint(r.result.JobModifyIndex)
-		e.rawID(r.result.EvalID)
-		e.bool(r.result.NewVersion)
-		encodeIDs(e, r.result.Unknown)
+		e.Bytes(id)
+		e.Time(r.at)
+		e.Uint(r.result.Index)
+		e.Uint(r.result.JobModifyIndex)
+		e.RawID(r.result.EvalID)
+		e.Bool(r.result.NewVersion)
+		codec.EncodeIDs(e, r.result.Unknown)
 		if s.format >= 2 {
-			e.string(r.result.LaunchID)
+			e.String(r.result.LaunchID)
 		}
 	}
 }
 
-func (l *loader) loadRequest(d *decoder) {
-	id := string(d.bytes())
-	r := requestResult{at: d.time()}
-	r.result.Index = d.uint()
-	r.result.JobModifyIndex = d.uint()
-	r.result.EvalID = d.rawID()
-	r.result.NewVersion = d.bool()
-	r.result.Unknown = decodeIDs(d)
-	if d.version >= 2 {
-		r.result.LaunchID = d.string()
+func (l *loader) loadRequest(d *codec.Decoder) {
+	id := string(d.Bytes())
+	r := requestResult{at: d.Time()}
+	r.result.Index = d.Uint()
+	r.result.JobModifyIndex = d.Uint()
+	r.result.EvalID = d.RawID()
+	r.result.NewVersion = d.Bool()
+	r.result.Unknown = codec.DecodeIDs(d)
+	if d.Version >= 2 {
+		r.result.LaunchID = d.String()
 	}
-	l.w.requests.set(id, r)
+	l.w.requests.Set(id, r)
 	l.w.requestAges = append(l.w.requestAges, requestAge{r.at, id})
 }

@@ -1,0 +1,81 @@
+// Package cow provides the copy-on-write collections behind the state store's immutable snapshots.
+//
+// Each collection has one writer. Freeze returns a cheap copy that never changes and that any
+// number of goroutines can read.
+package cow
+
+import (
+	"iter"
+
+	"github.com/tidwall/btree"
+)
+
+// row is a key with its value.
+type row[K, V any] struct {
+	key   K
+	value V
+}
+
+// Map is an ordered copy-on-write map, for tables of moderate size. Its tree stores pointers,
+// because the compiler then generates one tree for all instantiations. With values it would
+// generate one for each, adding 1.7 MB to the binary.
+type Map[K, V any] struct {
+	tree   *btree.BTreeG[*row[K, V]]
+	frozen *Map[K, V] // the last frozen copy; nil after a change
+}
+
+// NewMap returns an empty Map whose keys are ordered by compare.
+func NewMap[K, V any](compare func(a, b K) int) *Map[K, V] {
+	less := func(a, b *row[K, V]) bool { return compare(a.key, b.key) < 0 }
+	return &Map[K, V]{tree: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true, Degree: 16})}
+}
+
+// Get returns the value of the key, and whether the key exists.
+func (m *Map[K, V]) Get(key K) (V, bool) {
+	if r, ok := m.tree.Get(&row[K, V]{key: key}); ok {
+		return r.value, true
+	}
+	var none V
+	return none, false
+}
+
+// Set stores a value under the key.
+func (m *Map[K, V]) Set(key K, value V) {
+	m.frozen = nil
+	m.tree.Set(&row[K, V]{key, value})
+}
+
+// Delete removes the key, if it exists.
+func (m *Map[K, V]) Delete(key K) {
+	m.frozen = nil
+	m.tree.Delete(&row[K, V]{key: key})
+}
+
+// From iterates in ascending order, starting at the first key that is not below the given one.
+func (m *Map[K, V]) From(key K) iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) {
+		m.tree.Ascend(&row[K, V]{key: key}, func(r *row[K, V]) bool { return yield(r.key, r.value) })
+	}
+}
+
+// All iterates over the keys and values in key order.
+func (m *Map[K, V]) All() iter.Seq2[K, V] {
+	return func(yield func(K, V) bool) {
+		m.tree.Scan(func(r *row[K, V]) bool { return yield(r.key, r.value) })
+	}
+}
+
+// Values iterates over the values in key order.
+func (m *Map[K, V]) Values() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		m.tree.Scan(func(r *row[K, V]) bool { return yield(r.value) })
+	}
+}
+
+// Freeze returns a copy that later changes do not affect. The copy must not be modified.
+func (m *Map[K, V]) Freeze() *Map[K, V] {
+	if m.frozen == nil {
+		m.frozen = &Map[K, V]{tree: m.tree.Copy()}
+	}
+	return m.frozen
+}
