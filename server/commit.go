@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/raftstore"
+	"github.com/cluster/cluster/server/internal/rafttransport"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -29,7 +31,7 @@ const (
 type committer struct {
 	raft           *raft.Raft
 	self           raft.ServerID
-	acks           *leaderAcks
+	acks           *rafttransport.LeaderAcks
 	commands       chan commitRequest
 	verifyRequests chan chan<- verifyResult // requests to verify leadership
 	stopped        chan struct{}            // closed when run has returned
@@ -60,7 +62,7 @@ type verifyResult struct {
 }
 
 func newCommitter(r *raftNode) *committer {
-	return &committer{raft: r.raft, self: r.self, acks: r.transport.acks, commands: make(chan commitRequest), verifyRequests: make(chan chan<- verifyResult), stopped: make(chan struct{})}
+	return &committer{raft: r.raft, self: r.self, acks: r.transport.Acks(), commands: make(chan commitRequest), verifyRequests: make(chan chan<- verifyResult), stopped: make(chan struct{})}
 }
 
 // run serves callers until ctx is done and Raft has completed all submitted commands. It must be
@@ -130,7 +132,7 @@ const ackRecheckInterval = 50 * time.Millisecond
 // verifyLeader waits until a quorum acknowledges this server as the leader. Raft sends the
 // requests, and reports a loss of leadership.
 func (c *committer) verifyLeader() verifyResult {
-	round := c.acks.startRound()
+	round := c.acks.StartRound()
 	for {
 		if err := translateRaftError(c.raft.VerifyLeader().Error()); err != nil {
 			return verifyResult{err: err}
@@ -141,7 +143,7 @@ func (c *committer) verifyLeader() verifyResult {
 		}
 		for recheck := time.After(ackRecheckInterval); recheck != nil; {
 			term := c.raft.CurrentTerm()
-			ok, changed := c.acks.hasQuorum(c.self, servers.Configuration().Servers, round, term)
+			ok, changed := c.acks.HasQuorum(c.self, servers.Configuration().Servers, round, term)
 			if ok {
 				return verifyResult{term: term}
 			}
@@ -211,8 +213,8 @@ func translateRaftError(err error) error {
 		return errBusy
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return errShuttingDown
-	case isUnwritable(err):
-		return cluster.Errorf(cluster.CodeUnavailable, "commit command: %w: %s", err, diskAdvice(err))
+	case raftstore.IsUnwritable(err):
+		return cluster.Errorf(cluster.CodeUnavailable, "commit command: %w: %s", err, raftstore.DiskAdvice(err))
 	}
 	return fmt.Errorf("commit command: %w", err)
 }

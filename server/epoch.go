@@ -4,10 +4,13 @@ package server
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -43,11 +47,10 @@ import (
 var ErrAnew = errors.New("the server is restarting")
 
 const (
-	epochFileName   = "epoch.json" // an epochFile, in the server's directory
-	logFileName     = "raft.db"
-	snapshotDirName = "snapshots"
-	oldEpochPrefix  = "old-epoch-" // prefix of the directories of superseded copies; only the newest is kept
-	metaEpoch       = "epoch"      // meta key of the epoch, as JSON
+	epochFileName  = "epoch.json" // an epochFile, in the server's directory
+	logFileName    = "raft.db"
+	oldEpochPrefix = "old-epoch-" // prefix of the directories of superseded copies; only the newest is kept
+	metaEpoch      = "epoch"      // meta key of the epoch, as JSON
 )
 
 const (
@@ -178,12 +181,12 @@ func (f epochFile) isSuperseded() bool { return f.Known > f.Epoch }
 // were.
 func recoverRaftState(c *Config, transition *epochTransition) error {
 	settings := newRaftConfig(c.Identity.ID(), c.Logger)
-	log, err := openLog(filepath.Join(c.Dir, logFileName), logLockTimeout)
+	log, err := raftstore.OpenLog(filepath.Join(c.Dir, logFileName), raftstore.LockTimeout)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	snapshots, err := openSnapshots(c.Dir, settings.Logger)
+	snapshots, err := raftstore.OpenSnapshots(c.Dir, settings.Logger)
 	if err != nil {
 		return err
 	}
@@ -205,7 +208,7 @@ func moveStateAside(dir string, transition *epochTransition) error {
 	if err := os.MkdirAll(aside, 0o700); err != nil {
 		return fmt.Errorf("move the old state aside: %w", err)
 	}
-	for _, name := range []string{snapshotDirName, logFileName} {
+	for _, name := range []string{raftstore.SnapshotDir, logFileName} {
 		err := os.Rename(filepath.Join(dir, name), filepath.Join(aside, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("move the old state aside: %w", err)
@@ -413,4 +416,35 @@ func (s *Server) storeEpoch(ctx context.Context) error {
 		return fmt.Errorf("write epoch: %w", err)
 	}
 	return nil
+}
+
+// handshakeTimeout is how long the peer may take to send its epoch.
+const handshakeTimeout = 2 * time.Second
+
+// handshake exchanges epochs with the peer. It fails if they differ or this server's copy is
+// superseded.
+func (e *epochStore) handshake(conn net.Conn) error {
+	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
+		return err
+	}
+	file := e.current()
+	local := file.Epoch
+	if _, err := conn.Write(binary.BigEndian.AppendUint64(nil, local)); err != nil {
+		return fmt.Errorf("send epoch: %w", err)
+	}
+	var text [8]byte
+	if _, err := io.ReadFull(conn, text[:]); err != nil {
+		return fmt.Errorf("receive epoch: %w", err)
+	}
+	remote := binary.BigEndian.Uint64(text[:])
+	if err := e.observe(remote); err != nil {
+		return err
+	}
+	if remote != local {
+		return fmt.Errorf("the peer is in epoch %d, but this server is in epoch %d", cluster.EpochNumber(remote), cluster.EpochNumber(local))
+	}
+	if file.isSuperseded() {
+		return fmt.Errorf("this server's state from epoch %d is superseded", cluster.EpochNumber(local))
+	}
+	return conn.SetDeadline(time.Time{})
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
@@ -602,12 +603,12 @@ func shortID(n byte) cluster.ID { return cluster.ID{n} }
 func TestMoveStateAsideIsResumable(t *testing.T) {
 	dir := t.TempDir()
 	purpose := &epochTransition{Epoch: 1 << 32, Aside: oldEpochPrefix + "0-now"}
-	for _, name := range []string{logFileName, snapshotDirName, oldEpochPrefix + "0-before", oldEpochPrefix + "0-now"} {
+	for _, name := range []string{logFileName, raftstore.SnapshotDir, oldEpochPrefix + "0-before", oldEpochPrefix + "0-now"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Rename(filepath.Join(dir, snapshotDirName), filepath.Join(dir, purpose.Aside, snapshotDirName)); err != nil {
+	if err := os.Rename(filepath.Join(dir, raftstore.SnapshotDir), filepath.Join(dir, purpose.Aside, raftstore.SnapshotDir)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {

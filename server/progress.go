@@ -53,7 +53,7 @@ func (s *Server) Progress() Progress {
 	p := Progress{Node: s.config.Identity.ID(), Applied: r.AppliedIndex(), Last: r.LastIndex(), Term: r.CurrentTerm(),
 		Epoch: epoch.Epoch, Known: max(epoch.Known, epoch.Epoch), Leader: s.Leadership().ID, Clock: s.now().UnixNano()}
 	p.StateIndex = s.Snapshot().Index()
-	p.Disk = s.raftNode.logs.diskProblem()
+	p.Disk = s.raftNode.logs.DiskProblem()
 	p.LogTerm, _ = strconv.ParseUint(r.Stats()["last_log_term"], 10, 64)
 	var entry raft.Log
 	if s.raftNode.logs.GetLog(p.Last, &entry) == nil && !entry.AppendedAt.IsZero() {

@@ -19,6 +19,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/raftstore"
+	"github.com/cluster/cluster/server/internal/rafttransport"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -35,21 +37,16 @@ const (
 	// commit index at this interval even when idle. No response of the leader waits for it, and 10
 	// ms cost the leader of three servers 7 % of a core.
 	commitTimeout = 200 * time.Millisecond
-	// retainedSnapshots is the number of snapshots kept, so that an older one can be restored if
-	// the newest is corrupt.
-	retainedSnapshots = 3
-	raftConnPoolSize  = 3
-	// logLockTimeout is how long to wait for a previous agent that is still exiting to release the
-	// log.
-	logLockTimeout = 10 * time.Second
+	// raftConnPoolSize limits the idle connections to each peer.
+	raftConnPoolSize = 3
 )
 
 // raftNode is one server's Raft instance, with its stores and its state machine.
 type raftNode struct {
 	raft      *raft.Raft
-	transport *electionTransport
-	logs      *logStore
-	snapshots *snapshotStore
+	transport *rafttransport.Transport
+	logs      *raftstore.LogStore
+	snapshots *raftstore.SnapshotStore
 	fsm       *raftFSM
 	self      raft.ServerID
 	electable atomic.Bool // the server takes part in elections
@@ -64,7 +61,7 @@ type raftNode struct {
 func openRaftNode(c Config, store *state.Store, epochs *epochStore, electable bool) (*raftNode, error) {
 	settings := newRaftConfig(c.Identity.ID(), c.Logger)
 	settings.HeartbeatTimeout, settings.ElectionTimeout = electionTimeout(electable, false), electionTimeout(electable, false)
-	log, err := openLog(filepath.Join(c.Dir, logFileName), logLockTimeout)
+	log, err := raftstore.OpenLog(filepath.Join(c.Dir, logFileName), raftstore.LockTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -94,9 +91,9 @@ func (r *raftNode) watch(ctx context.Context, log *slog.Logger) error {
 		select {
 		case err := <-r.fsm.fatal:
 			return err
-		case <-r.logs.healthChanged:
-			if writeErr := r.logs.writeError(); writeErr != nil {
-				log.Error("cannot write the Raft log; this server is leaving decisions to the other servers: "+diskAdvice(writeErr), "err", writeErr)
+		case <-r.logs.HealthChanged():
+			if writeErr := r.logs.WriteError(); writeErr != nil {
+				log.Error("cannot write the Raft log; this server is leaving decisions to the other servers: "+raftstore.DiskAdvice(writeErr), "err", writeErr)
 			} else {
 				log.Info("the Raft log is writable again")
 			}
@@ -115,7 +112,7 @@ const noElectionTimeout = 24 * time.Hour
 // enableElections lets a server that was not opened as electable take part in elections.
 func (r *raftNode) enableElections() error {
 	if isOnlyVoter(r.raft, r.self) {
-		r.transport.electNow()
+		r.transport.ElectNow()
 	}
 	r.electable.Store(true)
 	return r.updateElectionTimeout()
@@ -126,7 +123,7 @@ func (r *raftNode) enableElections() error {
 func (r *raftNode) updateElectionTimeout() error {
 	r.configMu.Lock()
 	defer r.configMu.Unlock()
-	wait := electionTimeout(r.electable.Load(), r.logs.writeError() != nil && !isOnlyVoter(r.raft, r.self))
+	wait := electionTimeout(r.electable.Load(), r.logs.WriteError() != nil && !isOnlyVoter(r.raft, r.self))
 	settings := r.raft.ReloadableConfig()
 	settings.HeartbeatTimeout, settings.ElectionTimeout = wait, wait
 	if err := r.raft.ReloadConfig(settings); err != nil {
@@ -149,7 +146,7 @@ func electionTimeout(electable, degraded bool) time.Duration {
 
 func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) error {
 	log := r.logs
-	snapshots, err := openSnapshots(c.Dir, settings.Logger)
+	snapshots, err := raftstore.OpenSnapshots(c.Dir, settings.Logger)
 	if err != nil {
 		return err
 	}
@@ -159,9 +156,9 @@ func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) er
 		return fmt.Errorf("read log: %w", err)
 	}
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &streamLayer{Listener: c.Raft, dialer: c.Dialer, epochs: epochs}, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: settings.Logger,
+		Stream: rafttransport.NewStreamLayer(c.Raft, c.Dialer, epochs.handshake), MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: settings.Logger,
 		ServerAddressProvider: idAddressProvider{}})
-	r.transport = newElectionTransport(network)
+	r.transport = rafttransport.New(network)
 	first := isBootstrapDir(c.Dir) && epochs.current().Epoch == 0 // this server bootstrapped the cluster, which was never recovered
 	self := raft.Server{ID: settings.LocalID, Address: raftAddress(settings.LocalID)}
 	switch {
@@ -180,7 +177,7 @@ func (r *raftNode) start(c Config, settings *raft.Config, epochs *epochStore) er
 		return fmt.Errorf("start raft: %w", err)
 	}
 	if r.electable.Load() && isOnlyVoter(r.raft, r.self) {
-		r.transport.electNow()
+		r.transport.ElectNow()
 	}
 	return nil
 }
@@ -304,68 +301,6 @@ func (f fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 
 // Release does nothing, because a snapshot holds no resources.
 func (fsmSnapshot) Release() {}
-
-// electionTransport is a Raft transport that can make its own server start an election immediately,
-// instead of waiting for a leader that cannot exist. A single-server cluster is then ready several
-// hundred milliseconds earlier. It also limits batch sizes and records followers' acknowledgements.
-type electionTransport struct {
-	*raft.NetworkTransport
-	acks  *leaderAcks
-	inbox chan raft.RPC
-	stop  chan struct{}
-	done  chan struct{}
-}
-
-func newElectionTransport(network *raft.NetworkTransport) *electionTransport {
-	p := &electionTransport{network, newLeaderAcks(), make(chan raft.RPC), make(chan struct{}), make(chan struct{})}
-	go p.forward()
-	return p
-}
-
-// Consumer returns the channel of requests, from peers and from electNow.
-func (t *electionTransport) Consumer() <-chan raft.RPC { return t.inbox }
-
-// forward forwards the requests of peers until Close is called.
-func (t *electionTransport) forward() {
-	defer close(t.done)
-	for {
-		select {
-		case rpc := <-t.NetworkTransport.Consumer():
-			if !t.deliver(rpc) {
-				return
-			}
-		case <-t.stop:
-			return
-		}
-	}
-}
-
-func (t *electionTransport) deliver(rpc raft.RPC) bool {
-	select {
-	case t.inbox <- rpc:
-		return true
-	case <-t.stop:
-		return false
-	}
-}
-
-// electNow makes the server a candidate. It returns when Raft has handled the request.
-func (t *electionTransport) electNow() {
-	reply := make(chan raft.RPCResponse, 1)
-	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
-	if t.deliver(raft.RPC{Command: &raft.TimeoutNowRequest{RPCHeader: header}, RespChan: reply}) {
-		<-reply
-	}
-}
-
-// Close closes the transport. Raft calls it once, after it has shut down.
-func (t *electionTransport) Close() error {
-	err := t.NetworkTransport.Close()
-	t.CloseStreams()
-	close(t.stop)
-	<-t.done
-	return err
-}
 
 // idAddressProvider makes Raft dial servers by ID, so that an address change needs no configuration
 // change.

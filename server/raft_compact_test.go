@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/state"
 )
 
@@ -21,10 +22,10 @@ func TestLogIsTrimmedBySize(t *testing.T) {
 		value = bytes.Repeat([]byte{byte(i)}, size)
 		_, err := a.Apply(t.Context(), &state.SetMeta{At: 1, Key: "large", Value: value})
 		r.must(err)
-		r.eventually("a log within its limit", func() bool { return a.raftNode.logs.size.Load() <= minLogLimit })
+		r.eventually("a log within its limit", func() bool { return a.raftNode.logs.Size() <= raftstore.MinLogLimit })
 	}
-	if _, _, all, err := a.raftNode.logs.measureTail(minLogLimit); !all || err != nil {
-		t.Errorf("the log has more than %d bytes: %v", minLogLimit, err)
+	if _, _, all, err := a.raftNode.logs.MeasureTail(raftstore.MinLogLimit); !all || err != nil {
+		t.Errorf("the log has more than %d bytes: %v", raftstore.MinLogLimit, err)
 	}
 	a.stop()
 	info, err := os.Stat(filepath.Join(r.serverDir(1), logFileName))
@@ -38,7 +39,7 @@ func TestLogIsTrimmedBySize(t *testing.T) {
 
 func TestLogLimitsGrowWithState(t *testing.T) {
 	for _, snapshot := range []int64{0, 1 << 20, 100 << 20} {
-		if limit, keep := logLimits(snapshot); keep <= 0 || limit-keep < snapshot || limit < minLogLimit {
+		if limit, keep := logLimits(snapshot); keep <= 0 || limit-keep < snapshot || limit < raftstore.MinLogLimit {
 			t.Errorf("snapshot of %d bytes: limit %d, keep %d", snapshot, limit, keep)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/backup"
+	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
@@ -165,7 +166,7 @@ func (s *Server) stageIdentity(dir string, found *backup.Contents, old *state.Sn
 
 // stageLog creates a log that starts from the state, with this server as the only voter.
 func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
-	log, err := openLog(filepath.Join(dir, logFileName), logLockTimeout) // create it first: next to a snapshot it would count as lost
+	log, err := raftstore.OpenLog(filepath.Join(dir, logFileName), raftstore.LockTimeout) // create it first: next to a snapshot it would count as lost
 	if err != nil {
 		return err
 	}
@@ -173,7 +174,7 @@ func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
 		return err
 	}
 	settings := newRaftConfig(s.config.Identity.ID(), s.logger)
-	snapshots, err := openSnapshots(dir, settings.Logger)
+	snapshots, err := raftstore.OpenSnapshots(dir, settings.Logger)
 	if err != nil {
 		return err
 	}

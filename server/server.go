@@ -19,6 +19,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -269,7 +270,7 @@ func (s *Server) Leadership() Leadership {
 	if refusal := s.supersededReason(); refusal != "" {
 		return Leadership{Refusal: refusal}
 	}
-	l := Leadership{ID: id, Term: s.leaderContext(), Trouble: s.raftNode.logs.writeError(), Epoch: s.Epoch() + lastRestoreIndex(s.Snapshot())}
+	l := Leadership{ID: id, Term: s.leaderContext(), Trouble: s.raftNode.logs.WriteError(), Epoch: s.Epoch() + lastRestoreIndex(s.Snapshot())}
 	l.Self = l.Term != nil
 	l.Address = s.addressOf(id)
 	switch {
@@ -340,7 +341,7 @@ var errNoLeader = cluster.Errorf(cluster.CodeUnavailable, "No cluster leader")
 // the cause if that is this server's disk.
 func (l Leadership) Leaderless() error {
 	if l.Trouble != nil {
-		return cluster.Errorf(cluster.CodeUnavailable, "No cluster leader: this server cannot write its log: %w: %s", l.Trouble, diskAdvice(l.Trouble))
+		return cluster.Errorf(cluster.CodeUnavailable, "No cluster leader: this server cannot write its log: %w: %s", l.Trouble, raftstore.DiskAdvice(l.Trouble))
 	}
 	return errNoLeader
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/planner"
 	"github.com/cluster/cluster/server/state"
@@ -739,7 +740,7 @@ func TestSnapshotFromNewerVersionIsRejected(t *testing.T) {
 	if err := m.Restore(io.NopCloser(strings.NewReader(string(text)))); !errors.Is(err, state.ErrNewer) {
 		t.Fatalf("restored a newer snapshot: %v", err)
 	}
-	if err := (&raftNode{fsm: m, logs: new(logStore)}).watch(context.Background(), slog.New(slog.DiscardHandler)); !errors.Is(err, state.ErrNewer) {
+	if err := (&raftNode{fsm: m, logs: new(raftstore.LogStore)}).watch(context.Background(), slog.New(slog.DiscardHandler)); !errors.Is(err, state.ErrNewer) {
 		t.Errorf("the server goes on: %v", err)
 	}
 }
@@ -748,7 +749,7 @@ func TestSecondAgentOnSameDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	startServer(t, dir)
-	if _, err := openLog(filepath.Join(dir, "raft.db"), time.Millisecond); err == nil || !strings.Contains(err.Error(), "another agent") {
+	if _, err := raftstore.OpenLog(filepath.Join(dir, "raft.db"), time.Millisecond); err == nil || !strings.Contains(err.Error(), "another agent") {
 		t.Errorf("opened twice: %v", err)
 	}
 }

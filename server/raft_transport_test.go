@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/internal/rafttransport"
 )
 
 // slowStreamLayer is a raft.StreamLayer that connects to itself, limited to speed bytes per second.
@@ -34,7 +35,7 @@ func (l *slowStreamLayer) Addr() net.Addr { return &net.TCPAddr{} }
 func (l *slowStreamLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 	localConn, peer := net.Pipe()
 	l.accepted <- peer
-	return &deadlineConn{Conn: slowConn{localConn, l.speed}}, nil
+	return &rafttransport.DeadlineConn{Conn: slowConn{localConn, l.speed}}, nil
 }
 
 type slowConn struct {
@@ -62,7 +63,7 @@ func TestSlowLinkDeliversAllEntries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				line := &slowStreamLayer{c.speed, make(chan net.Conn, 10), make(chan struct{})}
-				transport := newElectionTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+				transport := rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 					Stream: line, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: raftLogger(slog.New(slog.DiscardHandler))}))
 				received, done := 0, make(chan struct{})
 				go func() {
@@ -135,7 +136,7 @@ func startRaftPair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 	}
 	for i, log := range []raft.LogStore{raft.NewInmemStore(), followers} {
 		server := all.Servers[i]
-		transport := newElectionTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		transport := rafttransport.New(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: meshStreamLayer{lines[server.Address], lines}, MaxPool: raftConnPoolSize, Timeout: 2 * time.Second, Logger: raftLogger(logger)}))
 		id, _ := cluster.ParseID(string(server.ID))
 		settings, votes, snapshots := newRaftConfig(id, logger), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
@@ -149,7 +150,7 @@ func startRaftPair(t *testing.T, followers raft.LogStore) (leader *raft.Raft) {
 		t.Cleanup(func() { one.Shutdown().Error() })
 		if i == 0 {
 			leader = one
-			transport.electNow()
+			transport.ElectNow()
 		}
 	}
 	time.Sleep(10 * time.Second)
@@ -176,24 +177,6 @@ func TestManyLargeEntriesCommitQuickly(t *testing.T) {
 		}
 		if took := time.Since(start); took > time.Second {
 			t.Errorf("it took %v", took)
-		}
-	})
-}
-
-// Without a reader, a write fails after its timeout plus the transfer time of its bytes.
-func TestDeadlineConnTimesOutWithoutReader(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		localConn, peer := net.Pipe()
-		defer peer.Close()
-		conn := &deadlineConn{Conn: localConn}
-		defer conn.Close()
-		start := time.Now()
-		if err := conn.SetDeadline(start.Add(2 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := conn.Write(make([]byte, minBandwidth)); err == nil || time.Since(start) != 3*time.Second {
-			t.Errorf("%v after %v", err, time.Since(start))
 		}
 	})
 }

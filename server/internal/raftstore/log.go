@@ -1,6 +1,6 @@
 // This file implements a Raft log store that survives a full or read-only disk.
 
-package server
+package raftstore
 
 import (
 	"encoding/binary"
@@ -18,19 +18,19 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// logStore is the Raft log store and stable store, in one bbolt file. If the file cannot be
+// LogStore is the Raft log store and stable store, in one bbolt file. If the file cannot be
 // written, because the disk is full or read-only, the server only loses its vote. It keeps reading,
 // and resumes writing as soon as it can.
 //
 // Raft panics if it cannot write its term. A term that cannot be written is therefore kept in
 // memory and written before anything else, so the server never persists a vote or an entry in a
 // term that it could forget. It is safe for concurrent use.
-type logStore struct {
+type LogStore struct {
 	path          string
 	writeErr      atomic.Pointer[error] // error of the last write, or nil if it succeeded
 	healthChanged chan struct{}         // has capacity 1; signaled when writes start or stop failing
 	size          atomic.Int64          // upper bound of the bytes in all entries; compaction corrects it
-	oversized     chan struct{}         // has capacity 1; signaled when size exceeds minLogLimit
+	oversized     chan struct{}         // has capacity 1; signaled when size exceeds MinLogLimit
 
 	mu          sync.RWMutex // guards the fields below; write-locked while the file is reopened
 	file        *raftboltdb.BoltStore
@@ -39,21 +39,24 @@ type logStore struct {
 }
 
 var (
-	_ raft.LogStore    = (*logStore)(nil)
-	_ raft.StableStore = (*logStore)(nil)
+	_ raft.LogStore    = (*LogStore)(nil)
+	_ raft.StableStore = (*LogStore)(nil)
 )
+
+// LockTimeout is how long to wait for a previous agent that is still exiting to release the log.
+const LockTimeout = 10 * time.Second
 
 // currentTermKey is the key under which Raft stores its current term.
 const currentTermKey = "CurrentTerm"
 
-// openLog opens the log file. If another process has it open, openLog waits up to timeout and
+// OpenLog opens the log file. If another process has it open, OpenLog waits up to timeout and
 // verifies the file only afterwards, because a previous agent writes until it exits.
-func openLog(path string, timeout time.Duration) (*logStore, error) {
+func OpenLog(path string, timeout time.Duration) (*LogStore, error) {
 	err := withFileLock(path, timeout, func() error { return checkLog(path) })
 	if err != nil && !errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, fmt.Errorf("open log %s: %w: restore it from a copy, or move the data directory away to start over", path, err)
 	}
-	l := &logStore{path: path, healthChanged: make(chan struct{}, 1), oversized: make(chan struct{}, 1)}
+	l := &LogStore{path: path, healthChanged: make(chan struct{}, 1), oversized: make(chan struct{}, 1)}
 	if err == nil {
 		err = l.openLocked(timeout)
 	}
@@ -64,13 +67,13 @@ func openLog(path string, timeout time.Duration) (*logStore, error) {
 		return nil, fmt.Errorf("open log %s: %w", path, err)
 	}
 	if info, err := os.Stat(path); err == nil {
-		l.addSize(info.Size())
+		l.AddSize(info.Size())
 	}
 	return l, nil
 }
 
 // openLocked opens the file for writing, or read-only if the disk is not writable.
-func (l *logStore) openLocked(timeout time.Duration) error {
+func (l *LogStore) openLocked(timeout time.Duration) error {
 	options := raftboltdb.Options{
 		Path:                    l.path,
 		BoltOptions:             &bolt.Options{Timeout: timeout, NoFreelistSync: true, FreelistType: bolt.FreelistMapType},
@@ -82,7 +85,7 @@ func (l *logStore) openLocked(timeout time.Duration) error {
 		return nil
 	}
 	options.BoltOptions.ReadOnly = true
-	if !isUnwritable(writeErr) || !isInitializedLog(l.path, options.BoltOptions) {
+	if !IsUnwritable(writeErr) || !isInitializedLog(l.path, options.BoltOptions) {
 		return writeErr
 	}
 	file, err := raftboltdb.New(options)
@@ -109,9 +112,9 @@ func isInitializedLog(path string, readOnly *bolt.Options) bool {
 	}) == nil
 }
 
-// isUnwritable reports whether the error comes from a disk that cannot be written but may still be
+// IsUnwritable reports whether the error comes from a disk that cannot be written but may still be
 // readable.
-func isUnwritable(err error) bool {
+func IsUnwritable(err error) bool {
 	for _, cause := range []error{syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO} {
 		if errors.Is(err, cause) {
 			return true
@@ -120,8 +123,8 @@ func isUnwritable(err error) bool {
 	return false
 }
 
-// diskAdvice returns the remedy for a failed disk write, for use in messages.
-func diskAdvice(err error) string {
+// DiskAdvice returns the remedy for a failed disk write, for use in messages.
+func DiskAdvice(err error) string {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return "free some disk space and try again; committed data is safe"
 	}
@@ -129,7 +132,7 @@ func diskAdvice(err error) string {
 }
 
 // recordWrite records the outcome of a write.
-func (l *logStore) recordWrite(err error) {
+func (l *LogStore) recordWrite(err error) {
 	var writeErr *error
 	if err != nil {
 		writeErr = &err
@@ -142,8 +145,8 @@ func (l *logStore) recordWrite(err error) {
 	}
 }
 
-// writeError returns the reason why the log cannot be written, or nil if it can.
-func (l *logStore) writeError() error {
+// WriteError returns the reason why the log cannot be written, or nil if it can.
+func (l *LogStore) WriteError() error {
 	if err := l.writeErr.Load(); err != nil {
 		return *err
 	}
@@ -151,7 +154,7 @@ func (l *logStore) writeError() error {
 }
 
 // write calls do with the file, after writing any pending term.
-func (l *logStore) write(do func(*raftboltdb.BoltStore) error) error {
+func (l *LogStore) write(do func(*raftboltdb.BoltStore) error) error {
 	err := l.resumeWrites()
 	if err == nil {
 		l.mu.RLock()
@@ -163,7 +166,7 @@ func (l *logStore) write(do func(*raftboltdb.BoltStore) error) error {
 }
 
 // resumeWrites reopens a read-only file for writing and writes any pending term.
-func (l *logStore) resumeWrites() error {
+func (l *LogStore) resumeWrites() error {
 	l.mu.RLock()
 	healthy := !l.readOnly && l.pendingTerm == nil
 	l.mu.RUnlock()
@@ -182,7 +185,7 @@ func (l *logStore) resumeWrites() error {
 			return err
 		}
 		if l.readOnly {
-			return l.writeError()
+			return l.WriteError()
 		}
 	}
 	if l.pendingTerm != nil {
@@ -195,7 +198,7 @@ func (l *logStore) resumeWrites() error {
 }
 
 // SetUint64 implements raft.StableStore. Setting the term always succeeds.
-func (l *logStore) SetUint64(key []byte, value uint64) error {
+func (l *LogStore) SetUint64(key []byte, value uint64) error {
 	if string(key) != currentTermKey {
 		return l.write(func(f *raftboltdb.BoltStore) error { return f.SetUint64(key, value) })
 	}
@@ -207,7 +210,7 @@ func (l *logStore) SetUint64(key []byte, value uint64) error {
 }
 
 // GetUint64 implements raft.StableStore.
-func (l *logStore) GetUint64(key []byte) (uint64, error) {
+func (l *LogStore) GetUint64(key []byte) (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if string(key) == currentTermKey && l.pendingTerm != nil {
@@ -217,12 +220,12 @@ func (l *logStore) GetUint64(key []byte) (uint64, error) {
 }
 
 // Set implements raft.StableStore.
-func (l *logStore) Set(key, value []byte) error {
+func (l *LogStore) Set(key, value []byte) error {
 	return l.write(func(f *raftboltdb.BoltStore) error { return f.Set(key, value) })
 }
 
 // Get implements raft.StableStore.
-func (l *logStore) Get(key []byte) ([]byte, error) {
+func (l *LogStore) Get(key []byte) ([]byte, error) {
 	if string(key) == currentTermKey {
 		term, err := l.GetUint64(key)
 		return binary.BigEndian.AppendUint64(nil, term), err
@@ -233,48 +236,51 @@ func (l *logStore) Get(key []byte) ([]byte, error) {
 }
 
 // StoreLog implements raft.LogStore.
-func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
+func (l *LogStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
 // StoreLogs implements raft.LogStore.
-func (l *logStore) StoreLogs(logs []*raft.Log) error {
+func (l *LogStore) StoreLogs(logs []*raft.Log) error {
 	if err := l.write(func(f *raftboltdb.BoltStore) error { return f.StoreLogs(logs) }); err != nil {
 		return err
 	}
 	for _, entry := range logs {
-		l.addSize(int64(len(entry.Data)))
+		l.AddSize(int64(len(entry.Data)))
 	}
 	return nil
 }
 
 // DeleteRange implements raft.LogStore.
-func (l *logStore) DeleteRange(from, to uint64) error {
+func (l *LogStore) DeleteRange(from, to uint64) error {
 	return l.write(func(f *raftboltdb.BoltStore) error { return f.DeleteRange(from, to) })
 }
 
 // FirstIndex implements raft.LogStore.
-func (l *logStore) FirstIndex() (uint64, error) {
+func (l *LogStore) FirstIndex() (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.file.FirstIndex()
 }
 
 // LastIndex implements raft.LogStore.
-func (l *logStore) LastIndex() (uint64, error) {
+func (l *LogStore) LastIndex() (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.file.LastIndex()
 }
 
 // GetLog implements raft.LogStore.
-func (l *logStore) GetLog(index uint64, log *raft.Log) error {
+func (l *LogStore) GetLog(index uint64, log *raft.Log) error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.file.GetLog(index, log)
 }
 
 // Close closes the file.
-func (l *logStore) Close() error {
+func (l *LogStore) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file.Close()
 }
+
+// HealthChanged returns a channel that is signaled when writes start or stop failing.
+func (l *LogStore) HealthChanged() <-chan struct{} { return l.healthChanged }

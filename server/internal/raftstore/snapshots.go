@@ -1,6 +1,6 @@
 // This file implements a Raft snapshot store that can be opened on a read-only disk.
 
-package server
+package raftstore
 
 import (
 	"errors"
@@ -14,10 +14,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotStore holds the Raft snapshots in a server's directory. If the disk is not writable,
+// SnapshotDir is the subdirectory in which Raft keeps its snapshots.
+const SnapshotDir = "snapshots"
+
+// retainedSnapshots is the number of snapshots kept, so that an older one can be restored if the
+// newest is corrupt.
+const retainedSnapshots = 3
+
+// SnapshotStore holds the Raft snapshots in a server's directory. If the disk is not writable,
 // snapshots can still be read, and writing resumes as soon as possible. It is safe for concurrent
 // use.
-type snapshotStore struct {
+type SnapshotStore struct {
 	dir    string
 	logger hclog.Logger
 
@@ -26,10 +33,11 @@ type snapshotStore struct {
 	linkDir string // temporary directory of symlinks that files uses while the disk is not writable, or ""
 }
 
-var _ raft.SnapshotStore = (*snapshotStore)(nil)
+var _ raft.SnapshotStore = (*SnapshotStore)(nil)
 
-func openSnapshots(dir string, logger hclog.Logger) (*snapshotStore, error) {
-	k := &snapshotStore{dir: dir, logger: logger}
+// OpenSnapshots opens the snapshots in the server directory dir, read-only if the disk is not writable.
+func OpenSnapshots(dir string, logger hclog.Logger) (*SnapshotStore, error) {
+	k := &SnapshotStore{dir: dir, logger: logger}
 	files, err := raft.NewFileSnapshotStoreWithLogger(dir, retainedSnapshots, logger)
 	if err == nil {
 		k.files = files
@@ -43,7 +51,7 @@ func openSnapshots(dir string, logger hclog.Logger) (*snapshotStore, error) {
 
 // openReadOnly reads the snapshots through symlinks in a temporary directory, because Raft's store
 // opens only writable directories.
-func (s *snapshotStore) openReadOnly() (err error) {
+func (s *SnapshotStore) openReadOnly() (err error) {
 	for _, parent := range []string{os.TempDir(), "/run", "/dev/shm"} {
 		if s.linkDir, err = os.MkdirTemp(parent, "cluster-snapshots-*"); err == nil {
 			break
@@ -52,7 +60,7 @@ func (s *snapshotStore) openReadOnly() (err error) {
 	if err != nil {
 		return err
 	}
-	subdir, err := filepath.Abs(filepath.Join(s.dir, snapshotDirName))
+	subdir, err := filepath.Abs(filepath.Join(s.dir, SnapshotDir))
 	if err != nil {
 		return err
 	}
@@ -61,7 +69,7 @@ func (s *snapshotStore) openReadOnly() (err error) {
 		return err
 	}
 	for _, snapshot := range entries {
-		from, to := filepath.Join(subdir, snapshot.Name()), filepath.Join(s.linkDir, snapshotDirName, snapshot.Name())
+		from, to := filepath.Join(subdir, snapshot.Name()), filepath.Join(s.linkDir, SnapshotDir, snapshot.Name())
 		files, err := os.ReadDir(from)
 		if err != nil || os.MkdirAll(to, 0o700) != nil {
 			continue // not a snapshot
@@ -77,14 +85,14 @@ func (s *snapshotStore) openReadOnly() (err error) {
 }
 
 // current returns the underlying store.
-func (s *snapshotStore) current() raft.SnapshotStore {
+func (s *SnapshotStore) current() raft.SnapshotStore {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.files
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, at uint64, transport raft.Transport) (raft.SnapshotSink, error) {
+func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, at uint64, transport raft.Transport) (raft.SnapshotSink, error) {
 	if err := s.resumeWrites(); err != nil {
 		return nil, err
 	}
@@ -92,7 +100,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 }
 
 // resumeWrites switches back to the real directory if it is writable again.
-func (s *snapshotStore) resumeWrites() error {
+func (s *SnapshotStore) resumeWrites() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.linkDir == "" {
@@ -108,15 +116,15 @@ func (s *snapshotStore) resumeWrites() error {
 }
 
 // List implements raft.SnapshotStore.
-func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) { return s.current().List() }
+func (s *SnapshotStore) List() ([]*raft.SnapshotMeta, error) { return s.current().List() }
 
 // Open implements raft.SnapshotStore.
-func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s *SnapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return s.current().Open(id)
 }
 
 // Close removes the temporary directory, if there is one.
-func (s *snapshotStore) Close() error {
+func (s *SnapshotStore) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.linkDir == "" {

@@ -1,6 +1,6 @@
 // This file detects a full or failing disk under the Raft log.
 
-package server
+package raftstore
 
 import (
 	"errors"
@@ -12,10 +12,10 @@ import (
 // minFreeSpace is the free space below which a disk counts as full.
 const minFreeSpace = 1 << 20
 
-// diskProblem describes why the log cannot be written and what to do, or returns "". A full disk is
+// DiskProblem describes why the log cannot be written and what to do, or returns "". A full disk is
 // reported even if the last write succeeded: small entries still fit into free pages of the file.
-func (l *logStore) diskProblem() string {
-	dir, err := filepath.Dir(l.path), l.writeError()
+func (l *LogStore) DiskProblem() string {
+	dir, err := filepath.Dir(l.path), l.WriteError()
 	free, known := freeSpace(dir)
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), err == nil && known && free < minFreeSpace:

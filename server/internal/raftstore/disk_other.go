@@ -1,5 +1,5 @@
 //go:build !linux
 
-package server
+package raftstore
 
 func freeSpace(string) (bytes uint64, known bool) { return 0, false }

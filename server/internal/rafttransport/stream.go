@@ -1,12 +1,10 @@
 // This file implements Raft's connections between servers, with an epoch handshake.
 
-package server
+package rafttransport
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"slices"
@@ -19,25 +17,29 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// streamLayer is the raft.StreamLayer over port 4647. Both sides of a connection first send their
+// StreamLayer is the raft.StreamLayer over port 4647. Both sides of a connection first send their
 // epoch, in eight bytes, and continue only if the epochs match. An ALPN name per epoch would also
 // reject the connection, but the older side would not learn why.
-type streamLayer struct {
+type StreamLayer struct {
 	net.Listener
-	dialer *link.Dialer
-	epochs *epochStore
+	dialer    *link.Dialer
+	handshake func(net.Conn) error
 
 	mu       sync.Mutex // guards the fields below
 	accepted map[*handshakeConn]bool
 	closed   bool
 }
 
-// handshakeTimeout is how long the peer may take to send its epoch.
-const handshakeTimeout = 2 * time.Second
+// NewStreamLayer returns a stream layer that accepts connections from the listener and dials with
+// the dialer. handshake exchanges the epochs on each new connection, and rejects it by returning an
+// error.
+func NewStreamLayer(listener net.Listener, dialer *link.Dialer, handshake func(net.Conn) error) *StreamLayer {
+	return &StreamLayer{Listener: listener, dialer: dialer, handshake: handshake}
+}
 
 // Dial opens a Raft connection to another server. The address is the server's ID, which the dialer
 // resolves.
-func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, err := cluster.ParseID(string(address))
 	if err != nil {
 		return nil, fmt.Errorf("connect to server %s: %w", address, err)
@@ -48,21 +50,21 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	if err != nil {
 		return nil, err
 	}
-	if err := s.epochs.handshake(conn); err != nil {
+	if err := s.handshake(conn); err != nil {
 		conn.Close()
 		return nil, fmt.Errorf("connect to server %s: %w", id, err)
 	}
-	return &deadlineConn{Conn: conn}, nil
+	return &DeadlineConn{Conn: conn}, nil
 }
 
 // Accept returns the next connection. The handshake happens on its first read, so that a slow peer
 // does not block others.
-func (s *streamLayer) Accept() (net.Conn, error) {
+func (s *StreamLayer) Accept() (net.Conn, error) {
 	conn, err := s.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	wrapped := &handshakeConn{Conn: conn, stream: s, handshake: sync.OnceValue(func() error { return s.epochs.handshake(conn) })}
+	wrapped := &handshakeConn{Conn: conn, stream: s, handshake: sync.OnceValue(func() error { return s.handshake(conn) })}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -78,7 +80,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 
 // Close closes the listener and all accepted connections, which Raft leaves to the dialing side to
 // close.
-func (s *streamLayer) Close() error {
+func (s *StreamLayer) Close() error {
 	err := s.Listener.Close()
 	s.mu.Lock()
 	s.closed = true
@@ -93,7 +95,7 @@ func (s *streamLayer) Close() error {
 // handshakeConn is an accepted connection that performs the handshake on its first read.
 type handshakeConn struct {
 	net.Conn
-	stream    *streamLayer
+	stream    *StreamLayer
 	handshake func() error
 }
 
@@ -111,32 +113,4 @@ func (c *handshakeConn) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	return c.Conn.Read(p)
-}
-
-// handshake exchanges epochs with the peer. It fails if they differ or this server's copy is
-// superseded.
-func (e *epochStore) handshake(conn net.Conn) error {
-	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
-		return err
-	}
-	file := e.current()
-	local := file.Epoch
-	if _, err := conn.Write(binary.BigEndian.AppendUint64(nil, local)); err != nil {
-		return fmt.Errorf("send epoch: %w", err)
-	}
-	var text [8]byte
-	if _, err := io.ReadFull(conn, text[:]); err != nil {
-		return fmt.Errorf("receive epoch: %w", err)
-	}
-	remote := binary.BigEndian.Uint64(text[:])
-	if err := e.observe(remote); err != nil {
-		return err
-	}
-	if remote != local {
-		return fmt.Errorf("the peer is in epoch %d, but this server is in epoch %d", cluster.EpochNumber(remote), cluster.EpochNumber(local))
-	}
-	if file.isSuperseded() {
-		return fmt.Errorf("this server's state from epoch %d is superseded", cluster.EpochNumber(local))
-	}
-	return conn.SetDeadline(time.Time{})
 }

@@ -1,6 +1,6 @@
 // This file checks the Raft log's bbolt file for corruption before it is opened.
 
-package server
+package raftstore
 
 import (
 	"encoding/binary"
@@ -71,7 +71,7 @@ func checkLog(path string) error {
 // checkMissingLog returns an error if the log should exist. The snapshot directory proves that: it
 // is created after the log and never removed.
 func checkMissingLog(path string) error {
-	if _, err := os.Stat(filepath.Join(filepath.Dir(path), "snapshots")); err == nil {
+	if _, err := os.Stat(filepath.Join(filepath.Dir(path), SnapshotDir)); err == nil {
 		return errors.New("it is missing or empty, although this node was in a cluster")
 	}
 	return nil

@@ -1,4 +1,4 @@
-package server
+package rafttransport
 
 import (
 	"testing"
@@ -12,9 +12,9 @@ func TestLeaderAcksIgnoreStaleResponses(t *testing.T) {
 	servers := []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "c"}, {ID: "d", Suffrage: raft.Nonvoter}}
 	c := newLeaderAcks()
 	before := c.currentRound()
-	question := c.startRound()
-	most := func(term uint64) bool { enough, _ := c.hasQuorum("a", servers, question, term); return enough }
-	_, changed := c.hasQuorum("a", servers, question, 7)
+	question := c.StartRound()
+	most := func(term uint64) bool { enough, _ := c.HasQuorum("a", servers, question, term); return enough }
+	_, changed := c.HasQuorum("a", servers, question, 7)
 	c.recordAck("b", before, 7)
 	if most(7) {
 		t.Error("an answer from before the question is taken for one to it")
@@ -36,7 +36,7 @@ func TestLeaderAcksIgnoreStaleResponses(t *testing.T) {
 	if !most(7) {
 		t.Error("an older answer takes a newer one's place")
 	}
-	if enough, _ := c.hasQuorum("a", servers[:1], c.startRound(), 7); !enough {
+	if enough, _ := c.HasQuorum("a", servers[:1], c.StartRound(), 7); !enough {
 		t.Error("a server that is alone asks others")
 	}
 }

@@ -1,6 +1,6 @@
 // This file tracks followers' acknowledgements, to verify leadership for consistent reads.
 
-package server
+package rafttransport
 
 import (
 	"sync"
@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// leaderAcks records which followers have acknowledged this server as their leader, and in which
+// LeaderAcks records which followers have acknowledged this server as their leader, and in which
 // round. Raft's own check accepts any response, even one that sat in a socket buffer since before
 // the check began. Another server may have become the leader meanwhile, for example while this host
-// was suspended. leaderAcks therefore counts only responses to requests that were sent after a
+// was suspended. LeaderAcks therefore counts only responses to requests that were sent after a
 // round started.
-type leaderAcks struct {
+type LeaderAcks struct {
 	mu       sync.Mutex // guards the fields below
 	round    uint64     // the newest round
 	byServer map[raft.ServerID]leaderAck
@@ -23,12 +23,12 @@ type leaderAcks struct {
 // leaderAck is the round and term of the newest request that a follower has acknowledged.
 type leaderAck struct{ round, term uint64 }
 
-func newLeaderAcks() *leaderAcks {
-	return &leaderAcks{byServer: map[raft.ServerID]leaderAck{}, changed: make(chan struct{})}
+func newLeaderAcks() *LeaderAcks {
+	return &LeaderAcks{byServer: map[raft.ServerID]leaderAck{}, changed: make(chan struct{})}
 }
 
-// startRound starts a verification round and returns its number.
-func (a *leaderAcks) startRound() (round uint64) {
+// StartRound starts a verification round and returns its number.
+func (a *LeaderAcks) StartRound() (round uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.round++
@@ -36,7 +36,7 @@ func (a *leaderAcks) startRound() (round uint64) {
 }
 
 // currentRound returns the round that a request sent now belongs to.
-func (a *leaderAcks) currentRound() (round uint64) {
+func (a *LeaderAcks) currentRound() (round uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.round
@@ -44,7 +44,7 @@ func (a *leaderAcks) currentRound() (round uint64) {
 
 // recordAck records that a server accepted the leader of the term, in response to a request sent in
 // the given round.
-func (a *leaderAcks) recordAck(id raft.ServerID, round, term uint64) {
+func (a *LeaderAcks) recordAck(id raft.ServerID, round, term uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if before := a.byServer[id]; term < before.term || term == before.term && round <= before.round {
@@ -55,9 +55,9 @@ func (a *leaderAcks) recordAck(id raft.ServerID, round, term uint64) {
 	a.changed = make(chan struct{})
 }
 
-// hasQuorum reports whether a quorum of voters, including self, has acknowledged the round in the
+// HasQuorum reports whether a quorum of voters, including self, has acknowledged the round in the
 // given term. The returned channel is closed when the result may have changed.
-func (a *leaderAcks) hasQuorum(self raft.ServerID, servers []raft.Server, round, term uint64) (bool, <-chan struct{}) {
+func (a *LeaderAcks) HasQuorum(self raft.ServerID, servers []raft.Server, round, term uint64) (bool, <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	voters, agree := 0, 0

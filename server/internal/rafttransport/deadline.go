@@ -1,6 +1,6 @@
 // This file adapts Raft's batch sizes and timeouts to slow network links.
 
-package server
+package rafttransport
 
 import (
 	"net"
@@ -32,7 +32,7 @@ func limitBatch(entries []*raft.Log, maxBytes int) []*raft.Log {
 }
 
 // AppendEntries sends the request, possibly with only the leading entries.
-func (t *electionTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
 	request.Entries = limitBatch(request.Entries, maxBatchBytes)
 	round := t.acks.currentRound()
 	err := t.NetworkTransport.AppendEntries(id, target, request, response)
@@ -42,10 +42,10 @@ func (t *electionTransport) AppendEntries(id raft.ServerID, target raft.ServerAd
 	return err
 }
 
-// deadlineConn extends its deadlines by the time that the written bytes take at minBandwidth. Raft
+// DeadlineConn extends its deadlines by the time that the written bytes take at minBandwidth. Raft
 // uses the same timeout for requests of any size, so a server behind a slow link would otherwise
 // receive the same entries repeatedly and never catch up.
-type deadlineConn struct {
+type DeadlineConn struct {
 	net.Conn
 	mu          sync.Mutex // guards the fields below
 	read, write time.Time  // deadlines; zero means none
@@ -53,15 +53,15 @@ type deadlineConn struct {
 }
 
 // SetDeadline implements net.Conn.
-func (c *deadlineConn) SetDeadline(t time.Time) error { return c.set(t, &c.read, &c.write) }
+func (c *DeadlineConn) SetDeadline(t time.Time) error { return c.set(t, &c.read, &c.write) }
 
 // SetReadDeadline implements net.Conn.
-func (c *deadlineConn) SetReadDeadline(t time.Time) error { return c.set(t, &c.read) }
+func (c *DeadlineConn) SetReadDeadline(t time.Time) error { return c.set(t, &c.read) }
 
 // SetWriteDeadline implements net.Conn.
-func (c *deadlineConn) SetWriteDeadline(t time.Time) error { return c.set(t, &c.write) }
+func (c *DeadlineConn) SetWriteDeadline(t time.Time) error { return c.set(t, &c.write) }
 
-func (c *deadlineConn) set(t time.Time, deadlines ...*time.Time) error {
+func (c *DeadlineConn) set(t time.Time, deadlines ...*time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range deadlines {
@@ -71,7 +71,7 @@ func (c *deadlineConn) set(t time.Time, deadlines ...*time.Time) error {
 }
 
 // Write implements net.Conn.
-func (c *deadlineConn) Write(p []byte) (int, error) {
+func (c *DeadlineConn) Write(p []byte) (int, error) {
 	transferTime := time.Duration(len(p)) * time.Second / minBandwidth
 	c.mu.Lock()
 	if now := time.Now(); c.deliveredBy.Before(now) {
@@ -88,7 +88,7 @@ func (c *deadlineConn) Write(p []byte) (int, error) {
 
 // extendLocked extends those of the given deadlines that are set, and applies both deadlines to the
 // connection.
-func (c *deadlineConn) extendLocked(by time.Duration, deadlines ...*time.Time) error {
+func (c *DeadlineConn) extendLocked(by time.Duration, deadlines ...*time.Time) error {
 	for _, d := range deadlines {
 		if !d.IsZero() {
 			*d = d.Add(by)

@@ -1,6 +1,6 @@
 // This file works around a deadlock in Raft's replication pipeline.
 
-package server
+package rafttransport
 
 import (
 	"sync"
@@ -26,7 +26,7 @@ type pipeline struct {
 }
 
 // AppendEntriesPipeline opens a pipeline to a follower.
-func (t *electionTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
