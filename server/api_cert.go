@@ -18,7 +18,12 @@ import (
 
 // Site creates a key and a certificate for this server's HTTPS API; see pki.Authority.Site.
 func (s *Server) Site(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
-	authority, err := s.caKeys.open()
+	return s.ca.issueAPICert(names, addresses, now)
+}
+
+// issueAPICert implements [Server.Site].
+func (ca *caManager) issueAPICert(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error) {
+	authority, err := ca.keys.open()
 	if err != nil {
 		return nil, err
 	}
@@ -30,18 +35,23 @@ func (s *Server) Site(names []string, addresses []net.IP, now time.Time) (*tls.C
 // of a node therefore cannot impersonate a server or another node to users who trust the CA. It
 // must be called on the leader.
 func (s *Server) SiteFor(ctx context.Context, node cluster.ID, key []byte) (*api.SelfSiteResponse, error) {
-	if _, err := s.lookupMember(node); err != nil {
+	return s.ca.issueNodeAPICert(ctx, node, key)
+}
+
+// issueNodeAPICert implements [Server.SiteFor].
+func (ca *caManager) issueNodeAPICert(ctx context.Context, node cluster.ID, key []byte) (*api.SelfSiteResponse, error) {
+	if _, err := ca.lookupMember(node); err != nil {
 		return nil, err
 	}
 	public, err := pki.ParsePublic(key)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "%w", err)
 	}
-	host, err := s.verifiedHost(ctx, node)
+	host, err := ca.verifiedHost(ctx, node)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeOf(err), "issue API certificate for node %s: %w", node, err)
 	}
-	authority, err := s.openForIssuing()
+	authority, err := ca.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
@@ -60,9 +70,9 @@ func (s *Server) SiteFor(ctx context.Context, node cluster.ID, key []byte) (*api
 
 // verifiedHost returns the host at which the node responds. It fails if a server also uses that
 // host.
-func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, error) {
-	address := s.addressOf(node)
-	conn, err := s.config.Dialer.DialAddress(ctx, address, link.ProtocolHTTP1)
+func (ca *caManager) verifiedHost(ctx context.Context, node cluster.ID) (string, error) {
+	address := ca.nodes.addressOf(node)
+	conn, err := ca.nodes.dialer.DialAddress(ctx, address, link.ProtocolHTTP1)
 	if err != nil {
 		return "", cluster.Errorf(cluster.CodeUnavailable, "the leader cannot reach it at %q: %w", address, err)
 	}
@@ -74,7 +84,7 @@ func (s *Server) verifiedHost(ctx context.Context, node cluster.ID) (string, err
 	if host == "127.0.0.1" || host == "::1" { // loopback is local to every host
 		return host, nil
 	}
-	for id, m := range s.membersByID() {
+	for id, m := range ca.nodes.membersByID() {
 		if id != node && m.Server && (hostOf(m.RPC) == host || hostOf(m.HTTP) == host) {
 			return "", cluster.Errorf(cluster.CodeRejected, "server %s also uses address %s", m.Name, host)
 		}

@@ -23,10 +23,15 @@ const firstAuthKind = state.KindNumberAllocs
 // MayClose returns nil if all servers authenticate their callers, so that the cluster can require
 // authentication. Servers of the first release accept any caller.
 func (s *Server) MayClose() error {
-	if err := s.Understood(firstAuthKind); err != nil {
+	return s.autopilot.checkAuthSupported()
+}
+
+// checkAuthSupported implements [Server.MayClose].
+func (ap *autopilot) checkAuthSupported() error {
+	if err := ap.checkSupported(firstAuthKind); err != nil {
 		return err
 	}
-	for id, m := range s.serversWithoutAuth() { // it is about to become a Raft peer
+	for id, m := range ap.serversWithoutAuth() { // it is about to become a Raft peer
 		return checkPeerSupports(raftPeer{id: id, alive: true}, m, firstAuthKind)
 	}
 	return nil
@@ -34,10 +39,10 @@ func (s *Server) MayClose() error {
 
 // serversWithoutAuth returns the live servers that a cluster does not admit if it requires
 // authentication.
-func (s *Server) serversWithoutAuth() map[cluster.ID]cluster.Member {
-	members := s.membersByID()
+func (ap *autopilot) serversWithoutAuth() map[cluster.ID]cluster.Member {
+	members := ap.nodes.membersByID()
 	maps.DeleteFunc(members, func(id cluster.ID, m cluster.Member) bool {
-		return m.State != cluster.MemberAlive || m.Left || Unfit(m) == "" || s.Removed(id)
+		return m.State != cluster.MemberAlive || m.Left || Unfit(m) == "" || ap.state.isRemoved(id)
 	})
 	return members
 }
@@ -53,13 +58,13 @@ func Unfit(m cluster.Member) string {
 
 // warnServersWithoutAuth logs one warning for each server that is not admitted, and reports whether
 // there are any.
-func (s *Server) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bool) {
-	if !acl.IsClosed(s.Snapshot()) {
+func (ap *autopilot) warnServersWithoutAuth(warned map[cluster.ID]bool) (some bool) {
+	if !acl.IsClosed(ap.state.snapshot()) {
 		return false
 	}
-	for id, m := range s.serversWithoutAuth() {
+	for id, m := range ap.serversWithoutAuth() {
 		if some = true; !warned[id] {
-			s.logger.Warn("server "+m.Name+" is not admitted: it "+Unfit(m), "node", id)
+			ap.logger.Warn("server "+m.Name+" is not admitted: it "+Unfit(m), "node", id)
 		}
 		warned[id] = true
 	}

@@ -6,6 +6,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -34,6 +35,18 @@ const (
 	changeBackoff    = 500 * time.Millisecond
 	maxChangeBackoff = time.Minute
 )
+
+// autopilot manages Raft membership and leadership transfers, and checks which features all peers
+// support. It is safe for concurrent use. The timers of a term are local to reconcilePeers.
+type autopilot struct {
+	logger       *slog.Logger
+	state        *stateClient
+	nodes        *nodeDirectory
+	raftNode     *raftNode
+	epochs       *epochStore
+	leadership   func() Leadership   // see [Server.Leadership]
+	otherServers func() []cluster.ID // returns all other known servers, in Raft or not
+}
 
 // raftPeer is the leader's view of one server.
 type raftPeer struct {
@@ -181,27 +194,27 @@ func (b changeBackoffs) mark(peers []raftPeer, now, next time.Duration) time.Dur
 }
 
 // reconcilePeers keeps the right number of live servers voting, until ctx is done.
-func (s *Server) reconcilePeers(ctx context.Context) error {
-	if s.config.Members == nil {
+func (ap *autopilot) reconcilePeers(ctx context.Context) error {
+	if ap.nodes.members == nil {
 		return nil
 	}
 	gone, start := deadSince{}, time.Now() // monotonic, so unaffected by clock jumps
 	backoffs, warned := changeBackoffs{}, map[cluster.ID]bool{}
 	for ctx.Err() == nil {
-		changed := s.membersChanged()
-		peers, next, err := s.listPeers(ctx)
+		changed := ap.nodes.membersChanged()
+		peers, next, err := ap.listPeers(ctx)
 		if err != nil {
 			return err
 		}
 		gone.update(peers, time.Since(start))
 		next = backoffs.mark(peers, time.Since(start), next)
-		if s.warnServersWithoutAuth(warned) { // poll, because the cluster may stop requiring authentication
+		if ap.warnServersWithoutAuth(warned) { // poll, because the cluster may stop requiring authentication
 			next = min(next, maxChangeBackoff)
 		}
-		if change := nextMembershipChange(peers, s.config.Identity.ID()); change.op != opNone {
-			if err := s.applyChange(ctx, change); err != nil {
+		if change := nextMembershipChange(peers, ap.nodes.self); change.op != opNone {
+			if err := ap.applyChange(ctx, change); err != nil {
 				backoffs.recordFailure(change, time.Since(start))
-				s.logger.Warn("cannot change Raft membership, retrying", "node", change.peer.id, "err", err)
+				ap.logger.Warn("cannot change Raft membership, retrying", "node", change.peer.id, "err", err)
 				continue
 			}
 			delete(backoffs, change.peer.id)
@@ -224,22 +237,22 @@ func (s *Server) reconcilePeers(ctx context.Context) error {
 func raftAddress(id raft.ServerID) raft.ServerAddress { return raft.ServerAddress(id) }
 
 // applyChange applies a change to the Raft configuration.
-func (s *Server) applyChange(ctx context.Context, change membershipChange) error {
+func (ap *autopilot) applyChange(ctx context.Context, change membershipChange) error {
 	id := raft.ServerID(change.peer.id.String())
 	var future raft.IndexFuture
 	switch change.op {
 	case opAdd:
-		future = s.raftNode.raft.AddNonvoter(id, raftAddress(id), 0, 0)
+		future = ap.raftNode.raft.AddNonvoter(id, raftAddress(id), 0, 0)
 	case opPromote:
-		future = s.raftNode.raft.AddVoter(id, raftAddress(id), 0, 0)
+		future = ap.raftNode.raft.AddVoter(id, raftAddress(id), 0, 0)
 		// Raft ignores a server's acknowledgement of this entry if it arrives before the leader
 		// counts that server as a voter. If the promotion needs that vote, it would stall until the
 		// next entry, so append one.
-		s.raftNode.raft.Barrier(0)
+		ap.raftNode.raft.Barrier(0)
 	case opDemote:
-		future = s.raftNode.raft.DemoteVoter(id, 0, 0)
+		future = ap.raftNode.raft.DemoteVoter(id, 0, 0)
 	case opRemove:
-		future = s.raftNode.raft.RemoveServer(id, 0, 0)
+		future = ap.raftNode.raft.RemoveServer(id, 0, 0)
 	}
 	if err := translateRaftError(future.Error()); err != nil { // Raft also completes the future when leadership is lost
 		if ctx.Err() != nil {
@@ -247,30 +260,30 @@ func (s *Server) applyChange(ctx context.Context, change membershipChange) error
 		}
 		return fmt.Errorf("%s server %s: %w", change.op, change.peer.id, err)
 	}
-	s.logger.Info("Raft membership changed: "+string(change.op), "node", change.peer.id)
+	ap.logger.Info("Raft membership changed: "+string(change.op), "node", change.peer.id)
 	return nil
 }
 
 // listPeers returns the servers in the Raft configuration and in gossip, sorted by ID, and the
 // delay until the next check.
-func (s *Server) listPeers(ctx context.Context) ([]raftPeer, time.Duration, error) {
-	future := s.raftNode.raft.GetConfiguration()
+func (ap *autopilot) listPeers(ctx context.Context) ([]raftPeer, time.Duration, error) {
+	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return nil, 0, translateRaftError(err)
 	}
-	peers, members, closed := s.configuredPeers(future.Configuration()), s.membersByID(), acl.IsClosed(s.Snapshot())
+	peers, members, closed := ap.configuredPeers(future.Configuration()), ap.nodes.membersByID(), acl.IsClosed(ap.state.snapshot())
 	for i := range peers { // drop non-voters that were down when the cluster began to require authentication
 		p := &peers[i]
 		p.left = p.left || closed && !p.voter && Unfit(members[p.id]) != ""
 	}
 	for id, m := range members {
 		inConfig := slices.ContainsFunc(peers, func(p raftPeer) bool { return p.id == id })
-		if !inConfig && !(closed && Unfit(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == s.Epoch() && !s.Removed(id) {
+		if !inConfig && !(closed && Unfit(m) != "") && m.Server && m.State == cluster.MemberAlive && !m.Left && m.RPC != "" && m.Epoch == ap.epochs.epoch() && !ap.state.isRemoved(id) {
 			peers = append(peers, raftPeer{id: id, alive: true})
 		}
 	}
 	slices.SortFunc(peers, func(a, b raftPeer) int { return a.id.Compare(b.id) })
-	behind := s.checkLag(ctx, peers)
+	behind := ap.checkLag(ctx, peers)
 	next := time.Hour
 	if behind {
 		next = lagCheckInterval
@@ -279,19 +292,19 @@ func (s *Server) listPeers(ctx context.Context) ([]raftPeer, time.Duration, erro
 }
 
 // configuredPeers returns the servers in the Raft configuration.
-func (s *Server) configuredPeers(configuration raft.Configuration) []raftPeer {
+func (ap *autopilot) configuredPeers(configuration raft.Configuration) []raftPeer {
 	var peers []raftPeer
-	members := s.membersByID()
+	members := ap.nodes.membersByID()
 	for _, server := range configuration.Servers {
 		id, err := cluster.ParseID(string(server.ID))
 		if err != nil {
-			s.logger.Warn("ignoring a Raft peer with an invalid ID", "node", server.ID, "err", err)
+			ap.logger.Warn("ignoring a Raft peer with an invalid ID", "node", server.ID, "err", err)
 			continue
 		}
 		m := members[id]
 		p := raftPeer{id: id, inConfig: true, voter: server.Suffrage == raft.Voter,
-			alive: m.State == cluster.MemberAlive, left: m.State == cluster.MemberLeft || m.Left || s.Removed(id)}
-		if id == s.config.Identity.ID() {
+			alive: m.State == cluster.MemberAlive, left: m.State == cluster.MemberLeft || m.Left || ap.state.isRemoved(id)}
+		if id == ap.nodes.self {
 			p.alive, p.left = true, false
 		}
 		peers = append(peers, p)
@@ -300,13 +313,13 @@ func (s *Server) configuredPeers(configuration raft.Configuration) []raftPeer {
 }
 
 // checkLag sets caughtUp on the live non-voters, and reports whether any of them lag.
-func (s *Server) checkLag(ctx context.Context, peers []raftPeer) (behind bool) {
-	local := s.raftNode.raft.AppliedIndex()
+func (ap *autopilot) checkLag(ctx context.Context, peers []raftPeer) (behind bool) {
+	local := ap.raftNode.raft.AppliedIndex()
 	group := new(errgroup.Group)
 	for i := range peers {
 		if p := &peers[i]; p.inConfig && !p.voter && p.alive {
 			group.Go(func() error {
-				remote, err := AskProgress(ctx, s.config.Dialer, p.id, s.Epoch())
+				remote, err := AskProgress(ctx, ap.nodes.dialer, p.id, ap.epochs.epoch())
 				p.caughtUp = err == nil && remote.Applied > 0 && remote.Applied+maxPromotionLag >= local
 				return nil
 			})
@@ -318,22 +331,27 @@ func (s *Server) checkLag(ctx context.Context, peers []raftPeer) (behind bool) {
 
 // RaftServers lists the Raft peers.
 func (s *Server) RaftServers() (*api.RaftServers, error) {
-	future := s.raftNode.raft.GetConfiguration()
+	return s.autopilot.listRaftServers()
+}
+
+// listRaftServers implements [Server.RaftServers].
+func (ap *autopilot) listRaftServers() (*api.RaftServers, error) {
+	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return nil, translateRaftError(err)
 	}
 	list := &api.RaftServers{Servers: []api.RaftServer{}, Index: future.Index()}
-	members, leader := s.membersByID(), s.Leadership().ID
+	members, leader := ap.nodes.membersByID(), ap.leadership().ID
 	for _, server := range future.Configuration().Servers {
 		id, err := cluster.ParseID(string(server.ID))
 		if err != nil {
 			return nil, fmt.Errorf("read servers: %w", err)
 		}
 		name := members[id].Name
-		if name == "" && id == s.config.Identity.ID() {
-			name = s.config.Name
+		if name == "" && id == ap.nodes.self {
+			name = ap.nodes.name
 		}
-		list.Servers = append(list.Servers, api.RaftServer{ID: id, Node: name, Address: s.addressOf(id),
+		list.Servers = append(list.Servers, api.RaftServer{ID: id, Node: name, Address: ap.nodes.addressOf(id),
 			Leader: id == leader, Voter: server.Suffrage == raft.Voter, RaftProtocol: "3"})
 	}
 	slices.SortFunc(list.Servers, func(a, b api.RaftServer) int { return a.ID.Compare(b.ID) })
@@ -368,34 +386,44 @@ func checkRemovePeer(peers []raftPeer, id, self cluster.ID) error {
 
 // Unseat removes a dead server from the Raft configuration. It must be called on the leader.
 func (s *Server) Unseat(ctx context.Context, id cluster.ID) error {
-	future := s.raftNode.raft.GetConfiguration()
+	return s.autopilot.removePeer(ctx, id)
+}
+
+// removePeer implements [Server.Unseat].
+func (ap *autopilot) removePeer(ctx context.Context, id cluster.ID) error {
+	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return translateRaftError(err)
 	}
-	if err := checkRemovePeer(s.configuredPeers(future.Configuration()), id, s.config.Identity.ID()); err != nil {
+	if err := checkRemovePeer(ap.configuredPeers(future.Configuration()), id, ap.nodes.self); err != nil {
 		return err
 	}
-	return s.applyChange(ctx, membershipChange{opRemove, raftPeer{id: id}})
+	return ap.applyChange(ctx, membershipChange{opRemove, raftPeer{id: id}})
 }
 
 // Transfer transfers leadership to the given server or, if to is zero, to the most up-to-date one.
 // It must be called on the leader.
 func (s *Server) Transfer(to cluster.ID) (*api.TransferResponse, error) {
-	self := s.config.Identity.ID()
-	answer := &api.TransferResponse{From: api.RaftTarget{ID: self.String(), Address: s.config.Advertise}}
+	return s.autopilot.transferLeadership(to)
+}
+
+// transferLeadership implements [Server.Transfer].
+func (ap *autopilot) transferLeadership(to cluster.ID) (*api.TransferResponse, error) {
+	self := ap.nodes.self
+	answer := &api.TransferResponse{From: api.RaftTarget{ID: self.String(), Address: ap.nodes.advertise}}
 	if to == self {
 		answer.To, answer.Noop = answer.From, true
 		return answer, nil
 	}
 	if to.IsZero() {
-		if !s.hasLiveSuccessor() {
+		if !ap.hasLiveSuccessor() {
 			return nil, cluster.Errorf(cluster.CodeRejected, "transfer leadership: no other voter is alive")
 		}
-		return answer, translateRaftError(s.raftNode.raft.LeadershipTransfer().Error())
+		return answer, translateRaftError(ap.raftNode.raft.LeadershipTransfer().Error())
 	}
 	address := raft.ServerAddress(to.String())
-	answer.To = api.RaftTarget{ID: to.String(), Address: s.addressOf(to)}
-	if err := s.raftNode.raft.LeadershipTransferToServer(raft.ServerID(to.String()), address).Error(); err != nil {
+	answer.To = api.RaftTarget{ID: to.String(), Address: ap.nodes.addressOf(to)}
+	if err := ap.raftNode.raft.LeadershipTransferToServer(raft.ServerID(to.String()), address).Error(); err != nil {
 		return nil, cluster.Errorf(cluster.CodeRejected, "transfer leadership to server %s: %w", to, err)
 	}
 	return answer, nil

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"time"
@@ -24,14 +25,36 @@ import (
 	"github.com/cluster/cluster/server/vars"
 )
 
+// backupManager saves and restores backups, including those of another cluster (see
+// restore_cluster.go). It is safe for concurrent use.
+type backupManager struct {
+	logger                *slog.Logger
+	dir                   string // the server's directory
+	identity              *link.Identity
+	state                 *stateClient
+	nodes                 *nodeDirectory
+	raftNode              *raftNode
+	commits               *committer // for entries that bypass the audit log
+	ca                    *caManager
+	leadership            func() Leadership         // see [Server.Leadership]
+	checkCommandSupported func(state.Command) error // returns nil if all Raft peers support the command
+
+	restart chan struct{} // has capacity 1; signaled to restart as a server of another cluster
+}
+
 // Backup returns the state as a backup file; see package backup. version is the version of this
 // binary. It fails with CodeUnavailable while this server does not have the CA key.
 func (s *Server) Backup(sn *state.Snapshot, version, passphrase string) ([]byte, error) {
-	authority, err := s.openForSecrets()
+	return s.backups.save(sn, version, passphrase)
+}
+
+// save implements [Server.Backup].
+func (bm *backupManager) save(sn *state.Snapshot, version, passphrase string) ([]byte, error) {
+	authority, err := bm.ca.openForSecrets()
 	if err != nil {
 		return nil, fmt.Errorf("save backup: %w", err)
 	}
-	about := backup.About{At: time.Now().UTC().Truncate(time.Second), Cluster: s.config.Identity.Cluster(), Version: version, Index: sn.Index(), Allocs: sn.AllocCount()}
+	about := backup.About{At: time.Now().UTC().Truncate(time.Second), Cluster: bm.identity.Cluster(), Version: version, Index: sn.Index(), Allocs: sn.AllocCount()}
 	if text := sn.Meta(metaEpoch); text != nil {
 		if err := json.Unmarshal(text, &about.Epoch); err != nil {
 			return nil, fmt.Errorf("save backup: read %q from the state: %w", metaEpoch, err)
@@ -46,19 +69,19 @@ func (s *Server) Backup(sn *state.Snapshot, version, passphrase string) ([]byte,
 	for range vars.Records(sn, cluster.AllNamespaces, "") {
 		about.Variables++
 	}
-	return backup.Write(about, authority, passphrase, s.nodeAddresses(), sn.Persist)
+	return backup.Write(about, authority, passphrase, bm.nodeAddresses(), sn.Persist)
 }
 
 // nodeAddresses returns the addresses of the nodes that gossip knows.
-func (s *Server) nodeAddresses() []backup.Place {
+func (bm *backupManager) nodeAddresses() []backup.Place {
 	addresses := []backup.Place{}
-	for id, m := range s.membersByID() {
+	for id, m := range bm.nodes.membersByID() {
 		if m.State == cluster.MemberLeft || m.Left || m.RPC == "" {
 			continue
 		}
 		address := backup.Place{Node: id, RPC: m.RPC}
-		if s.config.Gossip != nil {
-			address.Gossip = s.config.Gossip(id)
+		if bm.nodes.gossipAddress != nil {
+			address.Gossip = bm.nodes.gossipAddress(id)
 		}
 		addresses = append(addresses, address)
 	}
@@ -103,13 +126,18 @@ func (s *Server) Restore(ctx context.Context, request string, file []byte, passp
 
 // RestoreArchive is like Restore, for a file that is already verified and need not be in memory.
 func (s *Server) RestoreArchive(ctx context.Context, request string, archive *backup.Archive, passphrase string) error {
-	if _, done := s.Snapshot().Answered(request, time.Now().UnixNano()); done {
+	return s.backups.restore(ctx, request, archive, passphrase)
+}
+
+// restore implements [Server.RestoreArchive].
+func (bm *backupManager) restore(ctx context.Context, request string, archive *backup.Archive, passphrase string) error {
+	if _, done := bm.state.snapshot().Answered(request, time.Now().UnixNano()); done {
 		return nil
 	}
-	if !s.isOwnBackup(archive) {
-		return s.restoreForeignBackup(archive, passphrase)
+	if !bm.isOwnBackup(archive) {
+		return bm.restoreForeignBackup(archive, passphrase)
 	}
-	authority, err := s.openOrRestoreCA(ctx, archive, passphrase)
+	authority, err := bm.openOrRestoreCA(ctx, archive, passphrase)
 	if err != nil {
 		return err
 	}
@@ -126,7 +154,7 @@ func (s *Server) RestoreArchive(ctx context.Context, request string, archive *ba
 	if err := old.Restore(bytes.NewReader(found.State)); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "restore backup: %w", err)
 	}
-	return s.replaceState(ctx, request, found.State, old.Snapshot())
+	return bm.replaceState(ctx, request, found.State, old.Snapshot())
 }
 
 // RestoreKey restores only the CA key from a backup, if this server has lost it. It must be called
@@ -142,22 +170,27 @@ func (s *Server) RestoreKey(ctx context.Context, file []byte, passphrase string)
 // RestoreArchiveKey is like RestoreKey, for a file that is already verified and need not be in
 // memory.
 func (s *Server) RestoreArchiveKey(ctx context.Context, archive *backup.Archive, passphrase string) error {
-	if !s.isOwnBackup(archive) {
-		return cluster.Errorf(cluster.CodeRejected, "restore key: the backup belongs to cluster %s, but this is cluster %s", archive.Cluster, s.config.Identity.Cluster())
+	return s.backups.restoreKey(ctx, archive, passphrase)
+}
+
+// restoreKey implements [Server.RestoreArchiveKey].
+func (bm *backupManager) restoreKey(ctx context.Context, archive *backup.Archive, passphrase string) error {
+	if !bm.isOwnBackup(archive) {
+		return cluster.Errorf(cluster.CodeRejected, "restore key: the backup belongs to cluster %s, but this is cluster %s", archive.Cluster, bm.identity.Cluster())
 	}
-	_, err := s.openOrRestoreCA(ctx, archive, passphrase)
+	_, err := bm.openOrRestoreCA(ctx, archive, passphrase)
 	return err
 }
 
 // isOwnBackup reports whether the backup belongs to this server's cluster.
-func (s *Server) isOwnBackup(archive *backup.Archive) bool {
-	return archive.Authority == string(pki.PEM(s.config.Identity.Authority()))
+func (bm *backupManager) isOwnBackup(archive *backup.Archive) bool {
+	return archive.Authority == string(pki.PEM(bm.identity.Authority()))
 }
 
 // openOrRestoreCA returns the CA. If this server has lost its seal key, it restores the CA key from
 // the backup, which must belong to this cluster.
-func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, passphrase string) (*pki.Authority, error) {
-	authority, err := s.caKeys.open()
+func (bm *backupManager) openOrRestoreCA(ctx context.Context, archive *backup.Archive, passphrase string) (*pki.Authority, error) {
+	authority, err := bm.ca.keys.open()
 	if err == nil {
 		return authority, nil
 	}
@@ -171,7 +204,7 @@ func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, p
 	if err != nil {
 		return nil, err
 	}
-	sealKey, err := s.caKeys.newSealKey()
+	sealKey, err := bm.ca.keys.newSealKey()
 	if err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
@@ -179,17 +212,17 @@ func (s *Server) openOrRestoreCA(ctx context.Context, archive *backup.Archive, p
 	if err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
-	key := metaSealedBy + s.config.Identity.ID().String()
-	if _, err := s.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key, Value: sealed}); err != nil {
+	key := metaSealedBy + bm.identity.ID().String()
+	if _, err := bm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key, Value: sealed}); err != nil {
 		return nil, fmt.Errorf("restore key: %w", err)
 	}
-	s.logger.Warn("CA key restored from a backup", "index", archive.Index)
-	return found.Authority, s.caKeys.saveSealedKey(sealed)
+	bm.logger.Warn("CA key restored from a backup", "index", archive.Index)
+	return found.Authority, bm.ca.keys.saveSealedKey(sealed)
 }
 
 // replaceState replaces the state with the encoded snapshot saved. old is the same snapshot,
 // decoded.
-func (s *Server) replaceState(ctx context.Context, request string, saved []byte, old *state.Snapshot) error {
+func (bm *backupManager) replaceState(ctx context.Context, request string, saved []byte, old *state.Snapshot) error {
 	now := time.Now()
 	command := &state.ReplaceState{At: now.UnixNano(), RequestID: request, Name: rand.Text(), Parts: (len(saved) + restorePartSize - 1) / restorePartSize, Evals: evalsForAllJobs(old, now)}
 	for key, keep := range keptOnRestore {
@@ -198,23 +231,23 @@ func (s *Server) replaceState(ctx context.Context, request string, saved []byte,
 		}
 	}
 	slices.Sort(command.Keep)
-	if err := s.checkCommandSupported(command); err != nil {
+	if err := bm.checkCommandSupported(command); err != nil {
 		return err
 	}
-	if err := s.advanceLogTo(ctx, old.Index()); err != nil {
+	if err := bm.advanceLogTo(ctx, old.Index()); err != nil {
 		return fmt.Errorf("restore backup: nothing was changed: %w", err)
 	}
-	command.Stops = allocsStoppedSince(old, s.Snapshot()) // advancing the log may have taken a while
+	command.Stops = allocsStoppedSince(old, bm.state.snapshot()) // advancing the log may have taken a while
 	number := 0
 	for part := range slices.Chunk(saved, restorePartSize) {
-		if err := s.commitUnaudited(ctx, state.PutPart(now.UnixNano(), command.Name, number, part)); err != nil {
-			return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), s.deleteRestoreParts(context.WithoutCancel(ctx)))
+		if err := bm.commitUnaudited(ctx, state.PutPart(now.UnixNano(), command.Name, number, part)); err != nil {
+			return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), bm.deleteRestoreParts(context.WithoutCancel(ctx)))
 		}
 		number++
 	}
-	s.logger.Warn("restoring the cluster state from a backup", "index", old.Index())
-	if _, err := s.Apply(ctx, command); err != nil {
-		return errors.Join(fmt.Errorf("restore backup: %w", err), s.deleteRestoreParts(context.WithoutCancel(ctx)))
+	bm.logger.Warn("restoring the cluster state from a backup", "index", old.Index())
+	if _, err := bm.state.apply(ctx, command); err != nil {
+		return errors.Join(fmt.Errorf("restore backup: %w", err), bm.deleteRestoreParts(context.WithoutCancel(ctx)))
 	}
 	return nil
 }
@@ -226,8 +259,8 @@ const maxSkippedEntries = 1 << 20
 // advanceLogTo appends empty entries until the log has reached the index. The indexes in a state
 // are those of the log entries that produced it, and must never decrease. A backup is ahead of its
 // own cluster if the cluster was restored from an older backup.
-func (s *Server) advanceLogTo(ctx context.Context, index uint64) error {
-	log := s.raftNode.raft
+func (bm *backupManager) advanceLogTo(ctx context.Context, index uint64) error {
+	log := bm.raftNode.raft
 	if now := log.LastIndex(); index > now+maxSkippedEntries {
 		return cluster.Errorf(cluster.CodeRejected, "the backup is %d changes ahead of this cluster, which was restored from a much older one: restore it on a new host, "+
 			"after starting `cluster agent -bootstrap` with an empty data directory", index-now)
@@ -274,12 +307,12 @@ func evalsForAllJobs(sn *state.Snapshot, now time.Time) (evals []cluster.Evaluat
 }
 
 // commitUnaudited commits a command without an audit log record.
-func (s *Server) commitUnaudited(ctx context.Context, command state.Command) error {
+func (bm *backupManager) commitUnaudited(ctx context.Context, command state.Command) error {
 	text, err := state.Encode(command)
 	if err != nil {
 		return err
 	}
-	reply, err := s.commits.apply(ctx, text)
+	reply, err := bm.commits.apply(ctx, text)
 	if err == nil {
 		err = reply.Err
 	}
@@ -288,9 +321,9 @@ func (s *Server) commitUnaudited(ctx context.Context, command state.Command) err
 
 // deleteRestoreParts deletes the uploaded snapshot parts of a restore that failed or whose leader
 // has stopped. It runs on the leader.
-func (s *Server) deleteRestoreParts(ctx context.Context) error {
-	for _, key := range s.Snapshot().Parts() {
-		if err := s.commitUnaudited(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
+func (bm *backupManager) deleteRestoreParts(ctx context.Context) error {
+	for _, key := range bm.state.snapshot().Parts() {
+		if err := bm.commitUnaudited(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: key}); err != nil {
 			return fmt.Errorf("discard uploaded backup parts: %w", err)
 		}
 	}
@@ -307,11 +340,11 @@ func lastRestoreIndex(sn *state.Snapshot) uint64 {
 
 // waitForRestore returns when the state is replaced or ctx is done. A restore invalidates the
 // leader's in-memory state, so the leader loop then restarts.
-func (s *Server) waitForRestore(ctx context.Context) {
+func (bm *backupManager) waitForRestore(ctx context.Context) {
 	key := state.MetaKey(state.MetaReplaced)
-	sn := s.Snapshot()
+	sn := bm.state.snapshot()
 	for initial := lastRestoreIndex(sn); ctx.Err() == nil && lastRestoreIndex(sn) == initial; {
-		sn, _ = s.store.Wait(ctx, sn.KeyIndex(key), key)
+		sn, _ = bm.state.store.Wait(ctx, sn.KeyIndex(key), key)
 	}
 }
 
@@ -320,24 +353,34 @@ const metaBackup = "backup"
 
 // NoteBackup records a backup that was written and read back. It must be called on the leader.
 func (s *Server) NoteBackup(ctx context.Context, kept api.KeptBackup) error {
+	return s.backups.recordBackup(ctx, kept)
+}
+
+// recordBackup implements [Server.NoteBackup].
+func (bm *backupManager) recordBackup(ctx context.Context, kept api.KeptBackup) error {
 	text, err := json.Marshal(kept)
 	if err != nil {
 		return fmt.Errorf("record backup: %w", err)
 	}
-	_, err = s.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaBackup, Value: text})
+	_, err = bm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaBackup, Value: text})
 	return err
 }
 
 // ReportBackup asks the leader to record a backup that this server has written and read back.
 func (s *Server) ReportBackup(ctx context.Context, kept api.KeptBackup) error {
-	leader := s.Leadership()
+	return s.backups.reportBackup(ctx, kept)
+}
+
+// reportBackup implements [Server.ReportBackup].
+func (bm *backupManager) reportBackup(ctx context.Context, kept api.KeptBackup) error {
+	leader := bm.leadership()
 	if leader.Self {
-		return s.NoteBackup(ctx, kept)
+		return bm.recordBackup(ctx, kept)
 	}
 	if leader.ID.IsZero() {
 		return errNoLeader
 	}
-	transport := s.config.Dialer.Transport()
+	transport := bm.nodes.dialer.Transport()
 	defer transport.CloseIdleConnections()
 	client, err := api.New(api.Config{Address: link.URL(leader.ID), HTTP: &http.Client{Transport: transport}})
 	if err != nil {

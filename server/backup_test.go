@@ -248,7 +248,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 		var sealKey []byte
 		r.eventually("its own seal", func() bool {
 			var err error
-			sealKey, err = s.caKeys.readSealKey()
+			sealKey, err = s.ca.keys.readSealKey()
 			return err == nil
 		})
 		sealed, err := r.authority.Seal(sealKey)
@@ -261,7 +261,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	r.must(err)
 	writeMeta(r, "node_pool/new", a, b, c)
 	r.eventually("copies", func() bool { return a.has("node_pool/new") && b.has("node_pool/new") && c.has("node_pool/new") })
-	r.must(a.commitUnaudited(t.Context(), state.PutPart(1, "half", 0, []byte("of a backup"))))
+	r.must(a.backups.commitUnaudited(t.Context(), state.PutPart(1, "half", 0, []byte("of a backup"))))
 	r.eventually("the part", func() bool { return len(b.Snapshot().Parts()) == 1 && len(c.Snapshot().Parts()) == 1 })
 	a.stop()
 	var next *clusterServer
@@ -351,10 +351,10 @@ func TestLeaderWithoutSealKeyTransfersLeadership(t *testing.T) {
 	r.eventually("a leader", func() bool { return a.Leadership().Self })
 	b, c := r.start(2), r.start(3)
 	r.waitForVoters(3, a, b, c)
-	r.must(os.Remove(filepath.Join(a.caKeys.dir, sealKeyFile)))
+	r.must(os.Remove(filepath.Join(a.ca.keys.dir, sealKeyFile)))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- a.maintainCAKey(ctx) }()
+	go func() { done <- a.ca.maintainCAKey(ctx) }()
 	r.eventually("another leader", func() bool { return b.Leadership().Self || c.Leadership().Self })
 	cancel()
 	r.must(<-done)

@@ -10,11 +10,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/planner"
@@ -28,6 +31,25 @@ const (
 
 // sealKeySize is the length of a seal key in bytes.
 const sealKeySize = 32
+
+// caManager is this server's part of the CA. It holds the CA key and manages everything that
+// depends on it: join tokens and members, certificates, encrypted secrets and workload identity
+// keys. It also rotates the gossip keys. It is safe for concurrent use.
+type caManager struct {
+	logger     *slog.Logger
+	identity   *link.Identity
+	state      *stateClient
+	nodes      *nodeDirectory
+	raftNode   *raftNode
+	epochs     *epochStore
+	leadership func() Leadership // see [Server.Leadership]
+	// A leader that has lost the CA key uses these to let another server lead.
+	hasLiveSuccessor   func() bool
+	handOverLeadership func() error
+
+	keys        caKeyStore
+	keyringAcks keyringAcks
+}
 
 // Found bootstraps a cluster. It creates a CA, stores the encrypted CA key in the server's
 // directory, and creates the first server's identity. If an earlier call was interrupted, it starts
@@ -174,7 +196,12 @@ func (k *caKeyStore) open() (*pki.Authority, error) {
 
 // Lost returns a message for operators if this server has lost the CA key, and "" otherwise.
 func (s *Server) Lost() string {
-	if _, err := s.caKeys.open(); err != nil && !errors.Is(err, errNoCAKey) {
+	return s.ca.keyProblem()
+}
+
+// keyProblem implements [Server.Lost].
+func (ca *caManager) keyProblem() string {
+	if _, err := ca.keys.open(); err != nil && !errors.Is(err, errNoCAKey) {
 		return "This server has lost the cluster's CA key: while it is the leader, variables cannot be read or written, and no node can join. " + err.Error()
 	}
 	return ""
@@ -188,15 +215,15 @@ const certRenewalInterval = time.Minute
 // failures. It does nothing while another server is the leader: all nodes then renew with the
 // leader, whose clock the cluster relies on. A server that issued its own certificate with a clock
 // that is years off would lock itself out.
-func (s *Server) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool) error {
+func (ca *caManager) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool) error {
 	failing := false
 	for planner.Pause(ctx, certRenewalInterval); ctx.Err() == nil; planner.Pause(ctx, certRenewalInterval) {
 		if hasRemoteLeader() {
 			continue
 		}
-		err := s.renewCertificate(time.Now())
+		err := ca.renewCertificate(time.Now())
 		if err != nil && !failing {
-			s.logger.Error("cannot renew the node certificate, retrying", "until", s.config.Identity.Leaf().NotAfter, "err", err)
+			ca.logger.Error("cannot renew the node certificate, retrying", "until", ca.identity.Leaf().NotAfter, "err", err)
 		}
 		failing = err != nil
 	}
@@ -204,19 +231,19 @@ func (s *Server) runCertRenewal(ctx context.Context, hasRemoteLeader func() bool
 }
 
 // hasRemoteLeader reports whether another server is the leader.
-func (s *Server) hasRemoteLeader() bool {
-	id := s.Leadership().ID
-	return !id.IsZero() && id != s.config.Identity.ID()
+func (ca *caManager) hasRemoteLeader() bool {
+	id := ca.leadership().ID
+	return !id.IsZero() && id != ca.identity.ID()
 }
 
 // renewCertificate replaces the node's certificate if half of its lifetime has passed or it is not
 // yet valid.
-func (s *Server) renewCertificate(now time.Time) error {
-	identity := s.config.Identity
+func (ca *caManager) renewCertificate(now time.Time) error {
+	identity := ca.identity
 	if !identity.Due(now) {
 		return nil
 	}
-	authority, err := s.caKeys.open()
+	authority, err := ca.keys.open()
 	if err != nil {
 		return fmt.Errorf("renew node certificate: %w", err)
 	}
@@ -225,4 +252,79 @@ func (s *Server) renewCertificate(now time.Time) error {
 		return err
 	}
 	return identity.Install(certificate)
+}
+
+// caKeyFetchInterval is the time between a server's attempts to get the CA key.
+const caKeyFetchInterval = time.Second
+
+// maintainCAKey runs until ctx is done. Whenever this server does not have the CA key, it requests
+// the key from the leader, encrypted for this server. Any server may become the leader and must
+// then issue certificates.
+//
+// A server that has lost its seal key gets the CA key the same way. If it is the leader, it
+// transfers leadership first. If no other server has the key, it logs the consequences and waits
+// for a restore from a backup.
+func (ca *caManager) maintainCAKey(ctx context.Context) error {
+	transport := ca.nodes.dialer.Transport()
+	defer transport.CloseIdleConnections()
+	failing, logged, handedOver := false, false, false
+	for ctx.Err() == nil {
+		_, openErr := ca.keys.open()
+		if openErr == nil {
+			if logged {
+				ca.logger.Info("CA key is available again")
+			}
+			if err := ca.keys.saveSealedKey(ca.keys.sealedInState()); err != nil {
+				ca.logger.Warn("fetched the CA key, but cannot save it for the next start", "err", err)
+			}
+			failing, logged, handedOver = false, false, false
+			planner.Pause(ctx, certRenewalInterval)
+			continue
+		}
+		lost := !errors.Is(openErr, errNoCAKey) && ca.leadership().Self
+		switch {
+		case lost && !handedOver && ca.hasLiveSuccessor() && ca.handOverLeadership() == nil:
+			handedOver = true // only once: if the successor has lost the key too, some server must still lead
+		case lost && !logged:
+			ca.logger.Error("CA key is lost: variables cannot be read or written, nodes cannot join, certificates cannot be renewed, and backups cannot be saved",
+				"until", ca.identity.Leaf().NotAfter, "err", openErr)
+			logged = true
+		}
+		err := ca.requestCAKey(ctx, transport)
+		if err != nil && !failing && ctx.Err() == nil {
+			ca.logger.Debug("CA key is not available yet", "err", err)
+		}
+		failing = err != nil
+		planner.Pause(ctx, caKeyFetchInterval)
+	}
+	return nil
+}
+
+// requestCAKey sends this server's seal key to the leader, which stores the CA key encrypted with
+// it.
+func (ca *caManager) requestCAKey(ctx context.Context, transport http.RoundTripper) error {
+	leader := ca.leadership()
+	if leader.ID.IsZero() || leader.Self {
+		return errNoCAKey
+	}
+	sealKey, err := ca.keys.ensureSealKey()
+	if err != nil {
+		return err
+	}
+	client, err := api.New(api.Config{Address: link.URL(leader.ID), HTTP: &http.Client{Transport: transport}})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderRequestTimeout)
+	defer cancel()
+	self := ca.identity
+	err = client.SealFor(ctx, self.ID(), sealKey)
+	if cluster.CodeOf(err) != cluster.CodeForbidden {
+		return err
+	}
+	// This server may have joined after the restored backup was written; see readmit.
+	if _, again := client.Put(ctx, api.SelfRenew.URL(self.ID().String()), api.Query{}, api.SelfRenewRequest{Key: self.Leaf().RawSubjectPublicKeyInfo, Certificate: self.Leaf().Raw}, nil); again != nil {
+		return err
+	}
+	return client.SealFor(ctx, self.ID(), sealKey)
 }

@@ -24,8 +24,8 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 			t.Fatal(err)
 		}
 		log := new(logBuffer)
-		s := &Server{config: Config{Identity: identity}, logger: slog.New(slog.NewTextHandler(log, nil)),
-			caKeys: caKeyStore{dir, identity, func() []byte { return nil }}}
+		s := &caManager{identity: identity, logger: slog.New(slog.NewTextHandler(log, nil)),
+			keys: caKeyStore{dir, identity, func() []byte { return nil }}}
 		config := identity.TLS(link.ProtocolHTTP1)
 		first, err := config.GetCertificate(nil)
 		if err != nil {
@@ -58,7 +58,7 @@ func TestCertificateIsRenewedWhileRunning(t *testing.T) {
 			t.Error("the renewed certificate is not on disk")
 		}
 		// After the clock is set back by years, the certificate is not yet valid and is replaced.
-		s.config.Identity = again
+		s.identity = again
 		if err := s.renewCertificate(time.Now().AddDate(-2, 0, 0)); err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &Server{config: Config{Identity: identity}, logger: slog.New(slog.DiscardHandler), caKeys: caKeyStore{dir, identity, func() []byte { return nil }}}
+		s := &caManager{identity: identity, logger: slog.New(slog.DiscardHandler), keys: caKeyStore{dir, identity, func() []byte { return nil }}}
 		ctx, cancel := context.WithCancel(t.Context())
 		var led atomic.Bool
 		led.Store(true)

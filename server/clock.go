@@ -56,7 +56,7 @@ func (s *Server) Time() time.Time {
 func (s *Server) syncClock(ctx context.Context) error {
 	skewed := false
 	for delay := firstClockSyncDelay; ctx.Err() == nil; delay = min(2*delay, clockSyncInterval) {
-		queriedAt, others := time.Now(), s.otherServers()
+		queriedAt, others := time.Now(), s.recovery.otherServers()
 		own := s.now().Round(0)
 		responses, _ := AskCopies(ctx, s.config.Dialer, others, s.Epoch())
 		median, known := medianTime(own, slices.Collect(maps.Values(responses)))
@@ -102,7 +102,7 @@ const (
 func (s *Server) gcExpiredTokens(ctx context.Context) error {
 	for planner.Pause(ctx, expiredTokenRetention); ctx.Err() == nil; planner.Pause(ctx, tokenGCInterval) {
 		for more := true; more && ctx.Err() == nil; {
-			err := s.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
+			err := s.state.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) (over []state.MetaSwap, err error) {
 				over, err = acl.Over(sn, s.Time().Add(-expiredTokenRetention))
 				more = len(over) > 0
 				return over, err

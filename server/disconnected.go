@@ -16,9 +16,9 @@ import (
 // watchDisconnected maintains the status of nodes that are not alive. Such a node is disconnected
 // while one of its allocations may still reconnect, and down otherwise. The scheduler treats both
 // alike, so the change creates no evaluations.
-func (s *Server) watchDisconnected(ctx context.Context) error {
+func (lt *livenessTracker) watchDisconnected(ctx context.Context) error {
 	for ctx.Err() == nil {
-		snapshot := s.Snapshot()
+		snapshot := lt.state.snapshot()
 		keys := []state.Key{state.TableKey(state.Nodes)}
 		for node := range snapshot.Nodes() {
 			if node.Alive() {
@@ -33,12 +33,12 @@ func (s *Server) watchDisconnected(ctx context.Context) error {
 			}
 			now := time.Now()
 			event := &cluster.NodeEvent{Message: "Node status is " + status, Subsystem: "Cluster", Timestamp: now.UTC().Format(time.RFC3339)}
-			if _, err := s.Apply(ctx, &state.NodeStatus{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Status: status,
+			if _, err := lt.state.apply(ctx, &state.NodeStatus{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Status: status,
 				Description: node.StatusDescription, Event: event}); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound && cluster.CodeOf(err) != cluster.CodeConflict {
 				return err
 			}
 		}
-		planner.Await(ctx, s.store, snapshot.Index(), time.Time{}, nil, keys...)
+		planner.Await(ctx, lt.state.store, snapshot.Index(), time.Time{}, nil, keys...)
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, 
 	l.must(err)
 	// The leader may have changed the node since sn, on a slow host even by marking it ready again,
 	// so use its current version.
-	l.must(l.markDown(t.Context(), l.Snapshot().Node(a.NodeID), "test"))
+	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(a.NodeID), "test"))
 	if status := l.Snapshot().Node(a.NodeID).Status; status != cluster.NodeStatusDisconnected {
 		t.Errorf("the node that was given up is %s", status)
 	}
@@ -94,7 +94,7 @@ func TestReconnectingNodeKeepsAllocWithHostVolume(t *testing.T) {
 	stop()
 	_, err := l.Heartbeat(t.Context(), nodeID)
 	l.must(err)
-	l.must(l.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
+	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
 	l.eventually("the instance to be unknown", func(sn *state.Snapshot) bool { return sn.Alloc(id).ClientStatus == cluster.ClientUnknown })
 	_, err = l.Heartbeat(t.Context(), nodeID)
 	l.must(err)

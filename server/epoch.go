@@ -140,6 +140,9 @@ func (e *epochStore) current() epochFile {
 	return e.file
 }
 
+// epoch returns the epoch of this server's copy of the state.
+func (e *epochStore) epoch() uint64 { return e.current().Epoch }
+
 // observe records an epoch that another server reported. If the write fails, the epoch is still
 // remembered in memory.
 func (e *epochStore) observe(epoch uint64) error {
@@ -229,7 +232,7 @@ func moveStateAside(dir string, transition *epochTransition) error {
 }
 
 // Epoch returns the epoch of this server's copy of the state.
-func (s *Server) Epoch() uint64 { return s.epochs.current().Epoch }
+func (s *Server) Epoch() uint64 { return s.epochs.epoch() }
 
 // Superseded returns the newest known epoch if it is newer than this server's, and 0 otherwise. A
 // superseded server rejects all requests.
@@ -241,8 +244,8 @@ func (s *Server) Superseded() uint64 {
 }
 
 // supersededReason returns the reason why this server rejects all requests, or "" if it does not.
-func (s *Server) supersededReason() string {
-	now := s.epochs.current()
+func (rm *recoveryManager) supersededReason() string {
+	now := rm.epochs.current()
 	if !now.isSuperseded() {
 		return ""
 	}
@@ -251,63 +254,63 @@ func (s *Server) supersededReason() string {
 }
 
 // observeEpoch records an epoch that another server reported, and logs any error.
-func (s *Server) observeEpoch(epoch uint64) {
-	if err := s.epochs.observe(epoch); err != nil {
-		s.logger.Error("cannot save the cluster's newer epoch", "epoch", cluster.EpochNumber(epoch), "err", err)
+func (rm *recoveryManager) observeEpoch(epoch uint64) {
+	if err := rm.epochs.observe(epoch); err != nil {
+		rm.logger.Error("cannot save the cluster's newer epoch", "epoch", cluster.EpochNumber(epoch), "err", err)
 	}
 }
 
 // otherServers returns the other known servers, from the Raft configuration, from gossip and from
 // earlier runs.
-func (s *Server) otherServers() []cluster.ID {
+func (rm *recoveryManager) otherServers() []cluster.ID {
 	var all []cluster.ID
-	if future := s.raftNode.raft.GetConfiguration(); future.Error() == nil {
+	if future := rm.raftNode.raft.GetConfiguration(); future.Error() == nil {
 		for _, member := range future.Configuration().Servers {
 			if id, err := cluster.ParseID(string(member.ID)); err == nil {
 				all = append(all, id)
 			}
 		}
 	}
-	for id, m := range s.membersByID() {
+	for id, m := range rm.nodes.membersByID() {
 		if m.Server && m.State != cluster.MemberLeft && !m.Left {
 			all = append(all, id)
 		}
 	}
-	all = append(append(all, s.config.Remembered...), s.epochs.current().Behind...)
+	all = append(append(all, rm.remembered...), rm.epochs.current().Behind...)
 	slices.SortFunc(all, cluster.ID.Compare)
-	return slices.DeleteFunc(slices.Compact(all), func(id cluster.ID) bool { return id == s.config.Identity.ID() })
+	return slices.DeleteFunc(slices.Compact(all), func(id cluster.ID) bool { return id == rm.nodes.self })
 }
 
 // watchEpoch keeps this server out of elections until the other servers have reported their epoch
 // or the query times out, and permanently if its copy is superseded. It returns [ErrAnew] when the
 // copy becomes superseded, or when the server should continue from another copy.
-func (s *Server) watchEpoch(ctx context.Context) error {
-	superseded := s.epochs.current().isSuperseded()
+func (rm *recoveryManager) watchEpoch(ctx context.Context) error {
+	superseded := rm.epochs.current().isSuperseded()
 	if superseded {
-		s.logger.Error("this server is rejecting all requests", "why", s.supersededReason())
+		rm.logger.Error("this server is rejecting all requests", "why", rm.supersededReason())
 	}
-	if !s.raftNode.electable.Load() && !superseded {
-		s.queryEpochs(ctx)
-		if !s.epochs.current().isSuperseded() && ctx.Err() == nil {
-			if err := s.raftNode.enableElections(); err != nil {
+	if !rm.raftNode.electable.Load() && !superseded {
+		rm.queryEpochs(ctx)
+		if !rm.epochs.current().isSuperseded() && ctx.Err() == nil {
+			if err := rm.raftNode.enableElections(); err != nil {
 				return err
 			}
 		}
 	}
 	for ctx.Err() == nil {
-		changed := s.membersChanged()
-		newest, alive := s.newestEpoch()
-		s.observeEpoch(newest)
-		switch now := s.epochs.current(); {
+		changed := rm.nodes.membersChanged()
+		newest, alive := rm.newestEpoch()
+		rm.observeEpoch(newest)
+		switch now := rm.epochs.current(); {
 		case now.Next != nil:
 			return ErrAnew
 		case !now.isSuperseded():
 		case alive >= now.Known:
 			transition := &epochTransition{Epoch: alive, Aside: fmt.Sprintf("%s%d-%s", oldEpochPrefix, cluster.EpochNumber(now.Epoch), time.Now().UTC().Format("20060102-150405"))}
-			if s.raftNode.raft.LastIndex() > 0 {
-				s.logger.Warn("the cluster was recovered without this server; moving its state aside and rejoining as a follower", "epoch", cluster.EpochNumber(alive))
+			if rm.raftNode.raft.LastIndex() > 0 {
+				rm.logger.Warn("the cluster was recovered without this server; moving its state aside and rejoining as a follower", "epoch", cluster.EpochNumber(alive))
 			}
-			if err := s.epochs.scheduleTransition(transition); err != nil {
+			if err := rm.epochs.scheduleTransition(transition); err != nil {
 				return err
 			}
 			return ErrAnew
@@ -316,7 +319,7 @@ func (s *Server) watchEpoch(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
-		case <-s.epochs.changed:
+		case <-rm.epochs.changed:
 		case <-ctx.Done():
 		}
 	}
@@ -325,14 +328,14 @@ func (s *Server) watchEpoch(ctx context.Context) error {
 
 // newestEpoch returns the newest epoch that any server has announced, and the newest epoch of
 // another live server.
-func (s *Server) newestEpoch() (known, alive uint64) {
-	if s.config.NewestEpoch != nil {
-		known = s.config.NewestEpoch()
+func (rm *recoveryManager) newestEpoch() (known, alive uint64) {
+	if rm.announcedEpoch != nil {
+		known = rm.announcedEpoch()
 	}
-	for _, m := range s.membersByID() {
+	for _, m := range rm.nodes.membersByID() {
 		if m.Server {
 			known = max(known, m.Epoch)
-			if m.State == cluster.MemberAlive && !m.Left && m.Node != s.config.Identity.ID() {
+			if m.State == cluster.MemberAlive && !m.Left && m.Node != rm.nodes.self {
 				alive = max(alive, m.Epoch)
 			}
 		}
@@ -342,12 +345,12 @@ func (s *Server) newestEpoch() (known, alive uint64) {
 
 // queryEpochs exchanges epochs with all other servers until each has responded or the timeout
 // expires.
-func (s *Server) queryEpochs(ctx context.Context) {
+func (rm *recoveryManager) queryEpochs(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, epochQueryTimeout)
 	defer cancel()
-	silent := s.otherServers()
-	for len(silent) > 0 && ctx.Err() == nil && !s.epochs.current().isSuperseded() {
-		silent = s.exchangeEpochs(ctx, silent)
+	silent := rm.otherServers()
+	for len(silent) > 0 && ctx.Err() == nil && !rm.epochs.current().isSuperseded() {
+		silent = rm.exchangeEpochs(ctx, silent)
 		if len(silent) > 0 {
 			planner.Pause(ctx, epochQueryInterval)
 		}
@@ -356,14 +359,14 @@ func (s *Server) queryEpochs(ctx context.Context) {
 
 // exchangeEpochs sends this server's epoch to the servers and records theirs. It returns the
 // servers that did not respond.
-func (s *Server) exchangeEpochs(ctx context.Context, servers []cluster.ID) (silent []cluster.ID) {
+func (rm *recoveryManager) exchangeEpochs(ctx context.Context, servers []cluster.ID) (silent []cluster.ID) {
 	answered := make([]bool, len(servers))
 	var group sync.WaitGroup
 	for i, id := range servers {
 		group.Go(func() {
-			remote, err := AskProgress(ctx, s.config.Dialer, id, s.Epoch())
+			remote, err := AskProgress(ctx, rm.nodes.dialer, id, rm.epochs.epoch())
 			if answered[i] = err == nil; answered[i] {
-				s.observeEpoch(remote.Epoch)
+				rm.observeEpoch(remote.Epoch)
 			}
 		})
 	}
@@ -383,13 +386,13 @@ func (s *Server) exchangeEpochs(ctx context.Context, servers []cluster.ID) (sile
 // If they are partitioned from all servers of the new epoch, they do form the old cluster again
 // until the partition heals. No protocol can prevent that, because the operator declared them lost.
 // It runs on the leader.
-func (s *Server) announceEpoch(ctx context.Context) error {
+func (rm *recoveryManager) announceEpoch(ctx context.Context) error {
 	for ctx.Err() == nil {
-		behind := s.serversLeftBehind()
+		behind := rm.serversLeftBehind()
 		if len(behind) == 0 {
 			return nil
 		}
-		s.exchangeEpochs(ctx, behind)
+		rm.exchangeEpochs(ctx, behind)
 		planner.Pause(ctx, epochAnnounceInterval)
 	}
 	return nil
@@ -397,22 +400,22 @@ func (s *Server) announceEpoch(ctx context.Context) error {
 
 // serversLeftBehind returns the servers that the last recovery left behind and that have not
 // rejoined.
-func (s *Server) serversLeftBehind() []cluster.ID {
-	members, epoch := s.membersByID(), s.Epoch()
-	return slices.DeleteFunc(slices.Clone(s.epochs.current().Behind), func(id cluster.ID) bool {
+func (rm *recoveryManager) serversLeftBehind() []cluster.ID {
+	members, epoch := rm.nodes.membersByID(), rm.epochs.epoch()
+	return slices.DeleteFunc(slices.Clone(rm.epochs.current().Behind), func(id cluster.ID) bool {
 		m, met := members[id]
-		return met && (m.Epoch >= epoch || m.Left || m.State == cluster.MemberLeft) || s.Removed(id)
+		return met && (m.Epoch >= epoch || m.Left || m.State == cluster.MemberLeft) || rm.state.isRemoved(id)
 	})
 }
 
 // storeEpoch writes the epoch into the state. It runs on the leader.
-func (s *Server) storeEpoch(ctx context.Context) error {
-	epoch := s.Epoch()
+func (rm *recoveryManager) storeEpoch(ctx context.Context) error {
+	epoch := rm.epochs.epoch()
 	text, err := json.Marshal(epoch)
-	if err != nil || epoch == 0 || string(s.Snapshot().Meta(metaEpoch)) == string(text) {
+	if err != nil || epoch == 0 || string(rm.state.snapshot().Meta(metaEpoch)) == string(text) {
 		return err
 	}
-	if _, err := s.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaEpoch, Value: text}); err != nil {
+	if _, err := rm.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: metaEpoch, Value: text}); err != nil {
 		return fmt.Errorf("write epoch: %w", err)
 	}
 	return nil

@@ -424,7 +424,7 @@ func TestSupersededServerRejectsRequests(t *testing.T) {
 	writeMeta(r, "x", a, b, c)
 	a.stop()
 	b.stop()
-	c.observeEpoch(cluster.NextEpoch(0, 7))
+	c.recovery.observeEpoch(cluster.NextEpoch(0, 7))
 	c.waitForRestart()
 	c = r.start(3, 1, 2)
 	if !strings.Contains(c.Leadership().Refusal, "epoch 1") {

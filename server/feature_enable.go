@@ -19,7 +19,7 @@ const featureCheckInterval = time.Second
 // as all servers support them. It returns when all are enabled or ctx is done. It runs on the
 // leader.
 func (s *Server) enableFeatures(ctx context.Context) error {
-	for _, establish := range []func(context.Context) (done bool, err error){s.enableAllocNumbering, s.initSigningKey} {
+	for _, establish := range []func(context.Context) (done bool, err error){s.enableAllocNumbering, s.ca.initSigningKey} {
 		for ctx.Err() == nil {
 			done, err := establish(ctx)
 			if err != nil {
@@ -41,7 +41,7 @@ func (s *Server) enableAllocNumbering(ctx context.Context) (done bool, err error
 	if s.Snapshot().Numbered(command.Epoch) {
 		return true, nil
 	}
-	if s.checkCommandSupported(command) != nil {
+	if s.autopilot.checkCommandSupported(command) != nil {
 		return false, nil
 	}
 	if _, err := s.Apply(ctx, command); err != nil {

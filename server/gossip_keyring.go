@@ -6,9 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -63,13 +61,13 @@ func nextKeyring(ring cluster.Keyring, missing []cluster.ID) (next cluster.Keyri
 
 // gossipMembers returns the nodes whose gossip must keep working during a key rotation: the members
 // that are alive in gossip. Without gossip it returns this node.
-func (s *Server) gossipMembers() []cluster.ID {
-	if s.config.Members == nil {
-		return []cluster.ID{s.config.Identity.ID()}
+func (ca *caManager) gossipMembers() []cluster.ID {
+	if ca.nodes.members == nil {
+		return []cluster.ID{ca.identity.ID()}
 	}
 	var ids []cluster.ID
-	removed, _, _ := removedNodes(s.Snapshot()) // on error, no node counts as removed
-	for _, m := range s.config.Members.Members() {
+	removed, _, _ := removedNodes(ca.state.snapshot()) // on error, no node counts as removed
+	for _, m := range ca.nodes.members.Members() {
 		if _, gone := slices.BinarySearchFunc(removed, m.Node, cluster.ID.Compare); m.State == cluster.MemberAlive && !m.Left && !gone {
 			ids = append(ids, m.Node)
 		}
@@ -79,41 +77,41 @@ func (s *Server) gossipMembers() []cluster.ID {
 }
 
 // runKeyRotation completes any gossip key rotation that has started, until ctx is done.
-func (s *Server) runKeyRotation(ctx context.Context) error {
+func (ca *caManager) runKeyRotation(ctx context.Context) error {
 	for ctx.Err() == nil {
-		sn := s.Snapshot()
+		sn := ca.state.snapshot()
 		ring, text, err := readMeta[cluster.Keyring](sn, MetaKeyring)
 		if err != nil {
 			return err
 		}
 		if ring == nil || len(ring.Keys) < 2 {
-			if _, err := s.store.Wait(ctx, sn.KeyIndex(state.MetaKey(MetaKeyring)), state.MetaKey(MetaKeyring)); err != nil && ctx.Err() == nil {
+			if _, err := ca.state.store.Wait(ctx, sn.KeyIndex(state.MetaKey(MetaKeyring)), state.MetaKey(MetaKeyring)); err != nil && ctx.Err() == nil {
 				return fmt.Errorf("wait for gossip keys: %w", err)
 			}
 			continue
 		}
-		next, ok := nextKeyring(*ring, s.keyringAcks.missing(s.gossipMembers(), ring.Version))
+		next, ok := nextKeyring(*ring, ca.keyringAcks.missing(ca.gossipMembers(), ring.Version))
 		if !ok {
 			planner.Pause(ctx, keyringPollInterval)
 			continue
 		}
-		if err := s.putKeyring(ctx, text, next); err != nil {
+		if err := ca.putKeyring(ctx, text, next); err != nil {
 			return fmt.Errorf("rotate gossip keys: %w", err)
 		}
 		if len(next.Keys) == 1 {
-			s.logger.Info("gossip key rotated on all nodes; save a cluster backup now, because nodes cannot reach a server restored from an older one")
+			ca.logger.Info("gossip key rotated on all nodes; save a cluster backup now, because nodes cannot reach a server restored from an older one")
 		}
 	}
 	return nil
 }
 
 // putKeyring replaces the keyring. Losing to a concurrent update is not an error.
-func (s *Server) putKeyring(ctx context.Context, old []byte, next cluster.Keyring) error {
+func (ca *caManager) putKeyring(ctx context.Context, old []byte, next cluster.Keyring) error {
 	text, err := json.Marshal(next)
 	if err != nil {
 		return err
 	}
-	_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{{Key: MetaKeyring, Old: old, New: text}}})
+	_, err = ca.state.apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{{Key: MetaKeyring, Old: old, New: text}}})
 	if cluster.CodeOf(err) == cluster.CodeConflict {
 		return nil
 	}
@@ -121,8 +119,8 @@ func (s *Server) putKeyring(ctx context.Context, old []byte, next cluster.Keyrin
 }
 
 // initialKeyring returns the keyring that the bootstrap server's gossip started with, or a new one.
-func (s *Server) initialKeyring() cluster.Keyring {
-	if ring, err := link.ReadKeyring(s.config.Identity.Dir()); err == nil {
+func (ca *caManager) initialKeyring() cluster.Keyring {
+	if ring, err := link.ReadKeyring(ca.identity.Dir()); err == nil {
 		return ring
 	}
 	return newKeyring()
@@ -139,7 +137,12 @@ func newGossipKey() []byte {
 // RotateKeyring starts a gossip key rotation, at most once per request ID. It must be called on the
 // leader.
 func (s *Server) RotateKeyring(ctx context.Context, request string) (*api.KeyringView, error) {
-	err := s.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	return s.ca.rotateKeyring(ctx, request)
+}
+
+// rotateKeyring implements [Server.RotateKeyring].
+func (ca *caManager) rotateKeyring(ctx context.Context, request string) (*api.KeyringView, error) {
+	err := ca.state.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		ring, old, err := readMeta[cluster.Keyring](sn, MetaKeyring)
 		if err != nil {
 			return nil, err
@@ -160,12 +163,17 @@ func (s *Server) RotateKeyring(ctx context.Context, request string) (*api.Keyrin
 	if err != nil {
 		return nil, err
 	}
-	return s.KeyringView()
+	return ca.keyringView()
 }
 
 // KeyringView returns the keyring in its API form.
 func (s *Server) KeyringView() (*api.KeyringView, error) {
-	ring, _, err := readMeta[cluster.Keyring](s.Snapshot(), MetaKeyring)
+	return s.ca.keyringView()
+}
+
+// keyringView implements [Server.KeyringView].
+func (ca *caManager) keyringView() (*api.KeyringView, error) {
+	ring, _, err := readMeta[cluster.Keyring](ca.state.snapshot(), MetaKeyring)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +185,7 @@ func (s *Server) KeyringView() (*api.KeyringView, error) {
 		view.Keys = append(view.Keys, cluster.KeyName(key))
 	}
 	if view.Rotating {
-		view.Waiting = s.keyringAcks.missing(s.gossipMembers(), ring.Version)
+		view.Waiting = ca.keyringAcks.missing(ca.gossipMembers(), ring.Version)
 	}
 	return view, nil
 }
@@ -196,83 +204,12 @@ func OwnKeyring(sn *state.Snapshot) (api.SelfKeyringResponse, error) {
 	return api.SelfKeyringResponse{Keyring: *ring, Removed: append([]cluster.ID{}, removed...), Closed: acl.IsClosed(sn)}, err
 }
 
-// caKeyFetchInterval is the time between a server's attempts to get the CA key.
-const caKeyFetchInterval = time.Second
-
-// leaderRequestTimeout limits a request from this server to the leader.
-const leaderRequestTimeout = 5 * time.Second
-
-// maintainCAKey runs until ctx is done. Whenever this server does not have the CA key, it requests
-// the key from the leader, encrypted for this server. Any server may become the leader and must
-// then issue certificates.
-//
-// A server that has lost its seal key gets the CA key the same way. If it is the leader, it
-// transfers leadership first. If no other server has the key, it logs the consequences and waits
-// for a restore from a backup.
-func (s *Server) maintainCAKey(ctx context.Context) error {
-	transport := s.config.Dialer.Transport()
-	defer transport.CloseIdleConnections()
-	failing, logged, handedOver := false, false, false
-	for ctx.Err() == nil {
-		_, openErr := s.caKeys.open()
-		if openErr == nil {
-			if logged {
-				s.logger.Info("CA key is available again")
-			}
-			if err := s.caKeys.saveSealedKey(s.caKeys.sealedInState()); err != nil {
-				s.logger.Warn("fetched the CA key, but cannot save it for the next start", "err", err)
-			}
-			failing, logged, handedOver = false, false, false
-			planner.Pause(ctx, certRenewalInterval)
-			continue
-		}
-		lost := !errors.Is(openErr, errNoCAKey) && s.Leadership().Self
-		switch {
-		case lost && !handedOver && s.hasLiveSuccessor() && s.handOverLeadership() == nil:
-			handedOver = true // only once: if the successor has lost the key too, some server must still lead
-		case lost && !logged:
-			s.logger.Error("CA key is lost: variables cannot be read or written, nodes cannot join, certificates cannot be renewed, and backups cannot be saved",
-				"until", s.config.Identity.Leaf().NotAfter, "err", openErr)
-			logged = true
-		}
-		err := s.requestCAKey(ctx, transport)
-		if err != nil && !failing && ctx.Err() == nil {
-			s.logger.Debug("CA key is not available yet", "err", err)
-		}
-		failing = err != nil
-		planner.Pause(ctx, caKeyFetchInterval)
-	}
-	return nil
+// Holds records the keyring version that a node reports. It must be called on the leader.
+func (s *Server) Holds(node cluster.ID, version uint64) {
+	s.ca.recordKeyringVersion(node, version)
 }
 
-// Holds records the keyring version that a node reports. It must be called on the leader.
-func (s *Server) Holds(node cluster.ID, version uint64) { s.keyringAcks.record(node, version) }
-
-// requestCAKey sends this server's seal key to the leader, which stores the CA key encrypted with
-// it.
-func (s *Server) requestCAKey(ctx context.Context, transport http.RoundTripper) error {
-	leader := s.Leadership()
-	if leader.ID.IsZero() || leader.Self {
-		return errNoCAKey
-	}
-	sealKey, err := s.caKeys.ensureSealKey()
-	if err != nil {
-		return err
-	}
-	client, err := api.New(api.Config{Address: link.URL(leader.ID), HTTP: &http.Client{Transport: transport}})
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, leaderRequestTimeout)
-	defer cancel()
-	self := s.config.Identity
-	err = client.SealFor(ctx, self.ID(), sealKey)
-	if cluster.CodeOf(err) != cluster.CodeForbidden {
-		return err
-	}
-	// This server may have joined after the restored backup was written; see readmit.
-	if _, again := client.Put(ctx, api.SelfRenew.URL(self.ID().String()), api.Query{}, api.SelfRenewRequest{Key: self.Leaf().RawSubjectPublicKeyInfo, Certificate: self.Leaf().Raw}, nil); again != nil {
-		return err
-	}
-	return client.SealFor(ctx, self.ID(), sealKey)
+// recordKeyringVersion implements [Server.Holds].
+func (ca *caManager) recordKeyringVersion(node cluster.ID, version uint64) {
+	ca.keyringAcks.record(node, version)
 }

@@ -15,21 +15,26 @@ import (
 // leader hears from a node that is down, the node becomes ready and the jobs that may fit on it are
 // evaluated.
 func (s *Server) Heartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
-	if err := CheckTrusted(s.Snapshot(), id); err != nil {
+	return s.liveness.heartbeat(ctx, id)
+}
+
+// heartbeat implements [Server.Heartbeat].
+func (lt *livenessTracker) heartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
+	if err := CheckTrusted(lt.state.snapshot(), id); err != nil {
 		return link.Standing{}, err
 	}
-	s.leases.renew(id, time.Now())
-	return s.heartbeatReply(ctx, id)
+	lt.leases.renew(id, time.Now())
+	return lt.heartbeatReply(ctx, id)
 }
 
 // heartbeatReply returns this server's view of a node whose lease was just renewed.
-func (s *Server) heartbeatReply(ctx context.Context, id cluster.ID) (link.Standing, error) {
-	s.leases.awaitMarkDown(ctx, id)
+func (lt *livenessTracker) heartbeatReply(ctx context.Context, id cluster.ID) (link.Standing, error) {
+	lt.leases.awaitMarkDown(ctx, id)
 	if ctx.Err() != nil { // the decision may still be pending
 		return link.Standing{}, context.Cause(ctx)
 	}
-	reply := link.Standing{Leader: s.leading.Load() != nil && s.leaderCache.verify(ctx, s.Barrier)}
-	node := s.Snapshot().Node(id)
+	reply := link.Standing{Leader: lt.isLeader() && lt.leaderCache.verify(ctx, lt.barrier)}
+	node := lt.state.snapshot().Node(id)
 	if node == nil {
 		reply.Unknown = reply.Leader
 		return reply, nil
@@ -38,7 +43,7 @@ func (s *Server) heartbeatReply(ctx context.Context, id cluster.ID) (link.Standi
 	if !reply.Leader || node.Status == cluster.NodeStatusReady {
 		return reply, nil
 	}
-	if err := s.markReady(ctx, id, "heartbeat resumed"); err != nil {
+	if err := lt.markReady(ctx, id, "heartbeat resumed"); err != nil {
 		return reply, err
 	}
 	reply.Status = cluster.NodeStatusReady
@@ -50,13 +55,13 @@ const maxMarkReadyAttempts = 5
 
 // markReady sets a node's status to ready, unless it already is. Heartbeats may arrive by several
 // routes at once; the first one makes the change.
-func (s *Server) markReady(ctx context.Context, id cluster.ID, why string) (err error) {
+func (lt *livenessTracker) markReady(ctx context.Context, id cluster.ID, why string) (err error) {
 	for range maxMarkReadyAttempts {
-		node := s.Snapshot().Node(id)
+		node := lt.state.snapshot().Node(id)
 		if node == nil || node.Status == cluster.NodeStatusReady {
 			return nil
 		}
-		if err = s.setNodeStatus(ctx, node, cluster.NodeStatusReady, why); cluster.CodeOf(err) != cluster.CodeConflict {
+		if err = lt.setNodeStatus(ctx, node, cluster.NodeStatusReady, why); cluster.CodeOf(err) != cluster.CodeConflict {
 			return err
 		}
 	}
@@ -65,21 +70,26 @@ func (s *Server) markReady(ctx context.Context, id cluster.ID, why string) (err 
 
 // Register stores a node's registration. It also counts as a heartbeat.
 func (s *Server) Register(ctx context.Context, node *cluster.Node) error {
+	return s.liveness.registerNode(ctx, node)
+}
+
+// registerNode implements [Server.Register].
+func (lt *livenessTracker) registerNode(ctx context.Context, node *cluster.Node) error {
 	now := time.Now()
-	s.leases.renew(node.ID, now) // another server may have forwarded the request; later heartbeats show that
-	snapshot := s.Snapshot()
+	lt.leases.renew(node.ID, now) // another server may have forwarded the request; later heartbeats show that
+	snapshot := lt.state.snapshot()
 	known := snapshot.Node(node.ID)
 	next := *node
 	if known == nil {
 		next.Status = cluster.NodeStatusReady
 	}
 	event := &cluster.NodeEvent{Message: registrationMessage(known, node), Subsystem: "Cluster", Timestamp: now.UTC().Format(time.RFC3339)}
-	_, err := s.Apply(ctx, &state.RegisterNode{At: now.UnixNano(), Node: &next, Event: event,
+	_, err := lt.state.apply(ctx, &state.RegisterNode{At: now.UnixNano(), Node: &next, Event: event,
 		Evals: EvalsForNode(snapshot, node, now)})
 	if err != nil {
 		return err
 	}
-	return s.markReady(ctx, node.ID, "")
+	return lt.markReady(ctx, node.ID, "")
 }
 
 // Renew purges a live node and immediately registers it as a new node. The node would register
@@ -87,23 +97,28 @@ func (s *Server) Register(ctx context.Context, node *cluster.Node) error {
 // planner never sees the state without the node, which matters because blocked evaluations are
 // retried as soon as a node is removed.
 func (s *Server) Renew(ctx context.Context, purge *state.DeleteNode, node *cluster.Node) (state.Result, error) {
-	s.renewMu.Lock()
-	defer s.renewMu.Unlock()
-	result, err := s.Apply(ctx, purge)
+	return s.liveness.purgeAndReregister(ctx, purge, node)
+}
+
+// purgeAndReregister implements [Server.Renew].
+func (lt *livenessTracker) purgeAndReregister(ctx context.Context, purge *state.DeleteNode, node *cluster.Node) (state.Result, error) {
+	lt.renewMu.Lock()
+	defer lt.renewMu.Unlock()
+	result, err := lt.state.apply(ctx, purge)
 	if err != nil {
 		return result, err
 	}
-	if err := s.Register(context.WithoutCancel(ctx), node); err != nil {
-		s.logger.Warn("cannot re-register a purged node that is still alive; waiting for it to register itself", "node", node.ID, "err", err)
+	if err := lt.registerNode(context.WithoutCancel(ctx), node); err != nil {
+		lt.logger.Warn("cannot re-register a purged node that is still alive; waiting for it to register itself", "node", node.ID, "err", err)
 	}
 	return result, nil
 }
 
 // planningSnapshot returns the newest state, but never one from the middle of [Server.Renew].
-func (s *Server) planningSnapshot() *state.Snapshot {
-	s.renewMu.RLock()
-	defer s.renewMu.RUnlock()
-	return s.Snapshot()
+func (lt *livenessTracker) planningSnapshot() *state.Snapshot {
+	lt.renewMu.RLock()
+	defer lt.renewMu.RUnlock()
+	return lt.state.snapshot()
 }
 
 // registrationMessage returns the node event message for a registration. known is the stored node,
@@ -122,14 +137,14 @@ func registrationMessage(known, node *cluster.Node) string {
 
 // setNodeStatus sets a node's status and creates evaluations for the affected jobs. It fails with
 // CodeConflict if the node has changed since the caller read it.
-func (s *Server) setNodeStatus(ctx context.Context, node *cluster.Node, status, why string) error {
+func (lt *livenessTracker) setNodeStatus(ctx context.Context, node *cluster.Node, status, why string) error {
 	now := time.Now()
 	event := &cluster.NodeEvent{Message: "Node status is " + status, Subsystem: "Cluster", Timestamp: now.UTC().Format(time.RFC3339)}
 	if why != "" {
 		event.Message += ": " + why
 	}
-	_, err := s.Apply(ctx, &state.NodeStatus{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Status: status, Description: why,
-		Event: event, Evals: EvalsForNode(s.Snapshot(), node, now)})
+	_, err := lt.state.apply(ctx, &state.NodeStatus{At: now.UnixNano(), ID: node.ID, ModifyIndex: node.ModifyIndex, Status: status, Description: why,
+		Event: event, Evals: EvalsForNode(lt.state.snapshot(), node, now)})
 	return err
 }
 

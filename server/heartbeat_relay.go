@@ -32,16 +32,16 @@ type relayedHeartbeat struct {
 // handleHeartbeat renews a node's lease with this server. If relay is set and another server is the
 // leader, it also renews the lease there and returns the leader's own reply, which the node can
 // rely on as if it had reached the leader.
-func (s *Server) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool) (link.Standing, error) {
-	local, err := s.Heartbeat(ctx, id)
-	if err != nil || local.Leader || !relay || s.remoteLeader().IsZero() {
+func (lt *livenessTracker) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool) (link.Standing, error) {
+	local, err := lt.heartbeat(ctx, id)
+	if err != nil || local.Leader || !relay || lt.remoteLeader().IsZero() {
 		return local, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 	reply := make(chan link.Standing, 1)
 	select {
-	case s.relayQueue <- relayedHeartbeat{id, reply}:
+	case lt.relayQueue <- relayedHeartbeat{id, reply}:
 	case <-ctx.Done():
 		return local, nil
 	}
@@ -57,9 +57,9 @@ func (s *Server) handleHeartbeat(ctx context.Context, id cluster.ID, relay bool)
 }
 
 // remoteLeader returns the leader if it is another server, and zero otherwise.
-func (s *Server) remoteLeader() cluster.ID {
-	id := s.raftNode.leader()
-	if id == s.config.Identity.ID() {
+func (lt *livenessTracker) remoteLeader() cluster.ID {
+	id := lt.raftNode.leader()
+	if id == lt.nodes.self {
 		return cluster.ID{}
 	}
 	return id
@@ -67,11 +67,11 @@ func (s *Server) remoteLeader() cluster.ID {
 
 // runRelay relays heartbeats to the leader until ctx is done. Heartbeats that arrive during a
 // request are batched into the next one.
-func (s *Server) runRelay(ctx context.Context) error {
+func (lt *livenessTracker) runRelay(ctx context.Context) error {
 	for {
 		select {
-		case first := <-s.relayQueue:
-			s.relayBatch(ctx, s.collectRelayBatch(first))
+		case first := <-lt.relayQueue:
+			lt.relayBatch(ctx, lt.collectRelayBatch(first))
 		case <-ctx.Done():
 			return nil
 		}
@@ -79,11 +79,11 @@ func (s *Server) runRelay(ctx context.Context) error {
 }
 
 // collectRelayBatch returns first and the heartbeats that are waiting.
-func (s *Server) collectRelayBatch(first relayedHeartbeat) []relayedHeartbeat {
+func (lt *livenessTracker) collectRelayBatch(first relayedHeartbeat) []relayedHeartbeat {
 	batch := []relayedHeartbeat{first}
 	for len(batch) < link.MostPassed {
 		select {
-		case next := <-s.relayQueue:
+		case next := <-lt.relayQueue:
 			batch = append(batch, next)
 		default:
 			return batch
@@ -92,7 +92,7 @@ func (s *Server) collectRelayBatch(first relayedHeartbeat) []relayedHeartbeat {
 	return batch
 }
 
-func (s *Server) relayBatch(ctx context.Context, batch []relayedHeartbeat) {
+func (lt *livenessTracker) relayBatch(ctx context.Context, batch []relayedHeartbeat) {
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
 	nodes := make([]cluster.ID, len(batch))
@@ -100,12 +100,12 @@ func (s *Server) relayBatch(ctx context.Context, batch []relayedHeartbeat) {
 		nodes[i] = p.node
 	}
 	replies := make([]link.Standing, len(batch))
-	if leader := s.remoteLeader(); !leader.IsZero() {
-		answered, err := s.config.Dialer.Pass(ctx, leader, nodes)
+	if leader := lt.remoteLeader(); !leader.IsZero() {
+		answered, err := lt.nodes.dialer.Pass(ctx, leader, nodes)
 		if err == nil {
 			replies = answered
 		} else {
-			s.logger.Debug("cannot relay node heartbeats to the leader", "err", err)
+			lt.logger.Debug("cannot relay node heartbeats to the leader", "err", err)
 		}
 	}
 	for i, p := range batch {
@@ -116,18 +116,18 @@ func (s *Server) relayBatch(ctx context.Context, batch []relayedHeartbeat) {
 // PassHandler returns the handler with which the leader receives relayed heartbeats. It must be
 // served only to cluster members.
 func (s *Server) PassHandler() (path string, handler http.Handler) {
-	return link.PassHandler(s.handleRelayedHeartbeat)
+	return link.PassHandler(s.liveness.handleRelayedHeartbeat)
 }
 
 // handleRelayedHeartbeat renews the lease of a node that another server has heard from, if this
 // server is the leader.
-func (s *Server) handleRelayedHeartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
-	if s.leaderContext() == nil {
+func (lt *livenessTracker) handleRelayedHeartbeat(ctx context.Context, id cluster.ID) (link.Standing, error) {
+	if !lt.isLeader() {
 		return link.Standing{}, nil
 	}
-	if err := CheckTrusted(s.Snapshot(), id); err != nil {
+	if err := CheckTrusted(lt.state.snapshot(), id); err != nil {
 		return link.Standing{}, err
 	}
-	s.leases.renewRelayed(id, time.Now())
-	return s.heartbeatReply(ctx, id)
+	lt.leases.renewRelayed(id, time.Now())
+	return lt.heartbeatReply(ctx, id)
 }

@@ -16,7 +16,7 @@ import (
 // busy host the leader may take longer than relayTimeout to respond to any one of them.
 func (s *clusterServer) heartbeatUntilRelayed(ctx context.Context, id cluster.ID) (link.Standing, error) {
 	for deadline := time.Now().Add(time.Minute); ; {
-		got, err := s.handleHeartbeat(ctx, id, true)
+		got, err := s.liveness.handleHeartbeat(ctx, id, true)
 		if err != nil || got.Leader || time.Now().After(deadline) {
 			return got, err
 		}
@@ -37,11 +37,11 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 	})
 
 	// A server relays only on request.
-	if got, err := b.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.Standing{Status: cluster.NodeStatusDown}) {
+	if got, err := b.liveness.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.Standing{Status: cluster.NodeStatusDown}) {
 		t.Errorf("told: %+v, %v", got, err)
 	}
 	before := time.Now()
-	if a.leases.lastRenewal(nodeID).After(before) {
+	if a.liveness.leases.lastRenewal(nodeID).After(before) {
 		t.Error("the leader heard of it")
 	}
 
@@ -59,25 +59,26 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 		}
 	}
 	beats.Wait()
-	if !a.leases.lastRenewal(nodeID).After(before) || !a.Snapshot().Node(nodeID).Ready() {
+	if !a.liveness.leases.lastRenewal(nodeID).After(before) || !a.Snapshot().Node(nodeID).Ready() {
 		t.Errorf("the node is %s", a.Snapshot().Node(nodeID).Status)
 	}
 	if got, err := b.heartbeatUntilRelayed(ctx, cluster.ID{1}); err != nil || got != (link.Standing{Leader: true, Unknown: true, Passed: true}) {
 		t.Errorf("a node that nobody knows: %+v, %v", got, err)
 	}
-	if got, err := a.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.Standing{Status: cluster.NodeStatusReady, Leader: true}) {
+	if got, err := a.liveness.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.Standing{Status: cluster.NodeStatusReady, Leader: true}) {
 		t.Errorf("the leader itself: %+v, %v", got, err)
 	}
 
 	// A follower does not accept relayed heartbeats.
-	if got, err := c.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.Standing{}) {
+	if got, err := c.liveness.handleRelayedHeartbeat(ctx, nodeID); err != nil || got != (link.Standing{}) {
 		t.Errorf("a server that does not lead: %+v, %v", got, err)
 	}
 
 	// A server waits no longer for an unresponsive leader than the node waits for the server. The
 	// stub shares b's view of the leader, but nothing forwards its heartbeats.
 	synctest.Test(t, func(t *testing.T) {
-		stub := &Server{config: b.config, store: b.store, raftNode: b.raftNode, relayQueue: make(chan relayedHeartbeat, 1)}
+		stub := &livenessTracker{state: b.state, nodes: b.nodes, raftNode: b.raftNode, isLeader: func() bool { return false },
+			relayQueue: make(chan relayedHeartbeat, 1)}
 		start := time.Now()
 		if got, err := stub.handleHeartbeat(t.Context(), nodeID, true); err != nil || got.Leader || time.Since(start) > relayTimeout {
 			t.Errorf("with a leader that does not respond: %+v, %v, after %v", got, err, time.Since(start))
@@ -86,7 +87,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 	r.updateGossip(func() { r.moved[a.id] = true })
 	r.eventually("a response without the leader", func() bool {
 		b.config.Dialer.Close() // closes idle connections only: one may still be in use or being dialed
-		got, err := b.handleHeartbeat(ctx, nodeID, true)
+		got, err := b.liveness.handleHeartbeat(ctx, nodeID, true)
 		r.must(err)
 		return !got.Leader
 	})

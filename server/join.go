@@ -43,8 +43,6 @@ const (
 	joinTokenRetention = 7 * 24 * time.Hour
 	maxTokens          = 1000
 	maxNodeName        = 128
-	// maxSwapAttempts limits the attempts of a meta update that conflicts with concurrent updates.
-	maxSwapAttempts = 20
 )
 
 // tokenRecord is a join token as stored in the state, without its secret.
@@ -196,20 +194,6 @@ func formatTime(nanoseconds int64) string {
 	return time.Unix(0, nanoseconds).UTC().Format(time.RFC3339)
 }
 
-// readMeta decodes the JSON value of a meta key, and also returns the raw value. Both are nil if
-// the key does not exist.
-func readMeta[T any](sn *state.Snapshot, key string) (*T, []byte, error) {
-	text := sn.Meta(key)
-	if text == nil {
-		return nil, nil, nil
-	}
-	value := new(T)
-	if err := json.Unmarshal(text, value); err != nil {
-		return nil, nil, fmt.Errorf("read %q from the state: %w", key, err)
-	}
-	return value, text, nil
-}
-
 // removedNodes returns the removed nodes in ascending order, and the raw meta value.
 func removedNodes(sn *state.Snapshot) ([]cluster.ID, []byte, error) {
 	ids, text, err := readMeta[[]cluster.ID](sn, MetaRemoved)
@@ -230,47 +214,22 @@ func loadJoinState(sn *state.Snapshot, a *Admission) (f joinState, err error) {
 	return f, err
 }
 
-// metaUpdate is a compare-and-swap update of meta keys. If requestID is set, the update is applied
-// at most once.
-type metaUpdate struct {
-	now       time.Time
-	requestID string
-	// decide returns the changes to make to the given state, or none.
-	decide func(*state.Snapshot) ([]state.MetaSwap, error)
-}
-
-// updateMeta computes the update on the newest state and commits it, retrying on conflicts.
-func (s *Server) updateMeta(ctx context.Context, c metaUpdate) error {
-	for attempt := 1; ; attempt++ {
-		sn := s.Snapshot()
-		if _, done := sn.Answered(c.requestID, c.now.UnixNano()); done {
-			return nil
-		}
-		swaps, err := c.decide(sn)
-		if err != nil || len(swaps) == 0 {
-			return err
-		}
-		_, err = s.Apply(ctx, &state.SwapMeta{At: c.now.UnixNano(), RequestID: c.requestID, Swaps: swaps})
-		if err == nil || cluster.CodeOf(err) != cluster.CodeConflict {
-			return err
-		}
-		if attempt == maxSwapAttempts {
-			return cluster.Errorf(cluster.CodeUnavailable, "too many concurrent updates: %w", err)
-		}
-	}
-}
-
 // Admit makes a node a member. It must be called on the leader.
 func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, error) {
+	return s.ca.admit(ctx, a)
+}
+
+// admit implements [Server.Admit].
+func (ca *caManager) admit(ctx context.Context, a *Admission) (*link.JoinAnswer, error) {
 	public, err := pki.ParsePublic(a.Key)
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "join: %w", err)
 	}
-	authority, err := s.openForIssuing()
+	authority, err := ca.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
-	ring, _, err := readMeta[cluster.Keyring](s.Snapshot(), MetaKeyring)
+	ring, _, err := readMeta[cluster.Keyring](ca.state.snapshot(), MetaKeyring)
 	if err == nil && ring == nil {
 		err = cluster.Errorf(cluster.CodeUnavailable, "join: the leader is still initializing: try again")
 	}
@@ -278,7 +237,7 @@ func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, err
 		return nil, err
 	}
 	now := time.Now()
-	err = s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	err = ca.state.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		f, err := loadJoinState(sn, a)
 		if err != nil {
 			return nil, err
@@ -292,14 +251,14 @@ func (s *Server) Admit(ctx context.Context, a *Admission) (*link.JoinAnswer, err
 	if err != nil {
 		return nil, err
 	}
-	s.logger.Info("node joined as "+string(a.Role), "node", a.Node)
-	return &link.JoinAnswer{Certificate: string(certificate), Authority: string(authority.PEM()), Servers: s.serverAddresses(), Keyring: *ring, Time: now.UnixNano()}, nil
+	ca.logger.Info("node joined as "+string(a.Role), "node", a.Node)
+	return &link.JoinAnswer{Certificate: string(certificate), Authority: string(authority.PEM()), Servers: ca.serverAddresses(), Keyring: *ring, Time: now.UnixNano()}, nil
 }
 
 // openForIssuing returns the CA. It fails with CodeUnavailable while this server does not have the
 // CA key.
-func (s *Server) openForIssuing() (*pki.Authority, error) {
-	authority, err := s.caKeys.open()
+func (ca *caManager) openForIssuing() (*pki.Authority, error) {
+	authority, err := ca.keys.open()
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "the leader cannot issue certificates: %w", err)
 	}
@@ -308,10 +267,10 @@ func (s *Server) openForIssuing() (*pki.Authority, error) {
 
 // serverAddresses returns the addresses of the servers. Servers that are alive in gossip come
 // first.
-func (s *Server) serverAddresses() []link.ServerAddress {
+func (ca *caManager) serverAddresses() []link.ServerAddress {
 	var alive, others []link.ServerAddress
-	members := s.membersByID()
-	configuration := s.raftNode.raft.GetConfiguration()
+	members := ca.nodes.membersByID()
+	configuration := ca.raftNode.raft.GetConfiguration()
 	if configuration.Error() != nil {
 		return nil
 	}
@@ -320,14 +279,14 @@ func (s *Server) serverAddresses() []link.ServerAddress {
 		if err != nil {
 			continue
 		}
-		at := link.ServerAddress{ID: id, Address: s.addressOf(id)}
+		at := link.ServerAddress{ID: id, Address: ca.nodes.addressOf(id)}
 		if at.Address == "" {
 			continue
 		}
-		if s.config.Gossip != nil {
-			at.Gossip = s.config.Gossip(id)
+		if ca.nodes.gossipAddress != nil {
+			at.Gossip = ca.nodes.gossipAddress(id)
 		}
-		if id == s.config.Identity.ID() || members[id].State == cluster.MemberAlive {
+		if id == ca.identity.ID() || members[id].State == cluster.MemberAlive {
 			alive = append(alive, at)
 		} else if server.Suffrage == raft.Voter {
 			others = append(others, at)
@@ -338,7 +297,12 @@ func (s *Server) serverAddresses() []link.ServerAddress {
 
 // Removed reports whether the node was removed from the cluster. It is meant for link.PortConfig.
 func (s *Server) Removed(id cluster.ID) bool {
-	removed, _, err := removedNodes(s.Snapshot())
+	return s.state.isRemoved(id)
+}
+
+// isRemoved implements [Server.Removed].
+func (sc *stateClient) isRemoved(id cluster.ID) bool {
+	removed, _, err := removedNodes(sc.snapshot())
 	_, found := slices.BinarySearchFunc(removed, id, cluster.ID.Compare)
 	return err == nil && found
 }
@@ -359,6 +323,11 @@ func CheckTrusted(sn *state.Snapshot, node cluster.ID) error {
 // MakeToken creates a join token, revokes others, or both. Repeating a request returns the same
 // response, even from another leader. It must be called on the leader.
 func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error) {
+	return s.ca.createJoinToken(ctx, request, r)
+}
+
+// createJoinToken implements [Server.MakeToken].
+func (ca *caManager) createJoinToken(ctx context.Context, request string, r api.JoinTokenRequest) (*api.JoinToken, error) {
 	if r.TTL == 0 {
 		r.TTL = defaultTokenTTL
 	}
@@ -371,13 +340,13 @@ func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenR
 	case r.Uses < 0 || r.Uses > 1_000_000:
 		return nil, cluster.Errorf(cluster.CodeInvalid, "create join token: invalid number of uses %d: expected 1 to 1000000, or 0 for unlimited", r.Uses)
 	}
-	authority, err := s.openForIssuing()
+	authority, err := ca.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now()
 	request = cmp.Or(request, rand.Text())
-	err = s.updateMeta(ctx, metaUpdate{now, request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	err = ca.state.updateMeta(ctx, metaUpdate{now, request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		swaps, err := pruneAndRevokeTokens(sn, request, r, now)
 		if err != nil || r.Role == api.RoleAll {
 			return swaps, err
@@ -396,7 +365,7 @@ func (s *Server) MakeToken(ctx context.Context, request string, r api.JoinTokenR
 	if err != nil {
 		return nil, err
 	}
-	return s.joinTokenResponse(authority, request, r, now)
+	return ca.joinTokenResponse(authority, request, r, now)
 }
 
 // tokenSecret returns the secret of the token with the given ID. It is derived from the CA key, so
@@ -409,11 +378,11 @@ func tokenSecret(authority *pki.Authority, id [8]byte) (secret [16]byte, err err
 
 // joinTokenResponse builds, from the state, the response to the request that created or revoked
 // tokens.
-func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r api.JoinTokenRequest, now time.Time) (*api.JoinToken, error) {
+func (ca *caManager) joinTokenResponse(authority *pki.Authority, request string, r api.JoinTokenRequest, now time.Time) (*api.JoinToken, error) {
 	out := &api.JoinToken{Role: r.Role}
 	recent := func(at int64) bool { return now.UnixNano()-at < state.RequestWindow }
 	var created *tokenRecord
-	for key, text := range s.Snapshot().Metas(metaToken) {
+	for key, text := range ca.state.snapshot().Metas(metaToken) {
 		var t tokenRecord
 		if err := json.Unmarshal(text, &t); err != nil {
 			return nil, fmt.Errorf("read %q from the state: %w", key, err)
@@ -427,7 +396,7 @@ func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r a
 	}
 	switch {
 	case created != nil:
-		return out, s.fillToken(out, authority, created, r.Uses)
+		return out, ca.fillToken(out, authority, created, r.Uses)
 	case r.Role != api.RoleAll:
 		return nil, cluster.Errorf(cluster.CodeConflict, "create join token: this request already created a token that is no longer valid: use another %s", api.HeaderRequestID)
 	}
@@ -435,7 +404,7 @@ func (s *Server) joinTokenResponse(authority *pki.Authority, request string, r a
 }
 
 // fillToken writes the token for the record into the response.
-func (s *Server) fillToken(out *api.JoinToken, authority *pki.Authority, t *tokenRecord, uses int) error {
+func (ca *caManager) fillToken(out *api.JoinToken, authority *pki.Authority, t *tokenRecord, uses int) error {
 	token := link.Token{Role: t.Role, Authority: pki.Fingerprint(authority.Certificate), Expires: time.Unix(0, t.Expires).UTC()}
 	id, err := hex.DecodeString(t.ID)
 	if err != nil || copy(token.ID[:], id) != len(token.ID) {
@@ -444,7 +413,7 @@ func (s *Server) fillToken(out *api.JoinToken, authority *pki.Authority, t *toke
 	if token.Secret, err = tokenSecret(authority, token.ID); err != nil {
 		return err
 	}
-	for _, server := range s.serverAddresses() {
+	for _, server := range ca.serverAddresses() {
 		token.Addresses = append(token.Addresses, server.Address)
 	}
 	out.Token, out.ID, out.Role, out.Expires, out.Uses = token.Text(), token.Name(), string(t.Role), token.Expires, uses
@@ -487,10 +456,15 @@ func pruneAndRevokeTokens(sn *state.Snapshot, request string, r api.JoinTokenReq
 // Only membership matters: a node that was offline for a year gets a certificate, and a removed
 // node does not. It must be called on the leader.
 func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) (*api.SelfRenewResponse, error) {
-	if err := s.readmit(ctx, node, r); err != nil {
+	return s.ca.renewMemberCert(ctx, node, r)
+}
+
+// renewMemberCert implements [Server.Certify].
+func (ca *caManager) renewMemberCert(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) (*api.SelfRenewResponse, error) {
+	if err := ca.readmit(ctx, node, r); err != nil {
 		return nil, err
 	}
-	member, err := s.lookupMember(node)
+	member, err := ca.lookupMember(node)
 	if err != nil {
 		return nil, err
 	}
@@ -502,7 +476,7 @@ func (s *Server) Certify(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 	if err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "%w", err)
 	}
-	authority, err := s.openForIssuing()
+	authority, err := ca.openForIssuing()
 	if err != nil {
 		return nil, err
 	}
@@ -534,12 +508,12 @@ func mayHaveUnknownMembers(sn *state.Snapshot, now time.Time) (since time.Time, 
 
 // readmit restores the member record of a node that the state does not know. The node's
 // certificate, issued before the restore, proves its role and key.
-func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) error {
-	if r.Certificate == nil || s.Snapshot().Meta(metaMember+node.String()) != nil {
+func (ca *caManager) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewRequest) error {
+	if r.Certificate == nil || ca.state.snapshot().Meta(metaMember+node.String()) != nil {
 		return nil
 	}
 	certificate, err := x509.ParseCertificate(r.Certificate)
-	if err != nil || certificate.CheckSignatureFrom(s.config.Identity.Authority()) != nil {
+	if err != nil || certificate.CheckSignatureFrom(ca.identity.Authority()) != nil {
 		return cluster.Errorf(cluster.CodeForbidden, "the certificate of node %s was not issued by this cluster", node)
 	}
 	id, role, ok := pki.Identity(certificate)
@@ -547,8 +521,8 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 		return cluster.Errorf(cluster.CodeForbidden, "the certificate of node %s does not belong to it", node)
 	}
 	key, now := sha256.Sum256(r.Key), time.Now()
-	name := s.membersByID()[node].Name // for a server that is not also a client, and so does not register
-	return s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	name := ca.nodes.membersByID()[node].Name // for a server that is not also a client, and so does not register
+	return ca.state.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		since, possible := mayHaveUnknownMembers(sn, now)
 		if !possible || certificate.NotAfter.Before(since) || certificate.NotAfter.Add(-pki.LeafLifetime).After(since.Add(time.Hour)) || // allow for clock skew
 			sn.Meta(metaMember+node.String()) != nil || CheckTrusted(sn, node) != nil {
@@ -569,11 +543,11 @@ func (s *Server) readmit(ctx context.Context, node cluster.ID, r *api.SelfRenewR
 
 // lookupMember returns the node's member record. It fails with CodeForbidden if the node is not a
 // member.
-func (s *Server) lookupMember(node cluster.ID) (*memberRecord, error) {
-	if err := CheckTrusted(s.Snapshot(), node); err != nil {
+func (ca *caManager) lookupMember(node cluster.ID) (*memberRecord, error) {
+	if err := CheckTrusted(ca.state.snapshot(), node); err != nil {
 		return nil, err
 	}
-	member, _, err := readMeta[memberRecord](s.Snapshot(), metaMember+node.String())
+	member, _, err := readMeta[memberRecord](ca.state.snapshot(), metaMember+node.String())
 	if err == nil && member == nil {
 		err = cluster.Errorf(cluster.CodeForbidden, "node %s is not a member of the cluster: join it with a token", node)
 	}
@@ -583,7 +557,12 @@ func (s *Server) lookupMember(node cluster.ID) (*memberRecord, error) {
 // SealFor stores the CA key encrypted with the given server's seal key. It must be called on the
 // leader.
 func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error {
-	member, err := s.lookupMember(node)
+	return s.ca.sealKeyFor(ctx, node, key)
+}
+
+// sealKeyFor implements [Server.SealFor].
+func (ca *caManager) sealKeyFor(ctx context.Context, node cluster.ID, key []byte) error {
+	member, err := ca.lookupMember(node)
 	if err != nil {
 		return err
 	}
@@ -593,12 +572,12 @@ func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error
 	if len(key) != sealKeySize {
 		return cluster.Errorf(cluster.CodeInvalid, "a seal key must be %d bytes, got %d", sealKeySize, len(key))
 	}
-	authority, err := s.openForIssuing()
+	authority, err := ca.openForIssuing()
 	if err != nil {
 		return err
 	}
 	at := metaSealedBy + node.String()
-	if sealed := s.Snapshot().Meta(at); sealed != nil {
+	if sealed := ca.state.snapshot().Meta(at); sealed != nil {
 		if _, err := pki.Unseal(authority.PEM(), sealed, key); err == nil {
 			return nil
 		}
@@ -607,7 +586,7 @@ func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error
 	if err != nil {
 		return err
 	}
-	_, err = s.Apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: at, Value: sealed})
+	_, err = ca.state.apply(ctx, &state.SetMeta{At: time.Now().UnixNano(), Key: at, Value: sealed})
 	return err
 }
 
@@ -615,7 +594,12 @@ func (s *Server) SealFor(ctx context.Context, node cluster.ID, key []byte) error
 // certificate. Its allocations and its Raft membership are cleaned up elsewhere. It must be called
 // on the leader.
 func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.ID) error {
-	return s.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
+	return s.ca.removeMember(ctx, request, node)
+}
+
+// removeMember implements [Server.RemoveMember].
+func (ca *caManager) removeMember(ctx context.Context, request string, node cluster.ID) error {
+	return ca.state.updateMeta(ctx, metaUpdate{time.Now(), request, func(sn *state.Snapshot) ([]state.MetaSwap, error) {
 		member, text, err := readMeta[memberRecord](sn, metaMember+node.String())
 		if err != nil {
 			return nil, err
@@ -623,7 +607,7 @@ func (s *Server) RemoveMember(ctx context.Context, request string, node cluster.
 		if _, possible := mayHaveUnknownMembers(sn, time.Now()); member == nil && !possible && sn.Node(node) == nil {
 			return nil, cluster.Errorf(cluster.CodeNotFound, "remove node %s: not a member of the cluster", node)
 		}
-		if node == s.config.Identity.ID() {
+		if node == ca.identity.ID() {
 			return nil, cluster.Errorf(cluster.CodeRejected, "remove node %s: it is the leader: run `cluster leave` on it, or stop it first", node)
 		}
 		swaps, err := markRemoved(sn, node)
@@ -655,17 +639,17 @@ func ListTrusted(sn *state.Snapshot) ([]api.Trusted, error) {
 
 // initTrust stores the records that joining depends on: this server's membership and the first
 // gossip key.
-func (s *Server) initTrust(ctx context.Context) error {
-	identity, now := s.config.Identity, time.Now()
+func (ca *caManager) initTrust(ctx context.Context) error {
+	identity, now := ca.identity, time.Now()
 	key, err := identity.PublicDER()
 	if err != nil {
 		return fmt.Errorf("write member: %w", err)
 	}
 	sum := sha256.Sum256(key)
-	return s.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
+	return ca.state.updateMeta(ctx, metaUpdate{now: now, decide: func(sn *state.Snapshot) (swaps []state.MetaSwap, err error) {
 		if from, text, err := readMeta[recoveryRecord](sn, metaRecovered); err != nil {
 			return nil, err
-		} else if epoch := s.Epoch(); epoch > 0 && (from == nil || from.Epoch != epoch) {
+		} else if epoch := ca.epochs.epoch(); epoch > 0 && (from == nil || from.Epoch != epoch) {
 			next, err := json.Marshal(recoveryRecord{epoch, now.UnixNano()})
 			if err != nil {
 				return nil, fmt.Errorf("write recovery time: %w", err)
@@ -673,14 +657,14 @@ func (s *Server) initTrust(ctx context.Context) error {
 			swaps = append(swaps, state.MetaSwap{Key: metaRecovered, Old: text, New: next})
 		}
 		if at := metaMember + identity.ID().String(); sn.Meta(at) == nil {
-			text, err := json.Marshal(memberRecord{ID: identity.ID(), Name: s.config.Name, Role: identity.Role(), Key: sum[:], Joined: now.UnixNano()})
+			text, err := json.Marshal(memberRecord{ID: identity.ID(), Name: ca.nodes.name, Role: identity.Role(), Key: sum[:], Joined: now.UnixNano()})
 			if err != nil {
 				return nil, fmt.Errorf("write member: %w", err)
 			}
 			swaps = append(swaps, state.MetaSwap{Key: at, New: text})
 		}
 		if sn.Meta(MetaKeyring) == nil {
-			text, err := json.Marshal(s.initialKeyring())
+			text, err := json.Marshal(ca.initialKeyring())
 			if err != nil {
 				return nil, fmt.Errorf("write gossip keys: %w", err)
 			}

@@ -83,7 +83,7 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 	if err := s.establishLeadership(ctx); err != nil {
 		return err
 	}
-	s.leases.startTerm(time.Now())
+	s.liveness.leases.startTerm(time.Now())
 	s.audit.Forget()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -91,14 +91,14 @@ func (s *Server) leaderLoop(ctx context.Context) error {
 	defer s.leading.Store(nil)
 	var tasks sync.WaitGroup
 	for name, task := range map[string]func(context.Context) error{
-		"node heartbeats": s.watchNodes, "disconnected nodes": s.watchDisconnected, "Raft membership": s.reconcilePeers, "departed nodes": s.gcDepartedNodes, "servers of older epochs": s.announceEpoch,
-		"gossip keys": s.runKeyRotation, "state migration": s.enableFeatures, "expired tokens": s.gcExpiredTokens,
+		"node heartbeats": s.liveness.watchNodes, "disconnected nodes": s.liveness.watchDisconnected, "Raft membership": s.autopilot.reconcilePeers, "departed nodes": s.gcDepartedNodes, "servers of older epochs": s.recovery.announceEpoch,
+		"gossip keys": s.ca.runKeyRotation, "state migration": s.enableFeatures, "expired tokens": s.gcExpiredTokens,
 		"variable locks": s.expireVariableLocks, "variable keys": s.reencryptVariables,
 	} {
 		tasks.Go(func() { s.runLeaderTask(ctx, name, task) })
 	}
 	tasks.Go(func() { s.planner.Run(ctx) })
-	tasks.Go(func() { defer cancel(); s.waitForRestore(ctx) })
+	tasks.Go(func() { defer cancel(); s.backups.waitForRestore(ctx) })
 	tasks.Wait()
 	return nil
 }
@@ -167,13 +167,13 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 			return fmt.Errorf("write cluster record: %w", err)
 		}
 	}
-	if err := s.initTrust(ctx); err != nil {
+	if err := s.ca.initTrust(ctx); err != nil {
 		return err
 	}
-	if err := s.storeEpoch(ctx); err != nil {
+	if err := s.recovery.storeEpoch(ctx); err != nil {
 		return err
 	}
-	if err := s.deleteRestoreParts(ctx); err != nil {
+	if err := s.backups.deleteRestoreParts(ctx); err != nil {
 		return err
 	}
 	if err := s.storeTrackedVersions(ctx); err != nil {
@@ -186,7 +186,7 @@ func (s *Server) establishLeadership(ctx context.Context) error {
 	if snapshot.Meta(key) != nil {
 		return nil
 	}
-	sealed, err := s.caKeys.sealedKey()
+	sealed, err := s.ca.keys.sealedKey()
 	if err != nil || sealed == nil {
 		return err
 	}

@@ -5,8 +5,10 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -41,6 +43,23 @@ const (
 	// long enough for a second witness to be chosen at random, or for the partition to heal.
 	singleWitnessGrace = 30 * time.Second
 )
+
+// livenessTracker handles the heartbeats and registrations of nodes, and decides on the leader
+// which nodes are down. It is safe for concurrent use.
+type livenessTracker struct {
+	logger   *slog.Logger
+	state    *stateClient
+	nodes    *nodeDirectory
+	raftNode *raftNode
+	epochs   *epochStore
+	isLeader func() bool                 // reports whether leaderLoop is running and has caught up with the log
+	barrier  func(context.Context) error // see [Server.Barrier]
+
+	leases      leaseTable
+	leaderCache *leadershipCache
+	relayQueue  chan relayedHeartbeat
+	renewMu     sync.RWMutex // read-locked while the planner takes a snapshot; see [Server.Renew]
+}
 
 // livenessState is the leader's evidence about whether a node is alive.
 type livenessState struct {
@@ -128,8 +147,8 @@ func (p probeState) update(self bool, witnesses []cluster.ID, now time.Time) (ne
 
 // sweep evaluates every node that the state has as alive. Suspects that a recent probe reached are
 // not reported as suspects. It deletes the probe state of nodes that are no longer suspect.
-func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeState, now time.Time) (result sweepResult) {
-	members, behind := s.membersByID(), s.epochs.current().Behind
+func (lt *livenessTracker) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeState, now time.Time) (result sweepResult) {
+	members, behind := lt.nodes.membersByID(), lt.epochs.current().Behind
 	removed, _, _ := removedNodes(snapshot) // on error, no node counts as removed
 	count := 0
 	for range snapshot.Nodes() {
@@ -140,7 +159,7 @@ func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeStat
 		if !node.Alive() {
 			continue
 		}
-		liveness := livenessState{silentFor: now.Sub(s.leases.lastRenewal(node.ID))}
+		liveness := livenessState{silentFor: now.Sub(lt.leases.lastRenewal(node.ID))}
 		if slices.Contains(removed, node.ID) { // it stays alive in gossip as long as it has the key
 			liveness.member = cluster.MemberLeft
 		} else if m, met := members[node.ID]; met {
@@ -156,11 +175,11 @@ func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeStat
 		}
 		switch verdict {
 		case verdictAlive:
-			if s.leases.isRelayedOnly(node.ID, lease) && s.leases.leadingFor(now) >= 2*lease {
+			if lt.leases.isRelayedOnly(node.ID, lease) && lt.leases.leadingFor(now) >= 2*lease {
 				result.relayed = append(result.relayed, node.ID)
 			}
 		case verdictNoHeartbeat:
-			if s.leases.leadingFor(now) >= 2*lease { // heartbeats reach a new leader only gradually
+			if lt.leases.leadingFor(now) >= 2*lease { // heartbeats reach a new leader only gradually
 				result.noHeartbeat = append(result.noHeartbeat, node.ID)
 			}
 		case verdictSuspect:
@@ -178,35 +197,35 @@ func (s *Server) sweep(snapshot *state.Snapshot, probes map[cluster.ID]probeStat
 // watchNodes marks lost nodes as down, so that their allocations are rescheduled. A leader that was
 // itself stalled, for example on a suspended host, has missed heartbeats and gives every node a new
 // lease.
-func (s *Server) watchNodes(ctx context.Context) error {
+func (lt *livenessTracker) watchNodes(ctx context.Context) error {
 	probes := map[cluster.ID]probeState{}
 	warnedMissing, warnedRelayed := map[cluster.ID]bool{}, map[cluster.ID]bool{}
 	for ctx.Err() == nil {
-		changed := s.membersChanged()
-		snapshot, now := s.Snapshot(), time.Now()
-		result := s.sweep(snapshot, probes, now)
-		s.warnOnce(warnedMissing, result.noHeartbeat, "node is alive but its heartbeats are not arriving; its allocations stay in place")
-		s.warnOnce(warnedRelayed, result.relayed, "node cannot reach this server directly; its heartbeats are relayed by other servers")
+		changed := lt.nodes.membersChanged()
+		snapshot, now := lt.state.snapshot(), time.Now()
+		result := lt.sweep(snapshot, probes, now)
+		lt.warnOnce(warnedMissing, result.noHeartbeat, "node is alive but its heartbeats are not arriving; its allocations stay in place")
+		lt.warnOnce(warnedRelayed, result.relayed, "node cannot reach this server directly; its heartbeats are relayed by other servers")
 		for _, node := range result.gone {
 			why := "it left the cluster"
-			if s.Removed(node.ID) {
+			if lt.state.isRemoved(node.ID) {
 				why = "it was removed from the cluster"
 			}
-			if err := s.markDown(ctx, node, why); err != nil {
+			if err := lt.markDown(ctx, node, why); err != nil {
 				return err
 			}
 		}
 		if len(result.suspects) > 0 {
-			if err := s.markUnreachableDown(ctx, result.suspects, probes); err != nil {
+			if err := lt.markUnreachableDown(ctx, result.suspects, probes); err != nil {
 				return err
 			}
 			result.next = planner.Earlier(result.next, time.Now().Add(livenessInterval))
 		}
-		s.leases.prune(func(id cluster.ID) bool { return snapshot.Node(id) != nil }, now)
-		planner.Await(ctx, s.store, snapshot.Index(), result.next, changed, state.TableKey(state.Nodes))
+		lt.leases.prune(func(id cluster.ID) bool { return snapshot.Node(id) != nil }, now)
+		planner.Await(ctx, lt.state.store, snapshot.Index(), result.next, changed, state.TableKey(state.Nodes))
 		if late := time.Since(result.next); !result.next.IsZero() && late > maxLeaderPause {
-			s.logger.Info("this server was stalled; extending the heartbeat leases of all nodes", "for", late.Round(time.Second).String())
-			s.leases.resetAll(time.Now())
+			lt.logger.Info("this server was stalled; extending the heartbeat leases of all nodes", "for", late.Round(time.Second).String())
+			lt.leases.resetAll(time.Now())
 		}
 	}
 	return nil
@@ -214,19 +233,19 @@ func (s *Server) watchNodes(ctx context.Context) error {
 
 // markDown marks a node as down or disconnected. If the node has changed since it was read, it is
 // left for the next sweep.
-func (s *Server) markDown(ctx context.Context, node *cluster.Node, why string) error {
-	silent := time.Since(s.leases.lastRenewal(node.ID)).Round(time.Millisecond)
-	s.logger.Warn("node is lost, rescheduling its allocations", "node", node.ID, "for", silent.String(), "why", why)
-	err := s.setNodeStatus(ctx, node, cluster.AbsentStatus(s.Snapshot().AllocsByNode(node.ID)), why)
+func (lt *livenessTracker) markDown(ctx context.Context, node *cluster.Node, why string) error {
+	silent := time.Since(lt.leases.lastRenewal(node.ID)).Round(time.Millisecond)
+	lt.logger.Warn("node is lost, rescheduling its allocations", "node", node.ID, "for", silent.String(), "why", why)
+	err := lt.setNodeStatus(ctx, node, cluster.AbsentStatus(lt.state.snapshot().AllocsByNode(node.ID)), why)
 	if cluster.CodeOf(err) == cluster.CodeConflict {
-		s.logger.Info("node changed while being marked down; checking it again", "node", node.ID)
+		lt.logger.Info("node changed while being marked down; checking it again", "node", node.ID)
 		return nil
 	}
 	return err
 }
 
 // warnOnce logs the message once for each node, and again if the condition clears and recurs.
-func (s *Server) warnOnce(warned map[cluster.ID]bool, nodes []cluster.ID, message string) {
+func (lt *livenessTracker) warnOnce(warned map[cluster.ID]bool, nodes []cluster.ID, message string) {
 	for id := range warned {
 		if !slices.Contains(nodes, id) {
 			delete(warned, id)
@@ -235,7 +254,7 @@ func (s *Server) warnOnce(warned map[cluster.ID]bool, nodes []cluster.ID, messag
 	for _, id := range nodes {
 		if !warned[id] {
 			warned[id] = true
-			s.logger.Warn(message, "node", id)
+			lt.logger.Warn(message, "node", id)
 		}
 	}
 }
@@ -245,7 +264,7 @@ const maxConcurrentProbes = 512
 
 // markUnreachableDown probes the suspects. It marks each one down as soon as its probes have
 // failed, unless it was heard from meanwhile. Reachable suspects are recorded in probes.
-func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.Node, probes map[cluster.ID]probeState) error {
+func (lt *livenessTracker) markUnreachableDown(ctx context.Context, suspects []*cluster.Node, probes map[cluster.ID]probeState) error {
 	type probeResult struct {
 		node      *cluster.Node
 		self      bool
@@ -258,7 +277,7 @@ func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.No
 	defer group.Wait()
 	for _, node := range suspects {
 		group.Go(func() error {
-			self, witnesses := s.probe(ctx, node.ID)
+			self, witnesses := lt.probe(ctx, node.ID)
 			results <- probeResult{node, self, witnesses}
 			return nil
 		})
@@ -277,15 +296,15 @@ func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.No
 			probes[id] = next
 			continue
 		}
-		if s.isAliveInGossip(id) {
+		if lt.isAliveInGossip(id) {
 			continue
 		}
-		decided, silent := s.leases.beginMarkDown(id, probedAt)
+		decided, silent := lt.leases.beginMarkDown(id, probedAt)
 		if !silent {
 			continue
 		}
 		delete(probes, id)
-		err := s.markDown(ctx, found.node, why)
+		err := lt.markDown(ctx, found.node, why)
 		decided()
 		if err != nil {
 			return err
@@ -296,21 +315,21 @@ func (s *Server) markUnreachableDown(ctx context.Context, suspects []*cluster.No
 
 // probe opens a new connection to the node, and asks a few other nodes to do the same. It reports
 // whether this server succeeded, and otherwise which witnesses did.
-func (s *Server) probe(ctx context.Context, id cluster.ID) (self bool, witnesses []cluster.ID) {
+func (lt *livenessTracker) probe(ctx context.Context, id cluster.ID) (self bool, witnesses []cluster.ID) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	chosen := s.chooseWitnesses(id)
+	chosen := lt.chooseWitnesses(id)
 	type probeReply struct {
 		via     cluster.ID // zero for this server
 		reaches bool
 	}
 	replies := make(chan probeReply, len(chosen)+1)
-	go func() { replies <- probeReply{reaches: s.config.Dialer.Reached(ctx, id)} }()
+	go func() { replies <- probeReply{reaches: lt.nodes.dialer.Reached(ctx, id)} }()
 	for _, via := range chosen {
 		go func() {
-			reaches, err := s.config.Dialer.Reaches(ctx, via, id)
+			reaches, err := lt.nodes.dialer.Reaches(ctx, via, id)
 			if err != nil {
-				s.logger.Debug("cannot ask a node to probe another node", "node", via, "err", err)
+				lt.logger.Debug("cannot ask a node to probe another node", "node", via, "err", err)
 			}
 			replies <- probeReply{via, reaches}
 		}()
@@ -328,11 +347,11 @@ func (s *Server) probe(ctx context.Context, id cluster.ID) (self bool, witnesses
 }
 
 // chooseWitnesses returns a random sample of other live members.
-func (s *Server) chooseWitnesses(about cluster.ID) []cluster.ID {
+func (lt *livenessTracker) chooseWitnesses(about cluster.ID) []cluster.ID {
 	var alive []cluster.ID
-	removed, _, _ := removedNodes(s.Snapshot()) // on error, no node counts as removed
-	for id, m := range s.membersByID() {
-		if _, gone := slices.BinarySearchFunc(removed, id, cluster.ID.Compare); m.State == cluster.MemberAlive && id != about && id != s.config.Identity.ID() && !gone {
+	removed, _, _ := removedNodes(lt.state.snapshot()) // on error, no node counts as removed
+	for id, m := range lt.nodes.membersByID() {
+		if _, gone := slices.BinarySearchFunc(removed, id, cluster.ID.Compare); m.State == cluster.MemberAlive && id != about && id != lt.nodes.self && !gone {
 			alive = append(alive, id)
 		}
 	}
@@ -341,28 +360,6 @@ func (s *Server) chooseWitnesses(about cluster.ID) []cluster.ID {
 }
 
 // isAliveInGossip reports whether gossip has the node as alive.
-func (s *Server) isAliveInGossip(id cluster.ID) bool {
-	return s.membersByID()[id].State == cluster.MemberAlive
-}
-
-// membersByID returns the gossip members, or nil without gossip.
-func (s *Server) membersByID() map[cluster.ID]cluster.Member {
-	if s.config.Members == nil {
-		return nil
-	}
-	members := s.config.Members.Members()
-	byID := make(map[cluster.ID]cluster.Member, len(members))
-	for _, m := range members {
-		byID[m.Node] = m
-	}
-	return byID
-}
-
-// membersChanged returns a channel that is closed when the gossip members change, or nil without
-// gossip.
-func (s *Server) membersChanged() <-chan struct{} {
-	if s.config.Members == nil {
-		return nil
-	}
-	return s.config.Members.Changed()
+func (lt *livenessTracker) isAliveInGossip(id cluster.ID) bool {
+	return lt.nodes.membersByID()[id].State == cluster.MemberAlive
 }

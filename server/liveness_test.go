@@ -151,7 +151,7 @@ func TestRemovedNodeIsMarkedDownWhileRunning(t *testing.T) {
 		allocs := activeAllocs(sn, "web")
 		return len(allocs) == 1 && allocs[0].NodeID == remaining
 	})
-	if asked := a.chooseWitnesses(remaining); len(asked) > 0 {
+	if asked := a.liveness.chooseWitnesses(remaining); len(asked) > 0 {
 		t.Errorf("%v are asked whether another node lives", asked)
 	}
 	ring, err := a.RotateKeyring(t.Context(), "")

@@ -16,9 +16,9 @@ import (
 // the node table once they run no allocations.
 func (s *Server) gcDepartedNodes(ctx context.Context) error {
 	for ctx.Err() == nil {
-		changed, snapshot := s.membersChanged(), s.Snapshot()
+		changed, snapshot := s.nodes.membersChanged(), s.Snapshot()
 		left := map[cluster.ID]bool{}
-		for id, m := range s.membersByID() {
+		for id, m := range s.nodes.membersByID() {
 			if m.State != cluster.MemberLeft || id == s.config.Identity.ID() {
 				continue
 			}
@@ -26,7 +26,7 @@ func (s *Server) gcDepartedNodes(ctx context.Context) error {
 			if _, possible := mayHaveUnknownMembers(snapshot, time.Now()); snapshot.Meta(metaMember+id.String()) == nil && (!possible || s.Removed(id)) {
 				continue
 			}
-			if err := s.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return departureSwaps(sn, id, time.Now()) }}); err != nil {
+			if err := s.state.updateMeta(ctx, metaUpdate{now: time.Now(), decide: func(sn *state.Snapshot) ([]state.MetaSwap, error) { return departureSwaps(sn, id, time.Now()) }}); err != nil {
 				return err
 			}
 		}

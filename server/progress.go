@@ -81,7 +81,7 @@ func (s *Server) Progress() Progress {
 func (s *Server) ProgressHandler() (path string, handler http.Handler) {
 	return progressPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 64); err == nil && link.FromServer(r) {
-			s.observeEpoch(epoch)
+			s.recovery.observeEpoch(epoch)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(s.Progress())
@@ -111,7 +111,7 @@ func (s *Server) Spread(ctx context.Context, index uint64) {
 	ctx, cancel := context.WithTimeout(ctx, replicationTimeout)
 	defer cancel()
 	var behind []cluster.ID
-	for id, m := range s.membersByID() {
+	for id, m := range s.nodes.membersByID() {
 		if m.Server && m.State == cluster.MemberAlive && id != s.config.Identity.ID() {
 			behind = append(behind, id)
 		}

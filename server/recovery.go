@@ -5,6 +5,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -15,6 +16,19 @@ import (
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 )
+
+// recoveryManager recovers the cluster from a lost quorum, and keeps servers of different epochs
+// apart (see epoch.go). It is safe for concurrent use.
+type recoveryManager struct {
+	logger         *slog.Logger
+	state          *stateClient
+	nodes          *nodeDirectory
+	raftNode       *raftNode
+	epochs         *epochStore
+	remembered     []cluster.ID    // see Config.Remembered
+	announcedEpoch func() uint64   // may be nil; see Config.NewestEpoch
+	progress       func() Progress // see [Server.Progress]
+}
 
 // AskCopies queries the Progress of the servers concurrently. Servers that did not respond are in
 // the error map instead.
@@ -86,11 +100,16 @@ func checkRecovery(copies []Progress, from cluster.ID, older bool) error {
 // Recover recovers the cluster from this server's copy of the state. On success, Run returns
 // [ErrAnew], and the server restarts as the only voter, in a new epoch.
 func (s *Server) Recover(ctx context.Context, older bool) (*api.RecoverResponse, error) {
-	self := s.config.Identity.ID()
-	others := s.otherServers()
-	found, _ := AskCopies(ctx, s.config.Dialer, others, s.Epoch())
-	copies := []Progress{s.Progress()}
-	newest, _ := s.newestEpoch()
+	return s.recovery.recoverCluster(ctx, older)
+}
+
+// recoverCluster implements [Server.Recover].
+func (rm *recoveryManager) recoverCluster(ctx context.Context, older bool) (*api.RecoverResponse, error) {
+	self := rm.nodes.self
+	others := rm.otherServers()
+	found, _ := AskCopies(ctx, rm.nodes.dialer, others, rm.epochs.epoch())
+	copies := []Progress{rm.progress()}
+	newest, _ := rm.newestEpoch()
 	for _, p := range found {
 		copies = append(copies, p)
 		newest = max(newest, p.Epoch, p.Known)
@@ -100,9 +119,9 @@ func (s *Server) Recover(ctx context.Context, older bool) (*api.RecoverResponse,
 		return nil, err
 	}
 	epoch := cluster.NextEpoch(newest, rand.Uint32())
-	if err := s.epochs.scheduleTransition(&epochTransition{Epoch: epoch, Reform: true, Behind: others}); err != nil {
+	if err := rm.epochs.scheduleTransition(&epochTransition{Epoch: epoch, Reform: true, Behind: others}); err != nil {
 		return nil, err
 	}
-	s.logger.Warn("recovering the cluster from this server's state", "epoch", cluster.EpochNumber(epoch), "index", copies[0].Last)
+	rm.logger.Warn("recovering the cluster from this server's state", "epoch", cluster.EpochNumber(epoch), "index", copies[0].Last)
 	return &api.RecoverResponse{Server: self, Epoch: cluster.EpochNumber(epoch)}, nil
 }

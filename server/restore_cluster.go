@@ -41,10 +41,10 @@ const (
 
 // restoreForeignBackup makes this server a server of the backup's cluster, provided that its own
 // cluster is empty.
-func (s *Server) restoreForeignBackup(archive *backup.Archive, passphrase string) error {
-	if why := s.existingData(); why != "" {
+func (bm *backupManager) restoreForeignBackup(archive *backup.Archive, passphrase string) error {
+	if why := bm.existingData(); why != "" {
 		return cluster.Errorf(cluster.CodeRejected, "restore backup: it belongs to cluster %s, but this is cluster %s, which already has %s: restore it on a new host, "+
-			"after starting `cluster agent -bootstrap` with an empty data directory; join other nodes afterwards", archive.Cluster, s.config.Identity.Cluster(), why)
+			"after starting `cluster agent -bootstrap` with an empty data directory; join other nodes afterwards", archive.Cluster, bm.identity.Cluster(), why)
 	}
 	found, err := archive.Open(passphrase)
 	if err != nil {
@@ -54,15 +54,15 @@ func (s *Server) restoreForeignBackup(archive *backup.Archive, passphrase string
 	if err := old.Restore(bytes.NewReader(found.State)); err != nil {
 		return cluster.Errorf(cluster.CodeRejected, "restore backup: %w", err)
 	}
-	if err := s.deleteOwnRecords(old); err != nil {
+	if err := bm.deleteOwnRecords(old); err != nil {
 		return fmt.Errorf("restore backup: %w", err)
 	}
-	if err := s.stageRestore(found, old.Snapshot(), cluster.NextEpoch(archive.Epoch+epochsToSkip(archive.At, time.Now()), rand.Uint32())); err != nil {
-		return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), os.RemoveAll(filepath.Join(s.config.Dir, restoringDir)))
+	if err := bm.stageRestore(found, old.Snapshot(), cluster.NextEpoch(archive.Epoch+epochsToSkip(archive.At, time.Now()), rand.Uint32())); err != nil {
+		return errors.Join(fmt.Errorf("restore backup: nothing was changed: %w", err), os.RemoveAll(filepath.Join(bm.dir, restoringDir)))
 	}
-	s.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", old.Snapshot().Index())
+	bm.logger.Warn("restoring another cluster's backup; this server replaces that cluster's servers", "index", old.Snapshot().Index())
 	select {
-	case s.restart <- struct{}{}:
+	case bm.restart <- struct{}{}:
 	default: // a restart is already pending
 	}
 	return nil
@@ -70,8 +70,8 @@ func (s *Server) restoreForeignBackup(archive *backup.Archive, passphrase string
 
 // deleteOwnRecords deletes the backup's records for this server's ID, which refer to different
 // keys.
-func (s *Server) deleteOwnRecords(old *state.Store) error {
-	self, now := s.config.Identity.ID().String(), time.Now().UnixNano()
+func (bm *backupManager) deleteOwnRecords(old *state.Store) error {
+	self, now := bm.identity.ID().String(), time.Now().UnixNano()
 	entry, err := state.Encode(&state.SetMeta{At: now, Key: metaSealedBy + self}, &state.SetMeta{At: now, Key: metaMember + self})
 	if err != nil {
 		return err
@@ -89,8 +89,8 @@ func epochsToSkip(written, now time.Time) uint64 {
 
 // existingData describes what a restore would destroy in this server's cluster, or returns "" if
 // the cluster is empty.
-func (s *Server) existingData() string {
-	sn := s.Snapshot()
+func (bm *backupManager) existingData() string {
+	sn := bm.state.snapshot()
 	for job := range sn.Jobs(cluster.AllNamespaces, "") {
 		return fmt.Sprintf("the job %q", job.ID)
 	}
@@ -98,7 +98,7 @@ func (s *Server) existingData() string {
 		return "variables"
 	}
 	for key := range sn.Metas(metaMember) {
-		if key != metaMember+s.config.Identity.ID().String() {
+		if key != metaMember+bm.identity.ID().String() {
 			return "other nodes"
 		}
 	}
@@ -106,8 +106,8 @@ func (s *Server) existingData() string {
 }
 
 // stageRestore writes the staging directory.
-func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch uint64) error {
-	staging := filepath.Join(s.config.Dir, restoringDir)
+func (bm *backupManager) stageRestore(found *backup.Contents, old *state.Snapshot, epoch uint64) error {
+	staging := filepath.Join(bm.dir, restoringDir)
 	if err := os.RemoveAll(staging); err != nil {
 		return err
 	}
@@ -115,10 +115,10 @@ func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(identityDir, 0o700)); err != nil {
 		return err
 	}
-	if err := errors.Join(s.stageLog(dir, old), s.stageIdentity(identityDir, found, old)); err != nil {
+	if err := errors.Join(bm.stageLog(dir, old), bm.stageIdentity(identityDir, found, old)); err != nil {
 		return err
 	}
-	sealKey, err := s.caKeys.ensureSealKey()
+	sealKey, err := bm.ca.keys.ensureSealKey()
 	if err != nil {
 		return err
 	}
@@ -133,13 +133,13 @@ func (s *Server) stageRestore(found *backup.Contents, old *state.Snapshot, epoch
 	if err := errors.Join(link.WriteFile(filepath.Join(dir, sealedCAKeyFile), sealed), link.WriteFile(filepath.Join(dir, epochFileName), epochs)); err != nil {
 		return err
 	}
-	return os.Rename(staging, filepath.Join(s.config.Dir, restoredDir))
+	return os.Rename(staging, filepath.Join(bm.dir, restoredDir))
 }
 
 // stageIdentity issues a certificate for this server's key from the backup's CA, and writes the
 // identity to dir.
-func (s *Server) stageIdentity(dir string, found *backup.Contents, old *state.Snapshot) error {
-	identity := s.config.Identity
+func (bm *backupManager) stageIdentity(dir string, found *backup.Contents, old *state.Snapshot) error {
+	identity := bm.identity
 	certificate, err := found.Authority.Issue(identity.ID(), pki.RoleServer, identity.Public(), time.Now())
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func (s *Server) stageIdentity(dir string, found *backup.Contents, old *state.Sn
 }
 
 // stageLog creates a log that starts from the state, with this server as the only voter.
-func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
+func (bm *backupManager) stageLog(dir string, old *state.Snapshot) (err error) {
 	log, err := raftstore.OpenLog(filepath.Join(dir, logFileName), raftstore.LockTimeout) // create it first: next to a snapshot it would count as lost
 	if err != nil {
 		return err
@@ -173,7 +173,7 @@ func (s *Server) stageLog(dir string, old *state.Snapshot) (err error) {
 	if err := errors.Join(log.SetUint64([]byte("CurrentTerm"), restoredLogTerm), log.Close()); err != nil {
 		return err
 	}
-	settings := newRaftConfig(s.config.Identity.ID(), s.logger)
+	settings := newRaftConfig(bm.identity.ID(), bm.logger)
 	snapshots, err := raftstore.OpenSnapshots(dir, settings.Logger)
 	if err != nil {
 		return err

@@ -13,7 +13,12 @@ import (
 // purpose names the kind of secret. It fails with CodeUnavailable while this server does not have
 // the CA key.
 func (s *Server) SealSecret(purpose string, secret []byte) ([]byte, error) {
-	authority, err := s.openForSecrets()
+	return s.ca.sealSecret(purpose, secret)
+}
+
+// sealSecret implements [Server.SealSecret].
+func (ca *caManager) sealSecret(purpose string, secret []byte) ([]byte, error) {
+	authority, err := ca.openForSecrets()
 	if err != nil {
 		return nil, err
 	}
@@ -22,15 +27,20 @@ func (s *Server) SealSecret(purpose string, secret []byte) ([]byte, error) {
 
 // OpenSecret decrypts a secret that SealSecret encrypted on any server.
 func (s *Server) OpenSecret(purpose string, sealed []byte) ([]byte, error) {
-	authority, err := s.openForSecrets()
+	return s.ca.openSecret(purpose, sealed)
+}
+
+// openSecret implements [Server.OpenSecret].
+func (ca *caManager) openSecret(purpose string, sealed []byte) ([]byte, error) {
+	authority, err := ca.openForSecrets()
 	if err != nil {
 		return nil, err
 	}
 	return authority.OpenSecret(purpose, sealed)
 }
 
-func (s *Server) openForSecrets() (*pki.Authority, error) {
-	authority, err := s.caKeys.open()
+func (ca *caManager) openForSecrets() (*pki.Authority, error) {
+	authority, err := ca.keys.open()
 	if errors.Is(err, errNoCAKey) {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "this server cannot decrypt secrets yet: %w", err)
 	}

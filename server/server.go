@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -74,35 +73,104 @@ type Members interface {
 
 // Server is one server of the cluster. It is safe for concurrent use once Open has returned.
 type Server struct {
-	config       Config
-	logger       *slog.Logger
-	store        *state.Store
-	raftNode     *raftNode
-	epochs       *epochStore
-	caKeys       caKeyStore
-	commits      *committer
-	reports      chan allocReport
-	relayQueue   chan relayedHeartbeat
-	leases       leaseTable
-	leaderCache  *leadershipCache
-	keyringAcks  keyringAcks
-	leading      atomic.Pointer[leaderTerm] // nil unless leaderLoop is running and has caught up with the log
-	planner      *planner.Planner
+	config Config
+	logger *slog.Logger
+
+	// Storage and replication.
+	store    *state.Store
+	raftNode *raftNode
+	epochs   *epochStore
+	commits  *committer
+	reports  chan allocReport
+	leading  atomic.Pointer[leaderTerm] // nil unless leaderLoop is running and has caught up with the log
+
+	// Shared by the components below.
+	state *stateClient
+	nodes *nodeDirectory
+
+	// Components. They start no goroutines that outlive a call: Run and leaderLoop run their loops.
+	liveness  *livenessTracker
+	autopilot *autopilot
+	recovery  *recoveryManager
+	backups   *backupManager
+	ca        *caManager
+	planner   *planner.Planner
+
 	audit        acl.Notes     // audit log
 	lockRenewals vars.Renewals // renewals of variable locks
 	dataKeys     vars.Keys
 	clock        atomic.Pointer[clockReading]
-	restart      chan struct{}    // has capacity 1; signaled to restart as a server of another cluster
 	now          func() time.Time // the host's clock, for comparison with other servers
-
-	renewMu sync.RWMutex // read-locked while the planner takes a snapshot; see [Server.Renew]
 }
 
 // Open reads the server's directory and joins or bootstraps its cluster. The caller must then call
 // Run.
 func Open(c Config) (*Server, error) {
-	s := &Server{config: c, logger: c.Logger, store: state.New(), leaderCache: newLeadershipCache(), reports: make(chan allocReport), relayQueue: make(chan relayedHeartbeat), restart: make(chan struct{}, 1), now: hostClock}
+	s := &Server{config: c, logger: c.Logger, store: state.New(), reports: make(chan allocReport), now: hostClock}
 	s.dataKeys.Safe = s
+	recovered, err := false, error(nil)
+	if s.epochs, recovered, err = openEpochStore(&c); err != nil {
+		return nil, err
+	}
+	if s.raftNode, err = openRaftNode(c, s.store, s.epochs, recovered); err != nil {
+		return nil, err
+	}
+	s.commits = newCommitter(s.raftNode)
+	s.initComponents()
+	s.initPlanner()
+	return s, nil
+}
+
+// initComponents creates the server's components and connects them. Raft must be open.
+func (s *Server) initComponents() {
+	c := s.config
+	s.state = &stateClient{store: s.store, apply: s.Apply}
+	s.nodes = &nodeDirectory{
+		self: c.Identity.ID(), name: c.Name, advertise: c.Advertise,
+		members: c.Members, dialer: c.Dialer, gossipAddress: c.Gossip,
+	}
+	s.liveness = &livenessTracker{
+		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
+		isLeader:    func() bool { return s.leading.Load() != nil },
+		barrier:     s.Barrier,
+		leaderCache: newLeadershipCache(),
+		relayQueue:  make(chan relayedHeartbeat),
+	}
+	s.recovery = &recoveryManager{
+		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
+		remembered:     c.Remembered,
+		announcedEpoch: c.NewestEpoch,
+		progress:       s.Progress,
+	}
+	s.autopilot = &autopilot{
+		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
+		leadership:   s.Leadership,
+		otherServers: s.recovery.otherServers,
+	}
+	s.ca = &caManager{
+		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, epochs: s.epochs,
+		identity:           c.Identity,
+		leadership:         s.Leadership,
+		hasLiveSuccessor:   s.autopilot.hasLiveSuccessor,
+		handOverLeadership: s.autopilot.handOverLeadership,
+		keys: caKeyStore{c.Dir, c.Identity, func() []byte {
+			return s.store.Snapshot().Meta(metaSealedBy + c.Identity.ID().String())
+		}},
+	}
+	s.backups = &backupManager{
+		logger: s.logger, state: s.state, nodes: s.nodes, raftNode: s.raftNode, commits: s.commits,
+		dir:                   c.Dir,
+		identity:              c.Identity,
+		ca:                    s.ca,
+		leadership:            s.Leadership,
+		checkCommandSupported: s.autopilot.checkCommandSupported,
+		restart:               make(chan struct{}, 1),
+	}
+}
+
+// initPlanner creates the planner, with defaults for the optional functions in the Config.
+func (s *Server) initPlanner() {
+	c := s.config
 	if c.Measure == nil {
 		c.Measure = func(context.Context, *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
 			return use, cluster.Errorf(cluster.CodeUnavailable, "this server cannot query nodes")
@@ -116,18 +184,20 @@ func Open(c Config) (*Server, error) {
 	if c.Services == nil {
 		c.Services = func(string) []netip.AddrPort { return nil }
 	}
-	s.planner = planner.New(planner.Config{Store: s.store, Snapshot: s.planningSnapshot, Apply: s.Apply, Acknowledged: s.leases.lastAcknowledged,
-		Members: s.membersByID, MembersChanged: s.membersChanged, Understood: s.Understood, Measure: c.Measure, Count: c.Count, Services: c.Services, Persevere: s.runLeaderTask, Logger: s.logger})
-	s.caKeys = caKeyStore{c.Dir, c.Identity, func() []byte { return s.store.Snapshot().Meta(metaSealedBy + c.Identity.ID().String()) }}
-	recovered, err := false, error(nil)
-	if s.epochs, recovered, err = openEpochStore(&c); err != nil {
-		return nil, err
-	}
-	if s.raftNode, err = openRaftNode(c, s.store, s.epochs, recovered); err != nil {
-		return nil, err
-	}
-	s.commits = newCommitter(s.raftNode)
-	return s, nil
+	s.planner = planner.New(planner.Config{
+		Store:          s.store,
+		Snapshot:       s.liveness.planningSnapshot,
+		Apply:          s.Apply,
+		Acknowledged:   s.liveness.leases.lastAcknowledged,
+		Members:        s.nodes.membersByID,
+		MembersChanged: s.nodes.membersChanged,
+		Understood:     s.Understood,
+		Measure:        c.Measure,
+		Count:          c.Count,
+		Services:       c.Services,
+		Persevere:      s.runLeaderTask,
+		Logger:         s.logger,
+	})
 }
 
 // Run runs the server until ctx is done, then transfers leadership and closes the log. [ErrAnew] is
@@ -141,16 +211,16 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error {
 		select {
 		case <-stopRequested:
-			s.handOverLeadership()
+			s.autopilot.handOverLeadership()
 			cancel()
 		case <-ctx.Done():
 		}
 		return nil
 	})
-	group.Go(func() error { return s.watchEpoch(ctx) })
+	group.Go(func() error { return s.recovery.watchEpoch(ctx) })
 	group.Go(func() error {
 		select {
-		case <-s.restart:
+		case <-s.backups.restart:
 			return ErrAnew
 		case <-ctx.Done():
 			return nil
@@ -159,14 +229,14 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return s.monitorLeadership(ctx) })
 	group.Go(func() error { return s.commits.run(ctx) })
 	group.Go(func() error { return s.commitReports(ctx) })
-	group.Go(func() error { return s.runRelay(ctx) })
+	group.Go(func() error { return s.liveness.runRelay(ctx) })
 	group.Go(func() error { return s.raftNode.watch(ctx, s.logger) })
 	group.Go(func() error { s.raftNode.compactBySize(ctx, s.logger); return nil })
-	group.Go(func() error { return s.runCertRenewal(ctx, s.hasRemoteLeader) })
+	group.Go(func() error { return s.ca.runCertRenewal(ctx, s.ca.hasRemoteLeader) })
 	if s.config.Beats != nil {
-		group.Go(func() error { return link.ServeBeats(ctx, s.config.Beats, s.handleHeartbeat) })
+		group.Go(func() error { return link.ServeBeats(ctx, s.config.Beats, s.liveness.handleHeartbeat) })
 	}
-	group.Go(func() error { return s.maintainCAKey(ctx) })
+	group.Go(func() error { return s.ca.maintainCAKey(ctx) })
 	group.Go(func() error { return s.syncClock(ctx) })
 	err := group.Wait() // Raft is still running, so no goroutine blocks on it forever
 	return errors.Join(err, s.raftNode.close())
@@ -202,7 +272,7 @@ func Watched(ctx context.Context) (watched context.Context, committed *atomic.Bo
 // subject to the rules of their namespace, regardless of the caller.
 func (s *Server) Apply(ctx context.Context, command state.Command) (state.Result, error) {
 	command = s.store.Snapshot().Rule(command)
-	if err := s.checkCommandSupported(command); err != nil {
+	if err := s.autopilot.checkCommandSupported(command); err != nil {
 		return state.Result{}, err
 	}
 	commands, err := s.audit.Beside(ctx, s.Snapshot(), command, time.Now().UnixNano())
@@ -267,12 +337,12 @@ type leaderTerm struct {
 // Leadership returns this server's view of the leader.
 func (s *Server) Leadership() Leadership {
 	id := s.raftNode.leader()
-	if refusal := s.supersededReason(); refusal != "" {
+	if refusal := s.recovery.supersededReason(); refusal != "" {
 		return Leadership{Refusal: refusal}
 	}
 	l := Leadership{ID: id, Term: s.leaderContext(), Trouble: s.raftNode.logs.WriteError(), Epoch: s.Epoch() + lastRestoreIndex(s.Snapshot())}
 	l.Self = l.Term != nil
-	l.Address = s.addressOf(id)
+	l.Address = s.nodes.addressOf(id)
 	switch {
 	case l.Self:
 	case id == s.config.Identity.ID():
@@ -282,8 +352,8 @@ func (s *Server) Leadership() Leadership {
 	}
 	if future := s.raftNode.raft.GetConfiguration(); future.Error() == nil {
 		for _, member := range future.Configuration().Servers {
-			if id, err := cluster.ParseID(string(member.ID)); err == nil && s.addressOf(id) != "" {
-				l.Peers = append(l.Peers, s.addressOf(id))
+			if id, err := cluster.ParseID(string(member.ID)); err == nil && s.nodes.addressOf(id) != "" {
+				l.Peers = append(l.Peers, s.nodes.addressOf(id))
 			}
 		}
 	}
@@ -296,16 +366,6 @@ func (s *Server) leaderContext() context.Context {
 		return leading.Context
 	}
 	return nil
-}
-
-// addressOf returns the node's current address, or "" if it is unknown. The Raft configuration
-// holds no addresses; see raftAddress.
-func (s *Server) addressOf(id cluster.ID) string {
-	if id == s.config.Identity.ID() {
-		return s.config.Advertise
-	}
-	address, _ := s.config.Dialer.Address(id)
-	return address
 }
 
 // Address returns the host:port at which other servers reach this one.
@@ -345,3 +405,6 @@ func (l Leadership) Leaderless() error {
 	}
 	return errNoLeader
 }
+
+// leaderRequestTimeout limits a request from this server to the leader.
+const leaderRequestTimeout = 5 * time.Second

@@ -435,8 +435,8 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 	l.registerNode(otherID, 1000)
 	l.startClients(otherID)
 	// Only the other node sends heartbeats, and the first has been silent for long enough.
-	l.leases.renew(otherID, time.Now().Add(time.Hour))
-	l.leases.renew(nodeID, time.Now().Add(-restartGrace))
+	l.liveness.leases.renew(otherID, time.Now().Add(time.Hour))
+	l.liveness.leases.renew(nodeID, time.Now().Add(-restartGrace))
 	sn := l.eventually("the work to move", func(sn *state.Snapshot) bool {
 		allocs := activeAllocs(sn, "web")
 		return sn.Node(nodeID).Status == cluster.NodeStatusDown && len(allocs) == 2 && allocs[0].NodeID == otherID && allocs[1].NodeID == otherID &&
@@ -474,14 +474,14 @@ func TestReturningNodeIsEvaluatedOnce(t *testing.T) {
 		return n
 	}
 	for round := range 3 {
-		l.must(l.setNodeStatus(t.Context(), l.Snapshot().Node(nodeID), cluster.NodeStatusDown, "test"))
+		l.must(l.liveness.setNodeStatus(t.Context(), l.Snapshot().Node(nodeID), cluster.NodeStatusDown, "test"))
 		before, events := planned(), len(l.Snapshot().Node(nodeID).Events)
 		var ways sync.WaitGroup
 		for i := range 10 {
 			ways.Go(func() {
 				reply, err := l.Heartbeat(t.Context(), nodeID)
 				if i%2 == 0 {
-					reply, err = l.handleRelayedHeartbeat(t.Context(), nodeID)
+					reply, err = l.liveness.handleRelayedHeartbeat(t.Context(), nodeID)
 				}
 				if err != nil || reply.Status != cluster.NodeStatusReady {
 					t.Errorf("round %d: %+v, %v", round, reply, err)
@@ -504,12 +504,12 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	before := l.Snapshot().Node(nodeID)
 	_, err := l.Apply(t.Context(), &state.NodeEligibility{At: 1, ID: nodeID, Eligibility: cluster.NodeIneligible})
 	l.must(err)
-	l.must(l.markDown(t.Context(), before, "test"))
+	l.must(l.liveness.markDown(t.Context(), before, "test"))
 	if now := l.Snapshot().Node(nodeID); now.Status != cluster.NodeStatusReady {
 		t.Errorf("a node that changed meanwhile is %s", now.Status)
 	}
 
-	decided, silent := l.leases.beginMarkDown(nodeID, time.Now())
+	decided, silent := l.liveness.leases.beginMarkDown(nodeID, time.Now())
 	if !silent {
 		t.Fatal("it was heard of")
 	}
@@ -523,10 +523,10 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	}()
 	limited, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if reply, err := l.handleRelayedHeartbeat(limited, nodeID); err == nil {
+	if reply, err := l.liveness.handleRelayedHeartbeat(limited, nodeID); err == nil {
 		t.Errorf("a heartbeat that another server passes on is answered %+v before that", reply)
 	}
-	l.must(l.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
+	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
 	if status := l.Snapshot().Node(nodeID).Status; status != cluster.NodeStatusDown {
 		t.Errorf("a node that was given up is %s", status)
 	}

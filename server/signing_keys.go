@@ -84,13 +84,13 @@ func (k *signingKey) publicJWK() (api.PublicKey, error) {
 // initSigningKey creates the first signing key, or a new one if the current key cannot be
 // decrypted. Tokens signed by the old key remain valid. done is false while this server does not
 // have the CA key. It runs on the leader.
-func (s *Server) initSigningKey(ctx context.Context) (done bool, err error) {
-	sn := s.Snapshot()
+func (ca *caManager) initSigningKey(ctx context.Context) (done bool, err error) {
+	sn := ca.state.snapshot()
 	keys, _, err := readMeta[[]signingKey](sn, metaSigning)
 	if err != nil {
 		return false, err
 	}
-	authority, err := s.caKeys.open()
+	authority, err := ca.keys.open()
 	if err != nil {
 		return false, nil // maintainCAKey logs the problem
 	}
@@ -99,13 +99,13 @@ func (s *Server) initSigningKey(ctx context.Context) (done bool, err error) {
 		if err == nil {
 			return true, nil
 		}
-		s.logger.Warn("the workload identity signing key is unusable; replacing it", "err", err)
+		ca.logger.Warn("the workload identity signing key is unusable; replacing it", "err", err)
 	}
 	swap, err := NextSigningKey(sn, authority, time.Now())
 	if err != nil {
 		return false, err
 	}
-	_, err = s.Apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
+	_, err = ca.state.apply(ctx, &state.SwapMeta{At: time.Now().UnixNano(), Swaps: []state.MetaSwap{swap}})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeConflict {
 		return false, fmt.Errorf("write signing key: %w", err)
 	}

@@ -37,7 +37,7 @@ func TestSigningKeySurvivesRestart(t *testing.T) {
 	dir := t.TempDir()
 	l := startServer(t, dir)
 	first := l.signingKeys(1)[0]
-	authority, err := l.caKeys.open()
+	authority, err := l.ca.keys.open()
 	l.must(err)
 	private, err := first.decrypt(authority)
 	l.must(err)
@@ -73,7 +73,7 @@ func TestUnusableSigningKeyIsReplaced(t *testing.T) {
 
 	l = startServer(t, dir)
 	keys := l.signingKeys(2)
-	authority, err := l.caKeys.open()
+	authority, err := l.ca.keys.open()
 	l.must(err)
 	if _, err := keys[0].decrypt(authority); err != nil || keys[1].ID != corrupt[0].ID {
 		t.Errorf("%+v, %v", keys, err)

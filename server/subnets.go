@@ -46,7 +46,7 @@ func (s *Server) networkSeed() [32]byte { return sha256.Sum256(s.Snapshot().Meta
 // state no longer has.
 func (s *Server) subnetsInUse(except cluster.ID) map[cluster.ID]cluster.Subnet {
 	all := map[cluster.ID]cluster.Subnet{}
-	for id, m := range s.membersByID() {
+	for id, m := range s.nodes.membersByID() {
 		if id != except && m.Tunnel != nil && !m.Left && m.State != cluster.MemberLeft {
 			all[id] = m.Tunnel.Subnet
 		}

@@ -15,12 +15,12 @@ const firstGatedKind = state.KindLaunchJob
 
 // checkCommandSupported rejects a command that another Raft peer has not announced support for.
 // That server's agent would have to exit.
-func (s *Server) checkCommandSupported(command state.Command) error {
+func (ap *autopilot) checkCommandSupported(command state.Command) error {
 	needs := state.Needs(command)
 	if needs < firstGatedKind {
 		return nil
 	}
-	if err := s.Understood(needs); err != nil {
+	if err := ap.checkSupported(needs); err != nil {
 		return cluster.Errorf(cluster.CodeOf(err), "commit command: %w", err)
 	}
 	return nil
@@ -28,21 +28,26 @@ func (s *Server) checkCommandSupported(command state.Command) error {
 
 // Understood returns nil if all Raft peers have announced support for the command kind.
 func (s *Server) Understood(needs state.Kind) error {
-	if s.config.Members == nil {
+	return s.autopilot.checkSupported(needs)
+}
+
+// checkSupported implements [Server.Understood].
+func (ap *autopilot) checkSupported(needs state.Kind) error {
+	if ap.nodes.members == nil {
 		return nil
 	}
-	future := s.raftNode.raft.GetConfiguration()
+	future := ap.raftNode.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return translateRaftError(err)
 	}
-	members := s.membersByID()
-	for _, server := range s.configuredPeers(future.Configuration()) {
-		if server.id == s.config.Identity.ID() {
+	members := ap.nodes.membersByID()
+	for _, server := range ap.configuredPeers(future.Configuration()) {
+		if server.id == ap.nodes.self {
 			continue
 		}
 		m := members[server.id]
 		if m.Version == "" && m.Commands == 0 { // not seen in gossip since this server started
-			m.Commands, m.Version = s.config.Members.Understands(server.id)
+			m.Commands, m.Version = ap.nodes.members.Understands(server.id)
 		}
 		if err := checkPeerSupports(server, m, needs); err != nil {
 			return err
