@@ -17,7 +17,7 @@ type leaseTable struct {
 	mu    sync.Mutex // guards the fields below
 	since time.Time  // start of leadership, or end of the last stall of this server
 	seen  map[cluster.ID]leaseRenewal
-	// nodes that are being marked down; the channel is closed when that is decided
+	// pendingDown has a channel for each node being marked down, closed when that is decided.
 	pendingDown map[cluster.ID]chan struct{}
 }
 

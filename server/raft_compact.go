@@ -1,3 +1,6 @@
+// This file compacts the Raft log by size. Raft itself takes a snapshot and trims its log only
+// after a number of entries, however large they are.
+
 package server
 
 import (
@@ -10,9 +13,6 @@ import (
 	"github.com/cluster/cluster/server/internal/raftstore"
 	"github.com/cluster/cluster/server/planner"
 )
-
-// This file compacts the Raft log by size. Raft itself takes a snapshot and trims its log only
-// after a number of entries, however large they are.
 
 // compactRetryDelay is the delay after a failed snapshot.
 const compactRetryDelay = 10 * time.Second

@@ -385,8 +385,8 @@ type Leadership struct {
 	ID      cluster.ID // zero if no leader is known
 	Address string     // the leader's address on port 4647
 	Self    bool       // this server is the leader and can serve consistent reads
-	// canceled when this server loses leadership; nil if it is not the leader, or its term never
-	// ends
+	// Term is canceled when this server loses leadership. It is nil if the server is not the leader,
+	// or if its term never ends.
 	Term        context.Context
 	LastContact time.Duration
 	Epoch       uint64   // differs for each history of the state: it changes after a recovery and after a restore

@@ -29,8 +29,8 @@ import (
 // The paths of protocol join/1, both POST. The caller proves possession of its key with the
 // certificate in the TLS handshake.
 const (
-	PathJoin  = "/join"  // JoinRequest to JoinAnswer; only the certificate's key matters
-	PathRenew = "/renew" // no body to RenewAnswer; the certificate is the node's, and may be expired
+	PathJoin  = "/join"  // JoinRequest to [JoinAnswer]; only the certificate's key matters
+	PathRenew = "/renew" // no body to [RenewAnswer]; the certificate is the node's, and may be expired
 )
 
 const (

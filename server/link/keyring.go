@@ -31,8 +31,8 @@ type ServerAddress struct {
 	Client  bool   `json:",omitempty"` // the node is not a server
 }
 
-// ReadKeyring reads the keyring in an identity's directory. The error wraps fs.ErrNotExist if there
-// is none yet.
+// ReadKeyring reads the keyring in an identity's directory. The error wraps fs.ErrNotExist if the
+// file does not exist.
 func ReadKeyring(dir string) (cluster.Keyring, error) {
 	var ring cluster.Keyring
 	if err := readJSON(filepath.Join(dir, keyringFile), &ring); err != nil {

@@ -19,10 +19,10 @@ import (
 )
 
 // A node behind NAT (a "hidden" node) accepts no incoming connections. It therefore keeps idle
-// connections open to each server (Await). To reach the node, a server activates one of them, and
-// the roles swap: the server acts as if it had dialed. Other nodes ask a server to relay their
-// connection onto one of these (ProtocolVia). They run TLS end to end through the relay, so the
-// server can read nothing and both ends authenticate each other.
+// connections open to each server ([Dialer.Await]). To reach the node, a server activates one of
+// them, and the roles swap: the server acts as if it had dialed. Other nodes ask a server to relay
+// their connection onto one of these (ProtocolVia). They run TLS end to end through the relay, so
+// the server can read nothing and both ends authenticate each other.
 
 const (
 	// signalIdle is a keep-alive that preserves the NAT mapping. signalActivate means that the

@@ -22,7 +22,7 @@ import (
 type planOverlay struct {
 	mu    sync.Mutex                   // guards the fields below
 	plans map[cluster.ID]*cluster.Plan // admitted and not yet released, by evaluation
-	// last index at which a plan turned out to use less capacity than it reserved
+	// freedIndex is the last index at which a plan used less capacity than it had reserved.
 	freedIndex uint64
 }
 

@@ -73,8 +73,8 @@ type jobVersionEntry struct {
 }
 
 type groupCount struct {
-	// the job's CreateIndex, which separates a purged job's allocations from those of a later job
-	// with the same ID
+	// created is the job's CreateIndex, which separates a purged job's allocations from those of a
+	// later job with the same ID.
 	created uint64
 	name    string
 	counts  [cluster.ClientUnknown + 1]int32

@@ -38,7 +38,7 @@ type ScaleJob struct {
 	ID             string
 	Group          string
 	JobModifyIndex uint64 // fail with CodeConflict unless the job has this index
-	// holds the new Count; the state sets Time, PreviousCount, EvalID and CreateIndex
+	// Event holds the new Count. The state sets Time, PreviousCount, EvalID and CreateIndex.
 	Event cluster.ScalingEvent
 	Eval  *cluster.Evaluation // may be nil
 }

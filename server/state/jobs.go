@@ -18,7 +18,7 @@ type RegisterJob struct {
 	RequestID string
 	Job       *cluster.Job
 	Eval      *cluster.Evaluation // a pending evaluation, or nil; the state sets its JobModifyIndex
-	// reject unless the stored job has JobModifyIndex, or does not exist if that is 0
+	// EnforceIndex requires the stored job to have JobModifyIndex, or not to exist if that is 0.
 	EnforceIndex   bool
 	JobModifyIndex uint64
 	Source         *Submission // nil if the job was not submitted as text

@@ -24,7 +24,7 @@ type LaunchJob struct {
 	CreateIndex uint64              // of the parent
 	Job         *cluster.Job        // the child job; nil skips the slot
 	Eval        *cluster.Evaluation // a pending evaluation, or nil; the state sets its JobModifyIndex
-	// the parent's new launch history, whose Index must match the stored one; nil keeps it
+	// Launches is the parent's new launch history, whose Index must match the stored one. nil keeps it.
 	Launches *cluster.Launches
 }
 
