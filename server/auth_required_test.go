@@ -39,12 +39,12 @@ func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 	r.setVersion(1, "2.0.0", state.NewestKind)
 	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: firstReleaseNewestKind}
 	b := r.start(2)
-	r.eventually("a seat in the open cluster", func() bool { return a.hasPeer(b) })
+	r.eventually("Raft membership without required authentication", func() bool { return a.hasPeer(b) })
 	if err := a.MayClose(); err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") {
 		t.Errorf("may it be closed? %v", err)
 	}
 	b.stop()
-	r.eventually("the end of its seat", func() bool { return a.Unseat(context.Background(), b.id) == nil || !a.hasPeer(b) })
+	r.eventually("its removal from Raft", func() bool { return a.Unseat(context.Background(), b.id) == nil || !a.hasPeer(b) })
 
 	set := func(closed bool) {
 		swap, err := acl.Close(a.Snapshot(), closed, 1)
@@ -56,8 +56,8 @@ func TestAuthRequiredRejectsServersWithoutAuth(t *testing.T) {
 	b = r.start(2)
 	c := r.start(3)
 	r.setVersion(3, "2.0.0", state.NewestKind)
-	r.eventually("a seat of the new one", func() bool { return a.hasPeer(c) })
-	r.eventually("no seat of the old one", func() bool {
+	r.eventually("Raft membership of the new server", func() bool { return a.hasPeer(c) })
+	r.eventually("removal of the old server from Raft", func() bool {
 		return !a.hasPeer(b) && strings.Contains(a.log.String(), "not admitted: it runs version 0.0.1")
 	})
 	r.setVersion(2, "2.0.0", state.NewestKind)

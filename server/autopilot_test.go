@@ -139,7 +139,7 @@ func TestServerAddressCanBeReused(t *testing.T) {
 	useLegacyAddresses(a, b)
 	b = r.start(2, 1, 4)
 	e := r.startAt(old, 5)
-	r.eventually("a seat", func() bool { return slices.Contains(a.Progress().Seats, e.id) })
+	r.eventually("Raft membership", func() bool { return slices.Contains(a.Progress().Seats, e.id) })
 	writeMeta(r, "after", a, b, d, e)
 	r.eventually("copies", func() bool { return b.has("after") && d.has("after") && e.has("after") })
 	if strings.Contains(a.log.String(), "failed, restarting") {
@@ -187,7 +187,7 @@ func TestRejectedPeerDoesNotBlockOthers(t *testing.T) {
 	b := r.start(2, 1)
 	r.eventually("a refusal", func() bool { return strings.Contains(a.log.String(), "duplicate address") })
 	c := r.start(3, 1)
-	r.eventually("a seat", func() bool { return slices.Contains(a.Progress().Voters, c.id) })
+	r.eventually("Raft membership", func() bool { return slices.Contains(a.Progress().Voters, c.id) })
 	if !a.Leadership().Self || strings.Contains(a.log.String(), "failed, restarting it") {
 		t.Error("the leader's work failed")
 	}
@@ -230,7 +230,7 @@ func TestDeadServerTimeoutUsesLeaderClock(t *testing.T) {
 		t.Errorf("a new leader: %q", got)
 	}
 	if nextChange("VV", 3*day); len(gone) > 0 {
-		t.Errorf("servers without a seat are remembered: %v", gone)
+		t.Errorf("servers outside Raft are remembered: %v", gone)
 	}
 }
 

@@ -101,7 +101,7 @@ func TestRestoreRevertsClusterState(t *testing.T) {
 		if again := lastRestoreIndex(s.Snapshot()); again > index {
 			t.Error("the same request does it twice")
 		}
-		sn := s.eventually("the state of the backup, planned anew", func(sn *state.Snapshot) bool {
+		sn := s.eventually("the state of the backup, evaluated again", func(sn *state.Snapshot) bool {
 			return len(activeAllocs(sn, "web")) == 1 && noPendingEvals(sn) && s.Leadership().Self
 		})
 		keys := vars.Keys{Safe: s}
@@ -246,7 +246,7 @@ func TestRestoreSurvivesLeaderFailure(t *testing.T) {
 	r.waitForVoters(3, a, b, c)
 	for _, s := range []*clusterServer{b, c} { // as maintainCAKey does over the API, which this test does not serve
 		var sealKey []byte
-		r.eventually("its own seal", func() bool {
+		r.eventually("its own seal key", func() bool {
 			var err error
 			sealKey, err = s.ca.keys.readSealKey()
 			return err == nil
@@ -323,7 +323,7 @@ func TestLostSealKeyRestoredFromBackup(t *testing.T) {
 			t.Errorf("it says that it has lost %q", lost)
 		}
 		if _, err := s.SealSecret("x", nil); err == nil || !strings.Contains(err.Error(), "operator snapshot restore -only-key") {
-			t.Errorf("without the seal: %v", err)
+			t.Errorf("without the seal key: %v", err)
 		}
 		if err := s.Restore(ctx, "", file, ""); err == nil || !strings.Contains(err.Error(), "pass -passphrase-file") {
 			t.Errorf("without the passphrase: %v", err)

@@ -92,7 +92,7 @@ func TestFollowerDoesNotIssueOwnCertificate(t *testing.T) {
 		<-time.After(certRenewalInterval)
 		synctest.Wait()
 		if identity.Leaf() == first {
-			t.Error("with nobody else to lead it has no certificate")
+			t.Error("without another leader it did not renew its certificate")
 		}
 		cancel()
 		if err := <-done; err != nil {
@@ -115,7 +115,7 @@ func TestDamagedSealKeyIsRegenerated(t *testing.T) {
 			t.Errorf("instead of %d bytes it has %d: %v", len(before), len(generated), err)
 		}
 		if again, err := v.ensureSealKey(); err != nil || !bytes.Equal(again, generated) {
-			t.Errorf("a good seal does not stay: %v", err)
+			t.Errorf("a valid seal key was replaced: %v", err)
 		}
 	}
 }

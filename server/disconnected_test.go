@@ -33,9 +33,9 @@ func disconnectNode(t *testing.T, d cluster.DisconnectStrategy) (l *testServer, 
 	// so use its current version.
 	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(a.NodeID), "test"))
 	if status := l.Snapshot().Node(a.NodeID).Status; status != cluster.NodeStatusDisconnected {
-		t.Errorf("the node that was given up is %s", status)
+		t.Errorf("the node that was marked down is %s", status)
 	}
-	l.eventually("the instance to be unknown, or lost", func(sn *state.Snapshot) bool { return sn.Alloc(a.ID).ClientStatus != cluster.ClientRunning })
+	l.eventually("the allocation to be unknown, or lost", func(sn *state.Snapshot) bool { return sn.Alloc(a.ID).ClientStatus != cluster.ClientRunning })
 	return l, a.ID, lastHeard
 }
 
@@ -57,7 +57,7 @@ func TestNodeReconnectingInTimeKeepsAllocs(t *testing.T) {
 	news := []cluster.AllocUpdate{{ID: original, ClientStatus: cluster.ClientRunning}}
 	l.must(l.Report(t.Context(), node, news)) // before the leader marks the node ready
 	if status := l.Snapshot().Alloc(original).ClientStatus; status != cluster.ClientUnknown {
-		t.Errorf("a node that is not believed in made its allocation %v", status)
+		t.Errorf("a node that is not marked alive made its allocation %v", status)
 	}
 	_, err := l.Heartbeat(t.Context(), node)
 	l.must(err)
@@ -95,11 +95,11 @@ func TestReconnectingNodeKeepsAllocWithHostVolume(t *testing.T) {
 	_, err := l.Heartbeat(t.Context(), nodeID)
 	l.must(err)
 	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
-	l.eventually("the instance to be unknown", func(sn *state.Snapshot) bool { return sn.Alloc(id).ClientStatus == cluster.ClientUnknown })
+	l.eventually("the allocation to be unknown", func(sn *state.Snapshot) bool { return sn.Alloc(id).ClientStatus == cluster.ClientUnknown })
 	_, err = l.Heartbeat(t.Context(), nodeID)
 	l.must(err)
 	l.must(l.Report(t.Context(), nodeID, []cluster.AllocUpdate{{ID: id, ClientStatus: cluster.ClientRunning}}))
-	l.eventually("the instance to go on", func(sn *state.Snapshot) bool {
+	l.eventually("the allocation to go on", func(sn *state.Snapshot) bool {
 		all := activeAllocs(sn, "db")
 		return len(all) == 1 && all[0].ID == id && all[0].ClientStatus == cluster.ClientRunning && noPendingEvals(sn)
 	})
@@ -128,7 +128,7 @@ func TestFencedAllocIsReplacedAfterDeadline(t *testing.T) {
 		const after = time.Second
 		l, original, lastHeard := disconnectNode(t, cluster.DisconnectStrategy{StopOnClientAfter: after, Replace: true, Reconcile: cluster.ReconcileBestScore})
 		if n := len(activeAllocs(l.Snapshot(), "web")); n != 1 {
-			t.Errorf("%d instances before the deadline", n)
+			t.Errorf("%d allocations before the deadline", n)
 		}
 		sn := l.eventually("a replacement", func(sn *state.Snapshot) bool { return replacementAlloc(sn, original) != nil })
 		if took := time.Since(lastHeard); took < after+2*time.Second {

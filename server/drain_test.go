@@ -74,10 +74,10 @@ func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 	l.drain(nodeID, &cluster.DrainSpec{Deadline: time.Hour})
 	sn := l.eventually("the end of the drain", func(sn *state.Snapshot) bool {
 		if n := 3 - len(healthyAllocs(sn, "web")); n > 1 {
-			t.Fatalf("%d instances are down at a time", n)
+			t.Fatalf("%d allocations are down at a time", n)
 		}
 		if len(allocsOnNode(sn, "web", nodeID)) > 0 && len(allocsOnNode(sn, "agent", nodeID)) == 0 {
-			t.Fatal("the system job's instance has left first")
+			t.Fatal("the system job's allocation has left first")
 		}
 		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete)
 	})
@@ -87,7 +87,7 @@ func TestDrainMigratesServicesBeforeSystemJobs(t *testing.T) {
 	}
 	last := node.Events[len(node.Events)-1]
 	if last.Message != "Node drain complete" || last.Subsystem != "Drain" || last.Details != nil || last.CreateIndex <= from {
-		t.Errorf("the diary ends with %+v", last)
+		t.Errorf("the node events end with %+v", last)
 	}
 	var moved []cluster.Evaluation
 	for eval := range sn.Evals() {
@@ -167,10 +167,10 @@ func TestDrainEndsAtDeadline(t *testing.T) {
 		return drainEndedWith(sn, nodeID, cluster.DrainStatusComplete) && len(allocsOnNode(sn, "work", otherID)) == 1
 	})
 	if events := sn.Node(nodeID).Events; events[len(events)-1].Details["deadline_reached"] != "true" {
-		t.Errorf("the diary ends with %+v", events[len(events)-1])
+		t.Errorf("the node events end with %+v", events[len(events)-1])
 	}
 	if len(activeAllocs(sn, "web")) != 0 {
-		t.Errorf("%d instances have found room", len(activeAllocs(sn, "web")))
+		t.Errorf("%d allocations were placed", len(activeAllocs(sn, "web")))
 	}
 	l.drain(nodeID, nil)
 	l.eventually("all to run again", func(sn *state.Snapshot) bool { return len(healthyAllocs(sn, "web")) == 2 })

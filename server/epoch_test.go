@@ -306,7 +306,7 @@ func (s *clusterServer) waitForRestart() {
 	select {
 	case err := <-s.ended:
 		if !errors.Is(err, ErrAnew) {
-			s.t.Fatalf("server ended with %v, not to begin anew", err)
+			s.t.Fatalf("server ended with %v, want a restart", err)
 		}
 	case <-time.After(time.Minute):
 		s.t.Fatal("the server goes on")
@@ -344,7 +344,7 @@ func TestQuorumIsRecovered(t *testing.T) {
 	c.stop()
 	response := r.recoverFrom(a, false)
 	if response.Epoch != 1 {
-		t.Fatalf("re-formed as epoch %d", response.Epoch)
+		t.Fatalf("recovered as epoch %d", response.Epoch)
 	}
 	a.waitForRestart()
 	a = r.start(1, 2, 3)
@@ -433,7 +433,7 @@ func TestSupersededServerRejectsRequests(t *testing.T) {
 	response, err := c.Recover(t.Context(), false) // recovery is the way out
 	r.must(err)
 	if response.Epoch != 2 {
-		t.Errorf("re-formed as epoch %d, want 2", response.Epoch)
+		t.Errorf("recovered as epoch %d, want 2", response.Epoch)
 	}
 	c.waitForRestart()
 	c = r.start(3)

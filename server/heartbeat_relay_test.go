@@ -38,11 +38,11 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 
 	// A server relays only on request.
 	if got, err := b.liveness.handleHeartbeat(ctx, nodeID, false); err != nil || got != (link.Standing{Status: cluster.NodeStatusDown}) {
-		t.Errorf("told: %+v, %v", got, err)
+		t.Errorf("result: %+v, %v", got, err)
 	}
 	before := time.Now()
 	if a.liveness.leases.lastRenewal(nodeID).After(before) {
-		t.Error("the leader heard of it")
+		t.Error("the leader received the heartbeat")
 	}
 
 	ready := link.Standing{Status: cluster.NodeStatusReady, Leader: true, Passed: true}
@@ -63,7 +63,7 @@ func TestHeartbeatsAreRelayedToLeader(t *testing.T) {
 		t.Errorf("the node is %s", a.Snapshot().Node(nodeID).Status)
 	}
 	if got, err := b.heartbeatUntilRelayed(ctx, cluster.ID{1}); err != nil || got != (link.Standing{Leader: true, Unknown: true, Passed: true}) {
-		t.Errorf("a node that nobody knows: %+v, %v", got, err)
+		t.Errorf("an unknown node: %+v, %v", got, err)
 	}
 	if got, err := a.liveness.handleHeartbeat(ctx, nodeID, true); err != nil || got != (link.Standing{Status: cluster.NodeStatusReady, Leader: true}) {
 		t.Errorf("the leader itself: %+v, %v", got, err)

@@ -50,14 +50,14 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 	l.startTerm(start)
 	l.renew(nodeID, start.Add(2*time.Second))
 	if _, silent := l.beginMarkDown(nodeID, start.Add(time.Second)); silent {
-		t.Error("a node that was heard of since is given up")
+		t.Error("a node with a newer heartbeat can be marked down")
 	}
 	decided, silent := l.beginMarkDown(nodeID, start.Add(3*time.Second))
 	if !silent {
-		t.Fatal("a node that nobody heard of is not given up")
+		t.Fatal("a silent node cannot be marked down")
 	}
 	if _, again := l.beginMarkDown(nodeID, start.Add(3*time.Second)); again {
-		t.Error("it is given up twice at once")
+		t.Error("it can be marked down twice at once")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -74,7 +74,7 @@ func TestLeaseRenewalWaitsForMarkDown(t *testing.T) {
 	<-renewed
 	l.resetAll(start.Add(time.Minute))
 	if _, silent := l.beginMarkDown(nodeID, start.Add(time.Minute-1)); silent {
-		t.Error("a node is given up by a leader that stood still")
+		t.Error("a stalled leader marked a node down")
 	}
 }
 
@@ -117,7 +117,7 @@ func TestLeaseOfRegisteringNodeIsNotPruned(t *testing.T) {
 	nobody := func(cluster.ID) bool { return false }
 	l.prune(nobody, lastHeard.Add(time.Second))
 	if last := l.lastRenewal(nodeID); !last.Equal(lastHeard) {
-		t.Errorf("heard of at %v, which became %v", lastHeard, last)
+		t.Errorf("renewed at %v, which became %v", lastHeard, last)
 	}
 	l.prune(nobody, lastHeard.Add(time.Hour))
 	if last := l.lastRenewal(nodeID); !last.Equal(begin) {

@@ -54,7 +54,7 @@ func TestPeriodicLaunchesSurviveRestart(t *testing.T) {
 		sn := l.eventually("more launches", func(sn *state.Snapshot) bool { return len(launchSlots(sn)) >= before+3 })
 		all, launches := launchSlots(sn), sn.Launches("default", "tick")
 		if missed := int(launches.Last-all[0]) + 1 - len(all); missed < 2 || int(launches.Missed) != missed {
-			t.Errorf("%d launches, %d told as missed: %v, %+v", len(all), launches.Missed, all, launches)
+			t.Errorf("%d launches, %d reported as missed: %v, %+v", len(all), launches.Missed, all, launches)
 		}
 		after := before
 		for i := before + 1; i < len(all); i++ {

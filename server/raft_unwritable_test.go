@@ -29,7 +29,7 @@ func TestServerStartsOnReadOnlyDisk(t *testing.T) {
 	remount(syscall.MS_RDONLY)
 	l = openServer(t, dir)
 	l.runInBackground()
-	l.eventually("the state, with the reason why nobody leads", func(sn *state.Snapshot) bool {
+	l.eventually("the state, with the reason why there is no leader", func(sn *state.Snapshot) bool {
 		now := l.Leadership()
 		return now.ID.IsZero() && strings.Contains(now.Leaderless().Error(), "make it writable") && sn.Job("default", "web") != nil
 	})

@@ -364,7 +364,7 @@ func TestDeploymentContinuesAfterRestart(t *testing.T) {
 		}
 	}
 	if n := len(activeAllocs(sn, "web")); n != 4 {
-		t.Errorf("%d instances, want 4", n)
+		t.Errorf("%d allocations, want 4", n)
 	}
 	if !sn.Job("default", "web").Stable {
 		t.Error("the new version is not marked stable")
@@ -393,7 +393,7 @@ func TestConcurrentJobsNeverOvercommit(t *testing.T) {
 		placed += used.Capacity.CPU / share
 	}
 	if placed != 30 {
-		t.Errorf("%d instances run, 30 fit", placed)
+		t.Errorf("%d allocations run, 30 fit", placed)
 	}
 	// Freed capacity is used, and the evaluations that still do not fit stay blocked under the same
 	// ID.
@@ -451,7 +451,7 @@ func TestSilentNodeIsRescheduledAndRecovers(t *testing.T) {
 	l.must(err)
 	l.eventually("the node to be ready", func(sn *state.Snapshot) bool { return sn.Node(nodeID).Ready() && noPendingEvals(sn) })
 	if n := len(activeAllocs(l.Snapshot(), "web")); n != 2 {
-		t.Errorf("%d instances after the node came back, want 2", n)
+		t.Errorf("%d allocations after the node came back, want 2", n)
 	}
 	if reply, err := l.Heartbeat(context.Background(), cluster.ID{1}); err != nil || !reply.Unknown {
 		t.Errorf("an unknown node's heartbeat: %+v, %v", reply, err)
@@ -490,7 +490,7 @@ func TestReturningNodeIsEvaluatedOnce(t *testing.T) {
 		}
 		ways.Wait()
 		if more, lines := planned()-before, len(l.Snapshot().Node(nodeID).Events)-events; more > 1 || lines != 1 || !l.Snapshot().Node(nodeID).Ready() {
-			t.Errorf("round %d: planned %d times, %d lines in the node's diary", round, more, lines)
+			t.Errorf("round %d: planned %d times, %d node events", round, more, lines)
 		}
 	}
 }
@@ -511,7 +511,7 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 
 	decided, silent := l.liveness.leases.beginMarkDown(nodeID, time.Now())
 	if !silent {
-		t.Fatal("it was heard of")
+		t.Fatal("the node has a newer heartbeat")
 	}
 	answered := make(chan link.Standing, 1)
 	go func() {
@@ -528,7 +528,7 @@ func TestMarkDownDoesNotOverrideConcurrentChange(t *testing.T) {
 	}
 	l.must(l.liveness.markDown(t.Context(), l.Snapshot().Node(nodeID), "test"))
 	if status := l.Snapshot().Node(nodeID).Status; status != cluster.NodeStatusDown {
-		t.Errorf("a node that was given up is %s", status)
+		t.Errorf("a node that was marked down is %s", status)
 	}
 	select {
 	case reply := <-answered:
@@ -613,7 +613,7 @@ func TestLeaseCountsFromLastHeartbeatOrElection(t *testing.T) {
 		}
 		<-time.After(2*livenessInterval + time.Second)
 		if got := l.Snapshot().Node(otherID).Status; got != cluster.NodeStatusDown {
-			t.Errorf("a node that a new leader never heard of is %s", got)
+			t.Errorf("a node without a heartbeat to the new leader is %s", got)
 		}
 		l.must(l.stop())
 	})
@@ -760,7 +760,7 @@ func TestSchedulingContinuesAfterFailedLeadershipTransfer(t *testing.T) {
 	l.registerNode(nodeID, 1000)
 	future := l.raftNode.raft.LeadershipTransfer() // there is no server to take over
 	if err := future.Error(); err == nil || errors.Is(err, raft.ErrRaftShutdown) {
-		t.Fatalf("transferred leadership to nobody: %v", err)
+		t.Fatalf("transferred leadership to without requests: %v", err)
 	}
 	l.register(newJob("web", 1, 100))
 	l.eventually("work goes on", func(sn *state.Snapshot) bool { return len(activeAllocs(sn, "web")) == 1 })
@@ -797,6 +797,6 @@ func TestEmptyGCWritesNothing(t *testing.T) {
 		t.Errorf("collecting nothing wrote entries %d to %d", before+1, after)
 	}
 	if got := len(activeAllocs(l.Snapshot(), "web")); got != 1 {
-		t.Errorf("%d instances after collecting, want 1", got)
+		t.Errorf("%d allocations after collecting, want 1", got)
 	}
 }

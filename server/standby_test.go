@@ -36,7 +36,7 @@ func TestFailedStandbyDoesNotReplaceOldAlloc(t *testing.T) {
 		job.TaskGroups[0].Tasks[0].Config = map[string]any{"command": command}
 		l.register(job)
 		var next *cluster.Allocation
-		l.eventually("an instance beside the old one", func(sn *state.Snapshot) bool {
+		l.eventually("an allocation beside the old one", func(sn *state.Snapshot) bool {
 			for _, a := range activeAllocs(sn, "web") {
 				if a.Job.Version == version {
 					next = a

@@ -75,7 +75,7 @@ func TestSubnetsRequireUpgradedServers(t *testing.T) {
 	r.setVersion(1, "2.0.0", state.NewestKind)
 	r.version, r.commands = map[byte]string{2: "0.0.1"}, map[byte]int{2: firstReleaseNewestKind}
 	b := r.start(2)
-	r.eventually("a seat", func() bool { return a.hasPeer(b) })
+	r.eventually("Raft membership", func() bool { return a.hasPeer(b) })
 	_, err := a.GiveSubnet(context.Background(), nodeID, cluster.SubnetAsk{})
 	if err == nil || !strings.Contains(err.Error(), "server b runs version 0.0.1") || !strings.Contains(err.Error(), "upgrade it first") {
 		t.Errorf("with an older server: %v", err)

@@ -78,7 +78,7 @@ func TestServersRelayHeartbeats(t *testing.T) {
 		t.Error("more than may be are taken")
 	}
 	if _, err := dialer(pki.RoleClient).Pass(t.Context(), otherID, []cluster.ID{nodeID}); err == nil || !strings.Contains(err.Error(), "403") {
-		t.Errorf("a node that is no server speaks for nodes: %v", err)
+		t.Errorf("a client relayed heartbeats: %v", err)
 	}
 }
 

@@ -182,7 +182,7 @@ func TestPortAdmitsOnlyAuthorizedPeers(t *testing.T) {
 		conn.Close()
 	}
 	if len(raft)+len(http) != 0 {
-		t.Error("somebody got through who was refused")
+		t.Error("a refused connection was accepted")
 	}
 }
 
@@ -240,7 +240,7 @@ func TestHandshakeLimitIsPerHost(t *testing.T) {
 	}
 	h.Leave(flooder)
 	if !h.Enter(flooder) || h.Enter(flooder) {
-		t.Error("an ended handshake makes room for one")
+		t.Error("a finished handshake must free exactly one slot")
 	}
 	for i := range 2 * maxHandshakes {
 		h.Enter(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}))

@@ -168,7 +168,7 @@ func TestGCKeepsRecentlyStoppedAllocs(t *testing.T) {
 	}
 	for after, want := range map[time.Duration]int{59 * time.Minute: 0, 61 * time.Minute: 1} {
 		if reap := findGarbage(w.Snapshot(), ended.Add(after), false); len(reap.Allocs) != want {
-			t.Errorf("%v after its end %d instances go, want %d", after, len(reap.Allocs), want)
+			t.Errorf("%v after its end %d allocations go, want %d", after, len(reap.Allocs), want)
 		}
 	}
 }

@@ -181,7 +181,7 @@ func breakNetwork(t *testing.T, w *partitionedCluster) {
 		t.Errorf("the job has version %d, which runs %v", job.Version, job.TaskGroups[0].Tasks[0].Config)
 	}
 	if u := w.service("").TaskGroups[0].Update; w.maxRunning > partitionedJobCount+u.MaxParallel+u.Canary {
-		t.Errorf("%d instances were to run at a time, %d may", w.maxRunning, partitionedJobCount+u.MaxParallel+u.Canary)
+		t.Errorf("%d allocations were to run at a time, %d may", w.maxRunning, partitionedJobCount+u.MaxParallel+u.Canary)
 	}
 	var reasons []string
 	for d := range sn.DeploymentsByJob("default", "web") {
@@ -199,7 +199,7 @@ func breakNetwork(t *testing.T, w *partitionedCluster) {
 		}
 	}
 	if good != partitionedJobCount {
-		t.Errorf("%d instances of the version that runs well are there, want %d", good, partitionedJobCount)
+		t.Errorf("%d allocations of the version that runs well are there, want %d", good, partitionedJobCount)
 	}
 	evals := 0
 	for range sn.EvalsByJob("default", "web") {

@@ -61,12 +61,12 @@ func TestFailedBlockedRetryWritesNothing(t *testing.T) {
 		l.apply(&state.ReportAllocs{At: 1, Updates: []cluster.AllocUpdate{{ID: alloc.ID, ClientStatus: cluster.ClientComplete}}})
 	}
 	if _, all := p.overlay.capacityIndexes(l.Snapshot()); all != l.Snapshot().Index() {
-		t.Fatalf("small has ended at index %d, and left room at %d", l.Snapshot().Index(), all)
+		t.Fatalf("small has ended at index %d, and freed capacity at %d", l.Snapshot().Index(), all)
 	}
 	blocked := blockedEvals{}
 	due, _ := p.dueEvals(l.Snapshot(), &blocked, time.Now())
 	if len(due) != 1 || due[0].JobID != "huge" {
-		t.Fatalf("due after room appeared: %v", due)
+		t.Fatalf("due after capacity appeared: %v", due)
 	}
 	index := l.Snapshot().Index()
 	plan(&blocked)
@@ -105,7 +105,7 @@ func TestSchedulerPanicFailsOnlyOneEval(t *testing.T) {
 	end()
 	<-ended
 	if n := len(slices.Collect(l.Snapshot().AllocsByJob("default", "web"))); n != 1 {
-		t.Errorf("%d instances of the other job, want 1", n)
+		t.Errorf("%d allocations of the other job, want 1", n)
 	}
 	for eval := range l.Snapshot().EvalsByJob("default", "poison") {
 		if eval.Status != cluster.EvalFailed || !strings.Contains(eval.StatusDescription, "bug") {
@@ -135,7 +135,7 @@ func TestStandbyAllocSharesCapacity(t *testing.T) {
 			}
 		}
 		if got := len(slices.Collect(l.Snapshot().AllocsByNode(nodeID))); got != want {
-			t.Fatalf("%d instances are there, want %d", got, want)
+			t.Fatalf("%d allocations are there, want %d", got, want)
 		}
 	}
 	l.register(newJob("a", 1, 2000))

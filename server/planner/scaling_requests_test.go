@@ -54,28 +54,28 @@ func TestGroupScalesWithIngressRequests(t *testing.T) {
 			return l.Snapshot().Job("default", "web").TaskGroups[0].Count
 		}
 		if n := count(15 * time.Second); n != 2 {
-			t.Errorf("20 requests a second have %d instances", n)
+			t.Errorf("20 requests a second have %d allocations", n)
 		}
 		later.Store(int64(16 * time.Second))
 		if n := count(10 * time.Minute); n != 2 {
-			t.Errorf("an ingress that begins anew makes it %d", n)
+			t.Errorf("an ingress that restarts makes it %d", n)
 		}
 		away.Store(true)
 		rate.Store(0)
 		if n := count(10 * time.Minute); n != 2 {
-			t.Errorf("while one does not answer there are %d instances", n)
+			t.Errorf("while one does not answer there are %d allocations", n)
 		}
 		if event := l.Snapshot().ScalingEvents("default", "web")["app"][0]; !event.Error || !strings.Contains(event.Message, "query ingress "+two.Short()+": no path to node") {
-			t.Errorf("people are told %q", event.Message)
+			t.Errorf("the message is %q", event.Message)
 		}
 		away.Store(false)
 		open.Store(1)
 		if n := count(10 * time.Minute); n != 1 {
-			t.Errorf("one who stays keeps %d instances", n)
+			t.Errorf("an open request keeps %d allocations", n)
 		}
 		open.Store(0)
 		if n := count(2 * time.Minute); n != 0 {
-			t.Errorf("nobody has %d instances", n)
+			t.Errorf("without requests: %d allocations", n)
 		}
 		end()
 		if err := <-done; err != nil {

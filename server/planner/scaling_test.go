@@ -69,32 +69,32 @@ func TestGroupScalesWithResourceUsage(t *testing.T) {
 		events := func() []cluster.ScalingEvent { return l.Snapshot().ScalingEvents("default", "web")["app"] }
 
 		if n := count(time.Hour); n != 1 || asked.Load() != 0 {
-			t.Errorf("switched off: %d instances, nodes were asked %d times", n, asked.Load())
+			t.Errorf("switched off: %d allocations, nodes were asked %d times", n, asked.Load())
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true, DryRun: true})
 		if n := count(time.Minute); n != 1 || len(events()) != 1 || !strings.Contains(events()[0].Message, "dry run: the count would become 2") {
-			t.Errorf("dry run: %d instances, %+v", n, events())
+			t.Errorf("dry run: %d allocations, %+v", n, events())
 		}
 		l.autoscaling(cluster.AutoscalingConfig{Enabled: true})
 		if n := count(11 * time.Second); n != 2 {
-			t.Errorf("busy: %d instances", n)
+			t.Errorf("busy: %d allocations", n)
 		}
 		if n := count(time.Hour); n != 2 || len(events()) != 2 || fmt.Sprint(events()[0].Meta["cpu"]) != "140" || !strings.Contains(events()[0].Message, `check "cpu": 140, with a target of 70`) {
-			t.Errorf("after an hour: %d instances, %+v", n, events())
+			t.Errorf("after an hour: %d allocations, %+v", n, events())
 		}
 		if looks := p.Looks(); len(looks) != 1 || looks[0].Count != 2 || looks[0].Figures["cpu"] != 140 {
 			t.Errorf("it sees %+v", looks)
 		}
 		busy.Store(-1)
 		if n := count(30 * time.Minute); n != 2 || len(events()) != 3 || !events()[0].Error || !strings.Contains(events()[0].Message, "no path to node") {
-			t.Errorf("without a figure: %d instances, %+v", n, events())
+			t.Errorf("without a metric: %d allocations, %+v", n, events())
 		}
 		busy.Store(1)
 		if n := count(30 * time.Second); n != 2 {
-			t.Errorf("idle for a moment: %d instances", n)
+			t.Errorf("idle for a moment: %d allocations", n)
 		}
 		if n := count(time.Minute); n != 1 {
-			t.Errorf("idle for longer: %d instances", n)
+			t.Errorf("idle for longer: %d allocations", n)
 		}
 		end()
 		if err := <-done; err != nil {

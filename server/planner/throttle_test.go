@@ -31,7 +31,7 @@ func TestPlanWithSurplusPlacementsIsRejected(t *testing.T) {
 		}
 	}
 	if n := l.Snapshot().AllocCount(); n != 0 || !strings.Contains(log.String(), "level=ERROR") {
-		t.Errorf("%d instances were placed; the log has %s", n, log)
+		t.Errorf("%d allocations were placed; the log has %s", n, log)
 	}
 }
 

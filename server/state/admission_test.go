@@ -42,7 +42,7 @@ func (s *testStore) propose(c Command) string {
 func (s *testStore) wantUsed(instances int) {
 	s.t.Helper()
 	if got := s.Snapshot().quotaUsage("small").Instances; got != instances {
-		s.t.Errorf("%d instances are counted, want %d", got, instances)
+		s.t.Errorf("%d allocations are counted, want %d", got, instances)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestRerunNeedsQuota(t *testing.T) {
 	s.wantUsed(0)
 	s.propose(&RegisterJob{At: s.now, Job: shopJob("web", "service", 2)})
 	if got := s.propose(again); !strings.Contains(got, "it requests 1 more allocation (limit 2, 2 used, 0 left)") {
-		t.Errorf("without room: %q", got)
+		t.Errorf("without capacity: %q", got)
 	}
 	s.propose(&DeregisterJob{At: s.now, Namespace: "shop", ID: "web"})
 	if got := s.propose(again); got != "" {

@@ -41,17 +41,17 @@ func TestTerminalAllocOnlyUpdatesTaskStates(t *testing.T) {
 	s.plan("web", cluster.Plan{Stops: []cluster.Stop{{ID: ids[0], Lost: true, Description: "node lost"}}})
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, TaskStates: []cluster.TaskState{{Name: "server"}}, Passing: 1})
 	if a := s.Snapshot().Alloc(ids[0]); a.ClientStatus != cluster.ClientLost || a.TaskStates != nil || a.Passing != 0 {
-		t.Fatalf("after late news: %+v", a)
+		t.Fatalf("after a late report: %+v", a)
 	}
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)})
 	a := s.Snapshot().Alloc(ids[0])
 	if a.ClientStatus != cluster.ClientLost || a.Task("server").Events[0].Details.ExitCode != 143 {
-		t.Fatalf("after the news of its end: %+v", a)
+		t.Fatalf("after its final report: %+v", a)
 	}
 	index := a.ModifyIndex
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(143)})
 	if s.Snapshot().Alloc(ids[0]).ModifyIndex != index {
-		t.Fatal("the same news is no change")
+		t.Fatal("an identical report must change nothing")
 	}
 }
 
@@ -104,7 +104,7 @@ func TestUsageAndSummaryTrackAllocs(t *testing.T) {
 		t.Fatalf("the follower: %+v", u)
 	}
 	if u := s.Snapshot().Usage(id(2)); u.Capacity != (cluster.Capacity{}) || len(u.Ports) != 0 {
-		t.Fatalf("nobody: %+v", u)
+		t.Fatalf("without requests: %+v", u)
 	}
 	blocked := *testEval(6, testJob("web"))
 	blocked.Status, blocked.QueuedAllocations = cluster.EvalBlocked, map[string]int{"web": 4, "gone": 1}
@@ -322,6 +322,6 @@ func TestSummaryExcludesPurgedJobAllocs(t *testing.T) {
 	}
 	s.place("web", 1)
 	if got := s.Snapshot().JobSummary("default", "web").Summary["web"]; got != (cluster.GroupSummary{Starting: 1}) {
-		t.Errorf("with one instance there are %+v", got)
+		t.Errorf("with one allocation there are %+v", got)
 	}
 }

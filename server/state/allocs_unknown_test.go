@@ -31,7 +31,7 @@ func TestUnknownAllocRecoversWithNode(t *testing.T) {
 	report := cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientRunning, Passing: 1, ClientDescription: "fine"}
 	s.report(report)
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientUnknown || a.Passing != 0 || a.Details().ClientDescription != nodeUnreachableDescription {
-		t.Fatalf("the leader does not believe in the node, but the allocation is %+v", a)
+		t.Fatalf("the node is not marked alive, but the allocation is %+v", a)
 	}
 	s.mustApply(&NodeStatus{ID: node, Status: cluster.NodeStatusReady})
 	a := s.Snapshot().Alloc(id)
@@ -52,7 +52,7 @@ func TestUnknownAllocCanCompleteOrBeLost(t *testing.T) {
 	s, id := storeWithUnknownAlloc(t)
 	s.report(cluster.AllocUpdate{ID: id, ClientStatus: cluster.ClientComplete, TaskStates: deadTaskStates(0)})
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientComplete {
-		t.Errorf("ended on a node that is not believed in: %v", a.ClientStatus)
+		t.Errorf("ended on a node that is not marked alive: %v", a.ClientStatus)
 	}
 	s.plan("web", cluster.Plan{Unknown: []cluster.ID{id}})
 	if a := s.Snapshot().Alloc(id); a.ClientStatus != cluster.ClientComplete {

@@ -22,7 +22,7 @@ func TestDeploymentUpdateRejectsStaleIndex(t *testing.T) {
 	paused.Status, paused.StatusDescription = cluster.DeploymentPaused, "why"
 	s.report(cluster.AllocUpdate{ID: ids[0], ClientStatus: cluster.ClientRunning, Health: cluster.HealthHealthy, HealthTime: 5})
 	if r := s.tryApply(&SteerDeployment{At: s.now, Deployment: paused})[0]; cluster.CodeOf(r.Err) != cluster.CodeConflict {
-		t.Fatalf("an instance became healthy meanwhile: %+v", r)
+		t.Fatalf("an allocation became healthy meanwhile: %+v", r)
 	}
 	paused.ModifyIndex = s.Snapshot().Deployment(d.ID).ModifyIndex
 	eval := testEval(300, testJob("web"))

@@ -27,7 +27,7 @@ func TestDrainedNodeStaysIneligible(t *testing.T) {
 		t.Fatalf("after the beginning: %+v, %+v", n, n.LastDrain)
 	}
 	if e := n.Events[len(n.Events)-1]; e.Message != event.Message || e.CreateIndex != s.index {
-		t.Errorf("the diary ends with %+v", e)
+		t.Errorf("the node events end with %+v", e)
 	}
 
 	// A node that registers again without drain information keeps draining.

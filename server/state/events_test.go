@@ -202,31 +202,31 @@ func TestSlowSubscriberGetsMissedEvent(t *testing.T) {
 		received += len(fast.Ready())
 	}
 	if received != 400 {
-		t.Errorf("who reads hears %d of 400", received)
+		t.Errorf("the fast subscriber got %d of 400", received)
 	}
 	if s.events.size > maxEventBufferBytes {
 		t.Errorf("%d bytes are kept", s.events.size)
 	}
 	batches := slow.Ready()
 	if batches[0].Missed != MissedSlow || batches[1].Index != batches[0].Index+1 {
-		t.Errorf("who does not read is told: %s", formatEvents(batches[:2]))
+		t.Errorf("the slow subscriber got: %s", formatEvents(batches[:2]))
 	}
 	slow.Close()
 	s.mustApply(&SetMeta{At: s.now, Key: "much", Value: make([]byte, 128<<10)})
 	if s.events.size > eventBufferBytes {
-		t.Errorf("%d bytes are kept for nobody", s.events.size)
+		t.Errorf("%d bytes are kept without a subscriber", s.events.size)
 	}
 	if late := s.Listen(11).Ready(); late[0].Missed != MissedEarlier {
-		t.Errorf("who asks for what is gone is told: %s", formatEvents(late[:1]))
+		t.Errorf("subscription from an evicted index: %s", formatEvents(late[:1]))
 	}
 	if late := s.ListenSince(1, 1<<30).Ready(); late[0].Missed != MissedEarlier {
-		t.Errorf("who asks for a time that is gone is told: %s", formatEvents(late[:1]))
+		t.Errorf("subscription from an evicted time: %s", formatEvents(late[:1]))
 	}
 	if newest := s.ListenSince(0, 1).Ready(); len(newest) != 1 || newest[0].Missed != "" {
-		t.Errorf("who wants the newest is told: %s", formatEvents(newest))
+		t.Errorf("subscription to the newest events: %s", formatEvents(newest))
 	}
 	if now := s.Listen(s.index + 1).Ready(); len(now) != 0 {
-		t.Errorf("who asks for what comes is told: %s", formatEvents(now))
+		t.Errorf("subscription to future events: %s", formatEvents(now))
 	}
 }
 

@@ -149,7 +149,7 @@ func TestScheduleRestartsOnlyWhenChanged(t *testing.T) {
 	changed := templateJob("p")
 	changed.Meta = map[string]string{"a": "b"}
 	if s.register(changed); since() != first || s.Snapshot().Job("default", "p").Version != 1 {
-		t.Error("another change than of the schedule begins it anew")
+		t.Error("an unrelated change restarted the schedule")
 	}
 	changed = templateJob("p")
 	changed.Periodic.Specs = []string{"@daily"}
@@ -217,7 +217,7 @@ func TestLaunchesUpdateParentSummary(t *testing.T) {
 		t.Fatalf("one done: %+v", got)
 	}
 	if next := s.Snapshot().KeyIndex(JobKey("default", "p")); next <= index {
-		t.Error("who waits for the parent does not hear of a launch's end")
+		t.Error("a launch's end does not wake a waiter for its parent")
 	} else {
 		index = next
 	}

@@ -48,7 +48,7 @@ func TestReplaceStateRestoresSavedState(t *testing.T) {
 	select {
 	case <-waiting:
 	case <-time.After(10 * time.Second):
-		t.Fatal("who waits for a change is not told")
+		t.Fatal("a waiter was not woken")
 	}
 
 	sn := s.Snapshot()

@@ -89,7 +89,7 @@ func TestClaimsStayUntilJobIsPurged(t *testing.T) {
 	}
 	s.mustApply(&DeregisterJob{At: s.now, Namespace: "default", ID: "db", Purge: true})
 	if claim() == nil {
-		t.Error("the job was purged, and while its instance runs another may begin elsewhere")
+		t.Error("the job was purged, and while its allocation runs another may begin elsewhere")
 	}
 	s.mustApply(&ReportAllocs{At: s.now, Updates: []cluster.AllocUpdate{{ID: alloc, ClientStatus: cluster.ClientComplete}}})
 	if claim() != nil {

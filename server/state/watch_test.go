@@ -197,7 +197,7 @@ func TestRestoreWakesAllWaiters(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !first() || !second() {
-			t.Fatal("somebody sleeps on")
+			t.Fatal("a waiter was not woken")
 		}
 	})
 }
