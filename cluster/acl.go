@@ -70,17 +70,17 @@ func (l Lifetime) MarshalText() ([]byte, error) {
 
 // UnmarshalJSON reads what MarshalText writes, and a number of nanoseconds.
 func (l *Lifetime) UnmarshalJSON(text []byte) error {
-	var words string
+	var parts string
 	if !strings.HasPrefix(string(text), `"`) {
 		return json.Unmarshal(text, (*int64)(l))
 	}
-	if err := json.Unmarshal(text, &words); err != nil || words == "" {
+	if err := json.Unmarshal(text, &parts); err != nil || parts == "" {
 		*l = 0
 		return err
 	}
-	d, err := time.ParseDuration(words)
+	d, err := time.ParseDuration(parts)
 	if err != nil {
-		return fmt.Errorf("read %.40q: expected a duration such as 8h", words)
+		return fmt.Errorf("read %.40q: expected a duration such as 8h", parts)
 	}
 	*l = Lifetime(d)
 	return nil

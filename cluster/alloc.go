@@ -185,12 +185,12 @@ func (a *Allocation) Shared(previous *Allocation) Capacity {
 }
 
 // Until is when an allocation that began at a time is to end, whatever it does; 0 if it may run for ever. Both are in unix nanoseconds.
-func (a *Allocation) Until(began int64) int64 {
+func (a *Allocation) Until(start int64) int64 {
 	g := a.Group()
 	if g == nil || g.MaxRunDuration <= 0 || !a.Job.RunsToEnd() {
 		return 0
 	}
-	return began + min(int64(g.MaxRunDuration), math.MaxInt64-began)
+	return start + min(int64(g.MaxRunDuration), math.MaxInt64-start)
 }
 
 // Ready reports whether the node has everything there that the tasks need to start.
@@ -208,9 +208,9 @@ func (a *Allocation) Details() AllocationRare {
 
 // WithDetails is a copy of the allocation with its rare fields changed by edit.
 func (a *Allocation) WithDetails(edit func(*AllocationRare)) *Allocation {
-	next, rare := *a, a.Details()
-	edit(&rare)
-	next.Rare = &rare
+	next, extra := *a, a.Details()
+	edit(&extra)
+	next.Rare = &extra
 	return &next
 }
 

@@ -2,8 +2,8 @@ package cluster
 
 import "testing"
 
-// TestRoomOfTasksThatDoNotMeet: what has ended before the main tasks begin, and what begins after them, takes no room of its own.
-func TestRoomOfTasksThatDoNotMeet(t *testing.T) {
+// TestSequentialTasksShareResources: what has ended before the main tasks begin, and what begins after them, takes no room of its own.
+func TestSequentialTasksShareResources(t *testing.T) {
 	task := func(cpu, memory int, hook string, sidecar bool) Task {
 		t := Task{Resources: Resources{CPU: cpu, MemoryMB: memory}}
 		if hook != "" {

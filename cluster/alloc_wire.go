@@ -16,13 +16,13 @@ var (
 )
 
 // String is the status as the API spells it.
-func (s DesiredStatus) String() string { return nameOf(desiredNames, uint8(s)) }
+func (s DesiredStatus) String() string { return enumName(desiredNames, uint8(s)) }
 
 // String is the status as the API spells it.
-func (s ClientStatus) String() string { return nameOf(clientNames, uint8(s)) }
+func (s ClientStatus) String() string { return enumName(clientNames, uint8(s)) }
 
 // String is the phase as the API spells it.
-func (p TaskPhase) String() string { return nameOf(phaseNames, uint8(p)) }
+func (p TaskPhase) String() string { return enumName(phaseNames, uint8(p)) }
 
 // MarshalText writes String.
 func (s DesiredStatus) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
@@ -35,27 +35,27 @@ func (p TaskPhase) MarshalText() ([]byte, error) { return []byte(p.String()), ni
 
 // UnmarshalText reads what MarshalText writes.
 func (s *DesiredStatus) UnmarshalText(text []byte) error {
-	return valueOf((*uint8)(s), "desired status", desiredNames, text)
+	return parseEnum((*uint8)(s), "desired status", desiredNames, text)
 }
 
 // UnmarshalText reads what MarshalText writes.
 func (s *ClientStatus) UnmarshalText(text []byte) error {
-	return valueOf((*uint8)(s), "client status", clientNames, text)
+	return parseEnum((*uint8)(s), "client status", clientNames, text)
 }
 
 // UnmarshalText reads what MarshalText writes.
 func (p *TaskPhase) UnmarshalText(text []byte) error {
-	return valueOf((*uint8)(p), "task state", phaseNames, text)
+	return parseEnum((*uint8)(p), "task state", phaseNames, text)
 }
 
-func nameOf(names []string, value uint8) string {
+func enumName(names []string, value uint8) string {
 	if int(value) < len(names) {
 		return names[value]
 	}
 	return fmt.Sprintf("unknown(%d)", value)
 }
 
-func valueOf(into *uint8, what string, names []string, text []byte) error {
+func parseEnum(into *uint8, what string, names []string, text []byte) error {
 	for i, name := range names {
 		if name == string(text) {
 			*into = uint8(i)
@@ -230,14 +230,14 @@ func (a *Allocation) Stub() AllocationStub {
 
 // Lean is Stub without AllocatedResources, the larger part of it.
 func (a *Allocation) Lean() AllocationStub {
-	rare := a.Details()
+	extra := a.Details()
 	s := AllocationStub{
 		ID: a.ID, EvalID: a.EvalID, Name: a.Name(), Namespace: a.Namespace(), NodeID: a.NodeID, NodeName: a.NodeName,
 		JobID: a.JobID(), JobType: a.Job.Type, JobVersion: a.Job.Version, TaskGroup: a.TaskGroup,
-		DesiredStatus: a.DesiredStatus, DesiredDescription: rare.DesiredDescription,
-		ClientStatus: a.ClientStatus, ClientDescription: rare.ClientDescription,
-		DeploymentID: a.DeploymentID, FollowupEvalID: rare.FollowupEvalID,
-		PreviousAllocation: rare.PreviousAllocation, NextAllocation: rare.NextAllocation,
+		DesiredStatus: a.DesiredStatus, DesiredDescription: extra.DesiredDescription,
+		ClientStatus: a.ClientStatus, ClientDescription: extra.ClientDescription,
+		DeploymentID: a.DeploymentID, FollowupEvalID: extra.FollowupEvalID,
+		PreviousAllocation: extra.PreviousAllocation, NextAllocation: extra.NextAllocation,
 		CreateIndex: a.CreateIndex, ModifyIndex: a.ModifyIndex, CreateTime: a.CreateTime, ModifyTime: a.ModifyTime,
 	}
 	if len(a.TaskStates) > 0 {
@@ -251,10 +251,10 @@ func (a *Allocation) Lean() AllocationStub {
 	}
 	if a.Health != HealthUnknown {
 		healthy := a.Health == HealthHealthy
-		s.DeploymentStatus.Healthy, s.DeploymentStatus.Timestamp = &healthy, instant(a.HealthTime)
+		s.DeploymentStatus.Healthy, s.DeploymentStatus.Timestamp = &healthy, timeFromNanos(a.HealthTime)
 	}
-	if len(rare.Reschedules) > 0 {
-		s.RescheduleTracker = &RescheduleTracker{Events: rare.Reschedules}
+	if len(extra.Reschedules) > 0 {
+		s.RescheduleTracker = &RescheduleTracker{Events: extra.Reschedules}
 	}
 	return s
 }
@@ -277,13 +277,13 @@ func (a *Allocation) resources() *AllocatedResources {
 }
 
 // networks are those of the task, or with task "" of its group, with the values of the ports that the allocation holds.
-func (a *Allocation) networks(asked []Network, task string) []Network {
-	networks := slices.Clone(asked)
+func (a *Allocation) networks(requested []Network, task string) []Network {
+	networks := slices.Clone(requested)
 	ports, _ := a.portsFor(task)
 	for i := range networks {
 		n := &networks[i]
 		n.Mode = cmp.Or(n.Mode, "host")
-		n.ReservedPorts, n.DynamicPorts = held(ports, n.ReservedPorts), held(ports, n.DynamicPorts)
+		n.ReservedPorts, n.DynamicPorts = withAssignedPorts(ports, n.ReservedPorts), withAssignedPorts(ports, n.DynamicPorts)
 		if len(a.Ports) > 0 {
 			n.IP = a.Ports[0].HostIP
 		}
@@ -291,9 +291,9 @@ func (a *Allocation) networks(asked []Network, task string) []Network {
 	return networks
 }
 
-// held are the ports asked for with the values that they got.
-func held(got []AllocatedPort, asked []Port) []Port {
-	ports := slices.Clone(asked)
+// withAssignedPorts are the ports asked for with the values that they got.
+func withAssignedPorts(got []AllocatedPort, requested []Port) []Port {
+	ports := slices.Clone(requested)
 	for i := range ports {
 		if at := slices.IndexFunc(got, func(p AllocatedPort) bool { return p.Label == ports[i].Label }); at >= 0 {
 			ports[i].Value, ports[i].To = int(got[at].Value), int(got[at].To)
@@ -332,13 +332,13 @@ func (a *Allocation) View(n *Node) AllocationView {
 		own.DNS = cmp.Or(own.DNS, v.NetworkStatus.DNS)
 		v.NetworkStatus = &own
 	case !group.OwnNetwork():
-		v.NetworkStatus.locate(n)
+		v.NetworkStatus.setHostAddress(n)
 	}
 	return v
 }
 
-// locate says where on the node the allocation is: tasks share the node's network.
-func (s *AllocNetwork) locate(n *Node) {
+// setHostAddress says where on the node the allocation is: tasks share the node's network.
+func (s *AllocNetwork) setHostAddress(n *Node) {
 	if n == nil {
 		return
 	}
@@ -368,17 +368,17 @@ func (a *Allocation) placementMetric(n *Node) *AllocMetric {
 // View is the state as the API shows it.
 func (t TaskState) View() TaskStateView {
 	v := TaskStateView{State: t.State, Failed: t.Failed, Restarts: t.Restarts,
-		LastRestart: instant(t.LastRestart), StartedAt: instant(t.StartedAt), FinishedAt: instant(t.FinishedAt),
+		LastRestart: timeFromNanos(t.LastRestart), StartedAt: timeFromNanos(t.StartedAt), FinishedAt: timeFromNanos(t.FinishedAt),
 		Events: make([]TaskEventView, len(t.Events))}
 	for i, e := range t.Events {
 		v.Events[i] = TaskEventView{Type: e.Type.String(), Time: e.Time, DisplayMessage: e.DisplayMessage(),
-			Details: e.Details.texts(e.Type), Facts: e.Details}
+			Details: e.Details.stringMap(e.Type), Facts: e.Details}
 	}
 	return v
 }
 
-// texts is the reference's Details map, in which everything is a string.
-func (d *EventDetails) texts(t EventType) map[string]string {
+// stringMap is the reference's Details map, in which everything is a string.
+func (d *EventDetails) stringMap(t EventType) map[string]string {
 	if d == nil {
 		return nil
 	}
@@ -404,7 +404,7 @@ func (d *EventDetails) texts(t EventType) map[string]string {
 
 func (v TaskStateView) state(name string) TaskState {
 	t := TaskState{Name: name, State: v.State, Failed: v.Failed, Restarts: v.Restarts,
-		LastRestart: nanos(v.LastRestart), StartedAt: nanos(v.StartedAt), FinishedAt: nanos(v.FinishedAt)}
+		LastRestart: nanosFromTime(v.LastRestart), StartedAt: nanosFromTime(v.StartedAt), FinishedAt: nanosFromTime(v.FinishedAt)}
 	for _, e := range v.Events {
 		t.Events = append(t.Events, TaskEvent{Type: ParseEventType(e.Type), Time: e.Time, Details: e.Facts})
 	}
@@ -442,16 +442,16 @@ func (a *Allocation) UnmarshalJSON(text []byte) error {
 		}
 	}
 	if s := w.DeploymentStatus; s != nil && s.Healthy != nil {
-		a.Health, a.HealthTime = HealthUnhealthy, nanos(s.Timestamp)
+		a.Health, a.HealthTime = HealthUnhealthy, nanosFromTime(s.Timestamp)
 		if *s.Healthy {
 			a.Health = HealthHealthy
 		}
 	}
-	a.Rare = w.rare()
+	a.Rare = w.extra()
 	return nil
 }
 
-func (w *allocationWire) rare() *AllocationRare {
+func (w *allocationWire) extra() *AllocationRare {
 	r := AllocationRare{DesiredDescription: w.DesiredDescription, ClientDescription: w.ClientDescription,
 		PreviousAllocation: w.PreviousAllocation, NextAllocation: w.NextAllocation,
 		FollowupEvalID: w.FollowupEvalID, Grants: w.grants()}
@@ -486,15 +486,15 @@ func (w *allocationWire) grants() []Grant {
 	return grants
 }
 
-// instant is the wire form of unix nanoseconds; 0 is the zero time. nanos is its inverse.
-func instant(ns int64) time.Time {
+// timeFromNanos is the wire form of unix nanoseconds; 0 is the zero time. nanos is its inverse.
+func timeFromNanos(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}
 	}
 	return time.Unix(0, ns).UTC()
 }
 
-func nanos(t time.Time) int64 {
+func nanosFromTime(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
@@ -511,7 +511,7 @@ type evaluationFields Evaluation
 
 // MarshalJSON writes the reference's Evaluation object.
 func (e Evaluation) MarshalJSON() ([]byte, error) {
-	return json.Marshal(evaluationWire{evaluationFields(e), instant(e.WaitUntil)})
+	return json.Marshal(evaluationWire{evaluationFields(e), timeFromNanos(e.WaitUntil)})
 }
 
 // UnmarshalJSON reads what MarshalJSON writes.
@@ -521,6 +521,6 @@ func (e *Evaluation) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	*e = Evaluation(w.evaluationFields)
-	e.WaitUntil = nanos(w.WaitUntil)
+	e.WaitUntil = nanosFromTime(w.WaitUntil)
 	return nil
 }

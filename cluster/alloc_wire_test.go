@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestAllocationSurvivesTheWire(t *testing.T) {
+func TestAllocationJSONRoundTrip(t *testing.T) {
 	job := DefaultJob(JobTypeService)
 	job.ID, job.Name = "web", "web"
 	group := DefaultGroup(&job)

@@ -14,11 +14,11 @@ import (
 // cut off from all others must not empty every name. So names hide at the first doubt, while work moves at the last:
 // hiding costs nothing, and one packet undoes it.
 type Catalog struct {
-	services   map[ServiceName]*offer
+	services   map[ServiceName]*serviceEntry
 	namespaces map[string]bool
-	nodes      map[string]*nodeOffer // by name and by ID
-	addresses  map[netip.Addr]*addressOffer
-	ingresses  nodeOffer
+	nodes      map[string]*nodeEntry // by name and by ID
+	addresses  map[netip.Addr]*addressEntry
+	ingresses  nodeEntry
 	all        []CatalogEndpoint // those of nodes that have not gone, by node
 }
 
@@ -37,12 +37,12 @@ type CatalogEndpoint struct {
 	NodeAddress netip.Addr
 }
 
-// offer is what there is of a name. Hidden are the endpoints of nodes that only gossip misses.
-type offer struct{ shown, hidden []*CatalogEndpoint }
+// serviceEntry is what there is of a name. Hidden are the endpoints of nodes that only gossip misses.
+type serviceEntry struct{ visible, hidden []*CatalogEndpoint }
 
-type nodeOffer struct{ shown, hidden []netip.Addr }
+type nodeEntry struct{ visible, hidden []netip.Addr }
 
-type addressOffer struct {
+type addressEntry struct {
 	nodes    []string
 	services []ServiceName
 }
@@ -50,13 +50,13 @@ type addressOffer struct {
 // maxAddressServices is how many services an address is said to have at most.
 const maxAddressServices = 8
 
-// standing is what a node's own endpoints are worth.
-type standing uint8
+// visibility is what a node's own endpoints are worth.
+type visibility uint8
 
 const (
-	standingShown  standing = iota
-	standingHidden          // gossip misses it, or the leader has decided that it is down: one of the two proofs is gone
-	standingGone            // both are, or it has left
+	nodeVisible visibility = iota
+	nodeSuspect            // gossip misses it, or the leader has decided that it is down: one of the two proofs is gone
+	nodeGone               // both are, or it has left
 )
 
 // NewCatalog makes the catalog of the members, whatever their order is. It keeps no reference to the slice, but to the
@@ -73,24 +73,24 @@ func NewCatalog(members []Member) *Catalog {
 	}
 	slices.SortStableFunc(ordered, func(a, b *Member) int { return a.Node.Compare(b.Node) })
 	c := &Catalog{
-		services:   make(map[ServiceName]*offer, endpoints/4),
+		services:   make(map[ServiceName]*serviceEntry, endpoints/4),
 		namespaces: map[string]bool{DefaultNamespace: true},
-		nodes:      make(map[string]*nodeOffer, 2*len(members)),
-		addresses:  make(map[netip.Addr]*addressOffer, 2*len(members)),
+		nodes:      make(map[string]*nodeEntry, 2*len(members)),
+		addresses:  make(map[netip.Addr]*addressEntry, 2*len(members)),
 	}
-	down := decidedDown(ordered)
+	down := downNodes(ordered)
 	all := make([]CatalogEndpoint, 0, endpoints)
 	for _, m := range ordered {
-		c.addNode(m, m.standing(down))
+		c.addNode(m, m.visibility(down))
 	}
 	for _, m := range ordered {
-		how := m.standing(down)
-		name := lower(m.Name)
+		vis := m.visibility(down)
+		name := lowerASCII(m.Name)
 		for i := range m.Endpoints {
 			all = append(all, CatalogEndpoint{m.Endpoints[i], m.Node, name, m.Address})
-			c.addEndpoint(&all[len(all)-1], how)
+			c.addEndpoint(&all[len(all)-1], vis)
 		}
-		if how == standingGone {
+		if vis == nodeGone {
 			all = all[:len(all)-len(m.Endpoints)]
 		}
 	}
@@ -98,9 +98,9 @@ func NewCatalog(members []Member) *Catalog {
 	return c
 }
 
-// decidedDown is the list of the newest state. Of several servers with it, the first is taken. So names agree with the
+// downNodes is the list of the newest state. Of several servers with it, the first is taken. So names agree with the
 // leader within a round of gossip, and no server has to be asked.
-func decidedDown(ordered []*Member) []ID {
+func downNodes(ordered []*Member) []ID {
 	var best *Member
 	for _, m := range ordered {
 		if m.Server && (best == nil || cmp.Or(cmp.Compare(m.Epoch, best.Epoch), cmp.Compare(m.Index, best.Index)) > 0) {
@@ -113,27 +113,27 @@ func decidedDown(ordered []*Member) []ID {
 	return slices.SortedFunc(slices.Values(best.Down), ID.Compare)
 }
 
-func (m *Member) standing(down []ID) standing {
+func (m *Member) visibility(down []ID) visibility {
 	_, isDown := slices.BinarySearchFunc(down, m.Node, ID.Compare)
 	alive := m.State == MemberAlive
 	switch {
 	case m.Left || m.State == MemberLeft || isDown && !alive:
-		return standingGone
+		return nodeGone
 	case isDown || !alive:
-		return standingHidden
+		return nodeSuspect
 	}
-	return standingShown
+	return nodeVisible
 }
 
-func (c *Catalog) addNode(m *Member, how standing) {
+func (c *Catalog) addNode(m *Member, vis visibility) {
 	switch at := m.Ingress; {
 	case !at.IsValid():
-	case how == standingShown && !slices.Contains(c.ingresses.shown, at):
-		c.ingresses.shown = append(c.ingresses.shown, at)
-	case how == standingHidden && !slices.Contains(c.ingresses.hidden, at):
+	case vis == nodeVisible && !slices.Contains(c.ingresses.visible, at):
+		c.ingresses.visible = append(c.ingresses.visible, at)
+	case vis == nodeSuspect && !slices.Contains(c.ingresses.hidden, at):
 		c.ingresses.hidden = append(c.ingresses.hidden, at)
 	}
-	name := lower(m.Name)
+	name := lowerASCII(m.Name)
 	keys := []string{m.Node.String(), name}
 	if name == "" {
 		keys = keys[:1]
@@ -141,42 +141,42 @@ func (c *Catalog) addNode(m *Member, how standing) {
 	for _, key := range keys {
 		o := c.nodes[key]
 		if o == nil {
-			o = &nodeOffer{}
+			o = &nodeEntry{}
 			c.nodes[key] = o
 		}
 		switch {
 		case !m.Address.IsValid():
-		case how == standingShown:
-			o.shown = append(o.shown, m.Address)
-		case how == standingHidden:
+		case vis == nodeVisible:
+			o.visible = append(o.visible, m.Address)
+		case vis == nodeSuspect:
 			o.hidden = append(o.hidden, m.Address)
 		}
 	}
-	if m.Address.IsValid() && how != standingGone {
+	if m.Address.IsValid() && vis != nodeGone {
 		at := c.address(m.Address)
 		at.nodes = append(at.nodes, cmp.Or(name, keys[0]))
 	}
 }
 
-func (c *Catalog) address(a netip.Addr) *addressOffer {
+func (c *Catalog) address(a netip.Addr) *addressEntry {
 	at := c.addresses[a]
 	if at == nil {
-		at = &addressOffer{}
+		at = &addressEntry{}
 		c.addresses[a] = at
 	}
 	return at
 }
 
-func (c *Catalog) addEndpoint(e *CatalogEndpoint, how standing) {
-	name := ServiceName{Namespace: lower(e.Namespace), Service: lower(e.Service)}
+func (c *Catalog) addEndpoint(e *CatalogEndpoint, vis visibility) {
+	name := ServiceName{Namespace: lowerASCII(e.Namespace), Service: lowerASCII(e.Service)}
 	c.namespaces[name.Namespace] = true
-	c.addTo(name, e, how)
+	c.addTo(name, e, vis)
 	for _, tag := range e.Tags {
 		if tag != "" {
-			c.addTo(ServiceName{name.Namespace, name.Service, lower(tag)}, e, how)
+			c.addTo(ServiceName{name.Namespace, name.Service, lowerASCII(tag)}, e, vis)
 		}
 	}
-	if !e.Address.IsValid() || how == standingGone {
+	if !e.Address.IsValid() || vis == nodeGone {
 		return
 	}
 	at := c.address(e.Address)
@@ -186,17 +186,17 @@ func (c *Catalog) addEndpoint(e *CatalogEndpoint, how standing) {
 }
 
 // addTo makes the name known, and answers the endpoint under it if it may be answered.
-func (c *Catalog) addTo(name ServiceName, e *CatalogEndpoint, how standing) {
+func (c *Catalog) addTo(name ServiceName, e *CatalogEndpoint, vis visibility) {
 	o := c.services[name]
 	if o == nil {
-		o = &offer{}
+		o = &serviceEntry{}
 		c.services[name] = o
 	}
 	switch {
 	case !e.Passing || !e.Address.IsValid():
-	case how == standingShown:
-		o.shown = appendOnce(o.shown, e)
-	case how == standingHidden:
+	case vis == nodeVisible:
+		o.visible = appendOnce(o.visible, e)
+	case vis == nodeSuspect:
 		o.hidden = appendOnce(o.hidden, e)
 	}
 }
@@ -216,10 +216,10 @@ func (c *Catalog) Service(name ServiceName) (endpoints []*CatalogEndpoint, known
 	if o == nil {
 		return nil, false
 	}
-	if len(o.shown) == 0 {
+	if len(o.visible) == 0 {
 		return o.hidden, true
 	}
-	return o.shown, true
+	return o.visible, true
 }
 
 // Namespace reports whether any endpoint is in the namespace, which is given in lower case.
@@ -232,10 +232,10 @@ func (c *Catalog) Node(name string) (addresses []netip.Addr, known bool) {
 	if o == nil {
 		return nil, false
 	}
-	if len(o.shown) == 0 {
+	if len(o.visible) == 0 {
 		return o.hidden, true
 	}
-	return o.shown, true
+	return o.visible, true
 }
 
 // Address says what is at the address: the nodes of which it is, or else some of the services that have an endpoint there.
@@ -248,8 +248,8 @@ func (c *Catalog) Address(a netip.Addr) (nodes []string, services []ServiceName,
 	return at.nodes, at.services, true
 }
 
-// lower is strings.ToLower for ASCII alone: that is how names in the DNS are compared.
-func lower(s string) string {
+// lowerASCII is strings.ToLower for ASCII alone: that is how names in the DNS are compared.
+func lowerASCII(s string) string {
 	for i := range len(s) {
 		if s[i] >= 'A' && s[i] <= 'Z' {
 			b := []byte(s)

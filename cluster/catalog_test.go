@@ -30,8 +30,8 @@ func with(m cluster.Member, change func(*cluster.Member)) cluster.Member {
 	return m
 }
 
-// found is the list of nodes that the name leads to.
-func found(c *cluster.Catalog, name cluster.ServiceName) string {
+// resolvedNodes is the list of nodes that the name leads to.
+func resolvedNodes(c *cluster.Catalog, name cluster.ServiceName) string {
 	endpoints, known := c.Service(name)
 	if !known {
 		return "unknown"
@@ -43,7 +43,7 @@ func found(c *cluster.Catalog, name cluster.ServiceName) string {
 	return text
 }
 
-func TestCatalogAnswersWhatCanBeReached(t *testing.T) {
+func TestCatalogReturnsReachableEndpoints(t *testing.T) {
 	dead := func(m *cluster.Member) { m.State = cluster.MemberDead }
 	left := func(m *cluster.Member) { m.State = cluster.MemberLeft }
 	failing := func(m *cluster.Member) { m.Endpoints[0].Passing = false }
@@ -79,11 +79,11 @@ func TestCatalogAnswersWhatCanBeReached(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			c := cluster.NewCatalog(test.members)
 			for _, name := range []cluster.ServiceName{{Namespace: "default", Service: "web"}, {Namespace: "default", Service: "web", Tag: "v1"}} {
-				if got := found(c, name); got != test.want {
+				if got := resolvedNodes(c, name); got != test.want {
 					t.Errorf("%v: %s, want %s", name, got, test.want)
 				}
 			}
-			if got := found(c, cluster.ServiceName{Namespace: "other", Service: "web"}); got != "unknown" {
+			if got := resolvedNodes(c, cluster.ServiceName{Namespace: "other", Service: "web"}); got != "unknown" {
 				t.Errorf("the other namespace: %s", got)
 			}
 		})
@@ -149,7 +149,7 @@ func drawEndpoint(t *rapid.T) cluster.Endpoint {
 	}
 }
 
-func TestCatalogIsTheSameInWhateverOrderMembersCome(t *testing.T) {
+func TestCatalogIgnoresMemberOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := drawMembers(t)
 		shuffled := rapid.Permutation(members).Draw(t, "shuffled")
@@ -159,9 +159,9 @@ func TestCatalogIsTheSameInWhateverOrderMembersCome(t *testing.T) {
 	})
 }
 
-// TestCatalogNeverEmptiesAName: a name leads somewhere as long as any endpoint of it passes on a node that has not left
+// TestCatalogFallsBackToSuspectNodes: a name leads somewhere as long as any endpoint of it passes on a node that has not left
 // and of which no server says that it is down.
-func TestCatalogNeverEmptiesAName(t *testing.T) {
+func TestCatalogFallsBackToSuspectNodes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := drawMembers(t)
 		c := cluster.NewCatalog(members)
@@ -187,7 +187,7 @@ func TestCatalogNeverEmptiesAName(t *testing.T) {
 	})
 }
 
-func TestCatalogLooksUpWithoutMemory(t *testing.T) {
+func TestCatalogLookupsDoNotAllocate(t *testing.T) {
 	c := cluster.NewCatalog([]cluster.Member{node(1), node(2)})
 	address := netip.MustParseAddr("10.0.0.1")
 	if n := testing.AllocsPerRun(100, func() {

@@ -11,8 +11,8 @@ import (
 // A gateway is a task that the cluster adds to the group of its service: this program itself, which takes what comes to the listeners and calls their
 // services. It finds them as upstreams, at addresses that nobody else uses.
 
-// gatewayProgram is what the task runs: on every node this program, as whoever starts tasks is it.
-const gatewayProgram = "/proc/self/exe"
+// gatewayCommand is what the task runs: on every node this program, as whoever starts tasks is it.
+const gatewayCommand = "/proc/self/exe"
 
 // GatewayListeners is the variable in which the task finds the listeners: they may set headers that are secret, and all users of a machine see arguments.
 const GatewayListeners = "GATEWAY_LISTENERS"
@@ -78,7 +78,7 @@ func gatewayTask(g *TaskGroup, s *Service) Task {
 		}
 	}
 	t.Name, t.Driver = "connect-"+m.Gateway.Kind()+"-"+s.Name, "raw_exec"
-	t.Config = map[string]any{"command": gatewayProgram, "args": args}
+	t.Config = map[string]any{"command": gatewayCommand, "args": args}
 	t.Resources.CPU, t.Resources.MemoryMB = 100, 128
 	if m.SidecarTask != nil && m.SidecarTask.Resources != nil {
 		t.Resources.CPU, t.Resources.MemoryMB = cmp.Or(m.SidecarTask.Resources.CPU, t.Resources.CPU), cmp.Or(m.SidecarTask.Resources.MemoryMB, t.Resources.MemoryMB)

@@ -16,8 +16,8 @@ func (c *Connect) Upstreams() []Upstream {
 	return c.SidecarService.Proxy.Upstreams
 }
 
-// calls are the services that instances with the block call: its upstreams, and those that a gateway leads to.
-func (c *Connect) calls() []Upstream {
+// destinations are the services that instances with the block call: its upstreams, and those that a gateway leads to.
+func (c *Connect) destinations() []Upstream {
 	all := c.Upstreams()
 	if c == nil || c.Gateway == nil || c.Gateway.Ingress == nil {
 		return all
@@ -99,7 +99,7 @@ func (a *Allocation) serviceName(name, namespace string) ServiceName {
 	if namespace == "" {
 		namespace = a.Namespace()
 	}
-	return ServiceName{Namespace: lower(namespace), Service: lower(name)}
+	return ServiceName{Namespace: lowerASCII(namespace), Service: lowerASCII(name)}
 }
 
 // Proxied is a port of an allocation's network at which others reach a service that may listen elsewhere in it, at loopback alone for one.
@@ -142,7 +142,7 @@ func (a *Allocation) Proxied(n *Node) (all []Proxied) {
 func (a *Allocation) portInside(label string) uint16 {
 	own, _ := a.portsFor("")
 	if at := slices.IndexFunc(own, func(p AllocatedPort) bool { return p.Label == label }); at >= 0 {
-		return uint16(own[at].inside())
+		return uint16(own[at].listenPort())
 	}
 	number, _ := parsePort(label)
 	return uint16(number)
@@ -209,7 +209,7 @@ func (e environment) upstreams(g *TaskGroup, n *Node) {
 	for _, u := range g.Upstreams() {
 		u = u.interpolated(Scope{env: e.vars, node: n})
 		ip, port := u.address(), strconv.Itoa(u.LocalBindPort)
-		for _, name := range []string{u.DestinationName, cleanVariable(u.DestinationName)} {
+		for _, name := range []string{u.DestinationName, sanitizeEnvName(u.DestinationName)} {
 			if name == "" || strings.ContainsAny(name, "=\x00") {
 				continue
 			}

@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// meshed is an allocation whose services call others.
-func meshed() *cluster.Allocation {
+// connectAlloc is an allocation whose services call others.
+func connectAlloc() *cluster.Allocation {
 	sidecar := func(p cluster.SidecarProxy) *cluster.Connect {
 		return &cluster.Connect{SidecarService: &cluster.SidecarService{Proxy: &p}}
 	}
@@ -39,8 +39,8 @@ func meshed() *cluster.Allocation {
 		Ports: []cluster.AllocatedPort{{Label: "http", Value: 20001, To: 8080}, {Label: "metrics", Value: 20002}, {Label: "health", Value: 20003}}}
 }
 
-func TestUpstreamsOfAnAllocation(t *testing.T) {
-	a := meshed()
+func TestAllocationUpstreams(t *testing.T) {
+	a := connectAlloc()
 	name := func(namespace, service string) cluster.ServiceName {
 		return cluster.ServiceName{Namespace: namespace, Service: service}
 	}
@@ -72,7 +72,7 @@ func TestUpstreamsOfAnAllocation(t *testing.T) {
 	}
 }
 
-func TestGatewaysAreTasks(t *testing.T) {
+func TestGatewayBecomesTask(t *testing.T) {
 	const text = `{"ID": "edge", "TaskGroups": [{"Name": "in", "Networks": [{"Mode": "bridge"}], "Services": [{"Name": "gate", "PortLabel": "8080", "Connect": {"Gateway": {
 		"Ingress": {"Listeners": [{"Port": 8080, "Protocol": "http", "Services": [{"Name": "web"}, {"Name": "api"}]}, {"Port": 9000, "Services": [{"Name": "web"}]}]}}}}]}]}`
 	job, err := cluster.DecodeJob([]byte(text))

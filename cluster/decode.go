@@ -37,7 +37,7 @@ func DecodeJob(raw []byte) (*Job, error) { return decodeJob(raw, false) }
 func DecodeDraft(raw []byte) (*Job, error) { return decodeJob(raw, true) }
 
 func decodeJob(raw []byte, draft bool) (*Job, error) {
-	object, err := readTree(raw)
+	object, err := parseJobJSON(raw)
 	if err != nil {
 		return nil, err
 	}
@@ -49,8 +49,8 @@ func decodeJob(raw []byte, draft bool) (*Job, error) {
 	return job, nil
 }
 
-// readTree reads the JSON of a job as far as it is an object within the limits.
-func readTree(raw []byte) (map[string]any, error) {
+// parseJobJSON reads the JSON of a job as far as it is an object within the limits.
+func parseJobJSON(raw []byte) (map[string]any, error) {
 	if len(raw) > MaxJobSize {
 		return nil, Errorf(CodeTooLarge, "read job: %.1f MB exceeds the limit of 1 MB for a job's JSON, which includes the defaults of all groups and tasks; "+
 			"split the job, or fetch large files with an artifact block", float64(len(raw))/MaxJobSize)
@@ -75,7 +75,7 @@ func readTree(raw []byte) (map[string]any, error) {
 	if !ok {
 		return nil, Errorf(CodeInvalid, "parse job as JSON: expected an object, got %s", jsonKind(tree))
 	}
-	if depth(object) > maxJobDepth {
+	if nestingDepth(object) > maxJobDepth {
 		return nil, Errorf(CodeTooLarge, "parse job: nested more than %d levels deep; flatten it", maxJobDepth)
 	}
 	return object, nil
@@ -99,16 +99,16 @@ func describeJSON(raw []byte, err error) error {
 	return err
 }
 
-func depth(tree any) int {
+func nestingDepth(tree any) int {
 	deepest := 0
 	switch t := tree.(type) {
 	case map[string]any:
 		for _, v := range t {
-			deepest = max(deepest, depth(v))
+			deepest = max(deepest, nestingDepth(v))
 		}
 	case []any:
 		for _, v := range t {
-			deepest = max(deepest, depth(v))
+			deepest = max(deepest, nestingDepth(v))
 		}
 	default:
 		return 0
@@ -129,8 +129,8 @@ func (d *decoder) job(tree map[string]any, draft bool) *Job {
 	if draft {
 		job.Datacenters, job.NodePool = nil, ""
 	}
-	d.noun(reflect.ValueOf(&job).Elem(), tree, "")
-	completeJob(&job, draft)
+	d.decodeStruct(reflect.ValueOf(&job).Elem(), tree, "")
+	canonicalizeJob(&job, draft)
 	return &job
 }
 
@@ -146,13 +146,13 @@ func byLowerName(tree map[string]any) map[string]any {
 	return byName
 }
 
-// noun fills a struct that already holds its defaults. What inherits from the rest, slices of nouns, comes last.
-func (d *decoder) noun(dst reflect.Value, tree map[string]any, at Path) {
+// decodeStruct fills a struct that already holds its defaults. What inherits from the rest, slices of nouns, comes last.
+func (d *decoder) decodeStruct(dst reflect.Value, tree map[string]any, at Path) {
 	byName := byLowerName(tree)
 	for _, inheriting := range []bool{false, true} {
 		for _, f := range Fields(dst.Type()) {
 			value := byName[strings.ToLower(f.Name)]
-			if value == nil || isNounSlice(f.Type) != inheriting {
+			if value == nil || isStructSlice(f.Type) != inheriting {
 				continue
 			}
 			d.field(dst, f, value, at)
@@ -170,21 +170,21 @@ func (d *decoder) noun(dst reflect.Value, tree map[string]any, at Path) {
 	}
 }
 
-func isNounSlice(t reflect.Type) bool {
+func isStructSlice(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct
 }
 
 // field fills one field of a noun.
-func (d *decoder) field(noun reflect.Value, f Field, value any, at Path) {
-	dst := noun.Field(f.Index)
+func (d *decoder) field(block reflect.Value, f Field, value any, at Path) {
+	dst := block.Field(f.Index)
 	name := f.Word()
 	switch {
 	case f.Kind == FieldBody:
 		if object, ok := d.object(value, at.Field(name)); ok && !isEmptyBody(object) {
-			dst.Set(reflect.ValueOf(plain(object)))
+			dst.Set(reflect.ValueOf(plainJSON(object)))
 		}
-	case isNounSlice(f.Type):
-		d.nouns(noun, dst, name, value, at)
+	case isStructSlice(f.Type):
+		d.decodeStructs(block, dst, name, value, at)
 	case f.Type.Kind() == reflect.Map && f.Type.Elem().Kind() == reflect.Pointer:
 		d.labelled(dst, name, value, at)
 	case f.Type.Kind() == reflect.Pointer && f.Type.Elem().Kind() == reflect.Struct:
@@ -195,7 +195,7 @@ func (d *decoder) field(noun reflect.Value, f Field, value any, at Path) {
 		dst.Set(filled)
 	case f.Type.Kind() == reflect.Struct:
 		if object, ok := d.object(value, at.Field(name)); ok {
-			d.noun(dst, object, at.Field(name))
+			d.decodeStruct(dst, object, at.Field(name))
 		}
 	default:
 		d.value(dst, value, at.Field(name))
@@ -210,9 +210,9 @@ func (d *decoder) optional(dst reflect.Value, value any, at Path) {
 	}
 	filled := reflect.New(dst.Type().Elem())
 	setDefaults(filled.Elem())
-	switch noun := filled.Interface().(type) {
+	switch block := filled.Interface().(type) {
 	case *SidecarTask:
-		*noun = DefaultSidecarTask()
+		*block = DefaultSidecarTask()
 	case *ReschedulePolicy, *UpdateStrategy, *MigrateStrategy:
 		if dst.IsNil() && isEmpty(object) {
 			return
@@ -225,7 +225,7 @@ func (d *decoder) optional(dst reflect.Value, value any, at Path) {
 	if !dst.IsNil() {
 		filled.Elem().Set(dst.Elem())
 	}
-	d.noun(filled.Elem(), object, at)
+	d.decodeStruct(filled.Elem(), object, at)
 	dst.Set(filled)
 }
 
@@ -247,7 +247,7 @@ func (d *decoder) labelled(dst reflect.Value, block string, value any, at Path) 
 		}
 		element := reflect.New(dst.Type().Elem().Elem())
 		setDefaults(element.Elem())
-		d.noun(element.Elem(), inner, path)
+		d.decodeStruct(element.Elem(), inner, path)
 		if label := Label(element.Elem().Type()); label != nil { // its key is what others call it by
 			element.Elem().Field(label.Index).SetString(key)
 		}
@@ -258,8 +258,8 @@ func (d *decoder) labelled(dst reflect.Value, block string, value any, at Path) 
 	}
 }
 
-// nouns fills a slice of nouns, each over what it inherits from its parent.
-func (d *decoder) nouns(parent, dst reflect.Value, block string, value any, at Path) {
+// decodeStructs fills a slice of nouns, each over what it inherits from its parent.
+func (d *decoder) decodeStructs(parent, dst reflect.Value, block string, value any, at Path) {
 	list, ok := value.([]any)
 	if !ok {
 		d.problems.add(at.Field(block), "expected a list, got %s", jsonKind(value))
@@ -278,7 +278,7 @@ func (d *decoder) nouns(parent, dst reflect.Value, block string, value any, at P
 		path := elementPath(at, block, i, label, object)
 		element := reflect.New(dst.Type().Elem()).Elem()
 		d.inherit(element, parent, path)
-		d.noun(element, object, path)
+		d.decodeStruct(element, object, path)
 		result = reflect.Append(result, element)
 	}
 	if result.Len() > 0 {
@@ -292,8 +292,8 @@ func (d *decoder) inherit(element, parent reflect.Value, at Path) {
 	case *TaskGroup:
 		*e = DefaultGroup(parent.Addr().Interface().(*Job))
 		for block, field := range map[string]string{"reschedule": "ReschedulePolicy", "migrate": "Migrate"} {
-			if written := d.tree[block]; written != nil {
-				d.optional(element.FieldByName(field), written, at.Field(block))
+			if inherited := d.tree[block]; inherited != nil {
+				d.optional(element.FieldByName(field), inherited, at.Field(block))
 			}
 		}
 	case *Task:
@@ -306,15 +306,15 @@ func (d *decoder) inherit(element, parent reflect.Value, at Path) {
 }
 
 // defaults is a noun with the defaults of its tags.
-func defaults[T any]() (noun T) {
-	setDefaults(reflect.ValueOf(&noun).Elem())
-	return noun
+func defaults[T any]() (block T) {
+	setDefaults(reflect.ValueOf(&block).Elem())
+	return block
 }
 
 // setDefaults fills a new noun with the defaults of its tags, and the nouns that are parts of it.
-func setDefaults(noun reflect.Value) {
-	for _, f := range Fields(noun.Type()) {
-		field := noun.Field(f.Index)
+func setDefaults(block reflect.Value) {
+	for _, f := range Fields(block.Type()) {
+		field := block.Field(f.Index)
 		if f.Type.Kind() == reflect.Struct {
 			setDefaults(field)
 			continue
@@ -443,11 +443,11 @@ func setScalar(dst reflect.Value, value any) (want string) {
 		}
 		dst.SetString(text)
 	case reflect.Bool:
-		truth, ok := value.(bool)
+		b, ok := value.(bool)
 		if !ok {
 			return "true or false"
 		}
-		dst.SetBool(truth)
+		dst.SetBool(b)
 	case reflect.Int, reflect.Int64:
 		number, _ := value.(json.Number)
 		whole, err := strconv.ParseInt(string(number), 10, 64)
@@ -472,13 +472,13 @@ func setScalar(dst reflect.Value, value any) (want string) {
 	return ""
 }
 
-// plain is a free-form value as encoding/json gives it: numbers are float64, and texts where that would change a whole one.
+// plainJSON is a free-form value as encoding/json gives it: numbers are float64, and texts where that would change a whole one.
 // Keys whose value is null are absent.
-func plain(value any) any {
+func plainJSON(value any) any {
 	switch v := value.(type) {
 	case json.Number:
 		number, err := v.Float64()
-		if err != nil || !holdsWhole(string(v)) { // beyond what a float64 holds
+		if err != nil || !fitsFloat64(string(v)) { // beyond what a float64 holds
 			return string(v)
 		}
 		return number
@@ -486,22 +486,22 @@ func plain(value any) any {
 		object := make(map[string]any, len(v))
 		for key, item := range v {
 			if item != nil {
-				object[key] = plain(item)
+				object[key] = plainJSON(item)
 			}
 		}
 		return object
 	case []any:
 		list := make([]any, len(v))
 		for i, item := range v {
-			list[i] = plain(item)
+			list[i] = plainJSON(item)
 		}
 		return list
 	}
 	return value
 }
 
-// holdsWhole reports whether a float64 holds the number exactly, if it is written as a whole one.
-func holdsWhole(text string) bool {
+// fitsFloat64 reports whether a float64 holds the number exactly, if it is written as a whole one.
+func fitsFloat64(text string) bool {
 	if len(text) <= 15 {
 		return true
 	}

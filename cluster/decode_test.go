@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// full is a job that says something in every block.
-const full = `{
+// fullJob is a job that says something in every block.
+const fullJob = `{
   "ID": "web", "Type": "service", "Priority": 60, "Datacenters": ["dc1", "dc2"], "NodePool": "edge", "Meta": {"a": "1"},
   "Constraints": [{"LTarget": "${attr.kernel.name}", "RTarget": "linux", "Operand": "="}],
   "Spreads": [{"Attribute": "${node.datacenter}", "SpreadTarget": [{"Value": "dc1", "Percent": 70}]}],
@@ -43,7 +43,7 @@ func decoded(t *testing.T, raw string) *Job {
 }
 
 func TestDecodeJobInherits(t *testing.T) {
-	j := decoded(t, full)
+	j := decoded(t, fullJob)
 	g := j.TaskGroups[0]
 	task := g.Tasks[0]
 	for _, c := range []struct {
@@ -97,8 +97,8 @@ func TestDecodeJobByType(t *testing.T) {
 	}
 }
 
-// TestDecodeJobSpelledTwice: of several spellings of a key one counts, everywhere and always the same.
-func TestDecodeJobSpelledTwice(t *testing.T) {
+// TestDecodeJobDuplicateKeys: of several spellings of a key one counts, everywhere and always the same.
+func TestDecodeJobDuplicateKeys(t *testing.T) {
 	for range 50 { // maps have no order
 		for _, kind := range []string{`"TYPE": "batch", "type": "system"`, `"Type": null, "type": "batch"`, `"TYPE": null, "type": "batch", "Type": ""`} {
 			job := decoded(t, `{`+kind+`, "ID": "x", "TaskGroups": [{"Name": "g"}]}`)
@@ -109,8 +109,8 @@ func TestDecodeJobSpelledTwice(t *testing.T) {
 	}
 }
 
-// TestDecodeJobKeepsWholeNumbers: what a driver is told has the digits that were written.
-func TestDecodeJobKeepsWholeNumbers(t *testing.T) {
+// TestDecodeJobKeepsLargeIntegers: what a driver is told has the digits that were written.
+func TestDecodeJobKeepsLargeIntegers(t *testing.T) {
 	job := decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Config": {
 		"small": 4096, "exact": 9007199254740992, "account": 123456789012345678, "list": [-123456789012345679], "longer": 12345678901234567890123,
 		"round": 1e22, "fraction": 0.1, "beyond": 1e400}}]}]}`)
@@ -124,8 +124,8 @@ func TestDecodeJobKeepsWholeNumbers(t *testing.T) {
 	}
 }
 
-// TestDecodeJobNamesVolumesByTheirKeys: mounts name the key, so that a name beside it would be told apart from nothing.
-func TestDecodeJobNamesVolumesByTheirKeys(t *testing.T) {
+// TestDecodeJobNamesVolumesByKey: mounts name the key, so that a name beside it would be told apart from nothing.
+func TestDecodeJobNamesVolumesByKey(t *testing.T) {
 	volumes := func(key string) *Job {
 		return decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Volumes": {"`+key+`": {"Name": "other", "Type": "host", "Source": "s"}}}]}`)
 	}
@@ -169,19 +169,19 @@ func redecode(t *testing.T, j *Job) *Job {
 	return decoded(t, string(stored))
 }
 
-func TestDecodeJobTwiceIsDecodeJobOnce(t *testing.T) {
+func TestDecodeJobIsIdempotent(t *testing.T) {
 	for _, kind := range []string{"service", "batch", "system", "sysbatch"} {
-		once := decoded(t, strings.Replace(full, `"Type": "service"`, `"Type": "`+kind+`"`, 1))
+		once := decoded(t, strings.Replace(fullJob, `"Type": "service"`, `"Type": "`+kind+`"`, 1))
 		if twice := redecode(t, once); !reflect.DeepEqual(once, twice) {
 			t.Errorf("%s:\nonce  %+v\ntwice %+v", kind, once, twice)
 		}
 	}
 }
 
-// drawNoun makes the JSON of a noun, each field absent, null, or something.
-func drawNoun(t *rapid.T, noun reflect.Type) map[string]any {
+// drawStruct makes the JSON of a noun, each field absent, null, or something.
+func drawStruct(t *rapid.T, block reflect.Type) map[string]any {
 	tree := map[string]any{}
-	for _, f := range Fields(noun) {
+	for _, f := range Fields(block) {
 		switch rapid.IntRange(0, 3).Draw(t, f.Name) {
 		case 0:
 		case 1:
@@ -198,7 +198,7 @@ func drawValue(t *rapid.T, kind reflect.Type) any {
 	case reflect.Pointer:
 		return drawValue(t, kind.Elem())
 	case reflect.Struct:
-		return drawNoun(t, kind)
+		return drawStruct(t, kind)
 	case reflect.Slice:
 		if kind == reflect.TypeFor[[]byte]() {
 			return rapid.SampledFrom([]string{"", "aGVsbG8="}).Draw(t, "bytes")
@@ -252,7 +252,7 @@ func asJSON(job *Job) []byte {
 
 func TestDecodeJobProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		tree := drawNoun(t, reflect.TypeFor[Job]())
+		tree := drawStruct(t, reflect.TypeFor[Job]())
 		decode := func(value any) *Job {
 			raw, err := json.Marshal(value)
 			if err != nil {
@@ -284,7 +284,7 @@ func TestDecodeJobProperties(t *testing.T) {
 
 // TestNullMeansAbsent replaces every value of a complete job by null, one at a time, and wants the job without it.
 func TestNullMeansAbsent(t *testing.T) {
-	stored, err := json.Marshal(decoded(t, full))
+	stored, err := json.Marshal(decoded(t, fullJob))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,9 +293,9 @@ func TestNullMeansAbsent(t *testing.T) {
 		t.Fatal(err)
 	}
 	fields := 0
-	var walk func(object map[string]any, noun reflect.Type, at Path)
-	walk = func(object map[string]any, noun reflect.Type, at Path) {
-		for _, f := range Fields(noun) {
+	var walk func(object map[string]any, block reflect.Type, at Path)
+	walk = func(object map[string]any, block reflect.Type, at Path) {
+		for _, f := range Fields(block) {
 			fields++
 			value := object[f.Name]
 			delete(object, f.Name)
@@ -333,7 +333,7 @@ func mustJSON(t *testing.T, value any) []byte {
 	return raw
 }
 
-func TestDecodeJobRefuses(t *testing.T) {
+func TestDecodeJobErrors(t *testing.T) {
 	for _, c := range []struct {
 		name, raw string
 		code      Code
@@ -372,8 +372,8 @@ func TestDecodeJobRefuses(t *testing.T) {
 	}
 }
 
-// TestDecodeJobOfClients reads what the common Go client sends: every field of its structs, most of them empty.
-func TestDecodeJobOfClients(t *testing.T) {
+// TestDecodeJobFromNomadClient reads what the common Go client sends: every field of its structs, most of them empty.
+func TestDecodeJobFromNomadClient(t *testing.T) {
 	const raw = `{"Region": "global", "Namespace": "default", "ID": "a", "Name": "a", "Type": "service", "Priority": 50, "AllAtOnce": false,
 		"Datacenters": ["*"], "NodePool": "", "Constraints": null, "Affinities": null, "Update": {"Stagger": 5, "MaxParallel": 1, "HealthCheck": "checks",
 		"MinHealthyTime": 10000000000, "HealthyDeadline": 300000000000, "ProgressDeadline": 600000000000, "Canary": 0, "AutoRevert": false, "AutoPromote": false},
@@ -403,7 +403,7 @@ func TestPathParent(t *testing.T) {
 }
 
 func FuzzDecodeJob(f *testing.F) {
-	f.Add([]byte(full))
+	f.Add([]byte(fullJob))
 	f.Add([]byte(`{"Type": "batch", "TaskGroups": [{"Services": [{"Name": "${TASK}"}]}]}`))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		job, err := DecodeJob(raw)

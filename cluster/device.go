@@ -111,16 +111,16 @@ func (r *RequestedDevice) Means(d *Device) bool {
 		len(parts) > 2 && parts[2] != d.Name:
 		return false
 	}
-	traits := d.traits()
-	return !slices.ContainsFunc(r.Constraints, func(c Constraint) bool { return !traits.meets(c) })
+	attrs := d.attrs()
+	return !slices.ContainsFunc(r.Constraints, func(c Constraint) bool { return !attrs.meets(c) })
 }
 
 // Suits is how much the device suits the request, between -1 and 1: the weights of the affinities that it meets, as a share of all.
 func (r *RequestedDevice) Suits(d *Device) float64 {
-	sum, whole, traits := 0, 0, d.traits()
+	sum, whole, attrs := 0, 0, d.attrs()
 	for _, a := range r.Affinities {
 		whole += max(a.Weight, -a.Weight)
-		if traits.meets(Constraint{LTarget: a.LTarget, RTarget: a.RTarget, Operand: a.Operand}) {
+		if attrs.meets(Constraint{LTarget: a.LTarget, RTarget: a.RTarget, Operand: a.Operand}) {
 			sum += a.Weight
 		}
 	}
@@ -130,12 +130,12 @@ func (r *RequestedDevice) Suits(d *Device) float64 {
 	return float64(sum) / float64(whole)
 }
 
-// traits are what constraints may name of a device, by ${attr.…} of a node that stands for it.
-type traits struct{ node Node }
+// deviceAttrs are what constraints may name of a device, by ${attr.…} of a node that stands for it.
+type deviceAttrs struct{ node Node }
 
 const deviceReference = "${device."
 
-func (d *Device) traits() traits {
+func (d *Device) attrs() deviceAttrs {
 	ids := make([]string, len(d.Instances))
 	for i := range d.Instances {
 		ids[i] = d.Instances[i].ID
@@ -144,16 +144,16 @@ func (d *Device) traits() traits {
 	for name, value := range d.Attributes {
 		values["attr."+name] = value
 	}
-	return traits{Node{Attributes: values}}
+	return deviceAttrs{Node{Attributes: values}}
 }
 
 // meets reports whether the device meets a constraint. Quantities of one kind are compared whatever their units.
-func (t traits) meets(c Constraint) bool {
+func (t deviceAttrs) meets(c Constraint) bool {
 	left, right := t.resolve(c.LTarget), t.resolve(c.RTarget)
 	if value, ok := t.node.Resolve(left); ok {
 		if wanted, ok := t.node.Resolve(right); ok {
-			if a, kind, ok := quantity(value); ok {
-				if b, other, ok := quantity(wanted); ok && kind == other {
+			if a, kind, ok := parseQuantity(value); ok {
+				if b, other, ok := parseQuantity(wanted); ok && kind == other {
 					c.LTarget, c.RTarget = strconv.FormatFloat(a, 'f', -1, 64), strconv.FormatFloat(b, 'f', -1, 64)
 					return c.Matches(&t.node)
 				}
@@ -165,15 +165,15 @@ func (t traits) meets(c Constraint) bool {
 }
 
 // resolve turns a reference to the device into one to the node that stands for it.
-func (t traits) resolve(target string) string {
+func (t deviceAttrs) resolve(target string) string {
 	if rest, found := strings.CutPrefix(target, deviceReference); found {
 		return "${attr." + rest
 	}
 	return target
 }
 
-// units are what quantities of devices are measured in, by their kinds and as multiples of one another.
-var units = map[string]struct {
+// quantityUnits are what quantities of devices are measured in, by their kinds and as multiples of one another.
+var quantityUnits = map[string]struct {
 	kind string
 	size float64
 }{
@@ -185,13 +185,13 @@ var units = map[string]struct {
 	"mW": {"power", 1e-3}, "W": {"power", 1}, "kW": {"power", 1e3}, "MW": {"power", 1e6}, "GW": {"power", 1e9},
 }
 
-// quantity reads a number with a unit, such as "8 GiB".
-func quantity(text string) (value float64, kind string, ok bool) {
+// parseQuantity reads a number with a unit, such as "8 GiB".
+func parseQuantity(text string) (value float64, kind string, ok bool) {
 	at := strings.IndexFunc(text, func(r rune) bool { return r >= 'A' && r <= 'Z' || r >= 'a' && r <= 'z' })
 	if at < 1 {
 		return 0, "", false
 	}
-	unit, known := units[text[at:]]
+	unit, known := quantityUnits[text[at:]]
 	number, err := strconv.ParseFloat(strings.TrimSpace(text[:at]), 64)
 	return number * unit.size, unit.kind, known && err == nil
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestRequestsForDevices(t *testing.T) {
+func TestDeviceRequestMatching(t *testing.T) {
 	d := Device{Vendor: "nvidia", Type: "gpu", Name: "Tesla T4", Instances: []DeviceInstance{{ID: "GPU-1"}, {ID: "GPU-2"}},
 		Attributes: map[string]string{"memory": "16 GiB", "driver": "nvidia", "cores": "2560"}}
 	for _, c := range []struct {
@@ -68,7 +68,7 @@ func FuzzCoreList(f *testing.F) {
 }
 
 // Older job files have networks in the resources of tasks, each with its own labels.
-func TestPortsOfTasks(t *testing.T) {
+func TestTaskLevelPorts(t *testing.T) {
 	job, err := DecodeJob([]byte(`{"ID": "shop", "Type": "service", "TaskGroups": [{"Name": "shop", "Networks": [{"DynamicPorts": [{"Label": "metrics"}]}], "Tasks": [
 		{"Name": "web", "Driver": "docker", "Config": {"image": "web", "port_map": [{"http": 8080}]}, "Services": [{"Name": "web", "PortLabel": "http"}],
 			"Resources": {"Networks": [{"MBits": 10, "DynamicPorts": [{"Label": "http"}]}]}},

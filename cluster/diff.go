@@ -78,7 +78,7 @@ type FieldDiff struct {
 // ask for the same (see Spec). So another order of a list is a difference too: the state makes a new version of it.
 func Diff(old, new *Job, contextual bool) *JobDiff {
 	d := differ{contextual}
-	top := d.noun("", reflect.ValueOf(old).Elem(), reflect.ValueOf(new).Elem(), false)
+	top := d.diffStruct("", reflect.ValueOf(old).Elem(), reflect.ValueOf(new).Elem(), false)
 	diff := &JobDiff{Type: top.Type, Fields: top.Fields, Objects: top.Objects}
 	for _, job := range []*Job{old, new} {
 		if job != nil {

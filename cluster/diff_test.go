@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// tell is a difference as a person could write it down.
-func tell(d *JobDiff) string {
+// formatDiff is a difference as a person could write it down.
+func formatDiff(d *JobDiff) string {
 	var b strings.Builder
 	line := func(depth int, kind, what string, annotations []string) {
 		fmt.Fprintf(&b, "%s%s%s", strings.Repeat("  ", depth), map[string]string{DiffNone: "  ", DiffAdded: "+ ", DiffDeleted: "- ", DiffEdited: "~ "}[kind], what)
@@ -182,11 +182,11 @@ func TestDiffScenarios(t *testing.T) {
 		if strings.Contains(s.title, "plan") {
 			diff.Annotate(map[string]DesiredUpdates{"app": {Place: 2, DestructiveUpdate: 1, InPlaceUpdate: 3, Ignore: 4, Stop: 5, Migrate: 6, Canary: 7}})
 		}
-		got := tell(diff)
+		got := formatDiff(diff)
 		if strings.Contains(s.title, "names alone") {
 			got = ""
-			for line := range strings.Lines(tell(diff)) {
-				if words := strings.Fields(strings.TrimLeft(line, " +-~")); words[0] == "group" || words[0] == "task" || words[0] == "job" {
+			for line := range strings.Lines(formatDiff(diff)) {
+				if parts := strings.Fields(strings.TrimLeft(line, " +-~")); parts[0] == "group" || parts[0] == "task" || parts[0] == "job" {
 					got += line
 				}
 			}
@@ -239,8 +239,8 @@ func filledJob() *Job {
 	return &j
 }
 
-// leaves calls visit for every field of the noun and of those in it that is a value itself, or a list or map of such.
-func leaves(v reflect.Value, at string, visit func(at string, noun reflect.Type, f Field, v reflect.Value)) {
+// eachLeaf calls visit for every field of the noun and of those in it that is a value itself, or a list or map of such.
+func eachLeaf(v reflect.Value, at string, visit func(at string, block reflect.Type, f Field, v reflect.Value)) {
 	for v.Kind() == reflect.Pointer {
 		v = v.Elem()
 	}
@@ -255,32 +255,32 @@ func leaves(v reflect.Value, at string, visit func(at string, noun reflect.Type,
 			visit(path, v.Type(), f, field)
 		case f.State:
 		case field.Kind() == reflect.Slice:
-			leaves(field.Index(0), path, visit)
+			eachLeaf(field.Index(0), path, visit)
 		case field.Kind() == reflect.Map:
-			leaves(field.MapIndex(field.MapKeys()[0]), path, visit)
+			eachLeaf(field.MapIndex(field.MapKeys()[0]), path, visit)
 		default:
-			leaves(field, path, visit)
+			eachLeaf(field, path, visit)
 		}
 	}
 }
 
-// other gives a value another value of its type.
-func other(v reflect.Value) {
+// mutate gives a value another value of its type.
+func mutate(v reflect.Value) {
 	switch {
 	case v.Kind() == reflect.Pointer:
 		next := reflect.New(v.Type().Elem())
 		next.Elem().Set(v.Elem())
-		other(next.Elem())
+		mutate(next.Elem())
 		v.Set(next)
 	case v.Kind() == reflect.Slice:
 		next := reflect.MakeSlice(v.Type(), 1, 1)
 		next.Index(0).Set(v.Index(0))
-		other(next.Index(0))
+		mutate(next.Index(0))
 		v.Set(next)
 	case v.Kind() == reflect.Map:
 		value := reflect.New(v.Type().Elem()).Elem()
 		value.Set(v.MapIndex(reflect.ValueOf("key")))
-		other(value)
+		mutate(value)
 		v.SetMapIndex(reflect.ValueOf("key"), value)
 	case v.Kind() == reflect.Interface:
 		v.Set(reflect.ValueOf("another"))
@@ -342,15 +342,15 @@ func changes(d *JobDiff) (fields []FieldDiff, sides []string) {
 func TestEveryFieldIsCompared(t *testing.T) {
 	was := filledJob()
 	if d := Diff(was, filledJob(), true); d.Type != DiffNone {
-		t.Fatalf("a job differs from itself:\n%s", tell(d))
+		t.Fatalf("a job differs from itself:\n%s", formatDiff(d))
 	}
 	count := 0
-	leaves(reflect.ValueOf(filledJob()), "Job", func(path string, noun reflect.Type, f Field, _ reflect.Value) {
+	eachLeaf(reflect.ValueOf(filledJob()), "Job", func(path string, block reflect.Type, f Field, _ reflect.Value) {
 		count++
 		is := filledJob()
-		leaves(reflect.ValueOf(is), "Job", func(at string, _ reflect.Type, _ Field, v reflect.Value) {
+		eachLeaf(reflect.ValueOf(is), "Job", func(at string, _ reflect.Type, _ Field, v reflect.Value) {
 			if at == path {
-				other(v)
+				mutate(v)
 			}
 		})
 		fields, sides := changes(Diff(was, is, true))
@@ -360,7 +360,7 @@ func TestEveryFieldIsCompared(t *testing.T) {
 				t.Errorf("%s: %v, %v", path, fields, sides)
 			}
 		case len(sides) > 0: // another noun, not another field of it
-			if key := Label(noun); len(sides) != 2 || len(fields) > 0 || f.Name != "Name" && (key == nil || key.Name != f.Name) {
+			if key := Label(block); len(sides) != 2 || len(fields) > 0 || f.Name != "Name" && (key == nil || key.Name != f.Name) {
 				t.Errorf("%s: %v, %v", path, fields, sides)
 			}
 		case len(fields) != 1 || !strings.HasPrefix(fields[0].Name, f.Name):
@@ -389,8 +389,8 @@ func drawJob(t *rapid.T) *Job {
 	return job
 }
 
-// TestDiffMeansWhatSpecMeans: nothing differs exactly if the jobs ask for the same, whichever is the older one.
-func TestDiffMeansWhatSpecMeans(t *testing.T) {
+// TestDiffAgreesWithSpec: nothing differs exactly if the jobs ask for the same, whichever is the older one.
+func TestDiffAgreesWithSpec(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := drawJob(t), drawJob(t)
 		a.Version, a.Status, b.ModifyIndex = 3, JobStatusDead, 9
@@ -401,15 +401,15 @@ func TestDiffMeansWhatSpecMeans(t *testing.T) {
 		}
 		there, back := Diff(a, b, false), Diff(b, a, false)
 		if same := string(left) == string(right); same != (there.Type == DiffNone) || same != (back.Type == DiffNone) {
-			t.Fatalf("same: %v\n%s\n%s", same, tell(there), tell(back))
+			t.Fatalf("same: %v\n%s\n%s", same, formatDiff(there), formatDiff(back))
 		}
 		forth, sides := changes(there)
 		again, others := changes(back)
 		if len(forth) != len(again) || len(sides) != len(others) {
-			t.Fatalf("there and back differ:\n%s\n%s", tell(there), tell(back))
+			t.Fatalf("there and back differ:\n%s\n%s", formatDiff(there), formatDiff(back))
 		}
 		if d := Diff(nil, b, false); d.Type != DiffAdded || d.TaskGroups[0].Tasks[0].Type != DiffAdded {
-			t.Fatalf("a new job:\n%s", tell(d))
+			t.Fatalf("a new job:\n%s", formatDiff(d))
 		}
 	})
 }
@@ -423,7 +423,7 @@ func allocations(f func()) uint64 {
 	return after.Mallocs - before.Mallocs
 }
 
-func TestAListOfManyThingsIsComparedQuickly(t *testing.T) {
+func TestDiffOfLongListsIsLinear(t *testing.T) {
 	long := func(value string) *Job {
 		j := DefaultJob(JobTypeService)
 		for i := range 20000 {
@@ -448,7 +448,7 @@ func FuzzDiff(f *testing.F) {
 	for _, s := range diffScenarios {
 		f.Add([]byte(s.was), []byte(s.is))
 	}
-	f.Add([]byte(full), []byte(strings.ReplaceAll(full, "1", "2")))
+	f.Add([]byte(fullJob), []byte(strings.ReplaceAll(fullJob, "1", "2")))
 	f.Fuzz(func(t *testing.T, was, is []byte) {
 		a, err := DecodeJob(was)
 		b, err2 := DecodeJob(is)
@@ -461,13 +461,13 @@ func FuzzDiff(f *testing.F) {
 			t.Errorf("%d allocations, want at most %d", n, limit)
 		}
 		if again := Diff(a, b, true); !reflect.DeepEqual(there, again) {
-			t.Errorf("at first\n%s\nthen\n%s", tell(there), tell(again))
+			t.Errorf("at first\n%s\nthen\n%s", formatDiff(there), formatDiff(again))
 		}
 		for _, job := range []*Job{a, b} {
 			state := *job
 			state.Version, state.Status, state.ModifyIndex = job.Version+1, JobStatusDead, job.ModifyIndex+1
 			if d := Diff(job, &state, true); d.Type != DiffNone {
-				t.Errorf("a job differs from itself:\n%s", tell(d))
+				t.Errorf("a job differs from itself:\n%s", formatDiff(d))
 			}
 			if d := Diff(nil, job, true); d.Type != DiffAdded {
 				t.Errorf("a new job is %s", d.Type)
@@ -476,9 +476,9 @@ func FuzzDiff(f *testing.F) {
 				t.Errorf("a job that goes is %s", d.Type)
 			}
 		}
-		left, right := toldSpec(t, a), toldSpec(t, b)
+		left, right := specJSON(t, a), specJSON(t, b)
 		if same := left == right; same && (there.Type != DiffNone || back.Type != DiffNone) || !same && (there.Type == DiffNone || back.Type == DiffNone) {
-			t.Errorf("same: %t\n%s\n%s\n%s\n%s", same, left, right, tell(there), tell(back))
+			t.Errorf("same: %t\n%s\n%s\n%s\n%s", same, left, right, formatDiff(there), formatDiff(back))
 		}
 		updates := map[string]DesiredUpdates{}
 		for _, g := range b.TaskGroups {
@@ -491,8 +491,8 @@ func FuzzDiff(f *testing.F) {
 	})
 }
 
-// toldSpec is what a job asks for, as JSON, but for its ID: Diff compares jobs of one ID.
-func toldSpec(t *testing.T, job *Job) string {
+// specJSON is what a job asks for, as JSON, but for its ID: Diff compares jobs of one ID.
+func specJSON(t *testing.T, job *Job) string {
 	t.Helper()
 	spec := job.Spec()
 	spec.ID = ""

@@ -13,11 +13,11 @@ import (
 // differ compares nouns by their types. A reflect.Value that is not valid stands for what is not there.
 type differ struct{ contextual bool }
 
-// nounDiff is what differs in a noun, whatever it is.
-type nounDiff struct {
+// structDiff is what differs in a noun, whatever it is.
+type structDiff struct {
 	ObjectDiff
-	parts    []nounDiff // the groups of a job, the tasks of a group
-	replaces bool       // the change takes new instances
+	parts    []structDiff // the groups of a job, the tasks of a group
+	replaces bool         // the change takes new instances
 }
 
 var (
@@ -25,18 +25,18 @@ var (
 	taskList  = reflect.TypeFor[[]Task]()
 )
 
-// noun compares two values of a noun. replaces says that any difference takes new instances.
-func (d differ) noun(name string, was, is reflect.Value, replaces bool) nounDiff {
-	n := nounDiff{ObjectDiff: ObjectDiff{Name: name, Type: DiffNone}}
+// diffStruct compares two values of a noun. replaces says that any difference takes new instances.
+func (d differ) diffStruct(name string, was, is reflect.Value, replaces bool) structDiff {
+	n := structDiff{ObjectDiff: ObjectDiff{Name: name, Type: DiffNone}}
 	if !was.IsValid() && !is.IsValid() {
 		return n
 	}
-	noun := is
+	block := is
 	if !is.IsValid() {
-		noun = was
+		block = was
 	}
-	whole := noun.Type() == reflect.TypeFor[Job]() || noun.Type() == groupList.Elem() || noun.Type() == taskList.Elem()
-	for _, f := range Fields(noun.Type()) {
+	whole := block.Type() == reflect.TypeFor[Job]() || block.Type() == groupList.Elem() || block.Type() == taskList.Elem()
+	for _, f := range Fields(block.Type()) {
 		if f.State || whole && f.Kind == FieldLabel {
 			continue
 		}
@@ -56,40 +56,40 @@ func (d differ) noun(name string, was, is reflect.Value, replaces bool) nounDiff
 	return n
 }
 
-func (n *nounDiff) changed() bool {
+func (n *structDiff) changed() bool {
 	return len(n.Objects) > 0 || slices.ContainsFunc(n.Fields, func(f FieldDiff) bool { return f.Type != DiffNone }) ||
-		slices.ContainsFunc(n.parts, func(part nounDiff) bool { return part.Type != DiffNone })
+		slices.ContainsFunc(n.parts, func(part structDiff) bool { return part.Type != DiffNone })
 }
 
 // fieldOf is a field of a noun, or what it points to.
-func fieldOf(noun reflect.Value, f Field) reflect.Value {
-	if !noun.IsValid() {
-		return noun
+func fieldOf(block reflect.Value, f Field) reflect.Value {
+	if !block.IsValid() {
+		return block
 	}
-	if value := noun.Field(f.Index); value.Kind() != reflect.Pointer {
+	if value := block.Field(f.Index); value.Kind() != reflect.Pointer {
 		return value
 	}
-	return noun.Field(f.Index).Elem()
+	return block.Field(f.Index).Elem()
 }
 
 // field compares one field of a noun.
-func (n *nounDiff) field(d differ, f Field, was, is reflect.Value, replaces bool) {
+func (n *structDiff) field(d differ, f Field, was, is reflect.Value, replaces bool) {
 	inner := f.Type
 	for inner.Kind() == reflect.Pointer || inner.Kind() == reflect.Slice || inner.Kind() == reflect.Map {
 		inner = inner.Elem()
 	}
 	switch {
 	case inner.Kind() != reflect.Struct:
-		n.add(values(f, was, is), replaces)
+		n.add(diffValues(f, was, is), replaces)
 	case f.Type.Kind() == reflect.Slice || f.Type.Kind() == reflect.Map:
-		n.nouns(d, f, was, is, replaces)
+		n.diffStructs(d, f, was, is, replaces)
 	default:
-		n.object(d.noun(f.Name, was, is, replaces), replaces)
+		n.object(d.diffStruct(f.Name, was, is, replaces), replaces)
 	}
 }
 
 // add takes in what was found of a field.
-func (n *nounDiff) add(found []FieldDiff, replaces bool) {
+func (n *structDiff) add(found []FieldDiff, replaces bool) {
 	for _, f := range found {
 		f.replaces = replaces && f.Type != DiffNone
 		n.replaces = n.replaces || f.replaces
@@ -98,19 +98,19 @@ func (n *nounDiff) add(found []FieldDiff, replaces bool) {
 }
 
 // object takes in what differs in a noun that is a part of this one.
-func (n *nounDiff) object(part nounDiff, replaces bool) {
+func (n *structDiff) object(part structDiff, replaces bool) {
 	if part.Type != DiffNone {
 		n.Objects = append(n.Objects, part.ObjectDiff)
 		n.replaces = n.replaces || replaces || part.replaces
 	}
 }
 
-// nouns compares a list of nouns, or nouns by their labels.
-func (n *nounDiff) nouns(d differ, f Field, was, is reflect.Value, replaces bool) {
-	before, after := elements(was), elements(is)
-	pairs := match(before, after)
+// diffStructs compares a list of nouns, or nouns by their labels.
+func (n *structDiff) diffStructs(d differ, f Field, was, is reflect.Value, replaces bool) {
+	before, after := listElements(was), listElements(is)
+	pairs := matchElements(before, after)
 	for _, p := range pairs {
-		var a, b element
+		var a, b listElement
 		if p.was >= 0 {
 			a = before[p.was]
 		}
@@ -122,10 +122,10 @@ func (n *nounDiff) nouns(d differ, f Field, was, is reflect.Value, replaces bool
 			if p.is < 0 {
 				key = a.key
 			}
-			n.parts = append(n.parts, d.noun(key, a.value, b.value, replaces))
+			n.parts = append(n.parts, d.diffStruct(key, a.value, b.value, replaces))
 			continue
 		}
-		part := d.noun(singular(f.Name), a.value, b.value, replaces)
+		part := d.diffStruct(singular(f.Name), a.value, b.value, replaces)
 		if part.Type == DiffEdited && b.keyed != "" {
 			part.name(b.keyed, b.key)
 		}
@@ -137,14 +137,14 @@ func (n *nounDiff) nouns(d differ, f Field, was, is reflect.Value, replaces bool
 }
 
 // name lets a part of a list say which one it is.
-func (n *nounDiff) name(field, key string) {
+func (n *structDiff) name(field, key string) {
 	if !slices.ContainsFunc(n.Fields, func(f FieldDiff) bool { return f.Name == field }) {
 		n.Fields = slices.Insert(n.Fields, 0, FieldDiff{Type: DiffNone, Name: field, Old: key, New: key})
 	}
 }
 
 // order notes that what is in both lists stands in another order now.
-func (n *nounDiff) order(f Field, before []element, pairs []pair, replaces bool) {
+func (n *structDiff) order(f Field, before []listElement, pairs []indexPair, replaces bool) {
 	var now []int
 	for _, p := range pairs {
 		if p.was >= 0 && p.is >= 0 {
@@ -177,19 +177,19 @@ func singular(name string) string {
 	return strings.TrimSuffix(name, "s")
 }
 
-// element is a noun in a list or a map.
-type element struct {
+// listElement is a noun in a list or a map.
+type listElement struct {
 	value   reflect.Value
 	keyed   string // the field that tells it from the others, "" if it has none
 	key     string // … and its value
 	content string // equal for equal nouns
 }
 
-// elements are the nouns of a list, or of a map by its keys. A noun's key is its label, else its name.
-func elements(list reflect.Value) []element {
-	var all []element
+// listElements are the nouns of a list, or of a map by its keys. A noun's key is its label, else its name.
+func listElements(list reflect.Value) []listElement {
+	var all []listElement
 	add := func(value reflect.Value) {
-		e := element{value: value}
+		e := listElement{value: value}
 		for _, f := range Fields(value.Type()) {
 			if f.Kind == FieldLabel || f.Name == "Name" && e.keyed == "" {
 				e.keyed, e.key = f.Name, value.Field(f.Index).String()
@@ -234,18 +234,18 @@ func sortedKeys(tables ...reflect.Value) []reflect.Value {
 	return keys
 }
 
-// pair is the place of one noun in two lists, -1 in one where it is not.
-type pair struct{ was, is int }
+// indexPair is the place of one noun in two lists, -1 in one where it is not.
+type indexPair struct{ was, is int }
 
-// match finds for each noun of a list what it was before: the same, else the one with the same key, else, for those without a
+// matchElements finds for each noun of a list what it was before: the same, else the one with the same key, else, for those without a
 // key, the only one or the one that most of it is alike with. The result has the order of the new list, and then what is gone.
-func match(before, after []element) []pair {
+func matchElements(before, after []listElement) []indexPair {
 	was := make([]int, len(after)) // index in before, -1 for none
 	for i := range was {
 		was[i] = -1
 	}
 	taken := make([]bool, len(before))
-	by := func(same func(element) string) {
+	by := func(same func(listElement) string) {
 		free := map[string][]int{}
 		for i, e := range before {
 			if text := same(e); !taken[i] && text != "" {
@@ -259,38 +259,38 @@ func match(before, after []element) []pair {
 			}
 		}
 	}
-	by(func(e element) string { return e.content })
-	by(func(e element) string {
+	by(func(e listElement) string { return e.content })
+	by(func(e listElement) string {
 		if e.keyed == "" {
 			return ""
 		}
 		return e.keyed + "=" + e.key
 	})
-	likeliest(before, after, was, taken)
-	var pairs []pair
+	matchSimilar(before, after, was, taken)
+	var pairs []indexPair
 	for i := range after {
-		pairs = append(pairs, pair{was[i], i})
+		pairs = append(pairs, indexPair{was[i], i})
 	}
 	for i := range before {
 		if !taken[i] {
-			pairs = append(pairs, pair{i, -1})
+			pairs = append(pairs, indexPair{i, -1})
 		}
 	}
 	return pairs
 }
 
-// mostCompared bounds how many nouns without a key are compared each with each.
-const mostCompared = 50
+// maxSimilarityCandidates bounds how many nouns without a key are compared each with each.
+const maxSimilarityCandidates = 50
 
-// likeliest pairs nouns without a key if more than half of what either says is the same, or if there are no others.
-func likeliest(before, after []element, was []int, taken []bool) {
+// matchSimilar pairs nouns without a key if more than half of what either says is the same, or if there are no others.
+func matchSimilar(before, after []listElement, was []int, taken []bool) {
 	var old []int
 	for i := range before {
 		if !taken[i] && before[i].keyed == "" {
 			old = append(old, i)
 		}
 	}
-	if len(old) > mostCompared || len(after) > 10*mostCompared {
+	if len(old) > maxSimilarityCandidates || len(after) > 10*maxSimilarityCandidates {
 		return
 	}
 	least := 0.5
@@ -306,7 +306,7 @@ func likeliest(before, after []element, was []int, taken []bool) {
 			if taken[at] {
 				continue
 			}
-			if part := likeness(before[at].value, after[i].value); part > most {
+			if part := similarity(before[at].value, after[i].value); part > most {
 				best, most = at, part
 			}
 		}
@@ -316,76 +316,76 @@ func likeliest(before, after []element, was []int, taken []bool) {
 	}
 }
 
-// likeness is the part of the fields with a value in either noun that are the same in both.
-func likeness(a, b reflect.Value) float64 {
-	said, same := 0, 0
+// similarity is the part of the fields with a value in either noun that are the same in both.
+func similarity(a, b reflect.Value) float64 {
+	set, same := 0, 0
 	for i := range a.NumField() {
 		if a.Field(i).IsZero() && b.Field(i).IsZero() {
 			continue
 		}
-		said++
+		set++
 		if reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()) {
 			same++
 		}
 	}
-	return float64(same) / float64(max(1, said))
+	return float64(same) / float64(max(1, set))
 }
 
-// values compares what is no noun: a value, or a list or map of them. An empty text, list or map is none.
-func values(f Field, was, is reflect.Value) []FieldDiff {
+// diffValues compares what is no noun: a value, or a list or map of them. An empty text, list or map is none.
+func diffValues(f Field, was, is reflect.Value) []FieldDiff {
 	var found []FieldDiff
-	if sized(f.Type.Kind()) {
-		was, is = filled(was), filled(is)
+	if hasLength(f.Type.Kind()) {
+		was, is = nonEmpty(was), nonEmpty(is)
 	}
-	compare(&found, f.Name, was, is)
+	diffValue(&found, f.Name, was, is)
 	return found
 }
 
-func sized(k reflect.Kind) bool {
+func hasLength(k reflect.Kind) bool {
 	return k == reflect.String || k == reflect.Slice || k == reflect.Map
 }
 
-// filled is the value, or none if it is empty.
-func filled(value reflect.Value) reflect.Value {
+// nonEmpty is the value, or none if it is empty.
+func nonEmpty(value reflect.Value) reflect.Value {
 	if value.IsValid() && value.Len() == 0 {
 		return reflect.Value{}
 	}
 	return value
 }
 
-// compare compares two values and what is in them, and lists what there is. Within free-form values an empty list is
+// diffValue compares two values and what is in them, and lists what there is. Within free-form values an empty list is
 // something else than none.
-func compare(found *[]FieldDiff, name string, was, is reflect.Value) {
-	was, is = concrete(was), concrete(is)
-	a, b := shape(was), shape(is)
+func diffValue(found *[]FieldDiff, name string, was, is reflect.Value) {
+	was, is = unwrapInterface(was), unwrapInterface(is)
+	a, b := diffKind(was), diffKind(is)
 	switch {
 	case a == reflect.Invalid && b == reflect.Invalid:
 	case a != b && a != reflect.Invalid && b != reflect.Invalid:
-		compare(found, name, was, reflect.Value{})
-		compare(found, name, reflect.Value{}, is)
-	case hollow(was) && !is.IsValid() || hollow(is) && !was.IsValid():
-		*found = append(*found, scalar(name, was, is))
+		diffValue(found, name, was, reflect.Value{})
+		diffValue(found, name, reflect.Value{}, is)
+	case isEmptyCollection(was) && !is.IsValid() || isEmptyCollection(is) && !was.IsValid():
+		*found = append(*found, diffScalar(name, was, is))
 	case a == reflect.Map || b == reflect.Map:
 		for _, key := range sortedKeys(was, is) {
-			compare(found, name+"["+key.String()+"]", entry(was, key), entry(is, key))
+			diffValue(found, name+"["+key.String()+"]", mapEntry(was, key), mapEntry(is, key))
 		}
 	case a == reflect.Slice || b == reflect.Slice:
-		compareLists(found, name, was, is)
+		diffLists(found, name, was, is)
 	default:
-		*found = append(*found, scalar(name, was, is))
+		*found = append(*found, diffScalar(name, was, is))
 	}
 }
 
-// concrete is the value in an interface; null stays what it is.
-func concrete(value reflect.Value) reflect.Value {
+// unwrapInterface is the value in an interface; null stays what it is.
+func unwrapInterface(value reflect.Value) reflect.Value {
 	if value.IsValid() && value.Kind() == reflect.Interface && !value.IsNil() {
 		return value.Elem()
 	}
 	return value
 }
 
-// shape is how a value is compared: as a map, as a list or (reflect.String) as a text.
-func shape(value reflect.Value) reflect.Kind {
+// diffKind is how a value is compared: as a map, as a list or (reflect.String) as a text.
+func diffKind(value reflect.Value) reflect.Kind {
 	switch {
 	case !value.IsValid():
 		return reflect.Invalid
@@ -397,22 +397,22 @@ func shape(value reflect.Value) reflect.Kind {
 	return reflect.String
 }
 
-// hollow reports whether a value is a list or map of nothing.
-func hollow(value reflect.Value) bool {
-	kind := shape(value)
+// isEmptyCollection reports whether a value is a list or map of nothing.
+func isEmptyCollection(value reflect.Value) bool {
+	kind := diffKind(value)
 	return (kind == reflect.Map || kind == reflect.Slice) && value.Len() == 0
 }
 
-func entry(table, key reflect.Value) reflect.Value {
+func mapEntry(table, key reflect.Value) reflect.Value {
 	if !table.IsValid() {
 		return table
 	}
 	return table.MapIndex(key)
 }
 
-// compareLists compares what is between the same beginning and the same end one by one.
-func compareLists(found *[]FieldDiff, name string, was, is reflect.Value) {
-	before, after := contents(was), contents(is)
+// diffLists compares what is between the same beginning and the same end one by one.
+func diffLists(found *[]FieldDiff, name string, was, is reflect.Value) {
+	before, after := encodeElements(was), encodeElements(is)
 	first := 0
 	for first < min(len(before), len(after)) && before[first] == after[first] {
 		first++
@@ -429,29 +429,29 @@ func compareLists(found *[]FieldDiff, name string, was, is reflect.Value) {
 	}
 	changed := max(len(before), len(after)) - last
 	for i := range changed {
-		compare(found, index(name, i), at(was, len(before)-last, i), at(is, len(after)-last, i))
+		diffValue(found, indexedName(name, i), at(was, len(before)-last, i), at(is, len(after)-last, i))
 	}
 	for i := range last {
-		compare(found, index(name, len(after)-last+i), was.Index(len(before)-last+i), is.Index(len(after)-last+i))
+		diffValue(found, indexedName(name, len(after)-last+i), was.Index(len(before)-last+i), is.Index(len(after)-last+i))
 	}
 }
 
-func index(name string, i int) string { return name + "[" + strconv.Itoa(i) + "]" }
+func indexedName(name string, i int) string { return name + "[" + strconv.Itoa(i) + "]" }
 
-// contents are the values of a list as texts that are equal for equal ones.
-func contents(list reflect.Value) []string {
+// encodeElements are the values of a list as texts that are equal for equal ones.
+func encodeElements(list reflect.Value) []string {
 	if !list.IsValid() {
 		return nil
 	}
 	texts := make([]string, list.Len())
 	for i := range texts {
-		texts[i] = exact(list.Index(i))
+		texts[i] = jsonString(list.Index(i))
 	}
 	return texts
 }
 
-// exact is the JSON of a value.
-func exact(value reflect.Value) string {
+// jsonString is the JSON of a value.
+func jsonString(value reflect.Value) string {
 	text, err := json.Marshal(value.Interface())
 	if err != nil {
 		return fmt.Sprint(value.Interface())
@@ -459,24 +459,24 @@ func exact(value reflect.Value) string {
 	return string(text)
 }
 
-// scalar compares two values in which there is nothing more.
-func scalar(name string, was, is reflect.Value) FieldDiff {
-	f := FieldDiff{Name: name, Type: DiffEdited, Old: words(was), New: words(is)}
+// diffScalar compares two values in which there is nothing more.
+func diffScalar(name string, was, is reflect.Value) FieldDiff {
+	f := FieldDiff{Name: name, Type: DiffEdited, Old: displayValue(was), New: displayValue(is)}
 	switch {
 	case !was.IsValid():
 		f.Type = DiffAdded
 	case !is.IsValid():
 		f.Type = DiffDeleted
-	case exact(was) == exact(is):
+	case jsonString(was) == jsonString(is):
 		f.Type = DiffNone
 	case f.Old == f.New: // 1 and "1"
-		f.Old, f.New = exact(was), exact(is)
+		f.Old, f.New = jsonString(was), jsonString(is)
 	}
 	return f
 }
 
-// words is a value as people write it.
-func words(value reflect.Value) string {
+// displayValue is a value as people write it.
+func displayValue(value reflect.Value) string {
 	if !value.IsValid() {
 		return ""
 	}
@@ -486,5 +486,5 @@ func words(value reflect.Value) string {
 	case string:
 		return v
 	}
-	return strings.Trim(exact(value), `"`)
+	return strings.Trim(jsonString(value), `"`)
 }

@@ -33,9 +33,9 @@ type DisconnectStrategy struct {
 // DefaultDisconnect is the strategy that a description is decoded over.
 func DefaultDisconnect() DisconnectStrategy { return defaults[DisconnectStrategy]() }
 
-// olderDisconnect is what the older spellings of the disconnect block ask for, nil if that is nothing. They may be what the
+// legacyDisconnect is what the older spellings of the disconnect block ask for, nil if that is nothing. They may be what the
 // block may not: what is negative says nothing, and of both times the one counts that lets no second instance begin.
-func (g *TaskGroup) olderDisconnect(everyNode bool) *DisconnectStrategy {
+func (g *TaskGroup) legacyDisconnect(everyNode bool) *DisconnectStrategy {
 	d := DefaultDisconnect()
 	d.LostAfter, d.Replace = max(g.MaxClientDisconnect, 0), !g.PreventRescheduleOnLost
 	if g.StopAfterClientDisconnect > 0 && !everyNode {

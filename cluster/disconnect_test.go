@@ -54,7 +54,7 @@ func TestDisconnectBlock(t *testing.T) {
 }
 
 // A job file keeps the older spellings as they are; the server makes a block of them, if its kind of job may have it.
-func TestOlderSpellingsOfDisconnect(t *testing.T) {
+func TestLegacyDisconnectSettings(t *testing.T) {
 	raw := []byte(`{"ID": "j", "Type": "system", "TaskGroups": [{"Name": "g", "StopAfterClientDisconnect": 60000000000, "MaxClientDisconnect": 5}]}`)
 	draft, err := DecodeDraft(raw)
 	if err != nil || draft.TaskGroups[0].Disconnect != nil {
@@ -65,7 +65,7 @@ func TestOlderSpellingsOfDisconnect(t *testing.T) {
 	}
 }
 
-func TestUnknownIsNotTheEnd(t *testing.T) {
+func TestUnknownStatusIsNotTerminal(t *testing.T) {
 	a := &Allocation{Job: &Job{}, ClientStatus: ClientUnknown}
 	if a.Terminal() || !a.Occupies() || !ClientLost.Terminal() || ClientRunning.Terminal() {
 		t.Error("an unknown allocation may still run")
@@ -78,8 +78,8 @@ func TestUnknownIsNotTheEnd(t *testing.T) {
 }
 
 func TestAbsentStatus(t *testing.T) {
-	patient := &Job{TaskGroups: []TaskGroup{{Name: "g", Disconnect: &DisconnectStrategy{LostAfter: time.Minute, Replace: true}}}}
-	hasty := &Job{TaskGroups: []TaskGroup{{Name: "g", Disconnect: &DisconnectStrategy{Replace: true}}}}
+	waiting := &Job{TaskGroups: []TaskGroup{{Name: "g", Disconnect: &DisconnectStrategy{LostAfter: time.Minute, Replace: true}}}}
+	immediate := &Job{TaskGroups: []TaskGroup{{Name: "g", Disconnect: &DisconnectStrategy{Replace: true}}}}
 	alloc := func(j *Job, desired DesiredStatus, client ClientStatus) *Allocation {
 		return &Allocation{Job: j, TaskGroup: "g", DesiredStatus: desired, ClientStatus: client}
 	}
@@ -88,14 +88,14 @@ func TestAbsentStatus(t *testing.T) {
 		alloc *Allocation
 		want  string
 	}{
-		{"runs", alloc(patient, DesiredRun, ClientRunning), NodeStatusDisconnected},
-		{"is unknown", alloc(patient, DesiredRun, ClientUnknown), NodeStatusDisconnected},
-		{"is lost", alloc(patient, DesiredStop, ClientLost), NodeStatusDown},
-		{"is to stop", alloc(patient, DesiredStop, ClientRunning), NodeStatusDown},
-		{"has ended", alloc(patient, DesiredRun, ClientComplete), NodeStatusDown},
-		{"is not waited for", alloc(hasty, DesiredRun, ClientRunning), NodeStatusDown},
+		{"runs", alloc(waiting, DesiredRun, ClientRunning), NodeStatusDisconnected},
+		{"is unknown", alloc(waiting, DesiredRun, ClientUnknown), NodeStatusDisconnected},
+		{"is lost", alloc(waiting, DesiredStop, ClientLost), NodeStatusDown},
+		{"is to stop", alloc(waiting, DesiredStop, ClientRunning), NodeStatusDown},
+		{"has ended", alloc(waiting, DesiredRun, ClientComplete), NodeStatusDown},
+		{"is not waited for", alloc(immediate, DesiredRun, ClientRunning), NodeStatusDown},
 	} {
-		if have := AbsentStatus(slices.Values([]*Allocation{alloc(hasty, DesiredRun, ClientRunning), row.alloc})); have != row.want {
+		if have := AbsentStatus(slices.Values([]*Allocation{alloc(immediate, DesiredRun, ClientRunning), row.alloc})); have != row.want {
 			t.Errorf("with an allocation that %s: %s, want %s", row.name, have, row.want)
 		}
 	}

@@ -37,18 +37,18 @@ func (j *Job) ByClock() bool {
 	return j.IsPeriodic() && j.Periodic.Enabled && !j.Stop && !j.IsParameterized()
 }
 
-// periodicMark stands in the ID of a launch by the clock between that of its parent and the time.
-const periodicMark = "/periodic-"
+// periodicSuffix stands in the ID of a launch by the clock between that of its parent and the time.
+const periodicSuffix = "/periodic-"
 
 // PeriodicLaunch is the job that a slot of the job's schedule (in unix seconds) is launched as.
 func (j *Job) PeriodicLaunch(slot int64) *Job {
-	launch := j.launch(fmt.Sprintf("%s%s%d", j.ID, periodicMark, slot))
+	launch := j.newChild(fmt.Sprintf("%s%s%d", j.ID, periodicSuffix, slot))
 	launch.Periodic = nil
 	return launch
 }
 
-// launch is the job as a job of its own.
-func (j *Job) launch(id string) *Job {
+// newChild is the job as a job of its own.
+func (j *Job) newChild(id string) *Job {
 	launch := *j
 	launch.ID, launch.Name, launch.ParentID = id, id, j.ID
 	launch.DispatchIdempotencyToken, launch.VersionTag = "", nil
@@ -73,7 +73,7 @@ func (j *Job) DispatchLaunch(d Dispatch, now time.Time, random uint32) (*Job, er
 	if d.Prefix != "" {
 		prefix = d.Prefix + "-"
 	}
-	launch := j.launch(fmt.Sprintf("%s/dispatch-%s%d-%08x", j.ID, prefix, now.Unix(), random))
+	launch := j.newChild(fmt.Sprintf("%s/dispatch-%s%d-%08x", j.ID, prefix, now.Unix(), random))
 	launch.Dispatched, launch.DispatchIdempotencyToken, launch.Payload = true, d.Token, d.Payload
 	if len(d.Meta) > 0 {
 		launch.Meta = maps.Clone(j.Meta)
@@ -118,7 +118,7 @@ func (j *Job) checkDispatch(d Dispatch) error {
 		}
 	}
 	for _, key := range j.ParameterizedJob.MetaRequired {
-		if _, brought := d.Meta[key]; !brought {
+		if _, ok := d.Meta[key]; !ok {
 			missing = append(missing, quote(key).String())
 		}
 	}

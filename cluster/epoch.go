@@ -7,8 +7,8 @@ package cluster
 const epochShift = 32
 
 // NextEpoch is an epoch after the newest one that is known.
-func NextEpoch(newest uint64, drawn uint32) uint64 {
-	return (newest>>epochShift+1)<<epochShift | uint64(drawn)
+func NextEpoch(newest uint64, random uint32) uint64 {
+	return (newest>>epochShift+1)<<epochShift | uint64(random)
 }
 
 // EpochNumber is the epoch as people see it: how often the cluster was re-formed.

@@ -11,40 +11,40 @@ import (
 // Reasons is the metric of a job of the namespace in the sentences that existing tools print.
 func (m AllocMetric) Reasons(namespace string) []string {
 	var reasons []string
-	say := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
+	add := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
 	if m.NodesEvaluated == 0 {
-		say("No nodes were eligible for evaluation")
+		add("No nodes were eligible for evaluation")
 		if m.NodePool != "" && m.NodesInPool == 0 {
-			say("No nodes are in node pool %q", m.NodePool)
+			add("No nodes are in node pool %q", m.NodePool)
 		}
 	}
 	for _, dc := range slices.Sorted(maps.Keys(m.NodesAvailable)) {
 		if m.NodesAvailable[dc] == 0 {
-			say("No nodes are available in datacenter %q", dc)
+			add("No nodes are available in datacenter %q", dc)
 		}
 	}
 	for _, class := range slices.Sorted(maps.Keys(m.ClassFiltered)) {
-		say("Class %q: %s excluded by filter", class, nodeCount(m.ClassFiltered[class]))
+		add("Class %q: %s excluded by filter", class, nodeCount(m.ClassFiltered[class]))
 	}
 	for _, constraint := range slices.Sorted(maps.Keys(m.ConstraintFiltered)) {
-		say("Constraint \"%s\": %s excluded by filter", DisplayReason(constraint), nodeCount(m.ConstraintFiltered[constraint]))
+		add("Constraint \"%s\": %s excluded by filter", DisplayReason(constraint), nodeCount(m.ConstraintFiltered[constraint]))
 		if advice := cmp.Or(VolumeAdvice(constraint, namespace), NetworkAdvice(constraint)); advice != "" {
-			say("%s", advice)
+			add("%s", advice)
 		}
 		if constraint == "missing drivers" {
-			say("`cluster node status -verbose NODE` shows why each driver is unavailable")
+			add("`cluster node status -verbose NODE` shows why each driver is unavailable")
 		}
 	}
 	if m.NodesExhausted > 0 {
-		say("Resources exhausted on %s", nodeCount(m.NodesExhausted))
+		add("Resources exhausted on %s", nodeCount(m.NodesExhausted))
 	}
 	for _, class := range slices.Sorted(maps.Keys(m.ClassExhausted)) {
-		say("Class %q exhausted on %s", class, nodeCount(m.ClassExhausted[class]))
+		add("Class %q exhausted on %s", class, nodeCount(m.ClassExhausted[class]))
 	}
 	for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
-		say("Dimension %q exhausted on %s%s", dimension, nodeCount(m.DimensionExhausted[dimension]), m.shortage(dimension))
+		add("Dimension %q exhausted on %s%s", dimension, nodeCount(m.DimensionExhausted[dimension]), m.shortage(dimension))
 		if who := m.PortHolders[dimension]; who != "" {
-			say("The port is in use by %s", who)
+			add("The port is in use by %s", who)
 		}
 	}
 	return reasons
@@ -56,9 +56,9 @@ func DisplayReason(reason string) string {
 	if reason == NoNetworks {
 		return "bridge networking is not supported"
 	}
-	if rest, taken := strings.CutPrefix(reason, takenVolume); taken {
+	if rest, taken := strings.CutPrefix(reason, reasonVolumeInUse); taken {
 		if name, holder, other := strings.Cut(rest, `": `); other {
-			return fmt.Sprintf(`host volume %s" allows one allocation at a time and is in use by %s`, name, strings.TrimSuffix(holder, hasVolume))
+			return fmt.Sprintf(`host volume %s" allows one allocation at a time and is in use by %s`, name, strings.TrimSuffix(holder, reasonHolderSuffix))
 		}
 		return "host volume " + rest + " allows one allocation at a time"
 	}
@@ -66,29 +66,29 @@ func DisplayReason(reason string) string {
 		return reason
 	}
 	return strings.NewReplacer(
-		unmade, " is still pending: create it again to finish",
-		boundVolume, ", which the allocation used before, is on node ",
-		drainedNode, ", which is draining",
-		closedNode, ", which is ineligible",
+		reasonVolumePending, " is still pending: create it again to finish",
+		reasonVolumeBound, ", which the allocation used before, is on node ",
+		reasonNodeDraining, ", which is draining",
+		reasonNodeIneligible, ", which is ineligible",
 		", which is gone", ", which was removed",
 	).Replace(reason)
 }
 
 // shortage is how much of a dimension an instance asks for and what there is, "" if the servers did not say.
 func (m AllocMetric) shortage(dimension string) string {
-	asked, free, unit := 0, 0, "MB"
+	requested, free, unit := 0, 0, "MB"
 	switch dimension {
 	case "cpu":
-		asked, free, unit = m.Asked.CPU, m.Free.CPU, "MHz"
+		requested, free, unit = m.Asked.CPU, m.Free.CPU, "MHz"
 	case "memory":
-		asked, free = m.Asked.MemoryMB, m.Free.MemoryMB
+		requested, free = m.Asked.MemoryMB, m.Free.MemoryMB
 	case "disk":
-		asked, free = m.Asked.DiskMB, m.Free.DiskMB
+		requested, free = m.Asked.DiskMB, m.Free.DiskMB
 	}
-	if asked == 0 {
+	if requested == 0 {
 		return ""
 	}
-	return fmt.Sprintf(": an allocation needs %d %s, but no node has more than %d %s free", asked, unit, free, unit)
+	return fmt.Sprintf(": an allocation needs %d %s, but no node has more than %d %s free", requested, unit, free, unit)
 }
 
 // nodeCount is so many nodes in words.

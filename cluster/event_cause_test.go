@@ -40,7 +40,7 @@ func TestEventCauses(t *testing.T) {
 			if c.kind == EventHookMessage {
 				task.State = TaskRunning
 			}
-			got := task.illness(now)
+			got := task.cause(now)
 			if got == nil || got.Code != c.want || got.awaitsRestore != (c.kind == EventDriver && c.want == CauseVolumeMissing) {
 				t.Errorf("%s event with %+v: got %+v, want %s", c.kind, details, got, c.want)
 			}

@@ -79,11 +79,11 @@ func IDFrom(seed [16]byte, index uint32) ID {
 	lead := uint32(id[0])<<24 | uint32(id[1])<<16 | uint32(id[2])<<8 | uint32(id[3])
 	lead += index * 0x9E3779B1
 	id[0], id[1], id[2], id[3] = byte(lead>>24), byte(lead>>16), byte(lead>>8), byte(lead)
-	return id.mark()
+	return id.withVersionBits()
 }
 
-// mark sets the version and variant bits of a random UUID (RFC 9562, version 4).
-func (id ID) mark() ID {
+// withVersionBits sets the version and variant bits of a random UUID (RFC 9562, version 4).
+func (id ID) withVersionBits() ID {
 	id[6] = id[6]&0x0f | 0x40
 	id[8] = id[8]&0x3f | 0x80
 	return id
@@ -94,7 +94,7 @@ func (id ID) mark() ID {
 func (id ID) WithSlot(slot uint32) ID {
 	lead := scramble(slot ^ slotMask)
 	id[0], id[1], id[2], id[3] = byte(lead>>24), byte(lead>>16), byte(lead>>8), byte(lead)
-	return id.mark()
+	return id.withVersionBits()
 }
 
 // Slot is the slot that WithSlot put in.

@@ -2,7 +2,7 @@ package cluster
 
 import "testing"
 
-func TestSlotSurvivesItsHiding(t *testing.T) {
+func TestIDSlotRoundTrip(t *testing.T) {
 	seed := [16]byte{1, 2, 3, 15: 9}
 	for _, slot := range []uint32{0, 1, 2, 3, 999_999, 1 << 20, 1<<32 - 1} {
 		id := IDFrom(seed, slot).WithSlot(slot)
@@ -16,7 +16,7 @@ func TestSlotSurvivesItsHiding(t *testing.T) {
 	}
 }
 
-func TestFirstSlotsLookLikeAnyOther(t *testing.T) {
+func TestFirstSlotsHaveDistinctShortIDs(t *testing.T) {
 	seen := map[string]bool{}
 	for slot := range uint32(1000) {
 		short := ID{15: 1}.WithSlot(slot).Short()
@@ -27,7 +27,7 @@ func TestFirstSlotsLookLikeAnyOther(t *testing.T) {
 	}
 }
 
-func TestIDsOfOneSeedDiffer(t *testing.T) {
+func TestIDsFromOneSeedDiffer(t *testing.T) {
 	seen := map[ID]uint32{}
 	for i := range uint32(10_000) {
 		id := IDFrom([16]byte{7}, i)
@@ -38,7 +38,7 @@ func TestIDsOfOneSeedDiffer(t *testing.T) {
 	}
 }
 
-func TestParseIDRefuses(t *testing.T) {
+func TestParseIDErrors(t *testing.T) {
 	for _, text := range []string{"x", "8d3c1f7a52be4e0f9a550c1d2e3f4a5b", "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5z"} {
 		if id, err := ParseID(text); err == nil {
 			t.Errorf("ParseID(%q) = %s", text, id)

@@ -65,8 +65,8 @@ func shortImage(name string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
 }
 
-// mostAlike is how many images are told to who asked for one that there is not.
-const mostAlike = 5
+// maxImageSuggestions is how many images are told to who asked for one that there is not.
+const maxImageSuggestions = 5
 
 // ImagesLike chooses from images that were pushed those that somebody may have meant by a complete name which none of them has, and writes them as people do: first
 // other tags of the same, the newest first, then those that are called nearly so.
@@ -96,7 +96,7 @@ func ImagesLike(name string, pushed iter.Seq[*PushedImage]) []string {
 		return cmp.Or(cmp.Compare(a.far, b.far), cmp.Compare(b.PushTime, a.PushTime), strings.Compare(a.Name, b.Name))
 	})
 	var names []string
-	for _, one := range all[:min(len(all), mostAlike)] {
+	for _, one := range all[:min(len(all), maxImageSuggestions)] {
 		names = append(names, one.ShortName())
 	}
 	return names
@@ -109,7 +109,7 @@ func (i *PushedImage) UsedBy(j *Job) bool {
 	}
 	for g := range j.TaskGroups {
 		for t := range j.TaskGroups[g].Tasks {
-			if text, _ := j.TaskGroups[g].Tasks[t].Config["image"].(string); text != "" && i.isCalled(text) {
+			if text, _ := j.TaskGroups[g].Tasks[t].Config["image"].(string); text != "" && i.matchesName(text) {
 				return true
 			}
 		}
@@ -117,8 +117,8 @@ func (i *PushedImage) UsedBy(j *Job) bool {
 	return false
 }
 
-// isCalled reports whether people mean the image by a name in a job file.
-func (i *PushedImage) isCalled(text string) bool {
+// matchesName reports whether people mean the image by a name in a job file.
+func (i *PushedImage) matchesName(text string) bool {
 	complete := strings.TrimPrefix(text, "docker://")
 	if first, _, path := strings.Cut(complete, "/"); !path || !strings.ContainsAny(first, ".:") && first != "localhost" {
 		if !path {
@@ -177,9 +177,9 @@ func CheckImageName(name string) error {
 	}
 	path, tag := rest[:colon], rest[colon+1:]
 	small := func(text, besides string) bool {
-		return text != "" && text == strings.ToLower(text) && onlyLetters(text, besides)
+		return text != "" && text == strings.ToLower(text) && isAlphanumeric(text, besides)
 	}
-	if !small(strings.ReplaceAll(registry, "[", ""), ".-:]") || !small(path, "._-/") || tag == "" || len(tag) > 128 || !onlyLetters(tag, "._-") {
+	if !small(strings.ReplaceAll(registry, "[", ""), ".-:]") || !small(path, "._-/") || tag == "" || len(tag) > 128 || !isAlphanumeric(tag, "._-") {
 		return Errorf(CodeInvalid, "push image: %.400q is not a valid image name: use lowercase letters, digits, dots and dashes, and a tag after a colon", name)
 	}
 	return nil

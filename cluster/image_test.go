@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWhatCanBePushed(t *testing.T) {
+func TestPushedImageValidation(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("0a", 32)
 	whole := func() PushedImage {
 		return PushedImage{Name: "docker.io/library/app:1", ID: digest, Architecture: "amd64", Parts: []ImagePart{{digest, 100}, {digest, 1 << 20}}}
@@ -43,8 +43,8 @@ func TestWhatCanBePushed(t *testing.T) {
 	}
 }
 
-// TestWhichImageIsMeant by a name that none has.
-func TestWhichImageIsMeant(t *testing.T) {
+// TestImageSuggestions by a name that none has.
+func TestImageSuggestions(t *testing.T) {
 	var pushed []*PushedImage
 	for i, name := range []string{"docker.io/library/app:1", "docker.io/library/app:2", "registry.lan:5000/team/web:1", "docker.io/library/postgres:custom", "docker.io/team/shop:1"} {
 		pushed = append(pushed, &PushedImage{Name: name, PushTime: int64(i)})
@@ -68,12 +68,12 @@ func TestWhichImageIsMeant(t *testing.T) {
 	for range 20 {
 		pushed = append(pushed, pushed[0])
 	}
-	if got := ImagesLike("docker.io/library/app:3", slices.Values(pushed)); len(got) != mostAlike {
+	if got := ImagesLike("docker.io/library/app:3", slices.Values(pushed)); len(got) != maxImageSuggestions {
 		t.Errorf("%d are told", len(got))
 	}
 }
 
-func TestWhoUsesAnImage(t *testing.T) {
+func TestImageUsedByJob(t *testing.T) {
 	image := &PushedImage{Namespace: "default", Name: "docker.io/library/app:latest"}
 	for text, want := range map[string]bool{
 		"app": true, "app:latest": true, "library/app": true, "docker.io/library/app": true, "docker://app": true,

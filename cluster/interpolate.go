@@ -29,7 +29,7 @@ type Given struct {
 // GroupScope is what the services of the allocation's group may name.
 func (a *Allocation) GroupScope(n *Node) Scope {
 	env := newEnvironment()
-	a.describe(env, n, "")
+	a.addAllocEnv(env, n, "")
 	if group := a.Group(); group != nil {
 		env.meta(a.Job, group.Meta)
 	}
@@ -45,7 +45,7 @@ func (a *Allocation) TaskScope(n *Node, name string, dirs TaskDirs) Scope {
 // TaskScopeWith is TaskScope of a task that was given something.
 func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given Given) Scope {
 	env := newEnvironment()
-	a.describe(env, n, name)
+	a.addAllocEnv(env, n, name)
 	var task Task
 	group := a.Group()
 	if group != nil {
@@ -78,18 +78,18 @@ func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given Gi
 	return scope
 }
 
-// maxVariable bounds what a variable becomes by those that it names: Linux starts no process with a longer one. maxVariables is for all
+// maxVariableSize bounds what a variable becomes by those that it names: Linux starts no process with a longer one. maxEnvSize is for all
 // of a task.
 const (
-	maxVariable  = 128 << 10
-	maxVariables = 4 << 20
+	maxVariableSize = 128 << 10
+	maxEnvSize      = 4 << 20
 )
 
 // resolve is the environment that a task's own variables make, which may name one another in any order, and everything in the scope. One
 // that names itself means what the scope has. Those that name each other in a circle, or name one that does, are listed: what
 // they name of their kind stays as it is written. So does what would become too long.
 func (s Scope) resolve(own map[string]string) (resolved map[string]string, circular []string) {
-	r := resolution{scope: s, own: own, done: make(map[string]string, len(own)), begun: map[string]bool{}}
+	r := envResolver{scope: s, own: own, done: make(map[string]string, len(own)), started: map[string]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		if !r.resolve(name) {
 			circular = append(circular, name)
@@ -103,17 +103,17 @@ func (s Scope) resolve(own map[string]string) (resolved map[string]string, circu
 	return r.done, circular
 }
 
-type resolution struct {
-	scope Scope
-	own   map[string]string
-	done  map[string]string
-	begun map[string]bool // begun and not done: in a circle, or not yet known not to be
-	size  int             // of what is done
+type envResolver struct {
+	scope   Scope
+	own     map[string]string
+	done    map[string]string
+	started map[string]bool // begun and not done: in a circle, or not yet known not to be
+	size    int             // of what is done
 }
 
 // resolve reports whether the variable has its value.
-func (r *resolution) resolve(name string) bool {
-	if _, done := r.done[name]; done || r.begun[name] {
+func (r *envResolver) resolve(name string) bool {
+	if _, done := r.done[name]; done || r.started[name] {
 		return done
 	}
 	text := r.own[name]
@@ -121,11 +121,11 @@ func (r *resolution) resolve(name string) bool {
 		r.done[name] = text
 		return true
 	}
-	r.begun[name] = true
+	r.started[name] = true
 	whole := true
-	replace(text, func(inner string) (string, bool) {
+	expandReferences(text, func(inner string) (string, bool) {
 		inner = variableName(inner)
-		if _, ours := r.own[inner]; ours && inner != name && !r.resolve(inner) {
+		if _, isOwn := r.own[inner]; isOwn && inner != name && !r.resolve(inner) {
 			whole = false
 		}
 		return "", false
@@ -137,14 +137,14 @@ func (r *resolution) resolve(name string) bool {
 }
 
 // interpolate is the variable's text with what is known by now.
-func (r *resolution) interpolate(name string) string {
+func (r *envResolver) interpolate(name string) string {
 	size := 0
-	text := replace(r.own[name], func(inner string) (string, bool) {
+	text := expandReferences(r.own[name], func(inner string) (string, bool) {
 		value, known := r.done[variableName(inner)]
-		if _, ours := r.own[variableName(inner)]; !ours || variableName(inner) == name {
+		if _, isOwn := r.own[variableName(inner)]; !isOwn || variableName(inner) == name {
 			value, known = r.scope.lookup(inner)
 		}
-		if size += len(value); size > maxVariable || r.size+size > maxVariables {
+		if size += len(value); size > maxVariableSize || r.size+size > maxEnvSize {
 			return "", false
 		}
 		return value, known
@@ -168,10 +168,10 @@ func (s Scope) Env() map[string]string { return maps.Clone(s.env) }
 
 // Interpolate is the text with every `${name}` replaced that the scope knows; others stay as they are.
 // Names are those of environment variables, then those of node values; `${env["NAME"]}` is a variable too.
-func (s Scope) Interpolate(text string) string { return replace(text, s.lookup) }
+func (s Scope) Interpolate(text string) string { return expandReferences(text, s.lookup) }
 
-// replace is the text with every `${name}` replaced that lookup knows.
-func replace(text string, lookup func(name string) (string, bool)) string {
+// expandReferences is the text with every `${name}` replaced that lookup knows.
+func expandReferences(text string, lookup func(name string) (string, bool)) string {
 	if !strings.Contains(text, "${") {
 		return text
 	}
@@ -250,7 +250,7 @@ func (s Scope) lookup(name string) (string, bool) {
 		return value, true
 	}
 	if strings.HasPrefix(name, "NOMAD_") || strings.HasPrefix(name, "CLUSTER_") {
-		value, known := s.env[cleanVariable(name)]
+		value, known := s.env[sanitizeEnvName(name)]
 		return value, known
 	}
 	if inner, ok := strings.CutPrefix(name, "secret."); ok {
@@ -271,21 +271,21 @@ func (s Scope) lookup(name string) (string, bool) {
 
 func isReference(name string) bool {
 	for _, r := range name {
-		if !isWord(r) && r != '.' && r != '-' {
+		if !isWordChar(r) && r != '.' && r != '-' {
 			return false
 		}
 	}
 	return name != ""
 }
 
-func isWord(r rune) bool {
+func isWordChar(r rune) bool {
 	return r == '_' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// cleanVariable is the name with everything replaced that a shell would not take in the name of a variable.
-func cleanVariable(name string) string {
+// sanitizeEnvName is the name with everything replaced that a shell would not take in the name of a variable.
+func sanitizeEnvName(name string) string {
 	return strings.Map(func(r rune) rune {
-		if isWord(r) {
+		if isWordChar(r) {
 			return r
 		}
 		return '_'
@@ -341,8 +341,8 @@ func (e environment) devices(n *Node, devices []AllocatedDevice) {
 
 // meta adds the metadata of the job and of the levels in it, of which later ones win, upper-cased and as written.
 func (e environment) meta(j *Job, levels ...map[string]string) {
-	offered := j.offered()
-	merged := maps.Clone(offered)
+	dispatchKeys := j.dispatchMetaKeys()
+	merged := maps.Clone(dispatchKeys)
 	if merged == nil {
 		merged = map[string]string{}
 	}
@@ -353,20 +353,20 @@ func (e environment) meta(j *Job, levels ...map[string]string) {
 		e.set(name, value)
 		delete(e.refs, "NOMAD_"+name)
 		delete(e.refs, "CLUSTER_"+name)
-		if _, given := offered[key]; !given && strings.Contains(value, "${") { // who launches a job gives texts, and no references
+		if _, given := dispatchKeys[key]; !given && strings.Contains(value, "${") { // who launches a job gives texts, and no references
 			e.refs["NOMAD_"+name], e.refs["CLUSTER_"+name] = value, value
 		}
 	}
 	for key, value := range merged {
-		set("META_"+cleanVariable(strings.ToUpper(key)), key, value)
+		set("META_"+sanitizeEnvName(strings.ToUpper(key)), key, value)
 	}
 	for key, value := range merged { // what is written in this spelling wins over what became it
-		set("META_"+cleanVariable(key), key, value)
+		set("META_"+sanitizeEnvName(key), key, value)
 	}
 }
 
-// offered are the keys that a dispatched job could have been given, each empty: so a task finds a variable for each of them.
-func (j *Job) offered() map[string]string {
+// dispatchMetaKeys are the keys that a dispatched job could have been given, each empty: so a task finds a variable for each of them.
+func (j *Job) dispatchMetaKeys() map[string]string {
 	if !j.Dispatched || j.ParameterizedJob == nil {
 		return nil
 	}
@@ -377,8 +377,8 @@ func (j *Job) offered() map[string]string {
 	return empty
 }
 
-// describe adds what the task is told of its allocation, or with task "" what the group's services may name. A nil node is a node without a name.
-func (a *Allocation) describe(e environment, n *Node, task string) {
+// addAllocEnv adds what the task is told of its allocation, or with task "" what the group's services may name. A nil node is a node without a name.
+func (a *Allocation) addAllocEnv(e environment, n *Node, task string) {
 	e.set("ALLOC_ID", a.ID.String())
 	e.set("SHORT_ALLOC_ID", a.ID.Short())
 	e.set("ALLOC_NAME", a.Name())
@@ -396,8 +396,8 @@ func (a *Allocation) describe(e environment, n *Node, task string) {
 	}
 	own, others := a.portsFor(task)
 	for _, port := range slices.Concat(others, own) {
-		label, ip := cleanVariable(port.Label), port.address(n)
-		host, inside := strconv.Itoa(int(port.Value)), strconv.Itoa(int(port.inside()))
+		label, ip := sanitizeEnvName(port.Label), port.address(n)
+		host, inside := strconv.Itoa(int(port.Value)), strconv.Itoa(int(port.listenPort()))
 		e.set("IP_"+label, ip)
 		e.set("HOST_IP_"+label, ip)
 		e.set("PORT_"+label, inside)

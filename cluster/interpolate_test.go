@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// instance is an allocation of a job with a bit of everything, and its node.
-func instance() (*Allocation, *Node) {
+// sampleAlloc is an allocation of a job with a bit of everything, and its node.
+func sampleAlloc() (*Allocation, *Node) {
 	job := DefaultJob(JobTypeService)
 	job.ID, job.Name = "shop", "Shop"
 	job.Meta = map[string]string{"owner": "job", "tier.zone": "a"}
@@ -36,8 +36,8 @@ func instance() (*Allocation, *Node) {
 	return a, n
 }
 
-func TestPortsOfNodeThatMoved(t *testing.T) {
-	a, n := instance()
+func TestPortsFollowNodeAddressChange(t *testing.T) {
+	a, n := sampleAlloc()
 	n.NodeResources.NodeNetworks[0].Addresses = n.NodeResources.NodeNetworks[0].Addresses[:1] // 10.0.0.4 is no more
 	if address, port := a.PortAddress("http", n); address != "10.0.0.9" || port != 20001 {
 		t.Errorf("the port is reached at %s:%d", address, port)
@@ -54,7 +54,7 @@ func TestPortsOfNodeThatMoved(t *testing.T) {
 }
 
 func TestInterpolate(t *testing.T) {
-	a, n := instance()
+	a, n := sampleAlloc()
 	scope := a.TaskScope(n, "server", TaskDirs{Alloc: "/a", Local: "/l", Secrets: "/s"})
 	for _, c := range []struct{ text, want string }{
 		{"", ""},
@@ -82,7 +82,7 @@ func TestInterpolate(t *testing.T) {
 }
 
 func TestInterpolateValueReachesEveryString(t *testing.T) {
-	a, n := instance()
+	a, n := sampleAlloc()
 	scope := a.TaskScope(n, "server", TaskDirs{})
 	given := map[string]any{
 		"command": "${NOMAD_JOB_ID}", "n": 3.0, "on": true, "none": nil,
@@ -104,7 +104,7 @@ func TestInterpolateValueReachesEveryString(t *testing.T) {
 }
 
 func TestDispatchedEnvironment(t *testing.T) {
-	a, n := instance()
+	a, n := sampleAlloc()
 	a.Job.ParentID, a.Job.Dispatched = "shop", true
 	a.Job.ParameterizedJob = &ParameterizedJobConfig{MetaRequired: []string{"who"}, MetaOptional: []string{"left.out", "owner"}}
 	env := a.TaskScope(n, "server", TaskDirs{}).Env()
@@ -127,7 +127,7 @@ func TestDispatchedEnvironment(t *testing.T) {
 }
 
 func TestTaskEnvironment(t *testing.T) {
-	a, n := instance()
+	a, n := sampleAlloc()
 	env := a.TaskScope(n, "server", TaskDirs{Alloc: "/a", Local: "/l", Secrets: "/s"}).Env()
 	want := map[string]string{
 		"ALLOC_DIR": "/a", "TASK_DIR": "/l", "SECRETS_DIR": "/s", "CPU_LIMIT": "100", "MEMORY_LIMIT": "300",
@@ -157,7 +157,7 @@ func TestTaskEnvironment(t *testing.T) {
 }
 
 func TestRegistrations(t *testing.T) {
-	a, n := instance()
+	a, n := sampleAlloc()
 	if got := Registrations(a, n); got != nil {
 		t.Errorf("nothing runs, got %v", got)
 	}
@@ -207,7 +207,7 @@ func TestRegistrations(t *testing.T) {
 }
 
 func FuzzInterpolate(f *testing.F) {
-	a, n := instance()
+	a, n := sampleAlloc()
 	scope := a.TaskScope(n, "server", TaskDirs{})
 	for _, text := range []string{"${NOMAD_JOB_ID}", `${env["X"]}`, "${${}}", "${a}$", "${LISTEN"} {
 		f.Add(text)
@@ -220,8 +220,8 @@ func FuzzInterpolate(f *testing.F) {
 }
 
 // What a task's variables become that name one another: in any order, and as written where that would never end.
-func TestVariablesThatNameOneAnother(t *testing.T) {
-	a, n := instance()
+func TestEnvCrossReferences(t *testing.T) {
+	a, n := sampleAlloc()
 	a.Job.Meta = map[string]string{"dir": "/srv/${NOMAD_JOB_ID}", "loop": "${NOMAD_META_loop}"}
 	a.Job.TaskGroups[0].Tasks[0].Env = map[string]string{
 		"ROOT": "${NOMAD_META_DIR}", "DATA": "${ROOT}/data", "A_LOG": `${env["DATA"]}/log`,
@@ -248,8 +248,8 @@ func TestVariablesThatNameOneAnother(t *testing.T) {
 }
 
 // A few lines that double each other would fill any machine.
-func TestVariablesThatDouble(t *testing.T) {
-	a, n := instance()
+func TestEnvExpansionIsLimited(t *testing.T) {
+	a, n := sampleAlloc()
 	env := map[string]string{"V00": "0123456789abcdef"}
 	for i := 1; i < 90; i++ {
 		env[fmt.Sprintf("V%02d", i)] = strings.Repeat(fmt.Sprintf("${V%02d}", i-1), 2)
@@ -259,14 +259,14 @@ func TestVariablesThatDouble(t *testing.T) {
 	for _, value := range a.TaskScope(n, "server", TaskDirs{}).Env() {
 		size += len(value)
 	}
-	if size > 2*maxVariables {
+	if size > 2*maxEnvSize {
 		t.Errorf("the environment is %d bytes long", size)
 	}
 }
 
 // What a launch brings is text: it is given to the task as it came.
-func TestReferencesInWhatALaunchBrings(t *testing.T) {
-	a, n := instance()
+func TestDispatchMetaIsNotInterpolated(t *testing.T) {
+	a, n := sampleAlloc()
 	a.Job.Dispatched, a.Job.ParameterizedJob = true, &ParameterizedJobConfig{MetaRequired: []string{"who"}, MetaOptional: []string{"why"}}
 	a.Job.Meta = map[string]string{"who": "${NOMAD_JOB_ID}", "why": "${NOMAD_JOB_ID}", "dir": "${NOMAD_JOB_ID}"}
 	env := a.TaskScope(n, "server", TaskDirs{}).Env()

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestWhatANamespaceAllows asks for a job in a pool, with a driver and a network mode.
-func TestWhatANamespaceAllows(t *testing.T) {
+// TestNamespaceAllows asks for a job in a pool, with a driver and a network mode.
+func TestNamespaceAllows(t *testing.T) {
 	drivers := &NamespaceCapabilities{EnabledTaskDrivers: []string{"docker", "exec*"}, DisabledTaskDrivers: []string{"exec2"}}
 	modes := &NamespaceCapabilities{DisabledNetworkModes: []string{"host", "cni/*"}}
 	for _, c := range []struct {
@@ -47,8 +47,8 @@ func TestWhatANamespaceAllows(t *testing.T) {
 	}
 }
 
-// TestDoubts: what is nearly the name of something is told, other names may be of things to come.
-func TestDoubts(t *testing.T) {
+// TestNamespaceWarnsOfMisspellings: what is nearly the name of something is told, other names may be of things to come.
+func TestNamespaceWarnsOfMisspellings(t *testing.T) {
 	n := Namespace{Name: "shop", Capabilities: &NamespaceCapabilities{EnabledTaskDrivers: []string{"raw_exe", "docker", "exec*", "firecracker"}, EnabledNetworkModes: []string{"brige", "cni/mine"}},
 		NodePoolConfiguration: &NamespaceNodePools{Default: "defualt", Allowed: []string{"defualt", "gpu"}}}
 	want := []string{`namespace "shop": unknown driver "raw_exe": did you mean "raw_exec"?`, `namespace "shop": unknown network mode "brige": did you mean "bridge"?`,
@@ -58,7 +58,7 @@ func TestDoubts(t *testing.T) {
 	}
 }
 
-func TestRulesThatContradictEachOther(t *testing.T) {
+func TestNamespaceRejectsContradictoryRules(t *testing.T) {
 	for want, ns := range map[string]Namespace{
 		"":                   {NodePoolConfiguration: &NamespaceNodePools{Denied: []string{"gpu"}}},
 		"mutually exclusive": {NodePoolConfiguration: &NamespaceNodePools{Allowed: []string{"a"}, Denied: []string{"gpu"}}},
@@ -72,7 +72,7 @@ func TestRulesThatContradictEachOther(t *testing.T) {
 	}
 }
 
-func TestWhatAQuotaAllows(t *testing.T) {
+func TestQuotaAllows(t *testing.T) {
 	quota := &QuotaSpec{Name: "q", Limits: []QuotaLimit{{RegionLimit: &QuotaResources{CPU: new(1000), MemoryMB: new(0), Instances: new(-1)}}}}
 	claim := func(cpu, memory, instances int) Claim { return Claim{Capacity{CPU: cpu, MemoryMB: memory}, instances} }
 	for _, c := range []struct {

@@ -65,7 +65,7 @@ func (a *Allocation) AddressOf(mode, task, label string, n *Node) (string, int) 
 		address = a.NetworkStatus.AddressIPv6
 	}
 	if at >= 0 {
-		return address, int(own[at].inside())
+		return address, int(own[at].listenPort())
 	}
 	number, _ := parsePort(label)
 	return address, int(number)
@@ -81,8 +81,8 @@ func (a *Allocation) CheckedAt(k *Check, task, label string, n *Node) (string, i
 	return address, port
 }
 
-// inside is the port that the task listens on.
-func (p AllocatedPort) inside() int32 {
+// listenPort is the port that the task listens on.
+func (p AllocatedPort) listenPort() int32 {
 	if p.To > 0 {
 		return p.To
 	}
@@ -92,8 +92,8 @@ func (p AllocatedPort) inside() int32 {
 // processDrivers run programs as they are, in their machine's network unless the group has one.
 var processDrivers = []string{"raw_exec", "exec", "java"}
 
-// insteadOfMode is which mode was meant by one that nobody knows.
-func insteadOfMode(j *Job, at Path) string {
+// suggestNetworkMode is which mode was meant by one that nobody knows.
+func suggestNetworkMode(j *Job, at Path) string {
 	known := []string{NetworkHost, NetworkBridge, NetworkNone}
 	for _, g := range j.TaskGroups {
 		for i, n := range g.Networks {
@@ -105,8 +105,8 @@ func insteadOfMode(j *Job, at Path) string {
 	return ""
 }
 
-// idleNetwork warns of what is written in a group's network and has no effect there.
-func (v *validator) idleNetwork(at Path, g *TaskGroup) {
+// unusedNetworkSettings warns of what is written in a group's network and has no effect there.
+func (v *validator) unusedNetworkSettings(at Path, g *TaskGroup) {
 	if len(g.Networks) == 0 || strings.HasPrefix(g.networkMode(), "cni/") {
 		return
 	}
@@ -117,7 +117,7 @@ func (v *validator) idleNetwork(at Path, g *TaskGroup) {
 	if !g.OwnNetwork() && len(g.Tasks) > 0 && !slices.ContainsFunc(g.Tasks, func(t Task) bool { return !slices.Contains(processDrivers, t.Driver) }) {
 		for _, port := range slices.Concat(n.ReservedPorts, n.DynamicPorts) {
 			v.warn(port.To > 0 && port.To != port.Value, path.Label("port", port.Label).Field("to"), "to = %d has no effect, because processes listen directly on host ports: make the task listen on ${NOMAD_PORT_%s}, or set mode = \"bridge\"",
-				port.To, cleanVariable(port.Label))
+				port.To, sanitizeEnvName(port.Label))
 		}
 	}
 	if g.networkMode() == NetworkNone {

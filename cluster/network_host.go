@@ -79,18 +79,18 @@ func (g *TaskGroup) HostNetworks() []string {
 	return slices.Sorted(maps.Keys(named))
 }
 
-// noNetwork begins the reason for which a node cannot take a group.
-const noNetwork = "missing host network "
+// missingNetworkPrefix begins the reason for which a node cannot take a group.
+const missingNetworkPrefix = "missing host network "
 
 // NoHostNetwork is why a node without a host network cannot take a group that names it.
-func NoHostNetwork(name string) string { return noNetwork + strconv.Quote(name) }
+func NoHostNetwork(name string) string { return missingNetworkPrefix + strconv.Quote(name) }
 
 // NetworkAdvice is what helps where nodes are left out for the reason; "" if it is about no network.
 func NetworkAdvice(reason string) string {
 	if reason == NoNetworks {
 		return "bridge networking requires Linux and an up-to-date agent that runs as root"
 	}
-	name, found := strings.CutPrefix(reason, noNetwork)
+	name, found := strings.CutPrefix(reason, missingNetworkPrefix)
 	if !found {
 		return ""
 	}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// networked is an instance with a network of its own, on a node with the host network "lan".
-func networked(t *testing.T, mode string) (*Allocation, *Node) {
+// allocWithNetwork is an instance with a network of its own, on a node with the host network "lan".
+func allocWithNetwork(t *testing.T, mode string) (*Allocation, *Node) {
 	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "`+mode+`", "Hostname": "web-${NOMAD_ALLOC_INDEX}", "DNS": {"Servers": ["${meta.dns}"], "Options": ["ndots:1"]},
 		"DynamicPorts": [{"Label": "http", "To": 8080}, {"Label": "same", "HostNetwork": "lan"}]}], "Tasks": [{"Name": "t", "Driver": "raw_exec"}]}]}`)
 	n := &Node{ID: ID{1}, Meta: map[string]string{"dns": "10.0.0.53"}}
@@ -21,7 +21,7 @@ func networked(t *testing.T, mode string) (*Allocation, *Node) {
 	return a, n
 }
 
-func TestAddresses(t *testing.T) {
+func TestAddressModes(t *testing.T) {
 	for _, row := range []struct{ mode, asked, label, service, check string }{
 		{"bridge", "", "http", "10.0.0.4:20001", "100.64.1.2:8080"},
 		{"bridge", "auto", "http", "10.0.0.4:20001", ""},
@@ -37,7 +37,7 @@ func TestAddresses(t *testing.T) {
 		{"host", "auto", "9090", "10.0.0.4:9090", ""},
 		{"none", "alloc", "http", ":8080", ":8080"},
 	} {
-		a, n := networked(t, row.mode)
+		a, n := allocWithNetwork(t, row.mode)
 		address, port := a.AddressOf(row.asked, "", row.label, n)
 		if have := fmt.Sprintf("%s:%d", address, port); have != row.service {
 			t.Errorf("%+v: the service is at %s", row, have)
@@ -47,15 +47,15 @@ func TestAddresses(t *testing.T) {
 			t.Errorf("%+v: the check asks %s", row, have)
 		}
 	}
-	a, n := networked(t, "bridge")
+	a, n := allocWithNetwork(t, "bridge")
 	a.NetworkStatus = nil // not reported yet
 	if address, _ := a.AddressOf("alloc", "", "http", n); address != "" {
 		t.Errorf("without a network it is told to be at %s", address)
 	}
 }
 
-func TestEnvironmentInAnOwnNetwork(t *testing.T) {
-	a, n := networked(t, "bridge")
+func TestEnvironmentInBridgeNetwork(t *testing.T) {
+	a, n := allocWithNetwork(t, "bridge")
 	env := a.TaskScope(n, "t", TaskDirs{}).Env()
 	for name, want := range map[string]string{
 		"PORT_http": "8080", "HOST_PORT_http": "20001", "ADDR_http": "10.0.0.4:20001", "IP_http": "10.0.0.4",
@@ -66,15 +66,15 @@ func TestEnvironmentInAnOwnNetwork(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, env["NOMAD_"+name], want)
 		}
 	}
-	a, _ = networked(t, "host")
+	a, _ = allocWithNetwork(t, "host")
 	if _, known := a.TaskScope(n, "t", TaskDirs{}).Env()["NOMAD_ALLOC_IP_http"]; known {
 		t.Error("an instance in its node's network has no address of its own")
 	}
 }
 
 // A port of a host network stays closed while its node has no such address: another one might be open to everybody.
-func TestAPortOfALostHostNetworkMovesNowhere(t *testing.T) {
-	a, n := networked(t, "bridge")
+func TestHostNetworkPortKeepsLostAddress(t *testing.T) {
+	a, n := allocWithNetwork(t, "bridge")
 	n.NodeResources.NodeNetworks = n.NodeResources.NodeNetworks[:1]
 	if ports := a.PortsOn(n); ports[1].HostIP != "192.168.1.4" {
 		t.Errorf("the port is at %s", ports[1].HostIP)
@@ -82,7 +82,7 @@ func TestAPortOfALostHostNetworkMovesNowhere(t *testing.T) {
 }
 
 func TestNetworkView(t *testing.T) {
-	a, n := networked(t, "bridge")
+	a, n := allocWithNetwork(t, "bridge")
 	if have := a.View(n).NetworkStatus; have.Address != "100.64.1.2" || have.InterfaceName != "eth0" || have.DNS == nil {
 		t.Errorf("%+v", have)
 	}
@@ -95,9 +95,9 @@ func TestNetworkView(t *testing.T) {
 	}
 }
 
-func TestIdleNetworkSettings(t *testing.T) {
+func TestUnusedNetworkSettingsWarn(t *testing.T) {
 	for mode, want := range map[string]int{"bridge": 0, "host": 3, "none": 2} {
-		a, _ := networked(t, mode)
+		a, _ := allocWithNetwork(t, mode)
 		have := strings.Count(a.Job.Warnings().Lines(), "network[0]")
 		if have != want {
 			t.Errorf("%s: %d warnings, want %d:\n%s", mode, have, want, a.Job.Warnings().Lines())
@@ -105,7 +105,7 @@ func TestIdleNetworkSettings(t *testing.T) {
 	}
 }
 
-func TestReach(t *testing.T) {
+func TestPortExposure(t *testing.T) {
 	for address, want := range map[string]Reach{"127.0.0.1": ReachMachine, "::1": ReachMachine, "10.1.2.3": ReachLAN, "100.100.1.1": ReachLAN, "fd00::1": ReachLAN,
 		"::ffff:192.168.1.1": ReachLAN, "198.51.100.7": ReachEverybody, "2001:db8::1": ReachEverybody, "": "", "x": ""} {
 		if have := ReachOf(address); have != want {
@@ -125,7 +125,7 @@ func TestReach(t *testing.T) {
 		{"bridge", "docker", "gone", "198.51.100.7", ""},
 		{"none", "docker", "", "198.51.100.7", ReachNobody},
 	} {
-		a, n := networked(t, row.mode)
+		a, n := allocWithNetwork(t, row.mode)
 		n.Attributes = map[string]string{AttributeWidest: row.widest}
 		g := *a.Group()
 		g.Tasks = []Task{{Driver: row.driver}}
@@ -135,7 +135,7 @@ func TestReach(t *testing.T) {
 	}
 }
 
-func TestPortsThatProcessesDoNotMap(t *testing.T) {
+func TestPortMappingWarnsForProcessDrivers(t *testing.T) {
 	for _, c := range []struct {
 		mode, driver string
 		port         Port
@@ -154,7 +154,7 @@ func TestPortsThatProcessesDoNotMap(t *testing.T) {
 	}
 }
 
-func TestUpstreamAtATasksPort(t *testing.T) {
+func TestUpstreamPortConflictWarns(t *testing.T) {
 	for port, warns := range map[int]bool{8080: true, 9002: true, 8081: false} {
 		proxy := SidecarProxy{Upstreams: []Upstream{{DestinationName: "db", LocalBindPort: port}}}
 		j := &Job{TaskGroups: []TaskGroup{{Name: "g", Networks: []Network{{Mode: "bridge", DynamicPorts: []Port{{Label: "http", To: 8080}}}},

@@ -81,9 +81,9 @@ func (n *Node) MayBeNewer(than string) bool {
 	case isCommit(n.Version()) || isCommit(than): // a hash can parse as a very high version
 		return isCommit(than)
 	}
-	theirs, err := version.NewVersion(n.Version())
-	ours, err2 := version.NewVersion(than)
-	return err != nil || err2 != nil || theirs.GreaterThan(ours) || theirs.Equal(ours) && ours.Prerelease() != ""
+	nodeVersion, err := version.NewVersion(n.Version())
+	reference, err2 := version.NewVersion(than)
+	return err != nil || err2 != nil || nodeVersion.GreaterThan(reference) || nodeVersion.Equal(reference) && reference.Prerelease() != ""
 }
 
 // isCommit reports whether a version is a commit hash. Only builds up to 0.2.0 report one.

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestMetaOfANodeIsWrittenOverItsConfiguration(t *testing.T) {
+func TestDynamicNodeMetaOverridesStatic(t *testing.T) {
 	text := func(s string) *string { return &s }
 	m := NewNodeMeta(map[string]string{"rack": "1", "disk": "ssd"}, nil)
 	for _, c := range []struct {

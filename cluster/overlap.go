@@ -20,7 +20,7 @@ func (g *TaskGroup) Overlap() string {
 	for i := range g.Tasks {
 		if t := &g.Tasks[i]; !t.HasImage() {
 			return fmt.Sprintf("task %q is a host process, which can write anywhere", t.Name)
-		} else if why := cmp.Or(t.writes(g), t.exposed()); why != "" {
+		} else if why := cmp.Or(t.externalWrites(g), t.hostExposure()); why != "" {
 			return fmt.Sprintf("task %q %s", t.Name, why)
 		}
 	}
@@ -34,21 +34,21 @@ func (g *TaskGroup) Bound() string {
 		return "it inherits the previous allocation's ephemeral disk"
 	}
 	for i := range g.Tasks {
-		if why := g.Tasks[i].writes(g); why != "" {
+		if why := g.Tasks[i].externalWrites(g); why != "" {
 			return fmt.Sprintf("task %q %s", g.Tasks[i].Name, why)
 		}
 	}
 	return ""
 }
 
-// exposed says what else a container has of its node, "" if nothing.
-func (t *Task) exposed() string {
+// hostExposure says what else a container has of its node, "" if nothing.
+func (t *Task) hostExposure() string {
 	switch {
 	case isTrue(t.Config["privileged"]):
 		return "is privileged"
 	case t.Config["network_mode"] == "host", isTrue(t.Config["host_network"]):
 		return "uses the host network"
-	case len(blocks(t.Config["devices"])) > 0, len(texts(t.Config["devices"])) > 0:
+	case len(configBlocks(t.Config["devices"])) > 0, len(configStrings(t.Config["devices"])) > 0:
 		return "uses host devices"
 	}
 	return ""
@@ -57,8 +57,8 @@ func (t *Task) exposed() string {
 // isTrue reads a value of a driver's config, which may have come as text.
 func isTrue(value any) bool { return value == true || value == "true" }
 
-// outside reports whether the source of a volume may be outside the allocation. It is seen from the task's folder, which is in the allocation's.
-func outside(source string) bool {
+// isOutsideAlloc reports whether the source of a volume may be outside the allocation. It is seen from the task's folder, which is in the allocation's.
+func isOutsideAlloc(source string) bool {
 	for _, own := range []string{"${NOMAD_ALLOC_DIR}", "${NOMAD_TASK_DIR}", "${NOMAD_SECRETS_DIR}"} {
 		if below, found := strings.CutPrefix(source, own); found {
 			return strings.HasPrefix(path.Clean("."+below), "..")
@@ -67,25 +67,25 @@ func outside(source string) bool {
 	return path.IsAbs(source) || strings.Contains(source, "${") || strings.HasPrefix(path.Clean(source)+"/", "../../")
 }
 
-// writes says which data a container may change outside its allocation, "" if none.
-func (t *Task) writes(g *TaskGroup) string {
+// externalWrites says which data a container may change outside its allocation, "" if none.
+func (t *Task) externalWrites(g *TaskGroup) string {
 	for _, m := range t.VolumeMounts {
 		if v := g.Volumes[m.Volume]; !m.ReadOnly && (v == nil || !v.ReadOnly) {
 			return fmt.Sprintf("writes to volume %q", m.Volume)
 		}
 	}
-	for _, text := range texts(t.Config["volumes"]) {
+	for _, text := range configStrings(t.Config["volumes"]) {
 		source, rest, _ := strings.Cut(text, ":")
-		if _, options, _ := strings.Cut(rest, ":"); !outside(source) && t.Config["volume_driver"] == nil || readsOnly(options) {
+		if _, options, _ := strings.Cut(rest, ":"); !isOutsideAlloc(source) && t.Config["volume_driver"] == nil || hasReadOnlyOption(options) {
 			continue
 		}
 		return fmt.Sprintf("writes to host path %s", source)
 	}
 	for _, name := range []string{"mount", "mounts"} {
-		for _, m := range blocks(t.Config[name]) {
+		for _, m := range configBlocks(t.Config[name]) {
 			kind, _ := m["type"].(string)
 			source, _ := m["source"].(string)
-			if isTrue(m["readonly"]) || kind == "tmpfs" || kind != "volume" && kind != "" && !outside(source) { // without a type it is a volume
+			if isTrue(m["readonly"]) || kind == "tmpfs" || kind != "volume" && kind != "" && !isOutsideAlloc(source) { // without a type it is a volume
 				continue
 			}
 			return fmt.Sprintf("writes to host path %s", source)
@@ -94,7 +94,7 @@ func (t *Task) writes(g *TaskGroup) string {
 	return ""
 }
 
-func readsOnly(options string) bool {
+func hasReadOnlyOption(options string) bool {
 	for option := range strings.SplitSeq(options, ",") {
 		if option == "ro" {
 			return true
@@ -103,8 +103,8 @@ func readsOnly(options string) bool {
 	return false
 }
 
-// texts are those of a value of a driver's config: one, or a list.
-func texts(value any) (all []string) {
+// configStrings are those of a value of a driver's config: one, or a list.
+func configStrings(value any) (all []string) {
 	switch v := value.(type) {
 	case string:
 		return []string{v}
@@ -120,8 +120,8 @@ func texts(value any) (all []string) {
 	return all
 }
 
-// blocks are those of a value of a driver's config: one, or a list.
-func blocks(value any) (all []map[string]any) {
+// configBlocks are those of a value of a driver's config: one, or a list.
+func configBlocks(value any) (all []map[string]any) {
 	switch v := value.(type) {
 	case map[string]any:
 		return []map[string]any{v}
@@ -129,7 +129,7 @@ func blocks(value any) (all []map[string]any) {
 		return v
 	case []any:
 		for _, one := range v {
-			all = append(all, blocks(one)...)
+			all = append(all, configBlocks(one)...)
 		}
 	}
 	return all

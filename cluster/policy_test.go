@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestStaggerLeavesTimeToProgress(t *testing.T) {
+func TestStaggerIsCappedByProgressDeadline(t *testing.T) {
 	for _, c := range []struct{ stagger, progress, least, deadline time.Duration }{
 		{30 * time.Second, 10 * time.Minute, 10 * time.Second, 5 * time.Minute},
 		{time.Second, 10 * time.Minute, 10 * time.Second, 5 * time.Minute},

@@ -39,7 +39,7 @@ func ParsePorts(text string) (PortSet, error) {
 		}
 		runs = append(runs, PortRange{first, last})
 	}
-	return normal(runs), nil
+	return mergeRanges(runs), nil
 }
 
 func parsePort(text string) (uint16, error) {
@@ -51,8 +51,8 @@ func parsePort(text string) (uint16, error) {
 	return uint16(n), nil
 }
 
-// normal sorts the runs in place and joins those that overlap or touch.
-func normal(runs PortSet) PortSet {
+// mergeRanges sorts the runs in place and joins those that overlap or touch.
+func mergeRanges(runs PortSet) PortSet {
 	slices.SortFunc(runs, func(a, b PortRange) int { return int(a.First) - int(b.First) })
 	joined := runs[:0]
 	for _, r := range runs {
@@ -80,8 +80,8 @@ func (s PortSet) String() string {
 	return b.String()
 }
 
-// after is the position of the first run that ends at the port or beyond it.
-func (s PortSet) after(port int) int {
+// search is the position of the first run that ends at the port or beyond it.
+func (s PortSet) search(port int) int {
 	low, high := 0, len(s)
 	for low < high {
 		if mid := (low + high) / 2; int(s[mid].Last) < port {
@@ -95,7 +95,7 @@ func (s PortSet) after(port int) int {
 
 // Has reports whether the port is in the set.
 func (s PortSet) Has(port int) bool {
-	i := s.after(port)
+	i := s.search(port)
 	return i < len(s) && int(s[i].First) <= port
 }
 
@@ -105,7 +105,7 @@ func (s PortSet) With(port int) PortSet {
 		return s
 	}
 	run := PortRange{uint16(port), uint16(port)}
-	from := s.after(port - 1)
+	from := s.search(port - 1)
 	to := from
 	if to < len(s) && int(s[to].Last) == port-1 {
 		run.First = s[to].First
@@ -123,7 +123,7 @@ func (s PortSet) Plus(other PortSet) PortSet {
 	if len(s) == 0 || len(other) == 0 {
 		return slices.Concat(s, other)
 	}
-	return normal(slices.Concat(s, other))
+	return mergeRanges(slices.Concat(s, other))
 }
 
 // Without is the set without the port.
@@ -131,7 +131,7 @@ func (s PortSet) Without(port int) PortSet {
 	if !s.Has(port) {
 		return s
 	}
-	i := s.after(port)
+	i := s.search(port)
 	var rest PortSet
 	if r := s[i]; int(r.First) < port {
 		rest = append(rest, PortRange{r.First, uint16(port - 1)})
@@ -152,7 +152,7 @@ func (s PortSet) splice(from, to int, runs ...PortRange) PortSet {
 
 // NextFree is the lowest port of first..last that is not in the set, 0 if all are.
 func (s PortSet) NextFree(first, last int) int {
-	i := s.after(first)
+	i := s.search(first)
 	if i < len(s) && int(s[i].First) <= first {
 		first = int(s[i].Last) + 1
 	}
@@ -168,7 +168,7 @@ func (s PortSet) Count(first, last int) int {
 		return 0
 	}
 	n := 0
-	for i := s.after(first); i < len(s) && int(s[i].First) <= last; i++ {
+	for i := s.search(first); i < len(s) && int(s[i].First) <= last; i++ {
 		n += min(last, int(s[i].Last)) - max(first, int(s[i].First)) + 1
 	}
 	return n

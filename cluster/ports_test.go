@@ -63,7 +63,7 @@ func FuzzParsePorts(f *testing.F) {
 }
 
 // A set of runs behaves like a plain set of numbers.
-func TestPortSetIsASet(t *testing.T) {
+func TestPortSetMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var set PortSet
 		model := map[int]bool{}

@@ -82,7 +82,7 @@ type Amount struct {
 // String is the amount for people: "500 MHz of cpu".
 func (a Amount) String() string {
 	if a.Unit == "" {
-		return counted(a.Used, "allocation", "allocations")
+		return pluralize(a.Used, "allocation", "allocations")
 	}
 	return fmt.Sprintf("%d %s of %s", a.Used, a.Unit, a.Name)
 }
@@ -90,7 +90,7 @@ func (a Amount) String() string {
 // more describes an increase by n: "500 MHz more cpu".
 func (a Amount) more(n int) string {
 	if a.Unit == "" {
-		return counted(n, "more allocation", "more allocations")
+		return pluralize(n, "more allocation", "more allocations")
 	}
 	return fmt.Sprintf("%d %s more %s", n, a.Unit, a.Name)
 }
@@ -102,15 +102,15 @@ func (c Claim) Against(q *QuotaSpec) []Amount {
 		limit = *q.Limits[0].RegionLimit
 	}
 	return []Amount{
-		{"cpu", "MHz", c.CPU, bound(limit.CPU)},
-		{"memory", "MB", c.MemoryMB, bound(limit.MemoryMB)},
-		{"disk", "MB", c.DiskMB, bound(limit.DiskMB)},
-		{"instances", "", c.Instances, bound(limit.Instances)},
+		{"cpu", "MHz", c.CPU, effectiveLimit(limit.CPU)},
+		{"memory", "MB", c.MemoryMB, effectiveLimit(limit.MemoryMB)},
+		{"disk", "MB", c.DiskMB, effectiveLimit(limit.DiskMB)},
+		{"instances", "", c.Instances, effectiveLimit(limit.Instances)},
 	}
 }
 
-// bound is the most that a limit allows, -1 if it allows everything.
-func bound(limit *int) int {
+// effectiveLimit is the most that a limit allows, -1 if it allows everything.
+func effectiveLimit(limit *int) int {
 	switch {
 	case limit == nil || *limit == 0:
 		return -1

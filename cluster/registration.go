@@ -30,11 +30,11 @@ func (a *Allocation) registrations(n *Node, want func(i int) bool) []ServiceRegi
 	}
 	var all []ServiceRegistration
 	a.eachService(n, func(i int, s *Service, owner string, scope func() Scope) {
-		if !passes(registered, i) || !want(i) {
+		if !hasServiceBit(registered, i) || !want(i) {
 			return
 		}
 		if r := a.registration(s, owner, scope(), n); r.Address != "" {
-			r.Passing = passes(a.Passing, i)
+			r.Passing = hasServiceBit(a.Passing, i)
 			all = append(all, r)
 		}
 	})
@@ -49,19 +49,19 @@ func (a *Allocation) Registered() uint64 {
 		return 0
 	}
 	bits, next := a.Passing, len(group.Services)
-	bits |= run(0, next)
+	bits |= bitRange(0, next)
 	for i := range group.Tasks {
 		task := &group.Tasks[i]
 		if state := a.Task(task.Name); state != nil && state.State == TaskRunning {
-			bits |= run(next, len(task.Services))
+			bits |= bitRange(next, len(task.Services))
 		}
 		next += len(task.Services)
 	}
 	return bits
 }
 
-// run is n bits from the first on, as far as there are bits.
-func run(first, n int) uint64 { return (1<<n - 1) << first }
+// bitRange is n bits from the first on, as far as there are bits.
+func bitRange(first, n int) uint64 { return (1<<n - 1) << first }
 
 // Endpoints are all endpoints of the allocation on its node, those too whose checks do not pass; passing has a bit for each
 // service in the order of TaskGroup.AllServices. One whose address is no IP address is left out. None of an allocation that
@@ -79,7 +79,7 @@ func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
 			return
 		}
 		e := Endpoint{Alloc: a.ID, Namespace: r.Namespace, Service: r.ServiceName, Tags: r.Tags,
-			Address: address.Unmap(), Port: uint16(r.Port), Passing: passes(passing, i), Inner: a.inner(s, owner, names, n)}
+			Address: address.Unmap(), Port: uint16(r.Port), Passing: hasServiceBit(passing, i), Inner: a.innerAddr(s, owner, names, n)}
 		if AsksOutside(r.Tags) {
 			e.Outside = &Outside{Job: a.JobID(), Group: a.Group().Name, Age: a.Job.CreateIndex}
 			if ports, _ := a.portsFor(owner); !e.Inner.IsValid() {
@@ -101,19 +101,19 @@ func markSecondary(all []Endpoint) {
 	}
 	primary := map[string]netip.AddrPort{}
 	for i := range all {
-		name, at := lower(all[i].Service), all[i].within()
+		name, at := lowerASCII(all[i].Service), all[i].bridgeAddr()
 		if primary[name].Port() == 0 || at.Port() == 80 {
 			primary[name] = at
 		}
 	}
 	for i := range all {
-		at := all[i].within()
-		all[i].Secondary = at.Port() != 0 && at != primary[lower(all[i].Service)]
+		at := all[i].bridgeAddr()
+		all[i].Secondary = at.Port() != 0 && at != primary[lowerASCII(all[i].Service)]
 	}
 }
 
-// inner is where the service listens in the allocation's own network, zero if that has none. The port is 0 if it has none.
-func (a *Allocation) inner(s *Service, owner string, scope Scope, n *Node) netip.AddrPort {
+// innerAddr is where the service listens in the allocation's own network, zero if that has none. The port is 0 if it has none.
+func (a *Allocation) innerAddr(s *Service, owner string, scope Scope, n *Node) netip.AddrPort {
 	if s.Address != "" || !a.Group().OwnNetwork() {
 		return netip.AddrPort{}
 	}
@@ -125,8 +125,8 @@ func (a *Allocation) inner(s *Service, owner string, scope Scope, n *Node) netip
 	return netip.AddrPortFrom(address.Unmap(), uint16(port))
 }
 
-// passes reports whether the service of that number passes. Those beyond the bits never do.
-func passes(passing uint64, i int) bool { return i < 64 && passing&(1<<i) != 0 }
+// hasServiceBit reports whether the service of that number passes. Those beyond the bits never do.
+func hasServiceBit(passing uint64, i int) bool { return i < 64 && passing&(1<<i) != 0 }
 
 // eachService calls f for the services of the allocation's group and then of its tasks, with their numbers. The scope in which
 // names are interpolated is made when it is first asked for.

@@ -37,10 +37,10 @@ func (c Capacity) Lacking(want Capacity) string {
 
 // Schedulable is what the scheduler may hand out on the node: what it has less what is reserved.
 func (n *Node) Schedulable() Capacity {
-	has, kept := &n.NodeResources, &n.ReservedResources
+	has, reserved := &n.NodeResources, &n.ReservedResources
 	return Capacity{
-		CPU:      has.Cpu.CpuShares - kept.Cpu.CpuShares,
-		MemoryMB: has.Memory.MemoryMB - kept.Memory.MemoryMB,
-		DiskMB:   has.Disk.DiskMB - kept.Disk.DiskMB,
+		CPU:      has.Cpu.CpuShares - reserved.Cpu.CpuShares,
+		MemoryMB: has.Memory.MemoryMB - reserved.Memory.MemoryMB,
+		DiskMB:   has.Disk.DiskMB - reserved.Disk.DiskMB,
 	}
 }

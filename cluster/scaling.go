@@ -32,9 +32,9 @@ type ScalingLook struct {
 	Trouble   string             // what keeps the count from being right, "" if nothing does
 }
 
-// scalingTrouble is what has lately kept a group's count from being right, "" if it is over or the count was changed since. While it lasts there is an
+// scalingProblem is what has lately kept a group's count from being right, "" if it is over or the count was changed since. While it lasts there is an
 // event each hour.
-func scalingTrouble(events []ScalingEvent, now time.Time) string {
+func scalingProblem(events []ScalingEvent, now time.Time) string {
 	if len(events) > 0 && events[0].Error && events[0].Count == nil && now.Sub(time.Unix(0, events[0].Time)) < 61*time.Minute {
 		return events[0].Message
 	}

@@ -25,21 +25,21 @@ type AutoscalingConfig struct {
 // Check is an error of CodeInvalid if an address of the configuration is none.
 func (c *AutoscalingConfig) Check() error {
 	if c.Prometheus != "" {
-		if err := checkSetting(c.Prometheus); err != nil {
+		if err := checkConfigURL(c.Prometheus); err != nil {
 			return Errorf(CodeInvalid, "parse Prometheus address: %w", err)
 		}
 	}
 	for _, text := range c.URLs {
-		if err := checkSetting(text); err != nil {
+		if err := checkConfigURL(text); err != nil {
 			return Errorf(CodeInvalid, "parse allowed address: %w", err)
 		}
 	}
 	return nil
 }
 
-// checkSetting is an error if an address of the configuration is none, or would tell a password to all who may read the configuration.
-func checkSetting(text string) error {
-	u, err := parseAddress(text)
+// checkConfigURL is an error if an address of the configuration is none, or would tell a password to all who may read the configuration.
+func checkConfigURL(text string) error {
+	u, err := parseHTTPURL(text)
 	if err == nil && u.User != nil {
 		return Errorf(CodeInvalid, "it contains credentials, which anyone who can read this setting would see: use %s, and grant the servers access by IP address or through a proxy", WithoutSecrets(u))
 	}
@@ -54,21 +54,21 @@ func (c *AutoscalingConfig) May(check *ScalingCheck) error {
 	case check.Source != ScalingSourceURL:
 		return nil
 	}
-	wanted, err := parseAddress(check.Query)
+	wanted, err := parseHTTPURL(check.Query)
 	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(c.URLs, func(text string) bool {
-		allowed, err := parseAddress(text)
-		return err == nil && begins(wanted, allowed)
+		allowed, err := parseHTTPURL(text)
+		return err == nil && hasURLPrefix(wanted, allowed)
 	}) {
 		return nil
 	}
 	return Errorf(CodeForbidden, "an operator must allow the address: `cluster operator autoscaling set -allow %s`", WithoutSecrets(wanted))
 }
 
-// parseAddress reads the URL of a server.
-func parseAddress(text string) (*url.URL, error) {
+// parseHTTPURL reads the URL of a server.
+func parseHTTPURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Opaque != "" {
 		return nil, Errorf(CodeInvalid, "%s is not a valid URL: expected one such as http://queue.example:8080/length", quote(text))
@@ -76,17 +76,17 @@ func parseAddress(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// begins reports whether an address is the allowed one, or below it.
-func begins(wanted, allowed *url.URL) bool {
-	if wanted.Scheme != allowed.Scheme || !strings.EqualFold(serverOf(wanted), serverOf(allowed)) {
+// hasURLPrefix reports whether an address is the allowed one, or below it.
+func hasURLPrefix(wanted, allowed *url.URL) bool {
+	if wanted.Scheme != allowed.Scheme || !strings.EqualFold(urlHostPort(wanted), urlHostPort(allowed)) {
 		return false
 	}
 	below, top := path.Clean("/"+wanted.Path), path.Clean("/"+allowed.Path)
 	return top == "/" || below == top || strings.HasPrefix(below, top+"/")
 }
 
-// serverOf is where the server of an address is, with the port also where it is the usual one.
-func serverOf(u *url.URL) string {
+// urlHostPort is where the server of an address is, with the port also where it is the usual one.
+func urlHostPort(u *url.URL) string {
 	port := u.Port()
 	if port == "" {
 		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]

@@ -88,8 +88,8 @@ var (
 )
 
 const (
-	shortestScalingInterval = time.Second
-	maxScalingChecks        = 32
+	minScalingInterval = time.Second
+	maxScalingChecks   = 32
 )
 
 // Rules reads the policy. What it cannot read has no effect, and a problem says so, with its place in the policy. Nil if there is no check,
@@ -98,15 +98,15 @@ func (p *ScalingPolicy) Rules() (*ScalingRules, Problems) {
 	if p == nil || isEmptyBody(p.Policy) {
 		return nil, nil
 	}
-	var problems, odd Problems
-	b := &scalingBody{tree: p.Policy, problems: &problems, odd: &odd}
+	var problems, unexpected Problems
+	b := &policyBlock{tree: p.Policy, problems: &problems, unknown: &unexpected}
 	r := &ScalingRules{
 		Interval: b.duration("evaluation_interval", 10*time.Second), Cooldown: b.duration("cooldown", 5*time.Minute),
 		CooldownUp: b.duration("cooldown_on_scale_up", 0), DryRun: b.flag("dry_run"), Hours: b.hours(),
 	}
-	if r.Interval < shortestScalingInterval {
-		problems.add("evaluation_interval", "%s is too short: metrics are evaluated every %s", r.Interval, shortestScalingInterval)
-		r.Interval = shortestScalingInterval
+	if r.Interval < minScalingInterval {
+		problems.add("evaluation_interval", "%s is too short: metrics are evaluated every %s", r.Interval, minScalingInterval)
+		r.Interval = minScalingInterval
 	}
 	strict := b.strict("on_check_error", false)
 	b.skip("target") // which names the group itself
@@ -117,8 +117,8 @@ func (p *ScalingPolicy) Rules() (*ScalingRules, Problems) {
 		}
 		r.Checks = append(r.Checks, body.check(strict))
 	}
-	b.rest()
-	problems = append(problems, odd...)
+	b.reportUnknown()
+	problems = append(problems, unexpected...)
 	if len(r.Checks) == 0 {
 		problems.add("", `autoscaling requires a check, such as check "cpu" { query = "avg_cpu-allocated" strategy "target-value" { target = 70 } }`)
 		return nil, problems
@@ -134,10 +134,10 @@ func (j *Job) ScalingFaults() (texts []string) {
 		if g.Scaling == nil {
 			continue
 		}
-		if _, odd := g.Scaling.Rules(); len(odd) > 0 {
-			text := odd[0].Text
-			if odd[0].Path != "" {
-				text = string(odd[0].Path) + ": " + text
+		if _, unexpected := g.Scaling.Rules(); len(unexpected) > 0 {
+			text := unexpected[0].Text
+			if unexpected[0].Path != "" {
+				text = string(unexpected[0].Path) + ": " + text
 			}
 			texts = append(texts, fmt.Sprintf("the scaling policy of group %s has a problem: %s", quote(g.Name), text))
 		}
@@ -145,7 +145,7 @@ func (j *Job) ScalingFaults() (texts []string) {
 	return texts
 }
 
-func (b *scalingBody) check(strict bool) ScalingCheck {
+func (b *policyBlock) check(strict bool) ScalingCheck {
 	already := len(*b.problems)
 	c := ScalingCheck{Name: b.label, Source: b.text("source"), Query: b.text("query"), Together: b.text("group"), Strict: b.strict("on_error", strict), Hours: b.hours()}
 	var strategies []string
@@ -159,40 +159,40 @@ func (b *scalingBody) check(strict bool) ScalingCheck {
 	if c.Source == "" {
 		c.Source = ScalingSourceUse
 	}
-	standard := time.Minute
+	fallback := time.Minute
 	switch {
 	case c.Strategy.Name == ScaleFixed:
 		c.Source, c.Query = "", ""
 	case c.Source == ScalingSourceUse:
-		standard = 0
+		fallback = 0
 		if _, err := ParseUseQuery(c.Query); err != nil {
 			b.problems.add(b.at.Field("query"), "%v", err)
 		}
 	case c.Source == ScalingSourcePrometheus, c.Source == ScalingSourceURL:
-		b.wrong(c.Query == "", "query", "is missing: expected %s", map[string]string{ScalingSourcePrometheus: "a query that returns a single value", ScalingSourceURL: "a URL such as http://queue.example/length"}[c.Source])
+		b.errorIf(c.Query == "", "query", "is missing: expected %s", map[string]string{ScalingSourcePrometheus: "a query that returns a single value", ScalingSourceURL: "a URL such as http://queue.example/length"}[c.Source])
 	case c.Source == ScalingSourceIngress:
-		standard = 0
-		b.ofIngress(&c, len(*b.problems) == already)
+		fallback = 0
+		b.ingressCheck(&c, len(*b.problems) == already)
 	default:
 		b.problems.add(b.at.Field("source"), "unknown source %s: expected %s%s", quote(c.Source), oneOf(scalingSources), didYouMean(c.Source, scalingSources))
 	}
-	c.Window = b.duration("query_window", standard)
+	c.Window = b.duration("query_window", fallback)
 	b.skip("query_window_offset", "query_instant")
 	if found := (*b.problems)[already:]; len(found) > 0 {
 		c.Fault = found[0].Text
 	}
-	b.rest()
+	b.reportUnknown()
 	return c
 }
 
-// ofIngress reads a check whose figure is a total that the instances share: the strategy for an average comes to the same as the one for a total. Read is
+// ingressCheck reads a check whose figure is a total that the instances share: the strategy for an average comes to the same as the one for a total. Read is
 // whether the strategy could be read.
-func (b *scalingBody) ofIngress(c *ScalingCheck, read bool) {
+func (b *policyBlock) ingressCheck(c *ScalingCheck, read bool) {
 	known := []string{AskedRequests, AskedOpen}
-	b.wrong(!slices.Contains(known, c.Query), "query", `must be "requests" (per second) or "open" (requests in flight), got %s%s`, quote(c.Query), didYouMean(c.Query, known))
+	b.errorIf(!slices.Contains(known, c.Query), "query", `must be "requests" (per second) or "open" (requests in flight), got %s%s`, quote(c.Query), didYouMean(c.Query, known))
 	switch s := &c.Strategy; s.Name {
 	case ScaleToTarget, ScalePerInstance:
-		b.wrong(read && s.Target == 0, "target", "must be greater than 0: it is the load per allocation")
+		b.errorIf(read && s.Target == 0, "target", "must be greater than 0: it is the load per allocation")
 		s.Name = ScalePerInstance
 	case "":
 	default:
@@ -200,38 +200,38 @@ func (b *scalingBody) ofIngress(c *ScalingCheck, read bool) {
 	}
 }
 
-func (b *scalingBody) strategy() ScalingStrategy {
+func (b *policyBlock) strategy() ScalingStrategy {
 	s := ScalingStrategy{Name: b.label, Tolerance: 0.01}
 	switch s.Name {
 	case ScaleToTarget, ScalePerInstance:
 		target := b.number("target")
-		b.wrong(target == nil, "target", "is required by this strategy")
+		b.errorIf(target == nil, "target", "is required by this strategy")
 		if target != nil {
 			s.Target = *target
-			b.wrong(*target < 0 || *target == 0 && s.Name == ScalePerInstance, "target", "must be greater than 0, got %g", *target)
+			b.errorIf(*target < 0 || *target == 0 && s.Name == ScalePerInstance, "target", "must be greater than 0, got %g", *target)
 		}
 		if tolerance := b.number("threshold"); tolerance != nil {
 			s.Tolerance = *tolerance
-			b.wrong(*tolerance < 0 || *tolerance >= 1, "threshold", "is a fraction of the target: expected 0 to 1, got %g", *tolerance)
+			b.errorIf(*tolerance < 0 || *tolerance >= 1, "threshold", "is a fraction of the target: expected 0 to 1, got %g", *tolerance)
 		}
 	case ScaleFixed:
 		value := b.number("value")
-		b.wrong(value == nil, "value", "is required: the strategy needs an allocation count")
+		b.errorIf(value == nil, "value", "is required: the strategy needs an allocation count")
 		if value != nil {
 			s.Value = *value
 		}
 	case ScaleByThreshold:
 		s.Lower, s.Upper = b.number("lower_bound"), b.number("upper_bound")
 		s.Delta, s.Percentage, s.Absolute = b.number("delta"), b.number("percentage"), b.number("value")
-		b.wrong(s.Lower == nil && s.Upper == nil, "lower_bound", "or upper_bound is required")
-		b.wrong(s.Lower != nil && s.Upper != nil && *s.Lower > *s.Upper, "upper_bound", "must not be less than lower_bound")
+		b.errorIf(s.Lower == nil && s.Upper == nil, "lower_bound", "or upper_bound is required")
+		b.errorIf(s.Lower != nil && s.Upper != nil && *s.Lower > *s.Upper, "upper_bound", "must not be less than lower_bound")
 		steps := 0
 		for _, step := range []*float64{s.Delta, s.Percentage, s.Absolute} {
 			if step != nil {
 				steps++
 			}
 		}
-		b.wrong(steps != 1, "delta", "or percentage or value sets the change: expected exactly one of them, got %d", steps)
+		b.errorIf(steps != 1, "delta", "or percentage or value sets the change: expected exactly one of them, got %d", steps)
 		s.Trigger = 5
 		if n := b.number("within_bounds_trigger"); n != nil {
 			s.Trigger = int(min(max(*n, 1), 1000))
@@ -241,18 +241,18 @@ func (b *scalingBody) strategy() ScalingStrategy {
 		b.problems.add(b.at, "unknown strategy %s: expected %s%s", quote(s.Name), oneOf(scalingStrategies), didYouMean(s.Name, scalingStrategies))
 		return s
 	}
-	s.MaxUp, s.MaxDown = b.most("max_scale_up"), b.most("max_scale_down")
-	b.rest()
+	s.MaxUp, s.MaxDown = b.stepLimit("max_scale_up"), b.stepLimit("max_scale_down")
+	b.reportUnknown()
 	return s
 }
 
-// most is a bound on a change, 0 for none.
-func (b *scalingBody) most(key string) int {
+// stepLimit is a bound on a change, 0 for none.
+func (b *policyBlock) stepLimit(key string) int {
 	n := b.number(key)
 	if n == nil {
 		return 0
 	}
-	b.wrong(*n < 1, key, "is an allocation count: expected 1 or more, got %g", *n)
+	b.errorIf(*n < 1, key, "is an allocation count: expected 1 or more, got %g", *n)
 	return int(min(max(*n, 0), MaxCount))
 }
 
@@ -302,19 +302,19 @@ func (h *ScalingHours) Open(now time.Time) bool {
 		return !h.start.Last(now.Add(-h.length), now).IsZero()
 	}
 	const longest = 366 * 24 * time.Hour
-	began := h.start.Last(now.Add(-longest), now)
-	return !began.IsZero() && h.end.Next(began).After(now)
+	start := h.start.Last(now.Add(-longest), now)
+	return !start.IsZero() && h.end.Next(start).After(now)
 }
 
 // hours reads the schedule block of a policy or a check; nil if there is none. One that cannot be read never opens.
-func (b *scalingBody) hours() *ScalingHours {
+func (b *policyBlock) hours() *ScalingHours {
 	blocks := b.blocks("schedule")
 	if len(blocks) == 0 {
 		return nil
 	}
 	s := blocks[0]
 	zone, start, end, length := s.text("time_zone"), s.text("start"), s.text("end"), s.duration("duration", 0)
-	s.rest()
+	s.reportUnknown()
 	read := func(key, text string) *Schedule {
 		cron, err := (&PeriodicConfig{Spec: text, TimeZone: zone}).Schedule()
 		if err != nil {
@@ -335,58 +335,58 @@ func (b *scalingBody) hours() *ScalingHours {
 	return h
 }
 
-// scalingBody reads a block of a policy, which may hold anything, and notes what of it nobody has asked for.
-type scalingBody struct {
+// policyBlock reads a block of a policy, which may hold anything, and notes what of it nobody has asked for.
+type policyBlock struct {
 	label    string
 	at       Path
 	tree     map[string]any
-	asked    []string
+	known    []string
 	problems *Problems // what cannot be read
-	odd      *Problems // what nobody reads
+	unknown  *Problems // what nobody reads
 }
 
-// inside is a block of this one.
-func (b *scalingBody) inside(at Path, label string, tree map[string]any) *scalingBody {
-	return &scalingBody{label: label, at: at, tree: tree, problems: b.problems, odd: b.odd}
+// child is a block of this one.
+func (b *policyBlock) child(at Path, label string, tree map[string]any) *policyBlock {
+	return &policyBlock{label: label, at: at, tree: tree, problems: b.problems, unknown: b.unknown}
 }
 
-func (b *scalingBody) value(key string) any {
+func (b *policyBlock) value(key string) any {
 	b.skip(key)
 	return b.tree[key]
 }
 
 // skip says that the keys are known.
-func (b *scalingBody) skip(keys ...string) { b.asked = append(b.asked, keys...) }
+func (b *policyBlock) skip(keys ...string) { b.known = append(b.known, keys...) }
 
-// rest names what is not known. That alone does not keep the others from having their effect.
-func (b *scalingBody) rest() {
+// reportUnknown names what is not known. That alone does not keep the others from having their effect.
+func (b *policyBlock) reportUnknown() {
 	for _, key := range slices.Sorted(maps.Keys(b.tree)) {
-		if !slices.Contains(b.asked, key) && b.tree[key] != nil {
-			known := slices.Compact(slices.Sorted(slices.Values(b.asked)))
-			b.odd.add(b.at, "unknown key %s has no effect: valid keys are %s%s", quote(key), strings.Join(known, ", "), didYouMean(key, known))
+		if !slices.Contains(b.known, key) && b.tree[key] != nil {
+			known := slices.Compact(slices.Sorted(slices.Values(b.known)))
+			b.unknown.add(b.at, "unknown key %s has no effect: valid keys are %s%s", quote(key), strings.Join(known, ", "), didYouMean(key, known))
 		}
 	}
 }
 
-func (b *scalingBody) wrong(wrong bool, key, format string, args ...any) {
-	if wrong {
+func (b *policyBlock) errorIf(invalid bool, key, format string, args ...any) {
+	if invalid {
 		b.problems.add(b.at.Field(key), "%s", key+" "+fmt.Sprintf(format, args...))
 	}
 }
 
 // text is an argument as text, "" if it is not there.
-func (b *scalingBody) text(key string) string {
+func (b *policyBlock) text(key string) string {
 	switch v := b.value(key).(type) {
 	case nil:
 	case string:
 		return v
 	default:
-		b.wrong(true, key, "must be a string")
+		b.errorIf(true, key, "must be a string")
 	}
 	return ""
 }
 
-func (b *scalingBody) flag(key string) bool {
+func (b *policyBlock) flag(key string) bool {
 	switch v := b.value(key).(type) {
 	case nil:
 	case bool:
@@ -395,15 +395,15 @@ func (b *scalingBody) flag(key string) bool {
 		if yes, err := strconv.ParseBool(v); err == nil {
 			return yes
 		}
-		b.wrong(true, key, "must be true or false, got %s", quote(v))
+		b.errorIf(true, key, "must be true or false, got %s", quote(v))
 	default:
-		b.wrong(true, key, "must be true or false")
+		b.errorIf(true, key, "must be true or false")
 	}
 	return false
 }
 
 // number is an argument as a number, nil if it is none.
-func (b *scalingBody) number(key string) *float64 {
+func (b *policyBlock) number(key string) *float64 {
 	n, ok := 0.0, false
 	switch v := b.value(key).(type) {
 	case nil:
@@ -422,70 +422,70 @@ func (b *scalingBody) number(key string) *float64 {
 		n, ok = f, err == nil
 	}
 	if !ok || math.IsNaN(n) || math.IsInf(n, 0) {
-		b.wrong(true, key, "must be a number")
+		b.errorIf(true, key, "must be a number")
 		return nil
 	}
 	return &n
 }
 
-func (b *scalingBody) duration(key string, standard time.Duration) time.Duration {
+func (b *policyBlock) duration(key string, fallback time.Duration) time.Duration {
 	value := b.value(key)
 	if value == nil {
-		return standard
+		return fallback
 	}
 	if text, ok := value.(string); ok {
 		d, err := time.ParseDuration(text)
 		if err == nil && d >= 0 {
 			return d
 		}
-		b.wrong(true, key, `must be a duration such as "30s", got %s: using %s`, quote(text), standard)
-		return standard
+		b.errorIf(true, key, `must be a duration such as "30s", got %s: using %s`, quote(text), fallback)
+		return fallback
 	}
 	if n := b.number(key); n != nil && *n >= 0 && *n < math.MaxInt64 {
 		return time.Duration(*n)
 	}
-	return standard
+	return fallback
 }
 
 // strict reads what becomes of a check's error.
-func (b *scalingBody) strict(key string, standard bool) bool {
+func (b *policyBlock) strict(key string, fallback bool) bool {
 	switch text := b.text(key); text {
 	case "":
-		return standard
+		return fallback
 	case "fail", "ignore":
 		return text == "fail"
 	default:
-		b.wrong(true, key, `must be "fail" or "ignore", got %s`, quote(text))
-		return standard
+		b.errorIf(true, key, `must be "fail" or "ignore", got %s`, quote(text))
+		return fallback
 	}
 }
 
 // blocks are those of a name without labels.
-func (b *scalingBody) blocks(name string) (found []*scalingBody) {
-	for _, tree := range objects(b.value(name)) {
-		found = append(found, b.inside(b.at.Field(name), "", tree))
+func (b *policyBlock) blocks(name string) (found []*policyBlock) {
+	for _, tree := range jsonObjects(b.value(name)) {
+		found = append(found, b.child(b.at.Field(name), "", tree))
 	}
 	return found
 }
 
 // labelled are the blocks of a name, by label: what a job file has is [{"LABEL": [{…}]}] then, and people write {"LABEL": {…}} into JSON.
-func (b *scalingBody) labelled(name string) (found []*scalingBody) {
-	for _, tree := range objects(b.value(name)) {
+func (b *policyBlock) labelled(name string) (found []*policyBlock) {
+	for _, tree := range jsonObjects(b.value(name)) {
 		if _, bare := tree["strategy"]; bare && name == "check" { // without a label
-			found = append(found, b.inside(b.at.Field(name), "", tree))
+			found = append(found, b.child(b.at.Field(name), "", tree))
 			continue
 		}
 		for _, label := range slices.Sorted(maps.Keys(tree)) {
-			for _, inner := range objects(tree[label]) {
-				found = append(found, b.inside(b.at.Label(name, label), label, inner))
+			for _, inner := range jsonObjects(tree[label]) {
+				found = append(found, b.child(b.at.Label(name, label), label, inner))
 			}
 		}
 	}
 	return found
 }
 
-// objects are the objects of a list, or the one that is not in a list.
-func objects(value any) (found []map[string]any) {
+// jsonObjects are the objects of a list, or the one that is not in a list.
+func jsonObjects(value any) (found []map[string]any) {
 	switch v := value.(type) {
 	case map[string]any:
 		return []map[string]any{v}

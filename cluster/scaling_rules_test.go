@@ -18,8 +18,8 @@ func readPolicy(t testing.TB, text string) *cluster.ScalingPolicy {
 	return p
 }
 
-// TestWhatAPolicyGetsWrongIsNamed: with what there is, and without taking the rest of it away.
-func TestWhatAPolicyGetsWrongIsNamed(t *testing.T) {
+// TestScalingPolicyProblems: with what there is, and without taking the rest of it away.
+func TestScalingPolicyProblems(t *testing.T) {
 	for policy, want := range map[string]string{
 		`{}`:                 "",
 		`{"cooldown": "1m"}`: "requires a check",
@@ -52,7 +52,7 @@ func TestWhatAPolicyGetsWrongIsNamed(t *testing.T) {
 	}
 }
 
-func TestHoursOfAPolicy(t *testing.T) {
+func TestScalingSchedule(t *testing.T) {
 	rules, problems := readPolicy(t, `{"check": {
 		"day": {"schedule": {"start": "0 9 * * MON-FRI", "end": "0 17 * * *", "time_zone": "Europe/Berlin"}, "strategy": {"fixed-value": {"value": 3}}},
 		"night": {"schedule": {"start": "0 22 * * *", "duration": "8h"}, "strategy": {"fixed-value": {"value": 3}}}}}`).Rules()
@@ -79,8 +79,8 @@ func TestHoursOfAPolicy(t *testing.T) {
 	}
 }
 
-// TestWhomAJobMayHaveAsked: what an operator has allowed and what is below it, and nothing that only looks like it.
-func TestWhomAJobMayHaveAsked(t *testing.T) {
+// TestAutoscalingURLAllowList: what an operator has allowed and what is below it, and nothing that only looks like it.
+func TestAutoscalingURLAllowList(t *testing.T) {
 	config := cluster.AutoscalingConfig{URLs: []string{"http://queue.example:8080/stats", "https://other.example"}}
 	for url, allowed := range map[string]bool{
 		"http://queue.example:8080/stats": true, "http://queue.example:8080/stats/a?b=c#d": true, "http://QUEUE.example:8080/stats/": true,

@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestCountsKeepWithinTheScalingBlock(t *testing.T) {
+func TestCountMustBeWithinScalingLimits(t *testing.T) {
 	bounded := &cluster.ScalingPolicy{Min: new(int64(2)), Max: new(int64(4))}
 	for _, c := range []struct {
 		scaling *cluster.ScalingPolicy

@@ -50,14 +50,14 @@ func (p *PeriodicConfig) Schedule() (*Schedule, error) {
 	return s, nil
 }
 
-// hours are the times between which a task runs.
-type hours struct {
+// taskWindow are the times between which a task runs.
+type taskWindow struct {
 	starts *Schedule
 	end    time.Duration // after midnight, by clocks there
 }
 
-// hours reads the expressions. The error says what is wrong with them.
-func (s *TaskSchedule) hours() (*hours, error) {
+// window reads the expressions. The error says what is wrong with them.
+func (s *TaskSchedule) window() (*taskWindow, error) {
 	if s.Cron == nil || s.Cron.Start == "" || s.Cron.End == "" {
 		return nil, Errorf(CodeInvalid, `read schedule: expected cron { start = "0 9 * * MON-FRI", end = "30 17" }`)
 	}
@@ -70,7 +70,7 @@ func (s *TaskSchedule) hours() (*hours, error) {
 		minute, err := strconv.Atoi(fields[0])
 		hour, err2 := strconv.Atoi(fields[1])
 		if err == nil && err2 == nil && minute >= 0 && minute < 60 && hour >= 0 && hour < 24 {
-			return &hours{starts, time.Duration(hour)*time.Hour + time.Duration(minute)*time.Minute}, nil
+			return &taskWindow{starts, time.Duration(hour)*time.Hour + time.Duration(minute)*time.Minute}, nil
 		}
 	}
 	return nil, Errorf(CodeInvalid, `read end %s: expected the minute and the hour, such as "30 17"`, quote(s.Cron.End))
@@ -78,12 +78,12 @@ func (s *TaskSchedule) hours() (*hours, error) {
 
 // Open reports whether the task is to run at a moment, and when that changes; zero: it does not. A schedule that cannot be read is always open.
 func (s *TaskSchedule) Open(now time.Time) (open bool, until time.Time) {
-	h, err := s.hours()
+	h, err := s.window()
 	if err != nil {
 		return true, time.Time{}
 	}
-	if began := h.starts.Last(now.Add(-49*time.Hour), now); !began.IsZero() { // a day has up to 25 hours
-		if ends := h.endOf(began); ends.After(now) {
+	if start := h.starts.Last(now.Add(-49*time.Hour), now); !start.IsZero() { // a day has up to 25 hours
+		if ends := h.endOf(start); ends.After(now) {
 			return true, ends
 		}
 	}
@@ -91,8 +91,8 @@ func (s *TaskSchedule) Open(now time.Time) (open bool, until time.Time) {
 }
 
 // endOf is when what began at a moment ends.
-func (h *hours) endOf(began time.Time) time.Time {
-	wall := wallOf(began.In(h.starts.zone))
+func (h *taskWindow) endOf(start time.Time) time.Time {
+	wall := wallOf(start.In(h.starts.zone))
 	end := wall.Truncate(24 * time.Hour).Add(h.end)
 	if !end.After(wall) {
 		end = end.Add(24 * time.Hour)
@@ -123,7 +123,7 @@ func parseCron(text string) (*cronexpr.Expression, error) {
 		days = min(len(fields), 7) - 2
 	}
 	for i, field := range fields {
-		plain, err := plainRanges(field, i == days)
+		plain, err := normalizeRanges(field, i == days)
 		if err != nil {
 			return nil, Errorf(CodeInvalid, "read cron expression %s: %w", quote(text), err)
 		}
@@ -139,8 +139,8 @@ func parseCron(text string) (*cronexpr.Expression, error) {
 	return cron, nil
 }
 
-// cronSurplus reports whether the expression says more than is read of it: 7 fields, or one word.
-func cronSurplus(text string) bool {
+// cronHasExtraFields reports whether the expression says more than is read of it: 7 fields, or one word.
+func cronHasExtraFields(text string) bool {
 	fields := strings.Fields(text)
 	return len(fields) > 7 || len(fields) > 1 && strings.HasPrefix(fields[0], "@")
 }
@@ -151,9 +151,9 @@ var cronNames = map[string]int{
 	"sun": 0, "mon": 1, "tue": 2, "wed": 3, "thu": 4, "fri": 5, "sat": 6,
 }
 
-// plainRanges rewrites what the library reads wrongly: a range of days that ends with Sunday (it would lose it) or has one day alone, and
+// normalizeRanges rewrites what the library reads wrongly: a range of days that ends with Sunday (it would lose it) or has one day alone, and
 // refuses a range that ends before it begins (it would be empty, and the next slot be looked for without end).
-func plainRanges(field string, days bool) (string, error) {
+func normalizeRanges(field string, days bool) (string, error) {
 	parts := strings.Split(field, ",")
 	for i, part := range parts {
 		from, to, ok := strings.Cut(part, "-")
@@ -216,17 +216,17 @@ func (s *Schedule) Next(after time.Time) time.Time {
 
 // Last is the last slot that is after one moment and not after the other, zero if there is none.
 func (s *Schedule) Last(after, until time.Time) time.Time {
-	come := func(next time.Time) bool { return !next.IsZero() && !next.After(until) }
+	isDue := func(next time.Time) bool { return !next.IsZero() && !next.After(until) }
 	slot := s.Next(after)
-	if !come(slot) {
+	if !isDue(slot) {
 		return time.Time{}
 	}
-	if !come(s.Next(slot)) {
+	if !isDue(s.Next(slot)) {
 		return slot
 	}
 	low, high := slot.Unix(), until.Unix() // a slot that has come follows low, none follows high
 	for high-low > 1 {
-		if middle := low + (high-low)/2; come(s.Next(time.Unix(middle, 0))) {
+		if middle := low + (high-low)/2; isDue(s.Next(time.Unix(middle, 0))) {
 			low = middle
 		} else {
 			high = middle
@@ -242,9 +242,9 @@ func (s *Schedule) Last(after, until time.Time) time.Time {
 func (s *Schedule) wallAt(at time.Time) time.Time {
 	at = time.Unix(at.Unix(), 0).In(s.zone)
 	wall := wallOf(at)
-	if began, _ := at.ZoneBounds(); !began.IsZero() {
-		_, before := began.Add(-time.Second).Zone()
-		again := time.Unix(began.Unix()+int64(before), 0).UTC() // the first local time that comes only after the change
+	if start, _ := at.ZoneBounds(); !start.IsZero() {
+		_, before := start.Add(-time.Second).Zone()
+		again := time.Unix(start.Unix()+int64(before), 0).UTC() // the first local time that comes only after the change
 		if wall.Before(again) {
 			wall = again.Add(-time.Second)
 		}
@@ -255,19 +255,19 @@ func (s *Schedule) wallAt(at time.Time) time.Time {
 // moment is the one at which a local time comes, as the comment of Schedule has it.
 func (s *Schedule) moment(wall time.Time) time.Time {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, s.zone)
-	began, ends := t.ZoneBounds()
+	start, ends := t.ZoneBounds()
 	shown := wallOf(t)
 	switch {
 	case shown.After(wall): // it does not come, and t is after the change
-		return began
+		return start
 	case shown.Before(wall): // … before
 		return ends
-	case began.IsZero():
+	case start.IsZero():
 		return t
 	}
 	_, offset := t.Zone()
-	_, before := began.Add(-time.Second).Zone()
-	if first := t.Add(time.Duration(offset-before) * time.Second); before > offset && first.Before(began) {
+	_, before := start.Add(-time.Second).Zone()
+	if first := t.Add(time.Duration(offset-before) * time.Second); before > offset && first.Before(start) {
 		return first
 	}
 	return t

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestSlotsOfSchedules(t *testing.T) {
+func TestScheduleSlots(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		zone  string
@@ -67,7 +67,7 @@ func TestSlotsOfSchedules(t *testing.T) {
 	}
 }
 
-func TestSchedulesThatAreRefused(t *testing.T) {
+func TestInvalidSchedules(t *testing.T) {
 	for _, c := range []struct {
 		p    PeriodicConfig
 		want string
@@ -117,7 +117,7 @@ func slotsBetween(from, to time.Time, minutes, hours map[int]bool) []int64 {
 	return slices.Sorted(maps.Keys(found))
 }
 
-func TestSlotsAroundChangesOfTheClock(t *testing.T) {
+func TestScheduleAcrossDaylightSavingTime(t *testing.T) {
 	zones := []string{"UTC", "Europe/Berlin", "America/New_York", "America/Sao_Paulo", "Australia/Lord_Howe", "Pacific/Apia", "Antarctica/Troll",
 		"Africa/Casablanca", "Asia/Kathmandu", "Asia/Pyongyang", "America/Caracas", "Europe/Dublin"}
 	rapid.Check(t, func(t *rapid.T) {
@@ -165,12 +165,12 @@ func TestSlotsAroundChangesOfTheClock(t *testing.T) {
 }
 
 func list(set map[int]bool) string {
-	var words []string
+	var parts []string
 	for n := range maps.Keys(set) {
-		words = append(words, fmt.Sprint(n))
+		parts = append(parts, fmt.Sprint(n))
 	}
-	slices.Sort(words)
-	return strings.Join(words, ",")
+	slices.Sort(parts)
+	return strings.Join(parts, ",")
 }
 
 // Whatever the text is, it is read or refused at once, and its slots ascend.
@@ -202,7 +202,7 @@ func FuzzSchedule(f *testing.F) {
 	})
 }
 
-func TestSchedulesOfTasks(t *testing.T) {
+func TestTaskSchedule(t *testing.T) {
 	for _, c := range []struct{ start, end, zone, now, want string }{
 		{"0 9 * * *", "30 17", "", "2026-05-01T08:59:59Z", "closed until 2026-05-01T09:00:00Z"},
 		{"0 9 * * *", "30 17", "", "2026-05-01T09:00:00Z", "open until 2026-05-01T17:30:00Z"},
@@ -220,7 +220,7 @@ func TestSchedulesOfTasks(t *testing.T) {
 	} {
 		s := &TaskSchedule{Cron: &TaskScheduleCron{Start: c.start, End: c.end, Timezone: c.zone}}
 		if c.now == "" {
-			if _, err := s.hours(); err == nil || !strings.Contains(err.Error(), c.want) {
+			if _, err := s.window(); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%+v: %v, want %q", c, err, c.want)
 			}
 			continue

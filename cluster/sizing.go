@@ -18,16 +18,16 @@ type SizingRules struct {
 const (
 	sizeByPercentile = "app-sizing-percentile"
 	sizeByAverage    = "app-sizing-avg"
-	sizeByMost       = "app-sizing-max"
+	sizeByMax        = "app-sizing-max"
 )
 
-var sizingStrategies = []string{sizeByPercentile, sizeByAverage, sizeByMost}
+var sizingStrategies = []string{sizeByPercentile, sizeByAverage, sizeByMax}
 
 // Rules reads the policy. What it cannot read has no effect, and a problem says so. Without a check the largest use counts.
 func (p *TaskScalingPolicy) Rules() (*SizingRules, Problems) {
-	var problems, odd Problems
-	b := &scalingBody{tree: p.Policy, problems: &problems, odd: &odd}
-	r := &SizingRules{Interval: max(b.duration("evaluation_interval", time.Minute), shortestScalingInterval)}
+	var problems, unexpected Problems
+	b := &policyBlock{tree: p.Policy, problems: &problems, unknown: &unexpected}
+	r := &SizingRules{Interval: max(b.duration("evaluation_interval", time.Minute), minScalingInterval)}
 	b.skip("cooldown", "target")
 	for _, check := range b.labelled("check") {
 		check.skip("source", "query", "query_window", "group")
@@ -38,25 +38,25 @@ func (p *TaskScalingPolicy) Rules() (*SizingRules, Problems) {
 				if n := s.number("percentile"); n != nil {
 					part = *n
 				}
-				s.wrong(part <= 0 || part > 100, "percentile", "must be greater than 0 and at most 100")
+				s.errorIf(part <= 0 || part > 100, "percentile", "must be greater than 0 and at most 100")
 				r.Parts = append(r.Parts, min(max(part, 1), 100)/100)
 			case sizeByAverage:
 				r.Parts = append(r.Parts, -1)
-			case sizeByMost:
+			case sizeByMax:
 				r.Parts = append(r.Parts, 1)
 			default:
 				s.problems.add(s.at, "strategy %s cannot be used for task sizing: expected %s%s", quote(s.label), oneOf(sizingStrategies), didYouMean(s.label, sizingStrategies))
 				continue
 			}
-			s.rest()
+			s.reportUnknown()
 		}
-		check.rest()
+		check.reportUnknown()
 	}
-	b.rest()
+	b.reportUnknown()
 	if len(r.Parts) == 0 {
 		r.Parts = []float64{1}
 	}
-	return r, append(problems, odd...)
+	return r, append(problems, unexpected...)
 }
 
 // Sizes reports whether the cluster is to find out what the task should reserve.

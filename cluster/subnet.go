@@ -55,13 +55,13 @@ func (r AddressRange) String() string {
 
 // Sizes of subnets, in bits of their prefixes. Small ranges and many nodes make those of IPv4 smaller.
 const (
-	usualSubnet    = 24
+	defaultSubnet  = 24
 	smallestSubnet = 28
 	ipv6Subnet     = 64
 )
 
-// elsewhere are the addresses that a range may be of: private ones, and those that no host of the internet has.
-var elsewhere = []netip.Prefix{
+// privateRanges are the addresses that a range may be of: private ones, and those that no host of the internet has.
+var privateRanges = []netip.Prefix{
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"),
 	netip.MustParsePrefix("100.64.0.0/10"), netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fc00::/7"),
 }
@@ -81,7 +81,7 @@ func (r AddressRange) Check() error {
 			return Errorf(CodeInvalid, "address range %s has host bits set: use %s", p, p.Masked())
 		case p.Bits() > longest:
 			return Errorf(CodeInvalid, "address range %s is too small for two nodes: use a /%d or larger", p, longest)
-		case !slices.ContainsFunc(elsewhere, func(all netip.Prefix) bool { return all.Bits() <= p.Bits() && all.Contains(p.Addr()) }):
+		case !slices.ContainsFunc(privateRanges, func(all netip.Prefix) bool { return all.Bits() <= p.Bits() && all.Contains(p.Addr()) }):
 			return Errorf(CodeInvalid, "address range %s is not private: use a private range, such as 10.200.0.0/16 or fd12:3456:789a::/48", p)
 		}
 	}
@@ -114,23 +114,23 @@ func ChooseRange(seed [32]byte, routes []netip.Prefix) (AddressRange, error) {
 // AttributeRoutes is the attribute of nodes with what their machines reach in the networks that a range is chosen from: see TellRoutes. Most have none.
 const AttributeRoutes = "unique.cluster.routes"
 
-// choice are the networks that ChooseRange chooses from.
-var choice = []netip.Prefix{netip.MustParsePrefix("10.128.0.0/9"), netip.MustParsePrefix("172.16.0.0/16"), netip.MustParsePrefix("198.18.0.0/15")}
+// candidateRanges are the networks that ChooseRange chooses from.
+var candidateRanges = []netip.Prefix{netip.MustParsePrefix("10.128.0.0/9"), netip.MustParsePrefix("172.16.0.0/16"), netip.MustParsePrefix("198.18.0.0/15")}
 
 // TellRoutes is what a node says of its machine's routes, "" if none of them is in the way of a range. It has no more of each than what a range could be,
 // so that it hardly ever changes.
 func TellRoutes(routes []netip.Prefix) string {
-	var told []string
+	var prefixes []string
 	for _, r := range routes {
-		if LeadsEverywhere(r) || !slices.ContainsFunc(choice, r.Overlaps) {
+		if LeadsEverywhere(r) || !slices.ContainsFunc(candidateRanges, r.Overlaps) {
 			continue
 		}
-		if text := netip.PrefixFrom(r.Addr(), min(r.Bits(), 16)).Masked().String(); !slices.Contains(told, text) {
-			told = append(told, text)
+		if text := netip.PrefixFrom(r.Addr(), min(r.Bits(), 16)).Masked().String(); !slices.Contains(prefixes, text) {
+			prefixes = append(prefixes, text)
 		}
 	}
-	slices.Sort(told)
-	return strings.Join(told, ",")
+	slices.Sort(prefixes)
+	return strings.Join(prefixes, ",")
 }
 
 // Routes are what the node's machine reaches in the networks that a range is chosen from, as it told them. Older nodes tell none.
@@ -162,7 +162,7 @@ func (r AddressRange) Give(node ID, have Subnet, known map[ID]Subnet, used map[I
 	}
 	maps.Copy(taken, known)
 	delete(taken, node)
-	if r.holds(have) {
+	if r.contains(have) {
 		keeps := true
 		for other, subnet := range known {
 			if other == node || !subnet.Overlaps(have.AddressRange) {
@@ -179,7 +179,7 @@ func (r AddressRange) Give(node ID, have Subnet, known map[ID]Subnet, used map[I
 		}
 		clear(changed)
 	}
-	given, err = r.free(slices.Collect(maps.Values(taken)), nodes)
+	given, err = r.allocate(slices.Collect(maps.Values(taken)), nodes)
 	if err != nil {
 		return Subnet{}, nil, err
 	}
@@ -189,10 +189,10 @@ func (r AddressRange) Give(node ID, have Subnet, known map[ID]Subnet, used map[I
 }
 
 // Valid reports whether the subnet is a part of its range, and that one that a cluster may have. What nodes say of themselves is not sure to be.
-func (s Subnet) Valid() bool { return s.Range.Check() == nil && s.Range.holds(s) }
+func (s Subnet) Valid() bool { return s.Range.Check() == nil && s.Range.contains(s) }
 
-// holds reports whether the subnet is one of the range.
-func (r AddressRange) holds(s Subnet) bool {
+// contains reports whether the subnet is one of the range.
+func (r AddressRange) contains(s Subnet) bool {
 	if s.Range != r || s.IPv4.IsValid() != r.IPv4.IsValid() || s.IPv6.IsValid() != r.IPv6.IsValid() {
 		return false
 	}
@@ -202,8 +202,8 @@ func (r AddressRange) holds(s Subnet) bool {
 	return within(r.IPv4, s.IPv4, smallestSubnet) && within(r.IPv6, s.IPv6, ipv6Subnet)
 }
 
-// free is the lowest part that nobody has: of a size that leaves room for twice as many nodes as there are, smaller when there is none.
-func (r AddressRange) free(taken []Subnet, nodes int) (Subnet, error) {
+// allocate is the lowest part that nobody has: of a size that leaves room for twice as many nodes as there are, smaller when there is none.
+func (r AddressRange) allocate(taken []Subnet, nodes int) (Subnet, error) {
 	s := Subnet{Range: r}
 	var fours, sixes []netip.Prefix
 	for _, t := range taken {
@@ -216,7 +216,7 @@ func (r AddressRange) free(taken []Subnet, nodes int) (Subnet, error) {
 	}
 	full := Errorf(CodeRejected, "assign a node subnet: address range %s is exhausted: `cluster node purge` frees the subnets of removed nodes, and `cluster operator network set` sets a larger range", r)
 	if r.IPv4.IsValid() {
-		bits := usualSubnet
+		bits := defaultSubnet
 		for bits < smallestSubnet && (bits <= r.IPv4.Bits() || 1<<(bits-r.IPv4.Bits()) < 2*nodes) {
 			bits++
 		}
@@ -243,9 +243,9 @@ func lowestFree(whole netip.Prefix, bits int, taken []netip.Prefix) netip.Prefix
 		if part := netip.PrefixFrom(at, bits); !part.Overlaps(t) {
 			continue
 		}
-		at = next(t)
+		at = addrAfter(t)
 		if part := netip.PrefixFrom(at, bits).Masked(); at.IsValid() && part.Addr() != at {
-			at = next(part)
+			at = addrAfter(part)
 		}
 		if !whole.Contains(at) {
 			return netip.Prefix{}
@@ -254,8 +254,8 @@ func lowestFree(whole netip.Prefix, bits int, taken []netip.Prefix) netip.Prefix
 	return netip.PrefixFrom(at, bits)
 }
 
-// next is the first address after the prefix, zero if there is none.
-func next(p netip.Prefix) netip.Addr {
+// addrAfter is the first address after the prefix, zero if there is none.
+func addrAfter(p netip.Prefix) netip.Addr {
 	bytes := p.Masked().Addr().AsSlice()
 	for i := range bytes {
 		if rest := p.Bits() - 8*i; rest <= 0 {

@@ -23,7 +23,7 @@ func rangeOf(v4, v6 string) (r AddressRange) {
 	return r
 }
 
-func TestTheRangeIsBesideAllRoutes(t *testing.T) {
+func TestChooseRangeAvoidsRoutes(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		seed   byte
@@ -40,8 +40,8 @@ func TestTheRangeIsBesideAllRoutes(t *testing.T) {
 		{"nothing is free", 5, prefixes("10.0.0.0/8", "172.16.0.0/12", "198.18.0.0/15"), ""},
 	} {
 		got, err := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, c.routes)
-		told := Node{Attributes: map[string]string{AttributeRoutes: TellRoutes(c.routes)}}
-		if again, _ := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, told.Routes()); again != got {
+		prefixes := Node{Attributes: map[string]string{AttributeRoutes: TellRoutes(c.routes)}}
+		if again, _ := ChooseRange([32]byte{1, 2, 3, 4, 5, c.seed}, prefixes.Routes()); again != got {
 			t.Errorf("%s: by what its node tells, %q, it is %v, not %v", c.name, TellRoutes(c.routes), again, got)
 		}
 		if c.want == "" {
@@ -56,7 +56,7 @@ func TestTheRangeIsBesideAllRoutes(t *testing.T) {
 	}
 }
 
-func TestRangesThatNobodyCanMean(t *testing.T) {
+func TestInvalidAddressRanges(t *testing.T) {
 	for _, c := range []struct {
 		r    AddressRange
 		want string
@@ -78,7 +78,7 @@ func TestRangesThatNobodyCanMean(t *testing.T) {
 	}
 }
 
-func TestEachNodeHasTheLowestFreePart(t *testing.T) {
+func TestNodeGetsLowestFreeSubnet(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		r     AddressRange
@@ -116,8 +116,8 @@ func TestEachNodeHasTheLowestFreePart(t *testing.T) {
 	}
 }
 
-// TestTwoNodesWithOnePart happens when the cluster goes back to a backup that knows less than the nodes.
-func TestTwoNodesWithOnePart(t *testing.T) {
+// TestSubnetConflict happens when the cluster goes back to a backup that knows less than the nodes.
+func TestSubnetConflict(t *testing.T) {
 	r := rangeOf("10.130.0.0/16", "fd01::/48")
 	part := func(number string, given int64) Subnet {
 		return Subnet{rangeOf("10.130."+number+".0/24", "fd01:0:0:"+number+"::/64"), r, given}

@@ -26,18 +26,18 @@ const (
 
 // Validate reports everything that is wrong with a decoded job, in the order of the job; nil if it may be run.
 // It looks at the job alone: whether its namespace, node pool and drivers exist is for others to say.
-func (j *Job) Validate() Problems { return j.review().problems }
+func (j *Job) Validate() Problems { return j.validate().problems }
 
 // Warnings lists, for the one who submits a valid job, what is allowed and probably not meant, and what the job asks for and
 // does not get. What it must not run without is not among it: see Missing.
 func (j *Job) Warnings() Problems {
 	_, missing := j.Missing()
-	return append(j.review().warnings, missing...)
+	return append(j.validate().warnings, missing...)
 }
 
 // UnknownSignals are those of the Warnings that are about signals which there are not: nobody could ask the tasks to end with them, or tell
 // them of a change.
-func (j *Job) UnknownSignals() Problems { return j.review().signals }
+func (j *Job) UnknownSignals() Problems { return j.validate().signals }
 
 // Review is what there is to say about a job.
 type Review struct {
@@ -48,7 +48,7 @@ type Review struct {
 
 // Review is Validate, Missing and Warnings in one.
 func (j *Job) Review() Review {
-	v := j.review()
+	v := j.validate()
 	refused, missing := j.Missing()
 	return Review{v.problems, refused, append(v.warnings, missing...)}
 }
@@ -68,26 +68,26 @@ func (v *validator) check(ok bool, at Path, format string, args ...any) {
 }
 
 // warn adds a warning if something is odd.
-func (v *validator) warn(odd bool, at Path, format string, args ...any) {
-	if odd {
+func (v *validator) warn(unexpected bool, at Path, format string, args ...any) {
+	if unexpected {
 		v.warnings.add(at, format, args...)
 	}
 }
 
-func (j *Job) review() *validator {
+func (j *Job) validate() *validator {
 	v := &validator{job: j}
 	v.jobName("job ID", j.ID)
 	v.check(!strings.ContainsAny(j.ID, " \x00"), "id", "Job ID contains a space or a NUL: %s; use dashes instead", quote(j.ID))
 	v.jobName("job name", j.Name)
 	v.check(!strings.Contains(j.Name, "\x00"), "name", "Job name contains a NUL")
-	v.words()
+	v.enumsAndDeprecations()
 	v.check(j.Priority >= 1 && j.Priority <= 100, "priority", "Job priority must be between [1, 100], got %d", j.Priority)
 	for _, dc := range j.Datacenters {
 		v.check(dc != "", "datacenters", `Datacenter must be non-empty string; use ["*"] for all`)
 		v.warn(strings.Contains(dc, "${"), "datacenters", "datacenters are not interpolated: %s matches no datacenter", quote(dc))
 	}
-	v.short("namespace", "namespace", j.Namespace)
-	v.short("node_pool", "node pool", j.NodePool)
+	v.maxLength("namespace", "namespace", j.Namespace)
+	v.maxLength("node_pool", "node pool", j.NodePool)
 	v.constraints("", j.Constraints, true)
 	v.affinities("", j.Affinities)
 	v.spreads("", j.Spreads)
@@ -98,8 +98,8 @@ func (j *Job) review() *validator {
 	return v
 }
 
-// only refuses a block that jobs of some types alone may have.
-func (v *validator) only(ok bool, at Path, block string) bool {
+// allowedForType refuses a block that jobs of some types alone may have.
+func (v *validator) allowedForType(ok bool, at Path, block string) bool {
 	v.check(ok, at, "Job type %q does not allow %s block; remove it", v.job.Type, block)
 	return ok
 }
@@ -116,10 +116,10 @@ func (v *validator) jobName(what, name string) {
 func (v *validator) name(at Path, what, name string) {
 	v.check(name != "", at, "Missing %s", what)
 	v.check(!strings.Contains(name, "${"), at, "The %s %s cannot be interpolated; use a literal value", what, quote(name))
-	v.short(at, what, name)
+	v.maxLength(at, what, name)
 }
 
-func (v *validator) short(at Path, what, text string) {
+func (v *validator) maxLength(at Path, what, text string) {
 	v.check(len(text) <= MaxNameLength, at, "The %s %s… is %d bytes long, the limit is %d", what, quote(text), len(text), MaxNameLength)
 }
 
@@ -132,16 +132,16 @@ type quoted string
 // String implements fmt.Stringer.
 func (q quoted) String() string { return fmt.Sprintf("%.*q", maxQuoted, string(q)) }
 
-// words checks every field that is one of a list of words, and warns of those that are not written any more. What is inherited
+// enumsAndDeprecations checks every field that is one of a list of words, and warns of those that are not written any more. What is inherited
 // is said where it was written.
-func (v *validator) words() {
-	type wrong struct {
+func (v *validator) enumsAndDeprecations() {
+	type invalid struct {
 		at    Path
 		noun  reflect.Type
 		value string
 	}
-	var said []wrong
-	walk(reflect.ValueOf(v.job).Elem(), "", func(at Path, noun reflect.Type, f Field, field reflect.Value) {
+	var seen []invalid
+	walkFields(reflect.ValueOf(v.job).Elem(), "", func(at Path, block reflect.Type, f Field, field reflect.Value) {
 		if f.Deprecated != "" && !field.IsZero() {
 			v.warn(true, firstPath(at, f, field), "%q is deprecated: %s", f.Word(), f.Deprecated)
 		}
@@ -149,25 +149,25 @@ func (v *validator) words() {
 			return
 		}
 		value := f.Word() + " = " + field.String()
-		for _, w := range said[max(0, len(said)-100):] {
-			if w.value == value && (at.Within(w.at) || w.noun == noun && at.Within(w.at.Parent())) {
+		for _, w := range seen[max(0, len(seen)-100):] {
+			if w.value == value && (at.Within(w.at) || w.noun == block && at.Within(w.at.Parent())) {
 				return
 			}
 		}
-		said = append(said, wrong{at, noun, value})
+		seen = append(seen, invalid{at, block, value})
 		v.check(false, at.Field(f.Word()), "%s must be %s, got %s%s", f.Word(), oneOf(f.Enum), quote(field.String()), didYouMean(field.String(), f.Enum))
 	})
 }
 
-func names[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedNames[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
 // oneOf lists words: "a", "b" or "c".
-func oneOf(words []string) string {
+func oneOf(parts []string) string {
 	var b strings.Builder
-	for i, word := range words {
+	for i, word := range parts {
 		switch {
 		case i == 0:
-		case i == len(words)-1:
+		case i == len(parts)-1:
 			b.WriteString(" or ")
 		default:
 			b.WriteString(", ")

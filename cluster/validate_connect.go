@@ -8,7 +8,7 @@ import (
 )
 
 // connect checks the part of a service in the mesh.
-func (c *serviceCheck) connect(at Path, s *Service, task *Task) {
+func (c *serviceValidator) connect(at Path, s *Service, task *Task) {
 	m := s.Connect
 	if m == nil {
 		return
@@ -38,7 +38,7 @@ func (c *serviceCheck) connect(at Path, s *Service, task *Task) {
 		c.gateway(at.Field("gateway"), m.Gateway)
 	}
 	c.warn(m.Native, at.Field("native"), "native has no effect: the task gets no service mesh certificates; it is reached like any other service, encrypted between nodes if its group uses network mode \"bridge\"")
-	c.idleProxy(at, m)
+	c.unusedProxySettings(at, m)
 	if t := m.SidecarTask; t != nil {
 		if t.Resources != nil {
 			c.sidecarResources(at.Field("sidecar_task").Field("resources"), t.Resources)
@@ -48,15 +48,15 @@ func (c *serviceCheck) connect(at Path, s *Service, task *Task) {
 	}
 }
 
-// idleProxy warns of what is written for a proxy: there is none, as nodes lead to upstreams themselves.
-func (c *serviceCheck) idleProxy(at Path, m *Connect) {
+// unusedProxySettings warns of what is written for a proxy: there is none, as nodes lead to upstreams themselves.
+func (c *serviceValidator) unusedProxySettings(at Path, m *Connect) {
 	var places []Path
-	var words []string
-	idle := func(written bool, at Path, field string) {
-		if written {
+	var parts []string
+	idle := func(inherited bool, at Path, field string) {
+		if inherited {
 			places = append(places, at.Field(field))
-			if !slices.Contains(words, field) {
-				words = append(words, field)
+			if !slices.Contains(parts, field) {
+				parts = append(parts, field)
 			}
 		}
 	}
@@ -76,12 +76,12 @@ func (c *serviceCheck) idleProxy(at Path, m *Connect) {
 		}
 	}
 	if len(places) > 0 {
-		c.warn(true, places[0], "no effect: %s; there is no proxy to configure, because nodes route to upstreams directly", strings.Join(words, ", "))
+		c.warn(true, places[0], "no effect: %s; there is no proxy to configure, because nodes route to upstreams directly", strings.Join(parts, ", "))
 	}
 }
 
-// idleListeners warns of what is written for the ports of a gateway and has no effect.
-func (c *serviceCheck) idleListeners(at Path, g *IngressGateway) {
+// unusedListenerSettings warns of what is written for the ports of a gateway and has no effect.
+func (c *serviceValidator) unusedListenerSettings(at Path, g *IngressGateway) {
 	const encrypts = "no effect: the gateway does not serve TLS; terminate TLS in front of it"
 	c.warn(g.TLS != nil && (g.TLS.Enabled || g.TLS.SDS != nil), at.Field("tls"), encrypts)
 	for i, l := range g.Listeners {
@@ -96,15 +96,15 @@ func (c *serviceCheck) idleListeners(at Path, g *IngressGateway) {
 }
 
 // sidecarResources checks what the task of a proxy asks for, which may be no memory at all: the proxy has defaults.
-func (c *serviceCheck) sidecarResources(at Path, r *Resources) {
-	written := *r
-	if written.CPU == 0 && written.Cores == 0 {
-		written.CPU = 1
+func (c *serviceValidator) sidecarResources(at Path, r *Resources) {
+	inherited := *r
+	if inherited.CPU == 0 && inherited.Cores == 0 {
+		inherited.CPU = 1
 	}
-	c.resources(at, &written)
+	c.resources(at, &inherited)
 }
 
-func (c *serviceCheck) sidecar(at Path, s *SidecarService) {
+func (c *serviceValidator) sidecar(at Path, s *SidecarService) {
 	if s.Proxy == nil {
 		return
 	}
@@ -126,7 +126,7 @@ func (c *serviceCheck) sidecar(at Path, s *SidecarService) {
 }
 
 // upstream warns of what is written in one and leads nowhere, or elsewhere.
-func (c *serviceCheck) upstream(at Path, u *Upstream) {
+func (c *serviceValidator) upstream(at Path, u *Upstream) {
 	c.warn(u.LocalBindPort == 0 && u.DestinationName != "", at, "upstream %s is unreachable: set local_bind_port to the port that tasks connect to", quote(u.DestinationName))
 	if u.LocalBindAddress != "" && !strings.Contains(u.LocalBindAddress, "${") {
 		ip, err := netip.ParseAddr(u.LocalBindAddress)
@@ -178,7 +178,7 @@ func (v *validator) upstreams(at Path, g *TaskGroup) {
 	}
 }
 
-func (c *serviceCheck) gateway(at Path, g *ConnectGateway) {
+func (c *serviceValidator) gateway(at Path, g *ConnectGateway) {
 	kinds := 0
 	for _, is := range []bool{g.Ingress != nil, g.Terminating != nil, g.Mesh != nil} {
 		if is {
@@ -191,7 +191,7 @@ func (c *serviceCheck) gateway(at Path, g *ConnectGateway) {
 	if g.Ingress != nil {
 		path := at.Field("ingress")
 		c.check(c.group.networkMode() == NetworkBridge, path, "an ingress gateway requires a bridge network; set mode = \"bridge\" in the group's network, and map a port to the listener")
-		c.idleListeners(path, g.Ingress)
+		c.unusedListenerSettings(path, g.Ingress)
 		c.check(len(g.Ingress.Listeners) > 0, path, "Consul Ingress Gateway requires at least one listener")
 		for i, l := range g.Ingress.Listeners {
 			where := path.Index("listener", i)

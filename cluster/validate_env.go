@@ -31,44 +31,44 @@ func (v *validator) portReferences(at Path, g *TaskGroup, t *Task) {
 	for _, networks := range [][]Network{g.Networks, t.Resources.Networks} {
 		for _, n := range networks {
 			for _, port := range slices.Concat(n.ReservedPorts, n.DynamicPorts) {
-				labels = append(labels, cleanVariable(port.Label))
+				labels = append(labels, sanitizeEnvName(port.Label))
 			}
 		}
 	}
 	var called []string
 	for _, u := range g.Upstreams() {
-		called = append(called, cleanVariable(u.DestinationName))
+		called = append(called, sanitizeEnvName(u.DestinationName))
 	}
-	said := map[string]bool{}
+	seen := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(t.Env)) {
-		v.portReference(at.Field("env").Field(name), t.Env[name], labels, called, said)
+		v.portReference(at.Field("env").Field(name), t.Env[name], labels, called, seen)
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Config)) {
-		eachText(t.Config[name], func(text string) { v.portReference(at.Field("config").Field(name), text, labels, called, said) })
+		eachText(t.Config[name], func(text string) { v.portReference(at.Field("config").Field(name), text, labels, called, seen) })
 	}
 }
 
-func (v *validator) portReference(at Path, text string, ports, upstreams []string, said map[string]bool) {
-	replace(text, func(name string) (string, bool) {
-		rest, ours := strings.CutPrefix(name, "NOMAD_")
-		if !ours {
-			rest, ours = strings.CutPrefix(name, "CLUSTER_")
+func (v *validator) portReference(at Path, text string, ports, upstreams []string, seen map[string]bool) {
+	expandReferences(text, func(name string) (string, bool) {
+		rest, isOwn := strings.CutPrefix(name, "NOMAD_")
+		if !isOwn {
+			rest, isOwn = strings.CutPrefix(name, "CLUSTER_")
 		}
 		kinds, labels, advice := portVariables, ports, "the group has no port with that label"
 		if strings.HasPrefix(rest, "UPSTREAM_") {
 			kinds, labels, advice = upstreamVariables, upstreams, "no service in the group has that upstream"
 		}
 		kind := slices.IndexFunc(kinds, func(kind string) bool { return strings.HasPrefix(rest, kind) })
-		if !ours || kind < 0 || said[name] || !isReference(name) {
+		if !isOwn || kind < 0 || seen[name] || !isReference(name) {
 			return "", false
 		}
-		label := cleanVariable(strings.TrimPrefix(rest, kinds[kind]))
+		label := sanitizeEnvName(strings.TrimPrefix(rest, kinds[kind]))
 		if slices.Contains(labels, label) {
 			return "", false
 		}
-		said[name] = true
+		seen[name] = true
 		if near := Nearest(label, labels); near != "" {
-			advice = "did you mean ${" + strings.TrimSuffix(cleanVariable(name), label) + near + "}?"
+			advice = "did you mean ${" + strings.TrimSuffix(sanitizeEnvName(name), label) + near + "}?"
 		}
 		v.warn(true, at, "${%s} is not interpolated: %s", name, advice)
 		return "", false

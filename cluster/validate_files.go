@@ -12,10 +12,10 @@ import (
 
 // escapes reports whether a path that is seen from a folder of the allocation's directory leads out of the latter, or, if the
 // folder has several parts, out of the folder. References in it count as names.
-func escapes(folder, file string) bool {
-	inside := path.Join(folder, file)
-	if strings.Contains(folder, "/") {
-		return inside != folder && !strings.HasPrefix(inside, folder+"/")
+func escapes(dir, file string) bool {
+	inside := path.Join(dir, file)
+	if strings.Contains(dir, "/") {
+		return inside != dir && !strings.HasPrefix(inside, dir+"/")
 	}
 	return inside == ".." || strings.HasPrefix(inside, "../")
 }
@@ -26,7 +26,7 @@ func (v *validator) artifacts(at Path, artifacts []Artifact) {
 		where := at.Index("artifact", i)
 		v.check(a.GetterSource != "", where, `source must be specified, such as source = "https://…"`)
 		v.check(!escapes("task", a.RelativeDest), where.Field("destination"), "destination escapes allocation directory: %s; use a path such as local/", quote(a.RelativeDest))
-		if checksum, written := a.GetterOptions["checksum"]; written && !strings.Contains(checksum, "${") {
+		if checksum, inherited := a.GetterOptions["checksum"]; inherited && !strings.Contains(checksum, "${") {
 			err := checkChecksum(checksum)
 			v.check(err == nil, where.Field("options"), "invalid checksum: %v", err)
 		}
@@ -97,39 +97,39 @@ func (v *validator) templateChange(at Path, t *Template) {
 	v.signal(at.Field("change_signal"), t.ChangeSignal)
 }
 
-// behindVolumes warns of files that are made where the task sees a volume instead.
-func (v *validator) behindVolumes(at Path, t *Task) {
+// hiddenByVolumes warns of files that are made where the task sees a volume instead.
+func (v *validator) hiddenByVolumes(at Path, t *Task) {
 	for _, m := range t.VolumeMounts {
-		volume := asSeen(m.Destination)
+		volume := taskRelativePath(m.Destination)
 		if volume == "." || m.Destination == "" {
 			continue
 		}
-		for i, made := range t.Templates {
-			v.warn(strings.HasPrefix(asSeen(made.DestPath)+"/", volume+"/"), at.Index("template", i).Field("destination"),
+		for i, tmpl := range t.Templates {
+			v.warn(strings.HasPrefix(taskRelativePath(tmpl.DestPath)+"/", volume+"/"), at.Index("template", i).Field("destination"),
 				"the file is hidden by the mount at %s of volume %s; use another destination and copy the file in the task", quote(m.Destination), quote(m.Volume))
 		}
-		for i, brought := range t.Artifacts {
-			v.warn(strings.HasPrefix(asSeen(brought.RelativeDest)+"/", volume+"/"), at.Index("artifact", i).Field("destination"),
+		for i, ok := range t.Artifacts {
+			v.warn(strings.HasPrefix(taskRelativePath(ok.RelativeDest)+"/", volume+"/"), at.Index("artifact", i).Field("destination"),
 				"the artifact is hidden by the mount at %s of volume %s; use another destination and copy it in the task", quote(m.Destination), quote(m.Volume))
 		}
 	}
 }
 
-var seenDirs = strings.NewReplacer("${NOMAD_TASK_DIR}", "local", "${NOMAD_SECRETS_DIR}", "secrets", "${NOMAD_ALLOC_DIR}", "alloc")
+var taskDirReplacer = strings.NewReplacer("${NOMAD_TASK_DIR}", "local", "${NOMAD_SECRETS_DIR}", "secrets", "${NOMAD_ALLOC_DIR}", "alloc")
 
-// asSeen is a path of a job file from where the task's own directories are.
-func asSeen(written string) string {
-	return strings.TrimPrefix(strings.TrimPrefix(path.Clean(seenDirs.Replace(written)), "../"), "/")
+// taskRelativePath is a path of a job file from where the task's own directories are.
+func taskRelativePath(inherited string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(path.Clean(taskDirReplacer.Replace(inherited)), "../"), "/")
 }
 
 // The access modes of volumes.
 var (
-	hostAccess = []string{"single-node-reader-only", "single-node-writer", "single-node-single-writer", "single-node-multi-writer"}
-	csiAccess  = []string{"single-node-reader-only", "single-node-writer", "multi-node-reader-only", "multi-node-single-writer", "multi-node-multi-writer"}
+	hostAccessModes = []string{"single-node-reader-only", "single-node-writer", "single-node-single-writer", "single-node-multi-writer"}
+	csiAccessModes  = []string{"single-node-reader-only", "single-node-writer", "multi-node-reader-only", "multi-node-single-writer", "multi-node-multi-writer"}
 )
 
 func (v *validator) volumes(at Path, g *TaskGroup) {
-	for _, name := range names(g.Volumes) {
+	for _, name := range sortedNames(g.Volumes) {
 		r := g.Volumes[name]
 		where := at.Label("volume", name)
 		v.name(where, "volume name", name)
@@ -144,12 +144,12 @@ func (v *validator) volumes(at Path, g *TaskGroup) {
 		switch r.Type {
 		case "host":
 			v.check(r.MountOptions == nil, where.Field("mount_options"), "host volumes cannot have mount options")
-			v.accessMode(where, r, hostAccess)
+			v.accessMode(where, r, hostAccessModes)
 		case "csi":
 			v.check(r.AccessMode != "", where, "CSI volumes must have an access mode; set access_mode")
 			v.check(r.AttachmentMode != "", where, `CSI volumes must have an attachment mode; set attachment_mode = "file-system" or "block-device"`)
 			v.check(!r.Sticky, where.Field("sticky"), "CSI volumes cannot be sticky")
-			v.accessMode(where, r, csiAccess)
+			v.accessMode(where, r, csiAccessModes)
 			single := strings.HasPrefix(r.AccessMode, "single-node-")
 			v.check(!single || r.PerAlloc || g.Count <= 1, where.Field("access_mode"), "volume with %s access mode allows only one allocation, but the group has %d: set per_alloc = true", r.AccessMode, g.Count)
 		}
@@ -167,7 +167,7 @@ func (v *validator) volumeMounts(at Path, g *TaskGroup, mounts []VolumeMount) {
 		where := at.Index("volume_mount", i)
 		v.check(m.Volume != "", where, "Volume Mount (%d) references an empty volume; set volume", i)
 		if g.Volumes[m.Volume] == nil && m.Volume != "" {
-			v.check(false, where.Field("volume"), "Volume Mount (%d) references undefined volume %s; add a volume block with that name to the group%s", i, quote(m.Volume), didYouMean(m.Volume, names(g.Volumes)))
+			v.check(false, where.Field("volume"), "Volume Mount (%d) references undefined volume %s; add a volume block with that name to the group%s", i, quote(m.Volume), didYouMean(m.Volume, sortedNames(g.Volumes)))
 		}
 		v.warn(m.Destination == "", where, "the volume is not mounted: set destination")
 		v.check(m.SELinuxLabel == "" || m.SELinuxLabel == "z" || m.SELinuxLabel == "Z", where.Field("selinux_label"), `selinux_label must be "z" or "Z", got %s`, quote(m.SELinuxLabel))

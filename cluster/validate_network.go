@@ -9,7 +9,7 @@ import (
 
 // networks checks a group's ports and returns their labels.
 func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
-	ports := portCheck{v, map[string]bool{}, map[hostPort]string{}}
+	ports := portValidator{v, map[string]bool{}, map[hostPort]string{}}
 	for i := range g.Networks {
 		path := at.Index("network", i)
 		v.network(path, &g.Networks[i])
@@ -19,7 +19,7 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 	all := maps.Clone(ports.labels)
 	for t := range g.Tasks {
 		task := at.Label("task", g.Tasks[t].Name).Field("resources")
-		ports := portCheck{v, maps.Clone(ports.labels), ports.static} // other tasks may have the same labels
+		ports := portValidator{v, maps.Clone(ports.labels), ports.static} // other tasks may have the same labels
 		for i := range g.Tasks[t].Resources.Networks {
 			path := task.Index("network", i)
 			v.network(path, &g.Tasks[t].Resources.Networks[i])
@@ -27,13 +27,13 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 		}
 		maps.Copy(all, ports.labels)
 	}
-	v.publishes(at, g)
-	v.idleNetwork(at, g)
+	v.unpublishedPorts(at, g)
+	v.unusedNetworkSettings(at, g)
 	return all
 }
 
-// publishes warns where ports of a group reach none of its containers, if an engine runs these.
-func (v *validator) publishes(at Path, g *TaskGroup) {
+// unpublishedPorts warns where ports of a group reach none of its containers, if an engine runs these.
+func (v *validator) unpublishedPorts(at Path, g *TaskGroup) {
 	if len(g.Networks) == 0 || len(g.Networks[0].ReservedPorts)+len(g.Networks[0].DynamicPorts) == 0 || g.Networks[0].Mode != "" && g.Networks[0].Mode != "host" {
 		return
 	}
@@ -56,7 +56,7 @@ func (v *validator) network(at Path, n *Network) {
 		v.check(isHostname(n.Hostname), at.Field("hostname"), "Hostname is not a valid DNS name: %s", quote(n.Hostname))
 	}
 	if n.CNI != nil {
-		for _, key := range names(n.CNI.Args) {
+		for _, key := range sortedNames(n.CNI.Args) {
 			v.check(!strings.Contains(key+n.CNI.Args[key], ";"), at.Field("cni").Field("args"), `invalid ";" character in CNI argument %s`, quote(key))
 		}
 		v.warn(!isCNI && mode != "bridge", at.Field("cni"), `CNI arguments require network mode "bridge" or "cni/<name>"`)
@@ -68,8 +68,8 @@ func (v *validator) network(at Path, n *Network) {
 	}
 }
 
-// portCheck is a check of all ports of a group.
-type portCheck struct {
+// portValidator is a check of all ports of a group.
+type portValidator struct {
 	*validator
 	labels map[string]bool
 	static map[hostPort]string // their labels
@@ -80,7 +80,7 @@ type hostPort struct {
 	port    int
 }
 
-func (c *portCheck) network(at Path, n *Network) {
+func (c *portValidator) network(at Path, n *Network) {
 	for _, port := range slices.Concat(n.ReservedPorts, n.DynamicPorts) {
 		where := at.Label("port", port.Label)
 		c.port(where, port)
@@ -98,7 +98,7 @@ func (c *portCheck) network(at Path, n *Network) {
 func (v *validator) port(at Path, p Port) {
 	v.name(at, "port label", p.Label)
 	v.check(!strings.ContainsAny(p.Label, "\x00="), at, "Port label %s is used in environment variable names: use letters, digits and underscores", quote(p.Label))
-	v.warn(!onlyLetters(p.Label, "_-"), at, "in the environment variables for port %s, characters other than letters and digits become underscores", quote(p.Label))
+	v.warn(!isAlphanumeric(p.Label, "_-"), at, "in the environment variables for port %s, characters other than letters and digits become underscores", quote(p.Label))
 	v.check(p.Value >= 0 && p.Value <= maxPort, at.Field("static"), "Static port %d is not between 1 and 65535", p.Value)
 	v.check(p.To <= maxPort, at.Field("to"), "Port %s cannot be mapped to a port (%d) greater than 65535", quote(p.Label), p.To)
 	v.check(p.To >= -1, at.Field("to"), "Port %s cannot be mapped to a negative port (%d)", quote(p.Label), p.To)

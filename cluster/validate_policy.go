@@ -38,23 +38,23 @@ func (v *validator) restart(at Path, r *RestartPolicy, whole bool) {
 func (v *validator) updates() {
 	j := v.job
 	if j.Update != (UpdateStrategy{}) {
-		v.only(!j.RunsToEnd(), "update", "update")
+		v.allowedForType(!j.RunsToEnd(), "update", "update")
 	}
-	said, promoting, manual := false, 0, Path("")
+	seen, promoting, manual := false, 0, Path("")
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]
 		if g.Update == nil {
 			continue
 		}
 		at := Path("").Label("group", g.Name).Field("update")
-		if !v.only(!j.RunsToEnd(), at, "update") {
+		if !v.allowedForType(!j.RunsToEnd(), at, "update") {
 			continue
 		}
 		if *g.Update == j.Update {
-			if at = "update"; !said {
+			if at = "update"; !seen {
 				v.update(at, g.Update)
 			}
-			said = true
+			seen = true
 		} else {
 			v.update(at, g.Update)
 		}
@@ -98,7 +98,7 @@ func (v *validator) update(at Path, u *UpdateStrategy) {
 }
 
 func (v *validator) migrate(at Path, m *MigrateStrategy) {
-	if m == nil || !v.only(!v.job.RunsToEnd() && !v.job.OnEveryNode(), at, "migrate") {
+	if m == nil || !v.allowedForType(!v.job.RunsToEnd() && !v.job.OnEveryNode(), at, "migrate") {
 		return
 	}
 	v.check(m.MaxParallel >= 0, at.Field("max_parallel"), "MaxParallel must be >= 0 but found %d", m.MaxParallel)
@@ -152,7 +152,7 @@ func (r *ReschedulePolicy) fits() bool {
 }
 
 func (v *validator) disconnect(at Path, g *TaskGroup) {
-	d, older := g.Disconnect, g.olderDisconnect(v.job.OnEveryNode())
+	d, older := g.Disconnect, g.legacyDisconnect(v.job.OnEveryNode())
 	v.warn(d != nil && older != nil && *d != *older, at, "this block overrides stop_after_client_disconnect, max_client_disconnect and prevent_reschedule_on_lost")
 	if d == nil {
 		return
@@ -166,12 +166,12 @@ func (v *validator) disconnect(at Path, g *TaskGroup) {
 
 func (v *validator) scaling(at Path, g *TaskGroup) {
 	s := g.Scaling
-	if s == nil || !v.only(v.job.Type != JobTypeSystem, at, "scaling") {
+	if s == nil || !v.allowedForType(v.job.Type != JobTypeSystem, at, "scaling") {
 		return
 	}
 	v.check(s.Type == "horizontal", at.Field("type"), `Scaling policy invalid: a group's policy must have type "horizontal", got %s`, quote(s.Type))
-	rules, odd := s.Rules()
-	v.policy(at, odd)
+	rules, unexpected := s.Rules()
+	v.policy(at, unexpected)
 	if rules != nil && !g.Outward() {
 		for _, c := range rules.Checks {
 			v.warn(c.Source == ScalingSourceIngress, at.Field("policy").Label("check", c.Name), `the group has no ingress route, so there are no requests to scale on: give its service a tag such as "ingress.host=shop.example.org"`)
@@ -191,8 +191,8 @@ func (v *validator) scaling(at Path, g *TaskGroup) {
 }
 
 // policy warns of what is odd in the policy of a scaling block.
-func (v *validator) policy(at Path, odd Problems) {
-	for _, p := range odd {
+func (v *validator) policy(at Path, unexpected Problems) {
+	for _, p := range unexpected {
 		path := at.Field("policy")
 		if p.Path != "" {
 			path = path.Field(string(p.Path))
@@ -216,8 +216,8 @@ func (v *validator) taskScaling(at Path, t *Task) {
 		v.check(s.Type != "", path, `Scaling policy invalid: a task's policy must be labelled "cpu" or "mem"`)
 		v.check(!slices.Contains(seen, s.Type), path, "Scaling policy invalid: %s is defined twice; remove one", quote(s.Type))
 		seen = append(seen, s.Type)
-		_, odd := s.Rules()
-		v.policy(path, odd)
+		_, unexpected := s.Rules()
+		v.policy(path, unexpected)
 		v.check(s.Min == nil || s.Max == nil || *s.Min <= *s.Max, path.Field("max"), "Scaling policy invalid: maximum (%d) must not be less than minimum (%d)", deref(s.Max), deref(s.Min))
 	}
 }

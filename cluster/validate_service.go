@@ -19,12 +19,12 @@ const (
 
 var (
 	httpMethod = regexp.MustCompile(`^[A-Za-z]{1,20}$`)
-	// reservedName are words with a meaning of their own in names such as web.ns.cluster.internal.
-	reservedName = []string{"ns", "tag", "node", "dc", "region"}
+	// reservedServiceNames are words with a meaning of their own in names such as web.ns.cluster.internal.
+	reservedServiceNames = []string{"ns", "tag", "node", "dc", "region"}
 )
 
-// serviceCheck is a check of the services of a group and of its tasks.
-type serviceCheck struct {
+// serviceValidator is a check of the services of a group and of its tasks.
+type serviceValidator struct {
 	*validator
 	group    *TaskGroup
 	ports    map[string]bool
@@ -36,7 +36,7 @@ type serviceCheck struct {
 func (v *validator) services(at Path, g *TaskGroup, ports map[string]bool) {
 	count := len(g.AllServices())
 	v.check(count <= maxServices, at, "The group has %d services, the limit is %d", count, maxServices)
-	c := serviceCheck{validator: v, group: g, ports: ports, seen: map[[2]string]bool{}}
+	c := serviceValidator{validator: v, group: g, ports: ports, seen: map[[2]string]bool{}}
 	for i := range g.Services {
 		c.service(at.Index("service", i), &g.Services[i], nil)
 	}
@@ -50,13 +50,13 @@ func (v *validator) services(at Path, g *TaskGroup, ports map[string]bool) {
 }
 
 // service checks a service of the task, or of the group if that is nil.
-func (c *serviceCheck) service(at Path, s *Service, task *Task) {
+func (c *serviceValidator) service(at Path, s *Service, task *Task) {
 	name := at.Field("name")
 	if strings.Contains(s.Name, "${") {
 		c.check(len(s.Name) <= MaxNameLength, name, "The service name %s… is %d bytes long, the limit is %d", quote(s.Name), len(s.Name), MaxNameLength)
 	} else {
 		c.check(isLabel(s.Name), name, "Service name must be valid per RFC 1123 and can contain only alphanumeric characters or dashes and must be no longer than 63 characters: %s", quote(s.Name))
-		c.warn(slices.Contains(reservedName, strings.ToLower(s.Name)), name, "service name %s is reserved in DNS names such as web.ns.cluster.internal: the service cannot be resolved by that name", quote(s.Name))
+		c.warn(slices.Contains(reservedServiceNames, strings.ToLower(s.Name)), name, "service name %s is reserved in DNS names such as web.ns.cluster.internal: the service cannot be resolved by that name", quote(s.Name))
 	}
 	c.check(c.provider == "" || c.provider == s.Provider, at.Field("provider"), "Multiple service providers used: group services must use the same provider, got %q and %s", c.provider, quote(s.Provider))
 	c.provider = cmp.Or(c.provider, s.Provider)
@@ -67,11 +67,11 @@ func (c *serviceCheck) service(at Path, s *Service, task *Task) {
 	_, err := netip.ParseAddr(s.Address)
 	c.warn(s.Address != "" && err != nil && !strings.Contains(s.Address, "${"), at.Field("address"), "%s is not an IP address: the service is registered, but its DNS name does not resolve", quote(s.Address))
 	c.secrets(at, s)
-	c.place(at, s, task)
+	c.owner(at, s, task)
 	c.port(at.Field("port"), s.PortLabel)
 	c.checkRestart(at.Field("check_restart"), s.CheckRestart, nil)
 	if s.Weights != nil {
-		c.problemsOfWeights(at.Field("weights"), s.Weights)
+		c.weights(at.Field("weights"), s.Weights)
 	}
 	if s.Identity != nil {
 		c.check(len(s.Identity.Audience) > 0, at.Field("identity"), "Service identity must provide at least one target aud value")
@@ -81,8 +81,8 @@ func (c *serviceCheck) service(at Path, s *Service, task *Task) {
 	c.check(len(s.Checks) <= maxChecks, at, "The service has %d checks, the limit is %d", len(s.Checks), maxChecks)
 	for i := range s.Checks {
 		path := at.Index("check", i)
-		c.serviceCheck(path, s, &s.Checks[i])
-		c.providedCheck(path, s, &s.Checks[i])
+		c.healthCheck(path, s, &s.Checks[i])
+		c.nomadProviderCheck(path, s, &s.Checks[i])
 		script := s.Checks[i].Type == CheckScript && task == nil && s.TaskName == "" && s.Checks[i].TaskName == ""
 		c.check(!script, path, "Service %s: a script check in a group's service must specify the task parameter; set task to the task it runs in", quote(s.Name))
 	}
@@ -90,7 +90,7 @@ func (c *serviceCheck) service(at Path, s *Service, task *Task) {
 
 // secrets warns of references to secrets where none is put in: what a service says of itself goes to all nodes, and what its checks
 // ask is shown with their results. Only the command of a script runs in the task, with what that was given.
-func (c *serviceCheck) secrets(at Path, s *Service) {
+func (c *serviceValidator) secrets(at Path, s *Service) {
 	literal := func(at Path, advice string, texts ...string) {
 		c.warn(slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, "${secret.") }), at, "${secret.…} is not interpolated: %s", advice)
 	}
@@ -108,13 +108,13 @@ func (c *serviceCheck) secrets(at Path, s *Service) {
 	}
 }
 
-func (c *serviceCheck) problemsOfWeights(at Path, w *ServiceWeights) {
+func (c *serviceValidator) weights(at Path, w *ServiceWeights) {
 	c.check(w.Passing >= 1, at.Field("passing"), "Service passing weight must be > 0; got %d", w.Passing)
 	c.check(w.Warning >= 0, at.Field("warning"), "Service warning weight must be >= 0; got %d", w.Warning)
 }
 
-// place checks which task a service belongs to, and what services there may have.
-func (c *serviceCheck) place(at Path, s *Service, task *Task) {
+// owner checks which task a service belongs to, and what services there may have.
+func (c *serviceValidator) owner(at Path, s *Service, task *Task) {
 	c.check(task == nil || s.TaskName == "" || s.TaskName == task.Name, at.Field("task"), "Service %s is defined in a task and cannot refer to another task, %s; remove task", quote(s.Name), quote(s.TaskName))
 	c.taskExists(at.Field("task"), s.TaskName)
 	for _, check := range s.Checks {
@@ -131,7 +131,7 @@ func (c *serviceCheck) place(at Path, s *Service, task *Task) {
 	c.check(!strings.HasPrefix(s.AddressMode, "alloc"), at.Field("address_mode"), `service %s cannot use address_mode=%q, only services defined in a "group" block can use this mode`, quote(s.Name), s.AddressMode)
 }
 
-func (c *serviceCheck) taskExists(at Path, name string) {
+func (c *serviceValidator) taskExists(at Path, name string) {
 	if name != "" && c.group.Task(name) == nil {
 		var known []string
 		for i := range c.group.Tasks {
@@ -142,7 +142,7 @@ func (c *serviceCheck) taskExists(at Path, name string) {
 }
 
 // port checks a reference to a port of the group; a number names itself.
-func (c *serviceCheck) port(at Path, label string) {
+func (c *serviceValidator) port(at Path, label string) {
 	if label == "" || strings.Contains(label, "${") || c.ports[label] {
 		return
 	}
@@ -150,11 +150,11 @@ func (c *serviceCheck) port(at Path, label string) {
 		c.check(number > 0 && number <= maxPort, at, "Port %d is not between 1 and 65535", number)
 		return
 	}
-	c.check(false, at, `port label %s referenced by services does not exist; add port %s {} to the group's network%s`, quote(label), quote(label), didYouMean(label, names(c.ports)))
+	c.check(false, at, `port label %s referenced by services does not exist; add port %s {} to the group's network%s`, quote(label), quote(label), didYouMean(label, sortedNames(c.ports)))
 }
 
 // checkRestart says what is wrong with the policy r, but for what it inherits of another, nil for none: that is said there.
-func (c *serviceCheck) checkRestart(at Path, r, inherited *CheckRestart) {
+func (c *serviceValidator) checkRestart(at Path, r, inherited *CheckRestart) {
 	if r == nil {
 		return
 	}
@@ -162,9 +162,9 @@ func (c *serviceCheck) checkRestart(at Path, r, inherited *CheckRestart) {
 	c.check(r.Grace >= 0 || inherited != nil && r.Grace == inherited.Grace, at.Field("grace"), "grace period cannot be negative: %s", r.Grace)
 }
 
-// serviceCheck is what all providers ask of a check.
-func (c *serviceCheck) serviceCheck(at Path, s *Service, k *Check) {
-	c.short(at.Field("name"), "check name", k.Name)
+// healthCheck is what all providers ask of a check.
+func (c *serviceValidator) healthCheck(at Path, s *Service, k *Check) {
+	c.maxLength(at.Field("name"), "check name", k.Name)
 	switch k.Type {
 	case CheckHTTP:
 		c.check(k.Path != "", at, `http type must have http path, such as path = "/health"`)
@@ -180,7 +180,7 @@ func (c *serviceCheck) serviceCheck(at Path, s *Service, k *Check) {
 	c.check(k.Interval == 0 || k.Interval >= minCheckTime, at.Field("interval"), "interval (%s) cannot be lower than %s", k.Interval, minCheckTime)
 	c.check(k.Timeout != 0, at, `missing required value timeout, such as timeout = "2s"`)
 	c.check(k.Timeout == 0 || k.Timeout >= minCheckTime, at.Field("timeout"), "timeout (%s) is lower than required minimum timeout %s", k.Timeout, minCheckTime)
-	c.idle(at, k)
+	c.unusedCheckSettings(at, k)
 	c.check(k.Type == "" || k.Type == CheckScript || k.PortLabel != "" || s.PortLabel != "" || k.Expose, at, "%s check without a port; set port in the service or in the check", quote(k.Type))
 	c.port(at.Field("port"), k.PortLabel)
 	c.check(k.SuccessBeforePassing >= 0, at.Field("success_before_passing"), "success_before_passing must be non-negative; got %d", k.SuccessBeforePassing)
@@ -193,8 +193,8 @@ func (c *serviceCheck) serviceCheck(at Path, s *Service, k *Check) {
 		`on_update = "ignore_warnings" conflicts with a check_restart that counts warnings; set ignore_warnings = true in check_restart`)
 }
 
-// idle warns of what is written in a check and has no effect on one of its type.
-func (c *serviceCheck) idle(at Path, k *Check) {
+// unusedCheckSettings warns of what is written in a check and has no effect on one of its type.
+func (c *serviceValidator) unusedCheckSettings(at Path, k *Check) {
 	for _, setting := range []struct {
 		field   string
 		written bool
@@ -216,8 +216,8 @@ func (c *serviceCheck) idle(at Path, k *Check) {
 	}
 }
 
-// providedCheck is what the provider nomad asks of a check.
-func (c *serviceCheck) providedCheck(at Path, s *Service, k *Check) {
+// nomadProviderCheck is what the provider nomad asks of a check.
+func (c *serviceValidator) nomadProviderCheck(at Path, s *Service, k *Check) {
 	sidecar := s.Connect != nil && s.Connect.SidecarService != nil
 	c.check(!k.Expose || s.Provider == ProviderNomad || sidecar, at.Field("expose"), "exposed service check requires use of a sidecar_service in the group's service")
 	if s.Provider != ProviderNomad {

@@ -12,11 +12,11 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.check(!strings.ContainsAny(t.Name, "/\\\x00") && t.Name != "." && t.Name != "..", at, "Task name cannot include slashes or be a dot: %s; it is used as a directory name", quote(t.Name))
 	v.check(t.Name != "alloc", at, `Task name cannot be "alloc": the name is reserved for the shared directory`)
 	v.check(t.Driver != "", at, `Missing task driver, such as driver = "docker"`)
-	v.short(at.Field("driver"), "driver", t.Driver)
+	v.maxLength(at.Field("driver"), "driver", t.Driver)
 	if near := Nearest(t.Driver, knownDrivers); t.Driver != "" && !slices.Contains(knownDrivers, t.Driver) && near != "" {
 		v.warn(true, at.Field("driver"), "driver %s is not a standard driver; did you mean %q? The task only runs on nodes that have this driver", quote(t.Driver), near)
 	}
-	v.short(at.Field("user"), "user", t.User)
+	v.maxLength(at.Field("user"), "user", t.User)
 	v.check(t.KillTimeout >= 0, at.Field("kill_timeout"), "KillTimeout must be a positive value, got %s", t.KillTimeout)
 	v.signal(at.Field("kill_signal"), t.KillSignal)
 	v.delay(at, t.ShutdownDelay)
@@ -35,7 +35,7 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.templates(at, t.Templates)
 	v.volumeMounts(at, g, t.VolumeMounts)
 	v.csiPlugin(at.Field("csi_plugin"), t.CSIPluginConfig)
-	v.behindVolumes(at, t)
+	v.hiddenByVolumes(at, t)
 	v.identities(at, t)
 	v.secrets(at, t)
 	v.taskScaling(at, t)
@@ -68,8 +68,8 @@ func (v *validator) signal(at Path, name string) {
 	}
 }
 
-// mostResources is more than any machine has of anything.
-const mostResources = 1 << 30
+// maxResourceValue is more than any machine has of anything.
+const maxResourceValue = 1 << 30
 
 func (v *validator) resources(at Path, r *Resources) {
 	v.check(r.CPU >= 1 || r.Cores > 0, at.Field("cpu"), "minimum CPU value is 1; got %d", r.CPU)
@@ -79,16 +79,16 @@ func (v *validator) resources(at Path, r *Resources) {
 	v.check(r.MemoryMaxMB == 0 || r.MemoryMaxMB == -1 || r.MemoryMaxMB >= r.MemoryMB, at.Field("memory_max"),
 		"MemoryMaxMB value (%d) should be larger than MemoryMB value (%d), or -1 for no limit", r.MemoryMaxMB, r.MemoryMB)
 	v.check(r.SecretsMB >= 0 && r.SecretsMB <= max(r.MemoryMB, 0), at.Field("secrets"), "SecretsMB value (%d) counts toward memory and must be between 0 and %d", r.SecretsMB, r.MemoryMB)
-	v.check(r.CPU <= mostResources, at.Field("cpu"), "CPU value %d is too large; the unit is MHz", r.CPU)
-	v.check(r.Cores <= mostResources, at.Field("cores"), "Cores value %d is too large", r.Cores)
-	v.check(r.MemoryMB <= mostResources, at.Field("memory"), "MemoryMB value %d is too large; the unit is MB", r.MemoryMB)
-	v.check(r.MemoryMaxMB <= mostResources, at.Field("memory_max"), "MemoryMaxMB value %d is too large; the unit is MB", r.MemoryMaxMB)
+	v.check(r.CPU <= maxResourceValue, at.Field("cpu"), "CPU value %d is too large; the unit is MHz", r.CPU)
+	v.check(r.Cores <= maxResourceValue, at.Field("cores"), "Cores value %d is too large", r.Cores)
+	v.check(r.MemoryMB <= maxResourceValue, at.Field("memory"), "MemoryMB value %d is too large; the unit is MB", r.MemoryMB)
+	v.check(r.MemoryMaxMB <= maxResourceValue, at.Field("memory_max"), "MemoryMaxMB value %d is too large; the unit is MB", r.MemoryMaxMB)
 	for i := range r.Devices {
 		d := &r.Devices[i]
 		path := at.Label("device", d.Name)
 		v.name(path, "device name", d.Name)
 		v.check(strings.Count(d.Name, "/") <= 2, path, "The device name %s has too many parts; use type, vendor/type or vendor/type/model", quote(d.Name))
-		v.check(d.Count >= 0 && d.Count <= mostResources, path.Field("count"), "Device count %d is out of range", d.Count)
+		v.check(d.Count >= 0 && d.Count <= maxResourceValue, path.Field("count"), "Device count %d is out of range", d.Count)
 		v.warn(d.Count == 0, path.Field("count"), "count = 0 requests no device")
 		v.constraints(path, d.Constraints, false)
 		v.affinities(path, d.Affinities)
@@ -128,7 +128,7 @@ func (v *validator) schedule(at Path, s *TaskSchedule) {
 	if s == nil {
 		return
 	}
-	_, err := s.hours()
+	_, err := s.window()
 	v.check(err == nil, at, "Invalid schedule: %v", err)
 }
 
@@ -149,7 +149,7 @@ func (v *validator) identities(at Path, t *Task) {
 		v.identity(at.Field("identity"), t.Identity)
 		v.check(t.Identity.TTL == 0, at.Field("identity").Field("ttl"), "ttl for default identity not yet supported; give the identity a name")
 	}
-	own := t.ownIdentities()
+	own := t.defaultIdentities()
 	v.check(len(own) == 0, at, `The task has %d default identities (unnamed or named %q); keep one and name the others`, len(own), DefaultIdentity)
 	seen := map[string]bool{}
 	for i := range t.Identities {

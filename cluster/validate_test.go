@@ -203,8 +203,8 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// TestValidateIsQuick gives Validate the largest jobs that get past DecodeJob.
-func TestValidateIsQuick(t *testing.T) {
+// TestValidateLargestJob gives Validate the largest jobs that get past DecodeJob.
+func TestValidateLargestJob(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(`{"ID": "j", "TaskGroups": [`)
 	for i := 0; b.Len() < MaxJobSize-100; i++ {
@@ -229,7 +229,7 @@ func TestWarnings(t *testing.T) {
 }
 
 // A task that is told a port which there is not gets the reference itself, and fails somewhere far from the cause.
-func TestReferencesToPorts(t *testing.T) {
+func TestUnknownPortReferencesWarn(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Networks": [{"DynamicPorts": [{"Label": "http"}, {"Label": "admin-ui"}]}], "Tasks": [
 		{"Name": "t", "Driver": "raw_exec", "Env": {"A": "${NOMAD_PORT_http} ${NOMAD_ADDR_admin_ui} ${NOMAD_HOST_PORT_admin-ui} ${NOMAD_META_PORT_x}", "B": "${NOMAD_IP_db}"},
 			"Config": {"command": "x", "args": ["-p", ["${NOMAD_PORT_htp}", "${NOMAD_PORT_htp}"], "$${NOMAD_JOB_ID}"]}}]}]}`)
@@ -241,7 +241,7 @@ group "g" > task "t" > config > args: ${NOMAD_PORT_htp} is not interpolated: did
 }
 
 // A secret is put into no service and into no question of a node. That is no fault: jobs that were accepted with it go on being so.
-func TestReferencesToSecretsInServices(t *testing.T) {
+func TestSecretReferencesInServicesWarn(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Services": [
 		{"Name": "web", "PortLabel": "80", "Tags": ["a", "key=${secret.m.key}"], "Meta": {"k": "${secret.m.key}"}, "Checks": [
 			{"Type": "script", "Command": "ask", "Args": ["${secret.m.key}"], "Interval": 1000000000, "Timeout": 1000000000},
@@ -261,21 +261,21 @@ func TestReferencesToSecretsInServices(t *testing.T) {
 }
 
 // What follows the last field of a cron expression is not read: it may be meant as something that it is not.
-func TestSurplusOfACronExpression(t *testing.T) {
-	for spec, odd := range map[string]bool{
+func TestExtraCronFieldsWarn(t *testing.T) {
+	for spec, unexpected := range map[string]bool{
 		"0 3 * * *": false, "0 0 3 * * * 2099": false, "@daily": false, " @daily ": false,
 		"0 0 3 * * * 2099 root": true, "@daily 03:00": true,
 	} {
 		j := decoded(t, `{"ID": "j", "Type": "batch", "Periodic": {"Specs": ["`+spec+`"]}, "TaskGroups": [{"Name": "g"}]}`)
 		have := j.Warnings().Lines()
-		if want := "periodic > crons: cron spec \"" + spec + "\" has more than 7 fields"; strings.HasPrefix(have, want) != odd || !odd && have != "" {
+		if want := "periodic > crons: cron spec \"" + spec + "\" has more than 7 fields"; strings.HasPrefix(have, want) != unexpected || !unexpected && have != "" {
 			t.Errorf("%q: have %q", spec, have)
 		}
 	}
 }
 
 // What there is not yet is told by name: what the job must not run without apart from the rest, which is told once.
-func TestMissing(t *testing.T) {
+func TestUnsupportedSettings(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "Type": "sysbatch", "Region": "eu", "Multiregion": {"Regions": []}, "TaskGroups": [
 		{"Name": "a", "Volumes": {"y": {"Type": "csi", "Source": "d"}, "x": null, "z": {"Type": "host"}}, "Constraints": [{"LTarget": "${attr.x}", "Operand": "distinct_property"}, {"LTarget": "${attr.x}"}],
 			"Networks": [{"Mode": "cni/x", "ReservedPorts": [{"Label": "p", "Value": 1, "HostNetwork": "other"}]}],
@@ -302,7 +302,7 @@ multiregion: the "multiregion" block is not supported yet: there is only one reg
 }
 
 // A check_restart that checks inherit is told of where it was written.
-func TestWhatChecksInheritIsToldWhereItWasWritten(t *testing.T) {
+func TestInheritedCheckRestartIsReportedAtSource(t *testing.T) {
 	job := func(services string) *Job {
 		return decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "a", "Services": [`+services+`], "Tasks": [{"Name": "t"}]}]}`)
 	}
@@ -328,8 +328,8 @@ func TestWhatChecksInheritIsToldWhereItWasWritten(t *testing.T) {
 	}
 }
 
-// TestLatersAreFields: a row of the table that names no field would never match.
-func TestLatersAreFields(t *testing.T) {
+// TestUnsupportedSettingsNameRealFields: a row of the table that names no field would never match.
+func TestUnsupportedSettingsNameRealFields(t *testing.T) {
 	for _, l := range Laters() {
 		if _, ok := l.Noun.FieldByName(l.Field); !ok || l.Text == "" || strings.HasSuffix(l.Text, ".") {
 			t.Errorf("%s.%s: %q", l.Noun.Name(), l.Field, l.Text)
@@ -337,8 +337,8 @@ func TestLatersAreFields(t *testing.T) {
 	}
 }
 
-// TestManyAttempts checks a job whose attempts would take minutes to count one by one.
-func TestManyAttempts(t *testing.T) {
+// TestRescheduleFitsWithHugeAttempts checks a job whose attempts would take minutes to count one by one.
+func TestRescheduleFitsWithHugeAttempts(t *testing.T) {
 	for _, function := range []string{"constant", "exponential", "fibonacci"} {
 		policy := ReschedulePolicy{Attempts: math.MaxInt, Interval: math.MaxInt64, Delay: minRescheduleDelay, DelayFunction: function, MaxDelay: minRescheduleDelay}
 		for range 1000 {
@@ -354,7 +354,7 @@ func TestManyAttempts(t *testing.T) {
 }
 
 // Of two identities that are the task's own neither is dropped: it could be the one that says where the token goes.
-func TestATaskHasOneIdentityOfItsOwn(t *testing.T) {
+func TestTaskHasOneDefaultIdentity(t *testing.T) {
 	for _, row := range []struct{ identities, want string }{
 		{`[{"File": true}]`, ""},
 		{`[{"Name": "default", "File": true}, {"Name": "other", "Audience": ["a"], "TTL": 1}]`, ""},

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNamesOfOtherStoresAreKeptUnderPaths(t *testing.T) {
+func TestVariablePathEscaping(t *testing.T) {
 	for text, path := range map[string]string{
 		"shop/db":                   "shop/db",
 		"hashi.me-v2/cloudflare":    "hashi~2Eme-v2/cloudflare",

@@ -131,14 +131,14 @@ const AttributeVolumes = "host_volumes"
 
 // What begins, or stands in, the reasons for which a node cannot take a group that needs a volume.
 const (
-	noVolume    = "missing host volume "
-	takenVolume = "one instance at a time may have host volume "
-	lostVolume  = ", which held data before"
-	hasVolume   = " has it"
-	unmade      = " is not made yet: create it again to go on"
-	boundVolume = " that the instance used before is on node "
-	drainedNode = ", which is being drained"
-	closedNode  = ", which takes nothing new"
+	reasonMissingVolume  = "missing host volume "
+	reasonVolumeInUse    = "one instance at a time may have host volume "
+	reasonVolumeDeleted  = ", which held data before"
+	reasonHolderSuffix   = " has it"
+	reasonVolumePending  = " is not made yet: create it again to go on"
+	reasonVolumeBound    = " that the instance used before is on node "
+	reasonNodeDraining   = ", which is being drained"
+	reasonNodeIneligible = ", which takes nothing new"
 )
 
 // Standing is why a node takes nothing, to be said behind its name; "" if it does.
@@ -147,36 +147,38 @@ func (n *Node) Standing() string {
 	case n.Status != NodeStatusReady:
 		return ", which is " + n.Status
 	case n.DrainStrategy != nil:
-		return drainedNode
+		return reasonNodeDraining
 	case !n.Ready():
-		return closedNode
+		return reasonNodeIneligible
 	}
 	return ""
 }
 
 // NoVolume is that reason where no node has the volume, or others have.
-func NoVolume(name string) string { return noVolume + strconv.Quote(name) }
+func NoVolume(name string) string { return reasonMissingVolume + strconv.Quote(name) }
 
 // DeletedVolume is that reason where the volume was force-deleted, so an empty one must not be advised.
-func DeletedVolume(name string) string { return NoVolume(name) + lostVolume }
+func DeletedVolume(name string) string { return NoVolume(name) + reasonVolumeDeleted }
 
 // AwaitedVolume is that reason where who has the volume cannot take the group. Bound says that another volume of the name would not do.
 func AwaitedVolume(name, node, why string, bound bool) string {
 	if bound {
-		return fmt.Sprintf("host volume %q%s%s%s", name, boundVolume, node, why)
+		return fmt.Sprintf("host volume %q%s%s%s", name, reasonVolumeBound, node, why)
 	}
 	return fmt.Sprintf("host volume %q%s%s%s", name, onNode, node, why)
 }
 
 // UnmadeVolume is that reason where the making of the volume has not come to its end.
-func UnmadeVolume(name string) string { return "host volume " + strconv.Quote(name) + unmade }
+func UnmadeVolume(name string) string {
+	return "host volume " + strconv.Quote(name) + reasonVolumePending
+}
 
 // TakenVolume is that reason where another instance has the volume, which is for one at a time. The holder is its name, "" for one of the same group.
 func TakenVolume(name, holder string) string {
 	if holder == "" {
-		return takenVolume + strconv.Quote(name)
+		return reasonVolumeInUse + strconv.Quote(name)
 	}
-	return fmt.Sprintf("%s%q: %s%s", takenVolume, name, holder, hasVolume)
+	return fmt.Sprintf("%s%q: %s%s", reasonVolumeInUse, name, holder, reasonHolderSuffix)
 }
 
 // VolumeCause is what one of those reasons comes to; "" for any other, and for one that only says that the volume is on another node, which takes
@@ -184,9 +186,9 @@ func TakenVolume(name, holder string) string {
 func VolumeCause(reason string) CauseCode {
 	_, at, _ := strings.Cut(reason, onNode)
 	switch {
-	case strings.HasPrefix(reason, takenVolume):
+	case strings.HasPrefix(reason, reasonVolumeInUse):
 		return CauseVolumeTaken
-	case strings.HasPrefix(reason, noVolume), strings.HasSuffix(reason, unmade):
+	case strings.HasPrefix(reason, reasonMissingVolume), strings.HasSuffix(reason, reasonVolumePending):
 		return CauseVolumeMissing
 	case strings.HasPrefix(reason, "host volume ") && strings.Contains(at, ","):
 		return CauseWaitsForNode
@@ -199,19 +201,19 @@ const onNode = " is on node "
 
 // VolumeAdvice is what helps where nodes are left out for the reason, to a job of the namespace; "" if it is about no volume.
 func VolumeAdvice(reason, namespace string) string {
-	if rest, taken := strings.CutPrefix(reason, takenVolume); taken {
+	if rest, taken := strings.CutPrefix(reason, reasonVolumeInUse); taken {
 		if _, holder, other := strings.Cut(rest, `": `); other {
-			return fmt.Sprintf("it starts automatically once %s has stopped: stop that allocation, or give this group its own volume; set read_only = true if the group only reads", strings.TrimSuffix(holder, hasVolume))
+			return fmt.Sprintf("it starts automatically once %s has stopped: stop that allocation, or give this group its own volume; set read_only = true if the group only reads", strings.TrimSuffix(holder, reasonHolderSuffix))
 		}
 		return "another allocation of the group is using it: set count = 1, or per_alloc = true for one volume per allocation"
 	}
-	if volume, at, bound := strings.Cut(reason, boundVolume); bound {
+	if volume, at, bound := strings.Cut(reason, reasonVolumeBound); bound {
 		node, why, _ := strings.Cut(at, ",")
-		volume = typed(strings.TrimPrefix(volume, "host volume "))
+		volume = shellVolumeName(strings.TrimPrefix(volume, "host volume "))
 		switch why {
-		case drainedNode[1:]:
+		case reasonNodeDraining[1:]:
 			return fmt.Sprintf("it stays there until the drain deadline, then waits for the node: `cluster volume move %s -to NODE` moves it to another node, and `cluster node drain -enable -force %s` stops it now", volume, node)
-		case closedNode[1:]:
+		case reasonNodeIneligible[1:]:
 			return fmt.Sprintf("it is waiting for that node: make the node eligible with `cluster node eligibility -enable %s`", node)
 		}
 		return "it is waiting for that node and never starts with different data; if the node is lost, restore a backup (`cluster volume restore -h`), or see `cluster volume claim delete -h` for a host_volume in the node's configuration"
@@ -220,9 +222,9 @@ func VolumeAdvice(reason, namespace string) string {
 		switch node, why, _ := strings.Cut(at, ","); why {
 		case "":
 			return ""
-		case drainedNode[1:]:
+		case reasonNodeDraining[1:]:
 			return fmt.Sprintf("it is waiting for that node: cancel the drain with `cluster node drain -disable %s`", node)
-		case closedNode[1:]:
+		case reasonNodeIneligible[1:]:
 			return fmt.Sprintf("it is waiting for that node: make the node eligible with `cluster node eligibility -enable %s`", node)
 		case " which is gone":
 			return "that node was removed from the cluster: restore a backup (`cluster volume restore -h`)"
@@ -230,12 +232,12 @@ func VolumeAdvice(reason, namespace string) string {
 			return fmt.Sprintf("it is waiting for that node: `cluster node status %s` shows since when; check that the host is up and reachable", node)
 		}
 	}
-	name, found := strings.CutPrefix(reason, noVolume)
+	name, found := strings.CutPrefix(reason, reasonMissingVolume)
 	if !found {
 		return ""
 	}
-	name, lost := strings.CutSuffix(name, lostVolume)
-	plain := typed(name)
+	name, lost := strings.CutSuffix(name, reasonVolumeDeleted)
+	plain := shellVolumeName(name)
 	if namespace != "" && namespace != DefaultNamespace {
 		plain += " -namespace " + namespace
 	}
@@ -246,8 +248,8 @@ func VolumeAdvice(reason, namespace string) string {
 	return fmt.Sprintf("if it is new, create it with `cluster volume create -name %s`, or add it to a node's configuration: client { host_volume %s { path = \"/srv/…\" } }; if it was lost, %s", plain, name, restore)
 }
 
-// typed is the quoted name of a volume as people type it into a shell, which reads brackets.
-func typed(quoted string) string {
+// shellVolumeName is the quoted name of a volume as people type it into a shell, which reads brackets.
+func shellVolumeName(quoted string) string {
 	plain, err := strconv.Unquote(quoted)
 	if err != nil || strings.ContainsAny(plain, "[]") {
 		return "'" + strings.Trim(quoted, `"`) + "'"

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNamesOfVolumes(t *testing.T) {
+func TestVolumeNames(t *testing.T) {
 	for name, want := range map[string]bool{"data": true, "data-1.old_x": true, "data[0]": true, "data[10]": true,
 		"": false, "a b": false, "data[]": false, "data[01]": false, "data[x]": false, "data[1": false, "data1]": false, "[0]": false, "../x": false, strings.Repeat("x", 1000): false} {
 		if err := (&Volume{Name: name}).Validate(); (err == nil) != want {
@@ -14,7 +14,7 @@ func TestNamesOfVolumes(t *testing.T) {
 	}
 }
 
-func TestAdviceAboutVolumesIsACommand(t *testing.T) {
+func TestVolumeAdviceNamesCommand(t *testing.T) {
 	node := func(status string, closed bool) *Node {
 		n := &Node{Name: "db1", Status: status, SchedulingEligibility: NodeEligible}
 		if closed {

@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// Lost are the addresses of nodes that the leader has decided to be down and gossip misses, and those which they gave allocations: what ran there runs elsewhere.
+func Lost(members []Member) (all []netip.Prefix) {
+	ordered := make([]*Member, len(members))
+	for i := range members {
+		ordered[i] = &members[i]
+	}
+	slices.SortStableFunc(ordered, func(a, b *Member) int { return a.Node.Compare(b.Node) })
+	down := downNodes(ordered)
+	if len(down) == 0 {
+		return nil
+	}
+	for _, m := range ordered {
+		if m.Left || m.State == MemberLeft || m.visibility(down) != nodeGone {
+			continue
+		}
+		if m.Address.IsValid() {
+			all = append(all, netip.PrefixFrom(m.Address, m.Address.BitLen()))
+		}
+		if m.Tunnel != nil {
+			all = append(all, m.Tunnel.Subnet.Prefixes()...)
+		}
+	}
+	return all
+}

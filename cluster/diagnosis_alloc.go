@@ -1,0 +1,442 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// allocSlot is a place of a group that is to be filled: one index or, for system jobs, one node.
+type allocSlot struct {
+	index  int
+	up     *Allocation // does what it should there, of whatever version; nil: none does
+	newest *Allocation // the last that was placed there and is not given up for another; nil: there was none
+}
+
+// allocSlots are the places of all groups, in order.
+func (e *Evidence) allocSlots() map[string][]*allocSlot {
+	all := map[string][]*allocSlot{}
+	byNode := map[string]map[ID]*allocSlot{}
+	for i := range e.Job.TaskGroups {
+		g := &e.Job.TaskGroups[i]
+		byNode[g.Name] = map[ID]*allocSlot{}
+		if !e.Job.OnEveryNode() {
+			all[g.Name] = make([]*allocSlot, g.Count)
+			for index := range all[g.Name] {
+				all[g.Name][index] = &allocSlot{index: index}
+			}
+		}
+	}
+	for _, a := range e.Allocs {
+		if a.Job.CreateIndex != e.Job.CreateIndex || byNode[a.TaskGroup] == nil {
+			continue
+		}
+		wanted := !a.ServerTerminal()
+		left := !wanted && (a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed) && a.Details().NextAllocation.IsZero() // and nothing has taken its place
+		if !wanted && (!left || e.Job.OnEveryNode()) {
+			continue
+		}
+		var w *allocSlot
+		switch {
+		case e.Job.OnEveryNode():
+			if w = byNode[a.TaskGroup][a.NodeID]; w == nil {
+				w = &allocSlot{index: int(a.Index)}
+				byNode[a.TaskGroup][a.NodeID] = w
+				all[a.TaskGroup] = append(all[a.TaskGroup], w)
+			}
+		case int(a.Index) < len(all[a.TaskGroup]):
+			w = all[a.TaskGroup][a.Index]
+		default:
+			continue // more than are wanted
+		}
+		if e.isWorking(a) && (w.up == nil || a.CreateIndex > w.up.CreateIndex) {
+			w.up = a
+		}
+		if w.newest == nil || a.supersedes(w.newest) {
+			w.newest = a
+		}
+	}
+	return all
+}
+
+// supersedes reports whether the allocation says more than the other about how their place is: it has a newer version, be it that it was changed in place, or
+// began later.
+func (a *Allocation) supersedes(other *Allocation) bool {
+	return cmp.Or(cmp.Compare(a.Job.Version, other.Job.Version), cmp.Compare(a.CreateIndex, other.CreateIndex)) > 0
+}
+
+// isWorking reports whether the allocation does what it should.
+func (e *Evidence) isWorking(a *Allocation) bool {
+	if a.ServerTerminal() {
+		return false
+	}
+	if a.ClientStatus == ClientComplete {
+		return a.Job.RunsToEnd()
+	}
+	n := e.node(a.NodeID)
+	return a.ClientStatus == ClientRunning && (a.Health != HealthUnhealthy || e.hasRecovered(a)) && len(a.failingServices()) == 0 && n != nil && n.Status != NodeStatusDown &&
+		!slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.Failed || t.State == TaskPending && t.Restarts > 0 })
+}
+
+// hasRecovered reports whether the allocation was found unhealthy before it began to run as it does now.
+func (e *Evidence) hasRecovered(a *Allocation) bool {
+	start := a.lastTransition()
+	return a.ClientStatus == ClientRunning && start > a.HealthTime && e.Now.UnixNano()-start > int64(startGrace) && len(a.failingServices()) == 0
+}
+
+// failingServices are the services of the allocation whose checks do not pass.
+func (a *Allocation) failingServices() (names []string) {
+	for i, s := range a.Group().AllServices() {
+		if len(s.Checks) > 0 && !hasServiceBit(a.Passing, i) {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// lastTransition is when the allocation last began to do what it does: its newest start.
+func (a *Allocation) lastTransition() int64 {
+	at := int64(0)
+	for _, t := range a.TaskStates {
+		at = max(at, t.StartedAt, t.LastRestart, t.FinishedAt)
+	}
+	return cmp.Or(at, a.CreateTime)
+}
+
+func (e *Evidence) node(id ID) *Node {
+	if e.Node != nil {
+		return e.Node(id)
+	}
+	if e.nodes == nil {
+		e.nodes = map[ID]*Node{}
+		for _, n := range e.Nodes {
+			e.nodes[n.ID] = n
+		}
+	}
+	return e.nodes[id]
+}
+
+func (e *Evidence) alloc(id ID) *Allocation {
+	if id.IsZero() {
+		return nil
+	}
+	if e.allocs == nil {
+		e.allocs = map[ID]*Allocation{}
+		for _, a := range e.Allocs {
+			e.allocs[a.ID] = a
+		}
+	}
+	return e.allocs[id]
+}
+
+const (
+	// recentFailureWindow is how long after a failure an instance that runs again is still looked at as one that fails.
+	recentFailureWindow = 10 * time.Minute
+	// startGrace is how long after its start an instance may answer no check without anybody hearing of it.
+	startGrace = 10 * time.Second
+)
+
+// slotCause is what is wrong with a place, nil if nothing is.
+func (e *Evidence) slotCause(g *TaskGroup, w *allocSlot) *Cause {
+	a := w.newest
+	if a == nil {
+		return e.unplaced(g, 0)
+	}
+	c := e.allocCause(a)
+	if before := e.alloc(a.Details().PreviousAllocation); before != nil && (c == nil || c.Waits) && before.ClientStatus == ClientFailed && e.Now.UnixNano()-before.ModifyTime < int64(recentFailureWindow) &&
+		before.Job.CreateIndex == a.Job.CreateIndex && before.Job.Version == a.Job.Version {
+		// It has taken the place of one that failed, and has not shown yet that it is better.
+		if old := e.allocCause(before); old != nil && a.Health != HealthHealthy && !(old.Code.isStartFailure() && e.hasRecovered(a)) {
+			c = old
+			c.Details = append(c.Details, fmt.Sprintf("allocation %s recently replaced it on node %s", a.ID.Short(), a.NodeName))
+		}
+	}
+	if c == nil && w.up == nil && a.ClientStatus.Terminal() {
+		return e.unplaced(g, a.ModifyTime)
+	}
+	if c == nil {
+		return nil
+	}
+	c.TaskGroup = g.Name
+	if a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed {
+		e.explainReschedule(g, w, c)
+	}
+	return c
+}
+
+// explainReschedule adds what becomes of an instance that has ended: when it is tried again, or why it is not.
+func (e *Evidence) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
+	a, again := w.newest, Remedy{e.command("eval -force-reschedule"), "forces a reschedule"}
+	for _, eval := range e.Evals {
+		if eval.ID == a.Details().FollowupEvalID && eval.Status == EvalPending && eval.WaitUntil > e.Now.UnixNano() {
+			if e.rescheduleAbandoned(w, eval.WaitUntil) {
+				c.Details = append(c.Details, "it will not be rescheduled automatically, because the deployment of its version failed")
+				c.Remedies = append(c.Remedies, again)
+				return
+			}
+			c.Details = append(c.Details, fmt.Sprintf("it will be rescheduled at %s, possibly on another node", formatClock(eval.WaitUntil)))
+			return
+		}
+	}
+	if failure := e.unplaced(g, 0); failure != nil && !failure.Waits {
+		c.Details = append(c.Details, "a replacement cannot be placed: "+failure.Text)
+		c.Details = append(c.Details, failure.Details...)
+		c.Remedies = append(c.Remedies, failure.Remedies...)
+		return
+	}
+	if a.ClientStatus == ClientFailed && !a.ServerTerminal() && !slices.ContainsFunc(e.Evals, func(eval *Evaluation) bool { return !eval.Done() }) {
+		c.Details = append(c.Details, "it will not be rescheduled automatically")
+		c.Remedies = append(c.Remedies, again)
+	}
+}
+
+// rescheduleAbandoned reports whether the scheduler will have left the failed instance alone at that time, though its policy asks for another: the deployment of its
+// version failed, and what ran before runs on or, where that has ended, the time for the deployment is over.
+func (e *Evidence) rescheduleAbandoned(w *allocSlot, at int64) bool {
+	a := w.newest
+	if a.Health == HealthHealthy {
+		return false
+	}
+	for _, d := range e.Deployments {
+		part, member := d.TaskGroups[a.TaskGroup]
+		if !member || d.Status != DeploymentFailed || d.JobCreateIndex != a.Job.CreateIndex || d.JobVersion != a.Job.Version || d.ID != a.DeploymentID {
+			continue
+		}
+		older := func(b *Allocation) bool {
+			return b.TaskGroup == a.TaskGroup && b.Job.CreateIndex == a.Job.CreateIndex && b.Job.Version < a.Job.Version
+		}
+		return w.up != nil && older(w.up) || !time.Unix(0, at).Before(part.RequireProgressBy) && slices.ContainsFunc(e.Allocs, older)
+	}
+	return false
+}
+
+// allocCause is what is wrong with an allocation, nil if nothing is.
+func (e *Evidence) allocCause(a *Allocation) *Cause {
+	c := &Cause{AllocID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Since: a.ModifyTime}
+	n := e.node(a.NodeID)
+	if a.ClientStatus == ClientLost || !a.ClientStatus.Terminal() && (a.ClientStatus == ClientUnknown || n == nil || n.Status == NodeStatusDown || n.Status == NodeStatusDisconnected) {
+		c.Code = CauseNodeLost
+		if n != nil && n.StatusUpdatedAt > 0 && n.Status != NodeStatusReady {
+			c.Since = n.StatusUpdatedAt * int64(time.Second)
+		}
+		return c
+	}
+	if worst := a.worstTask(e.Now); worst != nil {
+		worst.AllocID, worst.NodeID, worst.NodeName = c.AllocID, c.NodeID, c.NodeName
+		e.addRemedies(a, worst)
+		return worst
+	}
+	start := e.Now.Sub(time.Unix(0, a.lastTransition()))
+	settled := a.Health != HealthUnknown || a.DeploymentID.IsZero() || !e.deploying(a.DeploymentID)
+	switch names := a.failingServices(); {
+	case a.ClientStatus == ClientFailed:
+		c.Code, c.Text, c.Logged = CauseTaskFailed, cmp.Or(a.Details().ClientDescription, "the allocation failed"), true
+		e.addRemedies(a, c)
+	case a.ClientStatus == ClientPending && a.Ready():
+		c.Code, c.Waits, c.Text = CauseStarting, true, "the allocation is ready, and starts once the previous version's allocation has stopped"
+	case a.ClientStatus == ClientPending:
+		c.Code, c.Waits, c.Text, c.Since = CauseStarting, true, "the node is preparing the allocation", a.CreateTime
+	case a.ClientStatus == ClientRunning && len(names) > 0 && (start > startGrace || a.Health == HealthUnhealthy):
+		c.Code, c.Since, c.Logged, c.Waits = CauseCheckFailing, a.lastTransition(), true, !settled
+		c.Text = fmt.Sprintf("the allocation is running, but the health checks of service %s are failing, so it receives no traffic", inQuotes(names))
+		c.Details = a.Group().portMappingHints(names)
+		e.addRemedies(a, c)
+	case a.ClientStatus == ClientRunning && len(names) > 0:
+		c.Code, c.Waits, c.Text, c.Since = CauseStarting, true, "the allocation has just started, and its health checks have not passed yet", a.lastTransition()
+	case a.ClientStatus == ClientRunning && a.Health == HealthUnhealthy && !e.hasRecovered(a):
+		c.Code, c.Since, c.Text, c.Logged = CauseUnhealthy, a.HealthTime, "the allocation is running, but did not stay healthy long enough before its healthy_deadline", true
+		e.addRemedies(a, c)
+	default:
+		return nil
+	}
+	return c
+}
+
+// deploying reports whether the deployment goes on.
+func (e *Evidence) deploying(id ID) bool {
+	return slices.ContainsFunc(e.Deployments, func(d *Deployment) bool { return d.ID == id && d.Active() })
+}
+
+func inQuotes(names []string) string {
+	return `"` + strings.Join(names, `" and "`) + `"`
+}
+
+// worstTask is what is wrong with the task that the others' trouble comes from, nil if none has any.
+func (a *Allocation) worstTask(now time.Time) *Cause {
+	var worst *Cause
+	for i := range a.TaskStates {
+		c := a.TaskStates[i].cause(now)
+		if c != nil && (worst == nil || boolToInt(c.Waits)-boolToInt(worst.Waits) < 0 || c.Waits == worst.Waits && c.Since < worst.Since) {
+			worst = c
+		}
+	}
+	return worst
+}
+
+// eventSummary is what a task's events come to.
+type eventSummary struct {
+	failures           int        // by themselves, as far as is remembered
+	first              int64      // the first of them
+	failure            *TaskEvent // the last thing that went wrong
+	checks             bool       // and it was ended, as checks did not pass
+	notice             *TaskEvent // what takes long now
+	healthcheckFailing *TaskEvent // since when it does not pass the health check of its image, though it runs
+	oomKill            *TaskEvent // when something in it was killed last for want of memory, though it runs
+}
+
+// failedToStart reports whether what went wrong last was a start: one that runs has overcome that.
+func (d *eventSummary) failedToStart() bool { return d.failure.Type != EventTerminated && !d.checks }
+
+func (t *TaskState) summarizeEvents() (d eventSummary) {
+	requested := false
+	fail := func(e *TaskEvent) {
+		d.failures++
+		d.failure, d.notice, d.checks = e, nil, false
+		if d.first == 0 {
+			d.first = e.Time
+		}
+	}
+	for i := range t.Events {
+		e := &t.Events[i]
+		switch e.Type {
+		case EventStarted:
+			requested, d.notice, d.healthcheckFailing, d.oomKill = false, nil, nil, nil
+		case EventRestartSignaled:
+			if e.cause() == CauseCheckFailing {
+				fail(e)
+				d.checks = true
+			}
+			requested = true
+		case EventKilling, EventSiblingFailed, EventLeaderDead, EventMainDead:
+			requested = true
+		case EventTerminated:
+			if !requested {
+				fail(e)
+			}
+		case EventDriverFailure, EventSetupFailure, EventFailedValidation:
+			fail(e)
+		case EventDriver:
+			d.notice = e
+		case EventHookMessage:
+			switch code := e.cause(); {
+			case e.Starved():
+				d.oomKill = e
+			case code == CauseCheckFailing:
+				d.healthcheckFailing = e
+			case code == CauseNone:
+				d.healthcheckFailing = nil
+			}
+		}
+	}
+	return d
+}
+
+// cause is what is wrong with the task, nil if nothing is.
+func (t *TaskState) cause(now time.Time) *Cause {
+	d := t.summarizeEvents()
+	c := &Cause{Task: t.Name, Since: d.first}
+	recent := d.failure != nil && now.UnixNano()-d.failure.Time < int64(recentFailureWindow)
+	switch {
+	case t.State == TaskDead && !t.Failed:
+		return nil
+	case t.State == TaskRunning && (!recent || d.failures < 2 || d.failedToStart()):
+		return t.runningCause(&d, now)
+	case t.State == TaskPending && d.notice != nil && (d.failure == nil || d.notice.Time >= d.failure.Time):
+		c.Since = d.notice.Time
+		if len(t.Events) > 0 && d.failure == nil {
+			c.Since = t.Events[0].Time
+		}
+		t.explainWait(c, d.notice)
+		return c
+	case d.failure == nil && t.Failed:
+		c.Code, c.Since, c.Text = CauseTaskFailed, t.FinishedAt, fmt.Sprintf("task %q failed", t.Name)
+		if i := slices.IndexFunc(t.Events, func(e TaskEvent) bool { return e.Type == EventNotRestarting }); i >= 0 { // its node ended it
+			c.Details = append(c.Details, t.Events[i].DisplayMessage())
+		}
+		return c
+	case d.failure == nil:
+		return nil
+	}
+	t.explainFailure(c, &d)
+	if (c.Code == CauseCrashLoop || c.Code == CauseOutOfMemory) && t.crashedSinceStart(&d) {
+		c.Since = t.StartedAt
+	}
+	return c
+}
+
+// runningCause is what is wrong with a task that runs all the same, nil if nothing is.
+func (t *TaskState) runningCause(d *eventSummary, now time.Time) *Cause {
+	switch {
+	case d.oomKill != nil && now.UnixNano()-d.oomKill.Time < int64(recentFailureWindow):
+		return &Cause{Code: CauseOutOfMemory, Task: t.Name, Since: d.oomKill.Time, Logged: true, Text: fmt.Sprintf("task %q is running, but ran out of memory: %s", t.Name, d.oomKill.DisplayMessage())}
+	case d.healthcheckFailing != nil:
+		return &Cause{Code: CauseCheckFailing, Task: t.Name, Since: d.healthcheckFailing.Time, Logged: true, Text: fmt.Sprintf("task %q is running, but its image's HEALTHCHECK is failing", t.Name)}
+	}
+	return nil
+}
+
+// crashedSinceStart reports whether the task has ended again and again since its first start: its restarts, at the pace of those that are remembered, reach back
+// to that.
+func (t *TaskState) crashedSinceStart(d *eventSummary) bool {
+	if t.StartedAt == 0 || d.failures < 2 || int(t.Restarts) < d.failures {
+		return false
+	}
+	pace := (d.failure.Time - d.first) / int64(d.failures-1)
+	return d.failure.Time-int64(t.Restarts+1)*pace <= t.StartedAt
+}
+
+// explainWait is for a task that has not begun, as its driver or the files that it needs take long.
+func (t *TaskState) explainWait(c *Cause, notice *TaskEvent) {
+	text := notice.DisplayMessage()
+	c.Code, c.Text = notice.cause(), fmt.Sprintf("task %q: %s", t.Name, text)
+	switch c.Code {
+	case CauseWaitsForVariable:
+		c.Text = fmt.Sprintf("task %q is waiting: %s", t.Name, strings.TrimPrefix(text, "waiting: "))
+		if _, command, found := strings.Cut(text, ": cluster var put "); found {
+			command, _, _ = strings.Cut(command, "; ")
+			c.Remedies = append(c.Remedies, Remedy{"cluster var put " + command, "sets the missing variable; the task then starts automatically"})
+		}
+	case CauseVolumeMissing:
+		c.awaitsRestore = true
+	case "":
+		c.Code, c.Waits = CauseStarting, true
+	}
+}
+
+// explainFailure is for a task that ended by itself, or could not be started.
+func (t *TaskState) explainFailure(c *Cause, d *eventSummary) {
+	e := d.failure
+	again := ""
+	if t.Restarts > 0 {
+		again = fmt.Sprintf(" (%s)", pluralize(int(t.Restarts), "restart", "restarts"))
+	}
+	switch {
+	case d.checks && t.Failed:
+		c.Code, c.Logged, c.Text = CauseCheckFailing, true, fmt.Sprintf("task %q was stopped by check_restart, and its restart policy allows no more attempts: %s", t.Name, e.DisplayMessage())
+	case d.checks:
+		c.Code, c.Logged, c.Text = CauseCheckFailing, true, fmt.Sprintf("task %q keeps being restarted by check_restart: %s", t.Name, e.DisplayMessage())
+	case e.Type != EventTerminated:
+		text := e.DisplayMessage()
+		c.Code = cmp.Or(e.cause(), CauseStartFailed)
+		c.Text = fmt.Sprintf("task %q failed to start: %s", t.Name, strings.TrimPrefix(text, fmt.Sprintf("start task %q: ", t.Name)))
+	case e.Details != nil && e.Details.OOMKilled:
+		c.Code, c.Logged, c.Text = CauseOutOfMemory, true, fmt.Sprintf("task %q exceeded its memory limit and was OOM-killed%s", t.Name, again)
+	default:
+		c.Code, c.Logged = CauseTaskFailed, true
+		if t.Restarts > 1 || d.failures > 1 {
+			c.Code = CauseCrashLoop
+		}
+		vis := "exited unexpectedly with code 0"
+		if e.Details != nil && e.Details.Signal != 0 {
+			vis = fmt.Sprintf("was killed by signal %d", e.Details.Signal)
+		} else if e.Details != nil && e.Details.ExitCode != 0 {
+			vis = fmt.Sprintf("exited with code %d", e.Details.ExitCode)
+		}
+		if e.Details != nil && e.Details.Message != "" {
+			vis += " (" + e.Details.Message + ")"
+		}
+		c.Text = fmt.Sprintf("task %q %s%s", t.Name, vis, again)
+	}
+}

@@ -1,0 +1,230 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// lastPlan is the evaluation that says why something of the group is not placed, nil if none does; planning: one is still to say it.
+func (e *Evidence) lastPlan(group string) (found *Evaluation, planning bool) {
+	for _, eval := range e.Evals {
+		if eval.Status == EvalPending && eval.WaitUntil <= e.Now.UnixNano() {
+			planning = true
+		}
+		_, lacks := eval.FailedTGAllocs[group]
+		if eval.Status == EvalCanceled || !lacks && eval.Status != EvalFailed {
+			continue
+		}
+		if found == nil || boolToInt(eval.Status == EvalBlocked)-boolToInt(found.Status == EvalBlocked) > 0 ||
+			eval.Status == found.Status && eval.CreateIndex > found.CreateIndex {
+			found = eval
+		}
+	}
+	return found, planning
+}
+
+// unplaced says why there is no instance in a place of the group. since is when there was one. Of thousands of places it is found out once.
+func (e *Evidence) unplaced(g *TaskGroup, since int64) *Cause {
+	known := e.unplacedCauses[g.Name]
+	if known == nil {
+		known = e.whyUnplaced(g)
+		if e.unplacedCauses == nil {
+			e.unplacedCauses = map[string]*Cause{}
+		}
+		e.unplacedCauses[g.Name] = known
+	}
+	c := *known
+	c.Since, c.Details, c.Remedies = max(since, c.Since), slices.Clip(c.Details), slices.Clip(c.Remedies)
+	return &c
+}
+
+// blockedUpdate says why instances of an older version are not replaced, though nothing is wrong with them; nil if it is not for want of a place.
+func (e *Evidence) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
+	old := 0
+	for _, w := range slots {
+		if w.up == nil { // which is told of itself
+			return nil
+		}
+		if w.up.Job.Version < e.Job.Version {
+			old++
+		}
+	}
+	if eval, _ := e.lastPlan(g.Name); old == 0 || eval == nil || eval.Status != EvalBlocked || eval.CreateTime < e.Job.SubmitTime {
+		return nil
+	}
+	c := e.unplaced(g, 0)
+	c.Instances = old
+	return c
+}
+
+func (e *Evidence) whyUnplaced(g *TaskGroup) *Cause {
+	eval, planning := e.lastPlan(g.Name)
+	c := &Cause{TaskGroup: g.Name, Since: e.Job.SubmitTime}
+	if eval == nil {
+		c.Code, c.Waits, c.Text = CausePlanning, true, "the allocation is about to be scheduled"
+		if !planning {
+			c.Text = "the allocation will be placed once the previous ones are healthy"
+			for _, waiting := range e.Evals {
+				if waiting.Status == EvalPending && waiting.TriggeredBy != TriggerRebalance {
+					c.Text = fmt.Sprintf("the allocation will be placed at %s: %s", formatClock(waiting.WaitUntil), cmp.Or(waiting.StatusDescription, "it is delayed until then"))
+				}
+			}
+		}
+		return c
+	}
+	c.Since = max(c.Since, eval.CreateTime)
+	if eval.Status == EvalFailed {
+		c.Code, c.Text = CausePlanningFailed, "scheduling failed: "+eval.StatusDescription
+		c.Remedies = []Remedy{{e.command("eval"), "retries scheduling"}}
+		return c
+	}
+	m := eval.FailedTGAllocs[g.Name]
+	e.explainPlacementFailure(g, m, c)
+	return c
+}
+
+// explainPlacementFailure is what no node has, in words, and what to do about it.
+func (e *Evidence) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause) {
+	add := func(command, text string) {
+		if text != "" {
+			c.Remedies = append(c.Remedies, Remedy{command, text})
+		}
+	}
+	port := ""
+	for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
+		if strings.HasPrefix(dimension, "network: ") {
+			port = dimension
+		}
+	}
+	volumes := map[CauseCode]string{}
+	for _, reason := range slices.Sorted(maps.Keys(m.ConstraintFiltered)) {
+		volumes[VolumeCause(reason)] = cmp.Or(volumes[VolumeCause(reason)], reason)
+	}
+	volume := cmp.Or(volumes[CauseVolumeTaken], volumes[CauseWaitsForNode], volumes[CauseVolumeMissing])
+	switch {
+	case volume != "":
+		c.Code, c.Text = VolumeCause(volume), DisplayReason(volume)
+		if c.Code == CauseVolumeMissing {
+			c.Text = "no eligible node has the volume: " + c.Text
+		}
+		add("", VolumeAdvice(volume, e.Job.Namespace))
+	case port != "" && m.NodesExhausted > 0:
+		c.Code, c.Text = CausePortTaken, fmt.Sprintf("port %s of group %q is in use on every eligible node", strings.TrimPrefix(port, "network: reserved port collision "), g.Name)
+		if who := m.PortHolders[port]; who != "" {
+			c.Text += ", by " + who
+		}
+		add("", "stop whatever uses the port, remove the static port number from the job file to get a dynamic one, or run fewer allocations than there are nodes")
+	case m.NodesExhausted > 0:
+		c.Code, c.Text = CauseNoRoom, fmt.Sprintf("no node has enough capacity for an allocation of group %q", g.Name)
+		for _, dimension := range slices.Sorted(maps.Keys(m.DimensionExhausted)) {
+			if text := m.shortage(dimension); text != "" {
+				c.Text += " (" + dimension + ")" + text
+				break
+			}
+		}
+		add("cluster top", "shows resource usage; reduce the job's resources, stop other jobs, or add a node")
+	default:
+		c.Code, c.Text = CauseNoNode, fmt.Sprintf("no node is eligible for group %q", g.Name)
+		for _, text := range e.suggestNodeValues(g, m) {
+			add("", text)
+		}
+		if reasons := m.Reasons(e.Job.Namespace); len(reasons) == 1 || m.NodesEvaluated == 0 {
+			c.Text += ": " + strings.Join(reasons, ", ")
+			m.ConstraintFiltered, m.NodesAvailable = nil, nil
+		}
+		add("cluster node status", "lists the nodes; change the job's requirements or the nodes' configuration")
+	}
+	// What else kept nodes away is told, too; what the text says is not said again.
+	m.NodesExhausted, m.ClassExhausted, m.ClassFiltered, m.DimensionExhausted = 0, nil, nil, nil
+	m.ConstraintFiltered = maps.Clone(m.ConstraintFiltered)
+	delete(m.ConstraintFiltered, volume)
+	if m.NodesEvaluated > 0 || c.Code != CauseNoNode {
+		c.Details = m.Reasons(e.Job.Namespace)
+	}
+	e.addIneligibleNodes(c)
+}
+
+// suggestNodeValues says what the nodes have, where the job asks for something else: files of other people name their machines.
+func (e *Evidence) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []string) {
+	having := func(among func(*Node) bool, target string) (values []string) {
+		for _, n := range e.Nodes {
+			if value, there := n.Resolve(target); there && among(n) {
+				values = append(values, strconv.Quote(value))
+			}
+		}
+		slices.Sort(values)
+		if values = slices.Compact(values); len(values) > 5 {
+			values = append(values[:5], "others")
+		}
+		return values
+	}
+	inPool := func(n *Node) bool { return e.Job.NodePool == AllNodePool || n.NodePool == e.Job.NodePool }
+	requested := func(n *Node) bool { return inPool(n) && e.Job.LooksIn(n.Datacenter) }
+	if !slices.ContainsFunc(e.Nodes, inPool) {
+		if pools := having(func(*Node) bool { return true }, "${node.pool}"); len(pools) > 0 {
+			advice = append(advice, fmt.Sprintf("the nodes are in node pool %s: set node_pool to that, or to %q", strings.Join(pools, ", "), AllNodePool))
+		}
+	} else if !slices.ContainsFunc(e.Nodes, requested) {
+		advice = append(advice, fmt.Sprintf(`the nodes are in datacenter %s: set datacenters = ["*"], or omit it`, strings.Join(having(inPool, "${node.datacenter}"), ", ")))
+	}
+	constraints := slices.Concat(e.Job.Constraints, g.Constraints)
+	for i := range g.Tasks {
+		constraints = append(constraints, g.Tasks[i].Constraints...)
+	}
+	for _, c := range constraints {
+		if m.ConstraintFiltered[c.String()] == 0 || !strings.HasPrefix(c.LTarget, "${") {
+			continue
+		}
+		text := fmt.Sprintf("%s is %s on the nodes: change the constraint to match a node, or remove it", c.LTarget, strings.Join(having(requested, c.LTarget), ", "))
+		if len(having(requested, c.LTarget)) == 0 {
+			text = fmt.Sprintf("no node has %s: remove the constraint", c.LTarget)
+			if key, meta := strings.CutPrefix(strings.TrimSuffix(c.LTarget, "}"), "${meta."); meta {
+				text += fmt.Sprintf(", or set the value in a node's configuration: client { meta { %s = \"…\" } }", key)
+			}
+		}
+		if !slices.Contains(advice, text) {
+			advice = append(advice, text)
+		}
+	}
+	return advice
+}
+
+// addIneligibleNodes adds which nodes take nothing now, and would be looked at if they did.
+func (e *Evidence) addIneligibleNodes(c *Cause) {
+	var closed []string
+	for _, n := range e.Nodes {
+		if n.Ready() || e.Job.NodePool != AllNodePool && n.NodePool != e.Job.NodePool || !e.Job.LooksIn(n.Datacenter) {
+			continue
+		}
+		if len(closed) < 5 {
+			closed = append(closed, n.Name+strings.Replace(n.Standing(), reasonNodeIneligible, ", which is ineligible", 1))
+		}
+		if n.Status == NodeStatusReady && n.DrainStrategy == nil && len(c.Remedies) < 4 {
+			c.Remedies = append(c.Remedies, Remedy{"cluster node eligibility -enable " + ShellWord(n.Name), "makes that node eligible again"})
+		}
+	}
+	if len(closed) > 0 {
+		c.Details = append(c.Details, "Not considered: "+strings.Join(closed, "; "))
+	}
+}
+
+// unplacedOnNodes is for groups that have an instance on each node: on some there is none, though they should have one.
+func (e *Evidence) unplacedOnNodes(g *TaskGroup, placed int) *Cause {
+	if !e.Job.OnEveryNode() {
+		return nil
+	}
+	eval, planning := e.lastPlan(g.Name)
+	if eval == nil && planning && placed == 0 {
+		return e.unplaced(g, 0)
+	}
+	if eval == nil || eval.Status != EvalBlocked && eval.Status != EvalFailed {
+		return nil
+	}
+	c := e.unplaced(g, 0)
+	c.Instances = eval.FailedTGAllocs[g.Name].CoalescedFailures + 1
+	return c
+}

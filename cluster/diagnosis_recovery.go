@@ -1,0 +1,127 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// BackupHost is the machine that wrote a volume's newest backup to its file system.
+type BackupHost struct {
+	NodeID   ID     // for a scheduled backup
+	Hostname string // for `cluster volume backup`, which can run outside the cluster
+}
+
+// backupHost names the machine with the volume's newest backup, or is "" if that is not known. lost
+// reports whether the machine is a node that is down or was removed.
+func (e *Evidence) backupHost(v *Volume) (name string, lost bool) {
+	host := e.BackupHosts[v.ID]
+	if !host.NodeID.IsZero() {
+		if n := e.node(host.NodeID); n != nil {
+			return "node " + n.Name, !n.Alive()
+		}
+		return "node " + host.NodeID.Short(), true
+	}
+	if host.Hostname == "" {
+		return "", false
+	}
+	nodes := slices.DeleteFunc(slices.Clone(e.Nodes), func(n *Node) bool { return n.Attributes["unique.hostname"] != host.Hostname })
+	if len(nodes) == 1 {
+		return "node " + nodes[0].Name, !nodes[0].Alive()
+	}
+	return "host " + host.Hostname, len(nodes) > 0 && !slices.ContainsFunc(nodes, (*Node).Alive)
+}
+
+// explainUnreplaced explains allocations that disconnect { replace = false } ties to a lost node,
+// and reports whether there are any.
+func (e *Evidence) explainUnreplaced(c *Cause, slots []*allocSlot) bool {
+	var nodes []*Node
+	for _, w := range slots {
+		a := w.newest
+		if w.up != nil || a == nil || !a.Group().Unique() || a.Job.Version != e.Job.Version {
+			continue
+		}
+		if n := e.node(a.NodeID); n != nil && !n.Alive() && !slices.Contains(nodes, n) {
+			nodes = append(nodes, n)
+		}
+	}
+	if c.Code != CauseNodeLost || len(nodes) == 0 || e.Job.OnEveryNode() {
+		return false
+	}
+	c.Details = append(c.Details, fmt.Sprintf("group %q has disconnect { replace = false }, so its allocation is replaced only after the node returns or is removed", c.TaskGroup))
+	for _, n := range nodes {
+		c.Remedies = append(c.Remedies, Remedy{"cluster operator member remove " + n.ID.Short(),
+			fmt.Sprintf("removes node %s from the cluster, so that a replacement can start; first make sure that the node is off, or the task may run twice", n.Name)})
+	}
+	return true
+}
+
+// explainSplitVolumes rewrites the cause if an allocation cannot be placed because its volumes are
+// on different nodes, as when a lost node returns between two restores.
+func (e *Evidence) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlot) {
+	if failure := e.unplaced(g, 0); failure.Code != CauseNoNode && failure.Code != CauseWaitsForNode {
+		return
+	}
+	var details []string
+	var remedies []Remedy
+	for _, w := range slots {
+		if w.up != nil {
+			continue
+		}
+		volumes := e.requiredVolumes(g, w.index)
+		if !slices.ContainsFunc(volumes, func(v *Volume) bool { return v.NodeID != volumes[0].NodeID }) {
+			continue
+		}
+		// The newest volume is the restored one. Its former node has an old copy, and cannot take it.
+		target := e.node(slices.MaxFunc(volumes, func(a, b *Volume) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) }).NodeID)
+		for _, v := range volumes {
+			detail := fmt.Sprintf("volume %q is on node %s", v.Name, e.node(v.NodeID).Name)
+			if slices.Contains(details, detail) {
+				continue
+			}
+			details = append(details, detail)
+			switch {
+			case v.Move != nil:
+				remedies = append(remedies, Remedy{e.volumeCommand("status", v, nil), "shows the progress of its move"})
+			case v.NodeID != target.ID:
+				remedies = append(remedies, Remedy{e.volumeCommand("move", v, nil, "-to", target.Name),
+					"moves the volume with its current data, which may be newer than that of a restored volume"})
+			}
+		}
+	}
+	if len(details) > 0 {
+		c.Code, c.Details, c.Remedies = CauseNoNode, details, remedies
+		c.Text = fmt.Sprintf("the volumes of group %q are on different nodes, but an allocation needs all of them on one node", g.Name)
+	}
+}
+
+// requiredVolumes are the volumes on live nodes to which the allocation of that index has no alternative.
+func (e *Evidence) requiredVolumes(g *TaskGroup, index int) (required []*Volume) {
+	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {
+		for _, v := range e.Volumes {
+			if v.Name != g.Volumes[key].Of(index) || v.State != VolumeReady {
+				continue
+			}
+			if n := e.node(v.NodeID); n != nil && n.Alive() && e.dependsOn(g, index, v) {
+				required = append(required, v)
+			}
+		}
+	}
+	return required
+}
+
+// locateBackup adds the machine that holds the newest backup to its description and to the remedy.
+func (e *Evidence) locateBackup(v *Volume, detail string, restore *Remedy) []string {
+	host, lost := e.backupHost(v)
+	switch {
+	case strings.HasPrefix(v.Backup.Place, "s3://") || host == "":
+		return []string{detail}
+	case lost:
+		restore.Text += "; replace the path if the backup is elsewhere now"
+		return []string{detail + " on " + host, "warning: " + host + " is lost, and the backup with it unless that path is shared storage or the file was copied"}
+	}
+	restore.Text += "; run it on " + host + ", or copy the backup from there"
+	return []string{detail + " on " + host}
+}

@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// causeText is the text of a cause that may be about several instances.
+func (e *Evidence) causeText(c *Cause) string {
+	if c.Code != CauseNodeLost {
+		return c.Text
+	}
+	var names []string
+	for _, n := range e.Nodes {
+		if n.Status != NodeStatusReady && slices.ContainsFunc(e.Allocs, func(a *Allocation) bool {
+			return a.NodeID == n.ID && a.TaskGroup == c.TaskGroup && (a.ClientStatus == ClientLost && a.Details().NextAllocation.IsZero() || !a.ClientStatus.Terminal())
+		}) {
+			names = append(names, n.Name)
+		}
+	}
+	switch {
+	case len(names) == 0:
+		return fmt.Sprintf("node %s was lost, along with its allocations", c.NodeName)
+	case len(names) == 1:
+		c.Remedies = append([]Remedy{{"cluster node status " + ShellWord(names[0]), "shows since when; check that the host is up and reachable, and it rejoins automatically"}}, c.Remedies...)
+		return fmt.Sprintf("node %s is unreachable", names[0])
+	}
+	c.Remedies = append([]Remedy{{"cluster node status", "shows since when; check that the hosts are up and reachable, and they rejoin automatically"}}, c.Remedies...)
+	return fmt.Sprintf("nodes %s are unreachable", strings.Join(names, ", "))
+}
+
+// addRemedies adds what to do about an instance that does not work.
+func (e *Evidence) addRemedies(a *Allocation, c *Cause) {
+	add := func(command, text string) { c.Remedies = append(c.Remedies, Remedy{command, text}) }
+	id := a.ID.Short()
+	spec := a.Group().Task(c.Task)
+	switch c.Code {
+	case CauseImageMissing:
+		add("", "fix the task's image name in the job file, or push the image, then run the job again")
+	case CauseFileMissing:
+		add("", "check that the artifact's URL is correct and reachable from the node, fix the job file, then run the job again")
+	case CauseStartFailed:
+		add("", "fix the error in the job file or on the node, then run the job again")
+	case CausePortTaken:
+		add("", "stop whatever uses the port on node "+a.NodeName+", or remove the static port number from the job file to get a dynamic one")
+	case CauseOutOfMemory:
+		if spec != nil && spec.Resources.MemoryMB > 0 {
+			add("", fmt.Sprintf("raise the limit in the job file: resources { memory = %d } instead of %d, or look for a memory leak", 2*spec.Resources.MemoryMB, spec.Resources.MemoryMB))
+		}
+		add(commandLine("cluster", "top", a.JobID()), "shows its resource usage")
+	case CauseCrashLoop, CauseTaskFailed:
+		add(commandLine("cluster", "alloc", "logs", "-stderr", id, c.Task), "shows the task's stderr; omit -stderr for stdout")
+	case CauseCheckFailing, CauseUnhealthy:
+		add("cluster alloc checks "+id, "shows the result of each health check")
+		add(commandLine("cluster", "alloc", "logs", "-stderr", id, c.Task), "shows the task's stderr; omit -stderr for stdout")
+	}
+	if !c.Waits && c.Code != CauseWaitsForVariable && c.Code != CauseWaitsForOther && a.Job.Version == e.Job.Version {
+		e.suggestRevert(c)
+	}
+}
+
+// commandLine is the words as they are typed, without those that are empty.
+func commandLine(parts ...string) string {
+	parts = slices.DeleteFunc(parts, func(word string) bool { return word == "" })
+	for i := range parts {
+		parts[i] = ShellWord(parts[i])
+	}
+	return strings.Join(parts, " ")
+}
+
+// suggestRevert names the newest version before this one that had proved good, if there is one.
+func (e *Evidence) suggestRevert(c *Cause) {
+	if e.isStable() {
+		return // it ran well as it is: what fails is not the job file
+	}
+	for _, v := range e.Versions {
+		if v.Stable && v.Version < e.Job.Version {
+			c.Remedies = append(c.Remedies, Remedy{e.command("revert", fmt.Sprint(v.Version)), fmt.Sprintf("rolls back to stable version %d", v.Version)})
+			return
+		}
+	}
+}
+
+// isStable reports whether the newest version has proved good before.
+func (e *Evidence) isStable() bool {
+	return slices.ContainsFunc(e.Versions, func(v *Job) bool { return v.Stable && v.Version == e.Job.Version })
+}
+
+// addDeploymentCause adds what the newest deployment waits for, or why it failed. old is how many instances run an older version.
+func (e *Evidence) addDeploymentCause(d *Diagnosis, old int) {
+	var newest *Deployment
+	for _, one := range e.Deployments {
+		if one.JobCreateIndex == e.Job.CreateIndex && one.JobVersion == e.Job.Version && (newest == nil || one.CreateIndex > newest.CreateIndex) {
+			newest = one
+		}
+	}
+	if newest == nil {
+		return
+	}
+	c := Cause{Since: newest.ModifyTime}
+	switch {
+	case newest.Status == DeploymentFailed && (old > 0 || d.Running < d.Wanted || len(d.Causes) > 0):
+		c.Code, c.Text = CauseRolloutFailed, fmt.Sprintf("the deployment of version %d failed: %s", newest.JobVersion, newest.StatusDescription)
+		e.suggestRevert(&c)
+	case !newest.Active():
+		return
+	case newest.Status == DeploymentPaused:
+		c.Code, c.Waits, c.Text = CausePaused, true, "the deployment of the latest version was paused by a user"
+		c.Remedies = []Remedy{{"cluster deployment resume " + newest.ID.Short(), "resumes it"}}
+	case newest.canariesReady():
+		c.Code, c.Waits, c.Text = CauseNotPromoted, true, fmt.Sprintf("canaries of version %d are running alongside the previous version and require manual promotion", newest.JobVersion)
+		c.Remedies = []Remedy{{e.command("promote"), "promotes the new version"}, {"cluster deployment fail " + newest.ID.Short(), "stops the canaries and keeps the previous version"}}
+	case len(d.Causes) == 0:
+		healthy, wanted := 0, 0
+		for _, g := range newest.TaskGroups {
+			healthy, wanted = healthy+g.HealthyAllocs, wanted+g.DesiredTotal
+		}
+		c.Code, c.Waits, c.Since = CauseDeploying, true, newest.CreateTime
+		c.Text = fmt.Sprintf("version %d is being deployed: %d of %s healthy so far", newest.JobVersion, healthy, pluralize(wanted, "allocation is", "allocations are"))
+	default:
+		return
+	}
+	d.Causes = append(d.Causes, c)
+}
+
+// canariesReady reports whether the canaries of a group that waits for somebody to promote them are healthy.
+func (d *Deployment) canariesReady() bool {
+	for _, g := range d.TaskGroups {
+		if g.AwaitsPromotion() && !g.AutoPromote && g.HealthyAllocs >= g.DesiredCanaries {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,147 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// VolumeAwaitsRestore ends the error with which a node refuses to open a volume whose restore is
+// unfinished.
+const VolumeAwaitsRestore = "a backup must be restored into it, and no restore is running"
+
+// explainVolumes adds the way to recover to a cause that comes from a lost or unrestored volume.
+// wards are those of the cause's group.
+func (e *Evidence) explainVolumes(c *Cause, slots []*allocSlot) {
+	g := e.Job.Group(c.TaskGroup)
+	if g == nil {
+		return
+	}
+	switch {
+	case c.awaitsRestore:
+		e.explainUnfinishedRestore(c)
+	case c.Code == CauseNodeLost, c.Code == CauseWaitsForNode, c.Code == CauseVolumeMissing, c.Code == CauseNoNode:
+		lost := e.lostVolumes(g, slots)
+		e.explainLostVolumes(c, lost)
+		if !e.explainUnreplaced(c, slots) && len(lost) == 0 && len(g.Volumes) > 1 {
+			e.explainSplitVolumes(c, g, slots)
+		}
+	}
+}
+
+// explainLostVolumes replaces the cause's remedies with a restore command for each volume.
+func (e *Evidence) explainLostVolumes(c *Cause, lost []*Volume) {
+	if len(lost) == 0 {
+		return
+	}
+	c.Details, c.Remedies = nil, nil
+	for _, v := range lost {
+		where := "node " + v.Holder().Short() + ", which was removed from the cluster"
+		if n := e.node(v.Holder()); n != nil {
+			where = "node " + n.Name + ", which is " + n.Status
+			check := Remedy{"cluster node status " + ShellWord(n.Name), "shows since when; the node may only be partitioned, and no data is lost if it returns"}
+			if !slices.Contains(c.Remedies, check) {
+				c.Remedies = append(c.Remedies, check)
+			}
+		}
+		c.Details = append(c.Details, fmt.Sprintf("volume %q is unavailable: its data is on %s", v.Name, where))
+		restore := Remedy{Command: e.restoreCommand(v, "-lost")}
+		if b := v.Backup; b != nil && b.At > 0 {
+			age := backupAge(e.Now.Sub(time.Unix(0, b.At)))
+			restore.Text = fmt.Sprintf("restores the volume on another node, after confirmation; the backup is %s old, and all later writes are lost", age)
+			c.Details = append(c.Details, e.locateBackup(v, fmt.Sprintf("its newest backup is %s old: %s", age, b.Place), &restore)...)
+		} else {
+			c.Details = append(c.Details, "no backup of it is recorded")
+			restore.Text = "restores the volume on another node from a backup file of your own, after confirmation; all later writes are lost"
+		}
+		c.Remedies = append(c.Remedies, restore)
+	}
+}
+
+// backupAge rounds an age to seconds or minutes.
+func backupAge(age time.Duration) string {
+	if age < time.Minute {
+		return max(age, 0).Truncate(time.Second).String()
+	}
+	return strings.TrimSuffix(age.Truncate(time.Minute).String(), "0s")
+}
+
+// explainUnfinishedRestore names the command that completes the restore that a task waits for.
+func (e *Evidence) explainUnfinishedRestore(c *Cause) {
+	for _, v := range e.Volumes {
+		if v.NodeID == c.NodeID && strings.Contains(c.Text, fmt.Sprintf("volume %q", v.Name)) {
+			c.Remedies = []Remedy{{e.restoreCommand(v), "runs the restore again; the job need not be stopped, and starts when it is done"}}
+		}
+	}
+}
+
+// restoreCommand restores the volume's newest backup, or the placeholder BACKUP if none is recorded.
+func (e *Evidence) restoreCommand(v *Volume, flags ...string) string {
+	backup := "BACKUP"
+	if v.Backup != nil && v.Backup.At > 0 {
+		backup = v.Backup.Place
+	}
+	return e.volumeCommand("restore", v, flags, backup)
+}
+
+// volumeCommand is a command line about the volume, which it names by ID if the name is ambiguous.
+func (e *Evidence) volumeCommand(verb string, v *Volume, flags []string, args ...string) string {
+	if v.Namespace != DefaultNamespace {
+		flags = append(flags, "-namespace="+v.Namespace)
+	}
+	name := v.Name
+	if slices.ContainsFunc(e.Volumes, func(other *Volume) bool { return other.Name == v.Name && other.ID != v.ID }) {
+		name = v.ID.Short()
+	}
+	return commandLine(slices.Concat([]string{"cluster", "volume", verb}, flags, []string{name}, args)...)
+}
+
+// drainNotes warn of volumes in use on a draining node: their allocations cannot migrate.
+func (e *Evidence) drainNotes() (notes []string) {
+	for _, v := range e.Volumes {
+		n := e.node(v.NodeID)
+		if n == nil || !n.Alive() || n.DrainStrategy == nil || n.DrainStrategy.ForceDeadline.IsZero() || v.Move != nil {
+			continue
+		}
+		if slices.ContainsFunc(e.Allocs, func(a *Allocation) bool { return !a.Terminal() && a.Uses(v) }) {
+			notes = append(notes, fmt.Sprintf("node %s is draining, and allocations that use its volume %q stop at %s at the latest: `cluster volume move %s -to NODE` takes them to another node",
+				n.Name, v.Name, formatClock(n.DrainStrategy.ForceDeadline.UnixNano()), v.ID.Short()))
+		}
+	}
+	return notes
+}
+
+// lostVolumes are the lost volumes that the group's missing allocations cannot run without.
+func (e *Evidence) lostVolumes(g *TaskGroup, slots []*allocSlot) (lost []*Volume) {
+	all := slices.DeleteFunc(slices.Clone(e.Volumes), func(v *Volume) bool { return !v.Lost(e.node(v.Holder())) })
+	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {
+		for _, v := range all {
+			needed := slices.ContainsFunc(slots, func(w *allocSlot) bool {
+				return w.up == nil && g.Volumes[key].Of(w.index) == v.Name && e.dependsOn(g, w.index, v)
+			})
+			if needed && !slices.Contains(lost, v) {
+				lost = append(lost, v)
+			}
+		}
+	}
+	return lost
+}
+
+// dependsOn reports whether the allocation of that index has no alternative to the volume: it
+// has a claim on it, or no live node has another volume of the name.
+func (e *Evidence) dependsOn(g *TaskGroup, index int, v *Volume) bool {
+	for _, claim := range e.Claims {
+		if claim.TaskGroupName == g.Name && int(claim.Index) == index && claim.VolumeName == v.Name {
+			return claim.VolumeID == v.ID
+		}
+	}
+	created := slices.ContainsFunc(e.Volumes, func(other *Volume) bool {
+		return other.ID != v.ID && other.Name == v.Name && other.State == VolumeReady && !other.Lost(e.node(other.Holder()))
+	})
+	return !created && !slices.ContainsFunc(e.Nodes, func(n *Node) bool {
+		_, configured := n.HostVolume(v.Name)
+		return configured && n.Alive()
+	})
+}

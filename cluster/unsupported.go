@@ -1,0 +1,208 @@
+package cluster
+
+import (
+	"fmt"
+	"iter"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Later is something that the job language knows and this cluster does not do yet. A job that asks for it keeps it, and whoever
+// submits the job is told by name.
+type Later struct {
+	Noun  reflect.Type // what it is a field of
+	Field string       // in Go and in JSON
+	Works []string     // values of it that ask for nothing special, besides empty ones
+	// Refused says that the job must not run without it; else it runs, and a warning says what is missing.
+	Refused bool
+	// Text says what happens instead: "… is not supported yet: <text>".
+	Text string
+	// instead goes on with what to write in place of it, in the noun at a place of a job; nil if Text says all.
+	instead func(j *Job, at Path) string
+}
+
+// warn and refuse are rows of the table below.
+func warn[T any](field, text string, works ...string) Later {
+	return Later{reflect.TypeFor[T](), field, works, false, text, nil}
+}
+
+func refuse[T any](field, text string, works ...string) Later {
+	return Later{reflect.TypeFor[T](), field, works, true, text, nil}
+}
+
+// withAdvice adds what to write instead to a row.
+func (l Later) withAdvice(instead func(j *Job, at Path) string) Later {
+	l.instead = instead
+	return l
+}
+
+// unsupportedSettings is everything that the job language knows and this cluster does not do yet. Who builds a row's feature deletes the row.
+var unsupportedSettings = []Later{
+	refuse[Job]("Region", "the only region is \"global\"", GlobalRegion),
+	warn[Job]("AllAtOnce", "allocations that fit are placed, and the rest wait"),
+	refuse[Job]("Multiregion", "there is only one region; remove the block"),
+	warn[TaskGroup]("Consul", "service discovery is built in"),
+	refuse[VolumeRequest]("Type", "there are no CSI plugins; set type = \"host\" and create the volume with `cluster volume create`", "host").withAdvice(csiVolumeAdvice),
+	refuse[VolumeRequest]("AttachmentMode", "volumes are always mounted as directories", "file-system"),
+	refuse[Network]("Mode", "networking is built in and uses no CNI plugins; set mode = \"bridge\" to give each allocation its own network", NetworkHost, NetworkBridge, NetworkNone).withAdvice(suggestNetworkMode),
+	warn[Network]("CNI", "networking is built in and uses no CNI plugins"),
+	warn[Service]("CanaryMeta", "it is stored but not published"),
+	warn[Service]("Meta", "it is stored but not published"),
+	warn[Service]("TaggedAddresses", "it is stored but not published"),
+	warn[Service]("EnableTagOverride", "tags always come from the job"),
+	warn[Service]("Weights", "all endpoints have the same weight"),
+	warn[Service]("Identity", "the cluster registers services itself"),
+	warn[Service]("Kind", "there is no service mesh"),
+	warn[Service]("Cluster", "there is only one service catalog", "default"),
+	warn[Check]("Advertise", "the allocation's own address is advertised"),
+	warn[VolumeMount]("SELinuxLabel", "the directory keeps its label; on an SELinux host, label it container_file_t"),
+	warn[Task]("Vault", "templates and secret blocks read cluster variables instead of Vault, and the task gets no Vault token"),
+	warn[Task]("Consul", "service discovery is built in"),
+	refuse[Task]("CSIPluginConfig", "nodes create volumes without plugins; remove the task").withAdvice(csiPluginAdvice),
+	warn[Task]("Kind", "there is no service mesh"),
+}
+
+var unsupportedByType = sync.OnceValue(func() map[reflect.Type]map[string]*Later {
+	index := map[reflect.Type]map[string]*Later{}
+	for i := range unsupportedSettings {
+		l := &unsupportedSettings[i]
+		if index[l.Noun] == nil {
+			index[l.Noun] = map[string]*Later{}
+		}
+		index[l.Noun][l.Field] = l
+	}
+	return index
+})
+
+// Laters lists what the job language knows and this cluster does not do yet.
+func Laters() []Later { return slices.Clone(unsupportedSettings) }
+
+// RefusalNote follows, where warnings are all that there is room for, those for which servers refuse a job.
+const RefusalNote = "servers will refuse this job because of the warnings above"
+
+// Refusal is what a job is refused for as warnings, with RefusalNote behind them; nothing if there is nothing.
+func Refusal(refused Problems) Problems {
+	if len(refused) == 0 {
+		return nil
+	}
+	return append(slices.Clip(refused), Problem{Text: RefusalNote})
+}
+
+// Missing lists what the job asks for and does not get: what it must not run without, as problems, and all else, each
+// once, as warnings.
+func (j *Job) Missing() (refused, warned Problems) {
+	more := map[*Later]int{}
+	first := map[*Later]int{} // index in warned
+	walkFields(reflect.ValueOf(j).Elem(), "", func(at Path, block reflect.Type, f Field, value reflect.Value) {
+		l := unsupportedByType()[block][f.Name]
+		if l == nil {
+			return
+		}
+		if !l.isUsed(value) {
+			return
+		}
+		problem := l.problem(at, f, value)
+		if l.instead != nil {
+			problem.Text += l.instead(j, at)
+		}
+		if l.Refused {
+			refused = append(refused, problem)
+		} else if _, seen := first[l]; seen {
+			more[l]++
+		} else {
+			first[l] = len(warned)
+			warned = append(warned, problem)
+		}
+	})
+	for l, n := range more {
+		if n == 1 {
+			warned[first[l]].Text += " (and in 1 other place)"
+			continue
+		}
+		warned[first[l]].Text += fmt.Sprintf(" (and in %d other places)", n)
+	}
+	return refused, warned
+}
+
+// isUsed reports whether a value of the field asks for something special.
+func (l *Later) isUsed(value reflect.Value) bool {
+	switch value.Kind() {
+	case reflect.Map, reflect.Slice:
+		return value.Len() > 0
+	}
+	return !value.IsZero() && !slices.Contains(l.Works, fmt.Sprint(value.Interface()))
+}
+
+// problem names a value that asks for something special.
+func (l *Later) problem(at Path, f Field, value reflect.Value) Problem {
+	what := fmt.Sprintf("%q", f.Word())
+	switch {
+	case f.Noun() != nil:
+		what = "the " + what + " block"
+	case f.Kind == FieldBody:
+		what = "the " + what + " block"
+	case value.Kind() == reflect.String:
+		what = f.Word() + " = " + quote(value.String()).String()
+	}
+	return Problem{firstPath(at, f, value), what + " is not supported yet: " + l.Text}
+}
+
+// firstPath is the place of a field in the noun at a place: that of the first of several blocks.
+func firstPath(at Path, f Field, value reflect.Value) Path {
+	for first := range nestedBlocks(value, f, at) {
+		return first
+	}
+	return at.Field(f.Word())
+}
+
+// walkFields visits every field of a noun and of all nouns in it, in order.
+func walkFields(block reflect.Value, at Path, visit func(at Path, block reflect.Type, f Field, value reflect.Value)) {
+	for _, f := range Fields(block.Type()) {
+		value := block.Field(f.Index)
+		visit(at, block.Type(), f, value)
+		for path, inner := range nestedBlocks(value, f, at) {
+			walkFields(inner, path, visit)
+		}
+	}
+}
+
+// nestedBlocks are the nouns that a field at a place holds, with their places.
+func nestedBlocks(value reflect.Value, f Field, at Path) iter.Seq2[Path, reflect.Value] {
+	return func(yield func(Path, reflect.Value) bool) {
+		switch value.Kind() {
+		case reflect.Struct:
+			yield(at.Field(f.Word()), value)
+		case reflect.Pointer:
+			if !value.IsNil() && value.Elem().Kind() == reflect.Struct {
+				yield(at.Field(f.Word()), value.Elem())
+			}
+		case reflect.Slice:
+			if f.Noun() == nil {
+				return
+			}
+			name := keyField(f.Noun())
+			for i := range value.Len() {
+				path := at.Index(f.Word(), i)
+				if name != nil && value.Index(i).Field(name.Index).String() != "" {
+					path = at.Label(f.Word(), value.Index(i).Field(name.Index).String())
+				}
+				if !yield(path, value.Index(i)) {
+					return
+				}
+			}
+		case reflect.Map:
+			if f.Noun() == nil {
+				return
+			}
+			keys := value.MapKeys()
+			slices.SortFunc(keys, func(a, b reflect.Value) int { return strings.Compare(a.String(), b.String()) })
+			for _, key := range keys {
+				if inner := value.MapIndex(key); !inner.IsNil() && !yield(at.Label(f.Word(), key.String()), inner.Elem()) {
+					return
+				}
+			}
+		}
+	}
+}
