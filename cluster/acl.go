@@ -7,31 +7,34 @@ import (
 	"time"
 )
 
-// The kinds of tokens: the first may what its policies say, the second everything.
+// ACL token types. A client token has the permissions of its policies; a management token has all
+// permissions.
 const (
 	ACLTokenClient     = "client"
 	ACLTokenManagement = "management"
 )
 
-// AnonymousPolicy is the policy of callers of a machine who show no token and do not look after it.
+// AnonymousPolicy is the policy of local callers that present no token and are not administrators
+// of the host.
 const AnonymousPolicy = "anonymous"
 
-// ACLToken lets whoever knows its secret do what its policies and roles say.
+// ACLToken grants the holder of its secret the permissions of its policies and roles.
 type ACLToken struct {
-	AccessorID     string // names it, and is no secret
-	SecretID       string `json:",omitempty"` // lists are without it
+	AccessorID     string // public identifier
+	SecretID       string `json:",omitempty"` // omitted in lists
 	Name           string
 	Type           string
 	Policies       []string
 	Roles          []ACLRoleLink
 	Global         bool
 	CreateTime     time.Time
-	ExpirationTime *time.Time `json:",omitempty"` // nil: it does not end
-	ExpirationTTL  Lifetime   // with which it was made
+	ExpirationTime *time.Time `json:",omitempty"` // nil: never expires
+	ExpirationTTL  Lifetime   // the TTL that it was created with
 	CreateIndex    uint64
 	ModifyIndex    uint64
 
-	// VariableGrants is set only in the response that creates the cluster's first token. It is not stored.
+	// VariableGrants is set only in the response that creates the cluster's first token. It is not
+	// stored.
 	VariableGrants *VariableGrants `json:",omitempty"`
 }
 
@@ -57,10 +60,10 @@ type UndeterminedJob struct {
 	Reasons   []string
 }
 
-// Lifetime is how long something is valid; 0: for ever. JSON has it as a text such as "1h0m0s".
+// Lifetime is a TTL; 0 means no expiry. It is encoded in JSON as a string such as "1h0m0s".
 type Lifetime time.Duration
 
-// MarshalText writes a duration, nothing for 0.
+// MarshalText encodes the duration, or an empty string for 0.
 func (l Lifetime) MarshalText() ([]byte, error) {
 	if l == 0 {
 		return []byte{}, nil
@@ -68,7 +71,7 @@ func (l Lifetime) MarshalText() ([]byte, error) {
 	return []byte(time.Duration(l).String()), nil
 }
 
-// UnmarshalJSON reads what MarshalText writes, and a number of nanoseconds.
+// UnmarshalJSON accepts the output of MarshalText or a number of nanoseconds.
 func (l *Lifetime) UnmarshalJSON(text []byte) error {
 	var parts string
 	if !strings.HasPrefix(string(text), `"`) {
@@ -86,7 +89,7 @@ func (l *Lifetime) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// ACLRoleLink names a role, by its ID or its name.
+// ACLRoleLink refers to a role by ID or name.
 type ACLRoleLink struct {
 	ID   string
 	Name string
@@ -96,13 +99,13 @@ type ACLRoleLink struct {
 type ACLPolicy struct {
 	Name        string // 1 to 128 letters, digits and dashes
 	Description string
-	Rules       string  `json:",omitempty"` // lists are without them
-	JobACL      *JobACL // the tasks that have it without a token
+	Rules       string  `json:",omitempty"` // omitted in lists
+	JobACL      *JobACL // tasks that get the policy without a token
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// JobACL binds a policy to what a job runs, or to a part of that.
+// JobACL attaches a policy to the tasks of a job, or to one group or task of it.
 type JobACL struct {
 	Namespace string
 	JobID     string
@@ -110,7 +113,7 @@ type JobACL struct {
 	Task      string
 }
 
-// ACLRole is a set of policies that many tokens have.
+// ACLRole is a set of policies that tokens can share.
 type ACLRole struct {
 	ID          string
 	Name        string // 1 to 128 letters, digits and dashes
@@ -120,19 +123,19 @@ type ACLRole struct {
 	ModifyIndex uint64
 }
 
-// ACLPolicyLink names a policy.
+// ACLPolicyLink refers to a policy by name.
 type ACLPolicyLink struct{ Name string }
 
-// AccessNote says who made a change.
+// AccessNote is an audit log entry.
 type AccessNote struct {
-	Number    uint64 // counts them
-	Index     uint64 // of the change
+	Number    uint64 // sequence number
+	Index     uint64 // Raft index of the change
 	Time      int64  // unix nanoseconds
 	Who       string // such as "user root" or "token deputy"
-	Accessor  string // of the token, "" without one
-	Through   string // node whose agent was asked, where that is no server; the address of who came from another machine
+	Accessor  string // accessor ID of the token; "" without a token
+	Through   string // the client node that forwarded the request, or the address of a remote caller
 	Action    string // such as "register job"
-	Namespace string // "" where there is none
+	Namespace string // "" if not applicable
 	Object    string // ID or name
-	Result    string // why it was refused; "" if it was done
+	Result    string // why the request was denied; "" if it succeeded
 }

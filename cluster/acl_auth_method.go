@@ -2,23 +2,23 @@ package cluster
 
 import "time"
 
-// The kinds of auth methods.
+// Auth method types.
 const (
-	ACLMethodOIDC = "OIDC" // a person signs in with a browser
-	ACLMethodJWT  = "JWT"  // a program shows a token that an identity provider gave it
+	ACLMethodOIDC = "OIDC" // a user logs in with a browser
+	ACLMethodJWT  = "JWT"  // a program presents a token from an identity provider
 )
 
-// RedactedSecret stands where a secret is that nobody is shown.
+// RedactedSecret replaces a secret in responses.
 const RedactedSecret = "redacted"
 
-// ACLAuthMethod is a way to get a token from the cluster: by what an identity provider says of who asks.
+// ACLAuthMethod exchanges a login at an identity provider (single sign-on) for an ACL token.
 type ACLAuthMethod struct {
 	Name            string // 1 to 128 letters, digits and dashes
 	Type            string // ACLMethodOIDC or ACLMethodJWT
 	TokenLocality   string // local or global
-	TokenNameFormat string // what its tokens are called, with ${auth_method_type}, ${auth_method_name} and ${value.NAME}
+	TokenNameFormat string // template for token names, with ${auth_method_type}, ${auth_method_name} and ${value.NAME}
 	MaxTokenTTL     Lifetime
-	Default         bool // who names no method of its type takes this
+	Default         bool // used when a login names no method of this type
 	Config          *ACLAuthMethodConfig
 	CreateTime      time.Time
 	ModifyTime      time.Time
@@ -26,43 +26,46 @@ type ACLAuthMethod struct {
 	ModifyIndex     uint64
 }
 
-// ACLAuthMethodConfig says whom a method believes what. Of JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL it has one.
+// ACLAuthMethodConfig specifies the identity provider that a method trusts. Exactly one of
+// JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL is set.
 type ACLAuthMethodConfig struct {
 	JWTValidationPubKeys []string // PEM
 	JWKSURL              string
 	OIDCDiscoveryURL     string // the issuer, without /.well-known/…
 	OIDCClientID         string
-	OIDCClientSecret     string // RedactedSecret where it is shown
+	OIDCClientSecret     string // RedactedSecret in responses
 	OIDCClientAssertion  *OIDCClientAssertion
-	OIDCEnablePKCE       bool // also with a provider that does not say that it can
+	OIDCEnablePKCE       bool // use PKCE even if the provider does not advertise it
 	OIDCDisableUserInfo  bool
-	OIDCScopes           []string // besides openid
-	BoundAudiences       []string // one of them must be in the token; none: any, or with OIDC the client ID
-	BoundIssuer          []string // none: any, or the one of OIDCDiscoveryURL
+	OIDCScopes           []string // in addition to openid
+	BoundAudiences       []string // the token must have one of them; empty: any, or for OIDC the client ID
+	BoundIssuer          []string // empty: any, or the issuer of OIDCDiscoveryURL
 	AllowedRedirectURIs  []string
-	DiscoveryCaPem       []string // who vouches for OIDCDiscoveryURL; none: those whom the machine trusts
+	DiscoveryCaPem       []string // CA certificates for OIDCDiscoveryURL; empty: the host's trust store
 	JWKSCACert           string   // the same for JWKSURL
-	SigningAlgs          []string // none: all with public keys
-	ExpirationLeeway     Lifetime // how long a token is taken that does not say when it ends
-	NotBeforeLeeway      Lifetime // how long before its end one begins that does not say when
-	ClockSkewLeeway      Lifetime // how far the provider's clock may be off; 0: a minute; less: not at all
+	SigningAlgs          []string // empty: all public-key algorithms
+	ExpirationLeeway     Lifetime // lifetime of a token without an expiry claim
+	NotBeforeLeeway      Lifetime // how long before its expiry a token without a start claim becomes valid
+	ClockSkewLeeway      Lifetime // tolerated clock skew; 0: one minute; negative: none
 	ClaimMappings        map[string]string
 	ListClaimMappings    map[string]string
-	VerboseLogging       bool // claims are in the log at level debug
+	VerboseLogging       bool // log claims at debug level
 }
 
-// OIDCClientAssertion has the cluster prove to the provider who it is by a signature, not by showing its secret.
+// OIDCClientAssertion authenticates the cluster to the provider with a signed assertion instead of
+// the client secret.
 type OIDCClientAssertion struct {
-	Audience     []string // none: OIDCDiscoveryURL
+	Audience     []string // empty: OIDCDiscoveryURL
 	KeySource    string   // private_key or client_secret
 	KeyAlgorithm string
 	PrivateKey   *OIDCClientAssertionKey
 	ExtraHeaders map[string]string
 }
 
-// OIDCClientAssertionKey signs assertions. The provider finds its public half by KeyID, or by the digest of the certificate.
+// OIDCClientAssertionKey signs assertions. The provider finds the public key by KeyID or by the
+// certificate's digest.
 type OIDCClientAssertionKey struct {
-	PemKey      string // RedactedSecret where it is shown
+	PemKey      string // RedactedSecret in responses
 	PemKeyFile  string
 	KeyIDHeader string
 	KeyID       string
@@ -70,21 +73,21 @@ type OIDCClientAssertionKey struct {
 	PemCertFile string
 }
 
-// What binding rules bind.
+// Values of ACLBindingRule.BindType.
 const (
 	ACLBindRole       = "role"
 	ACLBindPolicy     = "policy"
 	ACLBindManagement = "management"
 )
 
-// ACLBindingRule says what those get who sign in with a method.
+// ACLBindingRule maps logins through an auth method to a role or policy.
 type ACLBindingRule struct {
 	ID          string
 	Description string
 	AuthMethod  string
-	Selector    string // an expression over value.NAME and list.NAME; "": everybody
+	Selector    string // an expression over value.NAME and list.NAME; "" matches every login
 	BindType    string // ACLBindRole, ACLBindPolicy or ACLBindManagement
-	BindName    string // of the role or the policy, with ${value.NAME}
+	BindName    string // the role or policy name; it can contain ${value.NAME}
 	CreateTime  time.Time
 	ModifyTime  time.Time
 	CreateIndex uint64

@@ -1,3 +1,5 @@
+// This file defines allocations and their task states.
+
 package cluster
 
 import (
@@ -6,108 +8,116 @@ import (
 	"slices"
 )
 
-// DesiredStatus is what the servers want of an allocation.
+// DesiredStatus is the status that the servers want an allocation to have.
 type DesiredStatus uint8
 
-// The wishes. They move forward alone.
+// Desired statuses. An allocation only moves forward through them.
 const (
 	DesiredRun   DesiredStatus = iota // it should run
 	DesiredStop                       // it should stop; a replacement may exist
-	DesiredEvict                      // it should stop, making room for more important work
+	DesiredEvict                      // it should stop to free capacity for higher-priority work
 )
 
-// ClientStatus is what an allocation's node last said of it (or, for lost, what the leader decided).
+// ClientStatus is an allocation's status as last reported by its node. The leader sets lost and
+// unknown.
 type ClientStatus uint8
 
-// The states. They move forward alone: pending, running, then one of the terminal ones. The only way back leads out of
-// unknown, which the servers alone decide: what the node says when it is heard of again takes its place.
+// Client statuses. An allocation only moves forward: pending, running, then a terminal status. The
+// exception is unknown, which only the servers set, and which the node's report replaces when it
+// reconnects.
 const (
 	ClientPending ClientStatus = iota
 	ClientRunning
-	ClientComplete // terminal: every task ended as it should, or was stopped
-	ClientFailed   // terminal: a task failed for good
+	ClientComplete // terminal: every task succeeded or was stopped
+	ClientFailed   // terminal: a task failed permanently
 	ClientLost     // terminal: the node was lost
-	ClientUnknown  // the node cannot be reached and is waited for, see TaskGroup.Disconnect and Allocation.Tied
+	ClientUnknown  // the node is unreachable but may return; see TaskGroup.Disconnect and Allocation.Tied
 )
 
-// Terminal reports whether the allocation's tasks have ended for good.
+// Terminal reports whether the allocation's tasks have stopped permanently.
 func (s ClientStatus) Terminal() bool { return s >= ClientComplete && s != ClientUnknown }
 
-// HealthStatus is what a deployment thinks of an allocation.
+// HealthStatus is an allocation's health within its deployment.
 type HealthStatus uint8
 
-// An allocation's health becomes known once and, within its deployment, may still turn unhealthy.
+// Health is decided once, but a healthy allocation can still become unhealthy during its
+// deployment.
 const (
 	HealthUnknown HealthStatus = iota
 	HealthHealthy
 	HealthUnhealthy
 )
 
-// Allocation is one instance of a task group on one node. A stored allocation is never modified; what changes is
-// replaced by a copy. Its size matters: a million of them, with task states and events, must fit into half a gigabyte.
-// What follows from the job (resources, name) is computed, not stored; what is rare stands behind one pointer.
+// Allocation is one copy of a task group on one node. A stored allocation is immutable: an update
+// replaces it with a modified copy.
 //
-// On the wire it has the shape of the reference (see allocationWire), with times in unix nanoseconds.
+// Its size matters: a million allocations, with task states and events, must fit in half a
+// gigabyte. So values derived from the job (resources, name) are computed, and rarely used fields
+// are behind one pointer.
+//
+// Its JSON form is Nomad's (see allocationWire), with times in unix nanoseconds.
 type Allocation struct {
 	ID           ID
 	EvalID       ID // the evaluation that placed it
 	NodeID       ID
 	DeploymentID ID     // zero outside deployments
 	Job          *Job   // the version that it runs, shared by all its allocations
-	NodeName     string // for people
+	NodeName     string // for display
 	TaskGroup    string
 	Ports        []AllocatedPort
 	TaskStates   []TaskState // in the order of the group's tasks; empty until the node's first report
 	Rare         *AllocationRare
-	// NetworkStatus is the network that the allocation has of its own; nil if it has none, and until its node has reported it.
+	// NetworkStatus describes the allocation's network namespace. It is nil if there is none, and
+	// until the node has reported it.
 	NetworkStatus *AllocNetwork
 	CreateIndex   uint64
 	ModifyIndex   uint64 // last change of any kind
-	// AllocModifyIndex is the index of the last change by the servers: a node's reports leave it alone.
+	// AllocModifyIndex is the index of the last change by the servers. Node reports do not change
+	// it.
 	AllocModifyIndex uint64
 	CreateTime       int64
 	ModifyTime       int64
 	HealthTime       int64  // when Health was decided; 0 while unknown
-	Passing          uint64 // bit i: service i of TaskGroup.AllServices is registered, its checks passing
-	Index            int32  // the instance of the group, 0..Count-1
+	Passing          uint64 // bit i is set if service i of TaskGroup.AllServices is registered and its checks pass
+	Index            int32  // position in the group, 0..Count-1
 	DesiredStatus    DesiredStatus
 	ClientStatus     ClientStatus
 	Health           HealthStatus
 	Role             Role
 }
 
-// Role is the part of an allocation in the rollout that brings the newest version, beside its place in the group.
+// Role is an allocation's part in the deployment of the newest job version.
 type Role uint8
 
-// The roles. All but RoleOrdinary end when the allocation has the place of the older one for itself.
+// Roles. An allocation returns to RoleOrdinary once it has fully replaced the older allocation.
 const (
 	RoleOrdinary Role = iota
-	RoleBeside        // the older instance of its place runs on until this one is healthy, and is stopped then
-	RoleCanary        // the same, but it has to be promoted, too
-	RoleFirst         // a canary that has taken the place of the older instance: of jobs that have one instance on each node
+	RoleBeside        // surge: the older allocation with its index runs until this one is healthy
+	RoleCanary        // like RoleBeside, but it must also be promoted
+	RoleFirst         // a canary of a system job, which has already replaced the node's older allocation
 )
 
-// Canary reports whether the allocation tries the newest version until somebody promotes it.
+// Canary reports whether the role is that of a canary that awaits promotion.
 func (r Role) Canary() bool { return r >= RoleCanary }
 
-// Beside reports whether the allocation runs while the older instance of its place does.
+// Beside reports whether the allocation runs at the same time as the older one that it replaces.
 func (r Role) Beside() bool { return r == RoleBeside || r == RoleCanary }
 
-// Canary reports whether the allocation tries the newest version until somebody promotes it.
+// Canary reports whether the allocation is a canary that awaits promotion.
 func (a *Allocation) Canary() bool { return a.Role.Canary() }
 
-// AllocationRare holds what most allocations never have.
+// AllocationRare holds the fields that most allocations never set.
 type AllocationRare struct {
 	DesiredDescription string // why it should stop
-	ClientDescription  string // why it is in its client status
-	PreviousAllocation ID     // the one that it replaces
-	NextAllocation     ID     // the one that replaces it
+	ClientDescription  string // the reason for its client status
+	PreviousAllocation ID     // the allocation that it replaces
+	NextAllocation     ID     // the allocation that replaces it
 	FollowupEvalID     ID     // the evaluation that will replace it after a delay
 	Reschedules        []RescheduleEvent
-	Grants             []Grant // of tasks that have some, in the order of the group's
+	Grants             []Grant // only for tasks that have one, in the group's order
 }
 
-// RescheduleEvent is one replacement in the line of allocations that led to this one, oldest first.
+// RescheduleEvent records one reschedule in the history of an allocation. Lists are oldest first.
 type RescheduleEvent struct {
 	RescheduleTime int64 // unix nanoseconds
 	PrevAllocID    ID
@@ -120,43 +130,47 @@ type AllocatedPort struct {
 	Label  string
 	HostIP string
 	Value  int32 // on the host
-	To     int32 // what the task listens on
-	// IgnoreCollision says that it may be taken though others have it.
+	To     int32 // the port that the task listens on
+	// IgnoreCollision allows the port although other allocations use it.
 	IgnoreCollision bool `json:",omitempty"`
-	// Named says that it is on a host network that the job names, at HostIP alone: the same number may be taken at other addresses.
+	// Named is set if the job names a host network for the port. It is then bound to HostIP only,
+	// so the same number can be used on other addresses.
 	Named bool `json:",omitempty"`
 }
 
-// Name is "job.group[index]", the same for an instance and its replacements.
+// Name returns "job.group[index]". A replacement has the same name.
 func (a *Allocation) Name() string { return AllocationName(a.JobID(), a.TaskGroup, int(a.Index)) }
 
-// AllocationName is the name of an instance of a group.
+// AllocationName formats the name of the allocation with the given index in a group.
 func AllocationName(job, group string, index int) string {
 	return fmt.Sprintf("%s.%s[%d]", job, group, index)
 }
 
-// JobID is the ID of the allocation's job.
+// JobID returns the ID of the allocation's job.
 func (a *Allocation) JobID() string { return a.Job.ID }
 
-// Namespace is the namespace of the allocation's job.
+// Namespace returns the namespace of the allocation's job.
 func (a *Allocation) Namespace() string { return a.Job.Namespace }
 
-// Group is the allocation's task group in the version of the job that it runs.
+// Group returns the allocation's task group in the job version that it runs.
 func (a *Allocation) Group() *TaskGroup { return a.Job.Group(a.TaskGroup) }
 
-// Terminal reports whether the allocation needs nothing more: its tasks ended, or it should stop.
-// (While it should stop its tasks may still be running: then ServerTerminal is true and ClientStatus is not terminal.)
+// Terminal reports whether the allocation's tasks have stopped or the servers want them to. In the
+// second case the tasks may still be running: ServerTerminal is true, but ClientStatus is not
+// terminal.
 func (a *Allocation) Terminal() bool { return a.ServerTerminal() || a.ClientStatus.Terminal() }
 
-// ServerTerminal reports whether the servers want the allocation gone.
+// ServerTerminal reports whether the servers want the allocation stopped.
 func (a *Allocation) ServerTerminal() bool { return a.DesiredStatus != DesiredRun }
 
-// Occupies reports whether the allocation still takes its share of the node: its tasks may be running.
+// Occupies reports whether the allocation still uses resources on its node, because its tasks may
+// be running.
 func (a *Allocation) Occupies() bool { return !a.ClientStatus.Terminal() }
 
-// StandsBy reports whether the allocation is to make ready, and to start nothing yet: an older version that it takes the place of is still
-// wanted and has not ended, or was so until a moment ago and the allocation's node has not been told. previous is
-// Details().PreviousAllocation, nil if that is gone.
+// StandsBy reports whether the allocation should prepare its tasks but not start them yet. That is
+// the case while the older version that it replaces is still desired and running, and after that
+// until the allocation's node has been notified. previous is Details().PreviousAllocation, or nil
+// if that no longer exists.
 func (a *Allocation) StandsBy(previous *Allocation) bool {
 	if previous == nil || a.ServerTerminal() || a.ClientStatus != ClientPending || a.Job.Key() != previous.Job.Key() || a.Role.Beside() {
 		return false
@@ -175,8 +189,9 @@ func (a *Allocation) StandsBy(previous *Allocation) bool {
 	return true
 }
 
-// Shared is what of their node's room the allocation has in common with the one that it replaces, whose end it waits for there: of the two the
-// larger counts. It is zero where it waits for nothing. previous may be any allocation, or nil.
+// Shared returns the capacity that the allocation shares with the one that it replaces and waits
+// for on the same node: only the larger of the two counts. It is zero if the allocation waits for
+// nothing. previous can be any allocation, or nil.
 func (a *Allocation) Shared(previous *Allocation) Capacity {
 	if previous == nil || a.ClientStatus != ClientPending || a.Role.Beside() || a.NodeID != previous.NodeID || a.Details().PreviousAllocation != previous.ID || !previous.Occupies() {
 		return Capacity{}
@@ -184,7 +199,8 @@ func (a *Allocation) Shared(previous *Allocation) Capacity {
 	return a.Group().Resources().Common(previous.Group().Resources())
 }
 
-// Until is when an allocation that began at a time is to end, whatever it does; 0 if it may run for ever. Both are in unix nanoseconds.
+// Until returns the time at which an allocation that started at the given time must stop, or 0 if
+// there is no limit. Both times are in unix nanoseconds.
 func (a *Allocation) Until(start int64) int64 {
 	g := a.Group()
 	if g == nil || g.MaxRunDuration <= 0 || !a.Job.RunsToEnd() {
@@ -193,12 +209,12 @@ func (a *Allocation) Until(start int64) int64 {
 	return start + min(int64(g.MaxRunDuration), math.MaxInt64-start)
 }
 
-// Ready reports whether the node has everything there that the tasks need to start.
+// Ready reports whether the node has everything that the tasks need to start.
 func (a *Allocation) Ready() bool {
 	return len(a.TaskStates) > 0 && !slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return !t.Ready() })
 }
 
-// Details is Rare, or its zero value if there is none. It is a copy.
+// Details returns a copy of Rare, or its zero value if Rare is nil.
 func (a *Allocation) Details() AllocationRare {
 	if a.Rare == nil {
 		return AllocationRare{}
@@ -206,7 +222,7 @@ func (a *Allocation) Details() AllocationRare {
 	return *a.Rare
 }
 
-// WithDetails is a copy of the allocation with its rare fields changed by edit.
+// WithDetails returns a copy of the allocation with edit applied to its Rare fields.
 func (a *Allocation) WithDetails(edit func(*AllocationRare)) *Allocation {
 	next, extra := *a, a.Details()
 	edit(&extra)
@@ -214,7 +230,8 @@ func (a *Allocation) WithDetails(edit func(*AllocationRare)) *Allocation {
 	return &next
 }
 
-// Task is the state of the named task, nil if its node has not reported it. Do not modify it.
+// Task returns the state of the named task, or nil if the node has not reported it. Do not modify
+// the result.
 func (a *Allocation) Task(name string) *TaskState {
 	for i := range a.TaskStates {
 		if a.TaskStates[i].Name == name {
@@ -224,37 +241,38 @@ func (a *Allocation) Task(name string) *TaskState {
 	return nil
 }
 
-// TaskPhase is where a task is in its life.
+// TaskPhase is a task's lifecycle state.
 type TaskPhase uint8
 
-// A task's phases. A task that is started again is running (or pending while it waits), not dead.
+// Task phases. A restarted task is running, or pending during the restart delay; it is never dead.
 const (
 	TaskPending TaskPhase = iota
 	TaskRunning
 	TaskDead
 )
 
-// TaskState is what a node knows of one task of an allocation.
+// TaskState is the state of one task of an allocation, as reported by its node.
 type TaskState struct {
 	Name        string
-	Events      []TaskEvent // oldest first, the MaxTaskEvents newest
+	Events      []TaskEvent // the newest MaxTaskEvents, oldest first
 	StartedAt   int64       // unix nanoseconds of the first start; 0 before
-	FinishedAt  int64       // unix nanoseconds of the final end; 0 before
+	FinishedAt  int64       // unix nanoseconds of the final exit; 0 before
 	LastRestart int64
 	Restarts    uint32
 	State       TaskPhase
 	Failed      bool
 }
 
-// Ready reports whether all is there that the task needs to start; it may have been started since.
+// Ready reports whether the task has everything that it needs to start. It may have started since.
 func (t TaskState) Ready() bool {
 	return slices.ContainsFunc(t.Events, func(e TaskEvent) bool { return e.Type == EventReady })
 }
 
-// MaxTaskEvents bounds TaskState.Events.
+// MaxTaskEvents limits TaskState.Events.
 const MaxTaskEvents = 10
 
-// AddEvent is the events with one more, the oldest dropped where there would be too many. The receiver's slice is not touched.
+// AddEvent returns the events with e appended, dropping the oldest beyond MaxTaskEvents. It does
+// not modify the receiver's slice.
 func (t TaskState) AddEvent(e TaskEvent) []TaskEvent {
 	old := t.Events
 	if len(old) >= MaxTaskEvents {
@@ -263,8 +281,8 @@ func (t TaskState) AddEvent(e TaskEvent) []TaskEvent {
 	return append(append(make([]TaskEvent, 0, len(old)+1), old...), e)
 }
 
-// Resources is what the tasks of the group ask for together. Those that have ended before the main ones begin, and those that begin
-// after them, share their room.
+// Resources returns the total resources that the group's tasks request. Prestart, main and poststop
+// tasks that cannot run at the same time share their capacity.
 func (g *TaskGroup) Resources() Capacity {
 	var before, main, after Capacity
 	for i := range g.Tasks {

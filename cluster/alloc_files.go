@@ -2,36 +2,38 @@ package cluster
 
 import "time"
 
-// FileEntry is a file of an allocation's directory.
+// FileEntry describes a file in an allocation directory.
 type FileEntry struct {
 	Name        string
 	IsDir       bool
 	Size        int64
 	FileMode    string // such as -rw-r--r--
 	ModTime     time.Time
-	ContentType string `json:",omitempty"` // of regular files: what they seem to hold
+	ContentType string `json:",omitempty"` // detected type of a regular file
 }
 
-// FileFrame is a piece of a file that is being followed. One without anything says that the stream lives.
+// FileFrame is a chunk of a streamed file. An empty frame is a heartbeat.
 type FileFrame struct {
-	Offset    int64  `json:",omitempty"` // where the data ends in File
-	Data      []byte `json:",omitempty"` // at most MaxFrameData
-	File      string `json:",omitempty"` // relative to the allocation's directory; at the start and when it changes
+	Offset int64  `json:",omitempty"` // the offset in File at which Data ends
+	Data   []byte `json:",omitempty"` // at most MaxFrameData
+	// relative to the allocation directory; set in the first frame and when it changes
+	File      string `json:",omitempty"`
 	FileEvent string `json:",omitempty"` // FileDeleted or FileTruncated
-	// Time is when the last of the data was written, in ns, by the clock of the node; 0 from older ones, and of what is not a task's output.
+	// Time is when the last byte of Data was written, in unix nanoseconds on the node's clock. It
+	// is 0 from older nodes, and for files other than task logs.
 	Time int64 `json:",omitempty"`
 }
 
-// MaxFrameData is the most bytes in one FileFrame.
+// MaxFrameData limits the bytes in one FileFrame.
 const MaxFrameData = 64 << 10
 
-// What can happen to a file that is being followed.
+// Values of FileFrame.FileEvent.
 const (
 	FileDeleted   = "file deleted"
 	FileTruncated = "file truncated"
 )
 
-// Heartbeat reports whether the frame says nothing but that the stream lives.
+// Heartbeat reports whether the frame is an empty keepalive.
 func (f FileFrame) Heartbeat() bool {
 	return f.Offset == 0 && len(f.Data) == 0 && f.File == "" && f.FileEvent == ""
 }

@@ -2,7 +2,8 @@ package cluster
 
 import "testing"
 
-// TestSequentialTasksShareResources: what has ended before the main tasks begin, and what begins after them, takes no room of its own.
+// Prestart and poststop tasks do not run at the same time as the main tasks, so they share
+// capacity.
 func TestSequentialTasksShareResources(t *testing.T) {
 	task := func(cpu, memory int, hook string, sidecar bool) Task {
 		t := Task{Resources: Resources{CPU: cpu, MemoryMB: memory}}

@@ -1,7 +1,7 @@
 package cluster
 
-// AllocUpdate is what a node reports of one allocation: the whole of its current state, so that a report lost,
-// repeated or merged with later ones does no harm.
+// AllocUpdate is a node's status report for one allocation. It holds the complete current state, so
+// that reports can be lost, repeated or merged safely.
 type AllocUpdate struct {
 	ID                ID
 	ClientStatus      ClientStatus
@@ -9,7 +9,8 @@ type AllocUpdate struct {
 	TaskStates        []TaskState
 	Health            HealthStatus
 	HealthTime        int64
-	DeploymentID      ID `json:",omitzero"` // in which Health was decided; zero for outside of one, and from older nodes
-	Passing           uint64
-	NetworkStatus     *AllocNetwork `json:",omitempty"` // nil for none, or none that is new: what the servers know stays
+	// the deployment in which Health was decided; zero outside one, and from older nodes
+	DeploymentID  ID `json:",omitzero"`
+	Passing       uint64
+	NetworkStatus *AllocNetwork `json:",omitempty"` // nil keeps the value that the servers have
 }

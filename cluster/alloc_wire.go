@@ -1,3 +1,5 @@
+// This file converts allocations and evaluations to and from the JSON of Nomad's API.
+
 package cluster
 
 import (
@@ -15,35 +17,35 @@ var (
 	phaseNames   = []string{"pending", "running", "dead"}
 )
 
-// String is the status as the API spells it.
+// String returns the status as the API spells it.
 func (s DesiredStatus) String() string { return enumName(desiredNames, uint8(s)) }
 
-// String is the status as the API spells it.
+// String returns the status as the API spells it.
 func (s ClientStatus) String() string { return enumName(clientNames, uint8(s)) }
 
-// String is the phase as the API spells it.
+// String returns the phase as the API spells it.
 func (p TaskPhase) String() string { return enumName(phaseNames, uint8(p)) }
 
-// MarshalText writes String.
+// MarshalText encodes the result of String.
 func (s DesiredStatus) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// MarshalText writes String.
+// MarshalText encodes the result of String.
 func (s ClientStatus) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// MarshalText writes String.
+// MarshalText encodes the result of String.
 func (p TaskPhase) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText reads what MarshalText writes.
+// UnmarshalText decodes the output of MarshalText.
 func (s *DesiredStatus) UnmarshalText(text []byte) error {
 	return parseEnum((*uint8)(s), "desired status", desiredNames, text)
 }
 
-// UnmarshalText reads what MarshalText writes.
+// UnmarshalText decodes the output of MarshalText.
 func (s *ClientStatus) UnmarshalText(text []byte) error {
 	return parseEnum((*uint8)(s), "client status", clientNames, text)
 }
 
-// UnmarshalText reads what MarshalText writes.
+// UnmarshalText decodes the output of MarshalText.
 func (p *TaskPhase) UnmarshalText(text []byte) error {
 	return parseEnum((*uint8)(p), "task state", phaseNames, text)
 }
@@ -65,7 +67,7 @@ func parseEnum(into *uint8, what string, names []string, text []byte) error {
 	return Errorf(CodeInvalid, "read %s %.40q: expected one of %v", what, text, names)
 }
 
-// AllocationStub is the view of an allocation that lists and the wire share: the reference's AllocListStub.
+// AllocationStub is an allocation as the API lists it: Nomad's AllocListStub.
 type AllocationStub struct {
 	ID                 ID
 	EvalID             ID                       `json:",omitzero"`
@@ -75,12 +77,12 @@ type AllocationStub struct {
 	NodeName           string                   `json:",omitzero"`
 	JobID              string                   `json:",omitzero"`
 	JobType            string                   `json:",omitzero"`
-	JobVersion         uint64                   // printed also when 0: a version, not an absence
+	JobVersion         uint64                   // always encoded, because 0 is a valid version
 	TaskGroup          string                   `json:",omitzero"`
 	AllocatedResources *AllocatedResources      `json:",omitempty"`
-	DesiredStatus      DesiredStatus            // always printed
+	DesiredStatus      DesiredStatus            // always encoded
 	DesiredDescription string                   `json:",omitzero"`
-	ClientStatus       ClientStatus             // always printed
+	ClientStatus       ClientStatus             // always encoded
 	ClientDescription  string                   `json:",omitzero"`
 	TaskStates         map[string]TaskStateView `json:",omitempty"`
 	DeploymentID       ID                       `json:",omitzero"`
@@ -95,7 +97,7 @@ type AllocationStub struct {
 	ModifyTime         int64                    `json:",omitzero"`
 }
 
-// allocationWire is the reference's Allocation object: the stub and what only the whole has.
+// allocationWire is Nomad's Allocation object: the stub plus the fields that lists omit.
 type allocationWire struct {
 	AllocationStub
 	Job              *Job          `json:",omitempty"`
@@ -106,33 +108,34 @@ type allocationWire struct {
 	NetworkStatus    *AllocNetwork `json:",omitempty"`
 }
 
-// AllocRestartRequest names what to restart: one task, or the tasks that run, or (AllTasks) those that ended well, too.
+// AllocRestartRequest selects the tasks to restart: one task, all running tasks, or with AllTasks
+// also those that have completed.
 type AllocRestartRequest struct {
 	TaskName string
 	AllTasks bool
 }
 
-// AllocSignalRequest sends a signal to a task, or to all of an allocation where Task is empty.
+// AllocSignalRequest sends a signal to a task, or to all tasks of an allocation if Task is empty.
 type AllocSignalRequest struct {
 	Task   string
 	Signal string // such as SIGHUP
 }
 
-// IndexResponse is the answer of writes that have nothing else to say.
+// IndexResponse is the response to a write that has no other result.
 type IndexResponse struct{ Index uint64 }
 
-// AllocationHealth is the view of an allocation's part in its deployment.
+// AllocationHealth is the API form of an allocation's deployment status.
 type AllocationHealth struct {
-	Healthy   *bool     `json:",omitempty"` // nil while not known
+	Healthy   *bool     `json:",omitempty"` // nil while unknown
 	Timestamp time.Time `json:",omitzero"`
-	// Canary says that it tries the newest version until somebody promotes it.
+	// Canary is set while the allocation awaits promotion.
 	Canary bool
 }
 
-// RescheduleTracker is the view of an allocation's line of replacements.
+// RescheduleTracker is the API form of an allocation's reschedule history.
 type RescheduleTracker struct{ Events []RescheduleEvent }
 
-// TaskStateView is the view of a task's state.
+// TaskStateView is the API form of a task's state.
 type TaskStateView struct {
 	State       TaskPhase
 	Failed      bool
@@ -143,7 +146,8 @@ type TaskStateView struct {
 	Events      []TaskEventView
 }
 
-// TaskEventView is the view of a task event; Type and DisplayMessage are for people, Details for tools.
+// TaskEventView is the API form of a task event. Type and DisplayMessage are for display, Details
+// for programs.
 type TaskEventView struct {
 	Type           string
 	Time           int64
@@ -153,22 +157,22 @@ type TaskEventView struct {
 	Facts          *EventDetails     `json:",omitempty"`
 }
 
-// AllocatedResources is the view of what an allocation holds on its node.
+// AllocatedResources is the API form of the resources that an allocation holds on its node.
 type AllocatedResources struct {
 	Tasks  map[string]AllocatedTask
 	Shared AllocatedShared
 }
 
-// AllocatedTask is one task's part of AllocatedResources. Cpu and Memory keep the types that were released: what came later stands beside them here,
-// and in them on the wire (see allocatedTaskWire).
+// AllocatedTask is one task's part of AllocatedResources. Cpu and Memory keep their released types,
+// so newer fields are separate here but nested in them in JSON (see allocatedTaskWire).
 type AllocatedTask struct {
 	Cpu         struct{ CpuShares int }
 	Memory      struct{ MemoryMB int }
 	MemoryMaxMB int
-	// ReservedCores are the numbers of the cores that the task is bound to.
+	// ReservedCores are the numbers of the cores that the task is pinned to.
 	ReservedCores []int
 	Devices       []AllocatedDevice
-	Networks      []Network // of the task's own resources, with the ports that it got
+	Networks      []Network // from the task's own resources, with the assigned ports
 }
 
 type allocatedTaskWire struct {
@@ -184,7 +188,7 @@ type allocatedTaskWire struct {
 	Networks []Network         `json:",omitempty"`
 }
 
-// MarshalJSON writes the task as the wire has it.
+// MarshalJSON encodes the task in the API's format.
 func (t AllocatedTask) MarshalJSON() ([]byte, error) {
 	w := allocatedTaskWire{Devices: t.Devices, Networks: t.Networks}
 	w.Cpu.CpuShares, w.Cpu.ReservedCores = t.Cpu.CpuShares, t.ReservedCores
@@ -192,7 +196,7 @@ func (t AllocatedTask) MarshalJSON() ([]byte, error) {
 	return json.Marshal(w)
 }
 
-// UnmarshalJSON reads what MarshalJSON wrote.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (t *AllocatedTask) UnmarshalJSON(text []byte) error {
 	var w allocatedTaskWire
 	if err := json.Unmarshal(text, &w); err != nil {
@@ -206,29 +210,31 @@ func (t *AllocatedTask) UnmarshalJSON(text []byte) error {
 // AllocatedShared is the part of AllocatedResources that the tasks share.
 type AllocatedShared struct {
 	DiskMB   int
-	Networks []Network `json:",omitempty"` // the group's, with the ports that it got
+	Networks []Network `json:",omitempty"` // the group's networks, with the assigned ports
 	Ports    []AllocatedPort
 }
 
-// AllocationView is an allocation as the API shows it whole: what MarshalJSON writes, and what follows from its job and its node.
-// Existing clients read these without asking whether they are there, so all of them always are.
+// AllocationView is the API form of a whole allocation: the output of MarshalJSON plus values
+// derived from its job and node. Nomad clients read these fields without nil checks, so all are
+// always set.
 type AllocationView struct {
 	allocationWire
-	Resources       *Resources            // of all tasks together
-	SharedResources *Resources            // what the tasks share
+	Resources       *Resources            // total of all tasks
+	SharedResources *Resources            // shared by the tasks
 	TaskResources   map[string]*Resources // by task
 	Metrics         *AllocMetric          // see placementMetric
 	NetworkStatus   *AllocNetwork
 }
 
-// Stub is the allocation as lists show it. Shares nothing that a caller may modify with the allocation but Ports.
+// Stub returns the allocation as lists show it. Apart from Ports, the result shares no mutable
+// memory with the allocation.
 func (a *Allocation) Stub() AllocationStub {
 	s := a.Lean()
 	s.AllocatedResources = a.resources()
 	return s
 }
 
-// Lean is Stub without AllocatedResources, the larger part of it.
+// Lean is like Stub but omits AllocatedResources, the largest part.
 func (a *Allocation) Lean() AllocationStub {
 	extra := a.Details()
 	s := AllocationStub{
@@ -276,7 +282,8 @@ func (a *Allocation) resources() *AllocatedResources {
 	return r
 }
 
-// networks are those of the task, or with task "" of its group, with the values of the ports that the allocation holds.
+// networks returns the requested networks of the task, or of the group if task is "", with the
+// assigned ports filled in.
 func (a *Allocation) networks(requested []Network, task string) []Network {
 	networks := slices.Clone(requested)
 	ports, _ := a.portsFor(task)
@@ -291,7 +298,7 @@ func (a *Allocation) networks(requested []Network, task string) []Network {
 	return networks
 }
 
-// withAssignedPorts are the ports asked for with the values that they got.
+// withAssignedPorts returns a copy of the requested ports with their assigned values.
 func withAssignedPorts(got []AllocatedPort, requested []Port) []Port {
 	ports := slices.Clone(requested)
 	for i := range ports {
@@ -302,8 +309,8 @@ func withAssignedPorts(got []AllocatedPort, requested []Port) []Port {
 	return ports
 }
 
-// View is the allocation as the API shows it whole, its ports at the addresses at which they are reached now. A nil node is one that is not known
-// (any more).
+// View returns the API form of the whole allocation, with its ports at the node's current
+// addresses. n is nil if the node is unknown or was removed.
 func (a *Allocation) View(n *Node) AllocationView {
 	shown := *a
 	shown.Ports = a.PortsOn(n)
@@ -337,7 +344,7 @@ func (a *Allocation) View(n *Node) AllocationView {
 	return v
 }
 
-// setHostAddress says where on the node the allocation is: tasks share the node's network.
+// setHostAddress fills in the node's address, for an allocation that uses the host's network.
 func (s *AllocNetwork) setHostAddress(n *Node) {
 	if n == nil {
 		return
@@ -355,8 +362,8 @@ func (s *AllocNetwork) setHostAddress(n *Node) {
 	}
 }
 
-// placementMetric is what is known of how the allocation was placed: that its node was looked at and was good enough. Why others were
-// not taken is not kept; it would be the larger part of each allocation.
+// placementMetric reports only that the allocation's node was evaluated and feasible. The reasons
+// against other nodes are not stored, because they would be the largest part of each allocation.
 func (a *Allocation) placementMetric(n *Node) *AllocMetric {
 	m := &AllocMetric{NodesEvaluated: 1, NodePool: a.Job.NodePool}
 	if n != nil {
@@ -365,7 +372,7 @@ func (a *Allocation) placementMetric(n *Node) *AllocMetric {
 	return m
 }
 
-// View is the state as the API shows it.
+// View returns the API form of the state.
 func (t TaskState) View() TaskStateView {
 	v := TaskStateView{State: t.State, Failed: t.Failed, Restarts: t.Restarts,
 		LastRestart: timeFromNanos(t.LastRestart), StartedAt: timeFromNanos(t.StartedAt), FinishedAt: timeFromNanos(t.FinishedAt),
@@ -377,7 +384,7 @@ func (t TaskState) View() TaskStateView {
 	return v
 }
 
-// stringMap is the reference's Details map, in which everything is a string.
+// stringMap returns Nomad's Details map, in which every value is a string.
 func (d *EventDetails) stringMap(t EventType) map[string]string {
 	if d == nil {
 		return nil
@@ -411,14 +418,14 @@ func (v TaskStateView) state(name string) TaskState {
 	return t
 }
 
-// MarshalJSON writes the reference's Allocation object, without what can be computed from it: see AllocationView.
+// MarshalJSON encodes Nomad's Allocation object without its derived fields; see AllocationView.
 func (a *Allocation) MarshalJSON() ([]byte, error) { return json.Marshal(a.wire()) }
 
 func (a *Allocation) wire() allocationWire {
 	return allocationWire{AllocationStub: a.Stub(), Job: a.Job, AllocModifyIndex: a.AllocModifyIndex, Passing: a.Passing, Index: a.Index, Role: a.Role, NetworkStatus: a.NetworkStatus}
 }
 
-// UnmarshalJSON reads what MarshalJSON writes. The job must be there: an allocation is nothing without it.
+// UnmarshalJSON decodes the output of MarshalJSON. The job is required.
 func (a *Allocation) UnmarshalJSON(text []byte) error {
 	var w allocationWire
 	if err := json.Unmarshal(text, &w); err != nil {
@@ -465,7 +472,7 @@ func (w *allocationWire) extra() *AllocationRare {
 	return &r
 }
 
-// grants are what tasks got beyond what the job says.
+// grants returns the resources that tasks were assigned beyond what the job specifies.
 func (w *allocationWire) grants() []Grant {
 	group := w.Job.Group(w.TaskGroup)
 	if w.AllocatedResources == nil || group == nil {
@@ -486,7 +493,8 @@ func (w *allocationWire) grants() []Grant {
 	return grants
 }
 
-// timeFromNanos is the wire form of unix nanoseconds; 0 is the zero time. nanos is its inverse.
+// timeFromNanos converts unix nanoseconds to a time, and 0 to the zero time. nanosFromTime is its
+// inverse.
 func timeFromNanos(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}
@@ -501,7 +509,7 @@ func nanosFromTime(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// evaluationWire is Evaluation with its time as the wire has it.
+// evaluationWire is an Evaluation with WaitUntil in the API's format.
 type evaluationWire struct {
 	evaluationFields
 	WaitUntil time.Time `json:",omitzero"`
@@ -509,12 +517,12 @@ type evaluationWire struct {
 
 type evaluationFields Evaluation
 
-// MarshalJSON writes the reference's Evaluation object.
+// MarshalJSON encodes Nomad's Evaluation object.
 func (e Evaluation) MarshalJSON() ([]byte, error) {
 	return json.Marshal(evaluationWire{evaluationFields(e), timeFromNanos(e.WaitUntil)})
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (e *Evaluation) UnmarshalJSON(text []byte) error {
 	var w evaluationWire
 	if err := json.Unmarshal(text, &w); err != nil {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// canonicalizeJob fills in what is derived from other fields, and gives values that mean the same one form.
+// canonicalizeJob fills in derived fields and gives equivalent values one form.
 func canonicalizeJob(j *Job, draft bool) {
 	setDefault(&j.Name, j.ID)
 	if j.Priority == 0 {
@@ -73,7 +73,7 @@ func canonicalizeTask(t *Task) {
 		setDefault(&s.Type, cmp.Or(scalingTypes[s.Label], s.Label))
 		s.Label = ""
 	}
-	if own := t.defaultIdentities(); len(own) == 1 { // of several none is it: see Validate
+	if own := t.defaultIdentities(); len(own) == 1 { // Validate rejects more than one
 		t.Identity = new(t.Identities[own[0]])
 		if t.Identities = slices.Delete(t.Identities, own[0], own[0]+1); len(t.Identities) == 0 {
 			t.Identities = nil
@@ -90,7 +90,7 @@ func canonicalizeLogs(l *LogConfig) {
 	}
 }
 
-// defaultIdentities are the places of those that are the task's own, and belong into Identity.
+// defaultIdentities returns the indexes of the identities that belong in Identity.
 func (t *Task) defaultIdentities() []int {
 	var own []int
 	for i, w := range t.Identities {
@@ -101,7 +101,8 @@ func (t *Task) defaultIdentities() []int {
 	return own
 }
 
-// canonicalizeArtifact says where an artifact goes: a file keeps the last part of its address as its name.
+// canonicalizeArtifact sets the default destination. A single file is named after the last element
+// of its URL.
 func canonicalizeArtifact(a *Artifact) {
 	if a.RelativeDest != "" {
 		return
@@ -117,7 +118,7 @@ func canonicalizeTemplate(t *Template) {
 	t.ChangeSignal = changeSignal(t.ChangeMode, t.ChangeSignal)
 }
 
-// changeSignal is the signal that a change is told by.
+// changeSignal returns the canonical signal for a change mode, SIGHUP by default.
 func changeSignal(mode, signal string) string {
 	if signal == "" && mode == "signal" {
 		return "SIGHUP"
@@ -125,7 +126,7 @@ func changeSignal(mode, signal string) string {
 	return strings.ToUpper(signal)
 }
 
-// sortPorts puts the ports with a host port into ReservedPorts and the others into DynamicPorts.
+// sortPorts moves static ports to ReservedPorts and the others to DynamicPorts.
 func sortPorts(n *Network) {
 	all := slices.Concat(n.ReservedPorts, n.DynamicPorts)
 	n.ReservedPorts, n.DynamicPorts = nil, nil
@@ -138,7 +139,7 @@ func sortPorts(n *Network) {
 	}
 }
 
-// defaultServiceName is the name of a service that has none: the names around it. The task is nil for a service of the group.
+// defaultServiceName joins the job, group and task names. t is nil for a group service.
 func defaultServiceName(j *Job, g *TaskGroup, t *Task) string {
 	base := j.Name + "-" + g.Name
 	if t != nil {
@@ -147,7 +148,7 @@ func defaultServiceName(j *Job, g *TaskGroup, t *Task) string {
 	return base
 }
 
-// expandServiceNames replaces the words that stand for names around a service in the service's name.
+// expandServiceNames replaces ${JOB}, ${TASKGROUP}, ${TASK} and ${BASE} in service names.
 func (j *Job) expandServiceNames() {
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]
@@ -165,8 +166,8 @@ func (j *Job) expandServiceNames() {
 func expandServiceName(s *Service, job, group, task string) {
 	base := job + "-" + group + "-" + task
 	if strings.Contains(base, "${") {
-		return // such names are not valid, and replacing what they bring along would never end
+		return // such names are invalid, and expanding them would not be idempotent
 	}
 	s.Name = strings.NewReplacer("${JOB}", job, "${TASKGROUP}", group, "${TASK}", task, "${BASE}", base).Replace(s.Name)
-	setDefault(&s.Name, base) // where what the words stand for is empty
+	setDefault(&s.Name, base) // if the expansion is empty
 }

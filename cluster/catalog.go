@@ -6,30 +6,32 @@ import (
 	"slices"
 )
 
-// Catalog is what the members of the cluster offer, by name and by address, as one node knows it. It never changes:
-// any number of goroutines may read it, and what it returns belongs to it. No method allocates memory.
+// Catalog is one node's view of the services in the cluster, indexed by name and address for
+// service discovery. It is immutable and safe for concurrent use. Callers must not modify the
+// results, and lookups do not allocate.
 //
-// An endpoint is answered if its checks pass, its node is alive, and the leader has not decided that node to be down.
-// Where this leaves nothing of a name, passing endpoints of nodes that only gossip misses are answered after all: being
-// cut off from all others must not empty every name. So names hide at the first doubt, while work moves at the last:
-// hiding costs nothing, and one packet undoes it.
+// An endpoint is returned if its checks pass, its node is alive in gossip, and the leader has not
+// marked the node down. If that leaves a name empty, passing endpoints of suspect nodes are
+// returned instead, so that a partitioned node does not lose every name. Endpoints are therefore
+// hidden on the first sign of failure, whereas allocations are rescheduled on the last: hiding is
+// cheap, and one packet undoes it.
 type Catalog struct {
 	services   map[ServiceName]*serviceEntry
 	namespaces map[string]bool
 	nodes      map[string]*nodeEntry // by name and by ID
 	addresses  map[netip.Addr]*addressEntry
 	ingresses  nodeEntry
-	all        []CatalogEndpoint // those of nodes that have not gone, by node
+	all        []CatalogEndpoint // endpoints of nodes that are not gone, ordered by node
 }
 
-// ServiceName names endpoints of a service, in lower case.
+// ServiceName selects the endpoints of a service. All fields are lowercase.
 type ServiceName struct {
 	Namespace string
 	Service   string
-	Tag       string // "" is all endpoints
+	Tag       string // "" selects all endpoints
 }
 
-// CatalogEndpoint is an endpoint and the node that it is on.
+// CatalogEndpoint is an endpoint with its node.
 type CatalogEndpoint struct {
 	Endpoint
 	Node        ID
@@ -37,7 +39,7 @@ type CatalogEndpoint struct {
 	NodeAddress netip.Addr
 }
 
-// serviceEntry is what there is of a name. Hidden are the endpoints of nodes that only gossip misses.
+// serviceEntry holds the endpoints of one name. Those of suspect nodes are hidden.
 type serviceEntry struct{ visible, hidden []*CatalogEndpoint }
 
 type nodeEntry struct{ visible, hidden []netip.Addr }
@@ -47,23 +49,24 @@ type addressEntry struct {
 	services []ServiceName
 }
 
-// maxAddressServices is how many services an address is said to have at most.
+// maxAddressServices limits the services that a reverse lookup returns for one address.
 const maxAddressServices = 8
 
-// visibility is what a node's own endpoints are worth.
+// visibility determines whether a node's endpoints are returned.
 type visibility uint8
 
 const (
 	nodeVisible visibility = iota
-	nodeSuspect            // gossip misses it, or the leader has decided that it is down: one of the two proofs is gone
-	nodeGone               // both are, or it has left
+	nodeSuspect            // suspect: dead in gossip, or marked down by the leader, but not both
+	nodeGone               // both, or the node has left
 )
 
-// NewCatalog makes the catalog of the members, whatever their order is. It keeps no reference to the slice, but to the
-// records in it.
+// NewCatalog builds the catalog from the members, in any order. It keeps references to their
+// records, but not to the slice.
 //
-// Which nodes are down is what the server says whose state is newest, alive or not: what was committed stays true until
-// a newer state says otherwise, and a node that has come back is not in that list any more.
+// The list of down nodes comes from the server with the newest state, even if that server is dead:
+// a committed decision holds until a newer state replaces it, and that state no longer lists a node
+// that has returned.
 func NewCatalog(members []Member) *Catalog {
 	ordered := make([]*Member, len(members))
 	endpoints := 0
@@ -98,8 +101,8 @@ func NewCatalog(members []Member) *Catalog {
 	return c
 }
 
-// downNodes is the list of the newest state. Of several servers with it, the first is taken. So names agree with the
-// leader within a round of gossip, and no server has to be asked.
+// downNodes returns the sorted down list of the first server with the newest state. DNS therefore
+// agrees with the leader within one gossip round, without querying a server.
 func downNodes(ordered []*Member) []ID {
 	var best *Member
 	for _, m := range ordered {
@@ -185,7 +188,7 @@ func (c *Catalog) addEndpoint(e *CatalogEndpoint, vis visibility) {
 	}
 }
 
-// addTo makes the name known, and answers the endpoint under it if it may be answered.
+// addTo registers the name, and adds the endpoint to it if the endpoint is usable.
 func (c *Catalog) addTo(name ServiceName, e *CatalogEndpoint, vis visibility) {
 	o := c.services[name]
 	if o == nil {
@@ -201,7 +204,7 @@ func (c *Catalog) addTo(name ServiceName, e *CatalogEndpoint, vis visibility) {
 	}
 }
 
-// appendOnce appends the endpoint, unless it is there by the same tag, written twice.
+// appendOnce appends the endpoint unless a duplicate tag has just added it.
 func appendOnce(to []*CatalogEndpoint, e *CatalogEndpoint) []*CatalogEndpoint {
 	if n := len(to); n > 0 && to[n-1] == e {
 		return to
@@ -209,8 +212,8 @@ func appendOnce(to []*CatalogEndpoint, e *CatalogEndpoint) []*CatalogEndpoint {
 	return append(to, e)
 }
 
-// Service lists the endpoints to answer for the name, ordered by node. Known reports whether any node runs, or has run
-// until now, what the name means, be it passing or not.
+// Service returns the usable endpoints of a name, ordered by node. known reports whether any node
+// has an endpoint with that name, passing or not.
 func (c *Catalog) Service(name ServiceName) (endpoints []*CatalogEndpoint, known bool) {
 	o := c.services[name]
 	if o == nil {
@@ -222,11 +225,11 @@ func (c *Catalog) Service(name ServiceName) (endpoints []*CatalogEndpoint, known
 	return o.visible, true
 }
 
-// Namespace reports whether any endpoint is in the namespace, which is given in lower case.
+// Namespace reports whether any endpoint is in the namespace. The name must be lowercase.
 func (c *Catalog) Namespace(name string) bool { return c.namespaces[name] }
 
-// Node lists the addresses of the nodes of that name or ID, which is given in lower case: none if they are down or have
-// left. Known reports whether there is such a node.
+// Node returns the addresses of the nodes with the given lowercase name or ID, except nodes that
+// are down or have left. known reports whether such a node exists.
 func (c *Catalog) Node(name string) (addresses []netip.Addr, known bool) {
 	o := c.nodes[name]
 	if o == nil {
@@ -238,8 +241,8 @@ func (c *Catalog) Node(name string) (addresses []netip.Addr, known bool) {
 	return o.visible, true
 }
 
-// Address says what is at the address: the nodes of which it is, or else some of the services that have an endpoint there.
-// Known is false if nothing of the cluster is.
+// Address does a reverse lookup. It returns the nodes with that address, or else some of the
+// services with an endpoint there. known is false if the address is not in the cluster.
 func (c *Catalog) Address(a netip.Addr) (nodes []string, services []ServiceName, known bool) {
 	at := c.addresses[a]
 	if at == nil {
@@ -248,7 +251,7 @@ func (c *Catalog) Address(a netip.Addr) (nodes []string, services []ServiceName,
 	return at.nodes, at.services, true
 }
 
-// lowerASCII is strings.ToLower for ASCII alone: that is how names in the DNS are compared.
+// lowerASCII is strings.ToLower for ASCII only, which is how DNS compares names.
 func lowerASCII(s string) string {
 	for i := range len(s) {
 		if s[i] >= 'A' && s[i] <= 'Z' {

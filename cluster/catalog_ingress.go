@@ -2,10 +2,11 @@ package cluster
 
 import "net/netip"
 
-// IngressDomain is where services that ask for a way in, and name no host, have their names: web.ingress.cluster.internal. All of it leads to the ingresses.
+// IngressDomain is the domain of ingress routes that specify no host, as in
+// web.ingress.cluster.internal. All its names resolve to the ingress nodes.
 const IngressDomain = "ingress.cluster.internal"
 
-// Ingresses lists the addresses at which people outside are served.
+// Ingresses returns the addresses on which ingress nodes serve external clients.
 func (c *Catalog) Ingresses() []netip.Addr {
 	if len(c.ingresses.visible) == 0 {
 		return c.ingresses.hidden
@@ -13,8 +14,8 @@ func (c *Catalog) Ingresses() []netip.Addr {
 	return c.ingresses.visible
 }
 
-// Outside lists the endpoints of allocations that offer a service which asks for a way in from outside, ordered by node. Answered is whether names
-// lead to it.
+// Outside yields the endpoints of all allocations that have a service with ingress tags, ordered by
+// node. answered reports whether DNS returns the endpoint.
 func (c *Catalog) Outside(yield func(e *CatalogEndpoint, answered bool) bool) {
 	hasIngress := map[ID]bool{}
 	for i := range c.all {
@@ -29,7 +30,7 @@ func (c *Catalog) Outside(yield func(e *CatalogEndpoint, answered bool) bool) {
 			continue
 		}
 		known, _ := c.Service(ServiceName{Namespace: lowerASCII(e.Namespace), Service: lowerASCII(e.Service)})
-		if len(known) > 0 && !answered[known[0]] { // not looked at yet
+		if len(known) > 0 && !answered[known[0]] { // first endpoint of this service
 			for _, one := range known {
 				answered[one] = true
 			}

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Lost are the addresses of nodes that the leader has decided to be down and gossip misses, and those which they gave allocations: what ran there runs elsewhere.
+// Lost returns the addresses and allocation subnets of failed nodes: those that the leader has
+// marked down and that are dead in gossip. Their allocations are rescheduled elsewhere.
 func Lost(members []Member) (all []netip.Prefix) {
 	ordered := make([]*Member, len(members))
 	for i := range members {

@@ -15,7 +15,7 @@ import (
 
 func nodeID(n int) cluster.ID { return cluster.ID{byte(n >> 8), byte(n), 0x01} }
 
-// node is a living member with one passing endpoint of web.
+// node returns a live member with one passing endpoint of web.
 func node(n int) cluster.Member {
 	address := netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)})
 	return cluster.Member{State: cluster.MemberAlive, Record: cluster.Record{
@@ -30,7 +30,7 @@ func with(m cluster.Member, change func(*cluster.Member)) cluster.Member {
 	return m
 }
 
-// resolvedNodes is the list of nodes that the name leads to.
+// resolvedNodes lists the nodes that the name resolves to.
 func resolvedNodes(c *cluster.Catalog, name cluster.ServiceName) string {
 	endpoints, known := c.Service(name)
 	if !known {
@@ -116,7 +116,7 @@ func TestCatalogKnowsNodesAndAddresses(t *testing.T) {
 	}
 }
 
-// drawMembers draws a small world in which names, nodes and addresses meet often.
+// drawMembers generates a small cluster in which names, nodes and addresses often collide.
 func drawMembers(t *rapid.T) []cluster.Member {
 	var members []cluster.Member
 	for n := range rapid.IntRange(0, 6).Draw(t, "members") {
@@ -159,8 +159,8 @@ func TestCatalogIgnoresMemberOrder(t *testing.T) {
 	})
 }
 
-// TestCatalogFallsBackToSuspectNodes: a name leads somewhere as long as any endpoint of it passes on a node that has not left
-// and of which no server says that it is down.
+// A name resolves as long as it has a passing endpoint on a node that has not left and that no
+// server lists as down.
 func TestCatalogFallsBackToSuspectNodes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := drawMembers(t)

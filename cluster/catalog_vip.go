@@ -5,23 +5,25 @@ import (
 	"slices"
 )
 
-// ServiceWithin is a service as allocations with a network of their own reach it: at an address of its own, which leads to the instances.
+// ServiceWithin is a service as bridge networks reach it: through a virtual IP that is load
+// balanced over its endpoints.
 type ServiceWithin struct {
 	ServiceName
-	Ports     []uint16         // of that address: 80, and those that the instances have in common
-	Endpoints []netip.AddrPort // where instances listen, in their own networks if they have some; of IPv4, as that address is
-	// ByPort has the endpoints of the ports that do not lead to Endpoints, which are those of port 80.
+	Ports     []uint16         // ports of the virtual IP: 80, and those that the endpoints have in common
+	Endpoints []netip.AddrPort // IPv4 backend addresses, inside their own networks if they have one
+	// ByPort holds the backends of ports that differ from Endpoints, which are those of port 80.
 	ByPort map[uint16][]netip.AddrPort
 }
 
-// maxCommonPorts is how many ports an instance may have in common with others.
+// maxCommonPorts limits the ports of a virtual IP that come from the endpoints' listening ports.
 const maxCommonPorts = 4
 
-// preferLocal is the tag of instances that get all calls from their own node while they pass.
+// preferLocal tags endpoints that receive all traffic from their own node while they are healthy.
 const preferLocal = "cluster.prefer-local"
 
-// Within lists the services as allocations of the node reach them, those too of which nothing passes, but none that is at addresses of IPv6 alone: it has no
-// other.
+// Within returns the virtual IP services for the allocations of a node. It includes services
+// without a healthy endpoint, but not those that have only IPv6 endpoints, because virtual IPs are
+// IPv4.
 func (c *Catalog) Within(node ID) []ServiceWithin {
 	all := make([]ServiceWithin, 0, len(c.services))
 	for name, o := range c.services {
@@ -40,7 +42,7 @@ func (o *serviceEntry) vipService(name ServiceName, node ID) (ServiceWithin, boo
 	if len(all) == 0 {
 		all = o.hidden
 	}
-	usable := filterEndpoints(all, func(e *CatalogEndpoint) bool { // one without a port is found by its own address
+	usable := filterEndpoints(all, func(e *CatalogEndpoint) bool { // an endpoint without a port is reached at its own address
 		return e.bridgeAddr().Addr().Is4() && e.bridgeAddr().Port() != 0
 	})
 	s := ServiceWithin{ServiceName: name, Ports: servicePorts(usable)}
@@ -68,8 +70,8 @@ func filterEndpoints(all []*CatalogEndpoint, keep func(*CatalogEndpoint) bool) [
 	return slices.DeleteFunc(slices.Clone(all), drop)
 }
 
-// servicePorts returns the sorted ports of a service address: 80, the ports that endpoints listen on
-// in their own networks, and the node port if all primary, or all secondary, endpoints have the same.
+// servicePorts returns the sorted ports of a virtual IP: 80, the ports that endpoints listen on in
+// their own networks, and the node port if all primary, or all secondary, endpoints have the same.
 func servicePorts(endpoints []*CatalogEndpoint) []uint16 {
 	ports := []uint16{80}
 	for _, e := range endpoints {
@@ -87,8 +89,8 @@ func servicePorts(endpoints []*CatalogEndpoint) []uint16 {
 	return slices.Compact(ports)
 }
 
-// backendsForPort returns the endpoints that a port of the service address leads to: those that listen
-// on it or are published at it. If none listens on port 80, that leads to the primary endpoints.
+// backendsForPort returns the endpoints behind a port of the virtual IP: those that listen on it or
+// publish it. If none listens on port 80, that port leads to the primary endpoints.
 func backendsForPort(endpoints []*CatalogEndpoint, port uint16) []*CatalogEndpoint {
 	listening := func(e *CatalogEndpoint) bool { return e.bridgeAddr().Port() == port }
 	switch {
@@ -119,7 +121,7 @@ func backendAddrs(endpoints []*CatalogEndpoint, node ID) (all []netip.AddrPort) 
 	return slices.Compact(all)
 }
 
-// bridgeAddr is where the endpoint is reached from networks of allocations.
+// bridgeAddr returns the address at which bridge networks reach the endpoint.
 func (e *Endpoint) bridgeAddr() netip.AddrPort {
 	if e.Inner.IsValid() {
 		return e.Inner
@@ -127,8 +129,9 @@ func (e *Endpoint) bridgeAddr() netip.AddrPort {
 	return netip.AddrPortFrom(e.Address, e.Port)
 }
 
-// At is the catalog as those see it who reach services at addresses of their own. address gives that of a service, and a port of it; one that has none
-// is where its instances are. Names with tags mean some instances: these are where they listen.
+// At returns the catalog as seen from bridge networks. address returns a service's virtual IP and
+// one of its ports. A service without a virtual IP, and any name with a tag, resolves to the
+// addresses that its endpoints listen on.
 func (c *Catalog) At(address func(ServiceName) netip.AddrPort) *Catalog {
 	seen := *c
 	seen.services = make(map[ServiceName]*serviceEntry, len(c.services))

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// Allocations with a network of their own find a service at one address, which leads to where its instances listen, and tags at those themselves.
+// Bridge networks reach a service at its virtual IP, and names with a tag at the endpoints
+// themselves.
 func TestVIPServices(t *testing.T) {
 	node := func(id byte, endpoints ...Endpoint) Member {
 		return Member{Record: Record{Node: ID{id}, Name: "n", Address: netip.AddrFrom4([4]byte{192, 0, 2, id}), Endpoints: endpoints}, State: MemberAlive}
@@ -44,7 +45,8 @@ func TestVIPServices(t *testing.T) {
 	}
 }
 
-// A service that asks for it is called on the caller's own node, while an instance there passes.
+// A service with the prefer-local tag is reached on the caller's own node while an endpoint there
+// passes.
 func TestVIPPrefersLocalEndpoints(t *testing.T) {
 	node := func(id byte, passing ...bool) Member {
 		m := Member{Record: Record{Node: ID{id}, Address: netip.AddrFrom4([4]byte{192, 0, 2, id})}, State: MemberAlive}
@@ -71,7 +73,7 @@ func TestVIPPrefersLocalEndpoints(t *testing.T) {
 	}
 }
 
-// The address of a service is one of IPv4: what has none keeps its own.
+// Virtual IPs are IPv4, so a service without an IPv4 endpoint keeps its own addresses.
 func TestIPv6OnlyServiceHasNoVIP(t *testing.T) {
 	endpoint := func(service, at string) Endpoint {
 		where := netip.MustParseAddrPort(at)
@@ -85,7 +87,7 @@ func TestIPv6OnlyServiceHasNoVIP(t *testing.T) {
 	}
 }
 
-// Gossip says of a service where it listens inside, beside its address for all others.
+// A gossiped endpoint has both its host address and its address in the bridge network.
 func TestEndpointsIncludeBridgeAddress(t *testing.T) {
 	for mode, want := range map[string]string{"bridge": "10.0.0.4:20001 100.64.1.2:8080", "host": "10.0.0.4:20001 invalid AddrPort"} {
 		a, n := allocWithNetwork(t, mode)
@@ -95,7 +97,7 @@ func TestEndpointsIncludeBridgeAddress(t *testing.T) {
 		if len(all) != 1 || netip.AddrPortFrom(all[0].Address, all[0].Port).String()+" "+all[0].Inner.String() != want {
 			t.Errorf("%s: the endpoints are %+v, want %s", mode, all, want)
 		}
-		// An ingress knows as well which port of a container that is: tags name it.
+		// It also has the container port, which ingress tags can name.
 		a.Job.TaskGroups[0].Services[0].Tags = []string{"traefik.enable=true"}
 		published := map[string]uint16{"host": 8080}[mode]
 		if to := Endpoints(a, n, 1)[0].Outside; to == nil || to.To != published || to.Group != a.Group().Name {

@@ -1,3 +1,5 @@
+// This file defines the TLS certificate records that ingress nodes share.
+
 package cluster
 
 import (
@@ -6,52 +8,52 @@ import (
 	"time"
 )
 
-// AttributeIngress is the attribute of nodes that are an ingress: they get the keys of the certificates that ingresses share.
-// Its value names their entry points, such as "http,https,pg:5432"; that of older nodes is "true".
+// AttributeIngress marks ingress nodes, which receive the private keys of shared certificates. Its
+// value lists the entry points, such as "http,https,pg:5432"; older nodes report "true".
 const AttributeIngress = "cluster.ingress"
 
-// CertificateStatus tells people how it is with a certificate that an ingress shows, or would like to have.
+// CertificateStatus describes a certificate that an ingress serves or needs, for display.
 type CertificateStatus struct {
 	Names   []string
-	Source  string    // "given" by the operator, "ordered" from an authority, or made "inside", by the cluster's own
-	From    string    `json:",omitempty"` // the operator's file, or who has signed
+	Source  string    // "given": from a file; "ordered": by ACME; "inside": from the internal CA
+	From    string    `json:",omitempty"` // the file, or the issuer
 	Begins  time.Time `json:",omitzero"`
-	Ends    time.Time `json:",omitzero"`  // zero: there is none yet
-	Trouble string    `json:",omitempty"` // what is wrong, and what to do
-	Next    time.Time `json:",omitzero"`  // when something is done about it next; zero: nothing is to do, or it is the operator's turn
-	Node    string    `json:",omitempty"` // whose file it is, or which ingress says so where others say otherwise
+	Ends    time.Time `json:",omitzero"`  // zero: not issued yet
+	Trouble string    `json:",omitempty"` // the problem and its remedy
+	Next    time.Time `json:",omitzero"`  // time of the next attempt; zero if nothing is due or the operator must act
+	Node    string    `json:",omitempty"` // the node that has the file, or whose status differs from the others'
 }
 
-// Like reports whether both say the same, whichever nodes say it.
+// Like reports whether both are equal apart from Node.
 func (s CertificateStatus) Like(other CertificateStatus) bool {
 	return slices.Equal(s.Names, other.Names) && s.Source == other.Source && s.From == other.From && s.Trouble == other.Trouble &&
 		s.Begins.Equal(other.Begins) && s.Ends.Equal(other.Ends) && s.Next.Equal(other.Next)
 }
 
-// CertificateRecord is a fact that the ingresses of a cluster share about their certificates.
+// CertificateRecord is one entry of the certificate store that ingress nodes share.
 type CertificateRecord struct {
-	Key    string          // what it is about, such as "name/shop.example.org"
-	Index  uint64          // of its newest change; 0: it is not there yet
-	Text   json.RawMessage `json:",omitempty"` // a CertificateFact, and what else ingresses know
-	Secret []byte          `json:",omitempty"` // which servers keep sealed, and ingresses alone get
+	Key    string          // such as "name/shop.example.org"
+	Index  uint64          // of the last change; 0 if it does not exist yet
+	Text   json.RawMessage `json:",omitempty"` // a CertificateFact, plus fields that only ingress nodes read
+	Secret []byte          `json:",omitempty"` // encrypted at rest, and sent only to ingress nodes
 }
 
-// CertificateFact is what people may read of a record.
+// CertificateFact is the part of a record that users may read.
 type CertificateFact struct {
 	Status []CertificateStatus `json:",omitempty"`
-	Claim  string              `json:",omitempty"` // the node that is getting the next certificate; "": none
-	Asked  bool                `json:",omitempty"` // somebody wants the next one now
-	Idle   bool                `json:",omitempty"` // nobody gets one, by the settings: Status is of before, and people do not read it
-	// Authority is the certificate of the authority for names inside, in PEM, and Domains are those that it is limited to.
+	Claim  string              `json:",omitempty"` // the node that is ordering the next certificate, if any
+	Asked  bool                `json:",omitempty"` // a user has requested renewal now
+	Idle   bool                `json:",omitempty"` // the settings disable ordering; Status is stale and is not shown
+	// Authority is the internal CA's certificate in PEM, and Domains are its name constraints.
 	Authority string   `json:",omitempty"`
 	Domains   []string `json:",omitempty"`
 }
 
-// CertificateNameKey begins the keys of records that have the certificate of a name.
+// CertificateNameKey is the key prefix of records that hold the certificate for a name.
 const CertificateNameKey = "name/"
 
-// CertificateNodeKey and a node's ID are the key of the record that has what this ingress alone knows.
+// CertificateNodeKey, followed by a node ID, is the key of that node's own status record.
 const CertificateNodeKey = "node/"
 
-// CertificateAuthorityKey is the key of the record that has the authority for names inside.
+// CertificateAuthorityKey is the key of the record that holds the internal CA.
 const CertificateAuthorityKey = "authority/inside"

@@ -1,6 +1,7 @@
 package cluster
 
-// ComposeWord says where stands in a job what Compose calls by the name in a service, as in "write env { … } into the task"; "" if it is no such name.
+// ComposeWord returns advice on how to express a Docker Compose service key in a job, or "" if name
+// is not such a key.
 func ComposeWord(name string) string { return composeHints[name] }
 
 var composeHints = map[string]string{

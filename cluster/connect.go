@@ -160,7 +160,7 @@ type ConnectGateway struct {
 	Mesh *MeshConfig `hcl:"mesh,block"`
 }
 
-// MeshConfig connects clusters; there is nothing to say about it.
+// MeshConfig configures a mesh gateway. It has no settings.
 type MeshConfig struct{}
 
 // GatewayProxy holds Envoy settings for a gateway. It has no effect.

@@ -8,16 +8,18 @@ import (
 	"strconv"
 )
 
-// A gateway is a task that the cluster adds to the group of its service: this program itself, which takes what comes to the listeners and calls their
-// services. It finds them as upstreams, at addresses that nobody else uses.
+// A Connect gateway is a task that the cluster adds to the service's group. The task runs this
+// binary, which forwards connections from the listeners to their services. It reaches them as
+// upstreams, on loopback addresses that nothing else uses.
 
-// gatewayCommand is what the task runs: on every node this program, as whoever starts tasks is it.
+// gatewayCommand resolves to this binary on every node, because this binary also starts the tasks.
 const gatewayCommand = "/proc/self/exe"
 
-// GatewayListeners is the variable in which the task finds the listeners: they may set headers that are secret, and all users of a machine see arguments.
+// GatewayListeners is the environment variable that passes the listeners to the task. They can
+// contain secret headers, and command lines are visible to all users of a host.
 const GatewayListeners = "GATEWAY_LISTENERS"
 
-// Kind is the word for what the gateway does, "" if nothing says it.
+// Kind returns "ingress", "terminating" or "mesh", or "" if no kind is configured.
 func (g *ConnectGateway) Kind() string {
 	switch {
 	case g == nil:
@@ -32,7 +34,7 @@ func (g *ConnectGateway) Kind() string {
 	return ""
 }
 
-// gatewayUpstreams are the services that gateways of the group lead to, each once.
+// gatewayUpstreams returns one upstream for each service that the group's gateways forward to.
 func (g *TaskGroup) gatewayUpstreams() (all []Upstream) {
 	for i := range g.Services {
 		m := g.Services[i].Connect
@@ -53,7 +55,7 @@ func (g *TaskGroup) gatewayUpstreams() (all []Upstream) {
 	return all
 }
 
-// addGateways gives groups the tasks of their gateways. One that is there already is made anew.
+// addGateways adds the gateway tasks to their groups, replacing existing ones.
 func (j *Job) addGateways() {
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]
@@ -71,7 +73,7 @@ func gatewayTask(g *TaskGroup, s *Service) Task {
 	args := []any{"gateway"}
 	t := DefaultTask(g)
 	if m.Gateway.Ingress != nil {
-		text, _ := json.Marshal(m.Gateway.Ingress) // texts and numbers alone
+		text, _ := json.Marshal(m.Gateway.Ingress) // only strings and numbers, so it cannot fail
 		t.Env = map[string]string{GatewayListeners: string(text)}
 		for _, u := range g.gatewayUpstreams() {
 			args = append(args, u.DestinationName+"="+u.LocalBindAddress+":"+strconv.Itoa(u.LocalBindPort))

@@ -1,3 +1,5 @@
+// This file resolves Connect upstreams, sidecar ports and exposed paths for an allocation.
+
 package cluster
 
 import (
@@ -8,7 +10,7 @@ import (
 	"strings"
 )
 
-// Upstreams are the services that the block lists to be called at addresses of the instance's own.
+// Upstreams returns the services that the block makes available on local addresses.
 func (c *Connect) Upstreams() []Upstream {
 	if c == nil || c.SidecarService == nil || c.SidecarService.Proxy == nil {
 		return nil
@@ -16,7 +18,7 @@ func (c *Connect) Upstreams() []Upstream {
 	return c.SidecarService.Proxy.Upstreams
 }
 
-// destinations are the services that instances with the block call: its upstreams, and those that a gateway leads to.
+// destinations returns the block's upstreams and the services that its gateway forwards to.
 func (c *Connect) destinations() []Upstream {
 	all := c.Upstreams()
 	if c == nil || c.Gateway == nil || c.Gateway.Ingress == nil {
@@ -30,7 +32,8 @@ func (c *Connect) destinations() []Upstream {
 	return all
 }
 
-// ServiceNames are the names of the job's services, as far as they are known before there are instances.
+// ServiceNames returns the names of the job's services, interpolated as far as is possible without
+// an allocation.
 func (j *Job) ServiceNames() (all []string) {
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]
@@ -42,7 +45,7 @@ func (j *Job) ServiceNames() (all []string) {
 	return all
 }
 
-// Upstreams are those of all services of the group.
+// Upstreams returns the upstreams of all services in the group.
 func (g *TaskGroup) Upstreams() (all []Upstream) {
 	for i := range g.Services {
 		all = append(all, g.Services[i].Connect.Upstreams()...)
@@ -50,16 +53,17 @@ func (g *TaskGroup) Upstreams() (all []Upstream) {
 	return all
 }
 
-// LocalService is a service that the tasks of an allocation call at an address in their own network.
+// LocalService is an upstream that an allocation's tasks reach on an address in their own network.
 type LocalService struct {
 	ServiceName
-	At netip.AddrPort // unspecified: at every address that the network has
+	At netip.AddrPort // an unspecified IP means every address of the network
 }
 
-// loopback is where a proxy listens, and where it calls its service, if nothing else is said.
+// loopback is the default address for upstreams and for the local service.
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// address is where tasks call the upstream: at loopback if nothing else is written, and also where that is every address.
+// address returns the address that tasks connect to: loopback if the bind address is empty or
+// unspecified.
 func (u *Upstream) address() string {
 	if at, err := netip.ParseAddr(u.LocalBindAddress); u.LocalBindAddress == "" || err == nil && at.IsUnspecified() {
 		return loopback.String()
@@ -67,13 +71,13 @@ func (u *Upstream) address() string {
 	return u.LocalBindAddress
 }
 
-// interpolated is the upstream with what it names.
+// interpolated returns the upstream with its references resolved.
 func (u Upstream) interpolated(s Scope) Upstream {
 	u.DestinationName, u.DestinationNamespace, u.LocalBindAddress = s.Interpolate(u.DestinationName), s.Interpolate(u.DestinationNamespace), s.Interpolate(u.LocalBindAddress)
 	return u
 }
 
-// LocalServices are the services that the allocation's tasks call inside its network, as far as their addresses and names are some.
+// LocalServices returns the allocation's upstreams, omitting those with an invalid name or address.
 func (a *Allocation) LocalServices(n *Node) (all []LocalService) {
 	group := a.Group()
 	if group == nil || group.networkMode() != NetworkBridge {
@@ -94,7 +98,7 @@ func (a *Allocation) LocalServices(n *Node) (all []LocalService) {
 	return all
 }
 
-// serviceName is a service as the catalog has it: one of the job's namespace, unless another is named.
+// serviceName returns the catalog name of a service, by default in the job's namespace.
 func (a *Allocation) serviceName(name, namespace string) ServiceName {
 	if namespace == "" {
 		namespace = a.Namespace()
@@ -102,13 +106,15 @@ func (a *Allocation) serviceName(name, namespace string) ServiceName {
 	return ServiceName{Namespace: lowerASCII(namespace), Service: lowerASCII(name)}
 }
 
-// Proxied is a port of an allocation's network at which others reach a service that may listen elsewhere in it, at loopback alone for one.
+// Proxied forwards a port of an allocation's network to the address that its service listens on,
+// such as loopback.
 type Proxied struct {
 	Port uint16
 	To   netip.AddrPort
 }
 
-// Proxied are the ports of services that would have a proxy beside them: it calls them at loopback, so that may be all where they listen.
+// Proxied returns the ports of services with a sidecar_service block. A sidecar would connect to
+// them on loopback, so they may listen nowhere else.
 func (a *Allocation) Proxied(n *Node) (all []Proxied) {
 	group := a.Group()
 	if group == nil || group.networkMode() != NetworkBridge {
@@ -138,7 +144,8 @@ func (a *Allocation) Proxied(n *Node) (all []Proxied) {
 	return all
 }
 
-// portInside is the port of the allocation's network that the group calls by the label, which may be a number; 0 if there is none.
+// portInside returns the port in the allocation's network for a group port label or number, or 0 if
+// there is none.
 func (a *Allocation) portInside(label string) uint16 {
 	own, _ := a.portsFor("")
 	if at := slices.IndexFunc(own, func(p AllocatedPort) bool { return p.Label == label }); at >= 0 {
@@ -148,15 +155,16 @@ func (a *Allocation) portInside(label string) uint16 {
 	return uint16(number)
 }
 
-// ExposedPath is a path of a service that is reached at a port of its own.
+// ExposedPath is an HTTP path of a service that is exposed on a separate port.
 type ExposedPath struct {
-	Port  uint16 // of the allocation's network
+	Port  uint16 // in the allocation's network
 	Path  string
-	To    uint16 // where the service listens, at loopback maybe
+	To    uint16 // the port that the service listens on, possibly on loopback only
 	HTTP2 bool
 }
 
-// ExposedPaths are those that the services of the allocation's group list, and those of checks that ask for it.
+// ExposedPaths returns the paths that the group's services expose, including those of checks with
+// expose set.
 func (a *Allocation) ExposedPaths(n *Node) (all []ExposedPath) {
 	group := a.Group()
 	if group == nil || group.networkMode() != NetworkBridge {
@@ -198,10 +206,11 @@ func (a *Allocation) ExposedPaths(n *Node) (all []ExposedPath) {
 	return all
 }
 
-// upstreamVariables are the beginnings of variables that a task has for each upstream, behind NOMAD_ and CLUSTER_.
+// upstreamVariables are the prefixes, after NOMAD_ or CLUSTER_, of the variables for each upstream.
 var upstreamVariables = []string{"UPSTREAM_ADDR_", "UPSTREAM_IP_", "UPSTREAM_PORT_"}
 
-// upstreams adds where the tasks call the services that their group lists, under the names as they are written and as a shell takes them.
+// upstreams adds the address variables of the group's upstreams, under the literal name and a
+// shell-safe name.
 func (e environment) upstreams(g *TaskGroup, n *Node) {
 	if g == nil {
 		return

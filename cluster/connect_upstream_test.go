@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// connectAlloc is an allocation whose services call others.
+// connectAlloc returns an allocation whose services have upstreams.
 func connectAlloc() *cluster.Allocation {
 	sidecar := func(p cluster.SidecarProxy) *cluster.Connect {
 		return &cluster.Connect{SidecarService: &cluster.SidecarService{Proxy: &p}}

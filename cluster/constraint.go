@@ -1,3 +1,5 @@
+// This file matches constraints against nodes, and computes node classes.
+
 package cluster
 
 import (
@@ -12,7 +14,7 @@ import (
 	"github.com/hashicorp/go-version"
 )
 
-// The operators of constraints.
+// Constraint operators.
 const (
 	OperandEqual          = "="  // also "==" and "is"
 	OperandNotEqual       = "!=" // also "not"
@@ -25,15 +27,15 @@ const (
 	OperandIsSet          = "is_set"
 	OperandIsNotSet       = "is_not_set"
 
-	// These are about other allocations, not about the node.
+	// These depend on other allocations, not on the node.
 
 	OperandDistinctHosts    = "distinct_hosts"
 	OperandDistinctProperty = "distinct_property"
 )
 
-// Resolve is the value that one side of a constraint, or the attribute of a spread, has on the node:
-// that of `${node.datacenter}`, `${attr.kernel.name}`, `${meta.rack}` and their like, or the text itself when it does
-// not begin with "${". It reports false for what the node does not have and for names that do not exist.
+// Resolve returns the node's value for one side of a constraint, or for a spread attribute:
+// `${node.datacenter}`, `${attr.kernel.name}`, `${meta.rack}` and so on. Text that does not start
+// with "${" is returned unchanged. The result is false for a missing value or an unknown name.
 func (n *Node) Resolve(target string) (string, bool) {
 	name, found := strings.CutPrefix(target, "${")
 	if !found {
@@ -63,17 +65,17 @@ func (n *Node) Resolve(target string) (string, bool) {
 	return "", false
 }
 
-// Unique reports whether nodes of one computed class may answer the constraint differently.
+// Unique reports whether the constraint's result can differ between nodes of one computed class.
 func (c Constraint) Unique() bool {
 	return strings.Contains(c.LTarget, "unique.") || strings.Contains(c.RTarget, "unique.")
 }
 
-// Matches reports whether the node meets the constraint. One that no valid job has is met by no node;
-// distinct_hosts is met by all, distinct_property by those that have the property.
+// Matches reports whether the node meets the constraint. An invalid constraint matches no node,
+// distinct_hosts matches all, and distinct_property matches those that have the property.
 func (c Constraint) Matches(n *Node) bool { return c.Matcher()(n) }
 
-// Matcher is Matches, made once for many nodes: versions and expressions are compiled beforehand.
-// The result may be called concurrently.
+// Matcher is like Matches for many nodes: it compiles versions and regular expressions once. The
+// result is safe for concurrent use.
 func (c Constraint) Matcher() func(*Node) bool {
 	operand := canonicalOperand(c.Operand)
 	switch operand {
@@ -109,7 +111,7 @@ func (c Constraint) Matcher() func(*Node) bool {
 	}
 }
 
-// canonicalOperand is one of the Operand constants or a comparison; what is unknown stays as it is.
+// canonicalOperand maps operator aliases to the Operand constants. Other values are unchanged.
 func canonicalOperand(operand string) string {
 	switch operand {
 	case "", "==", "is":
@@ -122,7 +124,7 @@ func canonicalOperand(operand string) string {
 	return operand
 }
 
-// compileTest makes the test of a left value against the given right one.
+// compileTest returns a function that tests a left value against the given right one.
 func compileTest(operand, right string) (func(left string) bool, error) {
 	switch operand {
 	case OperandEqual:
@@ -161,7 +163,7 @@ func splitSet(text string) []string {
 	return items
 }
 
-// compareValues orders two values as whole numbers if both are, else as numbers if both are, else as text.
+// compareValues compares two values as integers if possible, else as floats, else as strings.
 func compareValues(left, right string) int {
 	l, lerr := strconv.ParseInt(left, 10, 64)
 	r, rerr := strconv.ParseInt(right, 10, 64)
@@ -176,7 +178,7 @@ func compareValues(left, right string) int {
 	return strings.Compare(left, right)
 }
 
-// satisfiesOrder reports whether a comparison with the given result satisfies the operator.
+// satisfiesOrder reports whether the result of a comparison satisfies the operator.
 func satisfiesOrder(operator string, order int) bool {
 	switch operator {
 	case "", "=", "==":
@@ -195,8 +197,9 @@ func satisfiesOrder(operator string, order int) bool {
 	return false
 }
 
-// compileVersion tests versions such as "5.15.0-91-generic" against a list such as ">= 1.2, < 2". What looks like
-// a pre-release counts as the release unless the list itself speaks of pre-releases: kernels are numbered like that.
+// compileVersion compiles a list such as ">= 1.2, < 2". A version with a pre-release suffix counts
+// as its release unless the list names a pre-release, because kernel versions look like
+// "5.15.0-91-generic".
 func compileVersion(list string) (func(string) bool, error) {
 	wanted, err := version.NewConstraint(list)
 	if err != nil {
@@ -212,7 +215,8 @@ func compileVersion(list string) (func(string) bool, error) {
 	}, nil
 }
 
-// compileSemver tests semantic versions against a list of comparisons; a pre-release comes before its release.
+// compileSemver compiles a list of semantic version comparisons. A pre-release sorts before its
+// release.
 func compileSemver(list string) (func(string) bool, error) {
 	type bound struct {
 		operator string
@@ -235,8 +239,8 @@ func compileSemver(list string) (func(string) bool, error) {
 	}, nil
 }
 
-// ComputeClass is a name for the set of nodes that answer every constraint without `unique.` as this one does:
-// same datacenter, pool and class, same attributes and metadata but for the unique ones.
+// ComputeClass returns a hash of the node's datacenter, pool, class, and non-unique attributes and
+// metadata. Nodes with the same hash match the same constraints, except those on `unique.` values.
 func (n *Node) ComputeClass() string {
 	hash := fnv.New64a()
 	write := func(parts ...string) {

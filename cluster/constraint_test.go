@@ -76,7 +76,7 @@ func TestConstraintMatches(t *testing.T) {
 	}
 }
 
-// Nodes of one class differ in nothing that a constraint without `unique.` can ask for.
+// Nodes of one class differ in nothing that a constraint without `unique.` can test.
 func TestComputeClass(t *testing.T) {
 	class := placementNode().ComputeClass()
 	for name, row := range map[string]struct {

@@ -1,3 +1,6 @@
+// This file generates advice for replacing CSI volumes and plugins, which are not supported, with
+// host volumes.
+
 package cluster
 
 import (
@@ -8,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// csiVolumeAdvice is what to write in place of a volume of a plugin, which stands at a place of the job: its block and the command that makes the
-// volume, with the names that the job has.
+// csiVolumeAdvice returns the host volume block and the command that replace the CSI volume at a
+// path.
 func csiVolumeAdvice(j *Job, at Path) string {
 	for _, g := range j.TaskGroups {
 		for name, r := range g.Volumes {
@@ -21,7 +24,7 @@ func csiVolumeAdvice(j *Job, at Path) string {
 	return ""
 }
 
-// hostVolumeName is the name that the cluster's own volume may have in place of the source.
+// hostVolumeName converts the source to a valid host volume name.
 func (r *VolumeRequest) hostVolumeName() string {
 	return strings.Map(func(c rune) rune {
 		if c < utf8.RuneSelf && isAlphanumeric(string(c), "-_.[]") {
@@ -31,7 +34,7 @@ func (r *VolumeRequest) hostVolumeName() string {
 	}, r.Source)
 }
 
-// hostVolumeBlock is the request as one for a folder of a node.
+// hostVolumeBlock formats the request as a host volume block.
 func (r *VolumeRequest) hostVolumeBlock(name string) string {
 	lines := [][2]string{{"type", `"host"`}, {"source", strconv.Quote(r.hostVolumeName())}}
 	if mode := r.AccessMode; slices.Contains(hostAccessModes, mode) {
@@ -56,7 +59,7 @@ func (r *VolumeRequest) hostVolumeBlock(name string) string {
 	return text + "\n      }"
 }
 
-// createCommandAdvice is the command that makes the volumes of so many instances.
+// createCommandAdvice returns the commands that create the volumes for count allocations.
 func (r *VolumeRequest) createCommandAdvice(j *Job, count int) string {
 	command := func(verb, name string) string {
 		if j.Namespace != "" && j.Namespace != DefaultNamespace {
@@ -66,7 +69,7 @@ func (r *VolumeRequest) createCommandAdvice(j *Job, count int) string {
 	}
 	plain := r.hostVolumeName()
 	name := plain
-	if strings.ContainsAny(name, "[]") { // a shell reads brackets
+	if strings.ContainsAny(name, "[]") { // brackets are special to a shell
 		name = "'" + name + "'"
 	}
 	switch {
@@ -81,7 +84,7 @@ func (r *VolumeRequest) createCommandAdvice(j *Job, count int) string {
 	return "\n  and create the volume:\n      " + command("create", name)
 }
 
-// csiPluginAdvice is what takes the place of a task that is a plugin.
+// csiPluginAdvice explains what to use instead of the CSI plugin task at a path.
 func csiPluginAdvice(j *Job, at Path) string {
 	for _, g := range j.TaskGroups {
 		for _, t := range g.Tasks {

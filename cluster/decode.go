@@ -1,3 +1,5 @@
+// This file decodes a job from JSON and applies its defaults.
+
 package cluster
 
 import (
@@ -17,23 +19,25 @@ import (
 	"time"
 )
 
-// What a job may take.
+// Limits on a job.
 const (
 	MaxJobSize  = 1 << 20 // bytes of a job file or of a job's JSON
 	maxJobDepth = 64      // levels of nesting
 )
 
-// DecodeJob reads the JSON of a job and fills in everything that was left out, in the order type, job, group, task,
-// each over what it inherits. The result is complete: decoding it again gives the same job.
+// DecodeJob decodes a job's JSON and fills in the defaults. Job type, job, group and task each
+// override what they inherit, in that order. The result is canonical: decoding it again gives the
+// same job.
 //
-// Keys are matched without regard to case; null means absent everywhere, and so does an empty text; unknown keys are ignored (see Unread).
-// The error has CodeTooLarge for too long or too deep a job, else CodeInvalid, wrapping Problems where the JSON itself is
-// sound. A decoded job is not yet valid (see Validate), and may ask for what there is not yet (see Missing).
+// Keys are case-insensitive, null and the empty string mean unset, and unknown keys are ignored
+// (see [Unread]). The error has CodeTooLarge if the job is too long or too deeply nested. Otherwise
+// it has CodeInvalid, and wraps Problems if the JSON syntax is valid. A decoded job still needs
+// [Job.Validate], and can use unsupported settings (see [Job.Missing]).
 func DecodeJob(raw []byte) (*Job, error) { return decodeJob(raw, false) }
 
-// DecodeDraft is DecodeJob for a job that has not reached a server yet: what is the server's to choose (datacenters, node
-// pool, the words ${JOB}, ${TASKGROUP}, ${TASK} and ${BASE} in names of services, the block that stands for older spellings
-// of it) stays as it was written.
+// DecodeDraft is like DecodeJob for a job that has not been submitted yet. It leaves unchanged what
+// the server resolves: datacenters, the node pool, ${JOB}, ${TASKGROUP}, ${TASK} and ${BASE} in
+// service names, and the older forms of the disconnect block.
 func DecodeDraft(raw []byte) (*Job, error) { return decodeJob(raw, true) }
 
 func decodeJob(raw []byte, draft bool) (*Job, error) {
@@ -49,7 +53,7 @@ func decodeJob(raw []byte, draft bool) (*Job, error) {
 	return job, nil
 }
 
-// parseJobJSON reads the JSON of a job as far as it is an object within the limits.
+// parseJobJSON parses the JSON of a job, which must be one object within the limits.
 func parseJobJSON(raw []byte) (map[string]any, error) {
 	if len(raw) > MaxJobSize {
 		return nil, Errorf(CodeTooLarge, "read job: %.1f MB exceeds the limit of 1 MB for a job's JSON, which includes the defaults of all groups and tasks; "+
@@ -81,8 +85,8 @@ func parseJobJSON(raw []byte) (map[string]any, error) {
 	return object, nil
 }
 
-// CheckJobSize is an error of CodeTooLarge if a job's text (named what) is longer than MaxJobSize.
-// It does not state the size, because callers stop reading at the limit.
+// CheckJobSize returns a CodeTooLarge error if size exceeds MaxJobSize; what names the input. The
+// error does not state the size, because callers stop reading at the limit.
 func CheckJobSize(what string, size int) error {
 	if size <= MaxJobSize {
 		return nil
@@ -90,7 +94,7 @@ func CheckJobSize(what string, size int) error {
 	return Errorf(CodeTooLarge, "read %s: size exceeds the limit of 1 MB; fetch large files with an artifact block instead of embedding them in the job", what)
 }
 
-// describeJSON adds the line to errors that have an offset.
+// describeJSON adds the line number to a syntax error.
 func describeJSON(raw []byte, err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		line := 1 + bytes.Count(raw[:min(int(syntax.Offset), len(raw))], []byte("\n"))
@@ -116,15 +120,15 @@ func nestingDepth(tree any) int {
 	return deepest + 1
 }
 
-// decoder fills nouns from a tree of JSON values and collects what does not fit.
+// decoder fills the job's structs from a tree of JSON values and collects type errors.
 type decoder struct {
 	problems Problems
-	tree     map[string]any // the job's, by lower-case keys
+	tree     map[string]any // the job object, with lowercase keys
 }
 
 func (d *decoder) job(tree map[string]any, draft bool) *Job {
 	d.tree = byLowerName(tree)
-	kind, _ := d.tree["type"].(string) // one that is no text is reported below
+	kind, _ := d.tree["type"].(string) // a wrong type is reported below
 	job := DefaultJob(cmp.Or(kind, JobTypeService))
 	if draft {
 		job.Datacenters, job.NodePool = nil, ""
@@ -134,7 +138,8 @@ func (d *decoder) job(tree map[string]any, draft bool) *Job {
 	return &job
 }
 
-// byLowerName is an object with its keys in lower case. Of several spellings capitals win; null is absent.
+// byLowerName returns the object with lowercase keys and without nulls. If keys differ only in
+// case, the capitalized one wins.
 func byLowerName(tree map[string]any) map[string]any {
 	byName := make(map[string]any, len(tree))
 	for _, key := range slices.Sorted(maps.Keys(tree)) {
@@ -146,7 +151,8 @@ func byLowerName(tree map[string]any) map[string]any {
 	return byName
 }
 
-// decodeStruct fills a struct that already holds its defaults. What inherits from the rest, slices of nouns, comes last.
+// decodeStruct fills a struct that already holds its defaults. Slices of structs come last, because
+// their elements inherit from the other fields.
 func (d *decoder) decodeStruct(dst reflect.Value, tree map[string]any, at Path) {
 	byName := byLowerName(tree)
 	for _, inheriting := range []bool{false, true} {
@@ -174,7 +180,7 @@ func isStructSlice(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct
 }
 
-// field fills one field of a noun.
+// field fills one field of a struct.
 func (d *decoder) field(block reflect.Value, f Field, value any, at Path) {
 	dst := block.Field(f.Index)
 	name := f.Word()
@@ -202,7 +208,7 @@ func (d *decoder) field(block reflect.Value, f Field, value any, at Path) {
 	}
 }
 
-// optional fills a noun that may be absent. A policy of nothing but empty values keeps it absent.
+// optional fills an optional struct. A policy with only empty values stays nil.
 func (d *decoder) optional(dst reflect.Value, value any, at Path) {
 	object, ok := d.object(value, at)
 	if !ok {
@@ -217,7 +223,7 @@ func (d *decoder) optional(dst reflect.Value, value any, at Path) {
 		if dst.IsNil() && isEmpty(object) {
 			return
 		}
-	case *DisconnectStrategy: // in which false says something
+	case *DisconnectStrategy: // here false is a meaningful value
 		if isEmptyBody(object) {
 			return
 		}
@@ -229,7 +235,7 @@ func (d *decoder) optional(dst reflect.Value, value any, at Path) {
 	dst.Set(filled)
 }
 
-// labelled fills a map of nouns by their labels.
+// labelled fills a map of structs, keyed by block label.
 func (d *decoder) labelled(dst reflect.Value, block string, value any, at Path) {
 	object, ok := d.object(value, at.Field(block))
 	if !ok {
@@ -248,7 +254,7 @@ func (d *decoder) labelled(dst reflect.Value, block string, value any, at Path) 
 		element := reflect.New(dst.Type().Elem().Elem())
 		setDefaults(element.Elem())
 		d.decodeStruct(element.Elem(), inner, path)
-		if label := Label(element.Elem().Type()); label != nil { // its key is what others call it by
+		if label := Label(element.Elem().Type()); label != nil { // references use the map key
 			element.Elem().Field(label.Index).SetString(key)
 		}
 		result.SetMapIndex(reflect.ValueOf(key), element)
@@ -258,7 +264,7 @@ func (d *decoder) labelled(dst reflect.Value, block string, value any, at Path) 
 	}
 }
 
-// decodeStructs fills a slice of nouns, each over what it inherits from its parent.
+// decodeStructs fills a slice of structs, each on top of what it inherits from its parent.
 func (d *decoder) decodeStructs(parent, dst reflect.Value, block string, value any, at Path) {
 	list, ok := value.([]any)
 	if !ok {
@@ -286,7 +292,7 @@ func (d *decoder) decodeStructs(parent, dst reflect.Value, block string, value a
 	}
 }
 
-// inherit sets a new element of a slice to what a description of it is decoded over.
+// inherit sets a new slice element to its inherited values and defaults.
 func (d *decoder) inherit(element, parent reflect.Value, at Path) {
 	switch e := element.Addr().Interface().(type) {
 	case *TaskGroup:
@@ -305,13 +311,13 @@ func (d *decoder) inherit(element, parent reflect.Value, at Path) {
 	}
 }
 
-// defaults is a noun with the defaults of its tags.
+// defaults returns a struct with the defaults from its tags.
 func defaults[T any]() (block T) {
 	setDefaults(reflect.ValueOf(&block).Elem())
 	return block
 }
 
-// setDefaults fills a new noun with the defaults of its tags, and the nouns that are parts of it.
+// setDefaults applies the default tags of a new struct and of its nested structs.
 func setDefaults(block reflect.Value) {
 	for _, f := range Fields(block.Type()) {
 		field := block.Field(f.Index)
@@ -337,7 +343,7 @@ func setDefaults(block reflect.Value) {
 	}
 }
 
-// must is for values that stand in the code.
+// must panics on an error. It is only for constants in the source.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
@@ -355,7 +361,7 @@ func (d *decoder) object(value any, at Path) (map[string]any, bool) {
 
 var durationType = reflect.TypeFor[time.Duration]()
 
-// value fills a field that is no noun. Empty texts, lists and maps leave what was inherited.
+// value fills a field that is not a struct. Empty strings, lists and maps keep the inherited value.
 func (d *decoder) value(dst reflect.Value, value any, at Path) {
 	if value == "" && dst.Kind() == reflect.String {
 		return
@@ -433,7 +439,7 @@ func (d *decoder) mapping(dst reflect.Value, value any, at Path) {
 	}
 }
 
-// setScalar stores a text, number or boolean, or says what was wanted.
+// setScalar stores a string, number or boolean. On a type mismatch it returns the expected type.
 func setScalar(dst reflect.Value, value any) (want string) {
 	switch dst.Kind() {
 	case reflect.String:
@@ -472,13 +478,13 @@ func setScalar(dst reflect.Value, value any) (want string) {
 	return ""
 }
 
-// plainJSON is a free-form value as encoding/json gives it: numbers are float64, and texts where that would change a whole one.
-// Keys whose value is null are absent.
+// plainJSON converts a free-form value to the types of encoding/json. Numbers become float64, or
+// strings if that would change an integer. Keys with a null value are dropped.
 func plainJSON(value any) any {
 	switch v := value.(type) {
 	case json.Number:
 		number, err := v.Float64()
-		if err != nil || !fitsFloat64(string(v)) { // beyond what a float64 holds
+		if err != nil || !fitsFloat64(string(v)) { // does not fit in a float64
 			return string(v)
 		}
 		return number
@@ -500,7 +506,7 @@ func plainJSON(value any) any {
 	return value
 }
 
-// fitsFloat64 reports whether a float64 holds the number exactly, if it is written as a whole one.
+// fitsFloat64 reports whether a float64 holds the number exactly. It is true for non-integers.
 func fitsFloat64(text string) bool {
 	if len(text) <= 15 {
 		return true
@@ -513,7 +519,7 @@ func fitsFloat64(text string) bool {
 	return accuracy == big.Exact
 }
 
-// isEmptyBody reports whether a free-form body has no key with a value.
+// isEmptyBody reports whether every value of a free-form body is null.
 func isEmptyBody(object map[string]any) bool {
 	for _, value := range object {
 		if value != nil {
@@ -523,7 +529,7 @@ func isEmptyBody(object map[string]any) bool {
 	return true
 }
 
-// isEmpty reports whether a JSON value says nothing.
+// isEmpty reports whether a JSON value contains only zero values.
 func isEmpty(value any) bool {
 	switch v := value.(type) {
 	case nil:
@@ -550,7 +556,7 @@ func isEmpty(value any) bool {
 	return false
 }
 
-// jsonKind names a JSON value in a message.
+// jsonKind describes a JSON value for an error message.
 func jsonKind(value any) string {
 	switch v := value.(type) {
 	case nil:

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// fullJob is a job that says something in every block.
+// fullJob is a job that sets something in every block.
 const fullJob = `{
   "ID": "web", "Type": "service", "Priority": 60, "Datacenters": ["dc1", "dc2"], "NodePool": "edge", "Meta": {"a": "1"},
   "Constraints": [{"LTarget": "${attr.kernel.name}", "RTarget": "linux", "Operand": "="}],
@@ -97,9 +97,9 @@ func TestDecodeJobByType(t *testing.T) {
 	}
 }
 
-// TestDecodeJobDuplicateKeys: of several spellings of a key one counts, everywhere and always the same.
+// If keys differ only in case, the same one wins everywhere and every time.
 func TestDecodeJobDuplicateKeys(t *testing.T) {
-	for range 50 { // maps have no order
+	for range 50 { // map iteration order is random
 		for _, kind := range []string{`"TYPE": "batch", "type": "system"`, `"Type": null, "type": "batch"`, `"TYPE": null, "type": "batch", "Type": ""`} {
 			job := decoded(t, `{`+kind+`, "ID": "x", "TaskGroups": [{"Name": "g"}]}`)
 			if (job.Type == JobTypeBatch) != (job.Update == UpdateStrategy{}) {
@@ -109,7 +109,7 @@ func TestDecodeJobDuplicateKeys(t *testing.T) {
 	}
 }
 
-// TestDecodeJobKeepsLargeIntegers: what a driver is told has the digits that were written.
+// A driver receives large integers with the digits that were written.
 func TestDecodeJobKeepsLargeIntegers(t *testing.T) {
 	job := decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Config": {
 		"small": 4096, "exact": 9007199254740992, "account": 123456789012345678, "list": [-123456789012345679], "longer": 12345678901234567890123,
@@ -124,7 +124,7 @@ func TestDecodeJobKeepsLargeIntegers(t *testing.T) {
 	}
 }
 
-// TestDecodeJobNamesVolumesByKey: mounts name the key, so that a name beside it would be told apart from nothing.
+// Mounts refer to a volume's map key, so the key overrides any Name in the JSON.
 func TestDecodeJobNamesVolumesByKey(t *testing.T) {
 	volumes := func(key string) *Job {
 		return decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Volumes": {"`+key+`": {"Name": "other", "Type": "host", "Source": "s"}}}]}`)
@@ -138,7 +138,7 @@ func TestDecodeJobNamesVolumesByKey(t *testing.T) {
 	}
 }
 
-// TestChecksInheritCheckRestart: a check says only what it wants otherwise than its service.
+// A check sets only the check_restart values that differ from its service's.
 func TestChecksInheritCheckRestart(t *testing.T) {
 	job := decoded(t, `{"ID": "x", "TaskGroups": [{"Name": "g", "Services": [{"CheckRestart": {"Limit": 3, "Grace": "30s"},
 		"Checks": [{"Name": "as it is"}, {"Name": "own", "CheckRestart": {"Grace": "5s"}}]}, {"Name": "without", "Checks": [{"CheckRestart": {"Limit": 1}}]}]}]}`)
@@ -159,7 +159,7 @@ func TestChecksInheritCheckRestart(t *testing.T) {
 	}
 }
 
-// redecode stores a job and reads it back.
+// redecode encodes a job and decodes it again.
 func redecode(t *testing.T, j *Job) *Job {
 	t.Helper()
 	stored, err := json.Marshal(j)
@@ -178,7 +178,7 @@ func TestDecodeJobIsIdempotent(t *testing.T) {
 	}
 }
 
-// drawStruct makes the JSON of a noun, each field absent, null, or something.
+// drawStruct generates the JSON of a struct, with each field absent, null or set.
 func drawStruct(t *rapid.T, block reflect.Type) map[string]any {
 	tree := map[string]any{}
 	for _, f := range Fields(block) {
@@ -241,7 +241,7 @@ func dropNulls(tree any) any {
 	return tree
 }
 
-// asJSON is a job with all that it points to, a field a line.
+// asJSON formats a job with one field per line.
 func asJSON(job *Job) []byte {
 	text, err := json.MarshalIndent(job, "", " ")
 	if err != nil {
@@ -282,7 +282,7 @@ func TestDecodeJobProperties(t *testing.T) {
 	})
 }
 
-// TestNullMeansAbsent replaces every value of a complete job by null, one at a time, and wants the job without it.
+// Setting any field of a full job to null must equal omitting it.
 func TestNullMeansAbsent(t *testing.T) {
 	stored, err := json.Marshal(decoded(t, fullJob))
 	if err != nil {
@@ -372,7 +372,7 @@ func TestDecodeJobErrors(t *testing.T) {
 	}
 }
 
-// TestDecodeJobFromNomadClient reads what the common Go client sends: every field of its structs, most of them empty.
+// Nomad's Go client sends every field of its structs, most of them empty.
 func TestDecodeJobFromNomadClient(t *testing.T) {
 	const raw = `{"Region": "global", "Namespace": "default", "ID": "a", "Name": "a", "Type": "service", "Priority": 50, "AllAtOnce": false,
 		"Datacenters": ["*"], "NodePool": "", "Constraints": null, "Affinities": null, "Update": {"Stagger": 5, "MaxParallel": 1, "HealthCheck": "checks",

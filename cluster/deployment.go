@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The states of a deployment. Those after DeploymentPaused are final.
+// Deployment statuses. Those after DeploymentPaused are terminal.
 const (
 	DeploymentRunning    = "running"
 	DeploymentPaused     = "paused"
@@ -15,11 +15,11 @@ const (
 	DeploymentCancelled  = "cancelled"
 )
 
-// RollingBack stands in the description of a deployment that failed, before the number of the version that its job goes back to by itself.
+// RollingBack precedes the job version in the description of a failed deployment that auto-reverts.
 const RollingBack = " - rolling back to job version "
 
-// Deployment is the rollout of one version of a job: what changed is replaced step by step, each step waiting
-// for the health of the one before. All its progress is in the state; any leader can go on with it.
+// Deployment is the rolling update to one job version. Each batch of replacements waits until the
+// previous one is healthy. All progress is in the replicated state, so any leader can continue it.
 type Deployment struct {
 	ID                 ID
 	Namespace          string
@@ -37,12 +37,13 @@ type Deployment struct {
 	ModifyTime         int64
 }
 
-// Active reports whether the deployment goes on, or will.
+// Active reports whether the deployment is running or paused.
 func (d *Deployment) Active() bool {
 	return d.Status == DeploymentRunning || d.Status == DeploymentPaused
 }
 
-// WentBackTo is the version to which the deployment's job goes back by itself, as the deployment says; nil if it stays.
+// WentBackTo returns the job version that the failed deployment rolls back to, or nil if it does
+// not roll back.
 func (d *Deployment) WentBackTo() *uint64 {
 	_, text, back := strings.Cut(d.StatusDescription, RollingBack)
 	if version, err := strconv.ParseUint(text, 10, 64); back && err == nil {
@@ -51,7 +52,8 @@ func (d *Deployment) WentBackTo() *uint64 {
 	return nil
 }
 
-// AwaitsPromotion reports whether somebody has to promote the canaries of a group before anything more is replaced.
+// AwaitsPromotion reports whether the canaries of a group must be promoted before the deployment
+// continues.
 func (d *Deployment) AwaitsPromotion() bool {
 	for _, g := range d.TaskGroups {
 		if d.Active() && g.AwaitsPromotion() {
@@ -61,7 +63,8 @@ func (d *Deployment) AwaitsPromotion() bool {
 	return false
 }
 
-// DeploymentGroup is the progress of one group. The counts are kept by the state from its allocations.
+// DeploymentGroup is the progress of one group. The state store derives the counts from the
+// allocations.
 type DeploymentGroup struct {
 	ProgressDeadline  time.Duration
 	RequireProgressBy time.Time // zero: no deadline

@@ -9,49 +9,51 @@ import (
 	"strings"
 )
 
-// Device is what a node has of one model of devices, such as GPUs.
+// Device describes a node's devices of one model, such as GPUs.
 type Device struct {
 	Vendor, Type, Name string
 	Instances          []DeviceInstance
-	Attributes         map[string]string `json:",omitempty"` // ${device.attr.…} in constraints; quantities have their unit, such as "8 GiB"
+	// ${device.attr.…} in constraints; quantities include their unit, as in "8 GiB"
+	Attributes map[string]string `json:",omitempty"`
 }
 
 // DeviceInstance is one device.
 type DeviceInstance struct {
 	ID    string
-	Paths []string // in /dev, absolute
-	Board int      // number of the NUMA node that it is at; -1 if it is at none
+	Paths []string // absolute paths in /dev
+	Board int      // its NUMA node, or -1
 }
 
-// AllocatedDevice is what a task has of one model of devices.
+// AllocatedDevice lists the devices of one model that are assigned to a task.
 type AllocatedDevice struct {
 	Vendor, Type, Name string
 	DeviceIDs          []string
 }
 
-// Unit is the device of that ID among Units.
+// Unit returns the key of the device with that ID in [Units].
 func (d *AllocatedDevice) Unit(id string) string {
 	return "device/" + d.Vendor + "/" + d.Type + "/" + d.Name + "/" + id
 }
 
-// FullName is how jobs ask for this model: "vendor/type/name".
+// FullName returns the name that jobs use for this model: "vendor/type/name".
 func (d *Device) FullName() string { return d.Vendor + "/" + d.Type + "/" + d.Name }
 
-// attributeDevice begins the attributes in which nodes tell their devices, each with the full name behind it: servers of every release keep attributes,
-// and they are no part of a node's class.
+// attributeDevice, followed by the full name, is the node attribute that describes a device.
+// Attributes are used because servers of every release store them, and unique ones do not affect
+// the node's class.
 const attributeDevice = "unique.device."
 
-// Tell writes the devices into a node's attributes.
+// Tell encodes the devices into a node's attributes.
 func (d *Device) Tell(attributes map[string]string) {
 	rest := *d
 	rest.Vendor, rest.Type, rest.Name = "", "", ""
 	text, err := json.Marshal(rest)
-	if err == nil { // nothing in it can fail
+	if err == nil { // it cannot fail
 		attributes[attributeDevice+d.FullName()] = string(text)
 	}
 }
 
-// Devices are those of the node, by their full names. What cannot be read is left out.
+// Devices returns the node's devices, sorted by full name. Malformed attributes are ignored.
 func (n *Node) Devices() []Device {
 	var all []Device
 	for key, text := range n.Attributes {
@@ -76,7 +78,8 @@ func WithoutDevices(attributes map[string]string) {
 	maps.DeleteFunc(attributes, func(key, _ string) bool { return strings.HasPrefix(key, attributeDevice) })
 }
 
-// Files are the paths of the allocated devices on the node, and the ID of one that is not there any more.
+// Files returns the device files of the allocated devices, and the ID of a device that the node no
+// longer has, if any.
 func (n *Node) Files(devices []AllocatedDevice) (paths []string, missing string) {
 	if len(devices) == 0 {
 		return nil, ""
@@ -103,7 +106,7 @@ func (n *Node) Files(devices []AllocatedDevice) (paths []string, missing string)
 	return paths, missing
 }
 
-// Means reports whether the request is for devices like this one, and this one meets its constraints.
+// Means reports whether the device matches the request's name and constraints.
 func (r *RequestedDevice) Means(d *Device) bool {
 	switch parts := strings.SplitN(r.Name, "/", 3); {
 	case len(parts) == 1 && parts[0] != d.Type,
@@ -115,7 +118,8 @@ func (r *RequestedDevice) Means(d *Device) bool {
 	return !slices.ContainsFunc(r.Constraints, func(c Constraint) bool { return !attrs.meets(c) })
 }
 
-// Suits is how much the device suits the request, between -1 and 1: the weights of the affinities that it meets, as a share of all.
+// Suits returns the device's affinity score from -1 to 1: the sum of the matching weights, divided
+// by the sum of all absolute weights.
 func (r *RequestedDevice) Suits(d *Device) float64 {
 	sum, whole, attrs := 0, 0, d.attrs()
 	for _, a := range r.Affinities {
@@ -130,7 +134,7 @@ func (r *RequestedDevice) Suits(d *Device) float64 {
 	return float64(sum) / float64(whole)
 }
 
-// deviceAttrs are what constraints may name of a device, by ${attr.…} of a node that stands for it.
+// deviceAttrs presents a device as a node, so that constraints can test its values as ${attr.…}.
 type deviceAttrs struct{ node Node }
 
 const deviceReference = "${device."
@@ -147,7 +151,8 @@ func (d *Device) attrs() deviceAttrs {
 	return deviceAttrs{Node{Attributes: values}}
 }
 
-// meets reports whether the device meets a constraint. Quantities of one kind are compared whatever their units.
+// meets reports whether the device meets a constraint. Quantities of the same kind are compared
+// across units.
 func (t deviceAttrs) meets(c Constraint) bool {
 	left, right := t.resolve(c.LTarget), t.resolve(c.RTarget)
 	if value, ok := t.node.Resolve(left); ok {
@@ -164,7 +169,7 @@ func (t deviceAttrs) meets(c Constraint) bool {
 	return c.Matches(&t.node)
 }
 
-// resolve turns a reference to the device into one to the node that stands for it.
+// resolve rewrites ${device.…} to the corresponding ${attr.…}.
 func (t deviceAttrs) resolve(target string) string {
 	if rest, found := strings.CutPrefix(target, deviceReference); found {
 		return "${attr." + rest
@@ -172,7 +177,7 @@ func (t deviceAttrs) resolve(target string) string {
 	return target
 }
 
-// quantityUnits are what quantities of devices are measured in, by their kinds and as multiples of one another.
+// quantityUnits maps the units of device attributes to their kind and multiplier.
 var quantityUnits = map[string]struct {
 	kind string
 	size float64
@@ -185,7 +190,7 @@ var quantityUnits = map[string]struct {
 	"mW": {"power", 1e-3}, "W": {"power", 1}, "kW": {"power", 1e3}, "MW": {"power", 1e6}, "GW": {"power", 1e9},
 }
 
-// parseQuantity reads a number with a unit, such as "8 GiB".
+// parseQuantity parses a number with a unit, such as "8 GiB".
 func parseQuantity(text string) (value float64, kind string, ok bool) {
 	at := strings.IndexFunc(text, func(r rune) bool { return r >= 'A' && r <= 'Z' || r >= 'a' && r <= 'z' })
 	if at < 1 {
@@ -196,7 +201,7 @@ func parseQuantity(text string) (value float64, kind string, ok bool) {
 	return number * unit.size, unit.kind, known && err == nil
 }
 
-// NodeDevice is a Device as clients of the API know it.
+// NodeDevice is the API form of a Device.
 type NodeDevice struct {
 	Vendor, Type, Name string
 	Instances          []NodeDeviceInstance
@@ -210,10 +215,10 @@ type NodeDeviceInstance struct {
 	HealthDescription string
 }
 
-// NodeDeviceAttribute is what a NodeDevice says of itself.
+// NodeDeviceAttribute is the value of one attribute of a NodeDevice.
 type NodeDeviceAttribute struct{ String string }
 
-// NodeDevices are the devices as clients of the API know them.
+// NodeDevices converts devices to their API form.
 func NodeDevices(devices []Device) []NodeDevice {
 	all := make([]NodeDevice, len(devices))
 	for i, d := range devices {

@@ -67,7 +67,7 @@ func FuzzCoreList(f *testing.F) {
 	})
 }
 
-// Older job files have networks in the resources of tasks, each with its own labels.
+// Older job files declare networks in task resources, each with its own labels.
 func TestTaskLevelPorts(t *testing.T) {
 	job, err := DecodeJob([]byte(`{"ID": "shop", "Type": "service", "TaskGroups": [{"Name": "shop", "Networks": [{"DynamicPorts": [{"Label": "metrics"}]}], "Tasks": [
 		{"Name": "web", "Driver": "docker", "Config": {"image": "web", "port_map": [{"http": 8080}]}, "Services": [{"Name": "web", "PortLabel": "http"}],

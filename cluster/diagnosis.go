@@ -1,3 +1,5 @@
+// This file diagnoses a job for `cluster job why`: its condition, the causes and the remedies.
+
 package cluster
 
 import (
@@ -9,55 +11,60 @@ import (
 	"time"
 )
 
-// Condition is how a job is, as far as somebody has to care.
+// Condition is the overall health of a job.
 type Condition string
 
-// The conditions.
+// Job conditions.
 const (
-	ConditionWell     Condition = "well"     // it is as it was asked to be, be it stopped
-	ConditionChanging Condition = "changing" // it is on its way there, and nothing is wrong so far
-	ConditionIll      Condition = "ill"      // it is not, and will not be by itself, or nobody knows
+	ConditionWell     Condition = "well"     // in the desired state, which can be stopped
+	ConditionChanging Condition = "changing" // moving to the desired state, without errors so far
+	ConditionIll      Condition = "ill"      // not in the desired state, and not known to recover by itself
 )
 
-// CauseCode names a cause for programs. New ones may come; those that exist keep their meaning.
+// CauseCode identifies a cause for programs. New codes can be added, and existing ones keep their
+// meaning.
 type CauseCode string
 
-// The causes, in the order in which they are told: what others follow from comes first.
+// Cause codes, in reporting order: root causes come before their consequences.
 const (
-	CauseNodeLost         CauseCode = "node-lost"          // the node of an instance does not answer
-	CauseWaitsForNode     CauseCode = "waits-for-node"     // data of an instance is on a node that takes nothing now
-	CauseVolumeMissing    CauseCode = "volume-missing"     // no node has the volume
-	CauseVolumeTaken      CauseCode = "volume-taken"       // another instance has the volume, which is for one at a time
-	CausePortTaken        CauseCode = "port-taken"         // something else has the port
-	CauseNoRoom           CauseCode = "no-room"            // no node has enough left of something
-	CauseNoNode           CauseCode = "no-node"            // no node is as the job wants it, or none takes work
-	CausePlanningFailed   CauseCode = "planning-failed"    // the servers could not plan the job
-	CauseImageMissing     CauseCode = "image-missing"      // the image cannot be had
-	CauseFileMissing      CauseCode = "file-missing"       // an artifact cannot be had
-	CauseStartFailed      CauseCode = "start-failed"       // a task could not be started for another reason
-	CauseOutOfMemory      CauseCode = "out-of-memory"      // a task used more memory than it may
-	CauseCrashLoop        CauseCode = "crash-loop"         // a task ends again and again
-	CauseTaskFailed       CauseCode = "task-failed"        // a task has failed, and is not started again where it was
-	CauseCheckFailing     CauseCode = "check-failing"      // an instance runs and does not answer its checks
-	CauseUnhealthy        CauseCode = "unhealthy"          // an instance runs and was not healthy in time
-	CauseWaitsForVariable CauseCode = "waits-for-variable" // what a template or a secret reads is not there
-	CauseWaitsForOther    CauseCode = "waits-for-other"    // a task waits for a service, a job or data of another instance
-	CauseHeldUp           CauseCode = "held-up"            // a launch does not fit into what its namespace may use
-	CauseLaunchFailed     CauseCode = "launch-failed"      // the newest launch of a periodic or parameterized job is ill
-	CauseRolloutFailed    CauseCode = "rollout-failed"     // the newest version did not prove good
-	CauseNotPromoted      CauseCode = "not-promoted"       // canaries wait until somebody promotes them
-	CausePaused           CauseCode = "paused"             // somebody has paused the deployment
-	CauseStarting         CauseCode = "starting"           // an instance is on its way
-	CauseDeploying        CauseCode = "deploying"          // the newest version takes the place of the one before, step by step
-	CausePlanning         CauseCode = "planning"           // an instance is about to be placed
-	CauseScaled           CauseCode = "scaled"             // a group is to have no instance
-	CauseStopped          CauseCode = "stopped"            // somebody has stopped the job
-	CauseComplete         CauseCode = "complete"           // all has ended as it should
-	CauseScheduled        CauseCode = "scheduled"          // the job runs nothing itself: the clock or people launch it
-	CauseNone             CauseCode = "well"               // there is nothing to tell
+	CauseNodeLost       CauseCode = "node-lost"       // an allocation's node is unreachable
+	CauseWaitsForNode   CauseCode = "waits-for-node"  // an allocation's data is on an unavailable node
+	CauseVolumeMissing  CauseCode = "volume-missing"  // no node has the volume
+	CauseVolumeTaken    CauseCode = "volume-taken"    // another allocation is using the exclusive volume
+	CausePortTaken      CauseCode = "port-taken"      // the port is in use
+	CauseNoRoom         CauseCode = "no-room"         // no node has enough capacity
+	CauseNoNode         CauseCode = "no-node"         // no node is eligible
+	CausePlanningFailed CauseCode = "planning-failed" // scheduling failed
+	CauseImageMissing   CauseCode = "image-missing"   // the image is unavailable
+	CauseFileMissing    CauseCode = "file-missing"    // an artifact cannot be downloaded
+	CauseStartFailed    CauseCode = "start-failed"    // a task could not be started for another reason
+	CauseOutOfMemory    CauseCode = "out-of-memory"   // a task exceeded its memory limit
+	CauseCrashLoop      CauseCode = "crash-loop"      // a task keeps exiting
+	CauseTaskFailed     CauseCode = "task-failed"     // a task failed and is not restarted on its node
+	CauseCheckFailing   CauseCode = "check-failing"   // an allocation is running, but its health checks fail
+	// an allocation is running, but did not become healthy in time
+	CauseUnhealthy        CauseCode = "unhealthy"
+	CauseWaitsForVariable CauseCode = "waits-for-variable" // data for a template or secret is missing
+	// a task waits for a service, a job or another allocation's data
+	CauseWaitsForOther CauseCode = "waits-for-other"
+	CauseHeldUp        CauseCode = "held-up" // a launch exceeds its namespace's limits
+	// the latest child of a periodic or parameterized job is unhealthy
+	CauseLaunchFailed  CauseCode = "launch-failed"
+	CauseRolloutFailed CauseCode = "rollout-failed" // the deployment of the newest version failed
+	CauseNotPromoted   CauseCode = "not-promoted"   // canaries await promotion
+	CausePaused        CauseCode = "paused"         // a user paused the deployment
+	CauseStarting      CauseCode = "starting"       // an allocation is starting
+	CauseDeploying     CauseCode = "deploying"      // a rolling update is in progress
+	CausePlanning      CauseCode = "planning"       // an allocation is about to be placed
+	CauseScaled        CauseCode = "scaled"         // a group is scaled to zero
+	CauseStopped       CauseCode = "stopped"        // a user stopped the job
+	CauseComplete      CauseCode = "complete"       // all allocations finished successfully
+	// a periodic or parameterized job, which only launches children
+	CauseScheduled CauseCode = "scheduled"
+	CauseNone      CauseCode = "well" // nothing to report
 )
 
-// causeSummaries say in a few words, behind the name of a job, what each code means.
+// causeSummaries holds the short description of each code that follows the job's name.
 var causeSummaries = []struct {
 	code CauseCode
 	text string
@@ -73,12 +80,12 @@ var causeSummaries = []struct {
 	{CauseScaled, "it is scaled to zero"}, {CauseStopped, ""}, {CauseComplete, ""}, {CauseScheduled, ""}, {CauseNone, ""},
 }
 
-// isStartFailure reports whether what has the cause did not begin to run.
+// isStartFailure reports whether the cause prevented a task from starting.
 func (c CauseCode) isStartFailure() bool {
 	return slices.Contains([]CauseCode{CauseImageMissing, CauseFileMissing, CauseStartFailed, CauseVolumeMissing, CausePortTaken}, c)
 }
 
-// rank is where in the order of causes the code stands.
+// rank returns the code's position in the reporting order.
 func (c CauseCode) rank() int {
 	for i := range causeSummaries {
 		if causeSummaries[i].code == c {
@@ -88,61 +95,63 @@ func (c CauseCode) rank() int {
 	return len(causeSummaries)
 }
 
-// Diagnosis is how a job is, why, since when, and what to do.
+// Diagnosis is a job's condition, with its causes and remedies.
 type Diagnosis struct {
 	JobID     string
 	Namespace string
 	Version   uint64 // the newest
 	Condition Condition
-	Code      CauseCode // of the first cause, or what the condition comes from
-	Text      string    // how it is, in a sentence without a stop
-	Since     int64     `json:",omitempty"` // unix nanoseconds; 0: nobody knows
-	Wanted    int       // instances
-	Running   int       // of them those that do what they should, of whatever version
-	Causes    []Cause   // what keeps it from being well: the first is what to look at first
-	Notes     []string  `json:",omitempty"` // what else somebody would want to know
+	Code      CauseCode // of the first cause, or the reason for the condition
+	Text      string    // one sentence, without a final period
+	Since     int64     `json:",omitempty"` // unix nanoseconds; 0 if unknown
+	Wanted    int       // desired allocations
+	Running   int       // those that are working, of any version
+	Causes    []Cause   // most important first
+	Notes     []string  `json:",omitempty"` // other relevant information
 }
 
-// Cause is one thing that keeps instances of a job from running as they should.
+// Cause is one reason why a job's allocations are not running as desired.
 type Cause struct {
 	Code      CauseCode
-	Text      string   // what is, in a sentence without a stop
-	Details   []string `json:",omitempty"` // more of it, a line each
-	Remedies  []Remedy `json:",omitempty"` // what to do, the likeliest first
-	Since     int64    `json:",omitempty"` // unix nanoseconds; 0: nobody knows
-	Waits     bool     `json:",omitempty"` // nothing is wrong so far: it may pass by itself
-	Instances int      `json:",omitempty"` // how many are concerned
+	Text      string   // one sentence, without a final period
+	Details   []string `json:",omitempty"` // one line each
+	Remedies  []Remedy `json:",omitempty"` // most likely first
+	Since     int64    `json:",omitempty"` // unix nanoseconds; 0 if unknown
+	Waits     bool     `json:",omitempty"` // not an error so far; it can resolve by itself
+	Instances int      `json:",omitempty"` // affected allocations
 	TaskGroup string   `json:",omitempty"`
-	Task      string   `json:",omitempty"` // whose log says more, if Logged
-	AllocID   ID       `json:",omitzero"`  // the newest instance that it is about
+	Task      string   `json:",omitempty"` // the task whose log has details, if Logged
+	AllocID   ID       `json:",omitzero"`  // the newest affected allocation
 	NodeID    ID       `json:",omitzero"`
 	NodeName  string   `json:",omitempty"`
-	Logged    bool     `json:",omitempty"` // the task ran there, and may have written why
-	Log       []string `json:",omitempty"` // the end of that, where somebody has asked the node
-	Checks    []string `json:",omitempty"` // what its checks were answered, likewise
+	Logged    bool     `json:",omitempty"` // the task ran there, so its log can contain the reason
+	Log       []string `json:",omitempty"` // the tail of that log, if it was fetched from the node
+	Checks    []string `json:",omitempty"` // the health check results, if they were fetched
 
 	awaitsRestore bool // the task is waiting for an unfinished restore of its volume
 }
 
-// Remedy is something to do.
+// Remedy is a suggested action.
 type Remedy struct {
-	Command string `json:",omitempty"` // to type; "" if there is none
-	Text    string // what it does, or what to do without one
+	Command string `json:",omitempty"` // the command to run, if any
+	Text    string // what the command does, or what to do if there is none
 }
 
-// Evidence is what a diagnosis is made of: one moment of the state. Nothing of it is modified.
+// Evidence is the input of a diagnosis: a snapshot of the state. The objects in it are not
+// modified.
 type Evidence struct {
 	Now         time.Time
-	Job         *Job                      // the newest version
-	Versions    []*Job                    // the newest first
-	Evals       []*Evaluation             // of the job
-	Deployments []*Deployment             // likewise
-	Allocs      []*Allocation             // likewise
-	Nodes       []*Node                   // all of the cluster
-	Node        func(ID) *Node            // finds one of them, or nil; nil: they are gone through
-	Scaling     map[string][]ScalingEvent // by group, the newest first
-	Summary     *JobSummary
-	Launch      *Diagnosis // of the newest launch, for a job that runs nothing itself; nil: there is none
+	Job         *Job          // the newest version
+	Versions    []*Job        // newest first
+	Evals       []*Evaluation // of the job
+	Deployments []*Deployment // of the job
+	Allocs      []*Allocation // of the job
+	Nodes       []*Node       // all nodes of the cluster
+	// optional lookup, which returns nil for an unknown ID; by default Nodes is searched
+	Node    func(ID) *Node
+	Scaling map[string][]ScalingEvent // by group, newest first
+	Summary *JobSummary
+	Launch  *Diagnosis // of the latest child of a periodic or parameterized job, or nil
 
 	// Volumes, Claims and Images are optional. They add recovery advice, and change no condition.
 	Volumes []*Volume      // of the job's namespace
@@ -153,10 +162,10 @@ type Evidence struct {
 
 	nodes          map[ID]*Node
 	allocs         map[ID]*Allocation
-	unplacedCauses map[string]*Cause // by group, see unplaced
+	unplacedCauses map[string]*Cause // cache of unplaced, by group
 }
 
-// Diagnose says how the job is.
+// Diagnose returns the job's diagnosis.
 func (e *Evidence) Diagnose() *Diagnosis {
 	d := &Diagnosis{JobID: e.Job.ID, Namespace: e.Job.Namespace, Version: e.Job.Version, Condition: ConditionWell, Code: CauseNone, Causes: []Cause{}}
 	switch {
@@ -171,7 +180,7 @@ func (e *Evidence) Diagnose() *Diagnosis {
 	return d
 }
 
-// command is a command line about the job.
+// command returns a `cluster job` command line for the job.
 func (e *Evidence) command(verb string, args ...string) string {
 	line := "cluster job " + verb
 	if e.Job.Namespace != DefaultNamespace {
@@ -183,7 +192,7 @@ func (e *Evidence) command(verb string, args ...string) string {
 	return line
 }
 
-// ShellWord is a word as a shell reads it back.
+// ShellWord quotes a word for a shell, if necessary.
 func ShellWord(word string) string {
 	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_=./:,@%+"
 	if word != "" && strings.Trim(word, plain) == "" {
@@ -216,7 +225,7 @@ func (e *Evidence) diagnoseStopped(d *Diagnosis) {
 	d.Causes = []Cause{cause}
 }
 
-// diagnoseParent is for jobs that run nothing themselves.
+// diagnoseParent diagnoses a periodic or parameterized job.
 func (e *Evidence) diagnoseParent(d *Diagnosis) {
 	d.Code, d.Condition = CauseScheduled, ConditionWell
 	d.Text = d.JobID + " is a parameterized job: launch it with `" + e.command("dispatch") + "`"
@@ -257,14 +266,14 @@ func (e *Evidence) diagnoseParent(d *Diagnosis) {
 	e.conclude(d)
 }
 
-// sort has the causes in their order: what is wrong before what is only on its way.
+// sort orders the causes, with errors before those that are only waiting.
 func (d *Diagnosis) sort() {
 	slices.SortStableFunc(d.Causes, func(a, b Cause) int {
 		return cmp.Or(boolToInt(a.Waits)-boolToInt(b.Waits), a.Code.rank()-b.Code.rank(), b.Instances-a.Instances, strings.Compare(a.TaskGroup, b.TaskGroup))
 	})
 }
 
-// conclude says what follows from the causes.
+// conclude derives the condition and the summary from the causes.
 func (e *Evidence) conclude(d *Diagnosis) {
 	d.sort()
 	if len(d.Causes) == 0 {
@@ -284,7 +293,7 @@ func (e *Evidence) conclude(d *Diagnosis) {
 	}
 }
 
-// diagnoseAllocs looks at each instance that is wanted.
+// diagnoseAllocs finds the causes for each desired allocation.
 func (e *Evidence) diagnoseAllocs(d *Diagnosis) {
 	slots := e.allocSlots()
 	all := map[string]*Cause{}
@@ -358,7 +367,7 @@ func (e *Evidence) diagnoseAllocs(d *Diagnosis) {
 	}
 }
 
-// summarize says how much of the job runs.
+// summarize describes how much of the job is running.
 func (e *Evidence) summarize(d *Diagnosis, complete, old int) {
 	worst := ConditionWell
 	for _, c := range d.Causes {
@@ -395,7 +404,8 @@ func (e *Evidence) summarize(d *Diagnosis, complete, old int) {
 	}
 }
 
-// runningText says how many of the instances that are wanted run or, where the others run too, are healthy.
+// runningText describes how many desired allocations are running, or are healthy if health is the
+// problem.
 func (d *Diagnosis) runningText() string {
 	n, wanted := d.Running, d.Wanted
 	one, many, not := "is running", "are running", "is not running"
@@ -415,7 +425,7 @@ func (d *Diagnosis) runningText() string {
 	return fmt.Sprintf("%d of %d allocations %s", n, wanted, many)
 }
 
-// pluralize is a number with its noun.
+// pluralize formats a number with its noun.
 func pluralize(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
@@ -430,7 +440,7 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// serviceNotes says of each service of the job how many instances are behind its name.
+// serviceNotes reports the number of allocations that each service routes to.
 func (e *Evidence) serviceNotes(slots map[string][]*allocSlot) (notes []string) {
 	for i := range e.Job.TaskGroups {
 		g := &e.Job.TaskGroups[i]
@@ -449,7 +459,8 @@ func (e *Evidence) serviceNotes(slots map[string][]*allocSlot) (notes []string) 
 	return notes
 }
 
-// receivesTraffic reports whether the name of the service leads to the allocation, be that of another version or beside another in its place.
+// receivesTraffic reports whether the service routes to the allocation, whatever its version or
+// role.
 func (e *Evidence) receivesTraffic(a *Allocation, service string) bool {
 	if n := e.node(a.NodeID); a.ServerTerminal() || a.ClientStatus != ClientRunning || n == nil || n.Status == NodeStatusDown {
 		return false
@@ -462,7 +473,7 @@ func (e *Evidence) receivesTraffic(a *Allocation, service string) bool {
 	return false
 }
 
-// scaledToZero is for a group that is to have no instance, nil for others.
+// scaledToZero returns the cause for a group with count 0, and nil for other groups.
 func (e *Evidence) scaledToZero(g *TaskGroup) *Cause {
 	if g.Count > 0 || e.Job.OnEveryNode() {
 		return nil
@@ -485,10 +496,10 @@ func colonSuffix(text string) string {
 	return ": " + text
 }
 
-// noteRetention is how long after it something that is over is still told.
+// noteRetention is how long a past event is still mentioned.
 const noteRetention = 24 * time.Hour
 
-// addHistoryNotes adds what happened lately and explains why the job is as it is.
+// addHistoryNotes adds the recent rollbacks and scaling events that explain the job's state.
 func (e *Evidence) addHistoryNotes(d *Diagnosis) {
 	since := e.Now.Add(-noteRetention).UnixNano()
 	for _, one := range e.Deployments {
@@ -512,5 +523,5 @@ func (e *Evidence) addHistoryNotes(d *Diagnosis) {
 	}
 }
 
-// formatClock is a moment for a note.
+// formatClock formats a time for a note.
 func formatClock(ns int64) string { return time.Unix(0, ns).UTC().Format("15:04:05 UTC") }

@@ -1,3 +1,5 @@
+// This file diagnoses allocations and tasks from their status and events.
+
 package cluster
 
 import (
@@ -8,14 +10,15 @@ import (
 	"time"
 )
 
-// allocSlot is a place of a group that is to be filled: one index or, for system jobs, one node.
+// allocSlot is a position of a group that needs an allocation: an index or, for system jobs, a
+// node.
 type allocSlot struct {
 	index  int
-	up     *Allocation // does what it should there, of whatever version; nil: none does
-	newest *Allocation // the last that was placed there and is not given up for another; nil: there was none
+	up     *Allocation // the working allocation, of any version, or nil
+	newest *Allocation // the last allocation that was placed there and not replaced, or nil
 }
 
-// allocSlots are the places of all groups, in order.
+// allocSlots returns the slots of each group, in order.
 func (e *Evidence) allocSlots() map[string][]*allocSlot {
 	all := map[string][]*allocSlot{}
 	byNode := map[string]map[ID]*allocSlot{}
@@ -34,7 +37,7 @@ func (e *Evidence) allocSlots() map[string][]*allocSlot {
 			continue
 		}
 		wanted := !a.ServerTerminal()
-		left := !wanted && (a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed) && a.Details().NextAllocation.IsZero() // and nothing has taken its place
+		left := !wanted && (a.ClientStatus == ClientLost || a.ClientStatus == ClientFailed) && a.Details().NextAllocation.IsZero() // and not replaced
 		if !wanted && (!left || e.Job.OnEveryNode()) {
 			continue
 		}
@@ -49,7 +52,7 @@ func (e *Evidence) allocSlots() map[string][]*allocSlot {
 		case int(a.Index) < len(all[a.TaskGroup]):
 			w = all[a.TaskGroup][a.Index]
 		default:
-			continue // more than are wanted
+			continue // beyond the desired count
 		}
 		if e.isWorking(a) && (w.up == nil || a.CreateIndex > w.up.CreateIndex) {
 			w.up = a
@@ -61,13 +64,14 @@ func (e *Evidence) allocSlots() map[string][]*allocSlot {
 	return all
 }
 
-// supersedes reports whether the allocation says more than the other about how their place is: it has a newer version, be it that it was changed in place, or
-// began later.
+// supersedes reports whether the allocation represents its slot better than the other: it has a
+// newer job version, possibly by an in-place update, or was created later.
 func (a *Allocation) supersedes(other *Allocation) bool {
 	return cmp.Or(cmp.Compare(a.Job.Version, other.Job.Version), cmp.Compare(a.CreateIndex, other.CreateIndex)) > 0
 }
 
-// isWorking reports whether the allocation does what it should.
+// isWorking reports whether the allocation is running and healthy, or has completed as a batch
+// allocation.
 func (e *Evidence) isWorking(a *Allocation) bool {
 	if a.ServerTerminal() {
 		return false
@@ -80,13 +84,14 @@ func (e *Evidence) isWorking(a *Allocation) bool {
 		!slices.ContainsFunc(a.TaskStates, func(t TaskState) bool { return t.Failed || t.State == TaskPending && t.Restarts > 0 })
 }
 
-// hasRecovered reports whether the allocation was found unhealthy before it began to run as it does now.
+// hasRecovered reports whether the allocation has restarted since it was marked unhealthy, and now
+// passes its checks.
 func (e *Evidence) hasRecovered(a *Allocation) bool {
 	start := a.lastTransition()
 	return a.ClientStatus == ClientRunning && start > a.HealthTime && e.Now.UnixNano()-start > int64(startGrace) && len(a.failingServices()) == 0
 }
 
-// failingServices are the services of the allocation whose checks do not pass.
+// failingServices returns the allocation's services whose checks do not pass.
 func (a *Allocation) failingServices() (names []string) {
 	for i, s := range a.Group().AllServices() {
 		if len(s.Checks) > 0 && !hasServiceBit(a.Passing, i) {
@@ -96,7 +101,7 @@ func (a *Allocation) failingServices() (names []string) {
 	return names
 }
 
-// lastTransition is when the allocation last began to do what it does: its newest start.
+// lastTransition returns the time of the latest task start or finish, or else the creation time.
 func (a *Allocation) lastTransition() int64 {
 	at := int64(0)
 	for _, t := range a.TaskStates {
@@ -132,13 +137,14 @@ func (e *Evidence) alloc(id ID) *Allocation {
 }
 
 const (
-	// recentFailureWindow is how long after a failure an instance that runs again is still looked at as one that fails.
+	// recentFailureWindow is how long after a failure a restarted allocation still counts as
+	// failing.
 	recentFailureWindow = 10 * time.Minute
-	// startGrace is how long after its start an instance may answer no check without anybody hearing of it.
+	// startGrace is how long after a start failing checks are not reported.
 	startGrace = 10 * time.Second
 )
 
-// slotCause is what is wrong with a place, nil if nothing is.
+// slotCause returns the problem with a slot, or nil.
 func (e *Evidence) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 	a := w.newest
 	if a == nil {
@@ -147,7 +153,7 @@ func (e *Evidence) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 	c := e.allocCause(a)
 	if before := e.alloc(a.Details().PreviousAllocation); before != nil && (c == nil || c.Waits) && before.ClientStatus == ClientFailed && e.Now.UnixNano()-before.ModifyTime < int64(recentFailureWindow) &&
 		before.Job.CreateIndex == a.Job.CreateIndex && before.Job.Version == a.Job.Version {
-		// It has taken the place of one that failed, and has not shown yet that it is better.
+		// It replaced a failed allocation, and has not yet proved healthy.
 		if old := e.allocCause(before); old != nil && a.Health != HealthHealthy && !(old.Code.isStartFailure() && e.hasRecovered(a)) {
 			c = old
 			c.Details = append(c.Details, fmt.Sprintf("allocation %s recently replaced it on node %s", a.ID.Short(), a.NodeName))
@@ -166,7 +172,7 @@ func (e *Evidence) slotCause(g *TaskGroup, w *allocSlot) *Cause {
 	return c
 }
 
-// explainReschedule adds what becomes of an instance that has ended: when it is tried again, or why it is not.
+// explainReschedule adds when a terminal allocation will be rescheduled, or why it will not.
 func (e *Evidence) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
 	a, again := w.newest, Remedy{e.command("eval -force-reschedule"), "forces a reschedule"}
 	for _, eval := range e.Evals {
@@ -192,8 +198,9 @@ func (e *Evidence) explainReschedule(g *TaskGroup, w *allocSlot, c *Cause) {
 	}
 }
 
-// rescheduleAbandoned reports whether the scheduler will have left the failed instance alone at that time, though its policy asks for another: the deployment of its
-// version failed, and what ran before runs on or, where that has ended, the time for the deployment is over.
+// rescheduleAbandoned reports whether the scheduler will skip rescheduling the failed allocation at
+// that time, despite its policy. It does so if the deployment of that version failed, and either an
+// older allocation still runs or the progress deadline has passed.
 func (e *Evidence) rescheduleAbandoned(w *allocSlot, at int64) bool {
 	a := w.newest
 	if a.Health == HealthHealthy {
@@ -212,7 +219,7 @@ func (e *Evidence) rescheduleAbandoned(w *allocSlot, at int64) bool {
 	return false
 }
 
-// allocCause is what is wrong with an allocation, nil if nothing is.
+// allocCause returns the problem with an allocation, or nil.
 func (e *Evidence) allocCause(a *Allocation) *Cause {
 	c := &Cause{AllocID: a.ID, NodeID: a.NodeID, NodeName: a.NodeName, Since: a.ModifyTime}
 	n := e.node(a.NodeID)
@@ -254,7 +261,7 @@ func (e *Evidence) allocCause(a *Allocation) *Cause {
 	return c
 }
 
-// deploying reports whether the deployment goes on.
+// deploying reports whether the deployment is active.
 func (e *Evidence) deploying(id ID) bool {
 	return slices.ContainsFunc(e.Deployments, func(d *Deployment) bool { return d.ID == id && d.Active() })
 }
@@ -263,7 +270,7 @@ func inQuotes(names []string) string {
 	return `"` + strings.Join(names, `" and "`) + `"`
 }
 
-// worstTask is what is wrong with the task that the others' trouble comes from, nil if none has any.
+// worstTask returns the task problem that most likely caused the others, or nil.
 func (a *Allocation) worstTask(now time.Time) *Cause {
 	var worst *Cause
 	for i := range a.TaskStates {
@@ -275,18 +282,19 @@ func (a *Allocation) worstTask(now time.Time) *Cause {
 	return worst
 }
 
-// eventSummary is what a task's events come to.
+// eventSummary summarizes a task's events.
 type eventSummary struct {
-	failures           int        // by themselves, as far as is remembered
-	first              int64      // the first of them
-	failure            *TaskEvent // the last thing that went wrong
-	checks             bool       // and it was ended, as checks did not pass
-	notice             *TaskEvent // what takes long now
-	healthcheckFailing *TaskEvent // since when it does not pass the health check of its image, though it runs
-	oomKill            *TaskEvent // when something in it was killed last for want of memory, though it runs
+	failures           int        // unrequested exits and failed starts among the retained events
+	first              int64      // time of the first
+	failure            *TaskEvent // the last failure
+	checks             bool       // that failure was a restart by check_restart
+	notice             *TaskEvent // the slow operation in progress
+	healthcheckFailing *TaskEvent // when the image's HEALTHCHECK started to fail, while the task keeps running
+	oomKill            *TaskEvent // the last OOM kill that the task survived
 }
 
-// failedToStart reports whether what went wrong last was a start: one that runs has overcome that.
+// failedToStart reports whether the last failure was a failed start, from which a running task has
+// recovered.
 func (d *eventSummary) failedToStart() bool { return d.failure.Type != EventTerminated && !d.checks }
 
 func (t *TaskState) summarizeEvents() (d eventSummary) {
@@ -333,7 +341,7 @@ func (t *TaskState) summarizeEvents() (d eventSummary) {
 	return d
 }
 
-// cause is what is wrong with the task, nil if nothing is.
+// cause returns the problem with the task, or nil.
 func (t *TaskState) cause(now time.Time) *Cause {
 	d := t.summarizeEvents()
 	c := &Cause{Task: t.Name, Since: d.first}
@@ -352,7 +360,7 @@ func (t *TaskState) cause(now time.Time) *Cause {
 		return c
 	case d.failure == nil && t.Failed:
 		c.Code, c.Since, c.Text = CauseTaskFailed, t.FinishedAt, fmt.Sprintf("task %q failed", t.Name)
-		if i := slices.IndexFunc(t.Events, func(e TaskEvent) bool { return e.Type == EventNotRestarting }); i >= 0 { // its node ended it
+		if i := slices.IndexFunc(t.Events, func(e TaskEvent) bool { return e.Type == EventNotRestarting }); i >= 0 { // its node stopped it
 			c.Details = append(c.Details, t.Events[i].DisplayMessage())
 		}
 		return c
@@ -366,7 +374,7 @@ func (t *TaskState) cause(now time.Time) *Cause {
 	return c
 }
 
-// runningCause is what is wrong with a task that runs all the same, nil if nothing is.
+// runningCause returns the problem with a task that is still running, or nil.
 func (t *TaskState) runningCause(d *eventSummary, now time.Time) *Cause {
 	switch {
 	case d.oomKill != nil && now.UnixNano()-d.oomKill.Time < int64(recentFailureWindow):
@@ -377,8 +385,8 @@ func (t *TaskState) runningCause(d *eventSummary, now time.Time) *Cause {
 	return nil
 }
 
-// crashedSinceStart reports whether the task has ended again and again since its first start: its restarts, at the pace of those that are remembered, reach back
-// to that.
+// crashedSinceStart reports whether the task has been in a crash loop since its first start, by
+// extrapolating its restart count at the rate of the retained events.
 func (t *TaskState) crashedSinceStart(d *eventSummary) bool {
 	if t.StartedAt == 0 || d.failures < 2 || int(t.Restarts) < d.failures {
 		return false
@@ -387,7 +395,7 @@ func (t *TaskState) crashedSinceStart(d *eventSummary) bool {
 	return d.failure.Time-int64(t.Restarts+1)*pace <= t.StartedAt
 }
 
-// explainWait is for a task that has not begun, as its driver or the files that it needs take long.
+// explainWait describes a task that has not started because its driver or its files are not ready.
 func (t *TaskState) explainWait(c *Cause, notice *TaskEvent) {
 	text := notice.DisplayMessage()
 	c.Code, c.Text = notice.cause(), fmt.Sprintf("task %q: %s", t.Name, text)
@@ -405,7 +413,7 @@ func (t *TaskState) explainWait(c *Cause, notice *TaskEvent) {
 	}
 }
 
-// explainFailure is for a task that ended by itself, or could not be started.
+// explainFailure describes a task that exited unexpectedly or failed to start.
 func (t *TaskState) explainFailure(c *Cause, d *eventSummary) {
 	e := d.failure
 	again := ""

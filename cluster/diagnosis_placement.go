@@ -1,3 +1,5 @@
+// This file diagnoses placement failures.
+
 package cluster
 
 import (
@@ -9,7 +11,8 @@ import (
 	"strings"
 )
 
-// lastPlan is the evaluation that says why something of the group is not placed, nil if none does; planning: one is still to say it.
+// lastPlan returns the evaluation that explains the group's placement failure, or nil. planning
+// reports whether an evaluation is still pending.
 func (e *Evidence) lastPlan(group string) (found *Evaluation, planning bool) {
 	for _, eval := range e.Evals {
 		if eval.Status == EvalPending && eval.WaitUntil <= e.Now.UnixNano() {
@@ -27,7 +30,8 @@ func (e *Evidence) lastPlan(group string) (found *Evaluation, planning bool) {
 	return found, planning
 }
 
-// unplaced says why there is no instance in a place of the group. since is when there was one. Of thousands of places it is found out once.
+// unplaced explains why a slot of the group has no allocation. since is when it last had one. The
+// result is cached, because a group can have thousands of slots.
 func (e *Evidence) unplaced(g *TaskGroup, since int64) *Cause {
 	known := e.unplacedCauses[g.Name]
 	if known == nil {
@@ -42,11 +46,12 @@ func (e *Evidence) unplaced(g *TaskGroup, since int64) *Cause {
 	return &c
 }
 
-// blockedUpdate says why instances of an older version are not replaced, though nothing is wrong with them; nil if it is not for want of a place.
+// blockedUpdate explains why healthy allocations of an older version are not replaced. It returns
+// nil unless the reason is a placement failure.
 func (e *Evidence) blockedUpdate(g *TaskGroup, slots []*allocSlot) *Cause {
 	old := 0
 	for _, w := range slots {
-		if w.up == nil { // which is told of itself
+		if w.up == nil { // reported separately
 			return nil
 		}
 		if w.up.Job.Version < e.Job.Version {
@@ -87,7 +92,7 @@ func (e *Evidence) whyUnplaced(g *TaskGroup) *Cause {
 	return c
 }
 
-// explainPlacementFailure is what no node has, in words, and what to do about it.
+// explainPlacementFailure fills in the cause and its remedies from the placement metrics.
 func (e *Evidence) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause) {
 	add := func(command, text string) {
 		if text != "" {
@@ -138,7 +143,7 @@ func (e *Evidence) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause
 		}
 		add("cluster node status", "lists the nodes; change the job's requirements or the nodes' configuration")
 	}
-	// What else kept nodes away is told, too; what the text says is not said again.
+	// The details list the other reasons, without repeating the one in the text.
 	m.NodesExhausted, m.ClassExhausted, m.ClassFiltered, m.DimensionExhausted = 0, nil, nil, nil
 	m.ConstraintFiltered = maps.Clone(m.ConstraintFiltered)
 	delete(m.ConstraintFiltered, volume)
@@ -148,7 +153,8 @@ func (e *Evidence) explainPlacementFailure(g *TaskGroup, m AllocMetric, c *Cause
 	e.addIneligibleNodes(c)
 }
 
-// suggestNodeValues says what the nodes have, where the job asks for something else: files of other people name their machines.
+// suggestNodeValues lists the values that the nodes have where the job requires others, as often
+// happens with a job file from another cluster.
 func (e *Evidence) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []string) {
 	having := func(among func(*Node) bool, target string) (values []string) {
 		for _, n := range e.Nodes {
@@ -193,7 +199,7 @@ func (e *Evidence) suggestNodeValues(g *TaskGroup, m AllocMetric) (advice []stri
 	return advice
 }
 
-// addIneligibleNodes adds which nodes take nothing now, and would be looked at if they did.
+// addIneligibleNodes lists the nodes that would be considered if they were ready and eligible.
 func (e *Evidence) addIneligibleNodes(c *Cause) {
 	var closed []string
 	for _, n := range e.Nodes {
@@ -212,7 +218,7 @@ func (e *Evidence) addIneligibleNodes(c *Cause) {
 	}
 }
 
-// unplacedOnNodes is for groups that have an instance on each node: on some there is none, though they should have one.
+// unplacedOnNodes explains the missing allocations of a system or sysbatch group.
 func (e *Evidence) unplacedOnNodes(g *TaskGroup, placed int) *Cause {
 	if !e.Job.OnEveryNode() {
 		return nil

@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// BackupHost is the machine that wrote a volume's newest backup to its file system.
+// BackupHost is the host whose file system has a volume's newest backup.
 type BackupHost struct {
 	NodeID   ID     // for a scheduled backup
 	Hostname string // for `cluster volume backup`, which can run outside the cluster
 }
 
-// backupHost names the machine with the volume's newest backup, or is "" if that is not known. lost
-// reports whether the machine is a node that is down or was removed.
+// backupHost names the host with the volume's newest backup, or is "" if that is not known. lost
+// reports whether the host is a node that is down or was removed.
 func (e *Evidence) backupHost(v *Volume) (name string, lost bool) {
 	host := e.BackupHosts[v.ID]
 	if !host.NodeID.IsZero() {
@@ -97,7 +97,8 @@ func (e *Evidence) explainSplitVolumes(c *Cause, g *TaskGroup, slots []*allocSlo
 	}
 }
 
-// requiredVolumes are the volumes on live nodes to which the allocation of that index has no alternative.
+// requiredVolumes returns the volumes on live nodes for which the allocation with that index has no
+// alternative.
 func (e *Evidence) requiredVolumes(g *TaskGroup, index int) (required []*Volume) {
 	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {
 		for _, v := range e.Volumes {
@@ -112,7 +113,7 @@ func (e *Evidence) requiredVolumes(g *TaskGroup, index int) (required []*Volume)
 	return required
 }
 
-// locateBackup adds the machine that holds the newest backup to its description and to the remedy.
+// locateBackup adds the host that holds the newest backup to its description and to the remedy.
 func (e *Evidence) locateBackup(v *Volume, detail string, restore *Remedy) []string {
 	host, lost := e.backupHost(v)
 	switch {

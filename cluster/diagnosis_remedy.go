@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// causeText is the text of a cause that may be about several instances.
+// causeText returns the text of a cause that can cover several allocations.
 func (e *Evidence) causeText(c *Cause) string {
 	if c.Code != CauseNodeLost {
 		return c.Text
@@ -30,7 +30,7 @@ func (e *Evidence) causeText(c *Cause) string {
 	return fmt.Sprintf("nodes %s are unreachable", strings.Join(names, ", "))
 }
 
-// addRemedies adds what to do about an instance that does not work.
+// addRemedies adds the remedies for a failing allocation.
 func (e *Evidence) addRemedies(a *Allocation, c *Cause) {
 	add := func(command, text string) { c.Remedies = append(c.Remedies, Remedy{command, text}) }
 	id := a.ID.Short()
@@ -60,7 +60,7 @@ func (e *Evidence) addRemedies(a *Allocation, c *Cause) {
 	}
 }
 
-// commandLine is the words as they are typed, without those that are empty.
+// commandLine quotes and joins the non-empty words.
 func commandLine(parts ...string) string {
 	parts = slices.DeleteFunc(parts, func(word string) bool { return word == "" })
 	for i := range parts {
@@ -69,10 +69,10 @@ func commandLine(parts ...string) string {
 	return strings.Join(parts, " ")
 }
 
-// suggestRevert names the newest version before this one that had proved good, if there is one.
+// suggestRevert suggests reverting to the newest older stable version, if there is one.
 func (e *Evidence) suggestRevert(c *Cause) {
 	if e.isStable() {
-		return // it ran well as it is: what fails is not the job file
+		return // this version has run well before, so the job file is not the cause
 	}
 	for _, v := range e.Versions {
 		if v.Stable && v.Version < e.Job.Version {
@@ -82,12 +82,13 @@ func (e *Evidence) suggestRevert(c *Cause) {
 	}
 }
 
-// isStable reports whether the newest version has proved good before.
+// isStable reports whether the newest version is marked stable.
 func (e *Evidence) isStable() bool {
 	return slices.ContainsFunc(e.Versions, func(v *Job) bool { return v.Stable && v.Version == e.Job.Version })
 }
 
-// addDeploymentCause adds what the newest deployment waits for, or why it failed. old is how many instances run an older version.
+// addDeploymentCause adds what the newest deployment is waiting for, or why it failed. old is the
+// number of allocations on an older version.
 func (e *Evidence) addDeploymentCause(d *Diagnosis, old int) {
 	var newest *Deployment
 	for _, one := range e.Deployments {
@@ -124,7 +125,7 @@ func (e *Evidence) addDeploymentCause(d *Diagnosis, old int) {
 	d.Causes = append(d.Causes, c)
 }
 
-// canariesReady reports whether the canaries of a group that waits for somebody to promote them are healthy.
+// canariesReady reports whether a group that needs manual promotion has healthy canaries.
 func (d *Deployment) canariesReady() bool {
 	for _, g := range d.TaskGroups {
 		if g.AwaitsPromotion() && !g.AutoPromote && g.HealthyAllocs >= g.DesiredCanaries {

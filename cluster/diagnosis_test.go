@@ -11,20 +11,28 @@ import (
 	"github.com/cluster/cluster/cluster/storytest"
 )
 
-// TestDiagnosis tells the stories in testdata/why: a line that begins with "> " is a fact or the question, the lines under the question are the answer.
+// TestDiagnosis runs the scenarios in testdata/why. A line that starts with "> " is a fact or the
+// command "why", and the lines after that command are the expected output.
 //
-//	job TYPE key=value…             a version of the job "web" with a group "web" of one task "app": count, version, stable=VERSION, check, to=PORT, every=CRON, datacenter, pool, where=TARGET=VALUE,
-//	                                memory, namespace, stop, unreplaced
+//	job TYPE key=value…          a version of job "web", with group "web" and task "app":
+//	                             count, version, stable=VERSION, check, to=PORT, every=CRON,
+//	                             datacenter, pool, where=TARGET=VALUE, memory, namespace, stop,
+//	                             unreplaced
 //	node NAME [STATUS|closed|draining]
-//	alloc NAME NODE STATUS key…     an instance such as web[0]: healthy, unhealthy, passing, stop, canary, version=N, purged (of a job of that name before this one), ago=TIME, replaces=NODE, deployed, again=TIME
-//	task KEY=VALUE…                 the task of the last instance: running, pending, dead, failed, restarts=N
-//	event TYPE AGO [MESSAGE]        of that task; Terminated has exit=N or oom, others may have oom MESSAGE
-//	eval STATUS GROUP [AGO] key…    that could not place something: memory=ASKED/FREE, port=TEXT, reason=TEXT (several: TEXT; TEXT), datacenter=EMPTY, pool=EMPTY
-//	deployment STATUS key…          version=N, canaries=HEALTHY/DESIRED, and the rest is its description
+//	alloc NAME NODE STATUS key…  an allocation such as web[0]: healthy, unhealthy, passing, stop,
+//	                             canary, version=N, purged (of an earlier job with that name),
+//	                             ago=TIME, replaces=NODE, deployed, again=TIME
+//	task KEY=VALUE…              the last allocation's task: running, pending, dead, failed,
+//	                             restarts=N
+//	event TYPE AGO [MESSAGE]     of that task; Terminated takes exit=N or oom, others oom MESSAGE
+//	eval STATUS GROUP [AGO] key… a placement failure: memory=REQUESTED/FREE, port=TEXT,
+//	                             reason=TEXT[; TEXT], datacenter=EMPTY, pool=EMPTY
+//	deployment STATUS key…       version=N, canaries=HEALTHY/DESIRED, then its description
 //	scaled FROM TO AGO MESSAGE
-//	unscaled AGO MESSAGE, what keeps the group from being scaled
-//	volume NAME NODE key…           that the group uses: backup=AGO, claimed, by=NODE or host=HOSTNAME (that wrote the backup)
-//	image NAME NODE…                a pushed image that the task uses, and the nodes that keep it
+//	unscaled AGO MESSAGE         an autoscaling error
+//	volume NAME NODE key…        used by the group: backup=AGO, claimed, and the backup's
+//	                             writer as by=NODE or host=HOSTNAME
+//	image NAME NODE…             a pushed image that the task uses, and the nodes that store it
 //	why
 func TestDiagnosis(t *testing.T) {
 	storytest.Play(t, "testdata/why", func(t *testing.T, text string) string {
@@ -46,7 +54,7 @@ func TestDiagnosis(t *testing.T) {
 	})
 }
 
-// TestCausesAreDocumented finds each code in the manual: programs go by them.
+// Programs rely on the codes, so the manual must list each.
 func TestCausesAreDocumented(t *testing.T) {
 	page, err := os.ReadFile("../docs/operations/troubleshooting.md")
 	if err != nil {
@@ -59,7 +67,7 @@ func TestCausesAreDocumented(t *testing.T) {
 	}
 }
 
-// BenchmarkWhy asks of 5,000 instances on 1,000 nodes, of which half find no room.
+// BenchmarkWhy diagnoses 5,000 allocations on 1,000 nodes, half of which cannot be placed.
 func BenchmarkWhy(b *testing.B) {
 	s := newDiagnosisScenario()
 	s.job([]string{"service", "count=5000", "check"})
@@ -79,7 +87,7 @@ func BenchmarkWhy(b *testing.B) {
 	}
 }
 
-// diagnosisScenario is a cluster with one job, of which facts are told one after another.
+// diagnosisScenario is a cluster with one job, built up fact by fact.
 type diagnosisScenario struct {
 	Evidence
 	lastID byte
@@ -270,7 +278,7 @@ func (s *diagnosisScenario) addAlloc(parts []string) {
 					a.Job = v
 				}
 			}
-		case "again": // when it is tried again
+		case "again": // time of the reschedule
 			e := &Evaluation{ID: s.id(0xe0), Status: EvalPending, WaitUntil: s.ago("-" + value)}
 			s.Evals, a.Rare.FollowupEvalID = append(s.Evals, e), e.ID
 		case "purged":
@@ -381,7 +389,7 @@ func (s *diagnosisScenario) deployment(parts []string) {
 	s.Deployments = append(s.Deployments, d)
 }
 
-// format is the diagnosis in lines.
+// format renders the diagnosis as lines.
 func (d *Diagnosis) format(now time.Time) string {
 	var b strings.Builder
 	since := func(at int64) string {

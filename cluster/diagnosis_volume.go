@@ -12,8 +12,8 @@ import (
 // unfinished.
 const VolumeAwaitsRestore = "a backup must be restored into it, and no restore is running"
 
-// explainVolumes adds the way to recover to a cause that comes from a lost or unrestored volume.
-// wards are those of the cause's group.
+// explainVolumes adds recovery steps to a cause that comes from a lost or unrestored volume. slots
+// are those of the cause's group.
 func (e *Evidence) explainVolumes(c *Cause, slots []*allocSlot) {
 	g := e.Job.Group(c.TaskGroup)
 	if g == nil {
@@ -86,7 +86,7 @@ func (e *Evidence) restoreCommand(v *Volume, flags ...string) string {
 	return e.volumeCommand("restore", v, flags, backup)
 }
 
-// volumeCommand is a command line about the volume, which it names by ID if the name is ambiguous.
+// volumeCommand returns a command line for the volume, using its ID if the name is ambiguous.
 func (e *Evidence) volumeCommand(verb string, v *Volume, flags []string, args ...string) string {
 	if v.Namespace != DefaultNamespace {
 		flags = append(flags, "-namespace="+v.Namespace)
@@ -98,7 +98,7 @@ func (e *Evidence) volumeCommand(verb string, v *Volume, flags []string, args ..
 	return commandLine(slices.Concat([]string{"cluster", "volume", verb}, flags, []string{name}, args)...)
 }
 
-// drainNotes warn of volumes in use on a draining node: their allocations cannot migrate.
+// drainNotes warns about volumes in use on a draining node, whose allocations cannot migrate.
 func (e *Evidence) drainNotes() (notes []string) {
 	for _, v := range e.Volumes {
 		n := e.node(v.NodeID)
@@ -113,7 +113,7 @@ func (e *Evidence) drainNotes() (notes []string) {
 	return notes
 }
 
-// lostVolumes are the lost volumes that the group's missing allocations cannot run without.
+// lostVolumes returns the lost volumes that the group's missing allocations need.
 func (e *Evidence) lostVolumes(g *TaskGroup, slots []*allocSlot) (lost []*Volume) {
 	all := slices.DeleteFunc(slices.Clone(e.Volumes), func(v *Volume) bool { return !v.Lost(e.node(v.Holder())) })
 	for _, key := range slices.Sorted(maps.Keys(g.Volumes)) {

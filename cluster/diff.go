@@ -1,3 +1,5 @@
+// This file computes the diff between two job versions, as job plan shows it.
+
 package cluster
 
 import (
@@ -5,15 +7,15 @@ import (
 	"reflect"
 )
 
-// The types of differences.
+// Diff types.
 const (
 	DiffNone    = "None" // nothing changed
 	DiffAdded   = "Added"
 	DiffDeleted = "Deleted"
-	DiffEdited  = "Edited" // something in it changed
+	DiffEdited  = "Edited" // something inside it changed
 )
 
-// What differences lead to.
+// Annotations for the effect of a change.
 const (
 	ForcesCreate            = "forces create"
 	ForcesDestroy           = "forces destroy"
@@ -21,8 +23,8 @@ const (
 	ForcesDestructiveUpdate = "forces create/destroy update"
 )
 
-// JobDiff is what differs between two versions of a job. Its fields and those of its groups and tasks are the ones that
-// changed; groups and tasks are all there, those that did not change with DiffNone.
+// JobDiff is the difference between two versions of a job. It lists only changed fields, but all
+// groups and tasks; unchanged ones have DiffNone.
 type JobDiff struct {
 	Type       string
 	ID         string
@@ -31,17 +33,17 @@ type JobDiff struct {
 	TaskGroups []TaskGroupDiff
 }
 
-// TaskGroupDiff is what differs in a task group.
+// TaskGroupDiff is the difference in a task group.
 type TaskGroupDiff struct {
 	Type    string
 	Name    string
 	Fields  []FieldDiff
 	Objects []ObjectDiff
 	Tasks   []TaskDiff
-	Updates map[string]uint64 // how many instances are to be treated how; nil before Annotate
+	Updates map[string]uint64 // allocation count by action; nil before Annotate
 }
 
-// TaskDiff is what differs in a task.
+// TaskDiff is the difference in a task.
 type TaskDiff struct {
 	Type        string
 	Name        string
@@ -49,33 +51,35 @@ type TaskDiff struct {
 	Objects     []ObjectDiff
 	Annotations []string // nil before Annotate
 
-	replaces bool // an instance cannot take the change where it is
+	replaces bool // the change cannot be applied in place
 }
 
-// ObjectDiff is what differs in any other noun, such as a constraint or a service.
+// ObjectDiff is the difference in any other block, such as a constraint or a service.
 type ObjectDiff struct {
 	Type    string
-	Name    string // what it is, as the API calls it: Service
+	Name    string // the object's name in the API, such as Service
 	Fields  []FieldDiff
 	Objects []ObjectDiff
 }
 
-// FieldDiff is a value that differs, or one that does not and shows where the others are. Values within maps and lists have
-// the way to them in their names: Env[KEY], Config[args][0].
+// FieldDiff is a changed value, or an unchanged one that gives context. The name of a value in a
+// map or list includes its path, as in Env[KEY] or Config[args][0].
 type FieldDiff struct {
 	Type        string
 	Name        string
-	Old, New    string   // as people write them; "" on the side where it is not there
+	Old, New    string   // formatted for display; "" on the side that lacks it
 	Annotations []string // nil before Annotate
 
 	replaces bool
 }
 
-// Diff is what differs between two jobs of one ID, of which one may be nil, in the order of the new one. What the servers write
-// into a job does not count. With contextual, nouns that changed and are no group or task show all their fields.
+// Diff compares two versions of a job, one of which can be nil, in the order of the new one. It
+// ignores fields that the servers write. If contextual is set, changed blocks other than groups and
+// tasks show all their fields.
 //
-// It walks over the tags that the decoder reads, so a new field is compared without anybody's doing. It finds nothing exactly if the two
-// ask for the same (see Spec). So another order of a list is a difference too: the state makes a new version of it.
+// Diff uses the same struct tags as the decoder, so new fields are compared automatically. The diff
+// is empty exactly if both jobs have the same Spec. Reordering a list is therefore a difference,
+// because it creates a new job version.
 func Diff(old, new *Job, contextual bool) *JobDiff {
 	d := differ{contextual}
 	top := d.diffStruct("", reflect.ValueOf(old).Elem(), reflect.ValueOf(new).Elem(), false)
@@ -99,7 +103,7 @@ func Diff(old, new *Job, contextual bool) *JobDiff {
 	return diff
 }
 
-// compareMeta notes the tasks that see other metadata than before, be it the job's, the group's or their own.
+// compareMeta marks the tasks whose merged metadata has changed.
 func (d *JobDiff) compareMeta(old, new *Job) {
 	for i := range d.TaskGroups {
 		was, is := old.Group(d.TaskGroups[i].Name), new.Group(d.TaskGroups[i].Name)
@@ -116,7 +120,7 @@ func (d *JobDiff) compareMeta(old, new *Job) {
 	}
 }
 
-// TaskMeta is the metadata that a task of the job sees: its own over the group's over the job's. The result is the caller's.
+// TaskMeta returns a new map with a task's metadata: the task's over the group's over the job's.
 func (j *Job) TaskMeta(g *TaskGroup, t *Task) map[string]string {
 	merged := make(map[string]string, len(j.Meta)+len(g.Meta)+len(t.Meta))
 	for _, meta := range []map[string]string{j.Meta, g.Meta, t.Meta} {
@@ -125,28 +129,29 @@ func (j *Job) TaskMeta(g *TaskGroup, t *Task) map[string]string {
 	return merged
 }
 
-// DesiredUpdates counts what a plan does with the instances of a group. What it does step by step is counted as a whole.
+// DesiredUpdates counts what a plan does with a group's allocations. A rolling update is counted in
+// full.
 type DesiredUpdates struct {
-	Ignore            uint64 // stay as they are
-	Place             uint64 // begin, and replace none that runs
-	Migrate           uint64 // move off their node
-	Stop              uint64 // end, and are not replaced
-	InPlaceUpdate     uint64 // take the change where they are
-	DestructiveUpdate uint64 // are replaced by one that has the change
+	Ignore            uint64 // unchanged
+	Place             uint64 // new, not replacing a running allocation
+	Migrate           uint64 // moved off their node
+	Stop              uint64 // stopped without a replacement
+	InPlaceUpdate     uint64 // updated in place
+	DestructiveUpdate uint64 // replaced to apply the change
 	Canary            uint64
 	Preemptions       uint64
-	Disconnect        uint64 // are waited for: their node is out of reach
+	Disconnect        uint64 // marked unknown, because their node is unreachable
 	Reconnect         uint64
-	RescheduleNow     uint64 // have failed and are replaced
-	RescheduleLater   uint64 // have failed and will be replaced
+	RescheduleNow     uint64 // failed, and replaced now
+	RescheduleLater   uint64 // failed, and replaced after a delay
 }
 
-// Disturbs reports whether the plan begins or ends any instance.
+// Disturbs reports whether the plan starts or stops any allocation.
 func (u DesiredUpdates) Disturbs() bool {
 	return u.Stop+u.Place+u.Migrate+u.DestructiveUpdate+u.Canary > 0
 }
 
-// Annotate writes into the difference what it leads to. updates are those of the plan that carries it out, by group.
+// Annotate adds the effect of each change to the diff. updates are the plan's counts by group.
 func (d *JobDiff) Annotate(updates map[string]DesiredUpdates) {
 	for i := range d.TaskGroups {
 		g := &d.TaskGroups[i]
@@ -213,7 +218,8 @@ func annotateObjects(objects []ObjectDiff) {
 	}
 }
 
-// Spec is the job without what the servers write into it. It shares the rest with the job: do not modify it.
+// Spec returns the job without the fields that the servers write. It is a shallow copy: do not
+// modify it.
 func (j *Job) Spec() *Job {
 	spec := *j
 	value := reflect.ValueOf(&spec).Elem()

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// formatDiff is a difference as a person could write it down.
+// formatDiff renders a diff as readable text.
 func formatDiff(d *JobDiff) string {
 	var b strings.Builder
 	line := func(depth int, kind, what string, annotations []string) {
@@ -64,7 +64,7 @@ func formatDiff(d *JobDiff) string {
 	return b.String()
 }
 
-// diffScenarios are pairs of jobs and what differs. A "plan" in the title asks for annotations.
+// diffScenarios are pairs of jobs with their diff. "plan" in the title enables annotations.
 var diffScenarios = []struct{ title, was, is, want string }{
 	{"the same job", `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "docker"}]}]}`, `{"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "docker"}]}]}`, `
   job web
@@ -197,7 +197,7 @@ func TestDiffScenarios(t *testing.T) {
 	}
 }
 
-// fill makes a value in which every field says something.
+// fill sets every field of a value to something non-zero.
 func fill(v reflect.Value, depth int) {
 	switch {
 	case v.Type() == durationType:
@@ -239,7 +239,8 @@ func filledJob() *Job {
 	return &j
 }
 
-// eachLeaf calls visit for every field of the noun and of those in it that is a value itself, or a list or map of such.
+// eachLeaf calls visit for every scalar field, or list or map of scalars, in the struct and its
+// nested structs.
 func eachLeaf(v reflect.Value, at string, visit func(at string, block reflect.Type, f Field, v reflect.Value)) {
 	for v.Kind() == reflect.Pointer {
 		v = v.Elem()
@@ -264,7 +265,7 @@ func eachLeaf(v reflect.Value, at string, visit func(at string, block reflect.Ty
 	}
 }
 
-// mutate gives a value another value of its type.
+// mutate changes a value to another of its type.
 func mutate(v reflect.Value) {
 	switch {
 	case v.Kind() == reflect.Pointer:
@@ -295,7 +296,7 @@ func mutate(v reflect.Value) {
 	}
 }
 
-// changes lists the fields that changed, and what is there on one side alone.
+// changes returns the changed fields, and the objects that exist on only one side.
 func changes(d *JobDiff) (fields []FieldDiff, sides []string) {
 	var objects func([]ObjectDiff)
 	add := func(list []FieldDiff) {
@@ -338,7 +339,7 @@ func changes(d *JobDiff) (fields []FieldDiff, sides []string) {
 	return fields, sides
 }
 
-// TestEveryFieldIsCompared changes each field of each noun of the language: it appears in the difference, once.
+// Changing any field of any job struct must show in the diff exactly once.
 func TestEveryFieldIsCompared(t *testing.T) {
 	was := filledJob()
 	if d := Diff(was, filledJob(), true); d.Type != DiffNone {
@@ -359,7 +360,7 @@ func TestEveryFieldIsCompared(t *testing.T) {
 			if len(fields)+len(sides) > 0 {
 				t.Errorf("%s: %v, %v", path, fields, sides)
 			}
-		case len(sides) > 0: // another noun, not another field of it
+		case len(sides) > 0: // the change replaced a whole object
 			if key := Label(block); len(sides) != 2 || len(fields) > 0 || f.Name != "Name" && (key == nil || key.Name != f.Name) {
 				t.Errorf("%s: %v, %v", path, fields, sides)
 			}
@@ -372,7 +373,7 @@ func TestEveryFieldIsCompared(t *testing.T) {
 	}
 }
 
-// drawJob draws one of few jobs, so that two of them have much in common.
+// drawJob generates one of a few jobs, so that any two have much in common.
 func drawJob(t *rapid.T) *Job {
 	pick := func(name string, values ...string) string { return rapid.SampledFrom(values).Draw(t, name) }
 	config := pick("config", `{}`, `{"a": 1}`, `{"a": "1"}`, `{"a": [1, 2]}`, `{"a": [1, 3, 2]}`, `{"a": [[], {}]}`, `{"a": [{}, []]}`, `{"a": {"b": [null]}}`, `{"a": {"b": []}}`, `{"a": [null, 1]}`)
@@ -389,7 +390,7 @@ func drawJob(t *rapid.T) *Job {
 	return job
 }
 
-// TestDiffAgreesWithSpec: nothing differs exactly if the jobs ask for the same, whichever is the older one.
+// The diff is empty exactly if both jobs have the same Spec, in either direction.
 func TestDiffAgreesWithSpec(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := drawJob(t), drawJob(t)
@@ -443,7 +444,7 @@ func TestDiffOfLongListsIsLinear(t *testing.T) {
 	}
 }
 
-// FuzzDiff compares two jobs that came as JSON: any two, and each with what is like it but for its state.
+// FuzzDiff compares any two jobs from JSON, and each with a copy that differs only in state fields.
 func FuzzDiff(f *testing.F) {
 	for _, s := range diffScenarios {
 		f.Add([]byte(s.was), []byte(s.is))
@@ -491,7 +492,7 @@ func FuzzDiff(f *testing.F) {
 	})
 }
 
-// specJSON is what a job asks for, as JSON, but for its ID: Diff compares jobs of one ID.
+// specJSON returns a job's Spec as JSON without its ID, because Diff assumes equal IDs.
 func specJSON(t *testing.T, job *Job) string {
 	t.Helper()
 	spec := job.Spec()

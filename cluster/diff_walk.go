@@ -1,3 +1,5 @@
+// This file compares job structs by reflection, for Diff.
+
 package cluster
 
 import (
@@ -10,14 +12,14 @@ import (
 	"time"
 )
 
-// differ compares nouns by their types. A reflect.Value that is not valid stands for what is not there.
+// differ compares structs by reflection. An invalid reflect.Value stands for an absent value.
 type differ struct{ contextual bool }
 
-// structDiff is what differs in a noun, whatever it is.
+// structDiff is the difference in a struct of any type.
 type structDiff struct {
 	ObjectDiff
-	parts    []structDiff // the groups of a job, the tasks of a group
-	replaces bool         // the change takes new instances
+	parts    []structDiff // a job's groups, or a group's tasks
+	replaces bool         // the change requires new allocations
 }
 
 var (
@@ -25,7 +27,8 @@ var (
 	taskList  = reflect.TypeFor[[]Task]()
 )
 
-// diffStruct compares two values of a noun. replaces says that any difference takes new instances.
+// diffStruct compares two values of a struct. If replaces is set, any difference requires new
+// allocations.
 func (d differ) diffStruct(name string, was, is reflect.Value, replaces bool) structDiff {
 	n := structDiff{ObjectDiff: ObjectDiff{Name: name, Type: DiffNone}}
 	if !was.IsValid() && !is.IsValid() {
@@ -61,7 +64,7 @@ func (n *structDiff) changed() bool {
 		slices.ContainsFunc(n.parts, func(part structDiff) bool { return part.Type != DiffNone })
 }
 
-// fieldOf is a field of a noun, or what it points to.
+// fieldOf returns a field of a struct, dereferenced if it is a pointer.
 func fieldOf(block reflect.Value, f Field) reflect.Value {
 	if !block.IsValid() {
 		return block
@@ -72,7 +75,7 @@ func fieldOf(block reflect.Value, f Field) reflect.Value {
 	return block.Field(f.Index).Elem()
 }
 
-// field compares one field of a noun.
+// field compares one field of a struct.
 func (n *structDiff) field(d differ, f Field, was, is reflect.Value, replaces bool) {
 	inner := f.Type
 	for inner.Kind() == reflect.Pointer || inner.Kind() == reflect.Slice || inner.Kind() == reflect.Map {
@@ -88,7 +91,7 @@ func (n *structDiff) field(d differ, f Field, was, is reflect.Value, replaces bo
 	}
 }
 
-// add takes in what was found of a field.
+// add records the diffs of a field.
 func (n *structDiff) add(found []FieldDiff, replaces bool) {
 	for _, f := range found {
 		f.replaces = replaces && f.Type != DiffNone
@@ -97,7 +100,7 @@ func (n *structDiff) add(found []FieldDiff, replaces bool) {
 	}
 }
 
-// object takes in what differs in a noun that is a part of this one.
+// object records the diff of a nested struct.
 func (n *structDiff) object(part structDiff, replaces bool) {
 	if part.Type != DiffNone {
 		n.Objects = append(n.Objects, part.ObjectDiff)
@@ -105,7 +108,7 @@ func (n *structDiff) object(part structDiff, replaces bool) {
 	}
 }
 
-// diffStructs compares a list of nouns, or nouns by their labels.
+// diffStructs compares two slices or maps of structs.
 func (n *structDiff) diffStructs(d differ, f Field, was, is reflect.Value, replaces bool) {
 	before, after := listElements(was), listElements(is)
 	pairs := matchElements(before, after)
@@ -136,14 +139,14 @@ func (n *structDiff) diffStructs(d differ, f Field, was, is reflect.Value, repla
 	}
 }
 
-// name lets a part of a list say which one it is.
+// name adds the key field as context, to identify the list element.
 func (n *structDiff) name(field, key string) {
 	if !slices.ContainsFunc(n.Fields, func(f FieldDiff) bool { return f.Name == field }) {
 		n.Fields = slices.Insert(n.Fields, 0, FieldDiff{Type: DiffNone, Name: field, Old: key, New: key})
 	}
 }
 
-// order notes that what is in both lists stands in another order now.
+// order records a diff if the elements common to both lists were reordered.
 func (n *structDiff) order(f Field, before []listElement, pairs []indexPair, replaces bool) {
 	var now []int
 	for _, p := range pairs {
@@ -166,7 +169,7 @@ func (n *structDiff) order(f Field, before []listElement, pairs []indexPair, rep
 	n.add([]FieldDiff{{Type: DiffEdited, Name: f.Name, Old: text(slices.Sorted(slices.Values(now))), New: text(now)}}, replaces)
 }
 
-// singular is what one noun of a list is called: "Constraint" of Constraints.
+// singular returns the name of one element of a list: "Constraint" for Constraints.
 func singular(name string) string {
 	if stem, plural := strings.CutSuffix(name, "ies"); plural {
 		return stem + "y"
@@ -177,15 +180,16 @@ func singular(name string) string {
 	return strings.TrimSuffix(name, "s")
 }
 
-// listElement is a noun in a list or a map.
+// listElement is a struct in a slice or map.
 type listElement struct {
 	value   reflect.Value
-	keyed   string // the field that tells it from the others, "" if it has none
-	key     string // … and its value
-	content string // equal for equal nouns
+	keyed   string // the name of its key field, if any
+	key     string // the value of that field
+	content string // equal for equal structs
 }
 
-// listElements are the nouns of a list, or of a map by its keys. A noun's key is its label, else its name.
+// listElements returns the structs of a slice, or of a map in key order. An element's key is its
+// label, or else its name.
 func listElements(list reflect.Value) []listElement {
 	var all []listElement
 	add := func(value reflect.Value) {
@@ -195,7 +199,7 @@ func listElements(list reflect.Value) []listElement {
 				e.keyed, e.key = f.Name, value.Field(f.Index).String()
 			}
 		}
-		text, _ := json.Marshal(value.Interface()) // what cannot be written has no equal
+		text, _ := json.Marshal(value.Interface()) // on error the content is just the key
 		e.content = e.key + "\x00" + string(text)
 		all = append(all, e)
 	}
@@ -215,7 +219,7 @@ func listElements(list reflect.Value) []listElement {
 	return all
 }
 
-// sortedKeys are the keys of maps, in order.
+// sortedKeys returns the sorted union of the maps' keys.
 func sortedKeys(tables ...reflect.Value) []reflect.Value {
 	seen := map[string]bool{}
 	var keys []reflect.Value
@@ -234,11 +238,12 @@ func sortedKeys(tables ...reflect.Value) []reflect.Value {
 	return keys
 }
 
-// indexPair is the place of one noun in two lists, -1 in one where it is not.
+// indexPair holds an element's index in the old and the new list, or -1 where it is absent.
 type indexPair struct{ was, is int }
 
-// matchElements finds for each noun of a list what it was before: the same, else the one with the same key, else, for those without a
-// key, the only one or the one that most of it is alike with. The result has the order of the new list, and then what is gone.
+// matchElements pairs each new element with an old one: an identical one, else one with the same
+// key, else, for elements without a key, the only or the most similar one. The result is in the
+// order of the new list, followed by the deleted elements.
 func matchElements(before, after []listElement) []indexPair {
 	was := make([]int, len(after)) // index in before, -1 for none
 	for i := range was {
@@ -279,10 +284,11 @@ func matchElements(before, after []listElement) []indexPair {
 	return pairs
 }
 
-// maxSimilarityCandidates bounds how many nouns without a key are compared each with each.
+// maxSimilarityCandidates limits the pairwise comparison of elements without a key.
 const maxSimilarityCandidates = 50
 
-// matchSimilar pairs nouns without a key if more than half of what either says is the same, or if there are no others.
+// matchSimilar pairs elements without a key if more than half of their set fields are equal, or if
+// each list has only one element.
 func matchSimilar(before, after []listElement, was []int, taken []bool) {
 	var old []int
 	for i := range before {
@@ -316,7 +322,7 @@ func matchSimilar(before, after []listElement, was []int, taken []bool) {
 	}
 }
 
-// similarity is the part of the fields with a value in either noun that are the same in both.
+// similarity returns the fraction of the fields set in either struct that are equal in both.
 func similarity(a, b reflect.Value) float64 {
 	set, same := 0, 0
 	for i := range a.NumField() {
@@ -331,7 +337,8 @@ func similarity(a, b reflect.Value) float64 {
 	return float64(same) / float64(max(1, set))
 }
 
-// diffValues compares what is no noun: a value, or a list or map of them. An empty text, list or map is none.
+// diffValues compares a scalar field, or a list or map of scalars. An empty string, list or map
+// counts as absent.
 func diffValues(f Field, was, is reflect.Value) []FieldDiff {
 	var found []FieldDiff
 	if hasLength(f.Type.Kind()) {
@@ -345,7 +352,7 @@ func hasLength(k reflect.Kind) bool {
 	return k == reflect.String || k == reflect.Slice || k == reflect.Map
 }
 
-// nonEmpty is the value, or none if it is empty.
+// nonEmpty returns the value, or an invalid one if it is empty.
 func nonEmpty(value reflect.Value) reflect.Value {
 	if value.IsValid() && value.Len() == 0 {
 		return reflect.Value{}
@@ -353,8 +360,8 @@ func nonEmpty(value reflect.Value) reflect.Value {
 	return value
 }
 
-// diffValue compares two values and what is in them, and lists what there is. Within free-form values an empty list is
-// something else than none.
+// diffValue compares two values recursively and appends the results. In free-form values, an empty
+// list differs from an absent one.
 func diffValue(found *[]FieldDiff, name string, was, is reflect.Value) {
 	was, is = unwrapInterface(was), unwrapInterface(is)
 	a, b := diffKind(was), diffKind(is)
@@ -376,7 +383,7 @@ func diffValue(found *[]FieldDiff, name string, was, is reflect.Value) {
 	}
 }
 
-// unwrapInterface is the value in an interface; null stays what it is.
+// unwrapInterface returns the value in a non-nil interface, or else the value itself.
 func unwrapInterface(value reflect.Value) reflect.Value {
 	if value.IsValid() && value.Kind() == reflect.Interface && !value.IsNil() {
 		return value.Elem()
@@ -384,7 +391,7 @@ func unwrapInterface(value reflect.Value) reflect.Value {
 	return value
 }
 
-// diffKind is how a value is compared: as a map, as a list or (reflect.String) as a text.
+// diffKind returns how a value is compared: as a map, a slice or a string.
 func diffKind(value reflect.Value) reflect.Kind {
 	switch {
 	case !value.IsValid():
@@ -397,7 +404,7 @@ func diffKind(value reflect.Value) reflect.Kind {
 	return reflect.String
 }
 
-// isEmptyCollection reports whether a value is a list or map of nothing.
+// isEmptyCollection reports whether a value is an empty list or map.
 func isEmptyCollection(value reflect.Value) bool {
 	kind := diffKind(value)
 	return (kind == reflect.Map || kind == reflect.Slice) && value.Len() == 0
@@ -410,7 +417,7 @@ func mapEntry(table, key reflect.Value) reflect.Value {
 	return table.MapIndex(key)
 }
 
-// diffLists compares what is between the same beginning and the same end one by one.
+// diffLists compares two lists element by element, after aligning their common prefix and suffix.
 func diffLists(found *[]FieldDiff, name string, was, is reflect.Value) {
 	before, after := encodeElements(was), encodeElements(is)
 	first := 0
@@ -438,7 +445,7 @@ func diffLists(found *[]FieldDiff, name string, was, is reflect.Value) {
 
 func indexedName(name string, i int) string { return name + "[" + strconv.Itoa(i) + "]" }
 
-// encodeElements are the values of a list as texts that are equal for equal ones.
+// encodeElements returns the JSON of each element of a list.
 func encodeElements(list reflect.Value) []string {
 	if !list.IsValid() {
 		return nil
@@ -450,7 +457,7 @@ func encodeElements(list reflect.Value) []string {
 	return texts
 }
 
-// jsonString is the JSON of a value.
+// jsonString returns the JSON of a value.
 func jsonString(value reflect.Value) string {
 	text, err := json.Marshal(value.Interface())
 	if err != nil {
@@ -459,7 +466,7 @@ func jsonString(value reflect.Value) string {
 	return string(text)
 }
 
-// diffScalar compares two values in which there is nothing more.
+// diffScalar compares two scalar values.
 func diffScalar(name string, was, is reflect.Value) FieldDiff {
 	f := FieldDiff{Name: name, Type: DiffEdited, Old: displayValue(was), New: displayValue(is)}
 	switch {
@@ -475,7 +482,7 @@ func diffScalar(name string, was, is reflect.Value) FieldDiff {
 	return f
 }
 
-// displayValue is a value as people write it.
+// displayValue formats a value for display.
 func displayValue(value reflect.Value) string {
 	if !value.IsValid() {
 		return ""

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// The ways to choose between an instance that is back and the one that replaced it meanwhile.
+// Strategies for choosing between a reconnected allocation and its replacement.
 const (
 	ReconcileBestScore       = "best_score"       // the one on the better node
-	ReconcileKeepOriginal    = "keep_original"    // the one that is back
-	ReconcileKeepReplacement = "keep_replacement" // the other
+	ReconcileKeepOriginal    = "keep_original"    // the reconnected allocation
+	ReconcileKeepReplacement = "keep_replacement" // the replacement
 	ReconcileLongestRunning  = "longest_running"  // the one whose tasks have run longer without a restart
 )
 
@@ -30,11 +30,12 @@ type DisconnectStrategy struct {
 	Reconcile string `hcl:"reconcile" enum:"best_score keep_original keep_replacement longest_running" default:"best_score"`
 }
 
-// DefaultDisconnect is the strategy that a description is decoded over.
+// DefaultDisconnect returns the defaults of a disconnect block.
 func DefaultDisconnect() DisconnectStrategy { return defaults[DisconnectStrategy]() }
 
-// legacyDisconnect is what the older spellings of the disconnect block ask for, nil if that is nothing. They may be what the
-// block may not: what is negative says nothing, and of both times the one counts that lets no second instance begin.
+// legacyDisconnect converts the older settings to a disconnect block, or returns nil if none is
+// set. They allow values that the block does not: negative durations are ignored, and if both
+// durations are set, the one that prevents a second copy wins.
 func (g *TaskGroup) legacyDisconnect(everyNode bool) *DisconnectStrategy {
 	d := DefaultDisconnect()
 	d.LostAfter, d.Replace = max(g.MaxClientDisconnect, 0), !g.PreventRescheduleOnLost
@@ -47,28 +48,30 @@ func (g *TaskGroup) legacyDisconnect(everyNode bool) *DisconnectStrategy {
 	return &d
 }
 
-// WaitsForNode reports whether an instance of the group is unknown, and not yet lost, while its node cannot be reached.
+// WaitsForNode reports whether the group's allocations become unknown, rather than lost, while
+// their node is unreachable.
 func (g *TaskGroup) WaitsForNode() bool {
 	d := g.Disconnect
 	return d != nil && (d.LostAfter > 0 || d.StopOnClientAfter > 0 || !d.Replace)
 }
 
-// Unique reports whether there must never be a second instance in place of one that is unknown or lost.
+// Unique reports whether an unknown or lost allocation of the group must never be replaced.
 func (g *TaskGroup) Unique() bool { return g.Disconnect != nil && !g.Disconnect.Replace }
 
-// Tied reports whether the allocation is unknown for the sake of its data alone: that is on its node, which does not answer, and nowhere else.
+// Tied reports whether the allocation is unknown only because its volume exists solely on its
+// unreachable node.
 func (a *Allocation) Tied() bool {
 	group := a.Group()
 	return a.ClientStatus == ClientUnknown && group != nil && !group.WaitsForNode()
 }
 
-// Alive reports whether the leader believes that the node is there: it is neither down nor disconnected.
+// Alive reports whether the leader considers the node neither down nor disconnected.
 func (n *Node) Alive() bool {
 	return n.Status != NodeStatusDown && n.Status != NodeStatusDisconnected
 }
 
-// AbsentStatus is the status of a node that is not alive and has these allocations: disconnected while one of them is
-// waited for, else down.
+// AbsentStatus returns the status of an unreachable node with these allocations: disconnected if
+// any of them waits for the node, otherwise down.
 func AbsentStatus(allocs iter.Seq[*Allocation]) string {
 	for a := range allocs {
 		if group := a.Group(); a.Occupies() && !a.ServerTerminal() && group != nil && group.WaitsForNode() {

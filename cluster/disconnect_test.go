@@ -53,7 +53,8 @@ func TestDisconnectBlock(t *testing.T) {
 	}
 }
 
-// A job file keeps the older spellings as they are; the server makes a block of them, if its kind of job may have it.
+// A draft keeps the older settings. The server converts them to a block, as far as the job type
+// allows.
 func TestLegacyDisconnectSettings(t *testing.T) {
 	raw := []byte(`{"ID": "j", "Type": "system", "TaskGroups": [{"Name": "g", "StopAfterClientDisconnect": 60000000000, "MaxClientDisconnect": 5}]}`)
 	draft, err := DecodeDraft(raw)
@@ -101,7 +102,7 @@ func TestAbsentStatus(t *testing.T) {
 	}
 }
 
-// named is the JSON of a group with a name.
+// named adds a name to the JSON of a group.
 func named(group string) string {
 	if group == "{}" {
 		return `{"Name": "g"}`

@@ -1,3 +1,5 @@
+// This file creates the child jobs of periodic and parameterized jobs.
+
 package cluster
 
 import (
@@ -16,38 +18,41 @@ const (
 )
 
 const (
-	// MaxPayload is how many bytes a launch of a parameterized job may bring.
+	// MaxPayload limits the payload of a dispatch, in bytes.
 	MaxPayload = 16 << 10
-	// maxDispatchName bounds the prefix and the token of a launch.
+	// maxDispatchName limits the ID prefix and the idempotency token of a dispatch.
 	maxDispatchName = 128
 )
 
 // IsPeriodic reports whether the job has a schedule.
 func (j *Job) IsPeriodic() bool { return j.Periodic != nil }
 
-// IsParameterized reports whether the job is launched by "job dispatch". A launch of one keeps the block, but is none.
+// IsParameterized reports whether the job is a template for "job dispatch". A dispatched child
+// keeps the block but is not parameterized.
 func (j *Job) IsParameterized() bool { return j.ParameterizedJob != nil && !j.Dispatched }
 
-// IsTemplate reports whether the job runs nothing itself but is launched, by the clock or by hand, as jobs of its own.
-// It has no evaluation and no allocation. Stopping it leaves its launches alone, and it is forgotten after them.
+// IsTemplate reports whether the job is periodic or parameterized. Such a job only launches child
+// jobs, and has no evaluations or allocations. Stopping it does not stop its children, and it is
+// garbage collected after them.
 func (j *Job) IsTemplate() bool { return j.IsPeriodic() || j.IsParameterized() }
 
-// ByClock reports whether the clock launches the job. One that is also parameterized is not: its launches are.
+// ByClock reports whether the job is currently launched on a schedule. A job that is also
+// parameterized is not, but its dispatched children are.
 func (j *Job) ByClock() bool {
 	return j.IsPeriodic() && j.Periodic.Enabled && !j.Stop && !j.IsParameterized()
 }
 
-// periodicSuffix stands in the ID of a launch by the clock between that of its parent and the time.
+// periodicSuffix separates the parent's ID from the launch time in a periodic child's ID.
 const periodicSuffix = "/periodic-"
 
-// PeriodicLaunch is the job that a slot of the job's schedule (in unix seconds) is launched as.
+// PeriodicLaunch returns the child job for a scheduled time, in unix seconds.
 func (j *Job) PeriodicLaunch(slot int64) *Job {
 	launch := j.newChild(fmt.Sprintf("%s%s%d", j.ID, periodicSuffix, slot))
 	launch.Periodic = nil
 	return launch
 }
 
-// newChild is the job as a job of its own.
+// newChild returns a shallow copy of the job as a child with the given ID.
 func (j *Job) newChild(id string) *Job {
 	launch := *j
 	launch.ID, launch.Name, launch.ParentID = id, id, j.ID
@@ -55,16 +60,16 @@ func (j *Job) newChild(id string) *Job {
 	return &launch
 }
 
-// Dispatch is what somebody who launches a parameterized job brings.
+// Dispatch holds the parameters for dispatching a parameterized job.
 type Dispatch struct {
 	Payload  []byte
 	Meta     map[string]string
-	Prefix   string // of the launch's name after "dispatch-"; "" for none
-	Token    string // a launch with the same token is the same launch; "": each is another
-	Priority int    // 1..100; 0 is the job's
+	Prefix   string // inserted after "dispatch-" in the child's ID; optional
+	Token    string // idempotency token: dispatches with the same token create one child; optional
+	Priority int    // 1..100; 0 keeps the job's priority
 }
 
-// DispatchLaunch is the job that a dispatch is launched as. The random number goes into its ID.
+// DispatchLaunch returns the child job for a dispatch. random becomes part of its ID.
 func (j *Job) DispatchLaunch(d Dispatch, now time.Time, random uint32) (*Job, error) {
 	if err := j.checkDispatch(d); err != nil {
 		return nil, err
@@ -88,7 +93,7 @@ func (j *Job) DispatchLaunch(d Dispatch, now time.Time, random uint32) (*Job, er
 	return launch, nil
 }
 
-// checkDispatch refuses what the job may not be launched with.
+// checkDispatch validates a dispatch against the job's parameterized block.
 func (j *Job) checkDispatch(d Dispatch) error {
 	refuse := func(format string, args ...any) error {
 		return Errorf(CodeRejected, "dispatch job %s: "+format, append([]any{quote(j.ID)}, args...)...)
@@ -131,8 +136,8 @@ func (j *Job) checkDispatch(d Dispatch) error {
 	return nil
 }
 
-// KeepLaunch gives a job that is registered what the servers know of it as a launch, which a user may not say: that of the
-// job that it replaces, nil for none.
+// KeepLaunch copies the child job fields, which users may not set, from the stored version of the
+// job. old is nil for a new job.
 func (j *Job) KeepLaunch(old *Job) {
 	if old == nil {
 		old = new(Job)

@@ -1,10 +1,10 @@
 package cluster
 
-// Inherits reports whether instances of the group begin with what the one before left in their directory: the folder alloc/data and the local
-// folders of its tasks. From another node that comes with Migrate alone.
+// Inherits reports whether an allocation starts with the previous one's ephemeral disk: alloc/data
+// and the tasks' local directories. The data is copied from another node only if Migrate is set.
 func (d EphemeralDisk) Inherits() bool { return d.Sticky || d.Migrate }
 
-// Began reports whether a task of the allocation was started, as far as its node has said.
+// Began reports whether the node has reported that any task of the allocation started.
 func (a *Allocation) Began() bool {
 	for i := range a.TaskStates {
 		if a.TaskStates[i].StartedAt != 0 {
@@ -14,21 +14,22 @@ func (a *Allocation) Began() bool {
 	return false
 }
 
-// Forebear is an instance in the line that leads to another one, as the servers see it.
+// Forebear is a previous allocation in the replacement chain of another, as the servers see it.
 type Forebear struct {
 	ID       ID
 	NodeID   ID
 	NodeName string
-	Began    bool // else it may have been replaced before it had anything
-	Ended    bool // nothing of it runs any more
-	Lost     bool // its node cannot be asked
+	Began    bool // if false, it may have been replaced before it had any data
+	Ended    bool // none of its tasks is running
+	Lost     bool // its node is unreachable
 }
 
-// maxPreviousAllocs bounds how far back a line is looked at. Those that never began are as many as updates came while nothing could start.
+// maxPreviousAllocs limits how far back a chain is followed. Each update while nothing can start
+// adds an allocation that never started.
 const maxPreviousAllocs = 20
 
-// Forebears are the instances that the allocation replaces, the nearest first, up to the first that began. alloc and node find what is known, and
-// return nil for what is not.
+// Forebears returns the allocations that a replaces, newest first, up to the first one that
+// started. alloc and node look up by ID, and return nil if the object does not exist.
 func Forebears(a *Allocation, alloc func(ID) *Allocation, node func(ID) *Node) []Forebear {
 	var line []Forebear
 	for len(line) < maxPreviousAllocs {

@@ -6,29 +6,31 @@ import (
 	"net/http"
 )
 
-// Code is the class of an error, the same in the process that raised it, on the wire and in the client.
+// Code is the class of an error. It is preserved from the originating process through HTTP to the
+// client.
 type Code string
 
-// The codes. An error without a code is CodeInternal.
+// Error codes. An error without a code is CodeInternal.
 const (
-	CodeInternal    Code = ""            // a fault of ours or of the machine
+	CodeInternal    Code = ""            // a bug or a host failure
 	CodeInvalid     Code = "invalid"     // the input is wrong; retrying does not help
-	CodeRejected    Code = "rejected"    // well-formed, but a rule of the cluster refuses it
-	CodeNotFound    Code = "not_found"   // the thing named does not exist
-	CodeForbidden   Code = "forbidden"   // the caller may not
-	CodeConflict    Code = "conflict"    // somebody else changed it first
-	CodeUnavailable Code = "unavailable" // no leader, no path to a node: try again
+	CodeRejected    Code = "rejected"    // well-formed, but refused by a cluster rule
+	CodeNotFound    Code = "not_found"   // the named object does not exist
+	CodeForbidden   Code = "forbidden"   // the caller lacks permission
+	CodeConflict    Code = "conflict"    // a concurrent change came first
+	CodeUnavailable Code = "unavailable" // no leader, or no route to a node: retry
 	CodeTooLarge    Code = "too_large"   // over a stated limit
-	CodeMethod      Code = "method"      // the route exists, not for this method
+	CodeMethod      Code = "method"      // the route exists, but not for this method
 )
 
-// HeaderError is the header of an answer that carries an error's Code, where the status alone would not give it back.
+// HeaderError is the response header that carries an error's Code where the HTTP status alone is
+// ambiguous.
 const HeaderError = "X-Cluster-Error"
 
-// HeaderRequestID is the header of a request that names what it wants done, so that sending it again does no harm.
+// HeaderRequestID is the request header with an idempotency key, which makes retries safe.
 const HeaderRequestID = "X-Request-Id"
 
-// Status is the HTTP status that answers an error of the class.
+// Status returns the HTTP status for errors of this class.
 func (c Code) Status() int {
 	switch c {
 	case CodeInvalid:
@@ -42,26 +44,26 @@ func (c Code) Status() int {
 	case CodeTooLarge:
 		return http.StatusRequestEntityTooLarge
 	}
-	return http.StatusInternalServerError // as existing clients know it for refused jobs, conflicts and a missing leader
+	return http.StatusInternalServerError // Nomad clients expect this for refused jobs, conflicts and a missing leader
 }
 
-// Error is an error with a class. Its text is complete: callers print it as it is.
+// Error is an error with a Code. Its message is complete, and callers print it unchanged.
 type Error struct {
 	Code Code
 	err  error
 }
 
-// Errorf makes an error of the given class. The format may wrap a cause with %w.
+// Errorf returns an error of the given class. The format can wrap a cause with %w.
 func Errorf(code Code, format string, args ...any) error {
 	return &Error{Code: code, err: fmt.Errorf(format, args...)}
 }
 
 func (e *Error) Error() string { return e.err.Error() }
 
-// Unwrap is the cause, nil if there is none.
+// Unwrap returns the cause, or nil.
 func (e *Error) Unwrap() error { return errors.Unwrap(e.err) }
 
-// CodeOf is the class of the outermost classified error in the chain; CodeInternal for any other error.
+// CodeOf returns the code of the outermost Error in the chain, or CodeInternal if there is none.
 func CodeOf(err error) Code {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code

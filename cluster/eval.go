@@ -2,16 +2,16 @@ package cluster
 
 import "time"
 
-// The states of an evaluation.
+// Evaluation statuses.
 const (
-	EvalPending  = "pending"  // to be planned, not before WaitUntil
-	EvalBlocked  = "blocked"  // planned, but something could not be placed; waits for room
+	EvalPending  = "pending"  // to be scheduled, not before WaitUntil
+	EvalBlocked  = "blocked"  // scheduled, but waiting for capacity to place the rest
 	EvalComplete = "complete" // done
-	EvalFailed   = "failed"   // could not be planned
-	EvalCanceled = "canceled" // made pointless by a newer one
+	EvalFailed   = "failed"   // scheduling failed
+	EvalCanceled = "canceled" // superseded by a newer evaluation
 )
 
-// What made an evaluation.
+// Evaluation triggers.
 const (
 	TriggerJobRegister       = "job-register"
 	TriggerJobDeregister     = "job-deregister"
@@ -21,41 +21,44 @@ const (
 	TriggerDeploymentWatcher = "deployment-watcher"
 	TriggerAllocFailure      = "alloc-failure"
 	TriggerQueuedAllocs      = "queued-allocs"
-	TriggerMaxDisconnect     = "max-disconnect-timeout" // a node that was waited for is not back
-	TriggerReconnect         = "reconnect"              // it is
-	TriggerPeriodicJob       = "periodic-job"           // a launch by the clock
+	TriggerMaxDisconnect     = "max-disconnect-timeout" // a disconnected node did not return in time
+	TriggerReconnect         = "reconnect"              // a disconnected node returned
+	TriggerPeriodicJob       = "periodic-job"           // a periodic launch
 	TriggerJobScaling        = "job-scaling"
-	TriggerRebalance         = "rebalance" // somebody wants instances spread more evenly; NodeModifyIndex is the state's index then
+	// a user requested a rebalance; NodeModifyIndex is the state index at that time
+	TriggerRebalance = "rebalance"
 )
 
-// Evaluation is a piece of planning to be done for one job, and afterwards the record of what came of it.
+// Evaluation is a request to schedule one job, and afterwards the record of the result.
 type Evaluation struct {
 	ID                ID
-	Namespace         string                 `json:",omitzero"`
-	Priority          int                    `json:",omitzero"`
-	Type              string                 `json:",omitzero"` // the job's
-	TriggeredBy       string                 `json:",omitzero"`
-	JobID             string                 `json:",omitzero"`
-	JobModifyIndex    uint64                 `json:",omitzero"`
-	NodeID            ID                     `json:",omitzero"`
-	NodeModifyIndex   uint64                 `json:",omitzero"`
-	DeploymentID      ID                     `json:",omitzero"`
-	Status            string                 `json:",omitzero"`
-	StatusDescription string                 `json:",omitzero"`
-	WaitUntil         int64                  `json:"-"` // unix nanoseconds; 0: at once. On the wire a time, see MarshalJSON
-	NextEval          ID                     `json:",omitzero"`
-	PreviousEval      ID                     `json:",omitzero"`
-	BlockedEval       ID                     `json:",omitzero"` // the blocked evaluation that waits to place what this one could not
+	Namespace         string `json:",omitzero"`
+	Priority          int    `json:",omitzero"`
+	Type              string `json:",omitzero"` // the job's type
+	TriggeredBy       string `json:",omitzero"`
+	JobID             string `json:",omitzero"`
+	JobModifyIndex    uint64 `json:",omitzero"`
+	NodeID            ID     `json:",omitzero"`
+	NodeModifyIndex   uint64 `json:",omitzero"`
+	DeploymentID      ID     `json:",omitzero"`
+	Status            string `json:",omitzero"`
+	StatusDescription string `json:",omitzero"`
+	// unix nanoseconds; 0: immediately. A time in JSON, see MarshalJSON
+	WaitUntil    int64 `json:"-"`
+	NextEval     ID    `json:",omitzero"`
+	PreviousEval ID    `json:",omitzero"`
+	// the blocked evaluation that will place what this one could not
+	BlockedEval       ID                     `json:",omitzero"`
 	FailedTGAllocs    map[string]AllocMetric `json:",omitempty"`
 	QueuedAllocations map[string]int         `json:",omitempty"`
-	SnapshotIndex     uint64                 `json:",omitzero"` // the state that it was planned on
+	SnapshotIndex     uint64                 `json:",omitzero"` // index of the state that it was scheduled on
 	CreateIndex       uint64                 `json:",omitzero"`
 	ModifyIndex       uint64                 `json:",omitzero"`
 	CreateTime        int64                  `json:",omitzero"`
 	ModifyTime        int64                  `json:",omitzero"`
 }
 
-// NewEval is an evaluation of the job that is to be planned at once; trigger is what made it necessary.
+// NewEval returns a pending evaluation of the job with the given trigger.
 func (j *Job) NewEval(id ID, trigger string, now time.Time) Evaluation {
 	return Evaluation{
 		ID: id, Namespace: j.Namespace, Priority: j.Priority, Type: j.Type, TriggeredBy: trigger, JobID: j.ID,
@@ -63,10 +66,11 @@ func (j *Job) NewEval(id ID, trigger string, now time.Time) Evaluation {
 	}
 }
 
-// Done reports whether nothing more will come of the evaluation.
+// Done reports whether the evaluation is neither pending nor blocked.
 func (e *Evaluation) Done() bool { return e.Status != EvalPending && e.Status != EvalBlocked }
 
-// AllocMetric says why instances of a group could not be placed: how many nodes were looked at and what each lacked.
+// AllocMetric explains a placement failure: how many nodes were evaluated, and why each was
+// rejected.
 type AllocMetric struct {
 	NodesEvaluated     int
 	NodesFiltered      int
@@ -79,9 +83,9 @@ type AllocMetric struct {
 	ClassExhausted     map[string]int
 	DimensionExhausted map[string]int // "cpu", "memory", "disk", `network: reserved port collision http=8080`
 	AllocationTime     int64          // nanoseconds
-	CoalescedFailures  int            // further instances that failed alike
-	Asked              Capacity       `json:",omitzero"` // what an instance asks of a node, where some lacked it
-	Free               Capacity       `json:",omitzero"` // the most that a node had of what it lacked
+	CoalescedFailures  int            // further allocations that failed for the same reasons
+	Asked              Capacity       `json:",omitzero"` // what one allocation requests, in the exhausted dimensions
+	Free               Capacity       `json:",omitzero"` // the most that any node had free in those dimensions
 
-	PortHolders map[string]string `json:",omitempty"` // who has a port that is exhausted, by its dimension
+	PortHolders map[string]string `json:",omitempty"` // the holder of each exhausted port, by dimension
 }

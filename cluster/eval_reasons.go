@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Reasons is the metric of a job of the namespace in the sentences that existing tools print.
+// Reasons formats the placement failure of a job in the namespace as the sentences that Nomad's CLI
+// prints.
 func (m AllocMetric) Reasons(namespace string) []string {
 	var reasons []string
 	add := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
@@ -74,7 +75,8 @@ func DisplayReason(reason string) string {
 	).Replace(reason)
 }
 
-// shortage is how much of a dimension an instance asks for and what there is, "" if the servers did not say.
+// shortage describes the requested and the free amount of a dimension, or returns "" if the servers
+// did not report them.
 func (m AllocMetric) shortage(dimension string) string {
 	requested, free, unit := 0, 0, "MB"
 	switch dimension {
@@ -91,7 +93,7 @@ func (m AllocMetric) shortage(dimension string) string {
 	return fmt.Sprintf(": an allocation needs %d %s, but no node has more than %d %s free", requested, unit, free, unit)
 }
 
-// nodeCount is so many nodes in words.
+// nodeCount formats a number of nodes.
 func nodeCount(n int) string {
 	if n == 1 {
 		return "1 node"

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// EventType is what happened to a task.
+// EventType is the type of a task event.
 type EventType uint8
 
-// The events, in the order of eventNames.
+// Task event types, in the order of eventNames.
 const (
 	EventUnknown EventType = iota
 	EventReceived
@@ -40,7 +40,7 @@ var eventNames = [...]string{"Unknown", "Received", "Task Setup", "Driver", "Dri
 	"Killing", "Killed", "Sibling Task Failed", "Waiting for shutdown delay", "Failed Restoring Task", "Reconnected",
 	"Task hook message", "Ready", "Leader Task Dead", "Main Tasks Dead"}
 
-// String is the name that people and tools know.
+// String returns the name that Nomad uses for the event type.
 func (t EventType) String() string {
 	if int(t) < len(eventNames) {
 		return eventNames[t]
@@ -58,21 +58,22 @@ func ParseEventType(name string) EventType {
 	return EventUnknown
 }
 
-// TaskEvent is one line of a task's diary.
+// TaskEvent is one entry of a task's event history.
 type TaskEvent struct {
 	Time    int64         // unix nanoseconds
-	Details *EventDetails // nil when the type says it all
+	Details *EventDetails // nil if the type needs no details
 	Type    EventType
 }
 
-// EventDetails says more of an event. Zero fields are not shown, but for ExitCode of a Terminated event.
+// EventDetails holds the details of an event. Zero fields are not displayed, except ExitCode of a
+// Terminated event.
 type EventDetails struct {
-	Message    string // the reason in words
+	Message    string // the reason, for display
 	ExitCode   int
 	Signal     int
 	OOMKilled  bool
 	StartDelay time.Duration // until the next start
-	Timeout    time.Duration // of a kill
+	Timeout    time.Duration // the kill timeout
 	FailsTask  bool
 	// Cause classifies a failed start, a wait, a restart by check_restart, or a HEALTHCHECK result
 	// (CauseNone if it passes again). It is empty if the event needs no classification, and in
@@ -87,12 +88,12 @@ const (
 	HealthcheckPasses = "It passes the HEALTHCHECK of its image again"
 )
 
-// Starved reports whether the event is that the kernel killed something in the task for want of memory, and the task itself lives on.
+// Starved reports whether the event is an OOM kill of a process in a task that keeps running.
 func (e *TaskEvent) Starved() bool {
 	return e.Type == EventHookMessage && e.Details != nil && e.Details.OOMKilled
 }
 
-// DisplayMessage is the event in words.
+// DisplayMessage formats the event for display.
 func (e TaskEvent) DisplayMessage() string {
 	var d EventDetails
 	if e.Details != nil {

@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// Units are parts of a node that each belong to one task at a time: cores ("core/3") and devices ("device/nvidia/gpu/T4/GPU-1"), sorted. One that two
-// instances hold, of which the newer waits for the older one's end, is there twice. A value is never modified.
+// Units is a sorted multiset of a node's exclusive resources, which belong to one task at a time:
+// cores ("core/3") and devices ("device/nvidia/gpu/T4/GPU-1"). A unit appears twice while a newer
+// allocation waits for an older one to release it. Values are immutable.
 type Units []string
 
 const coreUnit = "core/"
 
-// UnitsOf are what the grants hold.
+// UnitsOf returns the cores and devices in the grants.
 func UnitsOf(grants []Grant) Units {
 	var units Units
 	for _, g := range grants {
@@ -29,16 +30,16 @@ func UnitsOf(grants []Grant) Units {
 	return units
 }
 
-// Units are what the allocation's tasks hold of their node.
+// Units returns the cores and devices that the allocation's tasks hold.
 func (a *Allocation) Units() Units { return UnitsOf(a.Grants()) }
 
-// Has reports whether somebody holds the unit.
+// Has reports whether the unit is held.
 func (u Units) Has(unit string) bool {
 	_, found := slices.BinarySearch(u, unit)
 	return found
 }
 
-// Plus are both together.
+// Plus returns the sum of both multisets.
 func (u Units) Plus(more Units) Units {
 	if len(more) == 0 {
 		return u
@@ -48,7 +49,7 @@ func (u Units) Plus(more Units) Units {
 	return all
 }
 
-// Minus is what is left when one of each is given back.
+// Minus removes one occurrence of each given unit.
 func (u Units) Minus(less Units) Units {
 	if len(less) == 0 {
 		return u
@@ -62,7 +63,7 @@ func (u Units) Minus(less Units) Units {
 	return rest
 }
 
-// Cores is how many different cores are among them.
+// Cores returns the number of distinct cores.
 func (u Units) Cores() int {
 	n := 0
 	for i, unit := range u {
@@ -73,7 +74,7 @@ func (u Units) Cores() int {
 	return n
 }
 
-// FreeCores are the numbers of the node's cores that nobody holds, in ascending order.
+// FreeCores returns the node's cores that are neither held nor reserved, in ascending order.
 func (n *Node) FreeCores(held Units) []int {
 	var free []int
 	for _, core := range n.NodeResources.Cpu.ReservableCpuCores {
@@ -84,7 +85,7 @@ func (n *Node) FreeCores(held Units) []int {
 	return free
 }
 
-// CoreMHz is what one core of the node counts; 0 if the node does not say how many it has.
+// CoreMHz returns the MHz of one core, or 0 if the node reports no core count.
 func (n *Node) CoreMHz() int {
 	if n.NodeResources.Cpu.TotalCpuCores <= 0 {
 		return 0
@@ -92,10 +93,11 @@ func (n *Node) CoreMHz() int {
 	return n.NodeResources.Cpu.CpuShares / n.NodeResources.Cpu.TotalCpuCores
 }
 
-// AttributeBoards is the attribute in which a node with several NUMA nodes tells the cores of each, such as "0-3;4-7".
+// AttributeBoards is the node attribute that lists the cores of each NUMA node, such as "0-3;4-7",
+// if there are several.
 const AttributeBoards = "numa.cores"
 
-// Boards are the cores of each NUMA node of the machine, all of them where it has one or does not say.
+// Boards returns the cores of each NUMA node. Without NUMA information, all cores form one node.
 func (n *Node) Boards() [][]int {
 	text := n.Attributes[AttributeBoards]
 	if text == "" {
@@ -108,7 +110,8 @@ func (n *Node) Boards() [][]int {
 	return numaNodes
 }
 
-// ParseCoreList reads what CoreList writes, and the kernel; what is no list is empty. A machine has no more than 65536 cores.
+// ParseCoreList parses the format of CoreList and the kernel, up to 65536 cores. It returns nil for
+// invalid input.
 func ParseCoreList(text string) []int {
 	var cores []int
 	for part := range strings.SplitSeq(strings.TrimSpace(text), ",") {
@@ -128,7 +131,7 @@ func ParseCoreList(text string) []int {
 	return cores
 }
 
-// CoreList is numbers of cores in the kernel's form, such as "0-2,7".
+// CoreList formats core numbers as the kernel does, such as "0-2,7".
 func CoreList(cores []int) string {
 	var parts []string
 	for i := 0; i < len(cores); {

@@ -6,31 +6,31 @@ import (
 	"slices"
 )
 
-// Reach is who can reach a port, as far as addresses tell: a firewall may let fewer through.
+// Reach is the exposure of a port, judged by its address alone. A firewall can restrict it further.
 type Reach string
 
-// The kinds of reach; "" is not known.
+// Exposure levels. "" means unknown.
 const (
 	ReachNobody    Reach = "nobody"
 	ReachMachine   Reach = "this machine"
-	ReachCluster   Reach = "the cluster" // the cluster's nodes, and what runs on them
-	ReachLAN       Reach = "the LAN"     // whoever is in a private network with the node
+	ReachCluster   Reach = "the cluster" // the cluster's nodes and their allocations
+	ReachLAN       Reach = "the LAN"     // hosts in a private network with the node
 	ReachEverybody Reach = "everybody"
 )
 
 var exposureOrder = []Reach{"", ReachNobody, ReachMachine, ReachCluster, ReachLAN, ReachEverybody}
 
-// Wider is the one of the two that lets more in.
+// Wider returns the greater of the two exposures.
 func (r Reach) Wider(other Reach) Reach {
 	return slices.MaxFunc([]Reach{r, other}, func(a, b Reach) int {
 		return cmp.Compare(slices.Index(exposureOrder, a), slices.Index(exposureOrder, b))
 	})
 }
 
-// sharedAddressSpace is of carriers and of private networks over others, and as closed as a private one.
+// sharedAddressSpace is used by carrier-grade NAT and overlay VPNs, and counts as private.
 var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
 
-// ReachOf is who can reach an address, "" if it is none.
+// ReachOf returns the exposure of an IP address, or "" if it is invalid.
 func ReachOf(address string) Reach {
 	ip, err := netip.ParseAddr(address)
 	switch ip = ip.Unmap(); {
@@ -44,22 +44,25 @@ func ReachOf(address string) Reach {
 	return ReachEverybody
 }
 
-// AttributeWidest is the attribute of a node that has the address of its machine which most can reach.
+// AttributeWidest is the node attribute that holds the host's most exposed address.
 const AttributeWidest = "unique.network.widest-address"
 
-// Listens reports whether programs of the group listen on their machine itself, at the addresses that they choose: then a port may be at fewer than PortOn says.
+// Listens reports whether the group has processes that listen directly on the host. They choose
+// their own addresses, so a port can be less exposed than PortOn reports.
 func (g *TaskGroup) Listens() bool {
 	return !g.OwnNetwork() && slices.ContainsFunc(g.Tasks, func(t Task) bool { return !t.HasImage() })
 }
 
-// PortOn is where a port of the group is on a node, and who can reach it there. The address is "" where the node has none for it.
+// PortOn returns the address and the exposure of a group's port on a node. The address is "" if the
+// node has none for it.
 func (g *TaskGroup) PortOn(p *Port, n *Node) (address string, reach Reach) {
 	if name := p.NetworkOn(n); name != "" {
 		network, _ := n.HostNetwork(name)
 		return network.Address, ReachOf(network.Address)
 	}
 	address, reach = n.Address(), ReachOf(n.Address())
-	// Containers in their engine's network are published at that address. All others are, or may be, at every address of the machine.
+	// Containers in Docker's network are published on that address only. All others can be reached
+	// on every address of the host.
 	if g.OwnNetwork() || g.Listens() {
 		reach = reach.Wider(ReachOf(n.Attributes[AttributeWidest]))
 	}

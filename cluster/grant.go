@@ -2,18 +2,21 @@ package cluster
 
 import "slices"
 
-// Grant is what one task of an allocation got of its node that does not follow from its job alone: how far it may go above its memory depends on how
-// the cluster was set when it was placed, and which cores and devices it has on what was free. It stays as it is for as long as the allocation lives.
+// Grant holds the resources assigned to a task that cannot be derived from its job. The memory
+// limit depends on the oversubscription setting at placement, and the cores and devices on what was
+// free. A grant never changes during the allocation's life.
 type Grant struct {
-	Task        string
-	MemoryMaxMB int `json:",omitempty"` // how much memory the task may use while there is some left; -1 is without limit, 0 no more than it asked for
-	// Cores are the numbers of those that the task is bound to, in ascending order, and CPU is what they count together, in MHz.
+	Task string
+	// memory limit while the host has free memory; -1: unlimited; 0: the reservation
+	MemoryMaxMB int `json:",omitempty"`
+	// Cores are the numbers of the cores that the task is pinned to, in ascending order. CPU is
+	// their total in MHz.
 	Cores   []int             `json:",omitempty"`
 	CPU     int               `json:",omitempty"`
-	Devices []AllocatedDevice `json:",omitempty"` // in the order in which the task asks for them
+	Devices []AllocatedDevice `json:",omitempty"` // in the order of the task's requests
 }
 
-// Grants are those of the allocation's tasks that have some. Do not modify them.
+// Grants returns the grants of those tasks that have one. Do not modify the result.
 func (a *Allocation) Grants() []Grant {
 	if a.Rare == nil {
 		return nil
@@ -21,7 +24,7 @@ func (a *Allocation) Grants() []Grant {
 	return a.Rare.Grants
 }
 
-// Grant is the named task's, zero if it has none.
+// Grant returns the named task's grant, which is empty if it has none.
 func (a *Allocation) Grant(task string) Grant {
 	if i := slices.IndexFunc(a.Grants(), func(g Grant) bool { return g.Task == task }); i >= 0 {
 		return a.Grants()[i]
@@ -29,7 +32,7 @@ func (a *Allocation) Grant(task string) Grant {
 	return Grant{Task: task}
 }
 
-// Granted are the resources of the allocation's task as it got them: what its job asks for without getting it is not there.
+// Granted returns the task's resources as assigned, without what the job requested but did not get.
 func (a *Allocation) Granted(t *Task) Resources {
 	r, got := t.Resources, a.Grant(t.Name)
 	r.MemoryMaxMB = got.MemoryMaxMB

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What tasks were granted crosses the wire, and they are told it.
+// Grants survive a JSON round trip, and appear in the task's environment.
 func TestGrants(t *testing.T) {
 	job := &Job{ID: "web", TaskGroups: []TaskGroup{{Name: "app", Tasks: []Task{
 		{Name: "a", Resources: Resources{MemoryMB: 100, MemoryMaxMB: 200}}, {Name: "b", Resources: Resources{MemoryMB: 100, MemoryMaxMB: 300}}}}}}

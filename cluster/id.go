@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// ID names a node, allocation, evaluation or deployment: 16 bytes written as a UUID.
-// The zero ID means "none" and is written as the empty string.
+// ID identifies a node, allocation, evaluation or deployment: 16 bytes, formatted as a UUID. The
+// zero ID means "none" and is formatted as the empty string.
 type ID [16]byte
 
-// String is the UUID form, or "" for the zero ID.
+// String returns the UUID form, or "" for the zero ID.
 func (id ID) String() string {
 	if id.IsZero() {
 		return ""
@@ -25,7 +25,7 @@ func (id ID) String() string {
 	return string(b[:])
 }
 
-// Short is the first eight characters, the form lists show to people.
+// Short returns the first eight characters, as lists show them.
 func (id ID) Short() string {
 	if id.IsZero() {
 		return ""
@@ -33,16 +33,16 @@ func (id ID) Short() string {
 	return hex.EncodeToString(id[:4])
 }
 
-// IsZero reports whether the ID names nothing.
+// IsZero reports whether the ID is unset.
 func (id ID) IsZero() bool { return id == ID{} }
 
 // Compare orders IDs by their bytes, which is also the order of their text.
 func (id ID) Compare(other ID) int { return strings.Compare(string(id[:]), string(other[:])) }
 
-// MarshalText writes the UUID form.
+// MarshalText encodes the UUID form.
 func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText reads what MarshalText writes.
+// UnmarshalText decodes the output of MarshalText.
 func (id *ID) UnmarshalText(text []byte) error {
 	parsed, err := ParseID(string(text))
 	if err != nil {
@@ -52,7 +52,7 @@ func (id *ID) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ParseID reads a UUID of 36 characters; "" is the zero ID.
+// ParseID parses a UUID of 36 characters. "" is the zero ID.
 func ParseID(text string) (ID, error) {
 	var id ID
 	if text == "" {
@@ -68,14 +68,15 @@ func ParseID(text string) (ID, error) {
 	return id, nil
 }
 
-// IDFrom makes the index-th ID out of random bytes drawn once: the same on every machine
-// that is given the same seed. The bits that mark a UUID's version (4) and variant are set.
+// IDFrom derives the index-th ID from a random seed, deterministically. The result is a valid
+// version 4 UUID.
 func IDFrom(seed [16]byte, index uint32) ID {
 	id := ID(seed)
 	for i := range 4 {
 		id[12+i] ^= byte(index >> (8 * i))
 	}
-	// A multiplication by an odd number is a bijection: neighbouring indices differ in their leading bytes.
+	// Multiplication by an odd number is a bijection, so adjacent indexes differ in their leading
+	// bytes.
 	lead := uint32(id[0])<<24 | uint32(id[1])<<16 | uint32(id[2])<<8 | uint32(id[3])
 	lead += index * 0x9E3779B1
 	id[0], id[1], id[2], id[3] = byte(lead>>24), byte(lead>>16), byte(lead>>8), byte(lead)
@@ -89,20 +90,21 @@ func (id ID) withVersionBits() ID {
 	return id
 }
 
-// WithSlot is the ID with the slot of the state's allocation vector hidden in its first four bytes.
-// The mapping of slots to these bytes is a bijection, so short IDs never collide among living allocations.
+// WithSlot returns the ID with a slot of the state store's allocation vector encoded in its first
+// four bytes. The encoding is a bijection, so short IDs of existing allocations never collide.
 func (id ID) WithSlot(slot uint32) ID {
 	lead := scramble(slot ^ slotMask)
 	id[0], id[1], id[2], id[3] = byte(lead>>24), byte(lead>>16), byte(lead>>8), byte(lead)
 	return id.withVersionBits()
 }
 
-// Slot is the slot that WithSlot put in.
+// Slot returns the slot that WithSlot encoded.
 func (id ID) Slot() uint32 {
 	return unscramble(uint32(id[0])<<24|uint32(id[1])<<16|uint32(id[2])<<8|uint32(id[3])) ^ slotMask
 }
 
-// slotMask keeps the first slots, which most clusters never leave, from looking like nothing: scramble maps 0 to 0.
+// slotMask keeps the first slots, the only ones that most clusters use, from encoding as zeros:
+// scramble maps 0 to 0.
 const slotMask = 0x5bd1e995
 
 // scramble is the finaliser of MurmurHash3 (Appleby, public domain), a bijection of 32 bits;

@@ -8,46 +8,47 @@ import (
 	"strings"
 )
 
-// PushedImage is an image that people gave the cluster, for the jobs of a namespace: its nodes need no registry for it. Some of them keep its parts, and the
-// others take these from there.
+// PushedImage is a container image that a user pushed to the cluster for the jobs of a namespace,
+// so that no registry is needed. Some nodes store it, and the others download it from them.
 type PushedImage struct {
 	Namespace    string
-	Name         string      // complete, as it is known to those who run it: docker.io/library/app:1
-	ID           string      // the digest of its configuration, as engines have it
-	Architecture string      // of the machines that it is made for, such as amd64
-	Parts        []ImagePart // its configuration, whose digest is the ID, and then its layers, the lowest first
+	Name         string      // fully qualified, as in docker.io/library/app:1
+	ID           string      // the digest of its configuration, as in Docker
+	Architecture string      // such as amd64
+	Parts        []ImagePart // the configuration, whose digest is ID, then the layers, lowest first
 	Holders      []ImageHolder
-	PushTime     int64 // in unix ns
+	PushTime     int64 // unix nanoseconds
 }
 
-// ImagePart is content that an image consists of, named by its digest. Layers are counted and named as they are unpacked.
+// ImagePart is a blob of an image. The digest and size of a layer are those of its uncompressed
+// content.
 type ImagePart struct {
 	Digest string
 	Size   int64 // in bytes
 }
 
-// ImageHolder is a node that keeps an image, or is to.
+// ImageHolder is a node that stores an image, or has been chosen to.
 type ImageHolder struct {
 	NodeID ID
 	Whole  bool // it has all parts
 }
 
 const (
-	// ImageCopies is how many nodes keep an image, if there are so many.
+	// ImageCopies is the number of nodes that store an image, if the cluster has that many.
 	ImageCopies = 2
-	// MaxImages is how many there may be.
+	// MaxImages limits the number of pushed images.
 	MaxImages = 2000
-	// MaxImageParts is how many parts one may have.
+	// MaxImageParts limits the parts of one image.
 	MaxImageParts = 128
-	// MaxImageSize is how many bytes one may have, unpacked.
+	// MaxImageSize limits the uncompressed size of one image, in bytes.
 	MaxImageSize = 64 << 30
-	// MaxImageConfig is how long the configuration of an image may be.
+	// MaxImageConfig limits the size of an image's configuration, in bytes.
 	MaxImageConfig = 4 << 20
-	// AttributeImages is the attribute of nodes that can keep images that were pushed.
+	// AttributeImages marks nodes that can store pushed images.
 	AttributeImages = "images.kept"
 )
 
-// Size is how many bytes the image has, unpacked.
+// Size returns the uncompressed size of the image, in bytes.
 func (i *PushedImage) Size() (all int64) {
 	for _, p := range i.Parts {
 		all += p.Size
@@ -55,21 +56,21 @@ func (i *PushedImage) Size() (all int64) {
 	return all
 }
 
-// Repository is the name without its tag.
+// Repository returns the name without its tag.
 func (i *PushedImage) Repository() string { return i.Name[:max(0, strings.LastIndex(i.Name, ":"))] }
 
-// ShortName is the name as people write it: app:1.
+// ShortName returns the familiar form of the name, such as app:1.
 func (i *PushedImage) ShortName() string { return shortImage(i.Name) }
 
 func shortImage(name string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
 }
 
-// maxImageSuggestions is how many images are told to who asked for one that there is not.
+// maxImageSuggestions limits the result of ImagesLike.
 const maxImageSuggestions = 5
 
-// ImagesLike chooses from images that were pushed those that somebody may have meant by a complete name which none of them has, and writes them as people do: first
-// other tags of the same, the newest first, then those that are called nearly so.
+// ImagesLike suggests pushed images for a fully qualified name that was not found. It returns short
+// names: first other tags of the same repository, newest first, then similarly named repositories.
 func ImagesLike(name string, pushed iter.Seq[*PushedImage]) []string {
 	repository := func(name string) string {
 		name, _, _ = strings.Cut(name, "@")
@@ -102,7 +103,7 @@ func ImagesLike(name string, pushed iter.Seq[*PushedImage]) []string {
 	return names
 }
 
-// UsedBy reports whether a task of the job that goes on names the image.
+// UsedBy reports whether the job is not stopped and one of its tasks uses the image.
 func (i *PushedImage) UsedBy(j *Job) bool {
 	if j.Stop || j.Namespace != i.Namespace {
 		return false
@@ -117,7 +118,7 @@ func (i *PushedImage) UsedBy(j *Job) bool {
 	return false
 }
 
-// matchesName reports whether people mean the image by a name in a job file.
+// matchesName reports whether an image name in a job file refers to this image.
 func (i *PushedImage) matchesName(text string) bool {
 	complete := strings.TrimPrefix(text, "docker://")
 	if first, _, path := strings.Cut(complete, "/"); !path || !strings.ContainsAny(first, ".:") && first != "localhost" {
@@ -132,7 +133,7 @@ func (i *PushedImage) matchesName(text string) bool {
 	return complete == i.Name
 }
 
-// Check refuses what is no image that can be pushed.
+// Check validates the image before a push.
 func (i *PushedImage) Check() error {
 	if err := CheckImageName(i.Name); err != nil {
 		return err
@@ -162,13 +163,14 @@ func (i *PushedImage) Check() error {
 	return nil
 }
 
-// IsImageDigest reports whether the text is the name of content: sha256 and 64 hexadecimal digits.
+// IsImageDigest reports whether text is "sha256:" followed by 64 hexadecimal digits.
 func IsImageDigest(text string) bool {
 	hex, ok := strings.CutPrefix(text, "sha256:")
 	return ok && len(hex) == 64 && strings.Trim(hex, "0123456789abcdef") == ""
 }
 
-// CheckImageName refuses what is no complete name of an image, with registry and tag.
+// CheckImageName returns an error unless name is a fully qualified image name, with registry and
+// tag.
 func CheckImageName(name string) error {
 	registry, rest, ok := strings.Cut(name, "/")
 	colon := strings.LastIndex(rest, ":")

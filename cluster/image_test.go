@@ -13,7 +13,7 @@ func TestPushedImageValidation(t *testing.T) {
 	}
 	for _, c := range []struct {
 		change func(*PushedImage)
-		want   string // of the error; "": there is none
+		want   string // part of the error; "" for none
 	}{
 		{func(*PushedImage) {}, ""},
 		{func(i *PushedImage) { i.Name = "registry.lan:5000/team/app:v1.2_x" }, ""},
@@ -43,7 +43,7 @@ func TestPushedImageValidation(t *testing.T) {
 	}
 }
 
-// TestImageSuggestions by a name that none has.
+// Similar images are suggested for an unknown name.
 func TestImageSuggestions(t *testing.T) {
 	var pushed []*PushedImage
 	for i, name := range []string{"docker.io/library/app:1", "docker.io/library/app:2", "registry.lan:5000/team/web:1", "docker.io/library/postgres:custom", "docker.io/team/shop:1"} {

@@ -5,28 +5,30 @@ import (
 	"time"
 )
 
-// IngressCount is what an ingress has counted of what people outside ask for.
+// IngressCount holds one ingress's request statistics by task group, for autoscaling.
 type IngressCount struct {
-	// Age is for how long it has counted.
+	// Age is how long the ingress has been counting.
 	Age time.Duration
-	// Heir says that it has the place of another one, which may still finish requests that nobody counts.
+	// Heir is set if the ingress replaced another process, which may still be finishing requests
+	// that are not counted.
 	Heir   bool `json:",omitempty"`
 	Groups []GroupCount
 }
 
-// GroupCount is what one group was asked for.
+// GroupCount holds the request statistics of one task group.
 type GroupCount struct {
 	Namespace, Job, Group string
-	Total                 uint64 // requests, connections of TCP and clients of UDP since it counts
-	Open                  int64  // those that are under way, or wait for an instance
+	Total                 uint64 // HTTP requests, TCP connections and UDP clients since counting started
+	Open                  int64  // in flight, or waiting for an allocation
 }
 
-// Outward reports whether people outside may reach a service of the group, where a node is an ingress.
+// Outward reports whether a service of the group has ingress tags.
 func (g *TaskGroup) Outward() bool {
 	return slices.ContainsFunc(g.AllServices(), func(s *Service) bool { return AsksOutside(s.Tags) })
 }
 
-// Wakes reports whether the group may be without an instance until somebody asks for it: its policy knows then, and its bounds allow it.
+// Wakes reports whether the group can scale to zero: its limits allow it, and its policy has an
+// ingress check that notices the next request.
 func (g *TaskGroup) Wakes() bool {
 	if g.CheckCount(0) != nil || g.CheckCount(1) != nil || !g.Scales() {
 		return false
@@ -34,7 +36,7 @@ func (g *TaskGroup) Wakes() bool {
 	return slices.ContainsFunc(g.ScalingRules().Checks, func(c ScalingCheck) bool { return c.Source == ScalingSourceIngress && c.Fault == "" })
 }
 
-// AwakeAt reports whether the policy of a group that Wakes has its effect at that time.
+// AwakeAt reports whether an ingress check of the policy is active at the given time.
 func (r *ScalingRules) AwakeAt(now time.Time) bool {
 	return r.Hours.Open(now) && slices.ContainsFunc(r.Checks, func(c ScalingCheck) bool { return c.Source == ScalingSourceIngress && c.Hours.Open(now) })
 }

@@ -1,3 +1,5 @@
+// This file builds a task's environment variables and interpolates ${…} references.
+
 package cluster
 
 import (
@@ -8,25 +10,25 @@ import (
 	"strings"
 )
 
-// TaskDirs are the directories of a task as the task itself sees them.
+// TaskDirs are a task's directories as the task sees them.
 type TaskDirs struct{ Alloc, Local, Secrets string }
 
-// Scope is what `${…}` in a job may name once the allocation has a node: the environment of its task and the values
-// of the node. The zero Scope names nothing.
+// Scope resolves `${…}` references in a job once the allocation has a node: to the task's
+// environment and the node's values. The zero Scope resolves nothing.
 type Scope struct {
 	env     map[string]string
 	node    *Node
-	secrets map[string]string // by their references, such as secret.db.password
+	secrets map[string]string // by reference, such as secret.db.password
 }
 
-// Given is what a task is given before it starts, beyond what its job and its node say.
+// Given holds a task's inputs that come from neither its job nor its node.
 type Given struct {
-	Env     map[string]string // more variables, which win over those of the cluster, and not over the task's own
-	Files   map[string]string // those of files that were made for it, which win over all others
-	Secrets map[string]string // what `${secret.NAME.KEY}` stands for, by NAME.KEY
+	Env     map[string]string // extra variables; they override the cluster's, but not the task's own
+	Files   map[string]string // variables from rendered env templates; they override all others
+	Secrets map[string]string // values of `${secret.NAME.KEY}`, by NAME.KEY
 }
 
-// GroupScope is what the services of the allocation's group may name.
+// GroupScope returns the scope for the services of the allocation's group.
 func (a *Allocation) GroupScope(n *Node) Scope {
 	env := newEnvironment()
 	a.addAllocEnv(env, n, "")
@@ -36,13 +38,13 @@ func (a *Allocation) GroupScope(n *Node) Scope {
 	return env.scope(n, nil)
 }
 
-// TaskScope is what the named task and its services may name: all of the task's environment, in which the task's own
-// `env` wins. A task that the group does not have is a task without settings.
+// TaskScope returns the scope for the named task and its services: the task's whole environment, in
+// which its own `env` takes precedence. An unknown task is treated as one without settings.
 func (a *Allocation) TaskScope(n *Node, name string, dirs TaskDirs) Scope {
 	return a.TaskScopeWith(n, name, dirs, Given{})
 }
 
-// TaskScopeWith is TaskScope of a task that was given something.
+// TaskScopeWith is like TaskScope with additional inputs.
 func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given Given) Scope {
 	env := newEnvironment()
 	a.addAllocEnv(env, n, name)
@@ -71,23 +73,24 @@ func (a *Allocation) TaskScopeWith(n *Node, name string, dirs TaskDirs, given Gi
 		env.devices(n, devices)
 	}
 	maps.Copy(env.vars, given.Env)
-	maps.Copy(env.vars, given.Files) // which the task's own may name
+	maps.Copy(env.vars, given.Files) // the task's own variables can refer to these
 	env.secrets = given.Secrets
 	scope := env.scope(n, task.Env)
 	maps.Copy(scope.env, given.Files)
 	return scope
 }
 
-// maxVariableSize bounds what a variable becomes by those that it names: Linux starts no process with a longer one. maxEnvSize is for all
-// of a task.
+// maxVariableSize limits the expansion of one variable: Linux starts no process with a longer one.
+// maxEnvSize limits that of all variables of a task.
 const (
 	maxVariableSize = 128 << 10
 	maxEnvSize      = 4 << 20
 )
 
-// resolve is the environment that a task's own variables make, which may name one another in any order, and everything in the scope. One
-// that names itself means what the scope has. Those that name each other in a circle, or name one that does, are listed: what
-// they name of their kind stays as it is written. So does what would become too long.
+// resolve expands a task's own variables, which can refer to the scope and to each other in any
+// order. A self-reference means the scope's value. Variables that are in a cycle, or refer to one,
+// are returned in circular, and their references to each other stay unexpanded. So do references
+// that would exceed the size limits.
 func (s Scope) resolve(own map[string]string) (resolved map[string]string, circular []string) {
 	r := envResolver{scope: s, own: own, done: make(map[string]string, len(own)), started: map[string]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(own)) {
@@ -107,11 +110,11 @@ type envResolver struct {
 	scope   Scope
 	own     map[string]string
 	done    map[string]string
-	started map[string]bool // begun and not done: in a circle, or not yet known not to be
-	size    int             // of what is done
+	started map[string]bool // started but not done: in progress, or in a cycle
+	size    int             // total size of the expansions in done
 }
 
-// resolve reports whether the variable has its value.
+// resolve expands the variable, and reports whether that succeeded.
 func (r *envResolver) resolve(name string) bool {
 	if _, done := r.done[name]; done || r.started[name] {
 		return done
@@ -136,7 +139,7 @@ func (r *envResolver) resolve(name string) bool {
 	return whole
 }
 
-// interpolate is the variable's text with what is known by now.
+// interpolate returns the variable's text with the references resolved so far.
 func (r *envResolver) interpolate(name string) string {
 	size := 0
 	text := expandReferences(r.own[name], func(inner string) (string, bool) {
@@ -153,7 +156,7 @@ func (r *envResolver) interpolate(name string) string {
 	return text
 }
 
-// variableName is the variable that a reference means, if it means one.
+// variableName returns NAME for the reference env["NAME"], and any other reference unchanged.
 func variableName(reference string) string {
 	if inner, ok := strings.CutPrefix(reference, `env["`); ok {
 		if inner, ok = strings.CutSuffix(inner, `"]`); ok {
@@ -163,14 +166,15 @@ func variableName(reference string) string {
 	return reference
 }
 
-// Env is the environment of the scope's task. It is the caller's.
+// Env returns a copy of the scope's environment.
 func (s Scope) Env() map[string]string { return maps.Clone(s.env) }
 
-// Interpolate is the text with every `${name}` replaced that the scope knows; others stay as they are.
-// Names are those of environment variables, then those of node values; `${env["NAME"]}` is a variable too.
+// Interpolate replaces every `${name}` that the scope knows, and leaves others unchanged.
+// Environment variables take precedence over node values. `${env["NAME"]}` also refers to a
+// variable.
 func (s Scope) Interpolate(text string) string { return expandReferences(text, s.lookup) }
 
-// expandReferences is the text with every `${name}` replaced that lookup knows.
+// expandReferences replaces every `${name}` that lookup knows.
 func expandReferences(text string, lookup func(name string) (string, bool)) string {
 	if !strings.Contains(text, "${") {
 		return text
@@ -182,7 +186,7 @@ func expandReferences(text string, lookup func(name string) (string, bool)) stri
 		if !found {
 			return b.String()
 		}
-		const longest = 512 // of a name; a bound, so that much text without ends takes no more than one pass
+		const longest = 512 // limits a name, which keeps the cost linear for text without closing braces
 		name, _, closed := strings.Cut(after[:min(len(after), longest)], "}")
 		value, known := "", false
 		if closed {
@@ -198,8 +202,8 @@ func expandReferences(text string, lookup func(name string) (string, bool)) stri
 	}
 }
 
-// InterpolateValue is the value, as JSON has values, with every string in it interpolated, at any depth.
-// Keys stay. The value given is not modified.
+// InterpolateValue returns a copy of a JSON value with every string interpolated, at any depth.
+// Keys are not interpolated.
 func (s Scope) InterpolateValue(value any) any {
 	switch value := value.(type) {
 	case string:
@@ -282,7 +286,8 @@ func isWordChar(r rune) bool {
 	return r == '_' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
-// sanitizeEnvName is the name with everything replaced that a shell would not take in the name of a variable.
+// sanitizeEnvName replaces characters that a shell does not allow in a variable name with
+// underscores.
 func sanitizeEnvName(name string) string {
 	return strings.Map(func(r rune) rune {
 		if isWordChar(r) {
@@ -292,10 +297,10 @@ func sanitizeEnvName(name string) string {
 	}, name)
 }
 
-// environment collects the variables that the cluster gives to a task.
+// environment collects the variables that the cluster sets for a task.
 type environment struct {
 	vars map[string]string
-	refs map[string]string // those of the job's metadata that name others
+	refs map[string]string // metadata variables that contain references
 
 	secrets map[string]string // see Scope
 }
@@ -304,7 +309,7 @@ func newEnvironment() environment {
 	return environment{vars: make(map[string]string, 80), refs: map[string]string{}}
 }
 
-// scope is what the environment names on a node, with a task's own variables, which win.
+// scope returns the scope for the environment on a node. The task's own variables take precedence.
 func (e environment) scope(n *Node, own map[string]string) Scope {
 	scope := Scope{e.vars, n, e.secrets}
 	if len(e.refs) > 0 {
@@ -316,13 +321,13 @@ func (e environment) scope(n *Node, own map[string]string) Scope {
 	return scope
 }
 
-// set adds a variable under both of its names.
+// set adds a variable with both the NOMAD_ and the CLUSTER_ prefix.
 func (e environment) set(name, value string) {
 	e.vars["NOMAD_"+name] = value
 	e.vars["CLUSTER_"+name] = value
 }
 
-// devices adds where the task finds its devices, and what their own tools read.
+// devices adds the task's device paths, and the variables that vendor tools read.
 func (e environment) devices(n *Node, devices []AllocatedDevice) {
 	if n != nil {
 		paths, _ := n.Files(devices)
@@ -339,7 +344,8 @@ func (e environment) devices(n *Node, devices []AllocatedDevice) {
 	}
 }
 
-// meta adds the metadata of the job and of the levels in it, of which later ones win, upper-cased and as written.
+// meta adds the metadata of the job and of each further level, which overrides earlier ones. Keys
+// are added both uppercased and as written.
 func (e environment) meta(j *Job, levels ...map[string]string) {
 	dispatchKeys := j.dispatchMetaKeys()
 	merged := maps.Clone(dispatchKeys)
@@ -353,19 +359,20 @@ func (e environment) meta(j *Job, levels ...map[string]string) {
 		e.set(name, value)
 		delete(e.refs, "NOMAD_"+name)
 		delete(e.refs, "CLUSTER_"+name)
-		if _, given := dispatchKeys[key]; !given && strings.Contains(value, "${") { // who launches a job gives texts, and no references
+		if _, given := dispatchKeys[key]; !given && strings.Contains(value, "${") { // dispatch metadata is literal text, never interpolated
 			e.refs["NOMAD_"+name], e.refs["CLUSTER_"+name] = value, value
 		}
 	}
 	for key, value := range merged {
 		set("META_"+sanitizeEnvName(strings.ToUpper(key)), key, value)
 	}
-	for key, value := range merged { // what is written in this spelling wins over what became it
+	for key, value := range merged { // an exact key overrides an uppercased one
 		set("META_"+sanitizeEnvName(key), key, value)
 	}
 }
 
-// dispatchMetaKeys are the keys that a dispatched job could have been given, each empty: so a task finds a variable for each of them.
+// dispatchMetaKeys returns every key that a dispatched job could have received, with an empty
+// value, so that each has a variable.
 func (j *Job) dispatchMetaKeys() map[string]string {
 	if !j.Dispatched || j.ParameterizedJob == nil {
 		return nil
@@ -377,7 +384,8 @@ func (j *Job) dispatchMetaKeys() map[string]string {
 	return empty
 }
 
-// addAllocEnv adds what the task is told of its allocation, or with task "" what the group's services may name. A nil node is a node without a name.
+// addAllocEnv adds the allocation's variables for a task, or for the group's services if task is
+// "". n can be nil.
 func (a *Allocation) addAllocEnv(e environment, n *Node, task string) {
 	e.set("ALLOC_ID", a.ID.String())
 	e.set("SHORT_ALLOC_ID", a.ID.Short())
@@ -414,9 +422,10 @@ func (a *Allocation) addAllocEnv(e environment, n *Node, task string) {
 	e.upstreams(a.Group(), n)
 }
 
-// address is the IP address at which the port is reached: the one that it was given, unless the node has that no more.
+// address returns the port's assigned IP address, or the node's current address if the node no
+// longer has that one.
 func (p AllocatedPort) address(n *Node) string {
-	if n == nil || p.Named { // another address might be open to others
+	if n == nil || p.Named { // another address could expose the port more widely
 		return p.HostIP
 	}
 	if ip := net.ParseIP(p.HostIP); ip != nil && !ip.IsUnspecified() && (n.hasAddress(p.HostIP) || n.Address() == "") {
@@ -425,7 +434,7 @@ func (p AllocatedPort) address(n *Node) string {
 	return n.Address()
 }
 
-// PortsOn are the allocation's ports with the addresses at which they are reached now.
+// PortsOn returns the allocation's ports with their current addresses on the node.
 func (a *Allocation) PortsOn(n *Node) []AllocatedPort {
 	ports := slices.Clone(a.Ports)
 	for i, p := range ports {

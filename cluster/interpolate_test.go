@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// sampleAlloc is an allocation of a job with a bit of everything, and its node.
+// sampleAlloc returns an allocation of a job that uses many features, and its node.
 func sampleAlloc() (*Allocation, *Node) {
 	job := DefaultJob(JobTypeService)
 	job.ID, job.Name = "shop", "Shop"
@@ -38,7 +38,7 @@ func sampleAlloc() (*Allocation, *Node) {
 
 func TestPortsFollowNodeAddressChange(t *testing.T) {
 	a, n := sampleAlloc()
-	n.NodeResources.NodeNetworks[0].Addresses = n.NodeResources.NodeNetworks[0].Addresses[:1] // 10.0.0.4 is no more
+	n.NodeResources.NodeNetworks[0].Addresses = n.NodeResources.NodeNetworks[0].Addresses[:1] // 10.0.0.4 is gone
 	if address, port := a.PortAddress("http", n); address != "10.0.0.9" || port != 20001 {
 		t.Errorf("the port is reached at %s:%d", address, port)
 	}
@@ -219,7 +219,7 @@ func FuzzInterpolate(f *testing.F) {
 	})
 }
 
-// What a task's variables become that name one another: in any order, and as written where that would never end.
+// Variables can refer to each other in any order, and cyclic references stay unexpanded.
 func TestEnvCrossReferences(t *testing.T) {
 	a, n := sampleAlloc()
 	a.Job.Meta = map[string]string{"dir": "/srv/${NOMAD_JOB_ID}", "loop": "${NOMAD_META_loop}"}
@@ -247,7 +247,7 @@ func TestEnvCrossReferences(t *testing.T) {
 	}
 }
 
-// A few lines that double each other would fill any machine.
+// Without a limit, a few variables that double each other would exhaust the host's memory.
 func TestEnvExpansionIsLimited(t *testing.T) {
 	a, n := sampleAlloc()
 	env := map[string]string{"V00": "0123456789abcdef"}
@@ -264,7 +264,7 @@ func TestEnvExpansionIsLimited(t *testing.T) {
 	}
 }
 
-// What a launch brings is text: it is given to the task as it came.
+// Dispatch metadata reaches the task as literal text.
 func TestDispatchMetaIsNotInterpolated(t *testing.T) {
 	a, n := sampleAlloc()
 	a.Job.Dispatched, a.Job.ParameterizedJob = true, &ParameterizedJobConfig{MetaRequired: []string{"who"}, MetaOptional: []string{"why"}}

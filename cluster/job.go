@@ -1,23 +1,25 @@
+// This file defines the job specification: jobs, task groups and tasks.
+
 package cluster
 
 import "time"
 
-// The kinds of jobs.
+// Job types.
 const (
-	JobTypeService  = "service"  // long-running, replaced when it ends
+	JobTypeService  = "service"  // long-running; replaced when it exits
 	JobTypeBatch    = "batch"    // runs to completion
-	JobTypeSystem   = "system"   // one instance on every fitting node
-	JobTypeSysBatch = "sysbatch" // runs to completion once on every fitting node
+	JobTypeSystem   = "system"   // one allocation on every eligible node
+	JobTypeSysBatch = "sysbatch" // runs to completion once on every eligible node
 )
 
-// The states of a job, derived from its allocations and evaluations.
+// Job statuses, derived from the job's allocations and evaluations.
 const (
 	JobStatusPending = "pending"
 	JobStatusRunning = "running"
 	JobStatusDead    = "dead"
 )
 
-// The names that stand for "what there is without asking".
+// Default and wildcard names.
 const (
 	DefaultNamespace  = "default"
 	DefaultNodePool   = "default"
@@ -27,15 +29,30 @@ const (
 	AllNamespaces     = "*"
 )
 
-// Job is what a user wants to run. One type serves the job file, the wire, the log, the scheduler and the driver.
+// Job is a workload that a user wants to run. The same type serves the job file, the API, the Raft
+// log, the scheduler and the drivers. A stored job has all defaults filled in by DecodeJob, and is
+// immutable.
 //
-// The tags of a noun's fields are all that its decoder, its differences and its page in the documentation need; the comment
-// of a field is its meaning there. `hcl` is read by package jobspec: "name" is an attribute, "name,block" a block (repeated for
-// a slice, labelled for a map), "name,label" the block's label, "name,body" a free-form body, "-" cannot be written in a job
-// file; ",as=port" is what messages call a field that is usually written as another; ",key" tells blocks without labels apart; ",required" must be written, ",inherit" may
-// also be written in the blocks around it, and a change of what is marked ",replace" takes new instances, while all else is
-// changed in place; ",state" is written by the servers and no part of what the job asks for. `default` is what a field has if it is not written (other defaults depend on the kind of job: see DefaultJob and its like), `enum` lists what it may be.
-// A stored job is complete: every default has been filled in by DecodeJob. It is never modified after it was stored.
+// The struct tags drive the decoder, the diff and the reference page, which shows each field's
+// comment. The `hcl` tag, which package jobspec also reads, has these forms:
+//
+//   - "name": an attribute
+//   - "name,block": a block; repeated for a slice, labelled for a map
+//   - "name,label": the block's label
+//   - "name,body": a free-form body
+//   - "-": not available in job files
+//
+// These options can follow:
+//
+//   - as=NAME: the name to use in messages
+//   - key: distinguishes blocks that have no label
+//   - required: must be set
+//   - inherit: can also be set in an enclosing block
+//   - replace: a change requires new allocations; other fields are updated in place
+//   - state: written by the servers, and not part of the job's Spec
+//
+// The `default` tag is the value of an unset field; defaults that depend on the job type are in
+// DefaultJob and related functions. The `enum` tag lists the allowed values.
 type Job struct {
 	// ID identifies the job in its namespace. It may contain slashes, but not spaces.
 	ID string `hcl:"id,label"`
@@ -85,31 +102,31 @@ type Job struct {
 	ConsulNamespace string `hcl:"-"`
 	VaultNamespace  string `hcl:"-"`
 
-	// What follows is written by the servers alone.
+	// Only the servers write the remaining fields.
 
-	// ParentID is the periodic or parameterized job that the job is a launch of.
+	// ParentID is the periodic or parameterized job that launched this one.
 	ParentID string `hcl:"-"`
-	// Dispatched says that the job is a launch of a parameterized one.
+	// Dispatched is set for the child of a parameterized job.
 	Dispatched bool `hcl:"-"`
-	// DispatchIdempotencyToken is the token that the launch was asked for with.
+	// DispatchIdempotencyToken is the token of the dispatch request.
 	DispatchIdempotencyToken string `hcl:"-"`
-	// Payload is what the launch was given, at most 16 KB.
+	// Payload is the payload of the dispatch request, at most 16 KB.
 	Payload []byte `hcl:"-"`
 	// VersionTag is the name that a user gave this version; tagged versions are kept.
 	VersionTag *JobVersionTag `hcl:"-,state"`
 
-	Stop              bool   `hcl:"-"` // the user asked for the job's end
+	Stop              bool   `hcl:"-"` // a user has stopped the job
 	Status            string `hcl:"-,state"`
 	StatusDescription string `hcl:"-,state"`
 	Stable            bool   `hcl:"-,state"` // a deployment of this version succeeded
-	Version           uint64 `hcl:"-,state"` // counts from 0, one more for each changed registration
+	Version           uint64 `hcl:"-,state"` // starts at 0 and increases with each registration that changes the job
 	SubmitTime        int64  `hcl:"-,state"` // unix nanoseconds of the registration of this version
 	CreateIndex       uint64 `hcl:"-,state"` // index of the first registration; differs after a purge
 	ModifyIndex       uint64 `hcl:"-,state"` // index of the last change of any field
 	JobModifyIndex    uint64 `hcl:"-,state"` // index of the last registration
 }
 
-// Group returns the task group of that name, nil if there is none. The result belongs to the job: do not modify it.
+// Group returns the named task group, or nil. Do not modify the result.
 func (j *Job) Group(name string) *TaskGroup {
 	for i := range j.TaskGroups {
 		if j.TaskGroups[i].Name == name {
@@ -119,10 +136,10 @@ func (j *Job) Group(name string) *TaskGroup {
 	return nil
 }
 
-// Key is the job's place among all jobs.
+// Key returns the job's namespace and ID.
 func (j *Job) Key() JobKey { return JobKey{j.Namespace, j.ID} }
 
-// JobKey names a job among all namespaces. The namespace comes first in every ordering.
+// JobKey identifies a job across namespaces. Every ordering sorts by namespace first.
 type JobKey struct{ Namespace, ID string }
 
 // TaskGroup defines a set of tasks that always run together on one node. Each running copy of a
@@ -172,7 +189,8 @@ type TaskGroup struct {
 	// Tasks are the group's tasks.
 	Tasks []Task `hcl:"task,block"`
 
-	// The older spellings of Disconnect: a group that uses them and has no such block gets one when it is decoded.
+	// The remaining fields are older forms of Disconnect. The decoder converts them if the group
+	// has no disconnect block.
 
 	// StopAfterClientDisconnect is the older form of stop_on_client_after in the disconnect block.
 	StopAfterClientDisconnect time.Duration `hcl:"stop_after_client_disconnect" deprecated:"use a disconnect block with stop_on_client_after"`
@@ -182,7 +200,7 @@ type TaskGroup struct {
 	PreventRescheduleOnLost bool `hcl:"prevent_reschedule_on_lost" deprecated:"use a disconnect block with replace = false"`
 }
 
-// Task returns the task of that name, nil if there is none. The result belongs to the group: do not modify it.
+// Task returns the named task, or nil. Do not modify the result.
 func (g *TaskGroup) Task(name string) *Task {
 	for i := range g.Tasks {
 		if g.Tasks[i].Name == name {
@@ -236,7 +254,7 @@ type Task struct {
 	Templates []Template `hcl:"template,block,replace"`
 	// VolumeMounts are the group's volumes to mount in the task.
 	VolumeMounts []VolumeMount `hcl:"volume_mount,block,replace"`
-	// Identity is the identity that every task has; it is the identity block without name.
+	// Identity is the task's default identity: the identity block without a name.
 	Identity *WorkloadIdentity `hcl:"-,as=identity,replace"`
 	// Identities are workload identities. An identity without a name is the task's default
 	// identity.
@@ -413,7 +431,7 @@ type Affinity struct {
 	Weight int `hcl:"weight" default:"50"`
 }
 
-// String is the form that placement failures show: `${attr.kernel.name} = linux`.
+// String formats the constraint as placement failures show it: `${attr.kernel.name} = linux`.
 func (c Constraint) String() string {
 	text := c.LTarget
 	for _, part := range []string{c.Operand, c.RTarget} {

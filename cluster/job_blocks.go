@@ -1,3 +1,6 @@
+// This file defines the job-level blocks periodic, parameterized, multiregion and ui, and the
+// scaling blocks.
+
 package cluster
 
 // PeriodicConfig makes the job a periodic (cron) job: a template that launches a child job on a

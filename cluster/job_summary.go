@@ -2,18 +2,19 @@ package cluster
 
 // JobSummary counts a job's allocations by group and status.
 type JobSummary struct {
-	JobID       string
-	Namespace   string
-	Summary     map[string]GroupSummary
-	Children    ChildrenSummary // of a periodic or parameterized job
-	Launches    *Launches       `json:",omitempty"` // of a periodic job, else nil
-	HeldUp      string          `json:",omitempty"` // why a launch whose time has come waits; only where one job is asked for
-	CreateIndex uint64          // of the job
-	ModifyIndex uint64          // of the last change of the counts
+	JobID     string
+	Namespace string
+	Summary   map[string]GroupSummary
+	Children  ChildrenSummary // of a periodic or parameterized job
+	Launches  *Launches       `json:",omitempty"` // nil unless the job is periodic
+	// why a due launch is blocked; set only in responses for a single job
+	HeldUp      string `json:",omitempty"`
+	CreateIndex uint64 // of the job
+	ModifyIndex uint64 // of the last change to the counts
 }
 
-// GroupSummary counts the allocations that the state holds of one group, old versions and ended ones included.
-// Queued are those that the newest evaluation could not place.
+// GroupSummary counts a group's stored allocations, including old versions and terminal ones.
+// Queued counts those that the newest evaluation could not place.
 type GroupSummary struct {
 	Queued   int
 	Complete int
@@ -24,10 +25,10 @@ type GroupSummary struct {
 	Unknown  int
 }
 
-// ChildrenSummary counts the launches of a job by their status.
+// ChildrenSummary counts a job's child jobs by status.
 type ChildrenSummary struct{ Pending, Running, Dead int }
 
-// Add counts one more launch.
+// Add counts one more child job.
 func (c *ChildrenSummary) Add(status string) {
 	switch status {
 	case JobStatusPending:

@@ -7,19 +7,22 @@ import (
 	"slices"
 )
 
-// Keyring is the keys of the gossip as the servers keep them: the first encrypts, all decrypt. It is replaced, never
-// modified. A rotation passes through three keyrings: the old key and the new one, the new one and the old one, the new
-// one alone; each begins when every living node holds the one before.
+// Keyring holds the gossip encryption keys as the servers store them. The first key encrypts, and
+// all decrypt. A Keyring is immutable.
+//
+// Key rotation has three stages: old and new key, new and old key, and the new key alone. Each
+// stage starts when every live node has the previous one.
 type Keyring struct {
-	Version uint64   // grows with each change
+	Version uint64   // increases with each change
 	Keys    [][]byte // 32 bytes each, secret
-	Spread  bool     // the last key is to become the first
+	Spread  bool     // the last key is being distributed, and becomes the first next
 }
 
 // KeyringKeySize is the length of a key in bytes, for AES-256.
 const KeyringKeySize = 32
 
-// Rotate is the keyring that begins a rotation to a new key; not ok while another one is under way.
+// Rotate returns the first stage of a rotation to a new key. ok is false while another rotation is
+// in progress.
 func (k Keyring) Rotate(key []byte) (next Keyring, ok bool) {
 	if len(k.Keys) != 1 {
 		return k, false
@@ -27,7 +30,8 @@ func (k Keyring) Rotate(key []byte) (next Keyring, ok bool) {
 	return Keyring{Version: k.Version + 1, Keys: [][]byte{k.Keys[0], bytes.Clone(key)}, Spread: true}, true
 }
 
-// Next is the keyring that comes after this one, now that every living node holds this one; not ok if it is the last.
+// Next returns the next stage of the rotation, for when every live node has this one. ok is false
+// after the last stage.
 func (k Keyring) Next() (next Keyring, ok bool) {
 	switch {
 	case len(k.Keys) < 2:
@@ -46,7 +50,7 @@ func (k Keyring) Valid() bool {
 		!slices.ContainsFunc(k.Keys, func(key []byte) bool { return len(key) != KeyringKeySize })
 }
 
-// KeyName is what a key is called where people see it: the key does not follow from it.
+// KeyName returns a fingerprint of the key for display. The key cannot be derived from it.
 func KeyName(key []byte) string {
 	sum := sha256.Sum256(append([]byte("cluster gossip key "), key...))
 	return hex.EncodeToString(sum[:6])

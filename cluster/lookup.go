@@ -1,44 +1,47 @@
 package cluster
 
-// Lookup is something of the cluster that a task reads before it starts, and hears of when it changes: what its templates
-// name, its secrets, its own tokens.
+// Lookup is a dependency that a task reads before it starts and watches for changes: data that its
+// templates use, a secret, or an identity token.
 type Lookup struct {
 	Kind      LookupKind
-	Namespace string `json:",omitempty"` // "" is the task's own
-	Name      string `json:",omitempty"` // a variable's path, the beginning of paths, a service, an identity
+	Namespace string `json:",omitempty"` // "" is the task's namespace
+	Name      string `json:",omitempty"` // a variable path, path prefix, service name or identity name
 }
 
-// LookupKind is what a lookup asks for, and which field of Found answers it.
+// LookupKind selects what a lookup reads, and which field of [Found] holds the result.
 type LookupKind string
 
-// The kinds of lookups.
+// Lookup kinds.
 const (
-	LookupVariable  LookupKind = "variable"  // the variable at the path Name, with its items: Variables has one
-	LookupVariables LookupKind = "variables" // all variables whose paths begin with Name, with their items, by path
-	LookupPaths     LookupKind = "paths"     // the same without their items
-	LookupService   LookupKind = "service"   // the instances of the service Name, by their IDs
-	LookupServices  LookupKind = "services"  // one instance of each service and set of tags, by name
-	LookupNodes     LookupKind = "nodes"     // all nodes that are ready, by name
-	LookupIdentity  LookupKind = "identity"  // a token that says who the task is, for the identity Name
+	// the variable at path Name, with its items, as the only element of Variables
+	LookupVariable LookupKind = "variable"
+	// all variables with the path prefix Name, with their items, sorted by path
+	LookupVariables LookupKind = "variables"
+	LookupPaths     LookupKind = "paths"    // the same without their items
+	LookupService   LookupKind = "service"  // the instances of service Name, sorted by ID
+	LookupServices  LookupKind = "services" // one instance per service and tag set, sorted by name
+	LookupNodes     LookupKind = "nodes"    // all ready nodes, sorted by name
+	LookupIdentity  LookupKind = "identity" // the workload identity token for identity Name
 )
 
-// TaskLookups is all that one task looks up.
+// TaskLookups holds all lookups of one task.
 type TaskLookups struct {
 	Alloc   ID
 	Task    string
-	Since   uint64 `json:",omitempty"` // the index up to which the node knows everything for this task; 0: nothing yet
+	Since   uint64 `json:",omitempty"` // the index up to which the node has this task's results; 0 for none
 	Lookups []Lookup
 }
 
-// TaskFound is what was found for one task.
+// TaskFound holds the lookup results of one task.
 type TaskFound struct {
-	Refused string   `json:",omitempty"` // why there is nothing for the task: it is not this node's, or it is over
-	Found   []*Found `json:",omitempty"` // in the order of its lookups; nil where nothing has changed
+	Refused string   `json:",omitempty"` // why there are no results: the task is on another node, or has finished
+	Found   []*Found `json:",omitempty"` // in the order of the lookups; nil if unchanged
 }
 
-// Found is what a lookup has found.
+// Found is the result of a lookup.
 type Found struct {
-	// Refused says why there is no answer, such as which right the task lacks; then there is nothing else.
+	// Refused explains a denied lookup, such as a missing permission. The other fields are then
+	// empty.
 	Refused   string                 `json:",omitempty"`
 	Variables []*Variable            `json:",omitempty"`
 	Services  []*ServiceRegistration `json:",omitempty"`
@@ -46,11 +49,11 @@ type Found struct {
 	Token     *TaskToken             `json:",omitempty"`
 }
 
-// TaskToken is a signed statement of who a task is.
+// TaskToken is a signed workload identity token.
 type TaskToken struct {
 	Text    string // a JWT
-	Expires int64  `json:",omitempty"` // unix nanoseconds, 0: never
-	Renew   int64  `json:",omitempty"` // when the next one is to be asked for
+	Expires int64  `json:",omitempty"` // unix nanoseconds; 0: never
+	Renew   int64  `json:",omitempty"` // when to request the next token
 }
 
 // FoundNode is a node as templates see it.

@@ -1,39 +1,40 @@
 package cluster
 
-// History is what was measured of an allocation, or of a machine, in the last hours.
+// History holds the recent metrics of an allocation or a host.
 type History struct {
-	Interval int64 // nanoseconds from one value to the next
-	End      int64 // when the last values were measured, in unix nanoseconds; 0: nothing was so far
+	Interval int64 // nanoseconds between two samples
+	End      int64 // time of the last sample in unix nanoseconds; 0 if there is none
 	Series   []Series
 }
 
-// Series is one figure as it changed.
+// Series is the time series of one metric.
 type Series struct {
 	Subject
-	Values []float64 // the oldest first, the last at the end of the history; NotMeasured where nobody knows
+	Values []float64 // oldest first, ending at History.End; NotMeasured for missing samples
 }
 
-// Subject is what a series is about.
+// Subject identifies a series.
 type Subject struct {
-	Task           string `json:",omitempty"` // "" for a machine, and for checks of a group
-	Service, Check string `json:",omitempty"` // of FigurePassed alone
+	Task           string `json:",omitempty"` // "" for a host and for group checks
+	Service, Check string `json:",omitempty"` // only for FigurePassed
 	Figure         Figure
 }
 
-// NotMeasured stands for a value that is not known.
+// NotMeasured marks a missing sample.
 const NotMeasured = -1
 
-// Figure is what a series tells.
+// Figure is the kind of metric in a series.
 type Figure string
 
-// The figures. Those of traffic are not known of tasks that share the network of their machine.
+// Metric kinds. Network metrics are not available for tasks on the host's network.
 const (
-	FigureCPU      Figure = "cpu"      // percent of a core, on average since the value before, as are the next four
-	FigureRead     Figure = "read"     // bytes a second from disks
-	FigureWritten  Figure = "written"  // … to them
-	FigureReceived Figure = "received" // … from the network
-	FigureSent     Figure = "sent"     // … to it
+	// percent of one core; this and the next four are averages since the previous sample
+	FigureCPU      Figure = "cpu"
+	FigureRead     Figure = "read"     // bytes per second read from disk
+	FigureWritten  Figure = "written"  // bytes per second written to disk
+	FigureReceived Figure = "received" // bytes per second received from the network
+	FigureSent     Figure = "sent"     // bytes per second sent to the network
 	FigureMemory   Figure = "memory"   // bytes in use
-	FigureDisk     Figure = "disk"     // bytes in use on the disk with the allocations, of a machine alone
-	FigurePassed   Figure = "passed"   // percent of a check's answers since the value before that were good
+	FigureDisk     Figure = "disk"     // bytes in use on the allocation disk; hosts only
+	FigurePassed   Figure = "passed"   // percent of a check's runs since the previous sample that passed
 )

@@ -2,14 +2,17 @@ package cluster
 
 import "strings"
 
-// IsName reports whether text is 1 to [MaxNameLength] ASCII letters, digits and characters of besides.
+// IsName reports whether text consists of 1 to [MaxNameLength] ASCII letters, digits and characters
+// from besides.
 //
-// It is no regular expression, as all these are: one that counts to 128 takes 100 KB in every process, from its start.
+// The checks in this file avoid regular expressions: one that counts to 128 takes 100 KB in every
+// process, from startup.
 func IsName(text, besides string) bool {
 	return text != "" && len(text) <= MaxNameLength && isAlphanumeric(text, besides)
 }
 
-// isAlphanumeric reports whether text is made of ASCII letters, digits and characters of besides.
+// isAlphanumeric reports whether text consists of ASCII letters, digits and characters from
+// besides.
 func isAlphanumeric(text, besides string) bool {
 	for i := range len(text) {
 		c := text[i]
@@ -20,12 +23,12 @@ func isAlphanumeric(text, besides string) bool {
 	return true
 }
 
-// isLabel reports whether text can be one part of a name in the DNS (RFC 1123).
+// isLabel reports whether text is a valid DNS label (RFC 1123).
 func isLabel(text string) bool {
 	return text != "" && len(text) <= 63 && text[0] != '-' && text[len(text)-1] != '-' && isAlphanumeric(text, "-")
 }
 
-// isHostname reports whether text is a name in the DNS, with or without the last dot.
+// isHostname reports whether text is a valid DNS name, with or without a trailing dot.
 func isHostname(text string) bool {
 	if len(text) > 253 {
 		return false

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The rules as they are written down, to hold the functions against.
+// Reference implementations of the name checks.
 var (
 	nameRule     = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,128}$`)
 	labelRule    = regexp.MustCompile(`^(?i:[a-z0-9]|[a-z0-9][a-z0-9-]{0,61}[a-z0-9])$`)
@@ -27,7 +27,8 @@ func FuzzNameChecks(f *testing.F) {
 			got, want bool
 		}{
 			{"name", IsName(text, "_-"), nameRule.MatchString(text)},
-			// Without regard to case, K (the sign of Kelvin) and ſ count as k and s for a regular expression, and not in the DNS.
+			// A case-insensitive regular expression matches the Kelvin sign and ſ as k and s, but
+			// DNS does not.
 			{"label", isLabel(text), labelRule.MatchString(text) && !strings.ContainsAny(text, "\u212a\u017f")},
 			{"hostname", isHostname(text), len(text) <= 253 && hostnameRule.MatchString(text) && !strings.ContainsAny(text, "\u212a\u017f")},
 		} {

@@ -7,27 +7,29 @@ import (
 	"strings"
 )
 
-// Namespace separates the jobs of users from one another. DefaultNamespace always exists. What it allows holds for what is registered, launched and
-// scaled from then on; what runs already goes on.
+// Namespace isolates the jobs of different users. DefaultNamespace always exists. Its rules apply
+// to later registrations, launches and scaling; running allocations are not affected.
 type Namespace struct {
 	// Name has 1 to 128 letters, digits and dashes.
 	Name string `hcl:"name"`
-	// Description is for people.
+	// Description is free text.
 	Description string `hcl:"description"`
-	// Quota is the name of the QuotaSpec that bounds its jobs; "": none does.
+	// Quota is the name of the QuotaSpec that limits its jobs, or "".
 	Quota string `hcl:"quota" json:",omitempty"`
-	// Capabilities are what its jobs may use; nil: everything.
+	// Capabilities restrict what its jobs may use. nil allows everything.
 	Capabilities *NamespaceCapabilities `hcl:"capabilities,block" json:",omitempty"`
-	// NodePoolConfiguration is where its jobs may run; nil: everywhere, and in DefaultNodePool if they name none.
+	// NodePoolConfiguration restricts where its jobs may run. nil allows every pool, with
+	// DefaultNodePool as the default.
 	NodePoolConfiguration *NamespaceNodePools `hcl:"node_pool_config,block" json:",omitempty"`
-	// Meta are notes of the user's.
+	// Meta is user-defined metadata.
 	Meta        map[string]string `hcl:"meta"`
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// NamespaceCapabilities are the drivers and network modes that jobs of a namespace may use, by patterns such as "cni/*". What is disabled is so
-// though it be enabled too; of an empty list of what is enabled everything is.
+// NamespaceCapabilities lists the drivers and network modes that a namespace's jobs may use, as
+// patterns such as "cni/*". Disabled takes precedence over enabled, and an empty enabled list
+// allows everything.
 type NamespaceCapabilities struct {
 	EnabledTaskDrivers   []string `hcl:"enabled_task_drivers"`
 	DisabledTaskDrivers  []string `hcl:"disabled_task_drivers"`
@@ -35,19 +37,20 @@ type NamespaceCapabilities struct {
 	DisabledNetworkModes []string `hcl:"disabled_network_modes"`
 }
 
-// NamespaceNodePools are the node pools that jobs of a namespace may name, by patterns. Only one of the lists may be there.
+// NamespaceNodePools lists the node pools that a namespace's jobs may use, as patterns. Allowed and
+// Denied are mutually exclusive.
 type NamespaceNodePools struct {
-	Default string   `hcl:"default"` // for jobs that name none, and always allowed; "" is DefaultNodePool
-	Allowed []string `hcl:"allowed"` // nil: all; empty: Default alone
+	Default string   `hcl:"default"` // for jobs without a pool, and always allowed; "" means DefaultNodePool
+	Allowed []string `hcl:"allowed"` // nil: all pools; empty: only Default
 	Denied  []string `hcl:"denied"`
 }
 
-// HasRules reports whether the namespace says anything about its jobs.
+// HasRules reports whether the namespace restricts its jobs.
 func (n *Namespace) HasRules() bool {
 	return n.Quota != "" || n.Capabilities != nil || n.NodePoolConfiguration != nil
 }
 
-// DefaultPool is the node pool of jobs that name none.
+// DefaultPool returns the node pool for jobs that specify none.
 func (n *Namespace) DefaultPool() string {
 	if n.NodePoolConfiguration == nil || n.NodePoolConfiguration.Default == "" {
 		return DefaultNodePool
@@ -55,7 +58,8 @@ func (n *Namespace) DefaultPool() string {
 	return n.NodePoolConfiguration.Default
 }
 
-// Allows is an error of CodeRejected if the job uses what the namespace does not allow. How much it takes is the quota's matter.
+// Allows returns a CodeRejected error if the job uses something that the namespace does not allow.
+// It does not check the quota.
 func (n *Namespace) Allows(j *Job) error {
 	if err := n.allowsPool(j.NodePool); err != nil {
 		return Errorf(CodeRejected, "job %q: %w", j.ID, err)
@@ -77,7 +81,7 @@ func (n *Namespace) Allows(j *Job) error {
 	return nil
 }
 
-// networkMode is how the group's tasks see the network: as the machine does if nothing is written.
+// networkMode returns the group's network mode, "host" by default.
 func (g *TaskGroup) networkMode() string {
 	if len(g.Networks) == 0 || g.Networks[0].Mode == "" {
 		return "host"
@@ -95,7 +99,8 @@ func (n *Namespace) allowsOne(what, name string, enabled, disabled []string) err
 	return nil
 }
 
-// allowsPool decides about a pool by its name. AllNodePool has the nodes of pools that are not allowed, so a list must name it.
+// allowsPool checks a pool by name. AllNodePool includes the nodes of disallowed pools, so an allow
+// list must name it explicitly.
 func (n *Namespace) allowsPool(pool string) error {
 	c := n.NodePoolConfiguration
 	switch {
@@ -113,7 +118,7 @@ func (n *Namespace) allowsPool(pool string) error {
 	return nil
 }
 
-// Normalize takes away rules that say nothing.
+// Normalize removes empty rules.
 func (n *Namespace) Normalize() {
 	if c := n.Capabilities; c != nil && len(c.EnabledTaskDrivers)+len(c.DisabledTaskDrivers)+len(c.EnabledNetworkModes)+len(c.DisabledNetworkModes) == 0 {
 		n.Capabilities = nil
@@ -123,7 +128,7 @@ func (n *Namespace) Normalize() {
 	}
 }
 
-// Validate is an error of CodeInvalid if the rules contradict each other or cannot be read.
+// Validate returns a CodeInvalid error if the rules are malformed or contradictory.
 func (n *Namespace) Validate() error {
 	var patterns []string
 	if c := n.Capabilities; c != nil {
@@ -146,7 +151,8 @@ func (n *Namespace) Validate() error {
 	return nil
 }
 
-// Doubts are names in the rules that nothing has and that are nearly those of something, pools being those that there are.
+// Doubts returns warnings about probable misspellings in the rules. pools are the existing node
+// pools.
 func (n *Namespace) Doubts(pools []string) []string {
 	var all []string
 	look := func(what string, known []string, lists ...[]string) {
@@ -168,7 +174,7 @@ func (n *Namespace) Doubts(pools []string) []string {
 	return all
 }
 
-// anyMatches reports whether one of the patterns is the name or fits it.
+// anyMatches reports whether any pattern equals or matches the name.
 func anyMatches(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		match, err := path.Match(pattern, name)

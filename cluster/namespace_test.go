@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestNamespaceAllows asks for a job in a pool, with a driver and a network mode.
+// Each case checks a job with a node pool, a driver and a network mode.
 func TestNamespaceAllows(t *testing.T) {
 	drivers := &NamespaceCapabilities{EnabledTaskDrivers: []string{"docker", "exec*"}, DisabledTaskDrivers: []string{"exec2"}}
 	modes := &NamespaceCapabilities{DisabledNetworkModes: []string{"host", "cni/*"}}
@@ -47,7 +47,7 @@ func TestNamespaceAllows(t *testing.T) {
 	}
 }
 
-// TestNamespaceWarnsOfMisspellings: what is nearly the name of something is told, other names may be of things to come.
+// Near-misses of known names get a warning. Other unknown names can be valid later.
 func TestNamespaceWarnsOfMisspellings(t *testing.T) {
 	n := Namespace{Name: "shop", Capabilities: &NamespaceCapabilities{EnabledTaskDrivers: []string{"raw_exe", "docker", "exec*", "firecracker"}, EnabledNetworkModes: []string{"brige", "cni/mine"}},
 		NodePoolConfiguration: &NamespaceNodePools{Default: "defualt", Allowed: []string{"defualt", "gpu"}}}

@@ -1,3 +1,5 @@
+// This file compiles service rules into the network policy that each node enforces.
+
 package cluster
 
 import (
@@ -8,36 +10,39 @@ import (
 	"strings"
 )
 
-// ServiceInstance is an instance as those see it whom it calls, and who call it.
+// ServiceInstance is an allocation as the network policy sees it: as a source and as a destination.
 type ServiceInstance struct {
-	Addresses []netip.Addr // of its own; none if it is in its machine's network: who calls from there is not known
+	Addresses []netip.Addr // empty on the host's network, where the source of traffic cannot be identified
 	Offers    []ServiceOffer
 }
 
-// ServiceOffer is a service of an instance.
+// ServiceOffer is one service of a ServiceInstance.
 type ServiceOffer struct {
 	ServiceName
-	At []netip.AddrPort // where it is called; none if it only calls others
+	At []netip.AddrPort // where it listens; empty if it only makes outgoing connections
 }
 
-// Calls say which instances may not call which others, as a kernel looks it up for each packet: by the caller's group, the address and the port. What is
-// sent to a port of an instance where no service is stands at port 0: it is refused if one of the instance's services is.
+// Calls is a compiled network policy, in the form that the kernel looks up for each packet: by
+// source group, destination address and port. Port 0 stands for all ports of an allocation that
+// have no service; traffic to them is denied if traffic to any of its services is.
 type Calls struct {
-	Machines []netip.Addr            // nodes, whose own programs may call all
-	Callers  map[netip.Addr]uint32   // the group of callers that an instance belongs to: 0, and not listed, if no rule names one of its services
-	Closed   map[netip.AddrPort]bool // what group 0 may not call, and others neither if it is not Opened to them
-	Opened   map[GroupCall]bool      // what a group may call though it is Closed
-	Refused  map[GroupCall]bool      // what a group may not call though it is not Closed
-	Served   map[netip.AddrPort]bool // ports of services that somebody may not call, or of whose instances somebody may not call another port
+	Machines []netip.Addr            // node addresses; host processes may connect to everything
+	Callers  map[netip.Addr]uint32   // source group by address; unlisted addresses, which no rule names, are group 0
+	Closed   map[netip.AddrPort]bool // destinations denied by default: to group 0, and to other groups unless Opened
+	Opened   map[GroupCall]bool      // exceptions that allow a Closed destination
+	Refused  map[GroupCall]bool      // exceptions that deny a destination that is not Closed
+	// service ports of allocations with any restriction; other ports are looked up as port 0
+	Served map[netip.AddrPort]bool
 }
 
-// GroupCall is a call of a group of callers.
+// GroupCall is traffic from a source group to a destination.
 type GroupCall struct {
 	Group uint32
 	To    netip.AddrPort
 }
 
-// Calls applies the rules to these instances. Machines are the addresses of nodes among theirs. It is nil if everybody may call everything.
+// Calls compiles the rules for the given allocations. nodeAddrs are the nodes' addresses in the
+// allocation networks. It returns nil if all traffic is allowed.
 func (r *ServiceRules) Calls(instances []ServiceInstance, nodeAddrs []netip.Addr) *Calls {
 	if !r.Deny() {
 		return nil
@@ -51,7 +56,7 @@ func (r *ServiceRules) Calls(instances []ServiceInstance, nodeAddrs []netip.Addr
 		}
 	}
 	cache.groups = c.assignGroups(cache.members, instances)
-	at := map[netip.AddrPort][]ServiceName{} // several may be at one port
+	at := map[netip.AddrPort][]ServiceName{} // several services can share a port
 	for _, i := range instances {
 		var all []ServiceName
 		for _, o := range i.Offers {
@@ -79,7 +84,8 @@ func (r *ServiceRules) Calls(instances []ServiceInstance, nodeAddrs []netip.Addr
 	return c
 }
 
-// assignGroups gives a number, from 1 on, to each set of services that an instance offers and rules name as callers, and adds it to each of these.
+// assignGroups numbers, from 1, each distinct set of source services that an allocation has and the
+// rules name. It appends the number to named for each service in the set.
 func (c *Calls) assignGroups(named map[ServiceName][]uint32, instances []ServiceInstance) (groups [][]ServiceName) {
 	sets, members := map[string][]ServiceName{}, map[string][]netip.Addr{}
 	for _, i := range instances {
@@ -106,7 +112,7 @@ func (c *Calls) assignGroups(named map[ServiceName][]uint32, instances []Service
 	return groups
 }
 
-// sortedSetKey is the set in order, and a key for it.
+// sortedSetKey sorts and deduplicates the set, and returns it with a map key.
 func sortedSetKey(set []ServiceName) ([]ServiceName, string) {
 	slices.SortFunc(set, func(a, b ServiceName) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Service, b.Service))
@@ -119,22 +125,24 @@ func sortedSetKey(set []ServiceName) ([]ServiceName, string) {
 	return set, key.String()
 }
 
-// policyCache decides about sets of services, about each once.
+// policyCache evaluates the rules once for each set of destination services.
 type policyCache struct {
 	policyMatcher
-	sourcesByDestination map[ServiceName][]ServiceName // that rules name, by whom they call
+	sourcesByDestination map[ServiceName][]ServiceName // sources that the rules name, by destination
 	groups               [][]ServiceName
-	members              map[ServiceName][]uint32 // the groups that a caller is in
+	members              map[ServiceName][]uint32 // the groups that each source service belongs to
 	decisions            map[string]denySet
 }
 
-// denySet is who may not call some services: those without a group, and the groups for which it is the other way round.
+// denySet is the decision for a destination: the default, which applies to group 0, and the groups
+// with the opposite decision.
 type denySet struct {
 	denyByDefault bool
 	exceptions    []uint32
 }
 
-// decide is the sentence on what several services have together. With each, one that may not be called is enough.
+// decide returns the decision for a destination that several services share. If each is set,
+// traffic is denied when any one of the services denies it.
 func (c *policyCache) decide(to []ServiceName, each bool) denySet {
 	to, key := sortedSetKey(to)
 	if each && len(to) > 1 {
@@ -150,7 +158,7 @@ func (c *policyCache) decide(to []ServiceName, each bool) denySet {
 		return slices.ContainsFunc(to, func(one ServiceName) bool { return c.denies(from, one) })
 	}
 	s := denySet{denyByDefault: refuses(nil)}
-	var named []uint32 // of all others nothing else is said than of those without a group
+	var named []uint32 // all other groups get the decision of group 0
 	for _, one := range to {
 		for _, to := range []ServiceName{one, {Namespace: one.Namespace, Service: AnyService}} {
 			for _, from := range c.sourcesByDestination[to] {
@@ -168,7 +176,7 @@ func (c *policyCache) decide(to []ServiceName, each bool) denySet {
 	return s
 }
 
-// apply notes who may not call what is there. It reports whether there is anybody.
+// apply records the decision for a destination, and reports whether it denies anything.
 func (c *Calls) apply(to netip.AddrPort, s denySet) bool {
 	if !s.denyByDefault && len(s.exceptions) == 0 {
 		return false
@@ -186,7 +194,7 @@ func (c *Calls) apply(to netip.AddrPort, s denySet) bool {
 	return true
 }
 
-// Refuses reports whether who is at an address may not call what is at another.
+// Refuses reports whether the policy denies traffic from one address to another.
 func (c *Calls) Refuses(from netip.Addr, to netip.AddrPort) bool {
 	if c == nil || slices.Contains(c.Machines, from) {
 		return false
@@ -198,7 +206,8 @@ func (c *Calls) Refuses(from netip.Addr, to netip.AddrPort) bool {
 	return c.Refused[call] || c.Closed[to] && !c.Opened[call]
 }
 
-// InstancesOf are the instances that the members have, those of the node self as it knows them itself, and the addresses of the nodes among theirs.
+// InstancesOf returns the allocations of all members, and the nodes' addresses in the allocation
+// networks. For the node self it uses the local endpoints instead of the gossiped ones.
 func InstancesOf(members []Member, self ID, own []Endpoint) (instances []ServiceInstance, nodeAddrs []netip.Addr) {
 	for i := range members {
 		m := &members[i]
@@ -244,7 +253,8 @@ func groupByAllocation(endpoints []Endpoint, subnet Subnet) (all []ServiceInstan
 	return all
 }
 
-// dualStack are an allocation's address and the one of the other family, which has the same number in the node's part of that. There is none if the address is not valid.
+// dualStack returns an allocation's address and its counterpart in the other IP family, which has
+// the same host number in the node's subnet. It returns nil for an invalid address.
 func (s Subnet) dualStack(a netip.Addr) []netip.Addr {
 	from, to := s.IPv4, s.IPv6
 	if a.Is6() {
@@ -265,7 +275,7 @@ func (s Subnet) dualStack(a netip.Addr) []netip.Addr {
 	return []netip.Addr{a, twin}
 }
 
-// Equal reports whether both are the same to who applies rules to them.
+// Equal reports whether both have the same addresses and services.
 func (i ServiceInstance) Equal(other ServiceInstance) bool {
 	return slices.Equal(i.Addresses, other.Addresses) && slices.EqualFunc(i.Offers, other.Offers, func(a, b ServiceOffer) bool {
 		return a.ServiceName == b.ServiceName && slices.Equal(a.At, b.At)

@@ -1,3 +1,5 @@
+// This file defines the rules of the network policy, and their precedence.
+
 package cluster
 
 import (
@@ -6,29 +8,30 @@ import (
 	"strings"
 )
 
-// What a ServiceRule says of the calls that it is about.
+// Values of ServiceRule.Action.
 const (
 	CallsAllowed = "allow"
 	CallsDenied  = "deny"
 )
 
-// AnyService stands in a ServiceRule for all services.
+// AnyService is the wildcard for all services in a ServiceRule.
 const AnyService = "*"
 
-// ServiceRule says whether instances of one service may call those of another. Without a rule they may. The most exact rule decides: one for the pair, then
-// one for all callers of a service, then one for all that a service calls, then one for everybody.
+// ServiceRule is a network policy rule: it allows or denies connections from one service to
+// another, like a Consul intention. Without a rule, connections are allowed. The most specific rule
+// wins: for the pair, then for the destination, then for the source, then for all traffic.
 type ServiceRule struct {
-	Namespace       string // of the destination: who looks after a service says who may call it
-	SourceNamespace string // of the source; "" for AnyService, which is callers of all namespaces, and those that offer no service
-	Source          string // whose instances call
-	Destination     string // whose instances are called; AnyService: those of all services of the namespace
+	Namespace       string // of the destination, whose owner controls access to it
+	SourceNamespace string // "" for AnyService, which includes all namespaces and allocations without a service
+	Source          string // the connecting service
+	Destination     string // the service connected to; AnyService means all in the namespace
 	Action          string // CallsAllowed or CallsDenied
 }
 
-// MaxServiceRules is how many there may be.
+// MaxServiceRules limits the number of rules.
 const MaxServiceRules = 4096
 
-// Check refuses a rule that nothing can follow.
+// Check validates the rule's names and action.
 func (r *ServiceRule) Check() error {
 	for _, name := range []string{r.Source, r.Destination} {
 		if name != AnyService && !isLabel(name) {
@@ -41,16 +44,17 @@ func (r *ServiceRule) Check() error {
 	return nil
 }
 
-// Same reports whether both rules are about the same calls.
+// Same reports whether both rules have the same source and destination.
 func (r *ServiceRule) Same(other *ServiceRule) bool { return r.pair() == other.pair() }
 
-// Compare orders rules by what they are about.
+// Compare orders rules by destination, then by source.
 func (r *ServiceRule) Compare(other *ServiceRule) int {
 	return cmp.Or(strings.Compare(r.Namespace, other.Namespace), strings.Compare(r.Destination, other.Destination),
 		strings.Compare(r.SourceNamespace, other.SourceNamespace), strings.Compare(r.Source, other.Source))
 }
 
-// servicePair is a pair of services, one of which calls the other. A zero caller is anybody; the service AnyService is all of a namespace.
+// servicePair is a source and a destination. A zero source matches any source, and the destination
+// AnyService matches all services of a namespace.
 type servicePair struct{ from, to ServiceName }
 
 func (r *ServiceRule) pair() servicePair {
@@ -61,25 +65,25 @@ func (r *ServiceRule) pair() servicePair {
 	return c
 }
 
-// ServiceRules are the rules of the cluster, and what services say themselves of whom they call.
+// ServiceRules holds the cluster's network policy rules and the upstreams that jobs declare.
 type ServiceRules struct {
 	Rules []ServiceRule
-	// Upstreams are calls that jobs announce by connect. They are allowed, unless a rule denies exactly that pair.
+	// Upstreams come from connect blocks. They are allowed unless a rule denies exactly that pair.
 	Upstreams []ServiceRule `json:",omitempty"`
 }
 
-// Deny reports whether anything is denied.
+// Deny reports whether any rule denies traffic.
 func (r *ServiceRules) Deny() bool {
 	return slices.ContainsFunc(r.Rules, func(r ServiceRule) bool { return r.Action == CallsDenied })
 }
 
-// ruleMatch is what rules say of some calls, and how exactly.
+// ruleMatch is the action of the matching rule, with its precedence.
 type ruleMatch struct {
-	precedence int // 0: nothing
+	precedence int // 0: no rule matches
 	deny       bool
 }
 
-// How exactly a rule speaks of a call.
+// Rule precedence, lowest first.
 const (
 	byWildcard = iota + 1
 	bySource
@@ -88,7 +92,7 @@ const (
 	byPair
 )
 
-// policyMatcher decides about calls, each in the same time however many rules there are.
+// policyMatcher evaluates connections in time independent of the number of rules.
 type policyMatcher map[servicePair]ruleMatch
 
 func (r *ServiceRules) matcher() policyMatcher {
@@ -114,7 +118,7 @@ func (r *ServiceRule) precedence() int {
 	return byWildcard
 }
 
-// MoreExact reports whether the rule decides about some of the calls that the other is about.
+// MoreExact reports whether the rule overrides the other for some of its traffic.
 func (r *ServiceRule) MoreExact(other *ServiceRule) bool {
 	a, b := r.pair(), other.pair()
 	source := other.Source == AnyService || r.Source == AnyService || a.from == b.from
@@ -122,7 +126,8 @@ func (r *ServiceRule) MoreExact(other *ServiceRule) bool {
 	return source && destination && r.precedence() > other.precedence()
 }
 
-// denies reports whether a caller that offers these services may not call what these are at. Of rules that are as exact as each other one that denies counts.
+// denies reports whether an allocation with the from services may not connect to an address that
+// the to services share. Between rules of equal precedence, deny wins.
 func (m policyMatcher) denies(from []ServiceName, to ...ServiceName) bool {
 	var most ruleMatch
 	for _, to := range to {
@@ -141,7 +146,7 @@ func (m policyMatcher) denies(from []ServiceName, to ...ServiceName) bool {
 	return most.deny
 }
 
-// sources are those that rules speak of by name, by whom they call.
+// sources returns the source services that the rules name, by destination.
 func (m policyMatcher) sources() map[ServiceName][]ServiceName {
 	all := map[ServiceName][]ServiceName{}
 	for c := range m {
@@ -152,7 +157,7 @@ func (m policyMatcher) sources() map[ServiceName][]ServiceName {
 	return all
 }
 
-// MayCall reports whether instances of one service may call those of another.
+// MayCall reports whether one service may connect to another.
 func (r *ServiceRules) MayCall(from, to ServiceName) bool {
 	for _, name := range []*ServiceName{&from, &to} {
 		*name = ServiceName{Namespace: lowerASCII(name.Namespace), Service: lowerASCII(name.Service)}
@@ -160,20 +165,20 @@ func (r *ServiceRules) MayCall(from, to ServiceName) bool {
 	return !r.matcher().denies([]ServiceName{from}, to)
 }
 
-// Put is the list of rules with this one, which replaces one about the same calls.
+// Put returns a sorted copy of the rules with this one added, replacing any for the same pair.
 func (r ServiceRule) Put(all []ServiceRule) []ServiceRule {
 	next := append(r.Drop(all), r)
 	slices.SortFunc(next, func(a, b ServiceRule) int { return a.Compare(&b) })
 	return next
 }
 
-// Drop is the list of rules without the one about the same calls.
+// Drop returns a copy of the rules without the one for the same pair.
 func (r ServiceRule) Drop(all []ServiceRule) []ServiceRule {
 	return slices.DeleteFunc(slices.Clone(all), func(other ServiceRule) bool { return r.Same(&other) })
 }
 
-// Announced are the calls that the job announces: those of its services that list upstreams by connect, in its own namespace. Who may be called from
-// others is for people there to say.
+// Announced returns allow rules for the job's upstreams in its own namespace. Access to other
+// namespaces is up to their owners.
 func (j *Job) Announced() (all []ServiceRule) {
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]

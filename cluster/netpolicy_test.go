@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// rules reads "allow web api, deny * db": names with a slash are of another namespace.
+// parseRules parses "allow web api, deny * db". A name with a slash is in another namespace.
 func parseRules(text string) *ServiceRules {
 	r := &ServiceRules{}
 	for line := range strings.SplitSeq(text, ", ") {
@@ -81,7 +81,7 @@ func addresses(all ...string) (list []netip.Addr) {
 	return list
 }
 
-// An instance is called at its own address, and at a port of its node.
+// An allocation is reached at its own address and at a host port.
 func TestNetworkPolicyCoversEveryAddress(t *testing.T) {
 	instances := []ServiceInstance{
 		{addresses("10.0.0.2"), []ServiceOffer{serviceAt("web", "10.0.0.2:80", "192.0.2.1:20000")}},
@@ -132,7 +132,7 @@ func sameWords(a, b []string) bool {
 	return true
 }
 
-// What is looked up for a packet is what the rules say of the two services, whatever the rules are.
+// The compiled policy agrees with the rules for every pair of services, for random rules.
 func TestCompiledPolicyMatchesRules(t *testing.T) {
 	names := []string{"a", "b", "c", "d", "*"}
 	var instances []ServiceInstance
@@ -170,7 +170,7 @@ func TestUpstreamsBecomeAllowRules(t *testing.T) {
 	}
 }
 
-// What a node says of itself in gossip has one of the two addresses that an instance has.
+// A gossiped endpoint has only one of the allocation's two addresses.
 func TestInstancesOfMembers(t *testing.T) {
 	within := AddressRange{IPv4: netip.MustParsePrefix("10.180.0.0/16"), IPv6: netip.MustParsePrefix("fd12:3456:789a::/48")}
 	subnet := Subnet{Range: within, AddressRange: AddressRange{IPv4: netip.MustParsePrefix("10.180.3.16/28"), IPv6: netip.MustParsePrefix("fd12:3456:789a:3::/64")}}

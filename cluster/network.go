@@ -6,34 +6,35 @@ import (
 	"strings"
 )
 
-// The modes of a network that a group may ask for.
+// Network modes of a group.
 const (
-	NetworkHost   = "host"   // tasks share their machine's
-	NetworkBridge = "bridge" // one of the allocation's own, with addresses of its own
-	NetworkNone   = "none"   // one of its own with loopback alone
+	NetworkHost   = "host"   // tasks share the host's network
+	NetworkBridge = "bridge" // a network namespace with its own addresses
+	NetworkNone   = "none"   // a network namespace with only loopback
 )
 
-// AttributeNetworks is the attribute of nodes that can give an allocation a network of its own, and know host networks.
+// AttributeNetworks marks nodes that support network namespaces for allocations, and host networks.
 const AttributeNetworks = "cluster.networks"
 
-// NoNetworks is why a node without that attribute cannot take a group that asks for one.
+// NoNetworks is the placement failure reason for a node without AttributeNetworks.
 const NoNetworks = "gives instances no network of their own"
 
-// OwnNetwork reports whether each allocation of the group has a network of its own, which its tasks share.
+// OwnNetwork reports whether each allocation of the group has its own network namespace, which its
+// tasks share.
 func (g *TaskGroup) OwnNetwork() bool {
 	return g.networkMode() == NetworkBridge || g.networkMode() == NetworkNone
 }
 
-// AllocNetwork is the network that an allocation has of its own, as its node reports it. The API tells it of every allocation: those that share
-// their machine's are where that is.
+// AllocNetwork describes an allocation's network namespace, as reported by its node. The API
+// returns one for every allocation, with the node's address for those on the host's network.
 type AllocNetwork struct {
 	InterfaceName string
-	Address       string     // "" if it has none, or its node is not known
+	Address       string     // "" if it has none, or its node is unknown
 	AddressIPv6   string     // "" if it has none
-	DNS           *DNSConfig // nil if its group asks for none of its own
+	DNS           *DNSConfig // nil if the group has no dns block
 }
 
-// Main is the address that the allocation has in its own network, of either family; "" if there is none.
+// Main returns the allocation's IPv4 address, or else its IPv6 address, or "".
 func (n *AllocNetwork) Main() string {
 	if n == nil {
 		return ""
@@ -41,22 +42,23 @@ func (n *AllocNetwork) Main() string {
 	return cmp.Or(n.Address, n.AddressIPv6)
 }
 
-// The ways in which a service or check says which address it means.
+// Values of address_mode in a service or check.
 const (
-	AddressAuto   = "auto"       // the node's, where the port is one of it
-	AddressHost   = "host"       // the node's
-	AddressDriver = "driver"     // the allocation's own, which all its tasks share
-	AddressAlloc  = "alloc"      // the allocation's own
-	AddressAlloc6 = "alloc_ipv6" // … of that family
+	AddressAuto   = "auto"       // the node's address if the port is a host port
+	AddressHost   = "host"       // the node's address
+	AddressDriver = "driver"     // the allocation's address, which all its tasks share
+	AddressAlloc  = "alloc"      // the allocation's address
+	AddressAlloc6 = "alloc_ipv6" // the allocation's IPv6 address
 )
 
-// AddressOf is where what the named task, or with "" its group, calls by the label is reached, in one of the modes above. Where the allocation has no
-// network of its own that is on its node. The address is "" while it is not known.
+// AddressOf returns the address and port for a port label of the task, or of the group if task is
+// "", in the given address mode. An allocation without its own network is reached at its node. The
+// address is "" while it is unknown.
 func (a *Allocation) AddressOf(mode, task, label string, n *Node) (string, int) {
 	own, _ := a.portsFor(task)
 	at := slices.IndexFunc(own, func(p AllocatedPort) bool { return p.Label == label })
 	group := a.Group()
-	inside := mode != AddressHost && (at < 0 || mode != AddressAuto && mode != "") // a number is none of the node's
+	inside := mode != AddressHost && (at < 0 || mode != AddressAuto && mode != "") // a numeric label is not a host port
 	if !inside || group == nil || !group.OwnNetwork() {
 		return a.TaskPortAddress(task, label, n)
 	}
@@ -71,8 +73,9 @@ func (a *Allocation) AddressOf(mode, task, label string, n *Node) (string, int) 
 	return address, int(number)
 }
 
-// CheckedAt is where a check of a service of the named task, or with "" of its group, asks for what it calls by the label: an allocation with a network of
-// its own is asked there, unless the check says otherwise.
+// CheckedAt returns the address and port that a health check connects to, for a port label of the
+// task, or of the group if task is "". By default, an allocation with its own network is checked
+// inside it.
 func (a *Allocation) CheckedAt(k *Check, task, label string, n *Node) (string, int) {
 	address, port := a.AddressOf(cmp.Or(k.AddressMode, AddressAlloc), task, label, n)
 	if address == "" && k.AddressMode == "" {
@@ -81,7 +84,7 @@ func (a *Allocation) CheckedAt(k *Check, task, label string, n *Node) (string, i
 	return address, port
 }
 
-// listenPort is the port that the task listens on.
+// listenPort returns the port that the task listens on.
 func (p AllocatedPort) listenPort() int32 {
 	if p.To > 0 {
 		return p.To
@@ -89,10 +92,10 @@ func (p AllocatedPort) listenPort() int32 {
 	return p.Value
 }
 
-// processDrivers run programs as they are, in their machine's network unless the group has one.
+// processDrivers run plain processes, on the host's network unless the group has its own.
 var processDrivers = []string{"raw_exec", "exec", "java"}
 
-// suggestNetworkMode is which mode was meant by one that nobody knows.
+// suggestNetworkMode suggests a correction for an unknown network mode.
 func suggestNetworkMode(j *Job, at Path) string {
 	known := []string{NetworkHost, NetworkBridge, NetworkNone}
 	for _, g := range j.TaskGroups {
@@ -105,7 +108,7 @@ func suggestNetworkMode(j *Job, at Path) string {
 	return ""
 }
 
-// unusedNetworkSettings warns of what is written in a group's network and has no effect there.
+// unusedNetworkSettings warns about settings in a group's network block that have no effect.
 func (v *validator) unusedNetworkSettings(at Path, g *TaskGroup) {
 	if len(g.Networks) == 0 || strings.HasPrefix(g.networkMode(), "cni/") {
 		return

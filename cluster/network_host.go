@@ -9,19 +9,20 @@ import (
 	"strings"
 )
 
-// DefaultHostNetwork is the name of the address that a node's ports are published on where a job names none.
+// DefaultHostNetwork is the host network on which ports are published if a job names none.
 const DefaultHostNetwork = "default"
 
-// HostNetwork is an address of a node that its configuration gives a name, so that jobs can have ports there.
+// HostNetwork is a node address that the agent configuration names, so that jobs can bind ports to
+// it.
 type HostNetwork struct {
 	Name          string
-	CIDR          string // that the address is chosen from, "" for any
+	CIDR          string // the range that the address is chosen from; "" for any
 	Interface     string
 	ReservedPorts string
 	Address       string
 }
 
-// HostNetwork is the node's host network of that name.
+// HostNetwork returns the node's host network with that name.
 func (n *Node) HostNetwork(name string) (HostNetwork, bool) {
 	for _, network := range n.NodeResources.NodeNetworks {
 		for _, a := range network.Addresses {
@@ -33,7 +34,7 @@ func (n *Node) HostNetwork(name string) (HostNetwork, bool) {
 	return HostNetwork{}, false
 }
 
-// HostNetworks are those that the node's configuration names, by their names.
+// HostNetworks returns the node's configured host networks, by name.
 func (n *Node) HostNetworks() map[string]HostNetwork {
 	all := map[string]HostNetwork{}
 	for _, network := range n.NodeResources.NodeNetworks {
@@ -46,7 +47,8 @@ func (n *Node) HostNetworks() map[string]HostNetwork {
 	return all
 }
 
-// NetworkOn is the name of the host network that the port asks for on a node: job files may leave it to the node's attributes and metadata. "" is the default one.
+// NetworkOn returns the name of the port's host network on a node, after interpolating the node's
+// attributes and metadata. It returns "" for the default network.
 func (p *Port) NetworkOn(n *Node) string {
 	name := p.HostNetwork
 	if strings.Contains(name, "${") {
@@ -58,7 +60,7 @@ func (p *Port) NetworkOn(n *Node) string {
 	return name
 }
 
-// HostNetworks are those that ports of the group name, in order, each once.
+// HostNetworks returns the sorted, distinct host networks that the group's ports name.
 func (g *TaskGroup) HostNetworks() []string {
 	named := map[string]bool{}
 	add := func(networks []Network) {
@@ -79,13 +81,14 @@ func (g *TaskGroup) HostNetworks() []string {
 	return slices.Sorted(maps.Keys(named))
 }
 
-// missingNetworkPrefix begins the reason for which a node cannot take a group.
+// missingNetworkPrefix starts the result of NoHostNetwork.
 const missingNetworkPrefix = "missing host network "
 
-// NoHostNetwork is why a node without a host network cannot take a group that names it.
+// NoHostNetwork returns the placement failure reason for a node that lacks the named host network.
 func NoHostNetwork(name string) string { return missingNetworkPrefix + strconv.Quote(name) }
 
-// NetworkAdvice is what helps where nodes are left out for the reason; "" if it is about no network.
+// NetworkAdvice returns the remedy for a placement failure reason, or "" if the reason is not about
+// networks.
 func NetworkAdvice(reason string) string {
 	if reason == NoNetworks {
 		return "bridge networking requires Linux and an up-to-date agent that runs as root"
@@ -97,10 +100,11 @@ func NetworkAdvice(reason string) string {
 	return fmt.Sprintf("add it to a node's configuration: client { host_network %s { interface = \"…\" } }", name)
 }
 
-// AddressPorts are ports that something holds at single addresses of a node, by address. A value is never modified; nil holds none.
+// AddressPorts holds ports that are bound to specific addresses of a node, by address. Values are
+// immutable, and nil is empty.
 type AddressPorts map[string]PortSet
 
-// With is the value with a port more.
+// With returns a copy with the port added.
 func (s AddressPorts) With(address string, port int) AddressPorts {
 	next := maps.Clone(s)
 	if next == nil {
@@ -110,7 +114,7 @@ func (s AddressPorts) With(address string, port int) AddressPorts {
 	return next
 }
 
-// Without is the value with a port less.
+// Without returns the value with the port removed. It does not modify s.
 func (s AddressPorts) Without(address string, port int) AddressPorts {
 	if !s[address].Has(port) {
 		return s

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// allocWithNetwork is an instance with a network of its own, on a node with the host network "lan".
+// allocWithNetwork returns an allocation in the given network mode, on a node with the host network
+// "lan".
 func allocWithNetwork(t *testing.T, mode string) (*Allocation, *Node) {
 	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Networks": [{"Mode": "`+mode+`", "Hostname": "web-${NOMAD_ALLOC_INDEX}", "DNS": {"Servers": ["${meta.dns}"], "Options": ["ndots:1"]},
 		"DynamicPorts": [{"Label": "http", "To": 8080}, {"Label": "same", "HostNetwork": "lan"}]}], "Tasks": [{"Name": "t", "Driver": "raw_exec"}]}]}`)
@@ -29,7 +30,7 @@ func TestAddressModes(t *testing.T) {
 		{"bridge", "alloc", "http", "100.64.1.2:8080", "100.64.1.2:8080"},
 		{"bridge", "driver", "same", "100.64.1.2:20002", "100.64.1.2:20002"},
 		{"bridge", "alloc_ipv6", "http", "fd00::2:8080", "fd00::2:8080"},
-		{"bridge", "auto", "9090", "100.64.1.2:9090", ""}, // no port of the node leads there
+		{"bridge", "auto", "9090", "100.64.1.2:9090", ""}, // not mapped to a host port
 		{"bridge", "host", "9090", "10.0.0.4:9090", "10.0.0.4:9090"},
 		{"bridge", "auto", "same", "192.168.1.4:20002", ""},
 		{"host", "", "http", "10.0.0.4:20001", "10.0.0.4:20001"},
@@ -72,7 +73,8 @@ func TestEnvironmentInBridgeNetwork(t *testing.T) {
 	}
 }
 
-// A port of a host network stays closed while its node has no such address: another one might be open to everybody.
+// A port on a host network must not move to another address when the node loses that one, because
+// the other could be public.
 func TestHostNetworkPortKeepsLostAddress(t *testing.T) {
 	a, n := allocWithNetwork(t, "bridge")
 	n.NodeResources.NodeNetworks = n.NodeResources.NodeNetworks[:1]

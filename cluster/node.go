@@ -1,3 +1,5 @@
+// This file defines nodes, with their resources, drain state and capability attributes.
+
 package cluster
 
 import (
@@ -8,68 +10,70 @@ import (
 	"github.com/hashicorp/go-version"
 )
 
-// The states of a node; the leader decides them.
+// Node statuses. The leader sets them.
 const (
 	NodeStatusInitializing = "initializing"
 	NodeStatusReady        = "ready"
 	NodeStatusDown         = "down"
-	NodeStatusDisconnected = "disconnected" // as down, but some of its allocations are waited for
+	NodeStatusDisconnected = "disconnected" // like down, but some of its allocations wait for it to return
 )
 
-// Whether new work may be placed on a node.
+// Scheduling eligibility: whether new allocations may be placed on a node.
 const (
 	NodeEligible   = "eligible"
 	NodeIneligible = "ineligible"
 )
 
-// Node is a machine that runs allocations. A stored node is never modified.
+// Node is a cluster member that runs allocations. A stored node is immutable.
 type Node struct {
-	ID                    ID
-	Name                  string
-	Datacenter            string
-	NodePool              string
-	NodeClass             string
-	HTTPAddr              string // host:port of the API, for people's tools
-	TLSEnabled            bool
-	Attributes            map[string]string
-	Meta                  map[string]string
-	NodeResources         NodeResources
-	ReservedResources     NodeReserved
-	Drivers               map[string]DriverState
-	Impediment            string // why the node itself takes no new work, whatever its eligibility; "" if it does
-	ComputedClass         string // nodes of one class answer every constraint without `unique.` alike
+	ID                ID
+	Name              string
+	Datacenter        string
+	NodePool          string
+	NodeClass         string
+	HTTPAddr          string // host:port of the API, for clients
+	TLSEnabled        bool
+	Attributes        map[string]string
+	Meta              map[string]string
+	NodeResources     NodeResources
+	ReservedResources NodeReserved
+	Drivers           map[string]DriverState
+	// why the node itself accepts no new allocations, regardless of eligibility; "" if it does
+	Impediment            string
+	ComputedClass         string // nodes of one class match the same constraints, except those on `unique.` values
 	SchedulingEligibility string
 	Status                string
 	StatusDescription     string
 	StatusUpdatedAt       int64 // unix seconds
 	Events                []NodeEvent
-	DrainStrategy         *DrainStrategy // nil unless the node is being drained; then it is not eligible
-	LastDrain             *LastDrain     // nil if it never was
+	DrainStrategy         *DrainStrategy // nil unless the node is draining, which makes it ineligible
+	LastDrain             *LastDrain     // nil if it was never drained
 	CreateIndex           uint64
 	ModifyIndex           uint64
 }
 
-// Ready reports whether new work may be placed on the node.
+// Ready reports whether new allocations may be placed on the node.
 func (n *Node) Ready() bool {
 	return n.Status == NodeStatusReady && n.SchedulingEligibility == NodeEligible
 }
 
-// Version is that of the program which the node runs, "" if it does not say.
+// Version returns the version of the node's binary, or "" if it reports none.
 func (n *Node) Version() string { return n.Attributes["cluster.version"] }
 
-// AttributeStandby is the attribute of nodes that start nothing of an allocation which stands by, see Allocation.StandsBy.
+// AttributeStandby marks nodes that can prepare an allocation without starting it; see
+// [Allocation.StandsBy].
 const AttributeStandby = "cluster.standby"
 
-// AttributeSupplies is the attribute of nodes that give tasks their secrets, tokens, artifacts and the files of their templates.
+// AttributeSupplies marks nodes that support secrets, identity tokens, artifacts and templates.
 const AttributeSupplies = "cluster.supplies"
 
-// AttributeChecks is the attribute of nodes that know checks of the types script and grpc, and leave it to people to say what is healthy where a job wants that.
+// AttributeChecks marks nodes that support script and grpc checks, and manual deployment health.
 const AttributeChecks = "cluster.checks"
 
-// AttributeLifecycle is the attribute of nodes that begin and end tasks as their lifecycle blocks and their leader say.
+// AttributeLifecycle marks nodes that support lifecycle blocks and leader tasks.
 const AttributeLifecycle = "cluster.lifecycle"
 
-// AttributeLimits is the attribute of nodes that know what tasks ask for beyond processor time and memory: see TaskGroup.Particular.
+// AttributeLimits marks nodes that support the task settings of [TaskGroup.Particular].
 const AttributeLimits = "cluster.limits"
 
 // MayBeNewer reports whether the node runs a newer version than the one given, or one that cannot
@@ -92,41 +96,42 @@ func isCommit(v string) bool {
 	return len(v) >= 7 && strings.Trim(v, "0123456789abcdef") == ""
 }
 
-// DrainSpec is what a user asks of a drain.
+// DrainSpec holds the parameters of a drain request.
 type DrainSpec struct {
-	Deadline         time.Duration // what is left after it is moved at once; 0: there is no deadline, below 0: at once
-	IgnoreSystemJobs bool          // the work of system jobs stays
+	// the remaining allocations are stopped after it; 0: no deadline; negative: immediately
+	Deadline         time.Duration
+	IgnoreSystemJobs bool // allocations of system jobs keep running
 }
 
-// DrainStrategy is how a node is being emptied.
+// DrainStrategy describes a drain in progress.
 type DrainStrategy struct {
 	DrainSpec
-	ForceDeadline time.Time // when what is left is moved at once; zero if there is no such moment
+	ForceDeadline time.Time // when the remaining allocations are stopped; zero if there is no deadline
 	StartedAt     time.Time
 }
 
-// Forced reports whether all that is left has to go at once.
+// Forced reports whether the deadline has passed, so that all remaining allocations must stop.
 func (d *DrainStrategy) Forced(now time.Time) bool {
 	return d.Deadline < 0 || d.Deadline > 0 && !now.Before(d.ForceDeadline)
 }
 
-// The states of LastDrain.
+// Values of LastDrain.Status.
 const (
 	DrainStatusDraining = "draining"
 	DrainStatusComplete = "complete"
 	DrainStatusCanceled = "canceled"
 )
 
-// LastDrain is what came of a node's newest drain.
+// LastDrain is the status of a node's most recent drain.
 type LastDrain struct {
 	StartedAt  time.Time
 	UpdatedAt  time.Time
 	Status     string
-	AccessorID string            // of the token that asked, "" while there are none
-	Meta       map[string]string // what the user noted
+	AccessorID string            // of the requesting token; "" without ACL tokens
+	Meta       map[string]string // user-defined metadata
 }
 
-// NodeEvent is a line of a node's diary; the ten newest are kept.
+// NodeEvent is one entry of a node's event history. The ten newest are kept.
 type NodeEvent struct {
 	Message     string
 	Subsystem   string
@@ -135,7 +140,7 @@ type NodeEvent struct {
 	CreateIndex uint64
 }
 
-// DriverState is what a node says of one of its drivers.
+// DriverState is a node's fingerprint of one driver.
 type DriverState struct {
 	Attributes        map[string]string
 	Detected          bool
@@ -144,18 +149,18 @@ type DriverState struct {
 	UpdateTime        string // RFC 3339
 }
 
-// NodeResources is what a node has. NodeReserved is what of it is kept from the scheduler.
+// NodeResources describes a node's total resources, including those in NodeReserved.
 type NodeResources struct {
 	Cpu            NodeCPU
 	Memory         NodeMemory
 	Disk           NodeDisk
 	NodeNetworks   []NodeNetwork
-	Devices        []NodeDevice `json:",omitempty"` // as clients of the API see them: Node.Devices has what the node says
+	Devices        []NodeDevice `json:",omitempty"` // for API clients only; Node.Devices returns what the node reported
 	MinDynamicPort int
 	MaxDynamicPort int
 }
 
-// NodeReserved is what of a node's resources is kept from the scheduler.
+// NodeReserved is the part of a node's resources that the scheduler may not use.
 type NodeReserved struct {
 	Cpu      NodeCPU
 	Memory   NodeMemory
@@ -163,7 +168,7 @@ type NodeReserved struct {
 	Networks NodeReservedPorts
 }
 
-// NodeCPU is computing power: CpuShares in MHz over all cores.
+// NodeCPU describes processors. CpuShares is the total MHz of all cores.
 type NodeCPU struct {
 	CpuShares          int
 	TotalCpuCores      int `json:",omitempty"`
@@ -176,10 +181,10 @@ type NodeMemory struct{ MemoryMB int }
 // NodeDisk is disk space in MB.
 type NodeDisk struct{ DiskMB int }
 
-// NodeReservedPorts is a list like "22,80-90".
+// NodeReservedPorts is a port list such as "22,80-90".
 type NodeReservedPorts struct{ ReservedHostPorts string }
 
-// NodeNetwork is an interface of a node and its addresses.
+// NodeNetwork is a network interface of a node, with its addresses.
 type NodeNetwork struct {
 	Mode      string
 	Device    string
@@ -189,15 +194,17 @@ type NodeNetwork struct {
 // NodeAddress is an address of a node.
 type NodeAddress struct {
 	Family  string // ipv4 or ipv6
-	Alias   string // "default" for the address that ports are published on, else the name of a host network
+	Alias   string // "default" for the address that ports are published on; otherwise a host network name
 	Address string
-	// ReservedPorts is a list like "22,80-90" of those that are kept from the scheduler at this address.
+	// ReservedPorts lists the ports that the scheduler may not use on this address, such as
+	// "22,80-90".
 	ReservedPorts string `json:",omitempty"`
-	// CIDR is where a host network is, as the node's configuration has it; "" if it says nothing.
+	// CIDR is the host network's configured range, if any.
 	CIDR string `json:",omitempty"`
 }
 
-// Address is the address that ports of host-mode groups are reached at, "" if the node named none.
+// Address returns the node's default address, on which host ports are published, or "" if it
+// reported none.
 func (n *Node) Address() string {
 	for _, network := range n.NodeResources.NodeNetworks {
 		for _, a := range network.Addresses {
@@ -209,7 +216,7 @@ func (n *Node) Address() string {
 	return ""
 }
 
-// hasAddress reports whether an address is one of the node's.
+// hasAddress reports whether the node has the address.
 func (n *Node) hasAddress(address string) bool {
 	for _, network := range n.NodeResources.NodeNetworks {
 		if slices.ContainsFunc(network.Addresses, func(a NodeAddress) bool { return a.Address == address }) {

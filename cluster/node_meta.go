@@ -5,23 +5,26 @@ import (
 	"strings"
 )
 
-// NodeMeta is what people wrote about a node for constraints and templates, which name it as ${meta.KEY}.
+// NodeMeta is a node's user-defined metadata, which constraints and templates refer to as
+// ${meta.KEY}.
 type NodeMeta struct {
-	Meta    map[string]string  // what holds
-	Dynamic map[string]*string // what was written while the node runs; nil hides what its configuration says
-	Static  map[string]string  // what its configuration says
+	Meta    map[string]string  // the effective values
+	Dynamic map[string]*string // set at run time; nil hides a static value
+	Static  map[string]string  // from the agent configuration
 }
 
-// NodeMetaRequest changes what was written about a node; nil takes a key away, those that are not there stay.
+// NodeMetaRequest updates a node's dynamic metadata. A nil value removes a key, and other keys are
+// unchanged.
 type NodeMetaRequest struct {
 	NodeID string
 	Meta   map[string]*string
 }
 
-// maxNodeMeta bounds what is written about one node, in bytes: all of it is in each of the node's registrations.
+// maxNodeMeta limits a node's dynamic metadata, in bytes, because every registration contains all
+// of it.
 const maxNodeMeta = 64 << 10
 
-// NewNodeMeta is the meta of a node whose configuration says static and about which dynamic was written.
+// NewNodeMeta merges a node's static and dynamic metadata.
 func NewNodeMeta(static map[string]string, dynamic map[string]*string) NodeMeta {
 	m := NodeMeta{Meta: map[string]string{}, Dynamic: map[string]*string{}, Static: map[string]string{}}
 	maps.Copy(m.Static, static)
@@ -37,7 +40,7 @@ func NewNodeMeta(static map[string]string, dynamic map[string]*string) NodeMeta 
 	return m
 }
 
-// With is the meta after a change. What hides nothing any more is forgotten.
+// With returns the metadata after a change. A nil value is kept only if it hides a static one.
 func (m NodeMeta) With(change map[string]*string) (NodeMeta, error) {
 	dynamic, size := maps.Clone(m.Dynamic), 0
 	for key, value := range change {

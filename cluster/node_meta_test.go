@@ -13,7 +13,7 @@ func TestDynamicNodeMetaOverridesStatic(t *testing.T) {
 	for _, c := range []struct {
 		change map[string]*string
 		want   string
-		hides  int // how many keys are kept beside the configuration
+		hides  int // expected number of dynamic keys
 	}{
 		{map[string]*string{"rack": text("2"), "door": text("")}, "map[disk:ssd door: rack:2]", 2},
 		{map[string]*string{"disk": nil, "door": nil, "none": nil}, "map[rack:2]", 2},

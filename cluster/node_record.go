@@ -7,31 +7,33 @@ import (
 	"time"
 )
 
-// Record is what a node says of itself to all others, with no server in between: how it is reached, and the endpoints
-// of the services that it runs. A record is replaced, never modified. Its JSON is what RecordParts writes.
+// Record is the node metadata that each node gossips to all others, without involving a server: its
+// addresses and its service endpoints. A record is immutable. RecordParts produces its JSON.
 type Record struct {
 	Node       ID         `json:"-"`
 	Name       string     `json:"n,omitzero"`
 	Datacenter string     `json:"c,omitzero"`
-	Address    netip.Addr `json:"a,omitzero"` // of the node itself: what its name means in the DNS
-	RPC        string     `json:"r,omitzero"` // host:port of port 4647
-	HTTP       string     `json:"h,omitzero"` // host:port of the API for people's tools, "" if others cannot reach it
-	TLS        bool       `json:"t,omitzero"` // HTTP is https
-	Server     bool       `json:"s,omitzero"` // keeps the replicated state, or wants to
+	Address    netip.Addr `json:"a,omitzero"` // the address that the node's DNS name resolves to
+	RPC        string     `json:"r,omitzero"` // host:port of the RPC port, 4647 by default
+	HTTP       string     `json:"h,omitzero"` // host:port of the API; "" if other hosts cannot reach it
+	TLS        bool       `json:"t,omitzero"` // the API uses HTTPS
+	Server     bool       `json:"s,omitzero"` // holds the replicated state, or is about to
 	Client     bool       `json:"l,omitzero"` // runs allocations
-	Version    string     `json:"v,omitzero"` // of the program
-	Commands   int        `json:"k,omitzero"` // servers: the newest kind of command in the log that the program understands
-	Epoch      uint64     `json:"e,omitzero"` // servers: how often the cluster was re-formed after a lost quorum, as far as the server knows
-	Restarting bool       `json:"b,omitzero"` // it said that it ends now and will be back soon
-	Left       bool       `json:"x,omitzero"` // it said that it leaves for good
-	Unreached  bool       `json:"u,omitzero"` // no other node reaches it at RPC
-	Unheard    bool       `json:"m,omitzero"` // packets of gossip pass neither to it nor from it, though streams do
-	Behind     netip.Addr `json:"o,omitzero"` // the address of a router that it is behind, if any: nobody connects to it but servers, by connections that it made, and others through them
-	Ingress    netip.Addr `json:"f,omitzero"` // where it serves people outside; the zero value if it does not
-	Index      uint64     `json:"i,omitzero"` // servers: of the state that Down is from
-	Tunnel     *Tunnel    `json:"w,omitzero"` // nil unless its allocations have, or had just now, networks of their own
-	Down       []ID       `json:"-"`          // servers: nodes that the leader has decided to be down
-	Endpoints  []Endpoint `json:"-"`
+	Version    string     `json:"v,omitzero"` // of the binary
+	Commands   int        `json:"k,omitzero"` // servers: the newest Raft command kind that the binary supports
+	Epoch      uint64     `json:"e,omitzero"` // servers: the newest cluster epoch that it knows
+	Restarting bool       `json:"b,omitzero"` // it announced a restart
+	Left       bool       `json:"x,omitzero"` // it announced that it leaves permanently
+	Unreached  bool       `json:"u,omitzero"` // no other node can connect to RPC
+	Unheard    bool       `json:"m,omitzero"` // gossip over UDP fails in both directions, but TCP works
+	// its public address if it is behind NAT; it is then reached only through its connections to
+	// the servers
+	Behind    netip.Addr `json:"o,omitzero"`
+	Ingress   netip.Addr `json:"f,omitzero"` // the address on which it serves external clients, if any
+	Index     uint64     `json:"i,omitzero"` // servers: the state index that Down is from
+	Tunnel    *Tunnel    `json:"w,omitzero"` // nil unless it has, or just had, allocations in bridge networks
+	Down      []ID       `json:"-"`          // servers: the nodes that the leader has marked down
+	Endpoints []Endpoint `json:"-"`
 
 	// HoldsVirtualIP is set while Ingress is a virtual IP that this node holds.
 	HoldsVirtualIP bool `json:"vh,omitzero"`
@@ -40,7 +42,7 @@ type Record struct {
 	YieldsVirtualIP string `json:"vy,omitzero"`
 }
 
-// Endpoint is one address of a service on a node, be its checks passing or not.
+// Endpoint is one address of a service on a node, healthy or not.
 type Endpoint struct {
 	Alloc     ID         `json:"-"`
 	Namespace string     `json:"-"`
@@ -49,27 +51,30 @@ type Endpoint struct {
 	Address   netip.Addr `json:"a,omitzero"`
 	Port      uint16     `json:"p,omitzero"`
 	Passing   bool       `json:"o,omitzero"`
-	// Inner is where it listens in a network of its allocation's own: zero if it has none. With port 0 it does not listen, and calls others from there.
+	// Inner is the address in the allocation's own network, or zero if it has none. Port 0 means
+	// that the service only makes outgoing connections.
 	Inner netip.AddrPort `json:"i,omitzero"`
 	// Secondary marks a further port that the allocation registers under the same service name.
 	Secondary bool `json:"2,omitzero"`
-	// Outside says whose service it is, where that asks for a way in from outside. Nil: it does not, or its node is of a version that does not say it.
+	// Outside identifies the service's group if it has ingress tags. It is nil otherwise, and from
+	// nodes of older versions.
 	Outside *Outside `json:"x,omitempty"`
 }
 
-// Outside is the group of a service that an ingress serves.
+// Outside identifies the task group of a service that the ingress routes to.
 type Outside struct {
 	Job   string `json:"j"`
 	Group string `json:"g"`
-	Age   uint64 `json:"c"` // when its job came, by the index of the state: of two that want the same name the older one has it
-	// To is the port inside of a container that the endpoint's leads to, where the job says it and the instance has no network of its own. Tags may name it.
+	Age   uint64 `json:"c"` // the job's CreateIndex; the older job wins a conflict over a name
+	// To is the container port that the endpoint maps to, if the job sets it and the allocation
+	// uses the host's network. Tags can refer to it.
 	To uint16 `json:"t,omitempty"`
 }
 
-// ingressTagPrefixes begin the tags by which services ask for a way in.
+// ingressTagPrefixes start the tags that configure ingress routes.
 var ingressTagPrefixes = []string{"traefik.", "urlprefix-", "ingress."}
 
-// AsksOutside reports whether tags of a service are for an ingress.
+// AsksOutside reports whether a service's tags configure an ingress route.
 func AsksOutside(tags []string) bool {
 	return slices.ContainsFunc(tags, func(tag string) bool {
 		tag = lowerASCII(strings.TrimSpace(tag))
@@ -77,19 +82,19 @@ func AsksOutside(tags []string) bool {
 	})
 }
 
-// MemberState is whether gossip has a node.
+// MemberState is a node's liveness in gossip.
 type MemberState uint8
 
-// The states of members.
+// Member states.
 const (
 	MemberAlive MemberState = iota + 1
-	MemberDead              // it does not answer; it may come back
-	MemberLeft              // it said goodbye
+	MemberDead              // it does not respond, but may return
+	MemberLeft              // it left gracefully
 )
 
-// Member is a node as gossip knows it: what it said of itself last, and whether it is there.
+// Member is a node as seen by gossip: its latest record and its liveness.
 type Member struct {
 	Record
 	State MemberState
-	Since time.Time // when State became so; by a clock that does not jump, where this process has seen it
+	Since time.Time // when State last changed; monotonic if this process observed the change
 }

@@ -1,3 +1,5 @@
+// This file splits a node record into parts that fit in gossip packets, and reassembles them.
+
 package cluster
 
 import (
@@ -7,11 +9,11 @@ import (
 	"slices"
 )
 
-// MaxRecordPart is how many bytes a part of a record has at most, so that it fits into one packet together with its
-// signature. Only a head whose names and addresses alone are longer is longer.
+// MaxRecordPart limits the bytes of one part, so that it fits in a packet with its signature. Only
+// a header whose names and addresses exceed the limit is larger.
 const MaxRecordPart = 900
 
-// What DecodeRecord accepts at most. A newer release may write larger parts than this one, not without limit.
+// Limits of DecodeRecord. They allow a newer release to write larger parts than this one.
 const (
 	maxDecodedPart      = 4 << 10
 	maxDecodedParts     = 1 << 14
@@ -20,16 +22,17 @@ const (
 	maxDecodedDown      = 1 << 16
 )
 
-// RecordParts cuts the records of one node into parts for gossip: part 0 is the head, each other part holds endpoints of
-// one allocation, or nodes that are down and did not fit into the head. It remembers where everything was, so that a
-// change of one allocation changes one part. The zero value is ready; it may not be used concurrently.
+// RecordParts splits one node's records into parts for gossip. Part 0 is the header. Every other
+// part holds the endpoints of one allocation, or down nodes that did not fit in the header.
+// Positions are stable, so a change to one allocation changes one part. The zero value is ready to
+// use. It is not safe for concurrent use.
 type RecordParts struct {
-	slots   []partSlot // of parts 1 and following
+	slots   []partSlot // for parts 1 and up
 	omitted int
 }
 
-// partSlot is what one part holds: the piece-th of an allocation in a namespace, or of the list of nodes that are down.
-// The zero slot is free.
+// partSlot is the content of one part: a piece of an allocation's endpoints, or of the down list.
+// The zero value is a free slot.
 type partSlot struct {
 	key  pieceKey
 	used bool
@@ -37,7 +40,7 @@ type partSlot struct {
 }
 
 type pieceKey struct {
-	alloc     ID // zero for nodes that are down
+	alloc     ID // zero for the down list
 	namespace string
 	piece     int
 }
@@ -48,22 +51,23 @@ type recordHead struct {
 	Down idList `json:"d,omitempty"`
 }
 
-// recordPart is any other part. Address is the one of all endpoints that have none of their own.
+// recordPart is any other part. Address is the default for its endpoints.
 type recordPart struct {
 	Alloc     ID             `json:"i,omitzero"`
-	Namespace string         `json:"n,omitzero"` // "" is the default one
+	Namespace string         `json:"n,omitzero"` // "" is the default namespace
 	Address   netip.Addr     `json:"a,omitzero"`
 	Endpoints []partEndpoint `json:"e,omitempty"`
 	Down      idList         `json:"d,omitempty"`
 }
 
-// partEndpoint is an endpoint in a part. If More is set, it only adds tags to the same endpoint of another part.
+// partEndpoint is an endpoint in a part. If More is set, it only adds tags to the same endpoint in
+// another part.
 type partEndpoint struct {
 	Endpoint
 	More bool `json:"m,omitzero"`
 }
 
-// idList is IDs one after another: in JSON, 22 bytes each.
+// idList is a concatenation of IDs, which takes 22 bytes of JSON per ID.
 type idList []byte
 
 func newIDList(ids []ID) idList {
@@ -84,9 +88,9 @@ func (l idList) ids() []ID {
 	return all
 }
 
-// Update gives the parts of the record. What did not change since the last call stands where it stood, with the same
-// bytes. A part that is not needed any more is empty, until something else takes its place; the list never gets shorter.
-// The caller may keep the parts, and must not modify them.
+// Update returns the parts of the record. Content that is unchanged since the last call keeps its
+// position and its bytes. An unused part is empty until it is reused, and the list never shrinks.
+// The caller may keep the parts but must not modify them.
 func (p *RecordParts) Update(r Record) [][]byte {
 	p.omitted = 0
 	head, rest := encodeHead(r)
@@ -116,10 +120,11 @@ func (p *RecordParts) Update(r Record) [][]byte {
 	return parts
 }
 
-// Omitted is how many tags of the last record are in no part, because a single one is longer than a part.
+// Omitted returns the number of tags that the last Update dropped because each was longer than a
+// part.
 func (p *RecordParts) Omitted() int { return p.omitted }
 
-// assign puts each piece where it was, and new ones into free slots.
+// assign keeps each piece in its previous slot, and puts new pieces in free slots.
 func (p *RecordParts) assign(pieces map[pieceKey][]byte) {
 	for i := range p.slots {
 		s := &p.slots[i]
@@ -154,10 +159,10 @@ func sortedPieces(pieces map[pieceKey][]byte) []pieceKey {
 	return keys
 }
 
-// downPerPart is how many IDs fit into a part of their own.
+// downPerPart is the number of IDs that fit in one part.
 const downPerPart = 40
 
-// encodeHead is part 0, with as many of the nodes that are down as fit, and the others.
+// encodeHead returns part 0 with as many down nodes as fit, and the remaining down nodes.
 func encodeHead(r Record) (head []byte, rest []ID) {
 	down := slices.Compact(slices.SortedFunc(slices.Values(r.Down), ID.Compare))
 	head = encodePart(recordHead{Record: &r})
@@ -168,7 +173,7 @@ func encodeHead(r Record) (head []byte, rest []ID) {
 	return head, down[fit:]
 }
 
-// encodePart writes JSON. What it is given holds nothing that could fail.
+// encodePart returns the JSON of a value that cannot fail to encode.
 func encodePart(v any) []byte {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -177,7 +182,7 @@ func encodePart(v any) []byte {
 	return data
 }
 
-// encodeAlloc gives the parts of one allocation's endpoints, which are sorted. Where one part ends and the next begins does not
+// encodeAlloc returns the parts for one allocation's sorted endpoints. Part boundaries do not
 // depend on which endpoints pass.
 func (p *RecordParts) encodeAlloc(endpoints []Endpoint) [][]byte {
 	blank := recordPart{Alloc: endpoints[0].Alloc, Namespace: endpoints[0].Namespace, Address: endpoints[0].Address}
@@ -201,7 +206,8 @@ func (p *RecordParts) encodeAlloc(endpoints []Endpoint) [][]byte {
 	return append(parts, encodePart(part))
 }
 
-// split gives the endpoint in pieces of at most limit bytes: the first, and others that hold only more of its tags.
+// split divides an endpoint into pieces of at most limit bytes. Pieces after the first hold only
+// further tags.
 func (p *RecordParts) split(e Endpoint, common netip.Addr, limit int) []partEndpoint {
 	tags := e.Tags
 	if e.Address == common {
@@ -230,16 +236,16 @@ func (p *RecordParts) split(e Endpoint, common netip.Addr, limit int) []partEndp
 	return pieces
 }
 
-// compareEndpoints is the order of endpoints in a decoded record.
+// compareEndpoints defines the order of endpoints in a decoded record.
 func compareEndpoints(a, b Endpoint) int {
 	return cmp.Or(a.Alloc.Compare(b.Alloc), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service),
 		a.Address.Compare(b.Address), cmp.Compare(a.Port, b.Port))
 }
 
-// DecodeRecord reads what Update wrote, in any release: what it does not know it leaves out, and empty parts are
-// nothing. The parts may be of different versions of the record: each allocation's endpoints are right by themselves.
-// Without a head, or if any part is not of a record, there is no record. Endpoints come sorted by allocation, namespace
-// and service, the nodes that are down by their ID.
+// DecodeRecord decodes the output of Update from any release, ignoring unknown fields and empty
+// parts. The parts can come from different versions of the record, because each allocation's
+// endpoints are valid on their own. A missing header or a malformed part is an error. Endpoints are
+// sorted by allocation, namespace and service, and down nodes by ID.
 func DecodeRecord(node ID, parts [][]byte) (Record, error) {
 	if err := checkParts(node, parts); err != nil {
 		return Record{}, err
@@ -297,7 +303,7 @@ func checkParts(node ID, parts [][]byte) error {
 	return nil
 }
 
-// expand is the endpoint with what its part says of all.
+// expand fills in the endpoint's fields that the part stores once for all.
 func (p *recordPart) expand(e partEndpoint) Endpoint {
 	e.Alloc, e.Namespace = p.Alloc, cmp.Or(p.Namespace, DefaultNamespace)
 	if !e.Address.IsValid() {
@@ -307,8 +313,8 @@ func (p *recordPart) expand(e partEndpoint) Endpoint {
 	return e.Endpoint
 }
 
-// addTags gives the sorted endpoints the tags that stood in other parts. Those of an endpoint that is not there (yet)
-// are left out.
+// addTags appends tags from other parts to the sorted endpoints. Tags of an endpoint that has not
+// arrived yet are dropped.
 func addTags(endpoints, more []Endpoint) {
 	for _, m := range more {
 		if at, found := slices.BinarySearchFunc(endpoints, m, compareEndpoints); found {

@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fullRecord is a record with everything set and the given number of allocations.
+// fullRecord returns a record with every field set and the given number of allocations.
 func fullRecord(allocs int) cluster.Record {
 	r := cluster.Record{
 		Node: nodeID(1), Name: "edge-rack-7", Datacenter: "dc1", Address: netip.MustParseAddr("192.168.100.123"),
@@ -37,7 +37,7 @@ func fullRecord(allocs int) cluster.Record {
 	return r
 }
 
-// changedParts lists the positions at which two lists of parts differ.
+// changedParts returns the positions at which two lists of parts differ.
 func changedParts(a, b [][]byte) []int {
 	var at []int
 	for i := range max(len(a), len(b)) {
@@ -70,7 +70,7 @@ func TestRecordPartsRoundTrip(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Tags that did not fit come after the others, in their order.
+	// Tags that did not fit follow the others, in order.
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
@@ -153,8 +153,8 @@ func TestDecodeRecordIgnoresOnlyUnknownFields(t *testing.T) {
 	}
 }
 
-// TestRecordPartsFollowAnyChange: after any series of records, the parts are the last record, none is too long, and
-// allocations that did not change did not move.
+// After any series of updates, the parts decode to the last record, none is too long, and unchanged
+// allocations keep their position.
 func TestRecordPartsFollowAnyChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var p cluster.RecordParts
@@ -183,7 +183,7 @@ func TestRecordPartsFollowAnyChange(t *testing.T) {
 	})
 }
 
-// sortedEndpoints is a text of how often each endpoint is there.
+// sortedEndpoints formats the endpoints independently of their order.
 func sortedEndpoints(endpoints []cluster.Endpoint) string {
 	lines := make([]string, len(endpoints))
 	for i, e := range endpoints {
@@ -204,7 +204,7 @@ func FuzzDecodeRecord(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What was decoded can be said again, and means the same.
+		// A decoded record survives another round trip.
 		var p cluster.RecordParts
 		again, err := cluster.DecodeRecord(nodeID(1), p.Update(r))
 		if err != nil {

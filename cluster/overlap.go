@@ -1,3 +1,6 @@
+// This file decides whether an old and a new allocation can run side by side during an update, and
+// whether an allocation can move to another node.
+
 package cluster
 
 import (
@@ -7,9 +10,10 @@ import (
 	"strings"
 )
 
-// Overlap says why an instance of the group must have ended before the next one takes its place, "" if the two may live side by side for a while: what
-// comes begins first then, and what goes is stopped once the other is healthy. That is right only where nobody but the tasks themselves sees what they
-// write, and worth it only where somebody calls them.
+// Overlap returns the reason why an allocation of the group must stop before its replacement
+// starts, or "" if the two can overlap. With overlap, the new allocation starts first, and the old
+// one stops once the new one is healthy. That is safe only if the tasks write nothing outside their
+// allocation, and useful only if they have a service.
 func (g *TaskGroup) Overlap() string {
 	if len(g.AllServices()) == 0 {
 		return "it has no service"
@@ -27,8 +31,8 @@ func (g *TaskGroup) Overlap() string {
 	return ""
 }
 
-// Bound says why instances of the group stay on their nodes as long as these live and nobody drains them, "" if they may as well run elsewhere: their
-// data is there.
+// Bound returns the reason why the group's allocations must stay on their nodes, unless those fail
+// or are drained: their data is there. It returns "" if they can move.
 func (g *TaskGroup) Bound() string {
 	if g.EphemeralDisk.Inherits() {
 		return "it inherits the previous allocation's ephemeral disk"
@@ -41,7 +45,7 @@ func (g *TaskGroup) Bound() string {
 	return ""
 }
 
-// hostExposure says what else a container has of its node, "" if nothing.
+// hostExposure describes a container's other access to its host, or returns "" if it has none.
 func (t *Task) hostExposure() string {
 	switch {
 	case isTrue(t.Config["privileged"]):
@@ -54,10 +58,11 @@ func (t *Task) hostExposure() string {
 	return ""
 }
 
-// isTrue reads a value of a driver's config, which may have come as text.
+// isTrue parses a boolean driver option, which can be a string.
 func isTrue(value any) bool { return value == true || value == "true" }
 
-// isOutsideAlloc reports whether the source of a volume may be outside the allocation. It is seen from the task's folder, which is in the allocation's.
+// isOutsideAlloc reports whether a mount source might be outside the allocation directory. Relative
+// paths start at the task directory, which is inside it.
 func isOutsideAlloc(source string) bool {
 	for _, own := range []string{"${NOMAD_ALLOC_DIR}", "${NOMAD_TASK_DIR}", "${NOMAD_SECRETS_DIR}"} {
 		if below, found := strings.CutPrefix(source, own); found {
@@ -67,7 +72,8 @@ func isOutsideAlloc(source string) bool {
 	return path.IsAbs(source) || strings.Contains(source, "${") || strings.HasPrefix(path.Clean(source)+"/", "../../")
 }
 
-// externalWrites says which data a container may change outside its allocation, "" if none.
+// externalWrites describes the data that a container can change outside its allocation, or returns
+// "" if there is none.
 func (t *Task) externalWrites(g *TaskGroup) string {
 	for _, m := range t.VolumeMounts {
 		if v := g.Volumes[m.Volume]; !m.ReadOnly && (v == nil || !v.ReadOnly) {
@@ -85,7 +91,7 @@ func (t *Task) externalWrites(g *TaskGroup) string {
 		for _, m := range configBlocks(t.Config[name]) {
 			kind, _ := m["type"].(string)
 			source, _ := m["source"].(string)
-			if isTrue(m["readonly"]) || kind == "tmpfs" || kind != "volume" && kind != "" && !isOutsideAlloc(source) { // without a type it is a volume
+			if isTrue(m["readonly"]) || kind == "tmpfs" || kind != "volume" && kind != "" && !isOutsideAlloc(source) { // the default type is volume
 				continue
 			}
 			return fmt.Sprintf("writes to host path %s", source)
@@ -103,7 +109,7 @@ func hasReadOnlyOption(options string) bool {
 	return false
 }
 
-// configStrings are those of a value of a driver's config: one, or a list.
+// configStrings returns the strings of a driver option that is a string or a list.
 func configStrings(value any) (all []string) {
 	switch v := value.(type) {
 	case string:
@@ -120,7 +126,7 @@ func configStrings(value any) (all []string) {
 	return all
 }
 
-// configBlocks are those of a value of a driver's config: one, or a list.
+// configBlocks returns the blocks of a driver option that is a block or a list.
 func configBlocks(value any) (all []map[string]any) {
 	switch v := value.(type) {
 	case map[string]any:

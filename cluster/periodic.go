@@ -1,3 +1,5 @@
+// This file decides when a periodic job launches, from its launch history and the time.
+
 package cluster
 
 import (
@@ -6,49 +8,52 @@ import (
 )
 
 const (
-	// ClockSlack is how far clocks may be from one another, or be set back, without anything being made of it. A new leader's clock may
-	// be behind, and must not take what was just passed over after a gap for open.
+	// ClockSlack is the clock skew, or backward step, that is tolerated. A new leader's clock can
+	// be behind, and it must not launch slots that were just counted as missed.
 	ClockSlack = 10 * time.Minute
-	// maxSlotRanges bounds what is remembered of a periodic job's launches.
+	// maxSlotRanges limits the launch history of a periodic job.
 	maxSlotRanges = 16
-	// maxMissed is how many missed slots are counted at once.
+	// maxMissed limits the missed slots that are counted at once.
 	maxMissed = 10000
 )
 
-// Launches is what the state remembers of a periodic job's launches. From it and the clock alone any leader knows what to
-// launch, so that no slot runs twice, whatever leaders and clocks do:
+// Launches is the stored launch history of a periodic job. A slot is a scheduled launch time. Any
+// leader can decide what to launch from the history and the clock alone, so no slot runs twice
+// across leader changes and clock steps:
 //
-//   - The newest slot that has come runs, unless it has run. Those between it and the one that ran before were missed:
-//     they are counted, and not made up for.
-//   - What has run is remembered with what was passed over before it. A clock that is set back therefore runs nothing again.
-//     One that was years ahead and is right again goes on with the slots that were passed over as they come, and what ran
-//     ahead of its time has run. (A clock that is set back by no more than ClockSlack launches nothing until it is where it was.)
-//   - A schedule that begins in the future, because a clock was ahead when its job was registered, begins anew now.
+//   - The newest due slot runs, unless it already has. Slots between it and the previous launch are
+//     counted as missed, and are not made up.
+//   - The history keeps the gaps between launches, so a clock that is set back repeats nothing. If
+//     the clock was far ahead and is corrected, the slots in the gap run as they become due, and
+//     those that ran early do not run again. A clock that is set back by at most ClockSlack
+//     launches nothing until it has caught up.
+//   - A schedule that starts in the future, because a clock was ahead at registration, restarts
+//     now.
 type Launches struct {
-	Since       int64       // unix nanoseconds: slots up to then are not of this schedule
-	Ran         []SlotRange // what is done with, launched or skipped: ascending, with slots that were passed over between them
-	Last        int64       // the slot that was done with last, in unix seconds; 0: none yet. A clock that was set back makes it less
-	Missed      uint64      // slots that passed with no leader to launch them
-	LastMissed  SlotRange   // the newest of them
-	Skipped     uint64      // slots that prohibit_overlap left out
-	LastSkipped int64       // the newest of them, in unix seconds
-	Index       uint64      // of the last change; the state's to write
+	Since       int64       // start of the schedule in unix nanoseconds; only later slots count
+	Ran         []SlotRange // launched or skipped slots, ascending; the gaps were missed
+	Last        int64       // the slot handled last, in unix seconds, or 0; it can decrease if the clock is set back
+	Missed      uint64      // slots that passed while there was no leader
+	LastMissed  SlotRange   // the most recent missed range
+	Skipped     uint64      // slots skipped because of prohibit_overlap
+	LastSkipped int64       // the most recent skipped slot, in unix seconds
+	Index       uint64      // of the last change; set by the state store
 }
 
-// SlotRange is from the first to the last of several slots, in unix seconds.
+// SlotRange is an inclusive range of slots, in unix seconds.
 type SlotRange struct{ From, To int64 }
 
-// Turn is what is to be done about a periodic job at one moment.
+// Turn is the action that is due for a periodic job at one moment.
 type Turn struct {
-	Slot     int64     // to be launched or skipped now, in unix seconds; 0: none
-	Missed   uint64    // slots before it that were missed, at most maxMissed
-	Range    SlotRange // of those
-	Restated bool      // the schedule was to begin in the future and begins now
-	Next     time.Time // the next slot; zero: there is none
-	After    *Launches // what is to be remembered, if Slot is launched; nil: nothing changes
+	Slot     int64     // the slot to launch or skip now, in unix seconds, or 0
+	Missed   uint64    // slots missed before it, at most maxMissed
+	Range    SlotRange // range of the missed slots
+	Restated bool      // the schedule started in the future, and restarts now
+	Next     time.Time // the next slot; zero if there is none
+	After    *Launches // the history to store if Slot is launched; nil if unchanged
 }
 
-// Turn decides what is to be done now.
+// Turn returns the action that is due now.
 func (l *Launches) Turn(s *Schedule, now time.Time) Turn {
 	last, current := l.current(now)
 	begin := l.end(current)
@@ -68,7 +73,7 @@ func (l *Launches) Turn(s *Schedule, now time.Time) Turn {
 	return t
 }
 
-// Skip is what is to be remembered if the turn's slot is left out.
+// Skip returns the history to store if the slot is skipped.
 func (t Turn) Skip() *Launches {
 	after := *t.After
 	after.Skipped++
@@ -76,13 +81,13 @@ func (t Turn) Skip() *Launches {
 	return &after
 }
 
-// current is the place in Ran of what ran before now by the clock, -1 if there is none. That is the last range unless the
-// clock was set back and is before it. last is the place of what ran last indeed, if that is not after current: ranges
-// between the two ran ahead of their time.
+// current returns the index in Ran of the last range before now, or -1. That is the final range
+// unless the clock was set back. last is the index of the range that was really handled last, if it
+// is not after current; the ranges between the two ran early.
 func (l *Launches) current(now time.Time) (last, current int) {
 	current = len(l.Ran) - 1
 	for current >= 0 && l.Ran[current].From > l.Last && l.Ran[current].From > now.Unix() {
-		current-- // its time has not come
+		current-- // not due yet
 	}
 	for current >= 0 && l.Ran[current].From > now.Add(ClockSlack).Unix() {
 		current--
@@ -94,7 +99,8 @@ func (l *Launches) current(now time.Time) (last, current int) {
 	return last, current
 }
 
-// end is the moment after which there are slots that have not run: that of the i-th range, or the schedule's beginning.
+// end returns the time after which slots have not run: the end of range i, or the start of the
+// schedule.
 func (l *Launches) end(i int) time.Time {
 	begin := time.Unix(0, l.Since)
 	if i < 0 {
@@ -103,12 +109,12 @@ func (l *Launches) end(i int) time.Time {
 	return latest(begin, time.Unix(l.Ran[i].To, 0))
 }
 
-// ranAt is the place in Ran of the range that the slot is in, -1 if it is in none.
+// ranAt returns the index in Ran of the range that contains the slot, or -1.
 func (l *Launches) ranAt(slot int64) int {
 	return slices.IndexFunc(l.Ran, func(r SlotRange) bool { return r.From <= slot && slot <= r.To })
 }
 
-// next is the first slot after the moment that has not run ahead of its time.
+// next returns the first slot after the given time that has not already run.
 func (l *Launches) next(s *Schedule, after time.Time) time.Time {
 	slot := s.Next(after)
 	for !slot.IsZero() {
@@ -121,7 +127,7 @@ func (l *Launches) next(s *Schedule, after time.Time) time.Time {
 	return slot
 }
 
-// missed counts the slots between two moments that have not run.
+// missed counts the slots between two times that have not run.
 func (l *Launches) missed(s *Schedule, after, before time.Time) (n uint64, r SlotRange) {
 	for slot := l.next(s, after); !slot.IsZero() && slot.Before(before); slot = l.next(s, slot) {
 		if n == 0 {
@@ -136,7 +142,8 @@ func (l *Launches) missed(s *Schedule, after, before time.Time) (n uint64, r Slo
 	return n, r
 }
 
-// after is what is to be remembered after the turn's slot was launched, current being the place of what ran before it.
+// after returns the history after launching the slot of t. current is the index of the preceding
+// range.
 func (l *Launches) after(t Turn, current int) *Launches {
 	after := *l
 	after.Ran, after.Last = slices.Clone(l.Ran), t.Slot
@@ -158,7 +165,7 @@ func (l *Launches) after(t Turn, current int) *Launches {
 	return &after
 }
 
-// withoutSmallestGap joins the two ranges that are closest. What was passed over between them will not run any more.
+// withoutSmallestGap merges the two closest ranges. The slots between them can no longer run.
 func withoutSmallestGap(ran []SlotRange) []SlotRange {
 	at := 1
 	for i := 2; i < len(ran); i++ {
@@ -177,8 +184,8 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// Begin is what the state remembers of a schedule that begins at the moment (unix nanoseconds), after what it
-// remembered of the one before it; nil if there was none.
+// Begin returns the history for a new schedule that starts at the given time, in unix nanoseconds.
+// l is the history of the previous schedule, or nil.
 func (l *Launches) Begin(at int64) *Launches {
 	if l == nil {
 		return &Launches{Since: at}

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// noon is when the stories of these tests begin.
+// noon is the start time of these scenarios.
 var noon = time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 
 func scheduleOf(t interface{ Fatal(...any) }, zone string, crons ...string) *Schedule {
@@ -22,13 +22,13 @@ func scheduleOf(t interface{ Fatal(...any) }, zone string, crons ...string) *Sch
 	return s
 }
 
-// A job that is launched every hour was registered at 11:30. The rows are a story: at each time somebody looks.
+// An hourly job was registered at 11:30. Each row is one evaluation by a leader.
 func TestPeriodicLaunchTimes(t *testing.T) {
 	at := func(d time.Duration) string { return noon.Add(d).Format("2 15:04:05") }
 	const never = "-"
 	for _, scenario := range []struct {
 		name string
-		rows [][4]any // when, the slot that is launched, how many were missed, the next slot
+		rows [][4]any // time, launched slot, missed count, next slot
 	}{
 		{"on time", [][4]any{{-15 * time.Minute, never, 0, time.Duration(0)}, {time.Duration(0), time.Duration(0), 0, time.Hour},
 			{time.Second, never, 0, time.Hour}, {time.Hour, time.Hour, 0, 2 * time.Hour}}},
@@ -108,7 +108,7 @@ func TestMissedSlotCountIsLimited(t *testing.T) {
 	}
 }
 
-// periodicSim is a periodic job with leaders that come and go and a clock that does what it likes.
+// periodicSim simulates a periodic job under leader changes and arbitrary clock steps.
 type periodicSim struct {
 	t        *rapid.T
 	schedule *Schedule
@@ -119,9 +119,10 @@ type periodicSim struct {
 	reported []SlotRange
 }
 
-// evaluate is what a leader does: it decides from the record alone, and what it decides is recorded, or lost with it.
+// evaluate acts as a leader: it decides from the stored history alone, and its decision is either
+// committed or lost.
 func (s *periodicSim) evaluate(lost bool) {
-	text, err := json.Marshal(s.record) // a new leader has nothing but what is written
+	text, err := json.Marshal(s.record) // a new leader has only the stored history
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -160,7 +161,7 @@ func (s *periodicSim) evaluate(lost bool) {
 	}
 }
 
-// slots are those after one moment and not after the other.
+// slots returns the slots in the interval (after, until].
 func (s *periodicSim) slots(after, until time.Time) (all []int64) {
 	for at := s.schedule.Next(after); !at.IsZero() && !at.After(until); at = s.schedule.Next(at) {
 		all = append(all, at.Unix())
@@ -172,7 +173,7 @@ func newPeriodicSim(t *rapid.T) *periodicSim {
 	kind := rapid.SampledFrom([][]string{{"* * * * * * *"}, {"*/7 * * * * * *"}, {"* * * * *"}, {"*/20 * * * *", "7 * * * *"}, {"@hourly"}, {"30 2 * * *", "15 1 * * *"}}).Draw(t, "crons")
 	zone := rapid.SampledFrom([]string{"UTC", "Europe/Berlin", "Australia/Lord_Howe"}).Draw(t, "zone")
 	s := &periodicSim{t: t, schedule: scheduleOf(t, zone, kind...), launched: map[int64]bool{}}
-	// two hours before Berlin's clocks are turned back, or any other time
+	// two hours before daylight saving time ends in Berlin, or a random time
 	begin := time.Date(2026, 10, 24, 22, 0, 0, 0, time.UTC)
 	if rapid.Bool().Draw(t, "any time") {
 		begin = time.Unix(rapid.Int64Range(1_700_000_000, 1_800_000_000).Draw(t, "begin"), 0).UTC()
@@ -182,20 +183,21 @@ func newPeriodicSim(t *rapid.T) *periodicSim {
 	return s
 }
 
-// step is one that the clock takes by itself: mostly to the next slot.
+// step advances the clock normally, usually to the next slot.
 func (s *periodicSim) step() {
 	next := s.schedule.Next(s.clock)
 	switch rapid.IntRange(0, 5).Draw(s.t, "step") {
 	case 0:
 		s.clock = s.clock.Add(time.Duration(rapid.Int64Range(1, int64(3*time.Second)).Draw(s.t, "moment")))
-	case 1: // nobody leads for a while
+	case 1: // no leader for a while
 		s.clock = s.clock.Add(next.Sub(s.clock) * time.Duration(rapid.IntRange(1, 50).Draw(s.t, "gap")))
 	default:
 		s.clock = next.Add(time.Duration(rapid.IntRange(0, 1e9-1).Draw(s.t, "late")))
 	}
 }
 
-// While the clock only goes on, every slot runs once or is reported as missed once, and the newest always runs.
+// While the clock only advances, every slot either runs once or is reported as missed once, and the
+// newest always runs.
 func TestEverySlotRunsOrIsReported(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newPeriodicSim(t)
@@ -223,9 +225,9 @@ func TestEverySlotRunsOrIsReported(t *testing.T) {
 	})
 }
 
-// The clock jumps, by seconds or by years. No slot runs twice (look checks that); and when it is right at last and goes
-// on, every slot from then on runs, unless it ran before, but for those within the slack before what ran. (After very many
-// gaps the smallest ones are forgotten, and what was passed over in them does not run.)
+// The clock jumps by seconds or years, and evaluate checks that no slot runs twice. Once the clock
+// is correct, every later slot runs unless it already has, or is within ClockSlack before one that
+// has. After very many gaps the smallest are merged, and their slots do not run.
 func TestNoSlotRunsTwiceAcrossClockSteps(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := newPeriodicSim(t)

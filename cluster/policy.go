@@ -1,11 +1,14 @@
+// This file defines the restart, reschedule, update and migrate policies, and the defaults that
+// depend on the job type.
+
 package cluster
 
 import "time"
 
-// The modes of RestartPolicy.
+// Values of RestartPolicy.Mode, which applies when the attempts are exhausted.
 const (
-	RestartModeFail  = "fail"  // more failures than attempts in the interval: the task has failed
-	RestartModeDelay = "delay" // … : wait for the rest of the interval and go on
+	RestartModeFail  = "fail"  // the task fails
+	RestartModeDelay = "delay" // restarts resume after the interval
 )
 
 // RestartPolicy controls how often a task that exits is restarted on the same node.
@@ -39,11 +42,11 @@ type ReschedulePolicy struct {
 	Unlimited bool `hcl:"unlimited"`
 }
 
-// The ways an allocation of a deployment becomes healthy.
+// Values of UpdateStrategy.HealthCheck.
 const (
-	HealthCheckChecks     = "checks"      // tasks run and checks pass
-	HealthCheckTaskStates = "task_states" // tasks run
-	HealthCheckManual     = "manual"      // somebody says so
+	HealthCheckChecks     = "checks"      // tasks are running and checks pass
+	HealthCheckTaskStates = "task_states" // tasks are running
+	HealthCheckManual     = "manual"      // a user marks it healthy
 )
 
 // UpdateStrategy configures rolling updates, canary deployments and automatic rollback. A container
@@ -79,10 +82,11 @@ type UpdateStrategy struct {
 	Stagger time.Duration `hcl:"stagger"`
 }
 
-// Settling is for how long an instance must be healthy before the next is replaced, and after how long one that is not has failed.
+// Settling returns the effective minimum healthy time and healthy deadline, taking Stagger into
+// account.
 func (u *UpdateStrategy) Settling() (least, deadline time.Duration) {
 	least = u.Stagger
-	if u.ProgressDeadline > 0 { // else no instance could be healthy in time
+	if u.ProgressDeadline > 0 { // otherwise no allocation could become healthy in time
 		least = min(least, u.ProgressDeadline/2)
 	}
 	if u.Stagger == DefaultUpdate().Stagger || least <= u.MinHealthyTime {
@@ -91,8 +95,8 @@ func (u *UpdateStrategy) Settling() (least, deadline time.Duration) {
 	return least, u.HealthyDeadline + least - u.MinHealthyTime
 }
 
-// JudgedByHand reports whether somebody has to say that instances of the group's newest version are healthy, which servers and nodes of the first release do
-// not know.
+// JudgedByHand reports whether the group has health_check = "manual", which version 0.1.0 does not
+// support.
 func (g *TaskGroup) JudgedByHand() bool {
 	return g.Update != nil && g.Update.HealthCheck == HealthCheckManual
 }
@@ -111,7 +115,7 @@ type MigrateStrategy struct {
 	HealthyDeadline time.Duration `hcl:"healthy_deadline" default:"5m"`
 }
 
-// DefaultJob is the job that a description of the given type is decoded over.
+// DefaultJob returns the defaults of a job of the given type.
 func DefaultJob(jobType string) Job {
 	j := Job{
 		Namespace:   DefaultNamespace,
@@ -127,7 +131,7 @@ func DefaultJob(jobType string) Job {
 	return j
 }
 
-// DefaultUpdate is the update strategy of service and system jobs.
+// DefaultUpdate returns the default update strategy of service and system jobs.
 func DefaultUpdate() UpdateStrategy {
 	return UpdateStrategy{
 		MaxParallel:      1,
@@ -139,13 +143,15 @@ func DefaultUpdate() UpdateStrategy {
 	}
 }
 
-// RunsToEnd reports whether the job is done when its tasks are: batch and sysbatch.
+// RunsToEnd reports whether the job runs to completion: a batch or sysbatch job.
 func (j *Job) RunsToEnd() bool { return j.Type == JobTypeBatch || j.Type == JobTypeSysBatch }
 
-// OnEveryNode reports whether the job has one instance on every fitting node: system and sysbatch.
+// OnEveryNode reports whether the job has one allocation on every eligible node: a system or
+// sysbatch job.
 func (j *Job) OnEveryNode() bool { return j.Type == JobTypeSystem || j.Type == JobTypeSysBatch }
 
-// DefaultGroup is the group that a description in the given job (decoded but for its groups) is decoded over.
+// DefaultGroup returns the defaults of a group in the job, whose other fields must be decoded
+// already.
 func DefaultGroup(j *Job) TaskGroup {
 	g := defaults[TaskGroup]()
 	g.Count = 1
@@ -166,7 +172,8 @@ func DefaultGroup(j *Job) TaskGroup {
 	return g
 }
 
-// DefaultTask is the task that a description in the given group (decoded but for its tasks) is decoded over.
+// DefaultTask returns the defaults of a task in the group, whose other fields must be decoded
+// already.
 func DefaultTask(g *TaskGroup) Task {
 	t := defaults[Task]()
 	t.RestartPolicy = g.RestartPolicy
@@ -174,16 +181,17 @@ func DefaultTask(g *TaskGroup) Task {
 	return t
 }
 
-// DefaultSidecarTask is the task of a proxy that a description is decoded over: it has what any task has that says nothing.
+// DefaultSidecarTask returns the defaults of a sidecar_task block, which are those of any task.
 func DefaultSidecarTask() SidecarTask {
 	t := DefaultTask(&TaskGroup{})
 	return SidecarTask{KillTimeout: t.KillTimeout, Resources: &t.Resources, LogConfig: &t.LogConfig}
 }
 
-// DefaultService is the service that a description is decoded over; a missing name is made up from the names around it.
+// DefaultService returns the defaults of a service. The default name is set later, from the job,
+// group and task names.
 func DefaultService() Service { return defaults[Service]() }
 
-// DefaultCheck is the check that a description in the given service is decoded over.
+// DefaultCheck returns the defaults of a check in the service.
 func DefaultCheck(s *Service) Check {
 	check := Check{OnUpdate: s.OnUpdate}
 	if s.CheckRestart != nil {

@@ -9,14 +9,15 @@ import (
 // MaxPort is the highest port number.
 const MaxPort = 65535
 
-// PortRange is a run of ports, both ends included.
+// PortRange is an inclusive range of ports.
 type PortRange struct{ First, Last uint16 }
 
-// PortSet is a set of ports: runs in ascending order that neither overlap nor touch. The zero value is empty.
-// A set is never modified: With and Without return another.
+// PortSet is a set of ports, stored as ascending ranges that neither overlap nor touch. The zero
+// value is empty. A set is immutable: With and Without return a new one.
 type PortSet []PortRange
 
-// ParsePorts reads a list of ports and ranges such as "22,80-90". Spaces are allowed, "" is the empty set.
+// ParsePorts parses a list of ports and ranges such as "22,80-90". Spaces are allowed, and "" is
+// the empty set.
 func ParsePorts(text string) (PortSet, error) {
 	var runs PortSet
 	if strings.TrimSpace(text) == "" {
@@ -51,7 +52,7 @@ func parsePort(text string) (uint16, error) {
 	return uint16(n), nil
 }
 
-// mergeRanges sorts the runs in place and joins those that overlap or touch.
+// mergeRanges sorts the ranges in place, and merges those that overlap or touch.
 func mergeRanges(runs PortSet) PortSet {
 	slices.SortFunc(runs, func(a, b PortRange) int { return int(a.First) - int(b.First) })
 	joined := runs[:0]
@@ -65,7 +66,7 @@ func mergeRanges(runs PortSet) PortSet {
 	return joined
 }
 
-// String is the form that ParsePorts reads.
+// String returns the form that ParsePorts accepts.
 func (s PortSet) String() string {
 	var b strings.Builder
 	for i, r := range s {
@@ -80,7 +81,7 @@ func (s PortSet) String() string {
 	return b.String()
 }
 
-// search is the position of the first run that ends at the port or beyond it.
+// search returns the index of the first range that ends at or after the port.
 func (s PortSet) search(port int) int {
 	low, high := 0, len(s)
 	for low < high {
@@ -99,7 +100,7 @@ func (s PortSet) Has(port int) bool {
 	return i < len(s) && int(s[i].First) <= port
 }
 
-// With is the set with the port in it.
+// With returns the set with the port added.
 func (s PortSet) With(port int) PortSet {
 	if s.Has(port) {
 		return s
@@ -118,7 +119,7 @@ func (s PortSet) With(port int) PortSet {
 	return s.splice(from, to, run)
 }
 
-// Plus is the set with those of another.
+// Plus returns the union of both sets.
 func (s PortSet) Plus(other PortSet) PortSet {
 	if len(s) == 0 || len(other) == 0 {
 		return slices.Concat(s, other)
@@ -126,7 +127,7 @@ func (s PortSet) Plus(other PortSet) PortSet {
 	return mergeRanges(slices.Concat(s, other))
 }
 
-// Without is the set without the port.
+// Without returns the set with the port removed.
 func (s PortSet) Without(port int) PortSet {
 	if !s.Has(port) {
 		return s
@@ -142,7 +143,7 @@ func (s PortSet) Without(port int) PortSet {
 	return s.splice(i, i+1, rest...)
 }
 
-// splice is a copy of the set with the runs in place of those from..to-1.
+// splice returns a copy of the set in which the given ranges replace s[from:to].
 func (s PortSet) splice(from, to int, runs ...PortRange) PortSet {
 	next := make(PortSet, 0, len(s)-(to-from)+len(runs))
 	next = append(next, s[:from]...)
@@ -150,7 +151,7 @@ func (s PortSet) splice(from, to int, runs ...PortRange) PortSet {
 	return append(next, s[to:]...)
 }
 
-// NextFree is the lowest port of first..last that is not in the set, 0 if all are.
+// NextFree returns the lowest port in first..last that is not in the set, or 0 if there is none.
 func (s PortSet) NextFree(first, last int) int {
 	i := s.search(first)
 	if i < len(s) && int(s[i].First) <= first {
@@ -162,7 +163,7 @@ func (s PortSet) NextFree(first, last int) int {
 	return first
 }
 
-// Count is the number of ports of first..last in the set.
+// Count returns the number of ports in first..last that are in the set.
 func (s PortSet) Count(first, last int) int {
 	if first > last {
 		return 0

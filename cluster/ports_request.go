@@ -7,14 +7,14 @@ import (
 	"strconv"
 )
 
-// AskedPort is a port that each instance of a group asks its node for.
+// AskedPort is a port that each allocation of a group requests from its node.
 type AskedPort struct {
 	Port
-	Task string // whose it is, "" for the group's: older job files have networks in the resources of tasks
+	Task string // "" for a group port; older job files declare networks in task resources
 }
 
-// AskedPorts are all ports that an instance asks for, in the order in which Allocation.Ports has them: those whose host port is written, and then
-// the others; of each the group's own first.
+// AskedPorts returns all ports that an allocation requests, in the order of Allocation.Ports:
+// static before dynamic, and within each, the group's before the tasks'.
 func (g *TaskGroup) AskedPorts() []AskedPort {
 	var static, dynamic []AskedPort
 	add := func(networks []Network, task string, inside map[string]int) {
@@ -40,7 +40,8 @@ func (g *TaskGroup) AskedPorts() []AskedPort {
 	return append(static, dynamic...)
 }
 
-// portMap reads the option port_map of a task's driver: what the task listens on, by the labels of its ports. What is no number is left to the driver.
+// portMap parses the driver option port_map into container ports by label. Values that are not port
+// numbers are left to the driver.
 func portMap(option any) map[string]int {
 	ports := map[string]int{}
 	switch option := option.(type) {
@@ -70,13 +71,13 @@ func portMap(option any) map[string]int {
 	return ports
 }
 
-// hasTaskNetworks reports whether tasks of the group have networks of their own.
+// hasTaskNetworks reports whether any task declares a network in its resources.
 func (g *TaskGroup) hasTaskNetworks() bool {
 	return slices.ContainsFunc(g.Tasks, func(t Task) bool { return len(t.Resources.Networks) > 0 })
 }
 
-// portsFor are the ports that the task knows by their labels alone, its own first, and those of other tasks, by "task_label". With task "" these are the
-// group's and those of all its tasks.
+// portsFor returns the ports that the task refers to by label, its own before the group's, and
+// those of other tasks, labelled "task_label". If task is "", own holds the group's ports.
 func (a *Allocation) portsFor(task string) (own, others []AllocatedPort) {
 	group := a.Group()
 	if group == nil || len(a.Ports) == 0 || !group.hasTaskNetworks() {
@@ -101,7 +102,7 @@ func (a *Allocation) portsFor(task string) (own, others []AllocatedPort) {
 	return append(own, shared...), others
 }
 
-// PortsFor are the ports that the named task knows, the group's and its own, with the addresses at which they are reached now.
+// PortsFor returns the task's own and its group's ports, with their current addresses.
 func (a *Allocation) PortsFor(task string, n *Node) []AllocatedPort {
 	own, _ := a.portsFor(task)
 	ports := slices.Clone(own)
@@ -111,7 +112,7 @@ func (a *Allocation) PortsFor(task string, n *Node) []AllocatedPort {
 	return ports
 }
 
-// TaskPortAddress is PortAddress for what the named task calls by that label; task is "" for what its group does.
+// TaskPortAddress is like PortAddress for a port label of the task, or of the group if task is "".
 func (a *Allocation) TaskPortAddress(task, label string, n *Node) (string, int) {
 	own, _ := a.portsFor(task)
 	if at := slices.IndexFunc(own, func(p AllocatedPort) bool { return p.Label == label }); at >= 0 {
@@ -120,8 +121,8 @@ func (a *Allocation) TaskPortAddress(task, label string, n *Node) (string, int) 
 	return a.PortAddress(label, n)
 }
 
-// portMappingHints says where in the network of the group's containers the ports of these services lead that are not the same there: who has written another
-// number than the program's is told nothing by a connection that breaks.
+// portMappingHints describes the container ports that these services map to. A wrong `to` value
+// otherwise shows only as a reset connection.
 func (g *TaskGroup) portMappingHints(services []string) (texts []string) {
 	if g.Listens() {
 		return nil

@@ -62,7 +62,7 @@ func FuzzParsePorts(f *testing.F) {
 	})
 }
 
-// A set of runs behaves like a plain set of numbers.
+// A PortSet behaves like a plain set of numbers.
 func TestPortSetMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var set PortSet

@@ -6,58 +6,59 @@ import (
 	"strings"
 )
 
-// QuotaSpec bounds what the jobs of all namespaces that name it claim together.
+// QuotaSpec limits the total resources of all namespaces that refer to it.
 type QuotaSpec struct {
 	Name        string       `hcl:"name"` // 1 to 128 letters, digits and dashes
 	Description string       `hcl:"description"`
-	Limits      []QuotaLimit `hcl:"limit,block"` // one at most: there is one region
+	Limits      []QuotaLimit `hcl:"limit,block"` // at most one, because there is one region
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// QuotaLimit is what a quota bounds in a region.
+// QuotaLimit is a quota's limit in one region.
 type QuotaLimit struct {
 	Region      string          `hcl:"region"` // GlobalRegion
 	RegionLimit *QuotaResources `hcl:"region_limit,block"`
-	Hash        []byte          // by which usage names the limit; the servers write it
+	Hash        []byte          // identifies the limit in usage reports; set by the servers
 }
 
-// QuotaResources are amounts. As a limit nil and 0 are none, and less than 0 allows nothing.
+// QuotaResources holds resource amounts. As a limit, nil and 0 mean unlimited, and a negative value
+// allows nothing.
 type QuotaResources struct {
 	CPU       *int `hcl:"cpu"` // MHz
 	MemoryMB  *int `hcl:"memory"`
-	DiskMB    *int `hcl:"disk"` // of the instances' directories
+	DiskMB    *int `hcl:"disk"` // ephemeral disk
 	Instances *int `hcl:"instances"`
 }
 
-// Claim is what instances take of the cluster: what the scheduler reserves for them.
+// Claim is resource usage against a quota: what the scheduler reserves for some allocations.
 type Claim struct {
 	Capacity
 	Instances int
 }
 
-// Plus is the sum.
+// Plus returns the sum.
 func (c Claim) Plus(d Claim) Claim {
 	return Claim{c.Capacity.Plus(d.Capacity), c.Instances + d.Instances}
 }
 
-// Minus is the difference; it may be negative.
+// Minus returns the difference, which can be negative.
 func (c Claim) Minus(d Claim) Claim {
 	return Claim{c.Capacity.Minus(d.Capacity), c.Instances - d.Instances}
 }
 
-// Claim is what so many instances of the group take.
+// Claim returns the quota usage of that many allocations of the group.
 func (g *TaskGroup) Claim(instances int) Claim {
 	one := g.Resources()
 	return Claim{Capacity{one.CPU * instances, one.MemoryMB * instances, one.DiskMB * instances}, instances}
 }
 
-// Amounts is the claim in the form of quotas.
+// Amounts converts the usage to the API form.
 func (c Claim) Amounts() *QuotaResources {
 	return &QuotaResources{CPU: &c.CPU, MemoryMB: &c.MemoryMB, DiskMB: &c.DiskMB, Instances: &c.Instances}
 }
 
-// Claim is the amounts as a claim; nil is 0.
+// Claim converts the amounts to a [Claim]. nil counts as 0.
 func (r *QuotaResources) Claim() Claim {
 	if r == nil {
 		return Claim{}
@@ -71,15 +72,15 @@ func (r *QuotaResources) Claim() Claim {
 	return Claim{Capacity{of(r.CPU), of(r.MemoryMB), of(r.DiskMB)}, of(r.Instances)}
 }
 
-// Amount is a part of a claim with its bound.
+// Amount is the usage and the limit of one resource.
 type Amount struct {
 	Name  string // cpu, memory, disk or instances
-	Unit  string // MHz, MB or "" for instances
+	Unit  string // MHz, MB, or "" for allocations
 	Used  int
-	Limit int // less than 0: there is none
+	Limit int // negative: unlimited
 }
 
-// String is the amount for people: "500 MHz of cpu".
+// String formats the usage for display: "500 MHz of cpu".
 func (a Amount) String() string {
 	if a.Unit == "" {
 		return pluralize(a.Used, "allocation", "allocations")
@@ -95,7 +96,7 @@ func (a Amount) more(n int) string {
 	return fmt.Sprintf("%d %s more %s", n, a.Unit, a.Name)
 }
 
-// Against is the claim beside the quota's bounds, always in the same order. A nil quota has none.
+// Against pairs the usage with the quota's limits, in a fixed order. A nil quota has no limits.
 func (c Claim) Against(q *QuotaSpec) []Amount {
 	limit := QuotaResources{}
 	if q != nil && len(q.Limits) > 0 && q.Limits[0].RegionLimit != nil {
@@ -109,7 +110,7 @@ func (c Claim) Against(q *QuotaSpec) []Amount {
 	}
 }
 
-// effectiveLimit is the most that a limit allows, -1 if it allows everything.
+// effectiveLimit returns the most that a limit allows, or -1 if it is unlimited.
 func effectiveLimit(limit *int) int {
 	switch {
 	case limit == nil || *limit == 0:
@@ -120,8 +121,8 @@ func effectiveLimit(limit *int) int {
 	return *limit
 }
 
-// Allows is an error of CodeRejected if a job, which has a share of what is used, would with its next version take more of something than the quota
-// has left. A job may always stay as large as it is, or become smaller.
+// Allows returns a CodeRejected error if growing a job from has to wants would exceed the quota.
+// used includes has. A job may always keep its size or shrink.
 func (q *QuotaSpec) Allows(job string, used, has, wants Claim) error {
 	var over []string
 	before, after, now := has.Against(q), wants.Against(q), used.Against(q)
@@ -138,15 +139,16 @@ func (q *QuotaSpec) Allows(job string, used, has, wants Claim) error {
 	return Errorf(CodeRejected, "job %q exceeds quota %q: it requests %s: reduce its resources, stop or scale down other jobs, or raise the quota", job, q.Name, strings.Join(over, "; "))
 }
 
-// Exceeded lists what is used beyond the quota's bounds.
+// Exceeded returns the resources whose usage is over the limit.
 func (q *QuotaSpec) Exceeded(used Claim) []Amount {
 	return slices.DeleteFunc(used.Against(q), func(a Amount) bool { return a.Limit < 0 || a.Used <= a.Limit })
 }
 
-// LooksIn reports whether the job may run in the data center.
+// LooksIn reports whether the job may run in the datacenter.
 func (j *Job) LooksIn(datacenter string) bool { return anyMatches(j.Datacenters, datacenter) }
 
-// MayRun tells which nodes an instance of the group could be placed on now, as far as others leave room. It is for many nodes.
+// MayRun returns a function that reports whether the group could currently be placed on a node,
+// ignoring capacity. Reuse it for many nodes.
 func (j *Job) MayRun(g *TaskGroup) func(*Node) bool {
 	var tests []func(*Node) bool
 	add := func(constraints []Constraint) {

@@ -1,6 +1,6 @@
 package cluster
 
-// Move is an instance that goes to another node, so that instances are spread more evenly.
+// Move is an allocation that a rebalance moves to another node.
 type Move struct {
 	Namespace string
 	JobID     string
@@ -8,14 +8,14 @@ type Move struct {
 	Name      string
 	AllocID   ID
 	FromID    ID
-	From      string // the name of its node
+	From      string // node name
 	ToID      ID
 	To        string
 	Why       string
-	Stays     bool `json:",omitzero"` // it should go, and no other node takes it
+	Stays     bool `json:",omitzero"` // it should move, but no other node can take it
 }
 
-// Stay is a group whose instances keep their nodes.
+// Stay is a group that a rebalance skips.
 type Stay struct {
 	Namespace string
 	JobID     string

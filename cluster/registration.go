@@ -1,3 +1,5 @@
+// This file derives service registrations and gossip endpoints from an allocation.
+
 package cluster
 
 import (
@@ -7,14 +9,15 @@ import (
 	"sync"
 )
 
-// Registrations are the endpoints that the allocation has now (see Registered), whether their checks pass or not.
-// Names, tags and addresses are interpolated. A nil node is one that is not known (any more): an endpoint whose address
-// only the node knows is left out.
+// Registrations returns the allocation's current service registrations (see Registered), healthy or
+// not, with names, tags and addresses interpolated. If n is nil, registrations whose address
+// depends on the node are omitted.
 func Registrations(a *Allocation, n *Node) []ServiceRegistration {
 	return a.registrations(n, func(int) bool { return true })
 }
 
-// Registration is the endpoint of the allocation's service of that number, as Registrations has it; false if it has none.
+// Registration returns the registration of the allocation's service with that index, or false if it
+// has none.
 func (a *Allocation) Registration(n *Node, number int) (ServiceRegistration, bool) {
 	found := a.registrations(n, func(i int) bool { return i == number })
 	if len(found) == 0 {
@@ -41,8 +44,9 @@ func (a *Allocation) registrations(n *Node, want func(i int) bool) []ServiceRegi
 	return all
 }
 
-// Registered has a bit for each service, in the order of TaskGroup.AllServices, that the allocation has an endpoint of: while it should run
-// and its node says that it does; those of a task while that task runs.
+// Registered returns a bit for each registered service, in the order of TaskGroup.AllServices.
+// Services are registered while the allocation is desired and running, and a task's services while
+// that task is running.
 func (a *Allocation) Registered() uint64 {
 	group := a.Group()
 	if group == nil || a.ServerTerminal() || a.ClientStatus != ClientRunning {
@@ -60,12 +64,12 @@ func (a *Allocation) Registered() uint64 {
 	return bits
 }
 
-// bitRange is n bits from the first on, as far as there are bits.
+// bitRange returns a mask of n bits starting at first, truncated to 64 bits.
 func bitRange(first, n int) uint64 { return (1<<n - 1) << first }
 
-// Endpoints are all endpoints of the allocation on its node, those too whose checks do not pass; passing has a bit for each
-// service in the order of TaskGroup.AllServices. One whose address is no IP address is left out. None of an allocation that
-// is not wanted any more.
+// Endpoints returns the gossip endpoints of an allocation, healthy or not, and none for a terminal
+// allocation. passing has a bit for each service, in the order of TaskGroup.AllServices. Endpoints
+// whose address is not an IP address are omitted.
 func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
 	if a.Terminal() {
 		return nil
@@ -112,7 +116,8 @@ func markSecondary(all []Endpoint) {
 	}
 }
 
-// innerAddr is where the service listens in the allocation's own network, zero if that has none. The port is 0 if it has none.
+// innerAddr returns the service's address in the allocation's own network, or zero if there is no
+// such network. The port is 0 if the service has none.
 func (a *Allocation) innerAddr(s *Service, owner string, scope Scope, n *Node) netip.AddrPort {
 	if s.Address != "" || !a.Group().OwnNetwork() {
 		return netip.AddrPort{}
@@ -125,11 +130,11 @@ func (a *Allocation) innerAddr(s *Service, owner string, scope Scope, n *Node) n
 	return netip.AddrPortFrom(address.Unmap(), uint16(port))
 }
 
-// hasServiceBit reports whether the service of that number passes. Those beyond the bits never do.
+// hasServiceBit reports whether the bit for service i is set. It is false beyond 64 services.
 func hasServiceBit(passing uint64, i int) bool { return i < 64 && passing&(1<<i) != 0 }
 
-// eachService calls f for the services of the allocation's group and then of its tasks, with their numbers. The scope in which
-// names are interpolated is made when it is first asked for.
+// eachService calls f with the index of each service of the group, and then of its tasks. The
+// interpolation scope is built on first use.
 func (a *Allocation) eachService(n *Node, f func(i int, s *Service, owner string, scope func() Scope)) {
 	group := a.Group()
 	if group == nil {
@@ -177,10 +182,10 @@ func (a *Allocation) registration(s *Service, owner string, scope Scope, n *Node
 	return r
 }
 
-// CanaryTag is the tag of canaries whose service has no canary_tags, beside its tags.
+// CanaryTag is added to a canary's tags if its service has no canary_tags.
 const CanaryTag = "canary"
 
-// tagsOf are the tags that the service has for the allocation.
+// tagsOf returns the service's tags for the allocation.
 func (s *Service) tagsOf(a *Allocation) []string {
 	switch {
 	case !a.Canary():
@@ -191,14 +196,15 @@ func (s *Service) tagsOf(a *Allocation) []string {
 	return append(slices.Clip(s.Tags), CanaryTag)
 }
 
-// PortAddress is where the port of that label is reached, seen from other machines. A label that is no port's may be the
-// number of a port of the node; for others the port is 0. The address is "" if the node is not known.
+// PortAddress returns the address and port at which other hosts reach a port label. A label can
+// also be a host port number; for an unknown label the port is 0. The address is "" if the node is
+// unknown.
 func (a *Allocation) PortAddress(label string, n *Node) (string, int) {
 	at := slices.IndexFunc(a.Ports, func(p AllocatedPort) bool { return p.Label == label })
 	if at >= 0 {
 		return a.Ports[at].address(n), int(a.Ports[at].Value)
 	}
-	number, _ := parsePort(label) // 0 for what is none
+	number, _ := parsePort(label) // 0 if it is not a number
 	if n == nil {
 		return "", int(number)
 	}

@@ -7,22 +7,23 @@ type Capacity struct {
 	DiskMB   int
 }
 
-// Plus is the sum.
+// Plus returns the sum.
 func (c Capacity) Plus(d Capacity) Capacity {
 	return Capacity{c.CPU + d.CPU, c.MemoryMB + d.MemoryMB, c.DiskMB + d.DiskMB}
 }
 
-// Minus is the difference; it may be negative.
+// Minus returns the difference, which can be negative.
 func (c Capacity) Minus(d Capacity) Capacity {
 	return Capacity{c.CPU - d.CPU, c.MemoryMB - d.MemoryMB, c.DiskMB - d.DiskMB}
 }
 
-// Common is what both have: of each dimension the smaller.
+// Common returns the minimum in each dimension.
 func (c Capacity) Common(d Capacity) Capacity {
 	return Capacity{min(c.CPU, d.CPU), min(c.MemoryMB, d.MemoryMB), min(c.DiskMB, d.DiskMB)}
 }
 
-// Lacking names the first dimension ("cpu", "memory", "disk") in which c is smaller than want, "" if want fits.
+// Lacking returns the first dimension ("cpu", "memory", "disk") in which c is smaller than want, or
+// "" if want fits.
 func (c Capacity) Lacking(want Capacity) string {
 	switch {
 	case want.CPU > c.CPU:
@@ -35,7 +36,7 @@ func (c Capacity) Lacking(want Capacity) string {
 	return ""
 }
 
-// Schedulable is what the scheduler may hand out on the node: what it has less what is reserved.
+// Schedulable returns the node's total resources minus the reserved ones.
 func (n *Node) Schedulable() Capacity {
 	has, reserved := &n.NodeResources, &n.ReservedResources
 	return Capacity{

@@ -5,35 +5,35 @@ import (
 	"time"
 )
 
-// KeptScalingEvents is how many events a job remembers of each group.
+// KeptScalingEvents is the number of scaling events that are kept per group.
 const KeptScalingEvents = 20
 
-// ScalingEvent is what happened to a group's count: a change, or what an autoscaler notes about one.
+// ScalingEvent records a change of a group's count, or a message from an autoscaler.
 type ScalingEvent struct {
 	Time          int64  // unix nanoseconds
-	Count         *int64 // what was asked for; nil: the event only says something
+	Count         *int64 // the requested count; nil for a message only
 	PreviousCount int64  // at the time of the event
 	Message       string
 	Error         bool
 	Meta          map[string]any
-	EvalID        *ID // that of the change, nil if there was none
+	EvalID        *ID // the evaluation for the change, if any
 	CreateIndex   uint64
 }
 
-// ScalingLook is what the leader saw when it last looked at a group that it scales.
+// ScalingLook is the result of the autoscaler's last evaluation of a group.
 type ScalingLook struct {
 	Namespace string
 	JobID     string
 	TaskGroup string
 	Time      int64              // unix nanoseconds
-	Count     int                // that there was
-	Running   int                // how many of them ran
+	Count     int                // the group's count at that time
+	Running   int                // running allocations
 	Figures   map[string]float64 // by check
-	Trouble   string             // what keeps the count from being right, "" if nothing does
+	Trouble   string             // what prevents correct scaling, if anything
 }
 
-// scalingProblem is what has lately kept a group's count from being right, "" if it is over or the count was changed since. While it lasts there is an
-// event each hour.
+// scalingProblem returns the current autoscaling error of a group, or "" if it has ended or the
+// count has changed since. A lasting error is repeated as an event every hour.
 func scalingProblem(events []ScalingEvent, now time.Time) string {
 	if len(events) > 0 && events[0].Error && events[0].Count == nil && now.Sub(time.Unix(0, events[0].Time)) < 61*time.Minute {
 		return events[0].Message
@@ -41,7 +41,8 @@ func scalingProblem(events []ScalingEvent, now time.Time) string {
 	return ""
 }
 
-// ScalingRules are those by which the cluster looks after the group's count, where that is switched on; nil if it does not.
+// ScalingRules returns the group's parsed autoscaling policy, or nil if it has none or it is
+// disabled.
 func (g *TaskGroup) ScalingRules() *ScalingRules {
 	if g.Scaling == nil || !g.Scaling.Enabled {
 		return nil
@@ -50,19 +51,20 @@ func (g *TaskGroup) ScalingRules() *ScalingRules {
 	return rules
 }
 
-// Scales reports whether the group's policy has the cluster change its count, where that is switched on.
+// Scales reports whether the group's policy changes its count, provided that autoscaling is enabled
+// in the cluster.
 func (g *TaskGroup) Scales() bool {
 	rules := g.ScalingRules()
 	return rules != nil && !rules.DryRun
 }
 
-// KeepingScaled is the job with the counts that its groups which the cluster scales have in the old version, as far as the job's bounds allow: the old
-// version's are what the work needs, and the job's those of the day when somebody wrote them.
+// KeepingScaled returns the job with the old version's counts for its autoscaled groups, clamped to
+// the new limits. The old counts reflect the load, whereas those in a job file are stale.
 func (j *Job) KeepingScaled(old *Job) *Job {
 	return j.withCounts(old, (*TaskGroup).Scales)
 }
 
-// WithCountsOf is the job with the counts that groups of the same names have in the other one.
+// WithCountsOf returns the job with the counts of the same-named groups in the other job.
 func (j *Job) WithCountsOf(other *Job) *Job {
 	return j.withCounts(other, func(*TaskGroup) bool { return true })
 }
@@ -87,7 +89,8 @@ func (j *Job) withCounts(of *Job, wanted func(*TaskGroup) bool) *Job {
 	return &next
 }
 
-// CheckCount is an error of CodeInvalid if the group's scaling block does not allow the count, or none could.
+// CheckCount returns a CodeInvalid error if the count is negative or outside the group's scaling
+// limits.
 func (g *TaskGroup) CheckCount(count int64) error {
 	if count < 0 {
 		return Errorf(CodeInvalid, "scale group %q: the count can't be negative, got %d", g.Name, count)

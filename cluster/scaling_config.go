@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// AutoscalingConfig is whether the cluster changes the counts of groups by itself, and whom the leader may ask for figures. The zero value is that
-// of a cluster in which nobody has said anything: off.
+// AutoscalingConfig enables autoscaling in the cluster, and lists the metric sources that the
+// leader may query. The zero value disables it.
 type AutoscalingConfig struct {
 	Enabled bool
-	// DryRun says that what would be done is noted with the jobs alone.
+	// DryRun only records scaling decisions as events.
 	DryRun bool
-	// Prometheus is the address of the server that the checks of jobs query, "" if there is none.
+	// Prometheus is the address of the server that checks query, if any.
 	Prometheus string
-	// URLs are what may stand at the beginning of an address that a job has the leader ask. Jobs come from people who are no operators, and the
-	// leader reaches more than they do.
+	// URLs are the prefixes that url checks may query. Job authors are not operators, and the
+	// leader can reach more than they can.
 	URLs        []string
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// Check is an error of CodeInvalid if an address of the configuration is none.
+// Check returns a CodeInvalid error if an address in the configuration is invalid.
 func (c *AutoscalingConfig) Check() error {
 	if c.Prometheus != "" {
 		if err := checkConfigURL(c.Prometheus); err != nil {
@@ -37,7 +37,8 @@ func (c *AutoscalingConfig) Check() error {
 	return nil
 }
 
-// checkConfigURL is an error if an address of the configuration is none, or would tell a password to all who may read the configuration.
+// checkConfigURL rejects an invalid URL, and one with credentials, which every reader of the
+// configuration would see.
 func checkConfigURL(text string) error {
 	u, err := parseHTTPURL(text)
 	if err == nil && u.User != nil {
@@ -46,7 +47,8 @@ func checkConfigURL(text string) error {
 	return err
 }
 
-// May is nil if a job's check may have the leader ask its source, else an error that says how an operator allows it.
+// May returns nil if the leader may query the check's source, and otherwise an error that explains
+// how an operator can allow it.
 func (c *AutoscalingConfig) May(check *ScalingCheck) error {
 	switch {
 	case check.Source == ScalingSourcePrometheus && c.Prometheus == "":
@@ -67,7 +69,7 @@ func (c *AutoscalingConfig) May(check *ScalingCheck) error {
 	return Errorf(CodeForbidden, "an operator must allow the address: `cluster operator autoscaling set -allow %s`", WithoutSecrets(wanted))
 }
 
-// parseHTTPURL reads the URL of a server.
+// parseHTTPURL parses an absolute http or https URL.
 func parseHTTPURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Opaque != "" {
@@ -76,7 +78,7 @@ func parseHTTPURL(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// hasURLPrefix reports whether an address is the allowed one, or below it.
+// hasURLPrefix reports whether a URL is the allowed one or below it.
 func hasURLPrefix(wanted, allowed *url.URL) bool {
 	if wanted.Scheme != allowed.Scheme || !strings.EqualFold(urlHostPort(wanted), urlHostPort(allowed)) {
 		return false
@@ -85,7 +87,7 @@ func hasURLPrefix(wanted, allowed *url.URL) bool {
 	return top == "/" || below == top || strings.HasPrefix(below, top+"/")
 }
 
-// urlHostPort is where the server of an address is, with the port also where it is the usual one.
+// urlHostPort returns the URL's host and port, including a default port.
 func urlHostPort(u *url.URL) string {
 	port := u.Port()
 	if port == "" {
@@ -94,7 +96,7 @@ func urlHostPort(u *url.URL) string {
 	return u.Hostname() + ":" + port
 }
 
-// WithoutSecrets is the address without what comes after its path or opens it.
+// WithoutSecrets returns the URL without credentials, query and fragment.
 func WithoutSecrets(u *url.URL) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }

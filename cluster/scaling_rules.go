@@ -1,3 +1,5 @@
+// This file parses the autoscaling policy in a group's scaling block.
+
 package cluster
 
 import (
@@ -11,75 +13,78 @@ import (
 	"time"
 )
 
-// ScalingRules are what the policy of a scaling block says, read: how the cluster changes the group's count by itself.
+// ScalingRules is the parsed autoscaling policy of a group.
 type ScalingRules struct {
-	// Interval is between two looks at the figures.
+	// Interval is the time between evaluations.
 	Interval time.Duration
-	// Cooldown is for how long all figures must have asked for less before instances are stopped, and between two steps of a threshold.
+	// Cooldown is how long all checks must recommend a lower count before the group scales down. It
+	// is also the time between two steps of a threshold strategy.
 	Cooldown time.Duration
-	// CooldownUp is the least time from one start of further instances to the next.
+	// CooldownUp is the minimum time between two scale-ups.
 	CooldownUp time.Duration
-	// DryRun says that what would be done is noted alone.
+	// DryRun only records decisions as events.
 	DryRun bool
-	// Hours are when the policy has effect, nil for always.
+	// Hours is when the policy is active; nil means always.
 	Hours  *ScalingHours
 	Checks []ScalingCheck
 }
 
-// ScalingCheck is one figure, and how many instances follow from it.
+// ScalingCheck is one metric, and the strategy that derives a count from it.
 type ScalingCheck struct {
 	Name, Source, Query string
-	// Together is the name that checks have in common of which one that asks for nothing does not hold up the others.
+	// Together is the check's group. A check that recommends no change does not block others in its
+	// group.
 	Together string
-	// Window is how far back the figure looks.
+	// Window is the period that the query covers.
 	Window time.Duration
-	// Strict says that without this figure nothing at all is changed.
+	// Strict prevents all scaling while this metric is unavailable.
 	Strict   bool
-	Hours    *ScalingHours // nil for always
+	Hours    *ScalingHours // nil means always
 	Strategy ScalingStrategy
-	// Fault says why the check cannot be read, "" if it can: it never has a figure.
+	// Fault explains why the check is invalid, or is "". An invalid check never has a value.
 	Fault string
 }
 
-// ScalingStrategy says how many instances follow from a figure. Which fields count depends on its name.
+// ScalingStrategy derives an allocation count from a metric. Name selects the fields that apply.
 type ScalingStrategy struct {
 	Name string
-	// Target is the figure to reach, Tolerance how far from it, as a part of it, is near enough.
+	// Target is the desired metric value, and Tolerance the accepted deviation as a fraction of it.
 	Target, Tolerance float64
-	// Value is a number of instances.
+	// Value is an allocation count.
 	Value float64
-	// Lower and Upper are the bounds within which Delta, Percentage or Value counts, the one that is set. Nil: none.
+	// Lower and Upper are the optional bounds within which one of Delta, Percentage or Absolute
+	// applies.
 	Lower, Upper *float64
 	Delta        *float64
 	Percentage   *float64
 	Absolute     *float64
-	// Trigger is how many of the figures within the window must be within the bounds.
+	// Trigger is the number of samples in the window that must be within the bounds.
 	Trigger int
-	// MaxUp and MaxDown bound one change; 0: not.
+	// MaxUp and MaxDown limit one change; 0 means no limit.
 	MaxUp, MaxDown int
 }
 
-// The sources of figures.
+// Metric sources.
 const (
-	ScalingSourceUse        = "nomad-apm"  // what the group's instances use of processors and memory
-	ScalingSourcePrometheus = "prometheus" // a query to the server that the operator has named
-	ScalingSourceURL        = "url"        // a number that an address answers
-	ScalingSourceIngress    = "ingress"    // what people outside ask for
+	ScalingSourceUse        = "nomad-apm"  // CPU and memory usage of the group's allocations
+	ScalingSourcePrometheus = "prometheus" // a query to the configured Prometheus server
+	ScalingSourceURL        = "url"        // a number fetched from a URL
+	ScalingSourceIngress    = "ingress"    // requests from external clients
 )
 
-// What can be asked of ScalingSourceIngress. Both are totals.
+// Queries for ScalingSourceIngress. Both are totals over all allocations.
 const (
-	AskedRequests = "requests" // that come each second
-	AskedOpen     = "open"     // under way, those too that wait for an instance
+	AskedRequests = "requests" // requests per second
+	AskedOpen     = "open"     // requests in flight, including those that wait for an allocation
 )
 
-// The strategies.
+// Scaling strategies.
 const (
-	ScaleToTarget    = "target-value" // so many that the figure, an average of the instances, comes near the target
-	ScalePerInstance = "per-instance" // one for each target in the figure, a total
-	ScaleByThreshold = "threshold"    // a step, while the figure is within bounds
-	ScaleAsTold      = "pass-through" // the figure is the number of instances
-	ScaleFixed       = "fixed-value"  // always the same, mostly by the clock
+	ScaleToTarget    = "target-value" // keep a per-allocation average near the target
+	ScalePerInstance = "per-instance" // divide a total by the target
+	ScaleByThreshold = "threshold"    // take a step while the metric is within the bounds
+	ScaleAsTold      = "pass-through" // the metric is the count
+	ScaleFixed       = "fixed-value"  // a constant count, usually on a schedule
 )
 
 var (
@@ -92,8 +97,8 @@ const (
 	maxScalingChecks   = 32
 )
 
-// Rules reads the policy. What it cannot read has no effect, and a problem says so, with its place in the policy. Nil if there is no check,
-// and so nothing to do.
+// Rules parses the policy. Invalid parts have no effect and are returned as problems, with their
+// path in the policy. The rules are nil if there is no check.
 func (p *ScalingPolicy) Rules() (*ScalingRules, Problems) {
 	if p == nil || isEmptyBody(p.Policy) {
 		return nil, nil
@@ -109,7 +114,7 @@ func (p *ScalingPolicy) Rules() (*ScalingRules, Problems) {
 		r.Interval = minScalingInterval
 	}
 	strict := b.strict("on_check_error", false)
-	b.skip("target") // which names the group itself
+	b.skip("target") // it only names the group itself
 	for _, body := range b.labelled("check") {
 		if len(r.Checks) == maxScalingChecks {
 			problems.add("", "more than %d checks: the rest have no effect", maxScalingChecks)
@@ -126,8 +131,8 @@ func (p *ScalingPolicy) Rules() (*ScalingRules, Problems) {
 	return r, problems
 }
 
-// ScalingFaults are sentences about groups whose count does not follow all that their scaling policies say, as something in those cannot be read. Such a job
-// runs, and somebody may wait for instances that never come.
+// ScalingFaults returns a message for each group whose scaling policy is partly invalid. Such a job
+// runs, but may not scale as its author expects.
 func (j *Job) ScalingFaults() (texts []string) {
 	for i := range j.TaskGroups {
 		g := &j.TaskGroups[i]
@@ -185,8 +190,8 @@ func (b *policyBlock) check(strict bool) ScalingCheck {
 	return c
 }
 
-// ingressCheck reads a check whose figure is a total that the instances share: the strategy for an average comes to the same as the one for a total. Read is
-// whether the strategy could be read.
+// ingressCheck validates a check with the ingress source. Its metric is a total, so target-value is
+// equivalent to per-instance. read reports whether the strategy was valid.
 func (b *policyBlock) ingressCheck(c *ScalingCheck, read bool) {
 	known := []string{AskedRequests, AskedOpen}
 	b.errorIf(!slices.Contains(known, c.Query), "query", `must be "requests" (per second) or "open" (requests in flight), got %s%s`, quote(c.Query), didYouMean(c.Query, known))
@@ -246,7 +251,7 @@ func (b *policyBlock) strategy() ScalingStrategy {
 	return s
 }
 
-// stepLimit is a bound on a change, 0 for none.
+// stepLimit parses a limit on one change; 0 means no limit.
 func (b *policyBlock) stepLimit(key string) int {
 	n := b.number(key)
 	if n == nil {
@@ -256,10 +261,10 @@ func (b *policyBlock) stepLimit(key string) int {
 	return int(min(max(*n, 0), MaxCount))
 }
 
-// MaxCount bounds how many instances figures can ask for.
+// MaxCount limits the count that a metric can recommend.
 const MaxCount = 1 << 20
 
-// UseQuery is a query for what a group's instances use.
+// UseQuery is a query for the resource usage of a group's allocations.
 type UseQuery struct {
 	Operation string // avg, min, max or sum
 	Metric    string // see useMetrics
@@ -270,8 +275,8 @@ var (
 	useMetrics    = []string{"cpu", "cpu-allocated", "memory", "memory-allocated"}
 )
 
-// ParseUseQuery reads a query such as avg_cpu: of what instances use, cpu in percent of one core, memory in bytes, and both with -allocated in
-// percent of what they reserve.
+// ParseUseQuery parses a query such as avg_cpu. cpu is in percent of one core and memory in bytes;
+// with -allocated, both are in percent of the reservation.
 func ParseUseQuery(text string) (UseQuery, error) {
 	short, _, _ := strings.Cut(strings.TrimPrefix(text, "taskgroup_"), "/")
 	operation, metric, _ := strings.Cut(short, "_")
@@ -287,13 +292,13 @@ func ParseUseQuery(text string) (UseQuery, error) {
 	return UseQuery{}, Errorf(CodeInvalid, "%s is not a valid %s query: expected avg, min, max or sum and a metric, such as %s%s", quote(text), ScalingSourceUse, `"avg_cpu-allocated", "avg_memory-allocated", "avg_cpu" or "avg_memory"`, didYouMean(text, known))
 }
 
-// ScalingHours are when something counts: from each start for some time, or to the next end.
+// ScalingHours is a recurring time window: from each start for a duration, or until the next end.
 type ScalingHours struct {
 	start, end *Schedule
 	length     time.Duration
 }
 
-// Open reports whether a moment is within the hours. Nil is always open.
+// Open reports whether the time is within the window. A nil window is always open.
 func (h *ScalingHours) Open(now time.Time) bool {
 	if h == nil || h.start == nil {
 		return h == nil
@@ -306,7 +311,8 @@ func (h *ScalingHours) Open(now time.Time) bool {
 	return !start.IsZero() && h.end.Next(start).After(now)
 }
 
-// hours reads the schedule block of a policy or a check; nil if there is none. One that cannot be read never opens.
+// hours parses the schedule block of a policy or check, and returns nil if there is none. An
+// invalid schedule is never open.
 func (b *policyBlock) hours() *ScalingHours {
 	blocks := b.blocks("schedule")
 	if len(blocks) == 0 {
@@ -335,17 +341,17 @@ func (b *policyBlock) hours() *ScalingHours {
 	return h
 }
 
-// policyBlock reads a block of a policy, which may hold anything, and notes what of it nobody has asked for.
+// policyBlock parses a free-form block of a policy, and tracks which of its keys are known.
 type policyBlock struct {
 	label    string
 	at       Path
 	tree     map[string]any
 	known    []string
-	problems *Problems // what cannot be read
-	unknown  *Problems // what nobody reads
+	problems *Problems // invalid values
+	unknown  *Problems // unknown keys
 }
 
-// child is a block of this one.
+// child returns a parser for a nested block.
 func (b *policyBlock) child(at Path, label string, tree map[string]any) *policyBlock {
 	return &policyBlock{label: label, at: at, tree: tree, problems: b.problems, unknown: b.unknown}
 }
@@ -355,10 +361,10 @@ func (b *policyBlock) value(key string) any {
 	return b.tree[key]
 }
 
-// skip says that the keys are known.
+// skip marks the keys as known.
 func (b *policyBlock) skip(keys ...string) { b.known = append(b.known, keys...) }
 
-// reportUnknown names what is not known. That alone does not keep the others from having their effect.
+// reportUnknown reports the unknown keys. They do not disable the rest of the block.
 func (b *policyBlock) reportUnknown() {
 	for _, key := range slices.Sorted(maps.Keys(b.tree)) {
 		if !slices.Contains(b.known, key) && b.tree[key] != nil {
@@ -374,7 +380,7 @@ func (b *policyBlock) errorIf(invalid bool, key, format string, args ...any) {
 	}
 }
 
-// text is an argument as text, "" if it is not there.
+// text returns a string argument, or "" if it is absent.
 func (b *policyBlock) text(key string) string {
 	switch v := b.value(key).(type) {
 	case nil:
@@ -402,7 +408,7 @@ func (b *policyBlock) flag(key string) bool {
 	return false
 }
 
-// number is an argument as a number, nil if it is none.
+// number returns a numeric argument, or nil if it is absent or invalid.
 func (b *policyBlock) number(key string) *float64 {
 	n, ok := 0.0, false
 	switch v := b.value(key).(type) {
@@ -447,7 +453,7 @@ func (b *policyBlock) duration(key string, fallback time.Duration) time.Duration
 	return fallback
 }
 
-// strict reads what becomes of a check's error.
+// strict parses an on_error setting, and reports whether it is "fail".
 func (b *policyBlock) strict(key string, fallback bool) bool {
 	switch text := b.text(key); text {
 	case "":
@@ -460,7 +466,7 @@ func (b *policyBlock) strict(key string, fallback bool) bool {
 	}
 }
 
-// blocks are those of a name without labels.
+// blocks returns the unlabelled blocks with that name.
 func (b *policyBlock) blocks(name string) (found []*policyBlock) {
 	for _, tree := range jsonObjects(b.value(name)) {
 		found = append(found, b.child(b.at.Field(name), "", tree))
@@ -468,7 +474,8 @@ func (b *policyBlock) blocks(name string) (found []*policyBlock) {
 	return found
 }
 
-// labelled are the blocks of a name, by label: what a job file has is [{"LABEL": [{…}]}] then, and people write {"LABEL": {…}} into JSON.
+// labelled returns the labelled blocks with that name. Job files produce [{"LABEL": [{…}]}], and
+// hand-written JSON has {"LABEL": {…}}.
 func (b *policyBlock) labelled(name string) (found []*policyBlock) {
 	for _, tree := range jsonObjects(b.value(name)) {
 		if _, bare := tree["strategy"]; bare && name == "check" { // without a label
@@ -484,7 +491,7 @@ func (b *policyBlock) labelled(name string) (found []*policyBlock) {
 	return found
 }
 
-// jsonObjects are the objects of a list, or the one that is not in a list.
+// jsonObjects returns the objects in a list, or a single object as a list.
 func jsonObjects(value any) (found []map[string]any) {
 	switch v := value.(type) {
 	case map[string]any:

@@ -18,7 +18,7 @@ func readPolicy(t testing.TB, text string) *cluster.ScalingPolicy {
 	return p
 }
 
-// TestScalingPolicyProblems: with what there is, and without taking the rest of it away.
+// Each problem names the valid alternatives, and leaves the rest of the policy in effect.
 func TestScalingPolicyProblems(t *testing.T) {
 	for policy, want := range map[string]string{
 		`{}`:                 "",
@@ -79,7 +79,7 @@ func TestScalingSchedule(t *testing.T) {
 	}
 }
 
-// TestAutoscalingURLAllowList: what an operator has allowed and what is below it, and nothing that only looks like it.
+// Only an allowed URL and paths below it may be queried, not URLs that merely look similar.
 func TestAutoscalingURLAllowList(t *testing.T) {
 	config := cluster.AutoscalingConfig{URLs: []string{"http://queue.example:8080/stats", "https://other.example"}}
 	for url, allowed := range map[string]bool{

@@ -1,3 +1,5 @@
+// This file evaluates cron expressions in a time zone, for periodic jobs and task schedules.
+
 package cluster
 
 import (
@@ -11,22 +13,23 @@ import (
 )
 
 const (
-	maxCrons      = 64  // expressions of a schedule
-	maxCronLength = 500 // bytes of one
+	maxCrons      = 64  // expressions per schedule
+	maxCronLength = 500 // bytes per expression
 )
 
-// Schedule is the moments, its slots, at which a periodic job is launched. It never changes.
+// Schedule is the set of times, called slots, at which a periodic job launches. It is immutable.
 //
-// Its expressions are read in the local time of its time zone, and a slot is named by its local time, to the second.
-// Where clocks are turned back, a local time that comes twice is one slot: the first of the two moments. Where they are
-// turned forward, a local time that does not come is the first moment after the change; several of them are one slot.
-// So what is due every 15 minutes of local time has a break of an hour in autumn: in UTC, the default, there is none.
+// Its expressions are evaluated in its time zone, and a slot is identified by its local time, to
+// the second. When daylight saving time ends, a repeated local time is one slot, at its first
+// occurrence. When it starts, all skipped local times become one slot at the moment of the change.
+// A job that runs every 15 minutes therefore pauses for an hour in autumn, except in UTC, the
+// default.
 type Schedule struct {
 	crons []cronexpr.Expression
 	zone  *time.Location
 }
 
-// Schedule reads the job's expressions and time zone. The error says what is wrong with them.
+// Schedule parses the cron expressions and the time zone.
 func (p *PeriodicConfig) Schedule() (*Schedule, error) {
 	texts := p.Specs
 	if p.Spec != "" {
@@ -50,13 +53,13 @@ func (p *PeriodicConfig) Schedule() (*Schedule, error) {
 	return s, nil
 }
 
-// taskWindow are the times between which a task runs.
+// taskWindow is the recurring time window in which a task runs.
 type taskWindow struct {
 	starts *Schedule
-	end    time.Duration // after midnight, by clocks there
+	end    time.Duration // local time of day
 }
 
-// window reads the expressions. The error says what is wrong with them.
+// window parses the task's schedule.
 func (s *TaskSchedule) window() (*taskWindow, error) {
 	if s.Cron == nil || s.Cron.Start == "" || s.Cron.End == "" {
 		return nil, Errorf(CodeInvalid, `read schedule: expected cron { start = "0 9 * * MON-FRI", end = "30 17" }`)
@@ -76,7 +79,8 @@ func (s *TaskSchedule) window() (*taskWindow, error) {
 	return nil, Errorf(CodeInvalid, `read end %s: expected the minute and the hour, such as "30 17"`, quote(s.Cron.End))
 }
 
-// Open reports whether the task is to run at a moment, and when that changes; zero: it does not. A schedule that cannot be read is always open.
+// Open reports whether the task should run at the given time, and when that changes (zero for
+// never). An invalid schedule is always open.
 func (s *TaskSchedule) Open(now time.Time) (open bool, until time.Time) {
 	h, err := s.window()
 	if err != nil {
@@ -90,7 +94,7 @@ func (s *TaskSchedule) Open(now time.Time) (open bool, until time.Time) {
 	return false, h.starts.Next(now)
 }
 
-// endOf is when what began at a moment ends.
+// endOf returns the end of the window that opened at start.
 func (h *taskWindow) endOf(start time.Time) time.Time {
 	wall := wallOf(start.In(h.starts.zone))
 	end := wall.Truncate(24 * time.Hour).Add(h.end)
@@ -100,7 +104,7 @@ func (h *taskWindow) endOf(start time.Time) time.Time {
 	return h.starts.moment(end)
 }
 
-// loadZone is the time zone of a name.
+// loadZone loads a time zone by name.
 func loadZone(name string) (*time.Location, error) {
 	if name == "Local" {
 		return nil, Errorf(CodeInvalid, `read time zone "Local": it can differ between servers; use a name such as "Europe/Berlin"`)
@@ -112,13 +116,13 @@ func loadZone(name string) (*time.Location, error) {
 	return zone, nil
 }
 
-// parseCron reads an expression that has a slot, at some time.
+// parseCron parses an expression, and rejects one that never matches.
 func parseCron(text string) (*cronexpr.Expression, error) {
 	if len(text) > maxCronLength {
 		return nil, Errorf(CodeInvalid, "read cron expression %s…: it is %d bytes long, the limit is %d", quote(text), len(text), maxCronLength)
 	}
 	fields := strings.Fields(text)
-	days := len(fields) - 1 // the place of the day of the week: last, but for a year
+	days := len(fields) - 1 // index of the day-of-week field: the last, unless a year follows
 	if len(fields) > 5 {
 		days = min(len(fields), 7) - 2
 	}
@@ -139,20 +143,22 @@ func parseCron(text string) (*cronexpr.Expression, error) {
 	return cron, nil
 }
 
-// cronHasExtraFields reports whether the expression says more than is read of it: 7 fields, or one word.
+// cronHasExtraFields reports whether the expression has text that is ignored: after 7 fields, or
+// after an @word.
 func cronHasExtraFields(text string) bool {
 	fields := strings.Fields(text)
 	return len(fields) > 7 || len(fields) > 1 && strings.HasPrefix(fields[0], "@")
 }
 
-// cronNames are the names that stand for numbers in cron expressions, by their first three letters.
+// cronNames maps the first three letters of month and day names to their numbers.
 var cronNames = map[string]int{
 	"jan": 1, "feb": 2, "mar": 3, "apr": 4, "may": 5, "jun": 6, "jul": 7, "aug": 8, "sep": 9, "oct": 10, "nov": 11, "dec": 12,
 	"sun": 0, "mon": 1, "tue": 2, "wed": 3, "thu": 4, "fri": 5, "sat": 6,
 }
 
-// normalizeRanges rewrites what the library reads wrongly: a range of days that ends with Sunday (it would lose it) or has one day alone, and
-// refuses a range that ends before it begins (it would be empty, and the next slot be looked for without end).
+// normalizeRanges works around faults in the cron library. It expands day ranges that end on
+// Sunday, which the library would drop, or that have a single day. It rejects a reversed range, for
+// which the library would search forever.
 func normalizeRanges(field string, days bool) (string, error) {
 	parts := strings.Split(field, ",")
 	for i, part := range parts {
@@ -164,7 +170,7 @@ func normalizeRanges(field string, days bool) (string, error) {
 		first, known := cronNumber(from)
 		last, too := cronNumber(to)
 		if !known || !too {
-			continue // no range, or one that the library refuses
+			continue // not a range, or one that the library rejects
 		}
 		if days && last == 0 && first > 0 {
 			last = 7
@@ -177,7 +183,7 @@ func normalizeRanges(field string, days bool) (string, error) {
 		}
 		by, err := strconv.Atoi(step)
 		if stepped && (err != nil || by < 1) {
-			continue // the library says what is wrong
+			continue // the library reports the error
 		}
 		var each []string
 		for day := first; day <= last; day += max(by, 1) {
@@ -199,11 +205,11 @@ func cronNumber(text string) (int, bool) {
 	return n, ok
 }
 
-// Next is the first slot after the moment, zero if there is none any more.
+// Next returns the first slot after the given time, or zero if there is none.
 func (s *Schedule) Next(after time.Time) time.Time {
 	wall := s.wallAt(after)
 	var first time.Time
-	for _, cron := range s.crons { // a copy: Next writes into it
+	for _, cron := range s.crons { // a copy, because Next modifies it
 		if next := cron.Next(wall); !next.IsZero() && (first.IsZero() || next.Before(first)) {
 			first = next
 		}
@@ -214,7 +220,7 @@ func (s *Schedule) Next(after time.Time) time.Time {
 	return s.moment(first)
 }
 
-// Last is the last slot that is after one moment and not after the other, zero if there is none.
+// Last returns the last slot in the interval (after, until], or zero if there is none.
 func (s *Schedule) Last(after, until time.Time) time.Time {
 	isDue := func(next time.Time) bool { return !next.IsZero() && !next.After(until) }
 	slot := s.Next(after)
@@ -224,7 +230,7 @@ func (s *Schedule) Last(after, until time.Time) time.Time {
 	if !isDue(s.Next(slot)) {
 		return slot
 	}
-	low, high := slot.Unix(), until.Unix() // a slot that has come follows low, none follows high
+	low, high := slot.Unix(), until.Unix() // a due slot follows low, and none follows high
 	for high-low > 1 {
 		if middle := low + (high-low)/2; isDue(s.Next(time.Unix(middle, 0))) {
 			low = middle
@@ -235,16 +241,17 @@ func (s *Schedule) Last(after, until time.Time) time.Time {
 	return s.Next(time.Unix(low, 0))
 }
 
-// Local times are kept as if they were times of UTC, where all of them come once. The library for cron expressions is
-// asked for nothing but such times: its own way through changes of the clock has `30 2 * * *` twice in autumn.
+// Local times are represented as UTC times, in which each occurs exactly once. The cron library
+// only sees such times, because its own handling of daylight saving time runs `30 2 * * *` twice in
+// autumn.
 
-// wallAt is the latest local time whose moment is not after the given one.
+// wallAt returns the latest local time that maps to a moment at or before the given one.
 func (s *Schedule) wallAt(at time.Time) time.Time {
 	at = time.Unix(at.Unix(), 0).In(s.zone)
 	wall := wallOf(at)
 	if start, _ := at.ZoneBounds(); !start.IsZero() {
 		_, before := start.Add(-time.Second).Zone()
-		again := time.Unix(start.Unix()+int64(before), 0).UTC() // the first local time that comes only after the change
+		again := time.Unix(start.Unix()+int64(before), 0).UTC() // the first local time that occurs only after the change
 		if wall.Before(again) {
 			wall = again.Add(-time.Second)
 		}
@@ -252,15 +259,15 @@ func (s *Schedule) wallAt(at time.Time) time.Time {
 	return wall
 }
 
-// moment is the one at which a local time comes, as the comment of Schedule has it.
+// moment converts a local time to a moment, by the rules described at Schedule.
 func (s *Schedule) moment(wall time.Time) time.Time {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), 0, s.zone)
 	start, ends := t.ZoneBounds()
 	shown := wallOf(t)
 	switch {
-	case shown.After(wall): // it does not come, and t is after the change
+	case shown.After(wall): // skipped, and t is after the change
 		return start
-	case shown.Before(wall): // … before
+	case shown.Before(wall): // skipped, and t is before the change
 		return ends
 	case start.IsZero():
 		return t
@@ -273,7 +280,7 @@ func (s *Schedule) moment(wall time.Time) time.Time {
 	return t
 }
 
-// wallOf is the local time that clocks show at a moment.
+// wallOf returns the local time at a moment.
 func wallOf(t time.Time) time.Time {
 	_, offset := t.Zone()
 	return time.Unix(t.Unix()+int64(offset), 0).UTC()

@@ -17,7 +17,7 @@ func TestScheduleSlots(t *testing.T) {
 		zone  string
 		crons string // separated by |
 		after string
-		want  string // of slots, by local time and offset
+		want  string // slots, as local time and offset
 	}{
 		{"every quarter of an hour", "UTC", "*/15 * * * *", "2026-05-01T10:07:00Z", "10:15:00+0000 10:30:00+0000 10:45:00+0000"},
 		{"the slot itself is not after it", "UTC", "0 * * * *", "2026-05-01T10:00:00Z", "11:00:00+0000"},
@@ -94,15 +94,16 @@ func TestInvalidSchedules(t *testing.T) {
 	}
 }
 
-// slotsBetween are the slots of "minutes hours * * *" by the words of Schedule's comment: the moments are gone through one
-// minute after another, and each local time takes the first that shows it or, if none does, the first that shows a later one.
+// slotsBetween is a reference implementation of Schedule for "minutes hours * * *". It steps
+// through each minute, and maps each local time to the first moment that shows it or, if none does,
+// a later time.
 func slotsBetween(from, to time.Time, minutes, hours map[int]bool) []int64 {
 	shown := map[time.Time]int64{}
 	found := map[int64]bool{}
 	last := wallOf(from)
 	for t := from; t.Before(to); t = t.Add(time.Minute) {
 		wall := wallOf(t)
-		for due := last; !due.After(wall); due = due.Add(time.Minute) { // more than one where clocks were turned forward
+		for due := last; !due.After(wall); due = due.Add(time.Minute) { // several when daylight saving time starts
 			if _, seen := shown[due]; !seen {
 				shown[due] = t.Unix()
 				if minutes[due.Minute()] && hours[due.Hour()] {
@@ -173,7 +174,7 @@ func list(set map[int]bool) string {
 	return strings.Join(parts, ",")
 }
 
-// Whatever the text is, it is read or refused at once, and its slots ascend.
+// Any expression is promptly parsed or rejected, and its slots ascend.
 func FuzzSchedule(f *testing.F) {
 	f.Add("*/15 * * * *", "Europe/Berlin", int64(1_700_000_000))
 	f.Add("0 0 0 LW * 5#3 2099", "UTC", int64(0))

@@ -2,32 +2,32 @@ package cluster
 
 import "cmp"
 
-// How the scheduler chooses among nodes that fit.
+// Scheduler algorithms, which choose among feasible nodes.
 const (
-	AlgorithmBinpack = "binpack" // the fullest first, so that others stay free for what needs much
-	AlgorithmSpread  = "spread"  // the emptiest first
+	AlgorithmBinpack = "binpack" // bin packing: the fullest node first, keeping others free for large allocations
+	AlgorithmSpread  = "spread"  // the emptiest node first
 )
 
-// SchedulerConfig is how jobs are placed, in the whole cluster. The zero value is that of a cluster in which nobody has said anything.
+// SchedulerConfig is the cluster-wide scheduler configuration. The zero value is the default.
 type SchedulerConfig struct {
-	SchedulerAlgorithm            string // AlgorithmBinpack if it is empty
+	SchedulerAlgorithm            string // empty means AlgorithmBinpack
 	MemoryOversubscriptionEnabled bool   // whether memory_max has an effect
 	CreateIndex                   uint64
 	ModifyIndex                   uint64
 }
 
-// PoolSchedulerConfig is what a node pool has its jobs placed by, where it is not as in the whole cluster.
+// PoolSchedulerConfig overrides the cluster's scheduler configuration for a node pool.
 type PoolSchedulerConfig struct {
 	// SchedulerAlgorithm is binpack (the fullest node first) or spread (the emptiest).
 	SchedulerAlgorithm string `hcl:"scheduler_algorithm"`
-	// MemoryOversubscriptionEnabled says whether memory_max has an effect.
+	// MemoryOversubscriptionEnabled specifies whether memory_max has an effect.
 	MemoryOversubscriptionEnabled *bool `hcl:"memory_oversubscription_enabled"`
 }
 
-// Empty reports whether all is as in the whole cluster.
+// Empty reports whether the configuration overrides nothing.
 func (c *PoolSchedulerConfig) Empty() bool { return c == nil || *c == PoolSchedulerConfig{} }
 
-// In is how jobs of a node pool are placed. pool may be nil.
+// In returns the effective configuration for a node pool, which can be nil.
 func (c SchedulerConfig) In(pool *NodePool) SchedulerConfig {
 	if pool == nil || pool.SchedulerConfiguration == nil {
 		return c
@@ -40,7 +40,7 @@ func (c SchedulerConfig) In(pool *NodePool) SchedulerConfig {
 	return c
 }
 
-// CheckAlgorithm refuses what is no way of choosing among nodes. The empty text is the usual one.
+// CheckAlgorithm returns an error for an unknown scheduler algorithm. "" selects the default.
 func CheckAlgorithm(name string) error {
 	switch name {
 	case "", AlgorithmBinpack, AlgorithmSpread:

@@ -1,3 +1,6 @@
+// This file describes the job types by reflection (Field), and locates validation problems in a job
+// (Path, Problem).
+
 package cluster
 
 import (
@@ -11,14 +14,14 @@ import (
 	"github.com/agext/levenshtein"
 )
 
-// Path leads to a place in a job, in the words of the job file: `group "web" > task "app" > driver`.
-// The empty path is the job itself. Places of a job that came as JSON have the same paths.
+// Path is a location in a job, in job file terms: `group "web" > task "app" > driver`. The empty
+// path is the job itself. Jobs submitted as JSON use the same paths.
 type Path string
 
-// maxQuoted is how many bytes of a user's text a message repeats.
+// maxQuoted limits how much of a user's text a message quotes.
 const maxQuoted = 40
 
-// Field is the path of an attribute, or of a block that occurs once, inside p.
+// Field returns the path of an attribute, or of a single block, inside p.
 func (p Path) Field(name string) Path {
 	if p == "" {
 		return Path(name)
@@ -26,17 +29,17 @@ func (p Path) Field(name string) Path {
 	return p + " > " + Path(name)
 }
 
-// Label is the path of a labelled block inside p; long labels are cut.
+// Label returns the path of a labelled block inside p. Long labels are truncated.
 func (p Path) Label(block, label string) Path {
 	return p.Field(fmt.Sprintf("%s %.*q", block, maxQuoted, label))
 }
 
-// Index is the path of the index-th (from 0) of several blocks without label inside p.
+// Index returns the path of an unlabelled block inside p, counting from 0.
 func (p Path) Index(block string, index int) Path {
 	return p.Field(block + "[" + strconv.Itoa(index) + "]")
 }
 
-// Last is the last step of the path: Parent().Field(Last()) is the path again.
+// Last returns the last element of the path, so that Parent().Field(Last()) is the path.
 func (p Path) Last() string {
 	parent := p.Parent()
 	if parent == "" {
@@ -45,9 +48,9 @@ func (p Path) Last() string {
 	return string(p[len(parent)+len(" > "):])
 }
 
-// Parent is the path without its last step; the parent of the job is the job.
+// Parent returns the path without its last element. The job is its own parent.
 func (p Path) Parent() Path {
-	// A label may contain the separator: a step ends only where the quotes before it are balanced.
+	// A label can contain the separator, so an element ends only outside quotes.
 	for end := len(p); end > 0; {
 		i := strings.LastIndex(string(p[:end]), " > ")
 		if i < 0 {
@@ -61,7 +64,7 @@ func (p Path) Parent() Path {
 	return ""
 }
 
-// Within reports whether p is a place inside of outer, or outer itself.
+// Within reports whether p is outer or inside it.
 func (p Path) Within(outer Path) bool {
 	return outer == "" || p == outer || strings.HasPrefix(string(p), string(outer)+" > ")
 }
@@ -79,14 +82,14 @@ func insideQuotes(text string) bool {
 	return inside
 }
 
-// Problem is one thing that is wrong with a job.
+// Problem is one validation error or warning about a job.
 type Problem struct {
 	Path Path
-	// Text has, where there is something to copy, lines of its own for that, which begin with blanks.
+	// Text can end with indented lines that contain a snippet to copy.
 	Text string
 }
 
-// String is the problem as people read it.
+// String formats the problem for display.
 func (p Problem) String() string {
 	if p.Path == "" {
 		return p.Text
@@ -94,7 +97,8 @@ func (p Problem) String() string {
 	return string(p.Path) + ": " + p.Text
 }
 
-// PathOf is the path with which the text of a Problem begins. Of one about the whole job it is some words that are no place.
+// PathOf extracts the path from a formatted Problem. For a problem with the whole job, the result
+// can be text that is not a valid path.
 func PathOf(problem string) Path {
 	for i := range len(problem) {
 		if strings.HasPrefix(problem[i:], ": ") && !insideQuotes(problem[:i]) {
@@ -104,14 +108,14 @@ func PathOf(problem string) Path {
 	return ""
 }
 
-// Problems is everything that is wrong with a job. Errors of this package that are about several
-// places of a job wrap it, so that a caller can find the places with errors.As.
+// Problems is a list of validation errors. Errors of this package that concern several locations
+// wrap it, so that callers can get the paths with errors.As.
 type Problems []Problem
 
-// maxListed is how many problems are listed.
+// maxListed limits the problems that are printed.
 const maxListed = 50
 
-// Error lists the problems, one a line; the first ones if there are very many.
+// Error lists the first maxListed problems, one per line.
 func (p Problems) Error() string {
 	plural := "s"
 	if len(p) == 1 {
@@ -120,10 +124,11 @@ func (p Problems) Error() string {
 	return fmt.Sprintf("invalid job: %d problem%s:\n * ", len(p), plural) + strings.Join(p.lines(), "\n * ")
 }
 
-// Lines are the problems, one a line but for what there is to copy, as the API gives warnings; the first ones if there are very many.
+// Lines formats the first maxListed problems as the API's warnings: one per line, apart from
+// snippets.
 func (p Problems) Lines() string { return strings.Join(p.lines(), "\n") }
 
-// lineJoiner makes one line of those that are not there to be copied.
+// lineJoiner joins all lines except indented snippets.
 var lineJoiner = strings.NewReplacer("\n  ", "\n  ", "\n", " ")
 
 func (p Problems) lines() []string {
@@ -138,7 +143,7 @@ func (p Problems) lines() []string {
 	return lines
 }
 
-// Err is nil if there are no problems, else an error of CodeInvalid that wraps them.
+// Err returns nil if there are no problems, and otherwise a CodeInvalid error that wraps them.
 func (p Problems) Err() error {
 	if len(p) == 0 {
 		return nil
@@ -150,36 +155,36 @@ func (p *Problems) add(at Path, format string, args ...any) {
 	*p = append(*p, Problem{at, fmt.Sprintf(format, args...)})
 }
 
-// The kinds of Field.
+// Values of Field.Kind.
 const (
-	FieldAttribute = ""      // name = value; a map may also be written as a block
+	FieldAttribute = ""      // name = value; a map can also be written as a block
 	FieldBlock     = "block" // name { … }, repeated for a slice, labelled for a map
 	FieldLabel     = "label" // the label of the enclosing block
-	FieldBody      = "body"  // a block with whatever is in it
+	FieldBody      = "body"  // a block with free-form content
 )
 
-// Field is a field of a noun as job files write it.
+// Field describes a field of a job struct, as parsed from its tags.
 type Field struct {
 	Name    string // in Go and in JSON
-	HCL     string // in a job file, "" if it cannot be written there
+	HCL     string // in a job file; "" if not available there
 	Kind    string
 	Index   int // in the Go struct
 	Type    reflect.Type
-	Default string   // its value if it is not written, "" if that is empty or depends on something else
-	Enum    []string // what it may be, nil if that is not a list of words
-	// Deprecated says what to write instead, "" if there is nothing wrong with the field.
+	Default string   // its value when unset; "" if that is the zero value or depends on other fields
+	Enum    []string // the allowed values, or nil
+	// Deprecated is the advice for a deprecated field, and "" for other fields.
 	Deprecated string
-	Required   bool // a job file must write it
-	Key        bool // it tells the noun apart from others in a list, as a label would
-	Inherit    bool // it may also be written in the blocks around the noun's
-	Replace    bool // a change of it takes new instances
-	Refers     bool // it may hold references that only a node resolves
-	State      bool // the servers write it: it is no part of what the job asks for
+	Required   bool // a job file must set it
+	Key        bool // it distinguishes list elements, as a label would
+	Inherit    bool // it can also be set in an enclosing block
+	Replace    bool // a change requires new allocations
+	Refers     bool // it can contain references that only a node resolves
+	State      bool // the servers write it, and it is not part of the job's Spec
 
 	displayName string
 }
 
-// Noun is the struct that the field's blocks are made of, nil if it has none.
+// Noun returns the struct type of the field's blocks, or nil if the field is not a block.
 func (f Field) Noun() reflect.Type {
 	t := f.Type
 	for t.Kind() == reflect.Slice || t.Kind() == reflect.Pointer || t.Kind() == reflect.Map {
@@ -191,10 +196,11 @@ func (f Field) Noun() reflect.Type {
 	return t
 }
 
-// Word is what the field is called in paths and messages: its usual name in a job file, or that in JSON if it has none there.
+// Word returns the field's name in paths and messages: its usual job file name, or else its JSON
+// name.
 func (f Field) Word() string { return f.displayName }
 
-// Fields lists the fields of a noun (a struct of this package) in order. The result is shared: do not modify it.
+// Fields returns the fields of a job struct in order. The result is shared: do not modify it.
 func Fields(block reflect.Type) []Field {
 	if known, ok := fieldCache.Load(block); ok {
 		return known.([]Field)
@@ -238,12 +244,13 @@ func Fields(block reflect.Type) []Field {
 
 var fieldCache sync.Map // reflect.Type → []Field
 
-// Label is the field that holds the label of a noun's block, nil if its block has none.
+// Label returns the field that holds the label of a struct's block, or nil.
 func Label(block reflect.Type) *Field {
 	return firstField(block, func(f *Field) bool { return f.Kind == FieldLabel })
 }
 
-// keyField is the field that tells a noun apart from others in a list: its label, or an attribute. nil: their order does.
+// keyField returns the label or key attribute that distinguishes list elements, or nil if only
+// their order does.
 func keyField(block reflect.Type) *Field {
 	return firstField(block, func(f *Field) bool { return f.Kind == FieldLabel || f.Key })
 }
@@ -258,7 +265,7 @@ func firstField(block reflect.Type, is func(*Field) bool) *Field {
 	return nil
 }
 
-// Nearest is the known name that a misspelt one was meant to be, "" if none is near.
+// Nearest returns the known name that is closest to a misspelled one, or "" if none is close.
 func Nearest(name string, known []string) string {
 	best, distance := "", min(3, len(name)/2+1)
 	for _, candidate := range known {

@@ -74,25 +74,25 @@ type CheckRestart struct {
 	IgnoreWarnings bool `hcl:"ignore_warnings"`
 }
 
-// The providers of services.
+// Service providers.
 const (
 	ProviderNomad  = "nomad"
 	ProviderConsul = "consul"
 )
 
-// What an unhealthy check means for the update of its job.
+// Values of on_update: how a failing check affects a deployment.
 const (
-	OnUpdateRequireHealthy = "require_healthy" // the allocation is not healthy before the check passes
-	OnUpdateIgnoreWarnings = "ignore_warnings" // the same, but a warning will do
-	OnUpdateIgnore         = "ignore"          // the check does not count
+	OnUpdateRequireHealthy = "require_healthy" // the allocation is healthy only once the check passes
+	OnUpdateIgnoreWarnings = "ignore_warnings" // the same, but a warning counts as passing
+	OnUpdateIgnore         = "ignore"          // the check is ignored
 )
 
-// The types of checks.
+// Health check types.
 const (
 	CheckHTTP = "http" // a status below 400 passes
-	CheckTCP  = "tcp"  // a connection that opens passes
-	CheckGRPC = "grpc" // an answer of the standard health service passes
-	// CheckScript is a command in the task whose exit code 0 passes.
+	CheckTCP  = "tcp"  // a successful connection passes
+	CheckGRPC = "grpc" // uses the standard gRPC health service
+	// CheckScript runs a command in the task. Exit code 0 passes.
 	CheckScript = "script"
 )
 
@@ -156,14 +156,16 @@ type Check struct {
 	CheckRestart *CheckRestart `hcl:"check_restart,block"`
 }
 
-// DemandsChecks reports whether services of the group have checks of the types script and grpc, which servers and nodes of the first release do not know.
+// DemandsChecks reports whether the group has script or grpc checks, which version 0.1.0 does not
+// support.
 func (g *TaskGroup) DemandsChecks() bool {
 	return slices.ContainsFunc(g.AllServices(), func(s *Service) bool {
 		return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.Type == CheckScript || c.Type == CheckGRPC })
 	})
 }
 
-// Services lists the group's services and then those of its tasks in order. An allocation's Passing bits follow it.
+// AllServices returns the group's services, then those of its tasks. The bits of Allocation.Passing
+// use this order.
 func (g *TaskGroup) AllServices() []*Service {
 	var all []*Service
 	for i := range g.Services {
@@ -177,8 +179,8 @@ func (g *TaskGroup) AllServices() []*Service {
 	return all
 }
 
-// ServiceRegistration is one endpoint of a service: an instance that runs.
-// It is derived from an allocation and its node, never stored.
+// ServiceRegistration is one running instance of a service. It is derived from an allocation and
+// its node, and never stored.
 type ServiceRegistration struct {
 	ID          string
 	ServiceName string
@@ -190,13 +192,13 @@ type ServiceRegistration struct {
 	Tags        []string
 	Address     string
 	Port        int
-	Passing     bool // its checks pass: names lead to such endpoints alone
+	Passing     bool // its checks pass; DNS returns only passing instances
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// ChooseServices picks n of the instances by rendezvous hashing of the key, best first: equal keys get equal instances, and few of them change
-// when one comes or goes.
+// ChooseServices picks n instances by rendezvous hashing of the key, best first. Equal keys get the
+// same instances, and few picks change when an instance is added or removed.
 func ChooseServices(all []*ServiceRegistration, n int, key string) []*ServiceRegistration {
 	score := func(e *ServiceRegistration) uint64 {
 		h := fnv.New64a()
@@ -209,15 +211,15 @@ func ChooseServices(all []*ServiceRegistration, n int, key string) []*ServiceReg
 	return chosen[:max(0, min(n, len(chosen)))]
 }
 
-// The results of a check.
+// Health check statuses.
 const (
 	CheckPending = "pending"
 	CheckSuccess = "success"
-	CheckWarning = "warning" // the service is found all the same
+	CheckWarning = "warning" // the instance still receives traffic
 	CheckFailure = "failure"
 )
 
-// CheckStatus is the last result of one check of an allocation, as its node knows it.
+// CheckStatus is the latest result of one health check of an allocation, as reported by its node.
 type CheckStatus struct {
 	ID         string
 	Check      string
@@ -228,6 +230,6 @@ type CheckStatus struct {
 	Task       string
 	Status     string
 	StatusCode int
-	Timestamp  int64  // of the newest answer, in unix seconds; 0: there is none yet
+	Timestamp  int64  // of the latest result, in unix seconds; 0 if there is none yet
 	Notes      string `json:",omitempty"`
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Offering is an instance that offers a service, or is to, and whether who calls the service by name may be led there.
+// Offering is the status of one service instance: whether it receives traffic, and if not, why.
 type Offering struct {
 	Namespace   string
 	ServiceName string
@@ -16,30 +16,32 @@ type Offering struct {
 	AllocID     ID
 	NodeID      ID
 	NodeName    string
-	Address     string // where others reach it; "" as long as it has none
+	Address     string // "" while it has none
 	Port        int
 	Behind      bool
-	Unchecked   bool    `json:",omitempty"` // it has no check: nobody knows whether it works
-	Ailing      bool    `json:",omitempty"` // its container does not pass the HEALTHCHECK of its image, which keeps nobody away
-	Reason      Absence `json:",omitempty"` // "" if it is behind the service
-	Why         string  `json:",omitempty"` // the same for people, with what is known
+	Unchecked   bool `json:",omitempty"` // it has no health check
+	// its image's HEALTHCHECK is failing, which does not remove it from the service
+	Ailing bool    `json:",omitempty"`
+	Reason Absence `json:",omitempty"` // "" if it receives traffic
+	Why    string  `json:",omitempty"` // the reason in detail, for display
 }
 
-// Absence is why an instance is not behind its service.
+// Absence is the reason why a service instance receives no traffic.
 type Absence string
 
-// The reasons.
+// Reasons for not receiving traffic.
 const (
 	AbsentStarting Absence = "starting"
-	AbsentCheck    Absence = "check"    // one of the service does not pass; its node knows the answer
-	AbsentEnding   Absence = "ending"   // it gets no new connections, and those that are open may end
-	AbsentDraining Absence = "draining" // likewise, as its node is emptied
-	AbsentEnded    Absence = "ended"    // and nothing has taken its place
-	AbsentNode     Absence = "node"     // which is not heard of
-	AbsentAddress  Absence = "address"  // it has none of the kind that the service asks for
+	AbsentCheck    Absence = "check"    // a health check is failing; its node has the result
+	AbsentEnding   Absence = "ending"   // stopping: it gets no new connections, and open ones can finish
+	AbsentDraining Absence = "draining" // stopping because its node is draining
+	AbsentEnded    Absence = "ended"    // stopped, and not replaced
+	AbsentNode     Absence = "node"     // its node is unreachable
+	AbsentAddress  Absence = "address"  // it has no address for the service's address_mode
 )
 
-// Offers reports whether the job may have a service of that name: only nodes know all names.
+// Offers reports whether the job might have a service with that name. Only nodes can resolve
+// interpolated names.
 func (j *Job) Offers(name string) bool {
 	for i := range j.TaskGroups {
 		if slices.ContainsFunc(j.TaskGroups[i].AllServices(), func(s *Service) bool { return s.Name == name || strings.Contains(s.Name, "${") }) {
@@ -49,7 +51,8 @@ func (j *Job) Offers(name string) bool {
 	return false
 }
 
-// Offerings are the services of that name that the allocation offers, or is to: mostly one or none. A nil node is one that is not known any more.
+// Offerings returns the status of the allocation's services with that name, usually at most one. n
+// is nil if the node was removed.
 func (a *Allocation) Offerings(n *Node, name string) (all []Offering) {
 	a.eachService(n, func(i int, s *Service, owner string, scope func() Scope) {
 		r := a.registration(s, owner, scope(), n)
@@ -69,7 +72,8 @@ func (a *Allocation) Offerings(n *Node, name string) (all []Offering) {
 	return all
 }
 
-// notReadyReason is why the allocation's service of that number gets no new connections, "" if it does.
+// notReadyReason explains why the allocation's service with that index gets no new connections, or
+// returns "" if it does.
 func (a *Allocation) notReadyReason(n *Node, s *Service, owner string, number int) (Absence, string) {
 	about := a.Details()
 	with := func(text, more string) string {

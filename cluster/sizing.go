@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// SizingRules are what the policy of a task's scaling block says, read: how the cluster finds out what the task should reserve. It says so, and changes
-// nothing: another size is another version of the job.
+// SizingRules is the parsed policy of a task's scaling block, from which the cluster recommends a
+// reservation. Recommendations are never applied, because a new size is a new job version.
 type SizingRules struct {
-	// Interval is between two looks at what instances use.
+	// Interval is the time between usage samples.
 	Interval time.Duration
-	// Parts are which part of all that was seen has to fit, one for each check, from 0 to 1; the largest result counts. A negative one stands for the average.
+	// Parts holds, for each check, the quantile of the observed usage that must fit, from 0 to 1. A
+	// negative value means the average. The largest result wins.
 	Parts []float64
 }
 
-// The strategies by which tasks are sized.
+// Sizing strategies.
 const (
 	sizeByPercentile = "app-sizing-percentile"
 	sizeByAverage    = "app-sizing-avg"
@@ -23,7 +24,8 @@ const (
 
 var sizingStrategies = []string{sizeByPercentile, sizeByAverage, sizeByMax}
 
-// Rules reads the policy. What it cannot read has no effect, and a problem says so. Without a check the largest use counts.
+// Rules parses the policy. Invalid parts have no effect and are returned as problems. Without a
+// check, the maximum usage applies.
 func (p *TaskScalingPolicy) Rules() (*SizingRules, Problems) {
 	var problems, unexpected Problems
 	b := &policyBlock{tree: p.Policy, problems: &problems, unknown: &unexpected}
@@ -59,7 +61,7 @@ func (p *TaskScalingPolicy) Rules() (*SizingRules, Problems) {
 	return r, append(problems, unexpected...)
 }
 
-// Sizes reports whether the cluster is to find out what the task should reserve.
+// Sizes reports whether the task has an enabled sizing policy.
 func (t *Task) Sizes() bool {
 	return slices.ContainsFunc(t.ScalingPolicies, func(p TaskScalingPolicy) bool { return p.Enabled == nil || *p.Enabled })
 }

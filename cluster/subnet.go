@@ -1,3 +1,6 @@
+// This file chooses the cluster's address range for bridge networks, and allocates a subnet of it
+// to each node.
+
 package cluster
 
 import (
@@ -9,39 +12,40 @@ import (
 	"strings"
 )
 
-// AddressRange is where the addresses of allocations with a network of their own are from, in the whole cluster. It is zero until
-// the first such network is wanted.
+// AddressRange is the cluster-wide range of addresses for bridge networks. It is zero until the
+// first such network is needed.
 type AddressRange struct {
 	IPv4 netip.Prefix `json:",omitzero"`
 	IPv6 netip.Prefix `json:",omitzero"`
 }
 
-// Subnet is the part of the cluster's AddressRange that a node gives its allocations addresses from. The leader gives it, once, and the
-// node keeps it until it is purged.
+// Subnet is the part of the cluster's AddressRange from which one node assigns addresses to its
+// allocations. The leader assigns it once, and the node keeps it until it is purged.
 type Subnet struct {
 	AddressRange              // the node's part
-	Range        AddressRange // of the cluster
-	Given        int64        // unix nanoseconds, of the leader's clock: of two nodes with one subnet the older keeps it
+	Range        AddressRange // the cluster's range
+	// assignment time in unix nanoseconds on the leader's clock; the older one wins a conflict
+	Given int64
 }
 
-// SubnetAsk is what a node says when it asks for its subnet.
+// SubnetAsk is a node's request for its subnet.
 type SubnetAsk struct {
-	Have   Subnet         // that it uses, zero if it has none: a cluster that went back to an old backup learns it so
-	Routes []netip.Prefix // where its machine reaches others: the cluster's range is chosen beside them
+	Have   Subnet         // the subnet in use, if any; a cluster restored from an old backup learns it this way
+	Routes []netip.Prefix // the host's routes, which the cluster's range must avoid
 }
 
-// Overlaps reports whether some address is in both.
+// Overlaps reports whether the ranges share an address.
 func (r AddressRange) Overlaps(other AddressRange) bool {
 	return r.IPv4.IsValid() && other.IPv4.IsValid() && r.IPv4.Overlaps(other.IPv4) ||
 		r.IPv6.IsValid() && other.IPv6.IsValid() && r.IPv6.Overlaps(other.IPv6)
 }
 
-// Prefixes are those that there are, IPv4 first.
+// Prefixes returns the valid prefixes, IPv4 first.
 func (r AddressRange) Prefixes() []netip.Prefix {
 	return slices.DeleteFunc([]netip.Prefix{r.IPv4, r.IPv6}, func(p netip.Prefix) bool { return !p.IsValid() })
 }
 
-// String is how people read it.
+// String formats the range for display.
 func (r AddressRange) String() string {
 	switch all := r.Prefixes(); len(all) {
 	case 0:
@@ -53,20 +57,21 @@ func (r AddressRange) String() string {
 	}
 }
 
-// Sizes of subnets, in bits of their prefixes. Small ranges and many nodes make those of IPv4 smaller.
+// Subnet prefix lengths. IPv4 subnets get smaller in a small range or with many nodes.
 const (
 	defaultSubnet  = 24
 	smallestSubnet = 28
 	ipv6Subnet     = 64
 )
 
-// privateRanges are the addresses that a range may be of: private ones, and those that no host of the internet has.
+// privateRanges are the networks that can contain a range: private ones, and others that the
+// internet does not route.
 var privateRanges = []netip.Prefix{
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"),
 	netip.MustParsePrefix("100.64.0.0/10"), netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("fc00::/7"),
 }
 
-// Check refuses a range that people cannot mean. One of the families may be missing, if the other is there.
+// Check validates the range. It needs at least one IP family.
 func (r AddressRange) Check() error {
 	if len(r.Prefixes()) == 0 {
 		return Errorf(CodeInvalid, "address range is missing: expected one such as 10.200.0.0/16")
@@ -91,11 +96,12 @@ func (r AddressRange) Check() error {
 	return nil
 }
 
-// ChooseRange is a range beside all routes. Another seed has it begin to look elsewhere, so that two clusters whose networks are
-// joined one day rarely have the same addresses.
+// ChooseRange returns a range that overlaps none of the routes. The seed varies the choice, so that
+// two clusters whose networks are later connected rarely conflict.
 func ChooseRange(seed [32]byte, routes []netip.Prefix) (AddressRange, error) {
 	chosen := AddressRange{IPv6: netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfd, seed[0], seed[1], seed[2], seed[3], seed[4]}), 48)}
-	// Not 10.0 to 10.127, where most private networks are, nor 10.240 and above, where other orchestrators are; not what Docker takes by itself.
+	// Avoid 10.0 to 10.127 (most private networks), 10.240 and above (other orchestrators), and
+	// Docker's default ranges.
 	const first, count = 128, 112
 	var candidates []netip.Prefix
 	for i := range count {
@@ -111,14 +117,15 @@ func ChooseRange(seed [32]byte, routes []netip.Prefix) (AddressRange, error) {
 	return chosen, Errorf(CodeRejected, "choose an address range: every private range conflicts with a host route: set one with `cluster operator network set`")
 }
 
-// AttributeRoutes is the attribute of nodes with what their machines reach in the networks that a range is chosen from: see TellRoutes. Most have none.
+// AttributeRoutes is the node attribute that lists the host's routes into the candidate networks
+// for a range; see [TellRoutes]. Most nodes have none.
 const AttributeRoutes = "unique.cluster.routes"
 
 // candidateRanges are the networks that ChooseRange chooses from.
 var candidateRanges = []netip.Prefix{netip.MustParsePrefix("10.128.0.0/9"), netip.MustParsePrefix("172.16.0.0/16"), netip.MustParsePrefix("198.18.0.0/15")}
 
-// TellRoutes is what a node says of its machine's routes, "" if none of them is in the way of a range. It has no more of each than what a range could be,
-// so that it hardly ever changes.
+// TellRoutes returns the value of AttributeRoutes, or "" if no route conflicts with a possible
+// range. Routes are widened to the size of a range, so that the value rarely changes.
 func TellRoutes(routes []netip.Prefix) string {
 	var prefixes []string
 	for _, r := range routes {
@@ -133,7 +140,7 @@ func TellRoutes(routes []netip.Prefix) string {
 	return strings.Join(prefixes, ",")
 }
 
-// Routes are what the node's machine reaches in the networks that a range is chosen from, as it told them. Older nodes tell none.
+// Routes parses the node's AttributeRoutes. Older nodes report none.
 func (n *Node) Routes() (all []netip.Prefix) {
 	for text := range strings.SplitSeq(n.Attributes[AttributeRoutes], ",") {
 		if p, err := netip.ParsePrefix(text); err == nil {
@@ -143,14 +150,17 @@ func (n *Node) Routes() (all []netip.Prefix) {
 	return all
 }
 
-// LeadsEverywhere reports whether a route is the default one, or a part of it as VPNs write it.
+// LeadsEverywhere reports whether a route is the default route, or a part of it as VPNs install
+// them.
 func LeadsEverywhere(route netip.Prefix) bool {
 	return !route.IsValid() || route.Bits() < 7
 }
 
-// Give decides which subnet of the range a node has, given those that the cluster knows of and others that nodes say they use, by node. changed are the
-// subnets that this gives or takes away (zero), to be kept together: the node's, unless it stays, and another node's that loses its
-// subnet to the node, which had it before. nodes is how many there are.
+// Give assigns a subnet of the range to a node. known holds the stored subnets and used those that
+// nodes report, both by node; nodes is the size of the cluster.
+//
+// changed holds the assignments to store atomically, with zero for a removal: the node's own unless
+// it is unchanged, and that of any node that loses its subnet because this node had it first.
 func (r AddressRange) Give(node ID, have Subnet, known map[ID]Subnet, used map[ID]Subnet, nodes int, at int64) (given Subnet, changed map[ID]Subnet, err error) {
 	changed = map[ID]Subnet{}
 	if own, ok := known[node]; ok && own.Range == r {
@@ -188,10 +198,11 @@ func (r AddressRange) Give(node ID, have Subnet, known map[ID]Subnet, used map[I
 	return given, changed, nil
 }
 
-// Valid reports whether the subnet is a part of its range, and that one that a cluster may have. What nodes say of themselves is not sure to be.
+// Valid reports whether the subnet is part of its range, and that range is valid. Subnets that
+// nodes report need this check.
 func (s Subnet) Valid() bool { return s.Range.Check() == nil && s.Range.contains(s) }
 
-// contains reports whether the subnet is one of the range.
+// contains reports whether the subnet belongs to the range.
 func (r AddressRange) contains(s Subnet) bool {
 	if s.Range != r || s.IPv4.IsValid() != r.IPv4.IsValid() || s.IPv6.IsValid() != r.IPv6.IsValid() {
 		return false
@@ -202,7 +213,8 @@ func (r AddressRange) contains(s Subnet) bool {
 	return within(r.IPv4, s.IPv4, smallestSubnet) && within(r.IPv6, s.IPv6, ipv6Subnet)
 }
 
-// allocate is the lowest part that nobody has: of a size that leaves room for twice as many nodes as there are, smaller when there is none.
+// allocate returns the lowest free subnet. Its size leaves room for twice the current number of
+// nodes, or is smaller if none of that size is free.
 func (r AddressRange) allocate(taken []Subnet, nodes int) (Subnet, error) {
 	s := Subnet{Range: r}
 	var fours, sixes []netip.Prefix
@@ -235,7 +247,8 @@ func (r AddressRange) allocate(taken []Subnet, nodes int) (Subnet, error) {
 	return s, nil
 }
 
-// lowestFree is the lowest part of that size that overlaps none of those taken, zero if there is none.
+// lowestFree returns the lowest prefix of that length that overlaps none of taken, or zero if there
+// is none.
 func lowestFree(whole netip.Prefix, bits int, taken []netip.Prefix) netip.Prefix {
 	taken = slices.SortedFunc(slices.Values(taken), func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) })
 	at := whole.Addr()
@@ -254,7 +267,7 @@ func lowestFree(whole netip.Prefix, bits int, taken []netip.Prefix) netip.Prefix
 	return netip.PrefixFrom(at, bits)
 }
 
-// addrAfter is the first address after the prefix, zero if there is none.
+// addrAfter returns the first address after the prefix, or zero at the end of the address space.
 func addrAfter(p netip.Prefix) netip.Addr {
 	bytes := p.Masked().Addr().AsSlice()
 	for i := range bytes {

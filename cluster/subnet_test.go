@@ -116,7 +116,7 @@ func TestNodeGetsLowestFreeSubnet(t *testing.T) {
 	}
 }
 
-// TestSubnetConflict happens when the cluster goes back to a backup that knows less than the nodes.
+// A conflict arises when the cluster is restored from a backup that predates the nodes' subnets.
 func TestSubnetConflict(t *testing.T) {
 	r := rangeOf("10.130.0.0/16", "fd01::/48")
 	part := func(number string, given int64) Subnet {

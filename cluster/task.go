@@ -1,3 +1,6 @@
+// This file defines the blocks of a task: lifecycle, actions, artifacts, templates, secrets and
+// identities.
+
 package cluster
 
 import (
@@ -5,11 +8,11 @@ import (
 	"time"
 )
 
-// The times at which a task with a Lifecycle runs.
+// Values of Lifecycle.Hook.
 const (
 	HookPrestart  = "prestart"  // before the main tasks
-	HookPoststart = "poststart" // once they run
-	HookPoststop  = "poststop"  // after they have ended
+	HookPoststart = "poststart" // once they are running
+	HookPoststop  = "poststop"  // after they have stopped
 )
 
 // Lifecycle runs a task before, alongside or after the main tasks, as an init, sidecar or cleanup
@@ -22,7 +25,7 @@ type Lifecycle struct {
 	Sidecar bool `hcl:"sidecar"`
 }
 
-// Hook is when the task runs, "" for a main one.
+// Hook returns the task's lifecycle hook, or "" for a main task.
 func (t *Task) Hook() string {
 	if t.Lifecycle == nil {
 		return ""
@@ -30,27 +33,29 @@ func (t *Task) Hook() string {
 	return t.Lifecycle.Hook
 }
 
-// Lasts reports whether the task runs as long as its instance works: a main one, or a sidecar of theirs. The others do their part and end.
+// Lasts reports whether the task runs for the life of its allocation: a main task or a sidecar.
 func (t *Task) Lasts() bool {
 	return t.Lifecycle == nil || t.Lifecycle.Sidecar && t.Lifecycle.Hook != HookPoststop
 }
 
-// Leads reports whether the other tasks end when this one does.
+// Leads reports whether the other tasks stop when this one exits.
 func (t *Task) Leads() bool { return t.Leader && t.Lifecycle == nil }
 
-// Timed reports whether tasks of the group begin or end by what others do.
+// Timed reports whether the group has a leader task or lifecycle hooks.
 func (g *TaskGroup) Timed() bool {
 	return slices.ContainsFunc(g.Tasks, func(t Task) bool { return t.Leader || t.Lifecycle != nil })
 }
 
-// Particular reports whether tasks of the group ask for what the first release refused: nodes and servers must know it.
+// Particular reports whether a task of the group uses a schedule, reserved cores, devices or a task
+// network, which version 0.1.0 does not support.
 func (g *TaskGroup) Particular() bool {
 	return slices.ContainsFunc(g.Tasks, func(t Task) bool {
 		return t.Schedule != nil || t.Resources.Cores > 0 || len(t.Resources.Devices)+len(t.Resources.Networks) > 0
 	})
 }
 
-// Signals are the names of the signals that a task can be sent, with commas between them; nodes have it as ${attr.os.signals}.
+// Signals is the comma-separated list of signals that can be sent to a task. Nodes report it as
+// ${attr.os.signals}.
 const Signals = "SIGABRT,SIGALRM,SIGBUS,SIGCHLD,SIGCONT,SIGFPE,SIGHUP,SIGILL,SIGINT,SIGIO,SIGIOT,SIGKILL,SIGNULL,SIGPIPE," +
 	"SIGPROF,SIGQUIT,SIGSEGV,SIGSTOP,SIGSYS,SIGTERM,SIGTRAP,SIGTSTP,SIGTTIN,SIGTTOU,SIGURG,SIGUSR1,SIGUSR2,SIGWINCH,SIGXCPU,SIGXFSZ"
 
@@ -65,7 +70,7 @@ type Action struct {
 	Args []string `hcl:"args"`
 }
 
-// Action is the task's action of that name, nil if it has none.
+// Action returns the task's action with that name, or nil.
 func (t *Task) Action(name string) *Action {
 	for i := range t.Actions {
 		if t.Actions[i].Name == name {
@@ -169,7 +174,7 @@ type Secret struct {
 	Env map[string]string `hcl:"env"`
 }
 
-// DefaultIdentity is the name of the identity that every task has; "" is another.
+// DefaultIdentity is the name of the identity that every task has. "" means the same.
 const DefaultIdentity = "default"
 
 // WorkloadIdentity configures a workload identity: a signed token (JWT) that identifies a task.
@@ -246,11 +251,11 @@ type TaskScheduleCron struct {
 	Timezone string `hcl:"timezone"`
 }
 
-// Supplied reports whether the cluster gives the task more than its directories: secrets, tokens, files that are fetched or made.
+// Supplied reports whether the task has secrets, identity tokens, templates or artifacts.
 func (t *Task) Supplied() bool { return len(t.Artifacts) > 0 || t.Informed() }
 
-// Informed reports whether the task is given something that the cluster knows and that may be another one tomorrow: secrets, tokens, files made
-// of templates.
+// Informed reports whether the task depends on cluster data that can change: secrets, identity
+// tokens or templates.
 func (t *Task) Informed() bool {
 	return len(t.Templates)+len(t.Secrets)+len(t.Identities)+t.Resources.SecretsMB > 0 || t.Identity != nil && (t.Identity.Env || t.Identity.File)
 }

@@ -8,9 +8,10 @@ import (
 	"unicode/utf8"
 )
 
-// Text is what a file says that was saved as text, in UTF-8 and with "\n" after each line, whichever system wrote it: a byte-order mark
-// goes, UTF-16 with one is decoded, and the line ends of Windows and of old Macs become those of tasks' machines. A text that needs
-// none of it is returned as it is. The error is a *TextError; files in older encodings do not say which, and are refused.
+// Text converts a text file to UTF-8 with "\n" line endings. It removes a byte order mark, decodes
+// UTF-16 that has one, and converts Windows and old Mac line endings. Input that needs no
+// conversion is returned as is. Legacy encodings cannot be identified, and are refused with a
+// *TextError.
 func Text(raw []byte) ([]byte, error) {
 	text, err := DecodeText(raw)
 	if err != nil || bytes.IndexByte(text, '\r') < 0 {
@@ -20,7 +21,7 @@ func Text(raw []byte) ([]byte, error) {
 	return bytes.ReplaceAll(text, []byte("\r"), []byte("\n")), nil
 }
 
-// DecodeText is Text with the file's own line ends.
+// DecodeText is like Text but keeps the line endings.
 func DecodeText(raw []byte) ([]byte, error) {
 	text, cause := raw, ""
 	switch {
@@ -51,7 +52,7 @@ func DecodeText(raw []byte) ([]byte, error) {
 
 const brokenUTF16 = "invalid UTF-16: the file is corrupt or truncated; save it as UTF-8"
 
-// fromUTF16 is a text in UTF-8, in which what is no UTF-16 is no UTF-8 either.
+// fromUTF16 converts UTF-16 to UTF-8. Invalid input produces invalid UTF-8.
 func fromUTF16(raw []byte, order binary.ByteOrder) []byte {
 	text := make([]byte, 0, len(raw))
 	for i := 0; i+1 < len(raw); i += 2 {
@@ -74,9 +75,9 @@ func fromUTF16(raw []byte, order binary.ByteOrder) []byte {
 	return text
 }
 
-// TextError says where a file is no text that can be read.
+// TextError is an encoding error at a position in a file.
 type TextError struct {
-	Line, Column int // counted from 1, columns in characters
+	Line, Column int // from 1; columns count characters
 	Cause        string
 }
 

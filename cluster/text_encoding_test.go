@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// encodeUTF16 is a text as a redirect in PowerShell or the oldest Notepad saves it.
+// encodeUTF16 encodes text as a PowerShell redirect or old Notepad saves it.
 func encodeUTF16(text string, order binary.AppendByteOrder) []byte {
 	raw := order.AppendUint16(nil, 0xfeff)
 	for _, unit := range utf16.Encode([]rune(text)) {

@@ -6,33 +6,35 @@ import (
 	"slices"
 )
 
-// Tunnel is how the allocations of a node are reached from other nodes: it stands in the node's record while it has such allocations.
+// Tunnel describes a node's WireGuard tunnel, through which other nodes reach its bridge networks.
+// It is in the node's record while the node has such allocations.
 type Tunnel struct {
 	Subnet Subnet    `json:"s"`
-	Key    TunnelKey `json:"k"` // the public one
-	Port   uint16    `json:"p"` // UDP, at the node's address
-	// Seen is where the tunnel's packets come from, as others see them, and Heard are nodes that it hears itself: others to which nobody connects, and some that
-	// all reach, each by the beginning of its ID. Both are empty but for a node to which nobody connects (Record.Behind).
+	Key    TunnelKey `json:"k"` // public key
+	Port   uint16    `json:"p"` // UDP port on the node's address
+	// Seen is the tunnel's source address as other nodes observe it. Heard lists the short IDs of
+	// nodes that it receives from directly: others behind NAT, and some that all can reach. Both
+	// are set only for a node behind NAT (Record.Behind).
 	Seen  netip.AddrPort `json:"e,omitzero"`
 	Heard []string       `json:"h,omitempty"`
 }
 
-// Hears reports whether the node says that it hears the other itself.
+// Hears reports whether the node receives packets directly from the other node.
 func (t *Tunnel) Hears(id ID) bool { return slices.Contains(t.Heard, id.Short()) }
 
-// TunnelKey is a key of WireGuard, X25519. In text it is base64, as that has it.
+// TunnelKey is a WireGuard key (X25519). Its text form is base64, as in WireGuard's tools.
 type TunnelKey [32]byte
 
-// IsZero reports whether it is none.
+// IsZero reports whether the key is unset.
 func (k TunnelKey) IsZero() bool { return k == TunnelKey{} }
 
-// String is the key as WireGuard's tools write it.
+// String returns the key in base64.
 func (k TunnelKey) String() string { return base64.StdEncoding.EncodeToString(k[:]) }
 
-// MarshalText writes the key as WireGuard's tools do.
+// MarshalText encodes the key in base64.
 func (k TunnelKey) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText decodes the output of MarshalText.
 func (k *TunnelKey) UnmarshalText(text []byte) error {
 	key, err := base64.StdEncoding.DecodeString(string(text))
 	if err != nil || len(key) != len(k) {

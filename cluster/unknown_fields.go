@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// Unread lists what the JSON of a job says and DecodeJob does not read, for the one who submits it: keys that nothing in a
-// job is called, and further spellings of one that was read. Keys that say nothing (null, 0, "", …) are not among it, nor
-// those that clients of the ecosystem send for their servers' sake. JSON that DecodeJob refuses has none.
+// Unread returns warnings for the keys in a job's JSON that DecodeJob ignores: unknown keys, and
+// duplicates that differ in case. It omits keys with a zero value and those that Nomad clients send
+// for Nomad's servers. It returns nil for JSON that DecodeJob cannot parse.
 func Unread(raw []byte) Problems {
 	tree, err := parseJobJSON(raw)
 	if err != nil {
@@ -20,19 +20,19 @@ func Unread(raw []byte) Problems {
 	return u.problems
 }
 
-// serverSetKeys are keys, in lower case, that clients send of a noun and that ask for nothing: servers write them.
+// serverSetKeys are lowercase keys that clients send back but that only servers set.
 var serverSetKeys = map[reflect.Type][]string{
 	reflect.TypeFor[Job]():               {"nomadtokenid"},
 	reflect.TypeFor[ScalingPolicy]():     {"id", "namespace", "target", "createindex", "modifyindex"},
 	reflect.TypeFor[TaskScalingPolicy](): {"id", "namespace", "target", "createindex", "modifyindex"},
 }
 
-// unknownFieldFinder walks over the JSON of a job as decoder does.
+// unknownFieldFinder walks a job's JSON in the same way as decoder.
 type unknownFieldFinder struct{ problems Problems }
 
 func (u *unknownFieldFinder) object(block reflect.Type, tree map[string]any, at Path) {
 	fields := Fields(block)
-	read := map[string]string{} // the spelling that counts, by lower case
+	read := map[string]string{} // the spelling that takes effect, by lowercase key
 	for _, key := range slices.Sorted(maps.Keys(tree)) {
 		value, lower := tree[key], strings.ToLower(key)
 		if value == nil {
@@ -53,7 +53,8 @@ func (u *unknownFieldFinder) object(block reflect.Type, tree map[string]any, at 
 	}
 }
 
-// likelyField names the field that was meant by a key: the one that job files call so, or one that is spelled much like it.
+// likelyField suggests the field that a key was meant to be: one with that job file name, or with a
+// similar spelling.
 func likelyField(key string, fields []Field) string {
 	var known []string
 	for _, f := range fields {
@@ -65,7 +66,7 @@ func likelyField(key string, fields []Field) string {
 	return didYouMean(key, known)
 }
 
-// field looks into the nouns that a field has. What is of another shape, the decoder refuses.
+// field descends into a field's structs. The decoder reports values of the wrong type.
 func (u *unknownFieldFinder) field(f Field, value any, at Path) {
 	inner := f.Type
 	for inner.Kind() == reflect.Pointer || inner.Kind() == reflect.Slice || inner.Kind() == reflect.Map {
@@ -95,7 +96,8 @@ func (u *unknownFieldFinder) field(f Field, value any, at Path) {
 	}
 }
 
-// elementPath is the place of a noun in a list: by its label, if nouns of its kind have one.
+// elementPath returns the path of a list element: by its label if its type has one, otherwise by
+// index.
 func elementPath(at Path, block string, i int, label *Field, object map[string]any) Path {
 	if label == nil {
 		return at.Index(block, i)

@@ -32,7 +32,7 @@ update: unknown key "Staggr" has no effect; did you mean "Stagger"?`},
 	}
 }
 
-// TestKnownFieldsAreNotReported: nothing is said of what a job has.
+// No field of a job is reported as unknown.
 func TestKnownFieldsAreNotReported(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		raw, err := json.Marshal(drawStruct(t, reflect.TypeFor[Job]()))

@@ -9,21 +9,21 @@ import (
 	"sync"
 )
 
-// Later is something that the job language knows and this cluster does not do yet. A job that asks for it keeps it, and whoever
-// submits the job is told by name.
+// Later describes an unsupported job setting: one that is recognized but not implemented. The job
+// keeps the setting, and the submitter gets a warning or an error that names it.
 type Later struct {
-	Noun  reflect.Type // what it is a field of
+	Noun  reflect.Type // the struct that has the field
 	Field string       // in Go and in JSON
-	Works []string     // values of it that ask for nothing special, besides empty ones
-	// Refused says that the job must not run without it; else it runs, and a warning says what is missing.
+	Works []string     // non-empty values that are supported
+	// Refused is set if the job must not run without the setting. Otherwise it runs with a warning.
 	Refused bool
-	// Text says what happens instead: "… is not supported yet: <text>".
+	// Text explains what happens instead: "… is not supported yet: <text>".
 	Text string
-	// instead goes on with what to write in place of it, in the noun at a place of a job; nil if Text says all.
+	// instead returns advice to append for the block at a path. It is nil if Text is enough.
 	instead func(j *Job, at Path) string
 }
 
-// warn and refuse are rows of the table below.
+// warn and refuse create the rows of unsupportedSettings.
 func warn[T any](field, text string, works ...string) Later {
 	return Later{reflect.TypeFor[T](), field, works, false, text, nil}
 }
@@ -32,13 +32,14 @@ func refuse[T any](field, text string, works ...string) Later {
 	return Later{reflect.TypeFor[T](), field, works, true, text, nil}
 }
 
-// withAdvice adds what to write instead to a row.
+// withAdvice adds advice to a row.
 func (l Later) withAdvice(instead func(j *Job, at Path) string) Later {
 	l.instead = instead
 	return l
 }
 
-// unsupportedSettings is everything that the job language knows and this cluster does not do yet. Who builds a row's feature deletes the row.
+// unsupportedSettings lists all settings that are recognized but not implemented. Delete a row when
+// you implement its feature.
 var unsupportedSettings = []Later{
 	refuse[Job]("Region", "the only region is \"global\"", GlobalRegion),
 	warn[Job]("AllAtOnce", "allocations that fit are placed, and the rest wait"),
@@ -76,13 +77,14 @@ var unsupportedByType = sync.OnceValue(func() map[reflect.Type]map[string]*Later
 	return index
 })
 
-// Laters lists what the job language knows and this cluster does not do yet.
+// Laters returns all job settings that are recognized but not implemented.
 func Laters() []Later { return slices.Clone(unsupportedSettings) }
 
-// RefusalNote follows, where warnings are all that there is room for, those for which servers refuse a job.
+// RefusalNote follows errors that have to be reported as warnings, and says that servers will
+// refuse the job.
 const RefusalNote = "servers will refuse this job because of the warnings above"
 
-// Refusal is what a job is refused for as warnings, with RefusalNote behind them; nothing if there is nothing.
+// Refusal returns the errors as warnings followed by RefusalNote, or nil if there are none.
 func Refusal(refused Problems) Problems {
 	if len(refused) == 0 {
 		return nil
@@ -90,8 +92,8 @@ func Refusal(refused Problems) Problems {
 	return append(slices.Clip(refused), Problem{Text: RefusalNote})
 }
 
-// Missing lists what the job asks for and does not get: what it must not run without, as problems, and all else, each
-// once, as warnings.
+// Missing returns the unsupported settings that the job uses: errors for those that it must not run
+// without, and one warning for each other setting.
 func (j *Job) Missing() (refused, warned Problems) {
 	more := map[*Later]int{}
 	first := map[*Later]int{} // index in warned
@@ -126,7 +128,7 @@ func (j *Job) Missing() (refused, warned Problems) {
 	return refused, warned
 }
 
-// isUsed reports whether a value of the field asks for something special.
+// isUsed reports whether the field's value requires the unsupported feature.
 func (l *Later) isUsed(value reflect.Value) bool {
 	switch value.Kind() {
 	case reflect.Map, reflect.Slice:
@@ -135,7 +137,7 @@ func (l *Later) isUsed(value reflect.Value) bool {
 	return !value.IsZero() && !slices.Contains(l.Works, fmt.Sprint(value.Interface()))
 }
 
-// problem names a value that asks for something special.
+// problem describes one use of the unsupported setting.
 func (l *Later) problem(at Path, f Field, value reflect.Value) Problem {
 	what := fmt.Sprintf("%q", f.Word())
 	switch {
@@ -149,7 +151,8 @@ func (l *Later) problem(at Path, f Field, value reflect.Value) Problem {
 	return Problem{firstPath(at, f, value), what + " is not supported yet: " + l.Text}
 }
 
-// firstPath is the place of a field in the noun at a place: that of the first of several blocks.
+// firstPath returns the path of a field of the block at a path. For repeated blocks, it is that of
+// the first.
 func firstPath(at Path, f Field, value reflect.Value) Path {
 	for first := range nestedBlocks(value, f, at) {
 		return first
@@ -157,7 +160,7 @@ func firstPath(at Path, f Field, value reflect.Value) Path {
 	return at.Field(f.Word())
 }
 
-// walkFields visits every field of a noun and of all nouns in it, in order.
+// walkFields visits every field of a struct and of its nested structs, in order.
 func walkFields(block reflect.Value, at Path, visit func(at Path, block reflect.Type, f Field, value reflect.Value)) {
 	for _, f := range Fields(block.Type()) {
 		value := block.Field(f.Index)
@@ -168,7 +171,7 @@ func walkFields(block reflect.Value, at Path, visit func(at Path, block reflect.
 	}
 }
 
-// nestedBlocks are the nouns that a field at a place holds, with their places.
+// nestedBlocks yields the structs that a field holds, with their paths.
 func nestedBlocks(value reflect.Value, f Field, at Path) iter.Seq2[Path, reflect.Value] {
 	return func(yield func(Path, reflect.Value) bool) {
 		switch value.Kind() {

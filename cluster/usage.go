@@ -1,66 +1,67 @@
 package cluster
 
-// HostStats is what a machine has and uses, in bytes and percent.
+// HostStats is a host's resource usage, in bytes and percent.
 type HostStats struct {
 	Memory           HostMemory
 	CPU              []HostCPU
 	DiskStats        []HostDisk
-	AllocDirStats    *HostDisk // nil where it could not be measured
+	AllocDirStats    *HostDisk // nil if it could not be measured
 	DeviceStats      []struct{}
 	Uptime           uint64  // seconds
 	CPUTicksConsumed float64 // MHz
 }
 
-// HostMemory is a machine's memory in bytes.
+// HostMemory is a host's memory in bytes.
 type HostMemory struct{ Total, Available, Used, Free uint64 }
 
-// HostCPU is the use of one processor in percent.
+// HostCPU is the usage of one processor in percent.
 type HostCPU struct {
 	CPU                string
 	User, System, Idle float64
 }
 
-// HostDisk is one file system of a machine, in bytes and percent.
+// HostDisk is the usage of one file system, in bytes and percent.
 type HostDisk struct {
 	Device, Mountpoint             string
 	Size, Used, Available          uint64
 	UsedPercent, InodesUsedPercent float64
 }
 
-// AllocResourceUsage is what the tasks of an allocation use, together and one by one.
+// AllocResourceUsage is the resource usage of an allocation, in total and by task.
 type AllocResourceUsage struct {
 	ResourceUsage ResourceUsage
-	Tasks         map[string]TaskResourceUsage // of the tasks that run
+	Tasks         map[string]TaskResourceUsage // running tasks only
 	Timestamp     int64                        // unix nanoseconds
 }
 
-// TaskResourceUsage is what one task uses.
+// TaskResourceUsage is the resource usage of one task.
 type TaskResourceUsage struct {
 	ResourceUsage ResourceUsage
 	Timestamp     int64 // unix nanoseconds
 	Pids          map[string]ResourceUsage
 }
 
-// ResourceUsage is use of memory and processors.
+// ResourceUsage is memory, CPU, disk and network usage.
 type ResourceUsage struct {
 	MemoryStats MemoryStats
 	CpuStats    CPUStats
 	DeviceStats []struct{}
-	Disk        *Traffic `json:",omitempty"` // what was read and written; nil: nobody can tell
-	Network     *Traffic `json:",omitempty"` // nil also for a task that shares the network of its machine
+	Disk        *Traffic `json:",omitempty"` // bytes read and written; nil if unavailable
+	Network     *Traffic `json:",omitempty"` // also nil for a task on the host's network
 }
 
-// Traffic is how many bytes have come in and gone out since a task began. What its processes did that have ended may be missing.
+// Traffic counts bytes in and out since a task started. The share of exited processes can be
+// missing.
 type Traffic struct{ In, Out uint64 }
 
-// MemoryStats is memory in bytes; Measured names the fields that the driver knows.
+// MemoryStats is memory usage in bytes. Measured lists the fields that the driver provides.
 type MemoryStats struct {
 	RSS, Cache, Swap, Usage, MaxUsage, KernelUsage, KernelMaxUsage uint64
 	Measured                                                       []string
 }
 
-// CPUStats is use of processors: Percent of one core, TotalTicks in MHz, ThrottledTime in nanoseconds. Measured names
-// the fields that the driver knows.
+// CPUStats is CPU usage: Percent of one core, TotalTicks in MHz, and ThrottledTime in nanoseconds.
+// Measured lists the fields that the driver provides.
 type CPUStats struct {
 	SystemMode, UserMode, TotalTicks float64
 	ThrottledPeriods, ThrottledTime  uint64

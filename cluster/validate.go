@@ -1,3 +1,5 @@
+// This file validates a job. The validate_*.go files check its blocks.
+
 package cluster
 
 import (
@@ -11,53 +13,53 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of a job's parts. Longer names are refused before anything else is made of them.
+// Limits on the parts of a job. Names are checked before they are used.
 const (
 	MaxNameLength = 128   // bytes of a job's ID, and of the names of jobs, groups, tasks, ports and checks
-	MaxJobCount   = 50000 // allocations of a job, over all its groups
-	maxGroups     = 1000  // task groups of a job
-	maxTasks      = 100   // tasks of a group
-	maxServices   = 64    // services of a group, with those of its tasks
-	maxChecks     = 64    // checks of a service
+	MaxJobCount   = 50000 // allocations per job, over all groups
+	maxGroups     = 1000  // task groups per job
+	maxTasks      = 100   // tasks per group
+	maxServices   = 64    // services per group, including those of its tasks
+	maxChecks     = 64    // checks per service
 	maxPort       = 65535
-	maxPattern    = 1000 // bytes of the value of a constraint
-	maxLaunchName = 200  // bytes that the ID of a launch, and that of a launch of it, has more than that of its parent
+	maxPattern    = 1000 // bytes of a constraint's value
+	maxLaunchName = 200  // extra bytes in the ID of a child job, or of its child
 )
 
-// Validate reports everything that is wrong with a decoded job, in the order of the job; nil if it may be run.
-// It looks at the job alone: whether its namespace, node pool and drivers exist is for others to say.
+// Validate returns all errors in a decoded job, in the job's order, or nil if it is valid. It does
+// not check that the namespace, node pool and drivers exist.
 func (j *Job) Validate() Problems { return j.validate().problems }
 
-// Warnings lists, for the one who submits a valid job, what is allowed and probably not meant, and what the job asks for and
-// does not get. What it must not run without is not among it: see Missing.
+// Warnings returns warnings about a valid job: probable mistakes, and unsupported settings that are
+// ignored. It omits unsupported settings that are refused; see [Job.Missing].
 func (j *Job) Warnings() Problems {
 	_, missing := j.Missing()
 	return append(j.validate().warnings, missing...)
 }
 
-// UnknownSignals are those of the Warnings that are about signals which there are not: nobody could ask the tasks to end with them, or tell
-// them of a change.
+// UnknownSignals returns the subset of Warnings about signals that do not exist, and so could never
+// be sent to the tasks.
 func (j *Job) UnknownSignals() Problems { return j.validate().signals }
 
-// Review is what there is to say about a job.
+// Review is the complete validation result of a job.
 type Review struct {
 	Problems Problems // see Validate
-	Refused  Problems // see Missing
+	Refused  Problems // see Job.Missing
 	Warnings Problems // see Warnings
 }
 
-// Review is Validate, Missing and Warnings in one.
+// Review combines Validate, [Job.Missing] and Warnings.
 func (j *Job) Review() Review {
 	v := j.validate()
 	refused, missing := j.Missing()
 	return Review{v.problems, refused, append(v.warnings, missing...)}
 }
 
-// validator looks at a job and collects what there is to say about it.
+// validator collects the errors and warnings for a job.
 type validator struct {
 	job                *Job
 	problems, warnings Problems
-	signals            Problems // those of the warnings that are about signals which there are not
+	signals            Problems // the warnings about unknown signals
 }
 
 // check adds a problem unless ok.
@@ -67,7 +69,7 @@ func (v *validator) check(ok bool, at Path, format string, args ...any) {
 	}
 }
 
-// warn adds a warning if something is odd.
+// warn adds a warning if the condition holds.
 func (v *validator) warn(unexpected bool, at Path, format string, args ...any) {
 	if unexpected {
 		v.warnings.add(at, format, args...)
@@ -98,13 +100,14 @@ func (j *Job) validate() *validator {
 	return v
 }
 
-// allowedForType refuses a block that jobs of some types alone may have.
+// allowedForType adds a problem unless the job's type allows the block, and returns ok.
 func (v *validator) allowedForType(ok bool, at Path, block string) bool {
 	v.check(ok, at, "Job type %q does not allow %s block; remove it", v.job.Type, block)
 	return ok
 }
 
-// jobName checks the job's ID or name. That of a launch, which the servers have made, may be longer.
+// jobName checks the job's ID or name. Those of child jobs, which the servers generate, can be
+// longer.
 func (v *validator) jobName(what, name string) {
 	if v.job.ParentID != "" && len(name) > MaxNameLength && len(name) <= MaxNameLength+maxLaunchName {
 		return
@@ -112,7 +115,7 @@ func (v *validator) jobName(what, name string) {
 	v.name("", what, name)
 }
 
-// name checks a name that must be there.
+// name checks a required name.
 func (v *validator) name(at Path, what, name string) {
 	v.check(name != "", at, "Missing %s", what)
 	v.check(!strings.Contains(name, "${"), at, "The %s %s cannot be interpolated; use a literal value", what, quote(name))
@@ -123,17 +126,17 @@ func (v *validator) maxLength(at Path, what, text string) {
 	v.check(len(text) <= MaxNameLength, at, "The %s %s… is %d bytes long, the limit is %d", what, quote(text), len(text), MaxNameLength)
 }
 
-// quote repeats a user's text in a message, cut if it is long.
+// quote marks a user's text for quoting in a message, truncated if it is long.
 func quote(text string) quoted { return quoted(text) }
 
-// quoted is a text that is quoted when a message is made of it: most checks make none.
+// quoted is quoted lazily, because most checks produce no message.
 type quoted string
 
 // String implements fmt.Stringer.
 func (q quoted) String() string { return fmt.Sprintf("%.*q", maxQuoted, string(q)) }
 
-// enumsAndDeprecations checks every field that is one of a list of words, and warns of those that are not written any more. What is inherited
-// is said where it was written.
+// enumsAndDeprecations checks all enum fields and warns about deprecated fields. An inherited value
+// is reported only where it was set.
 func (v *validator) enumsAndDeprecations() {
 	type invalid struct {
 		at    Path
@@ -161,7 +164,7 @@ func (v *validator) enumsAndDeprecations() {
 
 func sortedNames[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// oneOf lists words: "a", "b" or "c".
+// oneOf formats a list of alternatives: "a", "b" or "c".
 func oneOf(parts []string) string {
 	var b strings.Builder
 	for i, word := range parts {
@@ -177,7 +180,7 @@ func oneOf(parts []string) string {
 	return b.String()
 }
 
-// didYouMean names the known word that a misspelt one was meant to be, if one is near.
+// didYouMean suggests the known word that is closest to a misspelled one, if any.
 func didYouMean(word string, known []string) string {
 	if near := Nearest(word, known); near != "" {
 		return fmt.Sprintf("; did you mean %q?", near)
@@ -229,7 +232,8 @@ func (v *validator) group(at Path, g *TaskGroup) {
 	v.services(at, g, ports)
 }
 
-// tasks checks a group's tasks. A group whose service is a gateway needs none: the proxy is its task.
+// tasks checks a group's tasks. A group with a gateway service needs none, because the gateway is
+// its task.
 func (v *validator) tasks(at Path, g *TaskGroup) {
 	gateway := slices.ContainsFunc(g.Services, func(s Service) bool { return s.Connect != nil && s.Connect.Gateway != nil })
 	v.check(len(g.Tasks) > 0 || gateway, at, `Missing tasks for task group %s; add at least one "task" block`, quote(g.Name))

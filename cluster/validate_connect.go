@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// connect checks the part of a service in the mesh.
+// connect checks a service's connect block.
 func (c *serviceValidator) connect(at Path, s *Service, task *Task) {
 	m := s.Connect
 	if m == nil {
@@ -48,7 +48,8 @@ func (c *serviceValidator) connect(at Path, s *Service, task *Task) {
 	}
 }
 
-// unusedProxySettings warns of what is written for a proxy: there is none, as nodes lead to upstreams themselves.
+// unusedProxySettings warns about sidecar proxy settings. There is no proxy, because nodes route to
+// upstreams directly.
 func (c *serviceValidator) unusedProxySettings(at Path, m *Connect) {
 	var places []Path
 	var parts []string
@@ -80,7 +81,7 @@ func (c *serviceValidator) unusedProxySettings(at Path, m *Connect) {
 	}
 }
 
-// unusedListenerSettings warns of what is written for the ports of a gateway and has no effect.
+// unusedListenerSettings warns about gateway listener settings that have no effect.
 func (c *serviceValidator) unusedListenerSettings(at Path, g *IngressGateway) {
 	const encrypts = "no effect: the gateway does not serve TLS; terminate TLS in front of it"
 	c.warn(g.TLS != nil && (g.TLS.Enabled || g.TLS.SDS != nil), at.Field("tls"), encrypts)
@@ -95,7 +96,7 @@ func (c *serviceValidator) unusedListenerSettings(at Path, g *IngressGateway) {
 	}
 }
 
-// sidecarResources checks what the task of a proxy asks for, which may be no memory at all: the proxy has defaults.
+// sidecarResources checks the resources of a sidecar task, which can be left unset.
 func (c *serviceValidator) sidecarResources(at Path, r *Resources) {
 	inherited := *r
 	if inherited.CPU == 0 && inherited.Cores == 0 {
@@ -125,7 +126,7 @@ func (c *serviceValidator) sidecar(at Path, s *SidecarService) {
 	}
 }
 
-// upstream warns of what is written in one and leads nowhere, or elsewhere.
+// upstream warns about settings that make an upstream unreachable or have no effect.
 func (c *serviceValidator) upstream(at Path, u *Upstream) {
 	c.warn(u.LocalBindPort == 0 && u.DestinationName != "", at, "upstream %s is unreachable: set local_bind_port to the port that tasks connect to", quote(u.DestinationName))
 	if u.LocalBindAddress != "" && !strings.Contains(u.LocalBindAddress, "${") {
@@ -139,7 +140,8 @@ func (c *serviceValidator) upstream(at Path, u *Upstream) {
 	}
 }
 
-// listensAt is the label of the group's port, or the service, for which a task listens at the port in a network of the allocation's own; "" for none.
+// listensAt returns the port label or service name for which a task listens on the port in the
+// allocation's own network, or "".
 func (g *TaskGroup) listensAt(port int) string {
 	if port == 0 || !g.OwnNetwork() {
 		return ""
@@ -159,7 +161,7 @@ func (g *TaskGroup) listensAt(port int) string {
 	return ""
 }
 
-// upstreams checks that no two services of a group listen for their upstreams at the same address.
+// upstreams checks that no two upstreams of a group bind the same address.
 func (v *validator) upstreams(at Path, g *TaskGroup) {
 	seen := map[string]string{}
 	for i := range g.Services {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// variables warns of variables of a task that name themselves: see Scope.resolve for what becomes of them.
+// variables warns about cyclic references in a task's environment; see Scope.resolve.
 func (v *validator) variables(at Path, t *Task) {
 	if !slices.ContainsFunc(slices.Collect(maps.Values(t.Env)), func(text string) bool { return strings.Contains(text, "${") }) {
 		return
@@ -16,16 +16,18 @@ func (v *validator) variables(at Path, t *Task) {
 			strings.Join(circular[:min(len(circular), 5)], ", "))
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Env)) {
-		given := t.Driver == "raw_exec" || strings.HasPrefix(name, "NOMAD_") || strings.HasPrefix(name, "CLUSTER_") // something else has it
+		given := t.Driver == "raw_exec" || strings.HasPrefix(name, "NOMAD_") || strings.HasPrefix(name, "CLUSTER_") // the variable has an outer value
 		v.warn(!given && strings.Contains(t.Env[name], "${"+name+"}"), at.Field(name),
 			"the variable refers to itself, and its value under driver %s is unknown, so ${%s} is not interpolated; use a literal value", quote(t.Driver), name)
 	}
 }
 
-// portVariables are the beginnings of variables that a task has for each port, behind NOMAD_ and CLUSTER_: see Allocation.describe.
+// portVariables are the prefixes, after NOMAD_ or CLUSTER_, of the variables for each port; see
+// Allocation.addAllocEnv.
 var portVariables = []string{"HOST_PORT_", "ALLOC_PORT_", "HOST_ADDR_", "HOST_IP_", "ALLOC_ADDR_", "ALLOC_IP_", "ALLOC_INTERFACE_", "PORT_", "ADDR_", "IP_"}
 
-// portReferences warns of what a task is told of ports and upstreams that there are not: the reference would reach the program as it is written.
+// portReferences warns about references to ports and upstreams that do not exist, which would reach
+// the task uninterpolated.
 func (v *validator) portReferences(at Path, g *TaskGroup, t *Task) {
 	var labels []string
 	for _, networks := range [][]Network{g.Networks, t.Resources.Networks} {
@@ -75,7 +77,7 @@ func (v *validator) portReference(at Path, text string, ports, upstreams []strin
 	})
 }
 
-// eachText calls f for every text in a value as JSON has values, at any depth.
+// eachText calls f for every string in a JSON value, at any depth.
 func eachText(value any, f func(string)) {
 	switch value := value.(type) {
 	case string:

@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// escapes reports whether a path that is seen from a folder of the allocation's directory leads out of the latter, or, if the
-// folder has several parts, out of the folder. References in it count as names.
+// escapes reports whether a path relative to dir, a subdirectory of the allocation directory,
+// leaves the allocation directory. If dir has several elements, the path must stay inside dir.
+// References count as plain names.
 func escapes(dir, file string) bool {
 	inside := path.Join(dir, file)
 	if strings.Contains(dir, "/") {
@@ -33,10 +34,11 @@ func (v *validator) artifacts(at Path, artifacts []Artifact) {
 	}
 }
 
-// checksumBytes are the kinds of checksums with their lengths.
+// checksumBytes maps checksum types to their lengths.
 var checksumBytes = map[string]int{"md5": 16, "sha1": 20, "sha256": 32, "sha512": 64}
 
-// checkChecksum takes "type:value", a value whose length tells its type, and the address of a file that has it.
+// checkChecksum accepts "type:value", a bare value of a known length, or the URL of a checksum
+// file.
 func checkChecksum(text string) error {
 	kind, sum, found := strings.Cut(strings.TrimSpace(text), ":")
 	if kind == "file" {
@@ -84,7 +86,7 @@ func (v *validator) templates(at Path, templates []Template) {
 	}
 }
 
-// templateChange checks what follows when a template's text has changed.
+// templateChange checks a template's change_mode settings.
 func (v *validator) templateChange(at Path, t *Template) {
 	switch t.ChangeMode {
 	case "signal":
@@ -97,7 +99,7 @@ func (v *validator) templateChange(at Path, t *Template) {
 	v.signal(at.Field("change_signal"), t.ChangeSignal)
 }
 
-// hiddenByVolumes warns of files that are made where the task sees a volume instead.
+// hiddenByVolumes warns about templates and artifacts whose destination a volume mount hides.
 func (v *validator) hiddenByVolumes(at Path, t *Task) {
 	for _, m := range t.VolumeMounts {
 		volume := taskRelativePath(m.Destination)
@@ -117,12 +119,13 @@ func (v *validator) hiddenByVolumes(at Path, t *Task) {
 
 var taskDirReplacer = strings.NewReplacer("${NOMAD_TASK_DIR}", "local", "${NOMAD_SECRETS_DIR}", "secrets", "${NOMAD_ALLOC_DIR}", "alloc")
 
-// taskRelativePath is a path of a job file from where the task's own directories are.
+// taskRelativePath converts a job file path to one relative to the parent of the task's
+// directories.
 func taskRelativePath(inherited string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(path.Clean(taskDirReplacer.Replace(inherited)), "../"), "/")
 }
 
-// The access modes of volumes.
+// Volume access modes.
 var (
 	hostAccessModes = []string{"single-node-reader-only", "single-node-writer", "single-node-single-writer", "single-node-multi-writer"}
 	csiAccessModes  = []string{"single-node-reader-only", "single-node-writer", "multi-node-reader-only", "multi-node-single-writer", "multi-node-multi-writer"}

@@ -19,7 +19,7 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 	all := maps.Clone(ports.labels)
 	for t := range g.Tasks {
 		task := at.Label("task", g.Tasks[t].Name).Field("resources")
-		ports := portValidator{v, maps.Clone(ports.labels), ports.static} // other tasks may have the same labels
+		ports := portValidator{v, maps.Clone(ports.labels), ports.static} // different tasks can use the same labels
 		for i := range g.Tasks[t].Resources.Networks {
 			path := task.Index("network", i)
 			v.network(path, &g.Tasks[t].Resources.Networks[i])
@@ -32,7 +32,7 @@ func (v *validator) networks(at Path, g *TaskGroup) map[string]bool {
 	return all
 }
 
-// unpublishedPorts warns where ports of a group reach none of its containers, if an engine runs these.
+// unpublishedPorts warns if Docker Engine would publish none of a group's ports.
 func (v *validator) unpublishedPorts(at Path, g *TaskGroup) {
 	if len(g.Networks) == 0 || len(g.Networks[0].ReservedPorts)+len(g.Networks[0].DynamicPorts) == 0 || g.Networks[0].Mode != "" && g.Networks[0].Mode != "host" {
 		return
@@ -68,11 +68,11 @@ func (v *validator) network(at Path, n *Network) {
 	}
 }
 
-// portValidator is a check of all ports of a group.
+// portValidator checks all ports of a group.
 type portValidator struct {
 	*validator
 	labels map[string]bool
-	static map[hostPort]string // their labels
+	static map[hostPort]string // labels by static port
 }
 
 type hostPort struct {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// periodic checks when the job is launched by the clock. One that rests may be wrong.
+// periodic checks the periodic block. The schedule of a disabled one is not checked.
 func (v *validator) periodic() {
 	p, at := v.job.Periodic, Path("periodic")
 	if p == nil {
@@ -36,7 +36,7 @@ func (v *validator) cron(at Path, spec string) {
 	v.warn(err == nil && cronHasExtraFields(spec), at, "cron spec %s has more than 7 fields, or text after an @word: the rest is ignored", quote(spec))
 }
 
-// parameterized checks what launches of the job bring.
+// parameterized checks the parameterized and dispatch_payload blocks.
 func (v *validator) parameterized() {
 	p, at := v.job.ParameterizedJob, Path("parameterized")
 	for g := range v.job.TaskGroups {

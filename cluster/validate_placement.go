@@ -31,7 +31,8 @@ func (v *validator) spreads(at Path, spreads []Spread) {
 	}
 }
 
-// withValue are the operators of constraints and affinities that compare with a value, and withPattern those whose value is compiled.
+// withValue lists the operators of constraints and affinities that compare with a value, and
+// withPattern those whose value is compiled.
 var (
 	withValue   = []string{"=", "==", "is", "!=", "not", "<", "<=", ">", ">=", "set_contains", "set_contains_all", "set_contains_any"}
 	withPattern = []string{"regexp", "version", "semver"}
@@ -58,14 +59,14 @@ func (v *validator) constraints(at Path, constraints []Constraint, distinct bool
 	}
 }
 
-// comparison checks the value of an operator that compares, and is false for other operators.
+// comparison checks the value of a comparison operator. It returns false for other operators.
 func (v *validator) comparison(at Path, operator, value string) bool {
 	pattern := slices.Contains(withPattern, operator)
 	if !pattern && !slices.Contains(withValue, operator) {
 		return false
 	}
 	v.check(value != "", at, "Operator %q requires an RTarget; set value", operator)
-	if pattern && value != "" && !strings.HasPrefix(value, "${") { // else it is a node's
+	if pattern && value != "" && !strings.HasPrefix(value, "${") { // otherwise the node provides the value
 		v.pattern(at.Field("value"), operator, value)
 	}
 	return true
@@ -88,7 +89,7 @@ func (v *validator) affinities(at Path, affinities []Affinity) {
 	}
 }
 
-// distinctProperty checks how many instances may share a value: 1 if it is not written.
+// distinctProperty checks the number of allocations that may share a value, 1 by default.
 func (v *validator) distinctProperty(at Path, c Constraint, allowed bool) {
 	v.check(allowed, at, "distinct_property constraints must be placed on the job or the group, not on a task")
 	if c.RTarget != "" {
@@ -97,7 +98,7 @@ func (v *validator) distinctProperty(at Path, c Constraint, allowed bool) {
 	}
 }
 
-// pattern compiles a value the way the scheduler will.
+// pattern compiles a value as the scheduler does.
 func (v *validator) pattern(at Path, operator, value string) {
 	if len(value) > maxPattern {
 		v.check(false, at, "The value %s… is %d bytes long, the limit is %d", quote(value), len(value), maxPattern)

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// The shortest times that make sense.
+// Minimum durations.
 const (
 	minRestartInterval  = 5 * time.Second
 	minRescheduleDelay  = 5 * time.Second
 	minRescheduleWindow = 15 * time.Second
 )
 
-// delay checks the time between leaving the service list and the kill.
+// delay checks a shutdown_delay.
 func (v *validator) delay(at Path, d time.Duration) {
 	v.check(d >= 0, at.Field("shutdown_delay"), "ShutdownDelay must be a positive value, got %s", d)
 }
@@ -34,7 +34,8 @@ func (v *validator) restart(at Path, r *RestartPolicy, whole bool) {
 	}
 }
 
-// updates checks the groups' update strategies. What a group has from the job is said there, once.
+// updates checks the groups' update strategies. One inherited from the job is reported once, at the
+// job.
 func (v *validator) updates() {
 	j := v.job
 	if j.Update != (UpdateStrategy{}) {
@@ -75,7 +76,7 @@ func (v *validator) updates() {
 	v.warn(promoting > 0 && manual != "", manual, "auto_promote must be true for all groups with canaries to have an effect")
 }
 
-// killTimeouts holds the time that the tasks of a group may take to end against that of an update.
+// killTimeouts checks that the tasks' kill timeouts fit in the group's progress deadline.
 func (v *validator) killTimeouts(g *TaskGroup) {
 	for i := range g.Tasks {
 		t := &g.Tasks[i]
@@ -129,15 +130,15 @@ func (v *validator) reschedule(at Path, r *ReschedulePolicy) {
 	}
 }
 
-// fits reports whether the attempts can be made within the interval. The delay is above zero.
+// fits reports whether all attempts fit in the interval. The delay must be positive.
 func (r *ReschedulePolicy) fits() bool {
 	grows := r.DelayFunction == "exponential" || r.DelayFunction == "fibonacci"
 	delay, before, left := r.Delay, time.Duration(0), r.Interval
 	for attempts := r.Attempts; attempts > 0; attempts-- {
-		if !grows || r.MaxDelay > 0 && delay >= r.MaxDelay { // all that follow take as long
+		if !grows || r.MaxDelay > 0 && delay >= r.MaxDelay { // all remaining delays are equal
 			return int64(attempts) <= int64(left/delay)
 		}
-		if left -= delay; left < delay { // no delay is shorter than the one before
+		if left -= delay; left < delay { // delays never shrink
 			return left >= 0 && attempts == 1
 		}
 		if r.DelayFunction == "exponential" {
@@ -190,7 +191,7 @@ func (v *validator) scaling(at Path, g *TaskGroup) {
 	v.check(limit == nil || int64(g.Count) <= *limit, at.Field("max"), "Scaling policy invalid: task group count (%d) must not be greater than maximum count in scaling policy (%d)", g.Count, deref(limit))
 }
 
-// policy warns of what is odd in the policy of a scaling block.
+// policy adds the problems of a scaling policy as warnings.
 func (v *validator) policy(at Path, unexpected Problems) {
 	for _, p := range unexpected {
 		path := at.Field("policy")

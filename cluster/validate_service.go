@@ -19,11 +19,12 @@ const (
 
 var (
 	httpMethod = regexp.MustCompile(`^[A-Za-z]{1,20}$`)
-	// reservedServiceNames are words with a meaning of their own in names such as web.ns.cluster.internal.
+	// reservedServiceNames are the labels with a special meaning in DNS names such as
+	// web.ns.cluster.internal.
 	reservedServiceNames = []string{"ns", "tag", "node", "dc", "region"}
 )
 
-// serviceValidator is a check of the services of a group and of its tasks.
+// serviceValidator checks the services of a group and its tasks.
 type serviceValidator struct {
 	*validator
 	group    *TaskGroup
@@ -49,7 +50,7 @@ func (v *validator) services(at Path, g *TaskGroup, ports map[string]bool) {
 	v.upstreams(at, g)
 }
 
-// service checks a service of the task, or of the group if that is nil.
+// service checks a service of the task, or of the group if task is nil.
 func (c *serviceValidator) service(at Path, s *Service, task *Task) {
 	name := at.Field("name")
 	if strings.Contains(s.Name, "${") {
@@ -88,8 +89,9 @@ func (c *serviceValidator) service(at Path, s *Service, task *Task) {
 	}
 }
 
-// secrets warns of references to secrets where none is put in: what a service says of itself goes to all nodes, and what its checks
-// ask is shown with their results. Only the command of a script runs in the task, with what that was given.
+// secrets warns about secret references that are not interpolated: registrations are sent to all
+// nodes, and check requests are shown with their results. Only a script check runs in the task,
+// with its secrets.
 func (c *serviceValidator) secrets(at Path, s *Service) {
 	literal := func(at Path, advice string, texts ...string) {
 		c.warn(slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, "${secret.") }), at, "${secret.…} is not interpolated: %s", advice)
@@ -113,7 +115,7 @@ func (c *serviceValidator) weights(at Path, w *ServiceWeights) {
 	c.check(w.Warning >= 0, at.Field("warning"), "Service warning weight must be >= 0; got %d", w.Warning)
 }
 
-// owner checks which task a service belongs to, and what services there may have.
+// owner checks the task that a service belongs to, and the address modes allowed at its level.
 func (c *serviceValidator) owner(at Path, s *Service, task *Task) {
 	c.check(task == nil || s.TaskName == "" || s.TaskName == task.Name, at.Field("task"), "Service %s is defined in a task and cannot refer to another task, %s; remove task", quote(s.Name), quote(s.TaskName))
 	c.taskExists(at.Field("task"), s.TaskName)
@@ -141,7 +143,7 @@ func (c *serviceValidator) taskExists(at Path, name string) {
 	}
 }
 
-// port checks a reference to a port of the group; a number names itself.
+// port checks a reference to a port of the group. A number stands for itself.
 func (c *serviceValidator) port(at Path, label string) {
 	if label == "" || strings.Contains(label, "${") || c.ports[label] {
 		return
@@ -153,7 +155,8 @@ func (c *serviceValidator) port(at Path, label string) {
 	c.check(false, at, `port label %s referenced by services does not exist; add port %s {} to the group's network%s`, quote(label), quote(label), didYouMean(label, sortedNames(c.ports)))
 }
 
-// checkRestart says what is wrong with the policy r, but for what it inherits of another, nil for none: that is said there.
+// checkRestart checks r, except for values from inherited, which are reported at their source.
+// Either can be nil.
 func (c *serviceValidator) checkRestart(at Path, r, inherited *CheckRestart) {
 	if r == nil {
 		return
@@ -162,7 +165,7 @@ func (c *serviceValidator) checkRestart(at Path, r, inherited *CheckRestart) {
 	c.check(r.Grace >= 0 || inherited != nil && r.Grace == inherited.Grace, at.Field("grace"), "grace period cannot be negative: %s", r.Grace)
 }
 
-// healthCheck is what all providers ask of a check.
+// healthCheck applies the rules for checks that all providers share.
 func (c *serviceValidator) healthCheck(at Path, s *Service, k *Check) {
 	c.maxLength(at.Field("name"), "check name", k.Name)
 	switch k.Type {
@@ -193,7 +196,7 @@ func (c *serviceValidator) healthCheck(at Path, s *Service, k *Check) {
 		`on_update = "ignore_warnings" conflicts with a check_restart that counts warnings; set ignore_warnings = true in check_restart`)
 }
 
-// unusedCheckSettings warns of what is written in a check and has no effect on one of its type.
+// unusedCheckSettings warns about settings that do not apply to the check's type.
 func (c *serviceValidator) unusedCheckSettings(at Path, k *Check) {
 	for _, setting := range []struct {
 		field   string
@@ -216,7 +219,7 @@ func (c *serviceValidator) unusedCheckSettings(at Path, k *Check) {
 	}
 }
 
-// nomadProviderCheck is what the provider nomad asks of a check.
+// nomadProviderCheck applies the additional rules of the nomad provider.
 func (c *serviceValidator) nomadProviderCheck(at Path, s *Service, k *Check) {
 	sidecar := s.Connect != nil && s.Connect.SidecarService != nil
 	c.check(!k.Expose || s.Provider == ProviderNomad || sidecar, at.Field("expose"), "exposed service check requires use of a sidecar_service in the group's service")

@@ -23,7 +23,7 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.environment(at.Field("env"), t.Env)
 	v.constraints(at, t.Constraints, false)
 	v.affinities(at, t.Affinities)
-	if t.RestartPolicy != g.RestartPolicy { // else it is the group's, and said there
+	if t.RestartPolicy != g.RestartPolicy { // the group's policy is reported at the group
 		v.restart(at.Field("restart"), &t.RestartPolicy, false)
 	}
 	v.resources(at.Field("resources"), &t.Resources)
@@ -41,13 +41,13 @@ func (v *validator) task(at Path, g *TaskGroup, t *Task) {
 	v.taskScaling(at, t)
 }
 
-// imageDrivers are those whose tasks are containers made of an image, which nobody but they themselves writes to.
+// imageDrivers run containers from an image, each with a private file system.
 var imageDrivers = []string{"docker", "podman", "containerd-driver"}
 
-// HasImage reports whether the task is a container made of an image.
+// HasImage reports whether the task runs a container image.
 func (t *Task) HasImage() bool { return slices.Contains(imageDrivers, t.Driver) }
 
-// knownDrivers are drivers that real job files name. A node may have others.
+// knownDrivers are the drivers that real job files use. A node can have others.
 var knownDrivers = []string{"docker", "raw_exec", "wait", "exec", "exec2", "java", "qemu", "podman", "containerd-driver", "mock_driver", "lxc", "nix", "nix2", "pot", "virt"}
 
 func (v *validator) environment(at Path, env map[string]string) {
@@ -57,7 +57,7 @@ func (v *validator) environment(at Path, env map[string]string) {
 	}
 }
 
-// signal warns of a name that no signal has. Such job files are valid, and run nowhere: see UnknownSignals.
+// signal warns about an unknown signal. Such a job is valid but cannot run; see UnknownSignals.
 func (v *validator) signal(at Path, name string) {
 	if name == "" || strings.Contains(name, "${") {
 		return
@@ -68,7 +68,7 @@ func (v *validator) signal(at Path, name string) {
 	}
 }
 
-// maxResourceValue is more than any machine has of anything.
+// maxResourceValue exceeds any resource of any host.
 const maxResourceValue = 1 << 30
 
 func (v *validator) resources(at Path, r *Resources) {
@@ -143,7 +143,7 @@ func (v *validator) actions(at Path, actions []Action) {
 	}
 }
 
-// identities checks the task's own identity and the others.
+// identities checks the task's default and named identities.
 func (v *validator) identities(at Path, t *Task) {
 	if t.Identity != nil {
 		v.identity(at.Field("identity"), t.Identity)
@@ -177,7 +177,7 @@ func (v *validator) identity(at Path, w *WorkloadIdentity) {
 	v.check(!escapes("task", w.Filepath), at.Field("filepath"), "filepath %s escapes the allocation directory", quote(w.Filepath))
 }
 
-// secrets checks the secrets of a task, and its Vault.
+// secrets checks a task's secret and vault blocks.
 func (v *validator) secrets(at Path, t *Task) {
 	seen := map[string]bool{}
 	for i := range t.Secrets {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// validations are changes of a valid job, and what is then wrong with it.
+// validations are changes to a valid job, with the expected errors.
 var validations = []struct {
 	name   string
 	change func(j *Job, g *TaskGroup, t *Task)
@@ -203,7 +203,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// TestValidateLargestJob gives Validate the largest jobs that get past DecodeJob.
+// This gives Validate the largest job that DecodeJob accepts.
 func TestValidateLargestJob(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(`{"ID": "j", "TaskGroups": [`)
@@ -228,7 +228,8 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// A task that is told a port which there is not gets the reference itself, and fails somewhere far from the cause.
+// A reference to an unknown port reaches the task uninterpolated, which then fails far from the
+// cause.
 func TestUnknownPortReferencesWarn(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Networks": [{"DynamicPorts": [{"Label": "http"}, {"Label": "admin-ui"}]}], "Tasks": [
 		{"Name": "t", "Driver": "raw_exec", "Env": {"A": "${NOMAD_PORT_http} ${NOMAD_ADDR_admin_ui} ${NOMAD_HOST_PORT_admin-ui} ${NOMAD_META_PORT_x}", "B": "${NOMAD_IP_db}"},
@@ -240,7 +241,8 @@ group "g" > task "t" > config > args: ${NOMAD_PORT_htp} is not interpolated: did
 	}
 }
 
-// A secret is put into no service and into no question of a node. That is no fault: jobs that were accepted with it go on being so.
+// Secrets are not interpolated in services or in checks that the node runs. That is only a warning,
+// so that jobs accepted before stay valid.
 func TestSecretReferencesInServicesWarn(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "g", "Tasks": [{"Name": "t", "Driver": "raw_exec", "Services": [
 		{"Name": "web", "PortLabel": "80", "Tags": ["a", "key=${secret.m.key}"], "Meta": {"k": "${secret.m.key}"}, "Checks": [
@@ -260,7 +262,7 @@ func TestSecretReferencesInServicesWarn(t *testing.T) {
 	}
 }
 
-// What follows the last field of a cron expression is not read: it may be meant as something that it is not.
+// Text after the last field of a cron expression is ignored, which is probably a mistake.
 func TestExtraCronFieldsWarn(t *testing.T) {
 	for spec, unexpected := range map[string]bool{
 		"0 3 * * *": false, "0 0 3 * * * 2099": false, "@daily": false, " @daily ": false,
@@ -274,7 +276,7 @@ func TestExtraCronFieldsWarn(t *testing.T) {
 	}
 }
 
-// What there is not yet is told by name: what the job must not run without apart from the rest, which is told once.
+// Unsupported settings are reported by name: refused ones separately, and each other one once.
 func TestUnsupportedSettings(t *testing.T) {
 	j := decoded(t, `{"ID": "j", "Type": "sysbatch", "Region": "eu", "Multiregion": {"Regions": []}, "TaskGroups": [
 		{"Name": "a", "Volumes": {"y": {"Type": "csi", "Source": "d"}, "x": null, "z": {"Type": "host"}}, "Constraints": [{"LTarget": "${attr.x}", "Operand": "distinct_property"}, {"LTarget": "${attr.x}"}],
@@ -301,7 +303,7 @@ multiregion: the "multiregion" block is not supported yet: there is only one reg
 	}
 }
 
-// A check_restart that checks inherit is told of where it was written.
+// An inherited check_restart is reported where it was set.
 func TestInheritedCheckRestartIsReportedAtSource(t *testing.T) {
 	job := func(services string) *Job {
 		return decoded(t, `{"ID": "j", "TaskGroups": [{"Name": "a", "Services": [`+services+`], "Tasks": [{"Name": "t"}]}]}`)
@@ -328,7 +330,7 @@ func TestInheritedCheckRestartIsReportedAtSource(t *testing.T) {
 	}
 }
 
-// TestUnsupportedSettingsNameRealFields: a row of the table that names no field would never match.
+// A row that names no field would never match.
 func TestUnsupportedSettingsNameRealFields(t *testing.T) {
 	for _, l := range Laters() {
 		if _, ok := l.Noun.FieldByName(l.Field); !ok || l.Text == "" || strings.HasSuffix(l.Text, ".") {
@@ -337,7 +339,7 @@ func TestUnsupportedSettingsNameRealFields(t *testing.T) {
 	}
 }
 
-// TestRescheduleFitsWithHugeAttempts checks a job whose attempts would take minutes to count one by one.
+// Counting these attempts one by one would take minutes.
 func TestRescheduleFitsWithHugeAttempts(t *testing.T) {
 	for _, function := range []string{"constant", "exponential", "fibonacci"} {
 		policy := ReschedulePolicy{Attempts: math.MaxInt, Interval: math.MaxInt64, Delay: minRescheduleDelay, DelayFunction: function, MaxDelay: minRescheduleDelay}
@@ -353,7 +355,8 @@ func TestRescheduleFitsWithHugeAttempts(t *testing.T) {
 	}
 }
 
-// Of two identities that are the task's own neither is dropped: it could be the one that says where the token goes.
+// Two default identities are an error. Dropping one could lose the setting for the token's
+// location.
 func TestTaskHasOneDefaultIdentity(t *testing.T) {
 	for _, row := range []struct{ identities, want string }{
 		{`[{"File": true}]`, ""},

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Variable is a set of items, secrets or settings, that people keep in the cluster under a path.
+// Variable is a set of secrets or settings that users store in the cluster under a path.
 type Variable struct {
 	Namespace   string            `hcl:"namespace"`
 	Path        string            `hcl:"path"`
@@ -15,22 +15,22 @@ type Variable struct {
 	ModifyIndex uint64            `hcl:"modify_index"`
 	CreateTime  int64             `hcl:"create_time"`             // unix nanoseconds
 	ModifyTime  int64             `hcl:"modify_time"`             // unix nanoseconds
-	Lock        *VariableLock     `json:",omitempty"`             // nil: nobody holds it
-	Items       map[string]string `hcl:"items" json:",omitempty"` // nil where only the variable is told of, not what is in it
+	Lock        *VariableLock     `json:",omitempty"`             // nil if it is not locked
+	Items       map[string]string `hcl:"items" json:",omitempty"` // nil in lists and other metadata-only responses
 }
 
-// VariableLock says that somebody holds a variable: until he lets go of it, or has not renewed it for its time, nobody else
-// changes or holds it.
+// VariableLock is a lock on a variable. Until it is released or its TTL expires, no other client
+// can change or lock the variable.
 type VariableLock struct {
-	ID        string // who knows it is the holder; "" where others ask
+	ID        string // the holder's secret; "" in responses to others
 	TTL       string `json:",omitempty"` // such as "15s"
-	LockDelay string `json:",omitempty"` // how long nobody may hold it after it was lost
+	LockDelay string `json:",omitempty"` // how long the variable cannot be locked after the lock expires
 }
 
-// VariablePath is the path at which the cluster keeps what another store has under the name text. A path has letters, digits, "-", "_",
-// "~" and "/"; each byte that it may not have is written as "~" and its two hexadecimal digits, so that "app.d/config" is
-// "app~2Ed/config". Different names have different paths, and VariableText gives the name back. A path as the cluster lists it is no
-// name, and does not go through here again.
+// VariablePath escapes a name from another store as a variable path. Paths consist of letters,
+// digits, "-", "_", "~" and "/"; any other byte becomes "~" and two hexadecimal digits, so
+// "app.d/config" is "app~2Ed/config". Distinct names have distinct paths, and VariableText is the
+// inverse. Do not apply it to a path that is already escaped.
 func VariablePath(text string) string {
 	var path strings.Builder
 	for i := range len(text) {
@@ -45,7 +45,7 @@ func VariablePath(text string) string {
 	return path.String()
 }
 
-// VariableText is the name of which VariablePath has made the path.
+// VariableText is the inverse of VariablePath.
 func VariableText(path string) string {
 	if !strings.Contains(path, "~") {
 		return path
@@ -67,22 +67,22 @@ func pathByte(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-_~/", c) >= 0
 }
 
-// escapedAt reports whether an escaped byte stands at i.
+// escapedAt reports whether an escape sequence starts at i.
 func escapedAt(path string, i int) bool {
 	digit := func(c byte) bool { return '0' <= c && c <= '9' || 'A' <= c && c <= 'F' }
 	return i+2 < len(path) && path[i] == '~' && digit(path[i+1]) && digit(path[i+2])
 }
 
-// reservedPath reports whether the path is one of those below nomad/ that the cluster does not give to people.
+// reservedPath reports whether the path is in the part of nomad/ that users may not write.
 func reservedPath(path string) bool {
 	rest, below := strings.CutPrefix(path, "nomad/")
 	first, _, _ := strings.Cut(rest, "/")
 	return path == "nomad" || below && first != "jobs" && first != "job-templates"
 }
 
-// What a variable may be.
+// Limits and defaults for variables and locks.
 const (
-	MaxVariableSize  = 64 << 10 // bytes, of all keys and values together
+	MaxVariableSize  = 64 << 10 // total bytes of all keys and values
 	MaxVariableItems = 4096
 
 	DefaultLockTTL   = 15 * time.Second
@@ -91,7 +91,7 @@ const (
 	MaxLockTTL       = 24 * time.Hour
 )
 
-// CheckVariablePath refuses what is no path of a variable.
+// CheckVariablePath returns an error if the path is invalid or reserved.
 func CheckVariablePath(path string) error {
 	switch {
 	case path == "":
@@ -108,7 +108,8 @@ func CheckVariablePath(path string) error {
 		"and nomad/job-templates/NAME; use another prefix", path)
 }
 
-// CheckItems refuses more than a variable may have, and keys that nobody could name. It does not tell values.
+// CheckItems returns an error for an empty key or for exceeding a limit. The error contains no
+// values.
 func (v *Variable) CheckItems() error {
 	size := 0
 	for key, value := range v.Items {
@@ -126,7 +127,7 @@ func (v *Variable) CheckItems() error {
 	return nil
 }
 
-// Times are how long the lock lasts when it is not renewed, and how long nobody may hold the variable afterwards.
+// Times parses the lock's TTL and lock delay, with their defaults.
 func (l *VariableLock) Times() (ttl, delay time.Duration, err error) {
 	ttl, delay = DefaultLockTTL, DefaultLockDelay
 	for _, one := range []struct {

@@ -1,3 +1,6 @@
+// This file defines volume requests in jobs, host volumes from the agent configuration, and the
+// placement failure reasons about volumes.
+
 package cluster
 
 import (
@@ -33,7 +36,7 @@ type VolumeRequest struct {
 	MountOptions *MountOptions `hcl:"mount_options,block"`
 }
 
-// Of is the name of the volume that the instance of that index uses.
+// Of returns the name of the volume that the allocation with that index uses.
 func (r *VolumeRequest) Of(index int) string {
 	if r.PerAlloc {
 		return fmt.Sprintf("%s[%d]", r.Source, index)
@@ -41,12 +44,13 @@ func (r *VolumeRequest) Of(index int) string {
 	return r.Source
 }
 
-// Alone reports whether the volume belongs to one instance at a time.
+// Alone reports whether the request needs exclusive write access.
 func (r *VolumeRequest) Alone() bool {
 	return !r.ReadOnly && (r.AccessMode == "single-node-writer" || r.AccessMode == "single-node-single-writer")
 }
 
-// WritesTo reports whether the group's instance of that index may write to volumes of that name, and whether it asks to be alone then.
+// WritesTo reports whether the group's allocation with that index can write to the named volume,
+// and whether it needs exclusive access.
 func (g *TaskGroup) WritesTo(volume string, index int) (writes, alone bool) {
 	for _, r := range g.Volumes {
 		if !r.ReadOnly && r.Of(index) == volume {
@@ -78,22 +82,23 @@ type VolumeMount struct {
 	SELinuxLabel string `hcl:"selinux_label"`
 }
 
-// HostVolume is a folder, or a file, of a node that jobs may mount.
+// HostVolume is a directory or file on a node that jobs can mount.
 type HostVolume struct {
 	Name     string
 	Path     string
 	ReadOnly bool
-	ID       string // "": it stands in the node's configuration
+	ID       string // "" for a volume from the agent configuration
 }
 
-// The attributes in which nodes tell their volumes, each with the volume's name behind it: servers of every release keep attributes, and they are
-// no part of a node's class.
+// These prefixes, followed by a volume name, are the node attributes that list host volumes.
+// Attributes are used because servers of every release store them, and unique ones do not affect
+// the node's class.
 const (
 	attributeVolume         = "unique.host_volume."
 	attributeReadOnlyVolume = "unique.host_volume_read_only."
 )
 
-// Tell writes the volume into a node's attributes.
+// Tell adds the volume to a node's attributes.
 func (v HostVolume) Tell(attributes map[string]string) {
 	if v.ReadOnly {
 		attributes[attributeReadOnlyVolume+v.Name] = v.Path
@@ -102,7 +107,7 @@ func (v HostVolume) Tell(attributes map[string]string) {
 	attributes[attributeVolume+v.Name] = v.Path
 }
 
-// HostVolume is the node's volume of that name, if it has one.
+// HostVolume returns the node's volume with that name, if it has one.
 func (n *Node) HostVolume(name string) (HostVolume, bool) {
 	if path, ok := n.Attributes[attributeVolume+name]; ok {
 		return HostVolume{Name: name, Path: path}, true
@@ -111,7 +116,7 @@ func (n *Node) HostVolume(name string) (HostVolume, bool) {
 	return HostVolume{Name: name, Path: path, ReadOnly: true}, ok
 }
 
-// HostVolumes are all volumes that the node has, by their names.
+// HostVolumes returns all of the node's volumes by name.
 func (n *Node) HostVolumes() map[string]HostVolume {
 	all := map[string]HostVolume{}
 	for key := range n.Attributes {
@@ -126,10 +131,12 @@ func (n *Node) HostVolumes() map[string]HostVolume {
 	return all
 }
 
-// AttributeVolumes is, behind "driver.NAME.", the attribute of nodes on which tasks of the driver may have volumes.
+// AttributeVolumes, after "driver.NAME.", is the attribute of nodes on which that driver supports
+// volumes.
 const AttributeVolumes = "host_volumes"
 
-// What begins, or stands in, the reasons for which a node cannot take a group that needs a volume.
+// Fragments of the placement failure reasons about volumes. They are stored and matched, so the
+// text is fixed; DisplayReason rewords it.
 const (
 	reasonMissingVolume  = "missing host volume "
 	reasonVolumeInUse    = "one instance at a time may have host volume "
@@ -141,7 +148,8 @@ const (
 	reasonNodeIneligible = ", which takes nothing new"
 )
 
-// Standing is why a node takes nothing, to be said behind its name; "" if it does.
+// Standing returns a clause to follow the node's name that explains why it accepts no allocations,
+// or "" if it does.
 func (n *Node) Standing() string {
 	switch {
 	case n.Status != NodeStatusReady:
@@ -154,13 +162,15 @@ func (n *Node) Standing() string {
 	return ""
 }
 
-// NoVolume is that reason where no node has the volume, or others have.
+// NoVolume returns the placement failure reason for a node that lacks the volume.
 func NoVolume(name string) string { return reasonMissingVolume + strconv.Quote(name) }
 
-// DeletedVolume is that reason where the volume was force-deleted, so an empty one must not be advised.
+// DeletedVolume returns the placement failure reason for a force-deleted volume, for which creating
+// an empty one must not be advised.
 func DeletedVolume(name string) string { return NoVolume(name) + reasonVolumeDeleted }
 
-// AwaitedVolume is that reason where who has the volume cannot take the group. Bound says that another volume of the name would not do.
+// AwaitedVolume returns the placement failure reason for a volume whose node cannot take the group.
+// bound is set if no other volume of that name can be used.
 func AwaitedVolume(name, node, why string, bound bool) string {
 	if bound {
 		return fmt.Sprintf("host volume %q%s%s%s", name, reasonVolumeBound, node, why)
@@ -168,12 +178,13 @@ func AwaitedVolume(name, node, why string, bound bool) string {
 	return fmt.Sprintf("host volume %q%s%s%s", name, onNode, node, why)
 }
 
-// UnmadeVolume is that reason where the making of the volume has not come to its end.
+// UnmadeVolume returns the placement failure reason for a volume that is still pending.
 func UnmadeVolume(name string) string {
 	return "host volume " + strconv.Quote(name) + reasonVolumePending
 }
 
-// TakenVolume is that reason where another instance has the volume, which is for one at a time. The holder is its name, "" for one of the same group.
+// TakenVolume returns the placement failure reason for an exclusive volume that is in use. holder
+// names the allocation that uses it, or is "" for one of the same group.
 func TakenVolume(name, holder string) string {
 	if holder == "" {
 		return reasonVolumeInUse + strconv.Quote(name)
@@ -181,8 +192,9 @@ func TakenVolume(name, holder string) string {
 	return fmt.Sprintf("%s%q: %s%s", reasonVolumeInUse, name, holder, reasonHolderSuffix)
 }
 
-// VolumeCause is what one of those reasons comes to; "" for any other, and for one that only says that the volume is on another node, which takes
-// work: what keeps the instance from there is another reason.
+// VolumeCause classifies a placement failure reason about a volume. It returns "" for other
+// reasons, and for one that only says that the volume is on another eligible node, because a
+// different reason then applies to that node.
 func VolumeCause(reason string) CauseCode {
 	_, at, _ := strings.Cut(reason, onNode)
 	switch {
@@ -196,10 +208,11 @@ func VolumeCause(reason string) CauseCode {
 	return ""
 }
 
-// onNode stands in those reasons between the volume and who has it.
+// onNode separates the volume from its node in a placement failure reason.
 const onNode = " is on node "
 
-// VolumeAdvice is what helps where nodes are left out for the reason, to a job of the namespace; "" if it is about no volume.
+// VolumeAdvice returns the remedy for a placement failure reason of a job in the namespace, or ""
+// if the reason is not about a volume.
 func VolumeAdvice(reason, namespace string) string {
 	if rest, taken := strings.CutPrefix(reason, reasonVolumeInUse); taken {
 		if _, holder, other := strings.Cut(rest, `": `); other {
@@ -248,7 +261,7 @@ func VolumeAdvice(reason, namespace string) string {
 	return fmt.Sprintf("if it is new, create it with `cluster volume create -name %s`, or add it to a node's configuration: client { host_volume %s { path = \"/srv/…\" } }; if it was lost, %s", plain, name, restore)
 }
 
-// shellVolumeName is the quoted name of a volume as people type it into a shell, which reads brackets.
+// shellVolumeName converts a quoted volume name to a shell argument, quoting brackets.
 func shellVolumeName(quoted string) string {
 	plain, err := strconv.Unquote(quoted)
 	if err != nil || strings.ContainsAny(plain, "[]") {

@@ -6,32 +6,35 @@ import (
 	"strings"
 )
 
-// Volume is a folder of a node that the cluster made for the jobs of a namespace, or was told of. Which node has it stands in the state; what is in
-// it, that node alone knows.
+// Volume is a dynamic host volume: a directory on a node that the cluster created or registered for
+// the jobs of a namespace. The replicated state records its node, and only that node has its
+// content.
 type Volume struct {
 	Namespace string
 	ID        ID
-	// Name is what jobs call it: the source of their volume blocks. Nodes may each have one of a name.
+	// Name is the source in a job's volume block. Several nodes can each have a volume with the
+	// same name.
 	Name string
-	// PluginID is how it was made: VolumeFolder.
+	// PluginID is always [VolumeFolder].
 	PluginID string
 	NodePool string
-	// NodeID is who has it. Empty in a request, it is chosen by the constraints, the pool and the room that there is.
+	// NodeID is the node that has the volume. If a request omits it, a node is chosen by
+	// constraints, pool and free space.
 	NodeID      ID
 	Constraints []Constraint
 
 	RequestedCapacityMinBytes int64
 	RequestedCapacityMaxBytes int64
-	CapacityBytes             int64 // what it may hold, 0 for all of its disk
+	CapacityBytes             int64 // size limit; 0 means the whole disk
 	RequestedCapabilities     []VolumeCapability
-	// Parameters are mode, uid and gid of the folder.
+	// Parameters are the mode, uid and gid of the directory.
 	Parameters map[string]string
 
 	HostPath string
 	State    VolumeState
-	// Move is where it comes from and goes to, nil while it stays.
+	// Move is the migration in progress, or nil.
 	Move *VolumeMove `json:",omitempty"`
-	// Backup is what became of the newest attempts to back it up, nil if there was none.
+	// Backup is the status of the latest backups, or nil if none was attempted.
 	Backup *VolumeBackup `json:",omitempty"`
 
 	CreateIndex uint64
@@ -40,31 +43,32 @@ type Volume struct {
 	ModifyTime  int64
 }
 
-// VolumeMove is a volume on its way to another node. While NodeID is From, To copies what is there and tasks write on. Then NodeID is To: tasks begin
-// there when the rest has come, which is said by there being no move any more. Until then From has the data, and may have the volume back.
+// VolumeMove is the migration of a volume to another node. While NodeID is From, To copies the data
+// and tasks keep writing. Then NodeID becomes To, and tasks start there once the rest is copied and
+// the move is cleared. Until then From has the data, and the volume can move back.
 type VolumeMove struct {
 	From, To ID
-	Since    int64 // in unix ns
+	Since    int64 // unix nanoseconds
 }
 
-// VolumeStep is how far a node has come with a volume that goes from one to another.
+// VolumeStep is the target node's progress in a volume migration.
 type VolumeStep string
 
-// The steps.
+// Migration steps.
 const (
-	VolumeLook VolumeStep = "look" // it only asks how the volume stands
-	VolumeTake VolumeStep = "take" // it has nearly all: tasks that have the volume elsewhere are to end, and to begin here
-	VolumeHave VolumeStep = "have" // it has all
+	VolumeLook VolumeStep = "look" // only query the volume's status
+	VolumeTake VolumeStep = "take" // almost all data is copied: tasks should stop at the source and start here
+	VolumeHave VolumeStep = "have" // all data is copied
 )
 
-// VolumeProgress is how far the copying of a volume is.
+// VolumeProgress is the progress of copying a volume.
 type VolumeProgress struct {
-	Bytes int64  // that have come
-	Doing string // for people
-	Fault string // why it does not go on; it is tried again
+	Bytes int64  // received so far
+	Doing string // for display
+	Fault string // the error that blocks it; it is retried
 }
 
-// Holder is the node that has the volume's data.
+// Holder returns the node that has the volume's data.
 func (v *Volume) Holder() ID {
 	if v.Move != nil {
 		return v.Move.From
@@ -78,43 +82,43 @@ func (v *Volume) Lost(holder *Node) bool {
 	return v.State == VolumeReady && (holder == nil || !holder.Alive())
 }
 
-// VolumeBackup is what is known of a volume's backups.
+// VolumeBackup is the status of a volume's backups.
 type VolumeBackup struct {
-	At    int64  // when the newest good one was begun, in unix ns; 0: there is none
-	Place string // where that is
-	Bytes int64  // how much it holds
-	// Failed is when the newest attempt failed, 0 if it was good, and Fault why.
+	At    int64  // start of the newest successful backup, in unix nanoseconds; 0 if there is none
+	Place string // its location
+	Bytes int64  // its size
+	// Failed is the time of the newest attempt if it failed, and otherwise 0. Fault is its error.
 	Failed int64  `json:",omitempty"`
 	Fault  string `json:",omitempty"`
 }
 
-// VolumeFolder is the PluginID of volumes that are plain folders.
+// VolumeFolder is the PluginID of volumes that are plain directories.
 const VolumeFolder = "mkdir"
 
-// VolumeCapability is a way in which jobs may use a volume.
+// VolumeCapability is an access mode that jobs may use for a volume.
 type VolumeCapability struct {
 	AttachmentMode string
 	AccessMode     string
 }
 
-// VolumeState is how far a volume is.
+// VolumeState is the status of a volume.
 type VolumeState string
 
-// The states of volumes.
+// Volume states.
 const (
-	VolumePending     VolumeState = "pending"     // its node has not said yet that it is there
-	VolumeReady       VolumeState = "ready"       // jobs may use it
-	VolumeUnavailable VolumeState = "unavailable" // its node does not have it any more, or is gone
+	VolumePending     VolumeState = "pending"     // its node has not confirmed its creation
+	VolumeReady       VolumeState = "ready"       // jobs can use it
+	VolumeUnavailable VolumeState = "unavailable" // its node no longer has it, or is gone
 	// VolumeOldCopy is the state of a VolumeCopy in listings. It is never stored.
 	VolumeOldCopy VolumeState = "old-copy"
 )
 
-// Validate says what is wrong with a volume that somebody asks for.
+// Validate checks a request to create a volume.
 func (v *Volume) Validate() error {
 	check := &validator{job: &Job{}}
 	name := v.Name
 	if base, number, numbered := strings.Cut(strings.TrimSuffix(name, "]"), "["); numbered && strings.HasSuffix(name, "]") && onlyDigits(number) {
-		name = base // as per_alloc asks for
+		name = base // the suffix that per_alloc adds
 	}
 	check.check(IsName(name, "-_."), "name", "a volume name must be 1 to %d letters, digits, dashes, dots and underscores, optionally followed by an index, as in \"data[0]\"", MaxNameLength)
 	check.check(v.PluginID == "" || v.PluginID == VolumeFolder, "plugin_id", "unknown plugin %s; omit plugin_id, or use %q", quote(v.PluginID), VolumeFolder)
@@ -136,27 +140,29 @@ func onlyDigits(text string) bool {
 	return text != "" && len(text) < 10 && strings.Trim(text, "0123456789") == "" && (text == "0" || text[0] != '0')
 }
 
-// AttributeMadeVolumes is the attribute of nodes that make volumes when they are told to, and give them to tasks.
+// AttributeMadeVolumes marks nodes that support dynamic host volumes.
 const AttributeMadeVolumes = "host_volumes.made"
 
-// VolumeClaim binds an instance of a job to the data that it used first. Where that is not to be had, the instance waits for it. It stays
-// while the job is stopped, and goes when the job is purged, with the volume, or when somebody deletes it.
+// VolumeClaim binds an allocation index of a job to the volume that it used first. While that
+// volume is unavailable, the allocation waits. The claim survives stopping the job, and is removed
+// when the job is purged, the volume is deleted, or a user deletes it.
 type VolumeClaim struct {
 	ID            ID
 	Namespace     string
-	JobID         string // of a periodic job's launches: the periodic job's
+	JobID         string // for a periodic child job, the parent's ID
 	TaskGroupName string
-	Index         int32 // of the instance
-	AllocID       ID    // that has it, or had it last; zero in the state, which has it from the allocations
+	Index         int32 // allocation index
+	AllocID       ID    // the current or last user; not stored, but derived from the allocations
 	VolumeName    string
-	VolumeID      ID // zero: it stands in the configuration of the node
-	NodeID        ID // who has it; zero where VolumeID says that
+	VolumeID      ID // zero for a volume from the agent configuration
+	NodeID        ID // the volume's node; zero if VolumeID is set
 
 	CreateIndex uint64
 	ModifyIndex uint64
 }
 
-// Claimant is the ID of the job to which claims of the job's instances belong: launches by the clock go on with the data of those before.
+// Claimant returns the ID of the job that owns this job's volume claims. Periodic children use
+// their parent's, so each launch continues with the same data.
 func (j *Job) Claimant() string {
 	if j.ParentID != "" && strings.HasPrefix(j.ID, j.ParentID+periodicSuffix) {
 		return j.ParentID
@@ -164,7 +170,7 @@ func (j *Job) Claimant() string {
 	return j.ID
 }
 
-// Alone reports whether all who may write to the volume are to have it to themselves.
+// Alone reports whether every writer of the volume needs exclusive access.
 func (v *Volume) Alone() bool {
 	for _, c := range v.RequestedCapabilities {
 		if c.AccessMode == "single-node-multi-writer" {
@@ -174,7 +180,8 @@ func (v *Volume) Alone() bool {
 	return len(v.RequestedCapabilities) > 0
 }
 
-// Refuses is why a job may not use the volume as it asks to, "" if it may. Who only reads always may, and who says nothing does as the volume says.
+// Refuses returns the reason why a request may not use the volume, or "". Read-only requests always
+// may, and a request without an access mode takes the volume's.
 func (v *Volume) Refuses(r *VolumeRequest) string {
 	var modes []string
 	for _, c := range v.RequestedCapabilities {
@@ -191,7 +198,7 @@ func (v *Volume) Refuses(r *VolumeRequest) string {
 	}
 }
 
-// Uses reports whether the allocation's tasks may mount the volume, on its node.
+// Uses reports whether the allocation is on the volume's node and requests the volume.
 func (a *Allocation) Uses(v *Volume) bool {
 	g := a.Group()
 	if g == nil || a.Namespace() != v.Namespace || a.NodeID != v.NodeID {
