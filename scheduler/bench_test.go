@@ -10,7 +10,7 @@ import (
 
 // benchInput is one job over 5,000 nodes of three sizes, four datacenters and four classes.
 func benchInput(job string) Input {
-	w := newWorld()
+	w := newClusterSim()
 	w.setJob(job)
 	in := Input{Now: time.Unix(1_700_000_000, 0), Seed: [16]byte{1, 2, 3}, Job: w.job, SnapshotIndex: 1, Eval: w.newEval()}
 	for i := range 5000 {

@@ -7,13 +7,13 @@ import (
 )
 
 // A node of the first release would find every instance unhealthy whose check it does not know.
-func TestChecksOfLaterTypesNeedANodeThatKnowsThem(t *testing.T) {
+func TestScriptAndGRPCChecksNeedCapableNode(t *testing.T) {
 	for _, c := range []struct {
 		kind   string
 		knows  bool
 		places int
 	}{{"script", true, 1}, {"script", false, 0}, {"grpc", false, 0}, {"http", false, 1}} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode([]string{"n1"})
 		if c.knows {
 			w.changeNode("n1", func(n *cluster.Node) { n.Attributes[cluster.AttributeChecks] = "1" })

@@ -24,7 +24,7 @@ import (
 // now, begin what takes its place, or say for the first time why it cannot; nil if not, or if one is pending anyway. The input is that of Watch, but its
 // deployment is the job's newest, if any.
 func Drain(in Input) *cluster.Evaluation {
-	if in.Job == nil || in.Job.Stop || pending(in) || !mayMove(in) {
+	if in.Job == nil || in.Job.Stop || hasPendingEval(in) || !mayMove(in) {
 		return nil
 	}
 	eval := &cluster.Evaluation{
@@ -90,15 +90,15 @@ func mayMove(in Input) bool {
 		}
 	}
 	for name := range leaving {
-		if g := in.Job.Group(name); g != nil && migration(g).MaxParallel > max(0, g.Count-present[name]) {
+		if g := in.Job.Group(name); g != nil && migrateStrategy(g).MaxParallel > max(0, g.Count-present[name]) {
 			return true
 		}
 	}
 	return false
 }
 
-// migration is how instances of the group are moved.
-func migration(g *cluster.TaskGroup) *cluster.MigrateStrategy {
+// migrateStrategy is how instances of the group are moved.
+func migrateStrategy(g *cluster.TaskGroup) *cluster.MigrateStrategy {
 	if g.Migrate != nil {
 		return g.Migrate
 	}
@@ -119,22 +119,22 @@ func (in *Input) node(id cluster.ID) *Node {
 	return &in.Nodes[i]
 }
 
-// drains is the allocation's node if that is being drained, else nil.
-func (p *planner) drains(a *cluster.Allocation) *Node {
+// drainingNode is the allocation's node if that is being drained, else nil.
+func (p *planner) drainingNode(a *cluster.Allocation) *Node {
 	if i := p.node(a.NodeID); i >= 0 && p.nodes[i].DrainStrategy != nil {
 		return &p.nodes[i]
 	}
 	return nil
 }
 
-// departure is why an allocation on a node that is being drained is stopped.
-func departure(n *Node) string { return fmt.Sprintf("node %s is being drained", n.Name) }
+// drainReason is why an allocation on a node that is being drained is stopped.
+func drainReason(n *Node) string { return fmt.Sprintf("node %s is being drained", n.Name) }
 
-// leave decides about a live allocation on a node that is being drained; it reports whether nothing more is to be decided about its slot.
+// decideDrain decides about a live allocation on a node that is being drained; it reports whether nothing more is to be decided about its slot.
 // One that a rollout is to replace anyway is left to that.
-func (p *planner) leave(w *work, s *slot) bool {
+func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	a := s.alloc
-	n := p.drains(a)
+	n := p.drainingNode(a)
 	if n == nil {
 		return false
 	}
@@ -150,41 +150,41 @@ func (p *planner) leave(w *work, s *slot) bool {
 		}
 	}
 	if forced || p.in.Job.Type == cluster.JobTypeSystem {
-		p.stop(a, departure(n))
-		s.alloc, s.before = nil, a
-		if next := p.next[a.ID]; next != nil && p.gone[next.ID] { // it stood by for this one, and was there last
-			s.before = next
+		p.stop(a, drainReason(n))
+		s.alloc, s.former = nil, a
+		if next := p.next[a.ID]; next != nil && p.stopped[next.ID] { // it stood by for this one, and was there last
+			s.former = next
 		}
 		p.fill(w, s)
 		return true
 	}
-	next := ask{index: s.index, node: s.node, job: p.in.Job, previous: a, reason: departure(n)}
+	next := placementRequest{index: s.index, node: s.node, job: p.in.Job, previous: a, reason: drainReason(n)}
 	switch {
 	case p.current(a):
 		next.reschedules = a.Details().Reschedules
-		if w.phase == frozen && !p.proven(a, w) {
+		if w.phase == phaseFailed && !p.replaceableAfterFailure(a, w) {
 			return true // the version has failed: it is not placed once more
 		}
 	case p.updatable(a):
-	case (w.phase == frozen || w.phase == held) && a.Job.CreateIndex == p.in.Job.CreateIndex:
-		next = next.kept()
+	case (w.phase == phaseFailed || w.phase == phaseHeld) && a.Job.CreateIndex == p.in.Job.CreateIndex:
+		next = next.withPreviousVersion()
 	default:
 		return false
 	}
-	if s.tried != nil {
-		events, due := p.due(s.tried, policyOf(p.in.Job, w.group))
+	if s.failedReplacement != nil {
+		events, due := p.due(s.failedReplacement, reschedulePolicy(p.in.Job, w.group))
 		if !due {
 			return true
 		}
-		next.failed, next.reschedules = s.tried, events
+		next.failed, next.reschedules = s.failedReplacement, events
 	}
 	w.leaving = append(w.leaving, next)
 	return true
 }
 
-// moves are the instances that may leave their draining nodes now. Those that are not healthy come first: they serve nobody.
-func (p *planner) moves(w *work) []ask {
-	slices.SortStableFunc(w.leaving, func(a, b ask) int {
+// drainMoves are the instances that may leave their draining nodes now. Those that are not healthy come first: they serve nobody.
+func (p *planner) drainMoves(w *groupState) []placementRequest {
+	slices.SortStableFunc(w.leaving, func(a, b placementRequest) int {
 		switch first, second := healthy(a.previous), healthy(b.previous); {
 		case first == second:
 			return 0
@@ -196,23 +196,23 @@ func (p *planner) moves(w *work) []ask {
 	if len(w.leaving) == 0 {
 		return nil
 	}
-	return slices.Clone(w.leaving[:min(len(w.leaving), p.moveRoom(w))])
+	return slices.Clone(w.leaving[:min(len(w.leaving), p.migrationBudget(w))])
 }
 
-// moveRoom is how many more instances of the group may be without health for a drain.
-func (p *planner) moveRoom(w *work) int {
-	room := migration(w.group).MaxParallel
+// migrationBudget is how many more instances of the group may be without health for a drain.
+func (p *planner) migrationBudget(w *groupState) int {
+	budget := migrateStrategy(w.group).MaxParallel
 	for i := range w.slots {
 		a := w.slots[i].alloc
-		if a == nil || !p.live(a) || p.unknown(a) || !healthy(a) && p.drains(a) == nil || w.slots[i].beside != nil && !(w.slots[i].beside.Canary() && p.awaitsPromotion(w.group.Name)) {
-			room--
+		if a == nil || !p.live(a) || p.unknown(a) || !healthy(a) && p.drainingNode(a) == nil || w.slots[i].surge != nil && !(w.slots[i].surge.Canary() && p.awaitsPromotion(w.group.Name)) {
+			budget--
 		}
 	}
-	return max(0, room)
+	return max(0, budget)
 }
 
-// stay gives the newest version to what is not moved yet.
-func (p *planner) stay(w *work) {
+// updateUnmoved gives the newest version to what is not moved yet.
+func (p *planner) updateUnmoved(w *groupState) {
 	for i := range w.leaving {
 		if a := w.leaving[i].previous; p.live(a) && !p.current(a) && p.updatable(a) {
 			p.plan.Updates = append(p.plan.Updates, Update{ID: a.ID, DeploymentID: p.rollout.id(w.group.Name)})

@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ailing is how many of the group's instances that are to run are not healthy.
-func (w *world) ailing(g *cluster.TaskGroup) int {
+// unhealthyCount is how many of the group's instances that are to run are not healthy.
+func (w *clusterSim) unhealthyCount(g *cluster.TaskGroup) int {
 	well := map[int32]bool{}
 	for _, a := range w.allocs {
 		if a.TaskGroup == g.Name && !a.Terminal() && healthy(a) {
@@ -23,12 +23,12 @@ func (w *world) ailing(g *cluster.TaskGroup) int {
 }
 
 // on are the live allocations on the node.
-func (w *world) on(node *cluster.Node) []*cluster.Allocation {
+func (w *clusterSim) on(node *cluster.Node) []*cluster.Allocation {
 	return slices.DeleteFunc(slices.Clone(w.allocs), func(a *cluster.Allocation) bool { return a.Terminal() || a.NodeID != node.ID })
 }
 
-// drained carries out what the drains ask for until they ask for nothing more, or for the given number of steps.
-func (w *world) drained(t *rapid.T, steps int, look func()) {
+// runDrains carries out what the drains ask for until they ask for nothing more, or for the given number of steps.
+func (w *clusterSim) runDrains(t *rapid.T, steps int, look func()) {
 	for range steps {
 		eval := Drain(w.input(nil))
 		if eval == nil {
@@ -36,16 +36,16 @@ func (w *world) drained(t *rapid.T, steps int, look func()) {
 		}
 		checkedPlan(t, w, eval)
 		look()
-		w.agents()
+		w.runAgents()
 	}
 	t.Fatalf("the drain never ends:\n%s", w.show())
 }
 
 // A drain takes no more instances of a service at a time than its group allows, whatever room there is; before the deadline
 // what has no place to go to stays, and with room enough all leaves. The deadline ends it for everything.
-func TestDrainsGoStepByStep(t *testing.T) {
+func TestDrainRespectsMaxParallel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		ample := rapid.Bool().Draw(t, "ample")
 		for i := range rapid.IntRange(2, 5).Draw(t, "nodes") {
 			w.addNode([]string{fmt.Sprintf("n%d", i), fmt.Sprintf("cpu=%d", 1000*rapid.IntRange(1, 2).Draw(t, "cpu"))})
@@ -65,16 +65,16 @@ func TestDrainsGoStepByStep(t *testing.T) {
 		converge(t, w, kind)
 		missing := map[string]int{}
 		for i := range w.job.TaskGroups {
-			missing[w.job.TaskGroups[i].Name] = w.ailing(&w.job.TaskGroups[i])
+			missing[w.job.TaskGroups[i].Name] = w.unhealthyCount(&w.job.TaskGroups[i])
 		}
 		leaving := rapid.SliceOfNDistinct(rapid.IntRange(0, len(w.nodes)-1), 1, 2, rapid.ID[int]).Draw(t, "leaving")
 		for _, i := range leaving {
 			w.changeNode(w.nodes[i].Name, func(n *cluster.Node) { setNode(n, "drain-all=1h", w.now) })
 		}
-		w.drained(t, 50, func() {
+		w.runDrains(t, 50, func() {
 			for i := range w.job.TaskGroups {
 				g := &w.job.TaskGroups[i]
-				if n := w.ailing(g); kind == "service" && n > max(missing[g.Name], g.Migrate.MaxParallel) {
+				if n := w.unhealthyCount(g); kind == "service" && n > max(missing[g.Name], g.Migrate.MaxParallel) {
 					t.Fatalf("%d of group %s are down at a time, %d may be:\n%s", n, g.Name, g.Migrate.MaxParallel, w.show())
 				}
 			}
@@ -90,7 +90,7 @@ func TestDrainsGoStepByStep(t *testing.T) {
 			}
 		}
 		w.now = w.now.Add(time.Hour)
-		w.drained(t, 2, func() {})
+		w.runDrains(t, 2, func() {})
 		for _, i := range leaving {
 			if left := w.on(w.nodes[i]); len(left) > 0 {
 				t.Fatalf("%s is on %s after the deadline", left[0].Name(), left[0].NodeName)
@@ -100,9 +100,9 @@ func TestDrainsGoStepByStep(t *testing.T) {
 }
 
 // What a drain is asked for in the middle of anything, it asks for nothing that would come to nothing.
-func TestDrainsAskForNothingInVain(t *testing.T) {
+func TestDrainRequestsNoUselessEvaluation(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		for i := range rapid.IntRange(1, 4).Draw(t, "nodes") {
 			w.addNode([]string{fmt.Sprintf("n%d", i), "cpu=1500", "meta.rack=r0", "dynamic=20000-20003"})
 		}
@@ -119,12 +119,12 @@ func TestDrainsAskForNothingInVain(t *testing.T) {
 	})
 }
 
-func TestSystemJobsLeaveLast(t *testing.T) {
-	w := newWorld()
+func TestSystemJobsDrainLast(t *testing.T) {
+	w := newClusterSim()
 	w.addNode([]string{"n1"})
 	w.setJob("system / agent")
-	w.settle()
-	w.agents()
+	w.schedule()
+	w.runAgents()
 	w.changeNode("n1", func(n *cluster.Node) { setNode(n, "drain-all=1h", w.now) })
 	in := w.input(nil)
 	in.Nodes[0].Emptied = false // something else runs there
@@ -142,12 +142,12 @@ func TestSystemJobsLeaveLast(t *testing.T) {
 }
 
 // The plan that was tried is not asked for while another is about to be made.
-func TestADrainWaitsForPendingEvaluations(t *testing.T) {
-	w := newWorld()
+func TestDrainWaitsForPendingEvaluations(t *testing.T) {
+	w := newClusterSim()
 	w.addNode([]string{"n1"})
 	w.setJob("service / web")
-	w.settle()
-	w.agents()
+	w.schedule()
+	w.runAgents()
 	w.addNode([]string{"n2"})
 	w.changeNode("n1", func(n *cluster.Node) { setNode(n, "drain-all=1h", w.now) })
 	in := w.input(nil)

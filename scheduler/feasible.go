@@ -7,30 +7,30 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// filter says which nodes may run a group of one version of a job, whatever else runs there.
-type filter struct {
-	job     *cluster.Job
-	drivers []string
-	ports   []cluster.Port // that name host networks
-	shared  []test         // every node of a class answers them alike
-	unique  []test
-	classes map[string]string // computed class → the first shared test it fails, "" if it passes all
-	centers map[string]bool   // datacenter → wanted
+// nodeFilter says which nodes may run a group of one version of a job, whatever else runs there.
+type nodeFilter struct {
+	job         *cluster.Job
+	drivers     []string
+	ports       []cluster.Port // that name host networks
+	shared      []nodeTest     // every node of a class answers them alike
+	unique      []nodeTest
+	classes     map[string]string // computed class → the first shared test it fails, "" if it passes all
+	datacenters map[string]bool   // datacenter → wanted
 	// the newest answers, since neighbours are often alike
-	lastClass, lastReason, lastCenter string
-	lastWanted                        bool
+	lastClass, lastReason, lastDatacenter string
+	lastWanted                            bool
 
 	distinctJob, distinctGroup bool // no two allocations of the job, or group, on one node
-	properties                 []property
+	properties                 []distinctProperty
 }
 
-type test struct {
+type nodeTest struct {
 	text   string
 	passes func(*cluster.Node) bool
 }
 
-func newFilter(j *cluster.Job, g *cluster.TaskGroup) *filter {
-	f := &filter{job: j, classes: map[string]string{}, centers: map[string]bool{}}
+func newNodeFilter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
+	f := &nodeFilter{job: j, classes: map[string]string{}, datacenters: map[string]bool{}}
 	f.add(j.Constraints, &f.distinctJob, true)
 	f.add(g.Constraints, &f.distinctGroup, false)
 	for i := range g.Tasks {
@@ -40,22 +40,22 @@ func newFilter(j *cluster.Job, g *cluster.TaskGroup) *filter {
 		}
 	}
 	if slices.ContainsFunc(g.Tasks, func(t cluster.Task) bool { return t.Supplied() }) {
-		f.shared = append(f.shared, test{"older agent version: no support for task files or secrets", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeSupplies] != "" }})
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for task files or secrets", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeSupplies] != "" }})
 	}
 	if g.DemandsChecks() {
-		f.shared = append(f.shared, test{"older agent version: no support for script or grpc checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for script or grpc checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
 	}
 	if g.JudgedByHand() {
-		f.shared = append(f.shared, test{"older agent version: no support for manual health checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for manual health checks", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeChecks] != "" }})
 	}
 	if g.Timed() {
-		f.shared = append(f.shared, test{"older agent version: no support for task lifecycles", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLifecycle] != "" }})
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for task lifecycles", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLifecycle] != "" }})
 	}
 	if g.Particular() {
-		f.shared = append(f.shared, test{"older agent version: no support for task schedules, cores, devices or task ports", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLimits] != "" }})
+		f.shared = append(f.shared, nodeTest{"older agent version: no support for task schedules, cores, devices or task ports", func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeLimits] != "" }})
 	}
 	if g.OwnNetwork() || slices.ContainsFunc(g.Services, func(s cluster.Service) bool { return s.Connect != nil && s.Connect.Gateway != nil }) {
-		f.shared = append(f.shared, test{cluster.NoNetworks, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeNetworks] != "" }})
+		f.shared = append(f.shared, nodeTest{cluster.NoNetworks, func(n *cluster.Node) bool { return n.Attributes[cluster.AttributeNetworks] != "" }})
 	}
 	if len(g.HostNetworks()) > 0 {
 		for _, port := range g.AskedPorts() {
@@ -65,14 +65,14 @@ func newFilter(j *cluster.Job, g *cluster.TaskGroup) *filter {
 	return f
 }
 
-func (f *filter) add(constraints []cluster.Constraint, distinct *bool, wholeJob bool) {
+func (f *nodeFilter) add(constraints []cluster.Constraint, distinct *bool, wholeJob bool) {
 	for _, c := range constraints {
 		switch {
 		case c.Operand == cluster.OperandDistinctHosts:
 			wanted, err := strconv.ParseBool(c.RTarget)
 			*distinct = *distinct || wanted || err != nil
 		case c.Operand == cluster.OperandDistinctProperty:
-			f.properties = append(f.properties, newProperty(c, wholeJob))
+			f.properties = append(f.properties, newDistinctProperty(c, wholeJob))
 			f.match(c)
 		default:
 			f.match(c)
@@ -80,8 +80,8 @@ func (f *filter) add(constraints []cluster.Constraint, distinct *bool, wholeJob 
 	}
 }
 
-func (f *filter) match(c cluster.Constraint) {
-	if t := (test{c.String(), c.Matcher()}); c.Unique() {
+func (f *nodeFilter) match(c cluster.Constraint) {
+	if t := (nodeTest{c.String(), c.Matcher()}); c.Unique() {
 		f.unique = append(f.unique, t)
 	} else {
 		f.shared = append(f.shared, t)
@@ -89,27 +89,27 @@ func (f *filter) match(c cluster.Constraint) {
 }
 
 // covers reports whether the job looks for nodes where this one is: in its datacenters and its pool.
-func (f *filter) covers(n *cluster.Node) bool {
-	return (f.job.NodePool == cluster.AllNodePool || n.NodePool == f.job.NodePool) && f.wantsCenter(n.Datacenter)
+func (f *nodeFilter) covers(n *cluster.Node) bool {
+	return (f.job.NodePool == cluster.AllNodePool || n.NodePool == f.job.NodePool) && f.allowsDatacenter(n.Datacenter)
 }
 
-func (f *filter) wantsCenter(dc string) bool {
-	if dc == f.lastCenter && len(f.centers) > 0 {
+func (f *nodeFilter) allowsDatacenter(dc string) bool {
+	if dc == f.lastDatacenter && len(f.datacenters) > 0 {
 		return f.lastWanted
 	}
-	wanted, known := f.centers[dc]
+	wanted, known := f.datacenters[dc]
 	if !known {
 		wanted = f.job.LooksIn(dc)
-		f.centers[dc] = wanted
+		f.datacenters[dc] = wanted
 	}
-	f.lastCenter, f.lastWanted = dc, wanted
+	f.lastDatacenter, f.lastWanted = dc, wanted
 	return wanted
 }
 
 // rejects is what the node lacks: the first constraint that it does not meet, its impediment, "missing drivers" or a host network; "" if
 // nothing.
-func (f *filter) rejects(n *cluster.Node) string {
-	if reason := f.lacks(n); reason != "" {
+func (f *nodeFilter) rejects(n *cluster.Node) string {
+	if reason := f.failedConstraint(n); reason != "" {
 		return reason
 	}
 	if n.Impediment != "" {
@@ -122,7 +122,7 @@ func (f *filter) rejects(n *cluster.Node) string {
 	}
 	for i := range f.ports {
 		if name := f.ports[i].NetworkOn(n); name != "" {
-			if _, there := n.HostNetwork(name); !there {
+			if _, exists := n.HostNetwork(name); !exists {
 				return cluster.NoHostNetwork(name)
 			}
 		}
@@ -130,15 +130,15 @@ func (f *filter) rejects(n *cluster.Node) string {
 	return ""
 }
 
-// lacks is rejects without impediment, drivers and host networks, which come and go: it decides whether what runs may stay.
-func (f *filter) lacks(n *cluster.Node) string {
-	if reason := f.classLacks(n); reason != "" {
+// failedConstraint is rejects without impediment, drivers and host networks, which come and go: it decides whether what runs may stay.
+func (f *nodeFilter) failedConstraint(n *cluster.Node) string {
+	if reason := f.failedClassConstraint(n); reason != "" {
 		return reason
 	}
 	return firstFailed(f.unique, n)
 }
 
-func (f *filter) classLacks(n *cluster.Node) string {
+func (f *nodeFilter) failedClassConstraint(n *cluster.Node) string {
 	if len(f.shared) == 0 {
 		return ""
 	}
@@ -157,7 +157,7 @@ func (f *filter) classLacks(n *cluster.Node) string {
 	return reason
 }
 
-func firstFailed(tests []test, n *cluster.Node) string {
+func firstFailed(tests []nodeTest, n *cluster.Node) string {
 	for i := range tests {
 		if !tests[i].passes(n) {
 			return tests[i].text

@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// imagePatience is how long a node that is down counts as one that keeps its images: most come back, and copying takes time.
-const imagePatience = 5 * time.Minute
+// imageHolderGrace is how long a node that is down counts as one that keeps its images: most come back, and copying takes time.
+const imageHolderGrace = 5 * time.Minute
 
 // ImageHomes are the nodes that can keep a pushed image now, the best first. Images of one repository have the same order, so that their layers are in few
 // places, and it changes little when nodes come and go.
@@ -42,7 +42,7 @@ func ImageHolders(image *cluster.PushedImage, nodes []*cluster.Node, now time.Ti
 		n := byID[h.NodeID]
 		switch {
 		case n == nil:
-		case n.Status == cluster.NodeStatusDown && now.Sub(time.Unix(n.StatusUpdatedAt, 0)) > imagePatience:
+		case n.Status == cluster.NodeStatusDown && now.Sub(time.Unix(n.StatusUpdatedAt, 0)) > imageHolderGrace:
 			if h.Whole {
 				away = append(away, h)
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestWhoKeepsAPushedImage(t *testing.T) {
+func TestImageHolders(t *testing.T) {
 	now := time.Unix(10000, 0)
 	id := func(i int) cluster.ID { return cluster.ID{byte(i), 0, 0, 0, 0, 0, 0x40, 0, 0x80} }
 	// A node is a letter: ready, down for long, just down, or unable.
@@ -72,7 +72,7 @@ func TestWhoKeepsAPushedImage(t *testing.T) {
 	}
 }
 
-func TestImagesOfARepositoryAreTogether(t *testing.T) {
+func TestRepositoryImagesShareHolders(t *testing.T) {
 	var nodes []*cluster.Node
 	for i := range 20 {
 		nodes = append(nodes, &cluster.Node{ID: cluster.ID{byte(i), 0, 0, 0, 0, 0, 0x40, 0, 0x80}, Status: cluster.NodeStatusReady, Attributes: map[string]string{cluster.AttributeImages: "1"}})

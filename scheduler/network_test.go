@@ -28,10 +28,10 @@ func TestPortsOnHostNetworks(t *testing.T) {
 		{node + " " + cluster.AttributeNetworks + "=1", "count=1 mode=bridge static=a:80", "a=10.0.0.1:80", ""},
 		{node, "count=1 mode=host static=a:80", "a=10.0.0.1:80", ""},
 	} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode(strings.Fields(row.node))
 		w.setJob("batch / web " + row.group)
-		plan := w.settle()
+		plan := w.schedule()
 		var got []string
 		for _, place := range plan.Places {
 			for _, port := range place.Ports {
@@ -54,11 +54,11 @@ func TestPortsOnHostNetworks(t *testing.T) {
 }
 
 // What is taken at the address of a host network is counted, and given back.
-func TestPortsOnHostNetworksAreGivenBack(t *testing.T) {
-	w := newWorld()
+func TestHostNetworkPortsAreReleased(t *testing.T) {
+	w := newClusterSim()
 	w.addNode(strings.Fields("n1 net=default:10.0.0.1 net=lan:192.168.1.1"))
 	w.setJob("batch / web static=a:80@lan dynamic=b")
-	plan := w.settle()
+	plan := w.schedule()
 	place, empty := &plan.Places[0], Node{Node: w.nodes[0]}
 	full := empty.With(place)
 	if lack := full.Lacks(place); lack != "network: reserved port collision a=80" || !full.Elsewhere["192.168.1.1"].Has(80) || full.Ports.Has(80) {

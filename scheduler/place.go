@@ -9,15 +9,15 @@ import (
 
 // place finds nodes for the asks of a group. What replaces a running instance gets its room; where no place is
 // found the old instance stays. Instances of one version are placed together.
-func (p *planner) place(w *work, asks []ask) {
-	slices.SortStableFunc(asks, func(a, b ask) int { return keepOrder(a) - keepOrder(b) })
-	for rest := asks; len(rest) > 0; {
-		same := slices.IndexFunc(rest, func(a ask) bool { return a.job != rest[0].job })
+func (p *planner) place(w *groupState, requests []placementRequest) {
+	slices.SortStableFunc(requests, func(a, b placementRequest) int { return keepOrder(a) - keepOrder(b) })
+	for rest := requests; len(rest) > 0; {
+		same := slices.IndexFunc(rest, func(a placementRequest) bool { return a.job != rest[0].job })
 		if same < 0 {
 			same = len(rest)
 		}
 		g := rest[0].job.Group(w.group.Name)
-		if p.perInstance(g) {
+		if p.perAllocNeeds(g) {
 			same = 1
 		}
 		r := newRanker(p, rest[0].job, g, same, rest[0].index)
@@ -38,15 +38,15 @@ func (p *planner) place(w *work, asks []ask) {
 	}
 }
 
-func keepOrder(a ask) int {
-	if a.keep {
+func keepOrder(a placementRequest) int {
+	if a.keepVersion {
 		return 1
 	}
 	return 0
 }
 
 // placeOne finds a node for an ask in a role, the first of left that are still to be placed, and says whether there was one.
-func (p *planner) placeOne(r *ranker, a *ask, role cluster.Role, left int) bool {
+func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, left int) bool {
 	old, home := a.previous, -1
 	var before Node // the one at home, with old
 	if a.reason != "" && p.live(old) && !role.Beside() {
@@ -57,11 +57,11 @@ func (p *planner) placeOne(r *ranker, a *ask, role cluster.Role, left int) bool 
 	}
 	node := a.node
 	if node < 0 {
-		node = p.keeper(r, old)
+		node = p.stickyNode(r, old)
 	}
 	if node < 0 {
-		node = r.best(p.avoided(a))
-	} else if r.parts[node] == 0 {
+		node = r.best(p.penaltyNodes(a))
+	} else if r.scorers[node] == 0 {
 		node = -1
 	}
 	if node < 0 {
@@ -76,12 +76,12 @@ func (p *planner) placeOne(r *ranker, a *ask, role cluster.Role, left int) bool 
 		NodeID:      n.ID,
 		TaskGroup:   r.group.Name,
 		Index:       a.index,
-		KeepVersion: a.keep,
+		KeepVersion: a.keepVersion,
 		Ports:       r.ports.assign(*n, p.in.Seed, int32(len(p.plan.Places))),
 		Needs:       r.need,
-		Grants:      r.parcel.grants(n),
+		Grants:      r.grants.grants(n),
 		Reschedules: a.reschedules,
-		Claims:      p.claims(r.group, a.index, n.Node),
+		Claims:      p.newClaims(r.group, a.index, n.Node),
 		Role:        role,
 	}
 	if old != nil {
@@ -89,18 +89,18 @@ func (p *planner) placeOne(r *ranker, a *ask, role cluster.Role, left int) bool 
 	}
 	if a.like != nil {
 		placement.Like = a.like.ID
-	} else if !a.keep {
+	} else if !a.keepVersion {
 		placement.DeploymentID = p.rollout.id(r.group.Name)
 	}
-	standsBy := home >= 0 && p.standsBy(a, node)
-	if !standsBy && home >= 0 {
+	prestage := home >= 0 && p.shouldPrestage(a, node)
+	if !prestage && home >= 0 {
 		p.freed++
 	}
-	if !standsBy && a.reason != "" && !role.Beside() {
+	if !prestage && a.reason != "" && !role.Beside() {
 		p.plan.Stops = append(p.plan.Stops, Stop{ID: old.ID, Description: a.reason})
-		p.gone[old.ID] = true
+		p.stopped[old.ID] = true
 	}
-	if standsBy {
+	if prestage {
 		p.nodes[home] = before
 		if home != node {
 			r.changed(home, 1)
@@ -108,14 +108,14 @@ func (p *planner) placeOne(r *ranker, a *ask, role cluster.Role, left int) bool 
 	}
 	if a.failed != nil {
 		p.plan.Stops = append(p.plan.Stops, Stop{ID: a.failed.ID, Description: "replaced after it failed"})
-		p.gone[a.failed.ID] = true
+		p.stopped[a.failed.ID] = true
 	}
 	if p.scored {
-		p.ratings = append(p.ratings, final(r.score[node], r.parts[node], r.boost(node)))
+		p.placementScores = append(p.placementScores, finalScore(r.score[node], r.scorers[node], r.boost(node)))
 	}
 	*n = n.With(&placement)
 	if !role.Beside() {
-		n.Used = n.Used.Minus(placement.Needs.Common(p.awaited(old, n.ID)))
+		n.Used = n.Used.Minus(placement.Needs.Common(p.awaitedCapacity(old, n.ID)))
 	}
 	if len(p.plan.Places) == cap(p.plan.Places) {
 		p.plan.Places = slices.Grow(p.plan.Places, left)
@@ -125,8 +125,8 @@ func (p *planner) placeOne(r *ranker, a *ask, role cluster.Role, left int) bool 
 	return true
 }
 
-// keeper is the node that has the data of the instance that is replaced, if the group keeps its disk and fits there; else -1.
-func (p *planner) keeper(r *ranker, old *cluster.Allocation) int {
+// stickyNode is the node that has the data of the instance that is replaced, if the group keeps its disk and fits there; else -1.
+func (p *planner) stickyNode(r *ranker, old *cluster.Allocation) int {
 	if !r.group.EphemeralDisk.Sticky {
 		return -1
 	}
@@ -141,31 +141,31 @@ func (p *planner) keeper(r *ranker, old *cluster.Allocation) int {
 	if old == nil {
 		return -1
 	}
-	if i := p.node(old.NodeID); i >= 0 && r.parts[i] != 0 {
+	if i := p.node(old.NodeID); i >= 0 && r.scorers[i] != 0 {
 		return i
 	}
 	return -1
 }
 
-// awaited is the room on the node of what must have ended there before that which replaces the old instance begins: of that one, or of one for whose
+// awaitedCapacity is the room on the node of what must have ended there before that which replaces the old instance begins: of that one, or of one for whose
 // end it waited itself.
-func (p *planner) awaited(old *cluster.Allocation, node cluster.ID) cluster.Capacity {
+func (p *planner) awaitedCapacity(old *cluster.Allocation, node cluster.ID) cluster.Capacity {
 	if old == nil || old.NodeID != node || !old.Occupies() {
 		return cluster.Capacity{}
 	}
-	if !p.gone[old.ID] {
+	if !p.stopped[old.ID] {
 		return old.Group().Resources()
 	}
 	for _, b := range p.sharing(old) {
-		if !p.gone[b.ID] && b.ID == old.Details().PreviousAllocation {
+		if !p.stopped[b.ID] && b.ID == old.Details().PreviousAllocation {
 			return b.Group().Resources()
 		}
 	}
 	return cluster.Capacity{}
 }
 
-// avoided are the nodes on which the line of instances that led to this one failed.
-func (p *planner) avoided(a *ask) []int {
+// penaltyNodes are the nodes on which the line of instances that led to this one failed.
+func (p *planner) penaltyNodes(a *placementRequest) []int {
 	var nodes []int
 	for _, event := range a.reschedules {
 		if i := p.node(event.PrevNodeID); i >= 0 && !slices.Contains(nodes, i) {
@@ -177,7 +177,7 @@ func (p *planner) avoided(a *ask) []int {
 
 // explain writes for each group that found too few places what each node lacks when all that is planned is carried out.
 // Of instances that fail alike the first is explained, the others are counted.
-func (p *planner) explain(all []work) {
+func (p *planner) explain(all []groupState) {
 	for i := range all {
 		unplaced := all[i].unplaced
 		if len(unplaced) == 0 {
@@ -219,25 +219,25 @@ func (p *planner) explain(all []work) {
 // counted, but for those that have what it needs.
 func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	n := &r.p.nodes[node]
-	if !n.Ready() && r.f.covers(n.Node) {
-		if reason := r.p.awaitsHome(r.group, r.index, n.Node); reason != "" {
+	if !n.Ready() && r.filter.covers(n.Node) {
+		if reason := r.p.waitsForNodeReason(r.group, r.index, n.Node); reason != "" {
 			m.NodesEvaluated++
 			m.NodesFiltered++
 			m.ConstraintFiltered[reason]++
 		}
 	}
-	if !n.Ready() || r.f.job.NodePool != cluster.AllNodePool && n.NodePool != r.f.job.NodePool {
+	if !n.Ready() || r.filter.job.NodePool != cluster.AllNodePool && n.NodePool != r.filter.job.NodePool {
 		return
 	}
 	m.NodesInPool++
-	if !r.f.wantsCenter(n.Datacenter) {
+	if !r.filter.allowsDatacenter(n.Datacenter) {
 		return
 	}
 	m.NodesAvailable[n.Datacenter]++
 	m.NodesEvaluated++
 	reason := r.rejects(n.Node)
 	if reason == "" {
-		reason = r.taken(node)
+		reason = r.conflict(node)
 	}
 	if reason != "" {
 		m.NodesFiltered++
@@ -245,7 +245,7 @@ func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 		countClass(m.ClassFiltered, n)
 		return
 	}
-	free, need := n.free(), r.parcel.with(r.need, n)
+	free, need := n.free(), r.grants.totalNeed(r.need, n)
 	dimension := free.Lacking(need)
 	if dimension != "" {
 		m.Asked = need
@@ -260,9 +260,9 @@ func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	case "":
 		if lack := r.ports.lacks(n); !lack.none() {
 			dimension = lack.String()
-			r.p.nameHolder(n, lack, m)
+			r.p.recordPortHolder(n, lack, m)
 		} else {
-			dimension = r.parcel.lacks(n)
+			dimension = r.grants.lacks(n)
 		}
 	}
 	if dimension != "" {
@@ -272,19 +272,19 @@ func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	}
 }
 
-// nameHolder notes who has the port that the node cannot give. Of several nodes one is named.
-func (p *planner) nameHolder(n *Node, lack portLack, m *cluster.AllocMetric) {
+// recordPortHolder notes who has the port that the node cannot give. Of several nodes one is named.
+func (p *planner) recordPortHolder(n *Node, lack portFailure, m *cluster.AllocMetric) {
 	if lack.any || p.in.PortHolder == nil || m.PortHolders[lack.String()] != "" {
 		return
 	}
-	who := p.in.PortHolder(n.ID, lack.port)
-	if who == "" {
+	holder := p.in.PortHolder(n.ID, lack.port)
+	if holder == "" {
 		return
 	}
 	if m.PortHolders == nil {
 		m.PortHolders = map[string]string{}
 	}
-	m.PortHolders[lack.String()] = who
+	m.PortHolders[lack.String()] = holder
 }
 
 func countClass(counts map[string]int, n *Node) {

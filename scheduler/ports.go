@@ -13,17 +13,17 @@ func collision(label string, port int) string {
 	return fmt.Sprintf("network: reserved port collision %s=%d", label, port)
 }
 
-// portLack is a port that a node cannot give: a static one, or any of its dynamic range.
+// portFailure is a port that a node cannot give: a static one, or any of its dynamic range.
 // The zero value lacks nothing.
-type portLack struct {
+type portFailure struct {
 	label string
 	port  int
 	any   bool
 }
 
-func (l portLack) none() bool { return l == portLack{} }
+func (l portFailure) none() bool { return l == portFailure{} }
 
-func (l portLack) String() string {
+func (l portFailure) String() string {
 	if l.any {
 		return "network: no free dynamic port"
 	}
@@ -47,15 +47,15 @@ func dynamicRange(n *cluster.Node) (first, last int) {
 	return first, last
 }
 
-// portAsk is the ports that a group wants on its node.
-type portAsk struct {
+// portAssigner is the ports that a group wants on its node.
+type portAssigner struct {
 	static, dynamic []cluster.Port
 	named           bool                       // some are on host networks that they name
 	reserved        map[string]cluster.PortSet // by the text of nodes' reservations, parsed once
 }
 
-func newPortAsk(g *cluster.TaskGroup) portAsk {
-	ask := portAsk{reserved: map[string]cluster.PortSet{}, named: len(g.HostNetworks()) > 0}
+func newPortAssigner(g *cluster.TaskGroup) portAssigner {
+	ask := portAssigner{reserved: map[string]cluster.PortSet{}, named: len(g.HostNetworks()) > 0}
 	for _, port := range g.AskedPorts() {
 		if port.Value > 0 {
 			ask.static = append(ask.static, port.Port)
@@ -66,34 +66,34 @@ func newPortAsk(g *cluster.TaskGroup) portAsk {
 	return ask
 }
 
-func (ask *portAsk) empty() bool { return len(ask.static) == 0 && len(ask.dynamic) == 0 }
+func (pa *portAssigner) empty() bool { return len(pa.static) == 0 && len(pa.dynamic) == 0 }
 
 // reservedIn is the set that a reservation names. One that cannot be read reserves nothing: the node's agent has refused it before.
-func (ask *portAsk) reservedIn(text string) cluster.PortSet {
+func (pa *portAssigner) reservedIn(text string) cluster.PortSet {
 	if text == "" {
 		return nil
 	}
-	set, known := ask.reserved[text]
+	set, known := pa.reserved[text]
 	if !known {
 		set, _ = cluster.ParsePorts(text)
-		ask.reserved[text] = set
+		pa.reserved[text] = set
 	}
 	return set
 }
 
-// place is an address of a node, and which ports are taken there.
-type place struct {
+// addressUsage is an address of a node, and which ports are taken there.
+type addressUsage struct {
 	address         string
 	named           bool
 	taken, reserved cluster.PortSet
 }
 
-// at is the place of a host network, "" for the default one.
-func (ask *portAsk) at(n *Node, network string) place {
-	p := place{address: n.Address(), taken: n.Ports, reserved: ask.reservedIn(n.ReservedResources.Networks.ReservedHostPorts)}
+// usage is the place of a host network, "" for the default one.
+func (pa *portAssigner) usage(n *Node, network string) addressUsage {
+	p := addressUsage{address: n.Address(), taken: n.Ports, reserved: pa.reservedIn(n.ReservedResources.Networks.ReservedHostPorts)}
 	if network != "" {
 		own, _ := n.HostNetwork(network) // a node without it was not chosen
-		p.reserved = p.reserved.Plus(ask.reservedIn(own.ReservedPorts))
+		p.reserved = p.reserved.Plus(pa.reservedIn(own.ReservedPorts))
 		if own.Address != p.address {
 			p.taken = nil
 		}
@@ -106,79 +106,79 @@ func (ask *portAsk) at(n *Node, network string) place {
 }
 
 // lacks is the first port that the node cannot give.
-func (ask *portAsk) lacks(n *Node) portLack {
-	if ask.empty() {
-		return portLack{}
+func (pa *portAssigner) lacks(n *Node) portFailure {
+	if pa.empty() {
+		return portFailure{}
 	}
-	if ask.named {
-		_, lack := ask.give(*n, [16]byte{}, 0)
+	if pa.named {
+		_, lack := pa.tryAssign(*n, [16]byte{}, 0)
 		return lack
 	}
-	here := ask.at(n, "")
-	for _, port := range ask.static {
+	here := pa.usage(n, "")
+	for _, port := range pa.static {
 		if !port.IgnoreCollision && here.taken.Has(port.Value) || here.reserved.Has(port.Value) {
-			return portLack{label: port.Label, port: port.Value}
+			return portFailure{label: port.Label, port: port.Value}
 		}
 	}
-	if len(ask.dynamic) == 0 {
-		return portLack{}
+	if len(pa.dynamic) == 0 {
+		return portFailure{}
 	}
 	first, last := dynamicRange(n.Node)
 	free := last - first + 1 - here.taken.Count(first, last)
-	for _, port := range ask.static {
+	for _, port := range pa.static {
 		if port.Value >= first && port.Value <= last {
 			free--
 		}
 	}
-	if free >= len(ask.dynamic) && here.reserved.Count(first, last) == 0 {
-		return portLack{}
+	if free >= len(pa.dynamic) && here.reserved.Count(first, last) == 0 {
+		return portFailure{}
 	}
-	_, lack := ask.give(*n, [16]byte{}, 0)
+	_, lack := pa.tryAssign(*n, [16]byte{}, 0)
 	return lack
 }
 
 // assign chooses the ports on a node that lacks none.
-func (ask *portAsk) assign(n Node, seed [16]byte, index int32) []cluster.AllocatedPort {
-	if ask.empty() {
+func (pa *portAssigner) assign(n Node, seed [16]byte, index int32) []cluster.AllocatedPort {
+	if pa.empty() {
 		return nil
 	}
-	ports, _ := ask.give(n, seed, index)
+	ports, _ := pa.tryAssign(n, seed, index)
 	return ports
 }
 
-// give chooses ports, up to the first that the node lacks. Dynamic ones are searched from a place that depends on the seed, so that a port that was just
+// tryAssign chooses ports, up to the first that the node lacks. Dynamic ones are searched from a place that depends on the seed, so that a port that was just
 // given up is not at once handed to another service.
-func (ask *portAsk) give(n Node, seed [16]byte, index int32) ([]cluster.AllocatedPort, portLack) {
-	ports := make([]cluster.AllocatedPort, 0, len(ask.static)+len(ask.dynamic))
-	here := ask.at(&n, "")
-	give := func(port cluster.Port, value int, at place) {
+func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster.AllocatedPort, portFailure) {
+	ports := make([]cluster.AllocatedPort, 0, len(pa.static)+len(pa.dynamic))
+	here := pa.usage(&n, "")
+	give := func(port cluster.Port, value int, at addressUsage) {
 		to := port.To
 		if to <= 0 {
 			to = value
 		}
 		ports = append(ports, cluster.AllocatedPort{Label: port.Label, HostIP: at.address, Value: int32(value), To: int32(to),
 			IgnoreCollision: port.IgnoreCollision && port.Value > 0, Named: at.named})
-		if ask.named {
+		if pa.named {
 			n = n.withPorts(ports[len(ports)-1:])
 			return
 		}
 		here.taken = here.taken.With(value)
 	}
-	where := func(port cluster.Port) place {
-		if ask.named {
-			return ask.at(&n, port.NetworkOn(n.Node))
+	where := func(port cluster.Port) addressUsage {
+		if pa.named {
+			return pa.usage(&n, port.NetworkOn(n.Node))
 		}
 		return here
 	}
-	for _, port := range ask.static {
+	for _, port := range pa.static {
 		at := where(port)
 		if !port.IgnoreCollision && at.taken.Has(port.Value) || at.reserved.Has(port.Value) {
-			return ports, portLack{label: port.Label, port: port.Value}
+			return ports, portFailure{label: port.Label, port: port.Value}
 		}
 		give(port, port.Value, at)
 	}
 	first, last := dynamicRange(n.Node)
-	for _, port := range ask.dynamic {
+	for _, port := range pa.dynamic {
 		hash := fnv.New32a()
 		hash.Write(binary.LittleEndian.AppendUint32(seed[:], uint32(index)))
 		hash.Write([]byte(port.Label))
@@ -186,11 +186,11 @@ func (ask *portAsk) give(n Node, seed [16]byte, index int32) ([]cluster.Allocate
 		at := where(port)
 		value := freePort(at.taken, at.reserved, start, first, last)
 		if value == 0 {
-			return ports, portLack{any: true}
+			return ports, portFailure{any: true}
 		}
 		give(port, value, at)
 	}
-	return ports, portLack{}
+	return ports, portFailure{}
 }
 
 // freePort is the first free port from start to last and then from first on, 0 if there is none.

@@ -12,22 +12,22 @@ type Preview struct {
 // Look is Schedule for somebody who asks what would be done.
 func Look(in Input) Preview {
 	p := newPlanner(in)
-	defer p.end()
+	defer p.close()
 	p.scored = true
 	p.run()
-	return Preview{Plan: p.plan, Desired: p.desired(), Scores: p.ratings}
+	return Preview{Plan: p.plan, Desired: p.desired(), Scores: p.placementScores}
 }
 
-// fate is what becomes of an instance that runs.
-type fate uint8
+// plannedChange is what becomes of an instance that runs.
+type plannedChange uint8
 
 const (
-	stays fate = iota
-	ends
-	updates
-	moves
-	isReplaced
-	isAwaited
+	changeNone plannedChange = iota
+	changeStop
+	changeInPlace
+	changeMigrate
+	changeReplace
+	changeDisconnect
 )
 
 // desired counts what the plan does, and what it leaves to later steps of a rollout or a drain.
@@ -38,7 +38,7 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 		add(&u)
 		counts[group] = u
 	}
-	fates := p.fates()
+	changes := p.plannedChanges()
 	known := make(map[cluster.ID]*cluster.Allocation, len(p.in.Allocs))
 	for _, a := range p.in.Allocs {
 		known[a.ID] = a
@@ -46,8 +46,8 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 			continue
 		}
 		count(a.TaskGroup, func(u *cluster.DesiredUpdates) {
-			*map[fate]*uint64{stays: &u.Ignore, ends: &u.Stop, updates: &u.InPlaceUpdate, moves: &u.Migrate,
-				isReplaced: &u.DestructiveUpdate, isAwaited: &u.Disconnect}[fates[a.ID]]++
+			*map[plannedChange]*uint64{changeNone: &u.Ignore, changeStop: &u.Stop, changeInPlace: &u.InPlaceUpdate, changeMigrate: &u.Migrate,
+				changeReplace: &u.DestructiveUpdate, changeDisconnect: &u.Disconnect}[changes[a.ID]]++
 		})
 	}
 	begins := func(group string, previous cluster.ID, role cluster.Role) {
@@ -55,7 +55,7 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 			count(group, func(u *cluster.DesiredUpdates) { u.Canary++ })
 			return
 		}
-		if f := fates[previous]; f == isReplaced || f == moves {
+		if f := changes[previous]; f == changeReplace || f == changeMigrate {
 			return // counted with the one that goes
 		}
 		count(group, func(u *cluster.DesiredUpdates) {
@@ -85,45 +85,45 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 	return counts
 }
 
-// fates are those of the instances that do not just stay.
-func (p *planner) fates() map[cluster.ID]fate {
-	fates := map[cluster.ID]fate{}
+// plannedChanges are those of the instances that do not just stay.
+func (p *planner) plannedChanges() map[cluster.ID]plannedChange {
+	changes := map[cluster.ID]plannedChange{}
 	for _, stop := range p.plan.Stops {
-		fates[stop.ID] = ends
+		changes[stop.ID] = changeStop
 	}
 	for _, update := range p.plan.Updates {
-		fates[update.ID] = updates
+		changes[update.ID] = changeInPlace
 	}
 	for _, id := range p.plan.Unknown {
-		fates[id] = isAwaited
+		changes[id] = changeDisconnect
 	}
 	for i := range p.groups {
 		for _, s := range p.groups[i].slots {
-			if s.beside != nil && s.alloc != nil && !p.current(s.alloc) {
-				fates[s.alloc.ID] = isReplaced
+			if s.surge != nil && s.alloc != nil && !p.current(s.alloc) {
+				changes[s.alloc.ID] = changeReplace
 			}
-			if s.over != nil {
-				fates[s.over.ID] = isReplaced
-				delete(fates, s.alloc.ID)
+			if s.displaced != nil {
+				changes[s.displaced.ID] = changeReplace
+				delete(changes, s.alloc.ID)
 			}
-			if s.under != nil {
-				fates[s.under.ID] = isReplaced
-				delete(fates, s.alloc.ID) // that it is told to go on is no update
+			if s.outgoing != nil {
+				changes[s.outgoing.ID] = changeReplace
+				delete(changes, s.alloc.ID) // that it is told to go on is no update
 			}
 		}
-		for _, a := range p.groups[i].asks {
+		for _, a := range p.groups[i].requests {
 			if a.failed != nil {
-				fates[a.previous.ID] = isReplaced
+				changes[a.previous.ID] = changeReplace
 			}
 		}
 		for _, a := range p.groups[i].leaving {
-			fates[a.previous.ID] = moves
+			changes[a.previous.ID] = changeMigrate
 		}
 		for _, a := range p.groups[i].steps {
 			if a.reason != "" {
-				fates[a.previous.ID] = isReplaced
+				changes[a.previous.ID] = changeReplace
 			}
 		}
 	}
-	return fates
+	return changes
 }

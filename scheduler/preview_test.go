@@ -32,8 +32,8 @@ func describeDesired(desired map[string]cluster.DesiredUpdates) string {
 	return b.String()
 }
 
-// checkLook checks that looking is planning, and that every instance there is or begins is counted once.
-func checkLook(t *rapid.T, in Input, plan *Plan) {
+// checkPreview checks that looking is planning, and that every instance there is or begins is counted once.
+func checkPreview(t *rapid.T, in Input, plan *Plan) {
 	look := Look(in)
 	if !reflect.DeepEqual(look.Plan, *plan) || len(look.Scores) != len(plan.Places) {
 		t.Fatalf("planned\n%+v\nlooked\n%+v", *plan, look)
@@ -63,8 +63,8 @@ func checkLook(t *rapid.T, in Input, plan *Plan) {
 	}
 }
 
-// TestDiffForcesWhatIsDestructive: an instance cannot follow a new version where it is exactly if the difference says so.
-func TestDiffForcesWhatIsDestructive(t *testing.T) {
+// TestDiffAgreesOnDestructiveUpdates: an instance cannot follow a new version where it is exactly if the difference says so.
+func TestDiffAgreesOnDestructiveUpdates(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := func() *cluster.Job {
 			pick := func(name string, values ...string) string { return rapid.SampledFrom(values).Draw(t, name) }

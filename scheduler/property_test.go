@@ -54,15 +54,15 @@ func drawJob(t *rapid.T, kind string) string {
 	return text
 }
 
-// lazy is a text that is made only if somebody reads it: rapid prints the log of a course that failed, and of no other.
-type lazy func() string
+// lazyText is a text that is made only if somebody reads it: rapid prints the log of a course that failed, and of no other.
+type lazyText func() string
 
-func (l lazy) String() string { return l() }
+func (l lazyText) String() string { return l() }
 
 // Whatever happens, each plan is right by itself, planning twice plans nothing, and in the end what is wanted runs.
-func TestEveryCourseConverges(t *testing.T) {
+func TestSchedulingConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		for i := range rapid.IntRange(1, 5).Draw(t, "nodes") {
 			w.addNode([]string{fmt.Sprintf("n%d", i), "cpu=" + rapid.SampledFrom([]string{"1000", "2000"}).Draw(t, "cpu"),
 				"meta.rack=" + rapid.SampledFrom([]string{"r0", "r1", "r2"}).Draw(t, "rack"), "dynamic=20000-20003",
@@ -80,13 +80,13 @@ func TestEveryCourseConverges(t *testing.T) {
 }
 
 // disturb lets one thing happen.
-func disturb(t *rapid.T, w *world, kind string) {
+func disturb(t *rapid.T, w *clusterSim, kind string) {
 	anyNode := func() string { return rapid.SampledFrom(w.nodes).Draw(t, "node").Name }
 	switch rapid.SampledFrom([]string{"agents", "agents", "watch", "advance", "job", "down", "disconnected", "ready", "ineligible", "drain", "report", "user-stop", "steer", "servers", "back", "scale", "scale", "fail"}).Draw(t, "event") {
 	case "back":
 		if d := w.deployment(); d != nil && d.Active() {
 			steer(w, cluster.DeploymentFailed)
-			if w.goBack() {
+			if w.autoRevert() {
 				checkedPlan(t, w, w.newEval())
 				if d := w.deployment(); d.AwaitsPromotion() {
 					t.Fatalf("the way back waits for somebody: %s", describeDeployment(w, d))
@@ -107,7 +107,7 @@ func disturb(t *rapid.T, w *world, kind string) {
 		}
 	case "fail":
 		if d := w.deployment(); d != nil && d.Active() {
-			w.storeDeployment(ended(d, cluster.DeploymentFailed, deploymentFailedByUs))
+			w.storeDeployment(withStatus(d, cluster.DeploymentFailed, deploymentFailedByUser))
 		}
 	case "servers":
 		w.older = !w.older
@@ -116,7 +116,7 @@ func disturb(t *rapid.T, w *world, kind string) {
 			steer(w, rapid.SampledFrom([]string{cluster.DeploymentPaused, cluster.DeploymentRunning, "promoted"}).Draw(t, "to"))
 		}
 	case "agents":
-		w.agents()
+		w.runAgents()
 	case "watch":
 		if progress := Watch(w.input(nil)); progress.Eval != nil || progress.Deployment != nil {
 			if progress.Deployment != nil {
@@ -153,7 +153,7 @@ func disturb(t *rapid.T, w *world, kind string) {
 			w.edit(a.ID, func(a *cluster.Allocation) { a.DesiredStatus, a.AllocModifyIndex = cluster.DesiredStop, w.index })
 			return
 		}
-		if w.standsBy(a) {
+		if w.isPrestaged(a) {
 			if rapid.Bool().Draw(t, "ready") {
 				w.ready(a)
 			} else {
@@ -167,7 +167,7 @@ func disturb(t *rapid.T, w *world, kind string) {
 }
 
 // steer is what a person does to an active deployment.
-func steer(w *world, to string) {
+func steer(w *clusterSim, to string) {
 	next := cloneDeployment(w.deployment())
 	if to != "promoted" {
 		next.Status = to
@@ -182,7 +182,7 @@ func steer(w *world, to string) {
 }
 
 // checkedPlan plans an evaluation, carries the plan out and checks everything that must hold of any plan.
-func checkedPlan(t *rapid.T, w *world, eval *cluster.Evaluation) {
+func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	in := w.input(eval)
 	plan := Schedule(in)
 	if again := Schedule(in); !reflect.DeepEqual(plan, again) {
@@ -195,7 +195,7 @@ func checkedPlan(t *rapid.T, w *world, eval *cluster.Evaluation) {
 		slices.ContainsFunc(plan.Updates, func(u Update) bool { return u.Settled })) {
 		t.Fatalf("a server of an older version would refuse\n%+v", plan)
 	}
-	checkLook(t, in, &plan)
+	checkPreview(t, in, &plan)
 	checkSteps(t, w, &plan)
 	for i := range plan.Places {
 		if n := in.Nodes[slices.IndexFunc(in.Nodes, func(n Node) bool { return n.ID == plan.Places[i].NodeID })]; !n.Ready() {
@@ -203,21 +203,21 @@ func checkedPlan(t *rapid.T, w *world, eval *cluster.Evaluation) {
 		}
 	}
 	w.apply(&plan)
-	t.Logf("> plan\n%s", lazy(func() string { return w.describe(&plan) + "> show\n" + w.show() }))
+	t.Logf("> plan\n%s", lazyText(func() string { return w.describe(&plan) + "> show\n" + w.show() }))
 	checkAllocs(t, w, &plan)
 	again := Schedule(w.input(w.newEval()))
-	if d := w.deployment(); d != nil && d.AwaitsPromotion() && !quiet(w, again) { // canaries may find their places only now that the old instances have theirs
+	if d := w.deployment(); d != nil && d.AwaitsPromotion() && !isNoop(w, again) { // canaries may find their places only now that the old instances have theirs
 		w.apply(&again)
 		again = Schedule(w.input(w.newEval()))
 	}
-	if !quiet(w, again) {
+	if !isNoop(w, again) {
 		t.Fatalf("the plan\n%swas followed by\n%sof\n%s", w.describe(&plan), w.describe(&again), w.show())
 	}
 }
 
-// quiet reports whether the plan changes nothing but the reasons why something still waits: what was
+// isNoop reports whether the plan changes nothing but the reasons why something still waits: what was
 // stopped goes on taking room until it has ended. A step of a rollout that found no room may have to wait for its turn then, and for no room.
-func quiet(w *world, plan Plan) bool {
+func isNoop(w *clusterSim, plan Plan) bool {
 	rolling := w.deployment() != nil && w.deployment().Active()
 	for _, e := range plan.Evals {
 		if e.Status == cluster.EvalCanceled && rolling {
@@ -232,7 +232,7 @@ func quiet(w *world, plan Plan) bool {
 }
 
 // checkSteps says whether the plan takes down more running instances for the new version than the job allows.
-func checkSteps(t *rapid.T, w *world, plan *Plan) {
+func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 	down, stopped := map[string]int{}, map[cluster.ID]bool{}
 	for _, s := range plan.Stops {
 		stopped[s.ID] = true
@@ -245,7 +245,7 @@ func checkSteps(t *rapid.T, w *world, plan *Plan) {
 	}
 	for i := range w.job.TaskGroups {
 		g := &w.job.TaskGroups[i]
-		s := strategy(w.job, g)
+		s := updateStrategy(w.job, g)
 		if s == nil || down[g.Name] == 0 {
 			continue
 		}
@@ -262,7 +262,7 @@ func checkSteps(t *rapid.T, w *world, plan *Plan) {
 }
 
 // checkAllocs says whether the allocations that are to run fit on their nodes, once each, where and as often as wanted.
-func checkAllocs(t *rapid.T, w *world, plan *Plan) {
+func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	seen := map[string]bool{}
 	once := func(format string, args ...any) {
 		key := fmt.Sprintf(format, args...)
@@ -274,13 +274,13 @@ func checkAllocs(t *rapid.T, w *world, plan *Plan) {
 	used := map[cluster.ID]cluster.Capacity{}
 	present := map[string]int{}
 	for _, a := range w.allocs {
-		if !a.ServerTerminal() && a.ClientStatus != cluster.ClientLost || w.standsAlone(a) {
+		if !a.ServerTerminal() && a.ClientStatus != cluster.ClientLost || w.keepsSlotWhileLost(a) {
 			present[a.TaskGroup]++
 		}
-		if a.Terminal() || a.ClientStatus == cluster.ClientUnknown && yields(a.Group()) {
+		if a.Terminal() || a.ClientStatus == cluster.ClientUnknown && replaceableWhenUnknown(a.Group()) {
 			continue
 		}
-		if w.standsBy(a) { // it may share its room with one that it waits for
+		if w.isPrestaged(a) { // it may share its room with one that it waits for
 			need := a.Group().Resources()
 			if old := w.previous(a); old.NodeID == a.NodeID && !old.Terminal() {
 				more := need.Minus(old.Group().Resources())
@@ -300,7 +300,7 @@ func checkAllocs(t *rapid.T, w *world, plan *Plan) {
 		for _, port := range a.Ports {
 			once("port %d on %s", port.Value, a.NodeName)
 		}
-		if f := newFilter(a.Job, a.Group()); f.distinctJob && a.Job == w.job && placedNow(w, a) {
+		if f := newNodeFilter(a.Job, a.Group()); f.distinctJob && a.Job == w.job && placedNow(w, a) {
 			for _, b := range w.allocs {
 				if b != a && !b.Terminal() && b.NodeID == a.NodeID && b.Job == a.Job {
 					t.Fatalf("%s is with %s on %s after\n%s%s", a.Name(), b.Name(), a.NodeName, w.describe(plan), w.show())
@@ -327,16 +327,16 @@ func checkAllocs(t *rapid.T, w *world, plan *Plan) {
 	}
 }
 
-// standsAlone reports whether the lost allocation keeps its place.
-func (w *world) standsAlone(a *cluster.Allocation) bool {
+// keepsSlotWhileLost reports whether the lost allocation keeps its place.
+func (w *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
 	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 	return a.ClientStatus == cluster.ClientLost && a.Group().Unique() && a.Job == w.job && a.Details().NextAllocation.IsZero() && !node.Alive()
 }
 
-func placedNow(w *world, a *cluster.Allocation) bool { return a.CreateIndex == w.index }
+func placedNow(w *clusterSim, a *cluster.Allocation) bool { return a.CreateIndex == w.index }
 
 // converge lets time pass without trouble until nothing happens any more, and says whether all is as wanted.
-func converge(t *rapid.T, w *world, kind string) {
+func converge(t *rapid.T, w *clusterSim, kind string) {
 	for _, n := range w.nodes {
 		w.changeNode(n.Name, func(n *cluster.Node) {
 			setNode(n, "ready", w.now)
@@ -347,7 +347,7 @@ func converge(t *rapid.T, w *world, kind string) {
 	w.older = false
 	w.slow = rapid.IntRange(0, 3).Draw(t, "slow") == 0
 	for round := range 60 {
-		w.agents()
+		w.runAgents()
 		if round == 0 {
 			checkedPlan(t, w, w.newEval()) // for the nodes, and what was unknown there
 		}
@@ -371,7 +371,7 @@ func converge(t *rapid.T, w *world, kind string) {
 		w.now = w.now.Add(2 * time.Minute)
 	}
 	plan := Schedule(w.input(w.newEval()))
-	if !quiet(w, plan) {
+	if !isNoop(w, plan) {
 		before := w.show()
 		w.apply(&plan)
 		t.Fatalf("nobody asks for\n%sof\n%s", w.describe(&plan), before)
@@ -395,7 +395,7 @@ func converge(t *rapid.T, w *world, kind string) {
 		}
 		wanted := g.Count
 		if kind == "system" {
-			f := newFilter(w.job, &g)
+			f := newNodeFilter(w.job, &g)
 			wanted = 0
 			for _, n := range w.nodes {
 				if f.covers(n) && f.rejects(n) == "" {
@@ -412,7 +412,7 @@ func converge(t *rapid.T, w *world, kind string) {
 // However many are placed at once, each goes where it would go if it were placed alone.
 func TestHeapAndScanAgree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		for i := range rapid.IntRange(1, 12).Draw(t, "nodes") {
 			w.addNode([]string{fmt.Sprintf("n%d", i), fmt.Sprintf("cpu=%d", rapid.IntRange(1, 40).Draw(t, "cpu")*100),
 				fmt.Sprintf("memory=%d", rapid.IntRange(1, 40).Draw(t, "memory")*100),
@@ -425,7 +425,7 @@ func TestHeapAndScanAgree(t *testing.T) {
 			" constraint=distinct_property|meta.rack|3", " constraint=distinct_property|meta.rack|5 affinity=meta.rack|!=|r0|10 spread=node.unique.id"}).Draw(t, "extra"))
 		p, q := newPlanner(w.input(w.newEval())), newPlanner(w.input(w.newEval()))
 		g := &w.job.TaskGroups[0]
-		scan, heap := newRanker(p, w.job, g, 1, 0), newRanker(q, w.job, g, heapFrom, 0)
+		scan, heap := newRanker(p, w.job, g, 1, 0), newRanker(q, w.job, g, minHeapPlacements, 0)
 		for i := range 40 {
 			want, got := scan.best(nil), heap.best(nil)
 			if want != got {
@@ -446,7 +446,7 @@ func TestHeapAndScanAgree(t *testing.T) {
 // No value of a property has more instances than it may, and one that has room for more is not left out.
 func TestDistinctPropertyHolds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		racks := map[string]int{}
 		for i := range rapid.IntRange(1, 8).Draw(t, "nodes") {
 			words := []string{fmt.Sprintf("n%d", i), "cpu=99999", "memory=99999"}
@@ -458,7 +458,7 @@ func TestDistinctPropertyHolds(t *testing.T) {
 		}
 		limit, count := rapid.IntRange(1, 4).Draw(t, "limit"), rapid.IntRange(1, 15).Draw(t, "count")
 		w.setJob(fmt.Sprintf("batch / web count=%d cpu=1 memory=10 constraint=distinct_property|meta.rack|%d", count, limit))
-		w.settle()
+		w.schedule()
 		for _, a := range w.allocs {
 			node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 			racks[node.Meta["rack"]]++
@@ -468,17 +468,17 @@ func TestDistinctPropertyHolds(t *testing.T) {
 				t.Fatalf("%d instances have the rack %q, where %d may", n, rack, limit)
 			}
 		}
-		if total, most := len(w.allocs), min(count, limit*len(racks)); total != most {
-			t.Fatalf("%d are placed of %d that could be: %v", total, most, racks)
+		if total, limit := len(w.allocs), min(count, limit*len(racks)); total != limit {
+			t.Fatalf("%d are placed of %d that could be: %v", total, limit, racks)
 		}
 	})
 }
 
 // Values that a target names have their share of the instances, rounded up or down, and the others have the rest among
 // them, evenly. Nodes without the attribute have nothing.
-func TestTargetsAreMet(t *testing.T) {
+func TestSpreadTargetsAreMet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode([]string{"bare", "cpu=20000", "memory=99999"})
 		racks, rack := map[string]int{}, map[cluster.ID]string{}
 		for i := range rapid.IntRange(4, 12).Draw(t, "nodes") {
@@ -496,21 +496,21 @@ func TestTargetsAreMet(t *testing.T) {
 			spread += fmt.Sprintf(":%s:%d", name, named[name])
 		}
 		w.setJob(fmt.Sprintf("batch / web count=%d cpu=100 memory=100 %s", count, spread))
-		w.settle()
+		w.schedule()
 		for _, a := range w.allocs {
 			racks[rack[a.NodeID]]++
 		}
-		least, most := 1<<30, 0
+		least, limit := 1<<30, 0
 		for name, n := range racks {
 			percent, share := named[name]
 			if share && (n < percent*count/100 || n > (percent*count+99)/100) || name == "" {
 				t.Fatalf("%d instances with %s make %v: %q is wrong", count, spread, racks, name)
 			}
 			if !share {
-				least, most = min(least, n), max(most, n)
+				least, limit = min(least, n), max(limit, n)
 			}
 		}
-		if most-least > 1 {
+		if limit-least > 1 {
 			t.Fatalf("%d instances with %s make %v", count, spread, racks)
 		}
 	})
@@ -519,7 +519,7 @@ func TestTargetsAreMet(t *testing.T) {
 // Instances differ by at most one over the values, whatever the nodes have and however many share a value.
 func TestSpreadIsEven(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := newWorld()
+		w := newClusterSim()
 		racks := map[string]int{}
 		for i := range rapid.IntRange(1, 12).Draw(t, "nodes") {
 			rack := rapid.SampledFrom([]string{"r0", "r1", "r2"}).Draw(t, "rack")
@@ -527,7 +527,7 @@ func TestSpreadIsEven(t *testing.T) {
 			w.addNode([]string{fmt.Sprintf("n%d", i), "meta.rack=" + rack, fmt.Sprintf("cpu=%d", rapid.IntRange(3000, 9000).Draw(t, "cpu"))})
 		}
 		w.setJob(fmt.Sprintf("batch / web count=%d cpu=100 memory=100 spread=meta.rack", rapid.IntRange(1, 30).Draw(t, "count")))
-		plan := w.settle()
+		plan := w.schedule()
 		if len(plan.Eval.FailedTGAllocs) > 0 {
 			t.Skip("no room")
 		}
@@ -535,11 +535,11 @@ func TestSpreadIsEven(t *testing.T) {
 			node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 			racks[node.Meta["rack"]]++
 		}
-		least, most := 1<<30, 0
+		least, limit := 1<<30, 0
 		for _, n := range racks {
-			least, most = min(least, n), max(most, n)
+			least, limit = min(least, n), max(limit, n)
 		}
-		if most-least > 1 {
+		if limit-least > 1 {
 			t.Fatalf("spread is %v", racks)
 		}
 	})

@@ -9,16 +9,16 @@ import (
 )
 
 // The table of powers is as good as the formula: 20 - 10^free cpu - 10^free memory, from 0 to 18, as a share of 18.
-func TestPacking(t *testing.T) {
+func TestBinPackScore(t *testing.T) {
 	for used := range 101 {
 		total := cluster.Capacity{CPU: 100, MemoryMB: 1000}
 		rest := cluster.Capacity{CPU: 100 - used, MemoryMB: 1000 - used*used/10}
 		exact := (20 - math.Pow(10, float64(rest.CPU)/100) - math.Pow(10, float64(rest.MemoryMB)/1000)) / 18
-		if got := packing(rest, total); math.Abs(got-exact) > 1e-6 {
+		if got := binPackScore(rest, total); math.Abs(got-exact) > 1e-6 {
 			t.Errorf("packing(%v) = %v, want %v", rest, got, exact)
 		}
 	}
-	if got := packing(cluster.Capacity{}, cluster.Capacity{}); got != 1 {
+	if got := binPackScore(cluster.Capacity{}, cluster.Capacity{}); got != 1 {
 		t.Errorf("a node without cpu and memory is packed to %v", got)
 	}
 }
@@ -42,7 +42,7 @@ func TestBestNode(t *testing.T) {
 		{"where it failed, if nothing else has room", "batch / web count=2 cpu=500", []int{3900, 2000, 3900}, -1, []int{1}, 1},
 		{"nowhere", "batch / web cpu=500", []int{3900, 3900, 3900}, -1, nil, -1},
 	} {
-		w := newWorld()
+		w := newClusterSim()
 		for i := range row.used {
 			w.addNode([]string{fmt.Sprintf("n%d", i)})
 		}

@@ -19,20 +19,20 @@ import (
 // What has its data on its node stays, and so does a group whose rollout goes on, or in which a moved instance did not become healthy.
 
 const (
-	// rebalancePause is between two looks whether those that were moved are healthy.
-	rebalancePause = 2 * time.Second
-	// rebalancePatience is how long is waited for the health of one, where nobody says that it is ill.
-	rebalancePatience = 15 * time.Minute
-	// relief is how much less, of 1, a node has to be in use with an instance than the one from which that comes: for less nothing is moved.
-	relief = 0.1
-	// mostHomes is how many nodes are looked at to move something from, the fullest.
-	mostHomes = 64
+	// rebalanceInterval is between two looks whether those that were moved are healthy.
+	rebalanceInterval = 2 * time.Second
+	// rebalanceHealthTimeout is how long is waited for the health of one, where nobody says that it is ill.
+	rebalanceHealthTimeout = 15 * time.Minute
+	// minLoadGain is how much less, of 1, a node has to be in use with an instance than the one from which that comes: for less nothing is moved.
+	minLoadGain = 0.1
+	// maxSourceNodes is how many nodes are looked at to move something from, the fullest.
+	maxSourceNodes = 64
 	// MostMoves is how many moves of a job are listed in advance.
 	MostMoves = 100
 )
 
-// movedAs stands before the reason where it is why an instance was stopped.
-const movedAs = "rebalanced: "
+// rebalancedPrefix stands before the reason where it is why an instance was stopped.
+const rebalancedPrefix = "rebalanced: "
 
 // Move is an instance that goes to another node.
 type Move = cluster.Move
@@ -46,84 +46,84 @@ func Moves(in Input) (moves []Move, stays map[string]string) {
 	}
 	in.Eval = &cluster.Evaluation{Namespace: in.Job.Namespace, JobID: in.Job.ID, TriggeredBy: cluster.TriggerRebalance, NodeModifyIndex: in.SnapshotIndex}
 	p := newPlanner(in)
-	defer p.end()
-	p.foresees = true
+	defer p.close()
+	p.listMovesOnly = true
 	p.run()
 	for i := range p.groups {
 		w := &p.groups[i]
-		if why := p.keepsNodes(w); why != "" {
+		if why := p.rebalanceSkipReason(w); why != "" {
 			stays[w.group.Name] = why
 			continue
 		}
-		for _, next := range p.evener(w, MostMoves-len(moves)) {
+		for _, next := range p.rebalanceMoves(w, MostMoves-len(moves)) {
 			a := next.previous
 			home := p.node(a.NodeID)
 			p.nodes[home], p.nodes[next.node] = p.nodes[home].Minus(a), p.nodes[next.node].With(&Placement{Needs: a.Group().Resources()})
 			moves = append(moves, Move{AllocID: a.ID, Name: a.Name(), TaskGroup: a.TaskGroup, JobID: a.JobID(), Namespace: a.Namespace(), FromID: a.NodeID, From: a.NodeName,
-				ToID: p.nodes[next.node].ID, To: p.nodes[next.node].Name, Why: strings.TrimPrefix(next.reason, movedAs)})
+				ToID: p.nodes[next.node].ID, To: p.nodes[next.node].Name, Why: strings.TrimPrefix(next.reason, rebalancedPrefix)})
 		}
 	}
 	return moves, stays
 }
 
-// rebalances reports whether the evaluation is to spread instances.
-func (p *planner) rebalances() bool {
+// isRebalance reports whether the evaluation is to spread instances.
+func (p *planner) isRebalance() bool {
 	return p.in.Eval.TriggeredBy == cluster.TriggerRebalance && p.in.Job.Type == cluster.JobTypeService
 }
 
-// keepsNodes says why the group's instances are not moved now, "" if they may be.
-func (p *planner) keepsNodes(w *work) string {
+// rebalanceSkipReason says why the group's instances are not moved now, "" if they may be.
+func (p *planner) rebalanceSkipReason(w *groupState) string {
 	if why := w.group.Bound(); why != "" {
 		return why
 	}
-	if migration(w.group).MaxParallel == 0 {
+	if migrateStrategy(w.group).MaxParallel == 0 {
 		return "its migrate block has max_parallel = 0"
 	}
 	if d := p.rollout.deployment; d != nil && d.Active() {
 		return "a deployment is in progress"
 	}
 	for i := range w.slots {
-		if w.slots[i].tried != nil || w.slots[i].beside != nil && w.slots[i].beside.Health == cluster.HealthUnhealthy {
+		if w.slots[i].failedReplacement != nil || w.slots[i].surge != nil && w.slots[i].surge.Health == cluster.HealthUnhealthy {
 			return "an allocation was unhealthy after being moved"
 		}
 	}
 	return ""
 }
 
-// spreadOut begins the moves of the group that may begin now.
-func (p *planner) spreadOut(w *work) {
-	if !p.rebalances() || p.foresees {
+// startRebalanceMoves begins the moves of the group that may begin now.
+func (p *planner) startRebalanceMoves(w *groupState) {
+	if !p.isRebalance() || p.listMovesOnly {
 		return
 	}
 	for i := range w.slots {
-		if s := &w.slots[i]; s.beside != nil && s.beside.Health == cluster.HealthUnhealthy && p.live(s.beside) && p.live(s.alloc) && p.current(s.alloc) {
-			p.stop(s.beside, "unhealthy after being moved")
+		if s := &w.slots[i]; s.surge != nil && s.surge.Health == cluster.HealthUnhealthy && p.live(s.surge) && p.live(s.alloc) && p.current(s.alloc) {
+			p.stop(s.surge, "unhealthy after being moved")
 		}
 	}
-	if p.keepsNodes(w) != "" || len(w.unplaced) > 0 {
+	if p.rebalanceSkipReason(w) != "" || len(w.unplaced) > 0 {
 		return
 	}
-	p.place(w, p.evener(w, p.moveRoom(w)))
+	p.place(w, p.rebalanceMoves(w, p.migrationBudget(w)))
 	w.unplaced = nil // what cannot go stays where it is, and waits for nothing
 }
 
-// goOn leaves an evaluation that goes on with the moves, if there is something to go on with.
-func (p *planner) goOn() {
-	if !p.rebalances() || p.foresees {
+// continueRebalance leaves an evaluation that goes on with the moves, if there is something to go on with.
+func (p *planner) continueRebalance() {
+	if !p.isRebalance() || p.listMovesOnly {
 		return
 	}
-	under := len(p.plan.Places) > 0
+	inProgress := len(p.plan.Places) > 0
 	for i := range p.groups {
 		w := &p.groups[i]
-		if p.keepsNodes(w) != "" {
+		if p.rebalanceSkipReason(w) != "" {
 			continue
 		}
 		for j := range w.slots {
 			a := w.slots[j].alloc
-			under = under || w.slots[j].beside != nil || a != nil && p.live(a) && p.moved(a) && a.Health == cluster.HealthUnknown && p.in.Now.UnixNano()-a.CreateTime < int64(rebalancePatience)
+			inProgress = inProgress || w.slots[j].surge != nil || a != nil && p.live(a) && p.moved(a) && a.Health == cluster.HealthUnknown && p.in.Now.UnixNano()-a.CreateTime < int64(rebalanceHealthTimeout)
 		}
 	}
-	if !under {
+	if !inProgress {
 		return
 	}
 	if slices.ContainsFunc(p.in.Evals, func(e *cluster.Evaluation) bool {
@@ -133,26 +133,26 @@ func (p *planner) goOn() {
 	}
 	next := p.newEval(cluster.TriggerRebalance, cluster.EvalPending)
 	next.NodeModifyIndex = p.in.Eval.NodeModifyIndex
-	next.WaitUntil, next.StatusDescription = p.in.Now.Add(rebalancePause).UnixNano(), "rebalancing continues once the moved allocations are healthy"
+	next.WaitUntil, next.StatusDescription = p.in.Now.Add(rebalanceInterval).UnixNano(), "rebalancing continues once the moved allocations are healthy"
 	p.plan.Evals = append(p.plan.Evals, next)
 }
 
 // moved reports whether the instance has come since somebody asked to spread them.
 func (p *planner) moved(a *cluster.Allocation) bool { return a.CreateIndex > p.in.Eval.NodeModifyIndex }
 
-// evener are at most so many moves, each the one that gains most after those before it. Nothing of the planner is changed.
-func (p *planner) evener(w *work, most int) []ask {
+// rebalanceMoves are at most so many moves, each the one that gains most after those before it. Nothing of the planner is changed.
+func (p *planner) rebalanceMoves(w *groupState, limit int) []placementRequest {
 	before := slices.Clone(p.nodes)
 	defer copy(p.nodes, before)
 	for i := range p.groups {
 		if other := &p.groups[i]; other != w {
-			for _, a := range p.goers(other) {
+			for _, a := range p.departing(other) {
 				p.nodes[p.node(a.NodeID)] = p.nodes[p.node(a.NodeID)].Minus(a)
 			}
 		}
 	}
 	r := newRanker(p, p.in.Job, w.group, 1, 0)
-	for _, a := range p.goers(w) {
+	for _, a := range p.departing(w) {
 		home := p.node(a.NodeID)
 		p.nodes[home] = p.nodes[home].Minus(a)
 		r.changed(home, -1)
@@ -160,16 +160,16 @@ func (p *planner) evener(w *work, most int) []ask {
 	at := map[int][]*slot{} // by node, what may be moved from there
 	for i := range w.slots {
 		s := &w.slots[i]
-		if a := s.alloc; a != nil && s.beside == nil && s.under == nil && p.live(a) && !p.unknown(a) && p.current(a) && healthy(a) && !p.moved(a) && p.drains(a) == nil {
+		if a := s.alloc; a != nil && s.surge == nil && s.outgoing == nil && p.live(a) && !p.unknown(a) && p.current(a) && healthy(a) && !p.moved(a) && p.drainingNode(a) == nil {
 			node := p.node(a.NodeID)
 			at[node] = append(at[node], s)
 		}
 	}
-	var asks []ask
-	for len(asks) < most {
-		best := gain{}
-		for _, home := range p.homes(r, at) {
-			if g := p.bestMove(r, home, at[home][len(at[home])-1].alloc); g.more(best) {
+	var requests []placementRequest
+	for len(requests) < limit {
+		best := moveGain{}
+		for _, home := range p.sourceNodes(r, at) {
+			if g := p.bestMove(r, home, at[home][len(at[home])-1].alloc); g.betterThan(best) {
 				best = g
 			}
 		}
@@ -183,27 +183,27 @@ func (p *planner) evener(w *work, most int) []ask {
 		r.changed(best.from, -1)
 		p.nodes[best.to] = p.nodes[best.to].With(&Placement{Needs: r.need})
 		r.changed(best.to, 1)
-		asks = append(asks, ask{index: s.index, node: best.to, job: p.in.Job, previous: s.alloc, reason: movedAs + best.why, reschedules: s.alloc.Details().Reschedules})
+		requests = append(requests, placementRequest{index: s.index, node: best.to, job: p.in.Job, previous: s.alloc, reason: rebalancedPrefix + best.why, reschedules: s.alloc.Details().Reschedules})
 	}
-	return asks
+	return requests
 }
 
-// goers are the instances of the group that give up their place to one beside them, which has begun or is about to.
-func (p *planner) goers(w *work) (all []*cluster.Allocation) {
+// departing are the instances of the group that give up their place to one beside them, which has begun or is about to.
+func (p *planner) departing(w *groupState) (all []*cluster.Allocation) {
 	for i := range w.slots {
 		a := w.slots[i].alloc
 		if a == nil || !p.live(a) || p.node(a.NodeID) < 0 {
 			continue
 		}
-		if w.slots[i].beside != nil || slices.ContainsFunc(p.plan.Places, func(next Placement) bool { return next.Role.Beside() && next.Previous == a.ID }) {
+		if w.slots[i].surge != nil || slices.ContainsFunc(p.plan.Places, func(next Placement) bool { return next.Role.Beside() && next.Previous == a.ID }) {
 			all = append(all, a)
 		}
 	}
 	return all
 }
 
-// homes are the nodes from which something may be moved, those first that have most of it.
-func (p *planner) homes(r *ranker, at map[int][]*slot) []int {
+// sourceNodes are the nodes from which something may be moved, those first that have most of it.
+func (p *planner) sourceNodes(r *ranker, at map[int][]*slot) []int {
 	var homes []int
 	for node, slots := range at {
 		if len(slots) > 0 {
@@ -214,25 +214,25 @@ func (p *planner) homes(r *ranker, at map[int][]*slot) []int {
 		switch {
 		case r.peers[a] != r.peers[b]:
 			return int(r.peers[b] - r.peers[a])
-		case p.inUse(a) > p.inUse(b):
+		case p.nodeLoad(a) > p.nodeLoad(b):
 			return -1
-		case p.inUse(a) < p.inUse(b):
+		case p.nodeLoad(a) < p.nodeLoad(b):
 			return 1
 		}
 		return a - b
 	})
-	return homes[:min(len(homes), mostHomes)]
+	return homes[:min(len(homes), maxSourceNodes)]
 }
 
-// inUse is the share of the node that is taken, of what it has least of.
-func (p *planner) inUse(node int) float64 {
+// nodeLoad is the share of the node that is taken, of what it has least of.
+func (p *planner) nodeLoad(node int) float64 {
 	n := &p.nodes[node]
 	total, free := n.Schedulable(), n.free()
-	return 1 - min(share(free.CPU, total.CPU), share(free.MemoryMB, total.MemoryMB))
+	return 1 - min(fraction(free.CPU, total.CPU), fraction(free.MemoryMB, total.MemoryMB))
 }
 
-// gain is what a move brings. The zero value is none.
-type gain struct {
+// moveGain is what a move brings. The zero value is none.
+type moveGain struct {
 	from, to int
 	spread   float64 // more for the group's spread
 	peers    int32   // fewer instances of the group on one node
@@ -240,8 +240,8 @@ type gain struct {
 	why      string
 }
 
-// more reports whether the move is better than another.
-func (g gain) more(than gain) bool {
+// betterThan reports whether the move is better than another.
+func (g moveGain) betterThan(than moveGain) bool {
 	switch {
 	case g.why == "" || than.why == "":
 		return g.why != ""
@@ -254,23 +254,23 @@ func (g gain) more(than gain) bool {
 }
 
 // bestMove is where the instance would do most for an even spread, nowhere if it is well where it is.
-func (p *planner) bestMove(r *ranker, home int, a *cluster.Allocation) gain {
-	before, used := p.nodes[home], p.inUse(home)
+func (p *planner) bestMove(r *ranker, home int, a *cluster.Allocation) moveGain {
+	before, used := p.nodes[home], p.nodeLoad(home)
 	p.nodes[home] = before.Minus(a)
 	r.changed(home, -1)
 	defer func() {
 		p.nodes[home] = before
 		r.changed(home, 1)
 	}()
-	best := gain{}
-	for node, parts := range r.parts {
+	best := moveGain{}
+	for node, parts := range r.scorers {
 		if parts == 0 || node == home || r.affinity != nil && r.affinity[node] < r.affinity[home] {
 			continue
 		}
-		g := gain{from: home, to: node, spread: r.boost(node) - r.boost(home), peers: r.peers[home] - r.peers[node]}
+		g := moveGain{from: home, to: node, spread: r.boost(node) - r.boost(home), peers: r.peers[home] - r.peers[node]}
 		was := p.nodes[node]
 		p.nodes[node] = was.With(&Placement{Needs: r.need})
-		g.load = used - p.inUse(node)
+		g.load = used - p.nodeLoad(node)
 		p.nodes[node] = was
 		if -1e-6 < g.spread && g.spread < 1e-6 {
 			g.spread = 0
@@ -283,12 +283,12 @@ func (p *planner) bestMove(r *ranker, home int, a *cluster.Allocation) gain {
 			continue
 		case g.peers > 0:
 			g.why = fmt.Sprintf("node %s has fewer allocations of the group", name)
-		case g.load >= relief:
+		case g.load >= minLoadGain:
 			g.why = fmt.Sprintf("node %s has more free capacity", name)
 		default:
 			continue
 		}
-		if g.more(best) {
+		if g.betterThan(best) {
 			best = g
 		}
 	}

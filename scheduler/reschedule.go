@@ -10,18 +10,18 @@ import (
 // keptReschedules is how many events a line of allocations remembers beyond those that its policy counts.
 const keptReschedules = 5
 
-// verdict says what becomes of an allocation that failed.
-type verdict uint8
+// rescheduleDecision says what becomes of an allocation that failed.
+type rescheduleDecision uint8
 
 const (
-	never verdict = iota // it stays as it is and keeps its place
-	later                // it is replaced when its time comes
-	now                  // it is replaced at once
+	rescheduleNever rescheduleDecision = iota // it stays as it is and keeps its place
+	rescheduleLater                           // it is replaced when its time comes
+	rescheduleNow                             // it is replaced at once
 )
 
-// policyOf is the group's reschedule policy. System jobs cannot have one: their failed instances come back
+// reschedulePolicy is the group's reschedule policy. System jobs cannot have one: their failed instances come back
 // as those of services do by default, so that a broken one is tried again, but not in a tight loop. Those of sysbatch jobs have failed for good.
-func policyOf(j *cluster.Job, g *cluster.TaskGroup) *cluster.ReschedulePolicy {
+func reschedulePolicy(j *cluster.Job, g *cluster.TaskGroup) *cluster.ReschedulePolicy {
 	if g.ReschedulePolicy != nil {
 		return g.ReschedulePolicy
 	}
@@ -71,40 +71,40 @@ func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []clus
 
 // reschedule says when the failed allocation is replaced (the time matters for later alone) and after which delay.
 // The servers' own clock alone decides: a node whose clock is years off is replaced like any other.
-func (p *planner) reschedule(a *cluster.Allocation, policy *cluster.ReschedulePolicy) (v verdict, at time.Time, delay time.Duration) {
+func (p *planner) reschedule(a *cluster.Allocation, policy *cluster.ReschedulePolicy) (v rescheduleDecision, at time.Time, delay time.Duration) {
 	failed := time.Unix(0, a.ModifyTime)
 	details := a.Details()
 	delay, again := nextDelay(policy, failed, details.Reschedules)
 	if !again {
-		return never, time.Time{}, 0
+		return rescheduleNever, time.Time{}, 0
 	}
 	if id := details.FollowupEvalID; !id.IsZero() {
-		if p.awaits(id) {
-			return later, time.Time{}, delay
+		if p.isEvalPending(id) {
+			return rescheduleLater, time.Time{}, delay
 		}
-		return now, time.Time{}, delay
+		return rescheduleNow, time.Time{}, delay
 	}
 	at = failed.Add(delay)
 	if at.After(p.in.Now) {
-		return later, at, delay
+		return rescheduleLater, at, delay
 	}
-	return now, at, delay
+	return rescheduleNow, at, delay
 }
 
 // due reports whether the failed allocation is to be replaced now, and with what history. If its time comes later, it is noted for then.
 func (p *planner) due(a *cluster.Allocation, policy *cluster.ReschedulePolicy) ([]cluster.RescheduleEvent, bool) {
 	v, at, delay := p.reschedule(a, policy)
-	if v == later && a.Details().FollowupEvalID.IsZero() {
-		p.delayed = append(p.delayed, delayed{a.ID, at})
+	if v == rescheduleLater && a.Details().FollowupEvalID.IsZero() {
+		p.delayed = append(p.delayed, followup{a.ID, at})
 	}
-	if v != now {
+	if v != rescheduleNow {
 		return nil, false
 	}
-	return p.rescheduled(a, policy, delay), true
+	return p.rescheduleHistory(a, policy, delay), true
 }
 
-// rescheduled is the history that the replacement of the failed allocation carries.
-func (p *planner) rescheduled(a *cluster.Allocation, policy *cluster.ReschedulePolicy, delay time.Duration) []cluster.RescheduleEvent {
+// rescheduleHistory is the history that the replacement of the failed allocation carries.
+func (p *planner) rescheduleHistory(a *cluster.Allocation, policy *cluster.ReschedulePolicy, delay time.Duration) []cluster.RescheduleEvent {
 	events := a.Details().Reschedules
 	if over := len(events) + 1 - max(keptReschedules, policy.Attempts); over > 0 {
 		events = events[over:]
@@ -116,8 +116,8 @@ func (p *planner) rescheduled(a *cluster.Allocation, policy *cluster.RescheduleP
 
 // followups makes the evaluations that will look at the allocations again. Those that are due within a second of one
 // another share one, due with the last of them.
-func (p *planner) followups(all []delayed, trigger, description string) {
-	slices.SortStableFunc(all, func(a, b delayed) int { return a.at.Compare(b.at) })
+func (p *planner) followups(all []followup, trigger, description string) {
+	slices.SortStableFunc(all, func(a, b followup) int { return a.at.Compare(b.at) })
 	for i := 0; i < len(all); {
 		eval := p.newEval(trigger, cluster.EvalPending)
 		eval.StatusDescription = description
@@ -130,8 +130,8 @@ func (p *planner) followups(all []delayed, trigger, description string) {
 	}
 }
 
-// delayed is an allocation and when it is to be looked at again.
-type delayed struct {
+// followup is an allocation and when it is to be looked at again.
+type followup struct {
 	id cluster.ID
 	at time.Time
 }

@@ -61,14 +61,14 @@ func seconds(values ...int) []time.Duration {
 }
 
 // A line of allocations remembers as many replacements as its policy counts, not all.
-func TestReschedulesAreBounded(t *testing.T) {
-	w := newWorld()
+func TestRescheduleHistoryIsLimited(t *testing.T) {
+	w := newClusterSim()
 	w.addNode([]string{"n1"})
 	w.setJob("service / web max_parallel=0")
-	w.settle()
+	w.schedule()
 	for range 12 {
 		w.report(w.find("web[0]"), cluster.ClientFailed, cluster.HealthUnknown)
-		w.settle()
+		w.schedule()
 		w.now = w.now.Add(2 * time.Hour)
 		for _, e := range w.evals {
 			if e.Status == cluster.EvalPending {
@@ -171,7 +171,7 @@ func TestDestructive(t *testing.T) {
 
 // Whoever checks a plan again finds what the plan took, and gets back what was there when it is gone.
 func TestNodeUsage(t *testing.T) {
-	w := newWorld()
+	w := newClusterSim()
 	w.addNode([]string{"n1", "cpu=1000", "memory=1000", "disk=1000"})
 	w.setJob("service / web count=1 cpu=600 memory=100 disk=100 static=http:80 dynamic=db")
 	in := w.input(w.newEval())
@@ -186,9 +186,9 @@ func TestNodeUsage(t *testing.T) {
 	if lack := full.Lacks(place); lack != "cpu" {
 		t.Errorf("a full node lacks %q, want cpu", lack)
 	}
-	room := full
-	room.Used = cluster.Capacity{}
-	if lack, want := room.Lacks(place), "network: reserved port collision http=80"; lack != want {
+	budget := full
+	budget.Used = cluster.Capacity{}
+	if lack, want := budget.Lacks(place), "network: reserved port collision http=80"; lack != want {
 		t.Errorf("a node with room lacks %q, want %q", lack, want)
 	}
 	if with := empty.With(place); with.Used != full.Used || with.Ports.String() != full.Ports.String() {
@@ -203,7 +203,7 @@ func TestNodeUsage(t *testing.T) {
 	}
 }
 
-func TestPortsAreChosen(t *testing.T) {
+func TestPortAssignment(t *testing.T) {
 	for _, row := range []struct{ node, group, want, lack string }{
 		{"n1 dynamic=20000-20001", "dynamic=a dynamic=b", "a=2000x b=2000x", ""},
 		{"n1 dynamic=20000-20001", "dynamic=a dynamic=b dynamic=c", "", "network: no free dynamic port"},
@@ -212,10 +212,10 @@ func TestPortsAreChosen(t *testing.T) {
 		{"n1 dynamic=20000-20001 reserved=22", "dynamic=a static=b:20001", "b=20001 a=20000", ""},
 		{"n1 reserved=22,80-90", "static=ssh:22", "", "network: reserved port collision ssh=22"},
 	} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode(strings.Fields(row.node))
 		w.setJob("batch / web " + row.group)
-		plan := w.settle()
+		plan := w.schedule()
 		got, lack := "", ""
 		for _, place := range plan.Places {
 			for i, port := range place.Ports {
@@ -241,13 +241,13 @@ func TestPortsAreChosen(t *testing.T) {
 }
 
 // Who cannot be placed for want of room learns how much he asked for, and how much there was of it.
-func TestShortage(t *testing.T) {
-	w := newWorld()
+func TestShortageIsReported(t *testing.T) {
+	w := newClusterSim()
 	for _, node := range []string{"n1 cpu=500 memory=900", "n2 cpu=500 memory=1200", "n3 cpu=100 memory=9000"} {
 		w.addNode(strings.Fields(node))
 	}
 	w.setJob("batch / web cpu=200 memory=4000 disk=10")
-	plan := w.settle()
+	plan := w.schedule()
 	metric := plan.Eval.FailedTGAllocs["web"]
 	if want := (cluster.Capacity{CPU: 200, MemoryMB: 4000, DiskMB: 10}); metric.Asked != want {
 		t.Errorf("asked %v, want %v", metric.Asked, want)
@@ -257,7 +257,7 @@ func TestShortage(t *testing.T) {
 	}
 }
 
-func TestAwaitsRoom(t *testing.T) {
+func TestBlockedEvalWaitsForCapacity(t *testing.T) {
 	for _, row := range []struct {
 		node, job string
 		want      bool
@@ -270,18 +270,18 @@ func TestAwaitsRoom(t *testing.T) {
 		{"n1 sick=raw_exec", "batch / web", false},
 		{"n1 dc=dc9", "batch dc=dc1 / web", false},
 	} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode(strings.Fields(row.node))
 		w.setJob(row.job)
-		plan := w.settle()
+		plan := w.schedule()
 		if len(plan.Evals) != 1 || AwaitsRoom(&plan.Evals[0]) != row.want {
 			t.Errorf("%s on %s: %t is wrong\n%s", row.job, row.node, !row.want, w.describe(&plan))
 		}
 	}
 }
 
-// TestNewBlocksNeedNewNodes: a node that does not say that it knows what a group's tasks ask for gets none of them.
-func TestNewBlocksNeedNewNodes(t *testing.T) {
+// TestNewFeaturesNeedCapableNodes: a node that does not say that it knows what a group's tasks ask for gets none of them.
+func TestNewFeaturesNeedCapableNodes(t *testing.T) {
 	for name, row := range map[string]struct {
 		edit      func(*cluster.Task)
 		attribute string
@@ -292,13 +292,13 @@ func TestNewBlocksNeedNewNodes(t *testing.T) {
 	} {
 		group := cluster.TaskGroup{Tasks: make([]cluster.Task, 2)}
 		old, new := &cluster.Node{}, &cluster.Node{Attributes: map[string]string{row.attribute: "1"}}
-		if reason := newFilter(&cluster.Job{}, &group).lacks(old); reason != "" {
+		if reason := newNodeFilter(&cluster.Job{}, &group).failedConstraint(old); reason != "" {
 			t.Errorf("plain tasks: %s", reason)
 		}
 		row.edit(&group.Tasks[1])
-		f := newFilter(&cluster.Job{}, &group)
-		if f.lacks(old) == "" || f.lacks(new) != "" {
-			t.Errorf("%s: an old node lacks %q, a new one %q", name, f.lacks(old), f.lacks(new))
+		f := newNodeFilter(&cluster.Job{}, &group)
+		if f.failedConstraint(old) == "" || f.failedConstraint(new) != "" {
+			t.Errorf("%s: an old node lacks %q, a new one %q", name, f.failedConstraint(old), f.failedConstraint(new))
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestScenarios(t *testing.T) { storytest.Play(t, "testdata", play) }
 // play carries out the commands of a scenario and returns it with what came of them.
 func play(t *testing.T, text string) string {
 	var out strings.Builder
-	w := newWorld()
+	w := newClusterSim()
 	answered := false
 	for line := range strings.Lines(text) {
 		line = strings.TrimSuffix(line, "\n")
@@ -62,7 +62,7 @@ func play(t *testing.T, text string) string {
 	return out.String()
 }
 
-func (w *world) command(t *testing.T, text string) string {
+func (w *clusterSim) command(t *testing.T, text string) string {
 	verb, rest, _ := strings.Cut(text, " ")
 	words := strings.Fields(rest)
 	switch verb {
@@ -85,7 +85,7 @@ func (w *world) command(t *testing.T, text string) string {
 		next.Stop = false
 		w.job = &next
 	case "make":
-		w.make(words)
+		w.createVolume(words)
 	case "hold": // VOLUME NODE WHO, or without WHO to let it go
 		w.hold(words)
 	case "free":
@@ -107,7 +107,7 @@ func (w *world) command(t *testing.T, text string) string {
 	case "plan":
 		return w.planCommand(t, rest)
 	case "agents":
-		w.agents()
+		w.runAgents()
 	case "report":
 		status := map[string]cluster.ClientStatus{"running": cluster.ClientRunning, "complete": cluster.ClientComplete,
 			"failed": cluster.ClientFailed, "lost": cluster.ClientLost}[words[1]]
@@ -132,7 +132,7 @@ func (w *world) command(t *testing.T, text string) string {
 	case "promote", "pause", "resume", "fail":
 		return w.steer(verb, words)
 	case "go-back":
-		w.goBack()
+		w.autoRevert()
 		return describeDeployment(w, w.deployment())
 	case "drain":
 		eval := Drain(w.input(nil))
@@ -142,8 +142,8 @@ func (w *world) command(t *testing.T, text string) string {
 		plan := w.plan(eval)
 		return w.describe(&plan)
 	case "new-leader":
-		for id := range w.heard {
-			w.heard[id] = w.now
+		for id := range w.lastHeard {
+			w.lastHeard[id] = w.now
 		}
 	case "advance":
 		span, err := time.ParseDuration(rest)
@@ -159,7 +159,7 @@ func (w *world) command(t *testing.T, text string) string {
 	return ""
 }
 
-func (w *world) movesCommand() string {
+func (w *clusterSim) movesCommand() string {
 	moves, stays := Moves(w.input(nil))
 	text := ""
 	for _, m := range moves {
@@ -198,7 +198,7 @@ func setNode(n *cluster.Node, word string, now time.Time) {
 	}
 }
 
-func (w *world) planCommand(t *testing.T, which string) string {
+func (w *clusterSim) planCommand(t *testing.T, which string) string {
 	eval := w.newEval()
 	for _, e := range w.evals {
 		due := e.Status == cluster.EvalPending && e.WaitUntil <= w.now.UnixNano()
@@ -222,7 +222,7 @@ func (w *world) planCommand(t *testing.T, which string) string {
 	return text
 }
 
-func (w *world) watchCommand() string {
+func (w *clusterSim) watchCommand() string {
 	progress, plan := w.watch()
 	text := ""
 	if progress.Deployment != nil {

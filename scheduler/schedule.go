@@ -14,13 +14,13 @@ import (
 // the plan checks each placement against the newest usage of its node (Node.Lacks).
 func Schedule(in Input) Plan {
 	p := newPlanner(in)
-	defer p.end()
+	defer p.close()
 	p.run()
 	return p.plan
 }
 
 func (p *planner) run() {
-	p.absent()
+	p.handleDisconnected()
 	p.cancelOutdated()
 	if p.in.Job == nil || p.in.Job.Stop {
 		p.stopAll()
@@ -28,38 +28,38 @@ func (p *planner) run() {
 		p.stopRemovedGroups()
 		p.reconcile()
 		p.followups(p.delayed, cluster.TriggerAllocFailure, "waiting to reschedule failed allocations")
-		p.goOn()
+		p.continueRebalance()
 	}
-	p.finishAbsent()
+	p.finishDisconnected()
 	p.renumber()
 	p.finish()
 }
 
 // planner is the work on one Input. It lives for one call.
 type planner struct {
-	in       Input
-	plan     Plan
-	nodes    []Node // in.Nodes with what the plan changes; from lists, and nothing in the plan refers to it
-	list     *[]Node
-	ids      uint32 // how many IDs were taken from the seed
-	gone     map[cluster.ID]bool
-	holders  map[cluster.ID][]*cluster.Allocation // the job's instances with ports, by node; nil before somebody asks
-	pairs    map[cluster.ID][]*cluster.Allocation // by instance, those with which it has room in common; nil before somebody asks
-	next     map[cluster.ID]*cluster.Allocation   // see successors
-	trials   map[cluster.ID]bool                  // those that run, or ran, beside others; nil before somebody asks
-	freed    int                                  // how many running instances gave up their room
-	queued   map[string]int
-	delayed  []delayed           // failed allocations that are replaced later
-	doubted  map[cluster.ID]bool // made unknown by this plan
-	overdue  []delayed           // unknown allocations that are lost later
-	rollout  rollout
-	filters  map[filterKey]*filter
-	change   map[filterKey]bool // Destructive, remembered
-	groups   []work             // what the groups of the job needed
-	stock    stock
-	foresees bool      // moves of a rebalance are only listed
-	scored   bool      // scores are wanted
-	ratings  []float64 // of plan.Places, if scored
+	in               Input
+	plan             Plan
+	nodes            []Node // in.Nodes with what the plan changes; from lists, and nothing in the plan refers to it
+	list             *[]Node
+	ids              uint32 // how many IDs were taken from the seed
+	stopped          map[cluster.ID]bool
+	holders          map[cluster.ID][]*cluster.Allocation // the job's instances with ports, by node; nil before somebody asks
+	pairs            map[cluster.ID][]*cluster.Allocation // by instance, those with which it has room in common; nil before somebody asks
+	next             map[cluster.ID]*cluster.Allocation   // see successors
+	surgeAllocs      map[cluster.ID]bool                  // those that run, or ran, beside others; nil before somebody asks
+	freed            int                                  // how many running instances gave up their room
+	queued           map[string]int
+	delayed          []followup          // failed allocations that are replaced later
+	newlyUnknown     map[cluster.ID]bool // made unknown by this plan
+	pendingLost      []followup          // unknown allocations that are lost later
+	rollout          rollout
+	filters          map[filterKey]*nodeFilter
+	destructiveCache map[filterKey]bool // Destructive, remembered
+	groups           []groupState       // what the groups of the job needed
+	volumes          volumeIndex
+	listMovesOnly    bool      // moves of a rebalance are only listed
+	scored           bool      // scores are wanted
+	placementScores  []float64 // of plan.Places, if scored
 }
 
 type filterKey struct {
@@ -67,24 +67,24 @@ type filterKey struct {
 	group string
 }
 
-// lists have room for the nodes of a cluster. Among thousands of nodes a new list for each evaluation took longer than the rest of a small plan.
-var lists = sync.Pool{New: func() any { return new([]Node) }}
+// nodeListPool have room for the nodes of a cluster. Among thousands of nodes a new list for each evaluation took longer than the rest of a small plan.
+var nodeListPool = sync.Pool{New: func() any { return new([]Node) }}
 
 // newPlanner begins the work on the input; end is called once nobody needs it any more.
 func newPlanner(in Input) *planner {
-	list := lists.Get().(*[]Node)
+	list := nodeListPool.Get().(*[]Node)
 	nodes := append((*list)[:0], in.Nodes...)
 	clear(nodes[len(nodes):cap(nodes)]) // no node is kept that is gone
 	p := &planner{
-		in:      in,
-		nodes:   nodes,
-		list:    list,
-		gone:    map[cluster.ID]bool{},
-		doubted: map[cluster.ID]bool{},
-		queued:  map[string]int{},
-		filters: map[filterKey]*filter{},
-		change:  map[filterKey]bool{},
-		stock:   newStock(in),
+		in:               in,
+		nodes:            nodes,
+		list:             list,
+		stopped:          map[cluster.ID]bool{},
+		newlyUnknown:     map[cluster.ID]bool{},
+		queued:           map[string]int{},
+		filters:          map[filterKey]*nodeFilter{},
+		destructiveCache: map[filterKey]bool{},
+		volumes:          newVolumeIndex(in),
 	}
 	p.plan = Plan{Namespace: in.Eval.Namespace, JobID: in.Eval.JobID, SnapshotIndex: in.SnapshotIndex, Eval: *in.Eval}
 	p.plan.Eval.FailedTGAllocs = nil
@@ -94,7 +94,7 @@ func newPlanner(in Input) *planner {
 	p.carryOver()
 	if d := p.in.Deployment; d != nil && ofVersion(d, in.Job) {
 		p.rollout.deployment = cloneDeployment(d)
-		p.rollout.again = askedAgain(d, in.Eval)
+		p.rollout.retried = resubmitted(d, in.Eval)
 		if d.JobSpecModifyIndex < in.Job.JobModifyIndex {
 			p.rollout.since = d.JobSpecModifyIndex
 		}
@@ -103,9 +103,9 @@ func newPlanner(in Input) *planner {
 	return p
 }
 
-func (p *planner) end() {
+func (p *planner) close() {
 	*p.list, p.nodes = p.nodes, nil
-	lists.Put(p.list)
+	nodeListPool.Put(p.list)
 }
 
 // newID takes the next ID from the seed.
@@ -141,11 +141,11 @@ func (p *planner) node(id cluster.ID) int {
 	return i
 }
 
-func (p *planner) filter(j *cluster.Job, g *cluster.TaskGroup) *filter {
+func (p *planner) filter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 	key := filterKey{j, g.Name}
 	f := p.filters[key]
 	if f == nil {
-		f = newFilter(j, g)
+		f = newNodeFilter(j, g)
 		p.filters[key] = f
 	}
 	return f
@@ -157,10 +157,10 @@ func (p *planner) destructive(a *cluster.Allocation) bool {
 		return false
 	}
 	key := filterKey{a.Job, a.TaskGroup}
-	result, known := p.change[key]
+	result, known := p.destructiveCache[key]
 	if !known {
 		result = destructive(a.Job, p.in.Job, a.TaskGroup)
-		p.change[key] = result
+		p.destructiveCache[key] = result
 	}
 	return result
 }
@@ -168,11 +168,11 @@ func (p *planner) destructive(a *cluster.Allocation) bool {
 // stop ends an allocation and gives its room to what is placed after.
 func (p *planner) stop(a *cluster.Allocation, description string) {
 	if !p.reachable(a) {
-		p.lose(a, description) // nobody will say that it has stopped
+		p.markLost(a, description) // nobody will say that it has stopped
 		return
 	}
 	p.plan.Stops = append(p.plan.Stops, Stop{ID: a.ID, Description: description})
-	p.gone[a.ID] = true
+	p.stopped[a.ID] = true
 	p.release(a)
 	p.freed++
 }
@@ -188,7 +188,7 @@ func (p *planner) release(a *cluster.Allocation) {
 func (p *planner) without(node int, a *cluster.Allocation) Node {
 	n := p.nodes[node].Minus(a)
 	for _, b := range p.sharing(a) {
-		if !p.gone[b.ID] {
+		if !p.stopped[b.ID] {
 			n.Used = n.Used.Plus(a.Shared(b)).Plus(b.Shared(a))
 		}
 	}
@@ -204,7 +204,7 @@ func (p *planner) without(node int, a *cluster.Allocation) Node {
 		}
 	}
 	for _, b := range p.holders[a.NodeID] {
-		if b != a && !p.gone[b.ID] {
+		if b != a && !p.stopped[b.ID] {
 			n = n.withPorts(b.Ports)
 		}
 	}
@@ -233,7 +233,7 @@ func (p *planner) sharing(a *cluster.Allocation) []*cluster.Allocation {
 }
 
 // live reports whether the allocation is wanted and has not ended, also after what the plan has decided so far.
-func (p *planner) live(a *cluster.Allocation) bool { return !a.Terminal() && !p.gone[a.ID] }
+func (p *planner) live(a *cluster.Allocation) bool { return !a.Terminal() && !p.stopped[a.ID] }
 
 func (p *planner) stopAll() {
 	description := "the job was stopped"

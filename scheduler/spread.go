@@ -7,10 +7,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// spreads is how the instances of a group are spread over the values of node attributes. Nodes that have the same
+// spreadScorer is how the instances of a group are spread over the values of node attributes. Nodes that have the same
 // value of every attribute form a bucket; the boost is one number for each bucket.
-type spreads struct {
-	axes    []axis
+type spreadScorer struct {
+	axes    []spreadAxis
 	bucket  []int32   // by node
 	members [][]int32 // by bucket: the value on each axis, noValue for nodes without the attribute
 	boost   []float64 // by bucket
@@ -18,8 +18,8 @@ type spreads struct {
 
 const noValue = -1
 
-// axis is one attribute to spread over.
-type axis struct {
+// spreadAxis is one attribute to spread over.
+type spreadAxis struct {
 	weight  float64   // its share of all weights
 	counts  []int     // by value: live instances
 	offered []bool    // by value: some feasible node has it
@@ -30,8 +30,8 @@ type axis struct {
 	atLeast int       // how many of these values have it
 }
 
-func newSpreads(r *ranker, wanted []cluster.Spread) *spreads {
-	s := &spreads{axes: make([]axis, len(wanted)), bucket: make([]int32, len(r.p.nodes))}
+func newSpreadScorer(r *ranker, wanted []cluster.Spread) *spreadScorer {
+	s := &spreadScorer{axes: make([]spreadAxis, len(wanted)), bucket: make([]int32, len(r.p.nodes))}
 	names := make([][]string, len(wanted))
 	known := make([]map[string]int32, len(wanted))
 	weights := 0
@@ -71,16 +71,16 @@ func newSpreads(r *ranker, wanted []cluster.Spread) *spreads {
 	}
 	for i, w := range wanted {
 		s.axes[i].weight = float64(w.Weight) / float64(max(1, weights))
-		s.axes[i].desired, s.axes[i].free = shares(w, names[i], r.count)
+		s.axes[i].desired, s.axes[i].free = targetCounts(w, names[i], r.count)
 	}
 	s.boost = make([]float64, len(s.members))
 	s.compute()
 	return s
 }
 
-// shares is how many of count instances each value is to have, and which of them no target names: these have together
+// targetCounts is how many of count instances each value is to have, and which of them no target names: these have together
 // what the targets leave. Both are nil without targets.
-func shares(w cluster.Spread, values []string, count float64) (desired []float64, free []bool) {
+func targetCounts(w cluster.Spread, values []string, count float64) (desired []float64, free []bool) {
 	if len(w.SpreadTarget) == 0 {
 		return nil, nil
 	}
@@ -103,7 +103,7 @@ func shares(w cluster.Spread, values []string, count float64) (desired []float64
 }
 
 // add counts instances that came to the node or left it. It reports whether the boost of no other bucket changed.
-func (s *spreads) add(node, delta int) (alone bool) {
+func (s *spreadScorer) add(node, delta int) (alone bool) {
 	if delta == 0 {
 		return true
 	}
@@ -113,7 +113,7 @@ func (s *spreads) add(node, delta int) (alone bool) {
 			s.axes[i].counts[value] += delta
 		}
 	}
-	if a := &s.axes[0]; len(s.axes) == 1 && a.stays(s.members[bucket][0], delta) {
+	if a := &s.axes[0]; len(s.axes) == 1 && a.othersUnchanged(s.members[bucket][0], delta) {
 		s.boost[bucket] = a.boost(s.members[bucket][0])
 		return true
 	}
@@ -122,23 +122,23 @@ func (s *spreads) add(node, delta int) (alone bool) {
 }
 
 // compute brings every bucket's boost up to date.
-func (s *spreads) compute() {
+func (s *spreadScorer) compute() {
 	clear(s.boost)
 	for i := range s.axes {
 		a := &s.axes[i]
-		a.survey()
+		a.recount()
 		for b, values := range s.members {
 			s.boost[b] += a.boost(values[i])
 		}
 	}
 }
 
-// survey counts the instances at free values, and finds the smallest number of them that a value has which feasible nodes
+// recount counts the instances at free values, and finds the smallest number of them that a value has which feasible nodes
 // offer, and how many values have it. Without targets all values are free.
-func (a *axis) survey() {
+func (a *spreadAxis) recount() {
 	a.least, a.atLeast, a.rest = math.MaxInt, 0, 0
 	for value, count := range a.counts {
-		if a.named(int32(value)) {
+		if a.hasTarget(int32(value)) {
 			continue
 		}
 		a.rest += count
@@ -152,13 +152,13 @@ func (a *axis) survey() {
 	}
 }
 
-// named reports whether a target names the value.
-func (a *axis) named(value int32) bool { return a.free != nil && !a.free[value] }
+// hasTarget reports whether a target names the value.
+func (a *spreadAxis) hasTarget(value int32) bool { return a.free != nil && !a.free[value] }
 
-// stays reports whether the boosts of all other values are the same after the value's count changed by delta.
-func (a *axis) stays(value int32, delta int) bool {
+// othersUnchanged reports whether the boosts of all other values are the same after the value's count changed by delta.
+func (a *spreadAxis) othersUnchanged(value int32, delta int) bool {
 	switch {
-	case value == noValue || a.named(value):
+	case value == noValue || a.hasTarget(value):
 		return true
 	case a.free != nil:
 		return false
@@ -173,33 +173,33 @@ func (a *axis) stays(value int32, delta int) bool {
 	return delta == 1 && count > a.least+1
 }
 
-// outweighs is what one instance too many at a value costs: more than packing and crowding together can say.
-const outweighs = 3
+// excessPenalty is what one instance too many at a value costs: more than packing and crowding together can say.
+const excessPenalty = 3
 
 // boost says how welcome one more instance is at the value. Without targets it is 0 for the values with the fewest
 // instances and negative for the others. With targets it falls from 1 to 0 as the share fills and is negative beyond; free
 // values have one share, and are a little better the fewer instances they have of it. A node without the attribute is
 // then as bad as one instance too many.
-func (a *axis) boost(value int32) float64 {
+func (a *spreadAxis) boost(value int32) float64 {
 	switch {
 	case value == noValue && a.desired == nil:
 		return -1
 	case value == noValue:
-		return -2 * outweighs * a.weight
+		return -2 * excessPenalty * a.weight
 	case a.desired == nil:
-		return -outweighs * float64(a.counts[value]-a.least) * a.weight
-	case a.named(value):
-		return filling(a.desired[value], a.counts[value]+1) * a.weight
+		return -excessPenalty * float64(a.counts[value]-a.least) * a.weight
+	case a.hasTarget(value):
+		return targetBoost(a.desired[value], a.counts[value]+1) * a.weight
 	}
 	crowd := float64(max(0, a.counts[value]-a.least))
-	return (filling(a.desired[value], a.rest+1) - crowd/(1+crowd)) * a.weight
+	return (targetBoost(a.desired[value], a.rest+1) - crowd/(1+crowd)) * a.weight
 }
 
-// filling says how welcome the last of so many instances is where so many are desired.
-func filling(desired float64, count int) float64 {
+// targetBoost says how welcome the last of so many instances is where so many are desired.
+func targetBoost(desired float64, count int) float64 {
 	next := float64(count)
 	if next > desired {
-		return -outweighs * (1 + next - desired)
+		return -excessPenalty * (1 + next - desired)
 	}
 	return (desired - next) / desired
 }

@@ -9,50 +9,50 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// stock is what the planner knows of volumes beside those in the nodes' configurations.
-type stock struct {
-	made   map[string][]*cluster.Volume // by name
-	claims map[claimed]*cluster.VolumeClaim
-	found  map[string]whereabouts // by the name of a volume to which nobody is bound
+// volumeIndex is what the planner knows of volumes beside those in the nodes' configurations.
+type volumeIndex struct {
+	byName    map[string][]*cluster.Volume // by name
+	claims    map[claimKey]*cluster.VolumeClaim
+	locations map[string]volumeLocation // by the name of a volume to which nobody is bound
 }
 
-// claimed is what an instance may be bound to.
-type claimed struct {
+// claimKey is what an instance may be bound to.
+type claimKey struct {
 	group  string
 	index  int32
 	volume string
 }
 
-func newStock(in Input) stock {
-	s := stock{made: map[string][]*cluster.Volume{}, claims: map[claimed]*cluster.VolumeClaim{}, found: map[string]whereabouts{}}
+func newVolumeIndex(in Input) volumeIndex {
+	s := volumeIndex{byName: map[string][]*cluster.Volume{}, claims: map[claimKey]*cluster.VolumeClaim{}, locations: map[string]volumeLocation{}}
 	for _, v := range in.Volumes {
-		s.made[v.Name] = append(s.made[v.Name], v)
+		s.byName[v.Name] = append(s.byName[v.Name], v)
 	}
 	for _, c := range in.Claims {
-		s.claims[claimed{c.TaskGroupName, c.Index, c.VolumeName}] = c
+		s.claims[claimKey{c.TaskGroupName, c.Index, c.VolumeName}] = c
 	}
 	return s
 }
 
-// alone reports whether an instance is to have the volume to itself, because it asks to or because the volume was made so.
-func (s *stock) alone(r *cluster.VolumeRequest, index int32) bool {
+// exclusive reports whether an instance is to have the volume to itself, because it asks to or because the volume was made so.
+func (s *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
 	if r.ReadOnly || r.Alone() {
 		return r.Alone()
 	}
-	return slices.ContainsFunc(s.made[r.Of(int(index))], (*cluster.Volume).Alone)
+	return slices.ContainsFunc(s.byName[r.Of(int(index))], (*cluster.Volume).Alone)
 }
 
-// binds reports whether an instance that used the volume once uses that one alone from then on, and not another of its name.
-func (s *stock) binds(r *cluster.VolumeRequest, index int32) bool {
-	return r.Sticky || s.alone(r, index)
+// sticky reports whether an instance that used the volume once uses that one alone from then on, and not another of its name.
+func (s *volumeIndex) sticky(r *cluster.VolumeRequest, index int32) bool {
+	return r.Sticky || s.exclusive(r, index)
 }
 
-// on is the volume of that name which an instance would get on the node: its ID, zero if it stands in the configuration, which goes first.
-func (s *stock) on(n *cluster.Node, name string) (id cluster.ID, readOnly, there bool) {
-	if v, there := n.HostVolume(name); there {
+// onNode is the volume of that name which an instance would get on the node: its ID, zero if it stands in the configuration, which goes first.
+func (s *volumeIndex) onNode(n *cluster.Node, name string) (id cluster.ID, readOnly, exists bool) {
+	if v, exists := n.HostVolume(name); exists {
 		return cluster.ID{}, v.ReadOnly, true
 	}
-	for _, v := range s.made[name] {
+	for _, v := range s.byName[name] {
 		if v.NodeID == n.ID && v.State == cluster.VolumeReady {
 			return v.ID, false, true
 		}
@@ -62,15 +62,15 @@ func (s *stock) on(n *cluster.Node, name string) (id cluster.ID, readOnly, there
 
 // claim is what the instance is bound to, nil if it may have any volume of the name.
 func (p *planner) claim(g *cluster.TaskGroup, index int32, request *cluster.VolumeRequest) *cluster.VolumeClaim {
-	if !p.stock.binds(request, index) {
+	if !p.volumes.sticky(request, index) {
 		return nil
 	}
-	return p.stock.claims[claimed{g.Name, index, request.Of(int(index))}]
+	return p.volumes.claims[claimKey{g.Name, index, request.Of(int(index))}]
 }
 
-// home is the node that has what the claim is on.
-func (p *planner) home(c *cluster.VolumeClaim) cluster.ID {
-	for _, v := range p.stock.made[c.VolumeName] {
+// claimNode is the node that has what the claim is on.
+func (p *planner) claimNode(c *cluster.VolumeClaim) cluster.ID {
+	for _, v := range p.volumes.byName[c.VolumeName] {
 		if v.ID == c.VolumeID {
 			return v.NodeID
 		}
@@ -78,27 +78,27 @@ func (p *planner) home(c *cluster.VolumeClaim) cluster.ID {
 	return c.NodeID
 }
 
-// volumeLack is why the node cannot give the group's instance of that index its volumes, "" if it can. It decides where instances may begin, not
+// volumeRejects is why the node cannot give the group's instance of that index its volumes, "" if it can. It decides where instances may begin, not
 // whether those that run may stay: they have their folders.
-func (p *planner) volumeLack(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
+func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
 	if len(g.Volumes) == 0 {
 		return ""
 	}
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		source := request.Of(int(index))
-		id, readOnly, there := p.stock.on(n, source)
-		if c := p.claim(g, index, request); c != nil && (!there || id != c.VolumeID || n.ID != p.home(c)) {
-			return p.bound(c, n)
+		id, readOnly, exists := p.volumes.onNode(n, source)
+		if c := p.claim(g, index, request); c != nil && (!exists || id != c.VolumeID || n.ID != p.claimNode(c)) {
+			return p.claimedElsewhere(c, n)
 		}
 		switch {
-		case !there:
-			return cmp.Or(p.find(source).reason, cluster.NoVolume(source))
+		case !exists:
+			return cmp.Or(p.locateVolume(source).reason, cluster.NoVolume(source))
 		case readOnly && !request.ReadOnly:
 			return fmt.Sprintf("host volume %q is read-only on the node, but the group requests write access", source)
 		}
-		if at := slices.IndexFunc(p.stock.made[source], func(v *cluster.Volume) bool { return v.ID == id }); at >= 0 {
-			if reason := p.stock.made[source][at].Refuses(request); reason != "" {
+		if at := slices.IndexFunc(p.volumes.byName[source], func(v *cluster.Volume) bool { return v.ID == id }); at >= 0 {
+			if reason := p.volumes.byName[source][at].Refuses(request); reason != "" {
 				return reason
 			}
 		}
@@ -112,18 +112,18 @@ func (p *planner) volumeLack(g *cluster.TaskGroup, index int32, n *cluster.Node)
 	return ""
 }
 
-// bound says where the data is that the instance used before, and why it cannot have it on this node.
-func (p *planner) bound(c *cluster.VolumeClaim, n *cluster.Node) string {
-	home := p.home(c)
+// claimedElsewhere says where the data is that the instance used before, and why it cannot have it on this node.
+func (p *planner) claimedElsewhere(c *cluster.VolumeClaim, n *cluster.Node) string {
+	home := p.claimNode(c)
 	if n.ID == home {
 		return cluster.AwaitedVolume(c.VolumeName, n.Name, ", which no longer offers it", true)
 	}
-	name, why := p.standing(home)
+	name, why := p.nodeAvailability(home)
 	return cluster.AwaitedVolume(c.VolumeName, name, why, true)
 }
 
-// standing is what a node is called and why it takes nothing, "" if it does.
-func (p *planner) standing(id cluster.ID) (name, why string) {
+// nodeAvailability is what a node is called and why it takes nothing, "" if it does.
+func (p *planner) nodeAvailability(id cluster.ID) (name, why string) {
 	at := p.node(id)
 	if at < 0 {
 		return id.Short(), ", which is gone"
@@ -131,33 +131,33 @@ func (p *planner) standing(id cluster.ID) (name, why string) {
 	return p.nodes[at].Name, p.nodes[at].Standing()
 }
 
-// whereabouts are where the volumes of a name are.
-type whereabouts struct {
+// volumeLocation are where the volumes of a name are.
+type volumeLocation struct {
 	reason string // for which a node without one is left out; "" if there is none anywhere
 	open   bool   // a node that has one takes work
 }
 
-// find looks for the volumes of that name, to which nobody is bound.
-func (p *planner) find(name string) whereabouts {
-	if w, known := p.stock.found[name]; known {
+// locateVolume looks for the volumes of that name, to which nobody is bound.
+func (p *planner) locateVolume(name string) volumeLocation {
+	if w, known := p.volumes.locations[name]; known {
 		return w
 	}
-	var w whereabouts
-	for _, v := range p.stock.made[name] {
+	var w volumeLocation
+	for _, v := range p.volumes.byName[name] {
 		if v.State == cluster.VolumePending {
 			w.reason = cluster.UnmadeVolume(name)
 		}
 		if v.State == cluster.VolumeReady && p.node(v.NodeID) < 0 {
-			node, why := p.standing(v.NodeID)
+			node, why := p.nodeAvailability(v.NodeID)
 			w.reason = cluster.AwaitedVolume(name, node, why, false)
 		}
 	}
 	for i := range p.nodes {
 		n := p.nodes[i].Node
-		if _, _, there := p.stock.on(n, name); !there {
+		if _, _, exists := p.volumes.onNode(n, name); !exists {
 			continue
 		}
-		node, why := p.standing(n.ID)
+		node, why := p.nodeAvailability(n.ID)
 		switch {
 		case why == "" && w.open:
 			w.reason = fmt.Sprintf("host volume %q is on other nodes", name)
@@ -168,7 +168,7 @@ func (p *planner) find(name string) whereabouts {
 	if w.reason == "" && p.forceDeleted(name) {
 		w.reason = cluster.DeletedVolume(name)
 	}
-	p.stock.found[name] = w
+	p.volumes.locations[name] = w
 	return w
 }
 
@@ -176,25 +176,25 @@ func (p *planner) find(name string) whereabouts {
 // the node reported a copy of it, or was lost with an allocation that used it.
 func (p *planner) forceDeleted(name string) bool {
 	for i := range p.nodes {
-		if p.nodes[i].HasVolumeCopy(p.in.Job.Namespace, name) && len(p.stock.made[name]) == 0 {
+		if p.nodes[i].HasVolumeCopy(p.in.Job.Namespace, name) && len(p.volumes.byName[name]) == 0 {
 			return true
 		}
 	}
 	return slices.ContainsFunc(p.in.Allocs, func(a *cluster.Allocation) bool {
-		return (a.ClientStatus == cluster.ClientLost || p.gone[a.ID]) && a.Uses(&cluster.Volume{Namespace: a.Namespace(), Name: name, NodeID: a.NodeID})
+		return (a.ClientStatus == cluster.ClientLost || p.stopped[a.ID]) && a.Uses(&cluster.Volume{Namespace: a.Namespace(), Name: name, NodeID: a.NodeID})
 	})
 }
 
-// awaitsHome is the reason for which the group's instance waits for this very node, which takes nothing; "" if it does not.
-func (p *planner) awaitsHome(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
+// waitsForNodeReason is the reason for which the group's instance waits for this very node, which takes nothing; "" if it does not.
+func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		source := request.Of(int(index))
-		if c := p.claim(g, index, request); c != nil && p.home(c) == n.ID {
-			_, why := p.standing(n.ID)
+		if c := p.claim(g, index, request); c != nil && p.claimNode(c) == n.ID {
+			_, why := p.nodeAvailability(n.ID)
 			return cluster.AwaitedVolume(source, n.Name, why, true)
-		} else if _, _, there := p.stock.on(n, source); c == nil && there {
-			if w := p.find(source); !w.open {
+		} else if _, _, exists := p.volumes.onNode(n, source); c == nil && exists {
+			if w := p.locateVolume(source); !w.open {
 				return w.reason
 			}
 		}
@@ -202,66 +202,66 @@ func (p *planner) awaitsHome(g *cluster.TaskGroup, index int32, n *cluster.Node)
 	return ""
 }
 
-// claims are the volumes to which an instance is to be bound that is placed on the node, but for those to which it is.
-func (p *planner) claims(g *cluster.TaskGroup, index int32, n *cluster.Node) (all map[string]cluster.ID) {
+// newClaims are the volumes to which an instance is to be bound that is placed on the node, but for those to which it is.
+func (p *planner) newClaims(g *cluster.TaskGroup, index int32, n *cluster.Node) (all map[string]cluster.ID) {
 	if p.in.Job.OnEveryNode() {
 		return nil
 	}
 	for _, request := range g.Volumes {
-		if !p.stock.binds(request, index) || p.claim(g, index, request) != nil {
+		if !p.volumes.sticky(request, index) || p.claim(g, index, request) != nil {
 			continue
 		}
 		if all == nil {
 			all = map[string]cluster.ID{}
 		}
 		source := request.Of(int(index))
-		all[source], _, _ = p.stock.on(n, source)
+		all[source], _, _ = p.volumes.onNode(n, source)
 	}
 	return all
 }
 
-// perInstance reports whether the group's instances differ in what they need of a node.
-func (p *planner) perInstance(g *cluster.TaskGroup) bool {
+// perAllocNeeds reports whether the group's instances differ in what they need of a node.
+func (p *planner) perAllocNeeds(g *cluster.TaskGroup) bool {
 	for _, request := range g.Volumes {
-		if request.PerAlloc || p.stock.binds(request, 0) && len(p.stock.claims) > 0 {
+		if request.PerAlloc || p.volumes.sticky(request, 0) && len(p.volumes.claims) > 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// alone is the reason for which a node that has an instance of the group takes no other, "" if instances may live side by side.
-func (p *planner) alone(g *cluster.TaskGroup) string {
+// exclusiveVolumeReason is the reason for which a node that has an instance of the group takes no other, "" if instances may live side by side.
+func (p *planner) exclusiveVolumeReason(g *cluster.TaskGroup) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
-		if request := g.Volumes[name]; !request.PerAlloc && p.stock.alone(request, 0) {
+		if request := g.Volumes[name]; !request.PerAlloc && p.volumes.exclusive(request, 0) {
 			return cluster.TakenVolume(request.Source, "")
 		}
 	}
 	return ""
 }
 
-// holder is that reason for a node where an instance of another group or job has a volume, "" if none has. Of the job's own what is to end does not
+// volumeConflict is that reason for a node where an instance of another group or job has a volume, "" if none has. Of the job's own what is to end does not
 // count: on its node, the next begins after it.
-func (p *planner) holder(g *cluster.TaskGroup, index int32, node cluster.ID) string {
+func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster.ID) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
 		if request.ReadOnly {
 			continue
 		}
-		volume, alone := request.Of(int(index)), p.stock.alone(request, index)
-		who := p.sibling(g, node, volume, alone)
-		if who == "" && p.in.VolumeHolder != nil {
-			who = p.in.VolumeHolder(node, volume, alone)
+		volume, alone := request.Of(int(index)), p.volumes.exclusive(request, index)
+		holder := p.siblingWriter(g, node, volume, alone)
+		if holder == "" && p.in.VolumeHolder != nil {
+			holder = p.in.VolumeHolder(node, volume, alone)
 		}
-		if who != "" {
-			return cluster.TakenVolume(volume, who)
+		if holder != "" {
+			return cluster.TakenVolume(volume, holder)
 		}
 	}
 	return ""
 }
 
-// sibling is an instance of another group of the job that writes to the volume on the node, where one of both is to be alone; "" if there is none.
-func (p *planner) sibling(g *cluster.TaskGroup, node cluster.ID, volume string, alone bool) string {
+// siblingWriter is an instance of another group of the job that writes to the volume on the node, where one of both is to be alone; "" if there is none.
+func (p *planner) siblingWriter(g *cluster.TaskGroup, node cluster.ID, volume string, alone bool) string {
 	keeps := func(other *cluster.TaskGroup, index int32) bool {
 		if other == nil || other.Name == g.Name {
 			return false

@@ -12,9 +12,9 @@ import (
 	"github.com/cluster/cluster/scheduler/scaling"
 )
 
-// TestWhateverIsSaid: with any rules and any figures, also none, the bounds hold, nothing is stopped that is needed by the last figures, nothing
+// TestDecideInvariants: with any rules and any figures, also none, the bounds hold, nothing is stopped that is needed by the last figures, nothing
 // without all figures, and the same input gives the same decision.
-func TestWhateverIsSaid(t *testing.T) {
+func TestDecideInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		figure := rapid.OneOf(rapid.Float64Range(-10, 1000), rapid.SampledFrom([]float64{0, math.NaN(), math.Inf(1), math.Inf(-1), 1e300}))
 		rules := &cluster.ScalingRules{Interval: 10 * time.Second, Cooldown: time.Duration(rapid.IntRange(0, 120).Draw(t, "cooldown")) * time.Second}
@@ -70,12 +70,12 @@ func TestWhateverIsSaid(t *testing.T) {
 	})
 }
 
-// TestADay holds a day of work against an oracle that always has exactly as many instances as are needed: a night and a noon, a rush at nine that
+// TestSimulatedDay holds a day of work against an oracle that always has exactly as many instances as are needed: a night and a noon, a rush at nine that
 // doubles the work at once, noise, and instances that need half a minute to start. There are at most 10 % more instance-hours, and after one look
 // there are always as many as the work needs.
-func TestADay(t *testing.T) {
-	w := newWorld(t, "scaling {\n min = 2\n max = 400\n policy {\n check \"cpu\" {\n query = \"avg_cpu-allocated\"\n strategy \"target-value\" {\n target = 70\n }\n }\n }\n}\n")
-	dice := rand.New(rand.NewPCG(1, 2))
+func TestSimulatedDay(t *testing.T) {
+	w := newGroupSim(t, "scaling {\n min = 2\n max = 400\n policy {\n check \"cpu\" {\n query = \"avg_cpu-allocated\"\n strategy \"target-value\" {\n target = 70\n }\n }\n }\n}\n")
+	rng := rand.New(rand.NewPCG(1, 2))
 	w.in.Now = w.in.Now.Truncate(24 * time.Hour)
 	w.in.Count, w.in.Running = 20, nil
 	for range w.in.Count {
@@ -89,7 +89,7 @@ func TestADay(t *testing.T) {
 		if hour >= 9 && hour < 11 {
 			work *= 2
 		}
-		work *= 1 + 0.02*dice.NormFloat64()
+		work *= 1 + 0.02*rng.NormFloat64()
 		need := max(int(math.Ceil(work/0.7/1.01)), w.in.Min) // within the tolerance
 		if have := w.in.Count; have < min(need, before) {
 			t.Fatalf("%.2f h: %d instances, %d are needed and %d were at the look before", hour, have, need, before)

@@ -90,8 +90,8 @@ type Seen struct {
 	Value float64
 }
 
-// patience is how many looks may fail in a row before what was seen earlier is no proof any more.
-const patience = 3
+// maxMissedEvaluations is how many looks may fail in a row before what was seen earlier is no proof any more.
+const maxMissedEvaluations = 3
 
 // Decide is how many instances the group should have.
 func Decide(in Input) Decision {
@@ -104,22 +104,22 @@ func Decide(in Input) Decision {
 		d.Past = Past{}
 		return d
 	}
-	opinions, missing := in.opinions(&d.Past)
+	recs, missing := in.recommendations(&d.Past)
 	if len(missing) > 0 {
 		d.Trouble = Trouble{TroubleFigure, strings.Join(missing, "; ")}
 	}
-	if len(opinions) == 0 || slices.ContainsFunc(opinions, func(o opinion) bool { return o.veto }) {
+	if len(recs) == 0 || slices.ContainsFunc(recs, func(o recommendation) bool { return o.veto }) {
 		d.Past.Needs = in.Past.Needs
 		return d
 	}
-	most := slices.MaxFunc(opinions, func(a, b opinion) int { return cmp.Compare(a.low, b.low) })
+	most := slices.MaxFunc(recs, func(a, b recommendation) int { return cmp.Compare(a.low, b.low) })
 	if most.low > in.Max {
 		d.Trouble = Trouble{TroubleMax, fmt.Sprintf("%s, and max is %d", most.why(most.low), in.Max)}
 	}
-	upper := slices.MaxFunc(opinions, func(a, b opinion) int { return cmp.Compare(a.high, b.high) })
-	d.remember(in, upper.high, len(missing) > 0)
+	upper := slices.MaxFunc(recs, func(a, b recommendation) int { return cmp.Compare(a.high, b.high) })
+	d.recordNeed(in, upper.high, len(missing) > 0)
 	if up := min(most.low, in.Max); up > in.Count {
-		if in.Now.Sub(in.Changed) < in.pause(most) {
+		if in.Now.Sub(in.Changed) < in.scaleUpCooldown(most) {
 			return d
 		}
 		if d.Count, d.Why = up, most.why(most.low); up < most.low {
@@ -146,16 +146,16 @@ func Decide(in Input) Decision {
 	return d
 }
 
-// pause is how long after a change more instances may be started. What follows from a step says nothing about how many more are needed.
-func (in *Input) pause(o opinion) time.Duration {
+// scaleUpCooldown is how long after a change more instances may be started. What follows from a step says nothing about how many more are needed.
+func (in *Input) scaleUpCooldown(o recommendation) time.Duration {
 	if o.strategy.Name == cluster.ScaleByThreshold && in.Rules.CooldownUp == 0 {
 		return in.Rules.Cooldown
 	}
 	return in.Rules.CooldownUp
 }
 
-// remember keeps what is younger than the cooldown. Where there was no figure for long, it begins anew.
-func (d *Decision) remember(in Input, need int, missing bool) {
+// recordNeed keeps what is younger than the cooldown. Where there was no figure for long, it begins anew.
+func (d *Decision) recordNeed(in Input, need int, missing bool) {
 	last := in.Past.Since
 	for _, n := range in.Past.Needs {
 		last = n.At
@@ -166,14 +166,14 @@ func (d *Decision) remember(in Input, need int, missing bool) {
 	if missing {
 		return
 	}
-	if last.IsZero() || in.Now.Sub(last) > patience*in.Rules.Interval+time.Second || in.Now.Before(last) {
+	if last.IsZero() || in.Now.Sub(last) > maxMissedEvaluations*in.Rules.Interval+time.Second || in.Now.Before(last) {
 		d.Past.Since, d.Past.Needs = in.Now, nil
 	}
 	d.Past.Needs = append(d.Past.Needs, Need{in.Now, need})
 }
 
-// opinion is what a check makes of its figure.
-type opinion struct {
+// recommendation is what a check makes of its figure.
+type recommendation struct {
 	check     *cluster.ScalingCheck
 	strategy  *cluster.ScalingStrategy
 	value     float64
@@ -183,42 +183,42 @@ type opinion struct {
 }
 
 // why says what the check makes of its figure.
-func (o opinion) why(need int) string {
+func (o recommendation) why(need int) string {
 	name := fmt.Sprintf("check %q", o.check.Name)
 	switch o.strategy.Name {
 	case cluster.ScaleToTarget, cluster.ScalePerInstance:
-		return fmt.Sprintf("%s: %s, with a target of %s, needs %s", name, plain(o.value), plain(o.strategy.Target), instances(need))
+		return fmt.Sprintf("%s: %s, with a target of %s, needs %s", name, formatValue(o.value), formatValue(o.strategy.Target), formatCount(need))
 	case cluster.ScaleByThreshold:
-		return fmt.Sprintf("%s: %s is within its bounds, which calls for %s", name, plain(o.value), instances(need))
+		return fmt.Sprintf("%s: %s is within its bounds, which calls for %s", name, formatValue(o.value), formatCount(need))
 	}
-	return fmt.Sprintf("%s calls for %s", name, instances(need))
+	return fmt.Sprintf("%s calls for %s", name, formatCount(need))
 }
 
-func instances(n int) string {
+func formatCount(n int) string {
 	if n == 1 {
 		return "1 allocation"
 	}
 	return fmt.Sprintf("%d allocations", n)
 }
 
-// plain is a figure for people.
-func plain(f float64) string {
+// formatValue is a figure for people.
+func formatValue(f float64) string {
 	if math.Abs(f) >= 1000 {
 		return fmt.Sprintf("%.0f", f)
 	}
 	return fmt.Sprintf("%.3g", f)
 }
 
-// opinions asks the checks whose hours it is. Of those that belong together, those which ask for nothing are left out where another asks for
+// recommendations asks the checks whose hours it is. Of those that belong together, those which ask for nothing are left out where another asks for
 // something.
-func (in *Input) opinions(past *Past) (all []opinion, missing []string) {
+func (in *Input) recommendations(past *Past) (all []recommendation, missing []string) {
 	busy := map[string]bool{}
 	for i := range in.Rules.Checks {
 		check := &in.Rules.Checks[i]
 		if !check.Hours.Open(in.Now) {
 			continue
 		}
-		o := opinion{check: check, strategy: &check.Strategy, low: 0, high: in.Count}
+		o := recommendation{check: check, strategy: &check.Strategy, low: 0, high: in.Count}
 		if why := in.missing(i); why != "" {
 			missing = append(missing, fmt.Sprintf("check %q has no data: %s", check.Name, why))
 			o.veto = check.Strict
@@ -229,12 +229,12 @@ func (in *Input) opinions(past *Past) (all []opinion, missing []string) {
 			if check.Strategy.Name != cluster.ScaleFixed {
 				o.value = in.Figures[i].Value
 			}
-			in.judge(i, &o, past)
+			in.evaluate(i, &o, past)
 			busy[check.Together] = busy[check.Together] || !o.idle
 		}
 		all = append(all, o)
 	}
-	return slices.DeleteFunc(all, func(o opinion) bool { return o.idle && o.check.Together != "" && busy[o.check.Together] }), missing
+	return slices.DeleteFunc(all, func(o recommendation) bool { return o.idle && o.check.Together != "" && busy[o.check.Together] }), missing
 }
 
 func (in *Input) missing(i int) string {
@@ -253,18 +253,18 @@ func (in *Input) missing(i int) string {
 	return ""
 }
 
-func (in *Input) judge(i int, o *opinion, past *Past) {
+func (in *Input) evaluate(i int, o *recommendation, past *Past) {
 	s := o.strategy
 	switch s.Name {
 	case cluster.ScaleFixed:
-		o.low = round(s.Value)
+		o.low = ceilCount(s.Value)
 		o.high = o.low
 	case cluster.ScaleAsTold:
-		o.low = round(o.value)
+		o.low = ceilCount(o.value)
 		o.high = o.low
 	case cluster.ScalePerInstance:
-		o.low = round(o.value / s.Target)
-		if near(o.value/s.Target, float64(in.Count), s.Tolerance) {
+		o.low = ceilCount(o.value / s.Target)
+		if withinTolerance(o.value/s.Target, float64(in.Count), s.Tolerance) {
 			o.low = in.Count
 		}
 		if in.Figures[i].Busy {
@@ -281,11 +281,13 @@ func (in *Input) judge(i int, o *opinion, past *Past) {
 	}
 }
 
-// near reports whether a need is as good as what there is.
-func near(need, have, tolerance float64) bool { return math.Abs(need-have) <= tolerance*have }
+// withinTolerance reports whether a need is as good as what there is.
+func withinTolerance(need, have, tolerance float64) bool {
+	return math.Abs(need-have) <= tolerance*have
+}
 
 // toTarget takes the figure for the average of the instances that it knows. Others that run may do nothing, or be as busy as they should be.
-func (in *Input) toTarget(i int, o *opinion) {
+func (in *Input) toTarget(i int, o *recommendation) {
 	factor := o.value
 	if o.strategy.Target > 0 {
 		factor /= o.strategy.Target
@@ -301,14 +303,14 @@ func (in *Input) toTarget(i int, o *opinion) {
 	others := float64(max(len(in.Running)-known, 0))
 	switch {
 	case in.Count == 0:
-		o.low = round(factor)
+		o.low = ceilCount(factor)
 		o.high = o.low
 	case known == 0:
-	case near(factor, 1, o.strategy.Tolerance):
+	case withinTolerance(factor, 1, o.strategy.Tolerance):
 		o.low, o.high = known, known+int(others)
 	default:
-		o.low = round(factor * float64(known))
-		o.high = round(factor*float64(known) + others)
+		o.low = ceilCount(factor * float64(known))
+		o.high = ceilCount(factor*float64(known) + others)
 		if o.check.Source == cluster.ScalingSourceUse { // without an instance nobody would know when one is needed
 			o.low, o.high = max(o.low, 1), max(o.high, 1)
 		}
@@ -316,7 +318,7 @@ func (in *Input) toTarget(i int, o *opinion) {
 }
 
 // byThreshold takes a step while the figure is within bounds, and has been at enough looks within the window.
-func (in *Input) byThreshold(i int, o *opinion, past *Past) {
+func (in *Input) byThreshold(i int, o *recommendation, past *Past) {
 	s := o.strategy
 	within := func(v float64) bool { return (s.Lower == nil || v >= *s.Lower) && (s.Upper == nil || v <= *s.Upper) }
 	seen := []Seen{}
@@ -333,9 +335,9 @@ func (in *Input) byThreshold(i int, o *opinion, past *Past) {
 			times++
 		}
 	}
-	looks := max(int(o.check.Window/in.Rules.Interval), 1) // which may be fewer than the trigger
+	samples := max(int(o.check.Window/in.Rules.Interval), 1) // which may be fewer than the trigger
 	o.low, o.high = in.Count, in.Count
-	if !within(o.value) || times < min(s.Trigger, looks) {
+	if !within(o.value) || times < min(s.Trigger, samples) {
 		o.idle = true
 		return
 	}
@@ -350,12 +352,12 @@ func (in *Input) byThreshold(i int, o *opinion, past *Past) {
 	case s.Absolute != nil:
 		count = *s.Absolute
 	}
-	o.low = round(count)
+	o.low = ceilCount(count)
 	o.high = o.low
 	o.idle = o.low == in.Count
 }
 
-// round is a number of instances that is enough. What a division leaves behind the point asks for none.
-func round(need float64) int {
+// ceilCount is a number of instances that is enough. What a division leaves behind the point asks for none.
+func ceilCount(need float64) int {
 	return int(min(max(math.Ceil(need-1e-9), 0), cluster.MaxCount))
 }

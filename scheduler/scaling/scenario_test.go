@@ -24,12 +24,12 @@ import (
 //	forget              another leader looks from now on
 func TestScenarios(t *testing.T) { storytest.Play(t, "testdata", play) }
 
-// world is a group and what looks after it.
-type world struct {
-	in      scaling.Input
-	stuck   bool
-	began   time.Time
-	trouble string
+// groupSim is a group and what looks after it.
+type groupSim struct {
+	in        scaling.Input
+	stuck     bool
+	startTime time.Time
+	trouble   string
 }
 
 // play carries out the commands of a scenario and returns it with what came of them.
@@ -39,7 +39,7 @@ func play(t *testing.T, text string) string {
 		t.Fatal("the scenario does not begin with a scaling block")
 	}
 	block += "\n}\n"
-	w := newWorld(t, block)
+	w := newGroupSim(t, block)
 	var out strings.Builder
 	out.WriteString(block)
 	answered := false
@@ -59,8 +59,8 @@ func play(t *testing.T, text string) string {
 	return out.String()
 }
 
-// read is the scaling block of a job file.
-func read(t testing.TB, block string) (*cluster.TaskGroup, cluster.Problems) {
+// parseScaling is the scaling block of a job file.
+func parseScaling(t testing.TB, block string) (*cluster.TaskGroup, cluster.Problems) {
 	t.Helper()
 	var lines []string
 	for line := range strings.Lines(block) {
@@ -77,27 +77,27 @@ func read(t testing.TB, block string) (*cluster.TaskGroup, cluster.Problems) {
 	return &found.Job.TaskGroups[0], odd
 }
 
-func newWorld(t testing.TB, block string) *world {
-	g, odd := read(t, block)
+func newGroupSim(t testing.TB, block string) *groupSim {
+	g, odd := parseScaling(t, block)
 	if len(odd) > 0 {
 		t.Fatal(odd)
 	}
 	rules, _ := g.Scaling.Rules()
-	w := &world{began: time.Date(2027, 3, 1, 8, 0, 0, 0, time.UTC)}
-	w.in = scaling.Input{Now: w.began, Rules: rules, Min: int(*g.Scaling.Min), Max: int(*g.Scaling.Max), Count: g.Count}
+	w := &groupSim{startTime: time.Date(2027, 3, 1, 8, 0, 0, 0, time.UTC)}
+	w.in = scaling.Input{Now: w.startTime, Rules: rules, Min: int(*g.Scaling.Min), Max: int(*g.Scaling.Max), Count: g.Count}
 	w.start()
 	return w
 }
 
 // start has instances run that are wanted, and ends the others.
-func (w *world) start() {
+func (w *groupSim) start() {
 	for len(w.in.Running) < w.in.Count && !w.stuck {
 		w.in.Running = append(w.in.Running, w.in.Now)
 	}
 	w.in.Running = w.in.Running[:min(len(w.in.Running), w.in.Count)]
 }
 
-func (w *world) command(t *testing.T, words []string) string {
+func (w *groupSim) command(t *testing.T, words []string) string {
 	t.Helper()
 	number := func(text string) int {
 		n, err := strconv.Atoi(text)
@@ -114,7 +114,7 @@ func (w *world) command(t *testing.T, words []string) string {
 		}
 		said := ""
 		for range times {
-			said += w.look(t, figures)
+			said += w.evaluate(t, figures)
 		}
 		if said == "" {
 			return fmt.Sprintf("%s  %d instances\n", w.clock(), w.in.Count)
@@ -140,14 +140,14 @@ func (w *world) command(t *testing.T, words []string) string {
 	return ""
 }
 
-func (w *world) clock() string { return w.in.Now.Format("15:04:05") }
+func (w *groupSim) clock() string { return w.in.Now.Format("15:04:05") }
 
-func (w *world) look(t *testing.T, figures []string) (said string) {
+func (w *groupSim) evaluate(t *testing.T, figures []string) (said string) {
 	t.Helper()
 	w.in.Now = w.in.Now.Add(w.in.Rules.Interval)
 	w.in.Figures = nil
 	for _, text := range figures {
-		w.in.Figures = append(w.in.Figures, w.figure(t, text))
+		w.in.Figures = append(w.in.Figures, w.parseMetric(t, text))
 	}
 	d := scaling.Decide(w.in)
 	if d.Count != w.in.Count {
@@ -162,7 +162,7 @@ func (w *world) look(t *testing.T, figures []string) (said string) {
 	return said
 }
 
-func (w *world) figure(t *testing.T, text string) scaling.Figure {
+func (w *groupSim) parseMetric(t *testing.T, text string) scaling.Figure {
 	if text == "-" {
 		return scaling.Figure{Missing: "connection refused"}
 	}

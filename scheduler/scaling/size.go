@@ -11,8 +11,8 @@ import (
 const (
 	// LeastUses is of how many looks at an instance something is concluded.
 	LeastUses = 30
-	// worth is by which part another size must differ to be worth a word.
-	worth = 0.1
+	// minSizeChange is by which part another size must differ to be worth a word.
+	minSizeChange = 0.1
 )
 
 // Sizing is what is known of what a task reserves, and uses.
@@ -39,13 +39,13 @@ func Size(in Sizing) (size int, why string) {
 			}
 		} else {
 			use = sorted[max(0, int(math.Ceil(part*float64(len(sorted))))-1)]
-			text = fmt.Sprintf("or less %s %% of the time", plain(100*part))
+			text = fmt.Sprintf("or less %s %% of the time", formatValue(100*part))
 			if part == 1 {
 				text = "at peak"
 			}
 		}
 		if use >= need {
-			need, why = use, fmt.Sprintf("it uses %s %s", plain(math.Ceil(use)), text)
+			need, why = use, fmt.Sprintf("it uses %s %s", formatValue(math.Ceil(use)), text)
 		}
 	}
 	if in.Memory {
@@ -65,7 +65,7 @@ func Size(in Sizing) (size int, why string) {
 }
 
 // Alike reports whether two sizes are the same, more or less.
-func Alike(a, b int) bool { return math.Abs(float64(a-b)) <= worth*float64(b) }
+func Alike(a, b int) bool { return math.Abs(float64(a-b)) <= minSizeChange*float64(b) }
 
 // Uses of cpu and memory in the units that tasks reserve them in.
 func Uses(u cluster.ResourceUsage) (mhz, mb float64) {

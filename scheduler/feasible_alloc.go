@@ -8,7 +8,7 @@ func Lack(a *cluster.Allocation, n *cluster.Node) string {
 	if g == nil {
 		return ""
 	}
-	f := newFilter(a.Job, g)
+	f := newNodeFilter(a.Job, g)
 	if !f.covers(n) {
 		return "the job is restricted to other datacenters or another node pool"
 	}

@@ -15,7 +15,7 @@ import (
 // A version that says what an older one did that proved good stays: the job went back to it, or somebody has run it again, so that what fails now
 // is not the job file. So nothing that the cluster does by itself is followed by another such step. Counts do not matter to that: to scale a job is no
 // new version of what it does. Who hands in bad versions without end, as a
-// program may, sees the job go back mostReverts times within an hour.
+// program may, sees the job go back maxAutoReverts times within an hour.
 //
 // What the deployment says decides: the leader that carries it out may be another, much later.
 func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*cluster.Deployment, same func(a, b *cluster.Job) bool, now time.Time) (*cluster.Job, string) {
@@ -39,7 +39,7 @@ func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*clu
 	if target == nil {
 		return nil, " - not rolling back: there is no earlier stable job version"
 	}
-	if n := reverts(deployments, now); n >= mostReverts {
+	if n := countAutoReverts(deployments, now); n >= maxAutoReverts {
 		return nil, fmt.Sprintf(" - not rolling back: the job was already rolled back automatically %d times within an hour", n)
 	}
 	return target, fmt.Sprintf("%s%d", cluster.RollingBack, target.Version)
@@ -86,9 +86,9 @@ func versionOf(versions []*cluster.Job, number uint64) *cluster.Job {
 	return nil
 }
 
-// returns reports whether the newest version brings the group what it ran in the version to which the job goes back. That has run well: it needs
+// isRollback reports whether the newest version brings the group what it ran in the version to which the job goes back. That has run well: it needs
 // no trial, and there is nobody who would promote it.
-func (p *planner) returns(group string) bool {
+func (p *planner) isRollback(group string) bool {
 	good := p.in.Returning
 	return good != nil && good.Group(group) != nil && !destructive(good, p.in.Job, group)
 }

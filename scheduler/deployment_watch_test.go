@@ -7,12 +7,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// underWay is a world in the first deployment of a service of three, all running, none healthy yet.
-func underWay(extra string) *world {
-	w := newWorld()
+// newDeployingSim is a world in the first deployment of a service of three, all running, none healthy yet.
+func newDeployingSim(extra string) *clusterSim {
+	w := newClusterSim()
 	w.addNode([]string{"n1"})
 	w.setJob("service / web count=3 " + extra)
-	w.settle()
+	w.schedule()
 	for _, a := range w.allocs {
 		w.report(a, cluster.ClientRunning, cluster.HealthUnknown)
 	}
@@ -21,7 +21,7 @@ func underWay(extra string) *world {
 
 // The deadline moves with each instance that becomes healthy, and with nothing else.
 func TestDeadlineMovesWithHealth(t *testing.T) {
-	w := underWay("progress_deadline=10m")
+	w := newDeployingSim("progress_deadline=10m")
 	expect := func(wake time.Duration, stored bool) {
 		t.Helper()
 		progress := Watch(w.input(nil))
@@ -59,31 +59,31 @@ func TestDeadlineMovesWithHealth(t *testing.T) {
 
 // A deployment that has placed nothing has no deadline; it has one as soon as something is placed.
 func TestBlockedDeploymentHasNoDeadline(t *testing.T) {
-	w := newWorld()
+	w := newClusterSim()
 	w.setJob("service / web")
-	w.settle()
+	w.schedule()
 	w.now = w.now.Add(time.Hour)
 	if progress := Watch(w.input(nil)); progress != (Progress{}) {
 		t.Errorf("there is progress without an allocation: %+v", progress)
 	}
 	w.addNode([]string{"n1"})
-	w.settle()
+	w.schedule()
 	if got := Watch(w.input(nil)).Wake.Sub(w.now); got != 10*time.Minute {
 		t.Errorf("the deadline is in %s, want 10m", got)
 	}
 }
 
 // Nobody asks twice for the same step, and nobody asks for a step of what is over.
-func TestWatchAsksOnce(t *testing.T) {
-	w := underWay("")
-	w.agents()
+func TestWatchRequestsEachStepOnce(t *testing.T) {
+	w := newDeployingSim("")
+	w.runAgents()
 	w.watch()
 	w.setJob("service / web count=3 command=v1")
 	if progress := Watch(w.input(nil)); progress != (Progress{}) {
 		t.Errorf("the deployment of an older version progresses: %+v", progress)
 	}
-	w.settle()
-	w.agents()
+	w.schedule()
+	w.runAgents()
 	progress := Watch(w.input(nil))
 	if progress.Eval == nil || progress.Eval.TriggeredBy != cluster.TriggerDeploymentWatcher {
 		t.Fatalf("the next step is not asked for: %+v", progress)
@@ -99,30 +99,30 @@ func TestWatchAsksOnce(t *testing.T) {
 }
 
 // A job that was purged and registered again has nothing to do with what ran before, though its version is the same.
-func TestPurgedJobStartsAnew(t *testing.T) {
-	w := underWay("")
-	w.agents()
+func TestPurgedJobStartsFresh(t *testing.T) {
+	w := newDeployingSim("")
+	w.runAgents()
 	w.watch()
 	w.job = nil
 	w.setJob("service / web count=2 command=v1")
-	plan := w.settle()
+	plan := w.schedule()
 	if len(plan.Stops) != 2 || len(plan.Places) != 1 || len(plan.Deployments) != 1 {
 		t.Errorf("one instance is surplus and one may be replaced at a time, but the plan is\n%s", w.describe(&plan))
 	}
-	batch := newWorld()
+	batch := newClusterSim()
 	batch.addNode([]string{"n1"})
 	batch.setJob("batch / work")
-	batch.settle()
+	batch.schedule()
 	batch.report(batch.find("work[0]"), cluster.ClientComplete, cluster.HealthUnknown)
 	batch.job = nil
 	batch.setJob("batch / work")
-	if plan := batch.settle(); len(plan.Places) != 1 {
+	if plan := batch.schedule(); len(plan.Places) != 1 {
 		t.Errorf("work of the purged job counts as done:\n%s", batch.describe(&plan))
 	}
 }
 
 // A rollout ends as soon as it cannot succeed any more, not when its time is over.
-func TestCertainFailureEndsTheRollout(t *testing.T) {
+func TestCertainFailureEndsDeployment(t *testing.T) {
 	const healthy, ill, unknown = cluster.HealthHealthy, cluster.HealthUnhealthy, cluster.HealthUnknown
 	retried := []cluster.RescheduleEvent{{RescheduleTime: 20}}
 	instance := func(status cluster.ClientStatus, health cluster.HealthStatus, events ...cluster.RescheduleEvent) *cluster.Allocation {
@@ -147,7 +147,7 @@ func TestCertainFailureEndsTheRollout(t *testing.T) {
 		{"its node was lost", []*cluster.Allocation{instance(cluster.ClientLost, unknown)}, false},
 	} {
 		d := &cluster.Deployment{ID: cluster.ID{1}, CreateTime: 10}
-		if got := count(c.allocs, d, "web").hopeless(); got != c.want {
+		if got := countProgress(c.allocs, d, "web").certainToFail(); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

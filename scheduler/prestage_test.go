@@ -6,21 +6,21 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestNothingStandsByWhileSomebodyIsOlder: a server or a node that knows nothing of it would have both instances run at once.
-func TestNothingStandsByWhileSomebodyIsOlder(t *testing.T) {
+// TestNoPrestagingWithOlderServerOrNode: a server or a node that knows nothing of it would have both instances run at once.
+func TestNoPrestagingWithOlderServerOrNode(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		servers, node bool // know of it
 		stops         int  // of the first plan
 	}{{"nobody", true, true, 0}, {"a server", false, true, 1}, {"the node", true, false, 1}} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode([]string{"n1"})
 		if c.node {
 			w.changeNode("n1", func(n *cluster.Node) { n.Attributes = map[string]string{cluster.AttributeStandby: "1"} })
 		}
 		w.setJob("service / web count=1")
-		w.settle()
-		w.agents()
+		w.schedule()
+		w.runAgents()
 		w.watch()
 		w.setJob("service / web count=1 command=v1")
 		in := w.input(w.newEval())

@@ -11,17 +11,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// field is what really happens: which instances run on which nodes, whatever the servers know of it.
-type field struct {
-	*world
+// partitionSim is what really happens: which instances run on which nodes, whatever the servers know of it.
+type partitionSim struct {
+	*clusterSim
 	running map[cluster.ID]bool
 	dead    map[cluster.ID]bool      // killed by their node, for good
 	cut     map[cluster.ID]bool      // nodes that reach nobody
 	renewed map[cluster.ID]time.Time // when a node's lease was renewed last
 }
 
-func newField(nodes int) *field {
-	f := &field{newWorld(), map[cluster.ID]bool{}, map[cluster.ID]bool{}, map[cluster.ID]bool{}, map[cluster.ID]time.Time{}}
+func newPartitionSim(nodes int) *partitionSim {
+	f := &partitionSim{newClusterSim(), map[cluster.ID]bool{}, map[cluster.ID]bool{}, map[cluster.ID]bool{}, map[cluster.ID]time.Time{}}
 	for i := range nodes {
 		f.addNode([]string{fmt.Sprintf("n%d", i)})
 		f.renewed[f.nodes[i].ID] = f.now
@@ -30,7 +30,7 @@ func newField(nodes int) *field {
 }
 
 // sync lets each node that reaches the servers do what it should, and say so: first all that ends, then what begins.
-func (f *field) sync() {
+func (f *partitionSim) sync() {
 	for _, begins := range []bool{false, true} {
 		for _, a := range slices.Clone(f.allocs) {
 			if f.cut[a.NodeID] || a.ServerTerminal() == begins {
@@ -38,28 +38,28 @@ func (f *field) sync() {
 			}
 			switch {
 			case f.dead[a.ID]:
-				f.said(a, cluster.ClientFailed)
+				f.reportStatus(a, cluster.ClientFailed)
 			case !begins:
 				delete(f.running, a.ID)
-				f.said(a, cluster.ClientComplete)
+				f.reportStatus(a, cluster.ClientComplete)
 			case !a.ClientStatus.Terminal():
 				f.running[a.ID] = true
-				f.said(a, cluster.ClientRunning)
+				f.reportStatus(a, cluster.ClientRunning)
 			}
 		}
 	}
 }
 
-// said is a report, taken in as the state does.
-func (f *field) said(a *cluster.Allocation, status cluster.ClientStatus) {
+// reportStatus is a report, taken in as the state does.
+func (f *partitionSim) reportStatus(a *cluster.Allocation, status cluster.ClientStatus) {
 	node := f.nodes[slices.IndexFunc(f.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 	if !a.ClientStatus.Terminal() && a.ClientStatus != status && (node.Alive() || a.ClientStatus != cluster.ClientUnknown || status.Terminal()) {
 		f.report(a, status, cluster.HealthUnknown)
 	}
 }
 
-// pass lets time pass: leases are renewed, and nodes that cannot kill what is fenced.
-func (f *field) pass(span time.Duration) {
+// advance lets time pass: leases are renewed, and nodes that cannot kill what is fenced.
+func (f *partitionSim) advance(span time.Duration) {
 	f.now = f.now.Add(span)
 	for _, n := range f.nodes {
 		if !f.cut[n.ID] && n.Alive() {
@@ -75,13 +75,13 @@ func (f *field) pass(span time.Duration) {
 	}
 }
 
-// decide lets the leader notice what has become of a node. Its own count began when the lease was renewed last, or later.
-func (f *field) decide(n *cluster.Node, late bool) {
+// updateNodeStatus lets the leader notice what has become of a node. Its own count began when the lease was renewed last, or later.
+func (f *partitionSim) updateNodeStatus(n *cluster.Node, late bool) {
 	switch cut := f.cut[n.ID]; {
 	case cut && n.Alive():
 		f.changeNode(n.Name, func(n *cluster.Node) { n.Status = cluster.AbsentStatus(slices.Values(f.on(n))) })
-		if f.heard[n.ID] = f.renewed[n.ID]; late {
-			f.heard[n.ID] = f.now
+		if f.lastHeard[n.ID] = f.renewed[n.ID]; late {
+			f.lastHeard[n.ID] = f.now
 		}
 	case !cut && !n.Alive():
 		f.renewed[n.ID] = f.now
@@ -89,22 +89,22 @@ func (f *field) decide(n *cluster.Node, late bool) {
 	}
 }
 
-func (f *field) on(n *cluster.Node) []*cluster.Allocation {
+func (f *partitionSim) on(n *cluster.Node) []*cluster.Allocation {
 	return slices.DeleteFunc(slices.Clone(f.allocs), func(a *cluster.Allocation) bool { return a.NodeID != n.ID })
 }
 
-// work plans what is due.
-func (f *field) work(t *rapid.T) {
+// runEvals plans what is due.
+func (f *partitionSim) runEvals(t *rapid.T) {
 	for _, e := range slices.Clone(f.evals) {
 		if e.Status == cluster.EvalPending && e.WaitUntil <= f.now.UnixNano() || e.Status == cluster.EvalBlocked {
-			checkedPlan(t, f.world, e)
+			checkedPlan(t, f.clusterSim, e)
 		}
 	}
-	checkedPlan(t, f.world, f.newEval())
+	checkedPlan(t, f.clusterSim, f.newEval())
 }
 
 // check counts what really runs of each instance, and what the servers want to run where they know what happens.
-func (f *field) check(t *rapid.T, alone, planned bool) {
+func (f *partitionSim) check(t *rapid.T, alone, planned bool) {
 	runs, wanted := map[string]int{}, map[string]int{}
 	for _, a := range f.allocs {
 		if f.running[a.ID] {
@@ -128,9 +128,9 @@ func (f *field) check(t *rapid.T, alone, planned bool) {
 
 // Whatever order nodes are cut off, given up and found again in: of what must not run twice never two run, of the rest no
 // more than the nodes that nobody reaches may still have, and in the end exactly what is wanted.
-func TestNeverMoreThanWanted(t *testing.T) {
+func TestPartitionsNeverCauseSurplusAllocations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		f := newField(rapid.IntRange(1, 4).Draw(t, "nodes"))
+		f := newPartitionSim(rapid.IntRange(1, 4).Draw(t, "nodes"))
 		kind := rapid.SampledFrom([]string{"service", "batch"}).Draw(t, "kind")
 		how := rapid.SampledFrom([]string{"", "lost_after=30m", "lost_after=2m reconcile=keep_original", "lost_after=30m reconcile=keep_replacement",
 			"lost_after=30m reconcile=longest_running", "replace=false", "stop_on_client_after=1m", "stop_on_client_after=1m replace=false"}).Draw(t, "how")
@@ -150,16 +150,16 @@ func TestNeverMoreThanWanted(t *testing.T) {
 			case "heal":
 				delete(f.cut, n.ID)
 			case "decide":
-				f.decide(n, rapid.Bool().Draw(t, "late"))
+				f.updateNodeStatus(n, rapid.Bool().Draw(t, "late"))
 			case "sync":
 				f.sync()
 			case "work":
-				f.work(t)
+				f.runEvals(t)
 			case "pass":
-				f.pass(rapid.SampledFrom([]time.Duration{time.Second, 20 * time.Second, 5 * time.Minute}).Draw(t, "span"))
+				f.advance(rapid.SampledFrom([]time.Duration{time.Second, 20 * time.Second, 5 * time.Minute}).Draw(t, "span"))
 			case "new-leader":
-				for id := range f.heard {
-					f.heard[id] = f.now
+				for id := range f.lastHeard {
+					f.lastHeard[id] = f.now
 				}
 			}
 			f.check(t, alone, event == "work")
@@ -167,12 +167,12 @@ func TestNeverMoreThanWanted(t *testing.T) {
 		f.cut = map[cluster.ID]bool{}
 		for range 20 {
 			for _, n := range f.nodes {
-				f.decide(n, false)
+				f.updateNodeStatus(n, false)
 			}
 			f.sync()
-			f.work(t)
+			f.runEvals(t)
 			f.sync()
-			f.pass(10 * time.Minute)
+			f.advance(10 * time.Minute)
 			f.check(t, alone, false)
 		}
 		for i := range count {

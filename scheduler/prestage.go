@@ -41,16 +41,16 @@ func (p *planner) successors() map[cluster.ID]*cluster.Allocation {
 	return all
 }
 
-// follower is what stands by for the instance, nil if nothing does.
-func (p *planner) follower(a *cluster.Allocation) *cluster.Allocation {
-	if next := p.next[a.ID]; next != nil && next.StandsBy(a) && !p.gone[next.ID] {
+// prestagedFor is what stands by for the instance, nil if nothing does.
+func (p *planner) prestagedFor(a *cluster.Allocation) *cluster.Allocation {
+	if next := p.next[a.ID]; next != nil && next.StandsBy(a) && !p.stopped[next.ID] {
 		return next
 	}
 	return nil
 }
 
-// failedBeside is what stood by for the live instance in this rollout, or ran beside it, and failed, nil if nothing did or there is no instance.
-func (p *planner) failedBeside(a *cluster.Allocation) *cluster.Allocation {
+// failedReplacement is what stood by for the live instance in this rollout, or ran beside it, and failed, nil if nothing did or there is no instance.
+func (p *planner) failedReplacement(a *cluster.Allocation) *cluster.Allocation {
 	if a == nil {
 		return nil
 	}
@@ -58,62 +58,62 @@ func (p *planner) failedBeside(a *cluster.Allocation) *cluster.Allocation {
 	if next != nil && next.Role == cluster.RoleBeside && next.ClientStatus == cluster.ClientFailed && p.live(a) && p.current(a) {
 		return next // it was to take the place on another node
 	}
-	if next == nil || d == nil || p.rollout.again != nil || !p.live(a) || p.current(a) || next.ClientStatus != cluster.ClientFailed || next.DeploymentID != d.ID {
+	if next == nil || d == nil || p.rollout.retried != nil || !p.live(a) || p.current(a) || next.ClientStatus != cluster.ClientFailed || next.DeploymentID != d.ID {
 		return nil
 	}
 	return next
 }
 
-// withdraw ends what stands by for an instance of whose node nothing is known: what becomes of that one is decided without it.
-func (p *planner) withdraw(group string) {
+// withdrawPrestaged ends what stands by for an instance of whose node nothing is known: what becomes of that one is decided without it.
+func (p *planner) withdrawPrestaged(group string) {
 	for _, a := range p.in.Allocs {
 		if a.TaskGroup != group || !p.unknown(a) {
 			continue
 		}
-		if next := p.follower(a); next != nil {
+		if next := p.prestagedFor(a); next != nil {
 			p.stop(next, "the node of the allocation it was to replace is unreachable")
 		}
 	}
 }
 
-// settleUnder gives the slot to one of two where what runs has no follower in it.
-func (p *planner) settleUnder(s *slot) {
-	old := s.under
-	if old == nil || s.alloc == p.follower(old) {
+// resolveOutgoing gives the slot to one of two where what runs has no follower in it.
+func (p *planner) resolveOutgoing(s *slot) {
+	old := s.outgoing
+	if old == nil || s.alloc == p.prestagedFor(old) {
 		return
 	}
-	s.under = nil
+	s.outgoing = nil
 	switch {
 	case s.alloc == nil:
 		s.alloc = old
 	case p.better(old, s.alloc):
-		p.dismiss(s.alloc)
+		p.stopDuplicate(s.alloc)
 		s.alloc = old
 	default:
-		p.dismiss(old)
+		p.stopDuplicate(old)
 	}
 }
 
-// swap decides about a slot in which a new instance stands by for an old one. It reports whether there is more to decide about the
+// decidePrestaged decides about a slot in which a new instance stands by for an old one. It reports whether there is more to decide about the
 // slot: then the old one has it again.
-func (p *planner) swap(w *work, s *slot) bool {
-	old, next := s.under, s.alloc
+func (p *planner) decidePrestaged(w *groupState, s *slot) bool {
+	old, next := s.outgoing, s.alloc
 	switch {
-	case w.phase == frozen || p.drains(next) != nil || !p.reachable(next):
+	case w.phase == phaseFailed || p.drainingNode(next) != nil || !p.reachable(next):
 		why := "the deployment failed before it started"
-		if n := p.drains(next); n != nil {
-			why = departure(n)
+		if n := p.drainingNode(next); n != nil {
+			why = drainReason(n)
 		} else if !p.reachable(next) {
 			why = "its node is unreachable"
 		}
 		p.stop(next, why)
-		s.alloc, s.under = old, nil
+		s.alloc, s.outgoing = old, nil
 		return true
-	case !p.live(old), p.expelled(old), w.phase == free, next.Ready() && p.begun(w) < w.strategy.MaxParallel:
+	case !p.live(old), p.pastDrainDeadline(old), w.phase == phaseNone, next.Ready() && p.inFlight(w) < w.strategy.MaxParallel:
 		switch {
-		case p.gone[old.ID] || old.ServerTerminal():
-		case p.expelled(old):
-			p.stop(old, departure(p.drains(old)))
+		case p.stopped[old.ID] || old.ServerTerminal():
+		case p.pastDrainDeadline(old):
+			p.stop(old, drainReason(p.drainingNode(old)))
 		default:
 			p.stop(old, p.replacedBy())
 		}
@@ -122,52 +122,52 @@ func (p *planner) swap(w *work, s *slot) bool {
 	return false
 }
 
-// expelled reports whether the allocation's node is being drained and the time for leaving it is over.
-func (p *planner) expelled(a *cluster.Allocation) bool {
-	n := p.drains(a)
+// pastDrainDeadline reports whether the allocation's node is being drained and the time for leaving it is over.
+func (p *planner) pastDrainDeadline(a *cluster.Allocation) bool {
+	n := p.drainingNode(a)
 	return n != nil && n.DrainStrategy.Forced(p.in.Now)
 }
 
-// begun is how many instances the group's rollout has told to start that are not healthy yet.
-func (p *planner) begun(w *work) int {
+// inFlight is how many instances the group's rollout has told to start that are not healthy yet.
+func (p *planner) inFlight(w *groupState) int {
 	n := 0
 	for i := range w.slots {
 		s := &w.slots[i]
-		if s.beside != nil && !s.beside.Canary() {
+		if s.surge != nil && !s.surge.Canary() {
 			n++
 		}
 		if a := s.alloc; a != nil && p.live(a) && p.current(a) && a.Health != cluster.HealthHealthy && a.DeploymentID == p.rollout.deployment.ID &&
-			(s.under == nil || !p.live(s.under)) {
+			(s.outgoing == nil || !p.live(s.outgoing)) {
 			n++
 		}
 	}
 	return n
 }
 
-// standsBy reports whether the instance that is placed on the node is to stand by for the one that it replaces.
-func (p *planner) standsBy(a *ask, node int) bool {
+// shouldPrestage reports whether the instance that is placed on the node is to stand by for the one that it replaces.
+func (p *planner) shouldPrestage(a *placementRequest, node int) bool {
 	return p.in.Standby && p.nodes[node].Attributes[cluster.AttributeStandby] != "" &&
-		!a.keep && !p.current(a.previous) && a.previous.Job.CreateIndex == a.job.CreateIndex &&
-		a.previous.ClientStatus == cluster.ClientRunning && !p.unknown(a.previous) && p.drains(a.previous) == nil &&
+		!a.keepVersion && !p.current(a.previous) && a.previous.Job.CreateIndex == a.job.CreateIndex &&
+		a.previous.ClientStatus == cluster.ClientRunning && !p.unknown(a.previous) && p.drainingNode(a.previous) == nil &&
 		!p.rollout.id(a.previous.TaskGroup).IsZero()
 }
 
-// mayGoOn reports whether something that stands by need not wait any longer.
-func mayGoOn(in Input) bool {
-	return follows(in, func(old, next *cluster.Allocation) bool { return next.Ready() || old.Terminal() })
+// prestagedCanStart reports whether something that stands by need not wait any longer.
+func prestagedCanStart(in Input) bool {
+	return anyPrestaged(in, func(old, next *cluster.Allocation) bool { return next.Ready() || old.Terminal() })
 }
 
-// standing reports whether anything stands by.
-func standing(in Input) bool {
-	return follows(in, func(*cluster.Allocation, *cluster.Allocation) bool { return true })
+// hasPrestaged reports whether anything stands by.
+func hasPrestaged(in Input) bool {
+	return anyPrestaged(in, func(*cluster.Allocation, *cluster.Allocation) bool { return true })
 }
 
-// follows reports whether one of those that stand by, and what it would replace, are such.
-func follows(in Input, such func(old, next *cluster.Allocation) bool) bool {
+// anyPrestaged reports whether one of those that stand by, and what it would replace, are such.
+func anyPrestaged(in Input, match func(old, next *cluster.Allocation) bool) bool {
 	p := planner{in: in}
 	p.next = p.successors()
 	return slices.ContainsFunc(in.Allocs, func(a *cluster.Allocation) bool {
-		next := p.follower(a)
-		return next != nil && such(a, next)
+		next := p.prestagedFor(a)
+		return next != nil && match(a, next)
 	})
 }

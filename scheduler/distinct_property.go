@@ -6,33 +6,33 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// property allows so many instances of a group, or of its whole job, on nodes that have the same value of an attribute.
-type property struct {
+// distinctProperty allows so many instances of a group, or of its whole job, on nodes that have the same value of an attribute.
+type distinctProperty struct {
 	text      string // the constraint as placement failures show it
 	attribute string
 	limit     int
 	wholeJob  bool
 }
 
-// newProperty reads a constraint of the operator distinct_property.
-func newProperty(c cluster.Constraint, wholeJob bool) property {
+// newDistinctProperty reads a constraint of the operator distinct_property.
+func newDistinctProperty(c cluster.Constraint, wholeJob bool) distinctProperty {
 	limit, err := strconv.Atoi(c.RTarget)
 	if err != nil || limit < 1 {
 		limit = 1
 	}
-	return property{c.String(), c.LTarget, limit, wholeJob}
+	return distinctProperty{c.String(), c.LTarget, limit, wholeJob}
 }
 
-// quota counts the instances on the nodes of each value of a property.
-type quota struct {
-	property
+// propertyCounts counts the instances on the nodes of each value of a property.
+type propertyCounts struct {
+	distinctProperty
 	value  []int32   // by node: its value, noValue if it has none
 	counts []int     // by value
 	nodes  [][]int32 // by value: the nodes that have it
 }
 
-func newQuota(r *ranker, of property) *quota {
-	q := &quota{property: of, value: make([]int32, len(r.p.nodes))}
+func newPropertyCounts(r *ranker, of distinctProperty) *propertyCounts {
+	q := &propertyCounts{distinctProperty: of, value: make([]int32, len(r.p.nodes))}
 	known := map[string]int32{}
 	for node := range r.p.nodes {
 		text, ok := r.p.nodes[node].Resolve(of.attribute)
@@ -58,21 +58,21 @@ func newQuota(r *ranker, of property) *quota {
 }
 
 // full reports whether the node's value has all the instances that it may have.
-func (q *quota) full(node int) bool {
-	value := q.value[node]
-	return value != noValue && q.counts[value] >= q.limit
+func (c *propertyCounts) full(node int) bool {
+	value := c.value[node]
+	return value != noValue && c.counts[value] >= c.limit
 }
 
 // add counts instances that came to the node or left it, and returns the nodes for which full has changed.
-func (q *quota) add(node int, delta int32) []int32 {
-	value := q.value[node]
+func (c *propertyCounts) add(node int, delta int32) []int32 {
+	value := c.value[node]
 	if value == noValue {
 		return nil
 	}
-	before := q.full(node)
-	q.counts[value] += int(delta)
-	if q.full(node) == before {
+	before := c.full(node)
+	c.counts[value] += int(delta)
+	if c.full(node) == before {
 		return nil
 	}
-	return q.nodes[value]
+	return c.nodes[value]
 }

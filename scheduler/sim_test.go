@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// world is a cluster of values with one job: it carries out plans as the state does and lets agents report.
-type world struct {
+// clusterSim is a cluster of values with one job: it carries out plans as the state does and lets agents report.
+type clusterSim struct {
 	now         time.Time
 	index       uint64
 	seed        uint32
@@ -24,7 +24,7 @@ type world struct {
 	allocs      []*cluster.Allocation
 	deployments []*cluster.Deployment
 	evals       []*cluster.Evaluation
-	heard       map[cluster.ID]time.Time // of nodes that are not alive: when the leader heard of them last
+	lastHeard   map[cluster.ID]time.Time // of nodes that are not alive: when the leader heard of them last
 	volumes     []*cluster.Volume
 	claims      []*cluster.VolumeClaim
 	holders     map[string]string // of other jobs, by the name of the volume and the ID of its node
@@ -33,17 +33,17 @@ type world struct {
 	slow        bool // what stands by does not get ready
 }
 
-func newWorld() *world {
-	return &world{now: time.Unix(1_700_000_000, 0), index: 10, heard: map[cluster.ID]time.Time{}}
+func newClusterSim() *clusterSim {
+	return &clusterSim{now: time.Unix(1_700_000_000, 0), index: 10, lastHeard: map[cluster.ID]time.Time{}}
 }
 
-func (w *world) id(kind byte) cluster.ID {
+func (w *clusterSim) id(kind byte) cluster.ID {
 	w.seed++
 	return cluster.ID{0: kind, 14: byte(w.seed >> 8), 15: byte(w.seed)}
 }
 
 // addNode adds a node "name dc key=value…".
-func (w *world) addNode(words []string) {
+func (w *clusterSim) addNode(words []string) {
 	n := &cluster.Node{
 		ID: w.id('n'), Name: words[0], Datacenter: cluster.DefaultDatacenter, NodePool: cluster.DefaultNodePool,
 		Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
@@ -92,7 +92,7 @@ func (w *world) addNode(words []string) {
 }
 
 // setJob registers a version of the job: "type key=value… / group key=value… / …".
-func (w *world) setJob(text string) {
+func (w *clusterSim) setJob(text string) {
 	parts := strings.Split(text, " / ")
 	words := strings.Fields(parts[0])
 	j := cluster.DefaultJob(words[0])
@@ -121,7 +121,7 @@ func (w *world) setJob(text string) {
 }
 
 // register makes the job the newest version.
-func (w *world) register(j cluster.Job) {
+func (w *clusterSim) register(j cluster.Job) {
 	w.index++
 	j.CreateIndex, j.Version = w.index, 0
 	if w.past = w.versions(); w.job != nil {
@@ -132,7 +132,7 @@ func (w *world) register(j cluster.Job) {
 }
 
 // scale registers the job with another count, and records the scaling event.
-func (w *world) scale(group string, count int) {
+func (w *clusterSim) scale(group string, count int) {
 	next := *w.job
 	next.TaskGroups = slices.Clone(next.TaskGroups)
 	before := next.Group(group).Count
@@ -146,7 +146,7 @@ func (w *world) scale(group string, count int) {
 }
 
 // versions are the job's, the newest first. Stable are those of which a deployment was successful.
-func (w *world) versions() (all []*cluster.Job) {
+func (w *clusterSim) versions() (all []*cluster.Job) {
 	if w.job == nil {
 		return nil
 	}
@@ -158,14 +158,14 @@ func (w *world) versions() (all []*cluster.Job) {
 	return all
 }
 
-// goBack does what the leader does about a deployment that has failed, and reports whether the job went back.
-func (w *world) goBack() bool {
+// autoRevert does what the leader does about a deployment that has failed, and reports whether the job went back.
+func (w *clusterSim) autoRevert() bool {
 	d := w.deployment()
 	if d == nil {
 		return false
 	}
 	to, remark := GoesBack(d, w.versions(), w.deployments, func(a, b *cluster.Job) bool { return reflect.DeepEqual(a.Spec(), b.Spec()) }, w.now)
-	w.storeDeployment(ended(d, d.Status, d.StatusDescription+remark))
+	w.storeDeployment(withStatus(d, d.Status, d.StatusDescription+remark))
 	if to != nil {
 		w.register(*to)
 	}
@@ -302,7 +302,7 @@ func parseSpread(text string) cluster.Spread {
 	return s
 }
 
-func (w *world) deployment() *cluster.Deployment {
+func (w *clusterSim) deployment() *cluster.Deployment {
 	if len(w.deployments) == 0 {
 		return nil
 	}
@@ -310,7 +310,7 @@ func (w *world) deployment() *cluster.Deployment {
 }
 
 // input is what the scheduler sees of the world.
-func (w *world) input(eval *cluster.Evaluation) Input {
+func (w *clusterSim) input(eval *cluster.Evaluation) Input {
 	in := Input{Now: w.now, Seed: w.id('s'), Eval: eval, Job: w.job, Deployment: w.deployment(), SnapshotIndex: w.index, Standby: true, Roles: !w.older}
 	in.Allocs, in.Returning = slices.Clone(w.allocs), Returning(w.versions(), w.deployments)
 	in.Volumes, in.Claims, in.ScalingEvents = w.volumes, w.claims, w.scalings
@@ -332,7 +332,7 @@ func (w *world) input(eval *cluster.Evaluation) Input {
 			}
 		}
 		node.Emptied = n.DrainStrategy != nil && !busy
-		if at, ok := w.heard[n.ID]; ok {
+		if at, ok := w.lastHeard[n.ID]; ok {
 			node.Silent = w.now.Sub(at)
 		}
 		in.Nodes = append(in.Nodes, node)
@@ -340,22 +340,22 @@ func (w *world) input(eval *cluster.Evaluation) Input {
 	return in
 }
 
-func (w *world) newEval() *cluster.Evaluation {
+func (w *clusterSim) newEval() *cluster.Evaluation {
 	return &cluster.Evaluation{ID: w.id('e'), Namespace: "default", JobID: "job", Priority: 50, Status: cluster.EvalPending,
 		TriggeredBy: cluster.TriggerJobRegister}
 }
 
 // plan plans the evaluation and carries the plan out.
-func (w *world) plan(eval *cluster.Evaluation) Plan {
+func (w *clusterSim) plan(eval *cluster.Evaluation) Plan {
 	plan := Schedule(w.input(eval))
 	w.apply(&plan)
 	return plan
 }
 
-// settle carries out the plan of a fresh evaluation.
-func (w *world) settle() Plan { return w.plan(w.newEval()) }
+// schedule carries out the plan of a fresh evaluation.
+func (w *clusterSim) schedule() Plan { return w.plan(w.newEval()) }
 
-func (w *world) edit(id cluster.ID, change func(a *cluster.Allocation)) {
+func (w *clusterSim) edit(id cluster.ID, change func(a *cluster.Allocation)) {
 	i := slices.IndexFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ID == id })
 	next := w.allocs[i].WithDetails(func(*cluster.AllocationRare) {})
 	change(next)
@@ -363,7 +363,7 @@ func (w *world) edit(id cluster.ID, change func(a *cluster.Allocation)) {
 	w.allocs[i] = next
 }
 
-func (w *world) apply(plan *Plan) {
+func (w *clusterSim) apply(plan *Plan) {
 	w.index++
 	for _, s := range plan.Stops {
 		w.edit(s.ID, func(a *cluster.Allocation) {
@@ -409,7 +409,7 @@ func (w *world) apply(plan *Plan) {
 	}
 }
 
-func (w *world) place(plan *Plan, p Placement) {
+func (w *clusterSim) place(plan *Plan, p Placement) {
 	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == p.NodeID })]
 	a := &cluster.Allocation{
 		ID: w.id('a'), EvalID: plan.Eval.ID, NodeID: p.NodeID, NodeName: node.Name, Job: w.job, TaskGroup: p.TaskGroup,
@@ -438,8 +438,8 @@ func (w *world) place(plan *Plan, p Placement) {
 	}
 }
 
-// make makes a volume "name node", or has one of a name go to a node, or become pending or ready, or be there for some access modes.
-func (w *world) make(words []string) {
+// createVolume makes a volume "name node", or has one of a name go to a node, or become pending or ready, or be there for some access modes.
+func (w *clusterSim) createVolume(words []string) {
 	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })
 	v := &cluster.Volume{ID: w.id('v'), Name: words[0], NodeID: w.nodes[i].ID, State: cluster.VolumeReady}
 	for _, word := range words[2:] {
@@ -456,7 +456,7 @@ func (w *world) make(words []string) {
 	w.volumes = append(slices.Clip(w.volumes), v)
 }
 
-func (w *world) hold(words []string) {
+func (w *clusterSim) hold(words []string) {
 	if w.holders == nil {
 		w.holders = map[string]string{}
 	}
@@ -464,7 +464,7 @@ func (w *world) hold(words []string) {
 	w.holders[words[0]+w.nodes[i].ID.String()] = strings.Join(words[2:], " ")
 }
 
-func (w *world) storeDeployment(d *cluster.Deployment) {
+func (w *clusterSim) storeDeployment(d *cluster.Deployment) {
 	if d.CreateIndex == 0 {
 		d.CreateIndex = w.index
 	}
@@ -477,7 +477,7 @@ func (w *world) storeDeployment(d *cluster.Deployment) {
 }
 
 // watch looks at the deployment, carries out what came of it and plans the evaluation that it asks for.
-func (w *world) watch() (Progress, Plan) {
+func (w *clusterSim) watch() (Progress, Plan) {
 	progress := Watch(w.input(nil))
 	w.index++
 	if progress.Deployment != nil {
@@ -490,7 +490,7 @@ func (w *world) watch() (Progress, Plan) {
 }
 
 // find is the newest allocation of that name, like "web[0]" or, for system jobs, "web@n1".
-func (w *world) find(name string) *cluster.Allocation {
+func (w *clusterSim) find(name string) *cluster.Allocation {
 	for _, a := range slices.Backward(w.allocs) {
 		if fmt.Sprintf("%s[%d]", a.TaskGroup, a.Index) == name || a.TaskGroup+"@"+a.NodeName == name {
 			return a
@@ -500,7 +500,7 @@ func (w *world) find(name string) *cluster.Allocation {
 }
 
 // report is what an agent says of an allocation.
-func (w *world) report(a *cluster.Allocation, status cluster.ClientStatus, health cluster.HealthStatus) {
+func (w *clusterSim) report(a *cluster.Allocation, status cluster.ClientStatus, health cluster.HealthStatus) {
 	w.index++
 	w.edit(a.ID, func(a *cluster.Allocation) {
 		if a.ClientStatus == cluster.ClientUnknown {
@@ -517,7 +517,7 @@ func (w *world) report(a *cluster.Allocation, status cluster.ClientStatus, healt
 }
 
 // previous is what the allocation is to replace, nil if there is none.
-func (w *world) previous(a *cluster.Allocation) *cluster.Allocation {
+func (w *clusterSim) previous(a *cluster.Allocation) *cluster.Allocation {
 	i := slices.IndexFunc(w.allocs, func(b *cluster.Allocation) bool { return b.ID == a.Details().PreviousAllocation })
 	if i < 0 {
 		return nil
@@ -525,26 +525,26 @@ func (w *world) previous(a *cluster.Allocation) *cluster.Allocation {
 	return w.allocs[i]
 }
 
-// standsBy reports whether the allocation's node is to start nothing yet.
-func (w *world) standsBy(a *cluster.Allocation) bool { return a.StandsBy(w.previous(a)) }
+// isPrestaged reports whether the allocation's node is to start nothing yet.
+func (w *clusterSim) isPrestaged(a *cluster.Allocation) bool { return a.StandsBy(w.previous(a)) }
 
 // ready is what the node of an allocation that stands by says when all is there.
-func (w *world) ready(a *cluster.Allocation) {
+func (w *clusterSim) ready(a *cluster.Allocation) {
 	w.index++
 	w.edit(a.ID, func(a *cluster.Allocation) {
 		a.TaskStates = []cluster.TaskState{{Name: "main", Events: []cluster.TaskEvent{{Type: cluster.EventReady}}}}
 	})
 }
 
-// agents lets every node do what it should: what is to run runs and is healthy, what is to stop has stopped.
-func (w *world) agents() {
+// runAgents lets every node do what it should: what is to run runs and is healthy, what is to stop has stopped.
+func (w *clusterSim) runAgents() {
 	for _, a := range slices.Clone(w.allocs) {
 		node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 		switch {
 		case !a.Occupies() || !node.Alive():
 		case a.ServerTerminal():
 			w.report(a, cluster.ClientComplete, cluster.HealthUnknown)
-		case w.standsBy(a):
+		case w.isPrestaged(a):
 			if !w.slow {
 				w.ready(a)
 			}
@@ -555,22 +555,22 @@ func (w *world) agents() {
 }
 
 // changeNode replaces a node by a changed copy.
-func (w *world) changeNode(name string, change func(*cluster.Node)) {
+func (w *clusterSim) changeNode(name string, change func(*cluster.Node)) {
 	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == name })
 	next := *w.nodes[i]
 	next.Meta, next.Attributes = maps.Clone(next.Meta), maps.Clone(next.Attributes)
 	change(&next)
 	next.ComputedClass = next.ComputeClass()
 	if next.Alive() {
-		delete(w.heard, next.ID)
+		delete(w.lastHeard, next.ID)
 	} else if w.nodes[i].Alive() {
-		w.heard[next.ID] = w.now
+		w.lastHeard[next.ID] = w.now
 	}
 	w.nodes[i] = &next
 }
 
 // text of a plan, for people.
-func (w *world) describe(plan *Plan) string {
+func (w *clusterSim) describe(plan *Plan) string {
 	var b strings.Builder
 	name := func(id cluster.ID) string {
 		a := w.allocs[slices.IndexFunc(w.allocs, func(a *cluster.Allocation) bool { return a.ID == id })]
@@ -617,7 +617,7 @@ func (w *world) describe(plan *Plan) string {
 	return b.String()
 }
 
-func describeDeployment(w *world, d *cluster.Deployment) string {
+func describeDeployment(w *clusterSim, d *cluster.Deployment) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "deployment v%d %s: %s", d.JobVersion, d.Status, d.StatusDescription)
 	for _, group := range slices.Sorted(maps.Keys(d.TaskGroups)) {
@@ -662,7 +662,7 @@ func describeMetric(m cluster.AllocMetric, queued int) string {
 }
 
 // show lists what the allocations are.
-func (w *world) show() string {
+func (w *clusterSim) show() string {
 	var b strings.Builder
 	shown := slices.Clone(w.allocs)
 	slices.SortStableFunc(shown, func(a, b *cluster.Allocation) int {

@@ -24,8 +24,8 @@ import (
 // do not run alike.
 func fenceMargin(after time.Duration) time.Duration { return 2*time.Second + after/500 }
 
-// absent decides about what is on nodes that are not alive or no longer exist.
-func (p *planner) absent() {
+// handleDisconnected decides about what is on nodes that are not alive or no longer exist.
+func (p *planner) handleDisconnected() {
 	stopped := p.in.Job == nil || p.in.Job.Stop
 	for _, a := range p.in.Allocs {
 		if !a.Occupies() || p.reachable(a) {
@@ -35,22 +35,22 @@ func (p *planner) absent() {
 		switch {
 		case stopped || i < 0 || a.ServerTerminal():
 		case a.Group().WaitsForNode():
-			if p.await(a, p.nodes[i].Silent) {
+			if p.keepUnknown(a, p.nodes[i].Silent) {
 				continue
 			}
-		case p.tied(a):
-			p.doubted[a.ID] = a.ClientStatus != cluster.ClientUnknown
+		case p.isTiedToNode(a):
+			p.newlyUnknown[a.ID] = a.ClientStatus != cluster.ClientUnknown
 			continue
 		}
-		p.lose(a, fmt.Sprintf("node %s was lost", a.NodeName))
+		p.markLost(a, fmt.Sprintf("node %s was lost", a.NodeName))
 	}
 }
 
-// tied reports whether the allocation's data is on its node alone, which is not alive: its place can be given to no other. On a node that is being
+// isTiedToNode reports whether the allocation's data is on its node alone, which is not alive: its place can be given to no other. On a node that is being
 // drained it is to end anyway.
-func (p *planner) tied(a *cluster.Allocation) bool {
+func (p *planner) isTiedToNode(a *cluster.Allocation) bool {
 	i := p.node(a.NodeID)
-	return i >= 0 && !p.in.Job.OnEveryNode() && p.nodes[i].DrainStrategy == nil && p.awaitsHome(a.Group(), a.Index, p.nodes[i].Node) != ""
+	return i >= 0 && !p.in.Job.OnEveryNode() && p.nodes[i].DrainStrategy == nil && p.waitsForNodeReason(a.Group(), a.Index, p.nodes[i].Node) != ""
 }
 
 // reachable reports whether the allocation's node is there.
@@ -59,17 +59,17 @@ func (p *planner) reachable(a *cluster.Allocation) bool {
 	return i >= 0 && p.nodes[i].Alive()
 }
 
-func (p *planner) lose(a *cluster.Allocation, why string) {
+func (p *planner) markLost(a *cluster.Allocation, why string) {
 	p.plan.Stops = append(p.plan.Stops, Stop{ID: a.ID, Description: why, Lost: true})
-	p.gone[a.ID] = true
+	p.stopped[a.ID] = true
 }
 
-// await keeps the allocation of a silent node unknown, if it is not time for it to be lost.
-func (p *planner) await(a *cluster.Allocation, silent time.Duration) bool {
+// keepUnknown keeps the allocation of a silent node unknown, if it is not time for it to be lost.
+func (p *planner) keepUnknown(a *cluster.Allocation, silent time.Duration) bool {
 	d := a.Group().Disconnect
 	first := a.ClientStatus != cluster.ClientUnknown
-	followup := a.Details().FollowupEvalID
-	waits := !first && p.awaits(followup)
+	followupID := a.Details().FollowupEvalID
+	waits := !first && p.isEvalPending(followupID)
 	left := time.Duration(0) // until it is looked at again; 0: it waits for ever
 	switch {
 	case d.StopOnClientAfter > 0:
@@ -78,64 +78,64 @@ func (p *planner) await(a *cluster.Allocation, silent time.Duration) bool {
 			return false
 		}
 	case d.LostAfter > 0:
-		if left = d.LostAfter; !first && !waits && !followup.IsZero() {
+		if left = d.LostAfter; !first && !waits && !followupID.IsZero() {
 			return false
 		}
 	}
 	if first {
-		p.doubted[a.ID] = true
+		p.newlyUnknown[a.ID] = true
 	}
 	if left > 0 && !waits {
-		p.overdue = append(p.overdue, delayed{a.ID, p.in.Now.Add(left)})
+		p.pendingLost = append(p.pendingLost, followup{a.ID, p.in.Now.Add(left)})
 	}
 	return true
 }
 
-// awaits reports whether that evaluation is still to come.
-func (p *planner) awaits(id cluster.ID) bool {
+// isEvalPending reports whether that evaluation is still to come.
+func (p *planner) isEvalPending(id cluster.ID) bool {
 	return id != p.in.Eval.ID && slices.ContainsFunc(p.in.Evals, func(e *cluster.Evaluation) bool { return e.ID == id && !e.Done() })
 }
 
 // unknown reports whether nobody can say what became of the live allocation, also after what the plan has decided so far.
 func (p *planner) unknown(a *cluster.Allocation) bool {
-	return p.live(a) && (a.ClientStatus == cluster.ClientUnknown || p.doubted[a.ID])
+	return p.live(a) && (a.ClientStatus == cluster.ClientUnknown || p.newlyUnknown[a.ID])
 }
 
-// yields reports whether an instance of the group that is unknown leaves its place to another, should there be one that can have it.
-func yields(g *cluster.TaskGroup) bool {
+// replaceableWhenUnknown reports whether an instance of the group that is unknown leaves its place to another, should there be one that can have it.
+func replaceableWhenUnknown(g *cluster.TaskGroup) bool {
 	return g.Disconnect == nil || g.Disconnect.Replace && g.Disconnect.StopOnClientAfter == 0
 }
 
-// aside reports whether the allocation is unknown and leaves its place to another. One that stands alone does not, nor
+// yieldsSlot reports whether the allocation is unknown and leaves its place to another. One that stands alone does not, nor
 // one that waits to be fenced; and one whose node is back will say in a moment what it does.
-func (p *planner) aside(a *cluster.Allocation) bool {
-	if !p.unknown(a) || !yields(a.Group()) {
+func (p *planner) yieldsSlot(a *cluster.Allocation) bool {
+	if !p.unknown(a) || !replaceableWhenUnknown(a.Group()) {
 		return false
 	}
-	return !p.reachable(a) || p.followed(a)
+	return !p.reachable(a) || p.isReplaced(a)
 }
 
 // superseded reports whether the allocation failed while it was unknown and another ran in its place.
 func (p *planner) superseded(a *cluster.Allocation) bool {
-	return !p.live(a) && !p.done(a) && p.followed(a)
+	return !p.live(a) && !p.done(a) && p.isReplaced(a)
 }
 
-// lostAlone reports whether the lost instance of the newest version keeps its place because there must not be another:
+// lostWithoutReplacement reports whether the lost instance of the newest version keeps its place because there must not be another:
 // as long as its node, which would stop it, is not back.
-func (p *planner) lostAlone(a *cluster.Allocation) bool {
-	return (p.gone[a.ID] || a.ClientStatus == cluster.ClientLost) && a.Group().Unique() && p.current(a) &&
-		!p.followed(a) && p.node(a.NodeID) >= 0 && !p.reachable(a)
+func (p *planner) lostWithoutReplacement(a *cluster.Allocation) bool {
+	return (p.stopped[a.ID] || a.ClientStatus == cluster.ClientLost) && a.Group().Unique() && p.current(a) &&
+		!p.isReplaced(a) && p.node(a.NodeID) >= 0 && !p.reachable(a)
 }
 
-// finishAbsent writes what is unknown from now on and when it is looked at again, and cancels what waited for nodes that are back.
-func (p *planner) finishAbsent() {
+// finishDisconnected writes what is unknown from now on and when it is looked at again, and cancels what waited for nodes that are back.
+func (p *planner) finishDisconnected() {
 	for _, a := range p.in.Allocs {
-		if p.doubted[a.ID] && !p.gone[a.ID] {
+		if p.newlyUnknown[a.ID] && !p.stopped[a.ID] {
 			p.plan.Unknown = append(p.plan.Unknown, a.ID)
 		}
 	}
-	p.overdue = slices.DeleteFunc(p.overdue, func(d delayed) bool { return p.gone[d.id] })
-	p.followups(p.overdue, cluster.TriggerMaxDisconnect, "waiting for disconnected nodes")
+	p.pendingLost = slices.DeleteFunc(p.pendingLost, func(d followup) bool { return p.stopped[d.id] })
+	p.followups(p.pendingLost, cluster.TriggerMaxDisconnect, "waiting for disconnected nodes")
 	for _, e := range p.in.Evals {
 		if e.TriggeredBy != cluster.TriggerMaxDisconnect || e.Status != cluster.EvalPending || e.ID == p.in.Eval.ID {
 			continue
@@ -195,10 +195,10 @@ func (p *planner) scores(a, b *cluster.Allocation) (x, y float64) {
 	r := newRanker(&trial, p.in.Job, p.in.Job.Group(a.TaskGroup), 1, a.Index)
 	score := func(c *cluster.Allocation) float64 {
 		i := p.node(c.NodeID)
-		if i < 0 || r.parts[i] == 0 {
+		if i < 0 || r.scorers[i] == 0 {
 			return math.Inf(-1)
 		}
-		return final(r.score[i], r.parts[i], r.boost(i))
+		return finalScore(r.score[i], r.scorers[i], r.boost(i))
 	}
 	return score(a), score(b)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestGoesBack: to the newest version that ran well, and never twice in a row without a person.
-func TestGoesBack(t *testing.T) {
+// TestAutoRevert: to the newest version that ran well, and never twice in a row without a person.
+func TestAutoRevert(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		versions string // the newest first: what a version says, in capitals if it ran well
@@ -54,13 +54,13 @@ func TestGoesBack(t *testing.T) {
 	}
 }
 
-// TestAJobDoesNotGoBackForEver: a program may hand in one bad version after the other. What was decided stays, however much later it is carried out.
-func TestAJobDoesNotGoBackForEver(t *testing.T) {
+// TestAutoRevertIsRateLimited: a program may hand in one bad version after the other. What was decided stays, however much later it is carried out.
+func TestAutoRevertIsRateLimited(t *testing.T) {
 	now := time.Unix(90_000, 0)
 	versions := []*cluster.Job{{Name: "b", Version: 1}, {Name: "a", Stable: true}}
 	d := &cluster.Deployment{JobVersion: 1, Status: cluster.DeploymentFailed, TaskGroups: map[string]cluster.DeploymentGroup{"a": {AutoRevert: true}}}
 	var before []*cluster.Deployment
-	for i := range mostReverts {
+	for i := range maxAutoReverts {
 		before = append(before, &cluster.Deployment{StatusDescription: "why" + cluster.RollingBack + "7", ModifyTime: now.Add(-time.Duration(i) * time.Minute).UnixNano()},
 			&cluster.Deployment{StatusDescription: "why", ModifyTime: now.UnixNano()})
 	}
@@ -73,13 +73,13 @@ func TestAJobDoesNotGoBackForEver(t *testing.T) {
 	if to := BackTo(d, versions); to != nil {
 		t.Errorf("it goes back all the same: %+v", to)
 	}
-	if to, _ := GoesBack(d, versions, before, different, now.Add(time.Hour-mostReverts*time.Minute+time.Minute)); to == nil {
+	if to, _ := GoesBack(d, versions, before, different, now.Add(time.Hour-maxAutoReverts*time.Minute+time.Minute)); to == nil {
 		t.Error("it never goes back again")
 	}
 }
 
-// TestScalingIsNoVersionToGoBackFrom: a failure after a scaling is none of the job file.
-func TestScalingIsNoVersionToGoBackFrom(t *testing.T) {
+// TestAutoRevertIgnoresScaling: a failure after a scaling is none of the job file.
+func TestAutoRevertIgnoresScaling(t *testing.T) {
 	version := func(number uint64, stable bool, count int) *cluster.Job {
 		return &cluster.Job{Version: number, Stable: stable, TaskGroups: []cluster.TaskGroup{{Name: "a", Count: count}}}
 	}

@@ -14,40 +14,40 @@ import (
 // What the new one is meanwhile stands with it as its role. It has a slot of its own beside the slot's: all that happens to the old one until then is
 // decided as if nothing stood there, so that a canary never takes the place of an old instance that has failed, or whose node was lost.
 
-// seat notes what runs beside the slot's instance. Of two the newer version does; the other is as good as any older instance and comes back, else nil.
-func (s *slot) seat(a *cluster.Allocation) *cluster.Allocation {
-	if s.beside != nil && (a.Job.Version < s.beside.Job.Version || a.Job.Version == s.beside.Job.Version && a.CreateIndex < s.beside.CreateIndex) {
+// setSurge notes what runs beside the slot's instance. Of two the newer version does; the other is as good as any older instance and comes back, else nil.
+func (s *slot) setSurge(a *cluster.Allocation) *cluster.Allocation {
+	if s.surge != nil && (a.Job.Version < s.surge.Job.Version || a.Job.Version == s.surge.Job.Version && a.CreateIndex < s.surge.CreateIndex) {
 		return a
 	}
-	before := s.beside
-	s.beside = a
+	before := s.surge
+	s.surge = a
 	return before
 }
 
-// followed reports whether another has taken the allocation's place. What was placed to run beside it has not, for as long as that is its role.
-func (p *planner) followed(a *cluster.Allocation) bool {
+// isReplaced reports whether another has taken the allocation's place. What was placed to run beside it has not, for as long as that is its role.
+func (p *planner) isReplaced(a *cluster.Allocation) bool {
 	next := a.Details().NextAllocation
 	if next.IsZero() {
 		return false
 	}
-	if p.trials == nil {
-		p.trials = map[cluster.ID]bool{}
+	if p.surgeAllocs == nil {
+		p.surgeAllocs = map[cluster.ID]bool{}
 		for _, b := range p.in.Allocs {
 			if b.Role.Beside() {
-				p.trials[b.ID] = true
+				p.surgeAllocs[b.ID] = true
 			}
 		}
 	}
-	return !p.trials[next]
+	return !p.surgeAllocs[next]
 }
 
-// settleBeside ends what runs beside an instance in a version that nobody wants any more. Where nothing else is left it is the slot's.
-func (p *planner) settleBeside(s *slot) {
-	b := s.beside
+// dropOutdatedSurge ends what runs beside an instance in a version that nobody wants any more. Where nothing else is left it is the slot's.
+func (p *planner) dropOutdatedSurge(s *slot) {
+	b := s.surge
 	if b == nil || p.current(b) || !p.destructive(b) {
 		return
 	}
-	s.beside = nil
+	s.surge = nil
 	if s.alloc != nil && p.live(s.alloc) {
 		p.stop(b, "the job has a newer version")
 		return
@@ -55,42 +55,42 @@ func (p *planner) settleBeside(s *slot) {
 	s.alloc = b
 }
 
-// takeOver decides about what runs beside the slot's instance: it takes the place, or is stopped, or it waits. It reports whether there is more to decide
+// decideSurge decides about what runs beside the slot's instance: it takes the place, or is stopped, or it waits. It reports whether there is more to decide
 // about the slot.
-func (p *planner) takeOver(w *work, s *slot) bool {
-	old, next := s.alloc, s.beside
-	there := old != nil && p.live(old)
-	moves := there && p.current(old) // off its node: no rollout decides about that
+func (p *planner) decideSurge(w *groupState, s *slot) bool {
+	old, next := s.alloc, s.surge
+	exists := old != nil && p.live(old)
+	moves := exists && p.current(old) // off its node: no rollout decides about that
 	awaits := !moves && next.Canary() && p.awaitsPromotion(w.group.Name)
 	why := ""
 	switch {
 	case !p.reachable(next):
 		why = "its node is unreachable"
-	case p.drains(next) != nil:
-		why = departure(p.drains(next))
-	case w.phase == frozen && !moves && (there || awaits):
+	case p.drainingNode(next) != nil:
+		why = drainReason(p.drainingNode(next))
+	case w.phase == phaseFailed && !moves && (exists || awaits):
 		why = "the deployment failed before it started"
 	}
-	if why != "" && (there || awaits) {
+	if why != "" && (exists || awaits) {
 		p.stop(next, why)
-		s.beside = nil
+		s.surge = nil
 		return true
 	}
 	switch {
-	case awaits || w.phase == held && there && !moves:
-		p.follow(w, next)
+	case awaits || w.phase == phaseHeld && exists && !moves:
+		p.updateSurge(w, next)
 		return true
-	case there && next.Health != cluster.HealthHealthy && !p.expelled(old):
-		p.follow(w, next)
+	case exists && next.Health != cluster.HealthHealthy && !p.pastDrainDeadline(old):
+		p.updateSurge(w, next)
 		return false
-	case there && moves && p.drains(old) != nil:
-		p.stop(old, departure(p.drains(old)))
-	case there && moves:
+	case exists && moves && p.drainingNode(old) != nil:
+		p.stop(old, drainReason(p.drainingNode(old)))
+	case exists && moves:
 		p.stop(old, "moved to another node")
-	case there:
+	case exists:
 		p.stop(old, p.replacedBy())
 	case p.revertsSlot(w, &slot{index: s.index, node: s.node, open: s.open, alloc: next}):
-		s.alloc, s.beside = next, nil
+		s.alloc, s.surge = next, nil
 		return false
 	}
 	update := Update{ID: next.ID, Settled: p.in.Roles}
@@ -100,17 +100,17 @@ func (p *planner) takeOver(w *work, s *slot) bool {
 	if update != (Update{ID: next.ID}) { // else its role stays until all servers know what that is
 		p.plan.Updates = append(p.plan.Updates, update)
 	}
-	if there {
-		s.over = old
+	if exists {
+		s.displaced = old
 	} else {
-		p.share(next)
+		p.releaseShared(next)
 	}
-	s.alloc, s.beside = next, nil
+	s.alloc, s.surge = next, nil
 	return false
 }
 
-// share gives back the room that an instance has in common, now that it has its place for itself, with the one before where that is still ending.
-func (p *planner) share(next *cluster.Allocation) {
+// releaseShared gives back the room that an instance has in common, now that it has its place for itself, with the one before where that is still ending.
+func (p *planner) releaseShared(next *cluster.Allocation) {
 	settled := *next
 	settled.Role = cluster.RoleOrdinary
 	for _, before := range p.in.Allocs {
@@ -121,8 +121,8 @@ func (p *planner) share(next *cluster.Allocation) {
 	}
 }
 
-// follow gives the newest version to what runs beside an instance and can take it where it is.
-func (p *planner) follow(w *work, next *cluster.Allocation) {
+// updateSurge gives the newest version to what runs beside an instance and can take it where it is.
+func (p *planner) updateSurge(w *groupState, next *cluster.Allocation) {
 	if !p.current(next) {
 		p.plan.Updates = append(p.plan.Updates, Update{ID: next.ID, DeploymentID: p.rollout.id(w.group.Name)})
 	}
@@ -134,14 +134,14 @@ func (p *planner) awaitsPromotion(group string) bool {
 	return d != nil && d.Active() && d.TaskGroups[group].AwaitsPromotion()
 }
 
-// model is one of the group's instances in the version that runs while the newest one is tried; nil if there is none, or not all servers know what it
+// olderVersionAlloc is one of the group's instances in the version that runs while the newest one is tried; nil if there is none, or not all servers know what it
 // means to be like another.
-func (p *planner) model(w *work) (model *cluster.Allocation) {
+func (p *planner) olderVersionAlloc(w *groupState) (model *cluster.Allocation) {
 	for i := range w.slots {
 		s := &w.slots[i]
-		a := cmp.Or(s.under, s.alloc)
-		if a == nil && s.open && s.before != nil && p.interrupted(w, s.before) {
-			a = s.before // it comes back as it was
+		a := cmp.Or(s.outgoing, s.alloc)
+		if a == nil && s.open && s.former != nil && p.interrupted(w, s.former) {
+			a = s.former // it comes back as it was
 		}
 		if p.in.Roles && a != nil && !p.current(a) && a.Job.CreateIndex == p.in.Job.CreateIndex &&
 			(model == nil || p.live(a) && !p.live(model) || p.live(a) == p.live(model) && a.Job.Version > model.Job.Version) {
@@ -152,7 +152,7 @@ func (p *planner) model(w *work) (model *cluster.Allocation) {
 }
 
 // missingCanaries is how many more instances are to try the newest version of the group.
-func (p *planner) missingCanaries(w *work) int {
+func (p *planner) missingCanaries(w *groupState) int {
 	d := p.rollout.deployment
 	if d.Status == cluster.DeploymentPaused || !p.in.Roles {
 		return 0
@@ -160,7 +160,7 @@ func (p *planner) missingCanaries(w *work) int {
 	missing := d.TaskGroups[w.group.Name].DesiredCanaries
 	for i := range w.slots {
 		s := &w.slots[i]
-		if s.beside != nil && s.beside.Canary() || s.alloc != nil && s.alloc.Role == cluster.RoleFirst && p.current(s.alloc) || s.tried != nil {
+		if s.surge != nil && s.surge.Canary() || s.alloc != nil && s.alloc.Role == cluster.RoleFirst && p.current(s.alloc) || s.failedReplacement != nil {
 			missing--
 		}
 	}
@@ -177,8 +177,8 @@ func (p *planner) canaryRole() cluster.Role {
 
 // wantedCanaries is how many instances try the newest version of the group first: none where nothing older runs that has to be replaced, and
 // none on the way back.
-func (p *planner) wantedCanaries(w *work) int {
-	if w.strategy.Canary <= 0 || !p.in.Roles || p.returns(w.group.Name) {
+func (p *planner) wantedCanaries(w *groupState) int {
+	if w.strategy.Canary <= 0 || !p.in.Roles || p.isRollback(w.group.Name) {
 		return 0
 	}
 	old := 0
@@ -195,7 +195,7 @@ func (p *planner) wantedCanaries(w *work) int {
 
 // promotedBefore reports whether somebody has promoted what the newest version brings: it differs from that version in what changes in place, such as the count.
 func (p *planner) promotedBefore(group string) bool {
-	d := p.rollout.overtaken
+	d := p.rollout.superseded
 	if d == nil || !d.TaskGroups[group].Promoted {
 		return false
 	}
@@ -205,22 +205,22 @@ func (p *planner) promotedBefore(group string) bool {
 }
 
 // role is the part in which the instance is to be placed: RoleBeside where it may live beside the one that it takes the place of.
-func (p *planner) role(a *ask) cluster.Role {
+func (p *planner) role(a *placementRequest) cluster.Role {
 	switch old := a.previous; {
 	case !p.in.Roles:
 	case a.role != cluster.RoleOrdinary:
 		return a.role
-	case a.keep || a.like != nil || a.reason == "" || !p.live(old) || p.unknown(old) || old.ClientStatus != cluster.ClientRunning || old.Job.CreateIndex != a.job.CreateIndex:
-	case strategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).Overlap() != "":
-	case p.expelled(old):
+	case a.keepVersion || a.like != nil || a.reason == "" || !p.live(old) || p.unknown(old) || old.ClientStatus != cluster.ClientRunning || old.Job.CreateIndex != a.job.CreateIndex:
+	case updateStrategy(a.job, a.job.Group(old.TaskGroup)) == nil || a.job.Group(old.TaskGroup).Overlap() != "":
+	case p.pastDrainDeadline(old):
 	default:
 		return cluster.RoleBeside
 	}
 	return cluster.RoleOrdinary
 }
 
-// mayTakeOver reports whether something that runs beside an older instance need not wait any longer.
-func mayTakeOver(in Input) bool {
+// surgeCanTakeOver reports whether something that runs beside an older instance need not wait any longer.
+func surgeCanTakeOver(in Input) bool {
 	return slices.ContainsFunc(in.Allocs, func(a *cluster.Allocation) bool {
 		if a.Role == cluster.RoleOrdinary || a.Terminal() || a.Canary() && in.Deployment.TaskGroups[a.TaskGroup].AwaitsPromotion() {
 			return false
@@ -231,7 +231,7 @@ func mayTakeOver(in Input) bool {
 	})
 }
 
-// mayBeWithdrawn reports whether anything runs beside an older instance.
-func mayBeWithdrawn(in Input) bool {
+// hasSurge reports whether anything runs beside an older instance.
+func hasSurge(in Input) bool {
 	return slices.ContainsFunc(in.Allocs, func(a *cluster.Allocation) bool { return a.Role.Beside() && !a.Terminal() })
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestANewVolumeGoesWhereThereIsMostRoom(t *testing.T) {
+func TestNewVolumeGoesToMostFreeSpace(t *testing.T) {
 	node := func(n byte, name, free string) *cluster.Node {
 		return &cluster.Node{ID: cluster.ID{n}, Name: name, NodePool: "default", Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
 			Attributes: map[string]string{"unique.storage.bytesfree": free, cluster.AttributeMadeVolumes: "1"}}

@@ -9,36 +9,36 @@ import (
 
 // Why a deployment ended.
 const (
-	deploymentSuccessful    = "Deployment completed successfully"
-	deploymentRunning       = "Deployment is running"
-	deploymentAwaits        = "Deployment is running but requires manual promotion"
-	deploymentPromotes      = "Deployment is running pending automatic promotion"
-	deploymentNewerVersion  = "Cancelled due to newer version of job"
-	deploymentJobStopped    = "Cancelled because job is stopped"
-	deploymentPastDeadline  = "Failed due to progress deadline"
-	deploymentUnhealthyFail = "Failed due to unhealthy allocations"
+	deploymentSuccessful     = "Deployment completed successfully"
+	deploymentRunning        = "Deployment is running"
+	deploymentNeedsPromotion = "Deployment is running but requires manual promotion"
+	deploymentAutoPromotes   = "Deployment is running pending automatic promotion"
+	deploymentNewerVersion   = "Cancelled due to newer version of job"
+	deploymentJobStopped     = "Cancelled because job is stopped"
+	deploymentPastDeadline   = "Failed due to progress deadline"
+	deploymentUnhealthyFail  = "Failed due to unhealthy allocations"
 )
 
 // rollout is the deployment of the version that is planned.
 type rollout struct {
 	deployment *cluster.Deployment // a copy, nil while there is none
-	overtaken  *cluster.Deployment // that of an older version, which this plan cancels; nil if none
-	begun      bool                // by this plan
+	superseded *cluster.Deployment // that of an older version, which this plan cancels; nil if none
+	created    bool                // by this plan
 	changed    bool
-	again      *cluster.Deployment // the one that failed, of a version that somebody has asked for once more since; nil if none
+	retried    *cluster.Deployment // the one that failed, of a version that somebody has asked for once more since; nil if none
 	since      uint64              // JobSpecModifyIndex of a deployment that was carried over, else 0
 }
 
-// mayBegin reports whether this plan may begin a deployment of the version: there is none, or one that has ended well. That
+// mayStart reports whether this plan may begin a deployment of the version: there is none, or one that has ended well. That
 // of a system job may have ended while some nodes took nothing new.
-func (r *rollout) mayBegin() bool {
+func (r *rollout) mayStart() bool {
 	d := r.deployment
-	return d == nil || r.begun || r.again != nil || d.Status == cluster.DeploymentSuccessful || d.Status == cluster.DeploymentCancelled
+	return d == nil || r.created || r.retried != nil || d.Status == cluster.DeploymentSuccessful || d.Status == cluster.DeploymentCancelled
 }
 
-// askedAgain is the version's deployment if it failed before the evaluation's job was registered once more: what it missed may be there now, and
+// resubmitted is the version's deployment if it failed before the evaluation's job was registered once more: what it missed may be there now, and
 // whoever asks wants to see.
-func askedAgain(d *cluster.Deployment, eval *cluster.Evaluation) *cluster.Deployment {
+func resubmitted(d *cluster.Deployment, eval *cluster.Evaluation) *cluster.Deployment {
 	if d != nil && d.Status == cluster.DeploymentFailed && eval != nil && eval.TriggeredBy == cluster.TriggerJobRegister && eval.CreateIndex > d.ModifyIndex {
 		return d
 	}
@@ -49,60 +49,60 @@ func askedAgain(d *cluster.Deployment, eval *cluster.Evaluation) *cluster.Deploy
 type phase uint8
 
 const (
-	free    phase = iota // no rollout, or it is over: the newest version may go everywhere
-	rolling              // step by step
-	held                 // no step before somebody says so: its canaries have not been promoted, or it is paused
-	frozen               // it failed: the newest version goes nowhere it was not
+	phaseNone    phase = iota // no rollout, or it is over: the newest version may go everywhere
+	phaseRolling              // step by step
+	phaseHeld                 // no step before somebody says so: its canaries have not been promoted, or it is paused
+	phaseFailed               // it failed: the newest version goes nowhere it was not
 )
 
 // phase is the state of the group's rollout. A version whose deployment does not know the group had nothing to do there.
 func (r *rollout) phase(group string) phase {
 	if r.deployment == nil {
-		return free
+		return phaseNone
 	}
 	part, member := r.deployment.TaskGroups[group]
 	if !member {
-		return free
+		return phaseNone
 	}
 	switch r.deployment.Status {
 	case cluster.DeploymentRunning:
 		if part.AwaitsPromotion() {
-			return held
+			return phaseHeld
 		}
-		return rolling
+		return phaseRolling
 	case cluster.DeploymentPaused:
-		return held
+		return phaseHeld
 	case cluster.DeploymentFailed:
-		return frozen
+		return phaseFailed
 	}
-	return free
+	return phaseNone
 }
 
-// overtakes reports whether the group was part of a rollout that this plan cancels for the newest version.
-func (r *rollout) overtakes(group string) bool {
-	if r.overtaken == nil {
+// supersedes reports whether the group was part of a rollout that this plan cancels for the newest version.
+func (r *rollout) supersedes(group string) bool {
+	if r.superseded == nil {
 		return false
 	}
-	_, part := r.overtaken.TaskGroups[group]
+	_, part := r.superseded.TaskGroups[group]
 	return part
 }
 
-// underWay reports whether the group's rollout goes on, or will.
-func (r *rollout) underWay(group string) bool {
+// isActive reports whether the group's rollout goes on, or will.
+func (r *rollout) isActive(group string) bool {
 	phase := r.phase(group)
-	return phase == rolling || phase == held
+	return phase == phaseRolling || phase == phaseHeld
 }
 
 // id is the deployment that new allocations of the group belong to, zero if none.
 func (r *rollout) id(group string) cluster.ID {
-	if !r.underWay(group) {
+	if !r.isActive(group) {
 		return cluster.ID{}
 	}
 	return r.deployment.ID
 }
 
-// strategy is the group's way of replacing step by step, nil if everything may change at once.
-func strategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrategy {
+// updateStrategy is the group's way of replacing step by step, nil if everything may change at once.
+func updateStrategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrategy {
 	if j.RunsToEnd() || g.Update == nil || g.Update.MaxParallel <= 0 {
 		return nil
 	}
@@ -125,9 +125,9 @@ func describeRollout(d *cluster.Deployment) string {
 	description := deploymentRunning
 	for _, part := range d.TaskGroups {
 		if part.AwaitsPromotion() && !part.AutoPromote {
-			return deploymentAwaits
+			return deploymentNeedsPromotion
 		} else if part.AwaitsPromotion() {
-			description = deploymentPromotes
+			description = deploymentAutoPromotes
 		}
 	}
 	return description
@@ -139,14 +139,14 @@ func promote(d *cluster.Deployment, now time.Time, groups ...string) *cluster.De
 	for _, name := range groups {
 		part := next.TaskGroups[name]
 		part.Promoted = true
-		next.TaskGroups[name] = renewed(part, now)
+		next.TaskGroups[name] = resetDeadline(part, now)
 	}
 	next.StatusDescription = describeRollout(next)
 	return next
 }
 
-// outdated is the description under which an active deployment must end because of what its job is now, "" if it may go on.
-func outdated(d *cluster.Deployment, j *cluster.Job) string {
+// cancelReason is the description under which an active deployment must end because of what its job is now, "" if it may go on.
+func cancelReason(d *cluster.Deployment, j *cluster.Job) string {
 	switch {
 	case !d.Active():
 		return ""
@@ -158,8 +158,8 @@ func outdated(d *cluster.Deployment, j *cluster.Job) string {
 	return ""
 }
 
-// ended is the deployment with a final status.
-func ended(d *cluster.Deployment, status, description string) *cluster.Deployment {
+// withStatus is the deployment with a final status.
+func withStatus(d *cluster.Deployment, status, description string) *cluster.Deployment {
 	next := cloneDeployment(d)
 	next.Status, next.StatusDescription = status, description
 	return next
@@ -170,22 +170,22 @@ func (p *planner) cancelOutdated() {
 	if d == nil {
 		return
 	}
-	if reason := outdated(d, p.in.Job); reason != "" {
-		cancelled := ended(d, cluster.DeploymentCancelled, reason)
+	if reason := cancelReason(d, p.in.Job); reason != "" {
+		cancelled := withStatus(d, cluster.DeploymentCancelled, reason)
 		p.plan.Deployments = append(p.plan.Deployments, *cancelled)
 		switch {
 		case ofVersion(d, p.in.Job):
 			p.rollout.deployment = cancelled
 		case p.in.Job != nil && d.JobCreateIndex == p.in.Job.CreateIndex:
-			p.rollout.overtaken = d
+			p.rollout.superseded = d
 		}
 	}
 }
 
-// join makes the group part of the version's deployment, which is begun if there is none yet.
-func (p *planner) join(w *work) {
+// joinDeployment makes the group part of the version's deployment, which is begun if there is none yet.
+func (p *planner) joinDeployment(w *groupState) {
 	j, g, s := p.in.Job, w.group, w.strategy
-	if !p.rollout.begun {
+	if !p.rollout.created {
 		p.rollout.deployment = &cluster.Deployment{
 			ID:                 p.newID(),
 			Namespace:          j.Namespace,
@@ -198,7 +198,7 @@ func (p *planner) join(w *work) {
 			Status:             cluster.DeploymentRunning,
 			StatusDescription:  deploymentRunning,
 		}
-		p.rollout.begun = true
+		p.rollout.created = true
 	}
 	part := cluster.DeploymentGroup{ProgressDeadline: s.ProgressDeadline, AutoRevert: s.AutoRevert, AutoPromote: s.AutoPromote, DesiredCanaries: p.wantedCanaries(w)}
 	part.Promoted = part.DesiredCanaries > 0 && p.promotedBefore(g.Name)
@@ -207,9 +207,9 @@ func (p *planner) join(w *work) {
 	p.rollout.changed = true
 }
 
-// progress writes what the group's part of a running deployment is to reach, and since when it is under way.
-func (p *planner) progress(group string, total int, placed bool) {
-	if !p.rollout.underWay(group) {
+// updateProgress writes what the group's part of a running deployment is to reach, and since when it is under way.
+func (p *planner) updateProgress(group string, total int, placed bool) {
+	if !p.rollout.isActive(group) {
 		return
 	}
 	part := p.rollout.deployment.TaskGroups[group]

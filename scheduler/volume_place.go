@@ -15,22 +15,22 @@ import (
 // room; and volumes of instances of one group, such as data[0] and data[1], apart. The volumes are all that there are.
 func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (*cluster.Node, error) {
 	taken, named, alike := map[cluster.ID]int64{}, map[cluster.ID]bool{}, map[cluster.ID]int{}
-	base, numbered := cutNumber(v.Name)
+	base, numbered := cutIndex(v.Name)
 	for _, other := range volumes {
 		taken[other.NodeID] += max(other.RequestedCapacityMinBytes, other.CapacityBytes)
 		named[other.NodeID] = named[other.NodeID] || other.Name == v.Name && other.Namespace == v.Namespace
-		if of, one := cutNumber(other.Name); numbered && one && of == base && other.Namespace == v.Namespace {
+		if of, one := cutIndex(other.Name); numbered && one && of == base && other.Namespace == v.Namespace {
 			alike[other.NodeID]++
 		}
 	}
 	var best *cluster.Node
-	most, reasons := int64(0), map[string]int{}
+	limit, reasons := int64(0), map[string]int{}
 	for _, n := range nodes {
 		if !v.NodeID.IsZero() && n.ID != v.NodeID {
 			continue
 		}
-		free := roomOf(n) - taken[n.ID]
-		reason := homeLack(v, n)
+		free := freeDiskBytes(n) - taken[n.ID]
+		reason := volumeNodeRejects(v, n)
 		_, configured := n.HostVolume(v.Name)
 		switch {
 		case reason != "":
@@ -45,8 +45,8 @@ func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (
 			reasons[reason]++
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(alike[best.ID], alike[n.ID]), cmp.Compare(free, most), strings.Compare(best.Name, n.Name), best.ID.Compare(n.ID)) > 0 {
-			best, most = n, free
+		if best == nil || cmp.Or(cmp.Compare(alike[best.ID], alike[n.ID]), cmp.Compare(free, limit), strings.Compare(best.Name, n.Name), best.ID.Compare(n.ID)) > 0 {
+			best, limit = n, free
 		}
 	}
 	if best != nil {
@@ -58,9 +58,9 @@ func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (
 		}
 		return nil, cluster.Errorf(cluster.CodeNotFound, "create volume %q: node %s not found", v.Name, v.NodeID)
 	}
-	var told []string
+	var summary []string
 	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
-		told = append(told, fmt.Sprintf("%d %s", reasons[reason], reason))
+		summary = append(summary, fmt.Sprintf("%d %s", reasons[reason], reason))
 	}
 	if len(nodes) == 0 {
 		return nil, cluster.Errorf(cluster.CodeRejected, "create volume %q: the cluster has no nodes", v.Name)
@@ -69,17 +69,17 @@ func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (
 	if len(nodes) == 1 {
 		plural = ""
 	}
-	return nil, cluster.Errorf(cluster.CodeRejected, "create volume %q: no eligible node (%d node%s: %s)", v.Name, len(nodes), plural, strings.Join(told, ", "))
+	return nil, cluster.Errorf(cluster.CodeRejected, "create volume %q: no eligible node (%d node%s: %s)", v.Name, len(nodes), plural, strings.Join(summary, ", "))
 }
 
-// cutNumber is the name of a volume without the number of the instance that it is for, if it has one.
-func cutNumber(name string) (base string, numbered bool) {
+// cutIndex is the name of a volume without the number of the instance that it is for, if it has one.
+func cutIndex(name string) (base string, numbered bool) {
 	base, _, numbered = strings.Cut(name, "[")
 	return base, numbered
 }
 
-// homeLack is why the node may not have the volume, whatever is there; "" if it may.
-func homeLack(v *cluster.Volume, n *cluster.Node) string {
+// volumeNodeRejects is why the node may not have the volume, whatever is there; "" if it may.
+func volumeNodeRejects(v *cluster.Volume, n *cluster.Node) string {
 	switch {
 	case n.Status != cluster.NodeStatusReady:
 		return n.Status
@@ -98,8 +98,8 @@ func homeLack(v *cluster.Volume, n *cluster.Node) string {
 	return ""
 }
 
-// roomOf is what was free on the node's disk when its agent began, in bytes.
-func roomOf(n *cluster.Node) int64 {
+// freeDiskBytes is what was free on the node's disk when its agent began, in bytes.
+func freeDiskBytes(n *cluster.Node) int64 {
 	if free, err := strconv.ParseInt(n.Attributes["unique.storage.bytesfree"], 10, 64); err == nil {
 		return free
 	}

@@ -23,11 +23,11 @@ type Progress struct {
 // evaluation is pending.
 func Watch(in Input) Progress {
 	d := in.Deployment
-	if d != nil && d.Active() && onlyScaledSince(d, &in) && !pending(in) {
+	if d != nil && d.Active() && onlyScaledSince(d, &in) && !hasPendingEval(in) {
 		// A progress update that was decided before the scaling has overwritten the carry-over.
-		return Progress{Eval: step(in)}
+		return Progress{Eval: deploymentEval(in)}
 	}
-	if d == nil || d.Status != cluster.DeploymentRunning || outdated(d, in.Job) != "" {
+	if d == nil || d.Status != cluster.DeploymentRunning || cancelReason(d, in.Job) != "" {
 		return Progress{}
 	}
 	next := cloneDeployment(d)
@@ -39,7 +39,7 @@ func Watch(in Input) Progress {
 		if !member {
 			continue
 		}
-		c := count(in.Allocs, d, name)
+		c := countProgress(in.Allocs, d, name)
 		if c.healthy >= part.DesiredTotal && !part.AwaitsPromotion() {
 			continue
 		}
@@ -47,8 +47,8 @@ func Watch(in Input) Progress {
 		if part.AwaitsPromotion() && in.Job.TaskGroups[i].Count == 0 {
 			continue // the canaries return with the next scale-up
 		}
-		if c.hopeless() {
-			return failed(in, next, deploymentUnhealthyFail)
+		if c.certainToFail() {
+			return failDeployment(in, next, deploymentUnhealthyFail)
 		}
 		if part.AwaitsPromotion() && c.canaries >= part.DesiredCanaries {
 			tried = append(tried, name)
@@ -56,7 +56,7 @@ func Watch(in Input) Progress {
 		}
 		if part.ProgressDeadline <= 0 {
 			if c.unhealthy > 0 {
-				return failed(in, next, deploymentUnhealthyFail)
+				return failDeployment(in, next, deploymentUnhealthyFail)
 			}
 			continue
 		}
@@ -65,7 +65,7 @@ func Watch(in Input) Progress {
 			continue
 		}
 		if !in.Now.Before(deadline) {
-			return failed(in, next, deploymentPastDeadline)
+			return failDeployment(in, next, deploymentPastDeadline)
 		}
 		if !deadline.Equal(part.RequireProgressBy) {
 			part.RequireProgressBy = deadline
@@ -77,9 +77,9 @@ func Watch(in Input) Progress {
 		}
 	}
 	if complete {
-		return Progress{Deployment: ended(d, cluster.DeploymentSuccessful, deploymentSuccessful), Stable: true}
+		return Progress{Deployment: withStatus(d, cluster.DeploymentSuccessful, deploymentSuccessful), Stable: true}
 	}
-	if len(tried) > 0 && promotesItself(d, tried) {
+	if len(tried) > 0 && canAutoPromote(d, tried) {
 		result.Deployment = promote(next, in.Now, tried...)
 		in.Deployment = result.Deployment
 	}
@@ -87,8 +87,8 @@ func Watch(in Input) Progress {
 	return result
 }
 
-// promotesItself reports whether the canaries of all groups that have some are healthy, and nobody needs to promote them.
-func promotesItself(d *cluster.Deployment, tried []string) bool {
+// canAutoPromote reports whether the canaries of all groups that have some are healthy, and nobody needs to promote them.
+func canAutoPromote(d *cluster.Deployment, tried []string) bool {
 	for name, part := range d.TaskGroups {
 		if part.AwaitsPromotion() && !(part.AutoPromote && slices.Contains(tried, name)) {
 			return false
@@ -97,38 +97,38 @@ func promotesItself(d *cluster.Deployment, tried []string) bool {
 	return true
 }
 
-// failed ends the deployment. What still stands by, or is being placed at this moment, is withdrawn by an evaluation: it would never have its
+// failDeployment ends the deployment. What still stands by, or is being placed at this moment, is withdrawn by an evaluation: it would never have its
 // turn, and keep its room.
-func failed(in Input, d *cluster.Deployment, why string) Progress {
-	progress := Progress{Deployment: ended(d, cluster.DeploymentFailed, why)}
-	if standing(in) || mayBeWithdrawn(in) || pending(in) {
-		progress.Eval = step(in)
+func failDeployment(in Input, d *cluster.Deployment, why string) Progress {
+	progress := Progress{Deployment: withStatus(d, cluster.DeploymentFailed, why)}
+	if hasPrestaged(in) || hasSurge(in) || hasPendingEval(in) {
+		progress.Eval = deploymentEval(in)
 	}
 	return progress
 }
 
-// counts is how far a group of a deployment is.
-type counts struct {
+// groupProgress is how far a group of a deployment is.
+type groupProgress struct {
 	healthy     int // instances that run and are healthy, also those that an earlier deployment of the version brought, and have their places for themselves
-	beside      int // healthy instances that have not got their places for themselves so far
+	surge       int // healthy instances that have not got their places for themselves so far
 	canaries    int // healthy instances that wait to be promoted
 	unhealthy   int // instances that turned out unhealthy, also those replaced since
 	stuck       int // of them those that run: nothing replaces them, and their health is decided
 	failed      int // instances that have ended as failed for good where they were
-	again       int // of them those that took the place of one that had failed in the same way
+	failedAgain int // of them those that took the place of one that had failed in the same way
 	undecided   int // instances that may become healthy
 	firstPlaced int64
 	lastHealthy int64 // both in unix nanoseconds, 0: none
 }
 
-func count(allocs []*cluster.Allocation, d *cluster.Deployment, group string) counts {
-	var c counts
+func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group string) groupProgress {
+	var c groupProgress
 	for _, a := range allocs {
 		if a.TaskGroup != group {
 			continue
 		}
 		if a.DeploymentID != d.ID {
-			if a.Health == cluster.HealthHealthy && ofVersion(d, a.Job) && runs(a) && a.Role == cluster.RoleOrdinary {
+			if a.Health == cluster.HealthHealthy && ofVersion(d, a.Job) && countsAsRunning(a) && a.Role == cluster.RoleOrdinary {
 				c.healthy++
 			}
 			continue
@@ -141,7 +141,7 @@ func count(allocs []*cluster.Allocation, d *cluster.Deployment, group string) co
 		case a.ClientStatus == cluster.ClientFailed:
 			c.failed++
 			if reschedules := a.Details().Reschedules; len(reschedules) > 0 && reschedules[len(reschedules)-1].RescheduleTime >= d.CreateTime {
-				c.again++
+				c.failedAgain++
 			}
 		case a.Health == cluster.HealthUnknown, slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Failed }):
 			c.undecided++ // or about to have failed, when its other tasks have ended
@@ -154,12 +154,12 @@ func count(allocs []*cluster.Allocation, d *cluster.Deployment, group string) co
 		case cluster.HealthHealthy:
 			// A node's clock may be ahead: the servers stamped the report.
 			c.lastHealthy = max(c.lastHealthy, min(a.HealthTime, a.ModifyTime))
-			if runs(a) && a.Canary() {
+			if countsAsRunning(a) && a.Canary() {
 				c.canaries++
 			}
-			if runs(a) && a.Role != cluster.RoleOrdinary {
-				c.beside++
-			} else if runs(a) {
+			if countsAsRunning(a) && a.Role != cluster.RoleOrdinary {
+				c.surge++
+			} else if countsAsRunning(a) {
 				c.healthy++
 			}
 		}
@@ -167,21 +167,21 @@ func count(allocs []*cluster.Allocation, d *cluster.Deployment, group string) co
 	return c
 }
 
-// hopeless reports whether it is certain that the group's rollout fails, however long it may still take: an instance runs and has been found
+// certainToFail reports whether it is certain that the group's rollout fails, however long it may still take: an instance runs and has been found
 // ill, which nothing changes; one has failed for good, was tried again and has failed as before; or all that was begun has failed. An instance
 // that failed beside healthy ones may have met a bad node, and is tried elsewhere.
-func (c counts) hopeless() bool {
-	return c.stuck > 0 || c.again > 0 || c.failed > 0 && c.healthy+c.beside+c.undecided == 0
+func (c groupProgress) certainToFail() bool {
+	return c.stuck > 0 || c.failedAgain > 0 || c.failed > 0 && c.healthy+c.surge+c.undecided == 0
 }
 
-// runs reports whether the instance counts as one that runs: also an unknown one, if nothing may take its place.
-func runs(a *cluster.Allocation) bool {
-	return !a.Terminal() && (a.ClientStatus != cluster.ClientUnknown || !yields(a.Group()))
+// countsAsRunning reports whether the instance counts as one that runs: also an unknown one, if nothing may take its place.
+func countsAsRunning(a *cluster.Allocation) bool {
+	return !a.Terminal() && (a.ClientStatus != cluster.ClientUnknown || !replaceableWhenUnknown(a.Group()))
 }
 
 // deadline is when the next instance must be healthy: the progress deadline after the newest one became so, or after the
 // first one was placed. It never moves backward; zero while nothing is placed.
-func (c counts) deadline(d *cluster.Deployment, part cluster.DeploymentGroup) time.Time {
+func (c groupProgress) deadline(d *cluster.Deployment, part cluster.DeploymentGroup) time.Time {
 	deadline := part.RequireProgressBy
 	if deadline.IsZero() && c.firstPlaced > 0 {
 		deadline = time.Unix(0, max(d.CreateTime, c.firstPlaced)).Add(part.ProgressDeadline)
@@ -197,13 +197,13 @@ func (c counts) deadline(d *cluster.Deployment, part cluster.DeploymentGroup) ti
 // nextStep is an evaluation of the job if that would move the rollout, or say for the first time why it cannot go on; nil if
 // not, or if one is pending anyway.
 func nextStep(in Input) *cluster.Evaluation {
-	if pending(in) {
+	if hasPendingEval(in) {
 		return nil
 	}
 	if !mayStep(in) {
 		return nil
 	}
-	eval := step(in)
+	eval := deploymentEval(in)
 	in.Eval = eval
 	if plan := Schedule(in); len(plan.Stops)+len(plan.Places)+len(plan.Updates) > 0 || newlyBlocked(in, &plan) {
 		return eval
@@ -211,8 +211,8 @@ func nextStep(in Input) *cluster.Evaluation {
 	return nil
 }
 
-// step is an evaluation of the job for its deployment.
-func step(in Input) *cluster.Evaluation {
+// deploymentEval is an evaluation of the job for its deployment.
+func deploymentEval(in Input) *cluster.Evaluation {
 	return &cluster.Evaluation{
 		ID:             cluster.IDFrom(in.Seed, 0),
 		Namespace:      in.Job.Namespace,
@@ -232,8 +232,8 @@ func newlyBlocked(in Input, plan *Plan) bool {
 		!slices.ContainsFunc(in.Evals, func(e *cluster.Evaluation) bool { return e.Status == cluster.EvalBlocked })
 }
 
-// pending reports whether an evaluation of the job is about to be planned.
-func pending(in Input) bool {
+// hasPendingEval reports whether an evaluation of the job is about to be planned.
+func hasPendingEval(in Input) bool {
 	return slices.ContainsFunc(in.Evals, func(e *cluster.Evaluation) bool {
 		return e.Status == cluster.EvalPending && e.WaitUntil <= in.Now.UnixNano()
 	})
@@ -242,13 +242,13 @@ func pending(in Input) bool {
 // mayStep is a quick look whether in some group an old instance is left and another step is allowed, or what was placed may go on: only
 // then a whole plan is tried.
 func mayStep(in Input) bool {
-	if mayGoOn(in) || mayTakeOver(in) {
+	if prestagedCanStart(in) || surgeCanTakeOver(in) {
 		return true
 	}
-	room, old := map[string]int{}, map[string]bool{}
+	budget, old := map[string]int{}, map[string]bool{}
 	for name := range in.Deployment.TaskGroups {
 		if g := in.Job.Group(name); g != nil && g.Update != nil {
-			room[name] = g.Update.MaxParallel
+			budget[name] = g.Update.MaxParallel
 		}
 	}
 	for _, a := range in.Allocs {
@@ -257,11 +257,11 @@ func mayStep(in Input) bool {
 		case !current:
 			old[a.TaskGroup] = true
 		case a.Health != cluster.HealthHealthy && a.DeploymentID == in.Deployment.ID:
-			room[a.TaskGroup]--
+			budget[a.TaskGroup]--
 		}
 	}
 	for name := range old {
-		if room[name] > 0 {
+		if budget[name] > 0 {
 			return true
 		}
 	}

@@ -15,14 +15,14 @@ import (
 
 // What a deployment says of itself after somebody steered it.
 const (
-	deploymentPaused     = "Deployment is paused"
-	deploymentFailedByUs = "Deployment marked as failed"
+	deploymentPaused       = "Deployment is paused"
+	deploymentFailedByUser = "Deployment marked as failed"
 )
 
 // Promote accepts the canaries of the named groups, or of all that have some if none is named: the newest version may take the place of the old
 // instances. All their canaries must be healthy. allocs are the job's.
 func Promote(d *cluster.Deployment, allocs []*cluster.Allocation, groups []string, now time.Time) (*cluster.Deployment, error) {
-	if err := steerable(d, "promote"); err != nil {
+	if err := requireActive(d, "promote"); err != nil {
 		return nil, err
 	}
 	for _, name := range groups {
@@ -47,7 +47,7 @@ func Promote(d *cluster.Deployment, allocs []*cluster.Allocation, groups []strin
 		return nil, cluster.Errorf(cluster.CodeRejected, "promote deployment %s: %s: wait until its canaries are healthy, or stop it with `cluster deployment fail %[1]s`",
 			d.ID.Short(), strings.Join(missing, ", "))
 	case len(tried) == 0:
-		return nil, cluster.Errorf(cluster.CodeRejected, "promote deployment %s: no canaries to promote: %s", d.ID.Short(), whyNone(d, groups))
+		return nil, cluster.Errorf(cluster.CodeRejected, "promote deployment %s: no canaries to promote: %s", d.ID.Short(), noCanariesReason(d, groups))
 	}
 	next := promote(d, now, tried...)
 	if d.Status == cluster.DeploymentPaused {
@@ -56,8 +56,8 @@ func Promote(d *cluster.Deployment, allocs []*cluster.Allocation, groups []strin
 	return next, nil
 }
 
-// whyNone says why none of the groups awaits a promotion.
-func whyNone(d *cluster.Deployment, groups []string) string {
+// noCanariesReason says why none of the groups awaits a promotion.
+func noCanariesReason(d *cluster.Deployment, groups []string) string {
 	for name, part := range d.TaskGroups {
 		if part.Promoted && (len(groups) == 0 || slices.Contains(groups, name)) {
 			return "they have already been promoted"
@@ -70,7 +70,7 @@ func whyNone(d *cluster.Deployment, groups []string) string {
 func healthyCanaries(d *cluster.Deployment, allocs []*cluster.Allocation, group string) int {
 	n := 0
 	for _, a := range allocs {
-		if a.TaskGroup == group && a.DeploymentID == d.ID && a.Canary() && a.Health == cluster.HealthHealthy && runs(a) {
+		if a.TaskGroup == group && a.DeploymentID == d.ID && a.Canary() && a.Health == cluster.HealthHealthy && countsAsRunning(a) {
 			n++
 		}
 	}
@@ -79,15 +79,15 @@ func healthyCanaries(d *cluster.Deployment, allocs []*cluster.Allocation, group 
 
 // Pause has a deployment begin no new step until Resume. Its deadlines stand still.
 func Pause(d *cluster.Deployment) (*cluster.Deployment, error) {
-	if err := steerable(d, "pause"); err != nil {
+	if err := requireActive(d, "pause"); err != nil {
 		return nil, err
 	}
-	return ended(d, cluster.DeploymentPaused, deploymentPaused), nil
+	return withStatus(d, cluster.DeploymentPaused, deploymentPaused), nil
 }
 
 // Resume has a paused deployment go on: each group has the whole of its progress deadline again. One that is not paused stays as it is.
 func Resume(d *cluster.Deployment, now time.Time) (*cluster.Deployment, error) {
-	if err := steerable(d, "resume"); err != nil {
+	if err := requireActive(d, "resume"); err != nil {
 		return nil, err
 	}
 	next := cloneDeployment(d)
@@ -96,13 +96,13 @@ func Resume(d *cluster.Deployment, now time.Time) (*cluster.Deployment, error) {
 	}
 	next.Status, next.StatusDescription = cluster.DeploymentRunning, describeRollout(d)
 	for name, part := range d.TaskGroups {
-		next.TaskGroups[name] = renewed(part, now)
+		next.TaskGroups[name] = resetDeadline(part, now)
 	}
 	return next, nil
 }
 
-// renewed is the group's part with the whole of its progress deadline before it, if that has begun.
-func renewed(part cluster.DeploymentGroup, now time.Time) cluster.DeploymentGroup {
+// resetDeadline is the group's part with the whole of its progress deadline before it, if that has begun.
+func resetDeadline(part cluster.DeploymentGroup, now time.Time) cluster.DeploymentGroup {
 	if fresh := now.Add(part.ProgressDeadline).Round(0); !part.RequireProgressBy.IsZero() && fresh.After(part.RequireProgressBy) {
 		part.RequireProgressBy = fresh
 	}
@@ -111,16 +111,16 @@ func renewed(part cluster.DeploymentGroup, now time.Time) cluster.DeploymentGrou
 
 // Fail ends a deployment as failed. Where its job goes then, GoesBack says.
 func Fail(d *cluster.Deployment) (*cluster.Deployment, error) {
-	if err := steerable(d, "fail"); err != nil {
+	if err := requireActive(d, "fail"); err != nil {
 		return nil, err
 	}
-	return ended(d, cluster.DeploymentFailed, deploymentFailedByUs), nil
+	return withStatus(d, cluster.DeploymentFailed, deploymentFailedByUser), nil
 }
 
 // Judge checks that somebody may say of the instances that they are healthy, or not: they belong to the deployment, which goes on, and none of them
 // was found to be ill. allocs are the job's.
 func Judge(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealthy []cluster.ID) error {
-	if err := steerable(d, "set health of allocations for"); err != nil {
+	if err := requireActive(d, "set health of allocations for"); err != nil {
 		return err
 	}
 	if len(healthy)+len(unhealthy) == 0 {
@@ -136,7 +136,7 @@ func Judge(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealt
 		case slices.Contains(healthy, id) && allocs[i].Health == cluster.HealthUnhealthy:
 			return cluster.Errorf(cluster.CodeRejected, "set health in deployment %s: allocation %s is already marked unhealthy, which is final: `cluster alloc stop %s` replaces it",
 				d.ID.Short(), id, id.Short())
-		case slices.Contains(healthy, id) && !runs(allocs[i]):
+		case slices.Contains(healthy, id) && !countsAsRunning(allocs[i]):
 			return cluster.Errorf(cluster.CodeRejected, "set health in deployment %s: allocation %s is not running", d.ID.Short(), id)
 		}
 	}
@@ -145,13 +145,13 @@ func Judge(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealt
 
 // Step is an evaluation of the deployment's job that carries out what was said of the deployment; its ID comes from the seed.
 func Step(d *cluster.Deployment, j *cluster.Job, seed [16]byte) *cluster.Evaluation {
-	eval := step(Input{Deployment: d, Job: j, Seed: seed})
-	eval.StatusDescription = asked
+	eval := deploymentEval(Input{Deployment: d, Job: j, Seed: seed})
+	eval.StatusDescription = userSteeredDescription
 	return eval
 }
 
-// steerable is nil if the deployment goes on, so that something can be done to it.
-func steerable(d *cluster.Deployment, verb string) error {
+// requireActive is nil if the deployment goes on, so that something can be done to it.
+func requireActive(d *cluster.Deployment, verb string) error {
 	if d.Active() {
 		return nil
 	}

@@ -61,7 +61,7 @@ func (p *planner) carryOver() {
 			part.DesiredCanaries = min(part.DesiredCanaries, max(g.Count, 1))
 		}
 		if d.Active() {
-			part = renewed(part, p.in.Now)
+			part = resetDeadline(part, p.in.Now)
 		}
 		next.TaskGroups[name] = part
 	}
@@ -82,7 +82,7 @@ func (p *planner) holdsBack(d *cluster.Deployment) bool {
 	if d.Status != cluster.DeploymentFailed {
 		return d.Status == cluster.DeploymentPaused || d.Active() && p.needsPromotion(d)
 	}
-	return strings.Contains(d.StatusDescription, deploymentFailedByUs) || d.WentBackTo() != nil ||
+	return strings.Contains(d.StatusDescription, deploymentFailedByUser) || d.WentBackTo() != nil ||
 		slices.ContainsFunc(p.in.Job.TaskGroups, func(g cluster.TaskGroup) bool { return p.lastServing(d, g.Name) != nil })
 }
 
@@ -118,13 +118,13 @@ func (p *planner) servedBefore(d *cluster.Deployment, a *cluster.Allocation) boo
 		return false
 	}
 	// A canary that stood beside it looks like a replacement once it has been garbage collected.
-	return !a.Terminal() || !p.followed(a) || strings.HasPrefix(a.Details().DesiredDescription, scaledDown)
+	return !a.Terminal() || !p.isReplaced(a) || strings.HasPrefix(a.Details().DesiredDescription, scaledDown)
 }
 
 // LastServing returns the group's newest allocation of the version that d was to replace, or nil.
 // A scale-up copies its version, so it must not be garbage collected. allocs are the job's.
 func LastServing(d *cluster.Deployment, j *cluster.Job, allocs []*cluster.Allocation, group string) *cluster.Allocation {
-	p := planner{in: Input{Job: j, Allocs: allocs}, change: map[filterKey]bool{}}
+	p := planner{in: Input{Job: j, Allocs: allocs}, destructiveCache: map[filterKey]bool{}}
 	return p.lastServing(d, group)
 }
 
@@ -179,29 +179,29 @@ func (p *planner) versionIndex() uint64 {
 }
 
 // addedByScaling reports whether the empty slot was added while the group's rollout is held back.
-func (p *planner) addedByScaling(w *work, s *slot) bool {
-	return p.scaled() && (w.phase == held || w.phase == frozen) &&
-		(s.before == nil || s.before.ServerTerminal() && s.before.AllocModifyIndex < p.in.Job.JobModifyIndex)
+func (p *planner) addedByScaling(w *groupState, s *slot) bool {
+	return p.scaled() && (w.phase == phaseHeld || w.phase == phaseFailed) &&
+		(s.former == nil || s.former.ServerTerminal() && s.former.AllocModifyIndex < p.in.Job.JobModifyIndex)
 }
 
 // scaleUp fills the slot with the serving version: the older one, if there is one.
-func (p *planner) scaleUp(w *work, s *slot) {
-	next := ask{index: s.index, node: s.node, job: p.in.Job, previous: s.before}
+func (p *planner) scaleUp(w *groupState, s *slot) {
+	next := placementRequest{index: s.index, node: s.node, job: p.in.Job, previous: s.former}
 	if old := p.serving(w); old != nil {
 		if !p.in.Roles {
-			w.resting++ // an older server cannot place a version other than the newest
+			w.throttled++ // an older server cannot place a version other than the newest
 			return
 		}
 		next.job, next.like, next.previous = old.Job, old, nil
 	}
-	w.asks = append(w.asks, next)
+	w.requests = append(w.requests, next)
 }
 
 // serving is an allocation of the group's older, serving version, or nil.
-func (p *planner) serving(w *work) *cluster.Allocation {
+func (p *planner) serving(w *groupState) *cluster.Allocation {
 	if !w.servingKnown {
 		w.servingKnown = true
-		if w.serving = p.model(w); w.serving == nil {
+		if w.serving = p.olderVersionAlloc(w); w.serving == nil {
 			w.serving = p.lastServing(p.rollout.deployment, w.group.Name)
 		}
 	}
@@ -211,10 +211,10 @@ func (p *planner) serving(w *work) *cluster.Allocation {
 // revertsSlot puts the serving version into a slot whose allocation of a failed or paused version
 // does not serve, so that a scaled group has its full count. Scaling down stops the highest indexes
 // and a rollout starts at the lowest, so only the broken allocations would remain otherwise.
-func (p *planner) revertsSlot(w *work, s *slot) bool {
+func (p *planner) revertsSlot(w *groupState, s *slot) bool {
 	a := s.alloc
-	paused := w.phase == held && !p.awaitsPromotion(w.group.Name)
-	if !p.scaled() || w.phase != frozen && !paused || !p.in.Roles || !s.open || !p.current(a) || p.unknown(a) {
+	paused := w.phase == phaseHeld && !p.awaitsPromotion(w.group.Name)
+	if !p.scaled() || w.phase != phaseFailed && !paused || !p.in.Roles || !s.open || !p.current(a) || p.unknown(a) {
 		return false
 	}
 	switch {
@@ -232,7 +232,7 @@ func (p *planner) revertsSlot(w *work, s *slot) bool {
 		return false
 	}
 	w.scaledAway = max(w.scaledAway-1, 0)
-	w.asks = append(w.asks, ask{index: s.index, node: s.node, job: old.Job, like: old, previous: a,
+	w.requests = append(w.requests, placementRequest{index: s.index, node: s.node, job: old.Job, like: old, previous: a,
 		reason: "replaced by the serving version after scaling"})
 	return true
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestMemoryMaxIsGrantedWhereItIsSwitchedOn(t *testing.T) {
+func TestMemoryMaxNeedsOversubscription(t *testing.T) {
 	for _, on := range []bool{true, false} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode([]string{"n1"})
 		w.setJob("service / web count=1")
 		task := &w.job.TaskGroups[0].Tasks[0]
@@ -33,7 +33,7 @@ func TestMemoryMaxIsGrantedWhereItIsSwitchedOn(t *testing.T) {
 
 func TestAlgorithm(t *testing.T) {
 	for algorithm, want := range map[string]int{"": 1, cluster.AlgorithmBinpack: 1, cluster.AlgorithmSpread: 3} {
-		w := newWorld()
+		w := newClusterSim()
 		for _, name := range []string{"n1", "n2", "n3"} {
 			w.addNode([]string{name})
 		}
@@ -53,12 +53,12 @@ func TestAlgorithm(t *testing.T) {
 }
 
 // What was lost with its node is run anew, unless it has had all of its time there: the node ends it, whether anybody hears of that or not.
-func TestWhatHasHadItsTimeIsNotRunAnew(t *testing.T) {
+func TestLostAllocationPastMaxRunDurationIsNotRerun(t *testing.T) {
 	for _, c := range []struct {
 		limit  time.Duration
 		places int
 	}{{0, 1}, {time.Hour, 1}, {time.Minute, 0}} {
-		w := newWorld()
+		w := newClusterSim()
 		w.addNode([]string{"n1"})
 		w.setJob("batch / web count=1")
 		w.job.TaskGroups[0].MaxRunDuration = c.limit
@@ -71,9 +71,9 @@ func TestWhatHasHadItsTimeIsNotRunAnew(t *testing.T) {
 	}
 }
 
-// limited is a world with nodes of four cores, two for each NUMA node, and two GPUs at the second one.
-func limited(nodes ...string) *world {
-	w := newWorld()
+// newDeviceSim is a world with nodes of four cores, two for each NUMA node, and two GPUs at the second one.
+func newDeviceSim(nodes ...string) *clusterSim {
+	w := newClusterSim()
 	for _, name := range nodes {
 		w.addNode([]string{name})
 		n := w.nodes[len(w.nodes)-1]
@@ -105,7 +105,7 @@ func TestCoresAndDevicesAreCounted(t *testing.T) {
 		{"more cores than a NUMA node has", cluster.Resources{Cores: 3, MemoryMB: 10, NUMA: &cluster.NUMA{Affinity: "require"}}, "1", nil, "missing cores of one NUMA node"},
 		{"the same, if it can be", cluster.Resources{Cores: 3, MemoryMB: 10, NUMA: &cluster.NUMA{Affinity: "prefer"}}, "1", []string{"[0 1 2]"}, ""},
 	} {
-		w := limited("n1")
+		w := newDeviceSim("n1")
 		w.setJob("batch / web count=" + c.count)
 		w.job.TaskGroups[0].Tasks[0].Resources = c.asks
 		w.job.TaskGroups[0].EphemeralDisk.SizeMB = 10
@@ -129,11 +129,11 @@ func TestCoresAndDevicesAreCounted(t *testing.T) {
 }
 
 // Whoever has cores leaves that much less processor time to others, and an update takes the same ones again.
-func TestCoresAreTakenFromOthers(t *testing.T) {
-	w := limited("n1")
+func TestReservedCoresReduceFreeCPU(t *testing.T) {
+	w := newDeviceSim("n1")
 	w.setJob("service / web count=1")
 	w.job.TaskGroups[0].Tasks[0].Resources = cluster.Resources{Cores: 3, MemoryMB: 10}
-	w.settle()
+	w.schedule()
 	n := w.input(w.newEval()).Nodes[0]
 	if got := n.Units.Cores(); got != 3 || n.free().CPU != 1000 {
 		t.Errorf("%d cores are held, %d MHz free", got, n.free().CPU)

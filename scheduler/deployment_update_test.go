@@ -88,7 +88,7 @@ func TestPauseAndResume(t *testing.T) {
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestManualHealthValidation(t *testing.T) {
 	d, allocs := canaries(cluster.DeploymentRunning, 0)
 	first, second, other := cluster.ID{1}, cluster.ID{2}, cluster.ID{9}
 	if err := Judge(d, allocs, []cluster.ID{first}, []cluster.ID{second}); err != nil {
@@ -111,7 +111,7 @@ func TestJudge(t *testing.T) {
 }
 
 // steer does to the deployment what somebody wants, or says why not.
-func (w *world) steer(verb string, groups []string) string {
+func (w *clusterSim) steer(verb string, groups []string) string {
 	d := w.deployment()
 	next, err := map[string]func() (*cluster.Deployment, error){
 		"promote": func() (*cluster.Deployment, error) { return Promote(d, w.allocs, groups, w.now) },

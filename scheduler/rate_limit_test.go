@@ -11,7 +11,7 @@ import (
 )
 
 // The cluster plans a job again and again while something goes wrong all the time, but more and more calmly; people do not wait.
-func TestBrake(t *testing.T) {
+func TestAutomaticEvaluationsAreThrottled(t *testing.T) {
 	now := time.Unix(90_000, 0)
 	planned := func(n int, trigger string) []*cluster.Evaluation {
 		list := make([]*cluster.Evaluation, n)
@@ -29,15 +29,15 @@ func TestBrake(t *testing.T) {
 		now       time.Time
 		wait      time.Duration
 	}{
-		{"a quiet job", next, planned(freePlans-1, cluster.TriggerNodeUpdate), 0, now, 0},
-		{"one that never rests", next, planned(freePlans, cluster.TriggerNodeUpdate), 0, now, planPause},
-		{"after the pause", next, planned(freePlans, cluster.TriggerNodeUpdate), 0, now.Add(planPause), 0},
-		{"a large one", next, planned(freePlans, cluster.TriggerDeploymentWatcher), 1, now, 0},
-		{"somebody changes it all the time", next, planned(2*freePlans, cluster.TriggerJobRegister), 0, now, 0},
-		{"an hour later", next, planned(freePlans, cluster.TriggerAllocFailure), 0, now.Add(time.Hour), 0},
-		{"somebody has just changed it", &cluster.Evaluation{TriggeredBy: cluster.TriggerDeploymentWatcher, JobModifyIndex: 9}, planned(2*freePlans, cluster.TriggerDeploymentWatcher), 0, now, 0},
-		{"somebody asks", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(freePlans, cluster.TriggerNodeUpdate), 0, now, 0},
-		{"somebody promotes", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(freePlans, cluster.TriggerNodeUpdate), 0, now, 0},
+		{"a quiet job", next, planned(evalBurst-1, cluster.TriggerNodeUpdate), 0, now, 0},
+		{"one that never rests", next, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, throttledEvalInterval},
+		{"after the pause", next, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now.Add(throttledEvalInterval), 0},
+		{"a large one", next, planned(evalBurst, cluster.TriggerDeploymentWatcher), 1, now, 0},
+		{"somebody changes it all the time", next, planned(2*evalBurst, cluster.TriggerJobRegister), 0, now, 0},
+		{"an hour later", next, planned(evalBurst, cluster.TriggerAllocFailure), 0, now.Add(time.Hour), 0},
+		{"somebody has just changed it", &cluster.Evaluation{TriggeredBy: cluster.TriggerDeploymentWatcher, JobModifyIndex: 9}, planned(2*evalBurst, cluster.TriggerDeploymentWatcher), 0, now, 0},
+		{"somebody asks", &cluster.Evaluation{TriggeredBy: cluster.TriggerJobRegister}, planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
+		{"somebody promotes", Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{}), planned(evalBurst, cluster.TriggerNodeUpdate), 0, now, 0},
 	} {
 		at, why := Brake(c.eval, slices.Values(c.evals), func() int { return c.instances }, c.now)
 		if wait := max(at.Sub(c.now), 0); wait != c.wait || (why != "") != (c.wait > 0) {
@@ -74,28 +74,28 @@ func TestSurplus(t *testing.T) {
 }
 
 // An instance whose nodes are lost one after the other is replaced at once ten times an hour, and then after a rest. Who asks for it need not wait.
-func TestMovesRest(t *testing.T) {
-	w := newWorld()
+func TestLostReplacementsAreThrottled(t *testing.T) {
+	w := newClusterSim()
 	for i := range 16 {
 		w.addNode([]string{fmt.Sprintf("n%d", i)})
 	}
 	w.setJob("service / web count=1")
-	w.settle()
+	w.schedule()
 	lose := func(trigger string) Plan {
-		w.agents()
+		w.runAgents()
 		w.now = w.now.Add(time.Second)
 		w.changeNode(w.find("web[0]").NodeName, func(n *cluster.Node) { setNode(n, "down", w.now) })
 		eval := w.newEval()
 		eval.TriggeredBy = trigger
 		return w.plan(eval)
 	}
-	for i := range freeMoves {
+	for i := range lostReplacementBurst {
 		if plan := lose(cluster.TriggerNodeUpdate); len(plan.Places) != 1 {
 			t.Fatalf("loss %d: it is not replaced at once:\n%s", i+1, w.describe(&plan))
 		}
 	}
 	plan := lose(cluster.TriggerNodeUpdate)
-	if len(plan.Places) != 0 || len(plan.Evals) != 1 || plan.Evals[0].WaitUntil != w.now.Add(movePause).UnixNano() || plan.Eval.QueuedAllocations["web"] != 1 {
+	if len(plan.Places) != 0 || len(plan.Evals) != 1 || plan.Evals[0].WaitUntil != w.now.Add(lostReplacementDelay).UnixNano() || plan.Eval.QueuedAllocations["web"] != 1 {
 		t.Fatalf("it does not rest:\n%s", w.describe(&plan))
 	}
 	again := w.newEval()
@@ -103,7 +103,7 @@ func TestMovesRest(t *testing.T) {
 	if next := w.plan(again); !next.Empty() {
 		t.Errorf("it is planned while it rests:\n%s", w.describe(&next))
 	}
-	w.now = w.now.Add(movePause)
+	w.now = w.now.Add(lostReplacementDelay)
 	if next := w.plan(&plan.Evals[0]); len(next.Places) != 1 {
 		t.Errorf("it rests for ever:\n%s", w.describe(&next))
 	}

@@ -1,0 +1,163 @@
+package scheduler
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// grantAssigner is what tasks of a group get that does not follow from their job alone: memory above what they reserve, as the cluster is set, and on each node
+// cores and devices of those that are free there.
+type grantAssigner struct {
+	tasks         []cluster.Task // those that get something
+	oversubscribe bool           // memory_max counts
+	cores         int            // of all tasks
+	exclusive     bool           // some want cores or devices
+	hasAffinities bool           // some prefer devices to others
+}
+
+func newGrantAssigner(g *cluster.TaskGroup, config cluster.SchedulerConfig) grantAssigner {
+	p := grantAssigner{oversubscribe: config.MemoryOversubscriptionEnabled}
+	for _, t := range g.Tasks {
+		picks := t.Resources.Cores > 0 || len(t.Resources.Devices) > 0
+		p.cores += t.Resources.Cores
+		p.exclusive = p.exclusive || picks
+		p.hasAffinities = p.hasAffinities || slices.ContainsFunc(t.Resources.Devices, func(d cluster.RequestedDevice) bool { return len(d.Affinities) > 0 })
+		if picks || p.oversubscribe && t.Resources.MemoryMaxMB != 0 {
+			p.tasks = append(p.tasks, t)
+		}
+	}
+	return p
+}
+
+// totalNeed is what the group needs of the node in all: the cores that it binds count as they would for others.
+func (p *grantAssigner) totalNeed(need cluster.Capacity, n *Node) cluster.Capacity {
+	if p.cores > 0 {
+		need.CPU += p.cores * n.CoreMHz()
+	}
+	return need
+}
+
+// missing is what the node does not have enough of even when it is empty, "" if nothing.
+func (p *grantAssigner) missing(n *cluster.Node) string {
+	if !p.exclusive {
+		return ""
+	}
+	if lack := p.lacks(&Node{Node: n}); lack != "" {
+		return "missing " + lack
+	}
+	return ""
+}
+
+// lacks is what the node has too little of that is free, "" if nothing.
+func (p *grantAssigner) lacks(n *Node) string {
+	if !p.exclusive {
+		return ""
+	}
+	_, _, lack := p.pick(n)
+	return lack
+}
+
+// deviceScore is how much the devices suit that an instance would get there, and whether the group cares.
+func (p *grantAssigner) deviceScore(n *Node) (float64, bool) {
+	if !p.hasAffinities {
+		return 0, false
+	}
+	_, score, _ := p.pick(n)
+	return score, true
+}
+
+// grants are what the tasks get on a node that lacks nothing; nil if that is nothing.
+func (p *grantAssigner) grants(n *Node) []cluster.Grant {
+	grants, _, _ := p.pick(n)
+	return grants
+}
+
+// pick chooses cores and devices for each task in turn.
+func (p *grantAssigner) pick(n *Node) (grants []cluster.Grant, score float64, lack string) {
+	held := n.Units
+	var devices []cluster.Device
+	if p.exclusive {
+		devices = n.Devices()
+	}
+	for i := range p.tasks {
+		t := &p.tasks[i]
+		grant := cluster.Grant{Task: t.Name}
+		if p.oversubscribe {
+			grant.MemoryMaxMB = t.Resources.MemoryMaxMB
+		}
+		taskScore := 0.0
+		if taskScore, lack = assignTask(&grant, &t.Resources, n.Node, devices, held); lack != "" {
+			return nil, 0, lack
+		}
+		held = held.Plus(cluster.UnitsOf([]cluster.Grant{grant}))
+		score += taskScore / float64(len(p.tasks))
+		grants = append(grants, grant)
+	}
+	return grants, score, ""
+}
+
+// assignTask puts cores and devices into a task's grant: those of one NUMA node where the task wants that.
+func assignTask(grant *cluster.Grant, r *cluster.Resources, n *cluster.Node, devices []cluster.Device, held cluster.Units) (score float64, lack string) {
+	free := n.FreeCores(held)
+	if len(free) < r.Cores {
+		return 0, "cores"
+	}
+	grant.CPU = r.Cores * n.CoreMHz()
+	if r.NUMA != nil && r.NUMA.Affinity != "none" && r.Cores > 0 {
+		for numaNode, cores := range n.Boards() {
+			near := slices.DeleteFunc(slices.Clone(free), func(core int) bool { return !slices.Contains(cores, core) })
+			if len(near) < r.Cores {
+				continue
+			}
+			if chosen, score, lack := chooseDevices(r, devices, held, numaNode); lack == "" {
+				grant.Cores, grant.Devices = near[:r.Cores], chosen
+				return score, ""
+			}
+		}
+		if r.NUMA.Affinity == "require" {
+			return 0, "cores of one NUMA node"
+		}
+	}
+	if r.Cores > 0 {
+		grant.Cores = free[:r.Cores]
+	}
+	grant.Devices, score, lack = chooseDevices(r, devices, held, -1)
+	return score, lack
+}
+
+// chooseDevices takes the free devices that suit best. Those that are to be near the cores are at the NUMA node of that number, if it is none below 0.
+func chooseDevices(r *cluster.Resources, all []cluster.Device, held cluster.Units, numaNode int) (chosen []cluster.AllocatedDevice, score float64, lack string) {
+	for i := range r.Devices {
+		want := &r.Devices[i]
+		if want.Count == 0 {
+			continue
+		}
+		near := numaNode >= 0 && slices.Contains(r.NUMA.Devices, want.Name)
+		best, got := -2.0, cluster.AllocatedDevice{}
+		for k := range all {
+			d := &all[k]
+			taskScore := want.Suits(d)
+			if taskScore <= best || !want.Means(d) {
+				continue
+			}
+			one := cluster.AllocatedDevice{Vendor: d.Vendor, Type: d.Type, Name: d.Name}
+			for _, instance := range d.Instances {
+				if len(one.DeviceIDs) < want.Count && !held.Has(one.Unit(instance.ID)) && (!near || instance.Board < 0 || instance.Board == numaNode) {
+					one.DeviceIDs = append(one.DeviceIDs, instance.ID)
+				}
+			}
+			if len(one.DeviceIDs) == want.Count {
+				best, got = taskScore, one
+			}
+		}
+		if best < -1 {
+			return nil, 0, "devices: " + strconv.Itoa(want.Count) + " " + want.Name
+		}
+		chosen = append(chosen, got)
+		held = held.Plus(cluster.UnitsOf([]cluster.Grant{{Devices: []cluster.AllocatedDevice{got}}}))
+		score += best / float64(len(r.Devices))
+	}
+	return chosen, score, ""
+}
