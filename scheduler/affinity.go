@@ -2,21 +2,23 @@ package scheduler
 
 import "github.com/cluster/cluster/cluster"
 
-// affinity says how much the nodes suit a group: the weights of the affinities that a node meets, as a share of all weights.
+// affinity scores nodes for a group: the sum of the weights of the matching affinities, divided by
+// the sum of all weights.
 type affinity struct {
 	rules       []affinityRule
-	totalWeight float64            // the sum of all weights, without their signs
-	classes     map[string]float64 // computed class → what its nodes have in common
+	totalWeight float64            // sum of the absolute weights
+	classes     map[string]float64 // sum of the non-unique matching weights, by computed class
 }
 
-// affinityRule is one affinity.
+// affinityRule is one compiled affinity.
 type affinityRule struct {
 	weight float64
-	unique bool // nodes of one class may differ
+	unique bool // the result can differ within a node class
 	meets  func(*cluster.Node) bool
 }
 
-// newAffinity collects the affinities of job, group and tasks; nil if there are none.
+// newAffinity collects the affinities of the job, group and tasks. It returns nil if there are
+// none.
 func newAffinity(j *cluster.Job, g *cluster.TaskGroup) *affinity {
 	a := &affinity{classes: map[string]float64{}}
 	add := func(all []cluster.Affinity) {
@@ -37,7 +39,7 @@ func newAffinity(j *cluster.Job, g *cluster.TaskGroup) *affinity {
 	return a
 }
 
-// score is between -1 and 1; 0 says nothing about the node.
+// score returns a value from -1 to 1, where 0 is neutral.
 func (a *affinity) score(n *cluster.Node) float64 {
 	shared, known := a.classes[n.ComputedClass]
 	if !known || n.ComputedClass == "" {

@@ -8,16 +8,18 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// GoesBack is the version to which a job goes back by itself now that the deployment of its newest one has failed, nil if to none, and what the
-// deployment says of it: "" where no group wants that. Versions are the job's, the newest first, and deployments all of its others; same reports whether
-// two versions say the same.
+// GoesBack implements auto_revert. It returns the version to roll back to after the deployment of
+// the newest version failed, or nil, and a remark for the deployment's description, which is "" if
+// no group has auto_revert. versions are the job's, newest first, and deployments are its other
+// deployments. same reports whether two versions have the same specification.
 //
-// A version that says what an older one did that proved good stays: the job went back to it, or somebody has run it again, so that what fails now
-// is not the job file. So nothing that the cluster does by itself is followed by another such step. Counts do not matter to that: to scale a job is no
-// new version of what it does. Who hands in bad versions without end, as a
-// program may, sees the job go back maxAutoReverts times within an hour.
+// A version that equals an older stable one is not rolled back. It is either a rollback itself or a
+// resubmission, so the job file is not the cause. One automatic rollback therefore never follows
+// another. Counts are ignored in this comparison, because scaling does not change what the job
+// does. A client that keeps submitting bad versions gets at most maxAutoReverts rollbacks per hour.
 //
-// What the deployment says decides: the leader that carries it out may be another, much later.
+// The remark in the deployment is authoritative, because a different leader can carry out the
+// rollback much later.
 func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*cluster.Deployment, same func(a, b *cluster.Job) bool, now time.Time) (*cluster.Job, string) {
 	wanted := false
 	for _, part := range d.TaskGroups {
@@ -30,7 +32,7 @@ func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*clu
 	for _, v := range versions[1:] {
 		switch {
 		case !v.Stable:
-		case same(versions[0].WithCountsOf(v), v): // that there are more instances or fewer is no other version
+		case same(versions[0].WithCountsOf(v), v): // a different count is not a different version
 			return nil, fmt.Sprintf(" - not rolling back: the specification is the same as stable job version %d", v.Version)
 		case target == nil:
 			target = v
@@ -45,8 +47,9 @@ func GoesBack(d *cluster.Deployment, versions []*cluster.Job, deployments []*clu
 	return target, fmt.Sprintf("%s%d", cluster.RollingBack, target.Version)
 }
 
-// BackTo is the version to which the job of a failed deployment is still to go back, as the deployment says; nil if to none: it has gone, somebody has changed
-// or stopped it since, or the version is forgotten. Versions are the job's, the newest first.
+// BackTo returns the version that a failed deployment still has to roll back to. It returns nil if
+// the rollback is done, the job was changed or stopped since, or that version no longer exists.
+// versions are the job's, newest first.
 func BackTo(d *cluster.Deployment, versions []*cluster.Job) *cluster.Job {
 	number := d.WentBackTo()
 	if number == nil || d.Status != cluster.DeploymentFailed || len(versions) == 0 || versions[0].Stop || !ofVersion(d, versions[0]) {
@@ -55,9 +58,11 @@ func BackTo(d *cluster.Deployment, versions []*cluster.Job) *cluster.Job {
 	return versionOf(versions[1:], *number)
 }
 
-// Returning is the version to which the job went back by itself, nil if to none, if that is forgotten, or if a version between the failed one
-// and the newest has been rolled out whole. So the way back stays one when the job is scaled meanwhile, and for a node that takes work again only
-// after its end. Versions are the job's, the newest first; deployments are its, the oldest first.
+// Returning returns the version that the job was automatically rolled back to. It returns nil if
+// there was no rollback, that version no longer exists, or a version between the failed and the
+// newest one was deployed successfully. So a rollback still counts as one after the job is scaled,
+// and for a node that becomes eligible later. versions are the job's, newest first, and deployments
+// are oldest first.
 func Returning(versions []*cluster.Job, deployments []*cluster.Deployment) *cluster.Job {
 	if len(versions) == 0 {
 		return nil
@@ -76,7 +81,7 @@ func Returning(versions []*cluster.Job, deployments []*cluster.Deployment) *clus
 	return nil
 }
 
-// versionOf is the version of that number, nil if it is forgotten.
+// versionOf returns the version with that number, or nil if it no longer exists.
 func versionOf(versions []*cluster.Job, number uint64) *cluster.Job {
 	for _, v := range versions {
 		if v.Version == number {
@@ -86,8 +91,8 @@ func versionOf(versions []*cluster.Job, number uint64) *cluster.Job {
 	return nil
 }
 
-// isRollback reports whether the newest version brings the group what it ran in the version to which the job goes back. That has run well: it needs
-// no trial, and there is nobody who would promote it.
+// isRollback reports whether the newest version restores what the group ran in the rollback target.
+// That version was stable, so it needs no canaries, and no user is waiting to promote them.
 func (p *planner) isRollback(group string) bool {
 	good := p.in.Returning
 	return good != nil && good.Group(group) != nil && !destructive(good, p.in.Job, group)

@@ -7,14 +7,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestAutoRevert: to the newest version that ran well, and never twice in a row without a person.
+// A rollback goes to the newest stable version, and never happens twice in a row without a user.
 func TestAutoRevert(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		versions string // the newest first: what a version says, in capitals if it ran well
+		versions string // newest first: one letter per specification, capital if stable
 		status   string
 		asked    bool
-		want     int // the version, -1 for none
+		want     int // the version, or -1 for none
 		remark   string
 	}{
 		{"the version before", "bA", cluster.DeploymentFailed, true, 0, " - rolling back to job version 0"},
@@ -54,7 +54,8 @@ func TestAutoRevert(t *testing.T) {
 	}
 }
 
-// TestAutoRevertIsRateLimited: a program may hand in one bad version after the other. What was decided stays, however much later it is carried out.
+// A client can submit bad versions endlessly. A rollback that was decided is carried out however
+// late.
 func TestAutoRevertIsRateLimited(t *testing.T) {
 	now := time.Unix(90_000, 0)
 	versions := []*cluster.Job{{Name: "b", Version: 1}, {Name: "a", Stable: true}}
@@ -78,7 +79,7 @@ func TestAutoRevertIsRateLimited(t *testing.T) {
 	}
 }
 
-// TestAutoRevertIgnoresScaling: a failure after a scaling is none of the job file.
+// A failure after scaling is not caused by the job file.
 func TestAutoRevertIgnoresScaling(t *testing.T) {
 	version := func(number uint64, stable bool, count int) *cluster.Job {
 		return &cluster.Job{Version: number, Stable: stable, TaskGroups: []cluster.TaskGroup{{Name: "a", Count: count}}}

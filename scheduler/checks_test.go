@@ -6,7 +6,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A node of the first release would find every instance unhealthy whose check it does not know.
+// A node on version 0.1.0 would mark every allocation with an unknown check type unhealthy.
 func TestScriptAndGRPCChecksNeedCapableNode(t *testing.T) {
 	for _, c := range []struct {
 		kind   string

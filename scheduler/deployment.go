@@ -1,3 +1,5 @@
+// This file creates and advances the deployment (rolling update) of a job version.
+
 package scheduler
 
 import (
@@ -7,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Why a deployment ended.
+// Deployment status descriptions.
 const (
 	deploymentSuccessful     = "Deployment completed successfully"
 	deploymentRunning        = "Deployment is running"
@@ -19,25 +21,25 @@ const (
 	deploymentUnhealthyFail  = "Failed due to unhealthy allocations"
 )
 
-// rollout is the deployment of the version that is planned.
+// rollout tracks the deployment of the version being scheduled.
 type rollout struct {
-	deployment *cluster.Deployment // a copy, nil while there is none
-	superseded *cluster.Deployment // that of an older version, which this plan cancels; nil if none
-	created    bool                // by this plan
+	deployment *cluster.Deployment // a copy; nil if there is none
+	superseded *cluster.Deployment // the deployment of an older version that this plan cancels, or nil
+	created    bool                // created by this plan
 	changed    bool
-	retried    *cluster.Deployment // the one that failed, of a version that somebody has asked for once more since; nil if none
+	retried    *cluster.Deployment // the failed deployment of this version if the job was resubmitted since, or nil
 	since      uint64              // JobSpecModifyIndex of a deployment that was carried over, else 0
 }
 
-// mayStart reports whether this plan may begin a deployment of the version: there is none, or one that has ended well. That
-// of a system job may have ended while some nodes took nothing new.
+// mayStart reports whether this plan may create a deployment for the version: there is none, or it
+// ended without failing. A system job's deployment can end while some nodes are ineligible.
 func (r *rollout) mayStart() bool {
 	d := r.deployment
 	return d == nil || r.created || r.retried != nil || d.Status == cluster.DeploymentSuccessful || d.Status == cluster.DeploymentCancelled
 }
 
-// resubmitted is the version's deployment if it failed before the evaluation's job was registered once more: what it missed may be there now, and
-// whoever asks wants to see.
+// resubmitted returns the version's deployment if it failed before the job was submitted again. The
+// cause may be fixed by now, and the user expects another attempt.
 func resubmitted(d *cluster.Deployment, eval *cluster.Evaluation) *cluster.Deployment {
 	if d != nil && d.Status == cluster.DeploymentFailed && eval != nil && eval.TriggeredBy == cluster.TriggerJobRegister && eval.CreateIndex > d.ModifyIndex {
 		return d
@@ -45,17 +47,18 @@ func resubmitted(d *cluster.Deployment, eval *cluster.Evaluation) *cluster.Deplo
 	return nil
 }
 
-// phase says what a group's rollout allows.
+// phase is what a group's deployment currently allows.
 type phase uint8
 
 const (
-	phaseNone    phase = iota // no rollout, or it is over: the newest version may go everywhere
-	phaseRolling              // step by step
-	phaseHeld                 // no step before somebody says so: its canaries have not been promoted, or it is paused
-	phaseFailed               // it failed: the newest version goes nowhere it was not
+	phaseNone    phase = iota // no active deployment: the newest version can be placed anywhere
+	phaseRolling              // a rolling update, max_parallel at a time
+	phaseHeld                 // waiting for a user: canaries are not promoted, or it is paused
+	phaseFailed               // it failed: the newest version gets no further slots
 )
 
-// phase is the state of the group's rollout. A version whose deployment does not know the group had nothing to do there.
+// phase returns the phase of the group's deployment. A group that is not part of the deployment had
+// no changes.
 func (r *rollout) phase(group string) phase {
 	if r.deployment == nil {
 		return phaseNone
@@ -78,7 +81,8 @@ func (r *rollout) phase(group string) phase {
 	return phaseNone
 }
 
-// supersedes reports whether the group was part of a rollout that this plan cancels for the newest version.
+// supersedes reports whether the group was part of a deployment that this plan cancels for the
+// newest version.
 func (r *rollout) supersedes(group string) bool {
 	if r.superseded == nil {
 		return false
@@ -87,13 +91,13 @@ func (r *rollout) supersedes(group string) bool {
 	return part
 }
 
-// isActive reports whether the group's rollout goes on, or will.
+// isActive reports whether the group's deployment is running or paused.
 func (r *rollout) isActive(group string) bool {
 	phase := r.phase(group)
 	return phase == phaseRolling || phase == phaseHeld
 }
 
-// id is the deployment that new allocations of the group belong to, zero if none.
+// id returns the deployment ID for the group's new allocations, or zero.
 func (r *rollout) id(group string) cluster.ID {
 	if !r.isActive(group) {
 		return cluster.ID{}
@@ -101,7 +105,8 @@ func (r *rollout) id(group string) cluster.ID {
 	return r.deployment.ID
 }
 
-// updateStrategy is the group's way of replacing step by step, nil if everything may change at once.
+// updateStrategy returns the group's rolling update strategy, or nil if all allocations can change
+// at once.
 func updateStrategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrategy {
 	if j.RunsToEnd() || g.Update == nil || g.Update.MaxParallel <= 0 {
 		return nil
@@ -109,7 +114,7 @@ func updateStrategy(j *cluster.Job, g *cluster.TaskGroup) *cluster.UpdateStrateg
 	return g.Update
 }
 
-// ofVersion reports whether the deployment rolls out that very version of the job.
+// ofVersion reports whether the deployment is for exactly that job version.
 func ofVersion(d *cluster.Deployment, j *cluster.Job) bool {
 	return j != nil && d.JobVersion == j.Version && d.JobCreateIndex == j.CreateIndex
 }
@@ -120,7 +125,7 @@ func cloneDeployment(d *cluster.Deployment) *cluster.Deployment {
 	return &next
 }
 
-// describeRollout says how far a running deployment is.
+// describeRollout returns the status description of a running deployment.
 func describeRollout(d *cluster.Deployment) string {
 	description := deploymentRunning
 	for _, part := range d.TaskGroups {
@@ -133,7 +138,8 @@ func describeRollout(d *cluster.Deployment) string {
 	return description
 }
 
-// promote is the deployment after the canaries of these groups were promoted at a time, which is given anew what the rest of the rollout may take.
+// promote returns the deployment with the groups' canaries promoted, and their progress deadlines
+// reset.
 func promote(d *cluster.Deployment, now time.Time, groups ...string) *cluster.Deployment {
 	next := cloneDeployment(d)
 	for _, name := range groups {
@@ -145,7 +151,8 @@ func promote(d *cluster.Deployment, now time.Time, groups ...string) *cluster.De
 	return next
 }
 
-// cancelReason is the description under which an active deployment must end because of what its job is now, "" if it may go on.
+// cancelReason returns why an active deployment must be canceled given the job's current state, or
+// "".
 func cancelReason(d *cluster.Deployment, j *cluster.Job) string {
 	switch {
 	case !d.Active():
@@ -158,7 +165,7 @@ func cancelReason(d *cluster.Deployment, j *cluster.Job) string {
 	return ""
 }
 
-// withStatus is the deployment with a final status.
+// withStatus returns a copy of the deployment with a new status.
 func withStatus(d *cluster.Deployment, status, description string) *cluster.Deployment {
 	next := cloneDeployment(d)
 	next.Status, next.StatusDescription = status, description
@@ -182,7 +189,7 @@ func (p *planner) cancelOutdated() {
 	}
 }
 
-// joinDeployment makes the group part of the version's deployment, which is begun if there is none yet.
+// joinDeployment adds the group to the version's deployment, creating that if necessary.
 func (p *planner) joinDeployment(w *groupState) {
 	j, g, s := p.in.Job, w.group, w.strategy
 	if !p.rollout.created {
@@ -207,7 +214,8 @@ func (p *planner) joinDeployment(w *groupState) {
 	p.rollout.changed = true
 }
 
-// updateProgress writes what the group's part of a running deployment is to reach, and since when it is under way.
+// updateProgress sets the group's desired total in an active deployment, and starts its progress
+// deadline.
 func (p *planner) updateProgress(group string, total int, placed bool) {
 	if !p.rollout.isActive(group) {
 		return

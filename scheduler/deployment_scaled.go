@@ -7,6 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
+// This file handles scaling during a deployment.
+//
 // Scaling creates a job version, but must not advance a deployment that is failed, paused or
 // waiting for promotion. Such a deployment is carried over to the scaled version: its JobVersion
 // and JobModifyIndex follow the job, while JobSpecModifyIndex keeps naming the version that it
@@ -117,7 +119,7 @@ func (p *planner) servedBefore(d *cluster.Deployment, a *cluster.Allocation) boo
 	if stoppedBefore(d, a) || !p.olderVersion(d, a) {
 		return false
 	}
-	// A canary that stood beside it looks like a replacement once it has been garbage collected.
+	// Its canary looks like a replacement once the canary has been garbage collected.
 	return !a.Terminal() || !p.isReplaced(a) || strings.HasPrefix(a.Details().DesiredDescription, scaledDown)
 }
 
@@ -197,7 +199,7 @@ func (p *planner) scaleUp(w *groupState, s *slot) {
 	w.requests = append(w.requests, next)
 }
 
-// serving is an allocation of the group's older, serving version, or nil.
+// serving returns an allocation of the group's older, serving version, or nil.
 func (p *planner) serving(w *groupState) *cluster.Allocation {
 	if !w.servingKnown {
 		w.servingKnown = true

@@ -10,17 +10,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What people do to a deployment is decided here: the deployment as it is to be stored comes out, or an error that says what is missing. What is
-// given is not modified.
+// This file implements the user operations on a deployment: promote, pause, resume, fail and
+// setting health. Each returns the deployment to store, or an error that says what is missing. The
+// arguments are not modified.
 
-// What a deployment says of itself after somebody steered it.
+// Status descriptions after a user operation.
 const (
 	deploymentPaused       = "Deployment is paused"
 	deploymentFailedByUser = "Deployment marked as failed"
 )
 
-// Promote accepts the canaries of the named groups, or of all that have some if none is named: the newest version may take the place of the old
-// instances. All their canaries must be healthy. allocs are the job's.
+// Promote promotes the canaries of the named groups, or of all groups if none is named, so that the
+// newest version replaces the old allocations. All those canaries must be healthy. allocs are the
+// job's.
 func Promote(d *cluster.Deployment, allocs []*cluster.Allocation, groups []string, now time.Time) (*cluster.Deployment, error) {
 	if err := requireActive(d, "promote"); err != nil {
 		return nil, err
@@ -56,7 +58,7 @@ func Promote(d *cluster.Deployment, allocs []*cluster.Allocation, groups []strin
 	return next, nil
 }
 
-// noCanariesReason says why none of the groups awaits a promotion.
+// noCanariesReason explains why none of the groups awaits promotion.
 func noCanariesReason(d *cluster.Deployment, groups []string) string {
 	for name, part := range d.TaskGroups {
 		if part.Promoted && (len(groups) == 0 || slices.Contains(groups, name)) {
@@ -66,7 +68,7 @@ func noCanariesReason(d *cluster.Deployment, groups []string) string {
 	return "the deployment uses none, because `canary` in the update block is 0, no older version is running, or the job is rolling back to a stable version"
 }
 
-// healthyCanaries counts the group's canaries that run and are healthy.
+// healthyCanaries counts the group's running, healthy canaries.
 func healthyCanaries(d *cluster.Deployment, allocs []*cluster.Allocation, group string) int {
 	n := 0
 	for _, a := range allocs {
@@ -77,7 +79,7 @@ func healthyCanaries(d *cluster.Deployment, allocs []*cluster.Allocation, group 
 	return n
 }
 
-// Pause has a deployment begin no new step until Resume. Its deadlines stand still.
+// Pause stops a deployment from starting new steps until Resume. Its deadlines are suspended.
 func Pause(d *cluster.Deployment) (*cluster.Deployment, error) {
 	if err := requireActive(d, "pause"); err != nil {
 		return nil, err
@@ -85,7 +87,8 @@ func Pause(d *cluster.Deployment) (*cluster.Deployment, error) {
 	return withStatus(d, cluster.DeploymentPaused, deploymentPaused), nil
 }
 
-// Resume has a paused deployment go on: each group has the whole of its progress deadline again. One that is not paused stays as it is.
+// Resume continues a paused deployment, and resets each group's progress deadline. Other active
+// deployments are unchanged.
 func Resume(d *cluster.Deployment, now time.Time) (*cluster.Deployment, error) {
 	if err := requireActive(d, "resume"); err != nil {
 		return nil, err
@@ -101,7 +104,7 @@ func Resume(d *cluster.Deployment, now time.Time) (*cluster.Deployment, error) {
 	return next, nil
 }
 
-// resetDeadline is the group's part with the whole of its progress deadline before it, if that has begun.
+// resetDeadline restarts the group's progress deadline, if it has started.
 func resetDeadline(part cluster.DeploymentGroup, now time.Time) cluster.DeploymentGroup {
 	if fresh := now.Add(part.ProgressDeadline).Round(0); !part.RequireProgressBy.IsZero() && fresh.After(part.RequireProgressBy) {
 		part.RequireProgressBy = fresh
@@ -109,7 +112,7 @@ func resetDeadline(part cluster.DeploymentGroup, now time.Time) cluster.Deployme
 	return part
 }
 
-// Fail ends a deployment as failed. Where its job goes then, GoesBack says.
+// Fail marks a deployment as failed. [GoesBack] decides about the rollback.
 func Fail(d *cluster.Deployment) (*cluster.Deployment, error) {
 	if err := requireActive(d, "fail"); err != nil {
 		return nil, err
@@ -117,8 +120,8 @@ func Fail(d *cluster.Deployment) (*cluster.Deployment, error) {
 	return withStatus(d, cluster.DeploymentFailed, deploymentFailedByUser), nil
 }
 
-// Judge checks that somebody may say of the instances that they are healthy, or not: they belong to the deployment, which goes on, and none of them
-// was found to be ill. allocs are the job's.
+// Judge validates a request to set allocation health manually. The allocations must belong to the
+// active deployment, and an unhealthy one cannot become healthy. allocs are the job's.
 func Judge(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealthy []cluster.ID) error {
 	if err := requireActive(d, "set health of allocations for"); err != nil {
 		return err
@@ -143,14 +146,15 @@ func Judge(d *cluster.Deployment, allocs []*cluster.Allocation, healthy, unhealt
 	return nil
 }
 
-// Step is an evaluation of the deployment's job that carries out what was said of the deployment; its ID comes from the seed.
+// Step returns the evaluation that carries out a user operation on the deployment. Its ID derives
+// from the seed.
 func Step(d *cluster.Deployment, j *cluster.Job, seed [16]byte) *cluster.Evaluation {
 	eval := deploymentEval(Input{Deployment: d, Job: j, Seed: seed})
 	eval.StatusDescription = userSteeredDescription
 	return eval
 }
 
-// requireActive is nil if the deployment goes on, so that something can be done to it.
+// requireActive returns an error unless the deployment is active.
 func requireActive(d *cluster.Deployment, verb string) error {
 	if d.Active() {
 		return nil

@@ -8,7 +8,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// canaries is a deployment of the groups a, with two canaries, and b, with none, and the job's allocations: as many healthy canaries as said, and another.
+// canaries returns a deployment of group a, with two canaries, and group b, with none. The
+// allocations are the given number of healthy canaries, and one other.
 func canaries(status string, healthy int) (*cluster.Deployment, []*cluster.Allocation) {
 	d := &cluster.Deployment{ID: cluster.ID{0xd}, Status: status, StatusDescription: "why", TaskGroups: map[string]cluster.DeploymentGroup{
 		"a": {DesiredCanaries: 2, DesiredTotal: 4, ProgressDeadline: time.Minute, RequireProgressBy: time.Unix(10, 0)}, "b": {DesiredTotal: 1}}}
@@ -62,7 +63,7 @@ func TestPromote(t *testing.T) {
 	}
 }
 
-// Who comes back after a night has all of the time that a step may take.
+// Resuming after a long pause restores the full progress deadline.
 func TestPauseAndResume(t *testing.T) {
 	d, _ := canaries(cluster.DeploymentRunning, 0)
 	paused, err := Pause(d)
@@ -110,7 +111,7 @@ func TestManualHealthValidation(t *testing.T) {
 	}
 }
 
-// steer does to the deployment what somebody wants, or says why not.
+// steer applies a user operation to the deployment, or returns the error.
 func (w *clusterSim) steer(verb string, groups []string) string {
 	d := w.deployment()
 	next, err := map[string]func() (*cluster.Deployment, error){

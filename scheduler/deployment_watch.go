@@ -1,3 +1,5 @@
+// This file watches a deployment's health and deadlines, and triggers its next step.
+
 package scheduler
 
 import (
@@ -7,20 +9,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Progress is what became of a deployment since it was last looked at.
+// Progress is the result of Watch.
 type Progress struct {
-	Deployment *cluster.Deployment // as it is to be stored; nil: unchanged
-	Stable     bool                // the deployment just succeeded: its job version is to be marked stable
-	Eval       *cluster.Evaluation // to be created because the rollout can go on, or left something behind; nil: nothing to do now
-	Wake       time.Time           // when to look again if nothing changes before; zero: not at all
+	Deployment *cluster.Deployment // the deployment to store; nil if unchanged
+	Stable     bool                // the deployment just succeeded, so its job version becomes stable
+	Eval       *cluster.Evaluation // an evaluation to create, to continue or clean up; or nil
+	Wake       time.Time           // when to call Watch again if nothing changes; zero: never
 }
 
-// Watch looks at the deployment of the input after anything about it, its job or its allocations changed, or at Progress.Wake.
-// It ends a deployment that has succeeded or failed, extends the deadline of one that progresses, and asks for an
-// evaluation when the next step may be taken. The input needs no Eval, but it
-// does need the nodes: whether a step is possible is found by planning it. Without an active deployment there is no progress, nor
-// for one whose job was stopped or changed: the evaluation of that change cancels it. Looking twice does no harm: no step is asked for while an
-// evaluation is pending.
+// Watch checks the input's deployment. Call it after any change to the deployment, its job or its
+// allocations, and at Progress.Wake. It ends a deployment that has succeeded or failed, extends the
+// deadline after progress, and requests an evaluation when the next step is possible.
+//
+// The input needs no Eval, but needs the nodes, because Watch tests a step by scheduling it. It
+// does nothing without an active deployment, or if the job was stopped or changed, since that
+// change's evaluation cancels the deployment. Repeated calls are harmless: no step is requested
+// while an evaluation is pending.
 func Watch(in Input) Progress {
 	d := in.Deployment
 	if d != nil && d.Active() && onlyScaledSince(d, &in) && !hasPendingEval(in) {
@@ -52,7 +56,7 @@ func Watch(in Input) Progress {
 		}
 		if part.AwaitsPromotion() && c.canaries >= part.DesiredCanaries {
 			tried = append(tried, name)
-			continue // whoever promotes has all the time that he wants
+			continue // promotion has no deadline
 		}
 		if part.ProgressDeadline <= 0 {
 			if c.unhealthy > 0 {
@@ -87,7 +91,8 @@ func Watch(in Input) Progress {
 	return result
 }
 
-// canAutoPromote reports whether the canaries of all groups that have some are healthy, and nobody needs to promote them.
+// canAutoPromote reports whether every group that awaits promotion has auto_promote and healthy
+// canaries.
 func canAutoPromote(d *cluster.Deployment, tried []string) bool {
 	for name, part := range d.TaskGroups {
 		if part.AwaitsPromotion() && !(part.AutoPromote && slices.Contains(tried, name)) {
@@ -97,8 +102,9 @@ func canAutoPromote(d *cluster.Deployment, tried []string) bool {
 	return true
 }
 
-// failDeployment ends the deployment. What still stands by, or is being placed at this moment, is withdrawn by an evaluation: it would never have its
-// turn, and keep its room.
+// failDeployment marks the deployment as failed. It requests an evaluation to stop prestaged and
+// surge allocations, including any being placed right now, which would otherwise hold capacity
+// forever.
 func failDeployment(in Input, d *cluster.Deployment, why string) Progress {
 	progress := Progress{Deployment: withStatus(d, cluster.DeploymentFailed, why)}
 	if hasPrestaged(in) || hasSurge(in) || hasPendingEval(in) {
@@ -107,18 +113,18 @@ func failDeployment(in Input, d *cluster.Deployment, why string) Progress {
 	return progress
 }
 
-// groupProgress is how far a group of a deployment is.
+// groupProgress counts a group's allocations in a deployment.
 type groupProgress struct {
-	healthy     int // instances that run and are healthy, also those that an earlier deployment of the version brought, and have their places for themselves
-	surge       int // healthy instances that have not got their places for themselves so far
-	canaries    int // healthy instances that wait to be promoted
-	unhealthy   int // instances that turned out unhealthy, also those replaced since
-	stuck       int // of them those that run: nothing replaces them, and their health is decided
-	failed      int // instances that have ended as failed for good where they were
-	failedAgain int // of them those that took the place of one that had failed in the same way
-	undecided   int // instances that may become healthy
+	healthy     int // running, healthy and in their own slot, including those from an earlier deployment of the version
+	surge       int // healthy, but not yet in their own slot
+	canaries    int // healthy, and awaiting promotion
+	unhealthy   int // marked unhealthy, including those replaced since
+	stuck       int // unhealthy but still running, so nothing replaces them
+	failed      int // failed permanently on their node
+	failedAgain int // failed, after replacing one that also failed in this deployment
+	undecided   int // can still become healthy
 	firstPlaced int64
-	lastHealthy int64 // both in unix nanoseconds, 0: none
+	lastHealthy int64 // both in unix nanoseconds; 0 for none
 }
 
 func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group string) groupProgress {
@@ -144,7 +150,7 @@ func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group st
 				c.failedAgain++
 			}
 		case a.Health == cluster.HealthUnknown, slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Failed }):
-			c.undecided++ // or about to have failed, when its other tasks have ended
+			c.undecided++ // or about to fail, once its other tasks have stopped
 		case a.Health == cluster.HealthUnhealthy && a.ClientStatus == cluster.ClientRunning:
 			c.stuck++
 		}
@@ -152,7 +158,7 @@ func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group st
 		case cluster.HealthUnhealthy:
 			c.unhealthy++
 		case cluster.HealthHealthy:
-			// A node's clock may be ahead: the servers stamped the report.
+			// A node's clock can be ahead, whereas the servers set ModifyTime.
 			c.lastHealthy = max(c.lastHealthy, min(a.HealthTime, a.ModifyTime))
 			if countsAsRunning(a) && a.Canary() {
 				c.canaries++
@@ -167,20 +173,23 @@ func countProgress(allocs []*cluster.Allocation, d *cluster.Deployment, group st
 	return c
 }
 
-// certainToFail reports whether it is certain that the group's rollout fails, however long it may still take: an instance runs and has been found
-// ill, which nothing changes; one has failed for good, was tried again and has failed as before; or all that was begun has failed. An instance
-// that failed beside healthy ones may have met a bad node, and is tried elsewhere.
+// certainToFail reports whether the group's deployment can no longer succeed: an allocation is
+// running but unhealthy, one failed again after being rescheduled, or all started allocations have
+// failed. A single failure beside healthy allocations can be due to a bad node, and is retried
+// elsewhere.
 func (c groupProgress) certainToFail() bool {
 	return c.stuck > 0 || c.failedAgain > 0 || c.failed > 0 && c.healthy+c.surge+c.undecided == 0
 }
 
-// countsAsRunning reports whether the instance counts as one that runs: also an unknown one, if nothing may take its place.
+// countsAsRunning reports whether the allocation is live. An unknown one counts only if it may not
+// be replaced.
 func countsAsRunning(a *cluster.Allocation) bool {
 	return !a.Terminal() && (a.ClientStatus != cluster.ClientUnknown || !replaceableWhenUnknown(a.Group()))
 }
 
-// deadline is when the next instance must be healthy: the progress deadline after the newest one became so, or after the
-// first one was placed. It never moves backward; zero while nothing is placed.
+// deadline returns when the next allocation must be healthy: the progress deadline after the latest
+// one became healthy, or after the first placement. It never moves backward, and is zero until
+// something is placed.
 func (c groupProgress) deadline(d *cluster.Deployment, part cluster.DeploymentGroup) time.Time {
 	deadline := part.RequireProgressBy
 	if deadline.IsZero() && c.firstPlaced > 0 {
@@ -194,8 +203,8 @@ func (c groupProgress) deadline(d *cluster.Deployment, part cluster.DeploymentGr
 	return deadline
 }
 
-// nextStep is an evaluation of the job if that would move the rollout, or say for the first time why it cannot go on; nil if
-// not, or if one is pending anyway.
+// nextStep returns an evaluation if scheduling would advance the deployment, or report a placement
+// failure for the first time. It returns nil otherwise, or if an evaluation is pending.
 func nextStep(in Input) *cluster.Evaluation {
 	if hasPendingEval(in) {
 		return nil
@@ -211,7 +220,7 @@ func nextStep(in Input) *cluster.Evaluation {
 	return nil
 }
 
-// deploymentEval is an evaluation of the job for its deployment.
+// deploymentEval returns an evaluation of the job for its deployment.
 func deploymentEval(in Input) *cluster.Evaluation {
 	return &cluster.Evaluation{
 		ID:             cluster.IDFrom(in.Seed, 0),
@@ -226,21 +235,22 @@ func deploymentEval(in Input) *cluster.Evaluation {
 	}
 }
 
-// newlyBlocked reports whether the plan says why something waits for room, and no evaluation does so far.
+// newlyBlocked reports whether the plan has placement failures and no blocked evaluation exists
+// yet.
 func newlyBlocked(in Input, plan *Plan) bool {
 	return len(plan.Eval.FailedTGAllocs) > 0 &&
 		!slices.ContainsFunc(in.Evals, func(e *cluster.Evaluation) bool { return e.Status == cluster.EvalBlocked })
 }
 
-// hasPendingEval reports whether an evaluation of the job is about to be planned.
+// hasPendingEval reports whether an evaluation of the job is ready to be scheduled.
 func hasPendingEval(in Input) bool {
 	return slices.ContainsFunc(in.Evals, func(e *cluster.Evaluation) bool {
 		return e.Status == cluster.EvalPending && e.WaitUntil <= in.Now.UnixNano()
 	})
 }
 
-// mayStep is a quick look whether in some group an old instance is left and another step is allowed, or what was placed may go on: only
-// then a whole plan is tried.
+// mayStep is a cheap check of whether a waiting replacement can proceed, or a group has old
+// allocations left and budget for another step. Only then does nextStep compute a plan.
 func mayStep(in Input) bool {
 	if prestagedCanStart(in) || surgeCanTakeOver(in) {
 		return true

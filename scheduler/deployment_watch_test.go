@@ -7,7 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// newDeployingSim is a world in the first deployment of a service of three, all running, none healthy yet.
+// newDeployingSim returns a cluster in the first deployment of a service with three running
+// allocations, none healthy yet.
 func newDeployingSim(extra string) *clusterSim {
 	w := newClusterSim()
 	w.addNode([]string{"n1"})
@@ -19,7 +20,7 @@ func newDeployingSim(extra string) *clusterSim {
 	return w
 }
 
-// The deadline moves with each instance that becomes healthy, and with nothing else.
+// Only a newly healthy allocation extends the deadline.
 func TestDeadlineMovesWithHealth(t *testing.T) {
 	w := newDeployingSim("progress_deadline=10m")
 	expect := func(wake time.Duration, stored bool) {
@@ -45,7 +46,7 @@ func TestDeadlineMovesWithHealth(t *testing.T) {
 	w.report(w.find("web[1]"), cluster.ClientRunning, cluster.HealthUnknown)
 	expect(time.Minute, false)
 
-	// A node whose clock is a year ahead does not buy time.
+	// A node whose clock is a year ahead does not extend it further.
 	w.report(w.find("web[2]"), cluster.ClientRunning, cluster.HealthHealthy)
 	w.edit(w.find("web[2]").ID, func(a *cluster.Allocation) { a.HealthTime = w.now.Add(365 * 24 * time.Hour).UnixNano() })
 	expect(10*time.Minute, true)
@@ -57,7 +58,7 @@ func TestDeadlineMovesWithHealth(t *testing.T) {
 	}
 }
 
-// A deployment that has placed nothing has no deadline; it has one as soon as something is placed.
+// The deadline starts with the first placement.
 func TestBlockedDeploymentHasNoDeadline(t *testing.T) {
 	w := newClusterSim()
 	w.setJob("service / web")
@@ -73,7 +74,7 @@ func TestBlockedDeploymentHasNoDeadline(t *testing.T) {
 	}
 }
 
-// Nobody asks twice for the same step, and nobody asks for a step of what is over.
+// Watch requests each step once, and none for an outdated deployment.
 func TestWatchRequestsEachStepOnce(t *testing.T) {
 	w := newDeployingSim("")
 	w.runAgents()
@@ -98,7 +99,8 @@ func TestWatchRequestsEachStepOnce(t *testing.T) {
 	}
 }
 
-// A job that was purged and registered again has nothing to do with what ran before, though its version is the same.
+// A job that was purged and registered again is unrelated to its old allocations, although the
+// version number is the same.
 func TestPurgedJobStartsFresh(t *testing.T) {
 	w := newDeployingSim("")
 	w.runAgents()
@@ -121,7 +123,7 @@ func TestPurgedJobStartsFresh(t *testing.T) {
 	}
 }
 
-// A rollout ends as soon as it cannot succeed any more, not when its time is over.
+// A deployment fails as soon as it cannot succeed, without waiting for its deadline.
 func TestCertainFailureEndsDeployment(t *testing.T) {
 	const healthy, ill, unknown = cluster.HealthHealthy, cluster.HealthUnhealthy, cluster.HealthUnknown
 	retried := []cluster.RescheduleEvent{{RescheduleTime: 20}}

@@ -8,9 +8,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// destructive reports whether an allocation of the old version's group must be replaced to follow the new version: something
-// changed that is marked for it in the types of the job. Where it is false the allocation takes the new version in place, if its
-// node still fits. The group must exist in both.
+// destructive reports whether updating the group from the old version to the new one requires new
+// allocations, because a field tagged "replace" has changed. Otherwise allocations are updated in
+// place, if their nodes still qualify. The group must exist in both versions.
 func destructive(old, new *cluster.Job, group string) bool {
 	a, b := old.Group(group), new.Group(group)
 	if len(a.Tasks) != len(b.Tasks) || replaceFieldsDiffer(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem()) {
@@ -28,7 +28,8 @@ func destructive(old, new *cluster.Job, group string) bool {
 
 var taskSlice = reflect.TypeFor[[]cluster.Task]()
 
-// replaceFieldsDiffer reports whether a noun and its successor differ in what is marked. Tasks are compared by name: see destructive.
+// replaceFieldsDiffer reports whether two structs differ in a field tagged "replace". It skips
+// tasks, which destructive compares by name.
 func replaceFieldsDiffer(was, is reflect.Value) bool {
 	for _, f := range cluster.Fields(was.Type()) {
 		a, b := was.Field(f.Index), is.Field(f.Index)
@@ -57,7 +58,7 @@ func replaceFieldsDiffer(was, is reflect.Value) bool {
 	return false
 }
 
-// elementOrZero is the element of a list, an empty one beyond its end.
+// elementOrZero returns a list element, or the zero value beyond the end.
 func elementOrZero(list reflect.Value, i int) reflect.Value {
 	if i < list.Len() {
 		return list.Index(i)
@@ -65,7 +66,7 @@ func elementOrZero(list reflect.Value, i int) reflect.Value {
 	return reflect.Zero(list.Type().Elem())
 }
 
-// derefOrZero is what a pointer leads to, an empty one for nil.
+// derefOrZero returns a pointer's target, or the zero value for nil.
 func derefOrZero(pointer reflect.Value) reflect.Value {
 	if pointer.IsNil() {
 		return reflect.Zero(pointer.Type().Elem())
@@ -73,8 +74,8 @@ func derefOrZero(pointer reflect.Value) reflect.Value {
 	return pointer.Elem()
 }
 
-// jobValuesEqual compares parts of jobs. A free-form value that came from a job file and one that came over the wire or out of a
-// snapshot may hold the same number in different types, so what differs is compared once more as text.
+// jobValuesEqual compares parts of jobs. Free-form values from a job file, the API or a snapshot
+// can hold the same number in different types, so unequal values are compared again as JSON.
 func jobValuesEqual(a, b any) bool {
 	if reflect.DeepEqual(a, b) {
 		return true

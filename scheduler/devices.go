@@ -1,3 +1,5 @@
+// This file assigns cores, devices and memory limits to tasks.
+
 package scheduler
 
 import (
@@ -7,14 +9,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// grantAssigner is what tasks of a group get that does not follow from their job alone: memory above what they reserve, as the cluster is set, and on each node
-// cores and devices of those that are free there.
+// grantAssigner computes the grants of a group's tasks: memory above the reservation if
+// oversubscription is enabled, and free cores and devices on each node.
 type grantAssigner struct {
-	tasks         []cluster.Task // those that get something
-	oversubscribe bool           // memory_max counts
-	cores         int            // of all tasks
-	exclusive     bool           // some want cores or devices
-	hasAffinities bool           // some prefer devices to others
+	tasks         []cluster.Task // those that get a grant
+	oversubscribe bool           // memory_max applies
+	cores         int            // total of all tasks
+	exclusive     bool           // some task requests cores or devices
+	hasAffinities bool           // some task has device affinities
 }
 
 func newGrantAssigner(g *cluster.TaskGroup, config cluster.SchedulerConfig) grantAssigner {
@@ -31,7 +33,7 @@ func newGrantAssigner(g *cluster.TaskGroup, config cluster.SchedulerConfig) gran
 	return p
 }
 
-// totalNeed is what the group needs of the node in all: the cores that it binds count as they would for others.
+// totalNeed adds the group's reserved cores, in the node's MHz, to its other needs.
 func (p *grantAssigner) totalNeed(need cluster.Capacity, n *Node) cluster.Capacity {
 	if p.cores > 0 {
 		need.CPU += p.cores * n.CoreMHz()
@@ -39,7 +41,7 @@ func (p *grantAssigner) totalNeed(need cluster.Capacity, n *Node) cluster.Capaci
 	return need
 }
 
-// missing is what the node does not have enough of even when it is empty, "" if nothing.
+// missing returns what even the empty node lacks, or "".
 func (p *grantAssigner) missing(n *cluster.Node) string {
 	if !p.exclusive {
 		return ""
@@ -50,7 +52,7 @@ func (p *grantAssigner) missing(n *cluster.Node) string {
 	return ""
 }
 
-// lacks is what the node has too little of that is free, "" if nothing.
+// lacks returns the resource that is exhausted on the node, or "".
 func (p *grantAssigner) lacks(n *Node) string {
 	if !p.exclusive {
 		return ""
@@ -59,7 +61,8 @@ func (p *grantAssigner) lacks(n *Node) string {
 	return lack
 }
 
-// deviceScore is how much the devices suit that an instance would get there, and whether the group cares.
+// deviceScore returns the affinity score of the devices that an allocation would get on the node,
+// and whether the group has device affinities.
 func (p *grantAssigner) deviceScore(n *Node) (float64, bool) {
 	if !p.hasAffinities {
 		return 0, false
@@ -68,7 +71,7 @@ func (p *grantAssigner) deviceScore(n *Node) (float64, bool) {
 	return score, true
 }
 
-// grants are what the tasks get on a node that lacks nothing; nil if that is nothing.
+// grants returns the tasks' grants on a node that lacks nothing, or nil if there are none.
 func (p *grantAssigner) grants(n *Node) []cluster.Grant {
 	grants, _, _ := p.pick(n)
 	return grants
@@ -98,7 +101,8 @@ func (p *grantAssigner) pick(n *Node) (grants []cluster.Grant, score float64, la
 	return grants, score, ""
 }
 
-// assignTask puts cores and devices into a task's grant: those of one NUMA node where the task wants that.
+// assignTask adds cores and devices to a task's grant, from one NUMA node if the task requests
+// that.
 func assignTask(grant *cluster.Grant, r *cluster.Resources, n *cluster.Node, devices []cluster.Device, held cluster.Units) (score float64, lack string) {
 	free := n.FreeCores(held)
 	if len(free) < r.Cores {
@@ -127,7 +131,8 @@ func assignTask(grant *cluster.Grant, r *cluster.Resources, n *cluster.Node, dev
 	return score, lack
 }
 
-// chooseDevices takes the free devices that suit best. Those that are to be near the cores are at the NUMA node of that number, if it is none below 0.
+// chooseDevices picks the free devices with the best affinity score. If numaNode is not negative,
+// devices listed in the numa block must be on it.
 func chooseDevices(r *cluster.Resources, all []cluster.Device, held cluster.Units, numaNode int) (chosen []cluster.AllocatedDevice, score float64, lack string) {
 	for i := range r.Devices {
 		want := &r.Devices[i]

@@ -37,7 +37,7 @@ func TestAlgorithm(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			w.addNode([]string{name})
 		}
-		w.setJob("batch / web count=3") // instances of one job are kept apart, if little
+		w.setJob("batch / web count=3") // job anti-affinity is weak, but applies
 		in := w.input(w.newEval())
 		in.Config.SchedulerAlgorithm = algorithm
 		in.Nodes[1].Used = cluster.Capacity{CPU: 2000, MemoryMB: 2000}
@@ -52,7 +52,8 @@ func TestAlgorithm(t *testing.T) {
 	}
 }
 
-// What was lost with its node is run anew, unless it has had all of its time there: the node ends it, whether anybody hears of that or not.
+// A lost allocation is run again unless it has used up its max_run_duration, which its node
+// enforces even while disconnected.
 func TestLostAllocationPastMaxRunDurationIsNotRerun(t *testing.T) {
 	for _, c := range []struct {
 		limit  time.Duration
@@ -71,7 +72,8 @@ func TestLostAllocationPastMaxRunDurationIsNotRerun(t *testing.T) {
 	}
 }
 
-// newDeviceSim is a world with nodes of four cores, two for each NUMA node, and two GPUs at the second one.
+// newDeviceSim returns a cluster whose nodes have four cores on two NUMA nodes, and two GPUs on the
+// second.
 func newDeviceSim(nodes ...string) *clusterSim {
 	w := newClusterSim()
 	for _, name := range nodes {
@@ -93,7 +95,7 @@ func TestCoresAndDevicesAreCounted(t *testing.T) {
 		name   string
 		asks   cluster.Resources
 		count  string
-		places []string // what each instance got
+		places []string // what each allocation was assigned
 		lack   string
 	}{
 		{"cores", cluster.Resources{Cores: 2, MemoryMB: 10}, "3", []string{"[0 1]", "[2 3]"}, "cpu"},
@@ -128,7 +130,7 @@ func TestCoresAndDevicesAreCounted(t *testing.T) {
 	}
 }
 
-// Whoever has cores leaves that much less processor time to others, and an update takes the same ones again.
+// Reserved cores reduce the CPU left for others, and an update gets the same cores again.
 func TestReservedCoresReduceFreeCPU(t *testing.T) {
 	w := newDeviceSim("n1")
 	w.setJob("service / web count=1")

@@ -9,22 +9,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What runs on a node that the leader does not believe in any more is lost at once, and lost for good: if the node comes
-// back, it stops it. Where the group waits for its node (TaskGroup.Disconnect), the instance becomes unknown first:
+// This file handles allocations on disconnected or down nodes.
 //
-//   - with lost_after it is replaced at once and lost after that time; if the node is back before, two may run, and
-//     reconcile says which one stays;
-//   - with stop_on_client_after it is neither lost nor replaced before its node has killed it for sure;
-//   - with replace = false it keeps its place, also when it is lost.
+// By default, an allocation on a node that the leader has marked down is lost immediately and
+// permanently: if the node returns, it stops the allocation. If the group has a disconnect block,
+// the allocation becomes unknown first:
 //
-// Without any of these it is unknown as well for as long as its data binds it to that node: what cannot run elsewhere is given to nobody, so
-// that the node, once it is back, need not end it.
+//   - With lost_after, it is replaced immediately and becomes lost after that time. If the node
+//     returns earlier, two copies can run, and reconcile selects the one to keep.
+//   - With stop_on_client_after, it is neither lost nor replaced until its node has certainly
+//     killed it.
+//   - With replace = false, it keeps its slot, even once it is lost.
+//
+// Without a disconnect block, it is also unknown while a volume ties it to that node. It cannot run
+// elsewhere, so keeping it lets the node continue it after returning.
 
-// fenceMargin is how much longer than stop_on_client_after the leader counts: for the kill itself, and for clocks that
-// do not run alike.
+// fenceMargin is how much longer than stop_on_client_after the leader waits, to allow for the kill
+// itself and for clock drift.
 func fenceMargin(after time.Duration) time.Duration { return 2*time.Second + after/500 }
 
-// handleDisconnected decides about what is on nodes that are not alive or no longer exist.
+// handleDisconnected decides about allocations on nodes that are not alive or no longer exist.
 func (p *planner) handleDisconnected() {
 	stopped := p.in.Job == nil || p.in.Job.Stop
 	for _, a := range p.in.Allocs {
@@ -46,14 +50,14 @@ func (p *planner) handleDisconnected() {
 	}
 }
 
-// isTiedToNode reports whether the allocation's data is on its node alone, which is not alive: its place can be given to no other. On a node that is being
-// drained it is to end anyway.
+// isTiedToNode reports whether the allocation's data exists only on its unreachable node, so that
+// it cannot be replaced. On a draining node it has to stop anyway.
 func (p *planner) isTiedToNode(a *cluster.Allocation) bool {
 	i := p.node(a.NodeID)
 	return i >= 0 && !p.in.Job.OnEveryNode() && p.nodes[i].DrainStrategy == nil && p.waitsForNodeReason(a.Group(), a.Index, p.nodes[i].Node) != ""
 }
 
-// reachable reports whether the allocation's node is there.
+// reachable reports whether the allocation's node exists and is alive.
 func (p *planner) reachable(a *cluster.Allocation) bool {
 	i := p.node(a.NodeID)
 	return i >= 0 && p.nodes[i].Alive()
@@ -64,16 +68,17 @@ func (p *planner) markLost(a *cluster.Allocation, why string) {
 	p.stopped[a.ID] = true
 }
 
-// keepUnknown keeps the allocation of a silent node unknown, if it is not time for it to be lost.
+// keepUnknown keeps an allocation on an unreachable node unknown. It returns false once the
+// allocation should be marked lost.
 func (p *planner) keepUnknown(a *cluster.Allocation, silent time.Duration) bool {
 	d := a.Group().Disconnect
 	first := a.ClientStatus != cluster.ClientUnknown
 	followupID := a.Details().FollowupEvalID
 	waits := !first && p.isEvalPending(followupID)
-	left := time.Duration(0) // until it is looked at again; 0: it waits for ever
+	left := time.Duration(0) // until the follow-up evaluation; 0: wait indefinitely
 	switch {
 	case d.StopOnClientAfter > 0:
-		// The leader's own count alone is trusted: neither clocks of others nor those of the past.
+		// Only the leader's own timer is trusted, not other clocks or stored timestamps.
 		if left = d.StopOnClientAfter + fenceMargin(d.StopOnClientAfter) - silent; left <= 0 {
 			return false
 		}
@@ -91,23 +96,23 @@ func (p *planner) keepUnknown(a *cluster.Allocation, silent time.Duration) bool 
 	return true
 }
 
-// isEvalPending reports whether that evaluation is still to come.
+// isEvalPending reports whether another evaluation with that ID is still unfinished.
 func (p *planner) isEvalPending(id cluster.ID) bool {
 	return id != p.in.Eval.ID && slices.ContainsFunc(p.in.Evals, func(e *cluster.Evaluation) bool { return e.ID == id && !e.Done() })
 }
 
-// unknown reports whether nobody can say what became of the live allocation, also after what the plan has decided so far.
+// unknown reports whether a live allocation's status is unknown, including by this plan.
 func (p *planner) unknown(a *cluster.Allocation) bool {
 	return p.live(a) && (a.ClientStatus == cluster.ClientUnknown || p.newlyUnknown[a.ID])
 }
 
-// replaceableWhenUnknown reports whether an instance of the group that is unknown leaves its place to another, should there be one that can have it.
+// replaceableWhenUnknown reports whether an unknown allocation of the group may be replaced.
 func replaceableWhenUnknown(g *cluster.TaskGroup) bool {
 	return g.Disconnect == nil || g.Disconnect.Replace && g.Disconnect.StopOnClientAfter == 0
 }
 
-// yieldsSlot reports whether the allocation is unknown and leaves its place to another. One that stands alone does not, nor
-// one that waits to be fenced; and one whose node is back will say in a moment what it does.
+// yieldsSlot reports whether the allocation is unknown and gives up its slot. It does not if it has
+// replace = false, waits to be fenced, or its node is back and about to report.
 func (p *planner) yieldsSlot(a *cluster.Allocation) bool {
 	if !p.unknown(a) || !replaceableWhenUnknown(a.Group()) {
 		return false
@@ -115,19 +120,20 @@ func (p *planner) yieldsSlot(a *cluster.Allocation) bool {
 	return !p.reachable(a) || p.isReplaced(a)
 }
 
-// superseded reports whether the allocation failed while it was unknown and another ran in its place.
+// superseded reports whether the allocation failed while it was unknown and a replacement ran.
 func (p *planner) superseded(a *cluster.Allocation) bool {
 	return !p.live(a) && !p.done(a) && p.isReplaced(a)
 }
 
-// lostWithoutReplacement reports whether the lost instance of the newest version keeps its place because there must not be another:
-// as long as its node, which would stop it, is not back.
+// lostWithoutReplacement reports whether a lost allocation of the newest version keeps its slot
+// because of replace = false. That lasts until its node returns and stops it.
 func (p *planner) lostWithoutReplacement(a *cluster.Allocation) bool {
 	return (p.stopped[a.ID] || a.ClientStatus == cluster.ClientLost) && a.Group().Unique() && p.current(a) &&
 		!p.isReplaced(a) && p.node(a.NodeID) >= 0 && !p.reachable(a)
 }
 
-// finishDisconnected writes what is unknown from now on and when it is looked at again, and cancels what waited for nodes that are back.
+// finishDisconnected adds the newly unknown allocations and their follow-up evaluations to the
+// plan, and cancels follow-ups for nodes that have returned.
 func (p *planner) finishDisconnected() {
 	for _, a := range p.in.Allocs {
 		if p.newlyUnknown[a.ID] && !p.stopped[a.ID] {
@@ -148,7 +154,7 @@ func (p *planner) finishDisconnected() {
 	}
 }
 
-// preferred is the one that is to stay of two that run in one place because the node of the older one was waited for.
+// preferred returns the allocation to keep when a reconnected one and its replacement both run.
 func (p *planner) preferred(d *cluster.DisconnectStrategy, original, replacement *cluster.Allocation) *cluster.Allocation {
 	if original.CreateIndex > replacement.CreateIndex {
 		original, replacement = replacement, original
@@ -173,7 +179,8 @@ func (p *planner) preferred(d *cluster.DisconnectStrategy, original, replacement
 	return original
 }
 
-// runningSince is when the newest start of any of its tasks was, by its node's clock; far in the future if it did not start.
+// runningSince returns the latest start of any of the allocation's tasks on its node's clock, or
+// the far future if none has started.
 func runningSince(a *cluster.Allocation) int64 {
 	since := int64(0)
 	for i := range a.TaskStates {
@@ -185,7 +192,7 @@ func runningSince(a *cluster.Allocation) int64 {
 	return since
 }
 
-// scores rates the nodes of two instances as places for the group, as if neither ran.
+// scores rates the nodes of two allocations for the group, as if neither allocation existed.
 func (p *planner) scores(a, b *cluster.Allocation) (x, y float64) {
 	trial := *p
 	trial.nodes = slices.Clone(p.nodes)

@@ -11,13 +11,13 @@ import (
 	"pgregory.net/rapid"
 )
 
-// partitionSim is what really happens: which instances run on which nodes, whatever the servers know of it.
+// partitionSim tracks which allocations really run on which nodes, whatever the servers believe.
 type partitionSim struct {
 	*clusterSim
 	running map[cluster.ID]bool
-	dead    map[cluster.ID]bool      // killed by their node, for good
-	cut     map[cluster.ID]bool      // nodes that reach nobody
-	renewed map[cluster.ID]time.Time // when a node's lease was renewed last
+	dead    map[cluster.ID]bool      // killed permanently by their node
+	cut     map[cluster.ID]bool      // partitioned nodes
+	renewed map[cluster.ID]time.Time // last lease renewal by node
 }
 
 func newPartitionSim(nodes int) *partitionSim {
@@ -29,7 +29,7 @@ func newPartitionSim(nodes int) *partitionSim {
 	return f
 }
 
-// sync lets each node that reaches the servers do what it should, and say so: first all that ends, then what begins.
+// sync lets each connected node act and report: first all stops, then all starts.
 func (f *partitionSim) sync() {
 	for _, begins := range []bool{false, true} {
 		for _, a := range slices.Clone(f.allocs) {
@@ -50,7 +50,7 @@ func (f *partitionSim) sync() {
 	}
 }
 
-// reportStatus is a report, taken in as the state does.
+// reportStatus applies a node's report as the state store does.
 func (f *partitionSim) reportStatus(a *cluster.Allocation, status cluster.ClientStatus) {
 	node := f.nodes[slices.IndexFunc(f.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 	if !a.ClientStatus.Terminal() && a.ClientStatus != status && (node.Alive() || a.ClientStatus != cluster.ClientUnknown || status.Terminal()) {
@@ -58,7 +58,8 @@ func (f *partitionSim) reportStatus(a *cluster.Allocation, status cluster.Client
 	}
 }
 
-// advance lets time pass: leases are renewed, and nodes that cannot kill what is fenced.
+// advance lets time pass: connected nodes renew their leases, and partitioned ones kill fenced
+// allocations.
 func (f *partitionSim) advance(span time.Duration) {
 	f.now = f.now.Add(span)
 	for _, n := range f.nodes {
@@ -75,7 +76,8 @@ func (f *partitionSim) advance(span time.Duration) {
 	}
 }
 
-// updateNodeStatus lets the leader notice what has become of a node. Its own count began when the lease was renewed last, or later.
+// updateNodeStatus lets the leader notice a node's state. Its timer starts at or after the last
+// lease renewal.
 func (f *partitionSim) updateNodeStatus(n *cluster.Node, late bool) {
 	switch cut := f.cut[n.ID]; {
 	case cut && n.Alive():
@@ -93,7 +95,7 @@ func (f *partitionSim) on(n *cluster.Node) []*cluster.Allocation {
 	return slices.DeleteFunc(slices.Clone(f.allocs), func(a *cluster.Allocation) bool { return a.NodeID != n.ID })
 }
 
-// runEvals plans what is due.
+// runEvals schedules the evaluations that are due.
 func (f *partitionSim) runEvals(t *rapid.T) {
 	for _, e := range slices.Clone(f.evals) {
 		if e.Status == cluster.EvalPending && e.WaitUntil <= f.now.UnixNano() || e.Status == cluster.EvalBlocked {
@@ -103,7 +105,8 @@ func (f *partitionSim) runEvals(t *rapid.T) {
 	checkedPlan(t, f.clusterSim, f.newEval())
 }
 
-// check counts what really runs of each instance, and what the servers want to run where they know what happens.
+// check counts the copies of each allocation that really run, and those that the servers want on
+// reachable nodes.
 func (f *partitionSim) check(t *rapid.T, alone, planned bool) {
 	runs, wanted := map[string]int{}, map[string]int{}
 	for _, a := range f.allocs {
@@ -126,8 +129,8 @@ func (f *partitionSim) check(t *rapid.T, alone, planned bool) {
 	}
 }
 
-// Whatever order nodes are cut off, given up and found again in: of what must not run twice never two run, of the rest no
-// more than the nodes that nobody reaches may still have, and in the end exactly what is wanted.
+// In any order of partitions, down decisions and reconnects: a unique allocation never runs twice,
+// others have extra copies only on unreachable nodes, and finally exactly the desired ones run.
 func TestPartitionsNeverCauseSurplusAllocations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := newPartitionSim(rapid.IntRange(1, 4).Draw(t, "nodes"))

@@ -6,7 +6,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// distinctProperty allows so many instances of a group, or of its whole job, on nodes that have the same value of an attribute.
+// distinctProperty is a distinct_property constraint: it limits the allocations of a group, or of
+// its job, per value of a node attribute.
 type distinctProperty struct {
 	text      string // the constraint as placement failures show it
 	attribute string
@@ -14,7 +15,7 @@ type distinctProperty struct {
 	wholeJob  bool
 }
 
-// newDistinctProperty reads a constraint of the operator distinct_property.
+// newDistinctProperty parses a distinct_property constraint.
 func newDistinctProperty(c cluster.Constraint, wholeJob bool) distinctProperty {
 	limit, err := strconv.Atoi(c.RTarget)
 	if err != nil || limit < 1 {
@@ -23,10 +24,10 @@ func newDistinctProperty(c cluster.Constraint, wholeJob bool) distinctProperty {
 	return distinctProperty{c.String(), c.LTarget, limit, wholeJob}
 }
 
-// propertyCounts counts the instances on the nodes of each value of a property.
+// propertyCounts counts the allocations for each value of a property.
 type propertyCounts struct {
 	distinctProperty
-	value  []int32   // by node: its value, noValue if it has none
+	value  []int32   // by node: its value, or noValue
 	counts []int     // by value
 	nodes  [][]int32 // by value: the nodes that have it
 }
@@ -57,13 +58,13 @@ func newPropertyCounts(r *ranker, of distinctProperty) *propertyCounts {
 	return q
 }
 
-// full reports whether the node's value has all the instances that it may have.
+// full reports whether the node's value has reached its limit.
 func (c *propertyCounts) full(node int) bool {
 	value := c.value[node]
 	return value != noValue && c.counts[value] >= c.limit
 }
 
-// add counts instances that came to the node or left it, and returns the nodes for which full has changed.
+// add changes the node's allocation count, and returns the nodes for which full has changed.
 func (c *propertyCounts) add(node int, delta int32) []int32 {
 	value := c.value[node]
 	if value == noValue {

@@ -1,37 +1,25 @@
-// Package scheduler decides, for one job at a time, what the cluster should change: which allocations to stop, where to
-// place new ones, how far a rollout may go, and what has to wait for room or time.
+// Package scheduler computes the plan for one job: which allocations to stop, where to place new
+// ones, how far a deployment may advance, and what has to wait for capacity or time. [Schedule] is
+// the entry point, and [Watch] monitors deployments.
 //
-// Everything here takes values and returns values. Time and identity come in with the Input; equal inputs give equal
-// plans, and a plan that has been carried out leaves nothing to plan.
+// The package is pure. Time and randomness come from the Input, equal inputs give equal plans, and
+// scheduling again after a plan was applied yields an empty plan.
 //
-// Where things are:
+// # Allocations
 //
-//	schedule                   Schedule, a plan for one evaluation; preview has Look, for who asks what would be done
-//	reconcile                  what becomes of each instance of a group
-//	place, feasible, ports     where new ones may go
-//	rank, order                which of these nodes is the best
-//	spread, affinity, property what the job says of that
-//	rollout, change            the way to a new version; watch has Watch, which judges a deployment
-//	beside, standby            which of two instances goes first, and canaries
-//	steer, goback              what people do to a deployment, and the way back to a version that ran well
-//	scaled                     scaling while a deployment is failed, paused or waiting for promotion
-//	brake                      bounds on what the cluster does by itself
-//	reschedule                 replacing what failed
-//	drain, absent, rebalance   nodes that are to be left, nodes that are not heard of, and nodes that have too much to do
-//
-// # Instances
-//
-//   - The indexes of a group are always 0 to count-1. Scaling down stops the highest.
-//   - What replaces something is placed first. It runs beside the old instance where both may live, and gets its room and its static ports
-//     elsewhere. Where there is no place, the old instance stays.
-//   - A rollout that failed leaves the old instances alone; if they fail, they are replaced by their own version.
+//   - A group's indexes are always 0 to count-1. Scaling down stops the highest.
+//   - A replacement is placed first. It runs beside the old allocation if both can overlap, and
+//     otherwise takes over its capacity and static ports. If it cannot be placed, the old
+//     allocation stays.
+//   - A failed deployment leaves the old allocations alone. If they fail, they are replaced with
+//     their own version.
 //
 // # Scores
 //
-//   - A node's score is the mean of its scorers. None makes it worse by saying something good, or better by saying
-//     something bad.
-//   - One instance too many at a value of a spread outweighs packing and crowding: targets come out exact, and even spreads within
-//     one.
-//   - Why something was not placed stands in the evaluation. What was placed has no explanation: it would not be worth
-//     its memory.
+//   - A node's score is the mean of its scorers. A positive scorer never lowers it, and a negative
+//     one never raises it.
+//   - One allocation too many on a spread value outweighs bin packing and job anti-affinity. So
+//     spread targets are met exactly, and even spreads within one.
+//   - The evaluation explains placement failures. Successful placements have no explanation,
+//     because it would cost too much memory.
 package scheduler

@@ -7,22 +7,27 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What runs on a node that is being drained leaves it group by group: an instance of a service is replaced elsewhere
-// first, and while as many instances of its group as migrate.max_parallel are without health, no other one is. So a
-// replacement that stays ill holds the drain until the deadline, and does not take the service down with it. With
-// max_parallel = 0 nothing leaves before the deadline.
+// This file migrates allocations off draining nodes.
 //
-// What finds no place stays. Batch jobs may end where they are, and those of system jobs go when nothing else is left.
-// When the deadline has come, all of it is stopped and then replaced where there is room.
+// Each group migrates separately. A service's allocation is replaced elsewhere first, and no
+// further one moves while migrate.max_parallel allocations of the group are not healthy. An
+// unhealthy replacement therefore stalls the drain until its deadline, instead of taking the
+// service down. With max_parallel = 0, nothing moves before the deadline.
 //
-// A rollout under way replaces first what has to leave. What it has not come to is moved as it is, in its old version.
+// An allocation that cannot be placed elsewhere stays. Batch allocations may finish in place, and
+// system allocations stop last. At the deadline, all are stopped and then replaced where there is
+// capacity.
 //
-// The drain stands at the node, and no allocation is marked: any plan of a job moves what may go. A drain that is ended
-// leaves no marks to take back, and a new leader goes on from the state alone.
+// An active deployment first replaces the allocations that have to leave. Those that it has not
+// reached migrate with their old version.
+//
+// Only the node records the drain; allocations are not marked. Any plan for a job moves what it
+// can, canceling a drain leaves nothing to undo, and a new leader continues from the state alone.
 
-// Drain is an evaluation of the input's job if, for the nodes that are being drained, that would stop something there
-// now, begin what takes its place, or say for the first time why it cannot; nil if not, or if one is pending anyway. The input is that of Watch, but its
-// deployment is the job's newest, if any.
+// Drain returns an evaluation for the job if scheduling it now would stop an allocation on a
+// draining node, place a replacement for one, or report a placement failure for the first time. It
+// returns nil otherwise, or if an evaluation is pending. The input is as for Watch, with the job's
+// newest deployment, if any.
 func Drain(in Input) *cluster.Evaluation {
 	if in.Job == nil || in.Job.Stop || hasPendingEval(in) || !mayMove(in) {
 		return nil
@@ -55,7 +60,7 @@ func Drain(in Input) *cluster.Evaluation {
 	return nil
 }
 
-// Empty has the plan be made as if the node was being drained, with its deadline come.
+// Empty changes the input as if the node were draining and past its deadline.
 func (in *Input) Empty(id cluster.ID) {
 	in.Nodes = slices.Clone(in.Nodes)
 	if n := in.node(id); n != nil {
@@ -66,9 +71,10 @@ func (in *Input) Empty(id cluster.ID) {
 	}
 }
 
-// mayMove is a quick look whether anything may have to leave its node now: only then a whole plan is tried.
+// mayMove is a cheap check of whether any allocation might have to leave its node now. Only then
+// does Drain compute a plan.
 func mayMove(in Input) bool {
-	leaving, present := map[string]bool{}, map[string]int{} // present: instances that are healthy, or on their way
+	leaving, present := map[string]bool{}, map[string]int{} // present: allocations that are healthy or still have to move
 	for _, a := range in.Allocs {
 		if a.Terminal() {
 			continue
@@ -97,7 +103,7 @@ func mayMove(in Input) bool {
 	return false
 }
 
-// migrateStrategy is how instances of the group are moved.
+// migrateStrategy returns the group's migrate block, or the default.
 func migrateStrategy(g *cluster.TaskGroup) *cluster.MigrateStrategy {
 	if g.Migrate != nil {
 		return g.Migrate
@@ -105,12 +111,12 @@ func migrateStrategy(g *cluster.TaskGroup) *cluster.MigrateStrategy {
 	return cluster.DefaultGroup(&cluster.Job{Type: cluster.JobTypeService}).Migrate
 }
 
-// healthy reports whether the instance runs and has been found healthy.
+// healthy reports whether the allocation is running and marked healthy.
 func healthy(a *cluster.Allocation) bool {
 	return a.ClientStatus == cluster.ClientRunning && a.Health == cluster.HealthHealthy
 }
 
-// node is the node of that ID, nil if there is none.
+// node returns the node with that ID, or nil.
 func (in *Input) node(id cluster.ID) *Node {
 	i, found := slices.BinarySearchFunc(in.Nodes, id, func(n Node, id cluster.ID) int { return n.ID.Compare(id) })
 	if !found {
@@ -119,7 +125,7 @@ func (in *Input) node(id cluster.ID) *Node {
 	return &in.Nodes[i]
 }
 
-// drainingNode is the allocation's node if that is being drained, else nil.
+// drainingNode returns the allocation's node if it is draining, and otherwise nil.
 func (p *planner) drainingNode(a *cluster.Allocation) *Node {
 	if i := p.node(a.NodeID); i >= 0 && p.nodes[i].DrainStrategy != nil {
 		return &p.nodes[i]
@@ -127,11 +133,11 @@ func (p *planner) drainingNode(a *cluster.Allocation) *Node {
 	return nil
 }
 
-// drainReason is why an allocation on a node that is being drained is stopped.
+// drainReason returns the description for an allocation that a drain stops.
 func drainReason(n *Node) string { return fmt.Sprintf("node %s is being drained", n.Name) }
 
-// decideDrain decides about a live allocation on a node that is being drained; it reports whether nothing more is to be decided about its slot.
-// One that a rollout is to replace anyway is left to that.
+// decideDrain handles a live allocation on a draining node, and reports whether its slot is
+// decided. An allocation that a deployment will replace anyway is left to the deployment.
 func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	a := s.alloc
 	n := p.drainingNode(a)
@@ -152,7 +158,7 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	if forced || p.in.Job.Type == cluster.JobTypeSystem {
 		p.stop(a, drainReason(n))
 		s.alloc, s.former = nil, a
-		if next := p.next[a.ID]; next != nil && p.stopped[next.ID] { // it stood by for this one, and was there last
+		if next := p.next[a.ID]; next != nil && p.stopped[next.ID] { // it was prestaged for this one, and is the slot's latest
 			s.former = next
 		}
 		p.fill(w, s)
@@ -163,7 +169,7 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	case p.current(a):
 		next.reschedules = a.Details().Reschedules
 		if w.phase == phaseFailed && !p.replaceableAfterFailure(a, w) {
-			return true // the version has failed: it is not placed once more
+			return true // the version has failed, so it is not placed again
 		}
 	case p.updatable(a):
 	case (w.phase == phaseFailed || w.phase == phaseHeld) && a.Job.CreateIndex == p.in.Job.CreateIndex:
@@ -182,7 +188,8 @@ func (p *planner) decideDrain(w *groupState, s *slot) bool {
 	return true
 }
 
-// drainMoves are the instances that may leave their draining nodes now. Those that are not healthy come first: they serve nobody.
+// drainMoves returns the allocations that may leave their draining nodes now. Unhealthy ones come
+// first, because they serve no traffic.
 func (p *planner) drainMoves(w *groupState) []placementRequest {
 	slices.SortStableFunc(w.leaving, func(a, b placementRequest) int {
 		switch first, second := healthy(a.previous), healthy(b.previous); {
@@ -199,7 +206,8 @@ func (p *planner) drainMoves(w *groupState) []placementRequest {
 	return slices.Clone(w.leaving[:min(len(w.leaving), p.migrationBudget(w))])
 }
 
-// migrationBudget is how many more instances of the group may be without health for a drain.
+// migrationBudget returns how many more of the group's allocations may be unavailable for a
+// migration.
 func (p *planner) migrationBudget(w *groupState) int {
 	budget := migrateStrategy(w.group).MaxParallel
 	for i := range w.slots {
@@ -211,7 +219,7 @@ func (p *planner) migrationBudget(w *groupState) int {
 	return max(0, budget)
 }
 
-// updateUnmoved gives the newest version to what is not moved yet.
+// updateUnmoved updates the allocations that have not migrated yet in place.
 func (p *planner) updateUnmoved(w *groupState) {
 	for i := range w.leaving {
 		if a := w.leaving[i].previous; p.live(a) && !p.current(a) && p.updatable(a) {

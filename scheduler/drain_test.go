@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// unhealthyCount is how many of the group's instances that are to run are not healthy.
+// unhealthyCount returns how many of the group's desired allocations are not healthy.
 func (w *clusterSim) unhealthyCount(g *cluster.TaskGroup) int {
 	well := map[int32]bool{}
 	for _, a := range w.allocs {
@@ -22,12 +22,13 @@ func (w *clusterSim) unhealthyCount(g *cluster.TaskGroup) int {
 	return g.Count - len(well)
 }
 
-// on are the live allocations on the node.
+// on returns the live allocations on the node.
 func (w *clusterSim) on(node *cluster.Node) []*cluster.Allocation {
 	return slices.DeleteFunc(slices.Clone(w.allocs), func(a *cluster.Allocation) bool { return a.Terminal() || a.NodeID != node.ID })
 }
 
-// runDrains carries out what the drains ask for until they ask for nothing more, or for the given number of steps.
+// runDrains applies drain evaluations until there are no more, for at most the given number of
+// steps.
 func (w *clusterSim) runDrains(t *rapid.T, steps int, look func()) {
 	for range steps {
 		eval := Drain(w.input(nil))
@@ -41,8 +42,9 @@ func (w *clusterSim) runDrains(t *rapid.T, steps int, look func()) {
 	t.Fatalf("the drain never ends:\n%s", w.show())
 }
 
-// A drain takes no more instances of a service at a time than its group allows, whatever room there is; before the deadline
-// what has no place to go to stays, and with room enough all leaves. The deadline ends it for everything.
+// A drain never takes down more of a service's allocations than its group allows. Before the
+// deadline, allocations without a target stay, and with enough capacity all leave. The deadline
+// stops everything.
 func TestDrainRespectsMaxParallel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()
@@ -99,7 +101,7 @@ func TestDrainRespectsMaxParallel(t *testing.T) {
 	})
 }
 
-// What a drain is asked for in the middle of anything, it asks for nothing that would come to nothing.
+// In any state, Drain requests no evaluation that would change nothing.
 func TestDrainRequestsNoUselessEvaluation(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()
@@ -127,7 +129,7 @@ func TestSystemJobsDrainLast(t *testing.T) {
 	w.runAgents()
 	w.changeNode("n1", func(n *cluster.Node) { setNode(n, "drain-all=1h", w.now) })
 	in := w.input(nil)
-	in.Nodes[0].Emptied = false // something else runs there
+	in.Nodes[0].Emptied = false // another job runs there
 	if Drain(in) != nil {
 		t.Error("it leaves first")
 	}
@@ -141,7 +143,7 @@ func TestSystemJobsDrainLast(t *testing.T) {
 	}
 }
 
-// The plan that was tried is not asked for while another is about to be made.
+// Drain requests no evaluation while another is pending.
 func TestDrainWaitsForPendingEvaluations(t *testing.T) {
 	w := newClusterSim()
 	w.addNode([]string{"n1"})

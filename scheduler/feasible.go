@@ -7,20 +7,21 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// nodeFilter says which nodes may run a group of one version of a job, whatever else runs there.
+// nodeFilter checks the feasibility of nodes for one group of one job version, regardless of their
+// allocations.
 type nodeFilter struct {
 	job         *cluster.Job
 	drivers     []string
-	ports       []cluster.Port // that name host networks
-	shared      []nodeTest     // every node of a class answers them alike
+	ports       []cluster.Port // all ports, if any names a host network
+	shared      []nodeTest     // tests with the same result for a whole node class
 	unique      []nodeTest
-	classes     map[string]string // computed class → the first shared test it fails, "" if it passes all
-	datacenters map[string]bool   // datacenter → wanted
-	// the newest answers, since neighbours are often alike
+	classes     map[string]string // first failed shared test by computed class; "" if all pass
+	datacenters map[string]bool   // whether the job allows each datacenter
+	// The last results, because adjacent nodes are often alike.
 	lastClass, lastReason, lastDatacenter string
 	lastWanted                            bool
 
-	distinctJob, distinctGroup bool // no two allocations of the job, or group, on one node
+	distinctJob, distinctGroup bool // distinct_hosts for the job or the group
 	properties                 []distinctProperty
 }
 
@@ -88,7 +89,7 @@ func (f *nodeFilter) match(c cluster.Constraint) {
 	}
 }
 
-// covers reports whether the job looks for nodes where this one is: in its datacenters and its pool.
+// covers reports whether the node is in the job's datacenters and node pool.
 func (f *nodeFilter) covers(n *cluster.Node) bool {
 	return (f.job.NodePool == cluster.AllNodePool || n.NodePool == f.job.NodePool) && f.allowsDatacenter(n.Datacenter)
 }
@@ -106,8 +107,8 @@ func (f *nodeFilter) allowsDatacenter(dc string) bool {
 	return wanted
 }
 
-// rejects is what the node lacks: the first constraint that it does not meet, its impediment, "missing drivers" or a host network; "" if
-// nothing.
+// rejects returns why the node is infeasible: the first failed constraint, its impediment, "missing
+// drivers" or a missing host network. It returns "" for a feasible node.
 func (f *nodeFilter) rejects(n *cluster.Node) string {
 	if reason := f.failedConstraint(n); reason != "" {
 		return reason
@@ -130,7 +131,8 @@ func (f *nodeFilter) rejects(n *cluster.Node) string {
 	return ""
 }
 
-// failedConstraint is rejects without impediment, drivers and host networks, which come and go: it decides whether what runs may stay.
+// failedConstraint is like rejects without the transient reasons: impediment, drivers and host
+// networks. It decides whether a running allocation may stay.
 func (f *nodeFilter) failedConstraint(n *cluster.Node) string {
 	if reason := f.failedClassConstraint(n); reason != "" {
 		return reason

@@ -2,7 +2,8 @@ package scheduler
 
 import "github.com/cluster/cluster/cluster"
 
-// Lack is why a node may not run what the allocation runs, whatever else is there; "" if it may.
+// Lack returns why a node is infeasible for the allocation, regardless of capacity, or "" if it is
+// feasible.
 func Lack(a *cluster.Allocation, n *cluster.Node) string {
 	g := a.Group()
 	if g == nil {

@@ -1,3 +1,5 @@
+// This file chooses the nodes that store pushed images.
+
 package scheduler
 
 import (
@@ -9,11 +11,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// imageHolderGrace is how long a node that is down counts as one that keeps its images: most come back, and copying takes time.
+// imageHolderGrace is how long a down node still counts as a holder of its images. Most nodes
+// return, and copying takes time.
 const imageHolderGrace = 5 * time.Minute
 
-// ImageHomes are the nodes that can keep a pushed image now, the best first. Images of one repository have the same order, so that their layers are in few
-// places, and it changes little when nodes come and go.
+// ImageHomes returns the nodes that can store a pushed image now, best first. All images of a
+// repository get the same order, which keeps their layers on few nodes. The order changes little
+// when nodes join or leave.
 func ImageHomes(image *cluster.PushedImage, nodes []*cluster.Node) []*cluster.Node {
 	rank := map[cluster.ID][sha256.Size]byte{}
 	var able []*cluster.Node
@@ -30,8 +34,9 @@ func ImageHomes(image *cluster.PushedImage, nodes []*cluster.Node) []*cluster.No
 	return able
 }
 
-// ImageHolders are the nodes that are to keep a pushed image from now on: as many as there should be, each of those that have it before others. A node that
-// has been away for long is replaced once another has the image; one that comes back later has a copy too many, and forgets it.
+// ImageHolders returns the nodes that should store a pushed image, preferring those that have it. A
+// node that has been down for long is replaced once another has the image. If it returns later, it
+// deletes its surplus copy.
 func ImageHolders(image *cluster.PushedImage, nodes []*cluster.Node, now time.Time) []cluster.ImageHolder {
 	byID := map[cluster.ID]*cluster.Node{}
 	for _, n := range nodes {
@@ -55,7 +60,7 @@ func ImageHolders(image *cluster.PushedImage, nodes []*cluster.Node, now time.Ti
 	if len(whole) >= cluster.ImageCopies {
 		return whole[:cluster.ImageCopies]
 	}
-	if len(whole) == 0 { // nobody could copy it: it is lost only if those that are away do not come back
+	if len(whole) == 0 { // there is no source to copy from; the image survives only if a down node returns
 		return slices.Concat(coming, away)
 	}
 	next := slices.Concat(whole, coming)

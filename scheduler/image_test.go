@@ -12,7 +12,7 @@ import (
 func TestImageHolders(t *testing.T) {
 	now := time.Unix(10000, 0)
 	id := func(i int) cluster.ID { return cluster.ID{byte(i), 0, 0, 0, 0, 0, 0x40, 0, 0x80} }
-	// A node is a letter: ready, down for long, just down, or unable.
+	// Each node is a letter: ready, down for long, just down, or unable to store images.
 	world := func(states string) (nodes []*cluster.Node) {
 		for i, state := range states {
 			n := &cluster.Node{ID: id(i), Status: cluster.NodeStatusReady, Attributes: map[string]string{cluster.AttributeImages: "1"}}
@@ -30,21 +30,21 @@ func TestImageHolders(t *testing.T) {
 		}
 		return nodes
 	}
-	// Holders are a letter for each node: has it whole, gets it, or nothing.
+	// Holders has a letter per node: whole image, copying, or none.
 	for _, c := range []struct{ nodes, holders, want string }{
 		{"r", "w", "w"},
 		{"rr", "w-", "wc"},
 		{"rru", "w--", "wc-"},
 		{"rr", "ww", "ww"},
 		{"rr", "wc", "wc"},
-		{"jr", "ww", "ww"}, // it may come back
-		{"dr", "ww", "ww"}, // there is nobody else
+		{"jr", "ww", "ww"}, // it may return
+		{"dr", "ww", "ww"}, // there is no other node
 		{"dur", "ww-", "wwc"},
 		{"duu", "ww-", "ww-"},
 		{"drr", "www", "-ww"}, // replaced
-		{"rrr", "www", "ww-"}, // one came back
+		{"rrr", "www", "ww-"}, // one has returned
 		{"-ur", "ww-", "-wc"},
-		{"dr", "w-", "w-"}, // nobody could copy it
+		{"dr", "w-", "w-"}, // no source to copy from
 		{"dr", "wc", "wc"},
 		{"dr", "cw", "-w"},
 	} {

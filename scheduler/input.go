@@ -1,3 +1,5 @@
+// This file defines the scheduler's input, and the accounting of node resources.
+
 package scheduler
 
 import (
@@ -6,40 +8,43 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Input is what a decision about one job is made from: a snapshot. Nothing in it is modified.
+// Input is the snapshot from which one job is scheduled. The scheduler does not modify it.
 type Input struct {
 	Now  time.Time
-	Seed [16]byte // random, drawn once for this input; new evaluations and deployments take their IDs from it
+	Seed [16]byte // random per input; IDs of new evaluations and deployments derive from it
 
-	Eval       *cluster.Evaluation   // what asks for the decision: pending, or blocked and tried again. Watch does without
-	Job        *cluster.Job          // the newest version; nil when the job was purged
-	Allocs     []*cluster.Allocation // all of the job, of any version and status, in a stable order
-	Deployment *cluster.Deployment   // the job's newest, nil if it has none
-	Evals      []*cluster.Evaluation // the job's other unfinished ones: blocked, pending, waiting for their time
-	Returning  *cluster.Job          // the version to which the job is on its way back, as func Returning says; nil if to none. Watch does without
+	Eval       *cluster.Evaluation   // the evaluation to process: pending, or blocked and retried; unused by Watch
+	Job        *cluster.Job          // the newest version; nil if the job was purged
+	Allocs     []*cluster.Allocation // all of the job's, of any version and status, in a stable order
+	Deployment *cluster.Deployment   // the job's newest, or nil
+	Evals      []*cluster.Evaluation // the job's other unfinished evaluations: blocked, pending or delayed
+	Returning  *cluster.Job          // the rollback target from func Returning, or nil; unused by Watch
 
 	// ScalingEvents are the job's, by group. They tell which versions were created by scaling.
 	ScalingEvents map[string][]cluster.ScalingEvent
 
-	// Standby says that all servers know what it means that an allocation stands by, see standby.go.
+	// Standby is set if all servers support prestaged allocations; see prestage.go.
 	Standby bool
-	// Roles says that all servers know the roles of allocations, see beside.go.
+	// Roles is set if all servers support allocation roles; see surge.go.
 	Roles bool
 
-	Config  cluster.SchedulerConfig // how the jobs of the job's node pool are placed
-	Volumes []*cluster.Volume       // of the job's namespace, that the cluster made or was told of
-	Claims  []*cluster.VolumeClaim  // of the job's instances
+	Config  cluster.SchedulerConfig // the effective configuration for the job's node pool
+	Volumes []*cluster.Volume       // the dynamic host volumes of the job's namespace
+	Claims  []*cluster.VolumeClaim  // the job's volume claims
 
-	Nodes         []Node // all nodes of the cluster, ascending by ID; an allocation on any other node is lost
-	SnapshotIndex uint64 // the index of the state that all this was read from
-	// PortHolder says who has a port of a node, for people: "" if nobody does. It answers from the same state; nil: nobody knows.
+	Nodes         []Node // all nodes, sorted by ID; an allocation on any other node is lost
+	SnapshotIndex uint64 // the index of the state that this was read from
+	// PortHolder describes the allocation that uses a port of a node in the same state, or returns
+	// "". It can be nil.
 	PortHolder func(node cluster.ID, port int) string
-	// VolumeHolder is the instance of another job that writes to the node's volume of that name, where it or, with alone, who asks is to be the only one;
-	// "" if there is none. nil: there are no other jobs.
+	// VolumeHolder names an allocation of another job that writes to the node's volume, if either
+	// that allocation or the caller (alone) needs exclusive access. Otherwise it returns "". nil
+	// means that there are no other jobs.
 	VolumeHolder func(node cluster.ID, volume string, alone bool) string
 }
 
-// The parts of a plan are nouns of package cluster: the state stores them, the leader checks them.
+// Package cluster defines the parts of a plan, because the leader checks them and the state stores
+// them.
 type (
 	Plan      = cluster.Plan
 	Stop      = cluster.Stop
@@ -48,24 +53,26 @@ type (
 	Placement = cluster.Placement
 )
 
-// Node is a machine and what is taken of it. It is a value: With, Plus and Minus return another.
+// Node is a node with its resource usage. It is a value: With, Plus and Minus return a new one.
 type Node struct {
 	*cluster.Node
-	// Used is by the allocations whose tasks may still run (Allocation.Occupies), less what those of the input's job have in common (Allocation.Shared), and
-	// maybe those of others.
+	// Used is the total of the allocations whose tasks may be running (Allocation.Occupies), minus
+	// the capacity that they share (Allocation.Shared): always for the input's job, and possibly
+	// for others.
 	Used  cluster.Capacity
-	Ports cluster.PortSet // the host ports that these hold; the node's own reserved ports may be missing
-	// Elsewhere are those that they hold at the address of a host network that they name.
+	Ports cluster.PortSet // host ports that they hold; the node's reserved ports can be missing
+	// Elsewhere holds the ports that they bind on named host networks.
 	Elsewhere cluster.AddressPorts
-	Units     cluster.Units // the cores and devices that these hold
-	// Emptied says that the node is being drained and that all of Used is the work of system jobs.
+	Units     cluster.Units // cores and devices that they hold
+	// Emptied is set if the node is draining and only system jobs remain on it.
 	Emptied bool
-	// Silent is how long the leader, by its own count, has known of no renewal of the node's lease; at most since it leads.
+	// Silent is the time since the node last renewed its lease, on the leader's own timer. It is at
+	// most the time since the election.
 	Silent time.Duration
 }
 
-// Lacks names what the node has too little of for the placement: "cpu", "memory", "disk" or a port;
-// "" if the placement fits. It asks nothing else, such as whether the node is ready.
+// Lacks returns the resource that the node lacks for the placement ("cpu", "memory", "disk", a
+// core, a device or a port), or "" if it fits. It checks nothing else, such as readiness.
 func (n Node) Lacks(p *Placement) string {
 	units := cluster.UnitsOf(p.Grants)
 	needs := p.Needs
@@ -86,7 +93,7 @@ func (n Node) Lacks(p *Placement) string {
 	return ""
 }
 
-// free is what of the node nobody has. Cores that are somebody's count as they would for others.
+// free returns the node's unused capacity. Reserved cores count as used MHz.
 func (n *Node) free() cluster.Capacity {
 	free := n.Schedulable().Minus(n.Used)
 	if cores := n.Units.Cores(); cores > 0 {
@@ -95,7 +102,7 @@ func (n *Node) free() cluster.Capacity {
 	return free
 }
 
-// With is the node with the placement on it.
+// With returns the node with the placement added.
 func (n Node) With(p *Placement) Node {
 	n.Used = n.Used.Plus(p.Needs)
 	n = n.withPorts(p.Ports)
@@ -103,7 +110,7 @@ func (n Node) With(p *Placement) Node {
 	return n
 }
 
-// Plus is the node with the allocation on it; one that occupies nothing changes nothing.
+// Plus returns the node with the allocation added, if that occupies resources.
 func (n Node) Plus(a *cluster.Allocation) Node {
 	if a.Occupies() {
 		n.Used = n.Used.Plus(a.Group().Resources())
@@ -113,7 +120,7 @@ func (n Node) Plus(a *cluster.Allocation) Node {
 	return n
 }
 
-// Minus is the node without the allocation, which is on it; one that occupies nothing changes nothing.
+// Minus returns the node with one of its allocations removed, if that occupies resources.
 func (n Node) Minus(a *cluster.Allocation) Node {
 	if a.Occupies() {
 		n.Used = n.Used.Minus(a.Group().Resources())
@@ -140,7 +147,8 @@ func (n Node) withPorts(ports []cluster.AllocatedPort) Node {
 	return n
 }
 
-// holds reports whether the port is taken at its address. The default one and those of host networks may be the same.
+// holds reports whether the port is taken on its address. A host network can have the default
+// address.
 func (n *Node) holds(port cluster.AllocatedPort) bool {
 	if port.Named {
 		return n.Elsewhere[port.HostIP].Has(int(port.Value)) || port.HostIP == n.Address() && n.Ports.Has(int(port.Value))

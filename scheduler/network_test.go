@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A port collides with others at its address alone, and is placed where its host network is.
+// A port only collides on its own address, and is placed on nodes that have its host network.
 func TestPortsOnHostNetworks(t *testing.T) {
 	const node = "n1 net=default:10.0.0.1 net=lan:192.168.1.1:90 net=same:10.0.0.1 dynamic=20000-20001 meta.net=lan"
 	for _, row := range []struct{ node, group, want, lack string }{
@@ -53,7 +53,7 @@ func TestPortsOnHostNetworks(t *testing.T) {
 	}
 }
 
-// What is taken at the address of a host network is counted, and given back.
+// Ports on a host network's address are accounted for and released.
 func TestHostNetworkPortsAreReleased(t *testing.T) {
 	w := newClusterSim()
 	w.addNode(strings.Fields("n1 net=default:10.0.0.1 net=lan:192.168.1.1"))

@@ -1,3 +1,5 @@
+// This file places allocations on nodes, and explains placement failures.
+
 package scheduler
 
 import (
@@ -7,8 +9,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// place finds nodes for the asks of a group. What replaces a running instance gets its room; where no place is
-// found the old instance stays. Instances of one version are placed together.
+// place finds nodes for a group's placement requests. A replacement can use the capacity of the
+// allocation that it replaces; if it cannot be placed, the old allocation stays. Requests for the
+// same version are placed together.
 func (p *planner) place(w *groupState, requests []placementRequest) {
 	slices.SortStableFunc(requests, func(a, b placementRequest) int { return keepOrder(a) - keepOrder(b) })
 	for rest := requests; len(rest) > 0; {
@@ -22,7 +25,8 @@ func (p *planner) place(w *groupState, requests []placementRequest) {
 		}
 		r := newRanker(p, rest[0].job, g, same, rest[0].index)
 		for i := range rest[:same] {
-			// What becomes of one ask mostly becomes of the rest: the list that it goes to gets room for all of them at once.
+			// The remaining requests usually have the same outcome, so each list grows for all of
+			// them at once.
 			role := p.role(&rest[i])
 			if p.placeOne(r, &rest[i], role, len(rest)-i) || role == cluster.RoleBeside && p.placeOne(r, &rest[i], cluster.RoleOrdinary, len(rest)-i) {
 				w.placed++
@@ -45,10 +49,11 @@ func keepOrder(a placementRequest) int {
 	return 0
 }
 
-// placeOne finds a node for an ask in a role, the first of left that are still to be placed, and says whether there was one.
+// placeOne places one request in a role, and reports whether it found a node. left is the number of
+// remaining requests, including this one.
 func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, left int) bool {
 	old, home := a.previous, -1
-	var before Node // the one at home, with old
+	var before Node // the old allocation's node, before releasing it
 	if a.reason != "" && p.live(old) && !role.Beside() {
 		home = p.node(old.NodeID)
 		before = p.nodes[home]
@@ -125,12 +130,13 @@ func (p *planner) placeOne(r *ranker, a *placementRequest, role cluster.Role, le
 	return true
 }
 
-// stickyNode is the node that has the data of the instance that is replaced, if the group keeps its disk and fits there; else -1.
+// stickyNode returns the node that has the previous allocation's ephemeral disk, if the disk is
+// sticky and the placement fits there, and otherwise -1.
 func (p *planner) stickyNode(r *ranker, old *cluster.Allocation) int {
 	if !r.group.EphemeralDisk.Sticky {
 		return -1
 	}
-	for old != nil && !old.Began() { // it was replaced before it had any
+	for old != nil && !old.Began() { // it was replaced before it had any data
 		before := old.Details().PreviousAllocation
 		i := slices.IndexFunc(p.in.Allocs, func(a *cluster.Allocation) bool { return a.ID == before })
 		if i < 0 {
@@ -147,8 +153,8 @@ func (p *planner) stickyNode(r *ranker, old *cluster.Allocation) int {
 	return -1
 }
 
-// awaitedCapacity is the room on the node of what must have ended there before that which replaces the old instance begins: of that one, or of one for whose
-// end it waited itself.
+// awaitedCapacity returns the capacity of the allocation that must stop on the node before the
+// replacement of old starts: old itself, or the one that old was waiting for.
 func (p *planner) awaitedCapacity(old *cluster.Allocation, node cluster.ID) cluster.Capacity {
 	if old == nil || old.NodeID != node || !old.Occupies() {
 		return cluster.Capacity{}
@@ -164,7 +170,7 @@ func (p *planner) awaitedCapacity(old *cluster.Allocation, node cluster.ID) clus
 	return cluster.Capacity{}
 }
 
-// penaltyNodes are the nodes on which the line of instances that led to this one failed.
+// penaltyNodes returns the nodes on which the request's predecessors failed.
 func (p *planner) penaltyNodes(a *placementRequest) []int {
 	var nodes []int
 	for _, event := range a.reschedules {
@@ -175,8 +181,8 @@ func (p *planner) penaltyNodes(a *placementRequest) []int {
 	return nodes
 }
 
-// explain writes for each group that found too few places what each node lacks when all that is planned is carried out.
-// Of instances that fail alike the first is explained, the others are counted.
+// explain records, for each group with unplaced requests, why each node is rejected once the plan
+// is applied. The first failure is explained, and identical ones are counted.
 func (p *planner) explain(all []groupState) {
 	for i := range all {
 		unplaced := all[i].unplaced
@@ -196,7 +202,7 @@ func (p *planner) explain(all []groupState) {
 		}
 		if unplaced[0].node < 0 {
 			for _, dc := range j.Datacenters {
-				if !strings.ContainsAny(dc, `*?[\`) { // of a pattern nobody can say what it lacks
+				if !strings.ContainsAny(dc, `*?[\`) { // a pattern does not name a datacenter
 					metric.NodesAvailable[dc] = 0
 				}
 			}
@@ -215,8 +221,8 @@ func (p *planner) explain(all []groupState) {
 	}
 }
 
-// explain counts why the placement does not fit on the node. Nodes that are not ready or not where the job looks are not
-// counted, but for those that have what it needs.
+// explain counts why the placement does not fit on the node. Nodes that are not ready or outside
+// the job's pool and datacenters are not counted, unless they have a volume that it needs.
 func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	n := &r.p.nodes[node]
 	if !n.Ready() && r.filter.covers(n.Node) {
@@ -272,7 +278,7 @@ func (r *ranker) explain(node int, m *cluster.AllocMetric) {
 	}
 }
 
-// recordPortHolder notes who has the port that the node cannot give. Of several nodes one is named.
+// recordPortHolder records which allocation uses a conflicting port, for one of the nodes.
 func (p *planner) recordPortHolder(n *Node, lack portFailure, m *cluster.AllocMetric) {
 	if lack.any || p.in.PortHolder == nil || m.PortHolders[lack.String()] != "" {
 		return

@@ -1,3 +1,5 @@
+// This file assigns static and dynamic host ports.
+
 package scheduler
 
 import (
@@ -8,13 +10,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// collision says that a static port is taken.
+// collision returns the placement failure reason for a static port that is taken.
 func collision(label string, port int) string {
 	return fmt.Sprintf("network: reserved port collision %s=%d", label, port)
 }
 
-// portFailure is a port that a node cannot give: a static one, or any of its dynamic range.
-// The zero value lacks nothing.
+// portFailure is a port that a node cannot provide: a static one, or any dynamic one. The zero
+// value means no failure.
 type portFailure struct {
 	label string
 	port  int
@@ -30,7 +32,7 @@ func (l portFailure) String() string {
 	return collision(l.label, l.port)
 }
 
-// The dynamic range of a node that names none.
+// The default range of dynamic ports.
 const (
 	minDynamicPort = 20000
 	maxDynamicPort = 32000
@@ -47,11 +49,11 @@ func dynamicRange(n *cluster.Node) (first, last int) {
 	return first, last
 }
 
-// portAssigner is the ports that a group wants on its node.
+// portAssigner assigns the ports that a group requests.
 type portAssigner struct {
 	static, dynamic []cluster.Port
-	named           bool                       // some are on host networks that they name
-	reserved        map[string]cluster.PortSet // by the text of nodes' reservations, parsed once
+	named           bool                       // some ports name a host network
+	reserved        map[string]cluster.PortSet // cache of parsed reserved port lists, by text
 }
 
 func newPortAssigner(g *cluster.TaskGroup) portAssigner {
@@ -68,7 +70,8 @@ func newPortAssigner(g *cluster.TaskGroup) portAssigner {
 
 func (pa *portAssigner) empty() bool { return len(pa.static) == 0 && len(pa.dynamic) == 0 }
 
-// reservedIn is the set that a reservation names. One that cannot be read reserves nothing: the node's agent has refused it before.
+// reservedIn parses a list of reserved ports. An invalid one reserves nothing, because the node's
+// agent has already rejected it.
 func (pa *portAssigner) reservedIn(text string) cluster.PortSet {
 	if text == "" {
 		return nil
@@ -81,18 +84,18 @@ func (pa *portAssigner) reservedIn(text string) cluster.PortSet {
 	return set
 }
 
-// addressUsage is an address of a node, and which ports are taken there.
+// addressUsage is a node address with the ports that are taken on it.
 type addressUsage struct {
 	address         string
 	named           bool
 	taken, reserved cluster.PortSet
 }
 
-// usage is the place of a host network, "" for the default one.
+// usage returns the usage of a host network's address. "" is the default network.
 func (pa *portAssigner) usage(n *Node, network string) addressUsage {
 	p := addressUsage{address: n.Address(), taken: n.Ports, reserved: pa.reservedIn(n.ReservedResources.Networks.ReservedHostPorts)}
 	if network != "" {
-		own, _ := n.HostNetwork(network) // a node without it was not chosen
+		own, _ := n.HostNetwork(network) // nodes without it are infeasible
 		p.reserved = p.reserved.Plus(pa.reservedIn(own.ReservedPorts))
 		if own.Address != p.address {
 			p.taken = nil
@@ -105,7 +108,7 @@ func (pa *portAssigner) usage(n *Node, network string) addressUsage {
 	return p
 }
 
-// lacks is the first port that the node cannot give.
+// lacks returns the first port that the node cannot provide.
 func (pa *portAssigner) lacks(n *Node) portFailure {
 	if pa.empty() {
 		return portFailure{}
@@ -146,8 +149,9 @@ func (pa *portAssigner) assign(n Node, seed [16]byte, index int32) []cluster.All
 	return ports
 }
 
-// tryAssign chooses ports, up to the first that the node lacks. Dynamic ones are searched from a place that depends on the seed, so that a port that was just
-// given up is not at once handed to another service.
+// tryAssign assigns ports up to the first failure. The search for a dynamic port starts at a
+// position derived from the seed, so that a port that was just released is not immediately given to
+// another service.
 func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster.AllocatedPort, portFailure) {
 	ports := make([]cluster.AllocatedPort, 0, len(pa.static)+len(pa.dynamic))
 	here := pa.usage(&n, "")
@@ -193,7 +197,8 @@ func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster
 	return ports, portFailure{}
 }
 
-// freePort is the first free port from start to last and then from first on, 0 if there is none.
+// freePort returns the first free port from start to last, wrapping around to first, or 0 if there
+// is none.
 func freePort(taken, reserved cluster.PortSet, start, first, last int) int {
 	search := func(from, to int) int {
 		for from != 0 {

@@ -6,20 +6,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What a rollout brings may be unable to start at all: its program or its image is not there. That must cost nobody the
-// instance that runs. So the new instance is placed while the old one is still wanted, and stands by: its node makes
-// ready all that it needs and starts nothing. Once it is ready and its turn has come, the old one is stopped and the
-// new one is told to go on. If it never gets so far, the old one was not touched. The two never run side by side
-// because of this: on one node the new one also waits for the old one's end.
+// This file prestages replacements during a deployment.
 //
-// Nothing is stored for it. A replacement stands by as long as what it replaces is wanted, see
-// cluster.Allocation.StandsBy.
+// A new version may be unable to start at all, for example because its binary or image is missing.
+// That must not cost a running allocation. So the new allocation is placed while the old one is
+// still desired, and its node prepares everything but starts no task. Once it is ready and
+// max_parallel allows, the old one is stopped and the new one starts. If it never becomes ready,
+// the old one is untouched. Prestaging never makes the two overlap: on the same node, the new one
+// also waits for the old one to exit.
 //
-// Older servers and nodes know nothing of this. While one of the servers is older, and on each node that is, the old
-// instance is stopped first.
+// No extra state is stored. A replacement is prestaged as long as its predecessor is desired; see
+// [cluster.Allocation.StandsBy].
+//
+// Older servers and nodes do not support this. While any server is older, and on any older node,
+// the old allocation is stopped first.
 
-// successors are, by the ID of what they replace, the instances that were placed for the newest version and have not started
-// anything so far: those that stand by, and those that have failed.
+// successors returns the pending and failed allocations of the newest version, by the ID of the
+// allocation that they replace.
 func (p *planner) successors() map[cluster.ID]*cluster.Allocation {
 	if p.in.Job == nil {
 		return nil
@@ -41,7 +44,7 @@ func (p *planner) successors() map[cluster.ID]*cluster.Allocation {
 	return all
 }
 
-// prestagedFor is what stands by for the instance, nil if nothing does.
+// prestagedFor returns the allocation that is prestaged to replace this one, or nil.
 func (p *planner) prestagedFor(a *cluster.Allocation) *cluster.Allocation {
 	if next := p.next[a.ID]; next != nil && next.StandsBy(a) && !p.stopped[next.ID] {
 		return next
@@ -49,14 +52,15 @@ func (p *planner) prestagedFor(a *cluster.Allocation) *cluster.Allocation {
 	return nil
 }
 
-// failedReplacement is what stood by for the live instance in this rollout, or ran beside it, and failed, nil if nothing did or there is no instance.
+// failedReplacement returns the prestaged or surge replacement of a live allocation if that failed
+// in this deployment. It returns nil otherwise, and for a nil allocation.
 func (p *planner) failedReplacement(a *cluster.Allocation) *cluster.Allocation {
 	if a == nil {
 		return nil
 	}
 	next, d := p.next[a.ID], p.rollout.deployment
 	if next != nil && next.Role == cluster.RoleBeside && next.ClientStatus == cluster.ClientFailed && p.live(a) && p.current(a) {
-		return next // it was to take the place on another node
+		return next // it was a move to another node
 	}
 	if next == nil || d == nil || p.rollout.retried != nil || !p.live(a) || p.current(a) || next.ClientStatus != cluster.ClientFailed || next.DeploymentID != d.ID {
 		return nil
@@ -64,7 +68,8 @@ func (p *planner) failedReplacement(a *cluster.Allocation) *cluster.Allocation {
 	return next
 }
 
-// withdrawPrestaged ends what stands by for an instance of whose node nothing is known: what becomes of that one is decided without it.
+// withdrawPrestaged stops the prestaged replacements of unknown allocations, which are then handled
+// on their own.
 func (p *planner) withdrawPrestaged(group string) {
 	for _, a := range p.in.Allocs {
 		if a.TaskGroup != group || !p.unknown(a) {
@@ -76,7 +81,8 @@ func (p *planner) withdrawPrestaged(group string) {
 	}
 }
 
-// resolveOutgoing gives the slot to one of two where what runs has no follower in it.
+// resolveOutgoing picks one allocation for a slot whose allocation is not the prestaged replacement
+// of its outgoing one.
 func (p *planner) resolveOutgoing(s *slot) {
 	old := s.outgoing
 	if old == nil || s.alloc == p.prestagedFor(old) {
@@ -94,8 +100,8 @@ func (p *planner) resolveOutgoing(s *slot) {
 	}
 }
 
-// decidePrestaged decides about a slot in which a new instance stands by for an old one. It reports whether there is more to decide about the
-// slot: then the old one has it again.
+// decidePrestaged plans a slot with a prestaged replacement. It reports whether the slot needs
+// further decisions, in which case the old allocation has it again.
 func (p *planner) decidePrestaged(w *groupState, s *slot) bool {
 	old, next := s.outgoing, s.alloc
 	switch {
@@ -117,18 +123,19 @@ func (p *planner) decidePrestaged(w *groupState, s *slot) bool {
 		default:
 			p.stop(old, p.replacedBy())
 		}
-		p.plan.Updates = append(p.plan.Updates, Update{ID: next.ID, Settled: p.in.Roles && next.Canary() && !p.awaitsPromotion(w.group.Name)}) // tells its node
+		p.plan.Updates = append(p.plan.Updates, Update{ID: next.ID, Settled: p.in.Roles && next.Canary() && !p.awaitsPromotion(w.group.Name)}) // notifies its node
 	}
 	return false
 }
 
-// pastDrainDeadline reports whether the allocation's node is being drained and the time for leaving it is over.
+// pastDrainDeadline reports whether the allocation's node is draining and past its deadline.
 func (p *planner) pastDrainDeadline(a *cluster.Allocation) bool {
 	n := p.drainingNode(a)
 	return n != nil && n.DrainStrategy.Forced(p.in.Now)
 }
 
-// inFlight is how many instances the group's rollout has told to start that are not healthy yet.
+// inFlight counts the allocations that the group's deployment has started and that are not healthy
+// yet.
 func (p *planner) inFlight(w *groupState) int {
 	n := 0
 	for i := range w.slots {
@@ -144,7 +151,8 @@ func (p *planner) inFlight(w *groupState) int {
 	return n
 }
 
-// shouldPrestage reports whether the instance that is placed on the node is to stand by for the one that it replaces.
+// shouldPrestage reports whether a placement on the node is prestaged for the allocation that it
+// replaces.
 func (p *planner) shouldPrestage(a *placementRequest, node int) bool {
 	return p.in.Standby && p.nodes[node].Attributes[cluster.AttributeStandby] != "" &&
 		!a.keepVersion && !p.current(a.previous) && a.previous.Job.CreateIndex == a.job.CreateIndex &&
@@ -152,17 +160,17 @@ func (p *planner) shouldPrestage(a *placementRequest, node int) bool {
 		!p.rollout.id(a.previous.TaskGroup).IsZero()
 }
 
-// prestagedCanStart reports whether something that stands by need not wait any longer.
+// prestagedCanStart reports whether any prestaged allocation can stop waiting.
 func prestagedCanStart(in Input) bool {
 	return anyPrestaged(in, func(old, next *cluster.Allocation) bool { return next.Ready() || old.Terminal() })
 }
 
-// hasPrestaged reports whether anything stands by.
+// hasPrestaged reports whether any allocation is prestaged.
 func hasPrestaged(in Input) bool {
 	return anyPrestaged(in, func(*cluster.Allocation, *cluster.Allocation) bool { return true })
 }
 
-// anyPrestaged reports whether one of those that stand by, and what it would replace, are such.
+// anyPrestaged reports whether any prestaged allocation and its predecessor satisfy the predicate.
 func anyPrestaged(in Input, match func(old, next *cluster.Allocation) bool) bool {
 	p := planner{in: in}
 	p.next = p.successors()

@@ -6,12 +6,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestNoPrestagingWithOlderServerOrNode: a server or a node that knows nothing of it would have both instances run at once.
+// A server or node without prestaging support would run both allocations at once.
 func TestNoPrestagingWithOlderServerOrNode(t *testing.T) {
 	for _, c := range []struct {
 		name          string
-		servers, node bool // know of it
-		stops         int  // of the first plan
+		servers, node bool // support prestaging
+		stops         int  // in the first plan
 	}{{"nobody", true, true, 0}, {"a server", false, true, 1}, {"the node", true, false, 1}} {
 		w := newClusterSim()
 		w.addNode([]string{"n1"})

@@ -2,14 +2,14 @@ package scheduler
 
 import "github.com/cluster/cluster/cluster"
 
-// Preview is a plan that nobody carries out, and what it means.
+// Preview is the result of a dry run (job plan): a plan that is not applied, with its summary.
 type Preview struct {
 	Plan    Plan
-	Desired map[string]cluster.DesiredUpdates // by group, removed ones too
-	Scores  []float64                         // of Plan.Places: how well the node suits, 1 at best
+	Desired map[string]cluster.DesiredUpdates // by group, including removed ones
+	Scores  []float64                         // node score of each of Plan.Places; 1 is best
 }
 
-// Look is Schedule for somebody who asks what would be done.
+// Look is Schedule as a dry run.
 func Look(in Input) Preview {
 	p := newPlanner(in)
 	defer p.close()
@@ -18,7 +18,7 @@ func Look(in Input) Preview {
 	return Preview{Plan: p.plan, Desired: p.desired(), Scores: p.placementScores}
 }
 
-// plannedChange is what becomes of an instance that runs.
+// plannedChange is what a plan does with a running allocation.
 type plannedChange uint8
 
 const (
@@ -30,7 +30,7 @@ const (
 	changeDisconnect
 )
 
-// desired counts what the plan does, and what it leaves to later steps of a rollout or a drain.
+// desired counts the plan's changes, including those left to later steps of a deployment or drain.
 func (p *planner) desired() map[string]cluster.DesiredUpdates {
 	counts := map[string]cluster.DesiredUpdates{}
 	count := func(group string, add func(*cluster.DesiredUpdates)) {
@@ -56,7 +56,7 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 			return
 		}
 		if f := changes[previous]; f == changeReplace || f == changeMigrate {
-			return // counted with the one that goes
+			return // counted with the allocation that it replaces
 		}
 		count(group, func(u *cluster.DesiredUpdates) {
 			u.Place++
@@ -85,7 +85,7 @@ func (p *planner) desired() map[string]cluster.DesiredUpdates {
 	return counts
 }
 
-// plannedChanges are those of the instances that do not just stay.
+// plannedChanges returns the change for each allocation that is not ignored.
 func (p *planner) plannedChanges() map[cluster.ID]plannedChange {
 	changes := map[cluster.ID]plannedChange{}
 	for _, stop := range p.plan.Stops {
@@ -108,7 +108,7 @@ func (p *planner) plannedChanges() map[cluster.ID]plannedChange {
 			}
 			if s.outgoing != nil {
 				changes[s.outgoing.ID] = changeReplace
-				delete(changes, s.alloc.ID) // that it is told to go on is no update
+				delete(changes, s.alloc.ID) // letting a prestaged allocation start is not an update
 			}
 		}
 		for _, a := range p.groups[i].requests {

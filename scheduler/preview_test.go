@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// describeDesired names what is counted and not 0.
+// describeDesired lists the non-zero counts.
 func describeDesired(desired map[string]cluster.DesiredUpdates) string {
 	var b strings.Builder
 	for _, group := range slices.Sorted(maps.Keys(desired)) {
@@ -32,7 +32,8 @@ func describeDesired(desired map[string]cluster.DesiredUpdates) string {
 	return b.String()
 }
 
-// checkPreview checks that looking is planning, and that every instance there is or begins is counted once.
+// checkPreview checks that a dry run equals the plan, and counts every existing or new allocation
+// once.
 func checkPreview(t *rapid.T, in Input, plan *Plan) {
 	look := Look(in)
 	if !reflect.DeepEqual(look.Plan, *plan) || len(look.Scores) != len(plan.Places) {
@@ -63,7 +64,7 @@ func checkPreview(t *rapid.T, in Input, plan *Plan) {
 	}
 }
 
-// TestDiffAgreesOnDestructiveUpdates: an instance cannot follow a new version where it is exactly if the difference says so.
+// An update is destructive exactly if the job diff says so.
 func TestDiffAgreesOnDestructiveUpdates(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := func() *cluster.Job {

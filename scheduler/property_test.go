@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawJob is a job file's worth of text for world.setJob.
+// drawJob generates a job description for clusterSim.setJob.
 func drawJob(t *rapid.T, kind string) string {
 	text := kind
 	if rapid.IntRange(0, 5).Draw(t, "apart") == 0 {
@@ -41,7 +41,7 @@ func drawJob(t *rapid.T, kind string) string {
 		}
 		if !toEnd {
 			text += fmt.Sprintf(" max_parallel=%d", rapid.IntRange(0, 2).Draw(t, "max_parallel"))
-			text += " auto_revert=true" // which the event "back" carries out
+			text += " auto_revert=true" // carried out by the event "back"
 			if rapid.IntRange(0, 2).Draw(t, "contained") == 0 {
 				text += " service=" + group
 			}
@@ -54,12 +54,13 @@ func drawJob(t *rapid.T, kind string) string {
 	return text
 }
 
-// lazyText is a text that is made only if somebody reads it: rapid prints the log of a course that failed, and of no other.
+// lazyText is formatted only when read. rapid prints the log of a failed run only.
 type lazyText func() string
 
 func (l lazyText) String() string { return l() }
 
-// Whatever happens, each plan is right by itself, planning twice plans nothing, and in the end what is wanted runs.
+// After any events, each plan is valid, scheduling twice changes nothing, and finally the desired
+// allocations run.
 func TestSchedulingConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()
@@ -79,7 +80,7 @@ func TestSchedulingConverges(t *testing.T) {
 	})
 }
 
-// disturb lets one thing happen.
+// disturb applies one random event.
 func disturb(t *rapid.T, w *clusterSim, kind string) {
 	anyNode := func() string { return rapid.SampledFrom(w.nodes).Draw(t, "node").Name }
 	switch rapid.SampledFrom([]string{"agents", "agents", "watch", "advance", "job", "down", "disconnected", "ready", "ineligible", "drain", "report", "user-stop", "steer", "servers", "back", "scale", "scale", "fail"}).Draw(t, "event") {
@@ -93,7 +94,7 @@ func disturb(t *rapid.T, w *clusterSim, kind string) {
 				}
 			}
 		}
-	case "scale": // of a deployment that is held back; "job" changes counts at other times
+	case "scale": // during a held deployment; "job" changes counts at other times
 		d := w.deployment()
 		heldBack := d != nil && (d.Status == cluster.DeploymentPaused || d.Status == cluster.DeploymentFailed || d.AwaitsPromotion())
 		// An in-place update makes a pending replacement win over a reconnecting allocation, which
@@ -166,7 +167,7 @@ func disturb(t *rapid.T, w *clusterSim, kind string) {
 	}
 }
 
-// steer is what a person does to an active deployment.
+// steer applies a user operation to an active deployment.
 func steer(w *clusterSim, to string) {
 	next := cloneDeployment(w.deployment())
 	if to != "promoted" {
@@ -181,7 +182,7 @@ func steer(w *clusterSim, to string) {
 	w.storeDeployment(next)
 }
 
-// checkedPlan plans an evaluation, carries the plan out and checks everything that must hold of any plan.
+// checkedPlan schedules an evaluation, applies the plan, and checks the invariants of every plan.
 func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	in := w.input(eval)
 	plan := Schedule(in)
@@ -206,7 +207,7 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	t.Logf("> plan\n%s", lazyText(func() string { return w.describe(&plan) + "> show\n" + w.show() }))
 	checkAllocs(t, w, &plan)
 	again := Schedule(w.input(w.newEval()))
-	if d := w.deployment(); d != nil && d.AwaitsPromotion() && !isNoop(w, again) { // canaries may find their places only now that the old instances have theirs
+	if d := w.deployment(); d != nil && d.AwaitsPromotion() && !isNoop(w, again) { // canaries may only find capacity now that the old allocations are placed
 		w.apply(&again)
 		again = Schedule(w.input(w.newEval()))
 	}
@@ -215,8 +216,8 @@ func checkedPlan(t *rapid.T, w *clusterSim, eval *cluster.Evaluation) {
 	}
 }
 
-// isNoop reports whether the plan changes nothing but the reasons why something still waits: what was
-// stopped goes on taking room until it has ended. A step of a rollout that found no room may have to wait for its turn then, and for no room.
+// isNoop reports whether the plan only changes the reasons for waiting. Stopped allocations hold
+// capacity until they exit, and a step that lacked capacity may then wait for max_parallel instead.
 func isNoop(w *clusterSim, plan Plan) bool {
 	rolling := w.deployment() != nil && w.deployment().Active()
 	for _, e := range plan.Evals {
@@ -231,7 +232,8 @@ func isNoop(w *clusterSim, plan Plan) bool {
 	return plan.Empty()
 }
 
-// checkSteps says whether the plan takes down more running instances for the new version than the job allows.
+// checkSteps fails if the plan takes down more running allocations for the new version than the job
+// allows.
 func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 	down, stopped := map[string]int{}, map[cluster.ID]bool{}
 	for _, s := range plan.Stops {
@@ -261,7 +263,8 @@ func checkSteps(t *rapid.T, w *clusterSim, plan *Plan) {
 	}
 }
 
-// checkAllocs says whether the allocations that are to run fit on their nodes, once each, where and as often as wanted.
+// checkAllocs fails unless the desired allocations fit on their nodes, without duplicates, in the
+// right places and numbers.
 func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	seen := map[string]bool{}
 	once := func(format string, args ...any) {
@@ -280,7 +283,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 		if a.Terminal() || a.ClientStatus == cluster.ClientUnknown && replaceableWhenUnknown(a.Group()) {
 			continue
 		}
-		if w.isPrestaged(a) { // it may share its room with one that it waits for
+		if w.isPrestaged(a) { // it can share capacity with the one that it waits for
 			need := a.Group().Resources()
 			if old := w.previous(a); old.NodeID == a.NodeID && !old.Terminal() {
 				more := need.Minus(old.Group().Resources())
@@ -292,7 +295,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 		used[a.NodeID] = used[a.NodeID].Plus(a.Group().Resources())
 		if w.job.OnEveryNode() {
 			once("%s on %s%s", a.TaskGroup, a.NodeName, describeRole(a))
-		} else if a.Role.Beside() && a.Job == w.job { // an older one may be all that was left
+		} else if a.Role.Beside() && a.Job == w.job { // an older one can be the only one left
 			once("%s[%d] beside another", a.TaskGroup, a.Index)
 		} else {
 			once("%s[%d]", a.TaskGroup, a.Index)
@@ -327,7 +330,7 @@ func checkAllocs(t *rapid.T, w *clusterSim, plan *Plan) {
 	}
 }
 
-// keepsSlotWhileLost reports whether the lost allocation keeps its place.
+// keepsSlotWhileLost reports whether a lost allocation keeps its slot.
 func (w *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
 	node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
 	return a.ClientStatus == cluster.ClientLost && a.Group().Unique() && a.Job == w.job && a.Details().NextAllocation.IsZero() && !node.Alive()
@@ -335,7 +338,7 @@ func (w *clusterSim) keepsSlotWhileLost(a *cluster.Allocation) bool {
 
 func placedNow(w *clusterSim, a *cluster.Allocation) bool { return a.CreateIndex == w.index }
 
-// converge lets time pass without trouble until nothing happens any more, and says whether all is as wanted.
+// converge lets time pass without faults until nothing changes, and checks the final state.
 func converge(t *rapid.T, w *clusterSim, kind string) {
 	for _, n := range w.nodes {
 		w.changeNode(n.Name, func(n *cluster.Node) {
@@ -349,7 +352,7 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 	for round := range 60 {
 		w.runAgents()
 		if round == 0 {
-			checkedPlan(t, w, w.newEval()) // for the nodes, and what was unknown there
+			checkedPlan(t, w, w.newEval()) // for the nodes and their unknown allocations
 		}
 		if d := w.deployment(); d != nil && d.Active() {
 			steer(w, cluster.DeploymentRunning)
@@ -409,7 +412,7 @@ func converge(t *rapid.T, w *clusterSim, kind string) {
 	}
 }
 
-// However many are placed at once, each goes where it would go if it were placed alone.
+// Placing many allocations at once chooses the same nodes as placing them one by one.
 func TestHeapAndScanAgree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()
@@ -443,7 +446,7 @@ func TestHeapAndScanAgree(t *testing.T) {
 	})
 }
 
-// No value of a property has more instances than it may, and one that has room for more is not left out.
+// No property value exceeds its limit, and none with spare capacity is skipped.
 func TestDistinctPropertyHolds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()
@@ -474,8 +477,8 @@ func TestDistinctPropertyHolds(t *testing.T) {
 	})
 }
 
-// Values that a target names have their share of the instances, rounded up or down, and the others have the rest among
-// them, evenly. Nodes without the attribute have nothing.
+// Values with a target get their share, rounded, and the others split the rest evenly. Nodes
+// without the attribute get nothing.
 func TestSpreadTargetsAreMet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()
@@ -516,7 +519,7 @@ func TestSpreadTargetsAreMet(t *testing.T) {
 	})
 }
 
-// Instances differ by at most one over the values, whatever the nodes have and however many share a value.
+// Counts per value differ by at most one, whatever the nodes' sizes and however many share a value.
 func TestSpreadIsEven(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newClusterSim()

@@ -1,3 +1,5 @@
+// This file scores and ranks nodes by bin packing, job anti-affinity, affinity and spread.
+
 package scheduler
 
 import (
@@ -7,38 +9,40 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// minHeapPlacements is the number of placements from which on ordering all nodes once is cheaper than looking at all each time.
+// minHeapPlacements is the number of placements from which building a heap is cheaper than scanning
+// all nodes each time.
 const minHeapPlacements = 20
 
-// ranker finds the best node for each of many equal placements: instances of one group of one version of a job.
-// A placement changes the score of its own node and the boosts of spreads, which all nodes of one bucket share;
-// nothing else is computed again.
+// ranker finds the best node for each of many identical placements: allocations of one group of one
+// job version. A placement changes only its node's score and the spread boosts, which are shared
+// per bucket, so nothing else is recomputed.
 type ranker struct {
 	p               *planner
 	group           *cluster.TaskGroup
 	filter          *nodeFilter
 	ports           portAssigner
 	need            cluster.Capacity
-	count           float64 // how many instances are wanted in all
-	index           int32   // of the instance, where they differ: see perAllocNeeds
-	exclusiveReason string  // see planner.alone
-	emptiest        bool    // node first
+	count           float64 // the group's desired count
+	index           int32   // the allocation index, if it matters; see perAllocNeeds
+	exclusiveReason string  // see planner.exclusiveVolumeReason
+	emptiest        bool    // prefer the emptiest node (spread algorithm)
 
-	grants grantAssigner // what tasks are granted
+	grants grantAssigner // assigns the tasks' grants
 
-	feasible        []bool            // by node: ready and passing the filter
-	score           []float64         // by node: the sum of the scorers but for the spread
-	scorers         []uint8           // by node: how many scorers that is; 0: the placement does not fit
-	volumeConflicts []string          // by node: see planner.holder; nil without volumes
-	peers           []int32           // by node: live instances of the group
-	jobPeers        []int32           // by node: of the whole job; nil unless they must be apart
-	affinity        []float64         // by node: how much it suits; nil without affinities
-	propertyCounts  []*propertyCounts // of the properties that only so many may share
+	feasible        []bool            // by node: ready, and accepted by the filter
+	score           []float64         // by node: the sum of all scorers except spread
+	scorers         []uint8           // by node: the number of scorers in that sum; 0 if the placement does not fit
+	volumeConflicts []string          // by node: see planner.volumeConflict; nil without volumes
+	peers           []int32           // by node: the group's live allocations
+	jobPeers        []int32           // by node: the job's live allocations; nil unless a constraint needs it
+	affinity        []float64         // by node: its affinity score; nil without affinities
+	propertyCounts  []*propertyCounts // one per distinct_property constraint
 	spread          *spreadScorer     // nil without spreads
-	heap            *scoreHeap        // nil while nodes are scanned
+	heap            *scoreHeap        // nil if nodes are scanned instead
 }
 
-// newRanker looks at the nodes for so many placements. index is that of the first.
+// newRanker scores the nodes for the given number of placements. index is that of the first
+// allocation.
 func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int, index int32) *ranker {
 	r := &ranker{
 		p:               p,
@@ -90,7 +94,7 @@ func newRanker(p *planner, j *cluster.Job, g *cluster.TaskGroup, placements int,
 	return r
 }
 
-// rejects is what the node lacks, whatever runs there; "" if nothing.
+// rejects returns why the node is infeasible, regardless of its allocations, or "".
 func (r *ranker) rejects(n *cluster.Node) string {
 	if reason := r.filter.rejects(n); reason != "" {
 		return reason
@@ -114,7 +118,7 @@ func (r *ranker) countPeers() {
 		}
 	}
 	for _, a := range r.p.in.Allocs {
-		if r.p.live(a) { // also if it is unknown and has a successor: with its node back it may stay
+		if r.p.live(a) { // even if it is unknown and replaced, because it can stay if its node returns
 			add(r.p.node(a.NodeID), a.TaskGroup)
 		}
 	}
@@ -123,7 +127,8 @@ func (r *ranker) countPeers() {
 	}
 }
 
-// conflict is the constraint for which there are too many other instances on the node, or on those like it; "" if there is none.
+// conflict returns the constraint or volume that other allocations on the node, or on nodes like
+// it, would violate, or "".
 func (r *ranker) conflict(node int) string {
 	if r.filter.distinctGroup && r.peers[node] > 0 || r.filter.distinctJob && r.jobPeers[node] > 0 {
 		return cluster.OperandDistinctHosts
@@ -142,7 +147,7 @@ func (r *ranker) conflict(node int) string {
 	return r.volumeConflicts[node]
 }
 
-// rate computes the node's score anew.
+// rate recomputes the node's score.
 func (r *ranker) rate(node int) {
 	r.scorers[node] = 0
 	if !r.feasible[node] || r.conflict(node) != "" {
@@ -161,11 +166,11 @@ func (r *ranker) rate(node int) {
 	if score, says := r.grants.deviceScore(n); says {
 		sum, parts = sum+score, parts+1
 	}
-	if r.affinity != nil { // 0 counts too: in the mean, little would else be worse than nothing
+	if r.affinity != nil { // 0 counts too, or a low affinity would lower the mean more than none
 		sum, parts = sum+r.affinity[node], parts+1
 	}
 	if peers := r.peers[node]; peers > 0 {
-		if sum > 0 { // else the mean would be better with it than without
+		if sum > 0 { // otherwise the extra term would raise a negative mean
 			parts++
 		}
 		sum -= float64(peers+1) / r.count
@@ -173,13 +178,16 @@ func (r *ranker) rate(node int) {
 	r.score[node], r.scorers[node] = math.Round(sum*scoreResolution)/scoreResolution, parts
 }
 
-// maxScorers is how many scorers may say something of a node, but for the spread: packing, other instances, affinity to it and to its devices.
+// maxScorers is the number of scorers apart from spread: bin packing, job anti-affinity, node
+// affinity and device affinity.
 const maxScorers = 4
 
-// scoreResolution is how many different scores there are between 0 and 1. What differs by less, as sums in another order do, is equal.
+// scoreResolution is the number of distinct scores from 0 to 1. Smaller differences, such as
+// rounding errors, count as ties.
 const scoreResolution = 1 << 30
 
-// binPackScore is how well a node is filled when the rest of its total stays free: 1 when it is full, 0 when it is empty.
+// binPackScore rates a node that would have rest of its total free: 1 if it is full, and 0 if it is
+// empty.
 func binPackScore(rest, total cluster.Capacity) float64 {
 	fit := 20 - (powerOfTen(fraction(rest.CPU, total.CPU)) + powerOfTen(fraction(rest.MemoryMB, total.MemoryMB)))
 	return max(0, min(18, fit)) / 18
@@ -200,15 +208,15 @@ var powers = func() (table [1026]float64) {
 	return table
 }()
 
-// powerOfTen is 10^x for x in [0, 1], exact to six digits and much faster than math.Pow.
+// powerOfTen returns 10^x for x in [0, 1], accurate to six digits and much faster than math.Pow.
 func powerOfTen(x float64) float64 {
 	x = max(0, min(1, x)) * 1024
 	i := int(x)
 	return powers[i] + (x-float64(i))*(powers[i+1]-powers[i])
 }
 
-// finalScore is the mean of the scorers, sum of parts of them, and, if it says anything, of that and the spread's boost: which
-// so counts the same for all nodes of a bucket, however many scorers have something to say of each.
+// finalScore returns the mean of the scorers, averaged with the spread boost if that is not zero.
+// The boost therefore has the same weight for all nodes of a bucket, however many scorers each has.
 func finalScore(sum float64, parts uint8, boost float64) float64 {
 	mean := sum / float64(parts)
 	if boost == 0 {
@@ -217,7 +225,7 @@ func finalScore(sum float64, parts uint8, boost float64) float64 {
 	return (mean + boost) / 2
 }
 
-// changed rates the node anew after its load or its number of instances changed by delta.
+// changed rescores the node after its load changed and its allocation count changed by delta.
 func (r *ranker) changed(node int, delta int32) {
 	r.peers[node] += delta
 	if r.jobPeers != nil {
@@ -238,8 +246,8 @@ func (r *ranker) changed(node int, delta int32) {
 	}
 }
 
-// best is the node to place the next instance on, -1 if it fits nowhere. Nodes to avoid are penalised, not excluded.
-// Of equal ones it is the first.
+// best returns the node for the next allocation, or -1 if it fits nowhere. Nodes in avoid are
+// penalized, not excluded. Ties go to the first node.
 func (r *ranker) best(avoid []int) int {
 	if r.heap != nil && len(avoid) == 0 {
 		return r.heap.best(r)
@@ -267,7 +275,7 @@ func (r *ranker) boost(node int) float64 {
 	return r.spread.boost[r.spread.bucket[node]]
 }
 
-// bucket is the node's bucket of the spread, 0 without one.
+// bucket returns the node's spread bucket, or 0 without a spread.
 func (r *ranker) bucket(node int) int32 {
 	if r.spread == nil {
 		return 0

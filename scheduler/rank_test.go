@@ -8,7 +8,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The table of powers is as good as the formula: 20 - 10^free cpu - 10^free memory, from 0 to 18, as a share of 18.
+// The lookup table matches the formula: 20 - 10^(free CPU) - 10^(free memory), from 0 to 18,
+// divided by 18.
 func TestBinPackScore(t *testing.T) {
 	for used := range 101 {
 		total := cluster.Capacity{CPU: 100, MemoryMB: 1000}
@@ -23,13 +24,14 @@ func TestBinPackScore(t *testing.T) {
 	}
 }
 
-// What else runs decides between nodes: the fuller one, not one with an instance, not one where it failed.
+// The scheduler prefers the fuller node, and avoids nodes with another allocation of the group or a
+// previous failure.
 func TestBestNode(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		job   string
 		used  []int // MHz, by node
-		peer  int   // the node that has another instance, -1: none
+		peer  int   // the node with another allocation, or -1
 		avoid []int
 		want  int
 	}{

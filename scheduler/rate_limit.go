@@ -9,16 +9,17 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Brakes bound what the cluster does by itself, for each job and hour, so that no fault of a network, a job or our own makes it work for ever. All is
-// counted from the state: every leader finds the same. What a person asks for always passes.
+// This file rate limits what the cluster does automatically, per job and hour, so that no network
+// fault, broken job or bug causes endless churn. Everything is counted from the state, so every
+// leader gets the same result. User requests are never limited.
 
-// rateLimitWindow is the time within which is counted.
+// rateLimitWindow is the period over which automatic actions are counted.
 const rateLimitWindow = time.Hour
 
-// maxAutoReverts is how often a job goes back by itself within rateLimitWindow.
+// maxAutoReverts limits a job's automatic rollbacks within rateLimitWindow.
 const maxAutoReverts = 5
 
-// countAutoReverts counts how often the job of the deployments has gone back by itself within rateLimitWindow.
+// countAutoReverts counts the automatic rollbacks among the deployments within rateLimitWindow.
 func countAutoReverts(deployments []*cluster.Deployment, now time.Time) int {
 	n := 0
 	for _, d := range deployments {
@@ -30,26 +31,29 @@ func countAutoReverts(deployments []*cluster.Deployment, now time.Time) int {
 }
 
 const (
-	// evalBurst is how many evaluations of its own the cluster plans for a version of a job within rateLimitWindow without a pause, and evalBurstPerAlloc how many
-	// more for each instance: a large job has more steps to take, and more nodes to lose. Whoever changes the job may have all of them again.
+	// evalBurst is the number of automatic evaluations of a job version that run without delay
+	// within rateLimitWindow. evalBurstPerAlloc adds to it for each allocation, because a large job
+	// takes more steps and loses more nodes. A new job version resets the count.
 	evalBurst         = 100
 	evalBurstPerAlloc = 10
-	// throttledEvalInterval is between two further ones.
+	// throttledEvalInterval is the delay between further evaluations.
 	throttledEvalInterval = 30 * time.Second
 )
 
-// userSteeredDescription is what an evaluation says of itself that the cluster made for somebody, though its trigger is one of the cluster's own.
+// userSteeredDescription marks an evaluation that a user caused, although its trigger is an
+// automatic one.
 const userSteeredDescription = "somebody steered the deployment"
 
-// automaticTriggers are those of evaluations that the cluster makes by itself.
+// automaticTriggers are the triggers of evaluations that the cluster creates by itself.
 var automaticTriggers = []string{cluster.TriggerNodeUpdate, cluster.TriggerDeploymentWatcher, cluster.TriggerAllocFailure, cluster.TriggerMaxDisconnect, cluster.TriggerReconnect}
 
 func isAutomatic(eval *cluster.Evaluation) bool {
 	return slices.Contains(automaticTriggers, eval.TriggeredBy) && eval.StatusDescription != userSteeredDescription
 }
 
-// Brake is when a pending evaluation may be planned, and why not before; the zero time if at once. Evals are all of its job, and instances says how many
-// that has; it is asked only if it matters.
+// Brake returns the time until which a pending evaluation is throttled, with the reason, or the
+// zero time if it may run now. evals are all evaluations of its job. instances returns the job's
+// allocation count, and is only called when needed.
 func Brake(eval *cluster.Evaluation, evals iter.Seq[*cluster.Evaluation], instances func() int, now time.Time) (at time.Time, why string) {
 	if !isAutomatic(eval) {
 		return time.Time{}, ""
@@ -68,13 +72,15 @@ func Brake(eval *cluster.Evaluation, evals iter.Seq[*cluster.Evaluation], instan
 }
 
 const (
-	// lostReplacementBurst is how often within rateLimitWindow an instance that was lost with its node is replaced at once.
+	// lostReplacementBurst is how often within rateLimitWindow an allocation that was lost with its
+	// node is replaced immediately.
 	lostReplacementBurst = 10
-	// lostReplacementDelay is how long the next one waits.
+	// lostReplacementDelay is the delay for further replacements.
 	lostReplacementDelay = 2 * time.Minute
 )
 
-// isThrottled reports whether the empty place stays so for a while: what was there was lost with one node after the other. It is noted when the time is over.
+// isThrottled reports whether an empty slot stays empty for now, because its allocations were
+// repeatedly lost with their nodes. It schedules a follow-up evaluation.
 func (p *planner) isThrottled(s *slot) bool {
 	lost := s.former
 	if lost == nil || !isAutomatic(p.in.Eval) || p.in.Job.OnEveryNode() || p.reachable(lost) || !p.stopped[lost.ID] && lost.ClientStatus != cluster.ClientLost {
@@ -96,10 +102,12 @@ func (p *planner) isThrottled(s *slot) bool {
 	return true
 }
 
-// Surplus says of what a plan would place more than is wanted and the rollout allows, "" if of nothing. Each place of a group, an index or for jobs on
-// every node a node, has one instance and at most one more that is to take its place; and no more of these run beside the older ones than
-// max_parallel, canary and the max_parallel of migrate say together, in any version that is there. A plan for which that does not hold is a mistake of
-// ours, and does less harm if it is not carried out.
+// Surplus is a safety check. It describes a placement beyond what the job and its deployment allow,
+// or returns "".
+//
+// Each slot (an index, or a node for system jobs) has one allocation and at most one replacement.
+// Surge allocations are limited by the sum of max_parallel, canary and migrate's max_parallel, in
+// any existing version. A plan that violates this is a scheduler bug, and is safer to discard.
 func Surplus(in Input, plan *Plan) string {
 	type place struct {
 		group string
@@ -158,7 +166,7 @@ func Surplus(in Input, plan *Plan) string {
 	return ""
 }
 
-// maxSurge is how many instances of the group may run beside others whose places they are to take.
+// maxSurge returns the maximum number of surge allocations for the group.
 func maxSurge(g *cluster.TaskGroup) int {
 	n := migrateStrategy(g).MaxParallel
 	if g.Update != nil {

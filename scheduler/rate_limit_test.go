@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// The cluster plans a job again and again while something goes wrong all the time, but more and more calmly; people do not wait.
+// Repeated automatic evaluations of a job are throttled, but those that users request are not.
 func TestAutomaticEvaluationsAreThrottled(t *testing.T) {
 	now := time.Unix(90_000, 0)
 	planned := func(n int, trigger string) []*cluster.Evaluation {
@@ -73,7 +73,8 @@ func TestSurplus(t *testing.T) {
 	}
 }
 
-// An instance whose nodes are lost one after the other is replaced at once ten times an hour, and then after a rest. Who asks for it need not wait.
+// An allocation that keeps losing its node is replaced immediately ten times per hour, and then
+// after a delay. A user's request is not delayed.
 func TestLostReplacementsAreThrottled(t *testing.T) {
 	w := newClusterSim()
 	for i := range 16 {

@@ -9,36 +9,41 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Instances stay where they are when nodes join or come back: nothing is moved that runs well. Who wants them spread more evenly asks for it, and an
-// evaluation for that moves them as a drain does: the new instance beside the old one where both can live, no more at a time than migrate.max_parallel, and
-// the next when those are healthy. Until it is over, each such evaluation leaves the next one, so that any leader goes on with it.
+// This file rebalances a service's allocations over the nodes.
 //
-// One move at a time is looked for, the one that gains most, and only such that gain something: a value of the group's spread that has too little, then
-// fewer instances of the group on one node, then less of a node in use. As each instance moves once at most, it comes to an end.
+// Healthy allocations never move by themselves when nodes join or return. A user requests a
+// rebalance, and its evaluation moves allocations as a drain does: with overlap where possible, at
+// most migrate.max_parallel at a time, and continuing once those are healthy. Each evaluation
+// creates the next until the rebalance is done, so any leader can continue it.
 //
-// What has its data on its node stays, and so does a group whose rollout goes on, or in which a moved instance did not become healthy.
+// Moves are chosen greedily, and only if they gain something. In order of importance, a move
+// improves the group's spread, reduces the group's allocations on one node, or reduces a node's
+// load. Each allocation moves at most once, so the process terminates.
+//
+// Allocations with data on their node stay. So does a group with an active deployment, or in which
+// a moved allocation became unhealthy.
 
 const (
-	// rebalanceInterval is between two looks whether those that were moved are healthy.
+	// rebalanceInterval is the time between checks of whether the moved allocations are healthy.
 	rebalanceInterval = 2 * time.Second
-	// rebalanceHealthTimeout is how long is waited for the health of one, where nobody says that it is ill.
+	// rebalanceHealthTimeout limits the wait for an allocation whose health is still unknown.
 	rebalanceHealthTimeout = 15 * time.Minute
-	// minLoadGain is how much less, of 1, a node has to be in use with an instance than the one from which that comes: for less nothing is moved.
+	// minLoadGain is the smallest reduction in node load, from 0 to 1, that justifies a move.
 	minLoadGain = 0.1
-	// maxSourceNodes is how many nodes are looked at to move something from, the fullest.
+	// maxSourceNodes limits the nodes, fullest first, that are considered as the source of a move.
 	maxSourceNodes = 64
-	// MostMoves is how many moves of a job are listed in advance.
+	// MostMoves limits the moves of a job that are listed in advance.
 	MostMoves = 100
 )
 
-// rebalancedPrefix stands before the reason where it is why an instance was stopped.
+// rebalancedPrefix starts the description of an allocation that a rebalance stopped.
 const rebalancedPrefix = "rebalanced: "
 
-// Move is an instance that goes to another node.
+// Move is an allocation that a rebalance moves to another node.
 type Move = cluster.Move
 
-// Moves are the moves that would spread the job's instances more evenly, the first MostMoves, in their order; stays says for groups that keep their nodes
-// why. The input is that of Drain.
+// Moves returns, in order, the first MostMoves moves that would balance the job's allocations.
+// stays holds the reason for each group that is skipped. The input is as for Drain.
 func Moves(in Input) (moves []Move, stays map[string]string) {
 	stays = map[string]string{}
 	if in.Job == nil || in.Job.Stop || in.Job.Type != cluster.JobTypeService {
@@ -66,12 +71,12 @@ func Moves(in Input) (moves []Move, stays map[string]string) {
 	return moves, stays
 }
 
-// isRebalance reports whether the evaluation is to spread instances.
+// isRebalance reports whether the evaluation is a rebalance of a service job.
 func (p *planner) isRebalance() bool {
 	return p.in.Eval.TriggeredBy == cluster.TriggerRebalance && p.in.Job.Type == cluster.JobTypeService
 }
 
-// rebalanceSkipReason says why the group's instances are not moved now, "" if they may be.
+// rebalanceSkipReason returns why the group's allocations cannot be moved now, or "".
 func (p *planner) rebalanceSkipReason(w *groupState) string {
 	if why := w.group.Bound(); why != "" {
 		return why
@@ -90,7 +95,7 @@ func (p *planner) rebalanceSkipReason(w *groupState) string {
 	return ""
 }
 
-// startRebalanceMoves begins the moves of the group that may begin now.
+// startRebalanceMoves places the group's moves that may start now.
 func (p *planner) startRebalanceMoves(w *groupState) {
 	if !p.isRebalance() || p.listMovesOnly {
 		return
@@ -104,10 +109,10 @@ func (p *planner) startRebalanceMoves(w *groupState) {
 		return
 	}
 	p.place(w, p.rebalanceMoves(w, p.migrationBudget(w)))
-	w.unplaced = nil // what cannot go stays where it is, and waits for nothing
+	w.unplaced = nil // an allocation that cannot move stays, and does not wait for capacity
 }
 
-// continueRebalance leaves an evaluation that goes on with the moves, if there is something to go on with.
+// continueRebalance creates the next evaluation if moves are still in progress.
 func (p *planner) continueRebalance() {
 	if !p.isRebalance() || p.listMovesOnly {
 		return
@@ -128,7 +133,7 @@ func (p *planner) continueRebalance() {
 	}
 	if slices.ContainsFunc(p.in.Evals, func(e *cluster.Evaluation) bool {
 		return e.TriggeredBy == cluster.TriggerRebalance && e.Status == cluster.EvalPending && e.NodeModifyIndex == p.in.Eval.NodeModifyIndex
-	}) { // of a plan that was carried out in part
+	}) { // left by a partly applied plan
 		return
 	}
 	next := p.newEval(cluster.TriggerRebalance, cluster.EvalPending)
@@ -137,10 +142,11 @@ func (p *planner) continueRebalance() {
 	p.plan.Evals = append(p.plan.Evals, next)
 }
 
-// moved reports whether the instance has come since somebody asked to spread them.
+// moved reports whether the allocation was created since the rebalance was requested.
 func (p *planner) moved(a *cluster.Allocation) bool { return a.CreateIndex > p.in.Eval.NodeModifyIndex }
 
-// rebalanceMoves are at most so many moves, each the one that gains most after those before it. Nothing of the planner is changed.
+// rebalanceMoves returns at most limit moves, each the best after those before it. It leaves the
+// planner unchanged.
 func (p *planner) rebalanceMoves(w *groupState, limit int) []placementRequest {
 	before := slices.Clone(p.nodes)
 	defer copy(p.nodes, before)
@@ -157,7 +163,7 @@ func (p *planner) rebalanceMoves(w *groupState, limit int) []placementRequest {
 		p.nodes[home] = p.nodes[home].Minus(a)
 		r.changed(home, -1)
 	}
-	at := map[int][]*slot{} // by node, what may be moved from there
+	at := map[int][]*slot{} // movable slots by node
 	for i := range w.slots {
 		s := &w.slots[i]
 		if a := s.alloc; a != nil && s.surge == nil && s.outgoing == nil && p.live(a) && !p.unknown(a) && p.current(a) && healthy(a) && !p.moved(a) && p.drainingNode(a) == nil {
@@ -188,7 +194,7 @@ func (p *planner) rebalanceMoves(w *groupState, limit int) []placementRequest {
 	return requests
 }
 
-// departing are the instances of the group that give up their place to one beside them, which has begun or is about to.
+// departing returns the group's allocations that a placed or planned surge allocation will replace.
 func (p *planner) departing(w *groupState) (all []*cluster.Allocation) {
 	for i := range w.slots {
 		a := w.slots[i].alloc
@@ -202,7 +208,7 @@ func (p *planner) departing(w *groupState) (all []*cluster.Allocation) {
 	return all
 }
 
-// sourceNodes are the nodes from which something may be moved, those first that have most of it.
+// sourceNodes returns the nodes with movable allocations, those with the most first.
 func (p *planner) sourceNodes(r *ranker, at map[int][]*slot) []int {
 	var homes []int
 	for node, slots := range at {
@@ -224,23 +230,23 @@ func (p *planner) sourceNodes(r *ranker, at map[int][]*slot) []int {
 	return homes[:min(len(homes), maxSourceNodes)]
 }
 
-// nodeLoad is the share of the node that is taken, of what it has least of.
+// nodeLoad returns the used fraction of the node's CPU or memory, whichever is higher.
 func (p *planner) nodeLoad(node int) float64 {
 	n := &p.nodes[node]
 	total, free := n.Schedulable(), n.free()
 	return 1 - min(fraction(free.CPU, total.CPU), fraction(free.MemoryMB, total.MemoryMB))
 }
 
-// moveGain is what a move brings. The zero value is none.
+// moveGain is the benefit of a move. The zero value means no move.
 type moveGain struct {
 	from, to int
-	spread   float64 // more for the group's spread
-	peers    int32   // fewer instances of the group on one node
-	load     float64 // less of a node in use
+	spread   float64 // increase in the spread boost
+	peers    int32   // reduction in the group's allocations per node
+	load     float64 // reduction in node load
 	why      string
 }
 
-// betterThan reports whether the move is better than another.
+// betterThan reports whether the move gains more than another.
 func (g moveGain) betterThan(than moveGain) bool {
 	switch {
 	case g.why == "" || than.why == "":
@@ -253,7 +259,7 @@ func (g moveGain) betterThan(than moveGain) bool {
 	return g.load > than.load
 }
 
-// bestMove is where the instance would do most for an even spread, nowhere if it is well where it is.
+// bestMove returns the best move for the allocation, or the zero value if none gains anything.
 func (p *planner) bestMove(r *ranker, home int, a *cluster.Allocation) moveGain {
 	before, used := p.nodes[home], p.nodeLoad(home)
 	p.nodes[home] = before.Minus(a)

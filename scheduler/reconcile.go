@@ -1,3 +1,6 @@
+// This file reconciles a group's allocations with its desired state: it decides what to keep,
+// update, stop and place.
+
 package scheduler
 
 import (
@@ -8,61 +11,64 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// slot is the place of one instance of a group: an index, or for jobs on every node a node.
+// slot is the position of one allocation in a group: an index or, for system jobs, a node.
 type slot struct {
-	index             int32
-	node              int                 // position of the only node for it, -1 for any
-	open              bool                // something may be placed here
-	alloc             *cluster.Allocation // what takes the place: live, done, or failed and not yet replaced; nil if nothing does
-	outgoing          *cluster.Allocation // the old one for which alloc stands by, nil if that takes the place as it is
-	failedReplacement *cluster.Allocation // what stood by for alloc and failed, nil if nothing did
-	former            *cluster.Allocation // the newest that was here, is gone and was not replaced
-	displaced         *cluster.Allocation // what this plan stops for alloc, which ran beside it; nil if nothing
-	surge             *cluster.Allocation // what runs beside alloc and is to take its place, see beside.go; nil if nothing does
+	index int32
+	node  int  // index of its only possible node, or -1 for any
+	open  bool // an allocation may be placed in it
+	// its allocation: live, completed, or failed and not yet replaced; nil if empty
+	alloc             *cluster.Allocation
+	outgoing          *cluster.Allocation // the old allocation for which alloc is prestaged, or nil
+	failedReplacement *cluster.Allocation // a replacement for alloc that failed before taking over, or nil
+	former            *cluster.Allocation // the newest former allocation that was not replaced
+	// the allocation that this plan stops because alloc, its surge, takes over; or nil
+	displaced *cluster.Allocation
+	// the allocation that runs beside alloc and will replace it, or nil; see surge.go
+	surge *cluster.Allocation
 }
 
-// placementRequest is one instance to be placed.
+// placementRequest is one allocation to place.
 type placementRequest struct {
 	index       int32
 	node        int          // as in slot
-	job         *cluster.Job // the version it will run
-	keepVersion bool         // which is that of previous
+	job         *cluster.Job // the version to run
+	keepVersion bool         // that version is the one of previous
 	previous    *cluster.Allocation
-	reason      string // why previous is to be stopped once this is placed; "" if it is gone already
+	reason      string // the description for stopping previous once this is placed; "" if it has already stopped
 	reschedules []cluster.RescheduleEvent
-	failed      *cluster.Allocation // what stood by for previous before; nil if nothing did
-	role        cluster.Role        // of a canary
-	like        *cluster.Allocation // whose version it will run, though it does not replace that; nil: none
+	failed      *cluster.Allocation // an earlier replacement for previous that failed, or nil
+	role        cluster.Role        // set for a canary
+	like        *cluster.Allocation // an allocation whose version to run without replacing it, or nil
 }
 
-// groupState is what a group needs.
+// groupState is the reconciler's working state for one group.
 type groupState struct {
 	group        *cluster.TaskGroup
-	strategy     *cluster.UpdateStrategy // nil: everything at once
+	strategy     *cluster.UpdateStrategy // nil: update all at once
 	phase        phase
 	slots        []slot
-	prior        *cluster.Job // the newest older version that an allocation of the group runs or ran
-	adopted      uint64       // when the newest was created of those that ran an older version and were changed in place
+	prior        *cluster.Job // the newest older version that an allocation of the group has run
+	adopted      uint64       // CreateIndex of the newest allocation that was updated in place from an older version
 	placedBefore bool         // the newest version has been placed before
-	changed      bool         // it changes in place what runs of an older one
-	stopped      bool         // it stops some of that
+	changed      bool         // the plan updates older running allocations in place
+	stopped      bool         // the plan stops older running allocations
 
 	serving      *cluster.Allocation // caches planner.serving, if servingKnown
 	servingKnown bool
 	scaledAway   int // allocations of the serving version that this plan's scale-down stops
 
-	requests []placementRequest // to be placed at once
-	steps    []placementRequest // to be placed as the rollout allows, best first
-	leaving  []placementRequest // to be placed as the drain of their nodes allows
+	requests []placementRequest // to place immediately
+	steps    []placementRequest // to place as the deployment allows, best first
+	leaving  []placementRequest // to place as the drain of their nodes allows
 
 	placed    int
-	throttled int // places that stay empty for a while, see brake.go
+	throttled int // slots that stay empty for now; see rate_limit.go
 	unplaced  []placementRequest
-	tried     int // planner.freed when the first of unplaced was tried last
+	tried     int // planner.freed when the first of unplaced was last tried
 }
 
-// reconcile decides what becomes of the groups of a job that is to run. All that is stopped for good is stopped
-// first and leaves its room to any group.
+// reconcile plans all groups of a job that should run. Permanent stops come first, so that any
+// group can use the freed capacity.
 func (p *planner) reconcile() {
 	all := make([]groupState, len(p.in.Job.TaskGroups))
 	p.groups = all
@@ -84,7 +90,7 @@ func (p *planner) reconcile() {
 	p.explain(all)
 }
 
-// retryUnplaced places what found no room before some other instance gave up its own.
+// retryUnplaced retries requests that failed before another allocation released capacity.
 func (p *planner) retryUnplaced(all []groupState) {
 	for placed := -1; placed != len(p.plan.Places); {
 		placed = len(p.plan.Places)
@@ -97,7 +103,7 @@ func (p *planner) retryUnplaced(all []groupState) {
 	}
 }
 
-// planGroup decides what becomes of one group after its survey.
+// planGroup plans one group after assignSlots.
 func (p *planner) planGroup(w *groupState) {
 	g := w.group
 	if w.strategy != nil && p.rollout.mayStart() && p.needsDeployment(w) {
@@ -121,8 +127,9 @@ func (p *planner) planGroup(w *groupState) {
 	p.startRebalanceMoves(w)
 }
 
-// desiredTotal is how many healthy instances of the newest version end the group's rollout: for a system job one on each
-// node that has one or gets one, but for old ones that must stay for now.
+// desiredTotal returns the number of healthy allocations of the newest version that completes the
+// group's deployment. For a system job, that is one per node that has or gets an allocation, except
+// for old ones that must stay for now.
 func (p *planner) desiredTotal(w *groupState) int {
 	if !p.in.Job.OnEveryNode() {
 		return w.group.Count
@@ -149,7 +156,7 @@ func (p *planner) current(a *cluster.Allocation) bool {
 		(a.Job.Version == p.in.Job.Version || p.scaled() && a.Job.JobModifyIndex >= p.rollout.since)
 }
 
-// assignSlots sorts the group's allocations into slots and stops those that have none.
+// assignSlots sorts the group's allocations into slots, and stops those without one.
 func (p *planner) assignSlots(w *groupState) {
 	var place func(*cluster.Allocation) *slot
 	if p.in.Job.OnEveryNode() {
@@ -171,7 +178,7 @@ func (p *planner) assignSlots(w *groupState) {
 			w.prior = a.Job
 		}
 		if p.in.Job.OnEveryNode() && p.unknown(a) && !p.reachable(a) {
-			continue // its place is its node
+			continue // its slot is its node
 		}
 		ran := p.live(a)
 		s := place(a)
@@ -184,7 +191,7 @@ func (p *planner) assignSlots(w *groupState) {
 		}
 		if a.Role.Beside() && p.prestagedFor(a) == nil {
 			if !p.live(a) {
-				continue // it never had the place
+				continue // it never had the slot
 			}
 			if a = s.setSurge(a); a == nil {
 				continue
@@ -214,14 +221,15 @@ func (p *planner) assignSlots(w *groupState) {
 	}
 }
 
-// stopDuplicate stops an allocation whose place another has.
+// stopDuplicate stops an allocation whose slot another one has.
 func (p *planner) stopDuplicate(a *cluster.Allocation) {
 	if p.live(a) {
 		p.stop(a, "replaced by another allocation")
 	}
 }
 
-// indexSlots makes a slot for each index and returns what finds an allocation's. One without a slot is stopped.
+// indexSlots creates a slot for each index, and returns a function that finds an allocation's slot.
+// That function stops allocations without one.
 func (p *planner) indexSlots(w *groupState) func(*cluster.Allocation) *slot {
 	w.slots = make([]slot, w.group.Count)
 	for i := range w.slots {
@@ -244,15 +252,17 @@ func (p *planner) indexSlots(w *groupState) func(*cluster.Allocation) *slot {
 	}
 }
 
-// needsRerun reports whether the allocation ended well under an older version of a batch job: the new version runs anew.
+// needsRerun reports whether the allocation completed under an older version of a batch job, so
+// that the new version runs again.
 func (p *planner) needsRerun(a *cluster.Allocation) bool {
 	return p.in.Job.RunsToEnd() && a.ClientStatus == cluster.ClientComplete && !p.current(a)
 }
 
-// nodeSlots makes a slot for each node that may run the group, and returns what finds an allocation's.
+// nodeSlots creates a slot for each node that can run the group, and returns a function that finds
+// an allocation's slot.
 func (p *planner) nodeSlots(w *groupState) func(*cluster.Allocation) *slot {
 	f, grants := p.filter(p.in.Job, w.group), newGrantAssigner(w.group, p.in.Config)
-	at := make([]int32, len(p.nodes)) // position of the node's slot, -1: it has none
+	at := make([]int32, len(p.nodes)) // index of the node's slot, or -1
 	for i := range p.nodes {
 		n := p.nodes[i].Node
 		at[i] = -1
@@ -273,9 +283,9 @@ func (p *planner) nodeSlots(w *groupState) func(*cluster.Allocation) *slot {
 	}
 }
 
-// better reports whether a deserves the slot rather than b: what runs or is done before what failed, the newest
-// version, what is done or known to run, the one that the group's disconnect block chooses, the one that runs already,
-// and then the older one.
+// better reports whether a should have the slot rather than b. In order, it prefers: live or
+// completed over failed, the newest version, completed, not unknown, the disconnect block's choice,
+// running, healthy, and finally the older allocation.
 func (p *planner) better(a, b *cluster.Allocation) bool {
 	d := p.in.Job.Group(a.TaskGroup).Disconnect
 	for _, fact := range []func(*cluster.Allocation) bool{
@@ -294,25 +304,27 @@ func (p *planner) better(a, b *cluster.Allocation) bool {
 		}
 	}
 	if !p.live(a) {
-		return a.CreateIndex > b.CreateIndex // of two that failed the newer one counts
+		return a.CreateIndex > b.CreateIndex // of two failed allocations, the newer counts
 	}
 	return a.CreateIndex < b.CreateIndex
 }
 
-// done reports whether the instance has run to completion and needs nothing more.
+// done reports whether a batch allocation of the current version has completed.
 func (p *planner) done(a *cluster.Allocation) bool {
 	return p.in.Job.RunsToEnd() && a.ClientStatus == cluster.ClientComplete && p.current(a)
 }
 
-// exceededRunTime reports whether the lost instance has had all of its time: its node, wherever that is, ends it by itself, and it is not run anew.
+// exceededRunTime reports whether a lost allocation has used up its max_run_duration. Its node
+// stops it independently, and it is not run again.
 func (p *planner) exceededRunTime(a *cluster.Allocation) bool {
 	until := a.Until(a.CreateTime)
 	return until != 0 && until <= p.in.Now.UnixNano() && p.current(a) && (p.stopped[a.ID] && !p.reachable(a) || a.ClientStatus == cluster.ClientLost)
 }
 
-// needsDeployment reports whether the newest version brings something that is to be followed: its first placement, whatever it stops,
-// replaces or changes in place of what runs, or the rest of a rollout that it overtakes. What a wrong check does is no better for
-// having needed no restart.
+// needsDeployment reports whether the newest version needs a deployment for the group: for its
+// first placement, for stopping, replacing or updating running allocations, or to finish a
+// deployment that it supersedes. In-place updates count too, because a wrong health check does harm
+// without a restart.
 func (p *planner) needsDeployment(w *groupState) bool {
 	if again := p.rollout.retried; again != nil {
 		if _, part := again.TaskGroups[w.group.Name]; part {
@@ -335,7 +347,7 @@ func (p *planner) needsDeployment(w *groupState) bool {
 	return false
 }
 
-// updatable reports whether the live allocation can take the newest version where it is.
+// updatable reports whether a live allocation can be updated in place to the newest version.
 func (p *planner) updatable(a *cluster.Allocation) bool {
 	if p.destructive(a) {
 		return false
@@ -345,7 +357,7 @@ func (p *planner) updatable(a *cluster.Allocation) bool {
 	return f.covers(n) && f.failedConstraint(n) == ""
 }
 
-// decide says what a slot needs.
+// decide plans one slot.
 func (p *planner) decide(w *groupState, s *slot) {
 	if s.outgoing != nil && !p.decidePrestaged(w, s) || s.surge != nil && !p.decideSurge(w, s) {
 		return
@@ -356,10 +368,10 @@ func (p *planner) decide(w *groupState, s *slot) {
 	case a == nil:
 		p.fill(w, s)
 	case p.revertsSlot(w, s):
-	case p.unknown(a): // it keeps its place as it is
+	case p.unknown(a): // it keeps its slot unchanged
 	case p.live(a) && p.decideDrain(w, s):
 	case p.live(a) && p.current(a) && p.rollout.retried != nil && a.Health != cluster.HealthHealthy:
-		p.plan.Updates = append(p.plan.Updates, Update{ID: a.ID, DeploymentID: p.rollout.id(w.group.Name)}) // its health is asked for anew
+		p.plan.Updates = append(p.plan.Updates, Update{ID: a.ID, DeploymentID: p.rollout.id(w.group.Name)}) // resets its health
 	case p.in.Roles && p.live(a) && p.current(a) && a.Role != cluster.RoleOrdinary && !p.awaitsPromotion(w.group.Name):
 		p.plan.Updates = append(p.plan.Updates, Update{ID: a.ID, Settled: true})
 	case p.done(a) || p.live(a) && p.current(a):
@@ -401,8 +413,9 @@ func (p *planner) replacedBy() string {
 	return fmt.Sprintf("replaced by version %d of the job", p.in.Job.Version)
 }
 
-// fill decides what comes into an empty slot. While a rollout is not over, an instance of the version before that
-// was lost or stopped is replaced: by the newest version if it is its turn, else by its own.
+// fill plans an empty slot. During a deployment, a lost or stopped allocation of the previous
+// version is replaced with the newest version if the deployment allows that now, and otherwise with
+// its own.
 func (p *planner) fill(w *groupState, s *slot) {
 	if !s.open {
 		return
@@ -432,16 +445,16 @@ func (p *planner) fill(w *groupState, s *slot) {
 			next.role = cluster.RoleFirst
 		}
 		w.requests = append(w.requests, next)
-	case w.phase == phaseHeld && !old: // more are wanted, and nobody has said that the newest version is good
+	case w.phase == phaseHeld && !old: // a scale-up while the newest version is not yet promoted
 		if next.like = p.olderVersionAlloc(w); next.like != nil {
 			next.job, next.previous = next.like.Job, nil
 		}
 		w.requests = append(w.requests, next)
 	case old:
 		w.requests = append(w.requests, next.withPreviousVersion())
-	case s.former == nil && w.prior == nil: // of a first version, which could harm nothing
+	case s.former == nil && w.prior == nil: // a first version has nothing to break
 		w.requests = append(w.requests, next)
-	case s.former == nil: // as while it is held
+	case s.former == nil: // as in phaseHeld
 		if next.like = p.olderVersionAlloc(w); next.like != nil {
 			next.job = next.like.Job
 			w.requests = append(w.requests, next)
@@ -451,13 +464,15 @@ func (p *planner) fill(w *groupState, s *slot) {
 	}
 }
 
-// replaceableAfterFailure reports whether an instance of the newest version is replaced by the same although the version's rollout failed: it had become
-// healthy, or ran before the rollout, which changed it in place. Where the group never ran in another version there is nothing to keep the
-// failed one from: it is tried again as its policy says, and may find then what it missed. So is, until the rollout's time would have been
-// over, one that took the place of an older: nothing else runs there.
+// replaceableAfterFailure reports whether an allocation of the newest version is replaced with that
+// version although its deployment failed. That applies if the allocation had become healthy, or
+// predates the deployment and was updated in place. It also applies if the group has never run
+// another version, because there is nothing to protect and a retry can succeed. Finally it applies
+// until the progress deadline to an allocation that replaced an older one, since nothing else runs
+// in its slot.
 func (p *planner) replaceableAfterFailure(a *cluster.Allocation, w *groupState) bool {
 	d := p.rollout.deployment
-	outside := a.CreateIndex < d.CreateIndex // not placed by the rollout
+	outside := a.CreateIndex < d.CreateIndex // not placed by the deployment
 	if p.scaled() {
 		outside = a.CreateIndex < p.rollout.since || a.DeploymentID.IsZero()
 	}
@@ -465,8 +480,8 @@ func (p *planner) replaceableAfterFailure(a *cluster.Allocation, w *groupState) 
 		p.in.Now.Before(d.TaskGroups[w.group.Name].RequireProgressBy)
 }
 
-// interrupted reports whether an instance of an older version, which cannot be updated in place, is gone before its turn
-// came. One that was stopped longer ago, by a version that wanted fewer, is not.
+// interrupted reports whether an older allocation that needs a destructive update stopped before
+// the deployment reached it. One that an earlier scale-down stopped does not count.
 func (p *planner) interrupted(w *groupState, a *cluster.Allocation) bool {
 	if p.current(a) || a.Job.CreateIndex != p.in.Job.CreateIndex || !p.destructive(a) {
 		return false
@@ -475,13 +490,14 @@ func (p *planner) interrupted(w *groupState, a *cluster.Allocation) bool {
 		w.prior != nil && a.Job.Version == w.prior.Version && a.CreateIndex >= w.adopted
 }
 
-// withPreviousVersion is the ask for an instance of the version of the previous one.
+// withPreviousVersion returns the request changed to run the previous allocation's version.
 func (a placementRequest) withPreviousVersion() placementRequest {
 	a.job, a.keepVersion, a.reschedules = a.previous.Job, true, a.previous.Details().Reschedules
 	return a
 }
 
-// retry replaces a failed allocation as its policy says, by the version that it ran itself if keep is set.
+// retry replaces a failed allocation according to its reschedule policy, with its own version if
+// keep is set.
 func (p *planner) retry(w *groupState, s *slot, keep bool) {
 	a := s.alloc
 	j, g := p.in.Job, w.group
@@ -501,8 +517,9 @@ func (p *planner) retry(w *groupState, s *slot, keep bool) {
 	}
 }
 
-// nextSteps are the steps that the rollout allows now, after the given placements. What is down already comes first, since
-// it costs nobody an instance; what of it has to wait comes back as it was. Then come instances that do not run.
+// nextSteps returns the rolling update steps that are allowed now, after the given placements.
+// Slots that are already down come first, because they cost no availability; those that must wait
+// are refilled with their old version. Allocations that are not running come next.
 func (p *planner) nextSteps(w *groupState, placed []Placement) []placementRequest {
 	rank := func(a placementRequest) int {
 		switch {
@@ -511,7 +528,7 @@ func (p *planner) nextSteps(w *groupState, placed []Placement) []placementReques
 		case a.previous.ClientStatus != cluster.ClientRunning:
 			return 1
 		case p.drainingNode(a.previous) != nil:
-			return 2 // it has to go anyway
+			return 2 // it has to move anyway
 		}
 		return 3
 	}
@@ -543,7 +560,8 @@ func (p *planner) nextSteps(w *groupState, placed []Placement) []placementReques
 	return steps
 }
 
-// updateBudget is how many more instances of the newest version may be begun while the group rolls, after the given placements.
+// updateBudget returns how many more allocations of the newest version the rolling update may
+// start, after the given placements.
 func (p *planner) updateBudget(w *groupState, placed []Placement) int {
 	budget := w.strategy.MaxParallel
 	for i := range w.slots {
@@ -557,7 +575,7 @@ func (p *planner) updateBudget(w *groupState, placed []Placement) int {
 		case a == nil || p.stopped[a.ID]:
 		case !p.current(a):
 			if p.live(a) && !p.unknown(a) && p.updatable(a) {
-				budget-- // it has just joined the rollout, and is asked for its health anew
+				budget-- // it has just joined the deployment, and its health is reset
 			}
 		case a.Health == cluster.HealthHealthy:
 		case a.DeploymentID != p.rollout.deployment.ID:

@@ -1,3 +1,5 @@
+// This file applies the reschedule policy to failed allocations.
+
 package scheduler
 
 import (
@@ -7,20 +9,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// keptReschedules is how many events a line of allocations remembers beyond those that its policy counts.
+// keptReschedules is the minimum number of reschedule events that an allocation keeps. A policy
+// with more attempts keeps more.
 const keptReschedules = 5
 
-// rescheduleDecision says what becomes of an allocation that failed.
+// rescheduleDecision is the outcome for a failed allocation.
 type rescheduleDecision uint8
 
 const (
-	rescheduleNever rescheduleDecision = iota // it stays as it is and keeps its place
-	rescheduleLater                           // it is replaced when its time comes
-	rescheduleNow                             // it is replaced at once
+	rescheduleNever rescheduleDecision = iota // it is not replaced, and keeps its slot
+	rescheduleLater                           // it is replaced after the delay
+	rescheduleNow                             // it is replaced immediately
 )
 
-// reschedulePolicy is the group's reschedule policy. System jobs cannot have one: their failed instances come back
-// as those of services do by default, so that a broken one is tried again, but not in a tight loop. Those of sysbatch jobs have failed for good.
+// reschedulePolicy returns the group's reschedule policy. System jobs cannot set one, and get the
+// service default, so that a broken allocation is retried with backoff. Failed sysbatch allocations
+// are never rescheduled.
 func reschedulePolicy(j *cluster.Job, g *cluster.TaskGroup) *cluster.ReschedulePolicy {
 	if g.ReschedulePolicy != nil {
 		return g.ReschedulePolicy
@@ -34,7 +38,8 @@ func reschedulePolicy(j *cluster.Job, g *cluster.TaskGroup) *cluster.RescheduleP
 	return cluster.DefaultGroup(j).ReschedulePolicy
 }
 
-// nextDelay is how long after its failure the allocation is replaced; false: it is not.
+// nextDelay returns the delay between an allocation's failure and its replacement, or false if it
+// is not replaced.
 func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []cluster.RescheduleEvent) (time.Duration, bool) {
 	if !policy.Unlimited {
 		recent := 0
@@ -55,7 +60,7 @@ func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []clus
 	delay := 2 * last
 	if policy.DelayFunction == "fibonacci" {
 		delay = last
-		// A delay that fell began the series anew: what came before does not count.
+		// A drop in the delay restarted the series, so earlier delays do not count.
 		if n > 1 && events[n-2].Delay <= events[n-1].Delay {
 			delay += time.Duration(events[n-2].Delay)
 		}
@@ -69,8 +74,8 @@ func nextDelay(policy *cluster.ReschedulePolicy, failed time.Time, events []clus
 	return delay, true
 }
 
-// reschedule says when the failed allocation is replaced (the time matters for later alone) and after which delay.
-// The servers' own clock alone decides: a node whose clock is years off is replaced like any other.
+// reschedule decides when a failed allocation is replaced, and returns the delay. at only matters
+// for rescheduleLater. Only the servers' clock is used, so a node's wrong clock has no effect.
 func (p *planner) reschedule(a *cluster.Allocation, policy *cluster.ReschedulePolicy) (v rescheduleDecision, at time.Time, delay time.Duration) {
 	failed := time.Unix(0, a.ModifyTime)
 	details := a.Details()
@@ -91,7 +96,8 @@ func (p *planner) reschedule(a *cluster.Allocation, policy *cluster.ReschedulePo
 	return rescheduleNow, at, delay
 }
 
-// due reports whether the failed allocation is to be replaced now, and with what history. If its time comes later, it is noted for then.
+// due reports whether a failed allocation should be replaced now, and returns the replacement's
+// reschedule history. If it is due later, a follow-up evaluation is requested.
 func (p *planner) due(a *cluster.Allocation, policy *cluster.ReschedulePolicy) ([]cluster.RescheduleEvent, bool) {
 	v, at, delay := p.reschedule(a, policy)
 	if v == rescheduleLater && a.Details().FollowupEvalID.IsZero() {
@@ -103,7 +109,7 @@ func (p *planner) due(a *cluster.Allocation, policy *cluster.ReschedulePolicy) (
 	return p.rescheduleHistory(a, policy, delay), true
 }
 
-// rescheduleHistory is the history that the replacement of the failed allocation carries.
+// rescheduleHistory returns the history for the replacement of a failed allocation.
 func (p *planner) rescheduleHistory(a *cluster.Allocation, policy *cluster.ReschedulePolicy, delay time.Duration) []cluster.RescheduleEvent {
 	events := a.Details().Reschedules
 	if over := len(events) + 1 - max(keptReschedules, policy.Attempts); over > 0 {
@@ -114,8 +120,8 @@ func (p *planner) rescheduleHistory(a *cluster.Allocation, policy *cluster.Resch
 	})
 }
 
-// followups makes the evaluations that will look at the allocations again. Those that are due within a second of one
-// another share one, due with the last of them.
+// followups creates the follow-up evaluations for the allocations. Those due within a second of
+// each other share one, at the latest of their times.
 func (p *planner) followups(all []followup, trigger, description string) {
 	slices.SortStableFunc(all, func(a, b followup) int { return a.at.Compare(b.at) })
 	for i := 0; i < len(all); {
@@ -130,7 +136,7 @@ func (p *planner) followups(all []followup, trigger, description string) {
 	}
 }
 
-// followup is an allocation and when it is to be looked at again.
+// followup is an allocation and the time of its follow-up evaluation.
 type followup struct {
 	id cluster.ID
 	at time.Time

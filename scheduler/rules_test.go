@@ -19,13 +19,13 @@ func TestNextDelay(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		policy cluster.ReschedulePolicy
-		runs   time.Duration // of each instance before it fails
+		runs   time.Duration // run time of each allocation before it fails
 		want   []time.Duration
 	}{
 		{"exponential", exponential, time.Second, seconds(30, 60, 120, 240, 300, 300, 300)},
 		{"fibonacci", fibonacci, time.Second, seconds(30, 30, 60, 90, 150, 240, 300, 300)},
 		{"constant", constant, time.Second, seconds(5, 5, 5)},
-		// Whoever ran longer than the cap begins anew, but only once the cap was reached.
+		// A run longer than max_delay resets the delay, but only once max_delay was reached.
 		{"exponential, long runs", exponential, time.Hour, seconds(30, 60, 120, 240, 30, 60, 120, 240, 30)},
 		{"fibonacci, long runs", fibonacci, time.Hour, seconds(30, 30, 60, 90, 150, 240, 30, 30, 60)},
 		{"none", cluster.ReschedulePolicy{}, time.Second, seconds(-1)},
@@ -60,7 +60,7 @@ func seconds(values ...int) []time.Duration {
 	return spans
 }
 
-// A line of allocations remembers as many replacements as its policy counts, not all.
+// An allocation keeps only as much reschedule history as its policy needs.
 func TestRescheduleHistoryIsLimited(t *testing.T) {
 	w := newClusterSim()
 	w.addNode([]string{"n1"})
@@ -82,7 +82,7 @@ func TestRescheduleHistoryIsLimited(t *testing.T) {
 	}
 }
 
-// fullJob has something in every field that a change may touch.
+// fullJob sets every field that a change can touch.
 func fullJob() *cluster.Job {
 	j := cluster.DefaultJob(cluster.JobTypeService)
 	j.ID = "job"
@@ -169,7 +169,8 @@ func TestDestructive(t *testing.T) {
 	}
 }
 
-// Whoever checks a plan again finds what the plan took, and gets back what was there when it is gone.
+// Adding a placement to a node accounts for its resources, and removing the allocation restores
+// them.
 func TestNodeUsage(t *testing.T) {
 	w := newClusterSim()
 	w.addNode([]string{"n1", "cpu=1000", "memory=1000", "disk=1000"})
@@ -240,7 +241,7 @@ func TestPortAssignment(t *testing.T) {
 	}
 }
 
-// Who cannot be placed for want of room learns how much he asked for, and how much there was of it.
+// A placement failure reports the requested and the free amount.
 func TestShortageIsReported(t *testing.T) {
 	w := newClusterSim()
 	for _, node := range []string{"n1 cpu=500 memory=900", "n2 cpu=500 memory=1200", "n3 cpu=100 memory=9000"} {
@@ -280,7 +281,7 @@ func TestBlockedEvalWaitsForCapacity(t *testing.T) {
 	}
 }
 
-// TestNewFeaturesNeedCapableNodes: a node that does not say that it knows what a group's tasks ask for gets none of them.
+// A node without the capability attribute gets no allocations that need the feature.
 func TestNewFeaturesNeedCapableNodes(t *testing.T) {
 	for name, row := range map[string]struct {
 		edit      func(*cluster.Task)

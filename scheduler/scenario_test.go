@@ -13,34 +13,39 @@ import (
 	"github.com/cluster/cluster/cluster/storytest"
 )
 
-// TestScenarios plays the stories in testdata: a line that begins with "> " is a command, the lines under it are what came of it.
+// TestScenarios runs the scenarios in testdata. A line that starts with "> " is a command, and the
+// lines after it are the expected output.
 //
-//	node NAME key=value…        a node joins
-//	set NAME key=value…         a node becomes down, disconnected, ready, ineligible, eligible, or has another meta.key; drain=DURATION,
-//	                            drain-all=… (none for ever, -1s at once) and drain-none begin and end a drain;
-//	                            impediment=… (_ for a space) and impediment= as the node itself says
-//	drain                       what nodes that are being drained ask for is planned
-//	job TYPE key=value… / GROUP key=value… / …      a version of the job is registered
-//	make NAME NODE [STATE]      the node has a volume that the cluster made
-//	free                        claims on volumes are deleted
+//	node NAME key=value…    a node joins
+//	set NAME key=value…     change a node: down, disconnected, ready, ineligible, eligible,
+//	                        meta.KEY=…, impediment=… (_ for a space); drain=DURATION and
+//	                        drain-all=… (0: no deadline, -1s: now) start a drain, and
+//	                        drain-none ends it
+//	drain                   schedule what the draining nodes need
+//	job TYPE key=value… / GROUP key=value… / …
+//	                        register a version of the job
+//	make NAME NODE [STATE]  create a dynamic host volume
+//	free                    delete the volume claims
 //	stop-job, purge-job, run-job
-//	plan, plan blocked, plan woken, plan due    a fresh evaluation is planned and carried out, or the blocked one (made
-//	                            pending or not), or one whose time has come
-//	again                       the same version is registered once more, and planned
-//	scale GROUP COUNT           the group is scaled, and the job is planned
-//	look                        what a plan would do is counted, and not carried out
-//	agents                      the nodes do what they should
-//	report NAME STATUS [HEALTH], user-stop NAME; the status ready is that of one that stands by
-//	moves                       what a rebalance would move is listed
-//	rebalance                   and begun; "plan due" goes on with it
-//	new-leader                  which counts the silence of nodes anew
-//	watch                       the deployment is looked at, and the evaluation planned that it asks for
-//	promote GROUP…, pause, resume               somebody steers the deployment
-//	go-back                     the leader has the job of a failed deployment go back, if it does
+//	plan                    schedule a new evaluation, and apply the plan
+//	plan blocked|woken|due  the same for the blocked one, as is or made pending, or a due one
+//	again                   resubmit the same version, and schedule it
+//	scale GROUP COUNT       scale the group, and schedule the job
+//	look                    count the changes of a dry run
+//	agents                  the nodes act and report
+//	report NAME STATUS [HEALTH]
+//	                        the status "ready" is that of a prestaged allocation
+//	user-stop NAME
+//	moves                   list what a rebalance would move
+//	rebalance               start a rebalance; "plan due" continues it
+//	new-leader              restart the leader's timers for silent nodes
+//	watch                   watch the deployment, and schedule its evaluation
+//	promote GROUP…, pause, resume
+//	go-back                 the leader rolls back a failed deployment, if it should
 //	advance DURATION, show
 func TestScenarios(t *testing.T) { storytest.Play(t, "testdata", play) }
 
-// play carries out the commands of a scenario and returns it with what came of them.
+// play runs the commands of a scenario, and returns it with their output.
 func play(t *testing.T, text string) string {
 	var out strings.Builder
 	w := newClusterSim()
@@ -86,7 +91,7 @@ func (w *clusterSim) command(t *testing.T, text string) string {
 		w.job = &next
 	case "make":
 		w.createVolume(words)
-	case "hold": // VOLUME NODE WHO, or without WHO to let it go
+	case "hold": // VOLUME NODE HOLDER, or without HOLDER to release it
 		w.hold(words)
 	case "free":
 		w.claims = nil

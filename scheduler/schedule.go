@@ -9,9 +9,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Schedule decides what to do for one evaluation. Equal inputs give equal plans, and once a plan is carried out
-// the same evaluation asks for nothing more. It does not look at who else plans at the same time: whoever commits
-// the plan checks each placement against the newest usage of its node (Node.Lacks).
+// Schedule computes the plan for one evaluation. Equal inputs give equal plans, and once a plan is
+// applied, the same evaluation yields no further changes. Schedule ignores concurrent plans: the
+// caller must check each placement against its node's latest usage (Node.Lacks) before committing.
 func Schedule(in Input) Plan {
 	p := newPlanner(in)
 	defer p.close()
@@ -35,30 +35,32 @@ func (p *planner) run() {
 	p.finish()
 }
 
-// planner is the work on one Input. It lives for one call.
+// planner holds the state of scheduling one Input, for the duration of one call.
 type planner struct {
-	in               Input
-	plan             Plan
-	nodes            []Node // in.Nodes with what the plan changes; from lists, and nothing in the plan refers to it
-	list             *[]Node
-	ids              uint32 // how many IDs were taken from the seed
-	stopped          map[cluster.ID]bool
-	holders          map[cluster.ID][]*cluster.Allocation // the job's instances with ports, by node; nil before somebody asks
-	pairs            map[cluster.ID][]*cluster.Allocation // by instance, those with which it has room in common; nil before somebody asks
-	next             map[cluster.ID]*cluster.Allocation   // see successors
-	surgeAllocs      map[cluster.ID]bool                  // those that run, or ran, beside others; nil before somebody asks
-	freed            int                                  // how many running instances gave up their room
+	in      Input
+	plan    Plan
+	nodes   []Node // in.Nodes with the plan's changes; from nodeListPool, so the plan must not refer to it
+	list    *[]Node
+	ids     uint32 // IDs taken from the seed so far
+	stopped map[cluster.ID]bool
+	// the job's allocations with ports, by node; built on first use
+	holders map[cluster.ID][]*cluster.Allocation
+	// by allocation, those that share capacity with it; built on first use
+	pairs            map[cluster.ID][]*cluster.Allocation
+	next             map[cluster.ID]*cluster.Allocation // see successors
+	surgeAllocs      map[cluster.ID]bool                // allocations with a surge role; built on first use
+	freed            int                                // running allocations that have released their capacity
 	queued           map[string]int
-	delayed          []followup          // failed allocations that are replaced later
-	newlyUnknown     map[cluster.ID]bool // made unknown by this plan
-	pendingLost      []followup          // unknown allocations that are lost later
+	delayed          []followup          // failed allocations to replace later
+	newlyUnknown     map[cluster.ID]bool // marked unknown by this plan
+	pendingLost      []followup          // unknown allocations to mark lost later
 	rollout          rollout
 	filters          map[filterKey]*nodeFilter
-	destructiveCache map[filterKey]bool // Destructive, remembered
-	groups           []groupState       // what the groups of the job needed
+	destructiveCache map[filterKey]bool // cache of destructive
+	groups           []groupState       // working state of each group
 	volumes          volumeIndex
-	listMovesOnly    bool      // moves of a rebalance are only listed
-	scored           bool      // scores are wanted
+	listMovesOnly    bool      // only list rebalance moves
+	scored           bool      // record the scores
 	placementScores  []float64 // of plan.Places, if scored
 }
 
@@ -67,14 +69,15 @@ type filterKey struct {
 	group string
 }
 
-// nodeListPool have room for the nodes of a cluster. Among thousands of nodes a new list for each evaluation took longer than the rest of a small plan.
+// nodeListPool reuses node lists. With thousands of nodes, allocating one per evaluation takes
+// longer than the rest of a small plan.
 var nodeListPool = sync.Pool{New: func() any { return new([]Node) }}
 
-// newPlanner begins the work on the input; end is called once nobody needs it any more.
+// newPlanner prepares to schedule the input. Call close when done with it.
 func newPlanner(in Input) *planner {
 	list := nodeListPool.Get().(*[]Node)
 	nodes := append((*list)[:0], in.Nodes...)
-	clear(nodes[len(nodes):cap(nodes)]) // no node is kept that is gone
+	clear(nodes[len(nodes):cap(nodes)]) // do not retain removed nodes
 	p := &planner{
 		in:               in,
 		nodes:            nodes,
@@ -108,13 +111,13 @@ func (p *planner) close() {
 	nodeListPool.Put(p.list)
 }
 
-// newID takes the next ID from the seed.
+// newID derives the next ID from the seed.
 func (p *planner) newID() cluster.ID {
 	p.ids++
 	return cluster.IDFrom(p.in.Seed, p.ids)
 }
 
-// newEval is a new evaluation that continues this one.
+// newEval returns a new evaluation that follows this one.
 func (p *planner) newEval(trigger, status string) cluster.Evaluation {
 	eval := cluster.Evaluation{
 		ID:           p.newID(),
@@ -132,7 +135,7 @@ func (p *planner) newEval(trigger, status string) cluster.Evaluation {
 	return eval
 }
 
-// node is the position of the node of that ID, -1 if there is none.
+// node returns the index of the node with that ID, or -1.
 func (p *planner) node(id cluster.ID) int {
 	i, found := slices.BinarySearchFunc(p.nodes, id, func(n Node, id cluster.ID) int { return n.ID.Compare(id) })
 	if !found {
@@ -151,7 +154,7 @@ func (p *planner) filter(j *cluster.Job, g *cluster.TaskGroup) *nodeFilter {
 	return f
 }
 
-// destructive is Destructive from the allocation's version to the newest.
+// destructive reports whether updating the allocation to the newest version requires replacing it.
 func (p *planner) destructive(a *cluster.Allocation) bool {
 	if a.Job == p.in.Job {
 		return false
@@ -165,10 +168,10 @@ func (p *planner) destructive(a *cluster.Allocation) bool {
 	return result
 }
 
-// stop ends an allocation and gives its room to what is placed after.
+// stop stops an allocation, and frees its capacity for later placements.
 func (p *planner) stop(a *cluster.Allocation, description string) {
 	if !p.reachable(a) {
-		p.markLost(a, description) // nobody will say that it has stopped
+		p.markLost(a, description) // its node will never confirm the stop
 		return
 	}
 	p.plan.Stops = append(p.plan.Stops, Stop{ID: a.ID, Description: description})
@@ -183,8 +186,9 @@ func (p *planner) release(a *cluster.Allocation) {
 	}
 }
 
-// without is the node at the position without the allocation. A port stays taken that another instance of the job holds too and is to keep: of
-// the two, one waits for the other's end. For the end of one that is on its way out whatever takes the port next waits as well.
+// without returns the node at the index with the allocation removed. A port stays taken if another
+// of the job's allocations also holds it and keeps it, as when one waits for the other to stop. The
+// next user of a stopping allocation's port waits for it too.
 func (p *planner) without(node int, a *cluster.Allocation) Node {
 	n := p.nodes[node].Minus(a)
 	for _, b := range p.sharing(a) {
@@ -211,11 +215,11 @@ func (p *planner) without(node int, a *cluster.Allocation) Node {
 	return n
 }
 
-// sharing are the instances that have room in common with this one.
+// sharing returns the allocations that share capacity with this one.
 func (p *planner) sharing(a *cluster.Allocation) []*cluster.Allocation {
 	if p.pairs == nil {
 		p.pairs = map[cluster.ID][]*cluster.Allocation{}
-		waiting := map[cluster.ID][]*cluster.Allocation{} // by what they replace
+		waiting := map[cluster.ID][]*cluster.Allocation{} // by the allocation that they replace
 		for _, next := range p.in.Allocs {
 			if before := next.Details().PreviousAllocation; next.ClientStatus == cluster.ClientPending && !before.IsZero() {
 				waiting[before] = append(waiting[before], next)
@@ -232,7 +236,8 @@ func (p *planner) sharing(a *cluster.Allocation) []*cluster.Allocation {
 	return p.pairs[a.ID]
 }
 
-// live reports whether the allocation is wanted and has not ended, also after what the plan has decided so far.
+// live reports whether the allocation is desired and not terminal, including this plan's decisions
+// so far.
 func (p *planner) live(a *cluster.Allocation) bool { return !a.Terminal() && !p.stopped[a.ID] }
 
 func (p *planner) stopAll() {
@@ -255,7 +260,8 @@ func (p *planner) stopRemovedGroups() {
 	}
 }
 
-// finish writes what came of the evaluation and keeps one blocked evaluation if something waits for room.
+// finish records the evaluation's result, and keeps one blocked evaluation if placements are
+// waiting for capacity.
 func (p *planner) finish() {
 	p.finishRollout()
 	eval := &p.plan.Eval
@@ -263,7 +269,7 @@ func (p *planner) finish() {
 	eval.QueuedAllocations = p.queued
 	failed := len(eval.FailedTGAllocs) > 0
 	keepFree(eval.FailedTGAllocs, p.in.Eval.FailedTGAllocs)
-	// One that waited before, and may have been made pending to be tried again, goes on waiting itself.
+	// A blocked evaluation, even if it was made pending for a retry, stays the blocked one.
 	waiting := failed && (p.in.Eval.Status == cluster.EvalBlocked || p.in.Eval.TriggeredBy == cluster.TriggerQueuedAllocs)
 	eval.Status, eval.StatusDescription = cluster.EvalComplete, ""
 	if waiting {
@@ -293,8 +299,8 @@ func (p *planner) finish() {
 	}
 }
 
-// keepFree leaves how much was free as it was told before, where the rest of a failure is the same: what others take and leave goes up and down
-// all the time, and no try in vain may write anything.
+// keepFree keeps the previously reported free capacity if a failure is otherwise unchanged. Free
+// capacity fluctuates constantly, and a retry that changes nothing must not cause a write.
 func keepFree(now, before map[string]cluster.AllocMetric) {
 	for group, metric := range now {
 		old, failed := before[group]
@@ -310,7 +316,7 @@ func keepFree(now, before map[string]cluster.AllocMetric) {
 
 const blockedDescription = "waiting for capacity to place the remaining allocations"
 
-// blocked is the evaluation as the one that waits for what could not be placed.
+// blocked returns the evaluation updated to wait for the failed placements.
 func (p *planner) blocked(eval cluster.Evaluation) cluster.Evaluation {
 	eval.StatusDescription = blockedDescription
 	eval.FailedTGAllocs = p.plan.Eval.FailedTGAllocs
@@ -321,8 +327,9 @@ func (p *planner) blocked(eval cluster.Evaluation) cluster.Evaluation {
 	return eval
 }
 
-// AwaitsRoom reports whether the blocked evaluation may be helped by an allocation that ends: some node was refused
-// for what runs there, or on nodes like it. Otherwise it waits for a node to join or to change.
+// AwaitsRoom reports whether a stopping allocation could unblock the evaluation, because some node
+// was rejected due to allocations on it or on nodes like it. Otherwise it waits for a node to join
+// or change.
 func AwaitsRoom(blocked *cluster.Evaluation) bool {
 	for _, metric := range blocked.FailedTGAllocs {
 		if metric.NodesExhausted > 0 {

@@ -1,12 +1,13 @@
 package scheduler
 
-// scoreHeap keeps the nodes of each bucket of the spread, apart by the number of their scorers, in a heap by score: within one
-// the order of the final scores does not depend on the boost. Above them a heap of their tops finds the best of all.
-// Entries are never changed: what is rated anew gets another, and the old one is dropped when it comes to the top.
+// scoreHeap finds the best node without scanning all of them. It keeps one heap per spread bucket
+// and number of scorers, within which the order does not depend on the boost, and a heap of their
+// tops. Entries are immutable: a rescored node gets a new entry, and the old one is dropped when it
+// reaches the top.
 type scoreHeap struct {
-	heaps []nodeHeap // maxScorers for each bucket
-	stamp []uint32   // by node: that of its newest entry
-	tops  nodeHeap   // the best of each heap with its final score
+	heaps []nodeHeap // maxScorers heaps per bucket
+	stamp []uint32   // by node: the stamp of its newest entry
+	tops  nodeHeap   // the best entry of each heap, with its final score
 	fresh []uint32   // by heap: the stamp of its newest entry in tops
 }
 
@@ -29,12 +30,13 @@ func newScoreHeap(r *ranker) *scoreHeap {
 	return o
 }
 
-// heap is the position of the heap that a fitting node belongs to.
+// heap returns the index of the heap for a node on which the placement fits.
 func (o *scoreHeap) heap(r *ranker, node int) int {
 	return maxScorers*int(r.bucket(node)) + int(r.scorers[node]) - 1
 }
 
-// changed makes the node's newest rating count; alone says that the boosts of other buckets have not changed.
+// changed records the node's new score. onlyBucket reports that the boosts of other buckets are
+// unchanged.
 func (o *scoreHeap) changed(r *ranker, node int, onlyBucket bool) {
 	o.stamp[node]++
 	if r.scorers[node] > 0 {
@@ -44,7 +46,7 @@ func (o *scoreHeap) changed(r *ranker, node int, onlyBucket bool) {
 		o.rebuildTops(r)
 		return
 	}
-	// The node may have left one heap of its bucket for another.
+	// The node may have moved to another heap of its bucket.
 	for heap := maxScorers * int(r.bucket(node)); heap < maxScorers*(int(r.bucket(node))+1); heap++ {
 		o.fresh[heap]++
 		if top, ok := o.top(r, heap); ok {
@@ -53,7 +55,7 @@ func (o *scoreHeap) changed(r *ranker, node int, onlyBucket bool) {
 	}
 }
 
-// rebuildTops computes the final scores of all tops anew.
+// rebuildTops recomputes the final scores of all tops.
 func (o *scoreHeap) rebuildTops(r *ranker) {
 	o.tops = o.tops[:0]
 	for heap := range o.heaps {
@@ -64,7 +66,7 @@ func (o *scoreHeap) rebuildTops(r *ranker) {
 	o.tops.heapify()
 }
 
-// top is the best node of a heap with its final score, as an entry of tops.
+// top returns the best node of a heap with its final score, as an entry for tops.
 func (o *scoreHeap) top(r *ranker, heap int) (scoredNode, bool) {
 	h := &o.heaps[heap]
 	for len(*h) > 0 && (*h)[0].stamp != o.stamp[(*h)[0].node] {
@@ -77,7 +79,7 @@ func (o *scoreHeap) top(r *ranker, heap int) (scoredNode, bool) {
 	return scoredNode{finalScore(best.score, uint8(heap%maxScorers+1), r.boost(int(best.node))), best.node, o.fresh[heap]}, true
 }
 
-// best is the node with the highest final score, -1 if none fits.
+// best returns the node with the highest final score, or -1 if none fits.
 func (o *scoreHeap) best(r *ranker) int {
 	for len(o.tops) > 0 {
 		top := o.tops[0]
@@ -89,7 +91,7 @@ func (o *scoreHeap) best(r *ranker) int {
 	return -1
 }
 
-// scoredNode is a node with its score at some time.
+// scoredNode is a node with its score at one point in time.
 type scoredNode struct {
 	score float64
 	node  int32
@@ -100,10 +102,10 @@ func (a scoredNode) before(b scoredNode) bool {
 	return a.score > b.score || a.score == b.score && a.node < b.node
 }
 
-// nodeHeap is a heap: the best comes first, of equal ones that of the first node.
+// nodeHeap is a max-heap by score. Ties go to the lower node index.
 type nodeHeap []scoredNode
 
-// heapify makes a heap of anything.
+// heapify establishes the heap order.
 func (h nodeHeap) heapify() {
 	for i := len(h)/2 - 1; i >= 0; i-- {
 		h.siftDown(i)
@@ -118,7 +120,7 @@ func (h *nodeHeap) push(entry scoredNode) {
 	*h = all
 }
 
-// pop drops the best.
+// pop removes the best entry.
 func (h *nodeHeap) pop() {
 	last := len(*h) - 1
 	(*h)[0] = (*h)[last]
@@ -126,7 +128,7 @@ func (h *nodeHeap) pop() {
 	h.siftDown(0)
 }
 
-// siftDown moves the entry at i down to where it belongs.
+// siftDown moves the entry at i down to its place.
 func (h nodeHeap) siftDown(i int) {
 	for {
 		child := 2*i + 1

@@ -13,24 +13,25 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// clusterSim is a cluster of values with one job: it carries out plans as the state does and lets agents report.
+// clusterSim is an in-memory cluster with one job. It applies plans as the state store does, and
+// simulates agent reports.
 type clusterSim struct {
 	now         time.Time
 	index       uint64
 	seed        uint32
 	nodes       []*cluster.Node
 	job         *cluster.Job
-	past        []*cluster.Job // the versions before it, the newest first
+	past        []*cluster.Job // earlier versions, newest first
 	allocs      []*cluster.Allocation
 	deployments []*cluster.Deployment
 	evals       []*cluster.Evaluation
-	lastHeard   map[cluster.ID]time.Time // of nodes that are not alive: when the leader heard of them last
+	lastHeard   map[cluster.ID]time.Time // when the leader last heard from each node that is not alive
 	volumes     []*cluster.Volume
 	claims      []*cluster.VolumeClaim
-	holders     map[string]string // of other jobs, by the name of the volume and the ID of its node
+	holders     map[string]string // allocations of other jobs, by volume name and node ID
 	scalings    map[string][]cluster.ScalingEvent
-	older       bool // a server of an older version takes part
-	slow        bool // what stands by does not get ready
+	older       bool // a server runs an older version
+	slow        bool // prestaged allocations do not become ready
 }
 
 func newClusterSim() *clusterSim {
@@ -145,7 +146,7 @@ func (w *clusterSim) scale(group string, count int) {
 	w.scalings[group] = append(w.scalings[group], event)
 }
 
-// versions are the job's, the newest first. Stable are those of which a deployment was successful.
+// versions returns the job's versions, newest first. Those with a successful deployment are stable.
 func (w *clusterSim) versions() (all []*cluster.Job) {
 	if w.job == nil {
 		return nil
@@ -158,7 +159,8 @@ func (w *clusterSim) versions() (all []*cluster.Job) {
 	return all
 }
 
-// autoRevert does what the leader does about a deployment that has failed, and reports whether the job went back.
+// autoRevert handles a failed deployment as the leader does, and reports whether the job was rolled
+// back.
 func (w *clusterSim) autoRevert() bool {
 	d := w.deployment()
 	if d == nil {
@@ -245,7 +247,7 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 			g.Update.AutoPromote = value == "true"
 		case "auto_revert":
 			g.Update.AutoRevert = value == "true"
-		case "service": // of a container, beside which another may live
+		case "service": // a container that can overlap with its replacement
 			g.Services, task.Driver = []cluster.Service{{Name: value}}, "docker"
 		case "migrate":
 			g.Migrate.MaxParallel = number
@@ -264,7 +266,7 @@ func parseGroup(j *cluster.Job, words []string) cluster.TaskGroup {
 	return g
 }
 
-// disconnect is the group's block, made if need be.
+// disconnect returns the group's disconnect block, creating it if necessary.
 func disconnect(g *cluster.TaskGroup) *cluster.DisconnectStrategy {
 	if g.Disconnect == nil {
 		g.Disconnect = new(cluster.DefaultDisconnect())
@@ -272,7 +274,7 @@ func disconnect(g *cluster.TaskGroup) *cluster.DisconnectStrategy {
 	return g.Disconnect
 }
 
-// parseConstraint reads "left|operator|right", with the left one an attribute of the node, or "distinct_hosts".
+// parseConstraint parses "attribute|operator|value" or "distinct_hosts".
 func parseConstraint(text string) cluster.Constraint {
 	parts := append(strings.Split(text, "|"), "", "")
 	if parts[0] == cluster.OperandDistinctHosts {
@@ -284,14 +286,14 @@ func parseConstraint(text string) cluster.Constraint {
 	return cluster.Constraint{LTarget: "${" + parts[0] + "}", Operand: parts[1], RTarget: parts[2]}
 }
 
-// parseAffinity reads "attribute|operator|value|weight".
+// parseAffinity parses "attribute|operator|value|weight".
 func parseAffinity(text string) cluster.Affinity {
 	parts := strings.Split(text, "|")
 	weight, _ := strconv.Atoi(parts[3])
 	return cluster.Affinity{LTarget: "${" + parts[0] + "}", Operand: parts[1], RTarget: parts[2], Weight: weight}
 }
 
-// parseSpread reads "attribute", or "attribute:value:percent:value:percent…".
+// parseSpread parses "attribute" or "attribute:value:percent:value:percent…".
 func parseSpread(text string) cluster.Spread {
 	parts := strings.Split(text, ":")
 	s := cluster.Spread{Attribute: "${" + parts[0] + "}", Weight: 50}
@@ -309,7 +311,7 @@ func (w *clusterSim) deployment() *cluster.Deployment {
 	return w.deployments[len(w.deployments)-1]
 }
 
-// input is what the scheduler sees of the world.
+// input returns the scheduler's view of the cluster.
 func (w *clusterSim) input(eval *cluster.Evaluation) Input {
 	in := Input{Now: w.now, Seed: w.id('s'), Eval: eval, Job: w.job, Deployment: w.deployment(), SnapshotIndex: w.index, Standby: true, Roles: !w.older}
 	in.Allocs, in.Returning = slices.Clone(w.allocs), Returning(w.versions(), w.deployments)
@@ -345,14 +347,14 @@ func (w *clusterSim) newEval() *cluster.Evaluation {
 		TriggeredBy: cluster.TriggerJobRegister}
 }
 
-// plan plans the evaluation and carries the plan out.
+// plan schedules the evaluation and applies the plan.
 func (w *clusterSim) plan(eval *cluster.Evaluation) Plan {
 	plan := Schedule(w.input(eval))
 	w.apply(&plan)
 	return plan
 }
 
-// schedule carries out the plan of a fresh evaluation.
+// schedule schedules a new evaluation and applies the plan.
 func (w *clusterSim) schedule() Plan { return w.plan(w.newEval()) }
 
 func (w *clusterSim) edit(id cluster.ID, change func(a *cluster.Allocation)) {
@@ -438,7 +440,8 @@ func (w *clusterSim) place(plan *Plan, p Placement) {
 	}
 }
 
-// createVolume makes a volume "name node", or has one of a name go to a node, or become pending or ready, or be there for some access modes.
+// createVolume creates the volume "NAME NODE", or changes an existing one's node, state or access
+// modes.
 func (w *clusterSim) createVolume(words []string) {
 	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.Name == words[1] })
 	v := &cluster.Volume{ID: w.id('v'), Name: words[0], NodeID: w.nodes[i].ID, State: cluster.VolumeReady}
@@ -476,7 +479,7 @@ func (w *clusterSim) storeDeployment(d *cluster.Deployment) {
 	w.deployments = append(w.deployments, d)
 }
 
-// watch looks at the deployment, carries out what came of it and plans the evaluation that it asks for.
+// watch runs Watch, stores its result, and schedules the evaluation that it requests.
 func (w *clusterSim) watch() (Progress, Plan) {
 	progress := Watch(w.input(nil))
 	w.index++
@@ -489,7 +492,7 @@ func (w *clusterSim) watch() (Progress, Plan) {
 	return progress, w.plan(progress.Eval)
 }
 
-// find is the newest allocation of that name, like "web[0]" or, for system jobs, "web@n1".
+// find returns the newest allocation with a name such as "web[0]" or, for system jobs, "web@n1".
 func (w *clusterSim) find(name string) *cluster.Allocation {
 	for _, a := range slices.Backward(w.allocs) {
 		if fmt.Sprintf("%s[%d]", a.TaskGroup, a.Index) == name || a.TaskGroup+"@"+a.NodeName == name {
@@ -499,7 +502,7 @@ func (w *clusterSim) find(name string) *cluster.Allocation {
 	panic("no allocation " + name)
 }
 
-// report is what an agent says of an allocation.
+// report applies an agent's report about an allocation.
 func (w *clusterSim) report(a *cluster.Allocation, status cluster.ClientStatus, health cluster.HealthStatus) {
 	w.index++
 	w.edit(a.ID, func(a *cluster.Allocation) {
@@ -516,7 +519,7 @@ func (w *clusterSim) report(a *cluster.Allocation, status cluster.ClientStatus, 
 	})
 }
 
-// previous is what the allocation is to replace, nil if there is none.
+// previous returns the allocation that a replaces, or nil.
 func (w *clusterSim) previous(a *cluster.Allocation) *cluster.Allocation {
 	i := slices.IndexFunc(w.allocs, func(b *cluster.Allocation) bool { return b.ID == a.Details().PreviousAllocation })
 	if i < 0 {
@@ -525,10 +528,10 @@ func (w *clusterSim) previous(a *cluster.Allocation) *cluster.Allocation {
 	return w.allocs[i]
 }
 
-// isPrestaged reports whether the allocation's node is to start nothing yet.
+// isPrestaged reports whether the allocation's node should not start it yet.
 func (w *clusterSim) isPrestaged(a *cluster.Allocation) bool { return a.StandsBy(w.previous(a)) }
 
-// ready is what the node of an allocation that stands by says when all is there.
+// ready reports a prestaged allocation as ready to start.
 func (w *clusterSim) ready(a *cluster.Allocation) {
 	w.index++
 	w.edit(a.ID, func(a *cluster.Allocation) {
@@ -536,7 +539,8 @@ func (w *clusterSim) ready(a *cluster.Allocation) {
 	})
 }
 
-// runAgents lets every node do what it should: what is to run runs and is healthy, what is to stop has stopped.
+// runAgents lets every node act: desired allocations become running and healthy, and the others
+// stop.
 func (w *clusterSim) runAgents() {
 	for _, a := range slices.Clone(w.allocs) {
 		node := w.nodes[slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID == a.NodeID })]
@@ -569,7 +573,7 @@ func (w *clusterSim) changeNode(name string, change func(*cluster.Node)) {
 	w.nodes[i] = &next
 }
 
-// text of a plan, for people.
+// describe formats a plan.
 func (w *clusterSim) describe(plan *Plan) string {
 	var b strings.Builder
 	name := func(id cluster.ID) string {
@@ -661,7 +665,7 @@ func describeMetric(m cluster.AllocMetric, queued int) string {
 	return strings.Join(parts, ", ")
 }
 
-// show lists what the allocations are.
+// show lists the allocations.
 func (w *clusterSim) show() string {
 	var b strings.Builder
 	shown := slices.Clone(w.allocs)

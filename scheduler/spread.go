@@ -7,12 +7,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// spreadScorer is how the instances of a group are spread over the values of node attributes. Nodes that have the same
-// value of every attribute form a bucket; the boost is one number for each bucket.
+// spreadScorer scores how a group's allocations are spread over the values of node attributes.
+// Nodes with the same value for every attribute form a bucket, and each bucket has one boost.
 type spreadScorer struct {
 	axes    []spreadAxis
 	bucket  []int32   // by node
-	members [][]int32 // by bucket: the value on each axis, noValue for nodes without the attribute
+	members [][]int32 // by bucket: its value on each axis, or noValue
 	boost   []float64 // by bucket
 }
 
@@ -20,14 +20,14 @@ const noValue = -1
 
 // spreadAxis is one attribute to spread over.
 type spreadAxis struct {
-	weight  float64   // its share of all weights
-	counts  []int     // by value: live instances
-	offered []bool    // by value: some feasible node has it
-	desired []float64 // by value: how many are wanted, of what is free as many as all of it may have; nil to spread evenly
-	free    []bool    // by value: no target names it; nil to spread evenly
-	rest    int       // live instances at the free values
-	least   int       // the smallest count of an offered value, with targets of a free one
-	atLeast int       // how many of these values have it
+	weight  float64   // its fraction of all weights
+	counts  []int     // by value: live allocations
+	offered []bool    // by value: a feasible node has it
+	desired []float64 // by value: the target count, which free values share; nil for an even spread
+	free    []bool    // by value: it has no target; nil for an even spread
+	rest    int       // live allocations on the free values
+	least   int       // the lowest count among offered values without a target
+	atLeast int       // the number of values with that count
 }
 
 func newSpreadScorer(r *ranker, wanted []cluster.Spread) *spreadScorer {
@@ -78,8 +78,8 @@ func newSpreadScorer(r *ranker, wanted []cluster.Spread) *spreadScorer {
 	return s
 }
 
-// targetCounts is how many of count instances each value is to have, and which of them no target names: these have together
-// what the targets leave. Both are nil without targets.
+// targetCounts returns the desired number of allocations for each value, and which values have no
+// target. Those share the remainder. Both results are nil without targets.
 func targetCounts(w cluster.Spread, values []string, count float64) (desired []float64, free []bool) {
 	if len(w.SpreadTarget) == 0 {
 		return nil, nil
@@ -102,7 +102,8 @@ func targetCounts(w cluster.Spread, values []string, count float64) (desired []f
 	return desired, free
 }
 
-// add counts instances that came to the node or left it. It reports whether the boost of no other bucket changed.
+// add changes the node's allocation count, and reports whether all other buckets' boosts are
+// unchanged.
 func (s *spreadScorer) add(node, delta int) (alone bool) {
 	if delta == 0 {
 		return true
@@ -121,7 +122,7 @@ func (s *spreadScorer) add(node, delta int) (alone bool) {
 	return false
 }
 
-// compute brings every bucket's boost up to date.
+// compute recalculates every bucket's boost.
 func (s *spreadScorer) compute() {
 	clear(s.boost)
 	for i := range s.axes {
@@ -133,8 +134,7 @@ func (s *spreadScorer) compute() {
 	}
 }
 
-// recount counts the instances at free values, and finds the smallest number of them that a value has which feasible nodes
-// offer, and how many values have it. Without targets all values are free.
+// recount updates rest, least and atLeast. Without targets, all values are free.
 func (a *spreadAxis) recount() {
 	a.least, a.atLeast, a.rest = math.MaxInt, 0, 0
 	for value, count := range a.counts {
@@ -152,10 +152,11 @@ func (a *spreadAxis) recount() {
 	}
 }
 
-// hasTarget reports whether a target names the value.
+// hasTarget reports whether the value has a target.
 func (a *spreadAxis) hasTarget(value int32) bool { return a.free != nil && !a.free[value] }
 
-// othersUnchanged reports whether the boosts of all other values are the same after the value's count changed by delta.
+// othersUnchanged reports whether the boosts of all other values stay the same after this value's
+// count changed by delta.
 func (a *spreadAxis) othersUnchanged(value int32, delta int) bool {
 	switch {
 	case value == noValue || a.hasTarget(value):
@@ -173,13 +174,14 @@ func (a *spreadAxis) othersUnchanged(value int32, delta int) bool {
 	return delta == 1 && count > a.least+1
 }
 
-// excessPenalty is what one instance too many at a value costs: more than packing and crowding together can say.
+// excessPenalty is the cost of one allocation too many on a value. It exceeds the combined range of
+// bin packing and job anti-affinity.
 const excessPenalty = 3
 
-// boost says how welcome one more instance is at the value. Without targets it is 0 for the values with the fewest
-// instances and negative for the others. With targets it falls from 1 to 0 as the share fills and is negative beyond; free
-// values have one share, and are a little better the fewer instances they have of it. A node without the attribute is
-// then as bad as one instance too many.
+// boost scores one more allocation on the value. Without targets, it is 0 for the values with the
+// fewest allocations and negative for the others. With targets, it falls from 1 to 0 as the share
+// fills, and is negative beyond. Free values share one target, with a slight preference for those
+// with fewer allocations. A node without the attribute then scores like one allocation too many.
 func (a *spreadAxis) boost(value int32) float64 {
 	switch {
 	case value == noValue && a.desired == nil:
@@ -195,7 +197,7 @@ func (a *spreadAxis) boost(value int32) float64 {
 	return (targetBoost(a.desired[value], a.rest+1) - crowd/(1+crowd)) * a.weight
 }
 
-// targetBoost says how welcome the last of so many instances is where so many are desired.
+// targetBoost scores the count-th allocation against a desired count.
 func targetBoost(desired float64, count int) float64 {
 	next := float64(count)
 	if next > desired {

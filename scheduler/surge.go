@@ -7,14 +7,20 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Where two instances may live side by side (cluster.TaskGroup.Overlap), or the job asks for canaries, the new one is placed beside the old one: it starts,
-// becomes healthy, is found by its names, and only then is the old one stopped. So nobody who calls the service notices, also where it has one instance.
-// Where there is no room for both, the old one goes first as everywhere else, see standby.go; canaries wait for room.
+// This file implements surge updates and canaries.
 //
-// What the new one is meanwhile stands with it as its role. It has a slot of its own beside the slot's: all that happens to the old one until then is
-// decided as if nothing stood there, so that a canary never takes the place of an old instance that has failed, or whose node was lost.
+// If two allocations can overlap ([cluster.TaskGroup.Overlap]), or the job uses canaries, the new
+// allocation is placed beside the old one. It starts, becomes healthy and receives traffic, and
+// only then is the old one stopped. So clients see no downtime, even with a count of 1. Without
+// capacity for both, the old allocation stops first as usual (see prestage.go); canaries wait for
+// capacity.
+//
+// The new allocation's Role records this state. It is tracked in slot.surge, apart from the slot's
+// own allocation, and decisions about the old one ignore it. So a canary never takes the place of
+// an old allocation that failed or whose node was lost.
 
-// setSurge notes what runs beside the slot's instance. Of two the newer version does; the other is as good as any older instance and comes back, else nil.
+// setSurge records a surge allocation for the slot. Of two, the newer one is kept. The other is
+// returned, to be treated like any older allocation; otherwise the result is nil.
 func (s *slot) setSurge(a *cluster.Allocation) *cluster.Allocation {
 	if s.surge != nil && (a.Job.Version < s.surge.Job.Version || a.Job.Version == s.surge.Job.Version && a.CreateIndex < s.surge.CreateIndex) {
 		return a
@@ -24,7 +30,8 @@ func (s *slot) setSurge(a *cluster.Allocation) *cluster.Allocation {
 	return before
 }
 
-// isReplaced reports whether another has taken the allocation's place. What was placed to run beside it has not, for as long as that is its role.
+// isReplaced reports whether another allocation has taken this one's slot. A surge allocation has
+// not, while it has that role.
 func (p *planner) isReplaced(a *cluster.Allocation) bool {
 	next := a.Details().NextAllocation
 	if next.IsZero() {
@@ -41,7 +48,8 @@ func (p *planner) isReplaced(a *cluster.Allocation) bool {
 	return !p.surgeAllocs[next]
 }
 
-// dropOutdatedSurge ends what runs beside an instance in a version that nobody wants any more. Where nothing else is left it is the slot's.
+// dropOutdatedSurge stops a surge allocation of an outdated version. If the slot has no other live
+// allocation, it becomes the slot's allocation instead.
 func (p *planner) dropOutdatedSurge(s *slot) {
 	b := s.surge
 	if b == nil || p.current(b) || !p.destructive(b) {
@@ -55,12 +63,12 @@ func (p *planner) dropOutdatedSurge(s *slot) {
 	s.alloc = b
 }
 
-// decideSurge decides about what runs beside the slot's instance: it takes the place, or is stopped, or it waits. It reports whether there is more to decide
-// about the slot.
+// decideSurge lets the slot's surge allocation take over, stops it, or leaves it waiting. It
+// reports whether the slot needs further decisions.
 func (p *planner) decideSurge(w *groupState, s *slot) bool {
 	old, next := s.alloc, s.surge
 	exists := old != nil && p.live(old)
-	moves := exists && p.current(old) // off its node: no rollout decides about that
+	moves := exists && p.current(old) // a move to another node, which no deployment controls
 	awaits := !moves && next.Canary() && p.awaitsPromotion(w.group.Name)
 	why := ""
 	switch {
@@ -97,7 +105,7 @@ func (p *planner) decideSurge(w *groupState, s *slot) bool {
 	if !p.current(next) {
 		update.DeploymentID = p.rollout.id(w.group.Name)
 	}
-	if update != (Update{ID: next.ID}) { // else its role stays until all servers know what that is
+	if update != (Update{ID: next.ID}) { // otherwise its role stays until all servers support roles
 		p.plan.Updates = append(p.plan.Updates, update)
 	}
 	if exists {
@@ -109,7 +117,8 @@ func (p *planner) decideSurge(w *groupState, s *slot) bool {
 	return false
 }
 
-// releaseShared gives back the room that an instance has in common, now that it has its place for itself, with the one before where that is still ending.
+// releaseShared frees the capacity that an allocation, which now has its slot to itself, shares
+// with a predecessor that is still stopping.
 func (p *planner) releaseShared(next *cluster.Allocation) {
 	settled := *next
 	settled.Role = cluster.RoleOrdinary
@@ -121,7 +130,7 @@ func (p *planner) releaseShared(next *cluster.Allocation) {
 	}
 }
 
-// updateSurge gives the newest version to what runs beside an instance and can take it where it is.
+// updateSurge updates a surge allocation in place to the newest version.
 func (p *planner) updateSurge(w *groupState, next *cluster.Allocation) {
 	if !p.current(next) {
 		p.plan.Updates = append(p.plan.Updates, Update{ID: next.ID, DeploymentID: p.rollout.id(w.group.Name)})
@@ -134,14 +143,14 @@ func (p *planner) awaitsPromotion(group string) bool {
 	return d != nil && d.Active() && d.TaskGroups[group].AwaitsPromotion()
 }
 
-// olderVersionAlloc is one of the group's instances in the version that runs while the newest one is tried; nil if there is none, or not all servers know what it
-// means to be like another.
+// olderVersionAlloc returns an allocation of the version that serves while the newest is being
+// tried. It returns nil if there is none, or if not all servers support Placement.Like.
 func (p *planner) olderVersionAlloc(w *groupState) (model *cluster.Allocation) {
 	for i := range w.slots {
 		s := &w.slots[i]
 		a := cmp.Or(s.outgoing, s.alloc)
 		if a == nil && s.open && s.former != nil && p.interrupted(w, s.former) {
-			a = s.former // it comes back as it was
+			a = s.former // it is replaced with its own version
 		}
 		if p.in.Roles && a != nil && !p.current(a) && a.Job.CreateIndex == p.in.Job.CreateIndex &&
 			(model == nil || p.live(a) && !p.live(model) || p.live(a) == p.live(model) && a.Job.Version > model.Job.Version) {
@@ -151,7 +160,7 @@ func (p *planner) olderVersionAlloc(w *groupState) (model *cluster.Allocation) {
 	return model
 }
 
-// missingCanaries is how many more instances are to try the newest version of the group.
+// missingCanaries returns the number of canaries that the group still needs.
 func (p *planner) missingCanaries(w *groupState) int {
 	d := p.rollout.deployment
 	if d.Status == cluster.DeploymentPaused || !p.in.Roles {
@@ -167,7 +176,8 @@ func (p *planner) missingCanaries(w *groupState) int {
 	return missing
 }
 
-// canaryRole is what a canary of the job is: where there is one instance on each node it takes the place of the old one.
+// canaryRole returns the role of the job's canaries. In a system job, a canary replaces the node's
+// old allocation.
 func (p *planner) canaryRole() cluster.Role {
 	if p.in.Job.OnEveryNode() {
 		return cluster.RoleFirst
@@ -175,8 +185,8 @@ func (p *planner) canaryRole() cluster.Role {
 	return cluster.RoleCanary
 }
 
-// wantedCanaries is how many instances try the newest version of the group first: none where nothing older runs that has to be replaced, and
-// none on the way back.
+// wantedCanaries returns the number of canaries for the group: none if no older allocation has to
+// be replaced, and none during a rollback.
 func (p *planner) wantedCanaries(w *groupState) int {
 	if w.strategy.Canary <= 0 || !p.in.Roles || p.isRollback(w.group.Name) {
 		return 0
@@ -193,7 +203,8 @@ func (p *planner) wantedCanaries(w *groupState) int {
 	return min(w.strategy.Canary, old)
 }
 
-// promotedBefore reports whether somebody has promoted what the newest version brings: it differs from that version in what changes in place, such as the count.
+// promotedBefore reports whether a promoted version differs from the newest only by in-place
+// changes, such as the count.
 func (p *planner) promotedBefore(group string) bool {
 	d := p.rollout.superseded
 	if d == nil || !d.TaskGroups[group].Promoted {
@@ -204,7 +215,8 @@ func (p *planner) promotedBefore(group string) bool {
 	})
 }
 
-// role is the part in which the instance is to be placed: RoleBeside where it may live beside the one that it takes the place of.
+// role returns the role for a placement: RoleBeside if it can overlap with the allocation that it
+// replaces.
 func (p *planner) role(a *placementRequest) cluster.Role {
 	switch old := a.previous; {
 	case !p.in.Roles:
@@ -219,7 +231,7 @@ func (p *planner) role(a *placementRequest) cluster.Role {
 	return cluster.RoleOrdinary
 }
 
-// surgeCanTakeOver reports whether something that runs beside an older instance need not wait any longer.
+// surgeCanTakeOver reports whether any surge allocation is ready to take over its slot.
 func surgeCanTakeOver(in Input) bool {
 	return slices.ContainsFunc(in.Allocs, func(a *cluster.Allocation) bool {
 		if a.Role == cluster.RoleOrdinary || a.Terminal() || a.Canary() && in.Deployment.TaskGroups[a.TaskGroup].AwaitsPromotion() {
@@ -231,7 +243,7 @@ func surgeCanTakeOver(in Input) bool {
 	})
 }
 
-// hasSurge reports whether anything runs beside an older instance.
+// hasSurge reports whether any surge allocation is live.
 func hasSurge(in Input) bool {
 	return slices.ContainsFunc(in.Allocs, func(a *cluster.Allocation) bool { return a.Role.Beside() && !a.Terminal() })
 }

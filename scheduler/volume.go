@@ -1,3 +1,5 @@
+// This file checks the feasibility of nodes for a group's volumes, and creates volume claims.
+
 package scheduler
 
 import (
@@ -9,14 +11,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// volumeIndex is what the planner knows of volumes beside those in the nodes' configurations.
+// volumeIndex indexes the dynamic host volumes and their claims.
 type volumeIndex struct {
 	byName    map[string][]*cluster.Volume // by name
 	claims    map[claimKey]*cluster.VolumeClaim
-	locations map[string]volumeLocation // by the name of a volume to which nobody is bound
+	locations map[string]volumeLocation // cache of locateVolume, by name
 }
 
-// claimKey is what an instance may be bound to.
+// claimKey identifies a volume claim within a job.
 type claimKey struct {
 	group  string
 	index  int32
@@ -34,7 +36,8 @@ func newVolumeIndex(in Input) volumeIndex {
 	return s
 }
 
-// exclusive reports whether an instance is to have the volume to itself, because it asks to or because the volume was made so.
+// exclusive reports whether an allocation needs exclusive access to the volume, by its request or
+// by the volume's access modes.
 func (s *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
 	if r.ReadOnly || r.Alone() {
 		return r.Alone()
@@ -42,12 +45,14 @@ func (s *volumeIndex) exclusive(r *cluster.VolumeRequest, index int32) bool {
 	return slices.ContainsFunc(s.byName[r.Of(int(index))], (*cluster.Volume).Alone)
 }
 
-// sticky reports whether an instance that used the volume once uses that one alone from then on, and not another of its name.
+// sticky reports whether an allocation index stays bound to the first volume that it used, rather
+// than any with that name.
 func (s *volumeIndex) sticky(r *cluster.VolumeRequest, index int32) bool {
 	return r.Sticky || s.exclusive(r, index)
 }
 
-// onNode is the volume of that name which an instance would get on the node: its ID, zero if it stands in the configuration, which goes first.
+// onNode returns the volume with that name that an allocation would get on the node. A volume from
+// the agent configuration takes precedence, and has a zero ID.
 func (s *volumeIndex) onNode(n *cluster.Node, name string) (id cluster.ID, readOnly, exists bool) {
 	if v, exists := n.HostVolume(name); exists {
 		return cluster.ID{}, v.ReadOnly, true
@@ -60,7 +65,7 @@ func (s *volumeIndex) onNode(n *cluster.Node, name string) (id cluster.ID, readO
 	return cluster.ID{}, false, false
 }
 
-// claim is what the instance is bound to, nil if it may have any volume of the name.
+// claim returns the claim for the allocation index, or nil if any volume with the name will do.
 func (p *planner) claim(g *cluster.TaskGroup, index int32, request *cluster.VolumeRequest) *cluster.VolumeClaim {
 	if !p.volumes.sticky(request, index) {
 		return nil
@@ -68,7 +73,7 @@ func (p *planner) claim(g *cluster.TaskGroup, index int32, request *cluster.Volu
 	return p.volumes.claims[claimKey{g.Name, index, request.Of(int(index))}]
 }
 
-// claimNode is the node that has what the claim is on.
+// claimNode returns the node that has the claimed volume.
 func (p *planner) claimNode(c *cluster.VolumeClaim) cluster.ID {
 	for _, v := range p.volumes.byName[c.VolumeName] {
 		if v.ID == c.VolumeID {
@@ -78,8 +83,8 @@ func (p *planner) claimNode(c *cluster.VolumeClaim) cluster.ID {
 	return c.NodeID
 }
 
-// volumeRejects is why the node cannot give the group's instance of that index its volumes, "" if it can. It decides where instances may begin, not
-// whether those that run may stay: they have their folders.
+// volumeRejects returns why the node cannot provide the volumes for the allocation index, or "". It
+// only affects new placements: running allocations keep their directories.
 func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
 	if len(g.Volumes) == 0 {
 		return ""
@@ -112,7 +117,7 @@ func (p *planner) volumeRejects(g *cluster.TaskGroup, index int32, n *cluster.No
 	return ""
 }
 
-// claimedElsewhere says where the data is that the instance used before, and why it cannot have it on this node.
+// claimedElsewhere explains where the claimed volume is, and why this node cannot provide it.
 func (p *planner) claimedElsewhere(c *cluster.VolumeClaim, n *cluster.Node) string {
 	home := p.claimNode(c)
 	if n.ID == home {
@@ -122,7 +127,7 @@ func (p *planner) claimedElsewhere(c *cluster.VolumeClaim, n *cluster.Node) stri
 	return cluster.AwaitedVolume(c.VolumeName, name, why, true)
 }
 
-// nodeAvailability is what a node is called and why it takes nothing, "" if it does.
+// nodeAvailability returns a node's name, and why it accepts no allocations, or "" if it does.
 func (p *planner) nodeAvailability(id cluster.ID) (name, why string) {
 	at := p.node(id)
 	if at < 0 {
@@ -131,13 +136,13 @@ func (p *planner) nodeAvailability(id cluster.ID) (name, why string) {
 	return p.nodes[at].Name, p.nodes[at].Standing()
 }
 
-// volumeLocation are where the volumes of a name are.
+// volumeLocation describes where the volumes with one name are.
 type volumeLocation struct {
-	reason string // for which a node without one is left out; "" if there is none anywhere
-	open   bool   // a node that has one takes work
+	reason string // the rejection reason for nodes without one; "" if none exists
+	open   bool   // a node that has one accepts allocations
 }
 
-// locateVolume looks for the volumes of that name, to which nobody is bound.
+// locateVolume finds the volumes with that name, for an allocation without a claim.
 func (p *planner) locateVolume(name string) volumeLocation {
 	if w, known := p.volumes.locations[name]; known {
 		return w
@@ -185,7 +190,8 @@ func (p *planner) forceDeleted(name string) bool {
 	})
 }
 
-// waitsForNodeReason is the reason for which the group's instance waits for this very node, which takes nothing; "" if it does not.
+// waitsForNodeReason returns why the allocation index waits for this particular unavailable node,
+// or "" if it does not.
 func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *cluster.Node) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
@@ -202,7 +208,7 @@ func (p *planner) waitsForNodeReason(g *cluster.TaskGroup, index int32, n *clust
 	return ""
 }
 
-// newClaims are the volumes to which an instance is to be bound that is placed on the node, but for those to which it is.
+// newClaims returns the claims that a placement on the node creates.
 func (p *planner) newClaims(g *cluster.TaskGroup, index int32, n *cluster.Node) (all map[string]cluster.ID) {
 	if p.in.Job.OnEveryNode() {
 		return nil
@@ -220,7 +226,7 @@ func (p *planner) newClaims(g *cluster.TaskGroup, index int32, n *cluster.Node) 
 	return all
 }
 
-// perAllocNeeds reports whether the group's instances differ in what they need of a node.
+// perAllocNeeds reports whether the group's allocations differ in the volumes that they need.
 func (p *planner) perAllocNeeds(g *cluster.TaskGroup) bool {
 	for _, request := range g.Volumes {
 		if request.PerAlloc || p.volumes.sticky(request, 0) && len(p.volumes.claims) > 0 {
@@ -230,7 +236,8 @@ func (p *planner) perAllocNeeds(g *cluster.TaskGroup) bool {
 	return false
 }
 
-// exclusiveVolumeReason is the reason for which a node that has an instance of the group takes no other, "" if instances may live side by side.
+// exclusiveVolumeReason returns why a node can take only one allocation of the group, or "" if it
+// can take several.
 func (p *planner) exclusiveVolumeReason(g *cluster.TaskGroup) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		if request := g.Volumes[name]; !request.PerAlloc && p.volumes.exclusive(request, 0) {
@@ -240,8 +247,9 @@ func (p *planner) exclusiveVolumeReason(g *cluster.TaskGroup) string {
 	return ""
 }
 
-// volumeConflict is that reason for a node where an instance of another group or job has a volume, "" if none has. Of the job's own what is to end does not
-// count: on its node, the next begins after it.
+// volumeConflict returns the rejection reason if an allocation of another group or job uses a
+// volume on the node, or "". The job's own stopping allocations do not count, because the next one
+// on the node waits for them.
 func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster.ID) string {
 	for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 		request := g.Volumes[name]
@@ -260,7 +268,8 @@ func (p *planner) volumeConflict(g *cluster.TaskGroup, index int32, node cluster
 	return ""
 }
 
-// siblingWriter is an instance of another group of the job that writes to the volume on the node, where one of both is to be alone; "" if there is none.
+// siblingWriter names an allocation of another group of the job that writes to the volume on the
+// node, if either needs exclusive access, or returns "".
 func (p *planner) siblingWriter(g *cluster.TaskGroup, node cluster.ID, volume string, alone bool) string {
 	keeps := func(other *cluster.TaskGroup, index int32) bool {
 		if other == nil || other.Name == g.Name {

@@ -11,8 +11,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Home chooses the node that is to have a new volume: of those that are ready, may have it and have no other of its name, the one with the most
-// room; and volumes of instances of one group, such as data[0] and data[1], apart. The volumes are all that there are.
+// Home chooses the node for a new volume: the one with the most free space among those that are
+// ready, feasible and have no volume of that name. Per-allocation volumes of one group, such as
+// data[0] and data[1], are spread over different nodes. volumes are all existing volumes.
 func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (*cluster.Node, error) {
 	taken, named, alike := map[cluster.ID]int64{}, map[cluster.ID]bool{}, map[cluster.ID]int{}
 	base, numbered := cutIndex(v.Name)
@@ -72,13 +73,14 @@ func Home(v *cluster.Volume, nodes []*cluster.Node, volumes []*cluster.Volume) (
 	return nil, cluster.Errorf(cluster.CodeRejected, "create volume %q: no eligible node (%d node%s: %s)", v.Name, len(nodes), plural, strings.Join(summary, ", "))
 }
 
-// cutIndex is the name of a volume without the number of the instance that it is for, if it has one.
+// cutIndex returns the name of a volume without its allocation index, and whether it had one.
 func cutIndex(name string) (base string, numbered bool) {
 	base, _, numbered = strings.Cut(name, "[")
 	return base, numbered
 }
 
-// volumeNodeRejects is why the node may not have the volume, whatever is there; "" if it may.
+// volumeNodeRejects returns why the node is infeasible for the volume, regardless of capacity, or
+// "".
 func volumeNodeRejects(v *cluster.Volume, n *cluster.Node) string {
 	switch {
 	case n.Status != cluster.NodeStatusReady:
@@ -98,7 +100,7 @@ func volumeNodeRejects(v *cluster.Volume, n *cluster.Node) string {
 	return ""
 }
 
-// freeDiskBytes is what was free on the node's disk when its agent began, in bytes.
+// freeDiskBytes returns the free space on the node's disk when its agent started.
 func freeDiskBytes(n *cluster.Node) int64 {
 	if free, err := strconv.ParseInt(n.Attributes["unique.storage.bytesfree"], 10, 64); err == nil {
 		return free

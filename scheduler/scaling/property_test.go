@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/scheduler/scaling"
 )
 
-// TestDecideInvariants: with any rules and any figures, also none, the bounds hold, nothing is stopped that is needed by the last figures, nothing
-// without all figures, and the same input gives the same decision.
+// For any rules and metrics, including missing ones: the limits hold, no scale-down goes below the
+// latest need or happens without all metrics, and equal inputs give equal decisions.
 func TestDecideInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		figure := rapid.OneOf(rapid.Float64Range(-10, 1000), rapid.SampledFrom([]float64{0, math.NaN(), math.Inf(1), math.Inf(-1), 1e300}))
@@ -70,9 +70,10 @@ func TestDecideInvariants(t *testing.T) {
 	})
 }
 
-// TestSimulatedDay holds a day of work against an oracle that always has exactly as many instances as are needed: a night and a noon, a rush at nine that
-// doubles the work at once, noise, and instances that need half a minute to start. There are at most 10 % more instance-hours, and after one look
-// there are always as many as the work needs.
+// This compares a simulated day with an oracle that always has exactly the needed count. The day
+// has a night and a noon, a rush at nine that doubles the load, noise, and allocations that take 30
+// seconds to start. The autoscaler uses at most 10% more allocation-hours, and meets the need
+// within one evaluation.
 func TestSimulatedDay(t *testing.T) {
 	w := newGroupSim(t, "scaling {\n min = 2\n max = 400\n policy {\n check \"cpu\" {\n query = \"avg_cpu-allocated\"\n strategy \"target-value\" {\n target = 70\n }\n }\n }\n}\n")
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -85,7 +86,7 @@ func TestSimulatedDay(t *testing.T) {
 	needed, had, changes, before := 0.0, 0.0, 0, 0
 	for look := range 24 * 360 {
 		hour := float64(look) / 360
-		work := 50 - 30*math.Cos(2*math.Pi*hour/24) // instances that are wholly busy
+		work := 50 - 30*math.Cos(2*math.Pi*hour/24) // in fully busy allocations
 		if hour >= 9 && hour < 11 {
 			work *= 2
 		}

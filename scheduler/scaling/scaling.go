@@ -1,11 +1,11 @@
-// Package scaling decides how many instances of a group there should be, from what its policy says and what figures tell. A value goes in
-// and a value comes out: time is an input, and who asks brings back what the last decision wanted remembered. Forgetting it makes the
-// next decisions more careful, never wrong.
+// Package scaling makes autoscaling decisions: it computes a group's count from its policy and
+// metrics. It is pure. Time is an input, and the caller passes back the history from the previous
+// decision. Losing that history makes later decisions more conservative, never wrong.
 //
-// Each check says between which two numbers the need lies: the lower one is what is needed for certain, the upper one what could be. More
-// instances are started as soon as the lower one is above what there is; instances are stopped when the upper one has been below it for as
-// long as the cooldown. So a figure that is missing, one that does not know the newest instances yet, and one that goes up and down all
-// leave the group as it is.
+// Each check recommends a range: the lower bound is certainly needed, and the upper bound might be.
+// The group scales up as soon as the lower bound exceeds its count, and down once the upper bound
+// has been below it for the cooldown. A metric that is missing, lags behind new allocations or
+// fluctuates therefore leaves the count unchanged.
 package scaling
 
 import (
@@ -19,81 +19,84 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Input is all that a decision is made of.
+// Input holds everything that a decision depends on.
 type Input struct {
 	Now   time.Time
 	Rules *cluster.ScalingRules
-	// Min and Max are the bounds of the group's count. They hold whatever else is said.
+	// Min and Max limit the count, and override everything else.
 	Min, Max int
-	// Count is how many instances are wanted now.
+	// Count is the current desired count.
 	Count int
-	// Running is since when each of the instances has run that do.
+	// Running holds the start time of each running allocation.
 	Running []time.Time
-	// Figures are those of the rules' checks, in their order.
+	// Figures holds the metric of each check, in order.
 	Figures []Figure
-	// Changed is when the count was last changed, by whomever; zero: long ago.
+	// Changed is the time of the last change of the count from any source; zero means long ago.
 	Changed time.Time
-	// Past is that of the last decision about the group, zero if nobody remembers it.
+	// Past is the history from the group's previous decision, or zero.
 	Past Past
 }
 
-// Figure is what a check's query answered.
+// Figure is the result of a check's query.
 type Figure struct {
 	Value float64
-	// Of is how many instances an average is about; 0: those that have run for the check's window.
+	// Of is the number of allocations that an average covers. 0 means those that have run for the
+	// check's window.
 	Of int
-	// Busy says that the group is at work, however small the value is: it keeps an instance.
+	// Busy keeps at least one allocation, however small the value is.
 	Busy bool
-	// Missing says why there is none, "" if there is.
+	// Missing explains why there is no value, or is "".
 	Missing string
 }
 
-// Decision is how many instances there should be.
+// Decision is the recommended count for a group.
 type Decision struct {
-	// Count is the input's if nothing is to be changed.
+	// Count equals the input's if nothing should change.
 	Count int
-	// Why is a sentence with the figures. It may also be there where nothing is changed.
+	// Why explains the decision with its metrics. It can be set without a change.
 	Why string
-	// Trouble is what somebody should do something about.
+	// Trouble is a problem that needs an operator's attention.
 	Trouble Trouble
 	Past    Past
 }
 
-// Trouble is something that keeps a group from having as many instances as it should. Kind is the same for as long as it lasts.
+// Trouble is a problem that keeps a group from its proper count. Kind stays the same while it
+// lasts.
 type Trouble struct{ Kind, Text string }
 
-// The kinds of trouble; "" is none.
+// Problem kinds. "" means none.
 const (
-	TroubleFigure = "figure" // one is missing
-	TroubleMax    = "max"    // more instances are needed than there may be
+	TroubleFigure = "figure" // a metric is missing
+	TroubleMax    = "max"    // the needed count exceeds the maximum
 )
 
-// Past is what the next decision wants to know of the earlier ones.
+// Past is the history that the next decision needs.
 type Past struct {
-	// Since is from when on there has been a figure at every look.
+	// Since is the time from which every evaluation has had its metrics.
 	Since time.Time
-	// Needs are the upper numbers within the cooldown, the oldest first.
+	// Needs holds the upper bounds within the cooldown, oldest first.
 	Needs []Need
-	// Seen are the figures within the windows of the checks that count them, by the check's place.
+	// Seen holds the samples within the window of each threshold check, by check index.
 	Seen map[int][]Seen
 }
 
-// Need is how many instances could have been needed at a time.
+// Need is the upper bound of the needed count at one time.
 type Need struct {
 	At    time.Time
 	Count int
 }
 
-// Seen is what a figure was at a time.
+// Seen is a metric sample.
 type Seen struct {
 	At    time.Time
 	Value float64
 }
 
-// maxMissedEvaluations is how many looks may fail in a row before what was seen earlier is no proof any more.
+// maxMissedEvaluations is the number of consecutive failed evaluations after which the history is
+// discarded.
 const maxMissedEvaluations = 3
 
-// Decide is how many instances the group should have.
+// Decide returns the count that the group should have.
 func Decide(in Input) Decision {
 	d := Decision{Count: min(max(in.Count, in.Min), in.Max), Past: Past{Since: in.Past.Since, Seen: map[int][]Seen{}}}
 	if d.Count != in.Count {
@@ -146,7 +149,8 @@ func Decide(in Input) Decision {
 	return d
 }
 
-// scaleUpCooldown is how long after a change more instances may be started. What follows from a step says nothing about how many more are needed.
+// scaleUpCooldown returns the minimum time between a change and the next scale-up. A threshold step
+// does not indicate how many more allocations are needed, so it waits for the full cooldown.
 func (in *Input) scaleUpCooldown(o recommendation) time.Duration {
 	if o.strategy.Name == cluster.ScaleByThreshold && in.Rules.CooldownUp == 0 {
 		return in.Rules.Cooldown
@@ -154,7 +158,8 @@ func (in *Input) scaleUpCooldown(o recommendation) time.Duration {
 	return in.Rules.CooldownUp
 }
 
-// recordNeed keeps what is younger than the cooldown. Where there was no figure for long, it begins anew.
+// recordNeed keeps the upper bounds within the cooldown. After a long gap in the metrics, it
+// restarts the history.
 func (d *Decision) recordNeed(in Input, need int, missing bool) {
 	last := in.Past.Since
 	for _, n := range in.Past.Needs {
@@ -172,17 +177,17 @@ func (d *Decision) recordNeed(in Input, need int, missing bool) {
 	d.Past.Needs = append(d.Past.Needs, Need{in.Now, need})
 }
 
-// recommendation is what a check makes of its figure.
+// recommendation is one check's range for the count.
 type recommendation struct {
 	check     *cluster.ScalingCheck
 	strategy  *cluster.ScalingStrategy
 	value     float64
 	low, high int
-	idle      bool // it asks for nothing: see ScalingCheck.Together
+	idle      bool // it recommends no change; see ScalingCheck.Together
 	veto      bool
 }
 
-// why says what the check makes of its figure.
+// why explains the recommendation.
 func (o recommendation) why(need int) string {
 	name := fmt.Sprintf("check %q", o.check.Name)
 	switch o.strategy.Name {
@@ -201,7 +206,7 @@ func formatCount(n int) string {
 	return fmt.Sprintf("%d allocations", n)
 }
 
-// formatValue is a figure for people.
+// formatValue formats a metric for display.
 func formatValue(f float64) string {
 	if math.Abs(f) >= 1000 {
 		return fmt.Sprintf("%.0f", f)
@@ -209,8 +214,8 @@ func formatValue(f float64) string {
 	return fmt.Sprintf("%.3g", f)
 }
 
-// recommendations asks the checks whose hours it is. Of those that belong together, those which ask for nothing are left out where another asks for
-// something.
+// recommendations evaluates the checks whose schedule is active. Within a check group, those that
+// recommend no change are dropped if another recommends one.
 func (in *Input) recommendations(past *Past) (all []recommendation, missing []string) {
 	busy := map[string]bool{}
 	for i := range in.Rules.Checks {
@@ -281,12 +286,13 @@ func (in *Input) evaluate(i int, o *recommendation, past *Past) {
 	}
 }
 
-// withinTolerance reports whether a need is as good as what there is.
+// withinTolerance reports whether the needed count is close enough to the current one.
 func withinTolerance(need, have, tolerance float64) bool {
 	return math.Abs(need-have) <= tolerance*have
 }
 
-// toTarget takes the figure for the average of the instances that it knows. Others that run may do nothing, or be as busy as they should be.
+// toTarget treats the metric as the average of the allocations that it covers. Other running
+// allocations can be anywhere from idle to at the target.
 func (in *Input) toTarget(i int, o *recommendation) {
 	factor := o.value
 	if o.strategy.Target > 0 {
@@ -311,13 +317,14 @@ func (in *Input) toTarget(i int, o *recommendation) {
 	default:
 		o.low = ceilCount(factor * float64(known))
 		o.high = ceilCount(factor*float64(known) + others)
-		if o.check.Source == cluster.ScalingSourceUse { // without an instance nobody would know when one is needed
+		if o.check.Source == cluster.ScalingSourceUse { // at zero allocations there would be no metric to scale up on
 			o.low, o.high = max(o.low, 1), max(o.high, 1)
 		}
 	}
 }
 
-// byThreshold takes a step while the figure is within bounds, and has been at enough looks within the window.
+// byThreshold takes a step if the metric is within the bounds, and has been for enough samples in
+// the window.
 func (in *Input) byThreshold(i int, o *recommendation, past *Past) {
 	s := o.strategy
 	within := func(v float64) bool { return (s.Lower == nil || v >= *s.Lower) && (s.Upper == nil || v <= *s.Upper) }
@@ -335,7 +342,7 @@ func (in *Input) byThreshold(i int, o *recommendation, past *Past) {
 			times++
 		}
 	}
-	samples := max(int(o.check.Window/in.Rules.Interval), 1) // which may be fewer than the trigger
+	samples := max(int(o.check.Window/in.Rules.Interval), 1) // can be fewer than the trigger
 	o.low, o.high = in.Count, in.Count
 	if !within(o.value) || times < min(s.Trigger, samples) {
 		o.idle = true
@@ -357,7 +364,7 @@ func (in *Input) byThreshold(i int, o *recommendation, past *Past) {
 	o.idle = o.low == in.Count
 }
 
-// ceilCount is a number of instances that is enough. What a division leaves behind the point asks for none.
+// ceilCount rounds a need up to a count, ignoring floating-point error.
 func ceilCount(need float64) int {
 	return int(min(max(math.Ceil(need-1e-9), 0), cluster.MaxCount))
 }

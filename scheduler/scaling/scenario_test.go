@@ -13,18 +13,20 @@ import (
 	"github.com/cluster/cluster/scheduler/scaling"
 )
 
-// TestScenarios plays the stories in testdata. Each begins with a scaling block as job files have it; the first time is Monday, 08:00. A line that
-// begins with "> " is a command, the lines under it are what came of it:
+// TestScenarios runs the scenarios in testdata. Each starts with a scaling block from a job file,
+// on a Monday at 08:00. A line that starts with "> " is a command, and the lines after it are the
+// expected output:
 //
-//	look FIGURE… [xN]   the group is looked at (N times), at its policy's interval. Figures are in the order of the checks' names; - is
-//	                    none, 400/n is what each of the instances that run has of 400, and 0+ is that of a group at work
-//	stuck, free         instances that are started from now on do not run; they run after all
-//	scale COUNT         somebody scales the group
-//	advance DURATION    nobody looks for as long
-//	forget              another leader looks from now on
+//	look METRIC… [xN]  evaluate the group (N times) at its policy's interval. Metrics are in the
+//	                   order of the check names: - is missing, 400/n is 400 divided by the running
+//	                   allocations, and 0+ is a busy group
+//	stuck, free        new allocations stay pending; they start after all
+//	scale COUNT        a user scales the group
+//	advance DURATION   time passes without evaluations
+//	forget             a new leader takes over, without the history
 func TestScenarios(t *testing.T) { storytest.Play(t, "testdata", play) }
 
-// groupSim is a group and what looks after it.
+// groupSim is a group with its autoscaler.
 type groupSim struct {
 	in        scaling.Input
 	stuck     bool
@@ -32,7 +34,7 @@ type groupSim struct {
 	trouble   string
 }
 
-// play carries out the commands of a scenario and returns it with what came of them.
+// play runs the commands of a scenario, and returns it with their output.
 func play(t *testing.T, text string) string {
 	block, story, found := strings.Cut(text, "\n}\n")
 	if !found {
@@ -59,7 +61,7 @@ func play(t *testing.T, text string) string {
 	return out.String()
 }
 
-// parseScaling is the scaling block of a job file.
+// parseScaling parses the scaling block of a job file.
 func parseScaling(t testing.TB, block string) (*cluster.TaskGroup, cluster.Problems) {
 	t.Helper()
 	var lines []string
@@ -89,7 +91,7 @@ func newGroupSim(t testing.TB, block string) *groupSim {
 	return w
 }
 
-// start has instances run that are wanted, and ends the others.
+// start adjusts the running allocations to the desired count.
 func (w *groupSim) start() {
 	for len(w.in.Running) < w.in.Count && !w.stuck {
 		w.in.Running = append(w.in.Running, w.in.Now)

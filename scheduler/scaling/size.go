@@ -1,3 +1,5 @@
+// This file recommends a task's CPU and memory reservation from its usage.
+
 package scaling
 
 import (
@@ -9,22 +11,23 @@ import (
 )
 
 const (
-	// LeastUses is of how many looks at an instance something is concluded.
+	// LeastUses is the minimum number of samples for a recommendation.
 	LeastUses = 30
-	// minSizeChange is by which part another size must differ to be worth a word.
+	// minSizeChange is the smallest relative change that is worth recommending.
 	minSizeChange = 0.1
 )
 
-// Sizing is what is known of what a task reserves, and uses.
+// Sizing holds a task's reservation and its observed usage.
 type Sizing struct {
 	Parts    []float64 // see cluster.SizingRules
-	Uses     []float64 // what instances used, in the unit of Reserved
+	Uses     []float64 // usage samples, in the unit of Reserved
 	Reserved int
 	Min, Max *int64
-	Memory   bool // a tenth more is left free, as what has none is killed
+	Memory   bool // add 10% headroom, because exceeding memory kills the task
 }
 
-// Size is what the task should reserve, and why; 0 where that is what it does, more or less, or where too little is known.
+// Size returns the recommended reservation and the reason. It returns 0 if the current one is about
+// right, or there are too few samples.
 func Size(in Sizing) (size int, why string) {
 	if len(in.Uses) < LeastUses {
 		return 0, ""
@@ -64,10 +67,10 @@ func Size(in Sizing) (size int, why string) {
 	return size, fmt.Sprintf("%s, based on %d samples", why, len(in.Uses))
 }
 
-// Alike reports whether two sizes are the same, more or less.
+// Alike reports whether two sizes are nearly equal.
 func Alike(a, b int) bool { return math.Abs(float64(a-b)) <= minSizeChange*float64(b) }
 
-// Uses of cpu and memory in the units that tasks reserve them in.
+// Uses returns CPU and memory usage in the units of a reservation.
 func Uses(u cluster.ResourceUsage) (mhz, mb float64) {
 	return u.CpuStats.TotalTicks, float64(max(u.MemoryStats.Usage, u.MemoryStats.RSS)) / (1 << 20)
 }
