@@ -12,7 +12,11 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/agent/internal/logstream"
+	"github.com/cluster/cluster/agent/internal/systemd"
+	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/server"
 )
@@ -74,14 +78,14 @@ func runSupervisor(ctx context.Context, start Start) error {
 		return startAnew(self, start.Args)
 	}
 	status, err := supervise.Run(ctx, supervise.Config{
-		Dir:        dir.supervisor(),
+		Dir:        dir.Supervisor(),
 		Agent:      append([]string{self}, withoutJoin(start.Args)...),
 		Executable: self,
 		Version:    []string{"version"},
 		Check:      append(withoutJoin(start.Args), "-check"),
 		StopTasks:  start.Config.Dev,
 		Standing:   start.Supervisor,
-		Listening:  func() { tellManager("READY=1") },
+		Listening:  func() { systemd.Notify("READY=1") },
 		BootID:     os.Getenv(envBootID),
 		Logger:     logger,
 	})
@@ -95,7 +99,7 @@ func runSupervisor(ctx context.Context, start Start) error {
 }
 
 // agentDir is the agent's data directory, made if need be. With -dev it is a temporary one, which remove deletes.
-func agentDir(c config.Agent) (dir dataDir, remove func(), err error) {
+func agentDir(c config.Agent) (dir datadir.Dir, remove func(), err error) {
 	path, remove := c.DataDir, func() {}
 	if path == "" {
 		path = os.Getenv(envDevDir)
@@ -107,8 +111,8 @@ func agentDir(c config.Agent) (dir dataDir, remove func(), err error) {
 		}
 		remove = func() { fstree.RemoveAll(path) }
 	}
-	if dir, err = openDataDir(path); err == nil {
-		err = dir.finishLeaving()
+	if dir, err = datadir.Open(path); err == nil {
+		err = dir.FinishLeaving()
 	}
 	if err != nil {
 		remove()
@@ -152,7 +156,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 		}
 		err = r.Run(ctx)
 		if r.hasLeft() {
-			return errors.Join(err, dir.finishLeaving(), endSupervisor(ctx, client))
+			return errors.Join(err, dir.FinishLeaving(), endSupervisor(ctx, client))
 		}
 		engine := errors.Is(err, errEngine)
 		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, errMoved) && !engine || ctx.Err() != nil {
@@ -190,7 +194,14 @@ func endSupervisor(ctx context.Context, client *supervise.Client) error {
 func newLogger(w io.Writer, c *config.Agent) *slog.Logger {
 	options := &slog.HandlerOptions{Level: c.Level()}
 	if c.LogJSON {
-		return slog.New(overhear(slog.NewJSONHandler(w, options)))
+		return slog.New(logstream.NewHandler(slog.NewJSONHandler(w, options)))
 	}
-	return slog.New(overhear(slog.NewTextHandler(w, options)))
+	return slog.New(logstream.NewHandler(slog.NewTextHandler(w, options)))
+}
+
+// WatchUpgrade waits until the node is healthy with its new binary, and otherwise restores the
+// previous one. It runs in a separate process of the previous binary. file is the upgrade's state
+// file, and logf receives the outcome.
+func WatchUpgrade(ctx context.Context, file string, logf func(format string, args ...any)) error {
+	return upgrade.Watch(ctx, file, logf)
 }

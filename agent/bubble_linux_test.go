@@ -20,6 +20,8 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/gossip/gossiptest"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -66,9 +68,9 @@ func tmpfsDir(t testing.TB) string {
 type bubble struct {
 	t       testing.TB
 	dice    *rand.Rand
-	dir     dataDir
+	dir     datadir.Dir
 	log     *strings.Builder
-	doors   map[string]*loopback // by address, of the agent that runs now
+	doors   map[string]*memconn.Listener // by address, of the agent that runs now
 	client  *api.Client
 	end     func() // ends the agent
 	machine *memoryMachine
@@ -238,7 +240,7 @@ func (b *bubble) config() machineConfig {
 // start runs the agent, built as `cluster agent` builds it, until end is called.
 func (b *bubble) start() {
 	b.t.Helper()
-	b.doors = map[string]*loopback{}
+	b.doors = map[string]*memconn.Listener{}
 	r, err := openAgent(b.t.Context(), b.config())
 	if err != nil {
 		b.t.Fatal(err)
@@ -246,7 +248,7 @@ func (b *bubble) start() {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
-	client, err := api.New(api.Config{HTTP: b.doors["127.0.0.1:4646"].client()})
+	client, err := api.New(api.Config{HTTP: b.doors["127.0.0.1:4646"].HTTPClient()})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -261,7 +263,7 @@ func (b *bubble) start() {
 }
 
 func (b *bubble) listen(_, address string) (net.Listener, error) {
-	b.doors[address] = newLoopback(address)
+	b.doors[address] = memconn.Listen(address)
 	return b.doors[address], nil
 }
 
@@ -429,7 +431,7 @@ func TestAnHourOfChangesAndCrashes(t *testing.T) {
 }
 
 func liveAnHour(t *testing.T, seed uint64, path string, log *strings.Builder) {
-	dir, err := openDataDir(path)
+	dir, err := datadir.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}

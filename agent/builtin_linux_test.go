@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/docker"
@@ -61,7 +62,7 @@ func savedProbe(t testing.TB) string {
 
 // TestContainersWithoutAnEngine is the drivers' suite for the docker driver as it is in a node that has no engine.
 func TestContainersWithoutAnEngine(t *testing.T) {
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

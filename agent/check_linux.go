@@ -18,6 +18,8 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/ingress"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster/route"
@@ -29,7 +31,7 @@ import (
 // service manager names, is its supervisor.
 func checkAgent(start Start) error {
 	c := start.Config
-	lock := filepath.Join(dataDir(c.DataDir).supervisor(), "lock")
+	lock := filepath.Join(datadir.Dir(c.DataDir).Supervisor(), "lock")
 	running := heldLock(os.Getenv("MAINPID"))
 	if running == "" {
 		running = heldLock(strconv.Itoa(os.Getppid()))
@@ -41,7 +43,7 @@ func checkAgent(start Start) error {
 	if about, err := os.Stat(c.DataDir); err == nil && !about.IsDir() {
 		return fmt.Errorf("open data directory: %s is a file: choose another with -data-dir", c.DataDir)
 	}
-	if running != "" && !link.HasIdentity(dataDir(c.DataDir).identity()) && !c.Bootstrap && start.Join.Spec == "" {
+	if running != "" && !link.HasIdentity(datadir.Dir(c.DataDir).Identity()) && !c.Bootstrap && start.Join.Spec == "" {
 		return fmt.Errorf("reload agent: this node no longer belongs to a cluster: restart it with a join token (-join)")
 	}
 	if start.Supervisor {
@@ -52,7 +54,7 @@ func checkAgent(start Start) error {
 	}
 	own := map[string]bool{} // the sockets of the agent, and of its supervisor, which holds some while no agent runs
 	for _, file := range []string{lock, filepath.Join(filepath.Dir(lock), "agent.lock")} {
-		if text, err := readShort(file, 32); err == nil {
+		if text, err := datadir.ReadPrefix(file, 32); err == nil {
 			maps.Copy(own, socketsOf(strings.TrimSpace(string(text))))
 		}
 	}
@@ -75,11 +77,11 @@ func checkAgent(start Start) error {
 	if err := checkPortsFree(&c, own); err != nil {
 		return err
 	}
-	dir := dataDir(c.DataDir)
-	if _, err := os.Stat(dir.joinToken()); err == nil || start.Join.Spec != "" || link.HasIdentity(dir.identity()) {
+	dir := datadir.Dir(c.DataDir)
+	if _, err := os.Stat(dir.JoinToken()); err == nil || start.Join.Spec != "" || link.HasIdentity(dir.Identity()) {
 		return nil
 	}
-	return dir.mayFound(c.Bootstrap)
+	return dir.CheckBootstrap(c.Bootstrap)
 }
 
 // heldLock is the lock file of the supervisor that the process is, or whose agent it is; "" if it is neither.
@@ -105,7 +107,7 @@ func checkPortsFree(c *config.Agent, own map[string]bool) error {
 	m := machineConfig{agent: *c, listen: func(network, address string) (net.Listener, error) {
 		listener, err := net.Listen(network, address)
 		if errors.Is(err, syscall.EADDRINUSE) && heldBy(own, "tcp", address) {
-			return newLoopback(address), nil
+			return memconn.Listen(address), nil
 		}
 		return listener, err
 	}}
@@ -146,7 +148,7 @@ func checkIngress(c *config.Agent) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ingressRetry)
 	defer cancel()
 	own := map[string]bool{}
-	if s, err := (ingress.Client{Dir: dataDir(c.DataDir).ingress()}).State(ctx); err == nil {
+	if s, err := (ingress.Client{Dir: datadir.Dir(c.DataDir).Ingress()}).State(ctx); err == nil {
 		own = socketsOf(strconv.Itoa(s.PID))
 	}
 	entries, _ := entriesOf(c)

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/datadir"
 )
 
 // TestACheckSaysWhatKeepsANodeOfNoClusterFromStarting: the same words that the start would end with.
@@ -24,7 +26,7 @@ func TestACheckSaysWhatKeepsANodeOfNoClusterFromStarting(t *testing.T) {
 		{"begins a cluster", func(s *Start) { s.Config.Bootstrap = true }, ""},
 		{"joins one", func(s *Start) { s.Join.Spec = "@token" }, ""},
 		{"belongs to one", func(s *Start) {
-			if err := os.MkdirAll(dataDir(s.Config.DataDir).identity()+"/node.crt", 0o700); err != nil {
+			if err := os.MkdirAll(datadir.Dir(s.Config.DataDir).Identity()+"/node.crt", 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}, ""},
@@ -42,7 +44,7 @@ func TestACheckSaysWhatKeepsANodeOfNoClusterFromStarting(t *testing.T) {
 
 // TestAReloadPassesWhileNoAgentRuns: its supervisor holds the port of names then, and that is in nobody's way.
 func TestAReloadPassesWhileNoAgentRuns(t *testing.T) {
-	names, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", bothFree(t)))
+	names, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", agenttest.FreePort(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +55,7 @@ func TestAReloadPassesWhileNoAgentRuns(t *testing.T) {
 	if err := checkAgent(Start{Config: settings}); err == nil || !strings.Contains(err.Error(), "listen for DNS") {
 		t.Errorf("another program has the port: %v", err)
 	}
-	dir := dataDir(settings.DataDir).supervisor()
+	dir := datadir.Dir(settings.DataDir).Supervisor()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

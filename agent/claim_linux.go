@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
@@ -43,12 +44,12 @@ type whereabout struct {
 // other, as of a virtual machine that was cloned. It comes before anybody hears of this node: two that vote under one ID
 // could have two leaders elected in one term.
 func (r *running) claim(ctx context.Context) error {
-	place, err := placeOf(filepath.Join(string(r.dir), "node-id"))
+	place, err := datadir.Fingerprint(filepath.Join(string(r.dir), "node-id"))
 	if err != nil {
 		return err
 	}
 	began := time.Now()
-	is, moved := r.dir.residence().at(place, began)
+	is, moved := r.dir.Origin().Update(place, began)
 	r.claimant = claimant{At: r.told.rpc, Moved: is.Moved, Started: began.UnixNano(), Nonce: rand.Uint64()}
 	asked := r.directory.known(r.id)
 	asked = asked[:min(len(asked), claimAsked)]
@@ -64,7 +65,7 @@ func (r *running) claim(ctx context.Context) error {
 		}
 		switch s.step() {
 		case claimTake:
-			if err := r.dir.settle(is); err != nil { // which costs the next start some seconds
+			if err := r.dir.SaveOrigin(is); err != nil { // which costs the next start some seconds
 				r.logger.Warn("cannot record the location of the data directory", "err", err)
 			}
 			return nil
@@ -259,7 +260,7 @@ func (r *running) watchTwins(ctx context.Context) error {
 // makeWay is the end of an agent whose ID is another's: that one runs the tasks, so these end.
 func (r *running) makeWay(at string) error {
 	if r.client != nil {
-		r.control.muted.Store(true) // or the end of these would be taken for the end of those
+		r.control.Mute() // or the end of these would be taken for the end of those
 		r.client.EndTasks()
 	}
 	r.ousted.Store(true)

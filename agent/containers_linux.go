@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/builtin"
 	"github.com/cluster/cluster/driver/container"
@@ -32,7 +33,7 @@ func (c *machineConfig) openContainers(o docker.Config, all *parent) (driver.Dri
 	}
 	openOwn := func(remark string) (*builtin.Driver, error) {
 		own := o
-		own.Dir, own.Remark = c.dir.containers(), remark
+		own.Dir, own.Remark = c.dir.Containers(), remark
 		made, err := builtin.New(builtin.Config{Docker: own, Processes: processes{all.Client}})
 		if err == nil {
 			share(made.Images())
@@ -52,7 +53,7 @@ func (c *machineConfig) openContainers(o docker.Config, all *parent) (driver.Dri
 		if err != nil {
 			return nil, err
 		}
-		return &engineChange{file: c.dir.engineMove(), shelves: map[string]engineShelf{docker.EngineDocker: engine, docker.EngineBuiltIn: own}, elsewhere: own.Elsewhere, log: c.logger}, nil
+		return &engineChange{file: c.dir.EngineMigration(), shelves: map[string]engineShelf{docker.EngineDocker: engine, docker.EngineBuiltIn: own}, elsewhere: own.Elsewhere, log: c.logger}, nil
 	})
 	remark := ""
 	if errors.Is(err, errStays) && !errors.Is(err, errAstray) {
@@ -103,8 +104,8 @@ func (c *machineConfig) chooseEngine(said string, look func() (string, bool), op
 	c.moving = nil
 	for {
 		var change *engineChange
-		who, err = whoRunsContainers(c.dir.engine(), said, look, func(from, to string) (string, error) {
-			if _, err := os.Stat(c.dir.engineMove()); errors.Is(err, fs.ErrNotExist) && (to == "" || to == from) {
+		who, err = whoRunsContainers(c.dir.Engine(), said, look, func(from, to string) (string, error) {
+			if _, err := os.Stat(c.dir.EngineMigration()); errors.Is(err, fs.ErrNotExist) && (to == "" || to == from) {
 				return from, nil
 			}
 			if change, err = open(); err != nil {
@@ -171,7 +172,7 @@ func whoRunsContainers(file, said string, look func() (who string, sure bool), c
 	if !sure || who == kept {
 		return who, stays
 	}
-	if err := writeOnce(file, who+"\n"); err != nil {
+	if err := datadir.WriteFile(file, who+"\n"); err != nil {
 		return "", fmt.Errorf("save the node's container engine selection: %w", err)
 	}
 	return who, stays

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
@@ -26,8 +28,8 @@ func opened(t *testing.T, dir, socket, said string) (state cluster.DriverState, 
 		t.Fatal(err)
 	}
 	var text bytes.Buffer
-	c := &machineConfig{dir: dataDir(dir), logger: slog.New(slog.NewTextHandler(&text, nil)), resolver: &resolver{}}
-	made, err := c.openContainers(docker.Config{Options: options, Dir: c.dir.docker(), Resolvers: c.resolver.answer, Logger: c.logger}, &parent{Client: new(supervise.Client)})
+	c := &machineConfig{dir: datadir.Dir(dir), logger: slog.New(slog.NewTextHandler(&text, nil)), resolver: &resolver{}}
+	made, err := c.openContainers(docker.Config{Options: options, Dir: c.dir.Docker(), Resolvers: c.resolver.answer, Logger: c.logger}, &parent{Client: new(supervise.Client)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +66,7 @@ func TestTheFirstLookWarnsOfNothing(t *testing.T) {
 
 // TestAStoppedEngineThatIsStillNeeded has the volumes of a node that is to run containers itself.
 func TestAStoppedEngineThatIsStillNeeded(t *testing.T) {
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

@@ -8,18 +8,10 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
 )
-
-// told is what a node says of itself, as gossip has it.
-func told(n byte, record cluster.Record, state cluster.MemberState) gossip.Member {
-	record.Node = cluster.ID{n}
-	record.RPC = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, n}), 4647).String()
-	var parts cluster.RecordParts
-	return gossip.Member{ID: record.Node, Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, n}), 4648), State: state,
-		Registration: 1, Edition: 1, Parts: parts.Update(record)}
-}
 
 // TestDirectoryBelievesServersAlone shows that a client can neither claim to be a server nor an epoch, that servers with an old copy are
 // not asked, and that the newest epoch outlives a restart.
@@ -37,9 +29,9 @@ func TestDirectoryBelievesServersAlone(t *testing.T) {
 	d.certified(cluster.ID{2}, true)
 	d.certified(cluster.ID{3}, false)
 	d.replace(&gossip.View{Version: 1, Members: []gossip.Member{
-		told(1, cluster.Record{Server: true, Epoch: 0}, cluster.MemberAlive),
-		told(2, cluster.Record{Server: true, Epoch: 5, Commands: 7, Version: "1.2.3"}, cluster.MemberAlive),
-		told(3, cluster.Record{Server: true, Epoch: 9, Down: []cluster.ID{{1}}}, cluster.MemberAlive),
+		agenttest.Member(1, cluster.Record{Server: true, Epoch: 0}, cluster.MemberAlive),
+		agenttest.Member(2, cluster.Record{Server: true, Epoch: 5, Commands: 7, Version: "1.2.3"}, cluster.MemberAlive),
+		agenttest.Member(3, cluster.Record{Server: true, Epoch: 9, Down: []cluster.ID{{1}}}, cluster.MemberAlive),
 	}})
 	if servers := d.Servers(); !slices.Equal(servers, []cluster.ID{{2}}) || d.NewestEpoch() != 5 {
 		t.Errorf("servers %v, epoch %d", servers, d.NewestEpoch())
@@ -50,7 +42,7 @@ func TestDirectoryBelievesServersAlone(t *testing.T) {
 	if d = open(); d.NewestEpoch() != 5 || len(d.Servers()) != 2 {
 		t.Errorf("after a restart: servers %v, epoch %d", d.Servers(), d.NewestEpoch())
 	}
-	heard := told(2, cluster.Record{}, cluster.MemberDead) // by others, who do not know what it said
+	heard := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // by others, who do not know what it said
 	heard.Parts, heard.Hint = nil, "127.0.0.1:1"
 	d.replace(&gossip.View{Version: 1, Members: []gossip.Member{heard}})
 	if commands, version := d.Understands(cluster.ID{2}); commands != 7 || version != "1.2.3" || d.NewestEpoch() != 5 {
@@ -62,9 +54,9 @@ func TestDirectoryBelievesServersAlone(t *testing.T) {
 // it was.
 func TestDirectoryKeepsWhereMembersWere(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.json")
-	heard := told(1, cluster.Record{}, cluster.MemberDead)
+	heard := agenttest.Member(1, cluster.Record{}, cluster.MemberDead)
 	heard.Address = netip.AddrPort{}
-	for round, members := range [][]gossip.Member{{told(1, cluster.Record{}, cluster.MemberAlive)}, {heard}, {heard}} {
+	for round, members := range [][]gossip.Member{{agenttest.Member(1, cluster.Record{}, cluster.MemberAlive)}, {heard}, {heard}} {
 		d, err := openDirectory(file, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
@@ -83,7 +75,7 @@ func TestDirectoryForgetsServersThatAreGone(t *testing.T) {
 	if err := link.WriteServers(identity, []link.ServerAddress{{ID: cluster.ID{1}, Address: "10.0.0.1:4647"}, {ID: cluster.ID{2}, Address: "10.0.0.2:4647"}}); err != nil {
 		t.Fatal(err)
 	}
-	self := told(3, cluster.Record{Server: true}, cluster.MemberAlive)
+	self := agenttest.Member(3, cluster.Record{Server: true}, cluster.MemberAlive)
 	for round, c := range []struct {
 		members []gossip.Member
 		removed cluster.ID
@@ -91,7 +83,7 @@ func TestDirectoryForgetsServersThatAreGone(t *testing.T) {
 	}{
 		{nil, cluster.ID{}, []cluster.ID{{1}, {2}}},
 		{[]gossip.Member{self}, cluster.ID{}, []cluster.ID{{3}, {1}, {2}}},
-		{[]gossip.Member{self, told(1, cluster.Record{Server: true}, cluster.MemberLeft)}, cluster.ID{}, []cluster.ID{{3}, {2}}},
+		{[]gossip.Member{self, agenttest.Member(1, cluster.Record{Server: true}, cluster.MemberLeft)}, cluster.ID{}, []cluster.ID{{3}, {2}}},
 		{[]gossip.Member{self}, cluster.ID{2}, []cluster.ID{{3}}},
 		{[]gossip.Member{self}, cluster.ID{}, []cluster.ID{{3}}},
 	} {

@@ -9,29 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/driver/container"
 )
-
-// apart runs f on a machine of its own, on which nothing is.
-func apart(t *testing.T, f func() error) error {
-	t.Helper()
-	needsRoot(t)
-	if err := network.Able(); err != nil {
-		t.Skip(err)
-	}
-	var err error
-	container.Apart(func() {
-		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
-			err = f()
-		}
-	})
-	return err
-}
 
 // TestPortsThatOthersHave: the doctor finds out where no instance wants a network yet.
 func TestPortsThatOthersHave(t *testing.T) {
@@ -39,7 +21,7 @@ func TestPortsThatOthersHave(t *testing.T) {
 		":53":   func() error { return portFree(gatewayNames) },
 		":4649": func() error { return tunnel.Free(4649) },
 	} {
-		err := apart(t, func() error {
+		err := agenttest.InNetns(t, func() error {
 			if err := free(); err != nil {
 				return err
 			}
@@ -64,7 +46,7 @@ func TestRehearsalsLeaveNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "rehearsal")
 	machine := netip.MustParseAddr("192.0.2.1")
 	refused := errors.New("refused")
-	err := apart(t, func() error {
+	err := agenttest.InNetns(t, func() error {
 		for range 2 {
 			err := network.Rehearse(dir, machine, func(n *network.Networks) error {
 				_, err := n.Join(t.Context(), network.Spec{Alloc: cluster.ID{1}})

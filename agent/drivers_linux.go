@@ -28,14 +28,14 @@ func (c *machineConfig) openDrivers(client *supervise.Client) error {
 		return fmt.Errorf(`read plugin "docker": %w`, err)
 	}
 	c.warnIgnored("docker", ignored)
-	id, err := c.dir.nodeID()
+	id, err := c.dir.NodeID()
 	if err != nil {
 		return err
 	}
 	c.resolver, c.pushed = &resolver{}, &pushedImages{}
 	all := parent{client, []*rawexec.Driver{raw}}
 	containers, err := c.openContainers(docker.Config{
-		Options: dockerOptions, Dir: c.dir.docker(), NodeID: id, CoreMHz: core, Resolvers: c.resolver.answer, Neighbours: c.pushed, Logger: c.logger,
+		Options: dockerOptions, Dir: c.dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: c.resolver.answer, Neighbours: c.pushed, Logger: c.logger,
 	}, &all)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (c *machineConfig) openDrivers(client *supervise.Client) error {
 	}
 	rawOptions.Enabled = true // the rest are this node's rules for processes
 	for _, plugin := range c.agent.Drivers {
-		host := driver.Host{NodeID: id, Dir: c.dir.driver(plugin.Name), Logger: c.logger}
+		host := driver.Host{NodeID: id, Dir: c.dir.Driver(plugin.Name), Logger: c.logger}
 		host.Processes = func(command func(driver.Task) (driver.Command, error), programs ...string) driver.Driver {
 			made := rawexec.New(rawexec.Config{Name: plugin.Name, Command: command, Programs: programs,
 				Processes: processes{client}, Options: rawOptions, CoreMHz: core, Environ: os.Environ()})

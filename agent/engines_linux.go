@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -242,7 +243,7 @@ func (c *engineChange) write(m engineMove) error {
 		return err
 	}
 	c.at("note")
-	return writeOnce(c.file, string(text)+"\n")
+	return datadir.WriteFile(c.file, string(text)+"\n")
 }
 
 // finish removes what the engine that was left has of the volumes, once it is on record who runs containers. What cannot be removed is said, and stays.

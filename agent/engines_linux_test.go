@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/driver/docker"
 )
 
@@ -102,7 +104,7 @@ func filled(t *testing.T, dir string) {
 // TestVolumesMoveWholeOrStay kills a node at every step of a change of engines. Whoever runs its containers after the next start has all of their volumes: with the
 // same configuration the new engine, with the one of before the old one.
 func TestVolumesMoveWholeOrStay(t *testing.T) {
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	shared, err := os.MkdirTemp("/dev/shm", "volumes-")
 	if err != nil {
 		t.Skip("optional: there is no other disk: ", err)
@@ -152,8 +154,8 @@ func killedAt(t *testing.T, kill int, disk, next string) (killed bool) {
 		for name, s := range shelves {
 			change.shelves[name] = s
 		}
-		c := &machineConfig{dir: dataDir(dir)}
-		change.file = c.dir.engineMove()
+		c := &machineConfig{dir: datadir.Dir(dir)}
+		change.file = c.dir.EngineMigration()
 		for {
 			who, err := c.chooseEngine(said, nil, func() (*engineChange, error) { return change, nil })
 			if err != nil {

@@ -74,7 +74,7 @@ func TestANodeReachesTheLeaderThroughOthers(t *testing.T) {
 		f.pass(5 * time.Second)
 		for range 30 {
 			f.pass(time.Second)
-			if lease := time.Since(cut); lease > 5*time.Second && client.running.control.status() != cluster.NodeStatusReady {
+			if lease := time.Since(cut); lease > 5*time.Second && client.running.control.Status() != cluster.NodeStatusReady {
 				f.t.Errorf("%v after the cut the client has no lease", lease)
 			}
 		}

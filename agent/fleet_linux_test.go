@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/server/api"
@@ -60,7 +62,7 @@ type fleetNode struct {
 	host      netip.Addr
 	role      pki.Role
 	works     bool // runs allocations
-	dir       dataDir
+	dir       datadir.Dir
 	log       *fleetLog
 	boots     int
 	seen      uint64 // index of the state that was looked at last
@@ -108,12 +110,12 @@ func newFleet(t testing.TB, seed uint64, path string, servers, clients int) *fle
 		if i >= servers {
 			n.role, n.works = pki.RoleClient, true
 		}
-		dir, err := openDataDir(filepath.Join(path, n.name))
+		dir, err := datadir.Open(filepath.Join(path, n.name))
 		if err != nil {
 			t.Fatal(err)
 		}
 		n.dir = dir
-		if n.id, err = dir.nodeID(); err != nil {
+		if n.id, err = dir.NodeID(); err != nil {
 			t.Fatal(err)
 		}
 		f.nodes = append(f.nodes, n)
@@ -136,18 +138,18 @@ func (f *fleet) enroll(n *fleetNode) {
 		return text
 	}
 	read := func(dir, name string) []byte { return must(os.ReadFile(filepath.Join(dir, name))) }
-	authority, err := pki.Unseal(read(first.dir.identity(), "ca.crt"), read(first.dir.server(), "ca.sealed"), read(first.dir.server(), "seal.key"))
+	authority, err := pki.Unseal(read(first.dir.Identity(), "ca.crt"), read(first.dir.Server(), "ca.sealed"), read(first.dir.Server(), "seal.key"))
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	key, public, err := pki.NewKey()
 	must(key, err)
 	certificate := must(authority.Issue(n.id, n.role, public, time.Now()))
-	ring, err := link.ReadKeyring(first.dir.identity())
+	ring, err := link.ReadKeyring(first.dir.Identity())
 	must(nil, err)
-	must(nil, link.WriteIdentity(n.dir.identity(), authority.PEM(), key, certificate))
-	must(nil, link.WriteKeyring(n.dir.identity(), ring))
-	must(nil, link.WriteServers(n.dir.identity(), []link.ServerAddress{{ID: first.id,
+	must(nil, link.WriteIdentity(n.dir.Identity(), authority.PEM(), key, certificate))
+	must(nil, link.WriteKeyring(n.dir.Identity(), ring))
+	must(nil, link.WriteServers(n.dir.Identity(), []link.ServerAddress{{ID: first.id,
 		Address: netip.AddrPortFrom(first.host, 4647).String(), Gossip: gossipAt(first.host).String()}}))
 }
 
@@ -155,7 +157,7 @@ func (f *fleet) enroll(n *fleetNode) {
 func (n *fleetNode) start() {
 	t := n.f.t
 	t.Helper()
-	doors := map[string]*loopback{}
+	doors := map[string]*memconn.Listener{}
 	settings := config.Default(false, os.Getenv)
 	settings.Name, settings.Bootstrap, settings.Bind, settings.DataDir = n.name, n.id == n.f.nodes[0].id, n.host.String(), string(n.dir)
 	settings.Server.Enabled, settings.Client.Enabled = config.RoleOff, config.RoleOff
@@ -182,7 +184,7 @@ func (n *fleetNode) start() {
 			if at, err := netip.ParseAddrPort(address); err == nil && !at.Addr().IsLoopback() {
 				return n.f.network.listen(at)
 			}
-			doors[address] = newLoopback(address)
+			doors[address] = memconn.Listen(address)
 			return doors[address], nil
 		},
 		dial: func(ctx context.Context, _, address string) (net.Conn, error) {
@@ -195,7 +197,7 @@ func (n *fleetNode) start() {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
-	client, err := api.New(api.Config{HTTP: doors["127.0.0.1:4646"].client()})
+	client, err := api.New(api.Config{HTTP: doors["127.0.0.1:4646"].HTTPClient()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ const (
 func (w *wayIn) followDrain(ctx context.Context) {
 	var index uint64
 	for ctx.Err() == nil {
-		drained, meta, err := w.control.client.Drained(ctx, w.id, api.Query{Index: index, Wait: drainWait})
+		drained, meta, err := w.control.API().Drained(ctx, w.id, api.Query{Index: index, Wait: drainWait})
 		if err != nil {
 			rest(ctx, drainRetry)
 			continue

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -31,14 +32,14 @@ const registration = 1
 // openGossip takes port 4648.
 func (r *running) openGossip() error {
 	c := r.agent
-	if err := os.MkdirAll(r.dir.gossip(), 0o700); err != nil {
+	if err := os.MkdirAll(r.dir.Gossip(), 0o700); err != nil {
 		return fmt.Errorf("create gossip directory: %w", err)
 	}
 	g, err := gossip.Open(gossip.Config{
 		ID: r.id, Cluster: r.who.Cluster().String(), Keys: r.gossipKeys(),
 		Bind: c.SerfAddress(), Advertise: r.told.gossip, Transport: r.packets,
 		Hint: r.told.rpc, Registration: registration, Sign: r.who.Sign, Certificate: func() []byte { return r.who.Leaf().Raw }, Verify: r.verify,
-		Fetch: r.fetch, Near: onLink, Peers: r.directory.Peers, Dir: r.dir.gossip(), Logger: r.logger,
+		Fetch: r.fetch, Near: onLink, Peers: r.directory.Peers, Dir: r.dir.Gossip(), Logger: r.logger,
 	})
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -148,7 +149,7 @@ func (r *running) announce(ctx context.Context) error {
 	if r.ousted.Load() {
 		return nil // what it said would be taken for the word of the other with its ID
 	}
-	if machineEnds() {
+	if systemd.IsShuttingDown() {
 		return nil // its tasks end too: the others need not wait
 	}
 	return r.announceRestart(&parts)

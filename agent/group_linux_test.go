@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/drivertest"
@@ -19,7 +20,7 @@ import (
 // TestGroupOfBothKinds has a container and a process in the network of one allocation: each reaches the other at 127.0.0.1.
 func TestGroupOfBothKinds(t *testing.T) {
 	t.Parallel()
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	if exec.Command("docker", "version").Run() != nil {
 		t.Skip("no Docker engine answers here")
 	}

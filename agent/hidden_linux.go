@@ -66,7 +66,7 @@ type hiddenPlace struct {
 // recallHidden reads it. What it cannot read is found out again.
 func (r *running) recallHidden() {
 	var place hiddenPlace
-	if text, err := os.ReadFile(r.dir.hidden()); err == nil && json.Unmarshal(text, &place) == nil && place.Behind.IsValid() && place.Own == r.gossip.Address().Addr() {
+	if text, err := os.ReadFile(r.dir.NATState()); err == nil && json.Unmarshal(text, &place) == nil && place.Behind.IsValid() && place.Own == r.gossip.Address().Addr() {
 		r.hidden.Store(&place.Behind)
 	}
 }
@@ -81,7 +81,7 @@ func (r *running) judgeHidden() {
 	}
 	r.hidden.Store(&address)
 	if text, err := json.Marshal(hiddenPlace{r.gossip.Address().Addr(), address}); err == nil {
-		if err := link.WriteFile(r.dir.hidden(), text); err != nil {
+		if err := link.WriteFile(r.dir.NATState(), text); err != nil {
 			r.logger.Debug("cannot save this node's public address", "err", err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
@@ -23,11 +24,11 @@ const joinPatience = time.Minute
 
 // keepToken leaves the join token for the agent proper where nobody else sees it, and reports whether this process should
 // start itself anew, so that nobody sees the token in its command line or environment either.
-func keepToken(dir dataDir, source JoinSource, logger *slog.Logger) (startAnew bool, err error) {
+func keepToken(dir datadir.Dir, source JoinSource, logger *slog.Logger) (startAnew bool, err error) {
 	if source.Spec == "" {
 		return false, nil
 	}
-	if link.HasIdentity(dir.identity()) {
+	if link.HasIdentity(dir.Identity()) {
 		if foreign(dir, source) {
 			logger.Warn("the join token is for another cluster and has no effect: this node already belongs to a cluster; to join the other one, start with an empty -data-dir")
 		}
@@ -40,14 +41,14 @@ func keepToken(dir dataDir, source JoinSource, logger *slog.Logger) (startAnew b
 	if _, err := link.ParseToken(text); err != nil {
 		return false, err
 	}
-	if err := link.WriteFile(dir.joinToken(), []byte(strings.TrimSpace(text)+"\n")); err != nil {
-		return false, fmt.Errorf("write join token: %w: %s", err, adviceWrite)
+	if err := link.WriteFile(dir.JoinToken(), []byte(strings.TrimSpace(text)+"\n")); err != nil {
+		return false, fmt.Errorf("write join token: %w: %s", err, datadir.WriteAdvice)
 	}
 	return source.visible(os.Getenv), nil
 }
 
 // foreign reports whether the token can be read and is of another cluster than this node is.
-func foreign(dir dataDir, source JoinSource) bool {
+func foreign(dir datadir.Dir, source JoinSource) bool {
 	if source.Spec == "-" {
 		return false // nobody may be there to type it
 	}
@@ -59,7 +60,7 @@ func foreign(dir dataDir, source JoinSource) bool {
 	if err != nil {
 		return false
 	}
-	who, err := link.OpenIdentity(dir.identity())
+	who, err := link.OpenIdentity(dir.Identity())
 	return err == nil && pki.Fingerprint(who.Authority()) != token.Authority
 }
 
@@ -72,11 +73,11 @@ func startAnew(executable string, args []string) error {
 
 // join enters the cluster of the token that keepToken left, if this node belongs to none yet.
 func (c *machineConfig) join(ctx context.Context) error {
-	if link.HasIdentity(c.dir.identity()) {
-		os.Remove(c.dir.joinToken()) // there is one only if this program was ended before it could remove it
+	if link.HasIdentity(c.dir.Identity()) {
+		os.Remove(c.dir.JoinToken()) // there is one only if this program was ended before it could remove it
 		return nil
 	}
-	text, err := os.ReadFile(c.dir.joinToken())
+	text, err := os.ReadFile(c.dir.JoinToken())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -87,18 +88,18 @@ func (c *machineConfig) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	id, err := c.dir.nodeID()
+	id, err := c.dir.NodeID()
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinPatience)
 	defer cancel()
 	who, err := link.Join(ctx, link.JoinConfig{Token: token, Node: id, Name: c.agent.Name, Role: joinRole(&c.agent, token.Role),
-		Dir: c.dir.identity(), Dial: c.dial, Logger: c.logger})
+		Dir: c.dir.Identity(), Dial: c.dial, Logger: c.logger})
 	if err != nil && cluster.CodeOf(err) == cluster.CodeUnavailable {
 		return err // the token stays for the next start
 	}
-	if removed := os.Remove(c.dir.joinToken()); removed != nil && err == nil {
+	if removed := os.Remove(c.dir.JoinToken()); removed != nil && err == nil {
 		c.logger.Warn("cannot remove the used join token", "err", removed)
 	}
 	if err != nil {

@@ -52,13 +52,13 @@ var _ image.Neighbours = (*pushedImages)(nil)
 
 // openImages has this node keep images.
 func (r *running) openImages() error {
-	depot, err := image.OpenDepot(r.dir.images())
+	depot, err := image.OpenDepot(r.dir.Images())
 	if err != nil {
 		return err
 	}
 	p := r.pushed
 	p.others = r.directory.Members
-	p.self, p.client, p.log, p.allowed = r.id, r.control.client, r.logger, map[allowance]time.Time{}
+	p.self, p.client, p.log, p.allowed = r.id, r.control.API(), r.logger, map[allowance]time.Time{}
 	p.http = &http.Client{Transport: r.transport}
 	p.depot.Store(depot)
 	return nil

@@ -26,6 +26,7 @@ import (
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/floating"
 	"github.com/cluster/cluster/agent/ingress"
+	"github.com/cluster/cluster/agent/internal/daemon"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/cluster/route"
@@ -69,20 +70,20 @@ func (r *running) runIngress(ctx context.Context) error {
 		return nil
 	}
 	if !r.agent.Ingress.Enabled.On() {
-		if _, err := os.Stat(r.dir.ingress()); err != nil {
+		if _, err := os.Stat(r.dir.Ingress()); err != nil {
 			return nil // there never was one
 		}
-		if err := errors.Join(endOwn(ctx, p.Client, ingressTask), os.RemoveAll(r.dir.ingress())); err != nil && ctx.Err() == nil {
+		if err := errors.Join(daemon.Stop(ctx, p.Client, ingressTask), os.RemoveAll(r.dir.Ingress())); err != nil && ctx.Err() == nil {
 			r.logger.Warn("cannot stop the previous ingress proxy", "err", err)
 		}
 		return nil
 	}
-	if err := os.MkdirAll(r.dir.ingress(), 0o700); err != nil {
+	if err := os.MkdirAll(r.dir.Ingress(), 0o700); err != nil {
 		return fmt.Errorf("run ingress: %w", err)
 	}
-	w := &wayIn{running: r, parent: p, process: ingress.Client{Dir: r.dir.ingress()}, sleepers: sleepers{known: make(chan struct{}), changed: make(chan struct{}, 1)}}
+	w := &wayIn{running: r, parent: p, process: ingress.Client{Dir: r.dir.Ingress()}, sleepers: sleepers{known: make(chan struct{}), changed: make(chan struct{}, 1)}}
 	w.certificates = certificate.New(certificate.Config{Settings: certificateSettings(&r.agent.Ingress), Node: r.id.String(),
-		Store: &certificateStore{client: r.control.client, node: r.id, file: filepath.Join(r.dir.ingress(), "certificates.json"), log: r.logger}, Logger: r.logger,
+		Store: &certificateStore{client: r.control.API(), node: r.id, file: filepath.Join(r.dir.Ingress(), "certificates.json"), log: r.logger}, Logger: r.logger,
 		Resolver: net.DefaultResolver, Addresses: func() []netip.Addr { return r.directory.Catalog().Ingresses() }})
 	r.wayIn.Store(w)
 	group, ctx := errgroup.WithContext(ctx)
@@ -92,7 +93,7 @@ func (r *running) runIngress(ctx context.Context) error {
 		}
 		last, cancel := context.WithTimeout(context.Background(), ingressStart) // nobody is to find services of a cluster here that this node is not of, nor its keys
 		defer cancel()
-		if err := errors.Join(endOwn(last, p.Client, ingressTask), os.RemoveAll(r.dir.ingress())); err != nil {
+		if err := errors.Join(daemon.Stop(last, p.Client, ingressTask), os.RemoveAll(r.dir.Ingress())); err != nil {
 			r.logger.Warn("cannot stop the ingress proxy", "err", err)
 		}
 	}()
@@ -292,7 +293,7 @@ func (w *wayIn) serve(ctx context.Context, feed []byte) error {
 		return err
 	}
 	if err != nil || version != w.version {
-		if err := startOwn(ctx, w.parent.Client, ingressTask, w.dir.ingress(), []string{"ingress-process", w.dir.ingress()}); err != nil {
+		if err := daemon.Start(ctx, w.parent.Client, ingressTask, w.dir.Ingress(), []string{"ingress-process", w.dir.Ingress()}); err != nil {
 			return fmt.Errorf("start ingress proxy: %w", err)
 		}
 		if err := w.await(ctx); err != nil {
@@ -314,7 +315,7 @@ func (w *wayIn) await(ctx context.Context) error {
 		select {
 		case <-time.After(ingressRest):
 		case <-ctx.Done():
-			return fmt.Errorf("start ingress proxy: no response after %v, see %s: %w", ingressStart, filepath.Join(w.dir.ingress(), "log.0"), errors.Join(err, context.Cause(ctx)))
+			return fmt.Errorf("start ingress proxy: no response after %v, see %s: %w", ingressStart, filepath.Join(w.dir.Ingress(), "log.0"), errors.Join(err, context.Cause(ctx)))
 		}
 	}
 }

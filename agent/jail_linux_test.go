@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/container"
 	"github.com/cluster/cluster/driver/drivertest"
@@ -16,7 +17,7 @@ import (
 // TestJails is the drivers' suite for exec, exec2 and java, which the probe plays too.
 func TestJails(t *testing.T) {
 	t.Parallel()
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}
@@ -67,7 +68,7 @@ func TestJails(t *testing.T) {
 
 // TestJavaKnowsItsMemory runs the machine's own Java, which is to see what its task may use.
 func TestJavaKnowsItsMemory(t *testing.T) {
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
 	}

@@ -52,7 +52,7 @@ func (r *running) leave(ctx context.Context, req api.LeaveRequest) error {
 			return err
 		}
 	}
-	if err := r.dir.beginLeaving(r.who.Cluster(), time.Now()); err != nil {
+	if err := r.dir.BeginLeaving(r.who.Cluster(), time.Now()); err != nil {
 		return err
 	}
 	r.logger.Info("this node is leaving the cluster permanently")

@@ -20,6 +20,8 @@ import (
 	"text/template"
 
 	"github.com/cluster/cluster/agent/ingress"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/metrics"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
@@ -91,14 +93,14 @@ func TestMetricsPage(t *testing.T) {
 func scrapeAgent(t *testing.T) (text string) {
 	path := tmpfsDir(t)
 	synctest.Test(t, func(t *testing.T) {
-		dir, err := openDataDir(path)
+		dir, err := datadir.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		b := &bubble{t: t, dir: dir, log: new(strings.Builder), machine: &memoryMachine{t: t}}
 		b.start()
 		defer b.end()
-		client := b.doors["127.0.0.1:4646"].client()
+		client := b.doors["127.0.0.1:4646"].HTTPClient()
 		defer client.CloseIdleConnections()
 		for range 2 { // the first request creates the request metrics
 			response, err := client.Get("http://127.0.0.1:4646/v1/metrics?format=prometheus")
@@ -125,8 +127,8 @@ func conditionalMetrics() []figure.Figure {
 	traffic := map[cluster.Figure]float64{cluster.FigureRead: 0, cluster.FigureWritten: 0, cluster.FigureReceived: 0, cluster.FigureSent: 0}
 	route := ingress.RouteState{Requests: ingress.Requests{ByStatus: map[string]uint64{"2xx": 1}}, Endpoints: []ingress.EndpointState{{}}}
 	return slices.Concat(
-		machineUsed(host, traffic, node),
-		tasksUsed([]work.Measured{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
+		metrics.Host(host, traffic, node),
+		metrics.Tasks([]work.Measured{task}, map[*cluster.Allocation][]cluster.CheckStatus{alloc: {{}}}, node),
 		ingress.State{Routes: []ingress.RouteState{route}, Entries: []ingress.EntryState{{}}}.Figures(),
 	)
 }

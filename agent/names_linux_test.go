@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 )
@@ -116,29 +117,9 @@ func TestWhereContainersAsk(t *testing.T) {
 	}
 }
 
-// bothFree is a port that nobody has at any address, neither by TCP nor by UDP.
-func bothFree(t *testing.T) int {
-	t.Helper()
-	for range 100 {
-		l, err := net.Listen("tcp", "0.0.0.0:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		port := l.Addr().(*net.TCPAddr).Port
-		packets, err := net.ListenPacket("udp", fmt.Sprint("0.0.0.0:", port))
-		l.Close()
-		if err == nil {
-			packets.Close()
-			return port
-		}
-	}
-	t.Fatal("no port is free")
-	return 0
-}
-
 // TestNamesAtAllAddressesAfterOne: what the agent before has left is not in the way of a new configuration.
 func TestNamesAtAllAddressesAfterOne(t *testing.T) {
-	before, err := net.Listen("tcp", fmt.Sprint("127.0.0.2:", bothFree(t)))
+	before, err := net.Listen("tcp", fmt.Sprint("127.0.0.2:", agenttest.FreePort(t)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,13 +73,13 @@ func (r *running) openNetworks() (*allocNetworks, error) {
 		r.logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
 		return nil, nil
 	}
-	found, err := network.Open(network.Config{Dir: r.dir.networks(), Prefix: fmt.Sprintf("cl%x-", r.id[:2]), Tunnel: tunnelLink(r.id), MTU: tunnel.MTU, Services: serviceRange, Log: r.logger})
+	found, err := network.Open(network.Config{Dir: r.dir.Networks(), Prefix: fmt.Sprintf("cl%x-", r.id[:2]), Tunnel: tunnelLink(r.id), MTU: tunnel.MTU, Services: serviceRange, Log: r.logger})
 	if err != nil {
 		return nil, err
 	}
-	n := &allocNetworks{Networks: found, self: r.id, client: r.control.client, file: r.dir.subnet(), log: r.logger, held: r.held,
-		upstreams: dns.Upstreams(resolvConf), directory: r.directory, services: openServiceAddresses(r.dir.services(), r.logger),
-		guard:  openCallGuard(&callGuard{self: r.id, client: r.control.client, file: r.dir.serviceRules(), networks: found, members: r.directory.Members, endpoints: r.endpoints, log: r.logger}),
+	n := &allocNetworks{Networks: found, self: r.id, client: r.control.API(), file: r.dir.Subnet(), log: r.logger, held: r.held,
+		upstreams: dns.Upstreams(resolvConf), directory: r.directory, services: openServiceAddresses(r.dir.ServiceIPs(), r.logger),
+		guard:  openCallGuard(&callGuard{self: r.id, client: r.control.API(), file: r.dir.NetworkPolicy(), networks: found, members: r.directory.Members, endpoints: r.endpoints, log: r.logger}),
 		offers: make(chan offered), ended: make(chan struct{}), before: found.Any(), asking: make(chan struct{}, 1), joined: make(chan struct{}, 1), given: make(chan struct{}), served: make(chan struct{})}
 	if n.before {
 		relay := relayAlloc(r.id)

@@ -25,6 +25,13 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/auditlog"
+	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/logstream"
+	"github.com/cluster/cluster/agent/internal/memconn"
+	"github.com/cluster/cluster/agent/internal/serverclient"
+	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
@@ -42,7 +49,7 @@ import (
 type machineConfig struct {
 	agent      config.Agent
 	version    string // of this program
-	dir        dataDir
+	dir        datadir.Dir
 	logger     *slog.Logger
 	supervisor supervisor
 	drivers    map[string]driver.Driver
@@ -82,7 +89,7 @@ type running struct {
 	transport  *http.Transport // to other nodes, beside the dialer's own: for gossip
 	directory  *directory
 	gossip     *gossip.Gossip
-	successor  *successor
+	successor  *upgrade.Upgrader
 	claimant   claimant                     // this node, among others with its ID
 	claims     sightings                    // of nodes that start
 	ousted     atomic.Bool                  // another machine has this node's ID: it ends without a word
@@ -91,7 +98,7 @@ type running struct {
 	hidden     atomic.Pointer[netip.Addr]   // as which address others see this node, if nobody connects to it; else nil
 	names      *dns.Server                  // nil with nameless
 	server     *server.Server               // nil on a node that is a client alone
-	control    *control                     // nil with -no-client
+	control    *serverclient.Client         // nil with -no-client
 	strangers  *web.JoinPort                // nil on a node that is a client alone
 	removed    atomic.Pointer[[]cluster.ID] // nodes that were removed from the cluster, ascending; nil while nobody has said
 	closed     atomic.Bool                  // the cluster is, said the servers to a node that is none
@@ -104,7 +111,7 @@ type running struct {
 	site       *site                 // what is shown at doors that answer HTTPS; nil: none does
 	wayIn      atomic.Pointer[wayIn] // nil: people outside are not served here
 	doorless   bool                  // the unix socket is not among them, but may be one day
-	inside     *loopback             // for the client part
+	inside     *memconn.Listener     // for the client part
 	leaving    chan struct{}         // closed when the node leaves for good
 	left       chan struct{}         // closed when it has: Run ends
 	once       sync.Once             // closes leaving
@@ -116,7 +123,7 @@ type running struct {
 // The end of ctx ends the search for others with the node's ID.
 func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 	c.drivers = maps.Clone(c.drivers) // one is added that ends with this agent, and c may make another
-	r := &running{machineConfig: c, inside: newLoopback("inside"), leaving: make(chan struct{}), left: make(chan struct{}), reachNews: make(chan struct{}, 1)}
+	r := &running{machineConfig: c, inside: memconn.Listen("inside"), leaving: make(chan struct{}), left: make(chan struct{}), reachNews: make(chan struct{}, 1)}
 	r.doctor = &doctor{r, make(chan struct{}, 1)}
 	defer func() {
 		if err != nil {
@@ -125,7 +132,7 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 			}
 		}
 	}()
-	if r.id, err = c.dir.nodeID(); err != nil {
+	if r.id, err = c.dir.NodeID(); err != nil {
 		return nil, err
 	}
 	r.configured = c.agent
@@ -135,11 +142,14 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 	if err := r.openDoors(); err != nil {
 		return nil, err
 	}
-	if err := r.offer(c.listenUnix(c.dir.socket())); err != nil {
+	if err := r.offer(c.listenUnix(c.dir.Socket())); err != nil {
 		c.logger.Warn("cannot open the API's Unix socket", "err", err)
 		r.doorless = !errors.Is(err, errLongPath)
 	}
-	r.successor = openSuccessor(&c, addressOf(r.doors[len(r.doors)-1]))
+	r.successor = upgrade.New(upgrade.Config{
+		Version: c.version, StateFile: c.dir.Upgrade(), Address: addressOf(r.doors[len(r.doors)-1]),
+		SupervisorPID: c.parent, Drivers: c.agent.Drivers, Dev: c.agent.Dev,
+	})
 	claim := func() error { return r.claim(ctx) }
 	for _, part := range []func() error{r.openIdentity, r.openPort, claim, r.openGossip, r.openServer, r.openStrangers, r.openClient, r.openNames} {
 		if err := part(); err != nil {
@@ -271,8 +281,8 @@ func (r *running) serveLate(ctx context.Context) error {
 			return nil
 		case <-again.C:
 		}
-		if listener, err := r.listenUnix(r.dir.socket()); err == nil {
-			r.logger.Info("API is listening on its Unix socket", "path", r.dir.socket())
+		if listener, err := r.listenUnix(r.dir.Socket()); err == nil {
+			r.logger.Info("API is listening on its Unix socket", "path", r.dir.Socket())
 			return r.serve(ctx, listener, r.door())
 		}
 	}
@@ -280,31 +290,31 @@ func (r *running) serveLate(ctx context.Context) error {
 
 // openIdentity reads who this node is in which cluster, or founds a cluster.
 func (r *running) openIdentity() (err error) {
-	if taken, err := server.FinishTakeOver(r.dir.server(), r.dir.identity()); err != nil {
+	if taken, err := server.FinishTakeOver(r.dir.Server(), r.dir.Identity()); err != nil {
 		return err
 	} else if taken { // what was heard of the cluster before
-		if err := errors.Join(os.RemoveAll(r.dir.gossip()), os.RemoveAll(r.dir.nodes())); err != nil {
+		if err := errors.Join(os.RemoveAll(r.dir.Gossip()), os.RemoveAll(r.dir.Nodes())); err != nil {
 			return fmt.Errorf("restore backup: %w", err)
 		}
 	}
-	if !link.HasIdentity(r.dir.identity()) {
-		if err := r.dir.mayFound(r.agent.Bootstrap); err != nil {
+	if !link.HasIdentity(r.dir.Identity()) {
+		if err := r.dir.CheckBootstrap(r.agent.Bootstrap); err != nil {
 			return err
 		}
-		if err := server.Found(r.dir.server(), r.dir.identity(), r.id, time.Now()); err != nil {
+		if err := server.Found(r.dir.Server(), r.dir.Identity(), r.id, time.Now()); err != nil {
 			return err
 		}
 	}
-	r.who, err = link.OpenIdentity(r.dir.identity())
+	r.who, err = link.OpenIdentity(r.dir.Identity())
 	if err == nil && r.who.ID() != r.id {
-		return fmt.Errorf("read identity in %s: it belongs to node %s, but this is node %s: %s", r.dir.identity(), r.who.ID(), r.id, link.AdviceLost)
+		return fmt.Errorf("read identity in %s: it belongs to node %s, but this is node %s: %s", r.dir.Identity(), r.who.ID(), r.id, link.AdviceLost)
 	}
 	return err
 }
 
 // openPort takes port 4647, and finds out how other nodes are reached.
 func (r *running) openPort() (err error) {
-	if r.directory, err = openDirectory(r.dir.nodes(), r.logger); err != nil {
+	if r.directory, err = openDirectory(r.dir.Nodes(), r.logger); err != nil {
 		return err
 	}
 	if r.drivers["wait"] == nil { // a program may have one of its own
@@ -334,11 +344,11 @@ func (r *running) openServer() (err error) {
 		r.api = r.newFront()
 		return nil
 	}
-	if err := os.MkdirAll(r.dir.server(), 0o700); err != nil {
+	if err := os.MkdirAll(r.dir.Server(), 0o700); err != nil {
 		return fmt.Errorf("create server directory: %w", err)
 	}
 	r.server, err = server.Open(server.Config{
-		Dir: r.dir.server(), Identity: r.who, Name: r.agent.Name, Bootstrap: r.agent.Bootstrap, Closed: r.agent.ACL.Enabled != config.RoleOff, Gossip: r.directory.gossipAddress,
+		Dir: r.dir.Server(), Identity: r.who, Name: r.agent.Name, Bootstrap: r.agent.Bootstrap, Closed: r.agent.ACL.Enabled != config.RoleOff, Gossip: r.directory.gossipAddress,
 		Raft: r.port.Raft(), Beats: r.port.Beats(), Dialer: r.dialer, Advertise: r.told.rpc, Members: r.directory, Logger: r.logger,
 		Remembered: r.directory.Servers(), NewestEpoch: r.directory.NewestEpoch, TrackedVersions: r.agent.Server.TrackedVersions,
 		Measure: r.measure, Count: r.countAsked, Services: func(host string) []netip.AddrPort { return servicesAt(r.directory.Catalog(), host) },
@@ -378,14 +388,15 @@ func (r *running) openClient() error {
 	if !c.Client.Enabled.On() {
 		return nil
 	}
-	servers, err := api.New(api.Config{HTTP: r.inside.client()})
+	servers, err := api.New(api.Config{HTTP: r.inside.HTTPClient()})
 	if err != nil {
 		return err
 	}
-	r.control = &control{client: servers, self: r.id, servers: r.directory.Servers, beater: r.dialer.Beater}
+	control := serverclient.Config{API: servers, Self: r.id, Servers: r.directory.Servers, Beater: r.dialer.Beater}
 	if r.server != nil {
-		r.control.own = r.server.Heartbeat
+		control.LocalHeartbeat = r.server.Heartbeat
 	}
+	r.control = serverclient.New(control)
 	if r.networks, err = r.openNetworks(); err != nil {
 		return err
 	}
@@ -402,7 +413,7 @@ func (r *running) openClient() error {
 	reserved := c.Client.Reserved
 	fetched, unpacked := c.Client.Artifact.Bounds()
 	r.client, err = work.Open(work.Config{
-		Dir: r.dir.client(), AllocDir: r.dir.allocs(), NodeID: r.id, Name: c.Name, Datacenter: c.Datacenter,
+		Dir: r.dir.Client(), AllocDir: r.dir.Allocs(), NodeID: r.id, Name: c.Name, Datacenter: c.Datacenter,
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
 		HTTPAddr: r.told.http, TLSEnabled: r.agent.Remote(), Address: r.told.tasks.String(),
 		Total:          cluster.Capacity{CPU: c.Client.CPUTotalCompute, MemoryMB: c.Client.MemoryTotalMB, DiskMB: c.Client.DiskTotalMB},
@@ -411,12 +422,12 @@ func (r *running) openClient() error {
 		ReservedPorts:  reserved.ReservedPorts,
 		MinDynamicPort: c.Client.MinDynamicPort, MaxDynamicPort: c.Client.MaxDynamicPort,
 		Attributes: r.attributes(),
-		Drivers:    r.drivers, OtherNames: r.otherNames, Control: r.control, Movers: movers{r.control.client}, Fence: fenceOf(r.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
+		Drivers:    r.drivers, OtherNames: r.otherNames, Control: r.control, Movers: r.control.Volumes(), Fence: fenceOf(r.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
 		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: r.logger,
 		BootID:       os.Getenv(envBootID),
 		Volumes:      volumesOf(&c),
 		HostNetworks: networksOf(&c),
-		VolumeDir:    r.dir.volumes(),
+		VolumeDir:    r.dir.Volumes(),
 		Networks:     networks,
 		Routes:       routes,
 		Resolvers:    func() []netip.Addr { return r.networks.resolvers() },
@@ -576,12 +587,24 @@ func (r *running) runParts(ctx context.Context) error {
 		return nil
 	})
 	group.Go(func() error { return r.runIngress(servers) })
-	group.Go(func() error { return r.keepChanges(servers) })
-	group.Go(func() error { return r.keepBackups(servers) })
+	if path := r.agent.Server.ChangeLog; path != "" && r.server != nil {
+		group.Go(func() error {
+			return auditlog.Run(servers, auditlog.Config{Path: path, MarkFile: r.dir.AuditMark(), Server: r.server, Logger: r.logger})
+		})
+	}
+	if schedule := r.agent.Server.Backup; schedule.Dir != "" && r.server != nil {
+		group.Go(func() error {
+			return autobackup.RunCluster(servers, autobackup.ClusterConfig{Schedule: schedule, Server: r.server, Version: r.version, Logger: r.logger})
+		})
+	}
 	if r.moving != nil {
 		group.Go(func() error { return r.moving.Run(servers) })
 	}
-	group.Go(func() error { return r.keepVolumeBackups(servers) })
+	if schedule := r.agent.Client.Backup; schedule.To != "" && r.client != nil {
+		group.Go(func() error {
+			return autobackup.RunVolumes(servers, autobackup.VolumeConfig{Schedule: schedule, Self: r.id, Node: r.client, API: r.control.API(), Logger: r.logger})
+		})
+	}
 	group.Go(func() error { return r.watchTwins(servers) })
 	if r.pushed != nil && r.client != nil {
 		group.Go(func() error { r.pushed.Run(servers); return nil })
@@ -604,12 +627,12 @@ func (r *running) runParts(ctx context.Context) error {
 // own are the routes that this node alone can answer. Its caller has asked who may use them.
 func (r *running) own() http.Handler {
 	mux := http.NewServeMux()
-	r.successor.serve(mux)
+	r.successor.Register(mux)
 	r.doctor.serve(mux)
 	if r.pushed != nil {
 		r.pushed.serve(mux)
 	}
-	r.serveMonitor(mux)
+	logstream.Register(mux, r.logger, r.agent.Name)
 	r.serveWithin(mux)
 	r.serveIngress(mux)
 	if r.client != nil {

@@ -16,6 +16,9 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -25,19 +28,19 @@ import (
 func TestTasksWaitForServicesOfTheAgentThatRuns(t *testing.T) {
 	path, log := t.TempDir(), new(strings.Builder)
 	synctest.Test(t, func(t *testing.T) {
-		dir, err := openDataDir(path)
+		dir, err := datadir.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		b := &bubble{t: t, dice: rand.New(rand.NewPCG(1, 0)), dir: dir, log: log, machine: &memoryMachine{t: t}}
 		made := b.config()
 		for _, service := range []string{"first", "second"} {
-			b.doors = map[string]*loopback{}
+			b.doors = map[string]*memconn.Listener{}
 			r, err := openAgent(t.Context(), made)
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.directory.replace(&gossip.View{Version: 1, Members: []gossip.Member{told(1, cluster.Record{Endpoints: []cluster.Endpoint{
+			r.directory.replace(&gossip.View{Version: 1, Members: []gossip.Member{agenttest.Member(1, cluster.Record{Endpoints: []cluster.Endpoint{
 				{Namespace: "default", Service: service, Address: netip.MustParseAddr("10.0.0.1"), Port: 80, Passing: true}}}, cluster.MemberAlive)}})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			if err := r.drivers["wait"].Start(ctx, driver.Task{Name: "await", Namespace: "default", Config: map[string]any{"services": []any{service}}}, nil); err != nil {
@@ -58,13 +61,13 @@ func TestASocketThatComesLateAnswersAsOthersDo(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(path)
-	r := &running{machineConfig: machineConfig{dir: dataDir(path), listen: listen, logger: slog.New(slog.DiscardHandler)}, api: http.NotFoundHandler()}
+	r := &running{machineConfig: machineConfig{dir: datadir.Dir(path), listen: listen, logger: slog.New(slog.DiscardHandler)}, api: http.NotFoundHandler()}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- r.serveLate(ctx) }()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		for {
-			conn, err := new(net.Dialer).DialContext(ctx, "unix", r.dir.socket())
+			conn, err := new(net.Dialer).DialContext(ctx, "unix", r.dir.Socket())
 			if err == nil || ctx.Err() != nil {
 				return conn, err
 			}

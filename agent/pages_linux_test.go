@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
@@ -148,10 +149,10 @@ func TestOpenPagesShowAChangeSoon(t *testing.T) {
 
 func testOpenPagesShowAChangeSoon(t *testing.T) {
 	s, pages := many(t)
-	listener, server := newLoopback("pages"), &http.Server{Handler: pages}
+	listener, server := memconn.Listen("pages"), &http.Server{Handler: pages}
 	go server.Serve(listener)
 	defer server.Close()
-	client := listener.client()
+	client := listener.HTTPClient()
 	const url = "http://localhost/ui/"
 	index := s.Snapshot().Index()
 	stream, err := client.Get(fmt.Sprintf("%schanges?topic=Job&topic=Allocation&topic=Deployment&topic=Node&index=%d", url, index))

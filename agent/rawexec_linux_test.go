@@ -22,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
@@ -55,14 +56,6 @@ func TestMain(m *testing.M) {
 		debug.SetGCPercent(400)
 	}
 	os.Exit(m.Run())
-}
-
-// needsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
-func needsRoot(t testing.TB) {
-	t.Helper()
-	if testing.Short() || os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
 }
 
 // houseConfig is what the processes of a house are told.
@@ -641,7 +634,7 @@ func TestHouseFallsDown(t *testing.T) {
 // TestRawExecHardLimits gives a task a tenth of a core, of which it wants all.
 func TestRawExecHardLimits(t *testing.T) {
 	t.Parallel()
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	core := work.CoreMHz(0)
 	if got := work.CoreMHz(500 * runtime.NumCPU()); got != 500 {
 		t.Errorf("a machine of 500 MHz for each core has cores of %d", got)
@@ -684,7 +677,7 @@ func TestRawExecHardLimits(t *testing.T) {
 // TestRawExecUnprivileged is the same for a user without any rights.
 func TestRawExecUnprivileged(t *testing.T) {
 	t.Parallel()
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	runAs(t, 65534, "^TestRawExec$")
 }
 

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 )
@@ -19,15 +22,15 @@ import (
 // restarted has f meet a node whose agent began a moment ago and has heard of nobody. Another allocation has a network there since before.
 func restarted(t *testing.T, f func(*running)) {
 	t.Helper()
-	dir, log := dataDir(t.TempDir()), slog.New(slog.NewTextHandler(t.Output(), nil))
-	err := apart(t, func() error {
-		directory, err := openDirectory(dir.nodes(), log)
+	dir, log := datadir.Dir(t.TempDir()), slog.New(slog.NewTextHandler(t.Output(), nil))
+	err := agenttest.InNetns(t, func() error {
+		directory, err := openDirectory(dir.Nodes(), log)
 		if err != nil {
 			return err
 		}
-		r := &running{machineConfig: machineConfig{dir: dir, logger: log}, id: cluster.ID{1}, directory: directory, control: &control{}, left: make(chan struct{})}
+		r := &running{machineConfig: machineConfig{dir: dir, logger: log}, id: cluster.ID{1}, directory: directory, control: &serverclient.Client{}, left: make(chan struct{})}
 		text, err := json.Marshal(cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.64.3.0/24"), IPv6: netip.MustParsePrefix("fd64:0:0:3::/64")}})
-		if err := errors.Join(err, os.WriteFile(dir.subnet(), text, 0o600)); err != nil {
+		if err := errors.Join(err, os.WriteFile(dir.Subnet(), text, 0o600)); err != nil {
 			return err
 		}
 		for range 2 {

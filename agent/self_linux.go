@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/metrics"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
 )
@@ -120,9 +123,22 @@ func (r *running) health() api.Health {
 	}
 	if r.client != nil {
 		h.Client = &api.HealthState{OK: true, Message: "ok"}
-		if status := r.control.status(); status != cluster.NodeStatusReady {
+		if status := r.control.Status(); status != cluster.NodeStatusReady {
 			h.Client = &api.HealthState{Message: "the servers do not consider this node ready"}
 		}
 	}
 	return h
+}
+
+// figures is what /v1/metrics shows besides the API and the state: the replication, and the client part where there is
+// one. Whatever is lost, dropped or tried again is among it.
+func (r *running) figures() []figure.Figure {
+	figures := r.ingressFigures()
+	if r.server != nil {
+		figures = slices.Concat(figures, metrics.Raft(r.server.Stats()), r.strangers.Figures())
+	}
+	if r.client == nil {
+		return figures
+	}
+	return append(figures, metrics.Client(r.client)...)
 }

@@ -4,16 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"os/signal"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/supervise"
 )
 
@@ -30,7 +30,7 @@ const standingTimeout = 30 * time.Second
 // isService reports whether the agent finds its supervisor rather than being started by one. systemd starts it when the supervisor's
 // service has said that it is there.
 func (s Start) isService() bool {
-	return !s.Supervisor && s.Config.DataDir != "" && supervise.Stands(dataDir(s.Config.DataDir).supervisor())
+	return !s.Supervisor && s.Config.DataDir != "" && supervise.Stands(datadir.Dir(s.Config.DataDir).Supervisor())
 }
 
 // runService is the agent as a service of its own, beside that of its supervisor. When the supervisor replaces itself, or was
@@ -57,7 +57,7 @@ func runService(ctx context.Context, start Start) error {
 		return startAnew(self, start.Args)
 	}
 	patient, cancel := context.WithTimeout(ctx, standingTimeout)
-	client, err := supervise.Dial(patient, dir.supervisor(), logger)
+	client, err := supervise.Dial(patient, dir.Supervisor(), logger)
 	cancel()
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func runService(ctx context.Context, start Start) error {
 	// It was killed or replaced itself, and is back soon. Or it was ended, with all tasks, and this agent with it.
 	logger.Info("the supervisor exited; waiting for a new one to restart with", "for", standingTimeout.String())
 	for give := time.After(standingTimeout); ; {
-		if supervise.Stands(dir.supervisor()) && len(ends) == 0 {
+		if supervise.Stands(dir.Supervisor()) && len(ends) == 0 {
 			return startAnew(self, start.Args)
 		}
 		select {
@@ -115,77 +115,6 @@ func reload(self string, args []string, client *supervise.Client) error {
 	return syscall.Kill(client.PID(), syscall.SIGHUP)
 }
 
-// tellManager tells systemd something of this service, if it wants to hear.
-func tellManager(state string) {
-	name := os.Getenv("NOTIFY_SOCKET")
-	if name == "" {
-		return
-	}
-	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: name, Net: "unixgram"})
-	if err == nil {
-		conn.Write([]byte(state)) // what is not heard makes the start fail, which says so
-		conn.Close()
-	}
-}
-
-// machineEnds reports whether this is a service of a machine that is shutting down.
-func machineEnds() bool {
-	if os.Getenv("INVOCATION_ID") == "" {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // its status says more than that it failed
-	return strings.TrimSpace(string(state)) == "stopping"
-}
-
-const (
-	// shortLife is how long an agent lives at most that has failed to start.
-	shortLife = 10 * time.Second
-	// longestRest bounds how long one rests that has failed again and again.
-	longestRest = 30 * time.Second
-)
-
-// RestFailed keeps systemd, before version 254, from starting every second what cannot start: an agent that failed at once ends
-// later each time. Newer ones do that themselves (RestartSteps=).
-func RestFailed(lived time.Duration) {
-	groups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil || os.Getenv("INVOCATION_ID") == "" {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	about, _ := exec.CommandContext(ctx, "systemctl", "show", "-p", "NRestarts", "-p", "RestartSteps", unitOf(string(groups))).Output()
-	signal.Reset(syscall.SIGTERM, syscall.SIGINT) // they end it
-	time.Sleep(restOf(string(about), lived))
-}
-
-// unitOf is the service whose control group a process is in, "" if it is in none.
-func unitOf(groups string) string {
-	for line := range strings.Lines(groups) {
-		for _, name := range strings.Split(strings.TrimSpace(line), "/") {
-			if strings.HasSuffix(name, ".service") {
-				return name
-			}
-		}
-	}
-	return ""
-}
-
-// restOf is how long to rest, by what systemd says of the service and how long this start of it lived.
-func restOf(about string, lived time.Duration) time.Duration {
-	restarts := 0
-	for line := range strings.Lines(about) {
-		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
-		if key == "RestartSteps" {
-			return 0
-		}
-		if key == "NRestarts" {
-			restarts, _ = strconv.Atoi(value)
-		}
-	}
-	if lived >= shortLife {
-		return 0
-	}
-	return min(time.Duration(restarts)*time.Second, longestRest)
-}
+// RestFailed delays the exit of an agent that failed soon after its start, longer with each
+// restart. It provides restart backoff under systemd versions before 254, which lack RestartSteps=.
+func RestFailed(lived time.Duration) { systemd.DelayRestart(lived) }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
@@ -100,7 +101,7 @@ func TestFilesThatCannotBeReadLetNobodyIn(t *testing.T) {
 
 // TestANodeAsksForItsCertificateInTime: for the first at once, for the next when half of that one's life is over.
 func TestANodeAsksForItsCertificateInTime(t *testing.T) {
-	w := newWire(t)
+	w := agenttest.NewNetwork(t)
 	id, asked, made := cluster.ID{3}, 0, time.Now().Add(-pki.LeafLifetime*2/3)
 	servers := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		var request api.SelfSiteRequest
@@ -113,7 +114,7 @@ func TestANodeAsksForItsCertificateInTime(t *testing.T) {
 			t.Errorf("%s: %v", r.URL, err)
 			return
 		}
-		certificate, err := w.authority.SiteFor(public, []string{"localhost"}, nil, made)
+		certificate, err := w.Authority.SiteFor(public, []string{"localhost"}, nil, made)
 		if err != nil {
 			t.Error(err)
 		}
@@ -126,7 +127,7 @@ func TestANodeAsksForItsCertificateInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	r := &running{id: id, who: w.add(id, pki.RoleClient, nil).who, site: &site{}}
+	r := &running{id: id, who: w.Add(id, pki.RoleClient, nil).Identity, site: &site{}}
 	if _, err := r.site.choose(&tls.ClientHelloInfo{}); err == nil {
 		t.Error("it shows a certificate that it does not have")
 	}

@@ -20,7 +20,7 @@ const keyringWait = 20 * time.Second
 
 // runTrust keeps the node's certificate and the gossip's keys fresh and, on a server, lets nodes join, until ctx ends.
 func (r *running) runTrust(ctx context.Context) error {
-	servers, err := api.New(api.Config{HTTP: r.inside.client()})
+	servers, err := api.New(api.Config{HTTP: r.inside.HTTPClient()})
 	if err != nil {
 		return err
 	}

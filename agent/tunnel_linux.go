@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/cluster/cluster/agent/internal/daemon"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/tunnel"
@@ -30,10 +31,10 @@ func (r *running) openTunnel() *tunnel.Tunnel {
 	if !ok {
 		return nil
 	}
-	t := tunnel.New(tunnel.Config{Self: r.id, Dir: r.dir.tunnel(), Link: tunnelLink(r.id), Port: uint16(r.agent.Ports.Tunnel),
+	t := tunnel.New(tunnel.Config{Self: r.id, Dir: r.dir.Tunnel(), Link: tunnelLink(r.id), Port: uint16(r.agent.Ports.Tunnel),
 		Members: r.directory.Members, Changed: r.directory.Changed, Behind: r.behind, Log: r.logger,
 		Start: func(ctx context.Context, arguments []string) error {
-			return startTunnel(ctx, p.Client, r.dir.tunnel(), arguments)
+			return startTunnel(ctx, p.Client, r.dir.Tunnel(), arguments)
 		}})
 	if have := r.networks.subnet.Load(); have != nil && r.networks.before { // others hear it with the first word of this agent: else they would close the way
 		if err := t.Use(*have); err != nil {
@@ -48,7 +49,7 @@ const tunnelTask = "tunnel/"
 
 // startTunnel has the supervisor start this program as the tunnel's process.
 func startTunnel(ctx context.Context, client *supervise.Client, dir string, arguments []string) error {
-	return startOwn(ctx, client, tunnelTask, dir, append([]string{"tunnel"}, arguments...))
+	return daemon.Start(ctx, client, tunnelTask, dir, append([]string{"tunnel"}, arguments...))
 }
 
 // runTunnel has the tunnel be there while allocations of this node have networks, until ctx ends. Then it goes on, unless tasks end with the agent or the node

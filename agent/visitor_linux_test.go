@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/server/web"
 )
@@ -83,7 +84,7 @@ func dialAs(network, address string) (io.Reader, error) {
 
 // TestVisitorsAreWhoTheyAre lets processes of several users and from several places knock.
 func TestVisitorsAreWhoTheyAre(t *testing.T) {
-	needsRoot(t)
+	agenttest.NeedsRoot(t)
 	dir, err := os.MkdirTemp("", "visitor-") // others must reach the socket by its path
 	if err != nil {
 		t.Fatal(err)

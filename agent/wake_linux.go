@@ -32,7 +32,7 @@ func (w *wayIn) followSleepers(ctx context.Context) error {
 	var epoch, index uint64
 	first := true
 	for ctx.Err() == nil {
-		answer, err := w.control.client.Sleepers(ctx, w.id, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
+		answer, err := w.control.API().Sleepers(ctx, w.id, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		rest := ingressRest
 		switch {
 		case err != nil: // no server answers, or none knows yet that this node is an ingress
@@ -89,7 +89,7 @@ func (w *wayIn) wake(ctx context.Context, groups []route.Group, asked map[route.
 		w.waking.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, wakeRest)
 			defer cancel()
-			if err := w.control.client.Wake(ctx, w.id, api.SelfWakeRequest(g)); err != nil && ctx.Err() == nil {
+			if err := w.control.API().Wake(ctx, w.id, api.SelfWakeRequest(g)); err != nil && ctx.Err() == nil {
 				w.logger.Warn("cannot scale a group up from zero for an incoming request", "job", g.Job, "group", g.Group, "err", err)
 			}
 		})

@@ -1,0 +1,102 @@
+package agenttest
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver/container"
+)
+
+// NeedsRoot skips the test unless it runs as root. With -short, as in `make test`, it always skips.
+func NeedsRoot(t testing.TB) {
+	t.Helper()
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+}
+
+// WithTmpfs has f meet a disk of its own at the path, of that many bytes. It says what f says.
+func WithTmpfs(t *testing.T, path, size string, f func() error) error {
+	t.Helper()
+	NeedsRoot(t)
+	if err := container.Able(); err != nil {
+		t.Skip(err)
+	}
+	var err error
+	container.Apart(func() {
+		if err = unix.Unshare(unix.CLONE_NEWNS); err != nil {
+			return
+		}
+		if err = errors.Join(unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""), unix.Mount("disk", path, "tmpfs", 0, "size="+size)); err != nil {
+			return
+		}
+		err = errors.Join(f(), unix.Unmount(path, 0))
+	})
+	return err
+}
+
+// InNetns runs f on a machine of its own, on which nothing is.
+func InNetns(t *testing.T, f func() error) error {
+	t.Helper()
+	NeedsRoot(t)
+	if err := network.Able(); err != nil {
+		t.Skip(err)
+	}
+	var err error
+	container.Apart(func() {
+		if err = unix.Unshare(unix.CLONE_NEWNET); err == nil {
+			err = f()
+		}
+	})
+	return err
+}
+
+// FreePort is a port that nobody has at any address, neither by TCP nor by UDP.
+func FreePort(t *testing.T) int {
+	t.Helper()
+	for range 100 {
+		l, err := net.Listen("tcp", "0.0.0.0:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		port := l.Addr().(*net.TCPAddr).Port
+		packets, err := net.ListenPacket("udp", fmt.Sprint("0.0.0.0:", port))
+		l.Close()
+		if err == nil {
+			packets.Close()
+			return port
+		}
+	}
+	t.Fatal("no port is free")
+	return 0
+}
+
+// Member is what a node says of itself, as gossip has it.
+func Member(n byte, record cluster.Record, state cluster.MemberState) gossip.Member {
+	record.Node = cluster.ID{n}
+	record.RPC = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, n}), 4647).String()
+	var parts cluster.RecordParts
+	return gossip.Member{ID: record.Node, Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, n}), 4648), State: state,
+		Registration: 1, Edition: 1, Parts: parts.Update(record)}
+}
+
+// WriteReadOnlyTaskDir leaves a read-only directory with a file among the allocation directories.
+func WriteReadOnlyTaskDir(t *testing.T, dataDir, allocDir string) {
+	t.Helper()
+	t.Cleanup(func() { fstree.RemoveAll(dataDir) })
+	cache := filepath.Join(allocDir, "id/web/local/cache")
+	if err := errors.Join(os.MkdirAll(cache, 0o755), os.WriteFile(cache+"/go.mod", nil, 0o444), os.Chmod(cache, 0o555)); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,2 @@
+// Package agenttest has the test helpers that the agent and its internal packages share.
+package agenttest

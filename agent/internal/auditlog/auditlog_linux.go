@@ -1,0 +1,96 @@
+package auditlog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/state"
+)
+
+// Config configures [Run].
+type Config struct {
+	Path     string // the audit log file
+	MarkFile string // stores the last index that was written
+	Server   *server.Server
+	Logger   *slog.Logger
+}
+
+// changeLog writes who changed what into a file, a JSON object a line. It opens the file for each batch, so that it can be moved or deleted at any
+// time. What the cluster forgets before this server writes it, because it was away for thousands of changes, is missing.
+type changeLog struct {
+	path string // of the file
+	mark string // path of a file that says up to which index it is written
+}
+
+// changeRetry is between two attempts to write.
+const changeRetry = 10 * time.Second
+
+// keepChanges writes what changes until ctx ends.
+func Run(ctx context.Context, c Config) error {
+	log := changeLog{path: c.Path, mark: c.MarkFile}
+	for trouble := false; ctx.Err() == nil; {
+		sn := c.Server.Snapshot()
+		err := log.write(sn)
+		if err != nil && !trouble {
+			c.Logger.Error("cannot write the audit log file; missing entries will be written later", "file", log.path, "err", err)
+		}
+		if trouble = err != nil; trouble {
+			select {
+			case <-time.After(changeRetry):
+			case <-ctx.Done():
+			}
+			continue
+		}
+		if _, err := c.Server.Store().Wait(ctx, sn.KeyIndex(acl.Changed()), acl.Changed()); err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write appends the changes that the file does not have yet.
+func (l changeLog) write(sn *state.Snapshot) error {
+	text, err := os.ReadFile(l.mark)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	written, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64) // a damaged mark has them written once more
+	newest, lines := written, []byte{}
+	for note := range acl.List(sn) {
+		if note.Index <= written {
+			continue
+		}
+		line, err := json.Marshal(note)
+		if err != nil {
+			return err
+		}
+		lines, newest = append(append(lines, line...), '\n'), max(newest, note.Index)
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	file, err := os.OpenFile(l.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	before, err := file.Stat()
+	if err == nil {
+		if _, err = file.Write(lines); err != nil { // as on a full disk: all of them come later
+			err = errors.Join(err, file.Truncate(before.Size()))
+		}
+	}
+	if err := errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	return link.WriteFile(l.mark, []byte(strconv.FormatUint(newest, 10)+"\n"))
+}

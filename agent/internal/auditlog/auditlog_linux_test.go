@@ -1,0 +1,85 @@
+package auditlog
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/state"
+)
+
+// TestChangesAreWrittenOnce has the file moved, and the agent started anew, between changes.
+func TestChangesAreWrittenOnce(t *testing.T) {
+	dir, store := t.TempDir(), state.New()
+	log := changeLog{path: filepath.Join(dir, "changes.json"), mark: filepath.Join(dir, "mark")}
+	index := uint64(0)
+	change := func(who string) {
+		t.Helper()
+		var notes acl.Notes
+		index++
+		note := &cluster.AccessNote{Who: who, Action: "register job", Object: "web"}
+		commands, err := notes.Beside(acl.WithNote(t.Context(), note), store.Snapshot(), &state.SwapMeta{At: 1}, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := state.Encode(commands...)
+		if err == nil {
+			_, err = store.Apply(index, text)
+		}
+		if err == nil {
+			err = log.write(store.Snapshot())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	has := func(who ...string) {
+		t.Helper()
+		text, err := os.ReadFile(log.path)
+		if err != nil || strings.Count(string(text), "\n") != len(who) {
+			t.Errorf("%q, %v", text, err)
+		}
+		for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
+			if i < len(who) && !strings.Contains(line, `"Who":"`+who[i]+`"`) {
+				t.Errorf("line %d is %s", i+1, line)
+			}
+		}
+	}
+	change("ann")
+	change("bob")
+	has("ann", "bob")
+	if err := os.Rename(log.path, log.path+".1"); err != nil {
+		t.Fatal(err)
+	}
+	change("cid")
+	has("cid")
+	if err := log.write(store.Snapshot()); err != nil {
+		t.Fatal(err)
+	}
+	has("cid")
+	folder := filepath.Join(dir, "disk")
+	if err := os.Mkdir(folder, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	err := agenttest.WithTmpfs(t, folder, "4096", func() error { // which has room for half of what there is
+		log = changeLog{path: filepath.Join(folder, "changes.json"), mark: log.mark + ".2"}
+		if err := os.WriteFile(log.path, []byte(strings.Repeat("x", 4000)+"\n"), 0o600); err != nil {
+			return err
+		}
+		if log.write(store.Snapshot()) == nil {
+			t.Error("more was written than there is room for")
+		}
+		about, err := os.Stat(log.path)
+		if err == nil && about.Size() != 4001 {
+			t.Errorf("a part of a line is left: the file has %d bytes", about.Size())
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}

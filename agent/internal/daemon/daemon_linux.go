@@ -1,0 +1,52 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cluster/cluster/agent/supervise"
+)
+
+// Start has the supervisor start this program as a process of the agent's own, which outlives it. The supervisor has it beside those of tasks, with an
+// ID that begins so. Its log is in the folder.
+func Start(ctx context.Context, client *supervise.Client, begin, dir string, arguments []string) error {
+	all, err := client.List(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range all {
+		if strings.HasPrefix(s.ID, begin) && s.Exit != nil {
+			if err := client.Forget(ctx, s.ID); err != nil && !errors.Is(err, supervise.ErrUnknownTask) {
+				return err
+			}
+		}
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	_, err = client.Start(ctx, supervise.Spec{ID: fmt.Sprintf("%s%d", begin, time.Now().UnixNano()), Command: strings.TrimSuffix(self, " (deleted)"), // replaced by a newer one
+		Args: arguments, Stderr: supervise.Output{Dir: dir, Name: "log", MaxBytes: 1 << 20, MaxFiles: 2}})
+	return err
+}
+
+// Stop asks all processes whose ID begins so to end.
+func Stop(ctx context.Context, client *supervise.Client, begin string) error {
+	all, err := client.List(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range all {
+		if strings.HasPrefix(s.ID, begin) && s.Exit == nil {
+			if wrong := client.Signal(ctx, s.ID, syscall.SIGTERM); wrong != nil && !errors.Is(wrong, supervise.ErrEnded) && !errors.Is(wrong, supervise.ErrUnknownTask) {
+				err = errors.Join(err, wrong)
+			}
+		}
+	}
+	return err
+}

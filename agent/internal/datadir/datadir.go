@@ -1,0 +1,169 @@
+package datadir
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// dataFormat is the version of the data directory's layout that this program writes and reads.
+const dataFormat = 1
+
+// Dir is an agent's place on disk. Its folders are the agent's own, mode 0700, but for the allocations': tasks of
+// other users must reach theirs by path, so that alone may be passed through, with the volumes' and the directory itself (mode 0711).
+type Dir string
+
+// Server returns the directory of the server's Raft state and keys.
+func (d Dir) Server() string { return filepath.Join(string(d), "server") }
+
+// Identity returns the directory of the node's certificate and private key.
+func (d Dir) Identity() string { return filepath.Join(string(d), "identity") }
+
+// Gossip returns the directory of the gossip state.
+func (d Dir) Gossip() string { return filepath.Join(string(d), "gossip") }
+
+// Nodes returns the file that caches the addresses of other nodes.
+func (d Dir) Nodes() string { return filepath.Join(string(d), "nodes.json") }
+
+// Client returns the directory of the client's state.
+func (d Dir) Client() string { return filepath.Join(string(d), "client") }
+
+// Allocs returns the parent of the allocation directories.
+func (d Dir) Allocs() string { return filepath.Join(string(d), "alloc") }
+
+// Volumes returns the parent of the volume directories.
+func (d Dir) Volumes() string { return filepath.Join(string(d), "volumes") }
+
+// Supervisor returns the supervisor's directory.
+func (d Dir) Supervisor() string { return filepath.Join(string(d), "supervisor") }
+
+// Networks returns the directory of the allocation network state.
+func (d Dir) Networks() string { return filepath.Join(string(d), "networks") }
+
+// Tunnel returns the directory of the WireGuard tunnel.
+func (d Dir) Tunnel() string { return filepath.Join(string(d), "tunnel") }
+
+// Ingress returns the directory of the ingress proxy.
+func (d Dir) Ingress() string { return filepath.Join(string(d), "ingress") }
+
+// Subnet returns the file that caches the node's subnet.
+func (d Dir) Subnet() string { return filepath.Join(string(d), "subnet.json") }
+
+// NATState returns the file that stores the public address of a node behind NAT.
+func (d Dir) NATState() string { return filepath.Join(string(d), "hidden.json") }
+
+// ServiceIPs returns the file that stores the virtual IPs of services.
+func (d Dir) ServiceIPs() string { return filepath.Join(string(d), "services.json") }
+
+// NetworkPolicy returns the file that caches the network policy.
+func (d Dir) NetworkPolicy() string { return filepath.Join(string(d), "service-rules.json") }
+
+// Docker returns the directory of the Docker Engine driver.
+func (d Dir) Docker() string { return filepath.Join(string(d), "docker") }
+
+// Containers returns the directory of the built-in container runtime.
+func (d Dir) Containers() string { return filepath.Join(string(d), "containers") }
+
+// Images returns the directory of pushed images.
+func (d Dir) Images() string { return filepath.Join(string(d), "images") }
+
+// Engine returns the file that names the selected container engine.
+func (d Dir) Engine() string { return filepath.Join(string(d), "engine") }
+
+// EngineMigration returns the file that tracks a volume migration between container engines.
+func (d Dir) EngineMigration() string { return filepath.Join(string(d), "engine-move.json") }
+
+// JoinToken returns the file that holds the join token until the node has joined.
+func (d Dir) JoinToken() string { return filepath.Join(string(d), "join-token") }
+
+// Upgrade returns the file that records the latest upgrade.
+func (d Dir) Upgrade() string { return filepath.Join(string(d), "upgrade.json") }
+
+// AuditMark returns the file that holds the last index written to the audit log file.
+func (d Dir) AuditMark() string { return filepath.Join(string(d), "change-log") }
+
+// Socket returns the path of the API's Unix socket.
+func (d Dir) Socket() string { return filepath.Join(string(d), "api.sock") }
+
+// Driver is the directory of a driver that only some programs have.
+func (d Dir) Driver(name string) string { return filepath.Join(string(d), "drivers", name) }
+
+// placeFile says where the data directory was when its node ran last.
+func (d Dir) placeFile() string { return filepath.Join(string(d), "place.json") }
+
+// Open makes the directory if it is not there, and refuses one that a newer program wrote.
+func Open(path string) (Dir, error) {
+	if err := os.MkdirAll(path, 0o711); err != nil {
+		return "", fmt.Errorf("create data directory: %w: choose another with -data-dir", err)
+	}
+	about, err := os.Stat(path)
+	if err == nil && about.Mode().Perm() != 0o711 { // a disk that has turned read-only keeps no agent from its tasks
+		err = os.Chmod(path, 0o711)
+	}
+	if err != nil {
+		return "", fmt.Errorf("open data directory: %w: choose another with -data-dir", err)
+	}
+	file := filepath.Join(path, "format")
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Dir(path), WriteFile(file, fmt.Sprintf("%d\n", dataFormat))
+	}
+	if err != nil {
+		return "", fmt.Errorf("open data directory: %w: choose another with -data-dir", err)
+	}
+	format, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	switch {
+	case err != nil || format < 1:
+		return "", fmt.Errorf("open data directory: %s contains %.20q, which is not a format version: restore the file, or choose another directory with -data-dir", file, text)
+	case format > dataFormat:
+		return "", fmt.Errorf("open data directory %s: it has format %d and this binary supports format %d: use the newer version that wrote it", path, format, dataFormat)
+	}
+	return Dir(path), nil
+}
+
+// NodeID is the identity of the node that lives in the directory, drawn at its first start.
+func (d Dir) NodeID() (cluster.ID, error) {
+	file := filepath.Join(string(d), "node-id")
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		var seed [16]byte
+		rand.Read(seed[:])
+		id := cluster.IDFrom(seed, 0)
+		return id, WriteFile(file, id.String()+"\n")
+	}
+	if err != nil {
+		return cluster.ID{}, fmt.Errorf("read node ID: %w", err)
+	}
+	id, err := cluster.ParseID(strings.TrimSpace(string(text)))
+	if err != nil || id.IsZero() {
+		return cluster.ID{}, fmt.Errorf("read node ID: %s is corrupt: restore it, or remove the directory to start as a new node", file)
+	}
+	return id, nil
+}
+
+// WriteFile makes a file that is either whole or not there.
+func WriteFile(path, text string) error {
+	temporary, err := os.CreateTemp(filepath.Dir(path), ".new-*")
+	if err != nil {
+		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)
+	}
+	defer os.Remove(temporary.Name()) // fails once it has its name
+	_, err = temporary.WriteString(text)
+	if err = errors.Join(err, temporary.Sync(), temporary.Close()); err == nil {
+		err = os.Rename(temporary.Name(), path)
+	}
+	if err != nil {
+		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)
+	}
+	return nil
+}
+
+// WriteAdvice ends messages about a data directory that cannot be written.
+const WriteAdvice = "make it writable and free up disk space, or choose another with -data-dir"

@@ -1,0 +1,40 @@
+package logstream
+
+import (
+	"bytes"
+	"log/slog"
+	"strings"
+	"testing"
+)
+
+// TestOthersHearTheLog has two listen to a log, each with a level of his own, and one of them not read.
+func TestOthersHearTheLog(t *testing.T) {
+	var written bytes.Buffer
+	h := NewHandler(slog.NewTextHandler(&written, &slog.HandlerOptions{Level: slog.LevelInfo}))
+	logger := slog.New(h).With("node", "n1").WithGroup("disk")
+	logger.Debug("nobody wants this")
+	all, endAll := h.(*overheard).ears.listen(slog.LevelDebug, false)
+	warnings, end := h.(*overheard).ears.listen(slog.LevelWarn, true)
+	defer end()
+	logger.Debug("detail", "free", 3)
+	logger.Warn("full")
+	if got := string(<-all.lines); !strings.Contains(got, "level=DEBUG msg=detail node=n1 disk.free=3\n") {
+		t.Errorf("who wants everything hears %s", got)
+	}
+	if got := string(<-warnings.lines); !strings.Contains(got, `"msg":"full","node":"n1"}`) {
+		t.Errorf("who wants warnings hears %s", got)
+	}
+	if got := written.String(); strings.Contains(got, "DEBUG") || !strings.Contains(got, "msg=full node=n1") {
+		t.Errorf("the log has %s", got)
+	}
+	for range monitorRoom + 7 {
+		logger.Debug("much")
+	}
+	if got := all.missed.Load(); got != 8 { // with the warning, which he has not read either
+		t.Errorf("who does not read misses %d", got)
+	}
+	endAll()
+	if logger.Enabled(t.Context(), slog.LevelDebug) {
+		t.Error("details are made for nobody")
+	}
+}

@@ -1,0 +1,49 @@
+package metrics
+
+import (
+	"strconv"
+
+	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/cluster/figure"
+)
+
+// Client returns the resource usage of the host and its tasks, and the counters of the client.
+func Client(n *work.Node) []figure.Figure {
+	c := n.Counters()
+	total := func(name, help string, value uint64) figure.Figure {
+		return figure.Figure{Name: "cluster_client_" + name + "_failures_total", Help: help, Total: true, Value: float64(value)}
+	}
+	return append(used(n),
+		figure.Figure{
+			Name: "cluster_client_allocations", Help: "Allocations on this node's disk.", Value: float64(c.Allocations),
+		},
+		figure.Figure{
+			Name: "cluster_client_allocations_living", Help: "Allocations on this node with tasks that have not finished.", Value: float64(c.Living),
+		},
+		total("lease", "Registrations and heartbeats that failed and were retried.", c.LeaseFailures),
+		total("follow", "Allocation queries that failed and were retried.", c.FollowFailures),
+		total("report", "Status reports that failed and were retried.", c.ReportFailures),
+		total("journal", "Journal writes that failed and were retried.", c.JournalFailures),
+		total("driver", "Driver calls (start, signal, wait, destroy) that failed.", c.DriverFailures),
+	)
+}
+
+// Raft are those of the replication's statistics that are numbers worth watching. What is missing or no number
+// is left out.
+func Raft(stats map[string]string) []figure.Figure {
+	var figures []figure.Figure
+	for _, one := range []struct{ key, help string }{
+		{"term", "Current Raft term."},
+		{"num_peers", "Number of other Raft voters."},
+		{"last_log_index", "Index of the latest entry in this server's Raft log."},
+		{"commit_index", "Index of the latest committed entry known to this server."},
+		{"applied_index", "Index of the latest entry passed to the state machine."},
+		{"fsm_pending", "Committed entries waiting to be applied to the state machine."},
+		{"last_snapshot_index", "Index of the latest snapshot on this server's disk."},
+	} {
+		if value, err := strconv.ParseFloat(stats[one.key], 64); err == nil {
+			figures = append(figures, figure.Figure{Name: "cluster_raft_" + one.key, Help: one.help, Value: value})
+		}
+	}
+	return figures
+}

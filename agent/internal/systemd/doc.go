@@ -1,0 +1,3 @@
+// Package systemd integrates the agent with systemd: readiness notification, shutdown detection and
+// restart backoff.
+package systemd
