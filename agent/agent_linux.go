@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/agent/internal/logstream"
@@ -159,7 +160,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 			return errors.Join(err, dir.FinishLeaving(), endSupervisor(ctx, client))
 		}
 		engine := errors.Is(err, errEngine)
-		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, errMoved) && !engine || ctx.Err() != nil {
+		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, advertise.ErrChanged) && !engine || ctx.Err() != nil {
 			return err
 		}
 		if engine {

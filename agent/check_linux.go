@@ -18,6 +18,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/ingress"
+	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/agent/network"
@@ -58,12 +59,8 @@ func checkAgent(start Start) error {
 			maps.Copy(own, socketsOf(strings.TrimSpace(string(text))))
 		}
 	}
-	around := &surroundings{adapters: adapters(), lookup: lookUp, told: netip.IPv6Loopback()} // with which it finds an address in any case, if none is configured
-	c, _, err := c.Expand(around.list())
+	c, err := advertise.Check(c)
 	if err != nil {
-		return err
-	}
-	if _, err := around.tell(&c, &net.TCPAddr{Port: c.Ports.RPC}, &net.TCPAddr{Port: c.Ports.HTTP}); err != nil {
 		return err
 	}
 	_, unread := givenCertificate(&c)

@@ -201,7 +201,7 @@ func (d *doctor) stage(ctx context.Context) (s *stage, leave func(), err error) 
 		}
 		n.tried.Store(nil)
 	}
-	s = &stage{machine: d.r.told.tasks, obstacles: n.Obstacles}
+	s = &stage{machine: d.r.told.Tasks, obstacles: n.Obstacles}
 	if s.port, err = freePort(); err != nil {
 		return s, leave, err
 	}
@@ -313,7 +313,7 @@ func (d *doctor) beyond(ctx context.Context, f *findings, s *stage) {
 	tries := 3
 	for _, m := range d.r.directory.Members() {
 		at, err := netip.ParseAddrPort(m.RPC)
-		if err != nil || m.Node == d.r.id || m.State != cluster.MemberAlive || at.Addr().IsLoopback() || at.Addr() == d.r.told.tasks ||
+		if err != nil || m.Node == d.r.id || m.State != cluster.MemberAlive || at.Addr().IsLoopback() || at.Addr() == d.r.told.Tasks ||
 			!slices.ContainsFunc(s.one.Addresses, func(a netip.Addr) bool { return a.Is4() == at.Addr().Is4() }) {
 			continue
 		}
@@ -363,7 +363,7 @@ func (d *doctor) tunnel(ctx context.Context, f *findings, s *stage) {
 	default:
 		f.works(stepTunnel, "userspace WireGuard on UDP port %d", state.Port)
 	}
-	if address := d.r.behind(); address.IsValid() {
+	if address := d.r.reachability.PublicAddr(); address.IsValid() {
 		f.notes(stepRouter, "this node is behind NAT, with the public address %s: it makes outbound connections only", address)
 	}
 	steps := make([]findings, len(state.Peers))
@@ -407,7 +407,7 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 	switch {
 	case p.Via != "":
 		f.fails(name, fmt.Errorf("no response through the relay node %s (both nodes are behind NAT): %w", p.Via, err), "run `cluster doctor network "+p.Via+"`")
-	case p.Hidden && d.r.behind().IsValid() && !p.Alive(time.Now()):
+	case p.Hidden && d.r.reachability.PublicAddr().IsValid() && !p.Alive(time.Now()):
 		f.fails(name, errors.New("both nodes are behind NAT, and no third node that both can reach is available as a relay"),
 			fmt.Sprintf("add a client node that runs as root and is reachable on UDP port %d, or forward that port on a router: see docs/concepts/networking.md", state.Port))
 	case p.Hidden && p.Heard.IsZero():
@@ -438,7 +438,7 @@ func (d *doctor) answering(ctx context.Context, f *findings, name, from string, 
 	switch {
 	case p.Via != "":
 		how = append(how, fmt.Sprintf("relayed by node %s because both nodes are behind NAT", p.Via))
-	case p.Hidden && d.r.behind().IsValid():
+	case p.Hidden && d.r.reachability.PublicAddr().IsValid():
 		how = append(how, "directly, through NAT on both sides")
 	}
 	if p.MTU < tunnel.MTU {

@@ -121,10 +121,10 @@ func TestANodeIsNotItsOwnTwin(t *testing.T) {
 	live(t, 1, 2, 0, func(f *fleet) {
 		f.pass(10 * time.Second)
 		one := f.nodes[0].running
-		if twin, err := one.askTwin(f.t.Context(), one.told.rpc); err == nil || !strings.Contains(err.Error(), "this node itself") {
+		if twin, err := one.clones.Identify(f.t.Context(), one.told.RPC); err == nil || !strings.Contains(err.Error(), "this node itself") {
 			f.t.Errorf("it takes itself for another: %+v, %v", twin, err)
 		}
-		if twin, err := one.askTwin(f.t.Context(), f.nodes[1].running.told.rpc); err == nil {
+		if twin, err := one.clones.Identify(f.t.Context(), f.nodes[1].running.told.RPC); err == nil {
 			f.t.Errorf("it takes another node for itself: %+v", twin)
 		}
 	})

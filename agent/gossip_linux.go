@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/link"
@@ -37,9 +39,9 @@ func (r *running) openGossip() error {
 	}
 	g, err := gossip.Open(gossip.Config{
 		ID: r.id, Cluster: r.who.Cluster().String(), Keys: r.gossipKeys(),
-		Bind: c.SerfAddress(), Advertise: r.told.gossip, Transport: r.packets,
-		Hint: r.told.rpc, Registration: registration, Sign: r.who.Sign, Certificate: func() []byte { return r.who.Leaf().Raw }, Verify: r.verify,
-		Fetch: r.fetch, Near: onLink, Peers: r.directory.Peers, Dir: r.dir.Gossip(), Logger: r.logger,
+		Bind: c.SerfAddress(), Advertise: r.told.Gossip, Transport: r.packets,
+		Hint: r.told.RPC, Registration: registration, Sign: r.who.Sign, Certificate: func() []byte { return r.who.Leaf().Raw }, Verify: r.verify,
+		Fetch: r.fetch, Near: advertise.IsOnLink, Peers: r.directory.Peers, Dir: r.dir.Gossip(), Logger: r.logger,
 	})
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -47,8 +49,11 @@ func (r *running) openGossip() error {
 	case err != nil:
 		return fmt.Errorf("listen for gossip on %s: %w", c.SerfAddress(), err)
 	}
-	r.gossip, r.directory.gossip = g, g
-	r.recallHidden()
+	r.gossip = g
+	r.reachability = reachability.New(reachability.Config{
+		Self: r.id, NATFile: r.dir.NATState(), Gossip: g, Directory: r.directory, Dialer: r.dialer, Port: r.port,
+		Record: r.record, Changed: r.reachNews, Logger: r.logger,
+	})
 	r.open = append(r.open, closing(func() {
 		ended, end := context.WithCancel(context.Background())
 		end()
@@ -65,7 +70,7 @@ func (r *running) verify(node cluster.ID, certificate, digest, signature []byte)
 	}
 	if leaf, err := x509.ParseCertificate(certificate); err == nil {
 		_, role, _ := pki.Identity(leaf)
-		r.directory.certified(node, role == pki.RoleServer)
+		r.directory.SetServer(node, role == pki.RoleServer)
 	}
 	return nil
 }
@@ -184,16 +189,14 @@ func (r *running) announceRestart(parts *cluster.RecordParts) error {
 // record is what this node says of itself now.
 func (r *running) record() cluster.Record {
 	record := cluster.Record{
-		Node: r.id, Name: r.agent.Name, Datacenter: r.agent.Datacenter, Address: r.nodeAddress(), RPC: r.told.rpc,
+		Node: r.id, Name: r.agent.Name, Datacenter: r.agent.Datacenter, Address: r.nodeAddress(), RPC: r.told.RPC,
 		Server: r.server != nil, Client: r.client != nil, Version: r.version,
 	}
 	if r.agent.Remote() {
-		record.HTTP, record.TLS = r.told.http, true
+		record.HTTP, record.TLS = r.told.HTTP, true
 	}
-	if now := r.reachable.Load(); now != nil {
-		record.Unreached, record.Unheard = now.unreached, now.unheard
-	}
-	record.Behind = r.behind()
+	record.Unreached, record.Unheard = r.reachability.Status()
+	record.Behind = r.reachability.PublicAddr()
 	record.Ingress = r.ingressAddress()
 	vip := r.wayIn.Load().virtualIP()
 	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.holds, vip.yields
@@ -222,7 +225,7 @@ func (r *running) nodeAddress() netip.Addr {
 			return address
 		}
 	}
-	host, _, _ := net.SplitHostPort(r.told.rpc)
+	host, _, _ := net.SplitHostPort(r.told.RPC)
 	address, _ := netip.ParseAddr(host)
 	return address
 }

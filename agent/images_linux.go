@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/server/api"
@@ -125,7 +126,7 @@ func (p *pushedImages) serve(mux *http.ServeMux) {
 // servePart gives another node a part of an image, if the servers say that it may have that.
 func (p *pushedImages) servePart(w http.ResponseWriter, request *http.Request) {
 	query, depot := request.URL.Query(), p.depot.Load()
-	peer, _ := peerOf(request)
+	peer, _ := peers.Caller(request)
 	namespace := query.Get("namespace")
 	if depot == nil {
 		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))

@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/floating"
 	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/agent/internal/daemon"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/cluster/route"
@@ -101,7 +102,7 @@ func (r *running) runIngress(ctx context.Context) error {
 	group.Go(func() error { return w.float(ctx) })
 	group.Go(func() error { return w.followSleepers(ctx) })
 	group.Go(func() error {
-		r.directory.meet(ctx, meetPatience) // services that are not heard of yet are no reason to serve them no more
+		r.directory.AwaitKnown(ctx, peers.StartupTimeout) // services that are not heard of yet are no reason to serve them no more
 		return w.run(ctx)
 	})
 	return group.Wait()

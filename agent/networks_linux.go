@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
@@ -34,7 +35,7 @@ type allocNetworks struct {
 	names     *dns.Server // nil: it does not answer
 	held      *heldNames
 	upstreams func() []string // whom it asks for other names
-	directory *directory
+	directory *peers.Directory
 	services  *serviceAddresses
 	guard     *callGuard
 	seen      atomic.Pointer[cluster.Catalog] // as allocations see it
@@ -350,9 +351,6 @@ func (n *allocNetworks) Run(ctx context.Context) error {
 // servicesPause is between two changes of services: many that come at once are one.
 const servicesPause = 50 * time.Millisecond
 
-// meetPatience is how long a new agent leaves services and rules as they are until it has heard of all nodes again. One that is gone is not waited for longer.
-const meetPatience = 3 * time.Second
-
 // follow tells the kernel where services are, and the name server where allocations find them, as soon as there is a network that could ask.
 func (n *allocNetworks) follow(ctx context.Context) {
 	defer close(n.ended)
@@ -365,7 +363,7 @@ func (n *allocNetworks) follow(ctx context.Context) {
 	defer group.Wait()
 	group.Go(func() { n.guard.follow(ctx) })
 	if n.before { // the kernel goes on with what an earlier process knew: less would cut tasks off
-		n.directory.meet(ctx, meetPatience)
+		n.directory.AwaitKnown(ctx, peers.StartupTimeout)
 	}
 	var beside offered
 	var lost []netip.Prefix

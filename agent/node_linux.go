@@ -25,12 +25,17 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/auditlog"
 	"github.com/cluster/cluster/agent/internal/autobackup"
+	"github.com/cluster/cluster/agent/internal/clonecheck"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/memconn"
+	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/serverclient"
+	"github.com/cluster/cluster/agent/internal/serverproxy"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/tunnel"
@@ -77,46 +82,40 @@ type supervisor interface {
 // running is one agent at work: server and client in one process, joined in memory. Here alone all packages meet.
 type running struct {
 	machineConfig
-	id         cluster.ID
-	who        *link.Identity
-	port       *link.Port
-	listens    net.Addr     // where port is
-	configured config.Agent // as it was given; agent has addresses in place of templates
-	templates  bool         // there are any
-	told       announced
-	follows    bool // what was told changes with this machine's addresses
-	dialer     *link.Dialer
-	transport  *http.Transport // to other nodes, beside the dialer's own: for gossip
-	directory  *directory
-	gossip     *gossip.Gossip
-	successor  *upgrade.Upgrader
-	claimant   claimant                     // this node, among others with its ID
-	claims     sightings                    // of nodes that start
-	ousted     atomic.Bool                  // another machine has this node's ID: it ends without a word
-	reachable  atomic.Pointer[reachability] // what others were told of it; nil: nothing is wrong
-	reachNews  chan struct{}                // it changed
-	hidden     atomic.Pointer[netip.Addr]   // as which address others see this node, if nobody connects to it; else nil
-	names      *dns.Server                  // nil with nameless
-	server     *server.Server               // nil on a node that is a client alone
-	control    *serverclient.Client         // nil with -no-client
-	strangers  *web.JoinPort                // nil on a node that is a client alone
-	removed    atomic.Pointer[[]cluster.ID] // nodes that were removed from the cluster, ascending; nil while nobody has said
-	closed     atomic.Bool                  // the cluster is, said the servers to a node that is none
-	client     *work.Node                   // nil with -no-client
-	networks   *allocNetworks               // nil where allocations get none of their own
-	doctor     *doctor
-	tunnel     *tunnel.Tunnel // between these networks and those of other nodes; nil: there is none
-	api        http.Handler
-	doors      []net.Listener        // for people and tools
-	site       *site                 // what is shown at doors that answer HTTPS; nil: none does
-	wayIn      atomic.Pointer[wayIn] // nil: people outside are not served here
-	doorless   bool                  // the unix socket is not among them, but may be one day
-	inside     *memconn.Listener     // for the client part
-	leaving    chan struct{}         // closed when the node leaves for good
-	left       chan struct{}         // closed when it has: Run ends
-	once       sync.Once             // closes leaving
-	end        sync.Once             // closes left
-	open       []io.Closer           // what must be closed if openAgent fails
+	id           cluster.ID
+	who          *link.Identity
+	port         *link.Port
+	told         *advertise.Advertiser
+	dialer       *link.Dialer
+	transport    *http.Transport // to other nodes, beside the dialer's own: for gossip
+	directory    *peers.Directory
+	gossip       *gossip.Gossip
+	successor    *upgrade.Upgrader
+	clones       *clonecheck.Checker
+	ousted       atomic.Bool // another machine has this node's ID: it ends without a word
+	reachability *reachability.Monitor
+	reachNews    chan struct{}                // it changed
+	names        *dns.Server                  // nil with nameless
+	server       *server.Server               // nil on a node that is a client alone
+	control      *serverclient.Client         // nil with -no-client
+	strangers    *web.JoinPort                // nil on a node that is a client alone
+	removed      atomic.Pointer[[]cluster.ID] // nodes that were removed from the cluster, ascending; nil while nobody has said
+	closed       atomic.Bool                  // the cluster is, said the servers to a node that is none
+	client       *work.Node                   // nil with -no-client
+	networks     *allocNetworks               // nil where allocations get none of their own
+	doctor       *doctor
+	tunnel       *tunnel.Tunnel // between these networks and those of other nodes; nil: there is none
+	api          http.Handler
+	doors        []net.Listener        // for people and tools
+	site         *site                 // what is shown at doors that answer HTTPS; nil: none does
+	wayIn        atomic.Pointer[wayIn] // nil: people outside are not served here
+	doorless     bool                  // the unix socket is not among them, but may be one day
+	inside       *memconn.Listener     // for the client part
+	leaving      chan struct{}         // closed when the node leaves for good
+	left         chan struct{}         // closed when it has: Run ends
+	once         sync.Once             // closes leaving
+	end          sync.Once             // closes left
+	open         []io.Closer           // what must be closed if openAgent fails
 }
 
 // openAgent reads the data directory, takes the ports and prepares all parts. Nothing works before Run.
@@ -135,8 +134,8 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 	if r.id, err = c.dir.NodeID(); err != nil {
 		return nil, err
 	}
-	r.configured = c.agent
-	if r.agent, r.templates, err = c.agent.Expand((&surroundings{adapters: adapters()}).list()); err != nil {
+	var hasTemplates bool
+	if r.agent, hasTemplates, err = c.agent.Expand(advertise.DescribeHost()); err != nil {
 		return nil, err
 	}
 	if err := r.openDoors(); err != nil {
@@ -150,8 +149,9 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 		Version: c.version, StateFile: c.dir.Upgrade(), Address: addressOf(r.doors[len(r.doors)-1]),
 		SupervisorPID: c.parent, Drivers: c.agent.Drivers, Dev: c.agent.Dev,
 	})
-	claim := func() error { return r.claim(ctx) }
-	for _, part := range []func() error{r.openIdentity, r.openPort, claim, r.openGossip, r.openServer, r.openStrangers, r.openClient, r.openNames} {
+	openPort := func() error { return r.openPort(&c.agent, hasTemplates) }
+	claim := func() error { return r.claimID(ctx) }
+	for _, part := range []func() error{r.openIdentity, openPort, claim, r.openGossip, r.openServer, r.openStrangers, r.openClient, r.openNames} {
 		if err := part(); err != nil {
 			return nil, err
 		}
@@ -313,15 +313,17 @@ func (r *running) openIdentity() (err error) {
 }
 
 // openPort takes port 4647, and finds out how other nodes are reached.
-func (r *running) openPort() (err error) {
-	if r.directory, err = openDirectory(r.dir.Nodes(), r.logger); err != nil {
+func (r *running) openPort(original *config.Agent, hasTemplates bool) (err error) {
+	r.directory, err = peers.Open(peers.Config{
+		File: r.dir.Nodes(), Self: r.id, WarnDuplicates: r.who.Role() == pki.RoleServer, Removed: r.isRemoved, Logger: r.logger,
+	})
+	if err != nil {
 		return err
 	}
 	if r.drivers["wait"] == nil { // a program may have one of its own
 		r.drivers["wait"] = wait.New(r.directory)
 	}
-	r.directory.self, r.directory.teller, r.directory.removed = r.id, r.who.Role() == pki.RoleServer, r.isRemoved
-	if err := r.directory.learn(r.who.Dir()); err != nil {
+	if err := r.directory.Seed(r.who.Dir()); err != nil {
 		r.logger.Warn("cannot read the list of servers that this node joined through", "err", err)
 	}
 	listener, err := r.listenTCP(r.agent.RPCAddress(), "RPC", "rpc")
@@ -329,27 +331,34 @@ func (r *running) openPort() (err error) {
 		return err
 	}
 	r.open = append(r.open, listener)
-	if err := r.findAddresses(listener.Addr()); err != nil {
+	r.told, err = advertise.New(advertise.Config{
+		Original: original, Expanded: &r.agent, HasTemplates: hasTemplates, Self: r.id, Directory: r.directory,
+		RPCListener: listener.Addr(), HTTPListener: r.doors[0].Addr(), Logger: r.logger,
+	})
+	if err != nil {
 		return err
 	}
 	r.port = link.NewPort(link.PortConfig{Listener: listener, Identity: r.who, Logger: r.logger, Removed: r.isRemoved,
 		MayRaft: func(id cluster.ID) bool { return r.server != nil && r.server.MayRaft(id) }})
-	r.dialer = link.NewDialer(link.DialerConfig{Identity: r.who, Address: r.directory.Address, Through: r.directory.through, Dial: r.dial})
+	r.dialer = link.NewDialer(link.DialerConfig{Identity: r.who, Address: r.directory.Address, Through: r.directory.Relays, Dial: r.dial})
 	r.transport = r.dialer.Transport()
 	return nil
 }
 
 func (r *running) openServer() (err error) {
 	if r.who.Role() != pki.RoleServer {
-		r.api = r.newFront()
+		r.api = serverproxy.New(serverproxy.Config{Self: r.id, Directory: r.directory, Dialer: r.dialer, Local: web.Config{
+			ID: r.id, Reach: r.reach, Logger: r.logger, Version: r.version,
+			Self: r.self, Members: r.members, Health: r.health, Figures: r.figures, Cluster: r.view, Leave: r.leave,
+		}})
 		return nil
 	}
 	if err := os.MkdirAll(r.dir.Server(), 0o700); err != nil {
 		return fmt.Errorf("create server directory: %w", err)
 	}
 	r.server, err = server.Open(server.Config{
-		Dir: r.dir.Server(), Identity: r.who, Name: r.agent.Name, Bootstrap: r.agent.Bootstrap, Closed: r.agent.ACL.Enabled != config.RoleOff, Gossip: r.directory.gossipAddress,
-		Raft: r.port.Raft(), Beats: r.port.Beats(), Dialer: r.dialer, Advertise: r.told.rpc, Members: r.directory, Logger: r.logger,
+		Dir: r.dir.Server(), Identity: r.who, Name: r.agent.Name, Bootstrap: r.agent.Bootstrap, Closed: r.agent.ACL.Enabled != config.RoleOff, Gossip: r.directory.GossipAddress,
+		Raft: r.port.Raft(), Beats: r.port.Beats(), Dialer: r.dialer, Advertise: r.told.RPC, Members: r.directory, Logger: r.logger,
 		Remembered: r.directory.Servers(), NewestEpoch: r.directory.NewestEpoch, TrackedVersions: r.agent.Server.TrackedVersions,
 		Measure: r.measure, Count: r.countAsked, Services: func(host string) []netip.AddrPort { return servicesAt(r.directory.Catalog(), host) },
 	})
@@ -362,12 +371,12 @@ func (r *running) openServer() (err error) {
 		r.server.Run(ended) // which closes what it has open
 	}))
 	if r.site != nil {
-		r.site.issue, r.site.names = r.server.Site, siteNames(&r.agent, r.told.rpc, r.told.http)
+		r.site.issue, r.site.names = r.server.Site, siteNames(&r.agent, r.told.RPC, r.told.HTTP)
 	}
 	r.api = web.NewHandler(web.Config{
 		ID: r.id, Core: r.server, Keeper: r.server, Reach: r.reach, Logger: r.logger, Version: r.version,
 		Self: r.self, Members: r.members, Health: r.health, Figures: r.figures, Cluster: r.view, Leave: r.leave,
-		Another:   (&nearest{directory: r.directory, dialer: r.dialer}).another,
+		Another:   peers.NewServerPicker(r.directory, r.dialer).PickAnother,
 		Issuer:    strings.TrimSuffix(r.agent.Server.OIDCIssuer, "/"),
 		MaxSource: r.agent.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskFaults { return CheckTasks(job, r.agent.Drivers) },
 	})
@@ -380,7 +389,9 @@ func (r *running) reach(id cluster.ID) (web.Carry, error) {
 	case id == r.id:
 		return web.Local(r.own()), nil
 	}
-	return func(w http.ResponseWriter, request *http.Request) error { return r.carry(id, w, request) }, nil
+	return func(w http.ResponseWriter, request *http.Request) error {
+		return r.directory.Forward(r.dialer, id, w, request)
+	}, nil
 }
 
 func (r *running) openClient() error {
@@ -415,7 +426,7 @@ func (r *running) openClient() error {
 	r.client, err = work.Open(work.Config{
 		Dir: r.dir.Client(), AllocDir: r.dir.Allocs(), NodeID: r.id, Name: c.Name, Datacenter: c.Datacenter,
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
-		HTTPAddr: r.told.http, TLSEnabled: r.agent.Remote(), Address: r.told.tasks.String(),
+		HTTPAddr: r.told.HTTP, TLSEnabled: r.agent.Remote(), Address: r.told.Tasks.String(),
 		Total:          cluster.Capacity{CPU: c.Client.CPUTotalCompute, MemoryMB: c.Client.MemoryTotalMB, DiskMB: c.Client.DiskTotalMB},
 		Reserved:       cluster.Capacity{CPU: reserved.CPU, MemoryMB: reserved.MemoryMB, DiskMB: reserved.DiskMB},
 		ReservedCores:  cluster.ParseCoreList(string(reserved.Cores)),
@@ -500,9 +511,9 @@ func (r *running) greet(w io.Writer) {
 		}
 	}
 	if r.agent.Remote() {
-		fmt.Fprintf(w, "  remote API on https://%s (requires a token)\n", r.told.http)
+		fmt.Fprintf(w, "  remote API on https://%s (requires a token)\n", r.told.HTTP)
 	}
-	fmt.Fprintf(w, "  advertised to other nodes as %s\n", r.told.rpc)
+	fmt.Fprintf(w, "  advertised to other nodes as %s\n", r.told.RPC)
 	fmt.Fprintf(w, "  data in %s, tasks tracked by %s\n", r.dir, r.supervisor.Mode())
 }
 
@@ -516,7 +527,7 @@ func (r *running) Run(ctx context.Context) error {
 	defer context.AfterFunc(wired, stop)()
 	group.Go(func() error { return named("port 4647", r.port.Run(wired)) })
 	group.Go(func() error { return named("gossip", r.gossip.Run(wired)) })
-	group.Go(func() error { return r.directory.Run(wired) })
+	group.Go(func() error { return r.directory.Run(wired, r.gossip) })
 	group.Go(func() error {
 		select {
 		case <-r.left:
@@ -560,7 +571,7 @@ func (r *running) runParts(ctx context.Context) error {
 	group.Go(func() error { return r.serve(servers, r.inside, r.asSelf(r.api)) })
 	if r.names != nil {
 		group.Go(func() error {
-			r.directory.meet(servers, namesPatience) // who asks before is answered then
+			r.directory.AwaitKnown(servers, namesPatience) // who asks before is answered then
 			return named("DNS", r.names.Run(servers))
 		})
 	}
@@ -572,7 +583,7 @@ func (r *running) runParts(ctx context.Context) error {
 	})
 	relayed := make(chan struct{}) // closed once this node is no relay any more
 	group.Go(func() error { return r.runTrust(servers) })
-	group.Go(func() error { return r.watchAddress(servers) })
+	group.Go(func() error { return r.told.Watch(servers) })
 	if r.networks != nil {
 		group.Go(func() error { return r.networks.Run(servers) })
 		if r.tunnel != nil {
@@ -605,12 +616,12 @@ func (r *running) runParts(ctx context.Context) error {
 			return autobackup.RunVolumes(servers, autobackup.VolumeConfig{Schedule: schedule, Self: r.id, Node: r.client, API: r.control.API(), Logger: r.logger})
 		})
 	}
-	group.Go(func() error { return r.watchTwins(servers) })
+	group.Go(func() error { return r.clones.Watch(servers, r.gossip, r.makeWay) })
 	if r.pushed != nil && r.client != nil {
 		group.Go(func() error { r.pushed.Run(servers); return nil })
 	}
-	group.Go(func() error { return r.watchReach(servers) })
-	group.Go(func() error { return r.watchHidden(servers) })
+	group.Go(func() error { return r.reachability.WatchInbound(servers) })
+	group.Go(func() error { return r.reachability.WatchNAT(servers) })
 	if r.server != nil {
 		group.Go(func() error { return r.dialer.ServeHidden(servers, r.port.Hidden()) })
 	}
@@ -649,7 +660,7 @@ func (r *running) own() http.Handler {
 func (r *running) peers() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(gossipPath, r.serveGossip)
-	mux.HandleFunc(claimPath, r.serveClaim)
+	mux.Handle(clonecheck.Path, r.clones)
 	mux.HandleFunc(seenPath, r.serveSeen)
 	if r.pushed != nil {
 		mux.HandleFunc(imagePartPath, r.pushed.servePart)
@@ -672,7 +683,7 @@ func (r *running) peers() http.Handler {
 // withoutRemoved refuses nodes that were removed from the cluster, over connections of before too.
 func (r *running) withoutRemoved(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		if id, _ := peerOf(request); id.IsZero() || r.isRemoved(id) {
+		if id, _ := peers.Caller(request); id.IsZero() || r.isRemoved(id) {
 			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: this node was removed from the cluster"))
 			return
 		}
@@ -683,21 +694,12 @@ func (r *running) withoutRemoved(next http.Handler) http.Handler {
 // serversOnly refuses nodes that are no servers: these ask for people, who have been asked who they are.
 func serversOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		if _, role := peerOf(request); role != pki.RoleServer {
+		if _, role := peers.Caller(request); role != pki.RoleServer {
 			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only servers may query a node's allocations"))
 			return
 		}
 		next.ServeHTTP(w, request)
 	})
-}
-
-// peerOf is the node whose certificate a request on port 4647 came with; zero if there is none.
-func peerOf(request *http.Request) (cluster.ID, pki.Role) {
-	if request.TLS == nil || len(request.TLS.PeerCertificates) == 0 {
-		return cluster.ID{}, ""
-	}
-	id, role, _ := pki.Identity(request.TLS.PeerCertificates[0])
-	return id, role
 }
 
 // runClient says that the agent is ready, and runs the client part if there is one. It ends with the supervisor.

@@ -40,7 +40,7 @@ func TestTasksWaitForServicesOfTheAgentThatRuns(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r.directory.replace(&gossip.View{Version: 1, Members: []gossip.Member{agenttest.Member(1, cluster.Record{Endpoints: []cluster.Endpoint{
+			r.directory.Update(&gossip.View{Version: 1, Members: []gossip.Member{agenttest.Member(1, cluster.Record{Endpoints: []cluster.Endpoint{
 				{Namespace: "default", Service: service, Address: netip.MustParseAddr("10.0.0.1"), Port: 80, Passing: true}}}, cluster.MemberAlive)}})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			if err := r.drivers["wait"].Start(ctx, driver.Task{Name: "await", Namespace: "default", Config: map[string]any{"services": []any{service}}}, nil); err != nil {

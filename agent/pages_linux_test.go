@@ -26,10 +26,17 @@ import (
 )
 
 // lone is the core of a server that has all to itself.
-type lone struct{ stranger }
+type lone struct{ store *state.Store }
 
+func (l lone) Snapshot() *state.Snapshot   { return l.store.Snapshot() }
+func (l lone) Store() *state.Store         { return l.store }
+func (lone) Time() time.Time               { return time.Now() }
 func (lone) Barrier(context.Context) error { return nil }
 func (lone) Leadership() server.Leadership { return server.Leadership{Self: true} }
+
+func (lone) Apply(context.Context, state.Command) (state.Result, error) {
+	return state.Result{}, cluster.Errorf(cluster.CodeUnavailable, "the state is read-only")
+}
 
 // many is a cluster of 200 nodes that run 500 jobs of 20 instances each.
 func many(t testing.TB) (*state.Store, http.Handler) {
@@ -77,7 +84,7 @@ func many(t testing.TB) (*state.Store, http.Handler) {
 			TaskStates: []cluster.TaskState{{Name: "server", State: cluster.TaskRunning, StartedAt: at, Events: []cluster.TaskEvent{{Time: at, Type: cluster.EventStarted}}}}})
 	}
 	apply(&state.ReportAllocs{At: at, Updates: updates})
-	answers := web.NewHandler(web.Config{ID: id(1, 0), Core: lone{stranger{s}}, Logger: slog.New(slog.DiscardHandler),
+	answers := web.NewHandler(web.Config{ID: id(1, 0), Core: lone{s}, Logger: slog.New(slog.DiscardHandler),
 		Reach:   func(cluster.ID) (web.Carry, error) { return nil, cluster.Errorf(cluster.CodeUnavailable, "not here") },
 		Cluster: func(context.Context) api.ClusterView { return api.ClusterView{} }})
 	return s, ui.New(ui.Config{API: answers, Logger: slog.New(slog.DiscardHandler)})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
@@ -24,7 +25,7 @@ func restarted(t *testing.T, f func(*running)) {
 	t.Helper()
 	dir, log := datadir.Dir(t.TempDir()), slog.New(slog.NewTextHandler(t.Output(), nil))
 	err := agenttest.InNetns(t, func() error {
-		directory, err := openDirectory(dir.Nodes(), log)
+		directory, err := peers.Open(peers.Config{File: dir.Nodes(), Logger: log})
 		if err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
 )
@@ -24,7 +25,7 @@ const (
 
 // serveSeen answers another node of which address its tunnel's packets come.
 func (r *running) serveSeen(w http.ResponseWriter, request *http.Request) {
-	id, _ := peerOf(request)
+	id, _ := peers.Caller(request)
 	var state tunnel.State
 	var err error
 	if r.tunnel != nil {
@@ -50,7 +51,7 @@ func (r *running) followSeen(ctx context.Context) {
 			return
 		}
 		timer.Reset(seenInterval)
-		if !r.behind().IsValid() || r.tunnel.Record() == nil {
+		if !r.reachability.PublicAddr().IsValid() || r.tunnel.Record() == nil {
 			timer.Reset(usedInterval)
 			continue
 		}

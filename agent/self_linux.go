@@ -54,7 +54,7 @@ func (r *running) self() api.Agent {
 		Config: map[string]any{
 			"Name": r.agent.Name, "Region": r.agent.Region, "Datacenter": r.agent.Datacenter, "DataDir": string(r.dir),
 			"BindAddr": r.agent.Bind, "LogLevel": r.agent.LogLevel, "DevMode": r.agent.Dev,
-			"AdvertiseAddrs": map[string]string{"HTTP": r.told.http, "RPC": r.told.rpc},
+			"AdvertiseAddrs": map[string]string{"HTTP": r.told.HTTP, "RPC": r.told.RPC},
 			"Server":         map[string]any{"Enabled": r.server != nil, "BootstrapExpect": 1},
 			"Client":         map[string]any{"Enabled": r.client != nil, "NodeClass": r.agent.Client.NodeClass, "Meta": r.agent.Client.Meta},
 			"ACL":            map[string]any{"Enabled": r.isClosed()},

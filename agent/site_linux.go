@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
 )
@@ -173,7 +174,7 @@ func (r *running) renewSite(ctx context.Context, servers *api.Client) error {
 // siteAddresses are those that a certificate is for: this machine's, at among them.
 func siteAddresses(at netip.Addr) []net.IP {
 	var all []net.IP
-	for _, address := range append(ownAddresses(), at) {
+	for _, address := range append(advertise.HostAddrs(), at) {
 		if ip := net.IP(address.AsSlice()); address.IsValid() && !address.IsLinkLocalUnicast() && !slices.ContainsFunc(all, ip.Equal) {
 			all = append(all, ip)
 		}

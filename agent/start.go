@@ -5,6 +5,8 @@ import (
 	"io"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/server/api"
 )
 
 // Start is what an agent is started with.
@@ -39,3 +41,7 @@ func (e *ExitStatus) Unwrap() error { return e.Cause }
 // CheckStatus is the status of `agent -check` if no agent could start. (EX_CONFIG, which systemd calls by name; a program that does not know
 // the flag ends with 1.)
 const CheckStatus = 78
+
+// ListNamesakes returns one warning for each name that several of the nodes share, sorted. Nodes
+// that are down are ignored.
+func ListNamesakes(list []api.NodeListStub) []string { return peers.FormatDuplicateNames(list) }

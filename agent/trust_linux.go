@@ -116,25 +116,3 @@ func (r *running) gossipKeys() [][]byte {
 	rand.Read(key)
 	return [][]byte{key}
 }
-
-// learn begins with the servers that an identity's directory remembers of the joining, if no node is remembered since: later some of them may have
-// left. It comes before Run.
-func (d *directory) learn(dir string) error {
-	if len(d.start) > 0 {
-		return nil
-	}
-	servers, err := link.ReadServers(dir)
-	if err != nil {
-		return err
-	}
-	places := map[cluster.ID]whereabouts{}
-	for _, s := range servers {
-		places[s.ID] = whereabouts{RPC: s.Address, Gossip: s.Gossip, Server: !s.Client}
-	}
-	d.start = places
-	d.newest.Store(&edition{places: places, catalog: cluster.NewCatalog(nil), next: make(chan struct{})})
-	return nil
-}
-
-// gossipAddress is where the node gossips, "" if that is not known.
-func (d *directory) gossipAddress(id cluster.ID) string { return d.newest.Load().places[id].Gossip }

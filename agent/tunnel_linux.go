@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/internal/daemon"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/tunnel"
@@ -32,7 +33,7 @@ func (r *running) openTunnel() *tunnel.Tunnel {
 		return nil
 	}
 	t := tunnel.New(tunnel.Config{Self: r.id, Dir: r.dir.Tunnel(), Link: tunnelLink(r.id), Port: uint16(r.agent.Ports.Tunnel),
-		Members: r.directory.Members, Changed: r.directory.Changed, Behind: r.behind, Log: r.logger,
+		Members: r.directory.Members, Changed: r.directory.Changed, Behind: r.reachability.PublicAddr, Log: r.logger,
 		Start: func(ctx context.Context, arguments []string) error {
 			return startTunnel(ctx, p.Client, r.dir.Tunnel(), arguments)
 		}})
@@ -64,7 +65,7 @@ func (r *running) runTunnel(ctx context.Context) error {
 	group.Go(func() error { r.followSeen(ctx); return nil })
 	group.Go(func() error {
 		if r.networks.before { // those that are not heard of yet are no reason to close the way to them
-			r.directory.meet(ctx, meetPatience)
+			r.directory.AwaitKnown(ctx, peers.StartupTimeout)
 		}
 		return r.tunnel.Run(ctx)
 	})

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
@@ -15,8 +16,8 @@ import (
 func (r *running) view(ctx context.Context) api.ClusterView {
 	authority := pki.Fingerprint(r.who.Authority())
 	view := api.ClusterView{Authority: authority[:], Node: r.id, Name: r.agent.Name, Server: r.server != nil, Epoch: cluster.EpochNumber(r.directory.NewestEpoch()),
-		Servers: []api.ServerView{}, Conflicts: r.gossip.Conflicts(), Namesakes: r.directory.Namesakes(),
-		Unreached: unreached(r.directory.Members(), r.directory.gossipAddress)}
+		Servers: []api.ServerView{}, Conflicts: r.gossip.Conflicts(), Namesakes: r.directory.DuplicateNames(),
+		Unreached: reachability.Warnings(r.directory.Members(), r.directory.GossipAddress)}
 	if r.client != nil {
 		view.Waiting = r.client.WaitingForServers()
 	}
@@ -96,7 +97,7 @@ func (r *running) serverView(id cluster.ID, members map[cluster.ID]cluster.Membe
 		}
 	}
 	if id == r.id {
-		v.Name, v.Version, v.Address, v.Status = r.agent.Name, r.version, r.told.rpc, "alive"
+		v.Name, v.Version, v.Address, v.Status = r.agent.Name, r.version, r.told.RPC, "alive"
 		v.HTTPS = r.record().HTTP
 	}
 	if c, answers := copies[id]; answers {

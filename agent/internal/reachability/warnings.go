@@ -1,4 +1,4 @@
-package agent
+package reachability
 
 import (
 	"fmt"
@@ -7,9 +7,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// unreached are in words, for people, the nodes that say of themselves that others do not reach them. gossipAt is where a node's
+// Warnings are in words, for people, the nodes that say of themselves that others do not reach them. gossipAt is where a node's
 // gossip is.
-func unreached(members []cluster.Member, gossipAt func(cluster.ID) string) []string {
+func Warnings(members []cluster.Member, gossipAt func(cluster.ID) string) []string {
 	var lines []string
 	for _, m := range members {
 		if m.State != cluster.MemberLeft && !m.Left && !m.Restarting {

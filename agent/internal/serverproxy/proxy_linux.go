@@ -1,4 +1,4 @@
-package agent
+package serverproxy
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server"
 	"github.com/cluster/cluster/server/api"
@@ -19,11 +20,29 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
+// Config configures the proxy.
+type Config struct {
+	Self      cluster.ID
+	Directory *peers.Directory
+	Dialer    *link.Dialer
+	Local     web.Config // the handler of the agent's own routes; New sets its Core
+}
+
+// New returns the API handler of a node that is not a server.
+func New(c Config) http.Handler {
+	f := &front{self: c.Self, directory: c.Directory, dialer: c.Dialer, nearest: peers.NewServerPicker(c.Directory, c.Dialer)}
+	c.Local.Core = stranger{state.New()}
+	f.local = web.Deferred(web.NewHandler(c.Local), f.pass)
+	return f
+}
+
 // front is the API of an agent that is no server: what it knows itself it answers, everything else a living server does.
 type front struct {
-	r       *running
-	local   http.Handler // the routes of the agent itself, for those who may use them
-	nearest *nearest
+	self      cluster.ID
+	directory *peers.Directory
+	dialer    *link.Dialer
+	local     http.Handler // the routes of the agent itself, for those who may use them
+	nearest   *peers.ServerPicker
 }
 
 const (
@@ -52,7 +71,7 @@ func (f *front) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 func (f *front) ofAnother(request *http.Request) bool {
 	query := request.URL.Query()
 	node := query.Get("node_id")
-	return request.URL.Path == api.AgentMonitor.Path && (query.Get("server_id") != "" || node != "" && !strings.EqualFold(node, f.r.id.String()))
+	return request.URL.Path == api.AgentMonitor.Path && (query.Get("server_id") != "" || node != "" && !strings.EqualFold(node, f.self.String()))
 }
 
 func (f *front) pass(w http.ResponseWriter, request *http.Request) error {
@@ -78,7 +97,7 @@ func (f *front) pass(w http.ResponseWriter, request *http.Request) error {
 		if now := time.Now(); blocking && vain.asked && now.Sub(began) > frontPatience { // it waited for a change, not for a server
 			until = now.Add(frontPatience)
 		} else if now.Add(shortestRound).After(until) {
-			return cluster.Errorf(cluster.CodeUnavailable, "No server is reachable: %s", vain.words(f.r.directory))
+			return cluster.Errorf(cluster.CodeUnavailable, "No server is reachable: %s", vain.words(f.directory))
 		}
 		select {
 		case <-time.After(frontRest):
@@ -91,17 +110,17 @@ func (f *front) pass(w http.ResponseWriter, request *http.Request) error {
 // round asks each of the servers once, those first that answer soonest. It returns nil when one has answered the request.
 func (f *front) round(ctx context.Context, w http.ResponseWriter, again func() *http.Request) *failures {
 	all := failures{why: map[cluster.ID]error{}}
-	for servers := f.r.directory.Servers(); len(servers) > 0 && ctx.Err() == nil; {
-		id, unreached := f.nearest.of(ctx, servers)
+	for servers := f.directory.Servers(); len(servers) > 0 && ctx.Err() == nil; {
+		id, unreached := f.nearest.Pick(ctx, servers)
 		maps.Copy(all.why, unreached)
 		if id.IsZero() {
 			break
 		}
-		err := f.r.carry(id, w, again())
+		err := f.directory.Forward(f.dialer, id, w, again())
 		if err == nil {
 			return nil
 		}
-		f.nearest.avoid(id)
+		f.nearest.Avoid(id)
 		all.why[id] = err
 		all.asked = all.asked || !errors.Is(err, link.ErrUnsent)
 		servers = slices.DeleteFunc(servers, func(id cluster.ID) bool { return all.why[id] != nil })
@@ -116,13 +135,13 @@ type failures struct {
 }
 
 // words say which servers were tried, and what was wrong with each.
-func (f *failures) words(d *directory) string {
+func (f *failures) words(d *peers.Directory) string {
 	if len(f.why) == 0 {
 		return "no known servers"
 	}
 	var texts []string
 	for id, err := range f.why {
-		texts = append(texts, d.named(id)+": "+reason(err))
+		texts = append(texts, d.Describe(id)+": "+reason(err))
 	}
 	slices.Sort(texts)
 	return strings.Join(texts, "; ")
@@ -140,37 +159,6 @@ func reason(err error) string {
 		return "no response"
 	}
 	return err.Error()
-}
-
-// carry has another node answer. It waits no longer when gossip says that the node is gone: the kernel would take some
-// 10 s to give up a connection without traffic.
-func (r *running) carry(id cluster.ID, w http.ResponseWriter, request *http.Request) error {
-	ctx, cancel := context.WithCancel(request.Context())
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		r.directory.awaitLoss(ctx, id)
-		cancel()
-	}()
-	defer func() {
-		cancel()
-		<-watched
-	}()
-	err := r.dialer.Carry(id, w, request.WithContext(ctx))
-	if err != nil && ctx.Err() != nil && request.Context().Err() == nil {
-		return cluster.Errorf(cluster.CodeUnavailable, "node %s was lost during the request", id)
-	}
-	return err
-}
-
-// newFront makes the API of this agent, which is no server.
-func (r *running) newFront() http.Handler {
-	f := &front{r: r, nearest: &nearest{directory: r.directory, dialer: r.dialer}}
-	f.local = web.Deferred(web.NewHandler(web.Config{
-		ID: f.r.id, Core: stranger{state.New()}, Reach: r.reach, Logger: r.logger, Version: r.version,
-		Self: r.self, Members: r.members, Health: r.health, Figures: r.figures, Cluster: r.view, Leave: r.leave,
-	}), f.pass)
-	return f
 }
 
 // stranger is the core of an API that has no state: only the agent's own routes go there.

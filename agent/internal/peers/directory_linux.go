@@ -1,4 +1,4 @@
-package agent
+package peers
 
 import (
 	"context"
@@ -19,15 +19,26 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// directory is all nodes as gossip has them: what they said of themselves, decoded. It remembers on disk where they are,
+// StartupTimeout is how long a new agent leaves services and rules as they are until it has heard of all nodes again. One that is gone is not waited for longer.
+const StartupTimeout = 3 * time.Second
+
+// Config configures a [Directory].
+type Config struct {
+	File           string // the address cache
+	Self           cluster.ID
+	WarnDuplicates bool                  // log a warning when several nodes have the same name
+	Removed        func(cluster.ID) bool // reports whether a node was removed from the cluster; may be nil
+	Logger         *slog.Logger
+}
+
+// Directory is all nodes as gossip has them: what they said of themselves, decoded. It remembers on disk where they are,
 // for starts at which nobody answers yet. It may be used concurrently.
-type directory struct {
+type Directory struct {
 	file    string
 	self    cluster.ID
 	teller  bool                  // it says in the log what is wrong with names: on servers
 	removed func(cluster.ID) bool // reports whether a node was removed from the cluster; nil: none was
 	logger  *slog.Logger
-	gossip  *gossip.Gossip
 	newest  atomic.Pointer[edition]
 	decoded map[cluster.ID]decodedRecord // of Run alone
 	saved   map[cluster.ID]whereabouts   // what the disk holds; of Run alone
@@ -63,18 +74,19 @@ type decodedRecord struct {
 	record                cluster.Record
 }
 
-// openDirectory reads what is remembered. Nothing else is known before gossip is given and Run runs.
-func openDirectory(file string, logger *slog.Logger) (*directory, error) {
-	d := &directory{file: file, logger: logger, decoded: map[cluster.ID]decodedRecord{},
-		start: map[cluster.ID]whereabouts{}, servers: map[cluster.ID]bool{}}
-	text, err := os.ReadFile(file)
+// Open reads what is remembered. Nothing else is known before gossip is given and Run runs.
+func Open(c Config) (*Directory, error) {
+	d := &Directory{file: c.File, self: c.Self, teller: c.WarnDuplicates, removed: c.Removed, logger: c.Logger,
+		decoded: map[cluster.ID]decodedRecord{},
+		start:   map[cluster.ID]whereabouts{}, servers: map[cluster.ID]bool{}}
+	text, err := os.ReadFile(c.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return nil, fmt.Errorf("read cached node addresses: %w", err)
 	default:
 		if err := json.Unmarshal(text, &d.start); err != nil { // a copy of what gossip will tell again
-			logger.Warn("cannot read cached node addresses; discarding them", "file", file, "err", err)
+			c.Logger.Warn("cannot read cached node addresses; discarding them", "file", c.File, "err", err)
 			d.start = map[cluster.ID]whereabouts{}
 		}
 	}
@@ -84,46 +96,46 @@ func openDirectory(file string, logger *slog.Logger) (*directory, error) {
 }
 
 // Members are all nodes that gossip knows.
-func (d *directory) Members() []cluster.Member { return d.newest.Load().members }
+func (d *Directory) Members() []cluster.Member { return d.newest.Load().members }
 
 // Changed is closed when Members and Catalog would answer otherwise than at this call.
-func (d *directory) Changed() <-chan struct{} { return d.newest.Load().next }
+func (d *Directory) Changed() <-chan struct{} { return d.newest.Load().next }
 
-// Namesakes are the living nodes that have one name, in a line for each name.
-func (d *directory) Namesakes() []string { return d.newest.Load().same }
+// DuplicateNames are the living nodes that have one name, in a line for each name.
+func (d *Directory) DuplicateNames() []string { return d.newest.Load().same }
 
 // Catalog is the names that the members stand for.
-func (d *directory) Catalog() *cluster.Catalog { return d.newest.Load().catalog }
+func (d *Directory) Catalog() *cluster.Catalog { return d.newest.Load().catalog }
 
 // Address is where the node's port 4647 is, or was last.
-func (d *directory) Address(id cluster.ID) (string, bool) {
+func (d *Directory) Address(id cluster.ID) (string, bool) {
 	where, ok := d.newest.Load().places[id]
 	return where.RPC, ok && where.RPC != ""
 }
 
-// through are the servers by which others reach a node to which nobody connects; none for others.
-func (d *directory) through(id cluster.ID) []cluster.ID {
+// Relays are the servers by which others reach a node to which nobody connects; none for others.
+func (d *Directory) Relays(id cluster.ID) []cluster.ID {
 	if !d.newest.Load().hidden[id] {
 		return nil
 	}
 	return d.OtherServers()
 }
 
-// certified is told whether a node's certificate is a server's.
-func (d *directory) certified(id cluster.ID, server bool) {
+// SetServer is told whether a node's certificate is a server's.
+func (d *Directory) SetServer(id cluster.ID, server bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.servers[id] = server
 }
 
 // Understands is the newest kind of command that the server said it understands, and its version, now or before the start.
-func (d *directory) Understands(server cluster.ID) (commands int, version string) {
+func (d *Directory) Understands(server cluster.ID) (commands int, version string) {
 	where := d.newest.Load().places[server]
 	return where.Commands, where.Version
 }
 
 // NewestEpoch is the newest that a server has announced, now or before the start.
-func (d *directory) NewestEpoch() uint64 { return newestEpoch(d.newest.Load().places) }
+func (d *Directory) NewestEpoch() uint64 { return newestEpoch(d.newest.Load().places) }
 
 func newestEpoch(places map[cluster.ID]whereabouts) (newest uint64) {
 	for _, p := range places {
@@ -134,19 +146,19 @@ func newestEpoch(places map[cluster.ID]whereabouts) (newest uint64) {
 
 // Servers are the nodes that keep the state, those that gossip has alive first, in the order of their IDs. Those alive whose copy is
 // of an older epoch than another's are none.
-func (d *directory) Servers() []cluster.ID {
+func (d *Directory) Servers() []cluster.ID {
 	living, others := d.byLife()
 	return append(living, others...)
 }
 
 // OtherServers are those of Servers that gossip has alive, without this node.
-func (d *directory) OtherServers() []cluster.ID {
+func (d *Directory) OtherServers() []cluster.ID {
 	living, _ := d.byLife()
 	return slices.DeleteFunc(living, func(id cluster.ID) bool { return id == d.self })
 }
 
 // byLife are the servers that gossip has alive, and the others.
-func (d *directory) byLife() (living, others []cluster.ID) {
+func (d *Directory) byLife() (living, others []cluster.ID) {
 	now := d.newest.Load()
 	newest := newestEpoch(now.places)
 	met := map[cluster.ID]bool{}
@@ -169,8 +181,8 @@ func (d *directory) byLife() (living, others []cluster.ID) {
 	return living, others
 }
 
-// named is what people call the node, and where it is.
-func (d *directory) named(id cluster.ID) string {
+// Describe is what people call the node, and where it is.
+func (d *Directory) Describe(id cluster.ID) string {
 	name := id.String()
 	for _, m := range d.Members() {
 		if m.Node == id && m.Name != "" {
@@ -184,7 +196,7 @@ func (d *directory) named(id cluster.ID) string {
 }
 
 // awaitLoss returns when gossip, which has or had the node alive, says that it is not any more, or when ctx ends.
-func (d *directory) awaitLoss(ctx context.Context, id cluster.ID) {
+func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID) {
 	met := false
 	for {
 		changed := d.Changed()
@@ -201,12 +213,12 @@ func (d *directory) awaitLoss(ctx context.Context, id cluster.ID) {
 }
 
 // lives reports whether gossip has the node alive.
-func (d *directory) lives(id cluster.ID) bool {
+func (d *Directory) lives(id cluster.ID) bool {
 	return slices.ContainsFunc(d.Members(), func(m cluster.Member) bool { return m.Node == id && m.State == cluster.MemberAlive })
 }
 
 // Peers are the remembered addresses of gossip.
-func (d *directory) Peers() []string {
+func (d *Directory) Peers() []string {
 	var all []string
 	for _, p := range d.newest.Load().places {
 		if p.Gossip != "" {
@@ -217,20 +229,20 @@ func (d *directory) Peers() []string {
 }
 
 // Run follows gossip until ctx ends.
-func (d *directory) Run(ctx context.Context) error {
+func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 	version := uint64(0)
 	for {
-		view, err := d.gossip.Wait(ctx, version)
+		view, err := g.Wait(ctx, version)
 		if err != nil {
 			return nil // ctx has ended
 		}
 		version = view.Version
-		d.replace(view)
+		d.Update(view)
 	}
 }
 
-// meet returns when all nodes that were known before the start have told again what they are, this one too, but no later than after so long.
-func (d *directory) meet(ctx context.Context, patience time.Duration) {
+// AwaitKnown returns when all nodes that were known before the start have told again what they are, this one too, but no later than after so long.
+func (d *Directory) AwaitKnown(ctx context.Context, patience time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for {
@@ -252,8 +264,8 @@ func (d *directory) meet(ctx context.Context, patience time.Duration) {
 	}
 }
 
-// replace makes the view the newest edition.
-func (d *directory) replace(view *gossip.View) {
+// Update makes the view the newest edition.
+func (d *Directory) Update(view *gossip.View) {
 	before := d.newest.Load()
 	next := &edition{version: view.Version, places: maps.Clone(before.places), hidden: map[cluster.ID]bool{}, next: make(chan struct{})}
 	known := map[cluster.ID]bool{}
@@ -304,7 +316,7 @@ func (d *directory) replace(view *gossip.View) {
 }
 
 // record is what the member said of itself last.
-func (d *directory) record(m *gossip.Member) cluster.Record {
+func (d *Directory) record(m *gossip.Member) cluster.Record {
 	if m.Parts == nil {
 		return cluster.Record{Node: m.ID}
 	}
@@ -327,7 +339,7 @@ func (d *directory) record(m *gossip.Member) cluster.Record {
 }
 
 // save writes the places to disk if they changed. What fails is tried again with the next change.
-func (d *directory) save(places map[cluster.ID]whereabouts) {
+func (d *Directory) save(places map[cluster.ID]whereabouts) {
 	if maps.Equal(places, d.saved) {
 		return
 	}
@@ -340,4 +352,41 @@ func (d *directory) save(places map[cluster.ID]whereabouts) {
 		return
 	}
 	d.saved = maps.Clone(places)
+}
+
+// KnownExcept are the nodes whose addresses are known, but for one, servers first.
+func (d *Directory) KnownExcept(but cluster.ID) []cluster.ID {
+	all := d.Servers()
+	var others []cluster.ID
+	for id := range d.newest.Load().places {
+		if !slices.Contains(all, id) {
+			others = append(others, id)
+		}
+	}
+	slices.SortFunc(others, cluster.ID.Compare)
+	return slices.DeleteFunc(append(all, others...), func(id cluster.ID) bool { return id == but })
+}
+
+// Seed begins with the servers that an identity's directory remembers of the joining, if no node is remembered since: later some of them may have
+// left. It comes before Run.
+func (d *Directory) Seed(dir string) error {
+	if len(d.start) > 0 {
+		return nil
+	}
+	servers, err := link.ReadServers(dir)
+	if err != nil {
+		return err
+	}
+	places := map[cluster.ID]whereabouts{}
+	for _, s := range servers {
+		places[s.ID] = whereabouts{RPC: s.Address, Gossip: s.Gossip, Server: !s.Client}
+	}
+	d.start = places
+	d.newest.Store(&edition{places: places, catalog: cluster.NewCatalog(nil), next: make(chan struct{})})
+	return nil
+}
+
+// GossipAddress is where the node gossips, "" if that is not known.
+func (d *Directory) GossipAddress(id cluster.ID) string {
+	return d.newest.Load().places[id].Gossip
 }

@@ -1,4 +1,4 @@
-package agent
+package peers
 
 import (
 	"strings"
@@ -29,13 +29,13 @@ func TestNodesOfOneNameAreSaid(t *testing.T) {
 		}
 	}
 	list := []api.NodeListStub{{ID: cluster.ID{1}, Name: "a", Status: cluster.NodeStatusReady}, {ID: cluster.ID{2}, Name: "a", Status: cluster.NodeStatusDown}}
-	if lines := ListNamesakes(list); len(lines) > 0 {
+	if lines := FormatDuplicateNames(list); len(lines) > 0 {
 		t.Errorf("a node and one that is down: %q", lines)
 	}
 	for i := range 30 {
 		list = append(list, api.NodeListStub{ID: cluster.ID{byte(10 + i)}, Name: "A", Status: cluster.NodeStatusReady})
 	}
-	if lines := ListNamesakes(list); len(lines) != 1 || !strings.HasPrefix(lines[0], "31 nodes have the same name a: 01000000") || !strings.Contains(lines[0], ", 11 more.") {
+	if lines := FormatDuplicateNames(list); len(lines) != 1 || !strings.HasPrefix(lines[0], "31 nodes have the same name a: 01000000") || !strings.Contains(lines[0], ", 11 more.") {
 		t.Errorf("many: %q", lines)
 	}
 }

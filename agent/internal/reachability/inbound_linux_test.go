@@ -1,4 +1,4 @@
-package agent
+package reachability
 
 import (
 	"strings"
@@ -31,7 +31,7 @@ func TestUnreachedNodesAreTold(t *testing.T) {
 	members := []cluster.Member{{Record: away, State: cluster.MemberDead}, {Record: away, State: cluster.MemberLeft}, {Record: deaf, State: cluster.MemberAlive},
 		{Record: shut, State: cluster.MemberAlive},
 		{Record: cluster.Record{Name: "one"}, State: cluster.MemberAlive}}
-	got := strings.Join(unreached(members, func(cluster.ID) string { return "10.0.0.4:5648" }), "\n")
+	got := strings.Join(Warnings(members, func(cluster.ID) string { return "10.0.0.4:5648" }), "\n")
 	const want = "Node three advertises 10.8.0.2:4647, but no other node can reach it there: allow TCP ports 4647 and 5648 and UDP port 5648 to it, or start its agent with -advertise and an address that other nodes can reach.\n" +
 		"Node four can neither send nor receive gossip packets, so it learns of changes later than other nodes: allow UDP port 5648 in both directions.\n" +
 		"Node two advertises 10.0.0.2:4647, but no other node can reach it there: allow TCP ports 4647 and 5648 and UDP ports 5648 and 4649 to it, or start its agent with -advertise and an address that other nodes can reach."

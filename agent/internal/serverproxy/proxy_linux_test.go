@@ -1,4 +1,4 @@
-package agent
+package serverproxy
 
 import (
 	"encoding/json"
@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/pki"
@@ -58,10 +59,10 @@ func TestAnotherServerRepeatsWhatOneDiedOver(t *testing.T) {
 	}
 	relay(first)
 	relay(next)
-	places := map[cluster.ID]whereabouts{}
+	places := map[cluster.ID]map[string]any{}
 	for _, id := range []cluster.ID{first, next} {
 		at, _ := w.Address(id)
-		places[id] = whereabouts{RPC: at, Server: true}
+		places[id] = map[string]any{"rpc": at, "server": true}
 	}
 	text, err := json.Marshal(places)
 	if err != nil {
@@ -71,13 +72,12 @@ func TestAnotherServerRepeatsWhatOneDiedOver(t *testing.T) {
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	directory, err := openDirectory(file, slog.New(slog.DiscardHandler))
+	directory, err := peers.Open(peers.Config{File: file, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	client := w.Add(self, pki.RoleClient, func(http.ResponseWriter, *http.Request) {})
-	f := &front{r: &running{machineConfig: machineConfig{logger: slog.New(slog.DiscardHandler)}, id: self, directory: directory, dialer: client.Dialer},
-		nearest: &nearest{directory: directory, dialer: client.Dialer}}
+	f := &front{self: self, directory: directory, dialer: client.Dialer, nearest: peers.NewServerPicker(directory, client.Dialer)}
 	r := httptest.NewRequest("PUT", api.AllocRestart.URL(cluster.ID{7}.String()), strings.NewReader("{}"))
 	r.Header.Set("X-Cluster-Forwarded", "1")
 	r.Header.Set("X-Cluster-Caller", first.String())

@@ -1,4 +1,4 @@
-package agent
+package advertise
 
 import (
 	"net/netip"

@@ -1,4 +1,4 @@
-package agent
+package clonecheck
 
 import (
 	"slices"
@@ -9,16 +9,16 @@ import (
 )
 
 func TestOfTwoWithOneIDOneYields(t *testing.T) {
-	original := claimant{At: "10.0.0.1:4647", Started: 100, Nonce: 1}
+	original := Instance{At: "10.0.0.1:4647", Started: 100, Nonce: 1}
 	for _, c := range []struct {
 		name string
-		copy claimant
+		copy Instance
 	}{
-		{"a copy that started first", claimant{Moved: 50, Started: 50}},
-		{"a copy that started later", claimant{Moved: 150, Started: 150}},
-		{"a copy on a machine whose clock is years behind", claimant{Moved: 1, Started: 1}},
-		{"a copy that nothing tells from the original, started later", claimant{Started: 101}},
-		{"a copy that nothing tells from the original, started at the same instant", claimant{Started: 100, Nonce: 2}},
+		{"a copy that started first", Instance{Moved: 50, Started: 50}},
+		{"a copy that started later", Instance{Moved: 150, Started: 150}},
+		{"a copy on a machine whose clock is years behind", Instance{Moved: 1, Started: 1}},
+		{"a copy that nothing tells from the original, started later", Instance{Started: 101}},
+		{"a copy that nothing tells from the original, started at the same instant", Instance{Started: 100, Nonce: 2}},
 	} {
 		if !c.copy.yields(original) || original.yields(c.copy) {
 			t.Errorf("%s: it yields %v, the original %v", c.name, c.copy.yields(original), original.yields(c.copy))
@@ -76,29 +76,29 @@ func TestWhoStartsIsRememberedForAMoment(t *testing.T) {
 	var s sightings
 	now := time.Unix(1000, 0)
 	id, other := cluster.ID{1}, cluster.ID{2}
-	a, b := claimant{At: "a:1", Nonce: 1}, claimant{At: "b:1", Nonce: 2}
+	a, b := Instance{At: "a:1", Nonce: 1}, Instance{At: "b:1", Nonce: 2}
 	if others := s.hear(id, a, now); len(others) > 0 {
 		t.Errorf("the first hears of %v", others)
 	}
-	if others := s.hear(id, b, now.Add(time.Second)); !slices.Equal(others, []claimant{a}) {
+	if others := s.hear(id, b, now.Add(time.Second)); !slices.Equal(others, []Instance{a}) {
 		t.Errorf("the second hears of %v", others)
 	}
 	if others := s.hear(other, b, now); len(others) > 0 {
 		t.Errorf("another ID hears of %v", others)
 	}
-	restarted := claimant{At: "a:1", Nonce: 3}
-	if others := s.hear(id, restarted, now.Add(2*time.Second)); !slices.Equal(others, []claimant{b}) {
+	restarted := Instance{At: "a:1", Nonce: 3}
+	if others := s.hear(id, restarted, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
 		t.Errorf("a restart hears of %v", others)
 	}
-	moved := claimant{At: "c:1", Nonce: 3}
-	if others := s.hear(id, moved, now.Add(2*time.Second)); !slices.Equal(others, []claimant{b}) {
+	moved := Instance{At: "c:1", Nonce: 3}
+	if others := s.hear(id, moved, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
 		t.Errorf("one that goes on at another address hears of %v", others)
 	}
 	if others := s.hear(id, a, now.Add(time.Minute)); len(others) > 0 {
 		t.Errorf("a minute later it hears of %v", others)
 	}
 	for i := range 3 * maxClaimants {
-		s.hear(id, claimant{Nonce: uint64(10 + i), At: string(rune('k' + i))}, now.Add(time.Minute))
+		s.hear(id, Instance{Nonce: uint64(10 + i), At: string(rune('k' + i))}, now.Add(time.Minute))
 	}
 	if len(s.all[id]) > maxClaimants || len(s.all) != 1 {
 		t.Errorf("%d are remembered, of %d IDs", len(s.all[id]), len(s.all))

@@ -1,4 +1,4 @@
-package agent
+package peers
 
 import (
 	"fmt"
@@ -57,9 +57,9 @@ func memberNamesakes(members []cluster.Member) []string {
 	return namesakes(all)
 }
 
-// ListNamesakes says, in a line for each name that several of the nodes bear, which these are and what to do. Nodes that are down do
+// FormatDuplicateNames says, in a line for each name that several of the nodes bear, which these are and what to do. Nodes that are down do
 // not count. The lines are in the order of the names.
-func ListNamesakes(list []api.NodeListStub) []string {
+func FormatDuplicateNames(list []api.NodeListStub) []string {
 	all := map[string][]bearer{}
 	for i := range list {
 		if n := &list[i]; n.Status != cluster.NodeStatusDown {

@@ -1,4 +1,4 @@
-package agent
+package reachability
 
 import (
 	"context"
@@ -40,9 +40,9 @@ func (r reachability) hear(answered, reached int, unheard bool) reachability {
 	return r
 }
 
-// watchReach finds out whether others reach this node where it tells them to, and says so when they do not: in the log, and in its
+// WatchInbound finds out whether others reach this node where it tells them to, and says so when they do not: in the log, and in its
 // record, from which any node's status has it.
-func (r *running) watchReach(ctx context.Context) error {
+func (m *Monitor) WatchInbound(ctx context.Context) error {
 	tick := time.NewTicker(reachPause)
 	defer tick.Stop()
 	var now reachability
@@ -54,47 +54,47 @@ func (r *running) watchReach(ctx context.Context) error {
 		}
 		answered, reached := 0, 0
 		if turn%reachTurns == 0 || now.misses > 0 {
-			answered, reached = r.askReached(ctx)
+			answered, reached = m.askReached(ctx)
 		}
-		next := now.hear(answered, reached, r.gossip.Unheard())
+		next := now.hear(answered, reached, m.cfg.Gossip.Unheard())
 		if ctx.Err() != nil {
 			return nil
 		}
 		if next.unreached != now.unreached || next.unheard != now.unheard {
-			r.tellReach(now, next)
+			m.tellReach(now, next)
 		}
 		now = next
 	}
 }
 
 // tellReach writes into the log what changed, and has the others told.
-func (r *running) tellReach(before, now reachability) {
-	r.reachable.Store(&now)
-	about := r.record()
+func (m *Monitor) tellReach(before, now reachability) {
+	m.reachable.Store(&now)
+	about := m.cfg.Record()
 	told := about
 	told.Unreached, told.Unheard = before.unreached, before.unheard
-	at := r.gossip.Address().String()
+	at := m.cfg.Gossip.Address().String()
 	old, lines := hindrances(told, at), hindrances(about, at)
 	for _, text := range lines {
 		if !slices.Contains(old, text) {
-			r.logger.Warn(text)
+			m.cfg.Logger.Warn(text)
 		}
 	}
 	if len(lines) == 0 {
-		r.logger.Info("this node is reachable again")
+		m.cfg.Logger.Info("this node is reachable again")
 	}
 	select {
-	case r.reachNews <- struct{}{}:
+	case m.cfg.Changed <- struct{}{}:
 	default:
 	}
 }
 
 // askReached asks some others whether they reach this node: how many answered, and how many do.
-func (r *running) askReached(ctx context.Context) (answered, reached int) {
+func (m *Monitor) askReached(ctx context.Context) (answered, reached int) {
 	var others []cluster.ID
-	for _, m := range r.directory.Members() {
-		if m.Node != r.id && m.State == cluster.MemberAlive && !m.Restarting {
-			others = append(others, m.Node)
+	for _, peer := range m.cfg.Directory.Members() {
+		if peer.Node != m.cfg.Self && peer.State == cluster.MemberAlive && !peer.Restarting {
+			others = append(others, peer.Node)
 		}
 	}
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
@@ -102,7 +102,7 @@ func (r *running) askReached(ctx context.Context) (answered, reached int) {
 	var mu sync.Mutex // guards the results
 	for _, via := range others[:min(len(others), reachAsked)] {
 		asking.Go(func() {
-			does, err := r.dialer.Reaches(ctx, via, r.id)
+			does, err := m.cfg.Dialer.Reaches(ctx, via, m.cfg.Self)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {

@@ -1,4 +1,4 @@
-package agent
+package clonecheck
 
 import (
 	"cmp"
@@ -27,8 +27,8 @@ const (
 	maxClaimants, maxClaimAddress = 8, 256
 )
 
-// claimant is one of those who start or run under one node ID. Only one of them may.
-type claimant struct {
+// Instance is one of those who start or run under one node ID. Only one of them may.
+type Instance struct {
 	At      string // host:port of its port 4647
 	Moved   int64  // when its data directory was found elsewhere than before; 0: never. Unix nanoseconds
 	Started int64  // when its program started. Unix nanoseconds
@@ -37,7 +37,7 @@ type claimant struct {
 
 // yields reports whether c has to make way for the other: whose directory was moved, or moved later, has the copy; else
 // who started later; else chance decides. Of two, one yields, and both find the same one.
-func (c claimant) yields(other claimant) bool {
+func (c Instance) yields(other Instance) bool {
 	return cmp.Or(cmp.Compare(c.Moved, other.Moved), cmp.Compare(c.Started, other.Started), cmp.Compare(c.Nonce, other.Nonce)) > 0
 }
 
@@ -86,12 +86,12 @@ type sightings struct {
 }
 
 type sighting struct {
-	claimant
+	Instance
 	at time.Time
 }
 
 // hear takes in that the claimant starts under the ID, and returns the others that did a moment ago.
-func (s *sightings) hear(id cluster.ID, c claimant, now time.Time) (others []claimant) {
+func (s *sightings) hear(id cluster.ID, c Instance, now time.Time) (others []Instance) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all == nil {
@@ -105,7 +105,7 @@ func (s *sightings) hear(id cluster.ID, c claimant, now time.Time) (others []cla
 	}
 	seen := slices.DeleteFunc(s.all[id], func(old sighting) bool { return old.At == c.At || old.Nonce == c.Nonce })
 	for _, old := range seen {
-		others = append(others, old.claimant)
+		others = append(others, old.Instance)
 	}
 	if len(seen) < maxClaimants {
 		seen = append(seen, sighting{c, now})

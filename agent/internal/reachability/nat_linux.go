@@ -1,4 +1,4 @@
-package agent
+package reachability
 
 import (
 	"context"
@@ -21,24 +21,24 @@ const (
 	longestHiddenPause  = 30 * time.Second
 )
 
-// watchHidden finds out whether this node is hidden, behind a router that gives its packets another address and lets nobody connect to it. As soon as it is, it tells the others, and
+// WatchNAT finds out whether this node is hidden, behind a router that gives its packets another address and lets nobody connect to it. As soon as it is, it tells the others, and
 // waits at all servers for what they want of it.
-func (r *running) watchHidden(ctx context.Context) error {
+func (m *Monitor) WatchNAT(ctx context.Context) error {
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	at := map[cluster.ID]context.CancelFunc{}
 	for {
-		changed := r.directory.Changed()
-		r.judgeHidden()
-		if r.hidden.Load() != nil {
+		changed := m.cfg.Directory.Changed()
+		m.judgeHidden()
+		if m.hidden.Load() != nil {
 			wanted := map[cluster.ID]bool{}
-			for _, id := range r.directory.OtherServers() {
+			for _, id := range m.cfg.Directory.OtherServers() {
 				wanted[id] = true
 				if at[id] == nil {
 					within, cancel := context.WithCancel(ctx)
 					at[id] = cancel
 					for range link.Waiting {
-						waiting.Go(func() { r.awaitServer(within, id, &waiting) })
+						waiting.Go(func() { m.awaitServer(within, id, &waiting) })
 					}
 				}
 			}
@@ -64,41 +64,41 @@ type hiddenPlace struct {
 }
 
 // recallHidden reads it. What it cannot read is found out again.
-func (r *running) recallHidden() {
+func (m *Monitor) recallHidden() {
 	var place hiddenPlace
-	if text, err := os.ReadFile(r.dir.NATState()); err == nil && json.Unmarshal(text, &place) == nil && place.Behind.IsValid() && place.Own == r.gossip.Address().Addr() {
-		r.hidden.Store(&place.Behind)
+	if text, err := os.ReadFile(m.cfg.NATFile); err == nil && json.Unmarshal(text, &place) == nil && place.Behind.IsValid() && place.Own == m.cfg.Gossip.Address().Addr() {
+		m.hidden.Store(&place.Behind)
 	}
 }
 
 // judgeHidden takes in what others see of this node. Once it is hidden it stays so: that it is reached then may be because it waits.
-func (r *running) judgeHidden() {
-	before := r.hidden.Load()
-	seen, hidden := r.gossip.Hidden()
+func (m *Monitor) judgeHidden() {
+	before := m.hidden.Load()
+	seen, hidden := m.cfg.Gossip.Hidden()
 	address := seen.Addr()
 	if !hidden || before != nil && *before == address {
 		return
 	}
-	r.hidden.Store(&address)
-	if text, err := json.Marshal(hiddenPlace{r.gossip.Address().Addr(), address}); err == nil {
-		if err := link.WriteFile(r.dir.NATState(), text); err != nil {
-			r.logger.Debug("cannot save this node's public address", "err", err)
+	m.hidden.Store(&address)
+	if text, err := json.Marshal(hiddenPlace{m.cfg.Gossip.Address().Addr(), address}); err == nil {
+		if err := link.WriteFile(m.cfg.NATFile, text); err != nil {
+			m.cfg.Logger.Debug("cannot save this node's public address", "err", err)
 		}
 	}
-	r.logger.Info(fmt.Sprintf("this node is behind NAT, with the public address %s; other nodes reach it through the servers", address))
+	m.cfg.Logger.Info(fmt.Sprintf("this node is behind NAT, with the public address %s; other nodes reach it through the servers", address))
 	select {
-	case r.reachNews <- struct{}{}:
+	case m.cfg.Changed <- struct{}{}:
 	default:
 	}
 }
 
 // awaitServer has one connection wait at the server, for as long as ctx lasts.
-func (r *running) awaitServer(ctx context.Context, server cluster.ID, serving *sync.WaitGroup) {
+func (m *Monitor) awaitServer(ctx context.Context, server cluster.ID, serving *sync.WaitGroup) {
 	pause := shortestHiddenPause
 	for ctx.Err() == nil {
 		began := time.Now()
-		err := r.dialer.Await(ctx, server, func(conn net.Conn) {
-			serving.Go(func() { r.port.Serve(ctx, conn) })
+		err := m.cfg.Dialer.Await(ctx, server, func(conn net.Conn) {
+			serving.Go(func() { m.cfg.Port.Serve(ctx, conn) })
 		})
 		if err == nil {
 			pause = shortestHiddenPause
@@ -107,7 +107,7 @@ func (r *running) awaitServer(ctx context.Context, server cluster.ID, serving *s
 		if time.Since(began) > longestHiddenPause {
 			pause = shortestHiddenPause
 		}
-		r.logger.Debug("keep reverse connection to server", "peer", server, "err", err)
+		m.cfg.Logger.Debug("keep reverse connection to server", "peer", server, "err", err)
 		select {
 		case <-time.After(pause/2 + rand.N(pause)):
 		case <-ctx.Done():
@@ -116,9 +116,9 @@ func (r *running) awaitServer(ctx context.Context, server cluster.ID, serving *s
 	}
 }
 
-// behind is what others are told of it; invalid: they connect to this node.
-func (r *running) behind() netip.Addr {
-	if address := r.hidden.Load(); address != nil {
+// PublicAddr is what others are told of it; invalid: they connect to this node.
+func (m *Monitor) PublicAddr() netip.Addr {
+	if address := m.hidden.Load(); address != nil {
 		return *address
 	}
 	return netip.Addr{}

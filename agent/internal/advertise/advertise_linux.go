@@ -1,41 +1,64 @@
-package agent
+package advertise
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/cluster"
 )
 
-// errMoved says that the agent must begin anew, because this machine has another address than the one it told the others.
-var errMoved = errors.New("the host's address has changed")
+// Config configures an [Advertiser].
+type Config struct {
+	Original     *config.Agent // as given, possibly with address templates
+	Expanded     *config.Agent // with addresses in place of the templates
+	HasTemplates bool
+	Self         cluster.ID
+	Directory    *peers.Directory
+	// RPCListener and HTTPListener are the addresses that the agent listens on.
+	RPCListener, HTTPListener net.Addr
+	Logger                    *slog.Logger
+}
+
+// Advertiser holds the addresses that the node advertises. They do not change: if the host's
+// address does, Watch requests a restart of the agent.
+type Advertiser struct {
+	Addrs
+	cfg     Config
+	follows bool // the RPC address is derived from the host's addresses
+}
+
+// ErrChanged says that the agent must begin anew, because this machine has another address than the one it told the others.
+var ErrChanged = errors.New("the host's address has changed")
 
 // addressInterval is between two looks at the machine's addresses. Two in a row must agree.
 const addressInterval = 2 * time.Second
 
 // surroundings are this machine's now.
-func (r *running) surroundings() *surroundings {
+func (a *Advertiser) surroundings() *surroundings {
 	s := &surroundings{adapters: adapters(), lookup: lookUp}
 	if route, err := netip.ParseAddr(work.RouteAddress()); err == nil && !route.IsLoopback() {
 		s.route = route
 	}
-	if r.directory == nil {
+	if a.cfg.Directory == nil {
 		return s
 	}
-	before, _ := r.directory.Address(r.id)
+	before, _ := a.cfg.Directory.Address(a.cfg.Self)
 	host, _ := config.SplitAddress(before)
 	s.told, _ = netip.ParseAddr(host)
-	if at, err := netip.ParseAddrPort(r.directory.gossipAddress(r.id)); err == nil {
+	if at, err := netip.ParseAddrPort(a.cfg.Directory.GossipAddress(a.cfg.Self)); err == nil {
 		s.gossiped = at.Addr()
 	}
-	others := r.directory.known(r.id)
+	others := a.cfg.Directory.KnownExcept(a.cfg.Self)
 	for _, id := range others[:min(len(others), maxToward)] {
-		at, _ := r.directory.Address(id)
+		at, _ := a.cfg.Directory.Address(id)
 		if to, err := netip.ParseAddrPort(at); err == nil {
 			s.toward = append(s.toward, work.SourceAddress(to.Addr()))
 		}
@@ -68,29 +91,29 @@ func adapters() []adapter {
 }
 
 // findAddresses decides where others are told to find this node, whose port 4647 is listened on there.
-func (r *running) findAddresses(port net.Addr) error {
-	s := r.surroundings()
-	r.listens = port
+func New(c Config) (*Advertiser, error) {
+	a := &Advertiser{cfg: c}
+	s := a.surroundings()
 	var err error
-	if r.told, err = s.tell(&r.agent, port, r.doors[0].Addr()); err != nil {
-		return err
+	if a.Addrs, err = s.tell(c.Expanded, c.RPCListener, c.HTTPListener); err != nil {
+		return nil, err
 	}
-	if r.told.lost != nil {
-		r.logger.Warn("advertising the previous gossip address, "+r.told.gossip, "err", r.told.lost)
+	if a.lost != nil {
+		c.Logger.Warn("advertising the previous gossip address, "+a.Gossip, "err", a.lost)
 	}
-	host, _ := config.SplitAddress(r.told.rpc)
+	host, _ := config.SplitAddress(a.RPC)
 	if at, err := netip.ParseAddr(host); err == nil {
-		r.follows = s.owns(at) && (r.told.found || r.templates)
+		a.follows = s.owns(at) && (a.found || c.HasTemplates)
 	}
-	return nil
+	return a, nil
 }
 
-// watchAddress ends with errMoved when the address at which others reach this node, found out by itself at the start, is gone and
+// Watch ends with ErrChanged when the address at which others reach this node, found out by itself at the start, is gone and
 // there is another. It returns when ctx ends.
-func (r *running) watchAddress(ctx context.Context) error {
-	host, _ := config.SplitAddress(r.told.rpc)
+func (a *Advertiser) Watch(ctx context.Context) error {
+	host, _ := config.SplitAddress(a.RPC)
 	told, err := netip.ParseAddr(host)
-	if err != nil || !r.follows {
+	if err != nil || !a.follows {
 		<-ctx.Done()
 		return nil
 	}
@@ -103,33 +126,33 @@ func (r *running) watchAddress(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		own := ownAddresses()
+		own := HostAddrs()
 		if !told.IsLoopback() && slices.Contains(own, told) {
 			last = told
 			continue
 		}
-		now := r.addressNow(told)
+		now := a.addressNow(told)
 		if moved(told, now, own) && now == last {
-			r.logger.Warn("restarting the agent; tasks keep running", "why", "the host's address changed from "+told.String()+" to "+now.String())
-			return errMoved
+			a.cfg.Logger.Warn("restarting the agent; tasks keep running", "why", "the host's address changed from "+told.String()+" to "+now.String())
+			return ErrChanged
 		}
 		last = now
 	}
 }
 
 // addressNow is what others would be told if the agent started now, the address that they were told if it could not.
-func (r *running) addressNow(told netip.Addr) netip.Addr {
-	s := r.surroundings()
+func (a *Advertiser) addressNow(told netip.Addr) netip.Addr {
+	s := a.surroundings()
 	s.told = netip.Addr{}
-	settings, _, err := r.configured.Expand(s.list())
+	settings, _, err := a.cfg.Original.Expand(s.list())
 	if err != nil {
 		return told
 	}
-	next, err := s.tell(&settings, r.listens, r.doors[0].Addr())
+	next, err := s.tell(&settings, a.cfg.RPCListener, a.cfg.HTTPListener)
 	if err != nil {
 		return told
 	}
-	host, _ := config.SplitAddress(next.rpc)
+	host, _ := config.SplitAddress(next.RPC)
 	now, err := netip.ParseAddr(host)
 	if err != nil {
 		return told
@@ -154,8 +177,8 @@ func moved(told, route netip.Addr, own []netip.Addr) bool {
 	return len(own) > 0
 }
 
-// onLink reports whether the address is in a network of this machine's: no router stands between.
-func onLink(address netip.Addr) bool {
+// IsOnLink reports whether the address is in a network of this machine's: no router stands between.
+func IsOnLink(address netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(all, func(a net.Addr) bool {
 		prefix, ok := a.(*net.IPNet)
@@ -163,8 +186,8 @@ func onLink(address netip.Addr) bool {
 	})
 }
 
-// ownAddresses are those of this machine's interfaces.
-func ownAddresses() []netip.Addr {
+// HostAddrs are those of this machine's interfaces.
+func HostAddrs() []netip.Addr {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil
@@ -183,4 +206,20 @@ func plain(all []net.Addr) []netip.Addr {
 		}
 	}
 	return own
+}
+
+// DescribeHost lists the host's addresses for error messages.
+func DescribeHost() string { return (&surroundings{adapters: adapters()}).list() }
+
+// Check expands the address templates in c and verifies that the configured addresses can be
+// advertised. It returns the expanded configuration.
+func Check(c config.Agent) (config.Agent, error) {
+	// With a previous loopback address, automatic selection always succeeds.
+	env := &surroundings{adapters: adapters(), lookup: lookUp, told: netip.IPv6Loopback()}
+	c, _, err := c.Expand(env.list())
+	if err != nil {
+		return c, err
+	}
+	_, err = env.tell(&c, &net.TCPAddr{Port: c.Ports.RPC}, &net.TCPAddr{Port: c.Ports.HTTP})
+	return c, err
 }

@@ -1,4 +1,4 @@
-package agent
+package advertise
 
 import (
 	"errors"
@@ -104,7 +104,7 @@ func TestAddressThatOthersAreTold(t *testing.T) {
 		}
 		rpc := &net.TCPAddr{IP: net.ParseIP(settings.Bind), Port: 4647}
 		told, err := around(c.around).tell(&settings, rpc, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 4646})
-		text := told.rpc + " " + told.gossip + " " + told.tasks.String()
+		text := told.RPC + " " + told.Gossip + " " + told.Tasks.String()
 		if err != nil {
 			text = err.Error()
 		}

@@ -1,4 +1,4 @@
-package agent
+package advertise
 
 import (
 	"fmt"
@@ -145,19 +145,19 @@ func (s *surroundings) meant(host string) (netip.Addr, error) {
 	return s.best()
 }
 
-// announced is where others are told to find this node.
-type announced struct {
-	rpc    string     // host:port of port 4647
-	gossip string     // IP or IP:port; "": where gossip is bound
-	http   string     // host:port of the API
-	tasks  netip.Addr // on which tasks' ports are published
+// Addrs is where others are told to find this node.
+type Addrs struct {
+	RPC    string     // host:port of port 4647
+	Gossip string     // IP or IP:port; "": where gossip is bound
+	HTTP   string     // host:port of the API
+	Tasks  netip.Addr // on which tasks' ports are published
 	found  bool       // the machine's addresses decide on it, so that it changes with them
 	lost   error      // why gossip is where it was told last, and not where the configured name leads; nil: it is not so
 }
 
 // tell decides where others find this node. rpc and http are where these listen. The configuration has been through expand.
-func (s *surroundings) tell(c *config.Agent, rpc, http net.Addr) (announced, error) {
-	t := announced{http: http.String()}
+func (s *surroundings) tell(c *config.Agent, rpc, http net.Addr) (Addrs, error) {
+	t := Addrs{HTTP: http.String()}
 	host, port, _ := net.SplitHostPort(rpc.String())
 	bound, _ := netip.ParseAddr(host)
 	var at netip.Addr // of port 4647, if that is an address of this machine
@@ -165,11 +165,11 @@ func (s *surroundings) tell(c *config.Agent, rpc, http net.Addr) (announced, err
 		if at = bound.Unmap(); !at.IsValid() || at.IsUnspecified() {
 			var err error
 			if at, err = s.best(); err != nil {
-				return announced{}, err
+				return Addrs{}, err
 			}
 			t.found = true
 		}
-		t.rpc = net.JoinHostPort(at.String(), port)
+		t.RPC = net.JoinHostPort(at.String(), port)
 	} else {
 		host, wanted := config.SplitAddress(c.Advertise.RPC)
 		if wanted != "" {
@@ -179,23 +179,23 @@ func (s *surroundings) tell(c *config.Agent, rpc, http net.Addr) (announced, err
 		isInterface := s.hasInterface(host)
 		if _, no := netip.ParseAddr(host); no == nil || isInterface {
 			if err != nil {
-				return announced{}, err
+				return Addrs{}, err
 			}
 			host, t.found = address.String(), isInterface
 		} // else others look the name up themselves, and may find it where this machine does not
 		if err == nil && s.owns(address) {
 			at = address
 		}
-		t.rpc = net.JoinHostPort(host, port)
+		t.RPC = net.JoinHostPort(host, port)
 	}
 	if err := s.tellOthers(&t, c, at, bound); err != nil {
-		return announced{}, err
+		return Addrs{}, err
 	}
 	return t, nil
 }
 
 // tellOthers adds the addresses of gossip, of the API and of tasks. at is port 4647's, where that is this machine's own.
-func (s *surroundings) tellOthers(t *announced, c *config.Agent, at, bound netip.Addr) error {
+func (s *surroundings) tellOthers(t *Addrs, c *config.Agent, at, bound netip.Addr) error {
 	own := func() (netip.Addr, error) {
 		if at.IsValid() {
 			return at, nil
@@ -211,36 +211,36 @@ func (s *surroundings) tellOthers(t *announced, c *config.Agent, at, bound netip
 		if err != nil {
 			return err
 		}
-		if t.gossip = address.String(); port != "" {
-			t.gossip = net.JoinHostPort(t.gossip, port)
+		if t.Gossip = address.String(); port != "" {
+			t.Gossip = net.JoinHostPort(t.Gossip, port)
 		}
 	} else if ip, err := netip.ParseAddr(listens); err != nil || ip.IsUnspecified() {
 		address, err := own()
 		if err != nil {
 			return err
 		}
-		t.gossip = address.String()
+		t.Gossip = address.String()
 	}
 	if host, port := config.SplitAddress(c.Advertise.HTTP); host != "" {
 		if address, err := s.meant(host); err == nil {
 			host = address.String()
 		}
 		if port == "" {
-			_, port, _ = net.SplitHostPort(t.http)
+			_, port, _ = net.SplitHostPort(t.HTTP)
 		}
-		t.http = net.JoinHostPort(host, port)
-	} else if host, port, _ := net.SplitHostPort(t.http); host == "0.0.0.0" || host == "::" {
+		t.HTTP = net.JoinHostPort(host, port)
+	} else if host, port, _ := net.SplitHostPort(t.HTTP); host == "0.0.0.0" || host == "::" {
 		address, err := own()
 		if err != nil {
 			return err
 		}
-		t.http = net.JoinHostPort(address.String(), port)
+		t.HTTP = net.JoinHostPort(address.String(), port)
 	}
 	if ip, err := netip.ParseAddr(c.Bind); err == nil && !ip.IsUnspecified() {
-		t.tasks = ip
+		t.Tasks = ip
 		return nil
 	}
 	var err error
-	t.tasks, err = own()
+	t.Tasks, err = own()
 	return err
 }

@@ -1,4 +1,4 @@
-package agent
+package peers
 
 import (
 	"log/slog"
@@ -17,18 +17,18 @@ import (
 // not asked, and that the newest epoch outlives a restart.
 func TestDirectoryBelievesServersAlone(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.json")
-	open := func() *directory {
-		d, err := openDirectory(file, slog.New(slog.DiscardHandler))
+	open := func() *Directory {
+		d, err := Open(Config{File: file, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return d
 	}
 	d := open()
-	d.certified(cluster.ID{1}, true)
-	d.certified(cluster.ID{2}, true)
-	d.certified(cluster.ID{3}, false)
-	d.replace(&gossip.View{Version: 1, Members: []gossip.Member{
+	d.SetServer(cluster.ID{1}, true)
+	d.SetServer(cluster.ID{2}, true)
+	d.SetServer(cluster.ID{3}, false)
+	d.Update(&gossip.View{Version: 1, Members: []gossip.Member{
 		agenttest.Member(1, cluster.Record{Server: true, Epoch: 0}, cluster.MemberAlive),
 		agenttest.Member(2, cluster.Record{Server: true, Epoch: 5, Commands: 7, Version: "1.2.3"}, cluster.MemberAlive),
 		agenttest.Member(3, cluster.Record{Server: true, Epoch: 9, Down: []cluster.ID{{1}}}, cluster.MemberAlive),
@@ -44,7 +44,7 @@ func TestDirectoryBelievesServersAlone(t *testing.T) {
 	}
 	heard := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // by others, who do not know what it said
 	heard.Parts, heard.Hint = nil, "127.0.0.1:1"
-	d.replace(&gossip.View{Version: 1, Members: []gossip.Member{heard}})
+	d.Update(&gossip.View{Version: 1, Members: []gossip.Member{heard}})
 	if commands, version := d.Understands(cluster.ID{2}); commands != 7 || version != "1.2.3" || d.NewestEpoch() != 5 {
 		t.Errorf("after a restart it understands %d as version %q, in epoch %d", commands, version, d.NewestEpoch())
 	}
@@ -57,11 +57,11 @@ func TestDirectoryKeepsWhereMembersWere(t *testing.T) {
 	heard := agenttest.Member(1, cluster.Record{}, cluster.MemberDead)
 	heard.Address = netip.AddrPort{}
 	for round, members := range [][]gossip.Member{{agenttest.Member(1, cluster.Record{}, cluster.MemberAlive)}, {heard}, {heard}} {
-		d, err := openDirectory(file, slog.New(slog.DiscardHandler))
+		d, err := Open(Config{File: file, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.replace(&gossip.View{Version: 1, Members: members})
+		d.Update(&gossip.View{Version: 1, Members: members})
 		if peers := d.Peers(); !slices.Equal(peers, []string{"10.0.0.1:4648"}) {
 			t.Errorf("round %d: peers %q", round, peers)
 		}
@@ -87,16 +87,16 @@ func TestDirectoryForgetsServersThatAreGone(t *testing.T) {
 		{[]gossip.Member{self}, cluster.ID{2}, []cluster.ID{{3}}},
 		{[]gossip.Member{self}, cluster.ID{}, []cluster.ID{{3}}},
 	} {
-		d, err := openDirectory(file, slog.New(slog.DiscardHandler))
+		d, err := Open(Config{File: file, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		d.self, d.removed = cluster.ID{3}, func(id cluster.ID) bool { return id == c.removed }
-		if err := d.learn(identity); err != nil {
+		if err := d.Seed(identity); err != nil {
 			t.Fatal(err)
 		}
 		if c.members != nil {
-			d.replace(&gossip.View{Version: 1, Members: c.members})
+			d.Update(&gossip.View{Version: 1, Members: c.members})
 		}
 		if servers := d.Servers(); !slices.Equal(servers, c.want) {
 			t.Errorf("start %d: servers %v, want %v", round, servers, c.want)
