@@ -13,9 +13,12 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/fstree"
 	"github.com/cluster/cluster/agent/internal/logstream"
+	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/systemd"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
@@ -132,8 +135,8 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 	if err != nil {
 		return err
 	}
-	c := machineConfig{agent: start.Config, version: start.Version, dir: dir, logger: newLogger(start.Stderr, &start.Config), listen: listen, parent: client.PID()}
-	c.held = holdNames(client, c.logger)
+	c := machineConfig{agent: start.Config, version: start.Version, dir: dir, logger: newLogger(start.Stderr, &start.Config), listen: apiserver.Listen, parent: client.PID()}
+	c.held = nodedns.InheritSockets(client, c.logger)
 	if err := c.openDrivers(client); err != nil {
 		return err
 	}
@@ -151,7 +154,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 		if !began {
 			r.greet(start.Stdout)
 			defer time.AfterFunc(settled, func() {
-				c.held.settle()
+				c.held.CloseUnused()
 				supervise.Settle()
 			}).Stop()
 		}
@@ -159,7 +162,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 		if r.hasLeft() {
 			return errors.Join(err, dir.FinishLeaving(), endSupervisor(ctx, client))
 		}
-		engine := errors.Is(err, errEngine)
+		engine := errors.Is(err, drivers.ErrEngineChanged)
 		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, advertise.ErrChanged) && !engine || ctx.Err() != nil {
 			return err
 		}
@@ -168,7 +171,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 				return err
 			}
 		}
-		if err := c.held.anew(ctx); err != nil {
+		if err := c.held.Reset(ctx); err != nil {
 			return err
 		}
 	}
@@ -186,7 +189,7 @@ func endSupervisor(ctx context.Context, client *supervise.Client) error {
 	select {
 	case <-ctx.Done():
 	case <-client.Done():
-	case <-time.After(farewell):
+	case <-time.After(apiserver.ShutdownTimeout):
 	}
 	return nil
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/datadir"
-	"github.com/cluster/cluster/agent/internal/memconn"
-	"github.com/cluster/cluster/agent/network"
+	"github.com/cluster/cluster/agent/internal/ports"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/link"
@@ -56,22 +56,20 @@ func checkAgent(start Start) error {
 	own := map[string]bool{} // the sockets of the agent, and of its supervisor, which holds some while no agent runs
 	for _, file := range []string{lock, filepath.Join(filepath.Dir(lock), "agent.lock")} {
 		if text, err := datadir.ReadPrefix(file, 32); err == nil {
-			maps.Copy(own, socketsOf(strings.TrimSpace(string(text))))
+			maps.Copy(own, ports.SocketsOf(strings.TrimSpace(string(text))))
 		}
 	}
 	c, err := advertise.Check(c)
 	if err != nil {
 		return err
 	}
-	_, unread := givenCertificate(&c)
-	_, unknown := callersAuthorities(&c)
-	if err := errors.Join(unread, unknown); err != nil {
+	if err := apiserver.CheckTLS(&c); err != nil {
 		return err
 	}
 	if err := checkIngress(&c); err != nil {
 		return err
 	}
-	if err := checkPortsFree(&c, own); err != nil {
+	if err := ports.CheckFree(&c, own); err != nil {
 		return err
 	}
 	dir := datadir.Dir(c.DataDir)
@@ -99,38 +97,6 @@ func sameFile(a, b string) bool {
 	return err == nil && wrong == nil && os.SameFile(one, two)
 }
 
-// checkPortsFree tries the ports that an agent takes. What the sockets of own have counts as free.
-func checkPortsFree(c *config.Agent, own map[string]bool) error {
-	m := machineConfig{agent: *c, listen: func(network, address string) (net.Listener, error) {
-		listener, err := net.Listen(network, address)
-		if errors.Is(err, syscall.EADDRINUSE) && heldBy(own, "tcp", address) {
-			return memconn.Listen(address), nil
-		}
-		return listener, err
-	}}
-	tries := []struct{ address, what, key string }{{c.RPCAddress(), "RPC", "rpc"}, {c.SerfAddress(), "gossip", "serf"}, {c.DNSAddress(), "DNS", "dns"}}
-	for _, address := range c.HTTPAddresses() {
-		tries = append(tries, struct{ address, what, key string }{address, "HTTP", "http"})
-	}
-	for _, try := range tries {
-		listener, err := m.listenTCP(try.address, try.what, try.key)
-		if err != nil {
-			return err
-		}
-		listener.Close()
-		if try.key != "serf" && try.key != "dns" {
-			continue
-		}
-		packets, err := net.ListenPacket("udp", try.address)
-		if err == nil {
-			packets.Close()
-		} else if !errors.Is(err, syscall.EADDRINUSE) || !heldBy(own, "udp", try.address) {
-			return portError(try.address, try.what, try.key, err)
-		}
-	}
-	return nil
-}
-
 // checkIngress tries the ports of the ingress and reads the certificates of one's own. What an ingress of this node has already counts as free.
 func checkIngress(c *config.Agent) error {
 	if !c.Ingress.Enabled.On() {
@@ -146,7 +112,7 @@ func checkIngress(c *config.Agent) error {
 	defer cancel()
 	own := map[string]bool{}
 	if s, err := (ingress.Client{Dir: datadir.Dir(c.DataDir).Ingress()}).State(ctx); err == nil {
-		own = socketsOf(strconv.Itoa(s.PID))
+		own = ports.SocketsOf(strconv.Itoa(s.PID))
 	}
 	entries, _ := entriesOf(c)
 	for _, e := range entries {
@@ -164,7 +130,7 @@ func checkIngress(c *config.Agent) error {
 			switch {
 			case err == nil:
 				open.Close()
-			case errors.Is(err, syscall.EADDRINUSE) && heldBy(own, network, address):
+			case errors.Is(err, syscall.EADDRINUSE) && ports.HeldBy(own, network, address):
 			case errors.Is(err, syscall.EADDRINUSE):
 				return fmt.Errorf("listen for ingress traffic on %s (%s): the port is in use: stop the process that uses it, or choose another port in the ingress block", address, e.Name)
 			case !errors.Is(err, syscall.EAFNOSUPPORT):
@@ -173,42 +139,4 @@ func checkIngress(c *config.Agent) error {
 		}
 	}
 	return nil
-}
-
-// socketsOf are the inodes of the sockets that a process has open.
-func socketsOf(pid string) map[string]bool {
-	own := map[string]bool{}
-	if pid == "" {
-		return own
-	}
-	links, _ := filepath.Glob(filepath.Join("/proc", pid, "fd", "*"))
-	for _, name := range links {
-		text, _ := os.Readlink(name)
-		if inode, found := strings.CutPrefix(text, "socket:["); found {
-			own[strings.TrimSuffix(inode, "]")] = true
-		}
-	}
-	return own
-}
-
-// heldBy reports whether all that listens on the port of an address, there or on all addresses, is among the sockets.
-func heldBy(own map[string]bool, protocol, address string) bool {
-	host, port, _ := net.SplitHostPort(address)
-	number, _ := strconv.Atoi(port)
-	wanted, _ := netip.ParseAddr(host)
-	sockets, err := network.Sockets(protocol)
-	if err != nil {
-		return false
-	}
-	found := false
-	for _, s := range sockets {
-		if int(s.At.Port()) != number || wanted.IsValid() && !wanted.IsUnspecified() && !s.At.Addr().IsUnspecified() && s.At.Addr() != wanted.Unmap() {
-			continue
-		}
-		if !own[s.Inode] {
-			return false
-		}
-		found = true
-	}
-	return found
 }

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
@@ -487,7 +488,7 @@ func (d *doctor) rehearse(ctx context.Context, f *findings) {
 	if obstacles, err := d.obstacles(); err == nil && len(obstacles) > 0 {
 		f.fails("firewall", errors.New("the firewall would drop traffic to and from allocations"), strings.Join(obstacles, "; "))
 	}
-	if covers(d.r.agent.DNSAddress(), gatewayNames) || d.r.networks != nil && slices.Contains(d.r.networks.resolvers(), netip.MustParseAddr(network.Gateway)) {
+	if nodedns.Covers(d.r.agent.DNSAddress(), gatewayNames) || d.r.networks != nil && slices.Contains(d.r.networks.resolvers(), netip.MustParseAddr(network.Gateway)) {
 		f.works(stepNames, "the agent listens on port 53")
 	} else if err := portFree(gatewayNames); err != nil {
 		f.fails(stepNames, err, "configure that process not to listen on "+network.Gateway+", or allocations cannot resolve service names")

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/image"
@@ -24,7 +25,7 @@ import (
 // fleetContainers is a machine's driver of containers: before a task runs it has the whole of its image, which somebody must have pushed.
 type fleetContainers struct {
 	*fleetNode
-	pushed *pushedImages
+	pushed *imagedist.Distributor
 }
 
 func (c fleetContainers) Start(ctx context.Context, task driver.Task, status func(string)) error {

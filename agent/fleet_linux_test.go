@@ -17,6 +17,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -171,9 +172,9 @@ func (n *fleetNode) start() {
 	settings.Client.CPUTotalCompute, settings.Client.MemoryTotalMB, settings.Client.DiskTotalMB = 4000, 4000, 100_000
 	os.Setenv(envBootID, fmt.Sprint(n.boots))
 	defer os.Unsetenv(envBootID)
-	drivers, pushed := map[string]driver.Driver{"raw_exec": n}, (*pushedImages)(nil)
+	drivers, pushed := map[string]driver.Driver{"raw_exec": n}, (*imagedist.Distributor)(nil)
 	if n.role == pki.RoleClient { // and not on servers, so that all who keep an image can be lost
-		pushed = &pushedImages{}
+		pushed = &imagedist.Distributor{}
 		drivers["docker"] = fleetContainers{n, pushed}
 	}
 	r, err := openAgent(t.Context(), machineConfig{agent: settings, dir: n.dir, supervisor: noSupervisor{}, nameless: true,

@@ -57,3 +57,10 @@ func (w *wayIn) virtualIP() (v virtualIPState) {
 	}
 	return v
 }
+
+func rest(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -27,6 +27,7 @@ import (
 	"github.com/cluster/cluster/agent/floating"
 	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/agent/internal/daemon"
+	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/figure"
@@ -50,7 +51,7 @@ const (
 type wayIn struct {
 	*running
 	drained      atomic.Bool // the node is draining or drained; followed only with a virtual IP
-	parent       parent
+	parent       drivers.Supervisor
 	process      ingress.Client
 	certificates *certificate.Keeper
 	floating     atomic.Pointer[floating.Address] // nil: this node shares no address with others
@@ -66,7 +67,7 @@ type wayIn struct {
 
 // runIngress has this node serve people outside, where it is told to, until ctx ends. The process goes on then.
 func (r *running) runIngress(ctx context.Context) error {
-	p, ok := r.supervisor.(parent)
+	p, ok := r.supervisor.(drivers.Supervisor)
 	if !ok {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
@@ -33,7 +34,7 @@ type allocNetworks struct {
 	client    *api.Client
 	file      string      // where the subnet is kept
 	names     *dns.Server // nil: it does not answer
-	held      *heldNames
+	held      *nodedns.Sockets
 	upstreams func() []string // whom it asks for other names
 	directory *peers.Directory
 	services  *serviceAddresses
@@ -79,7 +80,7 @@ func (r *running) openNetworks() (*allocNetworks, error) {
 		return nil, err
 	}
 	n := &allocNetworks{Networks: found, self: r.id, client: r.control.API(), file: r.dir.Subnet(), log: r.logger, held: r.held,
-		upstreams: dns.Upstreams(resolvConf), directory: r.directory, services: openServiceAddresses(r.dir.ServiceIPs(), r.logger),
+		upstreams: nodedns.Upstreams(), directory: r.directory, services: openServiceAddresses(r.dir.ServiceIPs(), r.logger),
 		guard:  openCallGuard(&callGuard{self: r.id, client: r.control.API(), file: r.dir.NetworkPolicy(), networks: found, members: r.directory.Members, endpoints: r.endpoints, log: r.logger}),
 		offers: make(chan offered), ended: make(chan struct{}), before: found.Any(), asking: make(chan struct{}, 1), joined: make(chan struct{}, 1), given: make(chan struct{}), served: make(chan struct{})}
 	if n.before {
@@ -268,9 +269,9 @@ var gatewayNames = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).
 // openNames makes the name server for them. It answers once the first network is there, and with it its address. take gives what listens there already.
 func (n *allocNetworks) openNames(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
 	n.names, err = dns.Open(dns.Config{Node: n.self, Catalog: n.seen.Load, Upstreams: n.upstreams, Near: n.inside,
-		Left: take, Listens: n.held.tell})
+		Left: take, Listens: n.held.Sync})
 	if err == nil {
-		n.held.add(n.names)
+		n.held.Add(n.names)
 	}
 	if err != nil || n.subnet.Load() == nil {
 		return err

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -16,23 +15,26 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/config"
-	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/auditlog"
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/clonecheck"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/drivers"
+	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/memconn"
+	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/ports"
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/serverproxy"
@@ -58,15 +60,15 @@ type machineConfig struct {
 	logger     *slog.Logger
 	supervisor supervisor
 	drivers    map[string]driver.Driver
-	otherNames map[string]string // of drivers that are the same as another
-	moving     *movingEngine     // nil: no volumes of containers go to another engine
-	resolver   *resolver         // for containers; nil if no driver has any
-	pushed     *pushedImages     // likewise
+	otherNames map[string]string          // of drivers that are the same as another
+	moving     *drivers.Migration         // nil: no volumes of containers go to another engine
+	resolver   *nodedns.ContainerResolver // for containers; nil if no driver has any
+	pushed     *imagedist.Distributor     // likewise
 	listen     func(network, address string) (net.Listener, error)
 	dial       func(ctx context.Context, network, address string) (net.Conn, error) // nil: the machine's network
 	packets    gossip.Transport                                                     // nil: the machine's network
 	nameless   bool                                                                 // answers no DNS: that takes real sockets
-	held       *heldNames                                                           // nil: sockets are this process's alone
+	held       *nodedns.Sockets                                                     // nil: sockets are this process's alone
 	parent     int                                                                  // PID of the supervisor; 0: there is none
 }
 
@@ -95,7 +97,7 @@ type running struct {
 	ousted       atomic.Bool // another machine has this node's ID: it ends without a word
 	reachability *reachability.Monitor
 	reachNews    chan struct{}                // it changed
-	names        *dns.Server                  // nil with nameless
+	names        *nodedns.Server              // nil with nameless
 	server       *server.Server               // nil on a node that is a client alone
 	control      *serverclient.Client         // nil with -no-client
 	strangers    *web.JoinPort                // nil on a node that is a client alone
@@ -106,10 +108,8 @@ type running struct {
 	doctor       *doctor
 	tunnel       *tunnel.Tunnel // between these networks and those of other nodes; nil: there is none
 	api          http.Handler
-	doors        []net.Listener        // for people and tools
-	site         *site                 // what is shown at doors that answer HTTPS; nil: none does
+	apiServer    *apiserver.Server
 	wayIn        atomic.Pointer[wayIn] // nil: people outside are not served here
-	doorless     bool                  // the unix socket is not among them, but may be one day
 	inside       *memconn.Listener     // for the client part
 	leaving      chan struct{}         // closed when the node leaves for good
 	left         chan struct{}         // closed when it has: Run ends
@@ -138,15 +138,15 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 	if r.agent, hasTemplates, err = c.agent.Expand(advertise.DescribeHost()); err != nil {
 		return nil, err
 	}
-	if err := r.openDoors(); err != nil {
+	r.apiServer, err = apiserver.Open(apiserver.Config{
+		Agent: &r.agent, Socket: c.dir.Socket(), Listen: c.listen, SupervisorPID: c.parent, Logger: c.logger,
+	})
+	if err != nil {
 		return nil, err
 	}
-	if err := r.offer(c.listenUnix(c.dir.Socket())); err != nil {
-		c.logger.Warn("cannot open the API's Unix socket", "err", err)
-		r.doorless = !errors.Is(err, errLongPath)
-	}
+	r.open = append(r.open, closing(r.apiServer.Close))
 	r.successor = upgrade.New(upgrade.Config{
-		Version: c.version, StateFile: c.dir.Upgrade(), Address: addressOf(r.doors[len(r.doors)-1]),
+		Version: c.version, StateFile: c.dir.Upgrade(), Address: r.apiServer.LocalURL(),
 		SupervisorPID: c.parent, Drivers: c.agent.Drivers, Dev: c.agent.Dev,
 	})
 	openPort := func() error { return r.openPort(&c.agent, hasTemplates) }
@@ -159,24 +159,6 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 	return r, nil
 }
 
-// openDoors takes the addresses of the API.
-func (r *running) openDoors() error {
-	var https *tls.Config
-	if r.agent.HTTPS() {
-		r.site, https = openSite(&r.agent, r.logger)
-	}
-	for _, address := range r.agent.HTTPAddresses() {
-		listener, err := r.listenTCP(address, "HTTP", "http")
-		if err == nil && https != nil {
-			listener = newDoor(listener, https)
-		}
-		if err := r.offer(listener, err); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // closing is what ends a part that was opened and will not run.
 type closing func()
 
@@ -184,108 +166,6 @@ type closing func()
 func (c closing) Close() error {
 	c()
 	return nil
-}
-
-// offer adds a listener for people and tools.
-func (r *running) offer(listener net.Listener, err error) error {
-	if err == nil {
-		r.doors, r.open = append(r.doors, listener), append(r.open, listener)
-	}
-	return err
-}
-
-// listenTCP takes a port; what stands in the way is said in words.
-func (c *machineConfig) listenTCP(address, what, key string) (net.Listener, error) {
-	listener, err := c.listen("tcp", address)
-	if err != nil {
-		return nil, portError(address, what, key, err)
-	}
-	return listener, nil
-}
-
-// portError says why a port cannot be taken, and what to do.
-func portError(address, what, key string, err error) error {
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("listen for %s on %s: the port is in use: stop the process that uses it, or choose another port with `ports { %s = … }`", what, address, key)
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("listen for %s on %s: this host does not have that address: choose a local address with -bind or `addresses { %s = … }`", what, address, key)
-	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("listen for %s on %s: this user may not bind the port: choose one above 1023 with `ports { %s = … }`", what, address, key)
-	}
-	return fmt.Errorf("listen for %s on %s: %w", what, address, err)
-}
-
-// longestSocketPath is what the kernel takes.
-const longestSocketPath = 107
-
-var errLongPath = errors.New("the path is too long")
-
-// socketRetry is how long a node waits before it tries again to make its unix socket.
-const socketRetry = time.Second
-
-// listenUnix makes the socket for the agent's user and the group of operators.
-func (c *machineConfig) listenUnix(path string) (net.Listener, error) {
-	if len(path) > longestSocketPath {
-		return nil, fmt.Errorf("listen on %s: %w: %d bytes exceed the limit of %d: choose a shorter -data-dir", path, errLongPath, len(path), longestSocketPath)
-	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("listen on %s: %w", path, err)
-	}
-	listener, err := c.listen("unix", path)
-	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w", path, err)
-	}
-	if err := share(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		c.logger.Warn("only the agent's user can open the Unix socket, not the group "+operators, "err", err)
-	}
-	return listener, nil
-}
-
-// listen opens a door on the machine. A unix socket is its user's alone from the first moment: it has the mode of what is bound. (A umask
-// would be that of every file made meanwhile.)
-func listen(network, address string) (net.Listener, error) {
-	var config net.ListenConfig
-	if network == "unix" {
-		config.Control = func(_, _ string, socket syscall.RawConn) error {
-			var refused error
-			err := socket.Control(func(fd uintptr) { refused = syscall.Fchmod(int(fd), 0o600) })
-			return errors.Join(err, refused)
-		}
-	}
-	return config.Listen(context.Background(), network, address)
-}
-
-// share lets the group of operators open the unix socket too, if there is one.
-func share(path string) error {
-	gid, there := operatorsGroup()
-	if !there {
-		return nil
-	}
-	if err := os.Chown(path, -1, gid); err != nil {
-		return err
-	}
-	return os.Chmod(path, 0o660)
-}
-
-// door is what people and tools are answered by.
-func (r *running) door() http.Handler { return web.Introduced(entrance(r.api, r.api, r.logger)) }
-
-// serveLate opens the unix socket that was not to be had when the agent started, as on a disk that could not be written, and serves it.
-func (r *running) serveLate(ctx context.Context) error {
-	again := time.NewTicker(socketRetry)
-	defer again.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-again.C:
-		}
-		if listener, err := r.listenUnix(r.dir.Socket()); err == nil {
-			r.logger.Info("API is listening on its Unix socket", "path", r.dir.Socket())
-			return r.serve(ctx, listener, r.door())
-		}
-	}
 }
 
 // openIdentity reads who this node is in which cluster, or founds a cluster.
@@ -326,14 +206,14 @@ func (r *running) openPort(original *config.Agent, hasTemplates bool) (err error
 	if err := r.directory.Seed(r.who.Dir()); err != nil {
 		r.logger.Warn("cannot read the list of servers that this node joined through", "err", err)
 	}
-	listener, err := r.listenTCP(r.agent.RPCAddress(), "RPC", "rpc")
+	listener, err := ports.ListenTCP(r.listen, r.agent.RPCAddress(), "RPC", "rpc")
 	if err != nil {
 		return err
 	}
 	r.open = append(r.open, listener)
 	r.told, err = advertise.New(advertise.Config{
 		Original: original, Expanded: &r.agent, HasTemplates: hasTemplates, Self: r.id, Directory: r.directory,
-		RPCListener: listener.Addr(), HTTPListener: r.doors[0].Addr(), Logger: r.logger,
+		RPCListener: listener.Addr(), HTTPListener: r.apiServer.Listeners()[0].Addr(), Logger: r.logger,
 	})
 	if err != nil {
 		return err
@@ -370,9 +250,7 @@ func (r *running) openServer() (err error) {
 		end()
 		r.server.Run(ended) // which closes what it has open
 	}))
-	if r.site != nil {
-		r.site.issue, r.site.names = r.server.Site, siteNames(&r.agent, r.told.RPC, r.told.HTTP)
-	}
+	r.apiServer.UseCA(r.server.Site, r.told.RPC, r.told.HTTP)
 	r.api = web.NewHandler(web.Config{
 		ID: r.id, Core: r.server, Keeper: r.server, Reach: r.reach, Logger: r.logger, Version: r.version,
 		Self: r.self, Members: r.members, Health: r.health, Figures: r.figures, Cluster: r.view, Leave: r.leave,
@@ -412,7 +290,10 @@ func (r *running) openClient() error {
 		return err
 	}
 	if r.pushed != nil {
-		if err := r.openImages(); err != nil {
+		err := r.pushed.Open(imagedist.Config{
+			Dir: r.dir.Images(), Self: r.id, Members: r.directory.Members, API: servers, Transport: r.transport, Logger: r.logger,
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -491,24 +372,11 @@ func networksOf(c *config.Agent) []cluster.HostNetwork {
 	return all
 }
 
-// addressOf is the URL of an API that is served on the listener, for this machine.
-func addressOf(listener net.Listener) string {
-	if listener.Addr().Network() == "unix" {
-		return "unix://" + listener.Addr().String()
-	}
-	if at, err := netip.ParseAddrPort(listener.Addr().String()); err == nil && at.Addr().IsUnspecified() {
-		return fmt.Sprintf("http://127.0.0.1:%d", at.Port())
-	}
-	return "http://" + listener.Addr().String()
-}
-
 // greet tells people where the agent is.
 func (r *running) greet(w io.Writer) {
 	fmt.Fprintf(w, "cluster %s, node %s\n", r.version, r.id)
-	for _, listener := range r.doors {
-		if at := ipOf(listener.Addr()); !at.IsValid() || at.IsLoopback() || at.IsUnspecified() {
-			fmt.Fprintf(w, "  API on %s\n", addressOf(listener))
-		}
+	for _, url := range r.apiServer.LocalURLs() {
+		fmt.Fprintf(w, "  API on %s\n", url)
 	}
 	if r.agent.Remote() {
 		fmt.Fprintf(w, "  remote API on https://%s (requires a token)\n", r.told.HTTP)
@@ -561,14 +429,14 @@ func (r *running) runParts(ctx context.Context) error {
 	if r.server != nil {
 		group.Go(func() error { return named("server", r.server.Run(servers)) })
 	}
-	for _, listener := range r.doors {
-		group.Go(func() error { return r.serve(servers, listener, r.door()) })
+	for _, listener := range r.apiServer.Listeners() {
+		group.Go(func() error { return r.apiServer.Serve(servers, listener, r.apiServer.Handler(r.api)) })
 	}
-	if r.doorless {
-		group.Go(func() error { return r.serveLate(servers) })
+	if r.apiServer.SocketPending() {
+		group.Go(func() error { return r.apiServer.ServeSocket(servers, r.api) })
 	}
-	group.Go(func() error { return r.serve(servers, r.port.HTTP(), r.peers()) })
-	group.Go(func() error { return r.serve(servers, r.inside, r.asSelf(r.api)) })
+	group.Go(func() error { return r.apiServer.Serve(servers, r.port.HTTP(), r.peers()) })
+	group.Go(func() error { return r.apiServer.Serve(servers, r.inside, r.asSelf(r.api)) })
 	if r.names != nil {
 		group.Go(func() error {
 			r.directory.AwaitKnown(servers, namesPatience) // who asks before is answered then
@@ -641,7 +509,7 @@ func (r *running) own() http.Handler {
 	r.successor.Register(mux)
 	r.doctor.serve(mux)
 	if r.pushed != nil {
-		r.pushed.serve(mux)
+		r.pushed.Register(mux)
 	}
 	logstream.Register(mux, r.logger, r.agent.Name)
 	r.serveWithin(mux)
@@ -663,9 +531,7 @@ func (r *running) peers() http.Handler {
 	mux.Handle(clonecheck.Path, r.clones)
 	mux.HandleFunc(seenPath, r.serveSeen)
 	if r.pushed != nil {
-		mux.HandleFunc(imagePartPath, r.pushed.servePart)
-		mux.HandleFunc(sharedImagesPath, r.pushed.serveShared)
-		mux.HandleFunc(sharedLayerPath, r.pushed.serveSharedLayer)
+		r.pushed.RegisterPeer(mux)
 	}
 	path, reach := r.dialer.ReachHandler()
 	mux.Handle(path, reach)
@@ -727,33 +593,6 @@ func (r *running) asSelf(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		handler.ServeHTTP(w, request.WithContext(web.AsNode(request.Context(), r.id)))
 	})
-}
-
-// farewell is how long answers may take to end after ctx has, before they are cut off.
-const farewell = time.Second
-
-// serve answers HTTP on a listener until ctx ends. It returns when the last answer is given.
-func (r *running) serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
-	s := web.HTTPServer(ctx, handler, r.logger)
-	s.ConnContext = r.introduce
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(listener) }()
-	select {
-	case <-ctx.Done():
-	case err := <-served:
-		if ctx.Err() == nil { // else the listener's owner was faster than this
-			s.Close()
-			return fmt.Errorf("serve on %s: %w", listener.Addr(), err)
-		}
-		served <- err
-	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewell)
-	defer cancel()
-	if s.Shutdown(limited) != nil {
-		s.Close()
-	}
-	<-served
-	return nil
 }
 
 func named(part string, err error) error {

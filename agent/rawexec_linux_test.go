@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
@@ -48,8 +49,6 @@ func TestMain(m *testing.M) {
 		os.Exit(superviseHouse())
 	case "agent":
 		os.Exit(keepHouse())
-	case "visitor":
-		os.Exit(visit())
 	}
 	// The simulations allocate quickly and keep little, so the default collects far too often.
 	if os.Getenv("GOGC") == "" {
@@ -107,15 +106,15 @@ func keepHouse() int {
 		return 3
 	}
 	os.Setenv("PATH", c.Programs+":"+os.Getenv("PATH"))
-	raw := rawexec.New(rawexec.Config{Processes: processes{client}, Options: c.Options, CoreMHz: c.CoreMHz, Environ: c.Environ})
+	raw := rawexec.New(rawexec.Config{Processes: drivers.Processes{Client: client}, Options: c.Options, CoreMHz: c.CoreMHz, Environ: c.Environ})
 	var lives livingDriver = raw
 	if c.Jail != "" {
-		own := jail.New(jail.Config{Name: c.Jail, Options: jail.DefaultOptions(), Processes: processes{client}})
+		own := jail.New(jail.Config{Name: c.Jail, Options: jail.DefaultOptions(), Processes: drivers.Processes{Client: client}})
 		raw, lives = own.Driver, own
 	}
 	if c.Containers != "" {
 		options := docker.DefaultOptions()
-		own, err := builtin.New(builtin.Config{Docker: docker.Config{Options: options, Dir: c.Containers, CoreMHz: c.CoreMHz}, Processes: processes{client}})
+		own, err := builtin.New(builtin.Config{Docker: docker.Config{Options: options, Dir: c.Containers, CoreMHz: c.CoreMHz}, Processes: drivers.Processes{Client: client}})
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 3
@@ -144,7 +143,7 @@ func keepHouse() int {
 			go service.ServeCodec(jsonrpc.NewServerCodec(conn))
 		}
 	}()
-	if err := hear(context.Background(), client, raw); err != nil {
+	if err := drivers.ForwardExits(context.Background(), client, raw); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
 	return 5

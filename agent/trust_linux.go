@@ -29,8 +29,8 @@ func (r *running) runTrust(ctx context.Context) error {
 	if r.server != nil {
 		group.Go(func() error { return named("join port", r.strangers.Run(ctx)) })
 	}
-	if r.server == nil && r.site != nil && r.site.given == nil {
-		group.Go(func() error { return r.keepSite(ctx, servers) })
+	if r.server == nil && r.apiServer.NeedsCertificate() {
+		group.Go(func() error { return r.apiServer.RenewCertificate(ctx, servers, r.who) })
 	}
 	group.Go(func() error {
 		return link.KeepCertificate(ctx, link.Renewal{Identity: r.who, Addresses: r.rpcAddresses, Dial: r.dial, Logger: r.logger,

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/internal/daemon"
+	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/supervise"
@@ -28,7 +29,7 @@ func tunnelLink(node cluster.ID) string { return fmt.Sprintf("clt%x", node[:2]) 
 
 // openTunnel makes what leads to allocations of other nodes. Nothing of it is on the machine before some have networks.
 func (r *running) openTunnel() *tunnel.Tunnel {
-	p, ok := r.supervisor.(parent)
+	p, ok := r.supervisor.(drivers.Supervisor)
 	if !ok {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package agent
+package drivers
 
 import (
 	"context"
@@ -13,13 +13,8 @@ import (
 // fence is the supervisor as the guard over allocations.
 type fence struct{ client *supervise.Client }
 
-// fenceOf is the fence of a node with that supervisor, nil if it has none.
-func fenceOf(s supervisor) work.Fence {
-	if p, ok := s.(parent); ok {
-		return fence{p.Client}
-	}
-	return nil
-}
+// Fence returns the supervisor's implementation of [work.Fence].
+func (p Supervisor) Fence() work.Fence { return fence{p.Client} }
 
 // Guard passes on that a lease was renewed.
 func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]work.Guarded) ([]cluster.ID, error) {

@@ -1,4 +1,4 @@
-package agent
+package drivers
 
 import (
 	"context"
@@ -26,8 +26,8 @@ import (
 // knows: until all have come, the node goes back to the engine that it had, and from then on forward to the new one, whenever it is killed. On one disk a volume
 // moves by its name; to another it is copied, beside everything else that the node does, and the agent begins anew when that is done.
 
-// errEngine says that the agent must begin anew, because another engine has all that its containers need.
-var errEngine = errors.New("this node's containers use another engine")
+// ErrEngineChanged says that the agent must begin anew, because another engine has all that its containers need.
+var ErrEngineChanged = errors.New("this node's containers use another engine")
 
 // engineShelf is where an engine has the volumes that stay.
 type engineShelf interface {
@@ -277,8 +277,8 @@ func (c *engineChange) finish() error {
 	return os.Remove(c.file)
 }
 
-// movingEngine stands for the driver of containers while their volumes are copied. It starts none; about those that have ended it knows what the old one does.
-type movingEngine struct {
+// Migration stands for the driver of containers while their volumes are copied. It starts none; about those that have ended it knows what the old one does.
+type Migration struct {
 	driver.Driver
 	change *engineChange
 	move   engineMove
@@ -286,7 +286,7 @@ type movingEngine struct {
 }
 
 // why says for how long no containers start.
-func (e *movingEngine) why() string {
+func (e *Migration) why() string {
 	var names []string
 	for _, v := range e.rest {
 		names = append(names, v.Name)
@@ -295,17 +295,17 @@ func (e *movingEngine) why() string {
 }
 
 // Fingerprint implements driver.Driver.
-func (e *movingEngine) Fingerprint(context.Context) cluster.DriverState {
+func (e *Migration) Fingerprint(context.Context) cluster.DriverState {
 	return cluster.DriverState{Detected: true, HealthDescription: e.why()}
 }
 
 // Start implements driver.Driver.
-func (e *movingEngine) Start(_ context.Context, t driver.Task, _ func(string)) error {
+func (e *Migration) Start(_ context.Context, t driver.Task, _ func(string)) error {
 	return fmt.Errorf("start task %q: %s", t.Name, e.why())
 }
 
-// Run copies the volumes, and ends with errEngine when all have come. What stands in the way is said, and tried again.
-func (e *movingEngine) Run(ctx context.Context) error {
+// Run copies the volumes, and ends with ErrEngineChanged when all have come. What stands in the way is said, and tried again.
+func (e *Migration) Run(ctx context.Context) error {
 	const pause = time.Minute
 	e.change.log.Info("containers cannot start yet", "why", e.why())
 	for {
@@ -314,7 +314,7 @@ func (e *movingEngine) Run(ctx context.Context) error {
 			err = e.change.arrive(e.move)
 		}
 		if err == nil {
-			return errEngine
+			return ErrEngineChanged
 		}
 		if ctx.Err() != nil {
 			return nil // the next agent begins again

@@ -1,4 +1,4 @@
-package agent
+package apiserver
 
 import (
 	"crypto/ecdsa"
@@ -127,15 +127,15 @@ func TestANodeAsksForItsCertificateInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	r := &running{id: id, who: w.Add(id, pki.RoleClient, nil).Identity, site: &site{}}
-	if _, err := r.site.choose(&tls.ClientHelloInfo{}); err == nil {
+	s, identity := &Server{site: &site{}}, w.Add(id, pki.RoleClient, nil).Identity
+	if _, err := s.site.choose(&tls.ClientHelloInfo{}); err == nil {
 		t.Error("it shows a certificate that it does not have")
 	}
 	for _, want := range []int{1, 2, 2} {
-		if err := r.renewSite(t.Context(), client); err != nil || asked != want {
+		if err := s.renewSite(t.Context(), client, identity); err != nil || asked != want {
 			t.Fatalf("asked %d times, want %d: %v", asked, want, err)
 		}
-		if shown, err := r.site.choose(&tls.ClientHelloInfo{}); err != nil || shown.Leaf.VerifyHostname("localhost") != nil || len(shown.Certificate) != 2 {
+		if shown, err := s.site.choose(&tls.ClientHelloInfo{}); err != nil || shown.Leaf.VerifyHostname("localhost") != nil || len(shown.Certificate) != 2 {
 			t.Errorf("it shows %v, %v", shown, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package agent
+package imagedist
 
 import (
 	"bytes"
@@ -39,7 +39,7 @@ func (u *unlessGone) Read(b []byte) (int, error) {
 // TestPartsWaitForWhoReadsThem: a disk that is busy for a minute is no silence of the node that sends.
 func TestPartsWaitForWhoReadsThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &partReader{ctx: t.Context(), from: &pushedImages{http: &http.Client{Transport: givingUp{}}}, of: &cluster.PushedImage{}, left: []cluster.ID{{1}}}
+		r := &partReader{ctx: t.Context(), from: &Distributor{http: &http.Client{Transport: givingUp{}}}, of: &cluster.PushedImage{}, left: []cluster.ID{{1}}}
 		if err := r.next(nil); err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +80,7 @@ func TestALookFindsWhatRunsHere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := &pushedImages{http: &http.Client{Transport: mixed{own.Host}}, others: func() []cluster.Member { return all }}
+		p := &Distributor{http: &http.Client{Transport: mixed{own.Host}}, others: func() []cluster.Member { return all }}
 		p.depot.Store(&image.Depot{})
 		if found := p.Look(t.Context(), "registry.example/app:1", nil).Image; found == nil || !strings.Contains(string(found.Config), runtime.GOARCH) {
 			t.Errorf("%+v", found)

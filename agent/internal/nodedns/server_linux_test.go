@@ -1,4 +1,4 @@
-package agent
+package nodedns
 
 import (
 	"context"
@@ -6,12 +6,9 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
-	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/supervise"
@@ -43,11 +40,11 @@ func TestNamesBesideThoseOfAllAddresses(t *testing.T) {
 		})
 		return s
 	}
-	r := &running{names: run(dns.Config{Listen: []string{"0.0.0.0:0"}, Catalog: offering("10.0.0.1")})}
-	port := r.names.Addresses()[0].(*net.TCPAddr).Port
-	r.agent = config.Agent{Bind: "0.0.0.0", Ports: config.Ports{DNS: port}}
+	node := &Server{Server: run(dns.Config{Listen: []string{"0.0.0.0:0"}, Catalog: offering("10.0.0.1")})}
+	port := node.Addresses()[0].(*net.TCPAddr).Port
+	node.cfg.Address = fmt.Sprint("0.0.0.0:", port)
 	at := func(host string) string { return net.JoinHostPort(host, fmt.Sprint(port)) }
-	run(dns.Config{Listen: []string{at("127.0.0.2")}, Catalog: offering("10.0.0.2"), Left: r.takeNames})
+	run(dns.Config{Listen: []string{at("127.0.0.2")}, Catalog: offering("10.0.0.2"), Left: node.SocketsFor})
 	for _, c := range []struct{ network, host, want string }{
 		{"tcp", "127.0.0.1", "[10.0.0.1]"}, {"udp", "127.0.0.1", "[10.0.0.1]"}, {"tcp", "127.0.0.2", "[10.0.0.2]"}, {"udp", "127.0.0.2", "[10.0.0.2]"}} {
 		resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -65,55 +62,9 @@ func TestNamesBesideThoseOfAllAddresses(t *testing.T) {
 		listens, address string
 		want             bool
 	}{{"0.0.0.0:53", "10.0.0.5:53", true}, {"[::]:53", "10.0.0.5:53", true}, {"10.0.0.5:53", "10.0.0.5:53", true}, {"10.0.0.5:53", "172.17.0.1:53", false}, {"0.0.0.0:8600", "10.0.0.5:53", false}} {
-		if got := covers(c.listens, c.address); got != c.want {
+		if got := Covers(c.listens, c.address); got != c.want {
 			t.Errorf("%s covers %s: %t", c.listens, c.address, got)
 		}
-	}
-}
-
-func TestWhereContainersAsk(t *testing.T) {
-	for _, test := range []struct{ name, node, gateways, taken, want, why string }{
-		{"the node's address", "10.0.0.5", "172.17.0.1", "", "[10.0.0.5]", ""},
-		{"no default network", "10.0.0.5", "", "", "[10.0.0.5]", ""},
-		{"another has the node's port", "10.0.0.5", "172.17.0.1", "10.0.0.5", "[172.17.0.1]", ""},
-		{"loopback", "127.0.0.1", "172.17.0.1 fd00::1", "", "[172.17.0.1]", ""},
-		{"loopback of IPv6", "::1", "fe80::1 fd00::1", "", "[fd00::1]", ""},
-		{"IPv6, containers of IPv4", "2001:db8::5", "172.17.0.1", "", "[172.17.0.1 2001:db8::5]", ""},
-		{"IPv6 alone", "2001:db8::5", "fd00::1", "", "[2001:db8::5]", ""},
-		{"nothing is free", "10.0.0.5", "172.17.0.1", "10.0.0.5 172.17.0.1", "[]", "listen for DNS on 10.0.0.5:53: the port is in use"},
-		{"nothing is there", "127.0.0.1", "", "", "[]", "containers cannot reach this node's address 127.0.0.1"},
-	} {
-		listened := map[string]int{}
-		r := &resolver{}
-		r.serve(func() netip.Addr { return netip.MustParseAddr(test.node) }, func(address string) error {
-			host, port, _ := net.SplitHostPort(address)
-			if port != "53" {
-				t.Errorf("%s: it listens on %s", test.name, address)
-			}
-			if slices.Contains(strings.Fields(test.taken), host) {
-				return fmt.Errorf("listen: %w", syscall.EADDRINUSE)
-			}
-			listened[host]++
-			return nil
-		})
-		var gateways []netip.Addr
-		for _, text := range strings.Fields(test.gateways) {
-			gateways = append(gateways, netip.MustParseAddr(text))
-		}
-		for range 2 { // the second time there is nothing to do
-			got, err := r.answer(gateways)
-			if fmt.Sprint(got) != test.want || (err == nil) != (test.why == "") || err != nil && !strings.Contains(err.Error(), test.why) {
-				t.Errorf("%s: %v, %v; want %s", test.name, got, err, test.want)
-			}
-		}
-		for host, times := range listened {
-			if times != 1 {
-				t.Errorf("%s: it listens %d times on %s", test.name, times, host)
-			}
-		}
-	}
-	if _, err := (&resolver{}).answer(nil); err == nil {
-		t.Error("one that is not served answers")
 	}
 }
 
@@ -127,7 +78,7 @@ func TestNamesAtAllAddressesAfterOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &heldNames{logger: slog.New(slog.DiscardHandler), left: supervise.Sockets{"tcp " + before.Addr().String(): {left}},
+	h := &Sockets{logger: slog.New(slog.DiscardHandler), left: supervise.Sockets{"tcp " + before.Addr().String(): {left}},
 		hold: func(_ context.Context, all []supervise.Held) error { // the supervisor has a copy, too
 			if len(all) == 0 {
 				return before.Close()
@@ -135,13 +86,12 @@ func TestNamesAtAllAddressesAfterOne(t *testing.T) {
 			return nil
 		}}
 	port := before.Addr().(*net.TCPAddr).Port
-	r := new(running)
-	r.held, r.agent = h, config.Agent{Bind: "0.0.0.0", Ports: config.Ports{DNS: port}}
-	if err := r.openNames(); err != nil {
+	node, err := Open(Config{Address: fmt.Sprint("0.0.0.0:", port), Catalog: func() *cluster.Catalog { return cluster.NewCatalog(nil) }, Sockets: h})
+	if err != nil {
 		t.Fatal(err)
 	}
-	defer r.names.Close()
-	if at := r.names.Addresses()[0].String(); !strings.HasSuffix(at, fmt.Sprint(":", port)) {
+	defer node.Close()
+	if at := node.Addresses()[0].String(); !strings.HasSuffix(at, fmt.Sprint(":", port)) {
 		t.Errorf("names are answered on %s", at)
 	}
 }

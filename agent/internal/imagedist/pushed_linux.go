@@ -1,10 +1,9 @@
-package agent
+package imagedist
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -20,15 +19,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/web"
 )
 
-// pushedImages is what a node does for images that people gave the cluster: it keeps those that the servers say, hands them to nodes that may have them, and
+// Distributor is what a node does for images that people gave the cluster: it keeps those that the servers say, hands them to nodes that may have them, and
 // finds others for its own drivers. Drivers are made before the node knows others, so they get it as soon as it exists, and ask once it is open.
-type pushedImages struct {
+type Distributor struct {
 	depot atomic.Pointer[image.Depot] // nil before the node is open
-	from  atomic.Pointer[giver]       // what other nodes may have of registries' images; nil: nothing
+	from  atomic.Pointer[LayerSource] // what other nodes may have of registries' images; nil: nothing
 
 	self   cluster.ID
 	others func() []cluster.Member
@@ -49,18 +47,27 @@ type allowance struct {
 // allowedFor is how long such an answer of the servers holds.
 const allowedFor = time.Minute
 
-var _ image.Neighbours = (*pushedImages)(nil)
+var _ image.Neighbours = (*Distributor)(nil)
 
-// openImages has this node keep images.
-func (r *running) openImages() error {
-	depot, err := image.OpenDepot(r.dir.Images())
+// Config configures a [Distributor].
+type Config struct {
+	Dir       string // where pushed images are stored
+	Self      cluster.ID
+	Members   func() []cluster.Member
+	API       *api.Client       // authenticated as this node
+	Transport http.RoundTripper // connects to other nodes
+	Logger    *slog.Logger
+}
+
+// Open opens the image store and connects p to the cluster.
+func (p *Distributor) Open(c Config) error {
+	depot, err := image.OpenDepot(c.Dir)
 	if err != nil {
 		return err
 	}
-	p := r.pushed
-	p.others = r.directory.Members
-	p.self, p.client, p.log, p.allowed = r.id, r.control.API(), r.logger, map[allowance]time.Time{}
-	p.http = &http.Client{Transport: r.transport}
+	p.others = c.Members
+	p.self, p.client, p.log, p.allowed = c.Self, c.API, c.Logger, map[allowance]time.Time{}
+	p.http = &http.Client{Transport: c.Transport}
 	p.depot.Store(depot)
 	return nil
 }
@@ -68,8 +75,15 @@ func (r *running) openImages() error {
 // imagePartPath is where a node asks another for a part: ?namespace, ?digest, and ?from, the byte of the packed part to begin at.
 const imagePartPath = "/v1/internal/image-part"
 
-// serve adds the routes by which servers and people reach this node.
-func (p *pushedImages) serve(mux *http.ServeMux) {
+// RegisterPeer adds the routes that other nodes call on the RPC port.
+func (p *Distributor) RegisterPeer(mux *http.ServeMux) {
+	mux.HandleFunc(imagePartPath, p.servePart)
+	mux.HandleFunc(sharedImagesPath, p.serveShared)
+	mux.HandleFunc(sharedLayerPath, p.serveSharedLayer)
+}
+
+// Register adds the routes by which servers and people reach this node.
+func (p *Distributor) Register(mux *http.ServeMux) {
 	answer := func(serve func(*http.Request, *image.Depot) (any, error)) http.HandlerFunc {
 		return func(w http.ResponseWriter, request *http.Request) {
 			depot := p.depot.Load()
@@ -124,7 +138,7 @@ func (p *pushedImages) serve(mux *http.ServeMux) {
 }
 
 // servePart gives another node a part of an image, if the servers say that it may have that.
-func (p *pushedImages) servePart(w http.ResponseWriter, request *http.Request) {
+func (p *Distributor) servePart(w http.ResponseWriter, request *http.Request) {
 	query, depot := request.URL.Query(), p.depot.Load()
 	peer, _ := peers.Caller(request)
 	namespace := query.Get("namespace")
@@ -158,7 +172,7 @@ func (p *pushedImages) servePart(w http.ResponseWriter, request *http.Request) {
 }
 
 // mayHave refuses a node to which the servers do not give what belongs to the namespace.
-func (p *pushedImages) mayHave(ctx context.Context, node cluster.ID, namespace string) error {
+func (p *Distributor) mayHave(ctx context.Context, node cluster.ID, namespace string) error {
 	key := allowance{node, namespace}
 	p.mu.Lock()
 	known := time.Since(p.allowed[key]) < allowedFor
@@ -186,7 +200,7 @@ func (p *pushedImages) mayHave(ctx context.Context, node cluster.ID, namespace s
 const pushedTimeout = 3 * time.Second
 
 // Pushed implements image.Neighbours.
-func (p *pushedImages) Pushed(ctx context.Context, namespace, name string) (*cluster.PushedImage, error) {
+func (p *Distributor) Pushed(ctx context.Context, namespace, name string) (*cluster.PushedImage, error) {
 	if p.depot.Load() == nil {
 		return nil, nil
 	}
@@ -203,7 +217,7 @@ func (p *pushedImages) Pushed(ctx context.Context, namespace, name string) (*clu
 }
 
 // Alike implements image.Neighbours. Without servers, and with such of an older version, there are none.
-func (p *pushedImages) Alike(ctx context.Context, namespace, name string) []string {
+func (p *Distributor) Alike(ctx context.Context, namespace, name string) []string {
 	if p.depot.Load() == nil {
 		return nil
 	}
@@ -217,7 +231,7 @@ func (p *pushedImages) Alike(ctx context.Context, namespace, name string) []stri
 }
 
 // Part implements image.Neighbours: from this node's own disk, else from who keeps the image, going on at the next where one breaks off.
-func (p *pushedImages) Part(ctx context.Context, of *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
+func (p *Distributor) Part(ctx context.Context, of *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
 	if file, err := p.depot.Load().Open(of.Namespace, part.Digest); err == nil {
 		return file, nil
 	}
@@ -231,106 +245,6 @@ func (p *pushedImages) Part(ctx context.Context, of *cluster.PushedImage, part c
 	return r, r.next(errors.New("no node has it: push it again"))
 }
 
-// partReader reads a part from one node after the other.
-type partReader struct {
-	ctx  context.Context
-	from *pushedImages
-	of   *cluster.PushedImage
-	part cluster.ImagePart
-	left []cluster.ID // that were not asked yet
-	read int64
-	body io.ReadCloser
-	stop context.CancelFunc // of body
-	idle *time.Timer        // calls stop
-}
-
-// partSilence is how long a node may send nothing.
-const partSilence = 20 * time.Second
-
-// next goes on at the next node. why is what was wrong with the one before.
-func (r *partReader) next(why error) error {
-	r.Close()
-	for len(r.left) > 0 && r.ctx.Err() == nil {
-		node := r.left[0]
-		r.left = r.left[1:]
-		body, err := r.ask(node)
-		if err == nil {
-			r.body = body
-			return nil
-		}
-		r.Close()
-		why = fmt.Errorf("node %s: %w", node.Short(), err)
-	}
-	return why
-}
-
-func (r *partReader) ask(node cluster.ID) (io.ReadCloser, error) {
-	return r.get(node, imagePartPath, url.Values{"namespace": {r.of.Namespace}, "digest": {r.part.Digest}, "from": {strconv.FormatInt(r.read, 10)}})
-}
-
-// get asks a node, and gives up when it sends nothing for long.
-func (r *partReader) get(node cluster.ID, path string, query url.Values) (io.ReadCloser, error) {
-	ctx, cancel := context.WithCancel(r.ctx)
-	r.stop, r.idle = cancel, time.AfterFunc(partSilence, cancel)
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, link.URL(node)+path+"?"+query.Encode(), nil)
-	if err != nil {
-		return nil, err
-	}
-	answer, err := r.from.http.Do(request)
-	r.idle.Stop()
-	if err != nil {
-		return nil, err
-	}
-	if answer.StatusCode != http.StatusOK {
-		defer answer.Body.Close()
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 1000))
-		return nil, fmt.Errorf("%s", text)
-	}
-	return answer.Body, nil
-}
-
-// Read implements io.Reader.
-func (r *partReader) Read(b []byte) (int, error) {
-	for {
-		if r.body == nil {
-			return 0, errors.New("the blob is closed")
-		}
-		r.idle.Reset(partSilence)
-		n, err := r.body.Read(b)
-		r.idle.Stop() // what is done with the content may take longer
-		r.read += int64(n)
-		if err == nil || err == io.EOF || n > 0 {
-			return n, ignoreUnlessEnd(err)
-		}
-		if err := r.next(err); err != nil {
-			return 0, err
-		}
-	}
-}
-
-// ignoreUnlessEnd leaves a fault to the next reading, which meets it again.
-func ignoreUnlessEnd(err error) error {
-	if err == io.EOF {
-		return err
-	}
-	return nil
-}
-
-// Close implements io.Closer.
-func (r *partReader) Close() error {
-	if r.stop != nil {
-		r.stop()
-		r.idle.Stop()
-		r.stop = nil
-	}
-	if r.body == nil {
-		return nil
-	}
-	err := r.body.Close()
-	r.body = nil
-	return err
-}
-
 const (
 	// keepRest is before the first new try to have images that could not be had; each after that waits twice as long, up to keepRestMost.
 	keepRest     = 5 * time.Second
@@ -340,7 +254,7 @@ const (
 )
 
 // Run keeps what the servers say, until ctx ends.
-func (p *pushedImages) Run(ctx context.Context) {
+func (p *Distributor) Run(ctx context.Context) {
 	var epoch, index uint64
 	var cleaned time.Time
 	wait, again := keepRestMost, keepRest
@@ -383,7 +297,7 @@ func rest(ctx context.Context, d time.Duration) {
 }
 
 // keep has all parts of an image here, and tells the servers.
-func (p *pushedImages) keep(ctx context.Context, of *cluster.PushedImage) error {
+func (p *Distributor) keep(ctx context.Context, of *cluster.PushedImage) error {
 	depot := p.depot.Load()
 	for _, part := range of.Parts {
 		if depot.Has(of.Namespace, part) == part.Size {
@@ -402,14 +316,14 @@ func (p *pushedImages) keep(ctx context.Context, of *cluster.PushedImage) error 
 }
 
 // note tells the servers what this node has of an image, if they think otherwise.
-func (p *pushedImages) note(ctx context.Context, of *cluster.PushedImage, whole bool) error {
+func (p *Distributor) note(ctx context.Context, of *cluster.PushedImage, whole bool) error {
 	if slices.Contains(of.Holders, cluster.ImageHolder{NodeID: p.self, Whole: whole}) {
 		return nil
 	}
 	return p.client.NoteImage(ctx, p.self, api.SelfImageRequest{Namespace: of.Namespace, Name: of.Name, ID: of.ID, Whole: whole})
 }
 
-func (p *pushedImages) clean(kept []cluster.PushedImage) error {
+func (p *Distributor) clean(kept []cluster.PushedImage) error {
 	wanted := map[string]bool{}
 	for _, one := range kept {
 		for _, part := range one.Parts {

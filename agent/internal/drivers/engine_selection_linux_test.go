@@ -1,4 +1,4 @@
-package agent
+package drivers
 
 import (
 	"bytes"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver/container"
@@ -28,8 +29,8 @@ func opened(t *testing.T, dir, socket, said string) (state cluster.DriverState, 
 		t.Fatal(err)
 	}
 	var text bytes.Buffer
-	c := &machineConfig{dir: datadir.Dir(dir), logger: slog.New(slog.NewTextHandler(&text, nil)), resolver: &resolver{}}
-	made, err := c.openContainers(docker.Config{Options: options, Dir: c.dir.Docker(), Resolvers: c.resolver.answer, Logger: c.logger}, &parent{Client: new(supervise.Client)})
+	s := &Set{cfg: Config{Dir: datadir.Dir(dir), Logger: slog.New(slog.NewTextHandler(&text, nil)), Resolvers: new(nodedns.ContainerResolver).Addresses}}
+	made, err := s.openContainers(docker.Config{Options: options, Dir: s.cfg.Dir.Docker(), Resolvers: s.cfg.Resolvers, Logger: s.cfg.Logger}, &Supervisor{Client: new(supervise.Client)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package agent
+package imagedist
 
 import (
 	"bytes"
@@ -38,11 +38,14 @@ const (
 	readPatience = 5 * time.Minute
 )
 
-// giver has images of registries that other nodes may have. How its methods behave [image.Store] says.
-type giver interface {
+// LayerSource has images of registries that other nodes may have. How its methods behave [image.Store] says.
+type LayerSource interface {
 	Shares(name string, layers []digest.Digest) (*image.Shared, []bool)
 	WriteLayer(ctx context.Context, layer digest.Digest, to io.Writer) error
 }
+
+// SetLayerSource makes the registry images in source available to other nodes.
+func (p *Distributor) SetLayerSource(source LayerSource) { p.from.Store(&source) }
 
 // lookedFor is what a node asks, and lookedAt what it hears.
 type (
@@ -58,7 +61,7 @@ type (
 )
 
 // serveShared tells another node what it may have from here.
-func (p *pushedImages) serveShared(w http.ResponseWriter, request *http.Request) {
+func (p *Distributor) serveShared(w http.ResponseWriter, request *http.Request) {
 	var asked lookedFor
 	if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&asked); err != nil || len(asked.Layers) > 2*cluster.MaxImageParts {
 		web.Refuse(w, cluster.Errorf(cluster.CodeInvalid, "read image query: %v", err))
@@ -73,7 +76,7 @@ func (p *pushedImages) serveShared(w http.ResponseWriter, request *http.Request)
 }
 
 // serveSharedLayer gives another node a layer. What is wrong after its beginning breaks the answer off.
-func (p *pushedImages) serveSharedLayer(w http.ResponseWriter, request *http.Request) {
+func (p *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Request) {
 	layer := digest.Digest(request.URL.Query().Get("digest"))
 	from := p.from.Load()
 	if from == nil || layer.Validate() != nil {
@@ -108,7 +111,7 @@ func (b *opening) Write(text []byte) (int, error) {
 func (b *opening) Flush() { http.NewResponseController(b.ResponseWriter).Flush() }
 
 // Look implements image.Neighbours.
-func (p *pushedImages) Look(ctx context.Context, name string, layers []digest.Digest) image.Sight {
+func (p *Distributor) Look(ctx context.Context, name string, layers []digest.Digest) image.Sight {
 	if p.depot.Load() == nil {
 		return image.Sight{}
 	}
@@ -167,7 +170,7 @@ func (p *pushedImages) Look(ctx context.Context, name string, layers []digest.Di
 	return sight
 }
 
-func (p *pushedImages) look(ctx context.Context, node cluster.ID, question []byte) (answer lookedAt, err error) {
+func (p *Distributor) look(ctx context.Context, node cluster.ID, question []byte) (answer lookedAt, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, link.URL(node)+sharedImagesPath, bytes.NewReader(question))
 	if err != nil {
 		return answer, err
@@ -184,7 +187,7 @@ func (p *pushedImages) look(ctx context.Context, node cluster.ID, question []byt
 }
 
 // layer reads a layer from one of the nodes.
-func (p *pushedImages) layer(ctx context.Context, nodes []cluster.ID, layer digest.Digest) (io.ReadCloser, error) {
+func (p *Distributor) layer(ctx context.Context, nodes []cluster.ID, layer digest.Digest) (io.ReadCloser, error) {
 	err := fmt.Errorf("layer %s: no other node has it: %w", layer, fs.ErrNotExist)
 	for _, node := range slices.Clone(nodes) {
 		reader := &partReader{ctx: ctx, from: p}

@@ -1,4 +1,4 @@
-package agent
+package imagedist
 
 import (
 	"cmp"
@@ -11,7 +11,7 @@ import (
 )
 
 // exportPart serves api.ImagePartRead. A server has checked that the caller may read the part.
-func (p *pushedImages) exportPart(w http.ResponseWriter, request *http.Request) {
+func (p *Distributor) exportPart(w http.ResponseWriter, request *http.Request) {
 	query, depot := request.URL.Query(), p.depot.Load()
 	if depot == nil {
 		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))

@@ -1,4 +1,4 @@
-package agent
+package apiserver
 
 import (
 	"context"
@@ -21,6 +21,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
 	"github.com/cluster/cluster/server/pki"
 )
 
@@ -125,11 +126,11 @@ func (s *site) choose(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 const siteInterval, siteRest = time.Minute, 5 * time.Second
 
 // keepSite has the servers give this node, which is none, a certificate for its API, and another in time, until ctx ends.
-func (r *running) keepSite(ctx context.Context, servers *api.Client) error {
+func (s *Server) RenewCertificate(ctx context.Context, servers *api.Client, identity *link.Identity) error {
 	for failing := false; ctx.Err() == nil; {
-		err := r.renewSite(ctx, servers)
+		err := s.renewSite(ctx, servers, identity)
 		if err != nil && !failing && ctx.Err() == nil {
-			r.logger.Warn("cannot get an API certificate from the servers; retrying. Until then, HTTPS requires tls.cert_file", "err", err)
+			s.cfg.Logger.Warn("cannot get an API certificate from the servers; retrying. Until then, HTTPS requires tls.cert_file", "err", err)
 		}
 		rest := siteInterval
 		if failing = err != nil; failing {
@@ -143,10 +144,10 @@ func (r *running) keepSite(ctx context.Context, servers *api.Client) error {
 	return nil
 }
 
-func (r *running) renewSite(ctx context.Context, servers *api.Client) error {
-	r.site.mu.Lock()
-	own := r.site.own
-	r.site.mu.Unlock()
+func (s *Server) renewSite(ctx context.Context, servers *api.Client, identity *link.Identity) error {
+	s.site.mu.Lock()
+	own := s.site.own
+	s.site.mu.Unlock()
 	if own != nil && !pki.Due(own.Leaf, time.Now()) {
 		return nil
 	}
@@ -158,16 +159,16 @@ func (r *running) renewSite(ctx context.Context, servers *api.Client) error {
 	if err != nil {
 		return err
 	}
-	certificate, err := servers.SiteFor(ctx, r.id, public)
+	certificate, err := servers.SiteFor(ctx, identity.ID(), public)
 	if err != nil {
 		return err
 	}
-	if own, err = pki.SiteOf(certificate, r.who.Authority(), key); err != nil {
+	if own, err = pki.SiteOf(certificate, identity.Authority(), key); err != nil {
 		return err
 	}
-	r.site.mu.Lock()
-	defer r.site.mu.Unlock()
-	r.site.own = own
+	s.site.mu.Lock()
+	defer s.site.mu.Unlock()
+	s.site.own = own
 	return nil
 }
 
@@ -205,3 +206,21 @@ func siteNames(c *config.Agent, advertised ...string) []string {
 	}
 	return names
 }
+
+// CheckTLS returns an error if the configured API certificate or client CA file cannot be read.
+func CheckTLS(c *config.Agent) error {
+	_, certErr := givenCertificate(c)
+	_, caErr := callersAuthorities(c)
+	return errors.Join(certErr, caErr)
+}
+
+// UseCA makes a server issue its own API certificate with the cluster CA, valid also for the host
+// names in the advertised addresses. It must be called before Serve, and does nothing without HTTPS.
+func (s *Server) UseCA(issue func([]string, []net.IP, time.Time) (*tls.Certificate, error), advertised ...string) {
+	if s.site != nil {
+		s.site.issue, s.site.names = issue, siteNames(s.cfg.Agent, advertised...)
+	}
+}
+
+// NeedsCertificate reports whether HTTPS is enabled and the operator provided no usable certificate.
+func (s *Server) NeedsCertificate() bool { return s.site != nil && s.site.given == nil }

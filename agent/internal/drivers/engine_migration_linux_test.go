@@ -1,4 +1,4 @@
-package agent
+package drivers
 
 import (
 	"context"
@@ -154,17 +154,17 @@ func killedAt(t *testing.T, kill int, disk, next string) (killed bool) {
 		for name, s := range shelves {
 			change.shelves[name] = s
 		}
-		c := &machineConfig{dir: datadir.Dir(dir)}
-		change.file = c.dir.EngineMigration()
+		set := &Set{cfg: Config{Dir: datadir.Dir(dir)}}
+		change.file = set.cfg.Dir.EngineMigration()
 		for {
-			who, err := c.chooseEngine(said, nil, func() (*engineChange, error) { return change, nil })
+			who, err := set.chooseEngine(said, nil, func() (*engineChange, error) { return change, nil })
 			if err != nil {
 				t.Fatalf("killed at step %d, %q: %v", kill, last, err)
 			}
-			if c.moving == nil {
+			if set.Migration == nil {
 				return who
 			}
-			if err := c.moving.Run(t.Context()); !errors.Is(err, errEngine) {
+			if err := set.Migration.Run(t.Context()); !errors.Is(err, ErrEngineChanged) {
 				t.Fatal(err)
 			}
 		}
@@ -234,7 +234,7 @@ func TestChangesOfEnginesWait(t *testing.T) {
 	change := &engineChange{file: filepath.Join(t.TempDir(), "move"), log: slog.New(slog.DiscardHandler), shelves: map[string]engineShelf{"built-in": old, "docker": target}}
 	try := func(want string) {
 		t.Helper()
-		who, err := (&machineConfig{}).changeEngine(change, "built-in", "docker")
+		who, err := new(Set).changeEngine(change, "built-in", "docker")
 		if who != "built-in" || !errors.Is(err, errStays) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s, %v; want %q", who, err, want)
 		}

@@ -1,4 +1,4 @@
-package agent
+package apiserver
 
 import (
 	"fmt"
@@ -42,6 +42,13 @@ func TestWhoIsAnOperator(t *testing.T) {
 
 // envVisit says to a visitor of the tests where to go and as whom: UID NETWORK ADDRESS.
 const envVisit = "CLUSTER_TEST_VISIT"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(envVisit) != "" {
+		os.Exit(visit())
+	}
+	os.Exit(m.Run())
+}
 
 // visit is a process that opens a connection and waits until it is closed.
 func visit() int {
@@ -91,7 +98,7 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "api.sock")
-	c := machineConfig{logger: slog.New(slog.DiscardHandler)}
+	s := &Server{cfg: Config{Logger: slog.New(slog.DiscardHandler)}}
 	doors := map[string]net.Listener{}
 	for network, address := range map[string]string{"unix": socket, "tcp4": "127.0.0.1:0", "tcp6": "[::1]:0"} {
 		door, err := net.Listen(network, address)
@@ -128,7 +135,7 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 	} {
 		for network, door := range doors {
 			visitor := exec.Command("/proc/self/exe")
-			visitor.Env = append(os.Environ(), envRole+"=visitor", fmt.Sprintf("%s=%d %s %s", envVisit, v.uid, network, door.Addr()), v.env)
+			visitor.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s %s", envVisit, v.uid, network, door.Addr()), v.env)
 			visitor.SysProcAttr = &syscall.SysProcAttr{Cloneflags: v.clone}
 			if v.clone == unix.CLONE_NEWUSER {
 				all := []syscall.SysProcIDMap{{Size: 1 << 16}}
@@ -149,7 +156,7 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%+v by %s: %v %s", v, network, err, said)
 			}
-			if got := c.visitor(conn); got != v.want {
+			if got := s.visitor(conn); got != v.want {
 				t.Errorf("%+v by %s is %+v", v, network, got)
 			}
 			conn.Close()
@@ -173,9 +180,9 @@ func BenchmarkVisitor(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer conn.Close()
-	c := machineConfig{logger: slog.New(slog.DiscardHandler)}
+	s := &Server{cfg: Config{Logger: slog.New(slog.DiscardHandler)}}
 	for b.Loop() {
-		if v := c.visitor(conn); v.Standing != web.Operator {
+		if v := s.visitor(conn); v.Standing != web.Operator {
 			b.Fatal(v)
 		}
 	}

@@ -1,4 +1,4 @@
-package agent
+package apiserver
 
 import (
 	"bufio"
@@ -40,7 +40,7 @@ func openHouse(t *testing.T, atHome, outside http.Handler, most int) (port strin
 		d.crowd = link.NewCrowd(most, most)
 	}
 	server := web.HTTPServer(t.Context(), entrance(atHome, outside, s.logger), s.logger)
-	server.ConnContext = (&machineConfig{logger: s.logger}).introduce
+	server.ConnContext = (&Server{cfg: Config{Logger: s.logger}}).introduce
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(d) }()
 	t.Cleanup(func() {

@@ -1,4 +1,4 @@
-package agent
+package nodedns
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 )
 
-// heldNames has the sockets on which names are answered outlive the agent: while one ends and the next begins, who asks waits, and is not refused. A nil one holds nothing.
-type heldNames struct {
+// Sockets has the sockets on which names are answered outlive the agent: while one ends and the next begins, who asks waits, and is not refused. A nil one holds nothing.
+type Sockets struct {
 	hold   func(context.Context, []supervise.Held) error
 	logger *slog.Logger
 
@@ -27,21 +27,21 @@ type heldNames struct {
 // holdPatience is how long the supervisor may take to take copies of sockets.
 const holdPatience = 10 * time.Second
 
-// holdNames is for a process whose supervisor holds sockets.
-func holdNames(client *supervise.Client, logger *slog.Logger) *heldNames {
-	return &heldNames{hold: client.Hold, logger: logger, left: supervise.LeftSockets()}
+// InheritSockets is for a process whose supervisor holds sockets.
+func InheritSockets(client *supervise.Client, logger *slog.Logger) *Sockets {
+	return &Sockets{hold: client.Hold, logger: logger, left: supervise.LeftSockets()}
 }
 
-// settle closes what nobody wants any more, as the configuration has changed. It comes after the agent's start, however long that takes: until the
+// CloseUnused closes what nobody wants any more, as the configuration has changed. It comes after the agent's start, however long that takes: until the
 // supervisor is told of others, it keeps these, and nobody can open them anew.
-func (h *heldNames) settle() {
+func (h *Sockets) CloseUnused() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.left.Close()
 }
 
-// anew forgets all sockets: they are closed, and are to be opened once more by this process.
-func (h *heldNames) anew(ctx context.Context) error {
+// Reset forgets all sockets: they are closed, and are to be opened once more by this process.
+func (h *Sockets) Reset(ctx context.Context) error {
 	h.telling.Lock()
 	defer h.telling.Unlock()
 	h.mu.Lock()
@@ -51,8 +51,8 @@ func (h *heldNames) anew(ctx context.Context) error {
 	return h.hold(ctx, nil)
 }
 
-// take gives what the agent before has left on an address.
-func (h *heldNames) take(address string) (net.Listener, []net.PacketConn) {
+// Take gives what the agent before has left on an address.
+func (h *Sockets) Take(address string) (net.Listener, []net.PacketConn) {
 	if h == nil {
 		return nil, nil
 	}
@@ -61,19 +61,19 @@ func (h *heldNames) take(address string) (net.Listener, []net.PacketConn) {
 	return h.left.Listener("tcp " + address), h.left.Packets("udp " + address)
 }
 
-// add has a server's sockets held from now on.
-func (h *heldNames) add(s *dns.Server) {
+// Add has a server's sockets held from now on.
+func (h *Sockets) Add(s *dns.Server) {
 	if h == nil {
 		return
 	}
 	h.mu.Lock()
 	h.servers = append(h.servers, s)
 	h.mu.Unlock()
-	h.tell()
+	h.Sync()
 }
 
-// tell tells the supervisor which sockets there are.
-func (h *heldNames) tell() {
+// Sync tells the supervisor which sockets there are.
+func (h *Sockets) Sync() {
 	if h == nil {
 		return
 	}

@@ -1,4 +1,4 @@
-package agent
+package drivers
 
 import (
 	"context"
@@ -13,22 +13,22 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// processes is the supervisor as the raw_exec driver sees it.
-type processes struct{ client *supervise.Client }
+// Processes is the supervisor as the raw_exec driver sees it.
+type Processes struct{ Client *supervise.Client }
 
 var (
-	_ rawexec.Processes = processes{}
-	_ rawexec.Checker   = processes{}
-	_ rawexec.Executor  = processes{}
-	_ rawexec.Attacher  = processes{}
-	_ rawexec.Networker = processes{}
-	_ rawexec.Boxer     = processes{}
+	_ rawexec.Processes = Processes{}
+	_ rawexec.Checker   = Processes{}
+	_ rawexec.Executor  = Processes{}
+	_ rawexec.Attacher  = Processes{}
+	_ rawexec.Networker = Processes{}
+	_ rawexec.Boxer     = Processes{}
 )
 
 // Start runs a process. When the supervisor is gone it waits for the end of ctx, which is near: whether the process runs
 // is not known then, and the next agent finds out.
-func (p processes) Start(ctx context.Context, process rawexec.Process) error {
-	_, err := p.client.Start(ctx, specOf(process))
+func (p Processes) Start(ctx context.Context, process rawexec.Process) error {
+	_, err := p.Client.Start(ctx, specOf(process))
 	if errors.Is(err, supervise.ErrGone) {
 		<-ctx.Done()
 	}
@@ -36,22 +36,22 @@ func (p processes) Start(ctx context.Context, process rawexec.Process) error {
 }
 
 // Check looks without asking the supervisor, which is on the same machine and has the same user.
-func (processes) Check(process rawexec.Process) error {
+func (Processes) Check(process rawexec.Process) error {
 	return invalid(cause(supervise.Check(specOf(process))))
 }
 
 // Attaches asks for the right to mount.
-func (p processes) Attaches() error { return p.client.Attaches() }
+func (p Processes) Attaches() error { return p.Client.Attaches() }
 
 // Networks asks for the right to join networks.
-func (p processes) Networks() error { return p.client.Networks() }
+func (p Processes) Networks() error { return p.Client.Networks() }
 
 // Boxes asks for the right to make containers.
-func (p processes) Boxes() error { return p.client.Boxes() }
+func (p Processes) Boxes() error { return p.Client.Boxes() }
 
 // Run runs a command in a running process.
-func (p processes) Run(ctx context.Context, process rawexec.Process, e driver.Errand) (driver.Exit, error) {
-	exit, err := p.client.Run(ctx, supervise.Errand{Spec: specOf(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
+func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.Errand) (driver.Exit, error) {
+	exit, err := p.Client.Run(ctx, supervise.Errand{Spec: specOf(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
 	err = cause(err)
 	if errors.Is(err, supervise.ErrEnded) {
 		err = fmt.Errorf("%w: %w", driver.ErrUnknown, err)
@@ -81,8 +81,8 @@ func specOf(process rawexec.Process) supervise.Spec {
 }
 
 // Signal signals the main process.
-func (p processes) Signal(ctx context.Context, id string, signal syscall.Signal) error {
-	err := p.client.Signal(ctx, id, signal)
+func (p Processes) Signal(ctx context.Context, id string, signal syscall.Signal) error {
+	err := p.Client.Signal(ctx, id, signal)
 	if errors.Is(err, supervise.ErrEnded) {
 		return nil
 	}
@@ -90,16 +90,18 @@ func (p processes) Signal(ctx context.Context, id string, signal syscall.Signal)
 }
 
 // Freeze stops the process and everything it started, or lets it go on.
-func (p processes) Freeze(ctx context.Context, id string, frozen bool) error {
-	return known(p.client.Freeze(ctx, id, frozen))
+func (p Processes) Freeze(ctx context.Context, id string, frozen bool) error {
+	return known(p.Client.Freeze(ctx, id, frozen))
 }
 
 // Kill ends the process and everything it started.
-func (p processes) Kill(ctx context.Context, id string) error { return known(p.client.Kill(ctx, id)) }
+func (p Processes) Kill(ctx context.Context, id string) error {
+	return known(p.Client.Kill(ctx, id))
+}
 
 // Forget drops what is known of an ended process.
-func (p processes) Forget(ctx context.Context, id string) error {
-	err := p.client.Forget(ctx, id)
+func (p Processes) Forget(ctx context.Context, id string) error {
+	err := p.Client.Forget(ctx, id)
 	if errors.Is(err, supervise.ErrUnknownTask) {
 		return nil
 	}
@@ -107,8 +109,8 @@ func (p processes) Forget(ctx context.Context, id string) error {
 }
 
 // List returns all that is not forgotten.
-func (p processes) List(ctx context.Context) ([]rawexec.Status, error) {
-	all, err := p.client.List(ctx)
+func (p Processes) List(ctx context.Context) ([]rawexec.Status, error) {
+	all, err := p.Client.List(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -120,8 +122,8 @@ func (p processes) List(ctx context.Context) ([]rawexec.Status, error) {
 }
 
 // Stats measures a running process and its descendants.
-func (p processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
-	s, err := p.client.Stats(ctx, id)
+func (p Processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
+	s, err := p.Client.Stats(ctx, id)
 	if errors.Is(err, supervise.ErrEnded) {
 		return driver.Stats{}, fmt.Errorf("%w: %w", driver.ErrUnknown, err)
 	}
@@ -166,8 +168,8 @@ func exitOf(status supervise.Status) *driver.Exit {
 	return &driver.Exit{Code: e.Code, Signal: e.Signal, OOMKilled: e.OOMKilled, Unknown: e.Unknown, Message: e.Message, At: e.At}
 }
 
-// hear tells the drivers of exits until ctx ends or the supervisor is gone.
-func hear(ctx context.Context, client *supervise.Client, all ...*rawexec.Driver) error {
+// ForwardExits tells the drivers of exits until ctx ends or the supervisor is gone.
+func ForwardExits(ctx context.Context, client *supervise.Client, all ...*rawexec.Driver) error {
 	for {
 		select {
 		case status := <-client.Exits():

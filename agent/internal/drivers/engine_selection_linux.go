@@ -1,4 +1,4 @@
-package agent
+package drivers
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/imagedist"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/builtin"
 	"github.com/cluster/cluster/driver/container"
@@ -19,28 +20,28 @@ import (
 )
 
 // openContainers makes the driver of containers: that of an engine, or the one that needs none.
-func (c *machineConfig) openContainers(o docker.Config, all *parent) (driver.Driver, error) {
+func (s *Set) openContainers(o docker.Config, all *Supervisor) (driver.Driver, error) {
 	first := o
 	first.Resolvers, first.Neighbours = nil, nil // it only looks, and this agent answers no names yet
 	engine, err := docker.New(first)
 	if err != nil {
 		return nil, err
 	}
-	share := func(from giver) {
-		if c.pushed != nil {
-			c.pushed.from.Store(&from)
+	share := func(from imagedist.LayerSource) {
+		if s.cfg.Images != nil {
+			s.cfg.Images.SetLayerSource(from)
 		}
 	}
 	openOwn := func(remark string) (*builtin.Driver, error) {
 		own := o
-		own.Dir, own.Remark = c.dir.Containers(), remark
-		made, err := builtin.New(builtin.Config{Docker: own, Processes: processes{all.Client}})
+		own.Dir, own.Remark = s.cfg.Dir.Containers(), remark
+		made, err := builtin.New(builtin.Config{Docker: own, Processes: Processes{all.Client}})
 		if err == nil {
 			share(made.Images())
 		}
 		return made, err
 	}
-	who, err := c.chooseEngine(o.Options.Engine, func() (string, bool) {
+	who, err := s.chooseEngine(o.Options.Engine, func() (string, bool) {
 		if state := engine.Fingerprint(context.Background()); state.Detected || installed("dockerd") {
 			return docker.EngineDocker, true
 		}
@@ -53,11 +54,11 @@ func (c *machineConfig) openContainers(o docker.Config, all *parent) (driver.Dri
 		if err != nil {
 			return nil, err
 		}
-		return &engineChange{file: c.dir.EngineMigration(), shelves: map[string]engineShelf{docker.EngineDocker: engine, docker.EngineBuiltIn: own}, elsewhere: own.Elsewhere, log: c.logger}, nil
+		return &engineChange{file: s.cfg.Dir.EngineMigration(), shelves: map[string]engineShelf{docker.EngineDocker: engine, docker.EngineBuiltIn: own}, elsewhere: own.Elsewhere, log: s.cfg.Logger}, nil
 	})
 	remark := ""
 	if errors.Is(err, errStays) && !errors.Is(err, errAstray) {
-		c.logger.Warn("cannot switch the container engine", "err", err)
+		s.cfg.Logger.Warn("cannot switch the container engine", "err", err)
 		remark, err = err.Error(), nil
 	}
 	if err != nil {
@@ -71,26 +72,26 @@ func (c *machineConfig) openContainers(o docker.Config, all *parent) (driver.Dri
 		if given := engine.Exports(); given != nil {
 			share(given)
 		}
-		if c.moving == nil {
+		if s.Migration == nil {
 			return engine, nil
 		}
-		c.moving.Driver = engine
-		return c.moving, nil
+		s.Migration.Driver = engine
+		return s.Migration, nil
 	}
 	own, err := openOwn(remark)
 	if err != nil {
 		return nil, err
 	}
 	all.raw = append(all.raw, own.Driver)
-	if c.moving != nil {
-		c.moving.Driver = own
-		return c.moving, nil
+	if s.Migration != nil {
+		s.Migration.Driver = own
+		return s.Migration, nil
 	}
 	if state := own.Fingerprint(context.Background()); !state.Detected {
-		c.logger.Warn("this node cannot run containers: the built-in runtime is selected but unavailable. Fix the error, or install Docker Engine and set "+
+		s.cfg.Logger.Warn("this node cannot run containers: the built-in runtime is selected but unavailable. Fix the error, or install Docker Engine and set "+
 			`engine = "docker" in the docker plugin config`, "err", state.HealthDescription)
 	} else if remark == "" {
-		c.logger.Info("using the built-in container runtime: it is configured, or no Docker Engine was found at the first start")
+		s.cfg.Logger.Info("using the built-in container runtime: it is configured, or no Docker Engine was found at the first start")
 	}
 	return own, nil
 }
@@ -100,20 +101,20 @@ const engineWithin = time.Minute
 
 // chooseEngine says who runs containers, and has volumes follow where that changes; open prepares that. With an errStays it is the same as before, whatever the
 // configuration says. With c.moving nobody runs any until the volumes have come.
-func (c *machineConfig) chooseEngine(said string, look func() (string, bool), open func() (*engineChange, error)) (who string, err error) {
-	c.moving = nil
+func (s *Set) chooseEngine(said string, look func() (string, bool), open func() (*engineChange, error)) (who string, err error) {
+	s.Migration = nil
 	for {
 		var change *engineChange
-		who, err = whoRunsContainers(c.dir.Engine(), said, look, func(from, to string) (string, error) {
-			if _, err := os.Stat(c.dir.EngineMigration()); errors.Is(err, fs.ErrNotExist) && (to == "" || to == from) {
+		who, err = whoRunsContainers(s.cfg.Dir.Engine(), said, look, func(from, to string) (string, error) {
+			if _, err := os.Stat(s.cfg.Dir.EngineMigration()); errors.Is(err, fs.ErrNotExist) && (to == "" || to == from) {
 				return from, nil
 			}
 			if change, err = open(); err != nil {
 				return from, err
 			}
-			return c.changeEngine(change, from, to)
+			return s.changeEngine(change, from, to)
 		})
-		if err != nil || change == nil || c.moving != nil {
+		if err != nil || change == nil || s.Migration != nil {
 			return who, err
 		}
 		if err := change.finish(); err != nil {
@@ -123,7 +124,7 @@ func (c *machineConfig) chooseEngine(said string, look func() (string, bool), op
 }
 
 // changeEngine takes up a change that was begun, or begins one. It returns who runs containers now.
-func (c *machineConfig) changeEngine(change *engineChange, from, to string) (string, error) {
+func (s *Set) changeEngine(change *engineChange, from, to string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), engineWithin)
 	defer cancel()
 	if who, err := change.begun(ctx); err != nil {
@@ -139,7 +140,7 @@ func (c *machineConfig) changeEngine(change *engineChange, from, to string) (str
 		return from, err
 	}
 	if len(rest) > 0 {
-		c.moving = &movingEngine{change: change, move: move, rest: rest}
+		s.Migration = &Migration{change: change, move: move, rest: rest}
 		return from, nil
 	}
 	return to, change.arrive(move)

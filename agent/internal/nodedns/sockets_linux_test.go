@@ -1,4 +1,4 @@
-package agent
+package nodedns
 
 import (
 	"fmt"
@@ -35,15 +35,15 @@ func TestSocketsWaitForASlowStart(t *testing.T) {
 	}
 	t.Setenv("CLUSTER_HELD_SOCKETS", lines)
 	synctest.Test(t, func(t *testing.T) {
-		h := holdNames(new(supervise.Client), slog.New(slog.DiscardHandler))
-		time.Sleep(settled + time.Second)
-		if listener, _ := h.take(address); listener == nil {
+		h := InheritSockets(new(supervise.Client), slog.New(slog.DiscardHandler))
+		time.Sleep(time.Minute)
+		if listener, _ := h.Take(address); listener == nil {
 			t.Error("after a slow start the socket is gone")
 		} else {
 			listener.Close()
 		}
-		h.settle()
-		if listener, _ := h.take(address); listener != nil {
+		h.CloseUnused()
+		if listener, _ := h.Take(address); listener != nil {
 			t.Error("a socket that nobody wants is kept")
 			listener.Close()
 		}

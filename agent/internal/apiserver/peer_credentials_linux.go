@@ -1,4 +1,4 @@
-package agent
+package apiserver
 
 import (
 	"bytes"
@@ -51,15 +51,15 @@ func (a asking) visitor() web.Visitor {
 }
 
 // introduce makes the requests of a connection come from who opened it.
-func (c *machineConfig) introduce(ctx context.Context, conn net.Conn) context.Context {
+func (s *Server) introduce(ctx context.Context, conn net.Conn) context.Context {
 	if v, ok := conn.(*arrival); ok {
 		ctx, conn = context.WithValue(ctx, arrivalKey{}, v), v.Conn
 	}
-	return web.AsVisitor(ctx, func() web.Visitor { return c.visitor(conn) })
+	return web.AsVisitor(ctx, func() web.Visitor { return s.visitor(conn) })
 }
 
 // visitor is who has opened the connection. It looks for the process only where the user could be an operator.
-func (c *machineConfig) visitor(conn net.Conn) web.Visitor {
+func (s *Server) visitor(conn net.Conn) web.Visitor {
 	var a asking
 	var process func() int
 	var err error
@@ -79,20 +79,20 @@ func (c *machineConfig) visitor(conn net.Conn) web.Visitor {
 		return web.Visitor{Standing: web.Remote}
 	}
 	if err != nil {
-		c.logger.Warn("cannot identify the caller; treating it as an unprivileged user", "err", err)
+		s.cfg.Logger.Warn("cannot identify the caller; treating it as an unprivileged user", "err", err)
 		return web.Visitor{Standing: web.User}
 	}
-	a.name, a.keeper = c.userOf(a.uid)
+	a.name, a.keeper = userOf(a.uid)
 	if a.chosen() {
 		pid := process()
-		a.confined, err = supervise.Confined(pid, c.parent)
+		a.confined, err = supervise.Confined(pid, s.cfg.SupervisorPID)
 		a.unseen = pid <= 0 || err != nil
 	}
 	return a.visitor()
 }
 
 // userOf is the user's name, and whether it is the agent's own user or in the group of operators.
-func (c *machineConfig) userOf(uid int) (name string, keeper bool) {
+func userOf(uid int) (name string, keeper bool) {
 	u, err := user.LookupId(strconv.Itoa(uid))
 	if err != nil {
 		return "", uid == os.Geteuid()

@@ -1,0 +1,143 @@
+package drivers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/imagedist"
+	"github.com/cluster/cluster/agent/supervise"
+	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/driver"
+	"github.com/cluster/cluster/driver/docker"
+	"github.com/cluster/cluster/driver/jail"
+	"github.com/cluster/cluster/driver/rawexec"
+)
+
+// Config configures [Open].
+type Config struct {
+	Agent      *config.Agent
+	Dir        datadir.Dir
+	Supervisor *supervise.Client
+	// Resolvers returns the DNS servers for containers, given the gateways of the engine's network.
+	Resolvers func(gateways []netip.Addr) ([]netip.Addr, error)
+	Images    *imagedist.Distributor // need not be open yet
+	Logger    *slog.Logger
+}
+
+// Set holds the drivers of a node.
+type Set struct {
+	Drivers    map[string]driver.Driver // by name, including aliases
+	Aliases    map[string]string        // maps an alias to the name of its driver
+	Supervisor Supervisor
+	// Migration is non-nil if container volumes must first be copied to another engine. The caller
+	// must run it.
+	Migration *Migration
+
+	cfg Config
+}
+
+// Open creates the built-in drivers and the custom drivers of this binary.
+func Open(c Config) (*Set, error) {
+	s := &Set{cfg: c}
+	if err := s.open(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// openDrivers makes the drivers of this machine. Tasks of raw_exec are the supervisor's children.
+func (s *Set) open() error {
+	client := s.cfg.Supervisor
+	rawOptions, ignored, err := rawexec.DecodeOptions(s.cfg.Agent.Plugins.RawExec.Config)
+	if err != nil {
+		return fmt.Errorf(`read plugin "raw_exec": %w`, err)
+	}
+	s.warnIgnored("raw_exec", ignored)
+	core := work.CoreMHz(s.cfg.Agent.Client.CPUTotalCompute)
+	raw := rawexec.New(rawexec.Config{Processes: Processes{client}, Options: rawOptions, CoreMHz: core, Environ: os.Environ()})
+	dockerOptions, ignored, err := docker.DecodeOptions(s.cfg.Agent.Plugins.Docker.Config)
+	if err != nil {
+		return fmt.Errorf(`read plugin "docker": %w`, err)
+	}
+	s.warnIgnored("docker", ignored)
+	id, err := s.cfg.Dir.NodeID()
+	if err != nil {
+		return err
+	}
+	all := Supervisor{client, []*rawexec.Driver{raw}}
+	containers, err := s.openContainers(docker.Config{
+		Options: dockerOptions, Dir: s.cfg.Dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: s.cfg.Resolvers, Neighbours: s.cfg.Images, Logger: s.cfg.Logger,
+	}, &all)
+	if err != nil {
+		return err
+	}
+	s.Drivers = map[string]driver.Driver{"raw_exec": raw, "docker": containers}
+	for name, plugin := range s.cfg.Agent.Plugins.Jails() {
+		options, err := jail.DecodeOptions(plugin.Config)
+		if err != nil {
+			return fmt.Errorf(`read plugin %q: %w`, name, err)
+		}
+		made := jail.New(jail.Config{Name: name, Options: options, Processes: Processes{client}})
+		s.Drivers[name], all.raw = made, append(all.raw, made.Driver)
+	}
+	rawOptions.Enabled = true // the rest are this node's rules for processes
+	for _, plugin := range s.cfg.Agent.Drivers {
+		host := driver.Host{NodeID: id, Dir: s.cfg.Dir.Driver(plugin.Name), Logger: s.cfg.Logger}
+		host.Processes = func(command func(driver.Task) (driver.Command, error), programs ...string) driver.Driver {
+			made := rawexec.New(rawexec.Config{Name: plugin.Name, Command: command, Programs: programs,
+				Processes: Processes{client}, Options: rawOptions, CoreMHz: core, Environ: os.Environ()})
+			all.raw = append(all.raw, made)
+			return made
+		}
+		if s.Drivers[plugin.Name], err = s.openDriver(plugin, host); err != nil {
+			return fmt.Errorf("open driver %q: %w", plugin.Name, err)
+		}
+	}
+	s.Aliases = map[string]string{}
+	for _, name := range docker.Dialects {
+		if s.Drivers[name] == nil { // a program may have one of its own
+			s.Drivers[name], s.Aliases[name] = s.Drivers["docker"], "docker"
+		}
+	}
+	s.Supervisor = all
+	return nil
+}
+
+// openDriver makes a driver that only this program has.
+func (s *Set) openDriver(plugin driver.Plugin, host driver.Host) (made driver.Driver, err error) {
+	host.Options, err = plugin.DecodeOptions(s.cfg.Agent.Plugins.Others[plugin.Name].Config)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(host.Dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create its directory: %w", err)
+	}
+	made, err = plugin.Open(host)
+	if err == nil && made == nil {
+		return nil, errors.New("its Open returned neither a driver nor an error")
+	}
+	return made, err
+}
+
+func (s *Set) warnIgnored(plugin string, options []string) {
+	for _, option := range options {
+		s.cfg.Logger.Warn("option is not supported yet and has no effect", "plugin", plugin, "option", option)
+	}
+}
+
+// Supervisor is the supervisor of this process.
+type Supervisor struct {
+	*supervise.Client
+	raw []*rawexec.Driver
+}
+
+// Hear tells the drivers how their tasks ended.
+func (p Supervisor) Hear(ctx context.Context) error {
+	return ForwardExits(ctx, p.Client, p.raw...)
+}

@@ -1,0 +1,104 @@
+package nodedns
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/cluster"
+)
+
+const resolvConf = "/etc/resolv.conf"
+
+// Upstreams returns a function that lists the host's own DNS resolvers.
+func Upstreams() func() []string { return dns.Upstreams(resolvConf) }
+
+// Config configures a [Server].
+type Config struct {
+	Address string // host:port to listen on
+	Self    cluster.ID
+	Catalog func() *cluster.Catalog
+	Sockets *Sockets // nil if no supervisor holds sockets across restarts
+}
+
+// Server is the node's DNS server.
+type Server struct {
+	*dns.Server
+	cfg Config
+}
+
+// Open listens on the configured address, reusing the previous agent's sockets if there are any.
+func Open(c Config) (*Server, error) {
+	names := dns.Config{
+		Listen: []string{c.Address}, Node: c.Self, Catalog: c.Catalog, Upstreams: Upstreams(),
+		Left: c.Sockets.Take, Listens: c.Sockets.Sync,
+	}
+	server, err := dns.Open(names)
+	if errors.Is(err, syscall.EADDRINUSE) && c.Sockets != nil { // maybe the agent before had the port at one address, and this one is to have it at all
+		ctx, cancel := context.WithTimeout(context.Background(), holdPatience)
+		err = c.Sockets.Reset(ctx)
+		cancel()
+		if err == nil {
+			server, err = dns.Open(names)
+		}
+	}
+	if errors.Is(err, syscall.EADDRINUSE) {
+		return nil, fmt.Errorf("listen for DNS on %s: the port is in use: stop the process that uses it, or choose another port with `ports { dns = … }`", c.Address)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.Sockets.Add(server)
+	return &Server{Server: server, cfg: c}, nil
+}
+
+// EnsureListening listens on address too, unless the configured address already covers it.
+func (s *Server) EnsureListening(address string) error {
+	if Covers(s.cfg.Address, address) {
+		return nil
+	}
+	return s.Listen(address)
+}
+
+// Covers reports whether who listens on the first address is reached at the second.
+func Covers(listens, address string) bool {
+	at, err := netip.ParseAddrPort(listens)
+	to, wrong := netip.ParseAddrPort(address)
+	return err == nil && wrong == nil && at.Port() == to.Port() && (at.Addr().IsUnspecified() || at.Addr().Unmap() == to.Addr().Unmap())
+}
+
+// takeNames gives the name server of allocations what the agent before has left on its address. Where this node's own has the port at all
+// addresses, it opens a socket beside that one: the kernel prefers who listens on one address.
+func (s *Server) SocketsFor(address string) (net.Listener, []net.PacketConn) {
+	stream, packets := s.cfg.Sockets.Take(address)
+	if stream != nil || !Covers(s.cfg.Address, address) {
+		return stream, packets
+	}
+	// Both sockets have to agree. The first does so only now, when it has the port: two agents never share one.
+	for _, sockets := range s.Sockets() {
+		for _, socket := range sockets {
+			if raw, err := socket.SyscallConn(); err == nil {
+				_ = sharePort("", "", raw) // else the next fails, and its error is told
+			}
+		}
+	}
+	config := net.ListenConfig{Control: sharePort}
+	stream, err := config.Listen(context.Background(), "tcp", address)
+	if err != nil {
+		return nil, packets // who asks tries it himself, and says what is wrong
+	}
+	return stream, packets
+}
+
+// sharePort lets a socket have a port that others of this user have too, if they agree.
+func sharePort(_, _ string, c syscall.RawConn) error {
+	var refused error
+	err := c.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
+	return errors.Join(err, refused)
+}

@@ -1,0 +1,112 @@
+package ports
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/memconn"
+	"github.com/cluster/cluster/agent/network"
+)
+
+// ListenFunc has the signature of net.Listen. Tests substitute in-memory listeners.
+type ListenFunc func(network, address string) (net.Listener, error)
+
+// listenTCP takes a port; what stands in the way is said in words.
+func ListenTCP(listen ListenFunc, address, what, key string) (net.Listener, error) {
+	listener, err := listen("tcp", address)
+	if err != nil {
+		return nil, Error(address, what, key, err)
+	}
+	return listener, nil
+}
+
+// Error says why a port cannot be taken, and what to do.
+func Error(address, what, key string, err error) error {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("listen for %s on %s: the port is in use: stop the process that uses it, or choose another port with `ports { %s = … }`", what, address, key)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("listen for %s on %s: this host does not have that address: choose a local address with -bind or `addresses { %s = … }`", what, address, key)
+	case errors.Is(err, syscall.EACCES):
+		return fmt.Errorf("listen for %s on %s: this user may not bind the port: choose one above 1023 with `ports { %s = … }`", what, address, key)
+	}
+	return fmt.Errorf("listen for %s on %s: %w", what, address, err)
+}
+
+// CheckFree tries the ports that an agent takes. What the sockets of own have counts as free.
+func CheckFree(c *config.Agent, own map[string]bool) error {
+	listen := func(network, address string) (net.Listener, error) {
+		listener, err := net.Listen(network, address)
+		if errors.Is(err, syscall.EADDRINUSE) && HeldBy(own, "tcp", address) {
+			return memconn.Listen(address), nil
+		}
+		return listener, err
+	}
+	tries := []struct{ address, what, key string }{{c.RPCAddress(), "RPC", "rpc"}, {c.SerfAddress(), "gossip", "serf"}, {c.DNSAddress(), "DNS", "dns"}}
+	for _, address := range c.HTTPAddresses() {
+		tries = append(tries, struct{ address, what, key string }{address, "HTTP", "http"})
+	}
+	for _, try := range tries {
+		listener, err := ListenTCP(listen, try.address, try.what, try.key)
+		if err != nil {
+			return err
+		}
+		listener.Close()
+		if try.key != "serf" && try.key != "dns" {
+			continue
+		}
+		packets, err := net.ListenPacket("udp", try.address)
+		if err == nil {
+			packets.Close()
+		} else if !errors.Is(err, syscall.EADDRINUSE) || !HeldBy(own, "udp", try.address) {
+			return Error(try.address, try.what, try.key, err)
+		}
+	}
+	return nil
+}
+
+// SocketsOf are the inodes of the sockets that a process has open.
+func SocketsOf(pid string) map[string]bool {
+	own := map[string]bool{}
+	if pid == "" {
+		return own
+	}
+	links, _ := filepath.Glob(filepath.Join("/proc", pid, "fd", "*"))
+	for _, name := range links {
+		text, _ := os.Readlink(name)
+		if inode, found := strings.CutPrefix(text, "socket:["); found {
+			own[strings.TrimSuffix(inode, "]")] = true
+		}
+	}
+	return own
+}
+
+// HeldBy reports whether all that listens on the port of an address, there or on all addresses, is among the sockets.
+func HeldBy(own map[string]bool, protocol, address string) bool {
+	host, port, _ := net.SplitHostPort(address)
+	number, _ := strconv.Atoi(port)
+	wanted, _ := netip.ParseAddr(host)
+	sockets, err := network.Sockets(protocol)
+	if err != nil {
+		return false
+	}
+	found := false
+	for _, s := range sockets {
+		if int(s.At.Port()) != number || wanted.IsValid() && !wanted.IsUnspecified() && !s.At.Addr().IsUnspecified() && s.At.Addr() != wanted.Unmap() {
+			continue
+		}
+		if !own[s.Inode] {
+			return false
+		}
+		found = true
+	}
+	return found
+}
