@@ -1,29 +1,19 @@
 package agent
 
 import (
-	"context"
-	"crypto/tls"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
-	"github.com/cluster/cluster/agent/config"
-	"github.com/cluster/cluster/agent/ingress"
 	"github.com/cluster/cluster/agent/internal/advertise"
 	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/ports"
 	"github.com/cluster/cluster/agent/work"
-	"github.com/cluster/cluster/cluster/route"
 	"github.com/cluster/cluster/server/link"
 )
 
@@ -66,7 +56,7 @@ func checkAgent(start Start) error {
 	if err := apiserver.CheckTLS(&c); err != nil {
 		return err
 	}
-	if err := checkIngress(&c); err != nil {
+	if err := ingressctl.Check(&c); err != nil {
 		return err
 	}
 	if err := ports.CheckFree(&c, own); err != nil {
@@ -95,48 +85,4 @@ func sameFile(a, b string) bool {
 	one, err := os.Stat(a)
 	two, wrong := os.Stat(b)
 	return err == nil && wrong == nil && os.SameFile(one, two)
-}
-
-// checkIngress tries the ports of the ingress and reads the certificates of one's own. What an ingress of this node has already counts as free.
-func checkIngress(c *config.Agent) error {
-	if !c.Ingress.Enabled.On() {
-		return nil
-	}
-	for _, name := range slices.Sorted(maps.Keys(c.Ingress.Certificates)) {
-		files := c.Ingress.Certificates[name]
-		if _, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile); err != nil {
-			return fmt.Errorf("read ingress.certificate.%s: %w", name, err)
-		}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), ingressRetry)
-	defer cancel()
-	own := map[string]bool{}
-	if s, err := (ingress.Client{Dir: datadir.Dir(c.DataDir).Ingress()}).State(ctx); err == nil {
-		own = ports.SocketsOf(strconv.Itoa(s.PID))
-	}
-	entries, _ := entriesOf(c)
-	for _, e := range entries {
-		addresses := e.Addresses
-		if len(addresses) == 0 {
-			addresses = []netip.Addr{netip.IPv6Unspecified()}
-		}
-		for _, at := range addresses {
-			address := netip.AddrPortFrom(at, e.Port).String()
-			network, try := "tcp", func() (io.Closer, error) { return net.Listen("tcp", address) }
-			if e.Protocol == route.UDP {
-				network, try = "udp", func() (io.Closer, error) { return net.ListenPacket("udp", address) }
-			}
-			open, err := try()
-			switch {
-			case err == nil:
-				open.Close()
-			case errors.Is(err, syscall.EADDRINUSE) && ports.HeldBy(own, network, address):
-			case errors.Is(err, syscall.EADDRINUSE):
-				return fmt.Errorf("listen for ingress traffic on %s (%s): the port is in use: stop the process that uses it, or choose another port in the ingress block", address, e.Name)
-			case !errors.Is(err, syscall.EAFNOSUPPORT):
-				return fmt.Errorf("listen for ingress traffic on %s (%s): %w", address, e.Name, err)
-			}
-		}
-	}
-	return nil
 }

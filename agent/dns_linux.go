@@ -23,7 +23,7 @@ func (r *running) openNames() (err error) {
 		r.resolver.Enable(r.nodeAddress, r.names.EnsureListening)
 	}
 	if r.networks != nil && r.agent.Ports.DNS != 0 {
-		return r.networks.openNames(r.names.SocketsFor)
+		return r.networks.OpenDNS(r.names.SocketsFor)
 	}
 	return nil
 }

@@ -118,8 +118,8 @@ func (r *running) announce(ctx context.Context) error {
 		changed := make(chan struct{})
 		limited, cancel := context.WithCancel(ctx)
 		var tunneled <-chan struct{}
-		if r.tunnel != nil {
-			tunneled = r.tunnel.Changed()
+		if r.overlay != nil {
+			tunneled = r.overlay.Tunnel().Changed()
 		}
 		record := r.record()
 		if err := r.gossip.Publish(parts.Update(record)); err != nil {
@@ -198,13 +198,13 @@ func (r *running) record() cluster.Record {
 	record.Unreached, record.Unheard = r.reachability.Status()
 	record.Behind = r.reachability.PublicAddr()
 	record.Ingress = r.ingressAddress()
-	vip := r.wayIn.Load().virtualIP()
-	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.holds, vip.yields
+	vip := r.wayIn.Load().VirtualIP()
+	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.Holds, vip.Yields
 	if r.client != nil {
 		record.Endpoints = r.client.Endpoints()
 	}
-	if r.tunnel != nil {
-		record.Tunnel = r.tunnel.Record()
+	if r.overlay != nil {
+		record.Tunnel = r.overlay.Tunnel().Record()
 	}
 	if r.server != nil {
 		snapshot := r.server.Snapshot()

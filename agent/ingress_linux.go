@@ -1,399 +1,46 @@
 package agent
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"maps"
-	"net"
-	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/cluster/cluster/agent/certificate"
-	"github.com/cluster/cluster/agent/config"
-	"github.com/cluster/cluster/agent/dns"
-	"github.com/cluster/cluster/agent/floating"
-	"github.com/cluster/cluster/agent/ingress"
-	"github.com/cluster/cluster/agent/internal/daemon"
 	"github.com/cluster/cluster/agent/internal/drivers"
-	"github.com/cluster/cluster/agent/internal/peers"
-	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/cluster/figure"
-	"github.com/cluster/cluster/cluster/route"
-	"github.com/cluster/cluster/server/api"
-	"github.com/cluster/cluster/server/web"
+	"github.com/cluster/cluster/agent/internal/ingressctl"
 )
 
-const (
-	// ingressTask begins the IDs of the processes that serve.
-	ingressTask = "ingress/"
-	// ingressRest is between two feeds: what changes at once goes together.
-	ingressRest = 20 * time.Millisecond
-	// ingressStart is how long a process may take until it listens to the agent.
-	ingressStart = 10 * time.Second
-	// ingressRetry is how long the agent waits after a process has failed.
-	ingressRetry = time.Second
-)
-
-// wayIn feeds the process by which people outside reach services.
-type wayIn struct {
-	*running
-	drained      atomic.Bool // the node is draining or drained; followed only with a virtual IP
-	parent       drivers.Supervisor
-	process      ingress.Client
-	certificates *certificate.Keeper
-	floating     atomic.Pointer[floating.Address] // nil: this node shares no address with others
-	sleepers     sleepers
-	waking       sync.WaitGroup // questions to begin groups
-	readings     route.Readings // run's alone
-	within       atomic.Bool    // it leads to instances whose only address is in the cluster's own network
-
-	mu       sync.Mutex // guards what follows
-	table    route.Table
-	problems []route.Problem
-}
-
-// runIngress has this node serve people outside, where it is told to, until ctx ends. The process goes on then.
+// runIngress runs the ingress controller until ctx is done. If ingress is disabled, it removes the
+// proxy that an earlier configuration may have left.
 func (r *running) runIngress(ctx context.Context) error {
-	p, ok := r.supervisor.(drivers.Supervisor)
+	s, ok := r.supervisor.(drivers.Supervisor)
 	if !ok {
 		return nil
 	}
 	if !r.agent.Ingress.Enabled.On() {
-		if _, err := os.Stat(r.dir.Ingress()); err != nil {
-			return nil // there never was one
-		}
-		if err := errors.Join(daemon.Stop(ctx, p.Client, ingressTask), os.RemoveAll(r.dir.Ingress())); err != nil && ctx.Err() == nil {
-			r.logger.Warn("cannot stop the previous ingress proxy", "err", err)
-		}
+		ingressctl.RemoveLeftovers(ctx, s.Client, r.dir.Ingress(), r.logger)
 		return nil
 	}
-	if err := os.MkdirAll(r.dir.Ingress(), 0o700); err != nil {
-		return fmt.Errorf("run ingress: %w", err)
+	c := ingressctl.Config{
+		Agent: &r.agent, Self: r.id, Dir: r.dir.Ingress(), Version: r.version, Supervisor: s.Client, API: r.control.API(),
+		Directory: r.directory, Address: r.ingressAddress, Changed: r.reachNews, HasLeft: r.hasLeft, Logger: r.logger,
 	}
-	w := &wayIn{running: r, parent: p, process: ingress.Client{Dir: r.dir.Ingress()}, sleepers: sleepers{known: make(chan struct{}), changed: make(chan struct{}, 1)}}
-	w.certificates = certificate.New(certificate.Config{Settings: certificateSettings(&r.agent.Ingress), Node: r.id.String(),
-		Store: &certificateStore{client: r.control.API(), node: r.id, file: filepath.Join(r.dir.Ingress(), "certificates.json"), log: r.logger}, Logger: r.logger,
-		Resolver: net.DefaultResolver, Addresses: func() []netip.Addr { return r.directory.Catalog().Ingresses() }})
-	r.wayIn.Store(w)
-	group, ctx := errgroup.WithContext(ctx)
-	defer func() {
-		if !r.hasLeft() {
-			return
-		}
-		last, cancel := context.WithTimeout(context.Background(), ingressStart) // nobody is to find services of a cluster here that this node is not of, nor its keys
-		defer cancel()
-		if err := errors.Join(daemon.Stop(last, p.Client, ingressTask), os.RemoveAll(r.dir.Ingress())); err != nil {
-			r.logger.Warn("cannot stop the ingress proxy", "err", err)
-		}
-	}()
-	group.Go(func() error { return w.certificates.Run(ctx) })
-	group.Go(func() error { return w.float(ctx) })
-	group.Go(func() error { return w.followSleepers(ctx) })
-	group.Go(func() error {
-		r.directory.AwaitKnown(ctx, peers.StartupTimeout) // services that are not heard of yet are no reason to serve them no more
-		return w.run(ctx)
-	})
-	return group.Wait()
-}
-
-// certificateSettings is what the configuration says of certificates.
-func certificateSettings(c *config.Ingress) certificate.Settings {
-	s := certificate.Settings{Inside: append([]string{dns.Zone}, c.Domains...)}
-	for _, name := range slices.Sorted(maps.Keys(c.Certificates)) {
-		s.Given = append(s.Given, certificate.Files{Certificate: c.Certificates[name].CertFile, Key: c.Certificates[name].KeyFile})
+	if !r.nameless && r.agent.Ports.DNS != 0 {
+		c.DNSAddress = r.agent.DNSAddress()
 	}
-	if a := c.ACME; a.Enabled.On() {
-		s.ACME = &certificate.ACME{Authority: a.Authority, AuthorityCA: a.AuthorityCA, Email: a.Email, Challenge: a.Challenge, Hook: a.Hook, KeyID: a.KeyID, HMAC: a.HMAC}
-	}
-	return s
-}
-
-// run feeds the process on each change, and has another one started when it is gone or of an older program.
-func (w *wayIn) run(ctx context.Context) error {
-	gone := make(chan struct{}, 1)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	watching.Go(func() { w.watch(ctx, gone) })
-	select {
-	case <-w.certificates.Known(): // a process that serves already is not to lose those that it has
-	case <-ctx.Done():
-		return nil
-	}
-	select {
-	case <-w.sleepers.known:
-	case <-time.After(sleeperPatience):
-	case <-ctx.Done():
-		return nil
-	}
-	var fed []byte
-	look := time.NewTicker(10 * time.Second)
-	defer look.Stop()
-	for ctx.Err() == nil {
-		changed, began := w.directory.Changed(), time.Now()
-		text := w.feed()
-		took := time.Since(began)
-		if !bytes.Equal(text, fed) {
-			if err := w.serve(ctx, text); err != nil {
-				if ctx.Err() == nil {
-					w.logger.Warn("ingress is not serving traffic", "err", err)
-				}
-				fed = nil
-				select {
-				case <-time.After(ingressRetry):
-				case <-ctx.Done():
-				}
-				continue
-			}
-			fed = text
-			select {
-			case <-gone: // the one before, if there was any: watch says so again if this one has gone, too
-			default:
-			}
-		}
-		select {
-		case <-changed:
-		case <-w.certificates.Changed():
-		case <-w.sleepers.changed:
-		case <-gone:
-			w.logger.Warn("ingress proxy exited; restarting it")
-			fed = nil
-		case <-look.C:
-			if version, err := w.process.Version(ctx); err != nil || version != w.version {
-				fed = nil
-			}
-		case <-ctx.Done():
-			return nil
-		}
-		select {
-		case <-time.After(max(ingressRest, 2*took)): // with 10,000 services that change all the time the agent has other work, too
-		case <-ctx.Done():
-		}
-	}
-	return nil
-}
-
-// feed is what is to be served now, an ingress.Feed in JSON.
-func (w *wayIn) feed() []byte {
-	c := &w.agent.Ingress
-	offers := w.offers()
-	w.within.Store(leadWithin(offers, w.directory.Members()))
-	parts, problems := w.readings.Read(offers)
-	entries, names := entriesOf(&w.agent)
-	table, wrong := route.Join(parts, names)
-	entries = spoken(c, entries, table)
-	w.mu.Lock()
-	w.table, w.problems = table, append(problems, wrong...)
-	w.mu.Unlock()
-	w.certificates.Want(table.Hosts())
-	f := ingress.Feed{Entries: entries, Table: table, Certificates: w.certificates.Certificates(), Challenges: w.certificates.Challenges(), Ordering: w.certificates.Ordering(), Signed: w.certificates.Signed(), AccessLog: c.AccessLog}
-	if !w.nameless && w.agent.Ports.DNS != 0 {
-		f.Names = w.agent.DNSAddress()
-	}
-	for _, proxy := range c.TrustedProxies {
-		if one, err := netip.ParseAddr(proxy); err == nil {
-			f.Proxies = append(f.Proxies, netip.PrefixFrom(one, one.BitLen()))
-		} else if many, err := netip.ParsePrefix(proxy); err == nil {
-			f.Proxies = append(f.Proxies, many)
-		}
-	}
-	text, err := json.Marshal(f)
-	if err != nil { // it has nothing that cannot be written
-		w.logger.Error("cannot write the ingress configuration", "err", err)
-	}
-	return text
-}
-
-// leadWithin reports whether an instance is reached in the cluster's own network alone.
-func leadWithin(offers []route.Offer, members []cluster.Member) bool {
-	var ranges []netip.Prefix
-	for _, m := range members {
-		if m.Tunnel == nil {
-			continue
-		}
-		for _, p := range m.Tunnel.Subnet.Range.Prefixes() {
-			if !slices.Contains(ranges, p) {
-				ranges = append(ranges, p)
-			}
-		}
-	}
-	return len(ranges) > 0 && slices.ContainsFunc(offers, func(o route.Offer) bool {
-		return slices.ContainsFunc(o.Endpoints, func(e route.Endpoint) bool {
-			return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(e.Address.Addr()) })
-		})
-	})
-}
-
-// entriesOf are the ports that the configuration names, and what tags may call those that have names of their own.
-func entriesOf(agent *config.Agent) (entries []ingress.Entry, names []string) {
-	c := &agent.Ingress
-	if c.HTTP != 0 {
-		entries = append(entries, ingress.Entry{Name: route.EntryHTTP, Protocol: route.HTTP, Port: uint16(c.HTTP)})
-	}
-	if c.HTTPS != 0 {
-		entries = append(entries, ingress.Entry{Name: route.EntryHTTPS, Protocol: route.HTTP, Port: uint16(c.HTTPS), TLS: true})
-	}
-	for _, name := range slices.Sorted(maps.Keys(c.Entries)) {
-		e := c.Entries[name]
-		one := ingress.Entry{Name: name, Protocol: e.Protocol, Port: uint16(e.Port), Proxied: e.ProxyProtocol}
-		switch e.Protocol {
-		case "":
-			one.Protocol = route.TCP
-		case "https":
-			one.Protocol, one.TLS = route.HTTP, true
-		}
-		entries, names = append(entries, one), append(names, fmt.Sprintf("%s:%d", name, e.Port))
-	}
-	for i := range entries {
-		entries[i].Addresses = agent.IngressAddresses()
-	}
-	return entries, names
-}
-
-// toldEntries are the entry points as the node tells them to servers, which then know what tags may name: "http,https,pg:5432".
-func toldEntries(agent *config.Agent) string {
-	entries, names := entriesOf(agent)
-	var all []string
-	for _, e := range entries[:len(entries)-len(names)] {
-		all = append(all, e.Name)
-	}
-	return cmp.Or(strings.Join(append(all, names...), ","), "none")
-}
-
-// spoken are the entries with the protocols that services ask for, where the configuration says none: a port may have several.
-func spoken(c *config.Ingress, entries []ingress.Entry, table route.Table) (all []ingress.Entry) {
-	for _, e := range entries {
-		own, named := c.Entries[e.Name]
-		protocols := table.Protocols(e.Name)
-		if !named || own.Protocol != "" || len(protocols) == 0 {
-			all = append(all, e)
-			continue
-		}
-		for _, e.Protocol = range protocols {
-			all = append(all, e)
-		}
-	}
-	return all
-}
-
-// serve has the process serve this, and starts one if there is none of this program.
-func (w *wayIn) serve(ctx context.Context, feed []byte) error {
-	version, err := w.process.Version(ctx)
-	if err != nil && !errors.Is(err, ingress.ErrAway) {
+	controller, err := ingressctl.New(c)
+	if err != nil {
 		return err
 	}
-	if err != nil || version != w.version {
-		if err := daemon.Start(ctx, w.parent.Client, ingressTask, w.dir.Ingress(), []string{"ingress-process", w.dir.Ingress()}); err != nil {
-			return fmt.Errorf("start ingress proxy: %w", err)
-		}
-		if err := w.await(ctx); err != nil {
-			return err
-		}
-	}
-	return w.process.FeedText(ctx, feed)
+	r.wayIn.Store(controller)
+	return controller.Run(ctx)
 }
 
-// await returns when a process of this program answers.
-func (w *wayIn) await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, ingressStart)
-	defer cancel()
-	for {
-		version, err := w.process.Version(ctx)
-		if err == nil && version == w.version {
-			return nil
-		}
-		select {
-		case <-time.After(ingressRest):
-		case <-ctx.Done():
-			return fmt.Errorf("start ingress proxy: no response after %v, see %s: %w", ingressStart, filepath.Join(w.dir.Ingress(), "log.0"), errors.Join(err, context.Cause(ctx)))
-		}
+// ingressAddress is where people outside find this node; zero if it does not serve them.
+func (r *running) ingressAddress() netip.Addr {
+	if !r.agent.Ingress.Enabled.On() {
+		return netip.Addr{}
 	}
-}
-
-// watch says when the process is gone, and has groups without an instance begin that people ask for.
-func (w *wayIn) watch(ctx context.Context, gone chan<- struct{}) {
-	defer w.waking.Wait()
-	asked := map[route.Group]time.Time{}
-	for ctx.Err() == nil {
-		needs, err := w.process.Needs(ctx)
-		if err == nil || ctx.Err() != nil {
-			if len(needs.Names) > 0 {
-				w.mu.Lock()
-				table := w.table
-				w.mu.Unlock()
-				alike := table.Alike()
-				w.certificates.Meet(slices.DeleteFunc(needs.Names, func(name string) bool { return !alike(name) }))
-			}
-			w.wake(ctx, needs.Groups, asked)
-			select {
-			case <-time.After(5 * ingressRest): // strangers ask for any name, as often as they like
-			case <-ctx.Done():
-			}
-			continue
-		}
-		select {
-		case gone <- struct{}{}:
-		default: // it is known
-		}
-		select {
-		case <-time.After(ingressRetry):
-		case <-ctx.Done():
-		}
+	if shared, err := netip.ParsePrefix(r.agent.Ingress.Address); err == nil {
+		return shared.Addr()
 	}
-}
-
-// ingressFigures are those of the process that serves people outside; none where there is none.
-func (r *running) ingressFigures() []figure.Figure {
-	w := r.wayIn.Load()
-	if w == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), ingressRetry)
-	defer cancel()
-	state, err := w.process.State(ctx)
-	if err != nil {
-		return nil // it is being started
-	}
-	return state.Figures()
-}
-
-// serveIngress answers api.IngressRead and api.IngressCount.
-func (r *running) serveIngress(mux *http.ServeMux) {
-	answer := func(route api.Route, read func(context.Context, *wayIn) (any, error)) {
-		mux.HandleFunc("GET "+route.Path, func(out http.ResponseWriter, request *http.Request) {
-			w := r.wayIn.Load()
-			if w == nil {
-				web.Refuse(out, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: add an ingress { } block to its configuration", r.id))
-				return
-			}
-			value, err := read(request.Context(), w)
-			if err != nil {
-				web.Refuse(out, cluster.Errorf(cluster.CodeUnavailable, "%w", err))
-				return
-			}
-			out.Header().Set("Content-Type", "application/json")
-			json.NewEncoder(out).Encode(value) // the caller has gone if this fails
-		})
-	}
-	answer(api.IngressCount, func(ctx context.Context, w *wayIn) (any, error) { return w.process.Count(ctx) })
-	answer(api.IngressRead, func(ctx context.Context, w *wayIn) (any, error) {
-		state, err := w.process.State(ctx)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		state.Problems = append(slices.Clone(w.problems), state.Problems...)
-		state.Entries = append(w.shared(), state.Entries...)
-		return state, err
-	})
+	return r.nodeAddress()
 }

@@ -23,13 +23,16 @@ import (
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/apiserver"
 	"github.com/cluster/cluster/agent/internal/auditlog"
 	"github.com/cluster/cluster/agent/internal/autobackup"
 	"github.com/cluster/cluster/agent/internal/clonecheck"
 	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/doctor"
 	"github.com/cluster/cluster/agent/internal/drivers"
 	"github.com/cluster/cluster/agent/internal/imagedist"
+	"github.com/cluster/cluster/agent/internal/ingressctl"
 	"github.com/cluster/cluster/agent/internal/logstream"
 	"github.com/cluster/cluster/agent/internal/memconn"
 	"github.com/cluster/cluster/agent/internal/nodedns"
@@ -40,7 +43,6 @@ import (
 	"github.com/cluster/cluster/agent/internal/serverproxy"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
-	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
@@ -104,18 +106,18 @@ type running struct {
 	removed      atomic.Pointer[[]cluster.ID] // nodes that were removed from the cluster, ascending; nil while nobody has said
 	closed       atomic.Bool                  // the cluster is, said the servers to a node that is none
 	client       *work.Node                   // nil with -no-client
-	networks     *allocNetworks               // nil where allocations get none of their own
-	doctor       *doctor
-	tunnel       *tunnel.Tunnel // between these networks and those of other nodes; nil: there is none
+	networks     *allocnet.Manager            // nil where allocations get none of their own
+	doctor       *doctor.Doctor
+	overlay      *allocnet.Overlay // between these networks and those of other nodes; nil: there is none
 	api          http.Handler
 	apiServer    *apiserver.Server
-	wayIn        atomic.Pointer[wayIn] // nil: people outside are not served here
-	inside       *memconn.Listener     // for the client part
-	leaving      chan struct{}         // closed when the node leaves for good
-	left         chan struct{}         // closed when it has: Run ends
-	once         sync.Once             // closes leaving
-	end          sync.Once             // closes left
-	open         []io.Closer           // what must be closed if openAgent fails
+	wayIn        atomic.Pointer[ingressctl.Controller] // nil: people outside are not served here
+	inside       *memconn.Listener                     // for the client part
+	leaving      chan struct{}                         // closed when the node leaves for good
+	left         chan struct{}                         // closed when it has: Run ends
+	once         sync.Once                             // closes leaving
+	end          sync.Once                             // closes left
+	open         []io.Closer                           // what must be closed if openAgent fails
 }
 
 // openAgent reads the data directory, takes the ports and prepares all parts. Nothing works before Run.
@@ -123,7 +125,6 @@ type running struct {
 func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 	c.drivers = maps.Clone(c.drivers) // one is added that ends with this agent, and c may make another
 	r := &running{machineConfig: c, inside: memconn.Listen("inside"), leaving: make(chan struct{}), left: make(chan struct{}), reachNews: make(chan struct{}, 1)}
-	r.doctor = &doctor{r, make(chan struct{}, 1)}
 	defer func() {
 		if err != nil {
 			for _, open := range slices.Backward(r.open) {
@@ -156,6 +157,7 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 			return nil, err
 		}
 	}
+	r.doctor = r.newDoctor()
 	return r, nil
 }
 
@@ -286,7 +288,7 @@ func (r *running) openClient() error {
 		control.LocalHeartbeat = r.server.Heartbeat
 	}
 	r.control = serverclient.New(control)
-	if r.networks, err = r.openNetworks(); err != nil {
+	if err := r.openNetworks(); err != nil {
 		return err
 	}
 	if r.pushed != nil {
@@ -300,7 +302,8 @@ func (r *running) openClient() error {
 	var networks work.Networks
 	var routes func() []netip.Prefix
 	if r.networks != nil {
-		networks, routes, r.tunnel = r.networks, r.networks.routes, r.openTunnel()
+		networks, routes = r.networks, r.networks.Routes
+		r.openOverlay()
 	}
 	reserved := c.Client.Reserved
 	fetched, unpacked := c.Client.Artifact.Bounds()
@@ -322,7 +325,7 @@ func (r *running) openClient() error {
 		VolumeDir:    r.dir.Volumes(),
 		Networks:     networks,
 		Routes:       routes,
-		Resolvers:    func() []netip.Addr { return r.networks.resolvers() },
+		Resolvers:    func() []netip.Addr { return r.networks.Resolvers() },
 		MachineFiles: c.Client.Template.DisableFileSandbox,
 		Artifacts:    artifact.Config{Timeout: c.Client.Artifact.Timeout, MaxBytes: fetched, MaxUnpacked: unpacked, MaxFiles: c.Client.Artifact.MaxFiles},
 	})
@@ -336,7 +339,7 @@ func (r *running) attributes() map[string]string {
 		all[cluster.AttributeImages] = "1"
 	}
 	if r.agent.Ingress.Enabled.On() {
-		all[cluster.AttributeIngress] = toldEntries(&r.agent)
+		all[cluster.AttributeIngress] = ingressctl.DescribeEntries(&r.agent)
 	}
 	return all
 }
@@ -454,14 +457,14 @@ func (r *running) runParts(ctx context.Context) error {
 	group.Go(func() error { return r.told.Watch(servers) })
 	if r.networks != nil {
 		group.Go(func() error { return r.networks.Run(servers) })
-		if r.tunnel != nil {
-			group.Go(func() error { return r.runTunnel(servers) })
+		if r.overlay != nil {
+			group.Go(func() error { return r.overlay.Run(servers) })
 		}
 	}
 	group.Go(func() error {
 		defer close(relayed)
-		if r.tunnel != nil {
-			r.followRelays(ctx)
+		if r.overlay != nil {
+			r.overlay.RunRelay(ctx)
 		}
 		return nil
 	})
@@ -507,13 +510,13 @@ func (r *running) runParts(ctx context.Context) error {
 func (r *running) own() http.Handler {
 	mux := http.NewServeMux()
 	r.successor.Register(mux)
-	r.doctor.serve(mux)
+	r.doctor.Register(mux)
 	if r.pushed != nil {
 		r.pushed.Register(mux)
 	}
 	logstream.Register(mux, r.logger, r.agent.Name)
-	r.serveWithin(mux)
-	r.serveIngress(mux)
+	allocnet.Register(mux, r.id, r.networks)
+	ingressctl.Register(mux, r.id, r.wayIn.Load)
 	if r.client != nil {
 		mux.Handle("/", r.client.Handler())
 	} else {
@@ -529,7 +532,7 @@ func (r *running) peers() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc(gossipPath, r.serveGossip)
 	mux.Handle(clonecheck.Path, r.clones)
-	mux.HandleFunc(seenPath, r.serveSeen)
+	allocnet.RegisterPeer(mux, r.overlay.Tunnel())
 	if r.pushed != nil {
 		r.pushed.RegisterPeer(mux)
 	}

@@ -133,7 +133,7 @@ func (r *running) health() api.Health {
 // figures is what /v1/metrics shows besides the API and the state: the replication, and the client part where there is
 // one. Whatever is lost, dropped or tried again is among it.
 func (r *running) figures() []figure.Figure {
-	figures := r.ingressFigures()
+	figures := r.wayIn.Load().Metrics()
 	if r.server != nil {
 		figures = slices.Concat(figures, metrics.Raft(r.server.Stats()), r.strangers.Figures())
 	}

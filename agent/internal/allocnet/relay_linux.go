@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"context"
@@ -46,24 +46,18 @@ func volunteers(self cluster.ID, members []cluster.Member, waited time.Duration)
 // relayAlloc is whose network a relay has.
 func relayAlloc(node cluster.ID) cluster.ID { return cluster.IDFrom([16]byte(node), 1) }
 
-// leadsWithin reports whether people come here for services that are in the cluster's own network alone.
-func (r *running) leadsWithin() bool {
-	w := r.wayIn.Load()
-	return w != nil && w.within.Load()
-}
-
 // followRelays has this node be a relay for as long as it must, until ctx ends. It has a network for that, as an allocation would: so it gets addresses, forwards
 // packets and has a tunnel. An ingress has one, too, where it needs it.
-func (r *running) followRelays(ctx context.Context) {
-	id := relayAlloc(r.id)
+func (o *Overlay) RunRelay(ctx context.Context) {
+	id := relayAlloc(o.networks.self)
 	tick := time.NewTicker(relayInterval)
 	defer tick.Stop()
 	var since, rest time.Time
 	relaying, needed := false, time.Now() // an earlier agent may have begun: Join finds what there is, and what is not needed goes after a while
 	defer func() {
-		if r.agent.Dev || r.hasLeft() {
-			if err := r.networks.Leave(context.WithoutCancel(ctx), id); err != nil {
-				r.logger.Warn("cannot remove the relay network", "err", err)
+		if o.cfg.RemoveOnExit() {
+			if err := o.networks.Leave(context.WithoutCancel(ctx), id); err != nil {
+				o.networks.log.Warn("cannot remove the relay network", "err", err)
 			}
 		}
 	}()
@@ -74,37 +68,37 @@ func (r *running) followRelays(ctx context.Context) {
 			return
 		}
 		now := time.Now()
-		if !volunteers(r.id, r.directory.Members(), time.Hour) {
+		if !volunteers(o.networks.self, o.networks.directory.Members(), time.Hour) {
 			since = time.Time{}
 		} else if since.IsZero() {
 			since = now
 		}
-		if r.leadsWithin() || !since.IsZero() && volunteers(r.id, r.directory.Members(), now.Sub(since)) {
+		if o.cfg.IngressNeedsOverlay() || !since.IsZero() && volunteers(o.networks.self, o.networks.directory.Members(), now.Sub(since)) {
 			needed = now
 		}
 		switch {
 		case !relaying && needed == now && now.After(rest):
-			r.networks.relay.Store(&id)
+			o.networks.relay.Store(&id)
 			limited, cancel := context.WithTimeout(ctx, relayPatience)
-			_, err := r.networks.Join(limited, network.Spec{Alloc: id})
+			_, err := o.networks.Join(limited, network.Spec{Alloc: id})
 			cancel()
 			if err != nil {
-				r.logger.Warn("cannot join the overlay network; this node cannot relay for nodes behind NAT, and its ingress cannot reach services that are only on the overlay", "err", err)
+				o.networks.log.Warn("cannot join the overlay network; this node cannot relay for nodes behind NAT, and its ingress cannot reach services that are only on the overlay", "err", err)
 				since, rest = now.Add(relayPatience), now.Add(relayPatience) // let others
 				continue
 			}
 			relaying = true
-			if r.leadsWithin() {
-				r.logger.Info("joined the overlay network so that the ingress can reach services that are only on the overlay")
+			if o.cfg.IngressNeedsOverlay() {
+				o.networks.log.Info("joined the overlay network so that the ingress can reach services that are only on the overlay")
 				continue
 			}
-			r.logger.Info("relaying for nodes behind NAT while there are fewer than two other relays")
-		case r.networks.relay.Load() != nil && now.Sub(needed) > relayLinger:
-			if err := r.networks.Leave(ctx, id); err != nil {
-				r.logger.Warn("cannot remove the unused relay network", "err", err)
+			o.networks.log.Info("relaying for nodes behind NAT while there are fewer than two other relays")
+		case o.networks.relay.Load() != nil && now.Sub(needed) > relayLinger:
+			if err := o.networks.Leave(ctx, id); err != nil {
+				o.networks.log.Warn("cannot remove the unused relay network", "err", err)
 				continue
 			}
-			r.networks.relay.Store(nil)
+			o.networks.relay.Store(nil)
 			relaying = false
 		}
 	}

@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"net/netip"
@@ -8,7 +8,7 @@ import (
 )
 
 // lose has the connections of this node's allocations to lost machines end, once for each machine that is lost. told are those of the last time.
-func (n *allocNetworks) lose(told []netip.Prefix) []netip.Prefix {
+func (n *Manager) lose(told []netip.Prefix) []netip.Prefix {
 	lost := cluster.Lost(n.directory.Members())
 	fresh := slices.DeleteFunc(slices.Clone(lost), func(p netip.Prefix) bool { return slices.Contains(told, p) })
 	if len(fresh) == 0 || !n.Any() {

@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"context"
@@ -23,13 +23,19 @@ const (
 	seenSoon     = time.Second
 )
 
+// RegisterPeer adds the route at which other nodes query their public endpoint. t is nil on a node
+// without a tunnel.
+func RegisterPeer(mux *http.ServeMux, t *tunnel.Tunnel) {
+	mux.HandleFunc(seenPath, func(w http.ResponseWriter, r *http.Request) { serveSeen(w, r, t) })
+}
+
 // serveSeen answers another node of which address its tunnel's packets come.
-func (r *running) serveSeen(w http.ResponseWriter, request *http.Request) {
+func serveSeen(w http.ResponseWriter, request *http.Request, t *tunnel.Tunnel) {
 	id, _ := peers.Caller(request)
 	var state tunnel.State
 	var err error
-	if r.tunnel != nil {
-		state, err = r.tunnel.State()
+	if t != nil {
+		state, err = t.State()
 	}
 	i := slices.IndexFunc(state.Peers, func(p tunnel.Peer) bool { return p.Node == id && p.Alive(time.Now()) })
 	if err != nil || i < 0 {
@@ -40,7 +46,7 @@ func (r *running) serveSeen(w http.ResponseWriter, request *http.Request) {
 }
 
 // followSeen has a node to which nobody connects ask others where they see its tunnel, and tell all, until ctx ends.
-func (r *running) followSeen(ctx context.Context) {
+func (o *Overlay) followSeen(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	pause := seenSoon
@@ -51,13 +57,13 @@ func (r *running) followSeen(ctx context.Context) {
 			return
 		}
 		timer.Reset(seenInterval)
-		if !r.reachability.PublicAddr().IsValid() || r.tunnel.Record() == nil {
+		if !o.cfg.PublicAddr().IsValid() || o.tunnel.Record() == nil {
 			timer.Reset(usedInterval)
 			continue
 		}
 		var others []cluster.ID
-		for _, m := range r.directory.Members() {
-			if m.Node != r.id && m.State == cluster.MemberAlive && m.Tunnel != nil && !m.Behind.IsValid() {
+		for _, m := range o.networks.directory.Members() {
+			if m.Node != o.networks.self && m.State == cluster.MemberAlive && m.Tunnel != nil && !m.Behind.IsValid() {
 				others = append(others, m.Node)
 			}
 		}
@@ -67,7 +73,7 @@ func (r *running) followSeen(ctx context.Context) {
 		}
 		var at netip.AddrPort
 		limited, cancel := context.WithTimeout(ctx, usedInterval)
-		err := r.dialer.Ask(limited, others[rand.N(len(others))], seenPath, &at)
+		err := o.cfg.Dialer.Ask(limited, others[rand.N(len(others))], seenPath, &at)
 		cancel()
 		if err != nil || !at.IsValid() {
 			timer.Reset(pause/2 + rand.N(pause))
@@ -75,6 +81,6 @@ func (r *running) followSeen(ctx context.Context) {
 			continue
 		}
 		pause = seenSoon
-		r.tunnel.Seen(at)
+		o.tunnel.Seen(at)
 	}
 }

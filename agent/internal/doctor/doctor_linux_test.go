@@ -1,4 +1,4 @@
-package agent
+package doctor
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/agent/internal/agenttest"
+	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
 	"github.com/cluster/cluster/cluster"
@@ -18,7 +19,7 @@ import (
 // TestPortsThatOthersHave: the doctor finds out where no instance wants a network yet.
 func TestPortsThatOthersHave(t *testing.T) {
 	for port, free := range map[string]func() error{
-		":53":   func() error { return portFree(gatewayNames) },
+		":53":   func() error { return portFree(allocnet.GatewayDNS) },
 		":4649": func() error { return tunnel.Free(4649) },
 	} {
 		err := agenttest.InNetns(t, func() error {

@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"encoding/binary"

@@ -1,4 +1,4 @@
-package agent
+package doctor
 
 import (
 	"cmp"
@@ -7,10 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/internal/allocnet"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/agent/tunnel"
@@ -27,15 +28,34 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// doctor tries the way of packets from and to allocations with networks of their own, with real packets: two allocations that are there for that alone
+// Config configures a [Doctor].
+type Config struct {
+	Self       cluster.ID
+	Name       string            // of this node
+	IsClient   bool              // the node runs allocations
+	ScratchDir string            // created and removed by a dry run
+	Networks   *allocnet.Manager // nil if the host does not support bridge networks
+	Tunnel     *tunnel.Tunnel    // nil if the node has none
+	Members    func() []cluster.Member
+	TaskAddr   netip.Addr        // where the ports of tasks are published
+	PublicAddr func() netip.Addr // returns the zero Addr unless the node is behind NAT
+	DNSAddress string            // host:port of the node's DNS server
+	TunnelPort int
+	Logger     *slog.Logger
+}
+
+// Doctor tries the way of packets from and to allocations with networks of their own, with real packets: two allocations that are there for that alone
 // send them. It tries once at a time.
-type doctor struct {
-	r    *running
+type Doctor struct {
+	cfg  Config
 	busy chan struct{} // holds a token while it tries
 }
 
-// serve answers api.NetworkTry.
-func (d *doctor) serve(mux *http.ServeMux) {
+// New returns a doctor for the node that c describes.
+func New(c Config) *Doctor { return &Doctor{cfg: c, busy: make(chan struct{}, 1)} }
+
+// Register answers api.NetworkTry.
+func (d *Doctor) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+api.NetworkTry.Path, func(w http.ResponseWriter, request *http.Request) {
 		select {
 		case d.busy <- struct{}{}:
@@ -43,8 +63,8 @@ func (d *doctor) serve(mux *http.ServeMux) {
 		case <-request.Context().Done():
 			return
 		}
-		if d.r.client == nil {
-			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "No path to node %s: it runs no allocations", d.r.id))
+		if !d.cfg.IsClient {
+			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "No path to node %s: it runs no allocations", d.cfg.Self))
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -92,8 +112,8 @@ const (
 // adviceRoot is for machines where no namespace can be made.
 const adviceRoot = "run the agent as root and not in a container"
 
-func (d *doctor) try(ctx context.Context) api.NetworkReport {
-	report := api.NetworkReport{NodeID: d.r.id, NodeName: d.r.agent.Name, Wanted: d.r.networks != nil && d.r.networks.Any() && d.r.networks.subnet.Load() != nil}
+func (d *Doctor) try(ctx context.Context) api.NetworkReport {
+	report := api.NetworkReport{NodeID: d.cfg.Self, NodeName: d.cfg.Name, Wanted: d.cfg.Networks != nil && d.cfg.Networks.Any() && d.cfg.Networks.Subnet() != nil}
 	var f findings
 	if report.Wanted {
 		d.examine(ctx, &f)
@@ -106,11 +126,11 @@ func (d *doctor) try(ctx context.Context) api.NetworkReport {
 }
 
 // examine tries the networks that there are.
-func (d *doctor) examine(ctx context.Context, f *findings) {
-	n := d.r.networks
+func (d *Doctor) examine(ctx context.Context, f *findings) {
+	n := d.cfg.Networks
 	f.works(stepNamespaces, "the agent creates network namespaces")
 	routes, err := network.Routes()
-	subnet := *n.subnet.Load()
+	subnet := *n.Subnet()
 	if inTheWay := collisions(routes, subnet); err != nil {
 		f.fails(stepAddresses, err, "")
 	} else if len(inTheWay) > 0 {
@@ -139,7 +159,7 @@ func (d *doctor) examine(ctx context.Context, f *findings) {
 	d.tunnel(ctx, f, stage)
 }
 
-func (d *doctor) rules(f *findings, lacks error) {
+func (d *Doctor) rules(f *findings, lacks error) {
 	if lacks != nil {
 		f.fails(stepRules, fmt.Errorf("this kernel lacks nftables with NAT: the agent proxies published ports, and allocations cannot reach the internet: %w", lacks),
 			"use a kernel with nftables and NAT, or load its modules: nf_tables, nft_nat, nft_masq")
@@ -150,7 +170,7 @@ func (d *doctor) rules(f *findings, lacks error) {
 
 // collisions are routes of the machine to addresses of the cluster's range, but for its own part. What leads everywhere is none of them.
 func collisions(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefix) {
-	for _, route := range outside(routes, subnet.Prefixes()) {
+	for _, route := range allocnet.RoutesOutside(routes, subnet.Prefixes()) {
 		if !cluster.LeadsEverywhere(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps) {
 			all = append(all, route)
 		}
@@ -181,15 +201,15 @@ type stage struct {
 const insidePort = 8080
 
 // stage makes the two on this machine. What there is of them goes with leave, also after an error.
-func (d *doctor) stage(ctx context.Context) (s *stage, leave func(), err error) {
-	n := d.r.networks
+func (d *Doctor) stage(ctx context.Context) (s *stage, leave func(), err error) {
+	n := d.cfg.Networks
 	var ids [2]cluster.ID
 	var seed [16]byte
 	rand.Read(seed[:])
 	for i := range ids {
 		ids[i] = cluster.IDFrom(seed, uint32(i))
 	}
-	n.tried.Store(&ids)
+	n.SetProbes(&ids)
 	var answering *answerer
 	leave = func() {
 		if answering != nil {
@@ -197,12 +217,12 @@ func (d *doctor) stage(ctx context.Context) (s *stage, leave func(), err error) 
 		}
 		for _, id := range ids {
 			if err := n.Leave(context.WithoutCancel(ctx), id); err != nil {
-				d.r.logger.Warn("cannot remove a test network", "alloc", id, "err", err)
+				d.cfg.Logger.Warn("cannot remove a test network", "alloc", id, "err", err)
 			}
 		}
-		n.tried.Store(nil)
+		n.SetProbes(nil)
 	}
-	s = &stage{machine: d.r.told.Tasks, obstacles: n.Obstacles}
+	s = &stage{machine: d.cfg.TaskAddr, obstacles: n.Obstacles}
 	if s.port, err = freePort(); err != nil {
 		return s, leave, err
 	}
@@ -273,32 +293,32 @@ func (s *stage) ports(ctx context.Context, f *findings) {
 }
 
 // names asks the node's name server, as allocations do.
-func (d *doctor) names(ctx context.Context, f *findings, s *stage) {
+func (d *Doctor) names(ctx context.Context, f *findings, s *stage) {
 	const advice = "leave UDP and TCP port 53 on " + network.Gateway + " to the agent: exclude this address from any DNS server that listens on all addresses, and allow it in the firewall"
-	if asked := d.r.networks.resolvers(); !slices.Contains(asked, netip.MustParseAddr(network.Gateway)) {
+	if asked := d.cfg.Networks.Resolvers(); !slices.Contains(asked, netip.MustParseAddr(network.Gateway)) {
 		f.fails(stepNames, errors.New("another process listens on port 53 on all addresses: allocations cannot resolve service names"), advice)
 		return
 	}
-	if err := resolves(ctx, s.one.Namespace, gatewayNames); err != nil {
-		f.fails(stepNames, fmt.Errorf("allocations get no DNS response from %s: %w", gatewayNames, err), s.remedy(advice))
+	if err := resolves(ctx, s.one.Namespace, allocnet.GatewayDNS); err != nil {
+		f.fails(stepNames, fmt.Errorf("allocations get no DNS response from %s: %w", allocnet.GatewayDNS, err), s.remedy(advice))
 		return
 	}
-	f.works(stepNames, "%s responds", gatewayNames)
+	f.works(stepNames, "%s responds", allocnet.GatewayDNS)
 }
 
 // triedService is the address of a service that is tried: the last of the range, which no other gets.
 var triedService = netip.MustParseAddr("169.254.127.255")
 
 // services has one allocation call the other as a service.
-func (d *doctor) services(ctx context.Context, f *findings, s *stage) {
+func (d *Doctor) services(ctx context.Context, f *findings, s *stage) {
 	i := slices.IndexFunc(s.other.Addresses, netip.Addr.Is4)
 	if i < 0 {
 		f.untried(stepServices, "service virtual IPs require IPv4, and the cluster has no IPv4 range")
 		return
 	}
 	v := network.Virtual{Address: triedService, Name: "doctor", Ports: []uint16{80}, Endpoints: []netip.AddrPort{netip.AddrPortFrom(s.other.Addresses[i], insidePort)}}
-	err := d.r.networks.offer(ctx, &v)
-	defer d.r.networks.offer(context.WithoutCancel(ctx), nil)
+	err := d.cfg.Networks.SetProbeService(ctx, &v)
+	defer d.cfg.Networks.SetProbeService(context.WithoutCancel(ctx), nil)
 	if err == nil {
 		err = s.answering.reached(ctx, s.one.Namespace, netip.AddrPortFrom(triedService, 80))
 	}
@@ -310,11 +330,11 @@ func (d *doctor) services(ctx context.Context, f *findings, s *stage) {
 }
 
 // beyond has an allocation call another node's port 4647, which this machine reaches itself.
-func (d *doctor) beyond(ctx context.Context, f *findings, s *stage) {
+func (d *Doctor) beyond(ctx context.Context, f *findings, s *stage) {
 	tries := 3
-	for _, m := range d.r.directory.Members() {
+	for _, m := range d.cfg.Members() {
 		at, err := netip.ParseAddrPort(m.RPC)
-		if err != nil || m.Node == d.r.id || m.State != cluster.MemberAlive || at.Addr().IsLoopback() || at.Addr() == d.r.told.Tasks ||
+		if err != nil || m.Node == d.cfg.Self || m.State != cluster.MemberAlive || at.Addr().IsLoopback() || at.Addr() == d.cfg.TaskAddr ||
 			!slices.ContainsFunc(s.one.Addresses, func(a netip.Addr) bool { return a.Is4() == at.Addr().Is4() }) {
 			continue
 		}
@@ -329,7 +349,7 @@ func (d *doctor) beyond(ctx context.Context, f *findings, s *stage) {
 		c, err := dialInside(ctx, s.one.Namespace, "tcp", at.String())
 		if err != nil {
 			advice := s.firewall()
-			if d.r.networks.Lacks() != nil {
+			if d.cfg.Networks.Lacks() != nil {
 				advice = "allocations need nftables rules: see above"
 			}
 			f.fails(stepBeyond, fmt.Errorf("this host can reach %s, but allocations cannot: %w", at, err), advice)
@@ -343,12 +363,12 @@ func (d *doctor) beyond(ctx context.Context, f *findings, s *stage) {
 }
 
 // tunnel looks at the way to other nodes, and sends packets to each.
-func (d *doctor) tunnel(ctx context.Context, f *findings, s *stage) {
-	if d.r.tunnel == nil {
+func (d *Doctor) tunnel(ctx context.Context, f *findings, s *stage) {
+	if d.cfg.Tunnel == nil {
 		f.untried(stepTunnel, "this agent has no tunnel")
 		return
 	}
-	state, err := d.r.tunnel.State()
+	state, err := d.cfg.Tunnel.State()
 	if err == nil && state.Problem != "" {
 		err = errors.New(state.Problem)
 	}
@@ -364,7 +384,7 @@ func (d *doctor) tunnel(ctx context.Context, f *findings, s *stage) {
 	default:
 		f.works(stepTunnel, "userspace WireGuard on UDP port %d", state.Port)
 	}
-	if address := d.r.reachability.PublicAddr(); address.IsValid() {
+	if address := d.cfg.PublicAddr(); address.IsValid() {
 		f.notes(stepRouter, "this node is behind NAT, with the public address %s: it makes outbound connections only", address)
 	}
 	steps := make([]findings, len(state.Peers))
@@ -377,7 +397,7 @@ func (d *doctor) tunnel(ctx context.Context, f *findings, s *stage) {
 }
 
 // peer sends packets to another node, small and as large as they may be.
-func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.State, p tunnel.Peer) {
+func (d *Doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.State, p tunnel.Peer) {
 	name := "node " + cmp.Or(p.Name, p.Node.Short())
 	from, to := here, p.Address()
 	if len(s.one.Addresses) > 0 {
@@ -408,7 +428,7 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 	switch {
 	case p.Via != "":
 		f.fails(name, fmt.Errorf("no response through the relay node %s (both nodes are behind NAT): %w", p.Via, err), "run `cluster doctor network "+p.Via+"`")
-	case p.Hidden && d.r.reachability.PublicAddr().IsValid() && !p.Alive(time.Now()):
+	case p.Hidden && d.cfg.PublicAddr().IsValid() && !p.Alive(time.Now()):
 		f.fails(name, errors.New("both nodes are behind NAT, and no third node that both can reach is available as a relay"),
 			fmt.Sprintf("add a client node that runs as root and is reachable on UDP port %d, or forward that port on a router: see docs/concepts/networking.md", state.Port))
 	case p.Hidden && p.Heard.IsZero():
@@ -425,7 +445,7 @@ func (d *doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.S
 }
 
 // answering tells of a node that has answered a small packet after that time, and tries the largest that are sent to it.
-func (d *doctor) answering(ctx context.Context, f *findings, name, from string, p tunnel.Peer, took time.Duration) {
+func (d *Doctor) answering(ctx context.Context, f *findings, name, from string, p tunnel.Peer, took time.Duration) {
 	if _, err := echo(ctx, from, p.Address(), p.MTU); err != nil {
 		most := largestEcho(ctx, from, p.Address(), p.MTU)
 		advice := fmt.Sprintf("allow packets of %d bytes between the two hosts: a router, VPN or switch on the path drops them", tunnel.MTU+p.Overhead())
@@ -439,7 +459,7 @@ func (d *doctor) answering(ctx context.Context, f *findings, name, from string, 
 	switch {
 	case p.Via != "":
 		how = append(how, fmt.Sprintf("relayed by node %s because both nodes are behind NAT", p.Via))
-	case p.Hidden && d.r.reachability.PublicAddr().IsValid():
+	case p.Hidden && d.cfg.PublicAddr().IsValid():
 		how = append(how, "directly, through NAT on both sides")
 	}
 	if p.MTU < tunnel.MTU {
@@ -453,7 +473,7 @@ func (d *doctor) answering(ctx context.Context, f *findings, name, from string, 
 }
 
 // rehearse finds out what this machine could do, without changing anything there.
-func (d *doctor) rehearse(ctx context.Context, f *findings) {
+func (d *Doctor) rehearse(ctx context.Context, f *findings) {
 	if err := network.Able(); err != nil {
 		f.fails(stepNamespaces, err, adviceRoot)
 		return
@@ -462,7 +482,7 @@ func (d *doctor) rehearse(ctx context.Context, f *findings) {
 	machine := netip.MustParseAddr("192.0.2.1")
 	var kernel bool
 	var tunnelErr error
-	err := network.Rehearse(filepath.Join(string(d.r.dir), "rehearsal"), machine, func(n *network.Networks) error {
+	err := network.Rehearse(d.cfg.ScratchDir, machine, func(n *network.Networks) error {
 		s := &stage{machine: machine, port: 20000, obstacles: n.Obstacles}
 		var err error
 		if s.one, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{1}}); err == nil {
@@ -488,32 +508,32 @@ func (d *doctor) rehearse(ctx context.Context, f *findings) {
 	if obstacles, err := d.obstacles(); err == nil && len(obstacles) > 0 {
 		f.fails("firewall", errors.New("the firewall would drop traffic to and from allocations"), strings.Join(obstacles, "; "))
 	}
-	if nodedns.Covers(d.r.agent.DNSAddress(), gatewayNames) || d.r.networks != nil && slices.Contains(d.r.networks.resolvers(), netip.MustParseAddr(network.Gateway)) {
+	if nodedns.Covers(d.cfg.DNSAddress, allocnet.GatewayDNS) || d.cfg.Networks != nil && slices.Contains(d.cfg.Networks.Resolvers(), netip.MustParseAddr(network.Gateway)) {
 		f.works(stepNames, "the agent listens on port 53")
-	} else if err := portFree(gatewayNames); err != nil {
+	} else if err := portFree(allocnet.GatewayDNS); err != nil {
 		f.fails(stepNames, err, "configure that process not to listen on "+network.Gateway+", or allocations cannot resolve service names")
 	} else {
 		f.works(stepNames, "port 53 is free for allocation DNS")
 	}
-	if tunnelErr == nil && d.r.agent.Ports.Tunnel != 0 {
-		tunnelErr = tunnel.Free(uint16(d.r.agent.Ports.Tunnel))
+	if tunnelErr == nil && d.cfg.TunnelPort != 0 {
+		tunnelErr = tunnel.Free(uint16(d.cfg.TunnelPort))
 	}
 	switch {
 	case tunnelErr != nil:
 		f.fails(stepTunnel, tunnelErr, "stop that process, or choose another port with `ports { tunnel = … }`")
 	case kernel:
-		f.works(stepTunnel, "kernel WireGuard is available on UDP port %d", d.r.agent.Ports.Tunnel)
+		f.works(stepTunnel, "kernel WireGuard is available on UDP port %d", d.cfg.TunnelPort)
 	default:
-		f.works(stepTunnel, "userspace WireGuard is available on UDP port %d", d.r.agent.Ports.Tunnel)
+		f.works(stepTunnel, "userspace WireGuard is available on UDP port %d", d.cfg.TunnelPort)
 	}
 }
 
 // obstacles are the firewalls of people on this machine.
-func (d *doctor) obstacles() ([]string, error) {
-	if d.r.networks == nil {
+func (d *Doctor) obstacles() ([]string, error) {
+	if d.cfg.Networks == nil {
 		return nil, nil
 	}
-	return d.r.networks.Obstacles()
+	return d.cfg.Networks.Obstacles()
 }
 
 // portFree reports whether the port could be taken once the machine has the address.

@@ -1,4 +1,4 @@
-package agent
+package ingressctl
 
 import (
 	"context"
@@ -28,11 +28,11 @@ type sleepers struct {
 }
 
 // followSleepers keeps up with what servers say of such services, until ctx ends.
-func (w *wayIn) followSleepers(ctx context.Context) error {
+func (w *Controller) followSleepers(ctx context.Context) error {
 	var epoch, index uint64
 	first := true
 	for ctx.Err() == nil {
-		answer, err := w.control.API().Sleepers(ctx, w.id, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
+		answer, err := w.cfg.API.Sleepers(ctx, w.cfg.Self, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		rest := ingressRest
 		switch {
 		case err != nil: // no server answers, or none knows yet that this node is an ingress
@@ -56,7 +56,7 @@ func (w *wayIn) followSleepers(ctx context.Context) error {
 	return nil
 }
 
-func (w *wayIn) learnSleepers(all []api.Sleeper) {
+func (w *Controller) learnSleepers(all []api.Sleeper) {
 	offers := make([]route.Offer, len(all))
 	for i, s := range all {
 		offers[i] = route.Offer{Origin: route.Origin{Namespace: s.Namespace, Job: s.Job, From: s.Service, Age: s.Age}, Group: s.Group, Tags: s.Tags,
@@ -72,15 +72,15 @@ func (w *wayIn) learnSleepers(all []api.Sleeper) {
 }
 
 // offers are the services that people outside may ask for.
-func (w *wayIn) offers() []route.Offer {
+func (w *Controller) offers() []route.Offer {
 	w.mu.Lock()
 	asleep := w.sleepers.offers
 	w.mu.Unlock()
-	return route.WithAsleep(route.Offers(w.directory.Catalog(), []string{cluster.IngressDomain}), asleep)
+	return route.WithAsleep(route.Offers(w.cfg.Directory.Catalog(), []string{cluster.IngressDomain}), asleep)
 }
 
 // wake has servers begin the groups that people ask for, each in its own time: asked has when it was asked for last.
-func (w *wayIn) wake(ctx context.Context, groups []route.Group, asked map[route.Group]time.Time) {
+func (w *Controller) wake(ctx context.Context, groups []route.Group, asked map[route.Group]time.Time) {
 	for _, g := range groups {
 		if time.Since(asked[g]) < wakeRest {
 			continue
@@ -89,8 +89,8 @@ func (w *wayIn) wake(ctx context.Context, groups []route.Group, asked map[route.
 		w.waking.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, wakeRest)
 			defer cancel()
-			if err := w.control.API().Wake(ctx, w.id, api.SelfWakeRequest(g)); err != nil && ctx.Err() == nil {
-				w.logger.Warn("cannot scale a group up from zero for an incoming request", "job", g.Job, "group", g.Group, "err", err)
+			if err := w.cfg.API.Wake(ctx, w.cfg.Self, api.SelfWakeRequest(g)); err != nil && ctx.Err() == nil {
+				w.cfg.Logger.Warn("cannot scale a group up from zero for an incoming request", "job", g.Job, "group", g.Group, "err", err)
 			}
 		})
 	}

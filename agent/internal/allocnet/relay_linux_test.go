@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"context"
@@ -15,13 +15,12 @@ import (
 	"github.com/cluster/cluster/agent/internal/agenttest"
 	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/peers"
-	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/network"
 	"github.com/cluster/cluster/cluster"
 )
 
 // restarted has f meet a node whose agent began a moment ago and has heard of nobody. Another allocation has a network there since before.
-func restarted(t *testing.T, f func(*running)) {
+func restarted(t *testing.T, f func(*Manager)) {
 	t.Helper()
 	dir, log := datadir.Dir(t.TempDir()), slog.New(slog.NewTextHandler(t.Output(), nil))
 	err := agenttest.InNetns(t, func() error {
@@ -29,22 +28,22 @@ func restarted(t *testing.T, f func(*running)) {
 		if err != nil {
 			return err
 		}
-		r := &running{machineConfig: machineConfig{dir: dir, logger: log}, id: cluster.ID{1}, directory: directory, control: &serverclient.Client{}, left: make(chan struct{})}
+		var n *Manager
 		text, err := json.Marshal(cluster.Subnet{AddressRange: cluster.AddressRange{IPv4: netip.MustParsePrefix("10.64.3.0/24"), IPv6: netip.MustParsePrefix("fd64:0:0:3::/64")}})
 		if err := errors.Join(err, os.WriteFile(dir.Subnet(), text, 0o600)); err != nil {
 			return err
 		}
 		for range 2 {
-			if r.networks, err = r.openNetworks(); err != nil {
+			if n, err = Open(Config{Self: cluster.ID{1}, Dir: dir, Directory: directory, Endpoints: func() []cluster.Endpoint { return nil }, Logger: log}); err != nil {
 				return err
 			}
-			defer r.networks.Networks.Known(func(cluster.ID) bool { return false })
-			r.networks.guard.once.Do(func() { close(r.networks.guard.known) })
-			if _, err = r.networks.Networks.Join(t.Context(), network.Spec{Alloc: cluster.ID{7}}); err != nil {
+			defer n.Networks.Known(func(cluster.ID) bool { return false })
+			n.guard.once.Do(func() { close(n.guard.known) })
+			if _, err = n.Networks.Join(t.Context(), network.Spec{Alloc: cluster.ID{7}}); err != nil {
 				return err
 			}
 		}
-		f(r)
+		f(n)
 		return nil
 	})
 	if err != nil {
@@ -53,7 +52,7 @@ func restarted(t *testing.T, f func(*running)) {
 }
 
 // untilJoined calls f with a context that ends when an allocation of the node has got a network, or none got one for long.
-func untilJoined(t *testing.T, r *running, f func(context.Context)) {
+func untilJoined(t *testing.T, n *Manager, f func(context.Context)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -62,7 +61,7 @@ func untilJoined(t *testing.T, r *running, f func(context.Context)) {
 	watch.Go(func() {
 		defer cancel()
 		select {
-		case <-r.networks.joined:
+		case <-n.joined:
 		case <-ctx.Done():
 			t.Error("no allocation gets a network")
 		}
@@ -74,16 +73,16 @@ func untilJoined(t *testing.T, r *running, f func(context.Context)) {
 func TestAnIngressGetsItsNetworkAfterARestart(t *testing.T) {
 	for _, dev := range []bool{false, true} {
 		t.Run(fmt.Sprintf("dev=%t", dev), func(t *testing.T) {
-			restarted(t, func(r *running) {
-				r.agent.Dev = dev
-				close(r.networks.served)
-				way := new(wayIn)
-				way.within.Store(true)
-				r.wayIn.Store(way)
-				untilJoined(t, r, r.followRelays)
+			restarted(t, func(n *Manager) {
+				close(n.served)
+				o := &Overlay{networks: n, cfg: OverlayConfig{
+					IngressNeedsOverlay: func() bool { return true },
+					RemoveOnExit:        func() bool { return dev },
+				}}
+				untilJoined(t, n, o.RunRelay)
 				left := false
-				r.networks.Networks.Known(func(id cluster.ID) bool {
-					left = left || id == relayAlloc(r.id)
+				n.Networks.Known(func(id cluster.ID) bool {
+					left = left || id == relayAlloc(n.self)
 					return true
 				})
 				if left == dev {
@@ -96,17 +95,17 @@ func TestAnIngressGetsItsNetworkAfterARestart(t *testing.T) {
 
 // TestAStartLeavesServicesAsTheyWere until the agent has heard of the other nodes again: a table without them would cut off who calls them.
 func TestAStartLeavesServicesAsTheyWere(t *testing.T) {
-	restarted(t, func(r *running) {
+	restarted(t, func(n *Manager) {
 		caller := network.Spec{Alloc: cluster.ID{8}, Upstreams: []network.Upstream{
 			{LocalService: cluster.LocalService{ServiceName: cluster.ServiceName{Namespace: "default", Service: "db"}, At: netip.MustParseAddrPort("127.0.0.1:5432")}}}}
-		untilJoined(t, r, func(ctx context.Context) {
-			if _, err := r.networks.Join(ctx, caller); !errors.Is(err, context.Canceled) || r.networks.virtual.Load() != nil {
-				t.Errorf("it starts with %v, and the kernel was told of %v", err, r.networks.virtual.Load())
+		untilJoined(t, n, func(ctx context.Context) {
+			if _, err := n.Join(ctx, caller); !errors.Is(err, context.Canceled) || n.virtual.Load() != nil {
+				t.Errorf("it starts with %v, and the kernel was told of %v", err, n.virtual.Load())
 			}
 		})
-		r.networks.tell()
-		if _, err := r.networks.Join(t.Context(), caller); err != nil || len(*r.networks.virtual.Load()) != 1 {
-			t.Errorf("then it starts with %v, and the kernel was told of %v", err, r.networks.virtual.Load())
+		n.tell()
+		if _, err := n.Join(t.Context(), caller); err != nil || len(*n.virtual.Load()) != 1 {
+			t.Errorf("then it starts with %v, and the kernel was told of %v", err, n.virtual.Load())
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package agent
+package ingressctl
 
 import (
 	"context"
@@ -16,10 +16,10 @@ const (
 )
 
 // followDrain keeps w.drained up to date until ctx ends. Without a server the last value stays.
-func (w *wayIn) followDrain(ctx context.Context) {
+func (w *Controller) followDrain(ctx context.Context) {
 	var index uint64
 	for ctx.Err() == nil {
-		drained, meta, err := w.control.API().Drained(ctx, w.id, api.Query{Index: index, Wait: drainWait})
+		drained, meta, err := w.cfg.API.Drained(ctx, w.cfg.Self, api.Query{Index: index, Wait: drainWait})
 		if err != nil {
 			rest(ctx, drainRetry)
 			continue
@@ -31,9 +31,9 @@ func (w *wayIn) followDrain(ctx context.Context) {
 }
 
 // drainedPeers returns the MAC addresses of the live, drained nodes that share this node's virtual IP.
-func (w *wayIn) drainedPeers() map[cluster.ID]string {
-	peers, vip := map[cluster.ID]string{}, w.ingressAddress()
-	for _, m := range w.directory.Members() {
+func (w *Controller) drainedPeers() map[cluster.ID]string {
+	peers, vip := map[cluster.ID]string{}, w.cfg.Address()
+	for _, m := range w.cfg.Directory.Members() {
 		if m.YieldsVirtualIP != "" && m.State == cluster.MemberAlive && m.Ingress == vip {
 			peers[m.Node] = m.YieldsVirtualIP
 		}
@@ -41,19 +41,20 @@ func (w *wayIn) drainedPeers() map[cluster.ID]string {
 	return peers
 }
 
-// virtualIPState is what this node gossips about the virtual IP, see cluster.Record.
-type virtualIPState struct {
-	holds  bool
-	yields string
+// VirtualIPState is what this node gossips about the virtual IP, see cluster.Record.
+type VirtualIPState struct {
+	Holds  bool
+	Yields string
 }
 
-func (w *wayIn) virtualIP() (v virtualIPState) {
+// VirtualIP returns the zero state if the controller is nil or has no virtual IP.
+func (w *Controller) VirtualIP() (v VirtualIPState) {
 	if w == nil || w.floating.Load() == nil {
 		return v
 	}
 	state := w.floating.Load().State()
-	if v.holds = state.Holds; w.drained.Load() {
-		v.yields = state.Hardware
+	if v.Holds = state.Holds; w.drained.Load() {
+		v.Yields = state.Hardware
 	}
 	return v
 }

@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"context"
@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/agent/internal/datadir"
 	"github.com/cluster/cluster/agent/internal/nodedns"
 	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/network"
@@ -26,9 +27,20 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// allocNetworks are the networks that allocations of this node have of their own, joined with its other parts: the leader gives the addresses when the
+// Config configures a [Manager].
+type Config struct {
+	Self      cluster.ID
+	Dir       datadir.Dir
+	API       *api.Client // authenticated as this node
+	Directory *peers.Directory
+	Endpoints func() []cluster.Endpoint // the service endpoints on this node
+	Sockets   *nodedns.Sockets          // nil if no supervisor holds sockets across restarts
+	Logger    *slog.Logger
+}
+
+// Manager are the networks that allocations of this node have of their own, joined with its other parts: the leader gives the addresses when the
 // first network is wanted, and the node's name server answers inside. Before that nothing of it is there.
-type allocNetworks struct {
+type Manager struct {
 	*network.Networks
 	self      cluster.ID
 	client    *api.Client
@@ -67,28 +79,25 @@ type allocNetworks struct {
 }
 
 // openNetworks makes none; it finds those of earlier processes. It is nil where the machine can have none.
-func (r *running) openNetworks() (*allocNetworks, error) {
-	if r.nameless { // they would be real, and the agent is not
-		return nil, nil
-	}
+func Open(c Config) (*Manager, error) {
 	if err := network.Able(); err != nil {
-		r.logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
+		c.Logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
 		return nil, nil
 	}
-	found, err := network.Open(network.Config{Dir: r.dir.Networks(), Prefix: fmt.Sprintf("cl%x-", r.id[:2]), Tunnel: tunnelLink(r.id), MTU: tunnel.MTU, Services: serviceRange, Log: r.logger})
+	found, err := network.Open(network.Config{Dir: c.Dir.Networks(), Prefix: fmt.Sprintf("cl%x-", c.Self[:2]), Tunnel: tunnelLink(c.Self), MTU: tunnel.MTU, Services: serviceRange, Log: c.Logger})
 	if err != nil {
 		return nil, err
 	}
-	n := &allocNetworks{Networks: found, self: r.id, client: r.control.API(), file: r.dir.Subnet(), log: r.logger, held: r.held,
-		upstreams: nodedns.Upstreams(), directory: r.directory, services: openServiceAddresses(r.dir.ServiceIPs(), r.logger),
-		guard:  openCallGuard(&callGuard{self: r.id, client: r.control.API(), file: r.dir.NetworkPolicy(), networks: found, members: r.directory.Members, endpoints: r.endpoints, log: r.logger}),
+	n := &Manager{Networks: found, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, held: c.Sockets,
+		upstreams: nodedns.Upstreams(), directory: c.Directory, services: openServiceAddresses(c.Dir.ServiceIPs(), c.Logger),
+		guard:  openCallGuard(&callGuard{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: found, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
 		offers: make(chan offered), ended: make(chan struct{}), before: found.Any(), asking: make(chan struct{}, 1), joined: make(chan struct{}, 1), given: make(chan struct{}), served: make(chan struct{})}
 	if n.before {
-		relay := relayAlloc(r.id)
+		relay := relayAlloc(c.Self)
 		n.relay.Store(&relay)
 	}
 	if have, err := n.kept(); err != nil {
-		r.logger.Warn("cannot read this node's cached subnet; fetching it from the servers", "err", err)
+		c.Logger.Warn("cannot read this node's cached subnet; fetching it from the servers", "err", err)
 	} else if len(have.Prefixes()) > 0 {
 		n.use(have)
 	}
@@ -96,7 +105,7 @@ func (r *running) openNetworks() (*allocNetworks, error) {
 }
 
 // kept is the subnet that earlier processes used, zero if there was none.
-func (n *allocNetworks) kept() (have cluster.Subnet, err error) {
+func (n *Manager) kept() (have cluster.Subnet, err error) {
 	text, err := os.ReadFile(n.file)
 	if os.IsNotExist(err) {
 		return have, nil
@@ -107,14 +116,14 @@ func (n *allocNetworks) kept() (have cluster.Subnet, err error) {
 	return have, err
 }
 
-func (n *allocNetworks) use(subnet cluster.Subnet) {
+func (n *Manager) use(subnet cluster.Subnet) {
 	n.subnet.Store(&subnet)
 	n.Assign(subnet)
 	n.once.Do(func() { close(n.given) })
 }
 
 // Join implements work.Networks.
-func (n *allocNetworks) Join(ctx context.Context, s network.Spec) (network.Made, error) {
+func (n *Manager) Join(ctx context.Context, s network.Spec) (network.Made, error) {
 	if !s.Closed {
 		if err := n.ask(ctx); err != nil {
 			return network.Made{}, fmt.Errorf("get the node's subnet: %w", err)
@@ -145,18 +154,18 @@ func (n *allocNetworks) Join(ctx context.Context, s network.Spec) (network.Made,
 }
 
 // Offers implements work.Networks.
-func (n *allocNetworks) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
+func (n *Manager) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
 	n.guard.expect(alloc, endpoints)
 }
 
 // Leave implements work.Networks.
-func (n *allocNetworks) Leave(ctx context.Context, alloc cluster.ID) error {
+func (n *Manager) Leave(ctx context.Context, alloc cluster.ID) error {
 	n.guard.forget(func(id cluster.ID) bool { return id == alloc })
 	return n.Networks.Leave(ctx, alloc)
 }
 
 // Known implements work.Networks. Allocations of the doctor are known as long as it works, and a relay's as long as it is one.
-func (n *allocNetworks) Known(allocs func(cluster.ID) bool) {
+func (n *Manager) Known(allocs func(cluster.ID) bool) {
 	n.guard.forget(func(id cluster.ID) bool { return !allocs(id) })
 	n.Networks.Known(func(id cluster.ID) bool {
 		tried, relay := n.tried.Load(), n.relay.Load()
@@ -170,8 +179,8 @@ type offered struct {
 	done    chan struct{} // closed once it is served
 }
 
-// offer has one service more be served, until it is called with nil.
-func (n *allocNetworks) offer(ctx context.Context, service *network.Virtual) error {
+// SetProbeService has one service more be served, until it is called with nil.
+func (n *Manager) SetProbeService(ctx context.Context, service *network.Virtual) error {
 	o := offered{service, make(chan struct{})}
 	select {
 	case n.offers <- o:
@@ -189,7 +198,7 @@ func (n *allocNetworks) offer(ctx context.Context, service *network.Virtual) err
 }
 
 // locate gives the services that an allocation calls their addresses on this node.
-func (n *allocNetworks) locate(upstreams []network.Upstream) error {
+func (n *Manager) locate(upstreams []network.Upstream) error {
 	if len(upstreams) == 0 {
 		return nil
 	}
@@ -225,7 +234,7 @@ func listed(all []cluster.ServiceWithin, upstreams []network.Upstream) []cluster
 }
 
 // ask has the leader give this node its part of the cluster's addresses, if it has none.
-func (n *allocNetworks) ask(ctx context.Context) error {
+func (n *Manager) ask(ctx context.Context) error {
 	select {
 	case n.asking <- struct{}{}:
 		defer func() { <-n.asking }()
@@ -251,7 +260,7 @@ func (n *allocNetworks) ask(ctx context.Context) error {
 }
 
 // keep remembers which addresses this node gives from now on.
-func (n *allocNetworks) keep(given cluster.Subnet) error {
+func (n *Manager) keep(given cluster.Subnet) error {
 	text, err := json.Marshal(given)
 	if err != nil {
 		return err
@@ -263,11 +272,11 @@ func (n *allocNetworks) keep(given cluster.Subnet) error {
 	return nil
 }
 
-// gatewayNames is where allocations with a network of their own ask for names.
-var gatewayNames = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).String()
+// GatewayDNS is where allocations with a network of their own ask for names.
+var GatewayDNS = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).String()
 
-// openNames makes the name server for them. It answers once the first network is there, and with it its address. take gives what listens there already.
-func (n *allocNetworks) openNames(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
+// OpenDNS makes the name server for them. It answers once the first network is there, and with it its address. take gives what listens there already.
+func (n *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
 	n.names, err = dns.Open(dns.Config{Node: n.self, Catalog: n.seen.Load, Upstreams: n.upstreams, Near: n.inside,
 		Left: take, Listens: n.held.Sync})
 	if err == nil {
@@ -278,25 +287,25 @@ func (n *allocNetworks) openNames(take func(address string) (net.Listener, []net
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.answers = n.names.Listen(gatewayNames) == nil // else the last network has gone, or Join will say why
+	n.answers = n.names.Listen(GatewayDNS) == nil // else the last network has gone, or Join will say why
 	return nil
 }
 
-func (n *allocNetworks) answer() {
+func (n *Manager) answer() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.answers || n.names == nil {
 		return
 	}
-	if err := n.names.Listen(gatewayNames); err != nil {
+	if err := n.names.Listen(GatewayDNS); err != nil {
 		n.log.Warn("allocations in bridge mode cannot resolve cluster DNS names", "err", err)
 		return
 	}
 	n.answers = true
 }
 
-// resolvers are whom such allocations ask: this node or, where it does not answer, whom the machine asks.
-func (n *allocNetworks) resolvers() (all []netip.Addr) {
+// Resolvers are whom such allocations ask: this node or, where it does not answer, whom the machine asks.
+func (n *Manager) Resolvers() (all []netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.answers {
@@ -311,29 +320,29 @@ func (n *allocNetworks) resolvers() (all []netip.Addr) {
 }
 
 // inside reports whether the address is of an allocation of this node.
-func (n *allocNetworks) inside(a netip.Addr) bool {
+func (n *Manager) inside(a netip.Addr) bool {
 	subnet := n.subnet.Load()
 	return subnet != nil && (subnet.IPv4.Contains(a) || subnet.IPv6.Contains(a))
 }
 
-// routes are this machine's, but for those to its allocations. What cannot be read is told at the next look.
-func (n *allocNetworks) routes() []netip.Prefix {
+// Routes are this machine's, but for those to its allocations. What cannot be read is told at the next look.
+func (n *Manager) Routes() []netip.Prefix {
 	all, err := network.Routes()
 	if subnet := n.subnet.Load(); err == nil && subnet != nil {
-		return outside(all, subnet.Prefixes())
+		return RoutesOutside(all, subnet.Prefixes())
 	}
 	return all
 }
 
-// outside are the routes that lead to none of the networks alone.
-func outside(routes, networks []netip.Prefix) []netip.Prefix {
+// RoutesOutside are the routes that lead to none of the networks alone.
+func RoutesOutside(routes, networks []netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(routes, func(r netip.Prefix) bool {
 		return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Bits() <= r.Bits() && p.Contains(r.Addr()) })
 	})
 }
 
 // Run keeps the networks, and tells them of the services, until ctx ends.
-func (n *allocNetworks) Run(ctx context.Context) error {
+func (n *Manager) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return n.Networks.Run(ctx) })
 	group.Go(func() error { n.follow(ctx); return nil })
@@ -343,7 +352,10 @@ func (n *allocNetworks) Run(ctx context.Context) error {
 			case <-n.served:
 			case <-ctx.Done():
 			}
-			return named("allocation DNS", n.names.Run(ctx))
+			if err := n.names.Run(ctx); err != nil {
+				return fmt.Errorf("run allocation DNS: %w", err)
+			}
+			return nil
 		})
 	}
 	return group.Wait()
@@ -353,7 +365,7 @@ func (n *allocNetworks) Run(ctx context.Context) error {
 const servicesPause = 50 * time.Millisecond
 
 // follow tells the kernel where services are, and the name server where allocations find them, as soon as there is a network that could ask.
-func (n *allocNetworks) follow(ctx context.Context) {
+func (n *Manager) follow(ctx context.Context) {
 	defer close(n.ended)
 	select {
 	case <-n.given:
@@ -396,7 +408,7 @@ func (n *allocNetworks) follow(ctx context.Context) {
 }
 
 // tell does it once.
-func (n *allocNetworks) tell() {
+func (n *Manager) tell() {
 	n.telling.Lock()
 	defer n.telling.Unlock()
 	catalog := n.directory.Catalog()
@@ -425,3 +437,30 @@ func (n *allocNetworks) tell() {
 		close(n.served)
 	}
 }
+
+// confirm asks the leader whether this node still has its addresses: a cluster that went back to a backup may have given them to another.
+func (n *Manager) confirm(ctx context.Context) {
+	have := *n.subnet.Load()
+	routes, err := network.Routes()
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, usedInterval)
+	defer cancel()
+	given, err := n.client.Subnet(ctx, n.self, cluster.SubnetAsk{Have: have, Routes: routes})
+	if err != nil || given == have {
+		return // the next question may reach a leader
+	}
+	if err := n.keep(given); err != nil {
+		n.log.Warn("cannot save this node's new subnet", "err", err)
+		return
+	}
+	n.log.Warn(fmt.Sprintf("this node's subnet changed to %s because another node has %s; restart the allocations in bridge mode on this node", given, have))
+}
+
+// Subnet returns the node's subnet, or nil if it has none yet.
+func (n *Manager) Subnet() *cluster.Subnet { return n.subnet.Load() }
+
+// SetProbes protects the networks of two test allocations from garbage collection. Nil ends the
+// protection.
+func (n *Manager) SetProbes(allocs *[2]cluster.ID) { n.tried.Store(allocs) }

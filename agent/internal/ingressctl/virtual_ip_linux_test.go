@@ -1,4 +1,4 @@
-package agent
+package ingressctl
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/e2e/lan"
 )
 
@@ -16,9 +17,8 @@ func TestTheMachinesOwnAddressIsNotShared(t *testing.T) {
 	const mark = "CLUSTER_TEST_OWN_ADDRESS"
 	if own := os.Getenv(mark); own != "" { // on a machine of its own
 		var said bytes.Buffer
-		r := &running{}
-		r.agent.Ingress.Address, r.logger = own, slog.New(slog.NewTextHandler(&said, nil))
-		if err := (&wayIn{running: r}).float(t.Context()); err != nil || !strings.Contains(said.String(), own) {
+		c := Config{Agent: &config.Agent{Ingress: config.Ingress{Address: own}}, Logger: slog.New(slog.NewTextHandler(&said, nil))}
+		if err := (&Controller{cfg: c}).float(t.Context()); err != nil || !strings.Contains(said.String(), own) {
 			t.Errorf("it ends with %v and says %q", err, &said)
 		}
 		return

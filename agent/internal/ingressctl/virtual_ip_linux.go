@@ -1,4 +1,4 @@
-package agent
+package ingressctl
 
 import (
 	"context"
@@ -18,16 +18,16 @@ import (
 const floatingLook = 500 * time.Millisecond
 
 // float has one of the nodes with the same address in their settings have it, until ctx ends.
-func (w *wayIn) float(ctx context.Context) error {
-	at, err := netip.ParsePrefix(w.agent.Ingress.Address)
+func (w *Controller) float(ctx context.Context) error {
+	at, err := netip.ParsePrefix(w.cfg.Agent.Ingress.Address)
 	if err != nil {
 		return nil // there is none
 	}
 	var serves atomic.Bool
-	address, err := floating.New(floating.Config{Address: at, Interface: w.agent.Ingress.Interface, Self: w.id, Log: w.logger, Ready: serves.Load,
+	address, err := floating.New(floating.Config{Address: at, Interface: w.cfg.Agent.Ingress.Interface, Self: w.cfg.Self, Log: w.cfg.Logger, Ready: serves.Load,
 		Drained: w.drained.Load, DrainedPeers: w.drainedPeers,
 		Peers: func() (all []floating.Peer) {
-			for _, m := range w.directory.Members() {
+			for _, m := range w.cfg.Directory.Members() {
 				if m.State == cluster.MemberAlive && m.Ingress == at.Addr() {
 					all = append(all, floating.Peer{ID: m.Node})
 				}
@@ -35,13 +35,13 @@ func (w *wayIn) float(ctx context.Context) error {
 			return all
 		}})
 	if err != nil {
-		w.logger.Error("this node cannot hold the ingress virtual IP", "err", err)
+		w.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
 		return nil
 	}
 	w.floating.Store(address)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return address.Run(ctx) })
-	if w.control != nil {
+	if w.cfg.API != nil {
 		group.Go(func() error {
 			w.followDrain(ctx)
 			return nil
@@ -50,14 +50,14 @@ func (w *wayIn) float(ctx context.Context) error {
 	group.Go(func() error {
 		look := time.NewTicker(floatingLook)
 		defer look.Stop()
-		var gossiped virtualIPState
+		var gossiped VirtualIPState
 		for {
 			state, err := w.process.State(ctx)
 			serves.Store(err == nil && serving(state))
-			if now := w.virtualIP(); now != gossiped {
+			if now := w.VirtualIP(); now != gossiped {
 				gossiped = now
 				select {
-				case w.reachNews <- struct{}{}:
+				case w.cfg.Changed <- struct{}{}:
 				default:
 				}
 			}
@@ -69,7 +69,7 @@ func (w *wayIn) float(ctx context.Context) error {
 		}
 	})
 	if err := group.Wait(); err != nil { // the node serves on, at its own addresses
-		w.logger.Error("this node cannot hold the ingress virtual IP", "err", err)
+		w.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
 	}
 	return nil
 }
@@ -84,19 +84,8 @@ func serving(s ingress.State) bool {
 	return !s.Fed.IsZero()
 }
 
-// ingressAddress is where people outside find this node; zero if it does not serve them.
-func (r *running) ingressAddress() netip.Addr {
-	if !r.agent.Ingress.Enabled.On() {
-		return netip.Addr{}
-	}
-	if shared, err := netip.ParsePrefix(r.agent.Ingress.Address); err == nil {
-		return shared.Addr()
-	}
-	return r.nodeAddress()
-}
-
 // shared is the address that ingresses share as an entry for people: nothing while another node has it.
-func (w *wayIn) shared() []ingress.EntryState {
+func (w *Controller) shared() []ingress.EntryState {
 	address := w.floating.Load()
 	if address == nil {
 		return nil

@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"log/slog"

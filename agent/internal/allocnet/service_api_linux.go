@@ -1,4 +1,4 @@
-package agent
+package allocnet
 
 import (
 	"encoding/json"
@@ -13,15 +13,15 @@ import (
 )
 
 // serveWithin answers api.ServiceWithinRead: where allocations of this node with networks of their own find a service.
-func (r *running) serveWithin(mux *http.ServeMux) {
+func Register(mux *http.ServeMux, self cluster.ID, n *Manager) {
 	mux.HandleFunc("GET /v1/client/service/{service}", func(w http.ResponseWriter, request *http.Request) {
 		namespace := request.URL.Query().Get("namespace")
 		if namespace == "" {
 			namespace = cluster.DefaultNamespace
 		}
-		found, ok := r.networks.within(namespace, request.PathValue("service"))
+		found, ok := n.within(namespace, request.PathValue("service"))
 		if !ok {
-			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "find service on node %s: no service with that name is known to its allocations", r.id))
+			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "find service on node %s: no service with that name is known to its allocations", self))
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -30,7 +30,7 @@ func (r *running) serveWithin(mux *http.ServeMux) {
 }
 
 // within is the service as the kernel carries it, false if it does not.
-func (n *allocNetworks) within(namespace, service string) (api.ServiceWithin, bool) {
+func (n *Manager) within(namespace, service string) (api.ServiceWithin, bool) {
 	if n == nil || !n.Any() {
 		return api.ServiceWithin{}, false
 	}

@@ -1,0 +1,119 @@
+package ingressctl
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/ingress"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/ports"
+	"github.com/cluster/cluster/cluster/route"
+)
+
+// entriesOf are the ports that the configuration names, and what tags may call those that have names of their own.
+func entriesOf(agent *config.Agent) (entries []ingress.Entry, names []string) {
+	c := &agent.Ingress
+	if c.HTTP != 0 {
+		entries = append(entries, ingress.Entry{Name: route.EntryHTTP, Protocol: route.HTTP, Port: uint16(c.HTTP)})
+	}
+	if c.HTTPS != 0 {
+		entries = append(entries, ingress.Entry{Name: route.EntryHTTPS, Protocol: route.HTTP, Port: uint16(c.HTTPS), TLS: true})
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Entries)) {
+		e := c.Entries[name]
+		one := ingress.Entry{Name: name, Protocol: e.Protocol, Port: uint16(e.Port), Proxied: e.ProxyProtocol}
+		switch e.Protocol {
+		case "":
+			one.Protocol = route.TCP
+		case "https":
+			one.Protocol, one.TLS = route.HTTP, true
+		}
+		entries, names = append(entries, one), append(names, fmt.Sprintf("%s:%d", name, e.Port))
+	}
+	for i := range entries {
+		entries[i].Addresses = agent.IngressAddresses()
+	}
+	return entries, names
+}
+
+// DescribeEntries are the entry points as the node tells them to servers, which then know what tags may name: "http,https,pg:5432".
+func DescribeEntries(agent *config.Agent) string {
+	entries, names := entriesOf(agent)
+	var all []string
+	for _, e := range entries[:len(entries)-len(names)] {
+		all = append(all, e.Name)
+	}
+	return cmp.Or(strings.Join(append(all, names...), ","), "none")
+}
+
+// spoken are the entries with the protocols that services ask for, where the configuration says none: a port may have several.
+func spoken(c *config.Ingress, entries []ingress.Entry, table route.Table) (all []ingress.Entry) {
+	for _, e := range entries {
+		own, named := c.Entries[e.Name]
+		protocols := table.Protocols(e.Name)
+		if !named || own.Protocol != "" || len(protocols) == 0 {
+			all = append(all, e)
+			continue
+		}
+		for _, e.Protocol = range protocols {
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+// Check tries the ports of the ingress and reads the certificates of one's own. What an ingress of this node has already counts as free.
+func Check(c *config.Agent) error {
+	if !c.Ingress.Enabled.On() {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.Ingress.Certificates)) {
+		files := c.Ingress.Certificates[name]
+		if _, err := tls.LoadX509KeyPair(files.CertFile, files.KeyFile); err != nil {
+			return fmt.Errorf("read ingress.certificate.%s: %w", name, err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), ingressRetry)
+	defer cancel()
+	own := map[string]bool{}
+	if s, err := (ingress.Client{Dir: datadir.Dir(c.DataDir).Ingress()}).State(ctx); err == nil {
+		own = ports.SocketsOf(strconv.Itoa(s.PID))
+	}
+	entries, _ := entriesOf(c)
+	for _, e := range entries {
+		addresses := e.Addresses
+		if len(addresses) == 0 {
+			addresses = []netip.Addr{netip.IPv6Unspecified()}
+		}
+		for _, at := range addresses {
+			address := netip.AddrPortFrom(at, e.Port).String()
+			network, try := "tcp", func() (io.Closer, error) { return net.Listen("tcp", address) }
+			if e.Protocol == route.UDP {
+				network, try = "udp", func() (io.Closer, error) { return net.ListenPacket("udp", address) }
+			}
+			open, err := try()
+			switch {
+			case err == nil:
+				open.Close()
+			case errors.Is(err, syscall.EADDRINUSE) && ports.HeldBy(own, network, address):
+			case errors.Is(err, syscall.EADDRINUSE):
+				return fmt.Errorf("listen for ingress traffic on %s (%s): the port is in use: stop the process that uses it, or choose another port in the ingress block", address, e.Name)
+			case !errors.Is(err, syscall.EAFNOSUPPORT):
+				return fmt.Errorf("listen for ingress traffic on %s (%s): %w", address, e.Name, err)
+			}
+		}
+	}
+	return nil
+}
