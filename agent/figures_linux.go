@@ -3,10 +3,7 @@ package agent
 import (
 	"context"
 	"net/http"
-	"net/netip"
-	"strings"
 
-	"github.com/cluster/cluster/agent/dns"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/web"
@@ -22,28 +19,4 @@ func (r *running) measure(ctx context.Context, a *cluster.Allocation) (use clust
 func (r *running) countAsked(ctx context.Context, node cluster.ID) (count cluster.IngressCount, err error) {
 	err = web.AskNode(ctx, r.id, node, r.reach, http.MethodGet, api.IngressCount.Path, nil, &count)
 	return count, err
-}
-
-// servicesAt is where the endpoints listen of the service that a name such as queue.cluster.internal or queue.shop.ns.cluster.internal means; nothing
-// for names that are not the cluster's.
-func servicesAt(c *cluster.Catalog, host string) (found []netip.AddrPort) {
-	name, ours := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(host, ".")), "."+dns.Zone)
-	if !ours {
-		return nil
-	}
-	wanted := cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: name}
-	if of, spaced := strings.CutSuffix(name, ".ns"); spaced {
-		wanted.Service, wanted.Namespace, _ = strings.Cut(of, ".")
-	}
-	endpoints, _ := c.Service(wanted)
-	for _, e := range endpoints {
-		at := e.Address
-		if !at.IsValid() {
-			at = e.NodeAddress
-		}
-		if at.IsValid() && e.Port != 0 {
-			found = append(found, netip.AddrPortFrom(at, e.Port))
-		}
-	}
-	return found
 }

@@ -1,14 +1,10 @@
 package agent
 
 import (
-	"bytes"
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"net/netip"
 	"os"
 	"syscall"
@@ -16,16 +12,13 @@ import (
 
 	"github.com/cluster/cluster/agent/gossip"
 	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/peers"
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/systemd"
+	"github.com/cluster/cluster/agent/internal/trust"
 	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/link"
-	"github.com/cluster/cluster/server/pki"
 	"github.com/cluster/cluster/server/state"
 )
-
-// gossipPath is where a node is asked for what does not fit into packets.
-const gossipPath = "/v1/internal/gossip"
 
 // registration is the first half of the versions of what a node says of itself. A node that lost its directory gets a new ID
 // when it joins again, so that all are of the first registration.
@@ -38,10 +31,16 @@ func (r *running) openGossip() error {
 		return fmt.Errorf("create gossip directory: %w", err)
 	}
 	g, err := gossip.Open(gossip.Config{
-		ID: r.id, Cluster: r.who.Cluster().String(), Keys: r.gossipKeys(),
+		ID: r.id, Cluster: r.who.Cluster().String(), Keys: trust.GossipKeys(r.who),
 		Bind: c.SerfAddress(), Advertise: r.told.Gossip, Transport: r.packets,
-		Hint: r.told.RPC, Registration: registration, Sign: r.who.Sign, Certificate: func() []byte { return r.who.Leaf().Raw }, Verify: r.verify,
-		Fetch: r.fetch, Near: advertise.IsOnLink, Peers: r.directory.Peers, Dir: r.dir.Gossip(), Logger: r.logger,
+		Hint: r.told.RPC, Registration: registration, Sign: r.who.Sign, Certificate: func() []byte { return r.who.Leaf().Raw },
+		Verify: func(node cluster.ID, certificate, digest, signature []byte) error {
+			return r.directory.Verify(r.who, node, certificate, digest, signature)
+		},
+		Fetch: func(ctx context.Context, from cluster.ID, request []byte) ([]byte, error) {
+			return peers.FetchGossip(ctx, r.transport, from, request)
+		},
+		Near: advertise.IsOnLink, Peers: r.directory.Peers, Dir: r.dir.Gossip(), Logger: r.logger,
 	})
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -60,50 +59,6 @@ func (r *running) openGossip() error {
 		g.Run(ended)
 	}))
 	return nil
-}
-
-// verify judges what is signed by a node, and takes note of whether that is a server: a client's word about epochs and about
-// who is down counts for nothing.
-func (r *running) verify(node cluster.ID, certificate, digest, signature []byte) error {
-	if err := r.who.Verify(node, certificate, digest, signature); err != nil {
-		return err
-	}
-	if leaf, err := x509.ParseCertificate(certificate); err == nil {
-		_, role, _ := pki.Identity(leaf)
-		r.directory.SetServer(node, role == pki.RoleServer)
-	}
-	return nil
-}
-
-// fetch asks another node for what gossip could not carry.
-func (r *running) fetch(ctx context.Context, from cluster.ID, request []byte) ([]byte, error) {
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, link.URL(from)+gossipPath, bytes.NewReader(request))
-	if err != nil {
-		return nil, err
-	}
-	answer, err := r.transport.RoundTrip(post)
-	if err != nil {
-		return nil, err
-	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, gossip.MaxAnswer+1))
-	if err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("node %s returned %s", from, answer.Status)
-	}
-	return text, err
-}
-
-// serveGossip answers fetch.
-func (r *running) serveGossip(w http.ResponseWriter, request *http.Request) {
-	text, err := io.ReadAll(io.LimitReader(request.Body, gossip.MaxRequest+1))
-	if err == nil {
-		text, err = r.gossip.Answer(text)
-	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	w.Write(text)
 }
 
 // announce tells the others what this node is and offers, as often as that changes, until ctx ends.

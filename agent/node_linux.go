@@ -41,10 +41,13 @@ import (
 	"github.com/cluster/cluster/agent/internal/reachability"
 	"github.com/cluster/cluster/agent/internal/serverclient"
 	"github.com/cluster/cluster/agent/internal/serverproxy"
+	"github.com/cluster/cluster/agent/internal/status"
+	"github.com/cluster/cluster/agent/internal/trust"
 	"github.com/cluster/cluster/agent/internal/upgrade"
 	"github.com/cluster/cluster/agent/supervise"
 	"github.com/cluster/cluster/agent/work"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/figure"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/driver/wait"
 	"github.com/cluster/cluster/server"
@@ -98,15 +101,15 @@ type running struct {
 	clones       *clonecheck.Checker
 	ousted       atomic.Bool // another machine has this node's ID: it ends without a word
 	reachability *reachability.Monitor
-	reachNews    chan struct{}                // it changed
-	names        *nodedns.Server              // nil with nameless
-	server       *server.Server               // nil on a node that is a client alone
-	control      *serverclient.Client         // nil with -no-client
-	strangers    *web.JoinPort                // nil on a node that is a client alone
-	removed      atomic.Pointer[[]cluster.ID] // nodes that were removed from the cluster, ascending; nil while nobody has said
-	closed       atomic.Bool                  // the cluster is, said the servers to a node that is none
-	client       *work.Node                   // nil with -no-client
-	networks     *allocnet.Manager            // nil where allocations get none of their own
+	reachNews    chan struct{}        // it changed
+	names        *nodedns.Server      // nil with nameless
+	server       *server.Server       // nil on a node that is a client alone
+	control      *serverclient.Client // nil with -no-client
+	strangers    *web.JoinPort        // nil on a node that is a client alone
+	trust        trust.State
+	status       status.Reporter
+	client       *work.Node        // nil with -no-client
+	networks     *allocnet.Manager // nil where allocations get none of their own
 	doctor       *doctor.Doctor
 	overlay      *allocnet.Overlay // between these networks and those of other nodes; nil: there is none
 	api          http.Handler
@@ -158,6 +161,12 @@ func openAgent(ctx context.Context, c machineConfig) (_ *running, err error) {
 		}
 	}
 	r.doctor = r.newDoctor()
+	r.status.Init(status.Config{
+		Agent: &r.agent, Self: r.id, Version: r.version, Dir: r.dir, Advertised: r.told.Addrs, Identity: r.who,
+		Directory: r.directory, Dialer: r.dialer, Trust: &r.trust, Record: r.record, Conflicts: r.gossip.Conflicts,
+		Server: r.server, JoinPort: r.strangers, Client: r.client, NodeStatus: r.control.Status,
+		IngressMetrics: func() []figure.Figure { return r.wayIn.Load().Metrics() },
+	})
 	return r, nil
 }
 
@@ -197,7 +206,7 @@ func (r *running) openIdentity() (err error) {
 // openPort takes port 4647, and finds out how other nodes are reached.
 func (r *running) openPort(original *config.Agent, hasTemplates bool) (err error) {
 	r.directory, err = peers.Open(peers.Config{
-		File: r.dir.Nodes(), Self: r.id, WarnDuplicates: r.who.Role() == pki.RoleServer, Removed: r.isRemoved, Logger: r.logger,
+		File: r.dir.Nodes(), Self: r.id, WarnDuplicates: r.who.Role() == pki.RoleServer, Removed: r.trust.IsRemoved, Logger: r.logger,
 	})
 	if err != nil {
 		return err
@@ -220,7 +229,7 @@ func (r *running) openPort(original *config.Agent, hasTemplates bool) (err error
 	if err != nil {
 		return err
 	}
-	r.port = link.NewPort(link.PortConfig{Listener: listener, Identity: r.who, Logger: r.logger, Removed: r.isRemoved,
+	r.port = link.NewPort(link.PortConfig{Listener: listener, Identity: r.who, Logger: r.logger, Removed: r.trust.IsRemoved,
 		MayRaft: func(id cluster.ID) bool { return r.server != nil && r.server.MayRaft(id) }})
 	r.dialer = link.NewDialer(link.DialerConfig{Identity: r.who, Address: r.directory.Address, Through: r.directory.Relays, Dial: r.dial})
 	r.transport = r.dialer.Transport()
@@ -231,7 +240,7 @@ func (r *running) openServer() (err error) {
 	if r.who.Role() != pki.RoleServer {
 		r.api = serverproxy.New(serverproxy.Config{Self: r.id, Directory: r.directory, Dialer: r.dialer, Local: web.Config{
 			ID: r.id, Reach: r.reach, Logger: r.logger, Version: r.version,
-			Self: r.self, Members: r.members, Health: r.health, Figures: r.figures, Cluster: r.view, Leave: r.leave,
+			Self: r.status.Self, Members: r.status.Members, Health: r.status.Health, Figures: r.status.Metrics, Cluster: r.status.Cluster, Leave: r.leave,
 		}})
 		return nil
 	}
@@ -242,7 +251,7 @@ func (r *running) openServer() (err error) {
 		Dir: r.dir.Server(), Identity: r.who, Name: r.agent.Name, Bootstrap: r.agent.Bootstrap, Closed: r.agent.ACL.Enabled != config.RoleOff, Gossip: r.directory.GossipAddress,
 		Raft: r.port.Raft(), Beats: r.port.Beats(), Dialer: r.dialer, Advertise: r.told.RPC, Members: r.directory, Logger: r.logger,
 		Remembered: r.directory.Servers(), NewestEpoch: r.directory.NewestEpoch, TrackedVersions: r.agent.Server.TrackedVersions,
-		Measure: r.measure, Count: r.countAsked, Services: func(host string) []netip.AddrPort { return servicesAt(r.directory.Catalog(), host) },
+		Measure: r.measure, Count: r.countAsked, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(r.directory.Catalog(), host) },
 	})
 	if err != nil {
 		return err
@@ -252,10 +261,11 @@ func (r *running) openServer() (err error) {
 		end()
 		r.server.Run(ended) // which closes what it has open
 	}))
+	r.trust.SetServer(r.server)
 	r.apiServer.UseCA(r.server.Site, r.told.RPC, r.told.HTTP)
 	r.api = web.NewHandler(web.Config{
 		ID: r.id, Core: r.server, Keeper: r.server, Reach: r.reach, Logger: r.logger, Version: r.version,
-		Self: r.self, Members: r.members, Health: r.health, Figures: r.figures, Cluster: r.view, Leave: r.leave,
+		Self: r.status.Self, Members: r.status.Members, Health: r.status.Health, Figures: r.status.Metrics, Cluster: r.status.Cluster, Leave: r.leave,
 		Another:   peers.NewServerPicker(r.directory, r.dialer).PickAnother,
 		Issuer:    strings.TrimSuffix(r.agent.Server.OIDCIssuer, "/"),
 		MaxSource: r.agent.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskFaults { return CheckTasks(job, r.agent.Drivers) },
@@ -530,7 +540,7 @@ func (r *running) own() http.Handler {
 // peers is the API for other nodes, on port 4647.
 func (r *running) peers() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc(gossipPath, r.serveGossip)
+	mux.Handle(peers.GossipPath, peers.GossipHandler(r.gossip))
 	mux.Handle(clonecheck.Path, r.clones)
 	allocnet.RegisterPeer(mux, r.overlay.Tunnel())
 	if r.pushed != nil {
@@ -544,31 +554,9 @@ func (r *running) peers() http.Handler {
 		mux.Handle(r.server.PassHandler())
 		mux.Handle("/", r.api)
 	} else {
-		mux.Handle("/v1/client/", serversOnly(r.own()))
+		mux.Handle("/v1/client/", trust.ServersOnly(r.own()))
 	}
-	return r.withoutRemoved(mux)
-}
-
-// withoutRemoved refuses nodes that were removed from the cluster, over connections of before too.
-func (r *running) withoutRemoved(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		if id, _ := peers.Caller(request); id.IsZero() || r.isRemoved(id) {
-			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: this node was removed from the cluster"))
-			return
-		}
-		next.ServeHTTP(w, request)
-	})
-}
-
-// serversOnly refuses nodes that are no servers: these ask for people, who have been asked who they are.
-func serversOnly(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		if _, role := peers.Caller(request); role != pki.RoleServer {
-			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only servers may query a node's allocations"))
-			return
-		}
-		next.ServeHTTP(w, request)
-	})
+	return r.trust.RejectRemoved(mux)
 }
 
 // runClient says that the agent is ready, and runs the client part if there is one. It ends with the supervisor.

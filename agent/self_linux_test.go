@@ -24,7 +24,7 @@ func TestEveryAgentSaysWhetherTheClusterIsClosed(t *testing.T) {
 			}
 			f.pass(time.Second)
 			for _, n := range f.nodes {
-				if said := n.running.self().Config["ACL"].(map[string]any)["Enabled"]; said != closed {
+				if said := n.running.status.Self().Config["ACL"].(map[string]any)["Enabled"]; said != closed {
 					f.t.Errorf("%s says %v, want %v", n.name, said, closed)
 				}
 			}

@@ -1,4 +1,4 @@
-package agent
+package nodedns
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ func TestAddressesOfServices(t *testing.T) {
 		"queue.cluster.internal": "[10.0.0.7:20001]", "Queue.cluster.internal.": "[10.0.0.7:20001]", "queue.shop.ns.cluster.internal": "[10.0.0.7:20002]",
 		"none.cluster.internal": "[]", "queue": "[]", "queue.example": "[]", "cluster.internal": "[]", "ns.cluster.internal": "[]", "10.0.0.7": "[]",
 	} {
-		if got := fmt.Sprint(servicesAt(catalog, host)); got != want {
+		if got := fmt.Sprint(ResolveService(catalog, host)); got != want {
 			t.Errorf("%s: %s, want %s", host, got, want)
 		}
 	}

@@ -1,4 +1,4 @@
-package agent
+package trust
 
 import (
 	"crypto/tls"
@@ -35,9 +35,9 @@ func TestPort4647AsksWhoCalls(t *testing.T) {
 		return r
 	}
 	member, removed := cluster.ID{1}, cluster.ID{2}
-	r := &running{}
-	r.removed.Store(&[]cluster.ID{removed})
-	handler := r.withoutRemoved(serversOnly(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })))
+	var s State
+	s.removed.Store(&[]cluster.ID{removed})
+	handler := s.RejectRemoved(ServersOnly(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })))
 	for _, c := range []struct {
 		name    string
 		request *http.Request

@@ -1,0 +1,33 @@
+package nodedns
+
+import (
+	"net/netip"
+	"strings"
+
+	"github.com/cluster/cluster/agent/dns"
+	"github.com/cluster/cluster/cluster"
+)
+
+// ResolveService is where the endpoints listen of the service that a name such as queue.cluster.internal or queue.shop.ns.cluster.internal means; nothing
+// for names that are not the cluster's.
+func ResolveService(c *cluster.Catalog, host string) (found []netip.AddrPort) {
+	name, ours := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(host, ".")), "."+dns.Zone)
+	if !ours {
+		return nil
+	}
+	wanted := cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: name}
+	if of, spaced := strings.CutSuffix(name, ".ns"); spaced {
+		wanted.Service, wanted.Namespace, _ = strings.Cut(of, ".")
+	}
+	endpoints, _ := c.Service(wanted)
+	for _, e := range endpoints {
+		at := e.Address
+		if !at.IsValid() {
+			at = e.NodeAddress
+		}
+		if at.IsValid() && e.Port != 0 {
+			found = append(found, netip.AddrPortFrom(at, e.Port))
+		}
+	}
+	return found
+}

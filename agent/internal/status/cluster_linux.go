@@ -1,0 +1,109 @@
+package status
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/agent/internal/reachability"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/pki"
+)
+
+// Cluster is the answer of /v1/agent/cluster: what gossip and each server that answers say.
+func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
+	authority := pki.Fingerprint(r.cfg.Identity.Authority())
+	view := api.ClusterView{Authority: authority[:], Node: r.cfg.Self, Name: r.cfg.Agent.Name, Server: r.cfg.Server != nil, Epoch: cluster.EpochNumber(r.cfg.Directory.NewestEpoch()),
+		Servers: []api.ServerView{}, Conflicts: r.cfg.Conflicts(), Namesakes: r.cfg.Directory.DuplicateNames(),
+		Unreached: reachability.Warnings(r.cfg.Directory.Members(), r.cfg.Directory.GossipAddress)}
+	if r.cfg.Client != nil {
+		view.Waiting = r.cfg.Client.WaitingForServers()
+	}
+	members := map[cluster.ID]cluster.Member{}
+	var ids []cluster.ID
+	for _, m := range r.cfg.Directory.Members() {
+		if r.cfg.Trust.IsRemoved(m.Node) {
+			continue
+		}
+		members[m.Node] = m
+		if m.State != cluster.MemberLeft && !m.Left {
+			view.Nodes++
+			if m.State == cluster.MemberAlive {
+				view.NodesAlive++
+			}
+		}
+		if m.Server {
+			ids = append(ids, m.Node)
+		}
+		if why := server.Unfit(m); why != "" && m.State == cluster.MemberAlive && r.cfg.Trust.AuthRequired() {
+			view.Unfit = append(view.Unfit, "Server "+m.Name+" "+why+".")
+		}
+	}
+	ids = append(ids, r.cfg.Directory.Servers()...)
+	if r.cfg.Server != nil {
+		ids = append(ids, r.cfg.Self)
+		ids = append(ids, r.cfg.Server.Progress().Seats...)
+		if lost := r.cfg.Server.Lost(); lost != "" {
+			view.Unfit = append(view.Unfit, lost)
+		}
+	}
+	slices.SortFunc(ids, cluster.ID.Compare)
+	ids = slices.DeleteFunc(slices.Compact(ids), r.cfg.Trust.IsRemoved)
+	copies, errs := r.copies(ctx, ids)
+	var newest server.Progress
+	for _, id := range ids {
+		view.Servers = append(view.Servers, r.serverView(id, members, copies, errs))
+		c, answers := copies[id]
+		view.Epoch = max(view.Epoch, cluster.EpochNumber(c.Known))
+		if answers && !c.Leader.IsZero() && (view.Leader.IsZero() || c.Compare(newest) > 0) {
+			view.Leader, newest = c.Leader, c
+		}
+	}
+	slices.SortStableFunc(view.Servers, func(a, b api.ServerView) int { return strings.Compare(a.Name, b.Name) })
+	return view
+}
+
+// copies asks the servers how far their copies go; this one knows its own.
+func (r *Reporter) copies(ctx context.Context, ids []cluster.ID) (map[cluster.ID]server.Progress, map[cluster.ID]error) {
+	epoch := uint64(0)
+	others := slices.Clone(ids)
+	if r.cfg.Server != nil {
+		epoch = r.cfg.Server.Epoch()
+		others = slices.DeleteFunc(others, func(id cluster.ID) bool { return id == r.cfg.Self })
+	}
+	copies, errs := server.AskCopies(ctx, r.cfg.Dialer, others, epoch)
+	if r.cfg.Server != nil {
+		copies[r.cfg.Self] = r.cfg.Server.Progress()
+	}
+	return copies, errs
+}
+
+func (r *Reporter) serverView(id cluster.ID, members map[cluster.ID]cluster.Member, copies map[cluster.ID]server.Progress, errs map[cluster.ID]error) api.ServerView {
+	v := api.ServerView{ID: id, Status: "unknown"}
+	v.Address, _ = r.cfg.Directory.Address(id)
+	if m, met := members[id]; met {
+		v.Name, v.Version, v.Restarts, v.Status = m.Name, m.Version, m.Restarting && m.State == cluster.MemberDead, memberStatus[m.State]
+		v.Since = m.Since.UTC()
+		if m.Left {
+			v.Status = "left"
+		}
+		if m.RPC != "" {
+			v.Address = m.RPC
+		}
+		if m.TLS {
+			v.HTTPS = m.HTTP
+		}
+	}
+	if id == r.cfg.Self {
+		v.Name, v.Version, v.Address, v.Status = r.cfg.Agent.Name, r.cfg.Version, r.cfg.Advertised.RPC, "alive"
+		v.HTTPS = r.cfg.Record().HTTP
+	}
+	if c, answers := copies[id]; answers {
+		v.Copy = c.View()
+	} else if err := errs[id]; err != nil {
+		v.Err = err.Error()
+	}
+	return v
+}

@@ -1,0 +1,183 @@
+package status
+
+import (
+	"fmt"
+	"net"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/metrics"
+	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/agent/internal/trust"
+	"github.com/cluster/cluster/agent/work"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cluster/figure"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
+	"github.com/cluster/cluster/server/web"
+)
+
+// Config lists the sources that a [Reporter] reads.
+type Config struct {
+	Agent          *config.Agent
+	Self           cluster.ID
+	Version        string // of this binary
+	Dir            datadir.Dir
+	Advertised     advertise.Addrs
+	Identity       *link.Identity
+	Directory      *peers.Directory
+	Dialer         *link.Dialer
+	Trust          *trust.State
+	Record         func() cluster.Record // returns the node's current gossip record
+	Conflicts      func() []string
+	IngressMetrics func() []figure.Figure
+
+	// Server and JoinPort are nil on a node that is not a server.
+	Server   *server.Server
+	JoinPort *web.JoinPort
+
+	// Client is nil on a node that runs no allocations, and NodeStatus is then not called.
+	Client     *work.Node
+	NodeStatus func() string // returns the status that the leader last reported for this node
+}
+
+// Reporter answers the status routes. Its methods can be bound to handlers before Init, but not
+// called.
+type Reporter struct{ cfg Config }
+
+// Init sets the sources.
+func (r *Reporter) Init(c Config) { r.cfg = c }
+
+// apiVersion is the release of the ecosystem whose API this is: tools look at it before they use newer routes.
+const apiVersion = "2.0.6"
+
+// leadership is who leads, as far as this agent knows: an agent that is no server does not.
+func (r *Reporter) leadership() server.Leadership {
+	if r.cfg.Server == nil {
+		return server.Leadership{}
+	}
+	return r.cfg.Server.Leadership()
+}
+
+// Self is the answer of /v1/agent/self.
+func (r *Reporter) Self() api.Agent {
+	leadership := r.leadership()
+	stats := map[string]map[string]string{
+		"runtime": {
+			"arch": runtime.GOARCH, "version": runtime.Version(), "kernel.name": runtime.GOOS,
+			"goroutines": strconv.Itoa(runtime.NumGoroutine()), "max_procs": strconv.Itoa(runtime.GOMAXPROCS(0)),
+			"cpu_count": strconv.Itoa(runtime.NumCPU()),
+		},
+	}
+	if r.cfg.Server != nil {
+		stats["nomad"] = map[string]string{
+			"server": "true", "leader": strconv.FormatBool(leadership.Self), "leader_addr": leadership.Address,
+			"bootstrap": strconv.FormatBool(r.cfg.Agent.Bootstrap), "known_regions": "1",
+		}
+		stats["raft"] = r.cfg.Server.Stats()
+	}
+	if r.cfg.Client != nil {
+		counters := r.cfg.Client.Counters()
+		stats["client"] = map[string]string{
+			"node_id": r.cfg.Client.ID().String(), "known_servers": strings.Join(r.serverAddresses(), ","),
+			"num_allocations": fmt.Sprint(counters.Living), "heartbeat_ttl": "2s", "last_heartbeat": "0s",
+		}
+	}
+	return api.Agent{
+		Config: map[string]any{
+			"Name": r.cfg.Agent.Name, "Region": r.cfg.Agent.Region, "Datacenter": r.cfg.Agent.Datacenter, "DataDir": string(r.cfg.Dir),
+			"BindAddr": r.cfg.Agent.Bind, "LogLevel": r.cfg.Agent.LogLevel, "DevMode": r.cfg.Agent.Dev,
+			"AdvertiseAddrs": map[string]string{"HTTP": r.cfg.Advertised.HTTP, "RPC": r.cfg.Advertised.RPC},
+			"Server":         map[string]any{"Enabled": r.cfg.Server != nil, "BootstrapExpect": 1},
+			"Client":         map[string]any{"Enabled": r.cfg.Client != nil, "NodeClass": r.cfg.Agent.Client.NodeClass, "Meta": r.cfg.Agent.Client.Meta},
+			"ACL":            map[string]any{"Enabled": r.cfg.Trust.AuthRequired()},
+			"UI":             map[string]any{"Enabled": true, "ShowCLIHints": true}, // existing tools end with links to its pages then
+			"Version":        map[string]string{"Version": apiVersion, "Revision": "", "VersionPrerelease": "", "VersionMetadata": "cluster-" + r.cfg.Version},
+		},
+		Member: r.member(r.ownMember(), leadership.ID),
+		Stats:  stats,
+	}
+}
+
+// serverAddresses are where port 4647 of the servers is.
+func (r *Reporter) serverAddresses() []string {
+	var all []string
+	for _, id := range r.cfg.Directory.Servers() {
+		if address, ok := r.cfg.Directory.Address(id); ok {
+			all = append(all, address)
+		}
+	}
+	return all
+}
+
+// ownMember is this node as gossip has it, or will.
+func (r *Reporter) ownMember() cluster.Member {
+	return cluster.Member{Record: r.cfg.Record(), State: cluster.MemberAlive}
+}
+
+// memberStatus is how the API calls the states of members.
+var memberStatus = map[cluster.MemberState]string{cluster.MemberAlive: "alive", cluster.MemberDead: "failed", cluster.MemberLeft: "left"}
+
+// member is a server as the API shows it.
+func (r *Reporter) member(m cluster.Member, leader cluster.ID) api.Member {
+	host, port, _ := net.SplitHostPort(m.RPC)
+	number, _ := strconv.ParseUint(port, 10, 16)
+	return api.Member{
+		Name: fmt.Sprintf("%s.%s", m.Name, cluster.GlobalRegion), Addr: host, Port: uint16(number), Status: memberStatus[m.State],
+		Tags: map[string]string{
+			"id": m.Node.String(), "role": "nomad", "region": cluster.GlobalRegion, "dc": m.Datacenter, "build": apiVersion,
+			"port": port, "rpc_addr": host, "vsn": "1", "raft_vsn": "3", "bootstrap": "1",
+			"leader": strconv.FormatBool(m.Node == leader), "cluster": m.Version,
+		},
+		ProtocolMin: 1, ProtocolMax: 5, ProtocolCur: 2, DelegateMin: 2, DelegateMax: 5, DelegateCur: 4,
+	}
+}
+
+// Members is the answer of /v1/agent/members: the servers that gossip knows.
+func (r *Reporter) Members() api.Members {
+	answer := api.Members{ServerName: r.cfg.Agent.Name, ServerRegion: r.cfg.Agent.Region, ServerDC: r.cfg.Agent.Datacenter, Members: []api.Member{}}
+	leader := r.leadership().ID
+	for _, m := range r.cfg.Directory.Members() {
+		if m.Server && !r.cfg.Trust.IsRemoved(m.Node) {
+			answer.Members = append(answer.Members, r.member(m, leader))
+		}
+	}
+	return answer
+}
+
+// Health is the answer of /v1/agent/health.
+func (r *Reporter) Health() api.Health {
+	var h api.Health
+	if r.cfg.Server != nil {
+		h.Server = &api.HealthState{OK: true, Message: "ok"}
+		if r.leadership().ID.IsZero() {
+			h.Server = &api.HealthState{Message: "No cluster leader"}
+		}
+	}
+	if r.cfg.Client != nil {
+		h.Client = &api.HealthState{OK: true, Message: "ok"}
+		if status := r.cfg.NodeStatus(); status != cluster.NodeStatusReady {
+			h.Client = &api.HealthState{Message: "the servers do not consider this node ready"}
+		}
+	}
+	return h
+}
+
+// Metrics is what /v1/metrics shows besides the API and the state: the replication, and the client part where there is
+// one. Whatever is lost, dropped or tried again is among it.
+func (r *Reporter) Metrics() []figure.Figure {
+	figures := r.cfg.IngressMetrics()
+	if r.cfg.Server != nil {
+		figures = slices.Concat(figures, metrics.Raft(r.cfg.Server.Stats()), r.cfg.JoinPort.Figures())
+	}
+	if r.cfg.Client == nil {
+		return figures
+	}
+	return append(figures, metrics.Client(r.cfg.Client)...)
+}

@@ -1,0 +1,91 @@
+package trust
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/cluster/cluster/agent/gossip"
+	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/cluster/cluster/server/link"
+)
+
+// keyringWait is how long a question about keys waits for news: a new leader learns within it which keys the node has.
+const keyringWait = 20 * time.Second
+
+// Config configures [RenewCertificate] and [SyncKeyring].
+type Config struct {
+	Identity  *link.Identity
+	API       *api.Client // authenticated as this node
+	Directory *peers.Directory
+	Gossip    *gossip.Gossip
+	State     *State                                                               // updated by SyncKeyring
+	Dial      func(ctx context.Context, network, address string) (net.Conn, error) // nil uses the host network
+	Logger    *slog.Logger
+}
+
+// RenewCertificate renews the node certificate before it expires, until ctx is done.
+func RenewCertificate(ctx context.Context, c Config) error {
+	return link.KeepCertificate(ctx, link.Renewal{Identity: c.Identity, Addresses: c.rpcAddresses, Dial: c.Dial, Logger: c.Logger,
+		Ask: func(ctx context.Context, key []byte) ([]byte, error) {
+			return c.API.RenewSelf(ctx, c.Identity.ID(), key)
+		}})
+}
+
+// SyncKeyring installs new gossip keys from the servers until ctx is done. The same responses list
+// the removed nodes and say whether authentication is required.
+func SyncKeyring(ctx context.Context, c Config) error {
+	return link.KeepKeyring(ctx, link.KeyringConfig{Dir: c.Identity.Dir(), Logger: c.Logger,
+		Ask: func(ctx context.Context, index, held uint64) (link.KeyringNews, error) {
+			answer, meta, err := c.API.OwnKeyring(ctx, c.Identity.ID(), held, api.Query{Index: index, Wait: keyringWait})
+			if err != nil {
+				return link.KeyringNews{}, err
+			}
+			c.State.closed.Store(answer.Closed)
+			return link.KeyringNews{Keyring: answer.Keyring, Removed: answer.Removed, Index: meta.Index}, nil
+		},
+		Install: func(ring cluster.Keyring) error { return c.Gossip.Rekey(ring.Keys) },
+		Removed: func(ids []cluster.ID) {
+			c.State.removed.Store(&ids)
+			for _, id := range ids {
+				c.Gossip.Forget(id)
+			}
+		}})
+}
+
+// rpcAddresses are where servers' port 4647 is, or was last.
+func (c Config) rpcAddresses() []string {
+	var all []string
+	for _, id := range c.Directory.Servers() {
+		if address, known := c.Directory.Address(id); known {
+			all = append(all, address)
+		}
+	}
+	remembered, err := link.ReadServers(c.Identity.Dir())
+	if err != nil {
+		c.Logger.Debug("cannot read cached server addresses", "err", err)
+	}
+	for _, server := range remembered {
+		if !slices.Contains(all, server.Address) {
+			all = append(all, server.Address)
+		}
+	}
+	return all
+}
+
+// gossipKeys are the keys that this node knows. One that knows none begins with a key that nobody else has, and hears the
+// right ones from the servers.
+func GossipKeys(identity *link.Identity) [][]byte {
+	ring, err := link.ReadKeyring(identity.Dir())
+	if err == nil {
+		return ring.Keys
+	}
+	key := make([]byte, cluster.KeyringKeySize)
+	rand.Read(key)
+	return [][]byte{key}
+}

@@ -1,0 +1,67 @@
+package trust
+
+import (
+	"net/http"
+	"slices"
+	"sync/atomic"
+
+	"github.com/cluster/cluster/agent/internal/peers"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/pki"
+	"github.com/cluster/cluster/server/web"
+)
+
+// State is the access state of the cluster as this node knows it. A server reads it from its state
+// store, and other nodes learn it through [SyncKeyring]. The zero value is ready to use.
+type State struct {
+	server  *server.Server               // nil on a node that is not a server
+	removed atomic.Pointer[[]cluster.ID] // sorted; nil until a server has responded
+	closed  atomic.Bool                  // the cluster requires authentication
+}
+
+// SetServer makes s read from the local server. It must be called before s is used concurrently.
+func (s *State) SetServer(local *server.Server) { s.server = local }
+
+// IsRemoved reports whether the node was removed from the cluster, as far as this node knows.
+func (s *State) IsRemoved(id cluster.ID) bool {
+	if s.server != nil {
+		return s.server.Removed(id)
+	}
+	if removed := s.removed.Load(); removed != nil {
+		_, found := slices.BinarySearchFunc(*removed, id, cluster.ID.Compare)
+		return found
+	}
+	return false
+}
+
+// AuthRequired reports whether the cluster is closed, as far as this node knows.
+func (s *State) AuthRequired() bool {
+	if s.server != nil {
+		return acl.IsClosed(s.server.Snapshot())
+	}
+	return s.closed.Load()
+}
+
+// RejectRemoved refuses nodes that were removed from the cluster, over connections of before too.
+func (s *State) RejectRemoved(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if id, _ := peers.Caller(request); id.IsZero() || s.IsRemoved(id) {
+			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: this node was removed from the cluster"))
+			return
+		}
+		next.ServeHTTP(w, request)
+	})
+}
+
+// ServersOnly refuses nodes that are no servers: these ask for people, who have been asked who they are.
+func ServersOnly(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if _, role := peers.Caller(request); role != pki.RoleServer {
+			web.Refuse(w, cluster.Errorf(cluster.CodeForbidden, "Permission denied: only servers may query a node's allocations"))
+			return
+		}
+		next.ServeHTTP(w, request)
+	})
+}
