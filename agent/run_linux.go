@@ -1,0 +1,211 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/agent/internal/advertise"
+	"github.com/cluster/cluster/agent/internal/apiserver"
+	"github.com/cluster/cluster/agent/internal/datadir"
+	"github.com/cluster/cluster/agent/internal/drivers"
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/agent/internal/logstream"
+	"github.com/cluster/cluster/agent/internal/nodedns"
+	"github.com/cluster/cluster/agent/internal/systemd"
+	"github.com/cluster/cluster/agent/internal/upgrade"
+	"github.com/cluster/cluster/agent/supervise"
+	"github.com/cluster/cluster/server"
+)
+
+// envDevDir carries the temporary directory of `agent -dev` from the supervisor to the agent, also over an upgrade.
+const envDevDir = "CLUSTER_DEV_DIR"
+
+// envBootID stands for the machine's start in place of the kernel's word, so that tests can show what a reboot does.
+const envBootID = "CLUSTER_BOOT_ID"
+
+// settled is how long after an agent's start nothing of it goes on any more.
+const settled = 10 * time.Second
+
+// Run is `cluster agent`: it lives until it is asked to end by a signal, or ctx ends. The process that a person starts is the
+// supervisor; it starts the same command line again as the agent proper. An *[ExitStatus] says what this process has to end with.
+func Run(ctx context.Context, start Start) error {
+	if start.Check {
+		if err := checkAgent(start); err != nil {
+			return &ExitStatus{Status: CheckStatus, Cause: err}
+		}
+		return nil
+	}
+	// Tasks of any user must be able to read what the node creates for them. Private files are
+	// created with explicit modes.
+	syscall.Umask(0o022)
+	client, err := supervise.Inherited()
+	if errors.Is(err, supervise.ErrNoSupervisor) && start.isService() {
+		return runService(ctx, start)
+	}
+	if errors.Is(err, supervise.ErrNoSupervisor) {
+		return runSupervisor(ctx, start)
+	}
+	if err != nil {
+		return err
+	}
+	return runSupervised(ctx, start, client)
+}
+
+// runSupervisor lives until it is asked to end. Its exit status is the agent's.
+func runSupervisor(ctx context.Context, start Start) error {
+	logger := newLogger(start.Stderr, &start.Config)
+	for _, warning := range start.Warnings {
+		fmt.Fprintln(start.Stderr, "Warning:", warning)
+	}
+	dir, remove, err := agentDir(start.Config)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("find the agent's executable: %w", err)
+	}
+	anew, err := keepToken(dir, start.Join, logger)
+	if err != nil {
+		return err
+	}
+	if anew {
+		return startAnew(self, start.Args)
+	}
+	status, err := supervise.Run(ctx, supervise.Config{
+		Dir:        dir.Supervisor(),
+		Agent:      append([]string{self}, withoutJoin(start.Args)...),
+		Executable: self,
+		Version:    []string{"version"},
+		Check:      append(withoutJoin(start.Args), "-check"),
+		StopTasks:  start.Config.Dev,
+		Standing:   start.Supervisor,
+		Listening:  func() { systemd.Notify("READY=1") },
+		BootID:     os.Getenv(envBootID),
+		Logger:     logger,
+	})
+	if err != nil {
+		return err
+	}
+	if status != 0 {
+		return &ExitStatus{Status: status}
+	}
+	return nil
+}
+
+// agentDir is the agent's data directory, made if need be. With -dev it is a temporary one, which remove deletes.
+func agentDir(c config.Agent) (dir datadir.Dir, remove func(), err error) {
+	path, remove := c.DataDir, func() {}
+	if path == "" {
+		path = os.Getenv(envDevDir)
+		if path == "" {
+			if path, err = os.MkdirTemp("", "cluster-dev-"); err != nil {
+				return "", nil, fmt.Errorf("create temporary data directory: %w", err)
+			}
+			os.Setenv(envDevDir, path)
+		}
+		remove = func() { fstree.RemoveAll(path) }
+	}
+	if dir, err = datadir.Open(path); err == nil {
+		err = dir.FinishLeaving()
+	}
+	if err != nil {
+		remove()
+		return "", nil, err
+	}
+	return dir, remove, nil
+}
+
+// runSupervised is the agent proper: it lives until the supervisor asks it to end or is gone.
+func runSupervised(ctx context.Context, start Start, client *supervise.Client) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	defer stop()
+	// These are the supervisor's affair, or nobody's; by default they would end us.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
+	dir, _, err := agentDir(start.Config)
+	if err != nil {
+		return err
+	}
+	c := machineConfig{agent: start.Config, version: start.Version, dir: dir, logger: newLogger(start.Stderr, &start.Config), listen: apiserver.Listen, parent: client.PID()}
+	c.held = nodedns.InheritSockets(client, c.logger)
+	if err := c.openDrivers(client); err != nil {
+		return err
+	}
+	if err := c.join(ctx); err != nil {
+		return err
+	}
+	for began := false; ; began = true {
+		r, err := openAgent(ctx, c)
+		if err != nil && ctx.Err() != nil {
+			return nil // it was asked to end
+		}
+		if err != nil {
+			return err
+		}
+		if !began {
+			r.greet(start.Stdout)
+			defer time.AfterFunc(settled, func() {
+				c.held.CloseUnused()
+				supervise.Settle()
+			}).Stop()
+		}
+		err = r.Run(ctx)
+		if r.hasLeft() {
+			return errors.Join(err, dir.FinishLeaving(), endSupervisor(ctx, client))
+		}
+		engine := errors.Is(err, drivers.ErrEngineChanged)
+		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, advertise.ErrChanged) && !engine || ctx.Err() != nil {
+			return err
+		}
+		if engine {
+			if err := c.openDrivers(client); err != nil {
+				return err
+			}
+		}
+		if err := c.held.Reset(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// endSupervisor asks the supervisor to end, with this agent, and waits until it asks the same of us. It may have been asked already, by
+// `systemctl stop` after `cluster leave`, say.
+func endSupervisor(ctx context.Context, client *supervise.Client) error {
+	if ctx.Err() != nil {
+		return nil
+	}
+	if err := syscall.Kill(client.PID(), syscall.SIGTERM); err != nil {
+		return fmt.Errorf("stop the supervisor: %w", err)
+	}
+	select {
+	case <-ctx.Done():
+	case <-client.Done():
+	case <-time.After(apiserver.ShutdownTimeout):
+	}
+	return nil
+}
+
+// newLogger writes to w as the configuration says.
+func newLogger(w io.Writer, c *config.Agent) *slog.Logger {
+	options := &slog.HandlerOptions{Level: c.Level()}
+	if c.LogJSON {
+		return slog.New(logstream.NewHandler(slog.NewJSONHandler(w, options)))
+	}
+	return slog.New(logstream.NewHandler(slog.NewTextHandler(w, options)))
+}
+
+// WatchUpgrade waits until the node is healthy with its new binary, and otherwise restores the
+// previous one. It runs in a separate process of the previous binary. file is the upgrade's state
+// file, and logf receives the outcome.
+func WatchUpgrade(ctx context.Context, file string, logf func(format string, args ...any)) error {
+	return upgrade.Watch(ctx, file, logf)
+}
