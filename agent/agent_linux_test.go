@@ -17,20 +17,20 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// TestTasksWaitForServicesOfTheAgentThatRuns starts an agent twice in one process, as after a backup was restored: its tasks wait for services that
+// TestWaitDriverUsesCurrentAgentDirectory starts an agent twice in one process, as after a backup was restored: its tasks wait for services that
 // the second hears of.
-func TestTasksWaitForServicesOfTheAgentThatRuns(t *testing.T) {
+func TestWaitDriverUsesCurrentAgentDirectory(t *testing.T) {
 	path, log := t.TempDir(), new(strings.Builder)
 	synctest.Test(t, func(t *testing.T) {
 		dir, err := datadir.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &bubble{t: t, dice: rand.New(rand.NewPCG(1, 0)), dir: dir, log: log, machine: &memoryMachine{t: t}}
-		made := b.config()
+		b := &simNode{t: t, rng: rand.New(rand.NewPCG(1, 0)), dir: dir, log: log, driver: &fakeDriver{t: t}}
+		opts := b.options()
 		for _, service := range []string{"first", "second"} {
-			b.doors = map[string]*memconn.Listener{}
-			r, err := openAgent(t.Context(), made)
+			b.listeners = map[string]*memconn.Listener{}
+			r, err := openAgent(t.Context(), opts)
 			if err != nil {
 				t.Fatal(err)
 			}

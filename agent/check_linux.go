@@ -17,36 +17,36 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// checkAgent says what would keep an agent from starting with this configuration on this machine, beyond what the configuration
+// checkConfig says what would keep an agent from starting with this configuration on this machine, beyond what the configuration
 // says by itself. An agent that is to be reloaded with it is not in its own way: the process that asks for this, or that the
 // service manager names, is its supervisor.
-func checkAgent(start Start) error {
+func checkConfig(start Start) error {
 	c := start.Config
 	lock := filepath.Join(datadir.Dir(c.DataDir).Supervisor(), "lock")
-	running := heldLock(os.Getenv("MAINPID"))
-	if running == "" {
-		running = heldLock(strconv.Itoa(os.Getppid()))
+	runningLock := supervisorLock(os.Getenv("MAINPID"))
+	if runningLock == "" {
+		runningLock = supervisorLock(strconv.Itoa(os.Getppid()))
 	}
-	if running != "" && !sameFile(running, lock) {
+	if runningLock != "" && !sameFile(runningLock, lock) {
 		return fmt.Errorf("reload agent: the data directory would change from %s to %s, which a reload cannot do; "+
-			"to move it, stop the agent, move the directory and start the agent", filepath.Dir(filepath.Dir(running)), c.DataDir)
+			"to move it, stop the agent, move the directory and start the agent", filepath.Dir(filepath.Dir(runningLock)), c.DataDir)
 	}
-	if about, err := os.Stat(c.DataDir); err == nil && !about.IsDir() {
+	if info, err := os.Stat(c.DataDir); err == nil && !info.IsDir() {
 		return fmt.Errorf("open data directory: %s is a file: choose another with -data-dir", c.DataDir)
 	}
-	if running != "" && !link.HasIdentity(datadir.Dir(c.DataDir).Identity()) && !c.Bootstrap && start.Join.Spec == "" {
+	if runningLock != "" && !link.HasIdentity(datadir.Dir(c.DataDir).Identity()) && !c.Bootstrap && start.Join.Spec == "" {
 		return fmt.Errorf("reload agent: this node no longer belongs to a cluster: restart it with a join token (-join)")
 	}
 	if start.Supervisor {
 		return nil // it takes no ports, and needs no volumes
 	}
-	if err := work.CheckVolumes(volumesOf(&c)); err != nil {
+	if err := work.CheckVolumes(hostVolumes(&c)); err != nil {
 		return err
 	}
-	own := map[string]bool{} // the sockets of the agent, and of its supervisor, which holds some while no agent runs
+	ownSockets := map[string]bool{} // the sockets of the agent, and of its supervisor, which holds some while no agent runs
 	for _, file := range []string{lock, filepath.Join(filepath.Dir(lock), "agent.lock")} {
 		if text, err := datadir.ReadPrefix(file, 32); err == nil {
-			maps.Copy(own, ports.SocketsOf(strings.TrimSpace(string(text))))
+			maps.Copy(ownSockets, ports.SocketsOf(strings.TrimSpace(string(text))))
 		}
 	}
 	c, err := advertise.Check(c)
@@ -59,7 +59,7 @@ func checkAgent(start Start) error {
 	if err := ingressctl.Check(&c); err != nil {
 		return err
 	}
-	if err := ports.CheckFree(&c, own); err != nil {
+	if err := ports.CheckFree(&c, ownSockets); err != nil {
 		return err
 	}
 	dir := datadir.Dir(c.DataDir)
@@ -69,8 +69,8 @@ func checkAgent(start Start) error {
 	return dir.CheckBootstrap(c.Bootstrap)
 }
 
-// heldLock is the lock file of the supervisor that the process is, or whose agent it is; "" if it is neither.
-func heldLock(pid string) string {
+// supervisorLock is the lock file of the supervisor that the process is, or whose agent it is; "" if it is neither.
+func supervisorLock(pid string) string {
 	links, _ := filepath.Glob(filepath.Join("/proc", pid, "fd", "*"))
 	for _, name := range links {
 		file, _ := os.Readlink(name)
@@ -82,7 +82,7 @@ func heldLock(pid string) string {
 }
 
 func sameFile(a, b string) bool {
-	one, err := os.Stat(a)
-	two, wrong := os.Stat(b)
-	return err == nil && wrong == nil && os.SameFile(one, two)
+	infoA, err := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return err == nil && errB == nil && os.SameFile(infoA, infoB)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 )
 
-// TestACheckSaysWhatKeepsANodeOfNoClusterFromStarting: the same words that the start would end with.
-func TestACheckSaysWhatKeepsANodeOfNoClusterFromStarting(t *testing.T) {
+// TestCheckRequiresBootstrapOrJoin: the same words that the start would end with.
+func TestCheckRequiresBootstrapOrJoin(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		edit func(*Start)
@@ -33,14 +33,14 @@ func TestACheckSaysWhatKeepsANodeOfNoClusterFromStarting(t *testing.T) {
 		settings.Ports = config.Ports{}
 		start := Start{Config: settings}
 		c.edit(&start)
-		if err := checkAgent(start); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if err := checkConfig(start); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.want)
 		}
 	}
 }
 
-// TestAReloadPassesWhileNoAgentRuns: its supervisor holds the port of names then, and that is in nobody's way.
-func TestAReloadPassesWhileNoAgentRuns(t *testing.T) {
+// TestCheckAcceptsPortHeldBySupervisor: its supervisor holds the port of names then, and that is in nobody's way.
+func TestCheckAcceptsPortHeldBySupervisor(t *testing.T) {
 	names, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", agenttest.FreePort(t)))
 	if err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestAReloadPassesWhileNoAgentRuns(t *testing.T) {
 	settings := config.Default(false, os.Getenv)
 	settings.DataDir, settings.Bind, settings.Bootstrap = t.TempDir(), "127.0.0.1", true
 	settings.Ports = config.Ports{DNS: names.Addr().(*net.TCPAddr).Port}
-	if err := checkAgent(Start{Config: settings}); err == nil || !strings.Contains(err.Error(), "listen for DNS") {
+	if err := checkConfig(Start{Config: settings}); err == nil || !strings.Contains(err.Error(), "listen for DNS") {
 		t.Errorf("another program has the port: %v", err)
 	}
 	dir := datadir.Dir(settings.DataDir).Supervisor()
@@ -59,7 +59,7 @@ func TestAReloadPassesWhileNoAgentRuns(t *testing.T) {
 	if err := os.WriteFile(dir+"/lock", fmt.Appendf(nil, "%-10d\n", os.Getpid()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := checkAgent(Start{Config: settings}); err != nil {
+	if err := checkConfig(Start{Config: settings}); err != nil {
 		t.Errorf("the supervisor has it: %v", err)
 	}
 }

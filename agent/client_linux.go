@@ -20,26 +20,26 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (r *running) openClient() error {
-	c := r.agent
+func (a *agent) openClient() error {
+	c := a.cfg
 	if !c.Client.Enabled.On() {
 		return nil
 	}
-	servers, err := api.New(api.Config{HTTP: r.inside.HTTPClient()})
+	client, err := api.New(api.Config{HTTP: a.localListener.HTTPClient()})
 	if err != nil {
 		return err
 	}
-	control := serverclient.Config{API: servers, Self: r.id, Servers: r.directory.Servers, Beater: r.dialer.Beater}
-	if r.server != nil {
-		control.LocalHeartbeat = r.server.Heartbeat
+	clientConfig := serverclient.Config{API: client, Self: a.id, Servers: a.directory.Servers, Beater: a.dialer.Beater}
+	if a.server != nil {
+		clientConfig.LocalHeartbeat = a.server.Heartbeat
 	}
-	r.control = serverclient.New(control)
-	if err := r.openNetworks(); err != nil {
+	a.serverClient = serverclient.New(clientConfig)
+	if err := a.openNetworks(); err != nil {
 		return err
 	}
-	if r.pushed != nil {
-		err := r.pushed.Open(imagedist.Config{
-			Dir: r.dir.Images(), Self: r.id, Members: r.directory.Members, API: servers, Transport: r.transport, Logger: r.logger,
+	if a.images != nil {
+		err := a.images.Open(imagedist.Config{
+			Dir: a.dir.Images(), Self: a.id, Members: a.directory.Members, API: client, Transport: a.transport, Logger: a.logger,
 		})
 		if err != nil {
 			return err
@@ -47,59 +47,59 @@ func (r *running) openClient() error {
 	}
 	var networks work.Networks
 	var routes func() []netip.Prefix
-	if r.networks != nil {
-		networks, routes = r.networks, r.networks.Routes
-		r.openOverlay()
+	if a.networks != nil {
+		networks, routes = a.networks, a.networks.Routes
+		a.openOverlay()
 	}
 	reserved := c.Client.Reserved
-	fetched, unpacked := c.Client.Artifact.Bounds()
-	r.client, err = work.Open(work.Config{
-		Dir: r.dir.Client(), AllocDir: r.dir.Allocs(), NodeID: r.id, Name: c.Name, Datacenter: c.Datacenter,
+	maxDownload, unpacked := c.Client.Artifact.Bounds()
+	a.client, err = work.Open(work.Config{
+		Dir: a.dir.Client(), AllocDir: a.dir.Allocs(), NodeID: a.id, Name: c.Name, Datacenter: c.Datacenter,
 		NodePool: c.Client.NodePool, NodeClass: c.Client.NodeClass, Meta: c.Client.Meta,
-		HTTPAddr: r.told.HTTP, TLSEnabled: r.agent.Remote(), Address: r.told.Tasks.String(),
+		HTTPAddr: a.advertised.HTTP, TLSEnabled: a.cfg.Remote(), Address: a.advertised.Tasks.String(),
 		Total:          cluster.Capacity{CPU: c.Client.CPUTotalCompute, MemoryMB: c.Client.MemoryTotalMB, DiskMB: c.Client.DiskTotalMB},
 		Reserved:       cluster.Capacity{CPU: reserved.CPU, MemoryMB: reserved.MemoryMB, DiskMB: reserved.DiskMB},
 		ReservedCores:  cluster.ParseCoreList(string(reserved.Cores)),
 		ReservedPorts:  reserved.ReservedPorts,
 		MinDynamicPort: c.Client.MinDynamicPort, MaxDynamicPort: c.Client.MaxDynamicPort,
-		Attributes: r.attributes(),
-		Drivers:    r.drivers, OtherNames: r.otherNames, Control: r.control, Movers: r.control.Volumes(), Fence: fenceOf(r.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
-		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: r.logger,
+		Attributes: a.attributes(),
+		Drivers:    a.drivers, OtherNames: a.driverAliases, Control: a.serverClient, Movers: a.serverClient.Volumes(), Fence: fenceOf(a.supervisor), StopTasks: c.Dev, MaxKillTimeout: c.Client.MaxKillTimeout,
+		GCInterval: c.Client.GCInterval, GCMaxAllocs: c.Client.GCMaxAllocs, GCDiskUsage: c.Client.GCDiskUsage, Logger: a.logger,
 		BootID:       os.Getenv(envBootID),
-		Volumes:      volumesOf(&c),
-		HostNetworks: networksOf(&c),
-		VolumeDir:    r.dir.Volumes(),
+		Volumes:      hostVolumes(&c),
+		HostNetworks: hostNetworks(&c),
+		VolumeDir:    a.dir.Volumes(),
 		Networks:     networks,
 		Routes:       routes,
-		Resolvers:    func() []netip.Addr { return r.networks.Resolvers() },
+		Resolvers:    func() []netip.Addr { return a.networks.Resolvers() },
 		MachineFiles: c.Client.Template.DisableFileSandbox,
-		Artifacts:    artifact.Config{Timeout: c.Client.Artifact.Timeout, MaxBytes: fetched, MaxUnpacked: unpacked, MaxFiles: c.Client.Artifact.MaxFiles},
+		Artifacts:    artifact.Config{Timeout: c.Client.Artifact.Timeout, MaxBytes: maxDownload, MaxUnpacked: unpacked, MaxFiles: c.Client.Artifact.MaxFiles},
 	})
 	return err
 }
 
 // attributes is what jobs find out about this node beside what its machine says.
-func (r *running) attributes() map[string]string {
-	all := map[string]string{"cluster.version": r.version, "cluster.processes": r.supervisor.Mode().String()}
-	if r.pushed != nil {
+func (a *agent) attributes() map[string]string {
+	all := map[string]string{"cluster.version": a.version, "cluster.processes": a.supervisor.Mode().String()}
+	if a.images != nil {
 		all[cluster.AttributeImages] = "1"
 	}
-	if r.agent.Ingress.Enabled.On() {
-		all[cluster.AttributeIngress] = ingressctl.DescribeEntries(&r.agent)
+	if a.cfg.Ingress.Enabled.On() {
+		all[cluster.AttributeIngress] = ingressctl.DescribeEntries(&a.cfg)
 	}
 	return all
 }
 
 // endpoints are those of all services of this node.
-func (r *running) endpoints() []cluster.Endpoint {
-	if r.client == nil {
+func (a *agent) endpoints() []cluster.Endpoint {
+	if a.client == nil {
 		return nil
 	}
-	return r.client.Endpoints()
+	return a.client.Endpoints()
 }
 
-// volumesOf are the folders that the configuration offers to jobs, if the node runs any.
-func volumesOf(c *config.Agent) []cluster.HostVolume {
+// hostVolumes are the folders that the configuration offers to jobs, if the node runs any.
+func hostVolumes(c *config.Agent) []cluster.HostVolume {
 	if !c.Client.Enabled.On() {
 		return nil
 	}
@@ -111,8 +111,8 @@ func volumesOf(c *config.Agent) []cluster.HostVolume {
 	return all
 }
 
-// networksOf are the addresses that the configuration has a name for.
-func networksOf(c *config.Agent) []cluster.HostNetwork {
+// hostNetworks are the addresses that the configuration has a name for.
+func hostNetworks(c *config.Agent) []cluster.HostNetwork {
 	var all []cluster.HostNetwork
 	for _, name := range slices.Sorted(maps.Keys(c.Client.HostNetworks)) {
 		n := c.Client.HostNetworks[name]
@@ -122,21 +122,21 @@ func networksOf(c *config.Agent) []cluster.HostNetwork {
 }
 
 // runClient says that the agent is ready, and runs the client part if there is one. It ends with the supervisor.
-func (r *running) runClient(ctx context.Context) error {
-	if err := r.supervisor.Ready(ctx); err != nil {
+func (a *agent) runClient(ctx context.Context) error {
+	if err := a.supervisor.Ready(ctx); err != nil {
 		return fmt.Errorf("notify the supervisor: %w", err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	// Exits are heard until the client part has ended: with -dev it waits for those of the tasks that it ends.
-	hearing, deaf := context.WithCancel(context.WithoutCancel(ctx))
-	group.Go(func() error { return r.supervisor.Hear(hearing) })
+	exitsCtx, stopExits := context.WithCancel(context.WithoutCancel(ctx))
+	group.Go(func() error { return a.supervisor.Hear(exitsCtx) })
 	group.Go(func() error {
-		defer deaf()
-		if r.client == nil {
+		defer stopExits()
+		if a.client == nil {
 			<-ctx.Done()
 			return nil
 		}
-		return named("client", r.client.Run(ctx))
+		return wrapRunError("client", a.client.Run(ctx))
 	})
 	return group.Wait()
 }

@@ -6,24 +6,24 @@ import (
 	"github.com/cluster/cluster/agent/internal/nodedns"
 )
 
-// namesPatience is how long a new agent lets questions wait until it has heard of all nodes again.
-const namesPatience = time.Second
+// dnsStartupTimeout is how long a new agent lets questions wait until it has heard of all nodes again.
+const dnsStartupTimeout = time.Second
 
-// openNames opens the node's DNS server, and the ones for containers and for allocation networks.
-func (r *running) openNames() (err error) {
-	if r.nameless {
+// openDNS opens the node's DNS server, and the ones for containers and for allocation networks.
+func (a *agent) openDNS() (err error) {
+	if a.simulated {
 		return nil
 	}
-	r.names, err = nodedns.Open(nodedns.Config{Address: r.agent.DNSAddress(), Self: r.id, Catalog: r.directory.Catalog, Sockets: r.held})
+	a.dnsServer, err = nodedns.Open(nodedns.Config{Address: a.cfg.DNSAddress(), Self: a.id, Catalog: a.directory.Catalog, Sockets: a.dnsSockets})
 	if err != nil {
 		return err
 	}
-	r.open = append(r.open, closing(func() { r.names.Close() }))
-	if r.resolver != nil && r.agent.Ports.DNS != 0 {
-		r.resolver.Enable(r.nodeAddress, r.names.EnsureListening)
+	a.closers = append(a.closers, closerFunc(func() { a.dnsServer.Close() }))
+	if a.containerDNS != nil && a.cfg.Ports.DNS != 0 {
+		a.containerDNS.Enable(a.nodeAddress, a.dnsServer.EnsureListening)
 	}
-	if r.networks != nil && r.agent.Ports.DNS != 0 {
-		return r.networks.OpenDNS(r.names.SocketsFor)
+	if a.networks != nil && a.cfg.Ports.DNS != 0 {
+		return a.networks.OpenDNS(a.dnsServer.SocketsFor)
 	}
 	return nil
 }

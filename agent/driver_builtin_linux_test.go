@@ -19,13 +19,13 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// containerHouse is a house whose tasks are containers.
-type containerHouse struct{ *house }
+// containerNode is a house whose tasks are containers.
+type containerNode struct{ *testNode }
 
-func (containerHouse) Mounts() driver.Mounts { return docker.Mounts }
+func (containerNode) Mounts() driver.Mounts { return docker.Mounts }
 
-// savedProbe is an archive as `docker save` makes it, of an image that has nothing but the suite's program.
-func savedProbe(t testing.TB) string {
+// probeImageArchive is an archive as `docker save` makes it, of an image that has nothing but the suite's program.
+func probeImageArchive(t testing.TB) string {
 	t.Helper()
 	program, err := os.ReadFile(drivertest.Probe(t))
 	if err != nil {
@@ -67,10 +67,10 @@ func TestContainersWithoutAnEngine(t *testing.T) {
 		t.Skip("optional: ", err)
 	}
 	t.Parallel()
-	saved := savedProbe(t)
+	saved := probeImageArchive(t)
 	drivertest.Test(t, drivertest.Config{
 		Parallel: true,
-		Open: openOrRestart(func(t *testing.T) containerHouse {
+		Open: openOrRestart(func(t *testing.T) containerNode {
 			dir := t.TempDir()
 			images, err := image.Open(filepath.Join(dir, "images"), image.Settings{})
 			if err == nil {
@@ -79,7 +79,7 @@ func TestContainersWithoutAnEngine(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			return containerHouse{newHouse(t, houseConfig{Containers: dir})}
+			return containerNode{newTestNode(t, testNodeConfig{Containers: dir})}
 		}),
 		Command: func(task *driver.Task, args ...string) {
 			list := make([]any, len(args))

@@ -29,7 +29,7 @@ func TestJails(t *testing.T) {
 	if err := os.Mkdir(programs, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	writeProgram(t, filepath.Join(programs, "java"), content)
+	writeExecutable(t, filepath.Join(programs, "java"), content)
 	for _, name := range jail.Names {
 		if name == jail.Qemu { // its tasks are no programs: e2e has some
 			continue
@@ -38,8 +38,8 @@ func TestJails(t *testing.T) {
 			t.Parallel()
 			drivertest.Test(t, drivertest.Config{
 				Parallel: true,
-				Open: openOrRestart(func(t *testing.T) containerHouse {
-					return containerHouse{newHouse(t, houseConfig{Jail: name, Programs: programs})}
+				Open: openOrRestart(func(t *testing.T) containerNode {
+					return containerNode{newTestNode(t, testNodeConfig{Jail: name, Programs: programs})}
 				}),
 				Command: func(task *driver.Task, args ...string) {
 					// Its tasks are nobody's, who may write where agents let him.
@@ -48,7 +48,7 @@ func TestJails(t *testing.T) {
 					}
 					own := filepath.Join(task.LocalDir, "probe")
 					if _, err := os.Stat(own); err != nil {
-						writeProgram(t, own, content)
+						writeExecutable(t, own, content)
 					}
 					list := make([]any, len(args))
 					for i := range args {
@@ -66,8 +66,8 @@ func TestJails(t *testing.T) {
 	}
 }
 
-// TestJavaKnowsItsMemory runs the machine's own Java, which is to see what its task may use.
-func TestJavaKnowsItsMemory(t *testing.T) {
+// TestJavaSeesMemoryLimit runs the machine's own Java, which is to see what its task may use.
+func TestJavaSeesMemoryLimit(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
@@ -76,18 +76,18 @@ func TestJavaKnowsItsMemory(t *testing.T) {
 		t.Skip("optional: there is no Java here")
 	}
 	t.Parallel()
-	h := newHouse(t, houseConfig{Jail: jail.Java})
-	if !h.limits() {
+	node := newTestNode(t, testNodeConfig{Jail: jail.Java})
+	if !node.enforcesLimits() {
 		t.Skip("there are no cgroups for cpu and memory here")
 	}
 	task := drivertest.Task(t, "web")
 	task.Config = map[string]any{"class": "None", "jvm_options": []any{"-XshowSettings:system", "-version"}}
-	if err := h.Start(t.Context(), task, nil); err != nil {
+	if err := node.Start(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
 	}
-	exit, err := h.Wait(t.Context(), task.ID)
-	said := drivertest.Output(t, task, "stdout") + drivertest.Output(t, task, "stderr")
-	if err != nil || !exit.Successful() || !strings.Contains(said, "Memory Limit: 128.00M") {
-		t.Errorf("it ended with %+v, %v, and says\n%s", exit, err, said)
+	exit, err := node.Wait(t.Context(), task.ID)
+	output := drivertest.Output(t, task, "stdout") + drivertest.Output(t, task, "stderr")
+	if err != nil || !exit.Successful() || !strings.Contains(output, "Memory Limit: 128.00M") {
+		t.Errorf("it ended with %+v, %v, and says\n%s", exit, err, output)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// TestGroupOfBothKinds has a container and a process in the network of one allocation: each reaches the other at 127.0.0.1.
-func TestGroupOfBothKinds(t *testing.T) {
+// TestContainerAndProcessShareNetwork has a container and a process in the network of one allocation: each reaches the other at 127.0.0.1.
+func TestContainerAndProcessShareNetwork(t *testing.T) {
 	t.Parallel()
 	agenttest.NeedsRoot(t)
 	if exec.Command("docker", "version").Run() != nil {
@@ -28,8 +28,8 @@ func TestGroupOfBothKinds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := newHouse(t, houseConfig{Options: rawexec.Options{Enabled: true}})
-	for _, d := range []driver.Networker{engine, h} {
+	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true}})
+	for _, d := range []driver.Networker{engine, node} {
 		if err := d.Networks(); err != nil {
 			t.Skip(err)
 		}
@@ -76,12 +76,12 @@ func TestGroupOfBothKinds(t *testing.T) {
 		return task
 	}
 	task(engine, "container", "listen", "127.0.0.1:81")
-	task(h, "process", "listen", "127.0.0.1:82")
-	for asker, d := range map[string]driver.Driver{"81": h, "82": engine} {
-		asking := task(d, "ask"+asker, "ask", "127.0.0.1:"+asker)
-		exit, err := d.Wait(t.Context(), asking.ID)
-		if out := drivertest.Output(t, asking, "stdout"); err != nil || !exit.Successful() || out != "hello\n" {
-			t.Errorf("at port %s it is told %q: %+v, %v", asker, out, exit, err)
+	task(node, "process", "listen", "127.0.0.1:82")
+	for port, d := range map[string]driver.Driver{"81": node, "82": engine} {
+		caller := task(d, "ask"+port, "ask", "127.0.0.1:"+port)
+		exit, err := d.Wait(t.Context(), caller.ID)
+		if out := drivertest.Output(t, caller, "stdout"); err != nil || !exit.Successful() || out != "hello\n" {
+			t.Errorf("at port %s it is told %q: %+v, %v", port, out, exit, err)
 		}
 	}
 }

@@ -38,17 +38,17 @@ import (
 // The test binary plays the processes of a node, too: with envRole it is a supervisor, or the agent that this starts, whose
 // raw_exec driver obeys the test over a socket.
 const (
-	envRole  = "CLUSTER_TEST_ROLE"
-	envHouse = "CLUSTER_TEST_HOUSE" // a house's configuration
-	envProbe = "CLUSTER_TEST_PROBE" // the probe's path where it is built already
+	envRole       = "CLUSTER_TEST_ROLE"
+	envNodeConfig = "CLUSTER_TEST_HOUSE" // a house's configuration
+	envProbe      = "CLUSTER_TEST_PROBE" // the probe's path where it is built already
 )
 
 func TestMain(m *testing.M) {
 	switch os.Getenv(envRole) {
 	case "supervisor":
-		os.Exit(superviseHouse())
+		os.Exit(runTestSupervisor())
 	case "agent":
-		os.Exit(keepHouse())
+		os.Exit(runTestAgent())
 	}
 	// The simulations allocate quickly and keep little, so the default collects far too often.
 	if os.Getenv("GOGC") == "" {
@@ -57,8 +57,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// houseConfig is what the processes of a house are told.
-type houseConfig struct {
+// testNodeConfig is what the processes of a house are told.
+type testNodeConfig struct {
 	Dir     string
 	Options rawexec.Options
 	CoreMHz int
@@ -71,17 +71,17 @@ type houseConfig struct {
 	Programs string
 }
 
-func (c houseConfig) socket() string { return filepath.Join(c.Dir, "sock") }
+func (c testNodeConfig) socket() string { return filepath.Join(c.Dir, "sock") }
 
-func readHouse() (c houseConfig) {
-	if err := json.Unmarshal([]byte(os.Getenv(envHouse)), &c); err != nil {
+func readNodeConfig() (c testNodeConfig) {
+	if err := json.Unmarshal([]byte(os.Getenv(envNodeConfig)), &c); err != nil {
 		panic(err)
 	}
 	return c
 }
 
-func superviseHouse() int {
-	c := readHouse()
+func runTestSupervisor() int {
+	c := readNodeConfig()
 	self, err := os.Executable()
 	if err != nil {
 		panic(err)
@@ -97,9 +97,9 @@ func superviseHouse() int {
 	return status
 }
 
-// keepHouse is an agent that is nothing but its driver.
-func keepHouse() int {
-	c := readHouse()
+// runTestAgent is an agent that is nothing but its driver.
+func runTestAgent() int {
+	c := readNodeConfig()
 	client, err := supervise.Inherited()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -107,10 +107,10 @@ func keepHouse() int {
 	}
 	os.Setenv("PATH", c.Programs+":"+os.Getenv("PATH"))
 	raw := rawexec.New(rawexec.Config{Processes: drivers.Processes{Client: client}, Options: c.Options, CoreMHz: c.CoreMHz, Environ: c.Environ})
-	var lives livingDriver = raw
+	var drv supervisedDriver = raw
 	if c.Jail != "" {
 		own := jail.New(jail.Config{Name: c.Jail, Options: jail.DefaultOptions(), Processes: drivers.Processes{Client: client}})
-		raw, lives = own.Driver, own
+		raw, drv = own.Driver, own
 	}
 	if c.Containers != "" {
 		options := docker.DefaultOptions()
@@ -119,13 +119,13 @@ func keepHouse() int {
 			fmt.Fprintln(os.Stderr, err)
 			return 3
 		}
-		raw, lives = own.Driver, own
+		raw, drv = own.Driver, own
 	}
 	service := rpc.NewServer()
 	os.Remove(c.socket())
 	listener, err := net.Listen("unix", c.socket())
 	if err == nil {
-		err = service.RegisterName("Driver", &served{lives, client.Mode()})
+		err = service.RegisterName("Driver", &driverService{drv, client.Mode()})
 	}
 	if err == nil {
 		err = client.Ready(context.Background())
@@ -149,8 +149,8 @@ func keepHouse() int {
 	return 5
 }
 
-// livingDriver is one whose tasks are the supervisor's.
-type livingDriver interface {
+// supervisedDriver is one whose tasks are the supervisor's.
+type supervisedDriver interface {
 	driver.Driver
 	driver.Preparer
 	driver.Executor
@@ -158,14 +158,14 @@ type livingDriver interface {
 	driver.Networker
 }
 
-// served is a driver as net/rpc serves it.
-type served struct {
-	d    livingDriver
+// driverService is a driver as net/rpc serves it.
+type driverService struct {
+	d    supervisedDriver
 	mode supervise.Mode
 }
 
-// Answer is what any verb returns; net/rpc wants its name exported.
-type Answer struct {
+// DriverReply is what any verb returns; net/rpc wants its name exported.
+type DriverReply struct {
 	State    cluster.DriverState
 	Exit     driver.Exit
 	Stats    driver.Stats
@@ -178,26 +178,26 @@ type Answer struct {
 	Canceled bool
 }
 
-func (a *Answer) fail(err error) error {
+func (r *DriverReply) fail(err error) error {
 	if err != nil {
-		a.Text, a.Unknown, a.Invalid = err.Error(), errors.Is(err, driver.ErrUnknown), errors.Is(err, driver.ErrInvalid)
+		r.Text, r.Unknown, r.Invalid = err.Error(), errors.Is(err, driver.ErrUnknown), errors.Is(err, driver.ErrInvalid)
 	}
 	return nil
 }
 
-func (a *Answer) err() error {
+func (r *DriverReply) err() error {
 	cause := errors.New("refused")
 	switch {
-	case a.Text == "":
+	case r.Text == "":
 		return nil
-	case a.Unknown:
+	case r.Unknown:
 		cause = driver.ErrUnknown
-	case a.Invalid:
+	case r.Invalid:
 		cause = driver.ErrInvalid
-	case a.Canceled:
+	case r.Canceled:
 		cause = context.Canceled
 	}
-	return &remoteError{a.Text, cause}
+	return &remoteError{r.Text, cause}
 }
 
 type remoteError struct {
@@ -208,32 +208,32 @@ type remoteError struct {
 func (e *remoteError) Error() string { return e.text }
 func (e *remoteError) Unwrap() error { return e.cause }
 
-func (s *served) Fingerprint(_ string, a *Answer) error {
+func (s *driverService) Fingerprint(_ string, a *DriverReply) error {
 	a.Limits = slices.Contains(s.mode.Controllers, "cpu") && slices.Contains(s.mode.Controllers, "memory")
 	a.PID, a.Parent, a.State = os.Getpid(), os.Getppid(), s.d.Fingerprint(context.Background())
 	return nil
 }
 
-func (s *served) Start(t driver.Task, a *Answer) error {
+func (s *driverService) Start(t driver.Task, a *DriverReply) error {
 	return a.fail(s.d.Start(context.Background(), t, nil))
 }
 
-func (s *served) Prepare(t driver.Task, a *Answer) error {
+func (s *driverService) Prepare(t driver.Task, a *DriverReply) error {
 	return a.fail(s.d.Prepare(context.Background(), t, nil))
 }
 
-// ErrandArgs is a command for a task; its streams are connections to a socket, each of which begins with its number.
-type ErrandArgs struct {
+// ExecArgs is a command for a task; its streams are connections to a socket, each of which begins with its number.
+type ExecArgs struct {
 	Task    driver.Task
 	Command []string
 	Socket  string
 	Streams [5]bool // which there are
 }
 
-// waitingStream lasts for as long as somebody waits; sizesStream brings the sizes of a terminal.
-const waitingStream, sizesStream = 3, 4
+// cancelStream lasts for as long as somebody waits; resizeStream brings the sizes of a terminal.
+const cancelStream, resizeStream = 3, 4
 
-func (s *served) Exec(args ErrandArgs, a *Answer) error {
+func (s *driverService) Exec(args ExecArgs, a *DriverReply) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	e := driver.Errand{Command: args.Command}
@@ -254,12 +254,12 @@ func (s *served) Exec(args ErrandArgs, a *Answer) error {
 			e.Stdout = conn
 		case 2:
 			e.Stderr = conn
-		case waitingStream:
+		case cancelStream:
 			go func() {
 				io.Copy(io.Discard, conn)
 				cancel()
 			}()
-		case sizesStream:
+		case resizeStream:
 			sizes := make(chan cluster.TerminalSize, 1)
 			e.Terminal = sizes
 			go func() {
@@ -275,14 +275,14 @@ func (s *served) Exec(args ErrandArgs, a *Answer) error {
 	return a.fail(err)
 }
 
-func (s *served) Networks(_ string, a *Answer) error { return a.fail(s.d.Networks()) }
+func (s *driverService) Networks(_ string, a *DriverReply) error { return a.fail(s.d.Networks()) }
 
-func (s *served) Wait(id string, a *Answer) (err error) {
+func (s *driverService) Wait(id string, a *DriverReply) (err error) {
 	a.Exit, err = s.d.Wait(context.Background(), id)
 	return a.fail(err)
 }
 
-func (s *served) Signal(args [2]string, a *Answer) error {
+func (s *driverService) Signal(args [2]string, a *DriverReply) error {
 	return a.fail(s.d.Signal(context.Background(), args[0], args[1]))
 }
 
@@ -292,40 +292,40 @@ type FreezeArgs struct {
 	Frozen bool
 }
 
-func (s *served) Freeze(args FreezeArgs, a *Answer) error {
+func (s *driverService) Freeze(args FreezeArgs, a *DriverReply) error {
 	return a.fail(s.d.Freeze(context.Background(), args.ID, args.Frozen))
 }
 
-func (s *served) Destroy(id string, a *Answer) error {
+func (s *driverService) Destroy(id string, a *DriverReply) error {
 	return a.fail(s.d.Destroy(context.Background(), id))
 }
 
-func (s *served) Stats(id string, a *Answer) (err error) {
+func (s *driverService) Stats(id string, a *DriverReply) (err error) {
 	a.Stats, err = s.d.Stats(context.Background(), id)
 	return a.fail(err)
 }
 
-// house is a supervisor and its agent. It is the driver of whatever agent there is: what was asked of one that is killed is
+// testNode is a supervisor and its agent. It is the driver of whatever agent there is: what was asked of one that is killed is
 // asked again of the next.
-type house struct {
+type testNode struct {
 	t      testing.TB
-	config houseConfig
-	ended  context.Context // done when the supervisor has ended; its cause says how
+	config testNodeConfig
+	exited context.Context // done when the supervisor has ended; its cause says how
 }
 
 var (
-	_ driver.Driver   = (*house)(nil)
-	_ driver.Preparer = (*house)(nil)
-	_ driver.Executor = (*house)(nil)
+	_ driver.Driver   = (*testNode)(nil)
+	_ driver.Preparer = (*testNode)(nil)
+	_ driver.Executor = (*testNode)(nil)
 
-	_ driver.Networker = (*house)(nil)
+	_ driver.Networker = (*testNode)(nil)
 )
 
-// housePatience is how long a supervisor may take to end with all its tasks.
-const housePatience = 90 * time.Second
+// testNodeTimeout is how long a supervisor may take to end with all its tasks.
+const testNodeTimeout = 90 * time.Second
 
-// newHouse starts a supervisor, which ends with the test, and all its tasks with it.
-func newHouse(t testing.TB, c houseConfig) *house {
+// newTestNode starts a supervisor, which ends with the test, and all its tasks with it.
+func newTestNode(t testing.TB, c testNodeConfig) *testNode {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "house") // short enough for a socket
 	if err != nil {
@@ -346,49 +346,49 @@ func newHouse(t testing.TB, c houseConfig) *house {
 	}
 	defer log.Close()
 	cmd := exec.Command(self)
-	cmd.Env = append(os.Environ(), envRole+"=supervisor", envHouse+"="+string(text))
+	cmd.Env = append(os.Environ(), envRole+"=supervisor", envNodeConfig+"="+string(text))
 	// By default the race detector delays each exit by one second.
 	cmd.Env = append(cmd.Env, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	ended, end := context.WithCancelCause(context.Background())
+	canceled, end := context.WithCancelCause(context.Background())
 	go func() {
 		cmd.Wait()
 		end(fmt.Errorf("the supervisor has ended: %v", cmd.ProcessState))
 	}()
-	h := &house{t: t, config: c, ended: ended}
+	node := &testNode{t: t, config: c, exited: canceled}
 	t.Cleanup(func() {
 		cmd.Process.Signal(syscall.SIGTERM)
 		select {
-		case <-ended.Done():
-		case <-time.After(housePatience):
-			t.Errorf("the supervisor has not ended in %v", housePatience)
+		case <-canceled.Done():
+		case <-time.After(testNodeTimeout):
+			t.Errorf("the supervisor has not ended in %v", testNodeTimeout)
 			cmd.Process.Signal(syscall.SIGABRT) // with all stacks
-			<-ended.Done()
+			<-canceled.Done()
 		}
 		if content, _ := os.ReadFile(log.Name()); t.Failed() {
 			t.Logf("the supervisor and its agents wrote:\n%s", content)
 		}
 		os.RemoveAll(dir)
 	})
-	h.pid(t.Context())
-	return h
+	node.pid(t.Context())
+	return node
 }
 
 // call asks the agent, however often it is killed meanwhile. There is none any more when the supervisor has ended.
-func (h *house) call(ctx context.Context, verb string, args any) (*Answer, error) {
+func (node *testNode) call(ctx context.Context, method string, args any) (*DriverReply, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(h.ended, func() { cancel(context.Cause(h.ended)) })()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
+	defer context.AfterFunc(node.exited, func() { cancel(context.Cause(node.exited)) })()
+	ticker := time.NewTicker(5 * time.Millisecond)
+	defer ticker.Stop()
 	for {
-		if conn, err := net.Dial("unix", h.config.socket()); err == nil {
+		if conn, err := net.Dial("unix", node.config.socket()); err == nil {
 			client := jsonrpc.NewClient(conn)
-			var a Answer
-			call := client.Go("Driver."+verb, args, &a, make(chan *rpc.Call, 1))
+			var a DriverReply
+			call := client.Go("Driver."+method, args, &a, make(chan *rpc.Call, 1))
 			select {
 			case <-ctx.Done():
 			case <-call.Done:
@@ -397,45 +397,47 @@ func (h *house) call(ctx context.Context, verb string, args any) (*Answer, error
 			if ctx.Err() == nil && call.Error == nil {
 				return &a, a.err()
 			}
-			if refused := rpc.ServerError(""); ctx.Err() == nil && errors.As(call.Error, &refused) {
-				return nil, refused
+			if serverErr := rpc.ServerError(""); ctx.Err() == nil && errors.As(call.Error, &serverErr) {
+				return nil, serverErr
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		case <-tick.C:
+		case <-ticker.C:
 		}
 	}
 }
 
-func (h *house) Fingerprint(ctx context.Context) cluster.DriverState {
-	a, err := h.call(ctx, "Fingerprint", "")
+func (node *testNode) Fingerprint(ctx context.Context) cluster.DriverState {
+	a, err := node.call(ctx, "Fingerprint", "")
 	if err != nil {
 		return cluster.DriverState{HealthDescription: err.Error()}
 	}
 	return a.State
 }
 
-func (h *house) Start(ctx context.Context, t driver.Task, _ func(string)) error {
-	_, err := h.call(ctx, "Start", t)
+func (node *testNode) Start(ctx context.Context, t driver.Task, _ func(string)) error {
+	_, err := node.call(ctx, "Start", t)
 	return err
 }
 
-func (h *house) Networks() error {
-	_, err := h.call(h.t.Context(), "Networks", "")
+func (node *testNode) Networks() error {
+	_, err := node.call(node.t.Context(), "Networks", "")
 	return err
 }
 
-func (h *house) Network(context.Context, cluster.ID, driver.Network) (string, error) { return "", nil }
-func (h *house) Disband(context.Context, cluster.ID) error                           { return nil }
+func (node *testNode) Network(context.Context, cluster.ID, driver.Network) (string, error) {
+	return "", nil
+}
+func (node *testNode) Disband(context.Context, cluster.ID) error { return nil }
 
-func (h *house) Prepare(ctx context.Context, t driver.Task, _ func(string)) error {
-	_, err := h.call(ctx, "Prepare", t)
+func (node *testNode) Prepare(ctx context.Context, t driver.Task, _ func(string)) error {
+	_, err := node.call(ctx, "Prepare", t)
 	return err
 }
 
-func (h *house) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
+func (node *testNode) Exec(ctx context.Context, t driver.Task, e driver.Errand) (driver.Exit, error) {
 	dir, err := os.MkdirTemp("", "errand")
 	if err != nil {
 		return driver.Exit{}, err
@@ -468,21 +470,21 @@ func (h *house) Exec(ctx context.Context, t driver.Task, e driver.Errand) (drive
 					io.Copy(e.Stdout, conn)
 				case 2:
 					io.Copy(e.Stderr, conn)
-				case sizesStream:
-					gone := make(chan struct{})
+				case resizeStream:
+					closed := make(chan struct{})
 					go func() {
 						io.Copy(io.Discard, conn)
-						close(gone)
+						close(closed)
 					}()
 					for more := true; more; {
 						select {
 						case size := <-e.Terminal:
 							json.NewEncoder(conn).Encode(size)
-						case <-gone:
+						case <-closed:
 							more = false
 						}
 					}
-				case waitingStream:
+				case cancelStream:
 					stop := context.AfterFunc(ctx, func() { conn.Close() })
 					io.Copy(io.Discard, conn)
 					stop()
@@ -491,7 +493,7 @@ func (h *house) Exec(ctx context.Context, t driver.Task, e driver.Errand) (drive
 			})
 		}
 	})
-	a, err := h.call(context.WithoutCancel(ctx), "Exec", ErrandArgs{t, e.Command, socket, [5]bool{e.Stdin != nil, e.Stdout != nil, e.Stderr != nil, true, e.Terminal != nil}})
+	a, err := node.call(context.WithoutCancel(ctx), "Exec", ExecArgs{t, e.Command, socket, [5]bool{e.Stdin != nil, e.Stdout != nil, e.Stderr != nil, true, e.Terminal != nil}})
 	listener.Close()
 	streams.Wait()
 	if err != nil {
@@ -500,73 +502,73 @@ func (h *house) Exec(ctx context.Context, t driver.Task, e driver.Errand) (drive
 	return a.Exit, nil
 }
 
-func (h *house) Wait(ctx context.Context, id string) (driver.Exit, error) {
-	a, err := h.call(ctx, "Wait", id)
+func (node *testNode) Wait(ctx context.Context, id string) (driver.Exit, error) {
+	a, err := node.call(ctx, "Wait", id)
 	if err != nil {
 		return driver.Exit{}, err
 	}
 	return a.Exit, nil
 }
 
-func (h *house) Signal(ctx context.Context, id, signal string) error {
-	_, err := h.call(ctx, "Signal", [2]string{id, signal})
+func (node *testNode) Signal(ctx context.Context, id, signal string) error {
+	_, err := node.call(ctx, "Signal", [2]string{id, signal})
 	return err
 }
 
-func (h *house) Freeze(ctx context.Context, id string, frozen bool) error {
-	_, err := h.call(ctx, "Freeze", FreezeArgs{id, frozen})
+func (node *testNode) Freeze(ctx context.Context, id string, frozen bool) error {
+	_, err := node.call(ctx, "Freeze", FreezeArgs{id, frozen})
 	return err
 }
 
-func (h *house) Destroy(ctx context.Context, id string) error {
-	_, err := h.call(ctx, "Destroy", id)
+func (node *testNode) Destroy(ctx context.Context, id string) error {
+	_, err := node.call(ctx, "Destroy", id)
 	return err
 }
 
-func (h *house) Stats(ctx context.Context, id string) (driver.Stats, error) {
-	a, err := h.call(ctx, "Stats", id)
+func (node *testNode) Stats(ctx context.Context, id string) (driver.Stats, error) {
+	a, err := node.call(ctx, "Stats", id)
 	if err != nil {
 		return driver.Stats{}, err
 	}
 	return a.Stats, nil
 }
 
-// limits reports whether the supervisor can enforce those of cpu and memory.
-func (h *house) limits() bool {
-	h.t.Helper()
-	a, err := h.call(h.t.Context(), "Fingerprint", "")
+// enforcesLimits reports whether the supervisor can enforce those of cpu and memory.
+func (node *testNode) enforcesLimits() bool {
+	node.t.Helper()
+	a, err := node.call(node.t.Context(), "Fingerprint", "")
 	if err != nil {
-		h.t.Fatal(err)
+		node.t.Fatal(err)
 	}
 	return a.Limits
 }
 
 // pid is the agent's.
-func (h *house) pid(ctx context.Context) int {
-	h.t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, housePatience)
+func (node *testNode) pid(ctx context.Context) int {
+	node.t.Helper()
+	ctx, cancel := context.WithTimeout(ctx, testNodeTimeout)
 	defer cancel()
-	a, err := h.call(ctx, "Fingerprint", "")
+	a, err := node.call(ctx, "Fingerprint", "")
 	if err != nil {
-		h.t.Fatalf("the agent does not answer: %v", err)
+		node.t.Fatalf("the agent does not answer: %v", err)
 	}
 	return a.PID
 }
 
-// crash kills the agent and waits for the next.
-func (h *house) crash() {
-	h.t.Helper()
-	pid := h.pid(h.t.Context())
+// killAgent kills the agent and waits for the next.
+func (node *testNode) killAgent() {
+	node.t.Helper()
+	pid := node.pid(node.t.Context())
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
-		h.t.Fatal(err)
+		node.t.Fatal(err)
 	}
-	drivertest.Await(h.t, "there is another agent", func() bool { return h.pid(h.t.Context()) != pid })
+	drivertest.Await(node.t, "there is another agent", func() bool { return node.pid(node.t.Context()) != pid })
 }
 
 // restartableDriver is a driver in an agent process that a test can kill.
 type restartableDriver interface {
 	driver.Driver
-	crash()
+	killAgent()
 }
 
 // openOrRestart returns a drivertest.Config.Open that is safe for parallel subtests. The first call
@@ -575,7 +577,7 @@ func openOrRestart[D restartableDriver](start func(*testing.T) D) func(*testing.
 	var nodes sync.Map // *testing.T to D
 	return func(t *testing.T) driver.Driver {
 		if node, ok := nodes.Load(t); ok {
-			node.(D).crash()
+			node.(D).killAgent()
 			return node.(D)
 		}
 		node := start(t)
@@ -584,8 +586,8 @@ func openOrRestart[D restartableDriver](start func(*testing.T) D) func(*testing.
 	}
 }
 
-// runProbe makes the task run the probe, which it builds unless the environment has it.
-func runProbe(t testing.TB) func(task *driver.Task, args ...string) {
+// probeCommand makes the task run the probe, which it builds unless the environment has it.
+func probeCommand(t testing.TB) func(task *driver.Task, args ...string) {
 	t.Helper()
 	probe := os.Getenv(envProbe)
 	if probe == "" {
@@ -606,25 +608,25 @@ func TestRawExec(t *testing.T) {
 	t.Parallel()
 	drivertest.Test(t, drivertest.Config{
 		Parallel: true,
-		Open: openOrRestart(func(t *testing.T) *house {
-			return newHouse(t, houseConfig{Options: rawexec.Options{Enabled: true}})
+		Open: openOrRestart(func(t *testing.T) *testNode {
+			return newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true}})
 		}),
-		Command: runProbe(t),
+		Command: probeCommand(t),
 	})
 }
 
-// TestHouseFallsDown asks an agent that there is no more: nobody waits for it, however much time there would be.
-func TestHouseFallsDown(t *testing.T) {
+// TestDriverCallFailsAfterSupervisorExit asks an agent that there is no more: nobody waits for it, however much time there would be.
+func TestDriverCallFailsAfterSupervisorExit(t *testing.T) {
 	t.Parallel()
-	h := newHouse(t, houseConfig{Options: rawexec.Options{Enabled: true}})
-	a, err := h.call(t.Context(), "Fingerprint", "")
+	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true}})
+	a, err := node.call(t.Context(), "Fingerprint", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := syscall.Kill(a.Parent, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	err = h.Destroy(context.Background(), "gone") // the agent may still be there to say so
+	err = node.Destroy(context.Background(), "gone") // the agent may still be there to say so
 	if err == nil || !strings.Contains(err.Error(), "the supervisor has ended: signal: killed") && !strings.Contains(err.Error(), supervise.ErrGone.Error()) {
 		t.Errorf("asked of a house that is down: %v", err)
 	}
@@ -638,36 +640,36 @@ func TestRawExecHardLimits(t *testing.T) {
 	if got := work.CoreMHz(500 * runtime.NumCPU()); got != 500 {
 		t.Errorf("a machine of 500 MHz for each core has cores of %d", got)
 	}
-	h := newHouse(t, houseConfig{Options: rawexec.Options{Enabled: true, HardLimits: true}, CoreMHz: core})
-	if !h.limits() {
+	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true, HardLimits: true}, CoreMHz: core})
+	if !node.enforcesLimits() {
 		t.Skip("there are no cgroups for cpu and memory here")
 	}
-	command := runProbe(t)
+	command := probeCommand(t)
 	task := drivertest.Task(t, "web")
 	command(&task, "work")
 	task.Resources = cluster.Resources{CPU: core / 10, MemoryMB: 128}
-	began := time.Now()
-	if err := h.Start(t.Context(), task, nil); err != nil {
+	start := time.Now()
+	if err := node.Start(t.Context(), task, nil); err != nil {
 		t.Fatal(err)
 	}
 	var stats driver.Stats
 	drivertest.Await(t, "the task is throttled", func() (throttled bool) {
 		var err error
-		if stats, err = h.Stats(t.Context(), task.ID); err != nil {
+		if stats, err = node.Stats(t.Context(), task.ID); err != nil {
 			t.Fatal(err)
 		}
 		return stats.ThrottledPeriods >= 10 && stats.ThrottledTime > 0
 	})
-	if lived := time.Since(began); stats.CPUTime > lived/5 {
-		t.Errorf("with a tenth of a core it used %v in %v", stats.CPUTime, lived)
+	if elapsed := time.Since(start); stats.CPUTime > elapsed/5 {
+		t.Errorf("with a tenth of a core it used %v in %v", stats.CPUTime, elapsed)
 	}
 
 	greedy := drivertest.Task(t, "web")
 	command(&greedy, "eat", "256")
-	if err := h.Start(t.Context(), greedy, nil); err != nil {
+	if err := node.Start(t.Context(), greedy, nil); err != nil {
 		t.Fatal(err)
 	}
-	exit, err := h.Wait(t.Context(), greedy.ID)
+	exit, err := node.Wait(t.Context(), greedy.ID)
 	if err != nil || !exit.OOMKilled || exit.Successful() {
 		t.Errorf("with 128 MB it ate 256: %+v, %v", exit, err)
 	}
@@ -697,7 +699,7 @@ func runAs(t *testing.T, uid int, tests string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		writeProgram(t, filepath.Join(dir, program.to), content)
+		writeExecutable(t, filepath.Join(dir, program.to), content)
 	}
 	if err := errors.Join(os.Chmod(dir, 0o755), os.Chown(dir, uid, uid)); err != nil {
 		t.Fatal(err)
@@ -715,8 +717,8 @@ func runAs(t *testing.T, uid int, tests string) {
 	}
 }
 
-// writeProgram writes a file that can be run at once: a child of another test would hold it open for writing, as "text file busy".
-func writeProgram(t *testing.T, path string, content []byte) {
+// writeExecutable writes a file that can be run at once: a child of another test would hold it open for writing, as "text file busy".
+func writeExecutable(t *testing.T, path string, content []byte) {
 	t.Helper()
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()

@@ -10,15 +10,15 @@ import (
 
 // openDrivers creates the task drivers. They are reused when the agent restarts within this
 // process, unless the container engine has changed.
-func (c *machineConfig) openDrivers(client *supervise.Client) error {
-	c.resolver, c.pushed = &nodedns.ContainerResolver{}, &imagedist.Distributor{}
+func (o *options) openDrivers(client *supervise.Client) error {
+	o.containerDNS, o.images = &nodedns.ContainerResolver{}, &imagedist.Distributor{}
 	set, err := drivers.Open(drivers.Config{
-		Agent: &c.agent, Dir: c.dir, Supervisor: client, Resolvers: c.resolver.Addresses, Images: c.pushed, Logger: c.logger,
+		Agent: &o.cfg, Dir: o.dir, Supervisor: client, Resolvers: o.containerDNS.Addresses, Images: o.images, Logger: o.logger,
 	})
 	if err != nil {
 		return err
 	}
-	c.drivers, c.otherNames, c.moving, c.supervisor = set.Drivers, set.Aliases, set.Migration, set.Supervisor
+	o.drivers, o.driverAliases, o.engineMigration, o.supervisor = set.Drivers, set.Aliases, set.Migration, set.Supervisor
 	return nil
 }
 

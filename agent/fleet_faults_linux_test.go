@@ -8,12 +8,12 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// fate does one thing of many to the fleet. One cut is there at a time, and no more machines are away than leave the servers
+// injectRandomEvent does one thing of many to the fleet. One cut is there at a time, and no more machines are away than leave the servers
 // a majority, except where the cut itself takes it.
-func (f *fleet) fate() {
-	id := fmt.Sprintf("job-%d", f.dice.IntN(fleetJobs))
-	n := f.nodes[f.dice.IntN(len(f.nodes))]
-	switch what := f.dice.IntN(20); {
+func (f *fleet) injectRandomEvent() {
+	id := fmt.Sprintf("job-%d", f.rng.IntN(fleetJobs))
+	n := f.nodes[f.rng.IntN(len(f.nodes))]
+	switch what := f.rng.IntN(20); {
 	case what < 5:
 		f.register(id)
 	case what < 6:
@@ -21,22 +21,22 @@ func (f *fleet) fate() {
 			f.stop(id)
 		}
 	case what < 8:
-		n.memoryMachine.crash(f.dice)
+		n.fakeDriver.crashRandomTask(f.rng)
 	case what < 12:
 		f.healAll()
-		f.cutSome()
+		f.partitionRandomly()
 	case what < 13:
 		f.healAll()
 	case what < 14:
-		f.weather()
-	case what < 16 && f.maySpare(n):
-		machine := f.dice.IntN(2) == 0
-		f.note("crash %s, its machine %t", n.name, machine)
-		n.crash(machine)
-	case what < 18 && n.running != nil:
+		f.randomizeNetwork()
+	case what < 16 && f.canLose(n):
+		wholeHost := f.rng.IntN(2) == 0
+		f.logEvent("crash %s, its machine %t", n.name, wholeHost)
+		n.crash(wholeHost)
+	case what < 18 && n.agent != nil:
 		f.restart(n)
 	default:
-		f.returnAll()
+		f.startStopped()
 	}
 }
 
@@ -45,72 +45,72 @@ func (f *fleet) healAll() {
 	if len(f.cut) == 0 {
 		return
 	}
-	f.note("healed")
+	f.logEvent("healed")
 	f.heal()
 	for _, n := range f.nodes {
-		if n.apart {
-			n.apart = false
-			if n.running != nil {
+		if n.partitioned {
+			n.partitioned = false
+			if n.agent != nil {
 				f.disturb(false, n)
 			}
 		}
 	}
 }
 
-// setApart says that the cut takes these machines from the others.
-func (f *fleet) setApart(nodes ...*fleetNode) {
+// markPartitioned says that the cut takes these machines from the others.
+func (f *fleet) markPartitioned(nodes ...*fleetNode) {
 	f.disturb(true, nodes...)
 	for _, n := range nodes {
-		n.apart = true
+		n.partitioned = true
 	}
 }
 
-// cutSome cuts lines: of one machine or of a group, both ways or one, or a single line between two.
-func (f *fleet) cutSome() {
-	order := f.dice.Perm(len(f.nodes))
-	how := f.dice.IntN(4)
+// partitionRandomly cuts lines: of one machine or of a group, both ways or one, or a single line between two.
+func (f *fleet) partitionRandomly() {
+	order := f.rng.Perm(len(f.nodes))
+	how := f.rng.IntN(4)
 	if how == 3 {
 		a, b := f.nodes[order[0]], f.nodes[order[1]]
-		f.note("cut the line from %s to %s", a.name, b.name)
-		f.sever(fleetLine{a.host, b.host})
-		if f.dice.IntN(2) == 0 {
-			f.sever(fleetLine{b.host, a.host})
-			f.note("and back")
+		f.logEvent("cut the line from %s to %s", a.name, b.name)
+		f.cutLinks(fleetLink{a.host, b.host})
+		if f.rng.IntN(2) == 0 {
+			f.cutLinks(fleetLink{b.host, a.host})
+			f.logEvent("and back")
 		}
-		f.setApart(a, b) // with a third node gone nobody vouches for either
+		f.markPartitioned(a, b) // with a third node gone nobody vouches for either
 		return
 	}
 	size := 1
-	if f.dice.IntN(2) == 0 {
-		size += f.dice.IntN(len(f.nodes) - 1)
+	if f.rng.IntN(2) == 0 {
+		size += f.rng.IntN(len(f.nodes) - 1)
 	}
-	var group, rest []*fleetNode
+	var group, others []*fleetNode
 	for i, at := range order {
 		if i < size {
 			group = append(group, f.nodes[at])
 		} else {
-			rest = append(rest, f.nodes[at])
+			others = append(others, f.nodes[at])
 		}
 	}
-	f.note("cut %s off from the others, how %d", names(group), how)
-	if f.canElect(rest) {
-		f.setApart(group...)
+	f.logEvent("cut %s off from the others, how %d", nodeNames(group), how)
+	if f.canElect(others) {
+		f.markPartitioned(group...)
 	} else {
-		f.setApart(f.nodes...)
+		f.markPartitioned(f.nodes...)
 	}
 	for _, a := range group {
-		for _, b := range rest {
+		for _, b := range others {
 			if how != 1 {
-				f.sever(fleetLine{a.host, b.host})
+				f.cutLinks(fleetLink{a.host, b.host})
 			}
 			if how != 2 {
-				f.sever(fleetLine{b.host, a.host})
+				f.cutLinks(fleetLink{b.host, a.host})
 			}
 		}
 	}
 }
 
-func names(nodes []*fleetNode) (all []string) {
+func nodeNames(nodes []*fleetNode) (all []string) {
 	for _, n := range nodes {
 		all = append(all, n.name)
 	}
@@ -119,82 +119,82 @@ func names(nodes []*fleetNode) (all []string) {
 
 // canElect reports whether the running ones among the machines hold a majority of the servers.
 func (f *fleet) canElect(nodes []*fleetNode) bool {
-	servers, living := 0, 0
+	servers, running := 0, 0
 	for _, n := range f.nodes {
 		if n.role == pki.RoleServer {
 			servers++
 		}
 	}
 	for _, n := range nodes {
-		if n.role == pki.RoleServer && n.running != nil {
-			living++
+		if n.role == pki.RoleServer && n.agent != nil {
+			running++
 		}
 	}
-	return living > servers/2
+	return running > servers/2
 }
 
-// maySpare reports whether the machine may go.
-func (f *fleet) maySpare(n *fleetNode) bool {
+// canLose reports whether the machine may go.
+func (f *fleet) canLose(n *fleetNode) bool {
 	var others []*fleetNode
 	away := 0
 	for _, other := range f.nodes {
-		if other != n && other.running != nil {
+		if other != n && other.agent != nil {
 			others = append(others, other)
 		}
-		if other.running == nil {
+		if other.agent == nil {
 			away++
 		}
 	}
-	return n.running != nil && away < len(f.nodes)/3 && f.canElect(others)
+	return n.agent != nil && away < len(f.nodes)/3 && f.canElect(others)
 }
 
 // restart ends the agent politely and starts it again.
 func (f *fleet) restart(n *fleetNode) {
-	f.note("restart %s", n.name)
+	f.logEvent("restart %s", n.name)
 	f.disturb(true, n)
-	n.end()
-	f.pass(f.upTo(20 * time.Second))
+	n.stop()
+	f.advance(f.randomDuration(20 * time.Second))
 	n.start()
-	if !n.apart {
+	if !n.partitioned {
 		f.disturb(false, n)
 	}
 }
 
-// returnAll starts what does not run.
-func (f *fleet) returnAll() {
+// startStopped starts what does not run.
+func (f *fleet) startStopped() {
 	for _, n := range f.nodes {
-		if n.running == nil {
-			f.note("%s comes back", n.name)
-			n.comeBack()
-			if n.apart {
+		if n.agent == nil {
+			f.logEvent("%s comes back", n.name)
+			n.recoverNode()
+			if n.partitioned {
 				f.disturb(true, n)
 			}
 		}
 	}
 }
 
-// weather makes the network good, slow or lossy.
-func (f *fleet) weather() {
+// randomizeNetwork makes the network good, slow or lossy.
+func (f *fleet) randomizeNetwork() {
 	loss, delay := 0.0, time.Duration(0)
-	switch f.dice.IntN(4) {
+	switch f.rng.IntN(4) {
 	case 1:
-		loss = f.dice.Float64() * 0.1
+		loss = f.rng.Float64() * 0.1
 	case 2:
-		delay = f.upTo(50 * time.Millisecond)
+		delay = f.randomDuration(50 * time.Millisecond)
 	case 3:
-		loss, delay = f.dice.Float64()*0.05, f.upTo(20*time.Millisecond)
+		loss, delay = f.rng.Float64()*0.05, f.randomDuration(20*time.Millisecond)
 	}
-	f.note("of all packets %.3f are lost, and they take %s", loss, delay)
-	f.network.lose(loss)
-	f.network.slow(delay)
+	f.logEvent("of all packets %.3f are lost, and they take %s", loss, delay)
+	f.network.setLoss(loss)
+	f.network.setDelay(delay)
 }
 
-// endure lets fate have its way for a while.
-func endure(long time.Duration) func(*fleet) {
+// randomFaults lets fate have its way for a while.
+func randomFaults(duration time.Duration) func(*fleet) {
 	return func(f *fleet) {
-		f.pass(30 * time.Second)
-		for began := time.Now(); time.Since(began) < long; f.pass(f.upTo(40 * time.Second)) {
-			f.fate()
+		f.advance(30 * time.Second)
+		for start := time.Now(); time.Since(start) < duration; f.advance(f.randomDuration(40 * time.Second)) {
+			f.injectRandomEvent()
 		}
 	}
 }
@@ -202,7 +202,7 @@ func endure(long time.Duration) func(*fleet) {
 // fleetSize is how many machines a fleet has, and how long it lives in every run.
 type fleetSize struct {
 	servers, clients int
-	long             time.Duration
+	duration         time.Duration
 }
 
 var (
@@ -210,9 +210,9 @@ var (
 	largeFleet = fleetSize{5, 10, 5 * time.Minute}
 )
 
-// fatedFleets are those that once failed, and why. Goroutines take turns as they like: a seed gives the same faults at the
+// regressionSeeds are those that once failed, and why. Goroutines take turns as they like: a seed gives the same faults at the
 // same times, and almost the same life.
-var fatedFleets = []struct {
+var regressionSeeds = []struct {
 	seed uint64
 	fleetSize
 	why string
@@ -221,11 +221,11 @@ var fatedFleets = []struct {
 	{10, largeFleet, "in an hour (-fleet.hours=1), before a decision against a node bore what it had seen"},
 }
 
-// TestFleetsEndure lives through random cuts, crashes, restarts, losses and changes; other lives begin with -fleet.seed.
-func TestFleetsEndure(t *testing.T) {
-	fleets := append(fatedFleets, fatedFleets[:0:0]...)
+// TestFleetSurvivesRandomFaults lives through random cuts, crashes, restarts, losses and changes; other lives begin with -fleet.seed.
+func TestFleetSurvivesRandomFaults(t *testing.T) {
+	fleets := append(regressionSeeds, regressionSeeds[:0:0]...)
 	for _, size := range []fleetSize{smallFleet, largeFleet} {
-		fleets = append(fleets, fatedFleets[0])
+		fleets = append(fleets, regressionSeeds[0])
 		last := &fleets[len(fleets)-1]
 		last.seed, last.fleetSize = 7, size
 	}
@@ -233,15 +233,15 @@ func TestFleetsEndure(t *testing.T) {
 		fleets = fleets[len(fleets)-2:]
 	}
 	for _, fleet := range fleets {
-		seed, long := fleet.seed, fleet.long
+		seed, duration := fleet.seed, fleet.duration
 		if *fleetSeed != 0 {
 			seed = *fleetSeed
 		}
 		if *fleetHours != 0 {
-			long = time.Duration(*fleetHours * float64(time.Hour))
+			duration = time.Duration(*fleetHours * float64(time.Hour))
 		}
 		t.Run(fmt.Sprintf("%d servers and %d clients, seed %d", fleet.servers, fleet.clients, seed), func(t *testing.T) {
-			live(t, seed, fleet.servers, fleet.clients, endure(long))
+			runFleet(t, seed, fleet.servers, fleet.clients, randomFaults(duration))
 		})
 	}
 }

@@ -22,13 +22,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fleetContainers is a machine's driver of containers: before a task runs it has the whole of its image, which somebody must have pushed.
-type fleetContainers struct {
+// fleetContainerDriver is a machine's driver of containers: before a task runs it has the whole of its image, which somebody must have pushed.
+type fleetContainerDriver struct {
 	*fleetNode
 	pushed *imagedist.Distributor
 }
 
-func (c fleetContainers) Start(ctx context.Context, task driver.Task, status func(string)) error {
+func (c fleetContainerDriver) Start(ctx context.Context, task driver.Task, status func(string)) error {
 	name, _ := task.Config["image"].(string)
 	ref, err := image.Parse(name)
 	if err != nil {
@@ -48,7 +48,7 @@ func (c fleetContainers) Start(ctx context.Context, task driver.Task, status fun
 }
 
 // fleetImage is what an image consists of: its configuration and a layer.
-func fleetImage(t testing.TB, text string) (of cluster.PushedImage, parts [][]byte) {
+func fleetImage(t testing.TB, text string) (img cluster.PushedImage, parts [][]byte) {
 	t.Helper()
 	var layer bytes.Buffer
 	w := tar.NewWriter(&layer)
@@ -62,20 +62,20 @@ func fleetImage(t testing.TB, text string) (of cluster.PushedImage, parts [][]by
 		t.Fatal(err)
 	}
 	digest := func(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(content)) }
-	about, err := json.Marshal(map[string]any{"architecture": runtime.GOARCH, "os": "linux", "rootfs": map[string]any{"type": "layers", "diff_ids": []string{digest(layer.Bytes())}}})
+	config, err := json.Marshal(map[string]any{"architecture": runtime.GOARCH, "os": "linux", "rootfs": map[string]any{"type": "layers", "diff_ids": []string{digest(layer.Bytes())}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	parts = [][]byte{about, layer.Bytes()}
-	of = cluster.PushedImage{ID: digest(about), Architecture: runtime.GOARCH}
+	parts = [][]byte{config, layer.Bytes()}
+	img = cluster.PushedImage{ID: digest(config), Architecture: runtime.GOARCH}
 	for _, content := range parts {
-		of.Parts = append(of.Parts, cluster.ImagePart{Digest: digest(content), Size: int64(len(content))})
+		img.Parts = append(img.Parts, cluster.ImagePart{Digest: digest(content), Size: int64(len(content))})
 	}
-	return of, parts
+	return img, parts
 }
 
-// framed is content as a frame of zstd with one block that is not packed, which may have 128 KB.
-func framed(content []byte) []byte {
+// zstdFrame is content as a frame of zstd with one block that is not packed, which may have 128 KB.
+func zstdFrame(content []byte) []byte {
 	const last = 1
 	frame := binary.LittleEndian.AppendUint32([]byte("\x28\xb5\x2f\xfd\x00\x50"), uint32(len(content)<<3|last))
 	return append(frame[:len(frame)-1], content...) // the block's header has three bytes
@@ -84,38 +84,38 @@ func framed(content []byte) []byte {
 // push gives the cluster an image through some machine, as `cluster image push` does.
 func (f *fleet) push(through *fleetNode, name, text string) {
 	f.t.Helper()
-	ctx, of, parts := f.t.Context(), cluster.PushedImage{}, [][]byte(nil)
-	of, parts = fleetImage(f.t, text)
-	of.Name = name
-	say := api.ImagePushRequest{Image: of}
+	ctx, img, parts := f.t.Context(), cluster.PushedImage{}, [][]byte(nil)
+	img, parts = fleetImage(f.t, text)
+	img.Name = name
+	req := api.ImagePushRequest{Image: img}
 	for range 2 {
-		answer, err := through.client.PushImage(ctx, cluster.DefaultNamespace, say)
+		resp, err := through.client.PushImage(ctx, cluster.DefaultNamespace, req)
 		if err != nil {
-			f.t.Fatalf("%s: %v", clock(), err)
+			f.t.Fatalf("%s: %v", fakeNow(), err)
 		}
-		if answer.Image != nil {
-			f.note("push %s through %s", name, through.name)
+		if resp.Image != nil {
+			f.logEvent("push %s through %s", name, through.name)
 			return
 		}
-		say.NodeID = answer.NodeID
-		for i, part := range of.Parts {
-			if have, err := through.client.PushImagePart(ctx, cluster.DefaultNamespace, answer.NodeID, part, 0, bytes.NewReader(framed(parts[i]))); err != nil || have != part.Size {
-				f.t.Fatalf("%s: of part %d are there %d bytes, %v", clock(), i, have, err)
+		req.NodeID = resp.NodeID
+		for i, open := range img.Parts {
+			if have, err := through.client.PushImagePart(ctx, cluster.DefaultNamespace, resp.NodeID, open, 0, bytes.NewReader(zstdFrame(parts[i]))); err != nil || have != open.Size {
+				f.t.Fatalf("%s: of part %d are there %d bytes, %v", fakeNow(), i, have, err)
 			}
 		}
 	}
-	f.t.Fatalf("%s: %s was sent and is not kept", clock(), name)
+	f.t.Fatalf("%s: %s was sent and is not kept", fakeNow(), name)
 }
 
-// keepers are the machines that have an image whole. There must be none on its way.
-func (f *fleet) keepers(name string) (all []*fleetNode) {
+// imageHolders are the machines that have an image whole. There must be none on its way.
+func (f *fleet) imageHolders(name string) (all []*fleetNode) {
 	f.t.Helper()
-	for one := range f.leader().running.server.Snapshot().Images(cluster.DefaultNamespace) {
-		for _, h := range one.Holders {
-			at := slices.IndexFunc(f.nodes, func(n *fleetNode) bool { return n.id == h.NodeID })
-			if one.Name == name && !h.Whole {
-				f.t.Errorf("%s: %s has not got %s yet", clock(), f.nodes[at].name, name)
-			} else if one.Name == name {
+	for img := range f.leader().agent.server.Snapshot().Images(cluster.DefaultNamespace) {
+		for _, node := range img.Holders {
+			at := slices.IndexFunc(f.nodes, func(n *fleetNode) bool { return n.id == node.NodeID })
+			if img.Name == name && !node.Whole {
+				f.t.Errorf("%s: %s has not got %s yet", fakeNow(), f.nodes[at].name, name)
+			} else if img.Name == name {
 				all = append(all, f.nodes[at])
 			}
 		}
@@ -123,34 +123,34 @@ func (f *fleet) keepers(name string) (all []*fleetNode) {
 	return all
 }
 
-// TestAPushedImageOutlivesWhoKeptIt loses both nodes that kept an image, one after the other. Another has got a copy meanwhile, and from that alone the image
+// TestPushedImageSurvivesLossOfHolders loses both nodes that kept an image, one after the other. Another has got a copy meanwhile, and from that alone the image
 // starts on a node that never had it.
-func TestAPushedImageOutlivesWhoKeptIt(t *testing.T) {
-	live(t, 1, 1, 4, func(f *fleet) {
+func TestPushedImageSurvivesLossOfHolders(t *testing.T) {
+	runFleet(t, 1, 1, 4, func(f *fleet) {
 		const name = "docker.io/library/app:1"
-		f.pass(30 * time.Second)
+		f.advance(30 * time.Second)
 		f.push(f.nodes[0], name, "what only the cluster has")
-		f.pass(20 * time.Second)
-		first := f.keepers(name)
+		f.advance(20 * time.Second)
+		first := f.imageHolders(name)
 		if len(first) != cluster.ImageCopies {
-			f.t.Fatalf("%s: %d nodes keep the image", clock(), len(first))
+			f.t.Fatalf("%s: %d nodes keep the image", fakeNow(), len(first))
 		}
-		f.note("crash %s", first[0].name)
+		f.logEvent("crash %s", first[0].name)
 		first[0].crash(true)
-		f.pass(4 * time.Minute)
-		if now := f.keepers(name); !slices.Equal(now, first) {
-			f.t.Errorf("%s: a node that is away for a moment was replaced", clock())
+		f.advance(4 * time.Minute)
+		if now := f.imageHolders(name); !slices.Equal(now, first) {
+			f.t.Errorf("%s: a node that is away for a moment was replaced", fakeNow())
 		}
-		f.pass(3 * time.Minute)
-		second := f.keepers(name)
+		f.advance(3 * time.Minute)
+		second := f.imageHolders(name)
 		if len(second) != cluster.ImageCopies || slices.Contains(second, first[0]) || !slices.Contains(second, first[1]) {
-			f.t.Fatalf("%s: no other node has got a copy: %d keep the image", clock(), len(second))
+			f.t.Fatalf("%s: no other node has got a copy: %d keep the image", fakeNow(), len(second))
 		}
-		f.note("crash %s", first[1].name)
+		f.logEvent("crash %s", first[1].name)
 		first[1].crash(true)
-		f.pass(20 * time.Second)
+		f.advance(20 * time.Second)
 
-		job := (&bubble{dice: f.dice}).wish("app")
+		job := (&simNode{rng: f.rng}).randomJob("app")
 		job.Type = cluster.JobTypeSystem
 		group := &job.TaskGroups[0]
 		group.Count, group.Migrate, group.ReschedulePolicy = 1, nil, nil
@@ -159,25 +159,25 @@ func TestAPushedImageOutlivesWhoKeptIt(t *testing.T) {
 		f.limit["app"] = len(f.nodes)
 		f.mu.Unlock()
 		if _, err := f.nodes[0].client.RegisterJob(f.t.Context(), job, api.RegisterOptions{}); err != nil {
-			f.t.Fatalf("%s: %v", clock(), err)
+			f.t.Fatalf("%s: %v", fakeNow(), err)
 		}
-		f.pass(20 * time.Second)
+		f.advance(20 * time.Second)
 		for _, n := range f.nodes[1:] {
-			if want := !slices.Contains(first, n); n.living("app") != map[bool]int{true: 1}[want] {
-				f.t.Errorf("%s: %s runs %d instances; is it there? %t", clock(), n.name, n.living("app"), want)
+			if want := !slices.Contains(first, n); n.runningTasks("app") != map[bool]int{true: 1}[want] {
+				f.t.Errorf("%s: %s runs %d instances; is it there? %t", fakeNow(), n.name, n.runningTasks("app"), want)
 			}
 		}
 
 		for _, n := range first {
-			n.comeBack()
+			n.recoverNode()
 		}
-		f.pass(time.Minute)
-		if now := f.keepers(name); len(now) != cluster.ImageCopies {
-			f.t.Errorf("%s: after all are back, %d keep the image", clock(), len(now))
+		f.advance(time.Minute)
+		if now := f.imageHolders(name); len(now) != cluster.ImageCopies {
+			f.t.Errorf("%s: after all are back, %d keep the image", fakeNow(), len(now))
 		}
 		for _, n := range f.nodes[1:] {
-			if n.living("app") != 1 || strings.Contains(n.log.String(), "cannot store a pushed image") {
-				f.t.Errorf("%s: %s runs %d instances, or could not keep the image", clock(), n.name, n.living("app"))
+			if n.runningTasks("app") != 1 || strings.Contains(n.log.String(), "cannot store a pushed image") {
+				f.t.Errorf("%s: %s runs %d instances, or could not keep the image", fakeNow(), n.name, n.runningTasks("app"))
 			}
 		}
 	})

@@ -29,17 +29,17 @@ import (
 // fleet is a whole cluster in memory: several machines, each with its agent, on a network that can be cut. The logs and
 // journals are real files.
 type fleet struct {
-	t       testing.TB
-	dice    *rand.Rand
-	network *fleetNetwork
-	nodes   []*fleetNode
-	jobs    map[string]*fleetJob
-	cut     map[fleetLine]bool // of the network itself; the lines of dead machines are besides
-	healed  time.Time          // when the last cut ended
-	states  map[uint64]fleetState
-	told    map[string]bool // broken promises, so that each is told once
-	slowest time.Duration   // that it took to come to rest
-	through *fleetNode      // whom changes go through; nil: any
+	t              testing.TB
+	rng            *rand.Rand
+	network        *fleetNetwork
+	nodes          []*fleetNode
+	jobs           map[string]*fleetJob
+	cut            map[fleetLink]bool // of the network itself; the lines of dead machines are besides
+	healed         time.Time          // when the last cut ended
+	states         map[uint64]fleetState
+	reported       map[string]bool // broken promises, so that each is told once
+	maxConvergence time.Duration   // that it took to come to rest
+	entryNode      *fleetNode      // whom changes go through; nil: any
 
 	mu    sync.Mutex // guards what follows
 	limit map[string]int
@@ -52,29 +52,29 @@ type fleetState struct {
 }
 
 // fleetJob is what a job may be: the last version that was accepted, and those of which nobody knows. nil is stopped.
-type fleetJob struct{ may []*cluster.Job }
+type fleetJob struct{ candidates []*cluster.Job }
 
 // fleetNode is a machine.
 type fleetNode struct {
-	*memoryMachine
-	f         *fleet
-	name      string
-	id        cluster.ID
-	host      netip.Addr
-	role      pki.Role
-	works     bool // runs allocations
-	dir       datadir.Dir
-	log       *fleetLog
-	boots     int
-	seen      uint64 // index of the state that was looked at last
-	running   *running
-	client    *api.Client
-	end       func()               // of its agent
-	apart     bool                 // the cut that there is takes it from the others
-	dead      bool                 // the machine neither sends nor hears
-	disturbed bool                 // it is cut off, or its agent does not run; under f.mu
-	calm      time.Time            // it is undisturbed since then; under f.mu
-	unnamed   map[string]time.Time // since when a job that has instances has no name here
+	*fakeDriver
+	f            *fleet
+	name         string
+	id           cluster.ID
+	host         netip.Addr
+	role         pki.Role
+	isClient     bool // runs allocations
+	dir          datadir.Dir
+	log          *fleetLog
+	boots        int
+	checkedIndex uint64 // index of the state that was looked at last
+	agent        *agent
+	client       *api.Client
+	stop         func()               // of its agent
+	partitioned  bool                 // the cut that there is takes it from the others
+	dead         bool                 // the machine neither sends nor hears
+	disturbed    bool                 // it is cut off, or its agent does not run; under f.mu
+	stableSince  time.Time            // it is undisturbed since then; under f.mu
+	missingSince map[string]time.Time // since when a job that has instances has no name here
 }
 
 // fleetLog is what a machine's agents, one after the other, and the fleet write.
@@ -102,14 +102,14 @@ const fleetGrace = 45 * time.Second
 
 // newFleet makes the machines, of which the first so many are servers, and starts their agents.
 func newFleet(t testing.TB, seed uint64, path string, servers, clients int) *fleet {
-	f := &fleet{t: t, dice: rand.New(rand.NewPCG(seed, 0)), network: newFleetNetwork(seed), jobs: map[string]*fleetJob{},
-		cut: map[fleetLine]bool{}, states: map[uint64]fleetState{}, told: map[string]bool{}, limit: map[string]int{}}
+	f := &fleet{t: t, rng: rand.New(rand.NewPCG(seed, 0)), network: newFleetNetwork(seed), jobs: map[string]*fleetJob{},
+		cut: map[fleetLink]bool{}, states: map[uint64]fleetState{}, reported: map[string]bool{}, limit: map[string]int{}}
 	for i := range servers + clients {
 		n := &fleetNode{f: f, name: fmt.Sprintf("node-%d", i), host: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), log: new(fleetLog),
-			role: pki.RoleServer, works: i%2 == 0 || servers < 5,
-			memoryMachine: &memoryMachine{t: t, tasks: map[string]*memoryTask{}, limit: map[string]int{}, lazy: time.Second}}
+			role: pki.RoleServer, isClient: i%2 == 0 || servers < 5,
+			fakeDriver: &fakeDriver{t: t, tasks: map[string]*fakeTask{}, limit: map[string]int{}, stopDelay: time.Second}}
 		if i >= servers {
-			n.role, n.works = pki.RoleClient, true
+			n.role, n.isClient = pki.RoleClient, true
 		}
 		dir, err := datadir.Open(filepath.Join(path, n.name))
 		if err != nil {
@@ -151,14 +151,14 @@ func (f *fleet) enroll(n *fleetNode) {
 	must(nil, link.WriteIdentity(n.dir.Identity(), authority.PEM(), key, certificate))
 	must(nil, link.WriteKeyring(n.dir.Identity(), ring))
 	must(nil, link.WriteServers(n.dir.Identity(), []link.ServerAddress{{ID: first.id,
-		Address: netip.AddrPortFrom(first.host, 4647).String(), Gossip: gossipAt(first.host).String()}}))
+		Address: netip.AddrPortFrom(first.host, 4647).String(), Gossip: gossipAddr(first.host).String()}}))
 }
 
 // start runs the machine's agent, built as `cluster agent` builds it, until end is called.
 func (n *fleetNode) start() {
 	t := n.f.t
 	t.Helper()
-	doors := map[string]*memconn.Listener{}
+	listeners := map[string]*memconn.Listener{}
 	settings := config.Default(false, os.Getenv)
 	settings.Name, settings.Bootstrap, settings.Bind, settings.DataDir = n.name, n.id == n.f.nodes[0].id, n.host.String(), string(n.dir)
 	settings.Server.Enabled, settings.Client.Enabled = config.RoleOff, config.RoleOff
@@ -166,7 +166,7 @@ func (n *fleetNode) start() {
 		settings.Server.Enabled = config.RoleOn
 	}
 	settings.ACL.Enabled = config.RoleOff // changes go through clients too
-	if n.works {
+	if n.isClient {
 		settings.Client.Enabled = config.RoleOn
 	}
 	settings.Client.CPUTotalCompute, settings.Client.MemoryTotalMB, settings.Client.DiskTotalMB = 4000, 4000, 100_000
@@ -175,18 +175,18 @@ func (n *fleetNode) start() {
 	drivers, pushed := map[string]driver.Driver{"raw_exec": n}, (*imagedist.Distributor)(nil)
 	if n.role == pki.RoleClient { // and not on servers, so that all who keep an image can be lost
 		pushed = &imagedist.Distributor{}
-		drivers["docker"] = fleetContainers{n, pushed}
+		drivers["docker"] = fleetContainerDriver{n, pushed}
 	}
-	r, err := openAgent(t.Context(), machineConfig{agent: settings, dir: n.dir, supervisor: noSupervisor{}, nameless: true,
+	r, err := openAgent(t.Context(), options{cfg: settings, dir: n.dir, supervisor: noSupervisor{}, simulated: true,
 		logger:  slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
-		drivers: drivers, pushed: pushed,
-		packets: n.f.network.gossip.Open(gossipAt(n.host)),
+		drivers: drivers, images: pushed,
+		gossipTransport: n.f.network.gossip.Open(gossipAddr(n.host)),
 		listen: func(network, address string) (net.Listener, error) {
 			if at, err := netip.ParseAddrPort(address); err == nil && !at.Addr().IsLoopback() {
 				return n.f.network.listen(at)
 			}
-			doors[address] = memconn.Listen(address)
-			return doors[address], nil
+			listeners[address] = memconn.Listen(address)
+			return listeners[address], nil
 		},
 		dial: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return n.f.network.dial(ctx, n.host, address)
@@ -198,18 +198,18 @@ func (n *fleetNode) start() {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
-	client, err := api.New(api.Config{HTTP: doors["127.0.0.1:4646"].HTTPClient()})
+	client, err := api.New(api.Config{HTTP: listeners["127.0.0.1:4646"].HTTPClient()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.running, n.client = r, client
-	n.end = func() {
+	n.agent, n.client = r, client
+	n.stop = func() {
 		cancel()
 		if err := <-done; err != nil {
 			t.Errorf("run agent of %s: %v", n.name, err)
 		}
 		client.Close()
-		n.running, n.client, n.end = nil, nil, nil
+		n.agent, n.client, n.stop = nil, nil, nil
 	}
 }
 
@@ -217,58 +217,58 @@ func (n *fleetNode) start() {
 // do not count, they may not have heard of their end.
 func (n *fleetNode) Start(ctx context.Context, task driver.Task, status func(string)) error {
 	n.mu.Lock()
-	n.memoryMachine.limit[task.JobID] = 1 << 30
+	n.fakeDriver.limit[task.JobID] = 1 << 30
 	n.mu.Unlock()
-	if err := n.memoryMachine.Start(ctx, task, status); err != nil {
+	if err := n.fakeDriver.Start(ctx, task, status); err != nil {
 		return err
 	}
 	f := n.f
 	f.mu.Lock()
-	most, living, where := f.limit[task.JobID], 0, ""
+	limit, running, where := f.limit[task.JobID], 0, ""
 	for _, other := range f.nodes {
-		if count := other.living(task.JobID); count > 0 && other.quietLocked(fleetGrace) {
-			living += count
+		if count := other.runningTasks(task.JobID); count > 0 && other.isStableLocked(fleetGrace) {
+			running += count
 			where += fmt.Sprintf(" %s:%d", other.name, count)
 		}
 	}
 	f.mu.Unlock()
-	if living > most {
-		f.broken("instances "+task.JobID, "%d instances of %s live at once on machines that nothing happened to, allowed are %d:%s", living, task.JobID, most, where)
+	if running > limit {
+		f.violation("instances "+task.JobID, "%d instances of %s live at once on machines that nothing happened to, allowed are %d:%s", running, task.JobID, limit, where)
 	}
 	return nil
 }
 
-// quietLocked reports whether nothing has happened to the machine for that long.
-func (n *fleetNode) quietLocked(grace time.Duration) bool {
-	return !n.disturbed && time.Since(n.calm) > grace
+// isStableLocked reports whether nothing has happened to the machine for that long.
+func (n *fleetNode) isStableLocked(grace time.Duration) bool {
+	return !n.disturbed && time.Since(n.stableSince) > grace
 }
 
-func (n *fleetNode) quiet(grace time.Duration) bool {
+func (n *fleetNode) isStable(grace time.Duration) bool {
 	n.f.mu.Lock()
 	defer n.f.mu.Unlock()
-	return n.quietLocked(grace)
+	return n.isStableLocked(grace)
 }
 
-// broken tells of a broken promise, once.
-func (f *fleet) broken(what, format string, args ...any) {
+// violation tells of a broken promise, once.
+func (f *fleet) violation(what, format string, args ...any) {
 	f.mu.Lock()
-	told := f.told[what]
-	f.told[what] = true
+	reported := f.reported[what]
+	f.reported[what] = true
 	f.mu.Unlock()
-	if !told {
-		f.t.Errorf("%s: "+format, append([]any{clock()}, args...)...)
+	if !reported {
+		f.t.Errorf("%s: "+format, append([]any{fakeNow()}, args...)...)
 	}
 }
 
-// clock is the fake time, as the logs have it.
-func clock() string { return time.Now().UTC().Format("15:04:05.000") }
+// fakeNow is the fake time, as the logs have it.
+func fakeNow() string { return time.Now().UTC().Format("15:04:05.000") }
 
-// note writes to all logs what happens to the fleet.
-func (f *fleet) note(format string, args ...any) {
+// logEvent writes to all logs what happens to the fleet.
+func (f *fleet) logEvent(format string, args ...any) {
 	for _, n := range f.nodes {
-		fmt.Fprintf(n.log, "%s ======== %s\n", clock(), fmt.Sprintf(format, args...))
+		fmt.Fprintf(n.log, "%s ======== %s\n", fakeNow(), fmt.Sprintf(format, args...))
 	}
-	f.t.Logf("%s %s", clock(), fmt.Sprintf(format, args...))
+	f.t.Logf("%s %s", fakeNow(), fmt.Sprintf(format, args...))
 }
 
 // disturb begins or ends a disturbance of machines.
@@ -277,15 +277,15 @@ func (f *fleet) disturb(begin bool, nodes ...*fleetNode) {
 	defer f.mu.Unlock()
 	for _, n := range nodes {
 		n.disturbed = begin
-		n.calm = time.Now()
+		n.stableSince = time.Now()
 	}
 }
 
-// sever cuts the lines.
-func (f *fleet) sever(lines ...fleetLine) {
+// cutLinks cuts the lines.
+func (f *fleet) cutLinks(lines ...fleetLink) {
 	for _, line := range lines {
 		f.cut[line] = true
-		f.network.sever(line.from, line.to)
+		f.network.cutLink(line.from, line.to)
 	}
 }
 
@@ -293,51 +293,51 @@ func (f *fleet) sever(lines ...fleetLine) {
 func (f *fleet) heal() {
 	clear(f.cut)
 	f.healed = time.Now()
-	f.mend()
+	f.applyCuts()
 }
 
-// mend lets come through whatever is not cut.
-func (f *fleet) mend() {
+// applyCuts lets come through whatever is not cut.
+func (f *fleet) applyCuts() {
 	dead := map[netip.Addr]bool{}
 	for _, n := range f.nodes {
 		dead[n.host] = n.dead
 	}
-	f.network.heal(func(line fleetLine) bool { return f.cut[line] || dead[line.from] || dead[line.to] })
+	f.network.heal(func(line fleetLink) bool { return f.cut[line] || dead[line.from] || dead[line.to] })
 }
 
 // crash ends an agent without a word to anybody; with machine its tasks too, and nothing answers for it.
-func (n *fleetNode) crash(machine bool) {
+func (n *fleetNode) crash(wholeHost bool) {
 	f := n.f
 	f.disturb(true, n)
 	n.dead = true
-	f.network.fail(n.host, !machine)
+	f.network.resetHost(n.host, !wholeHost)
 	for _, other := range f.nodes {
 		if other != n {
-			f.network.sever(n.host, other.host)
-			f.network.sever(other.host, n.host)
+			f.network.cutLink(n.host, other.host)
+			f.network.cutLink(other.host, n.host)
 		}
 	}
-	n.end()
-	if machine {
+	n.stop()
+	if wholeHost {
 		n.boots++
 		n.mu.Lock()
 		tasks := n.tasks
-		n.tasks = map[string]*memoryTask{}
+		n.tasks = map[string]*fakeTask{}
 		n.mu.Unlock()
 		for _, task := range tasks {
-			n.endTask(task, driver.Exit{Signal: 9})
+			n.exitTask(task, driver.Exit{Signal: 9})
 		}
 		return
 	}
 	n.dead = false
-	f.mend()
+	f.applyCuts()
 }
 
-// comeBack starts the agent of a machine that does not run.
-func (n *fleetNode) comeBack() {
+// recoverNode starts the agent of a machine that does not run.
+func (n *fleetNode) recoverNode() {
 	if n.dead {
 		n.dead = false
-		n.f.mend()
+		n.f.applyCuts()
 	}
 	n.start()
 	n.f.disturb(false, n)

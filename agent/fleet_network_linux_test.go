@@ -20,61 +20,61 @@ import (
 type fleetNetwork struct {
 	gossip *gossiptest.Network
 
-	mu    sync.Mutex // guards what follows and all ends
-	dice  *rand.Rand
-	doors map[netip.AddrPort]*fleetDoor
-	ends  map[*fleetEnd]bool // open ones
-	cut   map[fleetLine]bool
-	loss  float64
-	delay time.Duration
-	ports uint16
+	mu        sync.Mutex // guards what follows and all ends
+	rng       *rand.Rand
+	listeners map[netip.AddrPort]*fleetListener
+	conns     map[*fleetConn]bool // open ones
+	cut       map[fleetLink]bool
+	loss      float64
+	delay     time.Duration
+	ports     uint16
 }
 
-// fleetLine is one direction between two machines.
-type fleetLine struct{ from, to netip.Addr }
+// fleetLink is one direction between two machines.
+type fleetLink struct{ from, to netip.Addr }
 
 const (
-	fleetUnheard     = 5 * time.Second        // TCP_USER_TIMEOUT of who dials
-	fleetSilence     = 11 * time.Second       // until who dials finds out about a silent peer
-	fleetLongSilence = 150 * time.Second      // until who was dialed does
-	fleetPatience    = 15 * time.Minute       // until who was dialed gives up what nobody confirms
-	fleetRetransmit  = 200 * time.Millisecond // until the first repetition, doubling
-	fleetLongestRest = 2 * time.Minute        // between two repetitions
-	fleetWindow      = 256 << 10              // bytes that fit between a writer and its reader
+	fleetDialerAckTimeout   = 5 * time.Second        // TCP_USER_TIMEOUT of who dials
+	fleetDialerKeepalive    = 11 * time.Second       // until who dials finds out about a silent peer
+	fleetListenerKeepalive  = 150 * time.Second      // until who was dialed does
+	fleetListenerAckTimeout = 15 * time.Minute       // until who was dialed gives up what nobody confirms
+	fleetRetransmit         = 200 * time.Millisecond // until the first repetition, doubling
+	fleetMaxRetransmit      = 2 * time.Minute        // between two repetitions
+	fleetWindow             = 256 << 10              // bytes that fit between a writer and its reader
 )
 
 func newFleetNetwork(seed uint64) *fleetNetwork {
-	return &fleetNetwork{gossip: gossiptest.New(seed), dice: rand.New(rand.NewPCG(seed, 2)), doors: map[netip.AddrPort]*fleetDoor{},
-		ends: map[*fleetEnd]bool{}, cut: map[fleetLine]bool{}, ports: 30000}
+	return &fleetNetwork{gossip: gossiptest.New(seed), rng: rand.New(rand.NewPCG(seed, 2)), listeners: map[netip.AddrPort]*fleetListener{},
+		conns: map[*fleetConn]bool{}, cut: map[fleetLink]bool{}, ports: 30000}
 }
 
-// gossipAt is where the machine's gossip is.
-func gossipAt(host netip.Addr) netip.AddrPort { return netip.AddrPortFrom(host, 4648) }
+// gossipAddr is where the machine's gossip is.
+func gossipAddr(host netip.Addr) netip.AddrPort { return netip.AddrPortFrom(host, 4648) }
 
-// sever makes nothing come from one machine to the other any more.
-func (n *fleetNetwork) sever(from, to netip.Addr) {
+// cutLink makes nothing come from one machine to the other any more.
+func (n *fleetNetwork) cutLink(from, to netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut[fleetLine{from, to}] = true
-	n.gossip.CutOneWay(gossipAt(from), gossipAt(to))
-	for e := range n.ends {
-		if (fleetLine{e.host, e.peer.host}) != (fleetLine{from, to}) && (fleetLine{e.peer.host, e.host}) != (fleetLine{from, to}) {
+	n.cut[fleetLink{from, to}] = true
+	n.gossip.CutOneWay(gossipAddr(from), gossipAddr(to))
+	for e := range n.conns {
+		if (fleetLink{e.host, e.peer.host}) != (fleetLink{from, to}) && (fleetLink{e.peer.host, e.host}) != (fleetLink{from, to}) {
 			continue
 		}
-		silence := fleetLongSilence
+		silence := fleetListenerKeepalive
 		if e.dialed {
-			silence = fleetSilence
+			silence = fleetDialerKeepalive
 		}
-		n.later(silence, func() {
-			if !n.both(e.host, e.peer.host) {
-				e.breakLocked(syscall.ETIMEDOUT)
+		n.afterFunc(silence, func() {
+			if !n.connected(e.host, e.peer.host) {
+				e.failLocked(syscall.ETIMEDOUT)
 			}
 		})
 	}
 }
 
-// later calls f with the network's lock.
-func (n *fleetNetwork) later(d time.Duration, f func()) {
+// afterFunc calls f with the network's lock.
+func (n *fleetNetwork) afterFunc(d time.Duration, f func()) {
 	time.AfterFunc(d, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -82,13 +82,13 @@ func (n *fleetNetwork) later(d time.Duration, f func()) {
 	})
 }
 
-// both reports whether the two machines hear one another.
-func (n *fleetNetwork) both(a, b netip.Addr) bool {
-	return !n.cut[fleetLine{a, b}] && !n.cut[fleetLine{b, a}]
+// connected reports whether the two machines hear one another.
+func (n *fleetNetwork) connected(a, b netip.Addr) bool {
+	return !n.cut[fleetLink{a, b}] && !n.cut[fleetLink{b, a}]
 }
 
 // heal ends the cuts that keep does not want, and has connections repeat what was lost after a while.
-func (n *fleetNetwork) heal(keep func(fleetLine) bool) {
+func (n *fleetNetwork) heal(keep func(fleetLink) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for line := range n.cut {
@@ -98,49 +98,49 @@ func (n *fleetNetwork) heal(keep func(fleetLine) bool) {
 	}
 	n.gossip.Heal()
 	for line := range n.cut {
-		n.gossip.CutOneWay(gossipAt(line.from), gossipAt(line.to))
+		n.gossip.CutOneWay(gossipAddr(line.from), gossipAddr(line.to))
 	}
-	for e := range n.ends {
-		if !n.both(e.host, e.peer.host) {
+	for e := range n.conns {
+		if !n.connected(e.host, e.peer.host) {
 			continue
 		}
 		e.unacked = false
 		if len(e.outbox) > 0 || e.closing {
-			rest := min(time.Since(e.since)/2+fleetRetransmit, fleetLongestRest)
-			n.later(time.Duration(n.dice.Int64N(int64(rest))), e.flushLocked)
+			delay := min(time.Since(e.since)/2+fleetRetransmit, fleetMaxRetransmit)
+			n.afterFunc(time.Duration(n.rng.Int64N(int64(delay))), e.flushLocked)
 		} else if e.peer.failure != nil && e.failure == nil {
-			n.later(fleetUnheard, func() { e.breakLocked(syscall.ECONNRESET) })
+			n.afterFunc(fleetDialerAckTimeout, func() { e.failLocked(syscall.ECONNRESET) })
 		}
 	}
 }
 
-// lose makes so much of all packets be lost: gossip's for ever, those of connections until they are repeated.
-func (n *fleetNetwork) lose(share float64) {
+// setLoss makes so much of all packets be lost: gossip's for ever, those of connections until they are repeated.
+func (n *fleetNetwork) setLoss(share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = share
 	n.gossip.Lose(share)
 }
 
-// slow makes everything take so long.
-func (n *fleetNetwork) slow(delay time.Duration) {
+// setDelay makes everything take so long.
+func (n *fleetNetwork) setDelay(delay time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = delay
 	n.gossip.Delay(delay, delay/2)
 }
 
-// lateLocked is how long the next packet takes that connections send, with its repetitions.
-func (n *fleetNetwork) lateLocked() time.Duration {
-	late := n.delay
-	for again := fleetRetransmit; n.loss > 0 && n.dice.Float64() < n.loss && again < fleetLongestRest; again *= 2 {
-		late += again
+// latencyLocked is how long the next packet takes that connections send, with its repetitions.
+func (n *fleetNetwork) latencyLocked() time.Duration {
+	latency := n.delay
+	for backoff := fleetRetransmit; n.loss > 0 && n.rng.Float64() < n.loss && backoff < fleetMaxRetransmit; backoff *= 2 {
+		latency += backoff
 	}
-	return late
+	return latency
 }
 
-// fleetDoor is a listener.
-type fleetDoor struct {
+// fleetListener is a listener.
+type fleetListener struct {
 	network *fleetNetwork
 	at      netip.AddrPort
 	conns   chan net.Conn
@@ -152,35 +152,35 @@ type fleetDoor struct {
 func (n *fleetNetwork) listen(at netip.AddrPort) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.doors[at] != nil {
+	if n.listeners[at] != nil {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Err: syscall.EADDRINUSE}
 	}
-	n.doors[at] = &fleetDoor{network: n, at: at, conns: make(chan net.Conn, 64), closed: make(chan struct{})}
-	return n.doors[at], nil
+	n.listeners[at] = &fleetListener{network: n, at: at, conns: make(chan net.Conn, 64), closed: make(chan struct{})}
+	return n.listeners[at], nil
 }
 
 // Accept waits for the next connection.
-func (d *fleetDoor) Accept() (net.Conn, error) {
+func (l *fleetListener) Accept() (net.Conn, error) {
 	select {
-	case conn := <-d.conns:
+	case conn := <-l.conns:
 		return conn, nil
-	case <-d.closed:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
 // Close ends Accept; who waits to be accepted is refused.
-func (d *fleetDoor) Close() error {
-	d.once.Do(func() {
-		close(d.closed)
-		d.network.mu.Lock()
-		defer d.network.mu.Unlock()
-		delete(d.network.doors, d.at)
+func (l *fleetListener) Close() error {
+	l.once.Do(func() {
+		close(l.closed)
+		l.network.mu.Lock()
+		defer l.network.mu.Unlock()
+		delete(l.network.listeners, l.at)
 		for {
 			select {
-			case conn := <-d.conns:
-				conn.(*fleetEnd).breakLocked(net.ErrClosed)
-				conn.(*fleetEnd).peer.breakLocked(syscall.ECONNRESET)
+			case conn := <-l.conns:
+				conn.(*fleetConn).failLocked(net.ErrClosed)
+				conn.(*fleetConn).peer.failLocked(syscall.ECONNRESET)
 			default:
 				return
 			}
@@ -190,7 +190,7 @@ func (d *fleetDoor) Close() error {
 }
 
 // Addr is where the door is.
-func (d *fleetDoor) Addr() net.Addr { return net.TCPAddrFromAddrPort(d.at) }
+func (l *fleetListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
 
 // dial connects the machine to a door, for as long as ctx lets it.
 func (n *fleetNetwork) dial(ctx context.Context, from netip.Addr, address string) (net.Conn, error) {
@@ -200,21 +200,21 @@ func (n *fleetNetwork) dial(ctx context.Context, from netip.Addr, address string
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // as of link's dialer
 	defer cancel()
-	for rest := time.Second; ; rest *= 2 {
+	for delay := time.Second; ; delay *= 2 {
 		n.mu.Lock()
-		late, heard := n.lateLocked()+n.lateLocked(), n.both(from, to.Addr())
+		latency, connected := n.latencyLocked()+n.latencyLocked(), n.connected(from, to.Addr())
 		n.mu.Unlock()
-		if heard {
-			rest = late
+		if connected {
+			delay = latency
 		}
-		if rest > 0 {
+		if delay > 0 {
 			select {
-			case <-time.After(rest):
+			case <-time.After(delay):
 			case <-ctx.Done():
 				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: context.Cause(ctx)}
 			}
 		}
-		if heard {
+		if connected {
 			return n.connect(from, to)
 		}
 	}
@@ -223,160 +223,160 @@ func (n *fleetNetwork) dial(ctx context.Context, from netip.Addr, address string
 func (n *fleetNetwork) connect(from netip.Addr, to netip.AddrPort) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	door := n.doors[to]
+	listener := n.listeners[to]
 	n.ports++
-	here := &fleetEnd{network: n, host: from, at: netip.AddrPortFrom(from, n.ports), dialed: true, change: make(chan struct{})}
-	there := &fleetEnd{network: n, host: to.Addr(), at: to, peer: here, change: make(chan struct{})}
-	here.peer = there
-	if door == nil {
+	local := &fleetConn{network: n, host: from, at: netip.AddrPortFrom(from, n.ports), dialed: true, changed: make(chan struct{})}
+	remote := &fleetConn{network: n, host: to.Addr(), at: to, peer: local, changed: make(chan struct{})}
+	local.peer = remote
+	if listener == nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
 	select {
-	case door.conns <- there:
-		n.ends[here], n.ends[there] = true, true
-		return here, nil
+	case listener.conns <- remote:
+		n.conns[local], n.conns[remote] = true, true
+		return local, nil
 	default:
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("the queue is full")}
 	}
 }
 
-// fleetEnd is one end of a connection. All of it is under network.mu.
-type fleetEnd struct {
-	network  *fleetNetwork
-	host     netip.Addr
-	at       netip.AddrPort
-	peer     *fleetEnd
-	dialed   bool
-	inbox    []byte    // has arrived
-	outbox   []byte    // was sent and has not arrived
-	unacked  bool      // what arrived was not confirmed
-	since    time.Time // what is sent is not confirmed since then
-	last     bool      // the peer has sent all it had
-	closing  bool      // this end has written all it had, which has not arrived yet
-	failure  error     // what reads and writes answer; nil while the end is open
-	readBy   time.Time
-	writeBy  time.Time
-	change   chan struct{}
-	underway bool // a flush is due
+// fleetConn is one end of a connection. All of it is under network.mu.
+type fleetConn struct {
+	network       *fleetNetwork
+	host          netip.Addr
+	at            netip.AddrPort
+	peer          *fleetConn
+	dialed        bool
+	inbox         []byte    // has arrived
+	outbox        []byte    // was sent and has not arrived
+	unacked       bool      // what arrived was not confirmed
+	since         time.Time // what is sent is not confirmed since then
+	peerClosed    bool      // the peer has sent all it had
+	closing       bool      // this end has written all it had, which has not arrived yet
+	failure       error     // what reads and writes answer; nil while the end is open
+	readDeadline  time.Time
+	writeDeadline time.Time
+	changed       chan struct{}
+	flushPending  bool // a flush is due
 }
 
-// stirLocked wakes who waits.
-func (e *fleetEnd) stirLocked() {
-	close(e.change)
-	e.change = make(chan struct{})
+// notifyLocked wakes who waits.
+func (c *fleetConn) notifyLocked() {
+	close(c.changed)
+	c.changed = make(chan struct{})
 }
 
-// breakLocked ends this end alone.
-func (e *fleetEnd) breakLocked(why error) {
-	if e.failure == nil {
-		e.failure = why
-		delete(e.network.ends, e)
-		e.stirLocked()
+// failLocked ends this end alone.
+func (c *fleetConn) failLocked(why error) {
+	if c.failure == nil {
+		c.failure = why
+		delete(c.network.conns, c)
+		c.notifyLocked()
 	}
 }
 
 // flushLocked lets arrive what was sent, if it can.
-func (e *fleetEnd) flushLocked() {
-	e.underway = false
-	n := e.network
-	if n.cut[fleetLine{e.host, e.peer.host}] || e.failure != nil && !e.closing {
+func (c *fleetConn) flushLocked() {
+	c.flushPending = false
+	n := c.network
+	if n.cut[fleetLink{c.host, c.peer.host}] || c.failure != nil && !c.closing {
 		return
 	}
-	e.unacked = n.cut[fleetLine{e.peer.host, e.host}]
-	if e.closing {
-		delete(n.ends, e)
+	c.unacked = n.cut[fleetLink{c.peer.host, c.host}]
+	if c.closing {
+		delete(n.conns, c)
 	}
-	if e.peer.failure != nil {
-		if len(e.outbox) > 0 {
-			e.breakLocked(syscall.ECONNRESET)
+	if c.peer.failure != nil {
+		if len(c.outbox) > 0 {
+			c.failLocked(syscall.ECONNRESET)
 		}
 		return
 	}
-	e.peer.inbox = append(e.peer.inbox, e.outbox...)
-	e.outbox = nil
-	e.peer.last = e.peer.last || e.closing
-	e.peer.stirLocked()
-	e.stirLocked()
+	c.peer.inbox = append(c.peer.inbox, c.outbox...)
+	c.outbox = nil
+	c.peer.peerClosed = c.peer.peerClosed || c.closing
+	c.peer.notifyLocked()
+	c.notifyLocked()
 }
 
 // sendLocked brings what was written on its way.
-func (e *fleetEnd) sendLocked() {
-	n := e.network
-	if !n.both(e.host, e.peer.host) {
-		patience := fleetPatience
-		if e.dialed {
-			patience = fleetUnheard
+func (c *fleetConn) sendLocked() {
+	n := c.network
+	if !n.connected(c.host, c.peer.host) {
+		timeout := fleetListenerAckTimeout
+		if c.dialed {
+			timeout = fleetDialerAckTimeout
 		}
-		since := e.since
-		n.later(patience, func() {
-			if (len(e.outbox) > 0 || e.unacked) && e.since.Equal(since) && !n.both(e.host, e.peer.host) {
-				e.breakLocked(syscall.ETIMEDOUT)
-				delete(n.ends, e)
+		since := c.since
+		n.afterFunc(timeout, func() {
+			if (len(c.outbox) > 0 || c.unacked) && c.since.Equal(since) && !n.connected(c.host, c.peer.host) {
+				c.failLocked(syscall.ETIMEDOUT)
+				delete(n.conns, c)
 			}
 		})
 	}
-	if e.underway {
+	if c.flushPending {
 		return
 	}
-	if late := n.lateLocked(); late > 0 {
-		e.underway = true
-		n.later(late, e.flushLocked)
+	if latency := n.latencyLocked(); latency > 0 {
+		c.flushPending = true
+		n.afterFunc(latency, c.flushLocked)
 		return
 	}
-	e.flushLocked()
+	c.flushLocked()
 }
 
 // Write puts b on its way; it waits while too much is.
-func (e *fleetEnd) Write(b []byte) (int, error) {
-	n := e.network
+func (c *fleetConn) Write(b []byte) (int, error) {
+	n := c.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for {
 		switch {
-		case e.failure != nil:
-			return 0, &net.OpError{Op: "write", Net: "tcp", Err: e.failure}
-		case !e.writeBy.IsZero() && !time.Now().Before(e.writeBy):
+		case c.failure != nil:
+			return 0, &net.OpError{Op: "write", Net: "tcp", Err: c.failure}
+		case !c.writeDeadline.IsZero() && !time.Now().Before(c.writeDeadline):
 			return 0, os.ErrDeadlineExceeded
-		case len(e.outbox)+len(e.peer.inbox) < fleetWindow:
-			if len(e.outbox) == 0 && !e.unacked {
-				e.since = time.Now()
+		case len(c.outbox)+len(c.peer.inbox) < fleetWindow:
+			if len(c.outbox) == 0 && !c.unacked {
+				c.since = time.Now()
 			}
-			e.outbox = append(e.outbox, b...)
-			e.sendLocked()
+			c.outbox = append(c.outbox, b...)
+			c.sendLocked()
 			return len(b), nil
 		}
-		e.waitLocked(e.writeBy, e.peer)
+		c.waitLocked(c.writeDeadline, c.peer)
 	}
 }
 
 // Read waits for what the other end wrote.
-func (e *fleetEnd) Read(b []byte) (int, error) {
-	n := e.network
+func (c *fleetConn) Read(b []byte) (int, error) {
+	n := c.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for {
 		switch {
-		case e.failure != nil:
-			return 0, &net.OpError{Op: "read", Net: "tcp", Err: e.failure}
-		case !e.readBy.IsZero() && !time.Now().Before(e.readBy):
+		case c.failure != nil:
+			return 0, &net.OpError{Op: "read", Net: "tcp", Err: c.failure}
+		case !c.readDeadline.IsZero() && !time.Now().Before(c.readDeadline):
 			return 0, os.ErrDeadlineExceeded
-		case len(e.inbox) > 0:
-			count := copy(b, e.inbox)
-			e.inbox = e.inbox[count:]
-			e.stirLocked()
+		case len(c.inbox) > 0:
+			count := copy(b, c.inbox)
+			c.inbox = c.inbox[count:]
+			c.notifyLocked()
 			return count, nil
-		case e.last:
+		case c.peerClosed:
 			return 0, io.EOF
 		}
-		e.waitLocked(e.readBy, e)
+		c.waitLocked(c.readDeadline, c)
 	}
 }
 
 // waitLocked waits, without the lock, until one of the ends changes or the time has come.
-func (e *fleetEnd) waitLocked(until time.Time, other *fleetEnd) {
-	mine, theirs := e.change, other.change
-	e.network.mu.Unlock()
-	defer e.network.mu.Lock()
+func (c *fleetConn) waitLocked(until time.Time, other *fleetConn) {
+	changed, otherChanged := c.changed, other.changed
+	c.network.mu.Unlock()
+	defer c.network.mu.Lock()
 	var due <-chan time.Time
 	if !until.IsZero() {
 		timer := time.NewTimer(time.Until(until))
@@ -384,66 +384,66 @@ func (e *fleetEnd) waitLocked(until time.Time, other *fleetEnd) {
 		due = timer.C
 	}
 	select {
-	case <-mine:
-	case <-theirs:
+	case <-changed:
+	case <-otherChanged:
 	case <-due:
 	}
 }
 
 // Close ends the connection; what was written still arrives.
-func (e *fleetEnd) Close() error {
-	n := e.network
+func (c *fleetConn) Close() error {
+	n := c.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if e.failure == nil {
-		e.closing = true
-		e.breakLocked(net.ErrClosed)
-		n.ends[e] = true // until the other end knows
-		e.sendLocked()
+	if c.failure == nil {
+		c.closing = true
+		c.failLocked(net.ErrClosed)
+		n.conns[c] = true // until the other end knows
+		c.sendLocked()
 	}
 	return nil
 }
 
 // LocalAddr is of this end.
-func (e *fleetEnd) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(e.at) }
+func (c *fleetConn) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(c.at) }
 
 // RemoteAddr is of the other end.
-func (e *fleetEnd) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(e.peer.at) }
+func (c *fleetConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.peer.at) }
 
 // SetDeadline is for reads and writes, those that wait too.
-func (e *fleetEnd) SetDeadline(at time.Time) error { return e.setDeadlines(&at, &at) }
+func (c *fleetConn) SetDeadline(at time.Time) error { return c.setDeadlines(&at, &at) }
 
 // SetReadDeadline is for reads, those that wait too.
-func (e *fleetEnd) SetReadDeadline(at time.Time) error { return e.setDeadlines(&at, nil) }
+func (c *fleetConn) SetReadDeadline(at time.Time) error { return c.setDeadlines(&at, nil) }
 
 // SetWriteDeadline is for writes, those that wait too.
-func (e *fleetEnd) SetWriteDeadline(at time.Time) error { return e.setDeadlines(nil, &at) }
+func (c *fleetConn) SetWriteDeadline(at time.Time) error { return c.setDeadlines(nil, &at) }
 
-func (e *fleetEnd) setDeadlines(read, write *time.Time) error {
-	e.network.mu.Lock()
-	defer e.network.mu.Unlock()
+func (c *fleetConn) setDeadlines(read, write *time.Time) error {
+	c.network.mu.Lock()
+	defer c.network.mu.Unlock()
 	if read != nil {
-		e.readBy = *read
+		c.readDeadline = *read
 	}
 	if write != nil {
-		e.writeBy = *write
+		c.writeDeadline = *write
 	}
-	e.stirLocked()
+	c.notifyLocked()
 	return nil
 }
 
-// fail ends all connections and doors of a machine, as the end of its program or of itself does. The others hear of the
+// resetHost ends all connections and doors of a machine, as the end of its program or of itself does. The others hear of the
 // end if the machine still speaks for the program.
-func (n *fleetNetwork) fail(host netip.Addr, told bool) {
+func (n *fleetNetwork) resetHost(host netip.Addr, notifyPeers bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for e := range n.ends {
+	for e := range n.conns {
 		if e.host != host {
 			continue
 		}
-		e.breakLocked(syscall.ECONNABORTED)
-		if told && n.both(host, e.peer.host) {
-			e.peer.breakLocked(syscall.ECONNRESET)
+		e.failLocked(syscall.ECONNABORTED)
+		if notifyPeers && n.connected(host, e.peer.host) {
+			e.peer.failLocked(syscall.ECONNRESET)
 		}
 	}
 }

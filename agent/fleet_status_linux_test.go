@@ -8,13 +8,13 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestEveryAgentSaysWhetherTheClusterIsClosed has a server and a node that is none say what is so, before and after it changes: tools
+// TestAgentSelfReportsACLEnabled has a server and a node that is none say what is so, before and after it changes: tools
 // decide by it whether to ask for a token.
-func TestEveryAgentSaysWhetherTheClusterIsClosed(t *testing.T) {
-	live(t, 1, 1, 1, func(f *fleet) {
-		f.pass(30 * time.Second)
+func TestAgentSelfReportsACLEnabled(t *testing.T) {
+	runFleet(t, 1, 1, 1, func(f *fleet) {
+		f.advance(30 * time.Second)
 		for _, closed := range []bool{false, true, false} {
-			leader := f.leader().running.server
+			leader := f.leader().agent.server
 			swap, err := acl.Close(leader.Snapshot(), closed, time.Now().UnixNano())
 			if err == nil {
 				_, err = leader.Apply(f.t.Context(), &state.SwapMeta{Swaps: []state.MetaSwap{swap}})
@@ -22,10 +22,10 @@ func TestEveryAgentSaysWhetherTheClusterIsClosed(t *testing.T) {
 			if err != nil {
 				f.t.Fatal(err)
 			}
-			f.pass(time.Second)
+			f.advance(time.Second)
 			for _, n := range f.nodes {
-				if said := n.running.status.Self().Config["ACL"].(map[string]any)["Enabled"]; said != closed {
-					f.t.Errorf("%s says %v, want %v", n.name, said, closed)
+				if got := n.agent.status.Self().Config["ACL"].(map[string]any)["Enabled"]; got != closed {
+					f.t.Errorf("%s says %v, want %v", n.name, got, closed)
 				}
 			}
 		}

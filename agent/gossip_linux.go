@@ -20,27 +20,27 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// registration is the first half of the versions of what a node says of itself. A node that lost its directory gets a new ID
+// gossipRegistration is the first half of the versions of what a node says of itself. A node that lost its directory gets a new ID
 // when it joins again, so that all are of the first registration.
-const registration = 1
+const gossipRegistration = 1
 
 // openGossip takes port 4648.
-func (r *running) openGossip() error {
-	c := r.agent
-	if err := os.MkdirAll(r.dir.Gossip(), 0o700); err != nil {
+func (a *agent) openGossip() error {
+	c := a.cfg
+	if err := os.MkdirAll(a.dir.Gossip(), 0o700); err != nil {
 		return fmt.Errorf("create gossip directory: %w", err)
 	}
 	g, err := gossip.Open(gossip.Config{
-		ID: r.id, Cluster: r.who.Cluster().String(), Keys: trust.GossipKeys(r.who),
-		Bind: c.SerfAddress(), Advertise: r.told.Gossip, Transport: r.packets,
-		Hint: r.told.RPC, Registration: registration, Sign: r.who.Sign, Certificate: func() []byte { return r.who.Leaf().Raw },
+		ID: a.id, Cluster: a.identity.Cluster().String(), Keys: trust.GossipKeys(a.identity),
+		Bind: c.SerfAddress(), Advertise: a.advertised.Gossip, Transport: a.gossipTransport,
+		Hint: a.advertised.RPC, Registration: gossipRegistration, Sign: a.identity.Sign, Certificate: func() []byte { return a.identity.Leaf().Raw },
 		Verify: func(node cluster.ID, certificate, digest, signature []byte) error {
-			return r.directory.Verify(r.who, node, certificate, digest, signature)
+			return a.directory.Verify(a.identity, node, certificate, digest, signature)
 		},
 		Fetch: func(ctx context.Context, from cluster.ID, request []byte) ([]byte, error) {
-			return peers.FetchGossip(ctx, r.transport, from, request)
+			return peers.FetchGossip(ctx, a.transport, from, request)
 		},
-		Near: advertise.IsOnLink, Peers: r.directory.Peers, Dir: r.dir.Gossip(), Logger: r.logger,
+		Near: advertise.IsOnLink, Peers: a.directory.Peers, Dir: a.dir.Gossip(), Logger: a.logger,
 	})
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -48,122 +48,122 @@ func (r *running) openGossip() error {
 	case err != nil:
 		return fmt.Errorf("listen for gossip on %s: %w", c.SerfAddress(), err)
 	}
-	r.gossip = g
-	r.reachability = reachability.New(reachability.Config{
-		Self: r.id, NATFile: r.dir.NATState(), Gossip: g, Directory: r.directory, Dialer: r.dialer, Port: r.port,
-		Record: r.record, Changed: r.reachNews, Logger: r.logger,
+	a.gossip = g
+	a.reachability = reachability.New(reachability.Config{
+		Self: a.id, NATFile: a.dir.NATState(), Gossip: g, Directory: a.directory, Dialer: a.dialer, Port: a.rpcPort,
+		Record: a.gossipRecord, Changed: a.recordChanged, Logger: a.logger,
 	})
-	r.open = append(r.open, closing(func() {
-		ended, end := context.WithCancel(context.Background())
-		end()
-		g.Run(ended)
+	a.closers = append(a.closers, closerFunc(func() {
+		canceled, cancel := context.WithCancel(context.Background())
+		cancel()
+		g.Run(canceled)
 	}))
 	return nil
 }
 
-// announce tells the others what this node is and offers, as often as that changes, until ctx ends.
-func (r *running) announce(ctx context.Context) error {
+// publishRecord tells the others what this node is and offers, as often as that changes, until ctx ends.
+func (a *agent) publishRecord(ctx context.Context) error {
 	var parts cluster.RecordParts
-	var offers <-chan struct{}
-	if r.client != nil {
-		offers = r.client.Offers()
+	var endpointsChanged <-chan struct{}
+	if a.client != nil {
+		endpointsChanged = a.client.Offers()
 	}
 	omitted := 0
 	for ctx.Err() == nil {
 		changed := make(chan struct{})
-		limited, cancel := context.WithCancel(ctx)
-		var tunneled <-chan struct{}
-		if r.overlay != nil {
-			tunneled = r.overlay.Tunnel().Changed()
+		timeoutCtx, cancel := context.WithCancel(ctx)
+		var tunnelChanged <-chan struct{}
+		if a.overlay != nil {
+			tunnelChanged = a.overlay.Tunnel().Changed()
 		}
-		record := r.record()
-		if err := r.gossip.Publish(parts.Update(record)); err != nil {
-			r.logger.Error("cannot publish this node's services", "err", err)
+		record := a.gossipRecord()
+		if err := a.gossip.Publish(parts.Update(record)); err != nil {
+			a.logger.Error("cannot publish this node's services", "err", err)
 		}
 		if parts.Omitted() > omitted {
-			r.logger.Warn("service tags are too long for DNS and are omitted from it", "dropped", parts.Omitted())
+			a.logger.Warn("service tags are too long for DNS and are omitted from it", "dropped", parts.Omitted())
 		}
 		omitted = parts.Omitted()
 		go func() {
 			defer close(changed)
-			if r.server != nil {
-				r.server.Store().Wait(limited, record.Index, state.TableKey(state.Nodes))
+			if a.server != nil {
+				a.server.Store().Wait(timeoutCtx, record.Index, state.TableKey(state.Nodes))
 			} else {
-				<-limited.Done()
+				<-timeoutCtx.Done()
 			}
 		}()
 		select {
 		case <-changed:
-		case <-offers:
-		case <-r.reachNews:
-		case <-tunneled:
-		case <-r.leaving:
+		case <-endpointsChanged:
+		case <-a.recordChanged:
+		case <-tunnelChanged:
+		case <-a.leaving:
 			cancel()
 			<-changed
-			return r.announceEnd(&parts)
+			return a.publishLeaving(&parts)
 		case <-ctx.Done():
 		}
 		cancel()
 		<-changed
 	}
-	if r.ousted.Load() {
+	if a.displaced.Load() {
 		return nil // what it said would be taken for the word of the other with its ID
 	}
 	if systemd.IsShuttingDown() {
 		return nil // its tasks end too: the others need not wait
 	}
-	return r.announceRestart(&parts)
+	return a.publishRestarting(&parts)
 }
 
-// announceEnd says that this node leaves for good, so that it loses its seat and gets no more work.
-func (r *running) announceEnd(parts *cluster.RecordParts) error {
-	record := r.record()
+// publishLeaving says that this node leaves for good, so that it loses its seat and gets no more work.
+func (a *agent) publishLeaving(parts *cluster.RecordParts) error {
+	record := a.gossipRecord()
 	record.Left, record.Endpoints = true, nil
-	if err := r.gossip.Publish(parts.Update(record)); err != nil {
-		r.logger.Warn("cannot announce that this node is leaving", "err", err)
+	if err := a.gossip.Publish(parts.Update(record)); err != nil {
+		a.logger.Warn("cannot announce that this node is leaving", "err", err)
 	}
 	return nil
 }
 
-// spreading is how long the last word of an agent has at most before its gossip ends: three rounds.
-const spreading = 300 * time.Millisecond
+// gossipFlushTimeout is how long the last word of an agent has at most before its gossip ends: three rounds.
+const gossipFlushTimeout = 300 * time.Millisecond
 
-// announceRestart says that this node will be back soon, so that nobody takes its silence for its end.
-func (r *running) announceRestart(parts *cluster.RecordParts) error {
-	record := r.record()
+// publishRestarting says that this node will be back soon, so that nobody takes its silence for its end.
+func (a *agent) publishRestarting(parts *cluster.RecordParts) error {
+	record := a.gossipRecord()
 	record.Restarting = true
-	if err := r.gossip.Publish(parts.Update(record)); err != nil {
-		r.logger.Warn("cannot announce the restart", "err", err)
+	if err := a.gossip.Publish(parts.Update(record)); err != nil {
+		a.logger.Warn("cannot announce the restart", "err", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), spreading)
+	ctx, cancel := context.WithTimeout(context.Background(), gossipFlushTimeout)
 	defer cancel()
-	_ = r.gossip.Flush(ctx) // the others pass on what some of them have heard
+	_ = a.gossip.Flush(ctx) // the others pass on what some of them have heard
 	return nil
 }
 
-// record is what this node says of itself now.
-func (r *running) record() cluster.Record {
+// gossipRecord is what this node says of itself now.
+func (a *agent) gossipRecord() cluster.Record {
 	record := cluster.Record{
-		Node: r.id, Name: r.agent.Name, Datacenter: r.agent.Datacenter, Address: r.nodeAddress(), RPC: r.told.RPC,
-		Server: r.server != nil, Client: r.client != nil, Version: r.version,
+		Node: a.id, Name: a.cfg.Name, Datacenter: a.cfg.Datacenter, Address: a.nodeAddress(), RPC: a.advertised.RPC,
+		Server: a.server != nil, Client: a.client != nil, Version: a.version,
 	}
-	if r.agent.Remote() {
-		record.HTTP, record.TLS = r.told.HTTP, true
+	if a.cfg.Remote() {
+		record.HTTP, record.TLS = a.advertised.HTTP, true
 	}
-	record.Unreached, record.Unheard = r.reachability.Status()
-	record.Behind = r.reachability.PublicAddr()
-	record.Ingress = r.ingressAddress()
-	vip := r.wayIn.Load().VirtualIP()
+	record.Unreached, record.Unheard = a.reachability.Status()
+	record.Behind = a.reachability.PublicAddr()
+	record.Ingress = a.ingressAddress()
+	vip := a.ingress.Load().VirtualIP()
 	record.HoldsVirtualIP, record.YieldsVirtualIP = vip.Holds, vip.Yields
-	if r.client != nil {
-		record.Endpoints = r.client.Endpoints()
+	if a.client != nil {
+		record.Endpoints = a.client.Endpoints()
 	}
-	if r.overlay != nil {
-		record.Tunnel = r.overlay.Tunnel().Record()
+	if a.overlay != nil {
+		record.Tunnel = a.overlay.Tunnel().Record()
 	}
-	if r.server != nil {
-		snapshot := r.server.Snapshot()
-		record.Commands, record.Index, record.Epoch = state.NewestKind, snapshot.TableIndex(state.Nodes), r.server.Epoch()
+	if a.server != nil {
+		snapshot := a.server.Snapshot()
+		record.Commands, record.Index, record.Epoch = state.NewestKind, snapshot.TableIndex(state.Nodes), a.server.Epoch()
 		for node := range snapshot.Nodes() {
 			if !node.Alive() {
 				record.Down = append(record.Down, node.ID)
@@ -174,13 +174,13 @@ func (r *running) record() cluster.Record {
 }
 
 // nodeAddress is the address that this node's name means.
-func (r *running) nodeAddress() netip.Addr {
-	if r.client != nil {
-		if address, err := netip.ParseAddr(r.client.Self().Address()); err == nil {
+func (a *agent) nodeAddress() netip.Addr {
+	if a.client != nil {
+		if address, err := netip.ParseAddr(a.client.Self().Address()); err == nil {
 			return address
 		}
 	}
-	host, _, _ := net.SplitHostPort(r.told.RPC)
+	host, _, _ := net.SplitHostPort(a.advertised.RPC)
 	address, _ := netip.ParseAddr(host)
 	return address
 }

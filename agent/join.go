@@ -12,8 +12,8 @@ import (
 // EnvJoin is where a join token may stand instead of on the command line.
 const EnvJoin = "CLUSTER_JOIN"
 
-// maxTokenFile bounds what is read of a token's file.
-const maxTokenFile = 64 << 10
+// maxTokenFileSize bounds what is read of a token's file.
+const maxTokenFileSize = 64 << 10
 
 // JoinSource is where the join token of an agent's first start is. The token is read when it is needed: later starts need
 // none, and its file may be gone by then.
@@ -22,8 +22,8 @@ type JoinSource struct {
 	Stdin io.Reader // for -
 }
 
-// visible reports whether others see the token in the list of processes, or this process's children in their environment.
-func (s JoinSource) visible(getenv func(string) string) bool {
+// isExposed reports whether others see the token in the list of processes, or this process's children in their environment.
+func (s JoinSource) isExposed(getenv func(string) string) bool {
 	return getenv(EnvJoin) != "" || s.Spec != "" && s.Spec != "-" && !strings.HasPrefix(s.Spec, "@")
 }
 
@@ -44,7 +44,7 @@ func (s JoinSource) read() (string, error) {
 }
 
 func readToken(from io.Reader) (string, error) {
-	text, err := io.ReadAll(io.LimitReader(from, maxTokenFile))
+	text, err := io.ReadAll(io.LimitReader(from, maxTokenFileSize))
 	if err == nil {
 		text, err = cluster.Text(text)
 	}
@@ -54,20 +54,20 @@ func readToken(from io.Reader) (string, error) {
 	return string(text), nil
 }
 
-// withoutJoin is a command line without its flag -join: what starts the agent again once it has the token.
-func withoutJoin(args []string) []string {
-	var rest []string
+// withoutJoinFlag is a command line without its flag -join: what starts the agent again once it has the token.
+func withoutJoinFlag(args []string) []string {
+	var delay []string
 	for i := 0; i < len(args); i++ {
 		name := strings.TrimPrefix(strings.TrimPrefix(args[i], "-"), "-")
 		switch {
 		case args[i] == "--":
-			return append(rest, args[i:]...)
+			return append(delay, args[i:]...)
 		case strings.HasPrefix(args[i], "-") && name == "join":
 			i++
 		case strings.HasPrefix(args[i], "-") && strings.HasPrefix(name, "join="):
 		default:
-			rest = append(rest, args[i])
+			delay = append(delay, args[i])
 		}
 	}
-	return rest
+	return delay
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestTheJoinTokenLeavesTheCommandLine(t *testing.T) {
+func TestJoinFlagIsRemovedFromArgs(t *testing.T) {
 	for line, want := range map[string]string{
 		"agent -join TOKEN -name n":     "agent -name n",
 		"agent --join=TOKEN -name n":    "agent -name n",
@@ -16,13 +16,13 @@ func TestTheJoinTokenLeavesTheCommandLine(t *testing.T) {
 		"agent -name n":                 "agent -name n",
 		"agent -joint x -- -join TOKEN": "agent -joint x -- -join TOKEN",
 	} {
-		if got := withoutJoin(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
+		if got := withoutJoinFlag(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q becomes %q", line, got)
 		}
 	}
 }
 
-func TestJoinTokensAreReadFromWhereverTheyAre(t *testing.T) {
+func TestJoinTokenSources(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(file, []byte("in the file\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -41,14 +41,14 @@ func TestJoinTokensAreReadFromWhereverTheyAre(t *testing.T) {
 	} {
 		source := JoinSource{Spec: test.spec, Stdin: strings.NewReader("typed")}
 		text, err := source.read()
-		visible := source.visible(func(string) string { return test.env })
+		visible := source.isExposed(func(string) string { return test.env })
 		if err != nil || text != test.want || visible != test.visible {
 			t.Errorf("%q with %q: %q, visible %v, %v", test.spec, test.env, text, visible, err)
 		}
 	}
 }
 
-func TestJoinTokenFilesInOtherEncodings(t *testing.T) {
+func TestJoinTokenFileEncodings(t *testing.T) {
 	for _, file := range []string{"\xef\xbb\xbfab\r\n", "\xff\xfea\x00b\x00\r\x00\n\x00"} {
 		if got, err := (JoinSource{Spec: "-", Stdin: strings.NewReader(file)}).read(); err != nil || got != "ab\n" {
 			t.Errorf("%q: %q, %v", file, got, err)

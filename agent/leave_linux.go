@@ -10,18 +10,18 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// unseatPatience is how long the other servers may take to note that one leaves.
-const unseatPatience = 20 * time.Second
+// raftLeaveTimeout is how long the other servers may take to note that one leaves.
+const raftLeaveTimeout = 20 * time.Second
 
-// leavePatience is how long a server that wants to leave waits for a leader and for others that are heard: after a cut it may take a moment.
-const leavePatience = 10 * time.Second
+// leaveCheckTimeout is how long a server that wants to leave waits for a leader and for others that are heard: after a cut it may take a moment.
+const leaveCheckTimeout = 10 * time.Second
 
-// mayLeave reports why this server must not leave, nil if it may.
-func (r *running) mayLeave(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, leavePatience)
+// checkLeave reports why this server must not leave, nil if it may.
+func (a *agent) checkLeave(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, leaveCheckTimeout)
 	defer cancel()
 	for {
-		err := r.server.MayLeave()
+		err := a.server.MayLeave()
 		if cluster.CodeOf(err) != cluster.CodeUnavailable {
 			return err
 		}
@@ -35,40 +35,40 @@ func (r *running) mayLeave(ctx context.Context) error {
 
 // leave takes this node out of its cluster for good: others hear that it leaves, a server loses its seat, the data directory
 // says that it left, and Run ends. It returns before that, and may be called again if it failed.
-func (r *running) leave(ctx context.Context, req api.LeaveRequest) error {
-	if r.server != nil && !req.Force && !r.isLeaving() {
-		if err := r.mayLeave(ctx); err != nil {
+func (a *agent) leave(ctx context.Context, req api.LeaveRequest) error {
+	if a.server != nil && !req.Force && !a.isLeaving() {
+		if err := a.checkLeave(ctx); err != nil {
 			return err
 		}
 	}
 	if req.Check {
 		return nil
 	}
-	r.once.Do(func() { close(r.leaving) })
-	if r.server != nil && (!req.Force || r.server.MayLeave() == nil) {
-		ctx, cancel := context.WithTimeout(ctx, unseatPatience)
+	a.leavingOnce.Do(func() { close(a.leaving) })
+	if a.server != nil && (!req.Force || a.server.MayLeave() == nil) {
+		ctx, cancel := context.WithTimeout(ctx, raftLeaveTimeout)
 		defer cancel()
-		if err := r.server.Leave(ctx); err != nil {
+		if err := a.server.Leave(ctx); err != nil {
 			return err
 		}
 	}
-	if err := r.dir.BeginLeaving(r.who.Cluster(), time.Now()); err != nil {
+	if err := a.dir.BeginLeaving(a.identity.Cluster(), time.Now()); err != nil {
 		return err
 	}
-	r.logger.Info("this node is leaving the cluster permanently")
-	if r.client != nil {
-		r.client.EndTasks()
+	a.logger.Info("this node is leaving the cluster permanently")
+	if a.client != nil {
+		a.client.EndTasks()
 	}
-	r.end.Do(func() { close(r.left) })
+	a.leftOnce.Do(func() { close(a.left) })
 	return nil
 }
 
-func (r *running) isLeaving() bool { return closed(r.leaving) }
+func (a *agent) isLeaving() bool { return isClosed(a.leaving) }
 
 // hasLeft reports whether the node left the cluster.
-func (r *running) hasLeft() bool { return closed(r.left) }
+func (a *agent) hasLeft() bool { return isClosed(a.left) }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true
@@ -77,14 +77,14 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// goodbyeTime bounds how long the others are told.
-const goodbyeTime = 5 * time.Second
+// gossipLeaveTimeout bounds how long the others are told.
+const gossipLeaveTimeout = 5 * time.Second
 
-// sayGoodbye tells the others by gossip, which must still run, that this node is no member any more.
-func (r *running) sayGoodbye() error {
-	ctx, cancel := context.WithTimeout(context.Background(), goodbyeTime)
+// leaveGossip tells the others by gossip, which must still run, that this node is no member any more.
+func (a *agent) leaveGossip() error {
+	ctx, cancel := context.WithTimeout(context.Background(), gossipLeaveTimeout)
 	defer cancel()
-	if err := r.gossip.Leave(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+	if err := a.gossip.Leave(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("announce leave to other nodes: %w", err)
 	}
 	return nil

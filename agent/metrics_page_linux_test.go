@@ -28,7 +28,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-var rewrite = flag.Bool("rewrite", false, "regenerate the metrics reference")
+var rewritePage = flag.Bool("rewrite", false, "regenerate the metrics reference")
 
 const (
 	metricsPage   = "../docs/reference/metrics.md"
@@ -79,7 +79,7 @@ func TestMetricsPage(t *testing.T) {
 			t.Errorf("%s has a metric or label with %q that this test does not see: add it to conditionalMetrics", file, text)
 		}
 	}
-	if *rewrite && !t.Failed() {
+	if *rewritePage && !t.Failed() {
 		if err := os.WriteFile(metricsPage, []byte(want.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -97,10 +97,10 @@ func scrapeAgent(t *testing.T) (text string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := &bubble{t: t, dir: dir, log: new(strings.Builder), machine: &memoryMachine{t: t}}
+		b := &simNode{t: t, dir: dir, log: new(strings.Builder), driver: &fakeDriver{t: t}}
 		b.start()
-		defer b.end()
-		client := b.doors["127.0.0.1:4646"].HTTPClient()
+		defer b.stop()
+		client := b.listeners["127.0.0.1:4646"].HTTPClient()
 		defer client.CloseIdleConnections()
 		for range 2 { // the first request creates the request metrics
 			response, err := client.Get("http://127.0.0.1:4646/v1/metrics?format=prometheus")

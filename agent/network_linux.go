@@ -9,36 +9,36 @@ import (
 )
 
 // openNetworks prepares the bridge networks of allocations, if the host supports them.
-func (r *running) openNetworks() (err error) {
-	if r.nameless { // a simulated agent must not create real networks
+func (a *agent) openNetworks() (err error) {
+	if a.simulated { // a simulated agent must not create real networks
 		return nil
 	}
-	r.networks, err = allocnet.Open(allocnet.Config{
-		Self: r.id, Dir: r.dir, API: r.control.API(), Directory: r.directory, Endpoints: r.endpoints, Sockets: r.held, Logger: r.logger,
+	a.networks, err = allocnet.Open(allocnet.Config{
+		Self: a.id, Dir: a.dir, API: a.serverClient.API(), Directory: a.directory, Endpoints: a.endpoints, Sockets: a.dnsSockets, Logger: a.logger,
 	})
 	return err
 }
 
 // openOverlay prepares the WireGuard tunnel to the allocations of other nodes.
-func (r *running) openOverlay() {
-	s, ok := r.supervisor.(drivers.Supervisor)
+func (a *agent) openOverlay() {
+	s, ok := a.supervisor.(drivers.Supervisor)
 	if !ok {
 		return
 	}
-	r.overlay = allocnet.NewOverlay(allocnet.OverlayConfig{
-		Networks: r.networks, Dir: r.dir.Tunnel(), Port: uint16(r.agent.Ports.Tunnel), Supervisor: s.Client, Dialer: r.dialer,
-		PublicAddr:          r.reachability.PublicAddr,
-		IngressNeedsOverlay: func() bool { return r.wayIn.Load().NeedsOverlay() },
-		RemoveOnExit:        func() bool { return r.agent.Dev || r.hasLeft() },
+	a.overlay = allocnet.NewOverlay(allocnet.OverlayConfig{
+		Networks: a.networks, Dir: a.dir.Tunnel(), Port: uint16(a.cfg.Ports.Tunnel), Supervisor: s.Client, Dialer: a.dialer,
+		PublicAddr:          a.reachability.PublicAddr,
+		IngressNeedsOverlay: func() bool { return a.ingress.Load().NeedsOverlay() },
+		RemoveOnExit:        func() bool { return a.cfg.Dev || a.hasLeft() },
 	})
 }
 
 // newDoctor returns the network diagnostics. All other components must be open.
-func (r *running) newDoctor() *doctor.Doctor {
+func (a *agent) newDoctor() *doctor.Doctor {
 	return doctor.New(doctor.Config{
-		Self: r.id, Name: r.agent.Name, IsClient: r.client != nil, ScratchDir: filepath.Join(string(r.dir), "rehearsal"),
-		Networks: r.networks, Tunnel: r.overlay.Tunnel(), Members: r.directory.Members,
-		TaskAddr: r.told.Tasks, PublicAddr: r.reachability.PublicAddr,
-		DNSAddress: r.agent.DNSAddress(), TunnelPort: r.agent.Ports.Tunnel, Logger: r.logger,
+		Self: a.id, Name: a.cfg.Name, IsClient: a.client != nil, ScratchDir: filepath.Join(string(a.dir), "rehearsal"),
+		Networks: a.networks, Tunnel: a.overlay.Tunnel(), Members: a.directory.Members,
+		TaskAddr: a.advertised.Tasks, PublicAddr: a.reachability.PublicAddr,
+		DNSAddress: a.cfg.DNSAddress(), TunnelPort: a.cfg.Ports.Tunnel, Logger: a.logger,
 	})
 }

@@ -16,57 +16,57 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// openPort takes port 4647, and finds out how other nodes are reached.
-func (r *running) openPort(original *config.Agent, hasTemplates bool) (err error) {
-	r.directory, err = peers.Open(peers.Config{
-		File: r.dir.Nodes(), Self: r.id, WarnDuplicates: r.who.Role() == pki.RoleServer, Removed: r.trust.IsRemoved, Logger: r.logger,
+// openRPC takes port 4647, and finds out how other nodes are reached.
+func (a *agent) openRPC(original *config.Agent, hasTemplates bool) (err error) {
+	a.directory, err = peers.Open(peers.Config{
+		File: a.dir.Nodes(), Self: a.id, WarnDuplicates: a.identity.Role() == pki.RoleServer, Removed: a.trust.IsRemoved, Logger: a.logger,
 	})
 	if err != nil {
 		return err
 	}
-	if r.drivers["wait"] == nil { // a program may have one of its own
-		r.drivers["wait"] = wait.New(r.directory)
+	if a.drivers["wait"] == nil { // a program may have one of its own
+		a.drivers["wait"] = wait.New(a.directory)
 	}
-	if err := r.directory.Seed(r.who.Dir()); err != nil {
-		r.logger.Warn("cannot read the list of servers that this node joined through", "err", err)
+	if err := a.directory.Seed(a.identity.Dir()); err != nil {
+		a.logger.Warn("cannot read the list of servers that this node joined through", "err", err)
 	}
-	listener, err := ports.ListenTCP(r.listen, r.agent.RPCAddress(), "RPC", "rpc")
+	listener, err := ports.ListenTCP(a.listen, a.cfg.RPCAddress(), "RPC", "rpc")
 	if err != nil {
 		return err
 	}
-	r.open = append(r.open, listener)
-	r.told, err = advertise.New(advertise.Config{
-		Original: original, Expanded: &r.agent, HasTemplates: hasTemplates, Self: r.id, Directory: r.directory,
-		RPCListener: listener.Addr(), HTTPListener: r.apiServer.Listeners()[0].Addr(), Logger: r.logger,
+	a.closers = append(a.closers, listener)
+	a.advertised, err = advertise.New(advertise.Config{
+		Original: original, Expanded: &a.cfg, HasTemplates: hasTemplates, Self: a.id, Directory: a.directory,
+		RPCListener: listener.Addr(), HTTPListener: a.apiServer.Listeners()[0].Addr(), Logger: a.logger,
 	})
 	if err != nil {
 		return err
 	}
-	r.port = link.NewPort(link.PortConfig{Listener: listener, Identity: r.who, Logger: r.logger, Removed: r.trust.IsRemoved,
-		MayRaft: func(id cluster.ID) bool { return r.server != nil && r.server.MayRaft(id) }})
-	r.dialer = link.NewDialer(link.DialerConfig{Identity: r.who, Address: r.directory.Address, Through: r.directory.Relays, Dial: r.dial})
-	r.transport = r.dialer.Transport()
+	a.rpcPort = link.NewPort(link.PortConfig{Listener: listener, Identity: a.identity, Logger: a.logger, Removed: a.trust.IsRemoved,
+		MayRaft: func(id cluster.ID) bool { return a.server != nil && a.server.MayRaft(id) }})
+	a.dialer = link.NewDialer(link.DialerConfig{Identity: a.identity, Address: a.directory.Address, Through: a.directory.Relays, Dial: a.dial})
+	a.transport = a.dialer.Transport()
 	return nil
 }
 
-// peers is the API for other nodes, on port 4647.
-func (r *running) peers() http.Handler {
+// peerHandler is the API for other nodes, on port 4647.
+func (a *agent) peerHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle(peers.GossipPath, peers.GossipHandler(r.gossip))
-	mux.Handle(clonecheck.Path, r.clones)
-	allocnet.RegisterPeer(mux, r.overlay.Tunnel())
-	if r.pushed != nil {
-		r.pushed.RegisterPeer(mux)
+	mux.Handle(peers.GossipPath, peers.GossipHandler(a.gossip))
+	mux.Handle(clonecheck.Path, a.clones)
+	allocnet.RegisterPeer(mux, a.overlay.Tunnel())
+	if a.images != nil {
+		a.images.RegisterPeer(mux)
 	}
-	path, reach := r.dialer.ReachHandler()
-	mux.Handle(path, reach)
-	if r.server != nil {
-		path, progress := r.server.ProgressHandler()
+	path, reachHandler := a.dialer.ReachHandler()
+	mux.Handle(path, reachHandler)
+	if a.server != nil {
+		path, progress := a.server.ProgressHandler()
 		mux.Handle(path, progress)
-		mux.Handle(r.server.PassHandler())
-		mux.Handle("/", r.api)
+		mux.Handle(a.server.PassHandler())
+		mux.Handle("/", a.api)
 	} else {
-		mux.Handle("/v1/client/", trust.ServersOnly(r.own()))
+		mux.Handle("/v1/client/", trust.ServersOnly(a.nodeHandler()))
 	}
-	return r.trust.RejectRemoved(mux)
+	return a.trust.RejectRemoved(mux)
 }

@@ -31,14 +31,14 @@ const envDevDir = "CLUSTER_DEV_DIR"
 // envBootID stands for the machine's start in place of the kernel's word, so that tests can show what a reboot does.
 const envBootID = "CLUSTER_BOOT_ID"
 
-// settled is how long after an agent's start nothing of it goes on any more.
-const settled = 10 * time.Second
+// startupPeriod is how long after an agent's start nothing of it goes on any more.
+const startupPeriod = 10 * time.Second
 
 // Run is `cluster agent`: it lives until it is asked to end by a signal, or ctx ends. The process that a person starts is the
 // supervisor; it starts the same command line again as the agent proper. An *[ExitStatus] says what this process has to end with.
 func Run(ctx context.Context, start Start) error {
 	if start.Check {
-		if err := checkAgent(start); err != nil {
+		if err := checkConfig(start); err != nil {
 			return &ExitStatus{Status: CheckStatus, Cause: err}
 		}
 		return nil
@@ -65,7 +65,7 @@ func runSupervisor(ctx context.Context, start Start) error {
 	for _, warning := range start.Warnings {
 		fmt.Fprintln(start.Stderr, "Warning:", warning)
 	}
-	dir, remove, err := agentDir(start.Config)
+	dir, remove, err := openDataDir(start.Config)
 	if err != nil {
 		return err
 	}
@@ -74,19 +74,19 @@ func runSupervisor(ctx context.Context, start Start) error {
 	if err != nil {
 		return fmt.Errorf("find the agent's executable: %w", err)
 	}
-	anew, err := keepToken(dir, start.Join, logger)
+	needsReexec, err := saveJoinToken(dir, start.Join, logger)
 	if err != nil {
 		return err
 	}
-	if anew {
-		return startAnew(self, start.Args)
+	if needsReexec {
+		return reexec(self, start.Args)
 	}
 	status, err := supervise.Run(ctx, supervise.Config{
 		Dir:        dir.Supervisor(),
-		Agent:      append([]string{self}, withoutJoin(start.Args)...),
+		Agent:      append([]string{self}, withoutJoinFlag(start.Args)...),
 		Executable: self,
 		Version:    []string{"version"},
-		Check:      append(withoutJoin(start.Args), "-check"),
+		Check:      append(withoutJoinFlag(start.Args), "-check"),
 		StopTasks:  start.Config.Dev,
 		Standing:   start.Supervisor,
 		Listening:  func() { systemd.Notify("READY=1") },
@@ -102,8 +102,8 @@ func runSupervisor(ctx context.Context, start Start) error {
 	return nil
 }
 
-// agentDir is the agent's data directory, made if need be. With -dev it is a temporary one, which remove deletes.
-func agentDir(c config.Agent) (dir datadir.Dir, remove func(), err error) {
+// openDataDir is the agent's data directory, made if need be. With -dev it is a temporary one, which remove deletes.
+func openDataDir(c config.Agent) (dir datadir.Dir, remove func(), err error) {
 	path, remove := c.DataDir, func() {}
 	if path == "" {
 		path = os.Getenv(envDevDir)
@@ -131,55 +131,55 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 	defer stop()
 	// These are the supervisor's affair, or nobody's; by default they would end us.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
-	dir, _, err := agentDir(start.Config)
+	dir, _, err := openDataDir(start.Config)
 	if err != nil {
 		return err
 	}
-	c := machineConfig{agent: start.Config, version: start.Version, dir: dir, logger: newLogger(start.Stderr, &start.Config), listen: apiserver.Listen, parent: client.PID()}
-	c.held = nodedns.InheritSockets(client, c.logger)
-	if err := c.openDrivers(client); err != nil {
+	opts := options{cfg: start.Config, version: start.Version, dir: dir, logger: newLogger(start.Stderr, &start.Config), listen: apiserver.Listen, supervisorPID: client.PID()}
+	opts.dnsSockets = nodedns.InheritSockets(client, opts.logger)
+	if err := opts.openDrivers(client); err != nil {
 		return err
 	}
-	if err := c.join(ctx); err != nil {
+	if err := opts.join(ctx); err != nil {
 		return err
 	}
-	for began := false; ; began = true {
-		r, err := openAgent(ctx, c)
+	for started := false; ; started = true {
+		a, err := openAgent(ctx, opts)
 		if err != nil && ctx.Err() != nil {
 			return nil // it was asked to end
 		}
 		if err != nil {
 			return err
 		}
-		if !began {
-			r.greet(start.Stdout)
-			defer time.AfterFunc(settled, func() {
-				c.held.CloseUnused()
+		if !started {
+			a.printBanner(start.Stdout)
+			defer time.AfterFunc(startupPeriod, func() {
+				opts.dnsSockets.CloseUnused()
 				supervise.Settle()
 			}).Stop()
 		}
-		err = r.Run(ctx)
-		if r.hasLeft() {
-			return errors.Join(err, dir.FinishLeaving(), endSupervisor(ctx, client))
+		err = a.Run(ctx)
+		if a.hasLeft() {
+			return errors.Join(err, dir.FinishLeaving(), stopSupervisor(ctx, client))
 		}
-		engine := errors.Is(err, drivers.ErrEngineChanged)
-		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, advertise.ErrChanged) && !engine || ctx.Err() != nil {
+		engineChanged := errors.Is(err, drivers.ErrEngineChanged)
+		if !errors.Is(err, server.ErrAnew) && !errors.Is(err, advertise.ErrChanged) && !engineChanged || ctx.Err() != nil {
 			return err
 		}
-		if engine {
-			if err := c.openDrivers(client); err != nil {
+		if engineChanged {
+			if err := opts.openDrivers(client); err != nil {
 				return err
 			}
 		}
-		if err := c.held.Reset(ctx); err != nil {
+		if err := opts.dnsSockets.Reset(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-// endSupervisor asks the supervisor to end, with this agent, and waits until it asks the same of us. It may have been asked already, by
+// stopSupervisor asks the supervisor to end, with this agent, and waits until it asks the same of us. It may have been asked already, by
 // `systemctl stop` after `cluster leave`, say.
-func endSupervisor(ctx context.Context, client *supervise.Client) error {
+func stopSupervisor(ctx context.Context, client *supervise.Client) error {
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -14,7 +14,7 @@ import (
 
 func TestDevDataDirIsRemovedWithReadOnlyDirectories(t *testing.T) {
 	t.Setenv(envDevDir, t.TempDir())
-	dir, remove, err := agentDir(config.Agent{})
+	dir, remove, err := openDataDir(config.Agent{})
 	if err != nil {
 		t.Fatal(err)
 	}

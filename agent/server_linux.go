@@ -19,59 +19,59 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-func (r *running) openServer() (err error) {
-	if r.who.Role() != pki.RoleServer {
-		r.api = serverproxy.New(serverproxy.Config{Self: r.id, Directory: r.directory, Dialer: r.dialer, Local: web.Config{
-			ID: r.id, Reach: r.reach, Logger: r.logger, Version: r.version,
-			Self: r.status.Self, Members: r.status.Members, Health: r.status.Health, Figures: r.status.Metrics, Cluster: r.status.Cluster, Leave: r.leave,
+func (a *agent) openServer() (err error) {
+	if a.identity.Role() != pki.RoleServer {
+		a.api = serverproxy.New(serverproxy.Config{Self: a.id, Directory: a.directory, Dialer: a.dialer, Local: web.Config{
+			ID: a.id, Reach: a.routeToNode, Logger: a.logger, Version: a.version,
+			Self: a.status.Self, Members: a.status.Members, Health: a.status.Health, Figures: a.status.Metrics, Cluster: a.status.Cluster, Leave: a.leave,
 		}})
 		return nil
 	}
-	if err := os.MkdirAll(r.dir.Server(), 0o700); err != nil {
+	if err := os.MkdirAll(a.dir.Server(), 0o700); err != nil {
 		return fmt.Errorf("create server directory: %w", err)
 	}
-	r.server, err = server.Open(server.Config{
-		Dir: r.dir.Server(), Identity: r.who, Name: r.agent.Name, Bootstrap: r.agent.Bootstrap, Closed: r.agent.ACL.Enabled != config.RoleOff, Gossip: r.directory.GossipAddress,
-		Raft: r.port.Raft(), Beats: r.port.Beats(), Dialer: r.dialer, Advertise: r.told.RPC, Members: r.directory, Logger: r.logger,
-		Remembered: r.directory.Servers(), NewestEpoch: r.directory.NewestEpoch, TrackedVersions: r.agent.Server.TrackedVersions,
-		Measure: r.measure, Count: r.countAsked, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(r.directory.Catalog(), host) },
+	a.server, err = server.Open(server.Config{
+		Dir: a.dir.Server(), Identity: a.identity, Name: a.cfg.Name, Bootstrap: a.cfg.Bootstrap, Closed: a.cfg.ACL.Enabled != config.RoleOff, Gossip: a.directory.GossipAddress,
+		Raft: a.rpcPort.Raft(), Beats: a.rpcPort.Beats(), Dialer: a.dialer, Advertise: a.advertised.RPC, Members: a.directory, Logger: a.logger,
+		Remembered: a.directory.Servers(), NewestEpoch: a.directory.NewestEpoch, TrackedVersions: a.cfg.Server.TrackedVersions,
+		Measure: a.allocUsage, Count: a.ingressCount, Services: func(host string) []netip.AddrPort { return nodedns.ResolveService(a.directory.Catalog(), host) },
 	})
 	if err != nil {
 		return err
 	}
-	r.open = append(r.open, closing(func() {
-		ended, end := context.WithCancel(context.Background())
-		end()
-		r.server.Run(ended) // which closes what it has open
+	a.closers = append(a.closers, closerFunc(func() {
+		canceled, cancel := context.WithCancel(context.Background())
+		cancel()
+		a.server.Run(canceled) // which closes what it has open
 	}))
-	r.trust.SetServer(r.server)
-	r.apiServer.UseCA(r.server.Site, r.told.RPC, r.told.HTTP)
-	r.api = web.NewHandler(web.Config{
-		ID: r.id, Core: r.server, Keeper: r.server, Reach: r.reach, Logger: r.logger, Version: r.version,
-		Self: r.status.Self, Members: r.status.Members, Health: r.status.Health, Figures: r.status.Metrics, Cluster: r.status.Cluster, Leave: r.leave,
-		Another:   peers.NewServerPicker(r.directory, r.dialer).PickAnother,
-		Issuer:    strings.TrimSuffix(r.agent.Server.OIDCIssuer, "/"),
-		MaxSource: r.agent.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskFaults { return CheckTasks(job, r.agent.Drivers) },
+	a.trust.SetServer(a.server)
+	a.apiServer.UseCA(a.server.Site, a.advertised.RPC, a.advertised.HTTP)
+	a.api = web.NewHandler(web.Config{
+		ID: a.id, Core: a.server, Keeper: a.server, Reach: a.routeToNode, Logger: a.logger, Version: a.version,
+		Self: a.status.Self, Members: a.status.Members, Health: a.status.Health, Figures: a.status.Metrics, Cluster: a.status.Cluster, Leave: a.leave,
+		Another:   peers.NewServerPicker(a.directory, a.dialer).PickAnother,
+		Issuer:    strings.TrimSuffix(a.cfg.Server.OIDCIssuer, "/"),
+		MaxSource: a.cfg.Server.SourceSize(), CheckTasks: func(job *cluster.Job) web.TaskFaults { return CheckTasks(job, a.cfg.Drivers) },
 	})
 	return nil
 }
 
-// openStrangers prepares the port for nodes that want to join.
-func (r *running) openStrangers() error {
-	if r.server != nil {
-		r.strangers = web.NewJoinPort(web.JoinPortConfig{Listener: r.port.Join(), Identity: r.who, API: r.api, Logger: r.logger})
+// openJoinPort prepares the port for nodes that want to join.
+func (a *agent) openJoinPort() error {
+	if a.server != nil {
+		a.joinPort = web.NewJoinPort(web.JoinPortConfig{Listener: a.rpcPort.Join(), Identity: a.identity, API: a.api, Logger: a.logger})
 	}
 	return nil
 }
 
-// measure asks the node of an allocation what its tasks use, for this server.
-func (r *running) measure(ctx context.Context, a *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
-	err = web.AskNode(ctx, r.id, a.NodeID, r.reach, http.MethodGet, api.AllocStats.URL(a.ID.String()), nil, &use)
+// allocUsage asks the node of an allocation what its tasks use, for this server.
+func (a *agent) allocUsage(ctx context.Context, alloc *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
+	err = web.AskNode(ctx, a.id, alloc.NodeID, a.routeToNode, http.MethodGet, api.AllocStats.URL(alloc.ID.String()), nil, &use)
 	return use, err
 }
 
-// countAsked asks the ingress of a node what people have asked for there, for this server.
-func (r *running) countAsked(ctx context.Context, node cluster.ID) (count cluster.IngressCount, err error) {
-	err = web.AskNode(ctx, r.id, node, r.reach, http.MethodGet, api.IngressCount.Path, nil, &count)
+// ingressCount asks the ingress of a node what people have asked for there, for this server.
+func (a *agent) ingressCount(ctx context.Context, node cluster.ID) (count cluster.IngressCount, err error) {
+	err = web.AskNode(ctx, a.id, node, a.routeToNode, http.MethodGet, api.IngressCount.Path, nil, &count)
 	return count, err
 }

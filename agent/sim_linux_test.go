@@ -41,7 +41,7 @@ import (
 //   - The seed decides what is done to the agent, not how it runs: Raft's and our own random numbers and the order of
 //     goroutines differ. A seed that fails (-bubble.seed) often fails again, not always.
 
-var bubbleSeed = flag.Uint64("bubble.seed", 0, "live through the hour of this seed alone")
+var simSeed = flag.Uint64("bubble.seed", 0, "live through the hour of this seed alone")
 
 // tmpfsDir is t.TempDir on tmpfs, if the host has one with free space. A simulation calls fsync
 // thousands of times and never loses the page cache, so a disk would only add waiting.
@@ -63,94 +63,94 @@ func tmpfsDir(t testing.TB) string {
 	return dir
 }
 
-// bubble is a machine in memory and the agent on it: time is fake, the log and the journals are real files. The
+// simNode is a machine in memory and the agent on it: time is fake, the log and the journals are real files. The
 // tasks outlive the agent, as a supervisor's do.
-type bubble struct {
-	t       testing.TB
-	dice    *rand.Rand
-	dir     datadir.Dir
-	log     *strings.Builder
-	doors   map[string]*memconn.Listener // by address, of the agent that runs now
-	client  *api.Client
-	end     func() // ends the agent
-	machine *memoryMachine
-	jobs    map[string]*cluster.Job // as they should be; those that were stopped are not here
+type simNode struct {
+	t         testing.TB
+	rng       *rand.Rand
+	dir       datadir.Dir
+	log       *strings.Builder
+	listeners map[string]*memconn.Listener // by address, of the agent that runs now
+	client    *api.Client
+	stop      func() // ends the agent
+	driver    *fakeDriver
+	jobs      map[string]*cluster.Job // as they should be; those that were stopped are not here
 }
 
-// memoryMachine runs tasks that do nothing but live, and watches that there are never too many of them.
-type memoryMachine struct {
-	t     testing.TB
-	mu    sync.Mutex // guards what follows
-	tasks map[string]*memoryTask
-	ticks map[string]int // how often each launch of the job tick ran; its tasks end at once
-	limit map[string]int // the most instances of a job that may ever live at once, now
-	lazy  time.Duration  // how long a task takes to end when it is asked to
+// fakeDriver runs tasks that do nothing but live, and watches that there are never too many of them.
+type fakeDriver struct {
+	t         testing.TB
+	mu        sync.Mutex // guards what follows
+	tasks     map[string]*fakeTask
+	launches  map[string]int // how often each launch of the job tick ran; its tasks end at once
+	limit     map[string]int // the most instances of a job that may ever live at once, now
+	stopDelay time.Duration  // how long a task takes to end when it is asked to
 }
 
-type memoryTask struct {
-	job   string
-	born  time.Time
-	asked time.Time // to end; zero: not yet
-	exit  driver.Exit
-	done  chan struct{} // closed when it has ended
+type fakeTask struct {
+	job        string
+	startedAt  time.Time
+	signaledAt time.Time // to end; zero: not yet
+	exit       driver.Exit
+	done       chan struct{} // closed when it has ended
 }
 
-func (k *memoryTask) alive() bool {
+func (task *fakeTask) isRunning() bool {
 	select {
-	case <-k.done:
+	case <-task.done:
 		return false
 	default:
 		return true
 	}
 }
 
-func (m *memoryMachine) Fingerprint(context.Context) cluster.DriverState {
+func (d *fakeDriver) Fingerprint(context.Context) cluster.DriverState {
 	return cluster.DriverState{Detected: true, Healthy: true}
 }
 
-func (m *memoryMachine) Start(_ context.Context, t driver.Task, _ func(string)) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.tasks[t.ID] != nil {
+func (d *fakeDriver) Start(_ context.Context, t driver.Task, _ func(string)) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.tasks[t.ID] != nil {
 		return nil
 	}
-	task := &memoryTask{job: t.JobID, born: time.Now(), done: make(chan struct{})}
-	m.tasks[t.ID] = task
+	task := &fakeTask{job: t.JobID, startedAt: time.Now(), done: make(chan struct{})}
+	d.tasks[t.ID] = task
 	if strings.HasPrefix(t.JobID, "tick/") {
 		task.exit.At = time.Now()
 		close(task.done)
-		m.ticks[t.JobID]++
+		d.launches[t.JobID]++
 		return nil
 	}
-	if living := m.livingLocked(t.JobID); living > m.limit[t.JobID] {
-		m.t.Errorf("%d instances of %s live at once, allowed are %d", living, t.JobID, m.limit[t.JobID])
+	if running := d.runningTasksLocked(t.JobID); running > d.limit[t.JobID] {
+		d.t.Errorf("%d instances of %s live at once, allowed are %d", running, t.JobID, d.limit[t.JobID])
 	}
 	return nil
 }
 
-func (m *memoryMachine) livingLocked(job string) (n int) {
-	for _, task := range m.tasks {
-		if task.job == job && task.alive() {
+func (d *fakeDriver) runningTasksLocked(job string) (n int) {
+	for _, task := range d.tasks {
+		if task.job == job && task.isRunning() {
 			n++
 		}
 	}
 	return n
 }
 
-func (m *memoryMachine) living(job string) int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.livingLocked(job)
+func (d *fakeDriver) runningTasks(job string) int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.runningTasksLocked(job)
 }
 
-func (m *memoryMachine) task(id string) *memoryTask {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.tasks[id]
+func (d *fakeDriver) task(id string) *fakeTask {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.tasks[id]
 }
 
-func (m *memoryMachine) Wait(ctx context.Context, id string) (driver.Exit, error) {
-	task := m.task(id)
+func (d *fakeDriver) Wait(ctx context.Context, id string) (driver.Exit, error) {
+	task := d.task(id)
 	if task == nil {
 		return driver.Exit{}, driver.ErrUnknown
 	}
@@ -162,56 +162,56 @@ func (m *memoryMachine) Wait(ctx context.Context, id string) (driver.Exit, error
 	}
 }
 
-// endTask ends a task, if it lives.
-func (m *memoryMachine) endTask(task *memoryTask, exit driver.Exit) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if task.alive() {
+// exitTask ends a task, if it lives.
+func (d *fakeDriver) exitTask(task *fakeTask, exit driver.Exit) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if task.isRunning() {
 		exit.At = time.Now()
 		task.exit = exit
 		close(task.done)
 	}
 }
 
-func (m *memoryMachine) Signal(_ context.Context, id, _ string) error {
-	task := m.task(id)
+func (d *fakeDriver) Signal(_ context.Context, id, _ string) error {
+	task := d.task(id)
 	if task == nil {
 		return driver.ErrUnknown
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	task.asked = time.Now()
-	time.AfterFunc(m.lazy, func() { m.endTask(task, driver.Exit{Signal: 15}) })
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	task.signaledAt = time.Now()
+	time.AfterFunc(d.stopDelay, func() { d.exitTask(task, driver.Exit{Signal: 15}) })
 	return nil
 }
 
-func (m *memoryMachine) Destroy(_ context.Context, id string) error {
-	if task := m.task(id); task != nil {
-		m.endTask(task, driver.Exit{Signal: 9})
+func (d *fakeDriver) Destroy(_ context.Context, id string) error {
+	if task := d.task(id); task != nil {
+		d.exitTask(task, driver.Exit{Signal: 9})
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.tasks, id)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.tasks, id)
 	return nil
 }
 
-func (m *memoryMachine) Stats(context.Context, string) (driver.Stats, error) {
+func (d *fakeDriver) Stats(context.Context, string) (driver.Stats, error) {
 	return driver.Stats{}, driver.ErrUnknown
 }
 
-// crash ends some task of the machine as if it had failed.
-func (m *memoryMachine) crash(dice *rand.Rand) {
-	m.mu.Lock()
+// crashRandomTask ends some task of the machine as if it had failed.
+func (d *fakeDriver) crashRandomTask(rng *rand.Rand) {
+	d.mu.Lock()
 	var ids []string
-	for id, task := range m.tasks {
-		if task.alive() {
+	for id, task := range d.tasks {
+		if task.isRunning() {
 			ids = append(ids, id)
 		}
 	}
-	m.mu.Unlock()
+	d.mu.Unlock()
 	if len(ids) > 0 {
 		slices.Sort(ids)
-		m.endTask(m.task(ids[dice.IntN(len(ids))]), driver.Exit{Code: 1})
+		d.exitTask(d.task(ids[rng.IntN(len(ids))]), driver.Exit{Code: 1})
 	}
 }
 
@@ -225,164 +225,164 @@ func (noSupervisor) Hear(ctx context.Context) error {
 	return nil
 }
 
-// config is what the agent is made of.
-func (b *bubble) config() machineConfig {
+// options is what the agent is made of.
+func (s *simNode) options() options {
 	settings := config.Default(false, os.Getenv)
 	settings.Name = "bubble"
-	settings.Bootstrap, settings.Bind, settings.DataDir = true, "127.0.0.1", string(b.dir)
+	settings.Bootstrap, settings.Bind, settings.DataDir = true, "127.0.0.1", string(s.dir)
 	settings.Server.Enabled, settings.Client.Enabled = config.RoleOn, config.RoleOn
 	settings.Client.CPUTotalCompute, settings.Client.MemoryTotalMB, settings.Client.DiskTotalMB = 4000, 4000, 100_000
-	return machineConfig{agent: settings, dir: b.dir, logger: slog.New(slog.NewTextHandler(b.log, nil)),
-		supervisor: noSupervisor{}, drivers: map[string]driver.Driver{"raw_exec": b.machine}, listen: b.listen,
-		packets: gossiptest.New(1).Open(netip.MustParseAddrPort("127.0.0.1:4648")), nameless: true}
+	return options{cfg: settings, dir: s.dir, logger: slog.New(slog.NewTextHandler(s.log, nil)),
+		supervisor: noSupervisor{}, drivers: map[string]driver.Driver{"raw_exec": s.driver}, listen: s.listen,
+		gossipTransport: gossiptest.New(1).Open(netip.MustParseAddrPort("127.0.0.1:4648")), simulated: true}
 }
 
 // start runs the agent, built as `cluster agent` builds it, until end is called.
-func (b *bubble) start() {
-	b.t.Helper()
-	b.doors = map[string]*memconn.Listener{}
-	r, err := openAgent(b.t.Context(), b.config())
+func (s *simNode) start() {
+	s.t.Helper()
+	s.listeners = map[string]*memconn.Listener{}
+	r, err := openAgent(s.t.Context(), s.options())
 	if err != nil {
-		b.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(b.t.Context())
+	ctx, cancel := context.WithCancel(s.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- r.Run(ctx) }()
-	client, err := api.New(api.Config{HTTP: b.doors["127.0.0.1:4646"].HTTPClient()})
+	client, err := api.New(api.Config{HTTP: s.listeners["127.0.0.1:4646"].HTTPClient()})
 	if err != nil {
-		b.t.Fatal(err)
+		s.t.Fatal(err)
 	}
-	b.client = client
-	b.end = func() {
+	s.client = client
+	s.stop = func() {
 		cancel()
 		if err := <-done; err != nil {
-			b.t.Errorf("run agent: %v", err)
+			s.t.Errorf("run agent: %v", err)
 		}
 		client.Close()
 	}
 }
 
-func (b *bubble) listen(_, address string) (net.Listener, error) {
-	b.doors[address] = memconn.Listen(address)
-	return b.doors[address], nil
+func (s *simNode) listen(_, address string) (net.Listener, error) {
+	s.listeners[address] = memconn.Listen(address)
+	return s.listeners[address], nil
 }
 
-// wish is a job as it should be, with a new text, so that its tasks are replaced.
-func (b *bubble) wish(id string) *cluster.Job {
+// randomJob is a job as it should be, with a new text, so that its tasks are replaced.
+func (s *simNode) randomJob(id string) *cluster.Job {
 	job := cluster.DefaultJob(cluster.JobTypeService)
 	job.ID, job.Name, job.Datacenters = id, id, []string{"*"}
 	group := cluster.DefaultGroup(&job)
-	group.Name, group.Count = "app", 1+b.dice.IntN(4)
-	group.RestartPolicy.Attempts, group.RestartPolicy.Interval, group.RestartPolicy.Delay = b.dice.IntN(3), time.Minute, time.Second
+	group.Name, group.Count = "app", 1+s.rng.IntN(4)
+	group.RestartPolicy.Attempts, group.RestartPolicy.Interval, group.RestartPolicy.Delay = s.rng.IntN(3), time.Minute, time.Second
 	group.RestartPolicy.Mode = "fail"
 	group.ReschedulePolicy.Unlimited, group.ReschedulePolicy.Delay = true, 5*time.Second
 	group.ReschedulePolicy.DelayFunction = "constant"
 	task := cluster.DefaultTask(&group)
 	task.Name, task.Driver = "main", "raw_exec"
-	task.Config = map[string]any{"command": fmt.Sprintf("/bin/app-%d", b.dice.IntN(1000))}
+	task.Config = map[string]any{"command": fmt.Sprintf("/bin/app-%d", s.rng.IntN(1000))}
 	task.Resources.CPU, task.Resources.MemoryMB = 100, 100
 	group.Tasks = []cluster.Task{task}
-	job.Update.MaxParallel = 1 + b.dice.IntN(2)
+	job.Update.MaxParallel = 1 + s.rng.IntN(2)
 	job.TaskGroups = []cluster.TaskGroup{group}
 	return &job
 }
 
 // register hands in a job and says what it may have from now on: what either version wants, and the surplus of a rollout.
-func (b *bubble) register(job *cluster.Job) {
-	b.t.Helper()
-	b.machine.mu.Lock()
-	before := b.machine.livingLocked(job.ID)
-	if old := b.jobs[job.ID]; old != nil {
+func (s *simNode) register(job *cluster.Job) {
+	s.t.Helper()
+	s.driver.mu.Lock()
+	before := s.driver.runningTasksLocked(job.ID)
+	if old := s.jobs[job.ID]; old != nil {
 		before = max(before, old.TaskGroups[0].Count)
 	}
-	b.machine.limit[job.ID] = max(before, job.TaskGroups[0].Count) + job.Update.MaxParallel
-	b.machine.mu.Unlock()
-	if _, err := b.client.RegisterJob(b.t.Context(), job, api.RegisterOptions{}); err != nil {
-		b.t.Fatalf("register %s: %v", job.ID, err)
+	s.driver.limit[job.ID] = max(before, job.TaskGroups[0].Count) + job.Update.MaxParallel
+	s.driver.mu.Unlock()
+	if _, err := s.client.RegisterJob(s.t.Context(), job, api.RegisterOptions{}); err != nil {
+		s.t.Fatalf("register %s: %v", job.ID, err)
 	}
-	b.jobs[job.ID] = job
+	s.jobs[job.ID] = job
 }
 
-// tick registers a job that is launched every minute.
-func (b *bubble) tick() {
-	job := b.wish("tick")
+// registerPeriodicJob registers a job that is launched every minute.
+func (s *simNode) registerPeriodicJob() {
+	job := s.randomJob("tick")
 	job.Type, job.Periodic = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Specs: []string{"* * * * *"}}
 	job.Update = cluster.UpdateStrategy{}
 	job.TaskGroups[0].Count, job.TaskGroups[0].Update, job.TaskGroups[0].Migrate = 1, nil, nil
 	job.TaskGroups[0].ReschedulePolicy, job.TaskGroups[0].RestartPolicy = nil, cluster.RestartPolicy{Attempts: 0, Interval: time.Hour, Delay: time.Second, Mode: "fail"}
-	if _, err := b.client.RegisterJob(b.t.Context(), job, api.RegisterOptions{}); err != nil {
-		b.t.Fatalf("register tick: %v", err)
+	if _, err := s.client.RegisterJob(s.t.Context(), job, api.RegisterOptions{}); err != nil {
+		s.t.Fatalf("register tick: %v", err)
 	}
 }
 
-// ticked stops that job, and reports whether each of its slots has run once or was told as missed.
-func (b *bubble) ticked() {
-	ctx := b.t.Context()
-	if _, err := b.client.DeregisterJob(ctx, "tick", false, api.Query{}); err != nil {
-		b.t.Fatalf("stop tick: %v", err)
+// checkPeriodicJob stops that job, and reports whether each of its slots has run once or was told as missed.
+func (s *simNode) checkPeriodicJob() {
+	ctx := s.t.Context()
+	if _, err := s.client.DeregisterJob(ctx, "tick", false, api.Query{}); err != nil {
+		s.t.Fatalf("stop tick: %v", err)
 	}
 	<-time.After(10 * time.Second) // for the last launch to end
-	summary, _, err := b.client.JobSummary(ctx, "tick", api.Query{})
+	summary, _, err := s.client.JobSummary(ctx, "tick", api.Query{})
 	if err != nil {
-		b.t.Fatalf("read tick: %v", err)
+		s.t.Fatalf("read tick: %v", err)
 	}
-	launches, began := summary.Launches, time.Unix(0, summary.Launches.Since).Unix()
-	slots := int(launches.Last/60 - began/60)
-	b.t.Logf("%d slots, %d of them missed", slots, launches.Missed)
-	if len(b.machine.ticks)+int(launches.Missed) != slots || summary.Children.Dead != len(b.machine.ticks) || len(b.machine.ticks) < 50 {
-		b.t.Errorf("of %d slots %d ran and %d were missed: %+v", slots, len(b.machine.ticks), launches.Missed, summary)
+	launches, start := summary.Launches, time.Unix(0, summary.Launches.Since).Unix()
+	slots := int(launches.Last/60 - start/60)
+	s.t.Logf("%d slots, %d of them missed", slots, launches.Missed)
+	if len(s.driver.launches)+int(launches.Missed) != slots || summary.Children.Dead != len(s.driver.launches) || len(s.driver.launches) < 50 {
+		s.t.Errorf("of %d slots %d ran and %d were missed: %+v", slots, len(s.driver.launches), launches.Missed, summary)
 	}
-	for id, times := range b.machine.ticks {
+	for id, times := range s.driver.launches {
 		if times != 1 {
-			b.t.Errorf("%s ran %d times", id, times)
+			s.t.Errorf("%s ran %d times", id, times)
 		}
 	}
 }
 
-// act does one thing of many.
-func (b *bubble) act() {
-	id := fmt.Sprintf("job-%d", b.dice.IntN(4))
-	switch n := b.dice.IntN(10); {
+// randomAction does one thing of many.
+func (s *simNode) randomAction() {
+	id := fmt.Sprintf("job-%d", s.rng.IntN(4))
+	switch n := s.rng.IntN(10); {
 	case n < 3:
-		b.register(b.wish(id))
-	case n < 4 && b.jobs[id] != nil:
-		if _, err := b.client.DeregisterJob(b.t.Context(), id, b.dice.IntN(2) == 0, api.Query{}); err != nil {
-			b.t.Fatalf("stop %s: %v", id, err)
+		s.register(s.randomJob(id))
+	case n < 4 && s.jobs[id] != nil:
+		if _, err := s.client.DeregisterJob(s.t.Context(), id, s.rng.IntN(2) == 0, api.Query{}); err != nil {
+			s.t.Fatalf("stop %s: %v", id, err)
 		}
-		delete(b.jobs, id)
+		delete(s.jobs, id)
 	case n < 8:
-		b.machine.crash(b.dice)
+		s.driver.crashRandomTask(s.rng)
 	case n < 9:
-		b.end()
-		for range b.dice.IntN(3) {
-			b.rest(20)
-			b.machine.crash(b.dice)
+		s.stop()
+		for range s.rng.IntN(3) {
+			s.sleepUpTo(20)
+			s.driver.crashRandomTask(s.rng)
 		}
-		b.start()
+		s.start()
 	default:
-		b.machine.mu.Lock()
-		b.machine.lazy = time.Duration(b.dice.IntN(4000)) * time.Millisecond
-		b.machine.mu.Unlock()
+		s.driver.mu.Lock()
+		s.driver.stopDelay = time.Duration(s.rng.IntN(4000)) * time.Millisecond
+		s.driver.mu.Unlock()
 	}
 }
 
-// rest lets up to that many seconds pass.
-func (b *bubble) rest(seconds int) {
-	<-time.After(time.Duration(b.dice.IntN(seconds*1000)) * time.Millisecond)
+// sleepUpTo lets up to that many seconds pass.
+func (s *simNode) sleepUpTo(seconds int) {
+	<-time.After(time.Duration(s.rng.IntN(seconds*1000)) * time.Millisecond)
 }
 
-// unsettled says what is not yet as it should be, "" if everything is.
-func (b *bubble) unsettled() string {
-	ctx := b.t.Context()
+// checkConverged says what is not yet as it should be, "" if everything is.
+func (s *simNode) checkConverged() string {
+	ctx := s.t.Context()
 	for n := range 4 {
 		id, count := fmt.Sprintf("job-%d", n), 0
-		if job := b.jobs[id]; job != nil {
+		if job := s.jobs[id]; job != nil {
 			count = job.TaskGroups[0].Count
 		}
-		if living := b.machine.living(id); living != count {
-			return fmt.Sprintf("%d instances of %s live, wanted are %d", living, id, count)
+		if tasks := s.driver.runningTasks(id); tasks != count {
+			return fmt.Sprintf("%d instances of %s live, wanted are %d", tasks, id, count)
 		}
-		allocs, _, err := b.client.JobAllocations(ctx, id, true, api.Query{})
+		allocs, _, err := s.client.JobAllocations(ctx, id, true, api.Query{})
 		if err != nil {
 			return err.Error()
 		}
@@ -396,7 +396,7 @@ func (b *bubble) unsettled() string {
 			return fmt.Sprintf("%d allocations of %s are said to run, wanted are %d", running, id, count)
 		}
 	}
-	evals, _, err := b.client.Evaluations(ctx, api.Query{})
+	evals, _, err := s.client.Evaluations(ctx, api.Query{})
 	if err != nil {
 		return err.Error()
 	}
@@ -408,14 +408,14 @@ func (b *bubble) unsettled() string {
 	return ""
 }
 
-// TestAnHourOfChangesAndCrashes lives through an hour of fake time in which jobs are registered, changed and stopped, tasks
+// TestSimulatedHourConverges lives through an hour of fake time in which jobs are registered, changed and stopped, tasks
 // crash, and the agent is started anew. It shows that there are never more instances than wanted (and a rollout's
 // surplus), that a job which is launched by the clock runs once in each slot or tells that it was missed, that all comes to
 // rest as it should be, and that no goroutine is left.
-func TestAnHourOfChangesAndCrashes(t *testing.T) {
+func TestSimulatedHourConverges(t *testing.T) {
 	seeds := []uint64{1, rand.Uint64()}
-	if *bubbleSeed != 0 {
-		seeds = []uint64{*bubbleSeed}
+	if *simSeed != 0 {
+		seeds = []uint64{*simSeed}
 	}
 	for _, seed := range seeds {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
@@ -425,28 +425,28 @@ func TestAnHourOfChangesAndCrashes(t *testing.T) {
 					t.Logf("again with -bubble.seed=%d; the agent's log:\n%s", seed, log)
 				}
 			}()
-			synctest.Test(t, func(t *testing.T) { liveAnHour(t, seed, dir, log) })
+			synctest.Test(t, func(t *testing.T) { simulateHour(t, seed, dir, log) })
 		})
 	}
 }
 
-func liveAnHour(t *testing.T, seed uint64, path string, log *strings.Builder) {
+func simulateHour(t *testing.T, seed uint64, path string, log *strings.Builder) {
 	dir, err := datadir.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &bubble{t: t, dice: rand.New(rand.NewPCG(seed, 0)), dir: dir, log: log, jobs: map[string]*cluster.Job{},
-		machine: &memoryMachine{t: t, tasks: map[string]*memoryTask{}, limit: map[string]int{}, ticks: map[string]int{}, lazy: time.Second}}
+	b := &simNode{t: t, rng: rand.New(rand.NewPCG(seed, 0)), dir: dir, log: log, jobs: map[string]*cluster.Job{},
+		driver: &fakeDriver{t: t, tasks: map[string]*fakeTask{}, limit: map[string]int{}, launches: map[string]int{}, stopDelay: time.Second}}
 	b.start()
-	b.tick()
-	for began := time.Now(); time.Since(began) < time.Hour; b.rest(60) {
-		b.act()
+	b.registerPeriodicJob()
+	for start := time.Now(); time.Since(start) < time.Hour; b.sleepUpTo(60) {
+		b.randomAction()
 	}
-	b.ticked()
+	b.checkPeriodicJob()
 	last := ""
 	for range 20 {
 		<-time.After(time.Minute)
-		if last = b.unsettled(); last == "" {
+		if last = b.checkConverged(); last == "" {
 			break
 		}
 	}
@@ -457,8 +457,8 @@ func liveAnHour(t *testing.T, seed uint64, path string, log *strings.Builder) {
 		strings.Count(log.String(), "launches missed"); warnings > 0 {
 		t.Errorf("the agent logged %d warnings or errors", warnings)
 	}
-	b.end()
-	for _, task := range b.machine.tasks {
-		b.machine.endTask(task, driver.Exit{})
+	b.stop()
+	for _, task := range b.driver.tasks {
+		b.driver.exitTask(task, driver.Exit{})
 	}
 }

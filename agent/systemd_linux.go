@@ -24,8 +24,8 @@ import (
 // A machine that shuts down ends the agent and then, by SIGTERM, all tasks, while network and file systems are there.
 // After the next start the node's journal says what ran, and it begins again.
 
-// standingTimeout is how long an agent waits for a supervisor that is being started anew.
-const standingTimeout = 30 * time.Second
+// supervisorTimeout is how long an agent waits for a supervisor that is being started anew.
+const supervisorTimeout = 30 * time.Second
 
 // isService reports whether the agent finds its supervisor rather than being started by one. systemd starts it when the supervisor's
 // service has said that it is there.
@@ -40,7 +40,7 @@ func runService(ctx context.Context, start Start) error {
 	for _, warning := range start.Warnings {
 		fmt.Fprintln(start.Stderr, "Warning:", warning)
 	}
-	dir, _, err := agentDir(start.Config)
+	dir, _, err := openDataDir(start.Config)
 	if err != nil {
 		return err
 	}
@@ -49,25 +49,25 @@ func runService(ctx context.Context, start Start) error {
 		return fmt.Errorf("find the agent's executable: %w", err)
 	}
 	self = strings.TrimSuffix(self, " (deleted)") // replaced on disk meanwhile
-	anew, err := keepToken(dir, start.Join, logger)
+	needsReexec, err := saveJoinToken(dir, start.Join, logger)
 	if err != nil {
 		return err
 	}
-	if anew {
-		return startAnew(self, start.Args)
+	if needsReexec {
+		return reexec(self, start.Args)
 	}
-	patient, cancel := context.WithTimeout(ctx, standingTimeout)
-	client, err := supervise.Dial(patient, dir.Supervisor(), logger)
+	dialCtx, cancel := context.WithTimeout(ctx, supervisorTimeout)
+	client, err := supervise.Dial(dialCtx, dir.Supervisor(), logger)
 	cancel()
 	if err != nil {
 		return err
 	}
-	ends := make(chan os.Signal, 1) // asked to end: heard here also when the agent is ending already, for want of its supervisor
-	signal.Notify(ends, syscall.SIGTERM, syscall.SIGINT)
+	stopSignals := make(chan os.Signal, 1) // asked to end: heard here also when the agent is ending already, for want of its supervisor
+	signal.Notify(stopSignals, syscall.SIGTERM, syscall.SIGINT)
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	var group sync.WaitGroup
-	over := make(chan struct{})
+	done := make(chan struct{})
 	group.Go(func() {
 		for {
 			select {
@@ -75,27 +75,27 @@ func runService(ctx context.Context, start Start) error {
 				if err := reload(self, start.Args, client); err != nil {
 					logger.Error("reload rejected; keeping the current configuration", "err", err)
 				}
-			case <-over:
+			case <-done:
 				return
 			}
 		}
 	})
 	err = runSupervised(ctx, start, client)
-	close(over)
+	close(done)
 	group.Wait()
-	if err == nil || !closed(client.Done()) {
+	if err == nil || !isClosed(client.Done()) {
 		return err
 	}
 	// It was killed or replaced itself, and is back soon. Or it was ended, with all tasks, and this agent with it.
-	logger.Info("the supervisor exited; waiting for a new one to restart with", "for", standingTimeout.String())
-	for give := time.After(standingTimeout); ; {
-		if supervise.Stands(dir.Supervisor()) && len(ends) == 0 {
-			return startAnew(self, start.Args)
+	logger.Info("the supervisor exited; waiting for a new one to restart with", "for", supervisorTimeout.String())
+	for deadline := time.After(supervisorTimeout); ; {
+		if supervise.Stands(dir.Supervisor()) && len(stopSignals) == 0 {
+			return reexec(self, start.Args)
 		}
 		select {
-		case <-ends:
+		case <-stopSignals:
 			return nil
-		case <-give:
+		case <-deadline:
 			logger.Info("no new supervisor appeared; the agent is exiting")
 			return nil
 		case <-time.After(100 * time.Millisecond):
@@ -105,16 +105,16 @@ func runService(ctx context.Context, start Start) error {
 
 // reload has the supervisor replace itself, and this agent with it, if both could start with what there is now.
 func reload(self string, args []string, client *supervise.Client) error {
-	ctx, cancel := context.WithTimeout(context.Background(), standingTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), supervisorTimeout)
 	defer cancel()
-	words, err := exec.CommandContext(ctx, self, append(withoutJoin(args), "-check")...).CombinedOutput()
+	output, err := exec.CommandContext(ctx, self, append(withoutJoinFlag(args), "-check")...).CombinedOutput()
 	// A program of a version before does not know the question, and ends with another status.
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.ExitCode() == CheckStatus {
-		return errors.New(strings.TrimPrefix(strings.TrimSpace(string(words)), "Error: "))
+		return errors.New(strings.TrimPrefix(strings.TrimSpace(string(output)), "Error: "))
 	}
 	return syscall.Kill(client.PID(), syscall.SIGHUP)
 }
 
 // RestFailed delays the exit of an agent that failed soon after its start, longer with each
 // restart. It provides restart backoff under systemd versions before 254, which lack RestartSteps=.
-func RestFailed(lived time.Duration) { systemd.DelayRestart(lived) }
+func RestFailed(uptime time.Duration) { systemd.DelayRestart(uptime) }

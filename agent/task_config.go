@@ -19,7 +19,7 @@ var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.F
 
 // CheckTasks asks the drivers of this version, and the others that the program has, what is wrong with the `config` of the job's tasks.
 func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskFaults {
-	var all web.TaskFaults
+	var faults web.TaskFaults
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for k := range g.Tasks {
@@ -42,14 +42,14 @@ func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskFaults {
 				}
 				switch fault.Weight {
 				case driver.Wrong:
-					all.Wrong = append(all.Wrong, problem)
+					faults.Wrong = append(faults.Wrong, problem)
 				case driver.Later:
-					all.Later = append(all.Later, problem)
+					faults.Later = append(faults.Later, problem)
 				case driver.Odd:
-					all.Odd = append(all.Odd, problem)
+					faults.Odd = append(faults.Odd, problem)
 				}
 			}
 		}
 	}
-	return all
+	return faults
 }

@@ -25,22 +25,22 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// lone is the core of a server that has all to itself.
-type lone struct{ store *state.Store }
+// soloCore is the core of a server that has all to itself.
+type soloCore struct{ store *state.Store }
 
-func (l lone) Snapshot() *state.Snapshot   { return l.store.Snapshot() }
-func (l lone) Store() *state.Store         { return l.store }
-func (lone) Time() time.Time               { return time.Now() }
-func (lone) Barrier(context.Context) error { return nil }
-func (lone) Leadership() server.Leadership { return server.Leadership{Self: true} }
+func (l soloCore) Snapshot() *state.Snapshot   { return l.store.Snapshot() }
+func (l soloCore) Store() *state.Store         { return l.store }
+func (soloCore) Time() time.Time               { return time.Now() }
+func (soloCore) Barrier(context.Context) error { return nil }
+func (soloCore) Leadership() server.Leadership { return server.Leadership{Self: true} }
 
-func (lone) Apply(context.Context, state.Command) (state.Result, error) {
+func (soloCore) Apply(context.Context, state.Command) (state.Result, error) {
 	return state.Result{}, cluster.Errorf(cluster.CodeUnavailable, "the state is read-only")
 }
 
-// many is a cluster of 200 nodes that run 500 jobs of 20 instances each.
-func many(t testing.TB) (*state.Store, http.Handler) {
-	const nodes, jobs, instances = 200, 500, 20
+// largeCluster is a cluster of 200 nodes that run 500 jobs of 20 instances each.
+func largeCluster(t testing.TB) (*state.Store, http.Handler) {
+	const nodes, jobs, allocs = 200, 500, 20
 	s, at, index := state.New(), time.Now().Add(-time.Hour).UnixNano(), uint64(0)
 	apply := func(commands ...state.Command) {
 		t.Helper()
@@ -64,7 +64,7 @@ func many(t testing.TB) (*state.Store, http.Handler) {
 		job.ID = fmt.Sprintf("service-%03d", j)
 		job.Name = job.ID
 		group := cluster.DefaultGroup(&job)
-		group.Name, group.Count = "web", instances
+		group.Name, group.Count = "web", allocs
 		task := cluster.DefaultTask(&group)
 		task.Name, task.Driver = "server", "raw_exec"
 		group.Tasks = []cluster.Task{task}
@@ -73,8 +73,8 @@ func many(t testing.TB) (*state.Store, http.Handler) {
 		apply(&state.RegisterJob{At: at, Job: &job, Eval: &eval})
 		eval.Status = cluster.EvalComplete
 		plan := cluster.Plan{Namespace: job.Namespace, JobID: job.ID, CreateIndex: index, SnapshotIndex: index, Eval: eval}
-		for i := range instances {
-			plan.Places = append(plan.Places, cluster.Placement{NodeID: id(1, (j*instances+i)%nodes), TaskGroup: "web", Index: int32(i)})
+		for i := range allocs {
+			plan.Places = append(plan.Places, cluster.Placement{NodeID: id(1, (j*allocs+i)%nodes), TaskGroup: "web", Index: int32(i)})
 		}
 		apply(&state.CommitPlan{At: at, Seed: [16]byte{8: byte(j), 9: byte(j >> 8)}, Plan: plan})
 	}
@@ -84,10 +84,10 @@ func many(t testing.TB) (*state.Store, http.Handler) {
 			TaskStates: []cluster.TaskState{{Name: "server", State: cluster.TaskRunning, StartedAt: at, Events: []cluster.TaskEvent{{Time: at, Type: cluster.EventStarted}}}}})
 	}
 	apply(&state.ReportAllocs{At: at, Updates: updates})
-	answers := web.NewHandler(web.Config{ID: id(1, 0), Core: lone{s}, Logger: slog.New(slog.DiscardHandler),
+	handler := web.NewHandler(web.Config{ID: id(1, 0), Core: soloCore{s}, Logger: slog.New(slog.DiscardHandler),
 		Reach:   func(cluster.ID) (web.Carry, error) { return nil, cluster.Errorf(cluster.CodeUnavailable, "not here") },
 		Cluster: func(context.Context) api.ClusterView { return api.ClusterView{} }})
-	return s, ui.New(ui.Config{API: answers, Logger: slog.New(slog.DiscardHandler)})
+	return s, ui.New(ui.Config{API: handler, Logger: slog.New(slog.DiscardHandler)})
 }
 
 // browse asks for a page as a browser does.
@@ -104,9 +104,9 @@ func browse(t testing.TB, pages http.Handler, path string) *httptest.ResponseRec
 }
 
 // The first page comes whole over a slow line, also of a large cluster.
-func TestTheFirstPageIsSmall(t *testing.T) {
+func TestUIFirstPageIsSmall(t *testing.T) {
 	t.Parallel()
-	_, pages := many(t)
+	_, pages := largeCluster(t)
 	hr := httptest.NewRequest(http.MethodGet, "/ui/", nil)
 	rw := httptest.NewRecorder()
 	pages.ServeHTTP(rw, hr)
@@ -132,12 +132,12 @@ func awaitPage(t testing.TB, client *http.Client, url string, ticks *bufio.Reade
 		if !strings.HasPrefix(line, "data:") {
 			continue
 		}
-		answer, err := client.Get(url)
+		resp, err := client.Get(url)
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, err := io.ReadAll(answer.Body)
-		answer.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,13 +149,13 @@ func awaitPage(t testing.TB, client *http.Client, url string, ticks *bufio.Reade
 
 // An open page shows a change promptly, also in a large cluster. The test uses fake time, so it
 // measures the delays that timers add and not the host's speed; BenchmarkPages measures CPU time.
-func TestOpenPagesShowAChangeSoon(t *testing.T) {
+func TestOpenPagesUpdatePromptly(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, testOpenPagesShowAChangeSoon)
+	synctest.Test(t, testOpenPagesUpdatePromptly)
 }
 
-func testOpenPagesShowAChangeSoon(t *testing.T) {
-	s, pages := many(t)
+func testOpenPagesUpdatePromptly(t *testing.T) {
+	s, pages := largeCluster(t)
 	listener, server := memconn.Listen("pages"), &http.Server{Handler: pages}
 	go server.Serve(listener)
 	defer server.Close()
@@ -181,9 +181,9 @@ func testOpenPagesShowAChangeSoon(t *testing.T) {
 		if results, err := s.Apply(index, entry); err != nil || results[0].Err != nil {
 			t.Fatal(err, results)
 		}
-		begun := time.Now()
+		start := time.Now()
 		awaitPage(t, client, url, ticks, job.ID)
-		took = append(took, time.Since(begun))
+		took = append(took, time.Since(start))
 	}
 	slices.Sort(took)
 	t.Logf("%v", took)
@@ -197,33 +197,33 @@ func testOpenPagesShowAChangeSoon(t *testing.T) {
 // For the cluster page, half of the CPU goes to job conditions and recent events, and an eighth to
 // listing each node's allocations.
 func BenchmarkPages(b *testing.B) {
-	s, pages := many(b)
-	var one *cluster.Allocation
-	for one = range s.Snapshot().Allocs() {
+	s, pages := largeCluster(b)
+	var alloc *cluster.Allocation
+	for alloc = range s.Snapshot().Allocs() {
 		break
 	}
 	entry, err := state.Encode(&state.SetMeta{At: time.Now().UnixNano(), Key: "bench", Value: []byte("changed")})
 	if err != nil {
 		b.Fatal(err)
 	}
-	for name, path := range map[string]string{"cluster": "/ui/", "jobs": "/ui/jobs", "job": "/ui/jobs/service-007@default", "machine": api.NodePage(one.NodeID), "instance": api.AllocationPage(one.ID),
+	for name, path := range map[string]string{"cluster": "/ui/", "jobs": "/ui/jobs", "job": "/ui/jobs/service-007@default", "machine": api.NodePage(alloc.NodeID), "instance": api.AllocationPage(alloc.ID),
 		"services": "/ui/services"} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
-			before := spent(b)
+			before := cpuTime(b)
 			for b.Loop() {
 				if _, err := s.Apply(s.Snapshot().Index()+1, entry); err != nil {
 					b.Fatal(err)
 				}
 				b.ReportMetric(float64(browse(b, pages, path).Body.Len()), "bytes")
 			}
-			b.ReportMetric(float64((spent(b)-before).Microseconds())/1000/float64(b.N), "ms-of-CPU/op")
+			b.ReportMetric(float64((cpuTime(b)-before).Microseconds())/1000/float64(b.N), "ms-of-CPU/op")
 		})
 	}
 }
 
-// spent is the CPU that this process has used.
-func spent(b *testing.B) time.Duration {
+// cpuTime is the CPU that this process has used.
+func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {

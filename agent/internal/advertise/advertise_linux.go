@@ -32,60 +32,60 @@ type Config struct {
 type Advertiser struct {
 	Addrs
 	cfg     Config
-	follows bool // the RPC address is derived from the host's addresses
+	dynamic bool // the RPC address is derived from the host's addresses
 }
 
 // ErrChanged says that the agent must begin anew, because this machine has another address than the one it told the others.
 var ErrChanged = errors.New("the host's address has changed")
 
-// addressInterval is between two looks at the machine's addresses. Two in a row must agree.
-const addressInterval = 2 * time.Second
+// pollInterval is between two looks at the machine's addresses. Two in a row must agree.
+const pollInterval = 2 * time.Second
 
-// surroundings are this machine's now.
-func (a *Advertiser) surroundings() *surroundings {
-	s := &surroundings{adapters: adapters(), lookup: lookUp}
+// currentEnv are this machine's now.
+func (a *Advertiser) currentEnv() *addrEnv {
+	env := &addrEnv{interfaces: hostInterfaces(), lookup: lookupHost}
 	if route, err := netip.ParseAddr(work.RouteAddress()); err == nil && !route.IsLoopback() {
-		s.route = route
+		env.defaultSource = route
 	}
 	if a.cfg.Directory == nil {
-		return s
+		return env
 	}
-	before, _ := a.cfg.Directory.Address(a.cfg.Self)
-	host, _ := config.SplitAddress(before)
-	s.told, _ = netip.ParseAddr(host)
+	previous, _ := a.cfg.Directory.Address(a.cfg.Self)
+	host, _ := config.SplitAddress(previous)
+	env.previous, _ = netip.ParseAddr(host)
 	if at, err := netip.ParseAddrPort(a.cfg.Directory.GossipAddress(a.cfg.Self)); err == nil {
-		s.gossiped = at.Addr()
+		env.previousGossip = at.Addr()
 	}
 	others := a.cfg.Directory.KnownExcept(a.cfg.Self)
-	for _, id := range others[:min(len(others), maxToward)] {
+	for _, id := range others[:min(len(others), maxPeerRoutes)] {
 		at, _ := a.cfg.Directory.Address(id)
 		if to, err := netip.ParseAddrPort(at); err == nil {
-			s.toward = append(s.toward, work.SourceAddress(to.Addr()))
+			env.peerSources = append(env.peerSources, work.SourceAddress(to.Addr()))
 		}
 	}
-	return s
+	return env
 }
 
-// maxToward is for how many nodes the way to them is looked up.
-const maxToward = 16
+// maxPeerRoutes is for how many nodes the way to them is looked up.
+const maxPeerRoutes = 16
 
-// lookUp finds the addresses of a name.
-func lookUp(host string) ([]string, error) {
+// lookupHost finds the addresses of a name.
+func lookupHost(host string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	return net.DefaultResolver.LookupHost(ctx, host)
 }
 
-// adapters are this machine's network interfaces that are up, without loopback.
-func adapters() []adapter {
+// hostInterfaces are this machine's network interfaces that are up, without loopback.
+func hostInterfaces() []netInterface {
 	all, _ := net.Interfaces() // none is as good as an error
-	var up []adapter
-	for _, one := range all {
-		if one.Flags&net.FlagUp == 0 || one.Flags&net.FlagLoopback != 0 {
+	var up []netInterface
+	for _, iface := range all {
+		if iface.Flags&net.FlagUp == 0 || iface.Flags&net.FlagLoopback != 0 {
 			continue
 		}
-		addresses, _ := one.Addrs()
-		up = append(up, adapter{one.Name, plain(addresses)})
+		addresses, _ := iface.Addrs()
+		up = append(up, netInterface{iface.Name, toAddrs(addresses)})
 	}
 	return up
 }
@@ -93,17 +93,17 @@ func adapters() []adapter {
 // findAddresses decides where others are told to find this node, whose port 4647 is listened on there.
 func New(c Config) (*Advertiser, error) {
 	a := &Advertiser{cfg: c}
-	s := a.surroundings()
+	env := a.currentEnv()
 	var err error
-	if a.Addrs, err = s.tell(c.Expanded, c.RPCListener, c.HTTPListener); err != nil {
+	if a.Addrs, err = env.selectAddrs(c.Expanded, c.RPCListener, c.HTTPListener); err != nil {
 		return nil, err
 	}
-	if a.lost != nil {
-		c.Logger.Warn("advertising the previous gossip address, "+a.Gossip, "err", a.lost)
+	if a.gossipFallback != nil {
+		c.Logger.Warn("advertising the previous gossip address, "+a.Gossip, "err", a.gossipFallback)
 	}
 	host, _ := config.SplitAddress(a.RPC)
 	if at, err := netip.ParseAddr(host); err == nil {
-		a.follows = s.owns(at) && (a.found || c.HasTemplates)
+		a.dynamic = env.owns(at) && (a.autoSelected || c.HasTemplates)
 	}
 	return a, nil
 }
@@ -112,69 +112,69 @@ func New(c Config) (*Advertiser, error) {
 // there is another. It returns when ctx ends.
 func (a *Advertiser) Watch(ctx context.Context) error {
 	host, _ := config.SplitAddress(a.RPC)
-	told, err := netip.ParseAddr(host)
-	if err != nil || !a.follows {
+	advertised, err := netip.ParseAddr(host)
+	if err != nil || !a.dynamic {
 		<-ctx.Done()
 		return nil
 	}
-	tick := time.NewTicker(addressInterval)
-	defer tick.Stop()
-	last := told
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	last := advertised
 	for {
 		select {
-		case <-tick.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return nil
 		}
-		own := HostAddrs()
-		if !told.IsLoopback() && slices.Contains(own, told) {
-			last = told
+		local := HostAddrs()
+		if !advertised.IsLoopback() && slices.Contains(local, advertised) {
+			last = advertised
 			continue
 		}
-		now := a.addressNow(told)
-		if moved(told, now, own) && now == last {
-			a.cfg.Logger.Warn("restarting the agent; tasks keep running", "why", "the host's address changed from "+told.String()+" to "+now.String())
+		candidate := a.reselect(advertised)
+		if shouldSwitch(advertised, candidate, local) && candidate == last {
+			a.cfg.Logger.Warn("restarting the agent; tasks keep running", "why", "the host's address changed from "+advertised.String()+" to "+candidate.String())
 			return ErrChanged
 		}
-		last = now
+		last = candidate
 	}
 }
 
-// addressNow is what others would be told if the agent started now, the address that they were told if it could not.
-func (a *Advertiser) addressNow(told netip.Addr) netip.Addr {
-	s := a.surroundings()
-	s.told = netip.Addr{}
-	settings, _, err := a.cfg.Original.Expand(s.list())
+// reselect is what others would be told if the agent started now, the address that they were told if it could not.
+func (a *Advertiser) reselect(advertised netip.Addr) netip.Addr {
+	env := a.currentEnv()
+	env.previous = netip.Addr{}
+	settings, _, err := a.cfg.Original.Expand(env.describe())
 	if err != nil {
-		return told
+		return advertised
 	}
-	next, err := s.tell(&settings, a.cfg.RPCListener, a.cfg.HTTPListener)
+	next, err := env.selectAddrs(&settings, a.cfg.RPCListener, a.cfg.HTTPListener)
 	if err != nil {
-		return told
+		return advertised
 	}
 	host, _ := config.SplitAddress(next.RPC)
-	now, err := netip.ParseAddr(host)
+	addr, err := netip.ParseAddr(host)
 	if err != nil {
-		return told
+		return advertised
 	}
-	return now
+	return addr
 }
 
-// moved reports whether the node is better reached at the address of its route than at the one it told: that is no own one any more, or
+// shouldSwitch reports whether the node is better reached at the address of its route than at the one it told: that is no own one any more, or
 // was none but a makeshift before there was a network.
-func moved(told, route netip.Addr, own []netip.Addr) bool {
-	if route == told || !route.IsValid() || route.IsLoopback() {
+func shouldSwitch(advertised, candidate netip.Addr, local []netip.Addr) bool {
+	if candidate == advertised || !candidate.IsValid() || candidate.IsLoopback() {
 		return false
 	}
-	if told.IsLoopback() {
+	if advertised.IsLoopback() {
 		return true
 	}
-	for _, address := range own {
-		if address == told {
+	for _, address := range local {
+		if address == advertised {
 			return false
 		}
 	}
-	return len(own) > 0
+	return len(local) > 0
 }
 
 // IsOnLink reports whether the address is in a network of this machine's: no router stands between.
@@ -192,34 +192,34 @@ func HostAddrs() []netip.Addr {
 	if err != nil {
 		return nil
 	}
-	return plain(all)
+	return toAddrs(all)
 }
 
-// plain are the addresses alone, without their networks.
-func plain(all []net.Addr) []netip.Addr {
-	var own []netip.Addr
+// toAddrs are the addresses alone, without their networks.
+func toAddrs(all []net.Addr) []netip.Addr {
+	var local []netip.Addr
 	for _, a := range all {
 		if prefix, ok := a.(*net.IPNet); ok {
 			if address, ok := netip.AddrFromSlice(prefix.IP); ok {
-				own = append(own, address.Unmap())
+				local = append(local, address.Unmap())
 			}
 		}
 	}
-	return own
+	return local
 }
 
 // DescribeHost lists the host's addresses for error messages.
-func DescribeHost() string { return (&surroundings{adapters: adapters()}).list() }
+func DescribeHost() string { return (&addrEnv{interfaces: hostInterfaces()}).describe() }
 
 // Check expands the address templates in c and verifies that the configured addresses can be
 // advertised. It returns the expanded configuration.
 func Check(c config.Agent) (config.Agent, error) {
 	// With a previous loopback address, automatic selection always succeeds.
-	env := &surroundings{adapters: adapters(), lookup: lookUp, told: netip.IPv6Loopback()}
-	c, _, err := c.Expand(env.list())
+	env := &addrEnv{interfaces: hostInterfaces(), lookup: lookupHost, previous: netip.IPv6Loopback()}
+	c, _, err := c.Expand(env.describe())
 	if err != nil {
 		return c, err
 	}
-	_, err = env.tell(&c, &net.TCPAddr{Port: c.Ports.RPC}, &net.TCPAddr{Port: c.Ports.HTTP})
+	_, err = env.selectAddrs(&c, &net.TCPAddr{Port: c.Ports.RPC}, &net.TCPAddr{Port: c.Ports.HTTP})
 	return c, err
 }

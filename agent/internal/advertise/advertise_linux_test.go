@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-func TestMachineHasMoved(t *testing.T) {
+func TestShouldSwitchAddress(t *testing.T) {
 	for _, c := range []struct {
-		told, route, own string
-		want             bool
+		advertised, defaultSource, local string
+		want                             bool
 	}{
 		{"10.0.0.1", "10.0.0.1", "127.0.0.1 10.0.0.1", false},
 		{"10.0.0.1", "10.0.0.2", "127.0.0.1 10.0.0.2", true},
@@ -19,12 +19,12 @@ func TestMachineHasMoved(t *testing.T) {
 		{"fd77::1", "fd77::2", "::1 fd77::2", true},
 		{"10.0.0.1", "10.0.0.2", "", false},
 	} {
-		var own []netip.Addr
-		for _, text := range strings.Fields(c.own) {
-			own = append(own, netip.MustParseAddr(text))
+		var local []netip.Addr
+		for _, text := range strings.Fields(c.local) {
+			local = append(local, netip.MustParseAddr(text))
 		}
-		if got := moved(netip.MustParseAddr(c.told), netip.MustParseAddr(c.route), own); got != c.want {
-			t.Errorf("told %s, route %s, own %s: %t", c.told, c.route, c.own, got)
+		if got := shouldSwitch(netip.MustParseAddr(c.advertised), netip.MustParseAddr(c.defaultSource), local); got != c.want {
+			t.Errorf("told %s, route %s, own %s: %t", c.advertised, c.defaultSource, c.local, got)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/agent/config"
 )
 
-// around are surroundings in words: "eth0=10.0.0.5,fd00::5 tun0=10.8.0.2 route=10.8.0.2 toward=10.0.0.5 told=10.0.0.5".
-func around(text string) *surroundings {
-	s := &surroundings{lookup: func(host string) ([]string, error) {
+// parseEnv are surroundings in words: "eth0=10.0.0.5,fd00::5 tun0=10.8.0.2 route=10.8.0.2 toward=10.0.0.5 told=10.0.0.5".
+func parseEnv(text string) *addrEnv {
+	env := &addrEnv{lookup: func(host string) ([]string, error) {
 		switch host {
 		case "here":
 			return []string{"127.0.1.1"}, nil
@@ -25,31 +25,31 @@ func around(text string) *surroundings {
 	for _, field := range strings.Fields(text) {
 		name, list, _ := strings.Cut(field, "=")
 		var all []netip.Addr
-		for _, one := range strings.Split(list, ",") {
-			if one != "" {
-				all = append(all, netip.MustParseAddr(one))
+		for _, addr := range strings.Split(list, ",") {
+			if addr != "" {
+				all = append(all, netip.MustParseAddr(addr))
 			}
 		}
 		switch name {
 		case "route":
-			s.route = all[0]
+			env.defaultSource = all[0]
 		case "toward":
-			s.toward = all
+			env.peerSources = all
 		case "told":
-			s.told = all[0]
+			env.previous = all[0]
 		case "gossiped":
-			s.gossiped = all[0]
+			env.previousGossip = all[0]
 		default:
-			s.adapters = append(s.adapters, adapter{name, all})
+			env.interfaces = append(env.interfaces, netInterface{name, all})
 		}
 	}
-	return s
+	return env
 }
 
-func TestAddressThatOthersAreTold(t *testing.T) {
+func TestSelectAdvertisedAddresses(t *testing.T) {
 	const two = "eth0=10.0.0.5 eth1=10.1.0.5"
 	const choose = "find the address to advertise: this host has no default route; it has 10.0.0.5 (eth0), 10.1.0.5 (eth1): choose one with -advertise"
-	for _, c := range []struct{ config, around, want string }{
+	for _, c := range []struct{ config, env, want string }{
 		{"", "eth0=10.0.0.5 route=10.0.0.5", "10.0.0.5:4647 10.0.0.5 10.0.0.5"},
 		// no default route
 		{"", "eth0=10.0.0.5", "10.0.0.5:4647 10.0.0.5 10.0.0.5"},
@@ -103,13 +103,13 @@ func TestAddressThatOthersAreTold(t *testing.T) {
 			continue
 		}
 		rpc := &net.TCPAddr{IP: net.ParseIP(settings.Bind), Port: 4647}
-		told, err := around(c.around).tell(&settings, rpc, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 4646})
-		text := told.RPC + " " + told.Gossip + " " + told.Tasks.String()
+		advertised, err := parseEnv(c.env).selectAddrs(&settings, rpc, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 4646})
+		text := advertised.RPC + " " + advertised.Gossip + " " + advertised.Tasks.String()
 		if err != nil {
 			text = err.Error()
 		}
 		if text != c.want {
-			t.Errorf("%q with %q:\n got %s\nwant %s", c.config, c.around, text, c.want)
+			t.Errorf("%q with %q:\n got %s\nwant %s", c.config, c.env, text, c.want)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 type Node struct {
 	Identity *link.Identity
 	Dialer   *link.Dialer
-	at       string
+	addr     string
 }
 
 // Network is nodes that know one another.
@@ -39,51 +39,51 @@ func NewNetwork(t *testing.T) *Network {
 }
 
 // Address returns the RPC address of a node that was added.
-func (w *Network) Address(id cluster.ID) (string, bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	n := w.nodes[id]
-	return n.at, n != nil
+func (network *Network) Address(id cluster.ID) (string, bool) {
+	network.mu.Lock()
+	defer network.mu.Unlock()
+	n := network.nodes[id]
+	return n.addr, n != nil
 }
 
 // Add starts a node whose RPC port serves handler until the test ends.
-func (w *Network) Add(id cluster.ID, role pki.Role, handler http.HandlerFunc) *Node {
-	w.t.Helper()
+func (network *Network) Add(id cluster.ID, role pki.Role, handler http.HandlerFunc) *Node {
+	network.t.Helper()
 	key, public, err := pki.NewKey()
 	if err != nil {
-		w.t.Fatal(err)
+		network.t.Fatal(err)
 	}
-	certificate, err := w.Authority.Issue(id, role, public, time.Now())
+	certificate, err := network.Authority.Issue(id, role, public, time.Now())
 	if err != nil {
-		w.t.Fatal(err)
+		network.t.Fatal(err)
 	}
-	dir := w.t.TempDir()
-	if err := link.WriteIdentity(dir, w.Authority.PEM(), key, certificate); err != nil {
-		w.t.Fatal(err)
+	dir := network.t.TempDir()
+	if err := link.WriteIdentity(dir, network.Authority.PEM(), key, certificate); err != nil {
+		network.t.Fatal(err)
 	}
 	n := &Node{}
 	if n.Identity, err = link.OpenIdentity(dir); err != nil {
-		w.t.Fatal(err)
+		network.t.Fatal(err)
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		w.t.Fatal(err)
+		network.t.Fatal(err)
 	}
-	n.at, n.Dialer = listener.Addr().String(), link.NewDialer(link.DialerConfig{Identity: n.Identity, Address: w.Address})
+	n.addr, n.Dialer = listener.Addr().String(), link.NewDialer(link.DialerConfig{Identity: n.Identity, Address: network.Address})
 	port := link.NewPort(link.PortConfig{Listener: listener, Identity: n.Identity, Logger: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	web := &http.Server{Handler: handler, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)}
-	running.Go(func() { port.Run(ctx) })
-	running.Go(func() { web.Serve(port.HTTP()) })
-	w.t.Cleanup(func() {
+	var wg sync.WaitGroup
+	srv := &http.Server{Handler: handler, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)}
+	wg.Go(func() { port.Run(ctx) })
+	wg.Go(func() { srv.Serve(port.HTTP()) })
+	network.t.Cleanup(func() {
 		cancel()
-		web.Close()
-		running.Wait()
+		srv.Close()
+		wg.Wait()
 		n.Dialer.Close()
 	})
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.nodes[id] = n
+	network.mu.Lock()
+	defer network.mu.Unlock()
+	network.nodes[id] = n
 	return n
 }

@@ -42,40 +42,40 @@ type Config struct {
 // first network is wanted, and the node's name server answers inside. Before that nothing of it is there.
 type Manager struct {
 	*network.Networks
-	self      cluster.ID
-	client    *api.Client
-	file      string      // where the subnet is kept
-	names     *dns.Server // nil: it does not answer
-	held      *nodedns.Sockets
-	upstreams func() []string // whom it asks for other names
-	directory *peers.Directory
-	services  *serviceAddresses
-	guard     *callGuard
-	seen      atomic.Pointer[cluster.Catalog] // as allocations see it
-	log       *slog.Logger
+	self       cluster.ID
+	client     *api.Client
+	file       string      // where the subnet is kept
+	dnsServer  *dns.Server // nil: it does not answer
+	dnsSockets *nodedns.Sockets
+	upstreams  func() []string // whom it asks for other names
+	directory  *peers.Directory
+	serviceIPs *serviceIPAllocator
+	policy     *policyEnforcer
+	catalog    atomic.Pointer[cluster.Catalog] // as allocations see it
+	log        *slog.Logger
 
-	tried  atomic.Pointer[[2]cluster.ID] // allocations that are there for the doctor alone; nil: there are none
-	relay  atomic.Pointer[cluster.ID]    // whose network this node has as a relay; nil: it is none
-	offers chan offered
-	ended  chan struct{} // closed when nobody takes offers any more
+	probes        atomic.Pointer[[2]cluster.ID] // allocations that are there for the doctor alone; nil: there are none
+	relay         atomic.Pointer[cluster.ID]    // whose network this node has as a relay; nil: it is none
+	probeRequests chan probeRequest
+	stopped       chan struct{} // closed when nobody takes offers any more
 
-	before bool // an earlier process made networks
+	restored bool // an earlier process made networks
 
 	virtual atomic.Pointer[[]network.Virtual] // the services as the kernel has them; nil: nobody has told it
 
-	asking chan struct{} // holds a token while the leader is asked
-	joined chan struct{} // has a token when a network came
+	subnetLock chan struct{} // holds a token while the leader is asked
+	joined     chan struct{} // has a token when a network came
 
-	confirmed time.Time // when the leader was asked whether the subnet still counts, before a first network; of whoever asks
-	subnet    atomic.Pointer[cluster.Subnet]
-	given     chan struct{}    // closed once there is a subnet
-	once      sync.Once        // closes given
-	served    chan struct{}    // closed once services are known
-	telling   sync.Mutex       // held while the kernel and the name server are told of services, and services get addresses
-	beside    *network.Virtual // one more than there are, nil if there is none; guarded by telling
+	subnetChecked time.Time // when the leader was asked whether the subnet still counts, before a first network; of whoever asks
+	subnet        atomic.Pointer[cluster.Subnet]
+	hasSubnet     chan struct{}    // closed once there is a subnet
+	once          sync.Once        // closes given
+	servicesReady chan struct{}    // closed once services are known
+	servicesMu    sync.Mutex       // held while the kernel and the name server are told of services, and services get addresses
+	probeService  *network.Virtual // one more than there are, nil if there is none; guarded by telling
 
-	mu      sync.Mutex
-	answers bool // the name server does, inside
+	mu           sync.Mutex
+	dnsListening bool // the name server does, inside
 }
 
 // openNetworks makes none; it finds those of earlier processes. It is nil where the machine can have none.
@@ -84,29 +84,29 @@ func Open(c Config) (*Manager, error) {
 		c.Logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
 		return nil, nil
 	}
-	found, err := network.Open(network.Config{Dir: c.Dir.Networks(), Prefix: fmt.Sprintf("cl%x-", c.Self[:2]), Tunnel: tunnelLink(c.Self), MTU: tunnel.MTU, Services: serviceRange, Log: c.Logger})
+	networks, err := network.Open(network.Config{Dir: c.Dir.Networks(), Prefix: fmt.Sprintf("cl%x-", c.Self[:2]), Tunnel: tunnelInterface(c.Self), MTU: tunnel.MTU, Services: serviceRange, Log: c.Logger})
 	if err != nil {
 		return nil, err
 	}
-	n := &Manager{Networks: found, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, held: c.Sockets,
-		upstreams: nodedns.Upstreams(), directory: c.Directory, services: openServiceAddresses(c.Dir.ServiceIPs(), c.Logger),
-		guard:  openCallGuard(&callGuard{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: found, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
-		offers: make(chan offered), ended: make(chan struct{}), before: found.Any(), asking: make(chan struct{}, 1), joined: make(chan struct{}, 1), given: make(chan struct{}), served: make(chan struct{})}
-	if n.before {
-		relay := relayAlloc(c.Self)
-		n.relay.Store(&relay)
+	m := &Manager{Networks: networks, self: c.Self, client: c.API, file: c.Dir.Subnet(), log: c.Logger, dnsSockets: c.Sockets,
+		upstreams: nodedns.Upstreams(), directory: c.Directory, serviceIPs: newServiceIPAllocator(c.Dir.ServiceIPs(), c.Logger),
+		policy:        newPolicyEnforcer(&policyEnforcer{self: c.Self, client: c.API, file: c.Dir.NetworkPolicy(), networks: networks, members: c.Directory.Members, endpoints: c.Endpoints, log: c.Logger}),
+		probeRequests: make(chan probeRequest), stopped: make(chan struct{}), restored: networks.Any(), subnetLock: make(chan struct{}, 1), joined: make(chan struct{}, 1), hasSubnet: make(chan struct{}), servicesReady: make(chan struct{})}
+	if m.restored {
+		relay := relayAllocID(c.Self)
+		m.relay.Store(&relay)
 	}
-	if have, err := n.kept(); err != nil {
+	if have, err := m.loadSubnet(); err != nil {
 		c.Logger.Warn("cannot read this node's cached subnet; fetching it from the servers", "err", err)
 	} else if len(have.Prefixes()) > 0 {
-		n.use(have)
+		m.useSubnet(have)
 	}
-	return n, nil
+	return m, nil
 }
 
-// kept is the subnet that earlier processes used, zero if there was none.
-func (n *Manager) kept() (have cluster.Subnet, err error) {
-	text, err := os.ReadFile(n.file)
+// loadSubnet is the subnet that earlier processes used, zero if there was none.
+func (m *Manager) loadSubnet() (have cluster.Subnet, err error) {
+	text, err := os.ReadFile(m.file)
 	if os.IsNotExist(err) {
 		return have, nil
 	}
@@ -116,75 +116,75 @@ func (n *Manager) kept() (have cluster.Subnet, err error) {
 	return have, err
 }
 
-func (n *Manager) use(subnet cluster.Subnet) {
-	n.subnet.Store(&subnet)
-	n.Assign(subnet)
-	n.once.Do(func() { close(n.given) })
+func (m *Manager) useSubnet(subnet cluster.Subnet) {
+	m.subnet.Store(&subnet)
+	m.Assign(subnet)
+	m.once.Do(func() { close(m.hasSubnet) })
 }
 
 // Join implements work.Networks.
-func (n *Manager) Join(ctx context.Context, s network.Spec) (network.Made, error) {
+func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Made, error) {
 	if !s.Closed {
-		if err := n.ask(ctx); err != nil {
+		if err := m.ensureSubnet(ctx); err != nil {
 			return network.Made{}, fmt.Errorf("get the node's subnet: %w", err)
 		}
 	}
-	if err := n.locate(s.Upstreams); err != nil {
+	if err := m.assignUpstreamIPs(s.Upstreams); err != nil {
 		return network.Made{}, err
 	}
-	made, err := n.Networks.Join(ctx, s)
+	made, err := m.Networks.Join(ctx, s)
 	if err != nil || s.Closed {
 		return made, err
 	}
 	select {
-	case n.joined <- struct{}{}:
+	case m.joined <- struct{}{}:
 	default:
 	}
-	n.answer()
+	m.listenDNS()
 	select {
-	case <-n.served: // a task may ask for a service with its first breath
+	case <-m.servicesReady: // a task may ask for a service with its first breath
 	case <-ctx.Done():
 		return made, ctx.Err()
 	}
 	if len(s.Upstreams) > 0 { // of which some may be nobody's yet: who calls them is refused, and does not wait
-		n.tell()
+		m.syncServices()
 	}
-	n.guard.wait(ctx)
+	m.policy.awaitRules(ctx)
 	return made, ctx.Err()
 }
 
 // Offers implements work.Networks.
-func (n *Manager) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
-	n.guard.expect(alloc, endpoints)
+func (m *Manager) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
+	m.policy.addStarting(alloc, endpoints)
 }
 
 // Leave implements work.Networks.
-func (n *Manager) Leave(ctx context.Context, alloc cluster.ID) error {
-	n.guard.forget(func(id cluster.ID) bool { return id == alloc })
-	return n.Networks.Leave(ctx, alloc)
+func (m *Manager) Leave(ctx context.Context, alloc cluster.ID) error {
+	m.policy.forget(func(id cluster.ID) bool { return id == alloc })
+	return m.Networks.Leave(ctx, alloc)
 }
 
 // Known implements work.Networks. Allocations of the doctor are known as long as it works, and a relay's as long as it is one.
-func (n *Manager) Known(allocs func(cluster.ID) bool) {
-	n.guard.forget(func(id cluster.ID) bool { return !allocs(id) })
-	n.Networks.Known(func(id cluster.ID) bool {
-		tried, relay := n.tried.Load(), n.relay.Load()
-		return allocs(id) || tried != nil && slices.Contains(tried[:], id) || relay != nil && *relay == id
+func (m *Manager) Known(allocs func(cluster.ID) bool) {
+	m.policy.forget(func(id cluster.ID) bool { return !allocs(id) })
+	m.Networks.Known(func(id cluster.ID) bool {
+		probes, relay := m.probes.Load(), m.relay.Load()
+		return allocs(id) || probes != nil && slices.Contains(probes[:], id) || relay != nil && *relay == id
 	})
 }
 
-// offered is a service beside those that there are, none if it is nil.
-type offered struct {
+// probeRequest is a service beside those that there are, none if it is nil.
+type probeRequest struct {
 	service *network.Virtual
 	done    chan struct{} // closed once it is served
 }
 
 // SetProbeService has one service more be served, until it is called with nil.
-func (n *Manager) SetProbeService(ctx context.Context, service *network.Virtual) error {
-	o := offered{service, make(chan struct{})}
+func (m *Manager) SetProbeService(ctx context.Context, service *network.Virtual) error {
+	o := probeRequest{service, make(chan struct{})}
 	select {
-	case n.offers <- o:
-	case <-n.ended:
+	case m.probeRequests <- o:
+	case <-m.stopped:
 		return errors.New("the agent is shutting down")
 	case <-ctx.Done():
 		return ctx.Err()
@@ -192,19 +192,19 @@ func (n *Manager) SetProbeService(ctx context.Context, service *network.Virtual)
 	select {
 	case <-o.done:
 		return nil
-	case <-n.ended:
+	case <-m.stopped:
 		return errors.New("the agent is shutting down")
 	}
 }
 
-// locate gives the services that an allocation calls their addresses on this node.
-func (n *Manager) locate(upstreams []network.Upstream) error {
+// assignUpstreamIPs gives the services that an allocation calls their addresses on this node.
+func (m *Manager) assignUpstreamIPs(upstreams []network.Upstream) error {
 	if len(upstreams) == 0 {
 		return nil
 	}
-	n.telling.Lock()
-	defer n.telling.Unlock()
-	addresses := n.services.of(listed(n.directory.Catalog().Within(n.self), append(n.Upstreams(), upstreams...)))
+	m.servicesMu.Lock()
+	defer m.servicesMu.Unlock()
+	addresses := m.serviceIPs.assign(withUpstreams(m.directory.Catalog().Within(m.self), append(m.Upstreams(), upstreams...)))
 	for i, u := range upstreams {
 		address, ok := addresses[u.ServiceName]
 		if !ok {
@@ -215,8 +215,8 @@ func (n *Manager) locate(upstreams []network.Upstream) error {
 	return nil
 }
 
-// listed are the services and those that only somebody who calls them knows.
-func listed(all []cluster.ServiceWithin, upstreams []network.Upstream) []cluster.ServiceWithin {
+// withUpstreams are the services and those that only somebody who calls them knows.
+func withUpstreams(all []cluster.ServiceWithin, upstreams []network.Upstream) []cluster.ServiceWithin {
 	if len(upstreams) == 0 {
 		return all
 	}
@@ -233,18 +233,18 @@ func listed(all []cluster.ServiceWithin, upstreams []network.Upstream) []cluster
 	return all
 }
 
-// ask has the leader give this node its part of the cluster's addresses, if it has none.
-func (n *Manager) ask(ctx context.Context) error {
+// ensureSubnet has the leader give this node its part of the cluster's addresses, if it has none.
+func (m *Manager) ensureSubnet(ctx context.Context) error {
 	select {
-	case n.asking <- struct{}{}:
-		defer func() { <-n.asking }()
+	case m.subnetLock <- struct{}{}:
+		defer func() { <-m.subnetLock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if n.subnet.Load() != nil {
-		if !n.Any() && time.Since(n.confirmed) >= subnetInterval { // while there was none, others may have been chosen
-			n.confirmed = time.Now()
-			n.confirm(ctx)
+	if m.subnet.Load() != nil {
+		if !m.Any() && time.Since(m.subnetChecked) >= subnetCheckInterval { // while there was none, others may have been chosen
+			m.subnetChecked = time.Now()
+			m.verifySubnet(ctx)
 		}
 		return nil
 	}
@@ -252,23 +252,23 @@ func (n *Manager) ask(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	given, err := n.client.Subnet(ctx, n.self, cluster.SubnetAsk{Routes: routes})
+	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetAsk{Routes: routes})
 	if err != nil {
 		return err
 	}
-	return n.keep(given)
+	return m.saveSubnet(assigned)
 }
 
-// keep remembers which addresses this node gives from now on.
-func (n *Manager) keep(given cluster.Subnet) error {
-	text, err := json.Marshal(given)
+// saveSubnet remembers which addresses this node gives from now on.
+func (m *Manager) saveSubnet(assigned cluster.Subnet) error {
+	text, err := json.Marshal(assigned)
 	if err != nil {
 		return err
 	}
-	if err := link.WriteFile(n.file, text); err != nil {
+	if err := link.WriteFile(m.file, text); err != nil {
 		return err
 	}
-	n.use(given)
+	m.useSubnet(assigned)
 	return nil
 }
 
@@ -276,42 +276,42 @@ func (n *Manager) keep(given cluster.Subnet) error {
 var GatewayDNS = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).String()
 
 // OpenDNS makes the name server for them. It answers once the first network is there, and with it its address. take gives what listens there already.
-func (n *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
-	n.names, err = dns.Open(dns.Config{Node: n.self, Catalog: n.seen.Load, Upstreams: n.upstreams, Near: n.inside,
-		Left: take, Listens: n.held.Sync})
+func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
+	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Upstreams: m.upstreams, Near: m.isLocalAlloc,
+		Left: take, Listens: m.dnsSockets.Sync})
 	if err == nil {
-		n.held.Add(n.names)
+		m.dnsSockets.Add(m.dnsServer)
 	}
-	if err != nil || n.subnet.Load() == nil {
+	if err != nil || m.subnet.Load() == nil {
 		return err
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.answers = n.names.Listen(GatewayDNS) == nil // else the last network has gone, or Join will say why
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dnsListening = m.dnsServer.Listen(GatewayDNS) == nil // else the last network has gone, or Join will say why
 	return nil
 }
 
-func (n *Manager) answer() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.answers || n.names == nil {
+func (m *Manager) listenDNS() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.dnsListening || m.dnsServer == nil {
 		return
 	}
-	if err := n.names.Listen(GatewayDNS); err != nil {
-		n.log.Warn("allocations in bridge mode cannot resolve cluster DNS names", "err", err)
+	if err := m.dnsServer.Listen(GatewayDNS); err != nil {
+		m.log.Warn("allocations in bridge mode cannot resolve cluster DNS names", "err", err)
 		return
 	}
-	n.answers = true
+	m.dnsListening = true
 }
 
 // Resolvers are whom such allocations ask: this node or, where it does not answer, whom the machine asks.
-func (n *Manager) Resolvers() (all []netip.Addr) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.answers {
+func (m *Manager) Resolvers() (all []netip.Addr) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.dnsListening {
 		return []netip.Addr{netip.MustParseAddr(network.Gateway)}
 	}
-	for _, text := range n.upstreams() {
+	for _, text := range m.upstreams() {
 		if at, err := netip.ParseAddrPort(text); err == nil && at.Port() == 53 && !at.Addr().IsLoopback() {
 			all = append(all, at.Addr())
 		}
@@ -319,16 +319,16 @@ func (n *Manager) Resolvers() (all []netip.Addr) {
 	return all
 }
 
-// inside reports whether the address is of an allocation of this node.
-func (n *Manager) inside(a netip.Addr) bool {
-	subnet := n.subnet.Load()
+// isLocalAlloc reports whether the address is of an allocation of this node.
+func (m *Manager) isLocalAlloc(a netip.Addr) bool {
+	subnet := m.subnet.Load()
 	return subnet != nil && (subnet.IPv4.Contains(a) || subnet.IPv6.Contains(a))
 }
 
 // Routes are this machine's, but for those to its allocations. What cannot be read is told at the next look.
-func (n *Manager) Routes() []netip.Prefix {
+func (m *Manager) Routes() []netip.Prefix {
 	all, err := network.Routes()
-	if subnet := n.subnet.Load(); err == nil && subnet != nil {
+	if subnet := m.subnet.Load(); err == nil && subnet != nil {
 		return RoutesOutside(all, subnet.Prefixes())
 	}
 	return all
@@ -342,17 +342,17 @@ func RoutesOutside(routes, networks []netip.Prefix) []netip.Prefix {
 }
 
 // Run keeps the networks, and tells them of the services, until ctx ends.
-func (n *Manager) Run(ctx context.Context) error {
+func (m *Manager) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return n.Networks.Run(ctx) })
-	group.Go(func() error { n.follow(ctx); return nil })
-	if n.names != nil {
+	group.Go(func() error { return m.Networks.Run(ctx) })
+	group.Go(func() error { m.syncLoop(ctx); return nil })
+	if m.dnsServer != nil {
 		group.Go(func() error {
 			select { // who asks before is answered then
-			case <-n.served:
+			case <-m.servicesReady:
 			case <-ctx.Done():
 			}
-			if err := n.names.Run(ctx); err != nil {
+			if err := m.dnsServer.Run(ctx); err != nil {
 				return fmt.Errorf("run allocation DNS: %w", err)
 			}
 			return nil
@@ -361,59 +361,59 @@ func (n *Manager) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// servicesPause is between two changes of services: many that come at once are one.
-const servicesPause = 50 * time.Millisecond
+// serviceSyncDelay is between two changes of services: many that come at once are one.
+const serviceSyncDelay = 50 * time.Millisecond
 
-// follow tells the kernel where services are, and the name server where allocations find them, as soon as there is a network that could ask.
-func (n *Manager) follow(ctx context.Context) {
-	defer close(n.ended)
+// syncLoop tells the kernel where services are, and the name server where allocations find them, as soon as there is a network that could ask.
+func (m *Manager) syncLoop(ctx context.Context) {
+	defer close(m.stopped)
 	select {
-	case <-n.given:
+	case <-m.hasSubnet:
 	case <-ctx.Done():
 		return
 	}
 	group := new(sync.WaitGroup)
 	defer group.Wait()
-	group.Go(func() { n.guard.follow(ctx) })
-	if n.before { // the kernel goes on with what an earlier process knew: less would cut tasks off
-		n.directory.AwaitKnown(ctx, peers.StartupTimeout)
+	group.Go(func() { m.policy.watch(ctx) })
+	if m.restored { // the kernel goes on with what an earlier process knew: less would cut tasks off
+		m.directory.AwaitKnown(ctx, peers.StartupTimeout)
 	}
-	var beside offered
+	var probe probeRequest
 	var lost []netip.Prefix
 	for {
-		changed := n.directory.Changed()
-		n.guard.apply()
-		n.tell()
-		lost = n.lose(lost)
-		if beside.done != nil {
-			close(beside.done)
-			beside.done = nil
+		changed := m.directory.Changed()
+		m.policy.apply()
+		m.syncServices()
+		lost = m.resetLostConns(lost)
+		if probe.done != nil {
+			close(probe.done)
+			probe.done = nil
 		}
 		select {
 		case <-changed:
-		case beside = <-n.offers:
-			n.telling.Lock()
-			n.beside = beside.service
-			n.telling.Unlock()
+		case probe = <-m.probeRequests:
+			m.servicesMu.Lock()
+			m.probeService = probe.service
+			m.servicesMu.Unlock()
 			continue
 		case <-ctx.Done():
 			return
 		}
 		select {
-		case <-time.After(servicesPause):
+		case <-time.After(serviceSyncDelay):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// tell does it once.
-func (n *Manager) tell() {
-	n.telling.Lock()
-	defer n.telling.Unlock()
-	catalog := n.directory.Catalog()
-	all := listed(catalog.Within(n.self), n.Upstreams())
-	addresses := n.services.of(all)
+// syncServices does it once.
+func (m *Manager) syncServices() {
+	m.servicesMu.Lock()
+	defer m.servicesMu.Unlock()
+	catalog := m.directory.Catalog()
+	all := withUpstreams(catalog.Within(m.self), m.Upstreams())
+	addresses := m.serviceIPs.assign(all)
 	virtual := make([]network.Virtual, 0, len(all))
 	ports := make(map[cluster.ServiceName]netip.AddrPort, len(all))
 	for _, s := range all {
@@ -428,39 +428,39 @@ func (n *Manager) tell() {
 		}
 		ports[s.ServiceName] = netip.AddrPortFrom(address, port)
 	}
-	if n.beside != nil {
-		virtual = append(virtual, *n.beside)
+	if m.probeService != nil {
+		virtual = append(virtual, *m.probeService)
 	}
-	n.Serve(virtual)
-	n.virtual.Store(&virtual)
-	if n.seen.Swap(catalog.At(func(name cluster.ServiceName) netip.AddrPort { return ports[name] })) == nil {
-		close(n.served)
+	m.Serve(virtual)
+	m.virtual.Store(&virtual)
+	if m.catalog.Swap(catalog.At(func(name cluster.ServiceName) netip.AddrPort { return ports[name] })) == nil {
+		close(m.servicesReady)
 	}
 }
 
-// confirm asks the leader whether this node still has its addresses: a cluster that went back to a backup may have given them to another.
-func (n *Manager) confirm(ctx context.Context) {
-	have := *n.subnet.Load()
+// verifySubnet asks the leader whether this node still has its addresses: a cluster that went back to a backup may have given them to another.
+func (m *Manager) verifySubnet(ctx context.Context) {
+	have := *m.subnet.Load()
 	routes, err := network.Routes()
 	if err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, usedInterval)
+	ctx, cancel := context.WithTimeout(ctx, overlayPollInterval)
 	defer cancel()
-	given, err := n.client.Subnet(ctx, n.self, cluster.SubnetAsk{Have: have, Routes: routes})
-	if err != nil || given == have {
+	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetAsk{Have: have, Routes: routes})
+	if err != nil || assigned == have {
 		return // the next question may reach a leader
 	}
-	if err := n.keep(given); err != nil {
-		n.log.Warn("cannot save this node's new subnet", "err", err)
+	if err := m.saveSubnet(assigned); err != nil {
+		m.log.Warn("cannot save this node's new subnet", "err", err)
 		return
 	}
-	n.log.Warn(fmt.Sprintf("this node's subnet changed to %s because another node has %s; restart the allocations in bridge mode on this node", given, have))
+	m.log.Warn(fmt.Sprintf("this node's subnet changed to %s because another node has %s; restart the allocations in bridge mode on this node", assigned, have))
 }
 
 // Subnet returns the node's subnet, or nil if it has none yet.
-func (n *Manager) Subnet() *cluster.Subnet { return n.subnet.Load() }
+func (m *Manager) Subnet() *cluster.Subnet { return m.subnet.Load() }
 
 // SetProbes protects the networks of two test allocations from garbage collection. Nil ends the
 // protection.
-func (n *Manager) SetProbes(allocs *[2]cluster.ID) { n.tried.Store(allocs) }
+func (m *Manager) SetProbes(allocs *[2]cluster.ID) { m.probes.Store(allocs) }

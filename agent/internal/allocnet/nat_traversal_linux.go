@@ -14,23 +14,23 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// seenPath is where a node asks another where that sees the packets of its tunnel come from.
-const seenPath = "/v1/internal/tunnel"
+// endpointPath is where a node asks another where that sees the packets of its tunnel come from.
+const endpointPath = "/v1/internal/tunnel"
 
 const (
-	// seenInterval is between two such questions. While nobody has seen any, the first comes again after seenSoon, and each later one after twice as long.
-	seenInterval = 30 * time.Second
-	seenSoon     = time.Second
+	// endpointInterval is between two such questions. While nobody has seen any, the first comes again after endpointRetryDelay, and each later one after twice as long.
+	endpointInterval   = 30 * time.Second
+	endpointRetryDelay = time.Second
 )
 
 // RegisterPeer adds the route at which other nodes query their public endpoint. t is nil on a node
 // without a tunnel.
 func RegisterPeer(mux *http.ServeMux, t *tunnel.Tunnel) {
-	mux.HandleFunc(seenPath, func(w http.ResponseWriter, r *http.Request) { serveSeen(w, r, t) })
+	mux.HandleFunc(endpointPath, func(w http.ResponseWriter, r *http.Request) { serveEndpoint(w, r, t) })
 }
 
-// serveSeen answers another node of which address its tunnel's packets come.
-func serveSeen(w http.ResponseWriter, request *http.Request, t *tunnel.Tunnel) {
+// serveEndpoint answers another node of which address its tunnel's packets come.
+func serveEndpoint(w http.ResponseWriter, request *http.Request, t *tunnel.Tunnel) {
 	id, _ := peers.Caller(request)
 	var state tunnel.State
 	var err error
@@ -45,20 +45,20 @@ func serveSeen(w http.ResponseWriter, request *http.Request, t *tunnel.Tunnel) {
 	json.NewEncoder(w).Encode(state.Peers[i].Endpoint) // the caller has gone if this fails
 }
 
-// followSeen has a node to which nobody connects ask others where they see its tunnel, and tell all, until ctx ends.
-func (o *Overlay) followSeen(ctx context.Context) {
+// discoverEndpoint has a node to which nobody connects ask others where they see its tunnel, and tell all, until ctx ends.
+func (o *Overlay) discoverEndpoint(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	pause := seenSoon
+	delay := endpointRetryDelay
 	for {
 		select {
 		case <-timer.C:
 		case <-ctx.Done():
 			return
 		}
-		timer.Reset(seenInterval)
+		timer.Reset(endpointInterval)
 		if !o.cfg.PublicAddr().IsValid() || o.tunnel.Record() == nil {
-			timer.Reset(usedInterval)
+			timer.Reset(overlayPollInterval)
 			continue
 		}
 		var others []cluster.ID
@@ -68,19 +68,19 @@ func (o *Overlay) followSeen(ctx context.Context) {
 			}
 		}
 		if len(others) == 0 {
-			timer.Reset(usedInterval)
+			timer.Reset(overlayPollInterval)
 			continue
 		}
 		var at netip.AddrPort
-		limited, cancel := context.WithTimeout(ctx, usedInterval)
-		err := o.cfg.Dialer.Ask(limited, others[rand.N(len(others))], seenPath, &at)
+		timeoutCtx, cancel := context.WithTimeout(ctx, overlayPollInterval)
+		err := o.cfg.Dialer.Ask(timeoutCtx, others[rand.N(len(others))], endpointPath, &at)
 		cancel()
 		if err != nil || !at.IsValid() {
-			timer.Reset(pause/2 + rand.N(pause))
-			pause = min(2*pause, seenInterval)
+			timer.Reset(delay/2 + rand.N(delay))
+			delay = min(2*delay, endpointInterval)
 			continue
 		}
-		pause = seenSoon
+		delay = endpointRetryDelay
 		o.tunnel.Seen(at)
 	}
 }

@@ -10,12 +10,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestRulesAreTakenBackThoughTheDiskIsFull: what holds is what was told last, and a later agent begins with it once the disk can be written.
-func TestRulesAreTakenBackThoughTheDiskIsFull(t *testing.T) {
-	folder := filepath.Join(t.TempDir(), "folder")
-	file := filepath.Join(folder, "rules.json")
-	open := func() *callGuard { return openCallGuard(&callGuard{file: file, log: slog.New(slog.DiscardHandler)}) }
-	g := open()
+// TestPolicyAppliesWhenCacheWriteFails: what holds is what was told last, and a later agent begins with it once the disk can be written.
+func TestPolicyAppliesWhenCacheWriteFails(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "folder")
+	file := filepath.Join(dir, "rules.json")
+	open := func() *policyEnforcer {
+		return newPolicyEnforcer(&policyEnforcer{file: file, log: slog.New(slog.DiscardHandler)})
+	}
+	enforcer := open()
 	rules := func(action string) cluster.ServiceRules {
 		return cluster.ServiceRules{Rules: []cluster.ServiceRule{{Action: action}}}
 	}
@@ -23,16 +25,16 @@ func TestRulesAreTakenBackThoughTheDiskIsFull(t *testing.T) {
 		action   string
 		writable bool
 	}{{cluster.CallsAllowed, true}, {cluster.CallsDenied, false}, {cluster.CallsAllowed, false}, {cluster.CallsDenied, false}, {cluster.CallsDenied, true}} {
-		err := os.RemoveAll(folder)
+		err := os.RemoveAll(dir)
 		if c.writable {
-			err = os.Mkdir(folder, 0o700)
+			err = os.Mkdir(dir, 0o700)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.use(rules(c.action))
-		if g.rules.Deny() != (c.action == cluster.CallsDenied) {
-			t.Errorf("%+v holds after %q was told", g.rules, c.action)
+		enforcer.setRules(rules(c.action))
+		if enforcer.rules.Deny() != (c.action == cluster.CallsDenied) {
+			t.Errorf("%+v holds after %q was told", enforcer.rules, c.action)
 		}
 	}
 	if later := open(); !slices.Equal(later.rules.Rules, rules(cluster.CallsDenied).Rules) {

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	// usedInterval is between two looks at whether allocations have networks.
-	usedInterval = 5 * time.Second
-	// subnetInterval is between two questions to the leader whether this node's addresses are still its own.
-	subnetInterval = time.Minute
+	// overlayPollInterval is between two looks at whether allocations have networks.
+	overlayPollInterval = 5 * time.Second
+	// subnetCheckInterval is between two questions to the leader whether this node's addresses are still its own.
+	subnetCheckInterval = time.Minute
 )
 
-// tunnelLink is what the interface to allocations of other nodes is called.
-func tunnelLink(node cluster.ID) string { return fmt.Sprintf("clt%x", node[:2]) }
+// tunnelInterface is what the interface to allocations of other nodes is called.
+func tunnelInterface(node cluster.ID) string { return fmt.Sprintf("clt%x", node[:2]) }
 
 // OverlayConfig configures an [Overlay].
 type OverlayConfig struct {
@@ -51,18 +51,18 @@ type Overlay struct {
 
 // openTunnel makes what leads to allocations of other nodes. Nothing of it is on the machine before some have networks.
 func NewOverlay(c OverlayConfig) *Overlay {
-	n := c.Networks
-	t := tunnel.New(tunnel.Config{Self: n.self, Dir: c.Dir, Link: tunnelLink(n.self), Port: c.Port,
-		Members: n.directory.Members, Changed: n.directory.Changed, Behind: c.PublicAddr, Log: n.log,
+	m := c.Networks
+	t := tunnel.New(tunnel.Config{Self: m.self, Dir: c.Dir, Link: tunnelInterface(m.self), Port: c.Port,
+		Members: m.directory.Members, Changed: m.directory.Changed, Behind: c.PublicAddr, Log: m.log,
 		Start: func(ctx context.Context, args []string) error {
-			return daemon.Start(ctx, c.Supervisor, tunnelTask, c.Dir, append([]string{"tunnel"}, args...))
+			return daemon.Start(ctx, c.Supervisor, tunnelIDPrefix, c.Dir, append([]string{"tunnel"}, args...))
 		}})
-	if have := n.subnet.Load(); have != nil && n.before { // others hear it with the first word of this agent: else they would close the way
+	if have := m.subnet.Load(); have != nil && m.restored { // others hear it with the first word of this agent: else they would close the way
 		if err := t.Use(*have); err != nil {
-			n.log.Warn("allocations on other nodes are unreachable", "err", err)
+			m.log.Warn("allocations on other nodes are unreachable", "err", err)
 		}
 	}
-	return &Overlay{cfg: c, networks: n, tunnel: t}
+	return &Overlay{cfg: c, networks: m, tunnel: t}
 }
 
 // Tunnel returns the WireGuard tunnel, or nil if o is nil.
@@ -73,26 +73,26 @@ func (o *Overlay) Tunnel() *tunnel.Tunnel {
 	return o.tunnel
 }
 
-// tunnelTask begins the IDs of the tunnel's processes.
-const tunnelTask = "tunnel/"
+// tunnelIDPrefix begins the IDs of the tunnel's processes.
+const tunnelIDPrefix = "tunnel/"
 
 // runTunnel has the tunnel be there while allocations of this node have networks, until ctx ends. Then it goes on, unless tasks end with the agent or the node
 // has left its cluster.
 func (o *Overlay) Run(ctx context.Context) error {
 	select {
-	case <-o.networks.given:
+	case <-o.networks.hasSubnet:
 	case <-ctx.Done():
 		return nil
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { o.followSeen(ctx); return nil })
+	group.Go(func() error { o.discoverEndpoint(ctx); return nil })
 	group.Go(func() error {
-		if o.networks.before { // those that are not heard of yet are no reason to close the way to them
+		if o.networks.restored { // those that are not heard of yet are no reason to close the way to them
 			o.networks.directory.AwaitKnown(ctx, peers.StartupTimeout)
 		}
 		return o.tunnel.Run(ctx)
 	})
-	group.Go(func() error { o.followNetworks(ctx); return nil })
+	group.Go(func() error { o.syncSubnet(ctx); return nil })
 	err := group.Wait()
 	if o.cfg.RemoveOnExit() {
 		err = errors.Join(err, o.tunnel.Remove())
@@ -100,17 +100,17 @@ func (o *Overlay) Run(ctx context.Context) error {
 	return err
 }
 
-// followNetworks tells the tunnel which addresses are used.
-func (o *Overlay) followNetworks(ctx context.Context) {
-	look := time.NewTicker(usedInterval)
-	defer look.Stop()
-	var asked time.Time
+// syncSubnet tells the tunnel which addresses are used.
+func (o *Overlay) syncSubnet(ctx context.Context) {
+	ticker := time.NewTicker(overlayPollInterval)
+	defer ticker.Stop()
+	var lastCheck time.Time
 	for {
 		var subnet cluster.Subnet
 		if o.networks.Any() {
-			if time.Since(asked) >= subnetInterval {
-				asked = time.Now()
-				o.networks.confirm(ctx)
+			if time.Since(lastCheck) >= subnetCheckInterval {
+				lastCheck = time.Now()
+				o.networks.verifySubnet(ctx)
 			}
 			subnet = *o.networks.subnet.Load()
 		}
@@ -118,7 +118,7 @@ func (o *Overlay) followNetworks(ctx context.Context) {
 			o.networks.log.Warn("allocations on other nodes are unreachable", "err", err)
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-o.networks.joined:
 		case <-ctx.Done():
 			return

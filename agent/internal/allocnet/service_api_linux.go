@@ -13,13 +13,13 @@ import (
 )
 
 // serveWithin answers api.ServiceWithinRead: where allocations of this node with networks of their own find a service.
-func Register(mux *http.ServeMux, self cluster.ID, n *Manager) {
+func Register(mux *http.ServeMux, self cluster.ID, m *Manager) {
 	mux.HandleFunc("GET /v1/client/service/{service}", func(w http.ResponseWriter, request *http.Request) {
 		namespace := request.URL.Query().Get("namespace")
 		if namespace == "" {
 			namespace = cluster.DefaultNamespace
 		}
-		found, ok := n.within(namespace, request.PathValue("service"))
+		found, ok := m.lookupService(namespace, request.PathValue("service"))
 		if !ok {
 			web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "find service on node %s: no service with that name is known to its allocations", self))
 			return
@@ -29,12 +29,12 @@ func Register(mux *http.ServeMux, self cluster.ID, n *Manager) {
 	})
 }
 
-// within is the service as the kernel carries it, false if it does not.
-func (n *Manager) within(namespace, service string) (api.ServiceWithin, bool) {
-	if n == nil || !n.Any() {
+// lookupService is the service as the kernel carries it, false if it does not.
+func (m *Manager) lookupService(namespace, service string) (api.ServiceWithin, bool) {
+	if m == nil || !m.Any() {
 		return api.ServiceWithin{}, false
 	}
-	all := n.virtual.Load()
+	all := m.virtual.Load()
 	if all == nil {
 		return api.ServiceWithin{}, false
 	}

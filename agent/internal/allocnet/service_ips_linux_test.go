@@ -19,10 +19,10 @@ func servicesNamed(from, to int) (all []cluster.ServiceWithin) {
 }
 
 // A service keeps its address whatever comes and goes, until others find no room.
-func TestServicesKeepTheirAddresses(t *testing.T) {
+func TestServiceIPsAreStable(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "services.json")
-	s := openServiceAddresses(file, slog.New(slog.DiscardHandler))
-	first := s.of(servicesNamed(0, 100))
+	s := newServiceIPAllocator(file, slog.New(slog.DiscardHandler))
+	first := s.assign(servicesNamed(0, 100))
 	seen := map[netip.Addr]bool{}
 	for _, address := range first {
 		if !serviceRange.Contains(address) || seen[address] {
@@ -33,22 +33,22 @@ func TestServicesKeepTheirAddresses(t *testing.T) {
 	if len(seen) != 100 {
 		t.Fatalf("%d of 100 services have an address", len(seen))
 	}
-	s = openServiceAddresses(file, slog.New(slog.DiscardHandler))
-	later := s.of(servicesNamed(50, 200))
+	s = newServiceIPAllocator(file, slog.New(slog.DiscardHandler))
+	later := s.assign(servicesNamed(50, 200))
 	for name, address := range first {
 		if later[name] != address {
 			t.Errorf("%v had %s and has %s", name, address, later[name])
 		}
 	}
-	room := 1<<(32-serviceRange.Bits()) - 2
-	full, _ := giveAddresses(later, servicesNamed(1000, 1000+room))
-	if len(full) != room {
-		t.Errorf("%d of %d services have an address", len(full), room)
+	capacity := 1<<(32-serviceRange.Bits()) - 2
+	full, _ := assignServiceIPs(later, servicesNamed(1000, 1000+capacity))
+	if len(full) != capacity {
+		t.Errorf("%d of %d services have an address", len(full), capacity)
 	}
-	if again, changed := giveAddresses(full, servicesNamed(1000, 1000+room)); changed || !maps.Equal(again, full) {
+	if again, changed := assignServiceIPs(full, servicesNamed(1000, 1000+capacity)); changed || !maps.Equal(again, full) {
 		t.Error("the same services have other addresses")
 	}
-	if over, _ := giveAddresses(full, servicesNamed(1000, 1010+room)); len(over) != room {
-		t.Errorf("%d services have one of %d addresses", len(over), room)
+	if over, _ := assignServiceIPs(full, servicesNamed(1000, 1010+capacity)); len(over) != capacity {
+		t.Errorf("%d services have one of %d addresses", len(over), capacity)
 	}
 }

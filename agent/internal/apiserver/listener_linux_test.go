@@ -18,29 +18,29 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// near is the one loopback address that counts as this machine's in these tests; the others are of other machines.
-var near = netip.MustParseAddr("127.0.0.1")
+// localAddr is the one loopback address that counts as this machine's in these tests; the others are of other machines.
+var localAddr = netip.MustParseAddr("127.0.0.1")
 
-// openHouse serves handlers behind a door on all addresses, and returns its port and the authority of its certificate. most bounds the
+// startServer serves handlers behind a door on all addresses, and returns its port and the authority of its certificate. most bounds the
 // connections of other machines; 0: as always.
-func openHouse(t *testing.T, atHome, outside http.Handler, most int) (port string, authority *pki.Authority) {
+func startServer(t *testing.T, local, remote http.Handler, limit int) (port string, authority *pki.Authority) {
 	t.Helper()
 	authority, err := pki.NewAuthority(cluster.ID{9})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &site{issue: authority.Site, names: []string{"localhost", pki.ServerName}, logger: slog.New(slog.DiscardHandler)}
+	s := &certSource{issue: authority.Site, names: []string{"localhost", pki.ServerName}, logger: slog.New(slog.DiscardHandler)}
 	listener, err := net.Listen("tcp4", "0.0.0.0:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := newDoor(listener, s.tls())
-	d.own = func(ip netip.Addr) bool { return ip == near }
-	if most > 0 {
-		d.crowd = link.NewCrowd(most, most)
+	d := newAPIListener(listener, s.tlsConfig())
+	d.isLocal = func(ip netip.Addr) bool { return ip == localAddr }
+	if limit > 0 {
+		d.limiter = link.NewCrowd(limit, limit)
 	}
-	server := web.HTTPServer(t.Context(), entrance(atHome, outside, s.logger), s.logger)
-	server.ConnContext = (&Server{cfg: Config{Logger: s.logger}}).introduce
+	server := web.HTTPServer(t.Context(), routeByOrigin(local, remote, s.logger), s.logger)
+	server.ConnContext = (&Server{cfg: Config{Logger: s.logger}}).connContext
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(d) }()
 	t.Cleanup(func() {
@@ -51,15 +51,15 @@ func openHouse(t *testing.T, atHome, outside http.Handler, most int) (port strin
 	return port, authority
 }
 
-// speaker is a handler that says its name, and what it sees of the caller.
-func speaker(name string) http.Handler {
+// namedHandler is a handler that says its name, and what it sees of the caller.
+func namedHandler(name string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s TLS=%t", name, r.TLS != nil)
 	})
 }
 
-// ask gets the URL from an address of this machine.
-func ask(t *testing.T, from, url, token string, config *tls.Config) (status int, text string) {
+// httpGet gets the URL from an address of this machine.
+func httpGet(t *testing.T, from, url, token string, config *tls.Config) (status int, text string) {
 	t.Helper()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 	client := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: config, DisableKeepAlives: true}}
@@ -68,20 +68,20 @@ func ask(t *testing.T, from, url, token string, config *tls.Config) (status int,
 		t.Fatal(err)
 	}
 	request.Header.Set("X-Nomad-Token", token)
-	answer, err := client.Do(request)
+	resp, err := client.Do(request)
 	if err != nil {
 		return 0, err.Error()
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer.StatusCode, string(body)
+	return resp.StatusCode, string(body)
 }
 
-func TestTheDoorTellsWhoComes(t *testing.T) {
-	port, authority := openHouse(t, speaker("home"), speaker("outside"), 0)
+func TestRequestsAreRoutedByOriginAndTLS(t *testing.T) {
+	port, authority := startServer(t, namedHandler("home"), namedHandler("outside"), 0)
 	config := pki.SiteTLS(pki.Fingerprint(authority.Certificate))
 	for _, test := range []struct {
 		from, url, token string
@@ -96,21 +96,21 @@ func TestTheDoorTellsWhoComes(t *testing.T) {
 		{"127.0.0.1", "https://127.0.0.1:", "secret", 200, "outside TLS=true"},
 		{"127.0.0.1", "https://127.0.0.1:", "", 403, "Permission denied: no token was sent"},
 	} {
-		if status, text := ask(t, test.from, test.url+port+"/v1/jobs", test.token, config); status != test.status || !strings.HasPrefix(text, test.text) {
+		if status, text := httpGet(t, test.from, test.url+port+"/v1/jobs", test.token, config); status != test.status || !strings.HasPrefix(text, test.text) {
 			t.Errorf("%s asks %s with token %q: %d %s", test.from, test.url, test.token, status, text)
 		}
 	}
-	if status, text := ask(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", config); status != 200 || !strings.Contains(text, "This is a cluster API") {
+	if status, text := httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", config); status != 200 || !strings.Contains(text, "This is a cluster API") {
 		t.Errorf("%d %s", status, text)
 	}
-	if status, text := ask(t, "127.0.0.2", "https://127.0.0.2:"+port+"/v1/agent/health", "", config); status != 200 || text != "outside TLS=true" {
+	if status, text := httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/v1/agent/health", "", config); status != 200 || text != "outside TLS=true" {
 		t.Errorf("%d %s", status, text)
 	}
 }
 
-// TestCrowdsShutOutNobodyButThemselves: who keeps connections open gets no more of them, and this machine is answered all the same.
-func TestCrowdsShutOutNobodyButThemselves(t *testing.T) {
-	port, authority := openHouse(t, speaker("home"), speaker("outside"), 3)
+// TestConnectionLimitSparesLocalCallers: who keeps connections open gets no more of them, and this machine is answered all the same.
+func TestConnectionLimitSparesLocalCallers(t *testing.T) {
+	port, authority := startServer(t, namedHandler("home"), namedHandler("outside"), 3)
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP("127.0.0.2")}}
 	open := func() net.Conn {
 		conn, err := dialer.DialContext(t.Context(), "tcp", "127.0.0.2:"+port)
@@ -127,7 +127,7 @@ func TestCrowdsShutOutNobodyButThemselves(t *testing.T) {
 	if _, err := bufio.NewReader(open()).ReadByte(); err == nil {
 		t.Error("a fourth connection is kept")
 	}
-	if status, text := ask(t, "127.0.0.1", "http://127.0.0.1:"+port+"/", "", nil); status != 200 {
+	if status, text := httpGet(t, "127.0.0.1", "http://127.0.0.1:"+port+"/", "", nil); status != 200 {
 		t.Errorf("this machine is shut out: %d %s", status, text)
 	}
 	fmt.Fprint(idle[0], "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -135,6 +135,6 @@ func TestCrowdsShutOutNobodyButThemselves(t *testing.T) {
 		t.Errorf("%q, %v", text, err)
 	}
 	for status := 0; status != 200 && t.Context().Err() == nil; { // the server makes room a moment after it has closed the connection
-		status, _ = ask(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", pki.SiteTLS(pki.Fingerprint(authority.Certificate)))
+		status, _ = httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", pki.SiteTLS(pki.Fingerprint(authority.Certificate)))
 	}
 }

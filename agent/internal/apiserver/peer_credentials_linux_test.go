@@ -20,40 +20,40 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-func TestWhoIsAnOperator(t *testing.T) {
+func TestOperatorClassification(t *testing.T) {
 	for _, c := range []struct {
-		asking asking
-		want   web.Visitor
+		cred peerCred
+		want web.Visitor
 	}{
-		{asking{uid: 0, name: "root"}, web.Visitor{Standing: web.Operator, Name: "root"}},
-		{asking{uid: 1000, name: "ann", keeper: true}, web.Visitor{Standing: web.Operator, Name: "ann"}},
-		{asking{uid: 1001, name: "bob"}, web.Visitor{Standing: web.User, Name: "bob"}},
-		{asking{uid: 1002}, web.Visitor{Standing: web.User, Name: "1002"}},
-		{asking{uid: 0, name: "root", confined: "a task"}, web.Visitor{Standing: web.User, Name: "root in a task"}},
-		{asking{uid: 0, name: "root", confined: "a container"}, web.Visitor{Standing: web.User, Name: "root in a container"}},
-		{asking{uid: 1000, name: "ann", keeper: true, confined: "a task"}, web.Visitor{Standing: web.User, Name: "ann in a task"}},
-		{asking{uid: 0, name: "root", unseen: true}, web.Visitor{Standing: web.User, Name: "root, whose process is not visible,"}},
+		{peerCred{uid: 0, name: "root"}, web.Visitor{Standing: web.Operator, Name: "root"}},
+		{peerCred{uid: 1000, name: "ann", privileged: true}, web.Visitor{Standing: web.Operator, Name: "ann"}},
+		{peerCred{uid: 1001, name: "bob"}, web.Visitor{Standing: web.User, Name: "bob"}},
+		{peerCred{uid: 1002}, web.Visitor{Standing: web.User, Name: "1002"}},
+		{peerCred{uid: 0, name: "root", confined: "a task"}, web.Visitor{Standing: web.User, Name: "root in a task"}},
+		{peerCred{uid: 0, name: "root", confined: "a container"}, web.Visitor{Standing: web.User, Name: "root in a container"}},
+		{peerCred{uid: 1000, name: "ann", privileged: true, confined: "a task"}, web.Visitor{Standing: web.User, Name: "ann in a task"}},
+		{peerCred{uid: 0, name: "root", hiddenProcess: true}, web.Visitor{Standing: web.User, Name: "root, whose process is not visible,"}},
 	} {
-		if got := c.asking.visitor(); got != c.want {
-			t.Errorf("%+v is %+v, want %+v", c.asking, got, c.want)
+		if got := c.cred.visitor(); got != c.want {
+			t.Errorf("%+v is %+v, want %+v", c.cred, got, c.want)
 		}
 	}
 }
 
-// envVisit says to a visitor of the tests where to go and as whom: UID NETWORK ADDRESS.
-const envVisit = "CLUSTER_TEST_VISIT"
+// envCaller says to a visitor of the tests where to go and as whom: UID NETWORK ADDRESS.
+const envCaller = "CLUSTER_TEST_VISIT"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(envVisit) != "" {
-		os.Exit(visit())
+	if os.Getenv(envCaller) != "" {
+		os.Exit(runCaller())
 	}
 	os.Exit(m.Run())
 }
 
-// visit is a process that opens a connection and waits until it is closed.
-func visit() int {
-	words := strings.Fields(os.Getenv(envVisit))
-	uid, _ := strconv.Atoi(words[0])
+// runCaller is a process that opens a connection and waits until it is closed.
+func runCaller() int {
+	fields := strings.Fields(os.Getenv(envCaller))
+	uid, _ := strconv.Atoi(fields[0])
 	if uid != os.Getuid() {
 		if err := syscall.Setgroups(nil); err != nil {
 			fmt.Println(err)
@@ -64,7 +64,7 @@ func visit() int {
 			return 1
 		}
 	}
-	conn, err := dialAs(words[1], words[2])
+	conn, err := dialAs(fields[1], fields[2])
 	if err != nil {
 		fmt.Println(err)
 		return 1
@@ -89,8 +89,8 @@ func dialAs(network, address string) (io.Reader, error) {
 	return os.NewFile(uintptr(fd), "mapped"), unix.Connect(fd, to)
 }
 
-// TestVisitorsAreWhoTheyAre lets processes of several users and from several places knock.
-func TestVisitorsAreWhoTheyAre(t *testing.T) {
+// TestLocalCallersAreIdentified lets processes of several users and from several places knock.
+func TestLocalCallersAreIdentified(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	dir, err := os.MkdirTemp("", "visitor-") // others must reach the socket by its path
 	if err != nil {
@@ -99,9 +99,9 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "api.sock")
 	s := &Server{cfg: Config{Logger: slog.New(slog.DiscardHandler)}}
-	doors := map[string]net.Listener{}
+	listeners := map[string]net.Listener{}
 	for network, address := range map[string]string{"unix": socket, "tcp4": "127.0.0.1:0", "tcp6": "[::1]:0"} {
-		door, err := net.Listen(network, address)
+		listener, err := net.Listen(network, address)
 		if err != nil && network == "tcp6" {
 			t.Log("no IPv6 here:", err)
 			continue
@@ -109,10 +109,10 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { door.Close() })
-		doors[network] = door
+		t.Cleanup(func() { listener.Close() })
+		listeners[network] = listener
 	}
-	doors["mapped"] = doors["tcp4"]
+	listeners["mapped"] = listeners["tcp4"]
 	for _, mode := range []struct {
 		path string
 		mode os.FileMode
@@ -121,7 +121,7 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, v := range []struct {
+	for _, tc := range []struct {
 		uid   int
 		env   string
 		clone uintptr
@@ -133,57 +133,57 @@ func TestVisitorsAreWhoTheyAre(t *testing.T) {
 		{0, "", unix.CLONE_NEWPID, web.Visitor{Standing: web.User, Name: "root in a separate namespace"}},
 		{0, "", unix.CLONE_NEWUSER, web.Visitor{Standing: web.User, Name: "root in a separate namespace"}},
 	} {
-		for network, door := range doors {
-			visitor := exec.Command("/proc/self/exe")
-			visitor.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s %s", envVisit, v.uid, network, door.Addr()), v.env)
-			visitor.SysProcAttr = &syscall.SysProcAttr{Cloneflags: v.clone}
-			if v.clone == unix.CLONE_NEWUSER {
+		for network, listener := range listeners {
+			cmd := exec.Command("/proc/self/exe")
+			cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s %s", envCaller, tc.uid, network, listener.Addr()), tc.env)
+			cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: tc.clone}
+			if tc.clone == unix.CLONE_NEWUSER {
 				all := []syscall.SysProcIDMap{{Size: 1 << 16}}
-				visitor.SysProcAttr.UidMappings, visitor.SysProcAttr.GidMappings = all, all
+				cmd.SysProcAttr.UidMappings, cmd.SysProcAttr.GidMappings = all, all
 			}
-			said := &strings.Builder{}
-			visitor.Stdout = said
-			if err := visitor.Start(); err != nil {
-				t.Logf("%+v: %v", v, err) // a machine that lets nobody have such a namespace
+			output := &strings.Builder{}
+			cmd.Stdout = output
+			if err := cmd.Start(); err != nil {
+				t.Logf("%+v: %v", tc, err) // a machine that lets nobody have such a namespace
 				continue
 			}
 			go func() { // one that cannot come is not waited for
-				if visitor.Wait() != nil {
-					door.Close()
+				if cmd.Wait() != nil {
+					listener.Close()
 				}
 			}()
-			conn, err := door.Accept()
+			conn, err := listener.Accept()
 			if err != nil {
-				t.Fatalf("%+v by %s: %v %s", v, network, err, said)
+				t.Fatalf("%+v by %s: %v %s", tc, network, err, output)
 			}
-			if got := s.visitor(conn); got != v.want {
-				t.Errorf("%+v by %s is %+v", v, network, got)
+			if got := s.identify(conn); got != tc.want {
+				t.Errorf("%+v by %s is %+v", tc, network, got)
 			}
 			conn.Close()
 		}
 	}
 }
 
-func BenchmarkVisitor(b *testing.B) {
-	door, err := net.Listen("tcp", "127.0.0.1:0")
+func BenchmarkIdentifyCaller(b *testing.B) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer door.Close()
-	there, err := net.Dial("tcp", door.Addr().String())
+	defer listener.Close()
+	client, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {
 		b.Fatal(err)
 	}
-	defer there.Close()
-	conn, err := door.Accept()
+	defer client.Close()
+	conn, err := listener.Accept()
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer conn.Close()
 	s := &Server{cfg: Config{Logger: slog.New(slog.DiscardHandler)}}
 	for b.Loop() {
-		if v := s.visitor(conn); v.Standing != web.Operator {
-			b.Fatal(v)
+		if got := s.identify(conn); got.Standing != web.Operator {
+			b.Fatal(got)
 		}
 	}
 }

@@ -30,8 +30,8 @@ type Config struct {
 type Server struct {
 	cfg           Config
 	listeners     []net.Listener
-	site          *site // nil if HTTPS is disabled
-	socketPending bool  // opening the Unix socket failed, but may succeed later
+	certs         *certSource // nil if HTTPS is disabled
+	socketPending bool        // opening the Unix socket failed, but may succeed later
 }
 
 // Open listens on the configured HTTP addresses and on the Unix socket. A failure to open the
@@ -40,7 +40,7 @@ func Open(c Config) (*Server, error) {
 	s := &Server{cfg: c}
 	var tlsConfig *tls.Config
 	if c.Agent.HTTPS() {
-		s.site, tlsConfig = openSite(c.Agent, c.Logger)
+		s.certs, tlsConfig = newCertSource(c.Agent, c.Logger)
 	}
 	for _, address := range c.Agent.HTTPAddresses() {
 		listener, err := ports.ListenTCP(c.Listen, address, "HTTP", "http")
@@ -49,13 +49,13 @@ func Open(c Config) (*Server, error) {
 			return nil, err
 		}
 		if tlsConfig != nil {
-			listener = newDoor(listener, tlsConfig)
+			listener = newAPIListener(listener, tlsConfig)
 		}
 		s.listeners = append(s.listeners, listener)
 	}
 	if listener, err := s.listenUnix(c.Socket); err != nil {
 		c.Logger.Warn("cannot open the API's Unix socket", "err", err)
-		s.socketPending = !errors.Is(err, errLongPath)
+		s.socketPending = !errors.Is(err, errPathTooLong)
 	} else {
 		s.listeners = append(s.listeners, listener)
 	}
@@ -73,21 +73,21 @@ func (s *Server) Close() {
 func (s *Server) Listeners() []net.Listener { return s.listeners }
 
 // LocalURL returns the API's URL for local callers, preferably that of the Unix socket.
-func (s *Server) LocalURL() string { return addressOf(s.listeners[len(s.listeners)-1]) }
+func (s *Server) LocalURL() string { return listenerURL(s.listeners[len(s.listeners)-1]) }
 
 // LocalURLs returns the URLs of the Unix socket and of the listeners that accept loopback
 // connections.
 func (s *Server) LocalURLs() (urls []string) {
 	for _, listener := range s.listeners {
 		if ip := ipOf(listener.Addr()); !ip.IsValid() || ip.IsLoopback() || ip.IsUnspecified() {
-			urls = append(urls, addressOf(listener))
+			urls = append(urls, listenerURL(listener))
 		}
 	}
 	return urls
 }
 
-// addressOf is the URL of an API that is served on the listener, for this machine.
-func addressOf(listener net.Listener) string {
+// listenerURL is the URL of an API that is served on the listener, for this machine.
+func listenerURL(listener net.Listener) string {
 	if listener.Addr().Network() == "unix" {
 		return "unix://" + listener.Addr().String()
 	}
@@ -99,7 +99,7 @@ func addressOf(listener net.Listener) string {
 
 // door is what people and tools are answered by.
 func (s *Server) Handler(api http.Handler) http.Handler {
-	return web.Introduced(entrance(api, api, s.cfg.Logger))
+	return web.Introduced(routeByOrigin(api, api, s.cfg.Logger))
 }
 
 // ShutdownTimeout is how long answers may take to end after ctx has, before they are cut off.
@@ -108,7 +108,7 @@ const ShutdownTimeout = time.Second
 // serve answers HTTP on a listener until ctx ends. It returns when the last answer is given.
 func (s *Server) Serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	srv := web.HTTPServer(ctx, handler, s.cfg.Logger)
-	srv.ConnContext = s.introduce
+	srv.ConnContext = s.connContext
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(listener) }()
 	select {
@@ -120,9 +120,9 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener, handler http.
 		}
 		served <- err
 	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), ShutdownTimeout)
+	timeoutCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ShutdownTimeout)
 	defer cancel()
-	if srv.Shutdown(limited) != nil {
+	if srv.Shutdown(timeoutCtx) != nil {
 		srv.Close()
 	}
 	<-served

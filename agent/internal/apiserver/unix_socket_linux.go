@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// longestSocketPath is what the kernel takes.
-const longestSocketPath = 107
+// maxSocketPath is what the kernel takes.
+const maxSocketPath = 107
 
-var errLongPath = errors.New("the path is too long")
+var errPathTooLong = errors.New("the path is too long")
 
-// socketRetry is how long a node waits before it tries again to make its unix socket.
-const socketRetry = time.Second
+// socketRetryInterval is how long a node waits before it tries again to make its unix socket.
+const socketRetryInterval = time.Second
 
 // listenUnix makes the socket for the agent's user and the group of operators.
 func (s *Server) listenUnix(path string) (net.Listener, error) {
-	if len(path) > longestSocketPath {
-		return nil, fmt.Errorf("listen on %s: %w: %d bytes exceed the limit of %d: choose a shorter -data-dir", path, errLongPath, len(path), longestSocketPath)
+	if len(path) > maxSocketPath {
+		return nil, fmt.Errorf("listen on %s: %w: %d bytes exceed the limit of %d: choose a shorter -data-dir", path, errPathTooLong, len(path), maxSocketPath)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
@@ -31,8 +31,8 @@ func (s *Server) listenUnix(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	if err := share(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		s.cfg.Logger.Warn("only the agent's user can open the Unix socket, not the group "+operators, "err", err)
+	if err := grantOperators(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		s.cfg.Logger.Warn("only the agent's user can open the Unix socket, not the group "+operatorGroup, "err", err)
 	}
 	return listener, nil
 }
@@ -43,18 +43,18 @@ func Listen(network, address string) (net.Listener, error) {
 	var config net.ListenConfig
 	if network == "unix" {
 		config.Control = func(_, _ string, socket syscall.RawConn) error {
-			var refused error
-			err := socket.Control(func(fd uintptr) { refused = syscall.Fchmod(int(fd), 0o600) })
-			return errors.Join(err, refused)
+			var sockErr error
+			err := socket.Control(func(fd uintptr) { sockErr = syscall.Fchmod(int(fd), 0o600) })
+			return errors.Join(err, sockErr)
 		}
 	}
 	return config.Listen(context.Background(), network, address)
 }
 
-// share lets the group of operators open the unix socket too, if there is one.
-func share(path string) error {
-	gid, there := operatorsGroup()
-	if !there {
+// grantOperators lets the group of operators open the unix socket too, if there is one.
+func grantOperators(path string) error {
+	gid, ok := operatorGID()
+	if !ok {
 		return nil
 	}
 	if err := os.Chown(path, -1, gid); err != nil {
@@ -65,7 +65,7 @@ func share(path string) error {
 
 // serveLate opens the unix socket that was not to be had when the agent started, as on a disk that could not be written, and serves it.
 func (s *Server) ServeSocket(ctx context.Context, api http.Handler) error {
-	again := time.NewTicker(socketRetry)
+	again := time.NewTicker(socketRetryInterval)
 	defer again.Stop()
 	for {
 		select {

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// TestASocketThatComesLateAnswersAsOthersDo: pages too.
-func TestASocketThatComesLateAnswersAsOthersDo(t *testing.T) {
+// TestLateSocketServesUI: pages too.
+func TestLateSocketServesUI(t *testing.T) {
 	path, err := os.MkdirTemp("", "late") // short enough for a socket
 	if err != nil {
 		t.Fatal(err)
@@ -33,12 +33,12 @@ func TestASocketThatComesLateAnswersAsOthersDo(t *testing.T) {
 			<-time.After(time.Millisecond)
 		}
 	}}, Timeout: time.Minute}
-	answer, err := client.Get("http://localhost/ui/")
+	resp, err := client.Get("http://localhost/ui/")
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer.Body.Close()
-	if kind := answer.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/html") {
+	resp.Body.Close()
+	if kind := resp.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/html") {
 		t.Errorf("it has no pages, but %q", kind)
 	}
 	cancel()
@@ -47,25 +47,25 @@ func TestASocketThatComesLateAnswersAsOthersDo(t *testing.T) {
 	}
 }
 
-func TestSocketIsItsUsersAndOperators(t *testing.T) {
+func TestSocketPermissions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sock")
 	listener, err := Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	about, err := os.Stat(path)
+	info, err := os.Stat(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := os.FileMode(0o600)
-	if gid, there := operatorsGroup(); there {
+	if gid, ok := operatorGID(); ok {
 		want = 0o660
-		if got := about.Sys().(*syscall.Stat_t).Gid; int(got) != gid {
+		if got := info.Sys().(*syscall.Stat_t).Gid; int(got) != gid {
 			t.Errorf("the socket belongs to group %d, want %d", got, gid)
 		}
 	}
-	if about.Mode().Perm() != want {
-		t.Errorf("the socket's mode is %v, want %v", about.Mode(), want)
+	if info.Mode().Perm() != want {
+		t.Errorf("the socket's mode is %v, want %v", info.Mode(), want)
 	}
 }

@@ -25,33 +25,33 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// changeLog writes who changed what into a file, a JSON object a line. It opens the file for each batch, so that it can be moved or deleted at any
+// logFile writes who changed what into a file, a JSON object a line. It opens the file for each batch, so that it can be moved or deleted at any
 // time. What the cluster forgets before this server writes it, because it was away for thousands of changes, is missing.
-type changeLog struct {
-	path string // of the file
-	mark string // path of a file that says up to which index it is written
+type logFile struct {
+	path     string // of the file
+	markFile string // path of a file that says up to which index it is written
 }
 
-// changeRetry is between two attempts to write.
-const changeRetry = 10 * time.Second
+// retryDelay is between two attempts to write.
+const retryDelay = 10 * time.Second
 
 // keepChanges writes what changes until ctx ends.
 func Run(ctx context.Context, c Config) error {
-	log := changeLog{path: c.Path, mark: c.MarkFile}
-	for trouble := false; ctx.Err() == nil; {
-		sn := c.Server.Snapshot()
-		err := log.write(sn)
-		if err != nil && !trouble {
+	log := logFile{path: c.Path, markFile: c.MarkFile}
+	for failing := false; ctx.Err() == nil; {
+		snapshot := c.Server.Snapshot()
+		err := log.write(snapshot)
+		if err != nil && !failing {
 			c.Logger.Error("cannot write the audit log file; missing entries will be written later", "file", log.path, "err", err)
 		}
-		if trouble = err != nil; trouble {
+		if failing = err != nil; failing {
 			select {
-			case <-time.After(changeRetry):
+			case <-time.After(retryDelay):
 			case <-ctx.Done():
 			}
 			continue
 		}
-		if _, err := c.Server.Store().Wait(ctx, sn.KeyIndex(acl.Changed()), acl.Changed()); err != nil && ctx.Err() == nil {
+		if _, err := c.Server.Store().Wait(ctx, snapshot.KeyIndex(acl.Changed()), acl.Changed()); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
@@ -59,27 +59,27 @@ func Run(ctx context.Context, c Config) error {
 }
 
 // write appends the changes that the file does not have yet.
-func (l changeLog) write(sn *state.Snapshot) error {
-	text, err := os.ReadFile(l.mark)
+func (f logFile) write(snapshot *state.Snapshot) error {
+	text, err := os.ReadFile(f.markFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	written, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64) // a damaged mark has them written once more
 	newest, lines := written, []byte{}
-	for note := range acl.List(sn) {
-		if note.Index <= written {
+	for entry := range acl.List(snapshot) {
+		if entry.Index <= written {
 			continue
 		}
-		line, err := json.Marshal(note)
+		line, err := json.Marshal(entry)
 		if err != nil {
 			return err
 		}
-		lines, newest = append(append(lines, line...), '\n'), max(newest, note.Index)
+		lines, newest = append(append(lines, line...), '\n'), max(newest, entry.Index)
 	}
 	if len(lines) == 0 {
 		return nil
 	}
-	file, err := os.OpenFile(l.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	file, err := os.OpenFile(f.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -92,5 +92,5 @@ func (l changeLog) write(sn *state.Snapshot) error {
 	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	return link.WriteFile(l.mark, []byte(strconv.FormatUint(newest, 10)+"\n"))
+	return link.WriteFile(f.markFile, []byte(strconv.FormatUint(newest, 10)+"\n"))
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestChangesAreWrittenOnce has the file moved, and the agent started anew, between changes.
-func TestChangesAreWrittenOnce(t *testing.T) {
+// TestEntriesAreWrittenOnce has the file moved, and the agent started anew, between changes.
+func TestEntriesAreWrittenOnce(t *testing.T) {
 	dir, store := t.TempDir(), state.New()
-	log := changeLog{path: filepath.Join(dir, "changes.json"), mark: filepath.Join(dir, "mark")}
+	log := logFile{path: filepath.Join(dir, "changes.json"), markFile: filepath.Join(dir, "mark")}
 	index := uint64(0)
 	change := func(who string) {
 		t.Helper()
 		var notes acl.Notes
 		index++
-		note := &cluster.AccessNote{Who: who, Action: "register job", Object: "web"}
-		commands, err := notes.Beside(acl.WithNote(t.Context(), note), store.Snapshot(), &state.SwapMeta{At: 1}, 1)
+		entry := &cluster.AccessNote{Who: who, Action: "register job", Object: "web"}
+		commands, err := notes.Beside(acl.WithNote(t.Context(), entry), store.Snapshot(), &state.SwapMeta{At: 1}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,21 +61,21 @@ func TestChangesAreWrittenOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	has("cid")
-	folder := filepath.Join(dir, "disk")
-	if err := os.Mkdir(folder, 0o700); err != nil {
+	disk := filepath.Join(dir, "disk")
+	if err := os.Mkdir(disk, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	err := agenttest.WithTmpfs(t, folder, "4096", func() error { // which has room for half of what there is
-		log = changeLog{path: filepath.Join(folder, "changes.json"), mark: log.mark + ".2"}
+	err := agenttest.WithTmpfs(t, disk, "4096", func() error { // which has room for half of what there is
+		log = logFile{path: filepath.Join(disk, "changes.json"), markFile: log.markFile + ".2"}
 		if err := os.WriteFile(log.path, []byte(strings.Repeat("x", 4000)+"\n"), 0o600); err != nil {
 			return err
 		}
 		if log.write(store.Snapshot()) == nil {
 			t.Error("more was written than there is room for")
 		}
-		about, err := os.Stat(log.path)
-		if err == nil && about.Size() != 4001 {
-			t.Errorf("a part of a line is left: the file has %d bytes", about.Size())
+		info, err := os.Stat(log.path)
+		if err == nil && info.Size() != 4001 {
+			t.Errorf("a part of a line is left: the file has %d bytes", info.Size())
 		}
 		return err
 	})

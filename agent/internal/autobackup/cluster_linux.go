@@ -26,61 +26,61 @@ type ClusterConfig struct {
 
 const (
 	// A backup's file is called by the time at which it was written (UTC).
-	backupPrefix, backupTime, backupSuffix = "cluster-", "20060102-150405", ".snap"
-	// backupRetry is how long after a failure the next attempt comes.
-	backupRetry = time.Minute
-	// leaderlessRest is between two looks whether a server leads.
-	leaderlessRest = 5 * time.Second
+	backupPrefix, backupTimeLayout, backupSuffix = "cluster-", "20060102-150405", ".snap"
+	// clusterRetryDelay is how long after a failure the next attempt comes.
+	clusterRetryDelay = time.Minute
+	// noLeaderDelay is between two looks whether a server leads.
+	noLeaderDelay = 5 * time.Second
 )
 
 // keepBackups writes backups of the cluster as the configuration wants, until ctx ends. What is there says when the next is due.
 func RunCluster(ctx context.Context, c ClusterConfig) error {
-	plan := c.Schedule
-	for trouble := false; ; {
-		rest := backupRetry
-		err := c.backUp(ctx, plan, time.Now(), &rest)
-		if err != nil && !trouble && ctx.Err() == nil {
-			c.Logger.Error("cannot write backup; retrying", "path", plan.Dir, "err", err)
+	schedule := c.Schedule
+	for failing := false; ; {
+		delay := clusterRetryDelay
+		err := c.backUpIfDue(ctx, schedule, time.Now(), &delay)
+		if err != nil && !failing && ctx.Err() == nil {
+			c.Logger.Error("cannot write backup; retrying", "path", schedule.Dir, "err", err)
 		}
-		trouble = err != nil
+		failing = err != nil
 		select {
-		case <-time.After(rest):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// backUp writes a backup if one is due, and forgets old ones. rest is how long it is until the next, unless it fails.
-func (c ClusterConfig) backUp(ctx context.Context, plan config.Backup, now time.Time, rest *time.Duration) error {
-	if err := os.MkdirAll(plan.Dir, 0o700); err != nil {
+// backUpIfDue writes a backup if one is due, and forgets old ones. rest is how long it is until the next, unless it fails.
+func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, now time.Time, delay *time.Duration) error {
+	if err := os.MkdirAll(schedule.Dir, 0o700); err != nil {
 		return err
 	}
-	kept, err := keptBackups(plan.Dir)
+	existing, err := listBackups(schedule.Dir)
 	if err != nil {
 		return err
 	}
-	if n := len(kept); n > 0 && !kept[n-1].After(now) && now.Before(kept[n-1].Add(plan.Interval)) {
-		*rest = kept[n-1].Add(plan.Interval).Sub(now)
+	if n := len(existing); n > 0 && !existing[n-1].After(now) && now.Before(existing[n-1].Add(schedule.Interval)) {
+		*delay = existing[n-1].Add(schedule.Interval).Sub(now)
 		return nil
 	}
 	if c.Server.Leadership().ID.IsZero() { // this server may be behind
-		*rest = leaderlessRest
+		*delay = noLeaderDelay
 		return nil
 	}
-	text, err := os.ReadFile(plan.PassphraseFile)
+	text, err := os.ReadFile(schedule.PassphraseFile)
 	if err != nil {
 		return err
 	}
 	passphrase, err := backup.Passphrase(text)
 	if err != nil {
-		return fmt.Errorf("%s: %w", plan.PassphraseFile, err)
+		return fmt.Errorf("%s: %w", schedule.PassphraseFile, err)
 	}
 	file, err := c.Server.Backup(c.Server.Snapshot(), c.Version, passphrase)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(plan.Dir, backupPrefix+now.UTC().Format(backupTime)+backupSuffix)
+	path := filepath.Join(schedule.Dir, backupPrefix+now.UTC().Format(backupTimeLayout)+backupSuffix)
 	archive, err := backup.Save(path, file, passphrase)
 	if err != nil {
 		return err
@@ -88,22 +88,22 @@ func (c ClusterConfig) backUp(ctx context.Context, plan config.Backup, now time.
 	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: archive.At, Index: archive.Index}); err != nil { // the next one is noted as well
 		c.Logger.Warn("backup written, but cannot record it in the cluster state", "path", path, "err", err)
 	}
-	for _, old := range surplus(append(kept, now), now, plan) {
-		if err := os.Remove(filepath.Join(plan.Dir, backupPrefix+old.UTC().Format(backupTime)+backupSuffix)); err != nil {
+	for _, old := range expiredBackups(append(existing, now), now, schedule) {
+		if err := os.Remove(filepath.Join(schedule.Dir, backupPrefix+old.UTC().Format(backupTimeLayout)+backupSuffix)); err != nil {
 			return err
 		}
 	}
-	*rest = plan.Interval
+	*delay = schedule.Interval
 	return nil
 }
 
-// keptBackups are the times of the backups in the folder, the oldest first.
-func keptBackups(dir string) (times []time.Time, err error) {
+// listBackups are the times of the backups in the folder, the oldest first.
+func listBackups(dir string) (times []time.Time, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
-		name, ours := strings.CutPrefix(entry.Name(), backupPrefix)
-		name, whole := strings.CutSuffix(name, backupSuffix)
-		if at, err := time.Parse(backupTime, name); err == nil && ours && whole {
+		name, hasPrefix := strings.CutPrefix(entry.Name(), backupPrefix)
+		name, hasSuffix := strings.CutSuffix(name, backupSuffix)
+		if at, err := time.Parse(backupTimeLayout, name); err == nil && hasPrefix && hasSuffix {
 			times = append(times, at)
 		}
 	}
@@ -111,11 +111,11 @@ func keptBackups(dir string) (times []time.Time, err error) {
 	return times, err
 }
 
-// surplus are those of the backups, the oldest first, that are not to be kept. The newest is.
-func surplus(times []time.Time, now time.Time, plan config.Backup) []time.Time {
-	gone := max(0, len(times)-plan.Keep)
-	for plan.KeepFor > 0 && gone < len(times)-1 && now.Sub(times[gone]) > plan.KeepFor {
-		gone++
+// expiredBackups are those of the backups, the oldest first, that are not to be kept. The newest is.
+func expiredBackups(times []time.Time, now time.Time, schedule config.Backup) []time.Time {
+	expired := max(0, len(times)-schedule.Keep)
+	for schedule.KeepFor > 0 && expired < len(times)-1 && now.Sub(times[expired]) > schedule.KeepFor {
+		expired++
 	}
-	return times[:gone]
+	return times[:expired]
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/agent/config"
 )
 
-func TestBackupsAreKeptByCountAndAge(t *testing.T) {
+func TestRetentionByCountAndAge(t *testing.T) {
 	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
 	var daily []time.Time
 	for days := 9; days >= 0; days-- {
@@ -21,23 +21,23 @@ func TestBackupsAreKeptByCountAndAge(t *testing.T) {
 		age  time.Duration
 		left int
 	}{{14, 0, 10}, {3, 0, 3}, {14, 4*day + time.Hour, 5}, {2, 4 * day, 2}, {14, time.Second, 1}} {
-		if gone := surplus(daily, now, config.Backup{Keep: test.keep, KeepFor: test.age}); len(daily)-len(gone) != test.left {
-			t.Errorf("keep %d for %s: %d are left, want %d", test.keep, test.age, len(daily)-len(gone), test.left)
+		if expired := expiredBackups(daily, now, config.Backup{Keep: test.keep, KeepFor: test.age}); len(daily)-len(expired) != test.left {
+			t.Errorf("keep %d for %s: %d are left, want %d", test.keep, test.age, len(daily)-len(expired), test.left)
 		}
 	}
-	if gone := surplus(daily[:1], now.Add(99*day), config.Backup{Keep: 1, KeepFor: day}); len(gone) > 0 {
+	if expired := expiredBackups(daily[:1], now.Add(99*day), config.Backup{Keep: 1, KeepFor: day}); len(expired) > 0 {
 		t.Error("the newest goes")
 	}
 }
 
-func TestOnlyBackupsAreFoundAmongFiles(t *testing.T) {
+func TestListBackupsIgnoresOtherFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"cluster-20260310-120000.snap", "cluster-20260309-120000.snap", "cluster-before.snap", "notes", ".cluster-20260310-120000.snap-1"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	times, err := keptBackups(dir)
+	times, err := listBackups(dir)
 	if err != nil || len(times) != 2 || times[0].Day() != 9 {
 		t.Errorf("%v, %v", times, err)
 	}

@@ -16,25 +16,25 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// oneVolume is a node with a volume that is a folder.
-type oneVolume struct {
+// fakeVolumeSource is a node with a volume that is a folder.
+type fakeVolumeSource struct {
 	volume cluster.Volume
-	fault  error
+	err    error
 }
 
-func (o *oneVolume) Volumes() []cluster.Volume {
-	return []cluster.Volume{o.volume, {Name: "cache", ID: cluster.ID{9}}}
+func (s *fakeVolumeSource) Volumes() []cluster.Volume {
+	return []cluster.Volume{s.volume, {Name: "cache", ID: cluster.ID{9}}}
 }
 
-func (o *oneVolume) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
-	if o.fault != nil {
-		return o.fault
+func (s *fakeVolumeSource) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
+	if s.err != nil {
+		return s.err
 	}
 	_, err := volume.Write(ctx, to, v.HostPath)
 	return err
 }
 
-func TestVolumesAreBackedUpByTheClock(t *testing.T) {
+func TestVolumeBackupsFollowSchedule(t *testing.T) {
 	store := buckettest.New(t)
 	settings := filepath.Join(t.TempDir(), "store.env")
 	text := "# the store\nexport AWS_ACCESS_KEY_ID=" + buckettest.ID + "\r\nAWS_SECRET_ACCESS_KEY=\"" + buckettest.Secret + "\"\nAWS_REGION=home-1\nAWS_ENDPOINT_URL=" + store.URL + "\n"
@@ -45,42 +45,42 @@ func TestVolumesAreBackedUpByTheClock(t *testing.T) {
 		t.TempDir():                              func(to string) int { entries, _ := os.ReadDir(to); return len(entries) },
 		"s3://" + buckettest.Bucket + "/nightly": func(string) int { return len(store.Objects()) },
 	} {
-		node := &oneVolume{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
-		now, last, notes := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), cluster.VolumeBackup{}, 0
-		k := &volumeKeeper{plan: config.VolumeBackup{To: to, Volumes: []string{"da*"}, Interval: time.Hour, Keep: 3, EnvFile: settings}, node: node, next: map[cluster.ID]time.Time{},
-			note: func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { last, notes = b, notes+1 }}
-		pass := func(d time.Duration) {
+		node := &fakeVolumeSource{volume: cluster.Volume{Name: "data", ID: cluster.ID{7}, HostPath: t.TempDir()}}
+		now, last, reports := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), cluster.VolumeBackup{}, 0
+		runner := &volumeBackupRunner{schedule: config.VolumeBackup{To: to, Volumes: []string{"da*"}, Interval: time.Hour, Keep: 3, EnvFile: settings}, node: node, next: map[cluster.ID]time.Time{},
+			report: func(_ context.Context, _ cluster.Volume, b cluster.VolumeBackup) { last, reports = b, reports+1 }}
+		advance := func(d time.Duration) {
 			t.Helper()
 			now = now.Add(d)
-			if err := k.run(t.Context(), func() time.Time { return now }); err != nil {
+			if err := runner.run(t.Context(), func() time.Time { return now }); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for range 5 {
-			pass(time.Hour)
-			pass(time.Minute)
+			advance(time.Hour)
+			advance(time.Minute)
 		}
-		if notes != 5 || count(to) != 3 || last.At != now.Add(-time.Minute).UnixNano() || !strings.HasPrefix(last.Place, to+"/data-07000000-") {
-			t.Errorf("%s: %d backups were written, %d are kept, the last is %+v", to, notes, count(to), last)
+		if reports != 5 || count(to) != 3 || last.At != now.Add(-time.Minute).UnixNano() || !strings.HasPrefix(last.Place, to+"/data-07000000-") {
+			t.Errorf("%s: %d backups were written, %d are kept, the last is %+v", to, reports, count(to), last)
 		}
-		k.next = map[cluster.ID]time.Time{} // as after a start
-		pass(time.Minute)
-		if notes != 5 {
+		runner.next = map[cluster.ID]time.Time{} // as after a start
+		advance(time.Minute)
+		if reports != 5 {
 			t.Errorf("%s: the agent's start made another backup", to)
 		}
-		node.fault = errors.New("the disk fails")
-		pass(time.Hour)
-		if notes != 6 || !strings.Contains(last.Fault, "the disk fails") || count(to) != 3 {
+		node.err = errors.New("the disk fails")
+		advance(time.Hour)
+		if reports != 6 || !strings.Contains(last.Fault, "the disk fails") || count(to) != 3 {
 			t.Errorf("%s: after a failure %d are left, noted is %+v", to, count(to), last)
 		}
-		pass(time.Minute)
-		node.fault = nil
-		pass(volumeRetry)
-		if notes != 7 || last.Fault != "" {
+		advance(time.Minute)
+		node.err = nil
+		advance(volumeRetryDelay)
+		if reports != 7 || last.Fault != "" {
 			t.Errorf("%s: it was not tried again in time: %+v", to, last)
 		}
-		k.oldCopy = func(context.Context, cluster.Volume) bool { return true }
-		if pass(2 * time.Hour); notes != 7 {
+		runner.isOldCopy = func(context.Context, cluster.Volume) bool { return true }
+		if advance(2 * time.Hour); reports != 7 {
 			t.Errorf("%s: an old copy was backed up", to)
 		}
 	}

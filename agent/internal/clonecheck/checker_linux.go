@@ -41,9 +41,9 @@ type Directory interface {
 
 // Checker looks for clones of this node, and helps other nodes to find theirs.
 type Checker struct {
-	cfg      Config
-	claimant Instance // this agent; set by Claim
-	claims   sightings
+	cfg    Config
+	self   Instance // this agent; set by Claim
+	starts recentStarts
 }
 
 // New returns a checker. Call Claim before any other method.
@@ -54,15 +54,15 @@ const (
 	// JSON, as the value of claimQuery. Without an ID a node says who it is itself; it is asked so by those of its own ID.
 	Path       = "/v1/internal/whereabouts/"
 	claimQuery = "claim"
-	// claimRound bounds one round of questions of a node whose data directory was moved, and claimPause is between two.
-	claimRound = time.Second
-	claimPause = 250 * time.Millisecond
-	// maxClaimAnswer bounds what is read of an answer.
-	maxClaimAnswer = 16 << 10
+	// movedRoundTimeout bounds one round of questions of a node whose data directory was moved, and roundInterval is between two.
+	movedRoundTimeout = time.Second
+	roundInterval     = 250 * time.Millisecond
+	// maxResponseSize bounds what is read of an answer.
+	maxResponseSize = 16 << 10
 )
 
-// whereabout is the answer about an ID.
-type whereabout struct {
+// idCheckResponse is the answer about an ID.
+type idCheckResponse struct {
 	At        string     // host:port of that node's port 4647, "" if it is not known
 	Claimants []Instance `json:",omitempty"` // others that started under this ID a moment ago
 }
@@ -71,60 +71,60 @@ type whereabout struct {
 // other, as of a virtual machine that was cloned. It comes before anybody hears of this node: two that vote under one ID
 // could have two leaders elected in one term.
 func (c *Checker) Claim(ctx context.Context) error {
-	place, err := datadir.Fingerprint(filepath.Join(string(c.cfg.Dir), "node-id"))
+	fingerprint, err := datadir.Fingerprint(filepath.Join(string(c.cfg.Dir), "node-id"))
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	is, moved := c.cfg.Dir.Origin().Update(place, began)
-	c.claimant = Instance{At: c.cfg.Address, Moved: is.Moved, Started: began.UnixNano(), Nonce: rand.Uint64()}
-	asked := c.cfg.Directory.KnownExcept(c.cfg.Self)
-	asked = asked[:min(len(asked), claimAsked)]
-	s := search{moved: moved, others: len(asked)}
-	if moved && s.others > 0 {
-		c.cfg.Logger.Warn("the data directory was moved or copied; checking for another host with the same node ID before joining", "node", c.cfg.Self, "for", movedTime.String())
+	start := time.Now()
+	origin, moved := c.cfg.Dir.Origin().Update(fingerprint, start)
+	c.self = Instance{At: c.cfg.Address, Moved: origin.Moved, Started: start.UnixNano(), Nonce: rand.Uint64()}
+	peerIDs := c.cfg.Directory.KnownExcept(c.cfg.Self)
+	peerIDs = peerIDs[:min(len(peerIDs), maxPeersQueried)]
+	s := searchState{moved: moved, peers: len(peerIDs)}
+	if moved && s.peers > 0 {
+		c.cfg.Logger.Warn("the data directory was moved or copied; checking for another host with the same node ID before joining", "node", c.cfg.Self, "for", movedSearchTimeout.String())
 	}
 	for {
-		found, rival := c.askForSelf(ctx, asked, moved)
-		s.asked, s.found, s.elapsed = true, found, time.Since(began)
+		found, rival := c.searchRound(ctx, peerIDs, moved)
+		s.roundDone, s.found, s.elapsed = true, found, time.Since(start)
 		if rival {
 			s.rival, s.rivalAt = true, s.elapsed
 		}
-		switch s.step() {
-		case claimTake:
-			if err := c.cfg.Dir.SaveOrigin(is); err != nil { // which costs the next start some seconds
+		switch s.next() {
+		case stepClaim:
+			if err := c.cfg.Dir.SaveOrigin(origin); err != nil { // which costs the next start some seconds
 				c.cfg.Logger.Warn("cannot record the location of the data directory", "err", err)
 			}
 			return nil
-		case claimYield:
-			return c.taken(found)
+		case stepYield:
+			return c.conflictError(found)
 		}
 		select {
-		case <-time.After(claimPause):
+		case <-time.After(roundInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// askForSelf looks, once, wherever another node with this one's ID may be: it returns where one answers, and whether another that
+// searchRound looks, once, wherever another node with this one's ID may be: it returns where one answers, and whether another that
 // starts just now goes first.
-func (c *Checker) askForSelf(ctx context.Context, asked []cluster.ID, moved bool) (found string, rival bool) {
-	limit := claimTime
+func (c *Checker) searchRound(ctx context.Context, peerIDs []cluster.ID, moved bool) (found string, rival bool) {
+	limit := searchTimeout
 	if moved {
-		limit = claimRound
+		limit = movedRoundTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var waiting sync.WaitGroup
+	var wg sync.WaitGroup
 	var mu sync.Mutex // guards found, rival and met
-	met := map[string]bool{"": true, c.cfg.Address: true}
-	meet := func(at string) {
+	probed := map[string]bool{"": true, c.cfg.Address: true}
+	probe := func(at string) {
 		mu.Lock()
-		again := met[at]
-		met[at] = true
+		seen := probed[at]
+		probed[at] = true
 		mu.Unlock()
-		if again {
+		if seen {
 			return
 		}
 		if _, err := c.Identify(ctx, at); err == nil {
@@ -135,38 +135,38 @@ func (c *Checker) askForSelf(ctx context.Context, asked []cluster.ID, moved bool
 		}
 	}
 	if own, known := c.cfg.Directory.Address(c.cfg.Self); known {
-		waiting.Go(func() { meet(own) })
+		wg.Go(func() { probe(own) })
 	}
-	path := Path + c.cfg.Self.String() + c.claimText()
-	for _, id := range asked {
-		waiting.Go(func() {
-			var answer whereabout
-			if c.cfg.Dialer.Ask(ctx, id, path, &answer) != nil {
+	path := Path + c.cfg.Self.String() + c.queryString()
+	for _, id := range peerIDs {
+		wg.Go(func() {
+			var resp idCheckResponse
+			if c.cfg.Dialer.Ask(ctx, id, path, &resp) != nil {
 				return
 			}
-			meet(answer.At)
-			for _, other := range answer.Claimants[:min(len(answer.Claimants), maxClaimants)] {
-				if c.claimant.yields(other) {
+			probe(resp.At)
+			for _, other := range resp.Claimants[:min(len(resp.Claimants), maxInstances)] {
+				if c.self.yieldsTo(other) {
 					mu.Lock()
 					rival = true
 					mu.Unlock()
 				}
-				meet(other.At)
+				probe(other.At)
 			}
 		})
 	}
-	waiting.Wait()
+	wg.Wait()
 	return found, rival
 }
 
-// claimText is the query that says who this node is.
-func (c *Checker) claimText() string {
-	claim, _ := json.Marshal(c.claimant) // numbers and an address
+// queryString is the query that says who this node is.
+func (c *Checker) queryString() string {
+	claim, _ := json.Marshal(c.self) // numbers and an address
 	return "?" + claimQuery + "=" + url.QueryEscape(string(claim))
 }
 
-// taken is the error of a node that has to make way.
-func (c *Checker) taken(at string) error {
+// conflictError is the error of a node that has to make way.
+func (c *Checker) conflictError(at string) error {
 	return cluster.Errorf(cluster.CodeConflict, "start node %s: another host, at %s, uses this node ID: %s and its data directory are copies of each other: "+
 		"to replace that host, stop its agent first; otherwise move this directory away and rejoin with a join token", c.cfg.Self, at, c.cfg.Dir)
 }
@@ -182,84 +182,84 @@ func (c *Checker) Identify(ctx context.Context, at string) (Instance, error) {
 		return Instance{}, fmt.Errorf("node %s responds at %s", id, at)
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	request, err := http.NewRequest(http.MethodGet, link.URL(c.cfg.Self)+Path+c.claimText(), nil)
+	request, err := http.NewRequest(http.MethodGet, link.URL(c.cfg.Self)+Path+c.queryString(), nil)
 	if err != nil {
 		return Instance{}, err
 	}
 	if err := request.Write(conn); err != nil {
 		return Instance{}, err
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxClaimAnswer)), request)
+	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxResponseSize)), request)
 	if err != nil {
 		return Instance{}, err
 	}
-	defer answer.Body.Close()
-	var twin Instance
-	if err := json.NewDecoder(answer.Body).Decode(&twin); err != nil {
+	defer resp.Body.Close()
+	var other Instance
+	if err := json.NewDecoder(resp.Body).Decode(&other); err != nil {
 		return Instance{}, fmt.Errorf("query the identity of the node at %s: %w", at, err)
 	}
-	if twin.Nonce == c.claimant.Nonce { // the machine has several addresses, or had another one
+	if other.Nonce == c.self.Nonce { // the machine has several addresses, or had another one
 		return Instance{}, fmt.Errorf("this node itself responds at %s", at)
 	}
-	return twin, nil
+	return other, nil
 }
 
 // ServeHTTP says where this node knows another to be, and takes note of one that starts; or who it is itself.
 func (c *Checker) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	var other Instance
-	claimed := json.Unmarshal([]byte(request.URL.Query().Get(claimQuery)), &other) == nil && len(other.At) <= maxClaimAddress
+	claimed := json.Unmarshal([]byte(request.URL.Query().Get(claimQuery)), &other) == nil && len(other.At) <= maxAddressLen
 	caller, _ := peers.Caller(request)
-	var answer any = c.claimant
+	var resp any = c.self
 	if text := strings.TrimPrefix(request.URL.Path, Path); text != "" || request.Method != http.MethodGet {
 		id, err := cluster.ParseID(text)
 		if err != nil || request.Method != http.MethodGet {
 			http.Error(w, errors.Join(err, errors.New("expected a GET request with a node ID")).Error(), http.StatusBadRequest)
 			return
 		}
-		about := whereabout{}
-		about.At, _ = c.cfg.Directory.Address(id)
+		result := idCheckResponse{}
+		result.At, _ = c.cfg.Directory.Address(id)
 		if caller == id && claimed { // nobody claims another's ID
-			about.Claimants = c.claims.hear(id, other, time.Now())
+			result.Claimants = c.starts.add(id, other, time.Now())
 		}
-		answer = about
-	} else if caller == c.cfg.Self && other.Nonce != c.claimant.Nonce { // it is told so, and ends
+		resp = result
+	} else if caller == c.cfg.Self && other.Nonce != c.self.Nonce { // it is told so, and ends
 		c.cfg.Logger.Error("another host has this node's ID and key: it is starting from a copy of this data directory", "node", c.cfg.Self, "peer", request.RemoteAddr)
 	}
 	w.Header().Set("Content-Type", "application/json")
-	if err := json.NewEncoder(w).Encode(answer); err != nil {
+	if err := json.NewEncoder(w).Encode(resp); err != nil {
 		c.cfg.Logger.Debug("cannot send response", "err", err)
 	}
 }
 
-// twinPause is between two questions to another that is alive under this node's ID, and twinTime what one may take.
+// cloneCheckInterval is between two questions to another that is alive under this node's ID, and identifyTimeout what one may take.
 const (
-	twinPause = time.Second
-	twinTime  = 2 * time.Second
+	cloneCheckInterval = time.Second
+	identifyTimeout    = 2 * time.Second
 )
 
 // WatchClones ends this agent when another machine turns out to work under its node's ID and this one has to make way: it must
 // neither vote nor run what the other runs.
 func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr string) error) error {
-	told := map[string]bool{}
+	logged := map[string]bool{}
 	version := uint64(0)
 	for ctx.Err() == nil {
-		twins := g.Twins()
-		for _, at := range twins {
-			limited, cancel := context.WithTimeout(ctx, twinTime)
-			other, err := c.Identify(limited, at)
+		clones := g.Twins()
+		for _, at := range clones {
+			timeoutCtx, cancel := context.WithTimeout(ctx, identifyTimeout)
+			other, err := c.Identify(timeoutCtx, at)
 			cancel()
 			switch {
 			case err != nil: // as after a change of this node's own address, which gossip forgets by and by
-			case c.claimant.yields(other):
+			case c.self.yieldsTo(other):
 				return yield(at)
-			case !told[at]:
-				told[at] = true
+			case !logged[at]:
+				logged[at] = true
 				c.cfg.Logger.Error("another host uses this node's ID with a copy of its data directory; that agent must stop", "node", c.cfg.Self, "peer", at)
 			}
 		}
-		if len(twins) > 0 {
+		if len(clones) > 0 {
 			select {
-			case <-time.After(twinPause):
+			case <-time.After(cloneCheckInterval):
 			case <-ctx.Done():
 			}
 			continue

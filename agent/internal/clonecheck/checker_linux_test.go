@@ -23,8 +23,8 @@ type fakeDirectory map[cluster.ID]string
 func (d fakeDirectory) Address(id cluster.ID) (string, bool) { return d[id], d[id] != "" }
 func (fakeDirectory) KnownExcept(cluster.ID) []cluster.ID    { return nil }
 
-// registrar is a node that is asked for others, and what a node's certificate looks like to it.
-func registrar(t testing.TB) (r *Checker, shows func(cluster.ID) *tls.ConnectionState) {
+// newTestChecker is a node that is asked for others, and what a node's certificate looks like to it.
+func newTestChecker(t testing.TB) (checker *Checker, tlsState func(cluster.ID) *tls.ConnectionState) {
 	t.Helper()
 	authority, err := pki.NewAuthority(cluster.ID{9})
 	if err != nil {
@@ -34,9 +34,9 @@ func registrar(t testing.TB) (r *Checker, shows func(cluster.ID) *tls.Connection
 	if err != nil {
 		t.Fatal(err)
 	}
-	r = New(Config{Directory: fakeDirectory{{1}: "10.0.0.1:4647"}, Logger: slog.New(slog.DiscardHandler)})
-	r.claimant = Instance{At: "10.0.0.7:4647", Nonce: 7}
-	return r, func(id cluster.ID) *tls.ConnectionState {
+	checker = New(Config{Directory: fakeDirectory{{1}: "10.0.0.1:4647"}, Logger: slog.New(slog.DiscardHandler)})
+	checker.self = Instance{At: "10.0.0.7:4647", Nonce: 7}
+	return checker, func(id cluster.ID) *tls.ConnectionState {
 		text, err := authority.Issue(id, pki.RoleServer, public, time.Now())
 		if err != nil {
 			t.Fatal(err)
@@ -49,51 +49,51 @@ func registrar(t testing.TB) (r *Checker, shows func(cluster.ID) *tls.Connection
 	}
 }
 
-func TestNobodyClaimsTheIDOfAnother(t *testing.T) {
-	r, shows := registrar(t)
-	ask := func(caller, about cluster.ID, c Instance) (answer whereabout) {
+func TestClaimForOtherNodeIDIsIgnored(t *testing.T) {
+	checker, tlsState := newTestChecker(t)
+	query := func(caller, subject cluster.ID, c Instance) (resp idCheckResponse) {
 		t.Helper()
 		claim, err := json.Marshal(c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		request := httptest.NewRequest(http.MethodGet, Path+about.String()+"?"+claimQuery+"="+url.QueryEscape(string(claim)), nil)
-		request.TLS = shows(caller)
+		request := httptest.NewRequest(http.MethodGet, Path+subject.String()+"?"+claimQuery+"="+url.QueryEscape(string(claim)), nil)
+		request.TLS = tlsState(caller)
 		recorder := httptest.NewRecorder()
-		r.ServeHTTP(recorder, request)
-		if err := json.Unmarshal(recorder.Body.Bytes(), &answer); recorder.Code != http.StatusOK || err != nil {
+		checker.ServeHTTP(recorder, request)
+		if err := json.Unmarshal(recorder.Body.Bytes(), &resp); recorder.Code != http.StatusOK || err != nil {
 			t.Fatalf("answered %d %q: %v", recorder.Code, recorder.Body, err)
 		}
-		return answer
+		return resp
 	}
 	one, two := cluster.ID{1}, cluster.ID{2}
 	first, second := Instance{At: "10.0.0.1:4647", Nonce: 1}, Instance{At: "10.0.0.3:4647", Nonce: 2}
-	if answer := ask(one, one, first); answer.At != "10.0.0.1:4647" || len(answer.Claimants) > 0 {
-		t.Errorf("the first to start hears %+v", answer)
+	if resp := query(one, one, first); resp.At != "10.0.0.1:4647" || len(resp.Claimants) > 0 {
+		t.Errorf("the first to start hears %+v", resp)
 	}
-	if answer := ask(two, one, Instance{At: "10.0.0.2:4647", Nonce: 3}); len(answer.Claimants) > 0 {
-		t.Errorf("another node hears who starts: %+v", answer)
+	if resp := query(two, one, Instance{At: "10.0.0.2:4647", Nonce: 3}); len(resp.Claimants) > 0 {
+		t.Errorf("another node hears who starts: %+v", resp)
 	}
-	ask(one, one, Instance{At: strings.Repeat("x", maxClaimAddress+1), Nonce: 4})
-	if answer := ask(one, one, second); !slices.Equal(answer.Claimants, []Instance{first}) {
-		t.Errorf("the second to start hears %+v", answer)
+	query(one, one, Instance{At: strings.Repeat("x", maxAddressLen+1), Nonce: 4})
+	if resp := query(one, one, second); !slices.Equal(resp.Claimants, []Instance{first}) {
+		t.Errorf("the second to start hears %+v", resp)
 	}
-	if answer := ask(two, two, Instance{At: "10.0.0.2:4647", Nonce: 3}); answer.At != "" || len(answer.Claimants) > 0 {
-		t.Errorf("a node that nobody knows hears %+v", answer)
+	if resp := query(two, two, Instance{At: "10.0.0.2:4647", Nonce: 3}); resp.At != "" || len(resp.Claimants) > 0 {
+		t.Errorf("a node that nobody knows hears %+v", resp)
 	}
 
 	recorder := httptest.NewRecorder()
-	r.ServeHTTP(recorder, httptest.NewRequest(http.MethodGet, Path, nil))
+	checker.ServeHTTP(recorder, httptest.NewRequest(http.MethodGet, Path, nil))
 	var self Instance
-	if err := json.Unmarshal(recorder.Body.Bytes(), &self); err != nil || self != r.claimant {
+	if err := json.Unmarshal(recorder.Body.Bytes(), &self); err != nil || self != checker.self {
 		t.Errorf("a node says that it is %q: %v", recorder.Body, err)
 	}
 }
 
 // FuzzClaim asks a node for others with whatever comes, as a node of the cluster may.
 func FuzzClaim(f *testing.F) {
-	r, shows := registrar(f)
-	state := shows(cluster.ID{1})
+	checker, tlsState := newTestChecker(f)
+	state := tlsState(cluster.ID{1})
 	f.Add(cluster.ID{1}.String(), `{"At":"10.0.0.1:4647","Moved":1,"Started":2,"Nonce":3}`)
 	f.Add("", `{}`)
 	f.Add("../..", `{"At":3}`)
@@ -102,14 +102,14 @@ func FuzzClaim(f *testing.F) {
 		request.URL = &url.URL{Path: Path + id, RawQuery: claimQuery + "=" + url.QueryEscape(claim)}
 		request.TLS = state
 		recorder := httptest.NewRecorder()
-		r.ServeHTTP(recorder, request)
+		checker.ServeHTTP(recorder, request)
 		if recorder.Code != http.StatusOK && recorder.Code != http.StatusBadRequest {
 			t.Errorf("answered %d", recorder.Code)
 		}
-		r.claims.mu.Lock()
-		defer r.claims.mu.Unlock()
-		if len(r.claims.all) > 1 || len(r.claims.all[cluster.ID{1}]) > maxClaimants {
-			t.Errorf("%d IDs are remembered", len(r.claims.all))
+		checker.starts.mu.Lock()
+		defer checker.starts.mu.Unlock()
+		if len(checker.starts.all) > 1 || len(checker.starts.all[cluster.ID{1}]) > maxInstances {
+			t.Errorf("%d IDs are remembered", len(checker.starts.all))
 		}
 	})
 }

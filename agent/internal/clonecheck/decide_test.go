@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestOfTwoWithOneIDOneYields(t *testing.T) {
+func TestExactlyOneInstanceYields(t *testing.T) {
 	original := Instance{At: "10.0.0.1:4647", Started: 100, Nonce: 1}
 	for _, c := range []struct {
 		name string
@@ -20,87 +20,87 @@ func TestOfTwoWithOneIDOneYields(t *testing.T) {
 		{"a copy that nothing tells from the original, started later", Instance{Started: 101}},
 		{"a copy that nothing tells from the original, started at the same instant", Instance{Started: 100, Nonce: 2}},
 	} {
-		if !c.copy.yields(original) || original.yields(c.copy) {
-			t.Errorf("%s: it yields %v, the original %v", c.name, c.copy.yields(original), original.yields(c.copy))
+		if !c.copy.yieldsTo(original) || original.yieldsTo(c.copy) {
+			t.Errorf("%s: it yields %v, the original %v", c.name, c.copy.yieldsTo(original), original.yieldsTo(c.copy))
 		}
 	}
-	if original.yields(original) {
+	if original.yieldsTo(original) {
 		t.Error("a node yields to itself")
 	}
 }
 
-func TestAStartLooksForOthersAsLongAsItMust(t *testing.T) {
+func TestSearchDuration(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		search search
-		want   claimStep
+		name  string
+		state searchState
+		want  searchStep
 	}{
-		{"nobody has answered yet", search{others: 3}, claimSearch},
-		{"all have answered", search{others: 3, asked: true}, claimTake},
-		{"nobody answers", search{others: 3, elapsed: claimTime}, claimTake},
-		{"another answers", search{others: 3, found: "10.0.0.1:4647"}, claimYield},
-		{"moved, all have answered", search{moved: true, others: 3, asked: true, elapsed: claimTime}, claimSearch},
-		{"moved, nobody came", search{moved: true, others: 3, asked: true, elapsed: movedTime}, claimTake},
-		{"moved, the original came at last", search{moved: true, others: 3, asked: true, elapsed: movedTime, found: "10.0.0.1:4647"}, claimYield},
-		{"moved, nobody else is known", search{moved: true, asked: true}, claimTake},
-		{"another starts too", search{others: 3, asked: true, rival: true, elapsed: claimTime}, claimSearch},
-		{"another started too and did not come", search{others: 3, asked: true, rival: true, rivalAt: time.Second, elapsed: time.Second + movedTime}, claimTake},
-		{"moved, and another starts too", search{moved: true, others: 3, asked: true, rival: true, rivalAt: time.Second, elapsed: movedTime}, claimSearch},
+		{"nobody has answered yet", searchState{peers: 3}, stepRetry},
+		{"all have answered", searchState{peers: 3, roundDone: true}, stepClaim},
+		{"nobody answers", searchState{peers: 3, elapsed: searchTimeout}, stepClaim},
+		{"another answers", searchState{peers: 3, found: "10.0.0.1:4647"}, stepYield},
+		{"moved, all have answered", searchState{moved: true, peers: 3, roundDone: true, elapsed: searchTimeout}, stepRetry},
+		{"moved, nobody came", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout}, stepClaim},
+		{"moved, the original came at last", searchState{moved: true, peers: 3, roundDone: true, elapsed: movedSearchTimeout, found: "10.0.0.1:4647"}, stepYield},
+		{"moved, nobody else is known", searchState{moved: true, roundDone: true}, stepClaim},
+		{"another starts too", searchState{peers: 3, roundDone: true, rival: true, elapsed: searchTimeout}, stepRetry},
+		{"another started too and did not come", searchState{peers: 3, roundDone: true, rival: true, rivalAt: time.Second, elapsed: time.Second + movedSearchTimeout}, stepClaim},
+		{"moved, and another starts too", searchState{moved: true, peers: 3, roundDone: true, rival: true, rivalAt: time.Second, elapsed: movedSearchTimeout}, stepRetry},
 	} {
-		if got := c.search.step(); got != c.want {
+		if got := c.state.next(); got != c.want {
 			t.Errorf("%s: step %d, want %d", c.name, got, c.want)
 		}
 	}
 }
 
-// TestTheCopyGivesWayInWhicheverOrder lets an original and its copy start at any times within some seconds, by the rule.
-func TestTheCopyGivesWayInWhicheverOrder(t *testing.T) {
+// TestCopyYieldsInAnyStartOrder lets an original and its copy start at any times within some seconds, by the rule.
+func TestCopyYieldsInAnyStartOrder(t *testing.T) {
 	const boot = 500 * time.Millisecond // from taking the ID to answering
-	for head := -4 * time.Second; head <= 3500*time.Millisecond; head += 100 * time.Millisecond {
-		answers := max(0, head) + claimTime + boot // of the original, which starts that much after the copy
-		copied := search{moved: true, others: 2, asked: true}
-		began := max(0, -head)
-		for copied.step() == claimSearch {
+	for lead := -4 * time.Second; lead <= 3500*time.Millisecond; lead += 100 * time.Millisecond {
+		respondsAt := max(0, lead) + searchTimeout + boot // of the original, which starts that much after the copy
+		copied := searchState{moved: true, peers: 2, roundDone: true}
+		start := max(0, -lead)
+		for copied.next() == stepRetry {
 			copied.elapsed += 250 * time.Millisecond
-			if began+copied.elapsed >= answers {
+			if start+copied.elapsed >= respondsAt {
 				copied.found = "10.0.0.1:4647"
 			}
 		}
-		if copied.step() != claimYield {
-			t.Errorf("a copy that starts %v before its original takes the ID", head)
+		if copied.next() != stepYield {
+			t.Errorf("a copy that starts %v before its original takes the ID", lead)
 		}
 	}
 }
 
-func TestWhoStartsIsRememberedForAMoment(t *testing.T) {
-	var s sightings
+func TestRecentStartsExpire(t *testing.T) {
+	var s recentStarts
 	now := time.Unix(1000, 0)
 	id, other := cluster.ID{1}, cluster.ID{2}
 	a, b := Instance{At: "a:1", Nonce: 1}, Instance{At: "b:1", Nonce: 2}
-	if others := s.hear(id, a, now); len(others) > 0 {
+	if others := s.add(id, a, now); len(others) > 0 {
 		t.Errorf("the first hears of %v", others)
 	}
-	if others := s.hear(id, b, now.Add(time.Second)); !slices.Equal(others, []Instance{a}) {
+	if others := s.add(id, b, now.Add(time.Second)); !slices.Equal(others, []Instance{a}) {
 		t.Errorf("the second hears of %v", others)
 	}
-	if others := s.hear(other, b, now); len(others) > 0 {
+	if others := s.add(other, b, now); len(others) > 0 {
 		t.Errorf("another ID hears of %v", others)
 	}
 	restarted := Instance{At: "a:1", Nonce: 3}
-	if others := s.hear(id, restarted, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
+	if others := s.add(id, restarted, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
 		t.Errorf("a restart hears of %v", others)
 	}
 	moved := Instance{At: "c:1", Nonce: 3}
-	if others := s.hear(id, moved, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
+	if others := s.add(id, moved, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
 		t.Errorf("one that goes on at another address hears of %v", others)
 	}
-	if others := s.hear(id, a, now.Add(time.Minute)); len(others) > 0 {
+	if others := s.add(id, a, now.Add(time.Minute)); len(others) > 0 {
 		t.Errorf("a minute later it hears of %v", others)
 	}
-	for i := range 3 * maxClaimants {
-		s.hear(id, Instance{Nonce: uint64(10 + i), At: string(rune('k' + i))}, now.Add(time.Minute))
+	for i := range 3 * maxInstances {
+		s.add(id, Instance{Nonce: uint64(10 + i), At: string(rune('k' + i))}, now.Add(time.Minute))
 	}
-	if len(s.all[id]) > maxClaimants || len(s.all) != 1 {
+	if len(s.all[id]) > maxInstances || len(s.all) != 1 {
 		t.Errorf("%d are remembered, of %d IDs", len(s.all[id]), len(s.all))
 	}
 }

@@ -14,13 +14,13 @@ import (
 
 // Start has the supervisor start this program as a process of the agent's own, which outlives it. The supervisor has it beside those of tasks, with an
 // ID that begins so. Its log is in the folder.
-func Start(ctx context.Context, client *supervise.Client, begin, dir string, arguments []string) error {
+func Start(ctx context.Context, client *supervise.Client, idPrefix, dir string, args []string) error {
 	all, err := client.List(ctx)
 	if err != nil {
 		return err
 	}
 	for _, s := range all {
-		if strings.HasPrefix(s.ID, begin) && s.Exit != nil {
+		if strings.HasPrefix(s.ID, idPrefix) && s.Exit != nil {
 			if err := client.Forget(ctx, s.ID); err != nil && !errors.Is(err, supervise.ErrUnknownTask) {
 				return err
 			}
@@ -30,21 +30,21 @@ func Start(ctx context.Context, client *supervise.Client, begin, dir string, arg
 	if err != nil {
 		return err
 	}
-	_, err = client.Start(ctx, supervise.Spec{ID: fmt.Sprintf("%s%d", begin, time.Now().UnixNano()), Command: strings.TrimSuffix(self, " (deleted)"), // replaced by a newer one
-		Args: arguments, Stderr: supervise.Output{Dir: dir, Name: "log", MaxBytes: 1 << 20, MaxFiles: 2}})
+	_, err = client.Start(ctx, supervise.Spec{ID: fmt.Sprintf("%s%d", idPrefix, time.Now().UnixNano()), Command: strings.TrimSuffix(self, " (deleted)"), // replaced by a newer one
+		Args: args, Stderr: supervise.Output{Dir: dir, Name: "log", MaxBytes: 1 << 20, MaxFiles: 2}})
 	return err
 }
 
 // Stop asks all processes whose ID begins so to end.
-func Stop(ctx context.Context, client *supervise.Client, begin string) error {
+func Stop(ctx context.Context, client *supervise.Client, idPrefix string) error {
 	all, err := client.List(ctx)
 	if err != nil {
 		return err
 	}
 	for _, s := range all {
-		if strings.HasPrefix(s.ID, begin) && s.Exit == nil {
-			if wrong := client.Signal(ctx, s.ID, syscall.SIGTERM); wrong != nil && !errors.Is(wrong, supervise.ErrEnded) && !errors.Is(wrong, supervise.ErrUnknownTask) {
-				err = errors.Join(err, wrong)
+		if strings.HasPrefix(s.ID, idPrefix) && s.Exit == nil {
+			if signalErr := client.Signal(ctx, s.ID, syscall.SIGTERM); signalErr != nil && !errors.Is(signalErr, supervise.ErrEnded) && !errors.Is(signalErr, supervise.ErrUnknownTask) {
+				err = errors.Join(err, signalErr)
 			}
 		}
 	}

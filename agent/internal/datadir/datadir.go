@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// dataFormat is the version of the data directory's layout that this program writes and reads.
-const dataFormat = 1
+// formatVersion is the version of the data directory's layout that this program writes and reads.
+const formatVersion = 1
 
 // Dir is an agent's place on disk. Its folders are the agent's own, mode 0700, but for the allocations': tasks of
 // other users must reach theirs by path, so that alone may be passed through, with the volumes' and the directory itself (mode 0711).
@@ -95,16 +95,16 @@ func (d Dir) Socket() string { return filepath.Join(string(d), "api.sock") }
 // Driver is the directory of a driver that only some programs have.
 func (d Dir) Driver(name string) string { return filepath.Join(string(d), "drivers", name) }
 
-// placeFile says where the data directory was when its node ran last.
-func (d Dir) placeFile() string { return filepath.Join(string(d), "place.json") }
+// originFile says where the data directory was when its node ran last.
+func (d Dir) originFile() string { return filepath.Join(string(d), "place.json") }
 
 // Open makes the directory if it is not there, and refuses one that a newer program wrote.
 func Open(path string) (Dir, error) {
 	if err := os.MkdirAll(path, 0o711); err != nil {
 		return "", fmt.Errorf("create data directory: %w: choose another with -data-dir", err)
 	}
-	about, err := os.Stat(path)
-	if err == nil && about.Mode().Perm() != 0o711 { // a disk that has turned read-only keeps no agent from its tasks
+	info, err := os.Stat(path)
+	if err == nil && info.Mode().Perm() != 0o711 { // a disk that has turned read-only keeps no agent from its tasks
 		err = os.Chmod(path, 0o711)
 	}
 	if err != nil {
@@ -113,7 +113,7 @@ func Open(path string) (Dir, error) {
 	file := filepath.Join(path, "format")
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return Dir(path), WriteFile(file, fmt.Sprintf("%d\n", dataFormat))
+		return Dir(path), WriteFile(file, fmt.Sprintf("%d\n", formatVersion))
 	}
 	if err != nil {
 		return "", fmt.Errorf("open data directory: %w: choose another with -data-dir", err)
@@ -122,8 +122,8 @@ func Open(path string) (Dir, error) {
 	switch {
 	case err != nil || format < 1:
 		return "", fmt.Errorf("open data directory: %s contains %.20q, which is not a format version: restore the file, or choose another directory with -data-dir", file, text)
-	case format > dataFormat:
-		return "", fmt.Errorf("open data directory %s: it has format %d and this binary supports format %d: use the newer version that wrote it", path, format, dataFormat)
+	case format > formatVersion:
+		return "", fmt.Errorf("open data directory %s: it has format %d and this binary supports format %d: use the newer version that wrote it", path, format, formatVersion)
 	}
 	return Dir(path), nil
 }
@@ -150,14 +150,14 @@ func (d Dir) NodeID() (cluster.ID, error) {
 
 // WriteFile makes a file that is either whole or not there.
 func WriteFile(path, text string) error {
-	temporary, err := os.CreateTemp(filepath.Dir(path), ".new-*")
+	tmp, err := os.CreateTemp(filepath.Dir(path), ".new-*")
 	if err != nil {
 		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)
 	}
-	defer os.Remove(temporary.Name()) // fails once it has its name
-	_, err = temporary.WriteString(text)
-	if err = errors.Join(err, temporary.Sync(), temporary.Close()); err == nil {
-		err = os.Rename(temporary.Name(), path)
+	defer os.Remove(tmp.Name()) // fails once it has its name
+	_, err = tmp.WriteString(text)
+	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err == nil {
+		err = os.Rename(tmp.Name(), path)
 	}
 	if err != nil {
 		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)

@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestDirectoryOfANodeThatLeft leaves, interrupted in the middle, and leaves again after joining anew.
-func TestDirectoryOfANodeThatLeft(t *testing.T) {
+// TestLeaveArchivesNodeState leaves, interrupted in the middle, and leaves again after joining anew.
+func TestLeaveArchivesNodeState(t *testing.T) {
 	dir := Dir(t.TempDir())
 	must := func(err error) {
 		t.Helper()
@@ -19,54 +19,54 @@ func TestDirectoryOfANodeThatLeft(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	live := func(word string) cluster.ID {
-		for _, folder := range []string{dir.Identity(), dir.Server(), dir.Client()} {
-			must(os.MkdirAll(folder, 0o700))
-			must(os.WriteFile(filepath.Join(folder, "file"), []byte(word), 0o600))
+	populate := func(content string) cluster.ID {
+		for _, dirPath := range []string{dir.Identity(), dir.Server(), dir.Client()} {
+			must(os.MkdirAll(dirPath, 0o700))
+			must(os.WriteFile(filepath.Join(dirPath, "file"), []byte(content), 0o600))
 		}
 		id, err := dir.NodeID()
 		must(err)
-		if was := dir.Origin(); was != (Origin{}) {
-			t.Errorf("a new node is taken for one that was moved from %+v", was)
+		if previous := dir.Origin(); previous != (Origin{}) {
+			t.Errorf("a new node is taken for one that was moved from %+v", previous)
 		}
-		must(dir.SaveOrigin(Origin{Place: word}))
+		must(dir.SaveOrigin(Origin{Place: content}))
 		if _, err := os.Stat(dir.AuditMark()); err == nil {
 			t.Error("a new node takes changes of its next cluster for written")
 		}
 		must(os.WriteFile(dir.AuditMark(), []byte("7\n"), 0o600))
 		return id
 	}
-	first := live("one")
+	first := populate("one")
 	must(dir.FinishLeaving()) // it does not leave
-	must(dir.leftWords())
+	must(dir.leftError())
 	must(dir.BeginLeaving(cluster.ID{7}, time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)))
-	must(os.MkdirAll(dir.left(), 0o700)) // interrupted here
-	must(os.Rename(dir.Server(), filepath.Join(dir.left(), "server")))
+	must(os.MkdirAll(dir.archiveDir(), 0o700)) // interrupted here
+	must(os.Rename(dir.Server(), filepath.Join(dir.archiveDir(), "server")))
 	must(dir.FinishLeaving())
 	must(dir.FinishLeaving())
-	if err := dir.leftWords(); err == nil || !strings.Contains(err.Error(), "left its cluster") || !strings.Contains(err.Error(), "2026-03-01 12:00:00") {
+	if err := dir.leftError(); err == nil || !strings.Contains(err.Error(), "left its cluster") || !strings.Contains(err.Error(), "2026-03-01 12:00:00") {
 		t.Errorf("words: %v", err)
 	}
 	if _, err := os.Stat(dir.Identity()); err == nil {
 		t.Error("the key is kept")
 	}
-	second := live("two")
+	second := populate("two")
 	if first == second {
 		t.Error("the node that joins anew has the old ID")
 	}
 	must(dir.BeginLeaving(cluster.ID{8}, time.Now()))
 	must(dir.FinishLeaving())
-	for _, folder := range []string{"server", "client"} {
-		text, err := os.ReadFile(filepath.Join(dir.left(), folder, "file"))
+	for _, dirPath := range []string{"server", "client"} {
+		text, err := os.ReadFile(filepath.Join(dir.archiveDir(), dirPath, "file"))
 		if err != nil || string(text) != "two" {
-			t.Errorf("kept of %s: %q, %v", folder, text, err)
+			t.Errorf("kept of %s: %q, %v", dirPath, text, err)
 		}
 	}
-	must(os.Remove(dir.leftRecord())) // an earlier version was interrupted as it removed all this
-	live("three")
+	must(os.Remove(dir.leftFile())) // an earlier version was interrupted as it removed all this
+	populate("three")
 	must(dir.BeginLeaving(cluster.ID{9}, time.Now()))
 	must(dir.FinishLeaving())
-	if text, err := os.ReadFile(filepath.Join(dir.left(), "server", "file")); err != nil || string(text) != "three" {
+	if text, err := os.ReadFile(filepath.Join(dir.archiveDir(), "server", "file")); err != nil || string(text) != "three" {
 		t.Errorf("kept over what was left: %q, %v", text, err)
 	}
 }

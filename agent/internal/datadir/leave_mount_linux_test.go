@@ -12,19 +12,19 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestASecondDepartureIsInterrupted while what is kept of the first is removed.
-func TestASecondDepartureIsInterrupted(t *testing.T) {
+// TestInterruptedSecondLeaveResumes while what is kept of the first is removed.
+func TestInterruptedSecondLeaveResumes(t *testing.T) {
 	dir := Dir(t.TempDir())
-	for _, folder := range []string{dir.Server(), filepath.Join(dir.left(), "server", "raft")} {
-		if err := os.MkdirAll(folder, 0o700); err != nil {
+	for _, dirPath := range []string{dir.Server(), filepath.Join(dir.archiveDir(), "server", "raft")} {
+		if err := os.MkdirAll(dirPath, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	err := errors.Join(os.WriteFile(dir.leftRecord(), []byte("{}"), 0o600), os.WriteFile(filepath.Join(dir.Server(), "new"), nil, 0o600), dir.BeginLeaving(cluster.ID{8}, time.Now()))
+	err := errors.Join(os.WriteFile(dir.leftFile(), []byte("{}"), 0o600), os.WriteFile(filepath.Join(dir.Server(), "new"), nil, 0o600), dir.BeginLeaving(cluster.ID{8}, time.Now()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = agenttest.WithTmpfs(t, filepath.Join(dir.left(), "server", "raft"), "1m", func() error {
+	err = agenttest.WithTmpfs(t, filepath.Join(dir.archiveDir(), "server", "raft"), "1m", func() error {
 		if dir.FinishLeaving() == nil {
 			t.Error("nothing stops it")
 		}
@@ -33,30 +33,30 @@ func TestASecondDepartureIsInterrupted(t *testing.T) {
 	if err := errors.Join(err, dir.FinishLeaving()); err != nil {
 		t.Error(err)
 	}
-	if _, err := os.Stat(filepath.Join(dir.left(), "server", "new")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir.archiveDir(), "server", "new")); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestANodeLeavesWithADiskOfItsOwn, twice: the folder stays where it is, and what it has of the last departure is in one folder there.
-func TestANodeLeavesWithADiskOfItsOwn(t *testing.T) {
+// TestLeaveArchivesMountPointInPlace, twice: the folder stays where it is, and what it has of the last departure is in one folder there.
+func TestLeaveArchivesMountPointInPlace(t *testing.T) {
 	dir := Dir(t.TempDir())
 	if err := os.Mkdir(dir.Allocs(), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	err := agenttest.WithTmpfs(t, dir.Allocs(), "1m", func() error {
-		for _, word := range []string{"one", "two"} {
-			err := errors.Join(os.WriteFile(filepath.Join(dir.Allocs(), word), nil, 0o600), dir.BeginLeaving(cluster.ID{8}, time.Now()), dir.FinishLeaving())
+		for _, content := range []string{"one", "two"} {
+			err := errors.Join(os.WriteFile(filepath.Join(dir.Allocs(), content), nil, 0o600), dir.BeginLeaving(cluster.ID{8}, time.Now()), dir.FinishLeaving())
 			if err != nil {
 				return err
 			}
-			there, err := filepath.Glob(filepath.Join(dir.Allocs(), "*"))
-			kept, wrong := filepath.Glob(filepath.Join(aside(dir.Allocs()), "*"))
-			if err := errors.Join(err, wrong); err != nil {
+			remaining, err := filepath.Glob(filepath.Join(dir.Allocs(), "*"))
+			entries, globErr := filepath.Glob(filepath.Join(inPlaceArchive(dir.Allocs()), "*"))
+			if err := errors.Join(err, globErr); err != nil {
 				return err
 			}
-			if !slices.Equal(there, []string{aside(dir.Allocs())}) || !slices.Equal(kept, []string{filepath.Join(aside(dir.Allocs()), word)}) {
-				t.Errorf("after departure %s there are %q and %q", word, there, kept)
+			if !slices.Equal(remaining, []string{inPlaceArchive(dir.Allocs())}) || !slices.Equal(entries, []string{filepath.Join(inPlaceArchive(dir.Allocs()), content)}) {
+				t.Errorf("after departure %s there are %q and %q", content, remaining, entries)
 			}
 		}
 		return nil

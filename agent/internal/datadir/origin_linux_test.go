@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-func TestACopyIsInAnotherPlace(t *testing.T) {
+func TestCopyHasDifferentFingerprint(t *testing.T) {
 	dir := t.TempDir()
-	original, twin := filepath.Join(dir, "node-id"), filepath.Join(dir, "twin")
-	for _, file := range []string{original, twin} {
+	original, copied := filepath.Join(dir, "node-id"), filepath.Join(dir, "twin")
+	for _, file := range []string{original, copied} {
 		if err := os.WriteFile(file, []byte("the same\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	place := func(file string) string {
+	fingerprint := func(file string) string {
 		t.Helper()
 		text, err := Fingerprint(file)
 		if err != nil {
@@ -23,14 +23,14 @@ func TestACopyIsInAnotherPlace(t *testing.T) {
 		}
 		return text
 	}
-	first := place(original)
-	if first == place(twin) {
+	first := fingerprint(original)
+	if first == fingerprint(copied) {
 		t.Error("the copy has the place of the original")
 	}
 	if err := os.Rename(original, original+".old"); err != nil {
 		t.Fatal(err)
 	}
-	if place(original+".old") != first {
+	if fingerprint(original+".old") != first {
 		t.Error("the name of the file matters")
 	}
 	if _, err := Fingerprint(original); err == nil {
@@ -38,39 +38,39 @@ func TestACopyIsInAnotherPlace(t *testing.T) {
 	}
 }
 
-func TestTheDirectoryRemembersItsPlace(t *testing.T) {
+func TestOriginIsPersisted(t *testing.T) {
 	dir, err := Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if was := dir.Origin(); was != (Origin{}) {
-		t.Errorf("a new directory remembers %+v", was)
+	if previous := dir.Origin(); previous != (Origin{}) {
+		t.Errorf("a new directory remembers %+v", previous)
 	}
 	here := Origin{Place: "here", Moved: 7}
 	if err := dir.SaveOrigin(here); err != nil {
 		t.Fatal(err)
 	}
-	if was := dir.Origin(); was != here {
-		t.Errorf("it remembers %+v", was)
+	if previous := dir.Origin(); previous != here {
+		t.Errorf("it remembers %+v", previous)
 	}
-	if err := os.WriteFile(dir.placeFile(), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(dir.originFile(), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if was := dir.Origin(); was != (Origin{}) {
-		t.Errorf("of a damaged file it remembers %+v", was)
+	if previous := dir.Origin(); previous != (Origin{}) {
+		t.Errorf("of a damaged file it remembers %+v", previous)
 	}
-	if err := os.Remove(dir.placeFile()); err != nil {
+	if err := os.Remove(dir.originFile()); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(dir.placeFile(), 0o700); err != nil {
+	if err := os.Mkdir(dir.originFile(), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if was := dir.Origin(); was != (Origin{}) {
-		t.Errorf("of a directory in place of the file it remembers %+v", was)
+	if previous := dir.Origin(); previous != (Origin{}) {
+		t.Errorf("of a directory in place of the file it remembers %+v", previous)
 	}
 }
 
-func TestAPlaceThatChangedIsRemembered(t *testing.T) {
+func TestOriginDetectsMove(t *testing.T) {
 	now := time.Unix(1000, 0)
 	first, moved := Origin{}.Update("here", now)
 	if moved || first != (Origin{Place: "here"}) {

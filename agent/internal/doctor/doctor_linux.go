@@ -68,108 +68,108 @@ func (d *Doctor) Register(mux *http.ServeMux) {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		json.NewEncoder(w).Encode(d.try(request.Context())) // the caller has gone if this fails
+		json.NewEncoder(w).Encode(d.diagnose(request.Context())) // the caller has gone if this fails
 	})
 }
 
-// findings are the steps that were tried.
-type findings []api.NetworkStep
+// results are the steps that were tried.
+type results []api.NetworkStep
 
-func (f *findings) add(name, result, found, advice string) {
-	*f = append(*f, api.NetworkStep{Name: name, Result: result, Found: found, Advice: advice})
+func (res *results) add(name, result, found, advice string) {
+	*res = append(*res, api.NetworkStep{Name: name, Result: result, Found: found, Advice: advice})
 }
 
-func (f *findings) works(name, format string, args ...any) {
-	f.add(name, api.StepWorks, fmt.Sprintf(format, args...), "")
+func (res *results) pass(name, format string, args ...any) {
+	res.add(name, api.StepWorks, fmt.Sprintf(format, args...), "")
 }
 
-// notes is works for what people should know.
-func (f *findings) notes(name, format string, args ...any) {
-	*f = append(*f, api.NetworkStep{Name: name, Result: api.StepWorks, Found: fmt.Sprintf(format, args...), Note: true})
+// note is works for what people should know.
+func (res *results) note(name, format string, args ...any) {
+	*res = append(*res, api.NetworkStep{Name: name, Result: api.StepWorks, Found: fmt.Sprintf(format, args...), Note: true})
 }
 
-func (f *findings) fails(name string, err error, advice string) {
-	f.add(name, api.StepFails, err.Error(), advice)
+func (res *results) fail(name string, err error, advice string) {
+	res.add(name, api.StepFails, err.Error(), advice)
 }
 
-func (f *findings) untried(name, why string) { f.add(name, api.StepUntried, why, "") }
+func (res *results) skip(name, why string) { res.add(name, api.StepUntried, why, "") }
 
 // The steps, in the order of a packet's way. Behind them comes each other node.
 const (
 	stepNamespaces = "namespaces"
 	stepAddresses  = "addresses"
-	stepInstance   = "instance"
+	stepAllocation = "instance"
 	stepRules      = "packet rules"
 	stepNeighbours = "neighbours"
 	stepPorts      = "ports"
-	stepNames      = "names"
+	stepDNS        = "names"
 	stepServices   = "services"
-	stepBeyond     = "other machines"
+	stepOutbound   = "other machines"
 	stepTunnel     = "tunnel"
-	stepRouter     = "router"
+	stepNAT        = "router"
 )
 
 // adviceRoot is for machines where no namespace can be made.
 const adviceRoot = "run the agent as root and not in a container"
 
-func (d *Doctor) try(ctx context.Context) api.NetworkReport {
+func (d *Doctor) diagnose(ctx context.Context) api.NetworkReport {
 	report := api.NetworkReport{NodeID: d.cfg.Self, NodeName: d.cfg.Name, Wanted: d.cfg.Networks != nil && d.cfg.Networks.Any() && d.cfg.Networks.Subnet() != nil}
-	var f findings
+	var res results
 	if report.Wanted {
-		d.examine(ctx, &f)
+		d.checkLive(ctx, &res)
 	} else {
-		d.rehearse(ctx, &f)
+		d.dryRun(ctx, &res)
 	}
-	report.Steps = f
-	report.Works = !report.Wanted || !slices.ContainsFunc(f, func(s api.NetworkStep) bool { return s.Result == api.StepFails })
+	report.Steps = res
+	report.Works = !report.Wanted || !slices.ContainsFunc(res, func(pair api.NetworkStep) bool { return pair.Result == api.StepFails })
 	return report
 }
 
-// examine tries the networks that there are.
-func (d *Doctor) examine(ctx context.Context, f *findings) {
+// checkLive tries the networks that there are.
+func (d *Doctor) checkLive(ctx context.Context, res *results) {
 	n := d.cfg.Networks
-	f.works(stepNamespaces, "the agent creates network namespaces")
+	res.pass(stepNamespaces, "the agent creates network namespaces")
 	routes, err := network.Routes()
 	subnet := *n.Subnet()
-	if inTheWay := collisions(routes, subnet); err != nil {
-		f.fails(stepAddresses, err, "")
-	} else if len(inTheWay) > 0 {
-		f.fails(stepAddresses, fmt.Errorf("this host has routes to %s, which take precedence: allocations on other nodes with these addresses are unreachable", list(inTheWay)),
+	if conflicts := conflictingRoutes(routes, subnet); err != nil {
+		res.fail(stepAddresses, err, "")
+	} else if len(conflicts) > 0 {
+		res.fail(stepAddresses, fmt.Errorf("this host has routes to %s, which take precedence: allocations on other nodes with these addresses are unreachable", joinStrings(conflicts)),
 			"use `cluster operator network set` to choose a range that no host has a route to")
 	} else {
-		f.works(stepAddresses, "this node has %s, and no other route overlaps %s", subnet.AddressRange, subnet.Range)
+		res.pass(stepAddresses, "this node has %s, and no other route overlaps %s", subnet.AddressRange, subnet.Range)
 	}
 
-	stage, leave, err := d.stage(ctx)
-	defer leave()
+	pair, cleanup, err := d.newProbePair(ctx)
+	defer cleanup()
 	if err != nil {
-		f.fails(stepInstance, err, "see the agent's log for details")
-		for _, name := range []string{stepRules, stepNeighbours, stepPorts, stepNames, stepServices, stepBeyond} {
-			f.untried(name, "no test allocation is available")
+		res.fail(stepAllocation, err, "see the agent's log for details")
+		for _, name := range []string{stepRules, stepNeighbours, stepPorts, stepDNS, stepServices, stepOutbound} {
+			res.skip(name, "no test allocation is available")
 		}
 	} else {
-		f.works(stepInstance, "a test allocation has %s", addressList(stage.one.Addresses))
-		d.rules(f, n.Lacks())
-		stage.neighbours(ctx, f)
-		stage.ports(ctx, f)
-		d.names(ctx, f, stage)
-		d.services(ctx, f, stage)
-		d.beyond(ctx, f, stage)
+		res.pass(stepAllocation, "a test allocation has %s", addressList(pair.caller.Addresses))
+		d.checkRules(res, n.Lacks())
+		pair.checkNeighbours(ctx, res)
+		pair.checkPorts(ctx, res)
+		d.checkDNS(ctx, res, pair)
+		d.checkServices(ctx, res, pair)
+		d.checkOutbound(ctx, res, pair)
 	}
-	d.tunnel(ctx, f, stage)
+	d.checkTunnel(ctx, res, pair)
 }
 
-func (d *Doctor) rules(f *findings, lacks error) {
-	if lacks != nil {
-		f.fails(stepRules, fmt.Errorf("this kernel lacks nftables with NAT: the agent proxies published ports, and allocations cannot reach the internet: %w", lacks),
+func (d *Doctor) checkRules(res *results, missing error) {
+	if missing != nil {
+		res.fail(stepRules, fmt.Errorf("this kernel lacks nftables with NAT: the agent proxies published ports, and allocations cannot reach the internet: %w", missing),
 			"use a kernel with nftables and NAT, or load its modules: nf_tables, nft_nat, nft_masq")
 		return
 	}
-	f.works(stepRules, "nftables forwards packets")
+	res.pass(stepRules, "nftables forwards packets")
 }
 
-// collisions are routes of the machine to addresses of the cluster's range, but for its own part. What leads everywhere is none of them.
-func collisions(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefix) {
+// conflictingRoutes are routes of the machine to addresses of the cluster's range, but for its own part. What leads everywhere is none of them.
+func conflictingRoutes(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefix) {
 	for _, route := range allocnet.RoutesOutside(routes, subnet.Prefixes()) {
 		if !cluster.LeadsEverywhere(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps) {
 			all = append(all, route)
@@ -178,30 +178,30 @@ func collisions(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefi
 	return all
 }
 
-func list[T fmt.Stringer](all []T) string {
+func joinStrings[T fmt.Stringer](all []T) string {
 	texts := make([]string, len(all))
-	for i, one := range all {
-		texts[i] = one.String()
+	for i, item := range all {
+		texts[i] = item.String()
 	}
 	return strings.Join(texts, ", ")
 }
 
-func addressList(all []netip.Addr) string { return list(all) }
+func addressList(all []netip.Addr) string { return joinStrings(all) }
 
-// stage is two allocations that are there for the doctor alone, on a machine.
-type stage struct {
-	one, other network.Made
-	answering  *answerer // in the other
-	machine    netip.Addr
-	port       uint16 // of the machine, which leads to the other
-	obstacles  func() ([]string, error)
+// probePair is two allocations that are there for the doctor alone, on a machine.
+type probePair struct {
+	caller, target network.Made
+	server         *tokenServer // in the other
+	hostAddr       netip.Addr
+	port           uint16 // of the machine, which leads to the other
+	obstacles      func() ([]string, error)
 }
 
-// insidePort is where the other answers.
-const insidePort = 8080
+// targetPort is where the other answers.
+const targetPort = 8080
 
-// stage makes the two on this machine. What there is of them goes with leave, also after an error.
-func (d *Doctor) stage(ctx context.Context) (s *stage, leave func(), err error) {
+// newProbePair makes the two on this machine. What there is of them goes with leave, also after an error.
+func (d *Doctor) newProbePair(ctx context.Context) (pair *probePair, cleanup func(), err error) {
 	n := d.cfg.Networks
 	var ids [2]cluster.ID
 	var seed [16]byte
@@ -210,10 +210,10 @@ func (d *Doctor) stage(ctx context.Context) (s *stage, leave func(), err error) 
 		ids[i] = cluster.IDFrom(seed, uint32(i))
 	}
 	n.SetProbes(&ids)
-	var answering *answerer
-	leave = func() {
-		if answering != nil {
-			answering.close()
+	var srv *tokenServer
+	cleanup = func() {
+		if srv != nil {
+			srv.close()
 		}
 		for _, id := range ids {
 			if err := n.Leave(context.WithoutCancel(ctx), id); err != nil {
@@ -222,21 +222,21 @@ func (d *Doctor) stage(ctx context.Context) (s *stage, leave func(), err error) 
 		}
 		n.SetProbes(nil)
 	}
-	s = &stage{machine: d.cfg.TaskAddr, obstacles: n.Obstacles}
-	if s.port, err = freePort(); err != nil {
-		return s, leave, err
+	pair = &probePair{hostAddr: d.cfg.TaskAddr, obstacles: n.Obstacles}
+	if pair.port, err = freePort(); err != nil {
+		return pair, cleanup, err
 	}
-	within, cancel := context.WithTimeout(ctx, 10*time.Second)
+	timeoutCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if s.one, err = n.Join(within, network.Spec{Alloc: ids[0]}); err != nil {
-		return s, leave, err
+	if pair.caller, err = n.Join(timeoutCtx, network.Spec{Alloc: ids[0]}); err != nil {
+		return pair, cleanup, err
 	}
-	if s.other, err = n.Join(within, network.Spec{Alloc: ids[1], Ports: []network.Port{{Port: s.port, To: insidePort}}}); err != nil {
-		return s, leave, err
+	if pair.target, err = n.Join(timeoutCtx, network.Spec{Alloc: ids[1], Ports: []network.Port{{Port: pair.port, To: targetPort}}}); err != nil {
+		return pair, cleanup, err
 	}
-	answering, err = answer(s.other.Namespace, insidePort)
-	s.answering = answering
-	return s, leave, err
+	srv, err = startTokenServer(pair.target.Namespace, targetPort)
+	pair.server = srv
+	return pair, cleanup, err
 }
 
 // freePort is one that nobody has at this moment.
@@ -249,96 +249,96 @@ func freePort() (uint16, error) {
 	return uint16(l.Addr().(*net.TCPAddr).Port), nil
 }
 
-// neighbours has one allocation call the other.
-func (s *stage) neighbours(ctx context.Context, f *findings) {
-	for _, to := range s.other.Addresses {
-		if err := s.answering.reached(ctx, s.one.Namespace, netip.AddrPortFrom(to, insidePort)); err != nil {
-			f.fails(stepNeighbours, fmt.Errorf("allocations on this node cannot reach each other at %s: %w", to, err), s.firewall())
+// checkNeighbours has one allocation call the other.
+func (pair *probePair) checkNeighbours(ctx context.Context, res *results) {
+	for _, to := range pair.target.Addresses {
+		if err := pair.server.checkReachable(ctx, pair.caller.Namespace, netip.AddrPortFrom(to, targetPort)); err != nil {
+			res.fail(stepNeighbours, fmt.Errorf("allocations on this node cannot reach each other at %s: %w", to, err), pair.firewallAdvice())
 			return
 		}
 	}
-	f.works(stepNeighbours, "allocations can reach each other")
+	res.pass(stepNeighbours, "allocations can reach each other")
 }
 
-// firewall is what to do where packets are dropped on the way.
-func (s *stage) firewall() string {
-	return s.remedy("a firewall drops or rejects forwarded packets: find the rule with `nft list ruleset`")
+// firewallAdvice is what to do where packets are dropped on the way.
+func (pair *probePair) firewallAdvice() string {
+	return pair.adviceOr("a firewall drops or rejects forwarded packets: find the rule with `nft list ruleset`")
 }
 
-// remedy is what to do about firewalls that may be the reason; otherwise if there are none.
-func (s *stage) remedy(otherwise string) string {
-	all, err := s.obstacles()
+// adviceOr is what to do about firewalls that may be the reason; otherwise if there are none.
+func (pair *probePair) adviceOr(fallback string) string {
+	all, err := pair.obstacles()
 	if err != nil || len(all) == 0 {
-		return otherwise
+		return fallback
 	}
 	return strings.Join(all, "; ")
 }
 
-// ports has one allocation call the other by a port of the machine.
-func (s *stage) ports(ctx context.Context, f *findings) {
-	if !s.machine.IsValid() || !slices.ContainsFunc(s.other.Addresses, func(a netip.Addr) bool { return a.Is4() == s.machine.Is4() }) {
-		f.untried(stepPorts, "the host and the allocations use different address families")
+// checkPorts has one allocation call the other by a port of the machine.
+func (pair *probePair) checkPorts(ctx context.Context, res *results) {
+	if !pair.hostAddr.IsValid() || !slices.ContainsFunc(pair.target.Addresses, func(a netip.Addr) bool { return a.Is4() == pair.hostAddr.Is4() }) {
+		res.skip(stepPorts, "the host and the allocations use different address families")
 		return
 	}
-	at := netip.AddrPortFrom(s.machine, s.port)
-	from := s.one.Namespace
-	if s.machine.IsLoopback() { // which means something else to instances
-		from = here
+	at := netip.AddrPortFrom(pair.hostAddr, pair.port)
+	from := pair.caller.Namespace
+	if pair.hostAddr.IsLoopback() { // which means something else to instances
+		from = hostNetns
 	}
-	if err := s.answering.reached(ctx, from, at); err != nil {
-		f.fails(stepPorts, fmt.Errorf("a published port does not reach its allocation at %s: %w", at, err), s.firewall())
+	if err := pair.server.checkReachable(ctx, from, at); err != nil {
+		res.fail(stepPorts, fmt.Errorf("a published port does not reach its allocation at %s: %w", at, err), pair.firewallAdvice())
 		return
 	}
-	f.works(stepPorts, "a published port reaches its allocation")
+	res.pass(stepPorts, "a published port reaches its allocation")
 }
 
-// names asks the node's name server, as allocations do.
-func (d *Doctor) names(ctx context.Context, f *findings, s *stage) {
+// checkDNS asks the node's name server, as allocations do.
+func (d *Doctor) checkDNS(ctx context.Context, res *results, pair *probePair) {
 	const advice = "leave UDP and TCP port 53 on " + network.Gateway + " to the agent: exclude this address from any DNS server that listens on all addresses, and allow it in the firewall"
-	if asked := d.cfg.Networks.Resolvers(); !slices.Contains(asked, netip.MustParseAddr(network.Gateway)) {
-		f.fails(stepNames, errors.New("another process listens on port 53 on all addresses: allocations cannot resolve service names"), advice)
+	if resolvers := d.cfg.Networks.Resolvers(); !slices.Contains(resolvers, netip.MustParseAddr(network.Gateway)) {
+		res.fail(stepDNS, errors.New("another process listens on port 53 on all addresses: allocations cannot resolve service names"), advice)
 		return
 	}
-	if err := resolves(ctx, s.one.Namespace, allocnet.GatewayDNS); err != nil {
-		f.fails(stepNames, fmt.Errorf("allocations get no DNS response from %s: %w", allocnet.GatewayDNS, err), s.remedy(advice))
+	if err := checkResolver(ctx, pair.caller.Namespace, allocnet.GatewayDNS); err != nil {
+		res.fail(stepDNS, fmt.Errorf("allocations get no DNS response from %s: %w", allocnet.GatewayDNS, err), pair.adviceOr(advice))
 		return
 	}
-	f.works(stepNames, "%s responds", allocnet.GatewayDNS)
+	res.pass(stepDNS, "%s responds", allocnet.GatewayDNS)
 }
 
-// triedService is the address of a service that is tried: the last of the range, which no other gets.
-var triedService = netip.MustParseAddr("169.254.127.255")
+// probeServiceIP is the address of a service that is tried: the last of the range, which no other gets.
+var probeServiceIP = netip.MustParseAddr("169.254.127.255")
 
-// services has one allocation call the other as a service.
-func (d *Doctor) services(ctx context.Context, f *findings, s *stage) {
-	i := slices.IndexFunc(s.other.Addresses, netip.Addr.Is4)
+// checkServices has one allocation call the other as a service.
+func (d *Doctor) checkServices(ctx context.Context, res *results, pair *probePair) {
+	i := slices.IndexFunc(pair.target.Addresses, netip.Addr.Is4)
 	if i < 0 {
-		f.untried(stepServices, "service virtual IPs require IPv4, and the cluster has no IPv4 range")
+		res.skip(stepServices, "service virtual IPs require IPv4, and the cluster has no IPv4 range")
 		return
 	}
-	v := network.Virtual{Address: triedService, Name: "doctor", Ports: []uint16{80}, Endpoints: []netip.AddrPort{netip.AddrPortFrom(s.other.Addresses[i], insidePort)}}
+	v := network.Virtual{Address: probeServiceIP, Name: "doctor", Ports: []uint16{80}, Endpoints: []netip.AddrPort{netip.AddrPortFrom(pair.target.Addresses[i], targetPort)}}
 	err := d.cfg.Networks.SetProbeService(ctx, &v)
 	defer d.cfg.Networks.SetProbeService(context.WithoutCancel(ctx), nil)
 	if err == nil {
-		err = s.answering.reached(ctx, s.one.Namespace, netip.AddrPortFrom(triedService, 80))
+		err = pair.server.checkReachable(ctx, pair.caller.Namespace, netip.AddrPortFrom(probeServiceIP, 80))
 	}
 	if err != nil {
-		f.fails(stepServices, fmt.Errorf("a service's virtual IP does not reach its allocation: %w", err), s.firewall())
+		res.fail(stepServices, fmt.Errorf("a service's virtual IP does not reach its allocation: %w", err), pair.firewallAdvice())
 		return
 	}
-	f.works(stepServices, "a service's virtual IP reaches its allocation")
+	res.pass(stepServices, "a service's virtual IP reaches its allocation")
 }
 
-// beyond has an allocation call another node's port 4647, which this machine reaches itself.
-func (d *Doctor) beyond(ctx context.Context, f *findings, s *stage) {
+// checkOutbound has an allocation call another node's port 4647, which this machine reaches itself.
+func (d *Doctor) checkOutbound(ctx context.Context, res *results, pair *probePair) {
 	tries := 3
 	for _, m := range d.cfg.Members() {
 		at, err := netip.ParseAddrPort(m.RPC)
 		if err != nil || m.Node == d.cfg.Self || m.State != cluster.MemberAlive || at.Addr().IsLoopback() || at.Addr() == d.cfg.TaskAddr ||
-			!slices.ContainsFunc(s.one.Addresses, func(a netip.Addr) bool { return a.Is4() == at.Addr().Is4() }) {
+			!slices.ContainsFunc(pair.caller.Addresses, func(a netip.Addr) bool { return a.Is4() == at.Addr().Is4() }) {
 			continue
 		}
-		if c, err := dialInside(ctx, here, "tcp", at.String()); err != nil {
+		if c, err := dialFrom(ctx, hostNetns, "tcp", at.String()); err != nil {
 			if tries--; tries == 0 {
 				break
 			}
@@ -346,26 +346,26 @@ func (d *Doctor) beyond(ctx context.Context, f *findings, s *stage) {
 		} else {
 			c.Close()
 		}
-		c, err := dialInside(ctx, s.one.Namespace, "tcp", at.String())
+		c, err := dialFrom(ctx, pair.caller.Namespace, "tcp", at.String())
 		if err != nil {
-			advice := s.firewall()
+			advice := pair.firewallAdvice()
 			if d.cfg.Networks.Lacks() != nil {
 				advice = "allocations need nftables rules: see above"
 			}
-			f.fails(stepBeyond, fmt.Errorf("this host can reach %s, but allocations cannot: %w", at, err), advice)
+			res.fail(stepOutbound, fmt.Errorf("this host can reach %s, but allocations cannot: %w", at, err), advice)
 			return
 		}
 		c.Close()
-		f.works(stepBeyond, "allocations reach %s through NAT, from the node's address", at)
+		res.pass(stepOutbound, "allocations reach %s through NAT, from the node's address", at)
 		return
 	}
-	f.untried(stepBeyond, "the cluster has no other node to connect to")
+	res.skip(stepOutbound, "the cluster has no other node to connect to")
 }
 
-// tunnel looks at the way to other nodes, and sends packets to each.
-func (d *Doctor) tunnel(ctx context.Context, f *findings, s *stage) {
+// checkTunnel looks at the way to other nodes, and sends packets to each.
+func (d *Doctor) checkTunnel(ctx context.Context, res *results, pair *probePair) {
 	if d.cfg.Tunnel == nil {
-		f.untried(stepTunnel, "this agent has no tunnel")
+		res.skip(stepTunnel, "this agent has no tunnel")
 		return
 	}
 	state, err := d.cfg.Tunnel.State()
@@ -374,157 +374,157 @@ func (d *Doctor) tunnel(ctx context.Context, f *findings, s *stage) {
 	}
 	switch {
 	case err != nil:
-		f.fails(stepTunnel, err, fmt.Sprintf("UDP port %d must be free for the agent, and the kernel must support WireGuard or TUN; the agent retries automatically", state.Port))
+		res.fail(stepTunnel, err, fmt.Sprintf("UDP port %d must be free for the agent, and the kernel must support WireGuard or TUN; the agent retries automatically", state.Port))
 		return
 	case !state.There:
-		f.untried(stepTunnel, "no other node has allocations in bridge mode")
+		res.skip(stepTunnel, "no other node has allocations in bridge mode")
 		return
 	case state.Kernel:
-		f.works(stepTunnel, "kernel WireGuard on UDP port %d", state.Port)
+		res.pass(stepTunnel, "kernel WireGuard on UDP port %d", state.Port)
 	default:
-		f.works(stepTunnel, "userspace WireGuard on UDP port %d", state.Port)
+		res.pass(stepTunnel, "userspace WireGuard on UDP port %d", state.Port)
 	}
 	if address := d.cfg.PublicAddr(); address.IsValid() {
-		f.notes(stepRouter, "this node is behind NAT, with the public address %s: it makes outbound connections only", address)
+		res.note(stepNAT, "this node is behind NAT, with the public address %s: it makes outbound connections only", address)
 	}
-	steps := make([]findings, len(state.Peers))
+	steps := make([]results, len(state.Peers))
 	var all sync.WaitGroup
-	for i, p := range state.Peers {
-		all.Go(func() { d.peer(ctx, &steps[i], s, state, p) })
+	for i, peer := range state.Peers {
+		all.Go(func() { d.checkPeer(ctx, &steps[i], pair, state, peer) })
 	}
 	all.Wait()
-	*f = append(*f, slices.Concat(steps...)...)
+	*res = append(*res, slices.Concat(steps...)...)
 }
 
-// peer sends packets to another node, small and as large as they may be.
-func (d *Doctor) peer(ctx context.Context, f *findings, s *stage, state tunnel.State, p tunnel.Peer) {
+// checkPeer sends packets to another node, small and as large as they may be.
+func (d *Doctor) checkPeer(ctx context.Context, res *results, pair *probePair, state tunnel.State, p tunnel.Peer) {
 	name := "node " + cmp.Or(p.Name, p.Node.Short())
-	from, to := here, p.Address()
-	if len(s.one.Addresses) > 0 {
-		from = s.one.Namespace
+	from, to := hostNetns, p.Address()
+	if len(pair.caller.Addresses) > 0 {
+		from = pair.caller.Namespace
 	}
-	took, err := echo(ctx, from, to, smallEcho)
+	rtt, err := ping(ctx, from, to, smallPingSize)
 	if err == nil {
-		d.answering(ctx, f, name, from, p, took.Round(10*time.Microsecond))
+		d.checkMTU(ctx, res, name, from, p, rtt.Round(10*time.Microsecond))
 		return
 	}
-	notInstances := fmt.Errorf("the node responds to this host, but not to its allocations: %w", err)
-	if from != here {
-		if _, second := echo(ctx, here, to, smallEcho); second == nil {
-			f.fails(name, notInstances, s.firewall())
+	allocErr := fmt.Errorf("the node responds to this host, but not to its allocations: %w", err)
+	if from != hostNetns {
+		if _, second := ping(ctx, hostNetns, to, smallPingSize); second == nil {
+			res.fail(name, allocErr, pair.firewallAdvice())
 			return
 		}
 	}
-	if port := netip.AddrPortFrom(to, state.Port); p.Alive(time.Now()) && knocks(ctx, here, port) {
-		if !knocks(ctx, from, port) {
-			f.fails(name, notInstances, s.firewall())
+	if port := netip.AddrPortFrom(to, state.Port); p.Alive(time.Now()) && respondsToTCP(ctx, hostNetns, port) {
+		if !respondsToTCP(ctx, from, port) {
+			res.fail(name, allocErr, pair.firewallAdvice())
 			return
 		}
-		f.notes(name, "responds, but not to pings, so a low path MTU cannot be detected. Allow pings on its interface clt…: "+
+		res.note(name, "responds, but not to pings, so a low path MTU cannot be detected. Allow pings on its interface clt…: "+
 			"set net.ipv4.icmp_echo_ignore_all=0, or allow them in its firewall")
 		return
 	}
-	ports := fmt.Sprintf("allow UDP port %d between %s and this host, in both directions", p.Endpoint.Port(), p.Endpoint.Addr())
+	advice := fmt.Sprintf("allow UDP port %d between %s and this host, in both directions", p.Endpoint.Port(), p.Endpoint.Addr())
 	switch {
 	case p.Via != "":
-		f.fails(name, fmt.Errorf("no response through the relay node %s (both nodes are behind NAT): %w", p.Via, err), "run `cluster doctor network "+p.Via+"`")
+		res.fail(name, fmt.Errorf("no response through the relay node %s (both nodes are behind NAT): %w", p.Via, err), "run `cluster doctor network "+p.Via+"`")
 	case p.Hidden && d.cfg.PublicAddr().IsValid() && !p.Alive(time.Now()):
-		f.fails(name, errors.New("both nodes are behind NAT, and no third node that both can reach is available as a relay"),
+		res.fail(name, errors.New("both nodes are behind NAT, and no third node that both can reach is available as a relay"),
 			fmt.Sprintf("add a client node that runs as root and is reachable on UDP port %d, or forward that port on a router: see docs/concepts/networking.md", state.Port))
 	case p.Hidden && p.Heard.IsZero():
-		f.fails(name, errors.New("the node is behind NAT and has not connected to this one"), fmt.Sprintf("allow inbound UDP port %d on this host", state.Port))
+		res.fail(name, errors.New("the node is behind NAT and has not connected to this one"), fmt.Sprintf("allow inbound UDP port %d on this host", state.Port))
 	case !p.Endpoint.IsValid():
-		f.fails(name, errors.New("the node's endpoint is unknown: it advertises no address"), "start its agent with -advertise")
+		res.fail(name, errors.New("the node's endpoint is unknown: it advertises no address"), "start its agent with -advertise")
 	case p.Heard.IsZero():
-		f.fails(name, fmt.Errorf("no response from %s", p.Endpoint), ports)
+		res.fail(name, fmt.Errorf("no response from %s", p.Endpoint), advice)
 	case !p.Alive(time.Now()):
-		f.fails(name, fmt.Errorf("no response from %s for %s", p.Endpoint, time.Since(p.Heard).Round(time.Second)), ports+"; or check that its agent and tunnel are running")
+		res.fail(name, fmt.Errorf("no response from %s for %s", p.Endpoint, time.Since(p.Heard).Round(time.Second)), advice+"; or check that its agent and tunnel are running")
 	default:
-		f.fails(name, fmt.Errorf("the node responded %s ago, but does not now: %w", time.Since(p.Heard).Round(time.Second), err), ports+"; or check whether its firewall drops traffic on the interface clt…")
+		res.fail(name, fmt.Errorf("the node responded %s ago, but does not now: %w", time.Since(p.Heard).Round(time.Second), err), advice+"; or check whether its firewall drops traffic on the interface clt…")
 	}
 }
 
-// answering tells of a node that has answered a small packet after that time, and tries the largest that are sent to it.
-func (d *Doctor) answering(ctx context.Context, f *findings, name, from string, p tunnel.Peer, took time.Duration) {
-	if _, err := echo(ctx, from, p.Address(), p.MTU); err != nil {
-		most := largestEcho(ctx, from, p.Address(), p.MTU)
+// checkMTU tells of a node that has answered a small packet after that time, and tries the largest that are sent to it.
+func (d *Doctor) checkMTU(ctx context.Context, res *results, name, from string, p tunnel.Peer, rtt time.Duration) {
+	if _, err := ping(ctx, from, p.Address(), p.MTU); err != nil {
+		size := maxPingSize(ctx, from, p.Address(), p.MTU)
 		advice := fmt.Sprintf("allow packets of %d bytes between the two hosts: a router, VPN or switch on the path drops them", tunnel.MTU+p.Overhead())
-		if most >= tunnel.LeastMTU {
+		if size >= tunnel.LeastMTU {
 			advice = "try again in ten seconds, after the node has detected this and lowered its MTU. If the problem persists, " + advice
 		}
-		f.fails(name, fmt.Errorf("the path MTU is about %d bytes, and larger packets are dropped: small requests work, but downloads stall", most+p.Overhead()), advice)
+		res.fail(name, fmt.Errorf("the path MTU is about %d bytes, and larger packets are dropped: small requests work, but downloads stall", size+p.Overhead()), advice)
 		return
 	}
-	var how []string
+	var details []string
 	switch {
 	case p.Via != "":
-		how = append(how, fmt.Sprintf("relayed by node %s because both nodes are behind NAT", p.Via))
+		details = append(details, fmt.Sprintf("relayed by node %s because both nodes are behind NAT", p.Via))
 	case p.Hidden && d.cfg.PublicAddr().IsValid():
-		how = append(how, "directly, through NAT on both sides")
+		details = append(details, "directly, through NAT on both sides")
 	}
 	if p.MTU < tunnel.MTU {
-		how = append(how, fmt.Sprintf("with an MTU of %d because the path drops packets larger than %d bytes", p.MTU, p.MTU+p.Overhead()))
+		details = append(details, fmt.Sprintf("with an MTU of %d because the path drops packets larger than %d bytes", p.MTU, p.MTU+p.Overhead()))
 	}
-	if len(how) == 0 {
-		f.works(name, "responds in %s, including to large packets", took)
+	if len(details) == 0 {
+		res.pass(name, "responds in %s, including to large packets", rtt)
 		return
 	}
-	f.notes(name, "responds in %s, %s", took, strings.Join(how, "; "))
+	res.note(name, "responds in %s, %s", rtt, strings.Join(details, "; "))
 }
 
-// rehearse finds out what this machine could do, without changing anything there.
-func (d *Doctor) rehearse(ctx context.Context, f *findings) {
+// dryRun finds out what this machine could do, without changing anything there.
+func (d *Doctor) dryRun(ctx context.Context, res *results) {
 	if err := network.Able(); err != nil {
-		f.fails(stepNamespaces, err, adviceRoot)
+		res.fail(stepNamespaces, err, adviceRoot)
 		return
 	}
-	f.works(stepNamespaces, "the agent can create network namespaces")
-	machine := netip.MustParseAddr("192.0.2.1")
+	res.pass(stepNamespaces, "the agent can create network namespaces")
+	hostAddr := netip.MustParseAddr("192.0.2.1")
 	var kernel bool
 	var tunnelErr error
-	err := network.Rehearse(d.cfg.ScratchDir, machine, func(n *network.Networks) error {
-		s := &stage{machine: machine, port: 20000, obstacles: n.Obstacles}
+	err := network.Rehearse(d.cfg.ScratchDir, hostAddr, func(n *network.Networks) error {
+		pair := &probePair{hostAddr: hostAddr, port: 20000, obstacles: n.Obstacles}
 		var err error
-		if s.one, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{1}}); err == nil {
-			s.other, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{2}, Ports: []network.Port{{Port: s.port, To: insidePort}}})
+		if pair.caller, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{1}}); err == nil {
+			pair.target, err = n.Join(ctx, network.Spec{Alloc: cluster.ID{2}, Ports: []network.Port{{Port: pair.port, To: targetPort}}})
 		}
 		if err != nil {
 			return err
 		}
-		if s.answering, err = answer(s.other.Namespace, insidePort); err != nil {
+		if pair.server, err = startTokenServer(pair.target.Namespace, targetPort); err != nil {
 			return err
 		}
-		defer s.answering.close()
-		f.works(stepInstance, "an allocation can have a bridge network")
-		d.rules(f, n.Lacks())
-		s.neighbours(ctx, f)
-		s.ports(ctx, f)
+		defer pair.server.close()
+		res.pass(stepAllocation, "an allocation can have a bridge network")
+		d.checkRules(res, n.Lacks())
+		pair.checkNeighbours(ctx, res)
+		pair.checkPorts(ctx, res)
 		kernel, tunnelErr = tunnel.Rehearse()
 		return nil
 	})
 	if err != nil {
-		f.fails(stepInstance, err, "")
+		res.fail(stepAllocation, err, "")
 	}
 	if obstacles, err := d.obstacles(); err == nil && len(obstacles) > 0 {
-		f.fails("firewall", errors.New("the firewall would drop traffic to and from allocations"), strings.Join(obstacles, "; "))
+		res.fail("firewall", errors.New("the firewall would drop traffic to and from allocations"), strings.Join(obstacles, "; "))
 	}
 	if nodedns.Covers(d.cfg.DNSAddress, allocnet.GatewayDNS) || d.cfg.Networks != nil && slices.Contains(d.cfg.Networks.Resolvers(), netip.MustParseAddr(network.Gateway)) {
-		f.works(stepNames, "the agent listens on port 53")
-	} else if err := portFree(allocnet.GatewayDNS); err != nil {
-		f.fails(stepNames, err, "configure that process not to listen on "+network.Gateway+", or allocations cannot resolve service names")
+		res.pass(stepDNS, "the agent listens on port 53")
+	} else if err := checkPortFree(allocnet.GatewayDNS); err != nil {
+		res.fail(stepDNS, err, "configure that process not to listen on "+network.Gateway+", or allocations cannot resolve service names")
 	} else {
-		f.works(stepNames, "port 53 is free for allocation DNS")
+		res.pass(stepDNS, "port 53 is free for allocation DNS")
 	}
 	if tunnelErr == nil && d.cfg.TunnelPort != 0 {
 		tunnelErr = tunnel.Free(uint16(d.cfg.TunnelPort))
 	}
 	switch {
 	case tunnelErr != nil:
-		f.fails(stepTunnel, tunnelErr, "stop that process, or choose another port with `ports { tunnel = … }`")
+		res.fail(stepTunnel, tunnelErr, "stop that process, or choose another port with `ports { tunnel = … }`")
 	case kernel:
-		f.works(stepTunnel, "kernel WireGuard is available on UDP port %d", d.cfg.TunnelPort)
+		res.pass(stepTunnel, "kernel WireGuard is available on UDP port %d", d.cfg.TunnelPort)
 	default:
-		f.works(stepTunnel, "userspace WireGuard is available on UDP port %d", d.cfg.TunnelPort)
+		res.pass(stepTunnel, "userspace WireGuard is available on UDP port %d", d.cfg.TunnelPort)
 	}
 }
 
@@ -536,12 +536,12 @@ func (d *Doctor) obstacles() ([]string, error) {
 	return d.cfg.Networks.Obstacles()
 }
 
-// portFree reports whether the port could be taken once the machine has the address.
-func portFree(address string) error {
+// checkPortFree reports whether the port could be taken once the machine has the address.
+func checkPortFree(address string) error {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
-		var refused error
-		err := c.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
-		return errors.Join(err, refused)
+		var sockErr error
+		err := c.Control(func(fd uintptr) { sockErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
+		return errors.Join(err, sockErr)
 	}}
 	conn, err := config.ListenPacket(context.Background(), "udp4", address)
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -16,10 +16,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestPortsThatOthersHave: the doctor finds out where no instance wants a network yet.
-func TestPortsThatOthersHave(t *testing.T) {
+// TestPortConflictsAreDetected: the doctor finds out where no instance wants a network yet.
+func TestPortConflictsAreDetected(t *testing.T) {
 	for port, free := range map[string]func() error{
-		":53":   func() error { return portFree(allocnet.GatewayDNS) },
+		":53":   func() error { return checkPortFree(allocnet.GatewayDNS) },
 		":4649": func() error { return tunnel.Free(4649) },
 	} {
 		err := agenttest.InNetns(t, func() error {
@@ -42,18 +42,18 @@ func TestPortsThatOthersHave(t *testing.T) {
 	}
 }
 
-// TestRehearsalsLeaveNothing, also where one was killed before.
-func TestRehearsalsLeaveNothing(t *testing.T) {
+// TestDryRunLeavesNothingBehind, also where one was killed before.
+func TestDryRunLeavesNothingBehind(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "rehearsal")
-	machine := netip.MustParseAddr("192.0.2.1")
-	refused := errors.New("refused")
+	hostAddr := netip.MustParseAddr("192.0.2.1")
+	errStop := errors.New("refused")
 	err := agenttest.InNetns(t, func() error {
 		for range 2 {
-			err := network.Rehearse(dir, machine, func(n *network.Networks) error {
+			err := network.Rehearse(dir, hostAddr, func(n *network.Networks) error {
 				_, err := n.Join(t.Context(), network.Spec{Alloc: cluster.ID{1}})
-				return errors.Join(err, refused)
+				return errors.Join(err, errStop)
 			})
-			if !errors.Is(err, refused) || strings.Contains(err.Error(), "\n") {
+			if !errors.Is(err, errStop) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("it ends with %v", err)
 			}
 			if _, err := os.Stat(dir); !os.IsNotExist(err) {

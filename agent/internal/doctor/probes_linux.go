@@ -21,21 +21,21 @@ import (
 	"github.com/cluster/cluster/agent/network"
 )
 
-// here is the machine's own network namespace.
-const here = "/proc/self/ns/net"
+// hostNetns is the machine's own network namespace.
+const hostNetns = "/proc/self/ns/net"
 
-// doctorPatience is how long an answer may take.
-const doctorPatience = 2 * time.Second
+// probeTimeout is how long an answer may take.
+const probeTimeout = 2 * time.Second
 
-// answerer answers with a word that nobody else knows, in a network namespace.
-type answerer struct {
+// tokenServer answers with a word that nobody else knows, in a network namespace.
+type tokenServer struct {
 	listener net.Listener
-	word     string
-	serving  sync.WaitGroup
+	token    string
+	wg       sync.WaitGroup
 }
 
-func answer(namespace string, port uint16) (*answerer, error) {
-	a := &answerer{word: rand.Text()}
+func startTokenServer(namespace string, port uint16) (*tokenServer, error) {
+	a := &tokenServer{token: rand.Text()}
 	err := network.Inside(namespace, func() (err error) {
 		a.listener, err = net.Listen("tcp", fmt.Sprintf(":%d", port))
 		return err
@@ -43,57 +43,57 @@ func answer(namespace string, port uint16) (*answerer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen in the test allocation: %w", err)
 	}
-	a.serving.Go(func() {
+	a.wg.Go(func() {
 		for {
 			c, err := a.listener.Accept()
 			if err != nil {
 				return
 			}
-			c.SetDeadline(time.Now().Add(doctorPatience))
-			io.WriteString(c, a.word)
+			c.SetDeadline(time.Now().Add(probeTimeout))
+			io.WriteString(c, a.token)
 			c.Close()
 		}
 	})
 	return a, nil
 }
 
-func (a *answerer) close() {
-	a.listener.Close()
-	a.serving.Wait()
+func (s *tokenServer) close() {
+	s.listener.Close()
+	s.wg.Wait()
 }
 
-// reached is nil if who calls from the namespace gets its answer.
-func (a *answerer) reached(ctx context.Context, from string, at netip.AddrPort) error {
-	c, err := dialInside(ctx, from, "tcp", at.String())
+// checkReachable is nil if who calls from the namespace gets its answer.
+func (s *tokenServer) checkReachable(ctx context.Context, from string, at netip.AddrPort) error {
+	c, err := dialFrom(ctx, from, "tcp", at.String())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(doctorPatience))
+	c.SetDeadline(time.Now().Add(probeTimeout))
 	text, err := io.ReadAll(c)
 	if err != nil {
-		return said(err)
+		return shortError(err)
 	}
-	if string(text) != a.word {
+	if string(text) != s.token {
 		return errors.New("an unexpected peer responded")
 	}
 	return nil
 }
 
-// dialInside connects from a network namespace.
-func dialInside(ctx context.Context, namespace, protocol, address string) (c net.Conn, err error) {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
+// dialFrom connects from a network namespace.
+func dialFrom(ctx context.Context, namespace, protocol, address string) (c net.Conn, err error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err = network.Inside(namespace, func() (err error) {
 		c, err = (&net.Dialer{FallbackDelay: -1}).DialContext(ctx, protocol, address)
 		return err
 	})
-	return c, said(err)
+	return c, shortError(err)
 }
 
-// knocks reports whether somebody answers who connects from the namespace, be it by refusing.
-func knocks(ctx context.Context, namespace string, at netip.AddrPort) bool {
-	c, err := dialInside(ctx, namespace, "tcp", at.String())
+// respondsToTCP reports whether somebody answers who connects from the namespace, be it by refusing.
+func respondsToTCP(ctx context.Context, namespace string, at netip.AddrPort) bool {
+	c, err := dialFrom(ctx, namespace, "tcp", at.String())
 	if err == nil {
 		c.Close()
 	}
@@ -102,9 +102,9 @@ func knocks(ctx context.Context, namespace string, at netip.AddrPort) bool {
 
 var errRefused = errors.New("refused")
 
-// said is in short why there was no answer.
-func said(err error) error {
-	late, is := errors.AsType[net.Error](err)
+// shortError is in short why there was no answer.
+func shortError(err error) error {
+	netErr, ok := errors.AsType[net.Error](err)
 	switch {
 	case err == nil:
 		return nil
@@ -112,62 +112,62 @@ func said(err error) error {
 		return errRefused
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return errors.New("no route")
-	case is && late.Timeout(), errors.Is(err, os.ErrDeadlineExceeded):
+	case ok && netErr.Timeout(), errors.Is(err, os.ErrDeadlineExceeded):
 		return errors.New("no response")
 	}
 	return err
 }
 
-// resolves is nil if the server answers who asks from the namespace. Its zone has a name for every address.
-func resolves(ctx context.Context, namespace, server string) error {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
+// checkResolver is nil if the server answers who asks from the namespace. Its zone has a name for every address.
+func checkResolver(ctx context.Context, namespace, server string) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, protocol, _ string) (net.Conn, error) {
-		return dialInside(ctx, namespace, protocol, server)
+		return dialFrom(ctx, namespace, protocol, server)
 	}}
 	_, err := resolver.LookupNetIP(ctx, "ip4", "c0000201.addr.node.cluster.internal.")
-	if about, is := errors.AsType[*net.DNSError](err); is && about.IsNotFound {
+	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
 		return nil
-	} else if is && about.IsTimeout {
+	} else if ok && dnsErr.IsTimeout {
 		return errors.New("no response")
 	}
-	return said(err)
+	return shortError(err)
 }
 
-// smallEcho is the size of a packet that passes everywhere, with its head.
-const smallEcho = 100
+// smallPingSize is the size of a packet that passes everywhere, with its head.
+const smallPingSize = 100
 
-// echo sends a packet of that size to an address, from a network namespace, and waits for it to come back. One that was lost is sent again.
-func echo(ctx context.Context, namespace string, to netip.Addr, size int) (took time.Duration, err error) {
-	protocol, kind, back, head := "ip4:icmp", icmp.Type(ipv4.ICMPTypeEcho), byte(ipv4.ICMPTypeEchoReply), ipv4.HeaderLen
+// ping sends a packet of that size to an address, from a network namespace, and waits for it to come back. One that was lost is sent again.
+func ping(ctx context.Context, namespace string, to netip.Addr, size int) (rtt time.Duration, err error) {
+	protocol, kind, replyType, headerLen := "ip4:icmp", icmp.Type(ipv4.ICMPTypeEcho), byte(ipv4.ICMPTypeEchoReply), ipv4.HeaderLen
 	if to.Is6() {
-		protocol, kind, back, head = "ip6:ipv6-icmp", ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply), ipv6.HeaderLen
+		protocol, kind, replyType, headerLen = "ip6:ipv6-icmp", ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply), ipv6.HeaderLen
 	}
-	data := make([]byte, size-head-4) // behind kind, code and checksum
+	data := make([]byte, size-headerLen-4) // behind kind, code and checksum
 	rand.Read(data)
 	packet, err := (&icmp.Message{Type: kind, Body: &icmp.RawBody{Data: data}}).Marshal(nil) // the checksum of IPv6 is the kernel's
 	if err != nil {
 		return 0, err
 	}
-	c, err := dialInside(ctx, namespace, protocol, to.String())
+	c, err := dialFrom(ctx, namespace, protocol, to.String())
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })()
-	answer := make([]byte, size+60) // with what the kernel puts before it
+	buf := make([]byte, size+60) // with what the kernel puts before it
 	for range 3 {
 		sent := time.Now()
 		if _, err := c.Write(packet); err != nil {
-			return 0, said(err)
+			return 0, shortError(err)
 		}
-		c.SetReadDeadline(sent.Add(doctorPatience / 4))
+		c.SetReadDeadline(sent.Add(probeTimeout / 4))
 		for {
-			n, _, err := c.(*net.IPConn).ReadFrom(answer)
+			n, _, err := c.(*net.IPConn).ReadFrom(buf)
 			if err != nil {
 				break
 			}
-			if n == len(packet) && answer[0] == back && bytes.Equal(answer[4:n], data) {
+			if n == len(packet) && buf[0] == replyType && bytes.Equal(buf[4:n], data) {
 				return time.Since(sent), nil
 			}
 		}
@@ -178,15 +178,15 @@ func echo(ctx context.Context, namespace string, to netip.Addr, size int) (took 
 	return 0, errors.New("no response")
 }
 
-// largestEcho is about how large packets may be that come back, where those of a size do not.
-func largestEcho(ctx context.Context, namespace string, to netip.Addr, not int) int {
-	passes := smallEcho
-	for not-passes > 16 && ctx.Err() == nil {
-		size := (passes + not) / 2
-		if _, err := echo(ctx, namespace, to, size); err == nil {
+// maxPingSize is about how large packets may be that come back, where those of a size do not.
+func maxPingSize(ctx context.Context, namespace string, to netip.Addr, fails int) int {
+	passes := smallPingSize
+	for fails-passes > 16 && ctx.Err() == nil {
+		size := (passes + fails) / 2
+		if _, err := ping(ctx, namespace, to, size); err == nil {
 			passes = size
 		} else {
-			not = size
+			fails = size
 		}
 	}
 	return passes

@@ -70,10 +70,10 @@ func (s *Set) open() error {
 	if err != nil {
 		return err
 	}
-	all := Supervisor{client, []*rawexec.Driver{raw}}
+	sup := Supervisor{client, []*rawexec.Driver{raw}}
 	containers, err := s.openContainers(docker.Config{
 		Options: dockerOptions, Dir: s.cfg.Dir.Docker(), NodeID: id, CoreMHz: core, Resolvers: s.cfg.Resolvers, Neighbours: s.cfg.Images, Logger: s.cfg.Logger,
-	}, &all)
+	}, &sup)
 	if err != nil {
 		return err
 	}
@@ -83,17 +83,17 @@ func (s *Set) open() error {
 		if err != nil {
 			return fmt.Errorf(`read plugin %q: %w`, name, err)
 		}
-		made := jail.New(jail.Config{Name: name, Options: options, Processes: Processes{client}})
-		s.Drivers[name], all.raw = made, append(all.raw, made.Driver)
+		drv := jail.New(jail.Config{Name: name, Options: options, Processes: Processes{client}})
+		s.Drivers[name], sup.processDrivers = drv, append(sup.processDrivers, drv.Driver)
 	}
 	rawOptions.Enabled = true // the rest are this node's rules for processes
 	for _, plugin := range s.cfg.Agent.Drivers {
 		host := driver.Host{NodeID: id, Dir: s.cfg.Dir.Driver(plugin.Name), Logger: s.cfg.Logger}
 		host.Processes = func(command func(driver.Task) (driver.Command, error), programs ...string) driver.Driver {
-			made := rawexec.New(rawexec.Config{Name: plugin.Name, Command: command, Programs: programs,
+			drv := rawexec.New(rawexec.Config{Name: plugin.Name, Command: command, Programs: programs,
 				Processes: Processes{client}, Options: rawOptions, CoreMHz: core, Environ: os.Environ()})
-			all.raw = append(all.raw, made)
-			return made
+			sup.processDrivers = append(sup.processDrivers, drv)
+			return drv
 		}
 		if s.Drivers[plugin.Name], err = s.openDriver(plugin, host); err != nil {
 			return fmt.Errorf("open driver %q: %w", plugin.Name, err)
@@ -105,12 +105,12 @@ func (s *Set) open() error {
 			s.Drivers[name], s.Aliases[name] = s.Drivers["docker"], "docker"
 		}
 	}
-	s.Supervisor = all
+	s.Supervisor = sup
 	return nil
 }
 
 // openDriver makes a driver that only this program has.
-func (s *Set) openDriver(plugin driver.Plugin, host driver.Host) (made driver.Driver, err error) {
+func (s *Set) openDriver(plugin driver.Plugin, host driver.Host) (drv driver.Driver, err error) {
 	host.Options, err = plugin.DecodeOptions(s.cfg.Agent.Plugins.Others[plugin.Name].Config)
 	if err != nil {
 		return nil, err
@@ -118,11 +118,11 @@ func (s *Set) openDriver(plugin driver.Plugin, host driver.Host) (made driver.Dr
 	if err := os.MkdirAll(host.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create its directory: %w", err)
 	}
-	made, err = plugin.Open(host)
-	if err == nil && made == nil {
+	drv, err = plugin.Open(host)
+	if err == nil && drv == nil {
 		return nil, errors.New("its Open returned neither a driver nor an error")
 	}
-	return made, err
+	return drv, err
 }
 
 func (s *Set) warnIgnored(plugin string, options []string) {
@@ -134,10 +134,10 @@ func (s *Set) warnIgnored(plugin string, options []string) {
 // Supervisor is the supervisor of this process.
 type Supervisor struct {
 	*supervise.Client
-	raw []*rawexec.Driver
+	processDrivers []*rawexec.Driver
 }
 
 // Hear tells the drivers how their tasks ended.
-func (p Supervisor) Hear(ctx context.Context) error {
-	return ForwardExits(ctx, p.Client, p.raw...)
+func (s Supervisor) Hear(ctx context.Context) error {
+	return ForwardExits(ctx, s.Client, s.processDrivers...)
 }

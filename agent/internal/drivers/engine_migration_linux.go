@@ -29,59 +29,59 @@ import (
 // ErrEngineChanged says that the agent must begin anew, because another engine has all that its containers need.
 var ErrEngineChanged = errors.New("this node's containers use another engine")
 
-// engineShelf is where an engine has the volumes that stay.
-type engineShelf interface {
+// volumeStore is where an engine has the volumes that stay.
+type volumeStore interface {
 	Busy(context.Context) (tasks []string, err error)
 	NamedVolumes(context.Context) ([]docker.NamedVolume, error)
-	MakeVolume(ctx context.Context, name string) (folder string, err error)
+	MakeVolume(ctx context.Context, name string) (dir string, err error)
 	RemoveVolume(ctx context.Context, name string) error
 }
 
-var _, _ engineShelf = (*docker.Driver)(nil), (*builtin.Driver)(nil)
+var _, _ volumeStore = (*docker.Driver)(nil), (*builtin.Driver)(nil)
 
-// engineMove is a change of engines as the disk has it.
-type engineMove struct {
+// migrationState is a change of engines as the disk has it.
+type migrationState struct {
 	From, To string // engines, as docker.Options calls them
 	Whole    bool   // To has all volumes, and what From has of them is to go
-	Volumes  []volumeMove
+	Volumes  []volumeMigration
 }
 
-type volumeMove struct {
+type volumeMigration struct {
 	Name     string
 	From, To string // folders; To is "" until there is one
 	Shared   string `json:",omitempty"` // a container of somebody else that has it too: then the old one stays
 }
 
-// engineChange changes who runs a node's containers.
-type engineChange struct {
-	file    string // of the record
-	shelves map[string]engineShelf
-	// elsewhere tells the node's own engine which volumes it must not begin anew, and why.
-	elsewhere func(map[string]string) error
-	log       *slog.Logger
-	step      func(string) // for tests: is called before each change of the disk
+// migrator changes who runs a node's containers.
+type migrator struct {
+	file   string // of the record
+	stores map[string]volumeStore
+	// setUnmigrated tells the node's own engine which volumes it must not begin anew, and why.
+	setUnmigrated func(map[string]string) error
+	log           *slog.Logger
+	onStep        func(string) // for tests: is called before each change of the disk
 }
 
-func (c *engineChange) at(step string) {
-	if c.step != nil {
-		c.step(step)
+func (mg *migrator) step(step string) {
+	if mg.onStep != nil {
+		mg.onStep(step)
 	}
 }
 
-// errStays wraps why a node keeps the engine that it has.
-var errStays = errors.New("this node's containers keep their engine")
+// errEngineUnchanged wraps why a node keeps the engine that it has.
+var errEngineUnchanged = errors.New("this node's containers keep their engine")
 
-func keeps(from, to string, err error) error {
-	return fmt.Errorf("%w (engine = %q, not %q): %w", errStays, from, to, err)
+func unchangedError(from, to string, err error) error {
+	return fmt.Errorf("%w (engine = %q, not %q): %w", errEngineUnchanged, from, to, err)
 }
 
-// begun takes up what an agent before this one has begun. It returns who runs containers, "" if nothing was begun.
-func (c *engineChange) begun(ctx context.Context) (string, error) {
-	text, err := os.ReadFile(c.file)
+// resume takes up what an agent before this one has begun. It returns who runs containers, "" if nothing was begun.
+func (mg *migrator) resume(ctx context.Context) (string, error) {
+	text, err := os.ReadFile(mg.file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	var m engineMove
+	var m migrationState
 	if err == nil {
 		err = json.Unmarshal(text, &m)
 	}
@@ -91,36 +91,36 @@ func (c *engineChange) begun(ctx context.Context) (string, error) {
 	if m.Whole {
 		return m.To, nil
 	}
-	return m.From, c.back(ctx, m)
+	return m.From, mg.rollBack(ctx, m)
 }
 
-// errAstray says that no engine finds a volume where it looks: containers that started now would begin with an empty one.
-var errAstray = errors.New("a container volume is not where the engine expects it")
+// errVolumeMisplaced says that no engine finds a volume where it looks: containers that started now would begin with an empty one.
+var errVolumeMisplaced = errors.New("a container volume is not where the engine expects it")
 
-// back gives the engine that there was all that it had. All volumes return before the other engine is asked for anything, as that may not answer.
-func (c *engineChange) back(ctx context.Context, m engineMove) error {
+// rollBack gives the engine that there was all that it had. All volumes return before the other engine is asked for anything, as that may not answer.
+func (mg *migrator) rollBack(ctx context.Context, m migrationState) error {
 	for _, v := range m.Volumes {
-		if err := c.giveBack(v); err != nil {
-			return fmt.Errorf("%w: move %s to %s, and restart the agent: %w", errAstray, v.To, v.From, err)
+		if err := mg.restoreVolume(v); err != nil {
+			return fmt.Errorf("%w: move %s to %s, and restart the agent: %w", errVolumeMisplaced, v.To, v.From, err)
 		}
 	}
 	for _, v := range m.Volumes {
 		if v.To == "" { // if there is any, it may be somebody else's
-			if _, err := c.shelves[m.To].MakeVolume(ctx, v.Name); err != nil {
+			if _, err := mg.stores[m.To].MakeVolume(ctx, v.Name); err != nil {
 				continue
 			}
 		}
-		c.at("drop")
-		if err := c.shelves[m.To].RemoveVolume(ctx, v.Name); err != nil {
+		mg.step("drop")
+		if err := mg.stores[m.To].RemoveVolume(ctx, v.Name); err != nil {
 			return err
 		}
 	}
-	c.at("forget")
-	return os.Remove(c.file)
+	mg.step("forget")
+	return os.Remove(mg.file)
 }
 
-// giveBack has a volume be where it was. What is at its new place after that is to go.
-func (c *engineChange) giveBack(v volumeMove) error {
+// restoreVolume has a volume be where it was. What is at its new place after that is to go.
+func (mg *migrator) restoreVolume(v volumeMigration) error {
 	if v.To == "" {
 		return nil
 	}
@@ -130,68 +130,68 @@ func (c *engineChange) giveBack(v volumeMove) error {
 	if _, err := os.Lstat(v.To); errors.Is(err, fs.ErrNotExist) { // somebody has removed it since
 		return nil
 	}
-	c.at("return")
+	mg.step("return")
 	return syscall.Rename(v.To, v.From)
 }
 
-// begin moves what moves at once. rest is what must be copied. With an error, which is an errStays, all is as it was.
-func (c *engineChange) begin(ctx context.Context, from, to string) (m engineMove, rest []volumeMove, err error) {
-	stays := func(err error) (engineMove, []volumeMove, error) {
-		return engineMove{}, nil, keeps(from, to, err)
+// begin moves what moves at once. rest is what must be copied. With an error, which is an errEngineUnchanged, all is as it was.
+func (mg *migrator) begin(ctx context.Context, from, to string) (m migrationState, toCopy []volumeMigration, err error) {
+	unchanged := func(err error) (migrationState, []volumeMigration, error) {
+		return migrationState{}, nil, unchangedError(from, to, err)
 	}
-	busy, err := c.shelves[from].Busy(ctx)
+	busy, err := mg.stores[from].Busy(ctx)
 	if err != nil {
-		return stays(err)
+		return unchanged(err)
 	}
 	if len(busy) > 0 {
-		return stays(fmt.Errorf("tasks still run on the current engine (%d): run `cluster node drain -enable -self`, then restart the agent", len(busy)))
+		return unchanged(fmt.Errorf("tasks still run on the current engine (%d): run `cluster node drain -enable -self`, then restart the agent", len(busy)))
 	}
-	found, err := c.shelves[from].NamedVolumes(ctx)
+	found, err := mg.stores[from].NamedVolumes(ctx)
 	if err != nil {
-		return stays(err)
+		return unchanged(err)
 	}
-	m, left := engineMove{From: from, To: to}, map[string]string{}
+	m, skipped := migrationState{From: from, To: to}, map[string]string{}
 	for _, v := range found {
 		if v.Stays != "" {
-			left[v.Name] = v.Stays
-			c.log.Warn("container volume is not migrated to the new engine", "volume", v.Name, "why", v.Stays)
+			skipped[v.Name] = v.Stays
+			mg.log.Warn("container volume is not migrated to the new engine", "volume", v.Name, "why", v.Stays)
 			continue
 		}
-		m.Volumes = append(m.Volumes, volumeMove{Name: v.Name, From: v.Folder, Shared: v.Shared})
+		m.Volumes = append(m.Volumes, volumeMigration{Name: v.Name, From: v.Folder, Shared: v.Shared})
 	}
 	if to == docker.EngineBuiltIn {
-		if err := c.elsewhere(left); err != nil {
-			return stays(err)
+		if err := mg.setUnmigrated(skipped); err != nil {
+			return unchanged(err)
 		}
 	}
-	if err := c.write(m); err != nil {
-		return stays(err)
+	if err := mg.saveState(m); err != nil {
+		return unchanged(err)
 	}
 	ready := m
 	ready.Volumes = slices.Clone(m.Volumes)
 	for i, v := range m.Volumes {
-		c.at("make")
-		if ready.Volumes[i].To, err = c.shelves[to].MakeVolume(ctx, v.Name); err != nil {
-			return stays(errors.Join(err, c.back(ctx, m)))
+		mg.step("make")
+		if ready.Volumes[i].To, err = mg.stores[to].MakeVolume(ctx, v.Name); err != nil {
+			return unchanged(errors.Join(err, mg.rollBack(ctx, m)))
 		}
 	}
-	if err := c.write(ready); err != nil {
-		return stays(errors.Join(err, c.back(ctx, m)))
+	if err := mg.saveState(ready); err != nil {
+		return unchanged(errors.Join(err, mg.rollBack(ctx, m)))
 	}
 	m = ready
-	if rest, err = c.shift(m); err != nil {
-		return stays(errors.Join(err, c.back(ctx, m)))
+	if toCopy, err = mg.renameVolumes(m); err != nil {
+		return unchanged(errors.Join(err, mg.rollBack(ctx, m)))
 	}
-	return m, rest, nil
+	return m, toCopy, nil
 }
 
-// shift moves all volumes that can have another name, and says which are on another disk, or somebody else's too. These have room there.
-func (c *engineChange) shift(m engineMove) (rest []volumeMove, err error) {
+// renameVolumes moves all volumes that can have another name, and says which are on another disk, or somebody else's too. These have room there.
+func (mg *migrator) renameVolumes(m migrationState) (toCopy []volumeMigration, err error) {
 	need, free := int64(0), int64(-1)
 	for _, v := range m.Volumes {
 		err := error(syscall.EXDEV)
 		if v.Shared == "" {
-			c.at("shift")
+			mg.step("shift")
 			err = syscall.Rename(v.From, v.To) // which takes the place of an empty folder
 		}
 		if err == nil {
@@ -200,61 +200,61 @@ func (c *engineChange) shift(m engineMove) (rest []volumeMove, err error) {
 		if !errors.Is(err, syscall.EXDEV) {
 			return nil, fmt.Errorf("move volume %q: %w", v.Name, err)
 		}
-		need, free, rest = need+volume.Size(v.From), volume.Free(v.To), append(rest, v)
+		need, free, toCopy = need+volume.Size(v.From), volume.Free(v.To), append(toCopy, v)
 	}
 	if free >= 0 && free < need+need/10 {
-		return nil, fmt.Errorf("the volumes need %d MB in %s, but only %d MB are free: free up disk space and restart the agent", need>>20, rest[0].To, free>>20)
+		return nil, fmt.Errorf("the volumes need %d MB in %s, but only %d MB are free: free up disk space and restart the agent", need>>20, toCopy[0].To, free>>20)
 	}
-	return rest, nil
+	return toCopy, nil
 }
 
-// copy copies the rest. It takes as long as that does.
-func (c *engineChange) copy(ctx context.Context, rest []volumeMove) error {
-	for _, v := range rest {
-		c.at("copy")
-		left, err := volume.Carry(ctx, v.From, v.To)
+// copyVolumes copies the rest. It takes as long as that does.
+func (mg *migrator) copyVolumes(ctx context.Context, toCopy []volumeMigration) error {
+	for _, v := range toCopy {
+		mg.step("copy")
+		skipped, err := volume.Carry(ctx, v.From, v.To)
 		if err != nil {
 			return fmt.Errorf("move volume %q: %w", v.Name, err)
 		}
-		if len(left) > 0 {
-			c.log.Warn("migrating volume without its device files: the agent lacks CAP_MKNOD", "volume", v.Name, "file", left)
+		if len(skipped) > 0 {
+			mg.log.Warn("migrating volume without its device files: the agent lacks CAP_MKNOD", "volume", v.Name, "file", skipped)
 		}
 	}
 	return nil
 }
 
-// arrive notes that all volumes have come: from here on there is no way back.
-func (c *engineChange) arrive(m engineMove) error {
+// commit notes that all volumes have come: from here on there is no way back.
+func (mg *migrator) commit(m migrationState) error {
 	for _, v := range m.Volumes {
 		if err := volume.Settle(v.To); err != nil {
 			return fmt.Errorf("move volume %q: %w", v.Name, err)
 		}
 	}
 	m.Whole = true
-	if err := c.write(m); err != nil {
+	if err := mg.saveState(m); err != nil {
 		return err
 	}
-	return volume.Settle(filepath.Dir(c.file)) // before anything is removed, perhaps on another disk
+	return volume.Settle(filepath.Dir(mg.file)) // before anything is removed, perhaps on another disk
 }
 
-func (c *engineChange) write(m engineMove) error {
+func (mg *migrator) saveState(m migrationState) error {
 	text, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	c.at("note")
-	return datadir.WriteFile(c.file, string(text)+"\n")
+	mg.step("note")
+	return datadir.WriteFile(mg.file, string(text)+"\n")
 }
 
 // finish removes what the engine that was left has of the volumes, once it is on record who runs containers. What cannot be removed is said, and stays.
-func (c *engineChange) finish() error {
-	ctx, cancel := context.WithTimeout(context.Background(), engineWithin)
+func (mg *migrator) finish() error {
+	ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
 	defer cancel()
-	text, err := os.ReadFile(c.file)
+	text, err := os.ReadFile(mg.file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var m engineMove
+	var m migrationState
 	if err == nil {
 		err = json.Unmarshal(text, &m)
 	}
@@ -263,55 +263,55 @@ func (c *engineChange) finish() error {
 	}
 	for _, v := range m.Volumes {
 		if v.Shared != "" {
-			c.log.Warn("volume copied; the original is kept because a container that this node does not manage uses it", "volume", v.Name, "container", v.Shared, "path", v.To)
+			mg.log.Warn("volume copied; the original is kept because a container that this node does not manage uses it", "volume", v.Name, "container", v.Shared, "path", v.To)
 			continue
 		}
-		c.at("remove")
-		if err := c.shelves[m.From].RemoveVolume(ctx, v.Name); err != nil {
-			c.log.Warn("volume migrated, but the engine still has an old volume with the same name", "volume", v.Name, "err", err)
+		mg.step("remove")
+		if err := mg.stores[m.From].RemoveVolume(ctx, v.Name); err != nil {
+			mg.log.Warn("volume migrated, but the engine still has an old volume with the same name", "volume", v.Name, "err", err)
 			continue
 		}
-		c.log.Info("container volume migrated", "volume", v.Name, "path", v.To)
+		mg.log.Info("container volume migrated", "volume", v.Name, "path", v.To)
 	}
-	c.at("forget")
-	return os.Remove(c.file)
+	mg.step("forget")
+	return os.Remove(mg.file)
 }
 
 // Migration stands for the driver of containers while their volumes are copied. It starts none; about those that have ended it knows what the old one does.
 type Migration struct {
 	driver.Driver
-	change *engineChange
-	move   engineMove
-	rest   []volumeMove
+	migrator *migrator
+	state    migrationState
+	toCopy   []volumeMigration
 }
 
-// why says for how long no containers start.
-func (e *Migration) why() string {
+// description says for how long no containers start.
+func (m *Migration) description() string {
 	var names []string
-	for _, v := range e.rest {
+	for _, v := range m.toCopy {
 		names = append(names, v.Name)
 	}
-	return fmt.Sprintf("containers start once their volumes have been migrated from engine %q to %q: %s", e.move.From, e.move.To, strings.Join(names, ", "))
+	return fmt.Sprintf("containers start once their volumes have been migrated from engine %q to %q: %s", m.state.From, m.state.To, strings.Join(names, ", "))
 }
 
 // Fingerprint implements driver.Driver.
-func (e *Migration) Fingerprint(context.Context) cluster.DriverState {
-	return cluster.DriverState{Detected: true, HealthDescription: e.why()}
+func (m *Migration) Fingerprint(context.Context) cluster.DriverState {
+	return cluster.DriverState{Detected: true, HealthDescription: m.description()}
 }
 
 // Start implements driver.Driver.
-func (e *Migration) Start(_ context.Context, t driver.Task, _ func(string)) error {
-	return fmt.Errorf("start task %q: %s", t.Name, e.why())
+func (m *Migration) Start(_ context.Context, t driver.Task, _ func(string)) error {
+	return fmt.Errorf("start task %q: %s", t.Name, m.description())
 }
 
 // Run copies the volumes, and ends with ErrEngineChanged when all have come. What stands in the way is said, and tried again.
-func (e *Migration) Run(ctx context.Context) error {
-	const pause = time.Minute
-	e.change.log.Info("containers cannot start yet", "why", e.why())
+func (m *Migration) Run(ctx context.Context) error {
+	const delay = time.Minute
+	m.migrator.log.Info("containers cannot start yet", "why", m.description())
 	for {
-		err := e.change.copy(ctx, e.rest)
+		err := m.migrator.copyVolumes(ctx, m.toCopy)
 		if err == nil {
-			err = e.change.arrive(e.move)
+			err = m.migrator.commit(m.state)
 		}
 		if err == nil {
 			return ErrEngineChanged
@@ -319,11 +319,11 @@ func (e *Migration) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil // the next agent begins again
 		}
-		e.change.log.Error("cannot migrate container volumes", "delay", pause, "err", err)
+		m.migrator.log.Error("cannot migrate container volumes", "delay", delay, "err", err)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 }

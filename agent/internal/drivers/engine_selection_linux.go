@@ -20,10 +20,10 @@ import (
 )
 
 // openContainers makes the driver of containers: that of an engine, or the one that needs none.
-func (s *Set) openContainers(o docker.Config, all *Supervisor) (driver.Driver, error) {
-	first := o
-	first.Resolvers, first.Neighbours = nil, nil // it only looks, and this agent answers no names yet
-	engine, err := docker.New(first)
+func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, error) {
+	probeConfig := o
+	probeConfig.Resolvers, probeConfig.Neighbours = nil, nil // it only looks, and this agent answers no names yet
+	engine, err := docker.New(probeConfig)
 	if err != nil {
 		return nil, err
 	}
@@ -32,45 +32,45 @@ func (s *Set) openContainers(o docker.Config, all *Supervisor) (driver.Driver, e
 			s.cfg.Images.SetLayerSource(from)
 		}
 	}
-	openOwn := func(remark string) (*builtin.Driver, error) {
-		own := o
-		own.Dir, own.Remark = s.cfg.Dir.Containers(), remark
-		made, err := builtin.New(builtin.Config{Docker: own, Processes: Processes{all.Client}})
+	openBuiltin := func(remark string) (*builtin.Driver, error) {
+		builtinDriver := o
+		builtinDriver.Dir, builtinDriver.Remark = s.cfg.Dir.Containers(), remark
+		drv, err := builtin.New(builtin.Config{Docker: builtinDriver, Processes: Processes{sup.Client}})
 		if err == nil {
-			share(made.Images())
+			share(drv.Images())
 		}
-		return made, err
+		return drv, err
 	}
-	who, err := s.chooseEngine(o.Options.Engine, func() (string, bool) {
-		if state := engine.Fingerprint(context.Background()); state.Detected || installed("dockerd") {
+	engineName, err := s.chooseEngine(o.Options.Engine, func() (string, bool) {
+		if state := engine.Fingerprint(context.Background()); state.Detected || isInstalled("dockerd") {
 			return docker.EngineDocker, true
 		}
 		if container.Boxes() != nil {
 			return docker.EngineDocker, false // it can do neither, and looks again
 		}
 		return docker.EngineBuiltIn, true
-	}, func() (*engineChange, error) {
-		own, err := openOwn("")
+	}, func() (*migrator, error) {
+		builtinDriver, err := openBuiltin("")
 		if err != nil {
 			return nil, err
 		}
-		return &engineChange{file: s.cfg.Dir.EngineMigration(), shelves: map[string]engineShelf{docker.EngineDocker: engine, docker.EngineBuiltIn: own}, elsewhere: own.Elsewhere, log: s.cfg.Logger}, nil
+		return &migrator{file: s.cfg.Dir.EngineMigration(), stores: map[string]volumeStore{docker.EngineDocker: engine, docker.EngineBuiltIn: builtinDriver}, setUnmigrated: builtinDriver.Elsewhere, log: s.cfg.Logger}, nil
 	})
 	remark := ""
-	if errors.Is(err, errStays) && !errors.Is(err, errAstray) {
+	if errors.Is(err, errEngineUnchanged) && !errors.Is(err, errVolumeMisplaced) {
 		s.cfg.Logger.Warn("cannot switch the container engine", "err", err)
 		remark, err = err.Error(), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	if who != docker.EngineBuiltIn {
+	if engineName != docker.EngineBuiltIn {
 		o.Remark = remark
 		if engine, err = docker.New(o); err != nil {
 			return nil, err
 		}
-		if given := engine.Exports(); given != nil {
-			share(given)
+		if exports := engine.Exports(); exports != nil {
+			share(exports)
 		}
 		if s.Migration == nil {
 			return engine, nil
@@ -78,103 +78,103 @@ func (s *Set) openContainers(o docker.Config, all *Supervisor) (driver.Driver, e
 		s.Migration.Driver = engine
 		return s.Migration, nil
 	}
-	own, err := openOwn(remark)
+	builtinDriver, err := openBuiltin(remark)
 	if err != nil {
 		return nil, err
 	}
-	all.raw = append(all.raw, own.Driver)
+	sup.processDrivers = append(sup.processDrivers, builtinDriver.Driver)
 	if s.Migration != nil {
-		s.Migration.Driver = own
+		s.Migration.Driver = builtinDriver
 		return s.Migration, nil
 	}
-	if state := own.Fingerprint(context.Background()); !state.Detected {
+	if state := builtinDriver.Fingerprint(context.Background()); !state.Detected {
 		s.cfg.Logger.Warn("this node cannot run containers: the built-in runtime is selected but unavailable. Fix the error, or install Docker Engine and set "+
 			`engine = "docker" in the docker plugin config`, "err", state.HealthDescription)
 	} else if remark == "" {
 		s.cfg.Logger.Info("using the built-in container runtime: it is configured, or no Docker Engine was found at the first start")
 	}
-	return own, nil
+	return builtinDriver, nil
 }
 
-// engineWithin is how long engines may take to say what they have, while the agent waits to begin.
-const engineWithin = time.Minute
+// engineTimeout is how long engines may take to say what they have, while the agent waits to begin.
+const engineTimeout = time.Minute
 
-// chooseEngine says who runs containers, and has volumes follow where that changes; open prepares that. With an errStays it is the same as before, whatever the
+// chooseEngine says who runs containers, and has volumes follow where that changes; open prepares that. With an errEngineUnchanged it is the same as before, whatever the
 // configuration says. With c.moving nobody runs any until the volumes have come.
-func (s *Set) chooseEngine(said string, look func() (string, bool), open func() (*engineChange, error)) (who string, err error) {
+func (s *Set) chooseEngine(configured string, detect func() (string, bool), open func() (*migrator, error)) (engineName string, err error) {
 	s.Migration = nil
 	for {
-		var change *engineChange
-		who, err = whoRunsContainers(s.cfg.Dir.Engine(), said, look, func(from, to string) (string, error) {
+		var mg *migrator
+		engineName, err = selectEngine(s.cfg.Dir.Engine(), configured, detect, func(from, to string) (string, error) {
 			if _, err := os.Stat(s.cfg.Dir.EngineMigration()); errors.Is(err, fs.ErrNotExist) && (to == "" || to == from) {
 				return from, nil
 			}
-			if change, err = open(); err != nil {
+			if mg, err = open(); err != nil {
 				return from, err
 			}
-			return s.changeEngine(change, from, to)
+			return s.changeEngine(mg, from, to)
 		})
-		if err != nil || change == nil || s.Migration != nil {
-			return who, err
+		if err != nil || mg == nil || s.Migration != nil {
+			return engineName, err
 		}
-		if err := change.finish(); err != nil {
-			return who, fmt.Errorf("finish volume migration: %w", err)
+		if err := mg.finish(); err != nil {
+			return engineName, fmt.Errorf("finish volume migration: %w", err)
 		}
 	}
 }
 
 // changeEngine takes up a change that was begun, or begins one. It returns who runs containers now.
-func (s *Set) changeEngine(change *engineChange, from, to string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), engineWithin)
+func (s *Set) changeEngine(mg *migrator, from, to string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
 	defer cancel()
-	if who, err := change.begun(ctx); err != nil {
-		return cmp.Or(who, from), fmt.Errorf("%w: %w", errStays, err)
-	} else if who != "" || to == "" || to == from {
-		return cmp.Or(who, from), nil
+	if engineName, err := mg.resume(ctx); err != nil {
+		return cmp.Or(engineName, from), fmt.Errorf("%w: %w", errEngineUnchanged, err)
+	} else if engineName != "" || to == "" || to == from {
+		return cmp.Or(engineName, from), nil
 	}
 	if err := container.Boxes(); to == docker.EngineBuiltIn && err != nil {
-		return from, keeps(from, to, err)
+		return from, unchangedError(from, to, err)
 	}
-	move, rest, err := change.begin(ctx, from, to)
+	move, toCopy, err := mg.begin(ctx, from, to)
 	if err != nil {
 		return from, err
 	}
-	if len(rest) > 0 {
-		s.Migration = &Migration{change: change, move: move, rest: rest}
+	if len(toCopy) > 0 {
+		s.Migration = &Migration{migrator: mg, state: move, toCopy: toCopy}
 		return from, nil
 	}
-	return to, change.arrive(move)
+	return to, mg.commit(move)
 }
 
-func installed(program string) bool {
-	_, err := exec.LookPath(program)
+func isInstalled(binary string) bool {
+	_, err := exec.LookPath(binary)
 	return err == nil
 }
 
-// whoRunsContainers is decided once for a node, and kept in a file: an engine that is away is waited for, and one that comes later changes nothing. What the
+// selectEngine is decided once for a node, and kept in a file: an engine that is away is waited for, and one that comes later changes nothing. What the
 // node's configuration says comes first, and is kept too. look says what is here, and whether that is worth keeping. change has another engine take over what there
 // is, and says who runs containers then.
-func whoRunsContainers(file, said string, look func() (who string, sure bool), change func(from, to string) (string, error)) (string, error) {
+func selectEngine(file, configured string, detect func() (engineName string, final bool), migrate func(from, to string) (string, error)) (string, error) {
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("read the node's container engine selection: %w", err)
 	}
-	kept := strings.TrimSpace(string(text))
-	who, sure := kept, true
-	var stays error
+	saved := strings.TrimSpace(string(text))
+	engineName, final := saved, true
+	var unchanged error
 	switch {
-	case kept != "":
-		who, stays = change(kept, said)
-	case said != "":
-		who = said
+	case saved != "":
+		engineName, unchanged = migrate(saved, configured)
+	case configured != "":
+		engineName = configured
 	default:
-		who, sure = look()
+		engineName, final = detect()
 	}
-	if !sure || who == kept {
-		return who, stays
+	if !final || engineName == saved {
+		return engineName, unchanged
 	}
-	if err := datadir.WriteFile(file, who+"\n"); err != nil {
+	if err := datadir.WriteFile(file, engineName+"\n"); err != nil {
 		return "", fmt.Errorf("save the node's container engine selection: %w", err)
 	}
-	return who, stays
+	return engineName, unchanged
 }

@@ -21,25 +21,25 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 )
 
-// opened is the driver of containers as a node of this directory opens it, with what its log says then.
-func opened(t *testing.T, dir, socket, said string) (state cluster.DriverState, log string) {
+// openContainerDriver is the driver of containers as a node of this directory opens it, with what its log says then.
+func openContainerDriver(t *testing.T, dir, socket, configured string) (state cluster.DriverState, log string) {
 	t.Helper()
-	options, _, err := docker.DecodeOptions(map[string]any{"endpoint": "unix://" + socket, "engine": said})
+	options, _, err := docker.DecodeOptions(map[string]any{"endpoint": "unix://" + socket, "engine": configured})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var text bytes.Buffer
 	s := &Set{cfg: Config{Dir: datadir.Dir(dir), Logger: slog.New(slog.NewTextHandler(&text, nil)), Resolvers: new(nodedns.ContainerResolver).Addresses}}
-	made, err := s.openContainers(docker.Config{Options: options, Dir: s.cfg.Dir.Docker(), Resolvers: s.cfg.Resolvers, Logger: s.cfg.Logger}, &Supervisor{Client: new(supervise.Client)})
+	drv, err := s.openContainers(docker.Config{Options: options, Dir: s.cfg.Dir.Docker(), Resolvers: s.cfg.Resolvers, Logger: s.cfg.Logger}, &Supervisor{Client: new(supervise.Client)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	log = text.String()
-	return made.Fingerprint(t.Context()), log
+	return drv.Fingerprint(t.Context()), log
 }
 
-// TestTheFirstLookWarnsOfNothing: an agent that has just begun looks for an engine before it answers names.
-func TestTheFirstLookWarnsOfNothing(t *testing.T) {
+// TestEngineDetectionLogsNoWarning: an agent that has just begun looks for an engine before it answers names.
+func TestEngineDetectionLogsNoWarning(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "engine.sock")
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
@@ -59,14 +59,14 @@ func TestTheFirstLookWarnsOfNothing(t *testing.T) {
 		engine.Close()
 		<-served
 	})
-	state, log := opened(t, t.TempDir(), socket, "")
+	state, log := openContainerDriver(t, t.TempDir(), socket, "")
 	if !state.Healthy || state.Attributes["driver.docker.version"] != "28.0.0" || log != "" {
 		t.Errorf("%+v\n%s", state, log)
 	}
 }
 
-// TestAStoppedEngineThatIsStillNeeded has the volumes of a node that is to run containers itself.
-func TestAStoppedEngineThatIsStillNeeded(t *testing.T) {
+// TestStoppedEngineWithVolumesBlocksSwitch has the volumes of a node that is to run containers itself.
+func TestStoppedEngineWithVolumesBlocksSwitch(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
 		t.Skip("optional: ", err)
@@ -86,42 +86,42 @@ func TestAStoppedEngineThatIsStillNeeded(t *testing.T) {
 	}
 	for _, socket := range []string{stale, filepath.Join(dir, "none.sock")} {
 		want := fmt.Sprintf("the Docker Engine at unix://%s is not responding, and holds volumes of this node's tasks (shop-db): start it, restart the agent, and stop it once the agent logs that the volumes were migrated", socket)
-		state, log := opened(t, dir, socket, "built-in")
+		state, log := openContainerDriver(t, dir, socket, "built-in")
 		if state.Healthy || !strings.HasSuffix(state.HealthDescription, want) || !strings.Contains(log, want) || strings.Contains(log, "using the built-in container runtime") {
 			t.Errorf("%+v\n%s", state, log)
 		}
 	}
 }
 
-// TestANodeThatCanRunNoContainersSaysSo and does not say that it runs them.
-func TestANodeThatCanRunNoContainersSaysSo(t *testing.T) {
+// TestUnavailableRuntimeIsReported and does not say that it runs them.
+func TestUnavailableRuntimeIsReported(t *testing.T) {
 	dir := t.TempDir()
-	state, log := opened(t, dir, filepath.Join(dir, "none.sock"), "built-in")
+	state, log := openContainerDriver(t, dir, filepath.Join(dir, "none.sock"), "built-in")
 	if state.Detected || !strings.Contains(log, "this node cannot run containers") || strings.Contains(log, "using the built-in container runtime") {
 		t.Errorf("%+v\n%s", state, log)
 	}
 }
 
-// TestWhoRunsContainers follows a node through what is installed, stopped and configured on it.
-func TestWhoRunsContainers(t *testing.T) {
+// TestEngineSelection follows a node through what is installed, stopped and configured on it.
+func TestEngineSelection(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "engine")
-	here := func(who string, sure bool) func() (string, bool) {
-		return func() (string, bool) { return who, sure }
+	detected := func(engineName string, final bool) func() (string, bool) {
+		return func() (string, bool) { return engineName, final }
 	}
 	for _, c := range []struct {
-		what, said string
-		look       func() (string, bool)
-		busy       error
-		want       string
+		what, configured string
+		detect           func() (string, bool)
+		busy             error
+		want             string
 	}{
-		{"nothing that runs any", "", here("docker", false), nil, "docker"},
-		{"the agent may make them by now", "", here("built-in", true), nil, "built-in"},
-		{"an engine comes", "", here("docker", true), nil, "built-in"},
-		{"the configuration says so, and tasks run", "docker", here("built-in", true), errStays, "built-in"},
-		{"the configuration says so", "docker", here("built-in", true), nil, "docker"},
-		{"the engine is away, and the configuration silent", "", here("built-in", true), nil, "docker"},
+		{"nothing that runs any", "", detected("docker", false), nil, "docker"},
+		{"the agent may make them by now", "", detected("built-in", true), nil, "built-in"},
+		{"an engine comes", "", detected("docker", true), nil, "built-in"},
+		{"the configuration says so, and tasks run", "docker", detected("built-in", true), errEngineUnchanged, "built-in"},
+		{"the configuration says so", "docker", detected("built-in", true), nil, "docker"},
+		{"the engine is away, and the configuration silent", "", detected("built-in", true), nil, "docker"},
 	} {
-		got, err := whoRunsContainers(file, c.said, c.look, func(from, to string) (string, error) {
+		got, err := selectEngine(file, c.configured, c.detect, func(from, to string) (string, error) {
 			if c.busy != nil || to == "" {
 				return from, c.busy
 			}

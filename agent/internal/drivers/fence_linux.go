@@ -14,20 +14,20 @@ import (
 type fence struct{ client *supervise.Client }
 
 // Fence returns the supervisor's implementation of [work.Fence].
-func (p Supervisor) Fence() work.Fence { return fence{p.Client} }
+func (s Supervisor) Fence() work.Fence { return fence{s.Client} }
 
 // Guard passes on that a lease was renewed.
 func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]work.Guarded) ([]cluster.ID, error) {
 	texts := make(map[string]supervise.Guarded, len(allocs))
-	for id, how := range allocs {
-		texts[id.String()] = supervise.Guarded{After: how.After, Containers: how.Containers}
+	for id, guarded := range allocs {
+		texts[id.String()] = supervise.Guarded{After: guarded.After, Containers: guarded.Containers}
 	}
-	fallen, err := f.client.Guard(ctx, sent, texts)
-	ids := make([]cluster.ID, 0, len(fallen))
-	for _, text := range fallen {
-		id, wrong := cluster.ParseID(text)
-		if wrong != nil {
-			return ids, fmt.Errorf("read fenced allocations: %w", wrong)
+	fenced, err := f.client.Guard(ctx, sent, texts)
+	ids := make([]cluster.ID, 0, len(fenced))
+	for _, text := range fenced {
+		id, parseErr := cluster.ParseID(text)
+		if parseErr != nil {
+			return ids, fmt.Errorf("read fenced allocations: %w", parseErr)
 		}
 		ids = append(ids, id)
 	}

@@ -28,16 +28,16 @@ var (
 // Start runs a process. When the supervisor is gone it waits for the end of ctx, which is near: whether the process runs
 // is not known then, and the next agent finds out.
 func (p Processes) Start(ctx context.Context, process rawexec.Process) error {
-	_, err := p.Client.Start(ctx, specOf(process))
+	_, err := p.Client.Start(ctx, toSpec(process))
 	if errors.Is(err, supervise.ErrGone) {
 		<-ctx.Done()
 	}
-	return invalid(cause(err))
+	return translateUnrunnable(unwrapTaskError(err))
 }
 
 // Check looks without asking the supervisor, which is on the same machine and has the same user.
 func (Processes) Check(process rawexec.Process) error {
-	return invalid(cause(supervise.Check(specOf(process))))
+	return translateUnrunnable(unwrapTaskError(supervise.Check(toSpec(process))))
 }
 
 // Attaches asks for the right to mount.
@@ -51,19 +51,19 @@ func (p Processes) Boxes() error { return p.Client.Boxes() }
 
 // Run runs a command in a running process.
 func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.Errand) (driver.Exit, error) {
-	exit, err := p.Client.Run(ctx, supervise.Errand{Spec: specOf(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
-	err = cause(err)
+	exit, err := p.Client.Run(ctx, supervise.Errand{Spec: toSpec(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
+	err = unwrapTaskError(err)
 	if errors.Is(err, supervise.ErrEnded) {
 		err = fmt.Errorf("%w: %w", driver.ErrUnknown, err)
 	}
 	if err != nil {
-		return driver.Exit{}, invalid(known(err))
+		return driver.Exit{}, translateUnrunnable(translateUnknown(err))
 	}
-	return *exitOf(supervise.Status{Exit: &exit}), nil
+	return *toExit(supervise.Status{Exit: &exit}), nil
 }
 
-// specOf is the process as the supervisor knows it.
-func specOf(process rawexec.Process) supervise.Spec {
+// toSpec is the process as the supervisor knows it.
+func toSpec(process rawexec.Process) supervise.Spec {
 	mounts := slices.Clone(process.Mounts)
 	for _, v := range process.Volumes {
 		m := supervise.Mount{Source: v.Source, Target: v.Target, ReadOnly: v.ReadOnly}
@@ -86,17 +86,17 @@ func (p Processes) Signal(ctx context.Context, id string, signal syscall.Signal)
 	if errors.Is(err, supervise.ErrEnded) {
 		return nil
 	}
-	return known(err)
+	return translateUnknown(err)
 }
 
 // Freeze stops the process and everything it started, or lets it go on.
 func (p Processes) Freeze(ctx context.Context, id string, frozen bool) error {
-	return known(p.Client.Freeze(ctx, id, frozen))
+	return translateUnknown(p.Client.Freeze(ctx, id, frozen))
 }
 
 // Kill ends the process and everything it started.
 func (p Processes) Kill(ctx context.Context, id string) error {
-	return known(p.Client.Kill(ctx, id))
+	return translateUnknown(p.Client.Kill(ctx, id))
 }
 
 // Forget drops what is known of an ended process.
@@ -116,7 +116,7 @@ func (p Processes) List(ctx context.Context) ([]rawexec.Status, error) {
 	}
 	list := make([]rawexec.Status, len(all))
 	for i, status := range all {
-		list[i] = rawexec.Status{ID: status.ID, Exit: exitOf(status)}
+		list[i] = rawexec.Status{ID: status.ID, Exit: toExit(status)}
 	}
 	return list, nil
 }
@@ -132,35 +132,35 @@ func (p Processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
 		network = &cluster.Traffic{In: uint64(s.Received), Out: uint64(s.Sent)}
 	}
 	return driver.Stats{Disk: &cluster.Traffic{In: uint64(s.Read), Out: uint64(s.Written)}, Network: network, CPUTime: s.CPU, MemoryBytes: uint64(s.Memory), Pids: int(s.Pids),
-		ThrottledPeriods: uint64(s.ThrottledN), ThrottledTime: s.Throttled, OOMKills: int(s.OOMKills)}, known(err)
+		ThrottledPeriods: uint64(s.ThrottledN), ThrottledTime: s.Throttled, OOMKills: int(s.OOMKills)}, translateUnknown(err)
 }
 
-// cause leaves out what the supervisor calls the task.
-func cause(err error) error {
-	if of, ok := errors.AsType[*supervise.TaskError](err); ok {
-		return of.Err
+// unwrapTaskError leaves out what the supervisor calls the task.
+func unwrapTaskError(err error) error {
+	if taskErr, ok := errors.AsType[*supervise.TaskError](err); ok {
+		return taskErr.Err
 	}
 	return err
 }
 
-// invalid translates the supervisor's word for what would fail again.
-func invalid(err error) error {
+// translateUnrunnable translates the supervisor's word for what would fail again.
+func translateUnrunnable(err error) error {
 	if errors.Is(err, supervise.ErrUnrunnable) {
 		return driver.Invalidf("%w", err)
 	}
 	return err
 }
 
-// known translates the supervisor's word for what it does not know.
-func known(err error) error {
+// translateUnknown translates the supervisor's word for what it does not know.
+func translateUnknown(err error) error {
 	if errors.Is(err, supervise.ErrUnknownTask) {
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, err)
 	}
 	return err
 }
 
-// exitOf is how a process ended, nil if it has not.
-func exitOf(status supervise.Status) *driver.Exit {
+// toExit is how a process ended, nil if it has not.
+func toExit(status supervise.Status) *driver.Exit {
 	e := status.Exit
 	if e == nil {
 		return nil
@@ -173,7 +173,7 @@ func ForwardExits(ctx context.Context, client *supervise.Client, all ...*rawexec
 	for {
 		select {
 		case status := <-client.Exits():
-			if exit := exitOf(status); exit != nil {
+			if exit := toExit(status); exit != nil {
 				for _, raw := range all {
 					raw.Ended(status.ID, *exit)
 				}

@@ -14,85 +14,85 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// partReader reads a part from one node after the other.
-type partReader struct {
-	ctx  context.Context
-	from *Distributor
-	of   *cluster.PushedImage
-	part cluster.ImagePart
-	left []cluster.ID // that were not asked yet
-	read int64
-	body io.ReadCloser
-	stop context.CancelFunc // of body
-	idle *time.Timer        // calls stop
+// blobReader reads a part from one node after the other.
+type blobReader struct {
+	ctx         context.Context
+	distributor *Distributor
+	image       *cluster.PushedImage
+	part        cluster.ImagePart
+	remaining   []cluster.ID // that were not asked yet
+	offset      int64
+	body        io.ReadCloser
+	cancel      context.CancelFunc // of body
+	idle        *time.Timer        // calls stop
 }
 
-// partSilence is how long a node may send nothing.
-const partSilence = 20 * time.Second
+// blobIdleTimeout is how long a node may send nothing.
+const blobIdleTimeout = 20 * time.Second
 
-// next goes on at the next node. why is what was wrong with the one before.
-func (r *partReader) next(why error) error {
+// failOver goes on at the next node. why is what was wrong with the one before.
+func (r *blobReader) failOver(lastErr error) error {
 	r.Close()
-	for len(r.left) > 0 && r.ctx.Err() == nil {
-		node := r.left[0]
-		r.left = r.left[1:]
-		body, err := r.ask(node)
+	for len(r.remaining) > 0 && r.ctx.Err() == nil {
+		node := r.remaining[0]
+		r.remaining = r.remaining[1:]
+		body, err := r.requestBlob(node)
 		if err == nil {
 			r.body = body
 			return nil
 		}
 		r.Close()
-		why = fmt.Errorf("node %s: %w", node.Short(), err)
+		lastErr = fmt.Errorf("node %s: %w", node.Short(), err)
 	}
-	return why
+	return lastErr
 }
 
-func (r *partReader) ask(node cluster.ID) (io.ReadCloser, error) {
-	return r.get(node, imagePartPath, url.Values{"namespace": {r.of.Namespace}, "digest": {r.part.Digest}, "from": {strconv.FormatInt(r.read, 10)}})
+func (r *blobReader) requestBlob(node cluster.ID) (io.ReadCloser, error) {
+	return r.get(node, blobPath, url.Values{"namespace": {r.image.Namespace}, "digest": {r.part.Digest}, "from": {strconv.FormatInt(r.offset, 10)}})
 }
 
 // get asks a node, and gives up when it sends nothing for long.
-func (r *partReader) get(node cluster.ID, path string, query url.Values) (io.ReadCloser, error) {
+func (r *blobReader) get(node cluster.ID, path string, query url.Values) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancel(r.ctx)
-	r.stop, r.idle = cancel, time.AfterFunc(partSilence, cancel)
+	r.cancel, r.idle = cancel, time.AfterFunc(blobIdleTimeout, cancel)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, link.URL(node)+path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := r.from.http.Do(request)
+	resp, err := r.distributor.http.Do(request)
 	r.idle.Stop()
 	if err != nil {
 		return nil, err
 	}
-	if answer.StatusCode != http.StatusOK {
-		defer answer.Body.Close()
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 1000))
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000))
 		return nil, fmt.Errorf("%s", text)
 	}
-	return answer.Body, nil
+	return resp.Body, nil
 }
 
 // Read implements io.Reader.
-func (r *partReader) Read(b []byte) (int, error) {
+func (r *blobReader) Read(b []byte) (int, error) {
 	for {
 		if r.body == nil {
 			return 0, errors.New("the blob is closed")
 		}
-		r.idle.Reset(partSilence)
+		r.idle.Reset(blobIdleTimeout)
 		n, err := r.body.Read(b)
 		r.idle.Stop() // what is done with the content may take longer
-		r.read += int64(n)
+		r.offset += int64(n)
 		if err == nil || err == io.EOF || n > 0 {
-			return n, ignoreUnlessEnd(err)
+			return n, onlyEOF(err)
 		}
-		if err := r.next(err); err != nil {
+		if err := r.failOver(err); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// ignoreUnlessEnd leaves a fault to the next reading, which meets it again.
-func ignoreUnlessEnd(err error) error {
+// onlyEOF leaves a fault to the next reading, which meets it again.
+func onlyEOF(err error) error {
 	if err == io.EOF {
 		return err
 	}
@@ -100,11 +100,11 @@ func ignoreUnlessEnd(err error) error {
 }
 
 // Close implements io.Closer.
-func (r *partReader) Close() error {
-	if r.stop != nil {
-		r.stop()
+func (r *blobReader) Close() error {
+	if r.cancel != nil {
+		r.cancel()
 		r.idle.Stop()
-		r.stop = nil
+		r.cancel = nil
 	}
 	if r.body == nil {
 		return nil

@@ -10,9 +10,9 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// exportPart serves api.ImagePartRead. A server has checked that the caller may read the part.
-func (p *Distributor) exportPart(w http.ResponseWriter, request *http.Request) {
-	query, depot := request.URL.Query(), p.depot.Load()
+// exportBlob serves api.ImagePartRead. A server has checked that the caller may read the part.
+func (d *Distributor) exportBlob(w http.ResponseWriter, request *http.Request) {
+	query, depot := request.URL.Query(), d.depot.Load()
 	if depot == nil {
 		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not store images"))
 		return

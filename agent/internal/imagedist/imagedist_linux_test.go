@@ -17,36 +17,36 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// givingUp is a node that answers with a body which breaks when the one who asked gives up.
-type givingUp struct{}
+// cancelableTransport is a node that answers with a body which breaks when the one who asked gives up.
+type cancelableTransport struct{}
 
-func (givingUp) RoundTrip(r *http.Request) (*http.Response, error) {
-	return &http.Response{StatusCode: http.StatusOK, Request: r, Body: io.NopCloser(&unlessGone{r, strings.NewReader("layer")})}, nil
+func (cancelableTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	return &http.Response{StatusCode: http.StatusOK, Request: r, Body: io.NopCloser(&cancelableBody{r, strings.NewReader("layer")})}, nil
 }
 
-type unlessGone struct {
+type cancelableBody struct {
 	*http.Request
 	text *strings.Reader
 }
 
-func (u *unlessGone) Read(b []byte) (int, error) {
-	if err := u.Context().Err(); err != nil {
+func (c *cancelableBody) Read(b []byte) (int, error) {
+	if err := c.Context().Err(); err != nil {
 		return 0, err
 	}
-	return u.text.Read(b[:1])
+	return c.text.Read(b[:1])
 }
 
-// TestPartsWaitForWhoReadsThem: a disk that is busy for a minute is no silence of the node that sends.
-func TestPartsWaitForWhoReadsThem(t *testing.T) {
+// TestSlowReaderDoesNotTriggerIdleTimeout: a disk that is busy for a minute is no silence of the node that sends.
+func TestSlowReaderDoesNotTriggerIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &partReader{ctx: t.Context(), from: &Distributor{http: &http.Client{Transport: givingUp{}}}, of: &cluster.PushedImage{}, left: []cluster.ID{{1}}}
-		if err := r.next(nil); err != nil {
+		r := &blobReader{ctx: t.Context(), distributor: &Distributor{http: &http.Client{Transport: cancelableTransport{}}}, image: &cluster.PushedImage{}, remaining: []cluster.ID{{1}}}
+		if err := r.failOver(nil); err != nil {
 			t.Fatal(err)
 		}
 		defer r.Close()
 		var got strings.Builder
 		for range "layer" {
-			time.Sleep(3 * partSilence)
+			time.Sleep(3 * blobIdleTimeout)
 			if _, err := io.CopyN(&got, r, 1); err != nil {
 				t.Fatal(err)
 			}
@@ -57,20 +57,20 @@ func TestPartsWaitForWhoReadsThem(t *testing.T) {
 	})
 }
 
-// mixed are nodes for several processors, and the one for this node's answers last.
-type mixed struct{ own string }
+// mixedArchTransport are nodes for several processors, and the one for this node's answers last.
+type mixedArchTransport struct{ nativeHost string }
 
-func (m mixed) RoundTrip(r *http.Request) (*http.Response, error) {
-	about := `{"architecture":"another"}`
-	if r.URL.Host == m.own {
-		time.Sleep(lookPatience / 2)
-		about = `{"architecture":"` + runtime.GOARCH + `"}`
+func (m mixedArchTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	config := `{"architecture":"another"}`
+	if r.URL.Host == m.nativeHost {
+		time.Sleep(queryTimeout / 2)
+		config = `{"architecture":"` + runtime.GOARCH + `"}`
 	}
-	text, err := json.Marshal(lookedAt{Image: &image.Shared{Config: []byte(about)}})
+	text, err := json.Marshal(imageQueryResult{Image: &image.Shared{Config: []byte(config)}})
 	return &http.Response{StatusCode: http.StatusOK, Request: r, Body: io.NopCloser(bytes.NewReader(text))}, err
 }
 
-func TestALookFindsWhatRunsHere(t *testing.T) {
+func TestLookSelectsImageForHostArchitecture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := make([]cluster.Member, 3)
 		for i := range all {
@@ -80,7 +80,7 @@ func TestALookFindsWhatRunsHere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := &Distributor{http: &http.Client{Transport: mixed{own.Host}}, others: func() []cluster.Member { return all }}
+		p := &Distributor{http: &http.Client{Transport: mixedArchTransport{own.Host}}, members: func() []cluster.Member { return all }}
 		p.depot.Store(&image.Depot{})
 		if found := p.Look(t.Context(), "registry.example/app:1", nil).Image; found == nil || !strings.Contains(string(found.Config), runtime.GOARCH) {
 			t.Errorf("%+v", found)

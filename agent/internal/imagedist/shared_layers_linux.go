@@ -31,11 +31,11 @@ const (
 )
 
 const (
-	// mostLooked is how many nodes are asked for images, and lookPatience how long they are waited for.
-	mostLooked   = 32
-	lookPatience = 2 * time.Second
-	// readPatience is how long a node that gets a layer may take to read on: its disk may be busy.
-	readPatience = 5 * time.Minute
+	// maxPeersQueried is how many nodes are asked for images, and queryTimeout how long they are waited for.
+	maxPeersQueried = 32
+	queryTimeout    = 2 * time.Second
+	// layerWriteTimeout is how long a node that gets a layer may take to read on: its disk may be busy.
+	layerWriteTimeout = 5 * time.Minute
 )
 
 // LayerSource has images of registries that other nodes may have. How its methods behave [image.Store] says.
@@ -45,15 +45,15 @@ type LayerSource interface {
 }
 
 // SetLayerSource makes the registry images in source available to other nodes.
-func (p *Distributor) SetLayerSource(source LayerSource) { p.from.Store(&source) }
+func (d *Distributor) SetLayerSource(source LayerSource) { d.layerSource.Store(&source) }
 
-// lookedFor is what a node asks, and lookedAt what it hears.
+// imageQuery is what a node asks, and imageQueryResult what it hears.
 type (
-	lookedFor struct {
+	imageQuery struct {
 		Name   string
 		Layers []digest.Digest
 	}
-	lookedAt struct {
+	imageQueryResult struct {
 		Image *image.Shared
 		Has   []bool // each of the layers
 		Slow  bool   `json:",omitempty"` // an engine has to write whole images for that: better ask others
@@ -61,100 +61,100 @@ type (
 )
 
 // serveShared tells another node what it may have from here.
-func (p *Distributor) serveShared(w http.ResponseWriter, request *http.Request) {
-	var asked lookedFor
-	if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&asked); err != nil || len(asked.Layers) > 2*cluster.MaxImageParts {
+func (d *Distributor) serveShared(w http.ResponseWriter, request *http.Request) {
+	var req imageQuery
+	if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&req); err != nil || len(req.Layers) > 2*cluster.MaxImageParts {
 		web.Refuse(w, cluster.Errorf(cluster.CodeInvalid, "read image query: %v", err))
 		return
 	}
-	var answer lookedAt
-	if from := p.from.Load(); from != nil {
-		answer.Image, answer.Has = (*from).Shares(asked.Name, asked.Layers)
-		_, answer.Slow = (*from).(*image.Exports)
+	var resp imageQueryResult
+	if from := d.layerSource.Load(); from != nil {
+		resp.Image, resp.Has = (*from).Shares(req.Name, req.Layers)
+		_, resp.Slow = (*from).(*image.Exports)
 	}
-	json.NewEncoder(w).Encode(answer) // the caller has gone if this fails
+	json.NewEncoder(w).Encode(resp) // the caller has gone if this fails
 }
 
 // serveSharedLayer gives another node a layer. What is wrong after its beginning breaks the answer off.
-func (p *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Request) {
+func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Request) {
 	layer := digest.Digest(request.URL.Query().Get("digest"))
-	from := p.from.Load()
+	from := d.layerSource.Load()
 	if from == nil || layer.Validate() != nil {
 		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer"))
 		return
 	}
 	defer http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the connection goes on
-	sent := &opening{ResponseWriter: w}
-	err := (*from).WriteLayer(request.Context(), layer, sent)
+	writer := &layerWriter{ResponseWriter: w}
+	err := (*from).WriteLayer(request.Context(), layer, writer)
 	switch {
 	case err == nil:
-	case !sent.any:
+	case !writer.started:
 		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer: %w", err))
 	default:
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// opening knows whether an answer has begun.
-type opening struct {
+// layerWriter knows whether an answer has begun.
+type layerWriter struct {
 	http.ResponseWriter
-	any bool
+	started bool
 }
 
-func (b *opening) Write(text []byte) (int, error) {
-	b.any = true
-	http.NewResponseController(b.ResponseWriter).SetWriteDeadline(time.Now().Add(readPatience))
-	return b.ResponseWriter.Write(text)
+func (w *layerWriter) Write(text []byte) (int, error) {
+	w.started = true
+	http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(layerWriteTimeout))
+	return w.ResponseWriter.Write(text)
 }
 
 // Flush sends what was written.
-func (b *opening) Flush() { http.NewResponseController(b.ResponseWriter).Flush() }
+func (w *layerWriter) Flush() { http.NewResponseController(w.ResponseWriter).Flush() }
 
 // Look implements image.Neighbours.
-func (p *Distributor) Look(ctx context.Context, name string, layers []digest.Digest) image.Sight {
-	if p.depot.Load() == nil {
+func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Digest) image.Sight {
+	if d.depot.Load() == nil {
 		return image.Sight{}
 	}
 	var nodes []cluster.ID
-	for _, m := range p.others() {
-		if m.Node != p.self && m.Client && m.State == cluster.MemberAlive && !m.Restarting {
+	for _, m := range d.members() {
+		if m.Node != d.self && m.Client && m.State == cluster.MemberAlive && !m.Restarting {
 			nodes = append(nodes, m.Node)
 		}
 	}
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	question, err := json.Marshal(lookedFor{name, layers})
+	query, err := json.Marshal(imageQuery{name, layers})
 	if err != nil {
 		return image.Sight{}
 	}
-	limited, cancel := context.WithTimeout(ctx, lookPatience)
+	timeoutCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards what follows
 	var sight image.Sight
-	who, slow := map[digest.Digest][]cluster.ID{}, map[cluster.ID]int{}
-	var asking sync.WaitGroup
-	for _, node := range nodes[:min(len(nodes), mostLooked)] {
-		asking.Go(func() {
-			answer, err := p.look(limited, node, question)
+	holders, slow := map[digest.Digest][]cluster.ID{}, map[cluster.ID]int{}
+	var wg sync.WaitGroup
+	for _, node := range nodes[:min(len(nodes), maxPeersQueried)] {
+		wg.Go(func() {
+			resp, err := d.queryPeer(timeoutCtx, node, query)
 			if err != nil { // it may be of an older version
 				return
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if answer.Image != nil && sight.Image == nil && answer.Image.Suits(name) {
-				sight.Image = answer.Image
+			if resp.Image != nil && sight.Image == nil && resp.Image.Suits(name) {
+				sight.Image = resp.Image
 			}
-			if answer.Slow {
+			if resp.Slow {
 				slow[node] = 1
 			}
-			for i, has := range answer.Has[:min(len(answer.Has), len(layers))] {
+			for i, has := range resp.Has[:min(len(resp.Has), len(layers))] {
 				if has {
-					who[layers[i]] = append(who[layers[i]], node)
+					holders[layers[i]] = append(holders[layers[i]], node)
 				}
 			}
 		})
 	}
-	asking.Wait()
-	for layer, nodes := range who {
+	wg.Wait()
+	for layer, nodes := range holders {
 		slices.SortStableFunc(nodes, func(a, b cluster.ID) int { return slow[a] - slow[b] })
 		if slow[nodes[0]] > 0 {
 			sight.Costly = append(sight.Costly, layer)
@@ -162,42 +162,42 @@ func (p *Distributor) Look(ctx context.Context, name string, layers []digest.Dig
 			sight.Ready = true
 		}
 	}
-	if len(who) > 0 {
+	if len(holders) > 0 {
 		sight.Open = func(ctx context.Context, layer digest.Digest) (io.ReadCloser, error) {
-			return p.layer(ctx, who[layer], layer)
+			return d.openLayer(ctx, holders[layer], layer)
 		}
 	}
 	return sight
 }
 
-func (p *Distributor) look(ctx context.Context, node cluster.ID, question []byte) (answer lookedAt, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, link.URL(node)+sharedImagesPath, bytes.NewReader(question))
+func (d *Distributor) queryPeer(ctx context.Context, node cluster.ID, query []byte) (result imageQueryResult, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, link.URL(node)+sharedImagesPath, bytes.NewReader(query))
 	if err != nil {
-		return answer, err
+		return result, err
 	}
-	got, err := p.http.Do(request)
+	resp, err := d.http.Do(request)
 	if err != nil {
-		return answer, err
+		return result, err
 	}
-	defer got.Body.Close()
-	if got.StatusCode != http.StatusOK {
-		return answer, fmt.Errorf("node %s returned %s", node, got.Status)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return result, fmt.Errorf("node %s returned %s", node, resp.Status)
 	}
-	return answer, json.NewDecoder(io.LimitReader(got.Body, 4*api.MaxBody)).Decode(&answer)
+	return result, json.NewDecoder(io.LimitReader(resp.Body, 4*api.MaxBody)).Decode(&result)
 }
 
-// layer reads a layer from one of the nodes.
-func (p *Distributor) layer(ctx context.Context, nodes []cluster.ID, layer digest.Digest) (io.ReadCloser, error) {
+// openLayer reads a layer from one of the nodes.
+func (d *Distributor) openLayer(ctx context.Context, nodes []cluster.ID, layer digest.Digest) (io.ReadCloser, error) {
 	err := fmt.Errorf("layer %s: no other node has it: %w", layer, fs.ErrNotExist)
 	for _, node := range slices.Clone(nodes) {
-		reader := &partReader{ctx: ctx, from: p}
-		body, fault := reader.get(node, sharedLayerPath, url.Values{"digest": {layer.String()}})
-		if fault == nil {
+		reader := &blobReader{ctx: ctx, distributor: d}
+		body, getErr := reader.get(node, sharedLayerPath, url.Values{"digest": {layer.String()}})
+		if getErr == nil {
 			reader.body = body
 			return reader, nil
 		}
 		reader.Close()
-		err = errors.Join(err, fault)
+		err = errors.Join(err, getErr)
 	}
 	return nil, err
 }

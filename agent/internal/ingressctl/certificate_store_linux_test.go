@@ -13,43 +13,43 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// scriptedServers answer for certificates what the test says.
-type scriptedServers struct {
-	answer *api.SelfCertificatesResponse
-	asked  api.Query
+// fakeCertificateAPI answer for certificates what the test says.
+type fakeCertificateAPI struct {
+	response  *api.SelfCertificatesResponse
+	lastQuery api.Query
 }
 
-func (s *scriptedServers) SharedCertificates(_ context.Context, _ cluster.ID, q api.Query) (*api.SelfCertificatesResponse, error) {
-	if s.asked = q; s.answer == nil {
+func (s *fakeCertificateAPI) SharedCertificates(_ context.Context, _ cluster.ID, q api.Query) (*api.SelfCertificatesResponse, error) {
+	if s.lastQuery = q; s.response == nil {
 		return nil, errors.New("no server answers")
 	}
-	return s.answer, nil
+	return s.response, nil
 }
 
-func (s *scriptedServers) ShareCertificate(context.Context, cluster.ID, cluster.CertificateRecord) (uint64, error) {
+func (s *fakeCertificateAPI) ShareCertificate(context.Context, cluster.ID, cluster.CertificateRecord) (uint64, error) {
 	return 0, errors.New("no server answers")
 }
 
-// TestCertificatesOutliveServers: a node that starts while no server answers has those that it had, and what has not changed is not sent again.
-func TestCertificatesOutliveServers(t *testing.T) {
+// TestCertificateCacheWorksWithoutServers: a node that starts while no server answers has those that it had, and what has not changed is not sent again.
+func TestCertificateCacheWorksWithoutServers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "certificates.json")
-	servers := &scriptedServers{answer: &api.SelfCertificatesResponse{Epoch: 3, Index: 20, Records: []cluster.CertificateRecord{
+	servers := &fakeCertificateAPI{response: &api.SelfCertificatesResponse{Epoch: 3, Index: 20, Records: []cluster.CertificateRecord{
 		{Key: "name/a", Index: 10, Text: json.RawMessage(`{"a":1}`), Secret: []byte("key a")}, {Key: "node/x", Index: 20, Text: json.RawMessage(`{}`)}}}}
 	store := &certificateStore{client: servers, file: file, log: slog.New(slog.DiscardHandler)}
 	if all, index, err := store.Read(t.Context(), 0); err != nil || index != 20 || len(all) != 2 {
 		t.Fatal(all, index, err)
 	}
-	servers.answer = &api.SelfCertificatesResponse{Epoch: 3, Index: 30, Records: []cluster.CertificateRecord{
+	servers.response = &api.SelfCertificatesResponse{Epoch: 3, Index: 30, Records: []cluster.CertificateRecord{
 		{Key: "name/a", Index: 10}, {Key: "name/b", Index: 30, Text: json.RawMessage(`{"b":1}`), Secret: []byte("key b")}}}
 	all, _, err := store.Read(t.Context(), 20)
-	if err != nil || len(all) != 2 || string(all[0].Secret) != "key a" || string(all[1].Secret) != "key b" || servers.asked.Params.Get("epoch") != "3" {
-		t.Errorf("%+v, %v, asked %+v", all, err, servers.asked)
+	if err != nil || len(all) != 2 || string(all[0].Secret) != "key a" || string(all[1].Secret) != "key b" || servers.lastQuery.Params.Get("epoch") != "3" {
+		t.Errorf("%+v, %v, asked %+v", all, err, servers.lastQuery)
 	}
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Error(info, err)
 	}
 
-	servers.answer = nil
+	servers.response = nil
 	store = &certificateStore{client: servers, file: file, log: slog.New(slog.DiscardHandler)}
 	all, index, err := store.Read(t.Context(), 0)
 	if err != nil || index != 0 || len(all) != 2 || string(all[0].Secret) != "key a" || string(all[0].Text) != `{"a":1}` {

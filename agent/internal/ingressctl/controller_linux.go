@@ -36,14 +36,14 @@ import (
 )
 
 const (
-	// ingressTask begins the IDs of the processes that serve.
-	ingressTask = "ingress/"
-	// ingressRest is between two feeds: what changes at once goes together.
-	ingressRest = 20 * time.Millisecond
-	// ingressStart is how long a process may take until it listens to the agent.
-	ingressStart = 10 * time.Second
-	// ingressRetry is how long the agent waits after a process has failed.
-	ingressRetry = time.Second
+	// proxyIDPrefix begins the IDs of the processes that serve.
+	proxyIDPrefix = "ingress/"
+	// batchDelay is between two feeds: what changes at once goes together.
+	batchDelay = 20 * time.Millisecond
+	// proxyStartTimeout is how long a process may take until it listens to the agent.
+	proxyStartTimeout = 10 * time.Second
+	// retryDelay is how long the agent waits after a process has failed.
+	retryDelay = time.Second
 )
 
 // Config configures a [Controller].
@@ -66,13 +66,13 @@ type Config struct {
 type Controller struct {
 	cfg          Config
 	drained      atomic.Bool // the node is draining or drained; followed only with a virtual IP
-	process      ingress.Client
+	proxy        ingress.Client
 	certificates *certificate.Keeper
-	floating     atomic.Pointer[floating.Address] // nil: this node shares no address with others
-	sleepers     sleepers
-	waking       sync.WaitGroup // questions to begin groups
-	readings     route.Readings // run's alone
-	within       atomic.Bool    // it leads to instances whose only address is in the cluster's own network
+	vip          atomic.Pointer[floating.Address] // nil: this node shares no address with others
+	idle         idleServices
+	wakeRequests sync.WaitGroup // questions to begin groups
+	tagCache     route.Readings // run's alone
+	needsOverlay atomic.Bool    // it leads to instances whose only address is in the cluster's own network
 
 	mu       sync.Mutex // guards what follows
 	table    route.Table
@@ -85,7 +85,7 @@ func RemoveLeftovers(ctx context.Context, supervisor *supervise.Client, dir stri
 	if _, err := os.Stat(dir); err != nil {
 		return
 	}
-	if err := errors.Join(daemon.Stop(ctx, supervisor, ingressTask), os.RemoveAll(dir)); err != nil && ctx.Err() == nil {
+	if err := errors.Join(daemon.Stop(ctx, supervisor, proxyIDPrefix), os.RemoveAll(dir)); err != nil && ctx.Err() == nil {
 		logger.Warn("cannot stop the previous ingress proxy", "err", err)
 	}
 }
@@ -96,9 +96,9 @@ func New(cfg Config) (*Controller, error) {
 		return nil, fmt.Errorf("run ingress: %w", err)
 	}
 	return &Controller{
-		cfg:      cfg,
-		process:  ingress.Client{Dir: cfg.Dir},
-		sleepers: sleepers{known: make(chan struct{}), changed: make(chan struct{}, 1)},
+		cfg:   cfg,
+		proxy: ingress.Client{Dir: cfg.Dir},
+		idle:  idleServices{known: make(chan struct{}), changed: make(chan struct{}, 1)},
 		certificates: certificate.New(certificate.Config{
 			Settings: certificateSettings(&cfg.Agent.Ingress), Node: cfg.Self.String(), Logger: cfg.Logger,
 			Store:    &certificateStore{client: cfg.API, node: cfg.Self, file: filepath.Join(cfg.Dir, "certificates.json"), log: cfg.Logger},
@@ -109,28 +109,28 @@ func New(cfg Config) (*Controller, error) {
 
 // NeedsOverlay reports whether a backend has only an overlay address. It is false for a nil
 // controller.
-func (w *Controller) NeedsOverlay() bool { return w != nil && w.within.Load() }
+func (c *Controller) NeedsOverlay() bool { return c != nil && c.needsOverlay.Load() }
 
 // Run keeps the proxy running and configured until ctx is done. The proxy keeps serving afterwards,
 // unless the node has left the cluster.
-func (w *Controller) Run(ctx context.Context) error {
+func (c *Controller) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	defer func() {
-		if !w.cfg.HasLeft() {
+		if !c.cfg.HasLeft() {
 			return
 		}
-		last, cancel := context.WithTimeout(context.Background(), ingressStart) // nobody is to find services of a cluster here that this node is not of, nor its keys
+		cleanupCtx, cancel := context.WithTimeout(context.Background(), proxyStartTimeout) // nobody is to find services of a cluster here that this node is not of, nor its keys
 		defer cancel()
-		if err := errors.Join(daemon.Stop(last, w.cfg.Supervisor, ingressTask), os.RemoveAll(w.cfg.Dir)); err != nil {
-			w.cfg.Logger.Warn("cannot stop the ingress proxy", "err", err)
+		if err := errors.Join(daemon.Stop(cleanupCtx, c.cfg.Supervisor, proxyIDPrefix), os.RemoveAll(c.cfg.Dir)); err != nil {
+			c.cfg.Logger.Warn("cannot stop the ingress proxy", "err", err)
 		}
 	}()
-	group.Go(func() error { return w.certificates.Run(ctx) })
-	group.Go(func() error { return w.float(ctx) })
-	group.Go(func() error { return w.followSleepers(ctx) })
+	group.Go(func() error { return c.certificates.Run(ctx) })
+	group.Go(func() error { return c.runVirtualIP(ctx) })
+	group.Go(func() error { return c.watchIdleServices(ctx) })
 	group.Go(func() error {
-		w.cfg.Directory.AwaitKnown(ctx, peers.StartupTimeout) // services that are not heard of yet are no reason to serve them no more
-		return w.run(ctx)
+		c.cfg.Directory.AwaitKnown(ctx, peers.StartupTimeout) // services that are not heard of yet are no reason to serve them no more
+		return c.syncLoop(ctx)
 	})
 	return group.Wait()
 }
@@ -147,101 +147,101 @@ func certificateSettings(c *config.Ingress) certificate.Settings {
 	return s
 }
 
-// run feeds the process on each change, and has another one started when it is gone or of an older program.
-func (w *Controller) run(ctx context.Context) error {
-	gone := make(chan struct{}, 1)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	watching.Go(func() { w.watch(ctx, gone) })
+// syncLoop feeds the process on each change, and has another one started when it is gone or of an older program.
+func (c *Controller) syncLoop(ctx context.Context) error {
+	exited := make(chan struct{}, 1)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { c.watchProxy(ctx, exited) })
 	select {
-	case <-w.certificates.Known(): // a process that serves already is not to lose those that it has
+	case <-c.certificates.Known(): // a process that serves already is not to lose those that it has
 	case <-ctx.Done():
 		return nil
 	}
 	select {
-	case <-w.sleepers.known:
-	case <-time.After(sleeperPatience):
+	case <-c.idle.known:
+	case <-time.After(idleListTimeout):
 	case <-ctx.Done():
 		return nil
 	}
-	var fed []byte
-	look := time.NewTicker(10 * time.Second)
-	defer look.Stop()
+	var applied []byte
+	ticker := time.NewTicker(10 * time.Second)
+	defer ticker.Stop()
 	for ctx.Err() == nil {
-		changed, began := w.cfg.Directory.Changed(), time.Now()
-		text := w.feed()
-		took := time.Since(began)
-		if !bytes.Equal(text, fed) {
-			if err := w.serve(ctx, text); err != nil {
+		changed, start := c.cfg.Directory.Changed(), time.Now()
+		text := c.buildConfig()
+		took := time.Since(start)
+		if !bytes.Equal(text, applied) {
+			if err := c.pushConfig(ctx, text); err != nil {
 				if ctx.Err() == nil {
-					w.cfg.Logger.Warn("ingress is not serving traffic", "err", err)
+					c.cfg.Logger.Warn("ingress is not serving traffic", "err", err)
 				}
-				fed = nil
+				applied = nil
 				select {
-				case <-time.After(ingressRetry):
+				case <-time.After(retryDelay):
 				case <-ctx.Done():
 				}
 				continue
 			}
-			fed = text
+			applied = text
 			select {
-			case <-gone: // the one before, if there was any: watch says so again if this one has gone, too
+			case <-exited: // the one before, if there was any: watch says so again if this one has gone, too
 			default:
 			}
 		}
 		select {
 		case <-changed:
-		case <-w.certificates.Changed():
-		case <-w.sleepers.changed:
-		case <-gone:
-			w.cfg.Logger.Warn("ingress proxy exited; restarting it")
-			fed = nil
-		case <-look.C:
-			if version, err := w.process.Version(ctx); err != nil || version != w.cfg.Version {
-				fed = nil
+		case <-c.certificates.Changed():
+		case <-c.idle.changed:
+		case <-exited:
+			c.cfg.Logger.Warn("ingress proxy exited; restarting it")
+			applied = nil
+		case <-ticker.C:
+			if version, err := c.proxy.Version(ctx); err != nil || version != c.cfg.Version {
+				applied = nil
 			}
 		case <-ctx.Done():
 			return nil
 		}
 		select {
-		case <-time.After(max(ingressRest, 2*took)): // with 10,000 services that change all the time the agent has other work, too
+		case <-time.After(max(batchDelay, 2*took)): // with 10,000 services that change all the time the agent has other work, too
 		case <-ctx.Done():
 		}
 	}
 	return nil
 }
 
-// feed is what is to be served now, an ingress.Feed in JSON.
-func (w *Controller) feed() []byte {
-	c := &w.cfg.Agent.Ingress
-	offers := w.offers()
-	w.within.Store(leadWithin(offers, w.cfg.Directory.Members()))
-	parts, problems := w.readings.Read(offers)
-	entries, names := entriesOf(w.cfg.Agent)
-	table, wrong := route.Join(parts, names)
-	entries = spoken(c, entries, table)
-	w.mu.Lock()
-	w.table, w.problems = table, append(problems, wrong...)
-	w.mu.Unlock()
-	w.certificates.Want(table.Hosts())
-	f := ingress.Feed{Entries: entries, Table: table, Certificates: w.certificates.Certificates(), Challenges: w.certificates.Challenges(), Ordering: w.certificates.Ordering(), Signed: w.certificates.Signed(), AccessLog: c.AccessLog}
-	f.Names = w.cfg.DNSAddress
-	for _, proxy := range c.TrustedProxies {
-		if one, err := netip.ParseAddr(proxy); err == nil {
-			f.Proxies = append(f.Proxies, netip.PrefixFrom(one, one.BitLen()))
-		} else if many, err := netip.ParsePrefix(proxy); err == nil {
-			f.Proxies = append(f.Proxies, many)
+// buildConfig is what is to be served now, an ingress.Feed in JSON.
+func (c *Controller) buildConfig() []byte {
+	settings := &c.cfg.Agent.Ingress
+	offers := c.offers()
+	c.needsOverlay.Store(hasOverlayBackend(offers, c.cfg.Directory.Members()))
+	parts, problems := c.tagCache.Read(offers)
+	entries, names := configuredEntries(c.cfg.Agent)
+	table, conflicts := route.Join(parts, names)
+	entries = withServiceProtocols(settings, entries, table)
+	c.mu.Lock()
+	c.table, c.problems = table, append(problems, conflicts...)
+	c.mu.Unlock()
+	c.certificates.Want(table.Hosts())
+	f := ingress.Feed{Entries: entries, Table: table, Certificates: c.certificates.Certificates(), Challenges: c.certificates.Challenges(), Ordering: c.certificates.Ordering(), Signed: c.certificates.Signed(), AccessLog: settings.AccessLog}
+	f.Names = c.cfg.DNSAddress
+	for _, proxy := range settings.TrustedProxies {
+		if addr, err := netip.ParseAddr(proxy); err == nil {
+			f.Proxies = append(f.Proxies, netip.PrefixFrom(addr, addr.BitLen()))
+		} else if prefix, err := netip.ParsePrefix(proxy); err == nil {
+			f.Proxies = append(f.Proxies, prefix)
 		}
 	}
 	text, err := json.Marshal(f)
 	if err != nil { // it has nothing that cannot be written
-		w.cfg.Logger.Error("cannot write the ingress configuration", "err", err)
+		c.cfg.Logger.Error("cannot write the ingress configuration", "err", err)
 	}
 	return text
 }
 
-// leadWithin reports whether an instance is reached in the cluster's own network alone.
-func leadWithin(offers []route.Offer, members []cluster.Member) bool {
+// hasOverlayBackend reports whether an instance is reached in the cluster's own network alone.
+func hasOverlayBackend(offers []route.Offer, members []cluster.Member) bool {
 	var ranges []netip.Prefix
 	for _, m := range members {
 		if m.Tunnel == nil {
@@ -260,80 +260,80 @@ func leadWithin(offers []route.Offer, members []cluster.Member) bool {
 	})
 }
 
-// serve has the process serve this, and starts one if there is none of this program.
-func (w *Controller) serve(ctx context.Context, feed []byte) error {
-	version, err := w.process.Version(ctx)
+// pushConfig has the process serve this, and starts one if there is none of this program.
+func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
+	version, err := c.proxy.Version(ctx)
 	if err != nil && !errors.Is(err, ingress.ErrAway) {
 		return err
 	}
-	if err != nil || version != w.cfg.Version {
-		if err := daemon.Start(ctx, w.cfg.Supervisor, ingressTask, w.cfg.Dir, []string{"ingress-process", w.cfg.Dir}); err != nil {
+	if err != nil || version != c.cfg.Version {
+		if err := daemon.Start(ctx, c.cfg.Supervisor, proxyIDPrefix, c.cfg.Dir, []string{"ingress-process", c.cfg.Dir}); err != nil {
 			return fmt.Errorf("start ingress proxy: %w", err)
 		}
-		if err := w.await(ctx); err != nil {
+		if err := c.awaitProxy(ctx); err != nil {
 			return err
 		}
 	}
-	return w.process.FeedText(ctx, feed)
+	return c.proxy.FeedText(ctx, feed)
 }
 
-// await returns when a process of this program answers.
-func (w *Controller) await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, ingressStart)
+// awaitProxy returns when a process of this program answers.
+func (c *Controller) awaitProxy(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, proxyStartTimeout)
 	defer cancel()
 	for {
-		version, err := w.process.Version(ctx)
-		if err == nil && version == w.cfg.Version {
+		version, err := c.proxy.Version(ctx)
+		if err == nil && version == c.cfg.Version {
 			return nil
 		}
 		select {
-		case <-time.After(ingressRest):
+		case <-time.After(batchDelay):
 		case <-ctx.Done():
-			return fmt.Errorf("start ingress proxy: no response after %v, see %s: %w", ingressStart, filepath.Join(w.cfg.Dir, "log.0"), errors.Join(err, context.Cause(ctx)))
+			return fmt.Errorf("start ingress proxy: no response after %v, see %s: %w", proxyStartTimeout, filepath.Join(c.cfg.Dir, "log.0"), errors.Join(err, context.Cause(ctx)))
 		}
 	}
 }
 
-// watch says when the process is gone, and has groups without an instance begin that people ask for.
-func (w *Controller) watch(ctx context.Context, gone chan<- struct{}) {
-	defer w.waking.Wait()
-	asked := map[route.Group]time.Time{}
+// watchProxy says when the process is gone, and has groups without an instance begin that people ask for.
+func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
+	defer c.wakeRequests.Wait()
+	lastWake := map[route.Group]time.Time{}
 	for ctx.Err() == nil {
-		needs, err := w.process.Needs(ctx)
+		needs, err := c.proxy.Needs(ctx)
 		if err == nil || ctx.Err() != nil {
 			if len(needs.Names) > 0 {
-				w.mu.Lock()
-				table := w.table
-				w.mu.Unlock()
+				c.mu.Lock()
+				table := c.table
+				c.mu.Unlock()
 				alike := table.Alike()
-				w.certificates.Meet(slices.DeleteFunc(needs.Names, func(name string) bool { return !alike(name) }))
+				c.certificates.Meet(slices.DeleteFunc(needs.Names, func(name string) bool { return !alike(name) }))
 			}
-			w.wake(ctx, needs.Groups, asked)
+			c.wake(ctx, needs.Groups, lastWake)
 			select {
-			case <-time.After(5 * ingressRest): // strangers ask for any name, as often as they like
+			case <-time.After(5 * batchDelay): // strangers ask for any name, as often as they like
 			case <-ctx.Done():
 			}
 			continue
 		}
 		select {
-		case gone <- struct{}{}:
+		case exited <- struct{}{}:
 		default: // it is known
 		}
 		select {
-		case <-time.After(ingressRetry):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 		}
 	}
 }
 
 // ingressFigures are those of the process that serves people outside; none where there is none.
-func (w *Controller) Metrics() []figure.Figure {
-	if w == nil {
+func (c *Controller) Metrics() []figure.Figure {
+	if c == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), ingressRetry)
+	ctx, cancel := context.WithTimeout(context.Background(), retryDelay)
 	defer cancel()
-	state, err := w.process.State(ctx)
+	state, err := c.proxy.State(ctx)
 	if err != nil {
 		return nil // it is being started
 	}
@@ -342,29 +342,29 @@ func (w *Controller) Metrics() []figure.Figure {
 
 // serveIngress answers api.IngressRead and api.IngressCount.
 func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
-	answer := func(route api.Route, read func(context.Context, *Controller) (any, error)) {
-		mux.HandleFunc("GET "+route.Path, func(out http.ResponseWriter, request *http.Request) {
-			w := current()
-			if w == nil {
-				web.Refuse(out, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: add an ingress { } block to its configuration", self))
+	handle := func(route api.Route, read func(context.Context, *Controller) (any, error)) {
+		mux.HandleFunc("GET "+route.Path, func(w http.ResponseWriter, request *http.Request) {
+			c := current()
+			if c == nil {
+				web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "read ingress: ingress is not enabled on node %s: add an ingress { } block to its configuration", self))
 				return
 			}
-			value, err := read(request.Context(), w)
+			value, err := read(request.Context(), c)
 			if err != nil {
-				web.Refuse(out, cluster.Errorf(cluster.CodeUnavailable, "%w", err))
+				web.Refuse(w, cluster.Errorf(cluster.CodeUnavailable, "%w", err))
 				return
 			}
-			out.Header().Set("Content-Type", "application/json")
-			json.NewEncoder(out).Encode(value) // the caller has gone if this fails
+			w.Header().Set("Content-Type", "application/json")
+			json.NewEncoder(w).Encode(value) // the caller has gone if this fails
 		})
 	}
-	answer(api.IngressCount, func(ctx context.Context, w *Controller) (any, error) { return w.process.Count(ctx) })
-	answer(api.IngressRead, func(ctx context.Context, w *Controller) (any, error) {
-		state, err := w.process.State(ctx)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		state.Problems = append(slices.Clone(w.problems), state.Problems...)
-		state.Entries = append(w.shared(), state.Entries...)
+	handle(api.IngressCount, func(ctx context.Context, c *Controller) (any, error) { return c.proxy.Count(ctx) })
+	handle(api.IngressRead, func(ctx context.Context, c *Controller) (any, error) {
+		state, err := c.proxy.State(ctx)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		state.Problems = append(slices.Clone(c.problems), state.Problems...)
+		state.Entries = append(c.virtualIPEntries(), state.Entries...)
 		return state, err
 	})
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// entriesOf are the ports that the configuration names, and what tags may call those that have names of their own.
-func entriesOf(agent *config.Agent) (entries []ingress.Entry, names []string) {
+// configuredEntries are the ports that the configuration names, and what tags may call those that have names of their own.
+func configuredEntries(agent *config.Agent) (entries []ingress.Entry, names []string) {
 	c := &agent.Ingress
 	if c.HTTP != 0 {
 		entries = append(entries, ingress.Entry{Name: route.EntryHTTP, Protocol: route.HTTP, Port: uint16(c.HTTP)})
@@ -33,14 +33,14 @@ func entriesOf(agent *config.Agent) (entries []ingress.Entry, names []string) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Entries)) {
 		e := c.Entries[name]
-		one := ingress.Entry{Name: name, Protocol: e.Protocol, Port: uint16(e.Port), Proxied: e.ProxyProtocol}
+		entry := ingress.Entry{Name: name, Protocol: e.Protocol, Port: uint16(e.Port), Proxied: e.ProxyProtocol}
 		switch e.Protocol {
 		case "":
-			one.Protocol = route.TCP
+			entry.Protocol = route.TCP
 		case "https":
-			one.Protocol, one.TLS = route.HTTP, true
+			entry.Protocol, entry.TLS = route.HTTP, true
 		}
-		entries, names = append(entries, one), append(names, fmt.Sprintf("%s:%d", name, e.Port))
+		entries, names = append(entries, entry), append(names, fmt.Sprintf("%s:%d", name, e.Port))
 	}
 	for i := range entries {
 		entries[i].Addresses = agent.IngressAddresses()
@@ -50,7 +50,7 @@ func entriesOf(agent *config.Agent) (entries []ingress.Entry, names []string) {
 
 // DescribeEntries are the entry points as the node tells them to servers, which then know what tags may name: "http,https,pg:5432".
 func DescribeEntries(agent *config.Agent) string {
-	entries, names := entriesOf(agent)
+	entries, names := configuredEntries(agent)
 	var all []string
 	for _, e := range entries[:len(entries)-len(names)] {
 		all = append(all, e.Name)
@@ -58,12 +58,12 @@ func DescribeEntries(agent *config.Agent) string {
 	return cmp.Or(strings.Join(append(all, names...), ","), "none")
 }
 
-// spoken are the entries with the protocols that services ask for, where the configuration says none: a port may have several.
-func spoken(c *config.Ingress, entries []ingress.Entry, table route.Table) (all []ingress.Entry) {
+// withServiceProtocols are the entries with the protocols that services ask for, where the configuration says none: a port may have several.
+func withServiceProtocols(c *config.Ingress, entries []ingress.Entry, table route.Table) (all []ingress.Entry) {
 	for _, e := range entries {
-		own, named := c.Entries[e.Name]
+		configured, named := c.Entries[e.Name]
 		protocols := table.Protocols(e.Name)
-		if !named || own.Protocol != "" || len(protocols) == 0 {
+		if !named || configured.Protocol != "" || len(protocols) == 0 {
 			all = append(all, e)
 			continue
 		}
@@ -85,13 +85,13 @@ func Check(c *config.Agent) error {
 			return fmt.Errorf("read ingress.certificate.%s: %w", name, err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), ingressRetry)
+	ctx, cancel := context.WithTimeout(context.Background(), retryDelay)
 	defer cancel()
-	own := map[string]bool{}
+	ownSockets := map[string]bool{}
 	if s, err := (ingress.Client{Dir: datadir.Dir(c.DataDir).Ingress()}).State(ctx); err == nil {
-		own = ports.SocketsOf(strconv.Itoa(s.PID))
+		ownSockets = ports.SocketsOf(strconv.Itoa(s.PID))
 	}
-	entries, _ := entriesOf(c)
+	entries, _ := configuredEntries(c)
 	for _, e := range entries {
 		addresses := e.Addresses
 		if len(addresses) == 0 {
@@ -107,7 +107,7 @@ func Check(c *config.Agent) error {
 			switch {
 			case err == nil:
 				open.Close()
-			case errors.Is(err, syscall.EADDRINUSE) && ports.HeldBy(own, network, address):
+			case errors.Is(err, syscall.EADDRINUSE) && ports.HeldBy(ownSockets, network, address):
 			case errors.Is(err, syscall.EADDRINUSE):
 				return fmt.Errorf("listen for ingress traffic on %s (%s): the port is in use: stop the process that uses it, or choose another port in the ingress block", address, e.Name)
 			case !errors.Is(err, syscall.EAFNOSUPPORT):

@@ -9,31 +9,31 @@ import (
 )
 
 const (
-	// drainWait limits one blocking query, so that a restored state with lower indexes is noticed.
-	drainWait = time.Minute
-	// drainRetry is the delay after a failed query. Older servers do not have the route.
-	drainRetry = 2 * time.Second
+	// drainQueryWait limits one blocking query, so that a restored state with lower indexes is noticed.
+	drainQueryWait = time.Minute
+	// drainRetryDelay is the delay after a failed query. Older servers do not have the route.
+	drainRetryDelay = 2 * time.Second
 )
 
-// followDrain keeps w.drained up to date until ctx ends. Without a server the last value stays.
-func (w *Controller) followDrain(ctx context.Context) {
+// watchDrain keeps w.drained up to date until ctx ends. Without a server the last value stays.
+func (c *Controller) watchDrain(ctx context.Context) {
 	var index uint64
 	for ctx.Err() == nil {
-		drained, meta, err := w.cfg.API.Drained(ctx, w.cfg.Self, api.Query{Index: index, Wait: drainWait})
+		drained, meta, err := c.cfg.API.Drained(ctx, c.cfg.Self, api.Query{Index: index, Wait: drainQueryWait})
 		if err != nil {
-			rest(ctx, drainRetry)
+			sleep(ctx, drainRetryDelay)
 			continue
 		}
-		w.drained.Store(drained)
+		c.drained.Store(drained)
 		index = max(meta.Index, 1)
-		rest(ctx, ingressRest)
+		sleep(ctx, batchDelay)
 	}
 }
 
 // drainedPeers returns the MAC addresses of the live, drained nodes that share this node's virtual IP.
-func (w *Controller) drainedPeers() map[cluster.ID]string {
-	peers, vip := map[cluster.ID]string{}, w.cfg.Address()
-	for _, m := range w.cfg.Directory.Members() {
+func (c *Controller) drainedPeers() map[cluster.ID]string {
+	peers, vip := map[cluster.ID]string{}, c.cfg.Address()
+	for _, m := range c.cfg.Directory.Members() {
 		if m.YieldsVirtualIP != "" && m.State == cluster.MemberAlive && m.Ingress == vip {
 			peers[m.Node] = m.YieldsVirtualIP
 		}
@@ -48,18 +48,18 @@ type VirtualIPState struct {
 }
 
 // VirtualIP returns the zero state if the controller is nil or has no virtual IP.
-func (w *Controller) VirtualIP() (v VirtualIPState) {
-	if w == nil || w.floating.Load() == nil {
+func (c *Controller) VirtualIP() (v VirtualIPState) {
+	if c == nil || c.vip.Load() == nil {
 		return v
 	}
-	state := w.floating.Load().State()
-	if v.Holds = state.Holds; w.drained.Load() {
+	state := c.vip.Load().State()
+	if v.Holds = state.Holds; c.drained.Load() {
 		v.Yields = state.Hardware
 	}
 	return v
 }
 
-func rest(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

@@ -14,20 +14,20 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// floatingLook is how often it is looked whether this node serves what comes to the address that it shares with others.
-const floatingLook = 500 * time.Millisecond
+// virtualIPPollInterval is how often it is looked whether this node serves what comes to the address that it shares with others.
+const virtualIPPollInterval = 500 * time.Millisecond
 
-// float has one of the nodes with the same address in their settings have it, until ctx ends.
-func (w *Controller) float(ctx context.Context) error {
-	at, err := netip.ParsePrefix(w.cfg.Agent.Ingress.Address)
+// runVirtualIP has one of the nodes with the same address in their settings have it, until ctx ends.
+func (c *Controller) runVirtualIP(ctx context.Context) error {
+	at, err := netip.ParsePrefix(c.cfg.Agent.Ingress.Address)
 	if err != nil {
 		return nil // there is none
 	}
-	var serves atomic.Bool
-	address, err := floating.New(floating.Config{Address: at, Interface: w.cfg.Agent.Ingress.Interface, Self: w.cfg.Self, Log: w.cfg.Logger, Ready: serves.Load,
-		Drained: w.drained.Load, DrainedPeers: w.drainedPeers,
+	var ready atomic.Bool
+	address, err := floating.New(floating.Config{Address: at, Interface: c.cfg.Agent.Ingress.Interface, Self: c.cfg.Self, Log: c.cfg.Logger, Ready: ready.Load,
+		Drained: c.drained.Load, DrainedPeers: c.drainedPeers,
 		Peers: func() (all []floating.Peer) {
-			for _, m := range w.cfg.Directory.Members() {
+			for _, m := range c.cfg.Directory.Members() {
 				if m.State == cluster.MemberAlive && m.Ingress == at.Addr() {
 					all = append(all, floating.Peer{ID: m.Node})
 				}
@@ -35,47 +35,47 @@ func (w *Controller) float(ctx context.Context) error {
 			return all
 		}})
 	if err != nil {
-		w.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
+		c.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
 		return nil
 	}
-	w.floating.Store(address)
+	c.vip.Store(address)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return address.Run(ctx) })
-	if w.cfg.API != nil {
+	if c.cfg.API != nil {
 		group.Go(func() error {
-			w.followDrain(ctx)
+			c.watchDrain(ctx)
 			return nil
 		})
 	}
 	group.Go(func() error {
-		look := time.NewTicker(floatingLook)
-		defer look.Stop()
+		ticker := time.NewTicker(virtualIPPollInterval)
+		defer ticker.Stop()
 		var gossiped VirtualIPState
 		for {
-			state, err := w.process.State(ctx)
-			serves.Store(err == nil && serving(state))
-			if now := w.VirtualIP(); now != gossiped {
+			state, err := c.proxy.State(ctx)
+			ready.Store(err == nil && isServing(state))
+			if now := c.VirtualIP(); now != gossiped {
 				gossiped = now
 				select {
-				case w.cfg.Changed <- struct{}{}:
+				case c.cfg.Changed <- struct{}{}:
 				default:
 				}
 			}
 			select {
-			case <-look.C:
+			case <-ticker.C:
 			case <-ctx.Done():
 				return nil
 			}
 		}
 	})
 	if err := group.Wait(); err != nil { // the node serves on, at its own addresses
-		w.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
+		c.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
 	}
 	return nil
 }
 
-// serving reports whether the process has the ports for HTTP and HTTPS, and knows what to serve there.
-func serving(s ingress.State) bool {
+// isServing reports whether the process has the ports for HTTP and HTTPS, and knows what to serve there.
+func isServing(s ingress.State) bool {
 	for _, e := range s.Entries {
 		if (e.Name == route.EntryHTTP || e.Name == route.EntryHTTPS) && e.Error != "" {
 			return false
@@ -84,9 +84,9 @@ func serving(s ingress.State) bool {
 	return !s.Fed.IsZero()
 }
 
-// shared is the address that ingresses share as an entry for people: nothing while another node has it.
-func (w *Controller) shared() []ingress.EntryState {
-	address := w.floating.Load()
+// virtualIPEntries is the address that ingresses share as an entry for people: nothing while another node has it.
+func (c *Controller) virtualIPEntries() []ingress.EntryState {
+	address := c.vip.Load()
 	if address == nil {
 		return nil
 	}

@@ -12,18 +12,18 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// TestTheMachinesOwnAddressIsNotShared: the node says so, and serves on without.
-func TestTheMachinesOwnAddressIsNotShared(t *testing.T) {
+// TestHostAddressIsRejectedAsVirtualIP: the node says so, and serves on without.
+func TestHostAddressIsRejectedAsVirtualIP(t *testing.T) {
 	const mark = "CLUSTER_TEST_OWN_ADDRESS"
 	if own := os.Getenv(mark); own != "" { // on a machine of its own
-		var said bytes.Buffer
-		c := Config{Agent: &config.Agent{Ingress: config.Ingress{Address: own}}, Logger: slog.New(slog.NewTextHandler(&said, nil))}
-		if err := (&Controller{cfg: c}).float(t.Context()); err != nil || !strings.Contains(said.String(), own) {
-			t.Errorf("it ends with %v and says %q", err, &said)
+		var output bytes.Buffer
+		c := Config{Agent: &config.Agent{Ingress: config.Ingress{Address: own}}, Logger: slog.New(slog.NewTextHandler(&output, nil))}
+		if err := (&Controller{cfg: c}).runVirtualIP(t.Context()); err != nil || !strings.Contains(output.String(), own) {
+			t.Errorf("it ends with %v and says %q", err, &output)
 		}
 		return
 	}
-	machine, err := lan.New(t, lan.Config{}).Machine("a")
+	host, err := lan.New(t, lan.Config{}).Machine("a")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,8 +31,8 @@ func TestTheMachinesOwnAddressIsNotShared(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	child := machine.Command(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$")
-	child.Env = append(os.Environ(), mark+"="+netip.PrefixFrom(machine.Address(), 24).String())
+	child := host.Command(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), mark+"="+netip.PrefixFrom(host.Address(), 24).String())
 	if out, err := child.CombinedOutput(); err != nil || !strings.Contains(string(out), "PASS: "+t.Name()) {
 		t.Errorf("%v: %s", err, out)
 	}

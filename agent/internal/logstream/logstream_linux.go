@@ -19,169 +19,171 @@ import (
 )
 
 const (
-	// monitorRoom is how many lines a reader may be behind: he is told how many others he has missed.
-	monitorRoom = 1024
-	// monitorBeat is how long a stream of the log says nothing at most, where that can be said.
-	monitorBeat = 10 * time.Second
+	// bufferLines is how many lines a reader may be behind: he is told how many others he has missed.
+	bufferLines = 1024
+	// keepaliveInterval is how long a stream of the log says nothing at most, where that can be said.
+	keepaliveInterval = 10 * time.Second
 )
 
-// overheard is a slog.Handler that others can listen to, each with a level of his own. While nobody does it costs a comparison.
-type overheard struct {
+// broadcastHandler is a slog.Handler that others can listen to, each with a level of his own. While nobody does it costs a comparison.
+type broadcastHandler struct {
 	slog.Handler
-	ears *ears
-	with []func(slog.Handler) slog.Handler // what loggers have added since the first one
+	subscribers *subscriberSet
+	derivations []func(slog.Handler) slog.Handler // what loggers have added since the first one
 }
 
-// ears are those who listen to a log.
-type ears struct {
-	lowest atomic.Int64 // level that anybody wants; nobody if it is silence
-	mu     sync.Mutex   // guards all
-	all    []*ear
+// subscriberSet are those who listen to a log.
+type subscriberSet struct {
+	minLevel atomic.Int64 // level that anybody wants; nobody if it is silence
+	mu       sync.Mutex   // guards all
+	all      []*subscriber
 }
 
-const silence = slog.Level(1 << 20)
+const levelNone = slog.Level(1 << 20)
 
-// ear is one who listens: it keeps lines until he takes them.
-type ear struct {
+// subscriber is one who listens: it keeps lines until he takes them.
+type subscriber struct {
 	handler slog.Handler
 	level   slog.Level
 	lines   chan []byte
-	missed  atomic.Int64
+	dropped atomic.Int64
 }
 
 // NewHandler wraps h so that its records can also be streamed by the route that [Register] adds.
 func NewHandler(h slog.Handler) slog.Handler {
-	o := &overheard{Handler: h, ears: new(ears)}
-	o.ears.lowest.Store(int64(silence))
-	return o
+	b := &broadcastHandler{Handler: h, subscribers: new(subscriberSet)}
+	b.subscribers.minLevel.Store(int64(levelNone))
+	return b
 }
 
 // Enabled reports whether anybody wants lines of the level.
-func (o *overheard) Enabled(ctx context.Context, level slog.Level) bool {
-	return int64(level) >= o.ears.lowest.Load() || o.Handler.Enabled(ctx, level)
+func (b *broadcastHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return int64(level) >= b.subscribers.minLevel.Load() || b.Handler.Enabled(ctx, level)
 }
 
 // Handle writes a line to the log and to who listens.
-func (o *overheard) Handle(ctx context.Context, line slog.Record) (err error) {
-	if o.Handler.Enabled(ctx, line.Level) {
-		err = o.Handler.Handle(ctx, line)
+func (b *broadcastHandler) Handle(ctx context.Context, record slog.Record) (err error) {
+	if b.Handler.Enabled(ctx, record.Level) {
+		err = b.Handler.Handle(ctx, record)
 	}
-	if int64(line.Level) < o.ears.lowest.Load() {
+	if int64(record.Level) < b.subscribers.minLevel.Load() {
 		return err
 	}
-	o.ears.mu.Lock()
-	defer o.ears.mu.Unlock()
-	for _, e := range o.ears.all {
-		if line.Level < e.level {
+	b.subscribers.mu.Lock()
+	defer b.subscribers.mu.Unlock()
+	for _, sub := range b.subscribers.all {
+		if record.Level < sub.level {
 			continue
 		}
-		h := e.handler
-		for _, add := range o.with {
+		h := sub.handler
+		for _, add := range b.derivations {
 			h = add(h)
 		}
-		h.Handle(ctx, line.Clone()) // into memory
+		h.Handle(ctx, record.Clone()) // into memory
 	}
 	return err
 }
 
 // WithAttrs is the handler of a logger that says more in each line.
-func (o *overheard) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return o.and(func(h slog.Handler) slog.Handler { return h.WithAttrs(attrs) })
+func (b *broadcastHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return b.derive(func(h slog.Handler) slog.Handler { return h.WithAttrs(attrs) })
 }
 
 // WithGroup is the handler of a logger whose facts stand under a name.
-func (o *overheard) WithGroup(name string) slog.Handler {
-	return o.and(func(h slog.Handler) slog.Handler { return h.WithGroup(name) })
+func (b *broadcastHandler) WithGroup(name string) slog.Handler {
+	return b.derive(func(h slog.Handler) slog.Handler { return h.WithGroup(name) })
 }
 
-func (o *overheard) and(add func(slog.Handler) slog.Handler) slog.Handler {
-	return &overheard{Handler: add(o.Handler), ears: o.ears, with: append(slices.Clip(o.with), add)}
+func (b *broadcastHandler) derive(add func(slog.Handler) slog.Handler) slog.Handler {
+	return &broadcastHandler{Handler: add(b.Handler), subscribers: b.subscribers, derivations: append(slices.Clip(b.derivations), add)}
 }
 
-// listen begins to keep lines of the level and above, until the function that it returns is called.
-func (e *ears) listen(level slog.Level, asJSON bool) (*ear, func()) {
-	one := &ear{level: level, lines: make(chan []byte, monitorRoom)}
+// subscribe begins to keep lines of the level and above, until the function that it returns is called.
+func (s *subscriberSet) subscribe(level slog.Level, asJSON bool) (*subscriber, func()) {
+	sub := &subscriber{level: level, lines: make(chan []byte, bufferLines)}
 	options := &slog.HandlerOptions{Level: level}
-	if one.handler = slog.NewTextHandler(one, options); asJSON {
-		one.handler = slog.NewJSONHandler(one, options)
+	if sub.handler = slog.NewTextHandler(sub, options); asJSON {
+		sub.handler = slog.NewJSONHandler(sub, options)
 	}
-	e.change(func(all []*ear) []*ear { return append(all, one) })
-	return one, func() {
-		e.change(func(all []*ear) []*ear { return slices.DeleteFunc(all, func(other *ear) bool { return other == one }) })
+	s.update(func(all []*subscriber) []*subscriber { return append(all, sub) })
+	return sub, func() {
+		s.update(func(all []*subscriber) []*subscriber {
+			return slices.DeleteFunc(all, func(other *subscriber) bool { return other == sub })
+		})
 	}
 }
 
-func (e *ears) change(edit func([]*ear) []*ear) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.all = edit(e.all)
-	lowest := silence
-	for _, one := range e.all {
-		lowest = min(lowest, one.level)
+func (s *subscriberSet) update(edit func([]*subscriber) []*subscriber) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = edit(s.all)
+	lowest := levelNone
+	for _, sub := range s.all {
+		lowest = min(lowest, sub.level)
 	}
-	e.lowest.Store(int64(lowest))
+	s.minLevel.Store(int64(lowest))
 }
 
 // Write keeps a line. It never waits.
-func (e *ear) Write(line []byte) (int, error) {
+func (s *subscriber) Write(line []byte) (int, error) {
 	select {
-	case e.lines <- bytes.Clone(line):
+	case s.lines <- bytes.Clone(line):
 	default:
-		e.missed.Add(1)
+		s.dropped.Add(1)
 	}
 	return len(line), nil
 }
 
 // monitor tells this agent's log from now on, until the reader goes.
-func serveLog(w http.ResponseWriter, hr *http.Request, logger *slog.Logger, nodeName string) {
-	log, ok := logger.Handler().(*overheard)
+func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeName string) {
+	log, ok := logger.Handler().(*broadcastHandler)
 	if !ok {
 		web.Refuse(w, cluster.Errorf(cluster.CodeUnavailable, "read log of node %s: log streaming is not available", nodeName))
 		return
 	}
-	query := hr.URL.Query()
-	level, err := logLevel(query.Get("log_level"))
+	query := r.URL.Query()
+	level, err := parseLevel(query.Get("log_level"))
 	if err != nil {
 		web.Refuse(w, err)
 		return
 	}
 	plain := query.Get("plain") == "true"
-	one, end := log.ears.listen(level, query.Get("log_json") == "true")
-	defer end()
-	control := http.NewResponseController(w)
-	kind := "application/json"
+	sub, unsubscribe := log.subscribers.subscribe(level, query.Get("log_json") == "true")
+	defer unsubscribe()
+	rc := http.NewResponseController(w)
+	contentType := "application/json"
 	if plain {
-		kind = "text/plain; charset=utf-8"
+		contentType = "text/plain; charset=utf-8"
 	}
-	w.Header().Set("Content-Type", kind)
+	w.Header().Set("Content-Type", contentType)
 	w.WriteHeader(http.StatusOK)
-	say := func(line []byte) bool {
+	send := func(line []byte) bool {
 		if !plain {
 			frame := cluster.FileFrame{Data: line}
 			line, _ = json.Marshal(&frame) // of bytes
 		}
 		_, err := w.Write(line)
-		return err == nil && control.Flush() == nil
+		return err == nil && rc.Flush() == nil
 	}
-	beat := time.NewTicker(monitorBeat)
-	defer beat.Stop()
-	for alive := control.Flush() == nil; alive; {
+	keepalive := time.NewTicker(keepaliveInterval)
+	defer keepalive.Stop()
+	for alive := rc.Flush() == nil; alive; {
 		select {
-		case line := <-one.lines:
-			if missed := one.missed.Swap(0); missed > 0 {
-				line = fmt.Appendf(nil, "(%d log lines dropped: the reader is too slow)\n%s", missed, line)
+		case line := <-sub.lines:
+			if dropped := sub.dropped.Swap(0); dropped > 0 {
+				line = fmt.Appendf(nil, "(%d log lines dropped: the reader is too slow)\n%s", dropped, line)
 			}
-			alive = say(line)
-		case <-beat.C:
-			alive = plain || say(nil)
-		case <-hr.Context().Done():
+			alive = send(line)
+		case <-keepalive.C:
+			alive = plain || send(nil)
+		case <-r.Context().Done():
 			return
 		}
 	}
 }
 
-// logLevel reads the level that a reader asks for, INFO if he says none.
-func logLevel(text string) (slog.Level, error) {
+// parseLevel reads the level that a reader asks for, INFO if he says none.
+func parseLevel(text string) (slog.Level, error) {
 	level := slog.LevelInfo
 	if text == "" {
 		return level, nil

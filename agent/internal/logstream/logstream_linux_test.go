@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// TestOthersHearTheLog has two listen to a log, each with a level of his own, and one of them not read.
-func TestOthersHearTheLog(t *testing.T) {
+// TestSubscribersReceiveLogAtOwnLevel has two listen to a log, each with a level of his own, and one of them not read.
+func TestSubscribersReceiveLogAtOwnLevel(t *testing.T) {
 	var written bytes.Buffer
 	h := NewHandler(slog.NewTextHandler(&written, &slog.HandlerOptions{Level: slog.LevelInfo}))
 	logger := slog.New(h).With("node", "n1").WithGroup("disk")
 	logger.Debug("nobody wants this")
-	all, endAll := h.(*overheard).ears.listen(slog.LevelDebug, false)
-	warnings, end := h.(*overheard).ears.listen(slog.LevelWarn, true)
-	defer end()
+	all, unsubscribeAll := h.(*broadcastHandler).subscribers.subscribe(slog.LevelDebug, false)
+	warnings, unsubscribe := h.(*broadcastHandler).subscribers.subscribe(slog.LevelWarn, true)
+	defer unsubscribe()
 	logger.Debug("detail", "free", 3)
 	logger.Warn("full")
 	if got := string(<-all.lines); !strings.Contains(got, "level=DEBUG msg=detail node=n1 disk.free=3\n") {
@@ -27,13 +27,13 @@ func TestOthersHearTheLog(t *testing.T) {
 	if got := written.String(); strings.Contains(got, "DEBUG") || !strings.Contains(got, "msg=full node=n1") {
 		t.Errorf("the log has %s", got)
 	}
-	for range monitorRoom + 7 {
+	for range bufferLines + 7 {
 		logger.Debug("much")
 	}
-	if got := all.missed.Load(); got != 8 { // with the warning, which he has not read either
+	if got := all.dropped.Load(); got != 8 { // with the warning, which he has not read either
 		t.Errorf("who does not read misses %d", got)
 	}
-	endAll()
+	unsubscribeAll()
 	if logger.Enabled(t.Context(), slog.LevelDebug) {
 		t.Error("details are made for nobody")
 	}

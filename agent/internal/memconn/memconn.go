@@ -43,10 +43,10 @@ func (l *Listener) Addr() net.Addr { return memoryAddress(l.name) }
 
 // Dial connects to whoever accepts.
 func (l *Listener) Dial(ctx context.Context) (net.Conn, error) {
-	here, there := net.Pipe()
+	client, server := net.Pipe()
 	select {
-	case l.conns <- there:
-		return here, nil
+	case l.conns <- server:
+		return client, nil
 	case <-l.closed:
 		return nil, net.ErrClosed
 	case <-ctx.Done():

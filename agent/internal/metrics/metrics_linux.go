@@ -13,7 +13,7 @@ func Client(n *work.Node) []figure.Figure {
 	total := func(name, help string, value uint64) figure.Figure {
 		return figure.Figure{Name: "cluster_client_" + name + "_failures_total", Help: help, Total: true, Value: float64(value)}
 	}
-	return append(used(n),
+	return append(usage(n),
 		figure.Figure{
 			Name: "cluster_client_allocations", Help: "Allocations on this node's disk.", Value: float64(c.Allocations),
 		},
@@ -32,7 +32,7 @@ func Client(n *work.Node) []figure.Figure {
 // is left out.
 func Raft(stats map[string]string) []figure.Figure {
 	var figures []figure.Figure
-	for _, one := range []struct{ key, help string }{
+	for _, stat := range []struct{ key, help string }{
 		{"term", "Current Raft term."},
 		{"num_peers", "Number of other Raft voters."},
 		{"last_log_index", "Index of the latest entry in this server's Raft log."},
@@ -41,8 +41,8 @@ func Raft(stats map[string]string) []figure.Figure {
 		{"fsm_pending", "Committed entries waiting to be applied to the state machine."},
 		{"last_snapshot_index", "Index of the latest snapshot on this server's disk."},
 	} {
-		if value, err := strconv.ParseFloat(stats[one.key], 64); err == nil {
-			figures = append(figures, figure.Figure{Name: "cluster_raft_" + one.key, Help: one.help, Value: value})
+		if value, err := strconv.ParseFloat(stats[stat.key], 64); err == nil {
+			figures = append(figures, figure.Figure{Name: "cluster_raft_" + stat.key, Help: stat.help, Value: value})
 		}
 	}
 	return figures

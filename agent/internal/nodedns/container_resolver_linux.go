@@ -14,17 +14,17 @@ import (
 // ContainerResolver decides where containers of this node ask for names, and has them answered there once they do: they know no
 // other port than 53, which the node takes only if it has containers. The zero value answers none.
 type ContainerResolver struct {
-	mu     sync.Mutex
-	node   func() netip.Addr
-	listen func(address string) error // nil before serve
-	at     map[netip.Addr]bool        // listened on
+	mu        sync.Mutex
+	node      func() netip.Addr
+	listen    func(address string) error // nil before serve
+	listening map[netip.Addr]bool        // listened on
 }
 
 // Enable makes answers possible. node is this node's address, listen is the name server's.
 func (r *ContainerResolver) Enable(node func() netip.Addr, listen func(address string) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.node, r.listen, r.at = node, listen, map[netip.Addr]bool{}
+	r.node, r.listen, r.listening = node, listen, map[netip.Addr]bool{}
 }
 
 // Addresses gives the addresses for docker.Config.Resolvers. That is the node's own, which every network of containers can
@@ -37,50 +37,50 @@ func (r *ContainerResolver) Addresses(gateways []netip.Addr) ([]netip.Addr, erro
 		return nil, errors.New("containers query port 53, which the agent does not open with `ports { dns = 0 }`: set dns = 8600")
 	}
 	var found []netip.Addr
-	var why []string
-	take := func(a netip.Addr) {
-		if err := r.takeLocked(a); err != nil {
-			why = append(why, err.Error())
+	var problems []string
+	use := func(a netip.Addr) {
+		if err := r.listenLocked(a); err != nil {
+			problems = append(problems, err.Error())
 		} else {
 			found = append(found, a)
 		}
 	}
-	if node := r.node(); reachable(node) {
-		take(node)
+	if node := r.node(); isReachable(node) {
+		use(node)
 	} else {
-		why = append(why, fmt.Sprintf("containers cannot reach this node's address %s: choose another with -bind", node))
+		problems = append(problems, fmt.Sprintf("containers cannot reach this node's address %s: choose another with -bind", node))
 	}
 	for _, is4 := range []bool{true, false} {
 		for _, gateway := range gateways {
 			served := slices.ContainsFunc(found, func(a netip.Addr) bool { return a.Is4() || !is4 })
-			if !served && gateway.Is4() == is4 && reachable(gateway) {
-				take(gateway)
+			if !served && gateway.Is4() == is4 && isReachable(gateway) {
+				use(gateway)
 			}
 		}
 	}
 	if len(found) == 0 {
-		return nil, errors.New(strings.Join(why, "; "))
+		return nil, errors.New(strings.Join(problems, "; "))
 	}
 	// A resolver that cannot be reached costs nothing at the end of the list.
 	slices.SortStableFunc(found, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
 	return found, nil
 }
 
-// reachable reports whether the address means this machine in another network namespace too.
-func reachable(a netip.Addr) bool {
+// isReachable reports whether the address means this machine in another network namespace too.
+func isReachable(a netip.Addr) bool {
 	return a.IsValid() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsLinkLocalUnicast()
 }
 
-// takeLocked listens on port 53 of the address, unless that is done.
-func (r *ContainerResolver) takeLocked(a netip.Addr) error {
-	if r.at[a] {
+// listenLocked listens on port 53 of the address, unless that is done.
+func (r *ContainerResolver) listenLocked(a netip.Addr) error {
+	if r.listening[a] {
 		return nil
 	}
 	address := net.JoinHostPort(a.String(), "53")
 	err := r.listen(address)
 	switch {
 	case err == nil:
-		r.at[a] = true
+		r.listening[a] = true
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("listen for DNS on %s: the port is in use: configure the other process not to listen on this address, or set dns_servers in the tasks", address)
 	case errors.Is(err, syscall.EACCES):

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestWhereContainersAsk(t *testing.T) {
+func TestContainerResolverAddresses(t *testing.T) {
 	for _, test := range []struct{ name, node, gateways, taken, want, why string }{
 		{"the node's address", "10.0.0.5", "172.17.0.1", "", "[10.0.0.5]", ""},
 		{"no default network", "10.0.0.5", "", "", "[10.0.0.5]", ""},

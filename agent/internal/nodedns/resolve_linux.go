@@ -11,13 +11,13 @@ import (
 // ResolveService is where the endpoints listen of the service that a name such as queue.cluster.internal or queue.shop.ns.cluster.internal means; nothing
 // for names that are not the cluster's.
 func ResolveService(c *cluster.Catalog, host string) (found []netip.AddrPort) {
-	name, ours := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(host, ".")), "."+dns.Zone)
-	if !ours {
+	name, inZone := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(host, ".")), "."+dns.Zone)
+	if !inZone {
 		return nil
 	}
 	wanted := cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: name}
-	if of, spaced := strings.CutSuffix(name, ".ns"); spaced {
-		wanted.Service, wanted.Namespace, _ = strings.Cut(of, ".")
+	if qualified, hasNamespace := strings.CutSuffix(name, ".ns"); hasNamespace {
+		wanted.Service, wanted.Namespace, _ = strings.Cut(qualified, ".")
 	}
 	endpoints, _ := c.Service(wanted)
 	for _, e := range endpoints {

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestAddressesOfServices(t *testing.T) {
+func TestResolveService(t *testing.T) {
 	address := netip.MustParseAddr("10.0.0.7")
 	catalog := cluster.NewCatalog([]cluster.Member{{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{1}, Name: "one", Address: address, Client: true, Endpoints: []cluster.Endpoint{
 		{Alloc: cluster.ID{2}, Namespace: "default", Service: "queue", Address: address, Port: 20001, Passing: true},

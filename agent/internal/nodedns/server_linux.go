@@ -35,17 +35,17 @@ type Server struct {
 
 // Open listens on the configured address, reusing the previous agent's sockets if there are any.
 func Open(c Config) (*Server, error) {
-	names := dns.Config{
+	dnsConfig := dns.Config{
 		Listen: []string{c.Address}, Node: c.Self, Catalog: c.Catalog, Upstreams: Upstreams(),
 		Left: c.Sockets.Take, Listens: c.Sockets.Sync,
 	}
-	server, err := dns.Open(names)
+	server, err := dns.Open(dnsConfig)
 	if errors.Is(err, syscall.EADDRINUSE) && c.Sockets != nil { // maybe the agent before had the port at one address, and this one is to have it at all
-		ctx, cancel := context.WithTimeout(context.Background(), holdPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), holdTimeout)
 		err = c.Sockets.Reset(ctx)
 		cancel()
 		if err == nil {
-			server, err = dns.Open(names)
+			server, err = dns.Open(dnsConfig)
 		}
 	}
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -67,10 +67,10 @@ func (s *Server) EnsureListening(address string) error {
 }
 
 // Covers reports whether who listens on the first address is reached at the second.
-func Covers(listens, address string) bool {
-	at, err := netip.ParseAddrPort(listens)
-	to, wrong := netip.ParseAddrPort(address)
-	return err == nil && wrong == nil && at.Port() == to.Port() && (at.Addr().IsUnspecified() || at.Addr().Unmap() == to.Addr().Unmap())
+func Covers(listenAddr, address string) bool {
+	at, err := netip.ParseAddrPort(listenAddr)
+	to, parseErr := netip.ParseAddrPort(address)
+	return err == nil && parseErr == nil && at.Port() == to.Port() && (at.Addr().IsUnspecified() || at.Addr().Unmap() == to.Addr().Unmap())
 }
 
 // takeNames gives the name server of allocations what the agent before has left on its address. Where this node's own has the port at all
@@ -84,11 +84,11 @@ func (s *Server) SocketsFor(address string) (net.Listener, []net.PacketConn) {
 	for _, sockets := range s.Sockets() {
 		for _, socket := range sockets {
 			if raw, err := socket.SyscallConn(); err == nil {
-				_ = sharePort("", "", raw) // else the next fails, and its error is told
+				_ = setReusePort("", "", raw) // else the next fails, and its error is told
 			}
 		}
 	}
-	config := net.ListenConfig{Control: sharePort}
+	config := net.ListenConfig{Control: setReusePort}
 	stream, err := config.Listen(context.Background(), "tcp", address)
 	if err != nil {
 		return nil, packets // who asks tries it himself, and says what is wrong
@@ -96,9 +96,9 @@ func (s *Server) SocketsFor(address string) (net.Listener, []net.PacketConn) {
 	return stream, packets
 }
 
-// sharePort lets a socket have a port that others of this user have too, if they agree.
-func sharePort(_, _ string, c syscall.RawConn) error {
-	var refused error
-	err := c.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
-	return errors.Join(err, refused)
+// setReusePort lets a socket have a port that others of this user have too, if they agree.
+func setReusePort(_, _ string, c syscall.RawConn) error {
+	var sockErr error
+	err := c.Control(func(fd uintptr) { sockErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
+	return errors.Join(err, sockErr)
 }

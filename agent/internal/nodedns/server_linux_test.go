@@ -15,10 +15,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestNamesBesideThoseOfAllAddresses: with the node's name server on a port of all addresses, Docker's containers ask that one, and that of allocations
+// TestAllocationDNSSharesPortWithWildcardListener: with the node's name server on a port of all addresses, Docker's containers ask that one, and that of allocations
 // answers on its own address.
-func TestNamesBesideThoseOfAllAddresses(t *testing.T) {
-	offering := func(address string) func() *cluster.Catalog {
+func TestAllocationDNSSharesPortWithWildcardListener(t *testing.T) {
+	catalogWith := func(address string) func() *cluster.Catalog {
 		catalog := cluster.NewCatalog([]cluster.Member{{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{1}, Endpoints: []cluster.Endpoint{
 			{Namespace: "default", Service: "web", Address: netip.MustParseAddr(address), Port: 80, Passing: true}}}}})
 		return func() *cluster.Catalog { return catalog }
@@ -40,11 +40,11 @@ func TestNamesBesideThoseOfAllAddresses(t *testing.T) {
 		})
 		return s
 	}
-	node := &Server{Server: run(dns.Config{Listen: []string{"0.0.0.0:0"}, Catalog: offering("10.0.0.1")})}
+	node := &Server{Server: run(dns.Config{Listen: []string{"0.0.0.0:0"}, Catalog: catalogWith("10.0.0.1")})}
 	port := node.Addresses()[0].(*net.TCPAddr).Port
 	node.cfg.Address = fmt.Sprint("0.0.0.0:", port)
 	at := func(host string) string { return net.JoinHostPort(host, fmt.Sprint(port)) }
-	run(dns.Config{Listen: []string{at("127.0.0.2")}, Catalog: offering("10.0.0.2"), Left: node.SocketsFor})
+	run(dns.Config{Listen: []string{at("127.0.0.2")}, Catalog: catalogWith("10.0.0.2"), Left: node.SocketsFor})
 	for _, c := range []struct{ network, host, want string }{
 		{"tcp", "127.0.0.1", "[10.0.0.1]"}, {"udp", "127.0.0.1", "[10.0.0.1]"}, {"tcp", "127.0.0.2", "[10.0.0.2]"}, {"udp", "127.0.0.2", "[10.0.0.2]"}} {
 		resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -68,8 +68,8 @@ func TestNamesBesideThoseOfAllAddresses(t *testing.T) {
 	}
 }
 
-// TestNamesAtAllAddressesAfterOne: what the agent before has left is not in the way of a new configuration.
-func TestNamesAtAllAddressesAfterOne(t *testing.T) {
+// TestOpenReplacesInheritedSocketWithWildcard: what the agent before has left is not in the way of a new configuration.
+func TestOpenReplacesInheritedSocketWithWildcard(t *testing.T) {
 	before, err := net.Listen("tcp", fmt.Sprint("127.0.0.2:", agenttest.FreePort(t)))
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestNamesAtAllAddressesAfterOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &Sockets{logger: slog.New(slog.DiscardHandler), left: supervise.Sockets{"tcp " + before.Addr().String(): {left}},
+	held := &Sockets{logger: slog.New(slog.DiscardHandler), inherited: supervise.Sockets{"tcp " + before.Addr().String(): {left}},
 		hold: func(_ context.Context, all []supervise.Held) error { // the supervisor has a copy, too
 			if len(all) == 0 {
 				return before.Close()
@@ -86,7 +86,7 @@ func TestNamesAtAllAddressesAfterOne(t *testing.T) {
 			return nil
 		}}
 	port := before.Addr().(*net.TCPAddr).Port
-	node, err := Open(Config{Address: fmt.Sprint("0.0.0.0:", port), Catalog: func() *cluster.Catalog { return cluster.NewCatalog(nil) }, Sockets: h})
+	node, err := Open(Config{Address: fmt.Sprint("0.0.0.0:", port), Catalog: func() *cluster.Catalog { return cluster.NewCatalog(nil) }, Sockets: held})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,77 +17,77 @@ type Sockets struct {
 	hold   func(context.Context, []supervise.Held) error
 	logger *slog.Logger
 
-	telling sync.Mutex // held while the supervisor is told, so that the newest comes last
+	syncMu sync.Mutex // held while the supervisor is told, so that the newest comes last
 
-	mu      sync.Mutex // held for moments alone: servers take sockets while they hold locks of their own
-	left    supervise.Sockets
-	servers []*dns.Server
+	mu        sync.Mutex // held for moments alone: servers take sockets while they hold locks of their own
+	inherited supervise.Sockets
+	servers   []*dns.Server
 }
 
-// holdPatience is how long the supervisor may take to take copies of sockets.
-const holdPatience = 10 * time.Second
+// holdTimeout is how long the supervisor may take to take copies of sockets.
+const holdTimeout = 10 * time.Second
 
 // InheritSockets is for a process whose supervisor holds sockets.
 func InheritSockets(client *supervise.Client, logger *slog.Logger) *Sockets {
-	return &Sockets{hold: client.Hold, logger: logger, left: supervise.LeftSockets()}
+	return &Sockets{hold: client.Hold, logger: logger, inherited: supervise.LeftSockets()}
 }
 
 // CloseUnused closes what nobody wants any more, as the configuration has changed. It comes after the agent's start, however long that takes: until the
 // supervisor is told of others, it keeps these, and nobody can open them anew.
-func (h *Sockets) CloseUnused() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.left.Close()
+func (held *Sockets) CloseUnused() {
+	held.mu.Lock()
+	defer held.mu.Unlock()
+	held.inherited.Close()
 }
 
 // Reset forgets all sockets: they are closed, and are to be opened once more by this process.
-func (h *Sockets) Reset(ctx context.Context) error {
-	h.telling.Lock()
-	defer h.telling.Unlock()
-	h.mu.Lock()
-	h.servers = nil
-	h.left.Close()
-	h.mu.Unlock()
-	return h.hold(ctx, nil)
+func (held *Sockets) Reset(ctx context.Context) error {
+	held.syncMu.Lock()
+	defer held.syncMu.Unlock()
+	held.mu.Lock()
+	held.servers = nil
+	held.inherited.Close()
+	held.mu.Unlock()
+	return held.hold(ctx, nil)
 }
 
 // Take gives what the agent before has left on an address.
-func (h *Sockets) Take(address string) (net.Listener, []net.PacketConn) {
-	if h == nil {
+func (held *Sockets) Take(address string) (net.Listener, []net.PacketConn) {
+	if held == nil {
 		return nil, nil
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.left.Listener("tcp " + address), h.left.Packets("udp " + address)
+	held.mu.Lock()
+	defer held.mu.Unlock()
+	return held.inherited.Listener("tcp " + address), held.inherited.Packets("udp " + address)
 }
 
 // Add has a server's sockets held from now on.
-func (h *Sockets) Add(s *dns.Server) {
-	if h == nil {
+func (held *Sockets) Add(server *dns.Server) {
+	if held == nil {
 		return
 	}
-	h.mu.Lock()
-	h.servers = append(h.servers, s)
-	h.mu.Unlock()
-	h.Sync()
+	held.mu.Lock()
+	held.servers = append(held.servers, server)
+	held.mu.Unlock()
+	held.Sync()
 }
 
 // Sync tells the supervisor which sockets there are.
-func (h *Sockets) Sync() {
-	if h == nil {
+func (held *Sockets) Sync() {
+	if held == nil {
 		return
 	}
-	h.telling.Lock()
-	defer h.telling.Unlock()
-	h.mu.Lock()
-	servers := slices.Clone(h.servers)
-	h.mu.Unlock()
+	held.syncMu.Lock()
+	defer held.syncMu.Unlock()
+	held.mu.Lock()
+	servers := slices.Clone(held.servers)
+	held.mu.Unlock()
 	if len(servers) == 0 {
 		return
 	}
 	var all []supervise.Held
-	for _, s := range servers {
-		for address, sockets := range s.Sockets() {
+	for _, server := range servers {
+		for address, sockets := range server.Sockets() {
 			for i, socket := range sockets {
 				name := "udp " + address
 				if i == 0 {
@@ -99,9 +99,9 @@ func (h *Sockets) Sync() {
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), holdPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), holdTimeout)
 	defer cancel()
-	if err := h.hold(ctx, all); err != nil {
-		h.logger.Debug("DNS will be unavailable while the agent restarts", "err", err)
+	if err := held.hold(ctx, all); err != nil {
+		held.logger.Debug("DNS will be unavailable while the agent restarts", "err", err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSocketsWaitForASlowStart: they are there until the agent has started, and no longer than its start needs.
-func TestSocketsWaitForASlowStart(t *testing.T) {
+// TestInheritedSocketsSurviveSlowStart: they are there until the agent has started, and no longer than its start needs.
+func TestInheritedSocketsSurviveSlowStart(t *testing.T) {
 	const address = "127.0.0.1:53"
 	var lines string
 	for range 2 { // as the supervisor leaves them: copies that are this process's own
@@ -35,15 +35,15 @@ func TestSocketsWaitForASlowStart(t *testing.T) {
 	}
 	t.Setenv("CLUSTER_HELD_SOCKETS", lines)
 	synctest.Test(t, func(t *testing.T) {
-		h := InheritSockets(new(supervise.Client), slog.New(slog.DiscardHandler))
+		held := InheritSockets(new(supervise.Client), slog.New(slog.DiscardHandler))
 		time.Sleep(time.Minute)
-		if listener, _ := h.Take(address); listener == nil {
+		if listener, _ := held.Take(address); listener == nil {
 			t.Error("after a slow start the socket is gone")
 		} else {
 			listener.Close()
 		}
-		h.CloseUnused()
-		if listener, _ := h.Take(address); listener != nil {
+		held.CloseUnused()
+		if listener, _ := held.Take(address); listener != nil {
 			t.Error("a socket that nobody wants is kept")
 			listener.Close()
 		}

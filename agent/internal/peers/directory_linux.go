@@ -34,32 +34,32 @@ type Config struct {
 // Directory is all nodes as gossip has them: what they said of themselves, decoded. It remembers on disk where they are,
 // for starts at which nobody answers yet. It may be used concurrently.
 type Directory struct {
-	file    string
-	self    cluster.ID
-	teller  bool                  // it says in the log what is wrong with names: on servers
-	removed func(cluster.ID) bool // reports whether a node was removed from the cluster; nil: none was
-	logger  *slog.Logger
-	newest  atomic.Pointer[edition]
-	decoded map[cluster.ID]decodedRecord // of Run alone
-	saved   map[cluster.ID]whereabouts   // what the disk holds; of Run alone
-	start   map[cluster.ID]whereabouts   // what the disk held at the start; never modified
-	mu      sync.Mutex                   // guards servers
-	servers map[cluster.ID]bool          // whether the certificate with which a node signs is a server's
+	file           string
+	self           cluster.ID
+	warnDuplicates bool                  // it says in the log what is wrong with names: on servers
+	removed        func(cluster.ID) bool // reports whether a node was removed from the cluster; nil: none was
+	logger         *slog.Logger
+	current        atomic.Pointer[snapshot]
+	decoded        map[cluster.ID]decodedRecord // of Run alone
+	saved          map[cluster.ID]savedPeer     // what the disk holds; of Run alone
+	initial        map[cluster.ID]savedPeer     // what the disk held at the start; never modified
+	mu             sync.Mutex                   // guards servers
+	servers        map[cluster.ID]bool          // whether the certificate with which a node signs is a server's
 }
 
-// edition is the directory at one moment. It is never modified.
-type edition struct {
-	version uint64
-	members []cluster.Member
-	places  map[cluster.ID]whereabouts
-	hidden  map[cluster.ID]bool // nobody connects to them
-	catalog *cluster.Catalog
-	same    []string      // nodes of one name, in words
-	next    chan struct{} // closed when there is a newer one
+// snapshot is the directory at one moment. It is never modified.
+type snapshot struct {
+	version        uint64
+	members        []cluster.Member
+	addrs          map[cluster.ID]savedPeer
+	behindNAT      map[cluster.ID]bool // nobody connects to them
+	catalog        *cluster.Catalog
+	duplicateNames []string      // nodes of one name, in words
+	next           chan struct{} // closed when there is a newer one
 }
 
-// whereabouts is where a node is, as it is kept on disk.
-type whereabouts struct {
+// savedPeer is where a node is, as it is kept on disk.
+type savedPeer struct {
 	RPC    string `json:"rpc"`
 	Gossip string `json:"gossip,omitempty"`
 	Server bool   `json:"server,omitempty"`
@@ -76,46 +76,46 @@ type decodedRecord struct {
 
 // Open reads what is remembered. Nothing else is known before gossip is given and Run runs.
 func Open(c Config) (*Directory, error) {
-	d := &Directory{file: c.File, self: c.Self, teller: c.WarnDuplicates, removed: c.Removed, logger: c.Logger,
+	d := &Directory{file: c.File, self: c.Self, warnDuplicates: c.WarnDuplicates, removed: c.Removed, logger: c.Logger,
 		decoded: map[cluster.ID]decodedRecord{},
-		start:   map[cluster.ID]whereabouts{}, servers: map[cluster.ID]bool{}}
+		initial: map[cluster.ID]savedPeer{}, servers: map[cluster.ID]bool{}}
 	text, err := os.ReadFile(c.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return nil, fmt.Errorf("read cached node addresses: %w", err)
 	default:
-		if err := json.Unmarshal(text, &d.start); err != nil { // a copy of what gossip will tell again
+		if err := json.Unmarshal(text, &d.initial); err != nil { // a copy of what gossip will tell again
 			c.Logger.Warn("cannot read cached node addresses; discarding them", "file", c.File, "err", err)
-			d.start = map[cluster.ID]whereabouts{}
+			d.initial = map[cluster.ID]savedPeer{}
 		}
 	}
-	d.saved = maps.Clone(d.start)
-	d.newest.Store(&edition{places: d.start, catalog: cluster.NewCatalog(nil), next: make(chan struct{})})
+	d.saved = maps.Clone(d.initial)
+	d.current.Store(&snapshot{addrs: d.initial, catalog: cluster.NewCatalog(nil), next: make(chan struct{})})
 	return d, nil
 }
 
 // Members are all nodes that gossip knows.
-func (d *Directory) Members() []cluster.Member { return d.newest.Load().members }
+func (d *Directory) Members() []cluster.Member { return d.current.Load().members }
 
 // Changed is closed when Members and Catalog would answer otherwise than at this call.
-func (d *Directory) Changed() <-chan struct{} { return d.newest.Load().next }
+func (d *Directory) Changed() <-chan struct{} { return d.current.Load().next }
 
 // DuplicateNames are the living nodes that have one name, in a line for each name.
-func (d *Directory) DuplicateNames() []string { return d.newest.Load().same }
+func (d *Directory) DuplicateNames() []string { return d.current.Load().duplicateNames }
 
 // Catalog is the names that the members stand for.
-func (d *Directory) Catalog() *cluster.Catalog { return d.newest.Load().catalog }
+func (d *Directory) Catalog() *cluster.Catalog { return d.current.Load().catalog }
 
 // Address is where the node's port 4647 is, or was last.
 func (d *Directory) Address(id cluster.ID) (string, bool) {
-	where, ok := d.newest.Load().places[id]
-	return where.RPC, ok && where.RPC != ""
+	peer, ok := d.current.Load().addrs[id]
+	return peer.RPC, ok && peer.RPC != ""
 }
 
 // Relays are the servers by which others reach a node to which nobody connects; none for others.
 func (d *Directory) Relays(id cluster.ID) []cluster.ID {
-	if !d.newest.Load().hidden[id] {
+	if !d.current.Load().behindNAT[id] {
 		return nil
 	}
 	return d.OtherServers()
@@ -130,15 +130,15 @@ func (d *Directory) SetServer(id cluster.ID, server bool) {
 
 // Understands is the newest kind of command that the server said it understands, and its version, now or before the start.
 func (d *Directory) Understands(server cluster.ID) (commands int, version string) {
-	where := d.newest.Load().places[server]
-	return where.Commands, where.Version
+	peer := d.current.Load().addrs[server]
+	return peer.Commands, peer.Version
 }
 
 // NewestEpoch is the newest that a server has announced, now or before the start.
-func (d *Directory) NewestEpoch() uint64 { return newestEpoch(d.newest.Load().places) }
+func (d *Directory) NewestEpoch() uint64 { return newestEpoch(d.current.Load().addrs) }
 
-func newestEpoch(places map[cluster.ID]whereabouts) (newest uint64) {
-	for _, p := range places {
+func newestEpoch(addrs map[cluster.ID]savedPeer) (newest uint64) {
+	for _, p := range addrs {
 		newest = max(newest, p.Epoch)
 	}
 	return newest
@@ -147,38 +147,38 @@ func newestEpoch(places map[cluster.ID]whereabouts) (newest uint64) {
 // Servers are the nodes that keep the state, those that gossip has alive first, in the order of their IDs. Those alive whose copy is
 // of an older epoch than another's are none.
 func (d *Directory) Servers() []cluster.ID {
-	living, others := d.byLife()
-	return append(living, others...)
+	alive, others := d.serversByLiveness()
+	return append(alive, others...)
 }
 
 // OtherServers are those of Servers that gossip has alive, without this node.
 func (d *Directory) OtherServers() []cluster.ID {
-	living, _ := d.byLife()
-	return slices.DeleteFunc(living, func(id cluster.ID) bool { return id == d.self })
+	alive, _ := d.serversByLiveness()
+	return slices.DeleteFunc(alive, func(id cluster.ID) bool { return id == d.self })
 }
 
-// byLife are the servers that gossip has alive, and the others.
-func (d *Directory) byLife() (living, others []cluster.ID) {
-	now := d.newest.Load()
-	newest := newestEpoch(now.places)
-	met := map[cluster.ID]bool{}
-	for _, m := range now.members {
-		met[m.Node] = true
+// serversByLiveness are the servers that gossip has alive, and the others.
+func (d *Directory) serversByLiveness() (alive, others []cluster.ID) {
+	current := d.current.Load()
+	newest := newestEpoch(current.addrs)
+	seen := map[cluster.ID]bool{}
+	for _, m := range current.members {
+		seen[m.Node] = true
 		switch {
 		case !m.Server || m.State == cluster.MemberLeft || m.Left || m.Epoch < newest && m.State == cluster.MemberAlive:
 		case m.State == cluster.MemberAlive:
-			living = append(living, m.Node)
+			alive = append(alive, m.Node)
 		default:
 			others = append(others, m.Node)
 		}
 	}
-	for id, p := range now.places {
-		if p.Server && !met[id] {
+	for id, p := range current.addrs {
+		if p.Server && !seen[id] {
 			others = append(others, id)
 		}
 	}
 	slices.SortFunc(others, cluster.ID.Compare)
-	return living, others
+	return alive, others
 }
 
 // Describe is what people call the node, and where it is.
@@ -189,19 +189,19 @@ func (d *Directory) Describe(id cluster.ID) string {
 			name = m.Name
 		}
 	}
-	if where, known := d.Address(id); known {
-		return name + " at " + where
+	if peer, known := d.Address(id); known {
+		return name + " at " + peer
 	}
 	return name
 }
 
 // awaitLoss returns when gossip, which has or had the node alive, says that it is not any more, or when ctx ends.
 func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID) {
-	met := false
+	seen := false
 	for {
 		changed := d.Changed()
-		alive := d.lives(id)
-		if met = met || alive; met && !alive {
+		alive := d.isAlive(id)
+		if seen = seen || alive; seen && !alive {
 			return
 		}
 		select {
@@ -212,15 +212,15 @@ func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID) {
 	}
 }
 
-// lives reports whether gossip has the node alive.
-func (d *Directory) lives(id cluster.ID) bool {
+// isAlive reports whether gossip has the node alive.
+func (d *Directory) isAlive(id cluster.ID) bool {
 	return slices.ContainsFunc(d.Members(), func(m cluster.Member) bool { return m.Node == id && m.State == cluster.MemberAlive })
 }
 
 // Peers are the remembered addresses of gossip.
 func (d *Directory) Peers() []string {
 	var all []string
-	for _, p := range d.newest.Load().places {
+	for _, p := range d.current.Load().addrs {
 		if p.Gossip != "" {
 			all = append(all, p.Gossip)
 		}
@@ -242,13 +242,13 @@ func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 }
 
 // AwaitKnown returns when all nodes that were known before the start have told again what they are, this one too, but no later than after so long.
-func (d *Directory) AwaitKnown(ctx context.Context, patience time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		now, missing := d.newest.Load(), maps.Clone(d.start)
-		missing[d.self] = whereabouts{}
-		for _, m := range now.members {
+		current, missing := d.current.Load(), maps.Clone(d.initial)
+		missing[d.self] = savedPeer{}
+		for _, m := range current.members {
 			if m.RPC != "" {
 				delete(missing, m.Node)
 			}
@@ -257,7 +257,7 @@ func (d *Directory) AwaitKnown(ctx context.Context, patience time.Duration) {
 			return
 		}
 		select {
-		case <-now.next:
+		case <-current.next:
 		case <-ctx.Done():
 			return
 		}
@@ -266,32 +266,32 @@ func (d *Directory) AwaitKnown(ctx context.Context, patience time.Duration) {
 
 // Update makes the view the newest edition.
 func (d *Directory) Update(view *gossip.View) {
-	before := d.newest.Load()
-	next := &edition{version: view.Version, places: maps.Clone(before.places), hidden: map[cluster.ID]bool{}, next: make(chan struct{})}
+	before := d.current.Load()
+	next := &snapshot{version: view.Version, addrs: maps.Clone(before.addrs), behindNAT: map[cluster.ID]bool{}, next: make(chan struct{})}
 	known := map[cluster.ID]bool{}
 	for i := range view.Members {
 		m := &view.Members[i]
 		known[m.ID] = true
-		record := d.record(m)
+		record := d.decodeRecord(m)
 		next.members = append(next.members, cluster.Member{Record: record, State: m.State, Since: m.Since})
 		if record.Behind.IsValid() && m.ID != d.self {
-			next.hidden[m.ID] = true
+			next.behindNAT[m.ID] = true
 		}
-		gossips := before.places[m.ID].Gossip
+		gossipAddr := before.addrs[m.ID].Gossip
 		if m.Address.IsValid() { // else this node has only heard of it from others
-			gossips = m.Address.String()
+			gossipAddr = m.Address.String()
 		}
 		switch {
 		case m.State == cluster.MemberLeft || record.Left:
-			delete(next.places, m.ID)
+			delete(next.addrs, m.ID)
 		case record.RPC == "" && m.Hint != "": // so that its record can be fetched
-			where := next.places[m.ID]
-			where.RPC, where.Gossip = m.Hint, gossips
-			next.places[m.ID] = where
+			peer := next.addrs[m.ID]
+			peer.RPC, peer.Gossip = m.Hint, gossipAddr
+			next.addrs[m.ID] = peer
 		case record.Server && record.RPC != "":
-			next.places[m.ID] = whereabouts{record.RPC, gossips, true, record.Epoch, record.Commands, record.Version}
+			next.addrs[m.ID] = savedPeer{record.RPC, gossipAddr, true, record.Epoch, record.Commands, record.Version}
 		case record.RPC != "":
-			next.places[m.ID] = whereabouts{RPC: record.RPC, Gossip: gossips}
+			next.addrs[m.ID] = savedPeer{RPC: record.RPC, Gossip: gossipAddr}
 		}
 	}
 	for id := range d.decoded {
@@ -299,24 +299,24 @@ func (d *Directory) Update(view *gossip.View) {
 			delete(d.decoded, id)
 		}
 	}
-	for id := range next.places {
+	for id := range next.addrs {
 		if !known[id] && d.removed != nil && d.removed(id) {
-			delete(next.places, id)
+			delete(next.addrs, id)
 		}
 	}
-	next.catalog, next.same = cluster.NewCatalog(next.members), memberNamesakes(next.members)
-	for _, text := range next.same {
-		if d.teller && !slices.Contains(before.same, text) {
+	next.catalog, next.duplicateNames = cluster.NewCatalog(next.members), duplicateMemberNames(next.members)
+	for _, text := range next.duplicateNames {
+		if d.warnDuplicates && !slices.Contains(before.duplicateNames, text) {
 			d.logger.Warn(text)
 		}
 	}
-	d.newest.Store(next)
+	d.current.Store(next)
 	close(before.next)
-	d.save(next.places)
+	d.save(next.addrs)
 }
 
-// record is what the member said of itself last.
-func (d *Directory) record(m *gossip.Member) cluster.Record {
+// decodeRecord is what the member said of itself last.
+func (d *Directory) decodeRecord(m *gossip.Member) cluster.Record {
 	if m.Parts == nil {
 		return cluster.Record{Node: m.ID}
 	}
@@ -339,11 +339,11 @@ func (d *Directory) record(m *gossip.Member) cluster.Record {
 }
 
 // save writes the places to disk if they changed. What fails is tried again with the next change.
-func (d *Directory) save(places map[cluster.ID]whereabouts) {
-	if maps.Equal(places, d.saved) {
+func (d *Directory) save(addrs map[cluster.ID]savedPeer) {
+	if maps.Equal(addrs, d.saved) {
 		return
 	}
-	text, err := json.Marshal(places)
+	text, err := json.Marshal(addrs)
 	if err == nil {
 		err = link.WriteFile(d.file, text)
 	}
@@ -351,42 +351,42 @@ func (d *Directory) save(places map[cluster.ID]whereabouts) {
 		d.logger.Warn("cannot cache node addresses", "file", d.file, "err", err)
 		return
 	}
-	d.saved = maps.Clone(places)
+	d.saved = maps.Clone(addrs)
 }
 
 // KnownExcept are the nodes whose addresses are known, but for one, servers first.
-func (d *Directory) KnownExcept(but cluster.ID) []cluster.ID {
+func (d *Directory) KnownExcept(except cluster.ID) []cluster.ID {
 	all := d.Servers()
 	var others []cluster.ID
-	for id := range d.newest.Load().places {
+	for id := range d.current.Load().addrs {
 		if !slices.Contains(all, id) {
 			others = append(others, id)
 		}
 	}
 	slices.SortFunc(others, cluster.ID.Compare)
-	return slices.DeleteFunc(append(all, others...), func(id cluster.ID) bool { return id == but })
+	return slices.DeleteFunc(append(all, others...), func(id cluster.ID) bool { return id == except })
 }
 
 // Seed begins with the servers that an identity's directory remembers of the joining, if no node is remembered since: later some of them may have
 // left. It comes before Run.
 func (d *Directory) Seed(dir string) error {
-	if len(d.start) > 0 {
+	if len(d.initial) > 0 {
 		return nil
 	}
 	servers, err := link.ReadServers(dir)
 	if err != nil {
 		return err
 	}
-	places := map[cluster.ID]whereabouts{}
+	addrs := map[cluster.ID]savedPeer{}
 	for _, s := range servers {
-		places[s.ID] = whereabouts{RPC: s.Address, Gossip: s.Gossip, Server: !s.Client}
+		addrs[s.ID] = savedPeer{RPC: s.Address, Gossip: s.Gossip, Server: !s.Client}
 	}
-	d.start = places
-	d.newest.Store(&edition{places: places, catalog: cluster.NewCatalog(nil), next: make(chan struct{})})
+	d.initial = addrs
+	d.current.Store(&snapshot{addrs: addrs, catalog: cluster.NewCatalog(nil), next: make(chan struct{})})
 	return nil
 }
 
 // GossipAddress is where the node gossips, "" if that is not known.
 func (d *Directory) GossipAddress(id cluster.ID) string {
-	return d.newest.Load().places[id].Gossip
+	return d.current.Load().addrs[id].Gossip
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// TestDirectoryBelievesServersAlone shows that a client can neither claim to be a server nor an epoch, that servers with an old copy are
+// TestOnlyServerCertificatesMayClaimServerRole shows that a client can neither claim to be a server nor an epoch, that servers with an old copy are
 // not asked, and that the newest epoch outlives a restart.
-func TestDirectoryBelievesServersAlone(t *testing.T) {
+func TestOnlyServerCertificatesMayClaimServerRole(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.json")
 	open := func() *Directory {
 		d, err := Open(Config{File: file, Logger: slog.New(slog.DiscardHandler)})
@@ -42,21 +42,21 @@ func TestDirectoryBelievesServersAlone(t *testing.T) {
 	if d = open(); d.NewestEpoch() != 5 || len(d.Servers()) != 2 {
 		t.Errorf("after a restart: servers %v, epoch %d", d.Servers(), d.NewestEpoch())
 	}
-	heard := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // by others, who do not know what it said
-	heard.Parts, heard.Hint = nil, "127.0.0.1:1"
-	d.Update(&gossip.View{Version: 1, Members: []gossip.Member{heard}})
+	gossiped := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // by others, who do not know what it said
+	gossiped.Parts, gossiped.Hint = nil, "127.0.0.1:1"
+	d.Update(&gossip.View{Version: 1, Members: []gossip.Member{gossiped}})
 	if commands, version := d.Understands(cluster.ID{2}); commands != 7 || version != "1.2.3" || d.NewestEpoch() != 5 {
 		t.Errorf("after a restart it understands %d as version %q, in epoch %d", commands, version, d.NewestEpoch())
 	}
 }
 
-// TestDirectoryKeepsWhereMembersWere shows that a member of which only others tell, after a restart in a cut, is still looked for where
+// TestCachedAddressSurvivesIndirectGossip shows that a member of which only others tell, after a restart in a cut, is still looked for where
 // it was.
-func TestDirectoryKeepsWhereMembersWere(t *testing.T) {
+func TestCachedAddressSurvivesIndirectGossip(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.json")
-	heard := agenttest.Member(1, cluster.Record{}, cluster.MemberDead)
-	heard.Address = netip.AddrPort{}
-	for round, members := range [][]gossip.Member{{agenttest.Member(1, cluster.Record{}, cluster.MemberAlive)}, {heard}, {heard}} {
+	gossiped := agenttest.Member(1, cluster.Record{}, cluster.MemberDead)
+	gossiped.Address = netip.AddrPort{}
+	for round, members := range [][]gossip.Member{{agenttest.Member(1, cluster.Record{}, cluster.MemberAlive)}, {gossiped}, {gossiped}} {
 		d, err := Open(Config{File: file, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
@@ -68,9 +68,9 @@ func TestDirectoryKeepsWhereMembersWere(t *testing.T) {
 	}
 }
 
-// TestDirectoryForgetsServersThatAreGone: one that left and one that was removed, through both of which the node joined, do not come back when it
+// TestDepartedServersAreForgotten: one that left and one that was removed, through both of which the node joined, do not come back when it
 // starts again.
-func TestDirectoryForgetsServersThatAreGone(t *testing.T) {
+func TestDepartedServersAreForgotten(t *testing.T) {
 	file, identity := filepath.Join(t.TempDir(), "nodes.json"), t.TempDir()
 	if err := link.WriteServers(identity, []link.ServerAddress{{ID: cluster.ID{1}, Address: "10.0.0.1:4647"}, {ID: cluster.ID{2}, Address: "10.0.0.2:4647"}}); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestNodesOfOneNameAreSaid(t *testing.T) {
+func TestDuplicateNameWarnings(t *testing.T) {
 	member := func(n byte, name string, state cluster.MemberState, left bool) cluster.Member {
 		return cluster.Member{Record: cluster.Record{Node: cluster.ID{n}, Name: name, RPC: "10.0.0." + string('0'+n) + ":4647", Left: left}, State: state}
 	}
@@ -24,7 +24,7 @@ func TestNodesOfOneNameAreSaid(t *testing.T) {
 		{"the other is dead", []cluster.Member{member(1, "a", alive, false), member(2, "a", cluster.MemberDead, false)}, ""},
 		{"the other leaves", []cluster.Member{member(1, "a", alive, false), member(2, "a", alive, true)}, ""},
 	} {
-		if got := strings.Join(memberNamesakes(c.members), "\n"); got != c.want {
+		if got := strings.Join(duplicateMemberNames(c.members), "\n"); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}

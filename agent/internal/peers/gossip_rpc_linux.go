@@ -36,14 +36,14 @@ func FetchGossip(ctx context.Context, transport http.RoundTripper, from cluster.
 	if err != nil {
 		return nil, err
 	}
-	answer, err := transport.RoundTrip(post)
+	resp, err := transport.RoundTrip(post)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, gossip.MaxAnswer+1))
-	if err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("node %s returned %s", from, answer.Status)
+	defer resp.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, gossip.MaxAnswer+1))
+	if err == nil && resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("node %s returned %s", from, resp.Status)
 	}
 	return text, err
 }

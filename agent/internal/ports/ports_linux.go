@@ -20,54 +20,54 @@ import (
 type ListenFunc func(network, address string) (net.Listener, error)
 
 // listenTCP takes a port; what stands in the way is said in words.
-func ListenTCP(listen ListenFunc, address, what, key string) (net.Listener, error) {
+func ListenTCP(listen ListenFunc, address, purpose, key string) (net.Listener, error) {
 	listener, err := listen("tcp", address)
 	if err != nil {
-		return nil, Error(address, what, key, err)
+		return nil, Error(address, purpose, key, err)
 	}
 	return listener, nil
 }
 
 // Error says why a port cannot be taken, and what to do.
-func Error(address, what, key string, err error) error {
+func Error(address, purpose, key string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("listen for %s on %s: the port is in use: stop the process that uses it, or choose another port with `ports { %s = … }`", what, address, key)
+		return fmt.Errorf("listen for %s on %s: the port is in use: stop the process that uses it, or choose another port with `ports { %s = … }`", purpose, address, key)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("listen for %s on %s: this host does not have that address: choose a local address with -bind or `addresses { %s = … }`", what, address, key)
+		return fmt.Errorf("listen for %s on %s: this host does not have that address: choose a local address with -bind or `addresses { %s = … }`", purpose, address, key)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("listen for %s on %s: this user may not bind the port: choose one above 1023 with `ports { %s = … }`", what, address, key)
+		return fmt.Errorf("listen for %s on %s: this user may not bind the port: choose one above 1023 with `ports { %s = … }`", purpose, address, key)
 	}
-	return fmt.Errorf("listen for %s on %s: %w", what, address, err)
+	return fmt.Errorf("listen for %s on %s: %w", purpose, address, err)
 }
 
 // CheckFree tries the ports that an agent takes. What the sockets of own have counts as free.
-func CheckFree(c *config.Agent, own map[string]bool) error {
+func CheckFree(c *config.Agent, ownSockets map[string]bool) error {
 	listen := func(network, address string) (net.Listener, error) {
 		listener, err := net.Listen(network, address)
-		if errors.Is(err, syscall.EADDRINUSE) && HeldBy(own, "tcp", address) {
+		if errors.Is(err, syscall.EADDRINUSE) && HeldBy(ownSockets, "tcp", address) {
 			return memconn.Listen(address), nil
 		}
 		return listener, err
 	}
-	tries := []struct{ address, what, key string }{{c.RPCAddress(), "RPC", "rpc"}, {c.SerfAddress(), "gossip", "serf"}, {c.DNSAddress(), "DNS", "dns"}}
+	listeners := []struct{ address, purpose, key string }{{c.RPCAddress(), "RPC", "rpc"}, {c.SerfAddress(), "gossip", "serf"}, {c.DNSAddress(), "DNS", "dns"}}
 	for _, address := range c.HTTPAddresses() {
-		tries = append(tries, struct{ address, what, key string }{address, "HTTP", "http"})
+		listeners = append(listeners, struct{ address, purpose, key string }{address, "HTTP", "http"})
 	}
-	for _, try := range tries {
-		listener, err := ListenTCP(listen, try.address, try.what, try.key)
+	for _, l := range listeners {
+		listener, err := ListenTCP(listen, l.address, l.purpose, l.key)
 		if err != nil {
 			return err
 		}
 		listener.Close()
-		if try.key != "serf" && try.key != "dns" {
+		if l.key != "serf" && l.key != "dns" {
 			continue
 		}
-		packets, err := net.ListenPacket("udp", try.address)
+		packets, err := net.ListenPacket("udp", l.address)
 		if err == nil {
 			packets.Close()
-		} else if !errors.Is(err, syscall.EADDRINUSE) || !HeldBy(own, "udp", try.address) {
-			return Error(try.address, try.what, try.key, err)
+		} else if !errors.Is(err, syscall.EADDRINUSE) || !HeldBy(ownSockets, "udp", l.address) {
+			return Error(l.address, l.purpose, l.key, err)
 		}
 	}
 	return nil
@@ -75,35 +75,35 @@ func CheckFree(c *config.Agent, own map[string]bool) error {
 
 // SocketsOf are the inodes of the sockets that a process has open.
 func SocketsOf(pid string) map[string]bool {
-	own := map[string]bool{}
+	ownSockets := map[string]bool{}
 	if pid == "" {
-		return own
+		return ownSockets
 	}
 	links, _ := filepath.Glob(filepath.Join("/proc", pid, "fd", "*"))
 	for _, name := range links {
 		text, _ := os.Readlink(name)
 		if inode, found := strings.CutPrefix(text, "socket:["); found {
-			own[strings.TrimSuffix(inode, "]")] = true
+			ownSockets[strings.TrimSuffix(inode, "]")] = true
 		}
 	}
-	return own
+	return ownSockets
 }
 
 // HeldBy reports whether all that listens on the port of an address, there or on all addresses, is among the sockets.
-func HeldBy(own map[string]bool, protocol, address string) bool {
+func HeldBy(ownSockets map[string]bool, protocol, address string) bool {
 	host, port, _ := net.SplitHostPort(address)
 	number, _ := strconv.Atoi(port)
-	wanted, _ := netip.ParseAddr(host)
+	addr, _ := netip.ParseAddr(host)
 	sockets, err := network.Sockets(protocol)
 	if err != nil {
 		return false
 	}
 	found := false
 	for _, s := range sockets {
-		if int(s.At.Port()) != number || wanted.IsValid() && !wanted.IsUnspecified() && !s.At.Addr().IsUnspecified() && s.At.Addr() != wanted.Unmap() {
+		if int(s.At.Port()) != number || addr.IsValid() && !addr.IsUnspecified() && !s.At.Addr().IsUnspecified() && s.At.Addr() != addr.Unmap() {
 			continue
 		}
-		if !own[s.Inode] {
+		if !ownSockets[s.Inode] {
 			return false
 		}
 		found = true

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestAPortIsHeldAtAnAddress: another program with the same port elsewhere is in nobody's way.
-func TestAPortIsHeldAtAnAddress(t *testing.T) {
+// TestHeldByMatchesAddress: another program with the same port elsewhere is in nobody's way.
+func TestHeldByMatchesAddress(t *testing.T) {
 	port := reservePort(t)
 	open := func(host string) map[string]bool { // its socket
 		t.Helper()
@@ -30,12 +30,12 @@ func TestAPortIsHeldAtAnAddress(t *testing.T) {
 		}
 		return map[string]bool{strings.TrimSuffix(strings.TrimPrefix(link, "socket:["), "]"): true}
 	}
-	one, two := open("127.0.0.1"), open("127.0.0.2")
+	first, second := open("127.0.0.1"), open("127.0.0.2")
 	for _, c := range []struct {
 		own  map[string]bool
 		host string
 		want bool
-	}{{one, "127.0.0.1", true}, {one, "127.0.0.2", false}, {two, "127.0.0.2", true}, {one, "127.0.0.3", false}, {one, "0.0.0.0", false}, {one, "::", false}, {one, "", false}} {
+	}{{first, "127.0.0.1", true}, {first, "127.0.0.2", false}, {second, "127.0.0.2", true}, {first, "127.0.0.3", false}, {first, "0.0.0.0", false}, {first, "::", false}, {first, "", false}} {
 		if got := HeldBy(c.own, "tcp", net.JoinHostPort(c.host, port)); got != c.want {
 			t.Errorf("port %s of %q is held: %t, want %t", port, c.host, got, c.want)
 		}

@@ -11,70 +11,70 @@ import (
 )
 
 const (
-	// reachPause is between two looks at whether others hear this node, and reachTurns is how many of them pass between two
+	// checkInterval is between two looks at whether others hear this node, and checksPerProbe is how many of them pass between two
 	// questions to others whether they reach it, as long as they do.
-	reachPause = 5 * time.Second
-	reachTurns = 6
-	// reachAsked is how many others are asked at a time, and reachMisses how often in a row none may reach it.
-	reachAsked  = 3
-	reachMisses = 2
+	checkInterval  = 5 * time.Second
+	checksPerProbe = 6
+	// maxProbers is how many others are asked at a time, and maxMisses how often in a row none may reach it.
+	maxProbers = 3
+	maxMisses  = 2
 )
 
-// reachability is what a node knows of whether others reach it.
-type reachability struct {
+// inboundState is what a node knows of whether others reach it.
+type inboundState struct {
 	misses             int
 	unreached, unheard bool
 }
 
-// hear takes in what came of one look: how many others answered the question whether they reach this node, how many do, and
+// update takes in what came of one look: how many others answered the question whether they reach this node, how many do, and
 // whether packets pass.
-func (r reachability) hear(answered, reached int, unheard bool) reachability {
+func (s inboundState) update(answered, reached int, unheard bool) inboundState {
 	switch {
 	case reached > 0:
-		r.misses, r.unreached = 0, false
+		s.misses, s.unreached = 0, false
 	case answered > 0:
-		r.misses++
-		r.unreached = r.misses >= reachMisses
+		s.misses++
+		s.unreached = s.misses >= maxMisses
 	}
-	r.unheard = unheard
-	return r
+	s.unheard = unheard
+	return s
 }
 
 // WatchInbound finds out whether others reach this node where it tells them to, and says so when they do not: in the log, and in its
 // record, from which any node's status has it.
 func (m *Monitor) WatchInbound(ctx context.Context) error {
-	tick := time.NewTicker(reachPause)
-	defer tick.Stop()
-	var now reachability
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
+	var state inboundState
 	for turn := 0; ; turn++ {
 		select {
-		case <-tick.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return nil
 		}
 		answered, reached := 0, 0
-		if turn%reachTurns == 0 || now.misses > 0 {
-			answered, reached = m.askReached(ctx)
+		if turn%checksPerProbe == 0 || state.misses > 0 {
+			answered, reached = m.requestProbes(ctx)
 		}
-		next := now.hear(answered, reached, m.cfg.Gossip.Unheard())
+		next := state.update(answered, reached, m.cfg.Gossip.Unheard())
 		if ctx.Err() != nil {
 			return nil
 		}
-		if next.unreached != now.unreached || next.unheard != now.unheard {
-			m.tellReach(now, next)
+		if next.unreached != state.unreached || next.unheard != state.unheard {
+			m.publish(state, next)
 		}
-		now = next
+		state = next
 	}
 }
 
-// tellReach writes into the log what changed, and has the others told.
-func (m *Monitor) tellReach(before, now reachability) {
-	m.reachable.Store(&now)
-	about := m.cfg.Record()
-	told := about
-	told.Unreached, told.Unheard = before.unreached, before.unheard
+// publish writes into the log what changed, and has the others told.
+func (m *Monitor) publish(before, current inboundState) {
+	m.inbound.Store(&current)
+	record := m.cfg.Record()
+	previous := record
+	previous.Unreached, previous.Unheard = before.unreached, before.unheard
 	at := m.cfg.Gossip.Address().String()
-	old, lines := hindrances(told, at), hindrances(about, at)
+	old, lines := nodeWarnings(previous, at), nodeWarnings(record, at)
 	for _, text := range lines {
 		if !slices.Contains(old, text) {
 			m.cfg.Logger.Warn(text)
@@ -89,8 +89,8 @@ func (m *Monitor) tellReach(before, now reachability) {
 	}
 }
 
-// askReached asks some others whether they reach this node: how many answered, and how many do.
-func (m *Monitor) askReached(ctx context.Context) (answered, reached int) {
+// requestProbes asks some others whether they reach this node: how many answered, and how many do.
+func (m *Monitor) requestProbes(ctx context.Context) (answered, reached int) {
 	var others []cluster.ID
 	for _, peer := range m.cfg.Directory.Members() {
 		if peer.Node != m.cfg.Self && peer.State == cluster.MemberAlive && !peer.Restarting {
@@ -98,21 +98,21 @@ func (m *Monitor) askReached(ctx context.Context) (answered, reached int) {
 		}
 	}
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	var mu sync.Mutex // guards the results
-	for _, via := range others[:min(len(others), reachAsked)] {
-		asking.Go(func() {
-			does, err := m.cfg.Dialer.Reaches(ctx, via, m.cfg.Self)
+	for _, via := range others[:min(len(others), maxProbers)] {
+		wg.Go(func() {
+			ok, err := m.cfg.Dialer.Reaches(ctx, via, m.cfg.Self)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
 				answered++
 			}
-			if does {
+			if ok {
 				reached++
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	return answered, reached
 }

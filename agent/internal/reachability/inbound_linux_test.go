@@ -7,29 +7,29 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestReachability(t *testing.T) {
+func TestUnreachedAfterConsecutiveMisses(t *testing.T) {
 	for _, c := range []struct {
-		looks string // answered, reached of each
-		want  bool
+		rounds string // answered, reached of each
+		want   bool
 	}{
 		{"00 00 00", false}, {"30 00", false}, {"30 30", true}, {"30 00 10", true}, {"30 31 30", false}, {"30 30 00", true}, {"30 30 32", false},
 	} {
-		var r reachability
-		for _, look := range strings.Fields(c.looks) {
-			r = r.hear(int(look[0]-'0'), int(look[1]-'0'), false)
+		var r inboundState
+		for _, round := range strings.Fields(c.rounds) {
+			r = r.update(int(round[0]-'0'), int(round[1]-'0'), false)
 		}
 		if r.unreached != c.want {
-			t.Errorf("%s: unreached %t", c.looks, r.unreached)
+			t.Errorf("%s: unreached %t", c.rounds, r.unreached)
 		}
 	}
 }
 
-func TestUnreachedNodesAreTold(t *testing.T) {
-	away := cluster.Record{Name: "three", RPC: "10.8.0.2:4647", Unreached: true, Unheard: true}
-	shut := cluster.Record{Name: "two", RPC: "10.0.0.2:4647", Unreached: true, Tunnel: &cluster.Tunnel{Port: 4649}}
-	deaf := cluster.Record{Name: "four", RPC: "10.0.0.4:4647", Unheard: true}
-	members := []cluster.Member{{Record: away, State: cluster.MemberDead}, {Record: away, State: cluster.MemberLeft}, {Record: deaf, State: cluster.MemberAlive},
-		{Record: shut, State: cluster.MemberAlive},
+func TestWarningsNameBlockedPorts(t *testing.T) {
+	unreachable := cluster.Record{Name: "three", RPC: "10.8.0.2:4647", Unreached: true, Unheard: true}
+	firewalled := cluster.Record{Name: "two", RPC: "10.0.0.2:4647", Unreached: true, Tunnel: &cluster.Tunnel{Port: 4649}}
+	noUDP := cluster.Record{Name: "four", RPC: "10.0.0.4:4647", Unheard: true}
+	members := []cluster.Member{{Record: unreachable, State: cluster.MemberDead}, {Record: unreachable, State: cluster.MemberLeft}, {Record: noUDP, State: cluster.MemberAlive},
+		{Record: firewalled, State: cluster.MemberAlive},
 		{Record: cluster.Record{Name: "one"}, State: cluster.MemberAlive}}
 	got := strings.Join(Warnings(members, func(cluster.ID) string { return "10.0.0.4:5648" }), "\n")
 	const want = "Node three advertises 10.8.0.2:4647, but no other node can reach it there: allow TCP ports 4647 and 5648 and UDP port 5648 to it, or start its agent with -advertise and an address that other nodes can reach.\n" +

@@ -26,22 +26,22 @@ type Config struct {
 
 // Monitor tracks how other nodes can reach this one. It is safe for concurrent use.
 type Monitor struct {
-	cfg       Config
-	reachable atomic.Pointer[reachability] // the published result; nil until there is a problem
-	hidden    atomic.Pointer[netip.Addr]   // the public address; nil unless the node is behind NAT
+	cfg        Config
+	inbound    atomic.Pointer[inboundState] // the published result; nil until there is a problem
+	publicAddr atomic.Pointer[netip.Addr]   // the public address; nil unless the node is behind NAT
 }
 
 // New returns a monitor that starts with the persisted NAT state.
 func New(c Config) *Monitor {
 	m := &Monitor{cfg: c}
-	m.recallHidden()
+	m.loadNATState()
 	return m
 }
 
 // Status reports whether other nodes fail to connect to this one, and whether its gossip packets
 // are dropped.
 func (m *Monitor) Status() (unreached, unheard bool) {
-	if s := m.reachable.Load(); s != nil {
+	if s := m.inbound.Load(); s != nil {
 		return s.unreached, s.unheard
 	}
 	return false, false

@@ -9,23 +9,23 @@ import (
 
 // Warnings are in words, for people, the nodes that say of themselves that others do not reach them. gossipAt is where a node's
 // gossip is.
-func Warnings(members []cluster.Member, gossipAt func(cluster.ID) string) []string {
+func Warnings(members []cluster.Member, gossipAddr func(cluster.ID) string) []string {
 	var lines []string
 	for _, m := range members {
 		if m.State != cluster.MemberLeft && !m.Left && !m.Restarting {
-			lines = append(lines, hindrances(m.Record, gossipAt(m.Node))...)
+			lines = append(lines, nodeWarnings(m.Record, gossipAddr(m.Node))...)
 		}
 	}
 	return lines
 }
 
-// hindrances are what keeps others from the node, and what to do about it.
-func hindrances(r cluster.Record, gossipAt string) []string {
+// nodeWarnings are what keeps others from the node, and what to do about it.
+func nodeWarnings(r cluster.Record, gossipAddr string) []string {
 	name := r.Name
 	if name == "" {
 		name = r.Node.Short()
 	}
-	_, gossip := config.SplitAddress(gossipAt)
+	_, gossip := config.SplitAddress(gossipAddr)
 	if gossip == "" {
 		gossip = "4648"
 	}

@@ -30,26 +30,26 @@ type Config struct {
 // Leases are renewed with the leader every second, and with the others now and then, so that a new leader knows them. While the
 // leader does not answer, the others are asked to pass it on.
 type Client struct {
-	client  *api.Client         // of this process
-	self    cluster.ID          // this node
-	own     renewal             // of the server in this process; nil if there is none
-	servers func() []cluster.ID // all of them, this node too if it is one
-	beater  func(cluster.ID) *link.Beater
+	client         *api.Client         // of this process
+	self           cluster.ID          // this node
+	localHeartbeat heartbeatFunc       // of the server in this process; nil if there is none
+	servers        func() []cluster.ID // all of them, this node too if it is one
+	newBeater      func(cluster.ID) *link.Beater
 
-	sending sync.WaitGroup // of heartbeats on their way
-	muted   atomic.Bool    // the node's ID is another's: nothing is reported
+	inFlight sync.WaitGroup // of heartbeats on their way
+	muted    atomic.Bool    // the node's ID is another's: nothing is reported
 
 	mu     sync.Mutex // guards what follows
-	beats  map[cluster.ID]*beat
+	conns  map[cluster.ID]*heartbeatConn
 	leader cluster.ID // who said last that it leads; zero: nobody
-	last   string     // what the leader said last of the node's status; "" while no server answers
+	status string     // what the leader said last of the node's status; "" while no server answers
 }
 
-// renewal renews a lease with the server in this process.
-type renewal func(context.Context, cluster.ID) (link.Standing, error)
+// heartbeatFunc renews a lease with the server in this process.
+type heartbeatFunc func(context.Context, cluster.ID) (link.Standing, error)
 
-// beat is the way to one server for heartbeats.
-type beat struct {
+// heartbeatConn is the way to one server for heartbeats.
+type heartbeatConn struct {
 	beater *link.Beater
 	busy   bool      // a heartbeat is on its way; under control.mu
 	due    time.Time // for one if the server does not lead; under control.mu
@@ -58,16 +58,16 @@ type beat struct {
 var _ work.Control = (*Client)(nil)
 
 const (
-	// mostBeats is how many servers are told that the node lives: as many as vote.
-	mostBeats = 5
-	// followerBeat is between two heartbeats to a server that does not lead. One that begins to lead asks gossip and other nodes
+	// maxHeartbeatServers is how many servers are told that the node lives: as many as vote.
+	maxHeartbeatServers = 5
+	// followerInterval is between two heartbeats to a server that does not lead. One that begins to lead asks gossip and other nodes
 	// before it believes that a node which it heard of so long ago is gone.
-	followerBeat = 5 * time.Second
+	followerInterval = 5 * time.Second
 )
 
 // New returns a client, which must be closed.
 func New(c Config) *Client {
-	return &Client{client: c.API, self: c.Self, own: c.LocalHeartbeat, servers: c.Servers, beater: c.Beater}
+	return &Client{client: c.API, self: c.Self, localHeartbeat: c.LocalHeartbeat, servers: c.Servers, newBeater: c.Beater}
 }
 
 // API returns [Config.API].
@@ -83,7 +83,7 @@ func (c *Client) Mute() { c.muted.Store(true) }
 func (c *Client) Status() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.last
+	return c.status
 }
 
 // Register says what the node is.
@@ -94,43 +94,43 @@ func (c *Client) Register(ctx context.Context, node *cluster.Node) error {
 
 // Allocations waits for what the servers want of the node.
 func (c *Client) Allocations(ctx context.Context, node cluster.ID, epoch, index uint64) (work.Assignments, error) {
-	answer, err := c.client.OwnAllocations(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
+	resp, err := c.client.OwnAllocations(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 	if err != nil {
 		return work.Assignments{}, err
 	}
-	return work.Assignments{Epoch: answer.Epoch, Index: answer.Index, IDs: answer.IDs, Changed: answer.Changed, Standby: answer.Standby}, nil
+	return work.Assignments{Epoch: resp.Epoch, Index: resp.Index, IDs: resp.IDs, Changed: resp.Changed, Standby: resp.Standby}, nil
 }
 
 // Lookups answers what the node's tasks look up.
 func (c *Client) Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (work.Findings, error) {
-	answer, err := c.client.Lookups(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}}, tasks)
+	resp, err := c.client.Lookups(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}}, tasks)
 	if err != nil {
 		return work.Findings{}, err
 	}
-	return work.Findings{Epoch: answer.Epoch, Index: answer.Index, Tasks: answer.Tasks}, nil
+	return work.Findings{Epoch: resp.Epoch, Index: resp.Index, Tasks: resp.Tasks}, nil
 }
 
 // Turn waits for the turn of an allocation to be started anew.
-func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, waiting func(what string)) error {
-	const look = 5 * time.Second // between two looks whether those before are well for long enough
+func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, onWait func(what string)) error {
+	const pollInterval = 5 * time.Second // between two looks whether those before are well for long enough
 	var index uint64
 	for {
-		answer, err := c.client.Turn(ctx, node, alloc, api.Query{Index: index, Wait: look})
-		if err != nil || answer.WaitsFor == "" {
+		resp, err := c.client.Turn(ctx, node, alloc, api.Query{Index: index, Wait: pollInterval})
+		if err != nil || resp.WaitsFor == "" {
 			return err
 		}
-		waiting(answer.WaitsFor)
-		index = answer.Index
+		onWait(resp.WaitsFor)
+		index = resp.Index
 	}
 }
 
 // Forebears are the instances that one of the node replaces.
 func (c *Client) Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) ([]cluster.Forebear, uint64, error) {
-	answer, err := c.client.Forebears(ctx, node, alloc, api.Query{Index: index, Wait: 5 * time.Second}) // nodes change too, without waking anybody
+	resp, err := c.client.Forebears(ctx, node, alloc, api.Query{Index: index, Wait: 5 * time.Second}) // nodes change too, without waking anybody
 	if err != nil {
 		return nil, 0, err
 	}
-	return answer.Line, answer.Index, nil
+	return resp.Line, resp.Index, nil
 }
 
 // Heritage is what an instance that has ended leaves.
@@ -146,8 +146,8 @@ func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.
 	return c.client.Report(ctx, node, updates)
 }
 
-// heard is one server's answer to a heartbeat.
-type heard struct {
+// heartbeatResult is one server's answer to a heartbeat.
+type heartbeatResult struct {
 	server   cluster.ID
 	standing link.Standing
 	err      error
@@ -156,40 +156,40 @@ type heard struct {
 // Heartbeat renews the node's lease with the leader and with those others whose turn it is; with all, be it through one another, if
 // the leader did not answer last. It returns with the leader's answer, whichever way that came, or when none is expected any more.
 func (c *Client) Heartbeat(ctx context.Context, node cluster.ID) (work.Standing, error) {
-	answers, asked := c.send(ctx, node)
-	best, err := c.gather(ctx, answers, asked)
+	results, sent := c.sendHeartbeats(ctx, node)
+	best, err := c.collectResults(ctx, results, sent)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case err != nil:
-		c.leader, c.last = cluster.ID{}, ""
+		c.leader, c.status = cluster.ID{}, ""
 	case best.Leader:
-		c.last = best.Status
+		c.status = best.Status
 	default:
 		c.leader = cluster.ID{}
 	}
 	return best, err
 }
 
-// gather takes the answers until one is the leader's.
-func (c *Client) gather(ctx context.Context, answers <-chan heard, asked int) (best work.Standing, err error) {
+// collectResults takes the answers until one is the leader's.
+func (c *Client) collectResults(ctx context.Context, results <-chan heartbeatResult, sent int) (best work.Standing, err error) {
 	err = cluster.Errorf(cluster.CodeUnavailable, "renew lease: no known servers")
 	answered := false
-	for range asked {
+	for range sent {
 		select {
-		case got := <-answers:
+		case result := <-results:
 			switch {
-			case got.err != nil:
+			case result.err != nil:
 				if !answered {
-					err = got.err
+					err = result.err
 				}
-			case got.standing.Leader:
-				if got.standing.Unknown {
+			case result.standing.Leader:
+				if result.standing.Unknown {
 					return best, cluster.Errorf(cluster.CodeNotFound, "renew lease: this node is not registered with the servers")
 				}
-				return work.Standing{Status: got.standing.Status, Leader: true}, nil
+				return work.Standing{Status: result.standing.Status, Leader: true}, nil
 			default:
-				best, answered, err = work.Standing{Status: got.standing.Status}, true, nil
+				best, answered, err = work.Standing{Status: result.standing.Status}, true, nil
 			}
 		case <-ctx.Done():
 			return best, ctx.Err()
@@ -198,76 +198,76 @@ func (c *Client) gather(ctx context.Context, answers <-chan heard, asked int) (b
 	return best, err
 }
 
-// send sends heartbeats to the servers whose turn it is.
-func (c *Client) send(ctx context.Context, node cluster.ID) (answers <-chan heard, asked int) {
+// sendHeartbeats sends heartbeats to the servers whose turn it is.
+func (c *Client) sendHeartbeats(ctx context.Context, node cluster.ID) (results <-chan heartbeatResult, sent int) {
 	servers := c.servers()
-	servers = servers[:min(len(servers), mostBeats)]
-	heards := make(chan heard, len(servers))
-	pass := c.leaderless()
+	servers = servers[:min(len(servers), maxHeartbeatServers)]
+	out := make(chan heartbeatResult, len(servers))
+	relay := c.isLeaderless()
 	for _, id := range servers {
-		b := c.take(id, time.Now())
-		if b == nil {
+		conn := c.acquire(id, time.Now())
+		if conn == nil {
 			continue
 		}
-		asked++
-		c.sending.Go(func() { // ends within the time that a heartbeat may take; meanwhile no other is sent to that server
-			standing, err := c.renew(context.WithoutCancel(ctx), way{id, b, pass}, node)
-			c.release(b, id, err == nil && standing.Leader && !standing.Passed)
-			heards <- heard{id, standing, err}
+		sent++
+		c.inFlight.Go(func() { // ends within the time that a heartbeat may take; meanwhile no other is sent to that server
+			standing, err := c.renew(context.WithoutCancel(ctx), heartbeatPath{id, conn, relay}, node)
+			c.release(conn, id, err == nil && standing.Leader && !standing.Passed)
+			out <- heartbeatResult{id, standing, err}
 		})
 	}
 	c.prune(servers)
-	return heards, asked
+	return out, sent
 }
 
-// way is how one heartbeat goes.
-type way struct {
+// heartbeatPath is how one heartbeat goes.
+type heartbeatPath struct {
 	server cluster.ID
-	beat   *beat
-	pass   bool // the server is to pass it on to the leader
+	conn   *heartbeatConn
+	relay  bool // the server is to pass it on to the leader
 }
 
-func (c *Client) renew(ctx context.Context, to way, node cluster.ID) (link.Standing, error) {
+func (c *Client) renew(ctx context.Context, to heartbeatPath, node cluster.ID) (link.Standing, error) {
 	if to.server != c.self {
-		return to.beat.beater.Beat(ctx, to.pass)
+		return to.conn.beater.Beat(ctx, to.relay)
 	}
-	if c.own == nil {
+	if c.localHeartbeat == nil {
 		return link.Standing{}, cluster.Errorf(cluster.CodeUnavailable, "renew lease: this agent's server is not running")
 	}
-	return c.own(ctx, node)
+	return c.localHeartbeat(ctx, node)
 }
 
-// take reserves the way to the server; nil if a heartbeat is on its way there, or it is not its turn.
-func (c *Client) take(id cluster.ID, now time.Time) *beat {
+// acquire reserves the way to the server; nil if a heartbeat is on its way there, or it is not its turn.
+func (c *Client) acquire(id cluster.ID, now time.Time) *heartbeatConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := c.beats[id]
-	if b == nil {
-		b = &beat{beater: c.beater(id)}
-		if c.beats == nil {
-			c.beats = map[cluster.ID]*beat{}
+	conn := c.conns[id]
+	if conn == nil {
+		conn = &heartbeatConn{beater: c.newBeater(id)}
+		if c.conns == nil {
+			c.conns = map[cluster.ID]*heartbeatConn{}
 		}
-		c.beats[id] = b
+		c.conns[id] = conn
 	}
-	if b.busy || !c.leader.IsZero() && c.leader != id && now.Before(b.due) {
+	if conn.busy || !c.leader.IsZero() && c.leader != id && now.Before(conn.due) {
 		return nil
 	}
-	b.busy, b.due = true, now.Add(followerBeat)
-	return b
+	conn.busy, conn.due = true, now.Add(followerInterval)
+	return conn
 }
 
 // release ends a heartbeat. Who leads is noted also if it answers late: then it is asked again.
-func (c *Client) release(b *beat, server cluster.ID, leads bool) {
+func (c *Client) release(conn *heartbeatConn, server cluster.ID, isLeader bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b.busy = false
-	if leads {
+	conn.busy = false
+	if isLeader {
 		c.leader = server
 	}
 }
 
-// leaderless reports whether the leader did not answer last, or nobody knows who it is.
-func (c *Client) leaderless() bool {
+// isLeaderless reports whether the leader did not answer last, or nobody knows who it is.
+func (c *Client) isLeaderless() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.leader.IsZero()
@@ -277,18 +277,18 @@ func (c *Client) leaderless() bool {
 func (c *Client) prune(servers []cluster.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, b := range c.beats {
-		if !b.busy && !slices.Contains(servers, id) {
-			b.beater.Close()
-			delete(c.beats, id)
+	for id, conn := range c.conns {
+		if !conn.busy && !slices.Contains(servers, id) {
+			conn.beater.Close()
+			delete(c.conns, id)
 		}
 	}
 }
 
 // Close waits for heartbeats on their way, and ends the connections. Heartbeat must not be called any more.
 func (c *Client) Close() {
-	c.sending.Wait()
-	for _, b := range c.beats {
-		b.beater.Close()
+	c.inFlight.Wait()
+	for _, conn := range c.conns {
+		conn.beater.Close()
 	}
 }

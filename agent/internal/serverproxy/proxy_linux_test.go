@@ -19,32 +19,32 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// TestAnotherServerRepeatsWhatOneDiedOver has a server die after it has carried a restart to its node: the next carries the same
+// TestFailoverKeepsRequestIDAndDropsForgedHeaders has a server die after it has carried a restart to its node: the next carries the same
 // request, by which the node knows it; and nothing of what the person forged.
-func TestAnotherServerRepeatsWhatOneDiedOver(t *testing.T) {
+func TestFailoverKeepsRequestIDAndDropsForgedHeaders(t *testing.T) {
 	w := agenttest.NewNetwork(t)
 	first, next, node, self := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}, cluster.ID{4}
 	var mu sync.Mutex
-	var names []string // of the requests that came to the node
+	var requestIDs []string // of the requests that came to the node
 	w.Add(node, pki.RoleClient, func(rw http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
-		names = append(names, r.Header.Get(api.HeaderRequestID))
+		requestIDs = append(requestIDs, r.Header.Get(api.HeaderRequestID))
 	})
-	var own []string // of the headers that came to the servers
-	died := false    // one of the servers did
+	var headers []string // of the headers that came to the servers
+	died := false        // one of the servers did
 	relay := func(id cluster.ID) {
 		var server *agenttest.Node
 		server = w.Add(id, pki.RoleServer, func(rw http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			for name := range r.Header {
 				if strings.HasPrefix(name, "X-Cluster-") {
-					own = append(own, name)
+					headers = append(headers, name)
 				}
 			}
 			mu.Unlock()
-			answer := httptest.NewRecorder()
-			if err := server.Dialer.Carry(node, answer, r); err != nil {
+			resp := httptest.NewRecorder()
+			if err := server.Dialer.Carry(node, resp, r); err != nil {
 				t.Error(err)
 			}
 			mu.Lock()
@@ -54,17 +54,17 @@ func TestAnotherServerRepeatsWhatOneDiedOver(t *testing.T) {
 			if dies {
 				panic(http.ErrAbortHandler)
 			}
-			rw.WriteHeader(answer.Code)
+			rw.WriteHeader(resp.Code)
 		})
 	}
 	relay(first)
 	relay(next)
-	places := map[cluster.ID]map[string]any{}
+	addrs := map[cluster.ID]map[string]any{}
 	for _, id := range []cluster.ID{first, next} {
 		at, _ := w.Address(id)
-		places[id] = map[string]any{"rpc": at, "server": true}
+		addrs[id] = map[string]any{"rpc": at, "server": true}
 	}
-	text, err := json.Marshal(places)
+	text, err := json.Marshal(addrs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,18 +77,18 @@ func TestAnotherServerRepeatsWhatOneDiedOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	client := w.Add(self, pki.RoleClient, func(http.ResponseWriter, *http.Request) {})
-	f := &front{self: self, directory: directory, dialer: client.Dialer, nearest: peers.NewServerPicker(directory, client.Dialer)}
+	p := &proxy{self: self, directory: directory, dialer: client.Dialer, picker: peers.NewServerPicker(directory, client.Dialer)}
 	r := httptest.NewRequest("PUT", api.AllocRestart.URL(cluster.ID{7}.String()), strings.NewReader("{}"))
 	r.Header.Set("X-Cluster-Forwarded", "1")
 	r.Header.Set("X-Cluster-Caller", first.String())
 	got := httptest.NewRecorder()
-	f.ServeHTTP(got, r)
+	p.ServeHTTP(got, r)
 	mu.Lock()
 	defer mu.Unlock()
-	if got.Code != http.StatusOK || len(names) != 2 || names[0] == "" || names[0] != names[1] {
-		t.Errorf("%d %q, the node was asked as %q", got.Code, got.Body, names)
+	if got.Code != http.StatusOK || len(requestIDs) != 2 || requestIDs[0] == "" || requestIDs[0] != requestIDs[1] {
+		t.Errorf("%d %q, the node was asked as %q", got.Code, got.Body, requestIDs)
 	}
-	if slices.Sort(own); !slices.Equal(own, []string{"X-Cluster-Person", "X-Cluster-Person"}) {
-		t.Errorf("the servers got %q", own)
+	if slices.Sort(headers); !slices.Equal(headers, []string{"X-Cluster-Person", "X-Cluster-Person"}) {
+		t.Errorf("the servers got %q", headers)
 	}
 }

@@ -51,13 +51,13 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 	}
 	slices.SortFunc(ids, cluster.ID.Compare)
 	ids = slices.DeleteFunc(slices.Compact(ids), r.cfg.Trust.IsRemoved)
-	copies, errs := r.copies(ctx, ids)
+	progress, errs := r.queryProgress(ctx, ids)
 	var newest server.Progress
 	for _, id := range ids {
-		view.Servers = append(view.Servers, r.serverView(id, members, copies, errs))
-		c, answers := copies[id]
+		view.Servers = append(view.Servers, r.serverView(id, members, progress, errs))
+		c, responded := progress[id]
 		view.Epoch = max(view.Epoch, cluster.EpochNumber(c.Known))
-		if answers && !c.Leader.IsZero() && (view.Leader.IsZero() || c.Compare(newest) > 0) {
+		if responded && !c.Leader.IsZero() && (view.Leader.IsZero() || c.Compare(newest) > 0) {
 			view.Leader, newest = c.Leader, c
 		}
 	}
@@ -65,25 +65,25 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 	return view
 }
 
-// copies asks the servers how far their copies go; this one knows its own.
-func (r *Reporter) copies(ctx context.Context, ids []cluster.ID) (map[cluster.ID]server.Progress, map[cluster.ID]error) {
+// queryProgress asks the servers how far their copies go; this one knows its own.
+func (r *Reporter) queryProgress(ctx context.Context, ids []cluster.ID) (map[cluster.ID]server.Progress, map[cluster.ID]error) {
 	epoch := uint64(0)
 	others := slices.Clone(ids)
 	if r.cfg.Server != nil {
 		epoch = r.cfg.Server.Epoch()
 		others = slices.DeleteFunc(others, func(id cluster.ID) bool { return id == r.cfg.Self })
 	}
-	copies, errs := server.AskCopies(ctx, r.cfg.Dialer, others, epoch)
+	progress, errs := server.AskCopies(ctx, r.cfg.Dialer, others, epoch)
 	if r.cfg.Server != nil {
-		copies[r.cfg.Self] = r.cfg.Server.Progress()
+		progress[r.cfg.Self] = r.cfg.Server.Progress()
 	}
-	return copies, errs
+	return progress, errs
 }
 
-func (r *Reporter) serverView(id cluster.ID, members map[cluster.ID]cluster.Member, copies map[cluster.ID]server.Progress, errs map[cluster.ID]error) api.ServerView {
+func (r *Reporter) serverView(id cluster.ID, members map[cluster.ID]cluster.Member, progress map[cluster.ID]server.Progress, errs map[cluster.ID]error) api.ServerView {
 	v := api.ServerView{ID: id, Status: "unknown"}
 	v.Address, _ = r.cfg.Directory.Address(id)
-	if m, met := members[id]; met {
+	if m, known := members[id]; known {
 		v.Name, v.Version, v.Restarts, v.Status = m.Name, m.Version, m.Restarting && m.State == cluster.MemberDead, memberStatus[m.State]
 		v.Since = m.Since.UTC()
 		if m.Left {
@@ -100,7 +100,7 @@ func (r *Reporter) serverView(id cluster.ID, members map[cluster.ID]cluster.Memb
 		v.Name, v.Version, v.Address, v.Status = r.cfg.Agent.Name, r.cfg.Version, r.cfg.Advertised.RPC, "alive"
 		v.HTTPS = r.cfg.Record().HTTP
 	}
-	if c, answers := copies[id]; answers {
+	if c, responded := progress[id]; responded {
 		v.Copy = c.View()
 	} else if err := errs[id]; err != nil {
 		v.Err = err.Error()

@@ -100,7 +100,7 @@ func (r *Reporter) Self() api.Agent {
 			"UI":             map[string]any{"Enabled": true, "ShowCLIHints": true}, // existing tools end with links to its pages then
 			"Version":        map[string]string{"Version": apiVersion, "Revision": "", "VersionPrerelease": "", "VersionMetadata": "cluster-" + r.cfg.Version},
 		},
-		Member: r.member(r.ownMember(), leadership.ID),
+		Member: r.toAPIMember(r.localMember(), leadership.ID),
 		Stats:  stats,
 	}
 }
@@ -116,16 +116,16 @@ func (r *Reporter) serverAddresses() []string {
 	return all
 }
 
-// ownMember is this node as gossip has it, or will.
-func (r *Reporter) ownMember() cluster.Member {
+// localMember is this node as gossip has it, or will.
+func (r *Reporter) localMember() cluster.Member {
 	return cluster.Member{Record: r.cfg.Record(), State: cluster.MemberAlive}
 }
 
 // memberStatus is how the API calls the states of members.
 var memberStatus = map[cluster.MemberState]string{cluster.MemberAlive: "alive", cluster.MemberDead: "failed", cluster.MemberLeft: "left"}
 
-// member is a server as the API shows it.
-func (r *Reporter) member(m cluster.Member, leader cluster.ID) api.Member {
+// toAPIMember is a server as the API shows it.
+func (r *Reporter) toAPIMember(m cluster.Member, leader cluster.ID) api.Member {
 	host, port, _ := net.SplitHostPort(m.RPC)
 	number, _ := strconv.ParseUint(port, 10, 16)
 	return api.Member{
@@ -141,14 +141,14 @@ func (r *Reporter) member(m cluster.Member, leader cluster.ID) api.Member {
 
 // Members is the answer of /v1/agent/members: the servers that gossip knows.
 func (r *Reporter) Members() api.Members {
-	answer := api.Members{ServerName: r.cfg.Agent.Name, ServerRegion: r.cfg.Agent.Region, ServerDC: r.cfg.Agent.Datacenter, Members: []api.Member{}}
+	members := api.Members{ServerName: r.cfg.Agent.Name, ServerRegion: r.cfg.Agent.Region, ServerDC: r.cfg.Agent.Datacenter, Members: []api.Member{}}
 	leader := r.leadership().ID
 	for _, m := range r.cfg.Directory.Members() {
 		if m.Server && !r.cfg.Trust.IsRemoved(m.Node) {
-			answer.Members = append(answer.Members, r.member(m, leader))
+			members.Members = append(members.Members, r.toAPIMember(m, leader))
 		}
 	}
-	return answer
+	return members
 }
 
 // Health is the answer of /v1/agent/health.

@@ -37,29 +37,29 @@ func IsShuttingDown() bool {
 }
 
 const (
-	// shortLife is how long an agent lives at most that has failed to start.
-	shortLife = 10 * time.Second
-	// longestRest bounds how long one rests that has failed again and again.
-	longestRest = 30 * time.Second
+	// minUptime is how long an agent lives at most that has failed to start.
+	minUptime = 10 * time.Second
+	// maxRestartDelay bounds how long one rests that has failed again and again.
+	maxRestartDelay = 30 * time.Second
 )
 
 // DelayRestart keeps systemd, before version 254, from starting every second what cannot start: an agent that failed at once ends
 // later each time. Newer ones do that themselves (RestartSteps=).
-func DelayRestart(lived time.Duration) {
-	groups, err := os.ReadFile("/proc/self/cgroup")
+func DelayRestart(uptime time.Duration) {
+	cgroups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil || os.Getenv("INVOCATION_ID") == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	about, _ := exec.CommandContext(ctx, "systemctl", "show", "-p", "NRestarts", "-p", "RestartSteps", unitOf(string(groups))).Output()
+	properties, _ := exec.CommandContext(ctx, "systemctl", "show", "-p", "NRestarts", "-p", "RestartSteps", unitName(string(cgroups))).Output()
 	signal.Reset(syscall.SIGTERM, syscall.SIGINT) // they end it
-	time.Sleep(restOf(string(about), lived))
+	time.Sleep(restartDelay(string(properties), uptime))
 }
 
-// unitOf is the service whose control group a process is in, "" if it is in none.
-func unitOf(groups string) string {
-	for line := range strings.Lines(groups) {
+// unitName is the service whose control group a process is in, "" if it is in none.
+func unitName(cgroups string) string {
+	for line := range strings.Lines(cgroups) {
 		for _, name := range strings.Split(strings.TrimSpace(line), "/") {
 			if strings.HasSuffix(name, ".service") {
 				return name
@@ -69,10 +69,10 @@ func unitOf(groups string) string {
 	return ""
 }
 
-// restOf is how long to rest, by what systemd says of the service and how long this start of it lived.
-func restOf(about string, lived time.Duration) time.Duration {
+// restartDelay is how long to rest, by what systemd says of the service and how long this start of it lived.
+func restartDelay(properties string, uptime time.Duration) time.Duration {
 	restarts := 0
-	for line := range strings.Lines(about) {
+	for line := range strings.Lines(properties) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		if key == "RestartSteps" {
 			return 0
@@ -81,8 +81,8 @@ func restOf(about string, lived time.Duration) time.Duration {
 			restarts, _ = strconv.Atoi(value)
 		}
 	}
-	if lived >= shortLife {
+	if uptime >= minUptime {
 		return 0
 	}
-	return min(time.Duration(restarts)*time.Second, longestRest)
+	return min(time.Duration(restarts)*time.Second, maxRestartDelay)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// keyringWait is how long a question about keys waits for news: a new leader learns within it which keys the node has.
-const keyringWait = 20 * time.Second
+// keyringQueryWait is how long a question about keys waits for news: a new leader learns within it which keys the node has.
+const keyringQueryWait = 20 * time.Second
 
 // Config configures [RenewCertificate] and [SyncKeyring].
 type Config struct {
@@ -42,12 +42,12 @@ func RenewCertificate(ctx context.Context, c Config) error {
 func SyncKeyring(ctx context.Context, c Config) error {
 	return link.KeepKeyring(ctx, link.KeyringConfig{Dir: c.Identity.Dir(), Logger: c.Logger,
 		Ask: func(ctx context.Context, index, held uint64) (link.KeyringNews, error) {
-			answer, meta, err := c.API.OwnKeyring(ctx, c.Identity.ID(), held, api.Query{Index: index, Wait: keyringWait})
+			resp, meta, err := c.API.OwnKeyring(ctx, c.Identity.ID(), held, api.Query{Index: index, Wait: keyringQueryWait})
 			if err != nil {
 				return link.KeyringNews{}, err
 			}
-			c.State.closed.Store(answer.Closed)
-			return link.KeyringNews{Keyring: answer.Keyring, Removed: answer.Removed, Index: meta.Index}, nil
+			c.State.authRequired.Store(resp.Closed)
+			return link.KeyringNews{Keyring: resp.Keyring, Removed: resp.Removed, Index: meta.Index}, nil
 		},
 		Install: func(ring cluster.Keyring) error { return c.Gossip.Rekey(ring.Keys) },
 		Removed: func(ids []cluster.ID) {
@@ -66,11 +66,11 @@ func (c Config) rpcAddresses() []string {
 			all = append(all, address)
 		}
 	}
-	remembered, err := link.ReadServers(c.Identity.Dir())
+	cached, err := link.ReadServers(c.Identity.Dir())
 	if err != nil {
 		c.Logger.Debug("cannot read cached server addresses", "err", err)
 	}
-	for _, server := range remembered {
+	for _, server := range cached {
 		if !slices.Contains(all, server.Address) {
 			all = append(all, server.Address)
 		}

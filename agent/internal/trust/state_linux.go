@@ -16,9 +16,9 @@ import (
 // State is the access state of the cluster as this node knows it. A server reads it from its state
 // store, and other nodes learn it through [SyncKeyring]. The zero value is ready to use.
 type State struct {
-	server  *server.Server               // nil on a node that is not a server
-	removed atomic.Pointer[[]cluster.ID] // sorted; nil until a server has responded
-	closed  atomic.Bool                  // the cluster requires authentication
+	server       *server.Server               // nil on a node that is not a server
+	removed      atomic.Pointer[[]cluster.ID] // sorted; nil until a server has responded
+	authRequired atomic.Bool                  // the cluster requires authentication
 }
 
 // SetServer makes s read from the local server. It must be called before s is used concurrently.
@@ -41,7 +41,7 @@ func (s *State) AuthRequired() bool {
 	if s.server != nil {
 		return acl.IsClosed(s.server.Snapshot())
 	}
-	return s.closed.Load()
+	return s.authRequired.Load()
 }
 
 // RejectRemoved refuses nodes that were removed from the cluster, over connections of before too.

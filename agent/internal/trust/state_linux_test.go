@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-func TestPort4647AsksWhoCalls(t *testing.T) {
+func TestRPCRejectsClientsAndRemovedNodes(t *testing.T) {
 	authority, err := pki.NewAuthority(cluster.ID{9})
 	if err != nil {
 		t.Fatal(err)

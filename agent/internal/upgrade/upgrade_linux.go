@@ -45,29 +45,29 @@ type Config struct {
 // supervisor executes the new one in place (tasks keep their processes), and a process of the program of before watches from
 // outside whether the node comes up: whatever the new one does wrong, crash at its first line included, it cannot prevent that.
 type Upgrader struct {
-	path       string   // of the program
-	version    string   // of the program that runs
-	file       string   // upgrade.json, what became of the newest attempt
-	address    string   // of this agent's API
-	supervisor int      // PID; told to, it executes path
-	drivers    []string // that the program has beside those of every node
-	why        string   // why the program is not replaced here, "" if it may be
+	path           string   // of the program
+	version        string   // of the program that runs
+	stateFile      string   // upgrade.json, what became of the newest attempt
+	address        string   // of this agent's API
+	supervisorPID  int      // PID; told to, it executes path
+	drivers        []string // that the program has beside those of every node
+	disabledReason string   // why the program is not replaced here, "" if it may be
 
-	mu      sync.Mutex
-	running string // digest of the program that runs, once somebody asked
+	mu            sync.Mutex
+	runningDigest string // digest of the program that runs, once somebody asked
 }
 
 const (
-	// largestProgram is what a node takes.
-	largestProgram = 256 << 20
-	// upgradePatience is how long a node may take to come up with another program.
-	upgradePatience = time.Minute
-	// versionPatience is how long a program may take to say its version.
-	versionPatience = 10 * time.Second
+	// maxBinarySize is what a node takes.
+	maxBinarySize = 256 << 20
+	// defaultHealthTimeout is how long a node may take to come up with another program.
+	defaultHealthTimeout = time.Minute
+	// versionTimeout is how long a program may take to say its version.
+	versionTimeout = 10 * time.Second
 )
 
-// attempt is upgrade.json: what the watcher needs to know, and what it found.
-type attempt struct {
+// upgradeState is upgrade.json: what the watcher needs to know, and what it found.
+type upgradeState struct {
 	api.ProgramChange
 	Program    string // path
 	Before     string // path of a copy of the program of before; gone when the attempt is over
@@ -78,41 +78,43 @@ type attempt struct {
 	Patience   time.Duration
 }
 
-// watched reports whether somebody may still watch the attempt. Nobody does after a machine went down in the middle of it.
-func (a attempt) watched(now time.Time) bool { return now.Sub(a.At) < a.Patience+versionPatience }
+// isWatched reports whether somebody may still watch the attempt. Nobody does after a machine went down in the middle of it.
+func (state upgradeState) isWatched(now time.Time) bool {
+	return now.Sub(state.At) < state.Patience+versionTimeout
+}
 
-// settled is the attempt with what became of it if nobody was left to say so: the program that runs tells.
-func (a attempt) settled(running string, now time.Time) attempt {
+// resolve is the attempt with what became of it if nobody was left to say so: the program that runs tells.
+func (state upgradeState) resolve(runningDigest string, now time.Time) upgradeState {
 	switch {
-	case a.State != api.ProgramTried || a.watched(now):
-	case running == a.SHA256:
-		a.State = api.ProgramKept
+	case state.State != api.ProgramTried || state.isWatched(now):
+	case runningDigest == state.SHA256:
+		state.State = api.ProgramKept
 	default:
-		a.State, a.Why = api.ProgramBack, "the host went down during the upgrade"
+		state.State, state.Why = api.ProgramBack, "the host went down during the upgrade"
 	}
-	return a
+	return state
 }
 
 // New prepares for another program of the node whose API answers at address.
 func New(c Config) *Upgrader {
-	n := &Upgrader{version: c.Version, file: c.StateFile, address: c.Address, supervisor: c.SupervisorPID}
+	u := &Upgrader{version: c.Version, stateFile: c.StateFile, address: c.Address, supervisorPID: c.SupervisorPID}
 	for _, d := range c.Drivers {
-		n.drivers = append(n.drivers, d.Name)
+		u.drivers = append(u.drivers, d.Name)
 	}
 	path, err := os.Executable()
-	n.path = strings.TrimSuffix(path, " (deleted)") // which the kernel says once another file has its name
+	u.path = strings.TrimSuffix(path, " (deleted)") // which the kernel says once another file has its name
 	switch {
 	case c.Dev:
-		n.why = "it was started with -dev, so its tasks stop when it exits"
-	case n.supervisor == 0 || err != nil:
-		n.why = "its binary cannot be replaced"
+		u.disabledReason = "it was started with -dev, so its tasks stop when it exits"
+	case u.supervisorPID == 0 || err != nil:
+		u.disabledReason = "its binary cannot be replaced"
 	}
-	return n
+	return u
 }
 
 // Register adds the upgrade routes. The caller of mux is responsible for authorization.
-func (n *Upgrader) Register(mux *http.ServeMux) {
-	answer := func(do func(*http.Request) (any, error)) http.HandlerFunc {
+func (u *Upgrader) Register(mux *http.ServeMux) {
+	handle := func(do func(*http.Request) (any, error)) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			value, err := do(r)
 			if err != nil {
@@ -123,153 +125,153 @@ func (n *Upgrader) Register(mux *http.ServeMux) {
 			json.NewEncoder(w).Encode(value) // the caller has gone if this fails
 		}
 	}
-	mux.HandleFunc("GET "+api.ProgramRead.Path, answer(func(*http.Request) (any, error) { return n.read() }))
-	mux.HandleFunc("PUT "+api.ProgramWrite.Path, answer(n.write))
-	mux.HandleFunc("PUT "+api.ProgramInstall.Path, answer(n.install))
+	mux.HandleFunc("GET "+api.ProgramRead.Path, handle(func(*http.Request) (any, error) { return u.status() }))
+	mux.HandleFunc("PUT "+api.ProgramWrite.Path, handle(u.writeChunk))
+	mux.HandleFunc("PUT "+api.ProgramInstall.Path, handle(u.install))
 }
 
-// read is what this node runs.
-func (n *Upgrader) read() (*api.Program, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.running == "" {
-		digest, err := digestOf("/proc/self/exe")
+// status is what this node runs.
+func (u *Upgrader) status() (*api.Program, error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.runningDigest == "" {
+		digest, err := fileDigest("/proc/self/exe")
 		if err != nil {
 			return nil, fmt.Errorf("read the running binary: %w", err)
 		}
-		n.running = digest
+		u.runningDigest = digest
 	}
-	program := &api.Program{Version: n.version, OS: runtime.GOOS, Arch: runtime.GOARCH, Path: n.path, SHA256: n.running, Refusal: n.refusal()}
-	if last, err := readAttempt(n.file); err == nil {
-		last = last.settled(n.running, time.Now())
-		program.Last = &last.ProgramChange
+	binary := &api.Program{Version: u.version, OS: runtime.GOOS, Arch: runtime.GOARCH, Path: u.path, SHA256: u.runningDigest, Refusal: u.refusalReason()}
+	if last, err := readState(u.stateFile); err == nil {
+		last = last.resolve(u.runningDigest, time.Now())
+		binary.Last = &last.ProgramChange
 	}
-	return program, nil
+	return binary, nil
 }
 
-// refusal is why the program cannot be replaced, "" if it can.
-func (n *Upgrader) refusal() string {
-	if n.why != "" {
-		return n.why
+// refusalReason is why the program cannot be replaced, "" if it can.
+func (u *Upgrader) refusalReason() string {
+	if u.disabledReason != "" {
+		return u.disabledReason
 	}
-	probe, err := os.CreateTemp(filepath.Dir(n.path), ".cluster-*")
+	probe, err := os.CreateTemp(filepath.Dir(u.path), ".cluster-*")
 	if err != nil {
-		return fmt.Sprintf("its agent cannot write to the directory of %s: %v", n.path, errors.Unwrap(err))
+		return fmt.Sprintf("its agent cannot write to the directory of %s: %v", u.path, errors.Unwrap(err))
 	}
 	probe.Close()
 	os.Remove(probe.Name())
 	return ""
 }
 
-// coming is where a new program lies until it is whole.
-func (n *Upgrader) coming() string { return n.path + ".new" }
+// uploadPath is where a new program lies until it is whole.
+func (u *Upgrader) uploadPath() string { return u.path + ".new" }
 
-// write takes a part of a program.
-func (n *Upgrader) write(r *http.Request) (any, error) {
+// writeChunk takes a part of a program.
+func (u *Upgrader) writeChunk(r *http.Request) (any, error) {
 	offset, err := strconv.ParseInt(r.URL.Query().Get("offset"), 10, 64)
-	if err != nil || offset < 0 || offset > largestProgram {
-		return nil, cluster.Errorf(cluster.CodeInvalid, "upload binary: ?offset must be a position in a file of at most %d MB", largestProgram>>20)
+	if err != nil || offset < 0 || offset > maxBinarySize {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "upload binary: ?offset must be a position in a file of at most %d MB", maxBinarySize>>20)
 	}
-	part, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
-	if err != nil || len(part) > api.MaxBody {
+	chunk, err := io.ReadAll(io.LimitReader(r.Body, api.MaxBody+1))
+	if err != nil || len(chunk) > api.MaxBody {
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "upload binary: send it in chunks of at most %d MB", api.MaxBody>>20)
 	}
-	n.mu.Lock() // not before: a part whose sender is lost would hold up the next
-	defer n.mu.Unlock()
-	if why := n.refusal(); why != "" {
-		return nil, cluster.Errorf(cluster.CodeRejected, "upload binary: %s", why)
+	u.mu.Lock() // not before: a part whose sender is lost would hold up the next
+	defer u.mu.Unlock()
+	if reason := u.refusalReason(); reason != "" {
+		return nil, cluster.Errorf(cluster.CodeRejected, "upload binary: %s", reason)
 	}
-	here := int64(0)
-	if about, err := os.Stat(n.coming()); err == nil {
-		here = about.Size()
+	received := int64(0)
+	if info, err := os.Stat(u.uploadPath()); err == nil {
+		received = info.Size()
 	}
-	if here < offset {
-		return nil, cluster.Errorf(cluster.CodeConflict, "upload binary: %d bytes were received, but this chunk starts at %d: restart the upload", here, offset)
+	if received < offset {
+		return nil, cluster.Errorf(cluster.CodeConflict, "upload binary: %d bytes were received, but this chunk starts at %d: restart the upload", received, offset)
 	}
-	f, err := os.OpenFile(n.coming(), os.O_CREATE|os.O_RDWR, 0o700)
+	f, err := os.OpenFile(u.uploadPath(), os.O_CREATE|os.O_RDWR, 0o700)
 	if err == nil {
-		err = errors.Join(putPart(f, part, offset), f.Close())
+		err = errors.Join(putChunk(f, chunk, offset), f.Close())
 	}
 	if err != nil {
-		os.Remove(n.coming())
+		os.Remove(u.uploadPath())
 		return nil, fmt.Errorf("upload binary: %w", err)
 	}
-	return api.ProgramPart{Size: offset + int64(len(part))}, nil
+	return api.ProgramPart{Size: offset + int64(len(chunk))}, nil
 }
 
-// putPart makes the part the file's end, unless it is there already: one that was given up and sent anew may still come, after those that follow it.
-func putPart(f *os.File, part []byte, offset int64) error {
-	there := make([]byte, len(part))
-	if _, err := f.ReadAt(there, offset); err == nil && bytes.Equal(there, part) {
+// putChunk makes the part the file's end, unless it is there already: one that was given up and sent anew may still come, after those that follow it.
+func putChunk(f *os.File, chunk []byte, offset int64) error {
+	existing := make([]byte, len(chunk))
+	if _, err := f.ReadAt(existing, offset); err == nil && bytes.Equal(existing, chunk) {
 		return nil
 	}
 	if err := f.Truncate(offset); err != nil {
 		return err
 	}
-	_, err := f.WriteAt(part, offset)
+	_, err := f.WriteAt(chunk, offset)
 	return err
 }
 
 // install puts the program that has come in place of the one that runs, which is kept until the node has come up.
-func (n *Upgrader) install(r *http.Request) (any, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	var asked api.ProgramInstallRequest
-	if err := json.NewDecoder(io.LimitReader(r.Body, api.MaxBody)).Decode(&asked); err != nil {
+func (u *Upgrader) install(r *http.Request) (any, error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	var req api.ProgramInstallRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, api.MaxBody)).Decode(&req); err != nil {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "read request: %w", err)
 	}
-	if why := n.refusal(); why != "" {
-		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %s", why)
+	if reason := u.refusalReason(); reason != "" {
+		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %s", reason)
 	}
-	if last, err := readAttempt(n.file); err == nil && last.State == api.ProgramTried && last.watched(time.Now()) {
+	if last, err := readState(u.stateFile); err == nil && last.State == api.ProgramTried && last.isWatched(time.Now()) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "install binary: an upgrade to version %s has been in progress since %s", last.To, last.At.Format(time.TimeOnly))
 	}
-	if have, err := digestOf(n.coming()); err != nil || have != strings.ToLower(asked.SHA256) {
-		os.Remove(n.coming()) // or the rest of a longer one stays
-		return nil, cluster.Errorf(cluster.CodeInvalid, "install binary: the upload does not match the SHA-256 checksum %.64s: upload it again", asked.SHA256)
+	if have, err := fileDigest(u.uploadPath()); err != nil || have != strings.ToLower(req.SHA256) {
+		os.Remove(u.uploadPath()) // or the rest of a longer one stays
+		return nil, cluster.Errorf(cluster.CodeInvalid, "install binary: the upload does not match the SHA-256 checksum %.64s: upload it again", req.SHA256)
 	}
-	to, err := askVersion(context.WithoutCancel(r.Context()), n.coming(), n.drivers) // that who asked is lost says nothing against the program
+	to, err := checkBinary(context.WithoutCancel(r.Context()), u.uploadPath(), u.drivers) // that who asked is lost says nothing against the program
 	if err != nil {
-		os.Remove(n.coming())
+		os.Remove(u.uploadPath())
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %w", err)
 	}
-	a := attempt{Program: n.path, Before: n.path + ".before", Address: n.address, Agent: os.Getpid(), Supervisor: n.supervisor, Patience: asked.Patience,
-		ProgramChange: api.ProgramChange{From: n.version, To: to, SHA256: strings.ToLower(asked.SHA256), At: time.Now(), State: api.ProgramTried}}
-	if a.Patience <= 0 {
-		a.Patience = upgradePatience
+	state := upgradeState{Program: u.path, Before: u.path + ".before", Address: u.address, Agent: os.Getpid(), Supervisor: u.supervisorPID, Patience: req.Patience,
+		ProgramChange: api.ProgramChange{From: u.version, To: to, SHA256: strings.ToLower(req.SHA256), At: time.Now(), State: api.ProgramTried}}
+	if state.Patience <= 0 {
+		state.Patience = defaultHealthTimeout
 	}
-	if err := n.exchange(a); err != nil {
+	if err := u.swapBinary(state); err != nil {
 		return nil, fmt.Errorf("install binary: %w", err)
 	}
 	return nil, nil
 }
 
-// exchange begins the attempt. If it fails, the program of before is where it was.
-func (n *Upgrader) exchange(a attempt) error {
-	a.Inode = runningInode(a.Agent)
-	if err := copyProgram("/proc/self/exe", a.Before); err != nil {
+// swapBinary begins the attempt. If it fails, the program of before is where it was.
+func (u *Upgrader) swapBinary(state upgradeState) error {
+	state.Inode = runningInode(state.Agent)
+	if err := copyBinary("/proc/self/exe", state.Before); err != nil {
 		return err
 	}
-	if err := a.save(n.file); err != nil {
-		return errors.Join(err, os.Remove(a.Before))
+	if err := state.save(u.stateFile); err != nil {
+		return errors.Join(err, os.Remove(state.Before))
 	}
 	// The watcher is in a session of its own, so that it outlives this agent.
-	watcher := exec.Command(a.Before, "upgrade-watch", n.file)
+	watcher := exec.Command(state.Before, "upgrade-watch", u.stateFile)
 	watcher.Stdout, watcher.Stderr = os.Stderr, os.Stderr
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := watcher.Start(); err != nil {
-		return errors.Join(err, os.Remove(a.Before), os.Remove(n.file))
+		return errors.Join(err, os.Remove(state.Before), os.Remove(u.stateFile))
 	}
-	err := syncFile(n.coming()) // or a machine that loses power now has half a program, and nobody to take it back
+	err := syncFile(u.uploadPath()) // or a machine that loses power now has half a program, and nobody to take it back
 	if err == nil {
-		err = os.Rename(n.coming(), n.path)
+		err = os.Rename(u.uploadPath(), u.path)
 	}
 	if err == nil {
-		err = syscall.Kill(n.supervisor, syscall.SIGHUP)
+		err = syscall.Kill(u.supervisorPID, syscall.SIGHUP)
 	}
 	if err != nil {
 		watcher.Process.Kill()
-		return errors.Join(err, os.Rename(a.Before, n.path), os.Remove(n.file))
+		return errors.Join(err, os.Rename(state.Before, u.path), os.Remove(u.stateFile))
 	}
 	return watcher.Process.Release() // the supervisor reaps what we leave behind
 }
@@ -283,8 +285,8 @@ func syncFile(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// copyProgram makes a copy that is whole or not there.
-func copyProgram(from, to string) error {
+// copyBinary makes a copy that is whole or not there.
+func copyBinary(from, to string) error {
 	in, err := os.Open(from)
 	if err != nil {
 		return err
@@ -301,23 +303,23 @@ func copyProgram(from, to string) error {
 	return err
 }
 
-// askVersion has a program say its version, and that it has the drivers.
-func askVersion(ctx context.Context, path string, drivers []string) (string, error) {
+// checkBinary has a program say its version, and that it has the drivers.
+func checkBinary(ctx context.Context, path string, drivers []string) (string, error) {
 	if err := os.Chmod(path, 0o755); err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, versionPatience)
+	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	said, err := exec.CommandContext(ctx, path, "version").Output()
+	output, err := exec.CommandContext(ctx, path, "version").Output()
 	if err != nil {
 		return "", fmt.Errorf("it does not run on this host (%s/%s): %w", runtime.GOOS, runtime.GOARCH, err)
 	}
-	line, more, _ := strings.Cut(string(said), "\n")
+	line, driverList, _ := strings.Cut(string(output), "\n")
 	name, ok := strings.CutPrefix(line, "Cluster v")
 	if !ok {
 		return "", fmt.Errorf("it is not a cluster binary: its version output is %.60q", line)
 	}
-	known := strings.Fields(more)
+	known := strings.Fields(driverList)
 	for _, driver := range drivers {
 		if !slices.Contains(known, driver) {
 			return "", fmt.Errorf("this node's binary includes the driver %q, which the new binary lacks: rebuild it with that driver; to drop the driver, replace the binary manually", driver)
@@ -326,8 +328,8 @@ func askVersion(ctx context.Context, path string, drivers []string) (string, err
 	return name, nil
 }
 
-// digestOf is the SHA-256 of a file in hex.
-func digestOf(path string) (string, error) {
+// fileDigest is the SHA-256 of a file in hex.
+func fileDigest(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
@@ -340,16 +342,16 @@ func digestOf(path string) (string, error) {
 	return hex.EncodeToString(digest.Sum(nil)), nil
 }
 
-func readAttempt(path string) (a attempt, err error) {
+func readState(path string) (state upgradeState, err error) {
 	text, err := os.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal(text, &a)
+		err = json.Unmarshal(text, &state)
 	}
-	return a, err
+	return state, err
 }
 
-func (a attempt) save(path string) error {
-	text, err := json.Marshal(a)
+func (state upgradeState) save(path string) error {
+	text, err := json.Marshal(state)
 	if err != nil {
 		return err
 	}
@@ -358,54 +360,54 @@ func (a attempt) save(path string) error {
 
 // Watch waits until the node has come up with its new program, and else puts the one of before in its place. It runs in a
 // process of its own, of the program of before.
-func Watch(ctx context.Context, file string, say func(format string, args ...any)) error {
-	a, err := readAttempt(file)
+func Watch(ctx context.Context, file string, logf func(format string, args ...any)) error {
+	state, err := readState(file)
 	if err != nil {
 		return fmt.Errorf("read upgrade: %w", err)
 	}
-	why := a.await(ctx)
-	if why == nil {
-		a.State = api.ProgramKept
-		say("upgrade to %s done", a.To)
-		return errors.Join(a.save(file), ignoreMissing(os.Remove(a.Before)))
+	reason := state.awaitHealthy(ctx)
+	if reason == nil {
+		state.State = api.ProgramKept
+		logf("upgrade to %s done", state.To)
+		return errors.Join(state.save(file), ignoreMissing(os.Remove(state.Before)))
 	}
-	a.State, a.Why = api.ProgramBack, why.Error()
-	say("upgrade to %s rolled back, continuing with %s: %v", a.To, a.From, why)
-	if err := os.Rename(a.Before, a.Program); err != nil {
-		return errors.Join(fmt.Errorf("roll back upgrade: %w", err), a.save(file))
+	state.State, state.Why = api.ProgramBack, reason.Error()
+	logf("upgrade to %s rolled back, continuing with %s: %v", state.To, state.From, reason)
+	if err := os.Rename(state.Before, state.Program); err != nil {
+		return errors.Join(fmt.Errorf("roll back upgrade: %w", err), state.save(file))
 	}
-	err = a.save(file)
-	if dead := syscall.Kill(a.Supervisor, syscall.SIGHUP); dead != nil {
-		say("the agent is not running; it will run version %s when it is next started", a.From)
+	err = state.save(file)
+	if killErr := syscall.Kill(state.Supervisor, syscall.SIGHUP); killErr != nil {
+		logf("the agent is not running; it will run version %s when it is next started", state.From)
 	}
 	return err
 }
 
-// await returns nil when the agent answers with the new program and is in health, else what was wrong at last.
-func (a attempt) await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, a.Patience)
+// awaitHealthy returns nil when the agent answers with the new program and is in health, else what was wrong at last.
+func (state upgradeState) awaitHealthy(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, state.Patience)
 	defer cancel()
-	client, err := api.New(api.Config{Address: a.Address})
+	client, err := api.New(api.Config{Address: state.Address})
 	if err != nil {
 		return err
 	}
 	last := errors.New("its agent does not respond")
 	for {
-		if err := a.up(ctx, client); err == nil {
+		if err := state.checkHealthy(ctx, client); err == nil {
 			return nil
 		} else if ctx.Err() == nil {
 			last = err
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("after %v: %w", a.Patience, last)
+			return fmt.Errorf("after %v: %w", state.Patience, last)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }
 
-func (a attempt) up(ctx context.Context, client *api.Client) error {
-	if runningInode(a.Agent) == a.Inode {
+func (state upgradeState) checkHealthy(ctx context.Context, client *api.Client) error {
+	if runningInode(state.Agent) == state.Inode {
 		return errors.New("its agent is still running the previous binary: see its log")
 	}
 	health, err := client.Health(ctx)
@@ -422,11 +424,11 @@ func (a attempt) up(ctx context.Context, client *api.Client) error {
 
 // runningInode is that of the file which the process executes, 0 if there is no such process.
 func runningInode(pid int) uint64 {
-	var about syscall.Stat_t
-	if syscall.Stat(fmt.Sprintf("/proc/%d/exe", pid), &about) != nil {
+	var info syscall.Stat_t
+	if syscall.Stat(fmt.Sprintf("/proc/%d/exe", pid), &info) != nil {
 		return 0
 	}
-	return about.Ino
+	return info.Ino
 }
 
 func ignoreMissing(err error) error {
