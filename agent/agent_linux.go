@@ -1,3 +1,5 @@
+// This file defines the agent type, its start-up order and its shutdown order.
+
 package agent
 
 import (
@@ -46,76 +48,95 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// options is what a running agent is made of, and the machine as it meets it.
+// options holds the configuration and the dependencies of an agent. Tests replace the dependencies
+// with in-memory versions.
 type options struct {
-	cfg             config.Agent
-	version         string // of this program
-	dir             datadir.Dir
-	logger          *slog.Logger
-	supervisor      supervisor
+	cfg     config.Agent
+	version string // of this binary
+	dir     datadir.Dir
+	logger  *slog.Logger
+
+	supervisor    supervisor
+	supervisorPID int              // 0 if there is no supervisor
+	dnsSockets    *nodedns.Sockets // nil if no supervisor holds sockets across restarts
+
 	drivers         map[string]driver.Driver
-	driverAliases   map[string]string          // of drivers that are the same as another
-	engineMigration *drivers.Migration         // nil: no volumes of containers go to another engine
-	containerDNS    *nodedns.ContainerResolver // for containers; nil if no driver has any
-	images          *imagedist.Distributor     // likewise
+	driverAliases   map[string]string          // maps an alias to the name of its driver
+	engineMigration *drivers.Migration         // nil unless container volumes are being copied
+	containerDNS    *nodedns.ContainerResolver // nil if no driver runs containers
+	images          *imagedist.Distributor     // nil if no driver runs containers
+
+	// The network. If dial or gossipTransport is nil, the host's is used.
 	listen          func(network, address string) (net.Listener, error)
-	dial            func(ctx context.Context, network, address string) (net.Conn, error) // nil: the machine's network
-	gossipTransport gossip.Transport                                                     // nil: the machine's network
-	simulated       bool                                                                 // answers no DNS: that takes real sockets
-	dnsSockets      *nodedns.Sockets                                                     // nil: sockets are this process's alone
-	supervisorPID   int                                                                  // PID of the supervisor; 0: there is none
+	dial            func(ctx context.Context, network, address string) (net.Conn, error)
+	gossipTransport gossip.Transport
+	simulated       bool // no DNS and no allocation networks, which need real sockets
 }
 
-// supervisor is the parent of the tasks, as the agent sees it. (Drivers may know more of it.)
+// supervisor is the agent's view of the parent process of all tasks.
 type supervisor interface {
 	Mode() supervise.Mode
-	// Ready tells it that the agent works.
+	// Ready reports that the agent has started.
 	Ready(context.Context) error
-	// Hear passes on how tasks ended, until ctx ends. Its error says that the supervisor is gone.
+	// Hear forwards task exits to the drivers until ctx is done. An error means that the supervisor
+	// is gone.
 	Hear(context.Context) error
 }
 
-// agent is one agent at work: server and client in one process, joined in memory. Here alone all packages meet.
+// agent is a running node. It holds the components and connects them. Server and client share one
+// process and communicate in memory.
 type agent struct {
 	options
-	id            cluster.ID
-	identity      *link.Identity
+	id       cluster.ID
+	identity *link.Identity
+	trust    trust.State
+
+	// Communication with other nodes.
 	rpcPort       *link.Port
 	advertised    *advertise.Advertiser
 	dialer        *link.Dialer
-	transport     *http.Transport // to other nodes, beside the dialer's own: for gossip
+	transport     *http.Transport // for gossip and images; separate from the dialer's own
 	directory     *peers.Directory
 	gossip        *gossip.Gossip
-	upgrader      *upgrade.Upgrader
-	clones        *clonecheck.Checker
-	displaced     atomic.Bool // another machine has this node's ID: it ends without a word
+	recordChanged chan struct{} // signals that the gossip record must be republished
 	reachability  *reachability.Monitor
-	recordChanged chan struct{}        // it changed
-	dnsServer     *nodedns.Server      // nil with nameless
-	server        *server.Server       // nil on a node that is a client alone
-	serverClient  *serverclient.Client // nil with -no-client
-	joinPort      *web.JoinPort        // nil on a node that is a client alone
-	trust         trust.State
-	status        status.Reporter
-	client        *work.Node        // nil with -no-client
-	networks      *allocnet.Manager // nil where allocations get none of their own
-	doctor        *doctor.Doctor
-	overlay       *allocnet.Overlay // between these networks and those of other nodes; nil: there is none
+	clones        *clonecheck.Checker
+
+	// The API.
 	api           http.Handler
 	apiServer     *apiserver.Server
-	ingress       atomic.Pointer[ingressctl.Controller] // nil: people outside are not served here
-	localListener *memconn.Listener                     // for the client part
-	leaving       chan struct{}                         // closed when the node leaves for good
-	left          chan struct{}                         // closed when it has: Run ends
-	leavingOnce   sync.Once                             // closes leaving
-	leftOnce      sync.Once                             // closes left
-	closers       []io.Closer                           // what must be closed if openAgent fails
+	localListener *memconn.Listener // serves the API to the components of this process
+	status        status.Reporter
+	upgrader      *upgrade.Upgrader
+	doctor        *doctor.Doctor
+
+	// The server. Both are nil on a client-only node.
+	server   *server.Server
+	joinPort *web.JoinPort
+
+	// The client. Both are nil with -no-client.
+	client       *work.Node
+	serverClient *serverclient.Client
+
+	// Networking for tasks.
+	dnsServer *nodedns.Server                       // nil if simulated
+	networks  *allocnet.Manager                     // nil if allocation networks are unavailable
+	overlay   *allocnet.Overlay                     // nil without networks or a real supervisor
+	ingress   atomic.Pointer[ingressctl.Controller] // nil if ingress is disabled
+
+	// Lifecycle.
+	leaving     chan struct{} // closed when the node starts to leave the cluster
+	left        chan struct{} // closed when it has left; Run then returns
+	leavingOnce sync.Once
+	leftOnce    sync.Once
+	displaced   atomic.Bool // another host has this node's ID: exit without gossiping
+	closers     []io.Closer // closed in reverse order if openAgent fails
 }
 
-// openAgent reads the data directory, takes the ports and prepares all parts. Nothing works before Run.
-// The end of ctx ends the search for others with the node's ID.
+// openAgent reads the data directory, opens the ports and prepares all components. Nothing runs
+// until Run is called. ctx only cancels the check for a duplicate node ID.
 func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
-	opts.drivers = maps.Clone(opts.drivers) // one is added that ends with this agent, and c may make another
+	opts.drivers = maps.Clone(opts.drivers) // openRPC adds a driver that is bound to this agent, and opts may be reused
 	a := &agent{options: opts, localListener: memconn.Listen("inside"), leaving: make(chan struct{}), left: make(chan struct{}), recordChanged: make(chan struct{}, 1)}
 	defer func() {
 		if err != nil {
@@ -159,16 +180,16 @@ func openAgent(ctx context.Context, opts options) (_ *agent, err error) {
 	return a, nil
 }
 
-// closerFunc is what ends a part that was opened and will not run.
+// closerFunc releases a component that was opened but will not run.
 type closerFunc func()
 
-// Close ends it.
+// Close implements io.Closer.
 func (f closerFunc) Close() error {
 	f()
 	return nil
 }
 
-// printBanner tells people where the agent is.
+// printBanner prints the agent's addresses and data directory.
 func (a *agent) printBanner(w io.Writer) {
 	fmt.Fprintf(w, "cluster %s, node %s\n", a.version, a.id)
 	for _, url := range a.apiServer.LocalURLs() {
@@ -181,7 +202,8 @@ func (a *agent) printBanner(w io.Writer) {
 	fmt.Fprintf(w, "  data in %s, tasks tracked by %s\n", a.dir, a.supervisor.Mode())
 }
 
-// Run works until ctx ends. Port 4647 and gossip are last: others learn of the end through them.
+// Run runs the agent until ctx is done, the node leaves, or a component fails. The RPC port and
+// gossip stop last, because other nodes learn of the shutdown through them.
 func (a *agent) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -213,8 +235,8 @@ func (a *agent) Run(ctx context.Context) error {
 	return errors.Join(err, group.Wait())
 }
 
-// runComponents runs everything that needs the wire. The client part ends first, since it speaks to the server; the listeners go
-// with that.
+// runComponents runs everything that depends on the RPC port and gossip. The client stops first
+// because it uses the server. The server and the listeners stop after it.
 func (a *agent) runComponents(ctx context.Context) error {
 	serverCtx, stopServers := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopServers()
@@ -235,7 +257,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 	group.Go(func() error { return a.apiServer.Serve(serverCtx, a.localListener, a.asSelf(a.api)) })
 	if a.dnsServer != nil {
 		group.Go(func() error {
-			a.directory.AwaitKnown(serverCtx, dnsStartupTimeout) // who asks before is answered then
+			a.directory.AwaitKnown(serverCtx, dnsStartupTimeout) // earlier queries wait in the socket
 			return wrapRunError("DNS", a.dnsServer.Run(serverCtx))
 		})
 	}
@@ -245,7 +267,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 		defer context.AfterFunc(serverCtx, cancel)()
 		return a.publishRecord(ctx)
 	})
-	relayDone := make(chan struct{}) // closed once this node is no relay any more
+	relayDone := make(chan struct{}) // closed when the relay has stopped
 	group.Go(func() error { return a.runCredentials(serverCtx) })
 	group.Go(func() error { return a.advertised.Watch(serverCtx) })
 	if a.networks != nil {
@@ -293,7 +315,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 		defer stopServers()
 		err := a.runClient(ctx)
 		cancel()
-		<-relayDone // while networks are kept
+		<-relayDone // the relay needs the networks to clean up
 		return err
 	})
 	return group.Wait()

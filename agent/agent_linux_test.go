@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// TestWaitDriverUsesCurrentAgentDirectory starts an agent twice in one process, as after a backup was restored: its tasks wait for services that
-// the second hears of.
+// The agent starts twice in one process, as after a restore from backup. The wait driver must see
+// the services of the second.
 func TestWaitDriverUsesCurrentAgentDirectory(t *testing.T) {
 	path, log := t.TempDir(), new(strings.Builder)
 	synctest.Test(t, func(t *testing.T) {

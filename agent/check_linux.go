@@ -1,3 +1,5 @@
+// This file implements `agent -check`, which validates a configuration before a start or reload.
+
 package agent
 
 import (
@@ -17,9 +19,10 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// checkConfig says what would keep an agent from starting with this configuration on this machine, beyond what the configuration
-// says by itself. An agent that is to be reloaded with it is not in its own way: the process that asks for this, or that the
-// service manager names, is its supervisor.
+// checkConfig implements `agent -check`. It returns what would prevent a start with this
+// configuration on this host, beyond the validation of the configuration itself. Resources of the
+// agent that is being reloaded do not count as conflicts. That agent is found through the parent
+// process, or through the main PID that systemd provides.
 func checkConfig(start Start) error {
 	c := start.Config
 	lock := filepath.Join(datadir.Dir(c.DataDir).Supervisor(), "lock")
@@ -38,12 +41,12 @@ func checkConfig(start Start) error {
 		return fmt.Errorf("reload agent: this node no longer belongs to a cluster: restart it with a join token (-join)")
 	}
 	if start.Supervisor {
-		return nil // it takes no ports, and needs no volumes
+		return nil // the supervisor needs neither ports nor volumes
 	}
 	if err := work.CheckVolumes(hostVolumes(&c)); err != nil {
 		return err
 	}
-	ownSockets := map[string]bool{} // the sockets of the agent, and of its supervisor, which holds some while no agent runs
+	ownSockets := map[string]bool{} // of the agent, and of the supervisor, which holds some between agents
 	for _, file := range []string{lock, filepath.Join(filepath.Dir(lock), "agent.lock")} {
 		if text, err := datadir.ReadPrefix(file, 32); err == nil {
 			maps.Copy(ownSockets, ports.SocketsOf(strings.TrimSpace(string(text))))
@@ -69,7 +72,8 @@ func checkConfig(start Start) error {
 	return dir.CheckBootstrap(c.Bootstrap)
 }
 
-// supervisorLock is the lock file of the supervisor that the process is, or whose agent it is; "" if it is neither.
+// supervisorLock returns the supervisor's lock file if the process is a supervisor or an agent, and
+// "" otherwise.
 func supervisorLock(pid string) string {
 	links, _ := filepath.Glob(filepath.Join("/proc", pid, "fd", "*"))
 	for _, name := range links {

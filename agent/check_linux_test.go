@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/agent/internal/datadir"
 )
 
-// TestCheckRequiresBootstrapOrJoin: the same words that the start would end with.
+// The check reports the same error as a real start.
 func TestCheckRequiresBootstrapOrJoin(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -39,7 +39,7 @@ func TestCheckRequiresBootstrapOrJoin(t *testing.T) {
 	}
 }
 
-// TestCheckAcceptsPortHeldBySupervisor: its supervisor holds the port of names then, and that is in nobody's way.
+// Between agents the supervisor holds the DNS port, which is not a conflict.
 func TestCheckAcceptsPortHeldBySupervisor(t *testing.T) {
 	names, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", agenttest.FreePort(t)))
 	if err != nil {

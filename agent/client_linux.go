@@ -1,3 +1,5 @@
+// This file wires up the client, which runs allocations.
+
 package agent
 
 import (
@@ -78,7 +80,7 @@ func (a *agent) openClient() error {
 	return err
 }
 
-// attributes is what jobs find out about this node beside what its machine says.
+// attributes returns the node attributes that the agent adds to the host's fingerprint.
 func (a *agent) attributes() map[string]string {
 	all := map[string]string{"cluster.version": a.version, "cluster.processes": a.supervisor.Mode().String()}
 	if a.images != nil {
@@ -90,7 +92,7 @@ func (a *agent) attributes() map[string]string {
 	return all
 }
 
-// endpoints are those of all services of this node.
+// endpoints returns the service endpoints on this node.
 func (a *agent) endpoints() []cluster.Endpoint {
 	if a.client == nil {
 		return nil
@@ -98,7 +100,7 @@ func (a *agent) endpoints() []cluster.Endpoint {
 	return a.client.Endpoints()
 }
 
-// hostVolumes are the folders that the configuration offers to jobs, if the node runs any.
+// hostVolumes returns the configured host volumes, or nil if the node is not a client.
 func hostVolumes(c *config.Agent) []cluster.HostVolume {
 	if !c.Client.Enabled.On() {
 		return nil
@@ -111,7 +113,7 @@ func hostVolumes(c *config.Agent) []cluster.HostVolume {
 	return all
 }
 
-// hostNetworks are the addresses that the configuration has a name for.
+// hostNetworks returns the configured host networks.
 func hostNetworks(c *config.Agent) []cluster.HostNetwork {
 	var all []cluster.HostNetwork
 	for _, name := range slices.Sorted(maps.Keys(c.Client.HostNetworks)) {
@@ -121,13 +123,15 @@ func hostNetworks(c *config.Agent) []cluster.HostNetwork {
 	return all
 }
 
-// runClient says that the agent is ready, and runs the client part if there is one. It ends with the supervisor.
+// runClient reports readiness to the supervisor and runs the client, if the node has one. It fails
+// when the supervisor exits.
 func (a *agent) runClient(ctx context.Context) error {
 	if err := a.supervisor.Ready(ctx); err != nil {
 		return fmt.Errorf("notify the supervisor: %w", err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	// Exits are heard until the client part has ended: with -dev it waits for those of the tasks that it ends.
+	// Exits are forwarded until the client has stopped: with -dev, it stops its tasks and waits for
+	// them.
 	exitsCtx, stopExits := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error { return a.supervisor.Hear(exitsCtx) })
 	group.Go(func() error {

@@ -1,3 +1,5 @@
+// This file wires up DNS.
+
 package agent
 
 import (
@@ -6,7 +8,8 @@ import (
 	"github.com/cluster/cluster/agent/internal/nodedns"
 )
 
-// dnsStartupTimeout is how long a new agent lets questions wait until it has heard of all nodes again.
+// dnsStartupTimeout is how long a new agent delays DNS queries until gossip has reported all known
+// nodes.
 const dnsStartupTimeout = time.Second
 
 // openDNS opens the node's DNS server, and the ones for containers and for allocation networks.

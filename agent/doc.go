@@ -1,32 +1,28 @@
-// Package agent is a whole node: it puts together what all other packages make, and is the one place where they meet.
+// Package agent runs a cluster node. It is wiring only: it opens the components, connects them and
+// runs them in order. The features are in the packages below this one, and none of them imports it.
 //
-// [Run] is what `cluster agent` does. The process that a person starts becomes the supervisor of this machine's tasks (package
-// supervise), which starts the same command line again as the agent proper; so both are this package, and the agent can crash, be
-// replaced or be restarted while the tasks go on.
+// [Run] implements `cluster agent`. The process that the user starts becomes the supervisor of the
+// host's tasks (package supervise), and runs the same command line again as the agent. The agent
+// can therefore crash, restart or be upgraded while tasks keep running. Under systemd, the
+// supervisor and the agent are separate services. `agent -check` starts nothing and only reports
+// whether an agent could start.
 //
-// The agent proper opens its parts one after another, each of which needs those before it. Nothing works before all are open.
+// # Start-up
 //
-//	datadir, leftdir   the data directory: the node's ID, and where each part keeps what it must not lose
-//	drivers            what starts tasks: the supervisor's processes, containers, and what the program was built with
-//	join, identity     which cluster this node belongs to, by a token or by what an earlier start left
-//	node, door         the ports for people and tools; visitor says who of this machine asks there, site has the certificate for others
-//	successor          puts another program in place of this one (`cluster upgrade`)
-//	address            port 4647 for other nodes, and where these are told to find it
-//	directory          where all nodes are and what they offer: what gossip says now, else what the disk remembers
-//	place, claim       whether another machine runs a copy of this node
-//	gossip             what this node says of itself, and who is alive
-//	front              the API of a node that is no server: servers answer it
-//	trust              joining for strangers, news of who was removed, and new keys
-//	control            the servers as the part sees them that runs allocations (package work)
-//	fence              the supervisor as the guard over allocations, for when the servers are lost
-//	names              DNS, for this machine and its containers
-//	ingress, floating  the way in for people outside: what feeds the process that serves, its certificates, the address that several nodes share
-//	networks, tunnel   networks of allocations' own, and the way between those of different nodes; doctor tries it with packets
+// Each component depends on the earlier ones, and nothing runs until all are open:
 //
-// Then they run, and end in the reverse order: first what runs allocations, since it speaks to the server part; port 4647 and gossip
-// are last, because others learn of the end through them. Meanwhile reach finds out whether others reach this node, address whether
-// the machine's address has changed, view, self and metrics say how the node is, and changes writes who changed what. With leave it goes for good.
+//  1. the data directory, the task drivers, and joining the cluster with a token
+//  2. the API listeners and self-upgrade
+//  3. the node's identity
+//  4. the peer directory, the RPC port and the advertised addresses
+//  5. the check for a duplicate node ID, before any other node hears of this one
+//  6. gossip
+//  7. the server and its join port, or on other nodes a proxy to the servers
+//  8. the client, with allocation networks and image distribution
+//  9. DNS
 //
-// `agent -check` (check) starts nothing and says whether an agent could. As a service of its own, beside the supervisor's, the agent
-// is in service.
+// # Shutdown
+//
+// The client stops first, because it uses the server. The server and the API listeners follow. The
+// RPC port and gossip stop last, because other nodes learn of the shutdown through them.
 package agent

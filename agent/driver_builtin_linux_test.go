@@ -19,12 +19,13 @@ import (
 	"github.com/cluster/cluster/driver/image"
 )
 
-// containerNode is a house whose tasks are containers.
+// containerNode is a testNode whose tasks are containers.
 type containerNode struct{ *testNode }
 
 func (containerNode) Mounts() driver.Mounts { return docker.Mounts }
 
-// probeImageArchive is an archive as `docker save` makes it, of an image that has nothing but the suite's program.
+// probeImageArchive returns a `docker save` archive of an image that contains only the probe
+// binary.
 func probeImageArchive(t testing.TB) string {
 	t.Helper()
 	program, err := os.ReadFile(drivertest.Probe(t))
@@ -60,7 +61,7 @@ func probeImageArchive(t testing.TB) string {
 	return filepath.Join(dir, "image.tar")
 }
 
-// TestContainersWithoutAnEngine is the drivers' suite for the docker driver as it is in a node that has no engine.
+// TestContainersWithoutAnEngine runs the driver conformance suite with the built-in runtime.
 func TestContainersWithoutAnEngine(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {

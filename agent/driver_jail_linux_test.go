@@ -14,7 +14,8 @@ import (
 	"github.com/cluster/cluster/driver/jail"
 )
 
-// TestJails is the drivers' suite for exec, exec2 and java, which the probe plays too.
+// TestJails runs the driver conformance suite for exec, exec2 and java. The probe stands in for the
+// JVM.
 func TestJails(t *testing.T) {
 	t.Parallel()
 	agenttest.NeedsRoot(t)
@@ -31,7 +32,7 @@ func TestJails(t *testing.T) {
 	}
 	writeExecutable(t, filepath.Join(programs, "java"), content)
 	for _, name := range jail.Names {
-		if name == jail.Qemu { // its tasks are no programs: e2e has some
+		if name == jail.Qemu { // its tasks are virtual machines; package e2e tests it
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -42,7 +43,7 @@ func TestJails(t *testing.T) {
 					return containerNode{newTestNode(t, testNodeConfig{Jail: name, Programs: programs})}
 				}),
 				Command: func(task *driver.Task, args ...string) {
-					// Its tasks are nobody's, who may write where agents let him.
+					// Tasks run as nobody, and need the write access that an agent would grant.
 					if err := os.Chmod(filepath.Join(task.AllocDir, "data"), 0o777); err != nil {
 						t.Fatal(err)
 					}
@@ -66,7 +67,7 @@ func TestJails(t *testing.T) {
 	}
 }
 
-// TestJavaSeesMemoryLimit runs the machine's own Java, which is to see what its task may use.
+// The host's real JVM must see the task's memory limit.
 func TestJavaSeesMemoryLimit(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {

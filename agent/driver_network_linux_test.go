@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// TestContainerAndProcessShareNetwork has a container and a process in the network of one allocation: each reaches the other at 127.0.0.1.
+// A container and a process in one allocation reach each other at 127.0.0.1.
 func TestContainerAndProcessShareNetwork(t *testing.T) {
 	t.Parallel()
 	agenttest.NeedsRoot(t)

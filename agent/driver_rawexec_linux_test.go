@@ -35,12 +35,12 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// The test binary plays the processes of a node, too: with envRole it is a supervisor, or the agent that this starts, whose
-// raw_exec driver obeys the test over a socket.
+// The test binary also acts as a node's processes. With envRole set, it is a supervisor or its
+// agent, whose driver the test controls over a socket.
 const (
 	envRole       = "CLUSTER_TEST_ROLE"
-	envNodeConfig = "CLUSTER_TEST_HOUSE" // a house's configuration
-	envProbe      = "CLUSTER_TEST_PROBE" // the probe's path where it is built already
+	envNodeConfig = "CLUSTER_TEST_HOUSE" // a testNodeConfig as JSON
+	envProbe      = "CLUSTER_TEST_PROBE" // path of a prebuilt probe
 )
 
 func TestMain(m *testing.M) {
@@ -57,17 +57,17 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// testNodeConfig is what the processes of a house are told.
+// testNodeConfig configures the processes of a testNode.
 type testNodeConfig struct {
 	Dir     string
 	Options rawexec.Options
 	CoreMHz int
-	Environ []string // that tasks inherit
-	// Containers is the folder of the driver that makes containers of its tasks; "": the house has that of raw_exec.
+	Environ []string // inherited by tasks
+	// Containers, if set, selects the built-in runtime instead of raw_exec, and is its directory.
 	Containers string
-	// Jail is the one of package jail's drivers that the house has; "": none of them.
+	// Jail, if set, selects the driver of package jail with that name.
 	Jail string
-	// Programs is a folder whose programs the agent finds before the machine's.
+	// Programs is a directory that is prepended to the agent's PATH.
 	Programs string
 }
 
@@ -97,7 +97,7 @@ func runTestSupervisor() int {
 	return status
 }
 
-// runTestAgent is an agent that is nothing but its driver.
+// runTestAgent runs an agent that consists only of its driver.
 func runTestAgent() int {
 	c := readNodeConfig()
 	client, err := supervise.Inherited()
@@ -149,7 +149,7 @@ func runTestAgent() int {
 	return 5
 }
 
-// supervisedDriver is one whose tasks are the supervisor's.
+// supervisedDriver is a driver whose tasks run under the supervisor.
 type supervisedDriver interface {
 	driver.Driver
 	driver.Preparer
@@ -158,21 +158,21 @@ type supervisedDriver interface {
 	driver.Networker
 }
 
-// driverService is a driver as net/rpc serves it.
+// driverService exposes a driver through net/rpc.
 type driverService struct {
 	d    supervisedDriver
 	mode supervise.Mode
 }
 
-// DriverReply is what any verb returns; net/rpc wants its name exported.
+// DriverReply is the result of every method. net/rpc requires an exported type.
 type DriverReply struct {
 	State    cluster.DriverState
 	Exit     driver.Exit
 	Stats    driver.Stats
 	PID      int
 	Parent   int    // the supervisor's PID
-	Limits   bool   // the supervisor enforces those of cpu and memory
-	Text     string // of the error, "" if there is none
+	Limits   bool   // the supervisor enforces CPU and memory limits
+	Text     string // the error message; empty on success
 	Unknown  bool
 	Invalid  bool
 	Canceled bool
@@ -222,15 +222,16 @@ func (s *driverService) Prepare(t driver.Task, a *DriverReply) error {
 	return a.fail(s.d.Prepare(context.Background(), t, nil))
 }
 
-// ExecArgs is a command for a task; its streams are connections to a socket, each of which begins with its number.
+// ExecArgs is a command to run in a task. Each stream is a connection to Socket that starts with
+// the stream's number.
 type ExecArgs struct {
 	Task    driver.Task
 	Command []string
 	Socket  string
-	Streams [5]bool // which there are
+	Streams [5]bool // which streams are used
 }
 
-// cancelStream lasts for as long as somebody waits; resizeStream brings the sizes of a terminal.
+// cancelStream cancels the command when it is closed. resizeStream carries terminal sizes.
 const cancelStream, resizeStream = 3, 4
 
 func (s *driverService) Exec(args ExecArgs, a *DriverReply) error {
@@ -286,7 +287,7 @@ func (s *driverService) Signal(args [2]string, a *DriverReply) error {
 	return a.fail(s.d.Signal(context.Background(), args[0], args[1]))
 }
 
-// FreezeArgs is what Freeze is called with.
+// FreezeArgs are the arguments of Freeze.
 type FreezeArgs struct {
 	ID     string
 	Frozen bool
@@ -305,12 +306,12 @@ func (s *driverService) Stats(id string, a *DriverReply) (err error) {
 	return a.fail(err)
 }
 
-// testNode is a supervisor and its agent. It is the driver of whatever agent there is: what was asked of one that is killed is
-// asked again of the next.
+// testNode is a supervisor and its agent. It implements the driver interfaces by calling the
+// current agent, and retries on the next agent if one is killed.
 type testNode struct {
 	t      testing.TB
 	config testNodeConfig
-	exited context.Context // done when the supervisor has ended; its cause says how
+	exited context.Context // done when the supervisor has exited; the cause says how
 }
 
 var (
@@ -321,13 +322,13 @@ var (
 	_ driver.Networker = (*testNode)(nil)
 )
 
-// testNodeTimeout is how long a supervisor may take to end with all its tasks.
+// testNodeTimeout is how long a supervisor may take to stop with all its tasks.
 const testNodeTimeout = 90 * time.Second
 
-// newTestNode starts a supervisor, which ends with the test, and all its tasks with it.
+// newTestNode starts a supervisor, which stops with its tasks when the test ends.
 func newTestNode(t testing.TB, c testNodeConfig) *testNode {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "house") // short enough for a socket
+	dir, err := os.MkdirTemp("", "house") // short enough for a socket path
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -365,7 +366,7 @@ func newTestNode(t testing.TB, c testNodeConfig) *testNode {
 		case <-canceled.Done():
 		case <-time.After(testNodeTimeout):
 			t.Errorf("the supervisor has not ended in %v", testNodeTimeout)
-			cmd.Process.Signal(syscall.SIGABRT) // with all stacks
+			cmd.Process.Signal(syscall.SIGABRT) // dumps all stacks
 			<-canceled.Done()
 		}
 		if content, _ := os.ReadFile(log.Name()); t.Failed() {
@@ -377,7 +378,8 @@ func newTestNode(t testing.TB, c testNodeConfig) *testNode {
 	return node
 }
 
-// call asks the agent, however often it is killed meanwhile. There is none any more when the supervisor has ended.
+// call invokes a method on the agent, retrying across agent restarts. It fails once the supervisor
+// has exited.
 func (node *testNode) call(ctx context.Context, method string, args any) (*DriverReply, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -533,7 +535,7 @@ func (node *testNode) Stats(ctx context.Context, id string) (driver.Stats, error
 	return a.Stats, nil
 }
 
-// enforcesLimits reports whether the supervisor can enforce those of cpu and memory.
+// enforcesLimits reports whether the supervisor can enforce CPU and memory limits.
 func (node *testNode) enforcesLimits() bool {
 	node.t.Helper()
 	a, err := node.call(node.t.Context(), "Fingerprint", "")
@@ -543,7 +545,7 @@ func (node *testNode) enforcesLimits() bool {
 	return a.Limits
 }
 
-// pid is the agent's.
+// pid returns the agent's PID.
 func (node *testNode) pid(ctx context.Context) int {
 	node.t.Helper()
 	ctx, cancel := context.WithTimeout(ctx, testNodeTimeout)
@@ -555,7 +557,7 @@ func (node *testNode) pid(ctx context.Context) int {
 	return a.PID
 }
 
-// killAgent kills the agent and waits for the next.
+// killAgent kills the agent and waits for the next one.
 func (node *testNode) killAgent() {
 	node.t.Helper()
 	pid := node.pid(node.t.Context())
@@ -586,7 +588,8 @@ func openOrRestart[D restartableDriver](start func(*testing.T) D) func(*testing.
 	}
 }
 
-// probeCommand makes the task run the probe, which it builds unless the environment has it.
+// probeCommand returns a function that makes a task run the probe. It builds the probe unless
+// envProbe is set.
 func probeCommand(t testing.TB) func(task *driver.Task, args ...string) {
 	t.Helper()
 	probe := os.Getenv(envProbe)
@@ -602,8 +605,8 @@ func probeCommand(t testing.TB) func(task *driver.Task, args ...string) {
 	}
 }
 
-// TestRawExec is the drivers' suite for raw_exec as it is in a node: below a supervisor, whose agent is killed wherever the
-// suite wants another.
+// TestRawExec runs the driver conformance suite for raw_exec under a real supervisor. The agent is
+// killed whenever the suite reopens the driver.
 func TestRawExec(t *testing.T) {
 	t.Parallel()
 	drivertest.Test(t, drivertest.Config{
@@ -615,7 +618,7 @@ func TestRawExec(t *testing.T) {
 	})
 }
 
-// TestDriverCallFailsAfterSupervisorExit asks an agent that there is no more: nobody waits for it, however much time there would be.
+// A call must fail once the supervisor is gone, even without a deadline.
 func TestDriverCallFailsAfterSupervisorExit(t *testing.T) {
 	t.Parallel()
 	node := newTestNode(t, testNodeConfig{Options: rawexec.Options{Enabled: true}})
@@ -626,13 +629,14 @@ func TestDriverCallFailsAfterSupervisorExit(t *testing.T) {
 	if err := syscall.Kill(a.Parent, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	err = node.Destroy(context.Background(), "gone") // the agent may still be there to say so
+	err = node.Destroy(context.Background(), "gone") // the agent may still be running and return the error itself
 	if err == nil || !strings.Contains(err.Error(), "the supervisor has ended: signal: killed") && !strings.Contains(err.Error(), supervise.ErrGone.Error()) {
-		t.Errorf("asked of a house that is down: %v", err)
+		t.Errorf("call after the supervisor exited: %v", err)
 	}
 }
 
-// TestRawExecHardLimits gives a task a tenth of a core, of which it wants all.
+// TestRawExecHardLimits checks CPU throttling at a tenth of a core, and the OOM kill at the memory
+// limit.
 func TestRawExecHardLimits(t *testing.T) {
 	t.Parallel()
 	agenttest.NeedsRoot(t)
@@ -675,14 +679,14 @@ func TestRawExecHardLimits(t *testing.T) {
 	}
 }
 
-// TestRawExecUnprivileged is the same for a user without any rights.
+// TestRawExecUnprivileged runs TestRawExec as an unprivileged user.
 func TestRawExecUnprivileged(t *testing.T) {
 	t.Parallel()
 	agenttest.NeedsRoot(t)
 	runAs(t, 65534, "^TestRawExec$")
 }
 
-// runAs runs tests of this binary in a process of another user.
+// runAs runs tests of this binary as another user.
 func runAs(t *testing.T, uid int, tests string) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "as")
@@ -705,7 +709,7 @@ func runAs(t *testing.T, uid int, tests string) {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(filepath.Join(dir, "self"), "-test.run", tests, "-test.v")
-	if deadline, ok := t.Deadline(); ok { // it says where it stands before we are asked to
+	if deadline, ok := t.Deadline(); ok { // time out first, so that the child prints its stacks
 		cmd.Args = append(cmd.Args, "-test.timeout", (time.Until(deadline) * 9 / 10).String())
 	}
 	cmd.Dir = dir
@@ -717,7 +721,8 @@ func runAs(t *testing.T, uid int, tests string) {
 	}
 }
 
-// writeExecutable writes a file that can be run at once: a child of another test would hold it open for writing, as "text file busy".
+// writeExecutable writes a file that can be executed at once. It blocks forks, because another
+// test's child could inherit the open file and cause "text file busy".
 func writeExecutable(t *testing.T, path string, content []byte) {
 	t.Helper()
 	syscall.ForkLock.RLock()

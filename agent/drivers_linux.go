@@ -1,3 +1,5 @@
+// This file wires up the task drivers.
+
 package agent
 
 import (

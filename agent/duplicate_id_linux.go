@@ -1,3 +1,5 @@
+// This file wires up the check for a duplicate node ID.
+
 package agent
 
 import (
@@ -16,10 +18,11 @@ func (a *agent) claimID(ctx context.Context) error {
 	return a.clones.Claim(ctx)
 }
 
-// yieldID is the end of an agent whose ID is another's: that one runs the tasks, so these end.
+// yieldID stops this node's tasks because the host at the given address has the same node ID and
+// runs them. It returns the error with which the agent exits.
 func (a *agent) yieldID(at string) error {
 	if a.client != nil {
-		a.serverClient.Mute() // or the end of these would be taken for the end of those
+		a.serverClient.Mute() // otherwise the servers would take these exits for those of the other host's tasks
 		a.client.EndTasks()
 	}
 	a.displaced.Store(true)

@@ -8,8 +8,8 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// injectRandomEvent does one thing of many to the fleet. One cut is there at a time, and no more machines are away than leave the servers
-// a majority, except where the cut itself takes it.
+// injectRandomEvent applies a random job change or fault. There is one partition at a time, and
+// only a partition can break the quorum.
 func (f *fleet) injectRandomEvent() {
 	id := fmt.Sprintf("job-%d", f.rng.IntN(fleetJobs))
 	n := f.nodes[f.rng.IntN(len(f.nodes))]
@@ -40,7 +40,7 @@ func (f *fleet) injectRandomEvent() {
 	}
 }
 
-// healAll ends the cut that there is.
+// healAll ends the current partition.
 func (f *fleet) healAll() {
 	if len(f.cut) == 0 {
 		return
@@ -57,7 +57,7 @@ func (f *fleet) healAll() {
 	}
 }
 
-// markPartitioned says that the cut takes these machines from the others.
+// markPartitioned records that the partition affects these nodes.
 func (f *fleet) markPartitioned(nodes ...*fleetNode) {
 	f.disturb(true, nodes...)
 	for _, n := range nodes {
@@ -65,19 +65,19 @@ func (f *fleet) markPartitioned(nodes ...*fleetNode) {
 	}
 }
 
-// partitionRandomly cuts lines: of one machine or of a group, both ways or one, or a single line between two.
+// partitionRandomly cuts off a node or a group, in one or both directions, or cuts a single link.
 func (f *fleet) partitionRandomly() {
 	order := f.rng.Perm(len(f.nodes))
 	how := f.rng.IntN(4)
 	if how == 3 {
 		a, b := f.nodes[order[0]], f.nodes[order[1]]
-		f.logEvent("cut the line from %s to %s", a.name, b.name)
+		f.logEvent("cut the link from %s to %s", a.name, b.name)
 		f.cutLinks(fleetLink{a.host, b.host})
 		if f.rng.IntN(2) == 0 {
 			f.cutLinks(fleetLink{b.host, a.host})
 			f.logEvent("and back")
 		}
-		f.markPartitioned(a, b) // with a third node gone nobody vouches for either
+		f.markPartitioned(a, b) // if a third node fails, no other node can vouch for either
 		return
 	}
 	size := 1
@@ -117,7 +117,7 @@ func nodeNames(nodes []*fleetNode) (all []string) {
 	return all
 }
 
-// canElect reports whether the running ones among the machines hold a majority of the servers.
+// canElect reports whether the running servers among the nodes are a quorum.
 func (f *fleet) canElect(nodes []*fleetNode) bool {
 	servers, running := 0, 0
 	for _, n := range f.nodes {
@@ -133,7 +133,7 @@ func (f *fleet) canElect(nodes []*fleetNode) bool {
 	return running > servers/2
 }
 
-// canLose reports whether the machine may go.
+// canLose reports whether the node may be crashed.
 func (f *fleet) canLose(n *fleetNode) bool {
 	var others []*fleetNode
 	away := 0
@@ -148,7 +148,7 @@ func (f *fleet) canLose(n *fleetNode) bool {
 	return n.agent != nil && away < len(f.nodes)/3 && f.canElect(others)
 }
 
-// restart ends the agent politely and starts it again.
+// restart stops the agent gracefully and starts it again.
 func (f *fleet) restart(n *fleetNode) {
 	f.logEvent("restart %s", n.name)
 	f.disturb(true, n)
@@ -160,7 +160,7 @@ func (f *fleet) restart(n *fleetNode) {
 	}
 }
 
-// startStopped starts what does not run.
+// startStopped starts all agents that are not running.
 func (f *fleet) startStopped() {
 	for _, n := range f.nodes {
 		if n.agent == nil {
@@ -173,7 +173,7 @@ func (f *fleet) startStopped() {
 	}
 }
 
-// randomizeNetwork makes the network good, slow or lossy.
+// randomizeNetwork makes the network healthy, slow or lossy.
 func (f *fleet) randomizeNetwork() {
 	loss, delay := 0.0, time.Duration(0)
 	switch f.rng.IntN(4) {
@@ -189,7 +189,7 @@ func (f *fleet) randomizeNetwork() {
 	f.network.setDelay(delay)
 }
 
-// randomFaults lets fate have its way for a while.
+// randomFaults returns a scenario that injects random events for the given duration.
 func randomFaults(duration time.Duration) func(*fleet) {
 	return func(f *fleet) {
 		f.advance(30 * time.Second)
@@ -199,7 +199,7 @@ func randomFaults(duration time.Duration) func(*fleet) {
 	}
 }
 
-// fleetSize is how many machines a fleet has, and how long it lives in every run.
+// fleetSize is the number of nodes in a fleet and its default simulated duration.
 type fleetSize struct {
 	servers, clients int
 	duration         time.Duration
@@ -210,8 +210,8 @@ var (
 	largeFleet = fleetSize{5, 10, 5 * time.Minute}
 )
 
-// regressionSeeds are those that once failed, and why. Goroutines take turns as they like: a seed gives the same faults at the
-// same times, and almost the same life.
+// regressionSeeds are seeds that found bugs. A seed reproduces the faults and their times, but
+// goroutine scheduling varies, so runs differ slightly.
 var regressionSeeds = []struct {
 	seed uint64
 	fleetSize
@@ -221,7 +221,8 @@ var regressionSeeds = []struct {
 	{10, largeFleet, "in an hour (-fleet.hours=1), before a decision against a node bore what it had seen"},
 }
 
-// TestFleetSurvivesRandomFaults lives through random cuts, crashes, restarts, losses and changes; other lives begin with -fleet.seed.
+// TestFleetSurvivesRandomFaults injects partitions, crashes, restarts, packet loss and job changes.
+// Use -fleet.seed to try other seeds.
 func TestFleetSurvivesRandomFaults(t *testing.T) {
 	fleets := append(regressionSeeds, regressionSeeds[:0:0]...)
 	for _, size := range []fleetSize{smallFleet, largeFleet} {

@@ -22,7 +22,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fleetContainerDriver is a machine's driver of containers: before a task runs it has the whole of its image, which somebody must have pushed.
+// fleetContainerDriver is a fake container driver that reads a task's whole image before starting
+// it. The image must have been pushed.
 type fleetContainerDriver struct {
 	*fleetNode
 	pushed *imagedist.Distributor
@@ -47,7 +48,7 @@ func (c fleetContainerDriver) Start(ctx context.Context, task driver.Task, statu
 	return c.fleetNode.Start(ctx, task, status)
 }
 
-// fleetImage is what an image consists of: its configuration and a layer.
+// fleetImage returns an image and its blobs: a configuration and one layer.
 func fleetImage(t testing.TB, text string) (img cluster.PushedImage, parts [][]byte) {
 	t.Helper()
 	var layer bytes.Buffer
@@ -74,14 +75,14 @@ func fleetImage(t testing.TB, text string) (img cluster.PushedImage, parts [][]b
 	return img, parts
 }
 
-// zstdFrame is content as a frame of zstd with one block that is not packed, which may have 128 KB.
+// zstdFrame wraps content, at most 128 KB, in a zstd frame with one uncompressed block.
 func zstdFrame(content []byte) []byte {
 	const last = 1
 	frame := binary.LittleEndian.AppendUint32([]byte("\x28\xb5\x2f\xfd\x00\x50"), uint32(len(content)<<3|last))
-	return append(frame[:len(frame)-1], content...) // the block's header has three bytes
+	return append(frame[:len(frame)-1], content...) // the block header has three bytes
 }
 
-// push gives the cluster an image through some machine, as `cluster image push` does.
+// push uploads an image through a node, as `cluster image push` does.
 func (f *fleet) push(through *fleetNode, name, text string) {
 	f.t.Helper()
 	ctx, img, parts := f.t.Context(), cluster.PushedImage{}, [][]byte(nil)
@@ -107,7 +108,8 @@ func (f *fleet) push(through *fleetNode, name, text string) {
 	f.t.Fatalf("%s: %s was sent and is not kept", fakeNow(), name)
 }
 
-// imageHolders are the machines that have an image whole. There must be none on its way.
+// imageHolders returns the nodes that have the whole image. It fails the test if a copy is
+// incomplete.
 func (f *fleet) imageHolders(name string) (all []*fleetNode) {
 	f.t.Helper()
 	for img := range f.leader().agent.server.Snapshot().Images(cluster.DefaultNamespace) {
@@ -123,8 +125,8 @@ func (f *fleet) imageHolders(name string) (all []*fleetNode) {
 	return all
 }
 
-// TestPushedImageSurvivesLossOfHolders loses both nodes that kept an image, one after the other. Another has got a copy meanwhile, and from that alone the image
-// starts on a node that never had it.
+// Both original holders of an image fail in turn. A third node gets a copy in between, and a node
+// that never had the image starts it from that copy.
 func TestPushedImageSurvivesLossOfHolders(t *testing.T) {
 	runFleet(t, 1, 1, 4, func(f *fleet) {
 		const name = "docker.io/library/app:1"

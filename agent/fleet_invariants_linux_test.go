@@ -21,14 +21,14 @@ import (
 )
 
 var (
-	fleetSeed  = flag.Uint64("fleet.seed", 0, "live through the time of this seed alone")
-	fleetHours = flag.Float64("fleet.hours", 0, "how long each fleet lives")
+	fleetSeed  = flag.Uint64("fleet.seed", 0, "run the fleet simulations with this seed only")
+	fleetHours = flag.Float64("fleet.hours", 0, "simulated hours per fleet")
 	fleetLogs  = flag.String("fleet.logs", "", "directory for the logs of fleets that failed")
 )
 
 const fleetJobs = 6
 
-// advance lets the time pass and looks around once a second.
+// advance lets time pass and checks the invariants every second.
 func (f *fleet) advance(d time.Duration) {
 	for until := time.Now().Add(d); time.Now().Before(until); {
 		<-time.After(min(time.Second, time.Until(until)))
@@ -36,12 +36,12 @@ func (f *fleet) advance(d time.Duration) {
 	}
 }
 
-// randomDuration is some time up to that long.
+// randomDuration returns a random duration below d.
 func (f *fleet) randomDuration(d time.Duration) time.Duration {
 	return time.Duration(f.rng.Int64N(int64(d)))
 }
 
-// checkInvariants checks what must hold at every moment.
+// checkInvariants checks what must hold at all times.
 func (f *fleet) checkInvariants() {
 	for _, n := range f.nodes {
 		if n.agent != nil && n.agent.server != nil {
@@ -53,8 +53,8 @@ func (f *fleet) checkInvariants() {
 	}
 }
 
-// checkState makes sure that no two servers have different states of one index, and that no node that nothing happened to
-// counts as down.
+// checkState checks that servers have identical states at the same index, and that no undisturbed
+// node is marked down.
 func (f *fleet) checkState(n *fleetNode) {
 	snapshot := n.agent.server.Snapshot()
 	index := snapshot.Index()
@@ -81,13 +81,13 @@ func (f *fleet) checkState(n *fleetNode) {
 		f.mu.Lock()
 		marked := time.Unix(known.StatusUpdatedAt, 0).Sub(other.stableSince) > fleetGrace
 		f.mu.Unlock()
-		if marked || f.isStable() { // one that was away comes back only if it reaches the leader
-			f.violation("down "+other.name, "%s counts as %s at %s, and nothing has happened to it", other.name, known.Status, n.name)
+		if marked || f.isStable() { // a node that was down recovers only when it reaches the leader
+			f.violation("down "+other.name, "undisturbed node %s is %s on %s", other.name, known.Status, n.name)
 		}
 	}
 }
 
-// isStable reports whether every line has been there for a while, and a majority of the servers with it.
+// isStable reports whether all links and a quorum of servers have been up for fleetGrace.
 func (f *fleet) isStable() bool {
 	servers, quiet := 0, 0
 	for _, n := range f.nodes {
@@ -101,10 +101,11 @@ func (f *fleet) isStable() bool {
 	return len(f.cut) == 0 && time.Since(f.healed) > fleetGrace && quiet > servers/2
 }
 
-// maxDeregistrationLead is how long an instance may go on at most after it has left the names, before it is asked to end.
+// maxDeregistrationLead is how long a task may run after leaving DNS before it is signaled.
 const maxDeregistrationLead = 2 * time.Second
 
-// checkDNS makes sure that no name is empty while the node hears of a machine with an instance that stays.
+// checkDNS checks that a service has endpoints on n while a reachable node has a stable task for
+// it.
 func (f *fleet) checkDNS(n *fleetNode) {
 	for id := range f.jobs {
 		endpoints, _ := n.agent.directory.Catalog().Service(cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: id})
@@ -121,12 +122,13 @@ func (f *fleet) checkDNS(n *fleetNode) {
 		if since, known := n.missingSince[id]; !known {
 			n.missingSince[id] = time.Now()
 		} else if time.Since(since) > maxDeregistrationLead {
-			f.violation("name "+id, "%s is empty at %s, and %s has an instance", id, n.name, f.nodes[at].name)
+			f.violation("name "+id, "%s has no endpoints on %s, but %s runs it", id, n.name, f.nodes[at].name)
 		}
 	}
 }
 
-// hasStableTask reports whether the machine has had an instance for some seconds that has not been asked to end.
+// hasStableTask reports whether the node has a task of the job that has run for a while and was not
+// signaled.
 func (n *fleetNode) hasStableTask(job string) bool {
 	if n.agent == nil || n.agent.client == nil {
 		return false
@@ -141,7 +143,7 @@ func (n *fleetNode) hasStableTask(job string) bool {
 	return false
 }
 
-// register hands in a job through some node.
+// register submits a random version of a job through a random node.
 func (f *fleet) register(id string) {
 	job := (&simNode{rng: f.rng}).randomJob(id)
 	group := &job.TaskGroups[0]
@@ -171,7 +173,7 @@ func (f *fleet) register(id string) {
 	})
 }
 
-// stop stops a job through some node.
+// stop stops a job through a random node.
 func (f *fleet) stop(id string) {
 	purge := f.rng.IntN(2) == 0
 	f.write(fmt.Sprintf("stop %s, purge %t", id, purge), id, nil, func(ctx context.Context, client *api.Client) error {
@@ -180,7 +182,7 @@ func (f *fleet) stop(id string) {
 	})
 }
 
-// write carries out a change and notes what the job may be from then on.
+// write makes a change and records which versions of the job are possible afterwards.
 func (f *fleet) write(what, id string, next *cluster.Job, change func(context.Context, *api.Client) error) {
 	var via []*fleetNode
 	for _, n := range f.nodes {
@@ -202,12 +204,12 @@ func (f *fleet) write(what, id string, next *cluster.Job, change func(context.Co
 	if err == nil {
 		job.candidates = nil
 	} else if n.isStable(fleetGrace) && f.isStable() {
-		f.violation("write "+n.name, "%s through %s, to which nothing has happened: %v", what, n.name, err)
+		f.violation("write "+n.name, "%s through undisturbed node %s: %v", what, n.name, err)
 	}
 	job.candidates = append(job.candidates, next)
 }
 
-// checkConverged says what is not yet as it should be, "" if everything is.
+// checkConverged describes a difference from the desired state, or returns "" if there is none.
 func (f *fleet) checkConverged() string {
 	var index uint64
 	for _, n := range f.nodes {
@@ -234,7 +236,7 @@ func (f *fleet) checkConverged() string {
 	for id, job := range f.jobs {
 		now := snapshot.Job(cluster.DefaultNamespace, id)
 		if !slices.ContainsFunc(job.candidates, func(may *cluster.Job) bool { return sameJob(may, now) }) {
-			return id + " is no version that it may be"
+			return id + " matches none of its possible versions"
 		}
 		if problem := f.checkJob(id, now); problem != "" {
 			return problem
@@ -243,7 +245,7 @@ func (f *fleet) checkConverged() string {
 	return ""
 }
 
-// sameJob reports whether the job is what was wished.
+// sameJob reports whether the stored job matches the wanted one.
 func sameJob(want, now *cluster.Job) bool {
 	if want == nil || now == nil || now.Stop {
 		return want == nil && (now == nil || now.Stop)
@@ -252,7 +254,7 @@ func sameJob(want, now *cluster.Job) bool {
 	return a.Count == b.Count && a.Tasks[0].Config["command"] == b.Tasks[0].Config["command"]
 }
 
-// checkJob says how the job is not as it should be.
+// checkJob describes how the job's tasks, allocations or endpoints differ from its count.
 func (f *fleet) checkJob(id string, job *cluster.Job) string {
 	want, tasks := 0, 0
 	if job != nil && !job.Stop {
@@ -262,7 +264,7 @@ func (f *fleet) checkJob(id string, job *cluster.Job) string {
 		tasks += n.runningTasks(id)
 	}
 	if tasks != want {
-		return fmt.Sprintf("%d instances of %s live, wanted are %d", tasks, id, want)
+		return fmt.Sprintf("%d tasks of %s run, want %d", tasks, id, want)
 	}
 	running := 0
 	for alloc := range f.nodes[0].agent.server.Snapshot().AllocsByJob(cluster.DefaultNamespace, id) {
@@ -271,18 +273,18 @@ func (f *fleet) checkJob(id string, job *cluster.Job) string {
 		}
 	}
 	if running != want {
-		return fmt.Sprintf("%d allocations of %s are said to run, wanted are %d", running, id, want)
+		return fmt.Sprintf("%d allocations of %s are reported running, want %d", running, id, want)
 	}
 	for _, n := range f.nodes {
 		endpoints, _ := n.agent.directory.Catalog().Service(cluster.ServiceName{Namespace: cluster.DefaultNamespace, Service: id})
 		if len(endpoints) != want {
-			return fmt.Sprintf("%s has %d endpoints of %s, wanted are %d", n.name, len(endpoints), id, want)
+			return fmt.Sprintf("%s has %d endpoints of %s, want %d", n.name, len(endpoints), id, want)
 		}
 	}
 	return ""
 }
 
-// awaitConvergence ends all that is wrong and waits until everything is as it should be.
+// awaitConvergence ends all faults and waits for the desired state.
 func (f *fleet) awaitConvergence() {
 	f.network.setLoss(0)
 	f.network.setDelay(0)
@@ -297,20 +299,20 @@ func (f *fleet) awaitConvergence() {
 		}
 	}
 	f.disturb(false, back...)
-	f.logEvent("all is well again")
+	f.logEvent("all faults ended")
 	start, last := time.Now(), ""
 	for time.Since(start) < 15*time.Minute {
 		f.advance(time.Second)
 		if last = f.checkConverged(); last == "" {
 			f.maxConvergence = max(f.maxConvergence, time.Since(start))
-			f.logEvent("all is settled after %s", time.Since(start))
+			f.logEvent("converged after %s", time.Since(start))
 			return
 		}
 	}
 	f.violation("settle", "a quarter of an hour after the last fault %s", last)
 }
 
-// close ends everything.
+// close stops all agents and tasks, and fails if an agent logged an error.
 func (f *fleet) close() {
 	for _, n := range f.nodes {
 		if n.stop != nil {
@@ -323,10 +325,10 @@ func (f *fleet) close() {
 			f.violation("log "+n.name, "%s logged %d errors", n.name, errors)
 		}
 	}
-	<-time.After(20 * time.Second) // memberlist's probes end
+	<-time.After(20 * time.Second) // let memberlist's probes finish
 }
 
-// runFleet is one fleet's life with a story; without, it is a random one.
+// runFleet starts a fleet, runs the scenario, and checks that the fleet converges.
 func runFleet(t *testing.T, seed uint64, servers, clients int, scenario func(f *fleet)) {
 	path := tmpfsDir(t)
 	var f *fleet
@@ -353,7 +355,7 @@ func runFleet(t *testing.T, seed uint64, servers, clients int, scenario func(f *
 	})
 }
 
-// TestFleetSurvivesPartitionOfEachServer cuts each of three machines off for a while, one after the other.
+// Each of three servers is cut off for a minute, in turn.
 func TestFleetSurvivesPartitionOfEachServer(t *testing.T) {
 	runFleet(t, 1, 3, 0, func(f *fleet) {
 		f.advance(30 * time.Second)

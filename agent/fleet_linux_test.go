@@ -26,35 +26,36 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// fleet is a whole cluster in memory: several machines, each with its agent, on a network that can be cut. The logs and
-// journals are real files.
+// fleet is a simulated cluster: several agents on an in-memory network that can be partitioned.
+// Raft logs and journals are real files.
 type fleet struct {
 	t              testing.TB
 	rng            *rand.Rand
 	network        *fleetNetwork
 	nodes          []*fleetNode
 	jobs           map[string]*fleetJob
-	cut            map[fleetLink]bool // of the network itself; the lines of dead machines are besides
-	healed         time.Time          // when the last cut ended
+	cut            map[fleetLink]bool // partitioned links, not counting those of dead hosts
+	healed         time.Time          // when the last partition ended
 	states         map[uint64]fleetState
-	reported       map[string]bool // broken promises, so that each is told once
-	maxConvergence time.Duration   // that it took to come to rest
-	entryNode      *fleetNode      // whom changes go through; nil: any
+	reported       map[string]bool // violations, so that each is reported once
+	maxConvergence time.Duration   // longest time to converge
+	entryNode      *fleetNode      // the node that receives writes; nil for a random one
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards limit
 	limit map[string]int
 }
 
-// fleetState is what some server's state was at an index.
+// fleetState is the checksum of a server's state at one index.
 type fleetState struct {
 	server string
 	sum    [sha256.Size]byte
 }
 
-// fleetJob is what a job may be: the last version that was accepted, and those of which nobody knows. nil is stopped.
+// fleetJob lists the possible versions of a job: the last accepted one, and those whose write had
+// an unknown outcome. Nil means stopped.
 type fleetJob struct{ candidates []*cluster.Job }
 
-// fleetNode is a machine.
+// fleetNode is a simulated host.
 type fleetNode struct {
 	*fakeDriver
 	f            *fleet
@@ -66,41 +67,39 @@ type fleetNode struct {
 	dir          datadir.Dir
 	log          *fleetLog
 	boots        int
-	checkedIndex uint64 // index of the state that was looked at last
+	checkedIndex uint64 // index of the state that was checked last
 	agent        *agent
 	client       *api.Client
-	stop         func()               // of its agent
-	partitioned  bool                 // the cut that there is takes it from the others
-	dead         bool                 // the machine neither sends nor hears
-	disturbed    bool                 // it is cut off, or its agent does not run; under f.mu
-	stableSince  time.Time            // it is undisturbed since then; under f.mu
-	missingSince map[string]time.Time // since when a job that has instances has no name here
+	stop         func()               // stops the agent
+	partitioned  bool                 // affected by the current partition
+	dead         bool                 // the host neither sends nor receives
+	disturbed    bool                 // partitioned or not running; guarded by f.mu
+	stableSince  time.Time            // undisturbed since then; guarded by f.mu
+	missingSince map[string]time.Time // since when a running job has had no endpoints here
 }
 
-// fleetLog is what a machine's agents, one after the other, and the fleet write.
+// fleetLog collects the output of a node's successive agents and the fleet's events.
 type fleetLog struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
 }
 
-// Write appends to the log.
 func (l *fleetLog) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(b)
 }
 
-// String is the log so far.
 func (l *fleetLog) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
-// fleetGrace is how long a node that was disturbed may take to be as the others.
+// fleetGrace is how long a node may take to recover from a fault.
 const fleetGrace = 45 * time.Second
 
-// newFleet makes the machines, of which the first so many are servers, and starts their agents.
+// newFleet creates and starts the nodes, servers first.
 func newFleet(t testing.TB, seed uint64, path string, servers, clients int) *fleet {
 	f := &fleet{t: t, rng: rand.New(rand.NewPCG(seed, 0)), network: newFleetNetwork(seed), jobs: map[string]*fleetJob{},
 		cut: map[fleetLink]bool{}, states: map[uint64]fleetState{}, reported: map[string]bool{}, limit: map[string]int{}}
@@ -129,7 +128,7 @@ func newFleet(t testing.TB, seed uint64, path string, servers, clients int) *fle
 	return f
 }
 
-// enroll gives a machine what it gets by joining.
+// enroll gives a node the identity, keyring and server list that joining would.
 func (f *fleet) enroll(n *fleetNode) {
 	first := f.nodes[0]
 	must := func(text []byte, err error) []byte {
@@ -154,7 +153,7 @@ func (f *fleet) enroll(n *fleetNode) {
 		Address: netip.AddrPortFrom(first.host, 4647).String(), Gossip: gossipAddr(first.host).String()}}))
 }
 
-// start runs the machine's agent, built as `cluster agent` builds it, until end is called.
+// start opens the agent as `cluster agent` does, and runs it until stop is called.
 func (n *fleetNode) start() {
 	t := n.f.t
 	t.Helper()
@@ -165,7 +164,7 @@ func (n *fleetNode) start() {
 	if n.role == pki.RoleServer {
 		settings.Server.Enabled = config.RoleOn
 	}
-	settings.ACL.Enabled = config.RoleOff // changes go through clients too
+	settings.ACL.Enabled = config.RoleOff // writes also go through clients
 	if n.isClient {
 		settings.Client.Enabled = config.RoleOn
 	}
@@ -173,7 +172,7 @@ func (n *fleetNode) start() {
 	os.Setenv(envBootID, fmt.Sprint(n.boots))
 	defer os.Unsetenv(envBootID)
 	drivers, pushed := map[string]driver.Driver{"raw_exec": n}, (*imagedist.Distributor)(nil)
-	if n.role == pki.RoleClient { // and not on servers, so that all who keep an image can be lost
+	if n.role == pki.RoleClient { // not on servers, so that all holders of an image can fail
 		pushed = &imagedist.Distributor{}
 		drivers["docker"] = fleetContainerDriver{n, pushed}
 	}
@@ -213,8 +212,8 @@ func (n *fleetNode) start() {
 	}
 }
 
-// Start runs a task, and makes sure that there are not too many of its job: copies on machines that were cut off a moment ago
-// do not count, they may not have heard of their end.
+// Start starts a task and checks the job's task limit. Tasks on recently disturbed nodes do not
+// count, because those nodes may not know yet that they must stop them.
 func (n *fleetNode) Start(ctx context.Context, task driver.Task, status func(string)) error {
 	n.mu.Lock()
 	n.fakeDriver.limit[task.JobID] = 1 << 30
@@ -233,12 +232,12 @@ func (n *fleetNode) Start(ctx context.Context, task driver.Task, status func(str
 	}
 	f.mu.Unlock()
 	if running > limit {
-		f.violation("instances "+task.JobID, "%d instances of %s live at once on machines that nothing happened to, allowed are %d:%s", running, task.JobID, limit, where)
+		f.violation("instances "+task.JobID, "%d tasks of %s run at once on undisturbed nodes, want at most %d:%s", running, task.JobID, limit, where)
 	}
 	return nil
 }
 
-// isStableLocked reports whether nothing has happened to the machine for that long.
+// isStableLocked reports whether the node has been undisturbed for the given time.
 func (n *fleetNode) isStableLocked(grace time.Duration) bool {
 	return !n.disturbed && time.Since(n.stableSince) > grace
 }
@@ -249,7 +248,7 @@ func (n *fleetNode) isStable(grace time.Duration) bool {
 	return n.isStableLocked(grace)
 }
 
-// violation tells of a broken promise, once.
+// violation reports a violated invariant, once per key.
 func (f *fleet) violation(what, format string, args ...any) {
 	f.mu.Lock()
 	reported := f.reported[what]
@@ -260,10 +259,10 @@ func (f *fleet) violation(what, format string, args ...any) {
 	}
 }
 
-// fakeNow is the fake time, as the logs have it.
+// fakeNow formats the fake time as the logs do.
 func fakeNow() string { return time.Now().UTC().Format("15:04:05.000") }
 
-// logEvent writes to all logs what happens to the fleet.
+// logEvent writes an event to the test log and to the logs of all nodes.
 func (f *fleet) logEvent(format string, args ...any) {
 	for _, n := range f.nodes {
 		fmt.Fprintf(n.log, "%s ======== %s\n", fakeNow(), fmt.Sprintf(format, args...))
@@ -271,7 +270,7 @@ func (f *fleet) logEvent(format string, args ...any) {
 	f.t.Logf("%s %s", fakeNow(), fmt.Sprintf(format, args...))
 }
 
-// disturb begins or ends a disturbance of machines.
+// disturb marks the start or end of a fault on the nodes.
 func (f *fleet) disturb(begin bool, nodes ...*fleetNode) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -281,7 +280,6 @@ func (f *fleet) disturb(begin bool, nodes ...*fleetNode) {
 	}
 }
 
-// cutLinks cuts the lines.
 func (f *fleet) cutLinks(lines ...fleetLink) {
 	for _, line := range lines {
 		f.cut[line] = true
@@ -289,14 +287,14 @@ func (f *fleet) cutLinks(lines ...fleetLink) {
 	}
 }
 
-// heal ends all cuts but those of dead machines.
+// heal restores all links except those of dead hosts.
 func (f *fleet) heal() {
 	clear(f.cut)
 	f.healed = time.Now()
 	f.applyCuts()
 }
 
-// applyCuts lets come through whatever is not cut.
+// applyCuts restores the links that are neither partitioned nor attached to a dead host.
 func (f *fleet) applyCuts() {
 	dead := map[netip.Addr]bool{}
 	for _, n := range f.nodes {
@@ -305,7 +303,8 @@ func (f *fleet) applyCuts() {
 	f.network.heal(func(line fleetLink) bool { return f.cut[line] || dead[line.from] || dead[line.to] })
 }
 
-// crash ends an agent without a word to anybody; with machine its tasks too, and nothing answers for it.
+// crash stops an agent without notifying other nodes. With wholeHost, its tasks die too and the
+// host stops responding.
 func (n *fleetNode) crash(wholeHost bool) {
 	f := n.f
 	f.disturb(true, n)
@@ -333,7 +332,7 @@ func (n *fleetNode) crash(wholeHost bool) {
 	f.applyCuts()
 }
 
-// recoverNode starts the agent of a machine that does not run.
+// recoverNode starts a stopped node.
 func (n *fleetNode) recoverNode() {
 	if n.dead {
 		n.dead = false

@@ -15,32 +15,33 @@ import (
 	"github.com/cluster/cluster/agent/gossip/gossiptest"
 )
 
-// fleetNetwork is a network in memory for whole machines: connections like TCP's, and gossip. What is cut is cut for both.
-// A connection that is cut loses nothing: what was sent arrives when the cut ends, unless one end gave up meanwhile.
+// fleetNetwork is an in-memory network with TCP-like connections and gossip. A cut link affects
+// both. A cut connection loses no data: it is delivered when the link returns, unless one end has
+// timed out.
 type fleetNetwork struct {
 	gossip *gossiptest.Network
 
-	mu        sync.Mutex // guards what follows and all ends
+	mu        sync.Mutex // guards the fields below and all connections
 	rng       *rand.Rand
 	listeners map[netip.AddrPort]*fleetListener
-	conns     map[*fleetConn]bool // open ones
+	conns     map[*fleetConn]bool // the open ones
 	cut       map[fleetLink]bool
 	loss      float64
 	delay     time.Duration
 	ports     uint16
 }
 
-// fleetLink is one direction between two machines.
+// fleetLink is one direction between two hosts.
 type fleetLink struct{ from, to netip.Addr }
 
 const (
-	fleetDialerAckTimeout   = 5 * time.Second        // TCP_USER_TIMEOUT of who dials
-	fleetDialerKeepalive    = 11 * time.Second       // until who dials finds out about a silent peer
-	fleetListenerKeepalive  = 150 * time.Second      // until who was dialed does
-	fleetListenerAckTimeout = 15 * time.Minute       // until who was dialed gives up what nobody confirms
-	fleetRetransmit         = 200 * time.Millisecond // until the first repetition, doubling
-	fleetMaxRetransmit      = 2 * time.Minute        // between two repetitions
-	fleetWindow             = 256 << 10              // bytes that fit between a writer and its reader
+	fleetDialerAckTimeout   = 5 * time.Second        // TCP_USER_TIMEOUT of the dialing side
+	fleetDialerKeepalive    = 11 * time.Second       // until the dialing side detects a silent peer
+	fleetListenerKeepalive  = 150 * time.Second      // until the accepting side does
+	fleetListenerAckTimeout = 15 * time.Minute       // until the accepting side gives up on unacknowledged data
+	fleetRetransmit         = 200 * time.Millisecond // first retransmission; doubles each time
+	fleetMaxRetransmit      = 2 * time.Minute        // maximum between retransmissions
+	fleetWindow             = 256 << 10              // bytes in flight between writer and reader
 )
 
 func newFleetNetwork(seed uint64) *fleetNetwork {
@@ -48,10 +49,10 @@ func newFleetNetwork(seed uint64) *fleetNetwork {
 		conns: map[*fleetConn]bool{}, cut: map[fleetLink]bool{}, ports: 30000}
 }
 
-// gossipAddr is where the machine's gossip is.
+// gossipAddr returns the gossip address of a host.
 func gossipAddr(host netip.Addr) netip.AddrPort { return netip.AddrPortFrom(host, 4648) }
 
-// cutLink makes nothing come from one machine to the other any more.
+// cutLink drops all traffic from one host to the other.
 func (n *fleetNetwork) cutLink(from, to netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -73,7 +74,7 @@ func (n *fleetNetwork) cutLink(from, to netip.Addr) {
 	}
 }
 
-// afterFunc calls f with the network's lock.
+// afterFunc calls f after d, with the network's lock held.
 func (n *fleetNetwork) afterFunc(d time.Duration, f func()) {
 	time.AfterFunc(d, func() {
 		n.mu.Lock()
@@ -82,12 +83,12 @@ func (n *fleetNetwork) afterFunc(d time.Duration, f func()) {
 	})
 }
 
-// connected reports whether the two machines hear one another.
+// connected reports whether both directions between two hosts work.
 func (n *fleetNetwork) connected(a, b netip.Addr) bool {
 	return !n.cut[fleetLink{a, b}] && !n.cut[fleetLink{b, a}]
 }
 
-// heal ends the cuts that keep does not want, and has connections repeat what was lost after a while.
+// heal restores the links for which keep is false. Connections retransmit after a delay.
 func (n *fleetNetwork) heal(keep func(fleetLink) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,7 +115,7 @@ func (n *fleetNetwork) heal(keep func(fleetLink) bool) {
 	}
 }
 
-// setLoss makes so much of all packets be lost: gossip's for ever, those of connections until they are repeated.
+// setLoss drops a share of all packets. Connections retransmit them, and gossip does not.
 func (n *fleetNetwork) setLoss(share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -122,7 +123,7 @@ func (n *fleetNetwork) setLoss(share float64) {
 	n.gossip.Lose(share)
 }
 
-// setDelay makes everything take so long.
+// setDelay sets the latency of all traffic.
 func (n *fleetNetwork) setDelay(delay time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -130,7 +131,7 @@ func (n *fleetNetwork) setDelay(delay time.Duration) {
 	n.gossip.Delay(delay, delay/2)
 }
 
-// latencyLocked is how long the next packet takes that connections send, with its repetitions.
+// latencyLocked returns the delay of the next TCP segment, including retransmissions.
 func (n *fleetNetwork) latencyLocked() time.Duration {
 	latency := n.delay
 	for backoff := fleetRetransmit; n.loss > 0 && n.rng.Float64() < n.loss && backoff < fleetMaxRetransmit; backoff *= 2 {
@@ -139,7 +140,7 @@ func (n *fleetNetwork) latencyLocked() time.Duration {
 	return latency
 }
 
-// fleetListener is a listener.
+// fleetListener is a net.Listener on the simulated network.
 type fleetListener struct {
 	network *fleetNetwork
 	at      netip.AddrPort
@@ -148,7 +149,6 @@ type fleetListener struct {
 	once    sync.Once
 }
 
-// listen opens a door of the machine.
 func (n *fleetNetwork) listen(at netip.AddrPort) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -159,7 +159,7 @@ func (n *fleetNetwork) listen(at netip.AddrPort) (net.Listener, error) {
 	return n.listeners[at], nil
 }
 
-// Accept waits for the next connection.
+// Accept implements net.Listener.
 func (l *fleetListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-l.conns:
@@ -169,7 +169,7 @@ func (l *fleetListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept; who waits to be accepted is refused.
+// Close unblocks Accept and resets the pending connections.
 func (l *fleetListener) Close() error {
 	l.once.Do(func() {
 		close(l.closed)
@@ -189,16 +189,16 @@ func (l *fleetListener) Close() error {
 	return nil
 }
 
-// Addr is where the door is.
+// Addr implements net.Listener.
 func (l *fleetListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
 
-// dial connects the machine to a door, for as long as ctx lets it.
+// dial connects a host to a listener, retrying like TCP while the link is cut.
 func (n *fleetNetwork) dial(ctx context.Context, from netip.Addr, address string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // as of link's dialer
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // as in link.Dialer
 	defer cancel()
 	for delay := time.Second; ; delay *= 2 {
 		n.mu.Lock()
@@ -240,33 +240,33 @@ func (n *fleetNetwork) connect(from netip.Addr, to netip.AddrPort) (net.Conn, er
 	}
 }
 
-// fleetConn is one end of a connection. All of it is under network.mu.
+// fleetConn is one end of a connection. network.mu guards all its fields.
 type fleetConn struct {
 	network       *fleetNetwork
 	host          netip.Addr
 	at            netip.AddrPort
 	peer          *fleetConn
 	dialed        bool
-	inbox         []byte    // has arrived
-	outbox        []byte    // was sent and has not arrived
-	unacked       bool      // what arrived was not confirmed
-	since         time.Time // what is sent is not confirmed since then
-	peerClosed    bool      // the peer has sent all it had
-	closing       bool      // this end has written all it had, which has not arrived yet
-	failure       error     // what reads and writes answer; nil while the end is open
+	inbox         []byte    // received and not yet read
+	outbox        []byte    // sent and not yet delivered
+	unacked       bool      // delivered data was not acknowledged
+	since         time.Time // since when sent data has been unacknowledged
+	peerClosed    bool      // the peer has closed, and all its data has arrived
+	closing       bool      // this end has closed, and its data may be in flight
+	failure       error     // returned by reads and writes; nil while open
 	readDeadline  time.Time
 	writeDeadline time.Time
 	changed       chan struct{}
-	flushPending  bool // a flush is due
+	flushPending  bool // a flush is scheduled
 }
 
-// notifyLocked wakes who waits.
+// notifyLocked wakes blocked readers and writers.
 func (c *fleetConn) notifyLocked() {
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
-// failLocked ends this end alone.
+// failLocked fails this end without notifying the peer.
 func (c *fleetConn) failLocked(why error) {
 	if c.failure == nil {
 		c.failure = why
@@ -275,7 +275,7 @@ func (c *fleetConn) failLocked(why error) {
 	}
 }
 
-// flushLocked lets arrive what was sent, if it can.
+// flushLocked delivers the outbox if the link is up.
 func (c *fleetConn) flushLocked() {
 	c.flushPending = false
 	n := c.network
@@ -299,7 +299,7 @@ func (c *fleetConn) flushLocked() {
 	c.notifyLocked()
 }
 
-// sendLocked brings what was written on its way.
+// sendLocked schedules the delivery of the outbox.
 func (c *fleetConn) sendLocked() {
 	n := c.network
 	if !n.connected(c.host, c.peer.host) {
@@ -326,7 +326,7 @@ func (c *fleetConn) sendLocked() {
 	c.flushLocked()
 }
 
-// Write puts b on its way; it waits while too much is.
+// Write queues b. It blocks while the window is full.
 func (c *fleetConn) Write(b []byte) (int, error) {
 	n := c.network
 	n.mu.Lock()
@@ -349,7 +349,7 @@ func (c *fleetConn) Write(b []byte) (int, error) {
 	}
 }
 
-// Read waits for what the other end wrote.
+// Read implements net.Conn.
 func (c *fleetConn) Read(b []byte) (int, error) {
 	n := c.network
 	n.mu.Lock()
@@ -372,7 +372,7 @@ func (c *fleetConn) Read(b []byte) (int, error) {
 	}
 }
 
-// waitLocked waits, without the lock, until one of the ends changes or the time has come.
+// waitLocked releases the lock until either end changes or the deadline passes.
 func (c *fleetConn) waitLocked(until time.Time, other *fleetConn) {
 	changed, otherChanged := c.changed, other.changed
 	c.network.mu.Unlock()
@@ -390,7 +390,7 @@ func (c *fleetConn) waitLocked(until time.Time, other *fleetConn) {
 	}
 }
 
-// Close ends the connection; what was written still arrives.
+// Close closes the connection. Written data is still delivered.
 func (c *fleetConn) Close() error {
 	n := c.network
 	n.mu.Lock()
@@ -398,25 +398,25 @@ func (c *fleetConn) Close() error {
 	if c.failure == nil {
 		c.closing = true
 		c.failLocked(net.ErrClosed)
-		n.conns[c] = true // until the other end knows
+		n.conns[c] = true // until the peer is notified
 		c.sendLocked()
 	}
 	return nil
 }
 
-// LocalAddr is of this end.
+// LocalAddr implements net.Conn.
 func (c *fleetConn) LocalAddr() net.Addr { return net.TCPAddrFromAddrPort(c.at) }
 
-// RemoteAddr is of the other end.
+// RemoteAddr implements net.Conn.
 func (c *fleetConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.peer.at) }
 
-// SetDeadline is for reads and writes, those that wait too.
+// SetDeadline implements net.Conn.
 func (c *fleetConn) SetDeadline(at time.Time) error { return c.setDeadlines(&at, &at) }
 
-// SetReadDeadline is for reads, those that wait too.
+// SetReadDeadline implements net.Conn.
 func (c *fleetConn) SetReadDeadline(at time.Time) error { return c.setDeadlines(&at, nil) }
 
-// SetWriteDeadline is for writes, those that wait too.
+// SetWriteDeadline implements net.Conn.
 func (c *fleetConn) SetWriteDeadline(at time.Time) error { return c.setDeadlines(nil, &at) }
 
 func (c *fleetConn) setDeadlines(read, write *time.Time) error {
@@ -432,8 +432,8 @@ func (c *fleetConn) setDeadlines(read, write *time.Time) error {
 	return nil
 }
 
-// resetHost ends all connections and doors of a machine, as the end of its program or of itself does. The others hear of the
-// end if the machine still speaks for the program.
+// resetHost aborts all connections of a host, as when its agent or the host itself dies. With
+// notifyPeers, the kernel is still up and sends resets.
 func (n *fleetNetwork) resetHost(host netip.Addr, notifyPeers bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

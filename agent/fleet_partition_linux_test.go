@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// leader is the machine that leads; there must be one.
+// leader returns the leader, and fails the test if there is none.
 func (f *fleet) leader() *fleetNode {
 	f.t.Helper()
 	for _, n := range f.nodes {
@@ -18,17 +18,17 @@ func (f *fleet) leader() *fleetNode {
 			return n
 		}
 	}
-	f.t.Fatalf("%s: nobody leads", fakeNow())
+	f.t.Fatalf("%s: no leader", fakeNow())
 	return nil
 }
 
-// partition cuts the line between two machines, both ways.
+// partition cuts the link between two nodes in both directions.
 func (f *fleet) partition(a, b *fleetNode) {
 	f.logEvent("cut %s from %s", a.name, b.name)
 	f.cutLinks(fleetLink{a.host, b.host}, fleetLink{b.host, a.host})
 }
 
-// wantStatus makes sure of what the leader thinks of a machine, and since when it may have thought so.
+// wantStatus checks a node's status on the leader, and that the status was not set before since.
 func (f *fleet) wantStatus(n *fleetNode, status string, since time.Time) {
 	f.t.Helper()
 	node := f.leader().agent.server.Snapshot().Node(n.id)
@@ -37,8 +37,8 @@ func (f *fleet) wantStatus(n *fleetNode, status string, since time.Time) {
 	}
 }
 
-// TestClientHeartbeatsAreRelayedToLeader cuts the line between the leader and one client alone, while that one is down, and later
-// while it is there.
+// Only the link between the leader and one client is cut, first while the client is down and later
+// while it is up.
 func TestClientHeartbeatsAreRelayedToLeader(t *testing.T) {
 	runFleet(t, 1, 3, 1, func(f *fleet) {
 		f.advance(30 * time.Second)
@@ -61,10 +61,10 @@ func TestClientHeartbeatsAreRelayedToLeader(t *testing.T) {
 		f.advance(time.Minute)
 		f.wantStatus(client, cluster.NodeStatusReady, back)
 		if updated := f.leader().agent.server.Snapshot().Node(client.id).StatusUpdatedAt; time.Unix(updated, 0).Sub(back) > 10*time.Second {
-			f.t.Errorf("it was given up meanwhile")
+			f.t.Errorf("the client was marked down in between")
 		}
 		if f.leader() != leader || !strings.Contains(leader.log.String(), "its heartbeats are relayed by other servers") {
-			f.t.Error("the leader is another, or does not say that the line is cut")
+			f.t.Error("the leader changed, or did not log that heartbeats are relayed")
 		}
 
 		f.heal()
@@ -81,7 +81,7 @@ func TestClientHeartbeatsAreRelayedToLeader(t *testing.T) {
 	})
 }
 
-// TestFollowerRequestsAreRelayedToLeader cuts the line between the leader and another server alone.
+// Only the link between the leader and one follower is cut.
 func TestFollowerRequestsAreRelayedToLeader(t *testing.T) {
 	runFleet(t, 1, 3, 1, func(f *fleet) {
 		f.advance(30 * time.Second)
@@ -111,21 +111,21 @@ func TestFollowerRequestsAreRelayedToLeader(t *testing.T) {
 		f.entryNode = nil
 		f.wantStatus(side, cluster.NodeStatusReady, time.Time{})
 		if f.leader() != leader {
-			f.t.Error("another leads")
+			f.t.Error("the leader changed")
 		}
 	})
 }
 
-// TestNodeIsNotDetectedAsOwnClone has a node meet itself, as on a machine of several addresses, or one that had another until lately.
+// A node can reach itself when its host has several addresses, or recently had another.
 func TestNodeIsNotDetectedAsOwnClone(t *testing.T) {
 	runFleet(t, 1, 2, 0, func(f *fleet) {
 		f.advance(10 * time.Second)
 		node := f.nodes[0].agent
 		if clone, err := node.clones.Identify(f.t.Context(), node.advertised.RPC); err == nil || !strings.Contains(err.Error(), "this node itself") {
-			f.t.Errorf("it takes itself for another: %+v, %v", clone, err)
+			f.t.Errorf("the node detected itself as a clone: %+v, %v", clone, err)
 		}
 		if clone, err := node.clones.Identify(f.t.Context(), f.nodes[1].agent.advertised.RPC); err == nil {
-			f.t.Errorf("it takes another node for itself: %+v", clone)
+			f.t.Errorf("the node detected another node as its clone: %+v", clone)
 		}
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// plan asks a machine what the job would lead to.
+// plan requests a job plan through a node.
 func (f *fleet) plan(n *fleetNode, job *cluster.Job) *api.JobPlanResponse {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 20*time.Second)
@@ -25,7 +25,7 @@ func (f *fleet) plan(n *fleetNode, job *cluster.Job) *api.JobPlanResponse {
 	return resp
 }
 
-// planSummary is what a plan is held by: equal texts are equal answers.
+// planSummary formats a plan for comparison.
 func planSummary(resp *api.JobPlanResponse) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s at %d: %+v", resp.Diff.Type, resp.JobModifyIndex, resp.Annotations.DesiredTGUpdates)
@@ -35,8 +35,8 @@ func planSummary(resp *api.JobPlanResponse) string {
 	return b.String()
 }
 
-// TestPlanWorksThroughAnyNode asks every machine for plans: all give the leader's answer, and nothing comes of asking. Then the leader's
-// machine is lost between a plan and what was planned.
+// Every node must return the leader's plan, and planning must change nothing. The leader then fails
+// between a plan and the registration of that job.
 func TestPlanWorksThroughAnyNode(t *testing.T) {
 	runFleet(t, 1, 3, 1, func(f *fleet) {
 		f.advance(30 * time.Second)

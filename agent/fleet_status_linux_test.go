@@ -8,8 +8,8 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestAgentSelfReportsACLEnabled has a server and a node that is none say what is so, before and after it changes: tools
-// decide by it whether to ask for a token.
+// A server and a client must both report the setting as it changes. Tools use it to decide whether
+// to ask for a token.
 func TestAgentSelfReportsACLEnabled(t *testing.T) {
 	runFleet(t, 1, 1, 1, func(f *fleet) {
 		f.advance(30 * time.Second)

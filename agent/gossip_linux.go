@@ -1,3 +1,5 @@
+// This file wires up gossip and publishes the node's gossip record.
+
 package agent
 
 import (
@@ -20,11 +22,11 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// gossipRegistration is the first half of the versions of what a node says of itself. A node that lost its directory gets a new ID
-// when it joins again, so that all are of the first registration.
+// gossipRegistration is the first part of the version of a node's gossip record. It is constant,
+// because a node that lost its data directory rejoins with a new ID.
 const gossipRegistration = 1
 
-// openGossip takes port 4648.
+// openGossip opens the gossip port and the reachability monitor.
 func (a *agent) openGossip() error {
 	c := a.cfg
 	if err := os.MkdirAll(a.dir.Gossip(), 0o700); err != nil {
@@ -61,7 +63,8 @@ func (a *agent) openGossip() error {
 	return nil
 }
 
-// publishRecord tells the others what this node is and offers, as often as that changes, until ctx ends.
+// publishRecord gossips this node's record whenever it changes, until ctx is done or the node
+// leaves.
 func (a *agent) publishRecord(ctx context.Context) error {
 	var parts cluster.RecordParts
 	var endpointsChanged <-chan struct{}
@@ -107,15 +110,16 @@ func (a *agent) publishRecord(ctx context.Context) error {
 		<-changed
 	}
 	if a.displaced.Load() {
-		return nil // what it said would be taken for the word of the other with its ID
+		return nil // other nodes would attribute the record to the host with the same ID
 	}
 	if systemd.IsShuttingDown() {
-		return nil // its tasks end too: the others need not wait
+		return nil // the tasks stop too, so other nodes should not wait for a restart
 	}
 	return a.publishRestarting(&parts)
 }
 
-// publishLeaving says that this node leaves for good, so that it loses its seat and gets no more work.
+// publishLeaving announces that the node is leaving permanently, so that it loses its Raft
+// membership and gets no more allocations.
 func (a *agent) publishLeaving(parts *cluster.RecordParts) error {
 	record := a.gossipRecord()
 	record.Left, record.Endpoints = true, nil
@@ -125,10 +129,11 @@ func (a *agent) publishLeaving(parts *cluster.RecordParts) error {
 	return nil
 }
 
-// gossipFlushTimeout is how long the last word of an agent has at most before its gossip ends: three rounds.
+// gossipFlushTimeout limits the wait for the final record to spread. It is three gossip rounds.
 const gossipFlushTimeout = 300 * time.Millisecond
 
-// publishRestarting says that this node will be back soon, so that nobody takes its silence for its end.
+// publishRestarting announces that the agent will be back soon, so that its silence is not taken
+// for a failure.
 func (a *agent) publishRestarting(parts *cluster.RecordParts) error {
 	record := a.gossipRecord()
 	record.Restarting = true
@@ -137,11 +142,11 @@ func (a *agent) publishRestarting(parts *cluster.RecordParts) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), gossipFlushTimeout)
 	defer cancel()
-	_ = a.gossip.Flush(ctx) // the others pass on what some of them have heard
+	_ = a.gossip.Flush(ctx) // nodes that received it pass it on
 	return nil
 }
 
-// gossipRecord is what this node says of itself now.
+// gossipRecord returns this node's current gossip record.
 func (a *agent) gossipRecord() cluster.Record {
 	record := cluster.Record{
 		Node: a.id, Name: a.cfg.Name, Datacenter: a.cfg.Datacenter, Address: a.nodeAddress(), RPC: a.advertised.RPC,
@@ -173,7 +178,7 @@ func (a *agent) gossipRecord() cluster.Record {
 	return record
 }
 
-// nodeAddress is the address that this node's name means.
+// nodeAddress returns the address to which this node's DNS name resolves.
 func (a *agent) nodeAddress() netip.Addr {
 	if a.client != nil {
 		if address, err := netip.ParseAddr(a.client.Self().Address()); err == nil {

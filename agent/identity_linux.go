@@ -1,3 +1,5 @@
+// This file wires up the node's identity, cluster bootstrap and certificate renewal.
+
 package agent
 
 import (
@@ -15,11 +17,12 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// openIdentity reads who this node is in which cluster, or founds a cluster.
+// openIdentity loads the node's certificate. A node without one bootstraps a new cluster, if it
+// may.
 func (a *agent) openIdentity() (err error) {
 	if restored, err := server.FinishTakeOver(a.dir.Server(), a.dir.Identity()); err != nil {
 		return err
-	} else if restored { // what was heard of the cluster before
+	} else if restored { // discard what was learned about the cluster before the restore
 		if err := errors.Join(os.RemoveAll(a.dir.Gossip()), os.RemoveAll(a.dir.Nodes())); err != nil {
 			return fmt.Errorf("restore backup: %w", err)
 		}
@@ -39,7 +42,8 @@ func (a *agent) openIdentity() (err error) {
 	return err
 }
 
-// runCredentials keeps the node's certificate and the gossip's keys fresh and, on a server, lets nodes join, until ctx ends.
+// runCredentials renews the node's certificates and gossip keys until ctx is done. On a server it
+// also serves the join port.
 func (a *agent) runCredentials(ctx context.Context) error {
 	client, err := api.New(api.Config{HTTP: a.localListener.HTTPClient()})
 	if err != nil {

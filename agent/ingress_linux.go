@@ -1,3 +1,5 @@
+// This file wires up the ingress.
+
 package agent
 
 import (
@@ -34,7 +36,8 @@ func (a *agent) runIngress(ctx context.Context) error {
 	return controller.Run(ctx)
 }
 
-// ingressAddress is where people outside find this node; zero if it does not serve them.
+// ingressAddress returns the address at which external clients reach this node, or the zero Addr if
+// ingress is disabled.
 func (a *agent) ingressAddress() netip.Addr {
 	if !a.cfg.Ingress.Enabled.On() {
 		return netip.Addr{}

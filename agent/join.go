@@ -1,3 +1,5 @@
+// This file reads the join token from a flag, a file or stdin.
+
 package agent
 
 import (
@@ -9,25 +11,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// EnvJoin is where a join token may stand instead of on the command line.
+// EnvJoin is the environment variable that can hold the join token instead of the -join flag.
 const EnvJoin = "CLUSTER_JOIN"
 
-// maxTokenFileSize bounds what is read of a token's file.
+// maxTokenFileSize limits how much of a token file is read, in bytes.
 const maxTokenFileSize = 64 << 10
 
-// JoinSource is where the join token of an agent's first start is. The token is read when it is needed: later starts need
-// none, and its file may be gone by then.
+// JoinSource says where to find the join token for an agent's first start. The token is read only
+// when needed: later starts need none, and its file may be gone by then.
 type JoinSource struct {
-	Spec  string    // TOKEN, @FILE or -; "" for none
-	Stdin io.Reader // for -
+	Spec  string // TOKEN, @FILE, "-" for Stdin, or empty for none
+	Stdin io.Reader
 }
 
-// isExposed reports whether others see the token in the list of processes, or this process's children in their environment.
+// isExposed reports whether the token is visible in the process list or in the environment of child
+// processes.
 func (s JoinSource) isExposed(getenv func(string) string) bool {
 	return getenv(EnvJoin) != "" || s.Spec != "" && s.Spec != "-" && !strings.HasPrefix(s.Spec, "@")
 }
 
-// read is the token's text.
+// read returns the token.
 func (s JoinSource) read() (string, error) {
 	switch file, isFile := strings.CutPrefix(s.Spec, "@"); {
 	case isFile:
@@ -54,7 +57,8 @@ func readToken(from io.Reader) (string, error) {
 	return string(text), nil
 }
 
-// withoutJoinFlag is a command line without its flag -join: what starts the agent again once it has the token.
+// withoutJoinFlag removes the -join flag from a command line, for restarting the agent after the
+// token is saved.
 func withoutJoinFlag(args []string) []string {
 	var delay []string
 	for i := 0; i < len(args); i++ {

@@ -1,3 +1,5 @@
+// This file joins the node to a cluster with a join token.
+
 package agent
 
 import (
@@ -19,11 +21,11 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// joinTimeout is how long an agent that wants to join tries before it ends; whoever started it may start it again.
+// joinTimeout is how long the agent tries to join before it exits. It can then be started again.
 const joinTimeout = time.Minute
 
-// saveJoinToken leaves the join token for the agent proper where nobody else sees it, and reports whether this process should
-// start itself anew, so that nobody sees the token in its command line or environment either.
+// saveJoinToken stores the join token in a private file for the agent. It reports whether this
+// process must re-execute itself to remove the token from its command line or environment.
 func saveJoinToken(dir datadir.Dir, source JoinSource, logger *slog.Logger) (needsReexec bool, err error) {
 	if source.Spec == "" {
 		return false, nil
@@ -47,10 +49,11 @@ func saveJoinToken(dir datadir.Dir, source JoinSource, logger *slog.Logger) (nee
 	return source.isExposed(os.Getenv), nil
 }
 
-// isForOtherCluster reports whether the token can be read and is of another cluster than this node is.
+// isForOtherCluster reports whether the token is readable and belongs to another cluster than this
+// node.
 func isForOtherCluster(dir datadir.Dir, source JoinSource) bool {
 	if source.Spec == "-" {
-		return false // nobody may be there to type it
+		return false // reading stdin could block forever
 	}
 	text, err := source.read()
 	if err != nil {
@@ -64,17 +67,19 @@ func isForOtherCluster(dir datadir.Dir, source JoinSource) bool {
 	return err == nil && pki.Fingerprint(identity.Authority()) != token.Authority
 }
 
-// reexec replaces this process by the same program without its join token. It returns only if that fails.
+// reexec replaces this process with the same command without the join token. It returns only on
+// failure.
 func reexec(executable string, args []string) error {
 	environment := slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, EnvJoin+"=") })
 	err := syscall.Exec(executable, append([]string{os.Args[0]}, withoutJoinFlag(args)...), environment)
 	return fmt.Errorf("re-execute to hide the join token: %w", err)
 }
 
-// join enters the cluster of the token that saveJoinToken left, if this node belongs to none yet.
+// join joins the cluster with the token that saveJoinToken stored, unless the node is already a
+// member.
 func (o *options) join(ctx context.Context) error {
 	if link.HasIdentity(o.dir.Identity()) {
-		os.Remove(o.dir.JoinToken()) // there is one only if this program was ended before it could remove it
+		os.Remove(o.dir.JoinToken()) // exists only if a previous agent exited before removing it
 		return nil
 	}
 	text, err := os.ReadFile(o.dir.JoinToken())
@@ -97,7 +102,7 @@ func (o *options) join(ctx context.Context) error {
 	identity, err := link.Join(ctx, link.JoinConfig{Token: token, Node: id, Name: o.cfg.Name, Role: joinRole(&o.cfg, token.Role),
 		Dir: o.dir.Identity(), Dial: o.dial, Logger: o.logger})
 	if err != nil && cluster.CodeOf(err) == cluster.CodeUnavailable {
-		return err // the token stays for the next start
+		return err // keep the token for the next start
 	}
 	if removeErr := os.Remove(o.dir.JoinToken()); removeErr != nil && err == nil {
 		o.logger.Warn("cannot remove the used join token", "err", removeErr)
@@ -109,7 +114,7 @@ func (o *options) join(ctx context.Context) error {
 	return nil
 }
 
-// joinRole is what this node joins as. Without a word about roles in its configuration it is what the token is for.
+// joinRole returns the role to join with. If the configuration sets no role, it is the token's.
 func joinRole(c *config.Agent, token pki.Role) pki.Role {
 	switch {
 	case c.RolesUnsaid:

@@ -1,3 +1,5 @@
+// This file implements `cluster leave`.
+
 package agent
 
 import (
@@ -10,13 +12,14 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// raftLeaveTimeout is how long the other servers may take to note that one leaves.
+// raftLeaveTimeout limits how long the other servers may take to remove this one.
 const raftLeaveTimeout = 20 * time.Second
 
-// leaveCheckTimeout is how long a server that wants to leave waits for a leader and for others that are heard: after a cut it may take a moment.
+// leaveCheckTimeout limits how long a leaving server waits for a leader and for contact with other
+// servers, which can take a moment after a partition.
 const leaveCheckTimeout = 10 * time.Second
 
-// checkLeave reports why this server must not leave, nil if it may.
+// checkLeave returns an error if this server must not leave now.
 func (a *agent) checkLeave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveCheckTimeout)
 	defer cancel()
@@ -33,8 +36,9 @@ func (a *agent) checkLeave(ctx context.Context) error {
 	}
 }
 
-// leave takes this node out of its cluster for good: others hear that it leaves, a server loses its seat, the data directory
-// says that it left, and Run ends. It returns before that, and may be called again if it failed.
+// leave removes this node from the cluster permanently. It announces the departure, gives up a
+// server's Raft membership, marks the data directory and makes Run return. It does not wait for
+// Run, and can be called again after an error.
 func (a *agent) leave(ctx context.Context, req api.LeaveRequest) error {
 	if a.server != nil && !req.Force && !a.isLeaving() {
 		if err := a.checkLeave(ctx); err != nil {
@@ -65,7 +69,7 @@ func (a *agent) leave(ctx context.Context, req api.LeaveRequest) error {
 
 func (a *agent) isLeaving() bool { return isClosed(a.leaving) }
 
-// hasLeft reports whether the node left the cluster.
+// hasLeft reports whether the node has left the cluster.
 func (a *agent) hasLeft() bool { return isClosed(a.left) }
 
 func isClosed(c <-chan struct{}) bool {
@@ -77,10 +81,11 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// gossipLeaveTimeout bounds how long the others are told.
+// gossipLeaveTimeout limits how long the departure is gossiped.
 const gossipLeaveTimeout = 5 * time.Second
 
-// leaveGossip tells the others by gossip, which must still run, that this node is no member any more.
+// leaveGossip tells the other nodes that this one is no longer a member. Gossip must still be
+// running.
 func (a *agent) leaveGossip() error {
 	ctx, cancel := context.WithTimeout(context.Background(), gossipLeaveTimeout)
 	defer cancel()

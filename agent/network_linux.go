@@ -1,3 +1,5 @@
+// This file wires up allocation networks, the overlay and network diagnostics.
+
 package agent
 
 import (

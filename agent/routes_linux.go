@@ -1,3 +1,5 @@
+// This file wires up the node-specific API routes.
+
 package agent
 
 import (
@@ -10,7 +12,8 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// nodeHandler are the routes that this node alone can answer. Its caller has asked who may use them.
+// nodeHandler serves the routes that only this node can answer. The caller is responsible for
+// authorization.
 func (a *agent) nodeHandler() http.Handler {
 	mux := http.NewServeMux()
 	a.upgrader.Register(mux)
@@ -31,7 +34,8 @@ func (a *agent) nodeHandler() http.Handler {
 	return mux
 }
 
-// routeToNode is the way to the API of a node, for its own routes: this or another.
+// routeToNode returns a function that sends a request to the node-specific routes of a node, local
+// or remote.
 func (a *agent) routeToNode(id cluster.ID) (web.Carry, error) {
 	switch {
 	case id == a.id:
@@ -42,7 +46,8 @@ func (a *agent) routeToNode(id cluster.ID) (web.Carry, error) {
 	}, nil
 }
 
-// asSelf makes requests come from this node: nobody else can reach the listener in memory.
+// asSelf authenticates requests as this node. It is only for the in-memory listener, which no other
+// process can reach.
 func (a *agent) asSelf(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		handler.ServeHTTP(w, request.WithContext(web.AsNode(request.Context(), a.id)))

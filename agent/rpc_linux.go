@@ -1,3 +1,5 @@
+// This file wires up the RPC port for other nodes.
+
 package agent
 
 import (
@@ -16,7 +18,8 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// openRPC takes port 4647, and finds out how other nodes are reached.
+// openRPC opens the peer directory and the RPC port, selects the advertised addresses, and creates
+// the dialer for other nodes.
 func (a *agent) openRPC(original *config.Agent, hasTemplates bool) (err error) {
 	a.directory, err = peers.Open(peers.Config{
 		File: a.dir.Nodes(), Self: a.id, WarnDuplicates: a.identity.Role() == pki.RoleServer, Removed: a.trust.IsRemoved, Logger: a.logger,
@@ -24,7 +27,7 @@ func (a *agent) openRPC(original *config.Agent, hasTemplates bool) (err error) {
 	if err != nil {
 		return err
 	}
-	if a.drivers["wait"] == nil { // a program may have one of its own
+	if a.drivers["wait"] == nil { // a custom driver may have this name
 		a.drivers["wait"] = wait.New(a.directory)
 	}
 	if err := a.directory.Seed(a.identity.Dir()); err != nil {
@@ -49,7 +52,7 @@ func (a *agent) openRPC(original *config.Agent, hasTemplates bool) (err error) {
 	return nil
 }
 
-// peerHandler is the API for other nodes, on port 4647.
+// peerHandler serves other nodes on the RPC port.
 func (a *agent) peerHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle(peers.GossipPath, peers.GossipHandler(a.gossip))

@@ -1,3 +1,5 @@
+// This file is the entry point of the supervisor and agent processes.
+
 package agent
 
 import (
@@ -25,17 +27,19 @@ import (
 	"github.com/cluster/cluster/server"
 )
 
-// envDevDir carries the temporary directory of `agent -dev` from the supervisor to the agent, also over an upgrade.
+// envDevDir passes the temporary directory of `agent -dev` from the supervisor to the agent, and
+// across upgrades.
 const envDevDir = "CLUSTER_DEV_DIR"
 
-// envBootID stands for the machine's start in place of the kernel's word, so that tests can show what a reboot does.
+// envBootID overrides the kernel's boot ID, so that tests can simulate a reboot.
 const envBootID = "CLUSTER_BOOT_ID"
 
-// startupPeriod is how long after an agent's start nothing of it goes on any more.
+// startupPeriod is the time after which all start-up work is assumed to be finished.
 const startupPeriod = 10 * time.Second
 
-// Run is `cluster agent`: it lives until it is asked to end by a signal, or ctx ends. The process that a person starts is the
-// supervisor; it starts the same command line again as the agent proper. An *[ExitStatus] says what this process has to end with.
+// Run implements `cluster agent`. It runs until it receives a termination signal or ctx is done.
+// The process that the user starts becomes the supervisor, which runs the same command line again
+// as the agent. An error of type *[ExitStatus] carries the status with which the process must exit.
 func Run(ctx context.Context, start Start) error {
 	if start.Check {
 		if err := checkConfig(start); err != nil {
@@ -59,7 +63,7 @@ func Run(ctx context.Context, start Start) error {
 	return runSupervised(ctx, start, client)
 }
 
-// runSupervisor lives until it is asked to end. Its exit status is the agent's.
+// runSupervisor runs the supervisor until it is stopped. It exits with the agent's status.
 func runSupervisor(ctx context.Context, start Start) error {
 	logger := newLogger(start.Stderr, &start.Config)
 	for _, warning := range start.Warnings {
@@ -102,7 +106,8 @@ func runSupervisor(ctx context.Context, start Start) error {
 	return nil
 }
 
-// openDataDir is the agent's data directory, made if need be. With -dev it is a temporary one, which remove deletes.
+// openDataDir opens the data directory, creating it if necessary. With -dev the directory is
+// temporary, and remove deletes it.
 func openDataDir(c config.Agent) (dir datadir.Dir, remove func(), err error) {
 	path, remove := c.DataDir, func() {}
 	if path == "" {
@@ -125,11 +130,12 @@ func openDataDir(c config.Agent) (dir datadir.Dir, remove func(), err error) {
 	return dir, remove, nil
 }
 
-// runSupervised is the agent proper: it lives until the supervisor asks it to end or is gone.
+// runSupervised runs the agent until the supervisor stops it or exits. It restarts the agent within
+// this process when the server, an address change or an engine change requires that.
 func runSupervised(ctx context.Context, start Start, client *supervise.Client) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	// These are the supervisor's affair, or nobody's; by default they would end us.
+	// The agent has no use for these signals, and by default they would terminate it.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
 	dir, _, err := openDataDir(start.Config)
 	if err != nil {
@@ -146,7 +152,7 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 	for started := false; ; started = true {
 		a, err := openAgent(ctx, opts)
 		if err != nil && ctx.Err() != nil {
-			return nil // it was asked to end
+			return nil // stopped during start-up
 		}
 		if err != nil {
 			return err
@@ -177,8 +183,8 @@ func runSupervised(ctx context.Context, start Start, client *supervise.Client) e
 	}
 }
 
-// stopSupervisor asks the supervisor to end, with this agent, and waits until it asks the same of us. It may have been asked already, by
-// `systemctl stop` after `cluster leave`, say.
+// stopSupervisor sends SIGTERM to the supervisor and waits until the supervisor stops this agent.
+// The stop may already be under way, for example after `cluster leave` and `systemctl stop`.
 func stopSupervisor(ctx context.Context, client *supervise.Client) error {
 	if ctx.Err() != nil {
 		return nil
@@ -194,7 +200,7 @@ func stopSupervisor(ctx context.Context, client *supervise.Client) error {
 	return nil
 }
 
-// newLogger writes to w as the configuration says.
+// newLogger returns a logger for w with the configured level and format, and with log streaming.
 func newLogger(w io.Writer, c *config.Agent) *slog.Logger {
 	options := &slog.HandlerOptions{Level: c.Level()}
 	if c.LogJSON {

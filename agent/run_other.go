@@ -1,5 +1,7 @@
 //go:build !linux
 
+// This file has stubs for platforms on which the agent does not run.
+
 package agent
 
 import (
@@ -8,15 +10,15 @@ import (
 	"time"
 )
 
-// Run refuses: supervising tasks is built on what Linux offers.
+// Run returns an error, because task supervision requires Linux.
 func Run(context.Context, Start) error {
 	return errors.New("run agent: agents run only on Linux; to use a remote agent, set CLUSTER_ADDR")
 }
 
-// WatchUpgrade has nothing to watch where no agent runs.
+// WatchUpgrade returns an error, because agents run only on Linux.
 func WatchUpgrade(context.Context, string, func(string, ...any)) error {
 	return errors.New("watch upgrade: agents run only on Linux")
 }
 
-// RestFailed is for systemd's sake.
+// RestFailed does nothing, because it is only needed under systemd.
 func RestFailed(time.Duration) {}

@@ -1,3 +1,5 @@
+// This file wires up the server and the API handler.
+
 package agent
 
 import (
@@ -42,7 +44,7 @@ func (a *agent) openServer() (err error) {
 	a.closers = append(a.closers, closerFunc(func() {
 		canceled, cancel := context.WithCancel(context.Background())
 		cancel()
-		a.server.Run(canceled) // which closes what it has open
+		a.server.Run(canceled) // returns at once and closes its files
 	}))
 	a.trust.SetServer(a.server)
 	a.apiServer.UseCA(a.server.Site, a.advertised.RPC, a.advertised.HTTP)
@@ -56,7 +58,7 @@ func (a *agent) openServer() (err error) {
 	return nil
 }
 
-// openJoinPort prepares the port for nodes that want to join.
+// openJoinPort prepares a server's endpoint for joining nodes.
 func (a *agent) openJoinPort() error {
 	if a.server != nil {
 		a.joinPort = web.NewJoinPort(web.JoinPortConfig{Listener: a.rpcPort.Join(), Identity: a.identity, API: a.api, Logger: a.logger})
@@ -64,13 +66,13 @@ func (a *agent) openJoinPort() error {
 	return nil
 }
 
-// allocUsage asks the node of an allocation what its tasks use, for this server.
+// allocUsage fetches an allocation's resource usage from its node, for the local server.
 func (a *agent) allocUsage(ctx context.Context, alloc *cluster.Allocation) (use cluster.AllocResourceUsage, err error) {
 	err = web.AskNode(ctx, a.id, alloc.NodeID, a.routeToNode, http.MethodGet, api.AllocStats.URL(alloc.ID.String()), nil, &use)
 	return use, err
 }
 
-// ingressCount asks the ingress of a node what people have asked for there, for this server.
+// ingressCount fetches the request counts of a node's ingress, for the local server.
 func (a *agent) ingressCount(ctx context.Context, node cluster.ID) (count cluster.IngressCount, err error) {
 	err = web.AskNode(ctx, a.id, node, a.routeToNode, http.MethodGet, api.IngressCount.Path, nil, &count)
 	return count, err

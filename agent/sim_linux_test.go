@@ -28,20 +28,21 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// A whole agent lives here in a bubble of testing/synctest: server, Raft, HTTP, client and journals, built by the same
-// openAgent as the real one. Given are listeners in memory, a driver whose tasks do nothing, and no supervisor. An hour
-// of changes, crashes and restarts takes some seconds.
+// This file simulates a whole agent in a testing/synctest bubble: server, Raft, HTTP, client and
+// journals, built by the real openAgent. It uses in-memory listeners, a fake driver and no
+// supervisor. An hour of changes, crashes and restarts takes a few seconds.
 //
-//   - Real files do no harm (the log, snapshots, journals): a system call is no wait, and time stands still until it
-//     returns.
-//   - Real sockets do: a read from the network never counts as waiting. So listeners are net.Pipes behind a channel.
-//   - All must be made inside the bubble and end in it: Raft by the future of Shutdown, an http.Server by Shutdown with
-//     a limit and then Close, an http.Client by the end of its peer. A goroutine that is left fails the test, which is
-//     half of its use.
-//   - The seed decides what is done to the agent, not how it runs: Raft's and our own random numbers and the order of
-//     goroutines differ. A seed that fails (-bubble.seed) often fails again, not always.
+//   - Real files (Raft log, snapshots, journals) are fine: fake time stands still during a system
+//     call.
+//   - Real sockets are not, because a network read never counts as blocked. Listeners therefore use
+//     net.Pipe.
+//   - Everything must be created and stopped inside the bubble: Raft through its Shutdown future,
+//     an http.Server through Shutdown with a timeout and then Close, an http.Client by closing its
+//     peer. A leaked goroutine fails the test, which is a large part of its value.
+//   - The seed determines the actions, but not Raft's or the agent's randomness or the goroutine
+//     order. A failing seed (-bubble.seed) often fails again, but not always.
 
-var simSeed = flag.Uint64("bubble.seed", 0, "live through the hour of this seed alone")
+var simSeed = flag.Uint64("bubble.seed", 0, "run the simulated hour with this seed only")
 
 // tmpfsDir is t.TempDir on tmpfs, if the host has one with free space. A simulation calls fsync
 // thousands of times and never loses the page cache, so a disk would only add waiting.
@@ -63,36 +64,36 @@ func tmpfsDir(t testing.TB) string {
 	return dir
 }
 
-// simNode is a machine in memory and the agent on it: time is fake, the log and the journals are real files. The
-// tasks outlive the agent, as a supervisor's do.
+// simNode is a simulated host and its agent. Time is fake, and the Raft log and journals are real
+// files. Tasks outlive the agent, as they do under a supervisor.
 type simNode struct {
 	t         testing.TB
 	rng       *rand.Rand
 	dir       datadir.Dir
 	log       *strings.Builder
-	listeners map[string]*memconn.Listener // by address, of the agent that runs now
+	listeners map[string]*memconn.Listener // of the current agent, by address
 	client    *api.Client
-	stop      func() // ends the agent
+	stop      func() // stops the agent
 	driver    *fakeDriver
-	jobs      map[string]*cluster.Job // as they should be; those that were stopped are not here
+	jobs      map[string]*cluster.Job // the desired jobs, without stopped ones
 }
 
-// fakeDriver runs tasks that do nothing but live, and watches that there are never too many of them.
+// fakeDriver runs tasks that do nothing, and checks that a job never has too many.
 type fakeDriver struct {
 	t         testing.TB
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	tasks     map[string]*fakeTask
-	launches  map[string]int // how often each launch of the job tick ran; its tasks end at once
-	limit     map[string]int // the most instances of a job that may ever live at once, now
-	stopDelay time.Duration  // how long a task takes to end when it is asked to
+	launches  map[string]int // runs per launch of the job "tick", whose tasks exit at once
+	limit     map[string]int // the current maximum of running tasks per job
+	stopDelay time.Duration  // how long a task takes to exit after a signal
 }
 
 type fakeTask struct {
 	job        string
 	startedAt  time.Time
-	signaledAt time.Time // to end; zero: not yet
+	signaledAt time.Time // zero if not signaled yet
 	exit       driver.Exit
-	done       chan struct{} // closed when it has ended
+	done       chan struct{} // closed on exit
 }
 
 func (task *fakeTask) isRunning() bool {
@@ -123,7 +124,7 @@ func (d *fakeDriver) Start(_ context.Context, t driver.Task, _ func(string)) err
 		return nil
 	}
 	if running := d.runningTasksLocked(t.JobID); running > d.limit[t.JobID] {
-		d.t.Errorf("%d instances of %s live at once, allowed are %d", running, t.JobID, d.limit[t.JobID])
+		d.t.Errorf("%d tasks of %s run at once, want at most %d", running, t.JobID, d.limit[t.JobID])
 	}
 	return nil
 }
@@ -162,7 +163,7 @@ func (d *fakeDriver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	}
 }
 
-// exitTask ends a task, if it lives.
+// exitTask makes a task exit if it is still running.
 func (d *fakeDriver) exitTask(task *fakeTask, exit driver.Exit) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -199,7 +200,7 @@ func (d *fakeDriver) Stats(context.Context, string) (driver.Stats, error) {
 	return driver.Stats{}, driver.ErrUnknown
 }
 
-// crashRandomTask ends some task of the machine as if it had failed.
+// crashRandomTask makes one running task fail.
 func (d *fakeDriver) crashRandomTask(rng *rand.Rand) {
 	d.mu.Lock()
 	var ids []string
@@ -215,7 +216,7 @@ func (d *fakeDriver) crashRandomTask(rng *rand.Rand) {
 	}
 }
 
-// noSupervisor is a parent that tasks in memory do not need.
+// noSupervisor is a stub, since fake tasks need no parent process.
 type noSupervisor struct{}
 
 func (noSupervisor) Mode() supervise.Mode        { return supervise.Mode{} }
@@ -225,7 +226,7 @@ func (noSupervisor) Hear(ctx context.Context) error {
 	return nil
 }
 
-// options is what the agent is made of.
+// options returns the options of the simulated agent.
 func (s *simNode) options() options {
 	settings := config.Default(false, os.Getenv)
 	settings.Name = "bubble"
@@ -237,7 +238,7 @@ func (s *simNode) options() options {
 		gossipTransport: gossiptest.New(1).Open(netip.MustParseAddrPort("127.0.0.1:4648")), simulated: true}
 }
 
-// start runs the agent, built as `cluster agent` builds it, until end is called.
+// start opens the agent as `cluster agent` does, and runs it until stop is called.
 func (s *simNode) start() {
 	s.t.Helper()
 	s.listeners = map[string]*memconn.Listener{}
@@ -267,7 +268,7 @@ func (s *simNode) listen(_, address string) (net.Listener, error) {
 	return s.listeners[address], nil
 }
 
-// randomJob is a job as it should be, with a new text, so that its tasks are replaced.
+// randomJob returns a service job with a random command, so that registering it replaces its tasks.
 func (s *simNode) randomJob(id string) *cluster.Job {
 	job := cluster.DefaultJob(cluster.JobTypeService)
 	job.ID, job.Name, job.Datacenters = id, id, []string{"*"}
@@ -287,7 +288,8 @@ func (s *simNode) randomJob(id string) *cluster.Job {
 	return &job
 }
 
-// register hands in a job and says what it may have from now on: what either version wants, and the surplus of a rollout.
+// register submits a job. It sets the job's task limit to the larger count of both versions plus
+// the surge of a rolling update.
 func (s *simNode) register(job *cluster.Job) {
 	s.t.Helper()
 	s.driver.mu.Lock()
@@ -303,7 +305,7 @@ func (s *simNode) register(job *cluster.Job) {
 	s.jobs[job.ID] = job
 }
 
-// registerPeriodicJob registers a job that is launched every minute.
+// registerPeriodicJob registers a job that launches every minute.
 func (s *simNode) registerPeriodicJob() {
 	job := s.randomJob("tick")
 	job.Type, job.Periodic = cluster.JobTypeBatch, &cluster.PeriodicConfig{Enabled: true, Specs: []string{"* * * * *"}}
@@ -315,13 +317,14 @@ func (s *simNode) registerPeriodicJob() {
 	}
 }
 
-// checkPeriodicJob stops that job, and reports whether each of its slots has run once or was told as missed.
+// checkPeriodicJob stops the periodic job and checks that each slot ran once or was reported as
+// missed.
 func (s *simNode) checkPeriodicJob() {
 	ctx := s.t.Context()
 	if _, err := s.client.DeregisterJob(ctx, "tick", false, api.Query{}); err != nil {
 		s.t.Fatalf("stop tick: %v", err)
 	}
-	<-time.After(10 * time.Second) // for the last launch to end
+	<-time.After(10 * time.Second) // let the last launch finish
 	summary, _, err := s.client.JobSummary(ctx, "tick", api.Query{})
 	if err != nil {
 		s.t.Fatalf("read tick: %v", err)
@@ -339,7 +342,7 @@ func (s *simNode) checkPeriodicJob() {
 	}
 }
 
-// randomAction does one thing of many.
+// randomAction changes a job, crashes a task, restarts the agent or changes the stop delay.
 func (s *simNode) randomAction() {
 	id := fmt.Sprintf("job-%d", s.rng.IntN(4))
 	switch n := s.rng.IntN(10); {
@@ -366,12 +369,12 @@ func (s *simNode) randomAction() {
 	}
 }
 
-// sleepUpTo lets up to that many seconds pass.
+// sleepUpTo sleeps for a random time of up to the given seconds.
 func (s *simNode) sleepUpTo(seconds int) {
 	<-time.After(time.Duration(s.rng.IntN(seconds*1000)) * time.Millisecond)
 }
 
-// checkConverged says what is not yet as it should be, "" if everything is.
+// checkConverged describes a difference from the desired state, or returns "" if there is none.
 func (s *simNode) checkConverged() string {
 	ctx := s.t.Context()
 	for n := range 4 {
@@ -380,7 +383,7 @@ func (s *simNode) checkConverged() string {
 			count = job.TaskGroups[0].Count
 		}
 		if tasks := s.driver.runningTasks(id); tasks != count {
-			return fmt.Sprintf("%d instances of %s live, wanted are %d", tasks, id, count)
+			return fmt.Sprintf("%d tasks of %s run, want %d", tasks, id, count)
 		}
 		allocs, _, err := s.client.JobAllocations(ctx, id, true, api.Query{})
 		if err != nil {
@@ -393,7 +396,7 @@ func (s *simNode) checkConverged() string {
 			}
 		}
 		if running != count {
-			return fmt.Sprintf("%d allocations of %s are said to run, wanted are %d", running, id, count)
+			return fmt.Sprintf("%d allocations of %s are reported running, want %d", running, id, count)
 		}
 	}
 	evals, _, err := s.client.Evaluations(ctx, api.Query{})
@@ -408,10 +411,10 @@ func (s *simNode) checkConverged() string {
 	return ""
 }
 
-// TestSimulatedHourConverges lives through an hour of fake time in which jobs are registered, changed and stopped, tasks
-// crash, and the agent is started anew. It shows that there are never more instances than wanted (and a rollout's
-// surplus), that a job which is launched by the clock runs once in each slot or tells that it was missed, that all comes to
-// rest as it should be, and that no goroutine is left.
+// TestSimulatedHourConverges simulates an hour in which jobs are registered, changed and stopped,
+// tasks crash and the agent restarts. No job may exceed its count plus the update surge, each
+// periodic slot must run once or be reported as missed, the state must converge, and no goroutine
+// may leak.
 func TestSimulatedHourConverges(t *testing.T) {
 	seeds := []uint64{1, rand.Uint64()}
 	if *simSeed != 0 {

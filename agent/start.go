@@ -1,3 +1,5 @@
+// This file has the exported types that are available on all platforms.
+
 package agent
 
 import (
@@ -9,20 +11,21 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Start is what an agent is started with.
+// Start holds the arguments of [Run].
 type Start struct {
-	Config     config.Agent     // with the drivers that the program has beside docker and raw_exec
-	Version    string           // of this program, as `cluster version` says it
-	Warnings   []config.Warning // of the configuration, not yet shown to anybody
+	Config     config.Agent     // includes the binary's custom drivers
+	Version    string           // as `cluster version` prints it
+	Warnings   []config.Warning // configuration warnings that have not been printed yet
 	Join       JoinSource
-	Supervisor bool     // keep tasks, and run no agent
-	Check      bool     // start nothing, say whether that could be done
-	Args       []string // the command line after the program's name, in order: what starts the same agent again
+	Supervisor bool     // run only the supervisor
+	Check      bool     // start nothing; only check whether a start would succeed
+	Args       []string // the command line without the program name, used to restart the agent
 	Stdout     io.Writer
 	Stderr     io.Writer
 }
 
-// ExitStatus is an error that ends the program with a status of its own, not 1. Without a Cause there is nothing more to print.
+// ExitStatus is an error that makes the process exit with a specific status instead of 1. If Cause
+// is nil, there is nothing to print.
 type ExitStatus struct {
 	Status int
 	Cause  error
@@ -35,11 +38,11 @@ func (e *ExitStatus) Error() string {
 	return e.Cause.Error()
 }
 
-// Unwrap is the Cause.
+// Unwrap returns Cause.
 func (e *ExitStatus) Unwrap() error { return e.Cause }
 
-// CheckStatus is the status of `agent -check` if no agent could start. (EX_CONFIG, which systemd calls by name; a program that does not know
-// the flag ends with 1.)
+// CheckStatus is the exit status of `agent -check` if the agent could not start. It is EX_CONFIG,
+// which systemd shows by name. A binary that does not know the flag exits with 1.
 const CheckStatus = 78
 
 // ListNamesakes returns one warning for each name that several of the nodes share, sorted. Nodes

@@ -17,24 +17,26 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 )
 
-// Under systemd the supervisor is a service of its own (cluster-tasks.service, `agent -supervisor`), and the agent
-// finds it by a socket. The parent of a process is the only one who learns on every kernel how it ended, and what
-// systemd has as a unit's main process must end when the unit is restarted: so that is the agent.
+// This file runs the agent as a systemd service. The supervisor is then a separate service
+// (cluster-tasks.service, `agent -supervisor`), which the agent finds through a socket. Only a
+// parent learns on every kernel how a process exited, and a unit's main process must exit when the
+// unit restarts. The main process must therefore be the agent, not the parent of the tasks.
 //
-// A machine that shuts down ends the agent and then, by SIGTERM, all tasks, while network and file systems are there.
-// After the next start the node's journal says what ran, and it begins again.
+// At shutdown, the host stops the agent and then sends SIGTERM to all tasks, while the network and
+// the file systems are still available. After the next boot, the node restarts what its journal
+// lists.
 
-// supervisorTimeout is how long an agent waits for a supervisor that is being started anew.
+// supervisorTimeout is how long the agent waits for a restarting supervisor.
 const supervisorTimeout = 30 * time.Second
 
-// isService reports whether the agent finds its supervisor rather than being started by one. systemd starts it when the supervisor's
-// service has said that it is there.
+// isService reports whether the agent connects to an existing supervisor instead of being started
+// by one. systemd starts the agent after the supervisor's service has reported readiness.
 func (s Start) isService() bool {
 	return !s.Supervisor && s.Config.DataDir != "" && supervise.Stands(datadir.Dir(s.Config.DataDir).Supervisor())
 }
 
-// runService is the agent as a service of its own, beside that of its supervisor. When the supervisor replaces itself, or was
-// killed and is started again, this process does the same: it executes the file that is on disk by then.
+// runService runs the agent as a separate service. When the supervisor re-executes itself or is
+// restarted after a crash, this process also re-executes the binary that is then on disk.
 func runService(ctx context.Context, start Start) error {
 	logger := newLogger(start.Stderr, &start.Config)
 	for _, warning := range start.Warnings {
@@ -48,7 +50,7 @@ func runService(ctx context.Context, start Start) error {
 	if err != nil {
 		return fmt.Errorf("find the agent's executable: %w", err)
 	}
-	self = strings.TrimSuffix(self, " (deleted)") // replaced on disk meanwhile
+	self = strings.TrimSuffix(self, " (deleted)") // the binary may have been replaced
 	needsReexec, err := saveJoinToken(dir, start.Join, logger)
 	if err != nil {
 		return err
@@ -62,7 +64,7 @@ func runService(ctx context.Context, start Start) error {
 	if err != nil {
 		return err
 	}
-	stopSignals := make(chan os.Signal, 1) // asked to end: heard here also when the agent is ending already, for want of its supervisor
+	stopSignals := make(chan os.Signal, 1) // also catches a stop while the agent is exiting for lack of a supervisor
 	signal.Notify(stopSignals, syscall.SIGTERM, syscall.SIGINT)
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
@@ -86,7 +88,8 @@ func runService(ctx context.Context, start Start) error {
 	if err == nil || !isClosed(client.Done()) {
 		return err
 	}
-	// It was killed or replaced itself, and is back soon. Or it was ended, with all tasks, and this agent with it.
+	// Either the supervisor crashed or re-executed and will be back soon, or it was stopped with
+	// all tasks and this agent should exit too.
 	logger.Info("the supervisor exited; waiting for a new one to restart with", "for", supervisorTimeout.String())
 	for deadline := time.After(supervisorTimeout); ; {
 		if supervise.Stands(dir.Supervisor()) && len(stopSignals) == 0 {
@@ -103,12 +106,13 @@ func runService(ctx context.Context, start Start) error {
 	}
 }
 
-// reload has the supervisor replace itself, and this agent with it, if both could start with what there is now.
+// reload makes the supervisor re-execute itself, and with it this agent, if the current binary and
+// configuration pass `agent -check`.
 func reload(self string, args []string, client *supervise.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), supervisorTimeout)
 	defer cancel()
 	output, err := exec.CommandContext(ctx, self, append(withoutJoinFlag(args), "-check")...).CombinedOutput()
-	// A program of a version before does not know the question, and ends with another status.
+	// An older binary does not know the flag, and exits with another status.
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.ExitCode() == CheckStatus {
 		return errors.New(strings.TrimPrefix(strings.TrimSpace(string(output)), "Error: "))
 	}

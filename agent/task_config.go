@@ -1,3 +1,5 @@
+// This file validates the driver configuration of tasks when a job is submitted.
+
 package agent
 
 import (
@@ -12,12 +14,13 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// configChecks find what drivers make of a task as it stands in a job. Nobody but a driver knows its options, and a node tells only when the
-// task is to start there.
+// configChecks validate a task's `config` block, by driver name. Only a driver knows its options,
+// and without these checks an error would appear only when the task starts on a node.
 var configChecks = map[string]func(*cluster.TaskGroup, *cluster.Task) []driver.Fault{"raw_exec": rawexec.CheckTask, "docker": docker.CheckTask, "wait": wait.CheckTask,
 	"podman": docker.CheckTask, "containerd-driver": docker.CheckTask, jail.Exec: jail.CheckTask, jail.Exec2: jail.CheckTask, jail.Java: jail.CheckTask, jail.Qemu: jail.CheckTask}
 
-// CheckTasks asks the drivers of this version, and the others that the program has, what is wrong with the `config` of the job's tasks.
+// CheckTasks validates the `config` blocks of a job's tasks with the built-in drivers and the given
+// custom drivers.
 func CheckTasks(job *cluster.Job, others []driver.Plugin) web.TaskFaults {
 	var faults web.TaskFaults
 	for i := range job.TaskGroups {

@@ -25,7 +25,7 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// soloCore is the core of a server that has all to itself.
+// soloCore is the API core of a single server that is always the leader.
 type soloCore struct{ store *state.Store }
 
 func (l soloCore) Snapshot() *state.Snapshot   { return l.store.Snapshot() }
@@ -38,7 +38,8 @@ func (soloCore) Apply(context.Context, state.Command) (state.Result, error) {
 	return state.Result{}, cluster.Errorf(cluster.CodeUnavailable, "the state is read-only")
 }
 
-// largeCluster is a cluster of 200 nodes that run 500 jobs of 20 instances each.
+// largeCluster returns the state and web UI of 200 nodes that run 500 jobs with 20 allocations
+// each.
 func largeCluster(t testing.TB) (*state.Store, http.Handler) {
 	const nodes, jobs, allocs = 200, 500, 20
 	s, at, index := state.New(), time.Now().Add(-time.Hour).UnixNano(), uint64(0)
@@ -90,7 +91,7 @@ func largeCluster(t testing.TB) (*state.Store, http.Handler) {
 	return s, ui.New(ui.Config{API: handler, Logger: slog.New(slog.DiscardHandler)})
 }
 
-// browse asks for a page as a browser does.
+// browse requests a page with gzip, as a browser does.
 func browse(t testing.TB, pages http.Handler, path string) *httptest.ResponseRecorder {
 	t.Helper()
 	hr := httptest.NewRequest(http.MethodGet, path, nil)
@@ -103,7 +104,7 @@ func browse(t testing.TB, pages http.Handler, path string) *httptest.ResponseRec
 	return rw
 }
 
-// The first page comes whole over a slow line, also of a large cluster.
+// The first page must load quickly over a slow connection, even in a large cluster.
 func TestUIFirstPageIsSmall(t *testing.T) {
 	t.Parallel()
 	_, pages := largeCluster(t)
@@ -121,7 +122,7 @@ func TestUIFirstPageIsSmall(t *testing.T) {
 	}
 }
 
-// awaitPage does what the script of an open page does, until the page shows something.
+// awaitPage reloads a page on every change event, like the page's script, until it contains shown.
 func awaitPage(t testing.TB, client *http.Client, url string, ticks *bufio.Reader, shown string) {
 	t.Helper()
 	for {
@@ -192,7 +193,8 @@ func testOpenPagesUpdatePromptly(t *testing.T) {
 	}
 }
 
-// BenchmarkPages makes each page after a change, on 10,000 instances, and says what CPU that takes: on a machine with other work the time says little.
+// BenchmarkPages renders each page after a change, with 10,000 allocations. It reports CPU time,
+// because wall time means little on a busy host.
 //
 // For the cluster page, half of the CPU goes to job conditions and recent events, and an eighth to
 // listing each node's allocations.
@@ -222,7 +224,7 @@ func BenchmarkPages(b *testing.B) {
 	}
 }
 
-// cpuTime is the CPU that this process has used.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u syscall.Rusage

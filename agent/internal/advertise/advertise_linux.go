@@ -1,3 +1,5 @@
+// This file reads the host's addresses and watches them for changes.
+
 package advertise
 
 import (
@@ -35,13 +37,13 @@ type Advertiser struct {
 	dynamic bool // the RPC address is derived from the host's addresses
 }
 
-// ErrChanged says that the agent must begin anew, because this machine has another address than the one it told the others.
+// ErrChanged means that the agent must restart because the advertised address is out of date.
 var ErrChanged = errors.New("the host's address has changed")
 
-// pollInterval is between two looks at the machine's addresses. Two in a row must agree.
+// pollInterval is how often the host's addresses are checked. Two consecutive checks must agree.
 const pollInterval = 2 * time.Second
 
-// currentEnv are this machine's now.
+// currentEnv returns the host's current network environment.
 func (a *Advertiser) currentEnv() *addrEnv {
 	env := &addrEnv{interfaces: hostInterfaces(), lookup: lookupHost}
 	if route, err := netip.ParseAddr(work.RouteAddress()); err == nil && !route.IsLoopback() {
@@ -66,19 +68,18 @@ func (a *Advertiser) currentEnv() *addrEnv {
 	return env
 }
 
-// maxPeerRoutes is for how many nodes the way to them is looked up.
+// maxPeerRoutes limits the number of nodes whose routes are looked up.
 const maxPeerRoutes = 16
 
-// lookupHost finds the addresses of a name.
 func lookupHost(host string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	return net.DefaultResolver.LookupHost(ctx, host)
 }
 
-// hostInterfaces are this machine's network interfaces that are up, without loopback.
+// hostInterfaces returns the host's interfaces that are up, except loopback.
 func hostInterfaces() []netInterface {
-	all, _ := net.Interfaces() // none is as good as an error
+	all, _ := net.Interfaces() // an error counts as no interfaces
 	var up []netInterface
 	for _, iface := range all {
 		if iface.Flags&net.FlagUp == 0 || iface.Flags&net.FlagLoopback != 0 {
@@ -90,7 +91,7 @@ func hostInterfaces() []netInterface {
 	return up
 }
 
-// findAddresses decides where others are told to find this node, whose port 4647 is listened on there.
+// New selects the addresses to advertise.
 func New(c Config) (*Advertiser, error) {
 	a := &Advertiser{cfg: c}
 	env := a.currentEnv()
@@ -108,8 +109,8 @@ func New(c Config) (*Advertiser, error) {
 	return a, nil
 }
 
-// Watch ends with ErrChanged when the address at which others reach this node, found out by itself at the start, is gone and
-// there is another. It returns when ctx ends.
+// Watch returns [ErrChanged] when an automatically selected address is gone and the host has
+// another one. It returns nil when ctx is done.
 func (a *Advertiser) Watch(ctx context.Context) error {
 	host, _ := config.SplitAddress(a.RPC)
 	advertised, err := netip.ParseAddr(host)
@@ -140,7 +141,8 @@ func (a *Advertiser) Watch(ctx context.Context) error {
 	}
 }
 
-// reselect is what others would be told if the agent started now, the address that they were told if it could not.
+// reselect returns the address that a restart would advertise now, or advertised if selection
+// fails.
 func (a *Advertiser) reselect(advertised netip.Addr) netip.Addr {
 	env := a.currentEnv()
 	env.previous = netip.Addr{}
@@ -160,8 +162,8 @@ func (a *Advertiser) reselect(advertised netip.Addr) netip.Addr {
 	return addr
 }
 
-// shouldSwitch reports whether the node is better reached at the address of its route than at the one it told: that is no own one any more, or
-// was none but a makeshift before there was a network.
+// shouldSwitch reports whether candidate should replace the advertised address, which is the case
+// if the host no longer has that address or it was the loopback fallback.
 func shouldSwitch(advertised, candidate netip.Addr, local []netip.Addr) bool {
 	if candidate == advertised || !candidate.IsValid() || candidate.IsLoopback() {
 		return false
@@ -177,7 +179,8 @@ func shouldSwitch(advertised, candidate netip.Addr, local []netip.Addr) bool {
 	return len(local) > 0
 }
 
-// IsOnLink reports whether the address is in a network of this machine's: no router stands between.
+// IsOnLink reports whether the address is in a directly connected network. It reports true if the
+// interfaces cannot be listed.
 func IsOnLink(address netip.Addr) bool {
 	all, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(all, func(a net.Addr) bool {
@@ -186,7 +189,7 @@ func IsOnLink(address netip.Addr) bool {
 	})
 }
 
-// HostAddrs are those of this machine's interfaces.
+// HostAddrs returns the addresses of the host's interfaces, or nil on error.
 func HostAddrs() []netip.Addr {
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -195,7 +198,7 @@ func HostAddrs() []netip.Addr {
 	return toAddrs(all)
 }
 
-// toAddrs are the addresses alone, without their networks.
+// toAddrs strips the prefix lengths from interface addresses.
 func toAddrs(all []net.Addr) []netip.Addr {
 	var local []netip.Addr
 	for _, a := range all {

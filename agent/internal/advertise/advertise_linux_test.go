@@ -13,8 +13,8 @@ func TestShouldSwitchAddress(t *testing.T) {
 	}{
 		{"10.0.0.1", "10.0.0.1", "127.0.0.1 10.0.0.1", false},
 		{"10.0.0.1", "10.0.0.2", "127.0.0.1 10.0.0.2", true},
-		{"10.0.0.1", "10.9.0.2", "127.0.0.1 10.0.0.1 10.9.0.2", false}, // a new route, say of a tunnel; the old address works
-		{"10.0.0.1", "127.0.0.1", "127.0.0.1", false},                  // no network: it may come back as it was
+		{"10.0.0.1", "10.9.0.2", "127.0.0.1 10.0.0.1 10.9.0.2", false}, // a new route, such as a VPN; the old address still works
+		{"10.0.0.1", "127.0.0.1", "127.0.0.1", false},                  // no network: the old address may return
 		{"127.0.0.1", "10.0.0.1", "127.0.0.1 10.0.0.1", true},
 		{"fd77::1", "fd77::2", "::1 fd77::2", true},
 		{"10.0.0.1", "10.0.0.2", "", false},

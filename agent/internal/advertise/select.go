@@ -1,3 +1,5 @@
+// This file selects the advertised addresses from the configuration and the host's interfaces.
+
 package advertise
 
 import (
@@ -10,24 +12,24 @@ import (
 	"github.com/cluster/cluster/agent/config"
 )
 
-// addrEnv are what addresses are chosen from: this machine's network, and who is known in it.
+// addrEnv is the input of address selection: the host's network and the nodes known in it.
 type addrEnv struct {
 	interfaces     []netInterface
-	defaultSource  netip.Addr                          // from which this machine speaks to the world; invalid without a default route
-	peerSources    []netip.Addr                        // from which it speaks to the nodes that it knows
-	previous       netip.Addr                          // what others were told of this node last; invalid: nothing
-	previousGossip netip.Addr                          // likewise, for gossip
-	lookup         func(host string) ([]string, error) // of names
+	defaultSource  netip.Addr                          // source address of the default route; invalid without one
+	peerSources    []netip.Addr                        // source addresses of the routes to known nodes
+	previous       netip.Addr                          // last advertised RPC address; invalid if none
+	previousGossip netip.Addr                          // last advertised gossip address; invalid if none
+	lookup         func(host string) ([]string, error) // resolves host names
 }
 
-// netInterface is a network interface that is up, without loopback. Its addresses are in the kernel's order, the first one being
-// the one that it speaks from.
+// netInterface is a network interface that is up and is not loopback. Its addresses are in kernel
+// order, so the first is its source address.
 type netInterface struct {
 	name      string
 	addresses []netip.Addr
 }
 
-// address is where others reach this machine through the interface: of several addresses the first, IPv4 before IPv6.
+// address returns the interface's first address that is not link-local, preferring IPv4.
 func (i netInterface) address() netip.Addr {
 	for _, is4 := range []bool{true, false} {
 		for _, address := range i.addresses {
@@ -39,13 +41,13 @@ func (i netInterface) address() netip.Addr {
 	return netip.Addr{}
 }
 
-// isVirtual reports whether the interface leads to containers and virtual machines of this machine alone.
+// isVirtual reports whether the interface connects only to local containers or virtual machines.
 func (i netInterface) isVirtual() bool {
 	return slices.ContainsFunc([]string{"docker", "br-", "veth", "virbr", "cni", "podman", "lxcbr", "lxdbr", "incusbr"},
 		func(prefix string) bool { return strings.HasPrefix(i.name, prefix) })
 }
 
-// owns reports whether the address is this machine's.
+// owns reports whether the address belongs to this host.
 func (env *addrEnv) owns(address netip.Addr) bool {
 	return address.IsLoopback() || slices.ContainsFunc(env.interfaces, func(a netInterface) bool { return slices.Contains(a.addresses, address) })
 }
@@ -54,12 +56,12 @@ func (env *addrEnv) hasInterface(name string) bool {
 	return slices.ContainsFunc(env.interfaces, func(a netInterface) bool { return a.name == name })
 }
 
-// externalInterfaces are the interfaces at which others may reach this machine.
+// externalInterfaces returns the interfaces on which other nodes might reach this host.
 func (env *addrEnv) externalInterfaces() []netInterface {
 	return slices.DeleteFunc(slices.Clone(env.interfaces), func(a netInterface) bool { return a.isVirtual() || !a.address().IsValid() })
 }
 
-// describe names the addresses that there are, for people.
+// describe lists the host's external addresses for error messages.
 func (env *addrEnv) describe() string {
 	var all []string
 	for _, a := range env.externalInterfaces() {
@@ -71,9 +73,10 @@ func (env *addrEnv) describe() string {
 	return strings.Join(all, ", ")
 }
 
-// selectAddr is the address at which others reach this machine, as far as it can know that: the one from which it speaks to the nodes
-// that it knows, whatever a tunnel has made of the default route; the one that it told before; the default route's; the only one. IPv4
-// comes first. Without any network it is loopback, until there is one.
+// selectAddr picks the address to advertise when none is configured. In order of preference, it is
+// the source address toward most known nodes (a VPN may own the default route), the previously
+// advertised address, the default route's address, or the host's only address. IPv4 is preferred. A
+// host without a network uses loopback until it has one.
 func (env *addrEnv) selectAddr() (netip.Addr, error) {
 	usable := func(a netip.Addr) bool {
 		return a.IsValid() && !a.IsLoopback() && !a.IsUnspecified() && !a.IsLinkLocalUnicast()
@@ -97,7 +100,7 @@ func (env *addrEnv) selectAddr() (netip.Addr, error) {
 		return env.previous, nil
 	case usable(env.defaultSource) && env.defaultSource.Is4():
 		return env.defaultSource, nil
-	case len(ipv4) == 1: // not every machine that has a way out by IPv6 has others that speak it
+	case len(ipv4) == 1: // an IPv6 default route does not mean that other nodes have IPv6
 		return ipv4[0].address(), nil
 	case usable(env.defaultSource):
 		return env.defaultSource, nil
@@ -109,8 +112,9 @@ func (env *addrEnv) selectAddr() (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("find the address to advertise: this host has no default route; it has %s: choose one with -advertise", env.describe())
 }
 
-// resolveHost is the address that a configured host means here: itself, an interface's, or a name's. A name that is this machine itself to
-// itself, as Debian has it in /etc/hosts, means the best one.
+// resolveHost returns the address for a configured IP address, interface name or host name. A name
+// that resolves only to loopback, like the host's own name in Debian's /etc/hosts, falls back to
+// selectAddr.
 func (env *addrEnv) resolveHost(host string) (netip.Addr, error) {
 	if address, err := netip.ParseAddr(host); err == nil {
 		return address.Unmap(), nil
@@ -145,22 +149,23 @@ func (env *addrEnv) resolveHost(host string) (netip.Addr, error) {
 	return env.selectAddr()
 }
 
-// Addrs is where others are told to find this node.
+// Addrs are the addresses that a node advertises.
 type Addrs struct {
-	RPC            string     // host:port of port 4647
-	Gossip         string     // IP or IP:port; "": where gossip is bound
+	RPC            string     // host:port
+	Gossip         string     // IP or IP:port; empty means the gossip bind address
 	HTTP           string     // host:port of the API
-	Tasks          netip.Addr // on which tasks' ports are published
-	autoSelected   bool       // the machine's addresses decide on it, so that it changes with them
-	gossipFallback error      // why gossip is where it was told last, and not where the configured name leads; nil: it is not so
+	Tasks          netip.Addr // where the ports of tasks are published
+	autoSelected   bool       // RPC is derived from the host's addresses and changes with them
+	gossipFallback error      // the lookup error, if Gossip fell back to the previous address
 }
 
-// selectAddrs decides where others find this node. rpc and http are where these listen. The configuration has been through expand.
+// selectAddrs decides which addresses to advertise. rpc and http are the listen addresses. The
+// templates in c must already be expanded.
 func (env *addrEnv) selectAddrs(c *config.Agent, rpc, http net.Addr) (Addrs, error) {
 	addrs := Addrs{HTTP: http.String()}
 	host, port, _ := net.SplitHostPort(rpc.String())
 	bound, _ := netip.ParseAddr(host)
-	var at netip.Addr // of port 4647, if that is an address of this machine
+	var at netip.Addr // the RPC address, if it belongs to this host
 	if c.Advertise.RPC == "" {
 		if at = bound.Unmap(); !at.IsValid() || at.IsUnspecified() {
 			var err error
@@ -182,7 +187,7 @@ func (env *addrEnv) selectAddrs(c *config.Agent, rpc, http net.Addr) (Addrs, err
 				return Addrs{}, err
 			}
 			host, addrs.autoSelected = address.String(), isInterface
-		} // else others look the name up themselves, and may find it where this machine does not
+		} // otherwise other nodes resolve the name, and may succeed where this host fails
 		if err == nil && env.owns(address) {
 			at = address
 		}
@@ -194,7 +199,8 @@ func (env *addrEnv) selectAddrs(c *config.Agent, rpc, http net.Addr) (Addrs, err
 	return addrs, nil
 }
 
-// selectOtherAddrs adds the addresses of gossip, of the API and of tasks. at is port 4647's, where that is this machine's own.
+// selectOtherAddrs fills in the gossip, HTTP and task addresses. at is the RPC address if that
+// belongs to this host.
 func (env *addrEnv) selectOtherAddrs(addrs *Addrs, c *config.Agent, at, bound netip.Addr) error {
 	local := func() (netip.Addr, error) {
 		if at.IsValid() {
@@ -205,7 +211,7 @@ func (env *addrEnv) selectOtherAddrs(addrs *Addrs, c *config.Agent, at, bound ne
 	bindHost, _, _ := net.SplitHostPort(c.SerfAddress())
 	if host, port := config.SplitAddress(c.Advertise.Serf); host != "" {
 		address, err := env.resolveHost(host)
-		if err != nil && env.previousGossip.IsValid() && !env.hasInterface(host) { // names may be away for a while, as after a power cut
+		if err != nil && env.previousGossip.IsValid() && !env.hasInterface(host) { // DNS may be down for a while, as after a power cut
 			address, addrs.gossipFallback, err = env.previousGossip, err, nil
 		}
 		if err != nil {

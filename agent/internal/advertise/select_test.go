@@ -11,7 +11,8 @@ import (
 	"github.com/cluster/cluster/agent/config"
 )
 
-// parseEnv are surroundings in words: "eth0=10.0.0.5,fd00::5 tun0=10.8.0.2 route=10.8.0.2 toward=10.0.0.5 told=10.0.0.5".
+// parseEnv builds an addrEnv from text such as "eth0=10.0.0.5,fd00::5 tun0=10.8.0.2 route=10.8.0.2
+// toward=10.0.0.5 told=10.0.0.5".
 func parseEnv(text string) *addrEnv {
 	env := &addrEnv{lookup: func(host string) ([]string, error) {
 		switch host {
@@ -63,8 +64,8 @@ func TestSelectAdvertisedAddresses(t *testing.T) {
 		{"", two + " toward=10.1.0.5", "10.1.0.5:4647 10.1.0.5 10.1.0.5"},
 		{"", two + " told=10.1.0.5", "10.1.0.5:4647 10.1.0.5 10.1.0.5"},
 		{"", two + " told=10.9.0.5", choose},
-		{"", two + " told=127.0.0.1", "127.0.0.1:4647 127.0.0.1 127.0.0.1"}, // it worked so, alone
-		// a tunnel has the default route
+		{"", two + " told=127.0.0.1", "127.0.0.1:4647 127.0.0.1 127.0.0.1"}, // it previously ran alone on loopback
+		// a VPN owns the default route
 		{"", "eth0=10.0.0.5 tun0=10.8.0.2 route=10.8.0.2 toward=10.0.0.5,10.0.0.5,10.8.0.2", "10.0.0.5:4647 10.0.0.5 10.0.0.5"},
 		{"", "eth0=10.0.0.5 tun0=10.8.0.2 route=10.8.0.2 told=10.0.0.5", "10.0.0.5:4647 10.0.0.5 10.0.0.5"},
 		{"", "eth0=10.0.0.5 route=10.0.0.5 toward=127.0.0.1", "10.0.0.5:4647 10.0.0.5 10.0.0.5"},
@@ -80,7 +81,7 @@ func TestSelectAdvertisedAddresses(t *testing.T) {
 		{"-advertise eth7", two, `advertise "eth7": no such interface or host name: this host has 10.0.0.5 (eth0), 10.1.0.5 (eth1)`},
 		{"-advertise 198.51.100.7", "eth0=10.0.0.5 route=10.0.0.5", "198.51.100.7:4647 198.51.100.7 10.0.0.5"},
 		{"-advertise outside.example", "eth0=10.0.0.5 route=10.0.0.5", "outside.example:4647 198.51.100.7 10.0.0.5"},
-		// names cannot be asked for
+		// DNS is unavailable
 		{"-advertise node.example", "eth0=10.0.0.5 route=10.0.0.5", `advertise "node.example": no such interface or host name: this host has 10.0.0.5 (eth0)`},
 		{"-advertise node.example", "eth0=10.0.0.5 route=10.0.0.5 gossiped=198.51.100.7", "node.example:4647 198.51.100.7 10.0.0.5"},
 		{"-advertise node.example:5000", "eth0=10.0.0.5 route=10.0.0.5 gossiped=198.51.100.7", "node.example:5000 198.51.100.7 10.0.0.5"},

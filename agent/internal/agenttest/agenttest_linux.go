@@ -26,7 +26,8 @@ func NeedsRoot(t testing.TB) {
 	}
 }
 
-// WithTmpfs has f meet a disk of its own at the path, of that many bytes. It says what f says.
+// WithTmpfs runs f in a new mount namespace, with a tmpfs of the given size at path. It skips the
+// test if that is not possible.
 func WithTmpfs(t *testing.T, path, size string, f func() error) error {
 	t.Helper()
 	NeedsRoot(t)
@@ -46,7 +47,7 @@ func WithTmpfs(t *testing.T, path, size string, f func() error) error {
 	return err
 }
 
-// InNetns runs f on a machine of its own, on which nothing is.
+// InNetns runs f in a new, empty network namespace. It skips the test if that is not possible.
 func InNetns(t *testing.T, f func() error) error {
 	t.Helper()
 	NeedsRoot(t)
@@ -62,7 +63,7 @@ func InNetns(t *testing.T, f func() error) error {
 	return err
 }
 
-// FreePort is a port that nobody has at any address, neither by TCP nor by UDP.
+// FreePort returns a port that is free on all addresses, for both TCP and UDP.
 func FreePort(t *testing.T) int {
 	t.Helper()
 	for range 100 {
@@ -82,7 +83,7 @@ func FreePort(t *testing.T) int {
 	return 0
 }
 
-// Member is what a node says of itself, as gossip has it.
+// Member returns the gossip member with ID n, address 10.0.0.n and the given record.
 func Member(n byte, record cluster.Record, state cluster.MemberState) gossip.Member {
 	record.Node = cluster.ID{n}
 	record.RPC = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, n}), 4647).String()
@@ -91,7 +92,8 @@ func Member(n byte, record cluster.Record, state cluster.MemberState) gossip.Mem
 		Registration: 1, Edition: 1, Parts: parts.Update(record)}
 }
 
-// WriteReadOnlyTaskDir leaves a read-only directory with a file among the allocation directories.
+// WriteReadOnlyTaskDir creates a read-only directory with a file under allocDir. It removes dataDir
+// when the test ends.
 func WriteReadOnlyTaskDir(t *testing.T, dataDir, allocDir string) {
 	t.Helper()
 	t.Cleanup(func() { fstree.RemoveAll(dataDir) })

@@ -14,14 +14,14 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Node is a node's port 4647 on a real socket, with a handler of the test's.
+// Node is a node whose RPC port is a real loopback socket.
 type Node struct {
 	Identity *link.Identity
 	Dialer   *link.Dialer
 	addr     string
 }
 
-// Network is nodes that know one another.
+// Network is a set of nodes that share a CA and can dial each other.
 type Network struct {
 	t         *testing.T
 	Authority *pki.Authority

@@ -1,3 +1,5 @@
+// This file resets connections to lost nodes.
+
 package allocnet
 
 import (
@@ -7,7 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// resetLostConns has the connections of this node's allocations to lost machines end, once for each machine that is lost. told are those of the last time.
+// resetLostConns resets connections from this node's allocations to lost nodes, once per lost node.
+// It returns the lost prefixes, to be passed as previous in the next call.
 func (m *Manager) resetLostConns(previous []netip.Prefix) []netip.Prefix {
 	lost := cluster.Lost(m.directory.Members())
 	fresh := slices.DeleteFunc(slices.Clone(lost), func(p netip.Prefix) bool { return slices.Contains(previous, p) })

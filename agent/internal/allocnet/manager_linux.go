@@ -1,3 +1,5 @@
+// This file manages the node's subnet, service load balancing and DNS for allocation networks.
+
 package allocnet
 
 import (
@@ -38,47 +40,49 @@ type Config struct {
 	Logger    *slog.Logger
 }
 
-// Manager are the networks that allocations of this node have of their own, joined with its other parts: the leader gives the addresses when the
-// first network is wanted, and the node's name server answers inside. Before that nothing of it is there.
+// Manager connects the networks of this node's allocations to the rest of the agent. It requests a
+// subnet from the leader when the first network is needed, and runs a DNS server inside the
+// networks. Until then it changes nothing on the host.
 type Manager struct {
 	*network.Networks
 	self       cluster.ID
 	client     *api.Client
-	file       string      // where the subnet is kept
-	dnsServer  *dns.Server // nil: it does not answer
+	file       string      // caches the subnet
+	dnsServer  *dns.Server // nil if DNS is disabled
 	dnsSockets *nodedns.Sockets
-	upstreams  func() []string // whom it asks for other names
+	upstreams  func() []string // resolvers for names outside the cluster
 	directory  *peers.Directory
 	serviceIPs *serviceIPAllocator
 	policy     *policyEnforcer
-	catalog    atomic.Pointer[cluster.Catalog] // as allocations see it
+	catalog    atomic.Pointer[cluster.Catalog] // with virtual IPs, as allocations see it
 	log        *slog.Logger
 
-	probes        atomic.Pointer[[2]cluster.ID] // allocations that are there for the doctor alone; nil: there are none
-	relay         atomic.Pointer[cluster.ID]    // whose network this node has as a relay; nil: it is none
+	probes        atomic.Pointer[[2]cluster.ID] // the doctor's test allocations; nil if none
+	relay         atomic.Pointer[cluster.ID]    // the relay's pseudo-allocation; nil unless this node relays
 	probeRequests chan probeRequest
-	stopped       chan struct{} // closed when nobody takes offers any more
+	stopped       chan struct{} // closed when syncLoop returns
 
-	restored bool // an earlier process made networks
+	restored bool // a previous agent left networks
 
-	virtual atomic.Pointer[[]network.Virtual] // the services as the kernel has them; nil: nobody has told it
+	virtual atomic.Pointer[[]network.Virtual] // the services in the kernel; nil before the first sync
 
-	subnetLock chan struct{} // holds a token while the leader is asked
-	joined     chan struct{} // has a token when a network came
+	subnetLock chan struct{} // holds a token while the subnet is requested
+	joined     chan struct{} // signaled when an allocation joins a network
 
-	subnetChecked time.Time // when the leader was asked whether the subnet still counts, before a first network; of whoever asks
+	subnetChecked time.Time // last check before a first network; guarded by subnetLock
 	subnet        atomic.Pointer[cluster.Subnet]
 	hasSubnet     chan struct{}    // closed once there is a subnet
-	once          sync.Once        // closes given
-	servicesReady chan struct{}    // closed once services are known
-	servicesMu    sync.Mutex       // held while the kernel and the name server are told of services, and services get addresses
-	probeService  *network.Virtual // one more than there are, nil if there is none; guarded by telling
+	once          sync.Once        // closes hasSubnet
+	servicesReady chan struct{}    // closed after the first sync of services
+	servicesMu    sync.Mutex       // held while assigning virtual IPs and updating the kernel and DNS
+	probeService  *network.Virtual // the doctor's test service, or nil; guarded by servicesMu
 
 	mu           sync.Mutex
-	dnsListening bool // the name server does, inside
+	dnsListening bool // dnsServer listens on the gateway
 }
 
-// openNetworks makes none; it finds those of earlier processes. It is nil where the machine can have none.
+// Open restores the networks of previous agents and creates none. It returns nil and no error if
+// the host does not support network namespaces.
 func Open(c Config) (*Manager, error) {
 	if err := network.Able(); err != nil {
 		c.Logger.Debug("this node does not support network mode \"bridge\" or \"none\"", "err", err)
@@ -104,7 +108,7 @@ func Open(c Config) (*Manager, error) {
 	return m, nil
 }
 
-// loadSubnet is the subnet that earlier processes used, zero if there was none.
+// loadSubnet returns the cached subnet, or the zero value if there is none.
 func (m *Manager) loadSubnet() (have cluster.Subnet, err error) {
 	text, err := os.ReadFile(m.file)
 	if os.IsNotExist(err) {
@@ -142,11 +146,11 @@ func (m *Manager) Join(ctx context.Context, s network.Spec) (network.Made, error
 	}
 	m.listenDNS()
 	select {
-	case <-m.servicesReady: // a task may ask for a service with its first breath
+	case <-m.servicesReady: // a task may call a service as soon as it starts
 	case <-ctx.Done():
 		return made, ctx.Err()
 	}
-	if len(s.Upstreams) > 0 { // of which some may be nobody's yet: who calls them is refused, and does not wait
+	if len(s.Upstreams) > 0 { // new upstreams may have no instances: refuse their connections instead of hanging
 		m.syncServices()
 	}
 	m.policy.awaitRules(ctx)
@@ -164,7 +168,8 @@ func (m *Manager) Leave(ctx context.Context, alloc cluster.ID) error {
 	return m.Networks.Leave(ctx, alloc)
 }
 
-// Known implements work.Networks. Allocations of the doctor are known as long as it works, and a relay's as long as it is one.
+// Known implements work.Networks. It also keeps the networks of the doctor and of the relay while
+// they are in use.
 func (m *Manager) Known(allocs func(cluster.ID) bool) {
 	m.policy.forget(func(id cluster.ID) bool { return !allocs(id) })
 	m.Networks.Known(func(id cluster.ID) bool {
@@ -173,13 +178,13 @@ func (m *Manager) Known(allocs func(cluster.ID) bool) {
 	})
 }
 
-// probeRequest is a service beside those that there are, none if it is nil.
+// probeRequest sets or, with a nil service, removes the doctor's test service.
 type probeRequest struct {
 	service *network.Virtual
-	done    chan struct{} // closed once it is served
+	done    chan struct{} // closed once the change is applied
 }
 
-// SetProbeService has one service more be served, until it is called with nil.
+// SetProbeService adds a test service to the kernel's rules. Nil removes it.
 func (m *Manager) SetProbeService(ctx context.Context, service *network.Virtual) error {
 	o := probeRequest{service, make(chan struct{})}
 	select {
@@ -197,7 +202,7 @@ func (m *Manager) SetProbeService(ctx context.Context, service *network.Virtual)
 	}
 }
 
-// assignUpstreamIPs gives the services that an allocation calls their addresses on this node.
+// assignUpstreamIPs sets the target of each upstream to its service's virtual IP on this node.
 func (m *Manager) assignUpstreamIPs(upstreams []network.Upstream) error {
 	if len(upstreams) == 0 {
 		return nil
@@ -215,7 +220,7 @@ func (m *Manager) assignUpstreamIPs(upstreams []network.Upstream) error {
 	return nil
 }
 
-// withUpstreams are the services and those that only somebody who calls them knows.
+// withUpstreams appends the services that are known only as upstreams.
 func withUpstreams(all []cluster.ServiceWithin, upstreams []network.Upstream) []cluster.ServiceWithin {
 	if len(upstreams) == 0 {
 		return all
@@ -233,7 +238,7 @@ func withUpstreams(all []cluster.ServiceWithin, upstreams []network.Upstream) []
 	return all
 }
 
-// ensureSubnet has the leader give this node its part of the cluster's addresses, if it has none.
+// ensureSubnet requests a subnet from the leader if the node has none.
 func (m *Manager) ensureSubnet(ctx context.Context) error {
 	select {
 	case m.subnetLock <- struct{}{}:
@@ -242,7 +247,7 @@ func (m *Manager) ensureSubnet(ctx context.Context) error {
 		return ctx.Err()
 	}
 	if m.subnet.Load() != nil {
-		if !m.Any() && time.Since(m.subnetChecked) >= subnetCheckInterval { // while there was none, others may have been chosen
+		if !m.Any() && time.Since(m.subnetChecked) >= subnetCheckInterval { // the assignment may have changed while there were no networks
 			m.subnetChecked = time.Now()
 			m.verifySubnet(ctx)
 		}
@@ -259,7 +264,7 @@ func (m *Manager) ensureSubnet(ctx context.Context) error {
 	return m.saveSubnet(assigned)
 }
 
-// saveSubnet remembers which addresses this node gives from now on.
+// saveSubnet caches a subnet and starts to use it.
 func (m *Manager) saveSubnet(assigned cluster.Subnet) error {
 	text, err := json.Marshal(assigned)
 	if err != nil {
@@ -272,10 +277,11 @@ func (m *Manager) saveSubnet(assigned cluster.Subnet) error {
 	return nil
 }
 
-// GatewayDNS is where allocations with a network of their own ask for names.
+// GatewayDNS is the address of the DNS server for allocations in bridge mode.
 var GatewayDNS = netip.AddrPortFrom(netip.MustParseAddr(network.Gateway), 53).String()
 
-// OpenDNS makes the name server for them. It answers once the first network is there, and with it its address. take gives what listens there already.
+// OpenDNS creates the DNS server for allocations. It starts to listen once the first network, and
+// with it the gateway address, exists. take provides existing sockets for an address.
 func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketConn)) (err error) {
 	m.dnsServer, err = dns.Open(dns.Config{Node: m.self, Catalog: m.catalog.Load, Upstreams: m.upstreams, Near: m.isLocalAlloc,
 		Left: take, Listens: m.dnsSockets.Sync})
@@ -287,7 +293,7 @@ func (m *Manager) OpenDNS(take func(address string) (net.Listener, []net.PacketC
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.dnsListening = m.dnsServer.Listen(GatewayDNS) == nil // else the last network has gone, or Join will say why
+	m.dnsListening = m.dnsServer.Listen(GatewayDNS) == nil // on failure the last network is gone, or Join will log the error
 	return nil
 }
 
@@ -304,7 +310,8 @@ func (m *Manager) listenDNS() {
 	m.dnsListening = true
 }
 
-// Resolvers are whom such allocations ask: this node or, where it does not answer, whom the machine asks.
+// Resolvers returns the DNS servers for allocations in bridge mode: the gateway or, if the agent
+// does not listen there, the host's resolvers.
 func (m *Manager) Resolvers() (all []netip.Addr) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -319,13 +326,14 @@ func (m *Manager) Resolvers() (all []netip.Addr) {
 	return all
 }
 
-// isLocalAlloc reports whether the address is of an allocation of this node.
+// isLocalAlloc reports whether the address is in this node's subnet.
 func (m *Manager) isLocalAlloc(a netip.Addr) bool {
 	subnet := m.subnet.Load()
 	return subnet != nil && (subnet.IPv4.Contains(a) || subnet.IPv6.Contains(a))
 }
 
-// Routes are this machine's, but for those to its allocations. What cannot be read is told at the next look.
+// Routes returns the host's routes, except those to its allocations. It ignores errors, because the
+// caller polls.
 func (m *Manager) Routes() []netip.Prefix {
 	all, err := network.Routes()
 	if subnet := m.subnet.Load(); err == nil && subnet != nil {
@@ -334,21 +342,21 @@ func (m *Manager) Routes() []netip.Prefix {
 	return all
 }
 
-// RoutesOutside are the routes that lead to none of the networks alone.
+// RoutesOutside removes, in place, the routes that lie within one of the networks.
 func RoutesOutside(routes, networks []netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(routes, func(r netip.Prefix) bool {
 		return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Bits() <= r.Bits() && p.Contains(r.Addr()) })
 	})
 }
 
-// Run keeps the networks, and tells them of the services, until ctx ends.
+// Run maintains the networks and their service rules until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.Networks.Run(ctx) })
 	group.Go(func() error { m.syncLoop(ctx); return nil })
 	if m.dnsServer != nil {
 		group.Go(func() error {
-			select { // who asks before is answered then
+			select { // earlier queries wait in the socket
 			case <-m.servicesReady:
 			case <-ctx.Done():
 			}
@@ -361,10 +369,11 @@ func (m *Manager) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// serviceSyncDelay is between two changes of services: many that come at once are one.
+// serviceSyncDelay is the minimum time between service updates, so that changes are batched.
 const serviceSyncDelay = 50 * time.Millisecond
 
-// syncLoop tells the kernel where services are, and the name server where allocations find them, as soon as there is a network that could ask.
+// syncLoop keeps the services in the kernel and in DNS up to date, from the time the node has a
+// subnet.
 func (m *Manager) syncLoop(ctx context.Context) {
 	defer close(m.stopped)
 	select {
@@ -375,7 +384,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 	group := new(sync.WaitGroup)
 	defer group.Wait()
 	group.Go(func() { m.policy.watch(ctx) })
-	if m.restored { // the kernel goes on with what an earlier process knew: less would cut tasks off
+	if m.restored { // keep the previous agent's rules: incomplete ones would cut tasks off
 		m.directory.AwaitKnown(ctx, peers.StartupTimeout)
 	}
 	var probe probeRequest
@@ -407,7 +416,7 @@ func (m *Manager) syncLoop(ctx context.Context) {
 	}
 }
 
-// syncServices does it once.
+// syncServices updates the kernel and the DNS catalog once.
 func (m *Manager) syncServices() {
 	m.servicesMu.Lock()
 	defer m.servicesMu.Unlock()
@@ -438,7 +447,8 @@ func (m *Manager) syncServices() {
 	}
 }
 
-// verifySubnet asks the leader whether this node still has its addresses: a cluster that went back to a backup may have given them to another.
+// verifySubnet asks the leader whether this node still owns its subnet. After a restore from
+// backup, it may belong to another node.
 func (m *Manager) verifySubnet(ctx context.Context) {
 	have := *m.subnet.Load()
 	routes, err := network.Routes()
@@ -449,7 +459,7 @@ func (m *Manager) verifySubnet(ctx context.Context) {
 	defer cancel()
 	assigned, err := m.client.Subnet(ctx, m.self, cluster.SubnetAsk{Have: have, Routes: routes})
 	if err != nil || assigned == have {
-		return // the next question may reach a leader
+		return // an error is retried at the next check
 	}
 	if err := m.saveSubnet(assigned); err != nil {
 		m.log.Warn("cannot save this node's new subnet", "err", err)

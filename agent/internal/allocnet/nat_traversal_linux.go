@@ -1,3 +1,5 @@
+// This file discovers the tunnel's public endpoint for NAT traversal.
+
 package allocnet
 
 import (
@@ -14,11 +16,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// endpointPath is where a node asks another where that sees the packets of its tunnel come from.
+// endpointPath is the route at which a node asks another for the source address of its tunnel
+// packets.
 const endpointPath = "/v1/internal/tunnel"
 
 const (
-	// endpointInterval is between two such questions. While nobody has seen any, the first comes again after endpointRetryDelay, and each later one after twice as long.
+	// endpointInterval is the time between such queries. While they fail, retries back off
+	// exponentially from endpointRetryDelay.
 	endpointInterval   = 30 * time.Second
 	endpointRetryDelay = time.Second
 )
@@ -29,7 +33,7 @@ func RegisterPeer(mux *http.ServeMux, t *tunnel.Tunnel) {
 	mux.HandleFunc(endpointPath, func(w http.ResponseWriter, r *http.Request) { serveEndpoint(w, r, t) })
 }
 
-// serveEndpoint answers another node of which address its tunnel's packets come.
+// serveEndpoint returns the address from which the caller's tunnel packets arrive.
 func serveEndpoint(w http.ResponseWriter, request *http.Request, t *tunnel.Tunnel) {
 	id, _ := peers.Caller(request)
 	var state tunnel.State
@@ -39,13 +43,14 @@ func serveEndpoint(w http.ResponseWriter, request *http.Request, t *tunnel.Tunne
 	}
 	i := slices.IndexFunc(state.Peers, func(p tunnel.Peer) bool { return p.Node == id && p.Alive(time.Now()) })
 	if err != nil || i < 0 {
-		w.WriteHeader(http.StatusNotFound) // nothing has come
+		w.WriteHeader(http.StatusNotFound) // no recent packets
 		return
 	}
-	json.NewEncoder(w).Encode(state.Peers[i].Endpoint) // the caller has gone if this fails
+	json.NewEncoder(w).Encode(state.Peers[i].Endpoint) // fails only if the caller has disconnected
 }
 
-// discoverEndpoint has a node to which nobody connects ask others where they see its tunnel, and tell all, until ctx ends.
+// discoverEndpoint learns and publishes the tunnel's public endpoint while this node is behind NAT,
+// until ctx is done.
 func (o *Overlay) discoverEndpoint(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

@@ -1,3 +1,5 @@
+// This file enforces the network policy.
+
 package allocnet
 
 import (
@@ -19,33 +21,34 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// policyEnforcer has the kernel refuse the calls that rules of services deny to and from allocations of this node. It follows the rules once there is a
-// network, and keeps them on the disk for times without a server.
+// policyEnforcer enforces the network policy in the kernel, for connections to and from this node's
+// allocations. It watches the policy once the node has a network, and caches it on disk for times
+// when no server is reachable.
 type policyEnforcer struct {
 	self      cluster.ID
 	client    *api.Client
 	file      string
 	networks  *network.Networks
 	members   func() []cluster.Member
-	endpoints func() []cluster.Endpoint // of this node
+	endpoints func() []cluster.Endpoint // on this node
 	log       *slog.Logger
 
-	loaded chan struct{} // closed once the rules are
-	once   sync.Once     // closes known
+	loaded chan struct{} // closed once the rules are known
+	once   sync.Once     // closes loaded
 
-	mu        sync.Mutex // guards what follows, and is held while the kernel is told
-	encoded   []byte     // the rules, as they were told
-	persisted bool       // the disk has them
+	mu        sync.Mutex // guards the fields below; held while updating the kernel
+	encoded   []byte     // the latest rules as JSON
+	persisted bool       // encoded is on disk
 	rules     cluster.ServiceRules
-	starting  map[cluster.ID][]cluster.Endpoint // of allocations that are about to start, by allocation
+	starting  map[cluster.ID][]cluster.Endpoint // endpoints of allocations that are about to start
 
-	peersKnown bool // it is known where instances are: before, the kernel goes on with what an earlier process told it
-	applied    bool // the kernel was told of the rules with what follows
+	peersKnown bool // service instances are known; until then the kernel keeps the previous agent's rules
+	applied    bool // the kernel has the rules for the instances and hosts below
 	instances  []cluster.ServiceInstance
 	hosts      []netip.Addr
 }
 
-// newPolicyEnforcer begins with the rules of earlier processes.
+// newPolicyEnforcer initializes enforcer with the cached rules, if there are any, and returns it.
 func newPolicyEnforcer(enforcer *policyEnforcer) *policyEnforcer {
 	enforcer.loaded, enforcer.starting = make(chan struct{}), map[cluster.ID][]cluster.Endpoint{}
 	text, err := os.ReadFile(enforcer.file)
@@ -65,13 +68,15 @@ func newPolicyEnforcer(enforcer *policyEnforcer) *policyEnforcer {
 }
 
 const (
-	// policyTimeout is how long an allocation's start waits for rules that this node has never heard.
+	// policyTimeout limits how long a starting allocation waits if the node has never received the
+	// rules.
 	policyTimeout = 5 * time.Second
-	// policyRetryDelay is between two questions for rules where something is wrong, and at least between two answers.
+	// policyRetryDelay is the initial delay after a failed query, and the minimum between two
+	// queries.
 	policyRetryDelay = time.Second / 5
 )
 
-// watch asks a server for the rules, and for each change of them, until ctx ends.
+// watch follows the policy with blocking queries until ctx is done.
 func (enforcer *policyEnforcer) watch(ctx context.Context) {
 	var epoch, index uint64
 	delay := policyRetryDelay
@@ -81,7 +86,7 @@ func (enforcer *policyEnforcer) watch(ctx context.Context) {
 		case err == nil:
 			enforcer.setRules(resp.ServiceRules)
 			epoch, index, delay = resp.Epoch, resp.Index, policyRetryDelay
-		case cluster.CodeOf(err) == cluster.CodeNotFound: // a server of the first release leads: there are no rules, or they stay as they are
+		case cluster.CodeOf(err) == cluster.CodeNotFound: // the leader runs the first release: keep the current rules, if any
 			enforcer.once.Do(func() { close(enforcer.loaded) })
 			fallthrough
 		default:
@@ -95,7 +100,7 @@ func (enforcer *policyEnforcer) watch(ctx context.Context) {
 	}
 }
 
-// awaitRules returns when the rules are known, or no server has told them for long.
+// awaitRules waits until the rules are known, at most for policyTimeout.
 func (enforcer *policyEnforcer) awaitRules(ctx context.Context) {
 	select {
 	case <-enforcer.loaded:
@@ -104,7 +109,7 @@ func (enforcer *policyEnforcer) awaitRules(ctx context.Context) {
 	}
 }
 
-// setRules follows these rules from now on.
+// setRules caches and applies new rules. They take effect even if caching fails.
 func (enforcer *policyEnforcer) setRules(rules cluster.ServiceRules) {
 	text, err := json.Marshal(rules)
 	enforcer.mu.Lock()
@@ -127,7 +132,7 @@ func (enforcer *policyEnforcer) setRules(rules cluster.ServiceRules) {
 	enforcer.once.Do(func() { close(enforcer.loaded) })
 }
 
-// apply tells the kernel where instances are now.
+// apply updates the kernel with the current service instances.
 func (enforcer *policyEnforcer) apply() {
 	enforcer.mu.Lock()
 	defer enforcer.mu.Unlock()
@@ -162,7 +167,7 @@ func (enforcer *policyEnforcer) applyLocked() {
 	enforcer.networks.Guard(enforcer.rules.Calls(instances, hosts))
 }
 
-// addStarting has the rules hold for an allocation before its first task starts.
+// addStarting applies the rules to an allocation before its first task starts.
 func (enforcer *policyEnforcer) addStarting(alloc cluster.ID, endpoints []cluster.Endpoint) {
 	enforcer.mu.Lock()
 	defer enforcer.mu.Unlock()

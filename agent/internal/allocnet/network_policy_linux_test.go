@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestPolicyAppliesWhenCacheWriteFails: what holds is what was told last, and a later agent begins with it once the disk can be written.
+// The latest rules apply even if they cannot be cached, and a later agent starts with them once the
+// disk is writable.
 func TestPolicyAppliesWhenCacheWriteFails(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "folder")
 	file := filepath.Join(dir, "rules.json")

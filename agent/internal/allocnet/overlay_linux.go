@@ -1,3 +1,5 @@
+// This file runs the WireGuard overlay between nodes.
+
 package allocnet
 
 import (
@@ -18,13 +20,14 @@ import (
 )
 
 const (
-	// overlayPollInterval is between two looks at whether allocations have networks.
+	// overlayPollInterval is the time between checks whether allocations have networks.
 	overlayPollInterval = 5 * time.Second
-	// subnetCheckInterval is between two questions to the leader whether this node's addresses are still its own.
+	// subnetCheckInterval is the time between checks with the leader that the node still owns its
+	// subnet.
 	subnetCheckInterval = time.Minute
 )
 
-// tunnelInterface is what the interface to allocations of other nodes is called.
+// tunnelInterface returns the name of the WireGuard interface.
 func tunnelInterface(node cluster.ID) string { return fmt.Sprintf("clt%x", node[:2]) }
 
 // OverlayConfig configures an [Overlay].
@@ -49,7 +52,7 @@ type Overlay struct {
 	tunnel   *tunnel.Tunnel
 }
 
-// openTunnel makes what leads to allocations of other nodes. Nothing of it is on the machine before some have networks.
+// NewOverlay prepares the tunnel. It creates nothing on the host until an allocation has a network.
 func NewOverlay(c OverlayConfig) *Overlay {
 	m := c.Networks
 	t := tunnel.New(tunnel.Config{Self: m.self, Dir: c.Dir, Link: tunnelInterface(m.self), Port: c.Port,
@@ -57,7 +60,7 @@ func NewOverlay(c OverlayConfig) *Overlay {
 		Start: func(ctx context.Context, args []string) error {
 			return daemon.Start(ctx, c.Supervisor, tunnelIDPrefix, c.Dir, append([]string{"tunnel"}, args...))
 		}})
-	if have := m.subnet.Load(); have != nil && m.restored { // others hear it with the first word of this agent: else they would close the way
+	if have := m.subnet.Load(); have != nil && m.restored { // the first gossip record must include the tunnel, or peers would remove it
 		if err := t.Use(*have); err != nil {
 			m.log.Warn("allocations on other nodes are unreachable", "err", err)
 		}
@@ -73,11 +76,11 @@ func (o *Overlay) Tunnel() *tunnel.Tunnel {
 	return o.tunnel
 }
 
-// tunnelIDPrefix begins the IDs of the tunnel's processes.
+// tunnelIDPrefix starts the supervisor's IDs of tunnel processes.
 const tunnelIDPrefix = "tunnel/"
 
-// runTunnel has the tunnel be there while allocations of this node have networks, until ctx ends. Then it goes on, unless tasks end with the agent or the node
-// has left its cluster.
+// Run maintains the tunnel while allocations have networks, until ctx is done. The tunnel stays up
+// afterwards, unless RemoveOnExit reports true.
 func (o *Overlay) Run(ctx context.Context) error {
 	select {
 	case <-o.networks.hasSubnet:
@@ -87,7 +90,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { o.discoverEndpoint(ctx); return nil })
 	group.Go(func() error {
-		if o.networks.restored { // those that are not heard of yet are no reason to close the way to them
+		if o.networks.restored { // do not drop the peers that gossip has not reported yet
 			o.networks.directory.AwaitKnown(ctx, peers.StartupTimeout)
 		}
 		return o.tunnel.Run(ctx)
@@ -100,7 +103,7 @@ func (o *Overlay) Run(ctx context.Context) error {
 	return err
 }
 
-// syncSubnet tells the tunnel which addresses are used.
+// syncSubnet tells the tunnel which subnet is in use. Without networks, it passes the zero value.
 func (o *Overlay) syncSubnet(ctx context.Context) {
 	ticker := time.NewTicker(overlayPollInterval)
 	defer ticker.Stop()

@@ -1,3 +1,5 @@
+// This file elects and runs relays for nodes behind NAT.
+
 package allocnet
 
 import (
@@ -10,15 +12,17 @@ import (
 )
 
 const (
-	// relayInterval is between two looks at whether this node is needed as a relay, and relayTurnTimeout is how long each node waits for those before it to become one.
+	// relayInterval is the time between checks whether this node should relay. relayTurnTimeout is
+	// how long a candidate waits for each candidate ahead of it.
 	relayInterval    = 2 * time.Second
 	relayTurnTimeout = 10 * time.Second
-	// relayLinger is how long it stays one that nobody needs.
+	// relayLinger is how long a node keeps relaying after it is no longer needed.
 	relayLinger = 5 * time.Minute
 )
 
-// shouldRelay reports whether this node is to be a relay though none of its allocations has a network: there are nodes to which nobody connects that need one,
-// and fewer than two relays. Those first in the order of their IDs go first; waited is for how long there have been too few.
+// shouldRelay reports whether this node should relay even if none of its allocations has a network.
+// That requires at least two nodes behind NAT with a tunnel, and fewer than two other relays.
+// Candidates take turns in ID order; waited is how long relays have been lacking.
 func shouldRelay(self cluster.ID, members []cluster.Member, waited time.Duration) bool {
 	const enough = 2
 	behindNAT, relays := 0, 0
@@ -43,17 +47,18 @@ func shouldRelay(self cluster.ID, members []cluster.Member, waited time.Duration
 	return behindNAT >= 2 && relays < enough && turn >= 0 && waited >= time.Duration(max(0, turn-(enough-relays)+1))*relayTurnTimeout
 }
 
-// relayAllocID is whose network a relay has.
+// relayAllocID returns the pseudo-allocation that owns a relay's network.
 func relayAllocID(node cluster.ID) cluster.ID { return cluster.IDFrom([16]byte(node), 1) }
 
-// followRelays has this node be a relay for as long as it must, until ctx ends. It has a network for that, as an allocation would: so it gets addresses, forwards
-// packets and has a tunnel. An ingress has one, too, where it needs it.
+// RunRelay makes this node a relay while one is needed, until ctx is done. It joins a network like
+// an allocation, which gives the node a subnet, forwarding and a tunnel. It does the same for an
+// ingress with backends on the overlay.
 func (o *Overlay) RunRelay(ctx context.Context) {
 	id := relayAllocID(o.networks.self)
 	ticker := time.NewTicker(relayInterval)
 	defer ticker.Stop()
 	var since, retryAt time.Time
-	relaying, needed := false, time.Now() // an earlier agent may have begun: Join finds what there is, and what is not needed goes after a while
+	relaying, needed := false, time.Now() // a previous agent may have left the network: Join reuses it, or it expires
 	defer func() {
 		if o.cfg.RemoveOnExit() {
 			if err := o.networks.Leave(context.WithoutCancel(ctx), id); err != nil {
@@ -84,7 +89,7 @@ func (o *Overlay) RunRelay(ctx context.Context) {
 			cancel()
 			if err != nil {
 				o.networks.log.Warn("cannot join the overlay network; this node cannot relay for nodes behind NAT, and its ingress cannot reach services that are only on the overlay", "err", err)
-				since, retryAt = now.Add(relayTurnTimeout), now.Add(relayTurnTimeout) // let others
+				since, retryAt = now.Add(relayTurnTimeout), now.Add(relayTurnTimeout) // let other nodes try
 				continue
 			}
 			relaying = true

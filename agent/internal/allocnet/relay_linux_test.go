@@ -19,7 +19,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// withRestartedManager has f meet a node whose agent began a moment ago and has heard of nobody. Another allocation has a network there since before.
+// withRestartedManager calls f with the manager of a restarted agent that knows no peers yet. One
+// allocation has a network from before the restart.
 func withRestartedManager(t *testing.T, f func(*Manager)) {
 	t.Helper()
 	dir, log := datadir.Dir(t.TempDir()), slog.New(slog.NewTextHandler(t.Output(), nil))
@@ -51,7 +52,8 @@ func withRestartedManager(t *testing.T, f func(*Manager)) {
 	}
 }
 
-// untilJoined calls f with a context that ends when an allocation of the node has got a network, or none got one for long.
+// untilJoined calls f with a context that is canceled when an allocation joins a network, or after
+// a minute.
 func untilJoined(t *testing.T, m *Manager, f func(context.Context)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -69,7 +71,8 @@ func untilJoined(t *testing.T, m *Manager, f func(context.Context)) {
 	f(ctx)
 }
 
-// TestIngressRejoinsOverlayAfterRestart, at which another allocation has one and it has none. With -dev nothing is left of it.
+// At the restart, only another allocation has a network. With -dev, the ingress's network is
+// removed on exit.
 func TestIngressRejoinsOverlayAfterRestart(t *testing.T) {
 	for _, dev := range []bool{false, true} {
 		t.Run(fmt.Sprintf("dev=%t", dev), func(t *testing.T) {
@@ -93,7 +96,7 @@ func TestIngressRejoinsOverlayAfterRestart(t *testing.T) {
 	}
 }
 
-// TestRestartKeepsServicesUntilPeersAreKnown until the agent has heard of the other nodes again: a table without them would cut off who calls them.
+// A service table that lacks the other nodes would cut off their callers.
 func TestRestartKeepsServicesUntilPeersAreKnown(t *testing.T) {
 	withRestartedManager(t, func(m *Manager) {
 		caller := network.Spec{Alloc: cluster.ID{8}, Upstreams: []network.Upstream{

@@ -1,3 +1,5 @@
+// This file serves the API route that shows a service's virtual IP and backends.
+
 package allocnet
 
 import (
@@ -12,7 +14,8 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// serveWithin answers api.ServiceWithinRead: where allocations of this node with networks of their own find a service.
+// Register adds the route [api.ServiceWithinRead], which shows how allocations in bridge mode on
+// this node reach a service. m may be nil.
 func Register(mux *http.ServeMux, self cluster.ID, m *Manager) {
 	mux.HandleFunc("GET /v1/client/service/{service}", func(w http.ResponseWriter, request *http.Request) {
 		namespace := request.URL.Query().Get("namespace")
@@ -25,11 +28,11 @@ func Register(mux *http.ServeMux, self cluster.ID, m *Manager) {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		json.NewEncoder(w).Encode(found) // the caller has gone if this fails
+		json.NewEncoder(w).Encode(found) // fails only if the caller has disconnected
 	})
 }
 
-// lookupService is the service as the kernel carries it, false if it does not.
+// lookupService returns a service as it is programmed in the kernel, and false if it is not.
 func (m *Manager) lookupService(namespace, service string) (api.ServiceWithin, bool) {
 	if m == nil || !m.Any() {
 		return api.ServiceWithin{}, false

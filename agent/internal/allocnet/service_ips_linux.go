@@ -1,3 +1,5 @@
+// This file assigns virtual IPs to services.
+
 package allocnet
 
 import (
@@ -12,19 +14,21 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// serviceRange has the addresses at which allocations of a node find services. They mean something on their node alone, where the kernel leads them to the
-// instances: so nodes need not agree, and no network of others can have them. The rest of 169.254.0.0/16 is left to what clouds answer there.
+// serviceRange contains the virtual IPs of services. They are local to a node, whose kernel
+// balances them across the instances, so nodes need not agree and no routed network can conflict.
+// The rest of 169.254.0.0/16 is left to cloud metadata services.
 var serviceRange = netip.MustParsePrefix("169.254.64.0/18")
 
-// serviceIPAllocator remembers which service has which address here. One that has been answered once stays for as long as there is room: some clients never ask
-// again.
+// serviceIPAllocator assigns and persists the virtual IPs of services on this node. An assignment
+// lasts as long as the range has room, because some clients never resolve a name again.
 type serviceIPAllocator struct {
 	file     string
 	log      *slog.Logger
 	assigned map[cluster.ServiceName]netip.Addr
 }
 
-// newServiceIPAllocator reads what earlier processes gave. What cannot be read is given anew, mostly as before.
+// newServiceIPAllocator loads the saved assignments. If they are unreadable, addresses are assigned
+// again, mostly as before.
 func newServiceIPAllocator(file string, log *slog.Logger) *serviceIPAllocator {
 	s := &serviceIPAllocator{file: file, log: log, assigned: map[cluster.ServiceName]netip.Addr{}}
 	text, err := os.ReadFile(file)
@@ -49,7 +53,8 @@ func newServiceIPAllocator(file string, log *slog.Logger) *serviceIPAllocator {
 	return s
 }
 
-// assign gives addresses to the services that have none. Where there are more than the range has, some get none.
+// assign gives addresses to the services that have none, and returns all assignments. If the range
+// is exhausted, some services get none.
 func (a *serviceIPAllocator) assign(all []cluster.ServiceWithin) map[cluster.ServiceName]netip.Addr {
 	assigned, changed := assignServiceIPs(a.assigned, all)
 	if !changed {
@@ -73,8 +78,9 @@ func (a *serviceIPAllocator) assign(all []cluster.ServiceWithin) map[cluster.Ser
 	return assigned
 }
 
-// assignServiceIPs decides which service has which address. Each begins to look where its name says, so that most get the same on every node and at
-// every time. Those of services that are gone are kept until a new one finds no room.
+// assignServiceIPs computes the assignments. The search for a free address starts at a hash of the
+// service name, so most services get the same address on every node and every time. Addresses of
+// removed services are kept until the range is full.
 func assignServiceIPs(have map[cluster.ServiceName]netip.Addr, all []cluster.ServiceWithin) (assigned map[cluster.ServiceName]netip.Addr, changed bool) {
 	var missing []cluster.ServiceName
 	for _, s := range all {
@@ -85,7 +91,7 @@ func assignServiceIPs(have map[cluster.ServiceName]netip.Addr, all []cluster.Ser
 	if len(missing) == 0 {
 		return have, false
 	}
-	capacity := uint32(1)<<(32-serviceRange.Bits()) - 2 // without the first and the last
+	capacity := uint32(1)<<(32-serviceRange.Bits()) - 2 // excluding the first and last address
 	assigned = make(map[cluster.ServiceName]netip.Addr, len(have)+len(missing))
 	taken := make(map[netip.Addr]bool, len(have)+len(missing))
 	keep := func(name cluster.ServiceName) {

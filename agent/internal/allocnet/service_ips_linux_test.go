@@ -18,7 +18,7 @@ func servicesNamed(from, to int) (all []cluster.ServiceWithin) {
 	return all
 }
 
-// A service keeps its address whatever comes and goes, until others find no room.
+// A service keeps its address while others come and go, until the range is full.
 func TestServiceIPsAreStable(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "services.json")
 	s := newServiceIPAllocator(file, slog.New(slog.DiscardHandler))

@@ -1,3 +1,5 @@
+// This file implements the API's TCP listener, with TLS detection and connection limits.
+
 package apiserver
 
 import (
@@ -14,16 +16,18 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// maxConns and maxConnsPerHost bound the connections of other machines to the API. What comes beyond them is closed at once: who keeps
-// many open shuts out nobody but himself, and never this machine. Many people may stand behind one address, each with some blocking reads.
+// maxConns and maxConnsPerHost limit remote connections to the API. Excess connections are closed
+// immediately, so a host that holds many open blocks only itself, never local callers. The limit
+// per host allows for many users behind one address, each with several blocking queries.
 const maxConns, maxConnsPerHost = 4096, 512
 
-// apiListener is a listener of the API that answers HTTPS, and plain HTTP to this machine alone: the first byte tells which of the two it is.
+// apiListener accepts HTTPS and plain HTTP on one port, and tells them apart by the first byte.
+// Plain HTTP is served only to local callers.
 type apiListener struct {
 	net.Listener
 	config  *tls.Config
-	limiter *link.Crowd // of arrivals from other machines
-	// isLocal reports whether an address is of this machine alone.
+	limiter *link.Crowd // counts remote connections
+	// isLocal reports whether only this host can use an address.
 	isLocal func(netip.Addr) bool
 }
 
@@ -31,7 +35,7 @@ func newAPIListener(listener net.Listener, config *tls.Config) *apiListener {
 	return &apiListener{Listener: listener, config: config, limiter: link.NewCrowd(maxConns, maxConnsPerHost), isLocal: netip.Addr.IsLoopback}
 }
 
-// Accept waits for the next connection for which there is room. It is an *arrival.
+// Accept returns the next connection within the limits, as an *apiConn.
 func (l *apiListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
@@ -51,7 +55,7 @@ func (l *apiListener) Accept() (net.Conn, error) {
 	}
 }
 
-// ipOf is the IP address of a TCP address, the zero Addr if it has none.
+// ipOf returns the IP of a TCP address, and the zero Addr for other addresses.
 func ipOf(address net.Addr) netip.Addr {
 	tcp, ok := address.(*net.TCPAddr)
 	if !ok {
@@ -60,25 +64,25 @@ func ipOf(address net.Addr) netip.Addr {
 	return tcp.AddrPort().Addr().Unmap()
 }
 
-// apiConn is a connection through a door. What is read and written is HTTP, whatever goes over the wire: http.Server would look for its
-// own protocols in a *tls.Conn.
+// apiConn is a connection from an apiListener. Read and Write carry plain HTTP even over TLS, which
+// hides the *tls.Conn from http.Server's own protocol negotiation.
 type apiConn struct {
-	net.Conn    // as it came in
+	net.Conn    // the raw connection
 	config      *tls.Config
-	local       bool   // from this machine
-	release     func() // nil: it was not counted
+	local       bool   // from this host
+	release     func() // frees the slot in the limiter; nil if not counted
 	releaseOnce sync.Once
 
 	sniffOnce sync.Once
-	inner     net.Conn  // set by begin, with the next two
-	tlsConn   *tls.Conn // nil: plain HTTP
+	inner     net.Conn  // set by sniff, like the next two fields
+	tlsConn   *tls.Conn // nil for plain HTTP
 	sniffErr  error
 }
 
-// tlsHandshakeByte is the first byte of a TLS connection, and of no request.
+// tlsHandshakeByte starts every TLS connection and no HTTP request.
 const tlsHandshakeByte = 0x16
 
-// sniff finds out what the caller speaks. It waits for the first byte, as long as the connection's deadline lets it.
+// sniff detects TLS. It waits for the first byte until the connection's deadline.
 func (c *apiConn) sniff() error {
 	c.sniffOnce.Do(func() {
 		first := make([]byte, 1)
@@ -94,7 +98,7 @@ func (c *apiConn) sniff() error {
 	return c.sniffErr
 }
 
-// Read reads what the caller says.
+// Read implements net.Conn.
 func (c *apiConn) Read(p []byte) (int, error) {
 	if err := c.sniff(); err != nil {
 		return 0, err
@@ -102,7 +106,7 @@ func (c *apiConn) Read(p []byte) (int, error) {
 	return c.inner.Read(p)
 }
 
-// Write answers.
+// Write implements net.Conn.
 func (c *apiConn) Write(p []byte) (int, error) {
 	if err := c.sniff(); err != nil {
 		return 0, err
@@ -110,7 +114,8 @@ func (c *apiConn) Write(p []byte) (int, error) {
 	return c.inner.Write(p)
 }
 
-// CloseWrite says that nothing follows. http.Server does so before Close, that the caller can read an answer to what he is still sending.
+// CloseWrite shuts down the sending side. http.Server calls it before Close, so that a caller that
+// is still sending can read the response.
 func (c *apiConn) CloseWrite() error {
 	if err := c.sniff(); err != nil {
 		return err
@@ -124,7 +129,7 @@ func (c *apiConn) CloseWrite() error {
 	return nil
 }
 
-// Close ends the connection and makes room for another.
+// Close closes the connection and frees its slot in the limiter.
 func (c *apiConn) Close() error {
 	c.releaseOnce.Do(func() {
 		if c.release != nil {
@@ -134,13 +139,13 @@ func (c *apiConn) Close() error {
 	return c.Conn.Close()
 }
 
-// peekedConn is a connection whose first bytes were read before.
+// peekedConn is a connection whose first bytes were already read.
 type peekedConn struct {
 	net.Conn
 	peeked []byte
 }
 
-// Read gives them back, and then what follows.
+// Read returns the peeked bytes first.
 func (c *peekedConn) Read(p []byte) (int, error) {
 	if len(c.peeked) == 0 {
 		return c.Conn.Read(p)
@@ -150,10 +155,11 @@ func (c *peekedConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// connKey is under which the context of a request has the *arrival that it came with, if it did.
+// connKey is the context key for the *apiConn of a request, if it has one.
 type connKey struct{}
 
-// routeByOrigin has near answer this machine, and far others, who must speak HTTPS. People of both see pages.
+// routeByOrigin sends HTTPS requests to remote and local plain HTTP requests to local. It rejects
+// remote plain HTTP. Both handlers get the web UI.
 func routeByOrigin(local, remote http.Handler, logger *slog.Logger) http.Handler {
 	local, remote = ui.New(ui.Config{API: local, Logger: logger}), ui.New(ui.Config{API: web.Outside(remote), Logger: logger})
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {

@@ -18,11 +18,11 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// localAddr is the one loopback address that counts as this machine's in these tests; the others are of other machines.
+// localAddr is the only loopback address that counts as local in these tests.
 var localAddr = netip.MustParseAddr("127.0.0.1")
 
-// startServer serves handlers behind a door on all addresses, and returns its port and the authority of its certificate. most bounds the
-// connections of other machines; 0: as always.
+// startServer serves the handlers through an apiListener on all addresses, and returns its port and
+// CA. limit caps remote connections; 0 keeps the default.
 func startServer(t *testing.T, local, remote http.Handler, limit int) (port string, authority *pki.Authority) {
 	t.Helper()
 	authority, err := pki.NewAuthority(cluster.ID{9})
@@ -51,14 +51,14 @@ func startServer(t *testing.T, local, remote http.Handler, limit int) (port stri
 	return port, authority
 }
 
-// namedHandler is a handler that says its name, and what it sees of the caller.
+// namedHandler responds with its name and whether the request used TLS.
 func namedHandler(name string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s TLS=%t", name, r.TLS != nil)
 	})
 }
 
-// httpGet gets the URL from an address of this machine.
+// httpGet requests a URL from the given source address.
 func httpGet(t *testing.T, from, url, token string, config *tls.Config) (status int, text string) {
 	t.Helper()
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
@@ -108,7 +108,7 @@ func TestRequestsAreRoutedByOriginAndTLS(t *testing.T) {
 	}
 }
 
-// TestConnectionLimitSparesLocalCallers: who keeps connections open gets no more of them, and this machine is answered all the same.
+// A remote host that holds connections open gets no more, while local callers are still served.
 func TestConnectionLimitSparesLocalCallers(t *testing.T) {
 	port, authority := startServer(t, namedHandler("home"), namedHandler("outside"), 3)
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP("127.0.0.2")}}
@@ -128,13 +128,13 @@ func TestConnectionLimitSparesLocalCallers(t *testing.T) {
 		t.Error("a fourth connection is kept")
 	}
 	if status, text := httpGet(t, "127.0.0.1", "http://127.0.0.1:"+port+"/", "", nil); status != 200 {
-		t.Errorf("this machine is shut out: %d %s", status, text)
+		t.Errorf("a local caller was rejected: %d %s", status, text)
 	}
 	fmt.Fprint(idle[0], "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 	if text, err := io.ReadAll(idle[0]); err != nil || !strings.Contains(string(text), "https://x") {
 		t.Errorf("%q, %v", text, err)
 	}
-	for status := 0; status != 200 && t.Context().Err() == nil; { // the server makes room a moment after it has closed the connection
+	for status := 0; status != 200 && t.Context().Err() == nil; { // the slot is freed shortly after the connection closes
 		status, _ = httpGet(t, "127.0.0.2", "https://127.0.0.2:"+port+"/", "", pki.SiteTLS(pki.Fingerprint(authority.Certificate)))
 	}
 }

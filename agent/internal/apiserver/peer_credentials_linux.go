@@ -1,3 +1,5 @@
+// This file authenticates local callers by their peer credentials.
+
 package apiserver
 
 import (
@@ -20,22 +22,25 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// operatorGroup is the group whose members look after the machine's agent, where it is there. The Debian package makes it.
+// operatorGroup is the Unix group whose members may administer the agent. The Debian package
+// creates it.
 const operatorGroup = "cluster"
 
-// peerCred is who opened a connection, as the kernel and the machine's files have it.
+// peerCred identifies the local process that opened a connection.
 type peerCred struct {
 	uid           int
 	name          string
-	privileged    bool   // the agent's own user, or in the group of operators
-	confined      string // what the process is in, see supervise.Confined
-	hiddenProcess bool   // nobody can tell which process it is, or what that is in
+	privileged    bool   // the agent's own user, or a member of operatorGroup
+	confined      string // the task or container of the process; see supervise.Confined
+	hiddenProcess bool   // the process or its confinement could not be determined
 }
 
-// mayBeOperator reports whether the user is one who may be an operator. Of others the process does not matter.
+// mayBeOperator reports whether the user qualifies as an operator. For other users, the process is
+// irrelevant.
 func (p peerCred) mayBeOperator() bool { return p.uid == 0 || p.privileged }
 
-// visitor is what that makes of who asks: root, the agent's user and the group are operators, unless from within a task or a container.
+// visitor classifies the caller. Root, the agent's user and members of operatorGroup are operators,
+// unless they call from a task or a container.
 func (cred peerCred) visitor() web.Visitor {
 	visitor := web.Visitor{Standing: web.User, Name: cmp.Or(cred.name, strconv.Itoa(cred.uid))}
 	switch {
@@ -50,7 +55,7 @@ func (cred peerCred) visitor() web.Visitor {
 	return visitor
 }
 
-// connContext makes the requests of a connection come from who opened it.
+// connContext attaches the caller's identity to a connection's context. The lookup is lazy.
 func (s *Server) connContext(ctx context.Context, conn net.Conn) context.Context {
 	if ac, ok := conn.(*apiConn); ok {
 		ctx, conn = context.WithValue(ctx, connKey{}, ac), ac.Conn
@@ -58,7 +63,8 @@ func (s *Server) connContext(ctx context.Context, conn net.Conn) context.Context
 	return web.AsVisitor(ctx, func() web.Visitor { return s.identify(conn) })
 }
 
-// identify is who has opened the connection. It looks for the process only where the user could be an operator.
+// identify determines who opened a connection. It looks up the process only if the user may be an
+// operator.
 func (s *Server) identify(conn net.Conn) web.Visitor {
 	var cred peerCred
 	var findPID func() int
@@ -73,7 +79,7 @@ func (s *Server) identify(conn net.Conn) web.Visitor {
 		}
 		cred.uid, findPID, err = tcpPeer(remote, local)
 	default:
-		if conn.RemoteAddr().Network() == "pipe" { // within this process
+		if conn.RemoteAddr().Network() == "pipe" { // in-memory connection
 			return web.Visitor{Standing: web.Operator, Name: "agent"}
 		}
 		return web.Visitor{Standing: web.Remote}
@@ -91,7 +97,8 @@ func (s *Server) identify(conn net.Conn) web.Visitor {
 	return cred.visitor()
 }
 
-// lookupUser is the user's name, and whether it is the agent's own user or in the group of operators.
+// lookupUser returns a user's name, and whether it is the agent's own user or a member of
+// operatorGroup.
 func lookupUser(uid int) (name string, privileged bool) {
 	u, err := user.LookupId(strconv.Itoa(uid))
 	if err != nil {
@@ -105,8 +112,8 @@ func lookupUser(uid int) (name string, privileged bool) {
 	return u.Username, err == nil && slices.Contains(groups, strconv.Itoa(gid))
 }
 
-// operatorGID is the number of the group of operators, if there is one. An agent that runs as some user, for himself, has none that he
-// is not in.
+// operatorGID returns the ID of operatorGroup, if it exists. An unprivileged agent ignores the
+// group unless it is a member.
 func operatorGID() (gid int, ok bool) {
 	g, err := user.LookupGroup(operatorGroup)
 	if err != nil {
@@ -119,7 +126,7 @@ func operatorGID() (gid int, ok bool) {
 	return gid, os.Geteuid() == 0 || gid == os.Getegid() || slices.Contains(groups, gid)
 }
 
-// unixPeer is who has opened a connection to a unix socket.
+// unixPeer returns the user and the process at the other end of a Unix socket (SO_PEERCRED).
 func unixPeer(conn *net.UnixConn) (uid int, findPID func() int, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -134,20 +141,21 @@ func unixPeer(conn *net.UnixConn) (uid int, findPID func() int, err error) {
 	return int(peer.Uid), func() int { return int(peer.Pid) }, nil
 }
 
-// tcpPeer is who has the other end of a connection over loopback: the socket at address there, which is connected to here.
+// tcpPeer returns the user and the process at the other end of a loopback TCP connection.
 func tcpPeer(remote, local *net.TCPAddr) (uid int, findPID func() int, err error) {
 	uid, inode, err := socketOwner(remote, local)
 	return uid, func() int { return socketPID(inode) }, err
 }
 
-// What sock_diag(7) is asked and answers, in bytes: the headers, and where things are.
+// The sizes of the sock_diag(7) header, request and response in bytes, and the query timeout.
 const (
 	diagHeader, diagRequest, diagResponse = unix.SizeofNlMsghdr, 56, 72
 	diagTimeout                           = time.Second
 )
 
-// socketOwner asks the kernel for the one socket of this network namespace that has these ends. A dump of all with a filter, as
-// libraries have it, takes time with each socket of the machine.
+// socketOwner queries the kernel for the one socket with the given addresses in this network
+// namespace. Libraries offer only a filtered dump, whose cost grows with the number of sockets on
+// the host.
 func socketOwner(local, remote *net.TCPAddr) (uid int, inode uint32, err error) {
 	family, from, to := unix.AF_INET, local.IP.To4(), remote.IP.To4()
 	if from == nil || to == nil {
@@ -159,12 +167,12 @@ func socketOwner(local, remote *net.TCPAddr) (uid int, inode uint32, err error) 
 	binary.NativeEndian.PutUint16(req[6:], unix.NLM_F_REQUEST)
 	payload := req[diagHeader:]
 	payload[0], payload[1] = byte(family), unix.IPPROTO_TCP
-	binary.NativeEndian.PutUint32(payload[4:], ^uint32(0)) // in any state
+	binary.NativeEndian.PutUint32(payload[4:], ^uint32(0)) // any state
 	binary.BigEndian.PutUint16(payload[8:], uint16(local.Port))
 	binary.BigEndian.PutUint16(payload[10:], uint16(remote.Port))
 	copy(payload[12:28], from)
 	copy(payload[28:44], to)
-	binary.NativeEndian.PutUint64(payload[48:], ^uint64(0)) // whatever its cookie
+	binary.NativeEndian.PutUint64(payload[48:], ^uint64(0)) // any cookie
 
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_INET_DIAG)
 	if err != nil {
@@ -184,7 +192,7 @@ func socketOwner(local, remote *net.TCPAddr) (uid int, inode uint32, err error) 
 		err = unix.Errno(-int32(binary.NativeEndian.Uint32(resp[diagHeader:])))
 	}
 	msg := resp[diagHeader:]
-	if err == nil && (n < diagHeader+diagResponse || binary.BigEndian.Uint16(msg[6:]) != uint16(remote.Port)) { // one that listens there has no other end
+	if err == nil && (n < diagHeader+diagResponse || binary.BigEndian.Uint16(msg[6:]) != uint16(remote.Port)) { // the kernel may return a listener, which has no remote port
 		err = unix.ENOENT
 	}
 	if err != nil {
@@ -193,10 +201,11 @@ func socketOwner(local, remote *net.TCPAddr) (uid int, inode uint32, err error) 
 	return int(binary.NativeEndian.Uint32(msg[64:])), binary.NativeEndian.Uint32(msg[68:]), nil
 }
 
-// socketPID is a process that has the socket open, 0 if none can be seen. The youngest are looked at first: who asks has often just begun.
+// socketPID returns a process that has the socket open, or 0 if none is visible. It checks the
+// highest PIDs first, because callers have often just started.
 func socketPID(inode uint32) int {
 	proc, err := os.Open("/proc")
-	if err != nil || inode == 0 { // it was closed
+	if err != nil || inode == 0 { // inode 0: the socket was closed
 		return 0
 	}
 	defer proc.Close()
@@ -217,7 +226,8 @@ func socketPID(inode uint32) int {
 	return 0
 }
 
-// hasOpenFile reports whether the process has a file open that is called so. It is asked of many processes with many files.
+// hasOpenFile reports whether one of a process's file descriptors links to file. It is called for
+// many processes with many files, so it must be fast.
 func hasOpenFile(pid int, file []byte) bool {
 	fds, err := os.Open("/proc/" + strconv.Itoa(pid) + "/fd")
 	if err != nil {

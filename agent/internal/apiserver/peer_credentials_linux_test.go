@@ -40,7 +40,7 @@ func TestOperatorClassification(t *testing.T) {
 	}
 }
 
-// envCaller says to a visitor of the tests where to go and as whom: UID NETWORK ADDRESS.
+// envCaller makes the test binary act as a caller. Its value is "UID NETWORK ADDRESS".
 const envCaller = "CLUSTER_TEST_VISIT"
 
 func TestMain(m *testing.M) {
@@ -50,7 +50,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// runCaller is a process that opens a connection and waits until it is closed.
+// runCaller opens a connection and waits until it is closed.
 func runCaller() int {
 	fields := strings.Fields(os.Getenv(envCaller))
 	uid, _ := strconv.Atoi(fields[0])
@@ -73,7 +73,8 @@ func runCaller() int {
 	return 0
 }
 
-// dialAs connects; "mapped" is to an address of IPv4 by a socket of IPv6, as some runtimes do.
+// dialAs connects. The network "mapped" uses an IPv6 socket with an IPv4-mapped address, as some
+// runtimes do.
 func dialAs(network, address string) (io.Reader, error) {
 	if network != "mapped" {
 		return net.Dial(network, address)
@@ -89,10 +90,10 @@ func dialAs(network, address string) (io.Reader, error) {
 	return os.NewFile(uintptr(fd), "mapped"), unix.Connect(fd, to)
 }
 
-// TestLocalCallersAreIdentified lets processes of several users and from several places knock.
+// The callers are processes of several users, in tasks and in other namespaces.
 func TestLocalCallersAreIdentified(t *testing.T) {
 	agenttest.NeedsRoot(t)
-	dir, err := os.MkdirTemp("", "visitor-") // others must reach the socket by its path
+	dir, err := os.MkdirTemp("", "visitor-") // other users must be able to reach the socket
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,10 +145,10 @@ func TestLocalCallersAreIdentified(t *testing.T) {
 			output := &strings.Builder{}
 			cmd.Stdout = output
 			if err := cmd.Start(); err != nil {
-				t.Logf("%+v: %v", tc, err) // a machine that lets nobody have such a namespace
+				t.Logf("%+v: %v", tc, err) // the host does not allow this namespace
 				continue
 			}
-			go func() { // one that cannot come is not waited for
+			go func() { // unblock Accept if the caller fails
 				if cmd.Wait() != nil {
 					listener.Close()
 				}

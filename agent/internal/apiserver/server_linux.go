@@ -1,3 +1,5 @@
+// This file opens the API listeners and runs the HTTP servers.
+
 package apiserver
 
 import (
@@ -86,7 +88,7 @@ func (s *Server) LocalURLs() (urls []string) {
 	return urls
 }
 
-// listenerURL is the URL of an API that is served on the listener, for this machine.
+// listenerURL returns the URL at which local callers reach a listener.
 func listenerURL(listener net.Listener) string {
 	if listener.Addr().Network() == "unix" {
 		return "unix://" + listener.Addr().String()
@@ -97,15 +99,16 @@ func listenerURL(listener net.Listener) string {
 	return "http://" + listener.Addr().String()
 }
 
-// door is what people and tools are answered by.
+// Handler wraps api for users and tools. It adds the web UI and identifies the caller.
 func (s *Server) Handler(api http.Handler) http.Handler {
 	return web.Introduced(routeByOrigin(api, api, s.cfg.Logger))
 }
 
-// ShutdownTimeout is how long answers may take to end after ctx has, before they are cut off.
+// ShutdownTimeout is how long requests may take to finish after a stop before their connections are
+// closed.
 const ShutdownTimeout = time.Second
 
-// serve answers HTTP on a listener until ctx ends. It returns when the last answer is given.
+// Serve serves HTTP on any listener until ctx is done, and then shuts down gracefully.
 func (s *Server) Serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	srv := web.HTTPServer(ctx, handler, s.cfg.Logger)
 	srv.ConnContext = s.connContext
@@ -114,7 +117,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener, handler http.
 	select {
 	case <-ctx.Done():
 	case err := <-served:
-		if ctx.Err() == nil { // else the listener's owner was faster than this
+		if ctx.Err() == nil { // otherwise the listener's owner closed it first
 			srv.Close()
 			return fmt.Errorf("serve on %s: %w", listener.Addr(), err)
 		}

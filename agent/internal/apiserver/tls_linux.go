@@ -1,3 +1,5 @@
+// This file selects, issues and renews the API's TLS certificate.
+
 package apiserver
 
 import (
@@ -25,20 +27,21 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// certSource is what the API shows to who speaks HTTPS: the operator's certificate, and one of the cluster's authority.
+// certSource provides the API's TLS certificate: the operator's, or one from the cluster CA.
 type certSource struct {
-	configured *tls.Certificate // nil: there is none
-	// issue makes a certificate of the authority; nil: this node is no server, and keepSite asks one for own.
+	configured *tls.Certificate // the operator's certificate; nil if there is none
+	// issue creates a certificate with the cluster CA. It is nil on a node that is not a server,
+	// where RenewCertificate requests one instead.
 	issue  func(names []string, addresses []net.IP, now time.Time) (*tls.Certificate, error)
-	names  []string // by which people may call this machine
+	names  []string // DNS names of this host
 	logger *slog.Logger
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	issued *tls.Certificate
-	failed bool // the newest attempt to make one did
+	failed bool // the latest attempt to issue a certificate failed
 }
 
-// loadCertificate is the operator's own for the API, nil if the configuration names none.
+// loadCertificate loads the operator's API certificate. It returns nil if none is configured.
 func loadCertificate(c *config.Agent) (*tls.Certificate, error) {
 	if !c.HTTPS() || c.TLS.CertFile == "" {
 		return nil, nil
@@ -50,7 +53,7 @@ func loadCertificate(c *config.Agent) (*tls.Certificate, error) {
 	return &pair, nil
 }
 
-// loadClientCAs are those whose certificates callers must show, nil if they need none.
+// loadClientCAs loads the CAs for client certificates. It returns nil if none are required.
 func loadClientCAs(c *config.Agent) (*x509.CertPool, error) {
 	if !c.HTTPS() || !c.TLS.VerifyClient {
 		return nil, nil
@@ -66,8 +69,9 @@ func loadClientCAs(c *config.Agent) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// newCertSource prepares HTTPS. Files that cannot be read keep no node from its work: a reload would have refused them. Without the operator's
-// certificate there is that of the cluster; without the authorities of callers nobody is let in.
+// newCertSource prepares HTTPS. Unreadable files do not stop the node, since a reload would have
+// rejected them. Without the operator's certificate it falls back to the cluster CA, and without
+// the client CAs it rejects every handshake.
 func newCertSource(c *config.Agent, logger *slog.Logger) (*certSource, *tls.Config) {
 	s := &certSource{logger: logger}
 	tlsConfig := s.tlsConfig()
@@ -86,12 +90,13 @@ func newCertSource(c *config.Agent, logger *slog.Logger) (*certSource, *tls.Conf
 	return s, tlsConfig
 }
 
-// tlsConfig is the configuration of who shows the site's certificates.
+// tlsConfig returns a server configuration that takes its certificates from cs.
 func (cs *certSource) tlsConfig() *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}, GetCertificate: cs.getCertificate}
 }
 
-// getCertificate is the certificate for a handshake. Who knows the cluster by its authority asks for pki.ServerName, and gets one of that.
+// getCertificate selects the certificate for a handshake. On a server, a caller that trusts the
+// cluster CA asks for pki.ServerName and gets a certificate from that CA.
 func (cs *certSource) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if cs.configured != nil && (cs.issue == nil || hello.ServerName != pki.ServerName) {
 		return cs.configured, nil
@@ -121,11 +126,12 @@ func (cs *certSource) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 	return cs.issued, nil
 }
 
-// certCheckInterval is between two looks whether a node that is no server needs a certificate for its API, and certRetryDelay follows one that it
-// did not get.
+// certCheckInterval is how often a client-only node checks whether its API certificate is due, and
+// certRetryDelay is the delay after a failed request.
 const certCheckInterval, certRetryDelay = time.Minute, 5 * time.Second
 
-// keepSite has the servers give this node, which is none, a certificate for its API, and another in time, until ctx ends.
+// RenewCertificate obtains and renews the API certificate of a node that is not a server, until ctx
+// is done. Call it only if NeedsCertificate reports true.
 func (s *Server) RenewCertificate(ctx context.Context, servers *api.Client, identity *link.Identity) error {
 	for failing := false; ctx.Err() == nil; {
 		err := s.renewIfDue(ctx, servers, identity)
@@ -172,7 +178,7 @@ func (s *Server) renewIfDue(ctx context.Context, servers *api.Client, identity *
 	return nil
 }
 
-// certIPs are those that a certificate is for: this machine's, at among them.
+// certIPs returns the IP addresses for a certificate: those of the host, and at.
 func certIPs(at netip.Addr) []net.IP {
 	var all []net.IP
 	for _, address := range append(advertise.HostAddrs(), at) {
@@ -183,7 +189,8 @@ func certIPs(at netip.Addr) []net.IP {
 	return all
 }
 
-// certDNSNames are what people may call this machine, which is a server, beside its addresses. advertised is where others are told to find it.
+// certDNSNames returns the DNS names for a server's certificate, including the host names in the
+// advertised addresses.
 func certDNSNames(c *config.Agent, advertised ...string) []string {
 	names := []string{"localhost", pki.ServerName, "client.global.nomad"}
 	hostname, _ := os.Hostname()

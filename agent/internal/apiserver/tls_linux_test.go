@@ -24,16 +24,16 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// connAt is a connection that came in at an address.
+// connAt is a connection with a given local IP.
 type connAt struct {
 	net.Conn
 	ip string
 }
 
-// LocalAddr is that address.
 func (a connAt) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(a.ip), Port: 4646} }
 
-// TestCertificateSelection: people's tools the operator's certificate, who logged in that of the cluster, with addresses that are new.
+// Ordinary clients get the operator's certificate. Clients that trust the cluster CA get one from
+// it, reissued for new addresses.
 func TestCertificateSelection(t *testing.T) {
 	clusterCA, err := pki.NewAuthority(cluster.ID{1})
 	if err != nil {
@@ -69,7 +69,7 @@ func TestCertificateSelection(t *testing.T) {
 		return cert.Leaf
 	}
 	if !handshake(pki.ServerName, "192.0.2.7").Equal(configured.Leaf) {
-		t.Error("a node that is no server has another certificate than its operator's")
+		t.Error("a client-only node did not use the operator's certificate")
 	}
 	s.issue, s.names = clusterCA.Site, certDNSNames(&c, "api.example.com:4646", "192.0.2.7:4647")
 	if !handshake("", "192.0.2.7").Equal(configured.Leaf) || !handshake("api.example.com", "192.0.2.7").Equal(configured.Leaf) {
@@ -87,7 +87,6 @@ func TestCertificateSelection(t *testing.T) {
 	}
 }
 
-// TestUnreadableClientCARejectsAllCallers where callers should show certificates, and are an error for a reload.
 func TestUnreadableClientCARejectsAllCallers(t *testing.T) {
 	c := config.Agent{Addresses: config.Addresses{HTTP: "0.0.0.0"}, TLS: config.TLS{VerifyClient: true, CAFile: filepath.Join(t.TempDir(), "none")}}
 	if _, err := loadClientCAs(&c); err == nil || !strings.Contains(err.Error(), "tls.ca_file") {
@@ -99,7 +98,7 @@ func TestUnreadableClientCARejectsAllCallers(t *testing.T) {
 	}
 }
 
-// TestCertificateIsRenewedWhenDue: for the first at once, for the next when half of that one's life is over.
+// The first certificate is requested at once, and the next after half its lifetime.
 func TestCertificateIsRenewedWhenDue(t *testing.T) {
 	w := agenttest.NewNetwork(t)
 	id, requests, issuedAt := cluster.ID{3}, 0, time.Now().Add(-pki.LeafLifetime*2/3)

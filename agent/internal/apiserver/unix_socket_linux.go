@@ -1,3 +1,5 @@
+// This file creates the API's Unix socket.
+
 package apiserver
 
 import (
@@ -11,15 +13,15 @@ import (
 	"time"
 )
 
-// maxSocketPath is what the kernel takes.
+// maxSocketPath is the kernel's limit for the path of a Unix socket, in bytes.
 const maxSocketPath = 107
 
 var errPathTooLong = errors.New("the path is too long")
 
-// socketRetryInterval is how long a node waits before it tries again to make its unix socket.
+// socketRetryInterval is the time between attempts to create the Unix socket.
 const socketRetryInterval = time.Second
 
-// listenUnix makes the socket for the agent's user and the group of operators.
+// listenUnix creates the Unix socket, accessible to the agent's user and the operator group.
 func (s *Server) listenUnix(path string) (net.Listener, error) {
 	if len(path) > maxSocketPath {
 		return nil, fmt.Errorf("listen on %s: %w: %d bytes exceed the limit of %d: choose a shorter -data-dir", path, errPathTooLong, len(path), maxSocketPath)
@@ -37,8 +39,8 @@ func (s *Server) listenUnix(path string) (net.Listener, error) {
 	return listener, nil
 }
 
-// Listen opens a door on the machine. A unix socket is its user's alone from the first moment: it has the mode of what is bound. (A umask
-// would be that of every file made meanwhile.)
+// Listen is like net.Listen, but a Unix socket has mode 0600 from the start. It sets the mode
+// before binding, because a umask would also affect files that are created concurrently.
 func Listen(network, address string) (net.Listener, error) {
 	var config net.ListenConfig
 	if network == "unix" {
@@ -51,7 +53,7 @@ func Listen(network, address string) (net.Listener, error) {
 	return config.Listen(context.Background(), network, address)
 }
 
-// grantOperators lets the group of operators open the unix socket too, if there is one.
+// grantOperators gives the operator group access to the Unix socket, if that group exists.
 func grantOperators(path string) error {
 	gid, ok := operatorGID()
 	if !ok {
@@ -63,7 +65,8 @@ func grantOperators(path string) error {
 	return os.Chmod(path, 0o660)
 }
 
-// serveLate opens the unix socket that was not to be had when the agent started, as on a disk that could not be written, and serves it.
+// ServeSocket retries creating the Unix socket, for example until the disk is writable, and then
+// serves api on it until ctx is done.
 func (s *Server) ServeSocket(ctx context.Context, api http.Handler) error {
 	again := time.NewTicker(socketRetryInterval)
 	defer again.Stop()

@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// TestLateSocketServesUI: pages too.
+// A socket that is opened after start-up serves the same handler as the other listeners.
 func TestLateSocketServesUI(t *testing.T) {
-	path, err := os.MkdirTemp("", "late") // short enough for a socket
+	path, err := os.MkdirTemp("", "late") // short enough for a socket path
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestLateSocketServesUI(t *testing.T) {
 	}
 	resp.Body.Close()
 	if kind := resp.Header.Get("Content-Type"); !strings.HasPrefix(kind, "text/html") {
-		t.Errorf("it has no pages, but %q", kind)
+		t.Errorf("the UI's content type is %q", kind)
 	}
 	cancel()
 	if err := <-done; err != nil {

@@ -25,17 +25,18 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// logFile writes who changed what into a file, a JSON object a line. It opens the file for each batch, so that it can be moved or deleted at any
-// time. What the cluster forgets before this server writes it, because it was away for thousands of changes, is missing.
+// logFile appends audit log entries to a file, one JSON object per line. It reopens the file for
+// each batch, so the file can be rotated or deleted at any time. If this server is down for
+// thousands of changes, the entries that the cluster has dropped in the meantime are missing.
 type logFile struct {
-	path     string // of the file
-	markFile string // path of a file that says up to which index it is written
+	path     string
+	markFile string // stores the last index that was written
 }
 
-// retryDelay is between two attempts to write.
+// retryDelay is the delay after a failed write.
 const retryDelay = 10 * time.Second
 
-// keepChanges writes what changes until ctx ends.
+// Run appends new audit log entries to the file until ctx is done.
 func Run(ctx context.Context, c Config) error {
 	log := logFile{path: c.Path, markFile: c.MarkFile}
 	for failing := false; ctx.Err() == nil; {
@@ -58,13 +59,13 @@ func Run(ctx context.Context, c Config) error {
 	return nil
 }
 
-// write appends the changes that the file does not have yet.
+// write appends the entries that have not been written yet.
 func (f logFile) write(snapshot *state.Snapshot) error {
 	text, err := os.ReadFile(f.markFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	written, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64) // a damaged mark has them written once more
+	written, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64) // a corrupt mark writes all entries again
 	newest, lines := written, []byte{}
 	for entry := range acl.List(snapshot) {
 		if entry.Index <= written {
@@ -85,7 +86,7 @@ func (f logFile) write(snapshot *state.Snapshot) error {
 	}
 	before, err := file.Stat()
 	if err == nil {
-		if _, err = file.Write(lines); err != nil { // as on a full disk: all of them come later
+		if _, err = file.Write(lines); err != nil { // for example a full disk: retry the whole batch later
 			err = errors.Join(err, file.Truncate(before.Size()))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/state"
 )
 
-// TestEntriesAreWrittenOnce has the file moved, and the agent started anew, between changes.
+// The file is rotated between entries, and finally the disk fills up.
 func TestEntriesAreWrittenOnce(t *testing.T) {
 	dir, store := t.TempDir(), state.New()
 	log := logFile{path: filepath.Join(dir, "changes.json"), markFile: filepath.Join(dir, "mark")}
@@ -65,7 +65,7 @@ func TestEntriesAreWrittenOnce(t *testing.T) {
 	if err := os.Mkdir(disk, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	err := agenttest.WithTmpfs(t, disk, "4096", func() error { // which has room for half of what there is
+	err := agenttest.WithTmpfs(t, disk, "4096", func() error { // too small for the pending entries
 		log = logFile{path: filepath.Join(disk, "changes.json"), markFile: log.markFile + ".2"}
 		if err := os.WriteFile(log.path, []byte(strings.Repeat("x", 4000)+"\n"), 0o600); err != nil {
 			return err

@@ -1,3 +1,5 @@
+// This file writes periodic backups of the cluster state.
+
 package autobackup
 
 import (
@@ -25,15 +27,16 @@ type ClusterConfig struct {
 }
 
 const (
-	// A backup's file is called by the time at which it was written (UTC).
+	// A backup file is named after its creation time in UTC.
 	backupPrefix, backupTimeLayout, backupSuffix = "cluster-", "20060102-150405", ".snap"
-	// clusterRetryDelay is how long after a failure the next attempt comes.
+	// clusterRetryDelay is the delay after a failed backup.
 	clusterRetryDelay = time.Minute
-	// noLeaderDelay is between two looks whether a server leads.
+	// noLeaderDelay is the delay before checking again for a leader.
 	noLeaderDelay = 5 * time.Second
 )
 
-// keepBackups writes backups of the cluster as the configuration wants, until ctx ends. What is there says when the next is due.
+// RunCluster writes cluster backups on schedule until ctx is done. The newest existing backup
+// determines when the next is due.
 func RunCluster(ctx context.Context, c ClusterConfig) error {
 	schedule := c.Schedule
 	for failing := false; ; {
@@ -51,7 +54,8 @@ func RunCluster(ctx context.Context, c ClusterConfig) error {
 	}
 }
 
-// backUpIfDue writes a backup if one is due, and forgets old ones. rest is how long it is until the next, unless it fails.
+// backUpIfDue writes a backup if one is due, and deletes expired ones. On success it sets *delay to
+// the time until the next check.
 func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, now time.Time, delay *time.Duration) error {
 	if err := os.MkdirAll(schedule.Dir, 0o700); err != nil {
 		return err
@@ -64,7 +68,7 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, 
 		*delay = existing[n-1].Add(schedule.Interval).Sub(now)
 		return nil
 	}
-	if c.Server.Leadership().ID.IsZero() { // this server may be behind
+	if c.Server.Leadership().ID.IsZero() { // this server's state may be stale
 		*delay = noLeaderDelay
 		return nil
 	}
@@ -85,7 +89,7 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, 
 	if err != nil {
 		return err
 	}
-	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: archive.At, Index: archive.Index}); err != nil { // the next one is noted as well
+	if err := c.Server.ReportBackup(ctx, api.KeptBackup{At: archive.At, Index: archive.Index}); err != nil { // not retried: the next backup is recorded anyway
 		c.Logger.Warn("backup written, but cannot record it in the cluster state", "path", path, "err", err)
 	}
 	for _, old := range expiredBackups(append(existing, now), now, schedule) {
@@ -97,7 +101,7 @@ func (c ClusterConfig) backUpIfDue(ctx context.Context, schedule config.Backup, 
 	return nil
 }
 
-// listBackups are the times of the backups in the folder, the oldest first.
+// listBackups returns the times of the backups in dir, oldest first.
 func listBackups(dir string) (times []time.Time, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
@@ -111,7 +115,8 @@ func listBackups(dir string) (times []time.Time, err error) {
 	return times, err
 }
 
-// expiredBackups are those of the backups, the oldest first, that are not to be kept. The newest is.
+// expiredBackups returns the prefix of times, which is sorted oldest first, that the retention
+// settings no longer cover. The newest backup is always kept.
 func expiredBackups(times []time.Time, now time.Time, schedule config.Backup) []time.Time {
 	expired := max(0, len(times)-schedule.Keep)
 	for schedule.KeepFor > 0 && expired < len(times)-1 && now.Sub(times[expired]) > schedule.KeepFor {

@@ -26,7 +26,7 @@ func TestRetentionByCountAndAge(t *testing.T) {
 		}
 	}
 	if expired := expiredBackups(daily[:1], now.Add(99*day), config.Backup{Keep: 1, KeepFor: day}); len(expired) > 0 {
-		t.Error("the newest goes")
+		t.Error("the newest backup expired")
 	}
 }
 

@@ -1,3 +1,5 @@
+// This file writes periodic backups of volumes.
+
 package autobackup
 
 import (
@@ -26,13 +28,13 @@ type VolumeConfig struct {
 }
 
 const (
-	// volumePollInterval is between two looks whether a backup of a volume is due.
+	// volumePollInterval is the time between checks for due volume backups.
 	volumePollInterval = 15 * time.Second
-	// volumeRetryDelay is how long after a backup that failed the next attempt comes.
+	// volumeRetryDelay is the delay after a failed backup.
 	volumeRetryDelay = 10 * time.Minute
 )
 
-// volumeSource is who has volumes.
+// volumeSource lists and exports a node's volumes.
 type volumeSource interface {
 	Volumes() []cluster.Volume
 	SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error
@@ -40,26 +42,27 @@ type volumeSource interface {
 
 var _ volumeSource = (*work.Node)(nil)
 
-// volumeBackupRunner writes backups of a node's volumes.
+// volumeBackupRunner writes the backups of a node's volumes.
 type volumeBackupRunner struct {
 	schedule config.VolumeBackup
 	node     volumeSource
 	archive  *archive.Archive
-	next     map[cluster.ID]time.Time // when a volume's next one is due
+	next     map[cluster.ID]time.Time // when each volume's next backup is due
 	report   func(context.Context, cluster.Volume, cluster.VolumeBackup)
 	// isOldCopy reports whether the servers no longer know the volume. Backups of an old copy would
-	// look newer than those of the volume that replaced it. nil: there are no old copies.
+	// look newer than those of the volume that replaced it. If it is nil, there are no old copies.
 	isOldCopy func(context.Context, cluster.Volume) bool
 }
 
-// keepVolumeBackups writes backups of this node's volumes as the configuration wants, until ctx ends. What is there says when the next is due.
+// RunVolumes backs up the node's volumes on schedule until ctx is done. A volume's newest existing
+// backup determines when its next is due.
 func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	schedule := c.Schedule
 	runner := &volumeBackupRunner{schedule: schedule, node: c.Node, next: map[cluster.ID]time.Time{}, report: func(ctx context.Context, v cluster.Volume, b cluster.VolumeBackup) {
 		if b.Fault != "" {
 			c.Logger.Error("cannot write volume backup; retrying", "volume", v.Name, "path", schedule.To, "err", b.Fault)
 		}
-		if _, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Backup: &b}); err != nil && ctx.Err() == nil { // the next one is noted as well
+		if _, err := c.API.SelfVolume(ctx, c.Self, api.SelfVolumeRequest{ID: v.ID, Backup: &b}); err != nil && ctx.Err() == nil { // not retried: the next backup is recorded anyway
 			c.Logger.Warn("cannot record a volume backup in the cluster state", "volume", v.Name, "err", err)
 		}
 	}}
@@ -79,7 +82,7 @@ func RunVolumes(ctx context.Context, c VolumeConfig) error {
 	}
 }
 
-// run writes the backups that are due, one after the other.
+// run writes the due backups one at a time.
 func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time) error {
 	setting, err := archive.Settings(runner.schedule.EnvFile, os.Getenv)
 	if err != nil {
@@ -91,14 +94,14 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 	defer runner.archive.Close()
 	for _, v := range runner.node.Volumes() {
 		wanted := len(runner.schedule.Volumes) == 0 || slices.ContainsFunc(runner.schedule.Volumes, func(pattern string) bool {
-			matched, _ := path.Match(pattern, v.Name) // config has checked the patterns
+			matched, _ := path.Match(pattern, v.Name) // package config has validated the patterns
 			return matched || pattern == v.Name
 		})
 		if !wanted || now().Before(runner.next[v.ID]) || ctx.Err() != nil {
 			continue
 		}
 		if runner.isOldCopy != nil && runner.isOldCopy(ctx, v) {
-			runner.next[v.ID] = now().Add(volumeRetryDelay) // it may be adopted
+			runner.next[v.ID] = now().Add(volumeRetryDelay) // it may be adopted later
 			continue
 		}
 		start := now()
@@ -115,7 +118,8 @@ func (runner *volumeBackupRunner) run(ctx context.Context, now func() time.Time)
 	return nil
 }
 
-// save writes a backup of the volume, unless there is one that is young enough, and removes those that are not to be kept.
+// save backs up a volume and deletes its expired backups. It returns nil, nil if a recent backup
+// exists.
 func (runner *volumeBackupRunner) save(ctx context.Context, v cluster.Volume, now time.Time) (*cluster.VolumeBackup, error) {
 	backups, err := runner.archive.Row(ctx, func(b archive.Backup) bool { return b.ID == v.ID.Short() })
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fakeVolumeSource is a node with a volume that is a folder.
+// fakeVolumeSource is a node with one volume backed by a directory, and one that is not backed up.
 type fakeVolumeSource struct {
 	volume cluster.Volume
 	err    error
@@ -63,7 +63,7 @@ func TestVolumeBackupsFollowSchedule(t *testing.T) {
 		if reports != 5 || count(to) != 3 || last.At != now.Add(-time.Minute).UnixNano() || !strings.HasPrefix(last.Place, to+"/data-07000000-") {
 			t.Errorf("%s: %d backups were written, %d are kept, the last is %+v", to, reports, count(to), last)
 		}
-		runner.next = map[cluster.ID]time.Time{} // as after a start
+		runner.next = map[cluster.ID]time.Time{} // as after a restart
 		advance(time.Minute)
 		if reports != 5 {
 			t.Errorf("%s: the agent's start made another backup", to)

@@ -1,3 +1,5 @@
+// This file implements the protocol that detects a duplicate node ID.
+
 package clonecheck
 
 import (
@@ -50,26 +52,29 @@ type Checker struct {
 func New(c Config) *Checker { return &Checker{cfg: c} }
 
 const (
-	// Path is where a node is asked at which address it knows the node whose ID follows. That node adds who it is, as
-	// JSON, as the value of claimQuery. Without an ID a node says who it is itself; it is asked so by those of its own ID.
+	// Path is the route on the RPC port that [Checker] serves. Followed by a node ID, it returns
+	// that node's known address; a starting node asks about its own ID and sends its [Instance] as
+	// JSON in the parameter claimQuery. Without an ID, it returns the responder's own Instance,
+	// which nodes with the same ID request from each other.
 	Path       = "/v1/internal/whereabouts/"
 	claimQuery = "claim"
-	// movedRoundTimeout bounds one round of questions of a node whose data directory was moved, and roundInterval is between two.
+	// movedRoundTimeout limits one round of queries after the data directory was moved, and
+	// roundInterval is the delay between rounds.
 	movedRoundTimeout = time.Second
 	roundInterval     = 250 * time.Millisecond
-	// maxResponseSize bounds what is read of an answer.
+	// maxResponseSize limits how much of a response is read, in bytes.
 	maxResponseSize = 16 << 10
 )
 
-// idCheckResponse is the answer about an ID.
+// idCheckResponse is the response to a query about a node ID.
 type idCheckResponse struct {
-	At        string     // host:port of that node's port 4647, "" if it is not known
-	Claimants []Instance `json:",omitempty"` // others that started under this ID a moment ago
+	At        string     // the node's RPC address; empty if unknown
+	Claimants []Instance `json:",omitempty"` // other instances that recently started under this ID
 }
 
-// Claim refuses the start if another machine is at work under this node's ID: one of the two data directories is a copy of the
-// other, as of a virtual machine that was cloned. It comes before anybody hears of this node: two that vote under one ID
-// could have two leaders elected in one term.
+// Claim returns an error if another host runs under this node's ID, which means that one data
+// directory is a copy of the other. It must finish before the node announces itself: two voters
+// with one ID could elect two leaders in the same term.
 func (c *Checker) Claim(ctx context.Context) error {
 	fingerprint, err := datadir.Fingerprint(filepath.Join(string(c.cfg.Dir), "node-id"))
 	if err != nil {
@@ -92,7 +97,7 @@ func (c *Checker) Claim(ctx context.Context) error {
 		}
 		switch s.next() {
 		case stepClaim:
-			if err := c.cfg.Dir.SaveOrigin(origin); err != nil { // which costs the next start some seconds
+			if err := c.cfg.Dir.SaveOrigin(origin); err != nil { // this only delays the next start by a few seconds
 				c.cfg.Logger.Warn("cannot record the location of the data directory", "err", err)
 			}
 			return nil
@@ -107,8 +112,8 @@ func (c *Checker) Claim(ctx context.Context) error {
 	}
 }
 
-// searchRound looks, once, wherever another node with this one's ID may be: it returns where one answers, and whether another that
-// starts just now goes first.
+// searchRound probes once every address where another instance might be. It returns the address of
+// a running instance, if any, and whether a starting instance takes precedence.
 func (c *Checker) searchRound(ctx context.Context, peerIDs []cluster.ID, moved bool) (found string, rival bool) {
 	limit := searchTimeout
 	if moved {
@@ -117,7 +122,7 @@ func (c *Checker) searchRound(ctx context.Context, peerIDs []cluster.ID, moved b
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var wg sync.WaitGroup
-	var mu sync.Mutex // guards found, rival and met
+	var mu sync.Mutex // guards found, rival and probed
 	probed := map[string]bool{"": true, c.cfg.Address: true}
 	probe := func(at string) {
 		mu.Lock()
@@ -131,7 +136,7 @@ func (c *Checker) searchRound(ctx context.Context, peerIDs []cluster.ID, moved b
 			mu.Lock()
 			found = at
 			mu.Unlock()
-			cancel() // the others need not go on
+			cancel() // no need for further probes
 		}
 	}
 	if own, known := c.cfg.Directory.Address(c.cfg.Self); known {
@@ -159,19 +164,20 @@ func (c *Checker) searchRound(ctx context.Context, peerIDs []cluster.ID, moved b
 	return found, rival
 }
 
-// queryString is the query that says who this node is.
+// queryString returns the URL query that identifies this instance.
 func (c *Checker) queryString() string {
-	claim, _ := json.Marshal(c.self) // numbers and an address
+	claim, _ := json.Marshal(c.self) // cannot fail: numbers and a string
 	return "?" + claimQuery + "=" + url.QueryEscape(string(claim))
 }
 
-// conflictError is the error of a node that has to make way.
+// conflictError is the error of a start that found another instance at the given address.
 func (c *Checker) conflictError(at string) error {
 	return cluster.Errorf(cluster.CodeConflict, "start node %s: another host, at %s, uses this node ID: %s and its data directory are copies of each other: "+
 		"to replace that host, stop its agent first; otherwise move this directory away and rejoin with a join token", c.cfg.Self, at, c.cfg.Dir)
 }
 
-// Identify asks the node at the address, if its ID is this one's, who it is. An error says that there is no such node.
+// Identify returns the other instance with this node's ID that runs at the address. An error means
+// that none was found there.
 func (c *Checker) Identify(ctx context.Context, at string) (Instance, error) {
 	conn, err := c.cfg.Dialer.DialAddress(ctx, at, link.ProtocolHTTP1)
 	if err != nil {
@@ -198,13 +204,13 @@ func (c *Checker) Identify(ctx context.Context, at string) (Instance, error) {
 	if err := json.NewDecoder(resp.Body).Decode(&other); err != nil {
 		return Instance{}, fmt.Errorf("query the identity of the node at %s: %w", at, err)
 	}
-	if other.Nonce == c.self.Nonce { // the machine has several addresses, or had another one
+	if other.Nonce == c.self.Nonce { // this host has several addresses, or recently had another
 		return Instance{}, fmt.Errorf("this node itself responds at %s", at)
 	}
 	return other, nil
 }
 
-// ServeHTTP says where this node knows another to be, and takes note of one that starts; or who it is itself.
+// ServeHTTP serves [Path].
 func (c *Checker) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	var other Instance
 	claimed := json.Unmarshal([]byte(request.URL.Query().Get(claimQuery)), &other) == nil && len(other.At) <= maxAddressLen
@@ -218,11 +224,11 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		}
 		result := idCheckResponse{}
 		result.At, _ = c.cfg.Directory.Address(id)
-		if caller == id && claimed { // nobody claims another's ID
+		if caller == id && claimed { // a node can only claim its own ID
 			result.Claimants = c.starts.add(id, other, time.Now())
 		}
 		resp = result
-	} else if caller == c.cfg.Self && other.Nonce != c.self.Nonce { // it is told so, and ends
+	} else if caller == c.cfg.Self && other.Nonce != c.self.Nonce { // the caller will stop when it reads the response
 		c.cfg.Logger.Error("another host has this node's ID and key: it is starting from a copy of this data directory", "node", c.cfg.Self, "peer", request.RemoteAddr)
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -231,14 +237,16 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	}
 }
 
-// cloneCheckInterval is between two questions to another that is alive under this node's ID, and identifyTimeout what one may take.
+// cloneCheckInterval is the delay between checks while gossip reports a clone, and identifyTimeout
+// limits each check.
 const (
 	cloneCheckInterval = time.Second
 	identifyTimeout    = 2 * time.Second
 )
 
-// WatchClones ends this agent when another machine turns out to work under its node's ID and this one has to make way: it must
-// neither vote nor run what the other runs.
+// Watch checks the clones that gossip reports, until ctx is done. If this instance must give way,
+// Watch returns the result of yield, which gets the clone's address. The agent must then neither
+// vote nor run the same tasks as the clone.
 func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr string) error) error {
 	logged := map[string]bool{}
 	version := uint64(0)
@@ -249,7 +257,7 @@ func (c *Checker) Watch(ctx context.Context, g *gossip.Gossip, yield func(addr s
 			other, err := c.Identify(timeoutCtx, at)
 			cancel()
 			switch {
-			case err != nil: // as after a change of this node's own address, which gossip forgets by and by
+			case err != nil: // for example this node's previous address, which gossip eventually forgets
 			case c.self.yieldsTo(other):
 				return yield(at)
 			case !logged[at]:

@@ -23,7 +23,8 @@ type fakeDirectory map[cluster.ID]string
 func (d fakeDirectory) Address(id cluster.ID) (string, bool) { return d[id], d[id] != "" }
 func (fakeDirectory) KnownExcept(cluster.ID) []cluster.ID    { return nil }
 
-// newTestChecker is a node that is asked for others, and what a node's certificate looks like to it.
+// newTestChecker returns a checker, and a function that builds the TLS state of a request from a
+// given node.
 func newTestChecker(t testing.TB) (checker *Checker, tlsState func(cluster.ID) *tls.ConnectionState) {
 	t.Helper()
 	authority, err := pki.NewAuthority(cluster.ID{9})
@@ -69,17 +70,17 @@ func TestClaimForOtherNodeIDIsIgnored(t *testing.T) {
 	one, two := cluster.ID{1}, cluster.ID{2}
 	first, second := Instance{At: "10.0.0.1:4647", Nonce: 1}, Instance{At: "10.0.0.3:4647", Nonce: 2}
 	if resp := query(one, one, first); resp.At != "10.0.0.1:4647" || len(resp.Claimants) > 0 {
-		t.Errorf("the first to start hears %+v", resp)
+		t.Errorf("the first instance got %+v", resp)
 	}
 	if resp := query(two, one, Instance{At: "10.0.0.2:4647", Nonce: 3}); len(resp.Claimants) > 0 {
-		t.Errorf("another node hears who starts: %+v", resp)
+		t.Errorf("another node got the starting instances: %+v", resp)
 	}
 	query(one, one, Instance{At: strings.Repeat("x", maxAddressLen+1), Nonce: 4})
 	if resp := query(one, one, second); !slices.Equal(resp.Claimants, []Instance{first}) {
-		t.Errorf("the second to start hears %+v", resp)
+		t.Errorf("the second instance got %+v", resp)
 	}
 	if resp := query(two, two, Instance{At: "10.0.0.2:4647", Nonce: 3}); resp.At != "" || len(resp.Claimants) > 0 {
-		t.Errorf("a node that nobody knows hears %+v", resp)
+		t.Errorf("an unknown node got %+v", resp)
 	}
 
 	recorder := httptest.NewRecorder()
@@ -90,7 +91,7 @@ func TestClaimForOtherNodeIDIsIgnored(t *testing.T) {
 	}
 }
 
-// FuzzClaim asks a node for others with whatever comes, as a node of the cluster may.
+// FuzzClaim sends arbitrary IDs and claims, as any cluster member could.
 func FuzzClaim(f *testing.F) {
 	checker, tlsState := newTestChecker(f)
 	state := tlsState(cluster.ID{1})

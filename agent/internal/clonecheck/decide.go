@@ -9,59 +9,64 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A data directory that was copied, as with a cloned machine, makes two nodes of one ID. So it remembers its place (see
-// residence), and a node in a new place looks around before it takes part. That is before Raft and gossip are opened:
-// they have nothing to hold back. docs/operations/troubleshooting.md has the cases.
+// Copying a data directory, as when cloning a machine, creates two nodes with one ID. The directory
+// therefore records its location (see datadir.Origin), and a node that finds itself elsewhere
+// searches for the other before it takes part. The search precedes opening Raft and gossip, so they
+// need no special handling. docs/operations/troubleshooting.md describes the cases.
 
 const (
-	// searchTimeout bounds how long a start waits for those who know, or for whoever has its ID.
+	// searchTimeout limits how long a normal start waits for responses from other nodes.
 	searchTimeout = 600 * time.Millisecond
-	// movedSearchTimeout is how long a node whose data directory was copied or moved looks for another with its ID. The one
-	// whose directory is where it was starts at once, and is found.
+	// movedSearchTimeout is how long a node with a copied or moved data directory searches. The
+	// original starts at once, and is found within that time.
 	movedSearchTimeout = 5 * time.Second
-	// maxPeersQueried is how many others are asked.
+	// maxPeersQueried is the number of nodes that a search queries.
 	maxPeersQueried = 5
-	// recentStartTTL is for how long it is remembered that a node was starting.
+	// recentStartTTL is how long a node remembers that another was starting.
 	recentStartTTL = 3 * time.Second
-	// maxInstances bounds those of one ID that are remembered, and maxAddressLen an address.
+	// maxInstances limits the instances remembered per node ID, and maxAddressLen the length of
+	// their addresses.
 	maxInstances, maxAddressLen = 8, 256
 )
 
-// Instance is one of those who start or run under one node ID. Only one of them may.
+// Instance is an agent that is starting or running under a node ID. Only one instance per ID may
+// run.
 type Instance struct {
-	At      string // host:port of its port 4647
-	Moved   int64  // when its data directory was found elsewhere than before; 0: never. Unix nanoseconds
-	Started int64  // when its program started. Unix nanoseconds
-	Nonce   uint64 // drawn at its start
+	At      string // RPC address, host:port
+	Moved   int64  // when its data directory was found moved, in Unix nanoseconds; 0 if never
+	Started int64  // when the agent started, in Unix nanoseconds
+	Nonce   uint64 // random, chosen at start
 }
 
-// yieldsTo reports whether c has to make way for the other: whose directory was moved, or moved later, has the copy; else
-// who started later; else chance decides. Of two, one yields, and both find the same one.
+// yieldsTo reports whether i must stop in favor of other. The instance whose directory was moved
+// later yields, then the one that started later, then the one with the higher nonce. Both sides
+// reach the same result.
 func (i Instance) yieldsTo(other Instance) bool {
 	return cmp.Or(cmp.Compare(i.Moved, other.Moved), cmp.Compare(i.Started, other.Started), cmp.Compare(i.Nonce, other.Nonce)) > 0
 }
 
-// searchState is what a node that starts has found out about others with its ID.
+// searchState is what a starting node has learned about other instances with its ID.
 type searchState struct {
-	moved     bool          // its data directory is not where it was
-	peers     int           // nodes that may know of another
-	roundDone bool          // all questions of one round have come to an end
-	found     string        // where another answers under this ID, "" if none does
-	rival     bool          // another that starts just now was heard of, to which this one yields
-	rivalAt   time.Duration // when that was, since the beginning
-	elapsed   time.Duration // since the beginning
+	moved     bool          // the data directory was moved or copied
+	peers     int           // number of nodes that might know another instance
+	roundDone bool          // a round of queries has finished
+	found     string        // address of a running instance; empty if none
+	rival     bool          // another instance is starting and takes precedence
+	rivalAt   time.Duration // value of elapsed when the rival was last seen
+	elapsed   time.Duration // since the search started
 }
 
-// searchStep is what a node that starts does next.
+// searchStep is what a starting node does next.
 type searchStep uint8
 
 const (
-	stepRetry searchStep = iota // look again
-	stepClaim                   // the ID is its own: it takes part
-	stepYield                   // another has it
+	stepRetry searchStep = iota // search again
+	stepClaim                   // take the ID and continue to start
+	stepYield                   // stop, because another instance has the ID
 )
 
-// next is the rule: a node takes its ID when it has looked for others for as long as it takes to find them.
+// next decides the next step. A node claims its ID once it has searched long enough to have found
+// any other instance.
 func (s searchState) next() searchStep {
 	timeout := searchTimeout
 	if s.moved && s.peers > 0 {
@@ -79,9 +84,10 @@ func (s searchState) next() searchStep {
 	return stepRetry
 }
 
-// recentStarts remembers for a moment who starts under which ID. It may be used concurrently.
+// recentStarts remembers briefly which instances are starting under which ID. It is safe for
+// concurrent use.
 type recentStarts struct {
-	mu  sync.Mutex // guards all
+	mu  sync.Mutex // guards the field all
 	all map[cluster.ID][]recentStart
 }
 
@@ -90,7 +96,7 @@ type recentStart struct {
 	at time.Time
 }
 
-// add takes in that the claimant starts under the ID, and returns the others that did a moment ago.
+// add records that c is starting under id, and returns the other instances that recently did.
 func (r *recentStarts) add(id cluster.ID, c Instance, now time.Time) (others []Instance) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

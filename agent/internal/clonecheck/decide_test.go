@@ -53,11 +53,11 @@ func TestSearchDuration(t *testing.T) {
 	}
 }
 
-// TestCopyYieldsInAnyStartOrder lets an original and its copy start at any times within some seconds, by the rule.
+// The original and its copy start at offsets of up to a few seconds in either order.
 func TestCopyYieldsInAnyStartOrder(t *testing.T) {
-	const boot = 500 * time.Millisecond // from taking the ID to answering
+	const boot = 500 * time.Millisecond // from claiming the ID to responding
 	for lead := -4 * time.Second; lead <= 3500*time.Millisecond; lead += 100 * time.Millisecond {
-		respondsAt := max(0, lead) + searchTimeout + boot // of the original, which starts that much after the copy
+		respondsAt := max(0, lead) + searchTimeout + boot // the original starts lead after the copy
 		copied := searchState{moved: true, peers: 2, roundDone: true}
 		start := max(0, -lead)
 		for copied.next() == stepRetry {
@@ -78,24 +78,24 @@ func TestRecentStartsExpire(t *testing.T) {
 	id, other := cluster.ID{1}, cluster.ID{2}
 	a, b := Instance{At: "a:1", Nonce: 1}, Instance{At: "b:1", Nonce: 2}
 	if others := s.add(id, a, now); len(others) > 0 {
-		t.Errorf("the first hears of %v", others)
+		t.Errorf("the first sees %v", others)
 	}
 	if others := s.add(id, b, now.Add(time.Second)); !slices.Equal(others, []Instance{a}) {
-		t.Errorf("the second hears of %v", others)
+		t.Errorf("the second sees %v", others)
 	}
 	if others := s.add(other, b, now); len(others) > 0 {
-		t.Errorf("another ID hears of %v", others)
+		t.Errorf("another ID sees %v", others)
 	}
 	restarted := Instance{At: "a:1", Nonce: 3}
 	if others := s.add(id, restarted, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
-		t.Errorf("a restart hears of %v", others)
+		t.Errorf("a restart sees %v", others)
 	}
 	moved := Instance{At: "c:1", Nonce: 3}
 	if others := s.add(id, moved, now.Add(2*time.Second)); !slices.Equal(others, []Instance{b}) {
-		t.Errorf("one that goes on at another address hears of %v", others)
+		t.Errorf("one that goes on at another address sees %v", others)
 	}
 	if others := s.add(id, a, now.Add(time.Minute)); len(others) > 0 {
-		t.Errorf("a minute later it hears of %v", others)
+		t.Errorf("a minute later it sees %v", others)
 	}
 	for i := range 3 * maxInstances {
 		s.add(id, Instance{Nonce: uint64(10 + i), At: string(rune('k' + i))}, now.Add(time.Minute))

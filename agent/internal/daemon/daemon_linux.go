@@ -12,8 +12,9 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 )
 
-// Start has the supervisor start this program as a process of the agent's own, which outlives it. The supervisor has it beside those of tasks, with an
-// ID that begins so. Its log is in the folder.
+// Start has the supervisor run this binary with args. The process is listed among the tasks, with
+// an ID that starts with idPrefix, and logs to dir. Exited processes with that prefix are forgotten
+// first.
 func Start(ctx context.Context, client *supervise.Client, idPrefix, dir string, args []string) error {
 	all, err := client.List(ctx)
 	if err != nil {
@@ -30,12 +31,12 @@ func Start(ctx context.Context, client *supervise.Client, idPrefix, dir string, 
 	if err != nil {
 		return err
 	}
-	_, err = client.Start(ctx, supervise.Spec{ID: fmt.Sprintf("%s%d", idPrefix, time.Now().UnixNano()), Command: strings.TrimSuffix(self, " (deleted)"), // replaced by a newer one
+	_, err = client.Start(ctx, supervise.Spec{ID: fmt.Sprintf("%s%d", idPrefix, time.Now().UnixNano()), Command: strings.TrimSuffix(self, " (deleted)"), // the binary may have been replaced
 		Args: args, Stderr: supervise.Output{Dir: dir, Name: "log", MaxBytes: 1 << 20, MaxFiles: 2}})
 	return err
 }
 
-// Stop asks all processes whose ID begins so to end.
+// Stop sends SIGTERM to all processes whose ID starts with idPrefix.
 func Stop(ctx context.Context, client *supervise.Client, idPrefix string) error {
 	all, err := client.List(ctx)
 	if err != nil {

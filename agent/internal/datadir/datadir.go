@@ -13,11 +13,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// formatVersion is the version of the data directory's layout that this program writes and reads.
+// formatVersion is the version of the directory layout that this binary reads and writes.
 const formatVersion = 1
 
-// Dir is an agent's place on disk. Its folders are the agent's own, mode 0700, but for the allocations': tasks of
-// other users must reach theirs by path, so that alone may be passed through, with the volumes' and the directory itself (mode 0711).
+// Dir is the path of an agent's data directory. Its subdirectories have mode 0700. The exceptions
+// are the allocation and volume directories and Dir itself, which have mode 0711 because tasks of
+// other users must be able to traverse them.
 type Dir string
 
 // Server returns the directory of the server's Raft state and keys.
@@ -92,19 +93,19 @@ func (d Dir) AuditMark() string { return filepath.Join(string(d), "change-log") 
 // Socket returns the path of the API's Unix socket.
 func (d Dir) Socket() string { return filepath.Join(string(d), "api.sock") }
 
-// Driver is the directory of a driver that only some programs have.
+// Driver returns the directory of a custom driver.
 func (d Dir) Driver(name string) string { return filepath.Join(string(d), "drivers", name) }
 
-// originFile says where the data directory was when its node ran last.
+// originFile returns the file that records where the directory was when the node last ran.
 func (d Dir) originFile() string { return filepath.Join(string(d), "place.json") }
 
-// Open makes the directory if it is not there, and refuses one that a newer program wrote.
+// Open creates the directory if necessary. It rejects a directory with a newer format version.
 func Open(path string) (Dir, error) {
 	if err := os.MkdirAll(path, 0o711); err != nil {
 		return "", fmt.Errorf("create data directory: %w: choose another with -data-dir", err)
 	}
 	info, err := os.Stat(path)
-	if err == nil && info.Mode().Perm() != 0o711 { // a disk that has turned read-only keeps no agent from its tasks
+	if err == nil && info.Mode().Perm() != 0o711 { // only if needed, so that the agent can start on a read-only disk
 		err = os.Chmod(path, 0o711)
 	}
 	if err != nil {
@@ -128,7 +129,7 @@ func Open(path string) (Dir, error) {
 	return Dir(path), nil
 }
 
-// NodeID is the identity of the node that lives in the directory, drawn at its first start.
+// NodeID returns the node's ID, which is generated at the first call.
 func (d Dir) NodeID() (cluster.ID, error) {
 	file := filepath.Join(string(d), "node-id")
 	text, err := os.ReadFile(file)
@@ -148,13 +149,13 @@ func (d Dir) NodeID() (cluster.ID, error) {
 	return id, nil
 }
 
-// WriteFile makes a file that is either whole or not there.
+// WriteFile writes a file atomically.
 func WriteFile(path, text string) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), ".new-*")
 	if err != nil {
 		return fmt.Errorf("write data directory: %w: %s", err, WriteAdvice)
 	}
-	defer os.Remove(tmp.Name()) // fails once it has its name
+	defer os.Remove(tmp.Name()) // fails after the rename
 	_, err = tmp.WriteString(text)
 	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err == nil {
 		err = os.Rename(tmp.Name(), path)
@@ -165,5 +166,5 @@ func WriteFile(path, text string) error {
 	return nil
 }
 
-// WriteAdvice ends messages about a data directory that cannot be written.
+// WriteAdvice is the remedy in errors about a data directory that cannot be written.
 const WriteAdvice = "make it writable and free up disk space, or choose another with -data-dir"

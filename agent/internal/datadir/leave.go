@@ -1,3 +1,5 @@
+// This file resets the data directory after the node has left its cluster.
+
 package datadir
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// leftMarker is what the data directory of a node that left says.
+// leftMarker records that the node has left its cluster.
 type leftMarker struct {
 	Cluster cluster.ID
 	At      time.Time
@@ -23,10 +25,10 @@ type leftMarker struct {
 func (d Dir) leavingFile() string { return filepath.Join(string(d), "leaving") }
 func (d Dir) archiveDir() string  { return filepath.Join(string(d), "left") }
 
-// leftFile is the departure's place in the folder of what the node had before it left.
+// leftFile returns the path of the leftMarker in the archive of the node's previous state.
 func (d Dir) leftFile() string { return filepath.Join(d.archiveDir(), "left.json") }
 
-// BeginLeaving writes down that the node has left.
+// BeginLeaving records that the node has left its cluster. [Dir.FinishLeaving] completes the step.
 func (d Dir) BeginLeaving(from cluster.ID, now time.Time) error {
 	text, err := json.Marshal(leftMarker{from, now.UTC().Truncate(time.Second)})
 	if err != nil {
@@ -35,13 +37,14 @@ func (d Dir) BeginLeaving(from cluster.ID, now time.Time) error {
 	return WriteFile(d.leavingFile(), string(text)+"\n")
 }
 
-// archivedPaths is what a node that left has no more.
+// archivedPaths returns the paths that are archived when the node leaves.
 func (d Dir) archivedPaths() []string {
 	return []string{d.Server(), d.Gossip(), d.Nodes(), d.Client(), d.Allocs(), d.originFile(), d.AuditMark(), filepath.Join(string(d), "node-id")}
 }
 
-// FinishLeaving makes the directory that of a new node, if its node has left: what the old one had is moved to one folder,
-// without its key. A folder that is a disk of its own keeps it, in a folder "left" there. It may be interrupted and done again.
+// FinishLeaving resets the directory for a new node if BeginLeaving was called. It deletes the
+// node's key and moves the other state to the subdirectory "left". A mount point is archived in its
+// own subdirectory "left" instead. FinishLeaving can be interrupted and repeated.
 func (d Dir) FinishLeaving() error {
 	if _, err := os.Stat(d.leavingFile()); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -70,7 +73,8 @@ func (d Dir) FinishLeaving() error {
 	return nil
 }
 
-// removeArchive removes what is kept of an earlier departure, its record last: where there is none, the folder has what the present one has moved so far.
+// removeArchive deletes the archive of an earlier departure, its marker last. An archive without a
+// marker holds what the current departure has moved so far, and is kept.
 func (d Dir) removeArchive() error {
 	if _, err := os.Stat(d.leftFile()); err != nil {
 		return nil
@@ -98,7 +102,8 @@ func (d Dir) removeArchive() error {
 	return os.Remove(d.leftFile())
 }
 
-// moveReplacing moves what is at one path to another. What is there is of an earlier departure, as the present one has not come so far.
+// moveReplacing renames from to to. Anything already at to is from an earlier departure and is
+// deleted.
 func moveReplacing(from, to string) error {
 	if _, err := os.Lstat(from); err != nil {
 		return err
@@ -109,10 +114,10 @@ func moveReplacing(from, to string) error {
 	return os.Rename(from, to)
 }
 
-// inPlaceArchive is where a folder that cannot be moved keeps what the node had there before it left.
+// inPlaceArchive returns the archive of a directory that cannot be moved.
 func inPlaceArchive(dirPath string) string { return filepath.Join(dirPath, "left") }
 
-// archiveInPlace moves all that is in the folder there.
+// archiveInPlace moves the contents of a directory to its inPlaceArchive.
 func archiveInPlace(dirPath string) error {
 	all, err := os.ReadDir(dirPath)
 	if err == nil {
@@ -126,7 +131,8 @@ func archiveInPlace(dirPath string) error {
 	return err
 }
 
-// CheckBootstrap refuses to begin a new cluster with a node that belongs to none, unless it is said that it may.
+// CheckBootstrap returns an error unless a node without an identity may start a new cluster. That
+// requires bootstrap, and that the node has not left a cluster.
 func (d Dir) CheckBootstrap(bootstrap bool) error {
 	if err := d.leftError(); err != nil || bootstrap {
 		return err
@@ -135,7 +141,8 @@ func (d Dir) CheckBootstrap(bootstrap bool) error {
 		"start the first node with -bootstrap, and other nodes with -join and a join token (cluster join-token)", d)
 }
 
-// leftError is the error for a node that left its cluster and joined none since; nil if it did not.
+// leftError returns an error that explains how to continue if the node has left a cluster, and
+// otherwise nil.
 func (d Dir) leftError() error {
 	text, err := os.ReadFile(d.leftFile())
 	if errors.Is(err, fs.ErrNotExist) {

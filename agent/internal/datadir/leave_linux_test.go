@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestLeaveArchivesNodeState leaves, interrupted in the middle, and leaves again after joining anew.
+// The node leaves with an interruption, rejoins and leaves again.
 func TestLeaveArchivesNodeState(t *testing.T) {
 	dir := Dir(t.TempDir())
 	must := func(err error) {
@@ -31,13 +31,13 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 		}
 		must(dir.SaveOrigin(Origin{Place: content}))
 		if _, err := os.Stat(dir.AuditMark()); err == nil {
-			t.Error("a new node takes changes of its next cluster for written")
+			t.Error("a new node inherited the audit log mark")
 		}
 		must(os.WriteFile(dir.AuditMark(), []byte("7\n"), 0o600))
 		return id
 	}
 	first := populate("one")
-	must(dir.FinishLeaving()) // it does not leave
+	must(dir.FinishLeaving()) // no effect without BeginLeaving
 	must(dir.leftError())
 	must(dir.BeginLeaving(cluster.ID{7}, time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)))
 	must(os.MkdirAll(dir.archiveDir(), 0o700)) // interrupted here
@@ -52,7 +52,7 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 	}
 	second := populate("two")
 	if first == second {
-		t.Error("the node that joins anew has the old ID")
+		t.Error("the rejoined node has the old ID")
 	}
 	must(dir.BeginLeaving(cluster.ID{8}, time.Now()))
 	must(dir.FinishLeaving())
@@ -62,7 +62,7 @@ func TestLeaveArchivesNodeState(t *testing.T) {
 			t.Errorf("kept of %s: %q, %v", dirPath, text, err)
 		}
 	}
-	must(os.Remove(dir.leftFile())) // an earlier version was interrupted as it removed all this
+	must(os.Remove(dir.leftFile())) // an earlier version was interrupted while removing the archive
 	populate("three")
 	must(dir.BeginLeaving(cluster.ID{9}, time.Now()))
 	must(dir.FinishLeaving())

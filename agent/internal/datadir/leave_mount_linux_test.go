@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestInterruptedSecondLeaveResumes while what is kept of the first is removed.
+// The interruption comes while the archive of the first departure is being removed.
 func TestInterruptedSecondLeaveResumes(t *testing.T) {
 	dir := Dir(t.TempDir())
 	for _, dirPath := range []string{dir.Server(), filepath.Join(dir.archiveDir(), "server", "raft")} {
@@ -26,7 +26,7 @@ func TestInterruptedSecondLeaveResumes(t *testing.T) {
 	}
 	err = agenttest.WithTmpfs(t, filepath.Join(dir.archiveDir(), "server", "raft"), "1m", func() error {
 		if dir.FinishLeaving() == nil {
-			t.Error("nothing stops it")
+			t.Error("FinishLeaving succeeded despite the mount point")
 		}
 		return nil
 	})
@@ -38,7 +38,7 @@ func TestInterruptedSecondLeaveResumes(t *testing.T) {
 	}
 }
 
-// TestLeaveArchivesMountPointInPlace, twice: the folder stays where it is, and what it has of the last departure is in one folder there.
+// The node leaves twice. The mount point stays, and its archive has only the latest state.
 func TestLeaveArchivesMountPointInPlace(t *testing.T) {
 	dir := Dir(t.TempDir())
 	if err := os.Mkdir(dir.Allocs(), 0o700); err != nil {

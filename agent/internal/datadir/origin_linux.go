@@ -1,3 +1,5 @@
+// This file detects a copied or moved data directory.
+
 package datadir
 
 import (
@@ -15,22 +17,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Origin is what a data directory remembers of where it is.
+// Origin records where a data directory is, to detect copies.
 type Origin struct {
-	Place string // what Fingerprint said
-	Moved int64  `json:",omitempty"` // when it was found elsewhere than before; 0: never. Unix nanoseconds
+	Place string // result of Fingerprint
+	Moved int64  `json:",omitempty"` // when a move was last detected, in Unix nanoseconds; 0 if never
 }
 
-// Update is the residence of a directory that is at the place now, if this is what it remembers. The zero residence is of a
-// directory that remembers nothing; another one was moved or copied if it is not where it was.
+// Update returns the origin of a directory that now has the given fingerprint, and whether it was
+// moved or copied. The zero Origin never counts as moved.
 func (previous Origin) Update(fingerprint string, now time.Time) (origin Origin, moved bool) {
 	if previous.Place == "" || previous.Place == fingerprint {
 		return Origin{fingerprint, previous.Moved}, false
 	}
-	return Origin{fingerprint, max(now.UnixNano(), previous.Moved+1)}, true // later than of the one that this is a copy of, whatever the clocks
+	return Origin{fingerprint, max(now.UnixNano(), previous.Moved+1)}, true // later than the source of the copy, regardless of clocks
 }
 
-// Origin is what the directory remembers. What cannot be read counts as nothing: it is written anew.
+// Origin returns the saved origin, or the zero value if it cannot be read.
 func (d Dir) Origin() Origin {
 	var previous Origin
 	text, err := ReadPrefix(d.originFile(), 4096)
@@ -43,7 +45,7 @@ func (d Dir) Origin() Origin {
 	return previous
 }
 
-// SaveOrigin has the directory remember where it is.
+// SaveOrigin saves the origin if it has changed.
 func (d Dir) SaveOrigin(origin Origin) error {
 	if d.Origin() == origin {
 		return nil
@@ -58,20 +60,20 @@ func (d Dir) SaveOrigin(origin Origin) error {
 	return nil
 }
 
-// What tells machines apart, where it can be read.
+// hostIDFiles identify a host, where they are readable.
 var hostIDFiles = []string{"/etc/machine-id", "/sys/class/dmi/id/product_uuid"}
 
-// Fingerprint is a digest of where a file is: its inode, its disk, and the machine. A copy of the file, on this machine or
-// another, has another place; the file itself has the same one after a reboot. The disk's number alone changes at
-// reboots on some file systems, the machine's files alone are the same in containers on one host: together they err on
-// the side of a wait.
+// Fingerprint returns a digest of a file's inode, disk and host. A copy of the file has another
+// fingerprint, on any host, and a reboot keeps it. The device number alone changes across reboots
+// on some file systems, and the host IDs alone are equal in containers on one host. The combination
+// errs on the side of reporting a move, which only delays the start.
 func Fingerprint(file string) (string, error) {
 	var stat unix.Stat_t
 	if err := unix.Stat(file, &stat); err != nil {
 		return "", fmt.Errorf("locate %s: %w", file, err)
 	}
 	disk := fmt.Sprintf("device %d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev))
-	if unix.Major(stat.Dev) == 0 { // numbered as they are mounted: the file system has a better name for itself
+	if unix.Major(stat.Dev) == 0 { // anonymous devices are numbered in mount order; the file system ID is more stable
 		var statfs unix.Statfs_t
 		if err := unix.Statfs(file, &statfs); err != nil {
 			return "", fmt.Errorf("locate %s: %w", file, err)
@@ -83,14 +85,14 @@ func Fingerprint(file string) (string, error) {
 	for _, name := range hostIDFiles {
 		text, err := ReadPrefix(name, 256)
 		if err != nil {
-			text = nil // as on machines that have none, or tell only the privileged
+			text = nil // missing, or readable only by root
 		}
 		fmt.Fprintf(digest, "%s %q\n", name, strings.TrimSpace(string(text)))
 	}
 	return fmt.Sprintf("%x", digest.Sum(nil)[:16]), nil
 }
 
-// ReadPrefix reads a regular file's beginning; it never waits for a writer.
+// ReadPrefix reads at most limit bytes of a regular file. It does not block on a FIFO.
 func ReadPrefix(path string, limit int64) ([]byte, error) {
 	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {

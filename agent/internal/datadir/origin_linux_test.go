@@ -25,7 +25,7 @@ func TestCopyHasDifferentFingerprint(t *testing.T) {
 	}
 	first := fingerprint(original)
 	if first == fingerprint(copied) {
-		t.Error("the copy has the place of the original")
+		t.Error("the copy has the fingerprint of the original")
 	}
 	if err := os.Rename(original, original+".old"); err != nil {
 		t.Fatal(err)
@@ -34,7 +34,7 @@ func TestCopyHasDifferentFingerprint(t *testing.T) {
 		t.Error("the name of the file matters")
 	}
 	if _, err := Fingerprint(original); err == nil {
-		t.Error("a file that is not there has a place")
+		t.Error("a missing file has a fingerprint")
 	}
 }
 

@@ -44,17 +44,17 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// Doctor tries the way of packets from and to allocations with networks of their own, with real packets: two allocations that are there for that alone
-// send them. It tries once at a time.
+// Doctor tests the packet path to and from allocations in bridge mode, using two temporary
+// allocations. It runs one diagnosis at a time.
 type Doctor struct {
 	cfg  Config
-	busy chan struct{} // holds a token while it tries
+	busy chan struct{} // holds a token during a diagnosis
 }
 
 // New returns a doctor for the node that c describes.
 func New(c Config) *Doctor { return &Doctor{cfg: c, busy: make(chan struct{}, 1)} }
 
-// Register answers api.NetworkTry.
+// Register adds the route [api.NetworkTry].
 func (d *Doctor) Register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+api.NetworkTry.Path, func(w http.ResponseWriter, request *http.Request) {
 		select {
@@ -68,11 +68,11 @@ func (d *Doctor) Register(mux *http.ServeMux) {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		json.NewEncoder(w).Encode(d.diagnose(request.Context())) // the caller has gone if this fails
+		json.NewEncoder(w).Encode(d.diagnose(request.Context())) // fails only if the caller has disconnected
 	})
 }
 
-// results are the steps that were tried.
+// results collects the outcome of each step.
 type results []api.NetworkStep
 
 func (res *results) add(name, result, found, advice string) {
@@ -83,7 +83,7 @@ func (res *results) pass(name, format string, args ...any) {
 	res.add(name, api.StepWorks, fmt.Sprintf(format, args...), "")
 }
 
-// note is works for what people should know.
+// note records a step that passed with a remark that the operator should see.
 func (res *results) note(name, format string, args ...any) {
 	*res = append(*res, api.NetworkStep{Name: name, Result: api.StepWorks, Found: fmt.Sprintf(format, args...), Note: true})
 }
@@ -94,7 +94,7 @@ func (res *results) fail(name string, err error, advice string) {
 
 func (res *results) skip(name, why string) { res.add(name, api.StepUntried, why, "") }
 
-// The steps, in the order of a packet's way. Behind them comes each other node.
+// The steps, in the order of a packet's path. One step per other node follows them.
 const (
 	stepNamespaces = "namespaces"
 	stepAddresses  = "addresses"
@@ -109,7 +109,7 @@ const (
 	stepNAT        = "router"
 )
 
-// adviceRoot is for machines where no namespace can be made.
+// adviceRoot is the remedy when the agent cannot create network namespaces.
 const adviceRoot = "run the agent as root and not in a container"
 
 func (d *Doctor) diagnose(ctx context.Context) api.NetworkReport {
@@ -125,7 +125,7 @@ func (d *Doctor) diagnose(ctx context.Context) api.NetworkReport {
 	return report
 }
 
-// checkLive tries the networks that there are.
+// checkLive tests the node's existing networks.
 func (d *Doctor) checkLive(ctx context.Context, res *results) {
 	n := d.cfg.Networks
 	res.pass(stepNamespaces, "the agent creates network namespaces")
@@ -168,7 +168,8 @@ func (d *Doctor) checkRules(res *results, missing error) {
 	res.pass(stepRules, "nftables forwards packets")
 }
 
-// conflictingRoutes are routes of the machine to addresses of the cluster's range, but for its own part. What leads everywhere is none of them.
+// conflictingRoutes returns the host routes that overlap the cluster's address range, except for
+// the node's own subnet and default routes.
 func conflictingRoutes(routes []netip.Prefix, subnet cluster.Subnet) (all []netip.Prefix) {
 	for _, route := range allocnet.RoutesOutside(routes, subnet.Prefixes()) {
 		if !cluster.LeadsEverywhere(route) && slices.ContainsFunc(subnet.Range.Prefixes(), route.Overlaps) {
@@ -188,19 +189,19 @@ func joinStrings[T fmt.Stringer](all []T) string {
 
 func addressList(all []netip.Addr) string { return joinStrings(all) }
 
-// probePair is two allocations that are there for the doctor alone, on a machine.
+// probePair is a pair of test allocations on one host.
 type probePair struct {
 	caller, target network.Made
-	server         *tokenServer // in the other
+	server         *tokenServer // runs in target
 	hostAddr       netip.Addr
-	port           uint16 // of the machine, which leads to the other
+	port           uint16 // host port that is published for target
 	obstacles      func() ([]string, error)
 }
 
-// targetPort is where the other answers.
+// targetPort is the port on which the target listens.
 const targetPort = 8080
 
-// newProbePair makes the two on this machine. What there is of them goes with leave, also after an error.
+// newProbePair creates the test allocations. The caller must call cleanup, even after an error.
 func (d *Doctor) newProbePair(ctx context.Context) (pair *probePair, cleanup func(), err error) {
 	n := d.cfg.Networks
 	var ids [2]cluster.ID
@@ -239,7 +240,7 @@ func (d *Doctor) newProbePair(ctx context.Context) (pair *probePair, cleanup fun
 	return pair, cleanup, err
 }
 
-// freePort is one that nobody has at this moment.
+// freePort returns a TCP port that is currently unused.
 func freePort() (uint16, error) {
 	l, err := net.Listen("tcp", ":0")
 	if err != nil {
@@ -249,7 +250,7 @@ func freePort() (uint16, error) {
 	return uint16(l.Addr().(*net.TCPAddr).Port), nil
 }
 
-// checkNeighbours has one allocation call the other.
+// checkNeighbours connects from one test allocation to the other.
 func (pair *probePair) checkNeighbours(ctx context.Context, res *results) {
 	for _, to := range pair.target.Addresses {
 		if err := pair.server.checkReachable(ctx, pair.caller.Namespace, netip.AddrPortFrom(to, targetPort)); err != nil {
@@ -260,12 +261,12 @@ func (pair *probePair) checkNeighbours(ctx context.Context, res *results) {
 	res.pass(stepNeighbours, "allocations can reach each other")
 }
 
-// firewallAdvice is what to do where packets are dropped on the way.
+// firewallAdvice returns the remedy for dropped packets.
 func (pair *probePair) firewallAdvice() string {
 	return pair.adviceOr("a firewall drops or rejects forwarded packets: find the rule with `nft list ruleset`")
 }
 
-// adviceOr is what to do about firewalls that may be the reason; otherwise if there are none.
+// adviceOr returns the remedies for detected firewalls, or fallback if there are none.
 func (pair *probePair) adviceOr(fallback string) string {
 	all, err := pair.obstacles()
 	if err != nil || len(all) == 0 {
@@ -274,7 +275,7 @@ func (pair *probePair) adviceOr(fallback string) string {
 	return strings.Join(all, "; ")
 }
 
-// checkPorts has one allocation call the other by a port of the machine.
+// checkPorts connects to the target through its published port.
 func (pair *probePair) checkPorts(ctx context.Context, res *results) {
 	if !pair.hostAddr.IsValid() || !slices.ContainsFunc(pair.target.Addresses, func(a netip.Addr) bool { return a.Is4() == pair.hostAddr.Is4() }) {
 		res.skip(stepPorts, "the host and the allocations use different address families")
@@ -282,7 +283,7 @@ func (pair *probePair) checkPorts(ctx context.Context, res *results) {
 	}
 	at := netip.AddrPortFrom(pair.hostAddr, pair.port)
 	from := pair.caller.Namespace
-	if pair.hostAddr.IsLoopback() { // which means something else to instances
+	if pair.hostAddr.IsLoopback() { // inside an allocation, loopback is not the host
 		from = hostNetns
 	}
 	if err := pair.server.checkReachable(ctx, from, at); err != nil {
@@ -292,7 +293,7 @@ func (pair *probePair) checkPorts(ctx context.Context, res *results) {
 	res.pass(stepPorts, "a published port reaches its allocation")
 }
 
-// checkDNS asks the node's name server, as allocations do.
+// checkDNS queries the node's DNS server from a test allocation.
 func (d *Doctor) checkDNS(ctx context.Context, res *results, pair *probePair) {
 	const advice = "leave UDP and TCP port 53 on " + network.Gateway + " to the agent: exclude this address from any DNS server that listens on all addresses, and allow it in the firewall"
 	if resolvers := d.cfg.Networks.Resolvers(); !slices.Contains(resolvers, netip.MustParseAddr(network.Gateway)) {
@@ -306,10 +307,11 @@ func (d *Doctor) checkDNS(ctx context.Context, res *results, pair *probePair) {
 	res.pass(stepDNS, "%s responds", allocnet.GatewayDNS)
 }
 
-// probeServiceIP is the address of a service that is tried: the last of the range, which no other gets.
+// probeServiceIP is the virtual IP of the test service. It is the last of the range, which is never
+// assigned.
 var probeServiceIP = netip.MustParseAddr("169.254.127.255")
 
-// checkServices has one allocation call the other as a service.
+// checkServices connects to the target through a service virtual IP.
 func (d *Doctor) checkServices(ctx context.Context, res *results, pair *probePair) {
 	i := slices.IndexFunc(pair.target.Addresses, netip.Addr.Is4)
 	if i < 0 {
@@ -329,7 +331,7 @@ func (d *Doctor) checkServices(ctx context.Context, res *results, pair *probePai
 	res.pass(stepServices, "a service's virtual IP reaches its allocation")
 }
 
-// checkOutbound has an allocation call another node's port 4647, which this machine reaches itself.
+// checkOutbound connects from a test allocation to the RPC port of a node that the host can reach.
 func (d *Doctor) checkOutbound(ctx context.Context, res *results, pair *probePair) {
 	tries := 3
 	for _, m := range d.cfg.Members() {
@@ -342,7 +344,7 @@ func (d *Doctor) checkOutbound(ctx context.Context, res *results, pair *probePai
 			if tries--; tries == 0 {
 				break
 			}
-			continue // it is no fault of the networks
+			continue // the host cannot reach it either
 		} else {
 			c.Close()
 		}
@@ -362,7 +364,7 @@ func (d *Doctor) checkOutbound(ctx context.Context, res *results, pair *probePai
 	res.skip(stepOutbound, "the cluster has no other node to connect to")
 }
 
-// checkTunnel looks at the way to other nodes, and sends packets to each.
+// checkTunnel checks the WireGuard tunnel and pings each peer.
 func (d *Doctor) checkTunnel(ctx context.Context, res *results, pair *probePair) {
 	if d.cfg.Tunnel == nil {
 		res.skip(stepTunnel, "this agent has no tunnel")
@@ -396,7 +398,7 @@ func (d *Doctor) checkTunnel(ctx context.Context, res *results, pair *probePair)
 	*res = append(*res, slices.Concat(steps...)...)
 }
 
-// checkPeer sends packets to another node, small and as large as they may be.
+// checkPeer pings another node, with small packets and then with the full MTU.
 func (d *Doctor) checkPeer(ctx context.Context, res *results, pair *probePair, state tunnel.State, p tunnel.Peer) {
 	name := "node " + cmp.Or(p.Name, p.Node.Short())
 	from, to := hostNetns, p.Address()
@@ -444,7 +446,7 @@ func (d *Doctor) checkPeer(ctx context.Context, res *results, pair *probePair, s
 	}
 }
 
-// checkMTU tells of a node that has answered a small packet after that time, and tries the largest that are sent to it.
+// checkMTU sends the largest allowed packet to a node that answered a small ping after rtt.
 func (d *Doctor) checkMTU(ctx context.Context, res *results, name, from string, p tunnel.Peer, rtt time.Duration) {
 	if _, err := ping(ctx, from, p.Address(), p.MTU); err != nil {
 		size := maxPingSize(ctx, from, p.Address(), p.MTU)
@@ -472,7 +474,7 @@ func (d *Doctor) checkMTU(ctx context.Context, res *results, name, from string, 
 	res.note(name, "responds in %s, %s", rtt, strings.Join(details, "; "))
 }
 
-// dryRun finds out what this machine could do, without changing anything there.
+// dryRun tests what the host supports, without changing its network.
 func (d *Doctor) dryRun(ctx context.Context, res *results) {
 	if err := network.Able(); err != nil {
 		res.fail(stepNamespaces, err, adviceRoot)
@@ -528,7 +530,7 @@ func (d *Doctor) dryRun(ctx context.Context, res *results) {
 	}
 }
 
-// obstacles are the firewalls of people on this machine.
+// obstacles returns remedies for the host's firewalls that would drop allocation traffic.
 func (d *Doctor) obstacles() ([]string, error) {
 	if d.cfg.Networks == nil {
 		return nil, nil
@@ -536,7 +538,7 @@ func (d *Doctor) obstacles() ([]string, error) {
 	return d.cfg.Networks.Obstacles()
 }
 
-// checkPortFree reports whether the port could be taken once the machine has the address.
+// checkPortFree returns an error if the UDP port could not be bound once the host has the address.
 func checkPortFree(address string) error {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var sockErr error

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestPortConflictsAreDetected: the doctor finds out where no instance wants a network yet.
+// The doctor detects conflicts before any allocation needs a network.
 func TestPortConflictsAreDetected(t *testing.T) {
 	for port, free := range map[string]func() error{
 		":53":   func() error { return checkPortFree(allocnet.GatewayDNS) },
@@ -42,7 +42,7 @@ func TestPortConflictsAreDetected(t *testing.T) {
 	}
 }
 
-// TestDryRunLeavesNothingBehind, also where one was killed before.
+// A failed dry run removes its directory and interfaces, and can be repeated.
 func TestDryRunLeavesNothingBehind(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "rehearsal")
 	hostAddr := netip.MustParseAddr("192.0.2.1")

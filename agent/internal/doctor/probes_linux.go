@@ -1,3 +1,5 @@
+// This file has the TCP, DNS and ICMP probes.
+
 package doctor
 
 import (
@@ -21,13 +23,13 @@ import (
 	"github.com/cluster/cluster/agent/network"
 )
 
-// hostNetns is the machine's own network namespace.
+// hostNetns is the host's network namespace.
 const hostNetns = "/proc/self/ns/net"
 
-// probeTimeout is how long an answer may take.
+// probeTimeout limits the wait for a response.
 const probeTimeout = 2 * time.Second
 
-// tokenServer answers with a word that nobody else knows, in a network namespace.
+// tokenServer sends a random token to every connection in a network namespace.
 type tokenServer struct {
 	listener net.Listener
 	token    string
@@ -62,7 +64,7 @@ func (s *tokenServer) close() {
 	s.wg.Wait()
 }
 
-// checkReachable is nil if who calls from the namespace gets its answer.
+// checkReachable returns nil if a connection from the namespace to the address receives the token.
 func (s *tokenServer) checkReachable(ctx context.Context, from string, at netip.AddrPort) error {
 	c, err := dialFrom(ctx, from, "tcp", at.String())
 	if err != nil {
@@ -80,7 +82,7 @@ func (s *tokenServer) checkReachable(ctx context.Context, from string, at netip.
 	return nil
 }
 
-// dialFrom connects from a network namespace.
+// dialFrom connects from inside a network namespace.
 func dialFrom(ctx context.Context, namespace, protocol, address string) (c net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -91,7 +93,8 @@ func dialFrom(ctx context.Context, namespace, protocol, address string) (c net.C
 	return c, shortError(err)
 }
 
-// respondsToTCP reports whether somebody answers who connects from the namespace, be it by refusing.
+// respondsToTCP reports whether a connection from the namespace is accepted or refused, rather than
+// dropped.
 func respondsToTCP(ctx context.Context, namespace string, at netip.AddrPort) bool {
 	c, err := dialFrom(ctx, namespace, "tcp", at.String())
 	if err == nil {
@@ -102,7 +105,7 @@ func respondsToTCP(ctx context.Context, namespace string, at netip.AddrPort) boo
 
 var errRefused = errors.New("refused")
 
-// shortError is in short why there was no answer.
+// shortError reduces common network errors to a few words.
 func shortError(err error) error {
 	netErr, ok := errors.AsType[net.Error](err)
 	switch {
@@ -118,7 +121,8 @@ func shortError(err error) error {
 	return err
 }
 
-// checkResolver is nil if the server answers who asks from the namespace. Its zone has a name for every address.
+// checkResolver returns nil if the DNS server responds to a query from the namespace. The cluster
+// zone has a name for every address.
 func checkResolver(ctx context.Context, namespace, server string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -134,18 +138,19 @@ func checkResolver(ctx context.Context, namespace, server string) error {
 	return shortError(err)
 }
 
-// smallPingSize is the size of a packet that passes everywhere, with its head.
+// smallPingSize is a packet size in bytes, including headers, that fits any path.
 const smallPingSize = 100
 
-// ping sends a packet of that size to an address, from a network namespace, and waits for it to come back. One that was lost is sent again.
+// ping sends an ICMP echo request of the given size from a network namespace and returns the
+// round-trip time. It tries three times.
 func ping(ctx context.Context, namespace string, to netip.Addr, size int) (rtt time.Duration, err error) {
 	protocol, kind, replyType, headerLen := "ip4:icmp", icmp.Type(ipv4.ICMPTypeEcho), byte(ipv4.ICMPTypeEchoReply), ipv4.HeaderLen
 	if to.Is6() {
 		protocol, kind, replyType, headerLen = "ip6:ipv6-icmp", ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply), ipv6.HeaderLen
 	}
-	data := make([]byte, size-headerLen-4) // behind kind, code and checksum
+	data := make([]byte, size-headerLen-4) // after type, code and checksum
 	rand.Read(data)
-	packet, err := (&icmp.Message{Type: kind, Body: &icmp.RawBody{Data: data}}).Marshal(nil) // the checksum of IPv6 is the kernel's
+	packet, err := (&icmp.Message{Type: kind, Body: &icmp.RawBody{Data: data}}).Marshal(nil) // the kernel computes the IPv6 checksum
 	if err != nil {
 		return 0, err
 	}
@@ -155,7 +160,7 @@ func ping(ctx context.Context, namespace string, to netip.Addr, size int) (rtt t
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })()
-	buf := make([]byte, size+60) // with what the kernel puts before it
+	buf := make([]byte, size+60) // with room for the IP header
 	for range 3 {
 		sent := time.Now()
 		if _, err := c.Write(packet); err != nil {
@@ -178,7 +183,7 @@ func ping(ctx context.Context, namespace string, to netip.Addr, size int) (rtt t
 	return 0, errors.New("no response")
 }
 
-// maxPingSize is about how large packets may be that come back, where those of a size do not.
+// maxPingSize estimates the path MTU by binary search, given a size that fails.
 func maxPingSize(ctx context.Context, namespace string, to netip.Addr, fails int) int {
 	passes := smallPingSize
 	for fails-passes > 16 && ctx.Err() == nil {

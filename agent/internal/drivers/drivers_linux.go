@@ -51,7 +51,7 @@ func Open(c Config) (*Set, error) {
 	return s, nil
 }
 
-// openDrivers makes the drivers of this machine. Tasks of raw_exec are the supervisor's children.
+// open creates the drivers. Tasks of raw_exec are children of the supervisor.
 func (s *Set) open() error {
 	client := s.cfg.Supervisor
 	rawOptions, ignored, err := rawexec.DecodeOptions(s.cfg.Agent.Plugins.RawExec.Config)
@@ -86,7 +86,7 @@ func (s *Set) open() error {
 		drv := jail.New(jail.Config{Name: name, Options: options, Processes: Processes{client}})
 		s.Drivers[name], sup.processDrivers = drv, append(sup.processDrivers, drv.Driver)
 	}
-	rawOptions.Enabled = true // the rest are this node's rules for processes
+	rawOptions.Enabled = true // custom drivers share the other raw_exec options
 	for _, plugin := range s.cfg.Agent.Drivers {
 		host := driver.Host{NodeID: id, Dir: s.cfg.Dir.Driver(plugin.Name), Logger: s.cfg.Logger}
 		host.Processes = func(command func(driver.Task) (driver.Command, error), programs ...string) driver.Driver {
@@ -101,7 +101,7 @@ func (s *Set) open() error {
 	}
 	s.Aliases = map[string]string{}
 	for _, name := range docker.Dialects {
-		if s.Drivers[name] == nil { // a program may have one of its own
+		if s.Drivers[name] == nil { // a custom driver may have this name
 			s.Drivers[name], s.Aliases[name] = s.Drivers["docker"], "docker"
 		}
 	}
@@ -109,7 +109,7 @@ func (s *Set) open() error {
 	return nil
 }
 
-// openDriver makes a driver that only this program has.
+// openDriver creates a custom driver.
 func (s *Set) openDriver(plugin driver.Plugin, host driver.Host) (drv driver.Driver, err error) {
 	host.Options, err = plugin.DecodeOptions(s.cfg.Agent.Plugins.Others[plugin.Name].Config)
 	if err != nil {
@@ -131,13 +131,13 @@ func (s *Set) warnIgnored(plugin string, options []string) {
 	}
 }
 
-// Supervisor is the supervisor of this process.
+// Supervisor is the connection to the agent's supervisor, with the drivers whose tasks it runs.
 type Supervisor struct {
 	*supervise.Client
 	processDrivers []*rawexec.Driver
 }
 
-// Hear tells the drivers how their tasks ended.
+// Hear forwards task exits to the drivers; see [ForwardExits].
 func (s Supervisor) Hear(ctx context.Context) error {
 	return ForwardExits(ctx, s.Client, s.processDrivers...)
 }

@@ -22,14 +22,17 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 )
 
-// A node that is told to have its containers run by another engine takes their named volumes along. Each is whole in one place all the time, which the record
-// knows: until all have come, the node goes back to the engine that it had, and from then on forward to the new one, whenever it is killed. On one disk a volume
-// moves by its name; to another it is copied, beside everything else that the node does, and the agent begins anew when that is done.
+// When the configured container engine changes, named volumes move to the new engine. Each volume
+// is complete in one place at all times, and the state file says where. After a crash, the node
+// rolls back to the old engine until all volumes have arrived, and rolls forward from then on.
+// Within one file system a volume is renamed. Otherwise it is copied while the node runs, and the
+// agent restarts afterwards.
 
-// ErrEngineChanged says that the agent must begin anew, because another engine has all that its containers need.
+// ErrEngineChanged means that the volume migration is complete, and that the agent must restart
+// with new drivers.
 var ErrEngineChanged = errors.New("this node's containers use another engine")
 
-// volumeStore is where an engine has the volumes that stay.
+// volumeStore gives access to an engine's named volumes.
 type volumeStore interface {
 	Busy(context.Context) (tasks []string, err error)
 	NamedVolumes(context.Context) ([]docker.NamedVolume, error)
@@ -39,27 +42,27 @@ type volumeStore interface {
 
 var _, _ volumeStore = (*docker.Driver)(nil), (*builtin.Driver)(nil)
 
-// migrationState is a change of engines as the disk has it.
+// migrationState is the persisted state of a migration.
 type migrationState struct {
-	From, To string // engines, as docker.Options calls them
-	Whole    bool   // To has all volumes, and what From has of them is to go
+	From, To string // engine names, as in docker.Options
+	Whole    bool   // To has all volumes; those in From are to be removed
 	Volumes  []volumeMigration
 }
 
 type volumeMigration struct {
 	Name     string
-	From, To string // folders; To is "" until there is one
-	Shared   string `json:",omitempty"` // a container of somebody else that has it too: then the old one stays
+	From, To string // directories; To is empty until it is created
+	Shared   string `json:",omitempty"` // an unmanaged container that also uses the volume; the original is then kept
 }
 
-// migrator changes who runs a node's containers.
+// migrator moves volumes between container engines.
 type migrator struct {
-	file   string // of the record
+	file   string // holds the migrationState
 	stores map[string]volumeStore
-	// setUnmigrated tells the node's own engine which volumes it must not begin anew, and why.
+	// setUnmigrated tells the built-in runtime which volumes it must not recreate empty, and why.
 	setUnmigrated func(map[string]string) error
 	log           *slog.Logger
-	onStep        func(string) // for tests: is called before each change of the disk
+	onStep        func(string) // for tests: called before each change on disk
 }
 
 func (mg *migrator) step(step string) {
@@ -68,14 +71,15 @@ func (mg *migrator) step(step string) {
 	}
 }
 
-// errEngineUnchanged wraps why a node keeps the engine that it has.
+// errEngineUnchanged wraps the reason why the node keeps its current engine.
 var errEngineUnchanged = errors.New("this node's containers keep their engine")
 
 func unchangedError(from, to string, err error) error {
 	return fmt.Errorf("%w (engine = %q, not %q): %w", errEngineUnchanged, from, to, err)
 }
 
-// resume takes up what an agent before this one has begun. It returns who runs containers, "" if nothing was begun.
+// resume handles the migration of a previous agent, and rolls it back unless it was committed. It
+// returns the engine to use, or "" if there was no migration.
 func (mg *migrator) resume(ctx context.Context) (string, error) {
 	text, err := os.ReadFile(mg.file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -94,10 +98,12 @@ func (mg *migrator) resume(ctx context.Context) (string, error) {
 	return m.From, mg.rollBack(ctx, m)
 }
 
-// errVolumeMisplaced says that no engine finds a volume where it looks: containers that started now would begin with an empty one.
+// errVolumeMisplaced means that a volume is not where any engine expects it. Containers would start
+// with an empty one.
 var errVolumeMisplaced = errors.New("a container volume is not where the engine expects it")
 
-// rollBack gives the engine that there was all that it had. All volumes return before the other engine is asked for anything, as that may not answer.
+// rollBack returns all volumes to the old engine. It moves them before it contacts the new engine,
+// which may be down.
 func (mg *migrator) rollBack(ctx context.Context, m migrationState) error {
 	for _, v := range m.Volumes {
 		if err := mg.restoreVolume(v); err != nil {
@@ -105,7 +111,7 @@ func (mg *migrator) rollBack(ctx context.Context, m migrationState) error {
 		}
 	}
 	for _, v := range m.Volumes {
-		if v.To == "" { // if there is any, it may be somebody else's
+		if v.To == "" { // a volume of that name, if any, may not be the migration's
 			if _, err := mg.stores[m.To].MakeVolume(ctx, v.Name); err != nil {
 				continue
 			}
@@ -119,7 +125,8 @@ func (mg *migrator) rollBack(ctx context.Context, m migrationState) error {
 	return os.Remove(mg.file)
 }
 
-// restoreVolume has a volume be where it was. What is at its new place after that is to go.
+// restoreVolume moves a volume back to its old directory. Anything left at the new one can then be
+// removed.
 func (mg *migrator) restoreVolume(v volumeMigration) error {
 	if v.To == "" {
 		return nil
@@ -127,14 +134,15 @@ func (mg *migrator) restoreVolume(v volumeMigration) error {
 	if _, err := os.Lstat(v.From); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if _, err := os.Lstat(v.To); errors.Is(err, fs.ErrNotExist) { // somebody has removed it since
+	if _, err := os.Lstat(v.To); errors.Is(err, fs.ErrNotExist) { // it was deleted in the meantime
 		return nil
 	}
 	mg.step("return")
 	return syscall.Rename(v.To, v.From)
 }
 
-// begin moves what moves at once. rest is what must be copied. With an error, which is an errEngineUnchanged, all is as it was.
+// begin starts a migration, renames the volumes that it can, and returns those that must be copied.
+// Any error wraps errEngineUnchanged, and the changes are then rolled back.
 func (mg *migrator) begin(ctx context.Context, from, to string) (m migrationState, toCopy []volumeMigration, err error) {
 	unchanged := func(err error) (migrationState, []volumeMigration, error) {
 		return migrationState{}, nil, unchangedError(from, to, err)
@@ -185,14 +193,15 @@ func (mg *migrator) begin(ctx context.Context, from, to string) (m migrationStat
 	return m, toCopy, nil
 }
 
-// renameVolumes moves all volumes that can have another name, and says which are on another disk, or somebody else's too. These have room there.
+// renameVolumes moves volumes by renaming. It returns those that are on another file system or
+// shared with an unmanaged container, after checking that there is space to copy them.
 func (mg *migrator) renameVolumes(m migrationState) (toCopy []volumeMigration, err error) {
 	need, free := int64(0), int64(-1)
 	for _, v := range m.Volumes {
 		err := error(syscall.EXDEV)
 		if v.Shared == "" {
 			mg.step("shift")
-			err = syscall.Rename(v.From, v.To) // which takes the place of an empty folder
+			err = syscall.Rename(v.From, v.To) // replaces an empty directory
 		}
 		if err == nil {
 			continue
@@ -208,7 +217,7 @@ func (mg *migrator) renameVolumes(m migrationState) (toCopy []volumeMigration, e
 	return toCopy, nil
 }
 
-// copyVolumes copies the rest. It takes as long as that does.
+// copyVolumes copies volumes, without a time limit.
 func (mg *migrator) copyVolumes(ctx context.Context, toCopy []volumeMigration) error {
 	for _, v := range toCopy {
 		mg.step("copy")
@@ -223,7 +232,7 @@ func (mg *migrator) copyVolumes(ctx context.Context, toCopy []volumeMigration) e
 	return nil
 }
 
-// commit notes that all volumes have come: from here on there is no way back.
+// commit records that all volumes have arrived. After that, the migration cannot be rolled back.
 func (mg *migrator) commit(m migrationState) error {
 	for _, v := range m.Volumes {
 		if err := volume.Settle(v.To); err != nil {
@@ -234,7 +243,7 @@ func (mg *migrator) commit(m migrationState) error {
 	if err := mg.saveState(m); err != nil {
 		return err
 	}
-	return volume.Settle(filepath.Dir(mg.file)) // before anything is removed, perhaps on another disk
+	return volume.Settle(filepath.Dir(mg.file)) // sync before anything is removed, possibly on another disk
 }
 
 func (mg *migrator) saveState(m migrationState) error {
@@ -246,7 +255,8 @@ func (mg *migrator) saveState(m migrationState) error {
 	return datadir.WriteFile(mg.file, string(text)+"\n")
 }
 
-// finish removes what the engine that was left has of the volumes, once it is on record who runs containers. What cannot be removed is said, and stays.
+// finish removes the volumes from the old engine, after the new selection has been saved. Volumes
+// that cannot be removed are logged and left.
 func (mg *migrator) finish() error {
 	ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
 	defer cancel()
@@ -277,7 +287,8 @@ func (mg *migrator) finish() error {
 	return os.Remove(mg.file)
 }
 
-// Migration stands for the driver of containers while their volumes are copied. It starts none; about those that have ended it knows what the old one does.
+// Migration stands in for the container driver while volumes are copied. It starts no tasks, and
+// delegates everything else to the old engine's driver.
 type Migration struct {
 	driver.Driver
 	migrator *migrator
@@ -285,7 +296,7 @@ type Migration struct {
 	toCopy   []volumeMigration
 }
 
-// description says for how long no containers start.
+// description explains why containers cannot start yet.
 func (m *Migration) description() string {
 	var names []string
 	for _, v := range m.toCopy {
@@ -304,7 +315,8 @@ func (m *Migration) Start(_ context.Context, t driver.Task, _ func(string)) erro
 	return fmt.Errorf("start task %q: %s", t.Name, m.description())
 }
 
-// Run copies the volumes, and ends with ErrEngineChanged when all have come. What stands in the way is said, and tried again.
+// Run copies the volumes and returns [ErrEngineChanged] when all have arrived. It logs errors and
+// retries, and returns nil when ctx is done.
 func (m *Migration) Run(ctx context.Context) error {
 	const delay = time.Minute
 	m.migrator.log.Info("containers cannot start yet", "why", m.description())
@@ -317,7 +329,7 @@ func (m *Migration) Run(ctx context.Context) error {
 			return ErrEngineChanged
 		}
 		if ctx.Err() != nil {
-			return nil // the next agent begins again
+			return nil // the next agent starts over
 		}
 		m.migrator.log.Error("cannot migrate container volumes", "delay", delay, "err", err)
 		select {

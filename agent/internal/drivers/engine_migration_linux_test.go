@@ -20,11 +20,11 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 )
 
-// fakeVolumeStore is an engine's volumes on a disk.
+// fakeVolumeStore keeps volumes as subdirectories.
 type fakeVolumeStore struct {
 	dir         string
 	busy        []string
-	unreachable bool // the engine does not answer
+	unreachable bool // the engine does not respond
 }
 
 func (s *fakeVolumeStore) Busy(context.Context) ([]string, error) { return s.busy, nil }
@@ -52,7 +52,7 @@ func (s *fakeVolumeStore) RemoveVolume(_ context.Context, name string) error {
 	return os.RemoveAll(filepath.Join(s.dir, name))
 }
 
-// describeTree is all that is to be said of what a folder has.
+// describeTree lists the contents and metadata of a directory tree, for comparison.
 func describeTree(t *testing.T, dir string) string {
 	t.Helper()
 	var text strings.Builder
@@ -86,7 +86,7 @@ func describeTree(t *testing.T, dir string) string {
 	return text.String()
 }
 
-// createVolumes has two volumes in a folder.
+// createVolumes creates two volumes with links, a device file, owners and extended attributes.
 func createVolumes(t *testing.T, dir string) {
 	t.Helper()
 	past := time.Date(2020, 2, 3, 4, 5, 6, 789, time.UTC)
@@ -101,8 +101,8 @@ func createVolumes(t *testing.T, dir string) {
 	}
 }
 
-// TestMigrationSurvivesCrashAtEveryStep kills a node at every step of a change of engines. Whoever runs its containers after the next start has all of their volumes: with the
-// same configuration the new engine, with the one of before the old one.
+// The node is killed at every step of a migration. After the next start, the configured engine, old
+// or new, must have all volumes.
 func TestMigrationSurvivesCrashAtEveryStep(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	shared, err := os.MkdirTemp("/dev/shm", "volumes-")
@@ -122,7 +122,7 @@ func TestMigrationSurvivesCrashAtEveryStep(t *testing.T) {
 	}
 }
 
-// migrateWithCrashAt kills the change at that step, and reports whether it has so many.
+// migrateWithCrashAt kills the migration at the given step, and reports whether it got that far.
 func migrateWithCrashAt(t *testing.T, kill int, disk, next string) (killed bool) {
 	old, dir := t.TempDir(), t.TempDir()
 	if disk == "" {
@@ -192,7 +192,7 @@ func migrateWithCrashAt(t *testing.T, kill int, disk, next string) (killed bool)
 	return killed
 }
 
-// TestRollbackWorksWithoutTargetEngine: a machine lost its power in the middle of a change, and the engine that was to have the volumes begins after the agent.
+// The host loses power during a migration, and the target engine starts after the agent.
 func TestRollbackWorksWithoutTargetEngine(t *testing.T) {
 	disk := t.TempDir()
 	old, target := &fakeVolumeStore{dir: filepath.Join(disk, "old")}, &fakeVolumeStore{dir: filepath.Join(disk, "target")}
@@ -222,7 +222,7 @@ func TestRollbackWorksWithoutTargetEngine(t *testing.T) {
 	}
 }
 
-// TestBlockedMigrationChangesNothing: what stands in the way is said, and nothing is touched.
+// The error names the obstacle, and the volumes are untouched.
 func TestBlockedMigrationChangesNothing(t *testing.T) {
 	old, target := &fakeVolumeStore{dir: t.TempDir(), busy: []string{"one"}}, &fakeVolumeStore{dir: t.TempDir()}
 	write := func(path string) {

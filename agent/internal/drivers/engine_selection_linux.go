@@ -1,3 +1,5 @@
+// This file selects Docker Engine or the built-in runtime.
+
 package drivers
 
 import (
@@ -19,10 +21,10 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 )
 
-// openContainers makes the driver of containers: that of an engine, or the one that needs none.
+// openContainers creates the container driver, for Docker Engine or for the built-in runtime.
 func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, error) {
 	probeConfig := o
-	probeConfig.Resolvers, probeConfig.Neighbours = nil, nil // it only looks, and this agent answers no names yet
+	probeConfig.Resolvers, probeConfig.Neighbours = nil, nil // this driver only detects the engine, and DNS is not running yet
 	engine, err := docker.New(probeConfig)
 	if err != nil {
 		return nil, err
@@ -46,7 +48,7 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 			return docker.EngineDocker, true
 		}
 		if container.Boxes() != nil {
-			return docker.EngineDocker, false // it can do neither, and looks again
+			return docker.EngineDocker, false // neither is available: detect again at the next start
 		}
 		return docker.EngineBuiltIn, true
 	}, func() (*migrator, error) {
@@ -96,11 +98,12 @@ func (s *Set) openContainers(o docker.Config, sup *Supervisor) (driver.Driver, e
 	return builtinDriver, nil
 }
 
-// engineTimeout is how long engines may take to say what they have, while the agent waits to begin.
+// engineTimeout limits the engine queries that delay the agent's start.
 const engineTimeout = time.Minute
 
-// chooseEngine says who runs containers, and has volumes follow where that changes; open prepares that. With an errEngineUnchanged it is the same as before, whatever the
-// configuration says. With c.moving nobody runs any until the volumes have come.
+// chooseEngine returns the engine to use, and migrates volumes with the migrator from open if the
+// engine changes. With errEngineUnchanged, it returns the previous engine despite the
+// configuration. If it sets s.Migration, no container can start until the volumes are copied.
 func (s *Set) chooseEngine(configured string, detect func() (string, bool), open func() (*migrator, error)) (engineName string, err error) {
 	s.Migration = nil
 	for {
@@ -123,7 +126,7 @@ func (s *Set) chooseEngine(configured string, detect func() (string, bool), open
 	}
 }
 
-// changeEngine takes up a change that was begun, or begins one. It returns who runs containers now.
+// changeEngine resumes an interrupted migration or starts one. It returns the engine to use now.
 func (s *Set) changeEngine(mg *migrator, from, to string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), engineTimeout)
 	defer cancel()
@@ -151,9 +154,10 @@ func isInstalled(binary string) bool {
 	return err == nil
 }
 
-// selectEngine is decided once for a node, and kept in a file: an engine that is away is waited for, and one that comes later changes nothing. What the
-// node's configuration says comes first, and is kept too. look says what is here, and whether that is worth keeping. change has another engine take over what there
-// is, and says who runs containers then.
+// selectEngine returns the node's container engine. The choice is made once and saved in file, so a
+// stopped engine is waited for and an engine that is installed later changes nothing. A configured
+// engine takes precedence, and is saved too. detect returns the available engine and whether that
+// choice is final. migrate hands over to another engine and returns the one to use afterwards.
 func selectEngine(file, configured string, detect func() (engineName string, final bool), migrate func(from, to string) (string, error)) (string, error) {
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -21,7 +21,8 @@ import (
 	"github.com/cluster/cluster/driver/docker"
 )
 
-// openContainerDriver is the driver of containers as a node of this directory opens it, with what its log says then.
+// openContainerDriver opens the container driver for a data directory, and returns its state and
+// the log.
 func openContainerDriver(t *testing.T, dir, socket, configured string) (state cluster.DriverState, log string) {
 	t.Helper()
 	options, _, err := docker.DecodeOptions(map[string]any{"endpoint": "unix://" + socket, "engine": configured})
@@ -38,7 +39,7 @@ func openContainerDriver(t *testing.T, dir, socket, configured string) (state cl
 	return drv.Fingerprint(t.Context()), log
 }
 
-// TestEngineDetectionLogsNoWarning: an agent that has just begun looks for an engine before it answers names.
+// Engine detection runs before DNS is available, which must not cause a warning.
 func TestEngineDetectionLogsNoWarning(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "engine.sock")
 	listener, err := net.Listen("unix", socket)
@@ -65,7 +66,7 @@ func TestEngineDetectionLogsNoWarning(t *testing.T) {
 	}
 }
 
-// TestStoppedEngineWithVolumesBlocksSwitch has the volumes of a node that is to run containers itself.
+// The stopped engine still has the volumes of a node that is configured for the built-in runtime.
 func TestStoppedEngineWithVolumesBlocksSwitch(t *testing.T) {
 	agenttest.NeedsRoot(t)
 	if err := container.Boxes(); err != nil {
@@ -93,7 +94,6 @@ func TestStoppedEngineWithVolumesBlocksSwitch(t *testing.T) {
 	}
 }
 
-// TestUnavailableRuntimeIsReported and does not say that it runs them.
 func TestUnavailableRuntimeIsReported(t *testing.T) {
 	dir := t.TempDir()
 	state, log := openContainerDriver(t, dir, filepath.Join(dir, "none.sock"), "built-in")
@@ -102,7 +102,7 @@ func TestUnavailableRuntimeIsReported(t *testing.T) {
 	}
 }
 
-// TestEngineSelection follows a node through what is installed, stopped and configured on it.
+// TestEngineSelection follows one node while engines are installed, stopped and configured.
 func TestEngineSelection(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "engine")
 	detected := func(engineName string, final bool) func() (string, bool) {

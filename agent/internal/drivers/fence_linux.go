@@ -1,3 +1,5 @@
+// This file implements the fencing of allocations.
+
 package drivers
 
 import (
@@ -10,13 +12,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fence is the supervisor as the guard over allocations.
+// fence implements work.Fence with the supervisor, which stops allocations whose lease has expired.
 type fence struct{ client *supervise.Client }
 
 // Fence returns the supervisor's implementation of [work.Fence].
 func (s Supervisor) Fence() work.Fence { return fence{s.Client} }
 
-// Guard passes on that a lease was renewed.
+// Guard forwards a lease renewal, and returns the allocations that were already fenced.
 func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]work.Guarded) ([]cluster.ID, error) {
 	texts := make(map[string]supervise.Guarded, len(allocs))
 	for id, guarded := range allocs {
@@ -34,7 +36,7 @@ func (f fence) Guard(ctx context.Context, sent time.Duration, allocs map[cluster
 	return ids, err
 }
 
-// Unguard passes on that allocations are over.
+// Unguard tells the supervisor that allocations have finished.
 func (f fence) Unguard(ctx context.Context, allocs []cluster.ID) error {
 	texts := make([]string, len(allocs))
 	for i, id := range allocs {

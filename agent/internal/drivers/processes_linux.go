@@ -1,3 +1,5 @@
+// This file adapts the supervisor to the drivers that run processes.
+
 package drivers
 
 import (
@@ -13,7 +15,7 @@ import (
 	"github.com/cluster/cluster/driver/rawexec"
 )
 
-// Processes is the supervisor as the raw_exec driver sees it.
+// Processes implements the process interfaces of package rawexec with the supervisor.
 type Processes struct{ Client *supervise.Client }
 
 var (
@@ -25,8 +27,8 @@ var (
 	_ rawexec.Boxer     = Processes{}
 )
 
-// Start runs a process. When the supervisor is gone it waits for the end of ctx, which is near: whether the process runs
-// is not known then, and the next agent finds out.
+// Start starts a process. If the supervisor is gone, it waits for ctx, which will be canceled soon.
+// It is then unknown whether the process runs, and the next agent finds out.
 func (p Processes) Start(ctx context.Context, process rawexec.Process) error {
 	_, err := p.Client.Start(ctx, toSpec(process))
 	if errors.Is(err, supervise.ErrGone) {
@@ -35,21 +37,21 @@ func (p Processes) Start(ctx context.Context, process rawexec.Process) error {
 	return translateUnrunnable(unwrapTaskError(err))
 }
 
-// Check looks without asking the supervisor, which is on the same machine and has the same user.
+// Check validates a process locally. The supervisor runs on the same host as the same user.
 func (Processes) Check(process rawexec.Process) error {
 	return translateUnrunnable(unwrapTaskError(supervise.Check(toSpec(process))))
 }
 
-// Attaches asks for the right to mount.
+// Attaches returns an error if the supervisor cannot mount volumes.
 func (p Processes) Attaches() error { return p.Client.Attaches() }
 
-// Networks asks for the right to join networks.
+// Networks returns an error if the supervisor cannot join network namespaces.
 func (p Processes) Networks() error { return p.Client.Networks() }
 
-// Boxes asks for the right to make containers.
+// Boxes returns an error if the supervisor cannot create containers.
 func (p Processes) Boxes() error { return p.Client.Boxes() }
 
-// Run runs a command in a running process.
+// Run executes a command in the environment of a running process.
 func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.Errand) (driver.Exit, error) {
 	exit, err := p.Client.Run(ctx, supervise.Errand{Spec: toSpec(process), Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Terminal: e.Terminal})
 	err = unwrapTaskError(err)
@@ -62,7 +64,7 @@ func (p Processes) Run(ctx context.Context, process rawexec.Process, e driver.Er
 	return *toExit(supervise.Status{Exit: &exit}), nil
 }
 
-// toSpec is the process as the supervisor knows it.
+// toSpec converts a process to the supervisor's format.
 func toSpec(process rawexec.Process) supervise.Spec {
 	mounts := slices.Clone(process.Mounts)
 	for _, v := range process.Volumes {
@@ -80,7 +82,7 @@ func toSpec(process rawexec.Process) supervise.Spec {
 	}
 }
 
-// Signal signals the main process.
+// Signal sends a signal to the main process.
 func (p Processes) Signal(ctx context.Context, id string, signal syscall.Signal) error {
 	err := p.Client.Signal(ctx, id, signal)
 	if errors.Is(err, supervise.ErrEnded) {
@@ -89,17 +91,17 @@ func (p Processes) Signal(ctx context.Context, id string, signal syscall.Signal)
 	return translateUnknown(err)
 }
 
-// Freeze stops the process and everything it started, or lets it go on.
+// Freeze pauses or resumes the process and its descendants.
 func (p Processes) Freeze(ctx context.Context, id string, frozen bool) error {
 	return translateUnknown(p.Client.Freeze(ctx, id, frozen))
 }
 
-// Kill ends the process and everything it started.
+// Kill kills the process and its descendants.
 func (p Processes) Kill(ctx context.Context, id string) error {
 	return translateUnknown(p.Client.Kill(ctx, id))
 }
 
-// Forget drops what is known of an ended process.
+// Forget discards the state of an exited process.
 func (p Processes) Forget(ctx context.Context, id string) error {
 	err := p.Client.Forget(ctx, id)
 	if errors.Is(err, supervise.ErrUnknownTask) {
@@ -108,7 +110,7 @@ func (p Processes) Forget(ctx context.Context, id string) error {
 	return err
 }
 
-// List returns all that is not forgotten.
+// List returns all processes that have not been forgotten.
 func (p Processes) List(ctx context.Context) ([]rawexec.Status, error) {
 	all, err := p.Client.List(ctx)
 	if err != nil {
@@ -121,7 +123,7 @@ func (p Processes) List(ctx context.Context) ([]rawexec.Status, error) {
 	return list, nil
 }
 
-// Stats measures a running process and its descendants.
+// Stats returns the resource usage of a running process and its descendants.
 func (p Processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
 	s, err := p.Client.Stats(ctx, id)
 	if errors.Is(err, supervise.ErrEnded) {
@@ -135,7 +137,7 @@ func (p Processes) Stats(ctx context.Context, id string) (driver.Stats, error) {
 		ThrottledPeriods: uint64(s.ThrottledN), ThrottledTime: s.Throttled, OOMKills: int(s.OOMKills)}, translateUnknown(err)
 }
 
-// unwrapTaskError leaves out what the supervisor calls the task.
+// unwrapTaskError strips the supervisor's task ID from an error.
 func unwrapTaskError(err error) error {
 	if taskErr, ok := errors.AsType[*supervise.TaskError](err); ok {
 		return taskErr.Err
@@ -143,7 +145,7 @@ func unwrapTaskError(err error) error {
 	return err
 }
 
-// translateUnrunnable translates the supervisor's word for what would fail again.
+// translateUnrunnable turns supervise.ErrUnrunnable into a permanent driver error.
 func translateUnrunnable(err error) error {
 	if errors.Is(err, supervise.ErrUnrunnable) {
 		return driver.Invalidf("%w", err)
@@ -151,7 +153,7 @@ func translateUnrunnable(err error) error {
 	return err
 }
 
-// translateUnknown translates the supervisor's word for what it does not know.
+// translateUnknown adds driver.ErrUnknown to supervise.ErrUnknownTask.
 func translateUnknown(err error) error {
 	if errors.Is(err, supervise.ErrUnknownTask) {
 		return fmt.Errorf("%w: %w", driver.ErrUnknown, err)
@@ -159,7 +161,7 @@ func translateUnknown(err error) error {
 	return err
 }
 
-// toExit is how a process ended, nil if it has not.
+// toExit returns how a process exited, or nil if it is still running.
 func toExit(status supervise.Status) *driver.Exit {
 	e := status.Exit
 	if e == nil {
@@ -168,7 +170,8 @@ func toExit(status supervise.Status) *driver.Exit {
 	return &driver.Exit{Code: e.Code, Signal: e.Signal, OOMKilled: e.OOMKilled, Unknown: e.Unknown, Message: e.Message, At: e.At}
 }
 
-// ForwardExits tells the drivers of exits until ctx ends or the supervisor is gone.
+// ForwardExits reports task exits to the drivers. It returns nil when ctx is done, and an error
+// when the supervisor is gone.
 func ForwardExits(ctx context.Context, client *supervise.Client, all ...*rawexec.Driver) error {
 	for {
 		select {

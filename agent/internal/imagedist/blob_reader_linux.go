@@ -1,3 +1,5 @@
+// This file downloads image blobs from other nodes.
+
 package imagedist
 
 import (
@@ -14,23 +16,23 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// blobReader reads a part from one node after the other.
+// blobReader reads a blob from other nodes, with failover.
 type blobReader struct {
 	ctx         context.Context
 	distributor *Distributor
 	image       *cluster.PushedImage
 	part        cluster.ImagePart
-	remaining   []cluster.ID // that were not asked yet
+	remaining   []cluster.ID // nodes not tried yet
 	offset      int64
 	body        io.ReadCloser
-	cancel      context.CancelFunc // of body
-	idle        *time.Timer        // calls stop
+	cancel      context.CancelFunc // cancels the request of body
+	idle        *time.Timer        // calls cancel
 }
 
 // blobIdleTimeout is how long a node may send nothing.
 const blobIdleTimeout = 20 * time.Second
 
-// failOver goes on at the next node. why is what was wrong with the one before.
+// failOver continues at the next node that responds. It returns the latest error if there is none.
 func (r *blobReader) failOver(lastErr error) error {
 	r.Close()
 	for len(r.remaining) > 0 && r.ctx.Err() == nil {
@@ -51,7 +53,7 @@ func (r *blobReader) requestBlob(node cluster.ID) (io.ReadCloser, error) {
 	return r.get(node, blobPath, url.Values{"namespace": {r.image.Namespace}, "digest": {r.part.Digest}, "from": {strconv.FormatInt(r.offset, 10)}})
 }
 
-// get asks a node, and gives up when it sends nothing for long.
+// get requests a path from a node, subject to blobIdleTimeout.
 func (r *blobReader) get(node cluster.ID, path string, query url.Values) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	r.cancel, r.idle = cancel, time.AfterFunc(blobIdleTimeout, cancel)
@@ -80,7 +82,7 @@ func (r *blobReader) Read(b []byte) (int, error) {
 		}
 		r.idle.Reset(blobIdleTimeout)
 		n, err := r.body.Read(b)
-		r.idle.Stop() // what is done with the content may take longer
+		r.idle.Stop() // the caller may take longer to process the data
 		r.offset += int64(n)
 		if err == nil || err == io.EOF || n > 0 {
 			return n, onlyEOF(err)
@@ -91,7 +93,7 @@ func (r *blobReader) Read(b []byte) (int, error) {
 	}
 }
 
-// onlyEOF leaves a fault to the next reading, which meets it again.
+// onlyEOF drops errors other than io.EOF. The next read encounters them again.
 func onlyEOF(err error) error {
 	if err == io.EOF {
 		return err

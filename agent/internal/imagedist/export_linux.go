@@ -1,3 +1,5 @@
+// This file exports the blobs of pushed images to users.
+
 package imagedist
 
 import (
@@ -10,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// exportBlob serves api.ImagePartRead. A server has checked that the caller may read the part.
+// exportBlob serves api.ImagePartRead. A server has checked that the caller may read the blob.
 func (d *Distributor) exportBlob(w http.ResponseWriter, request *http.Request) {
 	query, depot := request.URL.Query(), d.depot.Load()
 	if depot == nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// cancelableTransport is a node that answers with a body which breaks when the one who asked gives up.
+// cancelableTransport responds with a body that fails once the request is canceled.
 type cancelableTransport struct{}
 
 func (cancelableTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -36,7 +36,7 @@ func (c *cancelableBody) Read(b []byte) (int, error) {
 	return c.text.Read(b[:1])
 }
 
-// TestSlowReaderDoesNotTriggerIdleTimeout: a disk that is busy for a minute is no silence of the node that sends.
+// A receiver whose disk is busy for a minute does not make the sender count as idle.
 func TestSlowReaderDoesNotTriggerIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &blobReader{ctx: t.Context(), distributor: &Distributor{http: &http.Client{Transport: cancelableTransport{}}}, image: &cluster.PushedImage{}, remaining: []cluster.ID{{1}}}
@@ -57,7 +57,8 @@ func TestSlowReaderDoesNotTriggerIdleTimeout(t *testing.T) {
 	})
 }
 
-// mixedArchTransport are nodes for several processors, and the one for this node's answers last.
+// mixedArchTransport simulates nodes of several architectures. The one that matches this host
+// responds last.
 type mixedArchTransport struct{ nativeHost string }
 
 func (m mixedArchTransport) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -1,3 +1,5 @@
+// This file stores, serves and replicates pushed images.
+
 package imagedist
 
 import (
@@ -22,29 +24,30 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// Distributor is what a node does for images that people gave the cluster: it keeps those that the servers say, hands them to nodes that may have them, and
-// finds others for its own drivers. Drivers are made before the node knows others, so they get it as soon as it exists, and ask once it is open.
+// Distributor stores the pushed images that the servers assign to this node, serves them to
+// authorized nodes, and fetches images for the local drivers. Drivers are created before the node
+// knows its peers, so they get the zero value, which finds no images until Open is called.
 type Distributor struct {
-	depot       atomic.Pointer[image.Depot] // nil before the node is open
-	layerSource atomic.Pointer[LayerSource] // what other nodes may have of registries' images; nil: nothing
+	depot       atomic.Pointer[image.Depot] // nil before Open
+	layerSource atomic.Pointer[LayerSource] // nil if no registry images are shared
 
 	self    cluster.ID
 	members func() []cluster.Member
-	client  *api.Client // of this process
+	client  *api.Client
 	http    *http.Client
 	log     *slog.Logger
 
-	mu     sync.Mutex // guards allowed
+	mu     sync.Mutex // guards grants
 	grants map[imageGrant]time.Time
 }
 
-// imageGrant is that a node may have the images of a namespace.
+// imageGrant is a node's permission to read the images of a namespace.
 type imageGrant struct {
 	node      cluster.ID
 	namespace string
 }
 
-// grantTTL is how long such an answer of the servers holds.
+// grantTTL is how long a permission from the servers is cached.
 const grantTTL = time.Minute
 
 var _ image.Neighbours = (*Distributor)(nil)
@@ -72,7 +75,8 @@ func (d *Distributor) Open(c Config) error {
 	return nil
 }
 
-// blobPath is where a node asks another for a part: ?namespace, ?digest, and ?from, the byte of the packed part to begin at.
+// blobPath is the route at which nodes download image blobs from each other. Its parameters are
+// namespace, digest and from, the offset in the compressed blob.
 const blobPath = "/v1/internal/image-part"
 
 // RegisterPeer adds the routes that other nodes call on the RPC port.
@@ -82,7 +86,7 @@ func (d *Distributor) RegisterPeer(mux *http.ServeMux) {
 	mux.HandleFunc(sharedLayerPath, d.serveSharedLayer)
 }
 
-// Register adds the routes by which servers and people reach this node.
+// Register adds the routes that users reach through a server.
 func (d *Distributor) Register(mux *http.ServeMux) {
 	handle := func(serve func(*http.Request, *image.Depot) (any, error)) http.HandlerFunc {
 		return func(w http.ResponseWriter, request *http.Request) {
@@ -97,7 +101,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
-			json.NewEncoder(w).Encode(value) // the caller has gone if this fails
+			json.NewEncoder(w).Encode(value) // fails only if the caller has disconnected
 		}
 	}
 	mux.HandleFunc("GET "+api.ImagePartRead.Path, d.exportBlob)
@@ -137,7 +141,7 @@ func (d *Distributor) Register(mux *http.ServeMux) {
 	}))
 }
 
-// serveBlob gives another node a part of an image, if the servers say that it may have that.
+// serveBlob sends an image blob to another node, if the servers authorize that node.
 func (d *Distributor) serveBlob(w http.ResponseWriter, request *http.Request) {
 	query, depot := request.URL.Query(), d.depot.Load()
 	peer, _ := peers.Caller(request)
@@ -168,10 +172,10 @@ func (d *Distributor) serveBlob(w http.ResponseWriter, request *http.Request) {
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.FormatInt(info.Size()-from, 10))
-	io.Copy(w, file) // the caller has gone if this fails
+	io.Copy(w, file) // fails only if the caller has disconnected
 }
 
-// authorize refuses a node to which the servers do not give what belongs to the namespace.
+// authorize returns an error unless the servers allow the node to read the namespace's images.
 func (d *Distributor) authorize(ctx context.Context, node cluster.ID, namespace string) error {
 	key := imageGrant{node, namespace}
 	d.mu.Lock()
@@ -196,7 +200,7 @@ func (d *Distributor) authorize(ctx context.Context, node cluster.ID, namespace 
 	return nil
 }
 
-// serverTimeout is how long a task's start waits for servers that say what its image is.
+// serverTimeout limits how long a starting task waits for the servers to resolve its image.
 const serverTimeout = 3 * time.Second
 
 // Pushed implements image.Neighbours.
@@ -210,13 +214,13 @@ func (d *Distributor) Pushed(ctx context.Context, namespace, name string) (*clus
 	if err != nil && timeoutCtx.Err() != nil && ctx.Err() == nil {
 		return nil, cluster.Errorf(cluster.CodeUnavailable, "no server responded within %v", serverTimeout)
 	}
-	if cluster.CodeOf(err) == cluster.CodeNotFound { // servers of an older version have none
+	if cluster.CodeOf(err) == cluster.CodeNotFound { // older servers do not have the route
 		return nil, nil
 	}
 	return found, err
 }
 
-// Alike implements image.Neighbours. Without servers, and with such of an older version, there are none.
+// Alike implements image.Neighbours. It returns nil if the servers are unreachable or too old.
 func (d *Distributor) Alike(ctx context.Context, namespace, name string) []string {
 	if d.depot.Load() == nil {
 		return nil
@@ -230,7 +234,8 @@ func (d *Distributor) Alike(ctx context.Context, namespace, name string) []strin
 	return names
 }
 
-// Part implements image.Neighbours: from this node's own disk, else from who keeps the image, going on at the next where one breaks off.
+// Part implements image.Neighbours. It reads from the local store if possible, and otherwise from
+// the nodes that hold the image, resuming on the next one after a failure.
 func (d *Distributor) Part(ctx context.Context, img *cluster.PushedImage, part cluster.ImagePart) (io.ReadCloser, error) {
 	if file, err := d.depot.Load().Open(img.Namespace, part.Digest); err == nil {
 		return file, nil
@@ -246,14 +251,14 @@ func (d *Distributor) Part(ctx context.Context, img *cluster.PushedImage, part c
 }
 
 const (
-	// minRetryDelay is before the first new try to have images that could not be had; each after that waits twice as long, up to maxRetryDelay.
+	// minRetryDelay and maxRetryDelay bound the exponential backoff after replication fails.
 	minRetryDelay = 5 * time.Second
 	maxRetryDelay = 5 * time.Minute
-	// gcInterval is between two looks for what may go.
+	// gcInterval is the time between garbage collections.
 	gcInterval = time.Hour
 )
 
-// Run keeps what the servers say, until ctx ends.
+// Run replicates the images that the servers assign to this node, until ctx is done.
 func (d *Distributor) Run(ctx context.Context) {
 	var epoch, index uint64
 	var lastGC time.Time
@@ -261,7 +266,7 @@ func (d *Distributor) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		resp, err := d.client.OwnImages(ctx, d.self, api.Query{Index: index, Wait: wait, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		if err != nil {
-			if cluster.CodeOf(err) != cluster.CodeNotFound { // as servers of an older version say
+			if cluster.CodeOf(err) != cluster.CodeNotFound { // older servers do not have the route
 				d.log.Debug("cannot fetch the list of pushed images from the servers", "err", err)
 			}
 			sleep(ctx, minRetryDelay)
@@ -280,7 +285,7 @@ func (d *Distributor) Run(ctx context.Context) {
 		} else {
 			backoff = min(2*backoff, maxRetryDelay)
 		}
-		if time.Since(lastGC) > gcInterval { // also if something is missing: there may be no room for it
+		if time.Since(lastGC) > gcInterval { // even after a failure, which may be due to a full disk
 			lastGC = time.Now()
 			if err := d.collectGarbage(resp.Images); err != nil {
 				d.log.Warn("cannot garbage collect unused pushed images", "err", err)
@@ -296,7 +301,7 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// replicate has all parts of an image here, and tells the servers.
+// replicate downloads the missing blobs of an image and reports the result to the servers.
 func (d *Distributor) replicate(ctx context.Context, img *cluster.PushedImage) error {
 	depot := d.depot.Load()
 	for _, part := range img.Parts {
@@ -315,7 +320,7 @@ func (d *Distributor) replicate(ctx context.Context, img *cluster.PushedImage) e
 	return d.reportHolding(ctx, img, true)
 }
 
-// reportHolding tells the servers what this node has of an image, if they think otherwise.
+// reportHolding tells the servers whether this node has the whole image, unless they already know.
 func (d *Distributor) reportHolding(ctx context.Context, img *cluster.PushedImage, whole bool) error {
 	if slices.Contains(img.Holders, cluster.ImageHolder{NodeID: d.self, Whole: whole}) {
 		return nil

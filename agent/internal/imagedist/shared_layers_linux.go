@@ -1,3 +1,5 @@
+// This file shares the layers of registry images between nodes.
+
 package imagedist
 
 import (
@@ -24,21 +26,23 @@ import (
 	"github.com/cluster/cluster/server/web"
 )
 
-// The paths where a node asks another what that has of registries' images, and for a layer: ?digest.
+// The routes at which a node queries another's registry images, and downloads a layer (parameter
+// digest).
 const (
 	sharedImagesPath = "/v1/internal/shared-images"
 	sharedLayerPath  = "/v1/internal/shared-layer"
 )
 
 const (
-	// maxPeersQueried is how many nodes are asked for images, and queryTimeout how long they are waited for.
+	// maxPeersQueried is the number of nodes that are asked for an image, and queryTimeout limits
+	// the wait for them.
 	maxPeersQueried = 32
 	queryTimeout    = 2 * time.Second
-	// layerWriteTimeout is how long a node that gets a layer may take to read on: its disk may be busy.
+	// layerWriteTimeout is how long the receiver of a layer may stall, for example on a busy disk.
 	layerWriteTimeout = 5 * time.Minute
 )
 
-// LayerSource has images of registries that other nodes may have. How its methods behave [image.Store] says.
+// LayerSource provides registry images to other nodes. [image.Store] documents the methods.
 type LayerSource interface {
 	Shares(name string, layers []digest.Digest) (*image.Shared, []bool)
 	WriteLayer(ctx context.Context, layer digest.Digest, to io.Writer) error
@@ -47,7 +51,7 @@ type LayerSource interface {
 // SetLayerSource makes the registry images in source available to other nodes.
 func (d *Distributor) SetLayerSource(source LayerSource) { d.layerSource.Store(&source) }
 
-// imageQuery is what a node asks, and imageQueryResult what it hears.
+// imageQuery asks a node for an image and its layers, and imageQueryResult is the response.
 type (
 	imageQuery struct {
 		Name   string
@@ -55,12 +59,12 @@ type (
 	}
 	imageQueryResult struct {
 		Image *image.Shared
-		Has   []bool // each of the layers
-		Slow  bool   `json:",omitempty"` // an engine has to write whole images for that: better ask others
+		Has   []bool // one per queried layer
+		Slow  bool   `json:",omitempty"` // the engine must export whole images: prefer other nodes
 	}
 )
 
-// serveShared tells another node what it may have from here.
+// serveShared tells another node which of the requested image and layers this node has.
 func (d *Distributor) serveShared(w http.ResponseWriter, request *http.Request) {
 	var req imageQuery
 	if err := json.NewDecoder(io.LimitReader(request.Body, api.MaxBody)).Decode(&req); err != nil || len(req.Layers) > 2*cluster.MaxImageParts {
@@ -72,10 +76,11 @@ func (d *Distributor) serveShared(w http.ResponseWriter, request *http.Request) 
 		resp.Image, resp.Has = (*from).Shares(req.Name, req.Layers)
 		_, resp.Slow = (*from).(*image.Exports)
 	}
-	json.NewEncoder(w).Encode(resp) // the caller has gone if this fails
+	json.NewEncoder(w).Encode(resp) // fails only if the caller has disconnected
 }
 
-// serveSharedLayer gives another node a layer. What is wrong after its beginning breaks the answer off.
+// serveSharedLayer sends a layer to another node. An error after the first byte aborts the
+// response.
 func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Request) {
 	layer := digest.Digest(request.URL.Query().Get("digest"))
 	from := d.layerSource.Load()
@@ -83,7 +88,7 @@ func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Requ
 		web.Refuse(w, cluster.Errorf(cluster.CodeNotFound, "this node does not have the layer"))
 		return
 	}
-	defer http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the connection goes on
+	defer http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the connection is reused
 	writer := &layerWriter{ResponseWriter: w}
 	err := (*from).WriteLayer(request.Context(), layer, writer)
 	switch {
@@ -95,7 +100,8 @@ func (d *Distributor) serveSharedLayer(w http.ResponseWriter, request *http.Requ
 	}
 }
 
-// layerWriter knows whether an answer has begun.
+// layerWriter extends the write deadline on each write, and records whether the response has
+// started.
 type layerWriter struct {
 	http.ResponseWriter
 	started bool
@@ -107,7 +113,7 @@ func (w *layerWriter) Write(text []byte) (int, error) {
 	return w.ResponseWriter.Write(text)
 }
 
-// Flush sends what was written.
+// Flush implements http.Flusher.
 func (w *layerWriter) Flush() { http.NewResponseController(w.ResponseWriter).Flush() }
 
 // Look implements image.Neighbours.
@@ -128,14 +134,14 @@ func (d *Distributor) Look(ctx context.Context, name string, layers []digest.Dig
 	}
 	timeoutCtx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards what follows
+	var mu sync.Mutex // guards the results below
 	var sight image.Sight
 	holders, slow := map[digest.Digest][]cluster.ID{}, map[cluster.ID]int{}
 	var wg sync.WaitGroup
 	for _, node := range nodes[:min(len(nodes), maxPeersQueried)] {
 		wg.Go(func() {
 			resp, err := d.queryPeer(timeoutCtx, node, query)
-			if err != nil { // it may be of an older version
+			if err != nil { // the node may run an older version
 				return
 			}
 			mu.Lock()
@@ -186,7 +192,7 @@ func (d *Distributor) queryPeer(ctx context.Context, node cluster.ID, query []by
 	return result, json.NewDecoder(io.LimitReader(resp.Body, 4*api.MaxBody)).Decode(&result)
 }
 
-// openLayer reads a layer from one of the nodes.
+// openLayer opens a layer on the first of the nodes that provides it.
 func (d *Distributor) openLayer(ctx context.Context, nodes []cluster.ID, layer digest.Digest) (io.ReadCloser, error) {
 	err := fmt.Errorf("layer %s: no other node has it: %w", layer, fs.ErrNotExist)
 	for _, node := range slices.Clone(nodes) {

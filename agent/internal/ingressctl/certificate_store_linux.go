@@ -1,3 +1,5 @@
+// This file shares and caches the ingress's TLS certificates.
+
 package ingressctl
 
 import (
@@ -18,24 +20,25 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// certificateStore is what the ingresses of a cluster share, as the servers keep it. This node has a copy on its disk: an ingress serves also after a
-// start at which no server answers.
+// certificateStore is the certificate store that all ingress nodes share through the servers. It
+// keeps a cache on disk, so that the ingress can serve after a start while no server is reachable.
 type certificateStore struct {
 	client certificateAPI
 	node   cluster.ID
-	file   string // the copy
+	file   string // the cache
 	log    *slog.Logger
 
-	// What follows is Read's alone.
+	// Only Read uses the fields below.
 	cacheRead bool
 	epoch     uint64
 	records   map[string]cluster.CertificateRecord
 }
 
-// registrationTimeout is how long it may take until the servers know that a node which has just begun is an ingress.
+// registrationTimeout is how long the servers may take to learn that a newly started node is an
+// ingress.
 const registrationTimeout = 10 * time.Second
 
-// certificateAPI are the servers as a certificateStore asks them.
+// certificateAPI is the part of the API client that certificateStore uses.
 type certificateAPI interface {
 	SharedCertificates(context.Context, cluster.ID, api.Query) (*api.SelfCertificatesResponse, error)
 	ShareCertificate(context.Context, cluster.ID, cluster.CertificateRecord) (uint64, error)
@@ -46,8 +49,8 @@ func (s *certificateStore) Write(ctx context.Context, record cluster.Certificate
 	return s.client.ShareCertificate(ctx, s.node, record)
 }
 
-// Read implements certificate.Store, for one caller at a time. The first answer is the copy, if there is one: it has no index, so that the next question
-// is not waited for.
+// Read implements certificate.Store. It must not be called concurrently. The first call returns the
+// cache, if there is one, with index 0 so that the next call does not block.
 func (s *certificateStore) Read(ctx context.Context, index uint64) ([]cluster.CertificateRecord, uint64, error) {
 	if !s.cacheRead {
 		s.cacheRead = true
@@ -70,7 +73,7 @@ func (s *certificateStore) Read(ctx context.Context, index uint64) ([]cluster.Ce
 	all, changed := make(map[string]cluster.CertificateRecord, len(resp.Records)), s.records == nil || len(resp.Records) != len(s.records)
 	for i, record := range resp.Records {
 		before := s.records[record.Key]
-		if record.Text == nil { // it is as it was
+		if record.Text == nil { // unchanged
 			record = before
 			resp.Records[i] = before
 		}
@@ -84,7 +87,7 @@ func (s *certificateStore) Read(ctx context.Context, index uint64) ([]cluster.Ce
 	return resp.Records, resp.Index, nil
 }
 
-// loadCache is the copy, false if there is none.
+// loadCache returns the cached records, and false if there is no usable cache.
 func (s *certificateStore) loadCache() (records []cluster.CertificateRecord, ok bool) {
 	text, err := os.ReadFile(s.file)
 	if err == nil {
@@ -96,7 +99,7 @@ func (s *certificateStore) loadCache() (records []cluster.CertificateRecord, ok 
 	return records, err == nil
 }
 
-// saveCache writes down what has secrets: all else is of use only together with the servers.
+// saveCache writes the records that contain secrets. The others are useless without the servers.
 func (s *certificateStore) saveCache(records []cluster.CertificateRecord) {
 	records = slices.DeleteFunc(slices.Clone(records), func(r cluster.CertificateRecord) bool { return len(r.Secret) == 0 })
 	slices.SortFunc(records, func(a, b cluster.CertificateRecord) int { return strings.Compare(a.Key, b.Key) })

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fakeCertificateAPI answer for certificates what the test says.
+// fakeCertificateAPI returns a preset response, or an error if there is none.
 type fakeCertificateAPI struct {
 	response  *api.SelfCertificatesResponse
 	lastQuery api.Query
@@ -30,7 +30,8 @@ func (s *fakeCertificateAPI) ShareCertificate(context.Context, cluster.ID, clust
 	return 0, errors.New("no server answers")
 }
 
-// TestCertificateCacheWorksWithoutServers: a node that starts while no server answers has those that it had, and what has not changed is not sent again.
+// A node that starts without a reachable server uses its cached certificates, and unchanged records
+// are not sent again.
 func TestCertificateCacheWorksWithoutServers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "certificates.json")
 	servers := &fakeCertificateAPI{response: &api.SelfCertificatesResponse{Epoch: 3, Index: 20, Records: []cluster.CertificateRecord{
@@ -56,6 +57,6 @@ func TestCertificateCacheWorksWithoutServers(t *testing.T) {
 		t.Errorf("without servers: %+v, %d, %v", all, index, err)
 	}
 	if _, _, err := store.Read(t.Context(), index); err == nil {
-		t.Error("the copy is for the start alone")
+		t.Error("the cache was returned by a second Read")
 	}
 }

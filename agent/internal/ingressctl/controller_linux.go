@@ -1,3 +1,5 @@
+// This file starts the ingress proxy and keeps its configuration current.
+
 package ingressctl
 
 import (
@@ -36,13 +38,13 @@ import (
 )
 
 const (
-	// proxyIDPrefix begins the IDs of the processes that serve.
+	// proxyIDPrefix starts the supervisor's IDs of proxy processes.
 	proxyIDPrefix = "ingress/"
-	// batchDelay is between two feeds: what changes at once goes together.
+	// batchDelay is the minimum time between configuration updates, so that changes are batched.
 	batchDelay = 20 * time.Millisecond
-	// proxyStartTimeout is how long a process may take until it listens to the agent.
+	// proxyStartTimeout is how long a new proxy may take to respond.
 	proxyStartTimeout = 10 * time.Second
-	// retryDelay is how long the agent waits after a process has failed.
+	// retryDelay is the delay after a failure of the proxy or of a query.
 	retryDelay = time.Second
 )
 
@@ -62,19 +64,19 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// Controller feeds the process by which people outside reach services.
+// Controller configures the proxy process through which external clients reach services.
 type Controller struct {
 	cfg          Config
-	drained      atomic.Bool // the node is draining or drained; followed only with a virtual IP
+	drained      atomic.Bool // the node is draining or drained; watched only with a virtual IP
 	proxy        ingress.Client
 	certificates *certificate.Keeper
-	vip          atomic.Pointer[floating.Address] // nil: this node shares no address with others
+	vip          atomic.Pointer[floating.Address] // nil without a virtual IP
 	idle         idleServices
-	wakeRequests sync.WaitGroup // questions to begin groups
-	tagCache     route.Readings // run's alone
-	needsOverlay atomic.Bool    // it leads to instances whose only address is in the cluster's own network
+	wakeRequests sync.WaitGroup // scale-up requests in flight
+	tagCache     route.Readings // used only by syncLoop
+	needsOverlay atomic.Bool    // a backend has only an overlay address
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	table    route.Table
 	problems []route.Problem
 }
@@ -119,7 +121,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		if !c.cfg.HasLeft() {
 			return
 		}
-		cleanupCtx, cancel := context.WithTimeout(context.Background(), proxyStartTimeout) // nobody is to find services of a cluster here that this node is not of, nor its keys
+		cleanupCtx, cancel := context.WithTimeout(context.Background(), proxyStartTimeout) // a node that left must not serve the cluster's routes or keep its keys
 		defer cancel()
 		if err := errors.Join(daemon.Stop(cleanupCtx, c.cfg.Supervisor, proxyIDPrefix), os.RemoveAll(c.cfg.Dir)); err != nil {
 			c.cfg.Logger.Warn("cannot stop the ingress proxy", "err", err)
@@ -129,13 +131,13 @@ func (c *Controller) Run(ctx context.Context) error {
 	group.Go(func() error { return c.runVirtualIP(ctx) })
 	group.Go(func() error { return c.watchIdleServices(ctx) })
 	group.Go(func() error {
-		c.cfg.Directory.AwaitKnown(ctx, peers.StartupTimeout) // services that are not heard of yet are no reason to serve them no more
+		c.cfg.Directory.AwaitKnown(ctx, peers.StartupTimeout) // do not drop the routes of nodes that gossip has not reported yet
 		return c.syncLoop(ctx)
 	})
 	return group.Wait()
 }
 
-// certificateSettings is what the configuration says of certificates.
+// certificateSettings converts the certificate settings of the ingress block.
 func certificateSettings(c *config.Ingress) certificate.Settings {
 	s := certificate.Settings{Inside: append([]string{dns.Zone}, c.Domains...)}
 	for _, name := range slices.Sorted(maps.Keys(c.Certificates)) {
@@ -147,14 +149,15 @@ func certificateSettings(c *config.Ingress) certificate.Settings {
 	return s
 }
 
-// syncLoop feeds the process on each change, and has another one started when it is gone or of an older program.
+// syncLoop pushes the configuration on every change. It starts a new proxy if there is none, or if
+// it runs another version.
 func (c *Controller) syncLoop(ctx context.Context) error {
 	exited := make(chan struct{}, 1)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { c.watchProxy(ctx, exited) })
 	select {
-	case <-c.certificates.Known(): // a process that serves already is not to lose those that it has
+	case <-c.certificates.Known(): // a running proxy must not lose its certificates
 	case <-ctx.Done():
 		return nil
 	}
@@ -185,7 +188,7 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 			}
 			applied = text
 			select {
-			case <-exited: // the one before, if there was any: watch says so again if this one has gone, too
+			case <-exited: // stale signal from the previous proxy; watchProxy repeats it if needed
 			default:
 			}
 		}
@@ -204,14 +207,14 @@ func (c *Controller) syncLoop(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-time.After(max(batchDelay, 2*took)): // with 10,000 services that change all the time the agent has other work, too
+		case <-time.After(max(batchDelay, 2*took)): // limits CPU use when thousands of services change constantly
 		case <-ctx.Done():
 		}
 	}
 	return nil
 }
 
-// buildConfig is what is to be served now, an ingress.Feed in JSON.
+// buildConfig returns the current ingress.Feed as JSON.
 func (c *Controller) buildConfig() []byte {
 	settings := &c.cfg.Agent.Ingress
 	offers := c.offers()
@@ -234,13 +237,13 @@ func (c *Controller) buildConfig() []byte {
 		}
 	}
 	text, err := json.Marshal(f)
-	if err != nil { // it has nothing that cannot be written
+	if err != nil { // should not happen: all fields can be encoded
 		c.cfg.Logger.Error("cannot write the ingress configuration", "err", err)
 	}
 	return text
 }
 
-// hasOverlayBackend reports whether an instance is reached in the cluster's own network alone.
+// hasOverlayBackend reports whether any backend has an address in the overlay range.
 func hasOverlayBackend(offers []route.Offer, members []cluster.Member) bool {
 	var ranges []netip.Prefix
 	for _, m := range members {
@@ -260,7 +263,8 @@ func hasOverlayBackend(offers []route.Offer, members []cluster.Member) bool {
 	})
 }
 
-// pushConfig has the process serve this, and starts one if there is none of this program.
+// pushConfig sends a configuration to the proxy. It first starts a proxy if none of this version is
+// running.
 func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
 	version, err := c.proxy.Version(ctx)
 	if err != nil && !errors.Is(err, ingress.ErrAway) {
@@ -277,7 +281,7 @@ func (c *Controller) pushConfig(ctx context.Context, feed []byte) error {
 	return c.proxy.FeedText(ctx, feed)
 }
 
-// awaitProxy returns when a process of this program answers.
+// awaitProxy waits until a proxy of this version responds.
 func (c *Controller) awaitProxy(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, proxyStartTimeout)
 	defer cancel()
@@ -294,7 +298,8 @@ func (c *Controller) awaitProxy(ctx context.Context) error {
 	}
 }
 
-// watchProxy says when the process is gone, and has groups without an instance begin that people ask for.
+// watchProxy signals on exited when the proxy is gone. It also handles the proxy's requests for
+// certificates and for scaling groups up from zero.
 func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 	defer c.wakeRequests.Wait()
 	lastWake := map[route.Group]time.Time{}
@@ -310,14 +315,14 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 			}
 			c.wake(ctx, needs.Groups, lastWake)
 			select {
-			case <-time.After(5 * batchDelay): // strangers ask for any name, as often as they like
+			case <-time.After(5 * batchDelay): // rate limit: unauthenticated clients can request any name
 			case <-ctx.Done():
 			}
 			continue
 		}
 		select {
 		case exited <- struct{}{}:
-		default: // it is known
+		default: // already signaled
 		}
 		select {
 		case <-time.After(retryDelay):
@@ -326,7 +331,8 @@ func (c *Controller) watchProxy(ctx context.Context, exited chan<- struct{}) {
 	}
 }
 
-// ingressFigures are those of the process that serves people outside; none where there is none.
+// Metrics returns the proxy's metrics. It returns nil if the controller is nil or the proxy is not
+// running.
 func (c *Controller) Metrics() []figure.Figure {
 	if c == nil {
 		return nil
@@ -335,12 +341,13 @@ func (c *Controller) Metrics() []figure.Figure {
 	defer cancel()
 	state, err := c.proxy.State(ctx)
 	if err != nil {
-		return nil // it is being started
+		return nil // the proxy is starting
 	}
 	return state.Figures()
 }
 
-// serveIngress answers api.IngressRead and api.IngressCount.
+// Register adds the routes [api.IngressRead] and [api.IngressCount]. current returns nil while the
+// node has no ingress.
 func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
 	handle := func(route api.Route, read func(context.Context, *Controller) (any, error)) {
 		mux.HandleFunc("GET "+route.Path, func(w http.ResponseWriter, request *http.Request) {
@@ -355,7 +362,7 @@ func Register(mux *http.ServeMux, self cluster.ID, current func() *Controller) {
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
-			json.NewEncoder(w).Encode(value) // the caller has gone if this fails
+			json.NewEncoder(w).Encode(value) // fails only if the caller has disconnected
 		})
 	}
 	handle(api.IngressCount, func(ctx context.Context, c *Controller) (any, error) { return c.proxy.Count(ctx) })

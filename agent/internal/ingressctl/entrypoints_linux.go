@@ -1,3 +1,5 @@
+// This file derives the ingress's entry points from the configuration.
+
 package ingressctl
 
 import (
@@ -22,7 +24,8 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// configuredEntries are the ports that the configuration names, and what tags may call those that have names of their own.
+// configuredEntries returns the configured entry points, and "name:port" for each custom one, which
+// is how tags refer to them.
 func configuredEntries(agent *config.Agent) (entries []ingress.Entry, names []string) {
 	c := &agent.Ingress
 	if c.HTTP != 0 {
@@ -48,7 +51,8 @@ func configuredEntries(agent *config.Agent) (entries []ingress.Entry, names []st
 	return entries, names
 }
 
-// DescribeEntries are the entry points as the node tells them to servers, which then know what tags may name: "http,https,pg:5432".
+// DescribeEntries lists the entry points for a node attribute, such as "http,https,pg:5432". It
+// tells the servers which ones tags may refer to.
 func DescribeEntries(agent *config.Agent) string {
 	entries, names := configuredEntries(agent)
 	var all []string
@@ -58,7 +62,8 @@ func DescribeEntries(agent *config.Agent) string {
 	return cmp.Or(strings.Join(append(all, names...), ","), "none")
 }
 
-// withServiceProtocols are the entries with the protocols that services ask for, where the configuration says none: a port may have several.
+// withServiceProtocols gives custom entry points without a configured protocol the protocols that
+// services request. One port can have several.
 func withServiceProtocols(c *config.Ingress, entries []ingress.Entry, table route.Table) (all []ingress.Entry) {
 	for _, e := range entries {
 		configured, named := c.Entries[e.Name]
@@ -74,7 +79,8 @@ func withServiceProtocols(c *config.Ingress, entries []ingress.Entry, table rout
 	return all
 }
 
-// Check tries the ports of the ingress and reads the certificates of one's own. What an ingress of this node has already counts as free.
+// Check returns an error if an ingress port cannot be opened or a configured certificate cannot be
+// read. Ports held by this node's running proxy count as free.
 func Check(c *config.Agent) error {
 	if !c.Ingress.Enabled.On() {
 		return nil

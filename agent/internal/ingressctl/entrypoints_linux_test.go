@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// TestEntryProtocolFollowsServices has ports without a protocol in the configuration, and one with another than a service wants.
+// The configuration has ports without a protocol, and one whose protocol differs from a service's.
 func TestEntryProtocolFollowsServices(t *testing.T) {
 	c := &config.Ingress{HTTP: 80, Entries: map[string]config.Entry{"dns": {Port: 53}, "idle": {Port: 1}, "lan": {Port: 8000}, "pg": {Port: 5432}, "safe": {Port: 8443, Protocol: "https"}}}
 	entries, _ := configuredEntries(&config.Agent{Bind: "0.0.0.0", Ingress: *c})

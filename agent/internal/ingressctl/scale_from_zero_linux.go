@@ -1,3 +1,5 @@
+// This file scales idle services up from zero when a request arrives.
+
 package ingressctl
 
 import (
@@ -12,22 +14,25 @@ import (
 )
 
 const (
-	// idleListTimeout is how long a process that serves already keeps what it has while no server says which groups may be without an instance.
+	// idleListTimeout is how long a running proxy keeps its configuration at start-up while no
+	// server has listed the idle services.
 	idleListTimeout = 3 * time.Second
-	// idleDelayPerService is for each service between two answers that have all of them.
+	// idleDelayPerService scales the delay between queries with the size of the list.
 	idleDelayPerService = 100 * time.Microsecond
-	// wakeInterval is between two questions for the same group. Meanwhile its requests wait, and the leader's next look sees them.
+	// wakeInterval is the minimum time between scale-up requests for one group. Client requests
+	// wait meanwhile, and the leader's next poll sees them.
 	wakeInterval = 3 * time.Second
 )
 
-// idleServices are the services that people may ask for while there is no instance, as servers say it.
+// idleServices are the services that keep their routes while they have no instance, as the servers
+// report them.
 type idleServices struct {
-	known   chan struct{} // closed when there was an answer
-	changed chan struct{} // has one when there is another
-	offers  []route.Offer // under wayIn.mu
+	known   chan struct{} // closed after the first response
+	changed chan struct{} // signaled after each response
+	offers  []route.Offer // guarded by Controller.mu
 }
 
-// watchIdleServices keeps up with what servers say of such services, until ctx ends.
+// watchIdleServices follows the idle services with blocking queries until ctx is done.
 func (c *Controller) watchIdleServices(ctx context.Context) error {
 	var epoch, index uint64
 	first := true
@@ -35,7 +40,7 @@ func (c *Controller) watchIdleServices(ctx context.Context) error {
 		resp, err := c.cfg.API.Sleepers(ctx, c.cfg.Self, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 		delay := batchDelay
 		switch {
-		case err != nil: // no server answers, or none knows yet that this node is an ingress
+		case err != nil: // no server responds, or none knows yet that this node is an ingress
 			if delay = retryDelay; cluster.CodeOf(err) == cluster.CodeForbidden {
 				delay = retryDelay / 5
 			}
@@ -71,7 +76,7 @@ func (c *Controller) setIdleServices(all []api.Sleeper) {
 	}
 }
 
-// offers are the services that people outside may ask for.
+// offers returns the services that external clients can request, including idle ones.
 func (c *Controller) offers() []route.Offer {
 	c.mu.Lock()
 	idle := c.idle.offers
@@ -79,7 +84,8 @@ func (c *Controller) offers() []route.Offer {
 	return route.WithAsleep(route.Offers(c.cfg.Directory.Catalog(), []string{cluster.IngressDomain}), idle)
 }
 
-// wake has servers begin the groups that people ask for, each in its own time: asked has when it was asked for last.
+// wake asks the servers to scale the groups up from zero, concurrently. lastWake rate-limits the
+// requests per group.
 func (c *Controller) wake(ctx context.Context, groups []route.Group, lastWake map[route.Group]time.Time) {
 	for _, g := range groups {
 		if time.Since(lastWake[g]) < wakeInterval {

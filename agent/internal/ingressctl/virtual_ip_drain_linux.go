@@ -1,3 +1,5 @@
+// This file moves the virtual IP away from drained nodes.
+
 package ingressctl
 
 import (
@@ -9,13 +11,14 @@ import (
 )
 
 const (
-	// drainQueryWait limits one blocking query, so that a restored state with lower indexes is noticed.
+	// drainQueryWait limits one blocking query, so that a restored state with lower indexes is
+	// noticed.
 	drainQueryWait = time.Minute
 	// drainRetryDelay is the delay after a failed query. Older servers do not have the route.
 	drainRetryDelay = 2 * time.Second
 )
 
-// watchDrain keeps w.drained up to date until ctx ends. Without a server the last value stays.
+// watchDrain keeps c.drained up to date until ctx is done. Without a server the last value stays.
 func (c *Controller) watchDrain(ctx context.Context) {
 	var index uint64
 	for ctx.Err() == nil {
@@ -41,7 +44,8 @@ func (c *Controller) drainedPeers() map[cluster.ID]string {
 	return peers
 }
 
-// VirtualIPState is what this node gossips about the virtual IP, see cluster.Record.
+// VirtualIPState is what this node gossips about the virtual IP. See HoldsVirtualIP and
+// YieldsVirtualIP in [cluster.Record].
 type VirtualIPState struct {
 	Holds  bool
 	Yields string

@@ -1,3 +1,5 @@
+// This file runs the failover of the ingress virtual IP.
+
 package ingressctl
 
 import (
@@ -14,14 +16,15 @@ import (
 	"github.com/cluster/cluster/cluster/route"
 )
 
-// virtualIPPollInterval is how often it is looked whether this node serves what comes to the address that it shares with others.
+// virtualIPPollInterval is how often the proxy is checked for readiness to hold the virtual IP.
 const virtualIPPollInterval = 500 * time.Millisecond
 
-// runVirtualIP has one of the nodes with the same address in their settings have it, until ctx ends.
+// runVirtualIP takes part in the failover of the virtual IP among the nodes that are configured
+// with it, until ctx is done.
 func (c *Controller) runVirtualIP(ctx context.Context) error {
 	at, err := netip.ParsePrefix(c.cfg.Agent.Ingress.Address)
 	if err != nil {
-		return nil // there is none
+		return nil // no virtual IP is configured
 	}
 	var ready atomic.Bool
 	address, err := floating.New(floating.Config{Address: at, Interface: c.cfg.Agent.Ingress.Interface, Self: c.cfg.Self, Log: c.cfg.Logger, Ready: ready.Load,
@@ -68,13 +71,13 @@ func (c *Controller) runVirtualIP(ctx context.Context) error {
 			}
 		}
 	})
-	if err := group.Wait(); err != nil { // the node serves on, at its own addresses
+	if err := group.Wait(); err != nil { // the node keeps serving on its own addresses
 		c.cfg.Logger.Error("this node cannot hold the ingress virtual IP", "err", err)
 	}
 	return nil
 }
 
-// isServing reports whether the process has the ports for HTTP and HTTPS, and knows what to serve there.
+// isServing reports whether the proxy has its HTTP and HTTPS ports and a configuration.
 func isServing(s ingress.State) bool {
 	for _, e := range s.Entries {
 		if (e.Name == route.EntryHTTP || e.Name == route.EntryHTTPS) && e.Error != "" {
@@ -84,7 +87,8 @@ func isServing(s ingress.State) bool {
 	return !s.Fed.IsZero()
 }
 
-// virtualIPEntries is the address that ingresses share as an entry for people: nothing while another node has it.
+// virtualIPEntries reports the virtual IP as an entry point if this node holds it or has a problem
+// with it.
 func (c *Controller) virtualIPEntries() []ingress.EntryState {
 	address := c.vip.Load()
 	if address == nil {

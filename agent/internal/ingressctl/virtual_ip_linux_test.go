@@ -12,10 +12,10 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// TestHostAddressIsRejectedAsVirtualIP: the node says so, and serves on without.
+// The node logs the error and keeps serving without a virtual IP.
 func TestHostAddressIsRejectedAsVirtualIP(t *testing.T) {
 	const mark = "CLUSTER_TEST_OWN_ADDRESS"
-	if own := os.Getenv(mark); own != "" { // on a machine of its own
+	if own := os.Getenv(mark); own != "" { // the child process, in its own network namespace
 		var output bytes.Buffer
 		c := Config{Agent: &config.Agent{Ingress: config.Ingress{Address: own}}, Logger: slog.New(slog.NewTextHandler(&output, nil))}
 		if err := (&Controller{cfg: c}).runVirtualIP(t.Context()); err != nil || !strings.Contains(output.String(), own) {

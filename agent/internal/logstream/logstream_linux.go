@@ -19,29 +19,31 @@ import (
 )
 
 const (
-	// bufferLines is how many lines a reader may be behind: he is told how many others he has missed.
+	// bufferLines is how many lines a reader can fall behind. Further lines are dropped and
+	// counted.
 	bufferLines = 1024
-	// keepaliveInterval is how long a stream of the log says nothing at most, where that can be said.
+	// keepaliveInterval is the time between empty frames. Plain text streams have none.
 	keepaliveInterval = 10 * time.Second
 )
 
-// broadcastHandler is a slog.Handler that others can listen to, each with a level of his own. While nobody does it costs a comparison.
+// broadcastHandler is a slog.Handler that also writes to subscribers, each with its own level.
+// Without subscribers, its overhead is one comparison.
 type broadcastHandler struct {
 	slog.Handler
 	subscribers *subscriberSet
-	derivations []func(slog.Handler) slog.Handler // what loggers have added since the first one
+	derivations []func(slog.Handler) slog.Handler // the WithAttrs and WithGroup calls so far
 }
 
-// subscriberSet are those who listen to a log.
+// subscriberSet holds the subscribers of one log.
 type subscriberSet struct {
-	minLevel atomic.Int64 // level that anybody wants; nobody if it is silence
-	mu       sync.Mutex   // guards all
+	minLevel atomic.Int64 // lowest level of any subscriber, or levelNone
+	mu       sync.Mutex   // guards the field all
 	all      []*subscriber
 }
 
 const levelNone = slog.Level(1 << 20)
 
-// subscriber is one who listens: it keeps lines until he takes them.
+// subscriber buffers log lines for one reader.
 type subscriber struct {
 	handler slog.Handler
 	level   slog.Level
@@ -56,12 +58,12 @@ func NewHandler(h slog.Handler) slog.Handler {
 	return b
 }
 
-// Enabled reports whether anybody wants lines of the level.
+// Enabled reports whether the wrapped handler or any subscriber wants the level.
 func (b *broadcastHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return int64(level) >= b.subscribers.minLevel.Load() || b.Handler.Enabled(ctx, level)
 }
 
-// Handle writes a line to the log and to who listens.
+// Handle writes a record to the wrapped handler and to the subscribers.
 func (b *broadcastHandler) Handle(ctx context.Context, record slog.Record) (err error) {
 	if b.Handler.Enabled(ctx, record.Level) {
 		err = b.Handler.Handle(ctx, record)
@@ -79,17 +81,17 @@ func (b *broadcastHandler) Handle(ctx context.Context, record slog.Record) (err 
 		for _, add := range b.derivations {
 			h = add(h)
 		}
-		h.Handle(ctx, record.Clone()) // into memory
+		h.Handle(ctx, record.Clone()) // writes to memory and cannot fail
 	}
 	return err
 }
 
-// WithAttrs is the handler of a logger that says more in each line.
+// WithAttrs implements slog.Handler.
 func (b *broadcastHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return b.derive(func(h slog.Handler) slog.Handler { return h.WithAttrs(attrs) })
 }
 
-// WithGroup is the handler of a logger whose facts stand under a name.
+// WithGroup implements slog.Handler.
 func (b *broadcastHandler) WithGroup(name string) slog.Handler {
 	return b.derive(func(h slog.Handler) slog.Handler { return h.WithGroup(name) })
 }
@@ -98,7 +100,7 @@ func (b *broadcastHandler) derive(add func(slog.Handler) slog.Handler) slog.Hand
 	return &broadcastHandler{Handler: add(b.Handler), subscribers: b.subscribers, derivations: append(slices.Clip(b.derivations), add)}
 }
 
-// subscribe begins to keep lines of the level and above, until the function that it returns is called.
+// subscribe buffers lines of the given level and above until the returned function is called.
 func (s *subscriberSet) subscribe(level slog.Level, asJSON bool) (*subscriber, func()) {
 	sub := &subscriber{level: level, lines: make(chan []byte, bufferLines)}
 	options := &slog.HandlerOptions{Level: level}
@@ -124,7 +126,7 @@ func (s *subscriberSet) update(edit func([]*subscriber) []*subscriber) {
 	s.minLevel.Store(int64(lowest))
 }
 
-// Write keeps a line. It never waits.
+// Write buffers a line, or drops it if the buffer is full. It never blocks.
 func (s *subscriber) Write(line []byte) (int, error) {
 	select {
 	case s.lines <- bytes.Clone(line):
@@ -134,7 +136,7 @@ func (s *subscriber) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// monitor tells this agent's log from now on, until the reader goes.
+// serveLog streams new log lines until the client disconnects.
 func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeName string) {
 	log, ok := logger.Handler().(*broadcastHandler)
 	if !ok {
@@ -160,7 +162,7 @@ func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeN
 	send := func(line []byte) bool {
 		if !plain {
 			frame := cluster.FileFrame{Data: line}
-			line, _ = json.Marshal(&frame) // of bytes
+			line, _ = json.Marshal(&frame) // cannot fail
 		}
 		_, err := w.Write(line)
 		return err == nil && rc.Flush() == nil
@@ -182,7 +184,7 @@ func serveLog(w http.ResponseWriter, r *http.Request, logger *slog.Logger, nodeN
 	}
 }
 
-// parseLevel reads the level that a reader asks for, INFO if he says none.
+// parseLevel parses a requested log level. The default is INFO.
 func parseLevel(text string) (slog.Level, error) {
 	level := slog.LevelInfo
 	if text == "" {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestSubscribersReceiveLogAtOwnLevel has two listen to a log, each with a level of his own, and one of them not read.
+// Two subscribers have different levels, and one of them stops reading.
 func TestSubscribersReceiveLogAtOwnLevel(t *testing.T) {
 	var written bytes.Buffer
 	h := NewHandler(slog.NewTextHandler(&written, &slog.HandlerOptions{Level: slog.LevelInfo}))
@@ -19,10 +19,10 @@ func TestSubscribersReceiveLogAtOwnLevel(t *testing.T) {
 	logger.Debug("detail", "free", 3)
 	logger.Warn("full")
 	if got := string(<-all.lines); !strings.Contains(got, "level=DEBUG msg=detail node=n1 disk.free=3\n") {
-		t.Errorf("who wants everything hears %s", got)
+		t.Errorf("the debug subscriber got %s", got)
 	}
 	if got := string(<-warnings.lines); !strings.Contains(got, `"msg":"full","node":"n1"}`) {
-		t.Errorf("who wants warnings hears %s", got)
+		t.Errorf("the warning subscriber got %s", got)
 	}
 	if got := written.String(); strings.Contains(got, "DEBUG") || !strings.Contains(got, "msg=full node=n1") {
 		t.Errorf("the log has %s", got)
@@ -30,11 +30,11 @@ func TestSubscribersReceiveLogAtOwnLevel(t *testing.T) {
 	for range bufferLines + 7 {
 		logger.Debug("much")
 	}
-	if got := all.dropped.Load(); got != 8 { // with the warning, which he has not read either
-		t.Errorf("who does not read misses %d", got)
+	if got := all.dropped.Load(); got != 8 { // includes the unread warning
+		t.Errorf("the stalled subscriber dropped %d lines", got)
 	}
 	unsubscribeAll()
 	if logger.Enabled(t.Context(), slog.LevelDebug) {
-		t.Error("details are made for nobody")
+		t.Error("debug logging is enabled without a subscriber")
 	}
 }

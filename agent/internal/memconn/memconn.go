@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// Listener is a listener in memory: the agent speaks to the server in its own process by the same protocol as to
-// any other, without a socket.
+// Listener is an in-memory net.Listener. It lets the agent call the server in its own process with
+// the usual protocol, but without a socket.
 type Listener struct {
 	name   string
 	conns  chan net.Conn
@@ -17,12 +17,12 @@ type Listener struct {
 	once   sync.Once
 }
 
-// Listen makes one; the name is its address.
+// Listen returns a listener whose address is name.
 func Listen(name string) *Listener {
 	return &Listener{name: name, conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
-// Accept waits for the next Dial; net.ErrClosed after Close.
+// Accept waits for the next Dial. It returns net.ErrClosed after Close.
 func (l *Listener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-l.conns:
@@ -32,16 +32,16 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends Accept and Dial. It may be called several times.
+// Close unblocks Accept and Dial. It can be called more than once.
 func (l *Listener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
-// Addr is its name: there is no address.
+// Addr returns the listener's name as an address.
 func (l *Listener) Addr() net.Addr { return memoryAddress(l.name) }
 
-// Dial connects to whoever accepts.
+// Dial connects to the listener. It blocks until the connection is accepted.
 func (l *Listener) Dial(ctx context.Context) (net.Conn, error) {
 	client, server := net.Pipe()
 	select {
@@ -54,7 +54,7 @@ func (l *Listener) Dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// HTTPClient is an HTTP client whose every request goes to the listener, whatever host it names.
+// HTTPClient returns a client that sends every request to the listener, whatever the URL's host.
 func (l *Listener) HTTPClient() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.Dial(ctx) },

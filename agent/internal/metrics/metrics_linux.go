@@ -28,8 +28,7 @@ func Client(n *work.Node) []figure.Figure {
 	)
 }
 
-// Raft are those of the replication's statistics that are numbers worth watching. What is missing or no number
-// is left out.
+// Raft returns selected Raft statistics as metrics. Missing and non-numeric values are omitted.
 func Raft(stats map[string]string) []figure.Figure {
 	var figures []figure.Figure
 	for _, stat := range []struct{ key, help string }{

@@ -1,3 +1,5 @@
+// This file has the resource usage metrics of hosts and tasks.
+
 package metrics
 
 import (
@@ -9,14 +11,14 @@ import (
 	"github.com/cluster/cluster/cluster/figure"
 )
 
-// usage is what the machine and its tasks use. The names are those that dashboards and alerts of this ecosystem ask for, so far as it has one; the others
-// begin with cluster_.
+// usage returns the resource usage of the host and its tasks. The metrics have Nomad's names where
+// Nomad has one, so that existing dashboards and alerts work. The others start with cluster_.
 func usage(n *work.Node) []figure.Figure {
 	self := n.Self()
 	return append(Host(n.HostStats(), n.HostTraffic(), self), Tasks(n.Measured(), n.Checks(), self)...)
 }
 
-// withLabel is the labels with another.
+// withLabel returns a copy of labels with one more label.
 func withLabel(labels map[string]string, name, value string) map[string]string {
 	labels = maps.Clone(labels)
 	labels[name] = value
@@ -92,7 +94,7 @@ func Tasks(tasks []work.Measured, allocChecks map[*cluster.Allocation][]cluster.
 	for a, checks := range allocChecks {
 		type name struct{ task, service, check string }
 		passes := map[name]float64{}
-		for _, c := range checks { // of one name there may be several
+		for _, c := range checks { // several checks can have the same name
 			key, passed := name{c.Task, c.Service, c.Check}, 0.0
 			if c.Status == cluster.CheckSuccess {
 				passed = 1

@@ -1,3 +1,5 @@
+// This file provides DNS to containers on port 53.
+
 package nodedns
 
 import (
@@ -11,25 +13,28 @@ import (
 	"syscall"
 )
 
-// ContainerResolver decides where containers of this node ask for names, and has them answered there once they do: they know no
-// other port than 53, which the node takes only if it has containers. The zero value answers none.
+// ContainerResolver chooses the DNS addresses for containers and listens on them on demand.
+// Containers can only query port 53, which the node opens only once it has containers. The zero
+// value returns errors until Enable is called.
 type ContainerResolver struct {
 	mu        sync.Mutex
 	node      func() netip.Addr
-	listen    func(address string) error // nil before serve
-	listening map[netip.Addr]bool        // listened on
+	listen    func(address string) error // nil before Enable
+	listening map[netip.Addr]bool
 }
 
-// Enable makes answers possible. node is this node's address, listen is the name server's.
+// Enable activates the resolver. node returns the node's address, and listen adds an address to the
+// DNS server.
 func (r *ContainerResolver) Enable(node func() netip.Addr, listen func(address string) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.node, r.listen, r.listening = node, listen, map[netip.Addr]bool{}
 }
 
-// Addresses gives the addresses for docker.Config.Resolvers. That is the node's own, which every network of containers can
-// reach. Where it cannot be had, or is loopback, which is another in each container, it is a gateway of the engine's
-// default network; and also where it is of IPv6, since most such networks have IPv4 alone.
+// Addresses implements docker.Config.Resolvers. It prefers the node's address, which all container
+// networks can reach. It uses a gateway of the engine's default network if that address is
+// unavailable or is loopback, and adds one if it is IPv6, because most container networks have only
+// IPv4.
 func (r *ContainerResolver) Addresses(gateways []netip.Addr) ([]netip.Addr, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,17 +66,17 @@ func (r *ContainerResolver) Addresses(gateways []netip.Addr) ([]netip.Addr, erro
 	if len(found) == 0 {
 		return nil, errors.New(strings.Join(problems, "; "))
 	}
-	// A resolver that cannot be reached costs nothing at the end of the list.
+	// IPv4 first: an unreachable resolver costs nothing at the end of the list.
 	slices.SortStableFunc(found, func(a, b netip.Addr) int { return a.BitLen() - b.BitLen() })
 	return found, nil
 }
 
-// isReachable reports whether the address means this machine in another network namespace too.
+// isReachable reports whether the address also refers to this host from another network namespace.
 func isReachable(a netip.Addr) bool {
 	return a.IsValid() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsLinkLocalUnicast()
 }
 
-// listenLocked listens on port 53 of the address, unless that is done.
+// listenLocked listens on port 53 of the address, unless it already does.
 func (r *ContainerResolver) listenLocked(a netip.Addr) error {
 	if r.listening[a] {
 		return nil

@@ -39,7 +39,7 @@ func TestContainerResolverAddresses(t *testing.T) {
 		for _, text := range strings.Fields(test.gateways) {
 			gateways = append(gateways, netip.MustParseAddr(text))
 		}
-		for range 2 { // the second time there is nothing to do
+		for range 2 { // the second call opens no listener
 			got, err := r.Addresses(gateways)
 			if fmt.Sprint(got) != test.want || (err == nil) != (test.why == "") || err != nil && !strings.Contains(err.Error(), test.why) {
 				t.Errorf("%s: %v, %v; want %s", test.name, got, err, test.want)
@@ -52,6 +52,6 @@ func TestContainerResolverAddresses(t *testing.T) {
 		}
 	}
 	if _, err := (&ContainerResolver{}).Addresses(nil); err == nil {
-		t.Error("one that is not served answers")
+		t.Error("a resolver that is not enabled returned no error")
 	}
 }

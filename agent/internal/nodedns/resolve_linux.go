@@ -1,3 +1,5 @@
+// This file resolves service names without a DNS query.
+
 package nodedns
 
 import (
@@ -8,8 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// ResolveService is where the endpoints listen of the service that a name such as queue.cluster.internal or queue.shop.ns.cluster.internal means; nothing
-// for names that are not the cluster's.
+// ResolveService returns the endpoints of the service with a name such as queue.cluster.internal or
+// queue.shop.ns.cluster.internal. It returns nil for names outside the cluster zone.
 func ResolveService(c *cluster.Catalog, host string) (found []netip.AddrPort) {
 	name, inZone := strings.CutSuffix(strings.ToLower(strings.TrimSuffix(host, ".")), "."+dns.Zone)
 	if !inZone {

@@ -1,3 +1,5 @@
+// This file opens the node's DNS server.
+
 package nodedns
 
 import (
@@ -40,7 +42,7 @@ func Open(c Config) (*Server, error) {
 		Left: c.Sockets.Take, Listens: c.Sockets.Sync,
 	}
 	server, err := dns.Open(dnsConfig)
-	if errors.Is(err, syscall.EADDRINUSE) && c.Sockets != nil { // maybe the agent before had the port at one address, and this one is to have it at all
+	if errors.Is(err, syscall.EADDRINUSE) && c.Sockets != nil { // an inherited socket on one address may block the wildcard address
 		ctx, cancel := context.WithTimeout(context.Background(), holdTimeout)
 		err = c.Sockets.Reset(ctx)
 		cancel()
@@ -66,37 +68,39 @@ func (s *Server) EnsureListening(address string) error {
 	return s.Listen(address)
 }
 
-// Covers reports whether who listens on the first address is reached at the second.
+// Covers reports whether a listener on listenAddr also receives the traffic for address.
 func Covers(listenAddr, address string) bool {
 	at, err := netip.ParseAddrPort(listenAddr)
 	to, parseErr := netip.ParseAddrPort(address)
 	return err == nil && parseErr == nil && at.Port() == to.Port() && (at.Addr().IsUnspecified() || at.Addr().Unmap() == to.Addr().Unmap())
 }
 
-// takeNames gives the name server of allocations what the agent before has left on its address. Where this node's own has the port at all
-// addresses, it opens a socket beside that one: the kernel prefers who listens on one address.
+// SocketsFor returns sockets for the DNS server of allocations, preferably inherited ones. If s
+// listens on the same port on all addresses, it opens a second socket with SO_REUSEPORT. The kernel
+// prefers the socket with the specific address.
 func (s *Server) SocketsFor(address string) (net.Listener, []net.PacketConn) {
 	stream, packets := s.cfg.Sockets.Take(address)
 	if stream != nil || !Covers(s.cfg.Address, address) {
 		return stream, packets
 	}
-	// Both sockets have to agree. The first does so only now, when it has the port: two agents never share one.
+	// Both sockets need SO_REUSEPORT. The first gets it only now, after binding, so that two agents
+	// never share a port.
 	for _, sockets := range s.Sockets() {
 		for _, socket := range sockets {
 			if raw, err := socket.SyscallConn(); err == nil {
-				_ = setReusePort("", "", raw) // else the next fails, and its error is told
+				_ = setReusePort("", "", raw) // on failure, the next Listen reports an error
 			}
 		}
 	}
 	config := net.ListenConfig{Control: setReusePort}
 	stream, err := config.Listen(context.Background(), "tcp", address)
 	if err != nil {
-		return nil, packets // who asks tries it himself, and says what is wrong
+		return nil, packets // the caller tries again and reports the error
 	}
 	return stream, packets
 }
 
-// setReusePort lets a socket have a port that others of this user have too, if they agree.
+// setReusePort sets SO_REUSEPORT. It can be used as net.ListenConfig.Control.
 func setReusePort(_, _ string, c syscall.RawConn) error {
 	var sockErr error
 	err := c.Control(func(fd uintptr) { sockErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })

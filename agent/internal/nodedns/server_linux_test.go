@@ -15,8 +15,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestAllocationDNSSharesPortWithWildcardListener: with the node's name server on a port of all addresses, Docker's containers ask that one, and that of allocations
-// answers on its own address.
+// While the node's DNS server listens on all addresses, Docker containers query it, and the server
+// for allocations still answers on its own address.
 func TestAllocationDNSSharesPortWithWildcardListener(t *testing.T) {
 	catalogWith := func(address string) func() *cluster.Catalog {
 		catalog := cluster.NewCatalog([]cluster.Member{{State: cluster.MemberAlive, Record: cluster.Record{Node: cluster.ID{1}, Endpoints: []cluster.Endpoint{
@@ -68,7 +68,7 @@ func TestAllocationDNSSharesPortWithWildcardListener(t *testing.T) {
 	}
 }
 
-// TestOpenReplacesInheritedSocketWithWildcard: what the agent before has left is not in the way of a new configuration.
+// The previous agent's socket must not block a new configuration.
 func TestOpenReplacesInheritedSocketWithWildcard(t *testing.T) {
 	before, err := net.Listen("tcp", fmt.Sprint("127.0.0.2:", agenttest.FreePort(t)))
 	if err != nil {
@@ -79,7 +79,7 @@ func TestOpenReplacesInheritedSocketWithWildcard(t *testing.T) {
 		t.Fatal(err)
 	}
 	held := &Sockets{logger: slog.New(slog.DiscardHandler), inherited: supervise.Sockets{"tcp " + before.Addr().String(): {left}},
-		hold: func(_ context.Context, all []supervise.Held) error { // the supervisor has a copy, too
+		hold: func(_ context.Context, all []supervise.Held) error { // the supervisor has a copy too
 			if len(all) == 0 {
 				return before.Close()
 			}
@@ -92,6 +92,6 @@ func TestOpenReplacesInheritedSocketWithWildcard(t *testing.T) {
 	}
 	defer node.Close()
 	if at := node.Addresses()[0].String(); !strings.HasSuffix(at, fmt.Sprint(":", port)) {
-		t.Errorf("names are answered on %s", at)
+		t.Errorf("DNS listens on %s", at)
 	}
 }

@@ -1,3 +1,5 @@
+// This file keeps DNS sockets open across agent restarts.
+
 package nodedns
 
 import (
@@ -12,35 +14,38 @@ import (
 	"github.com/cluster/cluster/agent/supervise"
 )
 
-// Sockets has the sockets on which names are answered outlive the agent: while one ends and the next begins, who asks waits, and is not refused. A nil one holds nothing.
+// Sockets has the supervisor hold the DNS sockets across agent restarts, so that queries wait
+// instead of being refused. Take, Add and Sync do nothing on a nil *Sockets.
 type Sockets struct {
 	hold   func(context.Context, []supervise.Held) error
 	logger *slog.Logger
 
-	syncMu sync.Mutex // held while the supervisor is told, so that the newest comes last
+	syncMu sync.Mutex // held while updating the supervisor, so that the newest list arrives last
 
-	mu        sync.Mutex // held for moments alone: servers take sockets while they hold locks of their own
+	mu        sync.Mutex // held only briefly: servers call Take while holding their own locks
 	inherited supervise.Sockets
 	servers   []*dns.Server
 }
 
-// holdTimeout is how long the supervisor may take to take copies of sockets.
+// holdTimeout limits how long the supervisor may take to duplicate the sockets.
 const holdTimeout = 10 * time.Second
 
-// InheritSockets is for a process whose supervisor holds sockets.
+// InheritSockets takes over the sockets that the supervisor held for the previous agent.
 func InheritSockets(client *supervise.Client, logger *slog.Logger) *Sockets {
 	return &Sockets{hold: client.Hold, logger: logger, inherited: supervise.LeftSockets()}
 }
 
-// CloseUnused closes what nobody wants any more, as the configuration has changed. It comes after the agent's start, however long that takes: until the
-// supervisor is told of others, it keeps these, and nobody can open them anew.
+// CloseUnused closes the inherited sockets that the current configuration did not take. Call it
+// only after start-up, however long that takes: the supervisor holds these sockets until it gets a
+// new list, so their addresses cannot be bound again.
 func (held *Sockets) CloseUnused() {
 	held.mu.Lock()
 	defer held.mu.Unlock()
 	held.inherited.Close()
 }
 
-// Reset forgets all sockets: they are closed, and are to be opened once more by this process.
+// Reset closes the inherited sockets and has the supervisor release its copies, so that this
+// process can bind the addresses again.
 func (held *Sockets) Reset(ctx context.Context) error {
 	held.syncMu.Lock()
 	defer held.syncMu.Unlock()
@@ -51,7 +56,7 @@ func (held *Sockets) Reset(ctx context.Context) error {
 	return held.hold(ctx, nil)
 }
 
-// Take gives what the agent before has left on an address.
+// Take returns the inherited sockets for an address, if there are any.
 func (held *Sockets) Take(address string) (net.Listener, []net.PacketConn) {
 	if held == nil {
 		return nil, nil
@@ -61,7 +66,7 @@ func (held *Sockets) Take(address string) (net.Listener, []net.PacketConn) {
 	return held.inherited.Listener("tcp " + address), held.inherited.Packets("udp " + address)
 }
 
-// Add has a server's sockets held from now on.
+// Add has the supervisor hold the sockets of a server from now on.
 func (held *Sockets) Add(server *dns.Server) {
 	if held == nil {
 		return
@@ -72,7 +77,7 @@ func (held *Sockets) Add(server *dns.Server) {
 	held.Sync()
 }
 
-// Sync tells the supervisor which sockets there are.
+// Sync sends the current list of sockets to the supervisor.
 func (held *Sockets) Sync() {
 	if held == nil {
 		return
@@ -94,7 +99,7 @@ func (held *Sockets) Sync() {
 					name = "tcp " + address
 				}
 				if raw, err := socket.SyscallConn(); err == nil {
-					_ = raw.Control(func(fd uintptr) { all = append(all, supervise.Held{Name: name, FD: int(fd)}) }) // else it is closed
+					_ = raw.Control(func(fd uintptr) { all = append(all, supervise.Held{Name: name, FD: int(fd)}) }) // fails if the socket is closed
 				}
 			}
 		}

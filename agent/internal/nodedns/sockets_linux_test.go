@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestInheritedSocketsSurviveSlowStart: they are there until the agent has started, and no longer than its start needs.
+// Inherited sockets stay open until start-up has finished, however long it takes, and no longer.
 func TestInheritedSocketsSurviveSlowStart(t *testing.T) {
 	const address = "127.0.0.1:53"
 	var lines string
-	for range 2 { // as the supervisor leaves them: copies that are this process's own
+	for range 2 { // duplicates owned by this process, as the supervisor passes them
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -44,7 +44,7 @@ func TestInheritedSocketsSurviveSlowStart(t *testing.T) {
 		}
 		held.CloseUnused()
 		if listener, _ := held.Take(address); listener != nil {
-			t.Error("a socket that nobody wants is kept")
+			t.Error("an unused socket was not closed")
 			listener.Close()
 		}
 	})

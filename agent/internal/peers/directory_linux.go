@@ -1,3 +1,5 @@
+// This file implements the peer directory and its address cache.
+
 package peers
 
 import (
@@ -19,7 +21,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// StartupTimeout is how long a new agent leaves services and rules as they are until it has heard of all nodes again. One that is gone is not waited for longer.
+// StartupTimeout is how long a new agent leaves services and rules unchanged while it waits for
+// gossip about all known nodes. It bounds the wait for nodes that are down.
 const StartupTimeout = 3 * time.Second
 
 // Config configures a [Directory].
@@ -31,40 +34,42 @@ type Config struct {
 	Logger         *slog.Logger
 }
 
-// Directory is all nodes as gossip has them: what they said of themselves, decoded. It remembers on disk where they are,
-// for starts at which nobody answers yet. It may be used concurrently.
+// Directory holds the decoded gossip records of all nodes. It caches their addresses on disk, for
+// starts at which no node responds yet. It is safe for concurrent use.
 type Directory struct {
 	file           string
 	self           cluster.ID
-	warnDuplicates bool                  // it says in the log what is wrong with names: on servers
-	removed        func(cluster.ID) bool // reports whether a node was removed from the cluster; nil: none was
+	warnDuplicates bool
+	removed        func(cluster.ID) bool // may be nil
 	logger         *slog.Logger
 	current        atomic.Pointer[snapshot]
-	decoded        map[cluster.ID]decodedRecord // of Run alone
-	saved          map[cluster.ID]savedPeer     // what the disk holds; of Run alone
-	initial        map[cluster.ID]savedPeer     // what the disk held at the start; never modified
+	decoded        map[cluster.ID]decodedRecord // used only by Run
+	saved          map[cluster.ID]savedPeer     // what is on disk; used only by Run
+	initial        map[cluster.ID]savedPeer     // what was on disk at the start; immutable after Seed
 	mu             sync.Mutex                   // guards servers
-	servers        map[cluster.ID]bool          // whether the certificate with which a node signs is a server's
+	servers        map[cluster.ID]bool          // whether a node signs with a server certificate
 }
 
-// snapshot is the directory at one moment. It is never modified.
+// snapshot is an immutable state of the directory.
 type snapshot struct {
 	version        uint64
 	members        []cluster.Member
 	addrs          map[cluster.ID]savedPeer
-	behindNAT      map[cluster.ID]bool // nobody connects to them
+	behindNAT      map[cluster.ID]bool // nodes that accept no inbound connections
 	catalog        *cluster.Catalog
-	duplicateNames []string      // nodes of one name, in words
-	next           chan struct{} // closed when there is a newer one
+	duplicateNames []string      // warnings about nodes with the same name
+	next           chan struct{} // closed when a newer snapshot replaces this one
 }
 
-// savedPeer is where a node is, as it is kept on disk.
+// savedPeer is a node's entry in the address cache.
 type savedPeer struct {
 	RPC    string `json:"rpc"`
 	Gossip string `json:"gossip,omitempty"`
 	Server bool   `json:"server,omitempty"`
-	Epoch  uint64 `json:"epoch,omitempty"` // servers: of its copy of the state
-	// Servers: the newest kind of command that it understands, and what it runs. Others wait for one that is away unless they know.
+	Epoch  uint64 `json:"epoch,omitempty"` // servers only: the epoch of the server's state
+	// Commands and Version are set for servers: the newest Raft command type that the server
+	// supports, and its version. Without them, the other servers would have to wait for a server
+	// that is down.
 	Commands int    `json:"commands,omitempty"`
 	Version  string `json:"version,omitempty"`
 }
@@ -74,7 +79,7 @@ type decodedRecord struct {
 	record                cluster.Record
 }
 
-// Open reads what is remembered. Nothing else is known before gossip is given and Run runs.
+// Open loads the address cache. The directory knows nothing else until Run is called.
 func Open(c Config) (*Directory, error) {
 	d := &Directory{file: c.File, self: c.Self, warnDuplicates: c.WarnDuplicates, removed: c.Removed, logger: c.Logger,
 		decoded: map[cluster.ID]decodedRecord{},
@@ -85,7 +90,7 @@ func Open(c Config) (*Directory, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read cached node addresses: %w", err)
 	default:
-		if err := json.Unmarshal(text, &d.initial); err != nil { // a copy of what gossip will tell again
+		if err := json.Unmarshal(text, &d.initial); err != nil { // gossip will provide the addresses again
 			c.Logger.Warn("cannot read cached node addresses; discarding them", "file", c.File, "err", err)
 			d.initial = map[cluster.ID]savedPeer{}
 		}
@@ -95,25 +100,25 @@ func Open(c Config) (*Directory, error) {
 	return d, nil
 }
 
-// Members are all nodes that gossip knows.
+// Members returns all nodes that gossip knows.
 func (d *Directory) Members() []cluster.Member { return d.current.Load().members }
 
-// Changed is closed when Members and Catalog would answer otherwise than at this call.
+// Changed returns a channel that is closed at the next update of Members and Catalog.
 func (d *Directory) Changed() <-chan struct{} { return d.current.Load().next }
 
-// DuplicateNames are the living nodes that have one name, in a line for each name.
+// DuplicateNames returns one warning for each name that several live nodes share.
 func (d *Directory) DuplicateNames() []string { return d.current.Load().duplicateNames }
 
-// Catalog is the names that the members stand for.
+// Catalog returns the service catalog of the members.
 func (d *Directory) Catalog() *cluster.Catalog { return d.current.Load().catalog }
 
-// Address is where the node's port 4647 is, or was last.
+// Address returns the last known RPC address of a node.
 func (d *Directory) Address(id cluster.ID) (string, bool) {
 	peer, ok := d.current.Load().addrs[id]
 	return peer.RPC, ok && peer.RPC != ""
 }
 
-// Relays are the servers by which others reach a node to which nobody connects; none for others.
+// Relays returns the servers through which a node behind NAT is reached, and nil for other nodes.
 func (d *Directory) Relays(id cluster.ID) []cluster.ID {
 	if !d.current.Load().behindNAT[id] {
 		return nil
@@ -121,20 +126,21 @@ func (d *Directory) Relays(id cluster.ID) []cluster.ID {
 	return d.OtherServers()
 }
 
-// SetServer is told whether a node's certificate is a server's.
+// SetServer records whether a node's certificate has the server role.
 func (d *Directory) SetServer(id cluster.ID, server bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.servers[id] = server
 }
 
-// Understands is the newest kind of command that the server said it understands, and its version, now or before the start.
+// Understands returns the newest Raft command type that a server supports, and its version. The
+// values may come from the cache.
 func (d *Directory) Understands(server cluster.ID) (commands int, version string) {
 	peer := d.current.Load().addrs[server]
 	return peer.Commands, peer.Version
 }
 
-// NewestEpoch is the newest that a server has announced, now or before the start.
+// NewestEpoch returns the highest epoch that a server has announced, including cached ones.
 func (d *Directory) NewestEpoch() uint64 { return newestEpoch(d.current.Load().addrs) }
 
 func newestEpoch(addrs map[cluster.ID]savedPeer) (newest uint64) {
@@ -144,20 +150,20 @@ func newestEpoch(addrs map[cluster.ID]savedPeer) (newest uint64) {
 	return newest
 }
 
-// Servers are the nodes that keep the state, those that gossip has alive first, in the order of their IDs. Those alive whose copy is
-// of an older epoch than another's are none.
+// Servers returns the servers, live ones first, each group ordered by ID. Live servers whose state
+// is from an older epoch than another server's are left out.
 func (d *Directory) Servers() []cluster.ID {
 	alive, others := d.serversByLiveness()
 	return append(alive, others...)
 }
 
-// OtherServers are those of Servers that gossip has alive, without this node.
+// OtherServers returns the live servers except this node.
 func (d *Directory) OtherServers() []cluster.ID {
 	alive, _ := d.serversByLiveness()
 	return slices.DeleteFunc(alive, func(id cluster.ID) bool { return id == d.self })
 }
 
-// serversByLiveness are the servers that gossip has alive, and the others.
+// serversByLiveness returns the servers that gossip reports alive, and the remaining ones.
 func (d *Directory) serversByLiveness() (alive, others []cluster.ID) {
 	current := d.current.Load()
 	newest := newestEpoch(current.addrs)
@@ -181,7 +187,7 @@ func (d *Directory) serversByLiveness() (alive, others []cluster.ID) {
 	return alive, others
 }
 
-// Describe is what people call the node, and where it is.
+// Describe returns a node's name and address for messages.
 func (d *Directory) Describe(id cluster.ID) string {
 	name := id.String()
 	for _, m := range d.Members() {
@@ -195,7 +201,7 @@ func (d *Directory) Describe(id cluster.ID) string {
 	return name
 }
 
-// awaitLoss returns when gossip, which has or had the node alive, says that it is not any more, or when ctx ends.
+// awaitLoss returns when a node that gossip reported alive no longer is, or when ctx is done.
 func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID) {
 	seen := false
 	for {
@@ -212,12 +218,12 @@ func (d *Directory) awaitLoss(ctx context.Context, id cluster.ID) {
 	}
 }
 
-// isAlive reports whether gossip has the node alive.
+// isAlive reports whether gossip considers the node alive.
 func (d *Directory) isAlive(id cluster.ID) bool {
 	return slices.ContainsFunc(d.Members(), func(m cluster.Member) bool { return m.Node == id && m.State == cluster.MemberAlive })
 }
 
-// Peers are the remembered addresses of gossip.
+// Peers returns the known gossip addresses.
 func (d *Directory) Peers() []string {
 	var all []string
 	for _, p := range d.current.Load().addrs {
@@ -228,20 +234,21 @@ func (d *Directory) Peers() []string {
 	return all
 }
 
-// Run follows gossip until ctx ends.
+// Run updates the directory from g until ctx is done.
 func (d *Directory) Run(ctx context.Context, g *gossip.Gossip) error {
 	version := uint64(0)
 	for {
 		view, err := g.Wait(ctx, version)
 		if err != nil {
-			return nil // ctx has ended
+			return nil // ctx is done
 		}
 		version = view.Version
 		d.Update(view)
 	}
 }
 
-// AwaitKnown returns when all nodes that were known before the start have told again what they are, this one too, but no later than after so long.
+// AwaitKnown waits until gossip has the records of this node and of all nodes that were known
+// before the start, at most for timeout.
 func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -264,7 +271,7 @@ func (d *Directory) AwaitKnown(ctx context.Context, timeout time.Duration) {
 	}
 }
 
-// Update makes the view the newest edition.
+// Update replaces the current snapshot with view. It must not be called while Run is running.
 func (d *Directory) Update(view *gossip.View) {
 	before := d.current.Load()
 	next := &snapshot{version: view.Version, addrs: maps.Clone(before.addrs), behindNAT: map[cluster.ID]bool{}, next: make(chan struct{})}
@@ -278,13 +285,13 @@ func (d *Directory) Update(view *gossip.View) {
 			next.behindNAT[m.ID] = true
 		}
 		gossipAddr := before.addrs[m.ID].Gossip
-		if m.Address.IsValid() { // else this node has only heard of it from others
+		if m.Address.IsValid() { // otherwise the member is only known through other nodes
 			gossipAddr = m.Address.String()
 		}
 		switch {
 		case m.State == cluster.MemberLeft || record.Left:
 			delete(next.addrs, m.ID)
-		case record.RPC == "" && m.Hint != "": // so that its record can be fetched
+		case record.RPC == "" && m.Hint != "": // the hint is needed to fetch the record
 			peer := next.addrs[m.ID]
 			peer.RPC, peer.Gossip = m.Hint, gossipAddr
 			next.addrs[m.ID] = peer
@@ -315,7 +322,8 @@ func (d *Directory) Update(view *gossip.View) {
 	d.save(next.addrs)
 }
 
-// decodeRecord is what the member said of itself last.
+// decodeRecord returns the member's latest record. Server fields are cleared unless the member has
+// a server certificate.
 func (d *Directory) decodeRecord(m *gossip.Member) cluster.Record {
 	if m.Parts == nil {
 		return cluster.Record{Node: m.ID}
@@ -338,7 +346,8 @@ func (d *Directory) decodeRecord(m *gossip.Member) cluster.Record {
 	return record
 }
 
-// save writes the places to disk if they changed. What fails is tried again with the next change.
+// save writes the addresses to disk if they have changed. A failed write is retried at the next
+// update.
 func (d *Directory) save(addrs map[cluster.ID]savedPeer) {
 	if maps.Equal(addrs, d.saved) {
 		return
@@ -354,7 +363,7 @@ func (d *Directory) save(addrs map[cluster.ID]savedPeer) {
 	d.saved = maps.Clone(addrs)
 }
 
-// KnownExcept are the nodes whose addresses are known, but for one, servers first.
+// KnownExcept returns the nodes with a known address, servers first, without the given node.
 func (d *Directory) KnownExcept(except cluster.ID) []cluster.ID {
 	all := d.Servers()
 	var others []cluster.ID
@@ -367,8 +376,9 @@ func (d *Directory) KnownExcept(except cluster.ID) []cluster.ID {
 	return slices.DeleteFunc(append(all, others...), func(id cluster.ID) bool { return id == except })
 }
 
-// Seed begins with the servers that an identity's directory remembers of the joining, if no node is remembered since: later some of them may have
-// left. It comes before Run.
+// Seed initializes an empty directory with the servers that were saved in the identity directory at
+// join time. It does nothing if addresses are cached, because those servers may have left since. It
+// must be called before Run.
 func (d *Directory) Seed(dir string) error {
 	if len(d.initial) > 0 {
 		return nil
@@ -386,7 +396,7 @@ func (d *Directory) Seed(dir string) error {
 	return nil
 }
 
-// GossipAddress is where the node gossips, "" if that is not known.
+// GossipAddress returns a node's gossip address, or "" if it is unknown.
 func (d *Directory) GossipAddress(id cluster.ID) string {
 	return d.current.Load().addrs[id].Gossip
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// TestOnlyServerCertificatesMayClaimServerRole shows that a client can neither claim to be a server nor an epoch, that servers with an old copy are
-// not asked, and that the newest epoch outlives a restart.
+// A client can claim neither the server role nor an epoch. Servers with an old epoch are skipped,
+// and the newest epoch survives a restart.
 func TestOnlyServerCertificatesMayClaimServerRole(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.json")
 	open := func() *Directory {
@@ -42,7 +42,7 @@ func TestOnlyServerCertificatesMayClaimServerRole(t *testing.T) {
 	if d = open(); d.NewestEpoch() != 5 || len(d.Servers()) != 2 {
 		t.Errorf("after a restart: servers %v, epoch %d", d.Servers(), d.NewestEpoch())
 	}
-	gossiped := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // by others, who do not know what it said
+	gossiped := agenttest.Member(2, cluster.Record{}, cluster.MemberDead) // reported by other nodes, without its record
 	gossiped.Parts, gossiped.Hint = nil, "127.0.0.1:1"
 	d.Update(&gossip.View{Version: 1, Members: []gossip.Member{gossiped}})
 	if commands, version := d.Understands(cluster.ID{2}); commands != 7 || version != "1.2.3" || d.NewestEpoch() != 5 {
@@ -50,8 +50,8 @@ func TestOnlyServerCertificatesMayClaimServerRole(t *testing.T) {
 	}
 }
 
-// TestCachedAddressSurvivesIndirectGossip shows that a member of which only others tell, after a restart in a cut, is still looked for where
-// it was.
+// After a restart during a partition, a member that is only known through other nodes keeps its
+// cached address.
 func TestCachedAddressSurvivesIndirectGossip(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.json")
 	gossiped := agenttest.Member(1, cluster.Record{}, cluster.MemberDead)
@@ -68,8 +68,8 @@ func TestCachedAddressSurvivesIndirectGossip(t *testing.T) {
 	}
 }
 
-// TestDepartedServersAreForgotten: one that left and one that was removed, through both of which the node joined, do not come back when it
-// starts again.
+// The node joined through two servers. One leaves and one is removed, and neither returns after a
+// restart.
 func TestDepartedServersAreForgotten(t *testing.T) {
 	file, identity := filepath.Join(t.TempDir(), "nodes.json"), t.TempDir()
 	if err := link.WriteServers(identity, []link.ServerAddress{{ID: cluster.ID{1}, Address: "10.0.0.1:4647"}, {ID: cluster.ID{2}, Address: "10.0.0.2:4647"}}); err != nil {

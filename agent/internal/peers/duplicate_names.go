@@ -1,3 +1,5 @@
+// This file warns about duplicate node names.
+
 package peers
 
 import (
@@ -10,20 +12,20 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// maxDuplicatesListed is how many nodes of one name are listed.
+// maxDuplicatesListed limits the nodes that one warning lists.
 const maxDuplicatesListed = 20
 
-// A node's name is no identity: two nodes may have one. It is said wherever nodes are listed, and a command that takes
-// a name refuses one that means several.
+// Node names need not be unique. Node listings warn about duplicates, and commands reject an
+// ambiguous name.
 
-// namedNode is a node that bears a name, and where it is.
+// namedNode is a node's ID and address in a warning.
 type namedNode struct {
 	id   cluster.ID
 	addr string
 }
 
-// formatDuplicates says, in a line for each name that several nodes bear, which these are and what to do. Names are compared as the DNS
-// does. The lines are in the order of the names.
+// formatDuplicates returns a sorted list of warnings, one for each name with several nodes. The
+// keys are lowercase, because DNS ignores case.
 func formatDuplicates(all map[string][]namedNode) []string {
 	var lines []string
 	for name, nodes := range all {
@@ -45,7 +47,7 @@ func formatDuplicates(all map[string][]namedNode) []string {
 	return lines
 }
 
-// duplicateMemberNames are those among the nodes that gossip has alive.
+// duplicateMemberNames returns the warnings for the nodes that gossip reports alive.
 func duplicateMemberNames(members []cluster.Member) []string {
 	all := map[string][]namedNode{}
 	for i := range members {
@@ -57,8 +59,8 @@ func duplicateMemberNames(members []cluster.Member) []string {
 	return formatDuplicates(all)
 }
 
-// FormatDuplicateNames says, in a line for each name that several of the nodes bear, which these are and what to do. Nodes that are down do
-// not count. The lines are in the order of the names.
+// FormatDuplicateNames returns one warning for each name that several of the nodes share, sorted.
+// Nodes that are down are ignored.
 func FormatDuplicateNames(list []api.NodeListStub) []string {
 	all := map[string][]namedNode{}
 	for i := range list {

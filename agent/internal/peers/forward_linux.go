@@ -1,3 +1,5 @@
+// This file forwards HTTP requests between nodes.
+
 package peers
 
 import (
@@ -9,8 +11,8 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// carry has another node answer. It waits no longer when gossip says that the node is gone: the kernel would take some
-// 10 s to give up a connection without traffic.
+// Forward proxies a request to another node. It gives up when gossip reports the node lost, because
+// the kernel takes about 10 s to drop an idle connection.
 func (d *Directory) Forward(dialer *link.Dialer, id cluster.ID, w http.ResponseWriter, request *http.Request) error {
 	ctx, cancel := context.WithCancel(request.Context())
 	watched := make(chan struct{})
@@ -30,7 +32,8 @@ func (d *Directory) Forward(dialer *link.Dialer, id cluster.ID, w http.ResponseW
 	return err
 }
 
-// Caller is the node whose certificate a request on port 4647 came with; zero if there is none.
+// Caller returns the node ID and role in the client certificate of a request on the RPC port, or
+// zero values if there is none.
 func Caller(request *http.Request) (cluster.ID, pki.Role) {
 	if request.TLS == nil || len(request.TLS.PeerCertificates) == 0 {
 		return cluster.ID{}, ""

@@ -1,3 +1,5 @@
+// This file verifies gossip signatures and transfers large gossip data over RPC.
+
 package peers
 
 import (
@@ -14,11 +16,11 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// GossipPath is where a node is asked for what does not fit into packets.
+// GossipPath is the route on the RPC port for gossip data that does not fit into packets.
 const GossipPath = "/v1/internal/gossip"
 
-// verify judges what is signed by a node, and takes note of whether that is a server: a client's word about epochs and about
-// who is down counts for nothing.
+// Verify checks a node's signature on gossip data, and records whether the node is a server. Only
+// servers are trusted about epochs and down nodes.
 func (d *Directory) Verify(identity *link.Identity, node cluster.ID, certificate, digest, signature []byte) error {
 	if err := identity.Verify(node, certificate, digest, signature); err != nil {
 		return err
@@ -30,7 +32,7 @@ func (d *Directory) Verify(identity *link.Identity, node cluster.ID, certificate
 	return nil
 }
 
-// fetch asks another node for what gossip could not carry.
+// FetchGossip requests gossip data from another node over the RPC port.
 func FetchGossip(ctx context.Context, transport http.RoundTripper, from cluster.ID, request []byte) ([]byte, error) {
 	post, err := http.NewRequestWithContext(ctx, http.MethodPost, link.URL(from)+GossipPath, bytes.NewReader(request))
 	if err != nil {
@@ -48,7 +50,7 @@ func FetchGossip(ctx context.Context, transport http.RoundTripper, from cluster.
 	return text, err
 }
 
-// serveGossip answers fetch.
+// GossipHandler serves [GossipPath].
 func GossipHandler(g *gossip.Gossip) http.HandlerFunc {
 	return func(w http.ResponseWriter, request *http.Request) {
 		text, err := io.ReadAll(io.LimitReader(request.Body, gossip.MaxRequest+1))

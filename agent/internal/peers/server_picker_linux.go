@@ -1,3 +1,5 @@
+// This file selects a server by latency.
+
 package peers
 
 import (
@@ -10,20 +12,21 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// ServerPicker chooses among servers the one that answers soonest, and stays with it for a while. It may be used concurrently.
+// ServerPicker selects the server that responds fastest, and sticks with it for a while. It is safe
+// for concurrent use.
 type ServerPicker struct {
 	directory *Directory
 	dialer    *link.Dialer
 	last      atomic.Pointer[pickedServer]
 }
 
-// pickedServer is a server that answered, and when. It is never modified.
+// pickedServer is an immutable selection.
 type pickedServer struct {
 	server   cluster.ID
 	pickedAt time.Time
 }
 
-// pickTTL is for how long a server that answered is taken without another look who does.
+// pickTTL is how long a selection is reused.
 const pickTTL = time.Minute
 
 // NewServerPicker returns a picker that probes servers with dialer.
@@ -31,7 +34,8 @@ func NewServerPicker(directory *Directory, dialer *link.Dialer) *ServerPicker {
 	return &ServerPicker{directory: directory, dialer: dialer}
 }
 
-// Pick is one of the servers, zero if none answers. unreached says why of those that were tried in vain.
+// Pick returns one of the servers, or the zero ID if none responds. errs has the errors of those
+// that failed.
 func (p *ServerPicker) Pick(ctx context.Context, servers []cluster.ID) (id cluster.ID, errs map[cluster.ID]error) {
 	if last := p.last.Load(); last != nil && time.Since(last.pickedAt) < pickTTL && slices.Contains(servers, last.server) && p.directory.isAlive(last.server) {
 		return last.server, nil
@@ -41,14 +45,15 @@ func (p *ServerPicker) Pick(ctx context.Context, servers []cluster.ID) (id clust
 	return id, errs
 }
 
-// Avoid makes of look again who answers, if it stayed with that server: it has failed.
+// Avoid discards the selection if it is the given server, which has failed.
 func (p *ServerPicker) Avoid(id cluster.ID) {
 	if last := p.last.Load(); last != nil && last.server == id {
 		p.last.CompareAndSwap(last, nil)
 	}
 }
 
-// PickAnother is another server than this one and those, which were asked in vain; zero if none answers.
+// PickAnother returns a server other than this node and the failed ones, or the zero ID if none
+// responds.
 func (p *ServerPicker) PickAnother(ctx context.Context, failed []cluster.ID) cluster.ID {
 	for _, id := range failed {
 		p.Avoid(id)

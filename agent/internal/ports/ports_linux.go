@@ -19,7 +19,7 @@ import (
 // ListenFunc has the signature of net.Listen. Tests substitute in-memory listeners.
 type ListenFunc func(network, address string) (net.Listener, error)
 
-// listenTCP takes a port; what stands in the way is said in words.
+// ListenTCP listens on a TCP address. purpose and key are passed to [Error].
 func ListenTCP(listen ListenFunc, address, purpose, key string) (net.Listener, error) {
 	listener, err := listen("tcp", address)
 	if err != nil {
@@ -28,7 +28,8 @@ func ListenTCP(listen ListenFunc, address, purpose, key string) (net.Listener, e
 	return listener, nil
 }
 
-// Error says why a port cannot be taken, and what to do.
+// Error explains why a port cannot be opened and how to fix it. purpose names the listener, and key
+// its setting in the `ports` block.
 func Error(address, purpose, key string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -41,7 +42,8 @@ func Error(address, purpose, key string, err error) error {
 	return fmt.Errorf("listen for %s on %s: %w", purpose, address, err)
 }
 
-// CheckFree tries the ports that an agent takes. What the sockets of own have counts as free.
+// CheckFree returns an error if one of the agent's ports cannot be opened. Ports held by
+// ownSockets, a set of inodes, count as free.
 func CheckFree(c *config.Agent, ownSockets map[string]bool) error {
 	listen := func(network, address string) (net.Listener, error) {
 		listener, err := net.Listen(network, address)
@@ -73,7 +75,7 @@ func CheckFree(c *config.Agent, ownSockets map[string]bool) error {
 	return nil
 }
 
-// SocketsOf are the inodes of the sockets that a process has open.
+// SocketsOf returns the inodes of the sockets that a process has open.
 func SocketsOf(pid string) map[string]bool {
 	ownSockets := map[string]bool{}
 	if pid == "" {
@@ -89,7 +91,8 @@ func SocketsOf(pid string) map[string]bool {
 	return ownSockets
 }
 
-// HeldBy reports whether all that listens on the port of an address, there or on all addresses, is among the sockets.
+// HeldBy reports whether the port of address is in use, and only by ownSockets. Listeners on other
+// specific addresses are ignored.
 func HeldBy(ownSockets map[string]bool, protocol, address string) bool {
 	host, port, _ := net.SplitHostPort(address)
 	number, _ := strconv.Atoi(port)

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestHeldByMatchesAddress: another program with the same port elsewhere is in nobody's way.
+// A listener on the same port at another address is not a conflict.
 func TestHeldByMatchesAddress(t *testing.T) {
 	port := reservePort(t)
-	open := func(host string) map[string]bool { // its socket
+	open := func(host string) map[string]bool { // returns the socket's inode
 		t.Helper()
 		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
 		if err != nil {

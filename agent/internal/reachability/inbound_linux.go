@@ -1,3 +1,5 @@
+// This file checks whether a firewall blocks inbound connections.
+
 package reachability
 
 import (
@@ -11,23 +13,24 @@ import (
 )
 
 const (
-	// checkInterval is between two looks at whether others hear this node, and checksPerProbe is how many of them pass between two
-	// questions to others whether they reach it, as long as they do.
+	// checkInterval is the time between checks of gossip traffic. Other nodes are asked to connect
+	// back on one of every checksPerProbe checks, and on each check after a miss.
 	checkInterval  = 5 * time.Second
 	checksPerProbe = 6
-	// maxProbers is how many others are asked at a time, and maxMisses how often in a row none may reach it.
+	// maxProbers is the number of nodes that are asked at a time. After maxMisses consecutive
+	// rounds in which none connects, the node counts as unreachable.
 	maxProbers = 3
 	maxMisses  = 2
 )
 
-// inboundState is what a node knows of whether others reach it.
+// inboundState is what a node knows about its own reachability.
 type inboundState struct {
 	misses             int
 	unreached, unheard bool
 }
 
-// update takes in what came of one look: how many others answered the question whether they reach this node, how many do, and
-// whether packets pass.
+// update applies the result of one check: how many nodes answered the probe request, how many could
+// connect, and whether gossip packets are being dropped.
 func (s inboundState) update(answered, reached int, unheard bool) inboundState {
 	switch {
 	case reached > 0:
@@ -40,8 +43,9 @@ func (s inboundState) update(answered, reached int, unheard bool) inboundState {
 	return s
 }
 
-// WatchInbound finds out whether others reach this node where it tells them to, and says so when they do not: in the log, and in its
-// record, from which any node's status has it.
+// WatchInbound checks whether other nodes can reach this one at its advertised address, until ctx
+// is done. Problems are logged and published in the gossip record, so that every node's status
+// shows them.
 func (m *Monitor) WatchInbound(ctx context.Context) error {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
@@ -67,7 +71,7 @@ func (m *Monitor) WatchInbound(ctx context.Context) error {
 	}
 }
 
-// publish writes into the log what changed, and has the others told.
+// publish logs a change of reachability and has the gossip record republished.
 func (m *Monitor) publish(before, current inboundState) {
 	m.inbound.Store(&current)
 	record := m.cfg.Record()
@@ -89,7 +93,8 @@ func (m *Monitor) publish(before, current inboundState) {
 	}
 }
 
-// requestProbes asks some others whether they reach this node: how many answered, and how many do.
+// requestProbes asks random nodes to connect to this one. It returns how many answered and how many
+// succeeded.
 func (m *Monitor) requestProbes(ctx context.Context) (answered, reached int) {
 	var others []cluster.ID
 	for _, peer := range m.cfg.Directory.Members() {

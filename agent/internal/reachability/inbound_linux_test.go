@@ -9,7 +9,7 @@ import (
 
 func TestUnreachedAfterConsecutiveMisses(t *testing.T) {
 	for _, c := range []struct {
-		rounds string // answered, reached of each
+		rounds string // two digits per round: answered and reached
 		want   bool
 	}{
 		{"00 00 00", false}, {"30 00", false}, {"30 30", true}, {"30 00 10", true}, {"30 31 30", false}, {"30 30 00", true}, {"30 30 32", false},

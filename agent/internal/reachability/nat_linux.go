@@ -1,3 +1,5 @@
+// This file detects NAT and keeps reverse connections to the servers.
+
 package reachability
 
 import (
@@ -16,13 +18,13 @@ import (
 )
 
 const (
-	// minReconnectDelay and maxReconnectDelay are between two tries to wait at a server that does not let this node wait.
+	// minReconnectDelay and maxReconnectDelay bound the backoff after a reverse connection fails.
 	minReconnectDelay = 500 * time.Millisecond
 	maxReconnectDelay = 30 * time.Second
 )
 
-// WatchNAT finds out whether this node is hidden, behind a router that gives its packets another address and lets nobody connect to it. As soon as it is, it tells the others, and
-// waits at all servers for what they want of it.
+// WatchNAT detects whether this node is behind NAT that blocks inbound connections. If so, it
+// publishes that and keeps reverse connections open to all servers. It runs until ctx is done.
 func (m *Monitor) WatchNAT(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -57,13 +59,14 @@ func (m *Monitor) WatchNAT(ctx context.Context) error {
 	}
 }
 
-// natState is what is remembered of it, so that the first word of the next agent has it: else the others would take the node for one that all reach.
+// natState is persisted so that the first gossip record after a restart already reports NAT.
+// Otherwise other nodes would consider this one directly reachable.
 type natState struct {
-	Own    netip.Addr // of this node, as it says
+	Own    netip.Addr // the advertised gossip address
 	Behind netip.Addr
 }
 
-// loadNATState reads it. What it cannot read is found out again.
+// loadNATState restores the persisted state. If that fails, NAT is detected again.
 func (m *Monitor) loadNATState() {
 	var state natState
 	if text, err := os.ReadFile(m.cfg.NATFile); err == nil && json.Unmarshal(text, &state) == nil && state.Behind.IsValid() && state.Own == m.cfg.Gossip.Address().Addr() {
@@ -71,7 +74,8 @@ func (m *Monitor) loadNATState() {
 	}
 }
 
-// detectNAT takes in what others see of this node. Once it is hidden it stays so: that it is reached then may be because it waits.
+// detectNAT updates the public address from what other nodes observe. The state never reverts,
+// because the node may be reachable only through its reverse connections.
 func (m *Monitor) detectNAT() {
 	before := m.publicAddr.Load()
 	seen, behindNAT := m.cfg.Gossip.Hidden()
@@ -92,7 +96,7 @@ func (m *Monitor) detectNAT() {
 	}
 }
 
-// keepReverseConn has one connection wait at the server, for as long as ctx lasts.
+// keepReverseConn keeps one idle reverse connection open to a server until ctx is done.
 func (m *Monitor) keepReverseConn(ctx context.Context, server cluster.ID, wg *sync.WaitGroup) {
 	delay := minReconnectDelay
 	for ctx.Err() == nil {
@@ -116,7 +120,7 @@ func (m *Monitor) keepReverseConn(ctx context.Context, server cluster.ID, wg *sy
 	}
 }
 
-// PublicAddr is what others are told of it; invalid: they connect to this node.
+// PublicAddr returns the node's public address if it is behind NAT, and otherwise the zero Addr.
 func (m *Monitor) PublicAddr() netip.Addr {
 	if address := m.publicAddr.Load(); address != nil {
 		return *address

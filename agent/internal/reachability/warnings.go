@@ -1,3 +1,5 @@
+// This file formats the warnings about unreachable nodes.
+
 package reachability
 
 import (
@@ -7,8 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Warnings are in words, for people, the nodes that say of themselves that others do not reach them. gossipAt is where a node's
-// gossip is.
+// Warnings returns a message for each node that reports itself unreachable. gossipAddr returns a
+// node's gossip address.
 func Warnings(members []cluster.Member, gossipAddr func(cluster.ID) string) []string {
 	var lines []string
 	for _, m := range members {
@@ -19,7 +21,7 @@ func Warnings(members []cluster.Member, gossipAddr func(cluster.ID) string) []st
 	return lines
 }
 
-// nodeWarnings are what keeps others from the node, and what to do about it.
+// nodeWarnings describes a node's connectivity problem, if any, and the remedy.
 func nodeWarnings(r cluster.Record, gossipAddr string) []string {
 	name := r.Name
 	if name == "" {
@@ -30,7 +32,7 @@ func nodeWarnings(r cluster.Record, gossipAddr string) []string {
 		gossip = "4648"
 	}
 	switch {
-	case r.Unreached: // which explains the rest. What keeps connections from one port mostly does so from all of them
+	case r.Unreached: // this implies the other problem: a firewall that blocks one port usually blocks all
 		_, port := config.SplitAddress(r.RPC)
 		udp := "UDP port " + gossip
 		if r.Tunnel != nil {

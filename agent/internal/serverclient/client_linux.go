@@ -1,3 +1,5 @@
+// This file implements heartbeats and the client's other requests to the servers.
+
 package serverclient
 
 import (
@@ -26,42 +28,44 @@ type Config struct {
 	LocalHeartbeat func(context.Context, cluster.ID) (link.Standing, error)
 }
 
-// Client is the servers as the agent sees them. What needs the leader goes through this process's API, which knows the way.
-// Leases are renewed with the leader every second, and with the others now and then, so that a new leader knows them. While the
-// leader does not answer, the others are asked to pass it on.
+// Client implements [work.Control]. Requests for the leader go through this process's API, which
+// forwards them. Heartbeats go to the leader every second, and to the followers less often so that
+// a new leader knows the leases. While the leader does not respond, the followers are asked to
+// relay them.
 type Client struct {
-	client         *api.Client         // of this process
-	self           cluster.ID          // this node
-	localHeartbeat heartbeatFunc       // of the server in this process; nil if there is none
-	servers        func() []cluster.ID // all of them, this node too if it is one
+	client         *api.Client
+	self           cluster.ID
+	localHeartbeat heartbeatFunc       // nil if this process has no server
+	servers        func() []cluster.ID // includes this node if it is a server
 	newBeater      func(cluster.ID) *link.Beater
 
-	inFlight sync.WaitGroup // of heartbeats on their way
-	muted    atomic.Bool    // the node's ID is another's: nothing is reported
+	inFlight sync.WaitGroup // heartbeats being sent
+	muted    atomic.Bool    // another host has this node's ID: report nothing
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	conns  map[cluster.ID]*heartbeatConn
-	leader cluster.ID // who said last that it leads; zero: nobody
-	status string     // what the leader said last of the node's status; "" while no server answers
+	leader cluster.ID // the server that last responded as leader; zero if none
+	status string     // the node status from the leader; empty while no server responds
 }
 
 // heartbeatFunc renews a lease with the server in this process.
 type heartbeatFunc func(context.Context, cluster.ID) (link.Standing, error)
 
-// heartbeatConn is the way to one server for heartbeats.
+// heartbeatConn is the heartbeat connection to one server.
 type heartbeatConn struct {
 	beater *link.Beater
-	busy   bool      // a heartbeat is on its way; under control.mu
-	due    time.Time // for one if the server does not lead; under control.mu
+	busy   bool      // a heartbeat is in flight; guarded by Client.mu
+	due    time.Time // of the next heartbeat to a follower; guarded by Client.mu
 }
 
 var _ work.Control = (*Client)(nil)
 
 const (
-	// maxHeartbeatServers is how many servers are told that the node lives: as many as vote.
+	// maxHeartbeatServers limits the servers that get heartbeats. It equals the maximum number of
+	// voters.
 	maxHeartbeatServers = 5
-	// followerInterval is between two heartbeats to a server that does not lead. One that begins to lead asks gossip and other nodes
-	// before it believes that a node which it heard of so long ago is gone.
+	// followerInterval is the time between heartbeats to a follower. A new leader consults gossip
+	// and other nodes before it declares a node down whose last heartbeat is that old.
 	followerInterval = 5 * time.Second
 )
 
@@ -79,20 +83,20 @@ func (c *Client) Volumes() VolumeClient { return VolumeClient{c.client} }
 // Mute makes all further calls of Report fail, because another host has this node's ID.
 func (c *Client) Mute() { c.muted.Store(true) }
 
-// Status is what the servers said last of the node's status, "" while none answers.
+// Status returns the node status that the leader last reported, or "" while no server responds.
 func (c *Client) Status() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.status
 }
 
-// Register says what the node is.
+// Register registers the node with the servers.
 func (c *Client) Register(ctx context.Context, node *cluster.Node) error {
 	_, err := c.client.RegisterSelf(ctx, node)
 	return err
 }
 
-// Allocations waits for what the servers want of the node.
+// Allocations runs a blocking query for the allocations assigned to the node.
 func (c *Client) Allocations(ctx context.Context, node cluster.ID, epoch, index uint64) (work.Assignments, error) {
 	resp, err := c.client.OwnAllocations(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}})
 	if err != nil {
@@ -101,7 +105,7 @@ func (c *Client) Allocations(ctx context.Context, node cluster.ID, epoch, index 
 	return work.Assignments{Epoch: resp.Epoch, Index: resp.Index, IDs: resp.IDs, Changed: resp.Changed, Standby: resp.Standby}, nil
 }
 
-// Lookups answers what the node's tasks look up.
+// Lookups runs a blocking query for the data that the node's tasks look up.
 func (c *Client) Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (work.Findings, error) {
 	resp, err := c.client.Lookups(ctx, node, api.Query{Index: index, Params: url.Values{"epoch": {strconv.FormatUint(epoch, 10)}}}, tasks)
 	if err != nil {
@@ -110,9 +114,10 @@ func (c *Client) Lookups(ctx context.Context, node cluster.ID, epoch, index uint
 	return work.Findings{Epoch: resp.Epoch, Index: resp.Index, Tasks: resp.Tasks}, nil
 }
 
-// Turn waits for the turn of an allocation to be started anew.
+// Turn waits until it is the allocation's turn to restart. It passes what it is waiting for to
+// onWait.
 func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, onWait func(what string)) error {
-	const pollInterval = 5 * time.Second // between two looks whether those before are well for long enough
+	const pollInterval = 5 * time.Second // to check whether earlier allocations have been healthy long enough
 	var index uint64
 	for {
 		resp, err := c.client.Turn(ctx, node, alloc, api.Query{Index: index, Wait: pollInterval})
@@ -124,21 +129,21 @@ func (c *Client) Turn(ctx context.Context, node, alloc cluster.ID, onWait func(w
 	}
 }
 
-// Forebears are the instances that one of the node replaces.
+// Forebears returns the previous allocations that alloc replaces.
 func (c *Client) Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) ([]cluster.Forebear, uint64, error) {
-	resp, err := c.client.Forebears(ctx, node, alloc, api.Query{Index: index, Wait: 5 * time.Second}) // nodes change too, without waking anybody
+	resp, err := c.client.Forebears(ctx, node, alloc, api.Query{Index: index, Wait: 5 * time.Second}) // node changes do not wake the query
 	if err != nil {
 		return nil, 0, err
 	}
 	return resp.Line, resp.Index, nil
 }
 
-// Heritage is what an instance that has ended leaves.
+// Heritage streams the data that a stopped allocation leaves to its replacement.
 func (c *Client) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error) {
 	return c.client.Stream(ctx, api.AllocSnapshot.URL(alloc.String()), api.Query{})
 }
 
-// Report says what became of allocations.
+// Report sends allocation status updates to the servers.
 func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error {
 	if c.muted.Load() {
 		return cluster.Errorf(cluster.CodeUnavailable, "report allocations: another host has this node's ID and runs them")
@@ -146,15 +151,16 @@ func (c *Client) Report(ctx context.Context, node cluster.ID, updates []cluster.
 	return c.client.Report(ctx, node, updates)
 }
 
-// heartbeatResult is one server's answer to a heartbeat.
+// heartbeatResult is one server's response to a heartbeat.
 type heartbeatResult struct {
 	server   cluster.ID
 	standing link.Standing
 	err      error
 }
 
-// Heartbeat renews the node's lease with the leader and with those others whose turn it is; with all, be it through one another, if
-// the leader did not answer last. It returns with the leader's answer, whichever way that came, or when none is expected any more.
+// Heartbeat renews the node's lease with the leader and with the followers that are due. If the
+// leader did not respond last time, it contacts all servers and asks them to relay. It returns as
+// soon as it has the leader's response, direct or relayed, or when all requests have finished.
 func (c *Client) Heartbeat(ctx context.Context, node cluster.ID) (work.Standing, error) {
 	results, sent := c.sendHeartbeats(ctx, node)
 	best, err := c.collectResults(ctx, results, sent)
@@ -171,7 +177,7 @@ func (c *Client) Heartbeat(ctx context.Context, node cluster.ID) (work.Standing,
 	return best, err
 }
 
-// collectResults takes the answers until one is the leader's.
+// collectResults reads results until one comes from the leader.
 func (c *Client) collectResults(ctx context.Context, results <-chan heartbeatResult, sent int) (best work.Standing, err error) {
 	err = cluster.Errorf(cluster.CodeUnavailable, "renew lease: no known servers")
 	answered := false
@@ -198,7 +204,7 @@ func (c *Client) collectResults(ctx context.Context, results <-chan heartbeatRes
 	return best, err
 }
 
-// sendHeartbeats sends heartbeats to the servers whose turn it is.
+// sendHeartbeats starts a heartbeat to each server that is due.
 func (c *Client) sendHeartbeats(ctx context.Context, node cluster.ID) (results <-chan heartbeatResult, sent int) {
 	servers := c.servers()
 	servers = servers[:min(len(servers), maxHeartbeatServers)]
@@ -210,7 +216,7 @@ func (c *Client) sendHeartbeats(ctx context.Context, node cluster.ID) (results <
 			continue
 		}
 		sent++
-		c.inFlight.Go(func() { // ends within the time that a heartbeat may take; meanwhile no other is sent to that server
+		c.inFlight.Go(func() { // bounded by the heartbeat timeout; at most one is in flight per server
 			standing, err := c.renew(context.WithoutCancel(ctx), heartbeatPath{id, conn, relay}, node)
 			c.release(conn, id, err == nil && standing.Leader && !standing.Passed)
 			out <- heartbeatResult{id, standing, err}
@@ -220,11 +226,11 @@ func (c *Client) sendHeartbeats(ctx context.Context, node cluster.ID) (results <
 	return out, sent
 }
 
-// heartbeatPath is how one heartbeat goes.
+// heartbeatPath is the route of one heartbeat.
 type heartbeatPath struct {
 	server cluster.ID
 	conn   *heartbeatConn
-	relay  bool // the server is to pass it on to the leader
+	relay  bool // ask the server to relay it to the leader
 }
 
 func (c *Client) renew(ctx context.Context, to heartbeatPath, node cluster.ID) (link.Standing, error) {
@@ -237,7 +243,8 @@ func (c *Client) renew(ctx context.Context, to heartbeatPath, node cluster.ID) (
 	return c.localHeartbeat(ctx, node)
 }
 
-// acquire reserves the way to the server; nil if a heartbeat is on its way there, or it is not its turn.
+// acquire reserves the connection to a server. It returns nil if a heartbeat is in flight or none
+// is due.
 func (c *Client) acquire(id cluster.ID, now time.Time) *heartbeatConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -256,7 +263,8 @@ func (c *Client) acquire(id cluster.ID, now time.Time) *heartbeatConn {
 	return conn
 }
 
-// release ends a heartbeat. Who leads is noted also if it answers late: then it is asked again.
+// release frees the connection after a heartbeat. A leader is recorded even if it responded late,
+// so that it gets the next heartbeat.
 func (c *Client) release(conn *heartbeatConn, server cluster.ID, isLeader bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -266,14 +274,14 @@ func (c *Client) release(conn *heartbeatConn, server cluster.ID, isLeader bool) 
 	}
 }
 
-// isLeaderless reports whether the leader did not answer last, or nobody knows who it is.
+// isLeaderless reports whether the leader is unknown or did not respond last time.
 func (c *Client) isLeaderless() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.leader.IsZero()
 }
 
-// prune forgets the ways to those who are no servers any more.
+// prune closes the connections to nodes that are no longer servers.
 func (c *Client) prune(servers []cluster.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -285,7 +293,8 @@ func (c *Client) prune(servers []cluster.ID) {
 	}
 }
 
-// Close waits for heartbeats on their way, and ends the connections. Heartbeat must not be called any more.
+// Close waits for heartbeats in flight and closes the connections. Heartbeat must not be called
+// afterwards.
 func (c *Client) Close() {
 	c.inFlight.Wait()
 	for _, conn := range c.conns {

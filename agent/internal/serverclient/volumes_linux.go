@@ -9,17 +9,17 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// VolumeClient is the servers and other nodes, as the client part sees them about volumes.
+// VolumeClient implements [work.Movers], the requests that volume migration needs.
 type VolumeClient struct{ client *api.Client }
 
 var _ work.Movers = VolumeClient{}
 
-// MoveVolume says how far this node has come with a volume.
+// MoveVolume reports this node's progress with a volume.
 func (c VolumeClient) MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error) {
 	return c.client.SelfVolume(ctx, node, api.SelfVolumeRequest{ID: v.ID, Step: step, HostPath: v.HostPath})
 }
 
-// FollowVolume reads what the node that has a volume has beyond the copy.
+// FollowVolume streams the changes that the volume's source node has beyond the given copy.
 func (c VolumeClient) FollowVolume(ctx context.Context, node, id cluster.ID, copied string, last bool) (io.ReadCloser, error) {
 	return c.client.FollowVolume(ctx, node, id, copied, last)
 }

@@ -36,23 +36,24 @@ func New(c Config) http.Handler {
 	return p
 }
 
-// proxy is the API of an agent that is no server: what it knows itself it answers, everything else a living server does.
+// proxy answers the agent's own routes locally and forwards all other requests to a live server.
 type proxy struct {
 	self      cluster.ID
 	directory *peers.Directory
 	dialer    *link.Dialer
-	local     http.Handler // the routes of the agent itself, for those who may use them
+	local     http.Handler // the agent's own routes, with authorization
 	picker    *peers.ServerPicker
 }
 
 const (
-	// serverTimeout is how long a request waits for a server that takes it.
+	// serverTimeout is how long a request waits for a reachable server.
 	serverTimeout = 3 * time.Second
-	// retryDelay is between two times that all are tried, which takes some time itself.
+	// retryDelay separates two rounds over all servers. A round is started only if minRoundTime
+	// remains.
 	retryDelay, minRoundTime = 100 * time.Millisecond, 500 * time.Millisecond
 )
 
-// ServeHTTP passes the request on to servers, one after the other, until one answers it.
+// ServeHTTP answers the request locally, or tries one server after another until one responds.
 func (p *proxy) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	if strings.HasPrefix(request.URL.Path, "/v1/agent/") && !p.isForOtherAgent(request) || request.URL.Path == api.MetricsRead.Path {
 		p.local.ServeHTTP(w, request)
@@ -67,7 +68,8 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	}
 }
 
-// isForOtherAgent reports whether the request asks for the log of another agent, to which servers know the way.
+// isForOtherAgent reports whether the request is for another agent's log, which a server must
+// route.
 func (p *proxy) isForOtherAgent(request *http.Request) bool {
 	query := request.URL.Query()
 	node := query.Get("node_id")
@@ -94,7 +96,7 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 		if failed == nil {
 			return nil
 		}
-		if now := time.Now(); blocking && failed.delivered && now.Sub(start) > serverTimeout { // it waited for a change, not for a server
+		if now := time.Now(); blocking && failed.delivered && now.Sub(start) > serverTimeout { // a blocking query spent the time waiting for a change
 			deadline = now.Add(serverTimeout)
 		} else if now.Add(minRoundTime).After(deadline) {
 			return cluster.Errorf(cluster.CodeUnavailable, "No server is reachable: %s", failed.describe(p.directory))
@@ -107,7 +109,7 @@ func (p *proxy) forward(w http.ResponseWriter, request *http.Request) error {
 	}
 }
 
-// tryServers asks each of the servers once, those first that answer soonest. It returns nil when one has answered the request.
+// tryServers tries each server once, fastest first. It returns nil if one has answered the request.
 func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newRequest func() *http.Request) *roundErrors {
 	all := roundErrors{errs: map[cluster.ID]error{}}
 	for servers := p.directory.Servers(); len(servers) > 0 && ctx.Err() == nil; {
@@ -128,13 +130,13 @@ func (p *proxy) tryServers(ctx context.Context, w http.ResponseWriter, newReques
 	return &all
 }
 
-// roundErrors are why servers did not answer a request.
+// roundErrors records why the servers did not answer a request.
 type roundErrors struct {
-	delivered bool // one of them got it
+	delivered bool // at least one server may have received it
 	errs      map[cluster.ID]error
 }
 
-// describe say which servers were tried, and what was wrong with each.
+// describe lists the servers that were tried, each with its error.
 func (p *roundErrors) describe(d *peers.Directory) string {
 	if len(p.errs) == 0 {
 		return "no known servers"
@@ -147,7 +149,7 @@ func (p *roundErrors) describe(d *peers.Directory) string {
 	return strings.Join(texts, "; ")
 }
 
-// shortReason says in short why a server was not reached; what a server itself said it says as it is.
+// shortReason reduces common network errors to a few words, and returns other errors unchanged.
 func shortReason(err error) string {
 	netErr, isNetErr := errors.AsType[net.Error](err)
 	switch {
@@ -161,7 +163,7 @@ func shortReason(err error) string {
 	return err.Error()
 }
 
-// noServerCore is the core of an API that has no state: only the agent's own routes go there.
+// noServerCore is an API core without state. Only the agent's own routes reach it.
 type noServerCore struct{ store *state.Store }
 
 func (c noServerCore) Snapshot() *state.Snapshot     { return c.store.Snapshot() }

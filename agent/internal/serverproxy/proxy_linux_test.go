@@ -19,20 +19,21 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// TestFailoverKeepsRequestIDAndDropsForgedHeaders has a server die after it has carried a restart to its node: the next carries the same
-// request, by which the node knows it; and nothing of what the person forged.
+// A server dies after forwarding a restart request to a node. The next server must forward the same
+// request ID, so that the node can deduplicate it. Headers that the caller forged must not be
+// forwarded.
 func TestFailoverKeepsRequestIDAndDropsForgedHeaders(t *testing.T) {
 	w := agenttest.NewNetwork(t)
 	first, next, node, self := cluster.ID{1}, cluster.ID{2}, cluster.ID{3}, cluster.ID{4}
 	var mu sync.Mutex
-	var requestIDs []string // of the requests that came to the node
+	var requestIDs []string // as the node received them
 	w.Add(node, pki.RoleClient, func(rw http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		requestIDs = append(requestIDs, r.Header.Get(api.HeaderRequestID))
 	})
-	var headers []string // of the headers that came to the servers
-	died := false        // one of the servers did
+	var headers []string // internal headers that the servers received
+	died := false        // one server has died
 	relay := func(id cluster.ID) {
 		var server *agenttest.Node
 		server = w.Add(id, pki.RoleServer, func(rw http.ResponseWriter, r *http.Request) {

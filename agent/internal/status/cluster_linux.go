@@ -1,3 +1,5 @@
+// This file builds the cluster overview: servers, leader and replication progress.
+
 package status
 
 import (
@@ -12,7 +14,8 @@ import (
 	"github.com/cluster/cluster/server/pki"
 )
 
-// Cluster is the answer of /v1/agent/cluster: what gossip and each server that answers say.
+// Cluster returns the response of /v1/agent/cluster, from gossip and from each server that
+// responds.
 func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 	authority := pki.Fingerprint(r.cfg.Identity.Authority())
 	view := api.ClusterView{Authority: authority[:], Node: r.cfg.Self, Name: r.cfg.Agent.Name, Server: r.cfg.Server != nil, Epoch: cluster.EpochNumber(r.cfg.Directory.NewestEpoch()),
@@ -65,7 +68,8 @@ func (r *Reporter) Cluster(ctx context.Context) api.ClusterView {
 	return view
 }
 
-// queryProgress asks the servers how far their copies go; this one knows its own.
+// queryProgress returns the replication progress of the servers, and the errors of those that did
+// not respond.
 func (r *Reporter) queryProgress(ctx context.Context, ids []cluster.ID) (map[cluster.ID]server.Progress, map[cluster.ID]error) {
 	epoch := uint64(0)
 	others := slices.Clone(ids)

@@ -54,10 +54,11 @@ type Reporter struct{ cfg Config }
 // Init sets the sources.
 func (r *Reporter) Init(c Config) { r.cfg = c }
 
-// apiVersion is the release of the ecosystem whose API this is: tools look at it before they use newer routes.
+// apiVersion is the Nomad release whose API the agent implements. Tools check it before they use
+// newer routes.
 const apiVersion = "2.0.6"
 
-// leadership is who leads, as far as this agent knows: an agent that is no server does not.
+// leadership returns the leader as the local server knows it, or the zero value on other nodes.
 func (r *Reporter) leadership() server.Leadership {
 	if r.cfg.Server == nil {
 		return server.Leadership{}
@@ -65,7 +66,7 @@ func (r *Reporter) leadership() server.Leadership {
 	return r.cfg.Server.Leadership()
 }
 
-// Self is the answer of /v1/agent/self.
+// Self returns the response of /v1/agent/self.
 func (r *Reporter) Self() api.Agent {
 	leadership := r.leadership()
 	stats := map[string]map[string]string{
@@ -97,7 +98,7 @@ func (r *Reporter) Self() api.Agent {
 			"Server":         map[string]any{"Enabled": r.cfg.Server != nil, "BootstrapExpect": 1},
 			"Client":         map[string]any{"Enabled": r.cfg.Client != nil, "NodeClass": r.cfg.Agent.Client.NodeClass, "Meta": r.cfg.Agent.Client.Meta},
 			"ACL":            map[string]any{"Enabled": r.cfg.Trust.AuthRequired()},
-			"UI":             map[string]any{"Enabled": true, "ShowCLIHints": true}, // existing tools end with links to its pages then
+			"UI":             map[string]any{"Enabled": true, "ShowCLIHints": true}, // makes Nomad tools print links to the UI
 			"Version":        map[string]string{"Version": apiVersion, "Revision": "", "VersionPrerelease": "", "VersionMetadata": "cluster-" + r.cfg.Version},
 		},
 		Member: r.toAPIMember(r.localMember(), leadership.ID),
@@ -105,7 +106,7 @@ func (r *Reporter) Self() api.Agent {
 	}
 }
 
-// serverAddresses are where port 4647 of the servers is.
+// serverAddresses returns the RPC addresses of the servers.
 func (r *Reporter) serverAddresses() []string {
 	var all []string
 	for _, id := range r.cfg.Directory.Servers() {
@@ -116,15 +117,15 @@ func (r *Reporter) serverAddresses() []string {
 	return all
 }
 
-// localMember is this node as gossip has it, or will.
+// localMember returns this node as gossip has it or soon will.
 func (r *Reporter) localMember() cluster.Member {
 	return cluster.Member{Record: r.cfg.Record(), State: cluster.MemberAlive}
 }
 
-// memberStatus is how the API calls the states of members.
+// memberStatus maps member states to their names in the API.
 var memberStatus = map[cluster.MemberState]string{cluster.MemberAlive: "alive", cluster.MemberDead: "failed", cluster.MemberLeft: "left"}
 
-// toAPIMember is a server as the API shows it.
+// toAPIMember converts a server to its API form.
 func (r *Reporter) toAPIMember(m cluster.Member, leader cluster.ID) api.Member {
 	host, port, _ := net.SplitHostPort(m.RPC)
 	number, _ := strconv.ParseUint(port, 10, 16)
@@ -139,7 +140,7 @@ func (r *Reporter) toAPIMember(m cluster.Member, leader cluster.ID) api.Member {
 	}
 }
 
-// Members is the answer of /v1/agent/members: the servers that gossip knows.
+// Members returns the response of /v1/agent/members: the servers that gossip knows.
 func (r *Reporter) Members() api.Members {
 	members := api.Members{ServerName: r.cfg.Agent.Name, ServerRegion: r.cfg.Agent.Region, ServerDC: r.cfg.Agent.Datacenter, Members: []api.Member{}}
 	leader := r.leadership().ID
@@ -151,7 +152,7 @@ func (r *Reporter) Members() api.Members {
 	return members
 }
 
-// Health is the answer of /v1/agent/health.
+// Health returns the response of /v1/agent/health.
 func (r *Reporter) Health() api.Health {
 	var h api.Health
 	if r.cfg.Server != nil {
@@ -169,8 +170,8 @@ func (r *Reporter) Health() api.Health {
 	return h
 }
 
-// Metrics is what /v1/metrics shows besides the API and the state: the replication, and the client part where there is
-// one. Whatever is lost, dropped or tried again is among it.
+// Metrics returns the metrics of the ingress, Raft, the join port and the client, as far as the
+// node has them. Everything that is lost, dropped or retried has a metric.
 func (r *Reporter) Metrics() []figure.Figure {
 	figures := r.cfg.IngressMetrics()
 	if r.cfg.Server != nil {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Notify tells systemd something of this service, if it wants to hear.
+// Notify sends a state such as "READY=1" to systemd, if NOTIFY_SOCKET is set.
 func Notify(state string) {
 	name := os.Getenv("NOTIFY_SOCKET")
 	if name == "" {
@@ -20,31 +20,32 @@ func Notify(state string) {
 	}
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: name, Net: "unixgram"})
 	if err == nil {
-		conn.Write([]byte(state)) // what is not heard makes the start fail, which says so
+		conn.Write([]byte(state)) // if this is lost, systemd reports a failed start
 		conn.Close()
 	}
 }
 
-// IsShuttingDown reports whether this is a service of a machine that is shutting down.
+// IsShuttingDown reports whether this process is a systemd service on a host that is shutting down.
 func IsShuttingDown() bool {
 	if os.Getenv("INVOCATION_ID") == "" {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // its status says more than that it failed
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // exits with a non-zero status in most states
 	return strings.TrimSpace(string(state)) == "stopping"
 }
 
 const (
-	// minUptime is how long an agent lives at most that has failed to start.
+	// minUptime is how long an agent must run to count as started.
 	minUptime = 10 * time.Second
-	// maxRestartDelay bounds how long one rests that has failed again and again.
+	// maxRestartDelay caps the restart backoff.
 	maxRestartDelay = 30 * time.Second
 )
 
-// DelayRestart keeps systemd, before version 254, from starting every second what cannot start: an agent that failed at once ends
-// later each time. Newer ones do that themselves (RestartSteps=).
+// DelayRestart sleeps before an agent that failed at start exits, longer with each restart. This
+// keeps systemd before version 254 from restarting it every second. Newer versions have
+// RestartSteps= for that.
 func DelayRestart(uptime time.Duration) {
 	cgroups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil || os.Getenv("INVOCATION_ID") == "" {
@@ -53,11 +54,11 @@ func DelayRestart(uptime time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	properties, _ := exec.CommandContext(ctx, "systemctl", "show", "-p", "NRestarts", "-p", "RestartSteps", unitName(string(cgroups))).Output()
-	signal.Reset(syscall.SIGTERM, syscall.SIGINT) // they end it
+	signal.Reset(syscall.SIGTERM, syscall.SIGINT) // let these signals end the sleep
 	time.Sleep(restartDelay(string(properties), uptime))
 }
 
-// unitName is the service whose control group a process is in, "" if it is in none.
+// unitName returns the service named in the contents of /proc/self/cgroup, or "" if there is none.
 func unitName(cgroups string) string {
 	for line := range strings.Lines(cgroups) {
 		for _, name := range strings.Split(strings.TrimSpace(line), "/") {
@@ -69,7 +70,7 @@ func unitName(cgroups string) string {
 	return ""
 }
 
-// restartDelay is how long to rest, by what systemd says of the service and how long this start of it lived.
+// restartDelay returns the backoff, given the output of `systemctl show` and the agent's uptime.
 func restartDelay(properties string, uptime time.Duration) time.Duration {
 	restarts := 0
 	for line := range strings.Lines(properties) {

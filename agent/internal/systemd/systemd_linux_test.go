@@ -14,9 +14,9 @@ func TestRestartDelayAndUnitName(t *testing.T) {
 		{"NRestarts=0\n", 0, 0},
 		{"NRestarts=3\n", time.Second, 3 * time.Second},
 		{"NRestarts=500\n", time.Second, maxRestartDelay},
-		{"NRestarts=3\n", time.Hour, 0},         // it had started
-		{"NRestarts=3\nRestartSteps=6\n", 0, 0}, // systemd does it
-		{"RestartSteps=0\nNRestarts=3\n", 0, 0}, // or was told not to
+		{"NRestarts=3\n", time.Hour, 0},         // it had started successfully
+		{"NRestarts=3\nRestartSteps=6\n", 0, 0}, // systemd backs off
+		{"RestartSteps=0\nNRestarts=3\n", 0, 0}, // or its backoff is disabled
 		{"", 0, 0},
 	} {
 		if got := restartDelay(test.properties, test.uptime); got != test.want {

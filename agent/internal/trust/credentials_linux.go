@@ -1,3 +1,5 @@
+// This file renews the node certificate and follows the rotation of gossip keys.
+
 package trust
 
 import (
@@ -15,7 +17,8 @@ import (
 	"github.com/cluster/cluster/server/link"
 )
 
-// keyringQueryWait is how long a question about keys waits for news: a new leader learns within it which keys the node has.
+// keyringQueryWait limits one blocking query, so that a new leader learns within that time which
+// keys the node has.
 const keyringQueryWait = 20 * time.Second
 
 // Config configures [RenewCertificate] and [SyncKeyring].
@@ -58,7 +61,7 @@ func SyncKeyring(ctx context.Context, c Config) error {
 		}})
 }
 
-// rpcAddresses are where servers' port 4647 is, or was last.
+// rpcAddresses returns the known RPC addresses of servers, including those saved at join time.
 func (c Config) rpcAddresses() []string {
 	var all []string
 	for _, id := range c.Directory.Servers() {
@@ -78,8 +81,8 @@ func (c Config) rpcAddresses() []string {
 	return all
 }
 
-// gossipKeys are the keys that this node knows. One that knows none begins with a key that nobody else has, and hears the
-// right ones from the servers.
+// GossipKeys returns the node's saved gossip keys. Without any, it returns a random key, which the
+// node uses until the servers send the real ones.
 func GossipKeys(identity *link.Identity) [][]byte {
 	ring, err := link.ReadKeyring(identity.Dir())
 	if err == nil {

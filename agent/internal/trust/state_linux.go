@@ -1,3 +1,5 @@
+// This file tracks removed nodes and authorizes requests on the RPC port.
+
 package trust
 
 import (
@@ -24,7 +26,7 @@ type State struct {
 // SetServer makes s read from the local server. It must be called before s is used concurrently.
 func (s *State) SetServer(local *server.Server) { s.server = local }
 
-// IsRemoved reports whether the node was removed from the cluster, as far as this node knows.
+// IsRemoved reports whether a node was removed from the cluster.
 func (s *State) IsRemoved(id cluster.ID) bool {
 	if s.server != nil {
 		return s.server.Removed(id)
@@ -36,7 +38,7 @@ func (s *State) IsRemoved(id cluster.ID) bool {
 	return false
 }
 
-// AuthRequired reports whether the cluster is closed, as far as this node knows.
+// AuthRequired reports whether the cluster requires authentication.
 func (s *State) AuthRequired() bool {
 	if s.server != nil {
 		return acl.IsClosed(s.server.Snapshot())
@@ -44,7 +46,8 @@ func (s *State) AuthRequired() bool {
 	return s.authRequired.Load()
 }
 
-// RejectRemoved refuses nodes that were removed from the cluster, over connections of before too.
+// RejectRemoved rejects requests from removed nodes, even on existing connections, and requests
+// without a node certificate.
 func (s *State) RejectRemoved(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		if id, _ := peers.Caller(request); id.IsZero() || s.IsRemoved(id) {
@@ -55,7 +58,8 @@ func (s *State) RejectRemoved(next http.Handler) http.Handler {
 	})
 }
 
-// ServersOnly refuses nodes that are no servers: these ask for people, who have been asked who they are.
+// ServersOnly rejects requests from nodes that are not servers. Servers forward requests of users
+// whom they have authorized.
 func ServersOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		if _, role := peers.Caller(request); role != pki.RoleServer {

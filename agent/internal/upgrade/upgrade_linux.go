@@ -39,51 +39,54 @@ type Config struct {
 	Dev           bool            // the agent runs with -dev, which rules out upgrades
 }
 
-// Upgrader replaces the program of this node by one that comes over the API, for `cluster upgrade`.
+// Upgrader replaces the node's binary with one that is uploaded through the API.
 //
-// The new program lies beside the one in use until it is whole and has said its version. Then the two change places, the
-// supervisor executes the new one in place (tasks keep their processes), and a process of the program of before watches from
-// outside whether the node comes up: whatever the new one does wrong, crash at its first line included, it cannot prevent that.
+// The upload stays next to the current binary until it is complete and has printed its version. It
+// then replaces the current one, and the supervisor re-executes itself while tasks keep running. A
+// separate process of the previous binary watches whether the node becomes healthy, so the new
+// binary cannot prevent a rollback even if it crashes immediately.
 type Upgrader struct {
-	path           string   // of the program
-	version        string   // of the program that runs
-	stateFile      string   // upgrade.json, what became of the newest attempt
+	path           string   // of the binary
+	version        string   // of the running binary
+	stateFile      string   // upgrade.json
 	address        string   // of this agent's API
-	supervisorPID  int      // PID; told to, it executes path
-	drivers        []string // that the program has beside those of every node
-	disabledReason string   // why the program is not replaced here, "" if it may be
+	supervisorPID  int      // re-executes path on SIGHUP
+	drivers        []string // names of the binary's custom drivers
+	disabledReason string   // why this node cannot be upgraded; empty if it can
 
 	mu            sync.Mutex
-	runningDigest string // digest of the program that runs, once somebody asked
+	runningDigest string // SHA-256 of the running binary, computed on demand
 }
 
 const (
-	// maxBinarySize is what a node takes.
+	// maxBinarySize limits an upload, in bytes.
 	maxBinarySize = 256 << 20
-	// defaultHealthTimeout is how long a node may take to come up with another program.
+	// defaultHealthTimeout is how long a node may take to become healthy with the new binary.
 	defaultHealthTimeout = time.Minute
-	// versionTimeout is how long a program may take to say its version.
+	// versionTimeout is how long a binary may take to print its version.
 	versionTimeout = 10 * time.Second
 )
 
-// upgradeState is upgrade.json: what the watcher needs to know, and what it found.
+// upgradeState is the content of upgrade.json: the watcher's input and its result.
 type upgradeState struct {
 	api.ProgramChange
-	Program    string // path
-	Before     string // path of a copy of the program of before; gone when the attempt is over
+	Program    string // path of the binary
+	Before     string // path of a copy of the previous binary; removed when the upgrade ends
 	Address    string // of the agent's API
-	Agent      int    // PID of the agent, which may execute the new program in place
-	Inode      uint64 // of the program that it ran before
+	Agent      int    // PID of the agent, which may re-execute in place
+	Inode      uint64 // of the binary that the agent ran before
 	Supervisor int    // PID
 	Patience   time.Duration
 }
 
-// isWatched reports whether somebody may still watch the attempt. Nobody does after a machine went down in the middle of it.
+// isWatched reports whether the watcher may still be running. It is not if the host went down
+// during the upgrade.
 func (state upgradeState) isWatched(now time.Time) bool {
 	return now.Sub(state.At) < state.Patience+versionTimeout
 }
 
-// resolve is the attempt with what became of it if nobody was left to say so: the program that runs tells.
+// resolve fills in the outcome of an upgrade that lost its watcher, from the digest of the running
+// binary.
 func (state upgradeState) resolve(runningDigest string, now time.Time) upgradeState {
 	switch {
 	case state.State != api.ProgramTried || state.isWatched(now):
@@ -95,14 +98,14 @@ func (state upgradeState) resolve(runningDigest string, now time.Time) upgradeSt
 	return state
 }
 
-// New prepares for another program of the node whose API answers at address.
+// New returns an upgrader for the running binary.
 func New(c Config) *Upgrader {
 	u := &Upgrader{version: c.Version, stateFile: c.StateFile, address: c.Address, supervisorPID: c.SupervisorPID}
 	for _, d := range c.Drivers {
 		u.drivers = append(u.drivers, d.Name)
 	}
 	path, err := os.Executable()
-	u.path = strings.TrimSuffix(path, " (deleted)") // which the kernel says once another file has its name
+	u.path = strings.TrimSuffix(path, " (deleted)") // the kernel adds this suffix once the file is replaced
 	switch {
 	case c.Dev:
 		u.disabledReason = "it was started with -dev, so its tasks stop when it exits"
@@ -122,7 +125,7 @@ func (u *Upgrader) Register(mux *http.ServeMux) {
 				return
 			}
 			w.Header().Set("Content-Type", "application/json")
-			json.NewEncoder(w).Encode(value) // the caller has gone if this fails
+			json.NewEncoder(w).Encode(value) // fails only if the caller has disconnected
 		}
 	}
 	mux.HandleFunc("GET "+api.ProgramRead.Path, handle(func(*http.Request) (any, error) { return u.status() }))
@@ -130,7 +133,7 @@ func (u *Upgrader) Register(mux *http.ServeMux) {
 	mux.HandleFunc("PUT "+api.ProgramInstall.Path, handle(u.install))
 }
 
-// status is what this node runs.
+// status describes the running binary and the latest upgrade.
 func (u *Upgrader) status() (*api.Program, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -149,7 +152,7 @@ func (u *Upgrader) status() (*api.Program, error) {
 	return binary, nil
 }
 
-// refusalReason is why the program cannot be replaced, "" if it can.
+// refusalReason returns why the binary cannot be replaced, or "" if it can.
 func (u *Upgrader) refusalReason() string {
 	if u.disabledReason != "" {
 		return u.disabledReason
@@ -163,10 +166,10 @@ func (u *Upgrader) refusalReason() string {
 	return ""
 }
 
-// uploadPath is where a new program lies until it is whole.
+// uploadPath returns where the new binary is stored during the upload.
 func (u *Upgrader) uploadPath() string { return u.path + ".new" }
 
-// writeChunk takes a part of a program.
+// writeChunk stores one chunk of the upload.
 func (u *Upgrader) writeChunk(r *http.Request) (any, error) {
 	offset, err := strconv.ParseInt(r.URL.Query().Get("offset"), 10, 64)
 	if err != nil || offset < 0 || offset > maxBinarySize {
@@ -176,7 +179,7 @@ func (u *Upgrader) writeChunk(r *http.Request) (any, error) {
 	if err != nil || len(chunk) > api.MaxBody {
 		return nil, cluster.Errorf(cluster.CodeTooLarge, "upload binary: send it in chunks of at most %d MB", api.MaxBody>>20)
 	}
-	u.mu.Lock() // not before: a part whose sender is lost would hold up the next
+	u.mu.Lock() // only after reading the body, so that a stalled sender does not block the next chunk
 	defer u.mu.Unlock()
 	if reason := u.refusalReason(); reason != "" {
 		return nil, cluster.Errorf(cluster.CodeRejected, "upload binary: %s", reason)
@@ -199,7 +202,8 @@ func (u *Upgrader) writeChunk(r *http.Request) (any, error) {
 	return api.ProgramPart{Size: offset + int64(len(chunk))}, nil
 }
 
-// putChunk makes the part the file's end, unless it is there already: one that was given up and sent anew may still come, after those that follow it.
+// putChunk writes a chunk and truncates the file after it, unless the file already contains it. An
+// abandoned request can still arrive after its retry and later chunks.
 func putChunk(f *os.File, chunk []byte, offset int64) error {
 	existing := make([]byte, len(chunk))
 	if _, err := f.ReadAt(existing, offset); err == nil && bytes.Equal(existing, chunk) {
@@ -212,7 +216,8 @@ func putChunk(f *os.File, chunk []byte, offset int64) error {
 	return err
 }
 
-// install puts the program that has come in place of the one that runs, which is kept until the node has come up.
+// install verifies the upload and replaces the running binary, which is kept until the node is
+// healthy.
 func (u *Upgrader) install(r *http.Request) (any, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -227,10 +232,10 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeConflict, "install binary: an upgrade to version %s has been in progress since %s", last.To, last.At.Format(time.TimeOnly))
 	}
 	if have, err := fileDigest(u.uploadPath()); err != nil || have != strings.ToLower(req.SHA256) {
-		os.Remove(u.uploadPath()) // or the rest of a longer one stays
+		os.Remove(u.uploadPath()) // otherwise the tail of a longer upload would remain
 		return nil, cluster.Errorf(cluster.CodeInvalid, "install binary: the upload does not match the SHA-256 checksum %.64s: upload it again", req.SHA256)
 	}
-	to, err := checkBinary(context.WithoutCancel(r.Context()), u.uploadPath(), u.drivers) // that who asked is lost says nothing against the program
+	to, err := checkBinary(context.WithoutCancel(r.Context()), u.uploadPath(), u.drivers) // a disconnected caller must not fail the check
 	if err != nil {
 		os.Remove(u.uploadPath())
 		return nil, cluster.Errorf(cluster.CodeRejected, "install binary: %w", err)
@@ -246,7 +251,8 @@ func (u *Upgrader) install(r *http.Request) (any, error) {
 	return nil, nil
 }
 
-// swapBinary begins the attempt. If it fails, the program of before is where it was.
+// swapBinary starts the watcher, puts the new binary in place and signals the supervisor. On error,
+// the previous binary is in place.
 func (u *Upgrader) swapBinary(state upgradeState) error {
 	state.Inode = runningInode(state.Agent)
 	if err := copyBinary("/proc/self/exe", state.Before); err != nil {
@@ -255,14 +261,14 @@ func (u *Upgrader) swapBinary(state upgradeState) error {
 	if err := state.save(u.stateFile); err != nil {
 		return errors.Join(err, os.Remove(state.Before))
 	}
-	// The watcher is in a session of its own, so that it outlives this agent.
+	// The watcher gets its own session, so that it outlives this agent.
 	watcher := exec.Command(state.Before, "upgrade-watch", u.stateFile)
 	watcher.Stdout, watcher.Stderr = os.Stderr, os.Stderr
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := watcher.Start(); err != nil {
 		return errors.Join(err, os.Remove(state.Before), os.Remove(u.stateFile))
 	}
-	err := syncFile(u.uploadPath()) // or a machine that loses power now has half a program, and nobody to take it back
+	err := syncFile(u.uploadPath()) // otherwise a power loss could leave a partial binary and no watcher
 	if err == nil {
 		err = os.Rename(u.uploadPath(), u.path)
 	}
@@ -273,10 +279,10 @@ func (u *Upgrader) swapBinary(state upgradeState) error {
 		watcher.Process.Kill()
 		return errors.Join(err, os.Rename(state.Before, u.path), os.Remove(u.stateFile))
 	}
-	return watcher.Process.Release() // the supervisor reaps what we leave behind
+	return watcher.Process.Release() // the supervisor reaps orphans
 }
 
-// syncFile returns when the file is on the disk.
+// syncFile flushes a file to disk.
 func syncFile(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -285,7 +291,7 @@ func syncFile(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// copyBinary makes a copy that is whole or not there.
+// copyBinary copies an executable, and removes the copy on error.
 func copyBinary(from, to string) error {
 	in, err := os.Open(from)
 	if err != nil {
@@ -303,7 +309,8 @@ func copyBinary(from, to string) error {
 	return err
 }
 
-// checkBinary has a program say its version, and that it has the drivers.
+// checkBinary runs `version` with a binary and returns the version. It fails if the binary lacks
+// one of the drivers.
 func checkBinary(ctx context.Context, path string, drivers []string) (string, error) {
 	if err := os.Chmod(path, 0o755); err != nil {
 		return "", err
@@ -328,7 +335,7 @@ func checkBinary(ctx context.Context, path string, drivers []string) (string, er
 	return name, nil
 }
 
-// fileDigest is the SHA-256 of a file in hex.
+// fileDigest returns the SHA-256 of a file in hex.
 func fileDigest(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -358,8 +365,8 @@ func (state upgradeState) save(path string) error {
 	return datadir.WriteFile(path, string(text))
 }
 
-// Watch waits until the node has come up with its new program, and else puts the one of before in its place. It runs in a
-// process of its own, of the program of before.
+// Watch waits until the node is healthy with its new binary, and otherwise restores the previous
+// one. It runs in a separate process of the previous binary.
 func Watch(ctx context.Context, file string, logf func(format string, args ...any)) error {
 	state, err := readState(file)
 	if err != nil {
@@ -383,7 +390,8 @@ func Watch(ctx context.Context, file string, logf func(format string, args ...an
 	return err
 }
 
-// awaitHealthy returns nil when the agent answers with the new program and is in health, else what was wrong at last.
+// awaitHealthy returns nil once the agent runs the new binary and is healthy. On timeout it returns
+// the last problem.
 func (state upgradeState) awaitHealthy(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, state.Patience)
 	defer cancel()
@@ -422,7 +430,7 @@ func (state upgradeState) checkHealthy(ctx context.Context, client *api.Client) 
 	return nil
 }
 
-// runningInode is that of the file which the process executes, 0 if there is no such process.
+// runningInode returns the inode of a process's executable, or 0 if there is no such process.
 func runningInode(pid int) uint64 {
 	var info syscall.Stat_t
 	if syscall.Stat(fmt.Sprintf("/proc/%d/exe", pid), &info) != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestUnwatchedUpgradeIsResolvedByRunningBinary: who watched it went down with the machine.
+// The watcher went down with the host.
 func TestUnwatchedUpgradeIsResolvedByRunningBinary(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
 	for _, c := range []struct {
@@ -40,7 +40,7 @@ func TestUnwatchedUpgradeIsResolvedByRunningBinary(t *testing.T) {
 	}
 }
 
-// TestRepeatedChunkKeepsLaterChunks: what was given up while a line was down is still delivered when it is back.
+// A request that was abandoned during a network outage can still be delivered afterwards.
 func TestRepeatedChunkKeepsLaterChunks(t *testing.T) {
 	type part struct {
 		offset int
@@ -74,14 +74,14 @@ func TestStalledChunkDoesNotBlockNext(t *testing.T) {
 	defer stopped.Wait()
 	defer sender.CloseWithError(io.ErrUnexpectedEOF)
 	stopped.Go(func() { u.writeChunk(httptest.NewRequest(http.MethodPut, "/?offset=0", body)) })
-	io.WriteString(sender, "a") // which returns when it has been read
+	io.WriteString(sender, "a") // returns once the byte was read
 	if !u.mu.TryLock() {
 		t.Fatal("the next part would wait")
 	}
 	u.mu.Unlock()
 }
 
-// TestChecksumMismatchDeletesUpload: else the rest of a longer one that begins alike would stay however often it is sent.
+// Otherwise the tail of a longer binary with the same start would survive every retry.
 func TestChecksumMismatchDeletesUpload(t *testing.T) {
 	u := &Upgrader{path: filepath.Join(t.TempDir(), "cluster")}
 	if err := os.WriteFile(u.uploadPath(), []byte("program and more"), 0o600); err != nil {
@@ -93,7 +93,7 @@ func TestChecksumMismatchDeletesUpload(t *testing.T) {
 	}
 }
 
-// TestBinaryCheckIgnoresCanceledRequest: it would be thrown away as one that does not run, and the order that is repeated find nothing.
+// Otherwise the upload would be deleted as not runnable, and a retried install would find nothing.
 func TestBinaryCheckIgnoresCanceledRequest(t *testing.T) {
 	u := &Upgrader{path: filepath.Join(t.TempDir(), "cluster")}
 	const binary = "#!/bin/sh\necho something else\n"
