@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// TestPrometheusReadsTheText has its own parser do so.
-func TestPrometheusReadsTheText(t *testing.T) {
+// TestPrometheusParsesText has its own parser do so.
+func TestPrometheusParsesText(t *testing.T) {
 	h := &Histogram{Steps: []float64{.1, 1}, Within: make([]uint64, 2)}
 	for _, value := range []float64{.05, .1, .5, 7} {
 		h.Add(value)

@@ -30,7 +30,7 @@ func offers(n int) []Offer {
 	return all
 }
 
-func joined(b *testing.B, all []Offer) Table {
+func buildTable(b *testing.B, all []Offer) Table {
 	parts := make([]Part, len(all))
 	for i := range all {
 		var problems []Problem
@@ -47,7 +47,7 @@ func joined(b *testing.B, all []Offer) Table {
 
 func BenchmarkMatch(b *testing.B) {
 	for _, n := range []int{10, 10_000} {
-		m, _ := Compile(joined(b, offers(n)))
+		m, _ := Compile(buildTable(b, offers(n)))
 		from := netip.MustParseAddr("203.0.113.9")
 		for name, url := range map[string]string{"host": "https://s7.example.org/x", "path": "https://shop.example.org/s8/x", "none": "https://other.example.org/"} {
 			r := httptest.NewRequest("GET", url, nil)
@@ -91,7 +91,7 @@ func BenchmarkTable(b *testing.B) {
 			Join(parts, nil)
 		}
 	})
-	table := joined(b, all)
+	table := buildTable(b, all)
 	b.Run("compile", func(b *testing.B) {
 		for b.Loop() {
 			Compile(table)
@@ -104,8 +104,8 @@ func BenchmarkTable(b *testing.B) {
 	})
 }
 
-// TestReadingsAreAsNew: whatever changes from one time to the next, the table is as if all were read anew.
-func TestReadingsAreAsNew(t *testing.T) {
+// TestTagCacheMatchesFreshRead: whatever changes from one time to the next, the table is as if all were read anew.
+func TestTagCacheMatchesFreshRead(t *testing.T) {
 	var r Readings
 	all := offers(20)
 	for step, change := range []func(){
@@ -121,14 +121,14 @@ func TestReadingsAreAsNew(t *testing.T) {
 		change()
 		parts, problems := r.Read(all)
 		var fresh []Part
-		var wrong []Problem
+		var fault []Problem
 		for _, o := range all {
-			part, told := Read(o)
-			fresh, wrong = append(fresh, part), append(wrong, told...)
+			part, out := Read(o)
+			fresh, fault = append(fresh, part), append(fault, out...)
 		}
 		got, more := Join(parts, nil)
 		want, rest := Join(fresh, nil)
-		if !reflect.DeepEqual(got, want) || !slices.Equal(append(problems, more...), append(wrong, rest...)) {
+		if !reflect.DeepEqual(got, want) || !slices.Equal(append(problems, more...), append(fault, rest...)) {
 			t.Errorf("step %d: the table is not what it would be if all had been read anew", step)
 		}
 	}

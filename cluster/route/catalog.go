@@ -16,13 +16,13 @@ func Offers(c *cluster.Catalog, domains []string) []Offer {
 	known := map[string]int{}
 	var allocs [][]string // by offer: its allocations whose checks fail
 	for e, answered := range c.Outside {
-		whose := cmp.Or(e.Outside, &cluster.Outside{})
-		key := strings.Join(append([]string{e.Namespace, e.Service, whose.Job, whose.Group}, e.Tags...), "\x00")
+		target := cmp.Or(e.Outside, &cluster.Outside{})
+		key := strings.Join(append([]string{e.Namespace, e.Service, target.Job, target.Group}, e.Tags...), "\x00")
 		i, found := known[key]
 		if !found {
 			i = len(all)
 			known[key] = i
-			all = append(all, Offer{Origin: Origin{Namespace: e.Namespace, Job: whose.Job, From: e.Service, Age: whose.Age}, Group: whose.Group, Tags: e.Tags, Domains: domains})
+			all = append(all, Offer{Origin: Origin{Namespace: e.Namespace, Job: target.Job, From: e.Service, Age: target.Age}, Group: target.Group, Tags: e.Tags, Domains: domains})
 			allocs = append(allocs, nil)
 		}
 		if !answered {
@@ -40,16 +40,16 @@ func Offers(c *cluster.Catalog, domains []string) []Offer {
 // markStarting marks the offers without endpoints whose service is served by other allocations.
 // failing lists the allocations of each such offer.
 func markStarting(all []Offer, failing [][]string) {
-	empty := map[whose][]int{}
+	empty := map[serviceKey][]int{}
 	for i := range all {
 		if o := &all[i]; len(o.Endpoints) == 0 {
-			empty[whose{o.Origin, o.Group}] = append(empty[whose{o.Origin, o.Group}], i)
+			empty[serviceKey{o.Origin, o.Group}] = append(empty[serviceKey{o.Origin, o.Group}], i)
 		}
 	}
 	partlyUp := map[int]bool{} // offers of an allocation that serves on another port
 	for i := range all {
 		serving := all[i].Endpoints
-		for _, k := range empty[whose{all[i].Origin, all[i].Group}] {
+		for _, k := range empty[serviceKey{all[i].Origin, all[i].Group}] {
 			partlyUp[k] = partlyUp[k] || slices.ContainsFunc(serving, func(e Endpoint) bool { return slices.Contains(failing[k], e.ID) })
 			all[k].starting = !partlyUp[k] && (all[k].starting || len(serving) > 0)
 		}

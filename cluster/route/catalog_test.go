@@ -8,9 +8,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestOffersOfACatalog has a service on two nodes, one instance of which does not pass, one on a node that has gone, and a database beside it that nobody
+// TestServicesFromCatalog has a service on two nodes, one instance of which does not pass, one on a node that has gone, and a database beside it that nobody
 // outside is to reach.
-func TestOffersOfACatalog(t *testing.T) {
+func TestServicesFromCatalog(t *testing.T) {
 	id := func(n byte) cluster.ID { return cluster.IDFrom([16]byte{n}, 0) }
 	web := func(alloc byte, host string, passing bool) cluster.Endpoint {
 		return cluster.Endpoint{Alloc: id(alloc), Namespace: "default", Service: "web", Tags: []string{"ingress.host=shop.example"}, Address: netip.MustParseAddr(host), Port: 20000,

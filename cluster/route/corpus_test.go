@@ -44,7 +44,7 @@ func TestCorpus(t *testing.T) {
 				}
 				silent++
 				if fields := strings.SplitN(strings.TrimSpace(strings.SplitN(key, "=", 2)[0]), ".", 5); len(fields) == 5 {
-					if w, _, found := wordOf(fields[2], fields[4]); !found || w.set == nil {
+					if w, _, found := findKey(fields[2], fields[4]); !found || w.set == nil {
 						t.Errorf("%s: %s does nothing, and nobody says so", filepath.Base(file), tag)
 					}
 				}
@@ -60,14 +60,14 @@ func TestCorpus(t *testing.T) {
 			}
 		}
 		table, problems := Join(parts, entries)
-		m, wrong := Compile(table)
-		if len(wrong) > 0 {
-			t.Errorf("%s: %v", filepath.Base(file), wrong)
+		m, fault := Compile(table)
+		if len(fault) > 0 {
+			t.Errorf("%s: %v", filepath.Base(file), fault)
 		}
 		for i := range table.Routers {
 			if r := &table.Routers[i]; r.Protocol == HTTP {
 				served++
-				found := m.HTTP(r.doors()[0], requestFor(t, r), netip.MustParseAddr("203.0.113.9"))
+				found := m.HTTP(r.entryPoints()[0], requestFor(t, r), netip.MustParseAddr("203.0.113.9"))
 				if found != r && (found == nil || found.Priority < r.Priority) {
 					t.Errorf("%s: %s does not get the request that its rule %s describes (%v)", filepath.Base(file), r.Name, r.Rule, problems)
 				}
@@ -133,13 +133,13 @@ func offersOf(t *testing.T, file string) []Offer {
 
 // requestFor is a request that the first case of the router's rule describes.
 func requestFor(t *testing.T, router *Router) *http.Request {
-	rule, _, wrong := parse(HTTP, router.Rule)
-	if wrong != nil {
-		t.Fatalf("%s: %s", router.Rule, wrong.in(router.Rule))
+	rule, _, fault := parse(HTTP, router.Rule)
+	if fault != nil {
+		t.Fatalf("%s: %s", router.Rule, fault.in(router.Rule))
 	}
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Host = "nobody.example"
-	for _, m := range cases(rule)[0] {
+	for _, m := range disjunctiveCases(rule)[0] {
 		switch m.name {
 		case "Host":
 			r.Host = m.args[0]

@@ -9,8 +9,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fabioWords are the options of urlprefix- tags, with what they do here, for the manual.
-var fabioWords = []struct{ name, here string }{
+// fabioOptions are the options of urlprefix- tags, with what they do here, for the manual.
+var fabioOptions = []struct{ name, doc string }{
 	{"strip=/path", "removes this prefix from the path"},
 	{"prepend=/path", "adds this prefix to the path"},
 	{"proto=", "backend protocol: `http`, `https`, `grpc` or `grpcs`; `tcp` for a port, as in `urlprefix-:5432 proto=tcp`; `tcp+sni` for TLS passthrough by host name"},
@@ -26,21 +26,21 @@ var fabioWords = []struct{ name, here string }{
 }
 
 // fabio reads a tag such as urlprefix-shop.example.org/api strip=/api.
-func (r *reader) fabio(t tag) error {
+func (r *tagParser) fabio(t tag) error {
 	fields := strings.Fields(t.value)
 	if len(fields) == 0 {
 		return errors.New("has no host or path: use \"urlprefix-shop.example.org/\"")
 	}
-	var speaks string
+	var proto string
 	for _, field := range fields[1:] {
 		if key, value, _ := strings.Cut(field, "="); strings.EqualFold(key, "proto") {
-			speaks = strings.ToLower(value)
+			proto = strings.ToLower(value)
 		}
 	}
 	name := fmt.Sprintf("%s-urlprefix%d", r.name(), t.index+1)
 	host, path, slash := strings.Cut(fields[0], "/")
 	protocol := HTTP
-	if speaks == "tcp" || speaks == "tcp+sni" {
+	if proto == "tcp" || proto == "tcp+sni" {
 		protocol = TCP
 	} else if !slash {
 		return fmt.Errorf("has no path: use \"urlprefix-%s/\"", host)
@@ -48,10 +48,10 @@ func (r *reader) fabio(t tag) error {
 	service := r.service(protocol, name)
 	service.private = true
 	a := r.router(protocol, name)
-	a.Service, a.former, a.Specific = name, true, protocol == HTTP
-	a.said.note("rule", t.index)
+	a.Service, a.legacy, a.Specific = name, true, protocol == HTTP
+	a.tags.add("rule", t.index)
 	switch {
-	case speaks == "tcp":
+	case proto == "tcp":
 		_, port, _ := strings.Cut(host, ":")
 		a.Rule, a.Entries = "HostSNI(`*`)", []string{port}
 	case protocol == TCP:
@@ -64,18 +64,18 @@ func (r *reader) fabio(t tag) error {
 	for _, field := range fields[1:] { // all of them, whatever is wrong with one: another may keep people out
 		key, value, _ := strings.Cut(field, "=")
 		if err := r.fabioOption(protocol, a, service, strings.ToLower(key), value, t); err != nil {
-			r.severe(t, err)
+			r.fail(t, err)
 		}
 	}
 	return nil
 }
 
-func (r *reader) fabioOption(protocol string, a *asked, s *served, key, value string, t tag) error {
-	change := func(kind string) *piece {
+func (r *tagParser) fabioOption(protocol string, a *routerDef, s *serviceDef, key, value string, t tag) error {
+	change := func(kind string) *middlewarePart {
 		if len(a.Middlewares) == 0 {
 			a.Middlewares = []string{a.Name}
 		}
-		return r.middle(protocol, a.Name).of(kind, t)
+		return r.middleware(protocol, a.Name).part(kind, t)
 	}
 	switch key {
 	case "strip":
@@ -84,25 +84,25 @@ func (r *reader) fabioOption(protocol string, a *asked, s *served, key, value st
 		change("addprefix").AddPrefix.All = []string{value}
 	case "proto":
 		if protocol == HTTP {
-			return s.speak(value)
+			return s.setScheme(value)
 		}
 	case "host":
 		if s.OwnHost = value == "dst"; !s.OwnHost {
-			change("headers").ask("Host", value)
+			change("headers").setRequestHeader("Host", value)
 		}
 	case "allow", "deny":
 		only := change(map[string]string{"allow": "ipallowlist", "deny": "ipwhitelist"}[key]) // both have to let a client in
 		var ranges []netip.Prefix
 		for _, one := range strings.Split(value, ",") {
-			p, err := network(strings.TrimPrefix(one, "ip:"))
+			p, err := parsePrefix(strings.TrimPrefix(one, "ip:"))
 			if err != nil {
-				only.closed = true
+				only.denyAll = true
 				return fmt.Errorf("%w; all requests are denied until this is fixed", err)
 			}
 			ranges = append(ranges, p)
 		}
 		if key == "deny" {
-			ranges = without(ranges)
+			ranges = complement(ranges)
 		}
 		only.AllowFrom.Ranges = ranges
 	case "redirect":
@@ -118,36 +118,36 @@ func (r *reader) fabioOption(protocol string, a *asked, s *served, key, value st
 			s.ProxyProtocol = 1
 		}
 	case "auth":
-		a.closed = true
+		a.denyAll = true
 		return errors.New("named auth schemes are not supported, so all requests are denied: add \"traefik.http.middlewares.NAME.basicauth.users=…\" and a router that uses it")
 	case "weight":
-		r.odd(t, "weight has no effect: all backends have the same weight")
+		r.warn(t, "weight has no effect: all backends have the same weight")
 	case "tlsskipverify", "grpcservername", "register", "":
 	default:
 		if meant := cluster.Nearest(key, []string{"allow", "deny", "auth"}); meant != "" {
-			a.closed = true
+			a.denyAll = true
 			return fmt.Errorf("unknown option %q, so all requests are denied: did you mean %q?", key, meant)
 		}
-		r.odd(t, fmt.Sprintf("unknown option %.40q has no effect", key))
+		r.warn(t, fmt.Sprintf("unknown option %.40q has no effect", key))
 	}
 	return nil
 }
 
-// without is all addresses but those in the ranges.
-func without(ranges []netip.Prefix) []netip.Prefix {
+// complement is all addresses but those in the ranges.
+func complement(ranges []netip.Prefix) []netip.Prefix {
 	left := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 	for _, out := range ranges {
 		var next []netip.Prefix
 		for _, p := range left {
-			next = append(next, cut(p, out)...)
+			next = append(next, subtractPrefix(p, out)...)
 		}
 		left = next
 	}
 	return left
 }
 
-// cut is what is left of the range without the other one.
-func cut(p, out netip.Prefix) []netip.Prefix {
+// subtractPrefix is what is left of the range without the other one.
+func subtractPrefix(p, out netip.Prefix) []netip.Prefix {
 	switch {
 	case !p.Overlaps(out):
 		return []netip.Prefix{p}
@@ -158,5 +158,5 @@ func cut(p, out netip.Prefix) []netip.Prefix {
 	raw := p.Addr().AsSlice()
 	raw[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 	upper, _ := netip.AddrFromSlice(raw)
-	return append(cut(low, out), cut(netip.PrefixFrom(upper, p.Bits()+1), out)...)
+	return append(subtractPrefix(low, out), subtractPrefix(netip.PrefixFrom(upper, p.Bits()+1), out)...)
 }

@@ -31,9 +31,9 @@ func FuzzTags(f *testing.F) {
 				t.Fatalf("%q has the problem %+v", text, p)
 			}
 		}
-		m, wrong := Compile(table)
-		if len(wrong) > 0 {
-			t.Fatalf("%q makes %v", text, wrong)
+		m, fault := Compile(table)
+		if len(fault) > 0 {
+			t.Fatalf("%q makes %v", text, fault)
 		}
 		for _, r := range table.Routers {
 			if _, found := table.Services[r.Service]; !found || r.Priority == 0 {

@@ -18,28 +18,28 @@ const (
 
 // Matcher finds the router for a request. Any number of goroutines may ask it.
 type Matcher struct {
-	doors map[door]*index
-	led   map[*Router]*Router // of routers without TLS that are at EntryHTTPS, what EntryHTTP has of them
+	indexes        map[entryPoint]*routerIndex
+	httpsRedirects map[*Router]*Router // of routers without TLS that are at EntryHTTPS, what EntryHTTP has of them
 }
 
-type door struct{ protocol, entry string }
+type entryPoint struct{ protocol, entry string }
 
-// index has the routers of an entry point, so that few of many are looked at: below what their rules demand of the host and the beginning of the path.
-type index struct {
-	lists   map[spot][]*candidate // best first
-	lengths map[spot][]int        // of the paths that lists has of a host, without one
+// routerIndex has the routers of an entry point, so that few of many are looked at: below what their rules demand of the host and the beginning of the path.
+type routerIndex struct {
+	lists   map[indexKey][]*candidate // best first
+	lengths map[indexKey][]int        // of the paths that lists has of a host, without one
 
-	specific *index // the routers that are Specific, nil if there are none
+	specific *routerIndex // the routers that are Specific, nil if there are none
 }
 
-func newIndex() *index {
-	return &index{lists: map[spot][]*candidate{}, lengths: map[spot][]int{}}
+func newRouterIndex() *routerIndex {
+	return &routerIndex{lists: map[indexKey][]*candidate{}, lengths: map[indexKey][]int{}}
 }
 
-type spot struct {
-	host  string // "" is any
-	below bool   // the names one level below the host
-	path  string
+type indexKey struct {
+	host     string // "" is any
+	wildcard bool   // the names one level below the host
+	path     string
 }
 
 type candidate struct {
@@ -50,48 +50,48 @@ type candidate struct {
 
 // Compile makes the matcher of a table, and says which of its rules are wrong: those match nothing.
 func Compile(t Table) (*Matcher, []Problem) {
-	m := &Matcher{map[door]*index{}, map[*Router]*Router{}}
+	m := &Matcher{map[entryPoint]*routerIndex{}, map[*Router]*Router{}}
 	var problems []Problem
 	all := make([]*candidate, 0, len(t.Routers))
 	for i := range t.Routers {
 		c := &candidate{router: &t.Routers[i]}
 		if c.router.Protocol != UDP {
-			rule, _, wrong := parse(c.router.Protocol, c.router.Rule)
-			if wrong != nil {
-				problems = append(problems, Problem{Place: c.router.Name, Text: wrong.in(c.router.Rule), Severe: true, Tag: -1})
+			rule, _, fault := parse(c.router.Protocol, c.router.Rule)
+			if fault != nil {
+				problems = append(problems, Problem{Place: c.router.Name, Text: fault.in(c.router.Rule), Severe: true, Tag: -1})
 				continue
 			}
 			c.rule = rule
 		}
 		all = append(all, c)
 	}
-	slices.SortFunc(all, func(a, b *candidate) int { return compare(a.router, b.router) })
+	slices.SortFunc(all, func(a, b *candidate) int { return compareRouters(a.router, b.router) })
 	for rank, c := range all {
 		c.rank = rank
-		spots := spotsOf(c.rule)
-		for _, entry := range c.router.doors() {
-			if x := m.index(door{c.router.Protocol, entry}); c.router.Specific && c.router.Protocol == HTTP {
-				x.addSpecific(c, spots)
+		keys := indexKeys(c.rule)
+		for _, entry := range c.router.entryPoints() {
+			if x := m.index(entryPoint{c.router.Protocol, entry}); c.router.Specific && c.router.Protocol == HTTP {
+				x.addSpecific(c, keys)
 			} else {
-				x.add(c, spots)
+				x.add(c, keys)
 			}
 		}
 		if c.router.TLS == nil && c.router.Protocol == HTTP && len(c.router.Entries) > 0 {
-			led := *c.router
-			led.TLS = &TLS{}
-			m.led[c.router] = &led
+			redirect := *c.router
+			redirect.TLS = &TLS{}
+			m.httpsRedirects[c.router] = &redirect
 		}
 	}
 	return m, problems
 }
 
-// compare orders routers: the one that is taken of two that match comes first.
-func compare(a, b *Router) int {
+// compareRouters orders routers: the one that is taken of two that match comes first.
+func compareRouters(a, b *Router) int {
 	return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Age, b.Age), cmp.Compare(a.Name, b.Name))
 }
 
-// doors are the entry points at which the router is.
-func (r *Router) doors() []string {
+// entryPoints are the entry points at which the router is.
+func (r *Router) entryPoints() []string {
 	switch {
 	case len(r.Entries) > 0:
 		return r.Entries
@@ -101,17 +101,17 @@ func (r *Router) doors() []string {
 	return []string{EntryHTTPS}
 }
 
-func (m *Matcher) index(at door) *index {
-	x := m.doors[at]
+func (m *Matcher) index(at entryPoint) *routerIndex {
+	x := m.indexes[at]
 	if x == nil {
-		x = newIndex()
-		m.doors[at] = x
+		x = newRouterIndex()
+		m.indexes[at] = x
 	}
 	return x
 }
 
-func (x *index) add(c *candidate, spots []spot) {
-	for _, at := range spots {
+func (x *routerIndex) add(c *candidate, keys []indexKey) {
+	for _, at := range keys {
 		if list := x.lists[at]; len(list) == 0 || list[len(list)-1] != c {
 			x.lists[at] = append(list, c)
 		}
@@ -124,15 +124,15 @@ func (x *index) add(c *candidate, spots []spot) {
 }
 
 // highestRanked returns the router of highest priority whose rule matches, or nil.
-func (x *index) highestRanked(c *call) *Router {
+func (x *routerIndex) highestRanked(c *matchInput) *Router {
 	var best *candidate
 	_, above, _ := strings.Cut(c.host, ".")
-	for _, at := range [...]spot{{host: c.host}, {host: above, below: true}, {}} {
+	for _, at := range [...]indexKey{{host: c.host}, {host: above, wildcard: true}, {}} {
 		for _, length := range x.lengths[at] {
 			if length > len(c.path) {
 				break
 			}
-			for _, one := range x.lists[spot{at.host, at.below, c.path[:length]}] {
+			for _, one := range x.lists[indexKey{at.host, at.wildcard, c.path[:length]}] {
 				if best != nil && best.rank <= one.rank {
 					break
 				}
@@ -156,7 +156,7 @@ func (x *index) highestRanked(c *call) *Router {
 // there all the same, with TLS: the client is to come back by HTTPS. A path with detours, as /x/../admin, has a router only if it is the same without them:
 // nobody knows which of the two the service will see.
 func (m *Matcher) HTTP(entry string, r *http.Request, from netip.Addr) *Router {
-	c := call{host: bare(r.Host), path: clean(r.URL.Path), from: from.Unmap().WithZone(""), request: r}
+	c := matchInput{host: normalizeHost(r.Host), path: cleanPath(r.URL.Path), from: from.Unmap().WithZone(""), request: r}
 	found := m.http(entry, &c)
 	if found != nil && c.path != r.URL.Path && r.URL.Path != "" {
 		if c.path = r.URL.Path; m.http(entry, &c) != found {
@@ -166,12 +166,12 @@ func (m *Matcher) HTTP(entry string, r *http.Request, from netip.Addr) *Router {
 	return found
 }
 
-func (m *Matcher) http(entry string, c *call) *Router {
-	found := m.doors[door{HTTP, entry}].find(c)
+func (m *Matcher) http(entry string, c *matchInput) *Router {
+	found := m.indexes[entryPoint{HTTP, entry}].find(c)
 	if found == nil && entry == EntryHTTP {
-		found = m.doors[door{HTTP, EntryHTTPS}].find(c)
-		if led := m.led[found]; led != nil {
-			return led
+		found = m.indexes[entryPoint{HTTP, EntryHTTPS}].find(c)
+		if redirect := m.httpsRedirects[found]; redirect != nil {
+			return redirect
 		}
 	}
 	return found
@@ -180,20 +180,20 @@ func (m *Matcher) http(entry string, c *call) *Router {
 // TCP is the router for a connection whose client has asked for the name by TLS, "" if it did not; nil if there is none. The protocols are
 // those that it offers to speak (ALPN).
 func (m *Matcher) TCP(entry, serverName string, from netip.Addr, protocols ...string) *Router {
-	return m.doors[door{TCP, entry}].find(&call{host: bare(serverName), from: from.Unmap().WithZone(""), protocols: protocols})
+	return m.indexes[entryPoint{TCP, entry}].find(&matchInput{host: normalizeHost(serverName), from: from.Unmap().WithZone(""), protocols: protocols})
 }
 
 // UDP is the router for what comes to an entry point; nil if there is none.
 func (m *Matcher) UDP(entry string) *Router {
-	x := m.doors[door{UDP, entry}]
+	x := m.indexes[entryPoint{UDP, entry}]
 	if x == nil {
 		return nil
 	}
-	return x.lists[spot{}][0].router
+	return x.lists[indexKey{}][0].router
 }
 
-// bare is the host of a request as rules have it.
-func bare(host string) string {
+// normalizeHost is the host of a request as rules have it.
+func normalizeHost(host string) string {
 	if strings.HasPrefix(host, "[") {
 		host, _, _ = strings.Cut(host[1:], "]")
 	} else if at := strings.IndexByte(host, ':'); at >= 0 {
@@ -205,41 +205,41 @@ func bare(host string) string {
 // maxParts is how many matchers the cases of a rule may have together. The longest list of hosts that a rule has room for fits, also with two paths for each.
 const maxParts = 1 << 14
 
-// parts is how many matchers the cases have together.
-func parts(cases [][]expr) (sum int) {
+// countMatchers is how many matchers the cases have together.
+func countMatchers(cases [][]expr) (sum int) {
 	for _, one := range cases {
 		sum += len(one)
 	}
 	return sum
 }
 
-// cases are the rule as alternatives, each of matchers that all have to match; nil if there are too many.
-func cases(e expr) [][]expr {
+// disjunctiveCases are the rule as alternatives, each of matchers that all have to match; nil if there are too many.
+func disjunctiveCases(e expr) [][]expr {
 	switch e.op {
-	case match:
+	case opMatch:
 		return [][]expr{{e}}
-	case not:
+	case opNot:
 		inner := e.of[0]
 		switch inner.op {
-		case match:
+		case opMatch:
 			return [][]expr{{e}}
-		case not:
-			return cases(inner.of[0])
+		case opNot:
+			return disjunctiveCases(inner.of[0])
 		}
-		opposite := expr{op: and}
-		if inner.op == and {
-			opposite.op = or
+		opposite := expr{op: opAnd}
+		if inner.op == opAnd {
+			opposite.op = opOr
 		}
 		for _, part := range inner.of {
-			opposite.of = append(opposite.of, expr{op: not, of: []expr{part}})
+			opposite.of = append(opposite.of, expr{op: opNot, of: []expr{part}})
 		}
-		return cases(opposite)
-	case or:
+		return disjunctiveCases(opposite)
+	case opOr:
 		var all [][]expr
 		sum := 0
 		for _, part := range e.of {
-			some := cases(part)
-			if sum += parts(some); some == nil || sum > maxParts {
+			some := disjunctiveCases(part)
+			if sum += countMatchers(some); some == nil || sum > maxParts {
 				return nil
 			}
 			all = append(all, some...)
@@ -248,8 +248,8 @@ func cases(e expr) [][]expr {
 	}
 	all := [][]expr{nil}
 	for _, part := range e.of {
-		some := cases(part)
-		if some == nil || len(some)*parts(all)+len(all)*parts(some) > maxParts {
+		some := disjunctiveCases(part)
+		if some == nil || len(some)*countMatchers(all)+len(all)*countMatchers(some) > maxParts {
 			return nil
 		}
 		if len(some) == 1 {
@@ -269,28 +269,28 @@ func cases(e expr) [][]expr {
 	return all
 }
 
-// spotsOf are where to look for the rule.
-func spotsOf(e expr) []spot {
-	if e.op == match && e.test == nil {
-		return []spot{{}} // of UDP, which has no rules
+// indexKeys are where to look for the rule.
+func indexKeys(e expr) []indexKey {
+	if e.op == opMatch && e.test == nil {
+		return []indexKey{{}} // of UDP, which has no rules
 	}
-	all := cases(e)
+	all := disjunctiveCases(e)
 	if all == nil {
-		return []spot{{}}
+		return []indexKey{{}}
 	}
-	spots := make([]spot, len(all))
+	keys := make([]indexKey, len(all))
 	for i, one := range all {
 		for _, m := range one {
 			switch {
-			case m.op == not:
+			case m.op == opNot:
 			case (m.name == "Host" || m.name == "HostSNI") && m.args[0] != "*":
-				spots[i].host, spots[i].below = strings.CutPrefix(m.args[0], "*.")
-			case (m.name == "Path" || m.name == "PathPrefix") && brace(m.args[0]) < 0 && len(m.args[0]) > len(spots[i].path):
-				spots[i].path = m.args[0]
+				keys[i].host, keys[i].wildcard = strings.CutPrefix(m.args[0], "*.")
+			case (m.name == "Path" || m.name == "PathPrefix") && placeholderIndex(m.args[0]) < 0 && len(m.args[0]) > len(keys[i].path):
+				keys[i].path = m.args[0]
 			}
 		}
 	}
-	return spots
+	return keys
 }
 
 // Protocols are those that services ask for at an entry point, of HTTP, TCP and UDP. What speaks HTTP carries TCP as well.

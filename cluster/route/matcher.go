@@ -15,8 +15,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// call is what somebody asks for: a request, or a connection.
-type call struct {
+// matchInput is what somebody asks for: a request, or a connection.
+type matchInput struct {
 	host      string // in lower case, without a port; of connections the name asked for by TLS
 	path      string
 	from      netip.Addr
@@ -25,7 +25,7 @@ type call struct {
 	query     url.Values    // of the request, once a rule asks
 }
 
-func (c *call) asked() url.Values {
+func (c *matchInput) queryValues() url.Values {
 	if c.query == nil {
 		c.query = c.request.URL.Query()
 	}
@@ -37,7 +37,7 @@ type matcher struct {
 	name      string
 	protocols string // "http", "tcp" or both
 	example   string
-	here      string // what it matches, for the manual
+	doc       string // what it matches, for the manual
 	single    func(arg string, note func(string, ...any)) (expr, error)
 	pair      func(args []string) (expr, error)
 }
@@ -46,31 +46,31 @@ func (m matcher) of(protocol string) bool { return strings.Contains(m.protocols,
 
 // matchers are those of rules, by their names in lower case: the names of all versions of Traefik.
 var matchers = map[string]matcher{
-	"host":          {name: "Host", protocols: HTTP, example: "Host(`shop.example.org`)", here: "the host name; `*.example.org` matches one subdomain level, and `*` any host", single: exactHost("Host")},
-	"hostheader":    {name: "Host", protocols: HTTP, example: "Host(`shop.example.org`)", here: "the host name; `*.example.org` matches one subdomain level, and `*` any host", single: exactHost("Host")},
-	"hostregexp":    {name: "HostRegexp", protocols: HTTP, example: "HostRegexp(`^.+\\.example\\.org$`)", here: "host names by regular expression, or by a template such as `{sub:[a-z]+}.example.org`", single: hostLike("HostRegexp")},
-	"path":          {name: "Path", protocols: HTTP, example: "Path(`/about`)", here: "the exact path, which may contain placeholders such as `{id:[0-9]+}`", single: exactPath},
-	"pathprefix":    {name: "PathPrefix", protocols: HTTP, example: "PathPrefix(`/api`)", here: "a path prefix, with the same placeholders; `/api` also matches `/apiary`", single: beginOfPath},
-	"pathregexp":    {name: "PathRegexp", protocols: HTTP, example: "PathRegexp(`\\.(png|jpg)$`)", here: "paths by regular expression", single: pathLike},
-	"method":        {name: "Method", protocols: HTTP, example: "Method(`GET`)", here: "the HTTP method", single: method},
-	"header":        {name: "Header", protocols: HTTP, example: "Header(`X-Version`, `2`)", here: "a header with this value", pair: exactHeader},
-	"headers":       {name: "Header", protocols: HTTP, example: "Headers(`X-Version`, `2`)", here: "a header with this value", pair: exactHeader},
-	"headerregexp":  {name: "HeaderRegexp", protocols: HTTP, example: "HeaderRegexp(`Accept`, `^application/`)", here: "a header whose value matches the regular expression", pair: headerLike},
-	"headersregexp": {name: "HeaderRegexp", protocols: HTTP, example: "HeadersRegexp(`Accept`, `^application/`)", here: "a header whose value matches the regular expression", pair: headerLike},
-	"query":         {name: "Query", protocols: HTTP, example: "Query(`page`, `2`)", here: "a query parameter with this value; `page=2` also works", pair: exactQuery},
-	"queryregexp":   {name: "QueryRegexp", protocols: HTTP, example: "QueryRegexp(`page`, `^[0-9]+$`)", here: "a query parameter whose value matches the regular expression", pair: queryLike},
-	"clientip":      {name: "ClientIP", protocols: HTTP + TCP, example: "ClientIP(`192.168.0.0/16`)", here: "the client's IP address or CIDR range", single: clientIP},
-	"hostsni":       {name: "HostSNI", protocols: TCP, example: "HostSNI(`db.example.org`)", here: "the TLS server name (SNI); `*` matches any connection", single: exactHost("HostSNI")},
-	"hostsniregexp": {name: "HostSNIRegexp", protocols: TCP, example: "HostSNIRegexp(`^.+\\.example\\.org$`)", here: "TLS server names by regular expression", single: hostLike("HostSNIRegexp")},
-	"alpn":          {name: "ALPN", protocols: TCP, example: "ALPN(`h2`)", here: "an ALPN protocol that the client offers", single: alpn},
+	"host":          {name: "Host", protocols: HTTP, example: "Host(`shop.example.org`)", doc: "the host name; `*.example.org` matches one subdomain level, and `*` any host", single: exactHost("Host")},
+	"hostheader":    {name: "Host", protocols: HTTP, example: "Host(`shop.example.org`)", doc: "the host name; `*.example.org` matches one subdomain level, and `*` any host", single: exactHost("Host")},
+	"hostregexp":    {name: "HostRegexp", protocols: HTTP, example: "HostRegexp(`^.+\\.example\\.org$`)", doc: "host names by regular expression, or by a template such as `{sub:[a-z]+}.example.org`", single: hostRegexp("HostRegexp")},
+	"path":          {name: "Path", protocols: HTTP, example: "Path(`/about`)", doc: "the exact path, which may contain placeholders such as `{id:[0-9]+}`", single: exactPath},
+	"pathprefix":    {name: "PathPrefix", protocols: HTTP, example: "PathPrefix(`/api`)", doc: "a path prefix, with the same placeholders; `/api` also matches `/apiary`", single: pathPrefix},
+	"pathregexp":    {name: "PathRegexp", protocols: HTTP, example: "PathRegexp(`\\.(png|jpg)$`)", doc: "paths by regular expression", single: pathRegexp},
+	"method":        {name: "Method", protocols: HTTP, example: "Method(`GET`)", doc: "the HTTP method", single: method},
+	"header":        {name: "Header", protocols: HTTP, example: "Header(`X-Version`, `2`)", doc: "a header with this value", pair: exactHeader},
+	"headers":       {name: "Header", protocols: HTTP, example: "Headers(`X-Version`, `2`)", doc: "a header with this value", pair: exactHeader},
+	"headerregexp":  {name: "HeaderRegexp", protocols: HTTP, example: "HeaderRegexp(`Accept`, `^application/`)", doc: "a header whose value matches the regular expression", pair: headerRegexp},
+	"headersregexp": {name: "HeaderRegexp", protocols: HTTP, example: "HeadersRegexp(`Accept`, `^application/`)", doc: "a header whose value matches the regular expression", pair: headerRegexp},
+	"query":         {name: "Query", protocols: HTTP, example: "Query(`page`, `2`)", doc: "a query parameter with this value; `page=2` also works", pair: exactQuery},
+	"queryregexp":   {name: "QueryRegexp", protocols: HTTP, example: "QueryRegexp(`page`, `^[0-9]+$`)", doc: "a query parameter whose value matches the regular expression", pair: queryRegexp},
+	"clientip":      {name: "ClientIP", protocols: HTTP + TCP, example: "ClientIP(`192.168.0.0/16`)", doc: "the client's IP address or CIDR range", single: clientIP},
+	"hostsni":       {name: "HostSNI", protocols: TCP, example: "HostSNI(`db.example.org`)", doc: "the TLS server name (SNI); `*` matches any connection", single: exactHost("HostSNI")},
+	"hostsniregexp": {name: "HostSNIRegexp", protocols: TCP, example: "HostSNIRegexp(`^.+\\.example\\.org$`)", doc: "TLS server names by regular expression", single: hostRegexp("HostSNIRegexp")},
+	"alpn":          {name: "ALPN", protocols: TCP, example: "ALPN(`h2`)", doc: "an ALPN protocol that the client offers", single: alpn},
 }
 
-// twins are matchers that rules of the other protocol have instead.
-var twins = map[string]string{"host": "hostsni", "hostheader": "hostsni", "hostregexp": "hostsniregexp", "hostsni": "host", "hostsniregexp": "hostregexp"}
+// protocolCounterparts are matchers that rules of the other protocol have instead.
+var protocolCounterparts = map[string]string{"host": "hostsni", "hostheader": "hostsni", "hostregexp": "hostsniregexp", "hostsni": "host", "hostsniregexp": "hostregexp"}
 
 // unknownMatcher says what to write instead of a name that rules of the protocol do not have.
 func unknownMatcher(protocol, name string) string {
-	if twin, found := matchers[twins[strings.ToLower(name)]]; found {
+	if twin, found := matchers[protocolCounterparts[strings.ToLower(name)]]; found {
 		return fmt.Sprintf("%s cannot be used in %s rules: use %s", name, protocol, twin.example)
 	}
 	var names []string
@@ -87,16 +87,16 @@ func unknownMatcher(protocol, name string) string {
 	return fmt.Sprintf("unknown matcher %.40s: %s rules support %s", name, protocol, strings.Join(names, ", "))
 }
 
-func leaf(name string, test func(*call) bool, args ...string) expr {
+func leaf(name string, test func(*matchInput) bool, args ...string) expr {
 	return expr{name: name, args: args, test: test}
 }
 
-// anything matches every call; Host(`*`) does.
-func anything(*call) bool { return true }
+// matchAll matches every call; Host(`*`) does.
+func matchAll(*matchInput) bool { return true }
 
 func exactHost(name string) func(string, func(string, ...any)) (expr, error) {
 	return func(arg string, note func(string, ...any)) (expr, error) {
-		if at := addressOf(arg); name == "Host" && at.path != "" { // the whole host is more than is asked for
+		if at := parseHostPath(arg); name == "Host" && at.path != "" { // the whole host is more than is asked for
 			return expr{}, fmt.Errorf("a host cannot include a path: use Host(%s) && PathPrefix(%s)", quote(at.host), quote(at.path))
 		}
 		host, err := hostName(arg, note)
@@ -104,9 +104,9 @@ func exactHost(name string) func(string, func(string, ...any)) (expr, error) {
 		case err != nil:
 			return expr{}, err
 		case host == "*":
-			return leaf(name, anything, host), nil
+			return leaf(name, matchAll, host), nil
 		case strings.HasPrefix(host, "*."):
-			return leaf(name, func(c *call) bool {
+			return leaf(name, func(c *matchInput) bool {
 				_, above, _ := strings.Cut(c.host, ".")
 				return above == host[2:]
 			}, host), nil
@@ -117,7 +117,7 @@ func exactHost(name string) func(string, func(string, ...any)) (expr, error) {
 		case strings.Trim(host, "abcdefghijklmnopqrstuvwxyz0123456789-_.:") != "":
 			return expr{}, fmt.Errorf("%.100q is not a valid host name", arg)
 		}
-		return leaf(name, func(c *call) bool { return c.host == host }, host), nil
+		return leaf(name, func(c *matchInput) bool { return c.host == host }, host), nil
 	}
 }
 
@@ -141,11 +141,11 @@ func hostName(arg string, note func(string, ...any)) (string, error) {
 	case strings.ContainsAny(host, " ,;"):
 		return "", errors.New("quote each name separately: (`a.example.org`, `b.example.org`)")
 	}
-	return ascii(host), nil
+	return toASCII(host), nil
 }
 
-// ascii is the name as browsers ask for it: ü.example is xn--tda.example. The standard library tells it in requests that it writes alone.
-func ascii(host string) string {
+// toASCII is the name as browsers ask for it: ü.example is xn--tda.example. The standard library tells it in requests that it writes alone.
+func toASCII(host string) string {
 	if strings.IndexFunc(host, func(r rune) bool { return r >= 0x80 }) < 0 {
 		return host
 	}
@@ -155,45 +155,45 @@ func ascii(host string) string {
 		return host
 	}
 	_, rest, _ := strings.Cut(sent.String(), "\r\nHost: ")
-	told, _, _ := strings.Cut(rest, "\r\n")
-	return cmp.Or(told, host)
+	out, _, _ := strings.Cut(rest, "\r\n")
+	return cmp.Or(out, host)
 }
 
-func hostLike(name string) func(string, func(string, ...any)) (expr, error) {
+func hostRegexp(name string) func(string, func(string, ...any)) (expr, error) {
 	return func(arg string, note func(string, ...any)) (expr, error) {
 		if strings.HasPrefix(arg, "*.") && !strings.ContainsAny(arg[1:], `*\(|[{`) {
 			note("this is a plain name, not a regular expression: use %s(%s)", strings.TrimSuffix(name, "Regexp"), quote(arg))
 			return exactHost(strings.TrimSuffix(name, "Regexp"))(arg, note)
 		}
 		if arg == "*" {
-			return leaf(strings.TrimSuffix(name, "Regexp"), anything, arg), nil
+			return leaf(strings.TrimSuffix(name, "Regexp"), matchAll, arg), nil
 		}
-		like, err := expression(arg, `[^.]+`, true)
+		like, err := compilePattern(arg, `[^.]+`, true)
 		if err != nil {
 			return expr{}, err
 		}
-		return leaf(name, func(c *call) bool { return like.MatchString(c.host) }, arg), nil
+		return leaf(name, func(c *matchInput) bool { return like.MatchString(c.host) }, arg), nil
 	}
 }
 
 func exactPath(arg string, note func(string, ...any)) (expr, error) {
-	want := rooted(arg, note)
-	if like, err := template(want, `[^/]+`, "$"); like != nil || err != nil {
-		return leaf("Path", func(c *call) bool { return like.MatchString(c.path) }, want), err
+	want := withLeadingSlash(arg, note)
+	if like, err := compileTemplate(want, `[^/]+`, "$"); like != nil || err != nil {
+		return leaf("Path", func(c *matchInput) bool { return like.MatchString(c.path) }, want), err
 	}
-	return leaf("Path", func(c *call) bool { return c.path == want }, want), nil
+	return leaf("Path", func(c *matchInput) bool { return c.path == want }, want), nil
 }
 
-func beginOfPath(arg string, note func(string, ...any)) (expr, error) {
-	want := rooted(arg, note)
-	if like, err := template(want, `[^/]+`, ""); like != nil || err != nil {
-		return leaf("PathPrefix", func(c *call) bool { return like.MatchString(c.path) }, want), err
+func pathPrefix(arg string, note func(string, ...any)) (expr, error) {
+	want := withLeadingSlash(arg, note)
+	if like, err := compileTemplate(want, `[^/]+`, ""); like != nil || err != nil {
+		return leaf("PathPrefix", func(c *matchInput) bool { return like.MatchString(c.path) }, want), err
 	}
-	return leaf("PathPrefix", func(c *call) bool { return strings.HasPrefix(c.path, want) }, want), nil
+	return leaf("PathPrefix", func(c *matchInput) bool { return strings.HasPrefix(c.path, want) }, want), nil
 }
 
-// rooted is the path with the slash that all paths begin with.
-func rooted(arg string, note func(string, ...any)) string {
+// withLeadingSlash is the path with the slash that all paths begin with.
+func withLeadingSlash(arg string, note func(string, ...any)) string {
 	if !strings.HasPrefix(arg, "/") {
 		note("paths must start with a slash: use %s", quote("/"+arg))
 		return "/" + arg
@@ -201,23 +201,23 @@ func rooted(arg string, note func(string, ...any)) string {
 	return arg
 }
 
-func pathLike(arg string, _ func(string, ...any)) (expr, error) {
-	like, err := expression(arg, `[^/]+`, false)
-	return leaf("PathRegexp", func(c *call) bool { return like.MatchString(c.path) }, arg), err
+func pathRegexp(arg string, _ func(string, ...any)) (expr, error) {
+	like, err := compilePattern(arg, `[^/]+`, false)
+	return leaf("PathRegexp", func(c *matchInput) bool { return like.MatchString(c.path) }, arg), err
 }
 
 func method(arg string, _ func(string, ...any)) (expr, error) {
 	want := strings.ToUpper(strings.TrimSpace(arg))
-	return leaf("Method", func(c *call) bool { return c.request.Method == want }, want), nil
+	return leaf("Method", func(c *matchInput) bool { return c.request.Method == want }, want), nil
 }
 
 func clientIP(arg string, _ func(string, ...any)) (expr, error) {
-	want, err := network(arg)
-	return leaf("ClientIP", func(c *call) bool { return want.Contains(c.from) }, want.String()), err
+	want, err := parsePrefix(arg)
+	return leaf("ClientIP", func(c *matchInput) bool { return want.Contains(c.from) }, want.String()), err
 }
 
-// network reads a range of addresses, or one address.
-func network(text string) (netip.Prefix, error) {
+// parsePrefix reads a range of addresses, or one address.
+func parsePrefix(text string) (netip.Prefix, error) {
 	text = strings.TrimSpace(text)
 	if a, err := netip.ParseAddr(text); err == nil {
 		a = a.Unmap().WithZone("")
@@ -234,7 +234,7 @@ func alpn(arg string, _ func(string, ...any)) (expr, error) {
 	if strings.EqualFold(arg, "acme-tls/1") {
 		return expr{}, errors.New("acme-tls/1 is reserved for the ingress's ACME challenges")
 	}
-	return leaf("ALPN", func(c *call) bool { return slices.Contains(c.protocols, arg) }, arg), nil
+	return leaf("ALPN", func(c *matchInput) bool { return slices.Contains(c.protocols, arg) }, arg), nil
 }
 
 func exactHeader(args []string) (expr, error) {
@@ -242,20 +242,20 @@ func exactHeader(args []string) (expr, error) {
 		return expr{}, errors.New("expected a header name and a value, as in Header(`X-Version`, `2`)")
 	}
 	name, want := http.CanonicalHeaderKey(args[0]), args[1]
-	return leaf("Header", func(c *call) bool { return slices.Contains(c.header(name), want) }, name, want), nil
+	return leaf("Header", func(c *matchInput) bool { return slices.Contains(c.header(name), want) }, name, want), nil
 }
 
-func headerLike(args []string) (expr, error) {
+func headerRegexp(args []string) (expr, error) {
 	if len(args) != 2 {
 		return expr{}, errors.New("expected a header name and a regular expression, as in HeaderRegexp(`Accept`, `^application/`)")
 	}
 	name := http.CanonicalHeaderKey(args[0])
-	like, err := compiled(args[1])
-	return leaf("HeaderRegexp", func(c *call) bool { return slices.ContainsFunc(c.header(name), like.MatchString) }, name, args[1]), err
+	like, err := compileRegexp(args[1])
+	return leaf("HeaderRegexp", func(c *matchInput) bool { return slices.ContainsFunc(c.header(name), like.MatchString) }, name, args[1]), err
 }
 
 // header is what the request says under the name. Of its host the library keeps the header apart.
-func (c *call) header(name string) []string {
+func (c *matchInput) header(name string) []string {
 	if name == "Host" {
 		return []string{c.request.Host}
 	}
@@ -268,46 +268,46 @@ func exactQuery(args []string) (expr, error) {
 		if len(args) > 2 {
 			return expr{}, errors.New("expected a parameter name and a value, as in Query(`page`, `2`)")
 		}
-		return parameter(args[0], strings.Join(args[1:], ""))
+		return queryParameter(args[0], strings.Join(args[1:], ""))
 	}
 	all := make([]expr, len(args))
 	for i, arg := range args {
 		name, value, _ := strings.Cut(arg, "=")
 		var err error
-		if all[i], err = parameter(name, value); err != nil {
+		if all[i], err = queryParameter(name, value); err != nil {
 			return expr{}, err
 		}
 	}
-	return join(and, all), nil
+	return join(opAnd, all), nil
 }
 
-func parameter(name, want string) (expr, error) {
-	if like, err := template(want, `.*`, "$"); like != nil || err != nil {
-		return leaf("Query", func(c *call) bool { return slices.ContainsFunc(c.asked()[name], like.MatchString) }, name, want), err
+func queryParameter(name, want string) (expr, error) {
+	if like, err := compileTemplate(want, `.*`, "$"); like != nil || err != nil {
+		return leaf("Query", func(c *matchInput) bool { return slices.ContainsFunc(c.queryValues()[name], like.MatchString) }, name, want), err
 	}
-	return leaf("Query", func(c *call) bool { return slices.Contains(c.asked()[name], want) }, name, want), nil
+	return leaf("Query", func(c *matchInput) bool { return slices.Contains(c.queryValues()[name], want) }, name, want), nil
 }
 
-func queryLike(args []string) (expr, error) {
+func queryRegexp(args []string) (expr, error) {
 	if len(args) != 2 {
 		return expr{}, errors.New("expected a parameter name and a regular expression, as in QueryRegexp(`page`, `^[0-9]+$`)")
 	}
-	like, err := compiled(args[1])
-	return leaf("QueryRegexp", func(c *call) bool { return slices.ContainsFunc(c.asked()[args[0]], like.MatchString) }, args...), err
+	like, err := compileRegexp(args[1])
+	return leaf("QueryRegexp", func(c *matchInput) bool { return slices.ContainsFunc(c.queryValues()[args[0]], like.MatchString) }, args...), err
 }
 
-// expression reads an expression as Traefik 2 has them, in braces within plain text, or as Traefik 3 has them: all of it is one.
-func expression(text, part string, anyCase bool) (*regexp.Regexp, error) {
-	if like, err := template(text, part, "$"); like != nil || err != nil {
+// compilePattern reads an expression as Traefik 2 has them, in braces within plain text, or as Traefik 3 has them: all of it is one.
+func compilePattern(text, part string, anyCase bool) (*regexp.Regexp, error) {
+	if like, err := compileTemplate(text, part, "$"); like != nil || err != nil {
 		return like, err
 	}
 	if anyCase {
 		text = "(?i)" + text
 	}
-	return compiled(text)
+	return compileRegexp(text)
 }
 
-func compiled(text string) (*regexp.Regexp, error) {
+func compileRegexp(text string) (*regexp.Regexp, error) {
 	like, err := regexp.Compile(text)
 	if err != nil {
 		return nil, fmt.Errorf("invalid regular expression: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: "))
@@ -315,17 +315,17 @@ func compiled(text string) (*regexp.Regexp, error) {
 	return like, nil
 }
 
-// template reads plain text with expressions in braces, as {name:[a-z]+}, or {name} for a part; nil if the text has none.
-func template(text, part, end string) (*regexp.Regexp, error) {
+// compileTemplate reads plain text with expressions in braces, as {name:[a-z]+}, or {name} for a part; nil if the text has none.
+func compileTemplate(text, part, end string) (*regexp.Regexp, error) {
 	var made strings.Builder
 	made.WriteByte('^')
 	rest, found := text, false
 	for {
-		at := brace(rest)
+		at := placeholderIndex(rest)
 		if at < 0 {
 			break
 		}
-		length := closing(rest[at:])
+		length := closingBrace(rest[at:])
 		if length < 0 {
 			return nil, errors.New("unclosed brace")
 		}
@@ -340,21 +340,21 @@ func template(text, part, end string) (*regexp.Regexp, error) {
 		return nil, nil
 	}
 	made.WriteString(regexp.QuoteMeta(rest) + end)
-	return compiled(made.String())
+	return compileRegexp(made.String())
 }
 
-// brace is where the first expression in braces begins, -1 if there is none. In regular expressions braces hold numbers, or stand behind \p and \x.
-func brace(text string) int {
+// placeholderIndex is where the first expression in braces begins, -1 if there is none. In regular expressions braces hold numbers, or stand behind \p and \x.
+func placeholderIndex(text string) int {
 	for i := 0; i+1 < len(text); i++ {
-		if text[i] == '{' && (letter(text[i+1]) || text[i+1] == '_') && (i < 2 || text[i-2] != '\\' || !strings.ContainsRune("pPx", rune(text[i-1]))) {
+		if text[i] == '{' && (isLetter(text[i+1]) || text[i+1] == '_') && (i < 2 || text[i-2] != '\\' || !strings.ContainsRune("pPx", rune(text[i-1]))) {
 			return i
 		}
 	}
 	return -1
 }
 
-// closing is where the brace that the text begins with is closed, -1 if it is not.
-func closing(text string) int {
+// closingBrace is where the brace that the text begins with is closed, -1 if it is not.
+func closingBrace(text string) int {
 	depth := 0
 	for i := range len(text) {
 		switch text[i] {
@@ -369,8 +369,8 @@ func closing(text string) int {
 	return -1
 }
 
-// clean is the path without detours, as most services understand it.
-func clean(p string) string {
+// cleanPath is the path without detours, as most services understand it.
+func cleanPath(p string) string {
 	if p == "" || p[0] != '/' {
 		return "/"
 	}

@@ -14,16 +14,16 @@ type expr struct {
 	of   []expr
 	name string   // of a matcher, as matchers has it
 	args []string // of a matcher, as it compares them
-	test func(*call) bool
+	test func(*matchInput) bool
 }
 
 type operator byte
 
 const (
-	match operator = iota // a matcher
-	and
-	or
-	not
+	opMatch operator = iota // a matcher
+	opAnd
+	opOr
+	opNot
 )
 
 // Bounds of rules. Longer ones are mistakes.
@@ -32,64 +32,66 @@ const (
 	maxDepth = 100
 )
 
-// fault is what is wrong with a rule, and where.
-type fault struct {
+// ruleError is what is wrong with a rule, and where.
+type ruleError struct {
 	at   int // in bytes
 	text string
 }
 
 // in says where in the rule the fault is, for people: characters count from 1.
-func (f fault) in(rule string) string {
+func (f ruleError) in(rule string) string {
 	if f.at >= len(rule) {
 		return "at the end: " + f.text
 	}
 	return fmt.Sprintf("at character %d: %s", utf8.RuneCountInString(rule[:f.at])+1, f.text)
 }
 
-// parser reads the rule of a router.
-type parser struct {
+// ruleParser reads the rule of a router.
+type ruleParser struct {
 	protocol string
 	rule     string
 	at       int
 	depth    int
-	notes    []fault // what is odd and works all the same
+	notes    []ruleError // what is odd and works all the same
 }
 
 // parse reads a rule of the protocol. The notes say what is odd about it and works all the same.
-func parse(protocol, rule string) (expr, []fault, *fault) {
-	p := &parser{protocol: protocol, rule: rule}
+func parse(protocol, rule string) (expr, []ruleError, *ruleError) {
+	p := &ruleParser{protocol: protocol, rule: rule}
 	if len(rule) > maxRule {
-		return expr{}, nil, &fault{maxRule, fmt.Sprintf("the rule exceeds the limit of %d characters: split it into several routers", maxRule)}
+		return expr{}, nil, &ruleError{maxRule, fmt.Sprintf("the rule exceeds the limit of %d characters: split it into several routers", maxRule)}
 	}
-	e, wrong := p.either()
-	if wrong == nil && !p.end() {
-		wrong = p.unexpected()
+	e, fault := p.parseOr()
+	if fault == nil && !p.atEnd() {
+		fault = p.unexpected()
 	}
-	return e, p.notes, wrong
+	return e, p.notes, fault
 }
 
-// either reads what `||` joins.
-func (p *parser) either() (expr, *fault) { return p.joined(or, '|', (*parser).both) }
+// parseOr reads what `||` joins.
+func (p *ruleParser) parseOr() (expr, *ruleError) { return p.joined(opOr, '|', (*ruleParser).parseAnd) }
 
-// both reads what `&&` joins.
-func (p *parser) both() (expr, *fault) { return p.joined(and, '&', (*parser).single) }
+// parseAnd reads what `&&` joins.
+func (p *ruleParser) parseAnd() (expr, *ruleError) {
+	return p.joined(opAnd, '&', (*ruleParser).parseUnary)
+}
 
-func (p *parser) joined(op operator, sign byte, next func(*parser) (expr, *fault)) (expr, *fault) {
-	first, wrong := next(p)
+func (p *ruleParser) joined(op operator, sign byte, next func(*ruleParser) (expr, *ruleError)) (expr, *ruleError) {
+	first, fault := next(p)
 	all := []expr{first}
-	for wrong == nil && !p.end() && p.rule[p.at] == sign {
+	for fault == nil && !p.atEnd() && p.rule[p.at] == sign {
 		at := p.at
 		p.at++
 		if p.at == len(p.rule) || p.rule[p.at] != sign {
-			return expr{}, &fault{at, fmt.Sprintf("expected %c%c", sign, sign)}
+			return expr{}, &ruleError{at, fmt.Sprintf("expected %c%c", sign, sign)}
 		}
 		p.at++
 		var e expr
-		e, wrong = next(p)
+		e, fault = next(p)
 		all = append(all, e)
 	}
-	if wrong != nil {
-		return expr{}, wrong
+	if fault != nil {
+		return expr{}, fault
 	}
 	return join(op, all), nil
 }
@@ -102,29 +104,29 @@ func join(op operator, all []expr) expr {
 	return expr{op: op, of: all}
 }
 
-// single reads a matcher, something in brackets, or the opposite of either.
-func (p *parser) single() (expr, *fault) {
+// parseUnary reads a matcher, something in brackets, or the opposite of either.
+func (p *ruleParser) parseUnary() (expr, *ruleError) {
 	p.depth++
 	defer func() { p.depth-- }()
 	if p.depth > maxDepth {
-		return expr{}, &fault{p.at, "parentheses and negations are nested too deeply"}
+		return expr{}, &ruleError{p.at, "parentheses and negations are nested too deeply"}
 	}
-	if p.end() {
-		return expr{}, &fault{len(p.rule), "expected a matcher such as Host(`shop.example.org`)"}
+	if p.atEnd() {
+		return expr{}, &ruleError{len(p.rule), "expected a matcher such as Host(`shop.example.org`)"}
 	}
 	switch at := p.at; p.rule[at] {
 	case '!':
 		p.at++
-		e, wrong := p.single()
-		return expr{op: not, of: []expr{e}}, wrong
+		e, fault := p.parseUnary()
+		return expr{op: opNot, of: []expr{e}}, fault
 	case '(':
 		p.at++
-		e, wrong := p.either()
-		if wrong != nil {
-			return e, wrong
+		e, fault := p.parseOr()
+		if fault != nil {
+			return e, fault
 		}
-		if p.end() {
-			return e, &fault{len(p.rule), fmt.Sprintf("the parenthesis at character %d is not closed", utf8.RuneCountInString(p.rule[:at])+1)}
+		if p.atEnd() {
+			return e, &ruleError{len(p.rule), fmt.Sprintf("the parenthesis at character %d is not closed", utf8.RuneCountInString(p.rule[:at])+1)}
 		}
 		if p.rule[p.at] != ')' {
 			return e, p.unexpected()
@@ -136,9 +138,9 @@ func (p *parser) single() (expr, *fault) {
 }
 
 // matcher reads a name and its arguments.
-func (p *parser) matcher() (expr, *fault) {
+func (p *ruleParser) matcher() (expr, *ruleError) {
 	start := p.at
-	for p.at < len(p.rule) && (letter(p.rule[p.at]) || p.at > start && p.rule[p.at] >= '0' && p.rule[p.at] <= '9') {
+	for p.at < len(p.rule) && (isLetter(p.rule[p.at]) || p.at > start && p.rule[p.at] >= '0' && p.rule[p.at] <= '9') {
 		p.at++
 	}
 	name := p.rule[start:p.at]
@@ -147,59 +149,59 @@ func (p *parser) matcher() (expr, *fault) {
 	}
 	m, known := matchers[strings.ToLower(name)]
 	if known = known && m.of(p.protocol); !known {
-		return expr{}, &fault{start, unknownMatcher(p.protocol, name)}
+		return expr{}, &ruleError{start, unknownMatcher(p.protocol, name)}
 	}
-	if p.end() || p.rule[p.at] != '(' {
-		if !p.end() && p.rule[p.at] == ':' {
-			return expr{}, &fault{p.at, fmt.Sprintf("this is Traefik 1 syntax: use %s", m.example)}
+	if p.atEnd() || p.rule[p.at] != '(' {
+		if !p.atEnd() && p.rule[p.at] == ':' {
+			return expr{}, &ruleError{p.at, fmt.Sprintf("this is Traefik 1 syntax: use %s", m.example)}
 		}
-		return expr{}, &fault{p.at, fmt.Sprintf("missing opening parenthesis: use %s", m.example)}
+		return expr{}, &ruleError{p.at, fmt.Sprintf("missing opening parenthesis: use %s", m.example)}
 	}
 	p.at++
 	var args []string
 	var places []int
 	for {
-		if p.end() {
-			return expr{}, &fault{len(p.rule), "missing closing parenthesis"}
+		if p.atEnd() {
+			return expr{}, &ruleError{len(p.rule), "missing closing parenthesis"}
 		}
-		if p.rule[p.at] == ')' && (len(args) == 0 || p.rule[p.before()] != ',') {
+		if p.rule[p.at] == ')' && (len(args) == 0 || p.rule[p.lastNonSpace()] != ',') {
 			p.at++
 			break
 		}
 		places = append(places, p.at)
-		arg, wrong := p.text(m)
-		if wrong != nil {
-			return expr{}, wrong
+		arg, fault := p.stringArg(m)
+		if fault != nil {
+			return expr{}, fault
 		}
 		args = append(args, arg)
-		if !p.end() && p.rule[p.at] == ',' {
+		if !p.atEnd() && p.rule[p.at] == ',' {
 			p.at++
-		} else if !p.end() && p.rule[p.at] != ')' {
-			return expr{}, &fault{p.at, "expected a comma or a closing parenthesis"}
+		} else if !p.atEnd() && p.rule[p.at] != ')' {
+			return expr{}, &ruleError{p.at, "expected a comma or a closing parenthesis"}
 		}
 	}
 	if len(args) == 0 {
-		return expr{}, &fault{p.at - 1, fmt.Sprintf("%s requires an argument, as in %s", m.name, m.example)}
+		return expr{}, &ruleError{p.at - 1, fmt.Sprintf("%s requires an argument, as in %s", m.name, m.example)}
 	}
-	return p.made(m, args, places)
+	return p.buildMatcher(m, args, places)
 }
 
-// before is the place of the last character that is no blank.
-func (p *parser) before() int {
+// lastNonSpace is the place of the last character that is no blank.
+func (p *ruleParser) lastNonSpace() int {
 	return len(strings.TrimRightFunc(p.rule[:p.at], unicode.IsSpace)) - 1
 }
 
-// made is the matcher for the arguments. One that takes a single argument and has several means any of them.
-func (p *parser) made(m matcher, args []string, places []int) (expr, *fault) {
+// buildMatcher is the matcher for the arguments. One that takes a single argument and has several means any of them.
+func (p *ruleParser) buildMatcher(m matcher, args []string, places []int) (expr, *ruleError) {
 	note := func(i int) func(string, ...any) {
 		return func(text string, values ...any) {
-			p.notes = append(p.notes, fault{places[i], fmt.Sprintf(text, values...)})
+			p.notes = append(p.notes, ruleError{places[i], fmt.Sprintf(text, values...)})
 		}
 	}
 	if m.pair != nil {
 		made, err := m.pair(args)
 		if err != nil {
-			return expr{}, &fault{places[0], err.Error()}
+			return expr{}, &ruleError{places[0], err.Error()}
 		}
 		return made, nil
 	}
@@ -207,23 +209,23 @@ func (p *parser) made(m matcher, args []string, places []int) (expr, *fault) {
 	for i, arg := range args {
 		made, err := m.single(arg, note(i))
 		if err != nil {
-			return expr{}, &fault{places[i], err.Error()}
+			return expr{}, &ruleError{places[i], err.Error()}
 		}
 		all[i] = made
 	}
-	return join(or, all), nil
+	return join(opOr, all), nil
 }
 
 // quotes are what texts may begin with, and what they end with then. Editors and web pages make some of them.
 var quotes = map[rune]string{'`': "`", '"': `"`, '\'': "'", '´': "´`'", '“': "”“\"", '”': "”“\"", '„': "“”\"", '‘': "’‘'", '’': "’‘'", '«': "»"}
 
-// text reads an argument.
-func (p *parser) text(m matcher) (string, *fault) {
+// stringArg reads an argument.
+func (p *ruleParser) stringArg(m matcher) (string, *ruleError) {
 	start := p.at
 	open, size := utf8.DecodeRuneInString(p.rule[start:])
 	ends := quotes[open]
 	if ends == "" {
-		return "", &fault{start, fmt.Sprintf("missing quotes: use %s", m.example)}
+		return "", &ruleError{start, fmt.Sprintf("missing quotes: use %s", m.example)}
 	}
 	length := strings.IndexAny(p.rule[start+size:], ends)
 	if open == '"' {
@@ -235,7 +237,7 @@ func (p *parser) text(m matcher) (string, *fault) {
 		}
 	}
 	if length < 0 {
-		return "", &fault{start, fmt.Sprintf("the string that starts here has no closing %s", ends[:firstSize(ends)])}
+		return "", &ruleError{start, fmt.Sprintf("the string that starts here has no closing %s", ends[:firstSize(ends)])}
 	}
 	text := p.rule[start+size : start+size+length]
 	p.at = start + size + length
@@ -248,27 +250,27 @@ func firstSize(s string) int {
 	return size
 }
 
-// end passes over blanks and reports whether nothing is left.
-func (p *parser) end() bool {
+// atEnd passes over blanks and reports whether nothing is left.
+func (p *ruleParser) atEnd() bool {
 	p.at = len(p.rule) - len(strings.TrimLeftFunc(p.rule[p.at:], unicode.IsSpace))
 	return p.at == len(p.rule)
 }
 
 // unexpected is the fault that what stands here does not belong here.
-func (p *parser) unexpected() *fault {
-	if p.end() {
-		return &fault{p.at, "unexpected end of rule"}
+func (p *ruleParser) unexpected() *ruleError {
+	if p.atEnd() {
+		return &ruleError{p.at, "unexpected end of rule"}
 	}
 	rest := p.rule[p.at:]
 	switch {
 	case rest[0] == ')':
-		return &fault{p.at, "unmatched closing parenthesis"}
-	case letter(rest[0]):
-		return &fault{p.at, "expected && or ||"}
+		return &ruleError{p.at, "unmatched closing parenthesis"}
+	case isLetter(rest[0]):
+		return &ruleError{p.at, "expected && or ||"}
 	case quotes[firstRune(rest)] != "":
-		return &fault{p.at, "expected a matcher before this string, such as Host(`shop.example.org`)"}
+		return &ruleError{p.at, "expected a matcher before this string, such as Host(`shop.example.org`)"}
 	}
-	return &fault{p.at, fmt.Sprintf("unexpected %q", firstRune(rest))}
+	return &ruleError{p.at, fmt.Sprintf("unexpected %q", firstRune(rest))}
 }
 
 func firstRune(s string) rune {
@@ -276,26 +278,26 @@ func firstRune(s string) rune {
 	return r
 }
 
-func letter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' }
+func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' }
 
 // matches reports whether the call is one that the rule means.
-func (e *expr) matches(c *call) bool {
+func (e *expr) matches(c *matchInput) bool {
 	switch e.op {
-	case and:
+	case opAnd:
 		for i := range e.of {
 			if !e.of[i].matches(c) {
 				return false
 			}
 		}
 		return true
-	case or:
+	case opOr:
 		for i := range e.of {
 			if e.of[i].matches(c) {
 				return true
 			}
 		}
 		return false
-	case not:
+	case opNot:
 		return !e.of[0].matches(c)
 	}
 	return e.test(c)
@@ -304,20 +306,20 @@ func (e *expr) matches(c *call) bool {
 // String is the rule as it would be written, the same for rules that differ in blanks, quotes or letter case.
 func (e expr) String() string {
 	switch e.op {
-	case not:
-		if e.of[0].op == match || e.of[0].op == not {
+	case opNot:
+		if e.of[0].op == opMatch || e.of[0].op == opNot {
 			return "!" + e.of[0].String()
 		}
 		return "!(" + e.of[0].String() + ")"
-	case and, or:
+	case opAnd, opOr:
 		parts := make([]string, len(e.of))
 		for i, part := range e.of {
 			parts[i] = part.String()
-			if e.op == and && part.op == or {
+			if e.op == opAnd && part.op == opOr {
 				parts[i] = "(" + parts[i] + ")"
 			}
 		}
-		return strings.Join(parts, map[operator]string{and: " && ", or: " || "}[e.op])
+		return strings.Join(parts, map[operator]string{opAnd: " && ", opOr: " || "}[e.op])
 	}
 	args := make([]string, len(e.args))
 	for i, arg := range e.args {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// asks makes a request written as "GET shop.example.org/path name: value from 10.0.0.1".
-func asks(t *testing.T, text string) (*http.Request, netip.Addr) {
+// parseRequest makes a request written as "GET shop.example.org/path name: value from 10.0.0.1".
+func parseRequest(t *testing.T, text string) (*http.Request, netip.Addr) {
 	t.Helper()
 	from := netip.MustParseAddr("203.0.113.9")
 	text, client, found := strings.Cut(text, " from ")
@@ -80,16 +80,16 @@ func TestRules(t *testing.T) {
 			t.Errorf("%s: %v", test.rule, problems)
 			continue
 		}
-		if r, from := asks(t, test.yes); m.HTTP("http", r, from) == nil {
+		if r, from := parseRequest(t, test.yes); m.HTTP("http", r, from) == nil {
 			t.Errorf("%s does not match %s", test.rule, test.yes)
 		}
-		if r, from := asks(t, test.no); m.HTTP("https", r, from) != nil {
+		if r, from := parseRequest(t, test.no); m.HTTP("https", r, from) != nil {
 			t.Errorf("%s matches %s", test.rule, test.no)
 		}
 	}
 }
 
-func TestRulesOfTCP(t *testing.T) {
+func TestTCPRules(t *testing.T) {
 	for _, test := range []struct{ rule, yes, no string }{ // the name and the protocols that a client offers, and its address
 		{"HostSNI(`db.example.org`)", "db.example.org", "example.org"},
 		{"HostSNI(`*`)", "", "-"},
@@ -122,7 +122,7 @@ func TestRulesOfTCP(t *testing.T) {
 	}
 }
 
-func TestWrongRulesSayWhatToWrite(t *testing.T) {
+func TestRuleErrors(t *testing.T) {
 	for _, test := range []struct{ protocol, rule, want string }{
 		{HTTP, "Hots(`a`)", "at character 1: unknown matcher Hots: did you mean Host(`shop.example.org`)?"},
 		{HTTP, "Host(`a`) & Path(`/`)", "at character 11: expected &&"},
@@ -151,10 +151,10 @@ func TestWrongRulesSayWhatToWrite(t *testing.T) {
 		{HTTP, strings.Repeat("(", 200), "at character 101: parentheses and negations are nested too deeply"},
 		{HTTP, strings.Repeat("x", 20000), "at character 16385: the rule exceeds the limit of 16384 characters: split it into several routers"},
 	} {
-		_, _, wrong := parse(test.protocol, test.rule)
-		if wrong == nil {
+		_, _, fault := parse(test.protocol, test.rule)
+		if fault == nil {
 			t.Errorf("%.100s is taken", test.rule)
-		} else if got := wrong.in(test.rule); got != test.want {
+		} else if got := fault.in(test.rule); got != test.want {
 			t.Errorf("%.100s\n got %s\nwant %s", test.rule, got, test.want)
 		}
 	}
@@ -166,19 +166,19 @@ func FuzzRule(f *testing.F) {
 		f.Add(seed, "GET a/x?a=b")
 	}
 	f.Fuzz(func(t *testing.T, rule, path string) {
-		e, _, wrong := parse(HTTP, rule)
-		if wrong != nil {
-			wrong.in(rule)
+		e, _, fault := parse(HTTP, rule)
+		if fault != nil {
+			fault.in(rule)
 			return
 		}
-		again, notes, wrong := parse(HTTP, e.String())
-		if wrong != nil && len(e.String()) <= maxRule {
-			t.Fatalf("%q is written as %q: %s", rule, e, wrong.in(e.String()))
+		again, notes, fault := parse(HTTP, e.String())
+		if fault != nil && len(e.String()) <= maxRule {
+			t.Fatalf("%q is written as %q: %s", rule, e, fault.in(e.String()))
 		}
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path, r.Host = path, path
-		one, two := call{host: bare(path), path: clean(path), request: r}, call{host: bare(path), path: clean(path), request: r}
-		if wrong == nil && (again.String() != e.String() || again.matches(&one) != e.matches(&two)) {
+		one, two := matchInput{host: normalizeHost(path), path: cleanPath(path), request: r}, matchInput{host: normalizeHost(path), path: cleanPath(path), request: r}
+		if fault == nil && (again.String() != e.String() || again.matches(&one) != e.matches(&two)) {
 			t.Fatalf("%q is written as %q, and that as %q (%v)", rule, e, again, notes)
 		}
 		m, problems := Compile(Table{Routers: []Router{{Protocol: HTTP, Rule: rule, Name: "r"}}})
@@ -192,14 +192,14 @@ func FuzzRule(f *testing.F) {
 	})
 }
 
-// TestARuleWithTooManyCasesGoesLast: nobody can tell what of it is an older job's.
-func TestARuleWithTooManyCasesGoesLast(t *testing.T) {
+// TestTooComplexRuleHasLowestPriority: nobody can tell what of it is an older job's.
+func TestTooComplexRuleHasLowestPriority(t *testing.T) {
 	hosts, paths := "Host(`shop.example.org`)", "Path(`/`)"
 	for i := range 150 {
 		hosts += fmt.Sprintf(" || Host(`h%d.example.org`)", i)
 		paths += fmt.Sprintf(" || Path(`/%d`)", i)
 	}
-	s := &scene{offers: []Offer{
+	s := &scenario{offers: []Offer{
 		{Origin: Origin{Job: "shop", From: "shop", Age: 1}, Tags: []string{"traefik.http.routers.shop.rule=Host(`shop.example.org`)"}},
 		{Origin: Origin{Job: "many", From: "many", Age: 2}, Tags: []string{"traefik.http.routers.many.rule=(" + hosts + ") && (" + paths + ")"}},
 	}}
@@ -209,7 +209,7 @@ func TestARuleWithTooManyCasesGoesLast(t *testing.T) {
 	}
 	m, _ := Compile(table)
 	for call, want := range map[string]string{"GET shop.example.org/1": "shop", "GET h1.example.org/1": "many"} {
-		r, from := asks(t, call)
+		r, from := parseRequest(t, call)
 		if found := m.HTTP(EntryHTTP, r, from); found == nil || found.Job != want {
 			t.Errorf("%s is for %v", call, found)
 		}

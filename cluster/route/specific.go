@@ -25,16 +25,16 @@ func equivalentLength(host, path string) int {
 }
 
 // addSpecific indexes a Specific router. Routers with the same host and path are ordered by age.
-func (x *index) addSpecific(c *candidate, spots []spot) {
+func (x *routerIndex) addSpecific(c *candidate, keys []indexKey) {
 	if x.specific == nil {
-		x.specific = newIndex()
+		x.specific = newRouterIndex()
 	}
-	for i := range spots {
-		if spots[i].path == "/" {
-			spots[i].path = ""
+	for i := range keys {
+		if keys[i].path == "/" {
+			keys[i].path = ""
 		}
 	}
-	x.specific.add(c, spots)
+	x.specific.add(c, keys)
 }
 
 // compareAge orders routers by the age of their jobs, and within a job as usual.
@@ -44,18 +44,18 @@ func compareAge(a, b *candidate) int {
 
 // mostSpecific returns the router that matches most specifically and its priority for this call,
 // or nil.
-func (x *index) mostSpecific(c *call) (*Router, int) {
+func (x *routerIndex) mostSpecific(c *matchInput) (*Router, int) {
 	if x == nil {
 		return nil, 0
 	}
 	_, above, _ := strings.Cut(c.host, ".")
-	for _, at := range [...]spot{{host: c.host}, {host: above, below: true}, {}} {
+	for _, at := range [...]indexKey{{host: c.host}, {host: above, wildcard: true}, {}} {
 		for _, length := range slices.Backward(x.lengths[at]) {
 			if length > len(c.path) {
 				continue
 			}
 			var best *candidate
-			for _, one := range x.lists[spot{at.host, at.below, c.path[:length]}] {
+			for _, one := range x.lists[indexKey{at.host, at.wildcard, c.path[:length]}] {
 				if (best == nil || compareAge(one, best) < 0) && one.rule.matches(c) {
 					best = one
 				}
@@ -69,7 +69,7 @@ func (x *index) mostSpecific(c *call) (*Router, int) {
 }
 
 // find returns the best router whose rule matches, or nil.
-func (x *index) find(c *call) *Router {
+func (x *routerIndex) find(c *matchInput) *Router {
 	if x == nil {
 		return nil
 	}

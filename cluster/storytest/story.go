@@ -12,8 +12,8 @@ import (
 var rewrite = flag.Bool("rewrite", false, "update the story files with the actual output; review the diff before committing")
 
 // Play tells each of the files in a folder that end in .txt, and fails where something else came of it than stands there. tell returns the whole text anew.
-func Play(t *testing.T, folder string, tell func(t *testing.T, text string) string) {
-	files, err := filepath.Glob(filepath.Join(folder, "*.txt"))
+func Play(t *testing.T, dir string, run func(t *testing.T, text string) string) {
+	files, err := filepath.Glob(filepath.Join(dir, "*.txt"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no stories: %v", err)
 	}
@@ -23,7 +23,7 @@ func Play(t *testing.T, folder string, tell func(t *testing.T, text string) stri
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := tell(t, string(want))
+			got := run(t, string(want))
 			if got == string(want) {
 				return
 			}

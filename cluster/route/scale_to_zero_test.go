@@ -2,8 +2,8 @@ package route
 
 import "testing"
 
-// TestServicesOfGroupsWithoutAnInstance are served as long as no instance says otherwise, and those that wake do so with an instance that is not well, too.
-func TestServicesOfGroupsWithoutAnInstance(t *testing.T) {
+// TestIdleServicesAreRouted are served as long as no instance says otherwise, and those that wake do so with an instance that is not well, too.
+func TestIdleServicesAreRouted(t *testing.T) {
 	offer := func(job, tag string, wakes bool) Offer {
 		return Offer{Origin: Origin{Namespace: "default", Job: job, From: "web"}, Group: "web", Tags: []string{tag}, Wakes: wakes}
 	}

@@ -3,16 +3,16 @@ package route
 import "slices"
 
 // Readings reads the same services again and again: of thousands few have other tags than the time before. The zero value is ready, for one goroutine.
-type Readings struct{ known map[whose][]known }
+type Readings struct{ cache map[serviceKey][]cachedRead }
 
-// whose is whose tags they are. Instances of two versions may have different ones.
-type whose struct {
+// serviceKey is whose tags they are. Instances of two versions may have different ones.
+type serviceKey struct {
 	Origin
 	group string
 }
 
-// known is what tags came to.
-type known struct {
+// cachedRead is what tags came to.
+type cachedRead struct {
 	tags, domains []string
 	part          Part
 	problems      []Problem
@@ -20,12 +20,12 @@ type known struct {
 
 // Read reads the tags of all these offers, in their order. What it has read before of others is forgotten.
 func (r *Readings) Read(offers []Offer) (parts []Part, problems []Problem) {
-	parts, next := make([]Part, len(offers)), make(map[whose][]known, len(offers))
+	parts, next := make([]Part, len(offers)), make(map[serviceKey][]cachedRead, len(offers))
 	for i, o := range offers {
-		key := whose{o.Origin, o.Group}
-		before := r.known[key]
-		at := slices.IndexFunc(before, func(k known) bool { return slices.Equal(k.tags, o.Tags) && slices.Equal(k.domains, o.Domains) })
-		var k known
+		key := serviceKey{o.Origin, o.Group}
+		before := r.cache[key]
+		at := slices.IndexFunc(before, func(k cachedRead) bool { return slices.Equal(k.tags, o.Tags) && slices.Equal(k.domains, o.Domains) })
+		var k cachedRead
 		if at >= 0 {
 			k = before[at]
 		} else {
@@ -38,6 +38,6 @@ func (r *Readings) Read(offers []Offer) (parts []Part, problems []Problem) {
 			parts[i].offer = o
 		}
 	}
-	r.known = next
+	r.cache = next
 	return parts, problems
 }

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// oldName is the middleware that words of Traefik 1 make. It belongs to the router that has the service's name. Those that people name are in lower case.
-const oldName = "Frontend"
+// v1MiddlewareName is the middleware that words of Traefik 1 make. It belongs to the router that has the service's name. Those that people name are in lower case.
+const v1MiddlewareName = "Frontend"
 
-// renamed are the words of Traefik 1 and what they are called since. @ is the service's name. Of a word that ends with a dot the rest is kept.
-var renamed = []struct{ before, since string }{
+// v1Keys are the words of Traefik 1 and what they are called since. @ is the service's name. Of a word that ends with a dot the rest is kept.
+var v1Keys = []struct{ before, since string }{
 	{"port", "services.@.loadbalancer.server.port"},
 	{"protocol", "services.@.loadbalancer.server.scheme"},
 	{"weight", "services.@.loadbalancer.server.weight"},
@@ -40,24 +40,24 @@ var renamed = []struct{ before, since string }{
 	{"backend.responseforwarding.", "services.@.loadbalancer.responseforwarding."},
 }
 
-// old reads a word of Traefik 1.
-func (r *reader) old(key string, t tag) error {
+// traefikV1 reads a word of Traefik 1.
+func (r *tagParser) traefikV1(key string, t tag) error {
 	switch {
 	case key == "backend" || key == "backend.maxconn.extractorfunc" || key == "frontend.ratelimit.extractorfunc":
 		return nil // there is one backend, and clients are told apart by their address
 	case key == "frontend.rule":
-		return r.oldRule(t)
+		return r.v1Rule(t)
 	case strings.HasPrefix(key, "frontend.ratelimit.rateset."):
 		option := key[strings.LastIndexByte(key, '.')+1:]
-		return r.option(HTTP, "middlewares."+oldName+".ratelimit."+option, t)
+		return r.option(HTTP, "middlewares."+v1MiddlewareName+".ratelimit."+option, t)
 	}
-	for _, word := range renamed {
+	for _, word := range v1Keys {
 		rest, found := strings.CutPrefix(key, word.before)
 		if !found || rest != "" && !strings.HasSuffix(word.before, ".") {
 			continue
 		}
 		since := strings.Replace(word.since, "@", r.name(), 1) + rest
-		if _, listed := words[strings.Replace(since, "."+oldName+".", ".", 1)+".*"]; !listed || !strings.HasSuffix(since, "headers") {
+		if _, listed := traefikKeys[strings.Replace(since, "."+v1MiddlewareName+".", ".", 1)+".*"]; !listed || !strings.HasSuffix(since, "headers") {
 			return r.option(HTTP, since, t)
 		}
 		for _, header := range strings.Split(t.value, "||") { // name:value||name:value
@@ -73,11 +73,11 @@ func (r *reader) old(key string, t tag) error {
 	return r.unknown(t, "")
 }
 
-// oldRule reads a rule of Traefik 1, such as Host:shop.example.org;PathPrefixStrip:/api. Parts of it change the path.
-func (r *reader) oldRule(t tag) error {
+// v1Rule reads a rule of Traefik 1, such as Host:shop.example.org;PathPrefixStrip:/api. Parts of it change the path.
+func (r *tagParser) v1Rule(t tag) error {
 	a := r.router(HTTP, r.name())
-	a.Rule, a.former = t.value, len(a.said) == 0
-	a.said.note("rule", t.index)
+	a.Rule, a.legacy = t.value, len(a.tags) == 0
+	a.tags.add("rule", t.index)
 	if colon := strings.IndexByte(t.value, ':'); colon < 0 && strings.Contains(t.value, "(") || strings.ContainsAny(t.value[:max(colon, 0)], "(`") {
 		return nil // one of today
 	}
@@ -92,16 +92,16 @@ func (r *reader) oldRule(t tag) error {
 			a.Rule = ""
 			return fmt.Errorf("%.60q is not a valid rule: use \"traefik.http.routers.%s.rule=Host(`shop.example.org`)\"", part, a.Name)
 		}
-		change := func(kind string) *Middleware { return &r.middle(HTTP, oldName).of(kind, t).Middleware }
+		change := func(kind string) *Middleware { return &r.middleware(HTTP, v1MiddlewareName).part(kind, t).Middleware }
 		match := name
 		switch name {
 		case "pathstrip", "pathprefixstrip":
 			match = strings.TrimSuffix(name, "strip")
-			change("stripprefix").StripPrefix.All = list(value)
+			change("stripprefix").StripPrefix.All = splitList(value)
 		case "pathstripregex", "pathprefixstripregex":
 			match = strings.TrimSuffix(name, "stripregex")
-			for _, one := range list(value) {
-				like, err := template(one, `[^/]+`, "")
+			for _, one := range splitList(value) {
+				like, err := compileTemplate(one, `[^/]+`, "")
 				if err == nil && like != nil {
 					one = like.String()
 				}
@@ -118,7 +118,7 @@ func (r *reader) oldRule(t tag) error {
 			*change("replacepathregex").ReplacePath = Replacement{Regex: regex, With: strings.TrimSpace(with)}
 			continue
 		}
-		args := list(value)
+		args := splitList(value)
 		for i := range args {
 			args[i] = quote(args[i])
 		}

@@ -32,9 +32,9 @@ func reached(t *testing.T, all []registered, requests []string) []string {
 	}
 	parts, _ := new(Readings).Read(Offers(cluster.NewCatalog([]cluster.Member{member}), []string{cluster.IngressDomain}))
 	table, _ := Join(parts, []string{"a:5432", "b:5433"})
-	m, wrong := Compile(table)
-	if len(wrong) > 0 {
-		t.Fatal(wrong)
+	m, fault := Compile(table)
+	if len(fault) > 0 {
+		t.Fatal(fault)
 	}
 	var got []string
 	for _, request := range requests {
@@ -55,7 +55,7 @@ func reached(t *testing.T, all []registered, requests []string) []string {
 	return got
 }
 
-func TestRequestsReachTheEndpointsThatAskForThem(t *testing.T) {
+func TestRequestsReachMatchingEndpoints(t *testing.T) {
 	const rule = "traefik.http.routers.r.rule="
 	for _, c := range []struct {
 		name string

@@ -12,20 +12,20 @@ import (
 
 const page = "../../docs/reference/ingress-tags.md"
 
-// TestManual holds the tables of the manual to the words that are there. Each stands behind a comment that names it. With -rewrite they are written.
-func TestManual(t *testing.T) {
+// TestReferencePage holds the tables of the manual to the words that are there. Each stands behind a comment that names it. With -rewrite they are written.
+func TestReferencePage(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
 	made := string(text)
 	tables := map[string]string{
-		"matchers":     manualOfMatchers(),
-		"routers":      manualOf(routerWords, "routers."),
-		"services":     manualOf(serviceWords, "services."),
-		"middlewares":  manualOf(middlewareWords, "middlewares."),
-		"ingress tags": manualOfPairs("ingress.", ownWords),
-		"urlprefix":    manualOfPairs("", fabioWords),
+		"matchers":     matcherTable(),
+		"routers":      keyTable(routerKeys, "routers."),
+		"services":     keyTable(serviceKeys, "services."),
+		"middlewares":  keyTable(middlewareKeys, "middlewares."),
+		"ingress tags": pairTable("ingress.", nativeKeys),
+		"urlprefix":    pairTable("", fabioOptions),
 	}
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
 		mark := "<!-- generated table: " + name + " -->\n"
@@ -50,20 +50,20 @@ func TestManual(t *testing.T) {
 	}
 }
 
-func manualOf(words []word, prefix string) string {
+func keyTable(words []tagKey, prefix string) string {
 	var table strings.Builder
 	table.WriteString("| Option | Protocols | Description |\n|---|---|---|\n")
 	for _, w := range words {
 		if strings.HasPrefix(w.name, "middlewares.ipwhitelist") {
 			continue // the same as ipallowlist
 		}
-		here := w.here
+		here := w.doc
 		if w.set == nil {
 			here = "no effect: " + here
 		}
 		of := "HTTP"
 		for _, also := range []string{TCP, UDP} {
-			if strings.Contains(w.also, also) {
+			if strings.Contains(w.protocols, also) {
 				of += ", " + strings.ToUpper(also)
 			}
 		}
@@ -76,11 +76,11 @@ func manualOf(words []word, prefix string) string {
 	return table.String()
 }
 
-func manualOfMatchers() string {
+func matcherTable() string {
 	rows := map[string]string{}
 	for _, m := range matchers {
 		of := map[string]string{HTTP: "HTTP", TCP: "TCP", HTTP + TCP: "HTTP, TCP"}[m.protocols]
-		rows[m.name] = fmt.Sprintf("| ``%s`` | %s | %s |\n", strings.ReplaceAll(strings.Replace(m.example, "Headers", "Header", 1), "|", "\\|"), of, m.here)
+		rows[m.name] = fmt.Sprintf("| ``%s`` | %s | %s |\n", strings.ReplaceAll(strings.Replace(m.example, "Headers", "Header", 1), "|", "\\|"), of, m.doc)
 	}
 	return "| Matcher | Protocols | Matches |\n|---|---|---|\n" + strings.Join(slices.Collect(func(yield func(string) bool) {
 		for _, name := range slices.Sorted(maps.Keys(rows)) {
@@ -91,10 +91,10 @@ func manualOfMatchers() string {
 	}), "")
 }
 
-func manualOfPairs(prefix string, words []struct{ name, here string }) string {
+func pairTable(prefix string, words []struct{ name, doc string }) string {
 	table := "| Option | Description |\n|---|---|\n"
 	for _, w := range words {
-		table += fmt.Sprintf("| `%s%s` | %s |\n", prefix, w.name, w.here)
+		table += fmt.Sprintf("| `%s%s` | %s |\n", prefix, w.name, w.doc)
 	}
 	return table
 }

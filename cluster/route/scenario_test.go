@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/cluster/storytest"
 )
 
-// TestStories tells what comes of tags. Each scene begins with ##. In it
+// TestScenarios tells what comes of tags. Each scene begins with ##. In it
 //
 //	entries pg:5432          are entry points of the ingress,
 //	domains example.org      what services without a host are below,
@@ -23,31 +23,31 @@ import (
 //	GET a.example/x          which router gets the request. So do "tcp pg NAME" and "udp dns".
 //
 // Lines that begin with > are what came of the line before.
-func TestStories(t *testing.T) {
+func TestScenarios(t *testing.T) {
 	storytest.Play(t, "testdata", func(t *testing.T, text string) string {
-		var told strings.Builder
-		s := &scene{}
+		var out strings.Builder
+		s := &scenario{}
 		for _, line := range strings.SplitAfter(text, "\n") {
 			if strings.HasPrefix(line, ">") {
 				continue
 			}
-			told.WriteString(line)
+			out.WriteString(line)
 			if strings.HasPrefix(line, "##") {
-				s = &scene{}
+				s = &scenario{}
 				continue
 			}
-			s.play(t, strings.TrimSuffix(line, "\n"), &told)
+			s.play(t, strings.TrimSuffix(line, "\n"), &out)
 		}
-		return told.String()
+		return out.String()
 	})
 }
 
-type scene struct {
+type scenario struct {
 	entries, domains []string
 	offers           []Offer
 }
 
-func (s *scene) play(t *testing.T, line string, told *strings.Builder) {
+func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 	fields := strings.Fields(line)
 	if len(fields) == 0 || strings.HasPrefix(line, "#") {
 		return
@@ -81,12 +81,12 @@ func (s *scene) play(t *testing.T, line string, told *strings.Builder) {
 	default:
 		table, problems := s.table()
 		if fields[0] == "table" {
-			tell(told, table, problems)
+			writeTable(out, table, problems)
 			return
 		}
-		m, wrong := Compile(table)
-		if len(wrong) > 0 {
-			t.Errorf("%v", wrong)
+		m, fault := Compile(table)
+		if len(fault) > 0 {
+			t.Errorf("%v", fault)
 		}
 		var found *Router
 		switch fields[0] {
@@ -95,7 +95,7 @@ func (s *scene) play(t *testing.T, line string, told *strings.Builder) {
 		case "udp":
 			found = m.UDP(fields[1])
 		default:
-			r, from := asks(t, line)
+			r, from := parseRequest(t, line)
 			entry := EntryHTTPS
 			if r.Method == "HTTP" { // the method is the entry point then
 				r.Method, entry = "GET", EntryHTTP
@@ -103,67 +103,67 @@ func (s *scene) play(t *testing.T, line string, told *strings.Builder) {
 			found = m.HTTP(entry, r, from)
 		}
 		if found == nil {
-			fmt.Fprintln(told, "> nobody")
+			fmt.Fprintln(out, "> nobody")
 			return
 		}
-		fmt.Fprintln(told, ">", found.Name)
+		fmt.Fprintln(out, ">", found.Name)
 	}
 }
 
-func (s *scene) table() (Table, []Problem) {
+func (s *scenario) table() (Table, []Problem) {
 	var parts []Part
 	var problems []Problem
 	for _, o := range s.offers {
-		part, wrong := Read(o)
-		parts, problems = append(parts, part), append(problems, wrong...)
+		part, fault := Read(o)
+		parts, problems = append(parts, part), append(problems, fault...)
 	}
-	table, wrong := Join(parts, s.entries)
-	return table, append(problems, wrong...)
+	table, fault := Join(parts, s.entries)
+	return table, append(problems, fault...)
 }
 
-func tell(told *strings.Builder, table Table, problems []Problem) {
+func writeTable(out *strings.Builder, table Table, problems []Problem) {
 	for _, r := range table.Routers {
-		fmt.Fprintf(told, "> %s %s %s", r.Protocol, r.Name, r.Rule)
+		fmt.Fprintf(out, "> %s %s %s", r.Protocol, r.Name, r.Rule)
 		if r.Priority != len(r.Rule) {
-			fmt.Fprintf(told, " priority %d", r.Priority)
+			fmt.Fprintf(out, " priority %d", r.Priority)
 		}
 		if len(r.Entries) > 0 {
-			fmt.Fprintf(told, " at %s", strings.Join(r.Entries, ", "))
+			fmt.Fprintf(out, " at %s", strings.Join(r.Entries, ", "))
 		}
 		if r.TLS != nil {
-			fmt.Fprintf(told, " TLS%s", short(*r.TLS))
+			fmt.Fprintf(out, " TLS%s", compactJSON(*r.TLS))
 		}
 		for _, m := range r.Middlewares {
-			fmt.Fprintf(told, " | %s", m)
+			fmt.Fprintf(out, " | %s", m)
 		}
-		fmt.Fprintf(told, " -> %s\n", r.Service)
+		fmt.Fprintf(out, " -> %s\n", r.Service)
 	}
 	for _, name := range slices.Sorted(maps.Keys(table.Middlewares)) {
-		fmt.Fprintf(told, "> %s: %s\n", name, short(table.Middlewares[name]))
+		fmt.Fprintf(out, "> %s: %s\n", name, compactJSON(table.Middlewares[name]))
 	}
 	for _, name := range slices.Sorted(maps.Keys(table.Services)) {
 		service := table.Services[name]
-		fmt.Fprintf(told, "> %s:", name)
+		fmt.Fprintf(out, "> %s:", name)
 		for _, e := range service.Endpoints {
-			fmt.Fprintf(told, " %s", e.Address)
+			fmt.Fprintf(out, " %s", e.Address)
 			if e.Weight != 0 {
-				fmt.Fprintf(told, " weight %d", e.Weight)
+				fmt.Fprintf(out, " weight %d", e.Weight)
 			}
 		}
 		service.Endpoints, service.Origin, service.Group, service.Wakes = nil, Origin{}, "", nil
-		fmt.Fprintf(told, " %s\n", short(service))
+		fmt.Fprintf(out, " %s\n", compactJSON(service))
 	}
 	for _, p := range problems {
 		sign := "-"
 		if p.Severe {
 			sign = "!"
 		}
-		fmt.Fprintf(told, "> %s %s\n", sign, p)
+		fmt.Fprintf(out, "> %s %s\n", sign, p)
 	}
 }
 
-// short is the value as JSON without what is empty.
-func short(value any) string {
+// compactJSON is the value as JSON without what is empty.
+func compactJSON(value any) string {
 	text, _ := json.Marshal(value)
 	var fields map[string]any
 	json.Unmarshal(text, &fields)

@@ -18,11 +18,11 @@ type Offer struct {
 
 // Part is what one service asks for. Join makes a table of all.
 type Part struct {
-	offer    Offer
-	routers  []asked
-	services []served
-	middles  []middle
-	canary   bool // to be kept apart from other instances of the service
+	offer       Offer
+	routers     []routerDef
+	services    []serviceDef
+	middlewares []middlewareDef
+	canary      bool // to be kept apart from other instances of the service
 }
 
 // With is the part with these endpoints, for who has read the same tags before.
@@ -34,25 +34,25 @@ func (p Part) With(endpoints []Endpoint) Part {
 // Served reports whether the service is to be reached through the ingress.
 func (p Part) Served() bool { return len(p.routers) > 0 }
 
-// asked is a router as tags ask for it: the names in it are those that tags have.
-type asked struct {
+// routerDef is a router as tags ask for it: the names in it are those that tags have.
+type routerDef struct {
 	Router
-	said      said
-	preferred bool // its priority is written
-	closed    bool // nobody is let in
-	bare      bool // of TCP, and no tag says which connections it gets: all of its entry points
-	former    bool // of another proxy or an older Traefik: what the service asks for by other tags goes before
-	rule      expr
+	tags             tagSources
+	explicitPriority bool // its priority is written
+	denyAll          bool // nobody is let in
+	noRule           bool // of TCP, and no tag says which connections it gets: all of its entry points
+	legacy           bool // of another proxy or an older Traefik: what the service asks for by other tags goes before
+	rule             expr
 }
 
-// said is which tags have said something of a router or a service, so that problems name them.
-type said []struct {
+// tagSources is which tags have said something of a router or a service, so that problems name them.
+type tagSources []struct {
 	option string // such as rule
 	tag    int
 }
 
 // at is the tag of the option; -1 if there is none.
-func (s said) at(option string) int {
+func (s tagSources) at(option string) int {
 	for _, one := range s {
 		if one.option == option {
 			return one.tag
@@ -61,22 +61,22 @@ func (s said) at(option string) int {
 	return -1
 }
 
-func (s *said) note(option string, tag int) {
+func (s *tagSources) add(option string, tag int) {
 	*s = append(*s, struct {
 		option string
 		tag    int
 	}{option, tag})
 }
 
-// served is a service as tags define it.
-type served struct {
+// serviceDef is a service as tags define it.
+type serviceDef struct {
 	Service
 	protocol, name string
 	port           uint16 // of the instances, if not the one that the service tells
-	said           said
-	elsewhere      Endpoint // in place of the instances, if its address is valid
+	tags           tagSources
+	fixedEndpoint  Endpoint // in place of the instances, if its address is valid
 	weight         int
-	deaf           bool // to the question of the ingress whether it is well
+	grpcHealth     bool // to the question of the ingress whether it is well
 	private        bool // for one router, which names it
 }
 

@@ -24,7 +24,7 @@ type binding struct {
 }
 
 // backend returns the service as one part defines it, and its preferred key.
-func (j *joiner) backend(p *Part, s *served) (Service, string) {
+func (j *tableBuilder) backend(p *Part, s *serviceDef) (Service, string) {
 	name := strings.ToLower(p.offer.From)
 	made := Service{}
 	if s != nil {
@@ -49,9 +49,9 @@ func (j *joiner) backend(p *Part, s *served) (Service, string) {
 
 // namedBackend returns the service that a router of another service refers to by name: the
 // endpoints of all parts that define it alike, one port per allocation.
-func (j *joiner) namedBackend(namespace, protocol, name string) (made Service, key string, found bool) {
-	for _, p := range j.offered[namespace+" "+name] {
-		s, defined := p.define(protocol, name, "")
+func (j *tableBuilder) namedBackend(namespace, protocol, name string) (made Service, key string, found bool) {
+	for _, p := range j.serviceParts[namespace+" "+name] {
+		s, defined := p.findService(protocol, name, "")
 		if !defined {
 			continue
 		}
@@ -60,7 +60,7 @@ func (j *joiner) namedBackend(namespace, protocol, name string) (made Service, k
 			made, key, found = next, nextKey, true
 			continue
 		}
-		if nextKey != key || !alike(made, next) {
+		if nextKey != key || !equalExceptEndpoints(made, next) {
 			continue
 		}
 		for _, e := range next.Endpoints {
@@ -72,8 +72,8 @@ func (j *joiner) namedBackend(namespace, protocol, name string) (made Service, k
 	return made, key, found
 }
 
-// pool gives each router in the table its service.
-func (j *joiner) pool() {
+// poolBackends gives each router in the table its service.
+func (j *tableBuilder) poolBackends() {
 	byOrigin := make(map[Origin][]*binding, len(j.bindings))
 	for i := range j.bindings {
 		b := &j.bindings[i]
@@ -107,8 +107,8 @@ func (j *joiner) pool() {
 // poolsWith reports whether b's router can send a request that both match to the other's endpoints.
 func (b *binding) poolsWith(other *binding) bool {
 	return other.part != b.part && other.part.canary == b.part.canary && other.router.Protocol == b.router.Protocol &&
-		containsAll(other.router.doors(), b.router.doors()) && slices.Equal(other.router.Middlewares, b.router.Middlewares) &&
-		alike(other.backend, b.backend)
+		containsAll(other.router.entryPoints(), b.router.entryPoints()) && slices.Equal(other.router.Middlewares, b.router.Middlewares) &&
+		equalExceptEndpoints(other.backend, b.backend)
 }
 
 func containsAll(list, wanted []string) bool {
@@ -117,7 +117,7 @@ func containsAll(list, wanted []string) bool {
 
 // shareCases adds routers for those cases of b's rule that more parts ask for than the whole rule,
 // such as the old host name during an update that adds a second one.
-func (j *joiner) shareCases(b *binding, whole, partial []*binding) {
+func (j *tableBuilder) shareCases(b *binding, whole, partial []*binding) {
 	if len(partial) == 0 {
 		return
 	}
@@ -140,11 +140,11 @@ func (j *joiner) shareCases(b *binding, whole, partial []*binding) {
 	for _, s := range shares {
 		r := j.table.Routers[b.index]
 		r.Rule = strings.Join(s.cases, " || ")
-		if _, _, wrong := parse(r.Protocol, r.Rule); wrong != nil {
+		if _, _, fault := parse(r.Protocol, r.Rule); fault != nil {
 			continue // too long when written out
 		}
 		// "+" sorts before "@", so the new router wins the tie with the one that it is made from.
-		r.Name = unused(strings.Replace(r.Name, "@", "+shared@", 1), func(name string) bool {
+		r.Name = uniqueKey(strings.Replace(r.Name, "@", "+shared@", 1), func(name string) bool {
 			_, taken := j.names[name]
 			return !taken
 		})
@@ -155,7 +155,7 @@ func (j *joiner) shareCases(b *binding, whole, partial []*binding) {
 }
 
 // addService puts b's backend into the table, with the endpoints of the others, and returns its key.
-func (j *joiner) addService(b *binding, others []*binding) string {
+func (j *tableBuilder) addService(b *binding, others []*binding) string {
 	made := b.backend
 	made.Endpoints = slices.Clone(made.Endpoints)
 	for _, other := range others {
@@ -163,16 +163,16 @@ func (j *joiner) addService(b *binding, others []*binding) string {
 	}
 	slices.SortFunc(made.Endpoints, func(a, b Endpoint) int { return cmp.Or(cmp.Compare(a.ID, b.ID), a.Address.Compare(b.Address)) })
 	made.Endpoints = slices.Compact(made.Endpoints)
-	key := unused(b.name, func(key string) bool {
+	key := uniqueKey(b.name, func(key string) bool {
 		before, taken := j.table.Services[key]
-		return !taken || slices.Equal(before.Endpoints, made.Endpoints) && alike(before, made)
+		return !taken || slices.Equal(before.Endpoints, made.Endpoints) && equalExceptEndpoints(before, made)
 	})
 	j.table.Services[key] = made
 	return key
 }
 
-// alike reports whether the services differ in nothing but endpoints.
-func alike(a, b Service) bool {
+// equalExceptEndpoints reports whether the services differ in nothing but endpoints.
+func equalExceptEndpoints(a, b Service) bool {
 	a.Endpoints, b.Endpoints = nil, nil
 	return reflect.DeepEqual(a, b)
 }

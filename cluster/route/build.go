@@ -17,14 +17,14 @@ import (
 // that the ingress has besides http and https, as "pg" or "pg:5432": tags may name them by their ports as well. AnyEntry is for who does not know them. Where
 // two jobs ask for the same, the older one has it, and both have a Problem.
 func Join(parts []Part, entries []string) (Table, []Problem) {
-	j := &joiner{
-		table:   Table{Services: map[string]Service{}, Middlewares: map[string]Middleware{}},
-		parts:   slices.Clone(parts),
-		entries: map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS},
-		owners:  make(map[claim]*asked, 2*len(parts)),
-		names:   make(map[string]int, len(parts)),
-		middles: map[string][]*Part{},
-		offered: make(map[string][]*Part, len(parts)),
+	j := &tableBuilder{
+		table:        Table{Services: map[string]Service{}, Middlewares: map[string]Middleware{}},
+		parts:        slices.Clone(parts),
+		entries:      map[string]string{"web": EntryHTTP, "websecure": EntryHTTPS, EntryHTTP: EntryHTTP, EntryHTTPS: EntryHTTPS, "80": EntryHTTP, "443": EntryHTTPS},
+		owners:       make(map[claim]*routerDef, 2*len(parts)),
+		names:        make(map[string]int, len(parts)),
+		middlewares:  map[string][]*Part{},
+		serviceParts: make(map[string][]*Part, len(parts)),
 	}
 	for _, entry := range entries {
 		name, port, _ := strings.Cut(entry, ":")
@@ -38,14 +38,14 @@ func Join(parts []Part, entries []string) (Table, []Problem) {
 			compareCanary(a.canary, b.canary), cmp.Compare(len(b.offer.Endpoints), len(a.offer.Endpoints)), slices.Compare(a.offer.Tags, b.offer.Tags))
 	})
 	for i := range j.parts {
-		j.note(&j.parts[i])
+		j.indexPart(&j.parts[i])
 	}
 	for i := range j.parts {
 		for k := range j.parts[i].routers {
-			j.router(&j.parts[i], &j.parts[i].routers[k])
+			j.addRouter(&j.parts[i], &j.parts[i].routers[k])
 		}
 	}
-	j.pool()
+	j.poolBackends()
 	return j.table, j.problems
 }
 
@@ -70,7 +70,7 @@ func Rivals(parts []Part) func(name string, tags []string) bool {
 				name, _, _ = strings.Cut(name, "@")
 				words = append(words, name)
 			}
-			for _, at := range spotsOf(a.rule) {
+			for _, at := range indexKeys(a.rule) {
 				words = append(words, strings.ToLower(cmp.Or(at.host, at.path, "/")))
 			}
 		}
@@ -78,13 +78,13 @@ func Rivals(parts []Part) func(name string, tags []string) bool {
 	slices.Sort(words)
 	words = slices.DeleteFunc(slices.Compact(words), func(word string) bool { return word == "" })
 	has := func(text string) bool {
-		return slices.ContainsFunc(words, func(word string) bool { return within(word, text) })
+		return slices.ContainsFunc(words, func(word string) bool { return containsFold(word, text) })
 	}
 	return func(name string, tags []string) bool { return has(name) || slices.ContainsFunc(tags, has) }
 }
 
-// within reports whether the text has the word in it, which is in lower case, whatever case the text's letters have.
-func within(word, text string) bool {
+// containsFold reports whether the text has the word in it, which is in lower case, whatever case the text's letters have.
+func containsFold(word, text string) bool {
 	for i := 0; i+len(word) <= len(text); i++ {
 		if c := text[i]; (c == word[0] || c|0x20 == word[0]) && strings.EqualFold(text[i:i+len(word)], word) {
 			return true
@@ -93,20 +93,20 @@ func within(word, text string) bool {
 	return false
 }
 
-// note remembers what other services may name.
-func (j *joiner) note(p *Part) {
-	for _, m := range p.middles {
+// indexPart remembers what other services may name.
+func (j *tableBuilder) indexPart(p *Part) {
+	for _, m := range p.middlewares {
 		key := m.protocol + " " + m.name
-		j.middles[key] = append(j.middles[key], p)
+		j.middlewares[key] = append(j.middlewares[key], p)
 	}
 	if !p.Served() {
 		return
 	}
 	key := p.offer.Namespace + " " + strings.ToLower(p.offer.From)
-	j.offered[key] = append(j.offered[key], p)
+	j.serviceParts[key] = append(j.serviceParts[key], p)
 	for _, s := range p.services {
 		if key := p.offer.Namespace + " " + s.name; !s.private {
-			j.offered[key] = append(j.offered[key], p)
+			j.serviceParts[key] = append(j.serviceParts[key], p)
 		}
 	}
 }
@@ -115,18 +115,18 @@ func (o Origin) compare(p Origin) int {
 	return cmp.Or(cmp.Compare(o.Namespace, p.Namespace), cmp.Compare(o.Job, p.Job), cmp.Compare(o.From, p.From))
 }
 
-type joiner struct {
-	table    Table
-	problems []Problem
-	parts    []Part
-	entries  map[string]string      // by what tags may call them
-	inner    map[innerPort]Endpoint // nil until somebody asks
-	owners   map[claim]*asked
-	names    map[string]int     // of routers, and where they are in the table
-	middles  map[string][]*Part // that define the middleware of a protocol and name
-	offered  map[string][]*Part // that define or are the service of a namespace and name
-	bindings []binding
-	chain    []string // middlewares that are being made, each used by the one before
+type tableBuilder struct {
+	table        Table
+	problems     []Problem
+	parts        []Part
+	entries      map[string]string      // by what tags may call them
+	inner        map[innerPort]Endpoint // nil until somebody asks
+	owners       map[claim]*routerDef
+	names        map[string]int     // of routers, and where they are in the table
+	middlewares  map[string][]*Part // that define the middleware of a protocol and name
+	serviceParts map[string][]*Part // that define or are the service of a namespace and name
+	bindings     []binding
+	chain        []string // middlewares that are being made, each used by the one before
 }
 
 // innerPort is a port in the network of an allocation.
@@ -138,36 +138,36 @@ type innerPort struct {
 // claim is what a router has for itself: all calls at an entry point that a case of its rule matches.
 type claim struct{ protocol, entry, when string }
 
-// tell adds a problem of the service that is about a tag, or about none with -1.
-func (j *joiner) tell(p *Part, at int, severe bool, text string, values ...any) {
-	j.problems = append(j.problems, Problem{Place: place(&p.offer, at), Text: fmt.Sprintf(text, values...), Severe: severe, Tag: at + 1, Origin: p.offer.Origin})
+// addProblem adds a problem of the service that is about a tag, or about none with -1.
+func (j *tableBuilder) addProblem(p *Part, at int, severe bool, text string, values ...any) {
+	j.problems = append(j.problems, Problem{Place: describeTag(&p.offer, at), Text: fmt.Sprintf(text, values...), Severe: severe, Tag: at + 1, Origin: p.offer.Origin})
 }
 
-// router puts the router into the table.
-func (j *joiner) router(p *Part, a *asked) {
+// addRouter puts the router into the table.
+func (j *tableBuilder) addRouter(p *Part, a *routerDef) {
 	r := a.Router
-	if !j.settleEntries(p, a, &r) {
+	if !j.resolveEntryPoints(p, a, &r) {
 		return
 	}
 	var found bool
-	b := binding{part: p, cases: claims(a.rule), index: -1}
+	b := binding{part: p, cases: claimKeys(a.rule), index: -1}
 	if b.backend, b.name, found = j.service(p, a); !found {
 		return
 	}
 	r.Middlewares = nil
-	if a.closed {
-		r.Middlewares = []string{j.closed()}
+	if a.denyAll {
+		r.Middlewares = []string{j.denyAll()}
 	}
 	for i, name := range a.Middlewares {
 		if slices.Contains(a.Middlewares[:i], name) {
 			continue
 		}
-		if key := j.middleware(p, a.Protocol, name, a.place("middlewares")); key != "" && !slices.Contains(r.Middlewares, key) {
+		if key := j.middleware(p, a.Protocol, name, a.tagIndex("middlewares")); key != "" && !slices.Contains(r.Middlewares, key) {
 			r.Middlewares = append(r.Middlewares, key)
 		}
 	}
 	same := false // as that of other instances of the service, which have other tags besides: these have come to them
-	r.Name = unused(qualified(a.Name, r.Origin), func(name string) bool {
+	r.Name = uniqueKey(qualified(a.Name, r.Origin), func(name string) bool {
 		i, taken := j.names[name]
 		same = taken && j.table.Routers[i].Protocol == r.Protocol && j.table.Routers[i].Rule == r.Rule && j.table.Routers[i].Origin == r.Origin &&
 			slices.Equal(j.table.Routers[i].Entries, r.Entries)
@@ -184,16 +184,16 @@ func (j *joiner) router(p *Part, a *asked) {
 	j.bindings = append(j.bindings, b)
 }
 
-// place is the tag with the option; that of the rule if none has it.
-func (a *asked) place(option string) int {
-	if at := a.said.at(option); at >= 0 {
+// tagIndex is the tag with the option; that of the rule if none has it.
+func (a *routerDef) tagIndex(option string) int {
+	if at := a.tags.at(option); at >= 0 {
 		return at
 	}
-	return a.said.at("rule")
+	return a.tags.at("rule")
 }
 
-// settleEntries gives the router its entry points, and reports whether it has any.
-func (j *joiner) settleEntries(p *Part, a *asked, r *Router) bool {
+// resolveEntryPoints gives the router its entry points, and reports whether it has any.
+func (j *tableBuilder) resolveEntryPoints(p *Part, a *routerDef, r *Router) bool {
 	var known, unknown []string
 	shared := false
 	for _, name := range a.Entries {
@@ -203,9 +203,9 @@ func (j *joiner) settleEntries(p *Part, a *asked, r *Router) bool {
 		}
 		if entry == "" {
 			unknown = append(unknown, name)
-		} else if a.bare && (entry == EntryHTTP || entry == EntryHTTPS) { // it would have them all, maybe for a rule that is misspelt
+		} else if a.noRule && (entry == EntryHTTP || entry == EntryHTTPS) { // it would have them all, maybe for a rule that is misspelt
 			shared = true
-			j.tell(p, a.place("entrypoints"), true, "the route is not served at %q, which all services share: add a rule, such as \"traefik.tcp.routers.%s.rule=HostSNI(`%s.example.org`)\"", name, a.Name, strings.ToLower(p.offer.From))
+			j.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served at %q, which all services share: add a rule, such as \"traefik.tcp.routers.%s.rule=HostSNI(`%s.example.org`)\"", name, a.Name, strings.ToLower(p.offer.From))
 		} else if !slices.Contains(known, entry) {
 			known = append(known, entry)
 		}
@@ -217,17 +217,17 @@ func (j *joiner) settleEntries(p *Part, a *asked, r *Router) bool {
 		if _, err := strconv.ParseUint(name, 10, 16); err == nil {
 			name, port = strings.ToLower(p.offer.From), name
 		}
-		j.tell(p, a.place("entrypoints"), true, "the route is not served: the ingress has no entry point %q; add `entry %q { port = %s }` to its configuration", unknown[0], name, port)
+		j.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served: the ingress has no entry point %q; add `entry %q { port = %s }` to its configuration", unknown[0], name, port)
 		return false
 	}
 	for _, name := range unknown {
-		j.tell(p, a.place("entrypoints"), false, "the route is not served at %q: the ingress has no such entry point", name)
+		j.addProblem(p, a.tagIndex("entrypoints"), false, "the route is not served at %q: the ingress has no such entry point", name)
 	}
 	switch {
 	case shared && len(known) == 0:
 		return false
-	case a.Protocol == UDP && len(known) == 0, a.Protocol == TCP && len(known) == 0 && !byTLS(a.rule):
-		j.tell(p, a.said.at("rule"), true, "the route is not served, because it specifies no port: add \"traefik.%s.routers.%s.entrypoints=NAME\", and add `entry \"NAME\" { port = … }` to the ingress configuration", a.Protocol, a.Name)
+	case a.Protocol == UDP && len(known) == 0, a.Protocol == TCP && len(known) == 0 && !needsTLS(a.rule):
+		j.addProblem(p, a.tags.at("rule"), true, "the route is not served, because it specifies no port: add \"traefik.%s.routers.%s.entrypoints=NAME\", and add `entry \"NAME\" { port = … }` to the ingress configuration", a.Protocol, a.Name)
 		return false
 	case a.Protocol == HTTP && r.TLS != nil && slices.Equal(known, []string{EntryHTTP}):
 		r.Entries = append(r.Entries, EntryHTTPS)
@@ -236,19 +236,19 @@ func (j *joiner) settleEntries(p *Part, a *asked, r *Router) bool {
 }
 
 // claim gives the router what no older one has, and reports whether that is anything. What others have already stays theirs, as they come first.
-func (j *joiner) claim(p *Part, a *asked, r *Router, all []string) (some bool) {
+func (j *tableBuilder) claim(p *Part, a *routerDef, r *Router, all []string) (some bool) {
 	if len(all) == 0 {
 		r.Priority, r.Specific = min(r.Priority, 1), false
-		j.tell(p, a.said.at("rule"), false, "the rule is too complex to check for conflicts, so other rules take precedence: split it into several routers")
+		j.addProblem(p, a.tags.at("rule"), false, "the rule is too complex to check for conflicts, so other rules take precedence: split it into several routers")
 		return true
 	}
-	lost := map[*asked][]string{} // by who has it
-	var owners []*asked
+	lost := map[*routerDef][]string{} // by who has it
+	var owners []*routerDef
 	for _, when := range all {
-		for _, entry := range r.doors() {
+		for _, entry := range r.entryPoints() {
 			at := claim{r.Protocol, entry, when}
 			owner := j.owners[at]
-			meant := owner != nil && a.preferred && r.Priority > owner.Priority && r.Namespace == owner.Namespace
+			meant := owner != nil && a.explicitPriority && r.Priority > owner.Priority && r.Namespace == owner.Namespace
 			if owner == nil || owner.Origin == r.Origin || meant {
 				if some = true; owner == nil {
 					j.owners[at] = a
@@ -265,18 +265,18 @@ func (j *joiner) claim(p *Part, a *asked, r *Router, all []string) (some bool) {
 		}
 	}
 	for _, owner := range owners {
-		what := strings.Join(lost[owner][:min(len(lost[owner]), maxTold)], ", ")
-		j.tell(p, a.said.at("rule"), true, "%s is already served by %s, which takes precedence", what, owner.seenFrom(r.Origin))
-		j.tell(j.partOf(owner), owner.said.at("rule"), false, "%s also claims %s: this route takes precedence", r.seenFrom(owner.Origin), what)
+		what := strings.Join(lost[owner][:min(len(lost[owner]), maxCasesInProblem)], ", ")
+		j.addProblem(p, a.tags.at("rule"), true, "%s is already served by %s, which takes precedence", what, owner.describeFor(r.Origin))
+		j.addProblem(j.partOf(owner), owner.tags.at("rule"), false, "%s also claims %s: this route takes precedence", r.describeFor(owner.Origin), what)
 	}
 	return some
 }
 
-// maxTold is how many parts of a rule a problem names.
-const maxTold = 5
+// maxCasesInProblem is how many parts of a rule a problem names.
+const maxCasesInProblem = 5
 
-// seenFrom names the service to another one. That of a job without a name is one that nobody may know.
-func (o Origin) seenFrom(other Origin) string {
+// describeFor names the service to another one. That of a job without a name is one that nobody may know.
+func (o Origin) describeFor(other Origin) string {
 	switch {
 	case o.Job == "":
 		return "a service in another namespace"
@@ -288,7 +288,7 @@ func (o Origin) seenFrom(other Origin) string {
 	return fmt.Sprintf("service %q of the same job", o.From)
 }
 
-func (j *joiner) partOf(a *asked) *Part {
+func (j *tableBuilder) partOf(a *routerDef) *Part {
 	for i := range j.parts {
 		if p := &j.parts[i]; p.offer.Origin == a.Origin {
 			return p
@@ -297,10 +297,10 @@ func (j *joiner) partOf(a *asked) *Part {
 	return &Part{}
 }
 
-// claims are the cases of a rule, each in one way for all rules that mean the same.
-func claims(rule expr) []string {
+// claimKeys are the cases of a rule, each in one way for all rules that mean the same.
+func claimKeys(rule expr) []string {
 	var all []string
-	for _, one := range cases(rule) {
+	for _, one := range disjunctiveCases(rule) {
 		var parts []string
 		for _, m := range one {
 			if text := m.String(); text != "PathPrefix(`/`)" && text != "Host(`*`)" && text != "HostSNI(`*`)" {
@@ -314,27 +314,27 @@ func claims(rule expr) []string {
 }
 
 // service returns the backend that gets the router's requests, and its preferred key.
-func (j *joiner) service(p *Part, a *asked) (backend Service, key string, found bool) {
+func (j *tableBuilder) service(p *Part, a *routerDef) (backend Service, key string, found bool) {
 	name, from, _ := strings.Cut(a.Service, "@")
 	if from == "internal" {
-		j.tell(p, a.place("service"), true, "the route is not served: %q is a Traefik internal service; `cluster ingress status` shows the state of the ingress", a.Service)
+		j.addProblem(p, a.tagIndex("service"), true, "the route is not served: %q is a Traefik internal service; `cluster ingress status` shows the state of the ingress", a.Service)
 		return Service{}, "", false
 	}
-	s, own := p.define(a.Protocol, name, a.Name)
+	s, own := p.findService(a.Protocol, name, a.Name)
 	if !own {
 		if backend, key, found = j.namedBackend(p.offer.Namespace, a.Protocol, name); found {
 			return backend, key, true
 		}
-		j.tell(p, a.place("service"), false, "service %q does not exist: requests go to the service with this tag", name)
-		s, _ = p.define(a.Protocol, "", a.Name)
+		j.addProblem(p, a.tagIndex("service"), false, "service %q does not exist: requests go to the service with this tag", name)
+		s, _ = p.findService(a.Protocol, "", a.Name)
 	}
 	backend, key = j.backend(p, s)
 	return backend, key, true
 }
 
-// define is what the tags say of the service with the name; nil if they say nothing of it. "" is what a router means that names none.
-func (p *Part) define(protocol, name, router string) (s *served, found bool) {
-	var public []*served
+// findService is what the tags say of the service with the name; nil if they say nothing of it. "" is what a router means that names none.
+func (p *Part) findService(protocol, name, router string) (s *serviceDef, found bool) {
+	var public []*serviceDef
 	for i := range p.services {
 		if s := &p.services[i]; s.protocol == protocol {
 			if s.name == name {
@@ -361,8 +361,8 @@ func (p *Part) define(protocol, name, router string) (s *served, found bool) {
 	return nil, true
 }
 
-// inside is the endpoint that is the port in the network of the allocation.
-func (j *joiner) inside(at innerPort) (e Endpoint, found bool) {
+// innerEndpoint is the endpoint that is the port in the network of the allocation.
+func (j *tableBuilder) innerEndpoint(at innerPort) (e Endpoint, found bool) {
 	if j.inner == nil {
 		j.inner = map[innerPort]Endpoint{}
 		for i := range j.parts {
@@ -378,13 +378,13 @@ func (j *joiner) inside(at innerPort) (e Endpoint, found bool) {
 }
 
 // endpoints are where the instances take requests for the service.
-func (j *joiner) endpoints(p *Part, s *served) []Endpoint {
+func (j *tableBuilder) endpoints(p *Part, s *serviceDef) []Endpoint {
 	all := slices.Clone(p.offer.Endpoints)
 	if s == nil {
 		return all
 	}
-	if s.elsewhere.Address.IsValid() {
-		return []Endpoint{s.elsewhere}
+	if s.fixedEndpoint.Address.IsValid() {
+		return []Endpoint{s.fixedEndpoint}
 	}
 	lost := false
 	for i := range all {
@@ -393,7 +393,7 @@ func (j *joiner) endpoints(p *Part, s *served) []Endpoint {
 		if s.port == 0 || s.port == e.Address.Port() || s.port == e.Inner {
 			continue
 		}
-		if other, found := j.inside(innerPort{e.ID, s.port}); found {
+		if other, found := j.innerEndpoint(innerPort{e.ID, s.port}); found {
 			e.Address, e.Inner = other.Address, other.Inner
 		} else if e.Inner == 0 {
 			e.Address = netip.AddrPortFrom(e.Address.Addr(), s.port)
@@ -402,41 +402,41 @@ func (j *joiner) endpoints(p *Part, s *served) []Endpoint {
 		}
 	}
 	if lost {
-		j.tell(p, s.said.at("loadbalancer.server.port"), false, "no service in the group registers port %d: requests go to the port of service %q", s.port, p.offer.From)
+		j.addProblem(p, s.tags.at("loadbalancer.server.port"), false, "no service in the group registers port %d: requests go to the port of service %q", s.port, p.offer.From)
 	}
 	return all
 }
 
-// closed is the key of the middleware that lets nobody in.
-func (j *joiner) closed() string {
+// denyAll is the key of the middleware that lets nobody in.
+func (j *tableBuilder) denyAll() string {
 	j.table.Middlewares["closed"] = Middleware{AllowFrom: &AllowFrom{Status: 503}}
 	return "closed"
 }
 
 // middleware puts the middleware that a service means by the name into the table, and gives its key; "" if it does nothing. Nobody is let in where there is none.
-func (j *joiner) middleware(p *Part, protocol, name string, at int) string {
+func (j *tableBuilder) middleware(p *Part, protocol, name string, at int) string {
 	name, _, _ = strings.Cut(name, "@")
-	of, m := j.findMiddle(p, protocol, name)
+	of, m := j.findMiddleware(p, protocol, name)
 	if m == nil {
-		j.tell(p, at, true, "middleware %q is not defined, so all requests are denied: add \"traefik.%s.middlewares.%s.…\" to the tags of this or another service", name, protocol, name)
-		return j.closed()
+		j.addProblem(p, at, true, "middleware %q is not defined, so all requests are denied: add \"traefik.%s.middlewares.%s.…\" to the tags of this or another service", name, protocol, name)
+		return j.denyAll()
 	}
 	key := qualified(name, of.offer.Origin)
 	if protocol != HTTP {
 		key += "/" + protocol
 	}
 	if slices.Contains(j.chain, key) || len(j.chain) > maxDepth {
-		j.tell(p, at, true, "middleware %q refers to itself, so all requests are denied", name)
-		return j.closed()
+		j.addProblem(p, at, true, "middleware %q refers to itself, so all requests are denied", name)
+		return j.denyAll()
 	}
 	j.chain = append(j.chain, key)
 	defer func() { j.chain = j.chain[:len(j.chain)-1] }()
 	var made []string
-	for _, piece := range m.pieces {
+	for _, piece := range m.parts {
 		one := piece.Middleware
 		switch {
-		case piece.closed:
-			made = append(made, j.closed())
+		case piece.denyAll:
+			made = append(made, j.denyAll())
 			continue
 		case one.Chain != nil:
 			for _, inner := range one.Chain {
@@ -449,10 +449,10 @@ func (j *joiner) middleware(p *Part, protocol, name string, at int) string {
 			continue
 		}
 		own := key
-		if len(m.pieces) > 1 {
+		if len(m.parts) > 1 {
 			own += "/" + piece.kind
 		}
-		made = append(made, j.keep(own, one))
+		made = append(made, j.addMiddleware(own, one))
 	}
 	switch len(made) {
 	case 0:
@@ -460,12 +460,12 @@ func (j *joiner) middleware(p *Part, protocol, name string, at int) string {
 	case 1:
 		return made[0]
 	}
-	return j.keep(key, Middleware{Chain: made})
+	return j.addMiddleware(key, Middleware{Chain: made})
 }
 
-// keep puts the middleware into the table under the key, or one like it if another has it.
-func (j *joiner) keep(key string, m Middleware) string {
-	key = unused(key, func(key string) bool {
+// addMiddleware puts the middleware into the table under the key, or one like it if another has it.
+func (j *tableBuilder) addMiddleware(key string, m Middleware) string {
+	key = uniqueKey(key, func(key string) bool {
 		before, taken := j.table.Middlewares[key]
 		return !taken || reflect.DeepEqual(before, m)
 	})
@@ -473,20 +473,20 @@ func (j *joiner) keep(key string, m Middleware) string {
 	return key
 }
 
-// findMiddle is the middleware of the name that is nearest to the service: its own, one of its job, of its namespace, of any other.
-func (j *joiner) findMiddle(p *Part, protocol, name string) (*Part, *middle) {
+// findMiddleware is the middleware of the name that is nearest to the service: its own, one of its job, of its namespace, of any other.
+func (j *tableBuilder) findMiddleware(p *Part, protocol, name string) (*Part, *middlewareDef) {
 	for _, near := range []func(Origin) bool{
 		func(Origin) bool { return false },
 		func(o Origin) bool { return o.Namespace == p.offer.Namespace && o.Job == p.offer.Job },
 		func(o Origin) bool { return o.Namespace == p.offer.Namespace },
 		func(Origin) bool { return true },
 	} {
-		for _, of := range j.middles[protocol+" "+name] {
+		for _, of := range j.middlewares[protocol+" "+name] {
 			if of != p && !near(of.offer.Origin) {
 				continue
 			}
-			for k := range of.middles {
-				if m := &of.middles[k]; m.protocol == protocol && m.name == name {
+			for k := range of.middlewares {
+				if m := &of.middlewares[k]; m.protocol == protocol && m.name == name {
 					return of, m
 				}
 			}
@@ -504,8 +504,8 @@ func qualified(name string, o Origin) string {
 	return name
 }
 
-// unused is the key, or the first one made of it, that is free.
-func unused(key string, free func(string) bool) string {
+// uniqueKey is the key, or the first one made of it, that is free.
+func uniqueKey(key string, free func(string) bool) string {
 	for n, base := 2, key; !free(key); n++ {
 		key = fmt.Sprintf("%s~%d", base, n)
 	}
@@ -516,7 +516,7 @@ func unused(key string, free func(string) bool) string {
 func (t Table) Hosts() []string {
 	all := map[string]bool{}
 	for _, r := range t.Routers {
-		if r.Protocol == UDP || !slices.Contains(r.doors(), EntryHTTPS) && r.TLS == nil || r.TLS != nil && r.TLS.Passthrough {
+		if r.Protocol == UDP || !slices.Contains(r.entryPoints(), EntryHTTPS) && r.TLS == nil || r.TLS != nil && r.TLS.Passthrough {
 			continue
 		}
 		names := r.names()
@@ -536,24 +536,24 @@ func (t Table) Hosts() []string {
 func (t Table) Alike() func(name string) bool {
 	var all []expr
 	for _, r := range t.Routers {
-		if r.Protocol != HTTP || !slices.Contains(r.doors(), EntryHTTPS) && r.TLS == nil || !strings.Contains(strings.ToLower(r.Rule), "regexp") {
+		if r.Protocol != HTTP || !slices.Contains(r.entryPoints(), EntryHTTPS) && r.TLS == nil || !strings.Contains(strings.ToLower(r.Rule), "regexp") {
 			continue
 		}
-		if rule, _, wrong := parse(r.Protocol, r.Rule); wrong == nil {
+		if rule, _, fault := parse(r.Protocol, r.Rule); fault == nil {
 			all = append(all, hostExpressions(rule)...)
 		}
 	}
 	return func(name string) bool {
-		return slices.ContainsFunc(all, func(e expr) bool { return e.test(&call{host: name}) })
+		return slices.ContainsFunc(all, func(e expr) bool { return e.test(&matchInput{host: name}) })
 	}
 }
 
 // hostExpressions are the matchers of a rule that name hosts by one.
 func hostExpressions(e expr) (all []expr) {
-	if e.op == match && e.name == "HostRegexp" {
+	if e.op == opMatch && e.name == "HostRegexp" {
 		return []expr{e}
 	}
-	if e.op != not {
+	if e.op != opNot {
 		for _, part := range e.of {
 			all = append(all, hostExpressions(part)...)
 		}
@@ -563,16 +563,16 @@ func hostExpressions(e expr) (all []expr) {
 
 // names are the hosts in the router's rule.
 func (r *Router) names() []string {
-	rule, _, wrong := parse(r.Protocol, r.Rule)
-	if wrong != nil {
+	rule, _, fault := parse(r.Protocol, r.Rule)
+	if fault != nil {
 		return nil
 	}
-	return hosts(rule)
+	return ruleHosts(rule)
 }
 
-// hosts are those that a rule names.
-func hosts(e expr) []string {
-	if e.op == not {
+// ruleHosts are those that a rule names.
+func ruleHosts(e expr) []string {
+	if e.op == opNot {
 		return nil
 	}
 	var all []string
@@ -580,7 +580,7 @@ func hosts(e expr) []string {
 		all = append(all, e.args[0])
 	}
 	for _, part := range e.of {
-		all = append(all, hosts(part)...)
+		all = append(all, ruleHosts(part)...)
 	}
 	return all
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// own is what a service asks for by the short words that begin with ingress.
-type own struct {
-	asked   bool
+// nativeTags is what a service asks for by the short words that begin with ingress.
+type nativeTags struct {
+	present bool
 	tag     int
-	hosts   []address
+	hosts   []hostPath
 	path    string
 	strip   bool
 	port    string
 	portTag int
 }
 
-// address is a host, and the path there if people have written one behind it.
-type address struct{ host, path string }
+// hostPath is a host, and the path there if people have written one behind it.
+type hostPath struct{ host, path string }
 
-// addressOf reads a host as people copy it: shop.example.org, or https://shop.example.org/api.
-func addressOf(text string) address {
+// parseHostPath reads a host as people copy it: shop.example.org, or https://shop.example.org/api.
+func parseHostPath(text string) hostPath {
 	if _, rest, found := strings.Cut(text, "://"); found {
 		text = rest
 	}
@@ -35,38 +35,38 @@ func addressOf(text string) address {
 	if path = strings.Trim(path, "/"); path != "" {
 		path = "/" + path
 	}
-	return address{host, path}
+	return hostPath{host, path}
 }
 
-// ownWords are those short words, with what they do, for the manual.
-var ownWords = []struct{ name, here string }{
+// nativeKeys are those short words, with what they do, for the manual.
+var nativeKeys = []struct{ name, doc string }{
 	{"host", "comma-separated host names, each with an optional path, as in `shop.example.org/api`; default `SERVICE.ingress.cluster.internal`"},
 	{"path", "path prefix, such as `/api`; without a host it applies to all hosts"},
 	{"strip", "removes the path prefix before forwarding"},
 	{"port", "ingress port to forward, such as `5432` (TCP) or `53/udp`; the ingress configuration must open it"},
 }
 
-// short reads one of the short words.
-func (r *reader) short(key string, t tag) error {
-	o := &r.own
-	if !o.asked || key == "host" {
+// nativeTag reads one of the short words.
+func (r *tagParser) nativeTag(key string, t tag) error {
+	o := &r.native
+	if !o.present || key == "host" {
 		o.tag = t.index
 	}
-	o.asked = true
+	o.present = true
 	switch key {
 	case "host":
-		for _, one := range list(t.value) {
-			o.hosts = append(o.hosts, addressOf(one))
+		for _, one := range splitList(t.value) {
+			o.hosts = append(o.hosts, parseHostPath(one))
 		}
 	case "path":
 		o.path = "/" + strings.Trim(t.value, "/")
 	case "strip":
-		return truth(t.value, &o.strip)
+		return storeBool(t.value, &o.strip)
 	case "port":
 		o.port, o.portTag = strings.ToLower(t.value), t.index
 	default:
-		names := make([]string, len(ownWords))
-		for i, w := range ownWords {
+		names := make([]string, len(nativeKeys))
+		for i, w := range nativeKeys {
 			names[i] = w.name
 		}
 		if near := cluster.Nearest(key, names); near != "" {
@@ -77,22 +77,22 @@ func (r *reader) short(key string, t tag) error {
 	return nil
 }
 
-// another is a new router with the service's name, or one like it if that is taken.
-func (r *reader) another(protocol string) *asked {
+// newRouter is a new router with the service's name, or one like it if that is taken.
+func (r *tagParser) newRouter(protocol string) *routerDef {
 	free := func(name string) bool {
-		return !slices.ContainsFunc(r.routers, func(a asked) bool { return a.Protocol == protocol && a.Name == name && len(a.said) > 0 })
+		return !slices.ContainsFunc(r.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name && len(a.tags) > 0 })
 	}
 	name := r.name()
 	if !free(name) {
-		name = unused(name+"-ingress", free)
+		name = uniqueKey(name+"-ingress", free)
 	}
 	return r.router(protocol, name)
 }
 
-// finishOwn makes the routers that the short words ask for: one for each path.
-func (r *reader) finishOwn() {
-	o := &r.own
-	if !o.asked {
+// finishNative makes the routers that the short words ask for: one for each path.
+func (r *tagParser) finishNative() {
+	o := &r.native
+	if !o.present {
 		return
 	}
 	if o.port != "" {
@@ -100,12 +100,12 @@ func (r *reader) finishOwn() {
 		if protocol != UDP {
 			protocol = TCP
 		}
-		a := r.another(protocol)
+		a := r.newRouter(protocol)
 		if a.Entries = []string{port}; protocol == TCP {
 			a.Rule = "HostSNI(`*`)"
 		}
-		a.said.note("rule", o.tag)
-		a.said.note("entrypoints", o.portTag)
+		a.tags.add("rule", o.tag)
+		a.tags.add("entrypoints", o.portTag)
 		if len(o.hosts) == 0 && o.path == "" {
 			return
 		}
@@ -122,17 +122,17 @@ func (r *reader) finishOwn() {
 	if len(paths) == 0 {
 		paths = []string{o.path}
 	} else if o.path != "" && hosts[o.path] == nil {
-		r.odd(tag{index: o.tag}, "already includes a path, so ingress.path has no effect")
+		r.warn(tag{index: o.tag}, "already includes a path, so ingress.path has no effect")
 	}
 	for _, path := range paths {
-		r.below(hosts[path], path)
+		r.addPathRouter(hosts[path], path)
 	}
 }
 
-// below makes the router for the path of the hosts; without any that of all hosts.
-func (r *reader) below(names []string, path string) {
-	a := r.another(HTTP)
-	a.said.note("rule", r.own.tag)
+// addPathRouter makes the router for the path of the hosts; without any that of all hosts.
+func (r *tagParser) addPathRouter(names []string, path string) {
+	a := r.newRouter(HTTP)
+	a.tags.add("rule", r.native.tag)
 	var hosts []string
 	shortest := ""
 	for _, host := range names {
@@ -147,7 +147,7 @@ func (r *reader) below(names []string, path string) {
 	a.Rule = strings.Join(hosts, " || ")
 	switch {
 	case path == "" && a.Rule == "":
-		a.Rule = r.anyHost(a)
+		a.Rule = r.defaultRule(a)
 		return
 	case path == "/" && a.Rule == "":
 		a.Rule = "PathPrefix(`/`)"
@@ -164,9 +164,9 @@ func (r *reader) below(names []string, path string) {
 	default:
 		a.Rule = "(" + a.Rule + ") && (" + below + ")"
 	}
-	if r.own.strip {
+	if r.native.strip {
 		name := a.Name + "-strip"
-		r.middle(HTTP, name).of("stripprefix", noTag).StripPrefix.All = []string{path}
+		r.middleware(HTTP, name).part("stripprefix", noTag).StripPrefix.All = []string{path}
 		a.Middlewares = append(a.Middlewares, name)
 	}
 }
