@@ -197,8 +197,8 @@ func (pa *portAssigner) tryAssign(n Node, seed [16]byte, index int32) ([]cluster
 	return ports, portFailure{}
 }
 
-// freePort returns the first free port from start to last, wrapping around to first, or 0 if there
-// is none.
+// freePort returns the first free port from start to last, wrapping around to first, or 0 if all are
+// taken.
 func freePort(taken, reserved cluster.PortSet, start, first, last int) int {
 	search := func(from, to int) int {
 		for from != 0 {

@@ -1,6 +1,8 @@
-// Package figure has what is measured of programs: counters, gauges and histograms with their labels, and the text in which Prometheus reads them.
+// Package figure defines metrics (counters, gauges and histograms with labels), and encodes them in
+// the Prometheus text format.
 //
-// That text is some lines of code. The libraries that write it bring another encoding of the same with them, which is 2 MB of the program.
+// The format takes only a few lines of code, whereas the client libraries bring a second encoding
+// that adds 2 MB to the binary.
 package figure
 
 import (
@@ -12,30 +14,30 @@ import (
 	"strings"
 )
 
-// ContentType is that of [Text].
+// ContentType is the media type of [Text].
 const ContentType = "text/plain; version=0.0.4; charset=utf-8"
 
-// Figure is a number.
+// Figure is one metric sample.
 type Figure struct {
 	Name  string // such as cluster_client_lease_failures_total
 	Help  string
-	Total bool // it only grows while the program lives
+	Total bool // a counter: it only increases during the process's life
 	Value float64
-	// Labels tell figures of one name apart, which all have the same ones.
+	// Labels distinguish samples with the same name, which must all have the same label names.
 	Labels map[string]string
-	// Histogram is in place of Total and Value; nil: it is a single number.
+	// Histogram replaces Total and Value, unless it is nil.
 	Histogram *Histogram
 }
 
-// Histogram counts values by steps.
+// Histogram counts values in cumulative buckets.
 type Histogram struct {
-	Steps  []float64 // ascending
-	Within []uint64  // for each step, how many values are not above it
-	Count  uint64    // of all values
+	Steps  []float64 // upper bounds, ascending
+	Within []uint64  // for each bound, the number of values at or below it
+	Count  uint64    // total number of values
 	Sum    float64
 }
 
-// Add counts a value.
+// Add records a value.
 func (h *Histogram) Add(value float64) {
 	for i, step := range h.Steps {
 		if value <= step {
@@ -46,12 +48,12 @@ func (h *Histogram) Add(value float64) {
 	h.Sum += value
 }
 
-// Sort puts figures of one name beside each other, in the order that they had.
+// Sort groups the samples by name, keeping their order within a name.
 func Sort(all []Figure) {
 	sort.SliceStable(all, func(i, j int) bool { return all[i].Name < all[j].Name })
 }
 
-// Text is the figures as Prometheus reads them. It sorts them.
+// Text encodes the samples in the Prometheus text format. It sorts them in place.
 func Text(all []Figure) []byte {
 	Sort(all)
 	var b bytes.Buffer

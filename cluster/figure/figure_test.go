@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// TestPrometheusParsesText has its own parser do so.
+// This uses Prometheus's own parser.
 func TestPrometheusParsesText(t *testing.T) {
 	h := &Histogram{Steps: []float64{.1, 1}, Within: make([]uint64, 2)}
 	for _, value := range []float64{.05, .1, .5, 7} {

@@ -9,6 +9,8 @@ import (
 	"strings"
 )
 
+// This file pools the backends of a service's parts.
+//
 // A service can have several parts: its versions during a deployment, canaries with canary_tags, or
 // several service blocks with one name. A request goes only to the endpoints of the parts whose own
 // tags ask for it.
@@ -17,7 +19,7 @@ import (
 type binding struct {
 	part    *Part
 	router  Router
-	cases   []string // see claims
+	cases   []string // see claimKeys
 	name    string   // preferred key in Table.Services
 	backend Service
 	index   int // in Table.Routers; -1 if another part's router stands for it
@@ -35,7 +37,7 @@ func (j *tableBuilder) backend(p *Part, s *serviceDef) (Service, string) {
 	}
 	made.Endpoints = j.endpoints(p, s)
 	if p.canary {
-		name += "-canary" // it has its requests by a rule of its own, or none
+		name += "-canary" // a canary gets requests only through its own rule
 	}
 	key := qualified(name, p.offer.Origin)
 	if made.Sticky != nil && made.Sticky.Cookie == "" {
@@ -72,7 +74,7 @@ func (j *tableBuilder) namedBackend(namespace, protocol, name string) (made Serv
 	return made, key, found
 }
 
-// poolBackends gives each router in the table its service.
+// poolBackends assigns each router in the table its service.
 func (j *tableBuilder) poolBackends() {
 	byOrigin := make(map[Origin][]*binding, len(j.bindings))
 	for i := range j.bindings {
@@ -171,7 +173,7 @@ func (j *tableBuilder) addService(b *binding, others []*binding) string {
 	return key
 }
 
-// equalExceptEndpoints reports whether the services differ in nothing but endpoints.
+// equalExceptEndpoints reports whether two services differ only in their endpoints.
 func equalExceptEndpoints(a, b Service) bool {
 	a.Endpoints, b.Endpoints = nil, nil
 	return reflect.DeepEqual(a, b)

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// registered is a service block of an allocation. A port below 0 is one whose checks fail.
+// registered is a service block of an allocation. A negative port means that its checks fail.
 type registered struct {
 	job   string
 	alloc byte
@@ -19,7 +19,7 @@ type registered struct {
 	tags  string
 }
 
-// reached returns the ports that each request reaches. Jobs are as old as their first mention.
+// reached returns the ports that each request reaches. Jobs are ordered in age by first mention.
 func reached(t *testing.T, all []registered, requests []string) []string {
 	t.Helper()
 	member := cluster.Member{State: cluster.MemberAlive}

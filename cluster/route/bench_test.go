@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// offers are services as a large cluster has them: most have a host of their own, some a path of one that all share.
+// offers returns the services of a large cluster: most have their own host, and some a path on a
+// shared host.
 func offers(n int) []Offer {
 	all := make([]Offer, n)
 	for i := range all {
@@ -63,7 +64,7 @@ func BenchmarkMatch(b *testing.B) {
 	}
 }
 
-// BenchmarkTable makes the table of 10,000 services anew, as each change of the catalog may ask for.
+// BenchmarkTable rebuilds the table for 10,000 services, as any catalog change can require.
 func BenchmarkTable(b *testing.B) {
 	all := offers(10_000)
 	b.Run("read", func(b *testing.B) {
@@ -73,7 +74,7 @@ func BenchmarkTable(b *testing.B) {
 			}
 		}
 	})
-	b.Run("again", func(b *testing.B) { // one of them has other tags each time
+	b.Run("again", func(b *testing.B) { // one service changes its tags each time
 		var r Readings
 		r.Read(all)
 		for i := 0; b.Loop(); i++ {
@@ -104,7 +105,7 @@ func BenchmarkTable(b *testing.B) {
 	})
 }
 
-// TestTagCacheMatchesFreshRead: whatever changes from one time to the next, the table is as if all were read anew.
+// After any change, the cache gives the same table as parsing everything again.
 func TestTagCacheMatchesFreshRead(t *testing.T) {
 	var r Readings
 	all := offers(20)

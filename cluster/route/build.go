@@ -13,9 +13,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Join makes the table of what all services ask for. Routers, services and middlewares of one may name those of others. The entries are the entry points
-// that the ingress has besides http and https, as "pg" or "pg:5432": tags may name them by their ports as well. AnyEntry is for who does not know them. Where
-// two jobs ask for the same, the older one has it, and both have a Problem.
+// Join builds the routing table from the parsed tags of all services. A service can refer to the
+// services and middlewares of others. entries lists the ingress's entry points besides http and
+// https, as "pg" or "pg:5432"; tags can also refer to them by port. A caller that does not know
+// them passes AnyEntry. If two jobs claim the same route, the older one wins, and both get a
+// Problem.
 func Join(parts []Part, entries []string) (Table, []Problem) {
 	j := &tableBuilder{
 		table:        Table{Services: map[string]Service{}, Middlewares: map[string]Middleware{}},
@@ -34,7 +36,7 @@ func Join(parts []Part, entries []string) (Table, []Problem) {
 		}
 	}
 	slices.SortFunc(j.parts, func(a, b Part) int {
-		return cmp.Or(cmp.Compare(a.offer.Age, b.offer.Age), a.offer.Origin.compare(b.offer.Origin), // of one service the part with most instances goes first
+		return cmp.Or(cmp.Compare(a.offer.Age, b.offer.Age), a.offer.Origin.compare(b.offer.Origin), // within one service, the part with the most endpoints goes first
 			compareCanary(a.canary, b.canary), cmp.Compare(len(b.offer.Endpoints), len(a.offer.Endpoints)), slices.Compare(a.offer.Tags, b.offer.Tags))
 	})
 	for i := range j.parts {
@@ -60,10 +62,10 @@ func compareCanary(a, b bool) int {
 	return -1
 }
 
-// Rivals returns what tells whether a service of the name with these tags may matter to the parts: it may want the same, or be named by one of them. It is
-// quick, and says yes rather too often.
+// Rivals returns a filter for services that could affect the parts, by claiming the same route or
+// by being referenced. The filter is fast, and can return false positives.
 func Rivals(parts []Part) func(name string, tags []string) bool {
-	var words []string // of which one is in the tags of such services
+	var words []string // such a service's name or tags contain one of these
 	for _, p := range parts {
 		for _, a := range p.routers {
 			for _, name := range append(slices.Clone(a.Middlewares), a.Service) {
@@ -83,7 +85,7 @@ func Rivals(parts []Part) func(name string, tags []string) bool {
 	return func(name string, tags []string) bool { return has(name) || slices.ContainsFunc(tags, has) }
 }
 
-// containsFold reports whether the text has the word in it, which is in lower case, whatever case the text's letters have.
+// containsFold reports whether text contains the lowercase word, ignoring case.
 func containsFold(word, text string) bool {
 	for i := 0; i+len(word) <= len(text); i++ {
 		if c := text[i]; (c == word[0] || c|0x20 == word[0]) && strings.EqualFold(text[i:i+len(word)], word) {
@@ -93,7 +95,7 @@ func containsFold(word, text string) bool {
 	return false
 }
 
-// indexPart remembers what other services may name.
+// indexPart indexes the definitions that other services can refer to.
 func (j *tableBuilder) indexPart(p *Part) {
 	for _, m := range p.middlewares {
 		key := m.protocol + " " + m.name
@@ -119,31 +121,32 @@ type tableBuilder struct {
 	table        Table
 	problems     []Problem
 	parts        []Part
-	entries      map[string]string      // by what tags may call them
-	inner        map[innerPort]Endpoint // nil until somebody asks
+	entries      map[string]string      // by every name that tags can use
+	inner        map[innerPort]Endpoint // built on first use
 	owners       map[claim]*routerDef
-	names        map[string]int     // of routers, and where they are in the table
-	middlewares  map[string][]*Part // that define the middleware of a protocol and name
-	serviceParts map[string][]*Part // that define or are the service of a namespace and name
+	names        map[string]int     // index in the table by router name
+	middlewares  map[string][]*Part // defining parts, by protocol and name
+	serviceParts map[string][]*Part // parts that define or are a service, by namespace and name
 	bindings     []binding
-	chain        []string // middlewares that are being made, each used by the one before
+	chain        []string // stack of middlewares being resolved, to detect cycles
 }
 
-// innerPort is a port in the network of an allocation.
+// innerPort is a port in an allocation's network.
 type innerPort struct {
 	alloc string
 	port  uint16
 }
 
-// claim is what a router has for itself: all calls at an entry point that a case of its rule matches.
+// claim is the traffic that one router owns: everything on an entry point that matches one case of
+// its rule.
 type claim struct{ protocol, entry, when string }
 
-// addProblem adds a problem of the service that is about a tag, or about none with -1.
+// addProblem adds a problem about the service's tag at that index, or about no tag for -1.
 func (j *tableBuilder) addProblem(p *Part, at int, severe bool, text string, values ...any) {
 	j.problems = append(j.problems, Problem{Place: describeTag(&p.offer, at), Text: fmt.Sprintf(text, values...), Severe: severe, Tag: at + 1, Origin: p.offer.Origin})
 }
 
-// addRouter puts the router into the table.
+// addRouter adds the router to the table.
 func (j *tableBuilder) addRouter(p *Part, a *routerDef) {
 	r := a.Router
 	if !j.resolveEntryPoints(p, a, &r) {
@@ -166,7 +169,7 @@ func (j *tableBuilder) addRouter(p *Part, a *routerDef) {
 			r.Middlewares = append(r.Middlewares, key)
 		}
 	}
-	same := false // as that of other instances of the service, which have other tags besides: these have come to them
+	same := false // another part of the service has added an identical router, which this one joins
 	r.Name = uniqueKey(qualified(a.Name, r.Origin), func(name string) bool {
 		i, taken := j.names[name]
 		same = taken && j.table.Routers[i].Protocol == r.Protocol && j.table.Routers[i].Rule == r.Rule && j.table.Routers[i].Origin == r.Origin &&
@@ -184,7 +187,7 @@ func (j *tableBuilder) addRouter(p *Part, a *routerDef) {
 	j.bindings = append(j.bindings, b)
 }
 
-// tagIndex is the tag with the option; that of the rule if none has it.
+// tagIndex returns the index of the tag that set the option, or else that of the rule.
 func (a *routerDef) tagIndex(option string) int {
 	if at := a.tags.at(option); at >= 0 {
 		return at
@@ -192,7 +195,7 @@ func (a *routerDef) tagIndex(option string) int {
 	return a.tags.at("rule")
 }
 
-// resolveEntryPoints gives the router its entry points, and reports whether it has any.
+// resolveEntryPoints sets the router's entry points, and reports whether it can be served.
 func (j *tableBuilder) resolveEntryPoints(p *Part, a *routerDef, r *Router) bool {
 	var known, unknown []string
 	shared := false
@@ -203,7 +206,7 @@ func (j *tableBuilder) resolveEntryPoints(p *Part, a *routerDef, r *Router) bool
 		}
 		if entry == "" {
 			unknown = append(unknown, name)
-		} else if a.noRule && (entry == EntryHTTP || entry == EntryHTTPS) { // it would have them all, maybe for a rule that is misspelt
+		} else if a.noRule && (entry == EntryHTTP || entry == EntryHTTPS) { // it would take all their traffic, perhaps only because its rule tag is misspelled
 			shared = true
 			j.addProblem(p, a.tagIndex("entrypoints"), true, "the route is not served at %q, which all services share: add a rule, such as \"traefik.tcp.routers.%s.rule=HostSNI(`%s.example.org`)\"", name, a.Name, strings.ToLower(p.offer.From))
 		} else if !slices.Contains(known, entry) {
@@ -235,14 +238,15 @@ func (j *tableBuilder) resolveEntryPoints(p *Part, a *routerDef, r *Router) bool
 	return true
 }
 
-// claim gives the router what no older one has, and reports whether that is anything. What others have already stays theirs, as they come first.
+// claim gives the router the cases that no older router owns, and reports whether it got any.
+// Earlier routers keep theirs.
 func (j *tableBuilder) claim(p *Part, a *routerDef, r *Router, all []string) (some bool) {
 	if len(all) == 0 {
 		r.Priority, r.Specific = min(r.Priority, 1), false
 		j.addProblem(p, a.tags.at("rule"), false, "the rule is too complex to check for conflicts, so other rules take precedence: split it into several routers")
 		return true
 	}
-	lost := map[*routerDef][]string{} // by who has it
+	lost := map[*routerDef][]string{} // by owner
 	var owners []*routerDef
 	for _, when := range all {
 		for _, entry := range r.entryPoints() {
@@ -272,10 +276,11 @@ func (j *tableBuilder) claim(p *Part, a *routerDef, r *Router, all []string) (so
 	return some
 }
 
-// maxCasesInProblem is how many parts of a rule a problem names.
+// maxCasesInProblem limits the cases of a rule that a problem lists.
 const maxCasesInProblem = 5
 
-// describeFor names the service to another one. That of a job without a name is one that nobody may know.
+// describeFor describes the service in a problem for another one. An empty job name means that the
+// reader may not see it.
 func (o Origin) describeFor(other Origin) string {
 	switch {
 	case o.Job == "":
@@ -297,7 +302,7 @@ func (j *tableBuilder) partOf(a *routerDef) *Part {
 	return &Part{}
 }
 
-// claimKeys are the cases of a rule, each in one way for all rules that mean the same.
+// claimKeys returns the cases of a rule in a canonical form, equal for equivalent rules.
 func claimKeys(rule expr) []string {
 	var all []string
 	for _, one := range disjunctiveCases(rule) {
@@ -332,7 +337,8 @@ func (j *tableBuilder) service(p *Part, a *routerDef) (backend Service, key stri
 	return backend, key, true
 }
 
-// findService is what the tags say of the service with the name; nil if they say nothing of it. "" is what a router means that names none.
+// findService returns the tags' definition of the named service, or nil if they define nothing for
+// it. The name "" is for a router that names no service.
 func (p *Part) findService(protocol, name, router string) (s *serviceDef, found bool) {
 	var public []*serviceDef
 	for i := range p.services {
@@ -361,7 +367,7 @@ func (p *Part) findService(protocol, name, router string) (s *serviceDef, found 
 	return nil, true
 }
 
-// innerEndpoint is the endpoint that is the port in the network of the allocation.
+// innerEndpoint returns the endpoint for a port in an allocation's network.
 func (j *tableBuilder) innerEndpoint(at innerPort) (e Endpoint, found bool) {
 	if j.inner == nil {
 		j.inner = map[innerPort]Endpoint{}
@@ -377,7 +383,7 @@ func (j *tableBuilder) innerEndpoint(at innerPort) (e Endpoint, found bool) {
 	return e, found
 }
 
-// endpoints are where the instances take requests for the service.
+// endpoints returns the backends for the service definition.
 func (j *tableBuilder) endpoints(p *Part, s *serviceDef) []Endpoint {
 	all := slices.Clone(p.offer.Endpoints)
 	if s == nil {
@@ -407,13 +413,14 @@ func (j *tableBuilder) endpoints(p *Part, s *serviceDef) []Endpoint {
 	return all
 }
 
-// denyAll is the key of the middleware that lets nobody in.
+// denyAll returns the key of the middleware that denies all requests.
 func (j *tableBuilder) denyAll() string {
 	j.table.Middlewares["closed"] = Middleware{AllowFrom: &AllowFrom{Status: 503}}
 	return "closed"
 }
 
-// middleware puts the middleware that a service means by the name into the table, and gives its key; "" if it does nothing. Nobody is let in where there is none.
+// middleware resolves a middleware name for a service, adds it to the table and returns its key, or
+// "" if it has no effect. An undefined middleware denies all requests.
 func (j *tableBuilder) middleware(p *Part, protocol, name string, at int) string {
 	name, _, _ = strings.Cut(name, "@")
 	of, m := j.findMiddleware(p, protocol, name)
@@ -463,7 +470,7 @@ func (j *tableBuilder) middleware(p *Part, protocol, name string, at int) string
 	return j.addMiddleware(key, Middleware{Chain: made})
 }
 
-// addMiddleware puts the middleware into the table under the key, or one like it if another has it.
+// addMiddleware adds the middleware to the table under the key, or a variant if that is taken.
 func (j *tableBuilder) addMiddleware(key string, m Middleware) string {
 	key = uniqueKey(key, func(key string) bool {
 		before, taken := j.table.Middlewares[key]
@@ -473,7 +480,8 @@ func (j *tableBuilder) addMiddleware(key string, m Middleware) string {
 	return key
 }
 
-// findMiddleware is the middleware of the name that is nearest to the service: its own, one of its job, of its namespace, of any other.
+// findMiddleware returns the nearest middleware with the name: the service's own, then one of its
+// job, of its namespace, or any other.
 func (j *tableBuilder) findMiddleware(p *Part, protocol, name string) (*Part, *middlewareDef) {
 	for _, near := range []func(Origin) bool{
 		func(Origin) bool { return false },
@@ -495,7 +503,7 @@ func (j *tableBuilder) findMiddleware(p *Part, protocol, name string) (*Part, *m
 	return nil, nil
 }
 
-// qualified is the name of something of the job's, for all jobs.
+// qualified makes a name from a job's tags unique across jobs.
 func qualified(name string, o Origin) string {
 	name += "@" + o.Job
 	if o.Namespace != cluster.DefaultNamespace {
@@ -504,7 +512,7 @@ func qualified(name string, o Origin) string {
 	return name
 }
 
-// uniqueKey is the key, or the first one made of it, that is free.
+// uniqueKey returns the key, or its first numbered variant that is free.
 func uniqueKey(key string, free func(string) bool) string {
 	for n, base := 2, key; !free(key); n++ {
 		key = fmt.Sprintf("%s~%d", base, n)
@@ -512,7 +520,8 @@ func uniqueKey(key string, free func(string) bool) string {
 	return key
 }
 
-// Hosts lists the names that the ingress should have certificates for, sorted and in lower case. Some may begin with "*.".
+// Hosts returns the sorted, lowercase names that the ingress needs certificates for. Some can start
+// with "*.".
 func (t Table) Hosts() []string {
 	all := map[string]bool{}
 	for _, r := range t.Routers {
@@ -532,7 +541,8 @@ func (t Table) Hosts() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// Alike returns what tells whether a rule with HostRegexp is for a name, in lower case, that clients may ask for by TLS.
+// Alike returns a function that reports whether a lowercase TLS server name matches a HostRegexp
+// rule.
 func (t Table) Alike() func(name string) bool {
 	var all []expr
 	for _, r := range t.Routers {
@@ -548,7 +558,7 @@ func (t Table) Alike() func(name string) bool {
 	}
 }
 
-// hostExpressions are the matchers of a rule that name hosts by one.
+// hostExpressions returns the HostRegexp matchers of a rule.
 func hostExpressions(e expr) (all []expr) {
 	if e.op == opMatch && e.name == "HostRegexp" {
 		return []expr{e}
@@ -561,7 +571,7 @@ func hostExpressions(e expr) (all []expr) {
 	return all
 }
 
-// names are the hosts in the router's rule.
+// names returns the hosts in the router's rule.
 func (r *Router) names() []string {
 	rule, _, fault := parse(r.Protocol, r.Rule)
 	if fault != nil {
@@ -570,7 +580,7 @@ func (r *Router) names() []string {
 	return ruleHosts(rule)
 }
 
-// ruleHosts are those that a rule names.
+// ruleHosts returns the hosts that a rule names.
 func ruleHosts(e expr) []string {
 	if e.op == opNot {
 		return nil

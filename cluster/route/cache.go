@@ -2,23 +2,24 @@ package route
 
 import "slices"
 
-// Readings reads the same services again and again: of thousands few have other tags than the time before. The zero value is ready, for one goroutine.
+// Readings caches parsed tags, because few of thousands of services change between two calls. The
+// zero value is ready to use. It is not safe for concurrent use.
 type Readings struct{ cache map[serviceKey][]cachedRead }
 
-// serviceKey is whose tags they are. Instances of two versions may have different ones.
+// serviceKey identifies a service. Two versions of it can have different tags.
 type serviceKey struct {
 	Origin
 	group string
 }
 
-// cachedRead is what tags came to.
+// cachedRead is the result of parsing one set of tags.
 type cachedRead struct {
 	tags, domains []string
 	part          Part
 	problems      []Problem
 }
 
-// Read reads the tags of all these offers, in their order. What it has read before of others is forgotten.
+// Read parses the tags of all services in order, and drops the cache entries of other services.
 func (r *Readings) Read(offers []Offer) (parts []Part, problems []Problem) {
 	parts, next := make([]Part, len(offers)), make(map[serviceKey][]cachedRead, len(offers))
 	for i, o := range offers {
@@ -34,7 +35,7 @@ func (r *Readings) Read(offers []Offer) (parts []Part, problems []Problem) {
 		}
 		next[key] = append(next[key], k)
 		parts[i], problems = k.part, append(problems, k.problems...)
-		if k.part.offer.Origin == o.Origin { // else it is off, and the part zero
+		if k.part.offer.Origin == o.Origin { // otherwise it is disabled, and the part is zero
 			parts[i].offer = o
 		}
 	}

@@ -9,12 +9,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Offers are the services of the catalog that Read and Join need to know: those of allocations that ask for a way in. Instances of a service that have
-// different tags, as those of two versions, are several. Domains are as in Offer.
+// Offers returns the catalog's services that [Read] and [Join] need: all services of allocations
+// that have ingress tags. Endpoints of one service with different tags, such as two versions,
+// become separate results. domains is copied to each.
 func Offers(c *cluster.Catalog, domains []string) []Offer {
 	var all []Offer
 	known := map[string]int{}
-	var allocs [][]string // by offer: its allocations whose checks fail
+	var allocs [][]string // by offer: the allocations whose checks fail
 	for e, answered := range c.Outside {
 		target := cmp.Or(e.Outside, &cluster.Outside{})
 		key := strings.Join(append([]string{e.Namespace, e.Service, target.Job, target.Group}, e.Tags...), "\x00")
@@ -56,10 +57,10 @@ func markStarting(all []Offer, failing [][]string) {
 	}
 }
 
-// EndpointOf is where the endpoint takes requests, if it has a port.
+// EndpointOf returns the backend for a catalog endpoint, or false if it has no port.
 func EndpointOf(e *cluster.Endpoint) (Endpoint, bool) {
 	at := netip.AddrPortFrom(e.Address, e.Port)
-	if e.Port == 0 { // it has none on its node
+	if e.Port == 0 { // it has no host port
 		at = e.Inner
 	}
 	inner := e.Inner.Port()

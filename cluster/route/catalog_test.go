@@ -8,8 +8,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestServicesFromCatalog has a service on two nodes, one instance of which does not pass, one on a node that has gone, and a database beside it that nobody
-// outside is to reach.
+// The catalog has a service on two nodes with one failing endpoint, one on a failed node, and a
+// database without ingress tags.
 func TestServicesFromCatalog(t *testing.T) {
 	id := func(n byte) cluster.ID { return cluster.IDFrom([16]byte{n}, 0) }
 	web := func(alloc byte, host string, passing bool) cluster.Endpoint {

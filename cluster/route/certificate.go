@@ -2,22 +2,22 @@ package route
 
 import "time"
 
-// Certificate is what an ingress shows clients that ask for one of its names.
+// Certificate is a TLS certificate that an ingress serves for its names.
 type Certificate struct {
-	Names      []string  // lower case; "*.example.org" is all one level below
+	Names      []string  // lowercase; "*.example.org" covers one subdomain level
 	Chain, Key []byte    // PEM
 	Source     string    // Ordered, Given or Inside
-	Ends       time.Time // when it stops being valid
-	// Answers makes it the answer to an authority that asks by TLS (tls-alpn-01), and for nobody else.
+	Ends       time.Time // expiry
+	// Answers marks a response to an ACME tls-alpn-01 challenge, which is served only to the CA.
 	Answers bool `json:",omitempty"`
 }
 
-// Where certificates come from. Of several for a name, the one of the source named first here is shown.
+// Certificate sources, in order of precedence for a name.
 const (
-	Given   = "given"   // by the operator
-	Ordered = "ordered" // from an authority, by ACME
-	Inside  = "inside"  // made by the cluster's own authority for names inside
+	Given   = "given"   // from the operator's file
+	Ordered = "ordered" // from an ACME CA
+	Inside  = "inside"  // from the internal CA
 )
 
-// Challenge is what an authority wants to read at a path of its own before it signs (http-01).
+// Challenge is the response to an ACME http-01 challenge.
 type Challenge struct{ Name, Token, Answer string }

@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// TestCorpus reads the tags of real jobs, as its JSON files have them: each service that asks to be served is, for a request that its own rule describes, and
-// each tag that does nothing is named.
+// TestCorpus parses the tags of real jobs. Each enabled service must be routed for a request that
+// its own rule describes, and each tag without effect must be reported.
 func TestCorpus(t *testing.T) {
 	root := os.Getenv("CLUSTER_CORPUS")
 	if root == "" {
@@ -82,7 +82,7 @@ func TestCorpus(t *testing.T) {
 
 var variable = regexp.MustCompile(`\$\{NOMAD_([A-Z]+)_\w+\}`)
 
-// offersOf are the services of a job in JSON, with what its variables would be on a node.
+// offersOf returns the services of a job in JSON, with its variables replaced by plausible values.
 func offersOf(t *testing.T, file string) []Offer {
 	t.Helper()
 	type service struct {
@@ -131,7 +131,7 @@ func offersOf(t *testing.T, file string) []Offer {
 	return all
 }
 
-// requestFor is a request that the first case of the router's rule describes.
+// requestFor returns a request that matches the first case of the router's rule.
 func requestFor(t *testing.T, router *Router) *http.Request {
 	rule, _, fault := parse(HTTP, router.Rule)
 	if fault != nil {

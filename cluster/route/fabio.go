@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fabioOptions are the options of urlprefix- tags, with what they do here, for the manual.
+// fabioOptions documents the options of fabio's urlprefix- tags, for the reference page.
 var fabioOptions = []struct{ name, doc string }{
 	{"strip=/path", "removes this prefix from the path"},
 	{"prepend=/path", "adds this prefix to the path"},
@@ -25,7 +25,7 @@ var fabioOptions = []struct{ name, doc string }{
 	{"register=", "no effect: the cluster assigns DNS names to services"},
 }
 
-// fabio reads a tag such as urlprefix-shop.example.org/api strip=/api.
+// fabio parses a tag such as urlprefix-shop.example.org/api strip=/api.
 func (r *tagParser) fabio(t tag) error {
 	fields := strings.Fields(t.value)
 	if len(fields) == 0 {
@@ -61,7 +61,7 @@ func (r *tagParser) fabio(t tag) error {
 	default:
 		a.Rule = "Host(" + quote(host) + ") && PathPrefix(" + quote("/"+path) + ")"
 	}
-	for _, field := range fields[1:] { // all of them, whatever is wrong with one: another may keep people out
+	for _, field := range fields[1:] { // continue after an error, because a later option can restrict access
 		key, value, _ := strings.Cut(field, "=")
 		if err := r.fabioOption(protocol, a, service, strings.ToLower(key), value, t); err != nil {
 			r.fail(t, err)
@@ -91,7 +91,7 @@ func (r *tagParser) fabioOption(protocol string, a *routerDef, s *serviceDef, ke
 			change("headers").setRequestHeader("Host", value)
 		}
 	case "allow", "deny":
-		only := change(map[string]string{"allow": "ipallowlist", "deny": "ipwhitelist"}[key]) // both have to let a client in
+		only := change(map[string]string{"allow": "ipallowlist", "deny": "ipwhitelist"}[key]) // separate middlewares, so that a client must pass both
 		var ranges []netip.Prefix
 		for _, one := range strings.Split(value, ",") {
 			p, err := parsePrefix(strings.TrimPrefix(one, "ip:"))
@@ -133,7 +133,7 @@ func (r *tagParser) fabioOption(protocol string, a *routerDef, s *serviceDef, ke
 	return nil
 }
 
-// complement is all addresses but those in the ranges.
+// complement returns all addresses outside the ranges.
 func complement(ranges []netip.Prefix) []netip.Prefix {
 	left := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 	for _, out := range ranges {
@@ -146,7 +146,7 @@ func complement(ranges []netip.Prefix) []netip.Prefix {
 	return left
 }
 
-// subtractPrefix is what is left of the range without the other one.
+// subtractPrefix returns the parts of p outside out.
 func subtractPrefix(p, out netip.Prefix) []netip.Prefix {
 	switch {
 	case !p.Overlaps(out):

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// FuzzTags reads tags, a line each, and has the table of them serve a request.
+// FuzzTags parses tags, one per line, and routes a request with the resulting table.
 func FuzzTags(f *testing.F) {
 	for _, seed := range []string{
 		"traefik.enable=true\ntraefik.http.routers.a.rule=Host(`a`)\ntraefik.http.routers.a.middlewares=b@file,c\ntraefik.http.middlewares.c.chain.middlewares=c",

@@ -1,3 +1,5 @@
+// This file finds the router for a request or connection, using an index by host and path prefix.
+
 package route
 
 import (
@@ -9,27 +11,29 @@ import (
 	"strings"
 )
 
-// Entry points that each ingress has.
+// Entry points that every ingress has.
 const (
 	EntryHTTP  = "http"
 	EntryHTTPS = "https"
-	AnyEntry   = "*" // is for Join
+	AnyEntry   = "*" // a wildcard for [Join]
 )
 
-// Matcher finds the router for a request. Any number of goroutines may ask it.
+// Matcher finds the router for a request. It is safe for concurrent use.
 type Matcher struct {
-	indexes        map[entryPoint]*routerIndex
-	httpsRedirects map[*Router]*Router // of routers without TLS that are at EntryHTTPS, what EntryHTTP has of them
+	indexes map[entryPoint]*routerIndex
+	// for a router without TLS on EntryHTTPS, the redirecting copy that EntryHTTP returns
+	httpsRedirects map[*Router]*Router
 }
 
 type entryPoint struct{ protocol, entry string }
 
-// routerIndex has the routers of an entry point, so that few of many are looked at: below what their rules demand of the host and the beginning of the path.
+// routerIndex indexes an entry point's routers by the host and path prefix that their rules
+// require, so that a lookup tests only a few.
 type routerIndex struct {
 	lists   map[indexKey][]*candidate // best first
-	lengths map[indexKey][]int        // of the paths that lists has of a host, without one
+	lengths map[indexKey][]int        // sorted lengths of the indexed paths, by key without a path
 
-	specific *routerIndex // the routers that are Specific, nil if there are none
+	specific *routerIndex // the Specific routers, or nil
 }
 
 func newRouterIndex() *routerIndex {
@@ -37,8 +41,8 @@ func newRouterIndex() *routerIndex {
 }
 
 type indexKey struct {
-	host     string // "" is any
-	wildcard bool   // the names one level below the host
+	host     string // "" matches any host
+	wildcard bool   // names one level below the host
 	path     string
 }
 
@@ -48,7 +52,8 @@ type candidate struct {
 	rank   int // 0 is best
 }
 
-// Compile makes the matcher of a table, and says which of its rules are wrong: those match nothing.
+// Compile builds the matcher for a table. Invalid rules match nothing, and are returned as
+// problems.
 func Compile(t Table) (*Matcher, []Problem) {
 	m := &Matcher{map[entryPoint]*routerIndex{}, map[*Router]*Router{}}
 	var problems []Problem
@@ -85,12 +90,12 @@ func Compile(t Table) (*Matcher, []Problem) {
 	return m, problems
 }
 
-// compareRouters orders routers: the one that is taken of two that match comes first.
+// compareRouters orders routers by precedence, highest first.
 func compareRouters(a, b *Router) int {
 	return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Age, b.Age), cmp.Compare(a.Name, b.Name))
 }
 
-// entryPoints are the entry points at which the router is.
+// entryPoints returns the router's entry points, with their defaults.
 func (r *Router) entryPoints() []string {
 	switch {
 	case len(r.Entries) > 0:
@@ -143,7 +148,7 @@ func (x *routerIndex) highestRanked(c *matchInput) *Router {
 			}
 		}
 		if c.host == "" {
-			break // the first was any
+			break // the first key already meant any host
 		}
 	}
 	if best == nil {
@@ -152,9 +157,10 @@ func (x *routerIndex) highestRanked(c *matchInput) *Router {
 	return best.router
 }
 
-// HTTP is the router for a request that has come to an entry point from the address; nil if there is none. What is at EntryHTTPS and not at EntryHTTP is found
-// there all the same, with TLS: the client is to come back by HTTPS. A path with detours, as /x/../admin, has a router only if it is the same without them:
-// nobody knows which of the two the service will see.
+// HTTP returns the router for a request that arrived on an entry point from the given address, or
+// nil. A router that is only on EntryHTTPS is also found on EntryHTTP, with TLS set, so that the
+// client is redirected. A path such as /x/../admin matches only if its cleaned form has the same
+// router, because the backend could interpret it either way.
 func (m *Matcher) HTTP(entry string, r *http.Request, from netip.Addr) *Router {
 	c := matchInput{host: normalizeHost(r.Host), path: cleanPath(r.URL.Path), from: from.Unmap().WithZone(""), request: r}
 	found := m.http(entry, &c)
@@ -177,13 +183,13 @@ func (m *Matcher) http(entry string, c *matchInput) *Router {
 	return found
 }
 
-// TCP is the router for a connection whose client has asked for the name by TLS, "" if it did not; nil if there is none. The protocols are
-// those that it offers to speak (ALPN).
+// TCP returns the router for a connection, or nil. serverName is the TLS server name, or "", and
+// protocols are the client's ALPN protocols.
 func (m *Matcher) TCP(entry, serverName string, from netip.Addr, protocols ...string) *Router {
 	return m.indexes[entryPoint{TCP, entry}].find(&matchInput{host: normalizeHost(serverName), from: from.Unmap().WithZone(""), protocols: protocols})
 }
 
-// UDP is the router for what comes to an entry point; nil if there is none.
+// UDP returns the router for an entry point, or nil.
 func (m *Matcher) UDP(entry string) *Router {
 	x := m.indexes[entryPoint{UDP, entry}]
 	if x == nil {
@@ -192,7 +198,7 @@ func (m *Matcher) UDP(entry string) *Router {
 	return x.lists[indexKey{}][0].router
 }
 
-// normalizeHost is the host of a request as rules have it.
+// normalizeHost returns a request's host in lowercase, without port and trailing dot.
 func normalizeHost(host string) string {
 	if strings.HasPrefix(host, "[") {
 		host, _, _ = strings.Cut(host[1:], "]")
@@ -202,10 +208,11 @@ func normalizeHost(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// maxParts is how many matchers the cases of a rule may have together. The longest list of hosts that a rule has room for fits, also with two paths for each.
+// maxParts limits the total matchers in the cases of a rule. It fits the longest possible host
+// list, even with two paths per host.
 const maxParts = 1 << 14
 
-// countMatchers is how many matchers the cases have together.
+// countMatchers returns the total number of matchers in the cases.
 func countMatchers(cases [][]expr) (sum int) {
 	for _, one := range cases {
 		sum += len(one)
@@ -213,7 +220,8 @@ func countMatchers(cases [][]expr) (sum int) {
 	return sum
 }
 
-// disjunctiveCases are the rule as alternatives, each of matchers that all have to match; nil if there are too many.
+// disjunctiveCases converts the rule to alternatives, each a list of matchers that must all match.
+// It returns nil if there would be too many.
 func disjunctiveCases(e expr) [][]expr {
 	switch e.op {
 	case opMatch:
@@ -269,10 +277,10 @@ func disjunctiveCases(e expr) [][]expr {
 	return all
 }
 
-// indexKeys are where to look for the rule.
+// indexKeys returns the keys under which the rule is indexed.
 func indexKeys(e expr) []indexKey {
 	if e.op == opMatch && e.test == nil {
-		return []indexKey{{}} // of UDP, which has no rules
+		return []indexKey{{}} // UDP has no rules
 	}
 	all := disjunctiveCases(e)
 	if all == nil {
@@ -293,7 +301,8 @@ func indexKeys(e expr) []indexKey {
 	return keys
 }
 
-// Protocols are those that services ask for at an entry point, of HTTP, TCP and UDP. What speaks HTTP carries TCP as well.
+// Protocols returns the protocols (HTTP, TCP, UDP) that routers use on an entry point. TCP is
+// omitted if HTTP is present, because an HTTP listener also carries TCP.
 func (t Table) Protocols(entry string) []string {
 	asked := map[string]bool{}
 	for i := range t.Routers {

@@ -1,3 +1,5 @@
+// This file implements the matchers of Traefik rules, such as Host and PathPrefix.
+
 package route
 
 import (
@@ -15,14 +17,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// matchInput is what somebody asks for: a request, or a connection.
+// matchInput is a request or connection to match.
 type matchInput struct {
-	host      string // in lower case, without a port; of connections the name asked for by TLS
+	host      string // lowercase, without a port; for a connection, the TLS server name
 	path      string
 	from      netip.Addr
-	protocols []string      // offered by TLS
-	request   *http.Request // nil of connections
-	query     url.Values    // of the request, once a rule asks
+	protocols []string      // ALPN protocols
+	request   *http.Request // nil for a connection
+	query     url.Values    // parsed on first use
 }
 
 func (c *matchInput) queryValues() url.Values {
@@ -32,19 +34,19 @@ func (c *matchInput) queryValues() url.Values {
 	return c.query
 }
 
-// matcher is what a rule may ask of a call. One of single and pair is not nil.
+// matcher defines one matcher of the rule language. Exactly one of single and pair is set.
 type matcher struct {
 	name      string
 	protocols string // "http", "tcp" or both
 	example   string
-	doc       string // what it matches, for the manual
+	doc       string // description for the reference page
 	single    func(arg string, note func(string, ...any)) (expr, error)
 	pair      func(args []string) (expr, error)
 }
 
 func (m matcher) of(protocol string) bool { return strings.Contains(m.protocols, protocol) }
 
-// matchers are those of rules, by their names in lower case: the names of all versions of Traefik.
+// matchers holds the matchers of all Traefik versions, by lowercase name.
 var matchers = map[string]matcher{
 	"host":          {name: "Host", protocols: HTTP, example: "Host(`shop.example.org`)", doc: "the host name; `*.example.org` matches one subdomain level, and `*` any host", single: exactHost("Host")},
 	"hostheader":    {name: "Host", protocols: HTTP, example: "Host(`shop.example.org`)", doc: "the host name; `*.example.org` matches one subdomain level, and `*` any host", single: exactHost("Host")},
@@ -65,10 +67,10 @@ var matchers = map[string]matcher{
 	"alpn":          {name: "ALPN", protocols: TCP, example: "ALPN(`h2`)", doc: "an ALPN protocol that the client offers", single: alpn},
 }
 
-// protocolCounterparts are matchers that rules of the other protocol have instead.
+// protocolCounterparts maps a matcher to its equivalent in the other protocol.
 var protocolCounterparts = map[string]string{"host": "hostsni", "hostheader": "hostsni", "hostregexp": "hostsniregexp", "hostsni": "host", "hostsniregexp": "hostregexp"}
 
-// unknownMatcher says what to write instead of a name that rules of the protocol do not have.
+// unknownMatcher returns advice for a matcher name that the protocol does not have.
 func unknownMatcher(protocol, name string) string {
 	if twin, found := matchers[protocolCounterparts[strings.ToLower(name)]]; found {
 		return fmt.Sprintf("%s cannot be used in %s rules: use %s", name, protocol, twin.example)
@@ -91,12 +93,12 @@ func leaf(name string, test func(*matchInput) bool, args ...string) expr {
 	return expr{name: name, args: args, test: test}
 }
 
-// matchAll matches every call; Host(`*`) does.
+// matchAll matches everything, as Host(`*`) does.
 func matchAll(*matchInput) bool { return true }
 
 func exactHost(name string) func(string, func(string, ...any)) (expr, error) {
 	return func(arg string, note func(string, ...any)) (expr, error) {
-		if at := parseHostPath(arg); name == "Host" && at.path != "" { // the whole host is more than is asked for
+		if at := parseHostPath(arg); name == "Host" && at.path != "" { // ignoring the path would expose the whole host
 			return expr{}, fmt.Errorf("a host cannot include a path: use Host(%s) && PathPrefix(%s)", quote(at.host), quote(at.path))
 		}
 		host, err := hostName(arg, note)
@@ -121,7 +123,7 @@ func exactHost(name string) func(string, func(string, ...any)) (expr, error) {
 	}
 }
 
-// hostName is the name as requests have it. What people paste beside it is left out.
+// hostName normalizes a host argument, dropping a pasted scheme, port or path.
 func hostName(arg string, note func(string, ...any)) (string, error) {
 	host := strings.ToLower(strings.TrimSpace(arg))
 	if _, rest, found := strings.Cut(host, "://"); found {
@@ -144,7 +146,8 @@ func hostName(arg string, note func(string, ...any)) (string, error) {
 	return toASCII(host), nil
 }
 
-// toASCII is the name as browsers ask for it: ü.example is xn--tda.example. The standard library tells it in requests that it writes alone.
+// toASCII converts an internationalized name to Punycode: ü.example is xn--tda.example. The
+// standard library only exposes this by writing a request.
 func toASCII(host string) string {
 	if strings.IndexFunc(host, func(r rune) bool { return r >= 0x80 }) < 0 {
 		return host
@@ -192,7 +195,7 @@ func pathPrefix(arg string, note func(string, ...any)) (expr, error) {
 	return leaf("PathPrefix", func(c *matchInput) bool { return strings.HasPrefix(c.path, want) }, want), nil
 }
 
-// withLeadingSlash is the path with the slash that all paths begin with.
+// withLeadingSlash adds a missing leading slash to a path.
 func withLeadingSlash(arg string, note func(string, ...any)) string {
 	if !strings.HasPrefix(arg, "/") {
 		note("paths must start with a slash: use %s", quote("/"+arg))
@@ -216,7 +219,7 @@ func clientIP(arg string, _ func(string, ...any)) (expr, error) {
 	return leaf("ClientIP", func(c *matchInput) bool { return want.Contains(c.from) }, want.String()), err
 }
 
-// parsePrefix reads a range of addresses, or one address.
+// parsePrefix parses a CIDR range or a single address.
 func parsePrefix(text string) (netip.Prefix, error) {
 	text = strings.TrimSpace(text)
 	if a, err := netip.ParseAddr(text); err == nil {
@@ -254,7 +257,7 @@ func headerRegexp(args []string) (expr, error) {
 	return leaf("HeaderRegexp", func(c *matchInput) bool { return slices.ContainsFunc(c.header(name), like.MatchString) }, name, args[1]), err
 }
 
-// header is what the request says under the name. Of its host the library keeps the header apart.
+// header returns the values of a request header. net/http stores Host separately.
 func (c *matchInput) header(name string) []string {
 	if name == "Host" {
 		return []string{c.request.Host}
@@ -262,7 +265,8 @@ func (c *matchInput) header(name string) []string {
 	return c.request.Header[name]
 }
 
-// exactQuery reads Query(`name`, `value`) and Query(`name`), and Query(`name=value`, …) of Traefik 2, of which all must hold.
+// exactQuery parses Query(`name`, `value`), Query(`name`), and Traefik 2's Query(`name=value`, …),
+// in which all must match.
 func exactQuery(args []string) (expr, error) {
 	if !strings.Contains(args[0], "=") {
 		if len(args) > 2 {
@@ -296,7 +300,8 @@ func queryRegexp(args []string) (expr, error) {
 	return leaf("QueryRegexp", func(c *matchInput) bool { return slices.ContainsFunc(c.queryValues()[args[0]], like.MatchString) }, args...), err
 }
 
-// compilePattern reads an expression as Traefik 2 has them, in braces within plain text, or as Traefik 3 has them: all of it is one.
+// compilePattern compiles a Traefik 2 template with placeholders, or else a Traefik 3 regular
+// expression.
 func compilePattern(text, part string, anyCase bool) (*regexp.Regexp, error) {
 	if like, err := compileTemplate(text, part, "$"); like != nil || err != nil {
 		return like, err
@@ -315,7 +320,8 @@ func compileRegexp(text string) (*regexp.Regexp, error) {
 	return like, nil
 }
 
-// compileTemplate reads plain text with expressions in braces, as {name:[a-z]+}, or {name} for a part; nil if the text has none.
+// compileTemplate compiles text with placeholders such as {name:[a-z]+}, or {name} for the default
+// part. It returns nil if the text has none.
 func compileTemplate(text, part, end string) (*regexp.Regexp, error) {
 	var made strings.Builder
 	made.WriteByte('^')
@@ -343,7 +349,8 @@ func compileTemplate(text, part, end string) (*regexp.Regexp, error) {
 	return compileRegexp(made.String())
 }
 
-// placeholderIndex is where the first expression in braces begins, -1 if there is none. In regular expressions braces hold numbers, or stand behind \p and \x.
+// placeholderIndex returns the index of the first placeholder, or -1. Braces in a regular
+// expression hold numbers, or follow \p and \x.
 func placeholderIndex(text string) int {
 	for i := 0; i+1 < len(text); i++ {
 		if text[i] == '{' && (isLetter(text[i+1]) || text[i+1] == '_') && (i < 2 || text[i-2] != '\\' || !strings.ContainsRune("pPx", rune(text[i-1]))) {
@@ -353,7 +360,7 @@ func placeholderIndex(text string) int {
 	return -1
 }
 
-// closingBrace is where the brace that the text begins with is closed, -1 if it is not.
+// closingBrace returns the index of the brace that closes the one at the start, or -1.
 func closingBrace(text string) int {
 	depth := 0
 	for i := range len(text) {
@@ -369,7 +376,7 @@ func closingBrace(text string) int {
 	return -1
 }
 
-// cleanPath is the path without detours, as most services understand it.
+// cleanPath resolves dot segments and repeated slashes, as most backends do.
 func cleanPath(p string) string {
 	if p == "" || p[0] != '/' {
 		return "/"

@@ -1,3 +1,5 @@
+// This file parses the tags that define Traefik middlewares.
+
 package route
 
 import (
@@ -11,26 +13,26 @@ import (
 	"strings"
 )
 
-// middlewareDef is a middleware as tags define it. Of several kinds it is a chain.
+// middlewareDef is a middleware as tags define it. With several kinds, it becomes a chain.
 type middlewareDef struct {
 	protocol, name string
 	parts          []*middlewarePart
 }
 
-// middlewarePart is a middleware of one kind.
+// middlewarePart is the part of a definition for one middleware kind.
 type middlewarePart struct {
 	Middleware
 	kind     string
-	first    tag  // that has named it
-	denyAll  bool // it should judge requests and cannot: nobody is let in
-	reported bool // something about it was told
+	first    tag  // the first tag that named it
+	denyAll  bool // it should control access but is invalid, so it denies all requests
+	reported bool // a problem was reported for it
 	secure   struct {
-		seconds                                  int // for which browsers use HTTPS alone
+		seconds                                  int // HSTS max-age
 		subdomains, preload, redirect, temporary bool
 	}
 }
 
-// middlewareKinds are those of middlewares that have an effect, as they are before tags say more.
+// middlewareKinds returns the defaults of each supported middleware kind.
 var middlewareKinds = map[string]func() Middleware{
 	"addprefix":        func() Middleware { return Middleware{AddPrefix: &Prefixes{}} },
 	"basicauth":        func() Middleware { return Middleware{BasicAuth: &BasicAuth{}} },
@@ -53,10 +55,10 @@ var middlewareKinds = map[string]func() Middleware{
 	"stripprefixregex": func() Middleware { return Middleware{StripRegex: &Prefixes{}} },
 }
 
-// accessControlKinds are the kinds that decide who is let in, or may have one that does.
+// accessControlKinds control access, or can contain a middleware that does.
 var accessControlKinds = []string{"basicauth", "chain", "forwardauth", "ipallowlist", "ipwhitelist"}
 
-// part is the piece of the kind, begun if there is none yet.
+// part returns the part for a kind, creating it if necessary.
 func (m *middlewareDef) part(kind string, t tag) *middlewarePart {
 	for _, p := range m.parts {
 		if p.kind == kind {
@@ -71,7 +73,7 @@ func (m *middlewareDef) part(kind string, t tag) *middlewarePart {
 	return p
 }
 
-// These make what words do with a middleware's fields.
+// The set… functions return setters that store a tag's value in a middleware field.
 
 func setString(field func(*middlewarePart) *string) func(*tagTarget, tag) error {
 	return func(s *tagTarget, t tag) error { *field(s.middleware) = t.value; return nil }
@@ -89,12 +91,12 @@ func setList(field func(*middlewarePart) *[]string) func(*tagTarget, tag) error 
 	return func(s *tagTarget, t tag) error { *field(s.middleware) = splitList(t.value); return nil }
 }
 
-// setResponseHeader is for a header of answers that has the tag's value.
+// setResponseHeader sets a response header to the tag's value.
 func setResponseHeader(name string) func(*tagTarget, tag) error {
 	return func(s *tagTarget, t tag) error { s.middleware.setResponseHeader(name, t.value); return nil }
 }
 
-// setFixedHeader is for a header of answers that is there if the tag says true.
+// setFixedHeader adds a fixed response header if the tag is true.
 func setFixedHeader(name, value string) func(*tagTarget, tag) error {
 	return func(s *tagTarget, t tag) error {
 		on, err := parseBool(t.value)
@@ -126,11 +128,11 @@ func (p *middlewarePart) cors() *CORS {
 	return p.Headers.CORS
 }
 
-// unsupportedAuth is for kinds that would judge requests and are not there.
+// unsupportedAuth handles an unsupported kind that would control access, by denying all requests.
 func unsupportedAuth(instead string) func(*tagTarget, tag) error {
 	return func(s *tagTarget, t tag) error {
 		if s.middleware.denyAll {
-			return nil // it was told
+			return nil // already reported
 		}
 		s.middleware.denyAll = true
 		return fmt.Errorf("is not supported, so routes that use it deny all requests: %s", instead)
@@ -178,7 +180,7 @@ var middlewareKeys = slices.Concat([]tagKey{
 	{"middlewares.forwardauth.address", "", "URL of the authentication service that allows or denies each request", func(s *tagTarget, t tag) error {
 		u, err := url.Parse(t.value)
 		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return errors.New("expected a URL such as http://auth.cluster.internal/") // it may have a password in it
+			return errors.New("expected a URL such as http://auth.cluster.internal/") // do not quote it: it can contain a password
 		}
 		s.middleware.ForwardAuth.Address = t.value
 		return nil
@@ -273,7 +275,7 @@ var middlewareKeys = slices.Concat([]tagKey{
 	{"middlewares.stripprefixregex.regex", "", "removes prefixes that match these regular expressions", setRegexps(func(p *middlewarePart) *[]string { return &p.StripRegex.All })},
 })
 
-// allowListKeys are the words of the middleware that lets some addresses in, which has two names.
+// allowListKeys returns the keys of the IP allow list middleware, which has two names.
 func allowListKeys(kind string) []tagKey {
 	at := "middlewares." + kind
 	return []tagKey{
@@ -303,10 +305,11 @@ func setCompress(set func(*Compress, tag) error) func(*tagTarget, tag) error {
 	}
 }
 
-// hashPrefixes begin the passwords that an ingress can compare.
+// hashPrefixes identify the password hashes that the ingress supports.
 var hashPrefixes = []string{"$2a$", "$2b$", "$2x$", "$2y$", "$apr1$", "$1$", "$5$", "$6$", "{SHA}", "{SSHA}"}
 
-// setUsers reads names with hashes of passwords. Files of Docker Compose have two dollar signs for one.
+// setUsers parses user names with password hashes. Docker Compose files escape each dollar sign by
+// doubling it.
 func setUsers(s *tagTarget, t tag) error {
 	for _, one := range splitList(t.value) {
 		name, hash, found := strings.Cut(one, ":")
@@ -347,7 +350,7 @@ func setRegexps(field func(*middlewarePart) *[]string) func(*tagTarget, tag) err
 	}
 }
 
-// escapedDollar finds the dollar sign that files of Docker Compose write twice.
+// escapedDollar matches a dollar sign that a Docker Compose file doubles.
 var escapedDollar = regexp.MustCompile(`\$\$(\{?[0-9a-zA-Z])`)
 
 func setReplacement(field func(*middlewarePart) *string) func(*tagTarget, tag) error {
@@ -357,7 +360,7 @@ func setReplacement(field func(*middlewarePart) *string) func(*tagTarget, tag) e
 	}
 }
 
-// finish makes of what tags have said what the ingress does, and says what is missing.
+// finish completes the middleware from its tags, and returns an error for missing settings.
 func (p *middlewarePart) finish() error {
 	switch m := &p.Middleware; {
 	case p.denyAll:

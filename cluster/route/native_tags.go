@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// nativeTags is what a service asks for by the short words that begin with ingress.
+// nativeTags holds the values of a service's ingress.* tags.
 type nativeTags struct {
 	present bool
 	tag     int
@@ -20,10 +20,10 @@ type nativeTags struct {
 	portTag int
 }
 
-// hostPath is a host, and the path there if people have written one behind it.
+// hostPath is a host with an optional path.
 type hostPath struct{ host, path string }
 
-// parseHostPath reads a host as people copy it: shop.example.org, or https://shop.example.org/api.
+// parseHostPath parses a host as users paste it: shop.example.org, or https://shop.example.org/api.
 func parseHostPath(text string) hostPath {
 	if _, rest, found := strings.Cut(text, "://"); found {
 		text = rest
@@ -38,7 +38,7 @@ func parseHostPath(text string) hostPath {
 	return hostPath{host, path}
 }
 
-// nativeKeys are those short words, with what they do, for the manual.
+// nativeKeys documents the ingress.* tags, for the reference page.
 var nativeKeys = []struct{ name, doc string }{
 	{"host", "comma-separated host names, each with an optional path, as in `shop.example.org/api`; default `SERVICE.ingress.cluster.internal`"},
 	{"path", "path prefix, such as `/api`; without a host it applies to all hosts"},
@@ -46,7 +46,7 @@ var nativeKeys = []struct{ name, doc string }{
 	{"port", "ingress port to forward, such as `5432` (TCP) or `53/udp`; the ingress configuration must open it"},
 }
 
-// nativeTag reads one of the short words.
+// nativeTag parses one ingress.* tag.
 func (r *tagParser) nativeTag(key string, t tag) error {
 	o := &r.native
 	if !o.present || key == "host" {
@@ -77,7 +77,7 @@ func (r *tagParser) nativeTag(key string, t tag) error {
 	return nil
 }
 
-// newRouter is a new router with the service's name, or one like it if that is taken.
+// newRouter returns a new router named after the service, with a suffix if that name is taken.
 func (r *tagParser) newRouter(protocol string) *routerDef {
 	free := func(name string) bool {
 		return !slices.ContainsFunc(r.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name && len(a.tags) > 0 })
@@ -89,7 +89,7 @@ func (r *tagParser) newRouter(protocol string) *routerDef {
 	return r.router(protocol, name)
 }
 
-// finishNative makes the routers that the short words ask for: one for each path.
+// finishNative creates the routers for the ingress.* tags, one per path.
 func (r *tagParser) finishNative() {
 	o := &r.native
 	if !o.present {
@@ -111,7 +111,7 @@ func (r *tagParser) finishNative() {
 		}
 	}
 	var paths []string
-	hosts := map[string][]string{} // by their paths
+	hosts := map[string][]string{} // by path
 	for _, at := range o.hosts {
 		path := cmp.Or(at.path, o.path)
 		if hosts[path] == nil {
@@ -129,7 +129,8 @@ func (r *tagParser) finishNative() {
 	}
 }
 
-// addPathRouter makes the router for the path of the hosts; without any that of all hosts.
+// addPathRouter creates the router for a path on the given hosts, or on all hosts if there are
+// none.
 func (r *tagParser) addPathRouter(names []string, path string) {
 	a := r.newRouter(HTTP)
 	a.tags.add("rule", r.native.tag)

@@ -10,36 +10,37 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// tagParser reads the tags of a service.
+// tagParser parses the ingress tags of one service.
 type tagParser struct {
 	Part
 	problems []Problem
 	enable   *bool
 	native   nativeTags
-	denyAll  bool            // a tag is not known that may have been meant to keep people out
-	reported map[string]bool // words of which something was said that need not be said again
+	denyAll  bool            // an unknown tag might have been meant to restrict access
+	reported map[string]bool // keys whose warning was already reported
 }
 
-// tag is a tag that is being read.
+// tag is one parsed tag.
 type tag struct {
-	index int    // in the offer; -1: it is none
-	key   string // in lower case
-	name  string // the part of the key that users choose and that the word is given
+	index int    // in the service's tags; -1 for none
+	key   string // lowercase
+	name  string // the user-chosen part of the key, passed to the setter
 	value string
 }
 
-// Keys that begin so are read. Other tags are for others.
+// Prefixes of the tags that configure the ingress. Other tags are ignored.
 const (
 	prefixTraefik = "traefik."
 	prefixFabio   = "urlprefix-"
 	prefixNative  = "ingress."
 )
 
-// noTag is for what no tag has said.
+// noTag marks a problem or setting that comes from no tag.
 var noTag = tag{index: -1}
 
-// Read reads the tags of a service. Join should know the parts of those that ask for nothing, too: tags of others may name their ports. With
-// traefik.enable=false the part is zero, whatever else the tags say.
+// Read parses the tags of a service. [Join] also needs the parts of services without routes,
+// because other tags can refer to their ports. With traefik.enable=false the result is zero,
+// whatever the other tags say.
 func Read(o Offer) (Part, []Problem) {
 	r := &tagParser{Part: Part{offer: o}, reported: map[string]bool{}}
 	tags := r.tags()
@@ -72,7 +73,8 @@ func Read(o Offer) (Part, []Problem) {
 	return r.Part, r.problems
 }
 
-// meansDisabled reports whether a tag that is not known says that the service is not to be served: what somebody wants to hide is not shown for a letter too many.
+// meansDisabled reports whether an unknown tag seems meant to disable the service, so that a typo
+// does not expose it.
 func meansDisabled(key string, on bool) bool {
 	_, word, _ := strings.Cut(key, ".")
 	switch word {
@@ -84,8 +86,8 @@ func meansDisabled(key string, on bool) bool {
 	return !on && cluster.Nearest(word, []string{"enable"}) != ""
 }
 
-// mayRestrictAccess reports whether a tag that is not known may have been meant to keep people out: it is about a router, whose rule, entry points and middlewares all
-// say who is let in.
+// mayRestrictAccess reports whether an unknown tag might have been meant to restrict access. That
+// holds for any router tag, because rules, entry points and middlewares all control access.
 func mayRestrictAccess(key string) bool {
 	if word, short := strings.CutPrefix(key, prefixNative); short {
 		return cluster.Nearest(word, []string{"enable"}) == ""
@@ -95,13 +97,15 @@ func mayRestrictAccess(key string) bool {
 	return slices.ContainsFunc(parts[:min(2, len(parts))], router) || strings.HasSuffix(key, ".rule") || strings.HasSuffix(key, ".middlewares")
 }
 
-// isMisspelledTraefik reports whether a tag about a router nearly begins as those of Traefik. One that begins with traefik2 is for a second proxy.
+// isMisspelledTraefik reports whether a router tag has a near miss of the prefix "traefik". A
+// prefix such as traefik2 is meant for a second proxy.
 func isMisspelledTraefik(key string) bool {
 	first, _, dotted := strings.Cut(key, ".")
 	return dotted && !strings.HasPrefix(first, "traefik") && cluster.Nearest(first, []string{"traefik"}) != "" && mayRestrictAccess(key)
 }
 
-// unknown is the error of a tag that is not known. If that guards, all routers of the service are closed: what one was to guard, another may serve.
+// unknown returns the error for an unknown tag. If the tag might restrict access, all of the
+// service's routers deny requests, because another router could serve what it was meant to protect.
 func (r *tagParser) unknown(t tag, advice string) error {
 	if !mayRestrictAccess(t.key) {
 		return errors.New("unknown tag" + advice)
@@ -110,10 +114,10 @@ func (r *tagParser) unknown(t tag, advice string) error {
 	return errors.New("unknown tag, so all requests are denied" + advice)
 }
 
-// tags are those that are for an ingress. Of two that say the same thing the later one counts.
+// tags returns the service's ingress tags. Of two with the same key, the later one wins.
 func (r *tagParser) tags() []tag {
 	var all []tag
-	last := map[string]int{} // by keys: where in all
+	last := map[string]int{} // index in all, by key
 	for i, text := range r.offer.Tags {
 		text = strings.TrimSpace(text)
 		key, value, _ := strings.Cut(text, "=")
@@ -159,7 +163,7 @@ func (r *tagParser) read(t tag) {
 	}
 }
 
-// option reads what a tag says of a router, a service or a middleware. Their names may have dots.
+// option parses a tag for a router, service or middleware. Their names can contain dots.
 func (r *tagParser) option(protocol, key string, t tag) error {
 	kind, rest, _ := strings.Cut(key, ".")
 	for at := 0; at < len(rest); at++ {
@@ -187,7 +191,7 @@ func (r *tagParser) option(protocol, key string, t tag) error {
 	return r.unknown(t, suggestKey(option, kind))
 }
 
-// suggestKey suggests the word that was meant.
+// suggestKey suggests the key that was probably meant.
 func suggestKey(option, kind string) string {
 	var all []string
 	for name := range traefikKeys {
@@ -202,7 +206,7 @@ func suggestKey(option, kind string) string {
 	if meant := cluster.Nearest(option, slices.Compact(all)); meant != "" {
 		return fmt.Sprintf(": did you mean %q?", meant)
 	}
-	if first, last, found := strings.Cut(option, "."); found { // a part between them is missing
+	if first, last, found := strings.Cut(option, "."); found { // a middle element is missing
 		for _, name := range all {
 			if strings.HasPrefix(name, first+".server.") && strings.HasSuffix(name, "."+last) {
 				return fmt.Sprintf(": did you mean %q?", name)
@@ -212,7 +216,7 @@ func suggestKey(option, kind string) string {
 	return ""
 }
 
-// apply has the word do what it does with what has the name.
+// apply applies the key's setter to the named router, service or middleware.
 func (r *tagParser) apply(protocol, name string, w tagKey, t tag) error {
 	kind, option, _ := strings.Cut(w.name, ".")
 	once := protocol + "." + kind + "." + name + "." + w.name
@@ -244,7 +248,7 @@ func (r *tagParser) apply(protocol, name string, w tagKey, t tag) error {
 	return nil
 }
 
-// general reads what is said of the whole service, by words of Traefik 1 among others.
+// general parses a tag about the whole service, including those of Traefik 1.
 func (r *tagParser) general(key string, t tag) error {
 	switch first, rest, _ := strings.Cut(key, "."); first {
 	case "enable", "tags":
@@ -270,7 +274,8 @@ func (r *tagParser) general(key string, t tag) error {
 	return nil
 }
 
-// describeTag names the service and the tag with this index for people. What the tag says may be a secret.
+// describeTag names the service and the key of its tag at that index. It omits the value, which can
+// be secret.
 func describeTag(o *Offer, at int) string {
 	what := fmt.Sprintf("service %q of job %q", o.From, o.Job)
 	if at < 0 {
@@ -284,17 +289,17 @@ func describeTag(o *Offer, at int) string {
 	return fmt.Sprintf("%s, tag %.200q", what, strings.TrimSpace(written))
 }
 
-// warn tells what works, or has no effect and does not matter much.
+// warn reports a tag that works anyway, or whose lack of effect is harmless.
 func (r *tagParser) warn(t tag, text string) {
 	r.problems = append(r.problems, Problem{Place: describeTag(&r.offer, t.index), Text: text, Tag: t.index + 1, Origin: r.offer.Origin})
 }
 
-// fail tells what is not served as it is asked for.
+// fail reports a tag that keeps a route from being served as requested.
 func (r *tagParser) fail(t tag, err error) {
 	r.problems = append(r.problems, Problem{Place: describeTag(&r.offer, t.index), Text: err.Error(), Severe: true, Tag: t.index + 1, Origin: r.offer.Origin})
 }
 
-// router is the one of that name, begun if there is none yet.
+// router returns the named router, creating it if necessary.
 func (r *tagParser) router(protocol, name string) *routerDef {
 	at := slices.IndexFunc(r.routers, func(a routerDef) bool { return a.Protocol == protocol && a.Name == name })
 	if at < 0 {
@@ -322,12 +327,12 @@ func (r *tagParser) middleware(protocol, name string) *middlewareDef {
 	return &r.middlewares[at]
 }
 
-// finish decides whether the service is served, and says what no tag has said.
+// finish decides whether the service is served, and applies defaults.
 func (r *tagParser) finish() {
 	r.finishNative()
 	r.finishMiddlewares()
 	asks := r.enable != nil || slices.ContainsFunc(r.routers, func(a routerDef) bool {
-		return a.Rule != "" || a.Protocol == UDP || a.Protocol == TCP && len(a.Entries) > 0 // a port is all that they need
+		return a.Rule != "" || a.Protocol == UDP || a.Protocol == TCP && len(a.Entries) > 0 // they only need a port
 	})
 	if !asks {
 		r.problems = slices.DeleteFunc(r.problems, func(p Problem) bool { return !p.Severe })
@@ -351,7 +356,7 @@ func (r *tagParser) finish() {
 	}
 	r.routers = slices.DeleteFunc(r.routers, func(a routerDef) bool {
 		if a.Protocol == UDP {
-			return a.denyAll // no middleware sees datagrams
+			return a.denyAll // middlewares do not apply to datagrams
 		}
 		return a.Rule == ""
 	})
@@ -362,7 +367,7 @@ func (r *tagParser) finish() {
 	}
 }
 
-// name is the service's, as a part of host names.
+// name returns the service name in a form that is valid in host names.
 func (r *tagParser) name() string {
 	return strings.Trim(strings.Map(func(c rune) rune {
 		if c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '.' {
@@ -405,12 +410,12 @@ func (r *tagParser) finishRouter(a *routerDef) {
 	}
 }
 
-// needsTLS reports whether a rule of TCP asks for what clients say by TLS alone.
+// needsTLS reports whether a TCP rule matches on the TLS handshake.
 func needsTLS(e expr) bool {
 	return e.name == "HostSNIRegexp" || e.name == "ALPN" || e.name == "HostSNI" && e.args[0] != "*" || slices.ContainsFunc(e.of, needsTLS)
 }
 
-// defaultRule is the rule of a router that has none.
+// defaultRule returns the rule for a router that has none.
 func (r *tagParser) defaultRule(a *routerDef) string {
 	host, domains := r.name(), r.offer.Domains
 	if r.offer.Namespace != "" && r.offer.Namespace != cluster.DefaultNamespace {
@@ -427,7 +432,7 @@ func (r *tagParser) defaultRule(a *routerDef) string {
 	return rule
 }
 
-// finishMiddlewares has each middleware say what it lacks.
+// finishMiddlewares completes the middlewares, and reports their missing settings.
 func (r *tagParser) finishMiddlewares() {
 	for i := range r.middlewares {
 		m := &r.middlewares[i]
@@ -437,7 +442,7 @@ func (r *tagParser) finishMiddlewares() {
 			}
 			if p.secure.redirect {
 				first := &middlewarePart{kind: "sslredirect", Middleware: Middleware{RedirectScheme: &RedirectScheme{Scheme: "https", Permanent: !p.secure.temporary}}}
-				m.parts = slices.Insert(m.parts, 0, first) // before somebody is asked for a password
+				m.parts = slices.Insert(m.parts, 0, first) // redirect before any password prompt
 			}
 		}
 	}

@@ -12,7 +12,8 @@ import (
 
 const page = "../../docs/reference/ingress-tags.md"
 
-// TestReferencePage holds the tables of the manual to the words that are there. Each stands behind a comment that names it. With -rewrite they are written.
+// The generated tables of the reference page must match the keys. Each follows a marker comment,
+// and -rewrite updates them.
 func TestReferencePage(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {

@@ -1,3 +1,5 @@
+// This file parses and evaluates Traefik's rule language.
+
 package route
 
 import (
@@ -8,12 +10,12 @@ import (
 	"unicode/utf8"
 )
 
-// expr is a rule that was read: a matcher, or several joined by an operator.
+// expr is a parsed rule: a matcher, or several expressions joined by an operator.
 type expr struct {
 	op   operator
 	of   []expr
-	name string   // of a matcher, as matchers has it
-	args []string // of a matcher, as it compares them
+	name string   // a matcher's canonical name
+	args []string // a matcher's normalized arguments
 	test func(*matchInput) bool
 }
 
@@ -26,19 +28,19 @@ const (
 	opNot
 )
 
-// Bounds of rules. Longer ones are mistakes.
+// Limits on a rule's length and nesting.
 const (
 	maxRule  = 16 << 10
 	maxDepth = 100
 )
 
-// ruleError is what is wrong with a rule, and where.
+// ruleError is an error at a position in a rule.
 type ruleError struct {
-	at   int // in bytes
+	at   int // byte offset
 	text string
 }
 
-// in says where in the rule the fault is, for people: characters count from 1.
+// in formats the error with its position in the rule, counting characters from 1.
 func (f ruleError) in(rule string) string {
 	if f.at >= len(rule) {
 		return "at the end: " + f.text
@@ -46,16 +48,16 @@ func (f ruleError) in(rule string) string {
 	return fmt.Sprintf("at character %d: %s", utf8.RuneCountInString(rule[:f.at])+1, f.text)
 }
 
-// ruleParser reads the rule of a router.
+// ruleParser parses the rule of a router.
 type ruleParser struct {
 	protocol string
 	rule     string
 	at       int
 	depth    int
-	notes    []ruleError // what is odd and works all the same
+	notes    []ruleError // warnings
 }
 
-// parse reads a rule of the protocol. The notes say what is odd about it and works all the same.
+// parse parses a rule for the protocol, and returns it with its warnings.
 func parse(protocol, rule string) (expr, []ruleError, *ruleError) {
 	p := &ruleParser{protocol: protocol, rule: rule}
 	if len(rule) > maxRule {
@@ -68,10 +70,10 @@ func parse(protocol, rule string) (expr, []ruleError, *ruleError) {
 	return e, p.notes, fault
 }
 
-// parseOr reads what `||` joins.
+// parseOr parses operands joined by `||`.
 func (p *ruleParser) parseOr() (expr, *ruleError) { return p.joined(opOr, '|', (*ruleParser).parseAnd) }
 
-// parseAnd reads what `&&` joins.
+// parseAnd parses operands joined by `&&`.
 func (p *ruleParser) parseAnd() (expr, *ruleError) {
 	return p.joined(opAnd, '&', (*ruleParser).parseUnary)
 }
@@ -96,7 +98,7 @@ func (p *ruleParser) joined(op operator, sign byte, next func(*ruleParser) (expr
 	return join(op, all), nil
 }
 
-// join is the expressions joined by the operator.
+// join combines the expressions with the operator.
 func join(op operator, all []expr) expr {
 	if len(all) == 1 {
 		return all[0]
@@ -104,7 +106,7 @@ func join(op operator, all []expr) expr {
 	return expr{op: op, of: all}
 }
 
-// parseUnary reads a matcher, something in brackets, or the opposite of either.
+// parseUnary parses a matcher, a parenthesized expression or a negation.
 func (p *ruleParser) parseUnary() (expr, *ruleError) {
 	p.depth++
 	defer func() { p.depth-- }()
@@ -137,7 +139,7 @@ func (p *ruleParser) parseUnary() (expr, *ruleError) {
 	return p.matcher()
 }
 
-// matcher reads a name and its arguments.
+// matcher parses a matcher name and its arguments.
 func (p *ruleParser) matcher() (expr, *ruleError) {
 	start := p.at
 	for p.at < len(p.rule) && (isLetter(p.rule[p.at]) || p.at > start && p.rule[p.at] >= '0' && p.rule[p.at] <= '9') {
@@ -186,12 +188,13 @@ func (p *ruleParser) matcher() (expr, *ruleError) {
 	return p.buildMatcher(m, args, places)
 }
 
-// lastNonSpace is the place of the last character that is no blank.
+// lastNonSpace returns the index of the last consumed character that is not a space.
 func (p *ruleParser) lastNonSpace() int {
 	return len(strings.TrimRightFunc(p.rule[:p.at], unicode.IsSpace)) - 1
 }
 
-// buildMatcher is the matcher for the arguments. One that takes a single argument and has several means any of them.
+// buildMatcher builds a matcher from its arguments. A single-argument matcher with several
+// arguments matches any of them.
 func (p *ruleParser) buildMatcher(m matcher, args []string, places []int) (expr, *ruleError) {
 	note := func(i int) func(string, ...any) {
 		return func(text string, values ...any) {
@@ -216,10 +219,11 @@ func (p *ruleParser) buildMatcher(m matcher, args []string, places []int) (expr,
 	return join(opOr, all), nil
 }
 
-// quotes are what texts may begin with, and what they end with then. Editors and web pages make some of them.
+// quotes maps opening quotes to their closing ones, including the typographic quotes that editors
+// and web pages substitute.
 var quotes = map[rune]string{'`': "`", '"': `"`, '\'': "'", '´': "´`'", '“': "”“\"", '”': "”“\"", '„': "“”\"", '‘': "’‘'", '’': "’‘'", '«': "»"}
 
-// stringArg reads an argument.
+// stringArg parses a quoted argument.
 func (p *ruleParser) stringArg(m matcher) (string, *ruleError) {
 	start := p.at
 	open, size := utf8.DecodeRuneInString(p.rule[start:])
@@ -250,13 +254,13 @@ func firstSize(s string) int {
 	return size
 }
 
-// atEnd passes over blanks and reports whether nothing is left.
+// atEnd skips spaces and reports whether the input is exhausted.
 func (p *ruleParser) atEnd() bool {
 	p.at = len(p.rule) - len(strings.TrimLeftFunc(p.rule[p.at:], unicode.IsSpace))
 	return p.at == len(p.rule)
 }
 
-// unexpected is the fault that what stands here does not belong here.
+// unexpected returns the error for an unexpected token at the current position.
 func (p *ruleParser) unexpected() *ruleError {
 	if p.atEnd() {
 		return &ruleError{p.at, "unexpected end of rule"}
@@ -280,7 +284,7 @@ func firstRune(s string) rune {
 
 func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' }
 
-// matches reports whether the call is one that the rule means.
+// matches reports whether the input matches the rule.
 func (e *expr) matches(c *matchInput) bool {
 	switch e.op {
 	case opAnd:
@@ -303,7 +307,7 @@ func (e *expr) matches(c *matchInput) bool {
 	return e.test(c)
 }
 
-// String is the rule as it would be written, the same for rules that differ in blanks, quotes or letter case.
+// String returns the rule in canonical form, independent of spaces, quotes and letter case.
 func (e expr) String() string {
 	switch e.op {
 	case opNot:

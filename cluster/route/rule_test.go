@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// parseRequest makes a request written as "GET shop.example.org/path name: value from 10.0.0.1".
+// parseRequest parses "GET shop.example.org/path name: value from 10.0.0.1".
 func parseRequest(t *testing.T, text string) (*http.Request, netip.Addr) {
 	t.Helper()
 	from := netip.MustParseAddr("203.0.113.9")
@@ -28,7 +28,7 @@ func parseRequest(t *testing.T, text string) (*http.Request, netip.Addr) {
 	return r, from
 }
 
-// TestRules holds each matcher to a request that it must match and to one that it must not.
+// Each matcher is tested with a request that matches and one that does not.
 func TestRules(t *testing.T) {
 	for _, test := range []struct{ rule, yes, no string }{
 		{"Host(`shop.example.org`)", "GET shop.example.org/", "GET example.org/"},
@@ -90,7 +90,7 @@ func TestRules(t *testing.T) {
 }
 
 func TestTCPRules(t *testing.T) {
-	for _, test := range []struct{ rule, yes, no string }{ // the name and the protocols that a client offers, and its address
+	for _, test := range []struct{ rule, yes, no string }{ // the server name, the ALPN protocols and the client address
 		{"HostSNI(`db.example.org`)", "db.example.org", "example.org"},
 		{"HostSNI(`*`)", "", "-"},
 		{"HostSNI(`*.example.org`)", "db.example.org", "example.org"},
@@ -160,7 +160,7 @@ func TestRuleErrors(t *testing.T) {
 	}
 }
 
-// FuzzRule reads rules, and holds each that is taken to mean the same when it is written anew.
+// FuzzRule checks that every valid rule keeps its meaning when it is formatted and parsed again.
 func FuzzRule(f *testing.F) {
 	for _, seed := range []string{"Host(`a`) && (Path(`/x`) || !Method(\"GET\"))", "HostRegexp(`{a:b{1}}.c`)", "Query(`a=b`,'c')", "ClientIP(`::1/0`)||Host(“ä”)", "!(!(A(`", "PathPrefix(`//..`)", "Host(`[::1]:80`)"} {
 		f.Add(seed, "GET a/x?a=b")
@@ -192,7 +192,7 @@ func FuzzRule(f *testing.F) {
 	})
 }
 
-// TestTooComplexRuleHasLowestPriority: nobody can tell what of it is an older job's.
+// Such a rule cannot be checked for conflicts with older jobs.
 func TestTooComplexRuleHasLowestPriority(t *testing.T) {
 	hosts, paths := "Host(`shop.example.org`)", "Path(`/`)"
 	for i := range 150 {

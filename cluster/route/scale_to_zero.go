@@ -2,8 +2,9 @@ package route
 
 import "slices"
 
-// WithAsleep adds to the offers of a catalog those of groups that may have no instance, which no catalog knows then, and notes which of all begin when they are
-// asked for. What an instance says counts more than what was known before there was one.
+// WithAsleep adds the services of groups that can scale to zero, which the catalog lacks while they
+// have no allocation, and sets Wakes on every service. Tags from a running allocation take
+// precedence over those known beforehand.
 func WithAsleep(offers, asleep []Offer) []Offer {
 	type service struct{ namespace, job, group, name string }
 	key := func(o *Offer) service { return service{o.Namespace, o.Job, o.Group, o.From} }

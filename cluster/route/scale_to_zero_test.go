@@ -2,7 +2,8 @@ package route
 
 import "testing"
 
-// TestIdleServicesAreRouted are served as long as no instance says otherwise, and those that wake do so with an instance that is not well, too.
+// Services scaled to zero are routed by their last known tags unless an allocation has others.
+// Wakes also applies while the only allocation is unhealthy.
 func TestIdleServicesAreRouted(t *testing.T) {
 	offer := func(job, tag string, wakes bool) Offer {
 		return Offer{Origin: Origin{Namespace: "default", Job: job, From: "web"}, Group: "web", Tags: []string{tag}, Wakes: wakes}

@@ -13,16 +13,17 @@ import (
 	"github.com/cluster/cluster/cluster/storytest"
 )
 
-// TestScenarios tells what comes of tags. Each scene begins with ##. In it
+// TestScenarios runs the scenarios in testdata. Each starts with ##, and has these lines:
 //
-//	entries pg:5432          are entry points of the ingress,
-//	domains example.org      what services without a host are below,
-//	service web of shop      is a service, whose tags follow with a blank before them; "in NAMESPACE" may follow. The older ones come first,
-//	  instance 10.0.0.1:20000 8080     is an instance of it, whose own port is the second number,
-//	table                    tells the table, and
-//	GET a.example/x          which router gets the request. So do "tcp pg NAME" and "udp dns".
+//	entries pg:5432                the ingress's entry points
+//	domains example.org            the domains for services without a host
+//	service web of shop            a service, oldest first, optionally with "in NAMESPACE";
+//	                               its tags follow, indented
+//	 instance 10.0.0.1:20000 8080  an endpoint of it, with its inner port
+//	table                          print the table
+//	GET a.example/x                print the matching router; also "tcp pg NAME" and "udp dns"
 //
-// Lines that begin with > are what came of the line before.
+// Lines that start with > are the expected output of the line before.
 func TestScenarios(t *testing.T) {
 	storytest.Play(t, "testdata", func(t *testing.T, text string) string {
 		var out strings.Builder
@@ -97,7 +98,7 @@ func (s *scenario) play(t *testing.T, line string, out *strings.Builder) {
 		default:
 			r, from := parseRequest(t, line)
 			entry := EntryHTTPS
-			if r.Method == "HTTP" { // the method is the entry point then
+			if r.Method == "HTTP" { // this method selects the entry point
 				r.Method, entry = "GET", EntryHTTP
 			}
 			found = m.HTTP(entry, r, from)
@@ -162,7 +163,7 @@ func writeTable(out *strings.Builder, table Table, problems []Problem) {
 	}
 }
 
-// compactJSON is the value as JSON without what is empty.
+// compactJSON returns the value's JSON without empty fields.
 func compactJSON(value any) string {
 	text, _ := json.Marshal(value)
 	var fields map[string]any

@@ -2,56 +2,58 @@ package route
 
 import "fmt"
 
-// Offer is a service of a job, or as many of its endpoints as have the same tags.
+// Offer is a job's service with its tags, or the subset of its endpoints that has the same tags.
 type Offer struct {
 	Origin
-	Group     string // of the job
+	Group     string // task group
 	Tags      []string
-	Endpoints []Endpoint // those that take requests; none while the service has no healthy instance
-	Wakes     bool       // the group has an instance begin when there is none and somebody asks for the service
-	// Domains are those below which a service has a name that asks to be served and names no host: shop.example.org of the service shop. Its own name alone
-	// leads to it, too. Without any it is cluster.IngressDomain, and a Problem says so: that is for who tells people about a job before it runs.
+	Endpoints []Endpoint // healthy endpoints; can be empty
+	Wakes     bool       // the group scales up from zero on a request
+	// Domains are the domains under which a service without a host is served, as in
+	// shop.example.org for the service shop. Its bare name also matches. If Domains is empty,
+	// cluster.IngressDomain is used and a Problem says so, which serves the checks before a job
+	// runs.
 	Domains []string
 
 	starting bool // it has no endpoint, while other allocations of the group serve with other tags
 }
 
-// Part is what one service asks for. Join makes a table of all.
+// Part holds the routes parsed from one service's tags. [Join] builds a table from all parts.
 type Part struct {
 	offer       Offer
 	routers     []routerDef
 	services    []serviceDef
 	middlewares []middlewareDef
-	canary      bool // to be kept apart from other instances of the service
+	canary      bool // not pooled with the service's other endpoints
 }
 
-// With is the part with these endpoints, for who has read the same tags before.
+// With returns the part with different endpoints, for reusing parsed tags.
 func (p Part) With(endpoints []Endpoint) Part {
 	p.offer.Endpoints = endpoints
 	return p
 }
 
-// Served reports whether the service is to be reached through the ingress.
+// Served reports whether the service has any route.
 func (p Part) Served() bool { return len(p.routers) > 0 }
 
-// routerDef is a router as tags ask for it: the names in it are those that tags have.
+// routerDef is a router as tags define it, with unresolved names.
 type routerDef struct {
 	Router
 	tags             tagSources
-	explicitPriority bool // its priority is written
-	denyAll          bool // nobody is let in
-	noRule           bool // of TCP, and no tag says which connections it gets: all of its entry points
-	legacy           bool // of another proxy or an older Traefik: what the service asks for by other tags goes before
+	explicitPriority bool // a tag sets its priority
+	denyAll          bool // it denies all requests
+	noRule           bool // a TCP router without a rule, which gets all connections on its entry points
+	legacy           bool // from fabio or Traefik 1 tags; the service's other routers take precedence
 	rule             expr
 }
 
-// tagSources is which tags have said something of a router or a service, so that problems name them.
+// tagSources records which tag set each option of a router or service, for problem reports.
 type tagSources []struct {
 	option string // such as rule
 	tag    int
 }
 
-// at is the tag of the option; -1 if there is none.
+// at returns the index of the option's tag, or -1.
 func (s tagSources) at(option string) int {
 	for _, one := range s {
 		if one.option == option {
@@ -68,26 +70,26 @@ func (s *tagSources) add(option string, tag int) {
 	}{option, tag})
 }
 
-// serviceDef is a service as tags define it.
+// serviceDef is a Traefik service as tags define it.
 type serviceDef struct {
 	Service
 	protocol, name string
-	port           uint16 // of the instances, if not the one that the service tells
+	port           uint16 // the backend port, if it differs from the registered one
 	tags           tagSources
-	fixedEndpoint  Endpoint // in place of the instances, if its address is valid
+	fixedEndpoint  Endpoint // replaces the allocations as the backend, if its address is valid
 	weight         int
-	grpcHealth     bool // to the question of the ingress whether it is well
-	private        bool // for one router, which names it
+	grpcHealth     bool // its ingress health check uses gRPC, which is not supported
+	private        bool // only for the router that names it
 }
 
-// Problem says what a tag does not do, and what to write instead.
+// Problem describes a tag that does not work as written, with advice.
 type Problem struct {
 	Place  string // the service and the tag
 	Text   string
-	Severe bool   // something is not served that somebody has asked for
-	Tag    int    `json:",omitempty"` // its place among the tags of the offer, from 1; 0: it is about none of them
-	Origin Origin // the service; zero if it is about none
+	Severe bool   // a requested route is not served
+	Tag    int    `json:",omitempty"` // position among the service's tags, from 1; 0 if it concerns no tag
+	Origin Origin // the service, or zero
 }
 
-// String is the problem as a sentence.
+// String formats the problem for display.
 func (p Problem) String() string { return fmt.Sprintf("%s: %s", p.Place, p.Text) }

@@ -5,30 +5,31 @@ import (
 	"time"
 )
 
-// Table is all that an ingress serves. It is a value: the agent makes it of what services say, the ingress's process compiles it. Once made it never
-// changes.
+// Table is the routing table of an ingress. The agent builds it from service tags, and the proxy
+// process compiles it. It is immutable.
 type Table struct {
-	Routers     []Router              `json:",omitempty"` // in no order that means anything
+	Routers     []Router              `json:",omitempty"` // unordered
 	Services    map[string]Service    `json:",omitempty"` // by Router.Service
 	Middlewares map[string]Middleware `json:",omitempty"` // by Router.Middlewares
 }
 
-// Protocols of routers.
+// Router protocols.
 const (
 	HTTP = "http"
 	TCP  = "tcp"
 	UDP  = "udp"
 )
 
-// Router says which requests or connections go to which service.
+// Router directs matching requests or connections to a service.
 type Router struct {
-	Name        string   // unique in the table and the same on all nodes
-	Protocol    string   // HTTP, TCP or UDP
-	Rule        string   `json:",omitempty"` // "" of UDP
-	Priority    int      // of two that match the higher one is taken; never 0: what nobody has said is the length of the rule
-	Entries     []string `json:",omitempty"` // names of entry points, EntryHTTP and EntryHTTPS among them; empty: both of HTTP, EntryHTTPS of TCP
-	TLS         *TLS     `json:",omitempty"` // nil: what the entry point says. With it EntryHTTP only leads to EntryHTTPS
-	Middlewares []string `json:",omitempty"` // in the order in which they see a request
+	Name     string // unique in the table, and equal on all nodes
+	Protocol string // HTTP, TCP or UDP
+	Rule     string `json:",omitempty"` // "" for UDP
+	Priority int    // the highest matching one wins; never 0; by default the rule's length
+	// entry point names; empty: EntryHTTP and EntryHTTPS for HTTP, EntryHTTPS for TCP
+	Entries     []string `json:",omitempty"`
+	TLS         *TLS     `json:",omitempty"` // nil: as the entry point; if set, EntryHTTP only redirects to EntryHTTPS
+	Middlewares []string `json:",omitempty"` // in the order in which they apply
 	Service     string   // key of Table.Services
 	// Specific marks a generated rule. Such routers are ordered by the host and path that match, and
 	// Priority is only their lower limit against other routers.
@@ -36,56 +37,58 @@ type Router struct {
 	Origin
 }
 
-// Origin is which service has asked for a router.
+// Origin identifies the service that defines a router.
 type Origin struct {
 	Namespace, Job, From string // From is the service's name
-	Age                  uint64 // when its job came: of two jobs that want the same, the one with the lower number has it
+	Age                  uint64 // the job's CreateIndex; the lower one wins a conflict
 }
 
-// TLS is how a router's clients are spoken to.
+// TLS holds a router's TLS settings.
 type TLS struct {
-	Passthrough bool     `json:",omitempty"` // of TCP: the service has the certificate
-	Names       []string `json:",omitempty"` // to have certificates for, besides those in the rule
+	Passthrough bool     `json:",omitempty"` // TCP only: the backend terminates TLS
+	Names       []string `json:",omitempty"` // extra names that need certificates, besides those in the rule
 }
 
-// Service is where requests go.
+// Service is a set of backends with its load balancing settings.
 type Service struct {
-	Scheme    string        `json:",omitempty"` // "http" if empty, "https" (whose certificate nobody checks; of TCP it is TLS), "h2c"
-	OwnHost   bool          `json:",omitempty"` // requests bear the endpoint's address as their host, not the one that the client has asked for
+	Scheme    string        `json:",omitempty"` // "" for http, "https" (unverified; for TCP it means TLS) or "h2c"
+	OwnHost   bool          `json:",omitempty"` // send the backend's address as Host, instead of the requested host
 	Sticky    *Sticky       `json:",omitempty"`
 	Health    *Health       `json:",omitempty"`
-	Flush     time.Duration `json:",omitempty"` // how long a piece of an answer may wait for more; 0: not at all
-	Endpoints []Endpoint    // in the same order on each node
-	// ProxyProtocol is the version of the PROXY protocol, 1 or 2, by which an instance is told the client's address; 0: it is not. Of TCP.
+	Flush     time.Duration `json:",omitempty"` // how long response data can be buffered; 0: not at all
+	Endpoints []Endpoint    // in the same order on every node
+	// ProxyProtocol is the PROXY protocol version, 1 or 2, that passes the client address to TCP
+	// backends. 0 disables it.
 	ProxyProtocol int `json:",omitempty"`
 	Origin
-	Group string `json:",omitempty"` // of the job, whose service it is
-	// Wakes is the group to wake by a first request when there is no endpoint; nil: there is none.
+	Group string `json:",omitempty"` // the service's task group
+	// Wakes is the group to scale up from zero when a request finds no endpoint, or nil.
 	Wakes *Group `json:",omitempty"`
 }
 
-// Group names a group of a job.
+// Group identifies a task group.
 type Group struct{ Namespace, Job, Group string }
 
-// Endpoint is an instance that takes requests.
+// Endpoint is a backend.
 type Endpoint struct {
 	Address netip.AddrPort
-	ID      string // of its allocation
-	// Inner is the port that it listens at in a network or a container of its own; 0 if nobody knows it. Tags may name it: Join needs it, and nobody after that.
+	ID      string // allocation ID
+	// Inner is the port inside its own network or container, or 0 if unknown. Tags can refer to it,
+	// so only [Join] needs it.
 	Inner  uint16 `json:"-"`
-	Weight int    `json:",omitempty"` // 0 is 1
+	Weight int    `json:",omitempty"` // 0 means 1
 }
 
-// Sticky has a client stay with an endpoint by a cookie.
+// Sticky configures cookie-based session affinity.
 type Sticky struct {
-	Cookie           string // its name
+	Cookie           string // cookie name
 	Secure, HTTPOnly bool   `json:",omitempty"`
 	SameSite         string `json:",omitempty"`
-	MaxAge           int    `json:",omitempty"` // seconds; 0: until the browser ends
+	MaxAge           int    `json:",omitempty"` // seconds; 0: a session cookie
 	Path, Domain     string `json:",omitempty"`
 }
 
-// Health is a check that the ingress makes by itself, besides the cluster's own.
+// Health is a health check that the ingress runs itself, in addition to the job's checks.
 type Health struct {
 	Path, Method, Scheme, Hostname string `json:",omitempty"`
 	Port                           uint16 `json:",omitempty"`
@@ -94,14 +97,14 @@ type Health struct {
 	Headers                        map[string]string `json:",omitempty"`
 }
 
-// Middleware changes requests or answers, or refuses them. One field is not nil.
+// Middleware modifies or denies requests and responses. Exactly one field is set.
 type Middleware struct {
 	RedirectScheme *RedirectScheme `json:",omitempty"`
 	RedirectRegex  *Replacement    `json:",omitempty"`
 	StripPrefix    *Prefixes       `json:",omitempty"`
 	StripRegex     *Prefixes       `json:",omitempty"`
 	AddPrefix      *Prefixes       `json:",omitempty"`
-	ReplacePath    *Replacement    `json:",omitempty"` // Regex may be empty: all of it
+	ReplacePath    *Replacement    `json:",omitempty"` // an empty Regex replaces the whole path
 	BasicAuth      *BasicAuth      `json:",omitempty"`
 	ForwardAuth    *ForwardAuth    `json:",omitempty"`
 	Headers        *Headers        `json:",omitempty"`
@@ -114,31 +117,31 @@ type Middleware struct {
 	Chain          []string        `json:",omitempty"` // keys of Table.Middlewares
 }
 
-// RedirectScheme sends clients to another scheme.
+// RedirectScheme redirects clients to another scheme.
 type RedirectScheme struct {
 	Scheme    string
 	Port      string `json:",omitempty"`
 	Permanent bool   `json:",omitempty"`
 }
 
-// Replacement puts something in place of what matches an expression.
+// Replacement replaces the matches of a regular expression.
 type Replacement struct {
 	Regex, With string
-	Permanent   bool `json:",omitempty"` // of redirects
+	Permanent   bool `json:",omitempty"` // for redirects
 }
 
-// Prefixes are beginnings of paths, or expressions for them.
+// Prefixes lists path prefixes, or regular expressions for them.
 type Prefixes struct{ All []string }
 
-// BasicAuth asks for a name and a password.
+// BasicAuth requires HTTP basic authentication.
 type BasicAuth struct {
 	Users        []string // "name:hash", as htpasswd writes them
 	Realm        string   `json:",omitempty"`
-	HeaderField  string   `json:",omitempty"` // in which the service is told the name
+	HeaderField  string   `json:",omitempty"` // the header that passes the user name to the backend
 	RemoveHeader bool     `json:",omitempty"`
 }
 
-// ForwardAuth asks another address whether a request may pass.
+// ForwardAuth delegates the authentication of each request to another service.
 type ForwardAuth struct {
 	Address             string
 	TrustForwardHeader  bool     `json:",omitempty"`
@@ -147,52 +150,52 @@ type ForwardAuth struct {
 	InsecureSkipVerify  bool     `json:",omitempty"`
 }
 
-// Headers are set, or removed where the value is empty.
+// Headers sets request and response headers. An empty value removes a header.
 type Headers struct {
 	Request, Response map[string]string `json:",omitempty"`
 	CORS              *CORS             `json:",omitempty"`
 }
 
-// CORS says which foreign pages may read answers.
+// CORS configures cross-origin resource sharing.
 type CORS struct {
 	Origins, OriginRegex, Methods, Headers, Expose []string `json:",omitempty"`
 	MaxAge                                         int      `json:",omitempty"`
 	Credentials, Vary                              bool     `json:",omitempty"`
 }
 
-// AllowFrom are the only networks that clients may come from: without any nobody is let in.
+// AllowFrom is an IP allow list. An empty list denies all clients.
 type AllowFrom struct {
 	Ranges []netip.Prefix
-	Depth  int `json:",omitempty"` // of X-Forwarded-For, from the right; 0: the client's own address
-	Status int `json:",omitempty"` // of refusals; 0: 403
+	Depth  int `json:",omitempty"` // position in X-Forwarded-For, from the right; 0: the connection's address
+	Status int `json:",omitempty"` // status for denied clients; 0: 403
 }
 
-// RateLimit is how many requests a client may send.
+// RateLimit limits the request rate per client.
 type RateLimit struct {
-	Average int           // in each Period
-	Period  time.Duration // 0: a second
+	Average int           // requests per Period
+	Period  time.Duration // 0: one second
 	Burst   int
-	Header  string `json:",omitempty"` // by which clients are told apart; "": by address
+	Header  string `json:",omitempty"` // identifies clients; "": by address
 	ByHost  bool   `json:",omitempty"`
 }
 
-// InFlight is how many requests of a client may be under way. Of TCP they are connections.
+// InFlight limits concurrent requests per client, or connections for TCP.
 type InFlight struct {
 	Amount int
-	Header string `json:",omitempty"` // by which clients are told apart; "": by address
-	ByHost bool   `json:",omitempty"` // all that ask for a host are one client
+	Header string `json:",omitempty"` // identifies clients; "": by address
+	ByHost bool   `json:",omitempty"` // all requests for one host count as one client
 }
 
-// Compress has answers compressed for clients that can read that.
+// Compress compresses responses for clients that accept it.
 type Compress struct {
 	Excluded, Included []string `json:",omitempty"` // content types
 	MinBytes           int      `json:",omitempty"`
 }
 
-// Buffering reads requests whole before they are passed on, up to a limit.
+// Buffering reads whole bodies before forwarding them, up to a limit.
 type Buffering struct{ MaxRequest, MaxResponse, MemRequest, MemResponse int64 }
 
-// Retry repeats requests that no endpoint has answered.
+// Retry retries requests that no backend has answered.
 type Retry struct {
 	Attempts int
 	Interval time.Duration

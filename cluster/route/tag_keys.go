@@ -12,15 +12,17 @@ import (
 	"time"
 )
 
-// tagKey is something that a tag may say of a router, a service or a middleware. The manual lists them all with what they do here.
+// tagKey is one Traefik option of a router, service or middleware. The reference page is generated
+// from these.
 type tagKey struct {
-	name      string                      // without the name that people choose; [n] is a number, and * at the end one or more names of theirs
-	protocols string                      // protocols besides HTTP that have it
-	doc       string                      // what it does; of one without effect what there is instead
-	set       func(*tagTarget, tag) error // nil: it has no effect
+	// without the user-chosen name; [n] is an index, and a final * matches any further elements
+	name      string
+	protocols string                      // protocols other than HTTP that support it
+	doc       string                      // its effect or, if it has none, the alternative
+	set       func(*tagTarget, tag) error // nil if it has no effect
 }
 
-// tagTarget is what a word is about. One of the last three is not nil.
+// tagTarget is the object that a tag configures. Exactly one of the last three fields is set.
 type tagTarget struct {
 	*tagParser
 	router     *routerDef
@@ -28,7 +30,7 @@ type tagTarget struct {
 	middleware *middlewarePart
 }
 
-// traefikKeys are those of Traefik 2 and 3 by their names.
+// traefikKeys holds the options of Traefik 2 and 3, by name.
 var traefikKeys = byName(routerKeys, serviceKeys, middlewareKeys)
 
 func byName(lists ...[]tagKey) map[string]tagKey {
@@ -39,7 +41,8 @@ func byName(lists ...[]tagKey) map[string]tagKey {
 	return all
 }
 
-// findKey finds the word for an option, such as headers.customrequestheaders.x-a of middlewares, and the name in it that users choose.
+// findKey returns the key for an option such as headers.customrequestheaders.x-a, and the
+// user-chosen name in it.
 func findKey(kind, option string) (w tagKey, name string, found bool) {
 	option = kind + "." + numbered(option)
 	if w, found = traefikKeys[option]; found {
@@ -53,7 +56,7 @@ func findKey(kind, option string) (w tagKey, name string, found bool) {
 	return tagKey{}, "", false
 }
 
-// numbered is the option with [n] in place of a number in brackets.
+// numbered replaces a number in brackets with [n].
 func numbered(option string) string {
 	before, rest, _ := strings.Cut(option, "[")
 	number, after, found := strings.Cut(rest, "]")
@@ -271,7 +274,7 @@ func setHealth(set func(*Health, tag) error) func(*tagTarget, tag) error {
 	}
 }
 
-// setScheme has the instances be spoken to by the scheme.
+// setScheme sets the protocol for connections to the backends.
 func (s *serviceDef) setScheme(scheme string) error {
 	switch scheme := strings.ToLower(scheme); scheme {
 	case "http", "":
@@ -288,7 +291,7 @@ func (s *serviceDef) setScheme(scheme string) error {
 	return nil
 }
 
-// setURL has an address get the requests in place of the instances.
+// setURL replaces the allocations with a fixed backend.
 func (s *serviceDef) setURL(text string) error {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" {
@@ -316,10 +319,10 @@ func netJoin(host, port string) string {
 	return host + ":" + port
 }
 
-// noop is for what is done anyway.
+// noop accepts an option whose effect always applies.
 func noop(*tagTarget, tag) error { return nil }
 
-// parseBool reads whether something is wanted: a tag without a value wants it.
+// parseBool parses a boolean tag value. An empty value is true.
 func parseBool(text string) (bool, error) {
 	switch strings.ToLower(text) {
 	case "", "true", "yes", "on", "1", "t", "y":
@@ -348,7 +351,7 @@ func numberError(text string, err error) error {
 	return nil
 }
 
-// storeDuration reads a time such as 10s. A number alone is seconds.
+// storeDuration parses a duration such as 10s. A bare number is in seconds.
 func storeDuration(text string, to *time.Duration) error {
 	if _, err := strconv.Atoi(text); err == nil {
 		text += "s"
@@ -361,7 +364,7 @@ func storeDuration(text string, to *time.Duration) error {
 	return nil
 }
 
-// splitList reads what commas separate.
+// splitList splits a comma-separated list.
 func splitList(text string) []string {
 	var all []string
 	for _, one := range strings.Split(text, ",") {

@@ -1,3 +1,5 @@
+// This file translates Traefik 1 tags.
+
 package route
 
 import (
@@ -5,10 +7,12 @@ import (
 	"strings"
 )
 
-// v1MiddlewareName is the middleware that words of Traefik 1 make. It belongs to the router that has the service's name. Those that people name are in lower case.
+// v1MiddlewareName is the middleware that Traefik 1 tags define, for the router named after the
+// service. It cannot collide with user-defined names, which are lowercase.
 const v1MiddlewareName = "Frontend"
 
-// v1Keys are the words of Traefik 1 and what they are called since. @ is the service's name. Of a word that ends with a dot the rest is kept.
+// v1Keys maps Traefik 1 keys to current ones. @ is the service name. A key that ends with a dot is
+// a prefix, and its remainder is kept.
 var v1Keys = []struct{ before, since string }{
 	{"port", "services.@.loadbalancer.server.port"},
 	{"protocol", "services.@.loadbalancer.server.scheme"},
@@ -40,11 +44,11 @@ var v1Keys = []struct{ before, since string }{
 	{"backend.responseforwarding.", "services.@.loadbalancer.responseforwarding."},
 }
 
-// traefikV1 reads a word of Traefik 1.
+// traefikV1 parses a Traefik 1 tag.
 func (r *tagParser) traefikV1(key string, t tag) error {
 	switch {
 	case key == "backend" || key == "backend.maxconn.extractorfunc" || key == "frontend.ratelimit.extractorfunc":
-		return nil // there is one backend, and clients are told apart by their address
+		return nil // there is one backend, and clients are identified by address
 	case key == "frontend.rule":
 		return r.v1Rule(t)
 	case strings.HasPrefix(key, "frontend.ratelimit.rateset."):
@@ -73,13 +77,14 @@ func (r *tagParser) traefikV1(key string, t tag) error {
 	return r.unknown(t, "")
 }
 
-// v1Rule reads a rule of Traefik 1, such as Host:shop.example.org;PathPrefixStrip:/api. Parts of it change the path.
+// v1Rule parses a Traefik 1 rule such as Host:shop.example.org;PathPrefixStrip:/api. Some of its
+// parts rewrite the path.
 func (r *tagParser) v1Rule(t tag) error {
 	a := r.router(HTTP, r.name())
 	a.Rule, a.legacy = t.value, len(a.tags) == 0
 	a.tags.add("rule", t.index)
 	if colon := strings.IndexByte(t.value, ':'); colon < 0 && strings.Contains(t.value, "(") || strings.ContainsAny(t.value[:max(colon, 0)], "(`") {
-		return nil // one of today
+		return nil // already in the current syntax
 	}
 	var parts []string
 	for _, part := range strings.Split(t.value, ";") {

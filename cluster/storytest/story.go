@@ -1,4 +1,5 @@
-// Package storytest holds stories to what comes of them: files in which people read what happens, and tests compare.
+// Package storytest runs golden-file scenario tests: readable files that hold both commands and
+// their expected output.
 package storytest
 
 import (
@@ -11,7 +12,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "update the story files with the actual output; review the diff before committing")
 
-// Play tells each of the files in a folder that end in .txt, and fails where something else came of it than stands there. tell returns the whole text anew.
+// Play runs each .txt file in dir, and fails if the result differs from the file. run returns the
+// whole text with the actual output.
 func Play(t *testing.T, dir string, run func(t *testing.T, text string) string) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.txt"))
 	if err != nil || len(files) == 0 {
