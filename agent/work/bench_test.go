@@ -12,31 +12,31 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// servers is a Control that hands out what a benchmark puts in.
-type servers struct {
+// benchServers is a Control that hands out what a benchmark puts in.
+type benchServers struct {
 	give chan Assignments
 }
 
-func (s *servers) Register(context.Context, *cluster.Node) error { return nil }
+func (s *benchServers) Register(context.Context, *cluster.Node) error { return nil }
 
-func (s *servers) Heartbeat(context.Context, cluster.ID) (Standing, error) {
+func (s *benchServers) Heartbeat(context.Context, cluster.ID) (Standing, error) {
 	return Standing{Status: cluster.NodeStatusReady, Leader: true}, nil
 }
 
-func (s *servers) Lookups(ctx context.Context, _ cluster.ID, _, _ uint64, _ []cluster.TaskLookups) (Findings, error) {
+func (s *benchServers) Lookups(ctx context.Context, _ cluster.ID, _, _ uint64, _ []cluster.TaskLookups) (Findings, error) {
 	<-ctx.Done()
 	return Findings{}, ctx.Err()
 }
 
-func (s *servers) Turn(context.Context, cluster.ID, cluster.ID, func(string)) error { return nil }
-func (s *servers) Forebears(context.Context, cluster.ID, cluster.ID, uint64) ([]cluster.Forebear, uint64, error) {
+func (s *benchServers) Turn(context.Context, cluster.ID, cluster.ID, func(string)) error { return nil }
+func (s *benchServers) Forebears(context.Context, cluster.ID, cluster.ID, uint64) ([]cluster.Forebear, uint64, error) {
 	return nil, 1, nil
 }
-func (s *servers) Heritage(context.Context, cluster.ID) (io.ReadCloser, error) {
+func (s *benchServers) Heritage(context.Context, cluster.ID) (io.ReadCloser, error) {
 	return nil, errors.ErrUnsupported
 }
 
-func (s *servers) Allocations(ctx context.Context, _ cluster.ID, _, _ uint64) (Assignments, error) {
+func (s *benchServers) Allocations(ctx context.Context, _ cluster.ID, _, _ uint64) (Assignments, error) {
 	select {
 	case a := <-s.give:
 		return a, nil
@@ -45,20 +45,20 @@ func (s *servers) Allocations(ctx context.Context, _ cluster.ID, _, _ uint64) (A
 	}
 }
 
-func (s *servers) Report(context.Context, cluster.ID, []cluster.AllocUpdate) error { return nil }
+func (s *benchServers) Report(context.Context, cluster.ID, []cluster.AllocUpdate) error { return nil }
 
-// starter is a driver that says when it is asked to start a task.
-type starter struct {
-	missing
+// benchDriver is a driver that says when it is asked to start a task.
+type benchDriver struct {
+	missingDriver
 	started chan time.Time
 }
 
-func (s *starter) Start(context.Context, driver.Task, func(string)) error {
+func (s *benchDriver) Start(context.Context, driver.Task, func(string)) error {
 	s.started <- time.Now()
 	return nil
 }
 
-func (s *starter) Wait(ctx context.Context, _ string) (driver.Exit, error) {
+func (s *benchDriver) Wait(ctx context.Context, _ string) (driver.Exit, error) {
 	<-ctx.Done()
 	return driver.Exit{}, ctx.Err()
 }
@@ -66,14 +66,14 @@ func (s *starter) Wait(ctx context.Context, _ string) (driver.Exit, error) {
 // BenchmarkStart measures the time from an assignment to the driver's Start, on a real disk, and what an idle
 // allocation of one task costs in memory.
 func BenchmarkStart(b *testing.B) {
-	control := &servers{give: make(chan Assignments)}
-	fake := &starter{started: make(chan time.Time, 1)}
-	begun := time.Now()
+	control := &benchServers{give: make(chan Assignments)}
+	fake := &benchDriver{started: make(chan time.Time, 1)}
+	start := time.Now()
 	n, err := Open(Config{Dir: b.TempDir(), AllocDir: b.TempDir(), Control: control, Drivers: map[string]driver.Driver{"fake": fake}})
 	if err != nil {
 		b.Fatal(err)
 	}
-	opened := time.Since(begun)
+	opened := time.Since(start)
 	ctx, cancel := context.WithCancel(b.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); n.Run(ctx) }()
@@ -81,19 +81,19 @@ func BenchmarkStart(b *testing.B) {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
-	var took time.Duration
+	var elapsed time.Duration
 	var ids []cluster.ID
 	for i := 0; b.Loop(); i++ {
 		a := testAlloc(1, cluster.JobTypeService, nil, "web")
 		a.ID = cluster.IDFrom([16]byte{1}, uint32(i))
 		ids = append(ids, a.ID)
-		begun := time.Now()
+		start := time.Now()
 		control.give <- Assignments{Index: uint64(i + 1), IDs: ids, Changed: []*cluster.Allocation{a}}
-		took += (<-fake.started).Sub(begun)
+		elapsed += (<-fake.started).Sub(start)
 	}
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	b.ReportMetric(float64(opened.Microseconds())/1000, "ms/open")
-	b.ReportMetric(float64(took.Microseconds())/1000/float64(len(ids)), "ms/start")
+	b.ReportMetric(float64(elapsed.Microseconds())/1000/float64(len(ids)), "ms/start")
 	b.ReportMetric(float64(after.HeapAlloc+after.StackInuse-before.HeapAlloc-before.StackInuse)/float64(len(ids)), "B/alloc")
 }

@@ -4,7 +4,7 @@ package work
 
 import "time"
 
-var born = time.Now()
+var processStart = time.Now()
 
 // Boottime is the time since this process's start: there is no fence here to compare it with.
-func Boottime() time.Duration { return time.Since(born) }
+func Boottime() time.Duration { return time.Since(processStart) }

@@ -104,7 +104,7 @@ type Config struct {
 	BootID         string        // names the machine's start; "": the kernel's
 }
 
-func (c Config) complete() (Config, error) {
+func (c Config) withDefaults() (Config, error) {
 	if c.Dir == "" || c.AllocDir == "" || c.Control == nil {
 		return c, errors.New("open node: Dir, AllocDir and Control must be set")
 	}

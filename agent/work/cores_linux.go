@@ -2,11 +2,11 @@ package work
 
 import "golang.org/x/sys/unix"
 
-// cores are the numbers of the machine's cores that this process, and so its tasks, may use.
-func cores() []int {
+// usableCores are the numbers of the machine's cores that this process, and so its tasks, may use.
+func usableCores() []int {
 	var set unix.CPUSet
 	if unix.SchedGetaffinity(0, &set) != nil {
-		return numbered()
+		return sequentialCores()
 	}
 	var all []int
 	for i := range len(set) * 64 {

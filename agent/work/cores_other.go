@@ -2,5 +2,5 @@
 
 package work
 
-// cores are numbers for the machine's cores.
-func cores() []int { return numbered() }
+// usableCores are numbers for the machine's cores.
+func usableCores() []int { return sequentialCores() }

@@ -16,11 +16,11 @@ import (
 // Devices are found by what the kernel tells in /sys, and in /proc for cards of NVIDIA, whose driver tells nothing there. Offered is what has files in
 // /dev: these are what a task is given.
 
-// devices are the GPUs and the USB devices of the machine whose files begin at root ("/", but for tests), by their full names.
-func devices(root string) []cluster.Device {
-	m := machine{root}
+// findDevices are the GPUs and the USB devices of the machine whose files begin at root ("/", but for tests), by their full names.
+func findDevices(root string) []cluster.Device {
+	m := hostFS{root}
 	found := map[string]*cluster.Device{}
-	for _, one := range slices.Concat(m.cards(), m.plugged()) {
+	for _, one := range slices.Concat(m.findGPUs(), m.findUSBDevices()) {
 		d := &one
 		if known := found[d.FullName()]; known != nil {
 			known.Instances = append(known.Instances, d.Instances...)
@@ -37,11 +37,11 @@ func devices(root string) []cluster.Device {
 	return all
 }
 
-// machine reads the files of a machine.
-type machine struct{ root string }
+// hostFS reads the files of a machine.
+type hostFS struct{ root string }
 
-// text is what a file says, "" if it is not there.
-func (m machine) text(parts ...string) string {
+// readText is what a file says, "" if it is not there.
+func (h hostFS) readText(parts ...string) string {
 	text, err := os.ReadFile(filepath.Join(parts...))
 	if err != nil || len(text) > 4096 {
 		return ""
@@ -49,11 +49,11 @@ func (m machine) text(parts ...string) string {
 	return strings.TrimSpace(string(text))
 }
 
-func (m machine) path(name string) string { return filepath.Join(m.root, name) }
+func (h hostFS) path(name string) string { return filepath.Join(h.root, name) }
 
-// entries are the devices in a folder of /sys, whose links lead to where they are.
-func (m machine) entries(folder string) []string {
-	names, _ := filepath.Glob(filepath.Join(m.path(folder), "*"))
+// listDevices are the devices in a folder of /sys, whose links lead to where they are.
+func (h hostFS) listDevices(dir string) []string {
+	names, _ := filepath.Glob(filepath.Join(h.path(dir), "*"))
 	var all []string
 	for _, name := range names {
 		if real, err := filepath.EvalSymlinks(name); err == nil {
@@ -63,16 +63,16 @@ func (m machine) entries(folder string) []string {
 	return all
 }
 
-// files are those in /dev that belong to a device of /sys and to what is below it.
-func (m machine) files(device string) []string {
+// deviceFiles are those in /dev that belong to a device of /sys and to what is below it.
+func (h hostFS) deviceFiles(device string) []string {
 	var all []string
 	filepath.WalkDir(device, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.Name() != "uevent" {
 			return nil // what cannot be read has no files for us
 		}
-		for line := range strings.Lines(m.text(path)) {
+		for line := range strings.Lines(h.readText(path)) {
 			if name, found := strings.CutPrefix(strings.TrimSpace(line), "DEVNAME="); found {
-				all = m.with(all, "/dev/"+strings.TrimPrefix(name, "/dev/"))
+				all = h.appendIfExists(all, "/dev/"+strings.TrimPrefix(name, "/dev/"))
 			}
 		}
 		return nil
@@ -81,52 +81,52 @@ func (m machine) files(device string) []string {
 	return all
 }
 
-// with are the files with one more, if that is there.
-func (m machine) with(files []string, name string) []string {
-	if _, err := os.Stat(m.path(name)); err != nil || slices.Contains(files, name) || filepath.Clean(name) != name {
+// appendIfExists are the files with one more, if that is there.
+func (h hostFS) appendIfExists(files []string, name string) []string {
+	if _, err := os.Stat(h.path(name)); err != nil || slices.Contains(files, name) || filepath.Clean(name) != name {
 		return files
 	}
 	return append(files, name)
 }
 
-// vendors are names of those who make GPUs, by their PCI numbers.
-var vendors = map[string]string{"0x10de": "nvidia", "0x1002": "amd", "0x8086": "intel"}
+// gpuVendors are names of those who make GPUs, by their PCI numbers.
+var gpuVendors = map[string]string{"0x10de": "nvidia", "0x1002": "amd", "0x8086": "intel"}
 
-// cards are the GPUs.
-func (m machine) cards() []cluster.Device {
+// findGPUs are the GPUs.
+func (h hostFS) findGPUs() []cluster.Device {
 	var all []cluster.Device
-	for _, pci := range m.entries("sys/bus/pci/devices") {
-		if !strings.HasPrefix(m.text(pci, "class"), "0x03") { // a display controller
+	for _, pci := range h.listDevices("sys/bus/pci/devices") {
+		if !strings.HasPrefix(h.readText(pci, "class"), "0x03") { // a display controller
 			continue
 		}
-		address, number := filepath.Base(pci), m.text(pci, "vendor")
-		vendor := cmp.Or(vendors[number], strings.TrimPrefix(number, "0x"))
-		name, id, paths := strings.TrimPrefix(m.text(pci, "device"), "0x"), address, m.files(filepath.Join(pci, "drm"))
+		address, number := filepath.Base(pci), h.readText(pci, "vendor")
+		vendor := cmp.Or(gpuVendors[number], strings.TrimPrefix(number, "0x"))
+		name, id, paths := strings.TrimPrefix(h.readText(pci, "device"), "0x"), address, h.deviceFiles(filepath.Join(pci, "drm"))
 		attributes := map[string]string{"pci": address}
 		if driver, err := filepath.EvalSymlinks(filepath.Join(pci, "driver")); err == nil {
 			attributes["driver"] = filepath.Base(driver)
 		}
-		if size, err := strconv.ParseInt(m.text(pci, "mem_info_vram_total"), 10, 64); err == nil {
+		if size, err := strconv.ParseInt(h.readText(pci, "mem_info_vram_total"), 10, 64); err == nil {
 			attributes["memory"] = strconv.FormatInt(size>>20, 10) + " MiB"
 		}
 		if vendor == "nvidia" {
-			told := m.told("proc/driver/nvidia/gpus/" + address + "/information")
-			name, id = cmp.Or(told["Model"], name), cmp.Or(told["GPU UUID"], id)
-			if minor := told["Device Minor"]; minor != "" {
+			info := h.readFields("proc/driver/nvidia/gpus/" + address + "/information")
+			name, id = cmp.Or(info["Model"], name), cmp.Or(info["GPU UUID"], id)
+			if minor := info["Device Minor"]; minor != "" {
 				for _, file := range []string{"/dev/nvidia" + minor, "/dev/nvidiactl", "/dev/nvidia-uvm", "/dev/nvidia-uvm-tools", "/dev/nvidia-modeset"} {
-					paths = m.with(paths, file)
+					paths = h.appendIfExists(paths, file)
 				}
 			}
 		}
-		all = append(all, m.device(vendor, "gpu", name, id, pci, paths, attributes)...)
+		all = append(all, h.newDevice(vendor, "gpu", name, id, pci, paths, attributes)...)
 	}
 	return all
 }
 
-// told are the lines "name: value" of a file.
-func (m machine) told(file string) map[string]string {
+// readFields are the lines "name: value" of a file.
+func (h hostFS) readFields(file string) map[string]string {
 	values := map[string]string{}
-	for line := range strings.Lines(m.text(m.path(file))) {
+	for line := range strings.Lines(h.readText(h.path(file))) {
 		if name, value, found := strings.Cut(line, ":"); found {
 			values[strings.TrimSpace(name)] = strings.TrimSpace(value)
 		}
@@ -134,46 +134,46 @@ func (m machine) told(file string) map[string]string {
 	return values
 }
 
-// plugged are the USB devices, but for hubs. One without a serial number is known by where it is plugged in.
-func (m machine) plugged() []cluster.Device {
+// findUSBDevices are the USB devices, but for hubs. One without a serial number is known by where it is plugged in.
+func (h hostFS) findUSBDevices() []cluster.Device {
 	const hub = "09"
 	var all []cluster.Device
-	for _, usb := range m.entries("sys/bus/usb/devices") {
-		vendor, product := m.text(usb, "idVendor"), m.text(usb, "idProduct")
-		if vendor == "" || product == "" || m.text(usb, "bDeviceClass") == hub {
+	for _, usb := range h.listDevices("sys/bus/usb/devices") {
+		vendor, product := h.readText(usb, "idVendor"), h.readText(usb, "idProduct")
+		if vendor == "" || product == "" || h.readText(usb, "bDeviceClass") == hub {
 			continue
 		}
 		attributes := map[string]string{"port": filepath.Base(usb)}
 		for _, name := range []string{"manufacturer", "product", "serial"} {
-			if value := m.text(usb, name); value != "" {
+			if value := h.readText(usb, name); value != "" {
 				attributes[name] = value
 			}
 		}
 		id := cmp.Or(attributes["serial"], attributes["port"])
-		all = append(all, m.device(vendor, "usb", product, id, usb, m.files(usb), attributes)...)
+		all = append(all, h.newDevice(vendor, "usb", product, id, usb, h.deviceFiles(usb), attributes)...)
 	}
 	return all
 }
 
-// device is one device, or none if it has no files.
-func (m machine) device(vendor, kind, name, id, at string, paths []string, attributes map[string]string) []cluster.Device {
+// newDevice is one device, or none if it has no files.
+func (h hostFS) newDevice(vendor, kind, name, id, at string, paths []string, attributes map[string]string) []cluster.Device {
 	if len(paths) == 0 || vendor == "" || name == "" {
 		return nil
 	}
-	board, err := strconv.Atoi(m.text(at, "numa_node"))
+	numaNode, err := strconv.Atoi(h.readText(at, "numa_node"))
 	if err != nil {
-		board = -1
+		numaNode = -1
 	}
 	return []cluster.Device{{Vendor: vendor, Type: kind, Name: strings.ReplaceAll(name, "/", "-"), Attributes: attributes,
-		Instances: []cluster.DeviceInstance{{ID: id, Paths: paths, Board: board}}}}
+		Instances: []cluster.DeviceInstance{{ID: id, Paths: paths, Board: numaNode}}}}
 }
 
-// boards are the cores of each NUMA node of the machine in the form of cluster.AttributeBoards, "" if it has but one.
-func boards(root string) string {
-	m := machine{root}
+// numaNodes are the cores of each NUMA node of the machine in the form of cluster.AttributeBoards, "" if it has but one.
+func numaNodes(root string) string {
+	m := hostFS{root}
 	var lists []string
 	for i := range 1024 {
-		list := m.text(m.path("sys/devices/system/node/node"+strconv.Itoa(i)), "cpulist")
+		list := m.readText(m.path("sys/devices/system/node/node"+strconv.Itoa(i)), "cpulist")
 		if list == "" {
 			break
 		}

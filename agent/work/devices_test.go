@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// made is a machine made of files: this one may have no devices. A path alone is an empty file, one with " -> " a link.
-func made(t *testing.T, files string) string {
+// fakeHostFS is a machine made of files: this one may have no devices. A path alone is an empty file, one with " -> " a link.
+func fakeHostFS(t *testing.T, files string) string {
 	t.Helper()
 	root := t.TempDir()
 	for line := range strings.Lines(files) {
@@ -42,7 +42,7 @@ func made(t *testing.T, files string) string {
 }
 
 func TestDevices(t *testing.T) {
-	root := made(t, `
+	root := fakeHostFS(t, `
 		sys/devices/pci0/0000:01:00.0/class=0x030200
 		sys/devices/pci0/0000:01:00.0/vendor=0x10de
 		sys/devices/pci0/0000:01:00.0/device=0x1eb8
@@ -88,28 +88,28 @@ func TestDevices(t *testing.T) {
 		{Vendor: "nvidia", Type: "gpu", Name: "Tesla T4", Attributes: map[string]string{"pci": "0000:01:00.0"},
 			Instances: []cluster.DeviceInstance{{ID: "GPU-7", Paths: []string{"/dev/nvidia0", "/dev/nvidiactl"}, Board: 1}}},
 	}
-	got := devices(root)
+	got := findDevices(root)
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
-	n, news := withDevices(&cluster.Node{Attributes: map[string]string{"a": "b"}}, got)
-	if !news || !reflect.DeepEqual(n.Devices(), want) {
-		t.Errorf("news %v, told as %+v", news, n.Devices())
+	n, changed := withDevices(&cluster.Node{Attributes: map[string]string{"a": "b"}}, got)
+	if !changed || !reflect.DeepEqual(n.Devices(), want) {
+		t.Errorf("news %v, told as %+v", changed, n.Devices())
 	}
-	if _, news = withDevices(n, devices(root)); news {
+	if _, changed = withDevices(n, findDevices(root)); changed {
 		t.Error("what is as before is news")
 	}
-	if n, news = withDevices(n, nil); !news || len(n.Devices()) != 0 || n.Attributes["a"] != "b" {
-		t.Errorf("unplugged: news %v, %v", news, n.Attributes)
+	if n, changed = withDevices(n, nil); !changed || len(n.Devices()) != 0 || n.Attributes["a"] != "b" {
+		t.Errorf("unplugged: news %v, %v", changed, n.Attributes)
 	}
 }
 
-func TestBoards(t *testing.T) {
+func TestNUMANodes(t *testing.T) {
 	for files, want := range map[string]string{
 		"sys/devices/system/node/node0/cpulist=0-3":                                            "",
 		"sys/devices/system/node/node0/cpulist=0-3\nsys/devices/system/node/node1/cpulist=4-7": "0-3;4-7",
 	} {
-		if got := boards(made(t, files)); got != want {
+		if got := numaNodes(fakeHostFS(t, files)); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

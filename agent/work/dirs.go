@@ -16,14 +16,14 @@ import (
 // private,tmp}".
 type allocDir string
 
-func (d allocDir) shared() string            { return filepath.Join(string(d), "alloc") }
-func (d allocDir) task(name string) string   { return filepath.Join(string(d), name) }
-func (d allocDir) local(task string) string  { return filepath.Join(string(d), task, "local") }
-func (d allocDir) secret(task string) string { return filepath.Join(string(d), task, "secrets") }
+func (d allocDir) shared() string             { return filepath.Join(string(d), "alloc") }
+func (d allocDir) task(name string) string    { return filepath.Join(string(d), name) }
+func (d allocDir) local(task string) string   { return filepath.Join(string(d), task, "local") }
+func (d allocDir) secrets(task string) string { return filepath.Join(string(d), task, "secrets") }
 
-// make creates the directories of a task that are missing, and restricts access to them as the
+// create creates the directories of a task that are missing, and restricts access to them as the
 // layout says. user is the task's user in the job.
-func (d allocDir) make(task, user string, l layout) error {
+func (d allocDir) create(task, user string, l dirLayout) error {
 	uid, gid, chown := d.owner(task, user)
 	for _, dir := range []struct {
 		path     string
@@ -35,9 +35,9 @@ func (d allocDir) make(task, user string, l layout) error {
 		{filepath.Join(d.shared(), "data"), 0o777, false},
 		{filepath.Join(d.shared(), "logs"), 0o755, false},
 		{filepath.Join(d.shared(), "tmp"), 0o777 | os.ModeSticky, false},
-		{d.task(task), l.taskMode, !l.closesTask()},
+		{d.task(task), l.taskMode, !l.isTaskDirPrivate()},
 		{d.local(task), 0o777, true},
-		{d.secret(task), l.secretsMode, true},
+		{d.secrets(task), l.secretsMode, true},
 		{filepath.Join(d.task(task), "private"), 0o700, false},
 		{filepath.Join(d.task(task), "tmp"), 0o777 | os.ModeSticky, true},
 	} {
@@ -61,9 +61,9 @@ func (d allocDir) make(task, user string, l layout) error {
 	return nil
 }
 
-// deliver writes the payload of a dispatched job to a path below the task's folder local/, which it does not leave, whatever
+// writePayload writes the payload of a dispatched job to a path below the task's folder local/, which it does not leave, whatever
 // links are there: its root is that folder. What is there already is replaced: a task that starts again finds what it was given.
-func (d allocDir) deliver(task, path, owner string, payload []byte) (err error) {
+func (d allocDir) writePayload(task, path, owner string, payload []byte) (err error) {
 	failed := func(err error) error { return fmt.Errorf("write dispatch payload %.100q: %w", path, err) }
 	root, err := os.OpenRoot(d.local(task))
 	if err != nil {
@@ -109,21 +109,21 @@ func (d allocDir) clearSecrets(task string) error {
 	return clearDir(root, task+"/secrets", func(string) bool { return false })
 }
 
-// dirs is the directory of an allocation.
-func (n *Node) dirs(id cluster.ID) allocDir {
+// allocDir is the directory of an allocation.
+func (n *Node) allocDir(id cluster.ID) allocDir {
 	return allocDir(filepath.Join(n.config.AllocDir, id.String()))
 }
 
-// mounts are the task's directories as the task sees them.
-func mounts(d driver.Driver, dirs allocDir, task string) cluster.TaskDirs {
+// taskDirs are the task's directories as the task sees them.
+func taskDirs(d driver.Driver, dirs allocDir, task string) cluster.TaskDirs {
 	if m, ok := d.(driver.Mounter); ok {
 		inside := m.Mounts()
 		return cluster.TaskDirs{Alloc: inside.AllocDir, Local: inside.LocalDir, Secrets: inside.SecretsDir}
 	}
-	return dirs.mounts(task)
+	return dirs.hostDirs(task)
 }
 
-// mounts are the task's directories as the node sees them.
-func (d allocDir) mounts(task string) cluster.TaskDirs {
-	return cluster.TaskDirs{Alloc: d.shared(), Local: d.local(task), Secrets: d.secret(task)}
+// hostDirs are the task's directories as the node sees them.
+func (d allocDir) hostDirs(task string) cluster.TaskDirs {
+	return cluster.TaskDirs{Alloc: d.shared(), Local: d.local(task), Secrets: d.secrets(task)}
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// mounting is a driver whose tasks see their directories elsewhere.
-type mounting struct{ driver.Driver }
+// mountingDriver is a driver whose tasks see their directories elsewhere.
+type mountingDriver struct{ driver.Driver }
 
-func (mounting) Mounts() driver.Mounts {
+func (mountingDriver) Mounts() driver.Mounts {
 	return driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
 }
 
 // A task finds what it was launched with where it says so, and its options name paths as its driver's tasks see them.
-func TestATaskIsPrepared(t *testing.T) {
-	for name, d := range map[string]driver.Driver{"on the node": nil, "mounted": mounting{}} {
+func TestTaskSetup(t *testing.T) {
+	for name, d := range map[string]driver.Driver{"on the node": nil, "mounted": mountingDriver{}} {
 		t.Run(name, func(t *testing.T) {
 			n := &Node{config: Config{AllocDir: t.TempDir()}}
 			n.self.Store(&cluster.Node{ID: cluster.ID{9}, Name: "n1"})
@@ -28,7 +28,7 @@ func TestATaskIsPrepared(t *testing.T) {
 				task.DispatchPayload = &cluster.DispatchPayload{File: "${NOMAD_TASK_DIR}/in.txt"}
 				task.Config = map[string]any{"command": "${NOMAD_TASK_DIR}/run"}
 			}, "main")
-			ready, err := n.prepare(t.Context(), record{Alloc: a, Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "main"}}}}, 0, "id", d, nil)
+			ready, err := n.setUpTask(t.Context(), allocRecord{Alloc: a, Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "main"}}}}, 0, "id", d, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -47,10 +47,10 @@ func TestATaskIsPrepared(t *testing.T) {
 	}
 }
 
-func TestDeliverPayload(t *testing.T) {
+func TestWritePayload(t *testing.T) {
 	outside := t.TempDir()
 	dirs := allocDir(filepath.Join(t.TempDir(), "alloc"))
-	if err := dirs.make("main", "", layoutFor(nil, 0)); err != nil {
+	if err := dirs.create("main", "", layoutFor(nil, 0)); err != nil {
 		t.Fatal(err)
 	}
 	local := dirs.local("main")
@@ -59,7 +59,7 @@ func TestDeliverPayload(t *testing.T) {
 	}
 	for _, path := range []string{"in.json", "deep/er/in.json", "./a/../b", "/abs/in.txt"} {
 		for _, text := range []string{"first", "again"} {
-			if err := dirs.deliver("main", path, "", []byte(text)); err != nil {
+			if err := dirs.writePayload("main", path, "", []byte(text)); err != nil {
 				t.Fatal(err)
 			}
 			if got, err := os.ReadFile(filepath.Join(local, path)); string(got) != text {
@@ -68,7 +68,7 @@ func TestDeliverPayload(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"", ".", "..", "../x", "out/x", "/../x", "deep/../../x"} {
-		if err := dirs.deliver("main", path, "", []byte("x")); err == nil {
+		if err := dirs.writePayload("main", path, "", []byte("x")); err == nil {
 			t.Errorf("a payload was written to %q", path)
 		}
 	}
@@ -80,7 +80,7 @@ func TestDeliverPayload(t *testing.T) {
 	if err := os.Symlink(target, filepath.Join(local, "linked")); err != nil {
 		t.Fatal(err)
 	}
-	if err := dirs.deliver("main", "linked", "", []byte("x")); err != nil {
+	if err := dirs.writePayload("main", "linked", "", []byte("x")); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Lstat(target); err == nil {

@@ -21,23 +21,23 @@ import (
 )
 
 const (
-	// maxInput is the length of the longest message to a command.
-	maxInput = 4 << 20
-	// sizePatience is how long a command with a terminal waits for the terminal's size, which it may ask for at once.
-	sizePatience = 200 * time.Millisecond
-	// pulse is between two looks whether somebody is still there, who has pulsePatience to answer.
-	pulse, pulsePatience = 15 * time.Second, 30 * time.Second
+	// maxExecMessage is the length of the longest message to a command.
+	maxExecMessage = 4 << 20
+	// terminalSizeTimeout is how long a command with a terminal waits for the terminal's size, which it may ask for at once.
+	terminalSizeTimeout = 200 * time.Millisecond
+	// pingInterval is between two looks whether somebody is still there, who has pingTimeout to answer.
+	pingInterval, pingTimeout = 15 * time.Second, 30 * time.Second
 )
 
-// execQuery is what somebody wants to run in a task: a command, or one of the task's actions.
-type execQuery struct {
+// execRequest is what somebody wants to run in a task: a command, or one of the task's actions.
+type execRequest struct {
 	task, action string
 	command      []string
 	terminal     bool
 }
 
-func execQueryOf(q url.Values) (e execQuery, err error) {
-	e = execQuery{task: q.Get("task"), action: q.Get("action")}
+func parseExecRequest(q url.Values) (e execRequest, err error) {
+	e = execRequest{task: q.Get("task"), action: q.Get("action")}
 	if text := q.Get("tty"); text != "" {
 		if e.terminal, err = strconv.ParseBool(text); err != nil {
 			return e, cluster.Errorf(cluster.CodeInvalid, "parameter tty must be true or false, not %.40q", text)
@@ -52,34 +52,34 @@ func execQueryOf(q url.Values) (e execQuery, err error) {
 	return e, nil
 }
 
-// choose finds the running task that is meant: the one named, or the only one that there could be.
-func (e execQuery) choose(rec *record) (int, error) {
-	var able []string
+// selectTask finds the running task that is meant: the one named, or the only one that there could be.
+func (e execRequest) selectTask(rec *allocRecord) (int, error) {
+	var candidates []string
 	for i, t := range rec.Tasks {
 		if e.task == t.Name || e.task == "" && (e.action == "" || rec.spec(i).Action(e.action) != nil) {
-			able = append(able, t.Name)
+			candidates = append(candidates, t.Name)
 		}
 	}
-	if main := slices.DeleteFunc(slices.Clone(able), func(name string) bool { return rec.group().Task(name).Lifecycle != nil }); len(main) == 1 {
-		able = main // who names none does not mean a hook
+	if main := slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return rec.group().Task(name).Lifecycle != nil }); len(main) == 1 {
+		candidates = main // who names none does not mean a hook
 	}
 	switch {
-	case len(able) == 0 && e.task != "":
+	case len(candidates) == 0 && e.task != "":
 		return 0, cluster.Errorf(cluster.CodeNotFound, "unknown task name %q", e.task)
-	case len(able) == 0:
+	case len(candidates) == 0:
 		return 0, cluster.Errorf(cluster.CodeNotFound, "no task has the action %.128q", e.action)
-	case len(able) > 1:
-		return 0, cluster.Errorf(cluster.CodeInvalid, "allocation %s has several tasks; specify one: %s", rec.Alloc.ID.Short(), strings.Join(able, ", "))
+	case len(candidates) > 1:
+		return 0, cluster.Errorf(cluster.CodeInvalid, "allocation %s has several tasks; specify one: %s", rec.Alloc.ID.Short(), strings.Join(candidates, ", "))
 	}
-	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == able[0] })
+	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == candidates[0] })
 	if rec.Tasks[i].Stage != stageRunning {
-		return 0, cluster.Errorf(cluster.CodeRejected, "task %q is not running: see `cluster alloc status %s`", able[0], rec.Alloc.ID.Short())
+		return 0, cluster.Errorf(cluster.CodeRejected, "task %q is not running: see `cluster alloc status %s`", candidates[0], rec.Alloc.ID.Short())
 	}
 	return i, nil
 }
 
-// line is what to run, as the task would name it.
-func (e execQuery) line(p *preparation) ([]string, error) {
+// commandLine is what to run, as the task would name it.
+func (e execRequest) commandLine(p *taskSetup) ([]string, error) {
 	if e.action == "" {
 		return e.command, nil
 	}
@@ -94,16 +94,16 @@ func (e execQuery) line(p *preparation) ([]string, error) {
 	return line, nil
 }
 
-// given is what the task was given, as far as it is known here.
-func (r *runner) given(ctx context.Context, rec *record, i int) cluster.Given {
+// cachedValues is what the task was given, as far as it is known here.
+func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int) cluster.Given {
 	spec := rec.spec(i)
 	if !spec.Informed() {
 		return cluster.Given{}
 	}
-	reader := r.node.desk.open(r.id, spec.Name)
+	reader := r.node.deps.subscribe(r.id, spec.Name)
 	defer reader.close()
-	reader.remember(r.node.dirs(r.id).kept(spec.Name))
-	k, err := r.node.supplier(rec.Alloc, spec, r.driver(spec)).make(ctx, reader.snapshot())
+	reader.seed(r.node.allocDir(r.id).cachedLookups(spec.Name))
+	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).render(ctx, reader.snapshot())
 	if err != nil || len(k.missing) > 0 {
 		r.log.Debug("exec command runs without part of the task's environment", "task", spec.Name, "err", err)
 	}
@@ -111,21 +111,21 @@ func (r *runner) given(ctx context.Context, rec *record, i int) cluster.Given {
 }
 
 // serveExec runs a command in a task for as long as somebody is there, over a WebSocket.
-func (n *Node) serveExec(run *runner, w http.ResponseWriter, r *http.Request) error {
-	asked, err := execQueryOf(r.URL.Query())
+func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	req, err := parseExecRequest(r.URL.Query())
 	if err != nil {
 		return err
 	}
 	rec := run.record()
-	i, err := asked.choose(rec)
+	i, err := req.selectTask(rec)
 	if err != nil {
 		return err
 	}
-	p, err := run.running(r.Context(), rec, i, run.given(r.Context(), rec, i))
+	p, err := run.setupForExec(r.Context(), rec, i, run.cachedValues(r.Context(), rec, i))
 	if err != nil {
 		return err
 	}
-	line, err := asked.line(p)
+	line, err := req.commandLine(p)
 	if err != nil {
 		return err
 	}
@@ -138,54 +138,54 @@ func (n *Node) serveExec(run *runner, w http.ResponseWriter, r *http.Request) er
 		return nil // which Accept has answered
 	}
 	defer conn.CloseNow()
-	conn.SetReadLimit(maxInput)
-	s := &sitting{conn: conn}
-	s.serve(r.Context(), p, line, asked.terminal)
+	conn.SetReadLimit(maxExecMessage)
+	s := &execSession{conn: conn}
+	s.serve(r.Context(), p, line, req.terminal)
 	return nil
 }
 
-// sitting is one person's time with a command in a task.
-type sitting struct {
-	conn  *websocket.Conn
-	stuck atomic.Bool // the command does not read what was typed, and so nobody hears what else is said
+// execSession is one person's time with a command in a task.
+type execSession struct {
+	conn         *websocket.Conn
+	stdinBlocked atomic.Bool // the command does not read what was typed, and so nobody hears what else is said
 }
 
 // serve runs the command until it ends, or until nobody is there any more.
-func (s *sitting) serve(ctx context.Context, p *preparation, line []string, terminal bool) {
-	var beside sync.WaitGroup
-	defer beside.Wait()
+func (s *execSession) serve(ctx context.Context, p *taskSetup, line []string, terminal bool) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer s.conn.CloseNow()
-	ctx, leave := context.WithCancel(ctx)
-	defer leave()
-	typed, keys := io.Pipe()
-	defer typed.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stdinR, stdinW := io.Pipe()
+	defer stdinR.Close()
 	sizes, sized := make(chan cluster.TerminalSize, 1), make(chan struct{})
-	beside.Go(func() {
-		defer leave()
-		defer keys.Close()
-		s.listen(keys, sizes, sync.OnceFunc(func() { close(sized) }))
+	wg.Go(func() {
+		defer cancel()
+		defer stdinW.Close()
+		s.readInput(stdinW, sizes, sync.OnceFunc(func() { close(sized) }))
 	})
-	beside.Go(func() {
-		defer leave()
-		s.watch(ctx)
+	wg.Go(func() {
+		defer cancel()
+		s.keepAlive(ctx)
 	})
-	e := driver.Errand{Command: line, Stdin: typed, Stdout: &stream{s, ctx, false}, Stderr: &stream{s, ctx, true}}
+	e := driver.Errand{Command: line, Stdin: stdinR, Stdout: &execWriter{s, ctx, false}, Stderr: &execWriter{s, ctx, true}}
 	if terminal {
 		e.Terminal = sizes
 		select {
 		case <-sized:
-		case <-time.After(sizePatience):
+		case <-time.After(terminalSizeTimeout):
 		case <-ctx.Done():
 		}
 	}
 	exit, err := p.exec(ctx, e)
 	if ctx.Err() == nil {
-		s.end(ctx, exit, err)
+		s.sendExit(ctx, exit, err)
 	}
 }
 
-// listen takes what is said until nobody is there. Of sizes the newest counts.
-func (s *sitting) listen(keys *io.PipeWriter, sizes chan cluster.TerminalSize, sized func()) {
+// readInput takes what is said until nobody is there. Of sizes the newest counts.
+func (s *execSession) readInput(stdin *io.PipeWriter, sizes chan cluster.TerminalSize, sized func()) {
 	for {
 		_, text, err := s.conn.Read(context.Background()) // until the connection ends
 		if err != nil {
@@ -208,19 +208,19 @@ func (s *sitting) listen(keys *io.PipeWriter, sizes chan cluster.TerminalSize, s
 			continue
 		}
 		if len(in.Stdin.Data) > 0 {
-			s.stuck.Store(true)
-			keys.Write(in.Stdin.Data) // a command that has ended reads no more
-			s.stuck.Store(false)
+			s.stdinBlocked.Store(true)
+			stdin.Write(in.Stdin.Data) // a command that has ended reads no more
+			s.stdinBlocked.Store(false)
 		}
 		if in.Stdin.Close {
-			keys.Close()
+			stdin.Close()
 		}
 	}
 }
 
-// watch returns when nobody answers any more.
-func (s *sitting) watch(ctx context.Context) {
-	ticker := time.NewTicker(pulse)
+// keepAlive returns when nobody answers any more.
+func (s *execSession) keepAlive(ctx context.Context) {
+	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -228,17 +228,17 @@ func (s *sitting) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		asking, cancel := context.WithTimeout(ctx, pulsePatience)
-		err := s.conn.Ping(asking)
+		callCtx, cancel := context.WithTimeout(ctx, pingTimeout)
+		err := s.conn.Ping(callCtx)
 		cancel()
-		if err != nil && !(s.stuck.Load() && errors.Is(err, context.DeadlineExceeded)) {
+		if err != nil && !(s.stdinBlocked.Load() && errors.Is(err, context.DeadlineExceeded)) {
 			return
 		}
 	}
 }
 
-// end says how the command ended, or why it could not be run.
-func (s *sitting) end(ctx context.Context, exit driver.Exit, err error) {
+// sendExit says how the command ended, or why it could not be run.
+func (s *execSession) sendExit(ctx context.Context, exit driver.Exit, err error) {
 	if err == nil {
 		status := exit.Code
 		if exit.Signal != 0 {
@@ -260,12 +260,12 @@ func (s *sitting) end(ctx context.Context, exit driver.Exit, err error) {
 		status = websocket.StatusInternalError
 	}
 	s.send(ctx, cluster.ExecOutput{Error: &cluster.ExecError{Code: code, Text: err.Error()}})
-	const most = 123 // bytes of a reason
+	const limit = 123 // bytes of a reason
 	reason := err.Error()
-	s.conn.Close(status, strings.ToValidUTF8(reason[:min(len(reason), most)], ""))
+	s.conn.Close(status, strings.ToValidUTF8(reason[:min(len(reason), limit)], ""))
 }
 
-func (s *sitting) send(ctx context.Context, out cluster.ExecOutput) error {
+func (s *execSession) send(ctx context.Context, out cluster.ExecOutput) error {
 	text, err := json.Marshal(out)
 	if err != nil {
 		return err
@@ -273,20 +273,20 @@ func (s *sitting) send(ctx context.Context, out cluster.ExecOutput) error {
 	return s.conn.Write(ctx, websocket.MessageText, text)
 }
 
-// stream is what a command writes, on the way to whoever is there.
-type stream struct {
-	to     *sitting
-	ctx    context.Context
-	stderr bool
+// execWriter is what a command writes, on the way to whoever is there.
+type execWriter struct {
+	session *execSession
+	ctx     context.Context
+	stderr  bool
 }
 
 // Write sends it.
-func (w *stream) Write(p []byte) (int, error) {
+func (w *execWriter) Write(p []byte) (int, error) {
 	out := cluster.ExecOutput{Stdout: &cluster.ExecBytes{Data: p}}
 	if w.stderr {
 		out = cluster.ExecOutput{Stderr: out.Stdout}
 	}
-	if err := w.to.send(w.ctx, out); err != nil {
+	if err := w.session.send(w.ctx, out); err != nil {
 		return 0, err
 	}
 	return len(p), nil

@@ -15,12 +15,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// tree gives people sight of an allocation's directory. Tasks write there, so nothing in it is trusted: links are
+// fileTree gives people sight of an allocation's directory. Tasks write there, so nothing in it is trusted: links are
 // followed by us, step by step, never out of the directory and never into what is secret.
-type tree string
+type fileTree string
 
-// spot is a file that was found: what it is, and the directory that it is in. The directory must be closed.
-type spot struct {
+// resolvedPath is a file that was found: what it is, and the directory that it is in. The directory must be closed.
+type resolvedPath struct {
 	dir  *os.Root
 	base string // in dir; "." for dir itself
 	path string // from the root, without links
@@ -30,21 +30,21 @@ type spot struct {
 // maxLinks bounds how many links one path may lead over.
 const maxLinks = 40
 
-// find walks to a file. A path is taken from the root of the tree, whether it begins with a slash or not.
-func (t tree) find(name string) (spot, error) {
-	parts := split(name)
+// resolve walks to a file. A path is taken from the root of the tree, whether it begins with a slash or not.
+func (t fileTree) resolve(name string) (resolvedPath, error) {
+	parts := splitPath(name)
 	for range maxLinks {
-		found, onward, err := t.walk(name, parts)
-		if err != nil || onward == nil {
+		found, next, err := t.walk(name, parts)
+		if err != nil || next == nil {
 			return found, err
 		}
-		parts = onward
+		parts = next
 	}
-	return spot{}, cluster.Errorf(cluster.CodeInvalid, "open %q: more than %d levels of symbolic links", name, maxLinks)
+	return resolvedPath{}, cluster.Errorf(cluster.CodeInvalid, "open %q: more than %d levels of symbolic links", name, maxLinks)
 }
 
-// split cuts a path into its parts; ".." at the root stays there.
-func split(name string) []string {
+// splitPath cuts a path into its parts; ".." at the root stays there.
+func splitPath(name string) []string {
 	name = strings.Trim(path.Clean("/"+name), "/")
 	if name == "" {
 		return []string{}
@@ -53,91 +53,91 @@ func split(name string) []string {
 }
 
 // walk goes down the parts until one is a link: then it returns the parts to walk instead.
-func (t tree) walk(name string, parts []string) (found spot, onward []string, err error) {
+func (t fileTree) walk(name string, parts []string) (found resolvedPath, next []string, err error) {
 	dir, err := os.OpenRoot(string(t))
 	if err != nil {
-		return spot{}, nil, fileError(name, err)
+		return resolvedPath{}, nil, fileError(name, err)
 	}
 	defer func() {
-		if err != nil || onward != nil {
+		if err != nil || next != nil {
 			dir.Close()
 		}
 	}()
-	found = spot{base: ".", path: strings.Join(parts, "/")}
+	found = resolvedPath{base: ".", path: strings.Join(parts, "/")}
 	for i, part := range parts {
-		if secret(parts[:i+1]) {
-			return spot{}, nil, cluster.Errorf(cluster.CodeForbidden, "open %q: reading task secrets is not allowed", name)
+		if isSecretPath(parts[:i+1]) {
+			return resolvedPath{}, nil, cluster.Errorf(cluster.CodeForbidden, "open %q: reading task secrets is not allowed", name)
 		}
 		info, err := dir.Lstat(part)
 		if err != nil {
-			return spot{}, nil, fileError(name, err)
+			return resolvedPath{}, nil, fileError(name, err)
 		}
 		if info.Mode()&fs.ModeSymlink != 0 {
 			target, err := dir.Readlink(part)
 			if err != nil {
-				return spot{}, nil, fileError(name, err)
+				return resolvedPath{}, nil, fileError(name, err)
 			}
 			if path.IsAbs(target) {
-				return spot{}, nil, cluster.Errorf(cluster.CodeForbidden, "open %q: the link escapes the allocation directory", name)
+				return resolvedPath{}, nil, cluster.Errorf(cluster.CodeForbidden, "open %q: the link escapes the allocation directory", name)
 			}
-			return spot{}, append(split(path.Join(path.Join(parts[:i]...), target)), parts[i+1:]...), nil
+			return resolvedPath{}, append(splitPath(path.Join(path.Join(parts[:i]...), target)), parts[i+1:]...), nil
 		}
 		if i == len(parts)-1 {
 			found.dir, found.base, found.info = dir, part, info
 			return found, nil, nil
 		}
 		if !info.IsDir() {
-			return spot{}, nil, fileError(name, fs.ErrNotExist)
+			return resolvedPath{}, nil, fileError(name, fs.ErrNotExist)
 		}
-		below, err := enter(dir, part, info)
+		subdir, err := openSubdir(dir, part, info)
 		if err != nil {
-			return spot{}, nil, fileError(name, err)
+			return resolvedPath{}, nil, fileError(name, err)
 		}
 		dir.Close()
-		dir = below
+		dir = subdir
 	}
 	found.dir = dir
 	found.info, err = dir.Stat(".")
 	return found, nil, err
 }
 
-// enter opens the directory that info was taken of: what was put in its place meanwhile is refused.
-func enter(dir *os.Root, part string, info fs.FileInfo) (*os.Root, error) {
-	below, err := dir.OpenRoot(part)
+// openSubdir opens the directory that info was taken of: what was put in its place meanwhile is refused.
+func openSubdir(dir *os.Root, part string, info fs.FileInfo) (*os.Root, error) {
+	subdir, err := dir.OpenRoot(part)
 	if err != nil {
 		return nil, err
 	}
-	if now, err := below.Stat("."); err != nil || !os.SameFile(now, info) {
-		below.Close()
+	if now, err := subdir.Stat("."); err != nil || !os.SameFile(now, info) {
+		subdir.Close()
 		return nil, fs.ErrNotExist
 	}
-	return below, nil
+	return subdir, nil
 }
 
-// secret reports whether the path is, or leads into, what only the task may see.
-func secret(parts []string) bool {
+// isSecretPath reports whether the path is, or leads into, what only the task may see.
+func isSecretPath(parts []string) bool {
 	return len(parts) > 1 && parts[0] != "alloc" && (parts[1] == "secrets" || parts[1] == "private")
 }
 
 // open opens what was found for reading, if it is a regular file.
-func (s spot) open() (*os.File, error) {
-	if !s.info.Mode().IsRegular() {
-		return nil, cluster.Errorf(cluster.CodeInvalid, "open %q: not a regular file", s.path)
+func (p resolvedPath) open() (*os.File, error) {
+	if !p.info.Mode().IsRegular() {
+		return nil, cluster.Errorf(cluster.CodeInvalid, "open %q: not a regular file", p.path)
 	}
-	file, err := s.dir.OpenFile(s.base, os.O_RDONLY|nonBlocking, 0)
+	file, err := p.dir.OpenFile(p.base, os.O_RDONLY|nonBlocking, 0)
 	if err != nil {
-		return nil, fileError(s.path, err)
+		return nil, fileError(p.path, err)
 	}
-	if now, err := file.Stat(); err != nil || !os.SameFile(now, s.info) {
+	if now, err := file.Stat(); err != nil || !os.SameFile(now, p.info) {
 		file.Close()
-		return nil, fileError(s.path, fs.ErrNotExist)
+		return nil, fileError(p.path, fs.ErrNotExist)
 	}
 	return file, nil
 }
 
 // open finds and opens a regular file, and says where it is without links.
-func (t tree) open(name string) (*os.File, string, error) {
-	found, err := t.find(name)
+func (t fileTree) open(name string) (*os.File, string, error) {
+	found, err := t.resolve(name)
 	if err != nil {
 		return nil, "", err
 	}
@@ -147,18 +147,18 @@ func (t tree) open(name string) (*os.File, string, error) {
 }
 
 // stat describes one file.
-func (t tree) stat(name string) (cluster.FileEntry, error) {
-	found, err := t.find(name)
+func (t fileTree) stat(name string) (cluster.FileEntry, error) {
+	found, err := t.resolve(name)
 	if err != nil {
 		return cluster.FileEntry{}, err
 	}
 	defer found.dir.Close()
-	return entryOf(found), nil
+	return fileEntry(found), nil
 }
 
 // list describes the files of a directory, sorted by name. Of links it describes the link.
-func (t tree) list(name string) ([]cluster.FileEntry, error) {
-	found, err := t.find(name)
+func (t fileTree) list(name string) ([]cluster.FileEntry, error) {
+	found, err := t.resolve(name)
 	if err != nil {
 		return nil, err
 	}
@@ -166,12 +166,12 @@ func (t tree) list(name string) ([]cluster.FileEntry, error) {
 	if !found.info.IsDir() {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "list %q: not a directory", name)
 	}
-	dir, err := enter(found.dir, found.base, found.info)
+	dir, err := openSubdir(found.dir, found.base, found.info)
 	if err != nil {
 		return nil, fileError(name, err)
 	}
 	defer dir.Close()
-	names, err := readDir(dir)
+	names, err := readDirNames(dir)
 	if err != nil {
 		return nil, fileError(name, err)
 	}
@@ -181,13 +181,13 @@ func (t tree) list(name string) ([]cluster.FileEntry, error) {
 		if err != nil {
 			continue // it is gone
 		}
-		all = append(all, entryOf(spot{dir: dir, base: base, path: path.Join(found.path, base), info: info}))
+		all = append(all, fileEntry(resolvedPath{dir: dir, base: base, path: path.Join(found.path, base), info: info}))
 	}
 	slices.SortFunc(all, func(a, b cluster.FileEntry) int { return cmp.Compare(a.Name, b.Name) })
 	return all, nil
 }
 
-func readDir(dir *os.Root) ([]string, error) {
+func readDirNames(dir *os.Root) ([]string, error) {
 	file, err := dir.Open(".")
 	if err != nil {
 		return nil, err
@@ -196,21 +196,21 @@ func readDir(dir *os.Root) ([]string, error) {
 	return file.Readdirnames(-1)
 }
 
-func entryOf(s spot) cluster.FileEntry {
+func fileEntry(s resolvedPath) cluster.FileEntry {
 	name := path.Base("/" + s.path)
 	return cluster.FileEntry{Name: name, IsDir: s.info.IsDir(), Size: s.info.Size(), FileMode: s.info.Mode().String(),
 		ModTime: s.info.ModTime(), ContentType: s.contentType()}
 }
 
 // contentType is what the file seems to hold, "" if it is not a regular file.
-func (s spot) contentType() string {
-	if !s.info.Mode().IsRegular() {
+func (p resolvedPath) contentType() string {
+	if !p.info.Mode().IsRegular() {
 		return ""
 	}
-	if known := mime.TypeByExtension(path.Ext(s.base)); known != "" {
+	if known := mime.TypeByExtension(path.Ext(p.base)); known != "" {
 		return known
 	}
-	file, err := s.open()
+	file, err := p.open()
 	if err != nil {
 		return "application/octet-stream"
 	}

@@ -26,8 +26,8 @@ import (
 // ${attr.nomad.version}, because job files have constraints on it.
 const nomadVersion = "2.0.6"
 
-// fingerprint finds what the machine is and has; drivers are not asked. What cannot be found is left out.
-func fingerprint(c Config, id cluster.ID) *cluster.Node {
+// fingerprintHost finds what the machine is and has; drivers are not asked. What cannot be found is left out.
+func fingerprintHost(c Config, id cluster.ID) *cluster.Node {
 	hostname, _ := os.Hostname()
 	n := &cluster.Node{
 		ID: id, Name: c.Name, Datacenter: c.Datacenter, NodePool: c.NodePool, NodeClass: c.NodeClass,
@@ -59,20 +59,20 @@ func fingerprint(c Config, id cluster.ID) *cluster.Node {
 	set("unique.advertise.address", c.HTTPAddr)
 	kernel, _ := host.KernelVersion()
 	set("kernel.version", kernel)
-	osName, osVersion := release("/etc/os-release")
+	osName, osVersion := readOSRelease("/etc/os-release")
 	set("os.name", osName)
 	set("os.version", osVersion)
-	machine, _ := host.HostID()
-	set("unique.host_id", machine)
+	hostID, _ := host.HostID()
+	set("unique.host_id", hostID)
 
 	has := &n.NodeResources
 	has.MinDynamicPort, has.MaxDynamicPort = c.MinDynamicPort, c.MaxDynamicPort
-	has.Cpu = processors(c, set)
-	has.Memory.MemoryMB = memory(c, set)
-	has.Disk.DiskMB = storage(c, set)
-	has.NodeNetworks = networks(c, addresses(), set)
+	has.Cpu = fingerprintCPU(c, set)
+	has.Memory.MemoryMB = fingerprintMemory(c, set)
+	has.Disk.DiskMB = fingerprintStorage(c, set)
+	has.NodeNetworks = fingerprintNetworks(c, interfaceAddrs(), set)
 	n.ReservedResources = cluster.NodeReserved{
-		Cpu: reservedProcessors(c, has.Cpu), Memory: cluster.NodeMemory{MemoryMB: c.Reserved.MemoryMB},
+		Cpu: reservedCPU(c, has.Cpu), Memory: cluster.NodeMemory{MemoryMB: c.Reserved.MemoryMB},
 		Disk: cluster.NodeDisk{DiskMB: c.Reserved.DiskMB}, Networks: cluster.NodeReservedPorts{ReservedHostPorts: c.ReservedPorts},
 	}
 	kept := n.ReservedResources.Cpu
@@ -89,7 +89,7 @@ func fingerprint(c Config, id cluster.ID) *cluster.Node {
 		n.Attributes[cluster.AttributeNetworks] = "1"
 		n.Attributes["nomad.bridge.hairpin_mode"] = "true" // allocations reach themselves by ports of the node: some jobs insist on it
 	}
-	n, _ = withDevices(n, devices("/"))
+	n, _ = withDevices(n, findDevices("/"))
 	n.ComputedClass = n.ComputeClass()
 	return n
 }
@@ -108,10 +108,10 @@ func CoreMHz(total int) int {
 		return max(1, total/runtime.NumCPU())
 	}
 	found, _ := cpu.Info()
-	return frequency(found)
+	return maxFrequency(found)
 }
 
-func frequency(processors []cpu.InfoStat) int {
+func maxFrequency(processors []cpu.InfoStat) int {
 	mhz := 0
 	for _, one := range processors {
 		mhz = max(mhz, int(one.Mhz))
@@ -122,14 +122,14 @@ func frequency(processors []cpu.InfoStat) int {
 	return mhz
 }
 
-// processors is the computing power: cores times their highest frequency.
-func processors(c Config, set func(key, value string)) cluster.NodeCPU {
-	numbers := cores()
+// fingerprintCPU is the computing power: cores times their highest frequency.
+func fingerprintCPU(c Config, set func(key, value string)) cluster.NodeCPU {
+	numbers := usableCores()
 	found, err := cpu.Info()
 	if err == nil && len(found) > 0 {
 		set("cpu.modelname", found[0].ModelName)
 	}
-	mhz := frequency(found)
+	mhz := maxFrequency(found)
 	total := len(numbers) * mhz
 	if c.Total.CPU > 0 {
 		total = c.Total.CPU
@@ -137,12 +137,12 @@ func processors(c Config, set func(key, value string)) cluster.NodeCPU {
 	set("cpu.frequency", strconv.Itoa(mhz))
 	set("cpu.numcores", strconv.Itoa(len(numbers)))
 	set("cpu.totalcompute", strconv.Itoa(total))
-	set(cluster.AttributeBoards, boards("/"))
+	set(cluster.AttributeBoards, numaNodes("/"))
 	return cluster.NodeCPU{CpuShares: total, TotalCpuCores: len(numbers), ReservableCpuCores: numbers}
 }
 
-// reservedProcessors is what of the computing power is kept from the scheduler: so much, or so many of the cores that there are, whichever is more.
-func reservedProcessors(c Config, has cluster.NodeCPU) cluster.NodeCPU {
+// reservedCPU is what of the computing power is kept from the scheduler: so much, or so many of the cores that there are, whichever is more.
+func reservedCPU(c Config, has cluster.NodeCPU) cluster.NodeCPU {
 	var kept []int
 	for _, core := range has.ReservableCpuCores {
 		if slices.Contains(c.ReservedCores, core) {
@@ -152,8 +152,8 @@ func reservedProcessors(c Config, has cluster.NodeCPU) cluster.NodeCPU {
 	return cluster.NodeCPU{CpuShares: max(c.Reserved.CPU, len(kept)*has.CpuShares/max(has.TotalCpuCores, 1)), ReservableCpuCores: kept}
 }
 
-// numbered are numbers for the cores that there are.
-func numbered() []int {
+// sequentialCores are numbers for the cores that there are.
+func sequentialCores() []int {
 	numbers := make([]int, runtime.NumCPU())
 	for i := range numbers {
 		numbers[i] = i
@@ -161,8 +161,8 @@ func numbered() []int {
 	return numbers
 }
 
-// memory is in MB.
-func memory(c Config, set func(key, value string)) int {
+// fingerprintMemory is in MB.
+func fingerprintMemory(c Config, set func(key, value string)) int {
 	total := c.Total.MemoryMB
 	if found, err := mem.VirtualMemory(); err == nil {
 		set("memory.totalbytes", strconv.FormatUint(found.Total, 10))
@@ -173,8 +173,8 @@ func memory(c Config, set func(key, value string)) int {
 	return total
 }
 
-// storage is what is free for allocations when the node starts, in MB.
-func storage(c Config, set func(key, value string)) int {
+// fingerprintStorage is what is free for allocations when the node starts, in MB.
+func fingerprintStorage(c Config, set func(key, value string)) int {
 	free := c.Total.DiskMB
 	if found, err := disk.Usage(c.AllocDir); err == nil {
 		set("unique.storage.volume", found.Path)
@@ -187,14 +187,14 @@ func storage(c Config, set func(key, value string)) int {
 	return free
 }
 
-// networks are the interface that ports are published on, and then the host networks. An address given is taken even if no interface has it.
-func networks(c Config, has []located, set func(key, value string)) []cluster.NodeNetwork {
+// fingerprintNetworks are the interface that ports are published on, and then the host networks. An address given is taken even if no interface has it.
+func fingerprintNetworks(c Config, has []interfaceAddr, set func(key, value string)) []cluster.NodeNetwork {
 	address := c.Address
 	if address == "" {
 		address = RouteAddress()
 	}
 	set("unique.network.ip-address", address)
-	set(cluster.AttributeWidest, widest(has))
+	set(cluster.AttributeWidest, mostPublicAddr(has))
 	if c.Routes != nil {
 		set(cluster.AttributeRoutes, cluster.TellRoutes(c.Routes()))
 	}
@@ -202,7 +202,7 @@ func networks(c Config, has []located, set func(key, value string)) []cluster.No
 	if ip := net.ParseIP(address); ip != nil && ip.To4() == nil {
 		family = "ipv6"
 	}
-	at := slices.IndexFunc(has, func(l located) bool { return l.address.String() == address })
+	at := slices.IndexFunc(has, func(l interfaceAddr) bool { return l.address.String() == address })
 	device := ""
 	if at >= 0 {
 		device = has[at].device
@@ -213,8 +213,8 @@ func networks(c Config, has []located, set func(key, value string)) []cluster.No
 
 // RouteAddress is the address from which this machine would speak to the world, 127.0.0.1 without a default route.
 func RouteAddress() string {
-	for _, far := range []string{"192.0.2.1", "2001:db8::1"} { // addresses for documentation
-		if address := SourceAddress(netip.MustParseAddr(far)); address.IsValid() {
+	for _, remote := range []string{"192.0.2.1", "2001:db8::1"} { // addresses for documentation
+		if address := SourceAddress(netip.MustParseAddr(remote)); address.IsValid() {
 			return address.String()
 		}
 	}
@@ -236,8 +236,8 @@ func SourceAddress(to netip.Addr) netip.Addr {
 	return local
 }
 
-// release reads ID and VERSION_ID of an os-release file. Where there is none, it is what the system calls itself.
-func release(path string) (name, version string) {
+// readOSRelease reads ID and VERSION_ID of an os-release file. Where there is none, it is what the system calls itself.
+func readOSRelease(path string) (name, version string) {
 	file, err := os.Open(path)
 	if err != nil {
 		if found, err := host.Info(); err == nil && runtime.GOOS != "linux" {
@@ -307,7 +307,7 @@ func driverAttribute(driver, key string) string {
 // withAddress is the node with the address it has now, and whether that is news.
 func withAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	found := map[string]string{}
-	now := networks(c, addresses(), func(key, value string) { found[key] = value })
+	now := fingerprintNetworks(c, interfaceAddrs(), func(key, value string) { found[key] = value })
 	if reflect.DeepEqual(n.NodeResources.NodeNetworks, now) && n.Attributes[cluster.AttributeRoutes] == found[cluster.AttributeRoutes] {
 		return n, false
 	}
@@ -319,5 +319,5 @@ func withAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	return &next, true
 }
 
-// idFile is where the node's ID is kept.
-func idFile(dir string) string { return filepath.Join(dir, "node-id") }
+// nodeIDFile is where the node's ID is kept.
+func nodeIDFile(dir string) string { return filepath.Join(dir, "node-id") }

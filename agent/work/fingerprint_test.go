@@ -19,7 +19,7 @@ func TestReservedCores(t *testing.T) {
 		{500, []int{0, 3, 9}, cluster.NodeCPU{CpuShares: 2000, ReservableCpuCores: []int{0, 3}}},
 		{3000, []int{0}, cluster.NodeCPU{CpuShares: 3000, ReservableCpuCores: []int{0}}},
 	} {
-		got := reservedProcessors(Config{Reserved: cluster.Capacity{CPU: c.cpu}, ReservedCores: c.cores}, has)
+		got := reservedCPU(Config{Reserved: cluster.Capacity{CPU: c.cpu}, ReservedCores: c.cores}, has)
 		if !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%d MHz and cores %v: kept are %+v, want %+v", c.cpu, c.cores, got, c.want)
 		}

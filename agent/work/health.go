@@ -4,32 +4,32 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// vitals says by what the allocation is found healthy: in a deployment by the group's update strategy, outside of
+// healthCriteria says by what the allocation is found healthy: in a deployment by the group's update strategy, outside of
 // one, for a drain may wait for it, by how the group migrates. Nil: nobody asks.
-func (r record) vitals() *cluster.MigrateStrategy {
+func (r allocRecord) healthCriteria() *cluster.MigrateStrategy {
 	group := r.group()
 	switch u := group.Update; {
 	case r.Alloc.DeploymentID.IsZero():
 		return group.Migrate
 	case u != nil && u.HealthCheck == cluster.HealthCheckManual: // the servers are told
 	case u != nil:
-		least, deadline := u.Settling()
-		return &cluster.MigrateStrategy{HealthCheck: u.HealthCheck, MinHealthyTime: least, HealthyDeadline: deadline}
+		minimum, deadline := u.Settling()
+		return &cluster.MigrateStrategy{HealthCheck: u.HealthCheck, MinHealthyTime: minimum, HealthyDeadline: deadline}
 	}
 	return nil
 }
 
-// good reports whether all holds now that the allocation's health asks for: every task that lasts runs and,
+// meetsHealthCriteria reports whether all holds now that the allocation's health asks for: every task that lasts runs and,
 // unless only the tasks count, every check that counts passes.
-func (r record) good() bool {
-	if !r.offered("") {
-		return r.rests()
+func (r allocRecord) meetsHealthCriteria() bool {
+	if !r.isServing("") {
+		return r.isPaused()
 	}
-	if v := r.vitals(); v == nil || v.HealthCheck == cluster.HealthCheckTaskStates {
+	if v := r.healthCriteria(); v == nil || v.HealthCheck == cluster.HealthCheckTaskStates {
 		return true
 	}
 	for _, c := range r.checks() {
-		if lasts := c.owner == "" || r.group().Task(c.owner).Lasts(); lasts && !c.well(r.Checks[c.id]) {
+		if longRunning := c.owner == "" || r.group().Task(c.owner).Lasts(); longRunning && !c.allowsHealthy(r.Checks[c.id]) {
 			return false
 		}
 	}
@@ -42,31 +42,31 @@ func (r record) good() bool {
 // which every task had been started once: what an image takes to arrive is not the job's failure. Of tasks
 // that do their part and end nothing is asked but not to fail.
 // confirmed says that what the record holds to be good was seen by this process too.
-func (r record) decideHealth(confirmed bool, now int64) (record, int64) {
-	rules := r.vitals()
+func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64) {
+	rules := r.healthCriteria()
 	if r.Health != cluster.HealthUnknown || rules == nil || r.Alloc.ServerTerminal() {
 		return r, 0
 	}
-	begun := r.Watched
+	start := r.Watched
 	for i, t := range r.Tasks {
-		lasts := r.spec(i).Lasts()
-		if t.State == cluster.TaskDead && (lasts || t.Failed) {
-			return r.healthy(cluster.HealthUnhealthy, now), 0
+		longRunning := r.spec(i).Lasts()
+		if t.State == cluster.TaskDead && (longRunning || t.Failed) {
+			return r.withHealth(cluster.HealthUnhealthy, now), 0
 		}
-		if !lasts || t.Resting {
+		if !longRunning || t.Paused {
 			continue
 		}
 		if t.Tried == 0 {
 			return r, 0
 		}
-		begun = max(begun, t.Tried)
+		start = max(start, t.Tried)
 	}
-	goodAt, deadline := r.GoodSince+int64(rules.MinHealthyTime), begun+int64(rules.HealthyDeadline)
+	goodAt, deadline := r.GoodSince+int64(rules.MinHealthyTime), start+int64(rules.HealthyDeadline)
 	switch {
 	case r.GoodSince != 0 && goodAt <= now && confirmed:
-		return r.healthy(cluster.HealthHealthy, now), 0
+		return r.withHealth(cluster.HealthHealthy, now), 0
 	case deadline <= now && rules.HealthyDeadline > 0 && confirmed:
-		return r.healthy(cluster.HealthUnhealthy, now), 0
+		return r.withHealth(cluster.HealthUnhealthy, now), 0
 	case !confirmed: // asked again when that changes
 		return r, 0
 	case r.GoodSince == 0:
@@ -78,7 +78,7 @@ func (r record) decideHealth(confirmed bool, now int64) (record, int64) {
 	return r, earlier(goodAt, deadline)
 }
 
-func (r record) healthy(h cluster.HealthStatus, now int64) record {
+func (r allocRecord) withHealth(h cluster.HealthStatus, now int64) allocRecord {
 	r.Health, r.HealthTime = h, now
 	return r
 }

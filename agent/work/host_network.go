@@ -10,15 +10,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// located is an address of this machine.
-type located struct {
+// interfaceAddr is an address of this machine.
+type interfaceAddr struct {
 	device  string
 	address netip.Addr
 }
 
-// addresses are those of the machine's interfaces that are up, in their order. Those that mean something on one cable alone are left out.
-func addresses() []located {
-	var all []located
+// interfaceAddrs are those of the machine's interfaces that are up, in their order. Those that mean something on one cable alone are left out.
+func interfaceAddrs() []interfaceAddr {
+	var all []interfaceAddr
 	interfaces, _ := net.Interfaces()
 	for _, one := range interfaces {
 		has, _ := one.Addrs()
@@ -28,15 +28,15 @@ func addresses() []located {
 				continue
 			}
 			if address, _ := netip.AddrFromSlice(prefix.IP); !address.Unmap().IsLinkLocalUnicast() {
-				all = append(all, located{one.Name, address.Unmap()})
+				all = append(all, interfaceAddr{one.Name, address.Unmap()})
 			}
 		}
 	}
 	return all
 }
 
-// widest is the address that most can reach, "" without any. Of several alike it is the first.
-func widest(has []located) string {
+// mostPublicAddr is the address that most can reach, "" without any. Of several alike it is the first.
+func mostPublicAddr(has []interfaceAddr) string {
 	best, reach := "", cluster.Reach("")
 	for _, l := range has {
 		if text := l.address.String(); reach.Wider(cluster.ReachOf(text)) != reach {
@@ -47,13 +47,13 @@ func widest(has []located) string {
 }
 
 // hostNetworks are the host networks that the configuration asks for, at their addresses. One that the machine has no address for now is left out.
-func hostNetworks(asked []cluster.HostNetwork, has []located) []cluster.NodeNetwork {
+func hostNetworks(configured []cluster.HostNetwork, has []interfaceAddr) []cluster.NodeNetwork {
 	has = slices.Clone(has)
-	slices.SortStableFunc(has, func(a, b located) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
+	slices.SortStableFunc(has, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
 	var all []cluster.NodeNetwork
-	for _, network := range asked {
+	for _, network := range configured {
 		within, err := netip.ParsePrefix(network.CIDR)
-		at := slices.IndexFunc(has, func(l located) bool {
+		at := slices.IndexFunc(has, func(l interfaceAddr) bool {
 			return (network.Interface == "" || l.device == network.Interface) && (network.CIDR == "" || err == nil && within.Contains(l.address))
 		})
 		if at < 0 {
@@ -69,9 +69,9 @@ func hostNetworks(asked []cluster.HostNetwork, has []located) []cluster.NodeNetw
 	return all
 }
 
-// warnOfNetworks says which host networks of the configuration the machine has no address for.
-func (n *Node) warnOfNetworks() {
-	has := addresses()
+// warnMissingHostNetworks says which host networks of the configuration the machine has no address for.
+func (n *Node) warnMissingHostNetworks() {
+	has := interfaceAddrs()
 	names := make([]string, len(has))
 	for i, l := range has {
 		names[i] = l.device + " " + l.address.String()

@@ -21,43 +21,43 @@ import (
 // /v1/client/volume/:id and /v1/client/allocation/:id/… It neither authenticates nor forwards: its caller does.
 func (n *Node) Handler() http.Handler {
 	mux := http.NewServeMux()
-	const get, put, anything = "GET", "PUT POST", ""
-	mux.Handle("/v1/client/stats", route(get, func(w http.ResponseWriter, r *http.Request) error {
+	const get, put, anyMethod = "GET", "PUT POST", ""
+	mux.Handle("/v1/client/stats", handleRoute(get, func(w http.ResponseWriter, r *http.Request) error {
 		return writeJSON(w, r, n.HostStats())
 	}))
-	mux.Handle("/v1/client/history", route(get, func(w http.ResponseWriter, r *http.Request) error {
-		return writeJSON(w, r, n.ledger.history(cluster.ID{}))
+	mux.Handle("/v1/client/history", handleRoute(get, func(w http.ResponseWriter, r *http.Request) error {
+		return writeJSON(w, r, n.history.read(cluster.ID{}))
 	}))
-	mux.Handle("/v1/client/metadata", route("GET "+put, n.serveMeta))
-	mux.Handle("/v1/client/gc", route(anything, func(w http.ResponseWriter, r *http.Request) error {
-		if err := n.collectAll(); err != nil {
+	mux.Handle("/v1/client/metadata", handleRoute("GET "+put, n.serveMeta))
+	mux.Handle("/v1/client/gc", handleRoute(anyMethod, func(w http.ResponseWriter, r *http.Request) error {
+		if err := n.gcAll(); err != nil {
 			return err
 		}
 		return writeJSON(w, r, nil)
 	}))
-	mux.Handle("/v1/client/volume/{volume}/data", route(get+" "+put, n.onVolume(n.serveVolumeData)))
-	mux.Handle("/v1/client/follow/{node}", route(get, n.onVolume(n.serveFollow)))
-	mux.Handle("/v1/client/volume/{volume}/progress", route(get, n.onVolume(n.serveProgress)))
-	mux.Handle("/v1/client/volume/{volume}", route(put+" DELETE", n.withVolumes(n.serveVolume)))
-	for verb, serve := range map[string]func(*runner, http.ResponseWriter, *http.Request) error{
+	mux.Handle("/v1/client/volume/{volume}/data", handleRoute(get+" "+put, n.withVolume(n.serveVolumeData)))
+	mux.Handle("/v1/client/follow/{node}", handleRoute(get, n.withVolume(n.serveFollow)))
+	mux.Handle("/v1/client/volume/{volume}/progress", handleRoute(get, n.withVolume(n.serveProgress)))
+	mux.Handle("/v1/client/volume/{volume}", handleRoute(put+" DELETE", n.withVolumeID(n.serveVolume)))
+	for verb, serve := range map[string]func(*allocRunner, http.ResponseWriter, *http.Request) error{
 		"ls": n.serveList, "stat": n.serveStat, "cat": n.serveCat, "readat": n.serveReadAt, "stream": n.serveStream, "logs": n.serveLogs,
 	} {
-		mux.Handle("/v1/client/fs/"+verb+"/{alloc...}", route(get, n.onAlloc(serve)))
+		mux.Handle("/v1/client/fs/"+verb+"/{alloc...}", handleRoute(get, n.withAlloc(serve)))
 	}
 	for verb, one := range map[string]struct {
 		methods string
-		serve   func(*runner, http.ResponseWriter, *http.Request) error
+		serve   func(*allocRunner, http.ResponseWriter, *http.Request) error
 	}{
 		"stats": {get, n.serveStats}, "history": {get, n.serveHistory}, "checks": {get, n.serveChecks}, "restart": {put, n.serveRestart},
-		"signal": {put, n.serveSignal}, "gc": {anything, n.serveGC}, "exec": {get, n.serveExec}, "snapshot": {get, n.serveSnapshot},
+		"signal": {put, n.serveSignal}, "gc": {anyMethod, n.serveGC}, "exec": {get, n.serveExec}, "snapshot": {get, n.serveSnapshot},
 	} {
-		mux.Handle("/v1/client/allocation/{alloc}/"+verb, route(one.methods, n.onAlloc(one.serve)))
+		mux.Handle("/v1/client/allocation/{alloc}/"+verb, handleRoute(one.methods, n.withAlloc(one.serve)))
 	}
 	return mux
 }
 
-// route serves errors as plain text with the status and header of their code. methods are separated by spaces; "" is all.
-func route(methods string, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
+// handleRoute serves errors as plain text with the status and header of their code. methods are separated by spaces; "" is all.
+func handleRoute(methods string, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		err := error(nil)
 		if methods != "" && !slices.Contains(strings.Fields(methods), r.Method) {
@@ -93,8 +93,8 @@ func unknownAlloc(id cluster.ID) error {
 	return cluster.Errorf(cluster.CodeNotFound, "Unknown allocation %q", id)
 }
 
-// onAlloc finds the allocation that the route names.
-func (n *Node) onAlloc(serve func(*runner, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
+// withAlloc finds the allocation that the route names.
+func (n *Node) withAlloc(serve func(*allocRunner, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		text := r.PathValue("alloc")
 		if text == "" {
@@ -114,7 +114,7 @@ func (n *Node) onAlloc(serve func(*runner, http.ResponseWriter, *http.Request) e
 	}
 }
 
-func (n *Node) serveStats(run *runner, w http.ResponseWriter, r *http.Request) error {
+func (n *Node) serveStats(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	found, err := n.allocStats(r.Context(), run, r.URL.Query().Get("task"))
 	if err != nil {
 		return err
@@ -122,37 +122,37 @@ func (n *Node) serveStats(run *runner, w http.ResponseWriter, r *http.Request) e
 	return writeJSON(w, r, found)
 }
 
-func (n *Node) serveChecks(run *runner, w http.ResponseWriter, r *http.Request) error {
+func (n *Node) serveChecks(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, r, run.checkStatuses())
 }
 
-func (n *Node) serveGC(run *runner, w http.ResponseWriter, r *http.Request) error {
-	if err := n.collectOne(run.id); err != nil {
+func (n *Node) serveGC(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	if err := n.gcAlloc(run.id); err != nil {
 		return err
 	}
 	return writeJSON(w, r, nil)
 }
 
-func (n *Node) serveRestart(run *runner, w http.ResponseWriter, r *http.Request) error {
-	var asked cluster.AllocRestartRequest
-	if err := readJSON(r, &asked); err != nil {
+func (n *Node) serveRestart(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	var req cluster.AllocRestartRequest
+	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	if asked.TaskName != "" && asked.AllTasks {
+	if req.TaskName != "" && req.AllTasks {
 		return cluster.Errorf(cluster.CodeInvalid, "restart allocation: specify TaskName or AllTasks, not both")
 	}
-	id := orderID(r, "restart", asked)
-	err := run.ask(r.Context(), func() error { return run.restart(id, asked.TaskName, asked.AllTasks) })
-	if _, heeded := run.record().order(id, now()); err != nil && !heeded {
+	id := commandID(r, "restart", req)
+	err := run.call(r.Context(), func() error { return run.restartTasks(id, req.TaskName, req.AllTasks) })
+	if _, seen := run.record().findCommand(id, now()); err != nil && !seen {
 		return err
 	}
 	return writeJSON(w, r, cluster.IndexResponse{})
 }
 
-// restart starts tasks anew: the one named, or those that run, or with all those that ended well too. The same order, by its ID, is
+// restartTasks starts tasks anew: the one named, or those that run, or with all those that ended well too. The same order, by its ID, is
 // heeded once; "" is never the same.
-func (r *runner) restart(id, only string, all bool) error {
-	if _, heeded := r.rec.order(id, now()); heeded {
+func (r *allocRunner) restartTasks(id, only string, all bool) error {
+	if _, seen := r.rec.findCommand(id, now()); seen {
 		return nil
 	}
 	if only != "" && r.rec.group().Task(only) == nil {
@@ -161,27 +161,27 @@ func (r *runner) restart(id, only string, all bool) error {
 	rec := r.rec
 	for i := range rec.Tasks {
 		if only == "" || rec.Tasks[i].Name == only {
-			rec = rec.restarted(i, all, now())
+			rec = rec.withUserRestart(i, all, now())
 		}
 	}
-	if same(rec, r.rec) {
+	if sameRecord(rec, r.rec) {
 		return cluster.Errorf(cluster.CodeRejected, "restart allocation %s: Task not running", r.id)
 	}
-	return r.note(rec.ordered(order{ID: id, At: now(), Done: true}))
+	return r.persistOrRollBack(rec.withCommand(taskCommand{ID: id, At: now(), Done: true}))
 }
 
-func (n *Node) serveSignal(run *runner, w http.ResponseWriter, r *http.Request) error {
-	var asked cluster.AllocSignalRequest
-	if err := readJSON(r, &asked); err != nil {
+func (n *Node) serveSignal(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	var req cluster.AllocSignalRequest
+	if err := readJSON(r, &req); err != nil {
 		return err
 	}
-	if asked.Signal == "" {
+	if req.Signal == "" {
 		return cluster.Errorf(cluster.CodeInvalid, "signal allocation: Signal is required, such as SIGHUP")
 	}
-	if asked.Task != "" && run.record().group().Task(asked.Task) == nil {
-		return cluster.Errorf(cluster.CodeNotFound, "signal task: unknown task name %q", asked.Task)
+	if req.Task != "" && run.record().group().Task(req.Task) == nil {
+		return cluster.Errorf(cluster.CodeNotFound, "signal task: unknown task name %q", req.Task)
 	}
-	err := run.once(r.Context(), orderID(r, "signal", asked), func(ctx context.Context) error { return run.signalTasks(ctx, asked) })
+	err := run.runCommandOnce(r.Context(), commandID(r, "signal", req), func(ctx context.Context) error { return run.signalTasks(ctx, req) })
 	if err != nil {
 		return err
 	}
@@ -189,13 +189,13 @@ func (n *Node) serveSignal(run *runner, w http.ResponseWriter, r *http.Request) 
 }
 
 // signalTasks sends the signal to the task named, or to all that run.
-func (r *runner) signalTasks(ctx context.Context, asked cluster.AllocSignalRequest) error {
+func (r *allocRunner) signalTasks(ctx context.Context, req cluster.AllocSignalRequest) error {
 	rec, sent := r.record(), 0
 	for i, t := range rec.Tasks {
-		if t.Stage != stageRunning || asked.Task != "" && asked.Task != t.Name {
+		if t.Stage != stageRunning || req.Task != "" && req.Task != t.Name {
 			continue
 		}
-		if err := r.sendSignal(ctx, rec, i, asked.Signal); err != nil {
+		if err := r.sendSignal(ctx, rec, i, req.Signal); err != nil {
 			return err
 		}
 		sent++
@@ -206,7 +206,7 @@ func (r *runner) signalTasks(ctx context.Context, asked cluster.AllocSignalReque
 	return nil
 }
 
-func (r *runner) sendSignal(ctx context.Context, rec *record, i int, signal string) error {
+func (r *allocRunner) sendSignal(ctx context.Context, rec *allocRecord, i int, signal string) error {
 	d := r.node.config.Drivers[rec.spec(i).Driver]
 	if d == nil {
 		return cluster.Errorf(cluster.CodeInternal, "signal task %q: this node has no driver %q", rec.Tasks[i].Name, rec.spec(i).Driver)
@@ -219,20 +219,20 @@ func (r *runner) sendSignal(ctx context.Context, rec *record, i int, signal stri
 		return fmt.Errorf("signal task %q: %w", rec.Tasks[i].Name, err)
 	}
 	r.post(ctx, func() {
-		r.set(r.rec.event(i, cluster.EventSignaling, "User sent "+signal, now()), keepProcess)
+		r.setRecord(r.rec.withEvent(i, cluster.EventSignaling, "User sent "+signal, now()), persistWrite)
 	})
 	return nil
 }
 
 // readJSON decodes the body; an empty one asks for nothing in particular.
 func readJSON(r *http.Request, into any) error {
-	const most = 1 << 16
-	text, err := io.ReadAll(io.LimitReader(r.Body, most+1))
+	const limit = 1 << 16
+	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
 	if err != nil {
 		return cluster.Errorf(cluster.CodeInvalid, "read request body: %w", err)
 	}
-	if len(text) > most {
-		return cluster.Errorf(cluster.CodeTooLarge, "read request body: it exceeds the limit of %d bytes", most)
+	if len(text) > limit {
+		return cluster.Errorf(cluster.CodeTooLarge, "read request body: it exceeds the limit of %d bytes", limit)
 	}
 	if len(strings.TrimSpace(string(text))) == 0 {
 		return nil
@@ -243,11 +243,11 @@ func readJSON(r *http.Request, into any) error {
 	return nil
 }
 
-// tree is the allocation's directory.
-func (n *Node) tree(run *runner) tree { return tree(n.dirs(run.id)) }
+// fileTree is the allocation's directory.
+func (n *Node) fileTree(run *allocRunner) fileTree { return fileTree(n.allocDir(run.id)) }
 
-// pathOf is the path that a request names; it must, unless there is another to take.
-func (n *Node) pathOf(run *runner, q url.Values, otherwise string) (string, error) {
+// requestPath is the path that a request names; it must, unless there is another to take.
+func (n *Node) requestPath(run *allocRunner, q url.Values, otherwise string) (string, error) {
 	name := q.Get("path")
 	if name == "" {
 		name = otherwise
@@ -258,38 +258,38 @@ func (n *Node) pathOf(run *runner, q url.Values, otherwise string) (string, erro
 	if strings.ContainsRune(name, 0) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "the path contains a NUL byte")
 	}
-	return name, n.besideVolumes(run, name)
+	return name, n.rejectVolumePath(run, name)
 }
 
-func (n *Node) serveList(run *runner, w http.ResponseWriter, r *http.Request) error {
-	name, err := n.pathOf(run, r.URL.Query(), "/")
+func (n *Node) serveList(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	name, err := n.requestPath(run, r.URL.Query(), "/")
 	if err != nil {
 		return err
 	}
-	found, err := n.tree(run).list(name)
+	found, err := n.fileTree(run).list(name)
 	if err != nil {
 		return err
 	}
 	return writeJSON(w, r, found)
 }
 
-func (n *Node) serveStat(run *runner, w http.ResponseWriter, r *http.Request) error {
-	name, err := n.pathOf(run, r.URL.Query(), "")
+func (n *Node) serveStat(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	name, err := n.requestPath(run, r.URL.Query(), "")
 	if err != nil {
 		return err
 	}
-	found, err := n.tree(run).stat(name)
+	found, err := n.fileTree(run).stat(name)
 	if err != nil {
 		return err
 	}
 	return writeJSON(w, r, found)
 }
 
-func (n *Node) serveCat(run *runner, w http.ResponseWriter, r *http.Request) error {
+func (n *Node) serveCat(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	return n.serveBytes(run, w, r, 0, -1)
 }
 
-func (n *Node) serveReadAt(run *runner, w http.ResponseWriter, r *http.Request) error {
+func (n *Node) serveReadAt(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	offset, err := strconv.ParseInt(q.Get("offset"), 10, 64)
 	if err != nil || offset < 0 {
@@ -305,12 +305,12 @@ func (n *Node) serveReadAt(run *runner, w http.ResponseWriter, r *http.Request) 
 }
 
 // serveBytes writes a file as it is; a limit below 0 is none. No browser takes it for a page.
-func (n *Node) serveBytes(run *runner, w http.ResponseWriter, r *http.Request, offset, limit int64) error {
-	name, err := n.pathOf(run, r.URL.Query(), "")
+func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Request, offset, limit int64) error {
+	name, err := n.requestPath(run, r.URL.Query(), "")
 	if err != nil {
 		return err
 	}
-	file, _, err := n.tree(run).open(name)
+	file, _, err := n.fileTree(run).open(name)
 	if err != nil {
 		return err
 	}
@@ -342,7 +342,7 @@ type streamQuery struct {
 	offset                 int64
 }
 
-func streamQueryOf(q url.Values, follow bool) (streamQuery, error) {
+func parseStreamQuery(q url.Values, follow bool) (streamQuery, error) {
 	s := streamQuery{follow: follow}
 	var err error
 	for name, into := range map[string]*bool{"follow": &s.follow, "plain": &s.plain} {
@@ -367,25 +367,25 @@ func streamQueryOf(q url.Values, follow bool) (streamQuery, error) {
 	return s, nil
 }
 
-func (n *Node) serveStream(run *runner, w http.ResponseWriter, r *http.Request) error {
-	name, err := n.pathOf(run, r.URL.Query(), "")
+func (n *Node) serveStream(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	name, err := n.requestPath(run, r.URL.Query(), "")
 	if err != nil {
 		return err
 	}
-	q, err := streamQueryOf(r.URL.Query(), true)
+	q, err := parseStreamQuery(r.URL.Query(), true)
 	if err != nil {
 		return err
 	}
-	from, err := openFile(n.tree(run), name, q.offset, q.fromEnd)
+	from, err := openFile(n.fileTree(run), name, q.offset, q.fromEnd)
 	if err != nil {
 		return err
 	}
-	return n.stream(run, w, r, from, q)
+	return n.serveSource(run, w, r, from, q)
 }
 
-func (n *Node) serveLogs(run *runner, w http.ResponseWriter, r *http.Request) error {
+func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
-	q, err := streamQueryOf(query, false)
+	q, err := parseStreamQuery(query, false)
 	if err != nil {
 		return err
 	}
@@ -404,20 +404,20 @@ func (n *Node) serveLogs(run *runner, w http.ResponseWriter, r *http.Request) er
 	if rec.Tasks[at].StartedAt == 0 {
 		return cluster.Errorf(cluster.CodeNotFound, "task %q not started yet. No logs available: see `cluster alloc status %s`", task, run.id.Short())
 	}
-	from, err := openLogs(n.tree(run), task, kind, q, func() bool {
+	from, err := openLogs(n.fileTree(run), task, kind, q, func() bool {
 		return run.record().Tasks[at].State == cluster.TaskDead
 	})
 	if err != nil {
 		return err
 	}
-	return n.stream(run, w, r, from, q)
+	return n.serveSource(run, w, r, from, q)
 }
 
-// stream serves a source to its end. After it has begun there is nowhere to write an error to but our log.
-func (n *Node) stream(run *runner, w http.ResponseWriter, r *http.Request, from source, q streamQuery) error {
+// serveSource serves a source to its end. After it has begun there is nowhere to write an error to but our log.
+func (n *Node) serveSource(run *allocRunner, w http.ResponseWriter, r *http.Request, from streamSource, q streamQuery) error {
 	defer from.close()
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	if err := pump(r.Context(), from, newSink(w, q.plain), q.follow); err != nil && r.Context().Err() == nil {
+	if err := copyStream(r.Context(), from, newFrameWriter(w, q.plain), q.follow); err != nil && r.Context().Err() == nil {
 		run.log.Debug("stream interrupted", "err", err)
 	}
 	return nil

@@ -19,7 +19,7 @@ type journal struct {
 	// before and after are called around every change of the disk; an error of before stands for it. Tests die there.
 	before func(what string) error
 	after  func(what string)
-	lazy   bool // never sync; for tests in which no machine dies
+	noSync bool // never sync; for tests in which no machine dies
 }
 
 func openJournal(dir string) (*journal, error) {
@@ -31,7 +31,7 @@ func openJournal(dir string) (*journal, error) {
 
 // load reads all records. Files that cannot be used are set aside under the name with ".bad" added, and returned
 // as problems; one that was written by a newer version is an error.
-func (j *journal) load() (records []record, problems []error, err error) {
+func (j *journal) load() (records []allocRecord, problems []error, err error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read journal: %w", err)
@@ -50,7 +50,7 @@ func (j *journal) load() (records []record, problems []error, err error) {
 			return nil, nil, fmt.Errorf("read journal: %w", err)
 		}
 		r, err := decodeRecord(text)
-		if errors.Is(err, errNewer) {
+		if errors.Is(err, errNewerVersion) {
 			return nil, nil, fmt.Errorf("read journal %s: %w", path, err)
 		}
 		if err != nil || r.Alloc.ID.String()+".json" != entry.Name() {
@@ -65,7 +65,7 @@ func (j *journal) load() (records []record, problems []error, err error) {
 	return records, problems, nil
 }
 
-var errNewer = errors.New("it was written by a newer version: use that version")
+var errNewerVersion = errors.New("it was written by a newer version: use that version")
 
 func orMisnamed(err error) error {
 	if err != nil {
@@ -75,26 +75,26 @@ func orMisnamed(err error) error {
 }
 
 // decodeRecord reads what save wrote.
-func decodeRecord(text []byte) (record, error) {
+func decodeRecord(text []byte) (allocRecord, error) {
 	var head struct{ Version int }
 	if err := json.Unmarshal(text, &head); err != nil {
-		return record{}, err
+		return allocRecord{}, err
 	}
 	if head.Version > recordVersion {
-		return record{}, errNewer
+		return allocRecord{}, errNewerVersion
 	}
-	var r record
+	var r allocRecord
 	if err := json.Unmarshal(text, &r); err != nil {
-		return record{}, err
+		return allocRecord{}, err
 	}
-	if !r.sound() {
-		return record{}, errors.New("it does not describe an allocation and its tasks")
+	if !r.isValid() {
+		return allocRecord{}, errors.New("it does not describe an allocation and its tasks")
 	}
 	return r, nil
 }
 
 // save replaces the allocation's file, whole or not at all.
-func (j *journal) save(r record, sync bool) error {
+func (j *journal) save(r allocRecord, sync bool) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("write journal: %w", err)
@@ -103,20 +103,20 @@ func (j *journal) save(r record, sync bool) error {
 	if err := j.before("save " + path); err != nil {
 		return err
 	}
-	if err := replaceFile(path, text, sync && !j.lazy); err != nil {
+	if err := replaceFile(path, text, sync && !j.noSync); err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
 	j.after("save " + path)
 	return nil
 }
 
-// try writes, and removes, a file that is larger than most records.
-func (j *journal) try() error {
+// probeWrite writes, and removes, a file that is larger than most records.
+func (j *journal) probeWrite() error {
 	path := filepath.Join(j.dir, "try")
 	if err := j.before("try " + path); err != nil {
 		return err
 	}
-	if err := replaceFile(path, make([]byte, 64<<10), !j.lazy); err != nil {
+	if err := replaceFile(path, make([]byte, 64<<10), !j.noSync); err != nil {
 		return fmt.Errorf("write journal: %w", err)
 	}
 	if err := os.Remove(path); err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-func TestTheJournalGivesBackWhatItWasGiven(t *testing.T) {
+func TestJournalRoundTrip(t *testing.T) {
 	j, err := openJournal(filepath.Join(t.TempDir(), "allocs"))
 	if err != nil {
 		t.Fatal(err)
@@ -24,8 +24,8 @@ func TestTheJournalGivesBackWhatItWasGiven(t *testing.T) {
 	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 		j.TaskGroups[0].Tasks[0].Config = map[string]any{"command": "x", "args": []any{"1", 2.5, true}}
 	}, "web", "side")
-	r := newRecord(a, false, "boot", 5).begun(0, 6).started(0, 7).endingBegun(0, reasonStop, 9, 8).settle(8)
-	r = r.exited(0, driver.Exit{Code: 1, Signal: 2, OOMKilled: true, Message: "m"}, moment{Now: 10}).checked("c", cluster.CheckSuccess)
+	r := newAllocRecord(a, false, "boot", 5).withNewAttempt(0, 6).withStarted(0, 7).withShutdown(0, reasonStop, 9, 8).withDerivedState(8)
+	r = r.withExit(0, driver.Exit{Code: 1, Signal: 2, OOMKilled: true, Message: "m"}, stepInput{Now: 10}).withCheckResult("c", cluster.CheckSuccess)
 	for _, sync := range []bool{false, true} {
 		if err := j.save(r, sync); err != nil {
 			t.Fatal(err)
@@ -50,13 +50,13 @@ func TestTheJournalGivesBackWhatItWasGiven(t *testing.T) {
 	}
 }
 
-func TestBadJournalsAreSetAside(t *testing.T) {
+func TestCorruptJournalIsRenamed(t *testing.T) {
 	dir := t.TempDir()
 	j, err := openJournal(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	good := newRecord(testAlloc(1, cluster.JobTypeService, nil, "web"), false, "boot", 5)
+	good := newAllocRecord(testAlloc(1, cluster.JobTypeService, nil, "web"), false, "boot", 5)
 	if err := j.save(good, false); err != nil {
 		t.Fatal(err)
 	}
@@ -89,10 +89,10 @@ func TestBadJournalsAreSetAside(t *testing.T) {
 	}
 }
 
-func TestANodeKeepsItsID(t *testing.T) {
-	w := newWorld(t)
+func TestNodeIDPersists(t *testing.T) {
+	w := newTestEnv(t)
 	open := func() (*Node, error) {
-		return Open(Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", Control: &incarnation{world: w}})
+		return Open(Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", Control: &testAgent{testEnv: w}})
 	}
 	first, err := open()
 	if err != nil {
@@ -102,43 +102,43 @@ func TestANodeKeepsItsID(t *testing.T) {
 	if err != nil || first.ID() != second.ID() || first.ID().IsZero() {
 		t.Errorf("%v, %v, %v", first.ID(), second.ID(), err)
 	}
-	if info, err := os.Stat(idFile(w.dir + "/client")); err != nil || info.Mode().Perm() != 0o600 {
+	if info, err := os.Stat(nodeIDFile(w.dir + "/client")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Error(info, err)
 	}
 	if info, err := os.Stat(w.dir + "/client"); err != nil || info.Mode().Perm() != 0o700 {
 		t.Error(info, err)
 	}
-	os.WriteFile(idFile(w.dir+"/client"), []byte("nonsense"), 0o600)
+	os.WriteFile(nodeIDFile(w.dir+"/client"), []byte("nonsense"), 0o600)
 	if _, err := open(); err == nil || !strings.Contains(err.Error(), "restore the file") {
 		t.Errorf("a spoiled ID: %v", err)
 	}
 }
 
-// TestAFullDisk: nothing is started that is not on record, nothing new is asked for, and the reason is where people look.
-func TestAFullDisk(t *testing.T) {
+// TestFullDiskBlocksStarts: nothing is started that is not on record, nothing new is asked for, and the reason is where people look.
+func TestFullDiskBlocksStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		n := w.start(0)
 		defer n.stop()
 		sleep(time.Second)
-		w.full.Store(true)
-		a := w.change(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		w.diskFull.Store(true)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
 		sleep(20 * time.Second)
 		const impediment = "journal cannot be written: no space left on device"
-		web := taskOf(t, w.alloc(a.ID), "web")
-		if len(w.begun()) != 0 || diary(web) != "Received, Setup Failure" || web.Failed {
-			t.Fatalf("starts %v, %s", w.begun(), diary(web))
+		web := taskState(t, w.alloc(a.ID), "web")
+		if len(w.started()) != 0 || eventTypes(web) != "Received, Setup Failure" || web.Failed {
+			t.Fatalf("starts %v, %s", w.started(), eventTypes(web))
 		}
-		if said := web.Events[1].DisplayMessage(); said != impediment+": the task starts once the journal is writable" {
-			t.Errorf("the task's diary says %q", said)
+		if lastMessage := web.Events[1].DisplayMessage(); lastMessage != impediment+": the task starts once the journal is writable" {
+			t.Errorf("the task's diary says %q", lastMessage)
 		}
 		if all := w.registrations(); all[len(all)-1].Impediment != impediment {
 			t.Errorf("the node says %q", all[len(all)-1].Impediment)
 		}
-		w.full.Store(false)
+		w.diskFull.Store(false)
 		sleep(5 * time.Second)
-		if web := taskOf(t, w.alloc(a.ID), "web"); len(w.running()) != 1 || web.Restarts != 0 {
-			t.Errorf("running %v, %s", w.running(), diary(web))
+		if web := taskState(t, w.alloc(a.ID), "web"); len(w.running()) != 1 || web.Restarts != 0 {
+			t.Errorf("running %v, %s", w.running(), eventTypes(web))
 		}
 		if all := w.registrations(); len(all) != 3 || all[2].Impediment != "" {
 			t.Errorf("the node registered %d times, and says at last %q", len(all), all[len(all)-1].Impediment)
@@ -146,27 +146,27 @@ func TestAFullDisk(t *testing.T) {
 	})
 }
 
-// TestTheLeaseDoesNotWaitForNews: servers that cannot store what a node says of itself still hear that it lives.
-func TestTheLeaseDoesNotWaitForNews(t *testing.T) {
+// TestHeartbeatContinuesWhileRegistrationFails: servers that cannot store what a node says of itself still hear that it lives.
+func TestHeartbeatContinuesWhileRegistrationFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		n := w.start(0)
 		defer n.stop()
 		sleep(time.Second)
 		w.fail("register", 1000)
-		w.full.Store(true)
-		n.node.judged(errors.New("no space left on device"))
+		w.diskFull.Store(true)
+		n.node.setJournalError(errors.New("no space left on device"))
 		beats := func() int {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			return w.beats
+			return w.heartbeats
 		}
 		before := beats()
 		sleep(time.Minute)
 		if later := beats(); later-before < 30 || len(w.registrations()) != 1 {
 			t.Errorf("%d beats in a minute, %d registrations", later-before, len(w.registrations()))
 		}
-		w.full.Store(false)
+		w.diskFull.Store(false)
 		w.fail("register", 0)
 		sleep(10 * time.Second)
 		if all := w.registrations(); all[len(all)-1].Impediment != "" {
@@ -176,7 +176,7 @@ func TestTheLeaseDoesNotWaitForNews(t *testing.T) {
 }
 
 func FuzzJournal(f *testing.F) {
-	r := newRecord(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), false, "boot", 5).begun(0, 6).started(0, 7)
+	r := newAllocRecord(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), false, "boot", 5).withNewAttempt(0, 6).withStarted(0, 7)
 	text, err := json.Marshal(r)
 	if err != nil {
 		f.Fatal(err)
@@ -189,15 +189,15 @@ func FuzzJournal(f *testing.F) {
 			return
 		}
 		// Whatever was read, everything that is done with a record at the start can be done with it.
-		r = r.rebooted("another", 9).settle(10)
+		r = r.withBootID("another", 9).withDerivedState(10)
 		r, _ = r.decideHealth(true, 10)
-		have := life{record: r, Flights: make([]flight, len(r.Tasks)), Now: 11}
-		for _, w := range []want{{}, {Stop: true}} {
-			if s := next(w, have); s.Task < 0 || s.Task >= max(len(r.Tasks), 1) {
+		state := allocState{allocRecord: r, Ops: make([]pendingOp, len(r.Tasks)), Now: 11}
+		for _, w := range []desiredState{{}, {Stop: true}} {
+			if s := nextStep(w, state); s.Task < 0 || s.Task >= max(len(r.Tasks), 1) {
 				t.Errorf("step for task %d of %d", s.Task, len(r.Tasks))
 			}
 		}
-		r.update()
+		r.allocUpdate()
 		if _, err := json.Marshal(r); err != nil {
 			t.Error(err)
 		}

@@ -8,12 +8,12 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// layout is the set of permissions on the directories of one task.
+// dirLayout is the set of permissions on the directories of one task.
 //
 // A container may run as any user, so its directories are open to all, as in Nomad, and a closed
 // parent keeps the host's users out. Normally that parent is the allocation directory. Tasks that
 // use host paths must pass through it; then each task is closed separately.
-type layout struct {
+type dirLayout struct {
 	open        bool  // every user of the host may enter the allocation directory
 	users       []int // otherwise the agent's user and these, in order
 	sharedMode  os.FileMode
@@ -21,8 +21,8 @@ type layout struct {
 	secretsMode os.FileMode
 }
 
-// closesTask reports whether the task directory is the closed parent.
-func (l layout) closesTask() bool { return l.taskMode == 0o700 }
+// isTaskDirPrivate reports whether the task directory is the closed parent.
+func (l dirLayout) isTaskDirPrivate() bool { return l.taskMode == 0o700 }
 
 // pathAccess says how a task reaches its directories.
 type pathAccess struct {
@@ -41,8 +41,8 @@ const (
 )
 
 // layoutFor returns the layout of the i-th of the tasks of an allocation.
-func layoutFor(tasks []pathAccess, i int) layout {
-	l := layout{sharedMode: 0o777, taskMode: 0o777, secretsMode: 0o777}
+func layoutFor(tasks []pathAccess, i int) dirLayout {
+	l := dirLayout{sharedMode: 0o777, taskMode: 0o777, secretsMode: 0o777}
 	for _, task := range tasks {
 		l.open = l.open || task.kind == asAnyUser
 		if task.kind == asUser && !slices.Contains(l.users, task.uid) {
@@ -63,8 +63,8 @@ func layoutFor(tasks []pathAccess, i int) layout {
 	return l
 }
 
-// layout returns the layout of one task of the allocation.
-func (n *Node) layout(a *cluster.Allocation, spec *cluster.Task) layout {
+// dirLayout returns the layout of one task of the allocation.
+func (n *Node) dirLayout(a *cluster.Allocation, spec *cluster.Task) dirLayout {
 	all := a.Group().Tasks
 	tasks := make([]pathAccess, len(all))
 	for i := range all {
@@ -80,14 +80,14 @@ func (n *Node) pathAccess(a *cluster.Allocation, spec *cluster.Task) pathAccess 
 		return pathAccess{kind: asAgent}
 	case spec.HasImage() && self.Drivers["docker"].Attributes["driver.docker.userns"] != "":
 		return pathAccess{kind: asAnyUser} // the engine mounts as a user that is not known here
-	case isolated(d) && resident(d) == "":
+	case hasOwnFilesystem(d) && defaultUser(d) == "":
 		return pathAccess{kind: imageMounts}
-	case isolated(d):
+	case hasOwnFilesystem(d):
 		return pathAccess{kind: chrootMounts}
 	}
 	user := taskUser(a, spec, self)
 	if user == "" {
-		user = resident(d)
+		user = defaultUser(d)
 	}
 	if uid, _, ok := lookupOwner(user); ok && uid != 0 {
 		return pathAccess{kind: asUser, uid: uid}
@@ -95,16 +95,16 @@ func (n *Node) pathAccess(a *cluster.Allocation, spec *cluster.Task) pathAccess 
 	return pathAccess{kind: asAnyUser}
 }
 
-// isolated reports whether the driver's tasks have a file system of their own.
-func isolated(d driver.Driver) bool {
+// hasOwnFilesystem reports whether the driver's tasks have a file system of their own.
+func hasOwnFilesystem(d driver.Driver) bool {
 	_, ok := d.(driver.Mounter)
 	return ok
 }
 
 // restrict closes the parents of the task's directories. It runs before every start, because an
 // earlier release left them open, and secrets/ is mounted again after a reboot.
-func (d allocDir) restrict(task string, l layout) error {
-	if l.closesTask() {
+func (d allocDir) restrict(task string, l dirLayout) error {
+	if l.isTaskDirPrivate() {
 		if err := os.Chown(d.task(task), os.Geteuid(), -1); err != nil {
 			return err
 		}

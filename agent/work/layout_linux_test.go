@@ -37,7 +37,7 @@ func TestHostUsersStayOutOfAllocation(t *testing.T) {
 		if err := os.Mkdir(string(dirs), 0o755); err != nil { // as an earlier release left it
 			t.Fatal(err)
 		}
-		if err := dirs.make("web", "4321", layoutFor(tasks, 0)); err != nil {
+		if err := dirs.create("web", "4321", layoutFor(tasks, 0)); err != nil {
 			t.Fatal(err)
 		}
 		return dirs
@@ -51,12 +51,12 @@ func TestHostUsersStayOutOfAllocation(t *testing.T) {
 		want bool
 	}{
 		{taskUser, container.shared(), false},
-		{taskUser, container.secret("web"), false},
-		{taskUser, mixed.secret("web"), false},
+		{taskUser, container.secrets("web"), false},
+		{taskUser, mixed.secrets("web"), false},
 		{otherUser, mixed.local("web"), false},
 		{otherUser, mixed.shared(), true},
 		{taskUser, process.shared(), true},
-		{taskUser, process.secret("web"), true},
+		{taskUser, process.secrets("web"), true},
 		{otherUser, process.shared(), false},
 		{otherUser, process.local("web"), false},
 	} {

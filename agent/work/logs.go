@@ -16,7 +16,7 @@ import (
 // ones go at any time. All attempts of the task write to them, so who follows it is at the end when the task is dead
 // for good.
 type logSource struct {
-	tree   tree
+	tree   fileTree
 	prefix string      // "<task>.<stream>."
 	done   func() bool // reports whether nobody will write any more
 
@@ -25,18 +25,18 @@ type logSource struct {
 	path   string
 	offset int64 // in file
 
-	dir     *os.Root  // the folder with the files as it was last listed, if that is some time ago; else nil
-	changed time.Time // when it last was, then
-	listed  []int     // see numbers
+	dir        *os.Root  // the folder with the files as it was last listed, if that is some time ago; else nil
+	dirModTime time.Time // when it last was, then
+	listed     []int     // see numbers
 }
 
 const logsDir = "alloc/logs"
 
 // openLogs positions a source: offset bytes after the start of the oldest file, or before the end of the newest,
 // counted across files. Positions beyond what there is are its end or start. stream is "stdout" or "stderr".
-func openLogs(t tree, task, stream string, at streamQuery, done func() bool) (*logSource, error) {
+func openLogs(t fileTree, task, stream string, at streamQuery, done func() bool) (*logSource, error) {
 	s := &logSource{tree: t, prefix: task + "." + stream + ".", done: done, number: -1}
-	numbers, err := s.numbers()
+	numbers, err := s.fileNumbers()
 	if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func openLogs(t tree, task, stream string, at streamQuery, done func() bool) (*l
 			s.close()
 			return nil, fileError(path, err)
 		}
-		s.leave()
+		s.closeFile()
 		s.file, s.number, s.path = file, n, path
 		if size := info.Size(); size >= offset {
 			s.offset = offset
@@ -80,39 +80,39 @@ func openLogs(t tree, task, stream string, at streamQuery, done func() bool) (*l
 }
 
 func (s *logSource) close() {
-	s.leave()
+	s.closeFile()
 	if s.dir != nil {
 		s.dir.Close()
 		s.dir = nil
 	}
 }
 
-// leave closes the file that is open.
-func (s *logSource) leave() {
+// closeFile closes the file that is open.
+func (s *logSource) closeFile() {
 	if s.file != nil {
 		s.file.Close()
 		s.file = nil
 	}
 }
 
-// calm is how long a folder must not have changed so that its next change surely shows in its time, which counts by a few milliseconds.
-const calm = 100 * time.Millisecond
+// modTimeResolution is how long a folder must not have changed so that its next change surely shows in its time, which counts by a few milliseconds.
+const modTimeResolution = 100 * time.Millisecond
 
-// numbers are those of the files there are, ascending.
-func (s *logSource) numbers() ([]int, error) {
+// fileNumbers are those of the files there are, ascending.
+func (s *logSource) fileNumbers() ([]int, error) {
 	if s.dir != nil {
-		if info, err := s.dir.Stat("."); err == nil && info.ModTime().Equal(s.changed) {
+		if info, err := s.dir.Stat("."); err == nil && info.ModTime().Equal(s.dirModTime) {
 			return s.listed, nil
 		}
 		s.dir.Close()
 		s.dir = nil
 	}
-	found, err := s.tree.find(logsDir)
+	found, err := s.tree.resolve(logsDir)
 	if err != nil {
 		return nil, err
 	}
 	defer found.dir.Close()
-	dir, err := enter(found.dir, found.base, found.info)
+	dir, err := openSubdir(found.dir, found.base, found.info)
 	if err != nil {
 		return nil, fileError(logsDir, err)
 	}
@@ -120,7 +120,7 @@ func (s *logSource) numbers() ([]int, error) {
 	if info, err := dir.Stat("."); err == nil {
 		before = info.ModTime()
 	}
-	names, err := readDir(dir)
+	names, err := readDirNames(dir)
 	if err != nil {
 		dir.Close()
 		return nil, fileError(logsDir, err)
@@ -132,8 +132,8 @@ func (s *logSource) numbers() ([]int, error) {
 		}
 	}
 	slices.Sort(all)
-	if !before.IsZero() && now.Sub(before) >= calm {
-		s.dir, s.changed, s.listed = dir, before, all
+	if !before.IsZero() && now.Sub(before) >= modTimeResolution {
+		s.dir, s.dirModTime, s.listed = dir, before, all
 	} else {
 		dir.Close()
 	}
@@ -150,31 +150,31 @@ func logNumber(name, prefix string) (int, bool) {
 	return n, true
 }
 
-func (s *logSource) next(p []byte) (piece, error) {
+func (s *logSource) next(p []byte) (streamChunk, error) {
 	done := s.done() // asked before reading: what is read after that is all there will be
 	for {
 		if s.file == nil {
 			opened, err := s.openNext()
 			if err != nil || !opened {
-				return piece{}, orEOF(err, done)
+				return streamChunk{}, orEOF(err, done)
 			}
 		}
 		got, err := s.read(p)
 		if err != nil || got.n > 0 || got.event != "" {
 			return got, err
 		}
-		numbers, err := s.numbers()
+		numbers, err := s.fileNumbers()
 		if err != nil {
-			return piece{}, orEOF(err, true)
+			return streamChunk{}, orEOF(err, true)
 		}
 		if len(numbers) == 0 || numbers[len(numbers)-1] <= s.number {
-			return piece{}, orEOF(nil, done)
+			return streamChunk{}, orEOF(nil, done)
 		}
 		// There is a newer file, so this one is complete; something may have come since we read.
 		if got, err := s.read(p); err != nil || got.n > 0 {
 			return got, err
 		}
-		s.leave()
+		s.closeFile()
 	}
 }
 
@@ -187,29 +187,29 @@ func orEOF(err error, done bool) error {
 }
 
 // read reads on in the file that is open.
-func (s *logSource) read(p []byte) (piece, error) {
+func (s *logSource) read(p []byte) (streamChunk, error) {
 	n, err := s.file.ReadAt(p, s.offset)
 	if n > 0 {
 		s.offset += int64(n)
-		got := piece{n: n, offset: s.offset, file: s.path}
+		got := streamChunk{n: n, offset: s.offset, file: s.path}
 		if info, err := s.file.Stat(); err == nil {
-			got.at = info.ModTime().UnixNano()
+			got.modTime = info.ModTime().UnixNano()
 		}
 		return got, nil
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return piece{}, err
+		return streamChunk{}, err
 	}
 	if info, err := s.file.Stat(); err == nil && info.Size() < s.offset {
 		s.offset = 0
-		return piece{file: s.path, event: cluster.FileTruncated}, nil
+		return streamChunk{file: s.path, event: cluster.FileTruncated}, nil
 	}
-	return piece{}, nil
+	return streamChunk{}, nil
 }
 
 // openNext opens the oldest file that is newer than the last one. It reports false while there is none.
 func (s *logSource) openNext() (bool, error) {
-	numbers, err := s.numbers()
+	numbers, err := s.fileNumbers()
 	if err != nil {
 		if cluster.CodeOf(err) == cluster.CodeNotFound && s.number < 0 && !s.done() {
 			return false, nil // the task has not begun to write

@@ -28,67 +28,67 @@ type Networks interface {
 	Offers(alloc cluster.ID, endpoints []cluster.Endpoint)
 }
 
-// ownNetwork is what the record of an allocation knows of the network that it has of its own.
-type ownNetwork struct {
+// allocNetwork is what the record of an allocation knows of the network that it has of its own.
+type allocNetwork struct {
 	Namespace string               // its file
 	Hostname  string               // that tasks see
 	Status    cluster.AllocNetwork // as the servers are told
 }
 
-// connected is the record of an allocation that has its network.
-func (r record) connected(own ownNetwork) record {
+// withNetwork is the record of an allocation that has its network.
+func (r allocRecord) withNetwork(own allocNetwork) allocRecord {
 	r.Network = &own
-	r.Alloc = r.Network.of(r.Alloc)
+	r.Alloc = r.Network.applyTo(r.Alloc)
 	return r
 }
 
-// of is the allocation with the network that it has here, which the servers may not have heard of yet.
-func (own *ownNetwork) of(a *cluster.Allocation) *cluster.Allocation {
-	if own == nil || !a.Group().OwnNetwork() || reflect.DeepEqual(a.NetworkStatus, &own.Status) {
+// applyTo is the allocation with the network that it has here, which the servers may not have heard of yet.
+func (n *allocNetwork) applyTo(a *cluster.Allocation) *cluster.Allocation {
+	if n == nil || !a.Group().OwnNetwork() || reflect.DeepEqual(a.NetworkStatus, &n.Status) {
 		return a
 	}
-	located := *a
-	located.NetworkStatus = &own.Status
-	return &located
+	updated := *a
+	updated.NetworkStatus = &n.Status
+	return &updated
 }
 
 // errNoNetworks is the cause where a group that wants its own network came to a node that gives none.
 var errNoNetworks = driver.Invalidf("create the allocation's network: this node does not support bridge networking")
 
-// connect gives the allocation its network, or finds it. It is called before each start of a task, and waits for others that do the same.
-func (r *runner) connect(ctx context.Context, rec record) (record, error) {
+// setUpNetwork gives the allocation its network, or finds it. It is called before each start of a task, and waits for others that do the same.
+func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocRecord, error) {
 	group := rec.group()
-	if _, secluded := r.node.secluded(group); !group.OwnNetwork() && (!secluded || r.node.config.Networks == nil) {
+	if _, implicit := r.node.implicitNetwork(group); !group.OwnNetwork() && (!implicit || r.node.config.Networks == nil) {
 		return rec, nil
 	}
 	if r.node.config.Networks == nil {
 		return rec, errNoNetworks
 	}
 	select {
-	case r.connecting <- struct{}{}:
-		defer func() { <-r.connecting }()
+	case r.networkLock <- struct{}{}:
+		defer func() { <-r.networkLock }()
 	case <-ctx.Done():
 		return rec, ctx.Err()
 	}
 	self := r.node.self.Load()
 	scope := rec.Alloc.GroupScope(self)
-	var asked cluster.Network
+	var requested cluster.Network
 	if len(group.Networks) > 0 {
-		asked = group.Networks[0]
+		requested = group.Networks[0]
 	}
-	own := ownNetwork{Hostname: scope.Interpolate(asked.Hostname)}
+	own := allocNetwork{Hostname: scope.Interpolate(requested.Hostname)}
 	if own.Hostname == "" {
 		own.Hostname = r.id.Short()
 	}
-	if err := checkNames(own.Hostname, asked.DNS, scope); err != nil {
+	if err := validateNetworkNames(own.Hostname, requested.DNS, scope); err != nil {
 		return rec, err
 	}
-	made, err := r.node.config.Networks.Join(ctx, r.node.networkOf(rec.Alloc))
+	made, err := r.node.config.Networks.Join(ctx, r.node.networkSpec(rec.Alloc))
 	if err != nil {
 		return rec, err
 	}
 	own.Namespace = made.Namespace
-	own.Status = cluster.AllocNetwork{InterfaceName: "lo", DNS: asked.DNS}
+	own.Status = cluster.AllocNetwork{InterfaceName: "lo", DNS: requested.DNS}
 	for _, address := range made.Addresses {
 		own.Status.InterfaceName = network.Interface
 		if address.Is4() {
@@ -97,20 +97,20 @@ func (r *runner) connect(ctx context.Context, rec record) (record, error) {
 			own.Status.AddressIPv6 = address.String()
 		}
 	}
-	resolv := resolving(asked.DNS, scope, r.node.config.Resolvers) // the first network may have changed whom to ask
+	resolv := renderResolvConf(requested.DNS, scope, r.node.config.Resolvers) // the first network may have changed whom to ask
 	if err := r.node.networkFiles(r.id).write(made.Addresses, own.Hostname, resolv); err != nil {
 		return rec, err
 	}
-	rec = rec.connected(own)
+	rec = rec.withNetwork(own)
 	r.node.config.Networks.Offers(r.id, cluster.Endpoints(rec.Alloc, self, 0))
 	return rec, nil
 }
 
-// networkOf is the network that the allocation is to have, if it has one of its own.
-func (n *Node) networkOf(a *cluster.Allocation) network.Spec {
+// networkSpec is the network that the allocation is to have, if it has one of its own.
+func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	group, self := a.Group(), n.self.Load()
-	inside, _ := n.secluded(group)
-	spec := network.Spec{Alloc: a.ID, Closed: len(group.Networks) > 0 && group.Networks[0].Mode == cluster.NetworkNone, Ports: portMaps(led(a.Ports, inside)),
+	inside, _ := n.implicitNetwork(group)
+	spec := network.Spec{Alloc: a.ID, Closed: len(group.Networks) > 0 && group.Networks[0].Mode == cluster.NetworkNone, Ports: portMaps(mapPorts(a.Ports, inside)),
 		Proxied: a.Proxied(self), Exposed: a.ExposedPaths(self)}
 	for _, s := range a.LocalServices(self) {
 		spec.Upstreams = append(spec.Upstreams, network.Upstream{LocalService: s})
@@ -118,43 +118,43 @@ func (n *Node) networkOf(a *cluster.Allocation) network.Spec {
 	return spec
 }
 
-// reconnect has the network follow what the job has changed in place, such as the path of a check. One that is made again as the allocation ends goes when
+// updateNetwork has the network follow what the job has changed in place, such as the path of a check. One that is made again as the allocation ends goes when
 // the disk is looked at.
-func (r *runner) reconnect(before *cluster.Allocation) {
-	if r.rec.Network == nil || r.node.config.Networks == nil || reflect.DeepEqual(r.node.networkOf(before), r.node.networkOf(r.rec.Alloc)) {
+func (r *allocRunner) updateNetwork(before *cluster.Allocation) {
+	if r.rec.Network == nil || r.node.config.Networks == nil || reflect.DeepEqual(r.node.networkSpec(before), r.node.networkSpec(r.rec.Alloc)) {
 		return
 	}
 	rec := r.rec
-	r.children.Go(func() {
-		if _, err := r.connect(r.loop, rec); err != nil && r.loop.Err() == nil {
+	r.goroutines.Go(func() {
+		if _, err := r.setUpNetwork(r.loopCtx, rec); err != nil && r.loopCtx.Err() == nil {
 			r.log.Warn("cannot update the allocation's network; the previous settings apply until its next task starts", "err", err)
 		}
 	})
 }
 
-// secluded reports whether a task of the group has a network of the allocation though the group asks for none, and where the group's ports lead then.
-func (n *Node) secluded(group *cluster.TaskGroup) (inside map[string]int, secluded bool) {
+// implicitNetwork reports whether a task of the group has a network of the allocation though the group asks for none, and where the group's ports lead then.
+func (n *Node) implicitNetwork(group *cluster.TaskGroup) (inside map[string]int, implicit bool) {
 	if group.OwnNetwork() {
 		return nil, false
 	}
 	inside = map[string]int{}
 	for i := range group.Tasks {
-		more, one := n.secludes(&group.Tasks[i])
+		more, one := n.taskImplicitNetwork(&group.Tasks[i])
 		maps.Copy(inside, more)
-		secluded = secluded || one
+		implicit = implicit || one
 	}
-	return inside, secluded
+	return inside, implicit
 }
 
-func (n *Node) secludes(t *cluster.Task) (inside map[string]int, secluded bool) {
-	if d, able := n.config.Drivers[t.Driver].(driver.Secluder); able {
+func (n *Node) taskImplicitNetwork(t *cluster.Task) (inside map[string]int, implicit bool) {
+	if d, ok := n.config.Drivers[t.Driver].(driver.Secluder); ok {
 		return d.Secludes(t.Driver, t.Config)
 	}
 	return nil, false
 }
 
-// led are ports that lead to others inside, where these are named.
-func led(ports []cluster.AllocatedPort, inside map[string]int) []cluster.AllocatedPort {
+// mapPorts are ports that lead to others inside, where these are named.
+func mapPorts(ports []cluster.AllocatedPort, inside map[string]int) []cluster.AllocatedPort {
 	ports = slices.Clone(ports)
 	for i, p := range ports {
 		if to, named := inside[p.Label]; named {
@@ -164,14 +164,14 @@ func led(ports []cluster.AllocatedPort, inside map[string]int) []cluster.Allocat
 	return ports
 }
 
-// joins finds out whether the task's driver can have it join the allocation's network.
-func (p *preparation) joins(context.Context) error {
-	if p.task.Network.Namespace == "" {
+// checkNetworkSupport finds out whether the task's driver can have it join the allocation's network.
+func (s *taskSetup) checkNetworkSupport(context.Context) error {
+	if s.task.Network.Namespace == "" {
 		return nil
 	}
-	d, able := p.driver.(driver.Networker)
-	if !able {
-		return driver.Invalidf("join the allocation's network: driver %q does not support this", p.spec.Driver)
+	d, ok := s.driver.(driver.Networker)
+	if !ok {
+		return driver.Invalidf("join the allocation's network: driver %q does not support this", s.spec.Driver)
 	}
 	if err := d.Networks(); err != nil {
 		return driver.Invalidf("join the allocation's network: %w", err)
@@ -179,27 +179,27 @@ func (p *preparation) joins(context.Context) error {
 	return nil
 }
 
-// networkers are the drivers of the allocation's tasks that can join a network, each once and in one order.
-func (r *runner) networkers(rec record) (all []driver.Networker) {
+// networkDrivers are the drivers of the allocation's tasks that can join a network, each once and in one order.
+func (r *allocRunner) networkDrivers(rec allocRecord) (all []driver.Networker) {
 	names := map[string]bool{}
 	for _, t := range rec.group().Tasks {
 		names[t.Driver] = true
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if d, able := r.node.config.Drivers[name].(driver.Networker); able && d.Networks() == nil {
+		if d, ok := r.node.config.Drivers[name].(driver.Networker); ok && d.Networks() == nil {
 			all = append(all, d)
 		}
 	}
 	return all
 }
 
-// disconnect removes what connect made, once nothing of the allocation runs. What fails here is done when the disk is looked at.
-func (r *runner) disconnect(ctx context.Context) {
+// tearDownNetwork removes what connect made, once nothing of the allocation runs. What fails here is done when the disk is looked at.
+func (r *allocRunner) tearDownNetwork(ctx context.Context) {
 	if group := r.rec.group(); group == nil || !group.OwnNetwork() && r.rec.Network == nil || r.node.config.Networks == nil {
 		return
 	}
 	err := r.node.config.Networks.Leave(ctx, r.id)
-	for _, d := range r.networkers(r.rec) {
+	for _, d := range r.networkDrivers(r.rec) {
 		err = errors.Join(err, d.Disband(ctx, r.id))
 	}
 	if err = errors.Join(err, r.node.networkFiles(r.id).remove()); err != nil {
@@ -207,14 +207,14 @@ func (r *runner) disconnect(ctx context.Context) {
 	}
 }
 
-// disconnectUnknown removes networks of allocations of which nothing is left here.
-func (n *Node) disconnectUnknown() {
+// gcNetworks removes networks of allocations of which nothing is left here.
+func (n *Node) gcNetworks() {
 	if n.config.Networks == nil {
 		return
 	}
 	alive := func(id cluster.ID) bool {
 		r := n.runner(id)
-		return r != nil && !r.ended()
+		return r != nil && !r.hasExited()
 	}
 	n.config.Networks.Known(alive)
 	entries, err := os.ReadDir(filepath.Join(n.config.Dir, networkDir))
@@ -263,8 +263,8 @@ func (n *Node) networkFiles(alloc cluster.ID) networkFiles {
 func (f networkFiles) hosts() string  { return filepath.Join(string(f), "hosts") }
 func (f networkFiles) resolv() string { return filepath.Join(string(f), "resolv.conf") }
 
-// network is what a task is told, with the file of the namespace.
-func (f networkFiles) network(namespace, hostname string) driver.Network {
+// driverNetwork is what a task is told, with the file of the namespace.
+func (f networkFiles) driverNetwork(namespace, hostname string) driver.Network {
 	return driver.Network{Namespace: namespace, Hostname: hostname, Hosts: f.hosts(), Resolv: f.resolv()}
 }
 
@@ -282,7 +282,7 @@ func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
 		hosts += address.String() + " " + hostname + "\n"
 	}
 	for path, text := range map[string]string{f.hosts(): hosts, f.resolv(): resolv} {
-		if there, err := os.ReadFile(path); err == nil && string(there) == text {
+		if current, err := os.ReadFile(path); err == nil && string(current) == text {
 			continue
 		}
 		err := os.WriteFile(path, []byte(text), 0o644)
@@ -303,8 +303,8 @@ func (f networkFiles) remove() error {
 	return nil
 }
 
-// checkNames refuses interpolated values that would add entries to /etc/hosts or resolv.conf.
-func checkNames(hostname string, dns *cluster.DNSConfig, scope cluster.Scope) error {
+// validateNetworkNames refuses interpolated values that would add entries to /etc/hosts or resolv.conf.
+func validateNetworkNames(hostname string, dns *cluster.DNSConfig, scope cluster.Scope) error {
 	if strings.ContainsFunc(hostname, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) || r == '#' }) {
 		return driver.Invalidf("set up the allocation's network: hostname %.100q is not a valid DNS name: correct the value that it refers to", hostname)
 	}
@@ -319,25 +319,25 @@ func checkNames(hostname string, dns *cluster.DNSConfig, scope cluster.Scope) er
 	return nil
 }
 
-// resolving is the text of resolv.conf: what the job asks for, and the node where it names no server.
-func resolving(asked *cluster.DNSConfig, scope cluster.Scope, otherwise func() []netip.Addr) string {
+// renderResolvConf is the text of resolv.conf: what the job asks for, and the node where it names no server.
+func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, otherwise func() []netip.Addr) string {
 	var text strings.Builder
-	if asked == nil {
-		asked = new(cluster.DNSConfig)
+	if dns == nil {
+		dns = new(cluster.DNSConfig)
 	}
-	for _, server := range asked.Servers {
+	for _, server := range dns.Servers {
 		fmt.Fprintf(&text, "nameserver %s\n", scope.Interpolate(server))
 	}
-	if len(asked.Servers) == 0 && otherwise != nil {
+	if len(dns.Servers) == 0 && otherwise != nil {
 		for _, server := range otherwise() {
 			fmt.Fprintf(&text, "nameserver %s\n", server)
 		}
 	}
-	if len(asked.Searches) > 0 {
-		fmt.Fprintf(&text, "search %s\n", scope.Interpolate(strings.Join(asked.Searches, " ")))
+	if len(dns.Searches) > 0 {
+		fmt.Fprintf(&text, "search %s\n", scope.Interpolate(strings.Join(dns.Searches, " ")))
 	}
-	if len(asked.Options) > 0 {
-		fmt.Fprintf(&text, "options %s\n", scope.Interpolate(strings.Join(asked.Options, " ")))
+	if len(dns.Options) > 0 {
+		fmt.Fprintf(&text, "options %s\n", scope.Interpolate(strings.Join(dns.Options, " ")))
 	}
 	return text.String()
 }

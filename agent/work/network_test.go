@@ -16,27 +16,27 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// wires are the networks of a machine, and its driver's part in them.
-type wires struct {
-	*incarnation
-	mu     sync.Mutex
-	there  map[cluster.ID]network.Spec
-	made   map[cluster.ID]driver.Network // that the driver keeps something of
-	begun  map[string]driver.Network     // what tasks were given, by their names
-	seen   map[string]string             // … and their hosts files then
-	offers []cluster.Endpoint            // that rules about calls were told of
-	refuse error
-	slow   time.Duration // how long Join takes
+// fakeNetworks are the networks of a machine, and its driver's part in them.
+type fakeNetworks struct {
+	*testAgent
+	mu             sync.Mutex
+	specs          map[cluster.ID]network.Spec
+	driverNetworks map[cluster.ID]driver.Network // that the driver keeps something of
+	taskNetworks   map[string]driver.Network     // what tasks were given, by their names
+	hostsFiles     map[string]string             // … and their hosts files then
+	offers         []cluster.Endpoint            // that rules about calls were told of
+	joinErr        error
+	joinDelay      time.Duration // how long Join takes
 }
 
-func (w *wires) Join(_ context.Context, s network.Spec) (network.Made, error) {
-	sleep(w.slow)
+func (w *fakeNetworks) Join(_ context.Context, s network.Spec) (network.Made, error) {
+	sleep(w.joinDelay)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.refuse != nil {
-		return network.Made{}, w.refuse
+	if w.joinErr != nil {
+		return network.Made{}, w.joinErr
 	}
-	w.there[s.Alloc] = s
+	w.specs[s.Alloc] = s
 	made := network.Made{Namespace: "/net/" + s.Alloc.Short()}
 	if !s.Closed {
 		made.Addresses = []netip.Addr{netip.MustParseAddr("10.200.0.7"), netip.MustParseAddr("fd00::7")}
@@ -44,20 +44,20 @@ func (w *wires) Join(_ context.Context, s network.Spec) (network.Made, error) {
 	return made, nil
 }
 
-func (w *wires) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
+func (w *fakeNetworks) Offers(alloc cluster.ID, endpoints []cluster.Endpoint) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.offers = append(w.offers, endpoints...)
 }
 
-func (w *wires) Leave(_ context.Context, alloc cluster.ID) error {
+func (w *fakeNetworks) Leave(_ context.Context, alloc cluster.ID) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.there, alloc)
+	delete(w.specs, alloc)
 	return nil
 }
 
-func (w *wires) Known(known func(cluster.ID) bool) {
+func (w *fakeNetworks) Known(known func(cluster.ID) bool) {
 	for _, id := range w.joined() {
 		if !known(id) {
 			_ = w.Leave(context.Background(), id)
@@ -65,45 +65,45 @@ func (w *wires) Known(known func(cluster.ID) bool) {
 	}
 }
 
-func (w *wires) joined() (all []cluster.ID) {
+func (w *fakeNetworks) joined() (all []cluster.ID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for id := range w.there {
+	for id := range w.specs {
 		all = append(all, id)
 	}
 	return all
 }
 
-func (w *wires) Networks() error { return nil }
+func (w *fakeNetworks) Networks() error { return nil }
 
-func (w *wires) Disband(_ context.Context, alloc cluster.ID) error {
+func (w *fakeNetworks) Disband(_ context.Context, alloc cluster.ID) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.made, alloc)
+	delete(w.driverNetworks, alloc)
 	return nil
 }
 
-func (w *wires) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+func (w *fakeNetworks) Start(ctx context.Context, t driver.Task, notice func(string)) error {
 	w.mu.Lock()
-	w.begun[t.Name], w.made[t.AllocID] = t.Network, t.Network
+	w.taskNetworks[t.Name], w.driverNetworks[t.AllocID] = t.Network, t.Network
 	text, _ := os.ReadFile(t.Network.Hosts)
-	w.seen[t.Name] = string(text)
+	w.hostsFiles[t.Name] = string(text)
 	w.mu.Unlock()
-	return w.incarnation.Start(ctx, t, notice)
+	return w.testAgent.Start(ctx, t, notice)
 }
 
-// wired starts an agent whose allocations may have networks.
-func (w *world) wired() *wires {
-	all := &wires{there: map[cluster.ID]network.Spec{}, made: map[cluster.ID]driver.Network{}, begun: map[string]driver.Network{}, seen: map[string]string{}}
-	w.start(0, func(c *Config) {
-		all.incarnation = c.Control.(*incarnation)
+// startWithNetworks starts an agent whose allocations may have networks.
+func (e *testEnv) startWithNetworks() *fakeNetworks {
+	all := &fakeNetworks{specs: map[cluster.ID]network.Spec{}, driverNetworks: map[cluster.ID]driver.Network{}, taskNetworks: map[string]driver.Network{}, hostsFiles: map[string]string{}}
+	e.start(0, func(c *Config) {
+		all.testAgent = c.Control.(*testAgent)
 		c.Networks, c.Drivers = all, map[string]driver.Driver{"fake": all}
 		c.Resolvers = func() []netip.Addr { return []netip.Addr{netip.MustParseAddr(network.Gateway)} }
 	})
 	return all
 }
 
-func bridged(mode string) func(*cluster.Job) {
+func withNetworkMode(mode string) func(*cluster.Job) {
 	return func(j *cluster.Job) {
 		j.TaskGroups[0].Networks = []cluster.Network{{Mode: mode, Hostname: "web-${NOMAD_ALLOC_INDEX}", DNS: &cluster.DNSConfig{Searches: []string{"example.test"}},
 			DynamicPorts: []cluster.Port{{Label: "http", To: 8080}, {Label: "same"}}}}
@@ -111,25 +111,25 @@ func bridged(mode string) func(*cluster.Job) {
 }
 
 // All tasks of an allocation are in one network, which is there before the first and goes after the last.
-func TestAnAllocationHasItsNetwork(t *testing.T) {
+func TestAllocNetworkLifecycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		n := w.wired()
+		w := newTestEnv(t)
+		n := w.startWithNetworks()
 		defer n.stop()
-		a := testAlloc(1, "service", bridged(cluster.NetworkBridge), "a", "b")
+		a := testAlloc(1, "service", withNetworkMode(cluster.NetworkBridge), "a", "b")
 		a.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20001, To: 8080}, {Label: "same", Value: 20002}}
-		a = w.change(a, func(*cluster.Allocation) {})
+		a = w.putAlloc(a, func(*cluster.Allocation) {})
 		sleep(3 * time.Second)
-		spec := n.there[a.ID]
+		spec := n.specs[a.ID]
 		if want := []network.Port{{Port: 20001, To: 8080}, {Port: 20002, To: 20002}}; spec.Closed || !slices.Equal(spec.Ports, want) {
 			t.Errorf("the network asked for is %+v", spec)
 		}
 		for _, task := range []string{"a", "b"} {
-			got := n.begun[task]
+			got := n.taskNetworks[task]
 			if got.Namespace != "/net/"+a.ID.Short() || got.Hostname != "web-0" {
 				t.Errorf("task %s was given %+v", task, got)
 			}
-			if hosts := n.seen[task]; !strings.Contains(hosts, "\n10.200.0.7 web-0\nfd00::7 web-0\n") || !strings.HasPrefix(hosts, "127.0.0.1 localhost\n") {
+			if hosts := n.hostsFiles[task]; !strings.Contains(hosts, "\n10.200.0.7 web-0\nfd00::7 web-0\n") || !strings.HasPrefix(hosts, "127.0.0.1 localhost\n") {
 				t.Errorf("the hosts file of task %s is %q", task, hosts)
 			}
 			if text, err := os.ReadFile(got.Resolv); err != nil || string(text) != "nameserver 169.254.1.1\nsearch example.test\n" {
@@ -140,48 +140,48 @@ func TestAnAllocationHasItsNetwork(t *testing.T) {
 		if status == nil || status.Address != "10.200.0.7" || status.AddressIPv6 != "fd00::7" || status.InterfaceName != "eth0" {
 			t.Errorf("the servers were told %+v", status)
 		}
-		w.change(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(10 * time.Second)
-		if len(n.joined()) != 0 || len(n.made) != 0 {
-			t.Errorf("the network is still there: %v, %v", n.there, n.made)
+		if len(n.joined()) != 0 || len(n.driverNetworks) != 0 {
+			t.Errorf("the network is still there: %v, %v", n.specs, n.driverNetworks)
 		}
-		if _, err := os.Stat(n.begun["a"].Hosts); !os.IsNotExist(err) {
+		if _, err := os.Stat(n.taskNetworks["a"].Hosts); !os.IsNotExist(err) {
 			t.Errorf("the hosts file is still there: %v", err)
 		}
 	})
 }
 
 // A network that cannot be made is a start that failed, and is tried again.
-func TestANetworkThatIsNotThereYet(t *testing.T) {
+func TestNetworkSetupIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		n := w.wired()
+		w := newTestEnv(t)
+		n := w.startWithNetworks()
 		defer n.stop()
-		n.refuse = context.DeadlineExceeded
-		a := w.change(testAlloc(1, "service", bridged(cluster.NetworkNone), "a"), func(*cluster.Allocation) {})
+		n.joinErr = context.DeadlineExceeded
+		a := w.putAlloc(testAlloc(1, "service", withNetworkMode(cluster.NetworkNone), "a"), func(*cluster.Allocation) {})
 		sleep(3 * time.Second)
 		if len(w.running()) != 0 {
 			t.Error("a task runs without its network")
 		}
 		n.mu.Lock()
-		n.refuse = nil
+		n.joinErr = nil
 		n.mu.Unlock()
 		sleep(time.Minute)
-		if spec := n.there[a.ID]; len(w.running()) != 1 || !spec.Closed {
+		if spec := n.specs[a.ID]; len(w.running()) != 1 || !spec.Closed {
 			t.Errorf("there run %v in the network %+v", w.running(), spec)
 		}
 	})
 }
 
-// TestANetworkFollowsTheJob: the new path of a check is served without a start, and a network that is made again as it ends does not stay.
-func TestANetworkFollowsTheJob(t *testing.T) {
+// TestNetworkFollowsInPlaceUpdate: the new path of a check is served without a start, and a network that is made again as it ends does not stay.
+func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		n := w.wired()
+		w := newTestEnv(t)
+		n := w.startWithNetworks()
 		defer n.stop()
-		a := testAlloc(1, "service", bridged(cluster.NetworkBridge), "a")
+		a := testAlloc(1, "service", withNetworkMode(cluster.NetworkBridge), "a")
 		a.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20001, To: 8080}, {Label: "same", Value: 20002}}
-		asks := func(path string) func(*cluster.Allocation) {
+		settings := func(path string) func(*cluster.Allocation) {
 			return func(a *cluster.Allocation) {
 				job := *a.Job
 				job.Version++
@@ -191,33 +191,33 @@ func TestANetworkFollowsTheJob(t *testing.T) {
 				a.Job = &job
 			}
 		}
-		a = w.change(a, asks("/old"))
+		a = w.putAlloc(a, settings("/old"))
 		sleep(3 * time.Second)
-		n.slow = time.Minute
-		a = w.change(a, asks("/new"))
+		n.joinDelay = time.Minute
+		a = w.putAlloc(a, settings("/new"))
 		sleep(2 * time.Minute)
 		n.mu.Lock()
-		served := n.there[a.ID].Exposed
+		served := n.specs[a.ID].Exposed
 		n.mu.Unlock()
-		if len(served) != 1 || served[0].Path != "/new" || len(w.begun()) != 1 {
-			t.Errorf("paths are %v after the starts %v", served, w.begun())
+		if len(served) != 1 || served[0].Path != "/new" || len(w.started()) != 1 {
+			t.Errorf("paths are %v after the starts %v", served, w.started())
 		}
-		other := testAlloc(2, "service", bridged(cluster.NetworkBridge), "a")
+		other := testAlloc(2, "service", withNetworkMode(cluster.NetworkBridge), "a")
 		other.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20003, To: 8080}, {Label: "same", Value: 20004}}
-		other = w.change(other, asks("/old"))
+		other = w.putAlloc(other, settings("/old"))
 		sleep(time.Second) // it is being connected for the first time
-		other = w.change(other, asks("/new"))
+		other = w.putAlloc(other, settings("/new"))
 		sleep(3 * time.Minute)
 		n.mu.Lock()
-		served = n.there[other.ID].Exposed
+		served = n.specs[other.ID].Exposed
 		n.mu.Unlock()
 		if len(served) != 1 || served[0].Path != "/new" {
 			t.Errorf("what changed during the first start is served at %v", served)
 		}
-		w.change(other, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		a = w.change(a, asks("/newest"))
+		w.putAlloc(other, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		a = w.putAlloc(a, settings("/newest"))
 		sleep(time.Second)
-		w.change(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(5 * time.Minute)
 		if all := n.joined(); len(all) != 0 {
 			t.Errorf("there are networks of %v", all)
@@ -225,7 +225,7 @@ func TestANetworkFollowsTheJob(t *testing.T) {
 	})
 }
 
-func TestLineBreakInMetaFailsTheTask(t *testing.T) {
+func TestLineBreakInMetaFailsTask(t *testing.T) {
 	const reference = "${NOMAD_META_name}"
 	for name, network := range map[string]cluster.Network{
 		"hostname": {Hostname: reference},
@@ -235,17 +235,17 @@ func TestLineBreakInMetaFailsTheTask(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				n := w.wired()
+				w := newTestEnv(t)
+				n := w.startWithNetworks()
 				defer n.stop()
 				network.Mode = cluster.NetworkBridge
-				a := w.change(testAlloc(1, "batch", func(j *cluster.Job) {
+				a := w.putAlloc(testAlloc(1, "batch", func(j *cluster.Job) {
 					j.Meta = map[string]string{"name": "a\n192.0.2.9 db"}
 					j.TaskGroups[0].Networks = []cluster.Network{network}
 				}, "web"), nil)
 				sleep(3 * time.Second)
-				if state := taskOf(t, w.alloc(a.ID), "web"); len(w.begun()) != 0 || !state.Failed {
-					t.Errorf("%v started; events: %s", w.begun(), diary(state))
+				if state := taskState(t, w.alloc(a.ID), "web"); len(w.started()) != 0 || !state.Failed {
+					t.Errorf("%v started; events: %s", w.started(), eventTypes(state))
 				}
 			})
 		})

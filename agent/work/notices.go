@@ -73,12 +73,12 @@ func (t *noticeThrottle) close() {
 }
 
 // startNotices turns progress notices into events of the i-th task while it is starting.
-func (r *runner) startNotices(ctx context.Context, i int) *noticeThrottle {
+func (r *allocRunner) startNotices(ctx context.Context, i int) *noticeThrottle {
 	previous := "" // used by the runner's loop only
 	return &noticeThrottle{deliver: func(text string) {
 		r.post(ctx, func() {
 			if r.rec.Tasks[i].Stage == stageStarting {
-				r.set(r.rec.noticed(i, text, previous, now()), keepNothing)
+				r.setRecord(r.rec.withNotice(i, text, previous, now()), persistNone)
 				previous = text
 			}
 		})
@@ -101,11 +101,11 @@ func noticeCause(text string) cluster.CauseCode {
 
 // reportGaps records which values the templates of a prepared task were rendered without. This is
 // not a notice, because the driver's next progress notice would replace it.
-func (r *runner) reportGaps(ctx context.Context, i int, p *preparation, notices *noticeThrottle) {
-	if p.kit == nil || len(p.kit.gaps) == 0 {
+func (r *allocRunner) reportGaps(ctx context.Context, i int, p *taskSetup, notices *noticeThrottle) {
+	if p.rendered == nil || len(p.rendered.gaps) == 0 {
 		return
 	}
 	notices.flush()
-	text := p.hush.text(strings.Join(p.kit.gaps, ", ") + ": the task starts without it")
-	r.post(ctx, func() { r.set(r.rec.event(i, cluster.EventHookMessage, text, now()), keepNothing) })
+	text := p.redactor.text(strings.Join(p.rendered.gaps, ", ") + ": the task starts without it")
+	r.post(ctx, func() { r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone) })
 }

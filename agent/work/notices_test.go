@@ -46,32 +46,32 @@ func TestNoticeThrottleDeliversNewestNotice(t *testing.T) {
 }
 
 // burstDriver reports two notices at once, and then takes a minute to start.
-type burstDriver struct{ *incarnation }
+type burstDriver struct{ *testAgent }
 
 func (d burstDriver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
 	notice("pulling 1 %")
 	notice("unpacking")
-	if !rest(ctx, time.Minute) {
+	if !sleepCtx(ctx, time.Minute) {
 		return ctx.Err()
 	}
-	return d.incarnation.Start(ctx, t, notice)
+	return d.testAgent.Start(ctx, t, notice)
 }
 
 func TestStartingTaskReportsNewestState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		n := w.start(0, func(c *Config) { c.Drivers["fake"] = burstDriver{c.Control.(*incarnation)} })
-		a := w.change(testAlloc(1, cluster.JobTypeService, templated(cluster.Template{
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Drivers["fake"] = burstDriver{c.Control.(*testAgent)} })
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
 			EmbeddedTmpl: `{{ with secret "kv/data/app" }}{{ .Data.data.password }}{{ end }}`, DestPath: "local/out"}), "web"), nil)
 		sleep(100 * time.Millisecond)
-		w.store(secretOf("kv/app", map[string]string{"other": "1"}))
+		w.store(variableLookup("kv/app", map[string]string{"other": "1"}))
 		sleep(10 * time.Second)
 		events := w.alloc(a.ID).TaskStates[0].Events
 		if last := events[len(events)-1].DisplayMessage(); last != "unpacking" {
 			t.Errorf("the last event is %q, want the driver's newest notice", last)
 		}
 		if !slices.ContainsFunc(events, func(e cluster.TaskEvent) bool { return strings.Contains(e.DisplayMessage(), "starts without it") }) {
-			t.Errorf("no event names the missing item: %s", diary(w.alloc(a.ID).TaskStates[0]))
+			t.Errorf("no event names the missing item: %s", eventTypes(w.alloc(a.ID).TaskStates[0]))
 		}
 		for _, e := range events {
 			if strings.HasPrefix(e.DisplayMessage(), "waiting:") {
@@ -82,9 +82,9 @@ func TestStartingTaskReportsNewestState(t *testing.T) {
 	})
 }
 
-func TestNoticeReplacesOnlyTheNoticeBefore(t *testing.T) {
-	r := record{Alloc: testAlloc(1, cluster.JobTypeService, nil, "web"), Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "web"}}}}
-	r = r.noticed(0, "copying", "", 1).inherited("has the data", 2).noticed(0, "pulling 1 %", "copying", 3).noticed(0, "pulling 2 %", "pulling 1 %", 4)
+func TestNoticeReplacesOnlyPreviousNotice(t *testing.T) {
+	r := allocRecord{Alloc: testAlloc(1, cluster.JobTypeService, nil, "web"), Tasks: []taskRecord{{TaskState: cluster.TaskState{Name: "web"}}}}
+	r = r.withNotice(0, "copying", "", 1).withDiskMigrated("has the data", 2).withNotice(0, "pulling 1 %", "copying", 3).withNotice(0, "pulling 2 %", "pulling 1 %", 4)
 	var got []string
 	for _, e := range r.Tasks[0].Events {
 		got = append(got, e.DisplayMessage())

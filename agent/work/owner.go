@@ -67,51 +67,51 @@ func taskUser(a *cluster.Allocation, spec *cluster.Task, node *cluster.Node) str
 	return a.TaskScope(node, spec.Name, cluster.TaskDirs{}).Interpolate(spec.User)
 }
 
-// awaitImageUser lets the driver correct the owner of the task's files. The image cannot be pulled
+// deferOwnerToDriver lets the driver correct the owner of the task's files. The image cannot be pulled
 // before they are written: its name and credentials may come from templates, or it is an artifact.
-func (p *preparation) awaitImageUser(context.Context) error {
-	if os.Geteuid() == 0 && isolated(p.driver) {
-		p.task.SetOwner = p.setOwner
+func (s *taskSetup) deferOwnerToDriver(context.Context) error {
+	if os.Geteuid() == 0 && hasOwnFilesystem(s.driver) {
+		s.task.SetOwner = s.setOwner
 	}
 	return nil
 }
 
-func (p *preparation) setOwner(uid, gid int) error {
-	into := artifact.Place{Root: string(p.dirs), Task: p.spec.Name, UID: uid, GID: gid}
-	for _, a := range p.artifacts {
-		if err := p.on.fetcher.Chown(a, into); err != nil {
+func (s *taskSetup) setOwner(uid, gid int) error {
+	into := artifact.Place{Root: string(s.dirs), Task: s.spec.Name, UID: uid, GID: gid}
+	for _, a := range s.artifacts {
+		if err := s.client.fetcher.Chown(a, into); err != nil {
 			return err
 		}
 	}
-	oldUID, oldGID, recorded := p.dirs.imageUser(p.spec.Name)
-	if recorded && oldUID == uid && oldGID == gid || !recorded && p.task.User == "" && uid == 0 && gid == 0 {
+	oldUID, oldGID, recorded := s.dirs.imageUser(s.spec.Name)
+	if recorded && oldUID == uid && oldGID == gid || !recorded && s.task.User == "" && uid == 0 && gid == 0 {
 		return nil // the files were written with this owner
 	}
-	root, err := os.OpenRoot(string(p.dirs))
+	root, err := os.OpenRoot(string(s.dirs))
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	for _, name := range p.userFiles() {
+	for _, name := range s.userFiles() {
 		if err := root.Lchown(name, uid, gid); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("change the owner of the task's files to user %d: %w", uid, err)
 		}
 	}
-	return replaceIn(root, imageUserFile(p.spec.Name), fmt.Appendf(nil, "%d:%d", uid, gid), ownership{0o600, -1, -1})
+	return replaceIn(root, imageUserFile(s.spec.Name), fmt.Appendf(nil, "%d:%d", uid, gid), ownership{0o600, -1, -1})
 }
 
 // userFiles lists the paths in the allocation directory that belong to the task's user, except
 // artifacts.
-func (p *preparation) userFiles() []string {
-	task := p.spec.Name
+func (s *taskSetup) userFiles() []string {
+	task := s.spec.Name
 	names := []string{task + "/local", task + "/secrets", task + "/tmp"}
-	if p.payload != "" {
-		names = append(names, path.Join(task, "local", p.payload))
+	if s.payload != "" {
+		names = append(names, path.Join(task, "local", s.payload))
 	}
-	if p.kit != nil {
-		for _, file := range p.kit.files {
+	if s.rendered != nil {
+		for _, file := range s.rendered.files {
 			if file.userOwned {
-				names = append(names, file.place)
+				names = append(names, file.path)
 			}
 		}
 	}

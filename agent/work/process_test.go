@@ -20,20 +20,20 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// shell is a driver that runs `sh -c <script>`, each in a process group of its own, and writes its output itself.
-type shell struct {
-	*incarnation
+// shellDriver is a driver that runs `sh -c <script>`, each in a process group of its own, and writes its output itself.
+type shellDriver struct {
+	*testAgent
 	mu    sync.Mutex
-	tasks map[string]*job
+	tasks map[string]*shellProcess
 }
 
-type job struct {
+type shellProcess struct {
 	cmd  *exec.Cmd
-	over chan struct{}
+	done chan struct{}
 	exit driver.Exit
 }
 
-func (s *shell) Start(_ context.Context, t driver.Task, _ func(string)) error {
+func (s *shellDriver) Start(_ context.Context, t driver.Task, _ func(string)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tasks[t.ID] != nil {
@@ -54,10 +54,10 @@ func (s *shell) Start(_ context.Context, t driver.Task, _ func(string)) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	j := &job{cmd: cmd, over: make(chan struct{})}
+	j := &shellProcess{cmd: cmd, done: make(chan struct{})}
 	s.tasks[t.ID] = j
 	go func() {
-		defer close(j.over)
+		defer close(j.done)
 		defer out.Close()
 		cmd.Wait()
 		status, _ := cmd.ProcessState.Sys().(syscall.WaitStatus)
@@ -69,7 +69,7 @@ func (s *shell) Start(_ context.Context, t driver.Task, _ func(string)) error {
 	return nil
 }
 
-func (s *shell) job(id string) (*job, error) {
+func (s *shellDriver) job(id string) (*shellProcess, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if j := s.tasks[id]; j != nil {
@@ -78,20 +78,20 @@ func (s *shell) job(id string) (*job, error) {
 	return nil, driver.ErrUnknown
 }
 
-func (s *shell) Wait(ctx context.Context, id string) (driver.Exit, error) {
+func (s *shellDriver) Wait(ctx context.Context, id string) (driver.Exit, error) {
 	j, err := s.job(id)
 	if err != nil {
 		return driver.Exit{}, err
 	}
 	select {
-	case <-j.over:
+	case <-j.done:
 		return j.exit, nil
 	case <-ctx.Done():
 		return driver.Exit{}, ctx.Err()
 	}
 }
 
-func (s *shell) Signal(_ context.Context, id, _ string) error {
+func (s *shellDriver) Signal(_ context.Context, id, _ string) error {
 	j, err := s.job(id)
 	if err != nil {
 		return err
@@ -100,13 +100,13 @@ func (s *shell) Signal(_ context.Context, id, _ string) error {
 	return nil
 }
 
-func (s *shell) Destroy(_ context.Context, id string) error {
+func (s *shellDriver) Destroy(_ context.Context, id string) error {
 	j, err := s.job(id)
 	if err != nil {
 		return nil
 	}
 	syscall.Kill(-j.cmd.Process.Pid, syscall.SIGKILL)
-	<-j.over
+	<-j.done
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.tasks, id)
@@ -120,9 +120,9 @@ func TestRealProcesses(t *testing.T) {
 	defer web.Close()
 	var port int32
 	fmt.Sscan(web.URL[strings.LastIndex(web.URL, ":")+1:], &port)
-	w := newWorld(t)
+	w := newTestEnv(t)
 	n := w.start(0, func(c *Config) {
-		c.Drivers["sh"] = &shell{incarnation: c.Control.(*incarnation), tasks: map[string]*job{}}
+		c.Drivers["sh"] = &shellDriver{testAgent: c.Control.(*testAgent), tasks: map[string]*shellProcess{}}
 	})
 	defer n.stop()
 	n.node.probe = probe
@@ -135,8 +135,8 @@ trap 'echo bye; exit 0' TERM; while :; do sleep 0.01; done`}
 		g.Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Type: "tcp", Interval: time.Second, Timeout: time.Second}}}}
 	}, "web")
 	given.Ports[0].Value = port
-	a := w.change(given, nil)
-	until(t, "the check passes", func() bool { return w.alloc(a.ID).Passing == 1 })
+	a := w.putAlloc(given, nil)
+	waitFor(t, "the check passes", func() bool { return w.alloc(a.ID).Passing == 1 })
 	server := httptest.NewServer(n.node.Handler())
 	defer server.Close()
 	fetch := func(path string) string {
@@ -150,17 +150,17 @@ trap 'echo bye; exit 0' TERM; while :; do sleep 0.01; done`}
 	}
 	logs := func() string { return fetch("logs/" + a.ID.String() + "?task=web&type=stdout&plain=true") }
 	hello := fmt.Sprintf("from job on n1, %d\n", port)
-	until(t, "it says hello", func() bool { return logs() == hello })
-	until(t, "it makes a file", func() bool { return fetch("cat/"+a.ID.String()+"?path=alloc/data/made") == "x\n" })
-	until(t, "it makes another", func() bool { return fetch("cat/"+a.ID.String()+"?path=web/local/own") == "y\n" })
+	waitFor(t, "it says hello", func() bool { return logs() == hello })
+	waitFor(t, "it makes a file", func() bool { return fetch("cat/"+a.ID.String()+"?path=alloc/data/made") == "x\n" })
+	waitFor(t, "it makes another", func() bool { return fetch("cat/"+a.ID.String()+"?path=web/local/own") == "y\n" })
 	response, err := http.Post(server.URL+"/v1/client/allocation/"+a.ID.String()+"/restart", "", nil)
 	if err != nil || response.StatusCode != http.StatusOK {
 		t.Fatal(response, err)
 	}
 	response.Body.Close()
-	until(t, "it was restarted", func() bool { return logs() == hello+"bye\n"+hello })
-	w.change(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-	until(t, "it has stopped", func() bool { return w.alloc(a.ID).ClientStatus == cluster.ClientComplete })
+	waitFor(t, "it was restarted", func() bool { return logs() == hello+"bye\n"+hello })
+	w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+	waitFor(t, "it has stopped", func() bool { return w.alloc(a.ID).ClientStatus == cluster.ClientComplete })
 	if got := logs(); !strings.HasSuffix(got, "bye\n") {
 		t.Errorf("%q", got)
 	}

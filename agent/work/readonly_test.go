@@ -58,23 +58,23 @@ func wantRemoved(t *testing.T, path string) {
 // writeModuleCache creates a read-only tree at dir, as the go command does.
 func writeModuleCache(t *testing.T, dir string) {
 	t.Helper()
-	keep(t, dir+"/mod/go.mod", "module")
+	writeTestFile(t, dir+"/mod/go.mod", "module")
 	chmodAll(t, 0o555, dir+"/mod", dir)
 }
 
 func TestGCRemovesReadOnlyDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		removeAtCleanup(t, w.dir)
 		n := w.start(0)
 		defer n.stop()
-		alloc := w.change(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		alloc := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
 		sleep(time.Second)
-		dir := string(n.node.dirs(alloc.ID))
+		dir := string(n.node.allocDir(alloc.ID))
 		writeModuleCache(t, dir+"/web/local/cache")
-		w.change(alloc, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		w.putAlloc(alloc, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Minute)
-		if err := n.node.collectOne(alloc.ID); err != nil {
+		if err := n.node.gcAlloc(alloc.ID); err != nil {
 			t.Fatal(err)
 		}
 		wantRemoved(t, dir)
@@ -83,25 +83,25 @@ func TestGCRemovesReadOnlyDirectories(t *testing.T) {
 
 func TestStickyDiskKeepsReadOnlyDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		removeAtCleanup(t, w.dir)
 		n := w.start(0)
 		defer n.stop()
-		first := w.change(testAlloc(1, cluster.JobTypeService, keeping(false), "web"), nil)
+		first := w.putAlloc(testAlloc(1, cluster.JobTypeService, stickyDisk(false), "web"), nil)
 		sleep(time.Second)
-		second := follower(2, first, false, "web")
-		from, to := string(n.node.dirs(first.ID)), string(n.node.dirs(second.ID))
+		second := stickyReplacement(2, first, false, "web")
+		from, to := string(n.node.allocDir(first.ID)), string(n.node.allocDir(second.ID))
 		writeModuleCache(t, from+"/alloc/data/cache")
 		writeModuleCache(t, from+"/web/local/cache")
-		keep(t, to+"/web/local/cache/artifact", "new") // forces a merge
+		writeTestFile(t, to+"/web/local/cache/artifact", "new") // forces a merge
 		chmodAll(t, 0o500, from+"/alloc/data")
 		chmodAll(t, 0, from+"/web/local", from+"/web")
-		w.change(first, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		w.change(second, nil)
+		w.putAlloc(first, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		w.putAlloc(second, nil)
 		sleep(time.Minute)
-		has(t, to+"/alloc/data/cache/mod/go.mod", "module")
-		has(t, to+"/web/local/cache/mod/go.mod", "module")
-		has(t, to+"/web/local/cache/artifact", "new")
+		wantFile(t, to+"/alloc/data/cache/mod/go.mod", "module")
+		wantFile(t, to+"/web/local/cache/mod/go.mod", "module")
+		wantFile(t, to+"/web/local/cache/artifact", "new")
 		wantPerm(t, to+"/alloc/data", 0o500)
 		wantPerm(t, to+"/web/local/cache/mod", 0o555)
 	})
@@ -109,27 +109,27 @@ func TestStickyDiskKeepsReadOnlyDirectories(t *testing.T) {
 
 func TestMigratedDiskKeepsReadOnlyDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		removeAtCleanup(t, w.dir)
 		source := removeAtCleanup(t, t.TempDir())
 		writeModuleCache(t, source+"/alloc/data/cache")
 		writeModuleCache(t, source+"/dropped/local/cache") // stays in the staging directory
 		chmodAll(t, 0o500, source+"/alloc/data")
 		var archive bytes.Buffer
-		if err := pack(&archive, source, []string{"alloc/data", "dropped/local"}); err != nil {
+		if err := packDirs(&archive, source, []string{"alloc/data", "dropped/local"}); err != nil {
 			t.Fatal(err)
 		}
-		w.heritage = func(cluster.ID) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil }
-		previous := testAlloc(1, cluster.JobTypeService, keeping(true), "web")
+		w.remoteDisk = func(cluster.ID) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil }
+		previous := testAlloc(1, cluster.JobTypeService, stickyDisk(true), "web")
 		previous.NodeID, previous.NodeName, previous.ClientStatus = cluster.ID{8}, "n8", cluster.ClientComplete
 		previous.TaskStates = []cluster.TaskState{{Name: "web", StartedAt: 1}}
 		w.allocs[previous.ID] = previous
 		n := w.start(0)
 		defer n.stop()
-		next := w.change(follower(2, previous, true, "web"), nil)
+		next := w.putAlloc(stickyReplacement(2, previous, true, "web"), nil)
 		sleep(time.Minute)
-		dir := string(n.node.dirs(next.ID))
-		has(t, dir+"/alloc/data/cache/mod/go.mod", "module")
+		dir := string(n.node.allocDir(next.ID))
+		wantFile(t, dir+"/alloc/data/cache/mod/go.mod", "module")
 		wantPerm(t, dir+"/alloc/data", 0o500)
 		wantRemoved(t, dir+"/.arriving")
 	})
@@ -141,9 +141,9 @@ func TestEvictionRemovesReadOnlyDirectories(t *testing.T) {
 	for _, cache := range caches {
 		writeModuleCache(t, cache)
 	}
-	keep(t, dir+"/alloc/logs/web.stdout.0", "output")
+	writeTestFile(t, dir+"/alloc/logs/web.stdout.0", "output")
 	chmodAll(t, 0, dir+"/web/secrets", dir+"/web")
-	if err := allocDir(dir).empty([]string{"web"}); err != nil {
+	if err := allocDir(dir).removeTaskData([]string{"web"}); err != nil {
 		t.Fatal(err)
 	}
 	wantPerm(t, dir+"/web", 0)
@@ -151,23 +151,23 @@ func TestEvictionRemovesReadOnlyDirectories(t *testing.T) {
 	for _, cache := range caches {
 		wantRemoved(t, cache)
 	}
-	has(t, dir+"/alloc/logs/web.stdout.0", "output")
+	wantFile(t, dir+"/alloc/logs/web.stdout.0", "output")
 }
 
 func TestPayloadReplacesReadOnlyDirectory(t *testing.T) {
 	dir := allocDir(removeAtCleanup(t, t.TempDir()))
 	writeModuleCache(t, dir.local("web")+"/input")
 	chmodAll(t, 0o500, dir.local("web"))
-	if err := dir.deliver("web", "input", "", []byte("payload")); err != nil {
+	if err := dir.writePayload("web", "input", "", []byte("payload")); err != nil {
 		t.Fatal(err)
 	}
-	has(t, dir.local("web")+"/input", "payload")
+	wantFile(t, dir.local("web")+"/input", "payload")
 	wantPerm(t, dir.local("web"), 0o500)
 }
 
 func TestTemplateIsReplacedInReadOnlyDirectory(t *testing.T) {
 	dir := removeAtCleanup(t, t.TempDir())
-	keep(t, dir+"/conf/app", "old")
+	writeTestFile(t, dir+"/conf/app", "old")
 	writeModuleCache(t, dir+"/conf/.app.new")
 	chmodAll(t, 0o555, dir+"/conf")
 	root, err := os.OpenRoot(dir)
@@ -178,6 +178,6 @@ func TestTemplateIsReplacedInReadOnlyDirectory(t *testing.T) {
 	if err := replaceIn(root, "conf/app", []byte("new"), ownership{0o644, -1, -1}); err != nil {
 		t.Fatal(err)
 	}
-	has(t, dir+"/conf/app", "new")
+	wantFile(t, dir+"/conf/app", "new")
 	wantPerm(t, dir+"/conf", 0o555)
 }

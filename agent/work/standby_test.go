@@ -11,27 +11,27 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// successor is an allocation of the job's next version that takes the place of the old one.
-func successor(number byte, old *cluster.Allocation, tasks ...string) *cluster.Allocation {
+// replacementAlloc is an allocation of the job's next version that takes the place of the old one.
+func replacementAlloc(number byte, old *cluster.Allocation, tasks ...string) *cluster.Allocation {
 	next := testAlloc(number, cluster.JobTypeService, func(j *cluster.Job) { j.Version = old.Job.Version + 1 }, tasks...)
 	next.Rare = &cluster.AllocationRare{PreviousAllocation: old.ID}
 	return next
 }
 
-// TestAReplacementStandsByUntilItsTurn: it makes ready beside what runs, also over a restart of the agent, and starts when that has ended.
-func TestAReplacementStandsByUntilItsTurn(t *testing.T) {
+// TestReplacementWaitsInStandby: it makes ready beside what runs, also over a restart of the agent, and starts when that has ended.
+func TestReplacementWaitsInStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.scripts["web"] = func(int) script { return script{stubborn: true} }
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{ignoresSignals: true} }
 		n := w.start(0)
-		old := w.change(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), nil)
+		old := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), nil)
 		sleep(time.Second)
-		next := w.change(successor(2, old, "web", "side"), nil)
+		next := w.putAlloc(replacementAlloc(2, old, "web", "side"), nil)
 		for _, moment := range []string{"at first", "after a restart of the agent"} {
 			sleep(time.Minute)
 			got := w.alloc(next.ID)
-			if len(w.begun()) != 2 || len(w.known()) != 2 || got.ClientStatus != cluster.ClientPending || !got.Ready() {
-				t.Fatalf("%s: starts %v, known %v, status %v, %s", moment, w.begun(), w.known(), got.ClientStatus, diary(taskOf(t, got, "web")))
+			if len(w.started()) != 2 || len(w.known()) != 2 || got.ClientStatus != cluster.ClientPending || !got.Ready() {
+				t.Fatalf("%s: starts %v, known %v, status %v, %s", moment, w.started(), w.known(), got.ClientStatus, eventTypes(taskState(t, got, "web")))
 			}
 			n.stop()
 			n = w.start(0)
@@ -40,16 +40,16 @@ func TestAReplacementStandsByUntilItsTurn(t *testing.T) {
 		if want := []string{next.ID.String() + "/web/1", next.ID.String() + "/side/1"}; !slices.Equal(slices.Sorted(slices.Values(w.prepared)), slices.Sorted(slices.Values(want))) {
 			t.Errorf("made ready: %v, want %v", w.prepared, want)
 		}
-		w.change(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		w.change(next, nil)
+		w.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		w.putAlloc(next, nil)
 		sleep(4 * time.Second)
-		if len(w.begun()) != 2 {
-			t.Fatalf("started beside what ends: %v", w.begun())
+		if len(w.started()) != 2 {
+			t.Fatalf("started beside what ends: %v", w.started())
 		}
 		sleep(2 * time.Second)
 		got := w.alloc(next.ID)
-		if want := "Received, Task Setup, Ready, Started"; got.ClientStatus != cluster.ClientRunning || diary(taskOf(t, got, "web")) != want {
-			t.Errorf("status %v, %s, want %s", got.ClientStatus, diary(taskOf(t, got, "web")), want)
+		if want := "Received, Task Setup, Ready, Started"; got.ClientStatus != cluster.ClientRunning || eventTypes(taskState(t, got, "web")) != want {
+			t.Errorf("status %v, %s, want %s", got.ClientStatus, eventTypes(taskState(t, got, "web")), want)
 		}
 		if running := w.running(); len(running) != 2 || !strings.HasPrefix(running[0], next.ID.String()) {
 			t.Errorf("running: %v", running)
@@ -57,46 +57,46 @@ func TestAReplacementStandsByUntilItsTurn(t *testing.T) {
 	})
 }
 
-// TestWhatCannotStartLeavesTheOldInstanceAlone: neither a hopeless start nor one that fails again and again touches what runs.
-func TestWhatCannotStartLeavesTheOldInstanceAlone(t *testing.T) {
+// TestFailedStandbyLeavesOldAllocRunning: neither a hopeless start nor one that fails again and again touches what runs.
+func TestFailedStandbyLeavesOldAllocRunning(t *testing.T) {
 	for _, err := range []error{driver.Invalidf("no such image"), errDown} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			n := w.start(0)
 			defer n.stop()
-			old := w.change(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+			old := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
 			sleep(time.Second)
-			w.scripts["web"] = func(int) script { return script{startFails: err} }
-			next := w.change(successor(2, old, "web"), nil)
+			w.scripts["web"] = func(int) taskScript { return taskScript{startErr: err} }
+			next := w.putAlloc(replacementAlloc(2, old, "web"), nil)
 			sleep(time.Minute)
 			got := w.alloc(next.ID)
-			web := taskOf(t, got, "web")
-			if got.ClientStatus != cluster.ClientFailed || got.Ready() || !strings.HasSuffix(diary(web), "Driver Failure, Not Restarting") {
-				t.Errorf("%v: status %v, %s", err, got.ClientStatus, diary(web))
+			web := taskState(t, got, "web")
+			if got.ClientStatus != cluster.ClientFailed || got.Ready() || !strings.HasSuffix(eventTypes(web), "Driver Failure, Not Restarting") {
+				t.Errorf("%v: status %v, %s", err, got.ClientStatus, eventTypes(web))
 			}
-			if running := w.running(); len(running) != 1 || len(w.begun()) != 1 || len(w.sent()) != 0 {
-				t.Errorf("%v: running %v, starts %v, signals %v", err, running, w.begun(), w.sent())
+			if running := w.running(); len(running) != 1 || len(w.started()) != 1 || len(w.sentSignals()) != 0 {
+				t.Errorf("%v: running %v, starts %v, signals %v", err, running, w.started(), w.sentSignals())
 			}
 		})
 	}
 }
 
-// TestWhatStandsByIsWithdrawn: also in the middle of making ready.
-func TestWhatStandsByIsWithdrawn(t *testing.T) {
+// TestStandbyAllocCanBeStopped: also in the middle of making ready.
+func TestStandbyAllocCanBeStopped(t *testing.T) {
 	for _, takes := range []time.Duration{0, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			n := w.start(0)
 			defer n.stop()
-			old := w.change(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+			old := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
 			sleep(time.Second)
-			w.scripts["web"] = func(int) script { return script{startTakes: takes} }
-			next := w.change(successor(2, old, "web"), nil)
+			w.scripts["web"] = func(int) taskScript { return taskScript{startDelay: takes} }
+			next := w.putAlloc(replacementAlloc(2, old, "web"), nil)
 			sleep(time.Minute)
-			w.change(next, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+			w.putAlloc(next, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 			sleep(time.Second)
-			if got := w.alloc(next.ID); got.ClientStatus != cluster.ClientComplete || len(w.begun()) != 1 || len(w.running()) != 1 {
-				t.Errorf("%v: status %v, starts %v, running %v", takes, got.ClientStatus, w.begun(), w.running())
+			if got := w.alloc(next.ID); got.ClientStatus != cluster.ClientComplete || len(w.started()) != 1 || len(w.running()) != 1 {
+				t.Errorf("%v: status %v, starts %v, running %v", takes, got.ClientStatus, w.started(), w.running())
 			}
 		})
 	}

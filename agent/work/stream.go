@@ -13,38 +13,38 @@ import (
 )
 
 const (
-	streamBeat  = time.Second            // between signs of life
-	pollFirst   = 4 * time.Millisecond   // after something came
-	pollLongest = 100 * time.Millisecond // when nothing comes for long
-	gatherMost  = 32 * time.Millisecond  // between two pieces that are not full, when they come one after the other
+	streamHeartbeatInterval = time.Second            // between signs of life
+	minPollInterval         = 4 * time.Millisecond   // after something came
+	maxPollInterval         = 100 * time.Millisecond // when nothing comes for long
+	maxBatchDelay           = 32 * time.Millisecond  // between two pieces that are not full, when they come one after the other
 )
 
-// source is what a stream reads from.
-type source interface {
+// streamSource is what a stream reads from.
+type streamSource interface {
 	// next reads what comes next into p. A piece without data and event says that there is nothing now;
 	// io.EOF says that nothing will come any more.
-	next(p []byte) (piece, error)
+	next(p []byte) (streamChunk, error)
 	close()
 }
 
-// piece is what a source has read.
-type piece struct {
-	n      int
-	offset int64 // where it ends in file
-	file   string
-	event  string
-	at     int64 // when the last of it was written, in ns; 0: nobody looked
+// streamChunk is what a source has read.
+type streamChunk struct {
+	n       int
+	offset  int64 // where it ends in file
+	file    string
+	event   string
+	modTime int64 // when the last of it was written, in ns; 0: nobody looked
 }
 
-// sink writes a stream to a client, as frames or as plain text.
-type sink struct {
+// frameWriter writes a stream to a client, as frames or as plain text.
+type frameWriter struct {
 	w     io.Writer
 	flush func()
 	plain bool
 	file  string // that the client was told last
 }
 
-func newSink(w http.ResponseWriter, plain bool) *sink {
+func newFrameWriter(w http.ResponseWriter, plain bool) *frameWriter {
 	kind := "application/json"
 	if plain {
 		kind = "text/plain; charset=utf-8"
@@ -52,25 +52,25 @@ func newSink(w http.ResponseWriter, plain bool) *sink {
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	controller := http.NewResponseController(w)
-	s := &sink{w: w, plain: plain, flush: func() { controller.Flush() }}
+	s := &frameWriter{w: w, plain: plain, flush: func() { controller.Flush() }}
 	w.WriteHeader(http.StatusOK)
 	s.flush()
 	return s
 }
 
-func (s *sink) send(p piece, data []byte) error {
+func (s *frameWriter) send(p streamChunk, data []byte) error {
 	if s.plain {
 		_, err := s.w.Write(data)
 		return err
 	}
-	f := cluster.FileFrame{Offset: p.offset, Data: data, FileEvent: p.event, Time: p.at}
+	f := cluster.FileFrame{Offset: p.offset, Data: data, FileEvent: p.event, Time: p.modTime}
 	if p.file != s.file || p.event != "" {
 		f.File, s.file = p.file, p.file
 	}
 	return s.write(f)
 }
 
-func (s *sink) write(f cluster.FileFrame) error {
+func (s *frameWriter) write(f cluster.FileFrame) error {
 	text, err := json.Marshal(f)
 	if err != nil {
 		return err
@@ -79,12 +79,12 @@ func (s *sink) write(f cluster.FileFrame) error {
 	return err
 }
 
-// pump carries everything from the source to the client; with follow it waits for more until ctx ends. It looks for
+// copyStream carries everything from the source to the client; with follow it waits for more until ctx ends. It looks for
 // more often while something comes and ever more seldom while nothing does; nothing is looked at when nobody follows. What comes
 // without a pause goes in ever larger pieces: each costs the same on its whole way.
-func pump(ctx context.Context, from source, to *sink, follow bool) error {
+func copyStream(ctx context.Context, from streamSource, to *frameWriter, follow bool) error {
 	buffer := make([]byte, cluster.MaxFrameData)
-	pause, gather, beat := pollFirst, pollFirst/2, time.Now()
+	pause, gather, lastSent := minPollInterval, minPollInterval/2, time.Now()
 	for ctx.Err() == nil {
 		p, err := from.next(buffer)
 		if errors.Is(err, io.EOF) {
@@ -97,48 +97,48 @@ func pump(ctx context.Context, from source, to *sink, follow bool) error {
 			if err := to.send(p, buffer[:p.n]); err != nil {
 				return err
 			}
-			pause, beat = pollFirst, time.Now()
+			pause, lastSent = minPollInterval, time.Now()
 			if follow {
 				to.flush()
 			}
 			if follow && p.n > 0 && p.n < len(buffer) {
-				gather = min(2*gather, gatherMost)
-				if !rest(ctx, gather) {
+				gather = min(2*gather, maxBatchDelay)
+				if !sleepCtx(ctx, gather) {
 					return nil
 				}
 			}
 			continue
 		}
-		gather = pollFirst / 2
+		gather = minPollInterval / 2
 		if !follow {
 			return nil
 		}
-		if time.Since(beat) >= streamBeat && !to.plain {
+		if time.Since(lastSent) >= streamHeartbeatInterval && !to.plain {
 			if err := to.write(cluster.FileFrame{}); err != nil {
 				return err
 			}
 			to.flush()
-			beat = time.Now()
+			lastSent = time.Now()
 		}
-		if !rest(ctx, pause) {
+		if !sleepCtx(ctx, pause) {
 			return nil
 		}
-		pause = min(pause*2, pollLongest)
+		pause = min(pause*2, maxPollInterval)
 	}
 	return nil
 }
 
 // fileSource reads one file.
 type fileSource struct {
-	tree   tree
-	name   string
-	file   *os.File
-	offset int64
-	gone   bool
+	tree    fileTree
+	name    string
+	file    *os.File
+	offset  int64
+	deleted bool
 }
 
 // openFile positions a source: offset bytes from the start, or before the end.
-func openFile(t tree, name string, offset int64, fromEnd bool) (*fileSource, error) {
+func openFile(t fileTree, name string, offset int64, fromEnd bool) (*fileSource, error) {
 	file, real, err := t.open(name)
 	if err != nil {
 		return nil, err
@@ -156,34 +156,34 @@ func openFile(t tree, name string, offset int64, fromEnd bool) (*fileSource, err
 
 func (s *fileSource) close() { s.file.Close() }
 
-func (s *fileSource) next(p []byte) (piece, error) {
-	if s.gone {
-		return piece{}, io.EOF
+func (s *fileSource) next(p []byte) (streamChunk, error) {
+	if s.deleted {
+		return streamChunk{}, io.EOF
 	}
 	n, err := s.file.ReadAt(p, s.offset)
 	if n > 0 {
 		s.offset += int64(n)
-		return piece{n: n, offset: s.offset, file: s.name}, nil
+		return streamChunk{n: n, offset: s.offset, file: s.name}, nil
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return piece{}, err
+		return streamChunk{}, err
 	}
 	info, err := s.file.Stat()
 	if err != nil {
-		return piece{}, err
+		return streamChunk{}, err
 	}
 	if info.Size() < s.offset {
 		s.offset = 0
-		return piece{file: s.name, event: cluster.FileTruncated}, nil
+		return streamChunk{file: s.name, event: cluster.FileTruncated}, nil
 	}
-	if there, err := s.tree.find(s.name); err != nil || !os.SameFile(there.info, info) {
+	if current, err := s.tree.resolve(s.name); err != nil || !os.SameFile(current.info, info) {
 		if err == nil {
-			there.dir.Close()
+			current.dir.Close()
 		}
-		s.gone = true
-		return piece{offset: s.offset, file: s.name, event: cluster.FileDeleted}, nil
+		s.deleted = true
+		return streamChunk{offset: s.offset, file: s.name, event: cluster.FileDeleted}, nil
 	} else {
-		there.dir.Close()
+		current.dir.Close()
 	}
-	return piece{}, nil
+	return streamChunk{}, nil
 }

@@ -21,22 +21,22 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// library is an allocation's directory with some files.
-func library(t *testing.T) (tree, string) {
+// newTestTree is an allocation's directory with some files.
+func newTestTree(t *testing.T) (fileTree, string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "alloc-dir")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := allocDir(dir).make("web", "", layoutFor(nil, 0)); err != nil {
+	if err := allocDir(dir).create("web", "", layoutFor(nil, 0)); err != nil {
 		t.Fatal(err)
 	}
-	write(t, dir, "alloc/data/page.html", "<html><script>x</script>")
-	write(t, dir, "alloc/data/plain", "hello")
-	write(t, dir, "web/secrets/token", "secret")
-	write(t, dir, "web/private/key", "secret")
-	write(t, dir, "web/local/app.conf", "conf")
-	write(t, filepath.Dir(dir), "outside", "outside")
+	writeFileIn(t, dir, "alloc/data/page.html", "<html><script>x</script>")
+	writeFileIn(t, dir, "alloc/data/plain", "hello")
+	writeFileIn(t, dir, "web/secrets/token", "secret")
+	writeFileIn(t, dir, "web/private/key", "secret")
+	writeFileIn(t, dir, "web/local/app.conf", "conf")
+	writeFileIn(t, filepath.Dir(dir), "outside", "outside")
 	for link, target := range map[string]string{
 		"alloc/data/near": "plain", "alloc/data/across": "../../web/local/app.conf", "alloc/data/dir": "../../web/local",
 		"alloc/data/up": "../../../outside", "alloc/data/abs": "/etc/passwd", "alloc/data/secret": "../../web/secrets/token",
@@ -46,18 +46,18 @@ func library(t *testing.T) (tree, string) {
 			t.Fatal(err)
 		}
 	}
-	return tree(dir), dir
+	return fileTree(dir), dir
 }
 
-func write(t *testing.T, dir, name, text string) {
+func writeFileIn(t *testing.T, dir, name, text string) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestPathsStayInTheDirectoryAndOutOfSecrets(t *testing.T) {
-	files, _ := library(t)
+func TestPathsCannotEscapeOrReachSecrets(t *testing.T) {
+	files, _ := newTestTree(t)
 	for _, c := range []struct {
 		path string
 		want string // the content
@@ -106,10 +106,10 @@ func FuzzPaths(f *testing.F) {
 	for _, name := range []string{"alloc/data/plain", "../..", "/", "", "alloc/data/secret", "alloc/data/dir/../../secrets/token", "a\x00b"} {
 		f.Add(name)
 	}
-	var files tree
+	var files fileTree
 	f.Fuzz(func(t *testing.T, name string) {
 		if _, err := os.Stat(string(files)); err != nil { // its directory went with the run that made it
-			files, _ = library(t)
+			files, _ = newTestTree(t)
 		}
 		file, _, err := files.open(name)
 		if err != nil {
@@ -133,7 +133,7 @@ func FuzzLogNames(f *testing.F) {
 }
 
 // readAll reads a source to its end or until nothing comes.
-func readAll(t *testing.T, s source) string {
+func readAll(t *testing.T, s streamSource) string {
 	t.Helper()
 	var out bytes.Buffer
 	p := make([]byte, 7)
@@ -149,13 +149,13 @@ func readAll(t *testing.T, s source) string {
 	}
 }
 
-func TestPositionsInLogs(t *testing.T) {
-	files, dir := library(t)
+func TestLogOffsets(t *testing.T) {
+	files, dir := newTestTree(t)
 	for n, text := range map[int]string{3: "aaaa", 4: "", 10: "bbbbbb", 11: "cc"} {
-		write(t, dir, fmt.Sprintf("alloc/logs/web.stdout.%d", n), text)
+		writeFileIn(t, dir, fmt.Sprintf("alloc/logs/web.stdout.%d", n), text)
 	}
 	for _, other := range []string{"web.stderr.5", "web.stdout.x", "web.stdout.05", "webby.stdout.5"} {
-		write(t, dir, "alloc/logs/"+other, "other")
+		writeFileIn(t, dir, "alloc/logs/"+other, "other")
 	}
 	const all = "aaaabbbbbbcc"
 	for offset := range len(all) + 4 {
@@ -176,9 +176,9 @@ func TestPositionsInLogs(t *testing.T) {
 	}
 }
 
-func TestATruncatedLogIsReadAnew(t *testing.T) {
-	files, dir := library(t)
-	write(t, dir, "alloc/logs/web.stdout.0", "before")
+func TestTruncatedLogIsReread(t *testing.T) {
+	files, dir := newTestTree(t)
+	writeFileIn(t, dir, "alloc/logs/web.stdout.0", "before")
 	s, err := openLogs(files, "web", "stdout", streamQuery{}, func() bool { return false })
 	if err != nil {
 		t.Fatal(err)
@@ -193,15 +193,15 @@ func TestATruncatedLogIsReadAnew(t *testing.T) {
 	if got, err := s.next(make([]byte, 9)); err != nil || got.event != cluster.FileTruncated {
 		t.Errorf("%+v, %v", got, err)
 	}
-	write(t, dir, "alloc/logs/web.stdout.0", "new")
+	writeFileIn(t, dir, "alloc/logs/web.stdout.0", "new")
 	if got := readAll(t, s); got != "new" {
 		t.Errorf("%q", got)
 	}
 }
 
-// TestAFollowerMissesNothing reads a log while it is written and rotated, by several attempts of the task.
-func TestAFollowerMissesNothing(t *testing.T) {
-	files, dir := library(t)
+// TestLogFollowerMissesNothing reads a log while it is written and rotated, by several attempts of the task.
+func TestLogFollowerMissesNothing(t *testing.T) {
+	files, dir := newTestTree(t)
 	var done atomic.Bool
 	s, err := openLogs(files, "web", "stdout", streamQuery{}, done.Load)
 	if err != nil {
@@ -224,7 +224,7 @@ func TestAFollowerMissesNothing(t *testing.T) {
 					defer log.Close()
 				}
 				for ahead.Load() > 15_000 {
-					if !rest(t.Context(), time.Millisecond) {
+					if !sleepCtx(t.Context(), time.Millisecond) {
 						return nil
 					}
 				}
@@ -238,13 +238,13 @@ func TestAFollowerMissesNothing(t *testing.T) {
 	}()
 	pr, pw := io.Pipe()
 	go func() {
-		pw.CloseWithError(pump(t.Context(), s, &sink{w: pw, flush: func() {}, plain: true}, true))
+		pw.CloseWithError(copyStream(t.Context(), s, &frameWriter{w: pw, flush: func() {}, plain: true}, true))
 	}()
 	var n int
-	buffer, begun := make([]byte, 1<<15), ""
+	buffer, start := make([]byte, 1<<15), ""
 	for {
 		got, err := pr.Read(buffer)
-		text := begun + string(buffer[:got])
+		text := start + string(buffer[:got])
 		for {
 			line, after, ok := strings.Cut(text, "\n")
 			if !ok {
@@ -257,7 +257,7 @@ func TestAFollowerMissesNothing(t *testing.T) {
 			ahead.Add(-1)
 			text = after
 		}
-		begun = text
+		start = text
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -270,8 +270,8 @@ func TestAFollowerMissesNothing(t *testing.T) {
 	}
 }
 
-func TestFramesOfAFile(t *testing.T) {
-	files, dir := library(t)
+func TestFileStreamFrames(t *testing.T) {
+	files, dir := newTestTree(t)
 	path := dir + "/alloc/data/plain"
 	s, err := openFile(files, "/alloc/data/plain", 2, true)
 	if err != nil {
@@ -281,7 +281,7 @@ func TestFramesOfAFile(t *testing.T) {
 	pr, pw := io.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	go func() { pw.CloseWithError(pump(ctx, s, &sink{w: pw, flush: func() {}}, true)) }()
+	go func() { pw.CloseWithError(copyStream(ctx, s, &frameWriter{w: pw, flush: func() {}}, true)) }()
 	frames := json.NewDecoder(pr)
 	next := func() cluster.FileFrame {
 		t.Helper()
@@ -318,9 +318,9 @@ func TestFramesOfAFile(t *testing.T) {
 	}
 }
 
-func TestAStreamSaysThatItLives(t *testing.T) {
+func TestStreamSendsHeartbeats(t *testing.T) {
 	t.Parallel()
-	files, _ := library(t)
+	files, _ := newTestTree(t)
 	s, err := openFile(files, "alloc/data/plain", 0, true)
 	if err != nil {
 		t.Fatal(err)
@@ -329,35 +329,35 @@ func TestAStreamSaysThatItLives(t *testing.T) {
 	pr, pw := io.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	begun := time.Now() // before the pump starts its timer
-	go pump(ctx, s, &sink{w: pw, flush: func() {}}, true)
+	start := time.Now() // before the pump starts its timer
+	go copyStream(ctx, s, &frameWriter{w: pw, flush: func() {}}, true)
 	got := make([]byte, 10)
 	n, err := pr.Read(got)
-	if err != nil || string(got[:n]) != "{}" || time.Since(begun) < streamBeat {
-		t.Errorf("%q after %v, %v", got[:n], time.Since(begun), err)
+	if err != nil || string(got[:n]) != "{}" || time.Since(start) < streamHeartbeatInterval {
+		t.Errorf("%q after %v, %v", got[:n], time.Since(start), err)
 	}
 }
 
-// site is a node with an allocation whose task runs, and its API.
-func site(t *testing.T) (*world, *incarnation, *cluster.Allocation, *httptest.Server) {
-	w := newWorld(t)
+// newTestAPI is a node with an allocation whose task runs, and its API.
+func newTestAPI(t *testing.T) (*testEnv, *testAgent, *cluster.Allocation, *httptest.Server) {
+	w := newTestEnv(t)
 	n := w.start(0)
 	t.Cleanup(n.stop)
-	a := w.change(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+	a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 		j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Name: "alive", Type: "tcp", Interval: time.Second, Timeout: time.Second}}}}
 	}, "web"), nil)
-	until(t, "the allocation runs", func() bool { return w.alloc(a.ID).Passing == 1 })
+	waitFor(t, "the allocation runs", func() bool { return w.alloc(a.ID).Passing == 1 })
 	server := httptest.NewServer(n.node.Handler())
 	t.Cleanup(server.Close)
-	dir := string(n.node.dirs(a.ID))
-	write(t, dir, "alloc/logs/web.stdout.0", "hello\n")
-	write(t, dir, "alloc/logs/web.stdout.1", "world\n")
-	write(t, dir, "alloc/data/page.html", "<html>")
+	dir := string(n.node.allocDir(a.ID))
+	writeFileIn(t, dir, "alloc/logs/web.stdout.0", "hello\n")
+	writeFileIn(t, dir, "alloc/logs/web.stdout.1", "world\n")
+	writeFileIn(t, dir, "alloc/data/page.html", "<html>")
 	return w, n, a, server
 }
 
 func TestRoutes(t *testing.T) {
-	w, n, a, server := site(t)
+	w, n, a, server := newTestAPI(t)
 	fs, alloc, id := "/v1/client/fs/", "/v1/client/allocation/", a.ID.String()
 	for _, c := range []struct {
 		method, path, body string
@@ -425,10 +425,10 @@ func TestRoutes(t *testing.T) {
 	if self := n.node.Self(); self.Meta["rack"] != "7" || self.ComputedClass != self.ComputeClass() {
 		t.Errorf("the node says %v of itself", self.Meta)
 	}
-	if again, err := readMeta(Config{Dir: n.node.config.Dir, Meta: map[string]string{"rack": "1", "disk": "ssd"}}); err != nil || fmt.Sprint(again.Meta) != "map[disk:ssd rack:7]" {
-		t.Errorf("after a restart it has %v, %v", again.Meta, err)
+	if retry, err := readMeta(Config{Dir: n.node.config.Dir, Meta: map[string]string{"rack": "1", "disk": "ssd"}}); err != nil || fmt.Sprint(retry.Meta) != "map[disk:ssd rack:7]" {
+		t.Errorf("after a restart it has %v, %v", retry.Meta, err)
 	}
-	until(t, "the task is restarted", func() bool { return len(n.running()) == 1 && strings.HasSuffix(n.running()[0], "/2") })
+	waitFor(t, "the task is restarted", func() bool { return len(n.running()) == 1 && strings.HasSuffix(n.running()[0], "/2") })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if want := id + "/web/1 SIGHUP"; w.signals[0] != want {
@@ -436,18 +436,18 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-func until(t *testing.T, what string, holds func() bool) {
+func waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(90 * time.Second); !holds(); rest(t.Context(), time.Millisecond) {
+	for deadline := time.Now().Add(90 * time.Second); !holds(); sleepCtx(t.Context(), time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("in vain: %s", what)
 		}
 	}
 }
 
-// TestFollowingEndsWithTheTask follows the logs over HTTP until the task has ended for good.
-func TestFollowingEndsWithTheTask(t *testing.T) {
-	w, n, a, server := site(t)
+// TestLogFollowEndsWithTask follows the logs over HTTP until the task has ended for good.
+func TestLogFollowEndsWithTask(t *testing.T) {
+	w, n, a, server := newTestAPI(t)
 	response, err := http.Get(server.URL + "/v1/client/fs/logs/" + a.ID.String() + "?task=web&type=stdout&follow=true&plain=true")
 	if err != nil {
 		t.Fatal(err)
@@ -457,11 +457,11 @@ func TestFollowingEndsWithTheTask(t *testing.T) {
 	if _, err := io.ReadFull(response.Body, first); err != nil || string(first) != "hello\nworld\n" {
 		t.Fatalf("%q, %v", first, err)
 	}
-	write(t, string(n.node.dirs(a.ID)), "alloc/logs/web.stdout.2", "late\n")
-	w.change(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-	late, err := io.ReadAll(response.Body)
-	if err != nil || string(late) != "late\n" {
-		t.Errorf("%q, %v", late, err)
+	writeFileIn(t, string(n.node.allocDir(a.ID)), "alloc/logs/web.stdout.2", "late\n")
+	w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+	errTimeout, err := io.ReadAll(response.Body)
+	if err != nil || string(errTimeout) != "late\n" {
+		t.Errorf("%q, %v", errTimeout, err)
 	}
 }
 
@@ -510,7 +510,7 @@ func TestProbes(t *testing.T) {
 		{"unwell", cluster.Check{Type: "http", Path: "/other"}, address, cluster.CheckFailure, 503, "not well"},
 		{"a word on the way", cluster.Check{Type: "http", Path: "/health?early"}, address, cluster.CheckSuccess, 202, "early"},
 		{"elsewhere", cluster.Check{Type: "http", Path: "/health?elsewhere"}, address, cluster.CheckFailure, 503, "not well"},
-		{"a long answer", cluster.Check{Type: "http", Path: "/health?long"}, address, cluster.CheckSuccess, 202, strings.Repeat("x", maxAnswer)},
+		{"a long answer", cluster.Check{Type: "http", Path: "/health?long"}, address, cluster.CheckSuccess, 202, strings.Repeat("x", maxCheckOutput)},
 		{"body", cluster.Check{Type: "http", Path: "/health", Method: "POST", Body: "text"}, address, cluster.CheckSuccess, 202, "text"},
 		{"header", cluster.Check{Type: "http", Path: "/health", Header: map[string][]string{"x-key": {"wrong"}}}, address, cluster.CheckFailure, 503, "not well"},
 		{"host", cluster.Check{Type: "http", Path: "/health", Header: map[string][]string{"Host": {"wrong"}}}, address, cluster.CheckFailure, 503, "not well"},
@@ -529,7 +529,7 @@ func TestProbes(t *testing.T) {
 }
 
 // An answer that does not come is not waited for any longer than the check says.
-func TestProbesEnd(t *testing.T) {
+func TestProbeTimeout(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 	defer web.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -541,9 +541,9 @@ func TestProbesEnd(t *testing.T) {
 }
 
 // Who asks for the output of a task that never started is sent to where the reason is.
-func TestLogsOfWhatNeverStartedSayWhereToLook(t *testing.T) {
+func TestLogsOfUnstartedTaskPointToStatus(t *testing.T) {
 	a := testAlloc(1, cluster.JobTypeService, nil, "web")
-	r, rec := &runner{id: a.ID}, newRecord(a, false, "boot", 1)
+	r, rec := &allocRunner{id: a.ID}, newAllocRecord(a, false, "boot", 1)
 	r.state.Store(&rec)
 	err := (&Node{}).serveLogs(r, httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/?task=web&type=stdout", nil))
 	if cluster.CodeOf(err) != cluster.CodeNotFound || !strings.Contains(err.Error(), "see `cluster alloc status "+a.ID.Short()+"`") {

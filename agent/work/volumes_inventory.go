@@ -12,7 +12,7 @@ func (n *Node) publishVolumes() {
 	if n.volumes == nil {
 		return
 	}
-	n.change(func(self *cluster.Node) (*cluster.Node, bool) {
+	n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
 		next := self.WithVolumeCopies(n.volumes.All())
 		return next, !maps.Equal(self.Attributes, next.Attributes)
 	})

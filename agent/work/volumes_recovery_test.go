@@ -14,13 +14,13 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func (w *world) startWithVolumes() *incarnation {
-	return w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+func (e *testEnv) startWithVolumes() *testAgent {
+	return e.start(0, func(c *Config) { c.VolumeDir = e.dir + "/volumes" })
 }
 
-func TestAnInterruptedRestoreIsRepeatedWhileTheJobWaits(t *testing.T) {
+func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		n := w.startWithVolumes()
 		defer n.stop()
 		var backup bytes.Buffer
@@ -29,53 +29,53 @@ func TestAnInterruptedRestoreIsRepeatedWhileTheJobWaits(t *testing.T) {
 		}
 		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data", Parameters: map[string]string{"content": "backup"}})
 		path := "/v1/client/volume/" + made.ID.String() + "/data"
-		a := w.change(testAlloc(1, "service", dataJob, "a"), nil)
+		a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), nil)
 		sleep(3 * time.Second)
-		if got := asks(n, "PUT", path, bytes.NewReader(backup.Bytes()[:100])); got.Code == http.StatusOK || strings.Contains(got.Body.String(), "in use") {
+		if got := doRequest(n, "PUT", path, bytes.NewReader(backup.Bytes()[:100])); got.Code == http.StatusOK || strings.Contains(got.Body.String(), "in use") {
 			t.Errorf("a truncated backup: %d %s", got.Code, got.Body)
 		}
 		sleep(3 * time.Second)
-		events := taskOf(t, w.alloc(a.ID), "a").Events
-		if last := events[len(events)-1].DisplayMessage(); len(w.begun()) > 0 || !strings.Contains(last, cluster.VolumeAwaitsRestore) {
-			t.Errorf("before the restore: started %v, last event %q", w.begun(), last)
+		events := taskState(t, w.alloc(a.ID), "a").Events
+		if last := events[len(events)-1].DisplayMessage(); len(w.started()) > 0 || !strings.Contains(last, cluster.VolumeAwaitsRestore) {
+			t.Errorf("before the restore: started %v, last event %q", w.started(), last)
 		} else if code := events[len(events)-1].Details.Cause; code != cluster.CauseVolumeMissing {
 			t.Errorf("the event has the code %q", code)
 		}
 		if len(n.node.Volumes()) > 0 {
 			t.Error("the empty volume is offered for scheduled backups")
 		}
-		if got := asks(n, "PUT", path, bytes.NewReader(backup.Bytes())); got.Code != http.StatusOK {
+		if got := doRequest(n, "PUT", path, bytes.NewReader(backup.Bytes())); got.Code != http.StatusOK {
 			t.Fatalf("the second restore: %d %s", got.Code, got.Body)
 		}
 		sleep(3 * time.Second)
 		if len(w.running()) != 1 {
 			t.Errorf("running after the restore: %v", w.running())
 		}
-		if got := asks(n, "PUT", path+"?replace=true", bytes.NewReader(backup.Bytes())); !strings.Contains(got.Body.String(), "is in use") {
+		if got := doRequest(n, "PUT", path+"?replace=true", bytes.NewReader(backup.Bytes())); !strings.Contains(got.Body.String(), "is in use") {
 			t.Errorf("a restore after the task has opened the volume: %d %s", got.Code, got.Body)
 		}
 	})
 }
 
-func TestARebootedNodeAsksTheServersBeforeItOpensAVolume(t *testing.T) {
+func TestRebootedNodeConfirmsVolumeAssignment(t *testing.T) {
 	for name, c := range map[string]struct {
-		meanwhile func(*world, *cluster.Allocation)
+		meanwhile func(*testEnv, *cluster.Allocation)
 		outage    time.Duration
 		starts    int
 	}{
-		"still wanted": {func(*world, *cluster.Allocation) {}, 5 * time.Second, 2},
-		"no servers":   {func(*world, *cluster.Allocation) {}, time.Hour, 2},
-		"forgotten":    {func(w *world, a *cluster.Allocation) { w.forget(a.ID) }, 5 * time.Second, 1},
-		"restored elsewhere": {func(w *world, a *cluster.Allocation) {
-			w.change(a, func(a *cluster.Allocation) { a.DesiredStatus, a.ClientStatus = cluster.DesiredStop, cluster.ClientLost })
+		"still wanted": {func(*testEnv, *cluster.Allocation) {}, 5 * time.Second, 2},
+		"no servers":   {func(*testEnv, *cluster.Allocation) {}, time.Hour, 2},
+		"forgotten":    {func(w *testEnv, a *cluster.Allocation) { w.forget(a.ID) }, 5 * time.Second, 1},
+		"restored elsewhere": {func(w *testEnv, a *cluster.Allocation) {
+			w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus, a.ClientStatus = cluster.DesiredStop, cluster.ClientLost })
 		}, 5 * time.Second, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newTestEnv(t)
 				n := w.startWithVolumes()
 				n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
-				a := w.change(testAlloc(1, "service", dataJob, "a"), nil)
+				a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), nil)
 				sleep(3 * time.Second)
 				n.stop()
 				w.reboot("boot-2")
@@ -85,17 +85,17 @@ func TestARebootedNodeAsksTheServersBeforeItOpensAVolume(t *testing.T) {
 				n = w.startWithVolumes()
 				defer n.stop()
 				sleep(time.Minute)
-				if len(w.begun()) != c.starts {
-					t.Errorf("started %v, want %d starts", w.begun(), c.starts)
+				if len(w.started()) != c.starts {
+					t.Errorf("started %v, want %d starts", w.started(), c.starts)
 				}
 			})
 		})
 	}
 }
 
-func TestANodeReportsAndUpdatesItsVolumes(t *testing.T) {
+func TestNodeReportsAndUpdatesVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		n := w.startWithVolumes()
 		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
 		n.makeVolume(cluster.Volume{ID: cluster.ID{8}, Namespace: "default", Name: "logs"})
@@ -114,7 +114,7 @@ func TestANodeReportsAndUpdatesItsVolumes(t *testing.T) {
 		}
 		update := func(name string, parameters map[string]string) int {
 			body, _ := json.Marshal(cluster.Volume{ID: made.ID, Name: name, Parameters: parameters})
-			return asks(n, "PUT", path+"?update=true", bytes.NewReader(body)).Code
+			return doRequest(n, "PUT", path+"?update=true", bytes.NewReader(body)).Code
 		}
 		reports("data logs")
 		if update("logs", nil) == http.StatusOK || update("data", map[string]string{"mode": "rwx"}) == http.StatusOK {
@@ -128,7 +128,7 @@ func TestANodeReportsAndUpdatesItsVolumes(t *testing.T) {
 		n = w.startWithVolumes()
 		defer n.stop()
 		reports("old logs")
-		asks(n, "DELETE", path, nil)
+		doRequest(n, "DELETE", path, nil)
 		reports("logs")
 		w.mu.Lock()
 		w.epoch++ // a snapshot with an older registration is restored

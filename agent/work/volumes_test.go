@@ -14,29 +14,29 @@ import (
 )
 
 // A node tells its volumes in a way that servers of every release keep, and does not begin without one.
-func TestVolumesOfANode(t *testing.T) {
-	w := newWorld(t)
-	there := t.TempDir()
-	volumes := []cluster.HostVolume{{Name: "data", Path: there}, {Name: "media", Path: there, ReadOnly: true}}
-	config := Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", NodeID: cluster.ID{9}, Control: &incarnation{world: w}, Volumes: volumes}
+func TestHostVolumesAreReported(t *testing.T) {
+	w := newTestEnv(t)
+	exists := t.TempDir()
+	volumes := []cluster.HostVolume{{Name: "data", Path: exists}, {Name: "media", Path: exists, ReadOnly: true}}
+	config := Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", NodeID: cluster.ID{9}, Control: &testAgent{testEnv: w}, Volumes: volumes}
 	n, err := Open(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := n.Self().HostVolumes()
-	if len(told) != 2 || told["data"] != volumes[0] || told["media"] != volumes[1] {
-		t.Errorf("the node tells %v", told)
+	reported := n.Self().HostVolumes()
+	if len(reported) != 2 || reported["data"] != volumes[0] || reported["media"] != volumes[1] {
+		t.Errorf("the node tells %v", reported)
 	}
-	config.Volumes = append(config.Volumes, cluster.HostVolume{Name: "disk", Path: filepath.Join(there, "unmounted")})
+	config.Volumes = append(config.Volumes, cluster.HostVolume{Name: "disk", Path: filepath.Join(exists, "unmounted")})
 	if _, err = Open(config); err == nil || !strings.Contains(err.Error(), `open host volume "disk": `) || !strings.Contains(err.Error(), "does not exist on this host") {
 		t.Errorf("without the folder: %v", err)
 	}
-	if entries, err := os.ReadDir(there); err != nil || len(entries) > 0 {
+	if entries, err := os.ReadDir(exists); err != nil || len(entries) > 0 {
 		t.Errorf("it was made: %v %v", entries, err)
 	}
 }
 
-func (n *incarnation) Attaches() error { return nil }
+func (n *testAgent) Attaches() error { return nil }
 
 // dataJob writes to the volume "data" alone.
 func dataJob(j *cluster.Job) {
@@ -46,12 +46,12 @@ func dataJob(j *cluster.Job) {
 }
 
 // A volume with one writer belongs to one allocation, of whatever job, until nothing is left of it; then the oldest that waits has it.
-func TestOneWriterAtATime(t *testing.T) {
+func TestSingleWriterAccessIsExclusive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.scripts["a"] = func(int) script { return script{stubborn: true} }
-		there := t.TempDir()
-		n := w.start(0, func(c *Config) { c.Volumes = []cluster.HostVolume{{Name: "data", Path: there}} })
+		w := newTestEnv(t)
+		w.scripts["a"] = func(int) taskScript { return taskScript{ignoresSignals: true} }
+		exists := t.TempDir()
+		n := w.start(0, func(c *Config) { c.Volumes = []cluster.HostVolume{{Name: "data", Path: exists}} })
 		defer n.stop()
 		var all []*cluster.Allocation
 		for number := range byte(3) {
@@ -59,10 +59,10 @@ func TestOneWriterAtATime(t *testing.T) {
 			job := *a.Job
 			job.ID = "job-" + string('a'+rune(number))
 			a.Job = &job
-			all = append(all, w.change(a, func(a *cluster.Allocation) { a.CreateIndex = uint64(number) + 1 }))
+			all = append(all, w.putAlloc(a, func(a *cluster.Allocation) { a.CreateIndex = uint64(number) + 1 }))
 			sleep(time.Second)
 		}
-		begun := func(want ...string) {
+		start := func(want ...string) {
 			t.Helper()
 			sleep(3 * time.Second)
 			if got := w.running(); !slices.Equal(got, want) {
@@ -70,24 +70,24 @@ func TestOneWriterAtATime(t *testing.T) {
 			}
 		}
 		id := func(i int) string { return taskID(all[i].ID, string('a'+rune(i)), 1) }
-		begun(id(0))
-		events := taskOf(t, w.alloc(all[1].ID), "b").Events
+		start(id(0))
+		events := taskState(t, w.alloc(all[1].ID), "b").Events
 		if last := events[len(events)-1]; last.Details == nil || !strings.HasPrefix(last.Details.Message, `volume "data" is in use by allocation `) {
 			t.Errorf("what waits says %+v", events)
 		}
-		w.change(all[0], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		begun(id(0)) // it takes its time
+		w.putAlloc(all[0], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		start(id(0)) // it takes its time
 		sleep(time.Minute)
-		begun(id(1))
-		w.change(all[1], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		begun(id(2))
+		start(id(1))
+		w.putAlloc(all[1], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		start(id(2))
 	})
 }
 
 // A volume that was made for one writer is so for jobs that do not ask for it.
-func TestAVolumeThatWasMadeForOneWriter(t *testing.T) {
+func TestSingleWriterVolumeOverridesJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestEnv(t)
 		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
 		defer n.stop()
 		for i, access := range []string{"single-node-writer", "single-node-multi-writer"} {
@@ -102,7 +102,7 @@ func TestAVolumeThatWasMadeForOneWriter(t *testing.T) {
 				job := *a.Job
 				job.ID = "job-" + strconv.Itoa(int(number))
 				a.Job, a.CreateIndex = &job, uint64(number)
-				w.change(a, func(*cluster.Allocation) {})
+				w.putAlloc(a, func(*cluster.Allocation) {})
 				sleep(time.Second)
 			}
 		}

@@ -1,0 +1,545 @@
+package work
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// allocRunner carries out the life of one allocation. All decisions happen in its loop (run); what takes time runs in
+// goroutines of its own, which send what they found back into the loop.
+type allocRunner struct {
+	node  *Node
+	id    cluster.ID
+	log   *slog.Logger
+	inbox chan func()                 // facts and wishes; each runs in the loop
+	done  chan struct{}               // closed when the loop has ended
+	state atomic.Pointer[allocRecord] // the newest record, for readers anywhere; never modified
+	acked atomic.Bool                 // the servers know the final state
+	// forgotten is set while the servers do not list the allocation.
+	forgotten atomic.Bool
+	readers   atomic.Int32 // requests about it that are being answered: its files stay until they are
+	// migrateLock holds a token while one of its tasks takes over what the instance before left.
+	migrateLock chan struct{}
+	// networkLock holds a token while the allocation gets its network.
+	networkLock chan struct{}
+
+	// What follows belongs to the loop alone.
+
+	rec              allocRecord
+	ops              []pendingOp
+	failures         []int // actions of the task that failed in a row
+	cancelStart      []context.CancelFunc
+	shuttingDown     bool  // the node ends and takes its tasks along
+	needsResync      bool  // what the servers know is to be compared with the record when they next say it
+	restoredAt       int64 // when this process took the record from the journal; 0: what it says has been seen here
+	serial           int   // of the newest action
+	saveErr          error // why the record could not be written since it last changed
+	saveAt           int64 // when to try to save again
+	healthAt         int64
+	reported         cluster.AllocUpdate
+	checkCancels     map[string]context.CancelFunc
+	templateWatchers map[string]templateWatcher // of tasks that were given something, by their names
+	rendered         map[string]*renderResult   // what they were given at their last start
+	loopCtx          context.Context            // ends with the loop; nil before it
+	commands         map[string]*activeCommand  // orders that are being carried out, by their ID
+	goroutines       sync.WaitGroup
+
+	mu           sync.Mutex
+	checkResults map[string]cluster.CheckStatus // of checks that are asked, by their ID; guarded by mu
+}
+
+// durability is how much a change of the record must survive.
+type durability uint8
+
+const (
+	persistNone  durability = iota // nothing: it may be forgotten
+	persistWrite                   // the death of this process
+	persistSync                    // that of the machine
+)
+
+func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
+	run := &allocRunner{
+		node:             n,
+		id:               r.Alloc.ID,
+		log:              n.log.With("alloc", r.Alloc.ID.String(), "job", r.Alloc.JobID()),
+		inbox:            make(chan func()),
+		migrateLock:      make(chan struct{}, 1),
+		networkLock:      make(chan struct{}, 1),
+		done:             make(chan struct{}),
+		rec:              r,
+		ops:              make([]pendingOp, len(r.Tasks)),
+		failures:         make([]int, len(r.Tasks)),
+		cancelStart:      make([]context.CancelFunc, len(r.Tasks)),
+		checkCancels:     map[string]context.CancelFunc{},
+		templateWatchers: map[string]templateWatcher{},
+		rendered:         map[string]*renderResult{},
+		checkResults:     map[string]cluster.CheckStatus{},
+		commands:         map[string]*activeCommand{},
+	}
+	if restored {
+		run.restoredAt, run.needsResync, run.reported = now(), true, r.allocUpdate()
+	}
+	run.state.Store(&r)
+	return run
+}
+
+func now() int64 { return time.Now().UnixNano() }
+
+// record is the newest record. Do not modify it.
+func (r *allocRunner) record() *allocRecord { return r.state.Load() }
+
+// hasExited reports whether the loop has ended: the record stays as it is.
+func (r *allocRunner) hasExited() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// run returns when nothing is left to do for the allocation, or when ctx ends; then its tasks go on.
+func (r *allocRunner) run(ctx context.Context) {
+	defer close(r.done)
+	defer r.goroutines.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r.loopCtx = ctx
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		until := r.advance(ctx)
+		if r.rec.isDone() && r.saveErr == nil {
+			r.tearDownNetwork(ctx)
+			return
+		}
+		var timerC <-chan time.Time
+		if until > 0 {
+			timer.Reset(max(time.Duration(until-now()), 0))
+			timerC = timer.C
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case fn := <-r.inbox:
+			fn()
+		case <-timerC:
+		}
+	}
+}
+
+// post hands a fact or wish to the loop and reports whether it will be looked at.
+func (r *allocRunner) post(ctx context.Context, fn func()) bool {
+	select {
+	case r.inbox <- fn:
+		return true
+	case <-r.done:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// call runs a wish in the loop and returns its result. An allocation whose loop has ended has no tasks to wish of.
+func (r *allocRunner) call(ctx context.Context, fn func() error) error {
+	result := make(chan error, 1)
+	if !r.post(ctx, func() { result <- fn() }) {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return cluster.Errorf(cluster.CodeRejected, "allocation %s has finished: none of its tasks is running", r.id)
+	}
+	return <-result
+}
+
+// advance takes steps until there are none, and returns when there may be one again (0: after an event).
+func (r *allocRunner) advance(ctx context.Context) int64 {
+	for ctx.Err() == nil {
+		if r.saveErr != nil && r.saveAt <= now() {
+			r.save(persistSync)
+		}
+		timed, nextChange := r.rec.applyTimeLimits(now())
+		r.setRecord(timed, persistWrite)
+		r.syncChecks(ctx)
+		r.syncTemplateWatchers(ctx)
+		state := allocState{allocRecord: r.rec, Ops: r.ops, Now: now(), Unsaved: r.saveErr != nil, MaxKill: r.node.config.MaxKillTimeout}
+		s := nextStep(r.desiredState(), state)
+		if s.Action != actWait {
+			r.doStep(ctx, s, state)
+			continue
+		}
+		if r.saveErr != nil && !r.desiredState().Stop {
+			r.setRecord(r.rec.withSetupBlocked(describeJournalError(r.saveErr)+": the task starts once the journal is writable", now()), persistNone)
+		}
+		if blocker := r.node.volumeBlocker(r.rec); blocker != "" && r.rec.hasPendingTask() && !r.desiredState().Stop {
+			r.setRecord(r.rec.withWaitingEvent(blocker, now()), persistNone)
+		}
+		until := earlier(earlier(s.Until, r.healthAt), nextChange)
+		if r.saveErr != nil {
+			until = earlier(until, r.saveAt)
+		}
+		return until
+	}
+	return 0
+}
+
+// desiredState is what the record's allocation, and this node, want of the tasks.
+func (r *allocRunner) desiredState() desiredState {
+	a := r.rec.Alloc
+	return desiredState{
+		Stop:      a.Terminal() || r.rec.Orphan || r.shuttingDown || r.rec.Fenced || r.rec.Exceeded,
+		Immediate: r.shuttingDown || r.rec.Fenced,
+		Standby:   r.rec.Standby,
+		Blocked:   r.rec.hasPendingTask() && (r.node.mustWaitForPredecessor(a) || r.node.volumeBlocker(r.rec) != ""),
+	}
+}
+
+func (r *allocRunner) stepInput() stepInput {
+	return stepInput{desiredState: r.desiredState(), Now: now(), Jitter: rand.Float64(), MaxKill: r.node.config.MaxKillTimeout}
+}
+
+// setRecord replaces the record, if it is another, and does all that this asks for: what follows from it is settled, it is
+// saved, published and reported.
+func (r *allocRunner) setRecord(rec allocRecord, keep durability) {
+	rec = rec.withDerivedState(now())
+	confirmedAt, confirmed := r.isStateConfirmed(rec)
+	rec, r.healthAt = rec.decideHealth(confirmed, now())
+	r.healthAt = earlier(r.healthAt, confirmedAt)
+	if sameRecord(rec, r.rec) {
+		return
+	}
+	r.rec = rec
+	r.state.Store(&rec)
+	r.node.notifyEndpoints()
+	if rec.isDone() {
+		keep = persistSync
+	}
+	if keep != persistNone {
+		r.save(keep)
+	}
+	r.report()
+}
+
+// sameRecord reports whether two records say the same. Allocations are replaced, never modified.
+func sameRecord(a, b allocRecord) bool {
+	if a.Alloc != b.Alloc {
+		return false
+	}
+	a.Alloc, b.Alloc = nil, nil
+	return reflect.DeepEqual(a, b)
+}
+
+// isStateConfirmed reports whether this process has seen for itself what the record says of the tasks. That takes a moment
+// after a start of the agent: the end of a task may not have been noticed yet, and checks not been asked. Then it
+// says when to ask again (0: after an event).
+func (r *allocRunner) isStateConfirmed(rec allocRecord) (int64, bool) {
+	const moment = int64(300 * time.Millisecond)
+	if r.restoredAt == 0 {
+		return 0, true
+	}
+	if at := r.restoredAt + moment; now() < at {
+		return at, false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range rec.activeChecks() {
+		if r.checkResults[c.id].Timestamp == 0 {
+			return 0, false
+		}
+	}
+	r.restoredAt = 0
+	return 0, true
+}
+
+func (r *allocRunner) save(keep durability) {
+	err := r.node.journal.save(r.rec, keep == persistSync)
+	if err != nil {
+		r.node.setJournalError(err)
+		r.node.counters.journal.Add(1)
+		if r.saveErr == nil {
+			r.log.Warn("cannot write the allocation's journal; no task starts until it is writable", "err", err)
+		}
+	}
+	r.saveErr = err
+	r.saveAt = now() + int64(time.Second)
+}
+
+// report tells the servers what is new to them.
+func (r *allocRunner) report() {
+	update := r.rec.allocUpdate()
+	if reflect.DeepEqual(update, r.reported) {
+		return
+	}
+	before := r.reported
+	r.reported = update
+	ready := func(u cluster.AllocUpdate) bool { return (&cluster.Allocation{TaskStates: u.TaskStates}).Ready() }
+	urgent := before.ClientStatus != update.ClientStatus || before.Passing != update.Passing || before.Health != update.Health ||
+		ready(before) != ready(update)
+	r.node.reporter.enqueue(update, urgent)
+}
+
+// updateAlloc takes what the servers now say of the allocation.
+func (r *allocRunner) updateAlloc(a *cluster.Allocation, standby bool) {
+	if r.needsResync || a.ClientStatus == cluster.ClientUnknown { // the servers ask anew, see server/state
+		r.needsResync = false
+		r.node.reportIfChanged(&r.rec, a)
+	}
+	if !r.rec.hasSameTasks(a) {
+		r.log.Error("ignoring a change to the tasks of a running allocation", "index", a.AllocModifyIndex)
+		return
+	}
+	before := r.rec.Alloc
+	r.setRecord(r.rec.withAlloc(a, standby, now()), persistWrite)
+	r.updateNetwork(before)
+}
+
+// doStep carries out one step.
+func (r *allocRunner) doStep(ctx context.Context, s step, state allocState) {
+	i := s.Task
+	switch s.Action {
+	case actNewAttempt:
+		r.setRecord(r.rec.withNewAttempt(i, state.Now), persistWrite)
+		if r.saveErr != nil { // the driver knows nothing of it: it did not begin
+			r.setRecord(state.allocRecord, persistNone)
+		}
+	case actBeginStop:
+		r.setRecord(r.rec.withShutdown(i, s.Reason, s.SignalAt, state.Now), persistWrite)
+	case actFinish:
+		r.setRecord(r.rec.withFinished(i, state.Now), persistWrite)
+	case actAbort:
+		r.ops[i].Aborting = true
+		r.cancelStart[i]()
+	case actStart:
+		r.startTask(ctx, i)
+	case actWatch:
+		r.waitTask(ctx, i)
+	case actSignal:
+		r.stopTask(ctx, i, state.killTimeout(i))
+	case actDestroy:
+		r.destroyTask(ctx, i)
+	}
+}
+
+// taskID names an attempt for the driver.
+func taskID(alloc cluster.ID, task string, attempt int) string {
+	return fmt.Sprintf("%s/%s/%d", alloc, task, attempt)
+}
+
+// driver is that of the task; a task whose driver is not there fails in an orderly way.
+func (r *allocRunner) driver(spec *cluster.Task) driver.Driver {
+	if d := r.node.config.Drivers[spec.Driver]; d != nil {
+		return d
+	}
+	return missingDriver(spec.Driver)
+}
+
+// runAsync runs work beside the loop, and then fact in it, unless the loop is ending.
+func (r *allocRunner) runAsync(ctx context.Context, work func(), fn func()) {
+	r.goroutines.Go(func() {
+		work()
+		if ctx.Err() == nil {
+			r.post(ctx, fn)
+		}
+	})
+}
+
+// runTaskOp does the same for an action on the i-th task. Its fact is dropped if the task came to its end meanwhile.
+func (r *allocRunner) runTaskOp(ctx context.Context, i int, work func(), fn func()) {
+	r.serial++
+	own := r.serial
+	r.ops[i].Acting, r.ops[i].serial = true, own
+	r.runAsync(ctx, work, func() {
+		if r.ops[i].serial == own {
+			r.ops[i].Acting = false
+			fn()
+		}
+	})
+}
+
+// startTask makes the task run or, while the allocation stands by, makes ready all that it needs.
+func (r *allocRunner) startTask(ctx context.Context, i int) {
+	attempt, cancel := context.WithCancel(ctx)
+	r.ops[i].Aborting = false
+	r.cancelStart[i] = cancel
+	rec, d := r.rec, r.driver(r.rec.spec(i))
+	id := taskID(r.id, rec.Tasks[i].Name, rec.Tasks[i].Attempt)
+	prepareOnly := rec.Standby || rec.Tasks[i].PrepareOnly
+	kind := cluster.EventSetupFailure
+	notices := r.startNotices(ctx, i)
+	var err error
+	var ready *taskSetup
+	r.runTaskOp(ctx, i, func() {
+		defer cancel()
+		defer notices.close()
+		if err = r.node.fenceBeforeStart(attempt, rec.Alloc); err != nil {
+			return
+		}
+		if !prepareOnly {
+			if err = r.migrateDisk(attempt, notices); err != nil {
+				return
+			}
+		}
+		if rec, err = r.setUpNetwork(attempt, rec); err != nil {
+			return
+		}
+		if ready, err = r.node.setUpTask(attempt, rec, i, id, d, notices.send); err == nil {
+			r.reportGaps(ctx, i, ready, notices)
+			kind = cluster.EventDriverFailure
+			begin := d.Start
+			if prepareOnly {
+				begin = prepareFunc(d)
+			}
+			err = ready.redactor.err(begin(attempt, ready.task, ready.notice))
+		}
+	}, func() {
+		if rec.Network != nil {
+			r.setRecord(r.rec.withNetwork(*rec.Network), persistWrite)
+			r.updateNetwork(rec.Alloc) // the job may have changed meanwhile
+		}
+		if prepareOnly && (err == nil || kind == cluster.EventSetupFailure && rec.dependsOnPrestart(i)) {
+			r.setRecord(r.rec.withPrepared(i, now()), persistWrite)
+			return
+		}
+		if err == nil {
+			r.rendered[rec.Tasks[i].Name] = ready.rendered
+			r.setRecord(r.rec.withStarted(i, now()), persistSync)
+			return
+		}
+		r.node.counters.driver.Add(1)
+		r.log.Warn("cannot start task", "task", rec.Tasks[i].Name, "err", err)
+		failure := cluster.EventDetails{Message: err.Error(), Cause: causeOf(err)}
+		r.setRecord(r.rec.withStartFailure(i, kind, failure, errors.Is(err, driver.ErrInvalid), r.stepInput()), persistSync)
+	})
+}
+
+// prepareFunc is what the driver can do of a start before its time.
+func prepareFunc(d driver.Driver) func(context.Context, driver.Task, func(string)) error {
+	if p, ok := d.(driver.Preparer); ok {
+		return p.Prepare
+	}
+	return func(context.Context, driver.Task, func(string)) error { return nil }
+}
+
+func (r *allocRunner) waitTask(ctx context.Context, i int) {
+	r.ops[i].Watching = true
+	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
+	var exit driver.Exit
+	var err error
+	r.runAsync(ctx, func() { exit, err = d.Wait(ctx, id) }, func() {
+		r.ops[i].Watching = false
+		if err != nil && !errors.Is(err, driver.ErrUnknown) {
+			r.node.counters.driver.Add(1)
+			r.log.Warn("cannot wait for task", "task", r.rec.Tasks[i].Name, "err", err)
+			r.ops[i].WatchAt = now() + int64(r.backoff(i))
+			return
+		}
+		if err != nil {
+			exit = driver.Exit{Unknown: true, Message: "the exit status is unknown"}
+			if r.rec.Tasks[i].Shutdown.KillAt != 0 {
+				exit = driver.Exit{Signal: 9}
+			}
+		}
+		r.log.Info("task exited", "task", r.rec.Tasks[i].Name, "code", exit.Code, "signal", exit.Signal, "unknown", exit.Unknown)
+		r.failures[i] = 0
+		r.ops[i] = pendingOp{}
+		r.setRecord(r.rec.withExit(i, exit, r.stepInput()), persistSync)
+	})
+}
+
+// stopTask asks a task to end. It is killed when the patience is over. Where it cannot be asked, because its engine does not answer, say, that is
+// tried again for as long; a signal that there is not, in a job of an older version, is the driver's own.
+func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration) {
+	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
+	signal, log := r.rec.spec(i).KillSignal, r.log.With("task", r.rec.Tasks[i].Name)
+	left := timeout
+	r.runTaskOp(ctx, i, func() {
+		start := now()
+		for {
+			err := signalWithTimeout(ctx, d, id, signal, r.node.config.MaxKillTimeout)
+			if err == nil || errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil { // an agent that ends leaves it to the next
+				return
+			}
+			r.node.counters.driver.Add(1)
+			log.Warn("cannot send the stop signal to task", "signal", signal, "err", err)
+			if errors.Is(err, driver.ErrInvalid) && signal != "" {
+				signal = ""
+				continue
+			}
+			left = max(0, timeout-time.Duration(now()-start))
+			if left == 0 || !sleepCtx(ctx, min(left, time.Second)) {
+				return
+			}
+			left = timeout
+		}
+	}, func() {
+		r.setRecord(r.rec.withStopSignal(i, left, now()), persistWrite)
+	})
+}
+
+// signalWithTimeout sends a signal within a time.
+func signalWithTimeout(ctx context.Context, d driver.Driver, id, signal string, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return d.Signal(ctx, id, signal)
+}
+
+func (r *allocRunner) destroyTask(ctx context.Context, i int) {
+	t, d := r.rec.Tasks[i], r.driver(r.rec.spec(i))
+	r.ops[i].Aborting = true // there is no start to give up, maybe none that this process knows
+	var err error
+	r.runTaskOp(ctx, i, func() {
+		for attempt := max(t.Oldest, 1); attempt <= t.Attempt && err == nil; attempt++ {
+			err = d.Destroy(ctx, taskID(r.id, t.Name, attempt))
+		}
+	}, func() {
+		if err != nil {
+			r.node.counters.driver.Add(1)
+			r.log.Warn("cannot destroy task", "task", t.Name, "err", err)
+			r.ops[i].RetryAt = now() + int64(r.backoff(i))
+			return
+		}
+		if r.rec.Tasks[i].Stage == stageRunning { // whoever waits for its end says so in a moment
+			r.ops[i].RetryAt = now() + int64(time.Second)
+			return
+		}
+		r.failures[i] = 0
+		r.ops[i] = pendingOp{}
+		r.setRecord(r.rec.withDestroyed(i), persistWrite)
+	})
+}
+
+// backoff is how long to wait after one more failure in a row: 0.5 s to 30 s.
+func (r *allocRunner) backoff(i int) time.Duration {
+	r.failures[i] = min(r.failures[i]+1, 7)
+	return min(250*time.Millisecond<<r.failures[i], 30*time.Second)
+}
+
+// missingDriver stands for a driver that this node does not have.
+type missingDriver string
+
+func (m missingDriver) Fingerprint(context.Context) cluster.DriverState { return cluster.DriverState{} }
+
+func (m missingDriver) Start(context.Context, driver.Task, func(string)) error {
+	return driver.Invalidf("start task: this node has no driver %q", string(m))
+}
+
+func (m missingDriver) Wait(context.Context, string) (driver.Exit, error) {
+	return driver.Exit{}, driver.ErrUnknown
+}
+
+func (m missingDriver) Signal(context.Context, string, string) error { return driver.ErrUnknown }
+
+func (m missingDriver) Destroy(context.Context, string) error { return nil }
+
+func (m missingDriver) Stats(context.Context, string) (driver.Stats, error) {
+	return driver.Stats{}, driver.ErrUnknown
+}

@@ -1,0 +1,712 @@
+package work
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+func TestAllocRunsAndStops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), nil)
+		sleep(time.Second)
+		if got := w.running(); len(got) != 2 {
+			t.Fatalf("running: %v", got)
+		}
+		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientRunning {
+			t.Fatalf("status: %v", got.ClientStatus)
+		}
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Second)
+		if got := w.known(); len(got) != 0 {
+			t.Errorf("left at the driver: %v", got)
+		}
+		got := w.alloc(a.ID)
+		if got.ClientStatus != cluster.ClientComplete {
+			t.Errorf("status: %v", got.ClientStatus)
+		}
+		want := "Received, Task Setup, Started, Killing, Terminated, Killed"
+		if s := taskState(t, got, "web"); eventTypes(s) != want || s.State != cluster.TaskDead || s.Failed || s.FinishedAt == 0 {
+			t.Errorf("web: %s, %+v", eventTypes(s), s)
+		}
+	})
+}
+
+// Whatever keeps a task from being asked to end, it has its kill_timeout.
+func TestKillTimeoutAppliesWhenSignalFails(t *testing.T) {
+	for _, c := range []struct {
+		name, signal string
+		failures     int64
+		ends         time.Duration // about when
+		asked        string
+	}{
+		{"an unknown signal", "SIGFOO", 0, 0, ""},
+		{"an engine that is away for a moment", "", 3, 3 * time.Second, ""},
+		{"an engine that stays away", "", 1000, 10 * time.Second, "none"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.start(0)
+			defer n.stop()
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+				j.TaskGroups[0].Tasks[0].KillTimeout, j.TaskGroups[0].Tasks[0].KillSignal = 10*time.Second, c.signal
+			}, "web"), nil)
+			sleep(time.Second)
+			w.fail("signal", c.failures)
+			w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+			if c.ends > 0 {
+				sleep(c.ends - time.Second/2)
+				if len(w.running()) != 1 {
+					t.Errorf("%s: it has ended too early", c.name)
+				}
+			}
+			sleep(2 * time.Second)
+			want := []string{a.ID.String() + "/web/1 " + c.asked}
+			if c.asked == "none" {
+				want = nil
+			}
+			if len(w.running()) != 0 || !slices.Equal(w.sentSignals(), want) {
+				t.Errorf("%s: %v run, signals %q, want %q", c.name, w.running(), w.sentSignals(), want)
+			}
+		})
+	}
+}
+
+// blockingSignalDriver is a driver that is still being asked to send a signal when the agent ends.
+type blockingSignalDriver struct{ *testAgent }
+
+func (blockingSignalDriver) Signal(ctx context.Context, _, _ string) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// An agent that is replaced while it asks a task to end leaves that to the next one, and warns of nothing.
+func TestNextAgentResendsStopSignal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		var lastMessage bytes.Buffer
+		n := w.start(0, func(c *Config) {
+			c.Drivers["fake"], c.Logger = blockingSignalDriver{c.Drivers["fake"].(*testAgent)}, slog.New(slog.NewTextHandler(&lastMessage, nil))
+		})
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Second)
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Second)
+		n.stop()
+		if strings.Contains(lastMessage.String(), "WARN") {
+			t.Errorf("the agent that ends says\n%s", &lastMessage)
+		}
+		n = w.start(0)
+		defer n.stop()
+		sleep(time.Second)
+		if want := []string{a.ID.String() + "/web/1 "}; len(w.running()) != 0 || !slices.Equal(w.sentSignals(), want) {
+			t.Errorf("%v run, signals %q, want %q", w.running(), w.sentSignals(), want)
+		}
+	})
+}
+
+// Nobody is sent to an instance that is ending: it leaves the names, all hear of that, and then it is asked to end.
+func TestServicesDeregisterBeforeStop(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		edit   func(*cluster.Job)
+		before time.Duration // after which it goes on
+	}{
+		{"others take over", func(j *cluster.Job) { j.TaskGroups[0].Count = 2 }, deregisterDelay - time.Millisecond},
+		{"the job gives more time", func(j *cluster.Job) {
+			j.TaskGroups[0].Count, j.TaskGroups[0].ShutdownDelay = 2, 2*time.Second
+		}, 2*time.Second - time.Millisecond},
+		{"nobody takes over", func(*cluster.Job) {}, 0},
+		{"it has no service", func(j *cluster.Job) { j.TaskGroups[0].Count, j.TaskGroups[0].Services = 2, nil }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.start(0)
+			defer n.stop()
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+				j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http"}}
+				c.edit(j)
+			}, "web", "side"), nil)
+			sleep(time.Second)
+			w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+			if c.before > 0 {
+				sleep(c.before)
+				if passing := w.alloc(a.ID).Passing; passing != 0 || len(w.running()) != 2 || len(w.sentSignals()) != 0 {
+					t.Errorf("%s: passing %b, running %v, signals %v", c.name, passing, w.running(), w.sentSignals())
+				}
+			}
+			sleep(20 * time.Millisecond)
+			if len(w.running()) != 0 {
+				t.Errorf("%s: %v still run", c.name, w.running())
+			}
+		})
+	}
+}
+
+func TestTaskIsKilledAfterKillTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{ignoresSignals: true} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Tasks[0].KillTimeout = time.Hour // the node allows 30 s
+			j.TaskGroups[0].Tasks[0].KillSignal = "SIGUSR1"
+			j.TaskGroups[0].ShutdownDelay = 3 * time.Second
+			j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http"}}
+		}, "web"), nil)
+		sleep(time.Second)
+		if got := w.alloc(a.ID).Passing; got != 1 {
+			t.Fatalf("passing: %b", got)
+		}
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(2 * time.Second)
+		if got := w.alloc(a.ID); got.Passing != 0 || got.ClientStatus != cluster.ClientRunning || len(w.sentSignals()) != 0 {
+			t.Fatalf("during the shutdown delay: passing %b, status %v, signals %v", got.Passing, got.ClientStatus, w.sentSignals())
+		}
+		sleep(2 * time.Second)
+		if want := []string{a.ID.String() + "/web/1 SIGUSR1"}; !slices.Equal(w.sentSignals(), want) {
+			t.Fatalf("signals: %v", w.sentSignals())
+		}
+		sleep(28 * time.Second)
+		if len(w.running()) != 1 {
+			t.Fatal("killed too early")
+		}
+		sleep(2 * time.Second)
+		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 {
+			t.Errorf("status %v, left %v", got.ClientStatus, w.known())
+		}
+	})
+}
+
+func TestRestartAttemptsAreExhausted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{runFor: time.Second, exit: driver.Exit{Code: 3}} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web", "side"), nil)
+		sleep(time.Minute)
+		got := w.alloc(a.ID)
+		web, side := taskState(t, got, "web"), taskState(t, got, "side")
+		if got.ClientStatus != cluster.ClientFailed || !web.Failed || web.Restarts != 3 || side.Failed || side.State != cluster.TaskDead {
+			t.Errorf("status %v, web %+v, side %+v", got.ClientStatus, web, side)
+		}
+		if !strings.HasSuffix(eventTypes(web), "Restarting, Started, Terminated, Not Restarting") {
+			t.Errorf("web: %s", eventTypes(web))
+		}
+		if want := "Received, Task Setup, Started, Sibling Task Failed, Killing, Terminated, Killed"; eventTypes(side) != want {
+			t.Errorf("side: %s", eventTypes(side))
+		}
+		if text := side.Events[3].DisplayMessage(); text != `Task's sibling "web" failed` {
+			t.Errorf("side: %s", text)
+		}
+		if len(w.known()) != 0 {
+			t.Errorf("left: %v", w.known())
+		}
+	})
+}
+
+func TestStartFailures(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		err      error
+		restarts uint32
+		diary    string
+	}{
+		{"hopeless", driver.Invalidf("no such image"), 0, "Received, Task Setup, Driver Failure, Not Restarting"},
+		{"passing", fmt.Errorf("engine away"), 3, "Restarting, Driver Failure, Not Restarting"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newTestEnv(t)
+				w.scripts["web"] = func(int) taskScript { return taskScript{startErr: c.err} }
+				n := w.start(0)
+				defer n.stop()
+				a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+				sleep(time.Minute)
+				got := w.alloc(a.ID)
+				web := taskState(t, got, "web")
+				if got.ClientStatus != cluster.ClientFailed || web.Restarts != c.restarts || !strings.HasSuffix(eventTypes(web), c.diary) {
+					t.Errorf("status %v, restarts %d, %s", got.ClientStatus, web.Restarts, eventTypes(web))
+				}
+			})
+		})
+	}
+}
+
+func TestMissingDriverFailsTask(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Tasks[0].Driver = "warp" }, "web"), nil)
+		sleep(time.Second)
+		web := taskState(t, w.alloc(a.ID), "web")
+		if !web.Failed || web.Events[2].DisplayMessage() != `start task: this node has no driver "warp"` {
+			t.Errorf("%+v", web.Events)
+		}
+	})
+}
+
+func TestStopAbortsSlowStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{startDelay: time.Hour} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Minute)
+		got := w.alloc(a.ID)
+		if web := taskState(t, got, "web"); got.ClientStatus != cluster.ClientPending || eventTypes(web) != "Received, Task Setup, Driver" {
+			t.Fatalf("status %v, %s", got.ClientStatus, eventTypes(web))
+		}
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Second)
+		got = w.alloc(a.ID)
+		if web := taskState(t, got, "web"); got.ClientStatus != cluster.ClientComplete || web.Failed || len(w.known()) != 0 {
+			t.Errorf("status %v, %+v, left %v", got.ClientStatus, web, w.known())
+		}
+	})
+}
+
+func TestUserRestartIsImmediateAndNotCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Tasks[0].RestartPolicy.Attempts = 0
+		}, "web", "side"), nil)
+		sleep(time.Second)
+		for range 3 {
+			if !n.restart(a.ID) {
+				t.Fatal("the wish was refused")
+			}
+			sleep(time.Second)
+		}
+		got := w.alloc(a.ID)
+		web := taskState(t, got, "web")
+		if got.ClientStatus != cluster.ClientRunning || web.Restarts != 3 || web.State != cluster.TaskRunning || len(w.running()) != 2 {
+			t.Errorf("status %v, web %+v, running %v", got.ClientStatus, web, w.running())
+		}
+		if !strings.HasSuffix(eventTypes(web), "Restart Signaled, Killing, Terminated, Restarting, Started") {
+			t.Errorf("web: %s", eventTypes(web))
+		}
+		n.stop()
+		retry := w.start(0) // the wish was heeded: another agent does not heed it again
+		defer retry.stop()
+		sleep(time.Second)
+		if web := taskState(t, w.alloc(a.ID), "web"); web.Restarts != 3 || len(w.started()) != 8 {
+			t.Errorf("restarts %d, starts %v", web.Restarts, w.started())
+		}
+	})
+}
+
+func TestBatchTaskCompletesOnSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(attempt int) taskScript {
+			return taskScript{runFor: time.Second, exit: driver.Exit{Code: 2 - min(attempt, 2)}}
+		}
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, nil, "work"), nil)
+		sleep(time.Minute)
+		got := w.alloc(a.ID)
+		if work := taskState(t, got, "work"); got.ClientStatus != cluster.ClientComplete || work.Restarts != 1 || work.Failed {
+			t.Errorf("status %v, %+v", got.ClientStatus, work)
+		}
+	})
+}
+
+func TestReplacementWaitsForPreviousAlloc(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{ignoresSignals: true} }
+		n := w.start(0)
+		defer n.stop()
+		old := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Second)
+		w.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		next := testAlloc(2, cluster.JobTypeService, nil, "web")
+		next.Rare = &cluster.AllocationRare{PreviousAllocation: old.ID}
+		w.putAlloc(next, nil)
+		sleep(4 * time.Second)
+		if len(w.started()) != 1 {
+			t.Fatalf("starts: %v", w.started())
+		}
+		sleep(2 * time.Second)
+		if got := w.running(); len(got) != 1 || !strings.HasPrefix(got[0], next.ID.String()) {
+			t.Errorf("running: %v", got)
+		}
+	})
+}
+
+func TestTasksOutliveAgentUnlessStopTasks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].ShutdownDelay = time.Hour }, "web"), nil)
+		sleep(time.Second)
+		n.stop()
+		if len(w.running()) != 1 {
+			t.Fatal("task exited with the agent")
+		}
+		n = w.start(0, func(c *Config) { c.StopTasks = true })
+		sleep(time.Second)
+		if got := w.running(); len(got) != 1 || len(w.started()) != 1 {
+			t.Fatalf("running %v, starts %v", got, w.started())
+		}
+		n.stop()
+		if len(w.known()) != 0 || w.alloc(a.ID).ClientStatus != cluster.ClientComplete {
+			t.Errorf("left %v, status %v", w.known(), w.alloc(a.ID).ClientStatus)
+		}
+	})
+}
+
+func TestOrphanedAllocIsStoppedAndRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Millisecond} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Second)
+		b := w.putAlloc(testAlloc(2, cluster.JobTypeBatch, nil, "work"), nil)
+		sleep(time.Second)
+		dir := string(n.node.allocDir(b.ID))
+		if _, err := os.Stat(dir); err != nil {
+			t.Error(err)
+		}
+		n.stop()
+		w.forget(a.ID)
+		w.forget(b.ID)
+		n = w.start(0)
+		defer n.stop()
+		sleep(time.Second)
+		if _, err := os.Stat(dir); !os.IsNotExist(err) {
+			t.Error("the directory is still there")
+		}
+		if c := n.node.Counters(); c != (Counters{}) || len(w.known()) != 0 {
+			t.Errorf("%+v, left %v", c, w.known())
+		}
+	})
+}
+
+// TestSlowGCBlocksNothing: one with millions of files takes minutes, in which others begin and end.
+func TestSlowGCBlocksNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Millisecond} }
+		n := w.start(0)
+		defer n.stop()
+		large := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, nil, "work"), nil)
+		sleep(time.Second)
+		removed := make(chan struct{})
+		w.removal.Store(&removed)
+		w.forget(large.ID)
+		sleep(time.Second)
+		next := w.putAlloc(testAlloc(2, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Second)
+		if len(w.running()) != 1 {
+			t.Errorf("while one is removed there run %v", w.running())
+		}
+		w.putAlloc(next, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(10 * time.Second)
+		if got := w.alloc(next.ID).ClientStatus; got != cluster.ClientComplete {
+			t.Errorf("while one is removed another that is to stop is %v", got)
+		}
+		if n.node.runner(large.ID) == nil {
+			t.Error("it was not being removed")
+		}
+		close(removed)
+		sleep(time.Second)
+		if n.node.runner(large.ID) != nil {
+			t.Error("it is still there")
+		}
+	})
+}
+
+func TestGCMaxAllocs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Second} }
+		n := w.start(0, func(c *Config) { c.GCMaxAllocs = 3; c.GCDiskUsage = 101 })
+		defer n.stop()
+		const living = 4 // which take no place of those that ended
+		for i := range living {
+			w.putAlloc(testAlloc(byte(i+11), cluster.JobTypeService, nil, "web"), nil)
+		}
+		for i := range 6 {
+			w.putAlloc(testAlloc(byte(i+1), cluster.JobTypeBatch, nil, "work"), nil)
+			sleep(2 * time.Second)
+		}
+		sleep(time.Minute)
+		if c := n.node.Counters(); c != (Counters{Allocations: living + 3, Living: living}) {
+			t.Errorf("%+v", c)
+		}
+		if n.node.runner(cluster.ID{6, 15: 6}) == nil {
+			t.Error("the newest was removed")
+		}
+		sleep(time.Minute)
+		if len(w.started()) != living+6 {
+			t.Errorf("what was removed was started again: %v", w.started())
+		}
+	})
+}
+
+func TestGCSparesRecentAllocs(t *testing.T) {
+	for _, c := range []struct {
+		use  float64
+		age  time.Duration
+		goes bool
+	}{
+		{79, time.Hour, false}, {80, time.Hour, true}, {94, gcMinAge - 1, false}, {94, gcMinAge, true}, {95, 0, true},
+	} {
+		if got := diskRequiresGC(c.use, 80, c.age); got != c.goes {
+			t.Errorf("%g %% used, ended %v ago: it goes: %v", c.use, c.age, got)
+		}
+	}
+}
+
+func TestGCSkipsAllocWithReaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Second} }
+		n := w.start(0, func(c *Config) { c.GCDiskUsage = 0.001 })
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, nil, "work"), nil)
+		sleep(5 * time.Second)
+		read := n.node.withAlloc(func(*allocRunner, http.ResponseWriter, *http.Request) error {
+			sleep(2 * gcMinAge)
+			if n.node.runner(a.ID) == nil {
+				t.Error("it was removed while somebody read it")
+			}
+			return nil
+		})
+		request := httptest.NewRequest("GET", "/", nil)
+		request.SetPathValue("alloc", a.ID.String())
+		if err := read(httptest.NewRecorder(), request); err != nil {
+			t.Error(err)
+		}
+		sleep(2 * time.Minute)
+		if n.node.runner(a.ID) != nil {
+			t.Error("it is still there")
+		}
+	})
+}
+
+func TestStatusSurvivesServerOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Minute, exit: driver.Exit{Code: 7}} }
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, func(j *cluster.Job) {
+			j.TaskGroups[0].Tasks[0].RestartPolicy.Attempts = 0
+		}, "work"), nil)
+		sleep(time.Second)
+		w.setDown(true)
+		sleep(2 * time.Minute)
+		n.stop() // the report dies with the agent
+		n = w.start(0)
+		defer n.stop()
+		sleep(time.Minute)
+		w.setDown(false)
+		sleep(10 * time.Second)
+		got := w.alloc(a.ID)
+		if work := taskState(t, got, "work"); got.ClientStatus != cluster.ClientFailed || len(work.Events) != 5 || work.Events[3].Details.ExitCode != 7 {
+			t.Errorf("status %v, %s", got.ClientStatus, eventTypes(work))
+		}
+	})
+}
+
+func TestIdleNodeOnlySendsHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Type: "tcp", Interval: time.Second, Timeout: time.Second}}}}
+		}, "web"), nil)
+		sleep(time.Minute)
+		count := func() (points []string, beats int) {
+			n.pmu.Lock()
+			defer n.pmu.Unlock()
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			return n.points, w.heartbeats
+		}
+		points, beats := count()
+		sleep(10 * time.Minute)
+		pointsLater, beatsLater := count()
+		if len(pointsLater) != len(points) { // no write, no report, no registration
+			t.Errorf("it did %v", pointsLater[len(points):])
+		}
+		if beatsLater-beats != 600 {
+			t.Errorf("%d beats in 10 minutes", beatsLater-beats)
+		}
+	})
+}
+
+func TestReportsAreBatchedAndPrompt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		sleep(time.Second)
+		start := time.Now()
+		for i := range 100 {
+			w.putAlloc(testAlloc(byte(i+1), cluster.JobTypeService, nil, "web"), nil)
+		}
+		synctest.Wait()
+		sleep(400 * time.Millisecond)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		for _, a := range w.allocs {
+			if a.ClientStatus != cluster.ClientRunning {
+				t.Fatalf("%v after %v", a.ClientStatus, time.Since(start))
+			}
+		}
+		if w.reports > 3 {
+			t.Errorf("%d reports", w.reports)
+		}
+	})
+}
+
+func TestNodeRegistersFingerprint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.driver.Attributes = map[string]string{"version": "27.1"}
+		n := w.start(0, func(c *Config) {
+			c.Meta = map[string]string{"rack": "r1"}
+			c.Total.MemoryMB, c.Reserved.MemoryMB = 1000, 100
+		})
+		defer n.stop()
+		sleep(time.Second)
+		self := w.registrations()[0]
+		for key, want := range map[string]string{"nomad.service_discovery": "true", "nomad.version": "2.0.6", "driver.fake": "1",
+			"driver.fake.version": "27.1", "unique.network.ip-address": "127.0.0.1"} {
+			if got := self.Attributes[key]; got != want {
+				t.Errorf("%s: %q, want %q", key, got, want)
+			}
+		}
+		if self.Address() != "127.0.0.1" || self.NodeResources.Cpu.CpuShares < 100 || self.Schedulable().MemoryMB != 900 || self.ID.IsZero() {
+			t.Errorf("%+v", self)
+		}
+		w.mu.Lock()
+		w.driver.Healthy, w.driver.HealthDescription = false, "engine away"
+		w.status = cluster.NodeStatusDown
+		w.mu.Unlock()
+		sleep(time.Minute)
+		all := w.registrations()
+		last := all[len(all)-1]
+		if last.Drivers["fake"].Healthy || last.Attributes["driver.fake"] != "" || last.ComputedClass == self.ComputedClass {
+			t.Errorf("%+v", last.Drivers)
+		}
+		if len(all) != 3 { // at the start, when it was taken for lost, when the driver fell ill
+			t.Errorf("registered %d times", len(all))
+		}
+		if last.ID != self.ID {
+			t.Error("another ID")
+		}
+	})
+}
+
+func TestFailedDriverCallsAreRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		for _, method := range []string{"wait", "signal", "destroy"} {
+			w.fail(method, 3)
+		}
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Minute)
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Minute)
+		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 || len(w.started()) != 1 {
+			t.Errorf("status %v, left %v, starts %v", got.ClientStatus, w.known(), w.started())
+		}
+		if c := n.node.Counters(); c.DriverFailures != 9 {
+			t.Errorf("%+v", c)
+		}
+	})
+}
+
+// TestNodeResyncsAfterServerRestore: what they had been told since is compared, not believed.
+func TestNodeResyncsAfterServerRestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Second} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		b := w.putAlloc(testAlloc(2, cluster.JobTypeBatch, nil, "work"), nil)
+		c := w.putAlloc(testAlloc(3, cluster.JobTypeService, nil, "web"), nil)
+		sleep(10 * time.Second)
+		w.mu.Lock()
+		w.allocs[a.ID], w.allocs[b.ID] = a, b // as they were when they were placed
+		delete(w.allocs, c.ID)                // and this one never was
+		w.index = 2
+		close(w.updated)
+		w.updated = make(chan struct{})
+		w.mu.Unlock()
+		sleep(10 * time.Second)
+		if a, b := w.alloc(a.ID), w.alloc(b.ID); a.ClientStatus != cluster.ClientRunning || b.ClientStatus != cluster.ClientComplete {
+			t.Errorf("%v, %v", a.ClientStatus, b.ClientStatus)
+		}
+		if len(w.started()) != 3 || len(w.running()) != 1 {
+			t.Errorf("starts %v, running %v", w.started(), w.running())
+		}
+	})
+}
+
+// TestInPlaceUpdateDoesNotRestart: a new version with another service is offered by the task that runs, and its
+// health is watched anew.
+func TestInPlaceUpdateDoesNotRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} })
+		sleep(9 * time.Second)
+		if got := w.alloc(a.ID).Health; got != cluster.HealthUnknown {
+			t.Fatalf("after 9 s: %v", got)
+		}
+		sleep(2 * time.Second)
+		if got := w.alloc(a.ID).Health; got != cluster.HealthHealthy {
+			t.Fatalf("after 11 s: %v", got)
+		}
+		w.putAlloc(a, func(a *cluster.Allocation) {
+			job := *a.Job
+			job.Version++
+			job.TaskGroups = slices.Clone(job.TaskGroups)
+			job.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http"}}
+			a.Job, a.DeploymentID, a.Health = &job, cluster.ID{6}, cluster.HealthUnknown
+		})
+		sleep(time.Second)
+		if got := w.alloc(a.ID); got.Passing != 1 || got.Health != cluster.HealthUnknown || len(w.started()) != 1 {
+			t.Fatalf("passing %b, health %v, starts %v", got.Passing, got.Health, w.started())
+		}
+		sleep(10 * time.Second)
+		if got := w.alloc(a.ID).Health; got != cluster.HealthHealthy {
+			t.Errorf("after the update: %v", got)
+		}
+	})
+}

@@ -1,0 +1,398 @@
+package work
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// statusByLetter are the statuses of checks, as the tables below write them.
+var statusByLetter = map[byte]string{'p': cluster.CheckPending, 's': cluster.CheckSuccess, 'w': cluster.CheckWarning, 'f': cluster.CheckFailure}
+
+func TestCheckStatusThresholds(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		check   cluster.Check
+		begins  string
+		answers string
+		stands  string // after each
+	}{
+		{"at once", cluster.Check{}, "", "sfswf", "sfswf"},
+		{"passing after three", cluster.Check{SuccessBeforePassing: 3}, "", "ssfsssf", "ppfffsf"},
+		{"critical after three", cluster.Check{FailuresBeforeCritical: 3}, "passing", "ffsfffs", "sssssfs"},
+		{"a warning on the way", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 2}, "passing", "fffffs", "swfffs"},
+		{"a failure makes nothing better", cluster.Check{FailuresBeforeCritical: 3, FailuresBeforeWarning: 1}, "critical", "fff", "ppf"},
+		{"a warning is a success", cluster.Check{SuccessBeforePassing: 2}, "", "sww", "pww"},
+		{"from a warning", cluster.Check{SuccessBeforePassing: 2, FailuresBeforeCritical: 2}, "warning", "sfsffss", "wwwwffs"},
+	} {
+		state := checkHistory{status: initialCheckStatus(c.begins)}
+		var last strings.Builder
+		for i := range len(c.answers) {
+			state = state.withResult(&c.check, statusByLetter[c.answers[i]])
+			last.WriteByte(state.status[0])
+		}
+		if last.String() != c.stands {
+			t.Errorf("%s: %s comes to %s, want %s", c.name, c.answers, &last, c.stands)
+		}
+	}
+}
+
+func TestCheckRestartAfterGrace(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		rule     cluster.CheckRestart
+		stands   string // in each interval of 10 seconds, from second 10
+		restarts string // after which
+	}{
+		{"never", cluster.CheckRestart{}, "ffffff", "......"},
+		{"at the first", cluster.CheckRestart{Limit: 1}, "sfsff", ".!.!!"},
+		{"at the third in a row", cluster.CheckRestart{Limit: 3}, "ffsffffff", ".....!..!"},
+		{"after the grace", cluster.CheckRestart{Limit: 2, Grace: 35 * time.Second}, "ffffff", "....!."},
+		{"a warning", cluster.CheckRestart{Limit: 2}, "wfw", ".!."},
+		{"a warning that is ignored", cluster.CheckRestart{Limit: 2, IgnoreWarnings: true}, "wfwff", "....!"},
+		{"before there is an answer", cluster.CheckRestart{Limit: 1}, "ppf", "..!"},
+	} {
+		var state checkHistory
+		var restarts strings.Builder
+		for i := range len(c.stands) {
+			state.status = statusByLetter[c.stands[i]]
+			var restart bool
+			state, restart = state.shouldRestart(&cluster.Check{Interval: 10 * time.Second, CheckRestart: &c.rule}, int64(c.rule.Grace), int64(10+10*i)*second)
+			restarts.WriteByte(map[bool]byte{false: '.', true: '!'}[restart])
+		}
+		if restarts.String() != c.restarts {
+			t.Errorf("%s: %s restarts %s, want %s", c.name, c.stands, &restarts, c.restarts)
+		}
+	}
+}
+
+// Checks that are due at nearly the same time are asked together, and each as often as its interval says.
+func TestCheckIntervalsAreAligned(t *testing.T) {
+	for _, start := range []time.Duration{0, 1, 30 * time.Millisecond, 99 * time.Millisecond} {
+		at := int64(start)
+		for i := range 5 {
+			at += int64(alignInterval(at, time.Second))
+			if want := int64(i+1) * second; at != want {
+				t.Errorf("begun at %v it is asked at %v, want %v", start, time.Duration(at), time.Duration(want))
+			}
+			at += int64(20 * time.Millisecond) // to answer
+		}
+	}
+}
+
+// allocWithCheck is an allocation whose group's service has the check.
+func allocWithCheck(check cluster.Check, edit func(*cluster.TaskGroup)) *cluster.Allocation {
+	check.Type, check.Interval, check.Timeout = "tcp", 10*time.Second, time.Second
+	return testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+		j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{check}}}
+		if edit != nil {
+			edit(&j.TaskGroups[0])
+		}
+	}, "web", "side")
+}
+
+func TestCheckThresholdsControlPassing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		setResult := func(status string) {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.checkResult = func(cluster.Check) string { return status }
+		}
+		setResult(cluster.CheckFailure)
+		n := w.start(0)
+		defer func() { n.stop() }()
+		a := w.putAlloc(allocWithCheck(cluster.Check{InitialStatus: "passing", FailuresBeforeCritical: 2, SuccessBeforePassing: 2}, nil), nil)
+		for _, step := range []struct {
+			after   time.Duration
+			passing uint64
+			says    string // from then on
+			restart bool   // the agent, then
+		}{
+			{after: 5 * time.Second, passing: 1},                              // not asked yet
+			{after: 10 * time.Second, passing: 1},                             // failed once
+			{after: 10 * time.Second, passing: 0, says: cluster.CheckSuccess}, // twice
+			{after: 10 * time.Second, passing: 0},
+			{after: 10 * time.Second, passing: 1, says: cluster.CheckFailure, restart: true},
+			{after: 5 * time.Second, passing: 1}, // asked at once by the next agent
+			{after: 10 * time.Second, passing: 0},
+		} {
+			sleep(step.after)
+			if got := w.alloc(a.ID).Passing; got != step.passing {
+				t.Fatalf("%+v: passing %b", step, got)
+			}
+			if step.says != "" {
+				setResult(step.says)
+			}
+			if step.restart {
+				n.stop()
+				n = w.start(0)
+			}
+		}
+	})
+}
+
+// A check that fails restarts the task that it names, as the task's restart policy counts, until that gives up.
+func TestFailingCheckRestartsTask(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.checkResult = func(cluster.Check) string { return cluster.CheckFailure }
+		n := w.start(0)
+		defer n.stop()
+		check := cluster.Check{Name: "alive", TaskName: "web", CheckRestart: &cluster.CheckRestart{Limit: 3, Grace: 5 * time.Second}}
+		a := w.putAlloc(allocWithCheck(check, func(g *cluster.TaskGroup) { g.Tasks[0].RestartPolicy.Attempts = 1 }), nil)
+		sleep(24 * time.Second)
+		if got := w.started(); len(got) != 2 {
+			t.Fatalf("restarted too early: %v", got)
+		}
+		sleep(15 * time.Second)
+		got := taskState(t, w.alloc(a.ID), "web")
+		if want := "Received, Task Setup, Started, Restart Signaled, Killing, Terminated, Restarting, Started"; eventTypes(got) != want || got.Restarts != 1 {
+			t.Fatalf("web: %s, %d restarts", eventTypes(got), got.Restarts)
+		}
+		if text := got.Events[3].DisplayMessage(); text != `Check "alive" of service "web" is failing: as it is told` {
+			t.Errorf("it is restarted for %q", text)
+		}
+		if got := taskState(t, w.alloc(a.ID), "side"); got.Restarts != 0 {
+			t.Errorf("the other task is restarted: %s", eventTypes(got))
+		}
+		sleep(time.Minute)
+		got = taskState(t, w.alloc(a.ID), "web")
+		if !got.Failed || !strings.HasSuffix(eventTypes(got), "Restart Signaled, Killing, Terminated, Not Restarting") || w.alloc(a.ID).ClientStatus != cluster.ClientFailed {
+			t.Errorf("web after the second time: %s", eventTypes(got))
+		}
+	})
+}
+
+// A check of a group's service that names no task is about all of them.
+func TestFailingGroupCheckRestartsAllTasks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(allocWithCheck(cluster.Check{CheckRestart: &cluster.CheckRestart{Limit: 1, Grace: time.Second}}, nil), nil)
+		sleep(time.Minute)
+		if got := w.started(); len(got) != 2 {
+			t.Fatalf("restarted while the check passes: %v", got)
+		}
+		failed := false
+		w.mu.Lock()
+		w.checkResult = func(cluster.Check) string {
+			if failed {
+				return cluster.CheckSuccess
+			}
+			failed = true
+			return cluster.CheckFailure
+		}
+		w.mu.Unlock()
+		sleep(time.Minute)
+		for _, name := range []string{"web", "side"} {
+			if got := taskState(t, w.alloc(a.ID), name); got.Restarts != 1 || got.State != cluster.TaskRunning {
+				t.Errorf("%s: %s", name, eventTypes(got))
+			}
+		}
+		if w.alloc(a.ID).Passing != 1 {
+			t.Error("the service is not found after the restart")
+		}
+	})
+}
+
+// A script's status decides, and one that does not end is ended.
+func TestScriptCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		var exit driver.Exit
+		lastMessage, hangs, ended := "", false, 0
+		w.onExec = func(ctx context.Context, e driver.Errand) (driver.Exit, error) {
+			w.mu.Lock()
+			text, status, stays := lastMessage, exit, hangs
+			w.mu.Unlock()
+			if stays {
+				<-ctx.Done()
+				w.mu.Lock()
+				ended++
+				w.mu.Unlock()
+				return driver.Exit{}, ctx.Err()
+			}
+			fmt.Fprint(e.Stdout, text)
+			return status, nil
+		}
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Tasks[0].Env = map[string]string{"K": "v"}
+			j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", TaskName: "web", Checks: []cluster.Check{{Type: "script", Command: "test",
+				Args: []string{"${K}", "$K"}, Interval: 10 * time.Second, Timeout: 5 * time.Second}}}}
+		}, "web", "side"), nil)
+		for _, c := range []struct {
+			exit    driver.Exit
+			says    string
+			hangs   bool
+			passing uint64
+			status  string
+			output  string
+		}{
+			{driver.Exit{}, "", false, 1, cluster.CheckSuccess, "nomad: script ok"},
+			{driver.Exit{Code: 1}, "so so\n", false, 1, cluster.CheckWarning, "so so"},
+			{driver.Exit{Code: 2}, "", false, 0, cluster.CheckFailure, "nomad: exited with status 2"},
+			{driver.Exit{}, strings.Repeat("x", 1<<20), false, 1, cluster.CheckSuccess, strings.Repeat("x", maxCheckOutput)},
+			{driver.Exit{Signal: 9}, "", false, 0, cluster.CheckFailure, "nomad: killed by signal 9"},
+			{driver.Exit{}, "", true, 0, cluster.CheckFailure, "nomad: test timed out after 5s"},
+		} {
+			w.mu.Lock()
+			exit, lastMessage, hangs = c.exit, c.says, c.hangs
+			w.mu.Unlock()
+			sleep(20 * time.Second)
+			for _, state := range n.node.runner(a.ID).checkStatuses() {
+				if state.Status != c.status || state.Output != c.output || w.alloc(a.ID).Passing != c.passing {
+					t.Errorf("%+v: %s, %.100q, passing %b", c.exit, state.Status, state.Output, w.alloc(a.ID).Passing)
+				}
+			}
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if ended == 0 || w.execs[0] != "test v $K: K=v" {
+			t.Errorf("%d were ended, the first was %q", ended, w.execs[0])
+		}
+	})
+}
+
+// Where a job has no checks, an instance is as healthy as its containers say that they are.
+func TestDriverHealthUsedWithoutChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
+		defer func() { n.stop() }()
+		setResult := func(status string, err error) {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.driverHealth = func(string) (driver.Condition, error) {
+				return driver.Condition{Status: status, Output: "by itself"}, err
+			}
+		}
+		contained := func(name string, checks ...cluster.Check) cluster.ID {
+			return w.putAlloc(testAlloc(name[0], cluster.JobTypeService, func(j *cluster.Job) {
+				j.ID = name
+				j.TaskGroups[0].Tasks[0].Driver = "docker"
+				j.TaskGroups[0].Services = []cluster.Service{{Name: name, PortLabel: "http", Checks: checks}}
+			}, name), func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} }).ID
+		}
+		silent := contained("silent")
+		sleep(20 * time.Second)
+		if a := w.alloc(silent); a.Health != cluster.HealthHealthy || len(n.node.runner(silent).checkStatuses()) != 0 {
+			t.Errorf("one that never says is %v, with %v", a.Health, n.node.runner(silent).checkStatuses())
+		}
+		setResult(cluster.CheckPending, nil)
+		req, own := contained("asked", cluster.Check{Type: "tcp", Interval: time.Second, Timeout: time.Second}), contained("own")
+		sleep(40 * time.Second)
+		if a := w.alloc(req); a.Health != cluster.HealthHealthy {
+			t.Errorf("one with a check is %v", a.Health)
+		}
+		if a := w.alloc(own); a.Health != cluster.HealthUnknown || a.Passing != 1 {
+			t.Errorf("one that does not know yet is %v, passing %b", a.Health, a.Passing)
+		}
+		n.stop()
+		n = w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
+		setResult(cluster.CheckSuccess, nil)
+		sleep(8 * time.Second)
+		setResult("", driver.ErrUnknown) // the engine has forgotten, or is away
+		sleep(8 * time.Second)
+		if a := w.alloc(own); a.Health != cluster.HealthHealthy {
+			t.Errorf("after it said that it is well, and an agent's restart, it is %v", a.Health)
+		}
+		setResult(cluster.CheckFailure, nil)
+		sleep(10 * time.Second)
+		for _, state := range n.node.runner(own).checkStatuses() {
+			if state.Status != cluster.CheckFailure || state.Task != "own" || state.Output != "by itself" || w.alloc(own).Passing != 1 {
+				t.Errorf("one that is not well any more: %+v, passing %b", state, w.alloc(own).Passing)
+			}
+		}
+		reported := func(message string, code cluster.CauseCode, displayed string) {
+			t.Helper()
+			events := w.alloc(own).TaskStates[0].Events
+			last := events[len(events)-1]
+			if last.DisplayMessage() != displayed || *last.Details != (cluster.EventDetails{Message: message, Cause: code}) {
+				t.Errorf("the last event is %q with %+v, want %q, stored as %q with the code %s", last.DisplayMessage(), last.Details, displayed, message, code)
+			}
+		}
+		reported(cluster.HealthcheckFails, cluster.CauseCheckFailing, "The image's HEALTHCHECK is failing")
+		setResult(cluster.CheckSuccess, nil)
+		sleep(10 * time.Second)
+		reported(cluster.HealthcheckPasses, cluster.CauseNone, "The image's HEALTHCHECK is passing again")
+	})
+}
+
+// The health check of an image may be a command that the node has to run: it fails by any status but 0, and by as many failures as the image says.
+func TestImageHealthCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
+		defer func() { n.stop() }()
+		code := 1
+		w.imageCheckGrace = 20 * time.Second
+		w.imageCheck = &cluster.Check{Type: cluster.CheckScript, Command: "ask", Args: []string{"${node.unique.name}"}, Interval: 10 * time.Second, Timeout: time.Second, FailuresBeforeCritical: 3}
+		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return driver.Exit{Code: code}, nil
+		}
+		id := w.putAlloc(testAlloc('a', cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Tasks[0].Driver = "docker" }, "a"),
+			func(a *cluster.Allocation) { a.DeploymentID = cluster.ID{5} }).ID
+		for _, c := range []struct {
+			code   int
+			wait   time.Duration
+			status string
+			health cluster.HealthStatus
+		}{
+			{1, 15 * time.Second, cluster.CheckPending, cluster.HealthUnknown}, // it has not begun yet, as its image says
+			{1, 40 * time.Second, cluster.CheckFailure, cluster.HealthUnknown},
+			{0, 40 * time.Second, cluster.CheckSuccess, cluster.HealthHealthy},
+			{1, 15 * time.Second, cluster.CheckSuccess, cluster.HealthHealthy},
+			{1, 30 * time.Second, cluster.CheckFailure, cluster.HealthHealthy},
+		} {
+			w.mu.Lock()
+			code = c.code
+			w.mu.Unlock()
+			sleep(c.wait)
+			all := n.node.runner(id).checkStatuses()
+			for _, state := range all {
+				if state.Status != c.status {
+					t.Errorf("%+v: it is %+v", c, state)
+				}
+			}
+			if a := w.alloc(id); len(all) != 1 || a.Health != c.health {
+				t.Errorf("%+v: %d checks, the instance is %v", c, len(all), a.Health)
+			}
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !strings.HasPrefix(w.execs[0], "ask ${node.unique.name}:") {
+			t.Errorf("the image's words are changed: %q", w.execs[0])
+		}
+	})
+}
+
+func TestBrokenConnectionHintsAtPortMapping(t *testing.T) {
+	ports := []cluster.AllocatedPort{{Label: "admin", Value: 20001}, {Label: "http", Value: 20000, To: 80}}
+	for _, c := range []struct {
+		label, output string
+		told          bool
+	}{
+		{"http", "nomad: read: connection reset by peer", true}, {"http", "nomad: Get: EOF", true}, {"http", "nomad: dial: connection refused", true},
+		{"http", "nomad: http ok", false}, {"http", "the page says EOF", false}, {"admin", "nomad: dial: connection refused", false},
+	} {
+		for driver, reported := range map[string]bool{"docker": c.told, "raw_exec": false} { // a process has the node's own port
+			job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "app", Tasks: []cluster.Task{{Name: "app", Driver: driver}}}}}
+			a := &cluster.Allocation{Job: job, TaskGroup: "app", Ports: ports}
+			if got := portHint(a, c.label, c.output); strings.Contains(got, "container port 80") != reported || !reported && got != "" {
+				t.Errorf("%s of %s, %s: %q", c.label, driver, c.output, got)
+			}
+		}
+	}
+}

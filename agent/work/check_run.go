@@ -1,0 +1,350 @@
+package work
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// syncChecks asks exactly the checks that are due.
+func (r *allocRunner) syncChecks(ctx context.Context) {
+	if len(r.checkCancels) == 0 && r.rec.Status == cluster.ClientPending {
+		return
+	}
+	due := map[string]allocCheck{}
+	for _, c := range r.rec.activeChecks() {
+		due[c.id] = c
+	}
+	for id, cancel := range r.checkCancels {
+		if _, ok := due[id]; !ok {
+			cancel()
+			delete(r.checkCancels, id)
+			r.mu.Lock()
+			delete(r.checkResults, id)
+			r.mu.Unlock()
+		}
+	}
+	for id, c := range due {
+		if r.checkCancels[id] != nil {
+			continue
+		}
+		callCtx, cancel := context.WithCancel(ctx)
+		r.checkCancels[id] = cancel
+		rec, given := r.rec, r.rendered[c.task]
+		r.goroutines.Go(func() { r.runCheck(callCtx, rec, c, given) })
+	}
+}
+
+// runCheck asks one check until ctx ends: at once and then in every interval. Until it passes for the first time it is
+// asked more often, so that a service that needs a second to start is not found an interval later. One that counts as passing unasked is
+// given its first interval. given is what the check's task was started with, nil if nobody knows.
+func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocCheck, given *renderResult) {
+	dirs := r.node.allocDir(r.id)
+	c, address := c.interpolated(rec.Alloc, r.node.self.Load(), taskDirs(missingDriver(""), dirs, c.owner))
+	graceEnd := int64(0) // until then a failure says nothing
+	if c.Type == checkTypeImage {
+		c.Check, graceEnd = r.imageCheck(&rec, c)
+	}
+	history := checkHistory{status: rec.Checks[c.id]}
+	first := history.status == ""
+	if first {
+		history.status = initialCheckStatus(c.InitialStatus)
+	}
+	status := c.initialStatus(rec.Alloc.TaskGroup, history.status)
+	if c.Type != checkTypeImage { // which the task may not have
+		r.storeCheckStatus(ctx, status)
+	}
+	probeOnce, pause, passed := r.newProber(ctx, &rec, c, address, given), 50*time.Millisecond, isDiscoverable(history.status)
+	if c.Type == cluster.CheckScript { // which costs more
+		pause *= 5
+	}
+	if first && passed {
+		r.recordCheckResult(ctx, c, history.status)
+		sleepCtx(ctx, c.Interval)
+	}
+	for ctx.Err() == nil {
+		probeCtx, cancel := context.WithTimeout(ctx, c.Timeout)
+		var result string
+		result, status.StatusCode, status.Output = probeOnce(probeCtx)
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		if result == "" { // and never will be
+			status.Status, status.Timestamp = "", time.Now().Unix()
+			r.storeCheckStatus(ctx, status)
+			r.recordCheckResult(ctx, c, cluster.CheckSuccess)
+			return
+		}
+		if !passed && result == cluster.CheckFailure && now() < graceEnd {
+			result = cluster.CheckPending
+		}
+		r.node.history.countCheck(r.id, c, isDiscoverable(result))
+		before, changed := history.status, status.Timestamp == 0
+		history = history.withResult(&c.Check, result)
+		status.Status, status.Timestamp = history.status, time.Now().Unix()
+		r.storeCheckStatus(ctx, status)
+		if changed || history.status != before {
+			r.recordCheckResult(ctx, c, history.status)
+		}
+		history = r.applyCheckRestart(ctx, c, history, status)
+		passed = passed || isDiscoverable(result)
+		wait := alignInterval(now(), c.Interval)
+		if !passed {
+			pause = min(2*pause, c.Interval)
+			wait = pause
+		}
+		sleepCtx(ctx, wait)
+	}
+}
+
+// checkTick is a time between the moments at which checks are asked. To wake for each of hundreds costs several times as much as to ask them.
+const checkTick = 100 * time.Millisecond
+
+// alignInterval is the interval from now, shortened so that it ends on a beat. So the time that an answer takes does not add up either.
+func alignInterval(now int64, interval time.Duration) time.Duration {
+	if interval < 10*checkTick {
+		return interval
+	}
+	return interval - time.Duration((now+int64(interval))%int64(checkTick))
+}
+
+// newProber puts the check's question.
+func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCheck, address string, given *renderResult) prober {
+	switch c.Type {
+	case cluster.CheckScript:
+		return r.scriptProber(ctx, rec, c, given)
+	case checkTypeImage:
+		return r.driverProber(rec, c)
+	}
+	return func(ctx context.Context) (string, int, string) {
+		status, code, output := r.node.probe(ctx, c.Check, address)
+		return status, code, output + portHint(rec.Alloc, c.portLabel, output)
+	}
+}
+
+// portHint says behind an answer that is none where the check's port leads to in the container: who has written another port than the program's sees
+// a connection that breaks, and no more.
+func portHint(a *cluster.Allocation, label, output string) string {
+	broken := slices.ContainsFunc([]string{"connection reset by peer", "connection refused", "EOF"}, func(end string) bool { return strings.HasSuffix(output, end) })
+	i := slices.IndexFunc(a.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label && p.To > 0 })
+	if i < 0 || a.Group().Listens() || !broken || !strings.HasPrefix(output, "nomad: ") { // others write what they want
+		return ""
+	}
+	return fmt.Sprintf(": does the task listen on container port %d, which port %q maps to?", a.Ports[i].To, label)
+}
+
+// imageCheck is how a task is asked that says itself how it is: by its driver, or by a command in it. That one's failures count from begun on.
+func (r *allocRunner) imageCheck(rec *allocRecord, c allocCheck) (own cluster.Check, graceEnd int64) {
+	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
+	spec := rec.spec(i)
+	checker, ok := r.node.config.Drivers[spec.Driver].(driver.HealthChecker)
+	if !ok {
+		return c.Check, 0
+	}
+	found, grace := checker.HealthCheck(taskID(r.id, c.task, rec.Tasks[i].Attempt), spec.Driver, spec.Config)
+	if found == nil {
+		return c.Check, 0
+	}
+	found.Name = c.Name
+	return *found, rec.Tasks[i].Since + int64(grace)
+}
+
+// driverProber asks the task itself, by its driver. An answer "" says that it never says how it is.
+func (r *allocRunner) driverProber(rec *allocRecord, c allocCheck) prober {
+	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
+	examiner, ok := r.node.config.Drivers[rec.spec(i).Driver].(driver.Examiner)
+	id, last := taskID(r.id, c.task, rec.Tasks[i].Attempt), cmp.Or(rec.Checks[c.id], cluster.CheckPending)
+	return func(ctx context.Context) (string, int, string) {
+		if !ok {
+			return "", 0, ""
+		}
+		found, err := examiner.Examine(ctx, id)
+		if err != nil { // which says nothing of the task
+			return last, 0, "nomad: " + err.Error()
+		}
+		last = found.Status
+		return last, 0, found.Output
+	}
+}
+
+// recordCheckResult puts on record how a check stands that is still asked.
+func (r *allocRunner) recordCheckResult(ctx context.Context, c allocCheck, status string) {
+	r.post(ctx, func() {
+		if ctx.Err() == nil {
+			r.setRecord(r.rec.withCheckEvent(c, status, now()), persistWrite)
+		}
+	})
+}
+
+// applyCheckRestart restarts what the check is about if its failures ask for that, and returns the answers after it.
+func (r *allocRunner) applyCheckRestart(ctx context.Context, c allocCheck, history checkHistory, status cluster.CheckStatus) checkHistory {
+	if c.CheckRestart == nil {
+		return history
+	}
+	_, since := r.record().tasksOfCheck(c)
+	history, restart := history.shouldRestart(&c.Check, since+int64(c.CheckRestart.Grace), now())
+	if restart {
+		r.post(ctx, func() {
+			tasks, _ := r.rec.tasksOfCheck(c)
+			for _, i := range tasks {
+				r.setRecord(r.rec.withCheckRestart(i, checkFailureMessage(c, status), now()), persistWrite)
+			}
+		})
+	}
+	return history
+}
+
+// checkFailureMessage says in a line what is wrong by a check.
+func checkFailureMessage(c allocCheck, s cluster.CheckStatus) string {
+	text := fmt.Sprintf("Check %q of service %q is failing", s.Check, s.Service)
+	if s.StatusCode != 0 {
+		return fmt.Sprintf("%s: status code %d", text, s.StatusCode)
+	}
+	if reason, isOurs := strings.CutPrefix(s.Output, "nomad: "); isOurs { // what others write may be long, or secret
+		return text + ": " + reason
+	}
+	return text
+}
+
+func (r *allocRunner) storeCheckStatus(ctx context.Context, s cluster.CheckStatus) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ctx.Err() == nil {
+		r.checkResults[s.ID] = s
+	}
+}
+
+// checkStatuses are the last results of the checks that are asked now, but for tasks that never say how they are.
+func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := make(map[string]cluster.CheckStatus, len(r.checkResults))
+	for id, s := range r.checkResults {
+		if s.Status != "" {
+			all[id] = s
+		}
+	}
+	return all
+}
+
+// probe asks a check once. It returns the result, the status code of an HTTP answer, and what to show to people.
+func probe(ctx context.Context, c cluster.Check, address string) (status string, code int, output string) {
+	var err error
+	switch c.Type {
+	case cluster.CheckHTTP:
+		code, output, err = probeHTTP(ctx, c, address)
+	case cluster.CheckGRPC:
+		output, err = "nomad: grpc ok", probeGRPC(ctx, c, address)
+	case cluster.CheckTCP:
+		output, err = "nomad: tcp ok", probeTCP(ctx, address)
+	default:
+		err = fmt.Errorf("unsupported check type %q", c.Type)
+	}
+	if certErr, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		err = fmt.Errorf("cannot verify the certificate: %v: set tls_server_name to the name in the certificate, or tls_skip_verify = true", certErr.Err)
+	}
+	if err != nil {
+		return cluster.CheckFailure, code, "nomad: " + err.Error()
+	}
+	if code >= 400 {
+		return cluster.CheckFailure, code, output
+	}
+	return cluster.CheckSuccess, code, output
+}
+
+// probeDialer opens the connections of checks. They end before anybody could ask whether they still live, and to set that up takes 4 calls of the kernel.
+var probeDialer = net.Dialer{KeepAlive: -1}
+
+func probeTCP(ctx context.Context, address string) error {
+	conn, err := probeDialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+func probeHTTP(ctx context.Context, c cluster.Check, address string) (code int, output string, err error) {
+	scheme, method := c.Protocol, c.Method
+	if scheme == "" {
+		scheme = "http"
+	}
+	if method == "" {
+		method = http.MethodGet
+	}
+	path := c.Path
+	if !strings.HasPrefix(path, "/") {
+		path = "/" + path
+	}
+	request, err := http.NewRequestWithContext(ctx, method, scheme+"://"+address+path, strings.NewReader(c.Body))
+	if err != nil {
+		return 0, "", err
+	}
+	for key, values := range c.Header {
+		if strings.EqualFold(key, "Host") && len(values) > 0 {
+			request.Host = values[0]
+			continue
+		}
+		request.Header[http.CanonicalHeaderKey(key)] = values
+	}
+	request.Close = true
+	transport := http.RoundTripper(directTransport{})
+	if scheme != "http" {
+		transport = transportFor(c)
+	}
+	response, err := (&http.Client{Transport: transport}).Do(request)
+	if err != nil {
+		return 0, "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxCheckOutput))
+	if response.StatusCode == http.StatusOK {
+		return response.StatusCode, "nomad: http ok", nil
+	}
+	return response.StatusCode, string(bytes.ToValidUTF8(body, []byte("?"))), err
+}
+
+// Checks never share connections: each asks whether a new one opens.
+var (
+	httpTransport     = newTransport(cluster.Check{Type: cluster.CheckHTTP})
+	insecureTransport = newTransport(cluster.Check{Type: cluster.CheckHTTP, TLSSkipVerify: true})
+	grpcTransport     = newTransport(cluster.Check{Type: cluster.CheckGRPC})
+)
+
+// transportFor makes the connections of the check.
+func transportFor(c cluster.Check) *http.Transport {
+	switch {
+	case c.TLSServerName != "", c.Type == cluster.CheckGRPC && c.TLSSkipVerify:
+		return newTransport(c)
+	case c.Type == cluster.CheckGRPC:
+		return grpcTransport
+	case c.TLSSkipVerify:
+		return insecureTransport
+	}
+	return httpTransport
+}
+
+func newTransport(c cluster.Check) *http.Transport {
+	t := &http.Transport{DisableKeepAlives: true}
+	if c.TLSSkipVerify || c.TLSServerName != "" {
+		t.TLSClientConfig = &tls.Config{InsecureSkipVerify: c.TLSSkipVerify, ServerName: c.TLSServerName}
+	}
+	if c.Type == cluster.CheckGRPC {
+		t.Protocols = new(http.Protocols)
+		t.Protocols.SetHTTP2(true)
+		t.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return t
+}

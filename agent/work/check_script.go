@@ -1,0 +1,86 @@
+package work
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// maxCheckOutput is how many bytes of an answer are kept.
+const maxCheckOutput = 3 << 10
+
+// prober puts the question of a check once. It returns the result, the status code of an HTTP answer, and what to show to people.
+type prober func(ctx context.Context) (status string, code int, output string)
+
+// scriptProber asks by a command in the task that the check names, which was started with that.
+func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allocCheck, given *renderResult) prober {
+	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
+	if i < 0 {
+		return func(context.Context) (string, int, string) {
+			return cluster.CheckFailure, 0, "nomad: the check does not specify a task to run its command in"
+		}
+	}
+	if given == nil { // a former agent started it
+		given = &renderResult{given: r.cachedValues(ctx, rec, i)}
+	}
+	p, err := r.setupForExec(ctx, rec, i, given.given)
+	if err != nil {
+		return func(context.Context) (string, int, string) { return cluster.CheckFailure, 0, "nomad: " + err.Error() }
+	}
+	command, images := append([]string{c.Command}, c.Args...), c.serviceBit == noService // an image knows nothing of jobs' variables, nor of warnings
+	for i, word := range command {
+		if !images {
+			command[i] = p.scope.Interpolate(word)
+		}
+	}
+	return func(ctx context.Context) (string, int, string) {
+		var output headBuffer
+		exit, err := p.exec(ctx, driver.Errand{Command: command, Stdout: &output, Stderr: &output})
+		switch {
+		case errors.Is(ctx.Err(), context.DeadlineExceeded):
+			return cluster.CheckFailure, 0, fmt.Sprintf("nomad: %s timed out after %v", p.redactor.text(command[0]), c.Timeout)
+		case err != nil:
+			return cluster.CheckFailure, 0, "nomad: " + err.Error()
+		}
+		status, ending := cluster.CheckFailure, fmt.Sprintf("exited with status %d", exit.Code)
+		switch {
+		case exit.Successful():
+			status, ending = cluster.CheckSuccess, "script ok"
+		case exit.Signal != 0:
+			ending = fmt.Sprintf("killed by signal %d", exit.Signal)
+		case exit.Code == 1 && !images:
+			status = cluster.CheckWarning
+		}
+		if text := output.String(); text != "" {
+			return status, 0, text
+		}
+		return status, 0, "nomad: " + ending
+	}
+}
+
+// headBuffer keeps the beginning of what several write to it.
+type headBuffer struct {
+	mu   sync.Mutex
+	text []byte // guarded by mu
+}
+
+// Write takes all, whatever it keeps.
+func (b *headBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.text = append(b.text, p[:min(len(p), maxCheckOutput-len(b.text))]...)
+	return len(p), nil
+}
+
+// String is what was kept, as text.
+func (b *headBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return string(bytes.ToValidUTF8(bytes.TrimSpace(b.text), []byte("?")))
+}

@@ -1,0 +1,48 @@
+package work
+
+import (
+	"context"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// bytesUsedOn is how many bytes the folders take of the disk on which the path is. Links are not followed, and a file with several names counts once.
+func bytesUsedOn(ctx context.Context, path string, dirs []string) (bytes int64) {
+	disk, err := os.Stat(path)
+	if err != nil {
+		return 0
+	}
+	seen := map[uint64]bool{}
+	for _, dir := range dirs {
+		filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+			if err != nil {
+				return nil // tasks remove what they like, meanwhile too
+			}
+			info, err := entry.Info()
+			if err != nil {
+				return nil
+			}
+			file := info.Sys().(*syscall.Stat_t)
+			here := file.Dev == disk.Sys().(*syscall.Stat_t).Dev
+			if !here && entry.IsDir() {
+				return fs.SkipDir
+			}
+			if here && !seen[file.Ino] {
+				bytes += file.Blocks * 512
+			}
+			if file.Nlink > 1 && !entry.IsDir() {
+				seen[file.Ino] = true
+			}
+			return ctx.Err()
+		})
+	}
+	return bytes
+}
+
+// sameFilesystem reports whether both paths are on one file system.
+func sameFilesystem(one, other string) bool {
+	var a, b syscall.Stat_t
+	return syscall.Stat(one, &a) == nil && syscall.Stat(other, &b) == nil && a.Dev == b.Dev
+}

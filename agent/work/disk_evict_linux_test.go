@@ -1,0 +1,55 @@
+package work
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestPickEvictionVictim(t *testing.T) {
+	const mb = 1 << 20
+	for _, c := range []struct {
+		name string
+		free int64
+		all  []diskUsage
+		want int
+	}{
+		{"nobody while there is room", 1024, []diskUsage{{50000, 300}}, -1},
+		{"who is furthest beyond its size, not who has most", 900, []diskUsage{{2000, 300}, {40000, 39000}, {5000, 300}}, 2},
+		{"nobody who keeps to its size", 0, []diskUsage{{40000, 40000}}, -1},
+		{"nobody who has taken less than is left", 900, []diskUsage{{1100, 300}}, -1},
+		{"the same one when less is left", 700, []diskUsage{{1100, 300}}, 0},
+		{"nobody whose end would help little", 0, []diskUsage{{500, 300}}, -1},
+	} {
+		for i, w := range c.all {
+			c.all[i] = diskUsage{w.used * mb, w.size * mb}
+		}
+		if got := (diskSpace{total: 100000 * mb, free: c.free * mb}).pickVictim(c.all); got != c.want {
+			t.Errorf("%s: it is %d, not %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestBytesUsedOn(t *testing.T) {
+	const mb = 1 << 20
+	own, other := t.TempDir(), t.TempDir()
+	content := bytes.Repeat([]byte("x"), mb)
+	if err := errors.Join(
+		os.WriteFile(filepath.Join(own, "file"), content, 0o644),
+		os.Link(filepath.Join(own, "file"), filepath.Join(own, "again")),
+		os.WriteFile(filepath.Join(other, "file"), content, 0o644),
+		os.Symlink(other, filepath.Join(own, "link")),
+		os.WriteFile(filepath.Join(own, "holes"), nil, 0o644),
+		os.Truncate(filepath.Join(own, "holes"), 100*mb),
+	); err != nil {
+		t.Fatal(err)
+	}
+	if got := bytesUsedOn(t.Context(), own, []string{own, "", filepath.Join(own, "gone")}); got < mb || got >= 2*mb {
+		t.Errorf("one file of a MB occupies %d bytes", got)
+	}
+	if got := bytesUsedOn(t.Context(), "/proc", []string{own}); got != 0 {
+		t.Errorf("it occupies %d bytes of another disk", got)
+	}
+}

@@ -1,0 +1,287 @@
+package work
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/cluster"
+)
+
+// An instance whose group keeps its disk begins with what the one before left: the folder alloc/data and the local folders of its tasks. On the
+// same node they are renamed. From another node they are carried, which that one still has: then one that is replaced meanwhile loses nothing.
+// Either happens once, before the first task starts, and never while something of the earlier instance may run.
+
+// stickyDirs are the folders that are kept, in the allocation's directory.
+func (r allocRecord) stickyDirs() []string {
+	dirs := []string{"alloc/data"}
+	for _, t := range r.Tasks {
+		dirs = append(dirs, t.Name+"/local")
+	}
+	return dirs
+}
+
+// hasDiskData reports whether the newest data of its line is with this allocation: it has begun, or has taken over what there was.
+func (r allocRecord) hasDiskData() bool {
+	for _, t := range r.Tasks {
+		if t.StartedAt != 0 {
+			return true
+		}
+	}
+	return r.DiskMigrated
+}
+
+// emptyDiskMessage says that there is no data, and why; "" if there never was any.
+func emptyDiskMessage(reason string) string {
+	if reason == "" {
+		return ""
+	}
+	return "Starting with an empty ephemeral disk: " + reason
+}
+
+// withDiskMigrated is the record after it was settled what the allocation begins with, which people are told.
+func (r allocRecord) withDiskMigrated(what string, now int64) allocRecord {
+	r.DiskMigrated = true
+	if what == "" {
+		return r
+	}
+	return r.editTasks(func(_ int, t *taskRecord) {
+		t.addEvent(now, cluster.EventDriver, &cluster.EventDetails{Message: what})
+	})
+}
+
+// migrateDisk gives the allocation what it is to begin with, unless it has that.
+func (r *allocRunner) migrateDisk(ctx context.Context, notices *noticeThrottle) error {
+	if !r.record().group().EphemeralDisk.Inherits() {
+		return nil
+	}
+	select { // one of its tasks at a time
+	case r.migrateLock <- struct{}{}:
+		defer func() { <-r.migrateLock }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	rec := *r.record()
+	if rec.hasDiskData() || rec.Alloc.Details().PreviousAllocation.IsZero() {
+		return nil
+	}
+	what, err := r.migrateFromPrevious(ctx, rec, notices.send)
+	notices.flush() // a delayed notice must not follow the result
+	if err != nil {
+		return fmt.Errorf("migrate the ephemeral disk of the previous allocation: %w", err)
+	}
+	return r.call(ctx, func() error { r.setRecord(r.rec.withDiskMigrated(what, now()), persistSync); return nil })
+}
+
+// migrateFromPrevious finds who has the data, and brings it. It says where from, or why there is none. What may come later it waits for.
+func (r *allocRunner) migrateFromPrevious(ctx context.Context, rec allocRecord, notice func(string)) (what string, err error) {
+	if source, known := r.node.findLocalDiskData(rec.Alloc.Details().PreviousAllocation); known {
+		if source == nil {
+			return "", nil
+		}
+		return "", r.migrateLocalDisk(ctx, rec, source, notice)
+	}
+	var index uint64
+	noData := map[cluster.ID]bool{}
+	for failures := 0; ; {
+		line, at, err := r.node.config.Control.Forebears(ctx, r.node.ID(), r.id, index)
+		if code := cluster.CodeOf(err); err != nil && (code == cluster.CodeNotFound || code == cluster.CodeMethod) {
+			return emptyDiskMessage("the servers run an older version that does not report the previous allocation's node"), nil
+		}
+		if err == nil {
+			next := chooseMigrationSource(line, noData, r.node.ID(), rec.group().EphemeralDisk.Migrate)
+			switch {
+			case next.from == nil:
+				return emptyDiskMessage(next.why), nil
+			case next.why != "":
+				notice(next.why)
+				index = at
+				continue
+			}
+			err = r.fetchDisk(ctx, rec, next.from, notice)
+			if err == nil {
+				return fmt.Sprintf("Migrated the data of allocation %s from node %s", next.from.ID.Short(), next.from.NodeName), nil
+			}
+			if cluster.CodeOf(err) == cluster.CodeNotFound {
+				r.log.Info("the previous allocation has no data to migrate", "node", next.from.NodeName, "err", err)
+				if next.from.Began {
+					return emptyDiskMessage(fmt.Sprintf("node %s cannot provide the data of allocation %s: the data was garbage collected, or the node runs an older version", next.from.NodeName, next.from.ID.Short())), nil
+				}
+				noData[next.from.ID] = true
+				continue
+			}
+		}
+		if ctx.Err() != nil {
+			return "", err
+		}
+		failures++
+		notice(fmt.Sprintf("waiting for the data of the previous allocation: %v", err))
+		sleepCtx(ctx, backoff(failures))
+		index = 0
+	}
+}
+
+// migrationSource is what to do about an instance's data: to take it from one, to wait for that one, for why, or to begin with nothing.
+type migrationSource struct {
+	from *cluster.Forebear
+	why  string
+}
+
+// chooseMigrationSource decides by the line that leads to an instance on the node. barren are those that were found to have nothing.
+func chooseMigrationSource(line []cluster.Forebear, noData map[cluster.ID]bool, node cluster.ID, migrate bool) migrationSource {
+	for i := range line {
+		f := &line[i]
+		switch {
+		case noData[f.ID], f.Lost && !f.Began:
+		case f.Lost:
+			return migrationSource{why: fmt.Sprintf("node %s, which has the data of allocation %s, is lost", f.NodeName, f.ID.Short())}
+		case !f.Ended:
+			return migrationSource{f, fmt.Sprintf("waiting for allocation %s on node %s to stop before migrating its data", f.ID.Short(), f.NodeName)}
+		case f.NodeID != node && !migrate && f.Began:
+			return migrationSource{why: fmt.Sprintf("the data of allocation %s stayed on node %s; set ephemeral_disk { migrate = true } to migrate it", f.ID.Short(), f.NodeName)}
+		case f.NodeID != node && !migrate:
+		default:
+			return migrationSource{from: f}
+		}
+	}
+	return migrationSource{}
+}
+
+// serveSnapshot packs what an allocation that has ended leaves. One that never began has nothing of its own.
+func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	rec := run.record()
+	switch {
+	case !rec.isDone():
+		return cluster.Errorf(cluster.CodeRejected, "snapshot allocation %s: its tasks are still running; read files with GET /v1/client/fs/cat/%[1]s", run.id)
+	case !rec.hasDiskData():
+		return cluster.Errorf(cluster.CodeNotFound, "snapshot allocation %s: it never started", run.id)
+	}
+	http.NewResponseController(w).SetWriteDeadline(time.Time{})
+	w.Header().Set("Content-Type", "application/x-tar")
+	if err := packDirs(w, string(n.allocDir(run.id)), rec.stickyDirs()); err != nil && r.Context().Err() == nil { // the answer lacks its last entry
+		run.log.Warn("cannot send allocation data for migration", "err", err)
+	}
+	return nil
+}
+
+// findLocalDiskData is who has the newest data of a line, as far as that is known here: nil if nobody ever had any.
+func (n *Node) findLocalDiskData(id cluster.ID) (source *allocRunner, known bool) {
+	for !id.IsZero() {
+		r := n.runner(id)
+		if r == nil {
+			return nil, false
+		}
+		if r.record().hasDiskData() {
+			return r, true
+		}
+		id = r.record().Alloc.Details().PreviousAllocation
+	}
+	return nil, true
+}
+
+// fetchDisk brings what an instance left, which has ended.
+func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *cluster.Forebear, notice func(string)) error {
+	if from.NodeID == r.node.ID() {
+		source := r.node.runner(from.ID)
+		if source == nil || !source.record().hasDiskData() {
+			return cluster.Errorf(cluster.CodeNotFound, "not found on this node")
+		}
+		return r.migrateLocalDisk(ctx, rec, source, notice)
+	}
+	notice(fmt.Sprintf("Migrating the data of allocation %s from node %s", from.ID.Short(), from.NodeName))
+	body, err := r.node.config.Control.Heritage(ctx, from.ID)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	dir := string(r.node.allocDir(r.id))
+	stagingDir := filepath.Join(dir, ".arriving")
+	defer fstree.RemoveAll(stagingDir)
+	if err := errors.Join(fstree.RemoveAll(stagingDir), os.MkdirAll(dir, 0o700), os.Mkdir(stagingDir, 0o700)); err != nil {
+		return err
+	}
+	if err := unpackDirs(body, stagingDir); err != nil {
+		return err
+	}
+	return r.moveStickyDirs(rec, stagingDir)
+}
+
+// migrateLocalDisk takes what an allocation of this node left, when nothing of it is left to run.
+func (r *allocRunner) migrateLocalDisk(ctx context.Context, rec allocRecord, from *allocRunner, notice func(string)) error {
+	from.readers.Add(1) // it stays
+	defer from.readers.Add(-1)
+	for !from.record().isDone() {
+		notice(fmt.Sprintf("waiting for allocation %s to stop before taking over its data", from.id.Short()))
+		if !sleepCtx(ctx, 100*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return r.moveStickyDirs(rec, string(r.node.allocDir(from.id)))
+}
+
+// moveStickyDirs moves what is kept from a directory that is like an allocation's into this one's. What was made ready for the tasks stays.
+func (r *allocRunner) moveStickyDirs(rec allocRecord, from string) error {
+	dirs := r.node.allocDir(r.id)
+	for i := range rec.Tasks {
+		spec := rec.spec(i)
+		user := r.node.newTaskSetup(rec, i, "", r.node.config.Drivers[spec.Driver], nil).task.User
+		if err := dirs.create(spec.Name, user, r.node.dirLayout(rec.Alloc, spec)); err != nil {
+			return err
+		}
+	}
+	root, err := os.OpenRoot(r.node.config.AllocDir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if from, err = filepath.Rel(root.Name(), from); err != nil {
+		return err
+	}
+	for _, dir := range rec.stickyDirs() {
+		source := filepath.Join(from, dir)
+		var info fs.FileInfo
+		err := fstree.WithAccess(root, func() (err error) {
+			info, err = root.Lstat(source)
+			return err
+		}, source)
+		if err != nil || !info.IsDir() {
+			continue // of a task that there was not; a link would lead elsewhere
+		}
+		if err := mergeTree(root, source, filepath.Join(r.id.String(), dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mergeTree moves a file or directory within root. Directories that exist on both sides are merged
+// recursively; in any other conflict the destination wins. Read-only directories keep their modes.
+func mergeTree(root *os.Root, from, to string) error {
+	return fstree.WithAccess(root, func() error {
+		source, err := root.Lstat(from)
+		if err != nil {
+			return err
+		}
+		target, err := root.Lstat(to)
+		if errors.Is(err, fs.ErrNotExist) {
+			return root.Rename(from, to)
+		}
+		if err != nil || !source.IsDir() || !target.IsDir() {
+			return err
+		}
+		if fstree.WithAccess(root, func() error { return root.Remove(to) }, filepath.Dir(to)) == nil { // it was empty
+			return root.Rename(from, to)
+		}
+		names, err := listIn(root, from)
+		for _, name := range names {
+			err = errors.Join(err, mergeTree(root, filepath.Join(from, name), filepath.Join(to, name)))
+		}
+		return err
+	}, from, to)
+}

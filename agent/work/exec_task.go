@@ -1,0 +1,100 @@
+package work
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// setupForExec is the i-th task as it runs, which was given that.
+func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int, given cluster.Given) (*taskSetup, error) {
+	t := rec.Tasks[i]
+	p := r.node.newTaskSetup(*rec, i, taskID(r.id, t.Name, t.Attempt), r.driver(rec.spec(i)), func(string) {})
+	p.rendered, p.redactor = &renderResult{given: given}, newRedactor(p.alloc, p.spec, given)
+	p.scope = p.alloc.TaskScopeWith(p.node, p.spec.Name, p.taskDirs, given)
+	return p, p.configure(ctx)
+}
+
+// exec runs a command in the task.
+func (s *taskSetup) exec(ctx context.Context, e driver.Errand) (driver.Exit, error) {
+	within, ok := s.driver.(driver.Executor)
+	if !ok {
+		return driver.Exit{}, cluster.Errorf(cluster.CodeRejected, "exec in task %q: driver %q does not support exec", s.spec.Name, s.spec.Driver)
+	}
+	exit, err := within.Exec(ctx, s.task, e)
+	return exit, s.redactor.err(err)
+}
+
+// addChangeScript adds the script to the others, unless it is one of them.
+func addChangeScript(all []*cluster.ChangeScript, one *cluster.ChangeScript) []*cluster.ChangeScript {
+	if one == nil || slices.ContainsFunc(all, func(other *cluster.ChangeScript) bool { return reflect.DeepEqual(other, one) }) {
+		return all
+	}
+	return append(all, one)
+}
+
+// firstRenderScripts are those that run when a task has started with the files, too.
+func firstRenderScripts(k *renderResult) (all []*cluster.ChangeScript) {
+	for _, f := range k.files {
+		if f.onChange.mode == "script" && f.onChange.script != nil && f.onChange.script.RunOnFirstRender {
+			all = addChangeScript(all, f.onChange.script)
+		}
+	}
+	return all
+}
+
+// runChangeScripts runs scripts in the i-th task, one after the other, and says in its diary how they ended. What they write may be secret, and is
+// kept nowhere.
+func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i int, k *renderResult, scripts []*cluster.ChangeScript) {
+	for _, script := range scripts {
+		err := r.runChangeScript(ctx, &rec, i, k, script)
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil {
+			text := fmt.Sprintf("The change_script %s ran", script.Command)
+			r.post(ctx, func() { r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone) })
+			continue
+		}
+		text := fmt.Sprintf("The change_script %s failed: %v", script.Command, err)
+		r.log.Warn("template change_script failed", "task", rec.Tasks[i].Name, "err", err)
+		r.post(ctx, func() {
+			if script.FailOnError {
+				r.setRecord(r.rec.withFailure(i, text, now()), persistWrite)
+				return
+			}
+			r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone)
+		})
+	}
+}
+
+func (r *allocRunner) runChangeScript(ctx context.Context, rec *allocRecord, i int, k *renderResult, script *cluster.ChangeScript) error {
+	errTimeout := fmt.Errorf("timed out after %v", script.Timeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, script.Timeout, errTimeout)
+	defer cancel()
+	p, err := r.setupForExec(ctx, rec, i, k.given)
+	if err != nil {
+		return err
+	}
+	command := []string{p.scope.Interpolate(script.Command)}
+	for _, arg := range script.Args {
+		command = append(command, p.scope.Interpolate(arg))
+	}
+	exit, err := p.exec(ctx, driver.Errand{Command: command})
+	switch {
+	case errors.Is(context.Cause(ctx), errTimeout):
+		return errTimeout
+	case err != nil:
+		return err
+	case exit.Signal != 0:
+		return fmt.Errorf("killed by signal %d", exit.Signal)
+	case !exit.Successful():
+		return fmt.Errorf("exited with status %d", exit.Code)
+	}
+	return nil
+}

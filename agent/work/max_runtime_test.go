@@ -1,0 +1,128 @@
+package work
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// An instance ends by the clock of its node, also while no server can be reached and after the agent was started anew.
+func TestMaxRunDuration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, func(j *cluster.Job) { j.TaskGroups[0].MaxRunDuration = time.Hour }, "long"), nil)
+		sleep(30 * time.Minute)
+		n.stop()
+		n = w.start(0)
+		defer n.stop()
+		sleep(29 * time.Minute)
+		if len(w.running()) != 1 {
+			t.Fatalf("it ended too early: %s", eventTypes(taskState(t, w.alloc(a.ID), "long")))
+		}
+		sleep(2 * time.Minute)
+		got := w.alloc(a.ID)
+		if len(w.known()) != 0 || got.ClientStatus != cluster.ClientComplete || got.Details().ClientDescription != "allocation exceeded max_run_duration" {
+			t.Errorf("%v, %q, %s", got.ClientStatus, got.Details().ClientDescription, eventTypes(taskState(t, got, "long")))
+		}
+	})
+}
+
+// A task with a schedule runs between its starts and ends, and what is beside it does all the time.
+func TestTaskPausesOutsideSchedule(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) { // it is midnight
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Task("shop").Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "0 9 * * *", End: "30 17"}}
+		}, "shop", "log"), nil)
+		at := func(hour, minute int, want string) {
+			t.Helper()
+			begin := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+			sleep(time.Until(begin.Add(time.Duration(hour)*time.Hour + time.Duration(minute)*time.Minute)))
+			var names []string
+			for _, id := range w.running() {
+				names = append(names, strings.Split(id, "/")[1])
+			}
+			if got := strings.Join(names, " "); got != want {
+				t.Errorf("at %d:%02d %q run, want %q; %s", hour, minute, got, want, eventTypes(taskState(t, w.alloc(a.ID), "shop")))
+			}
+		}
+		at(8, 59, "log")
+		at(9, 1, "log shop")
+		at(17, 29, "log shop")
+		at(17, 31, "log")
+		if got := taskState(t, w.alloc(a.ID), "shop"); got.State != cluster.TaskPending || got.Failed {
+			t.Errorf("at rest: %+v", got)
+		}
+		at(24+9, 1, "log shop")
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		at(24+9, 5, "")
+	})
+}
+
+func TestPausedAllocIsHealthy(t *testing.T) {
+	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+		j.TaskGroups[0].Tasks[0].Schedule = &cluster.TaskSchedule{Cron: &cluster.TaskScheduleCron{Start: "0 9 * * *", End: "30 17"}}
+	}, "shop")
+	a.DeploymentID = cluster.ID{5}
+	r, next := newAllocRecord(a, false, "boot", second).applyTimeLimits(second)
+	if want := int64(9 * time.Hour); next != want || !r.Tasks[0].Paused || r.Tasks[0].Due != want {
+		t.Errorf("looked at again at %s, %+v", time.Duration(next), r.Tasks[0])
+	}
+	if got, _ := r.withDerivedState(second).decideHealth(true, int64(time.Minute)); got.Health != cluster.HealthHealthy {
+		t.Errorf("health %v", got.Health)
+	}
+}
+
+// What comes after the others has a limit: the next instance waits for it.
+func TestPoststopTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Second} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeBatch, withLifecycleHooks, "work", "clean"), nil)
+		sleep(59 * time.Minute)
+		if len(w.running()) != 1 {
+			t.Fatalf("it ended too early: %s", eventTypes(taskState(t, w.alloc(a.ID), "clean")))
+		}
+		sleep(2 * time.Minute)
+		if got := taskState(t, w.alloc(a.ID), "clean"); len(w.known()) != 0 || !got.Failed || got.Restarts != 0 {
+			t.Errorf("%v left, %s", w.known(), eventTypes(got))
+		}
+	})
+}
+
+// A job whose tasks stand in another order is changed in place: nothing is started anew, and the node goes on to follow it.
+func TestReorderedTasksUpdateInPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer func() { n.stop() }()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web", "log"), nil)
+		sleep(5 * time.Second)
+		next := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.Version = 1 }, "log", "web").Job
+		a = w.putAlloc(a, func(a *cluster.Allocation) { a.Job = next })
+		sleep(5 * time.Second)
+		if rec := n.node.runner(a.ID).record(); rec.Alloc.Job.Version != 1 || len(w.started()) != 2 {
+			t.Errorf("version %d, begun %v", rec.Alloc.Job.Version, w.started())
+		}
+		if got := w.alloc(a.ID).TaskStates; len(got) != 2 {
+			t.Errorf("%+v", got)
+		}
+		n.stop()
+		n = w.start(0)
+		sleep(time.Second)
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(10 * time.Second)
+		if got := w.alloc(a.ID); got.ClientStatus != cluster.ClientComplete || len(w.known()) != 0 || len(w.started()) != 2 {
+			t.Errorf("%v, left %v, begun %v", got.ClientStatus, w.known(), w.started())
+		}
+	})
+}

@@ -1,0 +1,60 @@
+package work
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+func metaFile(dir string) string { return filepath.Join(dir, "meta.json") }
+
+// readMeta is what the node's configuration says about it, and what people wrote while it ran.
+func readMeta(c Config) (cluster.NodeMeta, error) {
+	var dynamic map[string]*string
+	text, err := os.ReadFile(metaFile(c.Dir))
+	if err == nil {
+		err = json.Unmarshal(text, &dynamic)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return cluster.NewNodeMeta(c.Meta, dynamic), err
+}
+
+// serveMeta tells what people wrote about the node, and lets them write it.
+func (n *Node) serveMeta(w http.ResponseWriter, r *http.Request) error {
+	n.metaMu.Lock()
+	defer n.metaMu.Unlock()
+	if r.Method == http.MethodGet {
+		return writeJSON(w, r, n.meta)
+	}
+	var req cluster.NodeMetaRequest
+	if err := readJSON(r, &req); err != nil {
+		return err
+	}
+	next, err := n.meta.With(req.Meta)
+	if err != nil {
+		return err
+	}
+	text, err := json.Marshal(next.Dynamic)
+	if err == nil {
+		err = replaceFile(metaFile(n.config.Dir), text, true)
+	}
+	if err != nil {
+		return fmt.Errorf("write node metadata: %w", err)
+	}
+	n.meta = next
+	n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
+		changed := *self
+		changed.Meta = next.Meta
+		changed.ComputedClass = changed.ComputeClass()
+		return &changed, true
+	})
+	return writeJSON(w, r, next)
+}

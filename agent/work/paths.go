@@ -1,0 +1,133 @@
+package work
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+
+	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/cluster"
+)
+
+// resolveTaskPath is where a path of a job file is in the allocation's directory: what is written without a slash, or with one, is in the task's own;
+// what begins with one of the task's directories, as the task sees them, is there. Nothing is outside.
+func resolveTaskPath(task, jobPath string, seen cluster.TaskDirs) (string, error) {
+	for _, dir := range []struct{ seen, place string }{
+		{seen.Alloc, "alloc"}, {seen.Local, task + "/local"}, {seen.Secrets, task + "/secrets"},
+	} {
+		if remainder, ok := strings.CutPrefix(jobPath, dir.seen+"/"); ok && dir.seen != "" {
+			return cleanInside(dir.place+"/"+remainder, jobPath)
+		}
+	}
+	return cleanInside(task+"/"+jobPath, jobPath)
+}
+
+var errOutsideAllocDir = errors.New("outside the allocation directory")
+
+func cleanInside(relPath, jobPath string) (string, error) {
+	clean := path.Clean(relPath)
+	if clean == "." || clean == ".." || strings.HasPrefix(clean, "../") || strings.Contains(jobPath, "\x00") {
+		return "", fmt.Errorf("%.200q is %w: use a path in local/, secrets/ or ../alloc/", jobPath, errOutsideAllocDir)
+	}
+	return clean, nil
+}
+
+// ownership is who a file belongs to, and who may do what with it.
+type ownership struct {
+	mode     fs.FileMode
+	uid, gid int // -1: unchanged
+}
+
+// replaceIn writes a file in the root so that readers see the old one or the new one, whole. No link leads out of the root.
+func replaceIn(root *os.Root, relPath string, text []byte, owner ownership) error {
+	return fstree.WithAccess(root, func() error { return writeAndRename(root, relPath, text, owner) }, path.Dir(relPath))
+}
+
+func writeAndRename(root *os.Root, relPath string, text []byte, owner ownership) error {
+	if err := root.MkdirAll(path.Dir(relPath), 0o755); err != nil {
+		return err
+	}
+	tmp := path.Join(path.Dir(relPath), "."+path.Base(relPath)+".new")
+	if err := fstree.RemoveAllIn(root, tmp); err != nil {
+		return err
+	}
+	file, err := root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.Write(text)
+	if err == nil && (owner.uid >= 0 || owner.gid >= 0) {
+		err = file.Chown(owner.uid, owner.gid)
+	}
+	if err == nil {
+		err = file.Chmod(owner.mode) // whatever the umask
+	}
+	if err = errors.Join(err, file.Close()); err == nil {
+		err = root.Rename(tmp, relPath)
+	}
+	if err != nil {
+		root.Remove(tmp)
+	}
+	return err
+}
+
+// readIn reads a file in the root, up to a size.
+func readIn(root *os.Root, relPath string, limit int64) ([]byte, error) {
+	file, err := root.OpenFile(relPath, os.O_RDONLY|nonBlocking, 0)
+	if err != nil {
+		return nil, err
+	}
+	return readAndClose(file, relPath, limit)
+}
+
+// errTooLarge is what a file is of which there is more than may be read.
+var errTooLarge = errors.New("is larger")
+
+// readAndClose reads an open file, and closes it.
+func readAndClose(file *os.File, relPath string, limit int64) ([]byte, error) {
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", relPath)
+	}
+	text, err := io.ReadAll(io.LimitReader(file, limit+1))
+	if err == nil && int64(len(text)) > limit {
+		err = fmt.Errorf("%s %w than %d MB", relPath, errTooLarge, limit>>20)
+	}
+	return text, err
+}
+
+// listIn lists a directory in the root. Unlike an fs.FS, it accepts paths that are not UTF-8.
+func listIn(root *os.Root, dir string) ([]string, error) {
+	file, err := root.OpenFile(dir, os.O_RDONLY|nonBlocking, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return file.Readdirnames(-1)
+}
+
+// clearDir removes the entries of a directory in the root, except those for which keep returns true.
+// The directory keeps its mode. It is not an error if it is missing or is not a directory.
+func clearDir(root *os.Root, dir string, keep func(name string) bool) error {
+	return fstree.WithAccess(root, func() error {
+		info, err := root.Lstat(dir)
+		if errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
+			return nil
+		}
+		names, err := listIn(root, dir)
+		for _, name := range names {
+			if !keep(name) {
+				err = errors.Join(err, fstree.RemoveAllIn(root, path.Join(dir, name)))
+			}
+		}
+		return err
+	}, dir)
+}

@@ -1,0 +1,57 @@
+package work
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// defaultSecretsMB is the default and minimum size of a task's secrets directory.
+const defaultSecretsMB = 1
+
+// mountSecrets has the task's secrets in memory alone, where this process may mount: then they are on no disk. megabytes is how much they may
+// take; 0 is 1.
+func (d allocDir) mountSecrets(task, owner string, mode os.FileMode, megabytes int) error {
+	dir := d.secrets(task)
+	if os.Geteuid() != 0 || isMountPoint(dir) {
+		return nil
+	}
+	uid, gid, ok := d.owner(task, owner)
+	if !ok {
+		uid, gid = 0, 0
+	}
+	options := fmt.Sprintf("size=%dm,mode=%o,uid=%d,gid=%d", max(megabytes, defaultSecretsMB), uint32(mode), uid, max(gid, 0))
+	mount := func(options string) error {
+		return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
+	}
+	err := mount(options + ",noswap")
+	if errors.Is(err, unix.EINVAL) { // a kernel before 6.4
+		err = mount(options)
+	}
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) { // root in a container that may not: they are in a folder, as without root
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("mount secrets of task %s: %w", task, err)
+	}
+	return nil
+}
+
+// isMountPoint reports whether something is mounted there.
+func isMountPoint(dir string) bool {
+	var here, above unix.Stat_t
+	return unix.Stat(dir, &here) == nil && unix.Stat(dir+"/..", &above) == nil && here.Dev != above.Dev
+}
+
+// unmountSecrets ends what conceal began: what was there is gone. A task that still has it open keeps it until it ends.
+func (d allocDir) unmountSecrets(task string) error {
+	dir := d.secrets(task)
+	if isMountPoint(dir) {
+		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
+			return fmt.Errorf("unmount secrets of task %s: %w", task, err)
+		}
+	}
+	return d.clearSecrets(task)
+}

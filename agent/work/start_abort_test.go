@@ -1,0 +1,48 @@
+package work
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// slowDriver is a driver that takes its time to give up a start, and to destroy tasks.
+type slowDriver struct{ driver.Driver }
+
+func (s slowDriver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
+	err := s.Driver.Start(ctx, t, notice)
+	sleepCtx(context.WithoutCancel(ctx), time.Second)
+	return err
+}
+
+func (s slowDriver) Destroy(ctx context.Context, id string) error {
+	if !sleepCtx(ctx, time.Second) {
+		return ctx.Err()
+	}
+	return s.Driver.Destroy(ctx, id)
+}
+
+// A task whose start was given up when the agent ended is destroyed by the next one, which has begun nothing that it could give up.
+func TestAbortedStartIsDestroyedByNextAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{startDelay: time.Hour} }
+		destroys := func(c *Config) { c.Drivers["fake"] = slowDriver{c.Drivers["fake"]} }
+		first := w.start(0, destroys)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
+		sleep(time.Minute)
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Second / 2)
+		first.stop()
+		second := w.start(0, destroys)
+		defer second.stop()
+		sleep(time.Minute)
+		if got := w.alloc(a.ID).ClientStatus; got != cluster.ClientComplete {
+			t.Errorf("it is %v", got)
+		}
+	})
+}

@@ -1,0 +1,297 @@
+package work
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// replacementChain is an instance of a database and all that replace it, as a node sees them: some never come here, some go before they began, some are
+// forgotten while they still end, and the agent and the servers come and go meanwhile.
+type replacementChain struct {
+	*testEnv
+	n         *testAgent
+	rand      *rand.Rand
+	all       []*cluster.Allocation // those of this node, oldest first
+	newest    cluster.ID            // of the one that should run; zero: it runs elsewhere
+	history   []string
+	snapshots []serverSnapshot
+}
+
+func (l *replacementChain) logf(format string, args ...any) {
+	l.history = append(l.history, fmt.Sprintf("%v ", time.Now().UTC().Format("04:05.000"))+fmt.Sprintf(format, args...))
+}
+
+// replace stops the newest of the line and has another take its place, here or on a node that this one knows nothing of. One that comes here may
+// stand by for a while first.
+func (l *replacementChain) replace(here bool) {
+	number := byte(len(l.history) + 2)
+	previous := l.newest
+	next := testAlloc(number, cluster.JobTypeService, func(j *cluster.Job) {
+		j.TaskGroups[0].ShutdownDelay = time.Duration(l.rand.IntN(3)) * time.Second
+		j.Version = uint64(len(l.history))
+	}, "db")
+	next.Ports = nil
+	next.Rare = &cluster.AllocationRare{PreviousAllocation: previous}
+	old := l.alloc(previous)
+	if old != nil && here && l.rand.IntN(2) == 0 {
+		l.logf("%s stands by for %s", next.ID, previous)
+		next = l.putAlloc(next, nil)
+		for range l.rand.IntN(4) {
+			sleep(time.Duration(l.rand.IntN(500)) * time.Millisecond)
+			l.checkExclusive()
+		}
+		select {
+		case <-l.n.done: // it is away
+		default:
+			if l.rand.IntN(4) == 0 {
+				l.logf("the agent is started anew")
+				l.n.stop()
+				l.n = l.start(0)
+			}
+		}
+	}
+	if old != nil {
+		l.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+	}
+	l.logf("%s replaces %s, here: %v", next.ID, previous, here)
+	l.newest = next.ID
+	if here {
+		l.all = append(l.all, l.putAlloc(next, nil))
+	}
+}
+
+func (l *replacementChain) randomStep() {
+	l.saveSnapshot()
+	switch what := l.rand.IntN(13); {
+	case what < 5:
+		l.replace(l.rand.IntN(4) > 0)
+	case what < 7 && len(l.all) > 0:
+		if a := l.all[l.rand.IntN(len(l.all))]; a.ID != l.newest {
+			l.logf("the servers forget %s", a.ID)
+			l.forget(a.ID)
+		}
+	case what < 9:
+		away := time.Duration(l.rand.IntN(4000)) * time.Millisecond
+		l.logf("the agent is away for %v", away)
+		l.n.stop()
+		if l.rand.IntN(2) == 0 {
+			l.replace(true)
+		}
+		sleep(away)
+		l.n = l.start(0)
+	case what < 10:
+		l.logf("the servers come or go")
+		l.setDown(l.rand.IntN(2) == 0)
+	case what < 11 && l.alloc(l.newest) != nil:
+		l.logf("%s takes another version in place", l.newest)
+		l.putAlloc(l.alloc(l.newest), nil)
+	case what < 13:
+		l.restoreSnapshot()
+	}
+}
+
+// serverSnapshot is a copy of the servers' state.
+type serverSnapshot struct {
+	index   uint64
+	allocs  map[cluster.ID]*cluster.Allocation
+	changed map[cluster.ID]uint64
+	newest  cluster.ID
+}
+
+// saveSnapshot remembers the servers' state, as a server does that does not hear of what comes then.
+func (l *replacementChain) saveSnapshot() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.snapshots = append(l.snapshots, serverSnapshot{l.index, maps.Clone(l.allocs), maps.Clone(l.changed), l.newest})
+}
+
+// restoreSnapshot has the servers go on from a copy that is some changes older.
+func (l *replacementChain) restoreSnapshot() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.snapshots[max(0, len(l.snapshots)-1-l.rand.IntN(4))]
+	l.logf("the cluster is re-formed from index %d, where %s was to run", c.index, c.newest)
+	l.epoch++
+	l.index, l.allocs, l.changed, l.newest = c.index, maps.Clone(c.allocs), maps.Clone(c.changed), c.newest
+	close(l.updated)
+	l.updated = make(chan struct{})
+}
+
+// checkExclusive fails if two of the line run at once.
+func (l *replacementChain) checkExclusive() {
+	if running := l.running(); len(running) > 1 {
+		l.t.Errorf("two instances on one directory: %v\n%s", running, strings.Join(l.history, "\n"))
+	}
+}
+
+// TestReplacementChainRunsOneAtOnce holds the invariant of follows through lives of its own.
+func TestReplacementChainRunsOneAtOnce(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(20) {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTmpfsTestEnv(t)
+			l := &replacementChain{testEnv: w, rand: rand.New(rand.NewPCG(seed, 0))}
+			rng2 := rand.New(rand.NewPCG(seed, 1)) // the drivers' own: they ask for scripts one at a time, beside the story
+			w.scripts["db"] = func(int) taskScript { return taskScript{ignoresSignals: rng2.IntN(2) == 0} }
+			l.n = w.start(0)
+			l.replace(true)
+			for range 40 {
+				l.randomStep()
+				for range 1 + l.rand.IntN(8) {
+					sleep(time.Duration(l.rand.IntN(500)) * time.Millisecond)
+					l.checkExclusive()
+				}
+			}
+			l.setDown(false)
+			l.replace(true)
+			sleep(2 * time.Minute)
+			if got := l.running(); len(got) != 1 || !strings.HasPrefix(got[0], l.newest.String()) {
+				t.Errorf("seed %d: in the end %v run, wanted is %s\n%s", seed, got, l.newest, strings.Join(l.history, "\n"))
+			}
+			l.saveSnapshot()
+			for id, a := range l.snapshots[len(l.snapshots)-1].allocs {
+				if id != l.newest && !a.ClientStatus.Terminal() {
+					t.Errorf("seed %d: in the end the servers take %s for %s\n%s", seed, id, a.ClientStatus, strings.Join(l.history, "\n"))
+				}
+			}
+			l.n.stop()
+		})
+		if t.Failed() {
+			t.Fatalf("seed %d", seed)
+		}
+	}
+}
+
+// TestStatusIsResentInNewEpoch: what the copy does not have of a node's reports it gets, also if its index is no smaller.
+func TestStatusIsResentInNewEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		defer n.stop()
+		l := &replacementChain{testEnv: w, rand: rand.New(rand.NewPCG(1, 0))}
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "db"), nil)
+		l.saveSnapshot()
+		sleep(time.Second)
+		l.restoreSnapshot()
+		w.putAlloc(testAlloc(2, cluster.JobTypeService, nil, "other"), nil)
+		sleep(time.Second)
+		if got := w.alloc(a.ID).ClientStatus; got != cluster.ClientRunning {
+			t.Errorf("the servers take for %s what runs", got)
+		}
+	})
+}
+
+// TestStopFromNewEpochIsApplied: its index may be smaller than that of a change which nobody knows any more.
+func TestStopFromNewEpochIsApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		l := &replacementChain{testEnv: w, n: w.start(0), rand: rand.New(rand.NewPCG(1, 0))}
+		defer func() { l.n.stop() }()
+		l.replace(true)
+		l.saveSnapshot()
+		for range 5 {
+			w.putAlloc(w.alloc(l.newest), nil)
+		}
+		sleep(time.Second)
+		l.restoreSnapshot()
+		l.replace(true)
+		sleep(10 * time.Second)
+		if got := l.running(); len(got) != 1 || !strings.HasPrefix(got[0], l.newest.String()) {
+			t.Errorf("%v run, wanted is %s", got, l.newest)
+		}
+	})
+}
+
+// TestMustWaitFor says which allocations may begin beside one that still ends.
+func TestMustWaitFor(t *testing.T) {
+	before := testAlloc(1, cluster.JobTypeService, nil, "db")
+	before.Index = 1
+	for _, c := range []struct {
+		name string
+		edit func(*cluster.Allocation)
+		want bool
+	}{
+		{"the same instance", func(a *cluster.Allocation) { a.Ports = nil }, true},
+		{"another instance", func(a *cluster.Allocation) { a.Index, a.Ports = 2, nil }, false},
+		{"another instance with its port", func(a *cluster.Allocation) { a.Index = 2 }, true},
+		{"the group has another name now", func(a *cluster.Allocation) {
+			a.Ports, a.TaskGroup, a.Index = nil, "h", 0
+			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Name = "h" }, "db").Job
+		}, true},
+		{"another group of the job", func(a *cluster.Allocation) {
+			a.Ports, a.TaskGroup = nil, "h"
+			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) {
+				j.TaskGroups = append(j.TaskGroups, j.TaskGroups[0])
+				j.TaskGroups[1].Name = "h"
+			}, "db").Job
+		}, false},
+		{"another job", func(a *cluster.Allocation) {
+			a.Ports = nil
+			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) { j.ID = "other" }, "db").Job
+		}, false},
+		{"another job with its port", func(a *cluster.Allocation) {
+			a.Job = testAlloc(2, cluster.JobTypeService, func(j *cluster.Job) { j.ID = "other" }, "db").Job
+		}, true},
+		{"itself", func(a *cluster.Allocation) { a.ID = before.ID }, false},
+	} {
+		a := testAlloc(2, cluster.JobTypeService, nil, "db")
+		a.Index, a.Ports = 1, slices.Clone(before.Ports)
+		c.edit(a)
+		if got := mustWaitFor(a, before); got != c.want {
+			t.Errorf("%s: %v", c.name, got)
+		}
+	}
+}
+
+// TestIsStopping: it may be wanted again by servers that were re-formed, and ends all the same.
+func TestIsStopping(t *testing.T) {
+	task := func(reason stopReason) taskRecord {
+		return taskRecord{TaskState: cluster.TaskState{State: cluster.TaskRunning}, Stage: stageRunning, Shutdown: taskShutdown{Why: reason}}
+	}
+	idle, dead := taskRecord{}, taskRecord{TaskState: cluster.TaskState{State: cluster.TaskDead}}
+	for _, c := range []struct {
+		name  string
+		tasks []taskRecord
+		want  bool
+	}{
+		{"runs", []taskRecord{task(reasonNone)}, false},
+		{"is started anew", []taskRecord{task(reasonRestart)}, false},
+		{"was asked to end", []taskRecord{dead, task(reasonStop)}, true},
+		{"has a task that goes on", []taskRecord{task(reasonStop), task(reasonNone)}, false},
+		{"has not begun", []taskRecord{idle}, false},
+	} {
+		for i := range c.tasks {
+			c.tasks[i].Name = []string{"db", "side"}[i]
+		}
+		if got := (allocRecord{Alloc: testAlloc(1, cluster.JobTypeService, nil, "db", "side"), Tasks: c.tasks}).isStopping(); got != c.want {
+			t.Errorf("one that %s goes: %v", c.name, got)
+		}
+	}
+}
+
+// TestStoppingAllocsAreAppliedFirst: between two that a node takes, one that waits may look whether it has to.
+func TestStoppingAllocsAreAppliedFirst(t *testing.T) {
+	var all []*cluster.Allocation
+	for i, stops := range []bool{false, false, true, true} {
+		a := testAlloc(byte(i+1), cluster.JobTypeService, nil, "db")
+		if stops {
+			a.DesiredStatus = cluster.DesiredStop
+		}
+		all = append(all, a)
+	}
+	got := ""
+	for _, a := range sortForApply(all, func(id cluster.ID) bool { return id != all[0].ID && id != all[2].ID }) {
+		got += fmt.Sprint(slices.Index(all, a) + 1)
+	}
+	if got != "4213" {
+		t.Errorf("they are taken in the order %s", got)
+	}
+}

@@ -1,0 +1,299 @@
+package work
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+const second = int64(time.Second)
+
+func TestDecideRestart(t *testing.T) {
+	fail := cluster.RestartPolicy{Attempts: 2, Interval: 10 * time.Second, Delay: 4 * time.Second, Mode: cluster.RestartModeFail}
+	slow := fail
+	slow.Mode = cluster.RestartModeDelay
+	never := fail
+	never.Attempts = 0
+	for _, c := range []struct {
+		name   string
+		policy cluster.RestartPolicy
+		window restartWindow
+		o      attemptOutcome
+		now    int64
+		jitter float64
+		want   restartDecision
+	}{
+		{"first failure", fail, restartWindow{Start: 100}, attemptOutcome{}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 1}}},
+		{"jitter", fail, restartWindow{Start: 100}, attemptOutcome{}, 200, 1, restartDecision{Action: restartAgain, Delay: 5 * time.Second, Window: restartWindow{100, 1}}},
+		{"second failure", fail, restartWindow{100, 1}, attemptOutcome{}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 2}}},
+		{"one too many", fail, restartWindow{100, 2}, attemptOutcome{}, 200, 0, restartDecision{Action: restartFail, Window: restartWindow{100, 3}}},
+		{"one too many, a new window", fail, restartWindow{100, 2}, attemptOutcome{}, 100 + 10*second, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100 + 10*second, 1}}},
+		{"never started", fail, restartWindow{}, attemptOutcome{}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{200, 1}}},
+		{"delay mode", slow, restartWindow{second, 2}, attemptOutcome{}, 3 * second, 1, restartDecision{Action: restartAgain, Delay: 8 * time.Second, Window: restartWindow{second, 3}}},
+		{"a service that succeeds", fail, restartWindow{100, 0}, attemptOutcome{Success: true}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 1}}},
+		{"a batch task that succeeds", fail, restartWindow{100, 2}, attemptOutcome{Success: true, Batch: true}, 200, 0, restartDecision{Action: restartNone, Window: restartWindow{100, 2}}},
+		{"a batch task that fails", fail, restartWindow{100, 0}, attemptOutcome{Batch: true}, 200, 0, restartDecision{Action: restartAgain, Delay: 4 * time.Second, Window: restartWindow{100, 1}}},
+		{"hopeless", slow, restartWindow{}, attemptOutcome{Unrecoverable: true}, 200, 0, restartDecision{Action: restartFail}},
+		{"no restarts", never, restartWindow{100, 0}, attemptOutcome{}, 200, 0, restartDecision{Action: restartFail, Window: restartWindow{100, 0}}},
+		{"no restarts, a service that succeeds", never, restartWindow{100, 0}, attemptOutcome{Success: true}, 200, 0, restartDecision{Action: restartFail, Window: restartWindow{100, 0}}},
+		{"no restarts, a batch task that succeeds", never, restartWindow{100, 0}, attemptOutcome{Success: true, Batch: true}, 200, 0, restartDecision{Action: restartNone, Window: restartWindow{100, 0}}},
+	} {
+		got := decideRestart(c.policy, c.window, c.o, c.now, c.jitter)
+		if (got.Reason == "") != (got.Action == restartNone) {
+			t.Errorf("%s: reason %q", c.name, got.Reason)
+		}
+		got.Reason = ""
+		if got != c.want {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestNextStep(t *testing.T) {
+	const now = 1000 * second
+	ms := func(n int64) int64 { return now + n*int64(time.Millisecond) }
+	running := taskRecord{Stage: stageRunning, Attempt: 1, Oldest: 1, TaskState: cluster.TaskState{State: cluster.TaskRunning}}
+	with := func(t taskRecord, edit func(*taskRecord)) taskRecord { edit(&t); return t }
+	ending := func(reason stopReason, signal, kill int64) taskRecord {
+		return with(running, func(t *taskRecord) { t.Shutdown = taskShutdown{Why: reason, SignalAt: signal, KillAt: kill} })
+	}
+	dead := func(failed bool) taskRecord {
+		return taskRecord{TaskState: cluster.TaskState{State: cluster.TaskDead, Failed: failed}}
+	}
+	watching, acting := pendingOp{Watching: true}, pendingOp{Acting: true}
+	both := pendingOp{Watching: true, Acting: true}
+	starting := taskRecord{Stage: stageStarting, Attempt: 1, Oldest: 1}
+	ended := taskRecord{Stage: stageExited, Attempt: 1, Oldest: 1}
+	for _, c := range []struct {
+		name    string
+		want    desiredState
+		tasks   []taskRecord
+		flights []pendingOp
+		unsaved bool
+		step    step
+	}{
+		{"new", desiredState{}, []taskRecord{{}}, nil, false, step{Action: actNewAttempt}},
+		{"new, unwanted", desiredState{Stop: true}, []taskRecord{{}}, nil, false, step{Action: actFinish}},
+		{"new, held back", desiredState{Blocked: true}, []taskRecord{{}}, nil, false, step{}},
+		{"new, but nothing can be written", desiredState{}, []taskRecord{{}}, nil, true, step{}},
+		{"waits for its restart", desiredState{}, []taskRecord{{Due: ms(5)}}, nil, false, step{Until: ms(5)}},
+		{"the restart is due", desiredState{}, []taskRecord{{Due: ms(0)}}, nil, false, step{Action: actNewAttempt}},
+		{"on record as begun", desiredState{}, []taskRecord{starting}, nil, false, step{Action: actStart}},
+		{"being started", desiredState{}, []taskRecord{starting}, []pendingOp{acting}, false, step{}},
+		{"being started, unwanted", desiredState{Stop: true}, []taskRecord{starting}, []pendingOp{acting}, false, step{Action: actAbort}},
+		{"being started, told to give up", desiredState{Stop: true}, []taskRecord{starting}, []pendingOp{{Acting: true, Aborting: true}}, false, step{}},
+		{"on record as begun, unwanted", desiredState{Stop: true}, []taskRecord{starting}, nil, false, step{Action: actDestroy}},
+		{"runs, nobody looks", desiredState{}, []taskRecord{running}, nil, false, step{Action: actWatch}},
+		{"runs, looking failed", desiredState{}, []taskRecord{running}, []pendingOp{{WatchAt: ms(9)}}, false, step{Until: ms(9)}},
+		{"runs", desiredState{}, []taskRecord{running}, []pendingOp{watching}, false, step{}},
+		{"runs, unwanted", desiredState{Stop: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
+		{"runs, unwanted and in a hurry", desiredState{Stop: true, Immediate: true}, []taskRecord{running}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: now}},
+		{"leaves the service list", desiredState{Stop: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Until: ms(5)}},
+		{"leaves the service list, in a hurry", desiredState{Stop: true, Immediate: true}, []taskRecord{ending(reasonStop, ms(5), 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
+		{"has left it", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
+		{"is being asked to end", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, 0)}, []pendingOp{both}, false, step{}},
+		{"was asked to end", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, ms(7))}, []pendingOp{watching}, false, step{Until: ms(7)}},
+		{"does not end", desiredState{Stop: true}, []taskRecord{ending(reasonStop, now, now)}, []pendingOp{watching}, false, step{Action: actDestroy}},
+		{"a user restarts it", desiredState{}, []taskRecord{ending(reasonRestart, now, 0)}, []pendingOp{watching}, false, step{Action: actSignal}},
+		{"a user restarts it, then it is unwanted", desiredState{Stop: true}, []taskRecord{ending(reasonRestart, now, ms(7))}, []pendingOp{watching}, false, step{Action: actBeginStop, Reason: reasonStop, SignalAt: ms(3000)}},
+		{"its sibling failed", desiredState{}, []taskRecord{dead(true), running}, []pendingOp{{}, watching}, false, step{Action: actBeginStop, Task: 1, Reason: reasonSibling, SignalAt: ms(1000)}},
+		{"its sibling is done", desiredState{}, []taskRecord{dead(false), running}, []pendingOp{{}, watching}, false, step{}},
+		{"its sibling failed before it began", desiredState{}, []taskRecord{dead(true), {}}, nil, false, step{Action: actFinish, Task: 1}},
+		{"ended", desiredState{}, []taskRecord{ended}, nil, false, step{Action: actDestroy}},
+		{"ended, not on disk", desiredState{}, []taskRecord{ended}, nil, true, step{}},
+		{"ended, being destroyed", desiredState{}, []taskRecord{ended}, []pendingOp{acting}, false, step{}},
+		{"ended, destroying failed", desiredState{}, []taskRecord{ended}, []pendingOp{{RetryAt: ms(3)}}, false, step{Until: ms(3)}},
+		{"all over", desiredState{}, []taskRecord{dead(false), dead(false)}, nil, false, step{}},
+		{"the earliest counts", desiredState{}, []taskRecord{{Due: ms(9)}, {Due: ms(2)}, {Due: ms(5)}}, nil, false, step{Until: ms(2)}},
+		{"one waits, another acts", desiredState{}, []taskRecord{{Due: ms(9)}, ended}, nil, false, step{Action: actDestroy, Task: 1}},
+	} {
+		a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].ShutdownDelay = 2 * time.Second
+			for i := range j.TaskGroups[0].Tasks {
+				j.TaskGroups[0].Tasks[i].ShutdownDelay = time.Second
+			}
+		}, "a", "b", "c")
+		for i := range c.tasks {
+			c.tasks[i].Name = string(rune('a' + i))
+		}
+		flights := append(c.flights, make([]pendingOp, 3)...)
+		got := nextStep(c.want, allocState{allocRecord: allocRecord{Alloc: a, Tasks: c.tasks}, Ops: flights, Now: now, Unsaved: c.unsaved})
+		if got != c.step {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.step)
+		}
+	}
+}
+
+// healthyRecord is a record of a deployment whose tasks all run and whose check passes since second 10.
+func healthyRecord(edit func(*allocRecord)) allocRecord {
+	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+		j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Type: "tcp"}, {Type: "tcp", Name: "soft", OnUpdate: cluster.OnUpdateIgnore}}}}
+		j.TaskGroups[0].Update.MinHealthyTime, j.TaskGroups[0].Update.HealthyDeadline = 10*time.Second, 60*time.Second
+	}, "a", "b")
+	a.DeploymentID = cluster.ID{5}
+	r := newAllocRecord(a, false, "boot", second)
+	for i := range r.Tasks {
+		r = r.withNewAttempt(i, 2*second).withStarted(i, 10*second)
+	}
+	r = r.withCheckResult(r.checks()[0].id, cluster.CheckSuccess).withDerivedState(10 * second)
+	if edit != nil {
+		edit(&r)
+	}
+	return r
+}
+
+func TestHealth(t *testing.T) {
+	fails := func(r *allocRecord) { *r = r.withCheckResult(r.checks()[0].id, cluster.CheckFailure) }
+	for _, c := range []struct {
+		name string
+		edit func(*allocRecord) // at second 12
+		now  int64
+		want cluster.HealthStatus
+		next int64
+	}{
+		{"too early", nil, 19, cluster.HealthUnknown, 20},
+		{"long enough", nil, 20, cluster.HealthHealthy, 0},
+		{"a check fails", fails, 30, cluster.HealthUnknown, 70},
+		{"a check fails for too long", fails, 70, cluster.HealthUnhealthy, 0},
+		{"a check that does not count fails", func(r *allocRecord) { *r = r.withCheckResult(r.checks()[1].id, cluster.CheckFailure) }, 20, cluster.HealthHealthy, 0},
+		{"only the tasks count", func(r *allocRecord) {
+			fails(r)
+			r.Alloc = testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Update.HealthCheck = cluster.HealthCheckTaskStates }, "a", "b")
+			r.Alloc.DeploymentID = cluster.ID{5}
+		}, 20, cluster.HealthHealthy, 0},
+		{"a task ended", func(r *allocRecord) { *r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 12 * second}) }, 20, cluster.HealthUnknown, 70},
+		{"a task failed for good", func(r *allocRecord) {
+			*r = r.withStartFailure(0, cluster.EventDriverFailure, cluster.EventDetails{Message: "no"}, true, stepInput{Now: 12 * second})
+		}, 13, cluster.HealthUnhealthy, 0},
+		{"a task runs again", func(r *allocRecord) {
+			*r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 12 * second}).withDerivedState(12*second).withDestroyed(0).withNewAttempt(0, 13*second).withStarted(0, 13*second)
+			*r = r.withCheckResult(r.checks()[0].id, cluster.CheckSuccess).withDerivedState(13 * second)
+		}, 20, cluster.HealthUnknown, 23},
+		{"an image takes its time", func(r *allocRecord) { r.Tasks[1].Tried, r.Tasks[1].Stage = 0, stageStarting }, 1000, cluster.HealthUnknown, 0},
+		{"no deployment", func(r *allocRecord) {
+			r.Alloc = testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Migrate.MinHealthyTime = 15 * time.Second }, "a", "b")
+		}, 20, cluster.HealthUnknown, 25},
+		{"no deployment, and only the tasks count", func(r *allocRecord) {
+			fails(r)
+			r.Alloc = testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) { j.TaskGroups[0].Migrate.HealthCheck = cluster.HealthCheckTaskStates }, "a", "b")
+		}, 20, cluster.HealthHealthy, 0},
+		{"no deployment, and nothing that migrates", func(r *allocRecord) { r.Alloc = testAlloc(1, cluster.JobTypeSystem, nil, "a", "b") }, 20, cluster.HealthUnknown, 0},
+		{"decided before", func(r *allocRecord) { r.Health = cluster.HealthHealthy; fails(r) }, 100, cluster.HealthHealthy, 0},
+		{"another deployment takes it over", func(r *allocRecord) {
+			a := *r.Alloc
+			a.DeploymentID = cluster.ID{6}
+			r.Health = cluster.HealthHealthy
+			*r = r.withAlloc(&a, false, 15*second).withDerivedState(15 * second)
+		}, 24, cluster.HealthUnknown, 25},
+	} {
+		r := healthyRecord(c.edit).withDerivedState(12 * second)
+		got, next := r.decideHealth(true, c.now*second)
+		if got.Health != c.want || next != c.next*second {
+			t.Errorf("%s: %v, again at %d s, want %v at %d s", c.name, got.Health, next/second, c.want, c.next)
+		}
+		if (got.HealthTime == c.now*second) != (c.want != r.Health) {
+			t.Errorf("%s: decided at %d s", c.name, got.HealthTime/second)
+		}
+	}
+	if got, _ := healthyRecord(nil).decideHealth(false, 20*second); got.Health != cluster.HealthUnknown {
+		t.Error("decided by what nobody has seen")
+	}
+}
+
+func TestPassing(t *testing.T) {
+	check := []cluster.Check{{Type: "tcp"}}
+	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+		g := &j.TaskGroups[0]
+		g.Services = []cluster.Service{{Name: "group", Checks: check}, {Name: "bare"}}
+		g.Tasks[1].Services = []cluster.Service{{Name: "own"}}
+	}, "a", "b")
+	r := newAllocRecord(a, false, "boot", 1)
+	bits := func(r allocRecord) uint64 { return r.withDerivedState(2).Passing }
+	if got := bits(r); got != 0 {
+		t.Errorf("before the start: %b", got)
+	}
+	r = r.withNewAttempt(1, 1).withStarted(1, 1)
+	if got := bits(r); got != 0b100 {
+		t.Errorf("only the second runs: %b", got)
+	}
+	r = r.withNewAttempt(0, 1).withStarted(0, 1)
+	if got := bits(r); got != 0b110 {
+		t.Errorf("both run: %b", got)
+	}
+	r = r.withCheckResult(r.checks()[0].id, cluster.CheckSuccess)
+	if got := bits(r); got != 0b111 {
+		t.Errorf("the check passes: %b", got)
+	}
+	if got := bits(r.withShutdown(0, reasonRestart, 5, 2)); got != 0b100 {
+		t.Errorf("the first is to end: %b", got)
+	}
+	r = r.withExit(0, driver.Exit{}, stepInput{Now: 3}).withDerivedState(3)
+	if r.Passing != 0b100 || len(r.Checks) != 0 {
+		t.Errorf("the first ended: %b, %v", r.Passing, r.Checks)
+	}
+}
+
+func TestStatusMovesForward(t *testing.T) {
+	a := testAlloc(1, cluster.JobTypeService, nil, "a", "b")
+	r := newAllocRecord(a, false, "boot", 1).withDerivedState(1)
+	if r.Status != cluster.ClientPending {
+		t.Errorf("new: %v", r.Status)
+	}
+	r = r.withNewAttempt(0, 1).withStarted(0, 1).withDerivedState(1)
+	if r.Status != cluster.ClientRunning {
+		t.Errorf("one runs: %v", r.Status)
+	}
+	r = r.withExit(0, driver.Exit{Code: 1}, stepInput{Now: 2}).withDerivedState(2)
+	if r.Status != cluster.ClientRunning {
+		t.Errorf("one waits to run again: %v", r.Status)
+	}
+	r = r.withStartFailure(1, cluster.EventDriverFailure, cluster.EventDetails{Message: "no"}, true, stepInput{Now: 2}).withDerivedState(2)
+	if r.Status != cluster.ClientRunning || !r.hasFailed() {
+		t.Errorf("one failed, another has not ended: %v", r.Status)
+	}
+	r = r.withFinished(0, 3).withDerivedState(3)
+	if r.Status != cluster.ClientFailed || r.isDone() {
+		t.Errorf("all ended: %v, over %v", r.Status, r.isDone())
+	}
+	if r = r.withDestroyed(0).withDestroyed(1); !r.isDone() {
+		t.Error("not over")
+	}
+}
+
+// TestExitBeforeSignalIsRecorded: its diary says that it was asked, whichever is noticed first.
+// What lives for a moment has ended before its start is on record: its diary and its times are in order all the same.
+func TestExitTimeIsNotBeforeStart(t *testing.T) {
+	r := newAllocRecord(testAlloc(1, cluster.JobTypeBatch, nil, "a"), false, "boot", 1).withNewAttempt(0, 2).withStarted(0, 9)
+	got := r.withExit(0, driver.Exit{At: time.Unix(0, 7)}, stepInput{Now: 12}).Tasks[0]
+	if got.FinishedAt < got.StartedAt || got.FinishedAt > 12 {
+		t.Errorf("started at %d, ended at %d", got.StartedAt, got.FinishedAt)
+	}
+	for i, e := range got.Events[1:] {
+		if e.Time < got.Events[i].Time {
+			t.Errorf("%s at %d comes after %s at %d", e.Type, e.Time, got.Events[i].Type, got.Events[i].Time)
+		}
+	}
+}
+
+func TestExitBeforeSignalIsRecorded(t *testing.T) {
+	a := testAlloc(1, cluster.JobTypeService, nil, "a")
+	r := newAllocRecord(a, false, "boot", 1).withNewAttempt(0, 1).withStarted(0, 1)
+	at := stepInput{Now: 5, MaxKill: time.Minute, desiredState: desiredState{Stop: true}}
+	for _, c := range []struct {
+		name string
+		r    allocRecord
+		want string
+	}{
+		{"asked, on record", r.withShutdown(0, reasonStop, 2, 2).withStopSignal(0, time.Second, 3), "Killing, Terminated, Killed"},
+		{"asked, not yet on record", r.withShutdown(0, reasonStop, 2, 2), "Killing, Terminated, Killed"},
+		{"not asked", r.withShutdown(0, reasonStop, 9, 2), "Waiting for shutdown delay, Terminated, Killed"},
+		{"not wanted to end", r, "Terminated, Killed"},
+	} {
+		got := c.r.withExit(0, driver.Exit{Signal: 2}, at)
+		if want := "Received, Task Setup, Started, " + c.want; eventTypes(got.Tasks[0].TaskState) != want {
+			t.Errorf("%s: %s", c.name, eventTypes(got.Tasks[0].TaskState))
+		}
+	}
+}

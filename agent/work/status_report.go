@@ -1,0 +1,178 @@
+package work
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// statusReporter carries to the servers what became of allocations. An update is the whole state of its allocation, so of
+// several that wait only the newest is sent. A change that somebody may wait for is sent at once if nothing was sent
+// for a while; after each sending there is a pause in which more collects.
+type statusReporter struct {
+	send   func(ctx context.Context, updates []cluster.AllocUpdate) error
+	onSent func(cluster.AllocUpdate) // called after the servers have the update
+	log    *slog.Logger
+
+	wake chan struct{} // holds one token while there is something new
+	mu   sync.Mutex    // guards what follows
+	// pending are the updates not sent yet; order is that of their arrival.
+	pending map[cluster.ID]cluster.AllocUpdate
+	order   []cluster.ID
+	urgent  bool
+}
+
+const (
+	reportInterval = 150 * time.Millisecond // between two reports
+	reportDelay    = 100 * time.Millisecond // of what is not urgent
+	maxReportBatch = 1000                   // updates in one report
+)
+
+func newStatusReporter(send func(context.Context, []cluster.AllocUpdate) error, sent func(cluster.AllocUpdate), log *slog.Logger) *statusReporter {
+	return &statusReporter{send: send, onSent: sent, log: log, wake: make(chan struct{}, 1), pending: map[cluster.ID]cluster.AllocUpdate{}}
+}
+
+// enqueue takes an update to be sent. It never blocks.
+func (r *statusReporter) enqueue(u cluster.AllocUpdate, urgent bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, ok := r.pending[u.ID]; !ok {
+		r.order = append(r.order, u.ID)
+	}
+	r.pending[u.ID] = u
+	r.urgent = r.urgent || urgent
+	r.notify()
+}
+
+func (r *statusReporter) notify() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeBatch removes the oldest updates to send them.
+func (r *statusReporter) takeBatch() []cluster.AllocUpdate {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := min(len(r.order), maxReportBatch)
+	batch := make([]cluster.AllocUpdate, n)
+	for i, id := range r.order[:n] {
+		batch[i] = r.pending[id]
+		delete(r.pending, id)
+	}
+	r.order = append([]cluster.ID(nil), r.order[n:]...)
+	r.urgent = r.urgent && len(r.order) > 0
+	if len(r.order) > 0 {
+		r.notify()
+	}
+	return batch
+}
+
+// requeue returns what could not be sent, unless something newer of the same allocation waits.
+func (r *statusReporter) requeue(batch []cluster.AllocUpdate) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, u := range batch {
+		if _, ok := r.pending[u.ID]; !ok {
+			r.pending[u.ID] = u
+			r.order = append(r.order, u.ID)
+		}
+	}
+	r.urgent = true
+	r.notify()
+}
+
+func (r *statusReporter) isUrgent() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.urgent
+}
+
+// run sends until ctx ends. What fails is tried again, for ever.
+func (r *statusReporter) run(ctx context.Context) {
+	failures := 0
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.wake:
+		}
+		if !r.isUrgent() && !r.waitForBatch(ctx) {
+			return
+		}
+		pause := reportInterval
+		if err := r.flush(ctx); err != nil {
+			if ctx.Err() != nil {
+				return
+			}
+			failures++
+			pause = backoff(failures)
+			const warnAfter = 3 // in a row; fewer belong to every change of leaders
+			if failures == warnAfter {
+				r.log.Warn("cannot send status reports to the servers; retrying", "err", err)
+			}
+		} else {
+			failures = 0
+		}
+		if !sleepCtx(ctx, pause) {
+			return
+		}
+	}
+}
+
+// waitForBatch lets updates that are not urgent collect. It reports false when ctx ended.
+func (r *statusReporter) waitForBatch(ctx context.Context) bool {
+	timer := time.NewTimer(reportDelay)
+	defer timer.Stop()
+	for !r.isUrgent() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-timer.C:
+			return true
+		case <-r.wake:
+		}
+	}
+	return true
+}
+
+// flush sends what waits, one report's worth.
+func (r *statusReporter) flush(ctx context.Context) error {
+	batch := r.takeBatch()
+	if len(batch) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	if err := r.send(ctx, batch); err != nil {
+		r.requeue(batch)
+		return err
+	}
+	for _, u := range batch {
+		r.onSent(u)
+	}
+	return nil
+}
+
+// backoff is how long to wait after that many failures in a row: 0.1 s to 5 s, and up to a quarter more.
+func backoff(failures int) time.Duration {
+	d := min(100*time.Millisecond<<min(failures-1, 10), 5*time.Second)
+	return d + rand.N(d/4)
+}
+
+// sleepCtx waits. It reports false when ctx ended first.
+func sleepCtx(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return false
+	case <-timer.C:
+		return true
+	}
+}

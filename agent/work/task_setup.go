@@ -1,0 +1,201 @@
+package work
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/cluster/cluster/agent/artifact"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// taskSetup is a task on the way to its driver.
+type taskSetup struct {
+	client   *Node
+	alloc    *cluster.Allocation
+	spec     *cluster.Task
+	node     *cluster.Node
+	driver   driver.Driver
+	dirs     allocDir
+	taskDirs cluster.TaskDirs // the task's directories as the task sees them
+	scope    cluster.Scope
+	rendered *renderResult // what the cluster gives the task; nil: nothing
+	task     driver.Task   // what its driver needs to know, as far as it is known
+	notice   func(string)  // is told what takes long
+	redactor redactor      // of what the scope has had so far
+
+	payload   string             // the dispatch payload's path in local/; "" if there is none
+	artifacts []cluster.Artifact // those that were fetched, interpolated
+}
+
+// setupSteps are the steps of it, in their order. Each is taken before every start, and finds what the one before that has left.
+var setupSteps = []func(*taskSetup, context.Context) error{
+	(*taskSetup).makeDirs,
+	(*taskSetup).writePayload,
+	(*taskSetup).fetchArtifacts,
+	(*taskSetup).renderTemplates,
+	(*taskSetup).attachVolumes,
+	(*taskSetup).checkNetworkSupport,
+	(*taskSetup).configure,
+	(*taskSetup).deferOwnerToDriver,
+}
+
+// setUpTask makes the directories of the i-th task, with what belongs into them, and says all that its driver needs to know. Its error
+// and its notices tell nothing that the task was given.
+func (n *Node) setUpTask(ctx context.Context, r allocRecord, i int, id string, d driver.Driver, notice func(string)) (*taskSetup, error) {
+	p := n.newTaskSetup(r, i, id, d, notice)
+	p.notice = func(text string) { notice(p.redactor.text(text)) }
+	for _, step := range setupSteps {
+		if err := step(p, ctx); err != nil {
+			return nil, p.redactor.err(err)
+		}
+	}
+	return p, nil
+}
+
+// newTaskSetup is the i-th task before its first step.
+func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, notice func(string)) *taskSetup {
+	a, spec, dirs := r.Alloc, r.spec(i), n.allocDir(r.Alloc.ID)
+	self, seen := n.self.Load(), taskDirs(d, dirs, spec.Name)
+	scope := a.TaskScope(self, spec.Name, seen)
+	var own driver.Network
+	ports := a.PortsFor(spec.Name, self)
+	inside, implicit := n.taskImplicitNetwork(spec)
+	if r.Network != nil && !a.Group().OwnNetwork() {
+		ports = mapPorts(ports, inside)
+	}
+	if r.Network != nil && (implicit || a.Group().OwnNetwork()) {
+		own = n.networkFiles(a.ID).driverNetwork(r.Network.Namespace, r.Network.Hostname)
+	}
+	return &taskSetup{client: n, alloc: a, spec: spec, node: self, driver: d, dirs: dirs, taskDirs: seen, scope: scope, notice: notice, task: driver.Task{
+		ID:         id,
+		AllocID:    a.ID,
+		Namespace:  a.Namespace(),
+		JobID:      a.JobID(),
+		Group:      a.TaskGroup,
+		Name:       spec.Name,
+		Driver:     spec.Driver,
+		NodeID:     self.ID,
+		NodeName:   self.Name,
+		User:       cmp.Or(scope.Interpolate(spec.User), defaultUser(d)),
+		Resources:  a.Granted(spec),
+		Cores:      a.Grant(spec.Name).Cores,
+		Ports:      ports,
+		AllocDir:   dirs.shared(),
+		LocalDir:   dirs.local(spec.Name),
+		SecretsDir: dirs.secrets(spec.Name),
+		LogConfig:  spec.LogConfig,
+		Network:    own,
+	}}
+}
+
+// defaultUser is as whom the driver runs tasks that name nobody; "" is the agent's user.
+func defaultUser(d driver.Driver) string {
+	if r, ok := d.(driver.Resident); ok {
+		return r.User()
+	}
+	return ""
+}
+
+func (s *taskSetup) makeDirs(context.Context) error {
+	l := s.client.dirLayout(s.alloc, s.spec)
+	if err := s.dirs.create(s.spec.Name, s.task.User, l); err != nil {
+		return err
+	}
+	if !s.spec.Informed() {
+		return nil
+	}
+	return s.dirs.mountSecrets(s.spec.Name, s.task.User, l.secretsMode, s.spec.Resources.SecretsMB)
+}
+
+// writePayload gives the task of a dispatched job what the job was launched with, if it asks for it.
+func (s *taskSetup) writePayload(context.Context) error {
+	if s.spec.DispatchPayload == nil || len(s.alloc.Job.Payload) == 0 {
+		return nil
+	}
+	s.payload = strings.TrimPrefix(s.scope.Interpolate(s.spec.DispatchPayload.File), s.taskDirs.Local+"/") // as the task names it
+	return s.dirs.writePayload(s.spec.Name, s.payload, s.task.User, s.alloc.Job.Payload)
+}
+
+// fetchArtifacts brings what the task needs from elsewhere, one after the other: a later one may replace what an earlier one brought.
+func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
+	if len(s.spec.Artifacts) == 0 {
+		return nil
+	}
+	scope := s.scope
+	if s.spec.Informed() { // which headers and options may name
+		k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, false, s.notice)
+		s.redactor = newRedactor(s.alloc, s.spec, k.given)
+		if err != nil {
+			return err
+		}
+		scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
+	}
+	into := artifact.Place{Root: string(s.dirs), Task: s.spec.Name, UID: -1, GID: -1}
+	if uid, gid, ok := lookupOwner(s.task.User); ok {
+		into.UID, into.GID = uid, gid
+	}
+	for _, a := range s.spec.Artifacts {
+		a.GetterSource, a.RelativeDest = scope.Interpolate(a.GetterSource), scope.Interpolate(a.RelativeDest)
+		a.GetterOptions, _ = scope.InterpolateValue(a.GetterOptions).(map[string]string)
+		a.GetterHeaders, _ = scope.InterpolateValue(a.GetterHeaders).(map[string]string)
+		if a.RelativeDest != "" {
+			relPath, err := resolveTaskPath(s.spec.Name, a.RelativeDest, s.taskDirs)
+			if err != nil {
+				return withCause(cluster.CauseFileMissing, driver.Invalidf("fetch artifact: destination %w", err))
+			}
+			a.RelativeDest = "../" + relPath + strings.Repeat("/", len(a.RelativeDest)-len(strings.TrimRight(a.RelativeDest, "/")))
+		}
+		err := withCause(cluster.CauseFileMissing, s.client.fetcher.Fetch(ctx, a, into, s.notice))
+		if errors.Is(err, artifact.ErrInvalid) {
+			return driver.Invalidf("%w", err)
+		}
+		if err != nil {
+			return err
+		}
+		s.artifacts = append(s.artifacts, a)
+	}
+	return nil
+}
+
+// renderTemplates gives the task its secrets, its tokens and the files that are made of templates. It waits for what is not there yet.
+func (s *taskSetup) renderTemplates(ctx context.Context) error {
+	if !s.spec.Informed() {
+		return nil
+	}
+	k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, true, s.notice)
+	s.redactor = newRedactor(s.alloc, s.spec, k.given)
+	if err != nil {
+		return err
+	}
+	s.rendered = &k
+	s.scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
+	return nil
+}
+
+// configure resolves what the task's environment and its driver's options name.
+func (s *taskSetup) configure(context.Context) error {
+	devices := s.alloc.Grant(s.spec.Name).Devices
+	paths, missing := s.node.Files(devices)
+	if missing != "" {
+		return fmt.Errorf("attach the task's devices: %s no longer exists", missing)
+	}
+	s.task.Devices = paths
+	var given cluster.Given
+	if s.rendered != nil {
+		given = s.rendered.given
+	}
+	s.task.Env = s.scope.Env()
+	if s.rendered != nil || s.alloc.Job.Dispatched {
+		s.task.Verbatim = s.verbatim(given)
+	}
+	s.task.Config, _ = s.scope.InterpolateValue(s.spec.Config).(map[string]any)
+	if _, ok := s.driver.(driver.Mounter); ok {
+		onNode := s.alloc.TaskScopeWith(s.node, s.spec.Name, s.dirs.hostDirs(s.spec.Name), given)
+		s.task.NodeConfig, _ = onNode.InterpolateValue(s.spec.Config).(map[string]any)
+	}
+	return nil
+}

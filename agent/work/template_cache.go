@@ -1,0 +1,112 @@
+package work
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// The answers to a task's lookups are cached in two files, so that it can restart without a server.
+
+// lookupCacheFile has all answers. It is in the task's secrets directory, so a reboot removes it.
+func lookupCacheFile(task string) string { return path.Join(task, "secrets", ".cluster") }
+
+// offlineCacheFile is a copy on disk. It exists only if no answer contains a secret.
+func offlineCacheFile(task string) string { return path.Join(task, "private", "lookups.json") }
+
+// maxLookupCache limits how much of either file is read.
+const maxLookupCache = 64 << 20
+
+// cachedLookup is an element of the JSON array in either file.
+type cachedLookup struct {
+	Lookup cluster.Lookup
+	Found  *cluster.Found
+}
+
+// hasSecret reports whether the answer contains a token, or the items of a variable.
+func (c cachedLookup) hasSecret() bool {
+	return c.Found.Token != nil || slices.ContainsFunc(c.Found.Variables, func(v *cluster.Variable) bool { return len(v.Items) > 0 })
+}
+
+// saveLookups caches the answers that the kit was made of. The task's next start begins with them.
+func (d allocDir) saveLookups(task string, k *renderResult) error {
+	all := make([]cachedLookup, 0, len(k.results))
+	for q, found := range k.results {
+		if found != nil && slices.Contains(k.lookups, q) {
+			all = append(all, cachedLookup{q, found})
+		}
+	}
+	slices.SortFunc(all, func(a, b cachedLookup) int {
+		return cmp.Or(strings.Compare(string(a.Lookup.Kind), string(b.Lookup.Kind)), strings.Compare(a.Lookup.Namespace, b.Lookup.Namespace), strings.Compare(a.Lookup.Name, b.Lookup.Name))
+	})
+	text, err := json.Marshal(all)
+	if err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(string(d))
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	err = replaceIn(root, lookupCacheFile(task), text, ownership{0o600, -1, -1})
+	if len(all) > 0 && !slices.ContainsFunc(all, cachedLookup.hasSecret) {
+		return errors.Join(err, writeDurably(root, offlineCacheFile(task), text))
+	}
+	if removed := root.Remove(offlineCacheFile(task)); !errors.Is(removed, fs.ErrNotExist) {
+		err = errors.Join(err, removed)
+	}
+	return err
+}
+
+// writeDurably replaces a private file so that it survives a power loss.
+func writeDurably(root *os.Root, name string, text []byte) error {
+	if old, err := readIn(root, name, int64(len(text))); err == nil && bytes.Equal(old, text) {
+		return nil
+	}
+	if err := replaceIn(root, name, text, ownership{0o600, -1, -1}); err != nil {
+		return err
+	}
+	file, err := root.OpenFile(name, os.O_WRONLY|nonBlocking, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), file.Close())
+}
+
+// cachedLookups returns the answers that keep cached since the last reboot, or nil.
+func (d allocDir) cachedLookups(task string) map[cluster.Lookup]*cluster.Found {
+	return d.readLookups(lookupCacheFile(task))
+}
+
+// offlineLookups returns the answers that keep cached on disk, or nil.
+func (d allocDir) offlineLookups(task string) map[cluster.Lookup]*cluster.Found {
+	return d.readLookups(offlineCacheFile(task))
+}
+
+func (d allocDir) readLookups(name string) map[cluster.Lookup]*cluster.Found {
+	root, err := os.OpenRoot(string(d))
+	if err != nil {
+		return nil
+	}
+	defer root.Close()
+	text, err := readIn(root, name, maxLookupCache)
+	var all []cachedLookup
+	if err != nil || json.Unmarshal(text, &all) != nil {
+		return nil
+	}
+	known := map[cluster.Lookup]*cluster.Found{}
+	for _, one := range all {
+		if one.Found != nil {
+			known[one.Lookup] = one.Found
+		}
+	}
+	return known
+}

@@ -1,0 +1,564 @@
+package work
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// variableLookup is a lookup of a variable, and what it finds.
+func variableLookup(path string, items map[string]string) (cluster.Lookup, *cluster.Found) {
+	return cluster.Lookup{Kind: cluster.LookupVariable, Name: path}, &cluster.Found{Variables: []*cluster.Variable{{Path: path, Items: items}}}
+}
+
+// withTemplate gives the task a template.
+func withTemplate(t cluster.Template) func(*cluster.Job) {
+	return func(j *cluster.Job) {
+		task := &j.TaskGroups[0].Tasks[0]
+		task.Templates = append(task.Templates, t)
+	}
+}
+
+func (e *testEnv) file(a *cluster.Allocation, relPath string) string {
+	text, err := os.ReadFile(filepath.Join(e.dir, "alloc", a.ID.String(), relPath))
+	if err != nil {
+		return "(" + err.Error() + ")"
+	}
+	return string(text)
+}
+
+// finish stops the allocation and the agent. What was secret is gone then.
+func (e *testEnv) finish(n *testAgent, a *cluster.Allocation) {
+	e.t.Helper()
+	e.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+	sleep(10 * time.Second)
+	n.stop()
+	left, err := os.ReadDir(filepath.Join(e.dir, "alloc", a.ID.String(), "web", "secrets"))
+	if err != nil || len(left) != 0 {
+		e.t.Errorf("after its end a task's secrets have %v: %v", left, err)
+	}
+}
+
+// TestTaskWaitsForSecret: it starts when that is there, says what it waits for meanwhile, and is started anew with another one.
+func TestTaskWaitsForSecret(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ with nomadVar "shop/db" }}PASSWORD={{ .password }}{{ end }}`, DestPath: "secrets/db.env", Envvars: true, Perms: "0600", ChangeMode: "restart"}), "web"), nil)
+		sleep(3 * time.Second)
+		if start := w.started(); len(start) != 0 {
+			t.Errorf("%v began without its secret", start)
+		}
+		if events := w.alloc(a.ID).TaskStates[0].Events; !strings.Contains(events[len(events)-1].Details.Message, "cluster var put shop/db") {
+			t.Errorf("the last event is %+v", events[len(events)-1].Details)
+		}
+		w.store(variableLookup("shop/db", map[string]string{"password": "first"}))
+		sleep(time.Second)
+		if got := w.file(a, "web/secrets/db.env"); len(w.started()) != 1 || got != "PASSWORD=first" {
+			t.Errorf("%v began with %q", w.started(), got)
+		}
+		w.store(variableLookup("shop/other", map[string]string{"password": "x"}))
+		sleep(10 * time.Second)
+		if len(w.started()) != 1 {
+			t.Errorf("after a change of another variable: %v", w.started())
+		}
+		w.store(variableLookup("shop/db", map[string]string{"password": "second"}))
+		sleep(10 * time.Second)
+		if got := w.file(a, "web/secrets/db.env"); len(w.started()) != 2 || got != "PASSWORD=second" {
+			t.Errorf("%v began with %q", w.started(), got)
+		}
+		if state := w.alloc(a.ID).TaskStates[0]; state.Failed || state.State != cluster.TaskRunning {
+			t.Errorf("it is %+v", state)
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestTaskWaitsForReferencedItem: a variable without it is none. A task that runs and loses it keeps what it has.
+func TestTaskWaitsForReferencedItem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("shop/db", map[string]string{"user": "ann"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			task := &j.TaskGroups[0].Tasks[0]
+			task.Secrets = []cluster.Secret{{Name: "db", Provider: "nomad", Path: "shop/db"}}
+			task.Env = map[string]string{"PASSWORD": "${secret.db.password}"}
+		}, "web"), nil)
+		lastMessage := func(want string) {
+			t.Helper()
+			events := w.alloc(a.ID).TaskStates[0].Events
+			if last := events[len(events)-1].Details.Message; !strings.Contains(last, want) {
+				t.Errorf("the last event is %q, want %q", last, want)
+			}
+		}
+		sleep(3 * time.Second)
+		if len(w.started()) != 0 {
+			t.Errorf("%v began without its password", w.started())
+		}
+		lastMessage(`variable "shop/db" has no item "password": cluster var put -merge shop/db password=VALUE`)
+		w.store(variableLookup("shop/db", map[string]string{"user": "ann", "password": "x"}))
+		sleep(time.Second)
+		if len(w.started()) != 1 {
+			t.Errorf("with its password there are %v", w.started())
+		}
+		w.store(variableLookup("shop/db", map[string]string{"user": "ann"}))
+		sleep(10 * time.Second)
+		if len(w.started()) != 1 {
+			t.Errorf("after the password was taken away there are %v", w.started())
+		}
+		lastMessage("the task keeps its current files")
+		w.finish(n, a)
+	})
+}
+
+// TestSecretSurvivesAgentRestartAndServerOutage: what runs goes on, and starts again, while nobody answers.
+func TestSecretSurvivesAgentRestartAndServerOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("shop/db", map[string]string{"password": "first"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ with nomadVar "shop/db" }}{{ .password }}{{ end }}`, DestPath: "local/db", ChangeMode: "restart"}), "web"), nil)
+		sleep(2 * time.Second)
+		n.stop()
+		n = w.start(0)
+		sleep(30 * time.Second)
+		if len(w.started()) != 1 {
+			t.Errorf("a new agent started %v", w.started())
+		}
+		n.stop()
+		w.setDown(true)
+		n = w.start(0)
+		sleep(time.Second)
+		if !n.restart(a.ID) {
+			t.Fatal("the agent does not listen")
+		}
+		sleep(10 * time.Second)
+		if len(w.started()) != 2 || w.file(a, "web/local/db") != "first" {
+			t.Errorf("without servers there are %v, with %q", w.started(), w.file(a, "web/local/db"))
+		}
+		w.store(variableLookup("shop/db", map[string]string{"password": "second"}))
+		w.setDown(false)
+		sleep(20 * time.Second)
+		if len(w.started()) != 3 || w.file(a, "web/local/db") != "second" {
+			t.Errorf("with servers there are %v, with %q", w.started(), w.file(a, "web/local/db"))
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestTimestampDoesNotTriggerRerender: a template that says when it was made is made anew with what it reads, not with what others read, nor because its
+// task took a while to start.
+func TestTimestampDoesNotTriggerRerender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["web"] = func(int) taskScript { return taskScript{startDelay: 2 * time.Second} }
+		n := w.start(0)
+		w.store(variableLookup("a", map[string]string{"k": "1"}))
+		w.store(variableLookup("b", map[string]string{"k": "1"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			withTemplate(cluster.Template{EmbeddedTmpl: `{{ (nomadVar "a").k }} {{ timestamp }}`, DestPath: "local/a", ChangeMode: "restart"})(j)
+			withTemplate(cluster.Template{EmbeddedTmpl: `{{ (nomadVar "b").k }}`, DestPath: "local/b", ChangeMode: "noop"})(j)
+		}, "web"), nil)
+		sleep(5 * time.Second)
+		before := w.file(a, "web/local/a")
+		w.store(variableLookup("b", map[string]string{"k": "2"}))
+		sleep(20 * time.Second)
+		if after := w.file(a, "web/local/a"); after != before || w.file(a, "web/local/b") != "2" || len(w.started()) != 1 {
+			t.Errorf("from %q to %q, begun %v", before, after, w.started())
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestChangeModeScript in the task, with what that was given; it may end the task.
+func TestChangeModeScript(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("a", map[string]string{"k": "1"}))
+		script := cluster.ChangeScript{Command: "${NOMAD_TASK_DIR}/reload", Args: []string{"${K}", "$K"}, Timeout: 5 * time.Second, RunOnFirstRender: true}
+		harsh := cluster.ChangeScript{Command: "check", Timeout: 5 * time.Second, FailOnError: true}
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			withTemplate(cluster.Template{EmbeddedTmpl: `K={{ (nomadVar "a").k }}`, DestPath: "local/a", Envvars: true, ChangeMode: "script", ChangeScript: &script})(j)
+			withTemplate(cluster.Template{EmbeddedTmpl: `{{ (nomadVar "a").k }}`, DestPath: "local/b", ChangeMode: "script", ChangeScript: &script})(j)
+			withTemplate(cluster.Template{EmbeddedTmpl: `{{ (nomadVar "b").k }}`, DestPath: "local/c", ChangeMode: "script", ChangeScript: &harsh})(j)
+		}, "web"), nil)
+		last := func() string {
+			events := w.alloc(a.ID).TaskStates[0].Events
+			return events[len(events)-1].Details.Message
+		}
+		expect := func(want ...string) {
+			t.Helper()
+			sleep(10 * time.Second)
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			if !slices.Equal(w.execs, want) {
+				t.Errorf("ran %q, want %q", w.execs, want)
+			}
+			w.execs = nil
+		}
+		w.store(variableLookup("b", map[string]string{"k": "1"}))
+		local := filepath.Join(w.dir, "alloc", a.ID.String(), "web", "local")
+		expect(local + "/reload 1 $K: K=1")
+		w.store(variableLookup("a", map[string]string{"k": "2"}))
+		expect(local + "/reload 2 $K: K=2")
+		if got := last(); got != "The change_script ${NOMAD_TASK_DIR}/reload ran" {
+			t.Errorf("the diary says %q", got)
+		}
+		n.stop()
+		n = w.start(0) // it knows the files of the former agent
+		expect()
+
+		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) { return driver.Exit{Code: 3}, nil }
+		w.store(variableLookup("a", map[string]string{"k": "3"}))
+		expect(local + "/reload 3 $K: K=3")
+		if got := last(); !strings.HasSuffix(got, "failed: exited with status 3") || len(w.running()) != 1 {
+			t.Errorf("the diary says %q, and there run %v", got, w.running())
+		}
+		w.onExec = func(ctx context.Context, _ driver.Errand) (driver.Exit, error) {
+			<-ctx.Done()
+			return driver.Exit{}, ctx.Err()
+		}
+		w.store(variableLookup("b", map[string]string{"k": "2"}))
+		expect("check: K=3")
+		sleep(time.Minute)
+		state := w.alloc(a.ID).TaskStates[0]
+		if !state.Failed || state.State != cluster.TaskDead || len(w.running()) != 0 || !slices.ContainsFunc(state.Events, func(e cluster.TaskEvent) bool {
+			return e.Type == cluster.EventNotRestarting && strings.Contains(e.Details.Message, "check failed: timed out after 5s")
+		}) {
+			t.Errorf("it is %+v", state)
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestChangeModeSignalAndNoop by a signal, or not at all.
+func TestChangeModeSignalAndNoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("a", map[string]string{"k": "1"}))
+		w.store(variableLookup("b", map[string]string{"k": "1"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			withTemplate(cluster.Template{EmbeddedTmpl: `{{ (nomadVar "a").k }}`, DestPath: "local/a", ChangeMode: "signal", ChangeSignal: "SIGHUP"})(j)
+			withTemplate(cluster.Template{EmbeddedTmpl: `{{ (nomadVar "b").k }}`, DestPath: "local/b", ChangeMode: "noop"})(j)
+		}, "web"), nil)
+		sleep(2 * time.Second)
+		w.store(variableLookup("b", map[string]string{"k": "2"}))
+		sleep(10 * time.Second)
+		if w.file(a, "web/local/b") != "2" || len(w.signals) != 0 {
+			t.Errorf("%q, signals %v", w.file(a, "web/local/b"), w.signals)
+		}
+		w.store(variableLookup("a", map[string]string{"k": "2"}))
+		sleep(10 * time.Second)
+		if w.file(a, "web/local/a") != "2" || len(w.signals) != 1 || !strings.HasSuffix(w.signals[0], " SIGHUP") || len(w.started()) != 1 {
+			t.Errorf("%q, signals %v, begun %v", w.file(a, "web/local/a"), w.signals, w.started())
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestFailedTemplateWriteIsRetried: there may be room for it later.
+func TestFailedTemplateWriteIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("tls", map[string]string{"cert": "old"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ (nomadVar "tls").cert }}`, DestPath: "local/tls/cert", ChangeMode: "signal", ChangeSignal: "SIGHUP"}), "web"), nil)
+		sleep(2 * time.Second)
+		dir := filepath.Join(w.dir, "alloc", a.ID.String(), "web", "local", "tls")
+		if err := errors.Join(os.Rename(dir, dir+".away"), os.WriteFile(dir, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		w.store(variableLookup("tls", map[string]string{"cert": "new"}))
+		sleep(time.Minute)
+		lastMessage := 0
+		for _, e := range w.alloc(a.ID).TaskStates[0].Events {
+			if strings.Contains(e.DisplayMessage(), "keeps its current files: write template local/tls/cert: ") {
+				lastMessage++
+			}
+		}
+		if lastMessage != 1 || len(w.sentSignals()) != 0 {
+			t.Errorf("while it cannot be written its task is told of it by %v, and the diary %d times", w.sentSignals(), lastMessage)
+		}
+		if err := errors.Join(os.Remove(dir), os.Rename(dir+".away", dir)); err != nil {
+			t.Fatal(err)
+		}
+		sleep(time.Minute)
+		if got := w.file(a, "web/local/tls/cert"); got != "new" || len(w.sentSignals()) != 1 {
+			t.Errorf("when it can be written it is %q, signals %v", got, w.sentSignals())
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestChangeDuringSplayIsApplied: a task that hears of the first one a while later has the second one too.
+func TestChangeDuringSplayIsApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("a", map[string]string{"k": "1"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ (nomadVar "a").k }}`, DestPath: "local/a", ChangeMode: "signal", ChangeSignal: "SIGHUP", Splay: time.Hour}), "web"), nil)
+		sleep(2 * time.Second)
+		for _, k := range []string{"2", "3"} {
+			w.store(variableLookup("a", map[string]string{"k": k}))
+			sleep(time.Millisecond)
+		}
+		sleep(3 * time.Hour)
+		if got := w.file(a, "web/local/a"); got != "3" || len(w.sentSignals()) != 2 {
+			t.Errorf("the file is %q, signals %v", got, w.sentSignals())
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestTaskKeepsFilesWhenItemIsRenamed: what runs is not started anew with nothing in an item's place, and is when that is back.
+func TestTaskKeepsFilesWhenItemIsRenamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("shop/db", map[string]string{"password": "first"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ with nomadVar "shop/db" }}{{ .password }}{{ .note }}{{ end }}`, DestPath: "local/db", ChangeMode: "restart"}), "web"), nil)
+		sleep(2 * time.Second)
+		message := func() string {
+			events := w.alloc(a.ID).TaskStates[0].Events
+			return events[len(events)-1].DisplayMessage()
+		}
+		w.store(variableLookup("shop/db", map[string]string{"passwort": "second"}))
+		sleep(10 * time.Second)
+		if len(w.started()) != 1 || w.file(a, "web/local/db") != "first" {
+			t.Errorf("after the item was renamed: %v, with %q", w.started(), w.file(a, "web/local/db"))
+		}
+		if !strings.Contains(message(), "no value for .password any more") {
+			t.Errorf("it says %q", message())
+		}
+		w.store(variableLookup("shop/db", map[string]string{"password": "third"}))
+		sleep(10 * time.Second)
+		if len(w.started()) != 2 || w.file(a, "web/local/db") != "third" {
+			t.Errorf("after it was back: %v, with %q", w.started(), w.file(a, "web/local/db"))
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestPendingRestartKeepsRemovedValue: the task uses its turn, for which others wait, and starts with the change that it asked for it with.
+func TestPendingRestartKeepsRemovedValue(t *testing.T) {
+	query, renamed := variableLookup("many", map[string]string{"w": "two"})
+	for name, later := range map[string]*cluster.Found{"renamed": renamed, "purged": {}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			w.restartSlots = make(chan struct{})
+			n := w.start(0)
+			w.store(variableLookup("many", map[string]string{"v": "one"}))
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+				EmbeddedTmpl: `V={{ with nomadVar "many" }}{{ .v }}{{ end }}`, DestPath: "secrets/env", Envvars: true, ChangeMode: "restart"}), "web"), nil)
+			expect := func(starts int, file string) {
+				t.Helper()
+				sleep(10 * time.Second)
+				if got := w.file(a, "web/secrets/env"); len(w.started()) != starts || len(w.running()) != 1 || got != file {
+					t.Errorf("%s: %v began and %v run, with %q; want %d starts, and %q", name, w.started(), w.running(), got, starts, file)
+				}
+			}
+			expect(1, "V=one")
+			w.store(variableLookup("many", map[string]string{"v": "two"}))
+			expect(1, "V=two")
+			w.store(query, later)
+			expect(1, "V=two")
+			close(w.restartSlots)
+			expect(2, "V=two")
+			events := w.alloc(a.ID).TaskStates[0].Events
+			if got := events[len(events)-1].DisplayMessage(); !strings.Contains(got, "keeps its current files") {
+				t.Errorf("%s: it says %q", name, got)
+			}
+			w.store(variableLookup("many", map[string]string{"v": "three"}))
+			expect(3, "V=three")
+			w.finish(n, a)
+		})
+	}
+}
+
+// TestDelayedRestartUsesNewestValue: a wrong password that was mended meanwhile stops no other instance.
+func TestDelayedRestartUsesNewestValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.restartSlots = make(chan struct{})
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ (nomadVar "db").password }}`, DestPath: "local/db", ChangeMode: "restart"}), "web"), nil)
+		for _, password := range []string{"first", "wrong", "mended"} {
+			w.store(variableLookup("db", map[string]string{"password": password}))
+			sleep(10 * time.Second)
+		}
+		close(w.restartSlots)
+		sleep(10 * time.Second)
+		if got := w.file(a, "web/local/db"); len(w.started()) != 2 || got != "mended" {
+			t.Errorf("%v began, with %q", w.started(), got)
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestPendingRestartSurvivesAgentRestart, although the new file is in place already.
+func TestPendingRestartSurvivesAgentRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.restartSlots = make(chan struct{})
+		n := w.start(0)
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ (nomadVar "db").password }}`, DestPath: "local/db", ChangeMode: "restart"}), "web"), nil)
+		for _, password := range []string{"first", "second"} {
+			w.store(variableLookup("db", map[string]string{"password": password}))
+			sleep(10 * time.Second)
+		}
+		n.stop()
+		close(w.restartSlots)
+		n = w.start(0)
+		sleep(10 * time.Second)
+		if got := w.file(a, "web/local/db"); len(w.started()) != 2 || got != "second" {
+			t.Errorf("%v began, with %q", w.started(), got)
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestTaskWaitsForRenderableValue: one that is there, and that the template can do nothing with, may be another one soon.
+func TestTaskWaitsForRenderableValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0)
+		w.store(variableLookup("shop/db", map[string]string{"passwort": "geheim"}))
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{
+			EmbeddedTmpl: `{{ with nomadVar "shop/db" }}{{ .password | base64Decode }}{{ end }}`, DestPath: "local/db", ErrMissingKey: true}), "web"), nil)
+		for _, row := range []struct{ key, value, want string }{
+			{"password", "*geheim*", `key "password" not found`}, {"password", "aGk=", "not valid in this base64 encoding"},
+		} {
+			sleep(5 * time.Second)
+			events := w.alloc(a.ID).TaskStates[0].Events
+			if got := events[len(events)-1].DisplayMessage(); len(w.started()) != 0 || !strings.Contains(got, row.want) || strings.Contains(got, "geheim") {
+				t.Errorf("%v began, and it says %q, want %q", w.started(), got, row.want)
+			}
+			w.store(variableLookup("shop/db", map[string]string{row.key: row.value}))
+		}
+		sleep(5 * time.Second)
+		if len(w.started()) != 1 || w.file(a, "web/local/db") != "hi" {
+			t.Errorf("%v began with %q", w.started(), w.file(a, "web/local/db"))
+		}
+		w.finish(n, a)
+	})
+}
+
+// TestHostTemplateRequiresPermission: without it a path leads nowhere but into the task's directory.
+func TestHostTemplateRequiresPermission(t *testing.T) {
+	source := filepath.Join(t.TempDir(), "site.tpl")
+	if err := os.WriteFile(source, []byte(`{{ env "NOMAD_TASK_NAME" }}, {{ file "`+source+`" | len }}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		permitted   bool
+		file, event string
+	}{{true, "web, ", "Started"}, {false, "no such file", "Not Restarting"}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.start(0, func(config *Config) { config.MachineFiles = c.permitted })
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{SourcePath: source, DestPath: "local/site"}), "web"), nil)
+			sleep(3 * time.Second)
+			if got := w.file(a, "web/local/site"); !strings.Contains(got, c.file) {
+				t.Errorf("permitted: %v: the file is %q", c.permitted, got)
+			}
+			if got := eventTypes(w.alloc(a.ID).TaskStates[0]); !strings.Contains(got, c.event) {
+				t.Errorf("permitted: %v: the task's events are %s", c.permitted, got)
+			}
+			w.finish(n, a)
+		})
+	}
+}
+
+// TestInvalidTemplateSourceFails is said to be none, and not tried again.
+func TestInvalidTemplateSourceFails(t *testing.T) {
+	dir := t.TempDir()
+	for name, c := range map[string]struct {
+		text []byte
+		want string
+	}{
+		"program": {[]byte("\x7fELF\x00{{ x"), "is not a text file"},
+		"long":    {make([]byte, maxTemplateSize+1), "is larger than 4 MB"},
+	} {
+		source := filepath.Join(dir, name)
+		if err := os.WriteFile(source, c.text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			n := w.start(0, func(config *Config) { config.MachineFiles = true })
+			a := w.putAlloc(testAlloc(1, cluster.JobTypeService, withTemplate(cluster.Template{SourcePath: source, DestPath: "local/x"}), "web"), nil)
+			sleep(3 * time.Second)
+			state := w.alloc(a.ID).TaskStates[0]
+			if !slices.ContainsFunc(state.Events, func(e cluster.TaskEvent) bool { return strings.Contains(e.DisplayMessage(), c.want) }) || !state.Failed {
+				t.Errorf("%s: it is %+v, want it to end with %q", name, state, c.want)
+			}
+			w.finish(n, a)
+		})
+	}
+}
+
+// TestManyTemplatesShareOneQuery: they wait for changes with one request, and cost little memory.
+func TestManyTemplatesShareOneQuery(t *testing.T) {
+	const tasks, each, limit = 50, 20, 5 << 20
+	heap := map[int]uint64{}
+	for _, count := range []int{0, each} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTmpfsTestEnv(t)
+			w.store(variableLookup("shop/db", map[string]string{"password": "first"}))
+			n := w.start(0)
+			defer n.stop()
+			var all []*cluster.Allocation
+			for i := range tasks {
+				all = append(all, w.putAlloc(testAlloc(byte(i+1), cluster.JobTypeService, func(j *cluster.Job) {
+					for k := range count {
+						withTemplate(cluster.Template{EmbeddedTmpl: `{{ with nomadVar "shop/db" }}{{ .password }}{{ end }}`, DestPath: "local/" + strconv.Itoa(k), ChangeMode: "noop"})(j)
+					}
+				}, "web"), nil))
+			}
+			sleep(time.Minute)
+			w.mu.Lock()
+			before := w.lookupCalls
+			w.mu.Unlock()
+			sleep(time.Hour)
+			w.mu.Lock()
+			req := w.lookupCalls - before
+			w.mu.Unlock()
+			if req != 0 || len(w.started()) != tasks {
+				t.Errorf("%d tasks began, and ask %d times an hour where nothing changes", len(w.started()), req)
+			}
+			debug.FreeOSMemory()
+			var m runtime.MemStats
+			runtime.ReadMemStats(&m)
+			heap[count] = m.HeapAlloc
+			for _, a := range all {
+				w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+			}
+			sleep(10 * time.Second)
+		})
+	}
+	if heap[each] > heap[0]+limit {
+		t.Errorf("%d templates take %d KB", tasks*each, (heap[each]-heap[0])>>10)
+	}
+}

@@ -1,0 +1,316 @@
+package work
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shirou/gopsutil/v4/cpu"
+	"github.com/shirou/gopsutil/v4/disk"
+	"github.com/shirou/gopsutil/v4/mem"
+
+	"github.com/cluster/cluster/agent/history"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+const (
+	// sampleInterval is between two values of each figure that is kept: as often are drivers asked how they are.
+	sampleInterval = 30 * time.Second
+	// statsTimeout is for a task's driver. One that takes longer is asked about its other tasks the next time.
+	statsTimeout = 3 * time.Second
+)
+
+// usageHistory is what was measured of the machine and of its tasks in the last hours.
+type usageHistory struct {
+	mu          sync.Mutex // guards all
+	at          time.Time  // of the newest values; zero before the first
+	book        history.Book[cluster.ID, cluster.Subject]
+	tasks       []Measured // that ran last
+	host        hostCounters
+	checkCounts map[checkKey]checkCount // since the newest values
+}
+
+// Measured is what was found of a task.
+type Measured struct {
+	Alloc    *cluster.Allocation // not to be modified
+	Task     *cluster.Task       // likewise
+	Restarts int
+	CPU      float64 // percent of a core since the last time
+	driver.Stats
+
+	id        string // the driver's
+	start, at time.Time
+}
+
+// hostCounters only grow while the machine runs. One below 0 is not known.
+type hostCounters struct {
+	at                            time.Time
+	busy                          float64 // seconds, of all cores
+	read, written, received, sent float64 // bytes
+}
+
+// checked is a check of an allocation, and answered what it was answered.
+type (
+	checkKey struct {
+		alloc cluster.ID
+		cluster.Subject
+	}
+	checkCount struct{ passed, total int }
+)
+
+// sampleLoop measures again and again until ctx ends.
+func (n *Node) sampleLoop(ctx context.Context) {
+	l, host := &n.history, readHostCounters()
+	l.mu.Lock()
+	l.host = host
+	l.mu.Unlock()
+	for sleepCtx(ctx, sampleInterval) {
+		n.sampleUsage(ctx)
+	}
+}
+
+// countCheck keeps how a check was answered.
+func (h *usageHistory) countCheck(alloc cluster.ID, c allocCheck, good bool) {
+	of := checkKey{alloc, cluster.Subject{Task: c.task, Service: c.serviceName, Check: c.Name, Figure: cluster.FigurePassed}}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.checkCounts == nil {
+		h.checkCounts = map[checkKey]checkCount{}
+	}
+	a := h.checkCounts[of]
+	a.total++
+	if good {
+		a.passed++
+	}
+	h.checkCounts[of] = a
+}
+
+// sampleUsage adds a value to each series.
+func (n *Node) sampleUsage(ctx context.Context) {
+	tasks, host := n.sampleTasks(ctx), readHostCounters()
+	memory, full := float64(cluster.NotMeasured), float64(cluster.NotMeasured)
+	if m, err := mem.VirtualMemory(); err == nil {
+		memory = float64(m.Total - m.Available)
+	}
+	if d, err := disk.Usage(n.config.AllocDir); err == nil {
+		full = float64(d.Used)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+
+	l := &n.history
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.book.Next()
+	l.at = host.at
+	addHost := func(figure cluster.Figure, value float64) {
+		l.book.Add(cluster.ID{}, cluster.Subject{Figure: figure}, value)
+	}
+	elapsed := host.at.Sub(l.host.at)
+	addHost(cluster.FigureCPU, 100*ratePerSecond(l.host.busy, host.busy, elapsed))
+	addHost(cluster.FigureMemory, memory)
+	addHost(cluster.FigureDisk, full)
+	addHost(cluster.FigureRead, ratePerSecond(l.host.read, host.read, elapsed))
+	addHost(cluster.FigureWritten, ratePerSecond(l.host.written, host.written, elapsed))
+	addHost(cluster.FigureReceived, ratePerSecond(l.host.received, host.received, elapsed))
+	addHost(cluster.FigureSent, ratePerSecond(l.host.sent, host.sent, elapsed))
+	l.host = host
+
+	before := make(map[string]Measured, len(l.tasks))
+	for _, t := range l.tasks {
+		before[t.id] = t
+	}
+	for i := range tasks {
+		l.addTask(before, &tasks[i])
+	}
+	l.tasks = tasks
+	for of, a := range l.checkCounts {
+		l.book.Add(of.alloc, of.Subject, 100*float64(a.passed)/float64(a.total))
+	}
+	clear(l.checkCounts)
+}
+
+// addTask adds what a task has done since it was measured before, or since it began.
+func (h *usageHistory) addTask(all map[string]Measured, t *Measured) {
+	before, known := all[t.id]
+	if !known {
+		before.at = t.start
+	}
+	elapsed := t.at.Sub(before.at)
+	t.CPU = 100 * ratePerSecond(before.CPUTime.Seconds(), t.CPUTime.Seconds(), elapsed)
+	add := func(figure cluster.Figure, value float64) {
+		h.book.Add(t.Alloc.ID, cluster.Subject{Task: t.Task.Name, Figure: figure}, value)
+	}
+	traffic := func(in, out cluster.Figure, before, now *cluster.Traffic) {
+		if now == nil {
+			return
+		}
+		if before == nil {
+			before = &cluster.Traffic{}
+		}
+		add(in, ratePerSecond(float64(before.In), float64(now.In), elapsed))
+		add(out, ratePerSecond(float64(before.Out), float64(now.Out), elapsed))
+	}
+	add(cluster.FigureCPU, t.CPU)
+	add(cluster.FigureMemory, float64(t.MemoryBytes))
+	traffic(cluster.FigureRead, cluster.FigureWritten, before.Disk, t.Disk)
+	traffic(cluster.FigureReceived, cluster.FigureSent, before.Network, t.Network)
+}
+
+// ratePerSecond is by how much a sum grew in a second, NotMeasured where that is not known. What the processes did that have ended may be missing in the later
+// one: it has grown by nothing then.
+func ratePerSecond(before, now float64, elapsed time.Duration) float64 {
+	if before < 0 || now < 0 || elapsed <= 0 {
+		return cluster.NotMeasured
+	}
+	return max(now-before, 0) / elapsed.Seconds()
+}
+
+// sampleTasks asks the drivers about all tasks that run.
+func (n *Node) sampleTasks(ctx context.Context) (all []Measured) {
+	slow, killed := map[string]bool{}, map[string]int{}
+	for _, t := range n.Measured() {
+		killed[t.id] = t.OOMKills
+	}
+	for _, r := range n.allRunners() {
+		rec := r.record()
+		for i := range rec.Tasks {
+			t, spec := &rec.Tasks[i], rec.spec(i)
+			if t.Stage != stageRunning || spec == nil || slow[spec.Driver] || n.config.Drivers[spec.Driver] == nil {
+				continue
+			}
+			one := Measured{Alloc: rec.Alloc, Task: spec, Restarts: int(t.Restarts), id: taskID(rec.Alloc.ID, t.Name, t.Attempt), start: time.Unix(0, t.Since)}
+			callCtx, cancel := context.WithTimeout(ctx, statsTimeout)
+			var err error
+			one.Stats, err = n.config.Drivers[spec.Driver].Stats(callCtx, one.id)
+			slow[spec.Driver] = callCtx.Err() != nil
+			if before, known := killed[one.id]; one.OOMKills > before && (known || time.Since(one.start) < 2*sampleInterval) {
+				r.post(callCtx, func() { r.setRecord(r.rec.withOOMKills(i, one.OOMKills, now()), persistNone) })
+			}
+			cancel()
+			if one.at = time.Now(); err == nil {
+				all = append(all, one)
+			}
+		}
+	}
+	return all
+}
+
+// readHostCounters measures the machine.
+func readHostCounters() hostCounters {
+	s := hostCounters{at: time.Now(), busy: cluster.NotMeasured, read: cluster.NotMeasured, written: cluster.NotMeasured, received: cluster.NotMeasured, sent: cluster.NotMeasured}
+	if times, err := cpu.Times(false); err == nil && len(times) == 1 {
+		t := times[0]
+		s.busy = t.User + t.Nice + t.System + t.Irq + t.Softirq + t.Steal
+	}
+	if text, err := os.ReadFile("/proc/vmstat"); err == nil {
+		for line := range strings.Lines(string(text)) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+			if name == "pgpgin" {
+				s.read = parseKilobytes(value)
+			}
+			if name == "pgpgout" {
+				s.written = parseKilobytes(value)
+			}
+		}
+	}
+	if text, err := os.ReadFile("/proc/net/dev"); err == nil {
+		s.received, s.sent = parseNetDev(string(text), func(name string) bool {
+			_, err := os.Stat(filepath.Join("/sys/class/net", name, "device"))
+			return err == nil
+		})
+	}
+	return s
+}
+
+func parseKilobytes(text string) float64 {
+	n, err := strconv.ParseFloat(text, 64)
+	if err != nil {
+		return cluster.NotMeasured
+	}
+	return n * 1024
+}
+
+// parseNetDev is what came in and went out by the interfaces of a kernel's table that are hardware, else by all but loopback: what passes bridges and
+// tunnels passes the hardware too.
+func parseNetDev(table string, hardware func(name string) bool) (received, sent float64) {
+	var all, real [2]float64
+	found := false
+	for line := range strings.Lines(table) {
+		name, remainder, ok := strings.Cut(line, ":")
+		fields := strings.Fields(remainder)
+		if name = strings.TrimSpace(name); !ok || len(fields) < 9 || name == "lo" {
+			continue
+		}
+		in, _ := strconv.ParseFloat(fields[0], 64)
+		out, _ := strconv.ParseFloat(fields[8], 64)
+		all[0], all[1] = all[0]+in, all[1]+out
+		if hardware(name) {
+			real[0], real[1], found = real[0]+in, real[1]+out, true
+		}
+	}
+	if found {
+		return real[0], real[1]
+	}
+	return all[0], all[1]
+}
+
+// read is what was kept of an allocation, or with the zero ID of the machine.
+func (h *usageHistory) read(of cluster.ID) cluster.History {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	result := cluster.History{Interval: int64(sampleInterval), Series: []cluster.Series{}}
+	if !h.at.IsZero() {
+		result.End = h.at.UnixNano()
+	}
+	h.book.Read(of, func(subject cluster.Subject, values []float64) {
+		result.Series = append(result.Series, cluster.Series{Subject: subject, Values: values})
+	})
+	return result
+}
+
+// forget drops what was kept of an allocation.
+func (h *usageHistory) forget(alloc cluster.ID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.book.Forget(alloc)
+}
+
+// Measured is what the tasks that ran half a minute ago used at that time.
+func (n *Node) Measured() []Measured {
+	n.history.mu.Lock()
+	defer n.history.mu.Unlock()
+	return n.history.tasks
+}
+
+// HostTraffic is how many bytes have come and gone since the machine's start, so far as that is known.
+func (n *Node) HostTraffic() map[cluster.Figure]float64 {
+	s := readHostCounters()
+	all := map[cluster.Figure]float64{cluster.FigureRead: s.read, cluster.FigureWritten: s.written, cluster.FigureReceived: s.received, cluster.FigureSent: s.sent}
+	maps.DeleteFunc(all, func(_ cluster.Figure, value float64) bool { return value < 0 })
+	return all
+}
+
+// Checks are the last results of the checks that are asked now.
+func (n *Node) Checks() map[*cluster.Allocation][]cluster.CheckStatus {
+	all := map[*cluster.Allocation][]cluster.CheckStatus{}
+	for _, r := range n.allRunners() {
+		if found := r.checkStatuses(); len(found) > 0 {
+			all[r.record().Alloc] = slices.Collect(maps.Values(found))
+		}
+	}
+	return all
+}
+
+func (n *Node) serveHistory(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
+	return writeJSON(w, r, n.history.read(run.id))
+}

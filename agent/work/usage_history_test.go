@@ -1,0 +1,157 @@
+package work
+
+import (
+	"context"
+	"encoding/json"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// historyAt is what the node tells of an allocation, or of its machine, by figure.
+func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster.Figure][]float64) {
+	t.Helper()
+	rw := httptest.NewRecorder()
+	n.Handler().ServeHTTP(rw, httptest.NewRequest("GET", path, nil))
+	var h cluster.History
+	if err := json.Unmarshal(rw.Body.Bytes(), &h); err != nil || rw.Code != 200 {
+		t.Fatalf("GET %s: %d %s", path, rw.Code, rw.Body)
+	}
+	figures := map[cluster.Figure][]float64{}
+	for _, s := range h.Series {
+		figures[s.Figure] = s.Values
+	}
+	return h, figures
+}
+
+func TestUsageHistoryRetention(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		start := time.Now()
+		w.stats = func() driver.Stats { // it uses half a core, and receives a kilobyte each second
+			ran := time.Since(start)
+			return driver.Stats{CPUTime: ran / 2, MemoryBytes: 1 << 20, Network: &cluster.Traffic{In: uint64(ran.Seconds() * 1024)}}
+		}
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
+			j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Name: "alive", Type: "tcp", Interval: 10 * time.Second, Timeout: time.Second}}}}
+		}, "web"), nil)
+		sleep(time.Second)
+		at := "/v1/client/allocation/" + a.ID.String() + "/history"
+		if h, _ := historyAt(t, n.node, at); h.End != 0 || len(h.Series) != 0 {
+			t.Errorf("at the start there is %+v", h)
+		}
+		sleep(2 * sampleInterval)
+		resp := func(status string) {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.checkResult = func(cluster.Check) string { return status }
+		}
+		resp(cluster.CheckFailure)
+		sleep(sampleInterval)
+		h, got := historyAt(t, n.node, at)
+		if end := time.Unix(0, h.End); h.Interval != int64(sampleInterval) || end.Sub(start).Round(time.Second) != 3*sampleInterval {
+			t.Errorf("the newest values are of %v, each %v", end.Sub(start), time.Duration(h.Interval))
+		}
+		if cpu := got[cluster.FigureCPU]; len(cpu) != 3 || cpu[1] != 50 || cpu[2] != 50 {
+			t.Errorf("processor: %v", cpu)
+		}
+		if in := got[cluster.FigureReceived]; len(in) != 3 || in[2] != 1024 {
+			t.Errorf("received: %v", in)
+		}
+		if passed := got[cluster.FigurePassed]; len(passed) != 3 || passed[0] != 100 || passed[1] != 100 || passed[2] > 50 { // one may have been asked just before
+			t.Errorf("answers that were good: %v", passed)
+		}
+		if _, known := got[cluster.FigureRead]; known || got[cluster.FigureMemory][0] != 1<<20 {
+			t.Errorf("what nobody knows is there, or what is known is not: %v", got)
+		}
+		if now := n.node.Measured(); len(now) != 1 || now[0].Task.Name != "web" || now[0].CPU != 50 {
+			t.Errorf("measured last: %+v", now)
+		}
+		if _, addHost := historyAt(t, n.node, "/v1/client/history"); len(addHost[cluster.FigureMemory]) != 3 || addHost[cluster.FigureMemory][0] <= 0 {
+			t.Errorf("the machine: %v", addHost)
+		}
+
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Hour)
+		if _, got := historyAt(t, n.node, at); got[cluster.FigureCPU][2] != 50 || len(got[cluster.FigureCPU]) != 123 {
+			t.Errorf("an hour after its end: %v", got)
+		}
+		sleep(5*time.Hour + sampleInterval) // it ended a moment after it was asked to
+		if _, got := historyAt(t, n.node, at); len(got) != 0 {
+			t.Errorf("six hours after its end: %v", got)
+		}
+	})
+}
+
+// A driver that does not answer costs the others nothing but a moment.
+func TestSlowDriverDoesNotBlockSampling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.Drivers["slow"] = hangingStatsDriver{c.Drivers["fake"]} })
+		defer n.stop()
+		for i := range byte(9) {
+			w.putAlloc(testAlloc(i+1, cluster.JobTypeService, func(j *cluster.Job) {
+				if i > 0 {
+					j.TaskGroups[0].Tasks[0].Driver = "slow"
+				}
+			}, "web"), nil)
+		}
+		sleep(sampleInterval + statsTimeout + time.Second)
+		if got := n.node.Measured(); len(got) != 1 || got[0].Alloc.ID[0] != 1 {
+			t.Errorf("measured: %+v", got)
+		}
+	})
+}
+
+// hangingStatsDriver is a driver that never says what its tasks use.
+type hangingStatsDriver struct{ driver.Driver }
+
+func (s hangingStatsDriver) Stats(ctx context.Context, _ string) (driver.Stats, error) {
+	<-ctx.Done()
+	return driver.Stats{}, ctx.Err()
+}
+
+func TestHostTrafficCountsPhysicalInterfaces(t *testing.T) {
+	table := `Inter-|   Receive                                                |  Transmit
+ face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop fifo colls carrier compressed
+    lo:  9000       1    0    0    0     0          0         0     9000       1    0    0    0     0       0          0
+  eth0:  1000       1    0    0    0     0          0         0       10       1    0    0    0     0       0          0
+ veth1:   200       1    0    0    0     0          0         0        2       1    0    0    0     0       0          0
+`
+	if in, out := parseNetDev(table, func(name string) bool { return name == "eth0" }); in != 1000 || out != 10 {
+		t.Errorf("with hardware: %g, %g", in, out)
+	}
+	if in, out := parseNetDev(table, func(string) bool { return false }); in != 1200 || out != 12 {
+		t.Errorf("without: %g, %g", in, out)
+	}
+}
+
+// What is killed in a task that lives on is an event now and then, and takes the place of no other.
+func TestOOMKillsAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		start := time.Now()
+		w.stats = func() driver.Stats { return driver.Stats{OOMKills: int(time.Since(start) / (3 * time.Second))} }
+		n := w.start(0)
+		defer n.stop()
+		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, func(*cluster.Job) {}, "web"), nil)
+		sleep(20 * time.Minute)
+		var reported []cluster.TaskEvent
+		events := w.alloc(a.ID).TaskStates[0].Events
+		for _, e := range events {
+			if e.Starved() {
+				reported = append(reported, e)
+			}
+		}
+		if len(reported) != 1 || time.Since(time.Unix(0, reported[0].Time)) > oomEventInterval+2*sampleInterval || len(events) < 3 {
+			t.Errorf("events: %+v", events)
+		}
+	})
+}

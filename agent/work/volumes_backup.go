@@ -1,0 +1,355 @@
+package work
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// While somebody copies a volume its tasks stand still for a moment. What a job wants done around that it says by actions of these names, in the task that
+// mounts the volume: what the first writes belongs to the copy.
+const (
+	beforeBackupAction = "before-backup"
+	afterBackupAction  = "after-backup"
+)
+
+const (
+	// backupHookTimeout is how long such an action may take.
+	backupHookTimeout = 5 * time.Minute
+	// thawTimeout is how long a copy waits until its tasks go on, and thawCallTimeout how long a driver has to let one do so.
+	thawTimeout, thawCallTimeout = time.Minute, 10 * time.Second
+	// minThawDelay is between two attempts. When nobody waits for them any more they come later and later, up to maxThawDelay.
+	minThawDelay, maxThawDelay = time.Second, 30 * time.Second
+	// frozenFile names the tasks that stand still, so that an agent which is killed meanwhile lets them go on when it is back.
+	frozenFile = "frozen.json"
+)
+
+// serveVolumeData has the content of a volume as a stream: it reads it, or replaces it.
+func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	if r.Method == http.MethodGet {
+		return n.readVolume(v, w, r)
+	}
+	replace := false
+	if text := r.URL.Query().Get("replace"); text != "" {
+		var err error
+		if replace, err = strconv.ParseBool(text); err != nil {
+			return cluster.Errorf(cluster.CodeInvalid, "parameter replace must be true or false, not %.40q", text)
+		}
+	}
+	release, err := n.holdForRestore(r.Context(), v)
+	if err != nil {
+		return err
+	}
+	defer release()
+	http.NewResponseController(w).SetReadDeadline(time.Time{}) // it takes as long as it takes; who sends has patience of his own
+	sum, err := n.volumes.Fill(r.Context(), v.ID, r.Body, replace)
+	if err != nil {
+		return err
+	}
+	n.log.Info("volume restored", "volume", v.Name)
+	return writeJSON(w, r, sum)
+}
+
+// readVolume writes the volume's content as it is at one moment.
+func (n *Node) readVolume(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	dir, release, err := n.consistentView(r.Context(), v)
+	if err != nil {
+		return err
+	}
+	defer release()
+	w.Header().Set("Content-Type", "application/x-tar")
+	if _, err := volume.Write(r.Context(), w, dir); err != nil {
+		n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
+		panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+	}
+	return nil
+}
+
+// consistentView is a folder that has what the volume has at one moment, until it is released. While tasks have the volume, it is a copy.
+func (n *Node) consistentView(ctx context.Context, v cluster.Volume) (dir string, release func(), err error) {
+	if err := n.volumes.Readable(v.ID); err != nil {
+		return "", nil, err
+	}
+	release, err = n.holdUnused(v, "it is being copied")
+	if err == nil {
+		return v.HostPath, release, nil
+	}
+	if cluster.CodeOf(err) != cluster.CodeRejected { // nobody has it, and something else is wrong
+		return "", nil, err
+	}
+	copied, err := n.copyVolume(ctx, v)
+	if err != nil {
+		return "", nil, err
+	}
+	return copied.Folder(), func() {
+		if err := copied.Close(); err != nil {
+			n.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
+		}
+	}, nil
+}
+
+// Volumes are those that the cluster made here and that are nowhere on their way.
+// Volumes that wait for a restore have no content yet, and are left out.
+func (n *Node) Volumes() (all []cluster.Volume) {
+	if n.volumes == nil {
+		return nil
+	}
+	incoming, outgoing := n.volumes.Travelling()
+	migrating := slices.Concat(incoming, outgoing)
+	return slices.DeleteFunc(n.volumes.All(), func(v cluster.Volume) bool {
+		return n.volumes.AwaitsRestore(v.ID) || slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
+	})
+}
+
+// SaveVolume writes what a volume has at one moment, as a stream.
+func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
+	dir, release, err := n.consistentView(ctx, v)
+	if err != nil {
+		return err
+	}
+	defer release()
+	_, err = volume.Write(ctx, to, dir)
+	return err
+}
+
+// copyVolume copies a volume that tasks write to: most of it while they do, and the rest while they stand still.
+func (n *Node) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Copy, error) {
+	copied, err := n.volumes.Copy(v)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.fillCopy(ctx, v, copied); err != nil {
+		return nil, errors.Join(err, copied.Close())
+	}
+	return copied, nil
+}
+
+func (n *Node) fillCopy(ctx context.Context, v cluster.Volume, copied *volume.Copy) error {
+	if err := copied.Update(ctx); err != nil {
+		return err
+	}
+	if err := n.runBackupHooks(ctx, v, beforeBackupAction); err != nil {
+		return errors.Join(err, n.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
+	}
+	start := time.Now()
+	thaw, err := n.freeze(ctx, v)
+	if err == nil {
+		err = copied.Update(ctx)
+	}
+	if err = errors.Join(err, thaw()); err == nil {
+		n.log.Info("copied volume while its tasks were paused", "volume", v.Name, "for", time.Since(start).Round(time.Millisecond))
+	}
+	return errors.Join(err, n.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
+}
+
+// frozenTask is a task that stands still.
+type frozenTask struct{ Driver, ID string }
+
+// freeze has the tasks that have the volume stand still until thaw, which is to be called in any case. Nothing begins with the volume meanwhile.
+func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
+	nothing := func() error { return nil }
+	release, err := n.volumes.Hold(v.ID, "it is being copied")
+	if err != nil {
+		return nothing, err
+	}
+	var all []frozenTask
+	for _, r := range n.volumeUsers(v) {
+		rec := r.record()
+		for i, t := range rec.Tasks {
+			switch {
+			case len(rec.spec(i).VolumeMounts) == 0:
+			case t.Stage == stageRunning:
+				all = append(all, frozenTask{rec.spec(i).Driver, taskID(r.id, t.Name, t.Attempt)})
+			case t.Stage == stageStarting && !t.PrepareOnly: // it may have got the volume before, and would write at any moment
+				release()
+				return nothing, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: try again once it is running", v.Name, t.Name, r.id.Short())
+			}
+		}
+	}
+	n.freezeMu.Lock()
+	others := n.loadFrozen()
+	thaw = func() error {
+		defer release()
+		left, err := n.thaw(all, others)
+		for until := time.Now().Add(thawTimeout); err != nil && time.Now().Before(until) && sleepCtx(n.runContext(), minThawDelay); {
+			left, err = n.thaw(left, others)
+		}
+		n.freezeMu.Unlock()
+		if err != nil {
+			n.thawAll()
+		}
+		return err
+	}
+	if err := n.saveFrozen(slices.Concat(others, all)); err != nil {
+		return thaw, fmt.Errorf("freeze tasks: %w", err)
+	}
+	for _, t := range all {
+		f, ok := n.config.Drivers[t.Driver].(driver.Freezer)
+		if !ok {
+			return thaw, cluster.Errorf(cluster.CodeRejected, "copy volume %q: it is used by a task of driver %q, which cannot pause tasks: stop the job first", v.Name, t.Driver)
+		}
+		if err := f.Freeze(ctx, t.ID, true); err != nil && !errors.Is(err, driver.ErrUnknown) {
+			return thaw, cluster.Errorf(cluster.CodeRejected, "copy volume %q: %w: stop the job first", v.Name, err)
+		}
+	}
+	return thaw, nil
+}
+
+// thaw lets tasks go on, returns those that do not, and notes that they and others stand still.
+func (n *Node) thaw(all, others []frozenTask) (left []frozenTask, err error) {
+	for _, t := range all {
+		if thawErr := n.thawOne(t); thawErr != nil {
+			left, err = append(left, t), errors.Join(err, thawErr)
+		}
+	}
+	return left, errors.Join(err, n.saveFrozen(slices.Concat(others, left)))
+}
+
+func (n *Node) thawOne(t frozenTask) error {
+	f, ok := n.config.Drivers[t.Driver].(driver.Freezer)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), thawCallTimeout) // also while the agent ends
+	defer cancel()
+	err := f.Freeze(ctx, t.ID, false)
+	if errors.Is(err, driver.ErrUnknown) || errors.Is(err, driver.ErrInvalid) {
+		return nil
+	}
+	return err
+}
+
+// thawAll lets tasks go on that stand still though nobody reads their volume any more: the agent was killed meanwhile, or their driver did not answer. It
+// returns at once, and tries until they do.
+func (n *Node) thawAll() {
+	n.group.Go(func() {
+		warned := false
+		for delay := minThawDelay; ; delay = min(2*delay, maxThawDelay) {
+			if n.freezeMu.TryLock() { // else some stand still for another copy, and are not to be let go on
+				_, err := n.thaw(n.loadFrozen(), nil)
+				n.freezeMu.Unlock()
+				if err == nil {
+					return
+				}
+				if !warned {
+					n.log.Warn("tasks are still paused after a volume copy; they resume when their driver responds or when they are restarted", "err", err)
+				}
+				warned = true
+			}
+			if !sleepCtx(n.runContext(), delay) {
+				return
+			}
+		}
+	})
+}
+
+// runContext ends when the agent does.
+func (n *Node) runContext() context.Context {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.runCtx
+}
+
+// loadFrozen are the tasks that are noted to stand still.
+func (n *Node) loadFrozen() (all []frozenTask) {
+	text, err := os.ReadFile(filepath.Join(n.config.Dir, frozenFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &all)
+	}
+	if err != nil {
+		n.log.Error("tasks that were paused for a backup may still be paused; restart them", "err", err)
+	}
+	return all
+}
+
+// saveFrozen writes down which tasks stand still.
+func (n *Node) saveFrozen(all []frozenTask) error {
+	list := filepath.Join(n.config.Dir, frozenFile)
+	if len(all) == 0 {
+		if err := os.Remove(list); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	text, err := json.Marshal(all)
+	if err != nil {
+		return err
+	}
+	return replaceFile(list, text, true)
+}
+
+// runBackupHooks runs the action of that name in each task that has one, and mounts the volume.
+func (n *Node) runBackupHooks(ctx context.Context, v cluster.Volume, action string) error {
+	for _, r := range n.volumeUsers(v) {
+		rec := r.record()
+		for i, t := range rec.Tasks {
+			if t.Stage != stageRunning || len(rec.spec(i).VolumeMounts) == 0 || rec.spec(i).Action(action) == nil {
+				continue
+			}
+			if err := r.runBackupHook(ctx, rec, i, action); err != nil {
+				return cluster.Errorf(cluster.CodeRejected, "copy volume %q: action %q of task %q: %w", v.Name, action, t.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// runBackupHook runs an action of the i-th task, which has to end in time.
+func (r *allocRunner) runBackupHook(ctx context.Context, rec *allocRecord, i int, action string) error {
+	errTimeout := fmt.Errorf("timed out after %v", backupHookTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, backupHookTimeout, errTimeout)
+	defer cancel()
+	p, err := r.setupForExec(ctx, rec, i, r.cachedValues(ctx, rec, i))
+	if err != nil {
+		return err
+	}
+	line, err := execRequest{action: action}.commandLine(p)
+	if err != nil {
+		return err
+	}
+	var stderr tailBuffer
+	exit, err := p.exec(ctx, driver.Errand{Command: line, Stderr: &stderr})
+	switch {
+	case errors.Is(context.Cause(ctx), errTimeout):
+		return errTimeout
+	case err != nil:
+		return err
+	case !exit.Successful():
+		return fmt.Errorf("exited with status %d: %s", exit.Code, stderr.lastLine())
+	}
+	return nil
+}
+
+// tailBuffer keeps the end of what a command writes.
+type tailBuffer struct{ text []byte }
+
+// Write keeps the newest.
+func (b *tailBuffer) Write(p []byte) (int, error) {
+	const limit = 500
+	b.text = append(b.text, p...)
+	b.text = bytes.Clone(b.text[max(0, len(b.text)-limit):])
+	return len(p), nil
+}
+
+func (b *tailBuffer) lastLine() string {
+	lines := strings.Split(strings.TrimSpace(string(b.text)), "\n")
+	return strings.ToValidUTF8(lines[len(lines)-1], "")
+}

@@ -1,0 +1,274 @@
+package work
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/driver"
+)
+
+// doRequest sends a request to a node's handler.
+func doRequest(n *testAgent, method, path string, body io.Reader) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	n.node.Handler().ServeHTTP(w, httptest.NewRequest(method, path, body))
+	return w
+}
+
+func (n *testAgent) makeVolume(v cluster.Volume) (made cluster.Volume) {
+	n.t.Helper()
+	text, _ := json.Marshal(v)
+	got := doRequest(n, "PUT", "/v1/client/volume/"+v.ID.String(), strings.NewReader(string(text)))
+	if got.Code != http.StatusOK {
+		n.t.Fatal(got.Body)
+	}
+	if err := json.Unmarshal(got.Body.Bytes(), &made); err != nil {
+		n.t.Fatal(err)
+	}
+	return made
+}
+
+// A job has the volume that was made for its namespace, which stays until nothing has it.
+func TestDynamicVolumeLifecycle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+		defer n.stop()
+		if n.node.Self().Attributes[cluster.AttributeMadeVolumes] != "1" {
+			t.Error("the node does not say that it makes volumes")
+		}
+		id := cluster.ID{7}
+		path := "/v1/client/volume/" + id.String()
+		made := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"})
+		if retry := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"}); retry.HostPath != made.HostPath {
+			t.Errorf("made again: %+v", retry)
+		}
+		n.makeVolume(cluster.Volume{ID: cluster.ID{8}, Namespace: "other", Name: "data"})
+		own := w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})
+		theirs := testAlloc(2, "service", dataJob, "b")
+		theirs.Job.Namespace = "other"
+		w.putAlloc(theirs, func(*cluster.Allocation) {})
+		sleep(3 * time.Second)
+		if got := w.running(); len(got) != 2 {
+			t.Fatalf("there run %v: volumes of two namespaces are two", got)
+		}
+		if got := doRequest(n, "DELETE", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `volume "data" is in use by allocation `+own.ID.Short()) {
+			t.Errorf("deleted while a task has it: %d %s", got.Code, got.Body)
+		}
+		w.putAlloc(own, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Minute)
+		for range 2 {
+			if got := doRequest(n, "DELETE", path, nil); got.Code != http.StatusOK {
+				t.Errorf("deleted: %d %s", got.Code, got.Body)
+			}
+		}
+		if _, err := os.Stat(made.HostPath); err == nil {
+			t.Error("it is still there")
+		}
+	})
+}
+
+// Freeze notes what stands still, and what goes on.
+func (n *testAgent) Freeze(_ context.Context, id string, frozen bool) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !frozen {
+		if err := n.fault("thaw"); err != nil {
+			return err
+		}
+	}
+	sign := "thaw "
+	if frozen {
+		sign = "freeze "
+	}
+	n.signals = append(n.signals, sign+id)
+	return nil
+}
+
+// A volume that is written to is copied while its tasks stand still, with what the job's own action makes ready; a restore waits for nobody and is refused.
+func TestVolumeBackupAndRestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+		defer n.stop()
+		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
+		path := "/v1/client/volume/" + made.ID.String() + "/data"
+		if err := os.WriteFile(made.HostPath+"/rows", []byte("one"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		a := w.putAlloc(testAlloc(1, "service", func(j *cluster.Job) {
+			dataJob(j)
+			j.TaskGroups[0].Tasks[0].Actions = []cluster.Action{{Name: "before-backup", Command: "save"}}
+		}, "a"), func(*cluster.Allocation) {})
+		sleep(3 * time.Second)
+		saved, status := "two", 0
+		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) {
+			return driver.Exit{Code: status}, os.WriteFile(made.HostPath+"/rows", []byte(saved), 0o600)
+		}
+		w.fail("thaw", 3) // which passes
+		got := doRequest(n, "GET", path, nil)
+		if got.Code != http.StatusOK {
+			t.Fatal(got.Body)
+		}
+		stream := got.Body.Bytes()
+		id := taskID(a.ID, "a", 1)
+		if want := []string{"freeze " + id, "thaw " + id}; !slices.Equal(w.signals, want) {
+			t.Errorf("there was %v, want %v", w.signals, want)
+		}
+		status = 3
+		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `action "before-backup" of task "a": exited with status 3`) {
+			t.Errorf("with an action that fails: %d %s", got.Code, got.Body)
+		}
+		w.onExec = func(ctx context.Context, _ driver.Errand) (driver.Exit, error) {
+			<-ctx.Done()
+			return driver.Exit{}, ctx.Err()
+		}
+		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `action "before-backup" of task "a": timed out after 5m0s`) {
+			t.Errorf("with an action that hangs: %d %s", got.Code, got.Body)
+		}
+		if got := doRequest(n, "PUT", path+"?replace=true", bytes.NewReader(stream)); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "is in use by allocation") {
+			t.Errorf("restored while a task writes: %d %s", got.Code, got.Body)
+		}
+		w.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
+		sleep(time.Minute)
+		if err := os.WriteFile(made.HostPath+"/rows", []byte("three"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := doRequest(n, "PUT", path, bytes.NewReader(stream)); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "it is not empty") {
+			t.Errorf("restored over data: %d %s", got.Code, got.Body)
+		}
+		if got := doRequest(n, "PUT", path+"?replace=true", bytes.NewReader(stream)); got.Code != http.StatusOK {
+			t.Errorf("restored: %d %s", got.Code, got.Body)
+		}
+		if text, err := os.ReadFile(made.HostPath + "/rows"); string(text) != "two" {
+			t.Errorf("there is %q, %v", text, err)
+		}
+	})
+}
+
+// A task that is starting has the volume, cannot be stopped for a moment yet, and may write before the copy is whole.
+func TestBackupIsRefusedWhileTaskStarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.scripts["a"] = func(int) taskScript { return taskScript{startDelay: time.Minute} }
+		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+		defer n.stop()
+		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
+		w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})
+		sleep(3 * time.Second)
+		path := "/v1/client/volume/" + made.ID.String() + "/data"
+		if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), `task "a" of allocation`) {
+			t.Errorf("while it starts: %d %.200q", got.Code, got.Body)
+		}
+		sleep(time.Minute)
+		if got := doRequest(n, "GET", path, nil); got.Code != http.StatusOK {
+			t.Errorf("when it runs: %d %.200q", got.Code, got.Body)
+		}
+	})
+}
+
+// A disk that is not mounted leaves an empty folder, which is neither backed up nor moved in place of the volume.
+func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		start := func() *testAgent { return w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" }) }
+		n := start()
+		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data", HostPath: t.TempDir()})
+		n.stop()
+		file := w.dir + "/volumes/" + made.ID.String() + "/volume.json"
+		text, err := os.ReadFile(file)
+		noted := map[string]json.RawMessage{}
+		if err == nil {
+			err = json.Unmarshal(text, &noted)
+		}
+		noted["Mount"], _ = json.Marshal(made.HostPath) // as if a disk had been mounted there
+		text, _ = json.Marshal(noted)
+		if err = errors.Join(err, os.WriteFile(file, text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		n = start()
+		defer n.stop()
+		for _, path := range []string{"/v1/client/volume/" + made.ID.String() + "/data", "/v1/client/follow/x?last=true&volume=" + made.ID.String()} {
+			if got := doRequest(n, "GET", path, nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "its disk is no longer mounted at "+made.HostPath) {
+				t.Errorf("%s: %d %.200q", path, got.Code, got.Body)
+			}
+		}
+		if _, given := n.node.volumes.Travelling(); len(given) > 0 {
+			t.Error("it was given away")
+		}
+	})
+}
+
+// An agent that was killed while tasks stood still lets them go on when it is back.
+func TestFrozenTasksThawAfterAgentRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		n := w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
+		a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})
+		sleep(3 * time.Second)
+		if _, err := n.node.freeze(t.Context(), made); err != nil {
+			t.Fatal(err)
+		}
+		n.stop()
+		n = w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" })
+		defer n.stop()
+		sleep(time.Second)
+		id := taskID(a.ID, "a", 1)
+		if want := []string{"freeze " + id, "thaw " + id}; !slices.Equal(w.signals, want) {
+			t.Errorf("there was %v, want %v", w.signals, want)
+		}
+	})
+}
+
+// Tasks that could not be let go on after a copy do so when their driver answers again, or the agent is back, whatever was copied meanwhile.
+func TestThawIsRetried(t *testing.T) {
+	for _, restarted := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTestEnv(t)
+			start := func() *testAgent { return w.start(0, func(c *Config) { c.VolumeDir = w.dir + "/volumes" }) }
+			n := start()
+			var want, thawed []string
+			for i, name := range []string{"data", "rest"} {
+				n.makeVolume(cluster.Volume{ID: cluster.ID{byte(i + 1)}, Namespace: "default", Name: name})
+				a := w.putAlloc(testAlloc(byte(i+1), "service", func(j *cluster.Job) {
+					dataJob(j)
+					j.TaskGroups[0].Volumes["v"].Source = name
+				}, name), func(*cluster.Allocation) {})
+				want, thawed = append(want, "freeze "+taskID(a.ID, name, 1)), append(thawed, "thaw "+taskID(a.ID, name, 1))
+			}
+			sleep(3 * time.Second)
+			w.fail("thaw", 1<<40)
+			for i := range want {
+				if got := doRequest(n, "GET", "/v1/client/volume/"+cluster.ID{byte(i + 1)}.String()+"/data", nil); got.Code == http.StatusOK || !strings.Contains(got.Body.String(), "engine away") {
+					t.Errorf("while its task stands still: %d %.200q", got.Code, got.Body)
+				}
+			}
+			sleep(time.Minute)
+			if restarted {
+				n.stop()
+				n = start()
+			}
+			defer n.stop()
+			w.fail("thaw", 0)
+			sleep(time.Minute)
+			if want = append(want, thawed...); !slices.Equal(w.signals, want) {
+				t.Errorf("there was %v, want %v", w.signals, want)
+			}
+			if _, err := os.Stat(w.dir + "/client/" + frozenFile); err == nil {
+				t.Error("there are still tasks noted that stand still")
+			}
+		})
+	}
+}

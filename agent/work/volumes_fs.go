@@ -1,0 +1,37 @@
+package work
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// rejectVolumePath is an error if the path leads to where a task sees a volume: the allocation's directory has an empty folder there.
+func (n *Node) rejectVolumePath(run *allocRunner, name string) error {
+	rec := run.record()
+	at := strings.Join(splitPath(name), "/")
+	for i := range rec.Tasks {
+		spec := rec.spec(i)
+		if len(spec.VolumeMounts) == 0 {
+			continue
+		}
+		p := n.newTaskSetup(*rec, i, "", n.config.Drivers[spec.Driver], nil)
+		for _, m := range spec.VolumeMounts {
+			request, seen := p.alloc.Group().Volumes[m.Volume], p.scope.Interpolate(m.Destination)
+			relPath, err := resolveTaskPath(spec.Name, seen, p.taskDirs)
+			if request == nil || err != nil || at != relPath && !strings.HasPrefix(at, relPath+"/") {
+				continue
+			}
+			if strings.HasPrefix(seen, string(p.dirs)) { // of a task that sees the node's own files, and begins in its directory
+				seen = strings.TrimPrefix(relPath, spec.Name+"/")
+			}
+			where := ""
+			if v, exists, err := n.findVolume(rec.Alloc.Namespace(), request.Of(int(rec.Alloc.Index))); err == nil && exists {
+				where = fmt.Sprintf("in %s on the node, and ", v.Path)
+			}
+			return cluster.Errorf(cluster.CodeInvalid, "open %q: the files of volume %q are %svisible inside the task: run `cluster alloc exec -task %s %s ls %s`", name, m.Volume, where, spec.Name, run.id.Short(), seen)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,259 @@
+package work
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/cluster"
+)
+
+// Movers is the servers and, through them, other nodes, as a node sees them about volumes that go from one to another. All methods may be called
+// concurrently.
+type Movers interface {
+	// MoveVolume says how far the node has come with a volume, and returns it as the state has it then; nil: there is none. Of v the ID and the HostPath
+	// count.
+	MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error)
+	// FollowVolume reads from the node that has the volume what it has beyond the copy; last says that its tasks are to have ended, and that none begins
+	// there any more. The caller closes the stream.
+	FollowVolume(ctx context.Context, node, id cluster.ID, copied string, last bool) (io.ReadCloser, error)
+}
+
+const (
+	// migrationPollInterval is between two looks at volumes that are on their way. After each attempt that fails the next one comes later, up to maxMigrationRetryDelay.
+	migrationPollInterval, maxMigrationRetryDelay = time.Second, 30 * time.Second
+	// cutoverThreshold is how short a stream takes after which there is so little left that tasks may stand still for the rest.
+	cutoverThreshold = 2 * time.Second
+	// maxLivePasses is how often what has changed is read while tasks write on.
+	maxLivePasses = 5
+	// cutoverRetryDelay is between two attempts to read the last while tasks are ending.
+	cutoverRetryDelay = 200 * time.Millisecond
+)
+
+// volumeMigrations is what the node knows of volumes on their way.
+type volumeMigrations struct {
+	wake chan struct{} // holds a token when there may be something to do
+
+	mu       sync.Mutex // guards what follows
+	sources  map[cluster.ID]*volume.Source
+	progress map[cluster.ID]cluster.VolumeProgress
+	busy     map[cluster.ID]bool // that somebody is bringing
+}
+
+func newVolumeMigrations() volumeMigrations {
+	return volumeMigrations{wake: make(chan struct{}, 1), sources: map[cluster.ID]*volume.Source{}, progress: map[cluster.ID]cluster.VolumeProgress{}, busy: map[cluster.ID]bool{}}
+}
+
+func (m *volumeMigrations) notify() {
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (m *volumeMigrations) source(id cluster.ID) *volume.Source {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.sources[id] == nil {
+		m.sources[id] = new(volume.Source)
+	}
+	return m.sources[id]
+}
+
+// tryAcquire reports whether nobody brings the volume, and has the caller do it until end.
+func (m *volumeMigrations) tryAcquire(id cluster.ID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	free := !m.busy[id]
+	m.busy[id] = true
+	return free
+}
+
+func (m *volumeMigrations) release(id cluster.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.busy, id)
+}
+
+func (m *volumeMigrations) forget(id cluster.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.sources, id)
+	delete(m.progress, id)
+}
+
+func (m *volumeMigrations) updateProgress(id cluster.ID, change func(*cluster.VolumeProgress)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.progress[id]
+	change(&p)
+	m.progress[id] = p
+}
+
+// migrationLoop brings volumes here that are to come, and has those go that another node has, until ctx ends.
+func (n *Node) migrationLoop(ctx context.Context) {
+	if n.volumes == nil || n.config.Movers == nil {
+		return
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		incoming, outgoing := n.volumes.Travelling()
+		for _, v := range outgoing {
+			n.finishOutgoing(ctx, v)
+		}
+		n.publishVolumes()
+		for _, v := range incoming {
+			if n.migrations.tryAcquire(v.ID) {
+				wg.Go(func() {
+					defer n.migrations.release(v.ID)
+					for retry := migrationPollInterval; !n.migrateIncoming(ctx, v) && sleepCtx(ctx, retry); retry = min(2*retry, maxMigrationRetryDelay) {
+					}
+				})
+			}
+		}
+		var retry <-chan time.Time
+		if len(incoming)+len(outgoing) > 0 {
+			retry = time.After(migrationPollInterval)
+		}
+		select {
+		case <-n.migrations.wake:
+		case <-retry:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// finishOutgoing removes a volume that another node has, or takes it back.
+func (n *Node) finishOutgoing(ctx context.Context, v cluster.Volume) {
+	now, err := n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeLook)
+	if err != nil || now == nil || now.Move != nil { // of one that nobody knows any more, what is here stays: it may be all that there is
+		return
+	}
+	if now.NodeID == n.ID() {
+		if err = n.volumes.TakeBack(v.ID); err == nil {
+			n.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
+		}
+	} else if err = n.volumes.LetGo(v.ID); err == nil {
+		n.log.Info("volume moved to another node; removed the local copy", "volume", v.Name)
+	}
+	if err != nil {
+		n.log.Warn("volume moved, but cannot remove the local copy yet", "volume", v.Name, "err", err)
+		return
+	}
+	n.migrations.forget(v.ID)
+}
+
+// migrateIncoming does one attempt to have all of a volume here, and says of one that fails why. It reports whether there is nothing more to do.
+func (n *Node) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
+	now, err := n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeLook)
+	for streams := 1; err == nil && now != nil && now.Move != nil && now.Move.To == n.ID() && now.NodeID != n.ID(); streams++ {
+		start := time.Now()
+		if err = n.receivePass(ctx, v, false); err != nil {
+			break
+		}
+		if time.Since(start) < cutoverThreshold || streams == maxLivePasses {
+			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeTake)
+		}
+	}
+	for err == nil && now != nil && now.Move != nil && now.Move.To == n.ID() {
+		if err = n.receivePass(ctx, v, true); err == nil {
+			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeHave)
+		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks have it still
+			n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
+			if !sleepCtx(ctx, cutoverRetryDelay) {
+				return false
+			}
+			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeTake)
+		}
+	}
+	switch {
+	case err == nil && (now == nil || now.NodeID != n.ID()):
+		err = n.volumes.GiveUp(v.ID) // it is not to come any more
+	case err == nil:
+		if err = n.volumes.Arrived(v.ID); err == nil {
+			n.log.Info("received volume from another node", "volume", v.Name)
+		}
+	}
+	if err == nil {
+		n.migrations.forget(v.ID)
+		return true
+	}
+	if ctx.Err() == nil {
+		before := ""
+		n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { before, p.Fault = p.Fault, err.Error() })
+		if before != err.Error() {
+			n.log.Warn("cannot receive volume from another node; retrying", "volume", v.Name, "err", err)
+		}
+	}
+	return false
+}
+
+// receivePass reads one stream from the node that has the volume.
+func (n *Node) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
+	from, err := n.config.Movers.FollowVolume(ctx, n.ID(), v.ID, n.volumes.Has(v.ID), last)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	doing := "copying while tasks keep running"
+	if last {
+		doing = "copying the remaining changes"
+	}
+	n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing, p.Fault = doing, "" })
+	_, err = n.volumes.Receive(ctx, v.ID, countingReader{from, func(some int) {
+		n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Bytes += int64(some) })
+	}})
+	return err
+}
+
+// countingReader tells how much is read.
+type countingReader struct {
+	io.Reader
+	onRead func(int)
+}
+
+func (c countingReader) Read(p []byte) (int, error) {
+	n, err := c.Reader.Read(p)
+	c.onRead(n)
+	return n, err
+}
+
+// serveFollow gives another node what it does not have yet of a volume.
+func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	if err := n.volumes.Readable(v.ID); err != nil {
+		return err
+	}
+	if r.URL.Query().Get("last") == "true" {
+		release, err := n.holdUnused(v, "it is being moved to another node")
+		if cluster.CodeOf(err) == cluster.CodeRejected {
+			return cluster.Errorf(cluster.CodeConflict, "%w", err)
+		}
+		if err != nil {
+			return err
+		}
+		defer release()
+		if err := n.volumes.Give(v.ID); err != nil {
+			return err
+		}
+		n.migrations.notify()
+	}
+	w.Header().Set("Content-Type", "application/x-tar")
+	if _, err := n.migrations.source(v.ID).Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
+		n.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
+		panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+	}
+	return nil
+}
+
+// serveProgress says how far a volume is that comes here.
+func (n *Node) serveProgress(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	n.migrations.mu.Lock()
+	p := n.migrations.progress[v.ID]
+	n.migrations.mu.Unlock()
+	return writeJSON(w, r, p)
+}
