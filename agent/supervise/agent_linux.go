@@ -13,36 +13,36 @@ import (
 )
 
 const (
-	restartMin = 100 * time.Millisecond
-	restartMax = 5 * time.Second
+	minRestartDelay = 100 * time.Millisecond
+	maxRestartDelay = 5 * time.Second
 
-	// settled is how long an agent must live for its crash not to count as one of a row.
-	settled = 10 * time.Second
+	// stableUptime is how long an agent must live for its crash not to count as one of a row.
+	stableUptime = 10 * time.Second
 
 	// agentOOMScore makes the kernel end tasks before the agent, and the agent before us.
 	agentOOMScore = -500
 
-	// agentGroup is the agent's own place beside the tasks' cgroups, none of which has such a name.
-	agentGroup = "agent"
+	// agentCgroup is the agent's own place beside the tasks' cgroups, none of which has such a name.
+	agentCgroup = "agent"
 )
 
-// agent is the agent process there is, if any, and what is to become of it.
-type agent struct {
-	pid      int // 0: none
-	pidfd    int
-	session  *session
-	started  time.Time
-	delay    time.Duration    // before the last restart
-	restart  <-chan time.Time // non-nil while a restart is due
-	overdue  <-chan time.Time // non-nil while a polite end is awaited for an upgrade
-	stopping bool             // asked to end for good
-	renewing bool             // asked to end, to be started from the new executable
+// agentProcess is the agent process there is, if any, and what is to become of it.
+type agentProcess struct {
+	pid          int // 0: none
+	pidfd        int
+	session      *session
+	started      time.Time
+	delay        time.Duration    // before the last restart
+	restartTimer <-chan time.Time // non-nil while a restart is due
+	killTimer    <-chan time.Time // non-nil while a polite end is awaited for an upgrade
+	stopping     bool             // asked to end for good
+	replacing    bool             // asked to end, to be started from the new executable
 }
 
 // startAgent forks the agent with a connection of its own.
 func (s *supervisor) startAgent() error {
-	s.gate.RLock()
-	defer s.gate.RUnlock()
+	s.reexecMu.RLock()
+	defer s.reexecMu.RUnlock()
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("create connection: %w", err)
@@ -57,33 +57,33 @@ func (s *supervisor) startAgent() error {
 		return err
 	}
 	defer null.Close()
-	files, held := s.leave([]uintptr{null.Fd(), 1, 2, uintptr(pair[1])})
-	b := birth{
+	files, held := s.passSockets([]uintptr{null.Fd(), 1, 2, uintptr(pair[1])})
+	b := spawnAttr{
 		path: s.config.Agent[0],
 		argv: s.config.Agent,
 		attr: &syscall.ProcAttr{
-			Env: append(cleanEnv(s.config.Env), envSocket+"=3", envHeld+"="+held),
+			Env: append(cleanEnv(s.config.Env), envSocket+"=3", envInheritedSockets+"="+held),
 			// A group of its own: a terminal's Ctrl-C reaches it through us, once.
 			Sys:   &syscall.SysProcAttr{Setpgid: true},
 			Files: files,
 		},
-		ended: func(e Exit) { s.ends <- e },
-		born:  func(pid, pidfd int) { s.agent.pid, s.agent.pidfd = pid, pidfd },
-		oom:   agentOOMScore,
+		onExit:      func(e Exit) { s.agentExits <- e },
+		onStart:     func(pid, pidfd int) { s.agent.pid, s.agent.pidfd = pid, pidfd },
+		oomScoreAdj: agentOOMScore,
 	}
-	if s.cgroups != nil && !s.cgroups.abroad { // else its log would not be known for the unit's
-		fd, err := s.cgroups.group(agentGroup).admit(Spec{}, &b)
+	if s.cgroups != nil && !s.cgroups.outsideUnit { // else its log would not be known for the unit's
+		fd, err := s.cgroups.group(agentCgroup).prepareSpawn(Spec{}, &b)
 		if err != nil {
 			s.log.Warn("agent runs in the supervisor's cgroup", "err", err)
 		}
 		defer unix.Close(fd)
 	}
-	if err := s.children.spawn(b); err != nil {
+	if err := s.reaper.spawn(b); err != nil {
 		x.conn.Close()
 		return fmt.Errorf("run %q: %w", s.config.Agent[0], err)
 	}
 	s.agent.session, s.agent.started = x, time.Now()
-	x.begin(nil)
+	x.start(nil)
 	s.log.Info("agent started", "pid", s.agent.pid)
 	return nil
 }
@@ -94,62 +94,62 @@ func cleanEnv(env []string) []string {
 		env = os.Environ()
 	}
 	return slices.DeleteFunc(slices.Clone(env), func(e string) bool {
-		return strings.HasPrefix(e, envSocket+"=") || strings.HasPrefix(e, envBequest+"=") || strings.HasPrefix(e, envHeld+"=")
+		return strings.HasPrefix(e, envSocket+"=") || strings.HasPrefix(e, envReexecState+"=") || strings.HasPrefix(e, envInheritedSockets+"=")
 	})
 }
 
-// agentEnded decides what follows the agent's end: another agent, or our own end with its status.
-func (s *supervisor) agentEnded(e Exit) (status int, over bool) {
+// onAgentExit decides what follows the agent's end: another agent, or our own end with its status.
+func (s *supervisor) onAgentExit(e Exit) (status int, done bool) {
 	a := &s.agent
 	a.session.conn.Close()
 	unix.Close(a.pidfd)
 	s.mu.Lock()
-	proven := s.proven
+	wasReady := s.agentWasReady
 	if s.session == a.session {
 		s.session = nil
 	}
 	s.mu.Unlock()
-	a.pid, a.pidfd, a.session, a.overdue = 0, -1, nil, nil
+	a.pid, a.pidfd, a.session, a.killTimer = 0, -1, nil, nil
 	status = e.Code
 	if e.Signal != 0 {
 		status = 128 + e.Signal
 	}
 	switch {
-	case a.stopping, status == StopStatus && proven:
+	case a.stopping, status == StopStatus && wasReady:
 		return status, true
-	case a.renewing:
-		a.renewing = false
-		a.restart = time.After(0)
+	case a.replacing:
+		a.replacing = false
+		a.restartTimer = time.After(0)
 		return 0, false
-	case !proven:
+	case !wasReady:
 		s.log.Error("agent exited before it was ready; not restarting it", "status", status)
 		return status, true
 	}
-	s.restartAgent()
+	s.scheduleAgentRestart()
 	s.log.Warn("agent crashed, restarting it", "status", status, "delay", a.delay)
 	return 0, false
 }
 
-// restartAgent makes a restart due: soon, or later if it crashes again and again.
-func (s *supervisor) restartAgent() {
+// scheduleAgentRestart makes a restart due: soon, or later if it crashes again and again.
+func (s *supervisor) scheduleAgentRestart() {
 	s.agent.delay = restartDelay(s.agent.delay, time.Since(s.agent.started))
-	s.agent.restart = time.After(s.agent.delay)
+	s.agent.restartTimer = time.After(s.agent.delay)
 }
 
 // restartDelay returns how long to wait after an agent that lived for so long, and that itself had
 // been waited for.
 func restartDelay(last, lived time.Duration) time.Duration {
-	if lived >= settled {
-		return restartMin
+	if lived >= stableUptime {
+		return minRestartDelay
 	}
-	return min(max(2*last, restartMin), restartMax)
+	return min(max(2*last, minRestartDelay), maxRestartDelay)
 }
 
-// ready notes that agents can start here.
-func (s *supervisor) ready() {
+// markAgentReady notes that agents can start here.
+func (s *supervisor) markAgentReady() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.proven = true
+	s.agentWasReady = true
 }
 
 // signalAgent signals the agent, if it is there.
@@ -162,12 +162,12 @@ func (s *supervisor) signalAgent(sig syscall.Signal) {
 	}
 }
 
-// renewAgent asks the agent to end politely, and starts another when it has.
-func (s *supervisor) renewAgent() {
+// replaceAgent asks the agent to end politely, and starts another when it has.
+func (s *supervisor) replaceAgent() {
 	if s.agent.pid == 0 || s.agent.stopping {
 		return
 	}
-	s.agent.renewing = true
-	s.agent.overdue = time.After(s.config.AgentGrace)
+	s.agent.replacing = true
+	s.agent.killTimer = time.After(s.config.AgentGrace)
 	s.signalAgent(syscall.SIGTERM)
 }

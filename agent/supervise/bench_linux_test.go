@@ -13,14 +13,14 @@ import (
 
 // BenchmarkOutput is one task that writes as fast as it can, into files that rotate.
 func BenchmarkOutput(b *testing.B) {
-	h := newHouse(b).begin()
+	h := newHarness(b).startAndConnect()
 	const size = 1 << 30
 	b.SetBytes(size)
 	for i := range b.N {
 		s := h.role("flood"+strconv.Itoa(i), "flood", "BYTES="+strconv.Itoa(size))
 		s.Stdout = Output{Dir: h.logs, Name: "flood", MaxBytes: 16 << 20, MaxFiles: 4}
 		h.start(s)
-		if e := h.exit(s.ID); e.Code != 0 {
+		if e := h.awaitExit(s.ID); e.Code != 0 {
 			b.Fatalf("%+v", e)
 		}
 	}
@@ -28,7 +28,7 @@ func BenchmarkOutput(b *testing.B) {
 
 // BenchmarkStart is the time from asking for a task to its status; report has the median.
 func BenchmarkStart(b *testing.B) {
-	h := newHouse(b).begin()
+	h := newHarness(b).startAndConnect()
 	var all []time.Duration
 	for i := range b.N {
 		s := h.sh("t"+strconv.Itoa(i), "")
@@ -36,7 +36,7 @@ func BenchmarkStart(b *testing.B) {
 		begin := time.Now()
 		h.start(s)
 		all = append(all, time.Since(begin))
-		h.exit(s.ID)
+		h.awaitExit(s.ID)
 		h.c.Forget(h.ctx(), s.ID)
 	}
 	slices.Sort(all)
@@ -46,7 +46,7 @@ func BenchmarkStart(b *testing.B) {
 // BenchmarkMemory reports what the supervisor itself occupies without and with 200 idle tasks.
 func BenchmarkMemory(b *testing.B) {
 	for range b.N {
-		h := newHouse(b).begin()
+		h := newHarness(b).startAndConnect()
 		b.ReportMetric(pss(b, h.cmd.Process.Pid), "PSS0-KB")
 		for i := range 200 {
 			s := h.sh("idle"+strconv.Itoa(i), "")
@@ -62,14 +62,14 @@ func BenchmarkMemory(b *testing.B) {
 
 // pss is in KB: private pages, and a share of what the test's other processes map too.
 func pss(b *testing.B, pid int) float64 {
-	return field(b, fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss:")
+	return procField(b, fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss:")
 }
 
 func threads(b *testing.B, pid int) float64 {
-	return field(b, fmt.Sprintf("/proc/%d/status", pid), "Threads:")
+	return procField(b, fmt.Sprintf("/proc/%d/status", pid), "Threads:")
 }
 
-func field(b *testing.B, path, name string) float64 {
+func procField(b *testing.B, path, name string) float64 {
 	b.Helper()
 	f, err := os.Open(path)
 	if err != nil {
@@ -77,8 +77,8 @@ func field(b *testing.B, path, name string) float64 {
 	}
 	defer f.Close()
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		if words := strings.Fields(lines.Text()); len(words) > 1 && words[0] == name {
-			n, _ := strconv.ParseFloat(words[1], 64)
+		if output := strings.Fields(lines.Text()); len(output) > 1 && output[0] == name {
+			n, _ := strconv.ParseFloat(output[1], 64)
 			return n
 		}
 	}

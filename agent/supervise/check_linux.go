@@ -36,11 +36,11 @@ func Check(spec Spec) error {
 	if spec.Dir == "" {
 		spec.Dir = "/"
 	}
-	cred, path, err := findProgram(spec, spec.Env)
+	cred, path, err := resolveCommand(spec, spec.Env)
 	if err == nil {
-		t := newTrial(spec, cred)
-		if why := t.obstacle(path); why != nil {
-			err = t.failed(path, why)
+		t := newExecCheck(spec, cred)
+		if problem := t.findProblem(path); problem != nil {
+			err = t.wrapProblem(path, problem)
 		}
 	}
 	if err != nil {
@@ -49,12 +49,12 @@ func Check(spec Spec) error {
 	return nil
 }
 
-// findProgram finds whom a task runs as, and its program. Those of a box are found in there.
-func findProgram(spec Spec, env []string) (*syscall.Credential, string, error) {
+// resolveCommand finds whom a task runs as, and its program. Those of a box are found in there.
+func resolveCommand(spec Spec, env []string) (*syscall.Credential, string, error) {
 	if spec.Box != nil {
 		return nil, "", nil
 	}
-	cred, err := credential(spec.User)
+	cred, err := lookupCredential(spec.User)
 	if err != nil {
 		return nil, "", err
 	}

@@ -19,7 +19,7 @@ import (
 
 // TestCheck says beforehand of programs what a start says of them.
 func TestCheck(t *testing.T) {
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	dir := t.TempDir()
 	write := func(name, content string) string {
 		path := filepath.Join(dir, name)
@@ -62,26 +62,26 @@ func TestCheck(t *testing.T) {
 		spec := h.sh("task", "exit 0")
 		change(&spec)
 		before := Check(spec)
-		if err := h.try(spec); fmt.Sprint(before) != fmt.Sprint(err) {
+		if err := h.tryStart(spec); fmt.Sprint(before) != fmt.Sprint(err) {
 			t.Errorf("%s:\nbefore %v\nstart  %v", name, before, err)
 		}
 	}
 	// A program for another kind of machine is found beforehand where it is seen that no emulator runs it, and by the start anywhere.
 	spec := h.sh("task", "")
-	spec.Command = write("other", program(elf.EM_S390, ""))
-	before, known := Check(spec), readForeign(foreignDir).known
-	err = h.try(spec)
+	spec.Command = write("other", elfHeader(elf.EM_S390, ""))
+	before, known := Check(spec), readBinfmt(binfmtDir).complete
+	err = h.tryStart(spec)
 	if err != nil && !strings.Contains(err.Error(), "it is built for s390x") || before != nil && fmt.Sprint(before) != fmt.Sprint(err) || before == nil && err != nil && known {
 		t.Errorf("for another machine, all known %v:\nbefore %v\nstart  %v", known, before, err)
 	}
 }
 
-// try starts a task and, if it does, waits for its end and forgets it.
-func (h *house) try(spec Spec) error {
+// tryStart starts a task and, if it does, waits for its end and forgets it.
+func (h *harness) tryStart(spec Spec) error {
 	if _, err := h.c.Start(h.ctx(), spec); err != nil {
 		return err
 	}
-	h.exit(spec.ID)
+	h.awaitExit(spec.ID)
 	if err := h.c.Forget(h.ctx(), spec.ID); err != nil {
 		h.t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func (h *house) try(spec Spec) error {
 // TestCheckUser says beforehand what the task's user may not do, as the start says it.
 func TestCheckUser(t *testing.T) {
 	needsRoot(t)
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -157,13 +157,13 @@ func TestCheckUser(t *testing.T) {
 			want = fmt.Sprintf("start task %q: run %q: %s", spec.ID, spec.Command, strings.ReplaceAll(test.want, "<dir>", dir))
 		}
 		before := Check(spec)
-		if err := h.try(spec); fmt.Sprint(before) != want || fmt.Sprint(err) != want || errors.Is(err, ErrUnrunnable) != (err != nil) {
+		if err := h.tryStart(spec); fmt.Sprint(before) != want || fmt.Sprint(err) != want || errors.Is(err, ErrUnrunnable) != (err != nil) {
 			t.Errorf("%s as %q in %q:\nbefore %v\nstart  %v\nwant   %s", test.command, test.user, test.workDir, before, err, want)
 		}
 	}
 	// Whom a thread asked for is not whom the next work on it is done as.
 	for range 100 {
-		if refuses(nil, filepath.Join(dir, "closed/all")) {
+		if isExecDenied(nil, filepath.Join(dir, "closed/all")) {
 			t.Fatal("we are somebody else now")
 		}
 	}
@@ -185,21 +185,21 @@ func mountNoexec(t *testing.T, dir, content string) error {
 	return os.WriteFile(filepath.Join(dir, "all"), []byte(content), 0o755)
 }
 
-// TestObstacle judges programs for other machines and systems by what this one was told of them.
-func TestObstacle(t *testing.T) {
-	told := t.TempDir()
+// TestExecCheckUsesBinfmt judges programs for other machines and systems by what this one was told of them.
+func TestExecCheckUsesBinfmt(t *testing.T) {
+	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"status":       "enabled\n",
 		"qemu-riscv64": "enabled\ninterpreter /usr/bin/qemu-riscv64\nflags: F\noffset 0\nmagic 7f454c460201010000000000000000000200f300\nmask ffffffffffffff00fffffffffffffffffeffffff\n",
 		"qemu-s390x":   "disabled\ninterpreter /usr/bin/qemu-s390x\nflags: \noffset 18\nmagic 1600\n",
 		"wine":         "enabled\ninterpreter /usr/bin/wine\nflags: \nextension .exe\n",
 	} {
-		if err := os.WriteFile(filepath.Join(told, name), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	full := readForeign(told)
-	if !full.known || len(full.formats) != 2 {
+	full := readBinfmt(dir)
+	if !full.complete || len(full.entries) != 2 {
 		t.Fatalf("this machine runs %+v", full)
 	}
 	own := elf.EM_X86_64
@@ -218,42 +218,42 @@ func TestObstacle(t *testing.T) {
 		want          string // when all is known
 		unsure        bool   // and nothing when it is not
 	}{
-		{"own", program(own, ""), "", false},
-		{"unlinked", program(own, "/no/such/ld.so"), `it needs the dynamic loader "/no/such/ld.so", which this host does not have: use a build for this system, or a static build`, false},
-		{"other", program(elf.EM_S390, ""), ofOther, true},
-		{"emulated", program(elf.EM_RISCV, "/no/such/ld.so"), "", false},
-		{"unheard", program(elf.EM_VAX, ""), "", false},
+		{"own", elfHeader(own, ""), "", false},
+		{"unlinked", elfHeader(own, "/no/such/ld.so"), `it needs the dynamic loader "/no/such/ld.so", which this host does not have: use a build for this system, or a static build`, false},
+		{"other", elfHeader(elf.EM_S390, ""), ofOther, true},
+		{"emulated", elfHeader(elf.EM_RISCV, "/no/such/ld.so"), "", false},
+		{"unheard", elfHeader(elf.EM_VAX, ""), "", false},
 		{"broken", "\x7fELF\x02\x01\x01\x00", "", false},
 		{"mac", "\xcf\xfa\xed\xfe\x07\x00\x00\x01", "it is a macOS binary: " + build, true},
 		{"windows", "MZ\x90\x00", "it is a Windows binary: " + build, true},
 		{"windows.exe", "MZ\x90\x00", "", false},
 		{"web.gz", "\x1f\x8b\x08\x00", "it is compressed: unpack it first", true},
 		{"data", "\x00\x01\x02", "", false},
-		{"text", "exit 0\n", errNoProgram.Error(), false},
+		{"text", "exit 0\n", errNotExecutable.Error(), false},
 		{"dos", "#!/bin/sh\r\n", "its interpreter was not found because the script has Windows line endings (CRLF): convert them to LF", false},
 		{"ring", "#!./ring\n", "", false},
 		{"script", "#!./other\n", `its interpreter "./other": ` + ofOther, true},
 	} {
 		dir := t.TempDir()
-		for name, content := range map[string]string{"other": program(elf.EM_S390, ""), test.name: test.content} {
+		for name, content := range map[string]string{"other": elfHeader(elf.EM_S390, ""), test.name: test.content} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o755); err != nil {
 				t.Fatal(err)
 			}
 		}
-		for known, f := range map[bool]foreign{true: full, false: {formats: full.formats}} {
+		for known, f := range map[bool]binfmtTable{true: full, false: {entries: full.entries}} {
 			want := test.want
 			if want == "" || !known && test.unsure {
 				want = "<nil>"
 			}
-			if got := (trial{dir: dir, foreign: f}).obstacle(test.name); fmt.Sprint(got) != want {
+			if got := (execCheck{dir: dir, binfmt: f}).findProblem(test.name); fmt.Sprint(got) != want {
 				t.Errorf("%s, all known %v:\ngot  %v\nwant %s", test.name, known, got, want)
 			}
 		}
 	}
 }
 
-// program is the head of one for such a machine, with a loader unless that is "".
-func program(machine elf.Machine, loader string) string {
+// elfHeader is the head of one for such a machine, with a loader unless that is "".
+func elfHeader(machine elf.Machine, loader string) string {
 	head := elf.Header64{
 		Ident: [elf.EI_NIDENT]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT)},
 		Type:  uint16(elf.ET_EXEC), Machine: uint16(machine), Version: uint32(elf.EV_CURRENT), Phoff: 64, Ehsize: 64, Phentsize: 56, Phnum: 1,
@@ -269,8 +269,8 @@ func program(machine elf.Machine, loader string) string {
 	return b.String()
 }
 
-// TestReadNarrowELF: programs of machines with 32 bits have a head of their own, and some begin numbers with the largest part.
-func TestReadNarrowELF(t *testing.T) {
+// TestReadELF32: programs of machines with 32 bits have a head of their own, and some begin numbers with the largest part.
+func TestReadELF32(t *testing.T) {
 	const loader = "/lib/ld.so"
 	var text bytes.Buffer
 	head := elf.Header32{Ident: [elf.EI_NIDENT]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS32), byte(elf.ELFDATA2MSB)}, Machine: uint16(elf.EM_ARM), Phoff: 52, Phentsize: 32, Phnum: 2}

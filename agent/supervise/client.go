@@ -25,16 +25,16 @@ var ErrGone = errors.New("the supervisor is gone")
 
 // What an agent says whose supervisor lives on from before an upgrade.
 var (
-	errMountsNone = errors.New("the supervisor is an older version that cannot mount volumes: restart it")
-	errJoinsNone  = errors.New("the supervisor is an older version that cannot attach tasks to a network: restart it")
-	errGuardsNone = errors.New("the supervisor is an older version that supports neither container terminals nor device permissions: restart it")
-	errBoxesNone  = errors.New("the supervisor is an older version that cannot run containers: restart it")
+	errMountsUnsupported     = errors.New("the supervisor is an older version that cannot mount volumes: restart it")
+	errNetworksUnsupported   = errors.New("the supervisor is an older version that cannot attach tasks to a network: restart it")
+	errTerminalsUnsupported  = errors.New("the supervisor is an older version that supports neither container terminals nor device permissions: restart it")
+	errContainersUnsupported = errors.New("the supervisor is an older version that cannot run containers: restart it")
 )
 
 // Attaches is nil if tasks may have Mounts here.
 func (c *Client) Attaches() error {
 	if !c.hello.Mounts {
-		return errMountsNone
+		return errMountsUnsupported
 	}
 	return container.Able()
 }
@@ -42,7 +42,7 @@ func (c *Client) Attaches() error {
 // Networks is nil if tasks may have a Network here.
 func (c *Client) Networks() error {
 	if !c.hello.Networks {
-		return errJoinsNone
+		return errNetworksUnsupported
 	}
 	return container.Joins()
 }
@@ -50,7 +50,7 @@ func (c *Client) Networks() error {
 // Boxes is nil if tasks may have a Box here.
 func (c *Client) Boxes() error {
 	if !c.hello.Boxes {
-		return errBoxesNone
+		return errContainersUnsupported
 	}
 	return container.Boxes()
 }
@@ -65,14 +65,14 @@ type Client struct {
 	exits chan Status
 	done  chan struct{}
 
-	writing sync.Mutex // one frame at a time
+	writeMu sync.Mutex // one frame at a time
 
-	mu      sync.Mutex
-	last    uint64
-	waiting map[uint64]chan reply
-	errands map[uint64]chan Exit
-	ended   []Status      // not yet taken from exits
-	wake    chan struct{} // has room for one: ended grew
+	mu        sync.Mutex
+	lastID    uint64
+	pending   map[uint64]chan reply
+	execs     map[uint64]chan Exit
+	exitQueue []Status      // not yet taken from exits
+	wake      chan struct{} // has room for one: ended grew
 }
 
 // newClient takes over conn. The goroutines it starts end with the connection.
@@ -81,12 +81,12 @@ func newClient(conn net.Conn) *Client {
 		conn:    conn,
 		exits:   make(chan Status),
 		done:    make(chan struct{}),
-		waiting: map[uint64]chan reply{},
-		errands: map[uint64]chan Exit{},
+		pending: map[uint64]chan reply{},
+		execs:   map[uint64]chan Exit{},
 		wake:    make(chan struct{}, 1),
 	}
-	go c.read()
-	go c.deliver()
+	go c.readLoop()
+	go c.deliverExits()
 	return c
 }
 
@@ -116,16 +116,16 @@ func (c *Client) Ready(ctx context.Context) error {
 // error says that the supervisor is gone or the context is done.
 func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	if len(spec.Mounts) > 0 && !c.hello.Mounts {
-		return Status{}, &TaskError{"start", spec.ID, errMountsNone}
+		return Status{}, &TaskError{"start", spec.ID, errMountsUnsupported}
 	}
 	if spec.Network != (Network{}) && !c.hello.Networks {
-		return Status{}, &TaskError{"start", spec.ID, errJoinsNone}
+		return Status{}, &TaskError{"start", spec.ID, errNetworksUnsupported}
 	}
 	if spec.Box != nil && !c.hello.Boxes {
-		return Status{}, &TaskError{"start", spec.ID, errBoxesNone}
+		return Status{}, &TaskError{"start", spec.ID, errContainersUnsupported}
 	}
 	if spec.Box != nil && !c.hello.Guards && (spec.Box.Terminal || slices.ContainsFunc(spec.Box.Devices, func(d container.Device) bool { return d.Access != "" })) {
-		return Status{}, &TaskError{"start", spec.ID, errGuardsNone}
+		return Status{}, &TaskError{"start", spec.ID, errTerminalsUnsupported}
 	}
 	r, err := c.call(ctx, request{Verb: verbStart, Spec: &spec})
 	if err != nil {
@@ -183,15 +183,15 @@ func (c *Client) Stats(ctx context.Context, id string) (Stats, error) {
 }
 
 func (c *Client) call(ctx context.Context, q request) (reply, error) {
-	answer := make(chan reply, 1)
+	result := make(chan reply, 1)
 	c.mu.Lock()
-	c.last++
-	q.ID = c.last
-	c.waiting[q.ID] = answer
+	c.lastID++
+	q.ID = c.lastID
+	c.pending[q.ID] = result
 	c.mu.Unlock()
 	defer func() {
 		c.mu.Lock()
-		delete(c.waiting, q.ID)
+		delete(c.pending, q.ID)
 		c.mu.Unlock()
 	}()
 
@@ -199,16 +199,16 @@ func (c *Client) call(ctx context.Context, q request) (reply, error) {
 	if err != nil {
 		return reply{}, fmt.Errorf("%s task: %w", q.Verb, err)
 	}
-	c.writing.Lock()
+	c.writeMu.Lock()
 	_, err = c.conn.Write(frame)
-	c.writing.Unlock()
+	c.writeMu.Unlock()
 	if err != nil {
 		return reply{}, fmt.Errorf("%s: %w", q.Verb, ErrGone)
 	}
 	select {
-	case r := <-answer:
+	case r := <-result:
 		if r.Error != nil {
-			return reply{}, r.Error.local()
+			return reply{}, r.Error.toError()
 		}
 		return r, nil
 	case <-ctx.Done():
@@ -218,11 +218,11 @@ func (c *Client) call(ctx context.Context, q request) (reply, error) {
 	}
 }
 
-// read sorts what arrives until the connection ends.
-func (c *Client) read() {
+// readLoop sorts what arrives until the connection ends.
+func (c *Client) readLoop() {
 	defer close(c.done)
 	defer c.conn.Close()
-	in := frames{from: c.conn}
+	in := frameReader{from: c.conn}
 	for {
 		body, err := in.next()
 		if err != nil {
@@ -233,16 +233,16 @@ func (c *Client) read() {
 			return
 		}
 		c.mu.Lock()
-		if answer := c.waiting[r.ID]; answer != nil {
-			answer <- r
-			delete(c.waiting, r.ID)
+		if result := c.pending[r.ID]; result != nil {
+			result <- r
+			delete(c.pending, r.ID)
 		}
-		if over := c.errands[r.Errand]; over != nil && r.Exit != nil {
-			over <- *r.Exit
-			delete(c.errands, r.Errand)
+		if done := c.execs[r.ExecID]; done != nil && r.Exit != nil {
+			done <- *r.Exit
+			delete(c.execs, r.ExecID)
 		}
 		if r.ID == 0 && r.Status != nil {
-			c.ended = append(c.ended, *r.Status)
+			c.exitQueue = append(c.exitQueue, *r.Status)
 			select {
 			case c.wake <- struct{}{}:
 			default:
@@ -252,8 +252,8 @@ func (c *Client) read() {
 	}
 }
 
-// deliver hands exits on, so that read never waits for their receiver.
-func (c *Client) deliver() {
+// deliverExits hands exits on, so that read never waits for their receiver.
+func (c *Client) deliverExits() {
 	for {
 		select {
 		case <-c.wake:
@@ -261,8 +261,8 @@ func (c *Client) deliver() {
 			return
 		}
 		c.mu.Lock()
-		batch := c.ended
-		c.ended = nil
+		batch := c.exitQueue
+		c.exitQueue = nil
 		c.mu.Unlock()
 		for _, s := range batch {
 			select {

@@ -42,17 +42,17 @@ type Config struct {
 	// BootID stands for the kernel's, in tests of what happens after a reboot.
 	BootID string
 
-	// reached is called at each point of a task's start: tests end the supervisor there. It may be nil.
-	reached func(p point, task string)
+	// testHook is called at each point of a task's start: tests end the supervisor there. It may be nil.
+	testHook func(p startPoint, task string)
 
 	// Logger may be nil: nothing is logged.
 	Logger *slog.Logger
 }
 
-// point is a place in a task's start.
-type point string
+// startPoint is a place in a task's start.
+type startPoint string
 
 const (
-	pointFork   point = "fork"   // all is ready, nothing is forked
-	pointForked point = "forked" // the program executes, which is not on record
+	pointFork   startPoint = "fork"   // all is ready, nothing is forked
+	pointForked startPoint = "forked" // the program executes, which is not on record
 )

@@ -15,46 +15,46 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// denial is a device, and what nobody in a group may do with it.
-type denial struct{ kind, major, minor, access uint32 }
+// deviceRule is a device, and what nobody in a group may do with it.
+type deviceRule struct{ kind, major, minor, denied uint32 }
 
 // As the kernel numbers kinds of devices and what is done with them.
 const (
-	blockDevice, characterDevice = 1, 2
-	mayMake, mayRead, mayWrite   = 1, 2, 4
+	blockDevice, characterDevice         = 1, 2
+	accessMknod, accessRead, accessWrite = 1, 2, 4
 )
 
-// guard keeps what is in the group from what its box may not do with its devices, whoever owns their files. The group has that as long as it is there, with all groups
+// restrictDevices keeps what is in the group from what its box may not do with its devices, whoever owns their files. The group has that as long as it is there, with all groups
 // below it.
-func (g *group) guard(box *container.Box) error {
+func (g *cgroupGroup) restrictDevices(box *container.Box) error {
 	if box == nil {
 		return nil
 	}
-	var denials []denial
+	var rules []deviceRule
 	for _, d := range box.Devices {
-		more, err := denialsOf(d)
+		more, err := deviceRules(d)
 		if err != nil {
 			return err
 		}
-		denials = append(denials, more...)
+		rules = append(rules, more...)
 	}
-	if len(denials) == 0 {
+	if len(rules) == 0 {
 		return nil
 	}
 	err := errors.New("this host does not have cgroup v2")
-	if g != nil && g.in.unified != "" {
-		err = attach(g.unified(), refusals(denials))
+	if g != nil && g.manager.unified != "" {
+		err = attachDeviceFilter(g.unifiedDir(), deviceFilter(rules))
 	}
 	if err != nil {
-		return &unrunnable{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
+		return &unrunnableError{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
 	}
 	return nil
 }
 
-// denialsOf are those of a device, or of all in a folder.
-func denialsOf(d container.Device) (all []denial, err error) {
+// deviceRules are those of a device, or of all in a folder.
+func deviceRules(d container.Device) (all []deviceRule, err error) {
 	access := uint32(0)
-	for letter, bit := range map[string]uint32{"r": mayRead, "w": mayWrite, "m": mayMake} {
+	for letter, bit := range map[string]uint32{"r": accessRead, "w": accessWrite, "m": accessMknod} {
 		if d.Access != "" && !strings.Contains(d.Access, letter) {
 			access |= bit
 		}
@@ -73,8 +73,8 @@ func denialsOf(d container.Device) (all []denial, err error) {
 				err = unix.Lstat(path, &st)
 			}
 			kind := map[uint32]uint32{unix.S_IFBLK: blockDevice, unix.S_IFCHR: characterDevice}[st.Mode&unix.S_IFMT]
-			if err == nil && kind != 0 && !everybodys(st) {
-				all = append(all, denial{kind, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev)), access})
+			if err == nil && kind != 0 && !isDefaultDevice(st) {
+				all = append(all, deviceRule{kind, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev)), access})
 			}
 			return err
 		})
@@ -85,23 +85,23 @@ func denialsOf(d container.Device) (all []denial, err error) {
 	return all, nil
 }
 
-// everybodys reports whether every container has the device, as /dev/null: with an engine too nothing said of it takes that away.
-func everybodys(st unix.Stat_t) bool {
+// isDefaultDevice reports whether every container has the device, as /dev/null: with an engine too nothing said of it takes that away.
+func isDefaultDevice(st unix.Stat_t) bool {
 	const memory = 1
 	number := uint64(st.Rdev)
 	return st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(number) == memory && slices.Contains([]uint32{3, 5, 7, 8, 9}, unix.Minor(number))
 }
 
-// instruction is one of the kernel's machine for small programs.
-type instruction struct {
+// bpfInstruction is one of the kernel's machine for small programs.
+type bpfInstruction struct {
 	code      uint8
 	registers uint8 // the target's number, and the source's times 16
 	jump      int16
 	value     int32
 }
 
-// refusals is a program that says 0 to what is denied, and 1 to all else. The kernel gives it the place of three numbers: kind and access, major, minor.
-func refusals(denials []denial) []instruction {
+// deviceFilter is a program that says 0 to what is denied, and 1 to all else. The kernel gives it the place of three numbers: kind and access, major, minor.
+func deviceFilter(rules []deviceRule) []bpfInstruction {
 	const (
 		load    = unix.BPF_LDX | unix.BPF_MEM | unix.BPF_W
 		move    = 0x07 | 0xb0 // of 64 bits
@@ -116,31 +116,31 @@ func refusals(denials []denial) []instruction {
 		result, given, access, kind, major, minor = 0, 1, 2, 3, 4, 5
 	)
 	from := func(target, source uint8) uint8 { return target | source<<4 }
-	all := []instruction{
+	all := []bpfInstruction{
 		{load, from(access, given), 0, 0}, {copied, from(kind, access), 0, 0}, {and, kind, 0, 0xffff}, {shift, access, 0, 16},
 		{load, from(major, given), 4, 0}, {load, from(minor, given), 8, 0},
 	}
-	for _, d := range denials {
+	for _, d := range rules {
 		all = append(all,
-			instruction{differs, kind, 6, int32(d.kind)}, instruction{differs, major, 5, int32(d.major)}, instruction{differs, minor, 4, int32(d.minor)},
-			instruction{has, access, 1, int32(d.access)}, instruction{always, 0, 2, 0},
-			instruction{move, result, 0, 0}, instruction{exit, 0, 0, 0})
+			bpfInstruction{differs, kind, 6, int32(d.kind)}, bpfInstruction{differs, major, 5, int32(d.major)}, bpfInstruction{differs, minor, 4, int32(d.minor)},
+			bpfInstruction{has, access, 1, int32(d.denied)}, bpfInstruction{always, 0, 2, 0},
+			bpfInstruction{move, result, 0, 0}, bpfInstruction{exit, 0, 0, 0})
 	}
-	return append(all, instruction{move, result, 0, 1}, instruction{exit, 0, 0, 0})
+	return append(all, bpfInstruction{move, result, 0, 1}, bpfInstruction{exit, 0, 0, 0})
 }
 
-// licence is what the kernel wants to hear of the program. It is not on a stack, which may move while the kernel is given its address.
-var licence = []byte("GPL\x00")
+// bpfLicense is what the kernel wants to hear of the program. It is not on a stack, which may move while the kernel is given its address.
+var bpfLicense = []byte("GPL\x00")
 
-// attach has the kernel ask the program whenever something in the group opens or makes a device.
-func attach(group string, program []instruction) error {
-	about := struct {
+// attachDeviceFilter has the kernel ask the program whenever something in the group opens or makes a device.
+func attachDeviceFilter(group string, program []bpfInstruction) error {
+	attr := struct {
 		kind, count           uint32
 		instructions, licence uint64
 		rest                  [12]uint64
 	}{kind: unix.BPF_PROG_TYPE_CGROUP_DEVICE, count: uint32(len(program)),
-		instructions: uint64(uintptr(unsafe.Pointer(&program[0]))), licence: uint64(uintptr(unsafe.Pointer(&licence[0])))}
-	loaded, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_LOAD, uintptr(unsafe.Pointer(&about)), unsafe.Sizeof(about))
+		instructions: uint64(uintptr(unsafe.Pointer(&program[0]))), licence: uint64(uintptr(unsafe.Pointer(&bpfLicense[0])))}
+	loaded, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_PROG_LOAD, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr))
 	runtime.KeepAlive(program)
 	if errno != 0 {
 		return fmt.Errorf("load the cgroup's BPF device filter: %w", errno)

@@ -15,23 +15,23 @@ type Guarded struct {
 	Containers bool          `json:",omitempty"` // some of its tasks are containers
 }
 
-// guard is what verbGuard carries: allocations whose lease was renewed, and those that need no guard any more.
-type guard struct {
+// fenceUpdate is what verbFence carries: allocations whose lease was renewed, and those that need no guard any more.
+type fenceUpdate struct {
 	Sent    time.Duration      `json:",omitempty"` // CLOCK_BOOTTIME when the renewal was sent
 	Renewed map[string]Guarded `json:",omitempty"`
-	Over    []string           `json:",omitempty"`
+	Removed []string           `json:"Over,omitempty"`
 }
 
 // Guard says that the lease of these allocations was renewed by a request that was sent at that time of CLOCK_BOOTTIME.
 // An allocation named for the first time is guarded from now on: when After has passed since, the supervisor kills all
 // of it for good, also if no agent lives. Guard returns those that this has happened to, which a renewal does not undo.
-func (c *Client) Guard(ctx context.Context, sent time.Duration, allocs map[string]Guarded) (fallen []string, err error) {
-	r, err := c.call(ctx, request{Verb: verbGuard, Guard: &guard{Sent: sent, Renewed: allocs}})
-	return r.Fallen, err
+func (c *Client) Guard(ctx context.Context, sent time.Duration, allocs map[string]Guarded) (expired []string, err error) {
+	r, err := c.call(ctx, request{Verb: verbFence, Guard: &fenceUpdate{Sent: sent, Renewed: allocs}})
+	return r.Expired, err
 }
 
 // Unguard ends the guard over allocations of which nothing is left. Others are not harmed.
 func (c *Client) Unguard(ctx context.Context, allocs []string) error {
-	_, err := c.call(ctx, request{Verb: verbGuard, Guard: &guard{Over: allocs}})
+	_, err := c.call(ctx, request{Verb: verbFence, Guard: &fenceUpdate{Removed: allocs}})
 	return err
 }

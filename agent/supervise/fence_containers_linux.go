@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	// enginePatience is how long the container engine may take to answer.
-	enginePatience = 5 * time.Second
+	// engineTimeout is how long the container engine may take to answer.
+	engineTimeout = 5 * time.Second
 
 	// allocLabel is on all containers of an allocation, allocEnv in the environment of all that they run.
 	allocLabel = "com.hashicorp.nomad.alloc_id"
 	allocEnv   = "NOMAD_ALLOC_ID"
 
-	maxListing = 8 << 20 // bytes of the engine's answer
+	maxEngineResponse = 8 << 20 // bytes of the engine's answer
 )
 
 // engineSocket is where the container engine listens.
@@ -46,19 +46,19 @@ func killContainers(ctx context.Context, socket, alloc string) error {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}
 	defer transport.CloseIdleConnections()
-	ask := func(method, path string) ([]byte, error) {
+	do := func(method, path string) ([]byte, error) {
 		q, err := http.NewRequestWithContext(ctx, method, "http://engine"+path, nil)
 		if err != nil {
 			return nil, err
 		}
-		answer, err := transport.RoundTrip(q)
+		resp, err := transport.RoundTrip(q)
 		if err != nil {
 			return nil, err
 		}
-		defer answer.Body.Close()
-		body, err := io.ReadAll(io.LimitReader(answer.Body, maxListing))
-		if err == nil && answer.StatusCode/100 != 2 && answer.StatusCode != http.StatusConflict && answer.StatusCode != http.StatusNotFound {
-			err = fmt.Errorf("status %d: %.200q", answer.StatusCode, body)
+		defer resp.Body.Close()
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxEngineResponse))
+		if err == nil && resp.StatusCode/100 != 2 && resp.StatusCode != http.StatusConflict && resp.StatusCode != http.StatusNotFound {
+			err = fmt.Errorf("status %d: %.200q", resp.StatusCode, body)
 		}
 		return body, err
 	}
@@ -66,7 +66,7 @@ func killContainers(ctx context.Context, socket, alloc string) error {
 	if err != nil {
 		return err
 	}
-	listing, err := ask(http.MethodGet, "/containers/json?filters="+url.QueryEscape(string(filters)))
+	listing, err := do(http.MethodGet, "/containers/json?filters="+url.QueryEscape(string(filters)))
 	var found []struct{ Id string }
 	if err == nil {
 		err = json.Unmarshal(listing, &found)
@@ -75,7 +75,7 @@ func killContainers(ctx context.Context, socket, alloc string) error {
 		return fmt.Errorf("list containers: %w", err)
 	}
 	for _, c := range found {
-		if _, err := ask(http.MethodPost, "/containers/"+url.PathEscape(c.Id)+"/kill?signal=KILL"); err != nil {
+		if _, err := do(http.MethodPost, "/containers/"+url.PathEscape(c.Id)+"/kill?signal=KILL"); err != nil {
 			return fmt.Errorf("kill container %.12s: %w", c.Id, err)
 		}
 	}
@@ -85,26 +85,26 @@ func killContainers(ctx context.Context, socket, alloc string) error {
 // containerID is how engines name a container in its control groups.
 var containerID = regexp.MustCompile(`[0-9a-f]{64}`)
 
-// strikeMarked kills the processes that began with the allocation's ID in their environment, and all that are in a
+// killByAllocEnv kills the processes that began with the allocation's ID in their environment, and all that are in a
 // container with one of them. It reports how many it found.
-func strikeMarked(alloc string) (int, error) {
-	all, err := processes()
+func killByAllocEnv(alloc string) (int, error) {
+	all, err := listProcesses()
 	if err != nil {
 		return 0, err
 	}
-	homes := map[string]bool{}
+	containers := map[string]bool{}
 	marked := map[int]bool{}
 	want := []byte(allocEnv + "=" + alloc)
 	for _, p := range all {
 		env, err := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/environ")
-		if err != nil || !p.alive() {
+		if err != nil || !p.isAlive() {
 			continue
 		}
 		for entry := range bytes.SplitSeq(env, []byte{0}) {
 			if bytes.Equal(entry, want) {
 				marked[p.pid] = true
 				if id := containerOf(p.pid); id != "" {
-					homes[id] = true
+					containers[id] = true
 				}
 				break
 			}
@@ -112,7 +112,7 @@ func strikeMarked(alloc string) (int, error) {
 	}
 	found := 0
 	for _, p := range all {
-		if !marked[p.pid] && (len(homes) == 0 || !homes[containerOf(p.pid)]) {
+		if !marked[p.pid] && (len(containers) == 0 || !containers[containerOf(p.pid)]) {
 			continue
 		}
 		fd, err := openProcess(p.pid, p.start)

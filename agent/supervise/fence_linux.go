@@ -17,15 +17,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fenceRest is between two looks whether anything of a fallen allocation's containers has come up: an agent that hung
+// fencePollInterval is between two looks whether anything of a fallen allocation's containers has come up: an agent that hung
 // may have been about to start one.
-const fenceRest = time.Second
+const fencePollInterval = time.Second
 
-// fenced is what the fence knows of one allocation.
-type fenced struct {
+// fenceEntry is what the fence knows of one allocation.
+type fenceEntry struct {
 	Guarded
-	Sent   time.Duration // CLOCK_BOOTTIME of the newest renewal
-	Fallen bool          `json:",omitempty"` // its time has passed: it is killed, and not started again
+	Sent    time.Duration // CLOCK_BOOTTIME of the newest renewal
+	Expired bool          `json:"Fallen,omitempty"` // its time has passed: it is killed, and not started again
 }
 
 // fence keeps the deadlines of allocations that must not outlive their node's contact with the servers. It is kept on
@@ -39,7 +39,7 @@ type fence struct {
 	boot string
 
 	mu      sync.Mutex
-	allocs  map[string]fenced
+	allocs  map[string]fenceEntry
 	written time.Duration // Sent of what is on disk
 	changed chan struct{} // has room for one
 }
@@ -48,7 +48,7 @@ type fence struct {
 type fenceFile struct {
 	Version int
 	Boot    string
-	Allocs  map[string]fenced
+	Allocs  map[string]fenceEntry
 }
 
 // boottime is the time since the machine's start, sleep included.
@@ -63,7 +63,7 @@ func boottime() time.Duration {
 // openFence reads the fence of the supervisor before this one. A damaged one is of before a power cut, after which
 // nothing runs.
 func openFence(path, boot string, log *slog.Logger) (*fence, error) {
-	f := &fence{path: path, boot: boot, allocs: map[string]fenced{}, changed: make(chan struct{}, 1)}
+	f := &fence{path: path, boot: boot, allocs: map[string]fenceEntry{}, changed: make(chan struct{}, 1)}
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
@@ -77,7 +77,7 @@ func openFence(path, boot string, log *slog.Logger) (*fence, error) {
 		return f, nil
 	}
 	if on.Version > recordVersion {
-		return nil, fmt.Errorf("read fence: %s: %w", path, errNewer)
+		return nil, fmt.Errorf("read fence: %s: %w", path, errNewerVersion)
 	}
 	if on.Boot == boot && on.Allocs != nil {
 		f.allocs = on.Allocs
@@ -86,11 +86,11 @@ func openFence(path, boot string, log *slog.Logger) (*fence, error) {
 }
 
 // apply takes in what the agent says. What fell before, or has to fall now, is not renewed. It returns what has fallen.
-func (f *fence) apply(g guard, now time.Duration) (fallen []string, err error) {
+func (f *fence) apply(g fenceUpdate, now time.Duration) (expired []string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	write := f.fallLocked(now)
-	for _, id := range g.Over {
+	write := f.expireLocked(now)
+	for _, id := range g.Removed {
 		if _, known := f.allocs[id]; known {
 			delete(f.allocs, id)
 			write = true
@@ -99,20 +99,20 @@ func (f *fence) apply(g guard, now time.Duration) (fallen []string, err error) {
 	shortest := time.Duration(1<<63 - 1)
 	for id, want := range g.Renewed {
 		known, found := f.allocs[id]
-		if !known.Fallen {
+		if !known.Expired {
 			known.Guarded, known.Sent = want, max(known.Sent, min(g.Sent, now))
 			f.allocs[id] = known
 		}
 		write = write || !found
 		shortest = min(shortest, want.After)
 	}
-	write = f.fallLocked(now) || write
+	write = f.expireLocked(now) || write
 	for id, a := range f.allocs {
-		if a.Fallen {
-			fallen = append(fallen, id)
+		if a.Expired {
+			expired = append(expired, id)
 		}
 	}
-	slices.Sort(fallen)
+	slices.Sort(expired)
 	if write || len(g.Renewed) > 0 && g.Sent-f.written >= shortest/10 {
 		err = f.saveLocked()
 		f.written = g.Sent
@@ -121,46 +121,46 @@ func (f *fence) apply(g guard, now time.Duration) (fallen []string, err error) {
 	case f.changed <- struct{}{}:
 	default:
 	}
-	return fallen, err
+	return expired, err
 }
 
-// fallLocked notes what has to fall, and reports whether anything has.
-func (f *fence) fallLocked(now time.Duration) (fell bool) {
+// expireLocked notes what has to fall, and reports whether anything has.
+func (f *fence) expireLocked(now time.Duration) (expired bool) {
 	for id, a := range f.allocs {
-		if !a.Fallen && now-a.Sent >= a.After {
-			a.Fallen, fell = true, true
+		if !a.Expired && now-a.Sent >= a.After {
+			a.Expired, expired = true, true
 			f.allocs[id] = a
 		}
 	}
-	return fell
+	return expired
 }
 
-// look notes what has to fall. It returns all that has, and when the next one will; 0: none.
-func (f *fence) look(now time.Duration) (fallen map[string]fenced, next time.Duration, err error) {
+// expire notes what has to fall. It returns all that has, and when the next one will; 0: none.
+func (f *fence) expire(now time.Duration) (expired map[string]fenceEntry, next time.Duration, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.fallLocked(now) {
+	if f.expireLocked(now) {
 		err = f.saveLocked()
 	}
-	fallen = map[string]fenced{}
+	expired = map[string]fenceEntry{}
 	for id, a := range f.allocs {
 		switch at := a.Sent + a.After; {
-		case a.Fallen:
-			fallen[id] = a
+		case a.Expired:
+			expired[id] = a
 		case next == 0 || at < next:
 			next = at
 		}
 	}
-	return fallen, next, err
+	return expired, next, err
 }
 
-// refuses is an error that is ErrFenced if the task's allocation has fallen.
-func (f *fence) refuses(task string) error {
+// checkTask is an error that is ErrFenced if the task's allocation has fallen.
+func (f *fence) checkTask(task string) error {
 	alloc, _, _ := strings.Cut(task, "/")
 	now := boottime()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if a, ok := f.allocs[alloc]; ok && (a.Fallen || now-a.Sent >= a.After) {
+	if a, ok := f.allocs[alloc]; ok && (a.Expired || now-a.Sent >= a.After) {
 		return ErrFenced
 	}
 	return nil
@@ -193,51 +193,51 @@ func (f *fence) saveLocked() error {
 	return nil
 }
 
-// keepFence kills what falls, until the supervisor ends.
-func (s *supervisor) keepFence() {
-	alarm, err := openAlarm()
+// fenceLoop kills what falls, until the supervisor ends.
+func (s *supervisor) fenceLoop() {
+	deadlineTimer, err := newBoottimeTimer()
 	if err != nil {
 		s.log.Error("cannot set the fence timer; polling every second instead", "err", err)
 	}
-	defer alarm.close()
-	struck := map[string]bool{}            // whose tasks of ours are being killed, or have been
-	striking := map[string]chan struct{}{} // whose containers are; closed when that is over
+	defer deadlineTimer.close()
+	killed := map[string]bool{}           // whose tasks of ours are being killed, or have been
+	killing := map[string]chan struct{}{} // whose containers are; closed when that is over
 	for s.ctx.Err() == nil {
-		fallen, next, err := s.fence.look(boottime())
+		expired, next, err := s.fence.expire(boottime())
 		if err != nil {
 			s.log.Error("cannot save the fence", "err", err)
 		}
-		maps.DeleteFunc(struck, func(id string, _ bool) bool { _, still := fallen[id]; return !still })
-		maps.DeleteFunc(striking, func(id string, done chan struct{}) bool { _, still := fallen[id]; return !still && isClosed(done) })
-		again := false
-		for id, a := range fallen {
-			if !struck[id] {
-				struck[id] = true
+		maps.DeleteFunc(killed, func(id string, _ bool) bool { _, still := expired[id]; return !still })
+		maps.DeleteFunc(killing, func(id string, done chan struct{}) bool { _, still := expired[id]; return !still && isClosed(done) })
+		poll := false
+		for id, a := range expired {
+			if !killed[id] {
+				killed[id] = true
 				s.log.Warn("disconnected from the servers; killing the allocation permanently", "alloc", id, "for", a.After.String())
-				s.strikeTasks(id)
+				s.killAllocTasks(id)
 			}
 			if a.Containers {
-				again = true
-				if isClosed(striking[id]) {
+				poll = true
+				if isClosed(killing[id]) {
 					done := make(chan struct{})
-					striking[id] = done
-					s.spawn(func() {
+					killing[id] = done
+					s.goTracked(func() {
 						defer close(done)
-						s.strikeContainers(id)
+						s.killAllocContainers(id)
 					})
 				}
 			}
 		}
 		rest := time.Hour
-		if again || alarm == nil {
-			rest = fenceRest
+		if poll || deadlineTimer == nil {
+			rest = fencePollInterval
 		}
-		alarm.set(next)
+		deadlineTimer.set(next)
 		timer := time.NewTimer(rest)
 		select {
 		case <-s.ctx.Done():
 		case <-s.fence.changed:
-		case <-alarm.rings():
+		case <-deadlineTimer.fired():
 		case <-timer.C:
 		}
 		timer.Stop()
@@ -257,39 +257,39 @@ func isClosed(done chan struct{}) bool {
 	}
 }
 
-// strikeTasks kills the allocation's tasks, which are not started again.
-func (s *supervisor) strikeTasks(alloc string) {
+// killAllocTasks kills the allocation's tasks, which are not started again.
+func (s *supervisor) killAllocTasks(alloc string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, t := range s.tasks {
 		if strings.HasPrefix(id, alloc+"/") && !t.rec.Final {
-			s.spawn(func() {
+			s.goTracked(func() {
 				for s.ctx.Err() == nil {
 					err := s.kill(id)
 					if err == nil || errors.Is(err, ErrUnknownTask) {
 						return
 					}
 					s.log.Error("cannot kill a task of a disconnected allocation", "task", id, "err", err)
-					s.pause(fenceRest)
+					s.sleep(fencePollInterval)
 				}
 			})
 		}
 	}
 }
 
-// alarm rings at a moment of CLOCK_BOOTTIME, be it right after a sleep of the machine. A nil alarm never rings.
-type alarm struct {
+// boottimeTimer rings at a moment of CLOCK_BOOTTIME, be it right after a sleep of the machine. A nil alarm never rings.
+type boottimeTimer struct {
 	file  *os.File
-	bells chan struct{}
+	ticks chan struct{}
 	group sync.WaitGroup
 }
 
-func openAlarm() (*alarm, error) {
+func newBoottimeTimer() (*boottimeTimer, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("create timer: %w", err)
 	}
-	a := &alarm{file: os.NewFile(uintptr(fd), "alarm"), bells: make(chan struct{}, 1)}
+	a := &boottimeTimer{file: os.NewFile(uintptr(fd), "alarm"), ticks: make(chan struct{}, 1)}
 	a.group.Go(func() {
 		var count [8]byte
 		for {
@@ -297,7 +297,7 @@ func openAlarm() (*alarm, error) {
 				return
 			}
 			select {
-			case a.bells <- struct{}{}:
+			case a.ticks <- struct{}{}:
 			default:
 			}
 		}
@@ -306,11 +306,11 @@ func openAlarm() (*alarm, error) {
 }
 
 // set makes it ring at that time and no other; 0 is never.
-func (a *alarm) set(at time.Duration) {
-	if a == nil {
+func (t *boottimeTimer) set(at time.Duration) {
+	if t == nil {
 		return
 	}
-	raw, err := a.file.SyscallConn()
+	raw, err := t.file.SyscallConn()
 	if err != nil {
 		return
 	}
@@ -318,29 +318,29 @@ func (a *alarm) set(at time.Duration) {
 	raw.Control(func(fd uintptr) { unix.TimerfdSettime(int(fd), unix.TFD_TIMER_ABSTIME, &when, nil) })
 }
 
-func (a *alarm) rings() <-chan struct{} {
-	if a == nil {
+func (t *boottimeTimer) fired() <-chan struct{} {
+	if t == nil {
 		return nil
 	}
-	return a.bells
+	return t.ticks
 }
 
-func (a *alarm) close() {
-	if a != nil {
-		a.file.Close()
-		a.group.Wait()
+func (t *boottimeTimer) close() {
+	if t != nil {
+		t.file.Close()
+		t.group.Wait()
 	}
 }
 
-// strikeContainers kills what runs in containers of the allocation, with the engine's help and without it.
-func (s *supervisor) strikeContainers(alloc string) {
-	ctx, cancel := context.WithTimeout(s.ctx, enginePatience)
+// killAllocContainers kills what runs in containers of the allocation, with the engine's help and without it.
+func (s *supervisor) killAllocContainers(alloc string) {
+	ctx, cancel := context.WithTimeout(s.ctx, engineTimeout)
 	defer cancel()
-	asked := make(chan error, 1)
-	s.spawn(func() { asked <- killContainers(ctx, engineSocket(), alloc) })
-	killed, err := strikeMarked(alloc)
-	if asked := <-asked; asked != nil && (err != nil || killed > 0) {
-		s.log.Warn("cannot kill an allocation through the container engine", "alloc", alloc, "err", asked)
+	engineErr := make(chan error, 1)
+	s.goTracked(func() { engineErr <- killContainers(ctx, engineSocket(), alloc) })
+	killed, err := killByAllocEnv(alloc)
+	if engineErr := <-engineErr; engineErr != nil && (err != nil || killed > 0) {
+		s.log.Warn("cannot kill an allocation through the container engine", "alloc", alloc, "err", engineErr)
 	}
 	if err != nil {
 		s.log.Error("containers of a disconnected allocation may still be running", "alloc", alloc, "err", err)

@@ -18,112 +18,112 @@ import (
 	"time"
 )
 
-// guard renews the lease of one allocation now.
-func (h *house) guard(alloc string, after time.Duration) (sent time.Duration, fallen []string) {
+// renewLease renews the lease of one allocation now.
+func (h *harness) renewLease(alloc string, after time.Duration) (sent time.Duration, expired []string) {
 	h.t.Helper()
 	sent = boottime()
-	fallen, err := h.c.Guard(h.ctx(), sent, map[string]Guarded{alloc: {After: after}})
+	expired, err := h.c.Guard(h.ctx(), sent, map[string]Guarded{alloc: {After: after}})
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	return sent, fallen
+	return sent, expired
 }
 
-// attempt is a shell script without output whose ID is an allocation's.
-func (h *house) attempt(id, script string) Spec {
+// silentSpec is a shell script without output whose ID is an allocation's.
+func (h *harness) silentSpec(id, script string) Spec {
 	s := h.sh(id, script)
 	s.Stdout, s.Stderr = Output{}, Output{}
 	return s
 }
 
-// diesAt waits for a process to exit and checks that it lived until the CLOCK_BOOTTIME deadline at,
-// less the tolerance early. TestTheFenceOnDisk checks the exact deadline with a fake clock.
-func (h *house) diesAt(pid int, at, early time.Duration) {
+// wantExitAt waits for a process to exit and checks that it lived until the CLOCK_BOOTTIME deadline at,
+// less the tolerance early. TestFencePersistence checks the exact deadline with a fake clock.
+func (h *harness) wantExitAt(pid int, at, early time.Duration) {
 	h.t.Helper()
-	h.eventually("the end of a fenced task", func() bool { return !alive(pid) })
+	h.eventually("the end of a fenced task", func() bool { return !isAlive(pid) })
 	if now := boottime(); now < at-early {
 		h.t.Errorf("the process exited %v before its deadline", at-now)
 	}
 }
 
 // What is guarded dies at its deadline whatever becomes of the agent, and not while the lease is renewed.
-func TestAFencedTaskDiesWithoutTheAgent(t *testing.T) {
+func TestFencedTaskIsKilledWithoutAgent(t *testing.T) {
 	t.Parallel()
 	for i, row := range []struct {
 		name string
-		what func(h *house)
+		what func(h *harness)
 	}{
-		{"agent alive", func(h *house) {}},
-		{"agent stopped", func(h *house) {
+		{"agent alive", func(h *harness) {}},
+		{"agent stopped", func(h *harness) {
 			agent := h.agentPID()
 			syscall.Kill(agent, syscall.SIGSTOP)
 			h.t.Cleanup(func() { syscall.Kill(agent, syscall.SIGCONT) })
 		}},
-		{"agent killed", func(h *house) { syscall.Kill(h.agentPID(), syscall.SIGKILL) }},
-		{"supervisor and agent killed", func(h *house) {
+		{"agent killed", func(h *harness) { syscall.Kill(h.agentPID(), syscall.SIGKILL) }},
+		{"supervisor and agent killed", func(h *harness) {
 			h.crash()
 			h.launch()
 		}},
-		{"upgrade by exec", func(h *house) { h.cmd.Process.Signal(syscall.SIGHUP) }},
+		{"upgrade by exec", func(h *harness) { h.cmd.Process.Signal(syscall.SIGHUP) }},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			h := newHouse(t).begin()
+			h := newHarness(t).startAndConnect()
 			guarded, unguarded := fmt.Sprint("guarded-", i), fmt.Sprint("unguarded-", i)
-			h.guard(guarded, time.Hour) // the lease must not expire while the tasks start
-			st := h.start(h.attempt(guarded+"/main/1", "sleep 1000 & sleep 1000"))
-			free := h.start(h.attempt(unguarded+"/main/1", "sleep 1000"))
+			h.renewLease(guarded, time.Hour) // the lease must not expire while the tasks start
+			st := h.start(h.silentSpec(guarded+"/main/1", "sleep 1000 & sleep 1000"))
+			free := h.start(h.silentSpec(unguarded+"/main/1", "sleep 1000"))
 			// The lease must outlast any pause between two renewals on an overloaded host.
-			after := max(5*time.Second, 1500*time.Millisecond*pace)
+			after := max(5*time.Second, 1500*time.Millisecond*slowdown)
 			renew := time.NewTicker(20 * time.Millisecond)
 			defer renew.Stop()
 			var sent time.Duration
 			for begun := boottime(); boottime()-begun < after+after/2; <-renew.C {
-				sent, _ = h.guard(guarded, after)
+				sent, _ = h.renewLease(guarded, after)
 			}
-			if !alive(st.PID) {
+			if !isAlive(st.PID) {
 				t.Fatal("it died although its lease was renewed")
 			}
 			row.what(h)
-			h.diesAt(st.PID, sent+after, after/10) // what is on disk may be that much older
-			if !alive(free.PID) {
+			h.wantExitAt(st.PID, sent+after, after/10) // what is on disk may be that much older
+			if !isAlive(free.PID) {
 				t.Error("what is not guarded died, too")
 			}
 		})
 	}
 }
 
-func TestAFallenAllocationStaysDown(t *testing.T) {
+func TestExpiredAllocStaysDown(t *testing.T) {
 	t.Parallel()
-	h := newHouse(t).begin()
-	h.guard("a1", time.Hour) // the lease must not expire while the task starts
-	st := h.start(h.attempt("a1/main/1", "sleep 1000"))
+	h := newHarness(t).startAndConnect()
+	h.renewLease("a1", time.Hour) // the lease must not expire while the task starts
+	st := h.start(h.silentSpec("a1/main/1", "sleep 1000"))
 	const after = 2 * time.Second
-	sent, _ := h.guard("a1", after)
-	h.diesAt(st.PID, sent+after, 0)
-	if _, fallen := h.guard("a1", time.Hour); !reflect.DeepEqual(fallen, []string{"a1"}) {
-		t.Errorf("fallen after another renewal: %v", fallen)
+	sent, _ := h.renewLease("a1", after)
+	h.wantExitAt(st.PID, sent+after, 0)
+	if _, expired := h.renewLease("a1", time.Hour); !reflect.DeepEqual(expired, []string{"a1"}) {
+		t.Errorf("fallen after another renewal: %v", expired)
 	}
-	if _, err := h.c.Start(h.ctx(), h.attempt("a1/main/2", "sleep 1000")); !errors.Is(err, ErrFenced) {
+	if _, err := h.c.Start(h.ctx(), h.silentSpec("a1/main/2", "sleep 1000")); !errors.Is(err, ErrFenced) {
 		t.Errorf("start of a fallen allocation: %v", err)
 	}
 	h.crash()
 	h.launch()
 	h.connect()
-	if _, err := h.c.Start(h.ctx(), h.attempt("a1/main/2", "sleep 1000")); !errors.Is(err, ErrFenced) {
+	if _, err := h.c.Start(h.ctx(), h.silentSpec("a1/main/2", "sleep 1000")); !errors.Is(err, ErrFenced) {
 		t.Errorf("start of a fallen allocation by the next supervisor: %v", err)
 	}
 	if err := h.c.Unguard(h.ctx(), []string{"a1"}); err != nil {
 		t.Fatal(err)
 	}
-	h.start(h.attempt("a1/main/3", "sleep 1000"))
+	h.start(h.silentSpec("a1/main/3", "sleep 1000"))
 	if _, err := os.Stat(filepath.Join(h.rc.Dir, "fence.json")); !os.IsNotExist(err) {
 		t.Errorf("the file of an empty fence: %v", err)
 	}
 }
 
 // The deadline is kept from disk, and only within one start of the machine.
-func TestTheFenceOnDisk(t *testing.T) {
+func TestFencePersistence(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
 	path := filepath.Join(t.TempDir(), "fence.json")
 	open := func(boot string) *fence {
@@ -135,13 +135,13 @@ func TestTheFenceOnDisk(t *testing.T) {
 		return f
 	}
 	f := open("b1")
-	apply := func(sent, now time.Duration, over ...string) []string {
+	apply := func(sent, now time.Duration, done ...string) []string {
 		t.Helper()
-		fallen, err := f.apply(guard{Sent: sent, Renewed: map[string]Guarded{"a": {After: 10 * time.Second}, "b": {After: time.Minute, Containers: true}}, Over: over}, now)
+		expired, err := f.apply(fenceUpdate{Sent: sent, Renewed: map[string]Guarded{"a": {After: 10 * time.Second}, "b": {After: time.Minute, Containers: true}}, Removed: done}, now)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return fallen
+		return expired
 	}
 	apply(100*time.Second, 101*time.Second)
 	apply(100500*time.Millisecond, 101*time.Second)
@@ -155,18 +155,18 @@ func TestTheFenceOnDisk(t *testing.T) {
 	if got := len(open("b2").allocs); got != 0 {
 		t.Errorf("after a start of the machine %d are guarded", got)
 	}
-	if fallen := apply(112*time.Second, 112*time.Second); !reflect.DeepEqual(fallen, []string{"a"}) {
-		t.Errorf("a renewal that came after the deadline: %v", fallen)
+	if expired := apply(112*time.Second, 112*time.Second); !reflect.DeepEqual(expired, []string{"a"}) {
+		t.Errorf("a renewal that came after the deadline: %v", expired)
 	}
 	f = open("b1")
-	fallen, next, err := f.look(113 * time.Second)
-	if err != nil || !fallen["a"].Fallen || len(fallen) != 1 || next != 172*time.Second {
-		t.Errorf("fallen %v, next %v, %v", fallen, next, err)
+	expired, next, err := f.expire(113 * time.Second)
+	if err != nil || !expired["a"].Expired || len(expired) != 1 || next != 172*time.Second {
+		t.Errorf("fallen %v, next %v, %v", expired, next, err)
 	}
 	if got := apply(500*time.Second, 114*time.Second); len(got) != 1 || f.allocs["b"].Sent != 114*time.Second {
 		t.Errorf("a renewal from the future: %v, %v", got, f.allocs["b"])
 	}
-	f.apply(guard{Over: []string{"a", "b", "c"}}, 115*time.Second)
+	f.apply(fenceUpdate{Removed: []string{"a", "b", "c"}}, 115*time.Second)
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("the file of an empty fence: %v", err)
 	}
@@ -179,7 +179,7 @@ func TestTheFenceOnDisk(t *testing.T) {
 }
 
 // Containers are killed through their engine, and without it by what they run.
-func TestAFenceAroundContainers(t *testing.T) {
+func TestFenceKillsContainers(t *testing.T) {
 	const alloc = "00000000-aaaa-bbbb-cccc-000000000001"
 	var killed atomic.Value
 	socket := filepath.Join(t.TempDir(), "engine.sock")
@@ -203,30 +203,30 @@ func TestAFenceAroundContainers(t *testing.T) {
 	t.Cleanup(func() { engine.Close(); <-served })
 	t.Setenv("DOCKER_HOST", "unix://"+socket)
 
-	stranger := exec.Command("sleep", "1000") // as a container's process is: no task of the supervisor
-	stranger.Env = append(os.Environ(), allocEnv+"="+alloc)
+	foreign := exec.Command("sleep", "1000") // as a container's process is: no task of the supervisor
+	foreign.Env = append(os.Environ(), allocEnv+"="+alloc)
 	bystander := exec.Command("sleep", "1000")
 	bystander.Env = append(os.Environ(), allocEnv+"="+strings.Replace(alloc, "1", "2", 1))
-	for _, c := range []*exec.Cmd{stranger, bystander} {
+	for _, c := range []*exec.Cmd{foreign, bystander} {
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { c.Process.Kill(); c.Wait() })
 	}
 
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	sent := boottime()
 	if _, err := h.c.Guard(h.ctx(), sent, map[string]Guarded{alloc: {After: 300 * time.Millisecond, Containers: true}}); err != nil {
 		t.Fatal(err)
 	}
 	syscall.Kill(h.agentPID(), syscall.SIGKILL)
-	h.diesAt(stranger.Process.Pid, sent+300*time.Millisecond, 0)
-	stranger.Wait()
+	h.wantExitAt(foreign.Process.Pid, sent+300*time.Millisecond, 0)
+	foreign.Wait()
 	h.eventually("the engine's kill", func() bool { return killed.Load() != nil })
 	if got := killed.Load(); got != "/containers/c1/kill?signal=KILL" {
 		t.Errorf("the engine was asked %v", got)
 	}
-	if !alive(bystander.Process.Pid) {
+	if !isAlive(bystander.Process.Pid) {
 		t.Error("a process of another allocation was killed")
 	}
 }

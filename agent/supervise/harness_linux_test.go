@@ -30,7 +30,7 @@ const (
 	envConfig = "SUPERVISE_TEST_CONFIG"
 	envSock   = "SUPERVISE_TEST_SOCKET"
 
-	envPatience = "CLUSTER_TEST_PATIENCE" // drivertest has it, too
+	envTestTimeout = "CLUSTER_TEST_PATIENCE" // drivertest has it, too
 )
 
 func TestMain(m *testing.M) {
@@ -56,7 +56,7 @@ type roleConfig struct {
 	BootID                  string
 	StopTasks, Standing     bool
 	AgentArgs               []string
-	Death                   death
+	Crash                   crashPlan
 }
 
 func supervisorRole() int {
@@ -76,7 +76,7 @@ func supervisorRole() int {
 		Standing:   rc.Standing,
 		BootID:     rc.BootID,
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, nil)),
-		reached:    rc.Death.at(rc.Dir),
+		testHook:   rc.Crash.hook(rc.Dir),
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -109,7 +109,7 @@ func agentRole() int {
 		return 6
 	}
 	if len(os.Args) > 1 && os.Args[1] == "echo" {
-		if err := echo(c, path+".udp"); err != nil {
+		if err := startEchoServer(c, path+".udp"); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 10
 		}
@@ -117,7 +117,7 @@ func agentRole() int {
 	if err := c.Ready(context.Background()); err != nil {
 		return 8
 	}
-	p := &proxy{c: c}
+	p := &agentProxy{c: c}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go p.exits()
@@ -135,23 +135,23 @@ func agentRole() int {
 	select {
 	case <-term:
 		cancel()
-		p.errands.Wait()
+		p.execs.Wait()
 		return 0
 	case <-c.Done():
 		return 9
 	}
 }
 
-type proxy struct {
-	c       *Client
-	errands sync.WaitGroup
+type agentProxy struct {
+	c     *Client
+	execs sync.WaitGroup
 
 	mu    sync.Mutex
 	seen  []Status
 	conns []net.Conn
 }
 
-func (p *proxy) exits() {
+func (p *agentProxy) exits() {
 	for {
 		select {
 		case s := <-p.c.Exits():
@@ -167,19 +167,19 @@ func (p *proxy) exits() {
 	}
 }
 
-func (p *proxy) send(conn net.Conn, r reply) {
+func (p *agentProxy) send(conn net.Conn, r reply) {
 	frame, _ := encodeFrame(r)
 	conn.Write(frame)
 }
 
-func (p *proxy) serve(ctx context.Context, conn net.Conn) {
+func (p *agentProxy) serve(ctx context.Context, conn net.Conn) {
 	p.mu.Lock()
 	for i := range p.seen {
 		p.send(conn, reply{Status: &p.seen[i]})
 	}
 	p.conns = append(p.conns, conn)
 	p.mu.Unlock()
-	in := frames{from: conn}
+	in := frameReader{from: conn}
 	for {
 		body, err := in.next()
 		if err != nil {
@@ -191,7 +191,7 @@ func (p *proxy) serve(ctx context.Context, conn net.Conn) {
 			os.Exit(q.Signal)
 		}
 		if q.Verb == verbTestRun {
-			p.errands.Go(func() {
+			p.execs.Go(func() {
 				p.c.Run(ctx, Errand{Spec: *q.Spec})
 				os.WriteFile(q.Task, nil, 0o600)
 			})
@@ -199,7 +199,7 @@ func (p *proxy) serve(ctx context.Context, conn net.Conn) {
 		}
 		go func() {
 			r, err := p.c.call(context.Background(), q)
-			r.ID, r.Error = q.ID, toWire(err)
+			r.ID, r.Error = q.ID, toWireError(err)
 			if q.Verb == verbHello {
 				r.Hello = &p.c.hello
 			}
@@ -230,7 +230,7 @@ func linesRole() int {
 	last := make(chan os.Signal, 1)
 	signal.Notify(last, syscall.SIGTERM)
 	w := bufio.NewWriterSize(os.Stdout, 4096)
-	tick := time.NewTicker(time.Millisecond * pace) // without a number: 256 lines a millisecond are enough, and more than a slow machine can
+	tick := time.NewTicker(time.Millisecond * slowdown) // without a number: 256 lines a millisecond are enough, and more than a slow machine can
 	defer tick.Stop()
 	line := firstLine()
 	for i := 0; n == 0 || i < n; i++ {
@@ -264,8 +264,8 @@ func floodRole() int {
 	return 0
 }
 
-// house is a supervisor in a process of its own, with an agent that obeys the test.
-type house struct {
+// harness is a supervisor in a process of its own, with an agent that obeys the test.
+type harness struct {
 	t    testing.TB
 	rc   roleConfig
 	logs string
@@ -275,25 +275,25 @@ type house struct {
 	c    *Client
 }
 
-// patience is how long anything may take before a test fails. A machine that is emulated needs more, and says so.
-var patience = func() time.Duration {
-	if more, err := time.ParseDuration(os.Getenv(envPatience)); err == nil {
+// testTimeout is how long anything may take before a test fails. A machine that is emulated needs more, and says so.
+var testTimeout = func() time.Duration {
+	if more, err := time.ParseDuration(os.Getenv(envTestTimeout)); err == nil {
 		return more
 	}
 	return time.Minute
 }()
 
-// pace is how many times slower than others a machine may be that has so much patience.
-var pace = max(patience/time.Minute, 1)
+// slowdown is how many times slower than others a machine may be that has so much patience.
+var slowdown = max(testTimeout/time.Minute, 1)
 
-func newHouse(t testing.TB, change ...func(*house)) *house {
+func newHarness(t testing.TB, change ...func(*harness)) *harness {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "supervise")
 	if err != nil {
 		t.Fatal(err)
 	}
 	os.Chmod(dir, 0o755)
-	h := &house{t: t, logs: filepath.Join(dir, "logs")}
+	h := &harness{t: t, logs: filepath.Join(dir, "logs")}
 	h.rc = roleConfig{Dir: filepath.Join(dir, "sup"), Socket: filepath.Join(dir, "agent.sock"), Executable: testBinary(t, dir)}
 	for _, f := range change {
 		f(h)
@@ -309,7 +309,7 @@ func newHouse(t testing.TB, change ...func(*house)) *house {
 		}
 	}
 	t.Cleanup(func() {
-		h.clean()
+		h.cleanUp()
 		os.RemoveAll(dir)
 	})
 	return h
@@ -336,19 +336,19 @@ func testBinary(t testing.TB, dir string) string {
 	return path
 }
 
-// begin starts the supervisor and waits for its agent.
-func (h *house) begin() *house {
+// startAndConnect starts the supervisor and waits for its agent.
+func (h *harness) startAndConnect() *harness {
 	h.t.Helper()
 	h.launch()
 	h.connect()
 	return h
 }
 
-func (h *house) launch() {
+func (h *harness) launch() {
 	h.t.Helper()
 	config, _ := json.Marshal(h.rc)
 	h.cmd = exec.Command(h.rc.Executable)
-	h.cmd.Env = append(os.Environ(), envRole+"=supervisor", envConfig+"="+string(config), h.race())
+	h.cmd.Env = append(os.Environ(), envRole+"=supervisor", envConfig+"="+string(config), h.raceEnv())
 	h.cmd.Stdout, h.cmd.Stderr = os.Stdout, os.Stderr
 	if !testing.Verbose() {
 		h.cmd.Stdout, h.cmd.Stderr = nil, nil
@@ -367,13 +367,13 @@ func (h *house) launch() {
 	}(h.cmd, h.done)
 }
 
-// race makes a race detector of the other processes write into a file beside the logs.
-func (h *house) race() string {
+// raceEnv makes a race detector of the other processes write into a file beside the logs.
+func (h *harness) raceEnv() string {
 	return "GORACE=atexit_sleep_ms=0 log_path=" + filepath.Join(filepath.Dir(h.logs), "race")
 }
 
 // connect waits for an agent that answers, and talks to it from now on.
-func (h *house) connect() {
+func (h *harness) connect() {
 	h.t.Helper()
 	h.eventually("an agent that answers", func() bool {
 		conn, err := net.Dial("unix", h.rc.Socket)
@@ -381,7 +381,7 @@ func (h *house) connect() {
 			return false
 		}
 		c := newClient(conn)
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second*pace)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second*slowdown)
 		defer cancel()
 		r, err := c.call(ctx, request{Verb: verbHello})
 		if err != nil || r.Hello == nil {
@@ -398,9 +398,9 @@ func (h *house) connect() {
 }
 
 // eventually waits for a condition.
-func (h *house) eventually(what string, ok func() bool) {
+func (h *harness) eventually(what string, ok func() bool) {
 	h.t.Helper()
-	deadline := time.NewTimer(patience)
+	deadline := time.NewTimer(testTimeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -413,8 +413,8 @@ func (h *house) eventually(what string, ok func() bool) {
 	}
 }
 
-func (h *house) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (h *harness) ctx() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	h.t.Cleanup(cancel)
 	return ctx
 }
@@ -423,7 +423,7 @@ func (h *house) ctx() context.Context {
 //
 // Without cgroups, a supervisor finds a task's processes by the task ID in their environment, across
 // the whole host. Tests that run in parallel must therefore use different task IDs.
-func (h *house) sh(id, script string) Spec {
+func (h *harness) sh(id, script string) Spec {
 	return Spec{
 		ID:      id,
 		Command: "/bin/sh",
@@ -435,14 +435,14 @@ func (h *house) sh(id, script string) Spec {
 }
 
 // role is a task played by the test binary.
-func (h *house) role(id, role string, env ...string) Spec {
+func (h *harness) role(id, role string, env ...string) Spec {
 	s := h.sh(id, "")
 	s.Command, s.Args = h.rc.Executable, nil
-	s.Env = append(env, envRole+"="+role, h.race(), envPatience+"="+os.Getenv(envPatience))
+	s.Env = append(env, envRole+"="+role, h.raceEnv(), envTestTimeout+"="+os.Getenv(envTestTimeout))
 	return s
 }
 
-func (h *house) start(s Spec) Status {
+func (h *harness) start(s Spec) Status {
 	h.t.Helper()
 	st, err := h.c.Start(h.ctx(), s)
 	if err != nil {
@@ -454,8 +454,8 @@ func (h *house) start(s Spec) Status {
 	return st
 }
 
-// exit waits for a task's exit to be reported.
-func (h *house) exit(id string) Exit {
+// awaitExit waits for a task's exit to be reported.
+func (h *harness) awaitExit(id string) Exit {
 	h.t.Helper()
 	for {
 		select {
@@ -469,8 +469,8 @@ func (h *house) exit(id string) Exit {
 	}
 }
 
-// wait polls for a task's exit, across agents and supervisors.
-func (h *house) wait(id string) Exit {
+// pollExit polls for a task's exit, across agents and supervisors.
+func (h *harness) pollExit(id string) Exit {
 	h.t.Helper()
 	var e *Exit
 	h.eventually("the exit of "+id, func() bool {
@@ -489,10 +489,10 @@ func (h *house) wait(id string) Exit {
 	return *e
 }
 
-func (h *house) out(id string) string { return h.files(id + ".stdout") }
+func (h *harness) stdout(id string) string { return h.readLogs(id + ".stdout") }
 
-// files returns all files of an output, joined in order.
-func (h *house) files(name string) string {
+// readLogs returns all files of an output, joined in order.
+func (h *harness) readLogs(name string) string {
 	h.t.Helper()
 	var b strings.Builder
 	for n := 0; ; n++ {
@@ -507,33 +507,33 @@ func (h *house) files(name string) string {
 	}
 }
 
-// waitOut waits for text in a task's output.
-func (h *house) waitOut(id, text string) {
+// waitForOutput waits for text in a task's output.
+func (h *harness) waitForOutput(id, text string) {
 	h.t.Helper()
-	h.eventually(fmt.Sprintf("%q from %s", text, id), func() bool { return strings.Contains(h.out(id), text) })
+	h.eventually(fmt.Sprintf("%q from %s", text, id), func() bool { return strings.Contains(h.stdout(id), text) })
 }
 
 // crash kills the supervisor and waits until it is gone.
-func (h *house) crash() {
+func (h *harness) crash() {
 	h.t.Helper()
 	h.cmd.Process.Kill()
 	<-h.done
 }
 
-// clean ends the supervisor and everything of its tasks, and sees to it that nothing is left.
-func (h *house) clean() {
+// cleanUp ends the supervisor and everything of its tasks, and sees to it that nothing is left.
+func (h *harness) cleanUp() {
 	if h.cmd == nil {
 		return
 	}
 	h.cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-h.done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		h.t.Error("the supervisor does not end")
 		h.cmd.Process.Kill()
 		<-h.done
 	}
-	mine := func(s stat) bool {
+	mine := func(s procStat) bool {
 		env, _ := os.ReadFile("/proc/" + strconv.Itoa(s.pid) + "/environ")
 		return bytes.Contains(env, []byte(h.rc.Dir)) || bytes.Contains(env, []byte(h.logs))
 	}
@@ -546,10 +546,10 @@ func (h *house) clean() {
 		h.t.Errorf("%s", report)
 	}
 	h.eventually("the end of all processes", func() bool {
-		all, _ := processes()
+		all, _ := listProcesses()
 		found := 0
 		for _, s := range all {
-			if s.pid != os.Getpid() && s.alive() && mine(s) {
+			if s.pid != os.Getpid() && s.isAlive() && mine(s) {
 				found++
 				syscall.Kill(s.pid, syscall.SIGKILL)
 			}
@@ -557,27 +557,27 @@ func (h *house) clean() {
 		return found == 0
 	})
 	if h.uid == 0 {
-		h.removeGroups()
+		h.removeCgroups()
 	}
 }
 
-// removeGroups drops the cgroups of tasks that outlived their supervisor.
-func (h *house) removeGroups() {
+// removeCgroups drops the cgroups of tasks that outlived their supervisor.
+func (h *harness) removeCgroups() {
 	c := h.cgroups()
 	if c == nil {
 		return
 	}
 	h.eventually("the end of all cgroups", func() bool {
-		ok := c.unified == "" || rmdirs(c.unified) == nil
+		ok := c.unified == "" || removeDirTree(c.unified) == nil
 		for _, v1 := range c.v1 {
-			ok = rmdirs(v1.parent) == nil && ok
+			ok = removeDirTree(v1.parent) == nil && ok
 		}
 		return ok
 	})
 }
 
 // cgroups are those of the supervisor, nil if it has none.
-func (h *house) cgroups() *cgroups {
+func (h *harness) cgroups() *cgroupManager {
 	sum := sha256.Sum256([]byte(h.rc.Dir))
 	c, _ := openCgroups("/proc", "cluster-"+hex.EncodeToString(sum[:6]), false, 0)
 	return c
@@ -591,8 +591,8 @@ func needsRoot(t testing.TB) {
 	}
 }
 
-// nobody makes the supervisor an unprivileged one, where we can.
-func nobody(h *house) {
+// asNobody makes the supervisor an unprivileged one, where we can.
+func asNobody(h *harness) {
 	if os.Geteuid() == 0 {
 		h.uid = 65534
 	}

@@ -14,17 +14,17 @@ import (
 
 const recordVersion = 1
 
-var errNewer = errors.New("it was written by a newer version: run that version")
+var errNewerVersion = errors.New("it was written by a newer version: run that version")
 
-// record is what the journal holds of one task. Its stages: starting (no PID), started, ended (Exit
+// taskRecord is what the journal holds of one task. Its stages: starting (no PID), started, ended (Exit
 // is set: the main process is gone), final (nothing of it is left, its output is in the files).
-type record struct {
+type taskRecord struct {
 	Version   int
 	Spec      Spec   // without the environment
 	Boot      string // the kernel's boot ID
-	Cgroup    string `json:",omitempty"` // name below our parent cgroup; empty: process group
-	Unified   string `json:",omitempty"` // that parent in the unified hierarchy, if there is one
-	Unborn    bool   `json:",omitempty"` // nothing was forked yet; said only where no cgroup of the unified hierarchy tells
+	Cgroup    string `json:",omitempty"`       // name below our parent cgroup; empty: process group
+	Unified   string `json:",omitempty"`       // that parent in the unified hierarchy, if there is one
+	NotForked bool   `json:"Unborn,omitempty"` // nothing was forked yet; said only where no cgroup of the unified hierarchy tells
 	PID       int    `json:",omitempty"`
 	Start     uint64 `json:",omitempty"` // start time of the main process, in ticks since boot
 	Inode     uint64 `json:",omitempty"` // of its pidfds; 0 on older kernels
@@ -34,7 +34,7 @@ type record struct {
 	Final     bool  `json:",omitempty"`
 }
 
-func (r *record) status() Status {
+func (r *taskRecord) status() Status {
 	s := Status{ID: r.Spec.ID, PID: r.PID, StartedAt: r.StartedAt}
 	if r.Final {
 		s.Exit = r.Exit
@@ -49,7 +49,7 @@ type journal struct{ dir string }
 func (j journal) path(id string) string { return filepath.Join(j.dir, fileName(id)+".json") }
 
 // write replaces the task's record. The old one or the new one is there at any moment.
-func (j journal) write(r *record) error {
+func (j journal) write(r *taskRecord) error {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return fmt.Errorf("record task %q: %w", r.Spec.ID, err)
@@ -76,12 +76,12 @@ func (j journal) remove(id string) error {
 }
 
 // read returns all records. What is not one (half a file after a power cut) is removed, and said.
-func (j journal) read(log *slog.Logger) ([]*record, error) {
+func (j journal) read(log *slog.Logger) ([]*taskRecord, error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {
 		return nil, fmt.Errorf("read journal: %w", err)
 	}
-	var all []*record
+	var all []*taskRecord
 	for _, e := range entries {
 		path := filepath.Join(j.dir, e.Name())
 		if strings.HasSuffix(path, ".tmp") {
@@ -93,7 +93,7 @@ func (j journal) read(log *slog.Logger) ([]*record, error) {
 			return nil, fmt.Errorf("read journal: %w", err)
 		}
 		r, err := decodeRecord(b)
-		if errors.Is(err, errNewer) {
+		if errors.Is(err, errNewerVersion) {
 			return nil, fmt.Errorf("read journal: %s: %w", path, err)
 		}
 		if err == nil && j.path(r.Spec.ID) != path {
@@ -109,14 +109,14 @@ func (j journal) read(log *slog.Logger) ([]*record, error) {
 	return all, nil
 }
 
-func decodeRecord(b []byte) (*record, error) {
-	r := new(record)
+func decodeRecord(b []byte) (*taskRecord, error) {
+	r := new(taskRecord)
 	if err := json.Unmarshal(b, r); err != nil {
 		return nil, fmt.Errorf("decode record: %w", err)
 	}
 	switch {
 	case r.Version > recordVersion:
-		return nil, errNewer
+		return nil, errNewerVersion
 	case r.Version < 1:
 		return nil, errors.New("decode record: missing version")
 	case r.PID < 0 || r.PID == 1 || strings.ContainsAny(r.Cgroup, "/") || strings.HasPrefix(r.Cgroup, "."):

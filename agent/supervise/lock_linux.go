@@ -17,8 +17,8 @@ import (
 // agentExitTimeout is how long a new agent waits for the one before it to end.
 const agentExitTimeout = 10 * time.Second
 
-// lockPatience is how long the directory of a dead supervisor may still be locked.
-const lockPatience = 5 * time.Second
+// lockTimeout is how long the directory of a dead supervisor may still be locked.
+const lockTimeout = 5 * time.Second
 
 var errLocked = errors.New("locked")
 
@@ -39,9 +39,9 @@ func connect(conn net.Conn) (*Client, error) {
 	path := filepath.Join(c.hello.Dir, "agent.lock")
 	for {
 		var holder string
-		c.lock, holder, err = lock(path)
+		c.lock, holder, err = lockFile(path)
 		if err == nil {
-			sign(c.lock)
+			writePID(c.lock)
 			return c, nil
 		}
 		if !errors.Is(err, errLocked) {
@@ -57,9 +57,9 @@ func connect(conn net.Conn) (*Client, error) {
 	}
 }
 
-// lock takes the lock file, or returns errLocked and the PID in it. The lock lasts as long as the
+// lockFile takes the lock file, or returns errLocked and the PID in it. The lock lasts as long as the
 // file is open here.
-func lock(path string) (f *os.File, holder string, err error) {
+func lockFile(path string) (f *os.File, holder string, err error) {
 	f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if errors.Is(err, unix.EROFS) { // one that is there can be locked all the same
 		f, err = os.Open(path)
@@ -79,6 +79,6 @@ func lock(path string) (f *os.File, holder string, err error) {
 	return f, "", nil
 }
 
-// sign writes our PID into our lock file, for whoever finds it locked. It is always as long: who reads it meanwhile sees a whole
+// writePID writes our PID into our lock file, for whoever finds it locked. It is always as long: who reads it meanwhile sees a whole
 // number, the old one or ours. The old one stays on a disk that cannot be written: that keeps no agent from its tasks.
-func sign(f *os.File) { _, _ = f.WriteAt(fmt.Appendf(nil, "%-10d\n", os.Getpid()), 0) }
+func writePID(f *os.File) { _, _ = f.WriteAt(fmt.Appendf(nil, "%-10d\n", os.Getpid()), 0) }

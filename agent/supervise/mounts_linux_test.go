@@ -16,7 +16,7 @@ func TestMounts(t *testing.T) {
 	if err := container.Able(); err != nil {
 		t.Skip(err)
 	}
-	h := newHouse(t, func(*house) {}).begin()
+	h := newHarness(t, func(*harness) {}).startAndConnect()
 	dir := t.TempDir()
 	for _, name := range []string{"data/kept", "fixed", "own/data", "own/fixed"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
@@ -41,7 +41,7 @@ func TestMounts(t *testing.T) {
 	within := h.sh("db", "echo here >"+own+"/data/errand")
 	within.Stdout, within.Stderr = Output{}, Output{}
 	null := os.DevNull
-	if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &within, Errand: 1, Files: [3]string{null, null, null}}); err != nil {
+	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &within, ExecID: 1, Files: [3]string{null, null, null}}); err != nil {
 		t.Fatal(err)
 	}
 	h.eventually("what a command in the task writes", func() bool { return read("errand") == "here\n" })
@@ -52,23 +52,23 @@ func TestMounts(t *testing.T) {
 	if err := h.c.Kill(h.ctx(), "db"); err != nil {
 		t.Fatal(err)
 	}
-	h.wait("db")
+	h.pollExit("db")
 }
 
-// TestProgramInAMount has a task of another user run what it alone sees, in a folder that is there as well. The way to it on the machine is closed to that user.
-func TestProgramInAMount(t *testing.T) {
+// TestExecutableInMount has a task of another user run what it alone sees, in a folder that is there as well. The way to it on the machine is closed to that user.
+func TestExecutableInMount(t *testing.T) {
 	needsRoot(t)
 	if err := container.Able(); err != nil {
 		t.Skip(err)
 	}
-	h := newHouse(t, func(*house) {}).begin()
-	volume, place := filepath.Join(h.rc.Dir, "volume"), filepath.Join(h.logs, "app")
-	for _, dir := range []string{volume, volume + "/data", place} {
+	h := newHarness(t, func(*harness) {}).startAndConnect()
+	volume, path := filepath.Join(h.rc.Dir, "volume"), filepath.Join(h.logs, "app")
+	for _, dir := range []string{volume, volume + "/data", path} {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, text := range map[string]string{"run": "#!" + place + "/sh\npwd\nexec sleep 1000\n", "lost": "#!" + place + "/none\n"} {
+	for name, text := range map[string]string{"run": "#!" + path + "/sh\npwd\nexec sleep 1000\n", "lost": "#!" + path + "/none\n"} {
 		if err := os.WriteFile(filepath.Join(volume, name), []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -77,25 +77,25 @@ func TestProgramInAMount(t *testing.T) {
 		t.Fatal(err)
 	}
 	spec := h.sh("web", "")
-	spec.User, spec.Command, spec.Args, spec.Dir, spec.Mounts = "65534", place+"/run", nil, place+"/data", []Mount{{Source: volume, Target: place}}
+	spec.User, spec.Command, spec.Args, spec.Dir, spec.Mounts = "65534", path+"/run", nil, path+"/data", []Mount{{Source: volume, Target: path}}
 	if err := Check(spec); err != nil {
 		t.Error(err)
 	}
 	h.start(spec)
-	h.waitOut("web", place+"/data\n")
+	h.waitForOutput("web", path+"/data\n")
 	within, null := spec, os.DevNull
-	within.Command, within.Args, within.Mounts = place+"/sh", []string{"-c", "exit"}, nil
-	if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &within, Errand: 1, Files: [3]string{null, null, null}}); err != nil {
+	within.Command, within.Args, within.Mounts = path+"/sh", []string{"-c", "exit"}, nil
+	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &within, ExecID: 1, Files: [3]string{null, null, null}}); err != nil {
 		t.Error(err)
 	}
 	lost := spec
-	lost.ID, lost.Command = "lost", place+"/lost"
+	lost.ID, lost.Command = "lost", path+"/lost"
 	before := Check(lost)
-	if err := h.try(lost); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "its interpreter") || before == nil || before.Error() != err.Error() {
+	if err := h.tryStart(lost); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "its interpreter") || before == nil || before.Error() != err.Error() {
 		t.Errorf("without its interpreter:\nbefore %v\nstart  %v", before, err)
 	}
 	if err := h.c.Kill(h.ctx(), "web"); err != nil {
 		t.Fatal(err)
 	}
-	h.wait("web")
+	h.pollExit("web")
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// namespace is the file of a network namespace that has only a loopback, and is gone with the test.
-func namespace(t *testing.T) string {
+// newNetNamespace is the file of a network namespace that has only a loopback, and is gone with the test.
+func newNetNamespace(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "net")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
@@ -37,14 +37,14 @@ func TestNetwork(t *testing.T) {
 	if err := container.Joins(); err != nil {
 		t.Skip(err)
 	}
-	h := newHouse(t, func(*house) {}).begin()
+	h := newHarness(t, func(*harness) {}).startAndConnect()
 	dir := t.TempDir()
 	hosts, resolv := filepath.Join(dir, "hosts"), filepath.Join(dir, "resolv")
 	os.WriteFile(hosts, []byte("10.0.0.1 friend\n"), 0o644)
 	os.WriteFile(resolv, []byte("nameserver 10.0.0.2\n"), 0o644)
-	const look = "{ readlink /proc/self/ns/net; uname -n; cat /etc/hosts /etc/resolv.conf; ls /run/systemd/resolve /run/nscd 2>/dev/null | grep sock; } >"
-	spec := h.sh("web", look+dir+"/task.new; mv "+dir+"/task.new "+dir+"/task; exec sleep 1000")
-	spec.Network = Network{Namespace: namespace(t), Hostname: "web-1", Hosts: hosts, Resolv: resolv}
+	const check = "{ readlink /proc/self/ns/net; uname -n; cat /etc/hosts /etc/resolv.conf; ls /run/systemd/resolve /run/nscd 2>/dev/null | grep sock; } >"
+	spec := h.sh("web", check+dir+"/task.new; mv "+dir+"/task.new "+dir+"/task; exec sleep 1000")
+	spec.Network = Network{Namespace: newNetNamespace(t), Hostname: "web-1", Hosts: hosts, Resolv: resolv}
 	h.start(spec)
 	read := func(name string) []string {
 		var text []byte
@@ -61,9 +61,9 @@ func TestNetwork(t *testing.T) {
 	}
 	run := func(name string) {
 		t.Helper()
-		within := h.sh("web", look+dir+"/new; mv "+dir+"/new "+dir+"/"+name)
+		within := h.sh("web", check+dir+"/new; mv "+dir+"/new "+dir+"/"+name)
 		within.Stdout, within.Stderr = Output{}, Output{}
-		if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &within, Errand: 1, Files: [3]string{os.DevNull, os.DevNull, os.DevNull}}); err != nil {
+		if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &within, ExecID: 1, Files: [3]string{os.DevNull, os.DevNull, os.DevNull}}); err != nil {
 			t.Fatal(err)
 		}
 		if there := read(name); strings.Join(there, "\n") != strings.Join(seen, "\n") {
@@ -72,7 +72,7 @@ func TestNetwork(t *testing.T) {
 	}
 	run("command")
 	h.crash()
-	h.begin()
+	h.startAndConnect()
 	run("later")
 
 	spec.ID, spec.Network.Namespace = "lost", filepath.Join(dir, "hosts")
@@ -82,7 +82,7 @@ func TestNetwork(t *testing.T) {
 }
 
 // A task does not keep the network of another allocation, which would stay for as long as it runs.
-func TestNetworksOfOthers(t *testing.T) {
+func TestTaskDoesNotPinOtherNetworks(t *testing.T) {
 	needsRoot(t)
 	if err := container.Joins(); err != nil {
 		t.Skip(err)
@@ -98,18 +98,18 @@ func TestNetworksOfOthers(t *testing.T) {
 		if err := os.WriteFile(file, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := unix.Mount(namespace(t), file, "", unix.MS_BIND, ""); err != nil {
+		if err := unix.Mount(newNetNamespace(t), file, "", unix.MS_BIND, ""); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { unix.Unmount(file, unix.MNT_DETACH) })
 	}
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	spec := h.sh("web", "cat /proc/self/mountinfo; echo end")
 	spec.Network.Namespace = files[0]
 	h.start(spec)
-	h.waitOut("web", "end\n")
-	if said := h.out("web"); strings.Contains(said, "11111111") {
-		t.Errorf("it has mounted\n%s", said)
+	h.waitForOutput("web", "end\n")
+	if logged := h.stdout("web"); strings.Contains(logged, "11111111") {
+		t.Errorf("it has mounted\n%s", logged)
 	}
 	for _, file := range files {
 		var s unix.Statfs_t
@@ -132,18 +132,18 @@ func TestOldSupervisor(t *testing.T) {
 
 // A task keeps its own files when the machine's are replaced, as DHCP clients and systemd-resolved do, whose socket it does not see. The machine is one of
 // this test: it has its own /etc and /run.
-func TestNamesStay(t *testing.T) {
+func TestNameFilesSurviveReplacement(t *testing.T) {
 	needsRoot(t)
 	if err := container.Joins(); err != nil {
 		t.Skip(err)
 	}
 	for name, resolv := range map[string]string{"file": "/etc/resolv.conf", "elsewhere": "/etc/run/resolv", "systemd-resolved": "/run/systemd/resolve/stub-resolv.conf"} {
-		t.Run(name, func(t *testing.T) { testNamesStay(t, resolv) })
+		t.Run(name, func(t *testing.T) { testNameFilesSurviveReplacement(t, resolv) })
 	}
 }
 
-func testNamesStay(t *testing.T, resolv string) {
-	h := newHouse(t)
+func testNameFilesSurviveReplacement(t *testing.T, resolv string) {
+	h := newHarness(t)
 	dir := t.TempDir()
 	machine := filepath.Join(dir, "machine")
 	script := `#!/bin/sh
@@ -170,9 +170,9 @@ exec unshare -m sh -c '
 		t.Fatal(err)
 	}
 	h.start(task)
-	h.waitOut("task", "own\nown\n")
+	h.waitForOutput("task", "own\nown\n")
 	h.start(h.sh("machine", "for f in /etc/hosts "+resolv+"; do echo new >/etc/x; mv /etc/x $f; done; cat /etc/hosts /etc/resolv.conf"))
-	h.waitOut("machine", "new\nnew\n")
+	h.waitForOutput("machine", "new\nnew\n")
 	h.eventually("the task's own files in their places", func() bool {
 		next, err := os.OpenFile(dir+"/next", os.O_WRONLY, 0)
 		if err != nil {
@@ -180,10 +180,10 @@ exec unshare -m sh -c '
 		}
 		next.WriteString("\n")
 		next.Close()
-		said := h.out("task")
-		return strings.HasSuffix(said, strings.Repeat("own\n", 4)) && strings.Count(said, "own\n") >= 6
+		logged := h.stdout("task")
+		return strings.HasSuffix(logged, strings.Repeat("own\n", 4)) && strings.Count(logged, "own\n") >= 6
 	})
-	if said := h.out("task"); strings.Contains(said, "socket") {
-		t.Errorf("it sees who else tells names: %s", said)
+	if logged := h.stdout("task"); strings.Contains(logged, "socket") {
+		t.Errorf("it sees who else tells names: %s", logged)
 	}
 }

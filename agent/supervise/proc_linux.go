@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stat is what /proc/PID/stat says of a process.
-type stat struct {
+// procStat is what /proc/PID/stat says of a process.
+type procStat struct {
 	pid, ppid, pgrp, session int
 	state                    byte
 	start                    uint64 // clock ticks since boot; with the PID and the boot it names a process
@@ -21,23 +21,23 @@ type stat struct {
 	status                   int    // wait status, once it is a zombie and if we may know
 }
 
-func readStat(pid int) (stat, error) {
+func readStat(pid int) (procStat, error) {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
-		return stat{}, err
+		return procStat{}, err
 	}
 	return parseStat(string(b))
 }
 
 // parseStat reads one line of /proc/PID/stat. The command in it may contain anything.
-func parseStat(line string) (stat, error) {
-	open, shut := strings.IndexByte(line, '('), strings.LastIndexByte(line, ')')
-	if open < 0 || shut < open {
-		return stat{}, errors.New("parse process status: missing command")
+func parseStat(line string) (procStat, error) {
+	open, closing := strings.IndexByte(line, '('), strings.LastIndexByte(line, ')')
+	if open < 0 || closing < open {
+		return procStat{}, errors.New("parse process status: missing command")
 	}
-	f := strings.Fields(line[shut+1:]) // f[0] is field 3 of proc(5)
+	f := strings.Fields(line[closing+1:]) // f[0] is field 3 of proc(5)
 	if len(f) < 22 {
-		return stat{}, fmt.Errorf("parse process status: %d fields", len(f)+2)
+		return procStat{}, fmt.Errorf("parse process status: %d fields", len(f)+2)
 	}
 	number := func(field int) int64 {
 		if field-3 >= len(f) {
@@ -48,9 +48,9 @@ func parseStat(line string) (stat, error) {
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(line[:open]))
 	if err != nil {
-		return stat{}, fmt.Errorf("parse process status: %w", err)
+		return procStat{}, fmt.Errorf("parse process status: %w", err)
 	}
-	return stat{
+	return procStat{
 		pid:     pid,
 		state:   f[0][0],
 		ppid:    int(number(4)),
@@ -63,17 +63,17 @@ func parseStat(line string) (stat, error) {
 	}, nil
 }
 
-// alive reports whether the process is there and not a zombie.
-func (s stat) alive() bool { return s.state != 'Z' && s.state != 'X' && s.state != 'x' }
+// isAlive reports whether the process is there and not a zombie.
+func (s procStat) isAlive() bool { return s.state != 'Z' && s.state != 'X' && s.state != 'x' }
 
-// alive reports whether there is such a process and it is not a zombie.
-func alive(pid int) bool {
+// isAlive reports whether there is such a process and it is not a zombie.
+func isAlive(pid int) bool {
 	s, err := readStat(pid)
-	return err == nil && s.alive()
+	return err == nil && s.isAlive()
 }
 
-// processes returns all processes that can be seen.
-func processes() ([]stat, error) {
+// listProcesses returns all processes that can be seen.
+func listProcesses() ([]procStat, error) {
 	dir, err := os.Open("/proc")
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func processes() ([]stat, error) {
 	if err != nil {
 		return nil, err
 	}
-	var all []stat
+	var all []procStat
 	for _, name := range names {
 		pid, err := strconv.Atoi(name)
 		if err != nil {
@@ -96,8 +96,8 @@ func processes() ([]stat, error) {
 	return all, nil
 }
 
-// marked reports whether a process began with the variable, "KEY=value", in its environment. What may not be read is not.
-func marked(pid int, variable string) bool {
+// hasEnv reports whether a process began with the variable, "KEY=value", in its environment. What may not be read is not.
+func hasEnv(pid int, variable string) bool {
 	env, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 	for entry := range bytes.SplitSeq(env, []byte{0}) {
 		if string(entry) == variable {
@@ -107,8 +107,8 @@ func marked(pid int, variable string) bool {
 	return false
 }
 
-// markOf is the value of MarkerEnv that a process began with, "" if there is none or it may not be read.
-func markOf(pid int) string {
+// taskIDOf is the value of MarkerEnv that a process began with, "" if there is none or it may not be read.
+func taskIDOf(pid int) string {
 	env, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 	for entry := range bytes.SplitSeq(env, []byte{0}) {
 		if id, ok := bytes.CutPrefix(entry, []byte(MarkerEnv+"=")); ok {
@@ -133,10 +133,10 @@ func openProcess(pid int, start uint64) (int, error) {
 	return fd, nil
 }
 
-// exitOf learns how a process ended that is not our child: from its zombie, or from the kernel's
+// readExitStatus learns how a process ended that is not our child: from its zombie, or from the kernel's
 // memory of it behind the pidfd (since Linux 6.15, once it is reaped). ok is false if it lives, or
 // if there is nothing to learn yet.
-func exitOf(pid int, start uint64, pidfd int) (status unix.WaitStatus, ok bool) {
+func readExitStatus(pid int, start uint64, pidfd int) (status unix.WaitStatus, ok bool) {
 	if s, err := readStat(pid); err == nil && s.start == start {
 		// Who may not look into a process reads 0 as its status.
 		if s.state == 'Z' && (s.status != 0 || os.Geteuid() == 0) {
@@ -159,7 +159,7 @@ func bootID() (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-func exitFrom(w unix.WaitStatus) Exit {
+func exitFromWaitStatus(w unix.WaitStatus) Exit {
 	if w.Signaled() {
 		return Exit{Signal: int(w.Signal())}
 	}

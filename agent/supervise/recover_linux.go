@@ -9,48 +9,48 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// heirloom is what one task's supervisor leaves to itself across an exec: more than the journal has.
-type heirloom struct {
-	Record record
+// reexecTask is what one task's supervisor leaves to itself across an exec: more than the journal has.
+type reexecTask struct {
+	Record taskRecord
 	Child  bool
 	PIDFD  int
 	Pipes  [2]int // -1 where there is none
 }
 
-// recover finds again the tasks of the supervisor before this one: of its journal if it is dead, of
+// recoverTasks finds again the tasks of the supervisor before this one: of its journal if it is dead, of
 // what it left to us (inherited, by ID) if it was this process.
-func (s *supervisor) recover(inherited map[string]heirloom) error {
+func (s *supervisor) recoverTasks(inherited map[string]reexecTask) error {
 	records, err := s.journal.read(s.log)
 	if err != nil {
 		return err
 	}
-	old := s.openEstate()
+	old := s.openRecoveredFDs()
 	defer old.close()
 	seen := map[string]bool{}
 	for _, r := range records {
 		seen[r.Spec.ID] = true
 		h, ok := inherited[r.Spec.ID]
 		if !ok {
-			h = heirloom{Record: *r, PIDFD: -1, Pipes: [2]int{-1, -1}}
+			h = reexecTask{Record: *r, PIDFD: -1, Pipes: [2]int{-1, -1}}
 		}
-		s.resume(h, old)
+		s.resumeTask(h, old)
 	}
 	for id, h := range inherited {
 		if !seen[id] { // the disk was full when it was to be recorded
-			s.resume(h, old)
+			s.resumeTask(h, old)
 		}
 	}
-	if s.unfinished() {
-		s.keep() // before the old one ends
+	if s.hasUnfinishedTasks() {
+		s.ensureHolder() // before the old one ends
 	}
-	return s.sweep()
+	return s.removeStalePipes()
 }
 
-// resume takes up a task where it was.
-func (s *supervisor) resume(h heirloom, old estate) {
+// resumeTask takes up a task where it was.
+func (s *supervisor) resumeTask(h reexecTask, old recoveredFDs) {
 	t := newTask(h.Record)
-	close(t.begun)
-	t.pidfd, t.child = h.PIDFD, h.Child
+	close(t.started)
+	t.pidfd, t.isChild = h.PIDFD, h.Child
 	s.mu.Lock()
 	s.tasks[t.rec.Spec.ID] = t
 	s.mu.Unlock()
@@ -59,64 +59,64 @@ func (s *supervisor) resume(h heirloom, old estate) {
 		close(t.done)
 		return
 	}
-	if r.interrupted(s.boot) && s.trace(t, old) == fateNever {
+	if r.isInterrupted(s.bootID) && s.resolveInterruptedStart(t, old) == outcomeNeverRan {
 		s.log.Info("task had not started when the supervisor exited; it starts when the agent retries", "task", r.Spec.ID)
-		s.abandon(t)
+		s.cleanUpFailedStart(t)
 		return
 	}
-	if g := s.tree(t).group; g != nil && g.in.renewed && r.Boot == s.boot && r.Exit == nil {
-		if err := g.limitAgain(r.Spec); err != nil {
+	if g := s.processTree(t).cgroup; g != nil && g.manager.limitsReset && r.Boot == s.bootID && r.Exit == nil {
+		if err := g.reapplyLimits(r.Spec); err != nil {
 			s.log.Warn("cannot restore the resource limits of a running task", "task", r.Spec.ID, "err", err)
 		}
 	}
-	s.watchNames(r.Spec.view())
-	s.dismissStray(t)
+	s.noteNameFiles(r.Spec.view())
+	s.killStaleExecs(t)
 	s.reopenOutput(t, h.Pipes, old)
 	switch {
 	case r.Exit != nil:
-		s.spawn(func() { s.finish(t) })
-	case r.Boot != s.boot:
-		s.ended(t, Exit{Unknown: true, Reboot: true, At: time.Now().UTC(), Message: "the host rebooted while the task was running"})
+		s.goTracked(func() { s.cleanUpTask(t) })
+	case r.Boot != s.bootID:
+		s.onTaskExit(t, Exit{Unknown: true, Reboot: true, At: time.Now().UTC(), Message: "the host rebooted while the task was running"})
 	case r.PID == 0 && t.pidfd < 0:
-		s.ended(t, lost())
+		s.onTaskExit(t, interruptedExit())
 	case h.Child:
-		s.children.adopt(r.PID, func(e Exit) { s.ended(t, e) })
+		s.reaper.adopt(r.PID, func(e Exit) { s.onTaskExit(t, e) })
 	default:
-		s.watch(t, old)
+		s.watchNonChild(t, old)
 	}
 }
 
-// watch follows a process that is not our child.
-func (s *supervisor) watch(t *task, old estate) {
+// watchNonChild follows a process that is not our child.
+func (s *supervisor) watchNonChild(t *task, old recoveredFDs) {
 	if t.pidfd < 0 {
 		fd, err := openProcess(t.rec.PID, t.rec.Start)
 		if err != nil {
-			fd = old.process(t.rec.Inode)
+			fd = old.takePidfd(t.rec.Inode)
 		}
 		if fd < 0 {
-			s.ended(t, s.unseen(t))
+			s.onTaskExit(t, s.nonChildExit(t))
 			return
 		}
 		t.pidfd = fd
 	}
-	s.mover.watch(t.pidfd, func() {
-		s.spawn(func() {
-			if e := s.unseen(t); s.ctx.Err() == nil { // else the next supervisor may learn more
-				s.ended(t, e)
+	s.pump.watchProcess(t.pidfd, func() {
+		s.goTracked(func() {
+			if e := s.nonChildExit(t); s.ctx.Err() == nil { // else the next supervisor may learn more
+				s.onTaskExit(t, e)
 			}
 		})
 	})
 }
 
-// unseen finds out how a process ended that was not our child.
-func (s *supervisor) unseen(t *task) Exit {
-	for give := time.Now().Add(reapPatience); ; s.pause(5 * time.Millisecond) {
-		if w, ok := exitOf(t.rec.PID, t.rec.Start, t.pidfd); ok {
-			e := exitFrom(w)
+// nonChildExit finds out how a process ended that was not our child.
+func (s *supervisor) nonChildExit(t *task) Exit {
+	for deadline := time.Now().Add(reapTimeout); ; s.sleep(5 * time.Millisecond) {
+		if w, ok := readExitStatus(t.rec.PID, t.rec.Start, t.pidfd); ok {
+			e := exitFromWaitStatus(w)
 			e.At = time.Now().UTC()
 			return e
 		}
-		if t.pidfd < 0 || time.Now().After(give) || s.ctx.Err() != nil {
+		if t.pidfd < 0 || time.Now().After(deadline) || s.ctx.Err() != nil {
 			break
 		}
 	}
@@ -124,14 +124,14 @@ func (s *supervisor) unseen(t *task) Exit {
 }
 
 // reopenOutput goes on moving a task's output.
-func (s *supervisor) reopenOutput(t *task, pipes [2]int, old estate) {
+func (s *supervisor) reopenOutput(t *task, pipes [2]int, old recoveredFDs) {
 	if t.rec.Terminal != 0 {
 		fd := pipes[0]
 		if fd < 0 {
-			fd = old.terminal(t.rec.Terminal)
+			fd = old.takeTerminal(t.rec.Terminal)
 		}
 		if fd >= 0 {
-			if err := s.hear(t, fd); err != nil {
+			if err := s.collectTerminal(t, fd); err != nil {
 				s.log.Error("cannot collect the output of a running task; it will block on writes", "task", t.rec.Spec.ID, "err", err)
 			}
 		}
@@ -150,7 +150,7 @@ func (s *supervisor) reopenOutput(t *task, pipes [2]int, old estate) {
 			}
 		}
 		if err == nil {
-			t.streams[i], err = s.mover.add(fd, out)
+			t.streams[i], err = s.pump.add(fd, out)
 		}
 		if err != nil {
 			s.log.Error("cannot collect the output of a running task; it will block on writes", "task", t.rec.Spec.ID, "err", err)
@@ -158,8 +158,8 @@ func (s *supervisor) reopenOutput(t *task, pipes [2]int, old estate) {
 	}
 }
 
-// sweep removes pipes that belong to no unfinished task.
-func (s *supervisor) sweep() error {
+// removeStalePipes removes pipes that belong to no unfinished task.
+func (s *supervisor) removeStalePipes() error {
 	used := map[string]bool{}
 	s.mu.Lock()
 	for id, t := range s.tasks {
@@ -168,12 +168,12 @@ func (s *supervisor) sweep() error {
 		}
 	}
 	s.mu.Unlock()
-	entries, err := os.ReadDir(s.pipes)
+	entries, err := os.ReadDir(s.pipeDir)
 	if err != nil {
 		return fmt.Errorf("read pipes: %w", err)
 	}
 	for _, e := range entries {
-		if path := filepath.Join(s.pipes, e.Name()); !used[path] {
+		if path := filepath.Join(s.pipeDir, e.Name()); !used[path] {
 			os.Remove(path)
 		}
 	}

@@ -13,25 +13,25 @@ import (
 )
 
 const (
-	// sendPatience is how long an agent may take to read what it is told.
-	sendPatience = 10 * time.Second
+	// sendTimeout is how long an agent may take to read what it is told.
+	sendTimeout = 10 * time.Second
 
-	// requests is how many of an agent's requests are carried out at a time.
-	requests = 256
+	// maxConcurrentRequests is how many of an agent's requests are carried out at a time.
+	maxConcurrentRequests = 256
 )
 
 // session is the supervisor's end of the connection to one agent.
 type session struct {
 	s    *supervisor
 	conn *net.UnixConn
-	in   frames
+	in   frameReader
 	idle chan struct{} // closed when serve has stopped reading
 
-	writing sync.Mutex // one frame at a time; also guards pending
+	writeMu sync.Mutex // one frame at a time; also guards pending
 	pending map[uint64][]byte
 
-	errands map[uint64]*errand // by the agent's number; guarded by supervisor.mu
-	gone    bool               // the agent is, and gets no more of them; guarded by supervisor.mu
+	execs  map[uint64]*execProc // by the agent's number; guarded by supervisor.mu
+	closed bool                 // the agent is, and gets no more of them; guarded by supervisor.mu
 }
 
 // newSession takes over the socket fd.
@@ -50,36 +50,36 @@ func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 	return &session{
 		s:       s,
 		conn:    conn,
-		in:      frames{from: conn, rest: rest},
+		in:      frameReader{from: conn, rest: rest},
 		pending: map[uint64][]byte{},
-		errands: map[uint64]*errand{},
+		execs:   map[uint64]*execProc{},
 	}, nil
 }
 
-// begin serves; again are requests from before an exec that had no reply.
-func (x *session) begin(again [][]byte) {
+// start serves; again are requests from before an exec that had no reply.
+func (x *session) start(replay [][]byte) {
 	x.idle = make(chan struct{})
-	x.s.spawn(func() { x.serve(again) })
+	x.s.goTracked(func() { x.serve(replay) })
 }
 
 // serve reads and carries out requests until the connection ends or suspend.
-func (x *session) serve(again [][]byte) {
+func (x *session) serve(replay [][]byte) {
 	defer close(x.idle)
-	slots := make(chan struct{}, requests)
+	slots := make(chan struct{}, maxConcurrentRequests)
 	handle := func(body []byte) error {
 		var q request
 		if err := json.Unmarshal(body, &q); err != nil {
 			return fmt.Errorf("decode request: %w", err)
 		}
-		if q.Verb == verbRun { // an exec has nothing run twice: whoever waits hears that
+		if q.Verb == verbExec { // an exec has nothing run twice: whoever waits hears that
 			body, _ = json.Marshal(request{ID: q.ID, Verb: q.Verb})
 		}
-		x.writing.Lock()
+		x.writeMu.Lock()
 		x.pending[q.ID] = body
-		x.writing.Unlock()
+		x.writeMu.Unlock()
 		slots <- struct{}{}
-		x.s.spawn(func() {
-			r := x.answer(q)
+		x.s.goTracked(func() {
+			r := x.handle(q)
 			r.ID = q.ID
 			<-slots
 			x.send(r)
@@ -89,7 +89,7 @@ func (x *session) serve(again [][]byte) {
 		})
 		return nil
 	}
-	for _, body := range again {
+	for _, body := range replay {
 		if err := handle(body); err != nil {
 			x.s.log.Error("lost a request that was received before the supervisor's upgrade", "err", err)
 		}
@@ -105,26 +105,26 @@ func (x *session) serve(again [][]byte) {
 		if err != nil {
 			x.s.log.Debug("connection to agent closed", "err", err)
 			x.conn.Close()
-			x.s.dismissAll(x)
+			x.s.cancelAllExecs(x)
 			return
 		}
 	}
 }
 
-func (x *session) answer(q request) (r reply) {
+func (x *session) handle(q request) (r reply) {
 	var err error
 	switch s := x.s; q.Verb {
 	case verbHello:
 		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, Holds: !s.config.Standing}
 	case verbReady:
-		s.ready()
+		s.markAgentReady()
 	case verbStart:
 		if q.Spec == nil {
 			err = errors.New("start task: the request has no spec")
 			break
 		}
 		var st Status
-		st, err = s.start(*q.Spec)
+		st, err = s.startTask(*q.Spec)
 		r.Status = &st
 	case verbSignal:
 		err = s.signal(q.Task, q.Signal)
@@ -140,26 +140,26 @@ func (x *session) answer(q request) (r reply) {
 		var st Stats
 		st, err = s.stats(q.Task)
 		r.Stats = &st
-	case verbRun:
-		err = s.run(x, q)
-	case verbDismiss:
-		err = s.dismiss(x, q.Errand)
-	case verbGuard:
+	case verbExec:
+		err = s.startExec(x, q)
+	case verbCancelExec:
+		err = s.cancelExec(x, q.ExecID)
+	case verbFence:
 		if q.Guard == nil {
 			err = errors.New("fence allocations: the request has no allocations")
 			break
 		}
-		r.Fallen, err = s.fence.apply(*q.Guard, boottime())
+		r.Expired, err = s.fence.apply(*q.Guard, boottime())
 	case verbHold:
 		if q.Held == nil {
 			err = errors.New("hold sockets: the request has no sockets")
 			break
 		}
-		err = s.hold(*q.Held)
+		err = s.holdSockets(*q.Held)
 	default:
 		err = fmt.Errorf("this supervisor does not support the request %q: upgrade it", q.Verb)
 	}
-	r.Error = toWire(err)
+	r.Error = toWireError(err)
 	return r
 }
 
@@ -171,9 +171,9 @@ func (x *session) send(r reply) {
 		x.conn.Close()
 		return
 	}
-	x.writing.Lock()
-	defer x.writing.Unlock()
-	x.conn.SetWriteDeadline(time.Now().Add(sendPatience))
+	x.writeMu.Lock()
+	defer x.writeMu.Unlock()
+	x.conn.SetWriteDeadline(time.Now().Add(sendTimeout))
 	if _, err := x.conn.Write(frame); err != nil {
 		x.conn.Close()
 	}
@@ -190,7 +190,7 @@ func (x *session) suspend() {
 
 func (x *session) resume() {
 	x.conn.SetReadDeadline(time.Time{})
-	x.begin(nil)
+	x.start(nil)
 }
 
 // attach makes the session the one that exits are reported to, beginning with those that were not
@@ -219,7 +219,7 @@ func Inherited() (*Client, error) {
 		return nil, ErrNoSupervisor
 	}
 	os.Unsetenv(envSocket)
-	fd, ok := number(value)
+	fd, ok := parseUint32(value)
 	if !ok || fd < 3 {
 		return nil, fmt.Errorf("connect to supervisor: %s=%q is not a file descriptor", envSocket, value)
 	}

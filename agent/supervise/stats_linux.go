@@ -11,40 +11,40 @@ import (
 )
 
 // stats measures the tree. What no controller counts is summed up over its processes.
-func (t tree) stats() (Stats, error) {
-	if t.group == nil {
-		found, err := t.members()
+func (t processTree) stats() (Stats, error) {
+	if t.cgroup == nil {
+		found, err := t.scanProcesses()
 		st := sumStats(found)
 		pids := make([]int, len(found))
 		for i, s := range found {
 			pids[i] = s.pid
 		}
-		st.traffic(pids)
+		st.addIO(pids)
 		return st, err
 	}
-	g := t.group
+	g := t.cgroup
 	var st Stats
 	pids, err := g.pids()
 	if err != nil {
 		return st, err
 	}
 	st.Pids = int64(len(pids))
-	if dir := g.v1("pids"); dir != "" {
+	if dir := g.v1Dir("pids"); dir != "" {
 		st.Pids = readNumber(filepath.Join(dir, "pids.current"))
-	} else if g.in.has("pids") {
-		st.Pids = readNumber(filepath.Join(g.unified(), "pids.current"))
+	} else if g.manager.hasController("pids") {
+		st.Pids = readNumber(filepath.Join(g.unifiedDir(), "pids.current"))
 	}
-	g.cpu(&st)
-	g.memory(&st, pids)
+	g.addCPUStats(&st)
+	g.addMemoryStats(&st, pids)
 	st.OOMKills = g.oomKills()
-	st.traffic(pids)
+	st.addIO(pids)
 	return st, nil
 }
 
-// traffic adds what the processes did with disks, and in a network that is not ours.
-func (st *Stats) traffic(pids []int) {
-	ours, _ := os.Readlink("/proc/self/ns/net")
-	seen := map[string]bool{"": true, ours: true}
+// addIO adds what the processes did with disks, and in a network that is not ours.
+func (st *Stats) addIO(pids []int) {
+	own, _ := os.Readlink("/proc/self/ns/net")
+	seen := map[string]bool{"": true, own: true}
 	for _, pid := range pids {
 		dir := filepath.Join("/proc", strconv.Itoa(pid))
 		table := readTable(dir, "io")
@@ -57,13 +57,13 @@ func (st *Stats) traffic(pids []int) {
 	}
 }
 
-func (g *group) cpu(st *Stats) {
-	unified := readTable(g.unified(), "cpu.stat")
+func (g *cgroupGroup) addCPUStats(st *Stats) {
+	unified := readTable(g.unifiedDir(), "cpu.stat")
 	st.CPU = time.Duration(unified["usage_usec"]) * time.Microsecond
-	if dir := g.v1("cpuacct"); dir != "" {
+	if dir := g.v1Dir("cpuacct"); dir != "" {
 		st.CPU = time.Duration(readNumber(filepath.Join(dir, "cpuacct.usage")))
 	}
-	if dir := g.v1("cpu"); dir != "" {
+	if dir := g.v1Dir("cpu"); dir != "" {
 		table := readTable(dir, "cpu.stat")
 		st.Throttled, st.ThrottledN = time.Duration(table["throttled_time"]), table["nr_throttled"]
 	} else {
@@ -72,14 +72,14 @@ func (g *group) cpu(st *Stats) {
 	}
 }
 
-func (g *group) memory(st *Stats, pids []int) {
-	switch dir := g.v1("memory"); {
+func (g *cgroupGroup) addMemoryStats(st *Stats, pids []int) {
+	switch dir := g.v1Dir("memory"); {
 	case dir != "":
 		st.Memory = readTable(dir, "memory.stat")["total_rss"]
 		st.MemoryCurrent = readNumber(filepath.Join(dir, "memory.usage_in_bytes"))
-	case g.in.has("memory"):
-		st.Memory = readTable(g.unified(), "memory.stat")["anon"]
-		st.MemoryCurrent = readNumber(filepath.Join(g.unified(), "memory.current"))
+	case g.manager.hasController("memory"):
+		st.Memory = readTable(g.unifiedDir(), "memory.stat")["anon"]
+		st.MemoryCurrent = readNumber(filepath.Join(g.unifiedDir(), "memory.current"))
 	default:
 		for _, pid := range pids {
 			if s, err := readStat(pid); err == nil {
@@ -90,15 +90,15 @@ func (g *group) memory(st *Stats, pids []int) {
 }
 
 // oomKills is how many processes of the group the kernel killed for want of memory.
-func (g *group) oomKills() int64 {
-	if dir := g.v1("memory"); dir != "" {
+func (g *cgroupGroup) oomKills() int64 {
+	if dir := g.v1Dir("memory"); dir != "" {
 		return readTable(dir, "memory.oom_control")["oom_kill"]
 	}
-	return readTable(g.unified(), "memory.events")["oom_kill"]
+	return readTable(g.unifiedDir(), "memory.events")["oom_kill"]
 }
 
 // sumStats knows only what lives now: what a task's dead processes used is lost.
-func sumStats(found []stat) Stats {
+func sumStats(found []procStat) Stats {
 	const tick = time.Second / 100 // USER_HZ
 	st := Stats{Pids: int64(len(found))}
 	for _, s := range found {

@@ -13,19 +13,19 @@ import (
 	"testing"
 )
 
-// both runs a test with cgroups, if it can, and without.
-func both(t *testing.T, f func(t *testing.T, h *house)) {
+// inBothModes runs a test with cgroups, if it can, and without.
+func inBothModes(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Run("cgroup", func(t *testing.T) {
 		needsRoot(t)
-		f(t, newHouse(t).begin())
+		f(t, newHarness(t).startAndConnect())
 	})
 	t.Run("process group", func(t *testing.T) {
-		f(t, newHouse(t, nobody).begin())
+		f(t, newHarness(t, asNobody).startAndConnect())
 	})
 }
 
 func TestExits(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		for script, want := range map[string]Exit{
 			"exit 0":        {},
 			"exit 3":        {Code: 3},
@@ -34,7 +34,7 @@ func TestExits(t *testing.T) {
 		} {
 			s := h.sh("t-"+strings.Fields(script)[1], "echo before; "+script)
 			st := h.start(s)
-			e := h.exit(s.ID)
+			e := h.awaitExit(s.ID)
 			if e.At.Before(st.StartedAt) {
 				t.Errorf("%s: ended at %v, before its start at %v", script, e.At, st.StartedAt)
 			}
@@ -42,11 +42,11 @@ func TestExits(t *testing.T) {
 			if e != want {
 				t.Errorf("%s: got %+v", script, e)
 			}
-			if got := h.out(s.ID); got != "before\n" {
+			if got := h.stdout(s.ID); got != "before\n" {
 				t.Errorf("%s: output %q when the exit was reported", script, got)
 			}
-			if again := h.start(s); again.PID != st.PID || again.Exit == nil {
-				t.Errorf("second start of an ID gave %+v", again)
+			if replay := h.start(s); replay.PID != st.PID || replay.Exit == nil {
+				t.Errorf("second start of an ID gave %+v", replay)
 			}
 			if err := h.c.Signal(h.ctx(), s.ID, syscall.SIGTERM); !errors.Is(err, ErrEnded) {
 				t.Errorf("signalling what has ended: %v", err)
@@ -69,8 +69,8 @@ func TestExits(t *testing.T) {
 	})
 }
 
-func TestTaskBeginsClean(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+func TestTaskStartsClean(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		s := h.sh("clean", `for f in /proc/$$/fd/*; do [ -e $f ] && echo "${f##*/} -> $(readlink $f)"; done
 			cat /proc/$$/oom_score_adj
 			tr '\0' '\n' </proc/$$/environ | sort
@@ -79,10 +79,10 @@ func TestTaskBeginsClean(t *testing.T) {
 		s.Env = append(s.Env, "SECRET=x", MarkerEnv+"=forged")
 		s.Dir = "/usr"
 		h.start(s)
-		if e := h.exit(s.ID); e.Code != 0 {
+		if e := h.awaitExit(s.ID); e.Code != 0 {
 			t.Errorf("got %+v", e)
 		}
-		got := h.out(s.ID)
+		got := h.stdout(s.ID)
 		for _, want := range []string{
 			"0 -> /dev/null\n",
 			"1 -> " + h.rc.Dir + "/pipes/",
@@ -100,12 +100,12 @@ func TestTaskBeginsClean(t *testing.T) {
 		s = h.sh("signals", "")
 		s.Command, s.Args = "cat", []string{"/proc/self/status"}
 		h.start(s)
-		h.exit(s.ID)
+		h.awaitExit(s.ID)
 		// Signals 32 and 33 belong to the C library: whoever started the test may have left them ignored.
 		for _, mask := range []string{"SigBlk", "SigIgn", "SigCgt"} {
-			text := regexp.MustCompile(mask + `:\t([0-9a-f]{16})\n`).FindStringSubmatch(h.out(s.ID))
+			text := regexp.MustCompile(mask + `:\t([0-9a-f]{16})\n`).FindStringSubmatch(h.stdout(s.ID))
 			if len(text) != 2 {
-				t.Fatalf("no %s in:\n%s", mask, h.out(s.ID))
+				t.Fatalf("no %s in:\n%s", mask, h.stdout(s.ID))
 			}
 			if set, err := strconv.ParseUint(text[1], 16, 64); err != nil || set&^(3<<31) != 0 {
 				t.Errorf("%s is %s", mask, text[1])
@@ -115,7 +115,7 @@ func TestTaskBeginsClean(t *testing.T) {
 }
 
 func TestStartErrors(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		plain := func(change func(*Spec)) Spec {
 			s := h.sh("bad", "exit 0")
 			change(&s)
@@ -150,7 +150,7 @@ func TestStartErrors(t *testing.T) {
 			t.Errorf("tasks after failed starts: %v, %v", all, err)
 		}
 		h.start(plain(func(*Spec) {})) // the ID is free again
-		if e := h.exit("bad"); e.Code != 0 {
+		if e := h.awaitExit("bad"); e.Code != 0 {
 			t.Errorf("got %+v", e)
 		}
 	})
@@ -158,7 +158,7 @@ func TestStartErrors(t *testing.T) {
 
 func TestUser(t *testing.T) {
 	needsRoot(t)
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	for user, want := range map[string]string{
 		"nobody":      "65534 65534\n",
 		"65534":       "65534 65534\n",
@@ -169,31 +169,31 @@ func TestUser(t *testing.T) {
 		s := h.sh("user-"+user, "echo $(id -u) $(id -g); echo reopened >/dev/stderr")
 		s.User = user
 		h.start(s)
-		if e := h.exit(s.ID); e.Code != 0 {
-			t.Errorf("%s: %+v %s", user, e, h.files(s.ID+".stderr"))
+		if e := h.awaitExit(s.ID); e.Code != 0 {
+			t.Errorf("%s: %+v %s", user, e, h.readLogs(s.ID+".stderr"))
 		}
-		if got := h.out(s.ID); got != want {
+		if got := h.stdout(s.ID); got != want {
 			t.Errorf("%s: ran as %q", user, got)
 		}
-		if got := h.files(s.ID + ".stderr"); got != "reopened\n" {
+		if got := h.readLogs(s.ID + ".stderr"); got != "reopened\n" {
 			t.Errorf("%s: stderr %q", user, got)
 		}
 	}
 }
 
-// unruly starts what a task should not: children in other sessions, orphans, deaf to SIGTERM. Each
+// daemonizingScript starts what a task should not: children in other sessions, orphans, deaf to SIGTERM. Each
 // puts its PID into the output.
-const unruly = `trap '' TERM HUP INT
+const daemonizingScript = `trap '' TERM HUP INT
 	setsid sh -c 'trap "" TERM; echo $$; while :; do sleep 1000; done' &
 	(setsid sh -c 'trap "" TERM; (sh -c "echo \$\$; exec sleep 1000" &) ; echo $$; sleep 1000' &)
 	sh -c 'echo $$; exec sleep 1000' &
 	echo $$`
 
-func (h *house) unrulyPIDs(id string) []int {
+func (h *harness) daemonPIDs(id string) []int {
 	h.t.Helper()
-	h.eventually("five processes", func() bool { return strings.Count(h.out(id), "\n") == 5 })
+	h.eventually("five processes", func() bool { return strings.Count(h.stdout(id), "\n") == 5 })
 	var pids []int
-	for _, f := range strings.Fields(h.out(id)) {
+	for _, f := range strings.Fields(h.stdout(id)) {
 		n, err := strconv.Atoi(f)
 		if err != nil {
 			h.t.Fatal(err)
@@ -203,27 +203,27 @@ func (h *house) unrulyPIDs(id string) []int {
 	return pids
 }
 
-func (h *house) allGone(pids []int) {
+func (h *harness) wantAllGone(pids []int) {
 	h.t.Helper()
 	for _, pid := range pids {
-		if s, err := readStat(pid); err == nil && s.alive() {
+		if s, err := readStat(pid); err == nil && s.isAlive() {
 			h.t.Errorf("process %d lives on", pid)
 		}
 	}
 }
 
 func TestKillLeavesNothing(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
-		h.start(h.sh("unruly", unruly+"; while :; do sleep 1; done"))
-		pids := h.unrulyPIDs("unruly")
+	inBothModes(t, func(t *testing.T, h *harness) {
+		h.start(h.sh("unruly", daemonizingScript+"; while :; do sleep 1; done"))
+		pids := h.daemonPIDs("unruly")
 		if err := h.c.Signal(h.ctx(), "unruly", syscall.SIGTERM); err != nil {
 			t.Error(err)
 		}
 		if err := h.c.Kill(h.ctx(), "unruly"); err != nil {
 			t.Error(err)
 		}
-		h.allGone(pids)
-		if e := h.exit("unruly"); e.Signal != 9 {
+		h.wantAllGone(pids)
+		if e := h.awaitExit("unruly"); e.Signal != 9 {
 			t.Errorf("got %+v", e)
 		}
 		if err := h.c.Kill(h.ctx(), "unruly"); err != nil {
@@ -232,34 +232,34 @@ func TestKillLeavesNothing(t *testing.T) {
 		if err := h.c.Kill(h.ctx(), "nothing"); !errors.Is(err, ErrUnknownTask) {
 			t.Errorf("killing what never was: %v", err)
 		}
-		h.noZombies()
+		h.wantNoZombies()
 	})
 }
 
-func TestDescendantsEndWithTheMainProcess(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
-		h.start(h.sh("main", unruly+"; sleep 1000 & wait"))
-		pids := h.unrulyPIDs("main")
+func TestDescendantsExitWithMainProcess(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *harness) {
+		h.start(h.sh("main", daemonizingScript+"; sleep 1000 & wait"))
+		pids := h.daemonPIDs("main")
 		st, err := h.c.List(h.ctx())
 		if err != nil || len(st) != 1 {
 			t.Fatal(st, err)
 		}
 		syscall.Kill(st[0].PID, syscall.SIGKILL)
-		if e := h.exit("main"); e.Signal != 9 {
+		if e := h.awaitExit("main"); e.Signal != 9 {
 			t.Errorf("got %+v", e)
 		}
-		h.allGone(pids)
-		h.noZombies()
+		h.wantAllGone(pids)
+		h.wantNoZombies()
 	})
 }
 
-// noZombies sees that nothing unreaped hangs on the supervisor.
-func (h *house) noZombies() {
+// wantNoZombies sees that nothing unreaped hangs on the supervisor.
+func (h *harness) wantNoZombies() {
 	h.t.Helper()
 	h.eventually("no zombies", func() bool {
-		all, _ := processes()
+		all, _ := listProcesses()
 		for _, s := range all {
-			if s.ppid == h.cmd.Process.Pid && !s.alive() {
+			if s.ppid == h.cmd.Process.Pid && !s.isAlive() {
 				return false
 			}
 		}
@@ -271,7 +271,7 @@ func (h *house) noZombies() {
 const forkBomb = `trap '' TERM; n=0; bomb() { n=$((n+1)); while [ $n -lt 8 ]; do bomb & bomb; done; sleep 100; }; bomb`
 
 func TestForkBomb(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		s := h.sh("bomb", forkBomb)
 		s.PidsLimit = 200
 		if h.uid != 0 {
@@ -285,19 +285,19 @@ func TestForkBomb(t *testing.T) {
 		if err := h.c.Kill(h.ctx(), s.ID); err != nil {
 			t.Fatal(err)
 		}
-		left, _ := tree{id: s.ID, pid: st.PID}.members()
+		left, _ := processTree{id: s.ID, pid: st.PID}.scanProcesses()
 		if len(left) > 0 {
 			t.Errorf("%d processes are left", len(left))
 		}
-		h.exit(s.ID)
-		h.noZombies()
+		h.awaitExit(s.ID)
+		h.wantNoZombies()
 	})
 }
 
 // What befalls the agent for its memory must not befall the supervisor.
-func TestAgentHasItsOwnCgroup(t *testing.T) {
+func TestAgentHasOwnCgroup(t *testing.T) {
 	needsRoot(t)
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	groups := func(pid int) map[string]string {
 		own, err := ownCgroups(fmt.Sprintf("/proc/%d/cgroup", pid))
 		if err != nil {
@@ -310,10 +310,10 @@ func TestAgentHasItsOwnCgroup(t *testing.T) {
 		return strings.TrimSpace(string(b))
 	}
 	supervisor, agent := h.cmd.Process.Pid, h.agentPID()
-	mine, its := groups(supervisor), groups(agent)
-	stays := h.cgroups().abroad // in the unit of systemd that both are in, while the tasks are elsewhere
+	mine, target := groups(supervisor), groups(agent)
+	stays := h.cgroups().outsideUnit // in the unit of systemd that both are in, while the tasks are elsewhere
 	for _, name := range append(h.c.Mode().Controllers, "") {
-		if group, ok := its[name]; ok && (stays != (group == mine[name]) || !stays && filepath.Base(group) != agentGroup) {
+		if group, ok := target[name]; ok && (stays != (group == mine[name]) || !stays && filepath.Base(group) != agentCgroup) {
 			t.Errorf("in hierarchy %q the agent is in %s, the supervisor in %s", name, group, mine[name])
 		}
 	}
@@ -328,14 +328,14 @@ func TestAgentHasItsOwnCgroup(t *testing.T) {
 	}
 	h.crashAgent(1)
 	h.connect()
-	if group := groups(h.agentPID())["memory"]; group != its["memory"] {
+	if group := groups(h.agentPID())["memory"]; group != target["memory"] {
 		t.Errorf("the next agent is in %s", group)
 	}
 }
 
 func TestLimits(t *testing.T) {
 	needsRoot(t)
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	if m := h.c.Mode(); !m.Cgroup || m.String() != "cgroup" {
 		t.Fatalf("mode %+v", m)
 	}
@@ -343,7 +343,7 @@ func TestLimits(t *testing.T) {
 		s := h.sh("greedy", `exec dd if=/dev/zero of=/dev/null bs=200M count=1`)
 		s.MemoryLimit = 20 << 20
 		h.start(s)
-		if e := h.exit(s.ID); !e.OOMKilled || e.Signal != 9 {
+		if e := h.awaitExit(s.ID); !e.OOMKilled || e.Signal != 9 {
 			t.Errorf("got %+v", e)
 		}
 	})
@@ -358,7 +358,7 @@ func TestLimits(t *testing.T) {
 		if err := h.c.Kill(h.ctx(), s.ID); err != nil {
 			t.Error(err)
 		}
-		h.exit(s.ID)
+		h.awaitExit(s.ID)
 	})
 	c := h.cgroups()
 	h.eventually("no cgroups of tasks", func() bool {
@@ -367,7 +367,7 @@ func TestLimits(t *testing.T) {
 			more, _ := filepath.Glob(v1.parent + "/*/cgroup.procs")
 			dirs = append(dirs, more...)
 		}
-		dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(filepath.Dir(dir)) == agentGroup })
+		dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(filepath.Dir(dir)) == agentCgroup })
 		return len(dirs) == 0
 	})
 }

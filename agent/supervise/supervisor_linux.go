@@ -23,60 +23,60 @@ import (
 // heeded are the signals that the loop receives, unheeded those that would end us for no good reason.
 // They are caught all the same: what is ignored would be ignored in tasks, too.
 var (
-	heeded   = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
-	unheeded = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE}
+	handledSignals   = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
+	discardedSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE}
 )
 
 const (
-	// tidyAfter is how long after tasks began or ended the memory that took is given back.
-	tidyAfter = 5 * time.Second
+	// releaseMemoryDelay is how long after tasks began or ended the memory that took is given back.
+	releaseMemoryDelay = 5 * time.Second
 
-	// taskGrace is how long tasks may take to end when a standing supervisor ends.
-	taskGrace = 30 * time.Second
+	// taskStopTimeout is how long tasks may take to end when a standing supervisor ends.
+	taskStopTimeout = 30 * time.Second
 
-	// widest is how many processors are enough for us: each costs memory on a large machine.
-	widest = 4
+	// maxProcs is how many processors are enough for us: each costs memory on a large machine.
+	maxProcs = 4
 )
 
 // supervisor is what Run keeps. Its loop is one goroutine, which alone touches agent and the fields
 // next to it.
 type supervisor struct {
-	config   Config
-	log      *slog.Logger
-	ctx      context.Context // ends with Run
-	cancel   context.CancelFunc
-	group    sync.WaitGroup // all goroutines of spawn
-	lock     *os.File
-	boot     string
-	pipes    string // directory
-	cgroups  *cgroups
-	mode     Mode
-	journal  journal
-	children *children
-	mover    *mover
-	syncs    chan struct{}
-	keeper   keeper
-	fence    *fence
-	door     *net.UnixListener // where agents come in, nil unless Standing
+	config    Config
+	log       *slog.Logger
+	ctx       context.Context // ends with Run
+	cancel    context.CancelFunc
+	group     sync.WaitGroup // all goroutines of spawn
+	lock      *os.File
+	bootID    string
+	pipeDir   string // directory
+	cgroups   *cgroupManager
+	mode      Mode
+	journal   journal
+	reaper    *reaper
+	pump      *logPump
+	syncSlots chan struct{}
+	holder    fdHolder
+	fence     *fence
+	listener  *net.UnixListener // where agents come in, nil unless Standing
 
-	// gate is held for reading while something is forked or forgotten, and for writing over an exec.
-	gate sync.RWMutex
+	// reexecMu is held for reading while something is forked or forgotten, and for writing over an exec.
+	reexecMu sync.RWMutex
 
-	agent    agent
-	ends     chan Exit  // the agent's
-	checked  chan error // result of looking at a new executable
-	checking bool
-	child    chan os.Signal
-	signals  chan os.Signal
-	changed  chan struct{} // has room for one: tasks began or ended
-	named    chan struct{} // has room for one: a task has files for names of its own
+	agent           agentProcess
+	agentExits      chan Exit  // the agent's
+	upgradeChecks   chan error // result of looking at a new executable
+	checkingUpgrade bool
+	sigchld         chan os.Signal
+	signals         chan os.Signal
+	tasksChanged    chan struct{} // has room for one: tasks began or ended
+	hasNameFiles    chan struct{} // has room for one: a task has files for names of its own
 
-	mu      sync.Mutex
-	tasks   map[string]*task
-	errands uint64   // how many there were
-	session *session // where exits are reported, nil before an agent's hello
-	proven  bool     // an agent was Ready in this process's life, exec included
-	held    []socket // for the next agent
+	mu            sync.Mutex
+	tasks         map[string]*task
+	execCount     uint64       // how many there were
+	session       *session     // where exits are reported, nil before an agent's hello
+	agentWasReady bool         // an agent was Ready in this process's life, exec included
+	sockets       []heldSocket // for the next agent
 }
 
 // Run is the supervisor's life: it takes the lock of the data directory, finds again the tasks of a
@@ -95,8 +95,8 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 	}
 	debug.SetGCPercent(20)
 	debug.SetMemoryLimit(64 << 20)
-	runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), widest))
-	s, err := open(c)
+	runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), maxProcs))
+	s, err := newSupervisor(c)
 	if err != nil {
 		return 1, fmt.Errorf("start supervisor: %w", err)
 	}
@@ -104,10 +104,10 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 	return s.loop(ctx)
 }
 
-// open makes a supervisor that has its tasks again and its agent, if this process had one before an
+// newSupervisor makes a supervisor that has its tasks again and its agent, if this process had one before an
 // exec.
-func open(c Config) (s *supervisor, err error) {
-	b, err := inheritBequest()
+func newSupervisor(c Config) (s *supervisor, err error) {
+	b, err := loadReexecState()
 	if err != nil {
 		return nil, err
 	}
@@ -123,41 +123,41 @@ func open(c Config) (s *supervisor, err error) {
 		return nil, err
 	}
 	s = &supervisor{
-		config:  c,
-		log:     c.Logger,
-		boot:    c.BootID,
-		pipes:   filepath.Join(c.Dir, "pipes"),
-		journal: journal{dir: filepath.Join(c.Dir, "tasks")},
-		syncs:   make(chan struct{}, 8),
-		tasks:   map[string]*task{},
-		ends:    make(chan Exit, 1),
-		checked: make(chan error, 1),
-		child:   make(chan os.Signal, 1),
-		signals: make(chan os.Signal, 8),
-		changed: make(chan struct{}, 1),
-		named:   make(chan struct{}, 1),
+		config:        c,
+		log:           c.Logger,
+		bootID:        c.BootID,
+		pipeDir:       filepath.Join(c.Dir, "pipes"),
+		journal:       journal{dir: filepath.Join(c.Dir, "tasks")},
+		syncSlots:     make(chan struct{}, 8),
+		tasks:         map[string]*task{},
+		agentExits:    make(chan Exit, 1),
+		upgradeChecks: make(chan error, 1),
+		sigchld:       make(chan os.Signal, 1),
+		signals:       make(chan os.Signal, 8),
+		tasksChanged:  make(chan struct{}, 1),
+		hasNameFiles:  make(chan struct{}, 1),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	if s.boot == "" {
-		if s.boot, err = bootID(); err != nil {
+	if s.bootID == "" {
+		if s.bootID, err = bootID(); err != nil {
 			return nil, err
 		}
 	}
-	if err := s.occupy(b); err != nil {
+	if err := s.lockDir(b); err != nil {
 		return nil, err
 	}
-	if s.fence, err = openFence(filepath.Join(c.Dir, "fence.json"), s.boot, s.log); err != nil {
+	if s.fence, err = openFence(filepath.Join(c.Dir, "fence.json"), s.bootID, s.log); err != nil {
 		return nil, err
 	}
-	if err := s.adapt(); err != nil {
+	if err := s.setUpProcess(); err != nil {
 		return nil, err
 	}
-	go s.mover.run()
-	if err := s.recover(b.tasks()); err != nil {
+	go s.pump.run()
+	if err := s.recoverTasks(b.tasks()); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
-	s.spawn(s.keepFence)
-	s.spawn(s.keepNames)
+	s.goTracked(s.fenceLoop)
+	s.goTracked(s.nameFilesLoop)
 	if err := s.adoptAgent(b); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
@@ -169,9 +169,9 @@ func open(c Config) (s *supervisor, err error) {
 	return s, nil
 }
 
-// occupy makes the directory and takes its lock, unless an exec kept it.
-func (s *supervisor) occupy(b *bequest) error {
-	for _, dir := range []string{s.config.Dir, s.pipes, s.journal.dir} {
+// lockDir makes the directory and takes its lock, unless an exec kept it.
+func (s *supervisor) lockDir(b *reexecState) error {
+	for _, dir := range []string{s.config.Dir, s.pipeDir, s.journal.dir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
@@ -182,15 +182,15 @@ func (s *supervisor) occupy(b *bequest) error {
 	}
 	var holder string
 	var err error
-	for give := time.Now().Add(lockPatience); ; s.pause(time.Millisecond) {
-		s.lock, holder, err = lock(filepath.Join(s.config.Dir, "lock"))
+	for deadline := time.Now().Add(lockTimeout); ; s.sleep(time.Millisecond) {
+		s.lock, holder, err = lockFile(filepath.Join(s.config.Dir, "lock"))
 		// The keeper of one that was killed lets go of its lock a moment later.
-		if pid, _ := number(holder); !errors.Is(err, errLocked) || alive(int(pid)) || time.Now().After(give) {
+		if pid, _ := parseUint32(holder); !errors.Is(err, errLocked) || isAlive(int(pid)) || time.Now().After(deadline) {
 			break
 		}
 	}
 	if err == nil {
-		sign(s.lock)
+		writePID(s.lock)
 		return nil
 	}
 	if errors.Is(err, errLocked) {
@@ -199,8 +199,8 @@ func (s *supervisor) occupy(b *bequest) error {
 	return err
 }
 
-// adapt sets up the process: what it is to the kernel and to its children.
-func (s *supervisor) adapt() error {
+// setUpProcess sets up the process: what it is to the kernel and to its children.
+func (s *supervisor) setUpProcess() error {
 	if err := closeOnExec(); err != nil {
 		return err
 	}
@@ -215,9 +215,9 @@ func (s *supervisor) adapt() error {
 			signal.Notify(discard, sig)
 		}
 	}
-	signal.Notify(s.child, syscall.SIGCHLD)
-	signal.Notify(s.signals, heeded...)
-	signal.Notify(discard, unheeded...)
+	signal.Notify(s.sigchld, syscall.SIGCHLD)
+	signal.Notify(s.signals, handledSignals...)
+	signal.Notify(discard, discardedSignals...)
 
 	sum := sha256.Sum256([]byte(s.config.Dir))
 	var reason string
@@ -230,10 +230,10 @@ func (s *supervisor) adapt() error {
 		s.log.Warn("tasks cannot be fully contained", "mode", s.mode.String(), "err", reason)
 	}
 	var err error
-	if s.children, err = newChildren(); err != nil {
+	if s.reaper, err = newReaper(); err != nil {
 		return err
 	}
-	s.mover, err = openMover(s.log)
+	s.pump, err = newLogPump(s.log)
 	return err
 }
 
@@ -248,7 +248,7 @@ func closeOnExec() error {
 		return fmt.Errorf("find open descriptors: %w", err)
 	}
 	for _, e := range entries {
-		if fd, ok := number(e.Name()); ok && fd > 2 {
+		if fd, ok := parseUint32(e.Name()); ok && fd > 2 {
 			unix.CloseOnExec(int(fd))
 		}
 	}
@@ -257,24 +257,24 @@ func closeOnExec() error {
 
 // loop lives until the agent has ended for good.
 func (s *supervisor) loop(ctx context.Context) (int, error) {
-	s.children.reap() // what ended during an exec
+	s.reaper.reap() // what ended during an exec
 	if s.agent.pid == 0 && !s.config.Standing {
 		if err := s.startAgent(); err != nil {
 			return 1, fmt.Errorf("start agent: %w", err)
 		}
 	}
-	asked, tidy := ctx.Done(), time.After(0)
+	ctxDone, releaseTimer := ctx.Done(), time.After(0)
 	for {
 		select {
-		case <-s.changed:
-			if tidy == nil {
-				tidy = time.After(tidyAfter)
+		case <-s.tasksChanged:
+			if releaseTimer == nil {
+				releaseTimer = time.After(releaseMemoryDelay)
 			}
-		case <-tidy:
-			tidy = nil
+		case <-releaseTimer:
+			releaseTimer = nil
 			Settle()
-		case <-s.child:
-			s.children.reap()
+		case <-s.sigchld:
+			s.reaper.reap()
 		case sig := <-s.signals:
 			switch {
 			case sig == syscall.SIGHUP && s.config.StopTasks:
@@ -286,36 +286,36 @@ func (s *supervisor) loop(ctx context.Context) (int, error) {
 				stacks := make([]byte, 1<<20)
 				os.Stderr.Write(stacks[:runtime.Stack(stacks, true)])
 			}
-			if over := s.stop(sig.(syscall.Signal)); over {
-				return s.end(0)
+			if done := s.stopAgent(sig.(syscall.Signal)); done {
+				return s.shutDown(0)
 			}
-		case <-asked:
-			asked = nil
-			if over := s.stop(syscall.SIGTERM); over {
-				return s.end(0)
+		case <-ctxDone:
+			ctxDone = nil
+			if done := s.stopAgent(syscall.SIGTERM); done {
+				return s.shutDown(0)
 			}
-		case e := <-s.ends:
-			if status, over := s.agentEnded(e); over {
-				return s.end(status)
+		case e := <-s.agentExits:
+			if status, done := s.onAgentExit(e); done {
+				return s.shutDown(status)
 			}
-		case <-s.agent.restart:
-			s.agent.restart = nil
+		case <-s.agent.restartTimer:
+			s.agent.restartTimer = nil
 			if err := s.startAgent(); err != nil {
 				s.log.Error("cannot start agent, retrying", "err", err)
-				s.restartAgent()
+				s.scheduleAgentRestart()
 			}
-		case err := <-s.checked:
+		case err := <-s.upgradeChecks:
 			s.upgrade(err)
-		case <-s.agent.overdue:
+		case <-s.agent.killTimer:
 			s.log.Warn("agent did not exit for the upgrade, killing it", "grace", s.config.AgentGrace)
-			s.agent.overdue = nil
+			s.agent.killTimer = nil
 			s.signalAgent(syscall.SIGKILL)
 		}
 	}
 }
 
-// stop asks the agent to end, or ends at once when it was asked before or is not there.
-func (s *supervisor) stop(sig syscall.Signal) (over bool) {
+// stopAgent asks the agent to end, or ends at once when it was asked before or is not there.
+func (s *supervisor) stopAgent(sig syscall.Signal) (done bool) {
 	if s.agent.pid == 0 {
 		return true
 	}
@@ -329,45 +329,45 @@ func (s *supervisor) stop(sig syscall.Signal) (over bool) {
 	return false
 }
 
-// end is the last act of the loop.
-func (s *supervisor) end(status int) (int, error) {
+// shutDown is the last act of the loop.
+func (s *supervisor) shutDown(status int) (int, error) {
 	if s.config.Standing {
-		s.askTasks()
+		s.terminateTasks()
 	}
 	if s.config.StopTasks || s.config.Standing {
-		s.stopTasks()
+		s.killTasks()
 	}
-	if !s.unfinished() {
-		s.endKeeper()
+	if !s.hasUnfinishedTasks() {
+		s.stopHolder()
 	}
 	return status, nil
 }
 
-// askTasks has all tasks end by themselves, and waits until they have, for another signal or for as long as that may take.
-func (s *supervisor) askTasks() {
+// terminateTasks has all tasks end by themselves, and waits until they have, for another signal or for as long as that may take.
+func (s *supervisor) terminateTasks() {
 	s.mu.Lock()
 	var all []*task
 	for id, t := range s.tasks {
 		if !t.rec.Final {
 			all = append(all, t)
-			s.spawn(func() { s.signal(id, int(syscall.SIGTERM)) }) // one that has ended needs none
+			s.goTracked(func() { s.signal(id, int(syscall.SIGTERM)) }) // one that has ended needs none
 		}
 	}
 	s.mu.Unlock()
 	if len(all) > 0 {
-		s.log.Info("stopping all tasks", "grace", taskGrace)
+		s.log.Info("stopping all tasks", "grace", taskStopTimeout)
 	}
-	enough := time.After(taskGrace)
+	timeout := time.After(taskStopTimeout)
 	for _, t := range all {
 		for waiting := true; waiting; {
 			select {
 			case <-t.done:
 				waiting = false
-			case <-s.child:
-				s.children.reap()
+			case <-s.sigchld:
+				s.reaper.reap()
 			case <-s.signals:
 				return
-			case <-enough:
+			case <-timeout:
 				s.log.Warn("tasks did not stop in time, killing them")
 				return
 			}
@@ -375,14 +375,14 @@ func (s *supervisor) askTasks() {
 	}
 }
 
-// stopTasks kills all tasks and waits until they are gone, or for another signal.
-func (s *supervisor) stopTasks() {
+// killTasks kills all tasks and waits until they are gone, or for another signal.
+func (s *supervisor) killTasks() {
 	s.mu.Lock()
 	var all []*task
 	for id, t := range s.tasks {
 		if !t.rec.Final {
 			all = append(all, t)
-			s.spawn(func() { s.kill(id) })
+			s.goTracked(func() { s.kill(id) })
 		}
 	}
 	s.mu.Unlock()
@@ -391,12 +391,12 @@ func (s *supervisor) stopTasks() {
 			select {
 			case <-t.done:
 				waiting = false
-			case <-s.child:
-				s.children.reap()
+			case <-s.sigchld:
+				s.reaper.reap()
 			case <-s.signals:
 				s.log.Warn("received a stop signal while killing tasks; some may keep running")
 				return
-			case <-time.After(killPatience):
+			case <-time.After(killTimeout):
 				s.log.Error("cannot kill task", "task", t.rec.Spec.ID)
 				waiting = false
 			}
@@ -404,8 +404,8 @@ func (s *supervisor) stopTasks() {
 	}
 }
 
-// unfinished reports whether a task lives, or something of it.
-func (s *supervisor) unfinished() bool {
+// hasUnfinishedTasks reports whether a task lives, or something of it.
+func (s *supervisor) hasUnfinishedTasks() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, t := range s.tasks {
@@ -418,37 +418,37 @@ func (s *supervisor) unfinished() bool {
 
 // close ends all goroutines. Tasks and their records stay as they are.
 func (s *supervisor) close() error {
-	signal.Stop(s.child)
+	signal.Stop(s.sigchld)
 	signal.Stop(s.signals)
 	s.cancel()
-	if s.door != nil {
-		os.Remove(filepath.Join(s.config.Dir, doorName))
-		s.door.Close()
+	if s.listener != nil {
+		os.Remove(filepath.Join(s.config.Dir, socketName))
+		s.listener.Close()
 	}
 	if s.agent.session != nil {
 		s.agent.session.conn.Close()
 	}
-	s.mover.stop()
+	s.pump.stop()
 	s.group.Wait()
-	close(s.children.forks)
+	close(s.reaper.forks)
 	if s.cgroups != nil {
 		s.cgroups.close()
 	}
 	return s.lock.Close()
 }
 
-// change says that tasks began or ended.
-func (s *supervisor) change() {
+// notifyTasksChanged says that tasks began or ended.
+func (s *supervisor) notifyTasksChanged() {
 	select {
-	case s.changed <- struct{}{}:
+	case s.tasksChanged <- struct{}{}:
 	default:
 	}
 }
 
-func (s *supervisor) spawn(f func()) { s.group.Go(f) }
+func (s *supervisor) goTracked(f func()) { s.group.Go(f) }
 
-// pause waits, or less if the supervisor ends.
-func (s *supervisor) pause(d time.Duration) {
+// sleep waits, or less if the supervisor ends.
+func (s *supervisor) sleep(d time.Duration) {
 	select {
 	case <-s.ctx.Done():
 	case <-time.After(d):

@@ -18,58 +18,58 @@ import (
 )
 
 const (
-	// killPatience bounds one attempt to empty a tree.
-	killPatience = time.Minute
+	// killTimeout bounds one attempt to empty a tree.
+	killTimeout = time.Minute
 
-	// drainPatience is how long an exit waits for output that a full disk does not take. Moving it
+	// drainTimeout is how long an exit waits for output that a full disk does not take. Moving it
 	// goes on afterwards.
-	drainPatience = 10 * time.Second
+	drainTimeout = 10 * time.Second
 
-	// reapPatience is how long another parent has to reap a process whose status we want to know.
-	reapPatience = 3 * time.Second
+	// reapTimeout is how long another parent has to reap a process whose status we want to know.
+	reapTimeout = 3 * time.Second
 )
 
 // task is one task's life in the supervisor. What may change is guarded by supervisor.mu.
 type task struct {
-	begun chan struct{} // closed once it runs, or cannot
-	err   error         // why it cannot; read after begun
-	done  chan struct{} // closed once rec is final
+	started chan struct{} // closed once it runs, or cannot
+	err     error         // why it cannot; read after begun
+	done    chan struct{} // closed once rec is final
 
-	entry   sync.Mutex // see tree
-	saving  sync.Mutex // one write of its record at a time
-	rec     record
-	child   bool // reaped by us
+	forkMu  sync.Mutex // see tree
+	saveMu  sync.Mutex // one write of its record at a time
+	rec     taskRecord
+	isChild bool // reaped by us
 	unsaved bool // its exit is not on record; written before finish begins
 	pidfd   int
-	streams [2]*stream // nil where there is no pipe
+	streams [2]*logStream // nil where there is no pipe
 }
 
-func newTask(r record) *task {
-	return &task{rec: r, pidfd: -1, begun: make(chan struct{}), done: make(chan struct{})}
+func newTask(r taskRecord) *task {
+	return &task{rec: r, pidfd: -1, started: make(chan struct{}), done: make(chan struct{})}
 }
 
-// tree is called with the task begun, or by the one who begins it.
-func (s *supervisor) tree(t *task) tree {
+// processTree is called with the task begun, or by the one who begins it.
+func (s *supervisor) processTree(t *task) processTree {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	tr := tree{id: t.rec.Spec.ID, pid: t.rec.PID, start: t.rec.Start, entry: &t.entry}
-	if t.rec.Boot != s.boot {
+	tr := processTree{id: t.rec.Spec.ID, pid: t.rec.PID, start: t.rec.Start, forkMu: &t.forkMu}
+	if t.rec.Boot != s.bootID {
 		tr.pid = 0 // the number may be anybody's by now
 	}
 	if s.cgroups != nil && t.rec.Cgroup != "" {
-		tr.group = s.cgroups.at(t.rec.Unified).group(t.rec.Cgroup)
+		tr.cgroup = s.cgroups.withUnifiedParent(t.rec.Unified).group(t.rec.Cgroup)
 	}
 	return tr
 }
 
-func (s *supervisor) find(id string) (*task, error) {
+func (s *supervisor) findTask(id string) (*task, error) {
 	s.mu.Lock()
 	t := s.tasks[id]
 	s.mu.Unlock()
 	if t == nil {
 		return nil, fmt.Errorf("task %q: %w", id, ErrUnknownTask)
 	}
-	<-t.begun
+	<-t.started
 	if t.err != nil {
 		return nil, fmt.Errorf("task %q: %w", id, ErrUnknownTask)
 	}
@@ -78,8 +78,8 @@ func (s *supervisor) find(id string) (*task, error) {
 
 // save writes the record as it is now.
 func (s *supervisor) save(t *task) error {
-	t.saving.Lock()
-	defer t.saving.Unlock()
+	t.saveMu.Lock()
+	defer t.saveMu.Unlock()
 	s.mu.Lock()
 	r := t.rec
 	s.mu.Unlock()
@@ -92,28 +92,28 @@ func (s *supervisor) status(t *task) Status {
 	return t.rec.status()
 }
 
-// start runs a task unless it is known already.
-func (s *supervisor) start(spec Spec) (Status, error) {
+// startTask runs a task unless it is known already.
+func (s *supervisor) startTask(spec Spec) (Status, error) {
 	if err := spec.validate(); err != nil {
 		return Status{}, err
 	}
 	if spec.Box != nil { // before anything is made, or removed
 		if err := spec.Box.Check(); err != nil {
-			return Status{}, &TaskError{"start", spec.ID, &unrunnable{err}}
+			return Status{}, &TaskError{"start", spec.ID, &unrunnableError{err}}
 		}
 	}
-	s.gate.RLock()
-	defer s.gate.RUnlock()
+	s.reexecMu.RLock()
+	defer s.reexecMu.RUnlock()
 	env := spec.Env
 	spec.Env = nil
 	if spec.Dir == "" {
 		spec.Dir = "/"
 	}
-	fresh := newTask(record{Version: recordVersion, Spec: spec, Boot: s.boot, StartedAt: time.Now().UTC()})
+	fresh := newTask(taskRecord{Version: recordVersion, Spec: spec, Boot: s.bootID, StartedAt: time.Now().UTC()})
 	if s.cgroups != nil {
 		fresh.rec.Cgroup, fresh.rec.Unified = fileName(spec.ID), s.cgroups.unified
 	}
-	fresh.rec.Unborn = fresh.rec.Unified == ""
+	fresh.rec.NotForked = fresh.rec.Unified == ""
 	s.mu.Lock()
 	t := s.tasks[spec.ID]
 	if t == nil {
@@ -121,29 +121,29 @@ func (s *supervisor) start(spec Spec) (Status, error) {
 	}
 	s.mu.Unlock()
 	if t != nil {
-		<-t.begun
+		<-t.started
 		return s.status(t), t.err
 	}
 	t = fresh
-	err := s.begin(t, env)
+	err := s.launchTask(t, env)
 	if err != nil {
 		err = &TaskError{"start", spec.ID, err}
-		s.abandon(t)
+		s.cleanUpFailedStart(t)
 	}
 	t.err = err
-	close(t.begun)
-	s.change()
+	close(t.started)
+	s.notifyTasksChanged()
 	return s.status(t), err
 }
 
-// begin does the start. The record comes first, so that at no moment anything runs that the next
+// launchTask does the start. The record comes first, so that at no moment anything runs that the next
 // supervisor would not find.
-func (s *supervisor) begin(t *task, env []string) error {
+func (s *supervisor) launchTask(t *task, env []string) error {
 	spec := t.rec.Spec
-	if err := s.fence.refuses(spec.ID); err != nil { // the task is listed: the fence finds it, or we the fence
+	if err := s.fence.checkTask(spec.ID); err != nil { // the task is listed: the fence finds it, or we the fence
 		return err
 	}
-	cred, path, err := findProgram(spec, env)
+	cred, path, err := resolveCommand(spec, env)
 	if err != nil {
 		return err
 	}
@@ -159,33 +159,33 @@ func (s *supervisor) begin(t *task, env []string) error {
 	if err != nil {
 		return err
 	}
-	b := birth{
-		path: path,
-		argv: append([]string{spec.Command}, spec.Args...),
-		oom:  spec.OOMScoreAdj, cores: spec.Cores,
+	b := spawnAttr{
+		path:        path,
+		argv:        append([]string{spec.Command}, spec.Args...),
+		oomScoreAdj: spec.OOMScoreAdj, cores: spec.Cores,
 		attr: &syscall.ProcAttr{
 			Dir:   spec.Dir,
 			Env:   withMarker(env, spec.ID),
 			Files: files,
 			Sys:   &syscall.SysProcAttr{Setsid: true, Credential: cred},
 		},
-		ended: func(e Exit) { s.ended(t, e) },
-		born: func(pid, pidfd int) {
-			s.reached(pointForked, t)
+		onExit: func(e Exit) { s.onTaskExit(t, e) },
+		onStart: func(pid, pidfd int) {
+			s.runTestHook(pointForked, t)
 			st, _ := readStat(pid)
 			s.mu.Lock()
 			t.rec.PID, t.rec.Start, t.rec.Inode = pid, st.start, pidfdInode(pidfd)
-			t.pidfd, t.child = pidfd, true
+			t.pidfd, t.isChild = pidfd, true
 			s.mu.Unlock()
 		},
 	}
-	g := s.tree(t).group
+	g := s.processTree(t).cgroup
 	switch v := spec.view(); {
 	case v.Box != nil:
-		b.enclose(func(p container.Program) (*container.Entry, error) {
+		b.inContainer(func(p container.Program) (*container.Entry, error) {
 			entry, err := v.Enclose(p, b.attr)
 			if err == nil && v.Box.Terminal {
-				err = s.hear(t, entry.Terminal())
+				err = s.collectTerminal(t, entry.Terminal())
 			}
 			if err != nil && entry != nil {
 				entry.Close()
@@ -194,23 +194,23 @@ func (s *supervisor) begin(t *task, env []string) error {
 		}, spec, g)
 		defer b.close()
 	case !v.IsZero():
-		b.view = func(*birth) error { return container.Furnish(v, confined(cred)) }
-		s.watchNames(v)
+		b.setUpNamespaces = func(*spawnAttr) error { return container.Furnish(v, needsNoNewPrivs(cred)) }
+		s.noteNameFiles(v)
 	}
 	if g != nil {
-		fd, err := g.admit(spec, &b)
+		fd, err := g.prepareSpawn(spec, &b)
 		if err != nil {
 			return err
 		}
 		defer unix.Close(fd)
 	}
-	if err := g.guard(spec.Box); err != nil {
+	if err := g.restrictDevices(spec.Box); err != nil {
 		return err
 	}
-	b.enter = s.forking(t, b.enter)
-	s.keep()
-	if err := s.children.spawn(b); err != nil {
-		return newTrial(spec, cred).unrunnable(path, err)
+	b.beforeFork = s.beforeForkHook(t, b.beforeFork)
+	s.ensureHolder()
+	if err := s.reaper.spawn(b); err != nil {
+		return newExecCheck(spec, cred).explainFailure(path, err)
 	}
 	if err := s.save(t); err != nil {
 		s.log.Error("task is running, but a supervisor restart may kill it", "task", spec.ID, "err", err)
@@ -229,7 +229,7 @@ func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, e
 	in := null
 	if box != nil && box.Input {
 		defer unix.Close(null)
-		if in, err = endless(); err != nil {
+		if in, err = openIdleStdin(); err != nil {
 			return nil, err
 		}
 	}
@@ -247,7 +247,7 @@ func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, e
 		if err != nil {
 			return files, err
 		}
-		if t.streams[i], err = s.mover.add(p.r, out); err != nil {
+		if t.streams[i], err = s.pump.add(p.r, out); err != nil {
 			p.close()
 			return files, err
 		}
@@ -260,7 +260,7 @@ func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, e
 var pipeSuffixes = [2]string{".out", ".err"}
 
 func (s *supervisor) pipePath(id string, i int) string {
-	return filepath.Join(s.pipes, fileName(id)+pipeSuffixes[i])
+	return filepath.Join(s.pipeDir, fileName(id)+pipeSuffixes[i])
 }
 
 // withMarker adds our variable to a task's environment, in place of one that came from outside.
@@ -269,16 +269,16 @@ func withMarker(env []string, id string) []string {
 	return append(env, MarkerEnv+"="+id)
 }
 
-// abandon removes all traces of a task that could not start.
-func (s *supervisor) abandon(t *task) {
+// cleanUpFailedStart removes all traces of a task that could not start.
+func (s *supervisor) cleanUpFailedStart(t *task) {
 	id := t.rec.Spec.ID
 	s.closeOutput(t)
-	if tr := s.tree(t); tr.group != nil {
-		if err := tr.group.remove(s.ctx); err != nil {
+	if tr := s.processTree(t); tr.cgroup != nil {
+		if err := tr.cgroup.remove(s.ctx); err != nil {
 			s.log.Warn("cannot remove the cgroup of a task that failed to start", "task", id, "err", err)
 		}
 	}
-	s.clear(t.rec.Spec)
+	s.removeWritableLayer(t.rec.Spec)
 	if err := s.journal.remove(id); err != nil {
 		s.log.Warn("cannot remove the record of a task that failed to start", "task", id, "err", err)
 	}
@@ -291,7 +291,7 @@ func (s *supervisor) closeOutput(t *task) {
 	s.unlinkPipes(t)
 	for _, st := range t.streams {
 		if st != nil {
-			s.mover.drop(st)
+			s.pump.remove(st)
 		}
 	}
 }
@@ -302,8 +302,8 @@ func (s *supervisor) unlinkPipes(t *task) {
 	}
 }
 
-// ended takes down how the main process ended, while it is still a zombie, and lets the rest follow.
-func (s *supervisor) ended(t *task, e Exit) {
+// onTaskExit takes down how the main process ended, while it is still a zombie, and lets the rest follow.
+func (s *supervisor) onTaskExit(t *task, e Exit) {
 	s.mu.Lock()
 	t.rec.Exit = &e
 	s.mu.Unlock()
@@ -311,40 +311,40 @@ func (s *supervisor) ended(t *task, e Exit) {
 		t.unsaved = true
 		s.log.Error("cannot record task exit yet", "task", t.rec.Spec.ID, "err", err)
 	}
-	s.spawn(func() { s.finish(t) })
+	s.goTracked(func() { s.cleanUpTask(t) })
 }
 
-// finish ends what the main process left behind, empties the pipes, and then, and only then, makes
+// cleanUpTask ends what the main process left behind, empties the pipes, and then, and only then, makes
 // the exit final and reports it. Each step may be done again by the next supervisor.
-func (s *supervisor) finish(t *task) {
-	<-t.begun
+func (s *supervisor) cleanUpTask(t *task) {
+	<-t.started
 	id := t.rec.Spec.ID
-	tr := s.tree(t)
+	tr := s.processTree(t)
 	for s.ctx.Err() == nil {
-		ctx, cancel := context.WithTimeout(s.ctx, killPatience)
+		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 		err := tr.kill(ctx)
 		cancel()
 		if err == nil {
 			break
 		}
 		s.log.Error("task exited, but its child processes are still running", "task", id, "err", err)
-		s.pause(time.Second)
+		s.sleep(time.Second)
 	}
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.clear(t.rec.Spec) // first: it may have filled the disk that all the rest needs
-	drained := s.drain(t)
+	s.removeWritableLayer(t.rec.Spec) // first: it may have filled the disk that all the rest needs
+	drained := s.drainOutput(t)
 	e := *t.rec.Exit // nobody changes it any more
-	if tr.group != nil {
-		e.OOMKilled = tr.group.oomKills() > 0
-		s.removeGroup(t, tr.group)
+	if tr.cgroup != nil {
+		e.OOMKilled = tr.cgroup.oomKills() > 0
+		s.removeCgroup(t, tr.cgroup)
 	}
 	if s.ctx.Err() != nil {
 		return
 	}
 	s.unlinkPipes(t) // an agent that learns of the start only after the end must not open them
-	s.final(t, e)
+	s.finalizeExit(t, e)
 	for _, ch := range drained {
 		select {
 		case <-ch:
@@ -355,9 +355,9 @@ func (s *supervisor) finish(t *task) {
 	s.closeOutput(t)
 }
 
-// removeGroup removes the group of what has ended. The end must be on record before: without the group and its end a
+// removeCgroup removes the group of what has ended. The end must be on record before: without the group and its end a
 // task would be taken for one that never ran.
-func (s *supervisor) removeGroup(t *task, g *group) {
+func (s *supervisor) removeCgroup(t *task, g *cgroupGroup) {
 	var err error
 	if t.unsaved {
 		err = s.save(t)
@@ -372,20 +372,20 @@ func (s *supervisor) removeGroup(t *task, g *group) {
 	}
 }
 
-// drain empties the pipes, or begins to if the disk is full; the channels tell when it is done.
-func (s *supervisor) drain(t *task) []<-chan struct{} {
+// drainOutput empties the pipes, or begins to if the disk is full; the channels tell when it is done.
+func (s *supervisor) drainOutput(t *task) []<-chan struct{} {
 	var all []<-chan struct{}
 	for _, st := range t.streams {
 		if st != nil {
-			all = append(all, s.mover.drain(st))
+			all = append(all, s.pump.drain(st))
 		}
 	}
-	patience := time.NewTimer(drainPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(drainTimeout)
+	defer timeout.Stop()
 	for _, ch := range all {
 		select {
 		case <-ch:
-		case <-patience.C:
+		case <-timeout.C:
 			s.log.Warn("task exited, but its output cannot be written to disk yet", "task", t.rec.Spec.ID)
 			return all
 		case <-s.ctx.Done():
@@ -395,17 +395,17 @@ func (s *supervisor) drain(t *task) []<-chan struct{} {
 	return all
 }
 
-// final records the exit for good and reports it.
-func (s *supervisor) final(t *task, e Exit) {
-	s.gate.RLock() // an exec must not pass on a descriptor that is being closed
-	defer s.gate.RUnlock()
+// finalizeExit records the exit for good and reports it.
+func (s *supervisor) finalizeExit(t *task, e Exit) {
+	s.reexecMu.RLock() // an exec must not pass on a descriptor that is being closed
+	defer s.reexecMu.RUnlock()
 	s.mu.Lock()
 	r := t.rec
 	s.mu.Unlock()
 	r.Exit, r.Final = &e, true
-	s.syncs <- struct{}{} // a thread each: not hundreds at once
+	s.syncSlots <- struct{}{} // a thread each: not hundreds at once
 	err := s.journal.write(&r)
-	<-s.syncs
+	<-s.syncSlots
 	if err != nil {
 		s.log.Error("task exit was reported, but cannot be recorded", "task", t.rec.Spec.ID, "err", err)
 	}
@@ -418,7 +418,7 @@ func (s *supervisor) final(t *task, e Exit) {
 		unix.Close(pidfd)
 	}
 	close(t.done)
-	s.change()
+	s.notifyTasksChanged()
 	s.mu.Lock()
 	to, status := s.session, t.rec.status()
 	s.mu.Unlock()
@@ -428,7 +428,7 @@ func (s *supervisor) final(t *task, e Exit) {
 }
 
 func (s *supervisor) signal(id string, sig int) error {
-	t, err := s.find(id)
+	t, err := s.findTask(id)
 	if err != nil {
 		return err
 	}
@@ -448,15 +448,15 @@ func (s *supervisor) signal(id string, sig int) error {
 }
 
 func (s *supervisor) freeze(id string, frozen bool) error {
-	t, err := s.find(id)
+	t, err := s.findTask(id)
 	if err != nil {
 		return err
 	}
-	return s.tree(t).hold(frozen)
+	return s.processTree(t).setFrozen(frozen)
 }
 
 func (s *supervisor) kill(id string) error {
-	t, err := s.find(id)
+	t, err := s.findTask(id)
 	if err != nil {
 		return err
 	}
@@ -466,9 +466,9 @@ func (s *supervisor) kill(id string) error {
 	if final {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, killPatience)
+	ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 	defer cancel()
-	return s.tree(t).kill(ctx)
+	return s.processTree(t).kill(ctx)
 }
 
 func (s *supervisor) list() []Status {
@@ -485,9 +485,9 @@ func (s *supervisor) list() []Status {
 }
 
 func (s *supervisor) forget(id string) error {
-	s.gate.RLock()
-	defer s.gate.RUnlock()
-	t, err := s.find(id)
+	s.reexecMu.RLock()
+	defer s.reexecMu.RUnlock()
+	t, err := s.findTask(id)
 	if errors.Is(err, ErrUnknownTask) {
 		return nil
 	}
@@ -506,7 +506,7 @@ func (s *supervisor) forget(id string) error {
 }
 
 func (s *supervisor) stats(id string) (Stats, error) {
-	t, err := s.find(id)
+	t, err := s.findTask(id)
 	if err != nil {
 		return Stats{}, err
 	}
@@ -516,12 +516,12 @@ func (s *supervisor) stats(id string) (Stats, error) {
 	if ended {
 		return Stats{}, fmt.Errorf("get stats of task %q: %w", id, ErrEnded)
 	}
-	st, err := s.tree(t).stats()
+	st, err := s.processTree(t).stats()
 	if err != nil {
 		return Stats{}, fmt.Errorf("get stats of task %q: %w", id, err)
 	}
 	return st, nil
 }
 
-// confined reports whether what runs as this user must gain no rights by its files, as others chose what it sees.
-func confined(cred *syscall.Credential) bool { return cred != nil && cred.Uid != 0 }
+// needsNoNewPrivs reports whether what runs as this user must gain no rights by its files, as others chose what it sees.
+func needsNoNewPrivs(cred *syscall.Credential) bool { return cred != nil && cred.Uid != 0 }

@@ -11,15 +11,15 @@ import (
 
 // openTerminal makes a terminal where the process sees it, by the name that it has there: what is written to ours is typed there, and what is printed there is
 // read from it. Closing ours ends a Read; libraries for this leave the file in a state in which it does not.
-func openTerminal(pid int) (ours, theirs *os.File, err error) {
-	ours, err = terminalOf(pid)
+func openTerminal(pid int) (master, slave *os.File, err error) {
+	master, err = openContainerTerminal(pid)
 	if err != nil {
-		ours, err = os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
+		master, err = os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("create terminal: %w", err)
 	}
-	err = control(ours, func(fd int) error {
+	err = withFD(master, func(fd int) error {
 		if err := unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0); err != nil {
 			return err
 		}
@@ -27,18 +27,18 @@ func openTerminal(pid int) (ours, theirs *os.File, err error) {
 		if errno != 0 {
 			return errno
 		}
-		theirs = os.NewFile(peer, "terminal")
+		slave = os.NewFile(peer, "terminal")
 		return nil
 	})
 	if err != nil {
-		ours.Close()
+		master.Close()
 		return nil, nil, fmt.Errorf("create terminal: %w", err)
 	}
-	return ours, theirs, nil
+	return master, slave, nil
 }
 
-// terminalOf makes a terminal among those of a container, which has its own. What is there may be the container's doing: no link is followed.
-func terminalOf(pid int) (*os.File, error) {
+// openContainerTerminal makes a terminal among those of a container, which has its own. What is there may be the container's doing: no link is followed.
+func openContainerTerminal(pid int) (*os.File, error) {
 	root, err := unix.Open(fmt.Sprintf("/proc/%d/root", pid), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -56,14 +56,14 @@ func terminalOf(pid int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "terminal"), nil
 }
 
-// hear moves what a task prints at its terminal, whose other end is now the mover's, to where its standard output goes.
-func (s *supervisor) hear(t *task, terminal int) error {
+// collectTerminal moves what a task prints at its terminal, whose other end is now the mover's, to where its standard output goes.
+func (s *supervisor) collectTerminal(t *task, terminal int) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(terminal, &st); err != nil {
 		unix.Close(terminal)
 		return fmt.Errorf("read terminal: %w", err)
 	}
-	stream, err := s.mover.add(terminal, t.rec.Spec.Stdout)
+	stream, err := s.pump.add(terminal, t.rec.Spec.Stdout)
 	if err != nil {
 		unix.Close(terminal)
 		return err
@@ -74,8 +74,8 @@ func (s *supervisor) hear(t *task, terminal int) error {
 	return nil
 }
 
-// endless is an input that never ends and has nothing: a pipe that its reader could write to.
-func endless() (int, error) {
+// openIdleStdin is an input that never ends and has nothing: a pipe that its reader could write to.
+func openIdleStdin() (int, error) {
 	var ends [2]int
 	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
 		return -1, fmt.Errorf("create stdin: %w", err)
@@ -89,16 +89,16 @@ func endless() (int, error) {
 	return both, nil
 }
 
-// resize says how large the terminal is, and tells the program in it.
-func resize(ours *os.File, size cluster.TerminalSize) {
-	_ = control(ours, func(fd int) error { // one that is gone needs no size
-		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: characters(size.Height), Col: characters(size.Width)})
+// resizeTerminal says how large the terminal is, and tells the program in it.
+func resizeTerminal(master *os.File, size cluster.TerminalSize) {
+	_ = withFD(master, func(fd int) error { // one that is gone needs no size
+		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: clampUint16(size.Height), Col: clampUint16(size.Width)})
 	})
 }
 
-func characters(n int) uint16 { return uint16(min(max(n, 0), 1<<16-1)) }
+func clampUint16(n int) uint16 { return uint16(min(max(n, 0), 1<<16-1)) }
 
-func control(f *os.File, do func(fd int) error) error {
+func withFD(f *os.File, do func(fd int) error) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return err

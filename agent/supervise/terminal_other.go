@@ -8,6 +8,6 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func openTerminal(int) (ours, theirs *os.File, err error) { return nil, nil, errLinux }
+func openTerminal(int) (master, slave *os.File, err error) { return nil, nil, errLinuxOnly }
 
-func resize(*os.File, cluster.TerminalSize) {}
+func resizeTerminal(*os.File, cluster.TerminalSize) {}

@@ -18,20 +18,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// envBequest is the number of the descriptor that holds what the process leaves to itself over an
+// envReexecState is the number of the descriptor that holds what the process leaves to itself over an
 // exec.
-const envBequest = "CLUSTER_SUPERVISOR_STATE"
+const envReexecState = "CLUSTER_SUPERVISOR_STATE"
 
 // checkTimeout is how long a new executable may take to say its version.
 const checkTimeout = 10 * time.Second
 
-// bequest is what survives an exec beside the processes and descriptors themselves, which it names
+// reexecState is what survives an exec beside the processes and descriptors themselves, which it names
 // by number.
-type bequest struct {
-	Version int
-	Lock    int
-	Proven  bool
-	Agent   struct {
+type reexecState struct {
+	Version       int
+	Lock          int
+	AgentWasReady bool `json:"Proven"`
+	Agent         struct {
 		PID     int // 0: there is none
 		PIDFD   int
 		Socket  int
@@ -39,16 +39,16 @@ type bequest struct {
 		Pending [][]byte // requests without a reply
 		Started time.Time
 	}
-	Tasks []heirloom
+	Tasks []reexecTask
 	Held  []Held // the agent's sockets, which it still has: a program that does not know them leaves them alone
 }
 
-const bequestVersion = 1
+const reexecStateVersion = 1
 
-func (b *bequest) tasks() map[string]heirloom {
-	all := map[string]heirloom{}
-	if b != nil {
-		for _, h := range b.Tasks {
+func (s *reexecState) tasks() map[string]reexecTask {
+	all := map[string]reexecTask{}
+	if s != nil {
+		for _, h := range s.Tasks {
 			all[h.Record.Spec.ID] = h
 		}
 	}
@@ -56,12 +56,12 @@ func (b *bequest) tasks() map[string]heirloom {
 }
 
 // descriptors are all that must pass the exec.
-func (b *bequest) descriptors() []int {
-	all := []int{b.Lock}
-	if b.Agent.PID != 0 {
-		all = append(all, b.Agent.PIDFD, b.Agent.Socket)
+func (s *reexecState) descriptors() []int {
+	all := []int{s.Lock}
+	if s.Agent.PID != 0 {
+		all = append(all, s.Agent.PIDFD, s.Agent.Socket)
 	}
-	for _, h := range b.Tasks {
+	for _, h := range s.Tasks {
 		for _, fd := range []int{h.PIDFD, h.Pipes[0], h.Pipes[1]} {
 			if fd >= 0 {
 				all = append(all, fd)
@@ -74,51 +74,51 @@ func (b *bequest) descriptors() []int {
 // checkUpgrade finds out whether the executable that is there now can run, with what it would be told, and reports to
 // checked.
 func (s *supervisor) checkUpgrade() {
-	if s.checking {
+	if s.checkingUpgrade {
 		return
 	}
-	s.checking = true
-	s.spawn(func() {
-		err := s.mayUpgrade()
+	s.checkingUpgrade = true
+	s.goTracked(func() {
+		err := s.validateUpgrade()
 		select {
-		case s.checked <- err:
+		case s.upgradeChecks <- err:
 		case <-s.ctx.Done():
 		}
 	})
 }
 
-// unasked is the status of a program that does not know the arguments of Config.Check.
-const unasked = 1
+// statusCheckUnsupported is the status of a program that does not know the arguments of Config.Check.
+const statusCheckUnsupported = 1
 
-func (s *supervisor) mayUpgrade() error {
+func (s *supervisor) validateUpgrade() error {
 	version := s.config.Version
 	if version == nil {
 		version = []string{"version"}
 	}
-	e, _, err := s.try(s.config.Executable, version)
+	e, _, err := s.runCheck(s.config.Executable, version)
 	if err == nil && (e.Code != 0 || e.Signal != 0) {
 		err = fmt.Errorf("run %q: exited with status %d, signal %d", s.config.Executable, e.Code, e.Signal)
 	}
 	if err != nil || s.config.Check == nil {
 		return err
 	}
-	e, words, err := s.try(s.config.Executable, s.config.Check)
-	if err == nil && e.Code == unasked && s.config.Standing {
+	e, output, err := s.runCheck(s.config.Executable, s.config.Check)
+	if err == nil && e.Code == statusCheckUnsupported && s.config.Standing {
 		return fmt.Errorf("run %q: that version has no separate service for tasks: install its systemd units too, and reboot the host", s.config.Executable)
 	}
-	if err == nil && e.Code == unasked { // an older version, which would only say why when it is too late
-		e, words, err = s.try("/proc/self/exe", s.config.Check)
+	if err == nil && e.Code == statusCheckUnsupported { // an older version, which would only say why when it is too late
+		e, output, err = s.runCheck("/proc/self/exe", s.config.Check)
 	}
 	if err == nil && (e.Code != 0 || e.Signal != 0) {
-		err = errors.New(cmp.Or(words, fmt.Sprintf("the configuration check exited with status %d, signal %d", e.Code, e.Signal)))
+		err = errors.New(cmp.Or(output, fmt.Sprintf("the configuration check exited with status %d, signal %d", e.Code, e.Signal)))
 	}
 	return err
 }
 
-// try runs a program for a short time, and returns how it ended and the end of what it wrote to standard error.
-func (s *supervisor) try(path string, args []string) (e Exit, words string, err error) {
-	s.gate.RLock()
-	defer s.gate.RUnlock()
+// runCheck runs a program for a short time, and returns how it ended and the end of what it wrote to standard error.
+func (s *supervisor) runCheck(path string, args []string) (e Exit, output string, err error) {
+	s.reexecMu.RLock()
+	defer s.reexecMu.RUnlock()
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		return e, "", err
@@ -128,19 +128,19 @@ func (s *supervisor) try(path string, args []string) (e Exit, words string, err 
 	if err != nil {
 		return e, "", err
 	}
-	said := os.NewFile(uintptr(fd), "words")
-	defer said.Close()
+	stderr := os.NewFile(uintptr(fd), "words")
+	defer stderr.Close()
 	ended, pidfd := make(chan Exit, 1), -1
-	err = s.children.spawn(birth{
+	err = s.reaper.spawn(spawnAttr{
 		path: path,
 		argv: append([]string{s.config.Executable}, args...),
 		attr: &syscall.ProcAttr{
 			Env:   cleanEnv(nil),
-			Files: []uintptr{null.Fd(), null.Fd(), said.Fd()},
+			Files: []uintptr{null.Fd(), null.Fd(), stderr.Fd()},
 			Sys:   &syscall.SysProcAttr{Setpgid: true},
 		},
-		ended: func(e Exit) { ended <- e },
-		born:  func(_, fd int) { pidfd = fd },
+		onExit:  func(e Exit) { ended <- e },
+		onStart: func(_, fd int) { pidfd = fd },
 	})
 	if err != nil {
 		return e, "", fmt.Errorf("run %q: %w", s.config.Executable, err)
@@ -148,7 +148,7 @@ func (s *supervisor) try(path string, args []string) (e Exit, words string, err 
 	defer unix.Close(pidfd)
 	select {
 	case e = <-ended:
-		return e, lastWords(said), nil
+		return e, readTail(stderr), nil
 	case <-time.After(checkTimeout):
 		unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0)
 		return e, "", fmt.Errorf("run %q: did not exit within %v", s.config.Executable, checkTimeout)
@@ -157,23 +157,23 @@ func (s *supervisor) try(path string, args []string) (e Exit, words string, err 
 	}
 }
 
-// lastWords is the end of what is in the file, in one line.
-func lastWords(f *os.File) string {
-	const most = 4096
-	about, err := f.Stat()
+// readTail is the end of what is in the file, in one line.
+func readTail(f *os.File) string {
+	const limit = 4096
+	info, err := f.Stat()
 	if err != nil {
 		return ""
 	}
-	text := make([]byte, most)
-	n, _ := f.ReadAt(text, max(0, about.Size()-most))
-	words := strings.TrimPrefix(strings.TrimSpace(string(text[:n])), "Error: ")
-	return strings.ReplaceAll(words, "\n", "; ")
+	text := make([]byte, limit)
+	n, _ := f.ReadAt(text, max(0, info.Size()-limit))
+	output := strings.TrimPrefix(strings.TrimSpace(string(text[:n])), "Error: ")
+	return strings.ReplaceAll(output, "\n", "; ")
 }
 
 // upgrade replaces the process, unless the check said that it would not come back. It returns only
 // if that failed.
 func (s *supervisor) upgrade(check error) {
-	s.checking = false
+	s.checkingUpgrade = false
 	if check != nil {
 		s.log.Error("reload rejected; keeping the current configuration", "err", check)
 		return
@@ -186,31 +186,31 @@ func (s *supervisor) upgrade(check error) {
 	if x != nil {
 		x.suspend()
 	}
-	s.gate.Lock()
-	resume := s.mover.pause()
+	s.reexecMu.Lock()
+	resume := s.pump.pause()
 	if x != nil {
-		x.writing.Lock()
+		x.writeMu.Lock()
 	}
 	err := s.fence.save()
 	if err == nil {
-		err = s.exec(s.bequest())
+		err = s.reexec(s.collectReexecState())
 	}
 	if x != nil {
-		x.writing.Unlock()
+		x.writeMu.Unlock()
 		x.resume()
 	}
 	resume()
-	s.gate.Unlock()
+	s.reexecMu.Unlock()
 	s.log.Error("upgrade failed; keeping the current version", "err", err)
 }
 
-// bequest collects what is to survive. Nothing starts, is forgotten, moved or answered meanwhile.
-func (s *supervisor) bequest() *bequest {
-	b := &bequest{Version: bequestVersion, Lock: int(s.lock.Fd())}
+// collectReexecState collects what is to survive. Nothing starts, is forgotten, moved or answered meanwhile.
+func (s *supervisor) collectReexecState() *reexecState {
+	b := &reexecState{Version: reexecStateVersion, Lock: int(s.lock.Fd())}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b.Proven = s.proven
-	for _, one := range s.held {
+	b.AgentWasReady = s.agentWasReady
+	for _, one := range s.sockets {
 		b.Held = append(b.Held, one.Held)
 	}
 	if a := &s.agent; a.pid != 0 {
@@ -225,9 +225,9 @@ func (s *supervisor) bequest() *bequest {
 		}
 	}
 	for _, t := range s.tasks {
-		h := heirloom{Record: t.rec, Child: t.child, PIDFD: t.pidfd, Pipes: [2]int{-1, -1}}
+		h := reexecTask{Record: t.rec, Child: t.isChild, PIDFD: t.pidfd, Pipes: [2]int{-1, -1}}
 		for i, st := range t.streams {
-			if st != nil && s.mover.streams[st.fd] == st {
+			if st != nil && s.pump.streams[st.fd] == st {
 				h.Pipes[i] = st.fd
 			}
 		}
@@ -236,8 +236,8 @@ func (s *supervisor) bequest() *bequest {
 	return b
 }
 
-// exec writes the bequest down and becomes the new executable.
-func (s *supervisor) exec(b *bequest) error {
+// reexec writes the bequest down and becomes the new executable.
+func (s *supervisor) reexec(b *reexecState) error {
 	body, err := json.Marshal(b)
 	if err != nil {
 		return fmt.Errorf("encode state: %w", err)
@@ -262,7 +262,7 @@ func (s *supervisor) exec(b *bequest) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var handled, old unix.Sigset_t
-	for _, sig := range slices.Concat(heeded, unheeded) {
+	for _, sig := range slices.Concat(handledSignals, discardedSignals) {
 		n := uint(sig.(syscall.Signal)) - 1
 		bits := uint(unsafe.Sizeof(handled.Val[0])) * 8
 		handled.Val[n/bits] |= 1 << (n % bits)
@@ -271,31 +271,31 @@ func (s *supervisor) exec(b *bequest) error {
 		return fmt.Errorf("block signals: %w", err)
 	}
 	defer unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
-	env := append(cleanEnv(os.Environ()), envBequest+"="+strconv.Itoa(fd))
+	env := append(cleanEnv(os.Environ()), envReexecState+"="+strconv.Itoa(fd))
 	return syscall.Exec(s.config.Executable, os.Args, env)
 }
 
-// inheritBequest returns what this process left to itself, or nil if it was started anew.
-func inheritBequest() (*bequest, error) {
-	value := os.Getenv(envBequest)
+// loadReexecState returns what this process left to itself, or nil if it was started anew.
+func loadReexecState() (*reexecState, error) {
+	value := os.Getenv(envReexecState)
 	if value == "" {
 		return nil, nil
 	}
-	os.Unsetenv(envBequest)
-	fd, ok := number(value)
+	os.Unsetenv(envReexecState)
+	fd, ok := parseUint32(value)
 	if !ok || fd < 3 {
-		return nil, fmt.Errorf("take over state: %s=%q is not a file descriptor", envBequest, value)
+		return nil, fmt.Errorf("take over state: %s=%q is not a file descriptor", envReexecState, value)
 	}
 	f := os.NewFile(uintptr(fd), "supervisor")
 	defer f.Close()
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, fmt.Errorf("take over state: %w", err)
 	}
-	b := new(bequest)
+	b := new(reexecState)
 	if err := json.NewDecoder(f).Decode(b); err != nil {
 		return nil, fmt.Errorf("take over state: %w", err)
 	}
-	if b.Version != bequestVersion {
+	if b.Version != reexecStateVersion {
 		return nil, errors.New("take over state: unsupported state version")
 	}
 	for _, fd := range b.descriptors() {
@@ -305,11 +305,11 @@ func inheritBequest() (*bequest, error) {
 }
 
 // adoptAgent goes on with the agent from before an exec, and asks it to make room for a new one.
-func (s *supervisor) adoptAgent(b *bequest) error {
+func (s *supervisor) adoptAgent(b *reexecState) error {
 	if b == nil {
 		return nil
 	}
-	s.proven = b.Proven
+	s.agentWasReady = b.AgentWasReady
 	if b.Agent.PID == 0 {
 		return nil
 	}
@@ -319,12 +319,12 @@ func (s *supervisor) adoptAgent(b *bequest) error {
 	}
 	s.agent.pid, s.agent.pidfd = b.Agent.PID, b.Agent.PIDFD
 	s.agent.session, s.agent.started = x, b.Agent.Started
-	s.children.adopt(b.Agent.PID, func(e Exit) { s.ends <- e })
-	x.begin(b.Agent.Pending)
+	s.reaper.adopt(b.Agent.PID, func(e Exit) { s.agentExits <- e })
+	x.start(b.Agent.Pending)
 	s.attach(x) // exits that were on their way may have been lost
-	if err := s.hold(heldBy{b.Agent.PID, b.Held}); err != nil {
+	if err := s.holdSockets(holdRequest{b.Agent.PID, b.Held}); err != nil {
 		s.log.Debug("the next agent will reopen its sockets", "err", err)
 	}
-	s.renewAgent()
+	s.replaceAgent()
 	return nil
 }

@@ -17,29 +17,29 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// credential finds whom a task runs as: "name", "1000", "name:group", "1000:1000". It is nil for "",
+// lookupCredential finds whom a task runs as: "name", "1000", "name:group", "1000:1000". It is nil for "",
 // and for the user the supervisor runs as anyway.
-func credential(name string) (*syscall.Credential, error) {
+func lookupCredential(name string) (*syscall.Credential, error) {
 	if name == "" {
 		return nil, nil
 	}
 	name, groupName, _ := strings.Cut(name, ":")
 	cred := new(syscall.Credential)
 	u, err := user.Lookup(name)
-	if _, numeric := number(name); err != nil && numeric {
+	if _, numeric := parseUint32(name); err != nil && numeric {
 		u, err = user.LookupId(name)
 	}
-	uid, numeric := number(name)
+	uid, numeric := parseUint32(name)
 	switch {
 	case err == nil:
-		uid, _ = number(u.Uid)
-		cred.Gid, _ = number(u.Gid)
+		uid, _ = parseUint32(u.Uid)
+		cred.Gid, _ = parseUint32(u.Gid)
 		ids, err := u.GroupIds()
 		if err != nil {
 			return nil, fmt.Errorf("look up groups of user %q: %w", name, err)
 		}
 		for _, id := range ids {
-			if gid, ok := number(id); ok {
+			if gid, ok := parseUint32(id); ok {
 				cred.Groups = append(cred.Groups, gid)
 			}
 		}
@@ -50,7 +50,7 @@ func credential(name string) (*syscall.Credential, error) {
 	}
 	cred.Uid = uid
 	if groupName != "" {
-		if cred.Gid, err = groupID(groupName); err != nil {
+		if cred.Gid, err = lookupGroupID(groupName); err != nil {
 			return nil, err
 		}
 	}
@@ -63,45 +63,45 @@ func credential(name string) (*syscall.Credential, error) {
 	return cred, nil
 }
 
-func groupID(name string) (uint32, error) {
+func lookupGroupID(name string) (uint32, error) {
 	if g, err := user.LookupGroup(name); err == nil {
-		gid, _ := number(g.Gid)
+		gid, _ := parseUint32(g.Gid)
 		return gid, nil
 	}
-	gid, ok := number(name)
+	gid, ok := parseUint32(name)
 	if !ok {
 		return 0, fmt.Errorf("look up group %q: no such group on this host", name)
 	}
 	return gid, nil
 }
 
-func number(s string) (uint32, bool) {
+func parseUint32(s string) (uint32, bool) {
 	n, err := strconv.ParseUint(s, 10, 32)
 	return uint32(n), err == nil
 }
 
-// refuses reports whether the kernel keeps a user from running the file, or from entering the directory; nil is our own user. What the
+// isExecDenied reports whether the kernel keeps a user from running the file, or from entering the directory; nil is our own user. What the
 // kernel does not answer is not refused.
-func refuses(cred *syscall.Credential, path string) bool {
+func isExecDenied(cred *syscall.Credential, path string) bool {
 	if cred == nil {
 		return unix.Faccessat2(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS) == unix.EACCES
 	}
-	answer := make(chan bool)
+	result := make(chan bool)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() { // the one thread that does not end before the process: while it waits, another one asks
 			defer runtime.UnlockOSThread()
-			answer <- refuses(cred, path)
+			result <- isExecDenied(cred, path)
 			return
 		}
 		// Never unlocked: the thread ends here, and with it whom it asked for.
-		answer <- becomeForFiles(cred) && refuses(nil, path)
+		result <- setThreadFSCredential(cred) && isExecDenied(nil, path)
 	}()
-	return <-answer
+	return <-result
 }
 
-// becomeForFiles makes this thread the user where files are concerned, and only there: nothing of that user's can signal or trace us.
-func becomeForFiles(cred *syscall.Credential) bool {
+// setThreadFSCredential makes this thread the user where files are concerned, and only there: nothing of that user's can signal or trace us.
+func setThreadFSCredential(cred *syscall.Credential) bool {
 	groups := make([]int, len(cred.Groups))
 	for i, gid := range cred.Groups {
 		groups[i] = int(gid)
@@ -139,16 +139,16 @@ func lookPath(seen container.View, command, dir string, env []string) (string, e
 	return "", fmt.Errorf("run %q: not found in PATH %q", command, path)
 }
 
-// pipe is one named pipe of a task, both ends open.
-type pipe struct {
+// outputPipe is one named pipe of a task, both ends open.
+type outputPipe struct {
 	path string
 	r    int // nonblocking
 	w    int // blocking, open for reading too: a task never gets SIGPIPE
 }
 
 // makePipe makes the named pipe, or opens the one that is there, for a task of that user.
-func makePipe(path string, cred *syscall.Credential) (p pipe, err error) {
-	p = pipe{path: path, r: -1, w: -1}
+func makePipe(path string, cred *syscall.Credential) (p outputPipe, err error) {
+	p = outputPipe{path: path, r: -1, w: -1}
 	defer func() {
 		if err != nil {
 			p.close()
@@ -170,7 +170,7 @@ func makePipe(path string, cred *syscall.Credential) (p pipe, err error) {
 	return p, err
 }
 
-func (p pipe) close() {
+func (p outputPipe) close() {
 	for _, fd := range []int{p.r, p.w} {
 		if fd >= 0 {
 			unix.Close(fd)

@@ -9,15 +9,15 @@ import (
 )
 
 // A blocking system call could stall the supervisor for a minute: see mover.await.
-func TestIdleMoverIsNotInSystemCall(t *testing.T) {
-	m, err := openMover(slog.New(slog.DiscardHandler))
+func TestIdlePumpIsNotInSystemCall(t *testing.T) {
+	m, err := newLogPump(slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	go m.run()
 	defer m.stop()
-	m.wait(func() {})
-	parked := regexp.MustCompile(`\[IO wait[^\n]*\n(.+\n)*.*\(\*mover\)\.run`)
+	m.call(func() {})
+	parked := regexp.MustCompile(`\[IO wait[^\n]*\n(.+\n)*.*\(\*logPump\)\.run`)
 	stacks := make([]byte, 4<<20)
 	for deadline := time.Now().Add(time.Minute); !parked.Match(stacks[:runtime.Stack(stacks, true)]); <-time.After(10 * time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -11,23 +11,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sink is where output goes: numbered files of bounded size, of which the newest few are kept. It
+// rotatingLog is where output goes: numbered files of bounded size, of which the newest few are kept. It
 // keeps nothing in memory that the directory does not say, so it can be opened again at any time and
 // goes on where it was. Without a name nothing is kept. It is used by one goroutine.
-type sink struct {
-	out    Output
-	prefix string // path of the files without their numbers
-	fd     int    // the newest file, -1 while none is open
-	number int    // of that file
-	oldest int    // lowest number that may still be there
-	size   int64  // of that file
-	copies bool   // the file system cannot splice
+type rotatingLog struct {
+	out      Output
+	prefix   string // path of the files without their numbers
+	fd       int    // the newest file, -1 while none is open
+	number   int    // of that file
+	oldest   int    // lowest number that may still be there
+	size     int64  // of that file
+	noSplice bool   // the file system cannot splice
 }
 
-// openSink finds the newest file and goes on in it, or makes the first.
-func openSink(out Output) (*sink, error) {
+// openRotatingLog finds the newest file and goes on in it, or makes the first.
+func openRotatingLog(out Output) (*rotatingLog, error) {
 	if out.Name == "" {
-		return &sink{fd: -1}, nil
+		return &rotatingLog{fd: -1}, nil
 	}
 	if out.MaxBytes <= 0 {
 		out.MaxBytes = 10 << 20
@@ -35,7 +35,7 @@ func openSink(out Output) (*sink, error) {
 	if out.MaxFiles <= 0 {
 		out.MaxFiles = 10
 	}
-	s := &sink{out: out, prefix: filepath.Join(out.Dir, out.Name) + ".", fd: -1}
+	s := &rotatingLog{out: out, prefix: filepath.Join(out.Dir, out.Name) + ".", fd: -1}
 	entries, err := os.ReadDir(out.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("open output %q: %w", out.Name, err)
@@ -56,8 +56,8 @@ func openSink(out Output) (*sink, error) {
 	return s, s.open()
 }
 
-func (s *sink) open() error {
-	path := s.prefix + strconv.Itoa(s.number)
+func (l *rotatingLog) open() error {
+	path := l.prefix + strconv.Itoa(l.number)
 	// Not O_APPEND, which the kernel refuses to splice to.
 	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CREAT|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
@@ -68,74 +68,74 @@ func (s *sink) open() error {
 		unix.Close(fd)
 		return &os.PathError{Op: "seek", Path: path, Err: err}
 	}
-	s.fd, s.size = fd, size
-	s.prune()
+	l.fd, l.size = fd, size
+	l.prune()
 	return nil
 }
 
-// room returns how many bytes fit into the open file, after beginning a new one if none do.
-func (s *sink) room() (int64, error) {
-	if s.fd >= 0 && s.size >= s.out.MaxBytes {
-		unix.Close(s.fd)
-		s.fd = -1
-		s.number++
+// rotateIfFull returns how many bytes fit into the open file, after beginning a new one if none do.
+func (l *rotatingLog) rotateIfFull() (int64, error) {
+	if l.fd >= 0 && l.size >= l.out.MaxBytes {
+		unix.Close(l.fd)
+		l.fd = -1
+		l.number++
 	}
-	if s.fd < 0 {
-		if err := s.open(); err != nil {
+	if l.fd < 0 {
+		if err := l.open(); err != nil {
 			return 0, err
 		}
 	}
-	return s.out.MaxBytes - s.size, nil
+	return l.out.MaxBytes - l.size, nil
 }
 
 // prune removes the files that are too many.
-func (s *sink) prune() {
-	for ; s.oldest <= s.number-s.out.MaxFiles; s.oldest++ {
-		os.Remove(s.prefix + strconv.Itoa(s.oldest))
+func (l *rotatingLog) prune() {
+	for ; l.oldest <= l.number-l.out.MaxFiles; l.oldest++ {
+		os.Remove(l.prefix + strconv.Itoa(l.oldest))
 	}
 }
 
-// take moves up to limit bytes from the pipe, as many as are there and fit into one file. The error
+// spliceFrom moves up to limit bytes from the pipe, as many as are there and fit into one file. The error
 // is EAGAIN when the pipe is empty; 0 without an error means that nobody writes to it any more.
 //
 // It is splice(2): the kernel takes out of the pipe what it has put into the file, so that a supervisor
 // that is killed can neither lose nor double a byte.
-func (s *sink) take(pipe int, limit int64) (int64, error) {
-	if s.out.Name == "" {
-		return s.read(pipe, make([]byte, min(limit, 64<<10)))
+func (l *rotatingLog) spliceFrom(pipe int, limit int64) (int64, error) {
+	if l.out.Name == "" {
+		return l.read(pipe, make([]byte, min(limit, 64<<10)))
 	}
-	room, err := s.room()
+	free, err := l.rotateIfFull()
 	if err != nil {
 		return 0, err
 	}
-	limit = min(limit, room)
-	if s.copies {
-		return s.copy(pipe, limit)
+	limit = min(limit, free)
+	if l.noSplice {
+		return l.copyFrom(pipe, limit)
 	}
 	for {
-		n, err := unix.Splice(pipe, nil, s.fd, nil, int(limit), unix.SPLICE_F_MOVE|unix.SPLICE_F_NONBLOCK)
+		n, err := unix.Splice(pipe, nil, l.fd, nil, int(limit), unix.SPLICE_F_MOVE|unix.SPLICE_F_NONBLOCK)
 		if err == unix.EINTR {
 			continue
 		}
 		if err == unix.EINVAL {
-			s.copies = true
-			return s.copy(pipe, limit)
+			l.noSplice = true
+			return l.copyFrom(pipe, limit)
 		}
-		s.size += max(int64(n), 0)
+		l.size += max(int64(n), 0)
 		return int64(n), err
 	}
 }
 
-// copy does what splice does, but loses what is in its hands when the process is killed.
-func (s *sink) copy(pipe int, limit int64) (int64, error) {
+// copyFrom does what splice does, but loses what is in its hands when the process is killed.
+func (l *rotatingLog) copyFrom(pipe int, limit int64) (int64, error) {
 	buf := make([]byte, min(limit, 64<<10))
-	got, err := s.read(pipe, buf)
+	got, err := l.read(pipe, buf)
 	if got == 0 || err != nil {
 		return 0, err
 	}
 	n := int(got)
 	for done := 0; done < n; {
-		w, err := unix.Write(s.fd, buf[done:n])
+		w, err := unix.Write(l.fd, buf[done:n])
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -143,13 +143,13 @@ func (s *sink) copy(pipe int, limit int64) (int64, error) {
 			return int64(done), fmt.Errorf("%d bytes of output are lost: %w", n-done, err)
 		}
 		done += w
-		s.size += int64(w)
+		l.size += int64(w)
 	}
 	return int64(n), nil
 }
 
 // read reads from a pipe, or from the other end of a terminal, which has ended when nobody has that any more.
-func (s *sink) read(pipe int, buf []byte) (int64, error) {
+func (l *rotatingLog) read(pipe int, buf []byte) (int64, error) {
 	n, err := unix.Read(pipe, buf)
 	if err == unix.EIO {
 		return 0, nil
@@ -157,9 +157,9 @@ func (s *sink) read(pipe int, buf []byte) (int64, error) {
 	return int64(max(n, 0)), err
 }
 
-func (s *sink) close() {
-	if s.fd >= 0 {
-		unix.Close(s.fd)
-		s.fd = -1
+func (l *rotatingLog) close() {
+	if l.fd >= 0 {
+		unix.Close(l.fd)
+		l.fd = -1
 	}
 }

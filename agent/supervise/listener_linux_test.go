@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// enter makes an agent of this process, with the standing supervisor as its own.
-func (h *house) enter() {
+// dial makes an agent of this process, with the standing supervisor as its own.
+func (h *harness) dial() {
 	h.t.Helper()
 	c, err := Dial(h.ctx(), h.rc.Dir, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -17,23 +17,23 @@ func (h *house) enter() {
 }
 
 // exitAgent is the agent's end, as far as others see it.
-func (h *house) exitAgent() {
+func (h *harness) exitAgent() {
 	h.c.conn.Close()
 	h.c.lock.Close()
 }
 
 // The supervisor stays the parent of what runs while there is no agent: how a task ends then needs no kernel that remembers.
-func TestStandingSupervisor(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
-		h.clean()
+func TestStandaloneSupervisor(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *harness) {
+		h.cleanUp()
 		h.rc.Standing = true
 		h.launch()
-		h.enter()
-		task := h.start(h.sh("task", h.gate("go", "echo bye; exit 7")))
+		h.dial()
+		task := h.start(h.sh("task", h.afterGate("go", "echo bye; exit 7")))
 		long := h.start(h.sh("long", "trap 'echo polite; exit 0' TERM; echo ready; while :; do sleep 0.05; done"))
-		h.waitOut("long", "ready")
+		h.waitForOutput("long", "ready")
 		h.exitAgent()
-		h.open("go")
+		h.openGate("go")
 		h.eventually("the end of the task, known without an agent", func() bool {
 			_, err := readStat(task.PID)
 			return err != nil
@@ -41,9 +41,9 @@ func TestStandingSupervisor(t *testing.T) {
 		if s, err := readStat(long.PID); err != nil || s.ppid != h.cmd.Process.Pid {
 			t.Errorf("the parent of a task without an agent: %+v, %v", s, err)
 		}
-		h.enter()
-		if e := h.exit("task"); e.Code != 7 || e.Unknown || h.out("task") != "bye\n" {
-			t.Errorf("got %+v, output %q", e, h.out("task"))
+		h.dial()
+		if e := h.awaitExit("task"); e.Code != 7 || e.Unknown || h.stdout("task") != "bye\n" {
+			t.Errorf("got %+v, output %q", e, h.stdout("task"))
 		}
 
 		// It replaces itself with an agent there, which has to come again.
@@ -54,16 +54,16 @@ func TestStandingSupervisor(t *testing.T) {
 			t.Fatal("the supervisor did not replace itself")
 		}
 		h.exitAgent()
-		h.enter()
+		h.dial()
 		if s, err := readStat(long.PID); err != nil || s.ppid != h.cmd.Process.Pid {
 			t.Errorf("the parent of a task after an upgrade: %+v, %v", s, err)
 		}
 
 		// It takes its tasks with it, and asks them first.
 		h.cmd.Process.Signal(syscall.SIGTERM)
-		h.ends(0)
-		h.allGone([]int{long.PID})
-		if got := h.out("long"); got != "ready\npolite\n" {
+		h.wantExitStatus(0)
+		h.wantAllGone([]int{long.PID})
+		if got := h.stdout("long"); got != "ready\npolite\n" {
 			t.Errorf("output %q", got)
 		}
 		if Stands(h.rc.Dir) {

@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-func TestFateOfAnInterruptedStart(t *testing.T) {
+func TestInterruptedStartOutcome(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		have traces
-		want fate
+		have partialStart
+		want startOutcome
 	}{
-		{"its group was not made, or nothing was ever in it", traces{grouped: true}, fateNever},
-		{"something is or was in its group", traces{grouped: true, used: true}, fateUnknown},
-		{"the keeper has its process", traces{grouped: true, used: true, child: true}, fateFound},
-		{"the keeper has its process, which has not run yet", traces{grouped: true, child: true}, fateFound},
-		{"no group, before the fork", traces{unborn: true}, fateNever},
-		{"no group, at the fork or after it", traces{}, fateUnknown},
-		{"no group, and the keeper has its process", traces{child: true}, fateFound},
+		{"its group was not made, or nothing was ever in it", partialStart{hasCgroup: true}, outcomeNeverRan},
+		{"something is or was in its group", partialStart{hasCgroup: true, cgroupUsed: true}, outcomeUnknown},
+		{"the keeper has its process", partialStart{hasCgroup: true, cgroupUsed: true, hasPidfd: true}, outcomeFound},
+		{"the keeper has its process, which has not run yet", partialStart{hasCgroup: true, hasPidfd: true}, outcomeFound},
+		{"no group, before the fork", partialStart{notForked: true}, outcomeNeverRan},
+		{"no group, at the fork or after it", partialStart{}, outcomeUnknown},
+		{"no group, and the keeper has its process", partialStart{hasPidfd: true}, outcomeFound},
 	} {
-		if got := c.have.fate(); got != c.want {
+		if got := c.have.outcome(); got != c.want {
 			t.Errorf("%s: fate %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -32,22 +32,22 @@ func TestFateOfAnInterruptedStart(t *testing.T) {
 
 func TestInterruptedRecord(t *testing.T) {
 	for _, c := range []struct {
-		have record
+		have taskRecord
 		want bool
 	}{
-		{record{Boot: "now"}, true},
-		{record{Boot: "now", Unborn: true}, true},
-		{record{Boot: "now", PID: 7}, false},
-		{record{Boot: "now", Exit: &Exit{Unknown: true}}, false},
-		{record{Boot: "before"}, false},
+		{taskRecord{Boot: "now"}, true},
+		{taskRecord{Boot: "now", NotForked: true}, true},
+		{taskRecord{Boot: "now", PID: 7}, false},
+		{taskRecord{Boot: "now", Exit: &Exit{Unknown: true}}, false},
+		{taskRecord{Boot: "before"}, false},
 	} {
-		if got := c.have.interrupted("now"); got != c.want {
+		if got := c.have.isInterrupted("now"); got != c.want {
 			t.Errorf("%+v: interrupted %v", c.have, got)
 		}
 	}
 }
 
-func TestUsedGroup(t *testing.T) {
+func TestGroupWasUsed(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		files map[string]string // nil: the group is not there
@@ -71,34 +71,34 @@ func TestUsedGroup(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := (&cgroups{unified: dir}).group("task").used(); got != c.want {
+		if got := (&cgroupManager{unified: dir}).group("task").wasUsed(); got != c.want {
 			t.Errorf("%s: used %v", c.name, got)
 		}
 	}
 }
 
-// death is how a supervisor is killed in the middle of the start of the task "victim".
-type death struct {
-	At     point // "": not at all
-	Ended  bool  // only after the task has ended
-	Keeper bool  // its keeper is killed too
+// crashPlan is how a supervisor is killed in the middle of the start of the task "victim".
+type crashPlan struct {
+	At         startPoint // "": not at all
+	AfterExit  bool       // only after the task has ended
+	KillHolder bool       // its keeper is killed too
 }
 
-// at is what the supervisor calls at each point of a start.
-func (d death) at(dir string) func(point, string) {
-	return func(p point, task string) {
+// hook is what the supervisor calls at each point of a start.
+func (d crashPlan) hook(dir string) func(startPoint, string) {
+	return func(p startPoint, task string) {
 		if p != d.At || task != "victim" {
 			return
 		}
-		for ended := !d.Ended; !ended; {
-			all, _ := processes()
+		for ended := !d.AfterExit; !ended; {
+			all, _ := listProcesses()
 			for _, s := range all {
-				ended = ended || s.ppid == os.Getpid() && !s.alive()
+				ended = ended || s.ppid == os.Getpid() && !s.isAlive()
 			}
 		}
-		if keeper := (&house{rc: roleConfig{Dir: dir}}).keeperPID(); d.Keeper {
-			syscall.Kill(keeper, syscall.SIGKILL)
-			for alive(keeper) {
+		if holder := (&harness{rc: roleConfig{Dir: dir}}).holderPID(); d.KillHolder {
+			syscall.Kill(holder, syscall.SIGKILL)
+			for isAlive(holder) {
 			}
 		}
 		syscall.Kill(os.Getpid(), syscall.SIGKILL)
@@ -106,30 +106,30 @@ func (d death) at(dir string) func(point, string) {
 	}
 }
 
-// die has the supervisor die in the middle of the start of a task that leaves a line for each time it runs, and begins
+// crashDuringStart has the supervisor die in the middle of the start of a task that leaves a line for each time it runs, and begins
 // the next one.
-func (h *house) die(d death, script string) Spec {
+func (h *harness) crashDuringStart(d crashPlan, script string) Spec {
 	h.t.Helper()
 	h.crash()
-	h.rc.Death = d
-	h.begin()
+	h.rc.Crash = d
+	h.startAndConnect()
 	s := h.sh("victim", "echo ran; "+script)
 	if st, err := h.c.Start(h.ctx(), s); err == nil {
 		h.t.Fatalf("the supervisor survived: %+v", st)
 	}
 	<-h.done
-	h.rc.Death = death{}
-	h.begin()
+	h.rc.Crash = crashPlan{}
+	h.startAndConnect()
 	return s
 }
 
 // A task whose supervisor was killed before it forked is unknown to the next one, and nothing is left of it. It is
 // started when the agent asks again.
-func TestKilledBeforeTheFork(t *testing.T) {
-	for _, keeper := range []bool{false, true} {
-		t.Run(fmt.Sprint("keeper killed ", keeper), func(t *testing.T) {
-			both(t, func(t *testing.T, h *house) {
-				s := h.die(death{At: pointFork, Keeper: keeper}, "exit 3")
+func TestCrashBeforeFork(t *testing.T) {
+	for _, holder := range []bool{false, true} {
+		t.Run(fmt.Sprint("keeper killed ", holder), func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, h *harness) {
+				s := h.crashDuringStart(crashPlan{At: pointFork, KillHolder: holder}, "exit 3")
 				all, err := h.c.List(h.ctx())
 				if err != nil || len(all) != 0 {
 					t.Errorf("the supervisor knows %+v, %v", all, err)
@@ -140,15 +140,15 @@ func TestKilledBeforeTheFork(t *testing.T) {
 					}
 				}
 				if c := h.cgroups(); c != nil && c.unified != "" {
-					if _, err := os.Stat(c.group(fileName(s.ID)).unified()); !os.IsNotExist(err) {
+					if _, err := os.Stat(c.group(fileName(s.ID)).unifiedDir()); !os.IsNotExist(err) {
 						t.Errorf("its cgroup is left: %v", err)
 					}
 				}
 				h.start(s)
-				if e := h.wait(s.ID); e.Code != 3 || e.Unknown {
+				if e := h.pollExit(s.ID); e.Code != 3 || e.Unknown {
 					t.Errorf("got %+v", e)
 				}
-				if out := h.out(s.ID); out != "ran\n" {
+				if out := h.stdout(s.ID); out != "ran\n" {
 					t.Errorf("output %q", out)
 				}
 			})
@@ -158,50 +158,50 @@ func TestKilledBeforeTheFork(t *testing.T) {
 
 // A task whose supervisor was killed after it forked, and before that was on record, goes on. On kernels whose pidfds
 // remember nothing it may be ended instead; it never runs twice.
-func TestKilledAfterTheFork(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
-		s := h.die(death{At: pointForked}, h.gate("go", "echo end; exit 5"))
+func TestCrashAfterFork(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *harness) {
+		s := h.crashDuringStart(crashPlan{At: pointForked}, h.afterGate("go", "echo end; exit 5"))
 		if _, err := h.c.Start(h.ctx(), s); err != nil { // finds that it runs
 			t.Fatal(err)
 		}
-		if !knowsExits() {
-			h.open("go")
-			if e, out := h.wait(s.ID), h.out(s.ID); !e.Unknown && e.Code != 5 || strings.Count(out, "ran") > 1 {
+		if !kernelKeepsExitStatus() {
+			h.openGate("go")
+			if e, out := h.pollExit(s.ID), h.stdout(s.ID); !e.Unknown && e.Code != 5 || strings.Count(out, "ran") > 1 {
 				t.Errorf("got %+v, output %q", e, out)
 			}
 			return
 		}
-		h.waitOut(s.ID, "ran")
+		h.waitForOutput(s.ID, "ran")
 		h.crash() // what was found is on record
-		h.begin()
-		h.open("go")
-		if e := h.wait(s.ID); e.Code != 5 || e.Unknown {
+		h.startAndConnect()
+		h.openGate("go")
+		if e := h.pollExit(s.ID); e.Code != 5 || e.Unknown {
 			t.Errorf("got %+v", e)
 		}
-		if out := h.out(s.ID); out != "ran\nend\n" {
+		if out := h.stdout(s.ID); out != "ran\nend\n" {
 			t.Errorf("output %q", out)
 		}
 	})
 }
 
 // One that ended meanwhile is not started again: its exit is known, or said to be unknown.
-func TestKilledAfterTheEnd(t *testing.T) {
-	for _, keeper := range []bool{false, true} {
-		t.Run(fmt.Sprint("keeper killed ", keeper), func(t *testing.T) {
-			both(t, func(t *testing.T, h *house) {
-				s := h.die(death{At: pointForked, Ended: true, Keeper: keeper}, "exit 7")
-				known := !keeper && knowsExits() && h.c.Mode().Cgroup
+func TestCrashAfterTaskExit(t *testing.T) {
+	for _, holder := range []bool{false, true} {
+		t.Run(fmt.Sprint("keeper killed ", holder), func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, h *harness) {
+				s := h.crashDuringStart(crashPlan{At: pointForked, AfterExit: true, KillHolder: holder}, "exit 7")
+				known := !holder && kernelKeepsExitStatus() && h.c.Mode().Cgroup
 				if _, err := h.c.Start(h.ctx(), s); err != nil {
 					t.Fatal(err)
 				}
-				e := h.wait(s.ID)
+				e := h.pollExit(s.ID)
 				if known && (e.Code != 7 || e.Unknown) || !known && (!e.Unknown || !strings.Contains(e.Message, "interrupted")) {
 					t.Errorf("got %+v", e)
 				}
-				if e.At.IsZero() || time.Since(e.At) > patience {
+				if e.At.IsZero() || time.Since(e.At) > testTimeout {
 					t.Errorf("it ended at %v", e.At)
 				}
-				if out := h.out(s.ID); !keeper && out != "ran\n" || strings.Count(out, "\n") > 1 {
+				if out := h.stdout(s.ID); !holder && out != "ran\n" || strings.Count(out, "\n") > 1 {
 					t.Errorf("output %q", out)
 				}
 			})
@@ -210,25 +210,25 @@ func TestKilledAfterTheEnd(t *testing.T) {
 }
 
 // Killed at any moment of a start, the supervisor leaves a task that the next one starts or finds: it runs once.
-func TestKilledAtAnyMomentOfAStart(t *testing.T) {
+func TestCrashAtAnyPointOfStart(t *testing.T) {
 	t.Parallel()
-	both(t, func(t *testing.T, h *house) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		for i := range 15 {
 			s := h.sh(fmt.Sprint("task-", i), "echo ran; exit 3")
-			asked := make(chan struct{})
+			engineErr := make(chan struct{})
 			go func(c *Client) {
-				defer close(asked)
+				defer close(engineErr)
 				c.Start(h.ctx(), s)
 			}(h.c)
 			<-time.After(time.Duration(i) * 600 * time.Microsecond)
 			h.crash()
-			<-asked
-			h.begin()
+			<-engineErr
+			h.startAndConnect()
 			if _, err := h.c.Start(h.ctx(), s); err != nil {
 				t.Fatal(err)
 			}
-			e, out := h.wait(s.ID), h.out(s.ID)
-			sure := knowsExits() && h.c.Mode().Cgroup
+			e, out := h.pollExit(s.ID), h.stdout(s.ID)
+			sure := kernelKeepsExitStatus() && h.c.Mode().Cgroup
 			if sure && (e.Code != 3 || e.Unknown || out != "ran\n") || !e.Unknown && e.Code != 3 || len(out) > len("ran\n") {
 				t.Errorf("after %d times 0.6 ms: got %+v, output %q", i, e, out)
 			}

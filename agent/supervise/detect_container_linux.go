@@ -14,16 +14,16 @@ import (
 // root in there is not root here. supervisor is the PID of this process's, 0 if it has none. The error says that it cannot be told.
 func Confined(pid, supervisor int) (string, error) {
 	self := os.Getpid()
-	there, err := groupsOf(pid)
+	there, err := readCgroupFile(pid)
 	if err != nil {
 		return "", fmt.Errorf("find cgroups of process %d: %w", pid, err)
 	}
-	here, err := groupsOf(self)
+	here, err := readCgroupFile(self)
 	if err != nil {
 		return "", fmt.Errorf("find own cgroups: %w", err)
 	}
 	switch {
-	case taskAmong(there) != taskAmong(here), taskAround(pid, self, supervisor) != taskAround(self, self, supervisor):
+	case taskFromCgroups(there) != taskFromCgroups(here), taskFromAncestry(pid, self, supervisor) != taskFromAncestry(self, self, supervisor):
 		return "a task", nil
 	case !bytes.Equal(containerID.Find(there), containerID.Find(here)):
 		return "a container", nil
@@ -40,34 +40,34 @@ func Confined(pid, supervisor int) (string, error) {
 	return "", nil
 }
 
-func groupsOf(pid int) ([]byte, error) { return os.ReadFile(procFile(pid, "cgroup")) }
+func readCgroupFile(pid int) ([]byte, error) { return os.ReadFile(procFile(pid, "cgroup")) }
 
 func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
-// taskGroup is the name of a supervisor's control group, and what is in it.
-var taskGroup = regexp.MustCompile(`/cluster-[0-9a-f]{12}/([^/\n]+)`)
+// taskCgroupPattern is the name of a supervisor's control group, and what is in it.
+var taskCgroupPattern = regexp.MustCompile(`/cluster-[0-9a-f]{12}/([^/\n]+)`)
 
-// taskAmong is the innermost task whose control group is among those that a process is in, whoever supervises it; "" if there is none.
-func taskAmong(groups []byte) string {
+// taskFromCgroups is the innermost task whose control group is among those that a process is in, whoever supervises it; "" if there is none.
+func taskFromCgroups(groups []byte) string {
 	task := ""
-	for _, found := range taskGroup.FindAllSubmatch(groups, -1) {
-		if name := string(found[1]); name != agentGroup {
+	for _, found := range taskCgroupPattern.FindAllSubmatch(groups, -1) {
+		if name := string(found[1]); name != agentCgroup {
 			task = name
 		}
 	}
 	return task
 }
 
-// taskAround is the task that a process or one that it comes from was started as, "" if there is none. Orphans are the supervisor's:
+// taskFromAncestry is the task that a process or one that it comes from was started as, "" if there is none. Orphans are the supervisor's:
 // whoever comes from it, but not from its agent self, is some task's.
-func taskAround(pid, self, supervisor int) string {
-	ours := false
+func taskFromAncestry(pid, self, supervisor int) string {
+	own := false
 	for pid > 0 {
-		if id := markOf(pid); id != "" {
+		if id := taskIDOf(pid); id != "" {
 			return id
 		}
-		ours = ours || pid == self
-		if pid == supervisor && !ours {
+		own = own || pid == self
+		if pid == supervisor && !own {
 			return "?"
 		}
 		s, err := readStat(pid)
@@ -95,11 +95,11 @@ func userNamespace(pid int) (string, error) {
 	name, err := os.Readlink(procFile(pid, "ns/user"))
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		theirs, err := os.ReadFile(procFile(pid, "uid_map"))
+		other, err := os.ReadFile(procFile(pid, "uid_map"))
 		if err != nil {
 			return "", err
 		}
-		if ours, err := os.ReadFile("/proc/self/uid_map"); err != nil || !bytes.Equal(ours, theirs) {
+		if own, err := os.ReadFile("/proc/self/uid_map"); err != nil || !bytes.Equal(own, other) {
 			return "", err
 		}
 		return os.Readlink("/proc/self/ns/user")

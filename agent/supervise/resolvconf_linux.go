@@ -10,20 +10,20 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// watchNames has keepNames begin, once there is a task for it.
-func (s *supervisor) watchNames(v container.View) {
+// noteNameFiles has nameFilesLoop begin, once there is a task for it.
+func (s *supervisor) noteNameFiles(v container.View) {
 	if v.HasNames() {
 		select {
-		case s.named <- struct{}{}:
+		case s.hasNameFiles <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// keepNames has tasks that find names by files of their own go on to see these, whoever replaces the machine's. It does nothing before there is such a task.
-func (s *supervisor) keepNames() {
+// nameFilesLoop has tasks that find names by files of their own go on to see these, whoever replaces the machine's. It does nothing before there is such a task.
+func (s *supervisor) nameFilesLoop() {
 	select {
-	case <-s.named:
+	case <-s.hasNameFiles:
 	case <-s.ctx.Done():
 		return
 	}
@@ -35,25 +35,25 @@ func (s *supervisor) keepNames() {
 	changes := os.NewFile(uintptr(fd), "inotify")
 	defer changes.Close()
 	defer context.AfterFunc(s.ctx, func() { changes.Close() })()
-	for _, folder := range container.NameFolders() {
-		if _, err := unix.InotifyAddWatch(fd, folder, unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_DELETE|unix.IN_MOVED_FROM); err != nil {
-			s.log.Warn("tasks may see the host's DNS configuration files instead of their own if these are replaced", "path", folder, "err", err)
+	for _, dir := range container.NameFolders() {
+		if _, err := unix.InotifyAddWatch(fd, dir, unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_DELETE|unix.IN_MOVED_FROM); err != nil {
+			s.log.Warn("tasks may see the host's DNS configuration files instead of their own if these are replaced", "path", dir, "err", err)
 		}
 	}
-	s.renewNames()
+	s.remountNameFiles()
 	for events := make([]byte, 4096); ; {
 		n, err := changes.Read(events)
 		if err != nil {
 			return
 		}
 		if bytes.Contains(events[:n], []byte("hosts")) || bytes.Contains(events[:n], []byte("resolv")) {
-			s.renewNames()
+			s.remountNameFiles()
 		}
 	}
 }
 
-// renewNames mounts again what tasks have lost.
-func (s *supervisor) renewNames() {
+// remountNameFiles mounts again what tasks have lost.
+func (s *supervisor) remountNameFiles() {
 	s.mu.Lock()
 	var all []*task
 	for _, t := range s.tasks {
@@ -64,12 +64,12 @@ func (s *supervisor) renewNames() {
 	s.mu.Unlock()
 	for _, t := range all {
 		select {
-		case <-t.begun:
+		case <-t.started:
 		case <-s.ctx.Done():
 			return
 		}
 		s.mu.Lock()
-		pid, view, ended := t.rec.PID, t.rec.Spec.view(), t.rec.Exit != nil || t.rec.Boot != s.boot || t.pidfd < 0
+		pid, view, ended := t.rec.PID, t.rec.Spec.view(), t.rec.Exit != nil || t.rec.Boot != s.bootID || t.pidfd < 0
 		s.mu.Unlock()
 		if ended {
 			continue

@@ -15,19 +15,19 @@ const maxFrame = 8 << 20
 type verb string
 
 const (
-	verbHello   verb = "hello"
-	verbReady   verb = "ready"
-	verbStart   verb = "start"
-	verbSignal  verb = "signal"
-	verbKill    verb = "kill"
-	verbList    verb = "list"
-	verbForget  verb = "forget"
-	verbStats   verb = "stats"
-	verbGuard   verb = "guard"
-	verbRun     verb = "run"
-	verbDismiss verb = "dismiss"
-	verbFreeze  verb = "freeze"
-	verbHold    verb = "hold"
+	verbHello      verb = "hello"
+	verbReady      verb = "ready"
+	verbStart      verb = "start"
+	verbSignal     verb = "signal"
+	verbKill       verb = "kill"
+	verbList       verb = "list"
+	verbForget     verb = "forget"
+	verbStats      verb = "stats"
+	verbFence      verb = "guard"
+	verbExec       verb = "run"
+	verbCancelExec verb = "dismiss"
+	verbFreeze     verb = "freeze"
+	verbHold       verb = "hold"
 )
 
 // request is what the agent sends. Every request may be carried out twice without harm, except
@@ -35,29 +35,29 @@ const (
 type request struct {
 	ID       uint64
 	Verb     verb
-	Task     string    `json:",omitempty"`
-	Signal   int       `json:",omitempty"`
-	Spec     *Spec     `json:",omitempty"`
-	Guard    *guard    `json:",omitempty"`
-	Errand   uint64    `json:",omitempty"` // the agent's number for a command in a task
-	Files    [3]string `json:",omitzero"`  // where that finds its streams
-	Terminal bool      `json:",omitempty"` // … which are one terminal
-	Frozen   bool      `json:",omitempty"` // freeze the task, or let it go on
-	Held     *heldBy   `json:",omitempty"`
+	Task     string       `json:",omitempty"`
+	Signal   int          `json:",omitempty"`
+	Spec     *Spec        `json:",omitempty"`
+	Guard    *fenceUpdate `json:",omitempty"`
+	ExecID   uint64       `json:"Errand,omitempty"` // the agent's number for a command in a task
+	Files    [3]string    `json:",omitzero"`        // where that finds its streams
+	Terminal bool         `json:",omitempty"`       // … which are one terminal
+	Frozen   bool         `json:",omitempty"`       // freeze the task, or let it go on
+	Held     *holdRequest `json:",omitempty"`
 }
 
 // reply is what the supervisor sends: the answer to the request with its ID or, with ID 0, an exit
 // nobody asked for, of a task or an errand.
 type reply struct {
-	ID     uint64     `json:",omitempty"`
-	Error  *wireError `json:",omitempty"`
-	Status *Status    `json:",omitempty"`
-	List   []Status   `json:",omitempty"`
-	Stats  *Stats     `json:",omitempty"`
-	Hello  *hello     `json:",omitempty"`
-	Fallen []string   `json:",omitempty"` // allocations that the fence has killed
-	Errand uint64     `json:",omitempty"` // a command in a task that has ended, with its Exit
-	Exit   *Exit      `json:",omitempty"`
+	ID      uint64     `json:",omitempty"`
+	Error   *wireError `json:",omitempty"`
+	Status  *Status    `json:",omitempty"`
+	List    []Status   `json:",omitempty"`
+	Stats   *Stats     `json:",omitempty"`
+	Hello   *hello     `json:",omitempty"`
+	Expired []string   `json:"Fallen,omitempty"` // allocations that the fence has killed
+	ExecID  uint64     `json:"Errand,omitempty"` // a command in a task that has ended, with its Exit
+	Exit    *Exit      `json:",omitempty"`
 }
 
 // hello is what an agent needs to know of its supervisor.
@@ -102,7 +102,7 @@ func codeOf(err error) string {
 	return ""
 }
 
-func toWire(err error) *wireError {
+func toWireError(err error) *wireError {
 	if err == nil {
 		return nil
 	}
@@ -113,8 +113,8 @@ func toWire(err error) *wireError {
 	return w
 }
 
-// local is the error as it was on the other side.
-func (e *wireError) local() error {
+// toError is the error as it was on the other side.
+func (e *wireError) toError() error {
 	if e.Of == nil {
 		return e
 	}
@@ -135,15 +135,15 @@ func encodeFrame(v any) ([]byte, error) {
 	return append(frame, body...), nil
 }
 
-// frames cuts a stream of bytes into messages. What was read and is not yet a whole message stays
+// frameReader cuts a stream of bytes into messages. What was read and is not yet a whole message stays
 // in rest, so that reading can go on after an error of the reader that passes, or elsewhere.
-type frames struct {
+type frameReader struct {
 	from io.Reader
 	rest []byte
 }
 
 // next returns the next message's body, which the caller owns.
-func (f *frames) next() ([]byte, error) {
+func (f *frameReader) next() ([]byte, error) {
 	for {
 		want := 4
 		if len(f.rest) >= 4 {
@@ -157,9 +157,9 @@ func (f *frames) next() ([]byte, error) {
 			}
 		}
 		// Memory follows what arrives, not what a length claims.
-		room := min(max(want-len(f.rest), 512), 64<<10)
+		size := min(max(want-len(f.rest), 512), 64<<10)
 		old := len(f.rest)
-		f.rest = append(f.rest, make([]byte, room)...)
+		f.rest = append(f.rest, make([]byte, size)...)
 		n, err := f.from.Read(f.rest[old:])
 		f.rest = f.rest[:old+n]
 		if err != nil && n == 0 {
@@ -168,7 +168,7 @@ func (f *frames) next() ([]byte, error) {
 	}
 }
 
-func (f *frames) take(n int) []byte {
+func (f *frameReader) take(n int) []byte {
 	body := f.rest[4:n:n]
 	rest := f.rest[n:]
 	f.rest = nil

@@ -6,8 +6,8 @@ import (
 	"os"
 )
 
-// envHeld tells the agent which sockets the one before it has left: "NUMBER NAME" in lines.
-const envHeld = "CLUSTER_HELD_SOCKETS"
+// envInheritedSockets tells the agent which sockets the one before it has left: "NUMBER NAME" in lines.
+const envInheritedSockets = "CLUSTER_HELD_SOCKETS"
 
 // Held is a socket of the agent that the supervisor holds open for the next one: what is sent there meanwhile waits.
 type Held struct {
@@ -15,8 +15,8 @@ type Held struct {
 	FD   int    // the agent's
 }
 
-// heldBy says of which process sockets are to be held: all that it has for the next, and no others.
-type heldBy struct {
+// holdRequest says of which process sockets are to be held: all that it has for the next, and no others.
+type holdRequest struct {
 	PID int
 	All []Held
 }
@@ -26,7 +26,7 @@ func (c *Client) Hold(ctx context.Context, all []Held) error {
 	if !c.hello.Holds {
 		return nil
 	}
-	_, err := c.call(ctx, request{Verb: verbHold, Held: &heldBy{os.Getpid(), all}})
+	_, err := c.call(ctx, request{Verb: verbHold, Held: &holdRequest{os.Getpid(), all}})
 	return err
 }
 

@@ -19,13 +19,13 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-var inmate = sync.OnceValues(func() ([]byte, error) {
-	folder, err := os.MkdirTemp("", "inmate")
+var buildInmate = sync.OnceValues(func() ([]byte, error) {
+	dir, err := os.MkdirTemp("", "inmate")
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(folder)
-	path := filepath.Join(folder, "inmate")
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, "inmate")
 	build := exec.Command("go", "build", "-o", path, "github.com/cluster/cluster/driver/container/inmate")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -35,13 +35,13 @@ var inmate = sync.OnceValues(func() ([]byte, error) {
 })
 
 // image is a root with nothing but the program of the tests of boxes.
-func (h *house) image() string {
+func (h *harness) image() string {
 	h.t.Helper()
 	needsRoot(h.t)
 	if err := container.Boxes(); err != nil {
 		h.t.Skip("optional: ", err)
 	}
-	program, err := inmate()
+	program, err := buildInmate()
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -55,54 +55,54 @@ func (h *house) image() string {
 	return root
 }
 
-// boxed is a task in a box of its own.
-func (h *house) boxed(image, id, words string) Spec {
+// containerSpec is a task in a box of its own.
+func (h *harness) containerSpec(image, id, output string) Spec {
 	return Spec{
-		ID: id, Command: "inmate", Args: strings.Fields(words), Env: []string{"HOUSE=" + h.logs},
+		ID: id, Command: "inmate", Args: strings.Fields(output), Env: []string{"HOUSE=" + h.logs},
 		Box:    &container.Box{Layers: []string{image}, Scratch: filepath.Join(filepath.Dir(h.logs), "box-"+id), Capabilities: container.DefaultCapabilities()},
 		Stdout: Output{Dir: h.logs, Name: id + ".stdout"}, Stderr: Output{Dir: h.logs, Name: id + ".stderr"},
 	}
 }
 
-// within runs a command in a container and returns what it says.
-func (h *house) within(image, id, words string) string {
+// execInContainer runs a command in a container and returns what it says.
+func (h *harness) execInContainer(image, id, output string) string {
 	h.t.Helper()
-	answer := filepath.Join(h.logs, "errand")
-	if err := os.WriteFile(answer, nil, 0o600); err != nil {
+	result := filepath.Join(h.logs, "errand")
+	if err := os.WriteFile(result, nil, 0o600); err != nil {
 		h.t.Fatal(err)
 	}
-	spec := h.boxed(image, id, words+" , say over")
+	spec := h.containerSpec(image, id, output+" , say over")
 	spec.Box = nil
-	if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &spec, Errand: 1, Files: [3]string{os.DevNull, answer, answer}}); err != nil {
+	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: 1, Files: [3]string{os.DevNull, result, result}}); err != nil {
 		h.t.Fatal(err)
 	}
-	said := ""
+	logged := ""
 	h.eventually("what a command in the container says", func() bool {
-		text, _ := os.ReadFile(answer)
-		said = string(text)
-		return strings.Contains(said, "say over: done\n")
+		text, _ := os.ReadFile(result)
+		logged = string(text)
+		return strings.Contains(logged, "say over: done\n")
 	})
-	return said
+	return logged
 }
 
-// nothingOf sees to it that nothing of the containers is left on the machine.
-func (h *house) nothingOf(specs ...Spec) {
+// wantNoLeftovers sees to it that nothing of the containers is left on the machine.
+func (h *harness) wantNoLeftovers(specs ...Spec) {
 	h.t.Helper()
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	if folder := filepath.Dir(h.logs); strings.Contains(string(mounts), folder) {
-		h.t.Errorf("something is mounted below %s:\n%s", folder, mounts)
+	if dir := filepath.Dir(h.logs); strings.Contains(string(mounts), dir) {
+		h.t.Errorf("something is mounted below %s:\n%s", dir, mounts)
 	}
 	for _, s := range specs {
 		if _, err := os.Lstat(s.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
 			h.t.Errorf("what %s wrote is left: %v", s.ID, err)
 		}
 		if groups := h.cgroups(); groups != nil {
-			for _, folder := range groups.group(fileName(s.ID)).folders() {
-				if _, err := os.Stat(folder); !errors.Is(err, os.ErrNotExist) {
-					h.t.Errorf("the control group %s is left: %v", folder, err)
+			for _, dir := range groups.group(fileName(s.ID)).dirs() {
+				if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+					h.t.Errorf("the control group %s is left: %v", dir, err)
 				}
 			}
 		}
@@ -111,35 +111,35 @@ func (h *house) nothingOf(specs ...Spec) {
 
 // A container is started, signalled, entered, measured and killed as every task is, and leaves nothing behind.
 func TestContainers(t *testing.T) {
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	image := h.image()
 	limit := "read /sys/fs/cgroup/memory/memory.limit_in_bytes , read /sys/fs/cgroup/memory.max"
-	spec := h.boxed(image, "web", "say hello , see , warn careful , "+limit+" , wait , exit 7")
+	spec := h.containerSpec(image, "web", "say hello , see , warn careful , "+limit+" , wait , exit 7")
 	spec.User, spec.MemoryLimit = "1000:1000", 64<<20
 	st := h.start(spec)
-	h.waitOut("web", "ready")
-	if out := h.out("web"); !strings.HasPrefix(out, "hello\n") || !strings.Contains(out, "see: 1\n") {
+	h.waitForOutput("web", "ready")
+	if out := h.stdout("web"); !strings.HasPrefix(out, "hello\n") || !strings.Contains(out, "see: 1\n") {
 		t.Errorf("it says %q", out)
 	}
-	if out := h.out("web"); slices.Contains(h.c.Mode().Controllers, "memory") && !strings.Contains(out, ": 67108864\n") {
+	if out := h.stdout("web"); slices.Contains(h.c.Mode().Controllers, "memory") && !strings.Contains(out, ": 67108864\n") {
 		t.Errorf("it does not see its limit: %q", out)
 	}
-	if out := h.files("web.stderr"); out != "careful\n" {
+	if out := h.readLogs("web.stderr"); out != "careful\n" {
 		t.Errorf("it warns %q", out)
 	}
 	if stats, err := h.c.Stats(h.ctx(), "web"); err != nil || stats.Pids == 0 {
 		t.Errorf("measured: %+v, %v", stats, err)
 	}
 
-	said := h.within(image, "web", "see , self , host , mount tmpfs /mnt , link /proc/1/exe")
-	if !strings.HasPrefix(said, "see: 1 ") || !strings.Contains(said, "CapBnd=00000000a80425fb") || !strings.Contains(said, "Seccomp=2") || !strings.Contains(said, "mount tmpfs /mnt: operation not permitted") {
-		t.Errorf("within: %s", said)
+	logged := h.execInContainer(image, "web", "see , self , host , mount tmpfs /mnt , link /proc/1/exe")
+	if !strings.HasPrefix(logged, "see: 1 ") || !strings.Contains(logged, "CapBnd=00000000a80425fb") || !strings.Contains(logged, "Seccomp=2") || !strings.Contains(logged, "mount tmpfs /mnt: operation not permitted") {
+		t.Errorf("within: %s", logged)
 	}
 
 	if err := h.c.Signal(h.ctx(), "web", syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if e := h.exit("web"); e.Code != 7 || e.Signal != 0 {
+	if e := h.awaitExit("web"); e.Code != 7 || e.Signal != 0 {
 		t.Errorf("it ended with %+v", e)
 	}
 	if _, err := os.Stat(spec.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
@@ -149,16 +149,16 @@ func TestContainers(t *testing.T) {
 		t.Error("its process is left")
 	}
 
-	spec = h.boxed(image, "long", "sleep")
+	spec = h.containerSpec(image, "long", "sleep")
 	h.start(spec)
 	if err := h.c.Kill(h.ctx(), "long"); err != nil {
 		t.Fatal(err)
 	}
-	if e := h.exit("long"); e.Signal != 9 {
+	if e := h.awaitExit("long"); e.Signal != 9 {
 		t.Errorf("killed: %+v", e)
 	}
 
-	spec = h.boxed(image, "none", "")
+	spec = h.containerSpec(image, "none", "")
 	spec.Command = "missing"
 	if _, err := h.c.Start(h.ctx(), spec); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "/usr/bin") {
 		t.Errorf("without its program: %v", err)
@@ -169,41 +169,41 @@ func TestContainers(t *testing.T) {
 }
 
 // A container survives the supervisor, and what it wrote is removed by the next one.
-func TestContainersSurvive(t *testing.T) {
-	h := newHouse(t).begin()
+func TestContainersSurviveSupervisorCrash(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
-	spec := h.boxed(image, "db", "write /kept x , wait , read /kept")
+	spec := h.containerSpec(image, "db", "write /kept x , wait , read /kept")
 	h.start(spec)
-	gone := h.boxed(image, "gone", "wait")
+	gone := h.containerSpec(image, "gone", "wait")
 	st := h.start(gone)
-	h.waitOut("db", "ready")
-	h.waitOut("gone", "ready")
+	h.waitForOutput("db", "ready")
+	h.waitForOutput("gone", "ready")
 	h.crash()
 	syscall.Kill(st.PID, syscall.SIGKILL)
-	h.begin()
-	h.wait("gone")
+	h.startAndConnect()
+	h.pollExit("gone")
 	if _, err := os.Stat(gone.Box.Scratch); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("what it wrote is left: %v", err)
 	}
 	if err := h.c.Signal(h.ctx(), "db", syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	h.wait("db")
-	if out := h.out("db"); !strings.HasSuffix(out, "read /kept: x\n") {
+	h.pollExit("db")
+	if out := h.stdout("db"); !strings.HasSuffix(out, "read /kept: x\n") {
 		t.Errorf("it says %q", out)
 	}
 }
 
 // Containers go on when the supervisor becomes another program and when the agent is started anew. Both can then do with them what they could before.
-func TestContainersOverAnUpgrade(t *testing.T) {
-	h := newHouse(t).begin()
+func TestContainersSurviveUpgrade(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
 	var all []Spec
 	for i, id := range []string{"upgraded", "crashed", "last"} {
-		s := h.boxed(image, id, "write /kept "+id+" , wait , read /kept , exit "+strconv.Itoa(i+3))
+		s := h.containerSpec(image, id, "write /kept "+id+" , wait , read /kept , exit "+strconv.Itoa(i+3))
 		s.Box.Init = i == 1
 		h.start(s)
-		h.waitOut(id, "ready")
+		h.waitForOutput(id, "ready")
 		all = append(all, s)
 	}
 	for i, renew := range []func(){
@@ -213,57 +213,57 @@ func TestContainersOverAnUpgrade(t *testing.T) {
 			h.eventually("another agent", func() bool { return h.agentPID() != before })
 		},
 		func() { h.crashAgent(1) },
-		func() { h.crash(); h.begin() },
+		func() { h.crash(); h.startAndConnect() },
 	} {
 		renew()
 		h.connect()
 		for _, s := range all[i:] {
-			if said := h.within(image, s.ID, "read /kept"); !strings.HasPrefix(said, "read /kept: "+s.ID+"\n") {
-				t.Errorf("a command in %s says %q", s.ID, said)
+			if logged := h.execInContainer(image, s.ID, "read /kept"); !strings.HasPrefix(logged, "read /kept: "+s.ID+"\n") {
+				t.Errorf("a command in %s says %q", s.ID, logged)
 			}
 		}
 		s := all[i]
 		if err := h.c.Signal(h.ctx(), s.ID, syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		if e := h.wait(s.ID); e.Code != i+3 && !e.Unknown || e.Unknown && i < 2 {
+		if e := h.pollExit(s.ID); e.Code != i+3 && !e.Unknown || e.Unknown && i < 2 {
 			t.Errorf("%s ended with %+v", s.ID, e)
 		}
-		if out := h.out(s.ID); !strings.HasSuffix(out, "read /kept: "+s.ID+"\n") {
+		if out := h.stdout(s.ID); !strings.HasSuffix(out, "read /kept: "+s.ID+"\n") {
 			t.Errorf("%s says %q", s.ID, out)
 		}
 	}
-	h.nothingOf(all...)
+	h.wantNoLeftovers(all...)
 }
 
 // What containers left that a reboot or the end of the supervisor interrupted is removed by the next one, and nothing else is.
-func TestContainersAreCleared(t *testing.T) {
-	h := newHouse(t).begin()
+func TestContainerLeftoversAreRemoved(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
 	volume, other := filepath.Join(filepath.Dir(h.logs), "volume"), filepath.Join(filepath.Dir(h.logs), "box-other")
-	for _, folder := range []string{volume, filepath.Join(other, "upper")} {
-		if err := os.Mkdir(filepath.Dir(folder), 0o755); err != nil && !errors.Is(err, os.ErrExist) {
+	for _, dir := range []string{volume, filepath.Join(other, "upper")} {
+		if err := os.Mkdir(filepath.Dir(dir), 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 			t.Fatal(err)
 		}
-		if err := os.Mkdir(folder, 0o755); err != nil {
+		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	old := h.boxed(image, "old", "write /data/kept x , write /new x , wait")
+	old := h.containerSpec(image, "old", "write /data/kept x , write /new x , wait")
 	old.Mounts = []Mount{{Source: volume, Target: "/data"}}
 	st := h.start(old)
-	h.waitOut("old", "ready")
+	h.waitForOutput("old", "ready")
 	h.crash()
 	syscall.Kill(st.PID, syscall.SIGKILL)
 	h.rc.BootID = "another"
-	h.rc.Death = death{At: pointFork}
-	h.begin()
-	if e := h.wait("old"); !e.Reboot {
+	h.rc.Crash = crashPlan{At: pointFork}
+	h.startAndConnect()
+	if e := h.pollExit("old"); !e.Reboot {
 		t.Errorf("it ended with %+v", e)
 	}
-	h.nothingOf(old)
+	h.wantNoLeftovers(old)
 
-	victim := h.boxed(image, "victim", "wait")
+	victim := h.containerSpec(image, "victim", "wait")
 	if st, err := h.c.Start(h.ctx(), victim); err == nil {
 		t.Fatalf("the supervisor survived: %+v", st)
 	}
@@ -271,16 +271,16 @@ func TestContainersAreCleared(t *testing.T) {
 	if _, err := os.Stat(victim.Box.Scratch); err != nil {
 		t.Errorf("the start was not interrupted where it should: %v", err)
 	}
-	h.rc.Death = death{}
-	h.begin()
+	h.rc.Crash = crashPlan{}
+	h.startAndConnect()
 	h.eventually("the end of what was interrupted", func() bool {
 		_, err := os.Stat(victim.Box.Scratch)
 		return errors.Is(err, os.ErrNotExist)
 	})
-	h.nothingOf(victim)
+	h.wantNoLeftovers(victim)
 
 	// Somebody else's folder is no place for what a container writes.
-	wrong := h.boxed(image, "wrong", "wait")
+	wrong := h.containerSpec(image, "wrong", "wait")
 	wrong.Box.Scratch = volume
 	if _, err := h.c.Start(h.ctx(), wrong); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "does not exist") {
 		t.Errorf("with a folder of somebody else's: %v", err)
@@ -294,45 +294,45 @@ func TestContainersAreCleared(t *testing.T) {
 
 // A command in a container has a terminal that the container knows by its name, as large as the one before which somebody sits.
 func TestContainerTerminal(t *testing.T) {
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	image := h.image()
-	spec := h.boxed(image, "web", "sleep")
+	spec := h.containerSpec(image, "web", "sleep")
 	spec.User = "1000:1000"
 	st := h.start(spec)
 	sizes := make(chan cluster.TerminalSize, 1)
 	sizes <- cluster.TerminalSize{Width: 97, Height: 31}
-	s, err := openStreams(Errand{Terminal: sizes}, st.PID)
+	s, err := openExecStreams(Errand{Terminal: sizes}, st.PID)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.close()
-	command := h.boxed(image, "web", "tty , size , hear , size")
+	command := h.containerSpec(image, "web", "tty , size , hear , size")
 	command.Box, command.User = nil, "1000:1000"
-	if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &command, Errand: 1, Files: s.paths(true), Terminal: true}); err != nil {
+	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &command, ExecID: 1, Files: s.paths(true), Terminal: true}); err != nil {
 		t.Fatal(err)
 	}
-	s.closeTheirs()
-	said := ""
+	s.closeChildEnds()
+	logged := ""
 	for part := make([]byte, 4096); ; {
-		n, err := s.ours[0].Read(part)
-		if said += string(part[:n]); err != nil { // nobody has it any more
+		n, err := s.parent[0].Read(part)
+		if logged += string(part[:n]); err != nil { // nobody has it any more
 			break
 		}
-		if strings.HasSuffix(said, "listening\r\n") {
-			resize(s.ours[0], cluster.TerminalSize{Width: 120, Height: 40})
-			if _, err := s.ours[0].WriteString("hello\n"); err != nil {
+		if strings.HasSuffix(logged, "listening\r\n") {
+			resizeTerminal(s.parent[0], cluster.TerminalSize{Width: 120, Height: 40})
+			if _, err := s.parent[0].WriteString("hello\n"); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if want := "tty: /dev/pts/0\r\nsize: 97x31\r\nlistening\r\nhello\r\nhear: hello\r\nsize: 120x40\r\n"; said != want {
-		t.Errorf("it says %q, not %q", said, want)
+	if want := "tty: /dev/pts/0\r\nsize: 97x31\r\nlistening\r\nhello\r\nhear: hello\r\nsize: 120x40\r\n"; logged != want {
+		t.Errorf("it says %q, not %q", logged, want)
 	}
 }
 
 // A start changes nothing of the supervisor, and so nothing of the tasks that follow; and the supervisor will know the process again.
-func TestContainersBeginAlike(t *testing.T) {
-	h := newHouse(t).begin()
+func TestContainerStartLeavesSupervisorUnchanged(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
 	score := func(pid int) string {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid))
@@ -343,7 +343,7 @@ func TestContainersBeginAlike(t *testing.T) {
 	}
 	before := score(h.cmd.Process.Pid)
 	for i := range 5 {
-		spec := h.boxed(image, "web"+strconv.Itoa(i), "wait")
+		spec := h.containerSpec(image, "web"+strconv.Itoa(i), "wait")
 		spec.OOMScoreAdj = 300
 		st := h.start(spec)
 		if own, now := score(st.PID), score(h.cmd.Process.Pid); own != "300" || now != before {
@@ -362,30 +362,30 @@ func TestContainersBeginAlike(t *testing.T) {
 }
 
 // One that forks without end, fills its memory or its disk gets an error, or ends, and its neighbour hears nothing of it.
-func TestContainersAreBounded(t *testing.T) {
-	h := newHouse(t).begin()
+func TestContainerLimits(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
-	neighbour := h.boxed(image, "neighbour", "wait , fork 3 , eat 32 , fill /file 3")
+	neighbour := h.containerSpec(image, "neighbour", "wait , fork 3 , eat 32 , fill /file 3")
 	h.start(neighbour)
-	h.waitOut("neighbour", "ready")
+	h.waitForOutput("neighbour", "ready")
 
 	has := func(controller string) bool { return slices.Contains(h.c.Mode().Controllers, controller) }
 	if has("pids") {
-		s := h.boxed(image, "bomb", "fork 200")
+		s := h.containerSpec(image, "bomb", "fork 200")
 		s.PidsLimit = 40
 		h.start(s)
-		if e := h.exit("bomb"); e.Code != 0 && e.Code != 2 { // a Go program may want a thread, and end
+		if e := h.awaitExit("bomb"); e.Code != 0 && e.Code != 2 { // a Go program may want a thread, and end
 			t.Errorf("the one that forks ended with %+v", e)
 		}
-		if out := h.out("bomb") + h.files("bomb.stderr"); !strings.Contains(out, "resource temporarily unavailable") && !strings.Contains(out, "errno=11") {
+		if out := h.stdout("bomb") + h.readLogs("bomb.stderr"); !strings.Contains(out, "resource temporarily unavailable") && !strings.Contains(out, "errno=11") {
 			t.Errorf("the one that forks was told %q", out)
 		}
 	}
 	if has("memory") {
-		s := h.boxed(image, "eater", "eat 200")
+		s := h.containerSpec(image, "eater", "eat 200")
 		s.MemoryLimit = 48 << 20
 		h.start(s)
-		if e := h.exit("eater"); !e.OOMKilled || e.Signal != 9 {
+		if e := h.awaitExit("eater"); !e.OOMKilled || e.Signal != 9 {
 			t.Errorf("the one that eats memory ended with %+v", e)
 		}
 	}
@@ -397,11 +397,11 @@ func TestContainersAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { syscall.Unmount(disk, syscall.MNT_DETACH) })
-	s := h.boxed(image, "filler", "fill /file 20")
+	s := h.containerSpec(image, "filler", "fill /file 20")
 	s.Box.Scratch = filepath.Join(disk, "filler")
 	h.start(s)
-	h.exit("filler")
-	if out := h.out("filler"); !strings.Contains(out, "no space left on device") {
+	h.awaitExit("filler")
+	if out := h.stdout("filler"); !strings.Contains(out, "no space left on device") {
 		t.Errorf("the one that fills its disk was told %q", out)
 	}
 	if left, err := os.ReadDir(disk); err != nil || len(left) > 0 {
@@ -411,8 +411,8 @@ func TestContainersAreBounded(t *testing.T) {
 	if err := h.c.Signal(h.ctx(), "neighbour", syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	h.exit("neighbour")
-	if out := h.out("neighbour"); !strings.HasSuffix(out, "fork 3: 3\neat 32: done\nfill /file 3: done\n") {
+	h.awaitExit("neighbour")
+	if out := h.stdout("neighbour"); !strings.HasSuffix(out, "fork 3: 3\neat 32: done\nfill /file 3: done\n") {
 		t.Errorf("the neighbour says %q", out)
 	}
 }
@@ -420,20 +420,20 @@ func TestContainersAreBounded(t *testing.T) {
 // BenchmarkContainer starts containers one after another; it reports the median until the first output of each, and how much memory the supervisor and the containers'
 // own inits take for 200.
 func BenchmarkContainer(b *testing.B) {
-	h := newHouse(b).begin()
+	h := newHarness(b).startAndConnect()
 	image := h.image()
 	var all []time.Duration
-	look := time.NewTicker(100 * time.Microsecond)
-	defer look.Stop()
+	check := time.NewTicker(100 * time.Microsecond)
+	defer check.Stop()
 	for i := range b.N {
-		s := h.boxed(image, "c"+strconv.Itoa(i), "say x")
+		s := h.containerSpec(image, "c"+strconv.Itoa(i), "say x")
 		begin := time.Now()
 		h.start(s)
-		for h.out(s.ID) == "" {
-			<-look.C
+		for h.stdout(s.ID) == "" {
+			<-check.C
 		}
 		all = append(all, time.Since(begin))
-		h.exit(s.ID)
+		h.awaitExit(s.ID)
 		h.c.Forget(h.ctx(), s.ID)
 	}
 	slices.Sort(all)
@@ -446,7 +446,7 @@ func BenchmarkRunc(b *testing.B) {
 	if err != nil {
 		b.Skip("optional: ", err)
 	}
-	h := newHouse(b)
+	h := newHarness(b)
 	bundle := h.image()
 	spec := exec.Command(runc, "spec")
 	spec.Dir = bundle
@@ -487,16 +487,16 @@ func BenchmarkRunc(b *testing.B) {
 // BenchmarkContainers starts 200 at once, eight at a time, and reports how long that takes, how much more the supervisor then occupies once it has given back what
 // only the starts needed, and how long it takes to end them.
 func BenchmarkContainers(b *testing.B) {
-	h := newHouse(b).begin()
+	h := newHarness(b).startAndConnect()
 	image := h.image()
-	h.start(h.boxed(image, "first", "sleep"))
+	h.start(h.containerSpec(image, "first", "sleep"))
 	defer func() {
 		h.c.Kill(h.ctx(), "first")
-		h.wait("first")
+		h.pollExit("first")
 	}()
 	const count = 200
 	settled := func() float64 {
-		<-time.After(tidyAfter + time.Second)
+		<-time.After(releaseMemoryDelay + time.Second)
 		return pss(b, h.cmd.Process.Pid)
 	}
 	for range b.N {
@@ -520,7 +520,7 @@ func BenchmarkContainers(b *testing.B) {
 			return time.Since(begin)
 		}
 		started := each(func(id string) {
-			s := h.boxed(image, id, "sleep")
+			s := h.containerSpec(image, id, "sleep")
 			s.Box.Init = true
 			if _, err := h.c.Start(h.ctx(), s); err != nil {
 				b.Error(err)
@@ -546,7 +546,7 @@ func BenchmarkContainers(b *testing.B) {
 			h.c.Kill(h.ctx(), id)
 		})
 		for i := range count {
-			h.wait("c" + strconv.Itoa(i))
+			h.pollExit("c" + strconv.Itoa(i))
 			h.c.Forget(h.ctx(), "c"+strconv.Itoa(i))
 		}
 		b.ReportMetric(ended.Seconds(), "s/200-ends")
@@ -554,30 +554,30 @@ func BenchmarkContainers(b *testing.B) {
 }
 
 // A container that begins at a terminal prints there whatever becomes of its supervisor: another program in its place, and another process.
-func TestTerminals(t *testing.T) {
-	h := newHouse(t).begin()
+func TestTerminalSurvivesSupervisorRestart(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
-	spec := h.boxed(image, "web", "tty , write /dev/console shown , warn careful , wait , wait , wait , exit 7")
+	spec := h.containerSpec(image, "web", "tty , write /dev/console shown , warn careful , wait , wait , wait , exit 7")
 	spec.User, spec.Box.Terminal = "1000:1000", true
 	h.start(spec)
-	mute := h.boxed(image, "mute", "read /dev/null"+strings.Repeat(" , say "+strings.Repeat("x", 1000), 100)+" , exit 3")
+	mute := h.containerSpec(image, "mute", "read /dev/null"+strings.Repeat(" , say "+strings.Repeat("x", 1000), 100)+" , exit 3")
 	mute.Box.Terminal, mute.Stdout, mute.Stderr = true, Output{}, Output{}
 	h.start(mute)
-	if e := h.exit("mute"); e.Code != 3 {
+	if e := h.awaitExit("mute"); e.Code != 3 {
 		t.Errorf("one that nobody reads ended with %+v", e)
 	}
-	idle := h.boxed(image, "idle", "hear")
+	idle := h.containerSpec(image, "idle", "hear")
 	idle.Box.Input = true
 	h.start(idle)
-	h.waitOut("idle", "listening\n")
+	h.waitForOutput("idle", "listening\n")
 
-	h.waitOut("web", "ready\r\n")
+	h.waitForOutput("web", "ready\r\n")
 	signal := func(what syscall.Signal, times int) {
 		t.Helper()
 		if err := h.c.Signal(h.ctx(), "web", what); err != nil {
 			t.Fatal(err)
 		}
-		h.eventually("the next word", func() bool { return strings.Count(h.out("web"), "ready\r\n") == times })
+		h.eventually("the next word", func() bool { return strings.Count(h.stdout("web"), "ready\r\n") == times })
 	}
 	before := h.agentPID()
 	h.cmd.Process.Signal(syscall.SIGHUP)
@@ -585,17 +585,17 @@ func TestTerminals(t *testing.T) {
 	h.connect()
 	signal(syscall.SIGUSR1, 2)
 	h.crash()
-	h.begin()
+	h.startAndConnect()
 	signal(syscall.SIGINT, 3)
 	if err := h.c.Signal(h.ctx(), "web", syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if e := h.wait("web"); e.Code != 7 && !e.Unknown || knowsExits() && e.Unknown {
+	if e := h.pollExit("web"); e.Code != 7 && !e.Unknown || kernelKeepsExitStatus() && e.Unknown {
 		t.Errorf("it ended with %+v", e)
 	}
 	want := "tty: /dev/pts/0\r\nshownwrite /dev/console shown: done\r\ncareful\r\nwarn careful: done\r\nready\r\nwait: user defined signal 1\r\nready\r\nwait: interrupt\r\nready\r\nwait: terminated\r\n"
-	if out := h.out("web"); out != want || h.files("web.stderr") != "" {
-		t.Errorf("unexpected stdout %q, want %q and stderr %q", out, want, h.files("web.stderr"))
+	if out := h.stdout("web"); out != want || h.readLogs("web.stderr") != "" {
+		t.Errorf("unexpected stdout %q, want %q and stderr %q", out, want, h.readLogs("web.stderr"))
 	}
 	if all, err := h.c.List(h.ctx()); err != nil || slices.ContainsFunc(all, func(s Status) bool { return s.ID == "idle" && s.Exit != nil }) {
 		t.Errorf("an input that does not end has ended: %+v, %v", all, err)
@@ -603,13 +603,13 @@ func TestTerminals(t *testing.T) {
 	if err := h.c.Kill(h.ctx(), "idle"); err != nil {
 		t.Error(err)
 	}
-	h.wait("idle")
-	h.nothingOf(spec, mute, idle)
+	h.pollExit("idle")
+	h.wantNoLeftovers(spec, mute, idle)
 }
 
 // What a container may not do with a device the kernel refuses, also to commands that join it, whatever its file says.
-func TestBoundDevices(t *testing.T) {
-	h := newHouse(t).begin()
+func TestDevicePermissions(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	image := h.image()
 	const device = "/dev/loop-control" // to which nobody writes, and of which nobody reads
 	if _, err := os.Stat(device); err != nil || h.cgroups() == nil || h.cgroups().unified == "" {
@@ -617,20 +617,20 @@ func TestBoundDevices(t *testing.T) {
 	}
 	for access, want := range map[string][2]string{"": {"invalid argument", "invalid argument"}, "r": {"invalid argument", "operation not permitted"}, "wm": {"operation not permitted", "invalid argument"}} {
 		id := "may-" + access
-		spec := h.boxed(image, id, "read /dev/own , write /dev/own x , write /dev/null x , wait")
+		spec := h.containerSpec(image, id, "read /dev/own , write /dev/own x , write /dev/null x , wait")
 		spec.Box.Devices = []container.Device{{Source: device, Target: "/dev/own", Access: access}}
 		h.start(spec)
-		h.waitOut(id, "ready")
-		for _, said := range []string{h.out(id), h.within(image, id, "read /dev/own , write /dev/own x , write /dev/null x")} {
-			if !strings.Contains(said, "read /dev/own: read /dev/own: "+want[0]) && !strings.Contains(said, "read /dev/own: open /dev/own: "+want[0]) ||
-				!strings.Contains(said, "write /dev/own x: write /dev/own: "+want[1]) && !strings.Contains(said, "write /dev/own x: open /dev/own: "+want[1]) || !strings.Contains(said, "write /dev/null x: done") {
-				t.Errorf("access %q: %s", access, said)
+		h.waitForOutput(id, "ready")
+		for _, logged := range []string{h.stdout(id), h.execInContainer(image, id, "read /dev/own , write /dev/own x , write /dev/null x")} {
+			if !strings.Contains(logged, "read /dev/own: read /dev/own: "+want[0]) && !strings.Contains(logged, "read /dev/own: open /dev/own: "+want[0]) ||
+				!strings.Contains(logged, "write /dev/own x: write /dev/own: "+want[1]) && !strings.Contains(logged, "write /dev/own x: open /dev/own: "+want[1]) || !strings.Contains(logged, "write /dev/null x: done") {
+				t.Errorf("access %q: %s", access, logged)
 			}
 		}
 		if err := h.c.Kill(h.ctx(), id); err != nil {
 			t.Error(err)
 		}
-		h.wait(id)
-		h.nothingOf(spec)
+		h.pollExit(id)
+		h.wantNoLeftovers(spec)
 	}
 }

@@ -10,49 +10,49 @@ import (
 	"strings"
 )
 
-// foreign is what the kernel was told of files that it does not run by itself, such as programs for other kinds of machine: which of them
+// binfmtTable is what the kernel was told of files that it does not run by itself, such as programs for other kinds of machine: which of them
 // some other program runs (binfmt_misc).
-type foreign struct {
-	formats []format
-	known   bool // these are all
+type binfmtTable struct {
+	entries  []binfmtEntry
+	complete bool // these are all
 }
 
-// format recognizes files by their beginning or by the end of their name.
-type format struct {
+// binfmtEntry recognizes files by their beginning or by the end of their name.
+type binfmtEntry struct {
 	extension   string // with its dot; "": the rest tells
 	offset      int
 	magic, mask []byte // mask is nil if all bits count
 }
 
-const foreignDir = "/proc/sys/fs/binfmt_misc"
+const binfmtDir = "/proc/sys/fs/binfmt_misc"
 
-func readForeign(dir string) foreign {
+func readBinfmt(dir string) binfmtTable {
 	status, err := os.ReadFile(filepath.Join(dir, "status"))
 	if err != nil {
 		// The kernel may have been told where we cannot see it, as in a container, unless it does not listen at all.
 		systems, err := os.ReadFile("/proc/filesystems")
-		return foreign{known: err == nil && !bytes.Contains(systems, []byte("\tbinfmt_misc\n"))}
+		return binfmtTable{complete: err == nil && !bytes.Contains(systems, []byte("\tbinfmt_misc\n"))}
 	}
 	if string(status) == "disabled\n" {
-		return foreign{known: true}
+		return binfmtTable{complete: true}
 	}
 	entries, err := os.ReadDir(dir)
-	all := foreign{known: err == nil}
+	all := binfmtTable{complete: err == nil}
 	for _, entry := range entries {
 		if name := entry.Name(); name == "status" || name == "register" {
 			continue
 		}
 		text, err := os.ReadFile(filepath.Join(dir, entry.Name()))
-		f, ok := parseFormat(string(text))
-		all.known = all.known && err == nil && ok
+		f, ok := parseBinfmtEntry(string(text))
+		all.complete = all.complete && err == nil && ok
 		if ok && strings.HasPrefix(string(text), "enabled\n") {
-			all.formats = append(all.formats, f)
+			all.entries = append(all.entries, f)
 		}
 	}
 	return all
 }
 
-func parseFormat(text string) (f format, ok bool) {
+func parseBinfmtEntry(text string) (f binfmtEntry, ok bool) {
 	for line := range strings.Lines(text) {
 		var err error
 		switch name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); name {
@@ -66,15 +66,15 @@ func parseFormat(text string) (f format, ok bool) {
 			f.mask, err = hex.DecodeString(value)
 		}
 		if err != nil {
-			return format{}, false
+			return binfmtEntry{}, false
 		}
 	}
 	return f, f.extension != "" || len(f.magic) > 0 && (f.mask == nil || len(f.mask) == len(f.magic))
 }
 
-// takes reports whether another program runs the file, which begins with start.
-func (all foreign) takes(path string, start []byte) bool {
-	return slices.ContainsFunc(all.formats, func(f format) bool {
+// handles reports whether another program runs the file, which begins with start.
+func (t binfmtTable) handles(path string, start []byte) bool {
+	return slices.ContainsFunc(t.entries, func(f binfmtEntry) bool {
 		if f.extension != "" {
 			return filepath.Ext(path) == f.extension
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // What is forked while a thread is bound inherits that; the thread has all its cores again afterwards.
-func TestBind(t *testing.T) {
+func TestSetThreadAffinity(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var all, bound, after unix.CPUSet
@@ -19,7 +19,7 @@ func TestBind(t *testing.T) {
 	for !all.IsSet(core) {
 		core++
 	}
-	release, err := bind([]int{core})
+	release, err := setThreadAffinity([]int{core})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestBind(t *testing.T) {
 	if bound.Count() != 1 || !bound.IsSet(core) || after != all {
 		t.Errorf("bound to %v, then to %v, want %d and %v", bound, after, core, all)
 	}
-	if _, err := bind([]int{1000}); err == nil {
+	if _, err := setThreadAffinity([]int{1000}); err == nil {
 		t.Error("bound to a core that is not there")
 	}
 }

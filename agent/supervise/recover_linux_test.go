@@ -16,12 +16,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// gate is a script that waits for a file and then goes on.
-func (h *house) gate(name, then string) string {
+// afterGate is a script that waits for a file and then goes on.
+func (h *harness) afterGate(name, then string) string {
 	return fmt.Sprintf("while [ ! -e %s ]; do sleep 0.02; done; %s", filepath.Join(h.logs, name), then)
 }
 
-func (h *house) open(name string) {
+func (h *harness) openGate(name string) {
 	h.t.Helper()
 	if err := os.WriteFile(filepath.Join(h.logs, name), nil, 0o644); err != nil {
 		h.t.Fatal(err)
@@ -29,7 +29,7 @@ func (h *house) open(name string) {
 }
 
 // crashAgent makes the agent end with a status.
-func (h *house) crashAgent(status int) {
+func (h *harness) crashAgent(status int) {
 	h.t.Helper()
 	frame, _ := encodeFrame(request{Verb: verbTestExit, Signal: status})
 	h.c.conn.Write(frame)
@@ -41,19 +41,19 @@ func (h *house) crashAgent(status int) {
 }
 
 func TestAgentCrashLosesNothing(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		for i := range 10 {
-			h.start(h.sh("t"+strconv.Itoa(i), h.gate("go", fmt.Sprintf("echo bye; exit %d", i+1))))
+			h.start(h.sh("t"+strconv.Itoa(i), h.afterGate("go", fmt.Sprintf("echo bye; exit %d", i+1))))
 		}
 		h.crashAgent(1)
-		h.open("go")
+		h.openGate("go")
 		h.connect()
 		for i := range 10 {
 			id := "t" + strconv.Itoa(i)
-			if e := h.wait(id); e.Code != i+1 || e.Unknown {
+			if e := h.pollExit(id); e.Code != i+1 || e.Unknown {
 				t.Errorf("%s: %+v", id, e)
 			}
-			if got := h.out(id); got != "bye\n" {
+			if got := h.stdout(id); got != "bye\n" {
 				t.Errorf("%s: output %q", id, got)
 			}
 		}
@@ -67,7 +67,7 @@ func TestAgentCrashLosesNothing(t *testing.T) {
 	})
 }
 
-func (h *house) ends(want int) {
+func (h *harness) wantExitStatus(want int) {
 	h.t.Helper()
 	select {
 	case <-h.done:
@@ -79,20 +79,20 @@ func (h *house) ends(want int) {
 	}
 }
 
-func TestEndOfSupervisor(t *testing.T) {
+func TestSupervisorExit(t *testing.T) {
 	t.Run("agent never ready", func(t *testing.T) {
-		h := newHouse(t, func(h *house) { h.rc.AgentArgs = []string{"broken"} })
+		h := newHarness(t, func(h *harness) { h.rc.AgentArgs = []string{"broken"} })
 		h.launch()
-		h.ends(7)
+		h.wantExitStatus(7)
 	})
 	t.Run("agent stops it", func(t *testing.T) {
-		h := newHouse(t).begin()
+		h := newHarness(t).startAndConnect()
 		h.crashAgent(StopStatus)
-		h.ends(StopStatus)
+		h.wantExitStatus(StopStatus)
 	})
 	t.Run("second in one directory", func(t *testing.T) {
-		h := newHouse(t).begin()
-		second := &house{t: t, rc: h.rc, logs: h.logs}
+		h := newHarness(t).startAndConnect()
+		second := &harness{t: t, rc: h.rc, logs: h.logs}
 		config, _ := json.Marshal(h.rc)
 		cmd := exec.Command(h.rc.Executable)
 		cmd.Env = append(os.Environ(), envRole+"=supervisor", envConfig+"="+string(config))
@@ -106,32 +106,32 @@ func TestEndOfSupervisor(t *testing.T) {
 
 func TestSignalsToSupervisor(t *testing.T) {
 	t.Run("with its tasks", func(t *testing.T) {
-		h := newHouse(t, func(h *house) { h.rc.StopTasks = true }).begin()
-		h.start(h.sh("unruly", unruly+"; sleep 1000 & wait"))
-		pids := h.unrulyPIDs("unruly")
+		h := newHarness(t, func(h *harness) { h.rc.StopTasks = true }).startAndConnect()
+		h.start(h.sh("unruly", daemonizingScript+"; sleep 1000 & wait"))
+		pids := h.daemonPIDs("unruly")
 		h.cmd.Process.Signal(syscall.SIGINT)
-		h.ends(0)
-		h.allGone(pids)
+		h.wantExitStatus(0)
+		h.wantAllGone(pids)
 	})
 	t.Run("with its terminal", func(t *testing.T) {
-		h := newHouse(t, func(h *house) { h.rc.StopTasks = true }).begin()
+		h := newHarness(t, func(h *harness) { h.rc.StopTasks = true }).startAndConnect()
 		st := h.start(h.sh("task", "sleep 1000"))
 		h.cmd.Process.Signal(syscall.SIGHUP)
-		h.ends(0)
-		h.allGone([]int{st.PID})
+		h.wantExitStatus(0)
+		h.wantAllGone([]int{st.PID})
 	})
 	t.Run("with all stacks", func(t *testing.T) {
-		h := newHouse(t).begin()
+		h := newHarness(t).startAndConnect()
 		st := h.start(h.sh("task", "sleep 1000"))
 		h.cmd.Process.Signal(syscall.SIGQUIT)
-		h.ends(2) // Go's status of an agent that wrote its own
-		if !alive(st.PID) {
+		h.wantExitStatus(2) // Go's status of an agent that wrote its own
+		if !isAlive(st.PID) {
 			t.Error("the task did not survive")
 		}
 	})
 	t.Run("not at all", func(t *testing.T) {
-		h := newHouse(t).begin()
-		for _, sig := range unheeded {
+		h := newHarness(t).startAndConnect()
+		for _, sig := range discardedSignals {
 			h.cmd.Process.Signal(sig)
 		}
 		for range 100 { // they have arrived by now
@@ -141,25 +141,25 @@ func TestSignalsToSupervisor(t *testing.T) {
 		}
 	})
 	t.Run("without its tasks", func(t *testing.T) {
-		h := newHouse(t).begin()
-		st := h.start(h.sh("task", "echo before; "+h.gate("go", "echo after; exit 3")))
-		h.waitOut("task", "before")
+		h := newHarness(t).startAndConnect()
+		st := h.start(h.sh("task", "echo before; "+h.afterGate("go", "echo after; exit 3")))
+		h.waitForOutput("task", "before")
 		h.cmd.Process.Signal(syscall.SIGTERM)
-		h.ends(0)
-		if s, err := readStat(st.PID); err != nil || !s.alive() {
+		h.wantExitStatus(0)
+		if s, err := readStat(st.PID); err != nil || !s.isAlive() {
 			t.Errorf("the task did not survive: %+v %v", s, err)
 		}
-		h.begin()
-		h.open("go")
-		if e := h.wait("task"); e.Code != 3 && knowsExits() {
+		h.startAndConnect()
+		h.openGate("go")
+		if e := h.pollExit("task"); e.Code != 3 && kernelKeepsExitStatus() {
 			t.Errorf("got %+v", e)
 		}
-		if got := h.out("task"); got != "before\nafter\n" {
+		if got := h.stdout("task"); got != "before\nafter\n" {
 			t.Errorf("output %q", got)
 		}
 	})
 	t.Run("asked twice", func(t *testing.T) {
-		h := newHouse(t).begin()
+		h := newHarness(t).startAndConnect()
 		agent := h.agentPID()
 		syscall.Kill(agent, syscall.SIGSTOP)
 		h.eventually("a stopped agent", func() bool {
@@ -177,15 +177,15 @@ func TestSignalsToSupervisor(t *testing.T) {
 			return bytes.Contains(b, []byte("ShdPnd:\t0000000000004000"))
 		})
 		h.cmd.Process.Signal(syscall.SIGTERM)
-		h.ends(0)
+		h.wantExitStatus(0)
 		h.eventually("the agent's end", func() bool {
 			s, err := readStat(agent)
-			return err != nil || !s.alive()
+			return err != nil || !s.isAlive()
 		})
 	})
 }
 
-func (h *house) agentPID() int {
+func (h *harness) agentPID() int {
 	h.t.Helper()
 	b, err := os.ReadFile(filepath.Join(h.rc.Dir, "agent.lock"))
 	if err != nil {
@@ -198,8 +198,8 @@ func (h *house) agentPID() int {
 	return pid
 }
 
-// knowsExits reports whether the kernel remembers how foreign processes ended.
-func knowsExits() bool {
+// kernelKeepsExitStatus reports whether the kernel remembers how foreign processes ended.
+func kernelKeepsExitStatus() bool {
 	cmd := exec.Command("true")
 	if cmd.Start() != nil {
 		return false
@@ -215,14 +215,14 @@ func knowsExits() bool {
 }
 
 func TestSupervisorCrash(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
-		h.start(h.sh("code", "echo one; "+h.gate("go", "echo two; exit 5")))
+	inBothModes(t, func(t *testing.T, h *harness) {
+		h.start(h.sh("code", "echo one; "+h.afterGate("go", "echo two; exit 5")))
 		h.start(h.sh("signalled", "sleep 1000 & wait"))
-		h.start(h.sh("killed", unruly+"; while :; do sleep 1; done"))
-		pids := h.unrulyPIDs("killed")
+		h.start(h.sh("killed", daemonizingScript+"; while :; do sleep 1; done"))
+		pids := h.daemonPIDs("killed")
 		gone := h.start(h.sh("gone", "sleep 1000"))
 		h.start(h.sh("ended", "exit 4"))
-		if e := h.exit("ended"); e.Code != 4 {
+		if e := h.awaitExit("ended"); e.Code != 4 {
 			t.Fatalf("got %+v", e)
 		}
 		h.crash()
@@ -231,75 +231,75 @@ func TestSupervisorCrash(t *testing.T) {
 			_, err := readStat(gone.PID)
 			return err != nil
 		})
-		h.begin()
+		h.startAndConnect()
 
-		e := h.wait("gone")
-		if knowsExits() && (e.Unknown || e.Signal != 9) || !knowsExits() && (!e.Unknown || e.Reboot || e.Message == "") {
+		e := h.pollExit("gone")
+		if kernelKeepsExitStatus() && (e.Unknown || e.Signal != 9) || !kernelKeepsExitStatus() && (!e.Unknown || e.Reboot || e.Message == "") {
 			t.Errorf("what nobody saw ended as %+v", e)
 		}
-		if e := h.wait("ended"); e.Code != 4 || e.Unknown {
+		if e := h.pollExit("ended"); e.Code != 4 || e.Unknown {
 			t.Errorf("what was seen before ended as %+v", e)
 		}
 		if err := h.c.Signal(h.ctx(), "signalled", syscall.SIGTERM); err != nil {
 			t.Error(err)
 		}
-		h.open("go")
-		sig, code := h.wait("signalled"), h.wait("code")
+		h.openGate("go")
+		sig, code := h.pollExit("signalled"), h.pollExit("code")
 		// Another kernel tells only who looks before the task is reaped.
-		if sig.Signal != 15 && !sig.Unknown || code.Code != 5 && !code.Unknown || knowsExits() && (sig.Unknown || code.Unknown) {
+		if sig.Signal != 15 && !sig.Unknown || code.Code != 5 && !code.Unknown || kernelKeepsExitStatus() && (sig.Unknown || code.Unknown) {
 			t.Errorf("got %+v and %+v", sig, code)
 		}
-		if got := h.out("code"); got != "one\ntwo\n" {
+		if got := h.stdout("code"); got != "one\ntwo\n" {
 			t.Errorf("output %q", got)
 		}
 		if err := h.c.Kill(h.ctx(), "killed"); err != nil {
 			t.Error(err)
 		}
-		h.allGone(pids)
-		h.wait("killed")
+		h.wantAllGone(pids)
+		h.pollExit("killed")
 	})
 }
 
 // What a task wrote is kept even when nobody read it and the task ended with no supervisor there.
-func TestOutputOfATaskThatEndedUnwatched(t *testing.T) {
-	h := newHouse(t).begin()
-	st := h.start(h.sh("task", h.gate("go", "echo last words")))
+func TestOutputOfUnsupervisedTaskIsKept(t *testing.T) {
+	h := newHarness(t).startAndConnect()
+	st := h.start(h.sh("task", h.afterGate("go", "echo last words")))
 	h.crash()
-	h.open("go")
+	h.openGate("go")
 	h.eventually("its end", func() bool {
 		s, err := readStat(st.PID)
-		return err != nil || !s.alive()
+		return err != nil || !s.isAlive()
 	})
-	h.begin()
-	h.wait("task")
-	if got := h.out("task"); got != "last words\n" {
+	h.startAndConnect()
+	h.pollExit("task")
+	if got := h.stdout("task"); got != "last words\n" {
 		t.Errorf("output %q", got)
 	}
 }
 
 func TestReboot(t *testing.T) {
-	h := newHouse(t).begin()
+	h := newHarness(t).startAndConnect()
 	st := h.start(h.sh("old", "echo hello; sleep 1000"))
-	h.waitOut("old", "hello")
+	h.waitForOutput("old", "hello")
 	h.crash()
 	syscall.Kill(-st.PID, syscall.SIGKILL)
 	h.rc.BootID = "another"
-	h.begin()
-	if e := h.wait("old"); !e.Unknown || !e.Reboot {
+	h.startAndConnect()
+	if e := h.pollExit("old"); !e.Unknown || !e.Reboot {
 		t.Errorf("got %+v", e)
 	}
 }
 
 func TestInterruptedStart(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		h.start(h.sh("first", "sleep 1000")) // makes the directories and a record to imitate
 		st, err := h.c.List(h.ctx())
 		if err != nil {
 			t.Fatal(err)
 		}
-		syscall.Kill(h.keeperPID(), syscall.SIGSTOP) // one that is away knows nothing, and is not replaced
+		syscall.Kill(h.holderPID(), syscall.SIGSTOP) // one that is away knows nothing, and is not replaced
 		h.crash()
-		syscall.Kill(h.keeperPID(), syscall.SIGKILL)
+		syscall.Kill(h.holderPID(), syscall.SIGKILL)
 		path := journal{dir: filepath.Join(h.rc.Dir, "tasks")}.path("first")
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -316,12 +316,12 @@ func TestInterruptedStart(t *testing.T) {
 		}
 		os.WriteFile(filepath.Join(h.rc.Dir, "tasks", "garbage.json"), []byte(`{"Version":1,`), 0o644)
 		os.WriteFile(filepath.Join(h.rc.Dir, "tasks", "half.json.tmp"), []byte(`{`), 0o644)
-		h.begin()
-		e := h.wait("first")
+		h.startAndConnect()
+		e := h.pollExit("first")
 		if !e.Unknown || !strings.Contains(e.Message, "interrupted") {
 			t.Errorf("got %+v", e)
 		}
-		h.allGone([]int{st[0].PID})
+		h.wantAllGone([]int{st[0].PID})
 		h.c.Forget(h.ctx(), "first")
 		if left, _ := os.ReadDir(filepath.Join(h.rc.Dir, "tasks")); len(left) != 0 {
 			t.Errorf("left in the journal: %v", left)
@@ -330,9 +330,9 @@ func TestInterruptedStart(t *testing.T) {
 }
 
 // checkLines verifies that a writer's output is complete and in order.
-func (h *house) checkLines(id string) {
+func (h *harness) checkLines(id string) {
 	h.t.Helper()
-	n, rest := 0, h.out(id)
+	n, rest := 0, h.stdout(id)
 	for want := firstLine(); len(rest) >= len(want) && rest[:len(want)] == string(want); want.increment() {
 		n++
 		rest = rest[len(want):]
@@ -344,8 +344,8 @@ func (h *house) checkLines(id string) {
 	h.t.Logf("%s: %d lines, none lost, none doubled", id, n)
 }
 
-// writers starts two tasks that write numbered lines into files of odd size, all of which are kept.
-func (h *house) writers() []Spec {
+// startWriters starts two tasks that write numbered lines into files of odd size, all of which are kept.
+func (h *harness) startWriters() []Spec {
 	var all []Spec
 	for _, id := range []string{"w1", "w2"} {
 		s := h.role(id, "lines")
@@ -356,21 +356,21 @@ func (h *house) writers() []Spec {
 	return all
 }
 
-func (h *house) endWriters() {
+func (h *harness) stopWriters() {
 	h.t.Helper()
 	for _, id := range []string{"w1", "w2"} {
 		if err := h.c.Signal(h.ctx(), id, syscall.SIGTERM); err != nil {
 			h.t.Fatal(err)
 		}
-		if e := h.wait(id); e.Code != 0 || e.Signal != 0 {
+		if e := h.pollExit(id); e.Code != 0 || e.Signal != 0 {
 			h.t.Errorf("%s: %+v", id, e)
 		}
 		h.checkLines(id)
 	}
 }
 
-// grown waits until the writers' output has grown.
-func (h *house) grown() {
+// waitForMoreOutput waits until the writers' output has grown.
+func (h *harness) waitForMoreOutput() {
 	h.t.Helper()
 	size := func() (n int64) {
 		names, _ := filepath.Glob(filepath.Join(h.logs, "w?.stdout.*"))
@@ -385,22 +385,22 @@ func (h *house) grown() {
 	h.eventually("more output", func() bool { return size() > before })
 }
 
-func TestOutputIsExactOverCrashes(t *testing.T) {
-	h := newHouse(t).begin()
-	h.writers()
+func TestOutputIsExactAcrossCrashes(t *testing.T) {
+	h := newHarness(t).startAndConnect()
+	h.startWriters()
 	for range 12 {
-		h.grown()
+		h.waitForMoreOutput()
 		h.crash()
-		h.begin()
+		h.startAndConnect()
 	}
-	h.endWriters()
+	h.stopWriters()
 }
 
 // TestUpgradeUnderChurn is not parallel: its writers use CPU for as long as it runs.
 func TestUpgradeUnderChurn(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
-		h.writers()
-		h.start(h.sh("long", "echo $$; "+h.gate("go", "exit 6")))
+	inBothModes(t, func(t *testing.T, h *harness) {
+		h.startWriters()
+		h.start(h.sh("long", "echo $$; "+h.afterGate("go", "exit 6")))
 		supervisor := h.cmd.Process.Pid
 		var mu sync.Mutex
 		want := map[string]int{}
@@ -428,25 +428,25 @@ func TestUpgradeUnderChurn(t *testing.T) {
 			h.connect()
 		}
 		for id, code := range want {
-			if e := h.wait(id); e.Code != code || e.Unknown {
+			if e := h.pollExit(id); e.Code != code || e.Unknown {
 				t.Errorf("%s: want %d, got %+v", id, code, e)
 			}
-			if got := h.out(id); strings.Count(got, "\n") != 1 {
+			if got := h.stdout(id); strings.Count(got, "\n") != 1 {
 				t.Errorf("%s: output %q", id, got)
 			}
 		}
-		h.open("go")
-		if e := h.wait("long"); e.Code != 6 {
+		h.openGate("go")
+		if e := h.pollExit("long"); e.Code != 6 {
 			t.Errorf("got %+v", e)
 		}
-		h.endWriters()
-		h.noZombies()
+		h.stopWriters()
+		h.wantNoZombies()
 	})
 }
 
 func TestUpgradeRefused(t *testing.T) {
-	h := newHouse(t).begin()
-	h.start(h.sh("task", h.gate("go", "exit 2")))
+	h := newHarness(t).startAndConnect()
+	h.start(h.sh("task", h.afterGate("go", "exit 2")))
 	for _, content := range []string{"#!/bin/sh\nexit 1\n", "\x7fELF nonsense"} {
 		os.Remove(h.rc.Executable)
 		if err := os.WriteFile(h.rc.Executable, []byte(content), 0o755); err != nil {
@@ -457,16 +457,16 @@ func TestUpgradeRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	h.open("go")
-	if e := h.exit("task"); e.Code != 2 {
+	h.openGate("go")
+	if e := h.awaitExit("task"); e.Code != 2 {
 		t.Errorf("got %+v", e)
 	}
 }
 
 func TestFullDisk(t *testing.T) {
 	needsRoot(t)
-	h := newHouse(t)
-	h.begin()
+	h := newHarness(t)
+	h.startAndConnect()
 	if err := syscall.Mount("tmpfs", h.logs, "tmpfs", 0, "size=8m"); err != nil {
 		t.Skip("needs a tmpfs mount:", err)
 	}
@@ -488,10 +488,10 @@ func TestFullDisk(t *testing.T) {
 		t.Fatalf("the task does not wait: %+v %v", all, err)
 	}
 	h.crash() // with the disk full
-	h.begin()
+	h.startAndConnect()
 	os.Remove(ballast)
-	h.wait("lines")
-	got := h.out("lines")
+	h.pollExit("lines")
+	got := h.stdout("lines")
 	for i := range lines {
 		line, rest, _ := strings.Cut(got, "\n")
 		if line != fmt.Sprintf("line %012d", i) {
@@ -505,13 +505,13 @@ func TestFullDisk(t *testing.T) {
 	h.c.conn.Close()
 }
 
-func TestRotationBoundsTheDisk(t *testing.T) {
-	h := newHouse(t).begin()
+func TestRotationLimitsDiskUsage(t *testing.T) {
+	h := newHarness(t).startAndConnect()
 	const size = 64 << 20
 	s := h.role("flood", "flood", "BYTES="+strconv.Itoa(size))
 	s.Stdout.MaxBytes, s.Stdout.MaxFiles = 1_000_003, 3
 	h.start(s)
-	if e := h.exit("flood"); e.Code != 0 {
+	if e := h.awaitExit("flood"); e.Code != 0 {
 		t.Errorf("got %+v", e)
 	}
 	last := size / 1_000_003
@@ -533,7 +533,7 @@ func TestRotationBoundsTheDisk(t *testing.T) {
 	s.Env = append(s.Env, "BYTES=65536")
 	s.Env[0] = "BYTES=65536"
 	h.start(s)
-	h.exit(s.ID)
+	h.awaitExit(s.ID)
 	st, err := os.Stat(filepath.Join(h.logs, "flood.stdout."+strconv.Itoa(last)))
 	if err != nil || st.Size() != size-int64(last)*1_000_003+65536 {
 		t.Errorf("the next attempt did not go on: %v %v", st, err)

@@ -29,44 +29,44 @@ type Errand struct {
 func (c *Client) Run(ctx context.Context, e Errand) (Exit, error) {
 	pid := 0
 	if e.Terminal != nil {
-		pid = c.process(ctx, e.Spec.ID)
+		pid = c.mainPID(ctx, e.Spec.ID)
 	}
-	s, err := openStreams(e, pid)
+	s, err := openExecStreams(e, pid)
 	if err != nil {
 		return Exit{}, &TaskError{"exec in", e.Spec.ID, err}
 	}
 	defer s.close()
-	over := make(chan Exit, 1)
+	done := make(chan Exit, 1)
 	c.mu.Lock()
-	c.last++
-	id := c.last
-	c.errands[id] = over
+	c.lastID++
+	id := c.lastID
+	c.execs[id] = done
 	c.mu.Unlock()
 	defer func() {
 		c.mu.Lock()
-		delete(c.errands, id)
+		delete(c.execs, id)
 		c.mu.Unlock()
 	}()
 	// Without ctx: whether it has begun must be known, for it to be ended.
-	_, err = c.call(context.WithoutCancel(ctx), request{Verb: verbRun, Spec: &e.Spec, Errand: id, Files: s.paths(e.Terminal != nil), Terminal: e.Terminal != nil})
-	s.closeTheirs()
+	_, err = c.call(context.WithoutCancel(ctx), request{Verb: verbExec, Spec: &e.Spec, ExecID: id, Files: s.paths(e.Terminal != nil), Terminal: e.Terminal != nil})
+	s.closeChildEnds()
 	if err != nil {
 		return Exit{}, err
 	}
-	defer context.AfterFunc(ctx, s.closeOurs)() // somebody else may have been given the command's ends
-	s.copy(e)
+	defer context.AfterFunc(ctx, s.closeParentEnds)() // somebody else may have been given the command's ends
+	s.startCopying(e)
 	if e.Terminal != nil {
 		stop := make(chan struct{})
-		s.in.Go(func() { s.follow(e.Terminal, stop) })
+		s.in.Go(func() { s.forwardResizes(e.Terminal, stop) })
 		defer close(stop)
 	}
 	var exit Exit
 	select {
-	case exit = <-over:
+	case exit = <-done:
 	case <-ctx.Done():
-		if _, err = c.call(context.WithoutCancel(ctx), request{Verb: verbDismiss, Errand: id}); err == nil {
+		if _, err = c.call(context.WithoutCancel(ctx), request{Verb: verbCancelExec, ExecID: id}); err == nil {
 			select {
-			case <-over:
+			case <-done:
 			case <-c.done:
 			}
 		}
@@ -81,8 +81,8 @@ func (c *Client) Run(ctx context.Context, e Errand) (Exit, error) {
 	return exit, nil
 }
 
-// process is a task's main process, or 0: then its terminal is one of the machine's.
-func (c *Client) process(ctx context.Context, id string) int {
+// mainPID is a task's main process, or 0: then its terminal is one of the machine's.
+func (c *Client) mainPID(ctx context.Context, id string) int {
 	all, _ := c.List(ctx) // the command's start says what is wrong
 	i := slices.IndexFunc(all, func(s Status) bool { return s.ID == id && s.Exit == nil })
 	if i < 0 {
@@ -91,36 +91,36 @@ func (c *Client) process(ctx context.Context, id string) int {
 	return all[i].PID
 }
 
-// streams are the pipes between a command and whoever waits for it.
-type streams struct {
-	theirs, ours [3]*os.File // nil where there is nothing to move
-	stdin        io.Closer
-	in, out      sync.WaitGroup
+// execStreams are the pipes between a command and whoever waits for it.
+type execStreams struct {
+	child, parent [3]*os.File // nil where there is nothing to move
+	stdin         io.Closer
+	in, out       sync.WaitGroup
 }
 
-func openStreams(e Errand, pid int) (s *streams, err error) {
-	s = &streams{}
+func openExecStreams(e Errand, pid int) (s *execStreams, err error) {
+	s = &execStreams{}
 	if e.Terminal != nil {
 		if e.Stdin != nil {
 			s.stdin = e.Stdin
 		}
-		if s.ours[0], s.theirs[0], err = openTerminal(pid); err != nil {
+		if s.parent[0], s.child[0], err = openTerminal(pid); err != nil {
 			return nil, err
 		}
 		select { // the command may ask at once
 		case size := <-e.Terminal:
-			resize(s.ours[0], size)
+			resizeTerminal(s.parent[0], size)
 		default:
 		}
 		return s, nil
 	}
 	if e.Stdin != nil {
 		s.stdin = e.Stdin
-		s.theirs[0], s.ours[0], err = os.Pipe()
+		s.child[0], s.parent[0], err = os.Pipe()
 	}
 	for i, w := range []io.Writer{e.Stdout, e.Stderr} {
 		if w != nil && err == nil {
-			s.ours[i+1], s.theirs[i+1], err = os.Pipe()
+			s.parent[i+1], s.child[i+1], err = os.Pipe()
 		}
 	}
 	if err != nil {
@@ -131,11 +131,11 @@ func openStreams(e Errand, pid int) (s *streams, err error) {
 }
 
 // paths are where the supervisor finds the command's ends.
-func (s *streams) paths(terminal bool) (all [3]string) {
-	for i, f := range s.theirs {
+func (s *execStreams) paths(terminal bool) (all [3]string) {
+	for i, f := range s.child {
 		all[i] = os.DevNull
 		if terminal && i > 0 {
-			f = s.theirs[0]
+			f = s.child[0]
 		}
 		if f != nil {
 			all[i] = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), f.Fd())
@@ -144,74 +144,74 @@ func (s *streams) paths(terminal bool) (all [3]string) {
 	return all
 }
 
-func (s *streams) closeTheirs() {
-	for _, f := range s.theirs {
+func (s *execStreams) closeChildEnds() {
+	for _, f := range s.child {
 		if f != nil {
 			f.Close()
 		}
 	}
 }
 
-// endOfInput is what somebody types who has nothing more to say.
-const endOfInput = 4
+// ctrlD is what somebody types who has nothing more to say.
+const ctrlD = 4
 
-// copy moves what is read and written until either side has ended.
-func (s *streams) copy(e Errand) {
+// startCopying moves what is read and written until either side has ended.
+func (s *execStreams) startCopying(e Errand) {
 	if e.Terminal != nil {
 		if e.Stdin != nil {
 			s.in.Go(func() {
-				if _, err := io.Copy(s.ours[0], e.Stdin); err == nil {
-					s.ours[0].Write([]byte{endOfInput})
+				if _, err := io.Copy(s.parent[0], e.Stdin); err == nil {
+					s.parent[0].Write([]byte{ctrlD})
 				}
 			})
 		}
-		s.out.Go(func() { io.Copy(cmp.Or(e.Stdout, io.Discard), s.ours[0]) }) // which ends with an error when nobody has the terminal any more
+		s.out.Go(func() { io.Copy(cmp.Or(e.Stdout, io.Discard), s.parent[0]) }) // which ends with an error when nobody has the terminal any more
 		return
 	}
 	if e.Stdin != nil {
 		s.in.Go(func() {
-			io.Copy(s.ours[0], e.Stdin) // whoever stopped reading wants no more
-			s.ours[0].Close()
+			io.Copy(s.parent[0], e.Stdin) // whoever stopped reading wants no more
+			s.parent[0].Close()
 		})
 	}
 	for i, w := range []io.Writer{e.Stdout, e.Stderr} {
 		if w != nil {
 			s.out.Go(func() {
-				io.Copy(w, s.ours[i+1])
-				s.ours[i+1].Close() // the command hears of a write that failed
+				io.Copy(w, s.parent[i+1])
+				s.parent[i+1].Close() // the command hears of a write that failed
 			})
 		}
 	}
 }
 
 // close ends all that is still moved.
-func (s *streams) close() {
-	s.closeTheirs()
+func (s *execStreams) close() {
+	s.closeChildEnds()
 	if s.stdin != nil {
 		s.stdin.Close()
 	}
-	s.closeOurs()
+	s.closeParentEnds()
 	s.in.Wait()
 	s.out.Wait()
 }
 
-// follow gives the terminal the sizes that come.
-func (s *streams) follow(sizes <-chan cluster.TerminalSize, stop <-chan struct{}) {
+// forwardResizes gives the terminal the sizes that come.
+func (s *execStreams) forwardResizes(sizes <-chan cluster.TerminalSize, stop <-chan struct{}) {
 	for {
 		select {
 		case size, more := <-sizes:
 			if !more {
 				return
 			}
-			resize(s.ours[0], size)
+			resizeTerminal(s.parent[0], size)
 		case <-stop:
 			return
 		}
 	}
 }
 
-func (s *streams) closeOurs() {
-	for _, f := range s.ours {
+func (s *execStreams) closeParentEnds() {
+	for _, f := range s.parent {
 		if f != nil {
 			f.Close()
 		}

@@ -24,24 +24,24 @@ func Settle() {
 		return
 	}
 	defer file.Close()
-	for _, m := range untouched(file, program) {
+	for _, m := range cleanMappings(file, program) {
 		_, _, _ = unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED) // if it fails, they stay
 	}
 }
 
-// mapping is a part of a process's memory.
-type mapping struct{ start, end uintptr }
+// memoryMapping is a part of a process's memory.
+type memoryMapping struct{ start, end uintptr }
 
-// untouched are the mappings of the file in a process's smaps that hold nothing but what the file does, and never will.
-func untouched(smaps io.Reader, path string) (all []mapping) {
-	var m mapping // whose lines these are, if it is the file's
+// cleanMappings are the mappings of the file in a process's smaps that hold nothing but what the file does, and never will.
+func cleanMappings(smaps io.Reader, path string) (all []memoryMapping) {
+	var m memoryMapping // whose lines these are, if it is the file's
 	for lines := bufio.NewScanner(smaps); lines.Scan(); {
 		line := lines.Text()
-		var next mapping
-		var rights string
-		if n, _ := fmt.Sscanf(line, "%x-%x %s", &next.start, &next.end, &rights); n == 3 {
-			m = mapping{}
-			if strings.HasSuffix(line, " "+path) && strings.HasPrefix(rights, "r-") {
+		var next memoryMapping
+		var perms string
+		if n, _ := fmt.Sscanf(line, "%x-%x %s", &next.start, &next.end, &perms); n == 3 {
+			m = memoryMapping{}
+			if strings.HasSuffix(line, " "+path) && strings.HasPrefix(perms, "r-") {
 				m = next
 			}
 		} else if fields := strings.Fields(line); m.end > 0 && len(fields) == 3 && fields[0] == "Anonymous:" && fields[1] == "0" {

@@ -16,14 +16,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errand runs a shell script in the task, for the house's agent, and returns the PID of something that it started in a session of its own.
-func (h *house) errand(task string, number uint64) int {
+// startExec runs a shell script in the task, for the house's agent, and returns the PID of something that it started in a session of its own.
+func (h *harness) startExec(task string, number uint64) int {
 	h.t.Helper()
 	file := filepath.Join(h.logs, "errand-"+strconv.FormatUint(number, 10))
 	spec := h.sh(task, "trap '' HUP; setsid sh -c 'echo $$ >"+file+".new; mv "+file+".new "+file+"; exec sleep 1000' & wait")
 	spec.Stdout, spec.Stderr = Output{}, Output{}
 	null := os.DevNull
-	if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &spec, Errand: number, Files: [3]string{null, null, null}}); err != nil {
+	if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: number, Files: [3]string{null, null, null}}); err != nil {
 		h.t.Fatal(err)
 	}
 	pid := 0
@@ -35,53 +35,53 @@ func (h *house) errand(task string, number uint64) int {
 	return pid
 }
 
-// TestErrandsEndWithWhoWantsThem: with their agent, and with their supervisor once there is another. The task goes on.
-func TestErrandsEndWithWhoWantsThem(t *testing.T) {
-	for name, change := range map[string]func(*house){"root": func(*house) {}, "nobody": nobody} {
+// TestExecEndsWithAgent: with their agent, and with their supervisor once there is another. The task goes on.
+func TestExecEndsWithAgent(t *testing.T) {
+	for name, change := range map[string]func(*harness){"root": func(*harness) {}, "nobody": asNobody} {
 		t.Run(name, func(t *testing.T) {
-			h := newHouse(t, change).begin()
+			h := newHarness(t, change).startAndConnect()
 			st := h.start(h.sh("web", "exec sleep 1000"))
-			left, stays := h.errand("web", 1), h.errand("web", 2)
-			if _, err := h.c.call(h.ctx(), request{Verb: verbDismiss, Errand: 1}); err != nil {
+			left, stays := h.startExec("web", 1), h.startExec("web", 2)
+			if _, err := h.c.call(h.ctx(), request{Verb: verbCancelExec, ExecID: 1}); err != nil {
 				t.Fatal(err)
 			}
-			if alive(left) || !alive(stays) || !alive(st.PID) {
-				t.Errorf("after the end of one it lives: %v, the other: %v, the task: %v", alive(left), alive(stays), alive(st.PID))
+			if isAlive(left) || !isAlive(stays) || !isAlive(st.PID) {
+				t.Errorf("after the end of one it lives: %v, the other: %v, the task: %v", isAlive(left), isAlive(stays), isAlive(st.PID))
 			}
 			h.c.call(h.ctx(), request{Verb: verbTestExit, Signal: 3})
-			h.eventually("the end of an agent's commands", func() bool { return !alive(stays) })
+			h.eventually("the end of an agent's commands", func() bool { return !isAlive(stays) })
 			h.connect()
-			stray, grouped := h.errand("web", 1), h.c.Mode().Cgroup
+			stray, grouped := h.startExec("web", 1), h.c.Mode().Cgroup
 			h.crash()
-			h.begin()
-			if grouped && alive(stray) {
+			h.startAndConnect()
+			if grouped && isAlive(stray) {
 				t.Error("a command outlives its supervisor and the next")
 			}
-			if !alive(st.PID) {
+			if !isAlive(st.PID) {
 				t.Error("the task has ended")
 			}
 			if err := h.c.Kill(h.ctx(), "web"); err != nil {
 				t.Fatal(err)
 			}
-			h.wait("web")
-			if alive(stray) {
+			h.pollExit("web")
+			if isAlive(stray) {
 				t.Error("a command outlives its task")
 			}
 			spec := h.sh("web", "true")
-			if _, err := h.c.call(h.ctx(), request{Verb: verbRun, Spec: &spec, Errand: 5}); !errors.Is(err, ErrEnded) {
+			if _, err := h.c.call(h.ctx(), request{Verb: verbExec, Spec: &spec, ExecID: 5}); !errors.Is(err, ErrEnded) {
 				t.Errorf("exec in a task that has exited: %v", err)
 			}
 		})
 	}
 }
 
-// TestUpgradeWithACommandInATask: the agent before it must not wait for an end of which nobody will tell it.
-func TestUpgradeWithACommandInATask(t *testing.T) {
-	both(t, func(t *testing.T, h *house) {
+// TestUpgradeDuringExec: the agent before it must not wait for an end of which nobody will tell it.
+func TestUpgradeDuringExec(t *testing.T) {
+	inBothModes(t, func(t *testing.T, h *harness) {
 		h.start(h.sh("web", "exec sleep 1000"))
-		begun, over := filepath.Join(h.logs, "begun"), filepath.Join(h.logs, "over")
+		begun, done := filepath.Join(h.logs, "begun"), filepath.Join(h.logs, "over")
 		spec := h.sh("web", ">"+begun+"; exec sleep 1000")
-		frame, err := encodeFrame(request{Verb: verbTestRun, Spec: &spec, Task: over})
+		frame, err := encodeFrame(request{Verb: verbTestRun, Spec: &spec, Task: done})
 		if err == nil {
 			_, err = h.c.conn.Write(frame)
 		}
@@ -92,20 +92,20 @@ func TestUpgradeWithACommandInATask(t *testing.T) {
 		h.eventually("a command in the task", func() bool { return there(begun) })
 		before := h.agentPID()
 		h.cmd.Process.Signal(syscall.SIGHUP)
-		h.eventually("the end of the agent", func() bool { return !alive(before) })
-		if !there(over) {
+		h.eventually("the end of the agent", func() bool { return !isAlive(before) })
+		if !there(done) {
 			t.Error("it had to be killed, as it waited for its command")
 		}
 	})
 }
 
-// TestExecBeforeACommandHasBegun has one supervisor go on with the connection of another, which has not answered yet.
-func TestExecBeforeACommandHasBegun(t *testing.T) {
+// TestReexecBeforeExecStarts has one supervisor go on with the connection of another, which has not answered yet.
+func TestReexecBeforeExecStarts(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := unix.Dup(pair[0])
+	replay, err := unix.Dup(pair[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,23 +121,23 @@ func TestExecBeforeACommandHasBegun(t *testing.T) {
 		})
 		return x
 	}
-	old, next, agent := open(pair[0]), open(again), open(pair[1])
-	old.s.gate.Lock()
-	defer old.s.gate.Unlock()
-	old.begin(nil)
+	old, next, agent := open(pair[0]), open(replay), open(pair[1])
+	old.s.reexecMu.Lock()
+	defer old.s.reexecMu.Unlock()
+	old.start(nil)
 	c := newClient(agent.conn)
 	failed := make(chan error)
 	go func() {
 		_, err := c.Run(context.Background(), Errand{Spec: Spec{ID: "web", Command: "true"}})
 		failed <- err
 	}()
-	(&house{t: t}).eventually("the request", func() bool {
-		old.writing.Lock()
-		defer old.writing.Unlock()
+	(&harness{t: t}).eventually("the request", func() bool {
+		old.writeMu.Lock()
+		defer old.writeMu.Unlock()
 		return len(old.pending) > 0
 	})
 	old.suspend()
-	next.begin(slices.Collect(maps.Values(old.pending)))
+	next.start(slices.Collect(maps.Values(old.pending)))
 	if err := <-failed; err == nil || !strings.Contains(err.Error(), "run the command again") {
 		t.Errorf("got %v", err)
 	}

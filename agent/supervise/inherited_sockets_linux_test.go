@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// echo answers packets with the number of this process, on the socket of the agent before or on a new one, whose address it writes into the file.
-func echo(c *Client, file string) error {
+// startEchoServer answers packets with the number of this process, on the socket of the agent before or on a new one, whose address it writes into the file.
+func startEchoServer(c *Client, file string) error {
 	left := LeftSockets()
 	defer left.Close()
 	if all := left.Packets("echo"); len(all) == 1 {
-		return answer(c, all[0])
+		return serveEcho(c, all[0])
 	}
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -25,10 +25,10 @@ func echo(c *Client, file string) error {
 	if err := os.WriteFile(file, []byte(conn.LocalAddr().String()), 0o600); err != nil {
 		return err
 	}
-	return answer(c, conn)
+	return serveEcho(c, conn)
 }
 
-func answer(c *Client, conn net.PacketConn) error {
+func serveEcho(c *Client, conn net.PacketConn) error {
 	raw, err := conn.(*net.UDPConn).SyscallConn()
 	if err != nil {
 		return err
@@ -51,8 +51,8 @@ func answer(c *Client, conn net.PacketConn) error {
 }
 
 // What is sent to a socket of the agent while there is none is answered by the next one, also when the supervisor has become another program meanwhile.
-func TestSocketsOutliveTheAgent(t *testing.T) {
-	h := newHouse(t, func(h *house) { h.rc.AgentArgs = []string{"echo"} }).begin()
+func TestSocketsOutliveAgent(t *testing.T) {
+	h := newHarness(t, func(h *harness) { h.rc.AgentArgs = []string{"echo"} }).startAndConnect()
 	address, err := os.ReadFile(h.rc.Socket + ".udp")
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestSocketsOutliveTheAgent(t *testing.T) {
 	if deadline, ok := h.ctx().Deadline(); ok {
 		_ = conn.SetDeadline(deadline)
 	}
-	ask := func() string {
+	do := func() string {
 		t.Helper()
 		buffer := make([]byte, 10)
 		if _, err := conn.Write([]byte("?")); err != nil {
@@ -77,9 +77,9 @@ func TestSocketsOutliveTheAgent(t *testing.T) {
 		}
 		return string(buffer[:n])
 	}
-	first := ask()
+	first := do()
 	h.crashAgent(1)
-	second := ask()
+	second := do()
 	if second == first || second != strconv.Itoa(h.agentPID()) {
 		t.Errorf("%s answered, and %s after it was gone", first, second)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestOnlyWhatAFileHoldsIsGivenBack(t *testing.T) {
+func TestCleanMappings(t *testing.T) {
 	const smaps = `00400000-01001000 r-xp 00000000 fe:00 12 /opt/my cluster
 Rss:                8000 kB
 Anonymous:             0 kB
@@ -20,26 +20,26 @@ Anonymous:             0 kB
 7f0000000000-7f0000001000 r--p 00000000 fe:00 13 /opt/other
 Anonymous:             0 kB
 `
-	if got := untouched(strings.NewReader(smaps), "/opt/my cluster"); !slices.Equal(got, []mapping{{0x400000, 0x1001000}}) {
+	if got := cleanMappings(strings.NewReader(smaps), "/opt/my cluster"); !slices.Equal(got, []memoryMapping{{0x400000, 0x1001000}}) {
 		t.Errorf("%x", got)
 	}
 }
 
-func TestAProcessGoesOnAfterItSettled(t *testing.T) {
-	before := mapped(t)
+func TestSettleReleasesMemory(t *testing.T) {
+	before := residentFileBytes(t)
 	Settle()
-	if after := mapped(t); after >= before {
+	if after := residentFileBytes(t); after >= before {
 		t.Errorf("%d bytes of the program are mapped, %d were before", after, before)
 	}
 }
 
-// mapped is how much of files this process has in memory.
-func mapped(t *testing.T) (bytes int64) {
+// residentFileBytes is how much of files this process has in memory.
+func residentFileBytes(t *testing.T) (bytes int64) {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
 		t.Fatal(err)
 	}
-	pages, ok := number(strings.Fields(string(text))[2])
+	pages, ok := parseUint32(strings.Fields(string(text))[2])
 	if !ok {
 		t.Fatalf("%s", text)
 	}

@@ -32,7 +32,7 @@ func TestRestartDelay(t *testing.T) {
 	if want := []time.Duration{100, 200, 400, 800, 1600, 3200, 5000, 5000}; !slices.Equal(got, want) {
 		t.Errorf("crashing at once: %d", got)
 	}
-	if d := restartDelay(5*time.Second, settled); d != restartMin {
+	if d := restartDelay(5*time.Second, stableUptime); d != minRestartDelay {
 		t.Errorf("crashing late: %v", d)
 	}
 }
@@ -40,7 +40,7 @@ func TestRestartDelay(t *testing.T) {
 func TestParseStat(t *testing.T) {
 	line := "42 (a) b (c) Z 7 8 9 0 -1 4228364 0 0 0 0 3 4 0 0 20 0 1 0 123456 0 5 18446744073709551615 0 0 0 0 0 0 0 0 0 0 0 0 17 0 0 0 0 0 0 0 0 0 0 0 0 0 256\n"
 	got, err := parseStat(line)
-	want := stat{pid: 42, ppid: 7, pgrp: 8, session: 9, state: 'Z', start: 123456, ticks: 7, rss: 5, status: 256}
+	want := procStat{pid: 42, ppid: 7, pgrp: 8, session: 9, state: 'Z', start: 123456, ticks: 7, rss: 5, status: 256}
 	if err != nil || got != want {
 		t.Errorf("got %+v, %v", got, err)
 	}
@@ -65,9 +65,9 @@ func TestFileName(t *testing.T) {
 	}
 }
 
-func TestErrorsCrossTheWire(t *testing.T) {
+func TestWireErrorRoundTrip(t *testing.T) {
 	for _, err := range []error{ErrUnknownTask, ErrEnded, errors.New("other")} {
-		b, _ := json.Marshal(toWire(fmt.Errorf("verb: %w", err)))
+		b, _ := json.Marshal(toWireError(fmt.Errorf("verb: %w", err)))
 		got := new(wireError)
 		if json.Unmarshal(b, got) != nil || got.Error() != "verb: "+err.Error() {
 			t.Errorf("%v arrived as %v", err, got)
@@ -76,12 +76,12 @@ func TestErrorsCrossTheWire(t *testing.T) {
 			t.Errorf("%v arrived as something else", err)
 		}
 	}
-	b, _ := json.Marshal(toWire(&TaskError{"start", "x/web/1", fmt.Errorf("its program: %w", ErrUnrunnable)}))
+	b, _ := json.Marshal(toWireError(&TaskError{"start", "x/web/1", fmt.Errorf("its program: %w", ErrUnrunnable)}))
 	got := new(wireError)
 	if err := json.Unmarshal(b, got); err != nil {
 		t.Fatal(err)
 	}
-	of, ok := errors.AsType[*TaskError](got.local())
+	of, ok := errors.AsType[*TaskError](got.toError())
 	if !ok || of.Error() != got.Text || of.Err.Error() != "its program: the command cannot be executed" || !errors.Is(of, ErrUnrunnable) || got.Text != `start task "x/web/1": its program: the command cannot be executed` {
 		t.Errorf("it arrived as %#v", of)
 	}
@@ -93,8 +93,8 @@ func FuzzFrames(f *testing.F) {
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		whole := frames{from: bytes.NewReader(b)}
-		pieces := frames{from: iotest.OneByteReader(bytes.NewReader(b))}
+		whole := frameReader{from: bytes.NewReader(b)}
+		pieces := frameReader{from: iotest.OneByteReader(bytes.NewReader(b))}
 		for {
 			x, errX := whole.next()
 			y, errY := pieces.next()
@@ -110,14 +110,14 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-func TestFramesSurviveAnInterruption(t *testing.T) {
+func TestFrameReaderResumes(t *testing.T) {
 	frame, err := encodeFrame(request{ID: 7, Verb: verbList})
 	if err != nil {
 		t.Fatal(err)
 	}
 	two := append(slices.Clone(frame), frame...)
 	for cut := range two {
-		first := frames{from: bytes.NewReader(two[:cut])}
+		first := frameReader{from: bytes.NewReader(two[:cut])}
 		n := 0
 		for {
 			if _, err := first.next(); err != nil {
@@ -125,7 +125,7 @@ func TestFramesSurviveAnInterruption(t *testing.T) {
 			}
 			n++
 		}
-		second := frames{from: bytes.NewReader(two[cut:]), rest: first.rest}
+		second := frameReader{from: bytes.NewReader(two[cut:]), rest: first.rest}
 		for {
 			if _, err := second.next(); err != nil {
 				break
@@ -139,7 +139,7 @@ func TestFramesSurviveAnInterruption(t *testing.T) {
 }
 
 func FuzzRecord(f *testing.F) {
-	good, _ := json.Marshal(&record{Version: 1, Spec: Spec{ID: "a", Command: "b"}, PID: 7, Start: 8, Exit: &Exit{Code: 3}, Final: true})
+	good, _ := json.Marshal(&taskRecord{Version: 1, Spec: Spec{ID: "a", Command: "b"}, PID: 7, Start: 8, Exit: &Exit{Code: 3}, Final: true})
 	f.Add(good)
 	f.Add([]byte(`{"Version":1,"Spec":{"ID":"a","Command":"b"},"Cgroup":"../.."}`))
 	f.Add([]byte(`{"Version":99}`))
@@ -151,21 +151,21 @@ func FuzzRecord(f *testing.F) {
 		if strings.Contains(r.Cgroup, "/") || r.PID == 1 || r.PID < 0 || r.Final && r.Exit == nil {
 			t.Errorf("accepted %+v", r)
 		}
-		again, err := json.Marshal(r)
+		replay, err := json.Marshal(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		r2, err := decodeRecord(again)
+		r2, err := decodeRecord(replay)
 		if err != nil || !reflect.DeepEqual(r, r2) {
 			t.Errorf("%+v became %+v, %v", r, r2, err)
 		}
 	})
 }
 
-func TestJournalRefusesTheFuture(t *testing.T) {
+func TestJournalRejectsNewerVersion(t *testing.T) {
 	j := journal{dir: t.TempDir()}
 	os.WriteFile(filepath.Join(j.dir, "x.json"), []byte(`{"Version":99}`), 0o600)
-	if _, err := j.read(nil); !errors.Is(err, errNewer) {
+	if _, err := j.read(nil); !errors.Is(err, errNewerVersion) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -201,7 +201,7 @@ func readAll(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-var limited = Spec{ID: "t", Command: "x", CPUShares: 1000, CPUHardLimit: 250, MemoryLimit: 64 << 20, MemoryLow: 32 << 20, PidsLimit: 100}
+var limitedSpec = Spec{ID: "t", Command: "x", CPUShares: 1000, CPUHardLimit: 250, MemoryLimit: 64 << 20, MemoryLow: 32 << 20, PidsLimit: 100}
 
 func TestCgroupVersion2(t *testing.T) {
 	at := t.TempDir()
@@ -215,14 +215,14 @@ func TestCgroupVersion2(t *testing.T) {
 		t.Errorf("controllers %v", got)
 	}
 	g := c.group("t")
-	if err := g.open(limited); err != nil {
+	if err := g.create(limitedSpec); err != nil {
 		t.Fatal(err)
 	}
-	if err := g.enter(); err != nil {
+	if err := g.enterThread(); err != nil {
 		t.Fatal(err)
 	}
 	var attr syscall.SysProcAttr
-	fd, err := g.place(&attr)
+	fd, err := g.setCloneTarget(&attr)
 	if err != nil || !attr.UseCgroupFD || attr.CgroupFD != fd {
 		t.Errorf("place: %v %+v", err, attr)
 	}
@@ -252,9 +252,9 @@ func TestCgroupVersion2(t *testing.T) {
 		"cgroup.procs":   "",
 		"cgroup.kill":    "",
 	} {
-		os.WriteFile(filepath.Join(g.unified(), name), []byte(content), 0o644)
+		os.WriteFile(filepath.Join(g.unifiedDir(), name), []byte(content), 0o644)
 	}
-	st, err := tree{group: g}.stats()
+	st, err := processTree{cgroup: g}.stats()
 	wantStats := Stats{CPU: 5 * time.Second, Memory: 4096, MemoryCurrent: 12288, Pids: 6, Throttled: 7 * time.Millisecond, ThrottledN: 3, OOMKills: 1}
 	if err != nil || st != wantStats {
 		t.Errorf("stats %+v, %v", st, err)
@@ -262,19 +262,19 @@ func TestCgroupVersion2(t *testing.T) {
 	if n := g.oomKills(); n != 1 {
 		t.Errorf("%d processes killed for memory", n)
 	}
-	if n, err := g.strike(); n != 0 || err != nil {
+	if n, err := g.kill(); n != 0 || err != nil {
 		t.Errorf("strike at nothing: %d %v", n, err)
 	}
-	os.WriteFile(filepath.Join(g.unified(), "cgroup.events"), []byte("populated 1\nfrozen 0\n"), 0o644)
-	if n, err := g.strike(); n != 1 || err != nil {
+	os.WriteFile(filepath.Join(g.unifiedDir(), "cgroup.events"), []byte("populated 1\nfrozen 0\n"), 0o644)
+	if n, err := g.kill(); n != 1 || err != nil {
 		t.Errorf("strike at one that is just ending: %d %v", n, err)
 	}
-	os.Mkdir(filepath.Join(g.unified(), "below"), 0o755)
-	os.WriteFile(filepath.Join(g.unified(), "below", "cgroup.procs"), []byte("999999999\n"), 0o644)
-	if n, err := g.strike(); n != 1 || err != nil {
+	os.Mkdir(filepath.Join(g.unifiedDir(), "below"), 0o755)
+	os.WriteFile(filepath.Join(g.unifiedDir(), "below", "cgroup.procs"), []byte("999999999\n"), 0o644)
+	if n, err := g.kill(); n != 1 || err != nil {
 		t.Errorf("strike at one in a group below: %d %v", n, err)
 	}
-	if b, _ := os.ReadFile(filepath.Join(g.unified(), "cgroup.kill")); string(b) != "1" {
+	if b, _ := os.ReadFile(filepath.Join(g.unifiedDir(), "cgroup.kill")); string(b) != "1" {
 		t.Errorf("cgroup.kill has %q", b)
 	}
 }
@@ -322,8 +322,8 @@ func TestCgroupVersion2Unit(t *testing.T) {
 		t.Errorf("written:\n%q\nwant:\n%q", got, want)
 	}
 	// A task from when a supervisor was started by hand is still found where it is.
-	if g := c.at(filepath.Join(at, "cluster-x")).group("t"); g.unified() != filepath.Join(at, "cluster-x/t") || c.group("t").unified() != filepath.Join(unit, "cluster-x/t") {
-		t.Errorf("groups %s and %s", g.unified(), c.group("t").unified())
+	if g := c.withUnifiedParent(filepath.Join(at, "cluster-x")).group("t"); g.unifiedDir() != filepath.Join(at, "cluster-x/t") || c.group("t").unifiedDir() != filepath.Join(unit, "cluster-x/t") {
+		t.Errorf("groups %s and %s", g.unifiedDir(), c.group("t").unifiedDir())
 	}
 }
 
@@ -334,30 +334,30 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 	unit := filepath.Join(at, "system.slice/cluster-tasks.service")
 	os.MkdirAll(unit, 0o755)
 	proc := fakeProc(t, at, "30 1 0:26 / AT rw,nosuid - cgroup2 cgroup2 rw\n", "0::/system.slice/cluster-tasks.service\n")
-	look := func(inside bool, unified string, abroad bool) {
+	check := func(inside bool, unified string, abroad bool) {
 		t.Helper()
 		c, reason := openCgroups(proc, "cluster-x", inside, os.O_CREATE)
-		if c == nil || reason != "" || c.unified != unified || c.abroad != abroad {
+		if c == nil || reason != "" || c.unified != unified || c.outsideUnit != abroad {
 			t.Errorf("inside %v: got %+v, %s", inside, c, reason)
 		}
 	}
-	look(false, filepath.Join(at, "cluster-x"), true)
-	look(true, filepath.Join(at, "cluster-x"), true) // nobody says that the group is ours to divide
+	check(false, filepath.Join(at, "cluster-x"), true)
+	check(true, filepath.Join(at, "cluster-x"), true) // nobody says that the group is ours to divide
 	if err := unix.Setxattr(unit, "user.delegate", []byte("1"), 0); err != nil {
 		t.Skip("needs a file system with attributes for temporary files:", err)
 	}
-	look(false, filepath.Join(at, "cluster-x"), true)
-	look(true, filepath.Join(unit, "cluster-x"), false)
+	check(false, filepath.Join(at, "cluster-x"), true)
+	check(true, filepath.Join(unit, "cluster-x"), false)
 }
 
 // The kernel refuses to hand some controllers down from a group with processes in it, and with others lets no process begin below.
-func TestProcessesInTheWayAreMoved(t *testing.T) {
+func TestProcessesAreMovedToLeaf(t *testing.T) {
 	needsRoot(t)
 	mounts, err := cgroupMounts("/proc/self/mountinfo")
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := slices.IndexFunc(mounts, func(m mount) bool { return m.v2 })
+	i := slices.IndexFunc(mounts, func(m cgroupMount) bool { return m.v2 })
 	if i < 0 {
 		t.Skip("no unified hierarchy is mounted")
 	}
@@ -367,7 +367,7 @@ func TestProcessesInTheWayAreMoved(t *testing.T) {
 	if len(names) == 0 {
 		t.Skip("all controllers are in old hierarchies")
 	}
-	c := &cgroups{}
+	c := &cgroupManager{}
 	for _, name := range names {
 		if err := c.write(filepath.Join(top, "cgroup.subtree_control"), "+"+name); err != nil {
 			t.Skip("controllers are not ours:", err)
@@ -396,36 +396,36 @@ func TestProcessesInTheWayAreMoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			if err := rmdirs(parent); err != nil {
+			if err := removeDirTree(parent); err != nil {
 				t.Error(err)
 			}
 		})
-		ours := filepath.Join(parent, "cluster-x")
-		if err := os.MkdirAll(filepath.Join(ours, "task"), 0o755); err != nil {
+		own := filepath.Join(parent, "cluster-x")
+		if err := os.MkdirAll(filepath.Join(own, "task"), 0o755); err != nil {
 			t.Fatal(err)
 		}
 		cmd := begin(parent)
-		c := &cgroups{}
-		c.enable(parent, ours, name)
+		c := &cgroupManager{}
+		c.enable(parent, own, name)
 		if c.reason != "" || !slices.Equal(c.enabled, []string{name}) {
 			t.Errorf("enabled %v: %s", c.enabled, c.reason)
 		}
 		if b, _ := os.ReadFile(filepath.Join(parent, leafName, "cgroup.procs")); strings.TrimSpace(string(b)) != fmt.Sprint(cmd.Process.Pid) {
 			t.Errorf("in the leaf: %q", b)
 		}
-		if b, _ := os.ReadFile(filepath.Join(ours, "cgroup.subtree_control")); strings.TrimSpace(string(b)) != name {
+		if b, _ := os.ReadFile(filepath.Join(own, "cgroup.subtree_control")); strings.TrimSpace(string(b)) != name {
 			t.Errorf("handed down: %q", b)
 		}
-		begin(filepath.Join(ours, "task"))
+		begin(filepath.Join(own, "task"))
 	}
 }
 
 // becomeNobody lets the test's thread touch files as an ordinary user who owns the folders: root may write everywhere.
 func becomeNobody(t *testing.T, folders ...string) {
 	const nobody = 65534
-	for _, folder := range folders {
-		filepath.WalkDir(folder, func(path string, _ fs.DirEntry, _ error) error { return os.Lchown(path, nobody, nobody) })
-		for up := filepath.Dir(folder); up != os.TempDir() && len(up) > 1; up = filepath.Dir(up) {
+	for _, dir := range folders {
+		filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { return os.Lchown(path, nobody, nobody) })
+		for up := filepath.Dir(dir); up != os.TempDir() && len(up) > 1; up = filepath.Dir(up) {
 			if info, err := os.Stat(up); err == nil {
 				os.Chmod(up, info.Mode().Perm()|0o111)
 			}
@@ -455,13 +455,13 @@ func TestCgroupVersion1Alone(t *testing.T) {
 		t.Errorf("controllers %v", got)
 	}
 	g := c.group("t")
-	if err := g.open(limited); err != nil {
+	if err := g.create(limitedSpec); err != nil {
 		t.Fatal(err)
 	}
-	if err := g.enter(); err != nil {
+	if err := g.enterThread(); err != nil {
 		t.Fatal(err)
 	}
-	g.leave()
+	g.leaveThread()
 	want := map[string]string{
 		"cpu,cpuacct/cluster-x/cpu.shares":               strconv.Itoa(min(1024*runtime.NumCPU(), 262_144)),
 		"cpu,cpuacct/cluster-x/t/cpu.shares":             "1000",
@@ -493,24 +493,24 @@ func TestNoCgroups(t *testing.T) {
 }
 
 // Without the unified hierarchy a bomb is frozen before it is killed; the real freezer takes part.
-func TestFreezerKillsABomb(t *testing.T) {
+func TestFreezerKillsForkBomb(t *testing.T) {
 	needsRoot(t)
 	c, reason := openCgroups("/proc", "cluster-test-freezer", false, 0)
 	if c == nil {
 		t.Skip("no cgroups:", reason)
 	}
 	c.unified = ""
-	if c.group("x").v1("freezer") == "" {
+	if c.group("x").v1Dir("freezer") == "" {
 		t.Skip("no version 1 freezer is mounted")
 	}
 	defer c.close()
 	g := c.group("bomb")
-	s := limited
+	s := limitedSpec
 	s.PidsLimit = 200
-	if err := g.open(s); err != nil {
+	if err := g.create(s); err != nil {
 		t.Fatal(err)
 	}
-	cs, err := newChildren()
+	cs, err := newReaper()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -521,23 +521,23 @@ func TestFreezerKillsABomb(t *testing.T) {
 	}
 	defer null.Close()
 	pid := 0
-	err = cs.spawn(birth{
-		path:  "/bin/sh",
-		argv:  []string{"sh", "-c", forkBomb},
-		attr:  &syscall.ProcAttr{Files: []uintptr{null.Fd(), null.Fd(), null.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true}},
-		enter: g.enter,
-		leave: g.leave,
-		born:  func(p, fd int) { pid = p; syscall.Close(fd) },
+	err = cs.spawn(spawnAttr{
+		path:       "/bin/sh",
+		argv:       []string{"sh", "-c", forkBomb},
+		attr:       &syscall.ProcAttr{Files: []uintptr{null.Fd(), null.Fd(), null.Fd()}, Sys: &syscall.SysProcAttr{Setsid: true}},
+		beforeFork: g.enterThread,
+		afterFork:  g.leaveThread,
+		onStart:    func(p, fd int) { pid = p; syscall.Close(fd) },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &house{t: t}
+	h := &harness{t: t}
 	h.eventually("a bomb", func() bool {
 		pids, _ := g.pids()
 		return len(pids) > 100
 	})
-	if err := (tree{group: g, id: "bomb"}).kill(h.ctx()); err != nil {
+	if err := (processTree{cgroup: g, id: "bomb"}).kill(h.ctx()); err != nil {
 		t.Error(err)
 	}
 	syscall.Wait4(pid, nil, 0, nil)
@@ -546,21 +546,23 @@ func TestFreezerKillsABomb(t *testing.T) {
 	}
 }
 
-func TestOneMountOfEachHierarchyIsUsed(t *testing.T) {
-	v1 := func(point, controllers string) mount {
-		return mount{root: "/", point: point, options: strings.Split(controllers, ",")}
+func TestDedupeMounts(t *testing.T) {
+	v1 := func(point, controllers string) cgroupMount {
+		return cgroupMount{root: "/", point: point, options: strings.Split(controllers, ",")}
 	}
-	v2 := func(point string) mount { return mount{root: "/", point: point, v2: true, options: []string{"rw"}} }
+	v2 := func(point string) cgroupMount {
+		return cgroupMount{root: "/", point: point, v2: true, options: []string{"rw"}}
+	}
 	for _, c := range []struct {
 		name         string
-		mounts, want []mount
+		mounts, want []cgroupMount
 	}{
-		{"each once", []mount{v1("/sys/fs/cgroup/cpu", "rw,cpu"), v2("/sys/fs/cgroup/unified")}, []mount{v1("/sys/fs/cgroup/cpu", "rw,cpu"), v2("/sys/fs/cgroup/unified")}},
-		{"another root's beside ours", []mount{v2("/sys/fs/cgroup"), v2("/var/root/sys/fs/cgroup")}, []mount{v2("/sys/fs/cgroup")}},
-		{"another root's before ours", []mount{v1("/var/root/sys/fs/cgroup/cpu", "rw,cpu"), v1("/sys/fs/cgroup/cpu", "rw,cpu")}, []mount{v1("/sys/fs/cgroup/cpu", "rw,cpu")}},
-		{"none in the usual place", []mount{v2("/a"), v2("/b")}, []mount{v2("/a")}},
+		{"each once", []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu"), v2("/sys/fs/cgroup/unified")}, []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu"), v2("/sys/fs/cgroup/unified")}},
+		{"another root's beside ours", []cgroupMount{v2("/sys/fs/cgroup"), v2("/var/root/sys/fs/cgroup")}, []cgroupMount{v2("/sys/fs/cgroup")}},
+		{"another root's before ours", []cgroupMount{v1("/var/root/sys/fs/cgroup/cpu", "rw,cpu"), v1("/sys/fs/cgroup/cpu", "rw,cpu")}, []cgroupMount{v1("/sys/fs/cgroup/cpu", "rw,cpu")}},
+		{"none in the usual place", []cgroupMount{v2("/a"), v2("/b")}, []cgroupMount{v2("/a")}},
 	} {
-		if got := oneOfEach(c.mounts); !reflect.DeepEqual(got, c.want) {
+		if got := dedupeMounts(c.mounts); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}

@@ -1,0 +1,237 @@
+package supervise
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/driver/container"
+)
+
+// execEnv is in the environment of every command that runs in a task for somebody, beside MarkerEnv: where there are no cgroups it tells
+// what the command started from what is the task's.
+const execEnv = "CLUSTER_ERRAND"
+
+// execCgroupPrefix begins the names of their cgroups, which are below the task's.
+const execCgroupPrefix = "errand-"
+
+// execProc is a command in a task. It has no record: it ends with the agent that wants it.
+type execProc struct {
+	tree   processTree
+	cgroup *cgroupGroup // of its own, in that of the task; nil without cgroups
+}
+
+// startExec begins a command in a running task, for the agent of the session. Its exit is sent when nothing of it is left.
+func (s *supervisor) startExec(x *session, q request) error {
+	if q.Spec == nil { // see session.serve
+		return errors.New("the supervisor was upgraded in the meantime: run the command again")
+	}
+	spec := *q.Spec
+	if err := spec.validate(); err != nil {
+		return err
+	}
+	s.reexecMu.RLock()
+	defer s.reexecMu.RUnlock()
+	t, err := s.findTask(spec.ID)
+	if err != nil {
+		return err
+	}
+	if spec.Dir == "" {
+		spec.Dir = "/"
+	}
+	if err := s.fence.checkTask(spec.ID); err != nil {
+		return err
+	}
+	// Until the fork nobody may kill what is in the task's groups: in old hierarchies the forking thread is. And a task that ends meanwhile
+	// ends our command.
+	of := s.processTree(t)
+	of.forkMu.Lock()
+	defer of.forkMu.Unlock()
+	s.mu.Lock()
+	ended := t.rec.Exit != nil
+	pid, view := t.rec.PID, t.rec.Spec.view()
+	s.execCount++
+	number := s.execCount
+	s.mu.Unlock()
+	if ended {
+		return &TaskError{"exec in", spec.ID, ErrEnded}
+	}
+	spec.Box, spec.Mounts = view.Box, view.Mounts
+	cred, path, err := resolveCommand(spec, spec.Env)
+	if err != nil {
+		return &TaskError{"exec in", spec.ID, err}
+	}
+	files, err := openExecFiles(q.Files, q.Terminal, cred)
+	defer func() {
+		for _, fd := range files {
+			unix.Close(int(fd))
+		}
+	}()
+	if err != nil {
+		return &TaskError{"exec in", spec.ID, err}
+	}
+	e := &execProc{tree: processTree{id: spec.ID, marker: fmt.Sprintf("%s=%s#%d", execEnv, spec.ID, number), forkMu: of.forkMu}}
+	b := spawnAttr{
+		path:        path,
+		argv:        append([]string{spec.Command}, spec.Args...),
+		oomScoreAdj: spec.OOMScoreAdj, cores: spec.Cores,
+		attr: &syscall.ProcAttr{Dir: spec.Dir, Env: append(withMarker(spec.Env, spec.ID), e.tree.marker), Files: files, Sys: &syscall.SysProcAttr{Setsid: true, Setctty: q.Terminal, Credential: cred}},
+		onStart: func(pid, pidfd int) {
+			unix.Close(pidfd)
+			st, _ := readStat(pid)
+			e.tree.pid, e.tree.start = pid, st.start
+		},
+		onExit: func(exit Exit) { s.goTracked(func() { s.onExecExit(x, q.ExecID, e, exit) }) },
+	}
+	switch {
+	case view.Box != nil:
+		b.inContainer(func(p container.Program) (*container.Entry, error) { return view.Enter(pid, p, b.attr) }, spec, nil)
+		defer b.close()
+	case !view.IsZero():
+		b.setUpNamespaces = func(*spawnAttr) error { return container.Join(pid, needsNoNewPrivs(cred)) }
+	}
+	if of.cgroup != nil {
+		e.cgroup = of.cgroup.subgroup(execCgroupPrefix + strconv.FormatUint(number, 10))
+		e.tree.cgroup = e.cgroup
+		fd, err := e.cgroup.prepareSpawn(Spec{}, &b)
+		if err != nil {
+			return &TaskError{"exec in", spec.ID, err}
+		}
+		defer unix.Close(fd)
+		b.beforeFork = func() error { return errors.Join(of.cgroup.enterThread(), e.cgroup.enterThread()) }
+		b.afterFork = of.cgroup.leaveThread
+	}
+	s.mu.Lock()
+	gone := x.closed
+	x.execs[q.ExecID] = e
+	s.mu.Unlock()
+	if gone {
+		s.removeExecCgroup(e)
+		return &TaskError{"exec in", spec.ID, errors.New("the agent is gone")}
+	}
+	if err := s.reaper.spawn(b); err != nil {
+		s.mu.Lock()
+		delete(x.execs, q.ExecID)
+		s.mu.Unlock()
+		s.removeExecCgroup(e)
+		return &TaskError{"exec in", spec.ID, newExecCheck(spec, cred).explainFailure(path, err)}
+	}
+	return nil
+}
+
+// openExecFiles opens a command's three descriptors where the agent has them.
+func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]uintptr, error) {
+	var files []uintptr
+	for i, path := range paths {
+		mode := unix.O_RDONLY
+		if i > 0 {
+			mode = unix.O_WRONLY
+		}
+		if terminal {
+			mode = unix.O_RDWR
+		}
+		// An agent that is gone must not keep us waiting for the other end.
+		fd, err := unix.Open(path, mode|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return files, fmt.Errorf("open stream %d: %w", i, err)
+		}
+		files = append(files, uintptr(fd))
+		if err := unix.SetNonblock(fd, false); err != nil {
+			return files, fmt.Errorf("open stream %d: %w", i, err)
+		}
+		if cred != nil && path != os.DevNull { // it may open /dev/stdout
+			if err := unix.Fchown(fd, int(cred.Uid), int(cred.Gid)); err != nil {
+				return files, fmt.Errorf("attach stream %d: %w", i, err)
+			}
+		}
+	}
+	return files, nil
+}
+
+// onExecExit ends what the command left behind, and tells the agent.
+func (s *supervisor) onExecExit(x *session, id uint64, e *execProc, exit Exit) {
+	for s.ctx.Err() == nil {
+		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
+		err := e.tree.kill(ctx)
+		cancel()
+		if err == nil {
+			break
+		}
+		s.log.Error("exec command exited, but its child processes are still running", "task", e.tree.id, "err", err)
+		s.sleep(time.Second)
+	}
+	s.removeExecCgroup(e)
+	s.mu.Lock()
+	delete(x.execs, id)
+	s.mu.Unlock()
+	x.send(reply{ExecID: id, Exit: &exit})
+}
+
+// removeExecCgroup removes the command's cgroup.
+func (s *supervisor) removeExecCgroup(e *execProc) {
+	if e.cgroup == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, time.Second)
+	defer cancel()
+	if err := e.cgroup.remove(ctx); err != nil && s.ctx.Err() == nil { // it goes with the task's
+		s.log.Debug("cannot remove the cgroup of an exec command", "task", e.tree.id, "err", err)
+	}
+}
+
+// cancelExec kills a command of the session's agent. Of one that has ended, or that an exec has forgotten, the agent hears an end again: it may wait for none other.
+func (s *supervisor) cancelExec(x *session, id uint64) error {
+	s.mu.Lock()
+	e := x.execs[id]
+	s.mu.Unlock()
+	if e == nil {
+		x.send(reply{ExecID: id, Exit: &Exit{Unknown: true}})
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
+	defer cancel()
+	return e.tree.kill(ctx)
+}
+
+// cancelAllExecs kills all commands of an agent that is gone.
+func (s *supervisor) cancelAllExecs(x *session) {
+	s.mu.Lock()
+	x.closed = true
+	var all []uint64
+	for id := range x.execs {
+		all = append(all, id)
+	}
+	s.mu.Unlock()
+	for _, id := range all {
+		if err := s.cancelExec(x, id); err != nil {
+			s.log.Warn("exec command is still running after its agent exited", "err", err)
+		}
+	}
+}
+
+// killStaleExecs kills the commands that the supervisor before this one left in a running task: nobody waits for them. Without cgroups they
+// are not told from the task's own processes, and end with it.
+func (s *supervisor) killStaleExecs(t *task) {
+	of := s.processTree(t)
+	if of.cgroup == nil {
+		return
+	}
+	dirs, _ := filepath.Glob(filepath.Join(of.cgroup.procsDir(), execCgroupPrefix+"*"))
+	for _, dir := range dirs {
+		e := execProc{cgroup: of.cgroup.subgroup(filepath.Base(dir))}
+		e.tree = processTree{id: of.id, cgroup: e.cgroup}
+		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
+		if err := e.tree.kill(ctx); err != nil {
+			s.log.Warn("cannot stop an exec command that a previous agent started", "task", of.id, "err", err)
+		}
+		cancel()
+		s.removeExecCgroup(&e)
+	}
+}

@@ -1,0 +1,352 @@
+package supervise
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	defaultPipeSize = 64 << 10 // what a pipe holds at first
+	busyPipeSize    = 1 << 20  // what a pipe that proves busy may hold
+	maxChunk        = 1 << 20  // most that is moved for one stream before the next has its turn
+	batchThreshold  = 16 << 10 // a round that moves less is worth a pause
+)
+
+// logPump moves the output of all tasks into their files, and watches processes that are not our
+// children. One goroutine does it all, so that idle tasks cost a few hundred bytes; everything below
+// queue belongs to it.
+type logPump struct {
+	log       *slog.Logger
+	epoll     int
+	epollFile *os.File // epoll, for Go's own poller
+	eventFD   int      // eventfd: queue has grown
+	done      chan struct{}
+
+	mu    sync.Mutex
+	queue []func()
+
+	stopped bool
+	streams map[int]*logStream // by descriptor of the pipe
+	watched map[int]func()     // by pidfd
+	logs    map[string]*sharedLog
+}
+
+// sharedLog is a sink and who uses it: a task that is restarted may still be drained when its next
+// attempt begins.
+type sharedLog struct {
+	*rotatingLog
+	streams map[*logStream]bool
+	stalled bool // the disk refuses; nothing is taken from the pipes
+	retryAt time.Time
+	backoff time.Duration
+}
+
+// logStream is one pipe. Its owner knows it as a handle only.
+type logStream struct {
+	fd       int
+	log      *sharedLog
+	polled   bool
+	enlarged bool
+	eof      bool          // nobody can write to it any more
+	drained  chan struct{} // non-nil while the owner waits for the pipe to be empty
+}
+
+func newLogPump(log *slog.Logger) (*logPump, error) {
+	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
+		return nil, fmt.Errorf("start log collection: %w", err)
+	}
+	event, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	if err != nil {
+		return nil, fmt.Errorf("start log collection: %w", err)
+	}
+	if err := unix.SetNonblock(epoll, true); err != nil {
+		return nil, fmt.Errorf("start log collection: %w", err)
+	}
+	m := &logPump{
+		log:       log,
+		epoll:     epoll,
+		epollFile: os.NewFile(uintptr(epoll), "epoll"),
+		eventFD:   event,
+		done:      make(chan struct{}),
+		streams:   map[int]*logStream{},
+		watched:   map[int]func(){},
+		logs:      map[string]*sharedLog{},
+	}
+	return m, m.poll(event)
+}
+
+func (p *logPump) poll(fd int) error {
+	return unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(fd)})
+}
+
+func (p *logPump) unpoll(fd int) { unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
+
+// post runs f on the mover's goroutine, and returns before.
+func (p *logPump) post(f func()) {
+	p.mu.Lock()
+	p.queue = append(p.queue, f)
+	p.mu.Unlock()
+	unix.Write(p.eventFD, []byte{1, 0, 0, 0, 0, 0, 0, 0})
+}
+
+// call runs f on the mover's goroutine, and returns after.
+func (p *logPump) call(f func()) {
+	done := make(chan struct{})
+	p.post(func() { f(); close(done) })
+	select {
+	case <-done:
+	case <-p.done:
+	}
+}
+
+// add begins to move what arrives at the pipe, a nonblocking descriptor that now belongs to the
+// mover. Files are opened at once, so that a task without a place for its output does not start.
+func (p *logPump) add(fd int, out Output) (s *logStream, err error) {
+	p.call(func() {
+		key := filepath.Join(out.Dir, out.Name)
+		shared := p.logs[key]
+		if shared == nil {
+			var file *rotatingLog
+			if file, err = openRotatingLog(out); err != nil {
+				return
+			}
+			shared = &sharedLog{rotatingLog: file, streams: map[*logStream]bool{}}
+			p.logs[key] = shared
+		}
+		s = &logStream{fd: fd, log: shared}
+		shared.streams[s] = true
+		p.streams[fd] = s
+		p.setPolled(s, !shared.stalled)
+	})
+	return s, err
+}
+
+// drain asks for the pipe to be emptied, after all that could write to it is gone. The channel is
+// closed once it is.
+func (p *logPump) drain(s *logStream) <-chan struct{} {
+	drained := make(chan struct{})
+	p.post(func() {
+		s.drained = drained
+		p.pumpStream(s)
+	})
+	return drained
+}
+
+// remove closes the pipe and, after its last user, the file.
+func (p *logPump) remove(s *logStream) {
+	p.call(func() {
+		p.setPolled(s, false)
+		delete(p.streams, s.fd)
+		unix.Close(s.fd)
+		delete(s.log.streams, s)
+		if len(s.log.streams) == 0 {
+			s.log.close()
+			delete(p.logs, filepath.Join(s.log.out.Dir, s.log.out.Name))
+		}
+	})
+}
+
+// watchProcess calls f once, on the mover's goroutine, when the process behind pidfd has ended.
+func (p *logPump) watchProcess(pidfd int, f func()) {
+	p.post(func() {
+		p.watched[pidfd] = f
+		if err := p.poll(pidfd); err != nil {
+			p.log.Error("watch process", "err", err)
+		}
+	})
+}
+
+// pause stops all moving until the returned function is called; nothing is half moved meanwhile.
+func (p *logPump) pause() (resume func()) {
+	paused, resumed := make(chan struct{}), make(chan struct{})
+	p.post(func() { close(paused); <-resumed })
+	<-paused
+	return func() { close(resumed) }
+}
+
+// stop ends run and waits for it. Pipes and files stay as they are.
+func (p *logPump) stop() {
+	p.post(func() { p.stopped = true })
+	<-p.done
+}
+
+// run moves until stop.
+func (p *logPump) run() {
+	defer close(p.done)
+	events := make([]unix.EpollEvent, 64)
+	for !p.stopped {
+		n, err := p.waitEvents(events)
+		if err != nil && err != unix.EINTR {
+			p.log.Error("wait for output", "err", err)
+			return
+		}
+		var moved int64
+		for _, e := range events[:max(n, 0)] {
+			moved += p.handle(int(e.Fd))
+		}
+		p.retryStalled()
+		if n > 0 && moved > 0 && moved < batchThreshold {
+			// Little was there: let some gather, or a task that writes lines costs a core.
+			unix.Poll([]unix.PollFd{{Fd: int32(p.eventFD), Events: unix.POLLIN}}, 2)
+		}
+	}
+}
+
+// waitEvents waits for events, or until a stalled sink is due. It waits in Go's poller and not in
+// epoll_wait: in Go 1.26, a garbage collection that starts just as a goroutine enters a blocking
+// system call stops the whole process until the call returns, or for up to a minute.
+func (p *logPump) waitEvents(events []unix.EpollEvent) (n int, err error) {
+	var deadline time.Time
+	if ms := p.nextRetryMillis(); ms >= 0 {
+		deadline = time.Now().Add(time.Duration(ms) * time.Millisecond)
+	}
+	conn, err := p.epollFile.SyscallConn()
+	if err == nil {
+		err = p.epollFile.SetReadDeadline(deadline)
+	}
+	if err != nil {
+		return 0, err
+	}
+	waited := conn.Read(func(uintptr) bool {
+		n, err = unix.EpollWait(p.epoll, events, 0)
+		return n != 0
+	})
+	if waited != nil && !errors.Is(waited, os.ErrDeadlineExceeded) {
+		return 0, waited
+	}
+	return n, err
+}
+
+func (p *logPump) handle(fd int) int64 {
+	if fd == p.eventFD {
+		var b [8]byte
+		unix.Read(p.eventFD, b[:])
+		p.mu.Lock()
+		queue := p.queue
+		p.queue = nil
+		p.mu.Unlock()
+		for _, f := range queue {
+			f()
+		}
+		return 0
+	}
+	if f := p.watched[fd]; f != nil {
+		delete(p.watched, fd)
+		p.unpoll(fd)
+		f()
+		return 0
+	}
+	if s := p.streams[fd]; s != nil {
+		return p.pumpStream(s)
+	}
+	return 0
+}
+
+// pumpStream moves what one stream has: a chunk, or everything if its owner waits for that.
+func (p *logPump) pumpStream(s *logStream) (moved int64) {
+	for !s.log.stalled {
+		if s.eof {
+			break
+		}
+		n, err := s.log.spliceFrom(s.fd, maxChunk)
+		moved += n
+		switch {
+		case err == unix.EAGAIN:
+			p.signalDrained(s)
+			return moved
+		case err != nil:
+			p.stall(s.log, err)
+			return moved
+		case n == 0:
+			s.eof = true
+		case s.log.backoff > 0:
+			p.log.Info("writing task output again", "file", s.log.prefix)
+			s.log.backoff = 0
+		}
+		if n >= defaultPipeSize && !s.enlarged {
+			s.enlarged = true
+			unix.FcntlInt(uintptr(s.fd), unix.F_SETPIPE_SZ, busyPipeSize) // beyond the user's allowance: stays small
+		}
+		if s.drained == nil && !s.eof {
+			return moved
+		}
+	}
+	if s.eof {
+		p.setPolled(s, false) // else epoll would report its end for ever
+		p.signalDrained(s)
+	}
+	return moved
+}
+
+func (p *logPump) signalDrained(s *logStream) {
+	if s.drained != nil {
+		close(s.drained)
+		s.drained = nil
+	}
+}
+
+// stall stops taking output that cannot be written, so that it waits in the pipe and its task with
+// it, until the disk has room again.
+func (p *logPump) stall(shared *sharedLog, err error) {
+	if shared.backoff == 0 {
+		p.log.Error("cannot write task output; tasks will block until disk space is freed", "file", shared.prefix, "err", err)
+	}
+	shared.backoff = min(max(shared.backoff*2, 100*time.Millisecond), 5*time.Second)
+	shared.stalled, shared.retryAt = true, time.Now().Add(shared.backoff)
+	for s := range shared.streams {
+		p.setPolled(s, false)
+	}
+}
+
+// nextRetryMillis returns how long to wait for events, in milliseconds: for ever, or to the next retry.
+func (p *logPump) nextRetryMillis() int {
+	wait := -1
+	for _, shared := range p.logs {
+		if shared.stalled {
+			ms := int(max(time.Until(shared.retryAt), 0)/time.Millisecond) + 1
+			if wait < 0 || ms < wait {
+				wait = ms
+			}
+		}
+	}
+	return wait
+}
+
+// retryStalled tries again what stalled and whose time has come.
+func (p *logPump) retryStalled() {
+	for _, shared := range p.logs {
+		if !shared.stalled || time.Now().Before(shared.retryAt) {
+			continue
+		}
+		shared.stalled = false
+		for s := range shared.streams {
+			if shared.stalled {
+				break
+			}
+			p.setPolled(s, !s.eof)
+			p.pumpStream(s)
+		}
+	}
+}
+
+func (p *logPump) setPolled(s *logStream, on bool) {
+	if s.polled == on {
+		return
+	}
+	s.polled = on
+	if !on {
+		p.unpoll(s.fd)
+		return
+	}
+	if err := p.poll(s.fd); err != nil {
+		p.log.Error("watch output", "err", err)
+	}
+}
