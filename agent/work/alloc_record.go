@@ -10,91 +10,92 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// allocRecord is all that a node remembers of one allocation. It is a value: methods that change it return another, and
-// share nothing with the receiver that either could modify.
+// allocRecord is the persisted state of one allocation. It is a value: methods that change it
+// return a copy, which shares nothing mutable with the receiver. Times are Unix nanoseconds.
 type allocRecord struct {
 	Version int
-	Boot    string              // of the machine, when the record was written
+	Boot    string              // the host's boot ID when the record was written
 	Alloc   *cluster.Allocation // as the servers last sent it
-	Tasks   []taskRecord        // in the order that the group's had when it was received
+	Tasks   []taskRecord        // in the group's order when the allocation was received
 	Status  cluster.ClientStatus
-	// Checks holds how each check of what runs stands (success, warning or failure), by the ID of the check.
+	// Checks holds the status (success, warning or failure) of each active check, by ID.
 	Checks     map[string]string `json:",omitempty"`
 	Passing    uint64
 	Health     cluster.HealthStatus
 	HealthTime int64 // when Health was decided
-	Watched    int64 // since when the health of this deployment is watched
-	GoodSince  int64 // since when all that health asks for holds; 0: it does not
-	Orphan     bool  // the servers know nothing of it any more
-	Fenced     bool  `json:",omitempty"` // the node had lost the servers for too long: it was killed for good
-	Received   int64 `json:",omitempty"` // when the node heard of it, by its own clock
-	Exceeded   bool  `json:",omitempty"` // it has run for as long as its group may: it is to end
-	// Standby says that the servers want everything made ready and nothing started: an older version of the instance runs, here or elsewhere.
+	Watched    int64 // when the health watch of this deployment began
+	GoodSince  int64 // since when the health criteria are met; 0 if they are not
+	Orphan     bool  // the servers no longer list the allocation
+	Fenced     bool  `json:",omitempty"` // killed permanently by the fence
+	Received   int64 `json:",omitempty"` // by the node's clock
+	Exceeded   bool  `json:",omitempty"` // max_run_duration has passed, so it must stop
+	// Standby means that the tasks should prepare but not start, because the previous allocation is
+	// still running, here or elsewhere.
 	Standby bool `json:",omitempty"`
-	// DiskMigrated says that it is settled what the allocation begins with: it has what the one before left, see inherit.
+	// DiskMigrated means that the ephemeral disk migration is done; see migrateDisk.
 	DiskMigrated bool `json:"Inherited,omitempty"`
-	// Network is the network that the allocation has of its own; nil if it has none yet.
+	// Network is the allocation's own network, or nil if it has none yet.
 	Network *allocNetwork `json:",omitempty"`
-	// Commands are what people wanted done with the tasks lately, the oldest first.
+	// Commands holds the recent restart and signal requests, oldest first.
 	Commands []taskCommand `json:"Orders,omitempty"`
 }
 
-// recordVersion is the version that this program writes, and the newest that it reads.
+// recordVersion is the journal format that this version writes, and the newest that it reads.
 const recordVersion = 1
 
-// taskStage is what a driver may know of a task.
+// taskStage is how far a task attempt has come at its driver.
 type taskStage uint8
 
-// The stages. Anything that the driver may know of is destroyed on the way back to idle.
+// An attempt that the driver may know is always destroyed before the task returns to stageIdle.
 const (
-	stageIdle     taskStage = iota // nothing of it is there
-	stageStarting                  // a start was decided: it may be there
+	stageIdle     taskStage = iota // the driver has nothing of it
+	stageStarting                  // a start was decided, so it may exist
 	stageRunning                   // it was started
-	stageExited                    // it ended, and what follows is decided
+	stageExited                    // it exited, and the restart decision is made
 )
 
-// taskRecord is a record's part of one task. The embedded state is what the servers are told.
+// taskRecord is the persisted state of one task. The embedded TaskState is reported to the servers.
 type taskRecord struct {
 	cluster.TaskState
 	Stage    taskStage
-	Attempt  int           // number of the newest start; 0: none yet
-	Oldest   int           // the lowest attempt of which something may be left
-	Due      int64         // not to be started before
-	Tried    int64         // when the first start had succeeded or failed
-	Since    int64         // when this attempt began to run; 0 while it does not
-	Shutdown taskShutdown  `json:"Ending"` // how its end goes on, if it was asked for
+	Attempt  int           // number of the newest attempt; 0 before the first
+	Oldest   int           // the oldest attempt that may need to be destroyed
+	Due      int64         // earliest time of the next start
+	Tried    int64         // when the first start succeeded or failed
+	Since    int64         // when this attempt started running; 0 if it is not running
+	Shutdown taskShutdown  `json:"Ending"` // progress of a requested stop
 	Window   restartWindow // of the restart policy
-	// Ran says that it may have run: a start was decided that was no rehearsal.
+	// Ran means that the task may have run: a start was decided that was not PrepareOnly.
 	Ran bool `json:",omitempty"`
-	// Paused says that it is outside of its schedule.
+	// Paused means that the task is outside its schedule.
 	Paused bool `json:"Resting,omitempty"`
-	// PrepareOnly says that the newest start is to make ready alone.
+	// PrepareOnly means that the newest attempt only prepares the task, for standby.
 	PrepareOnly bool `json:"Rehearsal,omitempty"`
 }
 
-// stopReason is why a running task is made to end. A greater one wins over a smaller.
+// stopReason is why a running task is stopped. A greater value overrides a smaller one.
 type stopReason uint8
 
 const (
 	reasonNone    stopReason = iota
-	reasonRestart            // a user wants it started anew
-	reasonSibling            // others of the allocation ended, or one failed
+	reasonRestart            // the task is being restarted
+	reasonSibling            // other tasks of the allocation finished, or one failed
 	reasonStop               // the allocation should stop
-	reasonFailure            // it failed, though it runs
+	reasonFailure            // the task is running, but was declared failed
 )
 
-// taskShutdown is how far a task's end has come.
+// taskShutdown tracks the progress of stopping a task.
 type taskShutdown struct {
 	Why      stopReason
-	SignalAt int64 // when to ask the task to end
-	KillAt   int64 // when to kill it; 0 before it was asked
-	// Cause is why it is started anew; "": a user asked for it.
+	SignalAt int64 // when to send the kill signal
+	KillAt   int64 // when to kill it forcibly; 0 until the signal is sent
+	// Cause is the reason for a restart; "" means a user's request.
 	Cause string `json:",omitempty"`
-	// Counts says that the restart policy takes this for a failure.
+	// Counts means that the restart policy counts this restart as a failure.
 	Counts bool `json:",omitempty"`
 }
 
-// newAllocRecord is the record of an allocation that was just received.
+// newAllocRecord returns the record of a newly received allocation.
 func newAllocRecord(a *cluster.Allocation, standby bool, boot string, now int64) allocRecord {
 	r := allocRecord{Version: recordVersion, Boot: boot, Alloc: a, Watched: now, Received: now, Standby: standby}
 	if group := a.Group(); group != nil {
@@ -107,24 +108,23 @@ func newAllocRecord(a *cluster.Allocation, standby bool, boot string, now int64)
 	return r
 }
 
-// addEvent appends to the task's diary.
 func (t *taskRecord) addEvent(now int64, kind cluster.EventType, details *cluster.EventDetails) {
 	t.Events = t.AddEvent(cluster.TaskEvent{Time: now, Type: kind, Details: details})
 }
 
 func (r allocRecord) group() *cluster.TaskGroup { return r.Alloc.Group() }
 
-// spec is what the job says of the i-th task.
+// spec returns the job's specification of the i-th task.
 func (r allocRecord) spec(i int) *cluster.Task { return r.group().Task(r.Tasks[i].Name) }
 
-// editTask is the record with its i-th task edited.
+// editTask returns a copy of the record with the i-th task edited.
 func (r allocRecord) editTask(i int, edit func(*taskRecord)) allocRecord {
 	r.Tasks = slices.Clone(r.Tasks)
 	edit(&r.Tasks[i])
 	return r
 }
 
-// editTasks is the record with every task edited.
+// editTasks returns a copy of the record with every task edited.
 func (r allocRecord) editTasks(edit func(int, *taskRecord)) allocRecord {
 	r.Tasks = slices.Clone(r.Tasks)
 	for i := range r.Tasks {
@@ -133,12 +133,12 @@ func (r allocRecord) editTasks(edit func(int, *taskRecord)) allocRecord {
 	return r
 }
 
-// isValid reports whether the record is one that this program can go on from.
+// isValid reports whether a decoded record is safe to resume from.
 func (r allocRecord) isValid() bool {
 	if r.Version != recordVersion || r.Alloc == nil || r.Alloc.Job == nil || r.Alloc.ID.IsZero() {
 		return false
 	}
-	const limit = 1000 // attempts that are left to be destroyed; there are one or two
+	const limit = 1000 // attempts left to destroy; normally one or two
 	for _, t := range r.Tasks {
 		if t.Stage > stageExited || t.Attempt < 0 || t.Oldest < 0 || t.Attempt-t.Oldest > limit || t.State > cluster.TaskDead {
 			return false
@@ -147,7 +147,7 @@ func (r allocRecord) isValid() bool {
 	return r.hasSameTasks(r.Alloc)
 }
 
-// hasSameTasks reports whether the allocation has the tasks that the record has, in whatever order.
+// hasSameTasks reports whether the allocation has the record's tasks, in any order.
 func (r allocRecord) hasSameTasks(a *cluster.Allocation) bool {
 	group := a.Group()
 	if group == nil || len(group.Tasks) != len(r.Tasks) {
@@ -156,20 +156,20 @@ func (r allocRecord) hasSameTasks(a *cluster.Allocation) bool {
 	return !slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return group.Task(t.Name) == nil })
 }
 
-// hasFailed reports whether a task failed for good, which ends the others.
+// hasFailed reports whether a task failed permanently, which stops the others.
 func (r allocRecord) hasFailed() bool {
 	return slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.State == cluster.TaskDead && t.Failed })
 }
 
-// isDone reports whether nothing is left to do: every task ended for good, and nothing is left of it.
+// isDone reports whether every task is dead and destroyed.
 func (r allocRecord) isDone() bool {
 	return !slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.State != cluster.TaskDead || t.Stage != stageIdle })
 }
 
-// isServing reports whether the task's services are on offer.
+// isServing reports whether the task is running and not stopping, so its services are registered.
 func (t taskRecord) isServing() bool { return t.Stage == stageRunning && t.Shutdown.Why == reasonNone }
 
-// withDerivedState brings what follows from the tasks up to date: status, what is registered, whether health may be near.
+// withDerivedState recomputes the client status, the passing services and GoodSince.
 func (r allocRecord) withDerivedState(now int64) allocRecord {
 	r.Status = max(r.Status, r.clientStatus())
 	r = r.pruneCheckResults()
@@ -182,7 +182,8 @@ func (r allocRecord) withDerivedState(now int64) allocRecord {
 	return r
 }
 
-// clientStatus is what the tasks' states make of the allocation. It is terminal only when all have ended.
+// clientStatus derives the allocation's status from its tasks. It is terminal only when all are
+// dead.
 func (r allocRecord) clientStatus() cluster.ClientStatus {
 	running, waiting := false, false
 	for _, t := range r.Tasks {
@@ -200,8 +201,8 @@ func (r allocRecord) clientStatus() cluster.ClientStatus {
 	return cluster.ClientComplete
 }
 
-// withAlloc is the record with what the servers now say of the allocation. An in-place update begins a new watch of
-// its health if it belongs to another deployment.
+// withAlloc applies an update from the servers. An in-place update for another deployment restarts
+// the health watch.
 func (r allocRecord) withAlloc(a *cluster.Allocation, standby bool, now int64) allocRecord {
 	if a.DeploymentID != r.Alloc.DeploymentID {
 		r.Health, r.HealthTime, r.GoodSince, r.Watched = cluster.HealthUnknown, 0, 0, now
@@ -210,13 +211,13 @@ func (r allocRecord) withAlloc(a *cluster.Allocation, standby bool, now int64) a
 	return r
 }
 
-// withOrphaned is the record of an allocation that the servers have forgotten.
+// withOrphaned records that the servers no longer list the allocation.
 func (r allocRecord) withOrphaned() allocRecord {
 	r.Orphan = true
 	return r
 }
 
-// withNewAttempt is the record before the i-th task is started.
+// withNewAttempt records the next start attempt of the i-th task.
 func (r allocRecord) withNewAttempt(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		if t.Attempt == 0 {
@@ -228,7 +229,8 @@ func (r allocRecord) withNewAttempt(i int, now int64) allocRecord {
 	})
 }
 
-// withSetupBlocked is the record with the reason why its tasks are not started, in the diaries of those that wait for that.
+// withSetupBlocked adds an event to each pending task that explains why it cannot start, unless
+// that is already its last event.
 func (r allocRecord) withSetupBlocked(reason string, now int64) allocRecord {
 	details := cluster.EventDetails{Message: reason}
 	return r.editTasks(func(_ int, t *taskRecord) {
@@ -240,7 +242,7 @@ func (r allocRecord) withSetupBlocked(reason string, now int64) allocRecord {
 	})
 }
 
-// withStarted is the record after the driver started the i-th task.
+// withStarted records that the driver started the i-th task.
 func (r allocRecord) withStarted(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		t.Stage, t.State, t.Since = stageRunning, cluster.TaskRunning, now
@@ -255,16 +257,16 @@ func (r allocRecord) withStarted(i int, now int64) allocRecord {
 	})
 }
 
-// withPrepared is the record after all is there that the i-th task, which stands by, needs to start.
+// withPrepared records that the i-th task, in standby, is ready to start.
 func (r allocRecord) withPrepared(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
-		t.Stage, t.Tried = stageExited, 0 // its health is judged by what comes now
+		t.Stage, t.Tried = stageExited, 0 // the health deadline counts from the real start
 		t.addEvent(now, cluster.EventReady, nil)
 	})
 }
 
-// withNotice is the record after a progress notice. It replaces the previous notice if that is the
-// task's last event.
+// withNotice records a progress notice. It replaces the previous notice if that is the task's last
+// event.
 func (r allocRecord) withNotice(i int, text, previous string, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		event := cluster.TaskEvent{Time: now, Type: cluster.EventDriver, Details: &cluster.EventDetails{Message: text, Cause: noticeCause(text)}}
@@ -276,8 +278,8 @@ func (r allocRecord) withNotice(i int, text, previous string, now int64) allocRe
 	})
 }
 
-// withStartFailure is the record after the i-th task could not be started: kind says at what (the setup, the driver).
-// wish is what is wanted of the allocation.
+// withStartFailure records that the i-th task failed to start, and applies the restart policy. kind
+// distinguishes setup failures from driver failures.
 func (r allocRecord) withStartFailure(i int, kind cluster.EventType, failure cluster.EventDetails, unrecoverable bool, at stepInput) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		t.Stage = stageExited
@@ -293,28 +295,29 @@ func (r allocRecord) withStartFailure(i int, kind cluster.EventType, failure clu
 	})
 }
 
-// stepInput is what a change of the record may depend on besides the record: time, chance, and what is wanted.
+// stepInput holds the inputs of a state transition other than the record: desired state, time and
+// randomness.
 type stepInput struct {
 	desiredState
 	Now     int64
 	Jitter  float64       // 0..1
-	MaxKill time.Duration // bound of kill_timeout
+	MaxKill time.Duration // upper limit for kill_timeout
 }
 
-// withExit is the record after the i-th task was seen to have ended. What follows is decided here, once: it is on record
-// together with the end.
+// withExit records the exit of the i-th task. The restart decision is made here, once, and
+// journaled together with the exit.
 func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord {
-	ended := at.Now // or earlier: nobody may have looked
+	ended := at.Now // or earlier, if the exit was noticed late
 	if when := exit.At.UnixNano(); !exit.At.IsZero() && when < ended {
 		ended = when
 	}
-	// nor before its start, which is on record as of when the driver had reported it: what lives a moment may be over by then
+	// A short-lived task may exit before the driver reports its start. Keep the times in order.
 	ended = max(ended, min(r.Tasks[i].Since, at.Now))
 	stopping := r.lifecycle().stopReason(r.spec(i), at.desiredState) != reasonNone
 	return r.editTask(i, func(t *taskRecord) {
 		t.Stage, t.Since = stageExited, 0
 		reason, cause, counts := t.Shutdown.Why, t.Shutdown.Cause, t.Shutdown.Counts
-		if reason != reasonNone && t.Shutdown.KillAt == 0 && t.Shutdown.SignalAt <= at.Now { // it ended faster than it was asked
+		if reason != reasonNone && t.Shutdown.KillAt == 0 && t.Shutdown.SignalAt <= at.Now { // it exited before the signal was recorded
 			t.addEvent(ended, cluster.EventKilling, &cluster.EventDetails{Timeout: min(r.spec(i).KillTimeout, at.MaxKill)})
 		}
 		t.Shutdown = taskShutdown{}
@@ -334,7 +337,6 @@ func (r allocRecord) withExit(i int, exit driver.Exit, at stepInput) allocRecord
 	})
 }
 
-// applyRestartPolicy does what the restart policy says.
 func (r allocRecord) applyRestartPolicy(i int, t *taskRecord, o attemptOutcome, at stepInput) {
 	o.Batch = r.Alloc.Job.RunsToEnd()
 	if spec := r.spec(i); spec.Lifecycle != nil {
@@ -353,7 +355,7 @@ func (r allocRecord) applyRestartPolicy(i int, t *taskRecord, o attemptOutcome, 
 	}
 }
 
-// scheduleRestart makes the task start once more, after a delay.
+// scheduleRestart makes the task start again after a delay.
 func (t *taskRecord) scheduleRestart(now int64, delay time.Duration, reason string) {
 	t.State, t.Due = cluster.TaskPending, now+int64(delay)
 	t.Restarts++
@@ -361,22 +363,21 @@ func (t *taskRecord) scheduleRestart(now int64, delay time.Duration, reason stri
 	t.addEvent(now, cluster.EventRestarting, &cluster.EventDetails{Message: reason, StartDelay: delay})
 }
 
-// markDead ends the task for good.
 func (t *taskRecord) markDead(now int64, failed bool) {
 	t.State, t.Failed, t.FinishedAt, t.Since = cluster.TaskDead, failed, now, 0
 }
 
-// withFinished is the record after the i-th task, of which nothing is there, is to be left alone for good.
+// withFinished records that the idle i-th task will not run again.
 func (r allocRecord) withFinished(i int, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) { t.markDead(now, false) })
 }
 
-// withDestroyed is the record after nothing is left of the i-th task.
+// withDestroyed records that the driver has destroyed the i-th task.
 func (r allocRecord) withDestroyed(i int) allocRecord {
 	return r.editTask(i, func(t *taskRecord) { t.Stage, t.Shutdown = stageIdle, taskShutdown{} })
 }
 
-// withShutdown is the record after it was decided that the running i-th task is to end, asked to at signalAt.
+// withShutdown records that the running i-th task must stop, with the kill signal due at signalAt.
 func (r allocRecord) withShutdown(i int, reason stopReason, signalAt, now int64) allocRecord {
 	sibling, leaderDead := "", r.lifecycle().leaderDead
 	for _, t := range r.Tasks {
@@ -385,7 +386,7 @@ func (r allocRecord) withShutdown(i int, reason stopReason, signalAt, now int64)
 		}
 	}
 	return r.editTask(i, func(t *taskRecord) {
-		if t.Shutdown.Why != reasonNone { // under way already: only the reason is new
+		if t.Shutdown.Why != reasonNone { // already stopping: only update the reason
 			t.Shutdown.Why = reason
 			return
 		}
@@ -407,7 +408,8 @@ func (r allocRecord) withShutdown(i int, reason stopReason, signalAt, now int64)
 	})
 }
 
-// withStopSignal is the record after the i-th task was asked to end; it is killed when the patience is over.
+// withStopSignal records that the i-th task got its kill signal. It is killed forcibly after the
+// timeout.
 func (r allocRecord) withStopSignal(i int, timeout time.Duration, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) {
 		t.Shutdown.KillAt = now + int64(timeout)
@@ -415,15 +417,17 @@ func (r allocRecord) withStopSignal(i int, timeout time.Duration, now int64) all
 	})
 }
 
-// withRestart is the record after something changed that the i-th task was given: it is ended and started anew, which is nobody's failure.
+// withRestart begins a restart of the i-th task that does not count as a failure, such as for a
+// changed template.
 func (r allocRecord) withRestart(i int, cause string, now int64) allocRecord {
 	return r.withRestartSignaled(i, cause, "", now)
 }
 
-// withRestartSignaled begins a restart of the running i-th task, with an event that has the reason and its code.
+// withRestartSignaled begins a restart of the running i-th task, with an event for the reason and
+// its code.
 func (r allocRecord) withRestartSignaled(i int, cause string, code cluster.CauseCode, now int64) allocRecord {
 	if !r.Tasks[i].isServing() {
-		return r // it is being started anew, and gets what is new
+		return r // not running or already stopping: its next start picks up the change
 	}
 	return r.editTask(i, func(t *taskRecord) {
 		t.addEvent(now, cluster.EventRestartSignaled, &cluster.EventDetails{Message: cause, Cause: code})
@@ -431,7 +435,8 @@ func (r allocRecord) withRestartSignaled(i int, cause string, code cluster.Cause
 	})
 }
 
-// withCheckRestart is the record after checks of the running i-th task failed for too long: it is ended, and what follows is as if it had failed.
+// withCheckRestart begins a restart of the running i-th task for check_restart. It counts as a
+// failure.
 func (r allocRecord) withCheckRestart(i int, cause string, now int64) allocRecord {
 	if !r.Tasks[i].isServing() {
 		return r
@@ -439,7 +444,7 @@ func (r allocRecord) withCheckRestart(i int, cause string, now int64) allocRecor
 	return r.withRestartSignaled(i, cause, cluster.CauseCheckFailing, now).editTask(i, func(t *taskRecord) { t.Shutdown.Counts = true })
 }
 
-// withFailure is the record after something made the running i-th task a failure: it is ended, and not started again here.
+// withFailure stops the running i-th task and fails it permanently.
 func (r allocRecord) withFailure(i int, cause string, now int64) allocRecord {
 	if !r.Tasks[i].isServing() {
 		return r
@@ -450,8 +455,9 @@ func (r allocRecord) withFailure(i int, cause string, now int64) allocRecord {
 	})
 }
 
-// withUserRestart is the record after a user asked for a restart of the i-th task: one that runs is ended first (by next),
-// one that waits for its next start is started now, one that ended well is started again if dead ones are meant too.
+// withUserRestart applies a user's restart request to the i-th task. A running task is stopped
+// first, and one in its restart delay starts now. If dead is set, a task that completed
+// successfully also starts again.
 func (r allocRecord) withUserRestart(i int, dead bool, now int64) allocRecord {
 	t, c := r.Tasks[i], r.lifecycle()
 	switch {
@@ -468,13 +474,13 @@ func (r allocRecord) withUserRestart(i int, dead bool, now int64) allocRecord {
 	return r
 }
 
-// withEvent is the record with a line in the diary of its i-th task.
+// withEvent adds an event to the i-th task.
 func (r allocRecord) withEvent(i int, kind cluster.EventType, text string, now int64) allocRecord {
 	return r.editTask(i, func(t *taskRecord) { t.addEvent(now, kind, &cluster.EventDetails{Message: text}) })
 }
 
-// withCheckEvent is the record with the result of a check. That a container does not pass that of its image, which hides no service, is an event, and that it
-// does again.
+// withCheckEvent stores the result of a check. An image health check hides no service, so its
+// failure and recovery are also recorded as task events.
 func (r allocRecord) withCheckEvent(c allocCheck, result string, now int64) allocRecord {
 	failed, fails := r.Checks[c.id] == cluster.CheckFailure, result == cluster.CheckFailure
 	next := r.withCheckResult(c.id, result)
@@ -492,11 +498,11 @@ func (r allocRecord) withCheckEvent(c allocCheck, result string, now int64) allo
 	return next
 }
 
-// oomEventInterval is between two events of one task about what was killed in it.
+// oomEventInterval is the minimum time between consecutive OOM events of a task.
 const oomEventInterval = 5 * time.Minute
 
-// withOOMKills is the record after the kernel has killed so many processes of the i-th task for want of memory since its start, and the task lives on. Of
-// such events in a row the newest stays.
+// withOOMKills records how many processes the OOM killer has killed in the i-th task, which is
+// still running. It replaces a directly preceding OOM event.
 func (r allocRecord) withOOMKills(i, kills int, now int64) allocRecord {
 	events := r.Tasks[i].Events
 	last := len(events) - 1
@@ -513,9 +519,9 @@ func (r allocRecord) withOOMKills(i, kills int, now int64) allocRecord {
 	})
 }
 
-// withBootID is the record on a machine that was started anew since it was written: nothing runs any more, and whatever
-// ran is to start again without that counting as a failure. The newest start may be missing in the record, so one
-// attempt more than it knows is destroyed.
+// withBootID adjusts the record after a reboot: nothing is running, and tasks that were start again
+// without counting as a failure. The newest attempt may be missing from the journal, so one more
+// attempt is destroyed. It does nothing if the boot ID is unchanged.
 func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 	if r.Boot == boot {
 		return r
@@ -541,7 +547,7 @@ func (r allocRecord) withBootID(boot string, now int64) allocRecord {
 	})
 }
 
-// allocUpdate is what the servers are told.
+// allocUpdate returns the status to report to the servers.
 func (r allocRecord) allocUpdate() cluster.AllocUpdate {
 	u := cluster.AllocUpdate{ID: r.Alloc.ID, ClientStatus: r.Status, ClientDescription: r.description(),
 		Health: r.Health, HealthTime: r.HealthTime, Passing: r.Passing}
@@ -551,7 +557,7 @@ func (r allocRecord) allocUpdate() cluster.AllocUpdate {
 	if r.Network != nil {
 		u.NetworkStatus = &r.Network.Status
 	}
-	for i := range r.group().Tasks { // which may have another order by now
+	for i := range r.group().Tasks { // the group's task order may have changed
 		at := slices.IndexFunc(r.Tasks, func(t taskRecord) bool { return t.Name == r.group().Tasks[i].Name })
 		if at >= 0 {
 			u.TaskStates = append(u.TaskStates, r.Tasks[at].TaskState)
@@ -580,7 +586,8 @@ func (r allocRecord) description() string {
 	return ""
 }
 
-// failureDescription says why the allocation failed: by name where a task did that is none of the main ones, for nobody looks there first.
+// failureDescription explains why the allocation failed. It names a failed lifecycle task, which
+// users tend to overlook.
 func (r allocRecord) failureDescription() string {
 	for i, t := range r.Tasks {
 		if hook := r.spec(i).Hook(); hook != "" && t.Failed {
@@ -590,7 +597,7 @@ func (r allocRecord) failureDescription() string {
 	return "Failed tasks"
 }
 
-// lastExitMessage says how the task's newest attempt ended, or why it could not start.
+// lastExitMessage describes how the task's newest attempt exited, or why it could not start.
 func (t taskRecord) lastExitMessage() string {
 	for _, e := range slices.Backward(t.Events) {
 		switch e.Type {

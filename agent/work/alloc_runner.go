@@ -1,3 +1,5 @@
+// This file implements the allocation runner, which starts, watches and stops tasks.
+
 package work
 
 import (
@@ -15,56 +17,56 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// allocRunner carries out the life of one allocation. All decisions happen in its loop (run); what takes time runs in
-// goroutines of its own, which send what they found back into the loop.
+// allocRunner runs one allocation. All decisions are made in its loop (run). Slow operations run in
+// their own goroutines, which post their results back to the loop.
 type allocRunner struct {
 	node  *Node
 	id    cluster.ID
 	log   *slog.Logger
-	inbox chan func()                 // facts and wishes; each runs in the loop
-	done  chan struct{}               // closed when the loop has ended
-	state atomic.Pointer[allocRecord] // the newest record, for readers anywhere; never modified
+	inbox chan func()                 // results and requests, each run in the loop
+	done  chan struct{}               // closed when the loop has exited
+	state atomic.Pointer[allocRecord] // the newest record, for other goroutines; never modified
 	acked atomic.Bool                 // the servers know the final state
 	// forgotten is set while the servers do not list the allocation.
 	forgotten atomic.Bool
-	readers   atomic.Int32 // requests about it that are being answered: its files stay until they are
-	// migrateLock holds a token while one of its tasks takes over what the instance before left.
+	readers   atomic.Int32 // HTTP requests and migrations in progress; they block automatic GC
+	// migrateLock holds a token while a task migrates the ephemeral disk.
 	migrateLock chan struct{}
-	// networkLock holds a token while the allocation gets its network.
+	// networkLock holds a token while the network is being set up.
 	networkLock chan struct{}
 
-	// What follows belongs to the loop alone.
+	// Only the loop may use the fields from here to goroutines.
 
 	rec              allocRecord
 	ops              []pendingOp
-	failures         []int // actions of the task that failed in a row
+	failures         []int // consecutive failed actions, per task
 	cancelStart      []context.CancelFunc
-	shuttingDown     bool  // the node ends and takes its tasks along
-	needsResync      bool  // what the servers know is to be compared with the record when they next say it
-	restoredAt       int64 // when this process took the record from the journal; 0: what it says has been seen here
+	shuttingDown     bool  // the node is shutting down and stops its tasks
+	needsResync      bool  // compare the servers' next copy of the allocation with the record
+	restoredAt       int64 // when the record was loaded from the journal; 0 once its state is confirmed
 	serial           int   // of the newest action
-	saveErr          error // why the record could not be written since it last changed
-	saveAt           int64 // when to try to save again
+	saveErr          error // why the latest change could not be written
+	saveAt           int64 // when to retry the write
 	healthAt         int64
 	reported         cluster.AllocUpdate
 	checkCancels     map[string]context.CancelFunc
-	templateWatchers map[string]templateWatcher // of tasks that were given something, by their names
-	rendered         map[string]*renderResult   // what they were given at their last start
-	loopCtx          context.Context            // ends with the loop; nil before it
-	commands         map[string]*activeCommand  // orders that are being carried out, by their ID
+	templateWatchers map[string]templateWatcher // by task name
+	rendered         map[string]*renderResult   // what each task was last started with
+	loopCtx          context.Context            // canceled when the loop exits; nil before it starts
+	commands         map[string]*activeCommand  // commands in progress, by ID
 	goroutines       sync.WaitGroup
 
 	mu           sync.Mutex
-	checkResults map[string]cluster.CheckStatus // of checks that are asked, by their ID; guarded by mu
+	checkResults map[string]cluster.CheckStatus // of active checks, by ID; guarded by mu
 }
 
-// durability is how much a change of the record must survive.
+// durability is how a change of the record is persisted.
 type durability uint8
 
 const (
-	persistNone  durability = iota // nothing: it may be forgotten
-	persistWrite                   // the death of this process
-	persistSync                    // that of the machine
+	persistNone  durability = iota // not written; it may be lost
+	persistWrite                   // survives a crash of this process
+	persistSync                    // survives a host crash
 )
 
 func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
@@ -95,10 +97,10 @@ func newAllocRunner(n *Node, r allocRecord, restored bool) *allocRunner {
 
 func now() int64 { return time.Now().UnixNano() }
 
-// record is the newest record. Do not modify it.
+// record returns the newest record. The caller must not modify it.
 func (r *allocRunner) record() *allocRecord { return r.state.Load() }
 
-// hasExited reports whether the loop has ended: the record stays as it is.
+// hasExited reports whether the loop has exited, after which the record is final.
 func (r *allocRunner) hasExited() bool {
 	select {
 	case <-r.done:
@@ -108,7 +110,8 @@ func (r *allocRunner) hasExited() bool {
 	}
 }
 
-// run returns when nothing is left to do for the allocation, or when ctx ends; then its tasks go on.
+// run returns when the allocation is done, or when ctx is done, in which case its tasks keep
+// running.
 func (r *allocRunner) run(ctx context.Context) {
 	defer close(r.done)
 	defer r.goroutines.Wait()
@@ -138,7 +141,7 @@ func (r *allocRunner) run(ctx context.Context) {
 	}
 }
 
-// post hands a fact or wish to the loop and reports whether it will be looked at.
+// post sends fn to the loop and reports whether it will run.
 func (r *allocRunner) post(ctx context.Context, fn func()) bool {
 	select {
 	case r.inbox <- fn:
@@ -149,7 +152,7 @@ func (r *allocRunner) post(ctx context.Context, fn func()) bool {
 	return false
 }
 
-// call runs a wish in the loop and returns its result. An allocation whose loop has ended has no tasks to wish of.
+// call runs fn in the loop and returns its result. It fails if the loop has exited.
 func (r *allocRunner) call(ctx context.Context, fn func() error) error {
 	result := make(chan error, 1)
 	if !r.post(ctx, func() { result <- fn() }) {
@@ -161,7 +164,8 @@ func (r *allocRunner) call(ctx context.Context, fn func() error) error {
 	return <-result
 }
 
-// advance takes steps until there are none, and returns when there may be one again (0: after an event).
+// advance performs steps until there are none, and returns when the next is due (0: after an
+// event).
 func (r *allocRunner) advance(ctx context.Context) int64 {
 	for ctx.Err() == nil {
 		if r.saveErr != nil && r.saveAt <= now() {
@@ -192,7 +196,7 @@ func (r *allocRunner) advance(ctx context.Context) int64 {
 	return 0
 }
 
-// desiredState is what the record's allocation, and this node, want of the tasks.
+// desiredState combines what the servers and this node want of the tasks.
 func (r *allocRunner) desiredState() desiredState {
 	a := r.rec.Alloc
 	return desiredState{
@@ -207,8 +211,8 @@ func (r *allocRunner) stepInput() stepInput {
 	return stepInput{desiredState: r.desiredState(), Now: now(), Jitter: rand.Float64(), MaxKill: r.node.config.MaxKillTimeout}
 }
 
-// setRecord replaces the record, if it is another, and does all that this asks for: what follows from it is settled, it is
-// saved, published and reported.
+// setRecord replaces the record. It updates the derived state and, if anything changed, publishes,
+// persists and reports the result.
 func (r *allocRunner) setRecord(rec allocRecord, keep durability) {
 	rec = rec.withDerivedState(now())
 	confirmedAt, confirmed := r.isStateConfirmed(rec)
@@ -229,7 +233,8 @@ func (r *allocRunner) setRecord(rec allocRecord, keep durability) {
 	r.report()
 }
 
-// sameRecord reports whether two records say the same. Allocations are replaced, never modified.
+// sameRecord reports whether two records are equal. Allocations are immutable, so they are compared
+// by pointer.
 func sameRecord(a, b allocRecord) bool {
 	if a.Alloc != b.Alloc {
 		return false
@@ -238,9 +243,9 @@ func sameRecord(a, b allocRecord) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// isStateConfirmed reports whether this process has seen for itself what the record says of the tasks. That takes a moment
-// after a start of the agent: the end of a task may not have been noticed yet, and checks not been asked. Then it
-// says when to ask again (0: after an event).
+// isStateConfirmed reports whether this process has itself observed the task states in the record.
+// Just after an agent restart, an exit may not have been noticed and checks may not have run. It
+// also returns when to check again (0: after an event).
 func (r *allocRunner) isStateConfirmed(rec allocRecord) (int64, bool) {
 	const moment = int64(300 * time.Millisecond)
 	if r.restoredAt == 0 {
@@ -273,7 +278,7 @@ func (r *allocRunner) save(keep durability) {
 	r.saveAt = now() + int64(time.Second)
 }
 
-// report tells the servers what is new to them.
+// report queues a status update if it differs from the previous one.
 func (r *allocRunner) report() {
 	update := r.rec.allocUpdate()
 	if reflect.DeepEqual(update, r.reported) {
@@ -287,9 +292,9 @@ func (r *allocRunner) report() {
 	r.node.reporter.enqueue(update, urgent)
 }
 
-// updateAlloc takes what the servers now say of the allocation.
+// updateAlloc applies a new version of the allocation from the servers.
 func (r *allocRunner) updateAlloc(a *cluster.Allocation, standby bool) {
-	if r.needsResync || a.ClientStatus == cluster.ClientUnknown { // the servers ask anew, see server/state
+	if r.needsResync || a.ClientStatus == cluster.ClientUnknown { // the servers need a new report; see server/state
 		r.needsResync = false
 		r.node.reportIfChanged(&r.rec, a)
 	}
@@ -302,13 +307,12 @@ func (r *allocRunner) updateAlloc(a *cluster.Allocation, standby bool) {
 	r.updateNetwork(before)
 }
 
-// doStep carries out one step.
 func (r *allocRunner) doStep(ctx context.Context, s step, state allocState) {
 	i := s.Task
 	switch s.Action {
 	case actNewAttempt:
 		r.setRecord(r.rec.withNewAttempt(i, state.Now), persistWrite)
-		if r.saveErr != nil { // the driver knows nothing of it: it did not begin
+		if r.saveErr != nil { // roll back: the driver has not been called
 			r.setRecord(state.allocRecord, persistNone)
 		}
 	case actBeginStop:
@@ -329,12 +333,12 @@ func (r *allocRunner) doStep(ctx context.Context, s step, state allocState) {
 	}
 }
 
-// taskID names an attempt for the driver.
+// taskID returns the driver's ID for an attempt.
 func taskID(alloc cluster.ID, task string, attempt int) string {
 	return fmt.Sprintf("%s/%s/%d", alloc, task, attempt)
 }
 
-// driver is that of the task; a task whose driver is not there fails in an orderly way.
+// driver returns the task's driver, or a missingDriver that fails the task cleanly.
 func (r *allocRunner) driver(spec *cluster.Task) driver.Driver {
 	if d := r.node.config.Drivers[spec.Driver]; d != nil {
 		return d
@@ -342,7 +346,7 @@ func (r *allocRunner) driver(spec *cluster.Task) driver.Driver {
 	return missingDriver(spec.Driver)
 }
 
-// runAsync runs work beside the loop, and then fact in it, unless the loop is ending.
+// runAsync runs work in a goroutine, and then fn in the loop unless that is exiting.
 func (r *allocRunner) runAsync(ctx context.Context, work func(), fn func()) {
 	r.goroutines.Go(func() {
 		work()
@@ -352,7 +356,8 @@ func (r *allocRunner) runAsync(ctx context.Context, work func(), fn func()) {
 	})
 }
 
-// runTaskOp does the same for an action on the i-th task. Its fact is dropped if the task came to its end meanwhile.
+// runTaskOp is runAsync for an action on the i-th task. fn is dropped if the task has exited in the
+// meantime.
 func (r *allocRunner) runTaskOp(ctx context.Context, i int, work func(), fn func()) {
 	r.serial++
 	own := r.serial
@@ -365,7 +370,7 @@ func (r *allocRunner) runTaskOp(ctx context.Context, i int, work func(), fn func
 	})
 }
 
-// startTask makes the task run or, while the allocation stands by, makes ready all that it needs.
+// startTask starts the i-th task or, in standby, only prepares it.
 func (r *allocRunner) startTask(ctx context.Context, i int) {
 	attempt, cancel := context.WithCancel(ctx)
 	r.ops[i].Aborting = false
@@ -403,7 +408,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 	}, func() {
 		if rec.Network != nil {
 			r.setRecord(r.rec.withNetwork(*rec.Network), persistWrite)
-			r.updateNetwork(rec.Alloc) // the job may have changed meanwhile
+			r.updateNetwork(rec.Alloc) // the job may have changed in the meantime
 		}
 		if prepareOnly && (err == nil || kind == cluster.EventSetupFailure && rec.dependsOnPrestart(i)) {
 			r.setRecord(r.rec.withPrepared(i, now()), persistWrite)
@@ -421,7 +426,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 	})
 }
 
-// prepareFunc is what the driver can do of a start before its time.
+// prepareFunc returns the driver's Prepare method, or a no-op.
 func prepareFunc(d driver.Driver) func(context.Context, driver.Task, func(string)) error {
 	if p, ok := d.(driver.Preparer); ok {
 		return p.Prepare
@@ -455,8 +460,9 @@ func (r *allocRunner) waitTask(ctx context.Context, i int) {
 	})
 }
 
-// stopTask asks a task to end. It is killed when the patience is over. Where it cannot be asked, because its engine does not answer, say, that is
-// tried again for as long; a signal that there is not, in a job of an older version, is the driver's own.
+// stopTask sends the kill signal; the task is killed forcibly after the timeout. If sending fails,
+// for example because the engine does not respond, it is retried for the same duration. An invalid
+// signal, from a job of an older version, is replaced by the driver's default.
 func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration) {
 	d, id := r.driver(r.rec.spec(i)), taskID(r.id, r.rec.Tasks[i].Name, r.rec.Tasks[i].Attempt)
 	signal, log := r.rec.spec(i).KillSignal, r.log.With("task", r.rec.Tasks[i].Name)
@@ -465,7 +471,7 @@ func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration
 		start := now()
 		for {
 			err := signalWithTimeout(ctx, d, id, signal, r.node.config.MaxKillTimeout)
-			if err == nil || errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil { // an agent that ends leaves it to the next
+			if err == nil || errors.Is(err, driver.ErrUnknown) || ctx.Err() != nil { // on shutdown, the next agent sends it
 				return
 			}
 			r.node.counters.driver.Add(1)
@@ -485,7 +491,6 @@ func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration
 	})
 }
 
-// signalWithTimeout sends a signal within a time.
 func signalWithTimeout(ctx context.Context, d driver.Driver, id, signal string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -494,7 +499,7 @@ func signalWithTimeout(ctx context.Context, d driver.Driver, id, signal string, 
 
 func (r *allocRunner) destroyTask(ctx context.Context, i int) {
 	t, d := r.rec.Tasks[i], r.driver(r.rec.spec(i))
-	r.ops[i].Aborting = true // there is no start to give up, maybe none that this process knows
+	r.ops[i].Aborting = true // there is no start in flight to abort
 	var err error
 	r.runTaskOp(ctx, i, func() {
 		for attempt := max(t.Oldest, 1); attempt <= t.Attempt && err == nil; attempt++ {
@@ -507,7 +512,7 @@ func (r *allocRunner) destroyTask(ctx context.Context, i int) {
 			r.ops[i].RetryAt = now() + int64(r.backoff(i))
 			return
 		}
-		if r.rec.Tasks[i].Stage == stageRunning { // whoever waits for its end says so in a moment
+		if r.rec.Tasks[i].Stage == stageRunning { // the pending Wait reports the exit shortly
 			r.ops[i].RetryAt = now() + int64(time.Second)
 			return
 		}
@@ -517,13 +522,13 @@ func (r *allocRunner) destroyTask(ctx context.Context, i int) {
 	})
 }
 
-// backoff is how long to wait after one more failure in a row: 0.5 s to 30 s.
+// backoff counts a failure of the i-th task and returns the retry delay: 0.5 s to 30 s.
 func (r *allocRunner) backoff(i int) time.Duration {
 	r.failures[i] = min(r.failures[i]+1, 7)
 	return min(250*time.Millisecond<<r.failures[i], 30*time.Second)
 }
 
-// missingDriver stands for a driver that this node does not have.
+// missingDriver stands in for a driver that this node does not have.
 type missingDriver string
 
 func (m missingDriver) Fingerprint(context.Context) cluster.DriverState { return cluster.DriverState{} }

@@ -47,12 +47,12 @@ func TestAllocRunsAndStops(t *testing.T) {
 	})
 }
 
-// Whatever keeps a task from being asked to end, it has its kill_timeout.
+// A task gets its kill_timeout even if the signal cannot be sent.
 func TestKillTimeoutAppliesWhenSignalFails(t *testing.T) {
 	for _, c := range []struct {
 		name, signal string
 		failures     int64
-		ends         time.Duration // about when
+		ends         time.Duration // approximately
 		asked        string
 	}{
 		{"an unknown signal", "SIGFOO", 0, 0, ""},
@@ -87,7 +87,7 @@ func TestKillTimeoutAppliesWhenSignalFails(t *testing.T) {
 	}
 }
 
-// blockingSignalDriver is a driver that is still being asked to send a signal when the agent ends.
+// blockingSignalDriver blocks in Signal until the agent stops.
 type blockingSignalDriver struct{ *testAgent }
 
 func (blockingSignalDriver) Signal(ctx context.Context, _, _ string) error {
@@ -95,7 +95,7 @@ func (blockingSignalDriver) Signal(ctx context.Context, _, _ string) error {
 	return ctx.Err()
 }
 
-// An agent that is replaced while it asks a task to end leaves that to the next one, and warns of nothing.
+// An agent that is replaced while signaling a task leaves that to the next one, without a warning.
 func TestNextAgentResendsStopSignal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -120,12 +120,12 @@ func TestNextAgentResendsStopSignal(t *testing.T) {
 	})
 }
 
-// Nobody is sent to an instance that is ending: it leaves the names, all hear of that, and then it is asked to end.
+// A stopping allocation is deregistered first, and signaled only after all nodes can know.
 func TestServicesDeregisterBeforeStop(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		edit   func(*cluster.Job)
-		before time.Duration // after which it goes on
+		before time.Duration // it is still running after this time
 	}{
 		{"others take over", func(j *cluster.Job) { j.TaskGroups[0].Count = 2 }, deregisterDelay - time.Millisecond},
 		{"the job gives more time", func(j *cluster.Job) {
@@ -309,7 +309,7 @@ func TestUserRestartIsImmediateAndNotCounted(t *testing.T) {
 			t.Errorf("web: %s", eventTypes(web))
 		}
 		n.stop()
-		retry := w.start(0) // the wish was heeded: another agent does not heed it again
+		retry := w.start(0) // the next agent does not repeat the restart
 		defer retry.stop()
 		sleep(time.Second)
 		if web := taskState(t, w.alloc(a.ID), "web"); web.Restarts != 3 || len(w.started()) != 8 {
@@ -409,7 +409,7 @@ func TestOrphanedAllocIsStoppedAndRemoved(t *testing.T) {
 	})
 }
 
-// TestSlowGCBlocksNothing: one with millions of files takes minutes, in which others begin and end.
+// Removing millions of files takes minutes, during which other allocations start and stop.
 func TestSlowGCBlocksNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -449,7 +449,7 @@ func TestGCMaxAllocs(t *testing.T) {
 		w.scripts["work"] = func(int) taskScript { return taskScript{runFor: time.Second} }
 		n := w.start(0, func(c *Config) { c.GCMaxAllocs = 3; c.GCDiskUsage = 101 })
 		defer n.stop()
-		const living = 4 // which take no place of those that ended
+		const living = 4 // running allocations do not count toward the limit
 		for i := range living {
 			w.putAlloc(testAlloc(byte(i+11), cluster.JobTypeService, nil, "web"), nil)
 		}
@@ -619,7 +619,7 @@ func TestNodeRegistersFingerprint(t *testing.T) {
 		if last.Drivers["fake"].Healthy || last.Attributes["driver.fake"] != "" || last.ComputedClass == self.ComputedClass {
 			t.Errorf("%+v", last.Drivers)
 		}
-		if len(all) != 3 { // at the start, when it was taken for lost, when the driver fell ill
+		if len(all) != 3 { // at the start, after being marked down, and when the driver became unhealthy
 			t.Errorf("registered %d times", len(all))
 		}
 		if last.ID != self.ID {
@@ -649,7 +649,7 @@ func TestFailedDriverCallsAreRetried(t *testing.T) {
 	})
 }
 
-// TestNodeResyncsAfterServerRestore: what they had been told since is compared, not believed.
+// The node compares the servers' state with its own, instead of trusting earlier reports.
 func TestNodeResyncsAfterServerRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -662,7 +662,7 @@ func TestNodeResyncsAfterServerRestore(t *testing.T) {
 		sleep(10 * time.Second)
 		w.mu.Lock()
 		w.allocs[a.ID], w.allocs[b.ID] = a, b // as they were when they were placed
-		delete(w.allocs, c.ID)                // and this one never was
+		delete(w.allocs, c.ID)                // and this one was never placed
 		w.index = 2
 		close(w.updated)
 		w.updated = make(chan struct{})
@@ -677,8 +677,7 @@ func TestNodeResyncsAfterServerRestore(t *testing.T) {
 	})
 }
 
-// TestInPlaceUpdateDoesNotRestart: a new version with another service is offered by the task that runs, and its
-// health is watched anew.
+// The running task registers the new version's service, and the health watch restarts.
 func TestInPlaceUpdateDoesNotRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

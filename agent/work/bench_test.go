@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// benchServers is a Control that hands out what a benchmark puts in.
+// benchServers is a Control that returns the assignments that a benchmark sends it.
 type benchServers struct {
 	give chan Assignments
 }
@@ -47,7 +47,7 @@ func (s *benchServers) Allocations(ctx context.Context, _ cluster.ID, _, _ uint6
 
 func (s *benchServers) Report(context.Context, cluster.ID, []cluster.AllocUpdate) error { return nil }
 
-// benchDriver is a driver that says when it is asked to start a task.
+// benchDriver reports when Start is called.
 type benchDriver struct {
 	missingDriver
 	started chan time.Time
@@ -63,8 +63,8 @@ func (s *benchDriver) Wait(ctx context.Context, _ string) (driver.Exit, error) {
 	return driver.Exit{}, ctx.Err()
 }
 
-// BenchmarkStart measures the time from an assignment to the driver's Start, on a real disk, and what an idle
-// allocation of one task costs in memory.
+// BenchmarkStart measures the time from an assignment to the driver's Start, on a real disk, and
+// what an idle allocation of one task costs in memory.
 func BenchmarkStart(b *testing.B) {
 	control := &benchServers{give: make(chan Assignments)}
 	fake := &benchDriver{started: make(chan time.Time, 1)}

@@ -6,5 +6,6 @@ import "time"
 
 var processStart = time.Now()
 
-// Boottime is the time since this process's start: there is no fence here to compare it with.
+// Boottime returns the time since this process started. There is no fence on this platform to
+// compare it with.
 func Boottime() time.Duration { return time.Since(processStart) }

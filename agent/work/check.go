@@ -13,21 +13,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// allocCheck is one check of a record's services. What is interpolated is so only in checks that are to be run.
+// allocCheck is one health check of an allocation's services. Its fields are interpolated only just
+// before it runs.
 type allocCheck struct {
 	id             string
-	serviceBit     int    // bit of Passing
-	owner          string // task, or "" for a group's
-	task           string // that it is about, "" for all of the group
-	serviceName    string // of the service
-	portLabel      string // of the port
-	affectsHealth  bool   // for the health of the allocation
-	ignoreWarnings bool   // … for which a warning will do
+	serviceBit     int    // the service's bit in Passing
+	owner          string // the task that defines the service; "" for a group service
+	task           string // the checked task; "" for all tasks of the group
+	serviceName    string
+	portLabel      string
+	affectsHealth  bool // counts for the allocation's health
+	ignoreWarnings bool // a warning still counts as healthy
 	cluster.Check
 }
 
-// checks are the checks of all services. Their IDs tell them apart as long as the allocation lives, and change with
-// what they ask.
+// checks returns the checks of all services. A check's ID is stable for the life of the allocation,
+// and changes with its settings.
 func (r allocRecord) checks() []allocCheck {
 	var all []allocCheck
 	bit := 0
@@ -38,14 +39,14 @@ func (r allocRecord) checks() []allocCheck {
 				c := allocCheck{serviceBit: bit, owner: owner, task: cmp.Or(s.Checks[k].TaskName, s.TaskName, owner),
 					serviceName: s.Name, portLabel: s.Checks[k].PortLabel, Check: s.Checks[k],
 					affectsHealth: s.Checks[k].OnUpdate != cluster.OnUpdateIgnore, ignoreWarnings: s.Checks[k].OnUpdate == cluster.OnUpdateIgnoreWarnings}
-				if c.portLabel == "" || c.Expose { // that port is for others
+				if c.portLabel == "" || c.Expose { // an exposed port is for outside callers
 					c.portLabel = s.PortLabel
 				}
 				if c.Name == "" {
 					c.Name = fmt.Sprintf("service: %q check", s.Name)
 				}
 				settings, rule := s.Checks[k], s.Checks[k].CheckRestart
-				settings.CheckRestart = nil // whose address says nothing
+				settings.CheckRestart = nil // %+v would print the pointer
 				text := fmt.Appendf(nil, "%s/%q/%d/%d/%s/%+v", r.Alloc.ID, owner, i, k, c.portLabel, settings)
 				if rule != nil {
 					text = fmt.Appendf(text, "%+v", *rule)
@@ -75,16 +76,17 @@ func (r allocRecord) checks() []allocCheck {
 	return all
 }
 
-// checkTypeImage is the type of the checks that a group without any has: how its containers are by their images' health checks. They count for the
-// health of the allocation alone: no service is hidden for one, since many images are asked for the first time half a minute after their start.
+// checkTypeImage is the type of the implicit checks of a group that defines none: the HEALTHCHECK
+// of each container image. They affect only the allocation's health and never hide a service,
+// because many images run their first check 30 seconds after the start.
 const (
 	checkTypeImage     = "own"
 	imageCheckInterval = 5 * time.Second
-	noService          = 64 // no bit of Passing
+	noService          = 64 // outside the bits of Passing
 )
 
-// isServing reports whether services of the owner are on offer: while the task runs or, for the group's, while all run that last, but for
-// those that rest beside others.
+// isServing reports whether the owner's services are registered. For a task, it must be running.
+// For the group (""), all long-running tasks must be running, except those paused while others run.
 func (r allocRecord) isServing(owner string) bool {
 	paused, running := false, false
 	for i, t := range r.Tasks {
@@ -99,7 +101,7 @@ func (r allocRecord) isServing(owner string) bool {
 	return len(r.Tasks) > 0 && (running || !paused)
 }
 
-// activeChecks are the checks that should be asked now.
+// activeChecks returns the checks that should be running now.
 func (r allocRecord) activeChecks() []allocCheck {
 	var all []allocCheck
 	for _, c := range r.checks() {
@@ -110,7 +112,7 @@ func (r allocRecord) activeChecks() []allocCheck {
 	return all
 }
 
-// pruneCheckResults is the record without results of checks that are not asked.
+// pruneCheckResults drops the results of inactive checks.
 func (r allocRecord) pruneCheckResults() allocRecord {
 	if len(r.Checks) == 0 {
 		return r
@@ -125,7 +127,7 @@ func (r allocRecord) pruneCheckResults() allocRecord {
 	return r
 }
 
-// withCheckResult is the record with the result of a check, if it has one.
+// withCheckResult stores the result of a check, unless it is pending.
 func (r allocRecord) withCheckResult(id, result string) allocRecord {
 	if result == cluster.CheckPending {
 		return r
@@ -138,7 +140,7 @@ func (r allocRecord) withCheckResult(id, result string) allocRecord {
 	return r
 }
 
-// passingServices has a bit for each service on offer that its checks let be found.
+// passingServices returns one bit for each registered service whose checks make it discoverable.
 func (r allocRecord) passingServices() uint64 {
 	var bits uint64
 	bit := 0
@@ -163,7 +165,7 @@ func (r allocRecord) passingServices() uint64 {
 	return bits
 }
 
-// tasksOfCheck are the tasks that the check is about, by their index, and when the last of them began to run.
+// tasksOfCheck returns the indexes of the checked tasks, and when the last of them started.
 func (r allocRecord) tasksOfCheck(c allocCheck) (tasks []int, since int64) {
 	for i, t := range r.Tasks {
 		if c.task == "" || c.task == t.Name {
@@ -173,7 +175,7 @@ func (r allocRecord) tasksOfCheck(c allocCheck) (tasks []int, since int64) {
 	return tasks, since
 }
 
-// interpolated is the check as it is to be asked, with the address to ask at.
+// interpolated returns the check with its variables resolved, and the address to probe.
 func (c allocCheck) interpolated(a *cluster.Allocation, n *cluster.Node, dirs cluster.TaskDirs) (allocCheck, string) {
 	scope := a.GroupScope(n)
 	if c.owner != "" {
@@ -192,12 +194,12 @@ func (c allocCheck) interpolated(a *cluster.Allocation, n *cluster.Node, dirs cl
 	return c, net.JoinHostPort(ip, strconv.Itoa(port))
 }
 
-// allowsHealthy reports whether the allocation may be healthy while the check stands so.
+// allowsHealthy reports whether the allocation can be healthy while the check has this status.
 func (c allocCheck) allowsHealthy(status string) bool {
 	return !c.affectsHealth || status == cluster.CheckSuccess || c.ignoreWarnings && status == cluster.CheckWarning
 }
 
-// initialStatus is what is told of the check before its first answer.
+// initialStatus returns the API status of the check before its first result.
 func (c allocCheck) initialStatus(group, status string) cluster.CheckStatus {
 	s := cluster.CheckStatus{ID: c.id, Check: c.Name, Group: group, Mode: "healthiness", Service: c.serviceName, Task: c.owner,
 		Status: status, Notes: c.Notes}

@@ -13,7 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// probeGRPC calls grpc.health.v1.Health/Check. That one call, of one text that answers one number, is all of gRPC that a node speaks.
+// probeGRPC calls grpc.health.v1.Health/Check. This is the only gRPC call that a node makes, so it
+// is encoded by hand.
 func probeGRPC(ctx context.Context, c cluster.Check, address string) error {
 	scheme := "http"
 	if c.GRPCUseTLS {
@@ -58,7 +59,7 @@ func probeGRPC(ctx context.Context, c cluster.Check, address string) error {
 	}
 }
 
-// encodeHealthRequest is a HealthCheckRequest about the service, as a message of gRPC: its field 1 is a text.
+// encodeHealthRequest returns a framed HealthCheckRequest. Its field 1 is the service name.
 func encodeHealthRequest(service string) []byte {
 	var text []byte
 	if service != "" {
@@ -67,9 +68,10 @@ func encodeHealthRequest(service string) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(text))), text...)
 }
 
-// parseHealthResponse is nil if a HealthCheckResponse says that the service serves: its field 1 is a number.
+// parseHealthResponse returns nil if a framed HealthCheckResponse reports SERVING. Its field 1 is
+// the status.
 func parseHealthResponse(message []byte) error {
-	const head = 5 // whether it is compressed, which nobody asked for, and its length
+	const head = 5 // the compression flag, which must be 0, and the length
 	if len(message) < head || message[0] != 0 || int(binary.BigEndian.Uint32(message[1:])) != len(message)-head {
 		return fmt.Errorf("the response is not a valid gRPC message")
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// healthService answers as servers of gRPC do.
+// healthService imitates a gRPC health server.
 func healthService(w http.ResponseWriter, r *http.Request) {
 	question, _ := io.ReadAll(r.Body)
 	if r.ProtoMajor != 2 || r.Header.Get("Content-Type") != "application/grpc" || r.URL.Path != "/grpc.health.v1.Health/Check" {
@@ -24,20 +24,20 @@ func healthService(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	resp, status, message := "", "0", ""
 	switch hex.EncodeToString(question) {
-	case "0000000000": // about the server
+	case "0000000000": // the server as a whole
 		resp = "00000000020801"
 	case "0000000006" + "0a04" + hex.EncodeToString([]byte("shop")):
 		resp = "00000000020801"
 	case "0000000006" + "0a04" + hex.EncodeToString([]byte("sick")):
 		resp = "00000000020802"
-	case "0000000006" + "0a04" + hex.EncodeToString([]byte("mute")): // UNKNOWN is 0, which is not written
+	case "0000000006" + "0a04" + hex.EncodeToString([]byte("mute")): // UNKNOWN is 0, which protobuf omits
 		resp = "0000000000"
 	case "0000000006" + "0a04" + hex.EncodeToString([]byte("busy")):
 		status, message = "14", "try%20later"
 	default:
 		status = "5"
 	}
-	if resp == "" { // all in the head
+	if resp == "" { // a trailers-only response
 		w.Header().Set("Grpc-Status", status)
 		w.Header().Set("Grpc-Message", message)
 		return
@@ -100,12 +100,12 @@ func TestGRPCProbe(t *testing.T) {
 			t.Errorf("%s: %s, %d, %q", c.name, status, code, output)
 		}
 	}
-	for open.Load() > 0 { // none is kept for the next question
+	for open.Load() > 0 { // no connection is kept for the next check
 		<-closed
 	}
 }
 
-// A certificate is held against the name that the check says, and the server is told it.
+// The check's server name is sent with SNI and verified against the certificate.
 func TestProbeUsesTLSServerName(t *testing.T) {
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.TLS.ServerName) }))
 	defer s.Close()

@@ -2,16 +2,17 @@ package work
 
 import "github.com/cluster/cluster/cluster"
 
-// checkHistory is what the answers to a check have come to.
+// checkHistory counts the consecutive results of a health check and derives its status.
 type checkHistory struct {
-	status       string // that counts, which may lag behind the newest answer
-	passes       int    // answers in a row that did not fail
-	failures     int    // … that failed
-	failingSince int64  // since when failures count for check_restart; 0: there are none
+	status       string // the effective status, which may lag behind the latest result
+	passes       int    // consecutive results that were not failures
+	failures     int    // consecutive failures
+	failingSince int64  // since when failures count for check_restart; 0 if there are none
 }
 
-// withResult is the answers after one more: a check passes, or fails, when it was answered so as often in a row as it asks for. A failure on the way
-// there may take a check that passes to a warning, and makes no other better.
+// withResult adds one result. The status changes once success_before_passing or
+// failures_before_critical consecutive results agree. Fewer failures can turn a passing check into
+// a warning, but never improve a status.
 func (h checkHistory) withResult(c *cluster.Check, status string) checkHistory {
 	if status != cluster.CheckFailure {
 		h.passes, h.failures = h.passes+1, 0
@@ -30,8 +31,8 @@ func (h checkHistory) withResult(c *cluster.Check, status string) checkHistory {
 	return h
 }
 
-// shouldRestart is the answers now, and whether they restart what is checked: after the grace, which ends at a time, the check has not passed for as
-// long as it takes to ask as often as the limit says.
+// shouldRestart returns the updated history and reports whether check_restart fires: after the
+// grace period, which ends at the time grace, the check has not passed for limit intervals.
 func (h checkHistory) shouldRestart(c *cluster.Check, grace, now int64) (checkHistory, bool) {
 	rule := c.CheckRestart
 	if rule == nil || rule.Limit <= 0 || h.status == cluster.CheckPending || h.status == cluster.CheckSuccess ||
@@ -45,14 +46,14 @@ func (h checkHistory) shouldRestart(c *cluster.Check, grace, now int64) (checkHi
 	if h.failingSince == 0 {
 		h.failingSince = now
 	}
-	if (now-h.failingSince+int64(checkTick))/int64(max(c.Interval, 1)) < int64(rule.Limit-1) { // see together
+	if (now-h.failingSince+int64(checkTick))/int64(max(c.Interval, 1)) < int64(rule.Limit-1) { // see alignInterval
 		return h, false
 	}
-	h.failingSince = 0 // what follows is another start
+	h.failingSince = 0 // the restarted task begins a new count
 	return h, true
 }
 
-// initialCheckStatus is how a check stands before its first answer.
+// initialCheckStatus returns the status of a check before its first result.
 func initialCheckStatus(status string) string {
 	switch status {
 	case "passing":
@@ -63,7 +64,7 @@ func initialCheckStatus(status string) string {
 	return cluster.CheckPending
 }
 
-// isDiscoverable reports whether a service is found by its name while a check of it stands so.
+// isDiscoverable reports whether service discovery returns a service whose check has this status.
 func isDiscoverable(status string) bool {
 	return status == cluster.CheckSuccess || status == cluster.CheckWarning
 }

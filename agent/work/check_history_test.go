@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// statusByLetter are the statuses of checks, as the tables below write them.
+// statusByLetter decodes the check statuses in the tables below.
 var statusByLetter = map[byte]string{'p': cluster.CheckPending, 's': cluster.CheckSuccess, 'w': cluster.CheckWarning, 'f': cluster.CheckFailure}
 
 func TestCheckStatusThresholds(t *testing.T) {
@@ -21,7 +21,7 @@ func TestCheckStatusThresholds(t *testing.T) {
 		check   cluster.Check
 		begins  string
 		answers string
-		stands  string // after each
+		stands  string // the status after each result
 	}{
 		{"at once", cluster.Check{}, "", "sfswf", "sfswf"},
 		{"passing after three", cluster.Check{SuccessBeforePassing: 3}, "", "ssfsssf", "ppfffsf"},
@@ -47,8 +47,8 @@ func TestCheckRestartAfterGrace(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		rule     cluster.CheckRestart
-		stands   string // in each interval of 10 seconds, from second 10
-		restarts string // after which
+		stands   string // the status in each 10-second interval, from second 10
+		restarts string // "!" marks a restart
 	}{
 		{"never", cluster.CheckRestart{}, "ffffff", "......"},
 		{"at the first", cluster.CheckRestart{Limit: 1}, "sfsff", ".!.!!"},
@@ -72,7 +72,7 @@ func TestCheckRestartAfterGrace(t *testing.T) {
 	}
 }
 
-// Checks that are due at nearly the same time are asked together, and each as often as its interval says.
+// Checks that are due at nearly the same time run together, and each keeps its interval.
 func TestCheckIntervalsAreAligned(t *testing.T) {
 	for _, start := range []time.Duration{0, 1, 30 * time.Millisecond, 99 * time.Millisecond} {
 		at := int64(start)
@@ -81,12 +81,12 @@ func TestCheckIntervalsAreAligned(t *testing.T) {
 			if want := int64(i+1) * second; at != want {
 				t.Errorf("begun at %v it is asked at %v, want %v", start, time.Duration(at), time.Duration(want))
 			}
-			at += int64(20 * time.Millisecond) // to answer
+			at += int64(20 * time.Millisecond) // response time
 		}
 	}
 }
 
-// allocWithCheck is an allocation whose group's service has the check.
+// allocWithCheck returns an allocation whose group service has the check.
 func allocWithCheck(check cluster.Check, edit func(*cluster.TaskGroup)) *cluster.Allocation {
 	check.Type, check.Interval, check.Timeout = "tcp", 10*time.Second, time.Second
 	return testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
@@ -112,15 +112,15 @@ func TestCheckThresholdsControlPassing(t *testing.T) {
 		for _, step := range []struct {
 			after   time.Duration
 			passing uint64
-			says    string // from then on
-			restart bool   // the agent, then
+			says    string // the check's result from then on
+			restart bool   // restart the agent afterwards
 		}{
-			{after: 5 * time.Second, passing: 1},                              // not asked yet
+			{after: 5 * time.Second, passing: 1},                              // not run yet
 			{after: 10 * time.Second, passing: 1},                             // failed once
 			{after: 10 * time.Second, passing: 0, says: cluster.CheckSuccess}, // twice
 			{after: 10 * time.Second, passing: 0},
 			{after: 10 * time.Second, passing: 1, says: cluster.CheckFailure, restart: true},
-			{after: 5 * time.Second, passing: 1}, // asked at once by the next agent
+			{after: 5 * time.Second, passing: 1}, // the next agent runs it immediately
 			{after: 10 * time.Second, passing: 0},
 		} {
 			sleep(step.after)
@@ -138,7 +138,7 @@ func TestCheckThresholdsControlPassing(t *testing.T) {
 	})
 }
 
-// A check that fails restarts the task that it names, as the task's restart policy counts, until that gives up.
+// A failing check restarts the task that it names, until the restart policy is exhausted.
 func TestFailingCheckRestartsTask(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -170,7 +170,7 @@ func TestFailingCheckRestartsTask(t *testing.T) {
 	})
 }
 
-// A check of a group's service that names no task is about all of them.
+// A group service's check that names no task restarts all tasks.
 func TestFailingGroupCheckRestartsAllTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -203,7 +203,7 @@ func TestFailingGroupCheckRestartsAllTasks(t *testing.T) {
 	})
 }
 
-// A script's status decides, and one that does not end is ended.
+// A script's exit status decides the result, and a script that hangs is killed.
 func TestScriptCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -263,7 +263,7 @@ func TestScriptCheck(t *testing.T) {
 	})
 }
 
-// Where a job has no checks, an instance is as healthy as its containers say that they are.
+// Without checks in the job, an allocation's health follows its containers' own health.
 func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -301,7 +301,7 @@ func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 		n = w.start(0, func(c *Config) { c.Drivers["docker"] = c.Drivers["fake"] })
 		setResult(cluster.CheckSuccess, nil)
 		sleep(8 * time.Second)
-		setResult("", driver.ErrUnknown) // the engine has forgotten, or is away
+		setResult("", driver.ErrUnknown) // the engine lost the container, or is down
 		sleep(8 * time.Second)
 		if a := w.alloc(own); a.Health != cluster.HealthHealthy {
 			t.Errorf("after it said that it is well, and an agent's restart, it is %v", a.Health)
@@ -328,7 +328,8 @@ func TestDriverHealthUsedWithoutChecks(t *testing.T) {
 	})
 }
 
-// The health check of an image may be a command that the node has to run: it fails by any status but 0, and by as many failures as the image says.
+// The node may have to run an image's health check itself. Any non-zero status is a failure, and
+// the image sets the number of retries.
 func TestImageHealthCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -350,7 +351,7 @@ func TestImageHealthCheck(t *testing.T) {
 			status string
 			health cluster.HealthStatus
 		}{
-			{1, 15 * time.Second, cluster.CheckPending, cluster.HealthUnknown}, // it has not begun yet, as its image says
+			{1, 15 * time.Second, cluster.CheckPending, cluster.HealthUnknown}, // within the image's start period
 			{1, 40 * time.Second, cluster.CheckFailure, cluster.HealthUnknown},
 			{0, 40 * time.Second, cluster.CheckSuccess, cluster.HealthHealthy},
 			{1, 15 * time.Second, cluster.CheckSuccess, cluster.HealthHealthy},
@@ -387,7 +388,7 @@ func TestBrokenConnectionHintsAtPortMapping(t *testing.T) {
 		{"http", "nomad: read: connection reset by peer", true}, {"http", "nomad: Get: EOF", true}, {"http", "nomad: dial: connection refused", true},
 		{"http", "nomad: http ok", false}, {"http", "the page says EOF", false}, {"admin", "nomad: dial: connection refused", false},
 	} {
-		for driver, reported := range map[string]bool{"docker": c.told, "raw_exec": false} { // a process has the node's own port
+		for driver, reported := range map[string]bool{"docker": c.told, "raw_exec": false} { // a process listens on the host port
 			job := &cluster.Job{TaskGroups: []cluster.TaskGroup{{Name: "app", Tasks: []cluster.Task{{Name: "app", Driver: driver}}}}}
 			a := &cluster.Allocation{Job: job, TaskGroup: "app", Ports: ports}
 			if got := portHint(a, c.label, c.output); strings.Contains(got, "container port 80") != reported || !reported && got != "" {

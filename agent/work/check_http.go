@@ -9,11 +9,13 @@ import (
 	"net/http"
 )
 
-// directTransport puts plain questions of HTTP over a connection each, from the goroutine that asks. A http.Transport starts others for each connection,
-// which is a third of what a check costs, and checks are asked every second. What is encrypted, or leads elsewhere, is left to one.
+// directTransport sends plain HTTP health checks on the calling goroutine, one connection each. An
+// http.Transport starts goroutines per connection, which is a third of the cost of a check, and
+// checks may run every second. HTTPS URLs and URLs without a port, which redirects can produce,
+// fall back to an http.Transport.
 type directTransport struct{}
 
-// RoundTrip implements http.RoundTripper. Of the answer's text it returns the beginning.
+// RoundTrip implements http.RoundTripper. It truncates the response body.
 func (directTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "http" || r.URL.Port() == "" {
 		return httpTransport.RoundTrip(r)
@@ -36,11 +38,11 @@ func roundTripOn(conn net.Conn, r *http.Request) (*http.Response, error) {
 	if err := r.Write(conn); err != nil {
 		return nil, err
 	}
-	const limit = 64 << 10 // with the head
+	const limit = 64 << 10 // including headers
 	resp := bufio.NewReaderSize(io.LimitReader(conn, limit), 1<<10)
 	response, err := http.ReadResponse(resp, r)
 	for err == nil && response.StatusCode < http.StatusOK && response.StatusCode != http.StatusSwitchingProtocols {
-		response, err = http.ReadResponse(resp, r) // that was a word on the way
+		response, err = http.ReadResponse(resp, r) // skip a 1xx response
 	}
 	if err != nil {
 		return nil, err

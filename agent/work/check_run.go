@@ -1,3 +1,5 @@
+// This file schedules health checks and records their results.
+
 package work
 
 import (
@@ -18,7 +20,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// syncChecks asks exactly the checks that are due.
+// syncChecks starts and stops check goroutines to match the active checks.
 func (r *allocRunner) syncChecks(ctx context.Context) {
 	if len(r.checkCancels) == 0 && r.rec.Status == cluster.ClientPending {
 		return
@@ -47,13 +49,14 @@ func (r *allocRunner) syncChecks(ctx context.Context) {
 	}
 }
 
-// runCheck asks one check until ctx ends: at once and then in every interval. Until it passes for the first time it is
-// asked more often, so that a service that needs a second to start is not found an interval later. One that counts as passing unasked is
-// given its first interval. given is what the check's task was started with, nil if nobody knows.
+// runCheck runs one health check until ctx is done: immediately, and then at its interval. Until
+// the first pass it probes more often, so that a service that starts quickly is discovered quickly.
+// A check whose initial status is passing first waits one interval. given is what the checked task
+// was started with, or nil if that is unknown.
 func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocCheck, given *renderResult) {
 	dirs := r.node.allocDir(r.id)
 	c, address := c.interpolated(rec.Alloc, r.node.self.Load(), taskDirs(missingDriver(""), dirs, c.owner))
-	graceEnd := int64(0) // until then a failure says nothing
+	graceEnd := int64(0) // failures before this time are ignored
 	if c.Type == checkTypeImage {
 		c.Check, graceEnd = r.imageCheck(&rec, c)
 	}
@@ -63,11 +66,11 @@ func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocChec
 		history.status = initialCheckStatus(c.InitialStatus)
 	}
 	status := c.initialStatus(rec.Alloc.TaskGroup, history.status)
-	if c.Type != checkTypeImage { // which the task may not have
+	if c.Type != checkTypeImage { // the image may have no health check
 		r.storeCheckStatus(ctx, status)
 	}
 	probeOnce, pause, passed := r.newProber(ctx, &rec, c, address, given), 50*time.Millisecond, isDiscoverable(history.status)
-	if c.Type == cluster.CheckScript { // which costs more
+	if c.Type == cluster.CheckScript { // scripts are more expensive
 		pause *= 5
 	}
 	if first && passed {
@@ -82,7 +85,7 @@ func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocChec
 		if ctx.Err() != nil {
 			return
 		}
-		if result == "" { // and never will be
+		if result == "" { // the task has no health check
 			status.Status, status.Timestamp = "", time.Now().Unix()
 			r.storeCheckStatus(ctx, status)
 			r.recordCheckResult(ctx, c, cluster.CheckSuccess)
@@ -110,10 +113,12 @@ func (r *allocRunner) runCheck(ctx context.Context, rec allocRecord, c allocChec
 	}
 }
 
-// checkTick is a time between the moments at which checks are asked. To wake for each of hundreds costs several times as much as to ask them.
+// checkTick is the grid that check times are aligned to. Waking up separately for each of hundreds
+// of checks costs several times as much as running them.
 const checkTick = 100 * time.Millisecond
 
-// alignInterval is the interval from now, shortened so that it ends on a beat. So the time that an answer takes does not add up either.
+// alignInterval shortens the interval so that it ends on a checkTick. This also keeps response
+// times from accumulating as drift.
 func alignInterval(now int64, interval time.Duration) time.Duration {
 	if interval < 10*checkTick {
 		return interval
@@ -121,7 +126,7 @@ func alignInterval(now int64, interval time.Duration) time.Duration {
 	return interval - time.Duration((now+int64(interval))%int64(checkTick))
 }
 
-// newProber puts the check's question.
+// newProber returns the prober for the check's type.
 func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCheck, address string, given *renderResult) prober {
 	switch c.Type {
 	case cluster.CheckScript:
@@ -135,18 +140,19 @@ func (r *allocRunner) newProber(ctx context.Context, rec *allocRecord, c allocCh
 	}
 }
 
-// portHint says behind an answer that is none where the check's port leads to in the container: who has written another port than the program's sees
-// a connection that breaks, and no more.
+// portHint returns a hint to append to a connection error, naming the container port. A wrong port
+// mapping otherwise shows only as a broken connection.
 func portHint(a *cluster.Allocation, label, output string) string {
 	broken := slices.ContainsFunc([]string{"connection reset by peer", "connection refused", "EOF"}, func(end string) bool { return strings.HasSuffix(output, end) })
 	i := slices.IndexFunc(a.Ports, func(p cluster.AllocatedPort) bool { return p.Label == label && p.To > 0 })
-	if i < 0 || a.Group().Listens() || !broken || !strings.HasPrefix(output, "nomad: ") { // others write what they want
+	if i < 0 || a.Group().Listens() || !broken || !strings.HasPrefix(output, "nomad: ") { // without the prefix, the output is the task's own
 		return ""
 	}
 	return fmt.Sprintf(": does the task listen on container port %d, which port %q maps to?", a.Ports[i].To, label)
 }
 
-// imageCheck is how a task is asked that says itself how it is: by its driver, or by a command in it. That one's failures count from begun on.
+// imageCheck returns the image's health check if the node must run it, and otherwise c, which the
+// driver evaluates. Failures count from graceEnd on.
 func (r *allocRunner) imageCheck(rec *allocRecord, c allocCheck) (own cluster.Check, graceEnd int64) {
 	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
 	spec := rec.spec(i)
@@ -162,7 +168,8 @@ func (r *allocRunner) imageCheck(rec *allocRecord, c allocCheck) (own cluster.Ch
 	return *found, rec.Tasks[i].Since + int64(grace)
 }
 
-// driverProber asks the task itself, by its driver. An answer "" says that it never says how it is.
+// driverProber gets the task's health from its driver. The status "" means that the task has no
+// health check.
 func (r *allocRunner) driverProber(rec *allocRecord, c allocCheck) prober {
 	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
 	examiner, ok := r.node.config.Drivers[rec.spec(i).Driver].(driver.Examiner)
@@ -172,7 +179,7 @@ func (r *allocRunner) driverProber(rec *allocRecord, c allocCheck) prober {
 			return "", 0, ""
 		}
 		found, err := examiner.Examine(ctx, id)
-		if err != nil { // which says nothing of the task
+		if err != nil { // a driver error says nothing about the task
 			return last, 0, "nomad: " + err.Error()
 		}
 		last = found.Status
@@ -180,7 +187,7 @@ func (r *allocRunner) driverProber(rec *allocRecord, c allocCheck) prober {
 	}
 }
 
-// recordCheckResult puts on record how a check stands that is still asked.
+// recordCheckResult stores the status of a check, unless the check has been stopped.
 func (r *allocRunner) recordCheckResult(ctx context.Context, c allocCheck, status string) {
 	r.post(ctx, func() {
 		if ctx.Err() == nil {
@@ -189,7 +196,8 @@ func (r *allocRunner) recordCheckResult(ctx context.Context, c allocCheck, statu
 	})
 }
 
-// applyCheckRestart restarts what the check is about if its failures ask for that, and returns the answers after it.
+// applyCheckRestart restarts the checked tasks if check_restart fires, and returns the updated
+// history.
 func (r *allocRunner) applyCheckRestart(ctx context.Context, c allocCheck, history checkHistory, status cluster.CheckStatus) checkHistory {
 	if c.CheckRestart == nil {
 		return history
@@ -207,13 +215,13 @@ func (r *allocRunner) applyCheckRestart(ctx context.Context, c allocCheck, histo
 	return history
 }
 
-// checkFailureMessage says in a line what is wrong by a check.
+// checkFailureMessage describes a failing check in one line.
 func checkFailureMessage(c allocCheck, s cluster.CheckStatus) string {
 	text := fmt.Sprintf("Check %q of service %q is failing", s.Check, s.Service)
 	if s.StatusCode != 0 {
 		return fmt.Sprintf("%s: status code %d", text, s.StatusCode)
 	}
-	if reason, isOurs := strings.CutPrefix(s.Output, "nomad: "); isOurs { // what others write may be long, or secret
+	if reason, isOurs := strings.CutPrefix(s.Output, "nomad: "); isOurs { // the task's own output may be long or secret
 		return text + ": " + reason
 	}
 	return text
@@ -227,7 +235,8 @@ func (r *allocRunner) storeCheckStatus(ctx context.Context, s cluster.CheckStatu
 	}
 }
 
-// checkStatuses are the last results of the checks that are asked now, but for tasks that never say how they are.
+// checkStatuses returns the latest results of the active checks, omitting images without a health
+// check.
 func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -240,7 +249,8 @@ func (r *allocRunner) checkStatuses() map[string]cluster.CheckStatus {
 	return all
 }
 
-// probe asks a check once. It returns the result, the status code of an HTTP answer, and what to show to people.
+// probe runs an HTTP, TCP or gRPC check once. It returns the status, the HTTP status code if any,
+// and the output to display.
 func probe(ctx context.Context, c cluster.Check, address string) (status string, code int, output string) {
 	var err error
 	switch c.Type {
@@ -265,7 +275,8 @@ func probe(ctx context.Context, c cluster.Check, address string) (status string,
 	return cluster.CheckSuccess, code, output
 }
 
-// probeDialer opens the connections of checks. They end before anybody could ask whether they still live, and to set that up takes 4 calls of the kernel.
+// probeDialer disables TCP keep-alive, which costs four system calls and is useless on such short
+// connections.
 var probeDialer = net.Dialer{KeepAlive: -1}
 
 func probeTCP(ctx context.Context, address string) error {
@@ -316,14 +327,14 @@ func probeHTTP(ctx context.Context, c cluster.Check, address string) (code int, 
 	return response.StatusCode, string(bytes.ToValidUTF8(body, []byte("?"))), err
 }
 
-// Checks never share connections: each asks whether a new one opens.
+// Checks never reuse connections, because each must verify that a new one can be opened.
 var (
 	httpTransport     = newTransport(cluster.Check{Type: cluster.CheckHTTP})
 	insecureTransport = newTransport(cluster.Check{Type: cluster.CheckHTTP, TLSSkipVerify: true})
 	grpcTransport     = newTransport(cluster.Check{Type: cluster.CheckGRPC})
 )
 
-// transportFor makes the connections of the check.
+// transportFor returns the transport with the check's protocol and TLS settings.
 func transportFor(c cluster.Check) *http.Transport {
 	switch {
 	case c.TLSServerName != "", c.Type == cluster.CheckGRPC && c.TLSSkipVerify:

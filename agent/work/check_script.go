@@ -1,3 +1,5 @@
+// This file implements script health checks.
+
 package work
 
 import (
@@ -12,13 +14,15 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// maxCheckOutput is how many bytes of an answer are kept.
+// maxCheckOutput is how many bytes of a check's output are kept.
 const maxCheckOutput = 3 << 10
 
-// prober puts the question of a check once. It returns the result, the status code of an HTTP answer, and what to show to people.
+// prober runs a check once. It returns the status, the HTTP status code if any, and the output to
+// display.
 type prober func(ctx context.Context) (status string, code int, output string)
 
-// scriptProber asks by a command in the task that the check names, which was started with that.
+// scriptProber returns a prober that runs the check's command in its task. given is what that task
+// was started with.
 func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allocCheck, given *renderResult) prober {
 	i := slices.IndexFunc(rec.Tasks, func(t taskRecord) bool { return t.Name == c.task })
 	if i < 0 {
@@ -26,14 +30,14 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 			return cluster.CheckFailure, 0, "nomad: the check does not specify a task to run its command in"
 		}
 	}
-	if given == nil { // a former agent started it
+	if given == nil { // a previous agent started the task
 		given = &renderResult{given: r.cachedValues(ctx, rec, i)}
 	}
 	p, err := r.setupForExec(ctx, rec, i, given.given)
 	if err != nil {
 		return func(context.Context) (string, int, string) { return cluster.CheckFailure, 0, "nomad: " + err.Error() }
 	}
-	command, images := append([]string{c.Command}, c.Args...), c.serviceBit == noService // an image knows nothing of jobs' variables, nor of warnings
+	command, images := append([]string{c.Command}, c.Args...), c.serviceBit == noService // image checks have no interpolation and no warning status
 	for i, word := range command {
 		if !images {
 			command[i] = p.scope.Interpolate(word)
@@ -64,13 +68,13 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 	}
 }
 
-// headBuffer keeps the beginning of what several write to it.
+// headBuffer keeps the first maxCheckOutput bytes written to it. It is safe for concurrent use.
 type headBuffer struct {
 	mu   sync.Mutex
 	text []byte // guarded by mu
 }
 
-// Write takes all, whatever it keeps.
+// Write implements io.Writer. It never fails.
 func (b *headBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -78,7 +82,7 @@ func (b *headBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// String is what was kept, as text.
+// String returns the output, trimmed and as valid UTF-8.
 func (b *headBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,29 +12,32 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// taskCommand is something that a person wants done once with the tasks of an allocation, a restart or a signal. Its request
-// may come several times: who carried it may have died before it had the answer.
+// taskCommand records a user's restart or signal request, to make it idempotent. A request may
+// arrive several times, because the forwarding server may have died before the response.
 //
-// A restart changes the record, and its ID is written with the change. A signal is on record before it is sent, and
-// again when it was. Only if the agent is killed between the two does nobody know whether it was sent, and who repeats
-// the order is told so.
+// A restart changes the record, and its ID is written with that change. A signal is journaled
+// before and after it is sent. If the agent is killed in between, the outcome is unknown, and a
+// repeated request returns an error that says so.
 type taskCommand struct {
-	ID   string // commandID
+	ID   string // see commandID
 	At   int64
-	Done bool         // false: it was begun, and what came of it is not known
+	Done bool         // false: started, with an unknown outcome
 	Code cluster.Code `json:",omitempty"` // of Err
-	Err  string       `json:",omitempty"` // why it failed
+	Err  string       `json:",omitempty"` // the error message, if it failed
 }
 
 const (
-	// commandRetention is how long an order is remembered: as long as the servers remember requests.
+	// commandRetention is how long a command is remembered, the same as for requests on the
+	// servers.
 	commandRetention = int64(10 * time.Minute)
-	maxCommands      = 64 // of one allocation
-	// maxRequestIDLength is the length of the longest ID that is remembered; the servers make no longer one.
+	maxCommands      = 64 // per allocation
+	// maxRequestIDLength is the length of the longest request ID that the servers generate. Longer
+	// ones are ignored.
 	maxRequestIDLength = 128
 )
 
-// commandID is the ID of the request's order, "" if it has none. What is wished belongs to it: one ID may come with several orders.
+// commandID returns the command's ID, or "" if the request has none. It includes a hash of the
+// parameters, because one request ID may carry several commands.
 func commandID(r *http.Request, verb string, params any) string {
 	id := r.Header.Get(cluster.HeaderRequestID)
 	if id == "" || len(id) > maxRequestIDLength {
@@ -44,7 +47,7 @@ func commandID(r *http.Request, verb string, params any) string {
 	return id + "/" + hex.EncodeToString(digest[:8])
 }
 
-// findCommand is what the record still knows of the order.
+// findCommand returns the command with this ID, unless it has expired.
 func (r allocRecord) findCommand(id string, now int64) (taskCommand, bool) {
 	i := slices.IndexFunc(r.Commands, func(o taskCommand) bool { return o.ID == id && now-o.At <= commandRetention })
 	if id == "" || i < 0 {
@@ -53,7 +56,7 @@ func (r allocRecord) findCommand(id string, now int64) (taskCommand, bool) {
 	return r.Commands[i], true
 }
 
-// withCommand is the record with the order, in place of what it knew of it, and without those that nobody will repeat.
+// withCommand adds or replaces a command, and drops expired ones.
 func (r allocRecord) withCommand(o taskCommand) allocRecord {
 	if o.ID == "" {
 		return r
@@ -64,7 +67,7 @@ func (r allocRecord) withCommand(o taskCommand) allocRecord {
 	return r
 }
 
-// result is what the order came to.
+// result returns the command's outcome.
 func (c taskCommand) result() error {
 	switch {
 	case !c.Done:
@@ -75,17 +78,17 @@ func (c taskCommand) result() error {
 	return nil
 }
 
-// activeCommand is an order that is being carried out.
+// activeCommand is a command in progress.
 type activeCommand struct {
-	done chan struct{} // closed at the end
-	err  error         // set before
+	done chan struct{} // closed when the command has finished
+	err  error         // set before done is closed
 }
 
-// commandTimeout bounds how long an order takes.
 const commandTimeout = 30 * time.Second
 
-// runCommandOnce does what an order wants, if that was not begun before; else it waits for the end of that. It gives the first result again
-// and again. The work goes on if ctx ends: whoever asked may have been cut off, and asks again another way.
+// runCommandOnce runs work once per command ID. Repeated calls wait for the first one and return
+// its result. The work continues if ctx is done, because the caller may have been disconnected and
+// may retry.
 func (r *allocRunner) runCommandOnce(ctx context.Context, id string, work func(context.Context) error) error {
 	if id == "" {
 		return work(ctx)
@@ -116,8 +119,9 @@ func (r *allocRunner) runCommandOnce(ctx context.Context, id string, work func(c
 	}
 }
 
-// persistOrRollBack puts on record what an order changes, before anything is done about it, or nothing: what cannot be written would be done
-// again by the next process, and a task that is ended could not be started.
+// persistOrRollBack journals a command's change before it takes effect, and undoes it if the write
+// fails. Otherwise the next agent would repeat the command, and a stopped task could not start
+// again.
 func (r *allocRunner) persistOrRollBack(rec allocRecord) error {
 	before := r.rec
 	r.setRecord(rec, persistWrite)
@@ -128,7 +132,7 @@ func (r *allocRunner) persistOrRollBack(rec allocRecord) error {
 	return cluster.Errorf(cluster.CodeRejected, "allocation %s: %s: nothing was changed; free up disk space on the node and retry", r.id, describeJournalError(r.saveErr))
 }
 
-// startCommand begins the work beside the loop.
+// startCommand runs work outside the runner's loop.
 func (r *allocRunner) startCommand(o taskCommand, work func(context.Context) error) (*activeCommand, error) {
 	if err := r.persistOrRollBack(r.rec.withCommand(o)); err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// sendCommand asks the agent under the ID of a request.
+// sendCommand sends a restart or signal request with a request ID.
 func (n *testAgent) sendCommand(ctx context.Context, id, path, body string) (int, string) {
 	r := httptest.NewRequestWithContext(ctx, "PUT", "/v1/client/allocation/"+path, strings.NewReader(body))
 	if id != "" {
@@ -23,7 +23,8 @@ func (n *testAgent) sendCommand(ctx context.Context, id, path, body string) (int
 	return w.Code, w.Body.String()
 }
 
-// TestCommandsAreIdempotent repeats orders as a server does that got no answer, at once, later, and after the agent was killed.
+// Requests are repeated as by a server that got no response: immediately, later, and after an agent
+// restart.
 func TestCommandsAreIdempotent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -79,7 +80,7 @@ func TestCommandsAreIdempotent(t *testing.T) {
 	})
 }
 
-// TestCommandOutlivesRequest has whoever carries an order cut off while it is carried out.
+// The caller disconnects while the command is running.
 func TestCommandOutlivesRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -107,7 +108,7 @@ func TestCommandOutlivesRequest(t *testing.T) {
 		if err := run.runCommandOnce(ctx, "one", work); err != context.Canceled {
 			t.Errorf("cut off: %v", err)
 		}
-		for range 2 { // while it is carried out, and afterwards
+		for range 2 { // during the command, and after it
 			if err := run.runCommandOnce(t.Context(), "one", work); cluster.CodeOf(err) != cluster.CodeInvalid || err.Error() != "no such signal" || times != 1 {
 				t.Errorf("again: %v, done %d times", err, times)
 			}
@@ -116,7 +117,7 @@ func TestCommandOutlivesRequest(t *testing.T) {
 	})
 }
 
-// TestCommandResultIsUnknownAfterCrash kills the agent between its decision to send a signal and the note that it did.
+// The agent is killed after sending a signal, but before journaling the result.
 func TestCommandResultIsUnknownAfterCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -124,7 +125,7 @@ func TestCommandResultIsUnknownAfterCrash(t *testing.T) {
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
 		sleep(time.Second)
 		n.pmu.Lock()
-		n.dieAt = len(n.points) + 4 // around the journal, before the signal, after it
+		n.dieAt = len(n.points) + 4 // before and after the journal write, then before and after the signal
 		n.pmu.Unlock()
 		n.sendCommand(t.Context(), "one", a.ID.String()+"/signal", `{"Signal": "SIGHUP"}`)
 		<-n.done
@@ -143,7 +144,7 @@ func TestCommandResultIsUnknownAfterCrash(t *testing.T) {
 	})
 }
 
-// TestCommandIsRejectedIfJournalFails: what is not on record would be done twice, and a task that is ended could not start.
+// A command that is not journaled could run twice, and a stopped task could not start again.
 func TestCommandIsRejectedIfJournalFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -179,7 +180,7 @@ func TestCommandIsRejectedIfJournalFails(t *testing.T) {
 			}
 			sleep(5 * time.Second)
 		}
-		n.stop() // what is on record is what was done
+		n.stop() // the journal matches what was done
 		n = w.start(0)
 		sleep(time.Second)
 		for path, body := range orders {

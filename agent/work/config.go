@@ -1,3 +1,5 @@
+// This file defines the client's configuration and its interface to the servers.
+
 package work
 
 import (
@@ -14,94 +16,105 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Control is the servers, as a node sees them. All methods may be called concurrently. Errors are taken as passing and
-// tried again; one with cluster.CodeNotFound says that the servers do not know the node, which then registers anew.
+// Control is the node's client interface to the servers. All methods may be called concurrently.
+// Errors are treated as temporary and retried. An error with cluster.CodeNotFound means that the
+// servers do not know the node, which then registers again.
 type Control interface {
-	// Register says what the node is. Status, StatusDescription, Events, SchedulingEligibility and the indexes are
-	// the servers' and zero here. The node must not be modified.
+	// Register registers or updates the node. Status, StatusDescription, Events,
+	// SchedulingEligibility and the indexes belong to the servers and are zero. The node must not
+	// be modified.
 	Register(ctx context.Context, node *cluster.Node) error
-	// Heartbeat renews the node's lease with the servers and returns what they think of it; a node that finds itself
-	// down registers again.
+	// Heartbeat renews the node's lease and returns its status on the servers. A node that is
+	// marked down registers again.
 	Heartbeat(ctx context.Context, node cluster.ID) (Standing, error)
-	// Allocations blocks until the servers change something for the node after index, or some minutes. With index 0
-	// it returns at once, and everything is Changed. It must never answer from a state older than one it has
-	// answered from before, but for a cluster that was re-formed from an older copy. Indexes of two epochs cannot be compared: epoch
-	// is that of index, and where the state is of another, it returns at once.
+	// Allocations is a blocking query for the node's allocations. It returns after a change later
+	// than index, or after a few minutes. With index 0 it returns immediately, with every
+	// allocation in Changed. It must never respond from a state older than that of an earlier
+	// response, unless the cluster was restored from an older copy. Indexes of different epochs are
+	// not comparable: epoch is the epoch of index, and the call returns immediately if the state
+	// has another.
 	Allocations(ctx context.Context, node cluster.ID, epoch, index uint64) (Assignments, error)
-	// Report says what became of allocations, and returns when the servers have stored it. Updates of allocations
-	// that the servers do not know are ignored by them.
+	// Report sends allocation updates and returns when the servers have stored them. The servers
+	// ignore updates of unknown allocations.
 	Report(ctx context.Context, node cluster.ID, updates []cluster.AllocUpdate) error
-	// Lookups answers what the node's tasks look up. It blocks until something changes for them after index, or some minutes, if the node
-	// knows something for each of them. Epoch and index are as for Allocations.
+	// Lookups returns the data that the node's tasks read in templates, secrets and identities. If
+	// the node already has results for every task, it blocks until one changes after index, or for
+	// a few minutes. epoch and index are as for Allocations.
 	Lookups(ctx context.Context, node cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (Findings, error)
-	// Turn returns when the allocation may be started anew, as something changed that its tasks were given: not all instances of a group do
-	// that at once. waiting is told what it waits for.
+	// Turn blocks until the allocation may restart for a changed template or secret, so that the
+	// allocations of a group do not all restart at once. It calls waiting with the reason for a
+	// delay.
 	Turn(ctx context.Context, node, alloc cluster.ID, waiting func(what string)) error
-	// Forebears are the instances that one of the node replaces, the nearest first. It blocks until that changes after index, or some seconds.
+	// Forebears returns the chain of previous allocations that alloc replaces, newest first. It
+	// blocks until the chain changes after index, or for a few seconds.
 	Forebears(ctx context.Context, node, alloc cluster.ID, index uint64) (line []cluster.Forebear, at uint64, err error)
-	// Heritage is what an instance of another node that has ended leaves, as that one's Handler packs it. With cluster.CodeNotFound there is nothing.
+	// Heritage streams the ephemeral disk of a finished allocation on another node, as that node's
+	// Handler archives it. An error with cluster.CodeNotFound means that there is no data.
 	Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error)
 }
 
-// Standing is what the servers think of a node.
+// Standing is a node's status on the servers, as returned by a heartbeat.
 type Standing struct {
-	Status string // "" if none of those who answered knows the node (yet)
-	Leader bool   // the leader was among those who answered: the lease is renewed where it counts
+	Status string // "" if no responding server knows the node yet
+	Leader bool   // the leader responded, so the lease was renewed
 }
 
-// Assignments is what the servers want of a node.
+// Assignments lists the allocations that the servers have assigned to a node.
 type Assignments struct {
-	Epoch   uint64 // of the state: another after each time that the cluster was re-formed
+	Epoch   uint64 // changes each time the cluster is restored
 	Index   uint64
-	IDs     []cluster.ID          // every allocation of the node that they have not forgotten
-	Changed []*cluster.Allocation // those of them that changed after the index asked for; not to be modified
-	Standby []cluster.ID          // those of Changed that make ready and start nothing before they change again
+	IDs     []cluster.ID          // all of the node's allocations that the servers still have
+	Changed []*cluster.Allocation // those that changed after the requested index; read-only
+	Standby []cluster.ID          // those in Changed that prepare, but do not start until they change again
 }
 
-// Config is what a node is made from. Only Dir, AllocDir, Control and Drivers are needed.
+// Config configures a Node. Only Dir, AllocDir, Control and Drivers are required.
 type Config struct {
-	Dir      string // of the node's own files; made with mode 0700
-	AllocDir string // of the allocations' directories, which tasks of any user reach through it; made with mode 0711
+	Dir string // the node's state; created with mode 0700
+	// parent of the allocation directories; created with mode 0711 so that tasks of any user can
+	// traverse it
+	AllocDir string
 
-	NodeID     cluster.ID // zero: one that is kept in Dir, made at the first start
-	Name       string     // "": the host's name
+	NodeID     cluster.ID // zero: the ID stored in Dir, generated at the first start
+	Name       string     // "": the hostname
 	Datacenter string     // "": dc1
 	NodePool   string     // "": default
 	NodeClass  string
 	Meta       map[string]string
-	HTTPAddr   string // host:port at which people's tools reach the node's API
-	TLSEnabled bool   // … by https
+	HTTPAddr   string // host:port of the node's HTTP API
+	TLSEnabled bool   // the API uses HTTPS
 
-	Address        string                   // that ports are published on; "": the one that the default route uses, else 127.0.0.1
-	Total          cluster.Capacity         // instead of what was measured, where not 0
-	Reserved       cluster.Capacity         // kept from the scheduler
-	ReservedCores  []int                    // likewise: no task is bound to them
-	ReservedPorts  string                   // likewise, such as "22,80-90"
+	// for published ports; "": the source address of the default route, else 127.0.0.1
+	Address        string
+	Total          cluster.Capacity         // non-zero values override the detected capacity
+	Reserved       cluster.Capacity         // withheld from the scheduler
+	ReservedCores  []int                    // cores that no task is pinned to
+	ReservedPorts  string                   // ports withheld from the scheduler, such as "22,80-90"
 	MinDynamicPort int                      // 0: 20000
 	MaxDynamicPort int                      // 0: 32000
-	Attributes     map[string]string        // more of them; they win over those found
+	Attributes     map[string]string        // extra attributes; they override detected ones
 	Drivers        map[string]driver.Driver // by name
-	OtherNames     map[string]string        // names of Drivers that are the same as another, and that one's
+	OtherNames     map[string]string        // maps each alias in Drivers to the driver's primary name
 	Control        Control
-	Artifacts      artifact.Config       // bounds and rules for what tasks fetch
-	Volumes        []cluster.HostVolume  // that jobs may mount; each must be there
-	HostNetworks   []cluster.HostNetwork // that jobs may have ports on; their addresses are found
-	VolumeDir      string                // of the volumes that the cluster makes; "": it makes none here
-	Movers         Movers                // nil: volumes neither come from other nodes nor go there
-	Networks       Networks              // nil: groups that want a network of their own are not for this node
-	Resolvers      func() []netip.Addr   // whom allocations with such a network ask for names; nil: nobody
-	Routes         func() []netip.Prefix // this machine's, but for those to allocations; nil: it gives none networks
-	MachineFiles   bool                  // templates may read any file of the machine
+	Artifacts      artifact.Config       // limits and rules for artifact downloads
+	Volumes        []cluster.HostVolume  // host volumes that jobs may mount; each must exist
+	HostNetworks   []cluster.HostNetwork // host networks that jobs may use; their addresses are detected
+	VolumeDir      string                // for dynamic volumes; "" disables them
+	Movers         Movers                // nil disables volume migration
+	Networks       Networks              // nil disables bridge networking
+	Resolvers      func() []netip.Addr   // DNS servers for allocations with their own network; nil: none
+	Routes         func() []netip.Prefix // the host's routes, except those to allocations; nil: not reported
+	MachineFiles   bool                  // templates may read any file on the host
 	Fence          Fence                 // nil: tasks of groups with stop_on_client_after are not started
 
-	Heartbeat      time.Duration // between two renewals of the lease; 0: 1 s
-	StopTasks      bool          // at the end of Run end all tasks; otherwise they go on and are found again
-	MaxKillTimeout time.Duration // bound of kill_timeout; 0: 30 s
-	GCInterval     time.Duration // of looking at the disk; 0: 1 minute
-	GCMaxAllocs    int           // that have ended and are kept on disk; 0: 50
-	GCDiskUsage    float64       // percent of AllocDir's disk above which ended allocations go; 0: 80
-	Logger         *slog.Logger  // nil: none
-	BootID         string        // names the machine's start; "": the kernel's
+	Heartbeat      time.Duration // heartbeat interval; 0: 1 s
+	StopTasks      bool          // stop all tasks when Run ends; otherwise they keep running and are recovered
+	MaxKillTimeout time.Duration // upper limit for kill_timeout; 0: 30 s
+	GCInterval     time.Duration // garbage collection interval; 0: 1 minute
+	GCMaxAllocs    int           // finished allocations to keep on disk; 0: 50
+	GCDiskUsage    float64       // percent of AllocDir's disk above which finished allocations are removed; 0: 80
+	Logger         *slog.Logger  // nil discards logs
+	BootID         string        // identifies the host's current boot; "": the kernel's boot ID
 }
 
 func (c Config) withDefaults() (Config, error) {

@@ -2,7 +2,7 @@ package work
 
 import "golang.org/x/sys/unix"
 
-// usableCores are the numbers of the machine's cores that this process, and so its tasks, may use.
+// usableCores returns the IDs of the CPU cores that this process, and so its tasks, may use.
 func usableCores() []int {
 	var set unix.CPUSet
 	if unix.SchedGetaffinity(0, &set) != nil {

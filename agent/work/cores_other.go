@@ -2,5 +2,5 @@
 
 package work
 
-// usableCores are numbers for the machine's cores.
+// usableCores returns IDs for all CPU cores of the host.
 func usableCores() []int { return sequentialCores() }

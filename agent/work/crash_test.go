@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// crashScenario is the life of an allocation with everything in it: a task that fails twice and then stays, one that is
-// restarted by a user, and an end that needs force.
+// crashScenario has a task that fails twice and then keeps running, a user restart, and a stop that
+// needs a forced kill.
 type crashScenario struct {
 	w *testEnv
 	a *cluster.Allocation
@@ -39,7 +39,7 @@ func newCrashScenario(t *testing.T, w *testEnv) *crashScenario {
 	return s
 }
 
-// scenarioStep is what users and servers do at a time, again and again until it reports that it is done.
+// scenarioStep is an action of a user or the servers. It is repeated until it reports success.
 type scenarioStep struct {
 	at time.Duration
 	do func(n *testAgent) bool
@@ -56,7 +56,8 @@ func (s *crashScenario) steps() []scenarioStep {
 	}
 }
 
-// restart is a user who wants the first allocation restarted, and asks again where the agent died without a trace of it.
+// restart requests a restart of the first allocation, and repeats it if the agent died without
+// recording it.
 func (s *crashScenario) restart(n *testAgent) bool {
 	run := n.node.runner(s.a.ID)
 	if run == nil {
@@ -72,7 +73,7 @@ func (s *crashScenario) restart(n *testAgent) bool {
 	return false
 }
 
-// check compares the end with what must have come of it: every attempt started once, every end counted once.
+// check verifies that every attempt started once and every exit was counted once.
 func (s *crashScenario) check(t *testing.T, name string) {
 	t.Helper()
 	fail := func(format string, args ...any) { t.Errorf("killed at %s: "+format, append([]any{name}, args...)...) }
@@ -108,7 +109,7 @@ func (s *crashScenario) check(t *testing.T, name string) {
 	}
 }
 
-// runCrashScenario runs the story with an agent that is killed when it comes to a point, and another that takes over.
+// runCrashScenario kills the agent at one crash point and lets another take over.
 func runCrashScenario(t *testing.T, dieAt int, away time.Duration) (points []string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTmpfsTestEnv(t)
@@ -143,8 +144,8 @@ func runCrashScenario(t *testing.T, dieAt int, away time.Duration) (points []str
 	return points
 }
 
-// TestRecoveryFromCrashAtAnyPoint kills the agent before and after everything that it does to the disk, the driver
-// and the servers, each in a life of its own, for a moment or so long that tasks end meanwhile.
+// The agent is killed before and after each call to the disk, the driver and the servers, in
+// separate runs. Some outages are long enough for tasks to exit.
 func TestRecoveryFromCrashAtAnyPoint(t *testing.T) {
 	t.Parallel()
 	points := runCrashScenario(t, 0, 0)
@@ -159,7 +160,7 @@ func TestRecoveryFromCrashAtAnyPoint(t *testing.T) {
 	}
 }
 
-// TestAllocStoppedDuringAgentDowntimeIsCleanedUp: whatever was under way when the agent was killed, nothing of it is left.
+// Nothing is left of the allocation, whatever was in progress when the agent was killed.
 func TestAllocStoppedDuringAgentDowntimeIsCleanedUp(t *testing.T) {
 	var points []string
 	away := func(t *testing.T, dieAt int) {
@@ -187,7 +188,7 @@ func TestAllocStoppedDuringAgentDowntimeIsCleanedUp(t *testing.T) {
 	}
 }
 
-// TestTasksRestartAfterReboot reboots at every point: afterwards all runs again, and no attempt is used up.
+// After a reboot at any crash point, tasks run again without using up a restart attempt.
 func TestTasksRestartAfterReboot(t *testing.T) {
 	var points int
 	reboot := func(t *testing.T, dieAt int) {
@@ -217,8 +218,8 @@ func TestTasksRestartAfterReboot(t *testing.T) {
 	}
 }
 
-// TestUnjournaledAttemptIsNotReused: the newest start may be missing in the journal of a machine that lost its
-// power. What is left of it under the driver is not the next attempt.
+// A power loss can drop the newest attempt from the journal. Its remains at the driver must not be
+// taken for the next attempt.
 func TestUnjournaledAttemptIsNotReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -230,7 +231,7 @@ func TestUnjournaledAttemptIsNotReused(t *testing.T) {
 		}
 		n := w.start(0)
 		a := w.putAlloc(testAlloc(1, cluster.JobTypeService, nil, "web"), nil)
-		sleep(1100 * time.Millisecond) // the first attempt ended, the second has not begun
+		sleep(1100 * time.Millisecond) // the first attempt has exited, the second has not started
 		n.stop()
 		w.startProcess(a.ID.String()+"/web/2", taskScript{})
 		w.reboot("boot-2")
@@ -246,7 +247,6 @@ func TestUnjournaledAttemptIsNotReused(t *testing.T) {
 	})
 }
 
-// TestExitDuringAgentDowntimeKeepsTimeAndCode: and its code.
 func TestExitDuringAgentDowntimeKeepsTimeAndCode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -268,7 +268,7 @@ func TestExitDuringAgentDowntimeKeepsTimeAndCode(t *testing.T) {
 	})
 }
 
-// TestUnobservedExitCountsAsFailure: the driver lost the task.
+// The driver has lost the task.
 func TestUnobservedExitCountsAsFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -13,10 +13,11 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Devices are found by what the kernel tells in /sys, and in /proc for cards of NVIDIA, whose driver tells nothing there. Offered is what has files in
-// /dev: these are what a task is given.
+// Device fingerprinting reads /sys, and /proc for NVIDIA GPUs, whose driver reports nothing in
+// /sys. Only devices with files in /dev are offered, because those files are what a task receives.
 
-// findDevices are the GPUs and the USB devices of the machine whose files begin at root ("/", but for tests), by their full names.
+// findDevices returns the host's GPUs and USB devices, sorted by full name. root is "/" except in
+// tests.
 func findDevices(root string) []cluster.Device {
 	m := hostFS{root}
 	found := map[string]*cluster.Device{}
@@ -37,10 +38,10 @@ func findDevices(root string) []cluster.Device {
 	return all
 }
 
-// hostFS reads the files of a machine.
+// hostFS reads the host's files below root.
 type hostFS struct{ root string }
 
-// readText is what a file says, "" if it is not there.
+// readText returns the trimmed content of a small file, or "".
 func (h hostFS) readText(parts ...string) string {
 	text, err := os.ReadFile(filepath.Join(parts...))
 	if err != nil || len(text) > 4096 {
@@ -51,7 +52,7 @@ func (h hostFS) readText(parts ...string) string {
 
 func (h hostFS) path(name string) string { return filepath.Join(h.root, name) }
 
-// listDevices are the devices in a folder of /sys, whose links lead to where they are.
+// listDevices returns the devices in a /sys directory, with symlinks resolved.
 func (h hostFS) listDevices(dir string) []string {
 	names, _ := filepath.Glob(filepath.Join(h.path(dir), "*"))
 	var all []string
@@ -63,12 +64,12 @@ func (h hostFS) listDevices(dir string) []string {
 	return all
 }
 
-// deviceFiles are those in /dev that belong to a device of /sys and to what is below it.
+// deviceFiles returns the /dev files of a /sys device and its children.
 func (h hostFS) deviceFiles(device string) []string {
 	var all []string
 	filepath.WalkDir(device, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.Name() != "uevent" {
-			return nil // what cannot be read has no files for us
+			return nil // skip unreadable entries
 		}
 		for line := range strings.Lines(h.readText(path)) {
 			if name, found := strings.CutPrefix(strings.TrimSpace(line), "DEVNAME="); found {
@@ -81,7 +82,7 @@ func (h hostFS) deviceFiles(device string) []string {
 	return all
 }
 
-// appendIfExists are the files with one more, if that is there.
+// appendIfExists appends name to files if the file exists and is not listed yet.
 func (h hostFS) appendIfExists(files []string, name string) []string {
 	if _, err := os.Stat(h.path(name)); err != nil || slices.Contains(files, name) || filepath.Clean(name) != name {
 		return files
@@ -89,10 +90,9 @@ func (h hostFS) appendIfExists(files []string, name string) []string {
 	return append(files, name)
 }
 
-// gpuVendors are names of those who make GPUs, by their PCI numbers.
+// gpuVendors maps PCI vendor IDs to names.
 var gpuVendors = map[string]string{"0x10de": "nvidia", "0x1002": "amd", "0x8086": "intel"}
 
-// findGPUs are the GPUs.
 func (h hostFS) findGPUs() []cluster.Device {
 	var all []cluster.Device
 	for _, pci := range h.listDevices("sys/bus/pci/devices") {
@@ -123,7 +123,7 @@ func (h hostFS) findGPUs() []cluster.Device {
 	return all
 }
 
-// readFields are the lines "name: value" of a file.
+// readFields parses a file of "name: value" lines.
 func (h hostFS) readFields(file string) map[string]string {
 	values := map[string]string{}
 	for line := range strings.Lines(h.readText(h.path(file))) {
@@ -134,7 +134,8 @@ func (h hostFS) readFields(file string) map[string]string {
 	return values
 }
 
-// findUSBDevices are the USB devices, but for hubs. One without a serial number is known by where it is plugged in.
+// findUSBDevices returns the USB devices except hubs. A device without a serial number is
+// identified by its port.
 func (h hostFS) findUSBDevices() []cluster.Device {
 	const hub = "09"
 	var all []cluster.Device
@@ -155,7 +156,7 @@ func (h hostFS) findUSBDevices() []cluster.Device {
 	return all
 }
 
-// newDevice is one device, or none if it has no files.
+// newDevice returns a slice of one device, or nil if the device has no files.
 func (h hostFS) newDevice(vendor, kind, name, id, at string, paths []string, attributes map[string]string) []cluster.Device {
 	if len(paths) == 0 || vendor == "" || name == "" {
 		return nil
@@ -168,7 +169,8 @@ func (h hostFS) newDevice(vendor, kind, name, id, at string, paths []string, att
 		Instances: []cluster.DeviceInstance{{ID: id, Paths: paths, Board: numaNode}}}}
 }
 
-// numaNodes are the cores of each NUMA node of the machine in the form of cluster.AttributeBoards, "" if it has but one.
+// numaNodes returns the cores of each NUMA node in the format of cluster.AttributeBoards, or "" if
+// the host has only one.
 func numaNodes(root string) string {
 	m := hostFS{root}
 	var lists []string
@@ -185,7 +187,7 @@ func numaNodes(root string) string {
 	return strings.Join(lists, ";")
 }
 
-// withDevices is the node with the devices that it has now, and whether that is news.
+// withDevices returns the node with the given devices, and whether that changed it.
 func withDevices(n *cluster.Node, found []cluster.Device) (*cluster.Node, bool) {
 	next := *n
 	next.Attributes = maps.Clone(n.Attributes)

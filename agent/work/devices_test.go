@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fakeHostFS is a machine made of files: this one may have no devices. A path alone is an empty file, one with " -> " a link.
+// fakeHostFS creates a fake root directory, since the real host may have no devices. A line with
+// only a path is an empty file, and one with " -> " a symlink.
 func fakeHostFS(t *testing.T, files string) string {
 	t.Helper()
 	root := t.TempDir()

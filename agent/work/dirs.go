@@ -12,8 +12,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// allocDir is an allocation's directory: "alloc/{data,logs,tmp}", shared by its tasks, and "<task>/{local,secrets,
-// private,tmp}".
+// allocDir is the path of an allocation directory. It contains alloc/{data,logs,tmp}, which the
+// tasks share, and <task>/{local,secrets,private,tmp}.
 type allocDir string
 
 func (d allocDir) shared() string             { return filepath.Join(string(d), "alloc") }
@@ -21,8 +21,8 @@ func (d allocDir) task(name string) string    { return filepath.Join(string(d), 
 func (d allocDir) local(task string) string   { return filepath.Join(string(d), task, "local") }
 func (d allocDir) secrets(task string) string { return filepath.Join(string(d), task, "secrets") }
 
-// create creates the directories of a task that are missing, and restricts access to them as the
-// layout says. user is the task's user in the job.
+// create creates the missing directories of a task, and restricts access to them according to the
+// layout. user is the task's user in the job.
 func (d allocDir) create(task, user string, l dirLayout) error {
 	uid, gid, chown := d.owner(task, user)
 	for _, dir := range []struct {
@@ -43,10 +43,10 @@ func (d allocDir) create(task, user string, l dirLayout) error {
 	} {
 		err := os.Mkdir(dir.path, dir.mode.Perm())
 		if errors.Is(err, os.ErrExist) {
-			continue // with what the task made of it
+			continue // keep the task's changes
 		}
 		if err == nil {
-			err = os.Chmod(dir.path, dir.mode) // whatever the umask
+			err = os.Chmod(dir.path, dir.mode) // override the umask
 		}
 		if err == nil && dir.taskOwns && chown {
 			err = os.Chown(dir.path, uid, gid)
@@ -61,8 +61,9 @@ func (d allocDir) create(task, user string, l dirLayout) error {
 	return nil
 }
 
-// writePayload writes the payload of a dispatched job to a path below the task's folder local/, which it does not leave, whatever
-// links are there: its root is that folder. What is there already is replaced: a task that starts again finds what it was given.
+// writePayload writes a dispatch payload to a path in the task's local/ directory. Symlinks cannot
+// lead out of that directory. An existing file is replaced, so a restarted task finds the original
+// payload.
 func (d allocDir) writePayload(task, path, owner string, payload []byte) (err error) {
 	failed := func(err error) error { return fmt.Errorf("write dispatch payload %.100q: %w", path, err) }
 	root, err := os.OpenRoot(d.local(task))
@@ -109,12 +110,11 @@ func (d allocDir) clearSecrets(task string) error {
 	return clearDir(root, task+"/secrets", func(string) bool { return false })
 }
 
-// allocDir is the directory of an allocation.
 func (n *Node) allocDir(id cluster.ID) allocDir {
 	return allocDir(filepath.Join(n.config.AllocDir, id.String()))
 }
 
-// taskDirs are the task's directories as the task sees them.
+// taskDirs returns the task's directories as the task sees them.
 func taskDirs(d driver.Driver, dirs allocDir, task string) cluster.TaskDirs {
 	if m, ok := d.(driver.Mounter); ok {
 		inside := m.Mounts()
@@ -123,7 +123,7 @@ func taskDirs(d driver.Driver, dirs allocDir, task string) cluster.TaskDirs {
 	return dirs.hostDirs(task)
 }
 
-// hostDirs are the task's directories as the node sees them.
+// hostDirs returns the host paths of the task's directories.
 func (d allocDir) hostDirs(task string) cluster.TaskDirs {
 	return cluster.TaskDirs{Alloc: d.shared(), Local: d.local(task), Secrets: d.secrets(task)}
 }

@@ -9,14 +9,15 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// mountingDriver is a driver whose tasks see their directories elsewhere.
+// mountingDriver mounts its tasks' directories at other paths.
 type mountingDriver struct{ driver.Driver }
 
 func (mountingDriver) Mounts() driver.Mounts {
 	return driver.Mounts{AllocDir: "/alloc", LocalDir: "/local", SecretsDir: "/secrets"}
 }
 
-// A task finds what it was launched with where it says so, and its options name paths as its driver's tasks see them.
+// The payload is written to the configured path, and options are interpolated with the paths that
+// the task sees.
 func TestTaskSetup(t *testing.T) {
 	for name, d := range map[string]driver.Driver{"on the node": nil, "mounted": mountingDriver{}} {
 		t.Run(name, func(t *testing.T) {

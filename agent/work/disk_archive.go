@@ -12,17 +12,17 @@ import (
 	"strings"
 )
 
-// What an allocation leaves travels as a tar file, in which paths are as in its directory. Its last entry is the folder alloc: what breaks off
-// before is not whole.
+// An ephemeral disk is transferred as a tar archive with paths relative to the allocation
+// directory. Its last entry is endMarker, so that truncation can be detected.
 const endMarker = "alloc/"
 
-// packDirs writes folders below a directory, with owners, rights and times. Sockets, pipes and devices stay behind. Nobody else may change the
-// directory meanwhile.
+// packDirs archives subdirectories of dir with their owners, modes and times. It skips sockets,
+// FIFOs and devices. The directory must not change during the call.
 func packDirs(to io.Writer, dir string, dirs []string) error {
 	out := tar.NewWriter(to)
 	for _, folder := range dirs {
 		if info, err := os.Lstat(filepath.Join(dir, folder)); err != nil || !info.IsDir() {
-			continue // a link would lead elsewhere
+			continue // a symlink could lead elsewhere
 		}
 		err := filepath.WalkDir(filepath.Join(dir, folder), func(file string, entry fs.DirEntry, err error) error {
 			if err != nil {
@@ -59,7 +59,7 @@ func packEntry(out *tar.Writer, file, name string, entry fs.DirEntry) error {
 	if err != nil {
 		return err
 	}
-	header.Name, header.Uname, header.Gname, header.Format = name, "", "", tar.FormatPAX // users have other numbers elsewhere, and tasks have them too
+	header.Name, header.Uname, header.Gname, header.Format = name, "", "", tar.FormatPAX // keep numeric IDs: names differ between hosts and containers
 	if info.IsDir() {
 		header.Name += "/"
 	}
@@ -77,7 +77,7 @@ func packEntry(out *tar.Writer, file, name string, entry fs.DirEntry) error {
 
 var errTruncated = errors.New("the stream is truncated")
 
-// unpackDirs makes what pack wrote, in a directory that is empty. Nothing gets out of it.
+// unpackDirs extracts an archive from packDirs into an empty directory. No entry can escape it.
 func unpackDirs(from io.Reader, dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -85,7 +85,7 @@ func unpackDirs(from io.Reader, dir string) error {
 	}
 	defer root.Close()
 	in := tar.NewReader(from)
-	var dirs []*tar.Header // get their rights and times last: what is in them changes both
+	var dirs []*tar.Header // their modes and times are set last, after their content is written
 	for {
 		header, err := in.Next()
 		if err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -142,7 +142,7 @@ func unpackEntry(root *os.Root, in io.Reader, header *tar.Header) error {
 	return nil
 }
 
-// restoreMetadata gives a file or folder its owner, rights and time.
+// restoreMetadata sets the owner, mode and modification time.
 func restoreMetadata(root *os.Root, name string, header *tar.Header) error {
 	if os.Geteuid() == 0 {
 		if err := root.Chown(name, header.Uid, header.Gid); err != nil {

@@ -15,29 +15,31 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// An instance may write more than its ephemeral_disk says, as job files count on that, for as long as the disk has room. When the disk comes to
-// its reserve, the instance is ended that is furthest beyond its size: what it wrote goes with it, and the others and the node keep their room.
-// File systems have quotas only where somebody has made them so, and therefore the node looks, the more often the less is free.
+// An allocation may exceed its ephemeral_disk size while the disk has space, because job files rely
+// on that. When free space falls below the reserve, the node evicts the allocation that is furthest
+// over its size and deletes its data. File system quotas are not generally available, so the node
+// polls, more often as space runs low.
 //
-// This is about tasks that are kept apart from their machine (driver.Scratcher). What is meant to stay does not count: volumes, and the folders
-// of a group whose disk is sticky.
+// This applies only to isolated tasks (driver.Scratcher). Persistent data does not count: volumes
+// and sticky disks.
 
-// diskSpace is how many bytes a disk has, and how many of them are free.
+// diskSpace is a disk's capacity and free space, in bytes.
 type diskSpace struct{ total, free int64 }
 
-// reserve is what no instance takes beyond its size.
+// reserve returns the free space below which allocations are evicted.
 func (s diskSpace) reserve() int64 { return min(s.total/20, 1<<30) }
 
-// pollInterval is how long a fast writer needs to come to the reserve, within what is worth looking again.
+// pollInterval returns how long a fast writer needs to reach the reserve, clamped to 0.1 s to 3 s.
 func (s diskSpace) pollInterval() time.Duration {
 	const perMillisecond = 2 << 20
 	return time.Duration(min(max((s.free-s.reserve())/perMillisecond, 100), 3000)) * time.Millisecond
 }
 
-// diskUsage is what an instance has on a disk, and what its job says that it needs, in bytes.
+// diskUsage is an allocation's actual disk usage and its ephemeral_disk size, in bytes.
 type diskUsage struct{ used, size int64 }
 
-// pickVictim is the position of the instance that is to be ended, -1 if none is. One whose end would help little is not: something else fills the disk.
+// pickVictim returns the index of the allocation to evict, or -1. It picks none whose eviction
+// would free little, since something else is then filling the disk.
 func (s diskSpace) pickVictim(all []diskUsage) int {
 	found, maxExcess := -1, max(s.free, s.reserve()/4)
 	for i, w := range all {
@@ -48,9 +50,9 @@ func (s diskSpace) pickVictim(all []diskUsage) int {
 	return found
 }
 
-// evictionLoop ends instances that fill the disk on which the folder is, until ctx ends.
+// evictionLoop evicts allocations that fill the disk that holds path, until ctx is done.
 func (n *Node) evictionLoop(ctx context.Context, path string) {
-	freeAtLastScan := int64(-1) // how much was free when nobody was found, at the most since; -1: nobody was looked for
+	freeAtLastScan := int64(-1) // most free space seen since a scan found no victim; -1: no such scan
 	for pause := time.Second; sleepCtx(ctx, pause); {
 		pause = time.Second
 		isolated := slices.DeleteFunc(n.allRunners(), func(r *allocRunner) bool { return len(r.scratchDirs()) == 0 })
@@ -66,7 +68,7 @@ func (n *Node) evictionLoop(ctx context.Context, path string) {
 		switch {
 		case s.free >= s.reserve():
 			freeAtLastScan = -1
-		case freeAtLastScan >= 0 && (s.free >= freeAtLastScan || s.free > 0 && freeAtLastScan-s.free < s.reserve()/16): // going through all files is dear
+		case freeAtLastScan >= 0 && (s.free >= freeAtLastScan || s.free > 0 && freeAtLastScan-s.free < s.reserve()/16): // scanning all files is expensive
 			freeAtLastScan = max(freeAtLastScan, s.free)
 		case n.evictOne(ctx, path, s, isolated):
 			freeAtLastScan = -1
@@ -76,7 +78,8 @@ func (n *Node) evictionLoop(ctx context.Context, path string) {
 	}
 }
 
-// evictOne ends the culprit among the instances and waits until its room is free. It reports whether there was one.
+// evictOne evicts one allocation and waits until its space is free. It reports whether it found
+// one.
 func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated []*allocRunner) bool {
 	all := make([]diskUsage, len(isolated))
 	for i, r := range isolated {
@@ -110,7 +113,8 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 			return true
 		}
 	}
-	// This does not wait for the allocation to be collected: that needs its end on record, for which the disk may have no room.
+	// Do not wait for garbage collection, which needs the exit journaled on a disk that may be
+	// full.
 	if len(killed) > 0 && !r.record().group().EphemeralDisk.Inherits() {
 		if err := n.allocDir(r.id).removeTaskData(killed); err != nil {
 			r.log.Warn("cannot remove allocation data", "err", err)
@@ -119,12 +123,12 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 	return true
 }
 
-// logFilePattern is the name of a file with what a task printed.
+// logFilePattern matches the names of task log files.
 var logFilePattern = regexp.MustCompile(`\.std(out|err)\.[0-9]+$`)
 
-// removeTaskData removes what the tasks, which have ended, wrote into their folders and into the shared one. Their output stays.
+// removeTaskData removes the files of stopped tasks and of the shared directory, except logs.
 func (d allocDir) removeTaskData(tasks []string) error {
-	root, err := os.OpenRoot(string(d)) // tasks may have made links in there
+	root, err := os.OpenRoot(string(d)) // tasks may have created symlinks
 	if err != nil {
 		return err
 	}
@@ -141,7 +145,7 @@ func (d allocDir) removeTaskData(tasks []string) error {
 	return err
 }
 
-// scratchDirs are the folders of the allocation's running tasks that are kept apart from their machine, one for each.
+// scratchDirs returns the scratch directory of each running, isolated task.
 func (r *allocRunner) scratchDirs() (dirs []string) {
 	rec := r.record()
 	for i, t := range rec.Tasks {
@@ -155,7 +159,8 @@ func (r *allocRunner) scratchDirs() (dirs []string) {
 	return dirs
 }
 
-// withEviction is the record after its tasks took room that others need: they have failed, and are killed without a warning, after which they would write on.
+// withEviction fails the running tasks and kills them without a grace period, in which they would
+// keep writing.
 func (r allocRecord) withEviction(cause string, now int64) allocRecord {
 	for i, t := range r.Tasks {
 		if t.isServing() {

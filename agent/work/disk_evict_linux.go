@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-// bytesUsedOn is how many bytes the folders take of the disk on which the path is. Links are not followed, and a file with several names counts once.
+// bytesUsedOn returns how many bytes dirs occupy on the file system of path. It does not follow
+// symlinks, and counts hard links once.
 func bytesUsedOn(ctx context.Context, path string, dirs []string) (bytes int64) {
 	disk, err := os.Stat(path)
 	if err != nil {
@@ -18,7 +19,7 @@ func bytesUsedOn(ctx context.Context, path string, dirs []string) (bytes int64) 
 	for _, dir := range dirs {
 		filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 			if err != nil {
-				return nil // tasks remove what they like, meanwhile too
+				return nil // tasks may remove files at any time
 			}
 			info, err := entry.Info()
 			if err != nil {

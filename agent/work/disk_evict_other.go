@@ -4,7 +4,7 @@ package work
 
 import "context"
 
-// bytesUsedOn is nothing where no task is kept apart from its machine.
+// bytesUsedOn returns 0: this platform has no isolated tasks.
 func bytesUsedOn(context.Context, string, []string) int64 { return 0 }
 
 func sameFilesystem(string, string) bool { return true }

@@ -11,14 +11,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A node that cannot write its journal says so (cluster.Node.Impediment), and the scheduler passes it over as one
-// without the driver. What runs stays. What had been given to the node before waits and says so, which costs no
-// attempt: nothing was started.
+// A node whose disk is too full to write the journal reports that in cluster.Node.Impediment, and
+// the scheduler skips it. Running tasks continue. Allocations that are already assigned wait, with
+// a task event, and use up no restart attempt.
 //
-// The node tries to write only where hardly any room is left or a write has failed. An idle node writes nothing.
+// The node tests the disk only if it is almost full or a write has failed, so an idle node writes
+// nothing.
 
-// journalCheckLoop looks every few seconds whether the journal can be written, and says to the servers when it cannot: then
-// they place nothing new here.
+// journalCheckLoop calls checkJournal every few seconds.
 func (n *Node) journalCheckLoop(ctx context.Context) {
 	const interval = 3 * time.Second
 	for sleepCtx(ctx, interval) {
@@ -26,7 +26,8 @@ func (n *Node) journalCheckLoop(ctx context.Context) {
 	}
 }
 
-// checkJournal tries to write where that failed last time or where hardly any room is left; elsewhere writing shows it by itself.
+// checkJournal tests whether the journal is writable, if the last write failed or the disk is
+// almost full.
 func (n *Node) checkJournal() {
 	if n.self.Load().Impediment == "" && !n.isLowOnSpace() {
 		return
@@ -34,7 +35,7 @@ func (n *Node) checkJournal() {
 	n.setJournalError(n.journal.probeWrite())
 }
 
-// setJournalError takes what came of an attempt to write the journal.
+// setJournalError sets or clears the node's impediment from the result of a journal write.
 func (n *Node) setJournalError(err error) {
 	text := ""
 	if err != nil {
@@ -55,7 +56,8 @@ func (n *Node) setJournalError(err error) {
 	}
 }
 
-// describeJournalError is the failure of a write without the file's name: alike on all nodes, so that it can be counted.
+// describeJournalError omits the file name, so that the text is the same on all nodes and can be
+// counted.
 func describeJournalError(err error) string {
 	cause := err.Error()
 	var number syscall.Errno
@@ -65,7 +67,7 @@ func describeJournalError(err error) string {
 	return "journal cannot be written: " + cause
 }
 
-// isLowOnSpace reports whether there is less room than the journals of a few allocations need.
+// isLowOnSpace reports whether there is too little space for the journals of a few allocations.
 func (n *Node) isLowOnSpace() bool {
 	const minimum = 1 << 20
 	use, err := disk.Usage(n.journal.dir)

@@ -14,11 +14,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// An instance whose group keeps its disk begins with what the one before left: the folder alloc/data and the local folders of its tasks. On the
-// same node they are renamed. From another node they are carried, which that one still has: then one that is replaced meanwhile loses nothing.
-// Either happens once, before the first task starts, and never while something of the earlier instance may run.
+// With a sticky ephemeral disk, an allocation starts with the previous allocation's alloc/data and
+// task local/ directories. On the same node they are renamed. From another node they are copied, so
+// nothing is lost if the new allocation is itself replaced midway. Migration happens once, before
+// the first task starts, and never while a task of the previous allocation may be running.
 
-// stickyDirs are the folders that are kept, in the allocation's directory.
+// stickyDirs returns the migrated directories, relative to the allocation directory.
 func (r allocRecord) stickyDirs() []string {
 	dirs := []string{"alloc/data"}
 	for _, t := range r.Tasks {
@@ -27,7 +28,8 @@ func (r allocRecord) stickyDirs() []string {
 	return dirs
 }
 
-// hasDiskData reports whether the newest data of its line is with this allocation: it has begun, or has taken over what there was.
+// hasDiskData reports whether this allocation has the newest data of its replacement chain, because
+// it has started or has completed the migration.
 func (r allocRecord) hasDiskData() bool {
 	for _, t := range r.Tasks {
 		if t.StartedAt != 0 {
@@ -37,7 +39,8 @@ func (r allocRecord) hasDiskData() bool {
 	return r.DiskMigrated
 }
 
-// emptyDiskMessage says that there is no data, and why; "" if there never was any.
+// emptyDiskMessage returns the event text for starting without data. It returns "" for an empty
+// reason, which means that there never was any data.
 func emptyDiskMessage(reason string) string {
 	if reason == "" {
 		return ""
@@ -45,7 +48,7 @@ func emptyDiskMessage(reason string) string {
 	return "Starting with an empty ephemeral disk: " + reason
 }
 
-// withDiskMigrated is the record after it was settled what the allocation begins with, which people are told.
+// withDiskMigrated marks the migration as done, and adds the message, if any, as a task event.
 func (r allocRecord) withDiskMigrated(what string, now int64) allocRecord {
 	r.DiskMigrated = true
 	if what == "" {
@@ -56,12 +59,12 @@ func (r allocRecord) withDiskMigrated(what string, now int64) allocRecord {
 	})
 }
 
-// migrateDisk gives the allocation what it is to begin with, unless it has that.
+// migrateDisk migrates the previous allocation's ephemeral disk, unless that is done or not needed.
 func (r *allocRunner) migrateDisk(ctx context.Context, notices *noticeThrottle) error {
 	if !r.record().group().EphemeralDisk.Inherits() {
 		return nil
 	}
-	select { // one of its tasks at a time
+	select { // one task at a time
 	case r.migrateLock <- struct{}{}:
 		defer func() { <-r.migrateLock }()
 	case <-ctx.Done():
@@ -79,7 +82,9 @@ func (r *allocRunner) migrateDisk(ctx context.Context, notices *noticeThrottle) 
 	return r.call(ctx, func() error { r.setRecord(r.rec.withDiskMigrated(what, now()), persistSync); return nil })
 }
 
-// migrateFromPrevious finds who has the data, and brings it. It says where from, or why there is none. What may come later it waits for.
+// migrateFromPrevious finds the allocation that has the data and moves it here, waiting for that
+// allocation if necessary. It returns a message that names the source, or explains why there is no
+// data.
 func (r *allocRunner) migrateFromPrevious(ctx context.Context, rec allocRecord, notice func(string)) (what string, err error) {
 	if source, known := r.node.findLocalDiskData(rec.Alloc.Details().PreviousAllocation); known {
 		if source == nil {
@@ -127,13 +132,15 @@ func (r *allocRunner) migrateFromPrevious(ctx context.Context, rec allocRecord, 
 	}
 }
 
-// migrationSource is what to do about an instance's data: to take it from one, to wait for that one, for why, or to begin with nothing.
+// migrationSource is the result of chooseMigrationSource. With only from set, migrate from that
+// allocation. With both set, wait for it. Without from, start with an empty disk.
 type migrationSource struct {
 	from *cluster.Forebear
 	why  string
 }
 
-// chooseMigrationSource decides by the line that leads to an instance on the node. barren are those that were found to have nothing.
+// chooseMigrationSource picks from the chain of previous allocations, newest first. noData lists
+// those known to have no data.
 func chooseMigrationSource(line []cluster.Forebear, noData map[cluster.ID]bool, node cluster.ID, migrate bool) migrationSource {
 	for i := range line {
 		f := &line[i]
@@ -153,7 +160,8 @@ func chooseMigrationSource(line []cluster.Forebear, noData map[cluster.ID]bool, 
 	return migrationSource{}
 }
 
-// serveSnapshot packs what an allocation that has ended leaves. One that never began has nothing of its own.
+// serveSnapshot archives the sticky directories of a finished allocation. One that never started
+// has no data.
 func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	rec := run.record()
 	switch {
@@ -164,13 +172,14 @@ func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Re
 	}
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	w.Header().Set("Content-Type", "application/x-tar")
-	if err := packDirs(w, string(n.allocDir(run.id)), rec.stickyDirs()); err != nil && r.Context().Err() == nil { // the answer lacks its last entry
+	if err := packDirs(w, string(n.allocDir(run.id)), rec.stickyDirs()); err != nil && r.Context().Err() == nil { // the archive lacks its end marker
 		run.log.Warn("cannot send allocation data for migration", "err", err)
 	}
 	return nil
 }
 
-// findLocalDiskData is who has the newest data of a line, as far as that is known here: nil if nobody ever had any.
+// findLocalDiskData follows the replacement chain from id to the allocation with the newest data.
+// known is false if the chain leaves this node. source is nil if there never was any data.
 func (n *Node) findLocalDiskData(id cluster.ID) (source *allocRunner, known bool) {
 	for !id.IsZero() {
 		r := n.runner(id)
@@ -185,7 +194,7 @@ func (n *Node) findLocalDiskData(id cluster.ID) (source *allocRunner, known bool
 	return nil, true
 }
 
-// fetchDisk brings what an instance left, which has ended.
+// fetchDisk moves or downloads the data of a finished allocation.
 func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *cluster.Forebear, notice func(string)) error {
 	if from.NodeID == r.node.ID() {
 		source := r.node.runner(from.ID)
@@ -212,9 +221,9 @@ func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *clus
 	return r.moveStickyDirs(rec, stagingDir)
 }
 
-// migrateLocalDisk takes what an allocation of this node left, when nothing of it is left to run.
+// migrateLocalDisk waits for an allocation on this node to finish, and takes its data.
 func (r *allocRunner) migrateLocalDisk(ctx context.Context, rec allocRecord, from *allocRunner, notice func(string)) error {
-	from.readers.Add(1) // it stays
+	from.readers.Add(1) // prevents garbage collection
 	defer from.readers.Add(-1)
 	for !from.record().isDone() {
 		notice(fmt.Sprintf("waiting for allocation %s to stop before taking over its data", from.id.Short()))
@@ -225,7 +234,8 @@ func (r *allocRunner) migrateLocalDisk(ctx context.Context, rec allocRecord, fro
 	return r.moveStickyDirs(rec, string(r.node.allocDir(from.id)))
 }
 
-// moveStickyDirs moves what is kept from a directory that is like an allocation's into this one's. What was made ready for the tasks stays.
+// moveStickyDirs moves the sticky directories into this allocation from a directory with the same
+// layout. Files already prepared for the tasks are kept.
 func (r *allocRunner) moveStickyDirs(rec allocRecord, from string) error {
 	dirs := r.node.allocDir(r.id)
 	for i := range rec.Tasks {
@@ -251,7 +261,7 @@ func (r *allocRunner) moveStickyDirs(rec allocRecord, from string) error {
 			return err
 		}, source)
 		if err != nil || !info.IsDir() {
-			continue // of a task that there was not; a link would lead elsewhere
+			continue // a new task, or a symlink, which could lead elsewhere
 		}
 		if err := mergeTree(root, source, filepath.Join(r.id.String(), dir)); err != nil {
 			return err

@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// stickyDisk is a job whose instances begin with what the one before left.
+// stickyDisk gives a job a sticky ephemeral disk.
 func stickyDisk(migrate bool) func(*cluster.Job) {
 	return func(j *cluster.Job) {
 		j.TaskGroups[0].EphemeralDisk.Sticky, j.TaskGroups[0].EphemeralDisk.Migrate = true, migrate
@@ -30,7 +30,7 @@ func writeTestFile(t *testing.T, file, text string) {
 	}
 }
 
-// wantFile wants a file with the text; "" is no file.
+// wantFile checks a file's content; "" means that it must not exist.
 func wantFile(t *testing.T, file, want string) {
 	t.Helper()
 	got, err := os.ReadFile(file)
@@ -39,15 +39,15 @@ func wantFile(t *testing.T, file, want string) {
 	}
 }
 
-// stickyReplacement is an allocation that takes the place of another, with the next version of the job.
+// stickyReplacement is replacementAlloc with a sticky disk.
 func stickyReplacement(number byte, before *cluster.Allocation, migrate bool, tasks ...string) *cluster.Allocation {
 	next := replacementAlloc(number, before, tasks...)
 	stickyDisk(migrate)(next.Job)
 	return next
 }
 
-// On one node an instance has what the one before left, also over one in between that never began; what was made ready for it stays, and what
-// its tasks remove does not come back.
+// On one node the data passes to the replacement, skipping one that never started. Prepared files
+// are kept, and files that tasks remove do not come back.
 func TestStickyDiskIsReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -61,14 +61,14 @@ func TestStickyDiskIsReused(t *testing.T) {
 		writeTestFile(t, dir(first)+"/web/local/app/state", "state")
 		writeTestFile(t, dir(first)+"/web/tmp/scratch", "scratch")
 
-		never := w.putAlloc(stickyReplacement(2, first, false, "web"), nil) // stands by
+		never := w.putAlloc(stickyReplacement(2, first, false, "web"), nil) // in standby
 		sleep(time.Second)
 		w.putAlloc(never, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		second := w.putAlloc(stickyReplacement(3, never, false, "web"), nil)
 		w.putAlloc(first, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 		sleep(time.Second)
 		writeTestFile(t, dir(second)+"/web/local/app/config", "new") // as an artifact does
-		wantFile(t, dir(first)+"/alloc/data/db", "data")             // it still ends
+		wantFile(t, dir(first)+"/alloc/data/db", "data")             // it is still stopping
 		sleep(time.Minute)
 		if got := w.alloc(second.ID); got.ClientStatus != cluster.ClientRunning {
 			t.Fatalf("the second is %v: %s", got.ClientStatus, eventTypes(taskState(t, got, "web")))
@@ -90,7 +90,8 @@ func TestStickyDiskIsReused(t *testing.T) {
 	})
 }
 
-// From another node the data comes whole, and only when nothing writes there any more; a line that breaks is tried again.
+// Data from another node arrives complete, and only after its tasks have stopped. A truncated
+// transfer is retried.
 func TestDiskMigratesFromOtherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -119,7 +120,7 @@ func TestDiskMigratesFromOtherNode(t *testing.T) {
 		elsewhere.DesiredStatus = cluster.DesiredStop
 		n := w.start(0)
 		defer n.stop()
-		sleep(time.Second) // a node that begins is told of all that there are
+		sleep(time.Second) // a starting node receives all existing allocations
 		w.mu.Lock()
 		w.allocs[elsewhere.ID] = elsewhere
 		w.mu.Unlock()
@@ -152,7 +153,7 @@ func TestDiskMigratesFromOtherNode(t *testing.T) {
 	})
 }
 
-// What is lost is said, and keeps nobody waiting.
+// Lost data is reported in an event and does not block the start.
 func TestEmptyDiskIsReported(t *testing.T) {
 	for _, c := range []struct {
 		node    cluster.ID
@@ -185,7 +186,7 @@ func TestEmptyDiskIsReported(t *testing.T) {
 	}
 }
 
-// A node hands on what has ended alone, and nothing of what the tasks keep secret.
+// A node serves snapshots only of finished allocations, and without secrets.
 func TestAllocSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -218,7 +219,7 @@ func TestAllocSnapshot(t *testing.T) {
 	})
 }
 
-// eventMessages are the events with what they say.
+// eventMessages formats events with their messages.
 func eventMessages(events []cluster.TaskEvent) string {
 	var all []string
 	for i := range events {

@@ -1,3 +1,5 @@
+// This file implements `alloc exec` over a WebSocket.
+
 package work
 
 import (
@@ -21,15 +23,17 @@ import (
 )
 
 const (
-	// maxExecMessage is the length of the longest message to a command.
+	// maxExecMessage is the size limit of a WebSocket message from the client, in bytes.
 	maxExecMessage = 4 << 20
-	// terminalSizeTimeout is how long a command with a terminal waits for the terminal's size, which it may ask for at once.
+	// terminalSizeTimeout is how long to wait for the terminal size before starting a command,
+	// which may query it immediately.
 	terminalSizeTimeout = 200 * time.Millisecond
-	// pingInterval is between two looks whether somebody is still there, who has pingTimeout to answer.
+	// pingInterval is the time between WebSocket pings, and pingTimeout the time allowed for a
+	// pong.
 	pingInterval, pingTimeout = 15 * time.Second, 30 * time.Second
 )
 
-// execRequest is what somebody wants to run in a task: a command, or one of the task's actions.
+// execRequest is a request to run a command or a named action in a task.
 type execRequest struct {
 	task, action string
 	command      []string
@@ -52,7 +56,8 @@ func parseExecRequest(q url.Values) (e execRequest, err error) {
 	return e, nil
 }
 
-// selectTask finds the running task that is meant: the one named, or the only one that there could be.
+// selectTask returns the index of the running task that the request names, or of the only
+// candidate.
 func (e execRequest) selectTask(rec *allocRecord) (int, error) {
 	var candidates []string
 	for i, t := range rec.Tasks {
@@ -61,7 +66,7 @@ func (e execRequest) selectTask(rec *allocRecord) (int, error) {
 		}
 	}
 	if main := slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return rec.group().Task(name).Lifecycle != nil }); len(main) == 1 {
-		candidates = main // who names none does not mean a hook
+		candidates = main // prefer the main task to lifecycle hooks
 	}
 	switch {
 	case len(candidates) == 0 && e.task != "":
@@ -78,7 +83,7 @@ func (e execRequest) selectTask(rec *allocRecord) (int, error) {
 	return i, nil
 }
 
-// commandLine is what to run, as the task would name it.
+// commandLine returns the command to run. That of an action is interpolated.
 func (e execRequest) commandLine(p *taskSetup) ([]string, error) {
 	if e.action == "" {
 		return e.command, nil
@@ -94,7 +99,7 @@ func (e execRequest) commandLine(p *taskSetup) ([]string, error) {
 	return line, nil
 }
 
-// cachedValues is what the task was given, as far as it is known here.
+// cachedValues returns the task's secrets and template variables, as far as the node has them.
 func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int) cluster.Given {
 	spec := rec.spec(i)
 	if !spec.Informed() {
@@ -110,7 +115,7 @@ func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int)
 	return k.given
 }
 
-// serveExec runs a command in a task for as long as somebody is there, over a WebSocket.
+// serveExec runs a command in a task over a WebSocket, for as long as the client is connected.
 func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Request) error {
 	req, err := parseExecRequest(r.URL.Query())
 	if err != nil {
@@ -132,10 +137,10 @@ func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	if !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		return cluster.Errorf(cluster.CodeInvalid, "this route requires a WebSocket connection: use `cluster alloc exec %s COMMAND`", run.id.Short())
 	}
-	// Whether a page may ask is decided where people come in.
+	// The API server has already checked the origin.
 	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true})
 	if err != nil {
-		return nil // which Accept has answered
+		return nil // Accept has written the response
 	}
 	defer conn.CloseNow()
 	conn.SetReadLimit(maxExecMessage)
@@ -144,13 +149,13 @@ func (n *Node) serveExec(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	return nil
 }
 
-// execSession is one person's time with a command in a task.
+// execSession connects a WebSocket client to a command in a task.
 type execSession struct {
 	conn         *websocket.Conn
-	stdinBlocked atomic.Bool // the command does not read what was typed, and so nobody hears what else is said
+	stdinBlocked atomic.Bool // the command is not reading its input, so pongs are not read either
 }
 
-// serve runs the command until it ends, or until nobody is there any more.
+// serve runs the command until it exits or the client disconnects.
 func (s *execSession) serve(ctx context.Context, p *taskSetup, line []string, terminal bool) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -184,10 +189,11 @@ func (s *execSession) serve(ctx context.Context, p *taskSetup, line []string, te
 	}
 }
 
-// readInput takes what is said until nobody is there. Of sizes the newest counts.
+// readInput reads client messages until the connection closes. Only the newest terminal size is
+// kept.
 func (s *execSession) readInput(stdin *io.PipeWriter, sizes chan cluster.TerminalSize, sized func()) {
 	for {
-		_, text, err := s.conn.Read(context.Background()) // until the connection ends
+		_, text, err := s.conn.Read(context.Background()) // closing the connection ends the read
 		if err != nil {
 			return
 		}
@@ -209,7 +215,7 @@ func (s *execSession) readInput(stdin *io.PipeWriter, sizes chan cluster.Termina
 		}
 		if len(in.Stdin.Data) > 0 {
 			s.stdinBlocked.Store(true)
-			stdin.Write(in.Stdin.Data) // a command that has ended reads no more
+			stdin.Write(in.Stdin.Data) // fails once the command has exited
 			s.stdinBlocked.Store(false)
 		}
 		if in.Stdin.Close {
@@ -218,7 +224,7 @@ func (s *execSession) readInput(stdin *io.PipeWriter, sizes chan cluster.Termina
 	}
 }
 
-// keepAlive returns when nobody answers any more.
+// keepAlive pings the client, and returns when it stops responding.
 func (s *execSession) keepAlive(ctx context.Context) {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
@@ -237,12 +243,12 @@ func (s *execSession) keepAlive(ctx context.Context) {
 	}
 }
 
-// sendExit says how the command ended, or why it could not be run.
+// sendExit sends the exit status, or the error that prevented the command from running.
 func (s *execSession) sendExit(ctx context.Context, exit driver.Exit, err error) {
 	if err == nil {
 		status := exit.Code
 		if exit.Signal != 0 {
-			status = 128 + exit.Signal // as shells say it
+			status = 128 + exit.Signal // the shell convention
 		}
 		s.send(ctx, cluster.ExecOutput{Stdout: &cluster.ExecBytes{Close: true}})
 		s.send(ctx, cluster.ExecOutput{Stderr: &cluster.ExecBytes{Close: true}})
@@ -260,7 +266,7 @@ func (s *execSession) sendExit(ctx context.Context, exit driver.Exit, err error)
 		status = websocket.StatusInternalError
 	}
 	s.send(ctx, cluster.ExecOutput{Error: &cluster.ExecError{Code: code, Text: err.Error()}})
-	const limit = 123 // bytes of a reason
+	const limit = 123 // WebSocket limit for a close reason, in bytes
 	reason := err.Error()
 	s.conn.Close(status, strings.ToValidUTF8(reason[:min(len(reason), limit)], ""))
 }
@@ -273,14 +279,14 @@ func (s *execSession) send(ctx context.Context, out cluster.ExecOutput) error {
 	return s.conn.Write(ctx, websocket.MessageText, text)
 }
 
-// execWriter is what a command writes, on the way to whoever is there.
+// execWriter sends a command's stdout or stderr to the client.
 type execWriter struct {
 	session *execSession
 	ctx     context.Context
 	stderr  bool
 }
 
-// Write sends it.
+// Write implements io.Writer.
 func (w *execWriter) Write(p []byte) (int, error) {
 	out := cluster.ExecOutput{Stdout: &cluster.ExecBytes{Data: p}}
 	if w.stderr {

@@ -1,3 +1,5 @@
+// This file runs commands inside running tasks, including template change scripts.
+
 package work
 
 import (
@@ -11,7 +13,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// setupForExec is the i-th task as it runs, which was given that.
+// setupForExec rebuilds the setup of the running i-th task, which was started with the given
+// values.
 func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int, given cluster.Given) (*taskSetup, error) {
 	t := rec.Tasks[i]
 	p := r.node.newTaskSetup(*rec, i, taskID(r.id, t.Name, t.Attempt), r.driver(rec.spec(i)), func(string) {})
@@ -30,7 +33,7 @@ func (s *taskSetup) exec(ctx context.Context, e driver.Errand) (driver.Exit, err
 	return exit, s.redactor.err(err)
 }
 
-// addChangeScript adds the script to the others, unless it is one of them.
+// addChangeScript appends the script unless it is nil or already listed.
 func addChangeScript(all []*cluster.ChangeScript, one *cluster.ChangeScript) []*cluster.ChangeScript {
 	if one == nil || slices.ContainsFunc(all, func(other *cluster.ChangeScript) bool { return reflect.DeepEqual(other, one) }) {
 		return all
@@ -38,7 +41,7 @@ func addChangeScript(all []*cluster.ChangeScript, one *cluster.ChangeScript) []*
 	return append(all, one)
 }
 
-// firstRenderScripts are those that run when a task has started with the files, too.
+// firstRenderScripts returns the change scripts that have run_on_first_render.
 func firstRenderScripts(k *renderResult) (all []*cluster.ChangeScript) {
 	for _, f := range k.files {
 		if f.onChange.mode == "script" && f.onChange.script != nil && f.onChange.script.RunOnFirstRender {
@@ -48,8 +51,8 @@ func firstRenderScripts(k *renderResult) (all []*cluster.ChangeScript) {
 	return all
 }
 
-// runChangeScripts runs scripts in the i-th task, one after the other, and says in its diary how they ended. What they write may be secret, and is
-// kept nowhere.
+// runChangeScripts runs scripts in the i-th task in order, and records each result as a task event.
+// Their output may contain secrets and is discarded.
 func (r *allocRunner) runChangeScripts(ctx context.Context, rec allocRecord, i int, k *renderResult, scripts []*cluster.ChangeScript) {
 	for _, script := range scripts {
 		err := r.runChangeScript(ctx, &rec, i, k, script)

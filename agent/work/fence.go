@@ -10,47 +10,49 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Fence kills allocations when the node has lost the servers for too long, whatever becomes of this process. Its
-// methods may be called concurrently and return within the context.
+// Fence kills allocations when the node has been disconnected from the servers for longer than
+// stop_on_client_after, even if this process hangs or dies. Its methods may be called concurrently,
+// and return when the context is done.
 type Fence interface {
-	// Guard says that the lease of the allocations was renewed by a request that was sent at that time of Boottime.
-	// It returns those that were killed because their time had passed, be it long ago: a renewal does not undo it.
+	// Guard renews the lease of the allocations. sent is the Boottime at which the renewing
+	// heartbeat was sent. It returns all allocations that were killed because their lease expired,
+	// however long ago: a renewal does not undo that.
 	Guard(ctx context.Context, sent time.Duration, allocs map[cluster.ID]Guarded) (expired []cluster.ID, err error)
-	// Unguard ends the guard over allocations that do not need it any more. Others are not harmed.
+	// Unguard removes allocations from the fence. It ignores unknown ones.
 	Unguard(ctx context.Context, allocs []cluster.ID) error
 }
 
-// Guarded says how an allocation is guarded.
+// Guarded holds the fencing parameters of an allocation.
 type Guarded struct {
-	After      time.Duration // it is killed when its lease is this old
-	Containers bool          // some of its tasks may not be children of the supervisor: only those of raw_exec surely are
+	After      time.Duration // the allocation is killed when its lease is this old
+	Containers bool          // some tasks may not be children of the supervisor, as those of raw_exec are
 }
 
 // fenceTimeout is how long a heartbeat waits for the fence.
 const fenceTimeout = time.Second
 
-// errNoFence is why an allocation is not started on a node without a fence.
+// errNoFence prevents an allocation that needs a fence from starting on a node without one.
 var errNoFence = errors.New("stop_on_client_after requires the supervisor, and this agent runs without one: start it with `cluster agent`")
 
-// errLeaseExpired is why a fallen allocation is not started.
+// errLeaseExpired prevents an allocation that the fence has killed from starting.
 var errLeaseExpired = errors.New("the node was disconnected from the servers for longer than stop_on_client_after")
 
-// errStopRequested is why an allocation is not started of which the servers said meanwhile that it should stop.
+// errStopRequested aborts the start of an allocation that the servers have stopped in the meantime.
 var errStopRequested = errors.New("the servers requested that it stop")
 
-// fenceState is what the node has told its fence.
+// fenceState tracks the node's lease and what is registered with the Fence.
 type fenceState struct {
-	sent       time.Duration // when the newest renewal that the leader has confirmed was sent
-	hasLease   bool          // there was one
-	leased     chan struct{} // closed then
-	assigned   chan struct{} // closed when the servers have said what they want of the node, the first time
+	sent       time.Duration // when the newest heartbeat that the leader confirmed was sent
+	hasLease   bool          // the leader has confirmed a heartbeat
+	leased     chan struct{} // closed when hasLease is set
+	assigned   chan struct{} // closed after the first assignments are applied
 	registered map[cluster.ID]bool
-	reconciled bool // what a process before this one had guarded was gone through
+	reconciled bool // the previous agent's registrations have been cleaned up
 
-	graceEnd time.Time // of assignmentGrace; zero until a task needs a volume
+	graceEnd time.Time // end of assignmentGrace; zero until a task needs a volume
 }
 
-// fenceSpecOf says how the allocation is to be guarded; false: not at all.
+// fenceSpecOf returns the allocation's fencing parameters, and whether it needs a fence.
 func fenceSpecOf(a *cluster.Allocation) (Guarded, bool) {
 	g := a.Group()
 	if g == nil || g.Disconnect == nil || g.Disconnect.StopOnClientAfter <= 0 {
@@ -63,7 +65,7 @@ func fenceSpecOf(a *cluster.Allocation) (Guarded, bool) {
 	return spec, true
 }
 
-// renewFence tells the fence that the leader has renewed the node's lease.
+// renewFence reports to the fence that the leader has renewed the node's lease.
 func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
 	wanted, stale := map[cluster.ID]Guarded{}, []cluster.ID{}
 	n.fenceMu.Lock()
@@ -92,7 +94,7 @@ func (n *Node) renewFence(ctx context.Context, sent time.Duration) {
 	n.addToFence(ctx, sent, wanted)
 }
 
-// addToFence has the fence guard allocations. Those that have fallen end.
+// addToFence registers or renews allocations with the fence, and stops those that have expired.
 func (n *Node) addToFence(ctx context.Context, sent time.Duration, allocs map[cluster.ID]Guarded) (expired map[cluster.ID]bool, err error) {
 	if len(allocs) == 0 {
 		return nil, nil
@@ -140,9 +142,9 @@ func (n *Node) removeFromFence(ctx context.Context, ids []cluster.ID) {
 	}
 }
 
-// fenceBeforeStart has an allocation guarded before a task of it is started. It waits for the first lease of this process, and for the first
-// word of what the servers want: what is on record may have been given to another node since, and a machine that was started anew
-// has a fence that remembers nothing.
+// fenceBeforeStart registers an allocation with the fence before one of its tasks starts. It waits
+// for this process's first lease and first assignments: an allocation from the journal may have
+// been rescheduled since, and the fence is empty after a reboot.
 func (n *Node) fenceBeforeStart(ctx context.Context, a *cluster.Allocation) error {
 	spec, ok := fenceSpecOf(a)
 	if !ok {
@@ -171,7 +173,7 @@ func (n *Node) fenceBeforeStart(ctx context.Context, a *cluster.Allocation) erro
 	return err
 }
 
-// withFenced is the record after the fence has killed the allocation for good.
+// withFenced records that the fence has killed the allocation permanently.
 func (r allocRecord) withFenced(now int64) allocRecord {
 	if r.Fenced || r.isDone() {
 		return r

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// fakeFence remembers what it was told. What falls is for the test to say.
+// fakeFence records its calls. The test decides which leases expire.
 type fakeFence struct {
 	mu         sync.Mutex
 	registered map[cluster.ID]Guarded
@@ -64,7 +64,7 @@ func fencedJob(j *cluster.Job) {
 }
 
 func TestFencedAllocIsKilledPermanently(t *testing.T) {
-	for _, serversReachable := range []bool{true, false} { // whether the servers are there when it falls
+	for _, serversReachable := range []bool{true, false} { // whether the servers are reachable when the lease expires
 		synctest.Test(t, func(t *testing.T) {
 			w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]Guarded{}}
 			n := w.start(0, func(c *Config) { c.Fence = f })
@@ -120,7 +120,7 @@ func TestFencedAllocFailsWithoutFence(t *testing.T) {
 	})
 }
 
-// stalledServers are servers that renew leases and do not say what they want before hear is closed.
+// stalledServers renews leases, but returns no allocations until release is closed.
 type stalledServers struct {
 	Control
 	release <-chan struct{}
@@ -135,8 +135,8 @@ func (d stalledServers) Allocations(ctx context.Context, node cluster.ID, epoch,
 	}
 }
 
-// TestFencedAllocWaitsForAssignments starts a machine anew whose work was given to another node meanwhile, or was not: the lease
-// is renewed before the node hears which of the two it is.
+// The host reboots, and its allocation may have been rescheduled in the meantime. The lease is
+// renewed before the node learns whether it was.
 func TestFencedAllocWaitsForAssignments(t *testing.T) {
 	for _, lost := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -166,7 +166,7 @@ func TestFencedAllocWaitsForAssignments(t *testing.T) {
 	}
 }
 
-// An agent takes up the guard of the one before it, and ends what nothing here needs.
+// A new agent registers running allocations with the fence, and removes unknown ones.
 func TestFenceIsReconciledAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, f := newTestEnv(t), &fakeFence{registered: map[cluster.ID]Guarded{}}

@@ -15,22 +15,24 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fileTree gives people sight of an allocation's directory. Tasks write there, so nothing in it is trusted: links are
-// followed by us, step by step, never out of the directory and never into what is secret.
+// fileTree gives the file API read access to an allocation directory. Tasks write there, so its
+// content is untrusted: symlinks are resolved one component at a time, and may neither leave the
+// directory nor lead to secrets.
 type fileTree string
 
-// resolvedPath is a file that was found: what it is, and the directory that it is in. The directory must be closed.
+// resolvedPath is a file and its open parent directory, which the caller must close.
 type resolvedPath struct {
 	dir  *os.Root
 	base string // in dir; "." for dir itself
-	path string // from the root, without links
+	path string // relative to the root, without symlinks
 	info fs.FileInfo
 }
 
-// maxLinks bounds how many links one path may lead over.
+// maxLinks limits the number of symlinks in one path.
 const maxLinks = 40
 
-// resolve walks to a file. A path is taken from the root of the tree, whether it begins with a slash or not.
+// resolve finds a file. The path is relative to the root of the tree, with or without a leading
+// slash.
 func (t fileTree) resolve(name string) (resolvedPath, error) {
 	parts := splitPath(name)
 	for range maxLinks {
@@ -43,7 +45,7 @@ func (t fileTree) resolve(name string) (resolvedPath, error) {
 	return resolvedPath{}, cluster.Errorf(cluster.CodeInvalid, "open %q: more than %d levels of symbolic links", name, maxLinks)
 }
 
-// splitPath cuts a path into its parts; ".." at the root stays there.
+// splitPath returns the components of a cleaned path. ".." cannot go above the root.
 func splitPath(name string) []string {
 	name = strings.Trim(path.Clean("/"+name), "/")
 	if name == "" {
@@ -52,7 +54,7 @@ func splitPath(name string) []string {
 	return strings.Split(name, "/")
 }
 
-// walk goes down the parts until one is a link: then it returns the parts to walk instead.
+// walk descends through parts. At the first symlink it returns the components to walk instead.
 func (t fileTree) walk(name string, parts []string) (found resolvedPath, next []string, err error) {
 	dir, err := os.OpenRoot(string(t))
 	if err != nil {
@@ -101,7 +103,7 @@ func (t fileTree) walk(name string, parts []string) (found resolvedPath, next []
 	return found, nil, err
 }
 
-// openSubdir opens the directory that info was taken of: what was put in its place meanwhile is refused.
+// openSubdir opens the directory that info describes, and fails if it has been replaced since.
 func openSubdir(dir *os.Root, part string, info fs.FileInfo) (*os.Root, error) {
 	subdir, err := dir.OpenRoot(part)
 	if err != nil {
@@ -114,12 +116,12 @@ func openSubdir(dir *os.Root, part string, info fs.FileInfo) (*os.Root, error) {
 	return subdir, nil
 }
 
-// isSecretPath reports whether the path is, or leads into, what only the task may see.
+// isSecretPath reports whether the path is in a task's secrets or private directory.
 func isSecretPath(parts []string) bool {
 	return len(parts) > 1 && parts[0] != "alloc" && (parts[1] == "secrets" || parts[1] == "private")
 }
 
-// open opens what was found for reading, if it is a regular file.
+// open opens the file for reading. It must be a regular file.
 func (p resolvedPath) open() (*os.File, error) {
 	if !p.info.Mode().IsRegular() {
 		return nil, cluster.Errorf(cluster.CodeInvalid, "open %q: not a regular file", p.path)
@@ -135,7 +137,7 @@ func (p resolvedPath) open() (*os.File, error) {
 	return file, nil
 }
 
-// open finds and opens a regular file, and says where it is without links.
+// open resolves and opens a regular file. It also returns the path without symlinks.
 func (t fileTree) open(name string) (*os.File, string, error) {
 	found, err := t.resolve(name)
 	if err != nil {
@@ -156,7 +158,8 @@ func (t fileTree) stat(name string) (cluster.FileEntry, error) {
 	return fileEntry(found), nil
 }
 
-// list describes the files of a directory, sorted by name. Of links it describes the link.
+// list describes the entries of a directory, sorted by name. It does not follow symlinks among
+// them.
 func (t fileTree) list(name string) ([]cluster.FileEntry, error) {
 	found, err := t.resolve(name)
 	if err != nil {
@@ -179,7 +182,7 @@ func (t fileTree) list(name string) ([]cluster.FileEntry, error) {
 	for _, base := range names {
 		info, err := dir.Lstat(base)
 		if err != nil {
-			continue // it is gone
+			continue // removed in the meantime
 		}
 		all = append(all, fileEntry(resolvedPath{dir: dir, base: base, path: path.Join(found.path, base), info: info}))
 	}
@@ -202,7 +205,7 @@ func fileEntry(s resolvedPath) cluster.FileEntry {
 		ModTime: s.info.ModTime(), ContentType: s.contentType()}
 }
 
-// contentType is what the file seems to hold, "" if it is not a regular file.
+// contentType guesses the MIME type of a regular file. It returns "" for other files.
 func (p resolvedPath) contentType() string {
 	if !p.info.Mode().IsRegular() {
 		return ""
@@ -220,7 +223,7 @@ func (p resolvedPath) contentType() string {
 	return http.DetectContentType(head[:n])
 }
 
-// fileError says of an error of the file system what a person needs to know.
+// fileError converts a file system error to an API error.
 func fileError(name string, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return cluster.Errorf(cluster.CodeNotFound, "open %q: no such file in the allocation directory", name)

@@ -1,3 +1,5 @@
+// This file fingerprints the host's CPU, memory, disk, OS and network.
+
 package work
 
 import (
@@ -22,11 +24,12 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// nomadVersion is the version of the other system whose job language and API this program speaks. It is published as
-// ${attr.nomad.version}, because job files have constraints on it.
+// nomadVersion is the Nomad version whose job specification and API are supported. It is published
+// as ${attr.nomad.version}, because job files have constraints on it.
 const nomadVersion = "2.0.6"
 
-// fingerprintHost finds what the machine is and has; drivers are not asked. What cannot be found is left out.
+// fingerprintHost detects the host's attributes and resources, except for drivers. Attributes that
+// cannot be detected are omitted.
 func fingerprintHost(c Config, id cluster.ID) *cluster.Node {
 	hostname, _ := os.Hostname()
 	n := &cluster.Node{
@@ -87,7 +90,7 @@ func fingerprintHost(c Config, id cluster.ID) *cluster.Node {
 	}
 	if c.Networks != nil {
 		n.Attributes[cluster.AttributeNetworks] = "1"
-		n.Attributes["nomad.bridge.hairpin_mode"] = "true" // allocations reach themselves by ports of the node: some jobs insist on it
+		n.Attributes["nomad.bridge.hairpin_mode"] = "true" // allocations can reach their own published ports; some jobs require this
 	}
 	n, _ = withDevices(n, findDevices("/"))
 	n.ComputedClass = n.ComputeClass()
@@ -101,8 +104,8 @@ func kernelArch() string {
 	return runtime.GOARCH
 }
 
-// CoreMHz is what one core of this machine counts in MHz: its highest frequency or, where the configuration says what the
-// machine has (total, in MHz, not 0), its part of that. A machine that does not tell its frequency is taken to have 1 GHz.
+// CoreMHz returns the MHz that one core counts for: its maximum frequency or, if total is not 0,
+// its share of that configured total. A host that reports no frequency is assumed to have 1 GHz.
 func CoreMHz(total int) int {
 	if total > 0 {
 		return max(1, total/runtime.NumCPU())
@@ -122,7 +125,7 @@ func maxFrequency(processors []cpu.InfoStat) int {
 	return mhz
 }
 
-// fingerprintCPU is the computing power: cores times their highest frequency.
+// fingerprintCPU computes the CPU capacity as the number of cores times their maximum frequency.
 func fingerprintCPU(c Config, set func(key, value string)) cluster.NodeCPU {
 	numbers := usableCores()
 	found, err := cpu.Info()
@@ -141,7 +144,8 @@ func fingerprintCPU(c Config, set func(key, value string)) cluster.NodeCPU {
 	return cluster.NodeCPU{CpuShares: total, TotalCpuCores: len(numbers), ReservableCpuCores: numbers}
 }
 
-// reservedCPU is what of the computing power is kept from the scheduler: so much, or so many of the cores that there are, whichever is more.
+// reservedCPU returns the CPU withheld from the scheduler: the configured MHz or the share of the
+// reserved cores that exist, whichever is greater.
 func reservedCPU(c Config, has cluster.NodeCPU) cluster.NodeCPU {
 	var kept []int
 	for _, core := range has.ReservableCpuCores {
@@ -152,7 +156,7 @@ func reservedCPU(c Config, has cluster.NodeCPU) cluster.NodeCPU {
 	return cluster.NodeCPU{CpuShares: max(c.Reserved.CPU, len(kept)*has.CpuShares/max(has.TotalCpuCores, 1)), ReservableCpuCores: kept}
 }
 
-// sequentialCores are numbers for the cores that there are.
+// sequentialCores returns the IDs 0 to NumCPU-1.
 func sequentialCores() []int {
 	numbers := make([]int, runtime.NumCPU())
 	for i := range numbers {
@@ -161,7 +165,7 @@ func sequentialCores() []int {
 	return numbers
 }
 
-// fingerprintMemory is in MB.
+// fingerprintMemory returns the memory capacity in MB.
 func fingerprintMemory(c Config, set func(key, value string)) int {
 	total := c.Total.MemoryMB
 	if found, err := mem.VirtualMemory(); err == nil {
@@ -173,7 +177,7 @@ func fingerprintMemory(c Config, set func(key, value string)) int {
 	return total
 }
 
-// fingerprintStorage is what is free for allocations when the node starts, in MB.
+// fingerprintStorage returns the disk space that is free for allocations at startup, in MB.
 func fingerprintStorage(c Config, set func(key, value string)) int {
 	free := c.Total.DiskMB
 	if found, err := disk.Usage(c.AllocDir); err == nil {
@@ -187,7 +191,8 @@ func fingerprintStorage(c Config, set func(key, value string)) int {
 	return free
 }
 
-// fingerprintNetworks are the interface that ports are published on, and then the host networks. An address given is taken even if no interface has it.
+// fingerprintNetworks returns the default network for published ports, followed by the host
+// networks. A configured address is used even if no interface has it.
 func fingerprintNetworks(c Config, has []interfaceAddr, set func(key, value string)) []cluster.NodeNetwork {
 	address := c.Address
 	if address == "" {
@@ -211,9 +216,10 @@ func fingerprintNetworks(c Config, has []interfaceAddr, set func(key, value stri
 	return append([]cluster.NodeNetwork{own}, hostNetworks(c.HostNetworks, has)...)
 }
 
-// RouteAddress is the address from which this machine would speak to the world, 127.0.0.1 without a default route.
+// RouteAddress returns the source address of the host's default route, or 127.0.0.1 if there is
+// none.
 func RouteAddress() string {
-	for _, remote := range []string{"192.0.2.1", "2001:db8::1"} { // addresses for documentation
+	for _, remote := range []string{"192.0.2.1", "2001:db8::1"} { // reserved for documentation
 		if address := SourceAddress(netip.MustParseAddr(remote)); address.IsValid() {
 			return address.String()
 		}
@@ -221,8 +227,8 @@ func RouteAddress() string {
 	return "127.0.0.1"
 }
 
-// SourceAddress is the address from which this machine would speak to another, invalid if no route leads there. Nothing is
-// sent to find it.
+// SourceAddress returns the source address that the host would use to reach to, or the zero Addr if
+// there is no route. It sends no packets.
 func SourceAddress(to netip.Addr) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
 	if err != nil {
@@ -236,7 +242,8 @@ func SourceAddress(to netip.Addr) netip.Addr {
 	return local
 }
 
-// readOSRelease reads ID and VERSION_ID of an os-release file. Where there is none, it is what the system calls itself.
+// readOSRelease returns ID and VERSION_ID from an os-release file. Without the file it falls back
+// to the platform's name.
 func readOSRelease(path string) (name, version string) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -259,16 +266,17 @@ func readOSRelease(path string) (name, version string) {
 	return name, version
 }
 
-// bootID names the machine's present run.
+// bootID identifies the host's current boot.
 func bootID() string {
 	if text, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
 		return strings.TrimSpace(string(text))
 	}
 	started, _ := host.BootTime()
-	return strconv.FormatUint(started/60, 10) // it wavers by seconds
+	return strconv.FormatUint(started/60, 10) // the boot time jitters by seconds
 }
 
-// withDriver is the node with what a driver says of itself, and whether that is news. UpdateTime is when it changed.
+// withDriver returns the node with a driver's fingerprint, and whether that changed it. The
+// driver's UpdateTime is the time of the last change.
 func withDriver(n *cluster.Node, name string, state cluster.DriverState, at time.Time) (*cluster.Node, bool) {
 	before, known := n.Drivers[name]
 	state.UpdateTime = before.UpdateTime
@@ -296,7 +304,7 @@ func withDriver(n *cluster.Node, name string, state cluster.DriverState, at time
 	return &next, true
 }
 
-// driverAttribute is the full name of what a driver may call by a short one.
+// driverAttribute expands a driver's short attribute name.
 func driverAttribute(driver, key string) string {
 	if strings.HasPrefix(key, "driver.") || strings.Contains(key, "unique.") {
 		return key
@@ -304,7 +312,7 @@ func driverAttribute(driver, key string) string {
 	return "driver." + driver + "." + key
 }
 
-// withAddress is the node with the address it has now, and whether that is news.
+// withAddress returns the node with the host's current addresses, and whether that changed it.
 func withAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	found := map[string]string{}
 	now := fingerprintNetworks(c, interfaceAddrs(), func(key, value string) { found[key] = value })
@@ -319,5 +327,4 @@ func withAddress(n *cluster.Node, c Config) (*cluster.Node, bool) {
 	return &next, true
 }
 
-// nodeIDFile is where the node's ID is kept.
 func nodeIDFile(dir string) string { return filepath.Join(dir, "node-id") }

@@ -7,7 +7,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestReservedCores: cores that the machine keeps for itself are kept with what they compute, and those that it does not have are none.
+// Reserving a core also reserves its MHz. Cores that the host does not have are ignored.
 func TestReservedCores(t *testing.T) {
 	has := cluster.NodeCPU{CpuShares: 4000, TotalCpuCores: 4, ReservableCpuCores: []int{0, 1, 2, 3}}
 	for _, c := range []struct {

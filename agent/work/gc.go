@@ -13,7 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// gcLoop removes what may go, from time to time and when tidy is called. It may take minutes, for which nobody else waits.
+// gcLoop runs garbage collection periodically and on triggerGC. It has its own goroutine because a
+// removal can take minutes.
 func (n *Node) gcLoop(ctx context.Context) {
 	n.gcNetworks()
 	interval := time.NewTicker(n.config.GCInterval)
@@ -31,7 +32,7 @@ func (n *Node) gcLoop(ctx context.Context) {
 	}
 }
 
-// triggerGC says that there may be something to collect.
+// triggerGC wakes gcLoop.
 func (n *Node) triggerGC() {
 	select {
 	case n.gcTrigger <- struct{}{}:
@@ -39,10 +40,11 @@ func (n *Node) triggerGC() {
 	}
 }
 
-// gc removes allocations that have ended: those that the servers have forgotten, and of the others the oldest
-// while there are too many of them, however many live, or the disk is too full; that spares what ended a moment ago, whose
-// logs are wanted most, until the disk is nearly at its end. What the servers have not heard the end of stays, and so does
-// what somebody reads: who follows a log gets its end.
+// gc removes finished allocations: those that the servers no longer list, and then the oldest while
+// there are more than GCMaxAllocs or the disk is too full. Recently finished allocations, whose
+// logs are needed most, are spared until the disk is almost full. An allocation is kept until the
+// servers have its final status, and while a request reads it, so that a log stream reaches the
+// end.
 func (n *Node) gc(ctx context.Context) {
 	n.gcMu.Lock()
 	defer n.gcMu.Unlock()
@@ -63,11 +65,11 @@ func (n *Node) gc(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if !r.isUnused() { // any more: those before it may have taken minutes
+		if !r.isUnused() { // check again: earlier removals may have taken minutes
 			continue
 		}
 		age := now() - r.record().finishedAt()
-		awaitsMigration := r.record().group().EphemeralDisk.Inherits() && age < int64(gcMinAge) // to the one that takes its place, maybe on another node
+		awaitsMigration := r.record().group().EphemeralDisk.Inherits() && age < int64(gcMinAge) // its replacement, possibly on another node, needs the data
 		if !r.forgotten.Load() && (count <= n.config.GCMaxAllocs || awaitsMigration) && !diskRequiresGC(use, n.config.GCDiskUsage, time.Duration(age)) {
 			continue
 		}
@@ -79,25 +81,27 @@ func (n *Node) gc(ctx context.Context) {
 	}
 }
 
-// isCollectable reports whether the allocation has ended and the servers, if they care, know how.
+// isCollectable reports whether the allocation has finished, and the servers have its final status
+// or no longer list it.
 func (r *allocRunner) isCollectable() bool {
 	return r.hasExited() && r.record().isDone() && (r.acked.Load() || r.forgotten.Load())
 }
 
-// isUnused reports whether it is collectable, and nobody reads it.
+// isUnused reports whether the allocation is collectable and no request is reading it.
 func (r *allocRunner) isUnused() bool { return r.isCollectable() && r.readers.Load() == 0 }
 
 const (
-	gcMinAge            = 10 * time.Minute // as long are the logs of what ended spared
-	criticalDiskPercent = 95               // percent of the disk, above which nothing is
+	gcMinAge            = 10 * time.Minute // how long the logs of a finished allocation are spared
+	criticalDiskPercent = 95               // above this, nothing is spared
 )
 
-// diskRequiresGC reports whether a disk that is used to so many percent has no place for an allocation that ended so long ago.
+// diskRequiresGC reports whether an allocation that finished age ago must be removed when use
+// percent of the disk is used.
 func diskRequiresGC(use, limit float64, age time.Duration) bool {
 	return use >= limit && (age >= gcMinAge || use >= criticalDiskPercent)
 }
 
-// diskUsedPercent is how many percent of the disk with the allocations are used, 0 if nobody knows.
+// diskUsedPercent returns the usage of AllocDir's disk, or 0 if it is unknown.
 func (n *Node) diskUsedPercent() float64 {
 	use, err := disk.Usage(n.config.AllocDir)
 	if err != nil {
@@ -106,7 +110,8 @@ func (n *Node) diskUsedPercent() float64 {
 	return use.UsedPercent
 }
 
-// removeAlloc forgets an allocation that has ended, its files first: as long as they may be there, the journal says so.
+// removeAlloc removes a finished allocation. The journal entry goes last, so that it exists as long
+// as files may remain.
 func (n *Node) removeAlloc(r *allocRunner) error {
 	n.removeSecrets(r)
 	if err := fstree.RemoveAll(string(n.allocDir(r.id))); err != nil {
@@ -123,7 +128,7 @@ func (n *Node) removeAlloc(r *allocRunner) error {
 	return nil
 }
 
-// gcAlloc removes an allocation because a user asks for it.
+// gcAlloc removes one allocation at a user's request.
 func (n *Node) gcAlloc(id cluster.ID) error {
 	n.gcMu.Lock()
 	defer n.gcMu.Unlock()
@@ -139,7 +144,7 @@ func (n *Node) gcAlloc(id cluster.ID) error {
 	return n.removeAlloc(r)
 }
 
-// gcAll removes all allocations that have ended.
+// gcAll removes all finished allocations.
 func (n *Node) gcAll() error {
 	for _, r := range n.allRunners() {
 		if r.isCollectable() {
@@ -151,7 +156,7 @@ func (n *Node) gcAll() error {
 	return nil
 }
 
-// finishedAt is when the last task ended.
+// finishedAt returns when the last task finished.
 func (r allocRecord) finishedAt() int64 {
 	at := int64(0)
 	for _, t := range r.Tasks {

@@ -23,36 +23,37 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// testEnv is all that outlives an agent: the tasks that run on the machine, and the servers. An agent reaches it
-// through an incarnation, which can be killed at any point.
+// testEnv holds everything that outlives an agent: the host's tasks and the servers. An agent
+// reaches it through a testAgent, which can be killed at any crash point.
 type testEnv struct {
 	t        *testing.T
 	dir      string
 	boot     string
-	diskFull atomic.Bool // the disk is
+	diskFull atomic.Bool
 
-	removal      atomic.Pointer[chan struct{}] // nil, or what removing an allocation waits for
-	restartSlots chan struct{}                 // nil, or what a restart for a change waits for
+	removal      atomic.Pointer[chan struct{}] // if not nil, removing an allocation waits for it
+	restartSlots chan struct{}                 // if not nil, restarts for template changes wait for it
 
-	faults sync.Map // how often a method of the driver fails (*atomic.Int64), by its name
+	faults sync.Map // remaining failures (*atomic.Int64), by driver method
 
-	mu              sync.Mutex
-	scripts         map[string]func(attempt int) taskScript                   // what tasks do, by their name
-	tasks           map[string]*fakeProcess                                   // what the driver knows, by ID
-	starts          []string                                                  // IDs, in the order of their first start
-	timeline        []string                                                  // "+<task>" when one began, "-<task>" when it ended
-	prepared        []string                                                  // IDs of what was made ready
+	mu      sync.Mutex
+	scripts map[string]func(attempt int) taskScript // task behavior, by task name
+	tasks   map[string]*fakeProcess                 // the driver's tasks, by ID
+	starts  []string                                // IDs, in the order of their first start
+	// "+<task>" for each start, "-<task>" for each exit
+	timeline        []string
+	prepared        []string                                                  // IDs of prepared tasks
 	signals         []string                                                  // "<id> <signal>"
 	execs           []string                                                  // "<command>: K=<variable K>"
-	onExec          func(context.Context, driver.Errand) (driver.Exit, error) // what commands in tasks do; nil: they succeed
-	checkResult     func(cluster.Check) string                                // how checks are answered; nil: they pass
-	driverHealth    func(attempt string) (driver.Condition, error)            // how tasks are by their own word; nil: they never say
-	imageCheck      *cluster.Check                                            // the health check of all images, if they have one
-	imageCheckGrace time.Duration                                             // … and how long its failures say nothing
-	stats           func() driver.Stats                                       // what each task uses; nil: always the same
+	onExec          func(context.Context, driver.Errand) (driver.Exit, error) // handles commands in tasks; nil: they succeed
+	checkResult     func(cluster.Check) string                                // nil: checks pass
+	driverHealth    func(attempt string) (driver.Condition, error)            // nil: tasks report no health
+	imageCheck      *cluster.Check                                            // the health check of all images, or nil
+	imageCheckGrace time.Duration                                             // its start period
+	stats           func() driver.Stats                                       // nil: constant usage
 	driver          cluster.DriverState
 
-	remoteDisk func(cluster.ID) (io.ReadCloser, error) // what other nodes have
+	remoteDisk func(cluster.ID) (io.ReadCloser, error) // ephemeral disks on other nodes
 
 	epoch       uint64
 	index       uint64
@@ -64,22 +65,22 @@ type testEnv struct {
 	reports     int
 	heartbeats  int
 	stored      map[cluster.Lookup]*cluster.Found
-	lookupCalls int    // that were asked about it
-	down        bool   // the servers do not answer
+	lookupCalls int
+	down        bool   // the servers do not respond
 	status      string // of the node
 }
 
-// taskScript is what one attempt of a task does.
+// taskScript is the behavior of one task attempt.
 type taskScript struct {
 	startErr       error
 	startDelay     time.Duration
-	runFor         time.Duration // 0: until it is told to end
+	runFor         time.Duration // 0: until it is stopped
 	exit           driver.Exit
-	ignoresSignals bool // signals do not end it
+	ignoresSignals bool
 }
 
 type fakeProcess struct {
-	done   chan struct{} // closed at the end
+	done   chan struct{} // closed on exit
 	ended  bool
 	exit   driver.Exit
 	script taskScript
@@ -112,7 +113,7 @@ func newTestEnvIn(t *testing.T, dir string) *testEnv {
 		changed: map[cluster.ID]uint64{}, updated: make(chan struct{}), status: cluster.NodeStatusReady}
 }
 
-// testAgent is one life of the agent.
+// testAgent is one run of the agent. It also serves as the agent's driver and Control.
 type testAgent struct {
 	*testEnv
 	node   *Node
@@ -120,12 +121,13 @@ type testAgent struct {
 	done   chan struct{}
 
 	pmu    sync.Mutex
-	points []string // what it came by
-	dieAt  int      // the number of the point at which it is killed; 0: never
+	points []string // the crash points passed so far
+	dieAt  int      // the crash point at which it is killed, counted from 1; 0: never
 	dead   bool
 }
 
-// crashPoint is a place at which the agent can be killed. It reports whether it lives on.
+// crashPoint marks a point at which the agent can be killed. It reports whether the agent is still
+// alive.
 func (n *testAgent) crashPoint(name string) bool {
 	n.pmu.Lock()
 	defer n.pmu.Unlock()
@@ -141,13 +143,13 @@ func (n *testAgent) crashPoint(name string) bool {
 	return true
 }
 
-// start makes an agent of the machine's directory and runs it.
+// start opens and runs an agent in the environment's directory.
 func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 	e.t.Helper()
 	n := &testAgent{testEnv: e, dieAt: dieAt, done: make(chan struct{})}
 	config := Config{Dir: e.dir + "/client", AllocDir: e.dir + "/alloc", NodeID: cluster.ID{9}, Name: "n1", Address: "127.0.0.1", BootID: e.boot,
 		Drivers: map[string]driver.Driver{"fake": n}, Control: n,
-		GCDiskUsage: 101} // the machine's own disk may be as full as it likes
+		GCDiskUsage: 101} // ignore how full the real disk is
 	for _, f := range edit {
 		f(&config)
 	}
@@ -188,19 +190,19 @@ func (e *testEnv) start(dieAt int, edit ...func(*Config)) *testAgent {
 	return n
 }
 
-// restart wishes for the allocation's tasks to be started anew, and reports whether the agent listened.
+// restart requests a restart of the allocation's tasks, and reports whether the agent accepted it.
 func (n *testAgent) restart(id cluster.ID) bool {
 	run := n.node.runner(id)
 	return run != nil && run.call(context.Background(), func() error { return run.restartTasks("", "", false) }) == nil
 }
 
-// stop ends the agent and waits for it.
+// stop stops the agent and waits for it.
 func (n *testAgent) stop() {
 	n.cancel()
 	<-n.done
 }
 
-// The driver.
+// The following methods implement the driver.
 
 func (n *testAgent) Fingerprint(context.Context) cluster.DriverState {
 	n.mu.Lock()
@@ -208,7 +210,7 @@ func (n *testAgent) Fingerprint(context.Context) cluster.DriverState {
 	return n.driver
 }
 
-// blockUntilKilled is what a call of an agent that was killed on the way comes to.
+// blockUntilKilled is the result of a call during which the agent was killed.
 func blockUntilKilled(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
@@ -238,7 +240,7 @@ func (n *testAgent) Start(ctx context.Context, t driver.Task, notice func(string
 	return nil
 }
 
-// Prepare finds what Start would find, and starts nothing.
+// Prepare fails like Start, but starts nothing.
 func (n *testAgent) Prepare(ctx context.Context, t driver.Task, notice func(string)) error {
 	if !n.crashPoint("before prepare " + t.Name) {
 		return blockUntilKilled(ctx)
@@ -368,7 +370,7 @@ func (n *testAgent) Exec(ctx context.Context, t driver.Task, e driver.Errand) (d
 	return errand(ctx, e)
 }
 
-// Examine asks a task how it is.
+// Examine returns a task's own health.
 func (n *testAgent) Examine(_ context.Context, id string) (driver.Condition, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -378,7 +380,7 @@ func (n *testAgent) Examine(_ context.Context, id string) (driver.Condition, err
 	return n.driverHealth(id[strings.LastIndexByte(id, '/')+1:])
 }
 
-// HealthCheck is what is to be asked in a task.
+// HealthCheck returns the image's health check.
 func (n *testAgent) HealthCheck(string, string, map[string]any) (*cluster.Check, time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -401,7 +403,7 @@ func (n *testAgent) Stats(_ context.Context, id string) (driver.Stats, error) {
 	return driver.Stats{CPUTime: time.Second, MemoryBytes: 1 << 20, Pids: 1}, nil
 }
 
-// fault is the error of a driver's method that is to fail now.
+// fault returns an error if the driver method should fail now.
 func (e *testEnv) fault(method string) error {
 	if left, ok := e.faults.Load(method); ok && left.(*atomic.Int64).Add(-1) >= 0 {
 		return errors.New("engine away")
@@ -409,14 +411,14 @@ func (e *testEnv) fault(method string) error {
 	return nil
 }
 
-// fail makes the driver's method fail that often.
+// fail makes the next calls of a driver method fail.
 func (e *testEnv) fail(method string, times int64) {
 	left := new(atomic.Int64)
 	left.Store(times)
 	e.faults.Store(method, left)
 }
 
-// running are the IDs of the tasks that run.
+// running returns the IDs of the running tasks.
 func (e *testEnv) running() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -430,14 +432,14 @@ func (e *testEnv) running() []string {
 	return all
 }
 
-// known are the IDs of all tasks that the driver remembers.
+// known returns the IDs of all tasks that the driver has.
 func (e *testEnv) known() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Sorted(maps.Keys(e.tasks))
 }
 
-// started, sent and registrations are what was started, signalled and registered so far.
+// started, sentSignals and registrations return the calls so far.
 func (e *testEnv) started() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -456,7 +458,7 @@ func (e *testEnv) registrations() []*cluster.Node {
 	return slices.Clone(e.nodes)
 }
 
-// reboot ends everything on the machine.
+// reboot kills all tasks and changes the boot ID.
 func (e *testEnv) reboot(boot string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -470,7 +472,7 @@ func (e *testEnv) reboot(boot string) {
 	}
 }
 
-// The servers.
+// errDown and the following methods belong to the fake servers.
 
 var errDown = errors.New("no answer")
 
@@ -543,7 +545,7 @@ func (n *testAgent) Allocations(ctx context.Context, _ cluster.ID, epoch, index 
 	}
 }
 
-// Lookups answers from what the servers have, by Lookup without its namespace.
+// Lookups responds from the stored results, ignoring the namespace.
 func (n *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint64, tasks []cluster.TaskLookups) (Findings, error) {
 	if err := n.reach(ctx, "before lookups"); err != nil {
 		return Findings{}, err
@@ -572,7 +574,7 @@ func (n *testAgent) Lookups(ctx context.Context, _ cluster.ID, epoch, index uint
 	}
 }
 
-// jsonRoundTrip is what comes of an answer that goes over the wire: a value of the receiver's own.
+// jsonRoundTrip copies a result as a real response would.
 func jsonRoundTrip(sent *cluster.Found) *cluster.Found {
 	own := new(cluster.Found)
 	text, err := json.Marshal(sent)
@@ -585,7 +587,7 @@ func jsonRoundTrip(sent *cluster.Found) *cluster.Found {
 	return own
 }
 
-// Turn is everybody's at once, unless the test holds it back.
+// Turn grants every restart immediately, unless restartSlots blocks it.
 func (n *testAgent) Turn(ctx context.Context, _, _ cluster.ID, _ func(string)) error {
 	if n.restartSlots != nil {
 		select {
@@ -596,7 +598,7 @@ func (n *testAgent) Turn(ctx context.Context, _, _ cluster.ID, _ func(string)) e
 	return n.reach(ctx, "before turn")
 }
 
-// Forebears are those that the world knows.
+// Forebears follows the chain in the environment's allocations.
 func (n *testAgent) Forebears(ctx context.Context, _, alloc cluster.ID, index uint64) ([]cluster.Forebear, uint64, error) {
 	for {
 		if err := n.reach(ctx, "before forebears"); err != nil {
@@ -617,7 +619,7 @@ func (n *testAgent) Forebears(ctx context.Context, _, alloc cluster.ID, index ui
 	}
 }
 
-// serverNode is a node as the servers know it: all others but "lost" are there.
+// serverNode returns a node as the servers know it. All except lostNode are ready.
 func (e *testEnv) serverNode(id cluster.ID) *cluster.Node {
 	if id == lostNode {
 		return nil
@@ -625,10 +627,10 @@ func (e *testEnv) serverNode(id cluster.ID) *cluster.Node {
 	return &cluster.Node{ID: id, Status: cluster.NodeStatusReady}
 }
 
-// lostNode is the node that the servers have forgotten.
+// lostNode is a node that the servers have removed.
 var lostNode = cluster.ID{66}
 
-// Heritage is what the handler of another node says, which the test gives.
+// Heritage returns the result of remoteDisk.
 func (n *testAgent) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadCloser, error) {
 	if err := n.reach(ctx, "before heritage"); err != nil {
 		return nil, err
@@ -641,7 +643,7 @@ func (n *testAgent) Heritage(ctx context.Context, alloc cluster.ID) (io.ReadClos
 	return n.remoteDisk(alloc)
 }
 
-// store has the servers know something that tasks look up.
+// store sets the servers' result for a lookup.
 func (e *testEnv) store(q cluster.Lookup, found *cluster.Found) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -677,7 +679,7 @@ func (n *testAgent) Report(ctx context.Context, _ cluster.ID, updates []cluster.
 	return nil
 }
 
-// putAlloc replaces an allocation, or adds one, as the servers' own wish.
+// putAlloc adds or updates an allocation on the servers.
 func (e *testEnv) putAlloc(a *cluster.Allocation, edit func(*cluster.Allocation)) *cluster.Allocation {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -706,7 +708,7 @@ func (e *testEnv) forget(id cluster.ID) {
 	e.updated = make(chan struct{})
 }
 
-// alloc is the allocation as the servers know it.
+// alloc returns the servers' copy of the allocation.
 func (e *testEnv) alloc(id cluster.ID) *cluster.Allocation {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -721,13 +723,13 @@ func (e *testEnv) setDown(down bool) {
 	e.updated = make(chan struct{})
 }
 
-// sleep lets everything happen that happens within d.
+// sleep advances the fake clock by d and waits until all goroutines are idle.
 func sleep(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// testAlloc is an allocation of a job with the tasks named.
+// testAlloc returns an allocation of a job with the named tasks.
 func testAlloc(number byte, jobType string, edit func(*cluster.Job), tasks ...string) *cluster.Allocation {
 	job := cluster.DefaultJob(jobType)
 	job.ID, job.Name = "job", "job"
@@ -747,7 +749,7 @@ func testAlloc(number byte, jobType string, edit func(*cluster.Job), tasks ...st
 		Ports: []cluster.AllocatedPort{{Label: "http", HostIP: "127.0.0.1", Value: 20001}}}
 }
 
-// taskState is the state of a task, as the servers know it.
+// taskState returns the reported state of a task.
 func taskState(t *testing.T, a *cluster.Allocation, name string) cluster.TaskState {
 	t.Helper()
 	if s := a.Task(name); s != nil {
@@ -757,7 +759,7 @@ func taskState(t *testing.T, a *cluster.Allocation, name string) cluster.TaskSta
 	return cluster.TaskState{}
 }
 
-// eventTypes is the types of a task's events.
+// eventTypes lists the types of a task's events.
 func eventTypes(s cluster.TaskState) string {
 	var all []string
 	for _, e := range s.Events {

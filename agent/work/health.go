@@ -1,17 +1,20 @@
+// This file decides allocation health for deployments and drains.
+
 package work
 
 import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// healthCriteria says by what the allocation is found healthy: in a deployment by the group's update strategy, outside of
-// one, for a drain may wait for it, by how the group migrates. Nil: nobody asks.
+// healthCriteria returns the rules for the allocation's health: the group's update block during a
+// deployment, otherwise its migrate block, because a drain may wait for it. It returns nil if the
+// node does not decide health.
 func (r allocRecord) healthCriteria() *cluster.MigrateStrategy {
 	group := r.group()
 	switch u := group.Update; {
 	case r.Alloc.DeploymentID.IsZero():
 		return group.Migrate
-	case u != nil && u.HealthCheck == cluster.HealthCheckManual: // the servers are told
+	case u != nil && u.HealthCheck == cluster.HealthCheckManual: // set through the API
 	case u != nil:
 		minimum, deadline := u.Settling()
 		return &cluster.MigrateStrategy{HealthCheck: u.HealthCheck, MinHealthyTime: minimum, HealthyDeadline: deadline}
@@ -19,8 +22,8 @@ func (r allocRecord) healthCriteria() *cluster.MigrateStrategy {
 	return nil
 }
 
-// meetsHealthCriteria reports whether all holds now that the allocation's health asks for: every task that lasts runs and,
-// unless only the tasks count, every check that counts passes.
+// meetsHealthCriteria reports whether all long-running tasks are running and, unless only task
+// states count, all relevant checks pass.
 func (r allocRecord) meetsHealthCriteria() bool {
 	if !r.isServing("") {
 		return r.isPaused()
@@ -36,12 +39,14 @@ func (r allocRecord) meetsHealthCriteria() bool {
 	return true
 }
 
-// decideHealth is the record with its health decided, if that is possible now, and when to ask again (0: when
-// something changes). Health is decided once, and anew in another deployment: healthy after all was good for min_healthy_time without
-// a break, unhealthy when a task ended for good or healthy_deadline passed. The deadline counts from the moment at
-// which every task had been started once: what an image takes to arrive is not the job's failure. Of tasks
-// that do their part and end nothing is asked but not to fail.
-// confirmed says that what the record holds to be good was seen by this process too.
+// decideHealth sets the allocation's health if it can be decided now, and returns when to try again
+// (0: after the next change).
+//
+// Health is decided once per deployment. The allocation is healthy after meeting the criteria for
+// min_healthy_time without interruption, and unhealthy when a task is dead or healthy_deadline
+// passes. The deadline counts from when every task has had its first start attempt, so that image
+// pulls do not count against the job. Tasks that run to completion only must not fail. confirmed
+// reports whether this process has itself observed the state in the record.
 func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64) {
 	rules := r.healthCriteria()
 	if r.Health != cluster.HealthUnknown || rules == nil || r.Alloc.ServerTerminal() {
@@ -67,7 +72,7 @@ func (r allocRecord) decideHealth(confirmed bool, now int64) (allocRecord, int64
 		return r.withHealth(cluster.HealthHealthy, now), 0
 	case deadline <= now && rules.HealthyDeadline > 0 && confirmed:
 		return r.withHealth(cluster.HealthUnhealthy, now), 0
-	case !confirmed: // asked again when that changes
+	case !confirmed: // called again once it is confirmed
 		return r, 0
 	case r.GoodSince == 0:
 		goodAt = 0

@@ -10,13 +10,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// interfaceAddr is an address of this machine.
+// interfaceAddr is an IP address of one of the host's network interfaces.
 type interfaceAddr struct {
 	device  string
 	address netip.Addr
 }
 
-// interfaceAddrs are those of the machine's interfaces that are up, in their order. Those that mean something on one cable alone are left out.
+// interfaceAddrs returns the addresses of the interfaces that are up, in order, except link-local
+// ones.
 func interfaceAddrs() []interfaceAddr {
 	var all []interfaceAddr
 	interfaces, _ := net.Interfaces()
@@ -35,7 +36,7 @@ func interfaceAddrs() []interfaceAddr {
 	return all
 }
 
-// mostPublicAddr is the address that most can reach, "" without any. Of several alike it is the first.
+// mostPublicAddr returns the first address with the widest reachability, or "" if there is none.
 func mostPublicAddr(has []interfaceAddr) string {
 	best, reach := "", cluster.Reach("")
 	for _, l := range has {
@@ -46,7 +47,8 @@ func mostPublicAddr(has []interfaceAddr) string {
 	return best
 }
 
-// hostNetworks are the host networks that the configuration asks for, at their addresses. One that the machine has no address for now is left out.
+// hostNetworks resolves the configured host networks to addresses. It omits networks in which the
+// host currently has no address.
 func hostNetworks(configured []cluster.HostNetwork, has []interfaceAddr) []cluster.NodeNetwork {
 	has = slices.Clone(has)
 	slices.SortStableFunc(has, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
@@ -69,7 +71,7 @@ func hostNetworks(configured []cluster.HostNetwork, has []interfaceAddr) []clust
 	return all
 }
 
-// warnMissingHostNetworks says which host networks of the configuration the machine has no address for.
+// warnMissingHostNetworks logs the configured host networks in which the host has no address.
 func (n *Node) warnMissingHostNetworks() {
 	has := interfaceAddrs()
 	names := make([]string, len(has))

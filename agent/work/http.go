@@ -1,3 +1,5 @@
+// This file implements the client's HTTP API under /v1/client.
+
 package work
 
 import (
@@ -17,8 +19,9 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Handler serves the routes that only this node can answer: /v1/client/stats, /v1/client/history, /v1/client/metadata, /v1/client/gc, /v1/client/fs/…,
-// /v1/client/volume/:id and /v1/client/allocation/:id/… It neither authenticates nor forwards: its caller does.
+// Handler serves the routes that only this node can handle: /v1/client/stats, /v1/client/history,
+// /v1/client/metadata, /v1/client/gc, /v1/client/fs/…, /v1/client/volume/:id and
+// /v1/client/allocation/:id/… It neither authenticates nor forwards: the caller must do both.
 func (n *Node) Handler() http.Handler {
 	mux := http.NewServeMux()
 	const get, put, anyMethod = "GET", "PUT POST", ""
@@ -56,7 +59,8 @@ func (n *Node) Handler() http.Handler {
 	return mux
 }
 
-// handleRoute serves errors as plain text with the status and header of their code. methods are separated by spaces; "" is all.
+// handleRoute checks the method, and writes errors as plain text with the status and header of
+// their code. methods is space-separated; "" allows all.
 func handleRoute(methods string, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		err := error(nil)
@@ -85,7 +89,7 @@ func writeJSON(w http.ResponseWriter, r *http.Request, value any) error {
 	if pretty := r.URL.Query(); pretty.Has("pretty") && pretty.Get("pretty") != "0" {
 		encoder.SetIndent("", "    ")
 	}
-	encoder.Encode(value) // the client has gone if this fails
+	encoder.Encode(value) // fails only if the client has disconnected
 	return nil
 }
 
@@ -93,7 +97,8 @@ func unknownAlloc(id cluster.ID) error {
 	return cluster.Errorf(cluster.CodeNotFound, "Unknown allocation %q", id)
 }
 
-// withAlloc finds the allocation that the route names.
+// withAlloc looks up the allocation in the path, and protects it from garbage collection during the
+// request.
 func (n *Node) withAlloc(serve func(*allocRunner, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		text := r.PathValue("alloc")
@@ -149,8 +154,8 @@ func (n *Node) serveRestart(run *allocRunner, w http.ResponseWriter, r *http.Req
 	return writeJSON(w, r, cluster.IndexResponse{})
 }
 
-// restartTasks starts tasks anew: the one named, or those that run, or with all those that ended well too. The same order, by its ID, is
-// heeded once; "" is never the same.
+// restartTasks restarts the named task, or all running tasks. With all, it also restarts tasks that
+// completed successfully. A repeated command ID is ignored; "" is never a repeat.
 func (r *allocRunner) restartTasks(id, only string, all bool) error {
 	if _, seen := r.rec.findCommand(id, now()); seen {
 		return nil
@@ -188,7 +193,7 @@ func (n *Node) serveSignal(run *allocRunner, w http.ResponseWriter, r *http.Requ
 	return writeJSON(w, r, cluster.IndexResponse{})
 }
 
-// signalTasks sends the signal to the task named, or to all that run.
+// signalTasks sends the signal to the named task, or to all running tasks.
 func (r *allocRunner) signalTasks(ctx context.Context, req cluster.AllocSignalRequest) error {
 	rec, sent := r.record(), 0
 	for i, t := range rec.Tasks {
@@ -224,7 +229,7 @@ func (r *allocRunner) sendSignal(ctx context.Context, rec *allocRecord, i int, s
 	return nil
 }
 
-// readJSON decodes the body; an empty one asks for nothing in particular.
+// readJSON decodes the request body. An empty body leaves into unchanged.
 func readJSON(r *http.Request, into any) error {
 	const limit = 1 << 16
 	text, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
@@ -243,10 +248,9 @@ func readJSON(r *http.Request, into any) error {
 	return nil
 }
 
-// fileTree is the allocation's directory.
 func (n *Node) fileTree(run *allocRunner) fileTree { return fileTree(n.allocDir(run.id)) }
 
-// requestPath is the path that a request names; it must, unless there is another to take.
+// requestPath returns the path parameter, which is required if the default otherwise is "".
 func (n *Node) requestPath(run *allocRunner, q url.Values, otherwise string) (string, error) {
 	name := q.Get("path")
 	if name == "" {
@@ -296,7 +300,7 @@ func (n *Node) serveReadAt(run *allocRunner, w http.ResponseWriter, r *http.Requ
 		return cluster.Errorf(cluster.CodeInvalid, "parameter offset must be a non-negative number of bytes")
 	}
 	limit := int64(-1)
-	if text := q.Get("limit"); text != "" && text != "0" { // existing clients send 0 for all that there is
+	if text := q.Get("limit"); text != "" && text != "0" { // existing clients send 0 for no limit
 		if limit, err = strconv.ParseInt(text, 10, 64); err != nil {
 			return cluster.Errorf(cluster.CodeInvalid, "parameter limit must be a number of bytes, or 0 for no limit")
 		}
@@ -304,7 +308,8 @@ func (n *Node) serveReadAt(run *allocRunner, w http.ResponseWriter, r *http.Requ
 	return n.serveBytes(run, w, r, offset, limit)
 }
 
-// serveBytes writes a file as it is; a limit below 0 is none. No browser takes it for a page.
+// serveBytes writes a file's raw content, with a content type that browsers do not render. A
+// negative limit means no limit.
 func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Request, offset, limit int64) error {
 	name, err := n.requestPath(run, r.URL.Query(), "")
 	if err != nil {
@@ -332,11 +337,11 @@ func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Reque
 	if limit >= 0 {
 		from = io.LimitReader(file, limit)
 	}
-	io.Copy(w, from) // the client has gone if this fails
+	io.Copy(w, from) // fails only if the client has disconnected
 	return nil
 }
 
-// streamQuery is what the two following routes have in common.
+// streamQuery holds the parameters that the stream and logs routes share.
 type streamQuery struct {
 	follow, fromEnd, plain bool
 	offset                 int64
@@ -413,7 +418,7 @@ func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	return n.serveSource(run, w, r, from, q)
 }
 
-// serveSource serves a source to its end. After it has begun there is nowhere to write an error to but our log.
+// serveSource streams a source to its end. Once the response has begun, errors can only be logged.
 func (n *Node) serveSource(run *allocRunner, w http.ResponseWriter, r *http.Request, from streamSource, q streamQuery) error {
 	defer from.close()
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})

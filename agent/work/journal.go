@@ -12,14 +12,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// journal keeps one file per allocation. Whatever was saved survives the death of this process; what was saved with
-// sync survives that of the machine as well.
+// journal persists one file per allocation. A saved record survives a crash of this process, and a
+// synced one also survives a host crash.
 type journal struct {
 	dir string
-	// before and after are called around every change of the disk; an error of before stands for it. Tests die there.
+	// before and after are test hooks around every disk change. An error from before replaces the
+	// change.
 	before func(what string) error
 	after  func(what string)
-	noSync bool // never sync; for tests in which no machine dies
+	noSync bool // for tests without host crashes
 }
 
 func openJournal(dir string) (*journal, error) {
@@ -29,8 +30,8 @@ func openJournal(dir string) (*journal, error) {
 	return &journal{dir: dir, before: func(string) error { return nil }, after: func(string) {}}, nil
 }
 
-// load reads all records. Files that cannot be used are set aside under the name with ".bad" added, and returned
-// as problems; one that was written by a newer version is an error.
+// load reads all records. Corrupt files are renamed with the suffix ".bad" and returned as
+// problems. A file written by a newer version is an error.
 func (j *journal) load() (records []allocRecord, problems []error, err error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {
@@ -39,7 +40,7 @@ func (j *journal) load() (records []allocRecord, problems []error, err error) {
 	for _, entry := range entries {
 		path := filepath.Join(j.dir, entry.Name())
 		switch {
-		case strings.HasSuffix(entry.Name(), ".tmp"): // of a write that was cut off
+		case strings.HasSuffix(entry.Name(), ".tmp"): // from an interrupted write
 			os.Remove(path)
 			continue
 		case !strings.HasSuffix(entry.Name(), ".json"):
@@ -74,7 +75,7 @@ func orMisnamed(err error) error {
 	return errors.New("its allocation ID does not match the file name")
 }
 
-// decodeRecord reads what save wrote.
+// decodeRecord parses and validates a journal file.
 func decodeRecord(text []byte) (allocRecord, error) {
 	var head struct{ Version int }
 	if err := json.Unmarshal(text, &head); err != nil {
@@ -93,7 +94,7 @@ func decodeRecord(text []byte) (allocRecord, error) {
 	return r, nil
 }
 
-// save replaces the allocation's file, whole or not at all.
+// save atomically replaces the allocation's file.
 func (j *journal) save(r allocRecord, sync bool) error {
 	text, err := json.Marshal(r)
 	if err != nil {
@@ -110,7 +111,7 @@ func (j *journal) save(r allocRecord, sync bool) error {
 	return nil
 }
 
-// probeWrite writes, and removes, a file that is larger than most records.
+// probeWrite tests the disk by writing and removing a file that is larger than most records.
 func (j *journal) probeWrite() error {
 	path := filepath.Join(j.dir, "try")
 	if err := j.before("try " + path); err != nil {
@@ -125,7 +126,7 @@ func (j *journal) probeWrite() error {
 	return nil
 }
 
-// remove forgets the allocation. One that is not there is no error.
+// remove deletes the allocation's file. A missing file is not an error.
 func (j *journal) remove(id cluster.ID) error {
 	if err := j.before("remove " + j.path(id)); err != nil {
 		return err
@@ -139,7 +140,7 @@ func (j *journal) remove(id cluster.ID) error {
 
 func (j *journal) path(id cluster.ID) string { return filepath.Join(j.dir, id.String()+".json") }
 
-// replaceFile writes a file of mode 0600 so that readers, and whoever comes after a crash, see the old or the new.
+// replaceFile atomically replaces a file, with mode 0600.
 func replaceFile(path string, text []byte, sync bool) error {
 	file, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -165,7 +166,7 @@ func replaceFile(path string, text []byte, sync bool) error {
 	}
 	defer dir.Close()
 	if err := dir.Sync(); err != nil && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, fs.ErrPermission) {
-		return err // Windows has no such thing and says that it is not permitted
+		return err // Windows cannot sync a directory and reports a permission error
 	}
 	return nil
 }

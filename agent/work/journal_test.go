@@ -114,7 +114,8 @@ func TestNodeIDPersists(t *testing.T) {
 	}
 }
 
-// TestFullDiskBlocksStarts: nothing is started that is not on record, nothing new is asked for, and the reason is where people look.
+// Nothing starts without being journaled, the node accepts no new allocations, and the reason is
+// reported.
 func TestFullDiskBlocksStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -146,7 +147,7 @@ func TestFullDiskBlocksStarts(t *testing.T) {
 	})
 }
 
-// TestHeartbeatContinuesWhileRegistrationFails: servers that cannot store what a node says of itself still hear that it lives.
+// Servers that cannot store a registration still receive heartbeats.
 func TestHeartbeatContinuesWhileRegistrationFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -188,7 +189,7 @@ func FuzzJournal(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// Whatever was read, everything that is done with a record at the start can be done with it.
+		// Every record that decodes must survive the operations of an agent start.
 		r = r.withBootID("another", 9).withDerivedState(10)
 		r, _ = r.decideHealth(true, 10)
 		state := allocState{allocRecord: r, Ops: make([]pendingOp, len(r.Tasks)), Now: 11}

@@ -95,7 +95,7 @@ func (n *Node) pathAccess(a *cluster.Allocation, spec *cluster.Task) pathAccess 
 	return pathAccess{kind: asAnyUser}
 }
 
-// hasOwnFilesystem reports whether the driver's tasks have a file system of their own.
+// hasOwnFilesystem reports whether the driver isolates its tasks' file system.
 func hasOwnFilesystem(d driver.Driver) bool {
 	_, ok := d.(driver.Mounter)
 	return ok

@@ -6,21 +6,22 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// lifecyclePhase is how far an allocation has come. It follows from the record alone, and says whose turn it is to begin and to end:
+// lifecyclePhase summarizes where an allocation is in the task lifecycle. It is derived from the
+// record alone, and decides which tasks may start and stop:
 //
-//	prestart → main tasks → poststart → the work's end → leader, other tasks, sidecars → poststop
+//	prestart → main tasks → poststart → work done → leader, other tasks, sidecars → poststop
 type lifecyclePhase struct {
-	prestartDone bool // every prestart task ended well or, as a sidecar, runs
-	mainStarted  bool // every main task runs, or ended well
-	workDone     bool // all ended for good that is no sidecar, and not for later
-	leaderDead   bool // the leader ended for good
-	failed       bool // a task failed for good
-	mayHaveRun   bool // something may have run
-	allGone      bool // nothing is left of any task, but for those that come after the others
+	prestartDone bool // every prestart task succeeded or, if a sidecar, is running
+	mainStarted  bool // every main task is running or succeeded
+	workDone     bool // all tasks are dead, except sidecars and poststop tasks
+	leaderDead   bool
+	failed       bool // a task failed permanently
+	mayHaveRun   bool // a task may have run
+	allGone      bool // all tasks except poststop tasks are dead and destroyed
 
-	// What may be running now.
+	// These report which kinds of task may be starting or running.
 
-	leaderActive, mainActive, workActive bool // … that is no sidecar, and not for later
+	leaderActive, mainActive, workActive bool // work: neither a sidecar nor a poststop task
 }
 
 func (r allocRecord) lifecycle() lifecyclePhase {
@@ -53,7 +54,7 @@ func (r allocRecord) lifecycle() lifecyclePhase {
 	return c
 }
 
-// canStart reports whether it is the task's turn to begin.
+// canStart reports whether the lifecycle order allows the task to start.
 func (p lifecyclePhase) canStart(t *cluster.Task) bool {
 	switch t.Hook() {
 	case cluster.HookPrestart:
@@ -66,7 +67,7 @@ func (p lifecyclePhase) canStart(t *cluster.Task) bool {
 	return p.prestartDone
 }
 
-// canStop reports whether it is the task's turn to be asked to end, if all are to end.
+// canStop reports whether the shutdown order allows signaling the task when all tasks are stopping.
 func (p lifecyclePhase) canStop(t *cluster.Task) bool {
 	switch {
 	case t.Leads() || t.Hook() == cluster.HookPoststop:
@@ -77,8 +78,8 @@ func (p lifecyclePhase) canStop(t *cluster.Task) bool {
 	return !p.leaderActive
 }
 
-// stopReason is why the task is to end, or not to begin, whatever it does itself; reasonNone if it may live. What comes after the others has
-// nothing to do where none of them ever ran, and no time in a hurry.
+// stopReason returns why the task must stop or must not start, or reasonNone. Poststop tasks are
+// skipped if no other task ever ran, or if the stop is immediate.
 func (p lifecyclePhase) stopReason(t *cluster.Task, w desiredState) stopReason {
 	switch {
 	case t.Hook() == cluster.HookPoststop:
@@ -93,7 +94,8 @@ func (p lifecyclePhase) stopReason(t *cluster.Task, w desiredState) stopReason {
 	return reasonNone
 }
 
-// dependsOnPrestart reports whether the i-th task may need what a task before it leaves: before that has run, nobody can say that it lacks something.
+// dependsOnPrestart reports whether the i-th task may need the output of a prestart task. Until
+// that has run, a missing file is not an error.
 func (r allocRecord) dependsOnPrestart(i int) bool {
 	return r.spec(i).Hook() != cluster.HookPrestart && slices.ContainsFunc(r.group().Tasks, func(t cluster.Task) bool {
 		return t.Hook() == cluster.HookPrestart && !t.Lasts()

@@ -12,8 +12,9 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// withLifecycleHooks gives the group's tasks their lives by their names: "setup", "proxy" (a sidecar from the beginning), "notify", "agent" (a sidecar
-// from the main tasks on) and "clean" have hooks, "lead" leads, and all others are main ones.
+// withLifecycleHooks sets each task's lifecycle by its name. "setup" is prestart, "proxy" a
+// prestart sidecar, "notify" poststart, "agent" a poststart sidecar, "clean" poststop and "lead"
+// the leader. All others are main tasks.
 func withLifecycleHooks(j *cluster.Job) {
 	lives := map[string]cluster.Lifecycle{"setup": {Hook: cluster.HookPrestart}, "proxy": {Hook: cluster.HookPrestart, Sidecar: true},
 		"notify": {Hook: cluster.HookPoststart}, "agent": {Hook: cluster.HookPoststart, Sidecar: true}, "clean": {Hook: cluster.HookPoststop}}
@@ -26,13 +27,13 @@ func withLifecycleHooks(j *cluster.Job) {
 	}
 }
 
-// TestLifecycleStartAndStopOrder: a group's tasks are written as they are, and who may begin or must end is asked.
+// Each case gives the states of a group's tasks, and the steps that must follow.
 func TestLifecycleStartAndStopOrder(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		want  desiredState
-		tasks string // name=state: idle, starts, runs, ends (its end was asked for), gone, failed
-		steps string // what each task does next, where it does something
+		tasks string // name=state: idle, starts, runs, ends (stopping), gone, failed
+		steps string // the next step of each task that has one
 	}{
 		{"the beginning", desiredState{}, "web=idle setup=idle proxy=idle notify=idle agent=idle clean=idle", "setup begins, proxy begins"},
 		{"the preparation runs", desiredState{}, "web=idle setup=runs proxy=runs notify=idle clean=idle", ""},
@@ -102,9 +103,9 @@ func TestLifecycleStartAndStopOrder(t *testing.T) {
 	}
 }
 
-// TestLifecycleScenarios runs whole allocations: what follows what, and what is said of it.
+// Each case runs a whole allocation, and checks the order of tasks and the reported status.
 func TestLifecycleScenarios(t *testing.T) {
-	brief := func(int) taskScript { return taskScript{startDelay: time.Second / 8, runFor: time.Second} } // what begins with it is there before
+	brief := func(int) taskScript { return taskScript{startDelay: time.Second / 8, runFor: time.Second} } // lets tasks that start at the same time come first
 	fails := func(int) taskScript {
 		return taskScript{startDelay: time.Second / 8, runFor: time.Second, exit: driver.Exit{Code: 7}}
 	}
@@ -117,7 +118,7 @@ func TestLifecycleScenarios(t *testing.T) {
 		course  string
 		status  cluster.ClientStatus
 		says    string
-		diaries map[string]string // how they end
+		diaries map[string]string // the expected last events
 	}{
 		{"a service that is stopped", "clean web proxy setup notify", map[string]func(int) taskScript{"setup": brief, "notify": brief, "clean": brief}, false, 10 * time.Second,
 			"+proxy +setup -setup +web +notify -notify -web -proxy +clean -clean", cluster.ClientComplete, "All tasks have completed",
@@ -173,7 +174,7 @@ func TestLifecycleScenarios(t *testing.T) {
 	}
 }
 
-// TestRestartAllKeepsLifecycleOrder: whoever has all tasks started anew has the preparation done anew too, and never beside what it prepares.
+// Restarting all tasks also reruns prestart tasks, never while a main task is running.
 func TestRestartAllKeepsLifecycleOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -201,7 +202,7 @@ func TestRestartAllKeepsLifecycleOrder(t *testing.T) {
 	})
 }
 
-// TestHealthWithLifecycleHooks: a deployment waits for what lasts, and for nothing that has done its part or is still to come.
+// A deployment waits for long-running tasks, but not for completed or poststop tasks.
 func TestHealthWithLifecycleHooks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -225,7 +226,7 @@ func TestHealthWithLifecycleHooks(t *testing.T) {
 	})
 }
 
-// TestStandbyPreparesAllTasks: also what comes later, and what lacks something that only a preparation can bring.
+// Standby also prepares later tasks, and those that need the output of a prestart task.
 func TestStandbyPreparesAllTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -254,7 +255,7 @@ func TestStandbyPreparesAllTasks(t *testing.T) {
 	})
 }
 
-// TestLifecycleOrderSurvivesCrashes kills the agent at every point of a life with everything in it.
+// The agent is killed at every crash point of an allocation with all kinds of lifecycle task.
 func TestLifecycleOrderSurvivesCrashes(t *testing.T) {
 	t.Parallel()
 	var points []string

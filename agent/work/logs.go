@@ -12,28 +12,29 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// logSource reads one stream of a task's output across its files "<task>.<stream>.N", of which new ones come and old
-// ones go at any time. All attempts of the task write to them, so who follows it is at the end when the task is dead
-// for good.
+// logSource reads a task's stdout or stderr across the rotated log files "<task>.<stream>.N", which
+// may be created and removed at any time. All attempts of the task write to the same files, so the
+// stream ends only when the task is dead.
 type logSource struct {
 	tree   fileTree
 	prefix string      // "<task>.<stream>."
-	done   func() bool // reports whether nobody will write any more
+	done   func() bool // reports whether the task has stopped writing permanently
 
-	file   *os.File // nil: the next one is to be opened
-	number int      // of file, or below the one to be opened
+	file   *os.File // nil until the next file is opened
+	number int      // of file; the next file has a higher one
 	path   string
 	offset int64 // in file
 
-	dir        *os.Root  // the folder with the files as it was last listed, if that is some time ago; else nil
-	dirModTime time.Time // when it last was, then
-	listed     []int     // see numbers
+	dir        *os.Root  // the log directory, if listed is still usable; otherwise nil
+	dirModTime time.Time // of dir when it was listed
+	listed     []int     // cached result of fileNumbers
 }
 
 const logsDir = "alloc/logs"
 
-// openLogs positions a source: offset bytes after the start of the oldest file, or before the end of the newest,
-// counted across files. Positions beyond what there is are its end or start. stream is "stdout" or "stderr".
+// openLogs opens a task's log at offset bytes from the start of the oldest file, or from the end of
+// the newest, counted across files. The offset is clamped to the available data. stream is "stdout"
+// or "stderr".
 func openLogs(t fileTree, task, stream string, at streamQuery, done func() bool) (*logSource, error) {
 	s := &logSource{tree: t, prefix: task + "." + stream + ".", done: done, number: -1}
 	numbers, err := s.fileNumbers()
@@ -48,7 +49,7 @@ func openLogs(t fileTree, task, stream string, at streamQuery, done func() bool)
 	for _, n := range numbers {
 		file, path, err := t.open(logsDir + "/" + s.prefix + strconv.Itoa(n))
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
-			continue // it has just gone
+			continue // just rotated away
 		}
 		if err != nil {
 			s.close()
@@ -87,7 +88,6 @@ func (s *logSource) close() {
 	}
 }
 
-// closeFile closes the file that is open.
 func (s *logSource) closeFile() {
 	if s.file != nil {
 		s.file.Close()
@@ -95,10 +95,11 @@ func (s *logSource) closeFile() {
 	}
 }
 
-// modTimeResolution is how long a folder must not have changed so that its next change surely shows in its time, which counts by a few milliseconds.
+// modTimeResolution is how long a directory must be unchanged before its next change is sure to
+// alter its modification time, which has a granularity of a few milliseconds.
 const modTimeResolution = 100 * time.Millisecond
 
-// fileNumbers are those of the files there are, ascending.
+// fileNumbers returns the numbers of the existing log files in ascending order.
 func (s *logSource) fileNumbers() ([]int, error) {
 	if s.dir != nil {
 		if info, err := s.dir.Stat("."); err == nil && info.ModTime().Equal(s.dirModTime) {
@@ -140,7 +141,7 @@ func (s *logSource) fileNumbers() ([]int, error) {
 	return all, nil
 }
 
-// logNumber reads the N of "<prefix>N".
+// logNumber parses the N of "<prefix>N".
 func logNumber(name, prefix string) (int, bool) {
 	suffix, ok := strings.CutPrefix(name, prefix)
 	n, err := strconv.Atoi(suffix)
@@ -151,7 +152,7 @@ func logNumber(name, prefix string) (int, bool) {
 }
 
 func (s *logSource) next(p []byte) (streamChunk, error) {
-	done := s.done() // asked before reading: what is read after that is all there will be
+	done := s.done() // check before reading, so that no final output is missed
 	for {
 		if s.file == nil {
 			opened, err := s.openNext()
@@ -170,7 +171,7 @@ func (s *logSource) next(p []byte) (streamChunk, error) {
 		if len(numbers) == 0 || numbers[len(numbers)-1] <= s.number {
 			return streamChunk{}, orEOF(nil, done)
 		}
-		// There is a newer file, so this one is complete; something may have come since we read.
+		// A newer file exists, so this one is complete. Read what was written since the last read.
 		if got, err := s.read(p); err != nil || got.n > 0 {
 			return got, err
 		}
@@ -178,7 +179,7 @@ func (s *logSource) next(p []byte) (streamChunk, error) {
 	}
 }
 
-// orEOF is the end of the stream where nothing more can come.
+// orEOF returns io.EOF if no more data can arrive, and otherwise err.
 func orEOF(err error, done bool) error {
 	if done && (err == nil || cluster.CodeOf(err) == cluster.CodeNotFound) {
 		return io.EOF
@@ -186,7 +187,7 @@ func orEOF(err error, done bool) error {
 	return err
 }
 
-// read reads on in the file that is open.
+// read continues reading the open file.
 func (s *logSource) read(p []byte) (streamChunk, error) {
 	n, err := s.file.ReadAt(p, s.offset)
 	if n > 0 {
@@ -207,12 +208,13 @@ func (s *logSource) read(p []byte) (streamChunk, error) {
 	return streamChunk{}, nil
 }
 
-// openNext opens the oldest file that is newer than the last one. It reports false while there is none.
+// openNext opens the oldest file that is newer than the previous one. It reports false if there is
+// none yet.
 func (s *logSource) openNext() (bool, error) {
 	numbers, err := s.fileNumbers()
 	if err != nil {
 		if cluster.CodeOf(err) == cluster.CodeNotFound && s.number < 0 && !s.done() {
-			return false, nil // the task has not begun to write
+			return false, nil // the task has not written anything yet
 		}
 		return false, err
 	}
@@ -222,7 +224,7 @@ func (s *logSource) openNext() (bool, error) {
 		}
 		file, path, err := s.tree.open(logsDir + "/" + s.prefix + strconv.Itoa(n))
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
-			continue // it has just gone
+			continue // just rotated away
 		}
 		if err != nil {
 			return false, err

@@ -1,3 +1,5 @@
+// This file enforces max_run_duration, task schedules and the poststop timeout.
+
 package work
 
 import (
@@ -8,14 +10,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// maxRunExceededMessage is what people are told of an allocation that had run for as long as it may.
 const maxRunExceededMessage = "allocation exceeded max_run_duration"
 
-// poststopTimeout is how long a task may run that comes after the others: whatever takes the instance's place waits for it.
+// poststopTimeout limits the run time of a poststop task, because the replacement allocation waits
+// for it.
 const poststopTimeout = time.Hour
 
-// applyTimeLimits is the record as its time has it, and when that changes next (0: never): an instance that has run for as long as its group may is to end, and
-// a task outside of its schedule rests; one that cleans up has a limit. All that follows from the record and the node's own clock, so it happens with no server in reach as well.
+// applyTimeLimits enforces max_run_duration, task schedules and poststopTimeout, and returns when
+// the next of them is due (0: never). It uses only the record and the node's clock, so it also
+// works without servers.
 func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
 	until := r.Alloc.Until(cmp.Or(r.Received, r.Alloc.CreateTime))
 	if until != 0 && until <= now && !r.Exceeded && !r.Status.Terminal() {
@@ -44,13 +47,14 @@ func (r allocRecord) applyTimeLimits(now int64) (allocRecord, int64) {
 				at = nextChange.UnixNano()
 				until = earlier(until, at)
 			}
-			r = r.applySchedule(i, open || r.Standby, at, now) // what stands by makes ready at any time
+			r = r.applySchedule(i, open || r.Standby, at, now) // a standby task prepares at any time
 		}
 	}
 	return r, until
 }
 
-// applySchedule is the record with its i-th task at rest until a moment, or not.
+// applySchedule resumes the i-th task if its schedule is open, and otherwise pauses it until the
+// given time.
 func (r allocRecord) applySchedule(i int, open bool, until, now int64) allocRecord {
 	t := r.Tasks[i]
 	if open {
@@ -68,7 +72,8 @@ func (r allocRecord) applySchedule(i int, open bool, until, now int64) allocReco
 	return r.editTask(i, func(t *taskRecord) { t.Paused, t.Due = true, until })
 }
 
-// isPaused reports whether nothing of the instance that lasts is to run now, by its tasks' schedules. That is no fault of it.
+// isPaused reports whether all long-running tasks are paused by their schedules, which is not a
+// failure.
 func (r allocRecord) isPaused() bool {
 	some := false
 	for i, t := range r.Tasks {

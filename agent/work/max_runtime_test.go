@@ -9,7 +9,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// An instance ends by the clock of its node, also while no server can be reached and after the agent was started anew.
+// The node's clock stops the allocation, also without servers and across an agent restart.
 func TestMaxRunDuration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -31,7 +31,7 @@ func TestMaxRunDuration(t *testing.T) {
 	})
 }
 
-// A task with a schedule runs between its starts and ends, and what is beside it does all the time.
+// A task with a schedule runs only within it, while the other tasks run all the time.
 func TestTaskPausesOutsideSchedule(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // it is midnight
@@ -80,7 +80,7 @@ func TestPausedAllocIsHealthy(t *testing.T) {
 	}
 }
 
-// What comes after the others has a limit: the next instance waits for it.
+// Poststop tasks have a time limit, because the next allocation waits for them.
 func TestPoststopTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -99,7 +99,7 @@ func TestPoststopTimeout(t *testing.T) {
 	})
 }
 
-// A job whose tasks stand in another order is changed in place: nothing is started anew, and the node goes on to follow it.
+// Reordering a job's tasks restarts nothing, and the node keeps applying updates.
 func TestReorderedTasksUpdateInPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -19,30 +19,31 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Networks makes the networks that allocations have of their own.
+// Networks creates and removes the network namespaces of allocations, for bridge networking.
 type Networks interface {
 	Join(ctx context.Context, s network.Spec) (network.Made, error)
 	Leave(ctx context.Context, alloc cluster.ID) error
 	Known(func(cluster.ID) bool)
-	// Offers tells which services the allocation offers, before its tasks start: rules about who may call whom name them.
+	// Offers declares the allocation's services before its tasks start, because network policies
+	// refer to them.
 	Offers(alloc cluster.ID, endpoints []cluster.Endpoint)
 }
 
-// allocNetwork is what the record of an allocation knows of the network that it has of its own.
+// allocNetwork is the persisted state of an allocation's network namespace.
 type allocNetwork struct {
-	Namespace string               // its file
-	Hostname  string               // that tasks see
-	Status    cluster.AllocNetwork // as the servers are told
+	Namespace string               // path of the namespace file
+	Hostname  string               // as seen by the tasks
+	Status    cluster.AllocNetwork // as reported to the servers
 }
 
-// withNetwork is the record of an allocation that has its network.
+// withNetwork records the allocation's network.
 func (r allocRecord) withNetwork(own allocNetwork) allocRecord {
 	r.Network = &own
 	r.Alloc = r.Network.applyTo(r.Alloc)
 	return r
 }
 
-// applyTo is the allocation with the network that it has here, which the servers may not have heard of yet.
+// applyTo returns the allocation with this network's status, which the servers may not have yet.
 func (n *allocNetwork) applyTo(a *cluster.Allocation) *cluster.Allocation {
 	if n == nil || !a.Group().OwnNetwork() || reflect.DeepEqual(a.NetworkStatus, &n.Status) {
 		return a
@@ -52,10 +53,11 @@ func (n *allocNetwork) applyTo(a *cluster.Allocation) *cluster.Allocation {
 	return &updated
 }
 
-// errNoNetworks is the cause where a group that wants its own network came to a node that gives none.
+// errNoNetworks fails a group that needs its own network on a node that provides none.
 var errNoNetworks = driver.Invalidf("create the allocation's network: this node does not support bridge networking")
 
-// setUpNetwork gives the allocation its network, or finds it. It is called before each start of a task, and waits for others that do the same.
+// setUpNetwork creates the allocation's network, or finds the existing one. It is called before
+// each task start; concurrent calls are serialized.
 func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocRecord, error) {
 	group := rec.group()
 	if _, implicit := r.node.implicitNetwork(group); !group.OwnNetwork() && (!implicit || r.node.config.Networks == nil) {
@@ -97,7 +99,7 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 			own.Status.AddressIPv6 = address.String()
 		}
 	}
-	resolv := renderResolvConf(requested.DNS, scope, r.node.config.Resolvers) // the first network may have changed whom to ask
+	resolv := renderResolvConf(requested.DNS, scope, r.node.config.Resolvers) // after Join: the first network can change the resolvers
 	if err := r.node.networkFiles(r.id).write(made.Addresses, own.Hostname, resolv); err != nil {
 		return rec, err
 	}
@@ -106,7 +108,7 @@ func (r *allocRunner) setUpNetwork(ctx context.Context, rec allocRecord) (allocR
 	return rec, nil
 }
 
-// networkSpec is the network that the allocation is to have, if it has one of its own.
+// networkSpec describes the network for an allocation that has its own.
 func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	group, self := a.Group(), n.self.Load()
 	inside, _ := n.implicitNetwork(group)
@@ -118,8 +120,8 @@ func (n *Node) networkSpec(a *cluster.Allocation) network.Spec {
 	return spec
 }
 
-// updateNetwork has the network follow what the job has changed in place, such as the path of a check. One that is made again as the allocation ends goes when
-// the disk is looked at.
+// updateNetwork applies an in-place job update, such as a new check path, to the network. If that
+// recreates the network of an allocation that is stopping, gcNetworks removes it.
 func (r *allocRunner) updateNetwork(before *cluster.Allocation) {
 	if r.rec.Network == nil || r.node.config.Networks == nil || reflect.DeepEqual(r.node.networkSpec(before), r.node.networkSpec(r.rec.Alloc)) {
 		return
@@ -132,7 +134,8 @@ func (r *allocRunner) updateNetwork(before *cluster.Allocation) {
 	})
 }
 
-// implicitNetwork reports whether a task of the group has a network of the allocation though the group asks for none, and where the group's ports lead then.
+// implicitNetwork reports whether a task's driver needs an allocation network although the group
+// requests none, and returns the port mappings inside it.
 func (n *Node) implicitNetwork(group *cluster.TaskGroup) (inside map[string]int, implicit bool) {
 	if group.OwnNetwork() {
 		return nil, false
@@ -153,7 +156,7 @@ func (n *Node) taskImplicitNetwork(t *cluster.Task) (inside map[string]int, impl
 	return nil, false
 }
 
-// mapPorts are ports that lead to others inside, where these are named.
+// mapPorts returns the ports with their targets set from inside, by label.
 func mapPorts(ports []cluster.AllocatedPort, inside map[string]int) []cluster.AllocatedPort {
 	ports = slices.Clone(ports)
 	for i, p := range ports {
@@ -164,7 +167,7 @@ func mapPorts(ports []cluster.AllocatedPort, inside map[string]int) []cluster.Al
 	return ports
 }
 
-// checkNetworkSupport finds out whether the task's driver can have it join the allocation's network.
+// checkNetworkSupport verifies that the task's driver can join the allocation's network.
 func (s *taskSetup) checkNetworkSupport(context.Context) error {
 	if s.task.Network.Namespace == "" {
 		return nil
@@ -179,7 +182,8 @@ func (s *taskSetup) checkNetworkSupport(context.Context) error {
 	return nil
 }
 
-// networkDrivers are the drivers of the allocation's tasks that can join a network, each once and in one order.
+// networkDrivers returns the distinct drivers of the allocation that can join a network, sorted by
+// name.
 func (r *allocRunner) networkDrivers(rec allocRecord) (all []driver.Networker) {
 	names := map[string]bool{}
 	for _, t := range rec.group().Tasks {
@@ -193,7 +197,7 @@ func (r *allocRunner) networkDrivers(rec allocRecord) (all []driver.Networker) {
 	return all
 }
 
-// tearDownNetwork removes what connect made, once nothing of the allocation runs. What fails here is done when the disk is looked at.
+// tearDownNetwork undoes setUpNetwork after all tasks are gone. gcNetworks retries what fails here.
 func (r *allocRunner) tearDownNetwork(ctx context.Context) {
 	if group := r.rec.group(); group == nil || !group.OwnNetwork() && r.rec.Network == nil || r.node.config.Networks == nil {
 		return
@@ -207,7 +211,7 @@ func (r *allocRunner) tearDownNetwork(ctx context.Context) {
 	}
 }
 
-// gcNetworks removes networks of allocations of which nothing is left here.
+// gcNetworks removes the networks of finished and unknown allocations.
 func (n *Node) gcNetworks() {
 	if n.config.Networks == nil {
 		return
@@ -230,7 +234,8 @@ func (n *Node) gcNetworks() {
 	}
 }
 
-// portMaps are the ports of the node that lead into the allocation's network. One of no special host network is reached at all of the node's addresses.
+// portMaps returns the host ports that are forwarded into the allocation's network. A port without
+// a named host network is published on all addresses.
 func portMaps(ports []cluster.AllocatedPort) []network.Port {
 	var all []network.Port
 	for _, p := range ports {
@@ -240,7 +245,7 @@ func portMaps(ports []cluster.AllocatedPort) []network.Port {
 		}
 		if p.Named {
 			address, err := netip.ParseAddr(p.HostIP)
-			if err != nil { // at all others it might be open to everybody
+			if err != nil { // publishing on all addresses could expose it
 				continue
 			}
 			port.Address = address
@@ -250,10 +255,10 @@ func portMaps(ports []cluster.AllocatedPort) []network.Port {
 	return all
 }
 
-// networkDir has, for each allocation with a network of its own, the files that its tasks see of it.
+// networkDir holds the hosts and resolv.conf files of each allocation that has its own network.
 const networkDir = "networks"
 
-// networkFiles is a folder of them.
+// networkFiles is one allocation's directory in networkDir.
 type networkFiles string
 
 func (n *Node) networkFiles(alloc cluster.ID) networkFiles {
@@ -263,13 +268,13 @@ func (n *Node) networkFiles(alloc cluster.ID) networkFiles {
 func (f networkFiles) hosts() string  { return filepath.Join(string(f), "hosts") }
 func (f networkFiles) resolv() string { return filepath.Join(string(f), "resolv.conf") }
 
-// driverNetwork is what a task is told, with the file of the namespace.
+// driverNetwork describes the network to a driver.
 func (f networkFiles) driverNetwork(namespace, hostname string) driver.Network {
 	return driver.Network{Namespace: namespace, Hostname: hostname, Hosts: f.hosts(), Resolv: f.resolv()}
 }
 
-// write says who the allocation is and whom it asks for names. Tasks see the files already, maybe: they are written in place, and only where they
-// change.
+// write writes hosts and resolv.conf. Tasks may already have the files mounted, so they are written
+// in place, and only if they change.
 func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
 	if err := os.MkdirAll(string(f), 0o755); err != nil {
 		return fmt.Errorf("write the allocation's network files: %w", err)
@@ -287,7 +292,7 @@ func (f networkFiles) write(own []netip.Addr, hostname, resolv string) error {
 		}
 		err := os.WriteFile(path, []byte(text), 0o644)
 		if err == nil {
-			err = os.Chmod(path, 0o644) // whatever the agent's umask is: tasks of any user read it
+			err = os.Chmod(path, 0o644) // override the umask: tasks of any user read it
 		}
 		if err != nil {
 			return fmt.Errorf("write the allocation's network files: %w", err)
@@ -319,7 +324,8 @@ func validateNetworkNames(hostname string, dns *cluster.DNSConfig, scope cluster
 	return nil
 }
 
-// renderResolvConf is the text of resolv.conf: what the job asks for, and the node where it names no server.
+// renderResolvConf returns the content of resolv.conf from the job's dns block. If that names no
+// server, the node's resolvers are used.
 func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, otherwise func() []netip.Addr) string {
 	var text strings.Builder
 	if dns == nil {

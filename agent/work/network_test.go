@@ -16,15 +16,15 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// fakeNetworks are the networks of a machine, and its driver's part in them.
+// fakeNetworks implements Networks and the driver's network methods.
 type fakeNetworks struct {
 	*testAgent
 	mu             sync.Mutex
 	specs          map[cluster.ID]network.Spec
-	driverNetworks map[cluster.ID]driver.Network // that the driver keeps something of
-	taskNetworks   map[string]driver.Network     // what tasks were given, by their names
-	hostsFiles     map[string]string             // … and their hosts files then
-	offers         []cluster.Endpoint            // that rules about calls were told of
+	driverNetworks map[cluster.ID]driver.Network // the driver's state per allocation
+	taskNetworks   map[string]driver.Network     // by task name
+	hostsFiles     map[string]string             // their content at the start, by task name
+	offers         []cluster.Endpoint            // declared for network policy
 	joinErr        error
 	joinDelay      time.Duration // how long Join takes
 }
@@ -92,7 +92,7 @@ func (w *fakeNetworks) Start(ctx context.Context, t driver.Task, notice func(str
 	return w.testAgent.Start(ctx, t, notice)
 }
 
-// startWithNetworks starts an agent whose allocations may have networks.
+// startWithNetworks starts an agent that supports bridge networking.
 func (e *testEnv) startWithNetworks() *fakeNetworks {
 	all := &fakeNetworks{specs: map[cluster.ID]network.Spec{}, driverNetworks: map[cluster.ID]driver.Network{}, taskNetworks: map[string]driver.Network{}, hostsFiles: map[string]string{}}
 	e.start(0, func(c *Config) {
@@ -110,7 +110,7 @@ func withNetworkMode(mode string) func(*cluster.Job) {
 	}
 }
 
-// All tasks of an allocation are in one network, which is there before the first and goes after the last.
+// All tasks share one network, which is created before the first and removed after the last.
 func TestAllocNetworkLifecycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -151,7 +151,7 @@ func TestAllocNetworkLifecycle(t *testing.T) {
 	})
 }
 
-// A network that cannot be made is a start that failed, and is tried again.
+// A network that cannot be created fails the start, which is retried.
 func TestNetworkSetupIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -173,7 +173,8 @@ func TestNetworkSetupIsRetried(t *testing.T) {
 	})
 }
 
-// TestNetworkFollowsInPlaceUpdate: the new path of a check is served without a start, and a network that is made again as it ends does not stay.
+// A new check path is served without a restart, and a network that is recreated during the stop is
+// removed.
 func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -205,7 +206,7 @@ func TestNetworkFollowsInPlaceUpdate(t *testing.T) {
 		other := testAlloc(2, "service", withNetworkMode(cluster.NetworkBridge), "a")
 		other.Ports = []cluster.AllocatedPort{{Label: "http", Value: 20003, To: 8080}, {Label: "same", Value: 20004}}
 		other = w.putAlloc(other, settings("/old"))
-		sleep(time.Second) // it is being connected for the first time
+		sleep(time.Second) // its network is being set up for the first time
 		other = w.putAlloc(other, settings("/new"))
 		sleep(3 * time.Minute)
 		n.mu.Lock()

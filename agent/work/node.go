@@ -26,8 +26,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// Node is a machine that runs allocations. Open makes it, Run is its life; ID, Self and Handler may be used
-// at any time, by anybody.
+// Node is a client node, which runs allocations. Create it with Open and start it with Run. ID,
+// Self and Handler are safe for concurrent use at any time.
 type Node struct {
 	config     Config
 	log        *slog.Logger
@@ -37,39 +37,40 @@ type Node struct {
 	probe      func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
 	deps       *dependencyWatcher
 	fetcher    *artifact.Fetcher
-	volumes    *volume.Keeper // nil: the cluster makes none here
+	volumes    *volume.Keeper // nil if dynamic volumes are disabled
 	migrations volumeMigrations
-	lastUsage  lastUsage // for the statistics routes
+	lastUsage  lastUsage // for the stats routes
 	history    usageHistory
 	counters   failureCounters
 	offline    offlineTasks
 
-	self             atomic.Pointer[cluster.Node] // what the node says of itself; replaced, never modified
-	selfChanged      chan struct{}                // holds one token while self has news for the servers
+	self             atomic.Pointer[cluster.Node] // the node's registration; replaced, never modified
+	selfChanged      chan struct{}                // holds one token while self needs to be registered again
 	endpointsChanged chan struct{}                // holds one token while Endpoints may have changed
-	gcTrigger        chan struct{}                // holds one token while there may be something to collect
+	gcTrigger        chan struct{}                // holds one token while garbage collection is due
 
-	metaMu sync.Mutex // guards meta, and its file
+	metaMu sync.Mutex // guards meta and its file
 	meta   cluster.NodeMeta
 
-	fenceMu sync.Mutex // guards guards
+	fenceMu sync.Mutex // guards fence
 	fence   fenceState
 
-	gcMu sync.Mutex // held while allocations that ended are removed
+	gcMu sync.Mutex // held while finished allocations are removed
 
-	freezeMu sync.Mutex // held while tasks stand still for a backup
+	freezeMu sync.Mutex // held while tasks are frozen for a backup
 
-	stopTasks atomic.Bool // tasks end with Run
+	stopTasks atomic.Bool // set by EndTasks
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	runners   map[cluster.ID]*allocRunner
-	collected map[cluster.ID]bool // collected here; forgotten when the servers do not list them any more
-	runCtx    context.Context     // of the runners; nil while Run does not run
-	group     sync.WaitGroup      // of the runners
+	collected map[cluster.ID]bool // garbage collected allocations that the servers still list
+	runCtx    context.Context     // context of the runners; nil before Run
+	group     sync.WaitGroup      // waits for the runners
 }
 
-// Open reads what the directory holds and looks at the machine, which takes some milliseconds. Nothing runs before
-// Run; the Handler serves already. The directory is this node's alone.
+// Open restores the node's state from its directory and fingerprints the host, which takes a few
+// milliseconds. Nothing starts before Run, but the Handler can already serve. The node must be the
+// only user of the directory.
 func Open(config Config) (*Node, error) {
 	config, err := config.withDefaults()
 	if err != nil {
@@ -139,7 +140,7 @@ func makeDir(dir string, mode os.FileMode) error {
 		return fmt.Errorf("open node: %w", err)
 	}
 	info, err := os.Stat(dir)
-	if err == nil && info.Mode().Perm() != mode { // a disk that has turned read-only keeps no agent from its tasks
+	if err == nil && info.Mode().Perm() != mode { // only if needed, so that the agent can start on a read-only disk
 		err = os.Chmod(dir, mode)
 	}
 	if err != nil {
@@ -148,7 +149,7 @@ func makeDir(dir string, mode os.FileMode) error {
 	return nil
 }
 
-// loadNodeID is the configured ID or the one kept on disk.
+// loadNodeID returns the configured ID or the stored one, which it generates if necessary.
 func loadNodeID(c Config) (cluster.ID, error) {
 	if !c.NodeID.IsZero() {
 		return c.NodeID, nil
@@ -173,7 +174,7 @@ func loadNodeID(c Config) (cluster.ID, error) {
 	return id, nil
 }
 
-// restore makes runners of what the journal holds.
+// restore creates a runner for each record in the journal.
 func (n *Node) restore() error {
 	records, problems, err := n.journal.load()
 	if err != nil {
@@ -188,7 +189,7 @@ func (n *Node) restore() error {
 	return nil
 }
 
-// addRunner makes a runner and, while Run runs, starts it. The record of one that is over needs none to run.
+// addRunner creates a runner and, if Run has been called, starts it.
 func (n *Node) addRunner(r allocRecord, restored bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -199,7 +200,7 @@ func (n *Node) addRunner(r allocRecord, restored bool) {
 	}
 }
 
-// runAlloc runs a runner to its end and lets those go on that waited for it.
+// runAlloc runs a runner to completion, then wakes the allocations that waited for it.
 func (n *Node) runAlloc(run *allocRunner) {
 	n.mu.Lock()
 	ctx := n.runCtx
@@ -221,7 +222,7 @@ func (n *Node) runAlloc(run *allocRunner) {
 	n.triggerGC()
 }
 
-// allRunners are the runners there are, in no order.
+// allRunners returns the runners in no particular order.
 func (n *Node) allRunners() []*allocRunner {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -232,17 +233,18 @@ func (n *Node) allRunners() []*allocRunner {
 	return all
 }
 
-// runner is that of the allocation, nil if it is not here.
+// runner returns the allocation's runner, or nil.
 func (n *Node) runner(id cluster.ID) *allocRunner {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.runners[id]
 }
 
-// hasAlloc reports whether there is a record of the allocation on this node, whatever became of it.
+// hasAlloc reports whether the node has a record of the allocation, in any state.
 func (n *Node) hasAlloc(id cluster.ID) bool { return n.runner(id) != nil }
 
-// Endpoints are those of all services here, with what their checks say now. Offers tells when to ask again.
+// Endpoints returns the service endpoints on this node, with their current health. [Node.Offers]
+// signals changes.
 func (n *Node) Endpoints() []cluster.Endpoint {
 	self := n.self.Load()
 	var all []cluster.Endpoint
@@ -254,13 +256,14 @@ func (n *Node) Endpoints() []cluster.Endpoint {
 	return all
 }
 
-// Offers holds a token while Endpoints may have changed since it was last taken. It is for one receiver.
+// Offers returns a channel that holds a token while Endpoints may have changed. It supports a
+// single receiver.
 func (n *Node) Offers() <-chan struct{} { return n.endpointsChanged }
 
-// Self is what the node says of itself to the servers. It must not be modified.
+// Self returns the node as it is registered with the servers. The caller must not modify it.
 func (n *Node) Self() *cluster.Node { return n.self.Load() }
 
-// notifyEndpoints says that Endpoints may have changed.
+// notifyEndpoints signals that Endpoints may have changed.
 func (n *Node) notifyEndpoints() {
 	select {
 	case n.endpointsChanged <- struct{}{}:
@@ -268,25 +271,25 @@ func (n *Node) notifyEndpoints() {
 	}
 }
 
-// ID is the node's.
+// ID returns the node's ID.
 func (n *Node) ID() cluster.ID { return n.self.Load().ID }
 
-// Counters is what a node counts, since Open where not said otherwise.
+// Counters holds a node's metrics. Failures are counted since Open.
 type Counters struct {
-	Allocations int // on this node's disk now
-	Living      int // of them those whose tasks have not all ended
+	Allocations int // currently on this node's disk
+	Living      int // those that have not finished
 
-	LeaseFailures   uint64 // registrations and heartbeats that failed and were tried again
-	FollowFailures  uint64 // questions for assignments that failed and were asked again
-	ReportFailures  uint64 // reports that failed and were sent again
-	JournalFailures uint64 // writes of the journal that failed and were tried again
-	DriverFailures  uint64 // starts, signals, watches and destroys that drivers refused
+	LeaseFailures   uint64 // failed registrations and heartbeats
+	FollowFailures  uint64 // failed queries for assignments
+	ReportFailures  uint64 // failed status reports
+	JournalFailures uint64 // failed journal writes
+	DriverFailures  uint64 // failed start, signal, wait and destroy calls
 }
 
-// failureCounters are the parts of Counters that are counted as they happen.
+// failureCounters backs the failure counts in Counters.
 type failureCounters struct{ lease, watch, report, journal, driver atomic.Uint64 }
 
-// Counters are the node's counters now.
+// Counters returns the node's current metrics.
 func (n *Node) Counters() Counters {
 	c := Counters{LeaseFailures: n.counters.lease.Load(), FollowFailures: n.counters.watch.Load(),
 		ReportFailures: n.counters.report.Load(), JournalFailures: n.counters.journal.Load(), DriverFailures: n.counters.driver.Load()}
@@ -299,14 +302,14 @@ func (n *Node) Counters() Counters {
 	return c
 }
 
-// EndTasks has Run end all tasks at its end, as with Config.StopTasks.
+// EndTasks makes Run stop all tasks before it returns, like Config.StopTasks.
 func (n *Node) EndTasks() { n.stopTasks.Store(true) }
 
-// Run is the node's life: it takes up what the journal holds, registers, and follows the servers until ctx ends.
-// Then, with StopTasks, it ends all tasks and returns when they are gone; otherwise it leaves them running. It may be
-// called once.
+// Run resumes the journaled allocations, registers the node and applies the servers' assignments
+// until ctx is done. Then, with StopTasks, it stops all tasks and waits for them; otherwise it
+// leaves them running. It may be called only once.
 func (n *Node) Run(ctx context.Context) error {
-	// Runners live on for a while after ctx where they are to end their tasks.
+	// Runners outlive ctx so that they can stop their tasks.
 	live, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	n.mu.Lock()
@@ -342,7 +345,7 @@ func (n *Node) Run(ctx context.Context) error {
 			loops.Go(func() error { c.Run(loopCtx, n.hasAlloc); return nil })
 		}
 	}
-	err := loops.Wait() // from here on nobody adds a runner
+	err := loops.Wait() // no runner is added after this
 
 	if n.config.StopTasks || n.stopTasks.Load() {
 		for _, r := range n.allRunners() {
@@ -354,7 +357,7 @@ func (n *Node) Run(ctx context.Context) error {
 	n.group.Wait()
 	stopReporting()
 	reporter.Wait()
-	// The last word, if somebody hears it; what is not heard is compared at the next start.
+	// Try one final report. Anything that is lost is resynchronized at the next start.
 	last, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer done()
 	if err := n.reporter.flush(last); err != nil {
@@ -363,7 +366,7 @@ func (n *Node) Run(ctx context.Context) error {
 	return err
 }
 
-// drivers are all of them once, each with the names that tasks have for it, the one that it is known by first.
+// drivers yields each driver once with all its names, the primary name first.
 func (n *Node) drivers() iter.Seq2[driver.Driver, []string] {
 	return func(yield func(driver.Driver, []string) bool) {
 		names := slices.Sorted(maps.Keys(n.config.Drivers))
@@ -384,8 +387,9 @@ func (n *Node) drivers() iter.Seq2[driver.Driver, []string] {
 	}
 }
 
-// fingerprintLoop asks the drivers what they can do, now and every half minute, and looks whether the node's address changed.
-// It closes first when all drivers have answered once, or a moment has passed: a slow one follows later.
+// fingerprintLoop fingerprints the drivers now and every 30 seconds, and watches the host's
+// addresses and devices. It closes first when all drivers have responded once or after a short
+// grace period; slower drivers are registered later.
 func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 	const grace, interval, timeout = 50 * time.Millisecond, 30 * time.Second, 20 * time.Second
 	var drivers, firstRound sync.WaitGroup
@@ -399,7 +403,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 				if ctx.Err() == nil {
 					for i, name := range names {
 						if i > 0 {
-							state.Attributes = nil // they are the driver's, whatever else it is called
+							state.Attributes = nil // only the primary name has attributes
 						}
 						n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return withDriver(self, name, state, time.Now()) })
 					}
@@ -431,7 +435,7 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 	drivers.Wait()
 }
 
-// updateSelf replaces what the node says of itself.
+// updateSelf edits the node's registration, and wakes heartbeatLoop if it changed.
 func (n *Node) updateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -446,10 +450,11 @@ func (n *Node) updateSelf(edit func(*cluster.Node) (*cluster.Node, bool)) {
 	}
 }
 
-// heartbeatLoop tells the servers what the node is and renews its lease. It closes registered after the first success.
+// heartbeatLoop registers the node and sends heartbeats. It closes registered after the first
+// success.
 func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{}, registered chan<- struct{}) {
 	<-fingerprinted
-	var known *cluster.Node // what the servers were told; nil: they must be told again
+	var known *cluster.Node // the last successful registration; nil: register again
 	failures := 0
 	for ctx.Err() == nil {
 		self := n.self.Load()
@@ -470,7 +475,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 			if cluster.CodeOf(err) == cluster.CodeNotFound {
 				known = nil
 			}
-			const warnAfter = 5 // in a row; fewer belong to every start and change of leaders
+			const warnAfter = 5 // consecutive failures; fewer are normal at startup and in elections
 			if failures++; failures == warnAfter {
 				n.log.Warn("cannot reach the servers; retrying while tasks keep running", "err", err)
 			}
@@ -489,8 +494,8 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 	}
 }
 
-// heartbeatAndRegister renews the lease of a node that the servers know, and tells them what the node is if that is news. The lease does
-// not wait for the news, which servers with a full disk cannot take.
+// heartbeatAndRegister sends a heartbeat if the node is registered, and then registers it if it has
+// changed. The heartbeat comes first because servers with a full disk cannot store a registration.
 func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.Node) (Standing, error) {
 	if known != nil {
 		status, err := n.heartbeat(ctx)
@@ -503,11 +508,11 @@ func (n *Node) heartbeatAndRegister(ctx context.Context, self, known *cluster.No
 	return Standing{}, n.config.Control.Register(ctx, self)
 }
 
-// heartbeat renews the lease, which is worthless when it takes long.
+// heartbeat renews the lease, with a short timeout because a late renewal is useless.
 func (n *Node) heartbeat(ctx context.Context) (Standing, error) {
 	callCtx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
 	defer cancel()
-	sent := Boottime() // a lease is as old as its renewal's sending
+	sent := Boottime() // the lease counts from when the heartbeat was sent
 	status, err := n.config.Control.Heartbeat(callCtx, n.ID())
 	if err == nil && status.Leader {
 		n.renewFence(callCtx, sent)
@@ -527,7 +532,7 @@ func (n *Node) sleepUnlessChanged(ctx context.Context, d time.Duration) bool {
 	return true
 }
 
-// watchAllocs does what the servers want, as often as that changes.
+// watchAllocs applies the servers' assignments whenever they change.
 func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 	select {
 	case <-registered:
@@ -539,7 +544,7 @@ func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 	assigned := n.fence.assigned
 	for ctx.Err() == nil {
 		a, err := n.config.Control.Allocations(ctx, n.ID(), epoch, index)
-		if err == nil && a.Index == 0 { // no state has this index: taking it for one would end everything
+		if err == nil && a.Index == 0 { // not a valid state: applying it would stop everything
 			err = errors.New("watch allocations: the response has no index")
 		}
 		switch {
@@ -551,7 +556,7 @@ func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 			n.log.Debug("cannot fetch allocations from the servers", "err", err)
 			sleepCtx(ctx, backoff(failures))
 			continue
-		case index > 0 && (a.Index < index || a.Epoch != epoch): // another state than before: see all of it
+		case index > 0 && (a.Index < index || a.Epoch != epoch): // the cluster was restored: fetch everything
 			index = 0
 			n.resync(ctx)
 			continue
@@ -563,13 +568,14 @@ func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 			assigned = nil
 		}
 		if a.Index == index && len(a.Changed) == 0 {
-			sleepCtx(ctx, 50*time.Millisecond) // whatever the servers do, it does not spin here
+			sleepCtx(ctx, 50*time.Millisecond) // never spin, even if the servers do not block
 		}
 		epoch, index = a.Epoch, a.Index
 	}
 }
 
-// resync makes every allocation compare what the servers say next with what they were told.
+// resync makes the node register again, and each allocation compare its status with the servers'
+// next response.
 func (n *Node) resync(ctx context.Context) {
 	n.mu.Lock()
 	clear(n.collected)
@@ -584,17 +590,17 @@ func (n *Node) resync(ctx context.Context) {
 	}
 }
 
-// applyAssignments takes what the servers want now.
+// applyAssignments applies a response of the servers.
 func (n *Node) applyAssignments(ctx context.Context, a Assignments) {
 	listed := make(map[cluster.ID]bool, len(a.IDs))
 	for _, id := range a.IDs {
 		listed[id] = true
 	}
-	// What goes must be known to go before what comes after it is looked at: see follows.
+	// Mark stopping allocations before their replacements are considered; see mustWaitFor.
 	for _, r := range n.allRunners() {
 		r.forgotten.Store(!listed[r.id])
 		if !listed[r.id] {
-			_ = r.call(ctx, func() error { r.setRecord(r.rec.withOrphaned(), persistWrite); return nil }) // one that has ended need not know
+			_ = r.call(ctx, func() error { r.setRecord(r.rec.withOrphaned(), persistWrite); return nil }) // fails for a finished allocation, which is fine
 		}
 	}
 	for _, alloc := range sortForApply(a.Changed, n.hasAlloc) {
@@ -610,7 +616,7 @@ func (n *Node) applyAssignments(ctx context.Context, a Assignments) {
 	n.triggerGC()
 }
 
-// applyAlloc takes one allocation from the servers.
+// applyAlloc applies one new or changed allocation.
 func (n *Node) applyAlloc(ctx context.Context, a *cluster.Allocation, standby bool) {
 	n.mu.Lock()
 	r, gone := n.runners[a.ID], n.collected[a.ID]
@@ -622,11 +628,11 @@ func (n *Node) applyAlloc(ctx context.Context, a *cluster.Allocation, standby bo
 	switch {
 	case r != nil && r.call(ctx, func() error { r.updateAlloc(a, standby); return nil }) == nil:
 	case r != nil:
-		if ctx.Err() == nil { // it is over: the record stays as it is
+		if ctx.Err() == nil { // the allocation has finished, so its record is final
 			n.reportIfChanged(r.record(), a)
 		}
 	case gone || a.ClientStatus.Terminal():
-	case a.ServerTerminal(): // it never began here
+	case a.ServerTerminal(): // it never started here
 		n.reporter.enqueue(cluster.AllocUpdate{ID: a.ID, ClientStatus: cluster.ClientComplete, TaskStates: a.TaskStates,
 			Health: a.Health, HealthTime: a.HealthTime}, true)
 	default:
@@ -634,7 +640,8 @@ func (n *Node) applyAlloc(ctx context.Context, a *cluster.Allocation, standby bo
 	}
 }
 
-// reportIfChanged reports the record if the servers know less of it, or mark it acknowledged.
+// reportIfChanged reports the record if the servers' copy is outdated. Otherwise it marks a
+// terminal status as acknowledged.
 func (n *Node) reportIfChanged(r *allocRecord, a *cluster.Allocation) {
 	known := cluster.AllocUpdate{ID: a.ID, ClientStatus: a.ClientStatus, ClientDescription: a.Details().ClientDescription,
 		TaskStates: a.TaskStates, Health: a.Health, HealthTime: a.HealthTime, Passing: a.Passing}
@@ -650,7 +657,7 @@ func (n *Node) reportIfChanged(r *allocRecord, a *cluster.Allocation) {
 	}
 }
 
-// sameUpdate compares what two updates say, whatever stands for "nothing" in them.
+// sameUpdate compares two updates, treating nil and empty slices as equal.
 func sameUpdate(a, b cluster.AllocUpdate) bool {
 	plain := func(u cluster.AllocUpdate) cluster.AllocUpdate {
 		states := make([]cluster.TaskState, len(u.TaskStates))
@@ -664,7 +671,7 @@ func sameUpdate(a, b cluster.AllocUpdate) bool {
 	return reflect.DeepEqual(plain(a), plain(b))
 }
 
-// onReported is told what the servers have stored.
+// onReported is called for each update that the servers have stored.
 func (n *Node) onReported(u cluster.AllocUpdate) {
 	if r := n.runner(u.ID); r != nil && u.ClientStatus.Terminal() {
 		r.acked.Store(true)

@@ -1,3 +1,5 @@
+// This file implements dynamic node metadata.
+
 package work
 
 import (
@@ -14,7 +16,7 @@ import (
 
 func metaFile(dir string) string { return filepath.Join(dir, "meta.json") }
 
-// readMeta is what the node's configuration says about it, and what people wrote while it ran.
+// readMeta combines the configured node metadata with the dynamic metadata set through the API.
 func readMeta(c Config) (cluster.NodeMeta, error) {
 	var dynamic map[string]*string
 	text, err := os.ReadFile(metaFile(c.Dir))
@@ -27,7 +29,7 @@ func readMeta(c Config) (cluster.NodeMeta, error) {
 	return cluster.NewNodeMeta(c.Meta, dynamic), err
 }
 
-// serveMeta tells what people wrote about the node, and lets them write it.
+// serveMeta reads or updates the dynamic node metadata.
 func (n *Node) serveMeta(w http.ResponseWriter, r *http.Request) error {
 	n.metaMu.Lock()
 	defer n.metaMu.Unlock()

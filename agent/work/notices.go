@@ -1,3 +1,5 @@
+// This file turns the progress notices of starting tasks into task events.
+
 package work
 
 import (

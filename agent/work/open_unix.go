@@ -4,5 +4,5 @@ package work
 
 import "syscall"
 
-// nonBlocking keeps the opening of a pipe from waiting for somebody who writes to it.
+// nonBlocking keeps opening a FIFO from blocking until it has a writer.
 const nonBlocking = syscall.O_NONBLOCK

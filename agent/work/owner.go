@@ -1,3 +1,5 @@
+// This file sets the owner of a task's files.
+
 package work
 
 import (

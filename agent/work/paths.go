@@ -13,8 +13,10 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// resolveTaskPath is where a path of a job file is in the allocation's directory: what is written without a slash, or with one, is in the task's own;
-// what begins with one of the task's directories, as the task sees them, is there. Nothing is outside.
+// resolveTaskPath converts a path in a job file to a path relative to the allocation directory. A
+// path that starts with one of the task's directories, as the task sees them, maps to that
+// directory. Any other, with or without a leading slash, is relative to the task directory. It is
+// an error to leave the allocation directory.
 func resolveTaskPath(task, jobPath string, seen cluster.TaskDirs) (string, error) {
 	for _, dir := range []struct{ seen, place string }{
 		{seen.Alloc, "alloc"}, {seen.Local, task + "/local"}, {seen.Secrets, task + "/secrets"},
@@ -36,13 +38,13 @@ func cleanInside(relPath, jobPath string) (string, error) {
 	return clean, nil
 }
 
-// ownership is who a file belongs to, and who may do what with it.
+// ownership is a file's mode and owner.
 type ownership struct {
 	mode     fs.FileMode
 	uid, gid int // -1: unchanged
 }
 
-// replaceIn writes a file in the root so that readers see the old one or the new one, whole. No link leads out of the root.
+// replaceIn atomically replaces a file in root. Symlinks cannot lead out of root.
 func replaceIn(root *os.Root, relPath string, text []byte, owner ownership) error {
 	return fstree.WithAccess(root, func() error { return writeAndRename(root, relPath, text, owner) }, path.Dir(relPath))
 }
@@ -64,7 +66,7 @@ func writeAndRename(root *os.Root, relPath string, text []byte, owner ownership)
 		err = file.Chown(owner.uid, owner.gid)
 	}
 	if err == nil {
-		err = file.Chmod(owner.mode) // whatever the umask
+		err = file.Chmod(owner.mode) // override the umask
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = root.Rename(tmp, relPath)
@@ -75,7 +77,7 @@ func writeAndRename(root *os.Root, relPath string, text []byte, owner ownership)
 	return err
 }
 
-// readIn reads a file in the root, up to a size.
+// readIn reads a regular file in root, of at most limit bytes.
 func readIn(root *os.Root, relPath string, limit int64) ([]byte, error) {
 	file, err := root.OpenFile(relPath, os.O_RDONLY|nonBlocking, 0)
 	if err != nil {
@@ -84,10 +86,10 @@ func readIn(root *os.Root, relPath string, limit int64) ([]byte, error) {
 	return readAndClose(file, relPath, limit)
 }
 
-// errTooLarge is what a file is of which there is more than may be read.
+// errTooLarge means that a file exceeds the read limit.
 var errTooLarge = errors.New("is larger")
 
-// readAndClose reads an open file, and closes it.
+// readAndClose reads a regular file of at most limit bytes, and closes it.
 func readAndClose(file *os.File, relPath string, limit int64) ([]byte, error) {
 	defer file.Close()
 	info, err := file.Stat()

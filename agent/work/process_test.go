@@ -20,7 +20,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// shellDriver is a driver that runs `sh -c <script>`, each in a process group of its own, and writes its output itself.
+// shellDriver runs `sh -c <script>` in a new process group, and writes the logs itself.
 type shellDriver struct {
 	*testAgent
 	mu    sync.Mutex
@@ -113,8 +113,8 @@ func (s *shellDriver) Destroy(_ context.Context, id string) error {
 	return nil
 }
 
-// TestRealProcesses: a shell finds its directories and variables, its output is read over HTTP across a restart, a
-// trap sees the signal, and the service that it offers is checked for real.
+// A real shell gets its directories and variables, its logs are read over HTTP across a restart, a
+// trap sees the kill signal, and its service is really probed.
 func TestRealProcesses(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()

@@ -12,14 +12,17 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// redactor takes out of texts what a task was given and its settings name. Drivers and fetchers get these settings with the values in them and
-// quote them in errors and notices, which become events that everybody reads who may see the job. It may be called concurrently; nil hides nothing.
-type redactor func() map[string]string // pieces of values, and the reference that stands in their place
+// redactor removes a task's secrets from messages. Drivers and artifact downloads receive
+// interpolated settings and quote them in errors and notices, which become task events that every
+// reader of the job can see. A redactor may be used concurrently; nil redacts nothing.
+type redactor func() map[string]string // maps fragments of values to the reference that replaces them
 
-// A message may have a value cut short or taken apart, so each piece of it is hidden. Shorter pieces, and shorter values, are parts of words.
+// A message may truncate or split a value, so every fragment of redactWindow bytes is redacted.
+// Shorter fragments, and values under minRedactLength, would match parts of ordinary words.
 const redactWindow, minRedactLength = 8, 4
 
-// newRedactor is that of a task which was given that. It costs nothing until there is a text.
+// newRedactor returns the redactor for a task with the given values. It does no work until it is
+// first used.
 func newRedactor(a *cluster.Allocation, spec *cluster.Task, given cluster.Given) redactor {
 	return sync.OnceValue(func() map[string]string {
 		values := map[string]string{}
@@ -31,7 +34,8 @@ func newRedactor(a *cluster.Allocation, spec *cluster.Task, given cluster.Given)
 		if len(values) == 0 {
 			return nil
 		}
-		// One that no setting names is in a message by chance alone, as a user "postgres" is in the name of an image: to hide it would tell it.
+		// A value that no setting references appears in a message only by chance, such as a user
+		// "postgres" in an image name. Redacting it would reveal it.
 		text, err := json.Marshal([]any{spec, a.Job.Meta, a.Group().Meta})
 		settings, pieces := string(text), map[string]string{}
 		for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -51,19 +55,20 @@ func newRedactor(a *cluster.Allocation, spec *cluster.Task, given cluster.Given)
 	})
 }
 
-// encodings are the ways in which messages write a value: as it is, quoted, as a host's name, and in the parts of a URL.
+// encodings returns the forms in which a message may contain a value: raw, quoted, lowercased as a
+// hostname, and URL-escaped.
 func encodings(value string) []string {
 	quoted := strconv.Quote(value)
 	return []string{value, quoted[1 : len(quoted)-1], strings.ToLower(value), url.QueryEscape(value), url.PathEscape(value), (&url.URL{Path: value}).EscapedPath()}
 }
 
-// text has references, such as ${secret.db.password}, in the place of values.
+// text replaces secret values with references such as ${secret.db.password}.
 func (r redactor) text(text string) string {
 	if r == nil || len(r()) == 0 {
 		return text
 	}
 	var out strings.Builder
-	pieces, hidden, last := r(), 0, "" // up to where the text is hidden, and by which reference
+	pieces, hidden, last := r(), 0, "" // end of the redacted range, and its reference
 	for at := range len(text) {
 		for end := min(at+redactWindow, len(text)); end >= at+minRedactLength && end > hidden; end-- {
 			if reference, found := pieces[text[at:end]]; found {
@@ -80,7 +85,7 @@ func (r redactor) text(text string) string {
 	return strings.ToValidUTF8(out.String(), "")
 }
 
-// err is the same error to errors.Is, with such a text.
+// err wraps an error with a redacted message. It returns nil for nil.
 func (r redactor) err(err error) error {
 	if err == nil {
 		return nil
@@ -88,7 +93,7 @@ func (r redactor) err(err error) error {
 	return redactedError{r.text(err.Error()), err}
 }
 
-// redactedError is an error whose text does not show all of it.
+// redactedError is an error whose message has been redacted.
 type redactedError struct {
 	text string
 	err  error

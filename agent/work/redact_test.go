@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// TestValuesAreReplacedByReferences, however they write them.
+// Values are redacted in every encoding.
 func TestValuesAreReplacedByReferences(t *testing.T) {
 	const token = `Ge"heim/ü &eins+zwei`
 	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
@@ -41,7 +41,7 @@ func TestValuesAreReplacedByReferences(t *testing.T) {
 	}
 }
 
-// quotingDriver is a driver that quotes the settings of its tasks.
+// quotingDriver quotes task settings in its notices and errors.
 type quotingDriver struct{ *testAgent }
 
 // Start fails for a task that has a command.
@@ -53,7 +53,7 @@ func (d quotingDriver) Start(ctx context.Context, t driver.Task, notice func(str
 	return d.testAgent.Start(ctx, t, notice)
 }
 
-// TestStartErrorsAreRedacted to the servers, or to the agent's log.
+// No secret reaches the servers or the agent's log.
 func TestStartErrorsAreRedacted(t *testing.T) {
 	fromFile := cluster.Template{EmbeddedTmpl: `KEY={{ (nomadVar "m").other }}`, DestPath: "secrets/env", Envvars: true}
 	for want, edit := range map[string]func(*cluster.Task){

@@ -1,3 +1,5 @@
+// This file implements the restart policy.
+
 package work
 
 import (
@@ -7,37 +9,38 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// restartWindow is the interval of a restart policy that a task is in.
+// restartWindow is a task's current interval of its restart policy.
 type restartWindow struct {
-	Start int64 // unix nanoseconds; 0: not begun
-	Count int   // failures in it
+	Start int64 // Unix nanoseconds; 0 if it has not begun
+	Count int   // failures in the interval
 }
 
-// attemptOutcome is how an attempt to run a task came out.
+// attemptOutcome is the result of an attempt to run a task.
 type attemptOutcome struct {
-	Success       bool // it ended by itself, without failure
-	Unrecoverable bool // it could not be started, and starting it again would not help
-	Batch         bool // success means that it is done
+	Success       bool // it exited successfully
+	Unrecoverable bool // it could not start, and a retry would not help
+	Batch         bool // success means that the task is complete
 }
 
-// restartDecision is what a restart policy makes of an outcome.
+// restartDecision is the result of applying a restart policy.
 type restartDecision struct {
 	Action restartAction
-	Delay  time.Duration // before it is started again
+	Delay  time.Duration // before the restart
 	Reason string
 	Window restartWindow
 }
 
-// restartAction is what follows the end of a task.
+// restartAction is what happens after a task exits.
 type restartAction uint8
 
 const (
-	restartNone restartAction = iota // it is done
+	restartNone restartAction = iota // the task is complete
 	restartAgain
 	restartFail
 )
 
-// decideRestart decides what follows the end of an attempt. jitter, in 0..1, lengthens the delay by up to a quarter.
+// decideRestart applies the restart policy to the outcome of an attempt. jitter, in 0..1, lengthens
+// the delay by up to 25%.
 func decideRestart(p cluster.RestartPolicy, w restartWindow, o attemptOutcome, now int64, jitter float64) restartDecision {
 	if o.Success && o.Batch {
 		return restartDecision{Action: restartNone, Window: w}

@@ -11,8 +11,8 @@ import (
 // defaultSecretsMB is the default and minimum size of a task's secrets directory.
 const defaultSecretsMB = 1
 
-// mountSecrets has the task's secrets in memory alone, where this process may mount: then they are on no disk. megabytes is how much they may
-// take; 0 is 1.
+// mountSecrets mounts a tmpfs on the task's secrets directory, so that secrets never reach a disk.
+// It does nothing if this process may not mount. megabytes is the size limit; 0 means 1.
 func (d allocDir) mountSecrets(task, owner string, mode os.FileMode, megabytes int) error {
 	dir := d.secrets(task)
 	if os.Geteuid() != 0 || isMountPoint(dir) {
@@ -27,10 +27,10 @@ func (d allocDir) mountSecrets(task, owner string, mode os.FileMode, megabytes i
 		return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
 	}
 	err := mount(options + ",noswap")
-	if errors.Is(err, unix.EINVAL) { // a kernel before 6.4
+	if errors.Is(err, unix.EINVAL) { // noswap needs Linux 6.4
 		err = mount(options)
 	}
-	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) { // root in a container that may not: they are in a folder, as without root
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) { // root in an unprivileged container: use a plain directory
 		return nil
 	}
 	if err != nil {
@@ -39,13 +39,13 @@ func (d allocDir) mountSecrets(task, owner string, mode os.FileMode, megabytes i
 	return nil
 }
 
-// isMountPoint reports whether something is mounted there.
 func isMountPoint(dir string) bool {
 	var here, above unix.Stat_t
 	return unix.Stat(dir, &here) == nil && unix.Stat(dir+"/..", &above) == nil && here.Dev != above.Dev
 }
 
-// unmountSecrets ends what conceal began: what was there is gone. A task that still has it open keeps it until it ends.
+// unmountSecrets undoes mountSecrets and removes the secrets. A task that still has files open
+// keeps them until it exits.
 func (d allocDir) unmountSecrets(task string) error {
 	dir := d.secrets(task)
 	if isMountPoint(dir) {

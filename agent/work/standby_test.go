@@ -11,14 +11,15 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// replacementAlloc is an allocation of the job's next version that takes the place of the old one.
+// replacementAlloc returns an allocation of the job's next version that replaces old.
 func replacementAlloc(number byte, old *cluster.Allocation, tasks ...string) *cluster.Allocation {
 	next := testAlloc(number, cluster.JobTypeService, func(j *cluster.Job) { j.Version = old.Job.Version + 1 }, tasks...)
 	next.Rare = &cluster.AllocationRare{PreviousAllocation: old.ID}
 	return next
 }
 
-// TestReplacementWaitsInStandby: it makes ready beside what runs, also over a restart of the agent, and starts when that has ended.
+// The replacement prepares while the old allocation runs, also across an agent restart, and starts
+// after that has stopped.
 func TestReplacementWaitsInStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -57,7 +58,7 @@ func TestReplacementWaitsInStandby(t *testing.T) {
 	})
 }
 
-// TestFailedStandbyLeavesOldAllocRunning: neither a hopeless start nor one that fails again and again touches what runs.
+// Neither an unrecoverable failure nor repeated failures affect the running allocation.
 func TestFailedStandbyLeavesOldAllocRunning(t *testing.T) {
 	for _, err := range []error{driver.Invalidf("no such image"), errDown} {
 		synctest.Test(t, func(t *testing.T) {
@@ -81,7 +82,7 @@ func TestFailedStandbyLeavesOldAllocRunning(t *testing.T) {
 	}
 }
 
-// TestStandbyAllocCanBeStopped: also in the middle of making ready.
+// This also works while it is still preparing.
 func TestStandbyAllocCanBeStopped(t *testing.T) {
 	for _, takes := range []time.Duration{0, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {

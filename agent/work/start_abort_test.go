@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// slowDriver is a driver that takes its time to give up a start, and to destroy tasks.
+// slowDriver is slow to abort a start and to destroy tasks.
 type slowDriver struct{ driver.Driver }
 
 func (s slowDriver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
@@ -26,7 +26,8 @@ func (s slowDriver) Destroy(ctx context.Context, id string) error {
 	return s.Driver.Destroy(ctx, id)
 }
 
-// A task whose start was given up when the agent ended is destroyed by the next one, which has begun nothing that it could give up.
+// The agent stops while aborting a start. The next agent has no start to abort, and must destroy
+// the task.
 func TestAbortedStartIsDestroyedByNextAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -6,15 +6,16 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// What an allocation must wait for. The invariant of a node is: an instance begins only when nothing is left here of any
-// earlier one that is on its way out and that it could disturb. Two databases on one directory are worse than none.
+// This file orders the start of allocations. The invariant is that an allocation starts only when
+// no conflicting allocation that is stopping has anything left on this node. Two databases on one
+// directory are worse than none.
 //
-// It does not follow the links from a replacement to what it replaces: of a line of three the one in the middle may never
-// have begun here, may have run elsewhere, or may be forgotten by the servers, while the first still ends. What counts is
-// what this node has on record, and that goes only when nothing is left of the tasks. The order of assign does the rest:
-// whatever goes is known to go before anything new is looked at.
+// The check does not follow PreviousAllocation links. In a chain of three, the middle one may never
+// have started here, may have run elsewhere, or may have been garbage collected while the first is
+// still stopping. It uses the node's own records, which are removed only after all tasks are gone.
+// applyAssignments also applies all stops before any new allocation.
 
-// mustWaitForPredecessor reports whether the allocation must wait for another one here.
+// mustWaitForPredecessor reports whether a conflicting allocation on this node is still stopping.
 func (n *Node) mustWaitForPredecessor(a *cluster.Allocation) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -26,7 +27,7 @@ func (n *Node) mustWaitForPredecessor(a *cluster.Allocation) bool {
 	return false
 }
 
-// hasPendingTask reports whether a task of the allocation is not there and may begin.
+// hasPendingTask reports whether a task other than a poststop task is waiting to start.
 func (r allocRecord) hasPendingTask() bool {
 	for i, t := range r.Tasks {
 		if t.Stage == stageIdle && t.State != cluster.TaskDead && r.spec(i).Hook() != cluster.HookPoststop {
@@ -36,8 +37,9 @@ func (r allocRecord) hasPendingTask() bool {
 	return false
 }
 
-// isStopping reports whether the allocation is on its way out: it will not begin anything any more but what cleans up. Servers that were re-formed
-// from an older copy may want one again whose tasks were asked to end for good: these end all the same.
+// isStopping reports whether the allocation will start nothing more except poststop tasks. Servers
+// restored from an older copy may want it running again, but tasks that were already told to stop
+// still do.
 func (r allocRecord) isStopping() bool {
 	if r.Alloc.Terminal() || r.Orphan || r.Fenced || r.hasFailed() {
 		return true
@@ -50,7 +52,8 @@ func (r allocRecord) isStopping() bool {
 	return true
 }
 
-// sortForApply are the allocations in the order in which a node takes them: what goes, then what else is here, and what is new last.
+// sortForApply orders allocations as the node applies them: stopping ones, other known ones, then
+// new ones.
 func sortForApply(all []*cluster.Allocation, here func(cluster.ID) bool) []*cluster.Allocation {
 	rank := func(a *cluster.Allocation) int {
 		switch {
@@ -65,13 +68,14 @@ func sortForApply(all []*cluster.Allocation, here func(cluster.ID) bool) []*clus
 		if order := rank(a) - rank(b); order != 0 || here(a.ID) {
 			return order
 		}
-		return compareAge(a, b) // so that none is here before one whose turn is earlier, see holder
+		return compareAge(a, b) // oldest first; see volumeBlocker
 	})
 }
 
-// mustWaitFor reports whether an allocation must not begin before another one that goes has ended: it is the same instance of the same
-// group, and does not run beside the other anyway, the other's group is gone from the job (it may have got another name), or both have a port, a core or a device of the machine. Other instances
-// of a group live side by side anyway.
+// mustWaitFor reports whether a must not start until the stopping allocation before has finished.
+// That is the case if it has the same group and index and is not meant to run alongside, if the
+// other's group is no longer in the job (it may have been renamed), or if they share a port, core
+// or device.
 func mustWaitFor(a, before *cluster.Allocation) bool {
 	if a.ID == before.ID {
 		return false

@@ -13,14 +13,15 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// replacementChain is an instance of a database and all that replace it, as a node sees them: some never come here, some go before they began, some are
-// forgotten while they still end, and the agent and the servers come and go meanwhile.
+// replacementChain simulates a database allocation and its replacements, as one node sees them.
+// Some run elsewhere, some stop before they start, and some are garbage collected while stopping.
+// The agent and the servers fail at random.
 type replacementChain struct {
 	*testEnv
 	n         *testAgent
 	rand      *rand.Rand
-	all       []*cluster.Allocation // those of this node, oldest first
-	newest    cluster.ID            // of the one that should run; zero: it runs elsewhere
+	all       []*cluster.Allocation // on this node, oldest first
+	newest    cluster.ID            // the one that should run; zero if it runs elsewhere
 	history   []string
 	snapshots []serverSnapshot
 }
@@ -29,8 +30,8 @@ func (l *replacementChain) logf(format string, args ...any) {
 	l.history = append(l.history, fmt.Sprintf("%v ", time.Now().UTC().Format("04:05.000"))+fmt.Sprintf(format, args...))
 }
 
-// replace stops the newest of the line and has another take its place, here or on a node that this one knows nothing of. One that comes here may
-// stand by for a while first.
+// replace stops the newest allocation and replaces it, here or on another node. A local replacement
+// may first be in standby.
 func (l *replacementChain) replace(here bool) {
 	number := byte(len(l.history) + 2)
 	previous := l.newest
@@ -49,7 +50,7 @@ func (l *replacementChain) replace(here bool) {
 			l.checkExclusive()
 		}
 		select {
-		case <-l.n.done: // it is away
+		case <-l.n.done: // the agent is down
 		default:
 			if l.rand.IntN(4) == 0 {
 				l.logf("the agent is started anew")
@@ -106,14 +107,14 @@ type serverSnapshot struct {
 	newest  cluster.ID
 }
 
-// saveSnapshot remembers the servers' state, as a server does that does not hear of what comes then.
+// saveSnapshot copies the servers' state, like a server that then stops receiving updates.
 func (l *replacementChain) saveSnapshot() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.snapshots = append(l.snapshots, serverSnapshot{l.index, maps.Clone(l.allocs), maps.Clone(l.changed), l.newest})
 }
 
-// restoreSnapshot has the servers go on from a copy that is some changes older.
+// restoreSnapshot restores the servers from a slightly older copy.
 func (l *replacementChain) restoreSnapshot() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,21 +126,21 @@ func (l *replacementChain) restoreSnapshot() {
 	l.updated = make(chan struct{})
 }
 
-// checkExclusive fails if two of the line run at once.
+// checkExclusive fails if two allocations of the chain run at once.
 func (l *replacementChain) checkExclusive() {
 	if running := l.running(); len(running) > 1 {
 		l.t.Errorf("two instances on one directory: %v\n%s", running, strings.Join(l.history, "\n"))
 	}
 }
 
-// TestReplacementChainRunsOneAtOnce holds the invariant of follows through lives of its own.
+// Random scenarios check the invariant of mustWaitFor.
 func TestReplacementChainRunsOneAtOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newTmpfsTestEnv(t)
 			l := &replacementChain{testEnv: w, rand: rand.New(rand.NewPCG(seed, 0))}
-			rng2 := rand.New(rand.NewPCG(seed, 1)) // the drivers' own: they ask for scripts one at a time, beside the story
+			rng2 := rand.New(rand.NewPCG(seed, 1)) // separate, because the driver uses it on other goroutines
 			w.scripts["db"] = func(int) taskScript { return taskScript{ignoresSignals: rng2.IntN(2) == 0} }
 			l.n = w.start(0)
 			l.replace(true)
@@ -170,7 +171,7 @@ func TestReplacementChainRunsOneAtOnce(t *testing.T) {
 	}
 }
 
-// TestStatusIsResentInNewEpoch: what the copy does not have of a node's reports it gets, also if its index is no smaller.
+// A restored cluster gets the reports that it lacks, even if its index is not smaller.
 func TestStatusIsResentInNewEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -189,7 +190,7 @@ func TestStatusIsResentInNewEpoch(t *testing.T) {
 	})
 }
 
-// TestStopFromNewEpochIsApplied: its index may be smaller than that of a change which nobody knows any more.
+// Its index may be smaller than that of a change that was lost in the restore.
 func TestStopFromNewEpochIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -210,7 +211,6 @@ func TestStopFromNewEpochIsApplied(t *testing.T) {
 	})
 }
 
-// TestMustWaitFor says which allocations may begin beside one that still ends.
 func TestMustWaitFor(t *testing.T) {
 	before := testAlloc(1, cluster.JobTypeService, nil, "db")
 	before.Index = 1
@@ -251,7 +251,7 @@ func TestMustWaitFor(t *testing.T) {
 	}
 }
 
-// TestIsStopping: it may be wanted again by servers that were re-formed, and ends all the same.
+// A stopping allocation stays so, even if restored servers want it running.
 func TestIsStopping(t *testing.T) {
 	task := func(reason stopReason) taskRecord {
 		return taskRecord{TaskState: cluster.TaskState{State: cluster.TaskRunning}, Stage: stageRunning, Shutdown: taskShutdown{Why: reason}}
@@ -277,7 +277,7 @@ func TestIsStopping(t *testing.T) {
 	}
 }
 
-// TestStoppingAllocsAreAppliedFirst: between two that a node takes, one that waits may look whether it has to.
+// A waiting allocation may check for conflicts between any two applied allocations.
 func TestStoppingAllocsAreAppliedFirst(t *testing.T) {
 	var all []*cluster.Allocation
 	for i, stops := range []bool{false, false, true, true} {

@@ -1,3 +1,5 @@
+// This file implements the state machine that decides an allocation's next step.
+
 package work
 
 import (
@@ -8,60 +10,61 @@ import (
 
 // desiredState is what an allocation's tasks should do now.
 type desiredState struct {
-	Stop      bool // they should end
-	Immediate bool // … without leaving the service list in peace
-	Standby   bool // they should make ready and not start yet
-	Blocked   bool // they should not begin yet: an allocation that must have ended before still has tasks here, see follows
+	Stop      bool // the tasks should stop
+	Immediate bool // stop without the shutdown delay
+	Standby   bool // the tasks should prepare, but not start yet
+	Blocked   bool // the tasks must wait for another allocation on this node; see mustWaitFor
 }
 
-// allocState is an allocation as it is: what is on record, and what is under way.
+// allocState is the actual state of an allocation: its record and the operations in flight.
 type allocState struct {
 	allocRecord
 	Ops     []pendingOp // one per task
 	Now     int64
-	Unsaved bool          // the record could not be written since it last changed
-	MaxKill time.Duration // bound of kill_timeout
+	Unsaved bool          // the latest change of the record could not be written
+	MaxKill time.Duration // upper limit for kill_timeout
 }
 
-// pendingOp is what this process does about a task at the moment. Nothing of it survives the process.
+// pendingOp tracks the driver calls in flight for a task. It is not persisted.
 type pendingOp struct {
-	Acting   bool  // a start, signal or destroy is going on
-	Aborting bool  // … a start that was told to give up
-	Watching bool  // somebody waits for the task's end
-	RetryAt  int64 // the last action failed: not again before
-	WatchAt  int64 // watching failed: not again before
-	serial   int   // of the action
+	Acting   bool  // a start, signal or destroy is in flight
+	Aborting bool  // the start has been canceled
+	Watching bool  // a Wait call is in flight
+	RetryAt  int64 // earliest retry of a failed action
+	WatchAt  int64 // earliest retry of a failed Wait
+	serial   int   // identifies the action in flight
 }
 
-// stepAction is what can be done about a task.
+// stepAction is an action on a task.
 type stepAction uint8
 
-// The actions. Those from actNewAttempt to actFinish only change the record; the others ask the driver.
+// The actions from actNewAttempt to actFinish only change the record. The later ones call the
+// driver.
 const (
-	actWait       stepAction = iota // nothing to do, until the step's time or until something happens
-	actNewAttempt                   // put the next attempt on record
-	actBeginStop                    // put on record that it is to end
-	actFinish                       // put on record that it will not run (again)
-	actStart                        // make the attempt run, or find that it does
-	actAbort                        // give up the start that is going on
-	actWatch                        // wait for its end
-	actSignal                       // ask it to end
-	actDestroy                      // kill and forget it
+	actWait       stepAction = iota // nothing to do until step.Until or the next event
+	actNewAttempt                   // record the next start attempt
+	actBeginStop                    // record that the task must stop
+	actFinish                       // record that the task will not run again
+	actStart                        // start the attempt, or find it running
+	actAbort                        // cancel the start in flight
+	actWatch                        // wait for the task to exit
+	actSignal                       // send the kill signal
+	actDestroy                      // kill the task and remove it from the driver
 )
 
-// step is the next thing to do about an allocation.
+// step is the next thing to do for an allocation.
 type step struct {
 	Action stepAction
 	Task   int // index of the task
-	// Reason and SignalAt belong to actBeginStop.
+	// Reason and SignalAt apply to actBeginStop.
 	Reason   stopReason
 	SignalAt int64
-	// Until is when resting ends, 0 if only an event ends it.
+	// Until is when an actWait ends; 0 means at the next event.
 	Until int64
 }
 
-// nextStep decides what to do next. It never waits: when all tasks rest, the step rests too, until the earliest time at
-// which one has something to do.
+// nextStep is the allocation state machine. It never blocks: if all tasks are waiting, it returns
+// actWait with the earliest time at which one has something to do.
 func nextStep(w desiredState, state allocState) step {
 	remainder, c := step{Action: actWait}, state.lifecycle()
 	for i := range state.Tasks {
@@ -75,7 +78,7 @@ func nextStep(w desiredState, state allocState) step {
 	return remainder
 }
 
-// earlier is the earlier of two times, of which 0 is never.
+// earlier returns the earlier of two times, where 0 means never.
 func earlier(a, b int64) int64 {
 	if a == 0 || b != 0 && b < a {
 		return b
@@ -97,7 +100,7 @@ func (a allocState) nextTaskStep(w desiredState, c lifecyclePhase, i int) step {
 			return step{}
 		case f.RetryAt > a.Now:
 			return step{Until: f.RetryAt}
-		case ending: // whether it ever ran is not known
+		case ending: // it may or may not have started
 			return step{Action: actDestroy}
 		}
 		return step{Action: actStart}
@@ -112,7 +115,7 @@ func (a allocState) nextTaskStep(w desiredState, c lifecyclePhase, i int) step {
 		return s
 	}
 	switch {
-	case f.Acting, a.Unsaved: // what was decided about the end must be on record before the driver forgets it
+	case f.Acting, a.Unsaved: // the exit must be journaled before the driver forgets the task
 		return step{}
 	case f.RetryAt > a.Now:
 		return step{Until: f.RetryAt}
@@ -127,7 +130,7 @@ func (a allocState) nextIdleStep(w desiredState, c lifecyclePhase, i int) step {
 		return step{}
 	case c.stopReason(spec, w) != reasonNone:
 		return step{Action: actFinish}
-	case a.Unsaved, w.Blocked && spec.Hook() != cluster.HookPoststop: // which ends what others wait for
+	case a.Unsaved, w.Blocked && spec.Hook() != cluster.HookPoststop: // other allocations wait for poststop tasks
 		return step{}
 	case w.Standby && t.Ready(), !w.Standby && !c.canStart(spec):
 		return step{}
@@ -165,5 +168,5 @@ func (a allocState) nextRunningStep(w desiredState, c lifecyclePhase, i int) ste
 	return step{Action: actDestroy}
 }
 
-// killTimeout is how long the i-th task has to end after it was asked to.
+// killTimeout returns how long the i-th task has to exit after its kill signal.
 func (a allocState) killTimeout(i int) time.Duration { return min(a.spec(i).KillTimeout, a.MaxKill) }

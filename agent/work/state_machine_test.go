@@ -126,7 +126,8 @@ func TestNextStep(t *testing.T) {
 	}
 }
 
-// healthyRecord is a record of a deployment whose tasks all run and whose check passes since second 10.
+// healthyRecord returns the record of a deployment whose tasks run and whose check has passed since
+// second 10.
 func healthyRecord(edit func(*allocRecord)) allocRecord {
 	a := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 		j.TaskGroups[0].Services = []cluster.Service{{Name: "web", PortLabel: "http", Checks: []cluster.Check{{Type: "tcp"}, {Type: "tcp", Name: "soft", OnUpdate: cluster.OnUpdateIgnore}}}}
@@ -262,8 +263,8 @@ func TestStatusMovesForward(t *testing.T) {
 	}
 }
 
-// TestExitBeforeSignalIsRecorded: its diary says that it was asked, whichever is noticed first.
-// What lives for a moment has ended before its start is on record: its diary and its times are in order all the same.
+// A short-lived task exits before its start is recorded. Its events and times must still be in
+// order.
 func TestExitTimeIsNotBeforeStart(t *testing.T) {
 	r := newAllocRecord(testAlloc(1, cluster.JobTypeBatch, nil, "a"), false, "boot", 1).withNewAttempt(0, 2).withStarted(0, 9)
 	got := r.withExit(0, driver.Exit{At: time.Unix(0, 7)}, stepInput{Now: 12}).Tasks[0]

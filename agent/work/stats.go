@@ -1,3 +1,5 @@
+// This file computes current CPU, memory and disk stats for the HTTP API.
+
 package work
 
 import (
@@ -15,20 +17,21 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// lastUsage remembers the last measurement of each kind: how busy something is follows from two.
+// lastUsage holds the previous CPU samples, because utilization is the difference between two.
 type lastUsage struct {
 	mu    sync.Mutex
 	host  []cpu.TimesStat
-	tasks map[string]cpuSample // by the driver's ID of the task
+	tasks map[string]cpuSample // by the task's ID at the driver
 }
 
-// cpuSample is what a task had used at a time.
+// cpuSample is a task's cumulative CPU time at one moment.
 type cpuSample struct {
 	at   time.Time
 	used time.Duration
 }
 
-// HostStats measures the machine. Processors are measured since the last call, at the first since their start.
+// HostStats returns the host's resource usage. CPU utilization covers the time since the previous
+// call, or since boot.
 func (n *Node) HostStats() cluster.HostStats {
 	s := cluster.HostStats{CPU: []cluster.HostCPU{}, DiskStats: []cluster.HostDisk{}, DeviceStats: []struct{}{}}
 	if m, err := mem.VirtualMemory(); err == nil {
@@ -76,13 +79,13 @@ func cpuTimesSince(t, before cpu.TimesStat) cpu.TimesStat {
 	return t
 }
 
-// coreMHz is the computing power of one core.
+// coreMHz returns the CPU capacity of one core.
 func (n *Node) coreMHz() float64 {
 	has := n.self.Load().NodeResources.Cpu
 	return float64(has.CpuShares) / float64(max(has.TotalCpuCores, 1))
 }
 
-// allocStats measures the allocation's tasks that run, or the one named.
+// allocStats returns the usage of the allocation's running tasks, or of the named one.
 func (n *Node) allocStats(ctx context.Context, r *allocRunner, only string) (cluster.AllocResourceUsage, error) {
 	rec := r.record()
 	u := cluster.AllocResourceUsage{Tasks: map[string]cluster.TaskResourceUsage{}, Timestamp: now()}
@@ -122,11 +125,12 @@ func (n *Node) allocStats(ctx context.Context, r *allocRunner, only string) (clu
 	return u, nil
 }
 
-// taskUsage is a measurement as the API shows it: how busy the task was since the last, or since it began.
+// taskUsage converts driver stats to the API format. CPU utilization covers the time since the
+// previous call, or since the task started.
 func (n *Node) taskUsage(id string, start time.Time, s driver.Stats) cluster.TaskResourceUsage {
 	at := time.Now()
 	n.lastUsage.mu.Lock()
-	if n.lastUsage.tasks == nil || len(n.lastUsage.tasks) > 10_000 { // attempts that ended are never asked for again
+	if n.lastUsage.tasks == nil || len(n.lastUsage.tasks) > 10_000 { // entries of old attempts are never removed otherwise
 		n.lastUsage.tasks = map[string]cpuSample{}
 	}
 	before, ok := n.lastUsage.tasks[id]

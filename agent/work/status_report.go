@@ -10,33 +10,34 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// statusReporter carries to the servers what became of allocations. An update is the whole state of its allocation, so of
-// several that wait only the newest is sent. A change that somebody may wait for is sent at once if nothing was sent
-// for a while; after each sending there is a pause in which more collects.
+// statusReporter sends allocation status updates to the servers in batches. An update is the whole
+// state of its allocation, so only the newest pending one is sent. An urgent update is sent
+// immediately if the reporter is idle. After each report there is a pause in which more updates
+// accumulate.
 type statusReporter struct {
 	send   func(ctx context.Context, updates []cluster.AllocUpdate) error
 	onSent func(cluster.AllocUpdate) // called after the servers have the update
 	log    *slog.Logger
 
-	wake chan struct{} // holds one token while there is something new
-	mu   sync.Mutex    // guards what follows
-	// pending are the updates not sent yet; order is that of their arrival.
+	wake chan struct{} // holds one token while there are new updates
+	mu   sync.Mutex    // guards the fields below
+	// pending holds the unsent updates, and order their order of arrival.
 	pending map[cluster.ID]cluster.AllocUpdate
 	order   []cluster.ID
 	urgent  bool
 }
 
 const (
-	reportInterval = 150 * time.Millisecond // between two reports
-	reportDelay    = 100 * time.Millisecond // of what is not urgent
-	maxReportBatch = 1000                   // updates in one report
+	reportInterval = 150 * time.Millisecond // minimum time between reports
+	reportDelay    = 100 * time.Millisecond // delay of updates that are not urgent
+	maxReportBatch = 1000                   // updates per report
 )
 
 func newStatusReporter(send func(context.Context, []cluster.AllocUpdate) error, sent func(cluster.AllocUpdate), log *slog.Logger) *statusReporter {
 	return &statusReporter{send: send, onSent: sent, log: log, wake: make(chan struct{}, 1), pending: map[cluster.ID]cluster.AllocUpdate{}}
 }
 
-// enqueue takes an update to be sent. It never blocks.
+// enqueue queues an update. It never blocks.
 func (r *statusReporter) enqueue(u cluster.AllocUpdate, urgent bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,7 +56,7 @@ func (r *statusReporter) notify() {
 	}
 }
 
-// takeBatch removes the oldest updates to send them.
+// takeBatch removes and returns the oldest updates.
 func (r *statusReporter) takeBatch() []cluster.AllocUpdate {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,7 +74,7 @@ func (r *statusReporter) takeBatch() []cluster.AllocUpdate {
 	return batch
 }
 
-// requeue returns what could not be sent, unless something newer of the same allocation waits.
+// requeue puts back a failed batch, except for allocations with a newer update.
 func (r *statusReporter) requeue(batch []cluster.AllocUpdate) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,7 +94,7 @@ func (r *statusReporter) isUrgent() bool {
 	return r.urgent
 }
 
-// run sends until ctx ends. What fails is tried again, for ever.
+// run sends reports until ctx is done, and retries failures indefinitely.
 func (r *statusReporter) run(ctx context.Context) {
 	failures := 0
 	for {
@@ -112,7 +113,7 @@ func (r *statusReporter) run(ctx context.Context) {
 			}
 			failures++
 			pause = backoff(failures)
-			const warnAfter = 3 // in a row; fewer belong to every change of leaders
+			const warnAfter = 3 // consecutive failures; fewer are normal in elections
 			if failures == warnAfter {
 				r.log.Warn("cannot send status reports to the servers; retrying", "err", err)
 			}
@@ -125,7 +126,7 @@ func (r *statusReporter) run(ctx context.Context) {
 	}
 }
 
-// waitForBatch lets updates that are not urgent collect. It reports false when ctx ended.
+// waitForBatch lets updates that are not urgent accumulate. It reports false if ctx is done.
 func (r *statusReporter) waitForBatch(ctx context.Context) bool {
 	timer := time.NewTimer(reportDelay)
 	defer timer.Stop()
@@ -141,7 +142,7 @@ func (r *statusReporter) waitForBatch(ctx context.Context) bool {
 	return true
 }
 
-// flush sends what waits, one report's worth.
+// flush sends one batch.
 func (r *statusReporter) flush(ctx context.Context) error {
 	batch := r.takeBatch()
 	if len(batch) == 0 {
@@ -159,13 +160,14 @@ func (r *statusReporter) flush(ctx context.Context) error {
 	return nil
 }
 
-// backoff is how long to wait after that many failures in a row: 0.1 s to 5 s, and up to a quarter more.
+// backoff returns the delay after that many consecutive failures: 0.1 s to 5 s, plus up to 25%
+// jitter.
 func backoff(failures int) time.Duration {
 	d := min(100*time.Millisecond<<min(failures-1, 10), 5*time.Second)
 	return d + rand.N(d/4)
 }
 
-// sleepCtx waits. It reports false when ctx ended first.
+// sleepCtx waits for d. It reports false if ctx is done first.
 func sleepCtx(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -1,3 +1,5 @@
+// This file streams files and logs to HTTP clients.
+
 package work
 
 import (
@@ -13,35 +15,35 @@ import (
 )
 
 const (
-	streamHeartbeatInterval = time.Second            // between signs of life
-	minPollInterval         = 4 * time.Millisecond   // after something came
-	maxPollInterval         = 100 * time.Millisecond // when nothing comes for long
-	maxBatchDelay           = 32 * time.Millisecond  // between two pieces that are not full, when they come one after the other
+	streamHeartbeatInterval = time.Second            // between empty frames on an idle stream
+	minPollInterval         = 4 * time.Millisecond   // just after data arrived
+	maxPollInterval         = 100 * time.Millisecond // after a long time without data
+	maxBatchDelay           = 32 * time.Millisecond  // between consecutive partial chunks
 )
 
-// streamSource is what a stream reads from.
+// streamSource is a file or log that can be streamed.
 type streamSource interface {
-	// next reads what comes next into p. A piece without data and event says that there is nothing now;
-	// io.EOF says that nothing will come any more.
+	// next reads the next data into p. A chunk without data or event means that there is none yet;
+	// io.EOF means that there will be no more.
 	next(p []byte) (streamChunk, error)
 	close()
 }
 
-// streamChunk is what a source has read.
+// streamChunk describes the result of one read.
 type streamChunk struct {
 	n       int
-	offset  int64 // where it ends in file
+	offset  int64 // end of the chunk in file
 	file    string
 	event   string
-	modTime int64 // when the last of it was written, in ns; 0: nobody looked
+	modTime int64 // of the file, in Unix nanoseconds; 0 if unknown
 }
 
-// frameWriter writes a stream to a client, as frames or as plain text.
+// frameWriter writes a stream to a client, as JSON frames or as plain text.
 type frameWriter struct {
 	w     io.Writer
 	flush func()
 	plain bool
-	file  string // that the client was told last
+	file  string // the last file name sent
 }
 
 func newFrameWriter(w http.ResponseWriter, plain bool) *frameWriter {
@@ -79,9 +81,9 @@ func (s *frameWriter) write(f cluster.FileFrame) error {
 	return err
 }
 
-// copyStream carries everything from the source to the client; with follow it waits for more until ctx ends. It looks for
-// more often while something comes and ever more seldom while nothing does; nothing is looked at when nobody follows. What comes
-// without a pause goes in ever larger pieces: each costs the same on its whole way.
+// copyStream copies the source to the client. With follow, it polls for more until ctx is done, and
+// backs off while the source is idle. Continuous output is batched into larger chunks, because each
+// chunk has a fixed cost on every hop.
 func copyStream(ctx context.Context, from streamSource, to *frameWriter, follow bool) error {
 	buffer := make([]byte, cluster.MaxFrameData)
 	pause, gather, lastSent := minPollInterval, minPollInterval/2, time.Now()
@@ -128,7 +130,7 @@ func copyStream(ctx context.Context, from streamSource, to *frameWriter, follow 
 	return nil
 }
 
-// fileSource reads one file.
+// fileSource streams a single file.
 type fileSource struct {
 	tree    fileTree
 	name    string
@@ -137,7 +139,7 @@ type fileSource struct {
 	deleted bool
 }
 
-// openFile positions a source: offset bytes from the start, or before the end.
+// openFile opens a file for streaming, at offset bytes from its start or end.
 func openFile(t fileTree, name string, offset int64, fromEnd bool) (*fileSource, error) {
 	file, real, err := t.open(name)
 	if err != nil {

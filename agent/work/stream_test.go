@@ -21,7 +21,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// newTestTree is an allocation's directory with some files.
+// newTestTree creates an allocation directory with some files.
 func newTestTree(t *testing.T) (fileTree, string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "alloc-dir")
@@ -108,7 +108,7 @@ func FuzzPaths(f *testing.F) {
 	}
 	var files fileTree
 	f.Fuzz(func(t *testing.T, name string) {
-		if _, err := os.Stat(string(files)); err != nil { // its directory went with the run that made it
+		if _, err := os.Stat(string(files)); err != nil { // the directory was removed with the run that created it
 			files, _ = newTestTree(t)
 		}
 		file, _, err := files.open(name)
@@ -132,7 +132,7 @@ func FuzzLogNames(f *testing.F) {
 	})
 }
 
-// readAll reads a source to its end or until nothing comes.
+// readAll reads a source until it ends or has no more data.
 func readAll(t *testing.T, s streamSource) string {
 	t.Helper()
 	var out bytes.Buffer
@@ -199,7 +199,7 @@ func TestTruncatedLogIsReread(t *testing.T) {
 	}
 }
 
-// TestLogFollowerMissesNothing reads a log while it is written and rotated, by several attempts of the task.
+// The log is read while several attempts of the task write and rotate it.
 func TestLogFollowerMissesNothing(t *testing.T) {
 	files, dir := newTestTree(t)
 	var done atomic.Bool
@@ -209,7 +209,7 @@ func TestLogFollowerMissesNothing(t *testing.T) {
 	}
 	defer s.close()
 	const lines = 60_000
-	var ahead atomic.Int64 // lines written and not yet read, so that the writer does not rotate away what nobody read
+	var ahead atomic.Int64 // unread lines; keeps the writer from rotating them away
 	failed := make(chan error, 1)
 	go func() {
 		failed <- func() error {
@@ -329,7 +329,7 @@ func TestStreamSendsHeartbeats(t *testing.T) {
 	pr, pw := io.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	start := time.Now() // before the pump starts its timer
+	start := time.Now() // before copyStream starts its timer
 	go copyStream(ctx, s, &frameWriter{w: pw, flush: func() {}}, true)
 	got := make([]byte, 10)
 	n, err := pr.Read(got)
@@ -338,7 +338,7 @@ func TestStreamSendsHeartbeats(t *testing.T) {
 	}
 }
 
-// newTestAPI is a node with an allocation whose task runs, and its API.
+// newTestAPI starts a node with a running allocation, and serves its API.
 func newTestAPI(t *testing.T) (*testEnv, *testAgent, *cluster.Allocation, *httptest.Server) {
 	w := newTestEnv(t)
 	n := w.start(0)
@@ -362,7 +362,7 @@ func TestRoutes(t *testing.T) {
 	for _, c := range []struct {
 		method, path, body string
 		code               int
-		want               string // contained in the answer
+		want               string // a substring of the response
 	}{
 		{"GET", fs + "ls/" + id + "?path=/", "", 200, `"Name":"web","IsDir":true`},
 		{"GET", fs + "ls/" + id + "?path=/alloc/logs", "", 200, `{"Name":"web.stdout.0","IsDir":false,"Size":6,"FileMode":"-rw-r--r--","ModTime":"2`},
@@ -445,7 +445,7 @@ func waitFor(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// TestLogFollowEndsWithTask follows the logs over HTTP until the task has ended for good.
+// The log is followed over HTTP until the task is dead.
 func TestLogFollowEndsWithTask(t *testing.T) {
 	w, n, a, server := newTestAPI(t)
 	response, err := http.Get(server.URL + "/v1/client/fs/logs/" + a.ID.String() + "?task=web&type=stdout&follow=true&plain=true")
@@ -503,7 +503,7 @@ func TestProbes(t *testing.T) {
 		address string
 		status  string
 		code    int
-		output  string // its beginning
+		output  string // a prefix
 	}{
 		{"http", cluster.Check{Type: "http", Path: "/health"}, address, cluster.CheckSuccess, 200, "nomad: http ok"},
 		{"relative path", cluster.Check{Type: "http", Path: "health"}, address, cluster.CheckSuccess, 200, "nomad: http ok"},
@@ -528,7 +528,7 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// An answer that does not come is not waited for any longer than the check says.
+// A probe gives up at its timeout.
 func TestProbeTimeout(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 	defer web.Close()
@@ -540,7 +540,7 @@ func TestProbeTimeout(t *testing.T) {
 	}
 }
 
-// Who asks for the output of a task that never started is sent to where the reason is.
+// The error for a task that never started says where to find the reason.
 func TestLogsOfUnstartedTaskPointToStatus(t *testing.T) {
 	a := testAlloc(1, cluster.JobTypeService, nil, "web")
 	r, rec := &allocRunner{id: a.ID}, newAllocRecord(a, false, "boot", 1)

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// taskSetup is a task on the way to its driver.
+// taskSetup holds the state of preparing a task for its driver.
 type taskSetup struct {
 	client   *Node
 	alloc    *cluster.Allocation
@@ -22,16 +22,16 @@ type taskSetup struct {
 	dirs     allocDir
 	taskDirs cluster.TaskDirs // the task's directories as the task sees them
 	scope    cluster.Scope
-	rendered *renderResult // what the cluster gives the task; nil: nothing
-	task     driver.Task   // what its driver needs to know, as far as it is known
-	notice   func(string)  // is told what takes long
-	redactor redactor      // of what the scope has had so far
+	rendered *renderResult // rendered templates and secrets; nil if the task has none
+	task     driver.Task   // filled in step by step
+	notice   func(string)  // reports progress
+	redactor redactor      // for the values that scope has so far
 
 	payload   string             // the dispatch payload's path in local/; "" if there is none
 	artifacts []cluster.Artifact // those that were fetched, interpolated
 }
 
-// setupSteps are the steps of it, in their order. Each is taken before every start, and finds what the one before that has left.
+// setupSteps run in order before every start. Each builds on the previous ones.
 var setupSteps = []func(*taskSetup, context.Context) error{
 	(*taskSetup).makeDirs,
 	(*taskSetup).writePayload,
@@ -43,8 +43,8 @@ var setupSteps = []func(*taskSetup, context.Context) error{
 	(*taskSetup).deferOwnerToDriver,
 }
 
-// setUpTask makes the directories of the i-th task, with what belongs into them, and says all that its driver needs to know. Its error
-// and its notices tell nothing that the task was given.
+// setUpTask creates and fills the directories of the i-th task, and builds its driver.Task. Its
+// error and its notices are redacted.
 func (n *Node) setUpTask(ctx context.Context, r allocRecord, i int, id string, d driver.Driver, notice func(string)) (*taskSetup, error) {
 	p := n.newTaskSetup(r, i, id, d, notice)
 	p.notice = func(text string) { notice(p.redactor.text(text)) }
@@ -56,7 +56,7 @@ func (n *Node) setUpTask(ctx context.Context, r allocRecord, i int, id string, d
 	return p, nil
 }
 
-// newTaskSetup is the i-th task before its first step.
+// newTaskSetup returns the setup of the i-th task before its first step.
 func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, notice func(string)) *taskSetup {
 	a, spec, dirs := r.Alloc, r.spec(i), n.allocDir(r.Alloc.ID)
 	self, seen := n.self.Load(), taskDirs(d, dirs, spec.Name)
@@ -92,7 +92,7 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 	}}
 }
 
-// defaultUser is as whom the driver runs tasks that name nobody; "" is the agent's user.
+// defaultUser returns the driver's user for tasks that set none; "" is the agent's user.
 func defaultUser(d driver.Driver) string {
 	if r, ok := d.(driver.Resident); ok {
 		return r.User()
@@ -111,22 +111,23 @@ func (s *taskSetup) makeDirs(context.Context) error {
 	return s.dirs.mountSecrets(s.spec.Name, s.task.User, l.secretsMode, s.spec.Resources.SecretsMB)
 }
 
-// writePayload gives the task of a dispatched job what the job was launched with, if it asks for it.
+// writePayload writes the dispatch payload, if the task requests it.
 func (s *taskSetup) writePayload(context.Context) error {
 	if s.spec.DispatchPayload == nil || len(s.alloc.Job.Payload) == 0 {
 		return nil
 	}
-	s.payload = strings.TrimPrefix(s.scope.Interpolate(s.spec.DispatchPayload.File), s.taskDirs.Local+"/") // as the task names it
+	s.payload = strings.TrimPrefix(s.scope.Interpolate(s.spec.DispatchPayload.File), s.taskDirs.Local+"/") // the job may use the task's view of local/
 	return s.dirs.writePayload(s.spec.Name, s.payload, s.task.User, s.alloc.Job.Payload)
 }
 
-// fetchArtifacts brings what the task needs from elsewhere, one after the other: a later one may replace what an earlier one brought.
+// fetchArtifacts downloads the task's artifacts in order, because a later one may overwrite an
+// earlier one.
 func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 	if len(s.spec.Artifacts) == 0 {
 		return nil
 	}
 	scope := s.scope
-	if s.spec.Informed() { // which headers and options may name
+	if s.spec.Informed() { // headers and options may reference secrets
 		k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, false, s.notice)
 		s.redactor = newRedactor(s.alloc, s.spec, k.given)
 		if err != nil {
@@ -161,7 +162,8 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 	return nil
 }
 
-// renderTemplates gives the task its secrets, its tokens and the files that are made of templates. It waits for what is not there yet.
+// renderTemplates writes the task's secrets, identity tokens and templates. It waits for missing
+// data.
 func (s *taskSetup) renderTemplates(ctx context.Context) error {
 	if !s.spec.Informed() {
 		return nil
@@ -176,7 +178,7 @@ func (s *taskSetup) renderTemplates(ctx context.Context) error {
 	return nil
 }
 
-// configure resolves what the task's environment and its driver's options name.
+// configure interpolates the task's environment and driver configuration.
 func (s *taskSetup) configure(context.Context) error {
 	devices := s.alloc.Grant(s.spec.Name).Devices
 	paths, missing := s.node.Files(devices)

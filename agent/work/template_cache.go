@@ -36,7 +36,7 @@ func (c cachedLookup) hasSecret() bool {
 	return c.Found.Token != nil || slices.ContainsFunc(c.Found.Variables, func(v *cluster.Variable) bool { return len(v.Items) > 0 })
 }
 
-// saveLookups caches the answers that the kit was made of. The task's next start begins with them.
+// saveLookups caches the answers that k was rendered from. The task's next start uses them.
 func (d allocDir) saveLookups(task string, k *renderResult) error {
 	all := make([]cachedLookup, 0, len(k.results))
 	for q, found := range k.results {
@@ -81,12 +81,12 @@ func writeDurably(root *os.Root, name string, text []byte) error {
 	return errors.Join(file.Sync(), file.Close())
 }
 
-// cachedLookups returns the answers that keep cached since the last reboot, or nil.
+// cachedLookups returns the answers that saveLookups cached since the last reboot, or nil.
 func (d allocDir) cachedLookups(task string) map[cluster.Lookup]*cluster.Found {
 	return d.readLookups(lookupCacheFile(task))
 }
 
-// offlineLookups returns the answers that keep cached on disk, or nil.
+// offlineLookups returns the answers that saveLookups cached on disk, or nil.
 func (d allocDir) offlineLookups(task string) map[cluster.Lookup]*cluster.Found {
 	return d.readLookups(offlineCacheFile(task))
 }

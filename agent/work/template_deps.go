@@ -14,26 +14,27 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Findings is what the servers found for a node's tasks.
+// Findings holds the servers' results for the lookups of a node's tasks.
 type Findings struct {
-	Epoch uint64 // of the state: another after each time that the cluster was re-formed
+	Epoch uint64 // changes each time the cluster is restored
 	Index uint64
-	Tasks []cluster.TaskFound // in the order of the question
+	Tasks []cluster.TaskFound // in the order of the request
 }
 
-// dependencyWatcher looks up what the tasks of this node read of the cluster. It is one question for all of them, which waits for the next change;
-// a task that looks up something new interrupts it. While no server answers, everybody goes on with what is known.
+// dependencyWatcher watches the cluster data that the templates of this node's tasks depend on. It
+// runs one blocking query for all tasks, and cancels it when a task needs something new. While no
+// server responds, tasks keep using the cached results.
 type dependencyWatcher struct {
 	query func(ctx context.Context, epoch, index uint64, tasks []cluster.TaskLookups) (Findings, error)
 	log   *slog.Logger
 
-	mu          sync.Mutex               // guards what follows, and the readers
+	mu          sync.Mutex               // guards the fields below, and the subscriptions
 	subs        map[string]*subscription // by allocation and task
-	cancelQuery func()                   // interrupts the question that is being asked
-	changed     chan struct{}            // holds one token while there is something new to ask
+	cancelQuery func()                   // cancels the query in flight
+	changed     chan struct{}            // holds one token while the query needs to be restarted
 }
 
-// subscription is one task's place at the desk.
+// subscription holds one task's lookups and their results.
 type subscription struct {
 	watcher *dependencyWatcher
 	alloc   cluster.ID
@@ -41,19 +42,20 @@ type subscription struct {
 
 	wanted     []cluster.Lookup
 	known      map[cluster.Lookup]*cluster.Found
-	since      uint64 // 0: something is wanted that was not asked yet
-	generation int    // of what is wanted
-	refusal    string // why the servers have nothing for the task
+	since      uint64 // index of the results; 0 while a lookup has not been queried yet
+	generation int    // incremented by each requery
+	refusal    string // why the servers refuse the task's lookups
 	refs       int
 
-	updated chan struct{} // closed and replaced whenever more is known
+	updated chan struct{} // closed and replaced whenever the results change
 }
 
 func newDependencyWatcher(query func(context.Context, uint64, uint64, []cluster.TaskLookups) (Findings, error), log *slog.Logger) *dependencyWatcher {
 	return &dependencyWatcher{query: query, log: log, subs: map[string]*subscription{}, cancelQuery: func() {}, changed: make(chan struct{}, 1)}
 }
 
-// subscribe is the task's place, which is shared by all who open it and lasts until each has closed it.
+// subscribe returns the task's subscription. All callers share it, and it lasts until each has
+// closed it.
 func (w *dependencyWatcher) subscribe(alloc cluster.ID, task string) *subscription {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -75,7 +77,7 @@ func (s *subscription) close() {
 	}
 }
 
-// seed takes what a former agent knew, as long as the servers have not said more.
+// seed adds cached results for the lookups that the servers have not answered.
 func (s *subscription) seed(known map[cluster.Lookup]*cluster.Found) {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
@@ -86,62 +88,62 @@ func (s *subscription) seed(known map[cluster.Lookup]*cluster.Found) {
 	}
 }
 
-// snapshot is all that is known by now. It is the caller's.
+// snapshot returns a copy of the current results.
 func (s *subscription) snapshot() map[cluster.Lookup]*cluster.Found {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	return maps.Clone(s.known)
 }
 
-// updates is what is closed when more is known than now.
+// updates returns a channel that is closed when the results next change.
 func (s *subscription) updates() <-chan struct{} {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	return s.updated
 }
 
-// setLookups looks up these things from now on, and no others.
+// setLookups replaces the set of watched lookups.
 func (s *subscription) setLookups(lookups []cluster.Lookup) {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	more := slices.ContainsFunc(lookups, func(q cluster.Lookup) bool { return !slices.Contains(s.wanted, q) })
 	s.wanted = slices.Clone(lookups)
-	maps.DeleteFunc(s.known, func(q cluster.Lookup, _ *cluster.Found) bool { return !slices.Contains(lookups, q) }) // nobody keeps it up to date
+	maps.DeleteFunc(s.known, func(q cluster.Lookup, _ *cluster.Found) bool { return !slices.Contains(lookups, q) }) // it would go stale
 	if more {
 		s.requeryLocked()
 	}
 }
 
-// refresh asks for everything anew, as tokens end.
+// refresh queries all lookups again, to renew expiring tokens.
 func (s *subscription) refresh() {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
-	if s.since > 0 { // else it is being asked already, and would never be answered
+	if s.since > 0 { // otherwise a query is in flight, and restarting it could starve it
 		s.requeryLocked()
 	}
 }
 
-// isCurrent reports whether a server has answered all that the task wants.
+// isCurrent reports whether a server has answered all of the task's lookups.
 func (s *subscription) isCurrent() bool {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	return s.since > 0
 }
 
-// requeryLocked has everything asked anew for the task. The mutex is held.
+// requeryLocked restarts the query with all of the task's lookups. The caller holds the mutex.
 func (s *subscription) requeryLocked() {
 	s.since, s.generation = 0, s.generation+1
 	s.watcher.restartQueryLocked()
 }
 
-// refusalReason is why the servers have nothing for the task, "" if they have.
+// refusalReason returns why the servers refuse the task's lookups, or "".
 func (s *subscription) refusalReason() string {
 	s.watcher.mu.Lock()
 	defer s.watcher.mu.Unlock()
 	return s.refusal
 }
 
-// restartQueryLocked has the question asked anew. The mutex is held.
+// restartQueryLocked cancels the query in flight and wakes run. The caller holds the mutex.
 func (w *dependencyWatcher) restartQueryLocked() {
 	w.cancelQuery()
 	select {
@@ -150,7 +152,7 @@ func (w *dependencyWatcher) restartQueryLocked() {
 	}
 }
 
-// run asks until ctx ends.
+// run queries the servers until ctx is done.
 func (w *dependencyWatcher) run(ctx context.Context) {
 	var epoch, index uint64
 	failures := 0
@@ -185,7 +187,7 @@ func (w *dependencyWatcher) run(ctx context.Context) {
 	}
 }
 
-// buildQuery is what to ask now. interrupt is called when there is more.
+// buildQuery returns the next query. interrupt is called when it becomes outdated.
 func (w *dependencyWatcher) buildQuery(interrupt func()) (readers []*subscription, serials []int, tasks []cluster.TaskLookups) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -212,7 +214,7 @@ func (w *dependencyWatcher) buildQuery(interrupt func()) (readers []*subscriptio
 	return readers, serials, tasks
 }
 
-// applyResults keeps what was found, and tells those whom it is news to.
+// applyResults stores a response and notifies the subscriptions whose results changed.
 func (w *dependencyWatcher) applyResults(readers []*subscription, serials []int, queries []cluster.TaskLookups, resp Findings) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

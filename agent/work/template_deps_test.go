@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestArtifactStepKeepsLookupCache: it is what templates are made of in a later one, also while no server answers.
+// The template step needs the cached lookups, also while no server responds.
 func TestArtifactStepKeepsLookupCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -37,7 +37,7 @@ func TestArtifactStepKeepsLookupCache(t *testing.T) {
 	})
 }
 
-// TestRefreshDoesNotCancelPendingQuery: tokens that are due are asked for each second, and an answer may take longer.
+// Expiring tokens are refreshed every second, and a response may take longer.
 func TestRefreshDoesNotCancelPendingQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		firstRound := 0
@@ -54,7 +54,7 @@ func TestRefreshDoesNotCancelPendingQuery(t *testing.T) {
 		go d.run(ctx)
 		r := d.subscribe(cluster.ID{1}, "web")
 		r.setLookups([]cluster.Lookup{{Kind: cluster.LookupIdentity}})
-		for range 60 { // as tend does while a token is overdue
+		for range 60 { // as watchTemplates does while a token is overdue
 			sleep(time.Second)
 			r.refresh()
 		}
@@ -66,7 +66,7 @@ func TestRefreshDoesNotCancelPendingQuery(t *testing.T) {
 	})
 }
 
-// TestUnwantedLookupsAreDropped: it would be old when it is wanted again.
+// Their results would be stale when they are wanted again.
 func TestUnwantedLookupsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		value := "old"
@@ -104,7 +104,7 @@ func TestUnwantedLookupsAreDropped(t *testing.T) {
 	})
 }
 
-// TestLargeSecretsDoNotBlockStart, even where the next agent cannot be told of them: a task's secrets have little room.
+// The task starts even if its lookups are too large to cache in the secrets directory.
 func TestLargeSecretsDoNotBlockStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -1,3 +1,5 @@
+// This file parses templates with env = true.
+
 package work
 
 import (
@@ -59,8 +61,9 @@ func parseEnvLine(line []byte) (name, value string, err error) {
 // envEscape matches an escape sequence in double quotes, a surrogate pair counting as one.
 var envEscape = regexp.MustCompile(`^(?s)\\(?:u[dD][89abAB]..\\u....|u....|.?)`)
 
-// splitEnvLine splits a long assignment into short ones of the same name, whose values add up to its value.
-// It removes a comment, before which envparse would drop the last byte of a multibyte character.
+// splitEnvLine splits a long assignment into short ones of the same name, whose values add up to
+// its value. It removes a comment, before which envparse would drop the last byte of a multibyte
+// character.
 func splitEnvLine(line []byte) [][]byte {
 	start := bytes.IndexByte(line, '=') + 1
 	if start == 0 {

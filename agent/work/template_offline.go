@@ -1,3 +1,5 @@
+// This file tracks tasks whose templates wait for an unreachable server.
+
 package work
 
 import (
@@ -55,7 +57,7 @@ func (n *Node) WaitingForServers() []string {
 	return slices.Sorted(maps.Values(n.offline.messages))
 }
 
-// describePending lists the kit's lookups that have no answer yet.
+// describePending lists the lookups that have no answer yet.
 func (r *renderResult) describePending() string {
 	const listed = 5
 	var names []string

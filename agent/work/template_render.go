@@ -22,61 +22,63 @@ import (
 	"github.com/cluster/cluster/jobspec/template"
 )
 
-// renderer makes what a task is given of what is known of the cluster. It looks nothing up and writes nothing.
+// renderer renders a task's templates, secrets and identity tokens from lookup results. It neither
+// queries the servers nor writes files.
 type renderer struct {
 	alloc         *cluster.Allocation
 	spec          *cluster.Task
 	node          *cluster.Node
 	dirs          allocDir
 	taskDirs      cluster.TaskDirs
-	known         map[cluster.Lookup]*cluster.Found // while a kit is made
-	skipTemplates bool                              // without the files of its templates
+	known         map[cluster.Lookup]*cluster.Found // set during render
+	skipTemplates bool                              // render only secrets and identities
 
-	allowHostFiles bool   // templates may read any file of the machine
-	isolated       bool   // the task has a file system of its own
-	defaultUser    string // that its driver runs it as by default
+	allowHostFiles bool   // templates may read any file on the host
+	isolated       bool   // the task has its own file system
+	defaultUser    string // the driver's default user
 }
 
-// renderResult is what a task is given at a moment.
+// renderResult holds a task's rendered files and environment at one point in time.
 type renderResult struct {
 	given   cluster.Given
 	files   []renderedFile
 	lookups []cluster.Lookup
-	results map[cluster.Lookup]*cluster.Found // what it was made of
-	missing []string                          // what is waited for, in words; none: the kit is complete
-	gaps    []string                          // what templates were to print and is not there, in words
-	pending bool                              // … and of something the servers were not asked yet
-	renewAt int64                             // when the first of its tokens is to be asked for anew, 0: never
+	results map[cluster.Lookup]*cluster.Found // the lookup results that it was rendered from
+	missing []string                          // descriptions of the data still awaited; empty if the result is complete
+	gaps    []string                          // descriptions of absent values that templates printed as empty
+	pending bool                              // some of the missing data has not been queried yet
+	renewAt int64                             // when the first token must be renewed; 0: never
 }
 
-// renderedFile is one file of it, and what follows when another takes its place.
+// renderedFile is a rendered template or token file.
 type renderedFile struct {
-	description string // in words, for the task's diary
-	path        string // in the allocation's directory
+	description string // for task events
+	path        string // relative to the allocation directory
 	text        []byte
 	owner       ownership
-	userOwned   bool                              // it belongs to the task's user, who could not read it otherwise
-	inputs      map[cluster.Lookup]*cluster.Found // what it was made of
+	userOwned   bool                              // owned by the task's user, who could not read it otherwise
+	inputs      map[cluster.Lookup]*cluster.Found // the lookup results that it was rendered from
 	onChange    changePolicy
 }
 
-// changePolicy is what follows when a file is another one while its task runs.
+// changePolicy says what happens when a file changes while its task is running.
 type changePolicy struct {
 	mode   string // noop, restart, signal or script
 	signal string
 	script *cluster.ChangeScript
 	splay  time.Duration
 	wait   *cluster.WaitConfig
-	once   bool // the first one stays
+	once   bool // never render again
 }
 
-// renderTimeout bounds how long one template is made.
+// renderTimeout limits the rendering of one template.
 const renderTimeout = 30 * time.Second
 
-// maxTemplateSize is how long the text of a template may be that stands in a file.
+// maxTemplateSize limits the size of a template source file, in bytes.
 const maxTemplateSize = 4 << 20
 
-// render makes the kit of what is known at one moment. An error says that it can never be made so: templates are wrong, or paths.
+// render renders everything from a snapshot of lookup results. An error means that waiting will not
+// help, as with an invalid template or path.
 func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.Found) (k renderResult, err error) {
 	r.known, k.results = known, known
 	k.given = cluster.Given{Env: map[string]string{}, Secrets: map[string]string{}, Files: map[string]string{}}
@@ -84,7 +86,7 @@ func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.
 	if err := r.renderSecrets(&k); err != nil {
 		return k, err
 	}
-	if len(k.missing) > 0 || r.skipTemplates { // templates may name what the environment does not have yet
+	if len(k.missing) > 0 || r.skipTemplates { // templates may need variables that are still missing
 		return k, nil
 	}
 	root, err := os.OpenRoot(string(r.dirs))
@@ -100,12 +102,13 @@ func (r renderer) render(ctx context.Context, known map[cluster.Lookup]*cluster.
 	return k, nil
 }
 
-// find is what is known of the lookup.
+// find returns the result of a lookup, and whether there is one.
 func (r *renderer) find(q cluster.Lookup) (*cluster.Found, bool) {
 	return r.known[q], r.known[q] != nil
 }
 
-// lookUp is what is known of the lookup; nil if nothing is.
+// lookUp records q as a dependency and returns its result. If it is pending or refused, lookUp
+// notes that in k and returns nil.
 func (r *renderer) lookUp(k *renderResult, q cluster.Lookup) *cluster.Found {
 	k.lookups = append(k.lookups, q)
 	found, known := r.find(q)
@@ -127,7 +130,7 @@ func (r *renderResult) addMissing(what string, pending bool) {
 	}
 }
 
-// renderIdentities gives the task its tokens, as variables and as files.
+// renderIdentities adds the task's workload identity tokens, as variables and as files.
 func (r *renderer) renderIdentities(k *renderResult) {
 	all := slices.Clone(r.spec.Identities)
 	if r.spec.Identity != nil {
@@ -172,7 +175,7 @@ func (r *renderer) renderIdentities(k *renderResult) {
 	}
 }
 
-// renderSecrets gives the task what its secret blocks name: `${secret.NAME.KEY}`.
+// renderSecrets resolves the task's secret blocks, for ${secret.NAME.KEY}.
 func (r *renderer) renderSecrets(k *renderResult) error {
 	for _, secret := range r.spec.Secrets {
 		namespace, _ := secret.Config["namespace"].(string)
@@ -204,13 +207,13 @@ func (r *renderer) renderSecrets(k *renderResult) error {
 	return nil
 }
 
-// secretReference is what names an item of a secret block.
+// secretReference matches ${secret.NAME.KEY}.
 var secretReference = regexp.MustCompile(`\$\{secret\.([\w-]+)\.([\w.-]+)\}`)
 
-// referencedKeys are the items of the secret that the task's settings name.
+// referencedKeys returns the keys of the secret that the task's settings reference.
 func (r *renderer) referencedKeys(secret string) (keys []string) {
 	spec := *r.spec
-	spec.Templates = nil // their texts are not interpolated
+	spec.Templates = nil // template text is not interpolated
 	text, err := json.Marshal(spec)
 	if err != nil {
 		return nil
@@ -223,7 +226,6 @@ func (r *renderer) referencedKeys(secret string) (keys []string) {
 	return keys
 }
 
-// renderTemplate makes one file.
 func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderResult, t *cluster.Template) error {
 	scope := r.alloc.TaskScopeWith(r.node, r.spec.Name, r.taskDirs, k.given)
 	to := scope.Interpolate(t.DestPath)
@@ -260,7 +262,7 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 		Namespace: r.alloc.Namespace(),
 	})
 	k.lookups = append(k.lookups, result.Asked...)
-	if err != nil && len(result.Asked) > 0 && ctx.Err() == nil { // another value may mend it
+	if err != nil && len(result.Asked) > 0 && ctx.Err() == nil { // different data may fix it
 		k.addMissing(fmt.Sprintf("a change to the data that %s reads: %v", what, err), false)
 		return nil
 	}
@@ -312,7 +314,7 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 	return nil
 }
 
-// readSource is the text of a template that stands in a file, which artifacts may have brought.
+// readSource reads a template's source file, which an artifact may have provided.
 func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
 	text, err := r.readFile(root, jobPath)
 	if errors.Is(err, errOutsideAllocDir) {
@@ -331,13 +333,14 @@ func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("render template: read source: %w", err)
 	}
-	if bytes.IndexByte(text, 0) >= 0 && !bytes.HasPrefix(text, []byte("\xff\xfe")) && !bytes.HasPrefix(text, []byte("\xfe\xff")) { // UTF-16 is told to save it otherwise
+	if bytes.IndexByte(text, 0) >= 0 && !bytes.HasPrefix(text, []byte("\xff\xfe")) && !bytes.HasPrefix(text, []byte("\xfe\xff")) { // UTF-16 gets its own error later
 		return "", driver.Invalidf("render template: source %.200q is not a text file: for a file that needs no rendering, use only an artifact block", jobPath)
 	}
 	return string(text), nil
 }
 
-// readFile is the text of a file that the job names: one of the task's, or any of the machine if the node permits that.
+// readFile reads a file that the job names: in the allocation directory or, if the node allows it,
+// on the host.
 func (r *renderer) readFile(root *os.Root, jobPath string) ([]byte, error) {
 	relPath, err := resolveTaskPath(r.spec.Name, jobPath, r.taskDirs)
 	var text []byte
@@ -354,7 +357,7 @@ func (r *renderer) readFile(root *os.Root, jobPath string) ([]byte, error) {
 	return text, err
 }
 
-// ownership is the task's user.
+// ownership returns mode with the task's user as the owner.
 func (r *renderer) ownership(mode fs.FileMode) ownership {
 	uid, gid, ok := r.dirs.owner(r.spec.Name, cmp.Or(taskUser(r.alloc, r.spec, r.node), r.defaultUser))
 	if !ok {
@@ -363,7 +366,7 @@ func (r *renderer) ownership(mode fs.FileMode) ownership {
 	return ownership{mode, uid, gid}
 }
 
-// write puts the files of the kit in place, but for those that are there already.
+// write writes the selected files, skipping those that are up to date.
 func (r *renderResult) write(dirs allocDir, which func(*renderedFile) bool) error {
 	root, err := os.OpenRoot(string(dirs))
 	if err != nil {
@@ -387,13 +390,13 @@ func (r *renderResult) write(dirs allocDir, which func(*renderedFile) bool) erro
 	return nil
 }
 
-// newGaps are the gaps of the later kit that this one does not have.
+// newGaps returns the gaps that later has and r does not.
 func (r *renderResult) newGaps(later *renderResult) []string {
 	return slices.DeleteFunc(slices.Clone(later.gaps), func(gap string) bool { return slices.Contains(r.gaps, gap) })
 }
 
-// changedFiles are the files that the later kit has otherwise and that are not there once and for all. One that is made of the same as before is the
-// same, whatever chance or the time of day have made of it.
+// changedFiles returns the files that differ in later, except those rendered once. A file with
+// unchanged inputs counts as unchanged, even if it uses randomness or the time.
 func (r *renderResult) changedFiles(later *renderResult) []*renderedFile {
 	var files []*renderedFile
 	for i := range later.files {

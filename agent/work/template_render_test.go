@@ -18,12 +18,12 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// variableLookup is a lookup of a variable, and what it finds.
+// variableLookup returns the lookup of a variable, and its result.
 func variableLookup(path string, items map[string]string) (cluster.Lookup, *cluster.Found) {
 	return cluster.Lookup{Kind: cluster.LookupVariable, Name: path}, &cluster.Found{Variables: []*cluster.Variable{{Path: path, Items: items}}}
 }
 
-// withTemplate gives the task a template.
+// withTemplate adds a template to the first task.
 func withTemplate(t cluster.Template) func(*cluster.Job) {
 	return func(j *cluster.Job) {
 		task := &j.TaskGroups[0].Tasks[0]
@@ -39,7 +39,7 @@ func (e *testEnv) file(a *cluster.Allocation, relPath string) string {
 	return string(text)
 }
 
-// finish stops the allocation and the agent. What was secret is gone then.
+// finish stops the allocation and the agent, and checks that the secrets are gone.
 func (e *testEnv) finish(n *testAgent, a *cluster.Allocation) {
 	e.t.Helper()
 	e.putAlloc(a, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
@@ -51,7 +51,7 @@ func (e *testEnv) finish(n *testAgent, a *cluster.Allocation) {
 	}
 }
 
-// TestTaskWaitsForSecret: it starts when that is there, says what it waits for meanwhile, and is started anew with another one.
+// The task reports what it waits for, starts when the secret exists, and restarts when it changes.
 func TestTaskWaitsForSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -87,7 +87,8 @@ func TestTaskWaitsForSecret(t *testing.T) {
 	})
 }
 
-// TestTaskWaitsForReferencedItem: a variable without it is none. A task that runs and loses it keeps what it has.
+// A variable without the item counts as missing. A running task keeps its values if the item is
+// removed.
 func TestTaskWaitsForReferencedItem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -125,7 +126,7 @@ func TestTaskWaitsForReferencedItem(t *testing.T) {
 	})
 }
 
-// TestSecretSurvivesAgentRestartAndServerOutage: what runs goes on, and starts again, while nobody answers.
+// The task keeps running, and can restart, while no server responds.
 func TestSecretSurvivesAgentRestartAndServerOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -161,8 +162,8 @@ func TestSecretSurvivesAgentRestartAndServerOutage(t *testing.T) {
 	})
 }
 
-// TestTimestampDoesNotTriggerRerender: a template that says when it was made is made anew with what it reads, not with what others read, nor because its
-// task took a while to start.
+// A template with a timestamp is rewritten only when its own inputs change, not for other templates
+// or a slow start.
 func TestTimestampDoesNotTriggerRerender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -185,7 +186,7 @@ func TestTimestampDoesNotTriggerRerender(t *testing.T) {
 	})
 }
 
-// TestChangeModeScript in the task, with what that was given; it may end the task.
+// The script runs in the task with its environment, and can fail the task.
 func TestChangeModeScript(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -221,7 +222,7 @@ func TestChangeModeScript(t *testing.T) {
 			t.Errorf("the diary says %q", got)
 		}
 		n.stop()
-		n = w.start(0) // it knows the files of the former agent
+		n = w.start(0) // it knows the previous agent's files
 		expect()
 
 		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) { return driver.Exit{Code: 3}, nil }
@@ -247,7 +248,6 @@ func TestChangeModeScript(t *testing.T) {
 	})
 }
 
-// TestChangeModeSignalAndNoop by a signal, or not at all.
 func TestChangeModeSignalAndNoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -273,7 +273,7 @@ func TestChangeModeSignalAndNoop(t *testing.T) {
 	})
 }
 
-// TestFailedTemplateWriteIsRetried: there may be room for it later.
+// The disk may have space later.
 func TestFailedTemplateWriteIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -308,7 +308,7 @@ func TestFailedTemplateWriteIsRetried(t *testing.T) {
 	})
 }
 
-// TestChangeDuringSplayIsApplied: a task that hears of the first one a while later has the second one too.
+// A second change arrives while the signal for the first is delayed.
 func TestChangeDuringSplayIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -329,7 +329,7 @@ func TestChangeDuringSplayIsApplied(t *testing.T) {
 	})
 }
 
-// TestTaskKeepsFilesWhenItemIsRenamed: what runs is not started anew with nothing in an item's place, and is when that is back.
+// A running task is not restarted with an empty value, but is once the item is back.
 func TestTaskKeepsFilesWhenItemIsRenamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -359,7 +359,8 @@ func TestTaskKeepsFilesWhenItemIsRenamed(t *testing.T) {
 	})
 }
 
-// TestPendingRestartKeepsRemovedValue: the task uses its turn, for which others wait, and starts with the change that it asked for it with.
+// The task uses its restart slot, which others wait for, and starts with the change that caused the
+// restart.
 func TestPendingRestartKeepsRemovedValue(t *testing.T) {
 	query, renamed := variableLookup("many", map[string]string{"w": "two"})
 	for name, later := range map[string]*cluster.Found{"renamed": renamed, "purged": {}} {
@@ -395,7 +396,7 @@ func TestPendingRestartKeepsRemovedValue(t *testing.T) {
 	}
 }
 
-// TestDelayedRestartUsesNewestValue: a wrong password that was mended meanwhile stops no other instance.
+// A wrong password that was corrected in the meantime must not break more allocations.
 func TestDelayedRestartUsesNewestValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -416,7 +417,7 @@ func TestDelayedRestartUsesNewestValue(t *testing.T) {
 	})
 }
 
-// TestPendingRestartSurvivesAgentRestart, although the new file is in place already.
+// The restart happens although the new file has already been written.
 func TestPendingRestartSurvivesAgentRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -439,7 +440,7 @@ func TestPendingRestartSurvivesAgentRestart(t *testing.T) {
 	})
 }
 
-// TestTaskWaitsForRenderableValue: one that is there, and that the template can do nothing with, may be another one soon.
+// A value that makes the template fail may be corrected soon.
 func TestTaskWaitsForRenderableValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -465,7 +466,7 @@ func TestTaskWaitsForRenderableValue(t *testing.T) {
 	})
 }
 
-// TestHostTemplateRequiresPermission: without it a path leads nowhere but into the task's directory.
+// Without the permission, paths resolve only inside the task directory.
 func TestHostTemplateRequiresPermission(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "site.tpl")
 	if err := os.WriteFile(source, []byte(`{{ env "NOMAD_TASK_NAME" }}, {{ file "`+source+`" | len }}`), 0o600); err != nil {
@@ -491,7 +492,7 @@ func TestHostTemplateRequiresPermission(t *testing.T) {
 	}
 }
 
-// TestInvalidTemplateSourceFails is said to be none, and not tried again.
+// The error explains the problem, and the start is not retried.
 func TestInvalidTemplateSourceFails(t *testing.T) {
 	dir := t.TempDir()
 	for name, c := range map[string]struct {
@@ -519,7 +520,7 @@ func TestInvalidTemplateSourceFails(t *testing.T) {
 	}
 }
 
-// TestManyTemplatesShareOneQuery: they wait for changes with one request, and cost little memory.
+// A thousand templates wait for changes with one request, and use little memory.
 func TestManyTemplatesShareOneQuery(t *testing.T) {
 	const tasks, each, limit = 50, 20, 5 << 20
 	heap := map[int]uint64{}

@@ -1,3 +1,5 @@
+// This file writes a task's templates, watches their data and applies change_mode.
+
 package work
 
 import (
@@ -12,15 +14,14 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// newRenderer is the task's.
 func (n *Node) newRenderer(a *cluster.Allocation, spec *cluster.Task, d driver.Driver) *renderer {
 	dirs := n.allocDir(a.ID)
 	return &renderer{alloc: a, spec: spec, node: n.self.Load(), dirs: dirs, taskDirs: taskDirs(d, dirs, spec.Name), allowHostFiles: n.config.MachineFiles,
 		isolated: hasOwnFilesystem(d), defaultUser: defaultUser(d)}
 }
 
-// renderAndWrite makes all that the task is given, or all but the files of its templates, and puts it in place. It waits for what is not there yet,
-// and says what that is.
+// renderAndWrite renders and writes the task's secrets and tokens and, if templates is set, its
+// templates. It waits for missing data, and reports that through notice.
 func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *cluster.Task, d driver.Driver, templates bool, notice func(string)) (renderResult, error) {
 	reader := n.deps.subscribe(a.ID, spec.Name)
 	defer reader.close()
@@ -48,7 +49,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 			if waited {
 				notice("The wait is over; starting the task")
 			}
-			if !templates { // the step that makes those keeps all
+			if !templates { // the template step caches all lookups
 				return k, nil
 			}
 			if err := s.dirs.saveLookups(spec.Name, &k); err != nil {
@@ -83,7 +84,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 	}
 }
 
-// removeSecrets removes what the tasks of an allocation that has ended were given in secret.
+// removeSecrets removes the secrets of a finished allocation.
 func (n *Node) removeSecrets(r *allocRunner) {
 	for _, t := range r.record().Tasks {
 		if spec := r.record().group().Task(t.Name); spec == nil || !spec.Informed() {
@@ -95,7 +96,7 @@ func (n *Node) removeSecrets(r *allocRunner) {
 	}
 }
 
-// syncTemplateWatchers has somebody look after what running tasks were given.
+// syncTemplateWatchers keeps one template watcher for each running task that needs one.
 func (r *allocRunner) syncTemplateWatchers(ctx context.Context) {
 	for i := range r.rec.Tasks {
 		t := &r.rec.Tasks[i]
@@ -113,7 +114,8 @@ func (r *allocRunner) syncTemplateWatchers(ctx context.Context) {
 		r.templateWatchers[t.Name] = templateWatcher{cancel, t.Attempt}
 		rec, given := r.rec, r.rendered[t.Name]
 		r.goroutines.Go(func() {
-			// The tender has left the desk by then: so the start begins with what is kept, and not with what was heard since.
+			// watchTemplates has closed its subscription by now, so the restart uses the cached
+			// results and not later updates.
 			if cause := r.watchTemplates(watchCtx, rec, i, given); cause != "" {
 				r.post(watchCtx, func() { r.setRecord(r.rec.withRestart(i, cause, now()), persistWrite) })
 			}
@@ -121,14 +123,15 @@ func (r *allocRunner) syncTemplateWatchers(ctx context.Context) {
 	}
 }
 
-// templateWatcher looks after what one attempt of a task was given.
+// templateWatcher is the handle of the goroutine that watches one attempt's templates.
 type templateWatcher struct {
 	cancel  context.CancelFunc
 	attempt int
 }
 
-// watchTemplates renews what the task was given when that changes, until ctx ends or it is the task's turn to be started anew: then it says why. given
-// is what it started with, nil if a former agent knew that.
+// watchTemplates rewrites the task's files when their data changes, and applies change_mode. It
+// returns the reason when the task must restart, or "" when ctx is done. given is what the task
+// started with, or nil if a previous agent started it.
 func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int, given *renderResult) (restart string) {
 	name := rec.Tasks[i].Name
 	reader := r.node.deps.subscribe(r.id, name)
@@ -154,7 +157,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 				continue
 			}
 			fresh = given.changedFiles(&next)
-			if err := next.write(s.dirs, func(f *renderedFile) bool { return slices.Contains(fresh, f) }); err != nil { // there may be room for it soon
+			if err := next.write(s.dirs, func(f *renderedFile) bool { return slices.Contains(fresh, f) }); err != nil { // the disk may have space again soon
 				reason, complete, retry = err.Error(), false, time.After(10*time.Second)
 			}
 		}
@@ -166,11 +169,11 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 		if complete {
 			given = &next
 			mustRestart := len(fresh) > 0 && r.applyChangeMode(ctx, rec, i, given, fresh)
-			if r.loopCtx.Err() != nil { // the next agent sees the change by what is kept, and does what follows from it
+			if r.loopCtx.Err() != nil { // the next agent detects the change from the cache, and applies it
 				return ""
 			}
 			kept := given
-			if mustRestart || ctx.Err() != nil { // a start comes, maybe long after the change: it gets the newest, unless that lacks something
+			if mustRestart || ctx.Err() != nil { // the restart may come long after the change: use the newest data if it is complete
 				if later, err := s.render(r.loopCtx, reader.snapshot()); rejectReason(given, &later, err) == "" {
 					kept = &later
 				}
@@ -178,7 +181,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 			if err := s.dirs.saveLookups(name, kept); err != nil {
 				r.log.Debug("cannot cache the task's template values", "task", name, "err", err)
 			}
-			if mustRestart { // which is used in any case, as others wait for that
+			if mustRestart { // always use the restart slot, because other allocations wait for it
 				return describeChanges(fresh)
 			}
 		}
@@ -197,8 +200,8 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 	return ""
 }
 
-// rejectReason says why a running task does not get the next kit: it cannot be made, or lacks what the one that the task has does not lack. ""
-// says nothing against it.
+// rejectReason returns why a running task keeps its current files: rendering failed, or the new
+// result lacks data that the current one has. It returns "" if there is no objection.
 func rejectReason(given, next *renderResult, err error) string {
 	switch {
 	case err != nil:
@@ -216,7 +219,8 @@ func rejectReason(given, next *renderResult, err error) string {
 	return ""
 }
 
-// awaitQuiescence waits until what changed has been the same for as long as the templates say, and returns that; not ok: it is as before, or not whole.
+// awaitQuiescence implements the templates' wait block: it waits until the data has stopped
+// changing, and returns the newest result. It reports false if that is incomplete or ctx is done.
 func awaitQuiescence(ctx context.Context, s *renderer, reader *subscription, given *renderResult, next renderResult) (renderResult, bool) {
 	var minWait, maxWait time.Duration
 	for _, f := range given.changedFiles(&next) {
@@ -245,7 +249,8 @@ func awaitQuiescence(ctx context.Context, s *renderer, reader *subscription, giv
 	return next, ctx.Err() == nil
 }
 
-// applyChangeMode does what follows from the files of the kit that are new, and reports whether it is the task's turn to be started anew for them.
+// applyChangeMode applies the change_mode of the changed files, and reports whether the task must
+// restart now.
 func (r *allocRunner) applyChangeMode(ctx context.Context, rec allocRecord, i int, next *renderResult, files []*renderedFile) bool {
 	name := rec.Tasks[i].Name
 	var restart, signals []string
@@ -288,7 +293,8 @@ func (r *allocRunner) applyChangeMode(ctx context.Context, rec allocRecord, i in
 	return false
 }
 
-// awaitRestartSlot waits until the i-th task may be started anew for a change. While no server answers it goes on as it is.
+// awaitRestartSlot waits until the servers allow the i-th task to restart for a change. While no
+// server responds, the task keeps running.
 func (r *allocRunner) awaitRestartSlot(ctx context.Context, i int, reason string) bool {
 	lastMessage := ""
 	for failures := 1; ; failures++ {
@@ -308,7 +314,7 @@ func (r *allocRunner) awaitRestartSlot(ctx context.Context, i int, reason string
 	}
 }
 
-// describeChanges says in words what is new.
+// describeChanges names the changed files for a task event.
 func describeChanges(files []*renderedFile) string {
 	var what []string
 	for _, f := range files {

@@ -1,3 +1,5 @@
+// This file samples resource usage for the metrics history.
+
 package work
 
 import (
@@ -22,42 +24,44 @@ import (
 )
 
 const (
-	// sampleInterval is between two values of each figure that is kept: as often are drivers asked how they are.
+	// sampleInterval is the time between samples in the usage history. It equals the interval of
+	// driver fingerprinting.
 	sampleInterval = 30 * time.Second
-	// statsTimeout is for a task's driver. One that takes longer is asked about its other tasks the next time.
+	// statsTimeout limits one Stats call. If a driver exceeds it, its other tasks are skipped until
+	// the next sample.
 	statsTimeout = 3 * time.Second
 )
 
-// usageHistory is what was measured of the machine and of its tasks in the last hours.
+// usageHistory holds the last hours of resource usage metrics of the host and its tasks.
 type usageHistory struct {
-	mu          sync.Mutex // guards all
-	at          time.Time  // of the newest values; zero before the first
+	mu          sync.Mutex // guards all fields
+	at          time.Time  // time of the newest sample; zero before the first
 	book        history.Book[cluster.ID, cluster.Subject]
-	tasks       []Measured // that ran last
+	tasks       []Measured // the newest sample of each running task
 	host        hostCounters
-	checkCounts map[checkKey]checkCount // since the newest values
+	checkCounts map[checkKey]checkCount // since the newest sample
 }
 
-// Measured is what was found of a task.
+// Measured is a resource usage sample of one task.
 type Measured struct {
-	Alloc    *cluster.Allocation // not to be modified
-	Task     *cluster.Task       // likewise
+	Alloc    *cluster.Allocation // read-only
+	Task     *cluster.Task       // read-only
 	Restarts int
-	CPU      float64 // percent of a core since the last time
+	CPU      float64 // percent of a core since the previous sample
 	driver.Stats
 
-	id        string // the driver's
+	id        string // the task's ID at the driver
 	start, at time.Time
 }
 
-// hostCounters only grow while the machine runs. One below 0 is not known.
+// hostCounters holds the host's cumulative counters since boot. A negative value is unknown.
 type hostCounters struct {
 	at                            time.Time
-	busy                          float64 // seconds, of all cores
+	busy                          float64 // CPU seconds of all cores
 	read, written, received, sent float64 // bytes
 }
 
-// checked is a check of an allocation, and answered what it was answered.
+// checkKey identifies a check of an allocation, and checkCount counts its results.
 type (
 	checkKey struct {
 		alloc cluster.ID
@@ -66,7 +70,7 @@ type (
 	checkCount struct{ passed, total int }
 )
 
-// sampleLoop measures again and again until ctx ends.
+// sampleLoop samples resource usage until ctx is done.
 func (n *Node) sampleLoop(ctx context.Context) {
 	l, host := &n.history, readHostCounters()
 	l.mu.Lock()
@@ -77,7 +81,7 @@ func (n *Node) sampleLoop(ctx context.Context) {
 	}
 }
 
-// countCheck keeps how a check was answered.
+// countCheck counts one check result.
 func (h *usageHistory) countCheck(alloc cluster.ID, c allocCheck, good bool) {
 	of := checkKey{alloc, cluster.Subject{Task: c.task, Service: c.serviceName, Check: c.Name, Figure: cluster.FigurePassed}}
 	h.mu.Lock()
@@ -93,7 +97,7 @@ func (h *usageHistory) countCheck(alloc cluster.ID, c allocCheck, good bool) {
 	h.checkCounts[of] = a
 }
 
-// sampleUsage adds a value to each series.
+// sampleUsage adds a sample to each series.
 func (n *Node) sampleUsage(ctx context.Context) {
 	tasks, host := n.sampleTasks(ctx), readHostCounters()
 	memory, full := float64(cluster.NotMeasured), float64(cluster.NotMeasured)
@@ -139,7 +143,7 @@ func (n *Node) sampleUsage(ctx context.Context) {
 	clear(l.checkCounts)
 }
 
-// addTask adds what a task has done since it was measured before, or since it began.
+// addTask adds a task's usage since its previous sample, or since it started.
 func (h *usageHistory) addTask(all map[string]Measured, t *Measured) {
 	before, known := all[t.id]
 	if !known {
@@ -166,8 +170,8 @@ func (h *usageHistory) addTask(all map[string]Measured, t *Measured) {
 	traffic(cluster.FigureReceived, cluster.FigureSent, before.Network, t.Network)
 }
 
-// ratePerSecond is by how much a sum grew in a second, NotMeasured where that is not known. What the processes did that have ended may be missing in the later
-// one: it has grown by nothing then.
+// ratePerSecond returns the rate of a counter, or NotMeasured if it is unknown. A counter can
+// decrease when processes exit; the rate is then 0.
 func ratePerSecond(before, now float64, elapsed time.Duration) float64 {
 	if before < 0 || now < 0 || elapsed <= 0 {
 		return cluster.NotMeasured
@@ -175,7 +179,7 @@ func ratePerSecond(before, now float64, elapsed time.Duration) float64 {
 	return max(now-before, 0) / elapsed.Seconds()
 }
 
-// sampleTasks asks the drivers about all tasks that run.
+// sampleTasks gets the stats of all running tasks from their drivers.
 func (n *Node) sampleTasks(ctx context.Context) (all []Measured) {
 	slow, killed := map[string]bool{}, map[string]int{}
 	for _, t := range n.Measured() {
@@ -205,7 +209,6 @@ func (n *Node) sampleTasks(ctx context.Context) (all []Measured) {
 	return all
 }
 
-// readHostCounters measures the machine.
 func readHostCounters() hostCounters {
 	s := hostCounters{at: time.Now(), busy: cluster.NotMeasured, read: cluster.NotMeasured, written: cluster.NotMeasured, received: cluster.NotMeasured, sent: cluster.NotMeasured}
 	if times, err := cpu.Times(false); err == nil && len(times) == 1 {
@@ -240,8 +243,8 @@ func parseKilobytes(text string) float64 {
 	return n * 1024
 }
 
-// parseNetDev is what came in and went out by the interfaces of a kernel's table that are hardware, else by all but loopback: what passes bridges and
-// tunnels passes the hardware too.
+// parseNetDev sums the bytes in /proc/net/dev over the physical interfaces, because bridge and
+// tunnel traffic also crosses those. Without any, it sums all interfaces except loopback.
 func parseNetDev(table string, hardware func(name string) bool) (received, sent float64) {
 	var all, real [2]float64
 	found := false
@@ -264,7 +267,7 @@ func parseNetDev(table string, hardware func(name string) bool) (received, sent 
 	return all[0], all[1]
 }
 
-// read is what was kept of an allocation, or with the zero ID of the machine.
+// read returns the history of an allocation, or of the host for the zero ID.
 func (h *usageHistory) read(of cluster.ID) cluster.History {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -278,21 +281,23 @@ func (h *usageHistory) read(of cluster.ID) cluster.History {
 	return result
 }
 
-// forget drops what was kept of an allocation.
+// forget drops the history of an allocation.
 func (h *usageHistory) forget(alloc cluster.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.book.Forget(alloc)
 }
 
-// Measured is what the tasks that ran half a minute ago used at that time.
+// Measured returns the newest usage sample of each running task. Samples are taken every 30
+// seconds.
 func (n *Node) Measured() []Measured {
 	n.history.mu.Lock()
 	defer n.history.mu.Unlock()
 	return n.history.tasks
 }
 
-// HostTraffic is how many bytes have come and gone since the machine's start, so far as that is known.
+// HostTraffic returns the disk and network bytes of the host since boot. Unknown values are
+// omitted.
 func (n *Node) HostTraffic() map[cluster.Figure]float64 {
 	s := readHostCounters()
 	all := map[cluster.Figure]float64{cluster.FigureRead: s.read, cluster.FigureWritten: s.written, cluster.FigureReceived: s.received, cluster.FigureSent: s.sent}
@@ -300,7 +305,7 @@ func (n *Node) HostTraffic() map[cluster.Figure]float64 {
 	return all
 }
 
-// Checks are the last results of the checks that are asked now.
+// Checks returns the latest result of each active health check.
 func (n *Node) Checks() map[*cluster.Allocation][]cluster.CheckStatus {
 	all := map[*cluster.Allocation][]cluster.CheckStatus{}
 	for _, r := range n.allRunners() {

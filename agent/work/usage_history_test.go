@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// historyAt is what the node tells of an allocation, or of its machine, by figure.
+// historyAt gets the usage history of an allocation or the host, by metric.
 func historyAt(t *testing.T, n *Node, path string) (cluster.History, map[cluster.Figure][]float64) {
 	t.Helper()
 	rw := httptest.NewRecorder()
@@ -65,7 +65,7 @@ func TestUsageHistoryRetention(t *testing.T) {
 		if in := got[cluster.FigureReceived]; len(in) != 3 || in[2] != 1024 {
 			t.Errorf("received: %v", in)
 		}
-		if passed := got[cluster.FigurePassed]; len(passed) != 3 || passed[0] != 100 || passed[1] != 100 || passed[2] > 50 { // one may have been asked just before
+		if passed := got[cluster.FigurePassed]; len(passed) != 3 || passed[0] != 100 || passed[1] != 100 || passed[2] > 50 { // one check may have run just before
 			t.Errorf("answers that were good: %v", passed)
 		}
 		if _, known := got[cluster.FigureRead]; known || got[cluster.FigureMemory][0] != 1<<20 {
@@ -83,14 +83,14 @@ func TestUsageHistoryRetention(t *testing.T) {
 		if _, got := historyAt(t, n.node, at); got[cluster.FigureCPU][2] != 50 || len(got[cluster.FigureCPU]) != 123 {
 			t.Errorf("an hour after its end: %v", got)
 		}
-		sleep(5*time.Hour + sampleInterval) // it ended a moment after it was asked to
+		sleep(5*time.Hour + sampleInterval) // it exited shortly after the signal
 		if _, got := historyAt(t, n.node, at); len(got) != 0 {
 			t.Errorf("six hours after its end: %v", got)
 		}
 	})
 }
 
-// A driver that does not answer costs the others nothing but a moment.
+// A driver that hangs delays the others only briefly.
 func TestSlowDriverDoesNotBlockSampling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -110,7 +110,7 @@ func TestSlowDriverDoesNotBlockSampling(t *testing.T) {
 	})
 }
 
-// hangingStatsDriver is a driver that never says what its tasks use.
+// hangingStatsDriver never returns from Stats.
 type hangingStatsDriver struct{ driver.Driver }
 
 func (s hangingStatsDriver) Stats(ctx context.Context, _ string) (driver.Stats, error) {
@@ -133,7 +133,7 @@ func TestHostTrafficCountsPhysicalInterfaces(t *testing.T) {
 	}
 }
 
-// What is killed in a task that lives on is an event now and then, and takes the place of no other.
+// OOM kills in a running task produce occasional events, which displace no others.
 func TestOOMKillsAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

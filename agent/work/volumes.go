@@ -1,3 +1,5 @@
+// This file mounts volumes into tasks and enforces single-writer access.
+
 package work
 
 import (
@@ -17,8 +19,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// CheckVolumes is nil if all volumes are there. One that is missing is never made: it may be a disk that is not mounted, and jobs would begin anew
-// with nothing.
+// CheckVolumes returns an error if a host volume does not exist. A missing path is never created:
+// it may be an unmounted disk, and jobs would start with empty data.
 func CheckVolumes(all []cluster.HostVolume) error {
 	for _, v := range all {
 		_, err := os.Stat(v.Path)
@@ -32,7 +34,7 @@ func CheckVolumes(all []cluster.HostVolume) error {
 	return nil
 }
 
-// withVolumeSupport is what a driver says of itself, and whether tasks get volumes by it: groups that need some are placed nowhere else.
+// withVolumeSupport adds the attribute that tells the scheduler that the driver can mount volumes.
 func withVolumeSupport(state cluster.DriverState, d driver.Driver) cluster.DriverState {
 	a, ok := d.(driver.Attacher)
 	if !ok || !state.Detected || a.Attaches() != nil {
@@ -44,7 +46,7 @@ func withVolumeSupport(state cluster.DriverState, d driver.Driver) cluster.Drive
 	return state
 }
 
-// attachVolumes says where the task sees the volumes of its group.
+// attachVolumes resolves the task's volume mounts.
 func (s *taskSetup) attachVolumes(ctx context.Context) error {
 	if len(s.spec.VolumeMounts) == 0 {
 		return nil
@@ -73,7 +75,7 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 			return withCause(cluster.CauseVolumeMissing, driver.Invalidf("mount volume %q: host volume %q is read-only on this node, but the group requests write access", m.Volume, source))
 		}
 		if err := CheckVolumes([]cluster.HostVolume{volume}); err != nil {
-			return withCause(cluster.CauseVolumeMissing, err) // a disk may come back
+			return withCause(cluster.CauseVolumeMissing, err) // not permanent: the disk may come back
 		}
 		target, err := s.mountTarget(s.scope.Interpolate(m.Destination), volume.Path)
 		if err != nil {
@@ -93,8 +95,8 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 	return nil
 }
 
-// mountTarget is where a task sees what a volume's source is. Tasks that see the node's own files need a place for it there: one in their
-// allocation's directory is made, and nothing elsewhere.
+// mountTarget returns the path at which the task sees a volume. Tasks that use the host's file
+// system need an existing mount point, which is created only inside the allocation directory.
 func (s *taskSetup) mountTarget(jobPath, source string) (string, error) {
 	if _, own := s.driver.(driver.Mounter); own {
 		return path.Join("/", jobPath), nil
@@ -125,7 +127,8 @@ func (s *taskSetup) mountTarget(jobPath, source string) (string, error) {
 	return target, nil
 }
 
-// createMountPoint makes an empty folder, or file, in the allocation's directory, if nothing is there.
+// createMountPoint creates an empty directory or file in the allocation directory, unless it
+// exists.
 func (d allocDir) createMountPoint(relPath string, isDir bool) error {
 	root, err := os.OpenRoot(string(d))
 	if err != nil {
@@ -145,8 +148,9 @@ func (d allocDir) createMountPoint(relPath string, isDir bool) error {
 	return file.Close()
 }
 
-// volumeBlocker says what has a volume here that the allocation may not share with it, "" if nothing has. Whatever goes keeps its volumes until
-// nothing is left of it, however many came after it. Of two that have not begun the older one is first.
+// volumeBlocker describes the allocation that holds a volume which this one may not share, or
+// returns "". A stopping allocation keeps its volumes until it is done. Of two allocations that
+// have not started, the older goes first.
 func (n *Node) volumeBlocker(own allocRecord) string {
 	if own.Standby || own.holdsVolumes() || own.group() == nil || len(own.group().Volumes) == 0 {
 		return ""
@@ -168,7 +172,8 @@ func (n *Node) volumeBlocker(own allocRecord) string {
 	return ""
 }
 
-// withWaitingEvent is the record with what its tasks wait for in the diaries of those that have not begun.
+// withWaitingEvent adds an event to each pending task that says what it waits for, unless that is
+// already its last event.
 func (r allocRecord) withWaitingEvent(what string, now int64) allocRecord {
 	details := cluster.EventDetails{Message: what}
 	return r.editTasks(func(_ int, t *taskRecord) {
@@ -180,17 +185,17 @@ func (r allocRecord) withWaitingEvent(what string, now int64) allocRecord {
 	})
 }
 
-// holdsVolumes reports whether a task of the allocation may have begun, and something of it be left.
+// holdsVolumes reports whether a task of the allocation may have started.
 func (r allocRecord) holdsVolumes() bool {
 	return slices.ContainsFunc(r.Tasks, func(t taskRecord) bool { return t.StartedAt != 0 || !r.Standby && t.Stage == stageStarting })
 }
 
-// compareAge orders allocations by when they were made.
+// compareAge orders allocations by creation, oldest first.
 func compareAge(a, b *cluster.Allocation) int {
 	return cmp.Or(cmp.Compare(a.CreateIndex, b.CreateIndex), a.ID.Compare(b.ID))
 }
 
-// conflictingVolume is the volume to which two allocations of a node would write though one of them is to be alone, "" if there is none.
+// conflictingVolume returns a single-writer volume that both allocations would write to, or "".
 func (n *Node) conflictingVolume(a, b *cluster.Allocation) string {
 	g, h := a.Group(), b.Group()
 	if a.ID == b.ID || g == nil || h == nil {
@@ -210,7 +215,8 @@ func (n *Node) conflictingVolume(a, b *cluster.Allocation) string {
 	return ""
 }
 
-// isSingleWriter reports whether the volume was made so, whatever jobs ask for.
+// isSingleWriter reports whether the dynamic volume was created for a single writer, which
+// overrides the job's access mode.
 func (n *Node) isSingleWriter(namespace, name string) bool {
 	if _, configured := n.self.Load().HostVolume(name); configured || n.volumes == nil {
 		return false

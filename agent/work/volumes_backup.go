@@ -1,3 +1,5 @@
+// This file implements volume backup and restore.
+
 package work
 
 import (
@@ -21,25 +23,29 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// While somebody copies a volume its tasks stand still for a moment. What a job wants done around that it says by actions of these names, in the task that
-// mounts the volume: what the first writes belongs to the copy.
+// Tasks are frozen briefly while their volume is copied for a backup. A task that mounts the volume
+// can define actions with these names to run before and after. What the first one writes is
+// included in the copy.
 const (
 	beforeBackupAction = "before-backup"
 	afterBackupAction  = "after-backup"
 )
 
 const (
-	// backupHookTimeout is how long such an action may take.
+	// backupHookTimeout limits each of these actions.
 	backupHookTimeout = 5 * time.Minute
-	// thawTimeout is how long a copy waits until its tasks go on, and thawCallTimeout how long a driver has to let one do so.
+	// thawTimeout is how long a backup waits for its tasks to thaw. thawCallTimeout limits one
+	// driver call.
 	thawTimeout, thawCallTimeout = time.Minute, 10 * time.Second
-	// minThawDelay is between two attempts. When nobody waits for them any more they come later and later, up to maxThawDelay.
+	// minThawDelay is the delay between thaw attempts. Background retries back off up to
+	// maxThawDelay.
 	minThawDelay, maxThawDelay = time.Second, 30 * time.Second
-	// frozenFile names the tasks that stand still, so that an agent which is killed meanwhile lets them go on when it is back.
+	// frozenFile lists the frozen tasks, so that an agent that is killed during a backup thaws them
+	// when it restarts.
 	frozenFile = "frozen.json"
 )
 
-// serveVolumeData has the content of a volume as a stream: it reads it, or replaces it.
+// serveVolumeData streams a backup of a volume (GET), or restores one.
 func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodGet {
 		return n.readVolume(v, w, r)
@@ -56,7 +62,7 @@ func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.
 		return err
 	}
 	defer release()
-	http.NewResponseController(w).SetReadDeadline(time.Time{}) // it takes as long as it takes; who sends has patience of his own
+	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
 	sum, err := n.volumes.Fill(r.Context(), v.ID, r.Body, replace)
 	if err != nil {
 		return err
@@ -65,7 +71,7 @@ func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.
 	return writeJSON(w, r, sum)
 }
 
-// readVolume writes the volume's content as it is at one moment.
+// readVolume streams a point-in-time archive of the volume.
 func (n *Node) readVolume(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	dir, release, err := n.consistentView(r.Context(), v)
 	if err != nil {
@@ -75,12 +81,13 @@ func (n *Node) readVolume(v cluster.Volume, w http.ResponseWriter, r *http.Reque
 	w.Header().Set("Content-Type", "application/x-tar")
 	if _, err := volume.Write(r.Context(), w, dir); err != nil {
 		n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
-		panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 	return nil
 }
 
-// consistentView is a folder that has what the volume has at one moment, until it is released. While tasks have the volume, it is a copy.
+// consistentView returns a directory whose content does not change until release is called. If
+// tasks use the volume, it is a copy.
 func (n *Node) consistentView(ctx context.Context, v cluster.Volume) (dir string, release func(), err error) {
 	if err := n.volumes.Readable(v.ID); err != nil {
 		return "", nil, err
@@ -89,7 +96,7 @@ func (n *Node) consistentView(ctx context.Context, v cluster.Volume) (dir string
 	if err == nil {
 		return v.HostPath, release, nil
 	}
-	if cluster.CodeOf(err) != cluster.CodeRejected { // nobody has it, and something else is wrong
+	if cluster.CodeOf(err) != cluster.CodeRejected { // an error other than "in use"
 		return "", nil, err
 	}
 	copied, err := n.copyVolume(ctx, v)
@@ -103,8 +110,8 @@ func (n *Node) consistentView(ctx context.Context, v cluster.Volume) (dir string
 	}, nil
 }
 
-// Volumes are those that the cluster made here and that are nowhere on their way.
-// Volumes that wait for a restore have no content yet, and are left out.
+// Volumes returns this node's dynamic volumes, except those that are migrating or awaiting a
+// restore.
 func (n *Node) Volumes() (all []cluster.Volume) {
 	if n.volumes == nil {
 		return nil
@@ -116,7 +123,7 @@ func (n *Node) Volumes() (all []cluster.Volume) {
 	})
 }
 
-// SaveVolume writes what a volume has at one moment, as a stream.
+// SaveVolume writes a point-in-time archive of the volume.
 func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
 	dir, release, err := n.consistentView(ctx, v)
 	if err != nil {
@@ -127,7 +134,8 @@ func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) e
 	return err
 }
 
-// copyVolume copies a volume that tasks write to: most of it while they do, and the rest while they stand still.
+// copyVolume copies a volume in use: first while its tasks run, then the remaining changes while
+// they are frozen.
 func (n *Node) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Copy, error) {
 	copied, err := n.volumes.Copy(v)
 	if err != nil {
@@ -157,10 +165,11 @@ func (n *Node) fillCopy(ctx context.Context, v cluster.Volume, copied *volume.Co
 	return errors.Join(err, n.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
 }
 
-// frozenTask is a task that stands still.
+// frozenTask is an entry of frozenFile.
 type frozenTask struct{ Driver, ID string }
 
-// freeze has the tasks that have the volume stand still until thaw, which is to be called in any case. Nothing begins with the volume meanwhile.
+// freeze freezes the tasks that use the volume, and keeps others from starting with it. The caller
+// must call thaw, even after an error.
 func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
 	nothing := func() error { return nil }
 	release, err := n.volumes.Hold(v.ID, "it is being copied")
@@ -175,7 +184,7 @@ func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error,
 			case len(rec.spec(i).VolumeMounts) == 0:
 			case t.Stage == stageRunning:
 				all = append(all, frozenTask{rec.spec(i).Driver, taskID(r.id, t.Name, t.Attempt)})
-			case t.Stage == stageStarting && !t.PrepareOnly: // it may have got the volume before, and would write at any moment
+			case t.Stage == stageStarting && !t.PrepareOnly: // it may already have the volume, and could write at any moment
 				release()
 				return nothing, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: try again once it is running", v.Name, t.Name, r.id.Short())
 			}
@@ -210,7 +219,8 @@ func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error,
 	return thaw, nil
 }
 
-// thaw lets tasks go on, returns those that do not, and notes that they and others stand still.
+// thaw thaws the tasks in all and returns those that failed. It saves these and others as still
+// frozen.
 func (n *Node) thaw(all, others []frozenTask) (left []frozenTask, err error) {
 	for _, t := range all {
 		if thawErr := n.thawOne(t); thawErr != nil {
@@ -225,7 +235,7 @@ func (n *Node) thawOne(t frozenTask) error {
 	if !ok {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), thawCallTimeout) // also while the agent ends
+	ctx, cancel := context.WithTimeout(context.Background(), thawCallTimeout) // also during shutdown
 	defer cancel()
 	err := f.Freeze(ctx, t.ID, false)
 	if errors.Is(err, driver.ErrUnknown) || errors.Is(err, driver.ErrInvalid) {
@@ -234,13 +244,13 @@ func (n *Node) thawOne(t frozenTask) error {
 	return err
 }
 
-// thawAll lets tasks go on that stand still though nobody reads their volume any more: the agent was killed meanwhile, or their driver did not answer. It
-// returns at once, and tries until they do.
+// thawAll thaws tasks that were left frozen, because the agent was killed or their driver did not
+// respond. It returns immediately and retries in the background.
 func (n *Node) thawAll() {
 	n.group.Go(func() {
 		warned := false
 		for delay := minThawDelay; ; delay = min(2*delay, maxThawDelay) {
-			if n.freezeMu.TryLock() { // else some stand still for another copy, and are not to be let go on
+			if n.freezeMu.TryLock() { // otherwise a backup is in progress and its tasks must stay frozen
 				_, err := n.thaw(n.loadFrozen(), nil)
 				n.freezeMu.Unlock()
 				if err == nil {
@@ -258,14 +268,14 @@ func (n *Node) thawAll() {
 	})
 }
 
-// runContext ends when the agent does.
+// runContext returns the context that ends with Run.
 func (n *Node) runContext() context.Context {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.runCtx
 }
 
-// loadFrozen are the tasks that are noted to stand still.
+// loadFrozen reads frozenFile.
 func (n *Node) loadFrozen() (all []frozenTask) {
 	text, err := os.ReadFile(filepath.Join(n.config.Dir, frozenFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -280,7 +290,7 @@ func (n *Node) loadFrozen() (all []frozenTask) {
 	return all
 }
 
-// saveFrozen writes down which tasks stand still.
+// saveFrozen writes frozenFile, or removes it if no task is frozen.
 func (n *Node) saveFrozen(all []frozenTask) error {
 	list := filepath.Join(n.config.Dir, frozenFile)
 	if len(all) == 0 {
@@ -296,7 +306,8 @@ func (n *Node) saveFrozen(all []frozenTask) error {
 	return replaceFile(list, text, true)
 }
 
-// runBackupHooks runs the action of that name in each task that has one, and mounts the volume.
+// runBackupHooks runs the named action in each running task of the volume's users that defines it
+// and mounts a volume.
 func (n *Node) runBackupHooks(ctx context.Context, v cluster.Volume, action string) error {
 	for _, r := range n.volumeUsers(v) {
 		rec := r.record()
@@ -312,7 +323,7 @@ func (n *Node) runBackupHooks(ctx context.Context, v cluster.Volume, action stri
 	return nil
 }
 
-// runBackupHook runs an action of the i-th task, which has to end in time.
+// runBackupHook runs an action of the i-th task, with a timeout.
 func (r *allocRunner) runBackupHook(ctx context.Context, rec *allocRecord, i int, action string) error {
 	errTimeout := fmt.Errorf("timed out after %v", backupHookTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, backupHookTimeout, errTimeout)
@@ -338,10 +349,10 @@ func (r *allocRunner) runBackupHook(ctx context.Context, rec *allocRecord, i int
 	return nil
 }
 
-// tailBuffer keeps the end of what a command writes.
+// tailBuffer keeps the last bytes written to it.
 type tailBuffer struct{ text []byte }
 
-// Write keeps the newest.
+// Write implements io.Writer.
 func (b *tailBuffer) Write(p []byte) (int, error) {
 	const limit = 500
 	b.text = append(b.text, p...)

@@ -1,3 +1,5 @@
+// This file looks up, creates, updates and deletes dynamic volumes.
+
 package work
 
 import (
@@ -10,8 +12,8 @@ import (
 	"github.com/cluster/cluster/driver"
 )
 
-// findVolume is the node's volume that jobs of the namespace call by that name: one of the configuration, which all namespaces share, or one that the
-// cluster made. The error says why one that is here cannot be had now.
+// findVolume looks up a volume by name: a host volume from the configuration, which all namespaces
+// share, or a dynamic volume. The error says why an existing volume is currently unavailable.
 func (n *Node) findVolume(namespace, name string) (v cluster.HostVolume, exists bool, err error) {
 	if v, exists := n.self.Load().HostVolume(name); exists || n.volumes == nil {
 		return v, exists, nil
@@ -20,10 +22,10 @@ func (n *Node) findVolume(namespace, name string) (v cluster.HostVolume, exists 
 	return cluster.HostVolume{Name: name, Path: made.HostPath, ID: made.ID.String()}, exists, err
 }
 
-// volumePollInterval is between two looks whether a volume can be had again.
+// volumePollInterval is the time between attempts to get a volume that is held.
 const volumePollInterval = 500 * time.Millisecond
 
-// awaitVolume is the node's volume of that name. While something is done to it, such as a backup, the task waits.
+// awaitVolume looks up a volume, and waits while an operation such as a backup holds it.
 func (s *taskSetup) awaitVolume(ctx context.Context, name string) (v cluster.HostVolume, exists bool, err error) {
 	if _, configured := s.node.HostVolume(name); !configured {
 		if err := s.confirmAssignment(ctx, name); err != nil {
@@ -82,13 +84,13 @@ func (s *taskSetup) confirmAssignment(ctx context.Context, volume string) error 
 	return nil
 }
 
-// isSameVolume reports whether both allocations mean the same volume by the name.
+// isSameVolume reports whether the name refers to the same volume for both allocations.
 func (n *Node) isSameVolume(name string, a, b *cluster.Allocation) bool {
 	_, configured := n.self.Load().HostVolume(name)
 	return configured || a.Namespace() == b.Namespace()
 }
 
-// volumeUsers are the allocations that have a volume which the cluster made.
+// volumeUsers returns the unfinished allocations that use a dynamic volume.
 func (n *Node) volumeUsers(v cluster.Volume) (all []*allocRunner) {
 	if _, configured := n.self.Load().HostVolume(v.Name); configured {
 		return nil
@@ -108,13 +110,14 @@ func (n *Node) volumeUsers(v cluster.Volume) (all []*allocRunner) {
 	return all
 }
 
-// holdUnused keeps tasks from the volume while something is done to it, unless one has it.
+// holdUnused keeps tasks from starting with the volume until release is called. It fails if the
+// volume is in use.
 func (n *Node) holdUnused(v cluster.Volume, what string) (release func(), err error) {
 	release, err = n.volumes.Hold(v.ID, what)
 	if err != nil {
 		return nil, err
 	}
-	// Whoever comes now finds it held, and who came before is known.
+	// Later allocations find the volume held, and earlier ones are listed here.
 	for _, r := range n.volumeUsers(v) {
 		release()
 		return nil, cluster.Errorf(cluster.CodeRejected, "volume %q is in use by allocation %s of job %q: stop the job first", v.Name, r.id.Short(), r.record().Alloc.JobID())
@@ -125,8 +128,8 @@ func (n *Node) holdUnused(v cluster.Volume, what string) (release func(), err er
 // restoreHandoverTimeout is how long a restore waits for an interrupted one to release the volume.
 const restoreHandoverTimeout = 10 * time.Second
 
-// holdForRestore is hold for a restore. Allocations that wait for an unfinished restore have not
-// opened the volume, so they do not prevent another attempt.
+// holdForRestore is holdUnused for a restore. Allocations that wait for an unfinished restore have
+// not opened the volume, so they do not prevent another attempt.
 func (n *Node) holdForRestore(ctx context.Context, v cluster.Volume) (release func(), err error) {
 	const what = "a backup is being restored into it"
 	for deadline := time.Now().Add(restoreHandoverTimeout); n.volumes.AwaitsRestore(v.ID); {
@@ -143,7 +146,7 @@ func (n *Node) holdForRestore(ctx context.Context, v cluster.Volume) (release fu
 	return n.holdUnused(v, what)
 }
 
-// withVolume finds the volume that the route names.
+// withVolume looks up the volume that the request names.
 func (n *Node) withVolume(serve func(cluster.Volume, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
 	return n.withVolumeID(func(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
 		v, err := n.volumes.Volume(id)
@@ -154,7 +157,7 @@ func (n *Node) withVolume(serve func(cluster.Volume, http.ResponseWriter, *http.
 	})
 }
 
-// withVolumeID reads the ID of a volume, which need not be there.
+// withVolumeID parses the request's volume ID. The volume need not exist.
 func (n *Node) withVolumeID(serve func(cluster.ID, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if n.volumes == nil {
@@ -187,7 +190,7 @@ func (n *Node) serveCreateVolume(id cluster.ID, w http.ResponseWriter, r *http.R
 	if r.URL.Query().Get("update") == "true" {
 		return n.serveUpdateVolume(req, w, r)
 	}
-	if req.Move != nil { // then another node has the data, and what was given away before is of no use
+	if req.Move != nil { // another node has the data, so a copy left from an earlier migration is stale
 		if err := n.volumes.LetGo(id); err != nil {
 			return err
 		}
@@ -205,7 +208,7 @@ func (n *Node) serveUpdateVolume(req cluster.Volume, w http.ResponseWriter, r *h
 	if err != nil {
 		return err
 	}
-	if req.Name != v.Name { // tasks find their volume by its name
+	if req.Name != v.Name { // tasks find their volume by name
 		release, err := n.holdUnused(v, "it is being renamed")
 		if err != nil {
 			return err
@@ -221,7 +224,7 @@ func (n *Node) serveUpdateVolume(req cluster.Volume, w http.ResponseWriter, r *h
 func (n *Node) serveRemoveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
 	v, err := n.volumes.Volume(id)
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
-		return writeJSON(w, r, cluster.IndexResponse{}) // it was removed before
+		return writeJSON(w, r, cluster.IndexResponse{}) // already removed
 	}
 	if err != nil {
 		return err

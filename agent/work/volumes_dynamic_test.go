@@ -39,7 +39,7 @@ func (n *testAgent) makeVolume(v cluster.Volume) (made cluster.Volume) {
 	return made
 }
 
-// A job has the volume that was made for its namespace, which stays until nothing has it.
+// A job gets the volume of its namespace, which cannot be deleted while in use.
 func TestDynamicVolumeLifecycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -79,7 +79,7 @@ func TestDynamicVolumeLifecycle(t *testing.T) {
 	})
 }
 
-// Freeze notes what stands still, and what goes on.
+// Freeze records freezes and thaws.
 func (n *testAgent) Freeze(_ context.Context, id string, frozen bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -96,7 +96,8 @@ func (n *testAgent) Freeze(_ context.Context, id string, frozen bool) error {
 	return nil
 }
 
-// A volume that is written to is copied while its tasks stand still, with what the job's own action makes ready; a restore waits for nobody and is refused.
+// A volume in use is copied while its tasks are frozen, including the output of the before-backup
+// action. A restore into it is refused immediately.
 func TestVolumeBackupAndRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -116,7 +117,7 @@ func TestVolumeBackupAndRestore(t *testing.T) {
 		w.onExec = func(context.Context, driver.Errand) (driver.Exit, error) {
 			return driver.Exit{Code: status}, os.WriteFile(made.HostPath+"/rows", []byte(saved), 0o600)
 		}
-		w.fail("thaw", 3) // which passes
+		w.fail("thaw", 3) // a temporary failure
 		got := doRequest(n, "GET", path, nil)
 		if got.Code != http.StatusOK {
 			t.Fatal(got.Body)
@@ -157,7 +158,7 @@ func TestVolumeBackupAndRestore(t *testing.T) {
 	})
 }
 
-// A task that is starting has the volume, cannot be stopped for a moment yet, and may write before the copy is whole.
+// A starting task has the volume, cannot be frozen yet, and could write during the copy.
 func TestBackupIsRefusedWhileTaskStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -178,7 +179,7 @@ func TestBackupIsRefusedWhileTaskStarts(t *testing.T) {
 	})
 }
 
-// A disk that is not mounted leaves an empty folder, which is neither backed up nor moved in place of the volume.
+// An unmounted disk leaves an empty directory, which must be neither backed up nor migrated.
 func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -210,7 +211,7 @@ func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
 	})
 }
 
-// An agent that was killed while tasks stood still lets them go on when it is back.
+// An agent that was killed while tasks were frozen thaws them when it restarts.
 func TestFrozenTasksThawAfterAgentRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -232,7 +233,8 @@ func TestFrozenTasksThawAfterAgentRestart(t *testing.T) {
 	})
 }
 
-// Tasks that could not be let go on after a copy do so when their driver answers again, or the agent is back, whatever was copied meanwhile.
+// Tasks that failed to thaw do so when their driver responds or the agent restarts, despite other
+// backups in between.
 func TestThawIsRetried(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -7,7 +7,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// rejectVolumePath is an error if the path leads to where a task sees a volume: the allocation's directory has an empty folder there.
+// rejectVolumePath returns an error if the path is in a task's volume mount, because the allocation
+// directory has only an empty mount point there.
 func (n *Node) rejectVolumePath(run *allocRunner, name string) error {
 	rec := run.record()
 	at := strings.Join(splitPath(name), "/")
@@ -23,7 +24,7 @@ func (n *Node) rejectVolumePath(run *allocRunner, name string) error {
 			if request == nil || err != nil || at != relPath && !strings.HasPrefix(at, relPath+"/") {
 				continue
 			}
-			if strings.HasPrefix(seen, string(p.dirs)) { // of a task that sees the node's own files, and begins in its directory
+			if strings.HasPrefix(seen, string(p.dirs)) { // the task uses host paths and starts in its task directory
 				seen = strings.TrimPrefix(relPath, spec.Name+"/")
 			}
 			where := ""

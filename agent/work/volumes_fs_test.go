@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Files of a volume are not in the directory that people look into: they are told where.
+// A volume's files are not in the allocation directory, so the error says where they are.
 func TestVolumePathErrorNamesLocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

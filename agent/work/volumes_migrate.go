@@ -11,36 +11,39 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Movers is the servers and, through them, other nodes, as a node sees them about volumes that go from one to another. All methods may be called
-// concurrently.
+// Movers is the node's client interface for volume migration. It reaches the servers and, through
+// them, other nodes. All methods may be called concurrently.
 type Movers interface {
-	// MoveVolume says how far the node has come with a volume, and returns it as the state has it then; nil: there is none. Of v the ID and the HostPath
-	// count.
+	// MoveVolume reports a migration step and returns the volume's resulting state, or nil if it
+	// does not exist. Only the ID and HostPath of v are used.
 	MoveVolume(ctx context.Context, node cluster.ID, v cluster.Volume, step cluster.VolumeStep) (*cluster.Volume, error)
-	// FollowVolume reads from the node that has the volume what it has beyond the copy; last says that its tasks are to have ended, and that none begins
-	// there any more. The caller closes the stream.
+	// FollowVolume streams from the source node the changes that the local copy lacks. last
+	// requests the final pass, for which the source's tasks must have stopped, and after which none
+	// starts there. The caller closes the stream.
 	FollowVolume(ctx context.Context, node, id cluster.ID, copied string, last bool) (io.ReadCloser, error)
 }
 
 const (
-	// migrationPollInterval is between two looks at volumes that are on their way. After each attempt that fails the next one comes later, up to maxMigrationRetryDelay.
+	// migrationPollInterval is the time between checks of migrating volumes. Failed attempts back
+	// off from it up to maxMigrationRetryDelay.
 	migrationPollInterval, maxMigrationRetryDelay = time.Second, 30 * time.Second
-	// cutoverThreshold is how short a stream takes after which there is so little left that tasks may stand still for the rest.
+	// cutoverThreshold ends the live passes: after a shorter pass, so little is left that the tasks
+	// can be stopped for the rest.
 	cutoverThreshold = 2 * time.Second
-	// maxLivePasses is how often what has changed is read while tasks write on.
+	// maxLivePasses limits the passes that run while tasks keep writing.
 	maxLivePasses = 5
-	// cutoverRetryDelay is between two attempts to read the last while tasks are ending.
+	// cutoverRetryDelay is the time between attempts at the final pass while tasks are stopping.
 	cutoverRetryDelay = 200 * time.Millisecond
 )
 
-// volumeMigrations is what the node knows of volumes on their way.
+// volumeMigrations tracks the volumes that are moving to or from this node.
 type volumeMigrations struct {
-	wake chan struct{} // holds a token when there may be something to do
+	wake chan struct{} // holds a token when there may be work
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	sources  map[cluster.ID]*volume.Source
 	progress map[cluster.ID]cluster.VolumeProgress
-	busy     map[cluster.ID]bool // that somebody is bringing
+	busy     map[cluster.ID]bool // incoming volumes that a goroutine is working on
 }
 
 func newVolumeMigrations() volumeMigrations {
@@ -63,7 +66,7 @@ func (m *volumeMigrations) source(id cluster.ID) *volume.Source {
 	return m.sources[id]
 }
 
-// tryAcquire reports whether nobody brings the volume, and has the caller do it until end.
+// tryAcquire claims an incoming volume until release, and reports whether it was unclaimed.
 func (m *volumeMigrations) tryAcquire(id cluster.ID) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -93,7 +96,7 @@ func (m *volumeMigrations) updateProgress(id cluster.ID, change func(*cluster.Vo
 	m.progress[id] = p
 }
 
-// migrationLoop brings volumes here that are to come, and has those go that another node has, until ctx ends.
+// migrationLoop receives incoming volumes and cleans up outgoing ones, until ctx is done.
 func (n *Node) migrationLoop(ctx context.Context) {
 	if n.volumes == nil || n.config.Movers == nil {
 		return
@@ -128,10 +131,11 @@ func (n *Node) migrationLoop(ctx context.Context) {
 	}
 }
 
-// finishOutgoing removes a volume that another node has, or takes it back.
+// finishOutgoing removes the local copy of a volume that has moved, or takes the volume back if the
+// move was canceled.
 func (n *Node) finishOutgoing(ctx context.Context, v cluster.Volume) {
 	now, err := n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeLook)
-	if err != nil || now == nil || now.Move != nil { // of one that nobody knows any more, what is here stays: it may be all that there is
+	if err != nil || now == nil || now.Move != nil { // keep the data of an unknown volume: it may be the only copy
 		return
 	}
 	if now.NodeID == n.ID() {
@@ -148,7 +152,8 @@ func (n *Node) finishOutgoing(ctx context.Context, v cluster.Volume) {
 	n.migrations.forget(v.ID)
 }
 
-// migrateIncoming does one attempt to have all of a volume here, and says of one that fails why. It reports whether there is nothing more to do.
+// migrateIncoming makes one attempt to receive a volume, and records a failure in its progress. It
+// reports whether the migration is finished.
 func (n *Node) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
 	now, err := n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeLook)
 	for streams := 1; err == nil && now != nil && now.Move != nil && now.Move.To == n.ID() && now.NodeID != n.ID(); streams++ {
@@ -163,7 +168,7 @@ func (n *Node) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
 	for err == nil && now != nil && now.Move != nil && now.Move.To == n.ID() {
 		if err = n.receivePass(ctx, v, true); err == nil {
 			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeHave)
-		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks have it still
+		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks are still using it
 			n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
 			if !sleepCtx(ctx, cutoverRetryDelay) {
 				return false
@@ -173,7 +178,7 @@ func (n *Node) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
 	}
 	switch {
 	case err == nil && (now == nil || now.NodeID != n.ID()):
-		err = n.volumes.GiveUp(v.ID) // it is not to come any more
+		err = n.volumes.GiveUp(v.ID) // the move was canceled
 	case err == nil:
 		if err = n.volumes.Arrived(v.ID); err == nil {
 			n.log.Info("received volume from another node", "volume", v.Name)
@@ -193,7 +198,7 @@ func (n *Node) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
 	return false
 }
 
-// receivePass reads one stream from the node that has the volume.
+// receivePass receives one stream of changes from the source node.
 func (n *Node) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
 	from, err := n.config.Movers.FollowVolume(ctx, n.ID(), v.ID, n.volumes.Has(v.ID), last)
 	if err != nil {
@@ -211,7 +216,7 @@ func (n *Node) receivePass(ctx context.Context, v cluster.Volume, last bool) err
 	return err
 }
 
-// countingReader tells how much is read.
+// countingReader reports the size of each read.
 type countingReader struct {
 	io.Reader
 	onRead func(int)
@@ -223,7 +228,7 @@ func (c countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// serveFollow gives another node what it does not have yet of a volume.
+// serveFollow streams the changes of a volume that another node lacks.
 func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	if err := n.volumes.Readable(v.ID); err != nil {
 		return err
@@ -245,12 +250,12 @@ func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Requ
 	w.Header().Set("Content-Type", "application/x-tar")
 	if _, err := n.migrations.source(v.ID).Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
 		n.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
-		panic(http.ErrAbortHandler) // half an answer must not look like a whole one
+		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 	return nil
 }
 
-// serveProgress says how far a volume is that comes here.
+// serveProgress returns the progress of an incoming volume.
 func (n *Node) serveProgress(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	n.migrations.mu.Lock()
 	p := n.migrations.progress[v.ID]

@@ -17,14 +17,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// fakeMigration is a volume between two nodes, as the servers see it.
+// fakeMigration plays the servers in a volume migration between two nodes.
 type fakeMigration struct {
 	mu              sync.Mutex
 	volume          *cluster.Volume
 	nodes           map[cluster.ID]*testAgent
 	calls           int
-	before          func(call int) error // may end a node; an error loses the call
-	stopSourceTasks func()               // ends the tasks of the node that the volume leaves
+	before          func(call int) error // may stop a node; an error drops the call
+	stopSourceTasks func()
 }
 
 func (m *fakeMigration) current() *cluster.Volume {
@@ -86,7 +86,7 @@ func (m *fakeMigration) FollowVolume(ctx context.Context, _, id cluster.ID, copi
 	return io.NopCloser(got.Body), nil
 }
 
-// newFakeMigration has a volume on one machine, and another machine; both have agents. The journey from one to the other begins with set.
+// newFakeMigration starts two agents, with a volume on the first. Calling set begins the migration.
 func newFakeMigration(t *testing.T) (j *fakeMigration, from, to *testEnv, begin func(w *testEnv) *testAgent, set func()) {
 	from, to = newTestEnv(t), newTestEnv(t)
 	j = &fakeMigration{nodes: map[cluster.ID]*testAgent{}}
@@ -110,11 +110,11 @@ func newFakeMigration(t *testing.T) (j *fakeMigration, from, to *testEnv, begin 
 	j.volume = &made
 	order := made
 	order.HostPath, order.State = "", cluster.VolumePending
-	order.Parameters = map[string]string{"content": "backup"} // as it was made for one
+	order.Parameters = map[string]string{"content": "backup"} // it was created for a restore
 	return j, from, to, begin, func() { second.makeVolume(order) }
 }
 
-// contentAt is what a task that begins on the node would have of the volume.
+// contentAt returns what a task starting on the node would find in the volume.
 func contentAt(n *testAgent) string {
 	v, exists, err := n.node.volumes.Find("default", "data")
 	switch {
@@ -130,7 +130,7 @@ func contentAt(n *testAgent) string {
 	return string(text)
 }
 
-// A task writes on until it is told to end, and begins on the other node with all that it wrote.
+// A task writes until it is stopped, and starts on the other node with all its data.
 func TestVolumeMigration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, from, to, _, set := newFakeMigration(t)
@@ -141,7 +141,7 @@ func TestVolumeMigration(t *testing.T) {
 		j.stopSourceTasks = func() {
 			from.putAlloc(old, func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
 			to.putAlloc(testAlloc(2, "service", dataJob, "a"), func(*cluster.Allocation) {})
-			if err := os.WriteFile(rows, []byte("one and two"), 0o600); err != nil { // while it ends
+			if err := os.WriteFile(rows, []byte("one and two"), 0o600); err != nil { // while it is stopping
 				t.Error(err)
 			}
 		}
@@ -156,7 +156,8 @@ func TestVolumeMigration(t *testing.T) {
 	})
 }
 
-// Whoever dies on the way, and whenever, one node has the data in the end, and until then nobody has an empty volume, nor have two the volume.
+// Whichever node dies, and whenever, exactly one has the data in the end. Until then no task can
+// get an empty volume, and no two nodes offer it.
 func TestVolumeMigrationSurvivesCrashes(t *testing.T) {
 	t.Parallel()
 	for dying := range 2 { // each of the two nodes

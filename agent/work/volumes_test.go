@@ -13,7 +13,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// A node tells its volumes in a way that servers of every release keep, and does not begin without one.
+// A node reports its volumes in a form that servers of every release keep, and does not start if
+// one is missing.
 func TestHostVolumesAreReported(t *testing.T) {
 	w := newTestEnv(t)
 	exists := t.TempDir()
@@ -38,14 +39,15 @@ func TestHostVolumesAreReported(t *testing.T) {
 
 func (n *testAgent) Attaches() error { return nil }
 
-// dataJob writes to the volume "data" alone.
+// dataJob makes the job the single writer of the volume "data".
 func dataJob(j *cluster.Job) {
 	g := &j.TaskGroups[0]
 	g.Volumes = map[string]*cluster.VolumeRequest{"v": {Name: "v", Type: "host", Source: "data", AccessMode: "single-node-writer"}}
 	g.Tasks[0].VolumeMounts = []cluster.VolumeMount{{Volume: "v", Destination: "${NOMAD_TASK_DIR}/data"}}
 }
 
-// A volume with one writer belongs to one allocation, of whatever job, until nothing is left of it; then the oldest that waits has it.
+// A single-writer volume belongs to one allocation, of any job, until that is done. Then the oldest
+// waiting one gets it.
 func TestSingleWriterAccessIsExclusive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -76,7 +78,7 @@ func TestSingleWriterAccessIsExclusive(t *testing.T) {
 			t.Errorf("what waits says %+v", events)
 		}
 		w.putAlloc(all[0], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
-		start(id(0)) // it takes its time
+		start(id(0)) // it is slow to stop
 		sleep(time.Minute)
 		start(id(1))
 		w.putAlloc(all[1], func(a *cluster.Allocation) { a.DesiredStatus = cluster.DesiredStop })
@@ -84,7 +86,7 @@ func TestSingleWriterAccessIsExclusive(t *testing.T) {
 	})
 }
 
-// A volume that was made for one writer is so for jobs that do not ask for it.
+// A volume created for a single writer is exclusive even for jobs that do not request that.
 func TestSingleWriterVolumeOverridesJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
