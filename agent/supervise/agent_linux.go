@@ -1,3 +1,5 @@
+// This file starts the agent process and restarts it after a crash.
+
 package supervise
 
 import (
@@ -16,30 +18,32 @@ const (
 	minRestartDelay = 100 * time.Millisecond
 	maxRestartDelay = 5 * time.Second
 
-	// stableUptime is how long an agent must live for its crash not to count as one of a row.
+	// stableUptime is how long an agent must run for the restart backoff to reset.
 	stableUptime = 10 * time.Second
 
-	// agentOOMScore makes the kernel end tasks before the agent, and the agent before us.
+	// agentOOMScore makes the OOM killer choose tasks before the agent, and the agent before the
+	// supervisor.
 	agentOOMScore = -500
 
-	// agentCgroup is the agent's own place beside the tasks' cgroups, none of which has such a name.
+	// agentCgroup is the agent's cgroup, a sibling of the tasks' cgroups. No task can have this
+	// name.
 	agentCgroup = "agent"
 )
 
-// agentProcess is the agent process there is, if any, and what is to become of it.
+// agentProcess is the state of the agent process.
 type agentProcess struct {
-	pid          int // 0: none
+	pid          int // 0 if it is not running
 	pidfd        int
 	session      *session
 	started      time.Time
-	delay        time.Duration    // before the last restart
-	restartTimer <-chan time.Time // non-nil while a restart is due
-	killTimer    <-chan time.Time // non-nil while a polite end is awaited for an upgrade
-	stopping     bool             // asked to end for good
-	replacing    bool             // asked to end, to be started from the new executable
+	delay        time.Duration    // of the last restart
+	restartTimer <-chan time.Time // non-nil while a restart is pending
+	killTimer    <-chan time.Time // non-nil while waiting for it to exit for an upgrade
+	stopping     bool             // told to exit permanently
+	replacing    bool             // told to exit, to be restarted from the new binary
 }
 
-// startAgent forks the agent with a connection of its own.
+// startAgent forks the agent with a new connection to the supervisor.
 func (s *supervisor) startAgent() error {
 	s.reexecMu.RLock()
 	defer s.reexecMu.RUnlock()
@@ -63,7 +67,8 @@ func (s *supervisor) startAgent() error {
 		argv: s.config.Agent,
 		attr: &syscall.ProcAttr{
 			Env: append(cleanEnv(s.config.Env), envSocket+"=3", envInheritedSockets+"="+held),
-			// A group of its own: a terminal's Ctrl-C reaches it through us, once.
+			// In its own process group, it gets a terminal's Ctrl-C only once, through the
+			// supervisor.
 			Sys:   &syscall.SysProcAttr{Setpgid: true},
 			Files: files,
 		},
@@ -71,7 +76,7 @@ func (s *supervisor) startAgent() error {
 		onStart:     func(pid, pidfd int) { s.agent.pid, s.agent.pidfd = pid, pidfd },
 		oomScoreAdj: agentOOMScore,
 	}
-	if s.cgroups != nil && !s.cgroups.outsideUnit { // else its log would not be known for the unit's
+	if s.cgroups != nil && !s.cgroups.outsideUnit { // otherwise journald would not attribute its log to the unit
 		fd, err := s.cgroups.group(agentCgroup).prepareSpawn(Spec{}, &b)
 		if err != nil {
 			s.log.Warn("agent runs in the supervisor's cgroup", "err", err)
@@ -88,7 +93,8 @@ func (s *supervisor) startAgent() error {
 	return nil
 }
 
-// cleanEnv returns env, or our own environment for nil, without what is between us and our children.
+// cleanEnv returns env, or this process's environment for nil, without the supervisor's internal
+// variables.
 func cleanEnv(env []string) []string {
 	if env == nil {
 		env = os.Environ()
@@ -98,7 +104,8 @@ func cleanEnv(env []string) []string {
 	})
 }
 
-// onAgentExit decides what follows the agent's end: another agent, or our own end with its status.
+// onAgentExit schedules a restart of the agent, or reports that the supervisor must exit with the
+// agent's status.
 func (s *supervisor) onAgentExit(e Exit) (status int, done bool) {
 	a := &s.agent
 	a.session.conn.Close()
@@ -130,14 +137,13 @@ func (s *supervisor) onAgentExit(e Exit) (status int, done bool) {
 	return 0, false
 }
 
-// scheduleAgentRestart makes a restart due: soon, or later if it crashes again and again.
+// scheduleAgentRestart schedules a restart, with backoff in a crash loop.
 func (s *supervisor) scheduleAgentRestart() {
 	s.agent.delay = restartDelay(s.agent.delay, time.Since(s.agent.started))
 	s.agent.restartTimer = time.After(s.agent.delay)
 }
 
-// restartDelay returns how long to wait after an agent that lived for so long, and that itself had
-// been waited for.
+// restartDelay returns the next restart delay, given the last one and how long the agent ran.
 func restartDelay(last, lived time.Duration) time.Duration {
 	if lived >= stableUptime {
 		return minRestartDelay
@@ -145,14 +151,14 @@ func restartDelay(last, lived time.Duration) time.Duration {
 	return min(max(2*last, minRestartDelay), maxRestartDelay)
 }
 
-// markAgentReady notes that agents can start here.
+// markAgentReady records that an agent has started successfully.
 func (s *supervisor) markAgentReady() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.agentWasReady = true
 }
 
-// signalAgent signals the agent, if it is there.
+// signalAgent signals the agent, if it is running.
 func (s *supervisor) signalAgent(sig syscall.Signal) {
 	if s.agent.pid == 0 {
 		return
@@ -162,7 +168,7 @@ func (s *supervisor) signalAgent(sig syscall.Signal) {
 	}
 }
 
-// replaceAgent asks the agent to end politely, and starts another when it has.
+// replaceAgent stops the agent gracefully. onAgentExit then starts a new one.
 func (s *supervisor) replaceAgent() {
 	if s.agent.pid == 0 || s.agent.stopping {
 		return

@@ -26,7 +26,7 @@ func BenchmarkOutput(b *testing.B) {
 	}
 }
 
-// BenchmarkStart is the time from asking for a task to its status; report has the median.
+// BenchmarkStart measures the time from a start request to its response, and reports the median.
 func BenchmarkStart(b *testing.B) {
 	h := newHarness(b).startAndConnect()
 	var all []time.Duration
@@ -43,7 +43,7 @@ func BenchmarkStart(b *testing.B) {
 	b.ReportMetric(float64(all[len(all)/2].Microseconds()), "µs/p50")
 }
 
-// BenchmarkMemory reports what the supervisor itself occupies without and with 200 idle tasks.
+// BenchmarkMemory reports the supervisor's memory with no tasks and with 200 idle ones.
 func BenchmarkMemory(b *testing.B) {
 	for range b.N {
 		h := newHarness(b).startAndConnect()
@@ -53,14 +53,14 @@ func BenchmarkMemory(b *testing.B) {
 			s.Command, s.Args = "/bin/sleep", []string{"1000"}
 			h.start(s)
 		}
-		// 200 starts leave garbage behind, which a collection or two returns.
+		// 200 starts leave garbage, which takes a collection or two to release.
 		least := pss(b, h.cmd.Process.Pid)
 		b.ReportMetric(least, "PSS200-KB")
 		b.ReportMetric(threads(b, h.cmd.Process.Pid), "threads")
 	}
 }
 
-// pss is in KB: private pages, and a share of what the test's other processes map too.
+// pss returns a process's proportional set size in KB.
 func pss(b *testing.B, pid int) float64 {
 	return procField(b, fmt.Sprintf("/proc/%d/smaps_rollup", pid), "Pss:")
 }

@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// binfmtTable is what the kernel was told of files that it does not run by itself, such as programs for other kinds of machine: which of them
-// some other program runs (binfmt_misc).
+// binfmtTable holds the kernel's binfmt_misc entries: the file formats, such as binaries for other
+// architectures, that it runs with an interpreter.
 type binfmtTable struct {
 	entries  []binfmtEntry
-	complete bool // these are all
+	complete bool // there are no other entries
 }
 
-// binfmtEntry recognizes files by their beginning or by the end of their name.
+// binfmtEntry matches files by magic bytes or by extension.
 type binfmtEntry struct {
-	extension   string // with its dot; "": the rest tells
+	extension   string // including the dot; "": match by magic
 	offset      int
 	magic, mask []byte // mask is nil if all bits count
 }
@@ -29,7 +29,8 @@ const binfmtDir = "/proc/sys/fs/binfmt_misc"
 func readBinfmt(dir string) binfmtTable {
 	status, err := os.ReadFile(filepath.Join(dir, "status"))
 	if err != nil {
-		// The kernel may have been told where we cannot see it, as in a container, unless it does not listen at all.
+		// Entries may exist without being visible, as in a container, unless the kernel lacks
+		// binfmt_misc.
 		systems, err := os.ReadFile("/proc/filesystems")
 		return binfmtTable{complete: err == nil && !bytes.Contains(systems, []byte("\tbinfmt_misc\n"))}
 	}
@@ -72,7 +73,7 @@ func parseBinfmtEntry(text string) (f binfmtEntry, ok bool) {
 	return f, f.extension != "" || len(f.magic) > 0 && (f.mask == nil || len(f.mask) == len(f.magic))
 }
 
-// handles reports whether another program runs the file, which begins with start.
+// handles reports whether an entry matches the file, whose first bytes are start.
 func (t binfmtTable) handles(path string, start []byte) bool {
 	return slices.ContainsFunc(t.entries, func(f binfmtEntry) bool {
 		if f.extension != "" {

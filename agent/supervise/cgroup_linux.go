@@ -19,37 +19,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroupManager is the part of the kernel's control groups that we use: one parent of ours in every
-// hierarchy that is there, with a group per task below. The unified hierarchy (version 2, alone or
-// beside the old ones) tracks and kills; controllers are used where they are mounted.
+// cgroupManager manages one parent cgroup in each mounted hierarchy, with a child per task. The
+// unified hierarchy (cgroup v2, alone or alongside v1) tracks and kills processes. Each controller
+// is used wherever it is mounted.
 type cgroupManager struct {
-	unified         string        // our parent in the unified hierarchy, "" without one
-	v1              []v1Hierarchy // old hierarchies that a task is put into
-	cpuset          string        // our own group in the old hierarchy for cores, if there is one: Java believes no other limit where it does not see that
-	preferDelegated bool          // unified is to be within the group that we were started in, if that was delegated to us
-	limitsReset     bool          // a controller was enabled anew: groups from before have lost its limits
-	outsideUnit     bool          // unified is outside the group that we were started in, which is a unit's of systemd
-	enabled         []string      // controllers of the unified hierarchy that our groups have
-	reason          string        // why something is missing
-	createFlag      int           // os.O_CREATE where tests stand in for the kernel
+	unified         string        // the parent in the unified hierarchy, or ""
+	v1              []v1Hierarchy // the v1 hierarchies that tasks are placed in
+	cpuset          string        // this process's v1 cpuset cgroup, if any; Java ignores all limits unless it sees one
+	preferDelegated bool          // create unified inside the starting cgroup, if that is delegated
+	limitsReset     bool          // a controller was newly enabled, so existing cgroups have lost its limits
+	outsideUnit     bool          // unified is outside the systemd unit that this process started in
+	enabled         []string      // the v2 controllers that task cgroups have
+	reason          string        // why a feature is unavailable
+	createFlag      int           // os.O_CREATE in tests with a fake cgroup file system
 }
 
-// v1Hierarchy is one mounted version 1 hierarchy.
+// v1Hierarchy is one mounted cgroup v1 hierarchy.
 type v1Hierarchy struct {
 	controllers []string
-	home        string // the supervisor's own group
-	parent      string // our parent of tasks
+	home        string // the supervisor's own cgroup
+	parent      string // the parent of the tasks' cgroups
 }
 
-// cgroupMount is one line of mountinfo about control groups.
+// cgroupMount is a cgroup entry of /proc/self/mountinfo.
 type cgroupMount struct {
 	root, point string
 	v2          bool
-	options     []string // of the file system: the controllers
+	options     []string // superblock options, which include the controllers
 }
 
-// openCgroups makes our parent groups. proc is "/proc"; name is the parent's, and inside as in cgroups. It returns nil and
-// the reason where this process may not make groups.
+// openCgroups creates the parent cgroups with the given name. proc is "/proc" except in tests, and
+// inside sets preferDelegated. It returns nil and the reason if this process cannot create cgroups.
 func openCgroups(proc, name string, inside bool, create int) (*cgroupManager, string) {
 	mounts, err := cgroupMounts(filepath.Join(proc, "self/mountinfo"))
 	if err != nil {
@@ -92,7 +92,7 @@ func openCgroups(proc, name string, inside bool, create int) (*cgroupManager, st
 	}
 	for _, err := range problems {
 		if err != nil && c.reason == "" {
-			c.reason = err.Error() // the others are alike
+			c.reason = err.Error() // the others are similar
 		}
 	}
 	if !tracked {
@@ -106,8 +106,9 @@ func openCgroups(proc, name string, inside bool, create int) (*cgroupManager, st
 	return c, c.reason
 }
 
-// setCPUWeight has the agent and all tasks together weigh as much as a process on each core. In a group that nobody weighs they are one process to the kernel, however
-// many they are, and wait where others keep the machine busy. It is not in the way of a start that this may not be permitted.
+// setCPUWeight gives the agent and all tasks together the weight of one process per core. With the
+// default weight they would count as a single process, and starve on a busy host. Errors are
+// ignored, because this is not required to start.
 func (m *cgroupManager) setCPUWeight(cores int) {
 	for _, h := range m.v1 {
 		if h.hasController("cpu") {
@@ -127,17 +128,22 @@ func (h v1Hierarchy) hasController(controller string) bool {
 	return slices.Contains(h.controllers, controller)
 }
 
-// leafName is the group for processes that are in the way where controllers are handed down, as the
-// kernel wants processes in leaves only; above all, for us. A systemd unit with
-// DelegateSubgroup=supervisor (systemd 254) starts us there. Without it a restart would find a divided
-// group, where no process may be, and fail.
+// leafName is the cgroup for processes, mainly the supervisor, that must leave a cgroup so that it
+// can delegate controllers: cgroup v2 allows processes only in leaves. A systemd unit with
+// DelegateSubgroup=supervisor (systemd 254) starts the supervisor there. Without that setting, a
+// restart would fail to place a process in the unit's cgroup.
 const leafName = "supervisor"
 
-// openUnified makes our parent beside the leaf that we are in, if somebody put us there; below the group that we are
-// in, if it is of a unit that expects this (see cluster-tasks.service: the next supervisor could else not be put into
-// the divided group); else at the top of the tree or, where that is not permitted, below the group we are in, if it was
-// delegated to us. With the tasks at the top, outside of our unit, the agent stays with us: systemd knows a unit by its
-// group.
+// openUnified creates the parent cgroup in the first of these places that applies:
+//
+//   - next to the current cgroup, if that is the leaf;
+//   - below the current cgroup, if its unit expects that (see cluster-tasks.service; in other units
+//     the next supervisor could not be placed there);
+//   - at the root of the hierarchy;
+//   - below the current cgroup, if the root is not writable and the cgroup is delegated.
+//
+// If tasks are at the root, outside the unit, the agent stays in the supervisor's cgroup, because
+// systemd identifies a unit by its cgroup.
 func (m *cgroupManager) openUnified(mnt cgroupMount, own, name string) error {
 	home := filepath.Join(mnt.point, strings.TrimPrefix(own, strings.TrimSuffix(mnt.root, "/")))
 	inLeaf := filepath.Base(home) == leafName
@@ -162,7 +168,7 @@ func (m *cgroupManager) openUnified(mnt cgroupMount, own, name string) error {
 	return first
 }
 
-// isDelegated reports whether systemd has left the group to its processes.
+// isDelegated reports whether systemd has delegated the cgroup.
 func isDelegated(group string) bool {
 	var value [8]byte
 	for _, name := range []string{"user.delegate", "trusted.delegate"} {
@@ -173,8 +179,8 @@ func isDelegated(group string) bool {
 	return false
 }
 
-// enable hands controllers down from parent to ours and from ours to the tasks' groups. What is not
-// there or not permitted is not enabled; with old hierarchies it is in use there.
+// enable enables controllers in the subtrees of parent and own. It skips controllers that are
+// unavailable, for example because v1 uses them, or not permitted.
 func (m *cgroupManager) enable(parent, own string, wanted ...string) {
 	available, _ := os.ReadFile(filepath.Join(parent, "cgroup.controllers"))
 	before, _ := os.ReadFile(filepath.Join(own, "cgroup.subtree_control"))
@@ -182,8 +188,9 @@ func (m *cgroupManager) enable(parent, own string, wanted ...string) {
 	if len(names) == 0 {
 		return
 	}
-	// From a group with processes, of which we are one, the kernel hands down no memory. It does hand down cores, and then lets no process begin in any group below:
-	// they are for threads. The top of the machine alone is free of that; it has no type.
+	// A cgroup with processes cannot delegate the memory controller. It can delegate cpu, but then
+	// becomes threaded, and no process can start below it. Only the root cgroup, which has no
+	// cgroup.type, is exempt.
 	if _, err := os.Stat(filepath.Join(parent, "cgroup.type")); err == nil {
 		if err := m.moveProcessesToLeaf(parent); err != nil {
 			m.reason = err.Error()
@@ -204,10 +211,10 @@ func (m *cgroupManager) enable(parent, own string, wanted ...string) {
 	}
 }
 
-// moveProcessesToLeaf moves the processes of a group that is ours to divide into a leaf below it.
+// moveProcessesToLeaf moves the processes of a delegated cgroup into its leaf.
 func (m *cgroupManager) moveProcessesToLeaf(dir string) error {
 	leaf := filepath.Join(dir, leafName)
-	for range 10 { // what is moved may just have forked
+	for range 10 { // a process may fork while it is being moved
 		b, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 		pids := strings.Fields(string(b))
 		if err != nil || len(pids) == 0 {
@@ -226,7 +233,7 @@ func (m *cgroupManager) moveProcessesToLeaf(dir string) error {
 	return nil
 }
 
-// controllers are those that tasks' groups have, sorted.
+// controllers returns the sorted controllers that task cgroups have.
 func (m *cgroupManager) controllers() []string {
 	all := slices.Clone(m.enabled)
 	for _, h := range m.v1 {
@@ -240,11 +247,11 @@ func (m *cgroupManager) controllers() []string {
 	return slices.Compact(all)
 }
 
-// close removes our parents if no task's group is left in them, nor the agent.
+// close removes the parent cgroups, unless a task or the agent is still in them.
 func (m *cgroupManager) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	_ = m.group(agentCgroup).remove(ctx) // the next supervisor's agent may have it
+	_ = m.group(agentCgroup).remove(ctx) // the next supervisor's agent may be using it
 	if m.unified != "" {
 		unix.Rmdir(m.unified)
 	}
@@ -262,7 +269,7 @@ func (m *cgroupManager) write(path, value string) error {
 	return errors.Join(err, f.Close())
 }
 
-// ensureDir is content with a directory that is there, if it can be written.
+// ensureDir creates a directory, or verifies that the existing one is writable.
 func ensureDir(path string) error {
 	err := os.Mkdir(path, 0o755)
 	if errors.Is(err, fs.ErrExist) {
@@ -271,7 +278,7 @@ func ensureDir(path string) error {
 	return err
 }
 
-// cgroupGroup is one task's place in all hierarchies.
+// cgroupGroup is one task's cgroup, in all hierarchies.
 type cgroupGroup struct {
 	manager *cgroupManager
 	name    string
@@ -279,8 +286,8 @@ type cgroupGroup struct {
 
 func (m *cgroupManager) group(name string) *cgroupGroup { return &cgroupGroup{manager: m, name: name} }
 
-// withUnifiedParent returns c as it was for a task that began with another parent in the unified hierarchy: who
-// starts a supervisor by hand and then as a service has both.
+// withUnifiedParent returns the manager for a task that was started under another unified parent.
+// That happens when a supervisor is first run by hand and later as a service.
 func (m *cgroupManager) withUnifiedParent(unified string) *cgroupManager {
 	if unified == m.unified {
 		return m
@@ -290,7 +297,7 @@ func (m *cgroupManager) withUnifiedParent(unified string) *cgroupManager {
 	return &moved
 }
 
-// unifiedDir returns the group's directory in the unified hierarchy, or "".
+// unifiedDir returns the cgroup's directory in the unified hierarchy, or "".
 func (g *cgroupGroup) unifiedDir() string {
 	if g.manager.unified == "" {
 		return ""
@@ -298,7 +305,7 @@ func (g *cgroupGroup) unifiedDir() string {
 	return filepath.Join(g.manager.unified, g.name)
 }
 
-// v1Dir returns the group's directory in the old hierarchy of a controller, or "".
+// v1Dir returns the cgroup's directory in a controller's v1 hierarchy, or "".
 func (g *cgroupGroup) v1Dir(controller string) string {
 	for _, h := range g.manager.v1 {
 		if h.hasController(controller) {
@@ -308,8 +315,8 @@ func (g *cgroupGroup) v1Dir(controller string) string {
 	return ""
 }
 
-// create makes the groups and sets the limits. A limit that cannot be set is an error: a task must
-// not run without the bounds it was promised.
+// create creates the cgroup and sets its limits. It fails if a limit cannot be set, because a task
+// must not run without its limits.
 func (g *cgroupGroup) create(s Spec) error {
 	if g.manager.unified != "" {
 		if err := ensureDir(g.unifiedDir()); err != nil {
@@ -329,7 +336,7 @@ func (g *cgroupGroup) create(s Spec) error {
 	return nil
 }
 
-// reapplyLimits sets the limits of a group that was made before, as far as that can be done.
+// reapplyLimits sets as many limits of an existing cgroup as possible.
 func (g *cgroupGroup) reapplyLimits(s Spec) (err error) {
 	for _, l := range g.limitFiles(s) {
 		err = errors.Join(err, g.writeLimit(l))
@@ -344,14 +351,14 @@ type limitFile struct {
 
 func (g *cgroupGroup) writeLimit(l limitFile) error {
 	err := g.manager.write(l.path, l.value)
-	if l.optional && errors.Is(err, fs.ErrNotExist) { // such as one that does not count swap, most often for want of any
+	if l.optional && errors.Is(err, fs.ErrNotExist) { // for example, without swap accounting
 		return nil
 	}
 	return err
 }
 
-// limitFiles says what to write where for a task. A controller that no group has limits nothing; Mode
-// says so.
+// limitFiles returns the control files to write for a task's limits. Limits of unavailable
+// controllers are skipped.
 func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 	var all []limitFile
 	add := func(dir, file string, value string) {
@@ -378,10 +385,10 @@ func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 			add(g.unifiedDir(), "cpu.max", number(quota)+" "+number(period))
 		}
 	}
-	if s.MemoryLimit > 0 { // without swap: a task over its limit ends, instead of crawling and slowing down the machine
+	if s.MemoryLimit > 0 { // no swap: a task over its limit is killed instead of slowing down the host
 		if dir := g.v1Dir("memory"); dir != "" {
 			add(dir, "memory.limit_in_bytes", number(s.MemoryLimit))
-			add(dir, "memory.memsw.limit_in_bytes", number(s.MemoryLimit)) // of both together
+			add(dir, "memory.memsw.limit_in_bytes", number(s.MemoryLimit)) // memory plus swap
 			all[len(all)-1].optional = true
 		} else if g.manager.hasController("memory") {
 			add(g.unifiedDir(), "memory.max", number(s.MemoryLimit))
@@ -394,7 +401,7 @@ func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 			add(dir, "memory.soft_limit_in_bytes", number(s.MemoryLow))
 			all[len(all)-1].optional = true
 		} else if g.manager.hasController("memory") {
-			add(g.unifiedDir(), "memory.low", number(s.MemoryLow)) // which counts as far as all groups around have one: by themselves they have none
+			add(g.unifiedDir(), "memory.low", number(s.MemoryLow)) // effective only up to the ancestors' memory.low, which defaults to 0
 			all[len(all)-1].optional = true
 		}
 	}
@@ -412,8 +419,8 @@ func (m *cgroupManager) hasController(controller string) bool {
 	return slices.Contains(m.enabled, controller)
 }
 
-// prepareSpawn makes the groups with their limits, and has b fork into them. The descriptor is to be closed
-// after the fork; it may be -1.
+// prepareSpawn creates the cgroup with its limits, and makes b fork into it. The caller closes the
+// descriptor, which may be -1, after the fork.
 func (g *cgroupGroup) prepareSpawn(s Spec, b *spawnAttr) (int, error) {
 	if err := g.create(s); err != nil {
 		return -1, err
@@ -425,8 +432,8 @@ func (g *cgroupGroup) prepareSpawn(s Spec, b *spawnAttr) (int, error) {
 	return fd, err
 }
 
-// enterThread puts the calling thread into the group in the old hierarchies: what it forks begins there.
-// Moving oneself alone is cheap, as it does not stop the other threads.
+// enterThread moves the calling thread into the v1 cgroups, so that its children start there.
+// Moving a single thread is cheap, because it does not stop the others.
 func (g *cgroupGroup) enterThread() error {
 	for _, h := range g.manager.v1 {
 		if err := g.manager.write(filepath.Join(h.parent, g.name, "tasks"), "0"); err != nil {
@@ -436,15 +443,15 @@ func (g *cgroupGroup) enterThread() error {
 	return nil
 }
 
-// leaveThread takes the calling thread back to where the supervisor is.
+// leaveThread moves the calling thread back to the supervisor's cgroups.
 func (g *cgroupGroup) leaveThread() {
 	for _, h := range g.manager.v1 {
 		g.manager.write(filepath.Join(h.home, "tasks"), "0")
 	}
 }
 
-// setCloneTarget makes attr fork into the group of the unified hierarchy. The descriptor is to be closed
-// after the fork; it is -1 without that hierarchy.
+// setCloneTarget makes attr fork into the v2 cgroup. The caller closes the descriptor after the
+// fork. It is -1 without a unified hierarchy.
 func (g *cgroupGroup) setCloneTarget(attr *syscall.SysProcAttr) (int, error) {
 	if g.manager.unified == "" {
 		return -1, nil
@@ -457,7 +464,7 @@ func (g *cgroupGroup) setCloneTarget(attr *syscall.SysProcAttr) (int, error) {
 	return fd, nil
 }
 
-// cgroupMounts reads which hierarchies are mounted where.
+// cgroupMounts reads the mounted hierarchies from a mountinfo file.
 func cgroupMounts(path string) ([]cgroupMount, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -485,8 +492,8 @@ func cgroupMounts(path string) ([]cgroupMount, error) {
 	return dedupeMounts(all), nil
 }
 
-// dedupeMounts leaves one mount of each hierarchy: that in the usual place, else the first. Others are often somebody's who
-// prepares a root of his own, and may vanish with it.
+// dedupeMounts keeps one mount per hierarchy: the one under /sys/fs/cgroup, or else the first.
+// Other mounts often belong to a chroot and may disappear with it.
 func dedupeMounts(mounts []cgroupMount) []cgroupMount {
 	const usual = "/sys/fs/cgroup"
 	inPlace := func(m cgroupMount) bool { return m.point == usual || strings.HasPrefix(m.point, usual+"/") }
@@ -505,7 +512,8 @@ func dedupeMounts(mounts []cgroupMount) []cgroupMount {
 	return kept
 }
 
-// ownCgroups reads the groups this process is in, by controller list; the unified one is at "".
+// ownCgroups parses /proc/PID/cgroup into paths by controller list. The unified hierarchy has the
+// key "".
 func ownCgroups(path string) (map[string]string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// Check returns the error that a Start of the task would certainly end with on this machine, as things are. It starts nothing and needs no
-// supervisor, but must be called by the supervisor's own user. What it cannot judge it takes for good.
+// Check returns the error that starting the task would certainly produce on this host now. It
+// starts nothing and needs no supervisor, but must run as the supervisor's user. If in doubt, it
+// returns nil.
 func Check(spec Spec) error {
 	if err := spec.validate(); err != nil {
 		return err
@@ -49,7 +50,8 @@ func Check(spec Spec) error {
 	return nil
 }
 
-// resolveCommand finds whom a task runs as, and its program. Those of a box are found in there.
+// resolveCommand looks up the task's user and executable. Those of a container are resolved inside
+// it.
 func resolveCommand(spec Spec, env []string) (*syscall.Credential, string, error) {
 	if spec.Box != nil {
 		return nil, "", nil

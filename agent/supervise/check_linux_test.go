@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestCheck says beforehand of programs what a start says of them.
+// Check predicts the errors of Start.
 func TestCheck(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	dir := t.TempDir()
@@ -36,7 +36,7 @@ func TestCheck(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lost := bytes.Replace(content, []byte("/ld-"), []byte("/xx-"), 1) // its loader is not there
+	lost := bytes.Replace(content, []byte("/ld-"), []byte("/xx-"), 1) // its loader does not exist
 	if bytes.Equal(lost, content) {
 		t.Log("sh has no loader here")
 	}
@@ -66,7 +66,8 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s:\nbefore %v\nstart  %v", name, before, err)
 		}
 	}
-	// A program for another kind of machine is found beforehand where it is seen that no emulator runs it, and by the start anywhere.
+	// Check detects a foreign architecture if it can see that there is no emulator. Start always
+	// does.
 	spec := h.sh("task", "")
 	spec.Command = write("other", elfHeader(elf.EM_S390, ""))
 	before, known := Check(spec), readBinfmt(binfmtDir).complete
@@ -76,7 +77,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// tryStart starts a task and, if it does, waits for its end and forgets it.
+// tryStart starts a task and, on success, waits for its exit and forgets it.
 func (h *harness) tryStart(spec Spec) error {
 	if _, err := h.c.Start(h.ctx(), spec); err != nil {
 		return err
@@ -88,7 +89,7 @@ func (h *harness) tryStart(spec Spec) error {
 	return nil
 }
 
-// TestCheckUser says beforehand what the task's user may not do, as the start says it.
+// Check predicts the permission errors of Start.
 func TestCheckUser(t *testing.T) {
 	needsRoot(t)
 	h := newHarness(t).startAndConnect()
@@ -96,7 +97,7 @@ func TestCheckUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil { // the one that is made for the test's user alone
+	if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil { // it is created private to the test's user
 		t.Fatal(err)
 	}
 	sh, err := exec.LookPath("sh")
@@ -161,7 +162,7 @@ func TestCheckUser(t *testing.T) {
 			t.Errorf("%s as %q in %q:\nbefore %v\nstart  %v\nwant   %s", test.command, test.user, test.workDir, before, err, want)
 		}
 	}
-	// Whom a thread asked for is not whom the next work on it is done as.
+	// The check's credentials must not leak to later work on the same thread.
 	for range 100 {
 		if isExecDenied(nil, filepath.Join(dir, "closed/all")) {
 			t.Fatal("we are somebody else now")
@@ -169,7 +170,7 @@ func TestCheckUser(t *testing.T) {
 	}
 }
 
-// mountNoexec mounts a file system from which no program runs, with one in it that is called "all".
+// mountNoexec mounts a noexec file system with an executable named "all".
 func mountNoexec(t *testing.T, dir, content string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -185,7 +186,7 @@ func mountNoexec(t *testing.T, dir, content string) error {
 	return os.WriteFile(filepath.Join(dir, "all"), []byte(content), 0o755)
 }
 
-// TestExecCheckUsesBinfmt judges programs for other machines and systems by what this one was told of them.
+// Binaries for other architectures and systems are judged by the host's binfmt_misc entries.
 func TestExecCheckUsesBinfmt(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
@@ -215,8 +216,8 @@ func TestExecCheckUsesBinfmt(t *testing.T) {
 	build := "use the build for linux/" + runtime.GOARCH
 	for _, test := range []struct {
 		name, content string
-		want          string // when all is known
-		unsure        bool   // and nothing when it is not
+		want          string // with a complete binfmt table
+		unsure        bool   // no error with an incomplete one
 	}{
 		{"own", elfHeader(own, ""), "", false},
 		{"unlinked", elfHeader(own, "/no/such/ld.so"), `it needs the dynamic loader "/no/such/ld.so", which this host does not have: use a build for this system, or a static build`, false},
@@ -252,7 +253,7 @@ func TestExecCheckUsesBinfmt(t *testing.T) {
 	}
 }
 
-// elfHeader is the head of one for such a machine, with a loader unless that is "".
+// elfHeader returns the start of a binary for the architecture, with a loader unless that is "".
 func elfHeader(machine elf.Machine, loader string) string {
 	head := elf.Header64{
 		Ident: [elf.EI_NIDENT]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT)},
@@ -269,7 +270,7 @@ func elfHeader(machine elf.Machine, loader string) string {
 	return b.String()
 }
 
-// TestReadELF32: programs of machines with 32 bits have a head of their own, and some begin numbers with the largest part.
+// 32-bit binaries have different headers, and some are big-endian.
 func TestReadELF32(t *testing.T) {
 	const loader = "/lib/ld.so"
 	var text bytes.Buffer

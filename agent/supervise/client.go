@@ -1,3 +1,5 @@
+// This file implements the agent's client of the supervisor.
+
 package supervise
 
 import (
@@ -14,16 +16,17 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// envSocket tells the agent the number of the descriptor that leads to its supervisor.
+// envSocket passes the agent the descriptor number of its connection to the supervisor.
 const envSocket = "CLUSTER_SUPERVISOR_FD"
 
-// ErrNoSupervisor is what [Inherited] returns in a process that no supervisor started.
+// ErrNoSupervisor is returned by [Inherited] in a process that no supervisor started.
 var ErrNoSupervisor = errors.New("this process was not started by a supervisor")
 
-// ErrGone is what calls return when the supervisor is gone. Whether it did what was asked is not known.
+// ErrGone is returned by calls when the connection to the supervisor is lost. The request may or
+// may not have been carried out.
 var ErrGone = errors.New("the supervisor is gone")
 
-// What an agent says whose supervisor lives on from before an upgrade.
+// These errors occur when the supervisor is still an older version after an upgrade.
 var (
 	errMountsUnsupported     = errors.New("the supervisor is an older version that cannot mount volumes: restart it")
 	errNetworksUnsupported   = errors.New("the supervisor is an older version that cannot attach tasks to a network: restart it")
@@ -31,7 +34,7 @@ var (
 	errContainersUnsupported = errors.New("the supervisor is an older version that cannot run containers: restart it")
 )
 
-// Attaches is nil if tasks may have Mounts here.
+// Attaches returns nil if tasks can have Mounts on this host.
 func (c *Client) Attaches() error {
 	if !c.hello.Mounts {
 		return errMountsUnsupported
@@ -39,7 +42,7 @@ func (c *Client) Attaches() error {
 	return container.Able()
 }
 
-// Networks is nil if tasks may have a Network here.
+// Networks returns nil if tasks can have a Network on this host.
 func (c *Client) Networks() error {
 	if !c.hello.Networks {
 		return errNetworksUnsupported
@@ -47,7 +50,7 @@ func (c *Client) Networks() error {
 	return container.Joins()
 }
 
-// Boxes is nil if tasks may have a Box here.
+// Boxes returns nil if tasks can run in a container (Spec.Box) on this host.
 func (c *Client) Boxes() error {
 	if !c.hello.Boxes {
 		return errContainersUnsupported
@@ -55,12 +58,12 @@ func (c *Client) Boxes() error {
 	return container.Boxes()
 }
 
-// Client is the agent's door to its supervisor. Its methods may be called concurrently; each blocks
-// until the supervisor has answered, the context is done or the supervisor is gone. Giving up
-// waiting does not undo the request.
+// Client is the agent's connection to its supervisor. Its methods may be called concurrently. Each
+// blocks until the supervisor responds, the context is done or the connection is lost. Canceling a
+// call does not undo the request.
 type Client struct {
 	conn  net.Conn
-	lock  *os.File // the agent's lock, held while the process lives
+	lock  *os.File // the agent lock, held for the life of the process
 	hello hello
 	exits chan Status
 	done  chan struct{}
@@ -71,11 +74,11 @@ type Client struct {
 	lastID    uint64
 	pending   map[uint64]chan reply
 	execs     map[uint64]chan Exit
-	exitQueue []Status      // not yet taken from exits
-	wake      chan struct{} // has room for one: ended grew
+	exitQueue []Status      // not yet delivered on exits
+	wake      chan struct{} // holds one token when exitQueue has grown
 }
 
-// newClient takes over conn. The goroutines it starts end with the connection.
+// newClient takes ownership of conn. Its goroutines end with the connection.
 func newClient(conn net.Conn) *Client {
 	c := &Client{
 		conn:    conn,
@@ -90,30 +93,30 @@ func newClient(conn net.Conn) *Client {
 	return c
 }
 
-// Mode says how the supervisor keeps hold of tasks.
+// Mode returns how the supervisor tracks the processes of tasks.
 func (c *Client) Mode() Mode { return c.hello.Mode }
 
-// PID is the supervisor's.
+// PID returns the supervisor's process ID.
 func (c *Client) PID() int { return c.hello.PID }
 
-// Done is closed when the supervisor is gone. The agent must end itself then: the next supervisor
-// starts another.
+// Done is closed when the supervisor is gone. The agent must then exit, because the next supervisor
+// starts a new one.
 func (c *Client) Done() <-chan struct{} { return c.done }
 
-// Exits delivers each exit at least once per connection until it is forgotten, those from before
-// the connection first. It is never closed; nothing is lost when the receiver is slow.
+// Exits delivers each task exit at least once per connection until Forget is called, starting with
+// those from before the connection. The channel is never closed, and a slow receiver loses nothing.
 func (c *Client) Exits() <-chan Status { return c.exits }
 
-// Ready says that the agent's start succeeded: from now on the supervisor restarts it when it
-// crashes. An agent that ends before ends the supervisor with it.
+// Ready reports that the agent has started successfully. From then on, the supervisor restarts it
+// after a crash. If the agent exits earlier, the supervisor exits too.
 func (c *Client) Ready(ctx context.Context) error {
 	_, err := c.call(ctx, request{Verb: verbReady})
 	return err
 }
 
-// Start runs a task and returns once its command is executing. If the ID is known already, it
-// starts nothing and returns that task's status. After an error there is no such task, unless the
-// error says that the supervisor is gone or the context is done.
+// Start runs a task and returns once its command is executing. If the ID is already known, it
+// starts nothing and returns that task's status. After an error the task does not exist, unless the
+// error is ErrGone or the context's.
 func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	if len(spec.Mounts) > 0 && !c.hello.Mounts {
 		return Status{}, &TaskError{"start", spec.ID, errMountsUnsupported}
@@ -137,40 +140,41 @@ func (c *Client) Start(ctx context.Context, spec Spec) (Status, error) {
 	return *r.Status, nil
 }
 
-// Signal sends a signal to the task's main process alone. The error is ErrEnded when that has ended,
-// ErrUnknownTask when there is no such task.
+// Signal sends a signal to the task's main process only. It returns [ErrEnded] if that has exited,
+// and ErrUnknownTask if there is no such task.
 func (c *Client) Signal(ctx context.Context, id string, sig syscall.Signal) error {
 	_, err := c.call(ctx, request{Verb: verbSignal, Task: id, Signal: int(sig)})
 	return err
 }
 
-// Freeze stops all processes of the task where they are, or lets them go on. What has ended is no error; ErrUnknownTask when there is no such task.
+// Freeze suspends or resumes all processes of the task. It succeeds for an exited task, and returns
+// ErrUnknownTask if there is no such task.
 func (c *Client) Freeze(ctx context.Context, id string, frozen bool) error {
 	_, err := c.call(ctx, request{Verb: verbFreeze, Task: id, Frozen: frozen})
 	return err
 }
 
-// Kill ends the task and everything it started, and returns when none of it is left. The exit is
-// reported as any other. Killing what has ended is no error.
+// Kill kills the task and all its descendants, and returns when none is left. The exit is reported
+// as usual. It succeeds for an exited task.
 func (c *Client) Kill(ctx context.Context, id string) error {
 	_, err := c.call(ctx, request{Verb: verbKill, Task: id})
 	return err
 }
 
-// List returns all tasks that are not forgotten, in the order of their IDs.
+// List returns all tasks that have not been forgotten, sorted by ID.
 func (c *Client) List(ctx context.Context) ([]Status, error) {
 	r, err := c.call(ctx, request{Verb: verbList})
 	return r.List, err
 }
 
-// Forget acknowledges a task's exit: the supervisor drops its record and the ID could be used again.
-// Forgetting a task that has not ended is an error, one that is unknown is none.
+// Forget acknowledges a task's exit: the supervisor deletes its record, and the ID can be reused.
+// It fails for a running task and succeeds for an unknown one.
 func (c *Client) Forget(ctx context.Context, id string) error {
 	_, err := c.call(ctx, request{Verb: verbForget, Task: id})
 	return err
 }
 
-// Stats measures a running task. The error is ErrEnded when it has ended.
+// Stats returns the resource usage of a running task, or [ErrEnded] if it has exited.
 func (c *Client) Stats(ctx context.Context, id string) (Stats, error) {
 	r, err := c.call(ctx, request{Verb: verbStats, Task: id})
 	if err != nil {
@@ -218,7 +222,7 @@ func (c *Client) call(ctx context.Context, q request) (reply, error) {
 	}
 }
 
-// readLoop sorts what arrives until the connection ends.
+// readLoop dispatches replies and exits until the connection closes.
 func (c *Client) readLoop() {
 	defer close(c.done)
 	defer c.conn.Close()
@@ -252,7 +256,7 @@ func (c *Client) readLoop() {
 	}
 }
 
-// deliverExits hands exits on, so that read never waits for their receiver.
+// deliverExits forwards queued exits, so that readLoop never blocks on their receiver.
 func (c *Client) deliverExits() {
 	for {
 		select {

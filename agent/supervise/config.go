@@ -5,54 +5,54 @@ import (
 	"time"
 )
 
-// Config says how [Run] is to live. Dir is required, and Agent unless it is Standing.
+// Config configures [Run]. Dir is required, and so is Agent unless Standing is set.
 type Config struct {
-	// Dir is the supervisor's own directory, made with mode 0700: lock, journal, pipes.
+	// Dir holds the supervisor's lock, journal and pipes. It is created with mode 0700.
 	Dir string
 
-	// Standing says that this supervisor starts no agent: agents come and go on their own, as a service
-	// manager has them, and find it with [Dial]. It stays the parent of all tasks while they do, so that no
-	// kernel forgets how one ended. Asked to end, it ends the tasks first, politely. Listening is called
-	// when agents can come; it may be nil.
+	// Standing selects standalone mode: the supervisor starts no agent. A service manager starts
+	// and stops agents, which connect with [Dial]. The supervisor remains the parent of all tasks
+	// in between, so no exit status is lost on any kernel. When it is stopped, it first stops the
+	// tasks gracefully. Listening, if not nil, is called once agents can connect.
 	Standing  bool
 	Listening func()
 
-	// Agent is the argv of the agent process; Env its environment, nil meaning the supervisor's.
+	// Agent is the argv of the agent process. Env is its environment; nil means the supervisor's.
 	Agent []string
 	Env   []string
 
-	// Executable is what an upgrade starts in place of this process, with the arguments of this
-	// process; empty is the file this process was started from. Version is run before, to see that
-	// the new file works: its arguments, nil meaning "version".
+	// Executable is the binary that an upgrade executes, with this process's arguments; empty means
+	// the path this process was started from. Version holds the arguments with which it is first
+	// run as a test; nil means "version".
 	Executable string
 	Version    []string
 
-	// Check are arguments with which the new file says whether an agent could start with what it is
-	// told now, while this one runs: it ends with 0, or with any status but 1 after it wrote the reason
-	// to standard error. With 1 it does not know the question, and this program's own file is asked.
-	// Nil: nobody is asked.
+	// Check holds the arguments with which the new binary validates the current configuration while
+	// the old agent is running. It exits with 0 on success, or writes the reason to stderr and
+	// exits with a status other than 1. Status 1 means that it does not support the check, and the
+	// running binary is asked instead. Nil skips the check.
 	Check []string
 
-	// StopTasks says that tasks end with the supervisor when it is asked to end.
+	// StopTasks makes the supervisor kill all tasks when it is stopped.
 	StopTasks bool
 
-	// AgentGrace is how long an upgrade waits for the old agent before it kills it; 0: 30 s.
+	// AgentGrace is how long an upgrade waits for the old agent before killing it; 0 means 30 s.
 	AgentGrace time.Duration
 
-	// BootID stands for the kernel's, in tests of what happens after a reboot.
+	// BootID overrides the kernel's boot ID, for tests of reboots.
 	BootID string
 
-	// testHook is called at each point of a task's start: tests end the supervisor there. It may be nil.
+	// testHook, if not nil, is called at each startPoint. Tests kill the supervisor there.
 	testHook func(p startPoint, task string)
 
-	// Logger may be nil: nothing is logged.
+	// Logger may be nil, which discards logs.
 	Logger *slog.Logger
 }
 
-// startPoint is a place in a task's start.
+// startPoint is a point in a task's start at which testHook is called.
 type startPoint string
 
 const (
-	pointFork   startPoint = "fork"   // all is ready, nothing is forked
-	pointForked startPoint = "forked" // the program executes, which is not on record
+	pointFork   startPoint = "fork"   // just before the fork
+	pointForked startPoint = "forked" // the command is executing, but that is not journaled yet
 )

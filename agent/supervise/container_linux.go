@@ -1,3 +1,5 @@
+// This file starts processes in containers of the built-in runtime.
+
 package supervise
 
 import (
@@ -7,7 +9,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// inContainer has the birth happen in a box: make is the way into it, and g the task's control groups, which it is to see.
+// inContainer makes the process start in a container. make creates or enters the container. g, if
+// not nil, is the task's cgroup, which is mounted inside.
 func (a *spawnAttr) inContainer(make func(container.Program) (*container.Entry, error), spec Spec, g *cgroupGroup) {
 	p := container.Program{Command: spec.Command, Args: spec.Args, Env: a.attr.Env, Dir: spec.Dir, User: spec.User}
 	if g != nil {
@@ -25,24 +28,24 @@ func (a *spawnAttr) inContainer(make func(container.Program) (*container.Entry, 
 	a.entry = &containerEntry{}
 }
 
-// containerEntry is a way into a box, once there is one.
+// containerEntry holds the container.Entry once the forking thread has created it.
 type containerEntry struct{ *container.Entry }
 
-// close lets go of what only the fork needed.
+// close releases what only the fork needed.
 func (a *spawnAttr) close() {
 	if a.entry.Entry != nil {
 		a.entry.Close()
 	}
 }
 
-// containerMounts are the folders of the group, and where a box has them.
+// containerMounts returns the cgroup's directories and their mount points in a container.
 func (g *cgroupGroup) containerMounts() []container.Mount {
 	if len(g.manager.v1) == 0 {
 		return []container.Mount{{Source: g.unifiedDir()}}
 	}
 	var all []container.Mount
 	for _, h := range g.manager.v1 {
-		for _, name := range h.controllers { // and other options of the mount
+		for _, name := range h.controllers { // also includes other mount options
 			if isUsedV1Controller(name) {
 				all = append(all, container.Mount{Source: filepath.Join(h.parent, g.name), Target: name})
 			}
@@ -54,7 +57,8 @@ func (g *cgroupGroup) containerMounts() []container.Mount {
 	return all
 }
 
-// removeWritableLayer removes what a box has written. It is on record until then.
+// removeWritableLayer removes what a container has written. The task stays in the journal until
+// then.
 func (s *supervisor) removeWritableLayer(spec Spec) {
 	if spec.Box == nil {
 		return
@@ -64,7 +68,7 @@ func (s *supervisor) removeWritableLayer(spec Spec) {
 	}
 }
 
-// containerError is why a box was not entered, as the agent understands it.
+// containerError marks a container's permanent start failure as ErrUnrunnable.
 func containerError(err error) error {
 	if errors.Is(err, container.ErrUnrunnable) {
 		return &unrunnableError{err}

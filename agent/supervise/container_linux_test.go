@@ -34,7 +34,7 @@ var buildInmate = sync.OnceValues(func() ([]byte, error) {
 	return os.ReadFile(path)
 })
 
-// image is a root with nothing but the program of the tests of boxes.
+// image returns a root file system that contains only the container test binary.
 func (h *harness) image() string {
 	h.t.Helper()
 	needsRoot(h.t)
@@ -55,7 +55,7 @@ func (h *harness) image() string {
 	return root
 }
 
-// containerSpec is a task in a box of its own.
+// containerSpec returns a task that runs in a container.
 func (h *harness) containerSpec(image, id, output string) Spec {
 	return Spec{
 		ID: id, Command: "inmate", Args: strings.Fields(output), Env: []string{"HOUSE=" + h.logs},
@@ -64,7 +64,7 @@ func (h *harness) containerSpec(image, id, output string) Spec {
 	}
 }
 
-// execInContainer runs a command in a container and returns what it says.
+// execInContainer runs a command in a container and returns its output.
 func (h *harness) execInContainer(image, id, output string) string {
 	h.t.Helper()
 	result := filepath.Join(h.logs, "errand")
@@ -85,7 +85,7 @@ func (h *harness) execInContainer(image, id, output string) string {
 	return logged
 }
 
-// wantNoLeftovers sees to it that nothing of the containers is left on the machine.
+// wantNoLeftovers checks that nothing of the containers is left on the host.
 func (h *harness) wantNoLeftovers(specs ...Spec) {
 	h.t.Helper()
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
@@ -109,7 +109,8 @@ func (h *harness) wantNoLeftovers(specs ...Spec) {
 	}
 }
 
-// A container is started, signalled, entered, measured and killed as every task is, and leaves nothing behind.
+// A container is started, signaled, entered, measured and killed like any task, and leaves nothing
+// behind.
 func TestContainers(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -168,7 +169,7 @@ func TestContainers(t *testing.T) {
 	}
 }
 
-// A container survives the supervisor, and what it wrote is removed by the next one.
+// A container survives a supervisor crash, and the next supervisor removes its writable layer.
 func TestContainersSurviveSupervisorCrash(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -194,7 +195,8 @@ func TestContainersSurviveSupervisorCrash(t *testing.T) {
 	}
 }
 
-// Containers go on when the supervisor becomes another program and when the agent is started anew. Both can then do with them what they could before.
+// Containers keep running, and remain fully manageable, across a supervisor upgrade and an agent
+// restart.
 func TestContainersSurviveUpgrade(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -236,7 +238,7 @@ func TestContainersSurviveUpgrade(t *testing.T) {
 	h.wantNoLeftovers(all...)
 }
 
-// What containers left that a reboot or the end of the supervisor interrupted is removed by the next one, and nothing else is.
+// The next supervisor removes what a reboot or crash left of containers, and nothing else.
 func TestContainerLeftoversAreRemoved(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -279,7 +281,7 @@ func TestContainerLeftoversAreRemoved(t *testing.T) {
 	})
 	h.wantNoLeftovers(victim)
 
-	// Somebody else's folder is no place for what a container writes.
+	// An unrelated directory is refused as a writable layer.
 	wrong := h.containerSpec(image, "wrong", "wait")
 	wrong.Box.Scratch = volume
 	if _, err := h.c.Start(h.ctx(), wrong); !errors.Is(err, ErrUnrunnable) || !strings.Contains(err.Error(), "does not exist") {
@@ -292,7 +294,7 @@ func TestContainerLeftoversAreRemoved(t *testing.T) {
 	}
 }
 
-// A command in a container has a terminal that the container knows by its name, as large as the one before which somebody sits.
+// An exec command gets a terminal whose name is valid in the container, with the caller's size.
 func TestContainerTerminal(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -315,7 +317,7 @@ func TestContainerTerminal(t *testing.T) {
 	logged := ""
 	for part := make([]byte, 4096); ; {
 		n, err := s.parent[0].Read(part)
-		if logged += string(part[:n]); err != nil { // nobody has it any more
+		if logged += string(part[:n]); err != nil { // the command has closed it
 			break
 		}
 		if strings.HasSuffix(logged, "listening\r\n") {
@@ -330,7 +332,8 @@ func TestContainerTerminal(t *testing.T) {
 	}
 }
 
-// A start changes nothing of the supervisor, and so nothing of the tasks that follow; and the supervisor will know the process again.
+// A start does not change the supervisor, and so does not affect later tasks. The process can be
+// recognized again.
 func TestContainerStartLeavesSupervisorUnchanged(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -361,7 +364,7 @@ func TestContainerStartLeavesSupervisorUnchanged(t *testing.T) {
 	}
 }
 
-// One that forks without end, fills its memory or its disk gets an error, or ends, and its neighbour hears nothing of it.
+// A container that exhausts its processes, memory or disk fails without affecting its neighbor.
 func TestContainerLimits(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -374,7 +377,7 @@ func TestContainerLimits(t *testing.T) {
 		s := h.containerSpec(image, "bomb", "fork 200")
 		s.PidsLimit = 40
 		h.start(s)
-		if e := h.awaitExit("bomb"); e.Code != 0 && e.Code != 2 { // a Go program may want a thread, and end
+		if e := h.awaitExit("bomb"); e.Code != 0 && e.Code != 2 { // a Go program exits if it cannot create a thread
 			t.Errorf("the one that forks ended with %+v", e)
 		}
 		if out := h.stdout("bomb") + h.readLogs("bomb.stderr"); !strings.Contains(out, "resource temporarily unavailable") && !strings.Contains(out, "errno=11") {
@@ -417,8 +420,8 @@ func TestContainerLimits(t *testing.T) {
 	}
 }
 
-// BenchmarkContainer starts containers one after another; it reports the median until the first output of each, and how much memory the supervisor and the containers'
-// own inits take for 200.
+// BenchmarkContainer starts containers one after another, and reports the median time to their
+// first output.
 func BenchmarkContainer(b *testing.B) {
 	h := newHarness(b).startAndConnect()
 	image := h.image()
@@ -440,7 +443,8 @@ func BenchmarkContainer(b *testing.B) {
 	b.ReportMetric(float64(all[len(all)/2].Microseconds())/1000, "ms/p50")
 }
 
-// BenchmarkRunc is the same container by the runtime that engines use, where it is installed; nothing limits its memory or its system calls.
+// BenchmarkRunc runs the same container with runc, if it is installed, without memory limits or
+// seccomp.
 func BenchmarkRunc(b *testing.B) {
 	runc, err := exec.LookPath("runc")
 	if err != nil {
@@ -484,8 +488,8 @@ func BenchmarkRunc(b *testing.B) {
 	b.ReportMetric(float64(all[len(all)/2].Microseconds())/1000, "ms/p50")
 }
 
-// BenchmarkContainers starts 200 at once, eight at a time, and reports how long that takes, how much more the supervisor then occupies once it has given back what
-// only the starts needed, and how long it takes to end them.
+// BenchmarkContainers starts 200 containers, eight at a time. It reports the time to start them,
+// the supervisor's additional memory after it has settled, and the time to stop them.
 func BenchmarkContainers(b *testing.B) {
 	h := newHarness(b).startAndConnect()
 	image := h.image()
@@ -553,7 +557,7 @@ func BenchmarkContainers(b *testing.B) {
 	}
 }
 
-// A container that begins at a terminal prints there whatever becomes of its supervisor: another program in its place, and another process.
+// A container's terminal output is collected across a re-exec and a crash of the supervisor.
 func TestTerminalSurvivesSupervisorRestart(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
@@ -607,11 +611,11 @@ func TestTerminalSurvivesSupervisorRestart(t *testing.T) {
 	h.wantNoLeftovers(spec, mute, idle)
 }
 
-// What a container may not do with a device the kernel refuses, also to commands that join it, whatever its file says.
+// The kernel enforces device permissions regardless of file modes, also for exec commands.
 func TestDevicePermissions(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
-	const device = "/dev/loop-control" // to which nobody writes, and of which nobody reads
+	const device = "/dev/loop-control" // safe: it supports neither read nor write
 	if _, err := os.Stat(device); err != nil || h.cgroups() == nil || h.cgroups().unified == "" {
 		t.Skip("optional: no such device, or no unified control groups: ", err)
 	}

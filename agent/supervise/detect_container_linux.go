@@ -10,8 +10,10 @@ import (
 	"strconv"
 )
 
-// Confined says what a process is in and this one is not: a task, a container, or a namespace of its own; "" if it is in none. Who is
-// root in there is not root here. supervisor is the PID of this process's, 0 if it has none. The error says that it cannot be told.
+// Confined reports whether process pid is in a task, a container or a separate namespace that this
+// process is not in, where root must not be trusted as the host's root. It returns a description,
+// or "" if not. supervisor is the PID of this process's supervisor, or 0. An error means that this
+// cannot be determined.
 func Confined(pid, supervisor int) (string, error) {
 	self := os.Getpid()
 	there, err := readCgroupFile(pid)
@@ -44,10 +46,11 @@ func readCgroupFile(pid int) ([]byte, error) { return os.ReadFile(procFile(pid, 
 
 func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
-// taskCgroupPattern is the name of a supervisor's control group, and what is in it.
+// taskCgroupPattern matches a supervisor's parent cgroup and captures the child's name.
 var taskCgroupPattern = regexp.MustCompile(`/cluster-[0-9a-f]{12}/([^/\n]+)`)
 
-// taskFromCgroups is the innermost task whose control group is among those that a process is in, whoever supervises it; "" if there is none.
+// taskFromCgroups returns the innermost task cgroup, of any supervisor, in the content of
+// /proc/PID/cgroup, or "".
 func taskFromCgroups(groups []byte) string {
 	task := ""
 	for _, found := range taskCgroupPattern.FindAllSubmatch(groups, -1) {
@@ -58,8 +61,9 @@ func taskFromCgroups(groups []byte) string {
 	return task
 }
 
-// taskFromAncestry is the task that a process or one that it comes from was started as, "" if there is none. Orphans are the supervisor's:
-// whoever comes from it, but not from its agent self, is some task's.
+// taskFromAncestry returns the task that the process or one of its ancestors was started as, or "".
+// The supervisor adopts orphans, so any of its descendants that does not descend from the agent,
+// self, belongs to some task.
 func taskFromAncestry(pid, self, supervisor int) string {
 	own := false
 	for pid > 0 {
@@ -79,7 +83,8 @@ func taskFromAncestry(pid, self, supervisor int) string {
 	return ""
 }
 
-// pidNamespace tells apart the PID namespaces of processes that can be seen from here: how deep they are below ours.
+// pidNamespace identifies a process's PID namespace by its nesting depth, which is enough to tell
+// it from this process's.
 func pidNamespace(pid int) (string, error) {
 	text, err := os.ReadFile(procFile(pid, "status"))
 	if err != nil {
@@ -90,7 +95,8 @@ func pidNamespace(pid int) (string, error) {
 	return strconv.Itoa(len(bytes.Fields(line))), nil
 }
 
-// userNamespace is the user namespace of a process. Who may not look into the process sees at least which users it has.
+// userNamespace identifies a process's user namespace. Without permission to read that, it compares
+// UID maps.
 func userNamespace(pid int) (string, error) {
 	name, err := os.Readlink(procFile(pid, "ns/user"))
 	switch {
@@ -104,7 +110,7 @@ func userNamespace(pid int) (string, error) {
 		}
 		return os.Readlink("/proc/self/ns/user")
 	case errors.Is(err, fs.ErrNotExist):
-		_, err = os.Stat(procFile(pid, "")) // a kernel without them, if the process is there
+		_, err = os.Stat(procFile(pid, "")) // if the process exists, the kernel has no user namespaces
 		return "", err
 	}
 	return name, err

@@ -15,17 +15,17 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// deviceRule is a device, and what nobody in a group may do with it.
+// deviceRule denies certain kinds of access to a device.
 type deviceRule struct{ kind, major, minor, denied uint32 }
 
-// As the kernel numbers kinds of devices and what is done with them.
+// These are the kernel's BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_* values.
 const (
 	blockDevice, characterDevice         = 1, 2
 	accessMknod, accessRead, accessWrite = 1, 2, 4
 )
 
-// restrictDevices keeps what is in the group from what its box may not do with its devices, whoever owns their files. The group has that as long as it is there, with all groups
-// below it.
+// restrictDevices enforces a container's device permissions, regardless of who owns the device
+// files. The filter lasts as long as the cgroup, and also applies to its children.
 func (g *cgroupGroup) restrictDevices(box *container.Box) error {
 	if box == nil {
 		return nil
@@ -51,7 +51,7 @@ func (g *cgroupGroup) restrictDevices(box *container.Box) error {
 	return nil
 }
 
-// deviceRules are those of a device, or of all in a folder.
+// deviceRules returns the deny rules for a device, or for all devices in a directory.
 func deviceRules(d container.Device) (all []deviceRule, err error) {
 	access := uint32(0)
 	for letter, bit := range map[string]uint32{"r": accessRead, "w": accessWrite, "m": accessMknod} {
@@ -63,7 +63,7 @@ func deviceRules(d container.Device) (all []deviceRule, err error) {
 		return nil, nil
 	}
 	source, err := filepath.EvalSymlinks(d.Source)
-	if errors.Is(err, fs.ErrNotExist) { // which whoever makes the box says better
+	if errors.Is(err, fs.ErrNotExist) { // container setup reports this with a better message
 		return nil, nil
 	}
 	if err == nil {
@@ -85,26 +85,28 @@ func deviceRules(d container.Device) (all []deviceRule, err error) {
 	return all, nil
 }
 
-// isDefaultDevice reports whether every container has the device, as /dev/null: with an engine too nothing said of it takes that away.
+// isDefaultDevice reports whether every container has the device, such as /dev/null. As in Docker,
+// these cannot be restricted.
 func isDefaultDevice(st unix.Stat_t) bool {
 	const memory = 1
 	number := uint64(st.Rdev)
 	return st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(number) == memory && slices.Contains([]uint32{3, 5, 7, 8, 9}, unix.Minor(number))
 }
 
-// bpfInstruction is one of the kernel's machine for small programs.
+// bpfInstruction is an eBPF instruction.
 type bpfInstruction struct {
 	code      uint8
-	registers uint8 // the target's number, and the source's times 16
+	registers uint8 // destination in the low four bits, source in the high four
 	jump      int16
 	value     int32
 }
 
-// deviceFilter is a program that says 0 to what is denied, and 1 to all else. The kernel gives it the place of three numbers: kind and access, major, minor.
+// deviceFilter returns an eBPF program that returns 0 for denied accesses and 1 for all others. Its
+// argument points to three numbers: type and access, major, and minor.
 func deviceFilter(rules []deviceRule) []bpfInstruction {
 	const (
 		load    = unix.BPF_LDX | unix.BPF_MEM | unix.BPF_W
-		move    = 0x07 | 0xb0 // of 64 bits
+		move    = 0x07 | 0xb0 // 64-bit
 		copied  = move | unix.BPF_X
 		and     = 0x07 | unix.BPF_AND
 		shift   = 0x07 | unix.BPF_RSH
@@ -129,10 +131,12 @@ func deviceFilter(rules []deviceRule) []bpfInstruction {
 	return append(all, bpfInstruction{move, result, 0, 1}, bpfInstruction{exit, 0, 0, 0})
 }
 
-// bpfLicense is what the kernel wants to hear of the program. It is not on a stack, which may move while the kernel is given its address.
+// bpfLicense is the license string that the kernel requires. It is global because a stack may move
+// while the kernel has its address.
 var bpfLicense = []byte("GPL\x00")
 
-// attachDeviceFilter has the kernel ask the program whenever something in the group opens or makes a device.
+// attachDeviceFilter attaches the program to a cgroup. The kernel runs it whenever a process there
+// opens or creates a device.
 func attachDeviceFilter(group string, program []bpfInstruction) error {
 	attr := struct {
 		kind, count           uint32

@@ -12,20 +12,26 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// Errand is a command that runs in a task, for as long as somebody waits for it.
+// Errand is a command to execute inside a running task. It runs only as long as its caller waits
+// for it.
 type Errand struct {
-	// Spec says what to run, in the task that has its ID. The limits are the task's, and the output goes nowhere but to the streams.
+	// Spec describes the command; its ID names the task. The task's limits apply, and output goes
+	// only to the streams below.
 	Spec Spec
-	// Stdin is closed when the command has ended, which must end a Read going on; nil is no input.
+	// Stdin is closed when the command exits, which must interrupt a pending Read. Nil means no
+	// input.
 	Stdin io.ReadCloser
-	// Stdout and Stderr get the output; nil throws it away. Once the context has ended a Write must return.
+	// Stdout and Stderr receive the output; nil discards it. Write must return once the context is
+	// done.
 	Stdout, Stderr io.Writer
-	// Terminal gives the command a terminal, of the sizes that come, whose output is Stdout's; nil: it has none.
+	// Terminal, if not nil, gives the command a terminal and delivers its sizes. All output then
+	// goes to Stdout.
 	Terminal <-chan cluster.TerminalSize
 }
 
-// Run runs a command in a running task and returns when nothing is left of what it started and its output is written. It ends with ctx,
-// with the task, with this process and with the supervisor. The error is ErrUnknownTask or ErrEnded when the task does not run.
+// Run executes a command in a running task, and returns when it and its descendants have exited and
+// its output is written. The command is killed when ctx is done, or when the task, this process or
+// the supervisor exits. The error is ErrUnknownTask or [ErrEnded] if the task is not running.
 func (c *Client) Run(ctx context.Context, e Errand) (Exit, error) {
 	pid := 0
 	if e.Terminal != nil {
@@ -47,13 +53,13 @@ func (c *Client) Run(ctx context.Context, e Errand) (Exit, error) {
 		delete(c.execs, id)
 		c.mu.Unlock()
 	}()
-	// Without ctx: whether it has begun must be known, for it to be ended.
+	// Ignore cancellation here: the command can be killed only once it is known to have started.
 	_, err = c.call(context.WithoutCancel(ctx), request{Verb: verbExec, Spec: &e.Spec, ExecID: id, Files: s.paths(e.Terminal != nil), Terminal: e.Terminal != nil})
 	s.closeChildEnds()
 	if err != nil {
 		return Exit{}, err
 	}
-	defer context.AfterFunc(ctx, s.closeParentEnds)() // somebody else may have been given the command's ends
+	defer context.AfterFunc(ctx, s.closeParentEnds)() // the command may have passed its descriptors to another process
 	s.startCopying(e)
 	if e.Terminal != nil {
 		stop := make(chan struct{})
@@ -81,9 +87,9 @@ func (c *Client) Run(ctx context.Context, e Errand) (Exit, error) {
 	return exit, nil
 }
 
-// mainPID is a task's main process, or 0: then its terminal is one of the machine's.
+// mainPID returns the PID of a task's main process, or 0, in which case a host terminal is used.
 func (c *Client) mainPID(ctx context.Context, id string) int {
-	all, _ := c.List(ctx) // the command's start says what is wrong
+	all, _ := c.List(ctx) // the exec request reports any error
 	i := slices.IndexFunc(all, func(s Status) bool { return s.ID == id && s.Exit == nil })
 	if i < 0 {
 		return 0
@@ -91,9 +97,9 @@ func (c *Client) mainPID(ctx context.Context, id string) int {
 	return all[i].PID
 }
 
-// execStreams are the pipes between a command and whoever waits for it.
+// execStreams holds the pipes or the terminal between a command and its caller.
 type execStreams struct {
-	child, parent [3]*os.File // nil where there is nothing to move
+	child, parent [3]*os.File // nil for unused streams
 	stdin         io.Closer
 	in, out       sync.WaitGroup
 }
@@ -107,7 +113,7 @@ func openExecStreams(e Errand, pid int) (s *execStreams, err error) {
 		if s.parent[0], s.child[0], err = openTerminal(pid); err != nil {
 			return nil, err
 		}
-		select { // the command may ask at once
+		select { // the command may query the size immediately
 		case size := <-e.Terminal:
 			resizeTerminal(s.parent[0], size)
 		default:
@@ -130,7 +136,7 @@ func openExecStreams(e Errand, pid int) (s *execStreams, err error) {
 	return s, nil
 }
 
-// paths are where the supervisor finds the command's ends.
+// paths returns the paths at which the supervisor can open the child's ends.
 func (s *execStreams) paths(terminal bool) (all [3]string) {
 	for i, f := range s.child {
 		all[i] = os.DevNull
@@ -152,10 +158,10 @@ func (s *execStreams) closeChildEnds() {
 	}
 }
 
-// ctrlD is what somebody types who has nothing more to say.
+// ctrlD signals the end of input on a terminal.
 const ctrlD = 4
 
-// startCopying moves what is read and written until either side has ended.
+// startCopying copies each stream in the background until either side closes it.
 func (s *execStreams) startCopying(e Errand) {
 	if e.Terminal != nil {
 		if e.Stdin != nil {
@@ -165,12 +171,12 @@ func (s *execStreams) startCopying(e Errand) {
 				}
 			})
 		}
-		s.out.Go(func() { io.Copy(cmp.Or(e.Stdout, io.Discard), s.parent[0]) }) // which ends with an error when nobody has the terminal any more
+		s.out.Go(func() { io.Copy(cmp.Or(e.Stdout, io.Discard), s.parent[0]) }) // fails once the terminal's other side is closed
 		return
 	}
 	if e.Stdin != nil {
 		s.in.Go(func() {
-			io.Copy(s.parent[0], e.Stdin) // whoever stopped reading wants no more
+			io.Copy(s.parent[0], e.Stdin) // an error means that the command stopped reading
 			s.parent[0].Close()
 		})
 	}
@@ -178,13 +184,13 @@ func (s *execStreams) startCopying(e Errand) {
 		if w != nil {
 			s.out.Go(func() {
 				io.Copy(w, s.parent[i+1])
-				s.parent[i+1].Close() // the command hears of a write that failed
+				s.parent[i+1].Close() // passes a write error on to the command
 			})
 		}
 	}
 }
 
-// close ends all that is still moved.
+// close stops all copying and waits for it.
 func (s *execStreams) close() {
 	s.closeChildEnds()
 	if s.stdin != nil {
@@ -195,7 +201,7 @@ func (s *execStreams) close() {
 	s.out.Wait()
 }
 
-// forwardResizes gives the terminal the sizes that come.
+// forwardResizes applies terminal size changes until stop is closed.
 func (s *execStreams) forwardResizes(sizes <-chan cluster.TerminalSize, stop <-chan struct{}) {
 	for {
 		select {

@@ -19,11 +19,11 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// execCheck is what decides, beside the program itself, whether the kernel runs it for a task.
+// execCheck diagnoses why the kernel cannot execute a task's command.
 type execCheck struct {
 	dir    string              // the working directory, absolute
-	user   string              // as the task names it
-	cred   *syscall.Credential // whom that is
+	user   string              // as written in the task
+	cred   *syscall.Credential // the resolved user
 	binfmt binfmtTable
 	view   container.View
 }
@@ -32,13 +32,13 @@ func newExecCheck(spec Spec, cred *syscall.Credential) execCheck {
 	return execCheck{spec.Dir, spec.User, cred, readBinfmt(binfmtDir), spec.view()}
 }
 
-// explainFailure says why the kernel did not run a program.
+// explainFailure turns a spawn error into one that gives the cause.
 func (c execCheck) explainFailure(path string, err error) error {
 	if _, ok := errors.AsType[*namespaceError](err); ok || c.view.Box != nil {
 		return containerError(err)
 	}
 	if errors.Is(err, syscall.ENOEXEC) {
-		c.binfmt = binfmtTable{complete: true} // nobody took it
+		c.binfmt = binfmtTable{complete: true} // so no binfmt entry matched
 	}
 	problem := c.findProblem(path)
 	if problem == nil && errors.Is(err, syscall.ENOEXEC) {
@@ -50,12 +50,12 @@ func (c execCheck) explainFailure(path string, err error) error {
 	return c.wrapProblem(path, problem)
 }
 
-// wrapProblem is the error of a start for an obstacle.
+// wrapProblem returns the start error for a diagnosed problem.
 func (c execCheck) wrapProblem(path string, problem error) error {
 	return &unrunnableError{fmt.Errorf("run %q: %w", c.abs(path), problem)}
 }
 
-// unrunnableError is ErrUnrunnable and says why.
+// unrunnableError matches ErrUnrunnable and gives the reason.
 type unrunnableError struct{ error }
 
 func (e *unrunnableError) Is(target error) bool { return target == ErrUnrunnable }
@@ -63,12 +63,12 @@ func (e *unrunnableError) Unwrap() error        { return errors.Unwrap(e.error) 
 
 var errNotExecutable = errors.New("not a valid executable for this host; a script needs a shebang line such as #!/bin/sh")
 
-// findProblem is what certainly keeps the program from running, nil if nothing is known to.
+// findProblem returns what certainly prevents the command from running, or nil.
 func (c execCheck) findProblem(path string) error {
 	if c.isHostPath(c.dir) && isExecDenied(c.cred, c.dir) {
 		return fmt.Errorf("%s cannot access the working directory %s: run chmod a+x on %s, or set another `user` for the task", c.describeUser(), c.dir, c.firstInaccessibleDir(c.dir))
 	}
-	return c.checkFile(path, 4) // the kernel follows a few interpreters that are scripts themselves
+	return c.checkFile(path, 4) // the kernel follows a few levels of script interpreters
 }
 
 func (c execCheck) checkFile(path string, scripts int) error {
@@ -91,7 +91,7 @@ func (c execCheck) checkFile(path string, scripts int) error {
 		return nil
 	}
 	defer file.Close()
-	start := make([]byte, 256) // as much as the kernel looks at
+	start := make([]byte, 256) // as much as the kernel reads
 	n, err := file.ReadAt(start, 0)
 	if err != nil && err != io.EOF || c.binfmt.handles(path, start) {
 		return nil
@@ -121,7 +121,7 @@ func (c execCheck) checkFile(path string, scripts int) error {
 	return nil
 }
 
-// nonExecutableFormats are taken for programs now and then.
+// nonExecutableFormats lists formats that are often mistaken for Linux executables.
 var nonExecutableFormats = []struct{ start, is string }{
 	{"\xcf\xfa\xed\xfe", "it is a macOS binary: use the build for linux/" + runtime.GOARCH},
 	{"MZ", "it is a Windows binary: use the build for linux/" + runtime.GOARCH},
@@ -129,7 +129,7 @@ var nonExecutableFormats = []struct{ start, is string }{
 	{"PK\x03\x04", "it is an archive: unpack it first"},
 }
 
-// checkScript judges a script by what follows "#!" in it.
+// checkScript checks a script's interpreter. start is the text after "#!".
 func (c execCheck) checkScript(start string, scripts int) error {
 	line, _, whole := strings.Cut(start, "\n")
 	fields := strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == '\t' || r == 0 })
@@ -148,8 +148,8 @@ func (c execCheck) checkScript(start string, scripts int) error {
 	return nil
 }
 
-// architectures are the kinds of machine that are judged, by the names that Go and ${attr.cpu.arch} have for them. A machine may run
-// programs of its own family.
+// architectures lists the known architectures, with their names in Go and ${attr.cpu.arch}. A host
+// may be able to run binaries of its own family.
 var architectures = map[elf.Machine]struct{ name, family string }{
 	elf.EM_386:       {"386", "x86"},
 	elf.EM_X86_64:    {"amd64", "x86"},
@@ -168,7 +168,7 @@ func (c execCheck) checkELF(machine elf.Machine, loader string) error {
 		}
 	}
 	if target.name == "" || own.name == "" || target != own && !c.binfmt.complete {
-		return nil // an emulator may run it, with a loader of its own
+		return nil // an emulator may run it, with its own loader
 	}
 	if target.family != own.family {
 		return fmt.Errorf("it is built for %s, but this host is %s: use the build for %[2]s, or constrain the task to nodes where ${attr.cpu.arch} is %[1]s", target.name, own.name)
@@ -182,7 +182,8 @@ func (c execCheck) checkELF(machine elf.Machine, loader string) error {
 	return nil
 }
 
-// readELF finds the machine that a program is for, and what loads it and its libraries, "" if nothing does. elf.NewFile would read all else too, by 0.1 MB of our own program.
+// readELF returns a binary's architecture and its dynamic loader, or "" if it has none. It avoids
+// elf.NewFile, which would add 0.1 MB to this binary.
 func readELF(file io.ReaderAt) (machine elf.Machine, loader string, err error) {
 	ident := make([]byte, elf.EI_NIDENT)
 	if _, err := file.ReadAt(ident, 0); err != nil {
@@ -223,7 +224,7 @@ func readELF(file io.ReaderAt) (machine elf.Machine, loader string, err error) {
 	return elf.Machine(head.Machine), "", err
 }
 
-// checkPermission says what keeps the task's user from running the file, nil if nothing certainly does.
+// checkPermission returns what certainly prevents the task's user from executing the file, or nil.
 func (c execCheck) checkPermission(path string) error {
 	if !isExecDenied(c.cred, path) {
 		return nil
@@ -241,7 +242,8 @@ func (c execCheck) checkPermission(path string) error {
 	return fmt.Errorf("%s may not execute it: run chmod a+rx on it, or set another `user` for the task", c.describeUser())
 }
 
-// firstInaccessibleDir is the first directory on the way to the path that the task's user may not enter, else the path itself.
+// firstInaccessibleDir returns the first ancestor of path that the task's user may not enter, or
+// else path.
 func (c execCheck) firstInaccessibleDir(path string) string {
 	target, _ := filepath.EvalSymlinks(path)
 	for _, candidate := range []string{path, target} {
@@ -254,7 +256,8 @@ func (c execCheck) firstInaccessibleDir(path string) string {
 	return path
 }
 
-// isHostPath reports whether the task sees the machine's own file at a path. Who may enter the folders around a volume on the machine says nothing of who may use its mount.
+// isHostPath reports whether the task sees the host's own file at path. The permissions of a
+// volume's parent directories on the host do not apply to its mount.
 func (c execCheck) isHostPath(path string) bool { return c.view.Place(path) == filepath.Clean(path) }
 
 func (c execCheck) describeUser() string {

@@ -1,3 +1,5 @@
+// This file implements the supervisor's side of exec commands.
+
 package supervise
 
 import (
@@ -15,20 +17,22 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// execEnv is in the environment of every command that runs in a task for somebody, beside MarkerEnv: where there are no cgroups it tells
-// what the command started from what is the task's.
+// execEnv is set, in addition to MarkerEnv, for every exec command. Without cgroups it
+// distinguishes the command's processes from the task's.
 const execEnv = "CLUSTER_ERRAND"
 
-// execCgroupPrefix begins the names of their cgroups, which are below the task's.
+// execCgroupPrefix starts the names of exec cgroups, which are children of the task's cgroup.
 const execCgroupPrefix = "errand-"
 
-// execProc is a command in a task. It has no record: it ends with the agent that wants it.
+// execProc is an exec command in a task. It is not journaled, because it ends with the agent that
+// requested it.
 type execProc struct {
 	tree   processTree
-	cgroup *cgroupGroup // of its own, in that of the task; nil without cgroups
+	cgroup *cgroupGroup // a child of the task's cgroup; nil without cgroups
 }
 
-// startExec begins a command in a running task, for the agent of the session. Its exit is sent when nothing of it is left.
+// startExec starts a command in a running task for the session's agent. Its exit is sent once all
+// its processes are gone.
 func (s *supervisor) startExec(x *session, q request) error {
 	if q.Spec == nil { // see session.serve
 		return errors.New("the supervisor was upgraded in the meantime: run the command again")
@@ -49,8 +53,8 @@ func (s *supervisor) startExec(x *session, q request) error {
 	if err := s.fence.checkTask(spec.ID); err != nil {
 		return err
 	}
-	// Until the fork nobody may kill what is in the task's groups: in old hierarchies the forking thread is. And a task that ends meanwhile
-	// ends our command.
+	// Until the fork, nothing may kill the task's cgroups, because in v1 the forking thread is in
+	// them. A task that exits in the meantime then also kills the command.
 	of := s.processTree(t)
 	of.forkMu.Lock()
 	defer of.forkMu.Unlock()
@@ -126,7 +130,7 @@ func (s *supervisor) startExec(x *session, q request) error {
 	return nil
 }
 
-// openExecFiles opens a command's three descriptors where the agent has them.
+// openExecFiles opens a command's stdin, stdout and stderr at the agent's paths.
 func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]uintptr, error) {
 	var files []uintptr
 	for i, path := range paths {
@@ -137,7 +141,7 @@ func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]
 		if terminal {
 			mode = unix.O_RDWR
 		}
-		// An agent that is gone must not keep us waiting for the other end.
+		// Do not block waiting for the other end if the agent is gone.
 		fd, err := unix.Open(path, mode|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return files, fmt.Errorf("open stream %d: %w", i, err)
@@ -146,7 +150,7 @@ func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]
 		if err := unix.SetNonblock(fd, false); err != nil {
 			return files, fmt.Errorf("open stream %d: %w", i, err)
 		}
-		if cred != nil && path != os.DevNull { // it may open /dev/stdout
+		if cred != nil && path != os.DevNull { // so that it can open /dev/stdout
 			if err := unix.Fchown(fd, int(cred.Uid), int(cred.Gid)); err != nil {
 				return files, fmt.Errorf("attach stream %d: %w", i, err)
 			}
@@ -155,7 +159,7 @@ func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]
 	return files, nil
 }
 
-// onExecExit ends what the command left behind, and tells the agent.
+// onExecExit kills the command's remaining processes and reports the exit to the agent.
 func (s *supervisor) onExecExit(x *session, id uint64, e *execProc, exit Exit) {
 	for s.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
@@ -174,19 +178,19 @@ func (s *supervisor) onExecExit(x *session, id uint64, e *execProc, exit Exit) {
 	x.send(reply{ExecID: id, Exit: &exit})
 }
 
-// removeExecCgroup removes the command's cgroup.
 func (s *supervisor) removeExecCgroup(e *execProc) {
 	if e.cgroup == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, time.Second)
 	defer cancel()
-	if err := e.cgroup.remove(ctx); err != nil && s.ctx.Err() == nil { // it goes with the task's
+	if err := e.cgroup.remove(ctx); err != nil && s.ctx.Err() == nil { // it is removed later with the task's cgroup
 		s.log.Debug("cannot remove the cgroup of an exec command", "task", e.tree.id, "err", err)
 	}
 }
 
-// cancelExec kills a command of the session's agent. Of one that has ended, or that an exec has forgotten, the agent hears an end again: it may wait for none other.
+// cancelExec kills a command of the session's agent. For a command that has exited or was lost in a
+// re-exec, it sends an exit again, because the agent is waiting for one.
 func (s *supervisor) cancelExec(x *session, id uint64) error {
 	s.mu.Lock()
 	e := x.execs[id]
@@ -200,7 +204,7 @@ func (s *supervisor) cancelExec(x *session, id uint64) error {
 	return e.tree.kill(ctx)
 }
 
-// cancelAllExecs kills all commands of an agent that is gone.
+// cancelAllExecs kills all commands of an agent that has disconnected.
 func (s *supervisor) cancelAllExecs(x *session) {
 	s.mu.Lock()
 	x.closed = true
@@ -216,8 +220,9 @@ func (s *supervisor) cancelAllExecs(x *session) {
 	}
 }
 
-// killStaleExecs kills the commands that the supervisor before this one left in a running task: nobody waits for them. Without cgroups they
-// are not told from the task's own processes, and end with it.
+// killStaleExecs kills the commands that the previous supervisor left in a running task, since no
+// caller waits for them. Without cgroups they cannot be told from the task's processes, and end
+// with the task.
 func (s *supervisor) killStaleExecs(t *task) {
 	of := s.processTree(t)
 	if of.cgroup == nil {

@@ -16,7 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// startExec runs a shell script in the task, for the house's agent, and returns the PID of something that it started in a session of its own.
+// startExec runs a shell script in the task, and returns the PID of a process that it started in a
+// new session.
 func (h *harness) startExec(task string, number uint64) int {
 	h.t.Helper()
 	file := filepath.Join(h.logs, "errand-"+strconv.FormatUint(number, 10))
@@ -35,7 +36,8 @@ func (h *harness) startExec(task string, number uint64) int {
 	return pid
 }
 
-// TestExecEndsWithAgent: with their agent, and with their supervisor once there is another. The task goes on.
+// Exec commands are killed when their agent exits, and by the next supervisor after a crash. The
+// task keeps running.
 func TestExecEndsWithAgent(t *testing.T) {
 	for name, change := range map[string]func(*harness){"root": func(*harness) {}, "nobody": asNobody} {
 		t.Run(name, func(t *testing.T) {
@@ -75,7 +77,7 @@ func TestExecEndsWithAgent(t *testing.T) {
 	}
 }
 
-// TestUpgradeDuringExec: the agent before it must not wait for an end of which nobody will tell it.
+// The old agent must not wait for an exit that will never be reported.
 func TestUpgradeDuringExec(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *harness) {
 		h.start(h.sh("web", "exec sleep 1000"))
@@ -99,7 +101,7 @@ func TestUpgradeDuringExec(t *testing.T) {
 	})
 }
 
-// TestReexecBeforeExecStarts has one supervisor go on with the connection of another, which has not answered yet.
+// A supervisor takes over the connection of another that has not yet replied to an exec request.
 func TestReexecBeforeExecStarts(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

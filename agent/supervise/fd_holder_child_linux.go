@@ -12,30 +12,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// holderParams are all that a keeper knows. They live in a page of their own that is no part of Go's
-// memory, as the keeper gives that back.
+// holderParams is all the state of the descriptor holder. It is mapped outside Go's memory, which
+// the holder unmaps.
 type holderParams struct {
-	supervisorPoll unix.PollFd // the supervisor
+	supervisorPoll unix.PollFd
 	timeout        unix.Timespec
-	pipeDev        deviceID // where pipes without a name are
-	pidfdDev       deviceID // where pidfds are
-	maxFD          uintptr  // no descriptor is this high
-	pageSize       uintptr  // size of a page
+	pipeDev        deviceID // device of anonymous pipes
+	pidfdDev       deviceID // device of pidfds
+	maxFD          uintptr  // upper bound of descriptor numbers
+	pageSize       uintptr
 	name           [16]byte
-	emptyPath      [8]byte // a path
+	emptyPath      [8]byte
 	sigmask        [1]uint64
-	sigaction      [64]byte // the kernel's sigaction, all zero: default
+	sigaction      [64]byte // all zero: the default action
 	statBuf        unix.Statx_t
 	numRegions     int
-	regions        [128]struct{ low, high uintptr } // memory to give back
+	regions        [128]struct{ low, high uintptr } // memory to unmap
 }
 
 type deviceID struct{ major, minor uint32 }
 
-// The number of the file by which terminals are made, and that reads what is printed there.
+// This is the device number of /dev/ptmx, which terminal masters have.
 const ptmxMajor, ptmxMinor = 5, 2
 
-// startHolder starts a keeper of this process's descriptors. ended is as in birth.
+// startHolder forks a holder of this process's descriptors. ended is like spawnAttr.onExit.
 func (r *reaper) startHolder(ended func(Exit)) (pid int, start uint64, err error) {
 	memory, err := unix.Mmap(-1, 0, int(unsafe.Sizeof(holderParams{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS)
 	if err != nil {
@@ -57,7 +57,7 @@ func (r *reaper) startHolder(ended func(Exit)) (pid int, start uint64, err error
 			return
 		}
 		o.findUnneededMemory(maps)
-		var all, old unix.Sigset_t // a signal would enter Go's handlers in the child
+		var all, old unix.Sigset_t // in the child, a signal would enter Go's handlers
 		for i := range all.Val {
 			all.Val[i]--
 		}
@@ -87,7 +87,7 @@ func readMaps() (string, error) {
 	return string(b), err
 }
 
-// init fills in all but the memory. self is a pidfd of the supervisor.
+// init sets all fields except the memory regions. self is the supervisor's pidfd.
 func (p *holderParams) init(self int) error {
 	p.supervisorPoll = unix.PollFd{Fd: int32(self), Events: unix.POLLIN}
 	p.timeout = unix.NsecToTimespec(holderTimeout.Nanoseconds())
@@ -109,7 +109,7 @@ func (p *holderParams) init(self int) error {
 	if p.pipeDev, err = deviceOf(pipe[0]); err != nil {
 		return err
 	}
-	if pidfdInode(self) != 0 { // else a pidfd remembers nothing
+	if pidfdInode(self) != 0 { // older pidfds keep no exit status
 		p.pidfdDev, err = deviceOf(self)
 	}
 	return err
@@ -121,9 +121,9 @@ func deviceOf(fd int) (deviceID, error) {
 	return deviceID{st.Dev_major, st.Dev_minor}, err
 }
 
-// findUnneededMemory notes down the memory that the keeper has no use for: all that could ever differ from the
-// program's file but the stack that the kernel made, where arguments and environment are. Beside a
-// C library nothing is noted: the kernel may write into its memory at any time (rseq).
+// findUnneededMemory lists the regions for the holder to unmap: all private writable mappings
+// except the initial stack, which has the arguments and environment. If a C library is loaded it
+// lists none, because the kernel may write to that library's memory at any time (rseq).
 func (p *holderParams) findUnneededMemory(maps string) {
 	p.numRegions = 0
 	program := ""
@@ -147,7 +147,7 @@ func (p *holderParams) findUnneededMemory(maps string) {
 	}
 }
 
-// parseAddressRange reads "7f00-7f80".
+// parseAddressRange parses "7f00-7f80".
 func parseAddressRange(text string) (low, high uintptr) {
 	first, second, _ := strings.Cut(text, "-")
 	l, _ := strconv.ParseUint(first, 16, 64)
@@ -155,8 +155,8 @@ func parseAddressRange(text string) (low, high uintptr) {
 	return uintptr(l), uintptr(h)
 }
 
-// argvMemory is where the command line behind the program's name is in memory, nil if it is not where the
-// kernel put it.
+// argvMemory returns the memory of the arguments after argv[0], or nil if they are not where the
+// kernel put them.
 func argvMemory(maps string) []byte {
 	var low, high uintptr
 	for line := range strings.Lines(maps) {
@@ -181,8 +181,8 @@ func argvMemory(maps string) []byte {
 	return unsafe.Slice(begin, size)
 }
 
-// forkHolder returns in the parent only. From here on everything must do without the runtime: no
-// stack that grows, no allocation, no signal, and in the end no heap.
+// forkHolder returns only in the parent. The child must do without the Go runtime: no stack growth,
+// no allocation, no signals and finally no heap.
 //
 //go:norace
 //go:nosplit
@@ -203,7 +203,7 @@ func forkHolder(o *holderParams, title []byte) (pid uintptr, errno syscall.Errno
 	syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(unix.SIGTERM), uintptr(unsafe.Pointer(&o.sigaction)), 0, 8, 0, 0)
 	syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, uintptr(unix.SIG_SETMASK), uintptr(unsafe.Pointer(&o.sigmask)), 0, 8, 0, 0)
 	unmapExceptStack(o)
-	// The supervisor, then whoever is next, or time.
+	// Wait for the supervisor to exit, and then for the next one or the timeout.
 	for {
 		n, _, _ := syscall.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&o.supervisorPoll)), 1, 0, 0, 8, 0)
 		if n == 1 {
@@ -217,7 +217,7 @@ func forkHolder(o *holderParams, title []byte) (pid uintptr, errno syscall.Errno
 	}
 }
 
-// unmapExceptStack gives back the memory of the orders, but for the pages this stack is on.
+// unmapExceptStack unmaps the listed regions, except the pages of the current stack.
 //
 //go:norace
 //go:nosplit
@@ -240,7 +240,7 @@ func unmapExceptStack(o *holderParams) {
 	}
 }
 
-// closeUnneededFDs closes all descriptors but the tasks' pipes, terminals and processes.
+// closeUnneededFDs closes all descriptors except the tasks' pipes, terminals and pidfds.
 //
 //go:norace
 //go:nosplit

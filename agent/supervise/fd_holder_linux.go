@@ -13,29 +13,32 @@ import (
 )
 
 const (
-	// holderTimeout is how long a keeper without a supervisor waits for the next one.
+	// holderTimeout is how long an orphaned descriptor holder waits for the next supervisor.
 	holderTimeout = time.Hour
 
-	// holderRestartDelay is how soon a keeper that somebody killed is replaced.
+	// holderRestartDelay is the delay before a killed holder is replaced.
 	holderRestartDelay = time.Second
 )
 
-// fdHolder is a process that does nothing but hold what the supervisor holds: it shares the
-// supervisor's table of descriptors. When the supervisor is killed it lets go of everything except
-// the tasks' pipes, whose content is lost once nobody has them open, the other ends of their terminals,
-// without which they would be hung up, and the pidfds, behind which
-// newer kernels remember how a process ended. The next supervisor takes these over and ends it.
+// fdHolder tracks the descriptor holder, a process that only shares the supervisor's descriptor
+// table. When the supervisor is killed, the holder closes everything except:
 //
-// It is forked without an exec, runs no Go code that needs the runtime, and gives back the memory it
-// was born with: it costs some ten pages, where the same program executed anew would cost 4 MB.
+//   - the tasks' pipes, whose content is lost once nothing has them open;
+//   - their terminal masters, without which the tasks would be hung up;
+//   - their pidfds, through which newer kernels keep the exit status.
+//
+// The next supervisor takes these over and kills the holder.
+//
+// It is forked without an exec, runs no code that needs the Go runtime, and unmaps its inherited
+// memory. It costs about ten pages, where executing the binary again would cost 4 MB.
 type fdHolder struct {
 	mu     sync.Mutex
-	pid    int // 0: there is none
+	pid    int // 0 if it is not running
 	start  uint64
-	warned bool // that there cannot be one
+	warned bool // a failure to start it has been logged
 }
 
-// ensureHolder sees to it that there is a keeper.
+// ensureHolder starts the descriptor holder unless it is running.
 func (s *supervisor) ensureHolder() {
 	s.holder.mu.Lock()
 	defer s.holder.mu.Unlock()
@@ -55,7 +58,7 @@ func (s *supervisor) ensureHolder() {
 
 func (s *supervisor) holderPIDFile() string { return filepath.Join(s.config.Dir, "keeper") }
 
-// onHolderExit has another one take its place.
+// onHolderExit restarts the holder after a delay.
 func (s *supervisor) onHolderExit(e Exit) {
 	s.goTracked(func() {
 		if s.ctx.Err() == nil {
@@ -69,7 +72,7 @@ func (s *supervisor) onHolderExit(e Exit) {
 	})
 }
 
-// stopHolder is for a supervisor that leaves no task behind.
+// stopHolder kills the holder. It is for a supervisor that leaves no tasks behind.
 func (s *supervisor) stopHolder() {
 	s.holder.mu.Lock()
 	defer s.holder.mu.Unlock()
@@ -82,15 +85,15 @@ func (s *supervisor) stopHolder() {
 	os.Remove(s.holderPIDFile())
 }
 
-// recoveredFDs is what a supervisor before this one has left with its keeper.
+// recoveredFDs gives access to the descriptors in the previous supervisor's holder.
 type recoveredFDs struct {
-	pidfd  int            // the keeper's, -1 if there is none
-	pidfds map[uint64]int // number of a pidfd there, by its inode
-	// terminals are the numbers of what reads the terminals of containers, by the devices where these are.
+	pidfd  int            // of the holder; -1 if there is none
+	pidfds map[uint64]int // descriptor numbers in the holder, by inode
+	// terminals holds the descriptor numbers of containers' terminal masters, by devpts device.
 	terminals map[uint64]int
 }
 
-// openRecoveredFDs finds the keeper of the supervisor before this one, if it lives.
+// openRecoveredFDs finds the previous supervisor's holder, if it is alive.
 func (s *supervisor) openRecoveredFDs() recoveredFDs {
 	e := recoveredFDs{pidfd: -1}
 	b, err := os.ReadFile(s.holderPIDFile())
@@ -108,7 +111,7 @@ func (s *supervisor) openRecoveredFDs() recoveredFDs {
 	}
 	e.pidfds, e.terminals = map[uint64]int{}, map[uint64]int{}
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
-	entries, _ := os.ReadDir(dir) // not permitted: nothing to learn
+	entries, _ := os.ReadDir(dir) // without permission, nothing is recovered
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
 		link, _ := os.Readlink(path)
@@ -125,7 +128,7 @@ func (s *supervisor) openRecoveredFDs() recoveredFDs {
 	return e
 }
 
-// takePidfd returns a descriptor of a process that has ended, known by its pidfd's inode, or -1.
+// takePidfd returns a copy of the holder's pidfd with this inode, or -1.
 func (r recoveredFDs) takePidfd(inode uint64) int {
 	fd, ok := r.pidfds[inode]
 	if !ok || inode == 0 {
@@ -142,7 +145,7 @@ func (r recoveredFDs) takePidfd(inode uint64) int {
 	return fd
 }
 
-// takeTerminal returns what reads a task's terminal, or -1: then the kernel has hung it up.
+// takeTerminal returns a copy of a task's terminal master, or -1 if the kernel has hung it up.
 func (r recoveredFDs) takeTerminal(device uint64) int {
 	fd, ok := r.terminals[device]
 	if !ok || device == 0 {
@@ -154,7 +157,7 @@ func (r recoveredFDs) takeTerminal(device uint64) int {
 	return -1
 }
 
-// close ends that keeper: all it had is in our hands.
+// close kills the old holder, once its descriptors have been taken over.
 func (r recoveredFDs) close() {
 	if r.pidfd >= 0 {
 		unix.PidfdSendSignal(r.pidfd, unix.SIGKILL, nil, 0)
@@ -162,8 +165,8 @@ func (r recoveredFDs) close() {
 	}
 }
 
-// pidfdInode identifies a process for as long as the machine runs. It is 0 before Linux 6.9, where
-// pidfds have no inodes of their own.
+// pidfdInode returns an ID of the process that is unique until reboot. It is 0 before Linux 6.9,
+// where pidfds have no distinct inodes.
 func pidfdInode(fd int) uint64 {
 	var fs unix.Statfs_t
 	var st unix.Stat_t

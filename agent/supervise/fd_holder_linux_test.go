@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// crashBoth kills supervisor and agent, as near to the same moment as can be.
+// crashBoth kills the supervisor and the agent, as simultaneously as possible.
 func (h *harness) crashBoth() {
 	h.t.Helper()
 	agent := h.agentPID()
@@ -19,7 +19,7 @@ func (h *harness) crashBoth() {
 	h.eventually("the agent's end", func() bool { return !isAlive(agent) })
 }
 
-// holderPID is the keeper's, 0 if none is on record.
+// holderPID returns the descriptor holder's PID, or 0 if none is recorded.
 func (h *harness) holderPID() int {
 	b, _ := os.ReadFile(filepath.Join(h.rc.Dir, "keeper"))
 	pid, _, _ := strings.Cut(string(b), " ")
@@ -27,8 +27,8 @@ func (h *harness) holderPID() int {
 	return int(n)
 }
 
-// A task that ends while neither supervisor nor agent is there loses neither its last words nor,
-// where the kernel remembers it, how it ended.
+// A task that exits without a supervisor or agent keeps its last output and, on newer kernels, its
+// exit status.
 func TestOutputAndExitSurviveDoubleCrash(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *harness) {
 		st := h.start(h.sh("task", h.afterGate("go", "echo last words; echo of it >&2; exit 3")))
@@ -70,11 +70,11 @@ func TestHolderLifecycle(t *testing.T) {
 		t.Errorf("the keeper is a child of %d: %v", parent.ppid, err)
 	}
 
-	// Killed, it is replaced.
+	// It is replaced when killed.
 	syscall.Kill(first, syscall.SIGKILL)
 	h.eventually("another keeper", func() bool { return h.holderPID() != first && isAlive(h.holderPID()) })
 
-	// It survives the supervisor, without its lock, its agent's connection or its log files.
+	// It survives the supervisor, but releases the lock, the agent's connection and the log files.
 	second := h.holderPID()
 	h.crashBoth()
 	h.eventually("letting go", func() bool {
@@ -93,13 +93,13 @@ func TestHolderLifecycle(t *testing.T) {
 	h.startAndConnect()
 	h.eventually("its end", func() bool { return !isAlive(second) })
 
-	// An upgrade changes it.
+	// An upgrade replaces it.
 	third := h.holderPID()
 	h.cmd.Process.Signal(syscall.SIGHUP)
 	h.eventually("the end of the keeper from before the upgrade", func() bool { return !isAlive(third) })
 	h.connect()
 
-	// A polite end leaves it with the tasks that go on, and no longer.
+	// After a graceful exit, it remains only if tasks are still running.
 	fourth := h.holderPID()
 	h.cmd.Process.Signal(syscall.SIGTERM)
 	<-h.done
@@ -115,7 +115,7 @@ func TestHolderLifecycle(t *testing.T) {
 	h.eventually("the last keeper's end", func() bool { return !isAlive(fifth) })
 }
 
-// A keeper without a supervisor ends when it is asked to: a machine that shuts down need not wait.
+// An orphaned holder exits on SIGTERM, so that it does not delay a host shutdown.
 func TestHolderExitsOnSIGTERM(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	h.start(h.sh("task", "sleep 1000"))

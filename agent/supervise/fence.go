@@ -6,31 +6,35 @@ import (
 	"time"
 )
 
-// ErrFenced is the cause when a task is not started because its allocation was killed for want of contact with the servers.
+// ErrFenced is returned when a task is not started because the fence killed its allocation after
+// the node lost contact with the servers.
 var ErrFenced = errors.New("the node was disconnected from the servers for too long: the allocation was killed and will not restart")
 
-// Guarded says how an allocation, which owns all tasks whose ID begins with its own and a slash, is guarded.
+// Guarded holds the fencing parameters of an allocation. Its tasks are those whose IDs start with
+// the allocation's ID and a slash.
 type Guarded struct {
-	After      time.Duration // it is killed when its lease is this old
+	After      time.Duration // the allocation is killed when its lease is this old
 	Containers bool          `json:",omitempty"` // some of its tasks are containers
 }
 
-// fenceUpdate is what verbFence carries: allocations whose lease was renewed, and those that need no guard any more.
+// fenceUpdate is the payload of verbFence: allocations whose lease was renewed, and allocations to
+// remove.
 type fenceUpdate struct {
 	Sent    time.Duration      `json:",omitempty"` // CLOCK_BOOTTIME when the renewal was sent
 	Renewed map[string]Guarded `json:",omitempty"`
 	Removed []string           `json:"Over,omitempty"`
 }
 
-// Guard says that the lease of these allocations was renewed by a request that was sent at that time of CLOCK_BOOTTIME.
-// An allocation named for the first time is guarded from now on: when After has passed since, the supervisor kills all
-// of it for good, also if no agent lives. Guard returns those that this has happened to, which a renewal does not undo.
+// Guard renews the lease of the allocations, and adds new ones to the fence. sent is the
+// CLOCK_BOOTTIME at which the renewing heartbeat was sent. Once After has passed since then, the
+// supervisor kills the allocation permanently, even if no agent is running. Guard returns the
+// allocations killed this way; a renewal does not undo that.
 func (c *Client) Guard(ctx context.Context, sent time.Duration, allocs map[string]Guarded) (expired []string, err error) {
 	r, err := c.call(ctx, request{Verb: verbFence, Guard: &fenceUpdate{Sent: sent, Renewed: allocs}})
 	return r.Expired, err
 }
 
-// Unguard ends the guard over allocations of which nothing is left. Others are not harmed.
+// Unguard removes finished allocations from the fence. It ignores unknown ones.
 func (c *Client) Unguard(ctx context.Context, allocs []string) error {
 	_, err := c.call(ctx, request{Verb: verbFence, Guard: &fenceUpdate{Removed: allocs}})
 	return err

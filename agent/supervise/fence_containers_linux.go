@@ -1,3 +1,5 @@
+// This file kills the Docker containers of fenced allocations.
+
 package supervise
 
 import (
@@ -19,17 +21,17 @@ import (
 )
 
 const (
-	// engineTimeout is how long the container engine may take to answer.
+	// engineTimeout limits the requests to the container engine.
 	engineTimeout = 5 * time.Second
 
-	// allocLabel is on all containers of an allocation, allocEnv in the environment of all that they run.
+	// allocLabel is set on all containers of an allocation, and allocEnv in all their processes.
 	allocLabel = "com.hashicorp.nomad.alloc_id"
 	allocEnv   = "NOMAD_ALLOC_ID"
 
-	maxEngineResponse = 8 << 20 // bytes of the engine's answer
+	maxEngineResponse = 8 << 20 // bytes
 )
 
-// engineSocket is where the container engine listens.
+// engineSocket returns the path of the container engine's socket.
 func engineSocket() string {
 	if path, ok := strings.CutPrefix(os.Getenv("DOCKER_HOST"), "unix://"); ok {
 		return path
@@ -37,7 +39,8 @@ func engineSocket() string {
 	return "/var/run/docker.sock"
 }
 
-// killContainers has the engine kill the allocation's containers. An engine that is not there is no error.
+// killContainers kills the allocation's containers through the engine. A missing engine is not an
+// error.
 func killContainers(ctx context.Context, socket, alloc string) error {
 	if _, err := os.Stat(socket); err != nil {
 		return nil
@@ -82,11 +85,11 @@ func killContainers(ctx context.Context, socket, alloc string) error {
 	return nil
 }
 
-// containerID is how engines name a container in its control groups.
+// containerID matches a container ID in a cgroup path.
 var containerID = regexp.MustCompile(`[0-9a-f]{64}`)
 
-// killByAllocEnv kills the processes that began with the allocation's ID in their environment, and all that are in a
-// container with one of them. It reports how many it found.
+// killByAllocEnv kills the processes that started with the allocation's ID in their environment,
+// and all others in the same containers. It returns how many it found.
 func killByAllocEnv(alloc string) (int, error) {
 	all, err := listProcesses()
 	if err != nil {
@@ -126,7 +129,7 @@ func killByAllocEnv(alloc string) (int, error) {
 	return found, nil
 }
 
-// containerOf is the ID of the container that a process is in, "" if none can be seen.
+// containerOf returns the ID of the process's container, or "" if none is visible.
 func containerOf(pid int) string {
 	groups, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
 	if err != nil {

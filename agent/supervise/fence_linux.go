@@ -1,3 +1,5 @@
+// This file implements fencing: it kills allocations whose lease has expired.
+
 package supervise
 
 import (
@@ -17,41 +19,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fencePollInterval is between two looks whether anything of a fallen allocation's containers has come up: an agent that hung
-// may have been about to start one.
+// fencePollInterval is the time between checks for new containers of an expired allocation. A hung
+// agent may have been about to start one.
 const fencePollInterval = time.Second
 
-// fenceEntry is what the fence knows of one allocation.
+// fenceEntry is the lease state of one allocation.
 type fenceEntry struct {
 	Guarded
 	Sent    time.Duration // CLOCK_BOOTTIME of the newest renewal
-	Expired bool          `json:"Fallen,omitempty"` // its time has passed: it is killed, and not started again
+	Expired bool          `json:"Fallen,omitempty"` // the lease expired: it is killed and never restarted
 }
 
-// fence keeps the deadlines of allocations that must not outlive their node's contact with the servers. It is kept on
-// disk for the supervisor's own restart; what is there may be a tenth of the shortest deadline older, which kills
-// early rather than late. After a start of the machine nothing runs, and the fence is empty.
+// fence holds the lease deadlines of allocations that must not outlive their node's contact with
+// the servers (stop_on_client_after). It is persisted for supervisor restarts. The file may lag by
+// a tenth of the shortest lease, which errs toward killing early. After a reboot nothing is running
+// and the fence is empty.
 //
-// A renewal counts from when its request was sent, and one that comes after the deadline renews nothing: neither an
-// agent that hung nor a machine that slept can save what another node may have begun.
+// A renewal counts from when its heartbeat was sent, and one that arrives after the deadline is
+// ignored. So neither a hung agent nor a suspended host can keep an allocation that another node
+// may have taken over.
 type fence struct {
 	path string
 	boot string
 
 	mu      sync.Mutex
 	allocs  map[string]fenceEntry
-	written time.Duration // Sent of what is on disk
-	changed chan struct{} // has room for one
+	written time.Duration // Sent of the last persisted update
+	changed chan struct{} // holds one token after an update
 }
 
-// fenceFile is the fence on disk.
+// fenceFile is the persisted form of the fence.
 type fenceFile struct {
 	Version int
 	Boot    string
 	Allocs  map[string]fenceEntry
 }
 
-// boottime is the time since the machine's start, sleep included.
+// boottime returns the time since the host booted, including suspend.
 func boottime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
@@ -60,8 +64,8 @@ func boottime() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// openFence reads the fence of the supervisor before this one. A damaged one is of before a power cut, after which
-// nothing runs.
+// openFence loads the previous supervisor's fence. A corrupt file stems from a power loss, after
+// which nothing is running, so it is ignored.
 func openFence(path, boot string, log *slog.Logger) (*fence, error) {
 	f := &fence{path: path, boot: boot, allocs: map[string]fenceEntry{}, changed: make(chan struct{}, 1)}
 	b, err := os.ReadFile(path)
@@ -85,7 +89,8 @@ func openFence(path, boot string, log *slog.Logger) (*fence, error) {
 	return f, nil
 }
 
-// apply takes in what the agent says. What fell before, or has to fall now, is not renewed. It returns what has fallen.
+// apply applies an update from the agent. Leases that have expired or are due are not renewed. It
+// returns all expired allocations.
 func (f *fence) apply(g fenceUpdate, now time.Duration) (expired []string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -124,7 +129,7 @@ func (f *fence) apply(g fenceUpdate, now time.Duration) (expired []string, err e
 	return expired, err
 }
 
-// expireLocked notes what has to fall, and reports whether anything has.
+// expireLocked marks the leases that are due as expired, and reports whether there were any.
 func (f *fence) expireLocked(now time.Duration) (expired bool) {
 	for id, a := range f.allocs {
 		if !a.Expired && now-a.Sent >= a.After {
@@ -135,7 +140,8 @@ func (f *fence) expireLocked(now time.Duration) (expired bool) {
 	return expired
 }
 
-// expire notes what has to fall. It returns all that has, and when the next one will; 0: none.
+// expire marks the leases that are due as expired. It returns all expired allocations and the next
+// deadline, or 0 if there is none.
 func (f *fence) expire(now time.Duration) (expired map[string]fenceEntry, next time.Duration, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -154,7 +160,7 @@ func (f *fence) expire(now time.Duration) (expired map[string]fenceEntry, next t
 	return expired, next, err
 }
 
-// checkTask is an error that is ErrFenced if the task's allocation has fallen.
+// checkTask returns ErrFenced if the lease of the task's allocation has expired.
 func (f *fence) checkTask(task string) error {
 	alloc, _, _ := strings.Cut(task, "/")
 	now := boottime()
@@ -166,7 +172,7 @@ func (f *fence) checkTask(task string) error {
 	return nil
 }
 
-// save writes the fence as it is now.
+// save persists the fence.
 func (f *fence) save() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -182,7 +188,7 @@ func (f *fence) saveLocked() error {
 	}
 	b, err := json.Marshal(fenceFile{Version: recordVersion, Boot: f.boot, Allocs: f.allocs})
 	if err == nil {
-		err = writeFile(f.path+".tmp", b, false) // the machine's end is the tasks' end
+		err = writeFile(f.path+".tmp", b, false) // no sync: a host crash also ends the tasks
 	}
 	if err == nil {
 		err = os.Rename(f.path+".tmp", f.path)
@@ -193,15 +199,15 @@ func (f *fence) saveLocked() error {
 	return nil
 }
 
-// fenceLoop kills what falls, until the supervisor ends.
+// fenceLoop kills expired allocations until the supervisor exits.
 func (s *supervisor) fenceLoop() {
 	deadlineTimer, err := newBoottimeTimer()
 	if err != nil {
 		s.log.Error("cannot set the fence timer; polling every second instead", "err", err)
 	}
 	defer deadlineTimer.close()
-	killed := map[string]bool{}           // whose tasks of ours are being killed, or have been
-	killing := map[string]chan struct{}{} // whose containers are; closed when that is over
+	killed := map[string]bool{}           // allocations whose tasks are being killed, or have been
+	killing := map[string]chan struct{}{} // allocations whose containers are being killed; closed when done
 	for s.ctx.Err() == nil {
 		expired, next, err := s.fence.expire(boottime())
 		if err != nil {
@@ -244,7 +250,7 @@ func (s *supervisor) fenceLoop() {
 	}
 }
 
-// isClosed reports whether nobody is at work; so it is of a nil channel.
+// isClosed reports whether done is closed or nil.
 func isClosed(done chan struct{}) bool {
 	if done == nil {
 		return true
@@ -257,7 +263,7 @@ func isClosed(done chan struct{}) bool {
 	}
 }
 
-// killAllocTasks kills the allocation's tasks, which are not started again.
+// killAllocTasks kills the allocation's tasks in the background, retrying failures.
 func (s *supervisor) killAllocTasks(alloc string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -277,7 +283,8 @@ func (s *supervisor) killAllocTasks(alloc string) {
 	}
 }
 
-// boottimeTimer rings at a moment of CLOCK_BOOTTIME, be it right after a sleep of the machine. A nil alarm never rings.
+// boottimeTimer fires at a CLOCK_BOOTTIME deadline, so it also fires right after a suspend. A nil
+// timer never fires.
 type boottimeTimer struct {
 	file  *os.File
 	ticks chan struct{}
@@ -305,7 +312,7 @@ func newBoottimeTimer() (*boottimeTimer, error) {
 	return a, nil
 }
 
-// set makes it ring at that time and no other; 0 is never.
+// set replaces the deadline; 0 means never.
 func (t *boottimeTimer) set(at time.Duration) {
 	if t == nil {
 		return
@@ -332,7 +339,7 @@ func (t *boottimeTimer) close() {
 	}
 }
 
-// killAllocContainers kills what runs in containers of the allocation, with the engine's help and without it.
+// killAllocContainers kills the allocation's containers, both through the engine and directly.
 func (s *supervisor) killAllocContainers(alloc string) {
 	ctx, cancel := context.WithTimeout(s.ctx, engineTimeout)
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// renewLease renews the lease of one allocation now.
+// renewLease renews one allocation's lease as of now.
 func (h *harness) renewLease(alloc string, after time.Duration) (sent time.Duration, expired []string) {
 	h.t.Helper()
 	sent = boottime()
@@ -29,7 +29,7 @@ func (h *harness) renewLease(alloc string, after time.Duration) (sent time.Durat
 	return sent, expired
 }
 
-// silentSpec is a shell script without output whose ID is an allocation's.
+// silentSpec returns a shell script task without output.
 func (h *harness) silentSpec(id, script string) Spec {
 	s := h.sh(id, script)
 	s.Stdout, s.Stderr = Output{}, Output{}
@@ -46,7 +46,8 @@ func (h *harness) wantExitAt(pid int, at, early time.Duration) {
 	}
 }
 
-// What is guarded dies at its deadline whatever becomes of the agent, and not while the lease is renewed.
+// A fenced task is killed at its deadline whatever happens to the agent, but not while its lease is
+// renewed.
 func TestFencedTaskIsKilledWithoutAgent(t *testing.T) {
 	t.Parallel()
 	for i, row := range []struct {
@@ -85,7 +86,7 @@ func TestFencedTaskIsKilledWithoutAgent(t *testing.T) {
 				t.Fatal("it died although its lease was renewed")
 			}
 			row.what(h)
-			h.wantExitAt(st.PID, sent+after, after/10) // what is on disk may be that much older
+			h.wantExitAt(st.PID, sent+after, after/10) // the persisted lease may be that much older
 			if !isAlive(free.PID) {
 				t.Error("what is not guarded died, too")
 			}
@@ -122,7 +123,7 @@ func TestExpiredAllocStaysDown(t *testing.T) {
 	}
 }
 
-// The deadline is kept from disk, and only within one start of the machine.
+// Deadlines are restored from disk, but only within one boot.
 func TestFencePersistence(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(io.Discard, nil))
 	path := filepath.Join(t.TempDir(), "fence.json")
@@ -178,7 +179,7 @@ func TestFencePersistence(t *testing.T) {
 	}
 }
 
-// Containers are killed through their engine, and without it by what they run.
+// Containers are killed through their engine and, without it, by their processes' environment.
 func TestFenceKillsContainers(t *testing.T) {
 	const alloc = "00000000-aaaa-bbbb-cccc-000000000001"
 	var killed atomic.Value
@@ -203,7 +204,7 @@ func TestFenceKillsContainers(t *testing.T) {
 	t.Cleanup(func() { engine.Close(); <-served })
 	t.Setenv("DOCKER_HOST", "unix://"+socket)
 
-	foreign := exec.Command("sleep", "1000") // as a container's process is: no task of the supervisor
+	foreign := exec.Command("sleep", "1000") // like a container's process, not a task of the supervisor
 	foreign.Env = append(os.Environ(), allocEnv+"="+alloc)
 	bystander := exec.Command("sleep", "1000")
 	bystander.Env = append(os.Environ(), allocEnv+"="+strings.Replace(alloc, "1", "2", 1))

@@ -24,13 +24,13 @@ import (
 	"time"
 )
 
-// The test binary plays every part: with envRole it is a supervisor, an agent or a task.
+// The test binary acts as a supervisor, an agent or a task, depending on envRole.
 const (
 	envRole   = "SUPERVISE_TEST_ROLE"
 	envConfig = "SUPERVISE_TEST_CONFIG"
 	envSock   = "SUPERVISE_TEST_SOCKET"
 
-	envTestTimeout = "CLUSTER_TEST_PATIENCE" // drivertest has it, too
+	envTestTimeout = "CLUSTER_TEST_PATIENCE" // also used by drivertest
 )
 
 func TestMain(m *testing.M) {
@@ -50,7 +50,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// roleConfig is what a supervisor of a test is told.
+// roleConfig configures a test's supervisor.
 type roleConfig struct {
 	Dir, Socket, Executable string
 	BootID                  string
@@ -85,12 +85,12 @@ func supervisorRole() int {
 }
 
 const (
-	verbTestExit verb = "test-exit" // the agent ends, with the signal as its status
-	verbTestRun  verb = "test-run"  // it runs a command in a task, and does not end before that is over
+	verbTestExit verb = "test-exit" // the agent exits, with Signal as its status
+	verbTestRun  verb = "test-run"  // the agent runs an exec command, and does not exit before it finishes
 )
 
-// agentRole is an agent that does what a test tells it: it speaks the supervisor's own protocol on
-// a socket of its own and passes everything on.
+// agentRole is an agent that the test controls. It speaks the supervisor's protocol on its own
+// socket and forwards all requests.
 func agentRole() int {
 	if len(os.Args) > 1 && os.Args[1] == "broken" {
 		fmt.Fprintln(os.Stderr, "the configuration is wrong")
@@ -224,13 +224,13 @@ func (l numberedLine) increment() {
 	l[i]++
 }
 
-// linesRole writes numbered lines until it has written so many, or until it is told to by a signal.
+// linesRole writes numbered lines until it has written LINES, or until SIGTERM.
 func linesRole() int {
 	n, _ := strconv.Atoi(os.Getenv("LINES"))
 	last := make(chan os.Signal, 1)
 	signal.Notify(last, syscall.SIGTERM)
 	w := bufio.NewWriterSize(os.Stdout, 4096)
-	tick := time.NewTicker(time.Millisecond * slowdown) // without a number: 256 lines a millisecond are enough, and more than a slow machine can
+	tick := time.NewTicker(time.Millisecond * slowdown) // without LINES: 256 lines per tick are enough
 	defer tick.Stop()
 	line := firstLine()
 	for i := 0; n == 0 || i < n; i++ {
@@ -264,18 +264,18 @@ func floodRole() int {
 	return 0
 }
 
-// harness is a supervisor in a process of its own, with an agent that obeys the test.
+// harness runs a supervisor in a separate process, with an agent that the test controls.
 type harness struct {
 	t    testing.TB
 	rc   roleConfig
 	logs string
 	uid  int
 	cmd  *exec.Cmd
-	done chan struct{} // closed when the supervisor process has ended
+	done chan struct{} // closed when the supervisor has exited
 	c    *Client
 }
 
-// testTimeout is how long anything may take before a test fails. A machine that is emulated needs more, and says so.
+// testTimeout limits every wait. Emulated machines raise it through the environment.
 var testTimeout = func() time.Duration {
 	if more, err := time.ParseDuration(os.Getenv(envTestTimeout)); err == nil {
 		return more
@@ -283,7 +283,7 @@ var testTimeout = func() time.Duration {
 	return time.Minute
 }()
 
-// slowdown is how many times slower than others a machine may be that has so much patience.
+// slowdown is the factor by which testTimeout was raised.
 var slowdown = max(testTimeout/time.Minute, 1)
 
 func newHarness(t testing.TB, change ...func(*harness)) *harness {
@@ -315,7 +315,7 @@ func newHarness(t testing.TB, change ...func(*harness)) *harness {
 	return h
 }
 
-// testBinary puts this program where every user can run it.
+// testBinary copies the test binary to where every user can run it.
 func testBinary(t testing.TB, dir string) string {
 	t.Helper()
 	from, err := os.Executable()
@@ -367,12 +367,12 @@ func (h *harness) launch() {
 	}(h.cmd, h.done)
 }
 
-// raceEnv makes a race detector of the other processes write into a file beside the logs.
+// raceEnv makes the race detector of other processes write to a file next to the logs.
 func (h *harness) raceEnv() string {
 	return "GORACE=atexit_sleep_ms=0 log_path=" + filepath.Join(filepath.Dir(h.logs), "race")
 }
 
-// connect waits for an agent that answers, and talks to it from now on.
+// connect waits for an agent to respond, and uses it from then on.
 func (h *harness) connect() {
 	h.t.Helper()
 	h.eventually("an agent that answers", func() bool {
@@ -434,7 +434,7 @@ func (h *harness) sh(id, script string) Spec {
 	}
 }
 
-// role is a task played by the test binary.
+// role returns a task that runs the test binary in a role.
 func (h *harness) role(id, role string, env ...string) Spec {
 	s := h.sh(id, "")
 	s.Command, s.Args = h.rc.Executable, nil
@@ -491,7 +491,7 @@ func (h *harness) pollExit(id string) Exit {
 
 func (h *harness) stdout(id string) string { return h.readLogs(id + ".stdout") }
 
-// readLogs returns all files of an output, joined in order.
+// readLogs returns the concatenated files of a log.
 func (h *harness) readLogs(name string) string {
 	h.t.Helper()
 	var b strings.Builder
@@ -520,7 +520,7 @@ func (h *harness) crash() {
 	<-h.done
 }
 
-// cleanUp ends the supervisor and everything of its tasks, and sees to it that nothing is left.
+// cleanUp stops the supervisor and all tasks, and checks that nothing is left.
 func (h *harness) cleanUp() {
 	if h.cmd == nil {
 		return
@@ -561,7 +561,7 @@ func (h *harness) cleanUp() {
 	}
 }
 
-// removeCgroups drops the cgroups of tasks that outlived their supervisor.
+// removeCgroups removes the cgroups of tasks that outlived their supervisor.
 func (h *harness) removeCgroups() {
 	c := h.cgroups()
 	if c == nil {
@@ -576,7 +576,7 @@ func (h *harness) removeCgroups() {
 	})
 }
 
-// cgroups are those of the supervisor, nil if it has none.
+// cgroups returns the supervisor's cgroups, or nil.
 func (h *harness) cgroups() *cgroupManager {
 	sum := sha256.Sum256([]byte(h.rc.Dir))
 	c, _ := openCgroups("/proc", "cluster-"+hex.EncodeToString(sum[:6]), false, 0)
@@ -591,7 +591,7 @@ func needsRoot(t testing.TB) {
 	}
 }
 
-// asNobody makes the supervisor an unprivileged one, where we can.
+// asNobody runs the supervisor unprivileged, if the test runs as root.
 func asNobody(h *harness) {
 	if os.Geteuid() == 0 {
 		h.uid = 65534

@@ -6,22 +6,24 @@ import (
 	"os"
 )
 
-// envInheritedSockets tells the agent which sockets the one before it has left: "NUMBER NAME" in lines.
+// envInheritedSockets lists the previous agent's sockets for the next one, as lines of "FD NAME".
 const envInheritedSockets = "CLUSTER_HELD_SOCKETS"
 
-// Held is a socket of the agent that the supervisor holds open for the next one: what is sent there meanwhile waits.
+// Held is a socket of the agent that the supervisor keeps open for the next agent. Connections and
+// packets queue up in between.
 type Held struct {
-	Name string // by which the next agent finds it; several may have one
-	FD   int    // the agent's
+	Name string // identifies it to the next agent; need not be unique
+	FD   int    // in the agent
 }
 
-// holdRequest says of which process sockets are to be held: all that it has for the next, and no others.
+// holdRequest lists all sockets of a process that the supervisor should hold.
 type holdRequest struct {
 	PID int
 	All []Held
 }
 
-// Hold has the supervisor hold these sockets of this process, and no others. One that cannot do that is none that fails: the next agent opens them anew.
+// Hold replaces the set of this process's sockets that the supervisor holds. It succeeds if the
+// supervisor does not support this; the next agent then opens new sockets.
 func (c *Client) Hold(ctx context.Context, all []Held) error {
 	if !c.hello.Holds {
 		return nil
@@ -30,10 +32,10 @@ func (c *Client) Hold(ctx context.Context, all []Held) error {
 	return err
 }
 
-// Sockets are those that the agent before this one has left, by name.
+// Sockets holds the sockets inherited from the previous agent, by name.
 type Sockets map[string][]*os.File
 
-// Listener takes a socket that accepts connections, nil if there is none of that name.
+// Listener removes and returns a listening socket, or nil if there is none with that name.
 func (s Sockets) Listener(name string) net.Listener {
 	f := s.take(name)
 	if f == nil {
@@ -47,7 +49,7 @@ func (s Sockets) Listener(name string) net.Listener {
 	return l
 }
 
-// Packets takes the sockets of that name that receive packets.
+// Packets removes and returns the packet sockets with that name.
 func (s Sockets) Packets(name string) (all []net.PacketConn) {
 	for f := s.take(name); f != nil; f = s.take(name) {
 		if conn, err := net.FilePacketConn(f); err == nil {

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// heldSocket is one that the supervisor holds for the agent.
+// heldSocket is a socket that the supervisor holds for the agent.
 type heldSocket struct {
-	Held        // as the agent knows it
-	localFD int // the supervisor's descriptor of it
+	Held        // as the agent described it
+	localFD int // the supervisor's descriptor
 }
 
-// holdSockets takes copies of the agent's sockets, in place of those that are held.
+// holdSockets duplicates the agent's sockets, replacing those held so far.
 func (s *supervisor) holdSockets(by holdRequest) error {
 	pidfd, err := unix.PidfdOpen(by.PID, 0)
 	if err != nil {
@@ -44,7 +44,8 @@ func closeSockets(all []heldSocket) {
 	}
 }
 
-// passSockets gives a new agent what is held, behind its other files: it returns what to tell it.
+// passSockets appends the held sockets to a new agent's files, and returns the value of
+// envInheritedSockets.
 func (s *supervisor) passSockets(files []uintptr) (_ []uintptr, env string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +57,7 @@ func (s *supervisor) passSockets(files []uintptr) (_ []uintptr, env string) {
 	return files, strings.Join(lines, "\n")
 }
 
-// LeftSockets are those that the agent before this one has left. It can be called once.
+// LeftSockets returns the sockets inherited from the previous agent. It may be called only once.
 func LeftSockets() Sockets {
 	all := Sockets{}
 	for line := range strings.Lines(os.Getenv(envInheritedSockets)) {
@@ -70,7 +71,7 @@ func LeftSockets() Sockets {
 	return all
 }
 
-// Close closes what nobody has taken.
+// Close closes the sockets that have not been taken.
 func (s Sockets) Close() error {
 	for name := range s {
 		for f := s.take(name); f != nil; f = s.take(name) {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// startEchoServer answers packets with the number of this process, on the socket of the agent before or on a new one, whose address it writes into the file.
+// startEchoServer replies to packets with this process's PID. It uses the previous agent's socket,
+// or opens one and writes its address to the file.
 func startEchoServer(c *Client, file string) error {
 	left := LeftSockets()
 	defer left.Close()
@@ -50,7 +51,8 @@ func serveEcho(c *Client, conn net.PacketConn) error {
 	return nil
 }
 
-// What is sent to a socket of the agent while there is none is answered by the next one, also when the supervisor has become another program meanwhile.
+// The next agent replies to packets that arrive while no agent is running, also across a supervisor
+// upgrade.
 func TestSocketsOutliveAgent(t *testing.T) {
 	h := newHarness(t, func(h *harness) { h.rc.AgentArgs = []string{"echo"} }).startAndConnect()
 	address, err := os.ReadFile(h.rc.Socket + ".udp")
@@ -89,7 +91,7 @@ func TestSocketsOutliveAgent(t *testing.T) {
 		if _, err := conn.Write([]byte("?")); err != nil {
 			t.Fatal(err)
 		}
-		_ = conn.SetReadDeadline(time.Now().Add(time.Second)) // one that ends may take the question along
+		_ = conn.SetReadDeadline(time.Now().Add(time.Second)) // an exiting agent may consume the packet
 		buffer := make([]byte, 10)
 		n, err := conn.Read(buffer)
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {

@@ -12,28 +12,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// partialStart are what is left of a start that the end of the supervisor interrupted. They are taken by the next one, which
-// has the lock of the directory: the one before has forked for the last time, and what it forked executes its program
-// or has ended, for until then a child holds the lock too.
+// partialStart is the evidence left by a task start that a supervisor crash interrupted. The next
+// supervisor collects it while holding the directory lock. By then the previous one can fork no
+// more, and its child has executed the command or exited, because until then the child shares the
+// lock.
 type partialStart struct {
-	hasPidfd  bool // the keeper knows the main process
+	hasPidfd  bool // the descriptor holder has the main process's pidfd
 	notForked bool // the record says that nothing was forked
-	// hasCgroup says that the task was to be born in a group of the unified hierarchy. What that group tells follows.
+	// hasCgroup means that the task was to start in a v2 cgroup, so cgroupUsed is valid.
 	hasCgroup  bool
-	cgroupUsed bool // something is in it, or was: it has used processor time; true as well if that cannot be read
+	cgroupUsed bool // the cgroup has processes or has used CPU time; also true if it is unreadable
 }
 
 // startOutcome is what became of a task whose start was interrupted.
 type startOutcome uint8
 
 const (
-	outcomeUnknown  startOutcome = iota // it may have run, and nobody knows its main process
-	outcomeNeverRan                     // its program never ran
-	outcomeFound                        // its main process is known, living or dead
+	outcomeUnknown  startOutcome = iota // it may have run, and its main process is unknown
+	outcomeNeverRan                     // its command never ran
+	outcomeFound                        // its main process is known, alive or dead
 )
 
-// outcome decides. Never is said only where it is certain, as the task is then started once more. Nobody knows on kernels
-// before 6.15, without groups, or if the keeper was killed too: that counts as a failure.
+// outcome returns outcomeNeverRan only if that is certain, because the task is then started again.
+// The outcome may be unknown on kernels before 6.15, without cgroups, or if the descriptor holder
+// was killed too; that counts as a failure.
 func (p partialStart) outcome() startOutcome {
 	switch {
 	case p.hasPidfd:
@@ -44,13 +46,14 @@ func (p partialStart) outcome() startOutcome {
 	return outcomeUnknown
 }
 
-// isInterrupted reports whether the record is of a start of which neither success nor failure was seen.
+// isInterrupted reports whether the record is of a start in this boot that neither succeeded nor
+// failed.
 func (r *taskRecord) isInterrupted(boot string) bool {
 	return r.PID == 0 && r.Exit == nil && r.Boot == boot
 }
 
-// resolveInterruptedStart finds out what became of a task whose start was interrupted. If its main process is known, it is the task's
-// from now on.
+// resolveInterruptedStart determines the outcome of an interrupted start. If it finds the main
+// process, the task adopts it.
 func (s *supervisor) resolveInterruptedStart(t *task, old recoveredFDs) startOutcome {
 	tr := s.processTree(t)
 	fd := old.findMainProcess(tr)
@@ -65,12 +68,12 @@ func (s *supervisor) resolveInterruptedStart(t *task, old recoveredFDs) startOut
 	return outcome
 }
 
-// adoptPidfd makes the process behind a pidfd a task's main process.
+// adoptPidfd makes the pidfd's process the task's main process.
 func (s *supervisor) adoptPidfd(t *task, pidfd int) {
 	pid := pidOf(pidfd)
 	st, err := readStat(pid)
 	if err != nil || pidOf(pidfd) != pid {
-		pid, st = 0, procStat{} // it ended and was reaped
+		pid, st = 0, procStat{} // it has exited and been reaped
 	}
 	s.mu.Lock()
 	t.rec.PID, t.rec.Start, t.rec.Inode, t.rec.NotForked = pid, st.start, pidfdInode(pidfd), false
@@ -81,8 +84,9 @@ func (s *supervisor) adoptPidfd(t *task, pidfd int) {
 	}
 }
 
-// beforeForkHook returns what is to be done on the forking thread just before the fork: what enter does, if anything, and to
-// take down that the task may run from now on, where its group would not tell.
+// beforeForkHook returns the function to run on the forking thread just before the fork. It calls
+// enter, if not nil, and journals that the task may run from now on, unless its cgroup would show
+// that.
 func (s *supervisor) beforeForkHook(t *task, enter func() error) func() error {
 	return func() error {
 		if enter != nil {
@@ -108,13 +112,13 @@ func (s *supervisor) runTestHook(p startPoint, t *task) {
 	}
 }
 
-// interruptedExit is the exit of a task that may have run.
+// interruptedExit returns the exit of a task that may or may not have run.
 func interruptedExit() Exit {
 	return Exit{Unknown: true, At: time.Now().UTC(), Message: "the task's start was interrupted because the supervisor exited; it is unknown whether the task ran"}
 }
 
-// findMainProcess returns a descriptor of the process of a tree that the supervisor before this one forked, which is its main
-// process, or -1 if the keeper has none.
+// findMainProcess returns a pidfd of the tree's main process, which the previous supervisor forked,
+// or -1 if the holder has none.
 func (r recoveredFDs) findMainProcess(of processTree) int {
 	for inode := range r.pidfds {
 		fd := r.takePidfd(inode)
@@ -128,8 +132,8 @@ func (r recoveredFDs) findMainProcess(of processTree) int {
 	return -1
 }
 
-// owns reports whether the process behind a pidfd is one of the tree, or was until it ended. Of what has ended only a
-// group of the unified hierarchy tells, and only on Linux 6.15 and newer.
+// owns reports whether the pidfd's process belongs to the tree, or did until it exited. For an
+// exited process this needs cgroup v2 and Linux 6.15.
 func (t processTree) owns(pidfd int) bool {
 	pid := pidOf(pidfd)
 	if t.cgroup == nil {
@@ -146,8 +150,8 @@ func (t processTree) owns(pidfd int) bool {
 	return t.cgroup.manager.unified != "" && unix.Stat(t.cgroup.unifiedDir(), &st) == nil && st.Ino == info.Cgroupid
 }
 
-// wasUsed reports whether something is or ever was in the group of the unified hierarchy, which then has used processor
-// time. A group that is not there has not been made: its end is on record before it is removed.
+// wasUsed reports whether the v2 cgroup has ever had a process, judging by its CPU time. A missing
+// cgroup was never created, because a task's exit is journaled before its cgroup is removed.
 func (g *cgroupGroup) wasUsed() bool {
 	if _, err := os.Stat(g.unifiedDir()); os.IsNotExist(err) {
 		return false
@@ -160,7 +164,7 @@ func (g *cgroupGroup) wasUsed() bool {
 	return !known || time != 0
 }
 
-// pidOf is the number of the process behind a pidfd, -1 if it was reaped.
+// pidOf returns the PID of a pidfd's process, or -1 if it has been reaped.
 func pidOf(pidfd int) int {
 	b, err := os.ReadFile(filepath.Join("/proc/self/fdinfo", strconv.Itoa(pidfd)))
 	if err != nil {

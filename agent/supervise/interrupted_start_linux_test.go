@@ -50,7 +50,7 @@ func TestInterruptedRecord(t *testing.T) {
 func TestGroupWasUsed(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		files map[string]string // nil: the group is not there
+		files map[string]string // nil: the cgroup does not exist
 		want  bool
 	}{
 		{"not made", nil, false},
@@ -77,14 +77,14 @@ func TestGroupWasUsed(t *testing.T) {
 	}
 }
 
-// crashPlan is how a supervisor is killed in the middle of the start of the task "victim".
+// crashPlan describes how the supervisor is killed during the start of the task "victim".
 type crashPlan struct {
-	At         startPoint // "": not at all
-	AfterExit  bool       // only after the task has ended
-	KillHolder bool       // its keeper is killed too
+	At         startPoint // "": never
+	AfterExit  bool       // only after the task has exited
+	KillHolder bool       // also kill the descriptor holder
 }
 
-// hook is what the supervisor calls at each point of a start.
+// hook returns the supervisor's testHook.
 func (d crashPlan) hook(dir string) func(startPoint, string) {
 	return func(p startPoint, task string) {
 		if p != d.At || task != "victim" {
@@ -106,8 +106,8 @@ func (d crashPlan) hook(dir string) func(startPoint, string) {
 	}
 }
 
-// crashDuringStart has the supervisor die in the middle of the start of a task that leaves a line for each time it runs, and begins
-// the next one.
+// crashDuringStart kills the supervisor during the start of a task that prints a line per run, and
+// starts the next supervisor.
 func (h *harness) crashDuringStart(d crashPlan, script string) Spec {
 	h.t.Helper()
 	h.crash()
@@ -123,8 +123,7 @@ func (h *harness) crashDuringStart(d crashPlan, script string) Spec {
 	return s
 }
 
-// A task whose supervisor was killed before it forked is unknown to the next one, and nothing is left of it. It is
-// started when the agent asks again.
+// After a crash before the fork, nothing is left of the task, and it starts when the agent retries.
 func TestCrashBeforeFork(t *testing.T) {
 	for _, holder := range []bool{false, true} {
 		t.Run(fmt.Sprint("keeper killed ", holder), func(t *testing.T) {
@@ -156,12 +155,12 @@ func TestCrashBeforeFork(t *testing.T) {
 	}
 }
 
-// A task whose supervisor was killed after it forked, and before that was on record, goes on. On kernels whose pidfds
-// remember nothing it may be ended instead; it never runs twice.
+// After a crash between the fork and its journaling, the task keeps running. On kernels whose
+// pidfds keep no exit status it may be killed instead. It never runs twice.
 func TestCrashAfterFork(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *harness) {
 		s := h.crashDuringStart(crashPlan{At: pointForked}, h.afterGate("go", "echo end; exit 5"))
-		if _, err := h.c.Start(h.ctx(), s); err != nil { // finds that it runs
+		if _, err := h.c.Start(h.ctx(), s); err != nil { // finds it running
 			t.Fatal(err)
 		}
 		if !kernelKeepsExitStatus() {
@@ -172,7 +171,7 @@ func TestCrashAfterFork(t *testing.T) {
 			return
 		}
 		h.waitForOutput(s.ID, "ran")
-		h.crash() // what was found is on record
+		h.crash() // the recovered state is journaled
 		h.startAndConnect()
 		h.openGate("go")
 		if e := h.pollExit(s.ID); e.Code != 5 || e.Unknown {
@@ -184,7 +183,8 @@ func TestCrashAfterFork(t *testing.T) {
 	})
 }
 
-// One that ended meanwhile is not started again: its exit is known, or said to be unknown.
+// A task that exited in the meantime is not started again. Its exit is recovered or reported as
+// unknown.
 func TestCrashAfterTaskExit(t *testing.T) {
 	for _, holder := range []bool{false, true} {
 		t.Run(fmt.Sprint("keeper killed ", holder), func(t *testing.T) {
@@ -209,7 +209,8 @@ func TestCrashAfterTaskExit(t *testing.T) {
 	}
 }
 
-// Killed at any moment of a start, the supervisor leaves a task that the next one starts or finds: it runs once.
+// After a crash at any moment of a start, the next supervisor starts or finds the task, so it runs
+// once.
 func TestCrashAtAnyPointOfStart(t *testing.T) {
 	t.Parallel()
 	inBothModes(t, func(t *testing.T, h *harness) {

@@ -16,19 +16,20 @@ const recordVersion = 1
 
 var errNewerVersion = errors.New("it was written by a newer version: run that version")
 
-// taskRecord is what the journal holds of one task. Its stages: starting (no PID), started, ended (Exit
-// is set: the main process is gone), final (nothing of it is left, its output is in the files).
+// taskRecord is a task's journal entry. Its stages are: starting (no PID), started, exited (Exit is
+// set: the main process is gone) and final (all processes are gone and the output is in the log
+// files).
 type taskRecord struct {
 	Version   int
 	Spec      Spec   // without the environment
 	Boot      string // the kernel's boot ID
-	Cgroup    string `json:",omitempty"`       // name below our parent cgroup; empty: process group
-	Unified   string `json:",omitempty"`       // that parent in the unified hierarchy, if there is one
-	NotForked bool   `json:"Unborn,omitempty"` // nothing was forked yet; said only where no cgroup of the unified hierarchy tells
+	Cgroup    string `json:",omitempty"`       // name under the parent cgroup; empty without cgroups
+	Unified   string `json:",omitempty"`       // the parent in the unified hierarchy, if any
+	NotForked bool   `json:"Unborn,omitempty"` // nothing was forked yet; used only without a v2 cgroup
 	PID       int    `json:",omitempty"`
 	Start     uint64 `json:",omitempty"` // start time of the main process, in ticks since boot
 	Inode     uint64 `json:",omitempty"` // of its pidfds; 0 on older kernels
-	Terminal  uint64 `json:",omitempty"` // device of the file systems where its terminal is; 0: it has none
+	Terminal  uint64 `json:",omitempty"` // device number of its terminal's devpts; 0 without a terminal
 	StartedAt time.Time
 	Exit      *Exit `json:",omitempty"`
 	Final     bool  `json:",omitempty"`
@@ -42,13 +43,13 @@ func (r *taskRecord) status() Status {
 	return s
 }
 
-// journal is a directory with one file per task. It survives the supervisor; only final records
-// must survive the machine too, as a reboot ends all tasks anyway.
+// journal is a directory with one file per task. Records survive a supervisor crash. Only final
+// records are synced, because a reboot ends all tasks anyway.
 type journal struct{ dir string }
 
 func (j journal) path(id string) string { return filepath.Join(j.dir, fileName(id)+".json") }
 
-// write replaces the task's record. The old one or the new one is there at any moment.
+// write atomically replaces the task's record.
 func (j journal) write(r *taskRecord) error {
 	b, err := json.Marshal(r)
 	if err != nil {
@@ -75,7 +76,7 @@ func (j journal) remove(id string) error {
 	return nil
 }
 
-// read returns all records. What is not one (half a file after a power cut) is removed, and said.
+// read returns all records. It logs and removes corrupt files, which a power loss can leave.
 func (j journal) read(log *slog.Logger) ([]*taskRecord, error) {
 	entries, err := os.ReadDir(j.dir)
 	if err != nil {

@@ -13,10 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socketName is the socket of a standing supervisor in its directory, which nobody else can enter.
+// socketName is the standalone supervisor's socket, in its private directory.
 const socketName = "agent.sock"
 
-// listen lets agents come. Each has the connection that a child of ours would be born with.
+// listen accepts agent connections in standalone mode. Each works like the inherited connection of
+// a child agent.
 func (s *supervisor) listen() error {
 	path := filepath.Join(s.config.Dir, socketName)
 	fresh := path + ".new"
@@ -29,7 +30,7 @@ func (s *supervisor) listen() error {
 	}
 	s.listener = listener
 	listener.SetUnlinkOnClose(false)
-	if err := os.Rename(fresh, path); err != nil { // at no moment there is none: who finds none does without us
+	if err := os.Rename(fresh, path); err != nil { // atomically: an agent that finds no socket runs without this supervisor
 		return fmt.Errorf("listen for agents: %w", err)
 	}
 	s.goTracked(func() {
@@ -45,7 +46,7 @@ func (s *supervisor) listen() error {
 			}
 			x := &session{s: s, conn: conn, in: frameReader{from: conn}, pending: map[uint64][]byte{}, execs: map[uint64]*execProc{}}
 			x.start(nil)
-			s.goTracked(func() { // whoever is served ends with us
+			s.goTracked(func() { // close the connection when the supervisor exits
 				select {
 				case <-x.idle:
 				case <-s.ctx.Done():
@@ -60,21 +61,23 @@ func (s *supervisor) listen() error {
 	return nil
 }
 
-// Stands reports whether a standing supervisor has this directory, be it that it is just being started anew.
+// Stands reports whether the directory belongs to a standalone supervisor, even one that is
+// restarting.
 func Stands(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, socketName))
 	return err == nil
 }
 
-// Dial connects an agent to the standing supervisor of the directory. One that has not started yet, replaces itself or was
-// killed is waited for until ctx ends; so is an earlier agent, up to 10 s.
+// Dial connects an agent to the standalone supervisor of the directory. It waits until ctx is done
+// for a supervisor that is starting, upgrading or restarting, and up to 10 s for a previous agent
+// to exit.
 func Dial(ctx context.Context, dir string, log *slog.Logger) (*Client, error) {
 	path := filepath.Join(dir, socketName)
 	for logged := false; ; logged = true {
 		conn, err := net.Dial("unix", path)
 		if err == nil {
 			c, err := connect(conn)
-			if !errors.Is(err, ErrGone) { // it was just about to replace itself
+			if !errors.Is(err, ErrGone) { // ErrGone: it was about to re-exec
 				return c, err
 			}
 		} else if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ECONNREFUSED) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// dial makes an agent of this process, with the standing supervisor as its own.
+// dial connects this process to the standalone supervisor, as its agent.
 func (h *harness) dial() {
 	h.t.Helper()
 	c, err := Dial(h.ctx(), h.rc.Dir, slog.New(slog.DiscardHandler))
@@ -16,13 +16,14 @@ func (h *harness) dial() {
 	h.c = c
 }
 
-// exitAgent is the agent's end, as far as others see it.
+// exitAgent simulates the agent's exit.
 func (h *harness) exitAgent() {
 	h.c.conn.Close()
 	h.c.lock.Close()
 }
 
-// The supervisor stays the parent of what runs while there is no agent: how a task ends then needs no kernel that remembers.
+// The supervisor remains the tasks' parent without an agent, so exit statuses need no kernel
+// support.
 func TestStandaloneSupervisor(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *harness) {
 		h.cleanUp()
@@ -46,7 +47,7 @@ func TestStandaloneSupervisor(t *testing.T) {
 			t.Errorf("got %+v, output %q", e, h.stdout("task"))
 		}
 
-		// It replaces itself with an agent there, which has to come again.
+		// It re-executes while an agent is connected, which must reconnect.
 		h.cmd.Process.Signal(syscall.SIGHUP)
 		select {
 		case <-h.c.Done():
@@ -59,7 +60,7 @@ func TestStandaloneSupervisor(t *testing.T) {
 			t.Errorf("the parent of a task after an upgrade: %+v, %v", s, err)
 		}
 
-		// It takes its tasks with it, and asks them first.
+		// It stops its tasks when it exits, gracefully at first.
 		h.cmd.Process.Signal(syscall.SIGTERM)
 		h.wantExitStatus(0)
 		h.wantAllGone([]int{long.PID})

@@ -1,3 +1,5 @@
+// This file implements the lock files that allow only one agent and one supervisor per directory.
+
 package supervise
 
 import (
@@ -14,15 +16,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// agentExitTimeout is how long a new agent waits for the one before it to end.
+// agentExitTimeout is how long a new agent waits for the previous one to exit.
 const agentExitTimeout = 10 * time.Second
 
-// lockTimeout is how long the directory of a dead supervisor may still be locked.
+// lockTimeout is how long to wait for the lock of a dead supervisor to be released.
 const lockTimeout = 5 * time.Second
 
 var errLocked = errors.New("locked")
 
-// connect greets the supervisor and takes the agent's lock.
+// connect performs the handshake with the supervisor and takes the agent lock.
 func connect(conn net.Conn) (*Client, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), agentExitTimeout)
 	defer cancel()
@@ -57,11 +59,11 @@ func connect(conn net.Conn) (*Client, error) {
 	}
 }
 
-// lockFile takes the lock file, or returns errLocked and the PID in it. The lock lasts as long as the
-// file is open here.
+// lockFile locks the file, or returns errLocked and the PID in it. The lock lasts until the file is
+// closed.
 func lockFile(path string) (f *os.File, holder string, err error) {
 	f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
-	if errors.Is(err, unix.EROFS) { // one that is there can be locked all the same
+	if errors.Is(err, unix.EROFS) { // an existing file can still be locked
 		f, err = os.Open(path)
 	}
 	if err != nil {
@@ -79,6 +81,7 @@ func lockFile(path string) (f *os.File, holder string, err error) {
 	return f, "", nil
 }
 
-// writePID writes our PID into our lock file, for whoever finds it locked. It is always as long: who reads it meanwhile sees a whole
-// number, the old one or ours. The old one stays on a disk that cannot be written: that keeps no agent from its tasks.
+// writePID writes this process's PID to its lock file, for error messages. The width is fixed, so a
+// concurrent reader sees either the old or the new number. Errors are ignored, so that an
+// unwritable disk does not keep the agent from its tasks.
 func writePID(f *os.File) { _, _ = f.WriteAt(fmt.Appendf(nil, "%-10d\n", os.Getpid()), 0) }

@@ -13,49 +13,49 @@ import (
 )
 
 const (
-	defaultPipeSize = 64 << 10 // what a pipe holds at first
-	busyPipeSize    = 1 << 20  // what a pipe that proves busy may hold
-	maxChunk        = 1 << 20  // most that is moved for one stream before the next has its turn
-	batchThreshold  = 16 << 10 // a round that moves less is worth a pause
+	defaultPipeSize = 64 << 10
+	busyPipeSize    = 1 << 20  // for pipes that fill up
+	maxChunk        = 1 << 20  // bytes moved for one stream before the next gets a turn
+	batchThreshold  = 16 << 10 // after a round that moves less, pause to batch output
 )
 
-// logPump moves the output of all tasks into their files, and watches processes that are not our
-// children. One goroutine does it all, so that idle tasks cost a few hundred bytes; everything below
-// queue belongs to it.
+// logPump moves the output of all tasks from pipes to log files, and watches processes that are not
+// children of the supervisor. One goroutine does all the work, so an idle task costs a few hundred
+// bytes. The fields after queue belong to that goroutine.
 type logPump struct {
 	log       *slog.Logger
 	epoll     int
-	epollFile *os.File // epoll, for Go's own poller
-	eventFD   int      // eventfd: queue has grown
+	epollFile *os.File // epoll, registered with Go's poller
+	eventFD   int      // signals that queue has grown
 	done      chan struct{}
 
 	mu    sync.Mutex
 	queue []func()
 
 	stopped bool
-	streams map[int]*logStream // by descriptor of the pipe
+	streams map[int]*logStream // by pipe descriptor
 	watched map[int]func()     // by pidfd
 	logs    map[string]*sharedLog
 }
 
-// sharedLog is a sink and who uses it: a task that is restarted may still be drained when its next
-// attempt begins.
+// sharedLog is a log and the streams that write to it. A restarted task's previous attempt may
+// still be draining when the next one starts.
 type sharedLog struct {
 	*rotatingLog
 	streams map[*logStream]bool
-	stalled bool // the disk refuses; nothing is taken from the pipes
+	stalled bool // writes fail, so the pipes are not read
 	retryAt time.Time
 	backoff time.Duration
 }
 
-// logStream is one pipe. Its owner knows it as a handle only.
+// logStream is one pipe. To the pump's callers it is an opaque handle.
 type logStream struct {
 	fd       int
 	log      *sharedLog
 	polled   bool
 	enlarged bool
-	eof      bool          // nobody can write to it any more
-	drained  chan struct{} // non-nil while the owner waits for the pipe to be empty
+	eof      bool          // all writers have closed it
+	drained  chan struct{} // non-nil while a caller waits for the pipe to be empty
 }
 
 func newLogPump(log *slog.Logger) (*logPump, error) {
@@ -89,7 +89,7 @@ func (p *logPump) poll(fd int) error {
 
 func (p *logPump) unpoll(fd int) { unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
-// post runs f on the mover's goroutine, and returns before.
+// post runs f on the pump's goroutine, without waiting for it.
 func (p *logPump) post(f func()) {
 	p.mu.Lock()
 	p.queue = append(p.queue, f)
@@ -97,7 +97,7 @@ func (p *logPump) post(f func()) {
 	unix.Write(p.eventFD, []byte{1, 0, 0, 0, 0, 0, 0, 0})
 }
 
-// call runs f on the mover's goroutine, and returns after.
+// call runs f on the pump's goroutine and waits for it.
 func (p *logPump) call(f func()) {
 	done := make(chan struct{})
 	p.post(func() { f(); close(done) })
@@ -107,8 +107,8 @@ func (p *logPump) call(f func()) {
 	}
 }
 
-// add begins to move what arrives at the pipe, a nonblocking descriptor that now belongs to the
-// mover. Files are opened at once, so that a task without a place for its output does not start.
+// add starts moving output from fd, a non-blocking descriptor that the pump owns on success. It
+// opens the log immediately, so that a task whose log cannot be opened does not start.
 func (p *logPump) add(fd int, out Output) (s *logStream, err error) {
 	p.call(func() {
 		key := filepath.Join(out.Dir, out.Name)
@@ -129,8 +129,8 @@ func (p *logPump) add(fd int, out Output) (s *logStream, err error) {
 	return s, err
 }
 
-// drain asks for the pipe to be emptied, after all that could write to it is gone. The channel is
-// closed once it is.
+// drain empties the pipe, after all its writers are gone. The channel is closed when the pipe is
+// empty.
 func (p *logPump) drain(s *logStream) <-chan struct{} {
 	drained := make(chan struct{})
 	p.post(func() {
@@ -140,7 +140,7 @@ func (p *logPump) drain(s *logStream) <-chan struct{} {
 	return drained
 }
 
-// remove closes the pipe and, after its last user, the file.
+// remove closes the pipe and, after its last stream, the log.
 func (p *logPump) remove(s *logStream) {
 	p.call(func() {
 		p.setPolled(s, false)
@@ -154,7 +154,7 @@ func (p *logPump) remove(s *logStream) {
 	})
 }
 
-// watchProcess calls f once, on the mover's goroutine, when the process behind pidfd has ended.
+// watchProcess calls f once, on the pump's goroutine, when the pidfd's process exits.
 func (p *logPump) watchProcess(pidfd int, f func()) {
 	p.post(func() {
 		p.watched[pidfd] = f
@@ -164,7 +164,7 @@ func (p *logPump) watchProcess(pidfd int, f func()) {
 	})
 }
 
-// pause stops all moving until the returned function is called; nothing is half moved meanwhile.
+// pause suspends the pump between two moves, until resume is called.
 func (p *logPump) pause() (resume func()) {
 	paused, resumed := make(chan struct{}), make(chan struct{})
 	p.post(func() { close(paused); <-resumed })
@@ -172,13 +172,13 @@ func (p *logPump) pause() (resume func()) {
 	return func() { close(resumed) }
 }
 
-// stop ends run and waits for it. Pipes and files stay as they are.
+// stop ends run and waits for it. Pipes and files stay open.
 func (p *logPump) stop() {
 	p.post(func() { p.stopped = true })
 	<-p.done
 }
 
-// run moves until stop.
+// run moves output until stop is called.
 func (p *logPump) run() {
 	defer close(p.done)
 	events := make([]unix.EpollEvent, 64)
@@ -194,15 +194,15 @@ func (p *logPump) run() {
 		}
 		p.retryStalled()
 		if n > 0 && moved > 0 && moved < batchThreshold {
-			// Little was there: let some gather, or a task that writes lines costs a core.
+			// Let output accumulate, or a task that writes line by line would cost a whole core.
 			unix.Poll([]unix.PollFd{{Fd: int32(p.eventFD), Events: unix.POLLIN}}, 2)
 		}
 	}
 }
 
-// waitEvents waits for events, or until a stalled sink is due. It waits in Go's poller and not in
-// epoll_wait: in Go 1.26, a garbage collection that starts just as a goroutine enters a blocking
-// system call stops the whole process until the call returns, or for up to a minute.
+// waitEvents waits for events, or until a stalled log is due for a retry. It waits in Go's poller
+// and not in epoll_wait: in Go 1.26, a garbage collection that starts just as a goroutine enters a
+// blocking system call stops the whole process until the call returns, or for up to a minute.
 func (p *logPump) waitEvents(events []unix.EpollEvent) (n int, err error) {
 	var deadline time.Time
 	if ms := p.nextRetryMillis(); ms >= 0 {
@@ -250,7 +250,7 @@ func (p *logPump) handle(fd int) int64 {
 	return 0
 }
 
-// pumpStream moves what one stream has: a chunk, or everything if its owner waits for that.
+// pumpStream moves one chunk of a stream, or all of it while it is being drained.
 func (p *logPump) pumpStream(s *logStream) (moved int64) {
 	for !s.log.stalled {
 		if s.eof {
@@ -273,14 +273,14 @@ func (p *logPump) pumpStream(s *logStream) (moved int64) {
 		}
 		if n >= defaultPipeSize && !s.enlarged {
 			s.enlarged = true
-			unix.FcntlInt(uintptr(s.fd), unix.F_SETPIPE_SZ, busyPipeSize) // beyond the user's allowance: stays small
+			unix.FcntlInt(uintptr(s.fd), unix.F_SETPIPE_SZ, busyPipeSize) // fails beyond the user's pipe quota, which is fine
 		}
 		if s.drained == nil && !s.eof {
 			return moved
 		}
 	}
 	if s.eof {
-		p.setPolled(s, false) // else epoll would report its end for ever
+		p.setPolled(s, false) // otherwise epoll would report EOF forever
 		p.signalDrained(s)
 	}
 	return moved
@@ -293,8 +293,8 @@ func (p *logPump) signalDrained(s *logStream) {
 	}
 }
 
-// stall stops taking output that cannot be written, so that it waits in the pipe and its task with
-// it, until the disk has room again.
+// stall stops reading for a log that cannot be written, until a retry. The output waits in the
+// pipes, and the tasks block.
 func (p *logPump) stall(shared *sharedLog, err error) {
 	if shared.backoff == 0 {
 		p.log.Error("cannot write task output; tasks will block until disk space is freed", "file", shared.prefix, "err", err)
@@ -306,7 +306,8 @@ func (p *logPump) stall(shared *sharedLog, err error) {
 	}
 }
 
-// nextRetryMillis returns how long to wait for events, in milliseconds: for ever, or to the next retry.
+// nextRetryMillis returns the milliseconds until the next retry of a stalled log, or -1 if there is
+// none.
 func (p *logPump) nextRetryMillis() int {
 	wait := -1
 	for _, shared := range p.logs {
@@ -320,7 +321,7 @@ func (p *logPump) nextRetryMillis() int {
 	return wait
 }
 
-// retryStalled tries again what stalled and whose time has come.
+// retryStalled resumes the stalled logs whose retry is due.
 func (p *logPump) retryStalled() {
 	for _, shared := range p.logs {
 		if !shared.stalled || time.Now().Before(shared.retryAt) {

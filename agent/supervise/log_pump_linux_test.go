@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A blocking system call could stall the supervisor for a minute: see mover.await.
+// A blocking system call could stall the supervisor for a minute: see logPump.waitEvents.
 func TestIdlePumpIsNotInSystemCall(t *testing.T) {
 	m, err := newLogPump(slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -11,20 +11,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// rotatingLog is where output goes: numbered files of bounded size, of which the newest few are kept. It
-// keeps nothing in memory that the directory does not say, so it can be opened again at any time and
-// goes on where it was. Without a name nothing is kept. It is used by one goroutine.
+// rotatingLog writes numbered log files of limited size, and keeps the newest few. All its state is
+// in the directory, so it can be reopened at any time. Without a name it discards the output. It is
+// not safe for concurrent use.
 type rotatingLog struct {
 	out      Output
 	prefix   string // path of the files without their numbers
-	fd       int    // the newest file, -1 while none is open
+	fd       int    // the newest file; -1 while none is open
 	number   int    // of that file
-	oldest   int    // lowest number that may still be there
+	oldest   int    // lowest number that may still exist
 	size     int64  // of that file
-	noSplice bool   // the file system cannot splice
+	noSplice bool   // the file system does not support splice
 }
 
-// openRotatingLog finds the newest file and goes on in it, or makes the first.
+// openRotatingLog continues the newest file, or creates the first.
 func openRotatingLog(out Output) (*rotatingLog, error) {
 	if out.Name == "" {
 		return &rotatingLog{fd: -1}, nil
@@ -73,7 +73,7 @@ func (l *rotatingLog) open() error {
 	return nil
 }
 
-// rotateIfFull returns how many bytes fit into the open file, after beginning a new one if none do.
+// rotateIfFull starts a new file if the current one is full, and returns how many bytes fit.
 func (l *rotatingLog) rotateIfFull() (int64, error) {
 	if l.fd >= 0 && l.size >= l.out.MaxBytes {
 		unix.Close(l.fd)
@@ -88,18 +88,18 @@ func (l *rotatingLog) rotateIfFull() (int64, error) {
 	return l.out.MaxBytes - l.size, nil
 }
 
-// prune removes the files that are too many.
+// prune removes the files beyond MaxFiles.
 func (l *rotatingLog) prune() {
 	for ; l.oldest <= l.number-l.out.MaxFiles; l.oldest++ {
 		os.Remove(l.prefix + strconv.Itoa(l.oldest))
 	}
 }
 
-// spliceFrom moves up to limit bytes from the pipe, as many as are there and fit into one file. The error
-// is EAGAIN when the pipe is empty; 0 without an error means that nobody writes to it any more.
+// spliceFrom moves up to limit bytes from the pipe into the current file. It returns EAGAIN if the
+// pipe is empty, and 0 without an error at EOF.
 //
-// It is splice(2): the kernel takes out of the pipe what it has put into the file, so that a supervisor
-// that is killed can neither lose nor double a byte.
+// With splice(2) the kernel removes from the pipe exactly what it wrote to the file, so a
+// supervisor that is killed can neither lose nor duplicate a byte.
 func (l *rotatingLog) spliceFrom(pipe int, limit int64) (int64, error) {
 	if l.out.Name == "" {
 		return l.read(pipe, make([]byte, min(limit, 64<<10)))
@@ -126,7 +126,7 @@ func (l *rotatingLog) spliceFrom(pipe int, limit int64) (int64, error) {
 	}
 }
 
-// copyFrom does what splice does, but loses what is in its hands when the process is killed.
+// copyFrom is the fallback for splice. It loses the buffered data if the process is killed.
 func (l *rotatingLog) copyFrom(pipe int, limit int64) (int64, error) {
 	buf := make([]byte, min(limit, 64<<10))
 	got, err := l.read(pipe, buf)
@@ -148,7 +148,7 @@ func (l *rotatingLog) copyFrom(pipe int, limit int64) (int64, error) {
 	return int64(n), nil
 }
 
-// read reads from a pipe, or from the other end of a terminal, which has ended when nobody has that any more.
+// read reads from a pipe or a terminal master, whose EIO means EOF.
 func (l *rotatingLog) read(pipe int, buf []byte) (int64, error) {
 	n, err := unix.Read(pipe, buf)
 	if err == unix.EIO {

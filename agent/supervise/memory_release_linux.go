@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Settle gives back the memory that only the start of this process needed: that of its heap, and the parts of its program that ran once.
-// What is used again comes back from the kernel's cache of the file.
+// Settle releases the memory that only startup needed: free heap, and the resident pages of the
+// binary. Pages that are used again come back from the page cache.
 func Settle() {
 	debug.FreeOSMemory()
 	program, err := os.Readlink("/proc/self/exe")
@@ -25,16 +25,16 @@ func Settle() {
 	}
 	defer file.Close()
 	for _, m := range cleanMappings(file, program) {
-		_, _, _ = unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED) // if it fails, they stay
+		_, _, _ = unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED) // best effort
 	}
 }
 
-// memoryMapping is a part of a process's memory.
+// memoryMapping is an address range of a process.
 type memoryMapping struct{ start, end uintptr }
 
-// cleanMappings are the mappings of the file in a process's smaps that hold nothing but what the file does, and never will.
+// cleanMappings returns the file's read-only mappings in smaps that have no modified pages.
 func cleanMappings(smaps io.Reader, path string) (all []memoryMapping) {
-	var m memoryMapping // whose lines these are, if it is the file's
+	var m memoryMapping // the current mapping, if it belongs to the file
 	for lines := bufio.NewScanner(smaps); lines.Scan(); {
 		line := lines.Text()
 		var next memoryMapping

@@ -33,7 +33,7 @@ func TestSettleReleasesMemory(t *testing.T) {
 	}
 }
 
-// residentFileBytes is how much of files this process has in memory.
+// residentFileBytes returns the size of this process's resident file mappings.
 func residentFileBytes(t *testing.T) (bytes int64) {
 	text, err := os.ReadFile("/proc/self/statm")
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// A task sees its volumes where it wants them, with what runs in it, and nobody else does.
+// A task and its exec commands see its mounts, and other processes do not.
 func TestMounts(t *testing.T) {
 	needsRoot(t)
 	if err := container.Able(); err != nil {
@@ -55,7 +55,8 @@ func TestMounts(t *testing.T) {
 	h.pollExit("db")
 }
 
-// TestExecutableInMount has a task of another user run what it alone sees, in a folder that is there as well. The way to it on the machine is closed to that user.
+// A task of another user can use a command and a working directory in a mount, although the mount's
+// source is inaccessible to that user.
 func TestExecutableInMount(t *testing.T) {
 	needsRoot(t)
 	if err := container.Able(); err != nil {

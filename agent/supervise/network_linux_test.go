@@ -11,7 +11,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// newNetNamespace is the file of a network namespace that has only a loopback, and is gone with the test.
+// newNetNamespace returns the file of a network namespace with only loopback, which is removed
+// after the test.
 func newNetNamespace(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "net")
@@ -31,7 +32,8 @@ func newNetNamespace(t *testing.T) string {
 	return file
 }
 
-// A task has the network, the host name and the files that it was given, with what runs in it, and also after the supervisor was killed.
+// A task and its exec commands get the configured network, hostname and files, also after a
+// supervisor crash.
 func TestNetwork(t *testing.T) {
 	needsRoot(t)
 	if err := container.Joins(); err != nil {
@@ -81,7 +83,7 @@ func TestNetwork(t *testing.T) {
 	}
 }
 
-// A task does not keep the network of another allocation, which would stay for as long as it runs.
+// A task must not hold another allocation's network namespace, which could then not be removed.
 func TestTaskDoesNotPinOtherNetworks(t *testing.T) {
 	needsRoot(t)
 	if err := container.Joins(); err != nil {
@@ -119,7 +121,7 @@ func TestTaskDoesNotPinOtherNetworks(t *testing.T) {
 	}
 }
 
-// An agent says so whose supervisor is from before there were networks.
+// The client reports that its supervisor is too old to support networks.
 func TestOldSupervisor(t *testing.T) {
 	c := &Client{hello: hello{Mounts: true}}
 	_, err := c.Start(t.Context(), Spec{ID: "web", Command: "true", Network: Network{Hostname: "web"}})
@@ -130,8 +132,8 @@ func TestOldSupervisor(t *testing.T) {
 	}
 }
 
-// A task keeps its own files when the machine's are replaced, as DHCP clients and systemd-resolved do, whose socket it does not see. The machine is one of
-// this test: it has its own /etc and /run.
+// A task keeps its own files when the host's are replaced, as DHCP clients and systemd-resolved do,
+// and does not see the latter's socket. The test's host has a private /etc and /run.
 func TestNameFilesSurviveReplacement(t *testing.T) {
 	needsRoot(t)
 	if err := container.Joins(); err != nil {

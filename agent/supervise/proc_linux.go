@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// procStat is what /proc/PID/stat says of a process.
+// procStat holds fields of /proc/PID/stat.
 type procStat struct {
 	pid, ppid, pgrp, session int
 	state                    byte
-	start                    uint64 // clock ticks since boot; with the PID and the boot it names a process
-	ticks                    uint64 // processor time, user and system
+	start                    uint64 // clock ticks since boot; with the PID and boot ID it identifies a process
+	ticks                    uint64 // CPU time, user and system
 	rss                      int64  // pages
-	status                   int    // wait status, once it is a zombie and if we may know
+	status                   int    // wait status of a zombie, if readable
 }
 
 func readStat(pid int) (procStat, error) {
@@ -29,7 +29,7 @@ func readStat(pid int) (procStat, error) {
 	return parseStat(string(b))
 }
 
-// parseStat reads one line of /proc/PID/stat. The command in it may contain anything.
+// parseStat parses /proc/PID/stat. The command name may contain any character.
 func parseStat(line string) (procStat, error) {
 	open, closing := strings.IndexByte(line, '('), strings.LastIndexByte(line, ')')
 	if open < 0 || closing < open {
@@ -63,16 +63,16 @@ func parseStat(line string) (procStat, error) {
 	}, nil
 }
 
-// isAlive reports whether the process is there and not a zombie.
+// isAlive reports whether the process is neither a zombie nor dead.
 func (s procStat) isAlive() bool { return s.state != 'Z' && s.state != 'X' && s.state != 'x' }
 
-// isAlive reports whether there is such a process and it is not a zombie.
+// isAlive reports whether the process exists and is not a zombie.
 func isAlive(pid int) bool {
 	s, err := readStat(pid)
 	return err == nil && s.isAlive()
 }
 
-// listProcesses returns all processes that can be seen.
+// listProcesses returns all visible processes.
 func listProcesses() ([]procStat, error) {
 	dir, err := os.Open("/proc")
 	if err != nil {
@@ -96,7 +96,8 @@ func listProcesses() ([]procStat, error) {
 	return all, nil
 }
 
-// hasEnv reports whether a process began with the variable, "KEY=value", in its environment. What may not be read is not.
+// hasEnv reports whether a process started with "KEY=value" in its environment. It reports false if
+// that is unreadable.
 func hasEnv(pid int, variable string) bool {
 	env, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 	for entry := range bytes.SplitSeq(env, []byte{0}) {
@@ -107,7 +108,8 @@ func hasEnv(pid int, variable string) bool {
 	return false
 }
 
-// taskIDOf is the value of MarkerEnv that a process began with, "" if there is none or it may not be read.
+// taskIDOf returns the MarkerEnv that a process started with, or "" if it has none or is
+// unreadable.
 func taskIDOf(pid int) string {
 	env, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
 	for entry := range bytes.SplitSeq(env, []byte{0}) {
@@ -118,14 +120,14 @@ func taskIDOf(pid int) string {
 	return ""
 }
 
-// openProcess returns a pidfd of the process that has this PID and start time, or an error that is
-// unix.ESRCH when it is gone. The descriptor is close-on-exec.
+// openProcess returns a close-on-exec pidfd of the process with this PID and start time. The error
+// is unix.ESRCH if it is gone.
 func openProcess(pid int, start uint64) (int, error) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return -1, err
 	}
-	s, err := readStat(pid) // after opening: the number cannot have changed hands unnoticed
+	s, err := readStat(pid) // after opening, to detect PID reuse
 	if err != nil || s.start != start {
 		unix.Close(fd)
 		return -1, unix.ESRCH
@@ -133,12 +135,12 @@ func openProcess(pid int, start uint64) (int, error) {
 	return fd, nil
 }
 
-// readExitStatus learns how a process ended that is not our child: from its zombie, or from the kernel's
-// memory of it behind the pidfd (since Linux 6.15, once it is reaped). ok is false if it lives, or
-// if there is nothing to learn yet.
+// readExitStatus gets the exit status of a process that is not a child: from its zombie or, once it
+// is reaped, from the pidfd (Linux 6.15). ok is false if it is alive or the status is not available
+// yet.
 func readExitStatus(pid int, start uint64, pidfd int) (status unix.WaitStatus, ok bool) {
 	if s, err := readStat(pid); err == nil && s.start == start {
-		// Who may not look into a process reads 0 as its status.
+		// Without permission to inspect the process, its status reads as 0.
 		if s.state == 'Z' && (s.status != 0 || os.Geteuid() == 0) {
 			return unix.WaitStatus(s.status), true
 		}

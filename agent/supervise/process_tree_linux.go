@@ -17,19 +17,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processTree is a task's main process and everything it started.
+// processTree is a task's main process and all its descendants.
 type processTree struct {
-	cgroup *cgroupGroup // nil: no cgroups
+	cgroup *cgroupGroup // nil without cgroups
 	id     string
-	pid    int    // of the main process, 0 if it is not known
-	start  uint64 // of the main process
-	// marker is the variable that all of it has in its environment; "" is MarkerEnv with the ID.
+	pid    int    // of the main process; 0 if unknown
+	start  uint64 // start time of the main process
+	// marker is the "KEY=value" in the environment of all its processes; "" means MarkerEnv with
+	// the ID.
 	marker string
-	// forkMu is held while something is forked into the task, whose groups may have our own thread then; nil: nothing is.
+	// forkMu is held during a fork into the task, when a supervisor thread may be in its cgroups.
+	// It is nil if there are no such forks.
 	forkMu *sync.Mutex
 }
 
-// kill ends all of it and returns when nothing is left. The bound on its time is ctx.
+// kill kills all processes and returns when none is left, or when ctx is done.
 func (t processTree) kill(ctx context.Context) error {
 	pause := time.Millisecond
 	for {
@@ -49,7 +51,7 @@ func (t processTree) kill(ctx context.Context) error {
 	}
 }
 
-// killOnce kills what is there now, and reports how many it found.
+// killOnce kills the current processes and returns how many it found.
 func (t processTree) killOnce() (int, error) {
 	if t.forkMu != nil {
 		t.forkMu.Lock()
@@ -60,7 +62,7 @@ func (t processTree) killOnce() (int, error) {
 	}
 	found, err := t.scanProcesses()
 	for _, s := range found {
-		unix.Kill(s.pid, unix.SIGSTOP) // it must not fork while we look for the others
+		unix.Kill(s.pid, unix.SIGSTOP) // so that it cannot fork while the others are killed
 	}
 	for _, s := range found {
 		unix.Kill(s.pid, unix.SIGKILL)
@@ -68,10 +70,12 @@ func (t processTree) killOnce() (int, error) {
 	return len(found), err
 }
 
-// freezeTimeout is how long all of a task may take to stop: a process that waits for a disk does so when it has waited.
+// freezeTimeout is how long a task's processes may take to stop. One in disk I/O stops only after
+// that completes.
 const freezeTimeout = 10 * time.Second
 
-// setFrozen stops all of it, or lets it go on, by signals: a group that is frozen would stop whoever forks a command into it, too.
+// setFrozen stops or continues all processes with signals. The cgroup freezer would also stop a
+// thread that forks an exec command into the task.
 func (t processTree) setFrozen(frozen bool) error {
 	signal := unix.SIGCONT
 	if frozen {
@@ -91,7 +95,7 @@ func (t processTree) setFrozen(frozen bool) error {
 				unix.Kill(s.pid, signal)
 			}
 		}
-		if running == 0 || !frozen { // who was stopped forks nothing, so none is missing
+		if running == 0 || !frozen { // stopped processes cannot fork, so none was missed
 			return nil
 		}
 		if time.Now().After(deadline) {
@@ -100,7 +104,6 @@ func (t processTree) setFrozen(frozen bool) error {
 	}
 }
 
-// liveProcesses are the processes that have not ended.
 func (t processTree) liveProcesses() ([]procStat, error) {
 	if t.cgroup == nil {
 		return t.scanProcesses()
@@ -115,8 +118,8 @@ func (t processTree) liveProcesses() ([]procStat, error) {
 	return all, err
 }
 
-// scanProcesses finds the living processes of a task without a cgroup: its session and process group,
-// what carries its marker, and descendants of these.
+// scanProcesses finds the live processes of a task without a cgroup: its session and process group,
+// processes with its marker, and their descendants.
 func (t processTree) scanProcesses() ([]procStat, error) {
 	all, err := listProcesses()
 	if err != nil {
@@ -142,13 +145,13 @@ func (t processTree) scanProcesses() ([]procStat, error) {
 	return slices.DeleteFunc(all, func(s procStat) bool { return !in[s.pid] || !s.isAlive() }), nil
 }
 
-// kill kills what is in the group now, all at once where the kernel can (cgroup.kill, Linux 5.14),
-// else frozen, so that nothing is born meanwhile. It reports how many processes it found.
+// kill kills the cgroup's current processes and returns how many it found. It uses cgroup.kill
+// (Linux 5.14), or else freezes the cgroup so that nothing can fork in the meantime.
 func (g *cgroupGroup) kill() (int, error) {
 	pids, err := g.pids()
 	if err != nil || len(pids) == 0 {
-		// A process that is just ending is not listed any more, but may still have its files and
-		// ports; the group stays populated until it has let go of them.
+		// An exiting process is no longer listed, but may still hold files and ports. The cgroup
+		// stays populated until it has released them.
 		return int(readTable(g.unifiedDir(), "cgroup.events")["populated"]), err
 	}
 	if g.manager.unified != "" {
@@ -168,7 +171,7 @@ func (g *cgroupGroup) kill() (int, error) {
 	return len(pids), g.freeze(false)
 }
 
-// freeze stops all processes of the group, or lets them go on: only then does a signal end them.
+// freeze freezes or thaws the cgroup. Signals take effect only after the thaw.
 func (g *cgroupGroup) freeze(frozen bool) error {
 	if g.manager.unified != "" {
 		value := "0"
@@ -185,7 +188,7 @@ func (g *cgroupGroup) freeze(frozen bool) error {
 	if !frozen {
 		return g.manager.write(state, "THAWED")
 	}
-	// Writing again takes in what was forked while the first freezing ran.
+	// Writing again also freezes processes that were forked during the previous write.
 	deadline := time.Now().Add(time.Second)
 	for time.Now().Before(deadline) {
 		if err := g.manager.write(state, "FROZEN"); err != nil {
@@ -199,7 +202,7 @@ func (g *cgroupGroup) freeze(frozen bool) error {
 	return nil
 }
 
-// procsDir is the directory that tells what is in the group.
+// procsDir returns the directory that tracks the cgroup's processes.
 func (g *cgroupGroup) procsDir() string {
 	if g.manager.unified == "" {
 		return g.v1Dir("freezer")
@@ -207,7 +210,8 @@ func (g *cgroupGroup) procsDir() string {
 	return g.unifiedDir()
 }
 
-// subgroup is a place within the group for a part of what is in it. It only tells what that is: all else counts for the whole.
+// subgroup returns a child cgroup that only tracks processes. Limits and accounting remain with the
+// parent.
 func (g *cgroupGroup) subgroup(name string) *cgroupGroup {
 	part := *g.manager
 	part.v1 = nil
@@ -217,8 +221,7 @@ func (g *cgroupGroup) subgroup(name string) *cgroupGroup {
 	return &cgroupGroup{manager: &part, name: filepath.Join(g.name, name)}
 }
 
-// pids returns the processes of the group and of groups made below it. A group that is gone has
-// none.
+// pids returns the processes of the cgroup and its descendants. A removed cgroup has none.
 func (g *cgroupGroup) pids() ([]int, error) {
 	var all []int
 	err := filepath.WalkDir(g.procsDir(), func(path string, d fs.DirEntry, err error) error {
@@ -246,8 +249,8 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// remove drops the group, and groups made below it, from all hierarchies. Processes that are just
-// vanishing keep it busy for a moment.
+// remove removes the cgroup and its descendants from all hierarchies. It retries while exiting
+// processes keep it busy, until ctx is done.
 func (g *cgroupGroup) remove(ctx context.Context) error {
 	for _, dir := range g.dirs() {
 		for {
@@ -268,7 +271,7 @@ func (g *cgroupGroup) remove(ctx context.Context) error {
 	return nil
 }
 
-// dirs are where the group is in all hierarchies.
+// dirs returns the cgroup's directories in all hierarchies.
 func (g *cgroupGroup) dirs() (all []string) {
 	if g.manager.unified != "" {
 		all = append(all, g.unifiedDir())
@@ -279,7 +282,8 @@ func (g *cgroupGroup) dirs() (all []string) {
 	return all
 }
 
-// removeDirTree removes a directory and those in it; the kernel's files in them vanish with them.
+// removeDirTree removes a cgroup directory and its subdirectories. The kernel removes the control
+// files.
 func removeDirTree(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

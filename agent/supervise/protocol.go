@@ -1,3 +1,6 @@
+// This file defines the protocol between the agent and the supervisor. The two may be different
+// versions, so verbs and encoded field names must not change.
+
 package supervise
 
 import (
@@ -8,8 +11,8 @@ import (
 	"io"
 )
 
-// maxFrame bounds one message in either direction: a task's arguments and environment, or the list
-// of all tasks.
+// maxFrame limits one message in either direction. The largest are a task's arguments and
+// environment, and the list of all tasks.
 const maxFrame = 8 << 20
 
 type verb string
@@ -30,8 +33,8 @@ const (
 	verbHold       verb = "hold"
 )
 
-// request is what the agent sends. Every request may be carried out twice without harm, except
-// signal and run: an exec in place carries out again what had no reply yet, and refuses a run.
+// request is a message from the agent. A re-exec replays requests that had no reply yet, so all
+// must be idempotent. The exceptions are verbSignal, and verbExec, whose replay fails.
 type request struct {
 	ID       uint64
 	Verb     verb
@@ -39,15 +42,15 @@ type request struct {
 	Signal   int          `json:",omitempty"`
 	Spec     *Spec        `json:",omitempty"`
 	Guard    *fenceUpdate `json:",omitempty"`
-	ExecID   uint64       `json:"Errand,omitempty"` // the agent's number for a command in a task
-	Files    [3]string    `json:",omitzero"`        // where that finds its streams
-	Terminal bool         `json:",omitempty"`       // … which are one terminal
-	Frozen   bool         `json:",omitempty"`       // freeze the task, or let it go on
+	ExecID   uint64       `json:"Errand,omitempty"` // the agent's ID for an exec command
+	Files    [3]string    `json:",omitzero"`        // paths of its stdin, stdout and stderr
+	Terminal bool         `json:",omitempty"`       // all three are one terminal
+	Frozen   bool         `json:",omitempty"`       // freeze or thaw
 	Held     *holdRequest `json:",omitempty"`
 }
 
-// reply is what the supervisor sends: the answer to the request with its ID or, with ID 0, an exit
-// nobody asked for, of a task or an errand.
+// reply is a message from the supervisor: the response to the request with its ID or, with ID 0,
+// the exit of a task or an exec command.
 type reply struct {
 	ID      uint64     `json:",omitempty"`
 	Error   *wireError `json:",omitempty"`
@@ -56,20 +59,20 @@ type reply struct {
 	Stats   *Stats     `json:",omitempty"`
 	Hello   *hello     `json:",omitempty"`
 	Expired []string   `json:"Fallen,omitempty"` // allocations that the fence has killed
-	ExecID  uint64     `json:"Errand,omitempty"` // a command in a task that has ended, with its Exit
+	ExecID  uint64     `json:"Errand,omitempty"` // an exec command that has exited; see Exit
 	Exit    *Exit      `json:",omitempty"`
 }
 
-// hello is what an agent needs to know of its supervisor.
+// hello is the handshake reply, with the supervisor's capabilities.
 type hello struct {
 	Dir      string
 	PID      int
 	Mode     Mode
-	Mounts   bool // it knows Spec.Mounts
-	Networks bool // … Spec.Network
-	Boxes    bool // … Spec.Box
-	Guards   bool // … with a terminal, and with devices that have an Access
-	Holds    bool // it holds sockets for the next agent
+	Mounts   bool // supports Spec.Mounts
+	Networks bool // supports Spec.Network
+	Boxes    bool // supports Spec.Box
+	Guards   bool // supports container terminals and device permissions
+	Holds    bool // holds sockets for the next agent
 }
 
 // wireError carries an error over the connection; errors.Is works on the other side for the errors
@@ -77,7 +80,7 @@ type hello struct {
 type wireError struct {
 	Code string `json:",omitempty"`
 	Text string
-	Of   *taskErrorParts `json:",omitempty"` // of a TaskError; older supervisors do not say them
+	Of   *taskErrorParts `json:",omitempty"` // for a TaskError; older supervisors omit it
 }
 
 type taskErrorParts struct{ Verb, ID, Cause string }
@@ -113,7 +116,7 @@ func toWireError(err error) *wireError {
 	return w
 }
 
-// toError is the error as it was on the other side.
+// toError reconstructs the sender's error.
 func (e *wireError) toError() error {
 	if e.Of == nil {
 		return e
@@ -121,7 +124,7 @@ func (e *wireError) toError() error {
 	return &TaskError{e.Of.Verb, e.Of.ID, &wireError{Code: e.Code, Text: e.Of.Cause}}
 }
 
-// encodeFrame returns v as one message: four bytes of length, big-endian, then JSON.
+// encodeFrame encodes v as one message: a four-byte big-endian length, then JSON.
 func encodeFrame(v any) ([]byte, error) {
 	body, err := json.Marshal(v)
 	if err != nil {
@@ -135,8 +138,8 @@ func encodeFrame(v any) ([]byte, error) {
 	return append(frame, body...), nil
 }
 
-// frameReader cuts a stream of bytes into messages. What was read and is not yet a whole message stays
-// in rest, so that reading can go on after an error of the reader that passes, or elsewhere.
+// frameReader splits a byte stream into messages. A partial message stays in rest, so that reading
+// can continue after a temporary error, or in another process.
 type frameReader struct {
 	from io.Reader
 	rest []byte
@@ -156,7 +159,7 @@ func (f *frameReader) next() ([]byte, error) {
 				return f.take(want), nil
 			}
 		}
-		// Memory follows what arrives, not what a length claims.
+		// Grow the buffer as data arrives, not by the claimed length.
 		size := min(max(want-len(f.rest), 512), 64<<10)
 		old := len(f.rest)
 		f.rest = append(f.rest, make([]byte, size)...)

@@ -16,14 +16,14 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// reaper is the one place where processes are forked and reaped.
+// reaper forks and reaps all child processes of the supervisor.
 type reaper struct {
-	mu           sync.Mutex // held while forking and while reaping, so that nothing ends before it is known
+	mu           sync.Mutex // held while forking and reaping, so that no child is reaped before it is registered
 	onExit       map[int]func(Exit)
-	forks        chan func() // run one after another on a thread that serves nothing else
-	oomScore     int         // our own oom_score_adj
-	oomScoreFile *os.File    // where it is set; open, as the thread that starts a container finds the container's files in place of ours
-	selfPidfd    int         // pidfd of this process
+	forks        chan func() // run in order on a dedicated thread
+	oomScore     int         // the supervisor's oom_score_adj
+	oomScoreFile *os.File    // kept open, because a thread that starts a container sees the container's files
+	selfPidfd    int
 }
 
 func newReaper() (*reaper, error) {
@@ -45,46 +45,47 @@ func newReaper() (*reaper, error) {
 	return c, nil
 }
 
-// forkThread is where all forks happen: placement writes change the thread's own cgroups, which no
-// other goroutine must ever run in. It ends with the process.
+// forkThread runs forks on a dedicated thread, because placing a child changes the thread's
+// cgroups, in which no other goroutine may run. It ends with the process.
 func (r *reaper) forkThread() {
 	runtime.LockOSThread()
-	unix.PthreadSigmask(unix.SIG_SETMASK, &unix.Sigset_t{}, nil) // nothing blocked, in our children too
+	unix.PthreadSigmask(unix.SIG_SETMASK, &unix.Sigset_t{}, nil) // children inherit the empty signal mask
 	for f := range r.forks {
 		f()
 	}
 }
 
-// spawnAttr says how to fork one process.
+// spawnAttr describes how to fork one process.
 type spawnAttr struct {
 	path string
 	argv []string
 	attr *syscall.ProcAttr
-	// beforeFork and leave run on the forking thread just before and after the fork, leave also after an error of enter; nil
-	// is nothing.
+	// beforeFork and afterFork, if not nil, run on the forking thread. afterFork also runs if
+	// beforeFork fails.
 	beforeFork func() error
 	afterFork  func()
-	// setUpNamespaces changes what the forking thread sees of the machine, before the rest. The thread is none that is used again; nil is nothing.
+	// setUpNamespaces, if not nil, runs first and changes the forking thread's namespaces. That
+	// thread is never reused.
 	setUpNamespaces func(*spawnAttr) error
-	// awaitExec waits for what was forked to execute the program, when path is only a step on the way there; nil: it is not. After an error that process ends.
+	// awaitExec is set if path is only an init stub. It waits until the stub executes the real
+	// command. After an error, the process exits.
 	awaitExec   func() error
-	entry       *containerEntry // see enclose
-	oomScoreAdj int             // the process's oom_score_adj
-	cores       []int           // that the process, with all that it starts, is bound to; none: to no special ones
-	// onExit is called once, from reap and before the process is reaped, with how it ended. It must
-	// not fork.
+	entry       *containerEntry // see inContainer
+	oomScoreAdj int
+	cores       []int // CPU affinity, which descendants inherit; empty: any core
+	// onExit is called once, from reap, before the process is reaped. It must not fork.
 	onExit func(Exit)
-	// onStart is called before ended can be.
+	// onStart is always called before onExit.
 	onStart func(pid, pidfd int)
 }
 
-// spawn forks and returns after the new program is executing. The process's pidfd, or -1 where the
-// kernel has none, belongs to born.
+// spawn forks and returns once the command is executing. onStart takes ownership of the pidfd,
+// which is -1 if the kernel provides none.
 func (r *reaper) spawn(b spawnAttr) error {
 	pidfd := -1
 	b.attr.Sys.PidFD = &pidfd
 	var pid int
-	var early *Exit // of one that ends before it has begun the program
+	var early *Exit // set if the stub exits before executing the command
 	fork := func() error {
 		if len(b.cores) > 0 { // inherited
 			release, err := setThreadAffinity(b.cores)
@@ -107,7 +108,7 @@ func (r *reaper) spawn(b spawnAttr) error {
 				b.onStart(pid, pidfd)
 			})
 		}
-		return r.fork(&b, func(forked int) { // it is nobody's yet
+		return r.fork(&b, func(forked int) { // not reported to the caller yet
 			pid = forked
 			r.onExit[pid] = func(e Exit) { early = &e }
 		})
@@ -117,7 +118,7 @@ func (r *reaper) spawn(b spawnAttr) error {
 		r.forks <- func() { result <- fork() }
 		return <-result
 	}
-	// What a thread makes ready for itself keeps nobody else waiting.
+	// Use a separate thread, so that namespace setup does not delay other forks.
 	var err error
 	container.Apart(func() {
 		unix.PthreadSigmask(unix.SIG_SETMASK, &unix.Sigset_t{}, nil)
@@ -130,7 +131,8 @@ func (r *reaper) spawn(b spawnAttr) error {
 	if err != nil || b.awaitExec == nil {
 		return err
 	}
-	// Not on that thread: what is forked into a container takes its thread's root along, and with it /proc.
+	// Not on that thread: a process forked into a container also changes its thread's root,
+	// including /proc.
 	err = b.awaitExec()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,12 +151,11 @@ func (r *reaper) spawn(b spawnAttr) error {
 	return nil
 }
 
-// fork forks on this thread. known is called before the end of the new process can be.
+// fork forks on the calling thread, and calls known before the child can be reaped.
 func (r *reaper) fork(b *spawnAttr, known func(pid int)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// The child inherits the score, so that there is no moment in which it has ours. For
-	// this short time we have its.
+	// Temporarily take the child's score, so that it inherits it and never has the supervisor's.
 	if b.oomScoreAdj != r.oomScore {
 		r.setOOMScore(b.oomScoreAdj)
 		defer r.setOOMScore(r.oomScore)
@@ -166,7 +167,7 @@ func (r *reaper) fork(b *spawnAttr, known func(pid int)) error {
 	return err
 }
 
-// setThreadAffinity binds the calling thread to cores. release gives it back those that it had.
+// setThreadAffinity pins the calling thread to cores. release restores its previous affinity.
 func setThreadAffinity(cores []int) (release func(), err error) {
 	var before, now unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &before); err != nil {
@@ -181,27 +182,27 @@ func setThreadAffinity(cores []int) (release func(), err error) {
 	return func() { unix.SchedSetaffinity(0, &before) }, nil
 }
 
-// namespaceError is why a process was not forked that was to see other mounts, or another network.
+// namespaceError is a failure to set up a process's mounts or network before the fork.
 type namespaceError struct{ error }
 
 func (e *namespaceError) Unwrap() error { return e.error }
 
 const supervisorOOMScore = -1000
 
-// setOOMScore does what is permitted: only the privileged may go below where they began.
+// setOOMScore ignores errors: only a privileged process may go below its initial score.
 func (r *reaper) setOOMScore(adj int) {
 	r.oomScoreFile.WriteAt(strconv.AppendInt(nil, int64(adj), 10), 0)
 }
 
-// adopt makes reap report the end of a child from before an exec.
+// adopt makes reap report the exit of a child from before a re-exec.
 func (r *reaper) adopt(pid int, ended func(Exit)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.onExit[pid] = ended
 }
 
-// reap collects all that has ended: our children, and orphans of theirs. Each is reported before it
-// is reaped, so that its exit status is on record while the kernel still has it too.
+// reap reaps all exited children, including adopted orphans. Each exit is reported before the
+// process is reaped, so that the status is journaled while the kernel still has it.
 func (r *reaper) reap() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -232,7 +233,7 @@ type siginfo struct {
 	_                  [0]uintptr // aligned like the kernel's
 }
 
-// field returns an int of the union, which begins where a pointer could stand.
+// field returns an int of the union, which is pointer-aligned.
 func (s *siginfo) field(i int) int {
 	if unsafe.Sizeof(uintptr(0)) == 8 {
 		i++

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What is forked while a thread is bound inherits that; the thread has all its cores again afterwards.
+// Children inherit the thread's affinity, which is restored afterwards.
 func TestSetThreadAffinity(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

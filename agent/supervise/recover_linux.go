@@ -1,3 +1,5 @@
+// This file recovers running tasks after a supervisor crash or upgrade.
+
 package supervise
 
 import (
@@ -9,16 +11,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reexecTask is what one task's supervisor leaves to itself across an exec: more than the journal has.
+// reexecTask is one task's state across a re-exec. It has more than the journal does.
 type reexecTask struct {
 	Record taskRecord
 	Child  bool
 	PIDFD  int
-	Pipes  [2]int // -1 where there is none
+	Pipes  [2]int // -1 if there is none
 }
 
-// recoverTasks finds again the tasks of the supervisor before this one: of its journal if it is dead, of
-// what it left to us (inherited, by ID) if it was this process.
+// recoverTasks recovers the previous supervisor's tasks: from the journal after a crash, or from
+// inherited, by ID, after a re-exec.
 func (s *supervisor) recoverTasks(inherited map[string]reexecTask) error {
 	records, err := s.journal.read(s.log)
 	if err != nil {
@@ -36,17 +38,17 @@ func (s *supervisor) recoverTasks(inherited map[string]reexecTask) error {
 		s.resumeTask(h, old)
 	}
 	for id, h := range inherited {
-		if !seen[id] { // the disk was full when it was to be recorded
+		if !seen[id] { // the disk was too full to journal it
 			s.resumeTask(h, old)
 		}
 	}
 	if s.hasUnfinishedTasks() {
-		s.ensureHolder() // before the old one ends
+		s.ensureHolder() // before the old holder is killed
 	}
 	return s.removeStalePipes()
 }
 
-// resumeTask takes up a task where it was.
+// resumeTask continues supervising a recovered task.
 func (s *supervisor) resumeTask(h reexecTask, old recoveredFDs) {
 	t := newTask(h.Record)
 	close(t.started)
@@ -86,7 +88,7 @@ func (s *supervisor) resumeTask(h reexecTask, old recoveredFDs) {
 	}
 }
 
-// watchNonChild follows a process that is not our child.
+// watchNonChild waits for the exit of a task that is not a child of this process.
 func (s *supervisor) watchNonChild(t *task, old recoveredFDs) {
 	if t.pidfd < 0 {
 		fd, err := openProcess(t.rec.PID, t.rec.Start)
@@ -101,14 +103,14 @@ func (s *supervisor) watchNonChild(t *task, old recoveredFDs) {
 	}
 	s.pump.watchProcess(t.pidfd, func() {
 		s.goTracked(func() {
-			if e := s.nonChildExit(t); s.ctx.Err() == nil { // else the next supervisor may learn more
+			if e := s.nonChildExit(t); s.ctx.Err() == nil { // otherwise the next supervisor may learn more
 				s.onTaskExit(t, e)
 			}
 		})
 	})
 }
 
-// nonChildExit finds out how a process ended that was not our child.
+// nonChildExit determines the exit status of a process that was not a child.
 func (s *supervisor) nonChildExit(t *task) Exit {
 	for deadline := time.Now().Add(reapTimeout); ; s.sleep(5 * time.Millisecond) {
 		if w, ok := readExitStatus(t.rec.PID, t.rec.Start, t.pidfd); ok {
@@ -123,7 +125,7 @@ func (s *supervisor) nonChildExit(t *task) Exit {
 	return Exit{Unknown: true, At: time.Now().UTC(), Message: "the task exited while no supervisor was running; its exit status is unknown"}
 }
 
-// reopenOutput goes on moving a task's output.
+// reopenOutput resumes collecting a task's output.
 func (s *supervisor) reopenOutput(t *task, pipes [2]int, old recoveredFDs) {
 	if t.rec.Terminal != 0 {
 		fd := pipes[0]
@@ -146,7 +148,7 @@ func (s *supervisor) reopenOutput(t *task, pipes [2]int, old recoveredFDs) {
 		if fd < 0 {
 			fd, err = unix.Open(s.pipePath(t.rec.Spec.ID, i), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 			if err == unix.ENOENT {
-				continue // all was moved, or nothing was made yet
+				continue // already drained, or never created
 			}
 		}
 		if err == nil {

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// afterGate is a script that waits for a file and then goes on.
+// afterGate returns a script that waits for a file and then continues.
 func (h *harness) afterGate(name, then string) string {
 	return fmt.Sprintf("while [ ! -e %s ]; do sleep 0.02; done; %s", filepath.Join(h.logs, name), then)
 }
@@ -28,7 +28,7 @@ func (h *harness) openGate(name string) {
 	}
 }
 
-// crashAgent makes the agent end with a status.
+// crashAgent makes the agent exit with a status.
 func (h *harness) crashAgent(status int) {
 	h.t.Helper()
 	frame, _ := encodeFrame(request{Verb: verbTestExit, Signal: status})
@@ -60,7 +60,7 @@ func TestAgentCrashLosesNothing(t *testing.T) {
 		h.crashAgent(1)
 		h.connect()
 		reported := map[string]bool{}
-		for len(reported) < 10 { // again, to an agent that may not know
+		for len(reported) < 10 { // reported again to the new agent
 			s := <-h.c.Exits()
 			reported[s.ID] = true
 		}
@@ -124,7 +124,7 @@ func TestSignalsToSupervisor(t *testing.T) {
 		h := newHarness(t).startAndConnect()
 		st := h.start(h.sh("task", "sleep 1000"))
 		h.cmd.Process.Signal(syscall.SIGQUIT)
-		h.wantExitStatus(2) // Go's status of an agent that wrote its own
+		h.wantExitStatus(2) // Go's exit status after the agent dumps its stacks
 		if !isAlive(st.PID) {
 			t.Error("the task did not survive")
 		}
@@ -198,7 +198,7 @@ func (h *harness) agentPID() int {
 	return pid
 }
 
-// kernelKeepsExitStatus reports whether the kernel remembers how foreign processes ended.
+// kernelKeepsExitStatus reports whether pidfds keep the exit status of reaped processes.
 func kernelKeepsExitStatus() bool {
 	cmd := exec.Command("true")
 	if cmd.Start() != nil {
@@ -245,7 +245,7 @@ func TestSupervisorCrash(t *testing.T) {
 		}
 		h.openGate("go")
 		sig, code := h.pollExit("signalled"), h.pollExit("code")
-		// Another kernel tells only who looks before the task is reaped.
+		// Older kernels provide the status only until the task is reaped.
 		if sig.Signal != 15 && !sig.Unknown || code.Code != 5 && !code.Unknown || kernelKeepsExitStatus() && (sig.Unknown || code.Unknown) {
 			t.Errorf("got %+v and %+v", sig, code)
 		}
@@ -260,7 +260,7 @@ func TestSupervisorCrash(t *testing.T) {
 	})
 }
 
-// What a task wrote is kept even when nobody read it and the task ended with no supervisor there.
+// A task's output is kept even if it exits while no supervisor is running.
 func TestOutputOfUnsupervisedTaskIsKept(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	st := h.start(h.sh("task", h.afterGate("go", "echo last words")))
@@ -292,12 +292,12 @@ func TestReboot(t *testing.T) {
 
 func TestInterruptedStart(t *testing.T) {
 	inBothModes(t, func(t *testing.T, h *harness) {
-		h.start(h.sh("first", "sleep 1000")) // makes the directories and a record to imitate
+		h.start(h.sh("first", "sleep 1000")) // creates the directories and a record to modify
 		st, err := h.c.List(h.ctx())
 		if err != nil {
 			t.Fatal(err)
 		}
-		syscall.Kill(h.holderPID(), syscall.SIGSTOP) // one that is away knows nothing, and is not replaced
+		syscall.Kill(h.holderPID(), syscall.SIGSTOP) // a stopped holder provides nothing and is not replaced
 		h.crash()
 		syscall.Kill(h.holderPID(), syscall.SIGKILL)
 		path := journal{dir: filepath.Join(h.rc.Dir, "tasks")}.path("first")
@@ -344,7 +344,8 @@ func (h *harness) checkLines(id string) {
 	h.t.Logf("%s: %d lines, none lost, none doubled", id, n)
 }
 
-// startWriters starts two tasks that write numbered lines into files of odd size, all of which are kept.
+// startWriters starts two tasks that write numbered lines into files of odd size, all of which are
+// kept.
 func (h *harness) startWriters() []Spec {
 	var all []Spec
 	for _, id := range []string{"w1", "w2"} {
@@ -410,7 +411,7 @@ func TestUpgradeUnderChurn(t *testing.T) {
 				n++
 				id, code := fmt.Sprintf("churn-%d", n), n%100
 				_, err := h.c.Start(h.ctx(), h.sh(id, fmt.Sprintf("echo $$; sleep 0.0%d; exit %d", n%10, code)))
-				if err != nil { // the agent went away: it may have started or not
+				if err != nil { // the agent exited: the task may or may not have started
 					h.connect()
 					continue
 				}
@@ -529,7 +530,7 @@ func TestRotationLimitsDiskUsage(t *testing.T) {
 			t.Errorf("file %d: %v, want %d bytes", n, err, want)
 		}
 	}
-	s.ID = "flood/again" // the next attempt goes on in the same files
+	s.ID = "flood/again" // the next attempt continues the same files
 	s.Env = append(s.Env, "BYTES=65536")
 	s.Env[0] = "BYTES=65536"
 	h.start(s)

@@ -10,7 +10,7 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// noteNameFiles has nameFilesLoop begin, once there is a task for it.
+// noteNameFiles starts nameFilesLoop if the task has its own hosts and resolv.conf.
 func (s *supervisor) noteNameFiles(v container.View) {
 	if v.HasNames() {
 		select {
@@ -20,7 +20,8 @@ func (s *supervisor) noteNameFiles(v container.View) {
 	}
 }
 
-// nameFilesLoop has tasks that find names by files of their own go on to see these, whoever replaces the machine's. It does nothing before there is such a task.
+// nameFilesLoop remounts the tasks' own /etc/hosts and /etc/resolv.conf whenever the host's files
+// are replaced. It is idle until there is such a task.
 func (s *supervisor) nameFilesLoop() {
 	select {
 	case <-s.hasNameFiles:
@@ -52,7 +53,7 @@ func (s *supervisor) nameFilesLoop() {
 	}
 }
 
-// remountNameFiles mounts again what tasks have lost.
+// remountNameFiles restores the mounts that tasks have lost.
 func (s *supervisor) remountNameFiles() {
 	s.mu.Lock()
 	var all []*task
@@ -74,7 +75,7 @@ func (s *supervisor) remountNameFiles() {
 		if ended {
 			continue
 		}
-		if err := container.Renew(pid, view); err != nil { // a file that is being replaced is gone for a moment, and its successor tells
+		if err := container.Renew(pid, view); err != nil { // a file is briefly missing while being replaced; another event follows
 			s.log.Debug("task may see the host's DNS configuration files", "task", t.rec.Spec.ID, "err", err)
 		}
 	}

@@ -1,3 +1,5 @@
+// This file serves an agent's requests.
+
 package supervise
 
 import (
@@ -13,10 +15,10 @@ import (
 )
 
 const (
-	// sendTimeout is how long an agent may take to read what it is told.
+	// sendTimeout is how long an agent may take to read a message.
 	sendTimeout = 10 * time.Second
 
-	// maxConcurrentRequests is how many of an agent's requests are carried out at a time.
+	// maxConcurrentRequests limits the requests of one agent that run at a time.
 	maxConcurrentRequests = 256
 )
 
@@ -27,14 +29,14 @@ type session struct {
 	in   frameReader
 	idle chan struct{} // closed when serve has stopped reading
 
-	writeMu sync.Mutex // one frame at a time; also guards pending
+	writeMu sync.Mutex // serializes frames; also guards pending
 	pending map[uint64][]byte
 
-	execs  map[uint64]*execProc // by the agent's number; guarded by supervisor.mu
-	closed bool                 // the agent is, and gets no more of them; guarded by supervisor.mu
+	execs  map[uint64]*execProc // by the agent's exec ID; guarded by supervisor.mu
+	closed bool                 // the agent has disconnected, so no exec may start; guarded by supervisor.mu
 }
 
-// newSession takes over the socket fd.
+// newSession takes ownership of the socket fd.
 func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 	f := os.NewFile(uintptr(fd), "agent")
 	defer f.Close()
@@ -56,13 +58,13 @@ func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 	}, nil
 }
 
-// start serves; again are requests from before an exec that had no reply.
+// start starts serving. replay holds the unanswered requests from before a re-exec.
 func (x *session) start(replay [][]byte) {
 	x.idle = make(chan struct{})
 	x.s.goTracked(func() { x.serve(replay) })
 }
 
-// serve reads and carries out requests until the connection ends or suspend.
+// serve reads and handles requests until the connection closes or suspend is called.
 func (x *session) serve(replay [][]byte) {
 	defer close(x.idle)
 	slots := make(chan struct{}, maxConcurrentRequests)
@@ -71,7 +73,7 @@ func (x *session) serve(replay [][]byte) {
 		if err := json.Unmarshal(body, &q); err != nil {
 			return fmt.Errorf("decode request: %w", err)
 		}
-		if q.Verb == verbExec { // an exec has nothing run twice: whoever waits hears that
+		if q.Verb == verbExec { // never replay an exec command: without its spec, the replay fails
 			body, _ = json.Marshal(request{ID: q.ID, Verb: q.Verb})
 		}
 		x.writeMu.Lock()
@@ -163,7 +165,8 @@ func (x *session) handle(q request) (r reply) {
 	return r
 }
 
-// send writes one message. An agent that does not read for long is cut off, which ends it.
+// send writes one message. An agent that does not read in time is disconnected, which makes it
+// exit.
 func (x *session) send(r reply) {
 	frame, err := encodeFrame(r)
 	if err != nil {
@@ -182,7 +185,8 @@ func (x *session) send(r reply) {
 	}
 }
 
-// suspend stops reading, at any byte. resume goes on, in this process or after an exec.
+// suspend stops reading, possibly in the middle of a frame. Reading continues with resume or after
+// a re-exec.
 func (x *session) suspend() {
 	x.conn.SetReadDeadline(time.Unix(1, 0))
 	<-x.idle
@@ -193,8 +197,7 @@ func (x *session) resume() {
 	x.start(nil)
 }
 
-// attach makes the session the one that exits are reported to, beginning with those that were not
-// forgotten.
+// attach makes the session the receiver of exits, and sends those that have not been forgotten.
 func (s *supervisor) attach(x *session) {
 	s.mu.Lock()
 	s.session = x
@@ -210,9 +213,9 @@ func (s *supervisor) attach(x *session) {
 	}
 }
 
-// Inherited connects an agent process to the supervisor that started it, and waits up to 10 s for an
-// earlier agent in the same directory to end: two never live at a time. The error is ErrNoSupervisor
-// in a process without one. It can be called once.
+// Inherited connects an agent to the supervisor that started it. It waits up to 10 s for a previous
+// agent in the same directory to exit, so that two never run at once. It returns ErrNoSupervisor in
+// a process without one, and may be called only once.
 func Inherited() (*Client, error) {
 	value := os.Getenv(envSocket)
 	if value == "" {

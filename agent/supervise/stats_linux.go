@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// stats measures the tree. What no controller counts is summed up over its processes.
+// stats returns the tree's resource usage. Values that no controller provides are summed over its
+// processes.
 func (t processTree) stats() (Stats, error) {
 	if t.cgroup == nil {
 		found, err := t.scanProcesses()
@@ -41,7 +42,8 @@ func (t processTree) stats() (Stats, error) {
 	return st, nil
 }
 
-// addIO adds what the processes did with disks, and in a network that is not ours.
+// addIO adds the processes' disk I/O, and the traffic of network namespaces other than the
+// supervisor's.
 func (st *Stats) addIO(pids []int) {
 	own, _ := os.Readlink("/proc/self/ns/net")
 	seen := map[string]bool{"": true, own: true}
@@ -89,7 +91,7 @@ func (g *cgroupGroup) addMemoryStats(st *Stats, pids []int) {
 	}
 }
 
-// oomKills is how many processes of the group the kernel killed for want of memory.
+// oomKills returns how many processes of the cgroup the OOM killer has killed.
 func (g *cgroupGroup) oomKills() int64 {
 	if dir := g.v1Dir("memory"); dir != "" {
 		return readTable(dir, "memory.oom_control")["oom_kill"]
@@ -97,7 +99,7 @@ func (g *cgroupGroup) oomKills() int64 {
 	return readTable(g.unifiedDir(), "memory.events")["oom_kill"]
 }
 
-// sumStats knows only what lives now: what a task's dead processes used is lost.
+// sumStats sums the usage of live processes. That of exited processes is lost.
 func sumStats(found []procStat) Stats {
 	const tick = time.Second / 100 // USER_HZ
 	st := Stats{Pids: int64(len(found))}
@@ -114,7 +116,8 @@ func readNumber(path string) int64 {
 	return n
 }
 
-// readTable reads lines of "name number"; a file or directory that is not there is an empty table.
+// readTable parses a file of "name number" lines. A missing file or an empty dir gives an empty
+// table.
 func readTable(dir, file string) map[string]int64 {
 	table := map[string]int64{}
 	if dir == "" {

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// inBothModes runs a test with cgroups, if it can, and without.
+// inBothModes runs a test with cgroups, if possible, and without.
 func inBothModes(t *testing.T, f func(t *testing.T, h *harness)) {
 	t.Run("cgroup", func(t *testing.T) {
 		needsRoot(t)
@@ -101,7 +101,8 @@ func TestTaskStartsClean(t *testing.T) {
 		s.Command, s.Args = "cat", []string{"/proc/self/status"}
 		h.start(s)
 		h.awaitExit(s.ID)
-		// Signals 32 and 33 belong to the C library: whoever started the test may have left them ignored.
+		// Signals 32 and 33 belong to the C library: whoever started the test may have left them
+		// ignored.
 		for _, mask := range []string{"SigBlk", "SigIgn", "SigCgt"} {
 			text := regexp.MustCompile(mask + `:\t([0-9a-f]{16})\n`).FindStringSubmatch(h.stdout(s.ID))
 			if len(text) != 2 {
@@ -181,8 +182,8 @@ func TestUser(t *testing.T) {
 	}
 }
 
-// daemonizingScript starts what a task should not: children in other sessions, orphans, deaf to SIGTERM. Each
-// puts its PID into the output.
+// daemonizingScript starts children in other sessions, orphans and processes that ignore SIGTERM.
+// Each prints its PID.
 const daemonizingScript = `trap '' TERM HUP INT
 	setsid sh -c 'trap "" TERM; echo $$; while :; do sleep 1000; done' &
 	(setsid sh -c 'trap "" TERM; (sh -c "echo \$\$; exec sleep 1000" &) ; echo $$; sleep 1000' &)
@@ -253,7 +254,7 @@ func TestDescendantsExitWithMainProcess(t *testing.T) {
 	})
 }
 
-// wantNoZombies sees that nothing unreaped hangs on the supervisor.
+// wantNoZombies checks that the supervisor has no unreaped children.
 func (h *harness) wantNoZombies() {
 	h.t.Helper()
 	h.eventually("no zombies", func() bool {
@@ -267,7 +268,7 @@ func (h *harness) wantNoZombies() {
 	})
 }
 
-// forkBomb grows to several hundred processes, if it may.
+// forkBomb grows to several hundred processes, unless it is limited.
 const forkBomb = `trap '' TERM; n=0; bomb() { n=$((n+1)); while [ $n -lt 8 ]; do bomb & bomb; done; sleep 100; }; bomb`
 
 func TestForkBomb(t *testing.T) {
@@ -294,7 +295,7 @@ func TestForkBomb(t *testing.T) {
 	})
 }
 
-// What befalls the agent for its memory must not befall the supervisor.
+// An OOM kill of the agent must not affect the supervisor.
 func TestAgentHasOwnCgroup(t *testing.T) {
 	needsRoot(t)
 	h := newHarness(t).startAndConnect()
@@ -311,7 +312,7 @@ func TestAgentHasOwnCgroup(t *testing.T) {
 	}
 	supervisor, agent := h.cmd.Process.Pid, h.agentPID()
 	mine, target := groups(supervisor), groups(agent)
-	stays := h.cgroups().outsideUnit // in the unit of systemd that both are in, while the tasks are elsewhere
+	stays := h.cgroups().outsideUnit // the agent stays in the supervisor's systemd unit
 	for _, name := range append(h.c.Mode().Controllers, "") {
 		if group, ok := target[name]; ok && (stays != (group == mine[name]) || !stays && filepath.Base(group) != agentCgroup) {
 			t.Errorf("in hierarchy %q the agent is in %s, the supervisor in %s", name, group, mine[name])

@@ -1,3 +1,5 @@
+// This file implements the supervisor's main loop, signal handling and shutdown.
+
 package supervise
 
 import (
@@ -20,35 +22,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// heeded are the signals that the loop receives, unheeded those that would end us for no good reason.
-// They are caught all the same: what is ignored would be ignored in tasks, too.
+// The loop receives handledSignals. discardedSignals would needlessly kill the supervisor. They are
+// caught instead of ignored, because tasks would inherit an ignored signal.
 var (
 	handledSignals   = []os.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT}
 	discardedSignals = []os.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE}
 )
 
 const (
-	// releaseMemoryDelay is how long after tasks began or ended the memory that took is given back.
+	// releaseMemoryDelay is how long after a task starts or exits unused memory is released.
 	releaseMemoryDelay = 5 * time.Second
 
-	// taskStopTimeout is how long tasks may take to end when a standing supervisor ends.
+	// taskStopTimeout is how long tasks have to exit when a standalone supervisor stops.
 	taskStopTimeout = 30 * time.Second
 
-	// maxProcs is how many processors are enough for us: each costs memory on a large machine.
+	// maxProcs limits GOMAXPROCS, because each processor costs memory on a large host.
 	maxProcs = 4
 )
 
-// supervisor is what Run keeps. Its loop is one goroutine, which alone touches agent and the fields
-// next to it.
+// supervisor is the state of Run. Only the goroutine of loop uses agent and the fields next to it.
 type supervisor struct {
 	config    Config
 	log       *slog.Logger
-	ctx       context.Context // ends with Run
+	ctx       context.Context // canceled when Run returns
 	cancel    context.CancelFunc
-	group     sync.WaitGroup // all goroutines of spawn
+	group     sync.WaitGroup // the goroutines of goTracked
 	lock      *os.File
 	bootID    string
-	pipeDir   string // directory
+	pipeDir   string
 	cgroups   *cgroupManager
 	mode      Mode
 	journal   journal
@@ -57,38 +58,38 @@ type supervisor struct {
 	syncSlots chan struct{}
 	holder    fdHolder
 	fence     *fence
-	listener  *net.UnixListener // where agents come in, nil unless Standing
+	listener  *net.UnixListener // for agents; nil unless standalone
 
-	// reexecMu is held for reading while something is forked or forgotten, and for writing over an exec.
+	// reexecMu is held for reading while a process is forked or a task is forgotten, and for
+	// writing during a re-exec.
 	reexecMu sync.RWMutex
 
 	agent           agentProcess
-	agentExits      chan Exit  // the agent's
-	upgradeChecks   chan error // result of looking at a new executable
+	agentExits      chan Exit
+	upgradeChecks   chan error // results of validating a new binary
 	checkingUpgrade bool
 	sigchld         chan os.Signal
 	signals         chan os.Signal
-	tasksChanged    chan struct{} // has room for one: tasks began or ended
-	hasNameFiles    chan struct{} // has room for one: a task has files for names of its own
+	tasksChanged    chan struct{} // holds one token after a task starts or exits
+	hasNameFiles    chan struct{} // holds one token once a task has its own hosts and resolv.conf
 
 	mu            sync.Mutex
 	tasks         map[string]*task
-	execCount     uint64       // how many there were
-	session       *session     // where exits are reported, nil before an agent's hello
-	agentWasReady bool         // an agent was Ready in this process's life, exec included
+	execCount     uint64       // exec commands started so far
+	session       *session     // receives exits; nil before an agent's hello
+	agentWasReady bool         // an agent has called Ready, possibly before a re-exec
 	sockets       []heldSocket // for the next agent
 }
 
-// Run is the supervisor's life: it takes the lock of the data directory, finds again the tasks of a
-// predecessor, starts the agent, and returns the agent's exit status once the agent has ended for
-// good. It is meant to be the whole of a process: it changes the process's signal handling, memory
-// settings and OOM score, and reaps all its children. It may not return at all, when an upgrade
-// replaces the process.
+// Run runs the supervisor. It locks the data directory, recovers the tasks of a previous
+// supervisor, starts the agent, and returns the agent's exit status once that has exited
+// permanently. Run must own the process: it changes signal handling, memory settings and the OOM
+// score, and reaps all children. It does not return if an upgrade replaces the process.
 //
-// SIGTERM, SIGINT and the end of ctx ask the agent to end and leave the tasks running, unless
-// StopTasks or Standing; a second signal ends at once. SIGQUIT does the same after writing all stacks to standard
-// error. SIGHUP upgrades or, with StopTasks, is like SIGTERM: a terminal was closed. SIGUSR1, SIGUSR2
-// and SIGPIPE do nothing.
+// SIGTERM, SIGINT and the end of ctx stop the agent and leave the tasks running, unless StopTasks
+// or Standing is set; a second signal exits immediately. SIGQUIT does the same after writing all
+// stacks to stderr. SIGHUP upgrades or, with StopTasks, acts like SIGTERM, because it then means
+// that the terminal was closed. SIGUSR1, SIGUSR2 and SIGPIPE are discarded.
 func Run(ctx context.Context, c Config) (status int, err error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -104,8 +105,7 @@ func Run(ctx context.Context, c Config) (status int, err error) {
 	return s.loop(ctx)
 }
 
-// newSupervisor makes a supervisor that has its tasks again and its agent, if this process had one before an
-// exec.
+// newSupervisor creates a supervisor and recovers its tasks and, after a re-exec, its agent.
 func newSupervisor(c Config) (s *supervisor, err error) {
 	b, err := loadReexecState()
 	if err != nil {
@@ -169,7 +169,7 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 	return s, nil
 }
 
-// lockDir makes the directory and takes its lock, unless an exec kept it.
+// lockDir creates the directory and locks it, unless the lock was kept across a re-exec.
 func (s *supervisor) lockDir(b *reexecState) error {
 	for _, dir := range []string{s.config.Dir, s.pipeDir, s.journal.dir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -184,7 +184,7 @@ func (s *supervisor) lockDir(b *reexecState) error {
 	var err error
 	for deadline := time.Now().Add(lockTimeout); ; s.sleep(time.Millisecond) {
 		s.lock, holder, err = lockFile(filepath.Join(s.config.Dir, "lock"))
-		// The keeper of one that was killed lets go of its lock a moment later.
+		// The descriptor holder of a killed supervisor releases the lock a moment later.
 		if pid, _ := parseUint32(holder); !errors.Is(err, errLocked) || isAlive(int(pid)) || time.Now().After(deadline) {
 			break
 		}
@@ -199,7 +199,7 @@ func (s *supervisor) lockDir(b *reexecState) error {
 	return err
 }
 
-// setUpProcess sets up the process: what it is to the kernel and to its children.
+// setUpProcess sets up descriptors, signals, cgroups, reaping and log collection.
 func (s *supervisor) setUpProcess() error {
 	if err := closeOnExec(); err != nil {
 		return err
@@ -207,8 +207,8 @@ func (s *supervisor) setUpProcess() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("become child subreaper: %w", err)
 	}
-	// What was ignored when we were started (by nohup, say) must not be ignored in tasks, where
-	// signals that are caught here have their default effect.
+	// Signals that were ignored at startup, as under nohup, must not be ignored in tasks. Catching
+	// them here restores their default action in children.
 	discard := make(chan os.Signal, 1)
 	for sig := syscall.Signal(1); sig < 32; sig++ {
 		if signal.Ignored(sig) {
@@ -237,8 +237,8 @@ func (s *supervisor) setUpProcess() error {
 	return err
 }
 
-// closeOnExec keeps from our children what we were started with beyond the three standard
-// descriptors.
+// closeOnExec keeps inherited descriptors other than stdin, stdout and stderr from leaking to
+// children.
 func closeOnExec() error {
 	if unix.CloseRange(3, 1<<31-1, unix.CLOSE_RANGE_CLOEXEC) == nil { // Linux 5.11
 		return nil
@@ -255,9 +255,9 @@ func closeOnExec() error {
 	return nil
 }
 
-// loop lives until the agent has ended for good.
+// loop runs until the agent has exited permanently.
 func (s *supervisor) loop(ctx context.Context) (int, error) {
-	s.reaper.reap() // what ended during an exec
+	s.reaper.reap() // children that exited during a re-exec
 	if s.agent.pid == 0 && !s.config.Standing {
 		if err := s.startAgent(); err != nil {
 			return 1, fmt.Errorf("start agent: %w", err)
@@ -314,7 +314,8 @@ func (s *supervisor) loop(ctx context.Context) (int, error) {
 	}
 }
 
-// stopAgent asks the agent to end, or ends at once when it was asked before or is not there.
+// stopAgent asks the agent to exit. It reports true if the supervisor should exit now: there is no
+// agent, or this is the second request.
 func (s *supervisor) stopAgent(sig syscall.Signal) (done bool) {
 	if s.agent.pid == 0 {
 		return true
@@ -329,7 +330,7 @@ func (s *supervisor) stopAgent(sig syscall.Signal) (done bool) {
 	return false
 }
 
-// shutDown is the last act of the loop.
+// shutDown stops the tasks if so configured, and stops the holder if none is left.
 func (s *supervisor) shutDown(status int) (int, error) {
 	if s.config.Standing {
 		s.terminateTasks()
@@ -343,14 +344,15 @@ func (s *supervisor) shutDown(status int) (int, error) {
 	return status, nil
 }
 
-// terminateTasks has all tasks end by themselves, and waits until they have, for another signal or for as long as that may take.
+// terminateTasks sends SIGTERM to all tasks, and waits until they exit, another signal arrives or
+// taskStopTimeout passes.
 func (s *supervisor) terminateTasks() {
 	s.mu.Lock()
 	var all []*task
 	for id, t := range s.tasks {
 		if !t.rec.Final {
 			all = append(all, t)
-			s.goTracked(func() { s.signal(id, int(syscall.SIGTERM)) }) // one that has ended needs none
+			s.goTracked(func() { s.signal(id, int(syscall.SIGTERM)) }) // fails harmlessly for an exited task
 		}
 	}
 	s.mu.Unlock()
@@ -375,7 +377,7 @@ func (s *supervisor) terminateTasks() {
 	}
 }
 
-// killTasks kills all tasks and waits until they are gone, or for another signal.
+// killTasks kills all tasks, and waits until they are gone or another signal arrives.
 func (s *supervisor) killTasks() {
 	s.mu.Lock()
 	var all []*task
@@ -404,7 +406,7 @@ func (s *supervisor) killTasks() {
 	}
 }
 
-// hasUnfinishedTasks reports whether a task lives, or something of it.
+// hasUnfinishedTasks reports whether any task is running or not yet cleaned up.
 func (s *supervisor) hasUnfinishedTasks() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -416,7 +418,7 @@ func (s *supervisor) hasUnfinishedTasks() bool {
 	return false
 }
 
-// close ends all goroutines. Tasks and their records stay as they are.
+// close stops all goroutines. Tasks and their records are left as they are.
 func (s *supervisor) close() error {
 	signal.Stop(s.sigchld)
 	signal.Stop(s.signals)
@@ -437,7 +439,6 @@ func (s *supervisor) close() error {
 	return s.lock.Close()
 }
 
-// notifyTasksChanged says that tasks began or ended.
 func (s *supervisor) notifyTasksChanged() {
 	select {
 	case s.tasksChanged <- struct{}{}:
@@ -447,7 +448,7 @@ func (s *supervisor) notifyTasksChanged() {
 
 func (s *supervisor) goTracked(f func()) { s.group.Go(f) }
 
-// sleep waits, or less if the supervisor ends.
+// sleep waits for d, or until the supervisor exits.
 func (s *supervisor) sleep(d time.Duration) {
 	select {
 	case <-s.ctx.Done():

@@ -1,3 +1,5 @@
+// This file defines the types that describe tasks, their exits and their resource usage.
+
 package supervise
 
 import (
@@ -11,25 +13,26 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// MarkerEnv is in the environment of every task, with the task's ID as its value. Descendants
-// inherit it; where there are no cgroups it is how they are found.
+// MarkerEnv is set to the task's ID in the environment of every task. Descendants inherit it, which
+// is how they are found without cgroups.
 const MarkerEnv = "CLUSTER_TASK_ID"
 
-// StopStatus is the exit status with which an agent that is Ready ends the supervisor too. Any other
-// status of an agent nobody asked to end is a crash, and the agent is started again.
+// StopStatus is the exit status with which a ready agent also stops the supervisor. Any other
+// unrequested exit is a crash, after which the agent is restarted.
 const StopStatus = 86
 
-// ErrUnknownTask is what the verbs of [Client] return for an ID the supervisor has no record of.
+// ErrUnknownTask is returned by [Client] methods for an ID that the supervisor has no record of.
 var ErrUnknownTask = errors.New("unknown task")
 
-// ErrEnded is what signalling a task returns whose main process has ended already.
+// ErrEnded is returned for an operation on a task whose main process has exited.
 var ErrEnded = errors.New("task has exited")
 
-// ErrUnrunnable is the cause of a start that would fail again in the same way: the program is none for this machine, or the task's user
-// may not run it.
+// ErrUnrunnable marks a start that would fail the same way again: the binary is not for this host,
+// or the task's user may not execute it.
 var ErrUnrunnable = errors.New("the command cannot be executed")
 
-// TaskError is why a task cannot be started, or a command not be run in one. Err is the cause alone, for callers whose users know the task by another name.
+// TaskError is a failure to start a task or to execute a command in it. Err is only the cause, for
+// callers whose users know the task by another name.
 type TaskError struct {
 	Verb, ID string
 	Err      error
@@ -40,17 +43,17 @@ func (e *TaskError) Error() string { return fmt.Sprintf("%s task %q: %v", e.Verb
 // Unwrap returns the cause.
 func (e *TaskError) Unwrap() error { return e.Err }
 
-// Spec says what to run. It is a value; the supervisor keeps all of it but the environment on disk.
+// Spec describes a task to run. The supervisor persists all of it except the environment.
 type Spec struct {
-	// ID names this attempt, for ever: "<alloc>/<task>/<n>". A second Start of the same ID starts
-	// nothing. 1 to 512 bytes without NUL.
+	// ID uniquely identifies this attempt: "<alloc>/<task>/<n>". A second Start with the same ID
+	// starts nothing. It must be 1 to 512 bytes long, without NUL.
 	ID string
 
 	// Command is a path, or a name that is looked up in the PATH of Env. Args follow the name.
 	Command string
 	Args    []string
 
-	// Env is the whole environment, "KEY=value"; nothing is inherited but MarkerEnv is added.
+	// Env is the whole environment, as "KEY=value". Nothing is inherited, but MarkerEnv is added.
 	Env []string
 
 	// Dir is the working directory, which must exist; empty is "/".
@@ -59,34 +62,36 @@ type Spec struct {
 	// User is a name or number, with an optional ":group"; empty is the supervisor's own.
 	User string `json:",omitempty"`
 
-	CPUShares    int64 `json:",omitempty"` // weight against other tasks, in MHz; 0: the kernel's default
+	CPUShares    int64 `json:",omitempty"` // weight relative to other tasks, in MHz; 0: the kernel's default
 	CPUHardLimit int64 `json:",omitempty"` // percent of one core; 0: none
-	Cores        []int `json:",omitempty"` // that the task is bound to; none: to no special ones
+	Cores        []int `json:",omitempty"` // CPU affinity; empty: any core
 	MemoryLimit  int64 `json:",omitempty"` // bytes; 0: none
-	MemoryLow    int64 `json:",omitempty"` // bytes that the kernel takes from others first, if it can; 0: none
+	MemoryLow    int64 `json:",omitempty"` // bytes protected from reclaim, if possible; 0: none
 	PidsLimit    int64 `json:",omitempty"` // processes and threads; 0: none
-	OOMScoreAdj  int   `json:",omitempty"` // -1000 to 1000, what is not permitted is ignored
+	OOMScoreAdj  int   `json:",omitempty"` // -1000 to 1000; ignored if not permitted
 
 	Stdout, Stderr Output
 
-	// Mounts are what the task sees of the machine at other places. Nobody else sees them there. A task of another user than the supervisor's
-	// that has some gains no rights by the programs that it runs, such as sudo.
+	// Mounts are bind mounts that only this task sees. A task with mounts that runs as another user
+	// than the supervisor cannot gain privileges, for example with sudo.
 	Mounts []Mount `json:",omitempty"`
 
-	// Network is what the task joins, with the commands that are run in it. It gains no rights then either.
+	// Network is the network namespace that the task and its exec commands join. It also prevents
+	// gaining privileges.
 	Network Network `json:",omitzero"`
 
-	// Box makes a container of the task: Command, Dir and User are the box's then. Nil: it runs on its machine.
+	// Box, if not nil, runs the task in a container. Command, Dir and User then refer to the
+	// container.
 	Box *container.Box `json:",omitempty"`
 }
 
-// Mount is a folder or file, and the place of the same kind at which a task sees it.
+// Mount is a bind mount of a host directory or file into a task.
 type Mount = container.Mount
 
-// Network is what a task sees of a network in place of its machine's.
+// Network is a network namespace and its files, which a task uses instead of the host's.
 type Network = container.Network
 
-// view is what the task sees that others do not.
+// view returns the task's private mounts, network and container.
 func (s Spec) view() container.View {
 	return container.View{Mounts: s.Mounts, Network: s.Network, Box: s.Box}
 }
@@ -100,52 +105,51 @@ type Output struct {
 	MaxFiles  int   // 0: 10
 }
 
-// Status is what the supervisor knows of one task.
+// Status is the state of one task.
 type Status struct {
 	ID        string
-	PID       int       // 0 when the task never got so far
-	StartedAt time.Time // zero when the task never got so far
-	Exit      *Exit     `json:",omitempty"` // nil while the task or anything it started lives
+	PID       int       // 0 if the task never started
+	StartedAt time.Time // zero if the task never started
+	Exit      *Exit     `json:",omitempty"` // nil while the task or any descendant is alive
 }
 
-// Exit says how a task's main process ended. By the time it is reported nothing the task started is
-// left, and all its output is in the files.
+// Exit describes how a task's main process exited. By the time it is reported, all descendants are
+// gone and all output is in the log files.
 type Exit struct {
 	Code      int  `json:",omitempty"` // exit status; meaningless when Signal or Unknown is set
-	Signal    int  `json:",omitempty"` // signal that ended it, 0 if none did
-	OOMKilled bool `json:",omitempty"` // the kernel killed something of it because of its MemoryLimit
-	Unknown   bool `json:",omitempty"` // it is gone, and nobody saw how
-	Reboot    bool `json:",omitempty"` // it is gone because the machine was started anew
+	Signal    int  `json:",omitempty"` // the signal that killed it, or 0
+	OOMKilled bool `json:",omitempty"` // the OOM killer killed one of its processes because of MemoryLimit
+	Unknown   bool `json:",omitempty"` // it is gone, but its exit was not observed
+	Reboot    bool `json:",omitempty"` // it is gone because the host rebooted
 	At        time.Time
-	Message   string `json:",omitempty"` // for people; set at least when Unknown
+	Message   string `json:",omitempty"` // human-readable; always set if Unknown
 }
 
-// Stats is what a task and all its descendants use, at one moment.
+// Stats is the resource usage of a task and all its descendants.
 type Stats struct {
 	CPU           time.Duration // since the start
 	Memory        int64         // resident anonymous bytes
 	MemoryCurrent int64         // all charged bytes, page cache included; 0 without a memory cgroup
-	Pids          int64         // processes, or threads too where a pids cgroup counts them
+	Pids          int64         // processes; with a pids cgroup, threads too
 	Throttled     time.Duration // time spent waiting because of CPUHardLimit
-	ThrottledN    int64         // how often
+	ThrottledN    int64         // number of throttled periods
 	OOMKills      int64         // processes that the kernel killed because of MemoryLimit
-	Read, Written int64         // bytes from and to disks, by the processes that live
-	Apart         bool          // the task has a network of its own
-	Received      int64         // bytes there, as are those Sent
+	Read, Written int64         // disk bytes, of live processes only
+	Apart         bool          // the task has its own network namespace
+	Received      int64         // bytes in that namespace, like Sent
 	Sent          int64
 }
 
-// Mode says how the supervisor keeps hold of tasks.
+// Mode describes how the supervisor tracks the processes of tasks.
 type Mode struct {
-	// Cgroup is true when each task has a cgroup of its own. Otherwise tasks are process groups:
-	// their descendants are found by session, ancestry and MarkerEnv, and there are no limits.
+	// Cgroup is true when each task has its own cgroup. Otherwise tasks are process groups: their
+	// descendants are found by session, ancestry and MarkerEnv, and there are no limits.
 	Cgroup bool
 
-	// Controllers are those that can be used for limits and statistics, sorted: cpu, cpuacct,
-	// memory, pids.
+	// Controllers lists those available for limits and stats, sorted: cpu, cpuacct, memory, pids.
 	Controllers []string
 
-	// Reason says why something is missing; empty when nothing is.
+	// Reason explains why a feature is unavailable; it is empty if all are available.
 	Reason string
 }
 

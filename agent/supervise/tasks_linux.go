@@ -1,3 +1,5 @@
+// This file starts, signals and kills tasks, and cleans up after they exit.
+
 package supervise
 
 import (
@@ -18,43 +20,45 @@ import (
 )
 
 const (
-	// killTimeout bounds one attempt to empty a tree.
+	// killTimeout limits one attempt to kill a process tree.
 	killTimeout = time.Minute
 
-	// drainTimeout is how long an exit waits for output that a full disk does not take. Moving it
-	// goes on afterwards.
+	// drainTimeout is how long an exit report waits for output that a full disk cannot take.
+	// Draining continues afterwards.
 	drainTimeout = 10 * time.Second
 
-	// reapTimeout is how long another parent has to reap a process whose status we want to know.
+	// reapTimeout is how long to wait for another parent to reap a process whose exit status is
+	// needed.
 	reapTimeout = 3 * time.Second
 )
 
-// task is one task's life in the supervisor. What may change is guarded by supervisor.mu.
+// task is the supervisor's state of one task. Mutable fields are guarded by supervisor.mu.
 type task struct {
-	started chan struct{} // closed once it runs, or cannot
-	err     error         // why it cannot; read after begun
+	started chan struct{} // closed once the start has succeeded or failed
+	err     error         // why the start failed; read after started
 	done    chan struct{} // closed once rec is final
 
-	forkMu  sync.Mutex // see tree
-	saveMu  sync.Mutex // one write of its record at a time
+	forkMu  sync.Mutex // see processTree
+	saveMu  sync.Mutex // serializes writes of its record
 	rec     taskRecord
-	isChild bool // reaped by us
-	unsaved bool // its exit is not on record; written before finish begins
+	isChild bool // this process reaps it
+	unsaved bool // its exit is not journaled; set before cleanUpTask starts
 	pidfd   int
-	streams [2]*logStream // nil where there is no pipe
+	streams [2]*logStream // nil for a stream without a pipe
 }
 
 func newTask(r taskRecord) *task {
 	return &task{rec: r, pidfd: -1, started: make(chan struct{}), done: make(chan struct{})}
 }
 
-// processTree is called with the task begun, or by the one who begins it.
+// processTree returns the task's processes. It may be called after the task has started, or by the
+// goroutine that starts it.
 func (s *supervisor) processTree(t *task) processTree {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	tr := processTree{id: t.rec.Spec.ID, pid: t.rec.PID, start: t.rec.Start, forkMu: &t.forkMu}
 	if t.rec.Boot != s.bootID {
-		tr.pid = 0 // the number may be anybody's by now
+		tr.pid = 0 // the PID may have been reused
 	}
 	if s.cgroups != nil && t.rec.Cgroup != "" {
 		tr.cgroup = s.cgroups.withUnifiedParent(t.rec.Unified).group(t.rec.Cgroup)
@@ -76,7 +80,7 @@ func (s *supervisor) findTask(id string) (*task, error) {
 	return t, nil
 }
 
-// save writes the record as it is now.
+// save journals the task's current record.
 func (s *supervisor) save(t *task) error {
 	t.saveMu.Lock()
 	defer t.saveMu.Unlock()
@@ -92,12 +96,12 @@ func (s *supervisor) status(t *task) Status {
 	return t.rec.status()
 }
 
-// startTask runs a task unless it is known already.
+// startTask starts a task unless its ID is already known.
 func (s *supervisor) startTask(spec Spec) (Status, error) {
 	if err := spec.validate(); err != nil {
 		return Status{}, err
 	}
-	if spec.Box != nil { // before anything is made, or removed
+	if spec.Box != nil { // before anything is created or removed
 		if err := spec.Box.Check(); err != nil {
 			return Status{}, &TaskError{"start", spec.ID, &unrunnableError{err}}
 		}
@@ -136,11 +140,11 @@ func (s *supervisor) startTask(spec Spec) (Status, error) {
 	return s.status(t), err
 }
 
-// launchTask does the start. The record comes first, so that at no moment anything runs that the next
+// launchTask journals the task and then forks it, so that nothing ever runs that the next
 // supervisor would not find.
 func (s *supervisor) launchTask(t *task, env []string) error {
 	spec := t.rec.Spec
-	if err := s.fence.checkTask(spec.ID); err != nil { // the task is listed: the fence finds it, or we the fence
+	if err := s.fence.checkTask(spec.ID); err != nil { // the task is already listed, so a later expiry kills it
 		return err
 	}
 	cred, path, err := resolveCommand(spec, env)
@@ -218,7 +222,8 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 	return nil
 }
 
-// openOutput makes the pipes and returns a task's descriptors 0, 1 and 2, which the caller closes.
+// openOutput creates the pipes and returns the task's descriptors 0, 1 and 2, which the caller
+// closes.
 func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, error) {
 	var files []uintptr
 	null, err := unix.Open("/dev/null", unix.O_RDWR|unix.O_CLOEXEC, 0)
@@ -235,7 +240,7 @@ func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, e
 	}
 	files = append(files, uintptr(in))
 	for i, out := range []Output{t.rec.Spec.Stdout, t.rec.Spec.Stderr} {
-		if out.Name == "" || box != nil && box.Terminal { // which comes with the box
+		if out.Name == "" || box != nil && box.Terminal { // the container creates the terminal
 			fd, err := unix.FcntlInt(uintptr(null), unix.F_DUPFD_CLOEXEC, 0)
 			if err != nil {
 				return files, fmt.Errorf("open /dev/null: %w", err)
@@ -256,20 +261,20 @@ func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, e
 	return files, nil
 }
 
-// pipeSuffixes are the names of a task's pipes behind its file name: stdout, stderr.
+// pipeSuffixes end the names of a task's stdout and stderr pipes.
 var pipeSuffixes = [2]string{".out", ".err"}
 
 func (s *supervisor) pipePath(id string, i int) string {
 	return filepath.Join(s.pipeDir, fileName(id)+pipeSuffixes[i])
 }
 
-// withMarker adds our variable to a task's environment, in place of one that came from outside.
+// withMarker sets MarkerEnv in a task's environment, replacing any existing value.
 func withMarker(env []string, id string) []string {
 	env = slices.DeleteFunc(slices.Clone(env), func(e string) bool { return strings.HasPrefix(e, MarkerEnv+"=") })
 	return append(env, MarkerEnv+"="+id)
 }
 
-// cleanUpFailedStart removes all traces of a task that could not start.
+// cleanUpFailedStart removes everything of a task that could not start.
 func (s *supervisor) cleanUpFailedStart(t *task) {
 	id := t.rec.Spec.ID
 	s.closeOutput(t)
@@ -302,7 +307,8 @@ func (s *supervisor) unlinkPipes(t *task) {
 	}
 }
 
-// onTaskExit takes down how the main process ended, while it is still a zombie, and lets the rest follow.
+// onTaskExit journals the exit of the main process while it is still a zombie, and starts the
+// cleanup.
 func (s *supervisor) onTaskExit(t *task, e Exit) {
 	s.mu.Lock()
 	t.rec.Exit = &e
@@ -314,8 +320,8 @@ func (s *supervisor) onTaskExit(t *task, e Exit) {
 	s.goTracked(func() { s.cleanUpTask(t) })
 }
 
-// cleanUpTask ends what the main process left behind, empties the pipes, and then, and only then, makes
-// the exit final and reports it. Each step may be done again by the next supervisor.
+// cleanUpTask kills the remaining processes and drains the pipes. Only then does it finalize and
+// report the exit. The next supervisor can safely repeat each step.
 func (s *supervisor) cleanUpTask(t *task) {
 	<-t.started
 	id := t.rec.Spec.ID
@@ -333,9 +339,9 @@ func (s *supervisor) cleanUpTask(t *task) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.removeWritableLayer(t.rec.Spec) // first: it may have filled the disk that all the rest needs
+	s.removeWritableLayer(t.rec.Spec) // first: it may have filled the disk that the other steps need
 	drained := s.drainOutput(t)
-	e := *t.rec.Exit // nobody changes it any more
+	e := *t.rec.Exit // it no longer changes
 	if tr.cgroup != nil {
 		e.OOMKilled = tr.cgroup.oomKills() > 0
 		s.removeCgroup(t, tr.cgroup)
@@ -343,7 +349,7 @@ func (s *supervisor) cleanUpTask(t *task) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.unlinkPipes(t) // an agent that learns of the start only after the end must not open them
+	s.unlinkPipes(t) // so that an agent that learns of the start late cannot open them
 	s.finalizeExit(t, e)
 	for _, ch := range drained {
 		select {
@@ -355,8 +361,8 @@ func (s *supervisor) cleanUpTask(t *task) {
 	s.closeOutput(t)
 }
 
-// removeCgroup removes the group of what has ended. The end must be on record before: without the group and its end a
-// task would be taken for one that never ran.
+// removeCgroup removes an exited task's cgroup. The exit must be journaled first: a task with
+// neither would be taken for one that never ran.
 func (s *supervisor) removeCgroup(t *task, g *cgroupGroup) {
 	var err error
 	if t.unsaved {
@@ -372,7 +378,8 @@ func (s *supervisor) removeCgroup(t *task, g *cgroupGroup) {
 	}
 }
 
-// drainOutput empties the pipes, or begins to if the disk is full; the channels tell when it is done.
+// drainOutput drains the pipes, waiting at most drainTimeout. The channels are closed when they are
+// empty.
 func (s *supervisor) drainOutput(t *task) []<-chan struct{} {
 	var all []<-chan struct{}
 	for _, st := range t.streams {
@@ -395,22 +402,22 @@ func (s *supervisor) drainOutput(t *task) []<-chan struct{} {
 	return all
 }
 
-// finalizeExit records the exit for good and reports it.
+// finalizeExit journals the final exit and reports it.
 func (s *supervisor) finalizeExit(t *task, e Exit) {
-	s.reexecMu.RLock() // an exec must not pass on a descriptor that is being closed
+	s.reexecMu.RLock() // a re-exec must not pass on a descriptor that is being closed
 	defer s.reexecMu.RUnlock()
 	s.mu.Lock()
 	r := t.rec
 	s.mu.Unlock()
 	r.Exit, r.Final = &e, true
-	s.syncSlots <- struct{}{} // a thread each: not hundreds at once
+	s.syncSlots <- struct{}{} // each sync blocks a thread, so limit them
 	err := s.journal.write(&r)
 	<-s.syncSlots
 	if err != nil {
 		s.log.Error("task exit was reported, but cannot be recorded", "task", t.rec.Spec.ID, "err", err)
 	}
 	s.mu.Lock()
-	t.rec = r // from now on it is seen
+	t.rec = r // the exit is visible from here on
 	pidfd := t.pidfd
 	t.pidfd = -1
 	s.mu.Unlock()
@@ -476,7 +483,7 @@ func (s *supervisor) list() []Status {
 	defer s.mu.Unlock()
 	all := make([]Status, 0, len(s.tasks))
 	for _, t := range s.tasks {
-		if t.rec.PID != 0 || t.rec.Exit != nil { // not one that is just starting
+		if t.rec.PID != 0 || t.rec.Exit != nil { // skip tasks that are still starting
 			all = append(all, t.rec.status())
 		}
 	}
@@ -523,5 +530,6 @@ func (s *supervisor) stats(id string) (Stats, error) {
 	return st, nil
 }
 
-// needsNoNewPrivs reports whether what runs as this user must gain no rights by its files, as others chose what it sees.
+// needsNoNewPrivs reports whether a process of this user must be unable to gain privileges, because
+// the job controls the files that it sees.
 func needsNoNewPrivs(cred *syscall.Credential) bool { return cred != nil && cred.Uid != 0 }

@@ -9,8 +9,9 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// openTerminal makes a terminal where the process sees it, by the name that it has there: what is written to ours is typed there, and what is printed there is
-// read from it. Closing ours ends a Read; libraries for this leave the file in a state in which it does not.
+// openTerminal creates a pseudo-terminal in the devpts of process pid, so that its name is valid
+// there, or else on the host. Closing master interrupts a Read, which the pty libraries do not
+// allow.
 func openTerminal(pid int) (master, slave *os.File, err error) {
 	master, err = openContainerTerminal(pid)
 	if err != nil {
@@ -37,7 +38,8 @@ func openTerminal(pid int) (master, slave *os.File, err error) {
 	return master, slave, nil
 }
 
-// openContainerTerminal makes a terminal among those of a container, which has its own. What is there may be the container's doing: no link is followed.
+// openContainerTerminal opens a terminal master in a container's devpts. The container controls its
+// files, so symlinks are not followed.
 func openContainerTerminal(pid int) (*os.File, error) {
 	root, err := unix.Open(fmt.Sprintf("/proc/%d/root", pid), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -56,7 +58,8 @@ func openContainerTerminal(pid int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "terminal"), nil
 }
 
-// collectTerminal moves what a task prints at its terminal, whose other end is now the mover's, to where its standard output goes.
+// collectTerminal hands a task's terminal master to the log pump, which writes the output to the
+// stdout log.
 func (s *supervisor) collectTerminal(t *task, terminal int) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(terminal, &st); err != nil {
@@ -74,7 +77,8 @@ func (s *supervisor) collectTerminal(t *task, terminal int) error {
 	return nil
 }
 
-// openIdleStdin is an input that never ends and has nothing: a pipe that its reader could write to.
+// openIdleStdin returns an input that never has data or EOF: a pipe that is open for both reading
+// and writing.
 func openIdleStdin() (int, error) {
 	var ends [2]int
 	if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
@@ -89,9 +93,9 @@ func openIdleStdin() (int, error) {
 	return both, nil
 }
 
-// resizeTerminal says how large the terminal is, and tells the program in it.
+// resizeTerminal sets the terminal's size, which notifies the process in it.
 func resizeTerminal(master *os.File, size cluster.TerminalSize) {
-	_ = withFD(master, func(fd int) error { // one that is gone needs no size
+	_ = withFD(master, func(fd int) error { // fails harmlessly if it is closed
 		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: clampUint16(size.Height), Col: clampUint16(size.Width)})
 	})
 }

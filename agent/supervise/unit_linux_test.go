@@ -87,7 +87,7 @@ func TestWireErrorRoundTrip(t *testing.T) {
 	}
 }
 
-// The frames that arrive are those that were sent, in whatever pieces, and garbage is an error.
+// Frames decode the same however the stream is split, and garbage is an error.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 2, '{', '}', 0, 0, 0, 0})
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
@@ -170,8 +170,7 @@ func TestJournalRejectsNewerVersion(t *testing.T) {
 	}
 }
 
-// fakeProc stands in for what a kernel says of its control groups. at is the mount point that the
-// lines mean by "AT".
+// fakeProc creates a fake /proc with cgroup information. "AT" in mounts is replaced by at.
 func fakeProc(t *testing.T, at, mounts, own string) string {
 	t.Helper()
 	proc := t.TempDir()
@@ -290,7 +289,7 @@ func TestCgroupVersion2Delegated(t *testing.T) {
 	if os.Geteuid() == 0 {
 		becomeNobody(t, own, proc)
 	}
-	for range 2 { // again after an exec, when we may be in the group below
+	for range 2 { // again after a re-exec, possibly from the leaf
 		c, reason := openCgroups(proc, "cluster-x", false, os.O_CREATE)
 		if c == nil || reason != "" || c.unified != filepath.Join(own, "cluster-x") {
 			t.Fatal(c, reason)
@@ -302,7 +301,7 @@ func TestCgroupVersion2Delegated(t *testing.T) {
 	}
 }
 
-// A unit with DelegateSubgroup=supervisor keeps its tasks to itself, although we could go to the top.
+// With DelegateSubgroup=supervisor, tasks stay inside the unit although the root is writable.
 func TestCgroupVersion2Unit(t *testing.T) {
 	at := t.TempDir()
 	unit := filepath.Join(at, "system.slice/cluster.service")
@@ -321,14 +320,15 @@ func TestCgroupVersion2Unit(t *testing.T) {
 	if got := readAll(t, unit); !reflect.DeepEqual(got, want) {
 		t.Errorf("written:\n%q\nwant:\n%q", got, want)
 	}
-	// A task from when a supervisor was started by hand is still found where it is.
+	// A task from a supervisor that was started by hand is still found.
 	if g := c.withUnifiedParent(filepath.Join(at, "cluster-x")).group("t"); g.unifiedDir() != filepath.Join(at, "cluster-x/t") || c.group("t").unifiedDir() != filepath.Join(unit, "cluster-x/t") {
 		t.Errorf("groups %s and %s", g.unifiedDir(), c.group("t").unifiedDir())
 	}
 }
 
-// Before systemd 254 a unit's main process is in the unit's own group. It must stay free of controllers, or nothing could begin there again, unless the unit
-// expects a standing supervisor: then tasks are the unit's. Elsewhere they are outside of it, and the agent is not.
+// Before systemd 254, a unit's main process is in the unit's own cgroup. Enabling controllers there
+// would prevent restarts, so tasks go outside the unit and the agent stays. Only a unit for a
+// standalone supervisor keeps its tasks inside.
 func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 	at := t.TempDir()
 	unit := filepath.Join(at, "system.slice/cluster-tasks.service")
@@ -342,7 +342,7 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 		}
 	}
 	check(false, filepath.Join(at, "cluster-x"), true)
-	check(true, filepath.Join(at, "cluster-x"), true) // nobody says that the group is ours to divide
+	check(true, filepath.Join(at, "cluster-x"), true) // the cgroup is not delegated
 	if err := unix.Setxattr(unit, "user.delegate", []byte("1"), 0); err != nil {
 		t.Skip("needs a file system with attributes for temporary files:", err)
 	}
@@ -350,7 +350,8 @@ func TestCgroupVersion2UnitWithoutLeaf(t *testing.T) {
 	check(true, filepath.Join(unit, "cluster-x"), false)
 }
 
-// The kernel refuses to hand some controllers down from a group with processes in it, and with others lets no process begin below.
+// A cgroup with processes cannot delegate some controllers, and with others no process can start
+// below it.
 func TestProcessesAreMovedToLeaf(t *testing.T) {
 	needsRoot(t)
 	mounts, err := cgroupMounts("/proc/self/mountinfo")
@@ -420,7 +421,8 @@ func TestProcessesAreMovedToLeaf(t *testing.T) {
 	}
 }
 
-// becomeNobody lets the test's thread touch files as an ordinary user who owns the folders: root may write everywhere.
+// becomeNobody makes the test's thread access files as an ordinary user who owns the directories,
+// because root can write everywhere.
 func becomeNobody(t *testing.T, folders ...string) {
 	const nobody = 65534
 	for _, dir := range folders {
@@ -492,7 +494,8 @@ func TestNoCgroups(t *testing.T) {
 	}
 }
 
-// Without the unified hierarchy a bomb is frozen before it is killed; the real freezer takes part.
+// Without the unified hierarchy, a fork bomb is frozen before it is killed. This uses the real
+// freezer.
 func TestFreezerKillsForkBomb(t *testing.T) {
 	needsRoot(t)
 	c, reason := openCgroups("/proc", "cluster-test-freezer", false, 0)

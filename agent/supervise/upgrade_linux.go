@@ -1,3 +1,5 @@
+// This file upgrades the supervisor in place, by re-exec.
+
 package supervise
 
 import (
@@ -18,29 +20,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// envReexecState is the number of the descriptor that holds what the process leaves to itself over an
-// exec.
+// envReexecState names the descriptor that holds the reexecState.
 const envReexecState = "CLUSTER_SUPERVISOR_STATE"
 
-// checkTimeout is how long a new executable may take to say its version.
+// checkTimeout limits each test run of a new binary.
 const checkTimeout = 10 * time.Second
 
-// reexecState is what survives an exec beside the processes and descriptors themselves, which it names
-// by number.
+// reexecState is the state that the supervisor passes to its new binary across an upgrade by exec.
+// It refers to processes and descriptors by number. The two sides may be different versions, so its
+// encoded field names must not change.
 type reexecState struct {
 	Version       int
 	Lock          int
 	AgentWasReady bool `json:"Proven"`
 	Agent         struct {
-		PID     int // 0: there is none
+		PID     int // 0 if there is no agent
 		PIDFD   int
 		Socket  int
-		Rest    []byte   // read, but not yet a whole request
+		Rest    []byte   // a partially read request
 		Pending [][]byte // requests without a reply
 		Started time.Time
 	}
 	Tasks []reexecTask
-	Held  []Held // the agent's sockets, which it still has: a program that does not know them leaves them alone
+	Held  []Held // the agent's own descriptors; an older version ignores them
 }
 
 const reexecStateVersion = 1
@@ -55,7 +57,7 @@ func (s *reexecState) tasks() map[string]reexecTask {
 	return all
 }
 
-// descriptors are all that must pass the exec.
+// descriptors returns all descriptors that must survive the exec.
 func (s *reexecState) descriptors() []int {
 	all := []int{s.Lock}
 	if s.Agent.PID != 0 {
@@ -71,8 +73,7 @@ func (s *reexecState) descriptors() []int {
 	return all
 }
 
-// checkUpgrade finds out whether the executable that is there now can run, with what it would be told, and reports to
-// checked.
+// checkUpgrade runs validateUpgrade in the background and sends the result to upgradeChecks.
 func (s *supervisor) checkUpgrade() {
 	if s.checkingUpgrade {
 		return
@@ -87,7 +88,8 @@ func (s *supervisor) checkUpgrade() {
 	})
 }
 
-// statusCheckUnsupported is the status of a program that does not know the arguments of Config.Check.
+// statusCheckUnsupported is the exit status of a binary that does not know the arguments in
+// Config.Check.
 const statusCheckUnsupported = 1
 
 func (s *supervisor) validateUpgrade() error {
@@ -106,7 +108,7 @@ func (s *supervisor) validateUpgrade() error {
 	if err == nil && e.Code == statusCheckUnsupported && s.config.Standing {
 		return fmt.Errorf("run %q: that version has no separate service for tasks: install its systemd units too, and reboot the host", s.config.Executable)
 	}
-	if err == nil && e.Code == statusCheckUnsupported { // an older version, which would only say why when it is too late
+	if err == nil && e.Code == statusCheckUnsupported { // an older version, which would report errors only after the upgrade
 		e, output, err = s.runCheck("/proc/self/exe", s.config.Check)
 	}
 	if err == nil && (e.Code != 0 || e.Signal != 0) {
@@ -115,7 +117,7 @@ func (s *supervisor) validateUpgrade() error {
 	return err
 }
 
-// runCheck runs a program for a short time, and returns how it ended and the end of what it wrote to standard error.
+// runCheck runs a binary with a timeout, and returns its exit and the end of its stderr.
 func (s *supervisor) runCheck(path string, args []string) (e Exit, output string, err error) {
 	s.reexecMu.RLock()
 	defer s.reexecMu.RUnlock()
@@ -157,7 +159,7 @@ func (s *supervisor) runCheck(path string, args []string) (e Exit, output string
 	}
 }
 
-// readTail is the end of what is in the file, in one line.
+// readTail returns the end of the file as a single line.
 func readTail(f *os.File) string {
 	const limit = 4096
 	info, err := f.Stat()
@@ -170,8 +172,8 @@ func readTail(f *os.File) string {
 	return strings.ReplaceAll(output, "\n", "; ")
 }
 
-// upgrade replaces the process, unless the check said that it would not come back. It returns only
-// if that failed.
+// upgrade re-executes the supervisor, unless the check failed. It returns only if there is no
+// upgrade.
 func (s *supervisor) upgrade(check error) {
 	s.checkingUpgrade = false
 	if check != nil {
@@ -204,7 +206,8 @@ func (s *supervisor) upgrade(check error) {
 	s.log.Error("upgrade failed; keeping the current version", "err", err)
 }
 
-// collectReexecState collects what is to survive. Nothing starts, is forgotten, moved or answered meanwhile.
+// collectReexecState collects the state to pass on. The caller has suspended forks, Forget, the log
+// pump and replies.
 func (s *supervisor) collectReexecState() *reexecState {
 	b := &reexecState{Version: reexecStateVersion, Lock: int(s.lock.Fd())}
 	s.mu.Lock()
@@ -236,7 +239,7 @@ func (s *supervisor) collectReexecState() *reexecState {
 	return b
 }
 
-// reexec writes the bequest down and becomes the new executable.
+// reexec writes the state to a memfd and executes the new binary.
 func (s *supervisor) reexec(b *reexecState) error {
 	body, err := json.Marshal(b)
 	if err != nil {
@@ -257,8 +260,8 @@ func (s *supervisor) reexec(b *reexecState) error {
 		}
 		defer unix.CloseOnExec(fd)
 	}
-	// Signals wait until the new program asks for them: by default they would end it. Its threads
-	// inherit this, and its fork thread undoes it for what it forks.
+	// Block signals until the new binary handles them, because by default they would kill it. Its
+	// threads inherit the mask, and its fork thread clears it for children.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var handled, old unix.Sigset_t
@@ -275,7 +278,7 @@ func (s *supervisor) reexec(b *reexecState) error {
 	return syscall.Exec(s.config.Executable, os.Args, env)
 }
 
-// loadReexecState returns what this process left to itself, or nil if it was started anew.
+// loadReexecState returns the state from before a re-exec, or nil after a normal start.
 func loadReexecState() (*reexecState, error) {
 	value := os.Getenv(envReexecState)
 	if value == "" {
@@ -304,7 +307,7 @@ func loadReexecState() (*reexecState, error) {
 	return b, nil
 }
 
-// adoptAgent goes on with the agent from before an exec, and asks it to make room for a new one.
+// adoptAgent takes over the agent from before a re-exec, and then replaces it.
 func (s *supervisor) adoptAgent(b *reexecState) error {
 	if b == nil {
 		return nil
@@ -321,7 +324,7 @@ func (s *supervisor) adoptAgent(b *reexecState) error {
 	s.agent.session, s.agent.started = x, b.Agent.Started
 	s.reaper.adopt(b.Agent.PID, func(e Exit) { s.agentExits <- e })
 	x.start(b.Agent.Pending)
-	s.attach(x) // exits that were on their way may have been lost
+	s.attach(x) // exits that were in flight may have been lost
 	if err := s.holdSockets(holdRequest{b.Agent.PID, b.Held}); err != nil {
 		s.log.Debug("the next agent will reopen its sockets", "err", err)
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// lookupCredential finds whom a task runs as: "name", "1000", "name:group", "1000:1000". It is nil for "",
-// and for the user the supervisor runs as anyway.
+// lookupCredential resolves a task's user: "name", "1000", "name:group" or "1000:1000". It returns
+// nil for "", and for an unprivileged supervisor's own user.
 func lookupCredential(name string) (*syscall.Credential, error) {
 	if name == "" {
 		return nil, nil
@@ -44,7 +44,7 @@ func lookupCredential(name string) (*syscall.Credential, error) {
 			}
 		}
 	case numeric:
-		cred.Gid = uid // known to no file: a number is enough to run as
+		cred.Gid = uid // a numeric user needs no passwd entry
 	default:
 		return nil, fmt.Errorf("look up user %q: no such user on this host", name)
 	}
@@ -80,8 +80,8 @@ func parseUint32(s string) (uint32, bool) {
 	return uint32(n), err == nil
 }
 
-// isExecDenied reports whether the kernel keeps a user from running the file, or from entering the directory; nil is our own user. What the
-// kernel does not answer is not refused.
+// isExecDenied reports whether the kernel denies a user execute or search permission on path; a nil
+// cred means this process's user. Any other error counts as not denied.
 func isExecDenied(cred *syscall.Credential, path string) bool {
 	if cred == nil {
 		return unix.Faccessat2(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS) == unix.EACCES
@@ -89,18 +89,19 @@ func isExecDenied(cred *syscall.Credential, path string) bool {
 	result := make(chan bool)
 	go func() {
 		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // the one thread that does not end before the process: while it waits, another one asks
+		if unix.Gettid() == unix.Getpid() { // the main thread cannot be discarded: keep it busy so that another is used
 			defer runtime.UnlockOSThread()
 			result <- isExecDenied(cred, path)
 			return
 		}
-		// Never unlocked: the thread ends here, and with it whom it asked for.
+		// Never unlock: the thread must exit, because its credentials have changed.
 		result <- setThreadFSCredential(cred) && isExecDenied(nil, path)
 	}()
 	return <-result
 }
 
-// setThreadFSCredential makes this thread the user where files are concerned, and only there: nothing of that user's can signal or trace us.
+// setThreadFSCredential switches only the thread's file system credentials, so that the user cannot
+// signal or trace the supervisor.
 func setThreadFSCredential(cred *syscall.Credential) bool {
 	groups := make([]int, len(cred.Groups))
 	for i, gid := range cred.Groups {
@@ -111,12 +112,12 @@ func setThreadFSCredential(cred *syscall.Credential) bool {
 	}
 	unix.Setfsgid(int(cred.Gid))
 	unix.Setfsuid(int(cred.Uid))
-	gid, _ := unix.SetfsgidRetGid(-1) // changes nothing and tells what is so now
+	gid, _ := unix.SetfsgidRetGid(-1) // -1 only queries the current value
 	uid, _ := unix.SetfsuidRetUid(-1)
 	return uint32(gid) == cred.Gid && uint32(uid) == cred.Uid
 }
 
-// lookPath finds a command the way a shell would that saw what the task sees, and had its environment and directory.
+// lookPath finds a command like a shell with the task's mounts, environment and working directory.
 func lookPath(seen container.View, command, dir string, env []string) (string, error) {
 	if strings.ContainsRune(command, '/') {
 		return command, nil
@@ -139,14 +140,14 @@ func lookPath(seen container.View, command, dir string, env []string) (string, e
 	return "", fmt.Errorf("run %q: not found in PATH %q", command, path)
 }
 
-// outputPipe is one named pipe of a task, both ends open.
+// outputPipe is a task's named pipe, with both ends open.
 type outputPipe struct {
 	path string
 	r    int // nonblocking
-	w    int // blocking, open for reading too: a task never gets SIGPIPE
+	w    int // blocking; also open for reading, so that the task never gets SIGPIPE
 }
 
-// makePipe makes the named pipe, or opens the one that is there, for a task of that user.
+// makePipe creates or reopens a named pipe, owned by the task's user.
 func makePipe(path string, cred *syscall.Credential) (p outputPipe, err error) {
 	p = outputPipe{path: path, r: -1, w: -1}
 	defer func() {
