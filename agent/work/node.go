@@ -29,20 +29,19 @@ import (
 // Node is a client node, which runs allocations. Create it with Open and start it with Run. ID,
 // Self and Handler are safe for concurrent use at any time.
 type Node struct {
-	config     Config
-	log        *slog.Logger
-	bootID     string
-	journal    *journal
-	reporter   *statusReporter
-	probe      func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
-	deps       *dependencyWatcher
-	fetcher    *artifact.Fetcher
-	volumes    *volume.Keeper // nil if dynamic volumes are disabled
-	migrations volumeMigrations
-	lastUsage  lastUsage // for the stats routes
-	history    usageHistory
-	counters   failureCounters
-	offline    offlineTasks
+	config    Config
+	log       *slog.Logger
+	bootID    string
+	journal   *journal
+	reporter  *statusReporter
+	probe     func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
+	deps      *dependencyWatcher
+	fetcher   *artifact.Fetcher
+	volumes   *volumeManager
+	lastUsage lastUsage // for the stats routes
+	history   usageHistory
+	counters  failureCounters
+	offline   offlineTasks
 
 	self             atomic.Pointer[cluster.Node] // the node's registration; replaced, never modified
 	selfChanged      chan struct{}                // holds one token while self needs to be registered again
@@ -56,8 +55,6 @@ type Node struct {
 	fence   fenceState
 
 	gcMu sync.Mutex // held while finished allocations are removed
-
-	freezeMu sync.Mutex // held while tasks are frozen for a backup
 
 	stopTasks atomic.Bool // set by EndTasks
 
@@ -108,15 +105,20 @@ func Open(config Config) (*Node, error) {
 	}
 	config.Meta = meta.Meta
 	n := &Node{
-		meta: meta, volumes: volumes, migrations: newVolumeMigrations(), config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe,
+		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe,
 		fence:       fenceState{leased: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
+	}
+	n.volumes = &volumeManager{
+		store: volumes, migrator: config.Movers, drivers: config.Drivers, stateDir: config.Dir, log: n.log,
+		self: n.self.Load, updateSelf: n.updateSelf, allRunners: n.allRunners, runContext: n.runContext, group: &n.group,
+		migrations: newVolumeMigrations(),
 	}
 	if n.bootID == "" {
 		n.bootID = bootID()
 	}
 	n.self.Store(fingerprintHost(config, id))
-	n.publishVolumes()
+	n.volumes.publishVolumes()
 	n.warnMissingHostNetworks()
 	n.reporter = newStatusReporter(func(ctx context.Context, updates []cluster.AllocUpdate) error {
 		err := config.Control.Report(ctx, id, updates)
@@ -215,7 +217,7 @@ func (n *Node) runAlloc(run *allocRunner) {
 	}
 	run.log.Info("allocation finished", "status", run.record().Status.String())
 	for _, other := range n.allRunners() {
-		if a := other.record().Alloc; mustWaitFor(a, run.record().Alloc) || n.conflictingVolume(a, run.record().Alloc) != "" {
+		if a := other.record().Alloc; mustWaitFor(a, run.record().Alloc) || n.volumes.conflictingVolume(a, run.record().Alloc) != "" {
 			other.post(ctx, func() {})
 		}
 	}
@@ -324,7 +326,7 @@ func (n *Node) Run(ctx context.Context) error {
 	reporter.Go(func() { n.reporter.run(reporting) })
 
 	n.checkJournal()
-	n.thawAll()
+	n.volumes.thawAll()
 	loops, loopCtx := errgroup.WithContext(ctx)
 	registered := make(chan struct{})
 	fingerprinted := make(chan struct{})
@@ -339,7 +341,7 @@ func (n *Node) Run(ctx context.Context) error {
 		loops.Go(func() error { n.evictionLoop(loopCtx, n.config.AllocDir); return nil })
 	}
 	loops.Go(func() error { n.sampleLoop(loopCtx); return nil })
-	loops.Go(func() error { n.migrationLoop(loopCtx); return nil })
+	loops.Go(func() error { n.volumes.migrationLoop(loopCtx); return nil })
 	for d := range n.drivers() {
 		if c, ok := d.(driver.Cleaner); ok {
 			loops.Go(func() error { c.Run(loopCtx, n.hasAlloc); return nil })
@@ -676,4 +678,11 @@ func (n *Node) onReported(u cluster.AllocUpdate) {
 	if r := n.runner(u.ID); r != nil && u.ClientStatus.Terminal() {
 		r.acked.Store(true)
 	}
+}
+
+// runContext returns the context that ends with Run.
+func (n *Node) runContext() context.Context {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.runCtx
 }

@@ -82,7 +82,7 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 			return driver.Invalidf("mount volume %q: %w", m.Volume, err)
 		}
 		attached := driver.Volume{Source: volume.Path, Target: target, ReadOnly: request.ReadOnly || m.ReadOnly, Propagation: m.PropagationMode}
-		attached.Unclaimed = s.client.volumes != nil && s.client.volumes.Unclaimed(volume.ID)
+		attached.Unclaimed = s.client.volumes.store != nil && s.client.volumes.store.Unclaimed(volume.ID)
 		if _, own := s.driver.(driver.Mounter); !own && attached.Unclaimed && !attached.ReadOnly {
 			if uid, gid, ok := lookupOwner(s.task.User); ok {
 				if err := os.Chown(volume.Path, uid, gid); err != nil {
@@ -165,7 +165,7 @@ func (n *Node) volumeBlocker(own allocRecord) string {
 		if !other.holdsVolumes() && (other.isStopping() || other.Standby || compareAge(other.Alloc, own.Alloc) > 0) {
 			continue
 		}
-		if volume := n.conflictingVolume(own.Alloc, other.Alloc); volume != "" {
+		if volume := n.volumes.conflictingVolume(own.Alloc, other.Alloc); volume != "" {
 			return fmt.Sprintf("volume %q is in use by allocation %s of job %q; waiting for it to be released", volume, id.String()[:8], other.Alloc.JobID())
 		}
 	}
@@ -193,33 +193,4 @@ func (r allocRecord) holdsVolumes() bool {
 // compareAge orders allocations by creation, oldest first.
 func compareAge(a, b *cluster.Allocation) int {
 	return cmp.Or(cmp.Compare(a.CreateIndex, b.CreateIndex), a.ID.Compare(b.ID))
-}
-
-// conflictingVolume returns a single-writer volume that both allocations would write to, or "".
-func (n *Node) conflictingVolume(a, b *cluster.Allocation) string {
-	g, h := a.Group(), b.Group()
-	if a.ID == b.ID || g == nil || h == nil {
-		return ""
-	}
-	for _, one := range g.Volumes {
-		for _, other := range h.Volumes {
-			name := one.Of(int(a.Index))
-			if one.ReadOnly || other.ReadOnly || name != other.Of(int(b.Index)) || !n.isSameVolume(name, a, b) {
-				continue
-			}
-			if one.Alone() || other.Alone() || n.isSingleWriter(a.Namespace(), name) {
-				return name
-			}
-		}
-	}
-	return ""
-}
-
-// isSingleWriter reports whether the dynamic volume was created for a single writer, which
-// overrides the job's access mode.
-func (n *Node) isSingleWriter(namespace, name string) bool {
-	if _, configured := n.self.Load().HostVolume(name); configured || n.volumes == nil {
-		return false
-	}
-	return slices.ContainsFunc(n.volumes.All(), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Alone() })
 }

@@ -46,9 +46,9 @@ const (
 )
 
 // serveVolumeData streams a backup of a volume (GET), or restores one.
-func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+func (m *volumeManager) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodGet {
-		return n.readVolume(v, w, r)
+		return m.readVolume(v, w, r)
 	}
 	replace := false
 	if text := r.URL.Query().Get("replace"); text != "" {
@@ -57,30 +57,30 @@ func (n *Node) serveVolumeData(v cluster.Volume, w http.ResponseWriter, r *http.
 			return cluster.Errorf(cluster.CodeInvalid, "parameter replace must be true or false, not %.40q", text)
 		}
 	}
-	release, err := n.holdForRestore(r.Context(), v)
+	release, err := m.holdForRestore(r.Context(), v)
 	if err != nil {
 		return err
 	}
 	defer release()
 	http.NewResponseController(w).SetReadDeadline(time.Time{}) // no time limit; the sender has its own timeout
-	sum, err := n.volumes.Fill(r.Context(), v.ID, r.Body, replace)
+	sum, err := m.store.Fill(r.Context(), v.ID, r.Body, replace)
 	if err != nil {
 		return err
 	}
-	n.log.Info("volume restored", "volume", v.Name)
+	m.log.Info("volume restored", "volume", v.Name)
 	return writeJSON(w, r, sum)
 }
 
 // readVolume streams a point-in-time archive of the volume.
-func (n *Node) readVolume(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	dir, release, err := n.consistentView(r.Context(), v)
+func (m *volumeManager) readVolume(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	dir, release, err := m.consistentView(r.Context(), v)
 	if err != nil {
 		return err
 	}
 	defer release()
 	w.Header().Set("Content-Type", "application/x-tar")
 	if _, err := volume.Write(r.Context(), w, dir); err != nil {
-		n.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
+		m.log.Warn("cannot read the whole volume", "volume", v.Name, "err", err)
 		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 	return nil
@@ -88,44 +88,44 @@ func (n *Node) readVolume(v cluster.Volume, w http.ResponseWriter, r *http.Reque
 
 // consistentView returns a directory whose content does not change until release is called. If
 // tasks use the volume, it is a copy.
-func (n *Node) consistentView(ctx context.Context, v cluster.Volume) (dir string, release func(), err error) {
-	if err := n.volumes.Readable(v.ID); err != nil {
+func (m *volumeManager) consistentView(ctx context.Context, v cluster.Volume) (dir string, release func(), err error) {
+	if err := m.store.Readable(v.ID); err != nil {
 		return "", nil, err
 	}
-	release, err = n.holdUnused(v, "it is being copied")
+	release, err = m.holdUnused(v, "it is being copied")
 	if err == nil {
 		return v.HostPath, release, nil
 	}
 	if cluster.CodeOf(err) != cluster.CodeRejected { // an error other than "in use"
 		return "", nil, err
 	}
-	copied, err := n.copyVolume(ctx, v)
+	copied, err := m.copyVolume(ctx, v)
 	if err != nil {
 		return "", nil, err
 	}
 	return copied.Folder(), func() {
 		if err := copied.Close(); err != nil {
-			n.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
+			m.log.Warn("cannot remove a temporary volume copy; it is removed when the agent restarts", "volume", v.Name, "err", err)
 		}
 	}, nil
 }
 
-// Volumes returns this node's dynamic volumes, except those that are migrating or awaiting a
+// list returns this node's dynamic volumes, except those that are migrating or awaiting a
 // restore.
-func (n *Node) Volumes() (all []cluster.Volume) {
-	if n.volumes == nil {
+func (m *volumeManager) list() (all []cluster.Volume) {
+	if m.store == nil {
 		return nil
 	}
-	incoming, outgoing := n.volumes.Travelling()
+	incoming, outgoing := m.store.Travelling()
 	migrating := slices.Concat(incoming, outgoing)
-	return slices.DeleteFunc(n.volumes.All(), func(v cluster.Volume) bool {
-		return n.volumes.AwaitsRestore(v.ID) || slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
+	return slices.DeleteFunc(m.store.All(), func(v cluster.Volume) bool {
+		return m.store.AwaitsRestore(v.ID) || slices.ContainsFunc(migrating, func(other cluster.Volume) bool { return other.ID == v.ID })
 	})
 }
 
-// SaveVolume writes a point-in-time archive of the volume.
-func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) error {
-	dir, release, err := n.consistentView(ctx, v)
+// save writes a point-in-time archive of the volume.
+func (m *volumeManager) save(ctx context.Context, v cluster.Volume, to io.Writer) error {
+	dir, release, err := m.consistentView(ctx, v)
 	if err != nil {
 		return err
 	}
@@ -136,33 +136,33 @@ func (n *Node) SaveVolume(ctx context.Context, v cluster.Volume, to io.Writer) e
 
 // copyVolume copies a volume in use: first while its tasks run, then the remaining changes while
 // they are frozen.
-func (n *Node) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Copy, error) {
-	copied, err := n.volumes.Copy(v)
+func (m *volumeManager) copyVolume(ctx context.Context, v cluster.Volume) (*volume.Copy, error) {
+	copied, err := m.store.Copy(v)
 	if err != nil {
 		return nil, err
 	}
-	if err := n.fillCopy(ctx, v, copied); err != nil {
+	if err := m.fillCopy(ctx, v, copied); err != nil {
 		return nil, errors.Join(err, copied.Close())
 	}
 	return copied, nil
 }
 
-func (n *Node) fillCopy(ctx context.Context, v cluster.Volume, copied *volume.Copy) error {
+func (m *volumeManager) fillCopy(ctx context.Context, v cluster.Volume, copied *volume.Copy) error {
 	if err := copied.Update(ctx); err != nil {
 		return err
 	}
-	if err := n.runBackupHooks(ctx, v, beforeBackupAction); err != nil {
-		return errors.Join(err, n.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
+	if err := m.runBackupHooks(ctx, v, beforeBackupAction); err != nil {
+		return errors.Join(err, m.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
 	}
 	start := time.Now()
-	thaw, err := n.freeze(ctx, v)
+	thaw, err := m.freeze(ctx, v)
 	if err == nil {
 		err = copied.Update(ctx)
 	}
 	if err = errors.Join(err, thaw()); err == nil {
-		n.log.Info("copied volume while its tasks were paused", "volume", v.Name, "for", time.Since(start).Round(time.Millisecond))
+		m.log.Info("copied volume while its tasks were paused", "volume", v.Name, "for", time.Since(start).Round(time.Millisecond))
 	}
-	return errors.Join(err, n.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
+	return errors.Join(err, m.runBackupHooks(context.WithoutCancel(ctx), v, afterBackupAction))
 }
 
 // frozenTask is an entry of frozenFile.
@@ -170,14 +170,14 @@ type frozenTask struct{ Driver, ID string }
 
 // freeze freezes the tasks that use the volume, and keeps others from starting with it. The caller
 // must call thaw, even after an error.
-func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
+func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
 	nothing := func() error { return nil }
-	release, err := n.volumes.Hold(v.ID, "it is being copied")
+	release, err := m.store.Hold(v.ID, "it is being copied")
 	if err != nil {
 		return nothing, err
 	}
 	var all []frozenTask
-	for _, r := range n.volumeUsers(v) {
+	for _, r := range m.volumeUsers(v) {
 		rec := r.record()
 		for i, t := range rec.Tasks {
 			switch {
@@ -190,25 +190,25 @@ func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error,
 			}
 		}
 	}
-	n.freezeMu.Lock()
-	others := n.loadFrozen()
+	m.freezeMu.Lock()
+	others := m.loadFrozen()
 	thaw = func() error {
 		defer release()
-		left, err := n.thaw(all, others)
-		for until := time.Now().Add(thawTimeout); err != nil && time.Now().Before(until) && sleepCtx(n.runContext(), minThawDelay); {
-			left, err = n.thaw(left, others)
+		left, err := m.thaw(all, others)
+		for until := time.Now().Add(thawTimeout); err != nil && time.Now().Before(until) && sleepCtx(m.runContext(), minThawDelay); {
+			left, err = m.thaw(left, others)
 		}
-		n.freezeMu.Unlock()
+		m.freezeMu.Unlock()
 		if err != nil {
-			n.thawAll()
+			m.thawAll()
 		}
 		return err
 	}
-	if err := n.saveFrozen(slices.Concat(others, all)); err != nil {
+	if err := m.saveFrozen(slices.Concat(others, all)); err != nil {
 		return thaw, fmt.Errorf("freeze tasks: %w", err)
 	}
 	for _, t := range all {
-		f, ok := n.config.Drivers[t.Driver].(driver.Freezer)
+		f, ok := m.drivers[t.Driver].(driver.Freezer)
 		if !ok {
 			return thaw, cluster.Errorf(cluster.CodeRejected, "copy volume %q: it is used by a task of driver %q, which cannot pause tasks: stop the job first", v.Name, t.Driver)
 		}
@@ -221,17 +221,17 @@ func (n *Node) freeze(ctx context.Context, v cluster.Volume) (thaw func() error,
 
 // thaw thaws the tasks in all and returns those that failed. It saves these and others as still
 // frozen.
-func (n *Node) thaw(all, others []frozenTask) (left []frozenTask, err error) {
+func (m *volumeManager) thaw(all, others []frozenTask) (left []frozenTask, err error) {
 	for _, t := range all {
-		if thawErr := n.thawOne(t); thawErr != nil {
+		if thawErr := m.thawOne(t); thawErr != nil {
 			left, err = append(left, t), errors.Join(err, thawErr)
 		}
 	}
-	return left, errors.Join(err, n.saveFrozen(slices.Concat(others, left)))
+	return left, errors.Join(err, m.saveFrozen(slices.Concat(others, left)))
 }
 
-func (n *Node) thawOne(t frozenTask) error {
-	f, ok := n.config.Drivers[t.Driver].(driver.Freezer)
+func (m *volumeManager) thawOne(t frozenTask) error {
+	f, ok := m.drivers[t.Driver].(driver.Freezer)
 	if !ok {
 		return nil
 	}
@@ -246,38 +246,31 @@ func (n *Node) thawOne(t frozenTask) error {
 
 // thawAll thaws tasks that were left frozen, because the agent was killed or their driver did not
 // respond. It returns immediately and retries in the background.
-func (n *Node) thawAll() {
-	n.group.Go(func() {
+func (m *volumeManager) thawAll() {
+	m.group.Go(func() {
 		warned := false
 		for delay := minThawDelay; ; delay = min(2*delay, maxThawDelay) {
-			if n.freezeMu.TryLock() { // otherwise a backup is in progress and its tasks must stay frozen
-				_, err := n.thaw(n.loadFrozen(), nil)
-				n.freezeMu.Unlock()
+			if m.freezeMu.TryLock() { // otherwise a backup is in progress and its tasks must stay frozen
+				_, err := m.thaw(m.loadFrozen(), nil)
+				m.freezeMu.Unlock()
 				if err == nil {
 					return
 				}
 				if !warned {
-					n.log.Warn("tasks are still paused after a volume copy; they resume when their driver responds or when they are restarted", "err", err)
+					m.log.Warn("tasks are still paused after a volume copy; they resume when their driver responds or when they are restarted", "err", err)
 				}
 				warned = true
 			}
-			if !sleepCtx(n.runContext(), delay) {
+			if !sleepCtx(m.runContext(), delay) {
 				return
 			}
 		}
 	})
 }
 
-// runContext returns the context that ends with Run.
-func (n *Node) runContext() context.Context {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.runCtx
-}
-
 // loadFrozen reads frozenFile.
-func (n *Node) loadFrozen() (all []frozenTask) {
-	text, err := os.ReadFile(filepath.Join(n.config.Dir, frozenFile))
+func (m *volumeManager) loadFrozen() (all []frozenTask) {
+	text, err := os.ReadFile(filepath.Join(m.stateDir, frozenFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -285,14 +278,14 @@ func (n *Node) loadFrozen() (all []frozenTask) {
 		err = json.Unmarshal(text, &all)
 	}
 	if err != nil {
-		n.log.Error("tasks that were paused for a backup may still be paused; restart them", "err", err)
+		m.log.Error("tasks that were paused for a backup may still be paused; restart them", "err", err)
 	}
 	return all
 }
 
 // saveFrozen writes frozenFile, or removes it if no task is frozen.
-func (n *Node) saveFrozen(all []frozenTask) error {
-	list := filepath.Join(n.config.Dir, frozenFile)
+func (m *volumeManager) saveFrozen(all []frozenTask) error {
+	list := filepath.Join(m.stateDir, frozenFile)
 	if len(all) == 0 {
 		if err := os.Remove(list); !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -308,8 +301,8 @@ func (n *Node) saveFrozen(all []frozenTask) error {
 
 // runBackupHooks runs the named action in each running task of the volume's users that defines it
 // and mounts a volume.
-func (n *Node) runBackupHooks(ctx context.Context, v cluster.Volume, action string) error {
-	for _, r := range n.volumeUsers(v) {
+func (m *volumeManager) runBackupHooks(ctx context.Context, v cluster.Volume, action string) error {
+	for _, r := range m.volumeUsers(v) {
 		rec := r.record()
 		for i, t := range rec.Tasks {
 			if t.Stage != stageRunning || len(rec.spec(i).VolumeMounts) == 0 || rec.spec(i).Action(action) == nil {

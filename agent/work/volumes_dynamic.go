@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/cluster/cluster/cluster"
@@ -14,11 +15,11 @@ import (
 
 // findVolume looks up a volume by name: a host volume from the configuration, which all namespaces
 // share, or a dynamic volume. The error says why an existing volume is currently unavailable.
-func (n *Node) findVolume(namespace, name string) (v cluster.HostVolume, exists bool, err error) {
-	if v, exists := n.self.Load().HostVolume(name); exists || n.volumes == nil {
+func (m *volumeManager) findVolume(namespace, name string) (v cluster.HostVolume, exists bool, err error) {
+	if v, exists := m.self().HostVolume(name); exists || m.store == nil {
 		return v, exists, nil
 	}
-	made, exists, err := n.volumes.Find(namespace, name)
+	made, exists, err := m.store.Find(namespace, name)
 	return cluster.HostVolume{Name: name, Path: made.HostPath, ID: made.ID.String()}, exists, err
 }
 
@@ -33,7 +34,7 @@ func (s *taskSetup) awaitVolume(ctx context.Context, name string) (v cluster.Hos
 		}
 	}
 	for reported := ""; ; {
-		v, exists, err = s.client.findVolume(s.alloc.Namespace(), name)
+		v, exists, err = s.client.volumes.findVolume(s.alloc.Namespace(), name)
 		if cluster.CodeOf(err) != cluster.CodeUnavailable {
 			return v, exists, err
 		}
@@ -85,17 +86,17 @@ func (s *taskSetup) confirmAssignment(ctx context.Context, volume string) error 
 }
 
 // isSameVolume reports whether the name refers to the same volume for both allocations.
-func (n *Node) isSameVolume(name string, a, b *cluster.Allocation) bool {
-	_, configured := n.self.Load().HostVolume(name)
+func (m *volumeManager) isSameVolume(name string, a, b *cluster.Allocation) bool {
+	_, configured := m.self().HostVolume(name)
 	return configured || a.Namespace() == b.Namespace()
 }
 
 // volumeUsers returns the unfinished allocations that use a dynamic volume.
-func (n *Node) volumeUsers(v cluster.Volume) (all []*allocRunner) {
-	if _, configured := n.self.Load().HostVolume(v.Name); configured {
+func (m *volumeManager) volumeUsers(v cluster.Volume) (all []*allocRunner) {
+	if _, configured := m.self().HostVolume(v.Name); configured {
 		return nil
 	}
-	for _, r := range n.allRunners() {
+	for _, r := range m.allRunners() {
 		rec := r.record()
 		if rec.isDone() || rec.group() == nil || rec.Alloc.Namespace() != v.Namespace {
 			continue
@@ -112,13 +113,13 @@ func (n *Node) volumeUsers(v cluster.Volume) (all []*allocRunner) {
 
 // holdUnused keeps tasks from starting with the volume until release is called. It fails if the
 // volume is in use.
-func (n *Node) holdUnused(v cluster.Volume, what string) (release func(), err error) {
-	release, err = n.volumes.Hold(v.ID, what)
+func (m *volumeManager) holdUnused(v cluster.Volume, what string) (release func(), err error) {
+	release, err = m.store.Hold(v.ID, what)
 	if err != nil {
 		return nil, err
 	}
 	// Later allocations find the volume held, and earlier ones are listed here.
-	for _, r := range n.volumeUsers(v) {
+	for _, r := range m.volumeUsers(v) {
 		release()
 		return nil, cluster.Errorf(cluster.CodeRejected, "volume %q is in use by allocation %s of job %q: stop the job first", v.Name, r.id.Short(), r.record().Alloc.JobID())
 	}
@@ -130,12 +131,12 @@ const restoreHandoverTimeout = 10 * time.Second
 
 // holdForRestore is holdUnused for a restore. Allocations that wait for an unfinished restore have
 // not opened the volume, so they do not prevent another attempt.
-func (n *Node) holdForRestore(ctx context.Context, v cluster.Volume) (release func(), err error) {
+func (m *volumeManager) holdForRestore(ctx context.Context, v cluster.Volume) (release func(), err error) {
 	const what = "a backup is being restored into it"
-	for deadline := time.Now().Add(restoreHandoverTimeout); n.volumes.AwaitsRestore(v.ID); {
-		release, err = n.volumes.Hold(v.ID, what)
+	for deadline := time.Now().Add(restoreHandoverTimeout); m.store.AwaitsRestore(v.ID); {
+		release, err = m.store.Hold(v.ID, what)
 		switch {
-		case err == nil && n.volumes.AwaitsRestore(v.ID):
+		case err == nil && m.store.AwaitsRestore(v.ID):
 			return release, nil
 		case err == nil: // another restore has just finished
 			release()
@@ -143,13 +144,13 @@ func (n *Node) holdForRestore(ctx context.Context, v cluster.Volume) (release fu
 			return nil, err
 		}
 	}
-	return n.holdUnused(v, what)
+	return m.holdUnused(v, what)
 }
 
 // withVolume looks up the volume that the request names.
-func (n *Node) withVolume(serve func(cluster.Volume, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
-	return n.withVolumeID(func(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
-		v, err := n.volumes.Volume(id)
+func (m *volumeManager) withVolume(serve func(cluster.Volume, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
+	return m.withVolumeID(func(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
+		v, err := m.store.Volume(id)
 		if err != nil {
 			return err
 		}
@@ -158,9 +159,9 @@ func (n *Node) withVolume(serve func(cluster.Volume, http.ResponseWriter, *http.
 }
 
 // withVolumeID parses the request's volume ID. The volume need not exist.
-func (n *Node) withVolumeID(serve func(cluster.ID, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
+func (m *volumeManager) withVolumeID(serve func(cluster.ID, http.ResponseWriter, *http.Request) error) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		if n.volumes == nil {
+		if m.store == nil {
 			return cluster.Errorf(cluster.CodeRejected, "this node does not support dynamic volumes")
 		}
 		id, err := cluster.ParseID(cmp.Or(r.PathValue("volume"), r.URL.Query().Get("volume")))
@@ -171,15 +172,15 @@ func (n *Node) withVolumeID(serve func(cluster.ID, http.ResponseWriter, *http.Re
 	}
 }
 
-func (n *Node) serveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
-	defer n.publishVolumes()
+func (m *volumeManager) serveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
+	defer m.publishVolumes()
 	if r.Method == http.MethodDelete {
-		return n.serveRemoveVolume(id, w, r)
+		return m.serveRemoveVolume(id, w, r)
 	}
-	return n.serveCreateVolume(id, w, r)
+	return m.serveCreateVolume(id, w, r)
 }
 
-func (n *Node) serveCreateVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
+func (m *volumeManager) serveCreateVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
 	var req cluster.Volume
 	if err := readJSON(r, &req); err != nil {
 		return err
@@ -188,54 +189,83 @@ func (n *Node) serveCreateVolume(id cluster.ID, w http.ResponseWriter, r *http.R
 		return cluster.Errorf(cluster.CodeInvalid, "create volume %s: the request body describes volume %s", id, req.ID)
 	}
 	if r.URL.Query().Get("update") == "true" {
-		return n.serveUpdateVolume(req, w, r)
+		return m.serveUpdateVolume(req, w, r)
 	}
 	if req.Move != nil { // another node has the data, so a copy left from an earlier migration is stale
-		if err := n.volumes.LetGo(id); err != nil {
+		if err := m.store.LetGo(id); err != nil {
 			return err
 		}
 	}
-	made, err := n.volumes.Make(req)
+	made, err := m.store.Make(req)
 	if err != nil {
 		return err
 	}
-	n.migrations.notify()
+	m.migrations.notify()
 	return writeJSON(w, r, made)
 }
 
-func (n *Node) serveUpdateVolume(req cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	v, err := n.volumes.Volume(req.ID)
+func (m *volumeManager) serveUpdateVolume(req cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	v, err := m.store.Volume(req.ID)
 	if err != nil {
 		return err
 	}
 	if req.Name != v.Name { // tasks find their volume by name
-		release, err := n.holdUnused(v, "it is being renamed")
+		release, err := m.holdUnused(v, "it is being renamed")
 		if err != nil {
 			return err
 		}
 		defer release()
 	}
-	if v, err = n.volumes.Update(req); err != nil {
+	if v, err = m.store.Update(req); err != nil {
 		return err
 	}
 	return writeJSON(w, r, v)
 }
 
-func (n *Node) serveRemoveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
-	v, err := n.volumes.Volume(id)
+func (m *volumeManager) serveRemoveVolume(id cluster.ID, w http.ResponseWriter, r *http.Request) error {
+	v, err := m.store.Volume(id)
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		return writeJSON(w, r, cluster.IndexResponse{}) // already removed
 	}
 	if err != nil {
 		return err
 	}
-	release, err := n.holdUnused(v, "it is being deleted")
+	release, err := m.holdUnused(v, "it is being deleted")
 	if err != nil {
 		return err
 	}
 	defer release()
-	if err := n.volumes.Remove(id); err != nil {
+	if err := m.store.Remove(id); err != nil {
 		return err
 	}
 	return writeJSON(w, r, cluster.IndexResponse{})
+}
+
+// conflictingVolume returns a single-writer volume that both allocations would write to, or "".
+func (m *volumeManager) conflictingVolume(a, b *cluster.Allocation) string {
+	g, h := a.Group(), b.Group()
+	if a.ID == b.ID || g == nil || h == nil {
+		return ""
+	}
+	for _, one := range g.Volumes {
+		for _, other := range h.Volumes {
+			name := one.Of(int(a.Index))
+			if one.ReadOnly || other.ReadOnly || name != other.Of(int(b.Index)) || !m.isSameVolume(name, a, b) {
+				continue
+			}
+			if one.Alone() || other.Alone() || m.isSingleWriter(a.Namespace(), name) {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// isSingleWriter reports whether the dynamic volume was created for a single writer, which
+// overrides the job's access mode.
+func (m *volumeManager) isSingleWriter(namespace, name string) bool {
+	if _, configured := m.self().HostVolume(name); configured || m.store == nil {
+		return false
+	}
+	return slices.ContainsFunc(m.store.All(), func(v cluster.Volume) bool { return v.Namespace == namespace && v.Name == name && v.Alone() })
 }

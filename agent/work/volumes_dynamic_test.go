@@ -205,7 +205,7 @@ func TestUnmountedDiskIsNotTreatedAsEmpty(t *testing.T) {
 				t.Errorf("%s: %d %.200q", path, got.Code, got.Body)
 			}
 		}
-		if _, given := n.node.volumes.Travelling(); len(given) > 0 {
+		if _, given := n.node.volumes.store.Travelling(); len(given) > 0 {
 			t.Error("it was given away")
 		}
 	})
@@ -219,7 +219,7 @@ func TestFrozenTasksThawAfterAgentRestart(t *testing.T) {
 		made := n.makeVolume(cluster.Volume{ID: cluster.ID{7}, Namespace: "default", Name: "data"})
 		a := w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})
 		sleep(3 * time.Second)
-		if _, err := n.node.freeze(t.Context(), made); err != nil {
+		if _, err := n.node.volumes.freeze(t.Context(), made); err != nil {
 			t.Fatal(err)
 		}
 		n.stop()

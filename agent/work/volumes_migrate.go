@@ -97,23 +97,23 @@ func (m *volumeMigrations) updateProgress(id cluster.ID, change func(*cluster.Vo
 }
 
 // migrationLoop receives incoming volumes and cleans up outgoing ones, until ctx is done.
-func (n *Node) migrationLoop(ctx context.Context) {
-	if n.volumes == nil || n.config.Movers == nil {
+func (m *volumeManager) migrationLoop(ctx context.Context) {
+	if m.store == nil || m.migrator == nil {
 		return
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		incoming, outgoing := n.volumes.Travelling()
+		incoming, outgoing := m.store.Travelling()
 		for _, v := range outgoing {
-			n.finishOutgoing(ctx, v)
+			m.finishOutgoing(ctx, v)
 		}
-		n.publishVolumes()
+		m.publishVolumes()
 		for _, v := range incoming {
-			if n.migrations.tryAcquire(v.ID) {
+			if m.migrations.tryAcquire(v.ID) {
 				wg.Go(func() {
-					defer n.migrations.release(v.ID)
-					for retry := migrationPollInterval; !n.migrateIncoming(ctx, v) && sleepCtx(ctx, retry); retry = min(2*retry, maxMigrationRetryDelay) {
+					defer m.migrations.release(v.ID)
+					for retry := migrationPollInterval; !m.migrateIncoming(ctx, v) && sleepCtx(ctx, retry); retry = min(2*retry, maxMigrationRetryDelay) {
 					}
 				})
 			}
@@ -123,7 +123,7 @@ func (n *Node) migrationLoop(ctx context.Context) {
 			retry = time.After(migrationPollInterval)
 		}
 		select {
-		case <-n.migrations.wake:
+		case <-m.migrations.wake:
 		case <-retry:
 		case <-ctx.Done():
 			return
@@ -133,74 +133,74 @@ func (n *Node) migrationLoop(ctx context.Context) {
 
 // finishOutgoing removes the local copy of a volume that has moved, or takes the volume back if the
 // move was canceled.
-func (n *Node) finishOutgoing(ctx context.Context, v cluster.Volume) {
-	now, err := n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeLook)
+func (m *volumeManager) finishOutgoing(ctx context.Context, v cluster.Volume) {
+	now, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
 	if err != nil || now == nil || now.Move != nil { // keep the data of an unknown volume: it may be the only copy
 		return
 	}
-	if now.NodeID == n.ID() {
-		if err = n.volumes.TakeBack(v.ID); err == nil {
-			n.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
+	if now.NodeID == m.self().ID {
+		if err = m.store.TakeBack(v.ID); err == nil {
+			m.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
 		}
-	} else if err = n.volumes.LetGo(v.ID); err == nil {
-		n.log.Info("volume moved to another node; removed the local copy", "volume", v.Name)
+	} else if err = m.store.LetGo(v.ID); err == nil {
+		m.log.Info("volume moved to another node; removed the local copy", "volume", v.Name)
 	}
 	if err != nil {
-		n.log.Warn("volume moved, but cannot remove the local copy yet", "volume", v.Name, "err", err)
+		m.log.Warn("volume moved, but cannot remove the local copy yet", "volume", v.Name, "err", err)
 		return
 	}
-	n.migrations.forget(v.ID)
+	m.migrations.forget(v.ID)
 }
 
 // migrateIncoming makes one attempt to receive a volume, and records a failure in its progress. It
 // reports whether the migration is finished.
-func (n *Node) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
-	now, err := n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeLook)
-	for streams := 1; err == nil && now != nil && now.Move != nil && now.Move.To == n.ID() && now.NodeID != n.ID(); streams++ {
+func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
+	now, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
+	for streams := 1; err == nil && now != nil && now.Move != nil && now.Move.To == m.self().ID && now.NodeID != m.self().ID; streams++ {
 		start := time.Now()
-		if err = n.receivePass(ctx, v, false); err != nil {
+		if err = m.receivePass(ctx, v, false); err != nil {
 			break
 		}
 		if time.Since(start) < cutoverThreshold || streams == maxLivePasses {
-			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeTake)
+			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
 		}
 	}
-	for err == nil && now != nil && now.Move != nil && now.Move.To == n.ID() {
-		if err = n.receivePass(ctx, v, true); err == nil {
-			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeHave)
+	for err == nil && now != nil && now.Move != nil && now.Move.To == m.self().ID {
+		if err = m.receivePass(ctx, v, true); err == nil {
+			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeHave)
 		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks are still using it
-			n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
+			m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
 			if !sleepCtx(ctx, cutoverRetryDelay) {
 				return false
 			}
-			now, err = n.config.Movers.MoveVolume(ctx, n.ID(), v, cluster.VolumeTake)
+			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
 		}
 	}
 	switch {
-	case err == nil && (now == nil || now.NodeID != n.ID()):
-		err = n.volumes.GiveUp(v.ID) // the move was canceled
+	case err == nil && (now == nil || now.NodeID != m.self().ID):
+		err = m.store.GiveUp(v.ID) // the move was canceled
 	case err == nil:
-		if err = n.volumes.Arrived(v.ID); err == nil {
-			n.log.Info("received volume from another node", "volume", v.Name)
+		if err = m.store.Arrived(v.ID); err == nil {
+			m.log.Info("received volume from another node", "volume", v.Name)
 		}
 	}
 	if err == nil {
-		n.migrations.forget(v.ID)
+		m.migrations.forget(v.ID)
 		return true
 	}
 	if ctx.Err() == nil {
 		before := ""
-		n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { before, p.Fault = p.Fault, err.Error() })
+		m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { before, p.Fault = p.Fault, err.Error() })
 		if before != err.Error() {
-			n.log.Warn("cannot receive volume from another node; retrying", "volume", v.Name, "err", err)
+			m.log.Warn("cannot receive volume from another node; retrying", "volume", v.Name, "err", err)
 		}
 	}
 	return false
 }
 
 // receivePass receives one stream of changes from the source node.
-func (n *Node) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
-	from, err := n.config.Movers.FollowVolume(ctx, n.ID(), v.ID, n.volumes.Has(v.ID), last)
+func (m *volumeManager) receivePass(ctx context.Context, v cluster.Volume, last bool) error {
+	from, err := m.migrator.FollowVolume(ctx, m.self().ID, v.ID, m.store.Has(v.ID), last)
 	if err != nil {
 		return err
 	}
@@ -209,9 +209,9 @@ func (n *Node) receivePass(ctx context.Context, v cluster.Volume, last bool) err
 	if last {
 		doing = "copying the remaining changes"
 	}
-	n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing, p.Fault = doing, "" })
-	_, err = n.volumes.Receive(ctx, v.ID, countingReader{from, func(some int) {
-		n.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Bytes += int64(some) })
+	m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing, p.Fault = doing, "" })
+	_, err = m.store.Receive(ctx, v.ID, countingReader{from, func(some int) {
+		m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Bytes += int64(some) })
 	}})
 	return err
 }
@@ -229,12 +229,12 @@ func (c countingReader) Read(p []byte) (int, error) {
 }
 
 // serveFollow streams the changes of a volume that another node lacks.
-func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	if err := n.volumes.Readable(v.ID); err != nil {
+func (m *volumeManager) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	if err := m.store.Readable(v.ID); err != nil {
 		return err
 	}
 	if r.URL.Query().Get("last") == "true" {
-		release, err := n.holdUnused(v, "it is being moved to another node")
+		release, err := m.holdUnused(v, "it is being moved to another node")
 		if cluster.CodeOf(err) == cluster.CodeRejected {
 			return cluster.Errorf(cluster.CodeConflict, "%w", err)
 		}
@@ -242,23 +242,23 @@ func (n *Node) serveFollow(v cluster.Volume, w http.ResponseWriter, r *http.Requ
 			return err
 		}
 		defer release()
-		if err := n.volumes.Give(v.ID); err != nil {
+		if err := m.store.Give(v.ID); err != nil {
 			return err
 		}
-		n.migrations.notify()
+		m.migrations.notify()
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
-	if _, err := n.migrations.source(v.ID).Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
-		n.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
+	if _, err := m.migrations.source(v.ID).Write(r.Context(), w, v.HostPath, r.URL.Query().Get("has")); err != nil {
+		m.log.Warn("another node could not read the whole volume", "volume", v.Name, "err", err)
 		panic(http.ErrAbortHandler) // a partial response must not look complete
 	}
 	return nil
 }
 
 // serveProgress returns the progress of an incoming volume.
-func (n *Node) serveProgress(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
-	n.migrations.mu.Lock()
-	p := n.migrations.progress[v.ID]
-	n.migrations.mu.Unlock()
+func (m *volumeManager) serveProgress(v cluster.Volume, w http.ResponseWriter, r *http.Request) error {
+	m.migrations.mu.Lock()
+	p := m.migrations.progress[v.ID]
+	m.migrations.mu.Unlock()
 	return writeJSON(w, r, p)
 }

@@ -116,7 +116,7 @@ func newFakeMigration(t *testing.T) (j *fakeMigration, from, to *testEnv, begin 
 
 // contentAt returns what a task starting on the node would find in the volume.
 func contentAt(n *testAgent) string {
-	v, exists, err := n.node.volumes.Find("default", "data")
+	v, exists, err := n.node.volumes.store.Find("default", "data")
 	switch {
 	case err != nil:
 		return string(cluster.CodeOf(err))
