@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -403,7 +404,7 @@ func (r *allocRunner) startTask(ctx context.Context, i int) {
 			if prepareOnly {
 				begin = prepareFunc(d)
 			}
-			err = ready.redactor.err(begin(attempt, ready.task, ready.notice))
+			err = ready.redactor.Err(begin(attempt, ready.task, ready.notice))
 		}
 	}, func() {
 		if rec.Network != nil {
@@ -481,7 +482,7 @@ func (r *allocRunner) stopTask(ctx context.Context, i int, timeout time.Duration
 				continue
 			}
 			left = max(0, timeout-time.Duration(now()-start))
-			if left == 0 || !sleepCtx(ctx, min(left, time.Second)) {
+			if left == 0 || !timeutil.Sleep(ctx, min(left, time.Second)) {
 				return
 			}
 			left = timeout

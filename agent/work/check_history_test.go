@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -241,7 +242,7 @@ func TestScriptCheck(t *testing.T) {
 			{driver.Exit{}, "", false, 1, cluster.CheckSuccess, "nomad: script ok"},
 			{driver.Exit{Code: 1}, "so so\n", false, 1, cluster.CheckWarning, "so so"},
 			{driver.Exit{Code: 2}, "", false, 0, cluster.CheckFailure, "nomad: exited with status 2"},
-			{driver.Exit{}, strings.Repeat("x", 1<<20), false, 1, cluster.CheckSuccess, strings.Repeat("x", maxCheckOutput)},
+			{driver.Exit{}, strings.Repeat("x", 1<<20), false, 1, cluster.CheckSuccess, strings.Repeat("x", probe.MaxOutput)},
 			{driver.Exit{Signal: 9}, "", false, 0, cluster.CheckFailure, "nomad: killed by signal 9"},
 			{driver.Exit{}, "", true, 0, cluster.CheckFailure, "nomad: test timed out after 5s"},
 		} {

@@ -10,12 +10,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
-
-// maxCheckOutput is how many bytes of a check's output are kept.
-const maxCheckOutput = 3 << 10
 
 // prober runs a check once. It returns the status, the HTTP status code if any, and the output to
 // display.
@@ -48,7 +46,7 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 		exit, err := p.exec(ctx, driver.Errand{Command: command, Stdout: &output, Stderr: &output})
 		switch {
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return cluster.CheckFailure, 0, fmt.Sprintf("nomad: %s timed out after %v", p.redactor.text(command[0]), c.Timeout)
+			return cluster.CheckFailure, 0, fmt.Sprintf("nomad: %s timed out after %v", p.redactor.Text(command[0]), c.Timeout)
 		case err != nil:
 			return cluster.CheckFailure, 0, "nomad: " + err.Error()
 		}
@@ -68,7 +66,7 @@ func (r *allocRunner) scriptProber(ctx context.Context, rec *allocRecord, c allo
 	}
 }
 
-// headBuffer keeps the first maxCheckOutput bytes written to it. It is safe for concurrent use.
+// headBuffer keeps the first probe.MaxOutput bytes written to it. It is safe for concurrent use.
 type headBuffer struct {
 	mu   sync.Mutex
 	text []byte // guarded by mu
@@ -78,7 +76,7 @@ type headBuffer struct {
 func (b *headBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.text = append(b.text, p[:min(len(p), maxCheckOutput-len(b.text))]...)
+	b.text = append(b.text, p[:min(len(p), probe.MaxOutput-len(b.text))]...)
 	return len(p), nil
 }
 

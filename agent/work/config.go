@@ -59,6 +59,13 @@ type Standing struct {
 	Leader bool   // the leader responded, so the lease was renewed
 }
 
+// Findings holds the servers' results for the lookups of a node's tasks.
+type Findings struct {
+	Epoch uint64 // changes each time the cluster is restored
+	Index uint64
+	Tasks []cluster.TaskFound // in the order of the request
+}
+
 // Assignments lists the allocations that the servers have assigned to a node.
 type Assignments struct {
 	Epoch   uint64 // changes each time the cluster is restored

@@ -2,16 +2,14 @@ package work
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"path"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/shirou/gopsutil/v4/disk"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/driver"
 )
 
@@ -53,7 +51,7 @@ func (s diskSpace) pickVictim(all []diskUsage) int {
 // evictionLoop evicts allocations that fill the disk that holds path, until ctx is done.
 func (n *Node) evictionLoop(ctx context.Context, path string) {
 	freeAtLastScan := int64(-1) // most free space seen since a scan found no victim; -1: no such scan
-	for pause := time.Second; sleepCtx(ctx, pause); {
+	for pause := time.Second; timeutil.Sleep(ctx, pause); {
 		pause = time.Second
 		isolated := slices.DeleteFunc(n.allRunners(), func(r *allocRunner) bool { return len(r.scratchDirs()) == 0 })
 		if len(isolated) == 0 {
@@ -87,7 +85,7 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 		if !own.Inherits() {
 			dirs = append(dirs, string(n.allocDir(r.id)))
 		}
-		all[i] = diskUsage{used: bytesUsedOn(ctx, path, dirs), size: int64(own.SizeMB) << 20}
+		all[i] = diskUsage{used: allocfs.BytesUsedOn(ctx, path, dirs), size: int64(own.SizeMB) << 20}
 	}
 	i := s.pickVictim(all)
 	if i < 0 || ctx.Err() != nil {
@@ -109,40 +107,18 @@ func (n *Node) evictOne(ctx context.Context, path string, s diskSpace, isolated 
 	})
 	runs := func(t taskRecord) bool { return t.Stage == stageRunning && slices.Contains(killed, t.Name) }
 	for slices.ContainsFunc(r.record().Tasks, runs) {
-		if !sleepCtx(ctx, 20*time.Millisecond) {
+		if !timeutil.Sleep(ctx, 20*time.Millisecond) {
 			return true
 		}
 	}
 	// Do not wait for garbage collection, which needs the exit journaled on a disk that may be
 	// full.
 	if len(killed) > 0 && !r.record().group().EphemeralDisk.Inherits() {
-		if err := n.allocDir(r.id).removeTaskData(killed); err != nil {
+		if err := n.allocDir(r.id).RemoveTaskData(killed); err != nil {
 			r.log.Warn("cannot remove allocation data", "err", err)
 		}
 	}
 	return true
-}
-
-// logFilePattern matches the names of task log files.
-var logFilePattern = regexp.MustCompile(`\.std(out|err)\.[0-9]+$`)
-
-// removeTaskData removes the files of stopped tasks and of the shared directory, except logs.
-func (d allocDir) removeTaskData(tasks []string) error {
-	root, err := os.OpenRoot(string(d)) // tasks may have created symlinks
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, task := range tasks {
-		err = errors.Join(err, d.unmountSecrets(task))
-	}
-	for _, dir := range append([]string{"alloc", "alloc/logs"}, tasks...) {
-		err = errors.Join(err, clearDir(root, dir, func(entry string) bool {
-			name := path.Join(dir, entry)
-			return name == "alloc/logs" || dir == "alloc/logs" && logFilePattern.MatchString(name) || entry == "secrets" && slices.Contains(tasks, dir)
-		}))
-	}
-	return err
 }
 
 // scratchDirs returns the scratch directory of each running, isolated task.

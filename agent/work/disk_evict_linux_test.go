@@ -1,12 +1,6 @@
 package work
 
-import (
-	"bytes"
-	"errors"
-	"os"
-	"path/filepath"
-	"testing"
-)
+import "testing"
 
 func TestPickEvictionVictim(t *testing.T) {
 	const mb = 1 << 20
@@ -29,27 +23,5 @@ func TestPickEvictionVictim(t *testing.T) {
 		if got := (diskSpace{total: 100000 * mb, free: c.free * mb}).pickVictim(c.all); got != c.want {
 			t.Errorf("%s: it is %d, not %d", c.name, got, c.want)
 		}
-	}
-}
-
-func TestBytesUsedOn(t *testing.T) {
-	const mb = 1 << 20
-	own, other := t.TempDir(), t.TempDir()
-	content := bytes.Repeat([]byte("x"), mb)
-	if err := errors.Join(
-		os.WriteFile(filepath.Join(own, "file"), content, 0o644),
-		os.Link(filepath.Join(own, "file"), filepath.Join(own, "again")),
-		os.WriteFile(filepath.Join(other, "file"), content, 0o644),
-		os.Symlink(other, filepath.Join(own, "link")),
-		os.WriteFile(filepath.Join(own, "holes"), nil, 0o644),
-		os.Truncate(filepath.Join(own, "holes"), 100*mb),
-	); err != nil {
-		t.Fatal(err)
-	}
-	if got := bytesUsedOn(t.Context(), own, []string{own, "", filepath.Join(own, "gone")}); got < mb || got >= 2*mb {
-		t.Errorf("one file of a MB occupies %d bytes", got)
-	}
-	if got := bytesUsedOn(t.Context(), "/proc", []string{own}); got != 0 {
-		t.Errorf("it occupies %d bytes of another disk", got)
 	}
 }

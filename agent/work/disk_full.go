@@ -8,6 +8,7 @@ import (
 
 	"github.com/shirou/gopsutil/v4/disk"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -21,7 +22,7 @@ import (
 // journalCheckLoop calls checkJournal every few seconds.
 func (n *Node) journalCheckLoop(ctx context.Context) {
 	const interval = 3 * time.Second
-	for sleepCtx(ctx, interval) {
+	for timeutil.Sleep(ctx, interval) {
 		n.checkJournal()
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -127,7 +129,7 @@ func (r *allocRunner) migrateFromPrevious(ctx context.Context, rec allocRecord, 
 		}
 		failures++
 		notice(fmt.Sprintf("waiting for the data of the previous allocation: %v", err))
-		sleepCtx(ctx, backoff(failures))
+		timeutil.Sleep(ctx, timeutil.Backoff(failures))
 		index = 0
 	}
 }
@@ -172,7 +174,7 @@ func (n *Node) serveSnapshot(run *allocRunner, w http.ResponseWriter, r *http.Re
 	}
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	w.Header().Set("Content-Type", "application/x-tar")
-	if err := packDirs(w, string(n.allocDir(run.id)), rec.stickyDirs()); err != nil && r.Context().Err() == nil { // the archive lacks its end marker
+	if err := allocfs.Pack(w, string(n.allocDir(run.id)), rec.stickyDirs()); err != nil && r.Context().Err() == nil { // the archive lacks its end marker
 		run.log.Warn("cannot send allocation data for migration", "err", err)
 	}
 	return nil
@@ -215,7 +217,7 @@ func (r *allocRunner) fetchDisk(ctx context.Context, rec allocRecord, from *clus
 	if err := errors.Join(fstree.RemoveAll(stagingDir), os.MkdirAll(dir, 0o700), os.Mkdir(stagingDir, 0o700)); err != nil {
 		return err
 	}
-	if err := unpackDirs(body, stagingDir); err != nil {
+	if err := allocfs.Unpack(body, stagingDir); err != nil {
 		return err
 	}
 	return r.moveStickyDirs(rec, stagingDir)
@@ -227,7 +229,7 @@ func (r *allocRunner) migrateLocalDisk(ctx context.Context, rec allocRecord, fro
 	defer from.readers.Add(-1)
 	for !from.record().isDone() {
 		notice(fmt.Sprintf("waiting for allocation %s to stop before taking over its data", from.id.Short()))
-		if !sleepCtx(ctx, 100*time.Millisecond) {
+		if !timeutil.Sleep(ctx, 100*time.Millisecond) {
 			return ctx.Err()
 		}
 	}
@@ -241,7 +243,7 @@ func (r *allocRunner) moveStickyDirs(rec allocRecord, from string) error {
 	for i := range rec.Tasks {
 		spec := rec.spec(i)
 		user := r.node.newTaskSetup(rec, i, "", r.node.config.Drivers[spec.Driver], nil).task.User
-		if err := dirs.create(spec.Name, user, r.node.dirLayout(rec.Alloc, spec)); err != nil {
+		if err := dirs.Create(spec.Name, user, r.node.dirLayout(rec.Alloc, spec)); err != nil {
 			return err
 		}
 	}
@@ -263,35 +265,9 @@ func (r *allocRunner) moveStickyDirs(rec allocRecord, from string) error {
 		if err != nil || !info.IsDir() {
 			continue // a new task, or a symlink, which could lead elsewhere
 		}
-		if err := mergeTree(root, source, filepath.Join(r.id.String(), dir)); err != nil {
+		if err := allocfs.Merge(root, source, filepath.Join(r.id.String(), dir)); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// mergeTree moves a file or directory within root. Directories that exist on both sides are merged
-// recursively; in any other conflict the destination wins. Read-only directories keep their modes.
-func mergeTree(root *os.Root, from, to string) error {
-	return fstree.WithAccess(root, func() error {
-		source, err := root.Lstat(from)
-		if err != nil {
-			return err
-		}
-		target, err := root.Lstat(to)
-		if errors.Is(err, fs.ErrNotExist) {
-			return root.Rename(from, to)
-		}
-		if err != nil || !source.IsDir() || !target.IsDir() {
-			return err
-		}
-		if fstree.WithAccess(root, func() error { return root.Remove(to) }, filepath.Dir(to)) == nil { // it was empty
-			return root.Rename(from, to)
-		}
-		names, err := listIn(root, from)
-		for _, name := range names {
-			err = errors.Join(err, mergeTree(root, filepath.Join(from, name), filepath.Join(to, name)))
-		}
-		return err
-	}, from, to)
 }

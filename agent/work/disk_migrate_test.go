@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -102,7 +103,7 @@ func TestDiskMigratesFromOtherNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		var whole bytes.Buffer
-		if err := packDirs(&whole, exists, []string{"alloc/data", "web/local"}); err != nil {
+		if err := allocfs.Pack(&whole, exists, []string{"alloc/data", "web/local"}); err != nil {
 			t.Fatal(err)
 		}
 		req := 0
@@ -212,7 +213,7 @@ func TestAllocSnapshot(t *testing.T) {
 			t.Errorf("it has ended: %d, %d bytes", resp.Code, resp.Body.Len())
 		}
 		into := t.TempDir()
-		if err := unpackDirs(resp.Body, into); err != nil {
+		if err := allocfs.Unpack(resp.Body, into); err != nil {
 			t.Fatal(err)
 		}
 		wantFile(t, into+"/web/local/state", "state")

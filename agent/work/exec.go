@@ -105,10 +105,10 @@ func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int)
 	if !spec.Informed() {
 		return cluster.Given{}
 	}
-	reader := r.node.deps.subscribe(r.id, spec.Name)
-	defer reader.close()
-	reader.seed(r.node.allocDir(r.id).cachedLookups(spec.Name))
-	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).render(ctx, reader.snapshot())
+	reader := r.node.deps.Subscribe(r.id, spec.Name)
+	defer reader.Close()
+	reader.Seed(cachedLookups(r.node.allocDir(r.id), spec.Name))
+	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).render(ctx, reader.Snapshot())
 	if err != nil || len(k.missing) > 0 {
 		r.log.Debug("exec command runs without part of the task's environment", "task", spec.Name, "err", err)
 	}

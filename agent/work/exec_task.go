@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -18,7 +19,7 @@ import (
 func (r *allocRunner) setupForExec(ctx context.Context, rec *allocRecord, i int, given cluster.Given) (*taskSetup, error) {
 	t := rec.Tasks[i]
 	p := r.node.newTaskSetup(*rec, i, taskID(r.id, t.Name, t.Attempt), r.driver(rec.spec(i)), func(string) {})
-	p.rendered, p.redactor = &renderResult{given: given}, newRedactor(p.alloc, p.spec, given)
+	p.rendered, p.redactor = &renderResult{given: given}, redact.New(p.alloc, p.spec, given)
 	p.scope = p.alloc.TaskScopeWith(p.node, p.spec.Name, p.taskDirs, given)
 	return p, p.configure(ctx)
 }
@@ -30,7 +31,7 @@ func (s *taskSetup) exec(ctx context.Context, e driver.Errand) (driver.Exit, err
 		return driver.Exit{}, cluster.Errorf(cluster.CodeRejected, "exec in task %q: driver %q does not support exec", s.spec.Name, s.spec.Driver)
 	}
 	exit, err := within.Exec(ctx, s.task, e)
-	return exit, s.redactor.err(err)
+	return exit, s.redactor.Err(err)
 }
 
 // addChangeScript appends the script unless it is nil or already listed.

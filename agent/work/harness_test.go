@@ -19,6 +19,7 @@ import (
 
 	"github.com/shirou/gopsutil/v4/disk"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -226,7 +227,7 @@ func (n *testAgent) Start(ctx context.Context, t driver.Task, notice func(string
 	script := n.script(t.Name, attempt)
 	if script.startDelay > 0 {
 		notice("pulling")
-		if !sleepCtx(ctx, script.startDelay) {
+		if !timeutil.Sleep(ctx, script.startDelay) {
 			return ctx.Err()
 		}
 	}
@@ -249,7 +250,7 @@ func (n *testAgent) Prepare(ctx context.Context, t driver.Task, notice func(stri
 	n.prepared = append(n.prepared, t.ID)
 	n.mu.Unlock()
 	script := n.script(t.Name, 0)
-	if script.startDelay > 0 && !sleepCtx(ctx, script.startDelay) {
+	if script.startDelay > 0 && !timeutil.Sleep(ctx, script.startDelay) {
 		return ctx.Err()
 	}
 	return script.startErr

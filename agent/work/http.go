@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -248,7 +249,7 @@ func readJSON(r *http.Request, into any) error {
 	return nil
 }
 
-func (n *Node) fileTree(run *allocRunner) fileTree { return fileTree(n.allocDir(run.id)) }
+func (n *Node) fileTree(run *allocRunner) allocfs.Tree { return allocfs.Tree(n.allocDir(run.id)) }
 
 // requestPath returns the path parameter, which is required if the default otherwise is "".
 func (n *Node) requestPath(run *allocRunner, q url.Values, otherwise string) (string, error) {
@@ -270,7 +271,7 @@ func (n *Node) serveList(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	if err != nil {
 		return err
 	}
-	found, err := n.fileTree(run).list(name)
+	found, err := n.fileTree(run).List(name)
 	if err != nil {
 		return err
 	}
@@ -282,7 +283,7 @@ func (n *Node) serveStat(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	if err != nil {
 		return err
 	}
-	found, err := n.fileTree(run).stat(name)
+	found, err := n.fileTree(run).Stat(name)
 	if err != nil {
 		return err
 	}
@@ -315,7 +316,7 @@ func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Reque
 	if err != nil {
 		return err
 	}
-	file, _, err := n.fileTree(run).open(name)
+	file, _, err := n.fileTree(run).Open(name)
 	if err != nil {
 		return err
 	}
@@ -331,7 +332,7 @@ func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Reque
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	if _, err := file.Seek(offset, io.SeekStart); err != nil {
-		return fileError(name, err)
+		return allocfs.FileError(name, err)
 	}
 	from := io.Reader(file)
 	if limit >= 0 {
@@ -341,16 +342,10 @@ func (n *Node) serveBytes(run *allocRunner, w http.ResponseWriter, r *http.Reque
 	return nil
 }
 
-// streamQuery holds the parameters that the stream and logs routes share.
-type streamQuery struct {
-	follow, fromEnd, plain bool
-	offset                 int64
-}
-
-func parseStreamQuery(q url.Values, follow bool) (streamQuery, error) {
-	s := streamQuery{follow: follow}
+func parseStreamQuery(q url.Values, follow bool) (allocfs.StreamOptions, error) {
+	s := allocfs.StreamOptions{Follow: follow}
 	var err error
-	for name, into := range map[string]*bool{"follow": &s.follow, "plain": &s.plain} {
+	for name, into := range map[string]*bool{"follow": &s.Follow, "plain": &s.Plain} {
 		if text := q.Get(name); text != "" {
 			if *into, err = strconv.ParseBool(text); err != nil {
 				return s, cluster.Errorf(cluster.CodeInvalid, "parameter %s must be true or false, not %.40q", name, text)
@@ -358,14 +353,14 @@ func parseStreamQuery(q url.Values, follow bool) (streamQuery, error) {
 		}
 	}
 	if text := q.Get("offset"); text != "" {
-		if s.offset, err = strconv.ParseInt(text, 10, 64); err != nil || s.offset < 0 {
+		if s.Offset, err = strconv.ParseInt(text, 10, 64); err != nil || s.Offset < 0 {
 			return s, cluster.Errorf(cluster.CodeInvalid, "parameter offset must be a non-negative number of bytes, not %.40q", text)
 		}
 	}
 	switch q.Get("origin") {
 	case "", "start":
 	case "end":
-		s.fromEnd = true
+		s.FromEnd = true
 	default:
 		return s, cluster.Errorf(cluster.CodeInvalid, "parameter origin must be start or end, not %.40q", q.Get("origin"))
 	}
@@ -381,7 +376,7 @@ func (n *Node) serveStream(run *allocRunner, w http.ResponseWriter, r *http.Requ
 	if err != nil {
 		return err
 	}
-	from, err := openFile(n.fileTree(run), name, q.offset, q.fromEnd)
+	from, err := allocfs.OpenFile(n.fileTree(run), name, q.Offset, q.FromEnd)
 	if err != nil {
 		return err
 	}
@@ -409,7 +404,7 @@ func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Reques
 	if rec.Tasks[at].StartedAt == 0 {
 		return cluster.Errorf(cluster.CodeNotFound, "task %q not started yet. No logs available: see `cluster alloc status %s`", task, run.id.Short())
 	}
-	from, err := openLogs(n.fileTree(run), task, kind, q, func() bool {
+	from, err := allocfs.OpenLogs(n.fileTree(run), task, kind, q, func() bool {
 		return run.record().Tasks[at].State == cluster.TaskDead
 	})
 	if err != nil {
@@ -419,10 +414,10 @@ func (n *Node) serveLogs(run *allocRunner, w http.ResponseWriter, r *http.Reques
 }
 
 // serveSource streams a source to its end. Once the response has begun, errors can only be logged.
-func (n *Node) serveSource(run *allocRunner, w http.ResponseWriter, r *http.Request, from streamSource, q streamQuery) error {
-	defer from.close()
+func (n *Node) serveSource(run *allocRunner, w http.ResponseWriter, r *http.Request, from allocfs.Source, q allocfs.StreamOptions) error {
+	defer from.Close()
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	if err := copyStream(r.Context(), from, newFrameWriter(w, q.plain), q.follow); err != nil && r.Context().Err() == nil {
+	if err := allocfs.Stream(r.Context(), w, from, q); err != nil && r.Context().Err() == nil {
 		run.log.Debug("stream interrupted", "err", err)
 	}
 	return nil

@@ -22,6 +22,11 @@ import (
 
 	"github.com/cluster/cluster/agent/artifact"
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/depwatch"
+	"github.com/cluster/cluster/agent/work/internal/fingerprint"
+	"github.com/cluster/cluster/agent/work/internal/probe"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -35,7 +40,7 @@ type Node struct {
 	journal   *journal
 	reporter  *statusReporter
 	probe     func(ctx context.Context, c cluster.Check, address string) (status string, code int, output string)
-	deps      *dependencyWatcher
+	deps      *depwatch.Watcher
 	fetcher   *artifact.Fetcher
 	volumes   *volumeManager
 	lastUsage lastUsage // for the stats routes
@@ -105,7 +110,7 @@ func Open(config Config) (*Node, error) {
 	}
 	config.Meta = meta.Meta
 	n := &Node{
-		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe,
+		meta: meta, config: config, log: config.Logger.With("node", id.String()), bootID: config.BootID, probe: probe.Run,
 		fence:       fenceState{leased: make(chan struct{}), assigned: make(chan struct{}), registered: map[cluster.ID]bool{}},
 		selfChanged: make(chan struct{}, 1), endpointsChanged: make(chan struct{}, 1), gcTrigger: make(chan struct{}, 1), runners: map[cluster.ID]*allocRunner{}, collected: map[cluster.ID]bool{},
 	}
@@ -115,11 +120,11 @@ func Open(config Config) (*Node, error) {
 		migrations: newVolumeMigrations(),
 	}
 	if n.bootID == "" {
-		n.bootID = bootID()
+		n.bootID = fingerprint.BootID()
 	}
-	n.self.Store(fingerprintHost(config, id))
+	n.self.Store(fingerprint.Host(config.fingerprintConfig(), id))
 	n.volumes.publishVolumes()
-	n.warnMissingHostNetworks()
+	fingerprint.WarnMissingHostNetworks(n.log, config.HostNetworks)
 	n.reporter = newStatusReporter(func(ctx context.Context, updates []cluster.AllocUpdate) error {
 		err := config.Control.Report(ctx, id, updates)
 		if err != nil {
@@ -128,8 +133,9 @@ func Open(config Config) (*Node, error) {
 		return err
 	}, n.onReported, n.log)
 	n.fetcher = artifact.New(config.Artifacts)
-	n.deps = newDependencyWatcher(func(ctx context.Context, epoch, index uint64, tasks []cluster.TaskLookups) (Findings, error) {
-		return config.Control.Lookups(ctx, id, epoch, index, tasks)
+	n.deps = depwatch.New(func(ctx context.Context, epoch, index uint64, tasks []cluster.TaskLookups) (depwatch.Results, error) {
+		results, err := config.Control.Lookups(ctx, id, epoch, index, tasks)
+		return depwatch.Results(results), err
 	}, n.log)
 	if n.journal, err = openJournal(filepath.Join(config.Dir, "allocs")); err != nil {
 		return nil, err
@@ -333,11 +339,11 @@ func (n *Node) Run(ctx context.Context) error {
 	loops.Go(func() error { n.fingerprintLoop(loopCtx, fingerprinted); return nil })
 	loops.Go(func() error { n.heartbeatLoop(loopCtx, fingerprinted, registered); return nil })
 	loops.Go(func() error { n.watchAllocs(loopCtx, registered); return nil })
-	loops.Go(func() error { n.deps.run(loopCtx); return nil })
+	loops.Go(func() error { n.deps.Run(loopCtx); return nil })
 	loops.Go(func() error { n.gcLoop(loopCtx); return nil })
 	loops.Go(func() error { n.journalCheckLoop(loopCtx); return nil })
 	loops.Go(func() error { n.evictionLoop(loopCtx, n.config.Dir); return nil })
-	if !sameFilesystem(n.config.Dir, n.config.AllocDir) {
+	if !allocfs.SameFilesystem(n.config.Dir, n.config.AllocDir) {
 		loops.Go(func() error { n.evictionLoop(loopCtx, n.config.AllocDir); return nil })
 	}
 	loops.Go(func() error { n.sampleLoop(loopCtx); return nil })
@@ -407,13 +413,15 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 						if i > 0 {
 							state.Attributes = nil // only the primary name has attributes
 						}
-						n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return withDriver(self, name, state, time.Now()) })
+						n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
+							return fingerprint.WithDriver(self, name, state, time.Now())
+						})
 					}
 				}
 				if !repeat {
 					firstRound.Done()
 				}
-				if !sleepCtx(ctx, interval) {
+				if !timeutil.Sleep(ctx, interval) {
 					return
 				}
 			}
@@ -429,10 +437,12 @@ func (n *Node) fingerprintLoop(ctx context.Context, first chan<- struct{}) {
 	case <-ctx.Done():
 	}
 	close(first)
-	for sleepCtx(ctx, interval) {
-		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return withAddress(self, n.config) })
-		found := findDevices("/")
-		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return withDevices(self, found) })
+	for timeutil.Sleep(ctx, interval) {
+		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) {
+			return fingerprint.WithAddress(self, n.config.fingerprintConfig())
+		})
+		found := fingerprint.FindDevices("/")
+		n.updateSelf(func(self *cluster.Node) (*cluster.Node, bool) { return fingerprint.WithDevices(self, found) })
 	}
 	drivers.Wait()
 }
@@ -488,7 +498,7 @@ func (n *Node) heartbeatLoop(ctx context.Context, fingerprinted <-chan struct{},
 		}
 		pause := n.config.Heartbeat
 		if failures > 0 {
-			pause = min(backoff(failures), 2*n.config.Heartbeat)
+			pause = min(timeutil.Backoff(failures), 2*n.config.Heartbeat)
 		}
 		if !n.sleepUnlessChanged(ctx, pause) {
 			return
@@ -556,7 +566,7 @@ func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 			failures++
 			n.counters.watch.Add(1)
 			n.log.Debug("cannot fetch allocations from the servers", "err", err)
-			sleepCtx(ctx, backoff(failures))
+			timeutil.Sleep(ctx, timeutil.Backoff(failures))
 			continue
 		case index > 0 && (a.Index < index || a.Epoch != epoch): // the cluster was restored: fetch everything
 			index = 0
@@ -570,7 +580,7 @@ func (n *Node) watchAllocs(ctx context.Context, registered <-chan struct{}) {
 			assigned = nil
 		}
 		if a.Index == index && len(a.Changed) == 0 {
-			sleepCtx(ctx, 50*time.Millisecond) // never spin, even if the servers do not block
+			timeutil.Sleep(ctx, 50*time.Millisecond) // never spin, even if the servers do not block
 		}
 		epoch, index = a.Epoch, a.Index
 	}
@@ -686,3 +696,5 @@ func (n *Node) runContext() context.Context {
 	defer n.mu.Unlock()
 	return n.runCtx
 }
+
+func nodeIDFile(dir string) string { return filepath.Join(dir, "node-id") }

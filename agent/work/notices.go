@@ -108,6 +108,6 @@ func (r *allocRunner) reportGaps(ctx context.Context, i int, p *taskSetup, notic
 		return
 	}
 	notices.flush()
-	text := p.redactor.text(strings.Join(p.rendered.gaps, ", ") + ": the task starts without it")
+	text := p.redactor.Text(strings.Join(p.rendered.gaps, ", ") + ": the task starts without it")
 	r.post(ctx, func() { r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone) })
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -51,7 +52,7 @@ type burstDriver struct{ *testAgent }
 func (d burstDriver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
 	notice("pulling 1 %")
 	notice("unpacking")
-	if !sleepCtx(ctx, time.Minute) {
+	if !timeutil.Sleep(ctx, time.Minute) {
 		return ctx.Err()
 	}
 	return d.testAgent.Start(ctx, t, notice)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/probe"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -125,7 +126,7 @@ func TestRealProcesses(t *testing.T) {
 		c.Drivers["sh"] = &shellDriver{testAgent: c.Control.(*testAgent), tasks: map[string]*shellProcess{}}
 	})
 	defer n.stop()
-	n.node.probe = probe
+	n.node.probe = probe.Run
 	given := testAlloc(1, cluster.JobTypeService, func(j *cluster.Job) {
 		g := &j.TaskGroups[0]
 		g.Tasks[0].Driver = "sh"

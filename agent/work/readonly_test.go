@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/internal/fstree"
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -116,7 +117,7 @@ func TestMigratedDiskKeepsReadOnlyDirectories(t *testing.T) {
 		writeModuleCache(t, source+"/dropped/local/cache") // stays in the staging directory
 		chmodAll(t, 0o500, source+"/alloc/data")
 		var archive bytes.Buffer
-		if err := packDirs(&archive, source, []string{"alloc/data", "dropped/local"}); err != nil {
+		if err := allocfs.Pack(&archive, source, []string{"alloc/data", "dropped/local"}); err != nil {
 			t.Fatal(err)
 		}
 		w.remoteDisk = func(cluster.ID) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil }
@@ -143,7 +144,7 @@ func TestEvictionRemovesReadOnlyDirectories(t *testing.T) {
 	}
 	writeTestFile(t, dir+"/alloc/logs/web.stdout.0", "output")
 	chmodAll(t, 0, dir+"/web/secrets", dir+"/web")
-	if err := allocDir(dir).removeTaskData([]string{"web"}); err != nil {
+	if err := allocfs.Dir(dir).RemoveTaskData([]string{"web"}); err != nil {
 		t.Fatal(err)
 	}
 	wantPerm(t, dir+"/web", 0)
@@ -155,14 +156,14 @@ func TestEvictionRemovesReadOnlyDirectories(t *testing.T) {
 }
 
 func TestPayloadReplacesReadOnlyDirectory(t *testing.T) {
-	dir := allocDir(removeAtCleanup(t, t.TempDir()))
-	writeModuleCache(t, dir.local("web")+"/input")
-	chmodAll(t, 0o500, dir.local("web"))
-	if err := dir.writePayload("web", "input", "", []byte("payload")); err != nil {
+	dir := allocfs.Dir(removeAtCleanup(t, t.TempDir()))
+	writeModuleCache(t, dir.Local("web")+"/input")
+	chmodAll(t, 0o500, dir.Local("web"))
+	if err := dir.WritePayload("web", "input", "", []byte("payload")); err != nil {
 		t.Fatal(err)
 	}
-	wantFile(t, dir.local("web")+"/input", "payload")
-	wantPerm(t, dir.local("web"), 0o500)
+	wantFile(t, dir.Local("web")+"/input", "payload")
+	wantPerm(t, dir.Local("web"), 0o500)
 }
 
 func TestTemplateIsReplacedInReadOnlyDirectory(t *testing.T) {
@@ -175,7 +176,7 @@ func TestTemplateIsReplacedInReadOnlyDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer root.Close()
-	if err := replaceIn(root, "conf/app", []byte("new"), ownership{0o644, -1, -1}); err != nil {
+	if err := allocfs.ReplaceIn(root, "conf/app", []byte("new"), allocfs.Ownership{Mode: 0o644, UID: -1, GID: -1}); err != nil {
 		t.Fatal(err)
 	}
 	wantFile(t, dir+"/conf/app", "new")

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -15,12 +16,12 @@ type slowDriver struct{ driver.Driver }
 
 func (s slowDriver) Start(ctx context.Context, t driver.Task, notice func(string)) error {
 	err := s.Driver.Start(ctx, t, notice)
-	sleepCtx(context.WithoutCancel(ctx), time.Second)
+	timeutil.Sleep(context.WithoutCancel(ctx), time.Second)
 	return err
 }
 
 func (s slowDriver) Destroy(ctx context.Context, id string) error {
-	if !sleepCtx(ctx, time.Second) {
+	if !timeutil.Sleep(ctx, time.Second) {
 		return ctx.Err()
 	}
 	return s.Driver.Destroy(ctx, id)

@@ -3,10 +3,10 @@ package work
 import (
 	"context"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -112,7 +112,7 @@ func (r *statusReporter) run(ctx context.Context) {
 				return
 			}
 			failures++
-			pause = backoff(failures)
+			pause = timeutil.Backoff(failures)
 			const warnAfter = 3 // consecutive failures; fewer are normal in elections
 			if failures == warnAfter {
 				r.log.Warn("cannot send status reports to the servers; retrying", "err", err)
@@ -120,7 +120,7 @@ func (r *statusReporter) run(ctx context.Context) {
 		} else {
 			failures = 0
 		}
-		if !sleepCtx(ctx, pause) {
+		if !timeutil.Sleep(ctx, pause) {
 			return
 		}
 	}
@@ -158,23 +158,4 @@ func (r *statusReporter) flush(ctx context.Context) error {
 		r.onSent(u)
 	}
 	return nil
-}
-
-// backoff returns the delay after that many consecutive failures: 0.1 s to 5 s, plus up to 25%
-// jitter.
-func backoff(failures int) time.Duration {
-	d := min(100*time.Millisecond<<min(failures-1, 10), 5*time.Second)
-	return d + rand.N(d/4)
-}
-
-// sleepCtx waits for d. It reports false if ctx is done first.
-func sleepCtx(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
 }

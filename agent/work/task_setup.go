@@ -5,9 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cluster/cluster/agent/artifact"
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -19,13 +24,13 @@ type taskSetup struct {
 	spec     *cluster.Task
 	node     *cluster.Node
 	driver   driver.Driver
-	dirs     allocDir
+	dirs     allocfs.Dir
 	taskDirs cluster.TaskDirs // the task's directories as the task sees them
 	scope    cluster.Scope
-	rendered *renderResult // rendered templates and secrets; nil if the task has none
-	task     driver.Task   // filled in step by step
-	notice   func(string)  // reports progress
-	redactor redactor      // for the values that scope has so far
+	rendered *renderResult   // rendered templates and secrets; nil if the task has none
+	task     driver.Task     // filled in step by step
+	notice   func(string)    // reports progress
+	redactor redact.Redactor // for the values that scope has so far
 
 	payload   string             // the dispatch payload's path in local/; "" if there is none
 	artifacts []cluster.Artifact // those that were fetched, interpolated
@@ -47,10 +52,10 @@ var setupSteps = []func(*taskSetup, context.Context) error{
 // error and its notices are redacted.
 func (n *Node) setUpTask(ctx context.Context, r allocRecord, i int, id string, d driver.Driver, notice func(string)) (*taskSetup, error) {
 	p := n.newTaskSetup(r, i, id, d, notice)
-	p.notice = func(text string) { notice(p.redactor.text(text)) }
+	p.notice = func(text string) { notice(p.redactor.Text(text)) }
 	for _, step := range setupSteps {
 		if err := step(p, ctx); err != nil {
-			return nil, p.redactor.err(err)
+			return nil, p.redactor.Err(err)
 		}
 	}
 	return p, nil
@@ -84,9 +89,9 @@ func (n *Node) newTaskSetup(r allocRecord, i int, id string, d driver.Driver, no
 		Resources:  a.Granted(spec),
 		Cores:      a.Grant(spec.Name).Cores,
 		Ports:      ports,
-		AllocDir:   dirs.shared(),
-		LocalDir:   dirs.local(spec.Name),
-		SecretsDir: dirs.secrets(spec.Name),
+		AllocDir:   dirs.Shared(),
+		LocalDir:   dirs.Local(spec.Name),
+		SecretsDir: dirs.Secrets(spec.Name),
 		LogConfig:  spec.LogConfig,
 		Network:    own,
 	}}
@@ -102,13 +107,13 @@ func defaultUser(d driver.Driver) string {
 
 func (s *taskSetup) makeDirs(context.Context) error {
 	l := s.client.dirLayout(s.alloc, s.spec)
-	if err := s.dirs.create(s.spec.Name, s.task.User, l); err != nil {
+	if err := s.dirs.Create(s.spec.Name, s.task.User, l); err != nil {
 		return err
 	}
 	if !s.spec.Informed() {
 		return nil
 	}
-	return s.dirs.mountSecrets(s.spec.Name, s.task.User, l.secretsMode, s.spec.Resources.SecretsMB)
+	return s.dirs.MountSecrets(s.spec.Name, s.task.User, l.SecretsMode, s.spec.Resources.SecretsMB)
 }
 
 // writePayload writes the dispatch payload, if the task requests it.
@@ -117,7 +122,7 @@ func (s *taskSetup) writePayload(context.Context) error {
 		return nil
 	}
 	s.payload = strings.TrimPrefix(s.scope.Interpolate(s.spec.DispatchPayload.File), s.taskDirs.Local+"/") // the job may use the task's view of local/
-	return s.dirs.writePayload(s.spec.Name, s.payload, s.task.User, s.alloc.Job.Payload)
+	return s.dirs.WritePayload(s.spec.Name, s.payload, s.task.User, s.alloc.Job.Payload)
 }
 
 // fetchArtifacts downloads the task's artifacts in order, because a later one may overwrite an
@@ -129,14 +134,14 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 	scope := s.scope
 	if s.spec.Informed() { // headers and options may reference secrets
 		k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, false, s.notice)
-		s.redactor = newRedactor(s.alloc, s.spec, k.given)
+		s.redactor = redact.New(s.alloc, s.spec, k.given)
 		if err != nil {
 			return err
 		}
 		scope = s.alloc.TaskScopeWith(s.node, s.spec.Name, s.taskDirs, k.given)
 	}
 	into := artifact.Place{Root: string(s.dirs), Task: s.spec.Name, UID: -1, GID: -1}
-	if uid, gid, ok := lookupOwner(s.task.User); ok {
+	if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 		into.UID, into.GID = uid, gid
 	}
 	for _, a := range s.spec.Artifacts {
@@ -144,7 +149,7 @@ func (s *taskSetup) fetchArtifacts(ctx context.Context) error {
 		a.GetterOptions, _ = scope.InterpolateValue(a.GetterOptions).(map[string]string)
 		a.GetterHeaders, _ = scope.InterpolateValue(a.GetterHeaders).(map[string]string)
 		if a.RelativeDest != "" {
-			relPath, err := resolveTaskPath(s.spec.Name, a.RelativeDest, s.taskDirs)
+			relPath, err := allocfs.ResolveTaskPath(s.spec.Name, a.RelativeDest, s.taskDirs)
 			if err != nil {
 				return withCause(cluster.CauseFileMissing, driver.Invalidf("fetch artifact: destination %w", err))
 			}
@@ -169,7 +174,7 @@ func (s *taskSetup) renderTemplates(ctx context.Context) error {
 		return nil
 	}
 	k, err := s.client.renderAndWrite(ctx, s.alloc, s.spec, s.driver, true, s.notice)
-	s.redactor = newRedactor(s.alloc, s.spec, k.given)
+	s.redactor = redact.New(s.alloc, s.spec, k.given)
 	if err != nil {
 		return err
 	}
@@ -196,8 +201,59 @@ func (s *taskSetup) configure(context.Context) error {
 	}
 	s.task.Config, _ = s.scope.InterpolateValue(s.spec.Config).(map[string]any)
 	if _, ok := s.driver.(driver.Mounter); ok {
-		onNode := s.alloc.TaskScopeWith(s.node, s.spec.Name, s.dirs.hostDirs(s.spec.Name), given)
+		onNode := s.alloc.TaskScopeWith(s.node, s.spec.Name, s.dirs.HostDirs(s.spec.Name), given)
 		s.task.NodeConfig, _ = onNode.InterpolateValue(s.spec.Config).(map[string]any)
 	}
 	return nil
+}
+
+func (n *Node) allocDir(id cluster.ID) allocfs.Dir {
+	return allocfs.Dir(filepath.Join(n.config.AllocDir, id.String()))
+}
+
+// taskDirs returns the task's directories as the task sees them.
+func taskDirs(d driver.Driver, dirs allocfs.Dir, task string) cluster.TaskDirs {
+	if m, ok := d.(driver.Mounter); ok {
+		inside := m.Mounts()
+		return cluster.TaskDirs{Alloc: inside.AllocDir, Local: inside.LocalDir, Secrets: inside.SecretsDir}
+	}
+	return dirs.HostDirs(task)
+}
+
+// dirLayout returns the layout of one task of the allocation.
+func (n *Node) dirLayout(a *cluster.Allocation, spec *cluster.Task) allocfs.Layout {
+	all := a.Group().Tasks
+	tasks := make([]allocfs.PathAccess, len(all))
+	for i := range all {
+		tasks[i] = n.pathAccess(a, &all[i])
+	}
+	return allocfs.LayoutFor(tasks, slices.IndexFunc(all, func(t cluster.Task) bool { return t.Name == spec.Name }))
+}
+
+func (n *Node) pathAccess(a *cluster.Allocation, spec *cluster.Task) allocfs.PathAccess {
+	d, self := n.config.Drivers[spec.Driver], n.self.Load()
+	switch {
+	case os.Geteuid() != 0, spec.Driver == "wait":
+		return allocfs.PathAccess{Kind: allocfs.AsAgent}
+	case spec.HasImage() && self.Drivers["docker"].Attributes["driver.docker.userns"] != "":
+		return allocfs.PathAccess{Kind: allocfs.AsAnyUser} // the engine mounts as a user that is not known here
+	case hasOwnFilesystem(d) && defaultUser(d) == "":
+		return allocfs.PathAccess{Kind: allocfs.ImageMounts}
+	case hasOwnFilesystem(d):
+		return allocfs.PathAccess{Kind: allocfs.ChrootMounts}
+	}
+	user := taskUser(a, spec, self)
+	if user == "" {
+		user = defaultUser(d)
+	}
+	if uid, _, ok := allocfs.LookupOwner(user); ok && uid != 0 {
+		return allocfs.PathAccess{Kind: allocfs.AsUser, UID: uid}
+	}
+	return allocfs.PathAccess{Kind: allocfs.AsAnyUser}
+}
+
+// hasOwnFilesystem reports whether the driver isolates its tasks' file system.
+func hasOwnFilesystem(d driver.Driver) bool {
+	_, ok := d.(driver.Mounter)
+	return ok
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -37,7 +38,7 @@ func (c cachedLookup) hasSecret() bool {
 }
 
 // saveLookups caches the answers that k was rendered from. The task's next start uses them.
-func (d allocDir) saveLookups(task string, k *renderResult) error {
+func saveLookups(d allocfs.Dir, task string, k *renderResult) error {
 	all := make([]cachedLookup, 0, len(k.results))
 	for q, found := range k.results {
 		if found != nil && slices.Contains(k.lookups, q) {
@@ -56,7 +57,7 @@ func (d allocDir) saveLookups(task string, k *renderResult) error {
 		return err
 	}
 	defer root.Close()
-	err = replaceIn(root, lookupCacheFile(task), text, ownership{0o600, -1, -1})
+	err = allocfs.ReplaceIn(root, lookupCacheFile(task), text, allocfs.Ownership{Mode: 0o600, UID: -1, GID: -1})
 	if len(all) > 0 && !slices.ContainsFunc(all, cachedLookup.hasSecret) {
 		return errors.Join(err, writeDurably(root, offlineCacheFile(task), text))
 	}
@@ -68,13 +69,13 @@ func (d allocDir) saveLookups(task string, k *renderResult) error {
 
 // writeDurably replaces a private file so that it survives a power loss.
 func writeDurably(root *os.Root, name string, text []byte) error {
-	if old, err := readIn(root, name, int64(len(text))); err == nil && bytes.Equal(old, text) {
+	if old, err := allocfs.ReadIn(root, name, int64(len(text))); err == nil && bytes.Equal(old, text) {
 		return nil
 	}
-	if err := replaceIn(root, name, text, ownership{0o600, -1, -1}); err != nil {
+	if err := allocfs.ReplaceIn(root, name, text, allocfs.Ownership{Mode: 0o600, UID: -1, GID: -1}); err != nil {
 		return err
 	}
-	file, err := root.OpenFile(name, os.O_WRONLY|nonBlocking, 0)
+	file, err := root.OpenFile(name, os.O_WRONLY|allocfs.NonBlocking, 0)
 	if err != nil {
 		return err
 	}
@@ -82,22 +83,22 @@ func writeDurably(root *os.Root, name string, text []byte) error {
 }
 
 // cachedLookups returns the answers that saveLookups cached since the last reboot, or nil.
-func (d allocDir) cachedLookups(task string) map[cluster.Lookup]*cluster.Found {
-	return d.readLookups(lookupCacheFile(task))
+func cachedLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.Found {
+	return readLookups(d, lookupCacheFile(task))
 }
 
 // offlineLookups returns the answers that saveLookups cached on disk, or nil.
-func (d allocDir) offlineLookups(task string) map[cluster.Lookup]*cluster.Found {
-	return d.readLookups(offlineCacheFile(task))
+func offlineLookups(d allocfs.Dir, task string) map[cluster.Lookup]*cluster.Found {
+	return readLookups(d, offlineCacheFile(task))
 }
 
-func (d allocDir) readLookups(name string) map[cluster.Lookup]*cluster.Found {
+func readLookups(d allocfs.Dir, name string) map[cluster.Lookup]*cluster.Found {
 	root, err := os.OpenRoot(string(d))
 	if err != nil {
 		return nil
 	}
 	defer root.Close()
-	text, err := readIn(root, name, maxLookupCache)
+	text, err := allocfs.ReadIn(root, name, maxLookupCache)
 	var all []cachedLookup
 	if err != nil || json.Unmarshal(text, &all) != nil {
 		return nil

@@ -24,7 +24,7 @@ func (e *testEnv) losePower(n *testAgent, a *cluster.Allocation) {
 	e.t.Helper()
 	n.stop()
 	e.reboot("after the power loss")
-	if err := n.node.allocDir(a.ID).unmountSecrets("web"); err != nil {
+	if err := n.node.allocDir(a.ID).UnmountSecrets("web"); err != nil {
 		e.t.Fatal(err)
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
+	"github.com/cluster/cluster/agent/work/internal/redact"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/jobspec/template"
@@ -28,7 +30,7 @@ type renderer struct {
 	alloc         *cluster.Allocation
 	spec          *cluster.Task
 	node          *cluster.Node
-	dirs          allocDir
+	dirs          allocfs.Dir
 	taskDirs      cluster.TaskDirs
 	known         map[cluster.Lookup]*cluster.Found // set during render
 	skipTemplates bool                              // render only secrets and identities
@@ -55,7 +57,7 @@ type renderedFile struct {
 	description string // for task events
 	path        string // relative to the allocation directory
 	text        []byte
-	owner       ownership
+	owner       allocfs.Ownership
 	userOwned   bool                              // owned by the task's user, who could not read it otherwise
 	inputs      map[cluster.Lookup]*cluster.Found // the lookup results that it was rendered from
 	onChange    changePolicy
@@ -161,7 +163,7 @@ func (r *renderer) renderIdentities(k *renderResult) {
 		if identity.File {
 			relPath := r.spec.Name + "/secrets/" + file
 			if identity.Filepath != "" {
-				if named, err := resolveTaskPath(r.spec.Name, identity.Filepath, r.taskDirs); err == nil {
+				if named, err := allocfs.ResolveTaskPath(r.spec.Name, identity.Filepath, r.taskDirs); err == nil {
 					relPath = named
 				}
 			}
@@ -229,13 +231,13 @@ func (r *renderer) referencedKeys(secret string) (keys []string) {
 func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderResult, t *cluster.Template) error {
 	scope := r.alloc.TaskScopeWith(r.node, r.spec.Name, r.taskDirs, k.given)
 	to := scope.Interpolate(t.DestPath)
-	relPath, err := resolveTaskPath(r.spec.Name, to, r.taskDirs)
+	relPath, err := allocfs.ResolveTaskPath(r.spec.Name, to, r.taskDirs)
 	if err != nil {
 		return driver.Invalidf("render template: destination %w", err)
 	}
 	text, what := t.EmbeddedTmpl, "template "+to
 	if to != t.DestPath {
-		what = "template " + newRedactor(r.alloc, r.spec, k.given).text(to)
+		what = "template " + redact.New(r.alloc, r.spec, k.given).Text(to)
 	}
 	if text == "" && t.SourcePath != "" {
 		if text, err = r.readSource(root, scope.Interpolate(t.SourcePath)); err != nil {
@@ -284,16 +286,16 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 		k.gaps = append(k.gaps, what+": "+gap)
 	}
 	mode, _ := strconv.ParseUint(cmp.Or(t.Perms, "0644"), 8, 12)
-	owner := ownership{fs.FileMode(mode), -1, -1}
+	owner := allocfs.Ownership{Mode: fs.FileMode(mode), UID: -1, GID: -1}
 	userOwned := t.Uid == nil && t.Gid == nil && mode&0o004 == 0
 	if userOwned {
-		owner = r.ownership(owner.mode)
+		owner = r.ownership(owner.Mode)
 	}
 	if t.Uid != nil {
-		owner.uid = *t.Uid
+		owner.UID = *t.Uid
 	}
 	if t.Gid != nil {
-		owner.gid = *t.Gid
+		owner.GID = *t.Gid
 	}
 	read := map[cluster.Lookup]*cluster.Found{}
 	for _, q := range result.Asked {
@@ -317,7 +319,7 @@ func (r *renderer) renderTemplate(ctx context.Context, root *os.Root, k *renderR
 // readSource reads a template's source file, which an artifact may have provided.
 func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
 	text, err := r.readFile(root, jobPath)
-	if errors.Is(err, errOutsideAllocDir) {
+	if errors.Is(err, allocfs.ErrOutside) {
 		return "", driver.Invalidf("render template: source %w", err)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -327,7 +329,7 @@ func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
 		}
 		return "", driver.Invalidf("render template: source %.200q not found in the task directory: %s", jobPath, hint)
 	}
-	if errors.Is(err, errTooLarge) {
+	if errors.Is(err, allocfs.ErrTooLarge) {
 		return "", driver.Invalidf("render template: source %w: for a file that needs no rendering, use only an artifact block", err)
 	}
 	if err != nil {
@@ -342,32 +344,32 @@ func (r *renderer) readSource(root *os.Root, jobPath string) (string, error) {
 // readFile reads a file that the job names: in the allocation directory or, if the node allows it,
 // on the host.
 func (r *renderer) readFile(root *os.Root, jobPath string) ([]byte, error) {
-	relPath, err := resolveTaskPath(r.spec.Name, jobPath, r.taskDirs)
+	relPath, err := allocfs.ResolveTaskPath(r.spec.Name, jobPath, r.taskDirs)
 	var text []byte
 	if err == nil {
-		text, err = readIn(root, relPath, maxTemplateSize)
+		text, err = allocfs.ReadIn(root, relPath, maxTemplateSize)
 	}
 	if r.allowHostFiles && path.IsAbs(jobPath) && errors.Is(err, fs.ErrNotExist) {
-		file, err := os.OpenFile(jobPath, os.O_RDONLY|nonBlocking, 0)
+		file, err := os.OpenFile(jobPath, os.O_RDONLY|allocfs.NonBlocking, 0)
 		if err != nil {
 			return nil, err
 		}
-		return readAndClose(file, jobPath, maxTemplateSize)
+		return allocfs.ReadAndClose(file, jobPath, maxTemplateSize)
 	}
 	return text, err
 }
 
 // ownership returns mode with the task's user as the owner.
-func (r *renderer) ownership(mode fs.FileMode) ownership {
-	uid, gid, ok := r.dirs.owner(r.spec.Name, cmp.Or(taskUser(r.alloc, r.spec, r.node), r.defaultUser))
+func (r *renderer) ownership(mode fs.FileMode) allocfs.Ownership {
+	uid, gid, ok := r.dirs.Owner(r.spec.Name, cmp.Or(taskUser(r.alloc, r.spec, r.node), r.defaultUser))
 	if !ok {
 		uid, gid = -1, -1
 	}
-	return ownership{mode, uid, gid}
+	return allocfs.Ownership{Mode: mode, UID: uid, GID: gid}
 }
 
 // write writes the selected files, skipping those that are up to date.
-func (r *renderResult) write(dirs allocDir, which func(*renderedFile) bool) error {
+func (r *renderResult) write(dirs allocfs.Dir, which func(*renderedFile) bool) error {
 	root, err := os.OpenRoot(string(dirs))
 	if err != nil {
 		return fmt.Errorf("write task files: %w", err)
@@ -378,12 +380,12 @@ func (r *renderResult) write(dirs allocDir, which func(*renderedFile) bool) erro
 		if !which(f) {
 			continue
 		}
-		if current, err := readIn(root, f.path, int64(len(f.text))); err == nil && bytes.Equal(current, f.text) {
-			if info, err := root.Stat(f.path); err == nil && info.Mode().Perm() == f.owner.mode.Perm() {
+		if current, err := allocfs.ReadIn(root, f.path, int64(len(f.text))); err == nil && bytes.Equal(current, f.text) {
+			if info, err := root.Stat(f.path); err == nil && info.Mode().Perm() == f.owner.Mode.Perm() {
 				continue
 			}
 		}
-		if err := replaceIn(root, f.path, f.text, f.owner); err != nil {
+		if err := allocfs.ReplaceIn(root, f.path, f.text, f.owner); err != nil {
 			return fmt.Errorf("write %s: %w", f.description, err)
 		}
 	}

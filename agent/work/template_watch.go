@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/depwatch"
+	"github.com/cluster/cluster/agent/work/internal/redact"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -23,9 +26,9 @@ func (n *Node) newRenderer(a *cluster.Allocation, spec *cluster.Task, d driver.D
 // renderAndWrite renders and writes the task's secrets and tokens and, if templates is set, its
 // templates. It waits for missing data, and reports that through notice.
 func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *cluster.Task, d driver.Driver, templates bool, notice func(string)) (renderResult, error) {
-	reader := n.deps.subscribe(a.ID, spec.Name)
-	defer reader.close()
-	reader.seed(n.allocDir(a.ID).cachedLookups(spec.Name))
+	reader := n.deps.Subscribe(a.ID, spec.Name)
+	defer reader.Close()
+	reader.Seed(cachedLookups(n.allocDir(a.ID), spec.Name))
 	s := n.newRenderer(a, spec, d)
 	s.skipTemplates = !templates
 	waited := false
@@ -33,14 +36,14 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 	offline := false // no server answered within serverWait
 	defer n.offline.clear(a.ID, spec.Name)
 	for {
-		updates := reader.updates()
-		k, err := s.render(ctx, reader.snapshot())
+		updates := reader.Updates()
+		k, err := s.render(ctx, reader.Snapshot())
 		if err != nil {
 			return k, err
 		}
-		reader.setLookups(k.lookups)
+		reader.SetLookups(k.lookups)
 		if len(k.missing) == 0 {
-			if offline && !reader.isCurrent() {
+			if offline && !reader.IsCurrent() {
 				n.log.Info("no server is reachable; starting the task with cached template values", "alloc", a.ID.String(), "job", a.JobID(), "task", spec.Name)
 			}
 			if err := k.write(s.dirs, func(*renderedFile) bool { return true }); err != nil {
@@ -52,12 +55,12 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 			if !templates { // the template step caches all lookups
 				return k, nil
 			}
-			if err := s.dirs.saveLookups(spec.Name, &k); err != nil {
+			if err := saveLookups(s.dirs, spec.Name, &k); err != nil {
 				n.log.Debug("cannot cache the task's template values", "task", spec.Name, "err", err)
 			}
 			return k, nil
 		}
-		if refused := reader.refusalReason(); refused != "" {
+		if refused := reader.RefusalReason(); refused != "" {
 			return k, fmt.Errorf("render the task's files: the servers refused: %s", refused)
 		}
 		switch {
@@ -77,7 +80,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 		case <-updates:
 		case <-serverDeadline:
 			offline = true
-			reader.seed(s.dirs.offlineLookups(spec.Name))
+			reader.Seed(offlineLookups(s.dirs, spec.Name))
 		case <-ctx.Done():
 			return k, context.Cause(ctx)
 		}
@@ -90,7 +93,7 @@ func (n *Node) removeSecrets(r *allocRunner) {
 		if spec := r.record().group().Task(t.Name); spec == nil || !spec.Informed() {
 			continue
 		}
-		if err := n.allocDir(r.id).unmountSecrets(t.Name); err != nil {
+		if err := n.allocDir(r.id).UnmountSecrets(t.Name); err != nil {
 			r.log.Warn("cannot remove the secrets of a finished task", "task", t.Name, "err", err)
 		}
 	}
@@ -134,10 +137,10 @@ type templateWatcher struct {
 // started with, or nil if a previous agent started it.
 func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int, given *renderResult) (restart string) {
 	name := rec.Tasks[i].Name
-	reader := r.node.deps.subscribe(r.id, name)
-	defer reader.close()
+	reader := r.node.deps.Subscribe(r.id, name)
+	defer reader.Close()
 	if given == nil {
-		reader.seed(r.node.allocDir(r.id).cachedLookups(name))
+		reader.Seed(cachedLookups(r.node.allocDir(r.id), name))
 	}
 	s := r.node.newRenderer(rec.Alloc, rec.spec(i), r.driver(rec.spec(i)))
 	if given != nil {
@@ -145,9 +148,9 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 	}
 	lastMessage := ""
 	for ctx.Err() == nil {
-		updates := reader.updates()
-		next, err := s.render(ctx, reader.snapshot())
-		reader.setLookups(next.lookups)
+		updates := reader.Updates()
+		next, err := s.render(ctx, reader.Snapshot())
+		reader.SetLookups(next.lookups)
 		reason := rejectReason(given, &next, err)
 		complete := reason == "" && !next.pending
 		var retry <-chan time.Time
@@ -162,7 +165,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 			}
 		}
 		if reason != "" && reason != lastMessage && ctx.Err() == nil {
-			text := "the task keeps its current files: " + newRedactor(s.alloc, s.spec, next.given).text(reason)
+			text := "the task keeps its current files: " + redact.New(s.alloc, s.spec, next.given).Text(reason)
 			r.post(ctx, func() { r.setRecord(r.rec.withEvent(i, cluster.EventHookMessage, text, now()), persistNone) })
 		}
 		lastMessage = reason
@@ -174,11 +177,11 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 			}
 			kept := given
 			if mustRestart || ctx.Err() != nil { // the restart may come long after the change: use the newest data if it is complete
-				if later, err := s.render(r.loopCtx, reader.snapshot()); rejectReason(given, &later, err) == "" {
+				if later, err := s.render(r.loopCtx, reader.Snapshot()); rejectReason(given, &later, err) == "" {
 					kept = &later
 				}
 			}
-			if err := s.dirs.saveLookups(name, kept); err != nil {
+			if err := saveLookups(s.dirs, name, kept); err != nil {
 				r.log.Debug("cannot cache the task's template values", "task", name, "err", err)
 			}
 			if mustRestart { // always use the restart slot, because other allocations wait for it
@@ -192,7 +195,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 		select {
 		case <-updates:
 		case <-due:
-			reader.refresh()
+			reader.Refresh()
 		case <-retry:
 		case <-ctx.Done():
 		}
@@ -221,7 +224,7 @@ func rejectReason(given, next *renderResult, err error) string {
 
 // awaitQuiescence implements the templates' wait block: it waits until the data has stopped
 // changing, and returns the newest result. It reports false if that is incomplete or ctx is done.
-func awaitQuiescence(ctx context.Context, s *renderer, reader *subscription, given *renderResult, next renderResult) (renderResult, bool) {
+func awaitQuiescence(ctx context.Context, s *renderer, reader *depwatch.Subscription, given *renderResult, next renderResult) (renderResult, bool) {
 	var minWait, maxWait time.Duration
 	for _, f := range given.changedFiles(&next) {
 		if w := f.onChange.wait; w != nil {
@@ -230,14 +233,14 @@ func awaitQuiescence(ctx context.Context, s *renderer, reader *subscription, giv
 	}
 	until := time.Now().Add(maxWait)
 	for minWait > 0 {
-		updates := reader.updates()
+		updates := reader.Updates()
 		pause := time.NewTimer(min(minWait, max(time.Until(until), 0)))
 		select {
 		case <-pause.C:
 			minWait = 0
 		case <-updates:
 			pause.Stop()
-			later, err := s.render(ctx, reader.snapshot())
+			later, err := s.render(ctx, reader.Snapshot())
 			if later.pending || rejectReason(given, &later, err) != "" {
 				return next, false
 			}
@@ -275,7 +278,7 @@ func (r *allocRunner) applyChangeMode(ctx context.Context, rec allocRecord, i in
 		})
 		return false
 	}
-	if splay > 0 && !sleepCtx(ctx, rand.N(splay)) {
+	if splay > 0 && !timeutil.Sleep(ctx, rand.N(splay)) {
 		return false
 	}
 	if len(restart) > 0 {
@@ -310,7 +313,7 @@ func (r *allocRunner) awaitRestartSlot(ctx context.Context, i int, reason string
 			return ctx.Err() == nil
 		}
 		r.log.Debug("cannot get permission from the servers to restart the task", "task", r.record().Tasks[i].Name, "err", err)
-		sleepCtx(ctx, backoff(failures))
+		timeutil.Sleep(ctx, timeutil.Backoff(failures))
 	}
 }
 

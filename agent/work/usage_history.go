@@ -19,6 +19,7 @@ import (
 	"github.com/shirou/gopsutil/v4/mem"
 
 	"github.com/cluster/cluster/agent/history"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -76,7 +77,7 @@ func (n *Node) sampleLoop(ctx context.Context) {
 	l.mu.Lock()
 	l.host = host
 	l.mu.Unlock()
-	for sleepCtx(ctx, sampleInterval) {
+	for timeutil.Sleep(ctx, sampleInterval) {
 		n.sampleUsage(ctx)
 	}
 }

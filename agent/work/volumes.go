@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -84,7 +85,7 @@ func (s *taskSetup) attachVolumes(ctx context.Context) error {
 		attached := driver.Volume{Source: volume.Path, Target: target, ReadOnly: request.ReadOnly || m.ReadOnly, Propagation: m.PropagationMode}
 		attached.Unclaimed = s.client.volumes.store != nil && s.client.volumes.store.Unclaimed(volume.ID)
 		if _, own := s.driver.(driver.Mounter); !own && attached.Unclaimed && !attached.ReadOnly {
-			if uid, gid, ok := lookupOwner(s.task.User); ok {
+			if uid, gid, ok := allocfs.LookupOwner(s.task.User); ok {
 				if err := os.Chown(volume.Path, uid, gid); err != nil {
 					return fmt.Errorf("mount volume %q: %w", m.Volume, err)
 				}
@@ -103,7 +104,7 @@ func (s *taskSetup) mountTarget(jobPath, source string) (string, error) {
 	}
 	target := jobPath
 	if !filepath.IsAbs(target) {
-		target = filepath.Join(s.dirs.task(s.spec.Name), target)
+		target = filepath.Join(s.dirs.Task(s.spec.Name), target)
 	}
 	target = filepath.Clean(target)
 	info, err := os.Stat(source)
@@ -111,7 +112,7 @@ func (s *taskSetup) mountTarget(jobPath, source string) (string, error) {
 		return "", err
 	}
 	if within, own := strings.CutPrefix(target, string(s.dirs)+"/"); own {
-		if err := s.dirs.createMountPoint(within, info.IsDir()); err != nil {
+		if err := s.dirs.CreateMountPoint(within, info.IsDir()); err != nil {
 			return "", fmt.Errorf("create destination %s: %w", jobPath, err)
 		}
 	}
@@ -125,27 +126,6 @@ func (s *taskSetup) mountTarget(jobPath, source string) (string, error) {
 		return "", fmt.Errorf("destination %s cannot be used for %s: only one of them is a directory, or the destination is the root directory", target, source)
 	}
 	return target, nil
-}
-
-// createMountPoint creates an empty directory or file in the allocation directory, unless it
-// exists.
-func (d allocDir) createMountPoint(relPath string, isDir bool) error {
-	root, err := os.OpenRoot(string(d))
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	if isDir {
-		return root.MkdirAll(relPath, 0o755)
-	}
-	if err := root.MkdirAll(filepath.Dir(relPath), 0o755); err != nil {
-		return err
-	}
-	file, err := root.OpenFile(relPath, os.O_RDONLY|os.O_CREATE|nonBlocking, 0o644)
-	if err != nil {
-		return err
-	}
-	return file.Close()
 }
 
 // volumeBlocker describes the allocation that holds a volume which this one may not share, or

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -195,7 +196,7 @@ func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func
 	thaw = func() error {
 		defer release()
 		left, err := m.thaw(all, others)
-		for until := time.Now().Add(thawTimeout); err != nil && time.Now().Before(until) && sleepCtx(m.runContext(), minThawDelay); {
+		for until := time.Now().Add(thawTimeout); err != nil && time.Now().Before(until) && timeutil.Sleep(m.runContext(), minThawDelay); {
 			left, err = m.thaw(left, others)
 		}
 		m.freezeMu.Unlock()
@@ -261,7 +262,7 @@ func (m *volumeManager) thawAll() {
 				}
 				warned = true
 			}
-			if !sleepCtx(m.runContext(), delay) {
+			if !timeutil.Sleep(m.runContext(), delay) {
 				return
 			}
 		}

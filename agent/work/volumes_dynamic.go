@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/driver"
 )
@@ -42,7 +43,7 @@ func (s *taskSetup) awaitVolume(ctx context.Context, name string) (v cluster.Hos
 			reported = err.Error()
 			s.notice(reported)
 		}
-		if !sleepCtx(ctx, volumePollInterval) {
+		if !timeutil.Sleep(ctx, volumePollInterval) {
 			return v, exists, context.Cause(ctx)
 		}
 	}
@@ -140,7 +141,7 @@ func (m *volumeManager) holdForRestore(ctx context.Context, v cluster.Volume) (r
 			return release, nil
 		case err == nil: // another restore has just finished
 			release()
-		case time.Now().After(deadline) || !sleepCtx(ctx, volumePollInterval):
+		case time.Now().After(deadline) || !timeutil.Sleep(ctx, volumePollInterval):
 			return nil, err
 		}
 	}

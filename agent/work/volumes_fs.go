@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/cluster/cluster/agent/work/internal/allocfs"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -11,7 +12,7 @@ import (
 // directory has only an empty mount point there.
 func (n *Node) rejectVolumePath(run *allocRunner, name string) error {
 	rec := run.record()
-	at := strings.Join(splitPath(name), "/")
+	at := strings.Join(allocfs.SplitPath(name), "/")
 	for i := range rec.Tasks {
 		spec := rec.spec(i)
 		if len(spec.VolumeMounts) == 0 {
@@ -20,7 +21,7 @@ func (n *Node) rejectVolumePath(run *allocRunner, name string) error {
 		p := n.newTaskSetup(*rec, i, "", n.config.Drivers[spec.Driver], nil)
 		for _, m := range spec.VolumeMounts {
 			request, seen := p.alloc.Group().Volumes[m.Volume], p.scope.Interpolate(m.Destination)
-			relPath, err := resolveTaskPath(spec.Name, seen, p.taskDirs)
+			relPath, err := allocfs.ResolveTaskPath(spec.Name, seen, p.taskDirs)
 			if request == nil || err != nil || at != relPath && !strings.HasPrefix(at, relPath+"/") {
 				continue
 			}

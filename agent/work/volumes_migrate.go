@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/agent/volume"
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -113,7 +114,7 @@ func (m *volumeManager) migrationLoop(ctx context.Context) {
 			if m.migrations.tryAcquire(v.ID) {
 				wg.Go(func() {
 					defer m.migrations.release(v.ID)
-					for retry := migrationPollInterval; !m.migrateIncoming(ctx, v) && sleepCtx(ctx, retry); retry = min(2*retry, maxMigrationRetryDelay) {
+					for retry := migrationPollInterval; !m.migrateIncoming(ctx, v) && timeutil.Sleep(ctx, retry); retry = min(2*retry, maxMigrationRetryDelay) {
 					}
 				})
 			}
@@ -170,7 +171,7 @@ func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) b
 			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeHave)
 		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks are still using it
 			m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
-			if !sleepCtx(ctx, cutoverRetryDelay) {
+			if !timeutil.Sleep(ctx, cutoverRetryDelay) {
 				return false
 			}
 			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)

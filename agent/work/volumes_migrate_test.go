@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cluster/cluster/agent/work/internal/timeutil"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -184,7 +185,7 @@ func TestVolumeMigrationSurvivesCrashes(t *testing.T) {
 						victim.cancel()
 						deaths.Go(func() {
 							<-victim.done
-							sleepCtx(context.Background(), 5*time.Second)
+							timeutil.Sleep(context.Background(), 5*time.Second)
 							begin(worlds[dying])
 						})
 						return errors.New("lost")

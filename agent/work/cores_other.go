@@ -1,6 +1,0 @@
-//go:build !linux
-
-package work
-
-// usableCores returns IDs for all CPU cores of the host.
-func usableCores() []int { return sequentialCores() }

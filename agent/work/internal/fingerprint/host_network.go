@@ -1,0 +1,88 @@
+package fingerprint
+
+import (
+	"cmp"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// interfaceAddr is an IP address of one of the host's network interfaces.
+type interfaceAddr struct {
+	device  string
+	address netip.Addr
+}
+
+// interfaceAddrs returns the addresses of the interfaces that are up, in order, except link-local
+// ones.
+func interfaceAddrs() []interfaceAddr {
+	var all []interfaceAddr
+	interfaces, _ := net.Interfaces()
+	for _, one := range interfaces {
+		has, _ := one.Addrs()
+		for _, a := range has {
+			prefix, ok := a.(*net.IPNet)
+			if !ok || one.Flags&net.FlagUp == 0 {
+				continue
+			}
+			if address, _ := netip.AddrFromSlice(prefix.IP); !address.Unmap().IsLinkLocalUnicast() {
+				all = append(all, interfaceAddr{one.Name, address.Unmap()})
+			}
+		}
+	}
+	return all
+}
+
+// mostPublicAddr returns the first address with the widest reachability, or "" if there is none.
+func mostPublicAddr(has []interfaceAddr) string {
+	best, reach := "", cluster.Reach("")
+	for _, l := range has {
+		if text := l.address.String(); reach.Wider(cluster.ReachOf(text)) != reach {
+			best, reach = text, cluster.ReachOf(text)
+		}
+	}
+	return best
+}
+
+// hostNetworks resolves the configured host networks to addresses. It omits networks in which the
+// host currently has no address.
+func hostNetworks(configured []cluster.HostNetwork, has []interfaceAddr) []cluster.NodeNetwork {
+	has = slices.Clone(has)
+	slices.SortStableFunc(has, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
+	var all []cluster.NodeNetwork
+	for _, network := range configured {
+		within, err := netip.ParsePrefix(network.CIDR)
+		at := slices.IndexFunc(has, func(l interfaceAddr) bool {
+			return (network.Interface == "" || l.device == network.Interface) && (network.CIDR == "" || err == nil && within.Contains(l.address))
+		})
+		if at < 0 {
+			continue
+		}
+		family := "ipv4"
+		if has[at].address.Is6() {
+			family = "ipv6"
+		}
+		all = append(all, cluster.NodeNetwork{Mode: "host", Device: has[at].device, Addresses: []cluster.NodeAddress{{Family: family, Alias: network.Name,
+			Address: has[at].address.String(), ReservedPorts: network.ReservedPorts, CIDR: network.CIDR}}})
+	}
+	return all
+}
+
+// WarnMissingHostNetworks logs the configured host networks in which the host has no address.
+func WarnMissingHostNetworks(log *slog.Logger, configured []cluster.HostNetwork) {
+	has := interfaceAddrs()
+	names := make([]string, len(has))
+	for i, l := range has {
+		names[i] = l.device + " " + l.address.String()
+	}
+	for _, network := range configured {
+		if len(hostNetworks([]cluster.HostNetwork{network}, has)) == 0 {
+			log.Warn("this host has no address in a host network; jobs that use the network are placed on other nodes until it has one", "option", "client.host_network."+network.Name,
+				"why", "the host's addresses are "+strings.Join(names, ", "))
+		}
+	}
+}

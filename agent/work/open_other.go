@@ -1,5 +1,0 @@
-//go:build !unix
-
-package work
-
-const nonBlocking = 0
