@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 )
 
 const (
@@ -24,10 +26,6 @@ const (
 	// agentOOMScore makes the OOM killer choose tasks before the agent, and the agent before the
 	// supervisor.
 	agentOOMScore = -500
-
-	// agentCgroup is the agent's cgroup, a sibling of the tasks' cgroups. No task can have this
-	// name.
-	agentCgroup = "agent"
 )
 
 // agentProcess is the state of the agent process.
@@ -76,8 +74,8 @@ func (s *supervisor) startAgent() error {
 		onStart:     func(pid, pidfd int) { s.agent.pid, s.agent.pidfd = pid, pidfd },
 		oomScoreAdj: agentOOMScore,
 	}
-	if s.cgroups != nil && !s.cgroups.outsideUnit { // otherwise journald would not attribute its log to the unit
-		fd, err := s.cgroups.group(agentCgroup).prepareSpawn(Spec{}, &b)
+	if s.cgroups != nil && !s.cgroups.IsOutsideUnit() { // otherwise journald would not attribute its log to the unit
+		fd, err := b.inCgroup(s.cgroups.Group(cgroup.AgentName), cgroup.Limits{})
 		if err != nil {
 			s.log.Warn("agent runs in the supervisor's cgroup", "err", err)
 		}

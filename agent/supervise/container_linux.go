@@ -4,17 +4,17 @@ package supervise
 
 import (
 	"errors"
-	"path/filepath"
 
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/driver/container"
 )
 
 // inContainer makes the process start in a container. make creates or enters the container. g, if
 // not nil, is the task's cgroup, which is mounted inside.
-func (a *spawnAttr) inContainer(make func(container.Program) (*container.Entry, error), spec Spec, g *cgroupGroup) {
+func (a *spawnAttr) inContainer(make func(container.Program) (*container.Entry, error), spec Spec, g *cgroup.Group) {
 	p := container.Program{Command: spec.Command, Args: spec.Args, Env: a.attr.Env, Dir: spec.Dir, User: spec.User}
 	if g != nil {
-		p.Groups = g.containerMounts()
+		p.Groups = g.ContainerMounts()
 	}
 	a.setUpNamespaces = func(b *spawnAttr) error {
 		entry, err := make(p)
@@ -36,25 +36,6 @@ func (a *spawnAttr) close() {
 	if a.entry.Entry != nil {
 		a.entry.Close()
 	}
-}
-
-// containerMounts returns the cgroup's directories and their mount points in a container.
-func (g *cgroupGroup) containerMounts() []container.Mount {
-	if len(g.manager.v1) == 0 {
-		return []container.Mount{{Source: g.unifiedDir()}}
-	}
-	var all []container.Mount
-	for _, h := range g.manager.v1 {
-		for _, name := range h.controllers { // also includes other mount options
-			if isUsedV1Controller(name) {
-				all = append(all, container.Mount{Source: filepath.Join(h.parent, g.name), Target: name})
-			}
-		}
-	}
-	if g.manager.cpuset != "" {
-		all = append(all, container.Mount{Source: g.manager.cpuset, Target: "cpuset"})
-	}
-	return all
 }
 
 // removeWritableLayer removes what a container has written. The task stays in the journal until

@@ -100,7 +100,7 @@ func (h *harness) wantNoLeftovers(specs ...Spec) {
 			h.t.Errorf("what %s wrote is left: %v", s.ID, err)
 		}
 		if groups := h.cgroups(); groups != nil {
-			for _, dir := range groups.group(fileName(s.ID)).dirs() {
+			for _, dir := range groups.Group(fileName(s.ID)).Dirs() {
 				if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 					h.t.Errorf("the control group %s is left: %v", dir, err)
 				}
@@ -616,7 +616,7 @@ func TestDevicePermissions(t *testing.T) {
 	h := newHarness(t).startAndConnect()
 	image := h.image()
 	const device = "/dev/loop-control" // safe: it supports neither read nor write
-	if _, err := os.Stat(device); err != nil || h.cgroups() == nil || h.cgroups().unified == "" {
+	if _, err := os.Stat(device); err != nil || h.cgroups() == nil || h.cgroups().UnifiedParent() == "" {
 		t.Skip("optional: no such device, or no unified control groups: ", err)
 	}
 	for access, want := range map[string][2]string{"": {"invalid argument", "invalid argument"}, "r": {"invalid argument", "operation not permitted"}, "wm": {"operation not permitted", "invalid argument"}} {

@@ -8,6 +8,8 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 )
 
 // Confined reports whether process pid is in a task, a container or a separate namespace that this
@@ -54,7 +56,7 @@ var taskCgroupPattern = regexp.MustCompile(`/cluster-[0-9a-f]{12}/([^/\n]+)`)
 func taskFromCgroups(groups []byte) string {
 	task := ""
 	for _, found := range taskCgroupPattern.FindAllSubmatch(groups, -1) {
-		if name := string(found[1]); name != agentCgroup {
+		if name := string(found[1]); name != cgroup.AgentName {
 			task = name
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 	"github.com/cluster/cluster/driver/container"
 )
 
@@ -28,7 +29,7 @@ const execCgroupPrefix = "errand-"
 // requested it.
 type execProc struct {
 	tree   processTree
-	cgroup *cgroupGroup // a child of the task's cgroup; nil without cgroups
+	cgroup *cgroup.Group // a child of the task's cgroup; nil without cgroups
 }
 
 // startExec starts a command in a running task for the session's agent. Its exit is sent once all
@@ -102,15 +103,15 @@ func (s *supervisor) startExec(x *session, q request) error {
 		b.setUpNamespaces = func(*spawnAttr) error { return container.Join(pid, needsNoNewPrivs(cred)) }
 	}
 	if of.cgroup != nil {
-		e.cgroup = of.cgroup.subgroup(execCgroupPrefix + strconv.FormatUint(number, 10))
+		e.cgroup = of.cgroup.Subgroup(execCgroupPrefix + strconv.FormatUint(number, 10))
 		e.tree.cgroup = e.cgroup
-		fd, err := e.cgroup.prepareSpawn(Spec{}, &b)
+		fd, err := b.inCgroup(e.cgroup, cgroup.Limits{})
 		if err != nil {
 			return &TaskError{"exec in", spec.ID, err}
 		}
 		defer unix.Close(fd)
-		b.beforeFork = func() error { return errors.Join(of.cgroup.enterThread(), e.cgroup.enterThread()) }
-		b.afterFork = of.cgroup.leaveThread
+		b.beforeFork = func() error { return errors.Join(of.cgroup.EnterThread(), e.cgroup.EnterThread()) }
+		b.afterFork = of.cgroup.LeaveThread
 	}
 	s.mu.Lock()
 	gone := x.closed
@@ -184,7 +185,7 @@ func (s *supervisor) removeExecCgroup(e *execProc) {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, time.Second)
 	defer cancel()
-	if err := e.cgroup.remove(ctx); err != nil && s.ctx.Err() == nil { // it is removed later with the task's cgroup
+	if err := e.cgroup.Remove(ctx); err != nil && s.ctx.Err() == nil { // it is removed later with the task's cgroup
 		s.log.Debug("cannot remove the cgroup of an exec command", "task", e.tree.id, "err", err)
 	}
 }
@@ -228,9 +229,9 @@ func (s *supervisor) killStaleExecs(t *task) {
 	if of.cgroup == nil {
 		return
 	}
-	dirs, _ := filepath.Glob(filepath.Join(of.cgroup.procsDir(), execCgroupPrefix+"*"))
+	dirs, _ := filepath.Glob(filepath.Join(of.cgroup.ProcsDir(), execCgroupPrefix+"*"))
 	for _, dir := range dirs {
-		e := execProc{cgroup: of.cgroup.subgroup(filepath.Base(dir))}
+		e := execProc{cgroup: of.cgroup.Subgroup(filepath.Base(dir))}
 		e.tree = processTree{id: of.id, cgroup: e.cgroup}
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 		if err := e.tree.kill(ctx); err != nil {

@@ -22,6 +22,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 )
 
 // The test binary acts as a supervisor, an agent or a task, depending on envRole.
@@ -568,18 +570,14 @@ func (h *harness) removeCgroups() {
 		return
 	}
 	h.eventually("the end of all cgroups", func() bool {
-		ok := c.unified == "" || removeDirTree(c.unified) == nil
-		for _, v1 := range c.v1 {
-			ok = removeDirTree(v1.parent) == nil && ok
-		}
-		return ok
+		return c.Group("").Remove(h.ctx()) == nil // the parents themselves
 	})
 }
 
 // cgroups returns the supervisor's cgroups, or nil.
-func (h *harness) cgroups() *cgroupManager {
+func (h *harness) cgroups() *cgroup.Manager {
 	sum := sha256.Sum256([]byte(h.rc.Dir))
-	c, _ := openCgroups("/proc", "cluster-"+hex.EncodeToString(sum[:6]), false, 0)
+	c, _ := cgroup.Open("cluster-"+hex.EncodeToString(sum[:6]), false)
 	return c
 }
 

@@ -58,8 +58,8 @@ func (s *supervisor) resolveInterruptedStart(t *task, old recoveredFDs) startOut
 	tr := s.processTree(t)
 	fd := old.findMainProcess(tr)
 	found := partialStart{hasPidfd: fd >= 0, notForked: t.rec.NotForked}
-	if tr.cgroup != nil && tr.cgroup.manager.unified != "" {
-		found.hasCgroup, found.cgroupUsed = true, tr.cgroup.wasUsed()
+	if tr.cgroup != nil && tr.cgroup.UnifiedDir() != "" {
+		found.hasCgroup, found.cgroupUsed = true, tr.cgroup.WasUsed()
 	}
 	outcome := found.outcome()
 	if outcome == outcomeFound {
@@ -139,7 +139,7 @@ func (t processTree) owns(pidfd int) bool {
 	if t.cgroup == nil {
 		return pid > 0 && hasEnv(pid, MarkerEnv+"="+t.id)
 	}
-	if pids, err := t.cgroup.pids(); err == nil && pid > 0 && slices.Contains(pids, pid) {
+	if pids, err := t.cgroup.PIDs(); err == nil && pid > 0 && slices.Contains(pids, pid) {
 		return true
 	}
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_CGROUPID | unix.PIDFD_INFO_EXIT}
@@ -147,21 +147,7 @@ func (t processTree) owns(pidfd int) bool {
 		return false
 	}
 	var st unix.Stat_t
-	return t.cgroup.manager.unified != "" && unix.Stat(t.cgroup.unifiedDir(), &st) == nil && st.Ino == info.Cgroupid
-}
-
-// wasUsed reports whether the v2 cgroup has ever had a process, judging by its CPU time. A missing
-// cgroup was never created, because a task's exit is journaled before its cgroup is removed.
-func (g *cgroupGroup) wasUsed() bool {
-	if _, err := os.Stat(g.unifiedDir()); os.IsNotExist(err) {
-		return false
-	}
-	pids, err := g.pids()
-	if err != nil || len(pids) > 0 || readTable(g.unifiedDir(), "cgroup.events")["populated"] != 0 {
-		return true
-	}
-	time, known := readTable(g.unifiedDir(), "cpu.stat")["usage_usec"]
-	return !known || time != 0
+	return t.cgroup.UnifiedDir() != "" && unix.Stat(t.cgroup.UnifiedDir(), &st) == nil && st.Ino == info.Cgroupid
 }
 
 // pidOf returns the PID of a pidfd's process, or -1 if it has been reaped.

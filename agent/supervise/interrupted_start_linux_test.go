@@ -47,36 +47,6 @@ func TestInterruptedRecord(t *testing.T) {
 	}
 }
 
-func TestGroupWasUsed(t *testing.T) {
-	for _, c := range []struct {
-		name  string
-		files map[string]string // nil: the cgroup does not exist
-		want  bool
-	}{
-		{"not made", nil, false},
-		{"made", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 0\n", "cpu.stat": "usage_usec 0\nuser_usec 0\n"}, false},
-		{"left", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 0\n", "cpu.stat": "usage_usec 93\nuser_usec 0\n"}, true},
-		{"in use", map[string]string{"cgroup.procs": "7\n", "cgroup.events": "populated 1\n", "cpu.stat": "usage_usec 0\n"}, true},
-		{"just being left", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 1\n", "cpu.stat": "usage_usec 0\n"}, true},
-		{"in use below", map[string]string{"sub/cgroup.procs": "7\n", "cpu.stat": "usage_usec 0\n"}, true},
-		{"without figures", map[string]string{"cgroup.procs": "", "cgroup.events": "populated 0\n"}, true},
-	} {
-		dir := t.TempDir()
-		for name, text := range c.files {
-			path := filepath.Join(dir, "task", name)
-			if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got := (&cgroupManager{unified: dir}).group("task").wasUsed(); got != c.want {
-			t.Errorf("%s: used %v", c.name, got)
-		}
-	}
-}
-
 // crashPlan describes how the supervisor is killed during the start of the task "victim".
 type crashPlan struct {
 	At         startPoint // "": never
@@ -138,8 +108,8 @@ func TestCrashBeforeFork(t *testing.T) {
 						t.Errorf("left in %s: %v, %v", dir, left, err)
 					}
 				}
-				if c := h.cgroups(); c != nil && c.unified != "" {
-					if _, err := os.Stat(c.group(fileName(s.ID)).unifiedDir()); !os.IsNotExist(err) {
+				if c := h.cgroups(); c != nil && c.UnifiedParent() != "" {
+					if _, err := os.Stat(c.Group(fileName(s.ID)).UnifiedDir()); !os.IsNotExist(err) {
 						t.Errorf("its cgroup is left: %v", err)
 					}
 				}

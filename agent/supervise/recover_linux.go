@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 )
 
 // reexecTask is one task's state across a re-exec. It has more than the journal does.
@@ -66,8 +68,8 @@ func (s *supervisor) resumeTask(h reexecTask, old recoveredFDs) {
 		s.cleanUpFailedStart(t)
 		return
 	}
-	if g := s.processTree(t).cgroup; g != nil && g.manager.limitsReset && r.Boot == s.bootID && r.Exit == nil {
-		if err := g.reapplyLimits(r.Spec); err != nil {
+	if g := s.processTree(t).cgroup; g != nil && s.cgroups.LimitsWereReset() && r.Boot == s.bootID && r.Exit == nil {
+		if err := g.ReapplyLimits(r.Spec.cgroupLimits()); err != nil {
 			s.log.Warn("cannot restore the resource limits of a running task", "task", r.Spec.ID, "err", err)
 		}
 	}
@@ -101,7 +103,7 @@ func (s *supervisor) watchNonChild(t *task, old recoveredFDs) {
 		}
 		t.pidfd = fd
 	}
-	s.pump.watchProcess(t.pidfd, func() {
+	s.pump.WatchProcess(t.pidfd, func() {
 		s.goTracked(func() {
 			if e := s.nonChildExit(t); s.ctx.Err() == nil { // otherwise the next supervisor may learn more
 				s.onTaskExit(t, e)
@@ -152,7 +154,7 @@ func (s *supervisor) reopenOutput(t *task, pipes [2]int, old recoveredFDs) {
 			}
 		}
 		if err == nil {
-			t.streams[i], err = s.pump.add(fd, out)
+			t.streams[i], err = s.pump.Add(fd, logpump.Output(out))
 		}
 		if err != nil {
 			s.log.Error("cannot collect the output of a running task; it will block on writes", "task", t.rec.Spec.ID, "err", err)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
 )
 
 // inBothModes runs a test with cgroups, if possible, and without.
@@ -300,7 +302,7 @@ func TestAgentHasOwnCgroup(t *testing.T) {
 	needsRoot(t)
 	h := newHarness(t).startAndConnect()
 	groups := func(pid int) map[string]string {
-		own, err := ownCgroups(fmt.Sprintf("/proc/%d/cgroup", pid))
+		own, err := cgroup.ReadMembership(fmt.Sprintf("/proc/%d/cgroup", pid))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -312,9 +314,9 @@ func TestAgentHasOwnCgroup(t *testing.T) {
 	}
 	supervisor, agent := h.cmd.Process.Pid, h.agentPID()
 	mine, target := groups(supervisor), groups(agent)
-	stays := h.cgroups().outsideUnit // the agent stays in the supervisor's systemd unit
+	stays := h.cgroups().IsOutsideUnit() // the agent stays in the supervisor's systemd unit
 	for _, name := range append(h.c.Mode().Controllers, "") {
-		if group, ok := target[name]; ok && (stays != (group == mine[name]) || !stays && filepath.Base(group) != agentCgroup) {
+		if group, ok := target[name]; ok && (stays != (group == mine[name]) || !stays && filepath.Base(group) != cgroup.AgentName) {
 			t.Errorf("in hierarchy %q the agent is in %s, the supervisor in %s", name, group, mine[name])
 		}
 	}
@@ -363,12 +365,12 @@ func TestLimits(t *testing.T) {
 	})
 	c := h.cgroups()
 	h.eventually("no cgroups of tasks", func() bool {
-		dirs, _ := filepath.Glob(c.unified + "/*/cgroup.procs")
-		for _, v1 := range c.v1 {
-			more, _ := filepath.Glob(v1.parent + "/*/cgroup.procs")
+		var dirs []string
+		for _, parent := range c.Group("").Dirs() {
+			more, _ := filepath.Glob(parent + "/*/cgroup.procs")
 			dirs = append(dirs, more...)
 		}
-		dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(filepath.Dir(dir)) == agentCgroup })
+		dirs = slices.DeleteFunc(dirs, func(dir string) bool { return filepath.Base(filepath.Dir(dir)) == cgroup.AgentName })
 		return len(dirs) == 0
 	})
 }

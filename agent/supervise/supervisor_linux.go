@@ -20,6 +20,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 )
 
 // The loop receives handledSignals. discardedSignals would needlessly kill the supervisor. They are
@@ -50,11 +53,11 @@ type supervisor struct {
 	lock      *os.File
 	bootID    string
 	pipeDir   string
-	cgroups   *cgroupManager
+	cgroups   *cgroup.Manager
 	mode      Mode
 	journal   journal
 	reaper    *reaper
-	pump      *logPump
+	pump      *logpump.Pump
 	syncSlots chan struct{}
 	holder    fdHolder
 	fence     *fence
@@ -152,7 +155,7 @@ func newSupervisor(c Config) (s *supervisor, err error) {
 	if err := s.setUpProcess(); err != nil {
 		return nil, err
 	}
-	go s.pump.run()
+	go s.pump.Run()
 	if err := s.recoverTasks(b.tasks()); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
@@ -221,10 +224,10 @@ func (s *supervisor) setUpProcess() error {
 
 	sum := sha256.Sum256([]byte(s.config.Dir))
 	var reason string
-	s.cgroups, reason = openCgroups("/proc", "cluster-"+hex.EncodeToString(sum[:6]), s.config.Standing, 0)
+	s.cgroups, reason = cgroup.Open("cluster-"+hex.EncodeToString(sum[:6]), s.config.Standing)
 	s.mode = Mode{Cgroup: s.cgroups != nil, Reason: reason}
 	if s.cgroups != nil {
-		s.mode.Controllers = s.cgroups.controllers()
+		s.mode.Controllers = s.cgroups.Controllers()
 	}
 	if reason != "" {
 		s.log.Warn("tasks cannot be fully contained", "mode", s.mode.String(), "err", reason)
@@ -233,7 +236,7 @@ func (s *supervisor) setUpProcess() error {
 	if s.reaper, err = newReaper(); err != nil {
 		return err
 	}
-	s.pump, err = newLogPump(s.log)
+	s.pump, err = logpump.New(s.log)
 	return err
 }
 
@@ -430,11 +433,11 @@ func (s *supervisor) close() error {
 	if s.agent.session != nil {
 		s.agent.session.conn.Close()
 	}
-	s.pump.stop()
+	s.pump.Stop()
 	s.group.Wait()
 	close(s.reaper.forks)
 	if s.cgroups != nil {
-		s.cgroups.close()
+		s.cgroups.Close()
 	}
 	return s.lock.Close()
 }

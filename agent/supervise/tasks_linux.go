@@ -16,6 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/driver/container"
 )
 
@@ -44,7 +46,7 @@ type task struct {
 	isChild bool // this process reaps it
 	unsaved bool // its exit is not journaled; set before cleanUpTask starts
 	pidfd   int
-	streams [2]*logStream // nil for a stream without a pipe
+	streams [2]*logpump.Stream // nil for a stream without a pipe
 }
 
 func newTask(r taskRecord) *task {
@@ -61,7 +63,7 @@ func (s *supervisor) processTree(t *task) processTree {
 		tr.pid = 0 // the PID may have been reused
 	}
 	if s.cgroups != nil && t.rec.Cgroup != "" {
-		tr.cgroup = s.cgroups.withUnifiedParent(t.rec.Unified).group(t.rec.Cgroup)
+		tr.cgroup = s.cgroups.WithUnifiedParent(t.rec.Unified).Group(t.rec.Cgroup)
 	}
 	return tr
 }
@@ -115,7 +117,7 @@ func (s *supervisor) startTask(spec Spec) (Status, error) {
 	}
 	fresh := newTask(taskRecord{Version: recordVersion, Spec: spec, Boot: s.bootID, StartedAt: time.Now().UTC()})
 	if s.cgroups != nil {
-		fresh.rec.Cgroup, fresh.rec.Unified = fileName(spec.ID), s.cgroups.unified
+		fresh.rec.Cgroup, fresh.rec.Unified = fileName(spec.ID), s.cgroups.UnifiedParent()
 	}
 	fresh.rec.NotForked = fresh.rec.Unified == ""
 	s.mu.Lock()
@@ -202,13 +204,13 @@ func (s *supervisor) launchTask(t *task, env []string) error {
 		s.noteNameFiles(v)
 	}
 	if g != nil {
-		fd, err := g.prepareSpawn(spec, &b)
+		fd, err := b.inCgroup(g, spec.cgroupLimits())
 		if err != nil {
 			return err
 		}
 		defer unix.Close(fd)
 	}
-	if err := g.restrictDevices(spec.Box); err != nil {
+	if err := restrictDevices(g, spec.Box); err != nil {
 		return err
 	}
 	b.beforeFork = s.beforeForkHook(t, b.beforeFork)
@@ -252,7 +254,7 @@ func (s *supervisor) openOutput(t *task, cred *syscall.Credential) ([]uintptr, e
 		if err != nil {
 			return files, err
 		}
-		if t.streams[i], err = s.pump.add(p.r, out); err != nil {
+		if t.streams[i], err = s.pump.Add(p.r, logpump.Output(out)); err != nil {
 			p.close()
 			return files, err
 		}
@@ -279,7 +281,7 @@ func (s *supervisor) cleanUpFailedStart(t *task) {
 	id := t.rec.Spec.ID
 	s.closeOutput(t)
 	if tr := s.processTree(t); tr.cgroup != nil {
-		if err := tr.cgroup.remove(s.ctx); err != nil {
+		if err := tr.cgroup.Remove(s.ctx); err != nil {
 			s.log.Warn("cannot remove the cgroup of a task that failed to start", "task", id, "err", err)
 		}
 	}
@@ -296,7 +298,7 @@ func (s *supervisor) closeOutput(t *task) {
 	s.unlinkPipes(t)
 	for _, st := range t.streams {
 		if st != nil {
-			s.pump.remove(st)
+			s.pump.Remove(st)
 		}
 	}
 }
@@ -343,7 +345,7 @@ func (s *supervisor) cleanUpTask(t *task) {
 	drained := s.drainOutput(t)
 	e := *t.rec.Exit // it no longer changes
 	if tr.cgroup != nil {
-		e.OOMKilled = tr.cgroup.oomKills() > 0
+		e.OOMKilled = tr.cgroup.OOMKills() > 0
 		s.removeCgroup(t, tr.cgroup)
 	}
 	if s.ctx.Err() != nil {
@@ -363,7 +365,7 @@ func (s *supervisor) cleanUpTask(t *task) {
 
 // removeCgroup removes an exited task's cgroup. The exit must be journaled first: a task with
 // neither would be taken for one that never ran.
-func (s *supervisor) removeCgroup(t *task, g *cgroupGroup) {
+func (s *supervisor) removeCgroup(t *task, g *cgroup.Group) {
 	var err error
 	if t.unsaved {
 		err = s.save(t)
@@ -371,7 +373,7 @@ func (s *supervisor) removeCgroup(t *task, g *cgroupGroup) {
 	if err == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, 10*time.Second)
 		defer cancel()
-		err = g.remove(ctx)
+		err = g.Remove(ctx)
 	}
 	if err != nil && s.ctx.Err() == nil {
 		s.log.Warn("cannot remove cgroup", "task", t.rec.Spec.ID, "err", err)
@@ -384,7 +386,7 @@ func (s *supervisor) drainOutput(t *task) []<-chan struct{} {
 	var all []<-chan struct{}
 	for _, st := range t.streams {
 		if st != nil {
-			all = append(all, s.pump.drain(st))
+			all = append(all, s.pump.Drain(st))
 		}
 	}
 	timeout := time.NewTimer(drainTimeout)

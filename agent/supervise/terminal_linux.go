@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cluster/cluster/agent/supervise/internal/logpump"
 	"github.com/cluster/cluster/cluster"
 )
 
@@ -66,7 +67,7 @@ func (s *supervisor) collectTerminal(t *task, terminal int) error {
 		unix.Close(terminal)
 		return fmt.Errorf("read terminal: %w", err)
 	}
-	stream, err := s.pump.add(terminal, t.rec.Spec.Stdout)
+	stream, err := s.pump.Add(terminal, logpump.Output(t.rec.Spec.Stdout))
 	if err != nil {
 		unix.Close(terminal)
 		return err

@@ -189,7 +189,7 @@ func (s *supervisor) upgrade(check error) {
 		x.suspend()
 	}
 	s.reexecMu.Lock()
-	resume := s.pump.pause()
+	resume := s.pump.Pause()
 	if x != nil {
 		x.writeMu.Lock()
 	}
@@ -230,9 +230,7 @@ func (s *supervisor) collectReexecState() *reexecState {
 	for _, t := range s.tasks {
 		h := reexecTask{Record: t.rec, Child: t.isChild, PIDFD: t.pidfd, Pipes: [2]int{-1, -1}}
 		for i, st := range t.streams {
-			if st != nil && s.pump.streams[st.fd] == st {
-				h.Pipes[i] = st.fd
-			}
+			h.Pipes[i] = s.pump.FD(st)
 		}
 		b.Tasks = append(b.Tasks, h)
 	}

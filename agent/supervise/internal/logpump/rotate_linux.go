@@ -1,4 +1,4 @@
-package supervise
+package logpump
 
 import (
 	"errors"
@@ -10,6 +10,14 @@ import (
 
 	"golang.org/x/sys/unix"
 )
+
+// Output names the log files of one stream: Dir/Name.0, Dir/Name.1 and so on. Streams with the same
+// Dir and Name share their files. An empty Name discards the stream.
+type Output struct {
+	Dir, Name string
+	MaxBytes  int64 // per file; 0: 10 MiB
+	MaxFiles  int   // the newest files to keep; 0: 10
+}
 
 // rotatingLog writes numbered log files of limited size, and keeps the newest few. All its state is
 // in the directory, so it can be reopened at any time. Without a name it discards the output. It is

@@ -1,4 +1,4 @@
-package supervise
+package cgroup
 
 import (
 	"errors"
@@ -15,8 +15,8 @@ import (
 	"github.com/cluster/cluster/driver/container"
 )
 
-// deviceRule denies certain kinds of access to a device.
-type deviceRule struct{ kind, major, minor, denied uint32 }
+// DeviceRule denies certain kinds of access to a device.
+type DeviceRule struct{ kind, major, minor, denied uint32 }
 
 // These are the kernel's BPF_DEVCG_DEV_* and BPF_DEVCG_ACC_* values.
 const (
@@ -24,35 +24,17 @@ const (
 	accessMknod, accessRead, accessWrite = 1, 2, 4
 )
 
-// restrictDevices enforces a container's device permissions, regardless of who owns the device
-// files. The filter lasts as long as the cgroup, and also applies to its children.
-func (g *cgroupGroup) restrictDevices(box *container.Box) error {
-	if box == nil {
-		return nil
+// DenyDevices enforces the rules for as long as the cgroup exists, also in its children. It needs
+// cgroup v2, and fails for a nil Group.
+func (g *Group) DenyDevices(rules []DeviceRule) error {
+	if g == nil || g.manager.unified == "" {
+		return errors.New("this host does not have cgroup v2")
 	}
-	var rules []deviceRule
-	for _, d := range box.Devices {
-		more, err := deviceRules(d)
-		if err != nil {
-			return err
-		}
-		rules = append(rules, more...)
-	}
-	if len(rules) == 0 {
-		return nil
-	}
-	err := errors.New("this host does not have cgroup v2")
-	if g != nil && g.manager.unified != "" {
-		err = attachDeviceFilter(g.unifiedDir(), deviceFilter(rules))
-	}
-	if err != nil {
-		return &unrunnableError{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
-	}
-	return nil
+	return attachDeviceFilter(g.UnifiedDir(), deviceFilter(rules))
 }
 
-// deviceRules returns the deny rules for a device, or for all devices in a directory.
-func deviceRules(d container.Device) (all []deviceRule, err error) {
+// DeviceRules returns the deny rules for a device, or for all devices in a directory.
+func DeviceRules(d container.Device) (all []DeviceRule, err error) {
 	access := uint32(0)
 	for letter, bit := range map[string]uint32{"r": accessRead, "w": accessWrite, "m": accessMknod} {
 		if d.Access != "" && !strings.Contains(d.Access, letter) {
@@ -74,7 +56,7 @@ func deviceRules(d container.Device) (all []deviceRule, err error) {
 			}
 			kind := map[uint32]uint32{unix.S_IFBLK: blockDevice, unix.S_IFCHR: characterDevice}[st.Mode&unix.S_IFMT]
 			if err == nil && kind != 0 && !isDefaultDevice(st) {
-				all = append(all, deviceRule{kind, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev)), access})
+				all = append(all, DeviceRule{kind, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev)), access})
 			}
 			return err
 		})
@@ -103,7 +85,7 @@ type bpfInstruction struct {
 
 // deviceFilter returns an eBPF program that returns 0 for denied accesses and 1 for all others. Its
 // argument points to three numbers: type and access, major, and minor.
-func deviceFilter(rules []deviceRule) []bpfInstruction {
+func deviceFilter(rules []DeviceRule) []bpfInstruction {
 	const (
 		load    = unix.BPF_LDX | unix.BPF_MEM | unix.BPF_W
 		move    = 0x07 | 0xb0 // 64-bit

@@ -1,4 +1,4 @@
-package supervise
+package logpump
 
 import (
 	"errors"
@@ -19,10 +19,10 @@ const (
 	batchThreshold  = 16 << 10 // after a round that moves less, pause to batch output
 )
 
-// logPump moves the output of all tasks from pipes to log files, and watches processes that are not
+// Pump moves the output of all tasks from pipes to log files, and watches processes that are not
 // children of the supervisor. One goroutine does all the work, so an idle task costs a few hundred
 // bytes. The fields after queue belong to that goroutine.
-type logPump struct {
+type Pump struct {
 	log       *slog.Logger
 	epoll     int
 	epollFile *os.File // epoll, registered with Go's poller
@@ -33,8 +33,8 @@ type logPump struct {
 	queue []func()
 
 	stopped bool
-	streams map[int]*logStream // by pipe descriptor
-	watched map[int]func()     // by pidfd
+	streams map[int]*Stream // by pipe descriptor
+	watched map[int]func()  // by pidfd
 	logs    map[string]*sharedLog
 }
 
@@ -42,14 +42,14 @@ type logPump struct {
 // still be draining when the next one starts.
 type sharedLog struct {
 	*rotatingLog
-	streams map[*logStream]bool
+	streams map[*Stream]bool
 	stalled bool // writes fail, so the pipes are not read
 	retryAt time.Time
 	backoff time.Duration
 }
 
-// logStream is one pipe. To the pump's callers it is an opaque handle.
-type logStream struct {
+// Stream is one pipe. To the pump's callers it is an opaque handle.
+type Stream struct {
 	fd       int
 	log      *sharedLog
 	polled   bool
@@ -58,7 +58,8 @@ type logStream struct {
 	drained  chan struct{} // non-nil while a caller waits for the pipe to be empty
 }
 
-func newLogPump(log *slog.Logger) (*logPump, error) {
+// New creates a pump. The caller must call Run on its own goroutine.
+func New(log *slog.Logger) (*Pump, error) {
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("start log collection: %w", err)
@@ -70,27 +71,27 @@ func newLogPump(log *slog.Logger) (*logPump, error) {
 	if err := unix.SetNonblock(epoll, true); err != nil {
 		return nil, fmt.Errorf("start log collection: %w", err)
 	}
-	m := &logPump{
+	m := &Pump{
 		log:       log,
 		epoll:     epoll,
 		epollFile: os.NewFile(uintptr(epoll), "epoll"),
 		eventFD:   event,
 		done:      make(chan struct{}),
-		streams:   map[int]*logStream{},
+		streams:   map[int]*Stream{},
 		watched:   map[int]func(){},
 		logs:      map[string]*sharedLog{},
 	}
 	return m, m.poll(event)
 }
 
-func (p *logPump) poll(fd int) error {
+func (p *Pump) poll(fd int) error {
 	return unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(fd)})
 }
 
-func (p *logPump) unpoll(fd int) { unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
+func (p *Pump) unpoll(fd int) { unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
 // post runs f on the pump's goroutine, without waiting for it.
-func (p *logPump) post(f func()) {
+func (p *Pump) post(f func()) {
 	p.mu.Lock()
 	p.queue = append(p.queue, f)
 	p.mu.Unlock()
@@ -98,7 +99,7 @@ func (p *logPump) post(f func()) {
 }
 
 // call runs f on the pump's goroutine and waits for it.
-func (p *logPump) call(f func()) {
+func (p *Pump) call(f func()) {
 	done := make(chan struct{})
 	p.post(func() { f(); close(done) })
 	select {
@@ -107,9 +108,9 @@ func (p *logPump) call(f func()) {
 	}
 }
 
-// add starts moving output from fd, a non-blocking descriptor that the pump owns on success. It
+// Add starts moving output from fd, a non-blocking descriptor that the pump owns on success. It
 // opens the log immediately, so that a task whose log cannot be opened does not start.
-func (p *logPump) add(fd int, out Output) (s *logStream, err error) {
+func (p *Pump) Add(fd int, out Output) (s *Stream, err error) {
 	p.call(func() {
 		key := filepath.Join(out.Dir, out.Name)
 		shared := p.logs[key]
@@ -118,10 +119,10 @@ func (p *logPump) add(fd int, out Output) (s *logStream, err error) {
 			if file, err = openRotatingLog(out); err != nil {
 				return
 			}
-			shared = &sharedLog{rotatingLog: file, streams: map[*logStream]bool{}}
+			shared = &sharedLog{rotatingLog: file, streams: map[*Stream]bool{}}
 			p.logs[key] = shared
 		}
-		s = &logStream{fd: fd, log: shared}
+		s = &Stream{fd: fd, log: shared}
 		shared.streams[s] = true
 		p.streams[fd] = s
 		p.setPolled(s, !shared.stalled)
@@ -129,9 +130,9 @@ func (p *logPump) add(fd int, out Output) (s *logStream, err error) {
 	return s, err
 }
 
-// drain empties the pipe, after all its writers are gone. The channel is closed when the pipe is
+// Drain empties the pipe, after all its writers are gone. The channel is closed when the pipe is
 // empty.
-func (p *logPump) drain(s *logStream) <-chan struct{} {
+func (p *Pump) Drain(s *Stream) <-chan struct{} {
 	drained := make(chan struct{})
 	p.post(func() {
 		s.drained = drained
@@ -140,8 +141,8 @@ func (p *logPump) drain(s *logStream) <-chan struct{} {
 	return drained
 }
 
-// remove closes the pipe and, after its last stream, the log.
-func (p *logPump) remove(s *logStream) {
+// Remove closes the pipe and, after its last stream, the log.
+func (p *Pump) Remove(s *Stream) {
 	p.call(func() {
 		p.setPolled(s, false)
 		delete(p.streams, s.fd)
@@ -154,8 +155,8 @@ func (p *logPump) remove(s *logStream) {
 	})
 }
 
-// watchProcess calls f once, on the pump's goroutine, when the pidfd's process exits.
-func (p *logPump) watchProcess(pidfd int, f func()) {
+// WatchProcess calls f once, on the pump's goroutine, when the pidfd's process exits.
+func (p *Pump) WatchProcess(pidfd int, f func()) {
 	p.post(func() {
 		p.watched[pidfd] = f
 		if err := p.poll(pidfd); err != nil {
@@ -164,22 +165,22 @@ func (p *logPump) watchProcess(pidfd int, f func()) {
 	})
 }
 
-// pause suspends the pump between two moves, until resume is called.
-func (p *logPump) pause() (resume func()) {
+// Pause suspends the pump between two moves, until resume is called.
+func (p *Pump) Pause() (resume func()) {
 	paused, resumed := make(chan struct{}), make(chan struct{})
 	p.post(func() { close(paused); <-resumed })
 	<-paused
 	return func() { close(resumed) }
 }
 
-// stop ends run and waits for it. Pipes and files stay open.
-func (p *logPump) stop() {
+// Stop ends Run and waits for it. Pipes and files stay open.
+func (p *Pump) Stop() {
 	p.post(func() { p.stopped = true })
 	<-p.done
 }
 
-// run moves output until stop is called.
-func (p *logPump) run() {
+// Run moves output until Stop is called.
+func (p *Pump) Run() {
 	defer close(p.done)
 	events := make([]unix.EpollEvent, 64)
 	for !p.stopped {
@@ -203,7 +204,7 @@ func (p *logPump) run() {
 // waitEvents waits for events, or until a stalled log is due for a retry. It waits in Go's poller
 // and not in epoll_wait: in Go 1.26, a garbage collection that starts just as a goroutine enters a
 // blocking system call stops the whole process until the call returns, or for up to a minute.
-func (p *logPump) waitEvents(events []unix.EpollEvent) (n int, err error) {
+func (p *Pump) waitEvents(events []unix.EpollEvent) (n int, err error) {
 	var deadline time.Time
 	if ms := p.nextRetryMillis(); ms >= 0 {
 		deadline = time.Now().Add(time.Duration(ms) * time.Millisecond)
@@ -225,7 +226,7 @@ func (p *logPump) waitEvents(events []unix.EpollEvent) (n int, err error) {
 	return n, err
 }
 
-func (p *logPump) handle(fd int) int64 {
+func (p *Pump) handle(fd int) int64 {
 	if fd == p.eventFD {
 		var b [8]byte
 		unix.Read(p.eventFD, b[:])
@@ -251,7 +252,7 @@ func (p *logPump) handle(fd int) int64 {
 }
 
 // pumpStream moves one chunk of a stream, or all of it while it is being drained.
-func (p *logPump) pumpStream(s *logStream) (moved int64) {
+func (p *Pump) pumpStream(s *Stream) (moved int64) {
 	for !s.log.stalled {
 		if s.eof {
 			break
@@ -286,7 +287,7 @@ func (p *logPump) pumpStream(s *logStream) (moved int64) {
 	return moved
 }
 
-func (p *logPump) signalDrained(s *logStream) {
+func (p *Pump) signalDrained(s *Stream) {
 	if s.drained != nil {
 		close(s.drained)
 		s.drained = nil
@@ -295,7 +296,7 @@ func (p *logPump) signalDrained(s *logStream) {
 
 // stall stops reading for a log that cannot be written, until a retry. The output waits in the
 // pipes, and the tasks block.
-func (p *logPump) stall(shared *sharedLog, err error) {
+func (p *Pump) stall(shared *sharedLog, err error) {
 	if shared.backoff == 0 {
 		p.log.Error("cannot write task output; tasks will block until disk space is freed", "file", shared.prefix, "err", err)
 	}
@@ -308,7 +309,7 @@ func (p *logPump) stall(shared *sharedLog, err error) {
 
 // nextRetryMillis returns the milliseconds until the next retry of a stalled log, or -1 if there is
 // none.
-func (p *logPump) nextRetryMillis() int {
+func (p *Pump) nextRetryMillis() int {
 	wait := -1
 	for _, shared := range p.logs {
 		if shared.stalled {
@@ -322,7 +323,7 @@ func (p *logPump) nextRetryMillis() int {
 }
 
 // retryStalled resumes the stalled logs whose retry is due.
-func (p *logPump) retryStalled() {
+func (p *Pump) retryStalled() {
 	for _, shared := range p.logs {
 		if !shared.stalled || time.Now().Before(shared.retryAt) {
 			continue
@@ -338,7 +339,7 @@ func (p *logPump) retryStalled() {
 	}
 }
 
-func (p *logPump) setPolled(s *logStream, on bool) {
+func (p *Pump) setPolled(s *Stream, on bool) {
 	if s.polled == on {
 		return
 	}
@@ -350,4 +351,13 @@ func (p *logPump) setPolled(s *logStream, on bool) {
 	if err := p.poll(s.fd); err != nil {
 		p.log.Error("watch output", "err", err)
 	}
+}
+
+// FD returns the stream's descriptor, or -1 if the stream is nil or has been removed. The pump must
+// be paused.
+func (p *Pump) FD(s *Stream) int {
+	if s == nil || p.streams[s.fd] != s {
+		return -1
+	}
+	return s.fd
 }

@@ -1,4 +1,4 @@
-package supervise
+package cgroup
 
 import (
 	"bufio"
@@ -17,12 +17,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cluster/cluster/driver/container"
 )
 
-// cgroupManager manages one parent cgroup in each mounted hierarchy, with a child per task. The
+// Manager manages one parent cgroup in each mounted hierarchy, with a child per task. The
 // unified hierarchy (cgroup v2, alone or alongside v1) tracks and kills processes. Each controller
 // is used wherever it is mounted.
-type cgroupManager struct {
+type Manager struct {
 	unified         string        // the parent in the unified hierarchy, or ""
 	v1              []v1Hierarchy // the v1 hierarchies that tasks are placed in
 	cpuset          string        // this process's v1 cpuset cgroup, if any; Java ignores all limits unless it sees one
@@ -48,18 +50,37 @@ type cgroupMount struct {
 	options     []string // superblock options, which include the controllers
 }
 
-// openCgroups creates the parent cgroups with the given name. proc is "/proc" except in tests, and
-// inside sets preferDelegated. It returns nil and the reason if this process cannot create cgroups.
-func openCgroups(proc, name string, inside bool, create int) (*cgroupManager, string) {
+// AgentName is the name of the agent's cgroup, a sibling of the tasks' cgroups. No task can have
+// this name.
+const AgentName = "agent"
+
+// Limits are the resource limits of a cgroup. A zero field sets no limit.
+type Limits struct {
+	CPUShares    int64 // relative weight
+	CPUHardLimit int64 // percent of one core
+	MemoryLimit  int64 // bytes
+	MemoryLow    int64 // bytes protected from reclaim, if possible
+	PidsLimit    int64 // processes and threads
+}
+
+// Open creates the parent cgroups with the given name. With preferDelegated, the v2 parent is
+// created inside this process's cgroup if systemd has delegated that. The manager is nil if this
+// process cannot create cgroups. The string explains why that or another feature is unavailable.
+func Open(name string, preferDelegated bool) (*Manager, string) {
+	return openCgroups("/proc", name, preferDelegated, 0)
+}
+
+// openCgroups implements Open. Tests pass a fake proc directory and os.O_CREATE.
+func openCgroups(proc, name string, inside bool, create int) (*Manager, string) {
 	mounts, err := cgroupMounts(filepath.Join(proc, "self/mountinfo"))
 	if err != nil {
 		return nil, err.Error()
 	}
-	own, err := ownCgroups(filepath.Join(proc, "self/cgroup"))
+	own, err := ReadMembership(filepath.Join(proc, "self/cgroup"))
 	if err != nil {
 		return nil, err.Error()
 	}
-	c := &cgroupManager{createFlag: create, preferDelegated: inside}
+	c := &Manager{createFlag: create, preferDelegated: inside}
 	var problems []error
 	tracked := false
 	for _, m := range mounts {
@@ -96,7 +117,7 @@ func openCgroups(proc, name string, inside bool, create int) (*cgroupManager, st
 		}
 	}
 	if !tracked {
-		c.close()
+		c.Close()
 		if c.reason == "" {
 			c.reason = "no cgroups are mounted"
 		}
@@ -109,7 +130,7 @@ func openCgroups(proc, name string, inside bool, create int) (*cgroupManager, st
 // setCPUWeight gives the agent and all tasks together the weight of one process per core. With the
 // default weight they would count as a single process, and starve on a busy host. Errors are
 // ignored, because this is not required to start.
-func (m *cgroupManager) setCPUWeight(cores int) {
+func (m *Manager) setCPUWeight(cores int) {
 	for _, h := range m.v1 {
 		if h.hasController("cpu") {
 			_ = m.write(filepath.Join(h.parent, "cpu.shares"), strconv.Itoa(min(1024*cores, 262_144)))
@@ -144,7 +165,7 @@ const leafName = "supervisor"
 //
 // If tasks are at the root, outside the unit, the agent stays in the supervisor's cgroup, because
 // systemd identifies a unit by its cgroup.
-func (m *cgroupManager) openUnified(mnt cgroupMount, own, name string) error {
+func (m *Manager) openUnified(mnt cgroupMount, own, name string) error {
 	home := filepath.Join(mnt.point, strings.TrimPrefix(own, strings.TrimSuffix(mnt.root, "/")))
 	inLeaf := filepath.Base(home) == leafName
 	if inLeaf {
@@ -181,7 +202,7 @@ func isDelegated(group string) bool {
 
 // enable enables controllers in the subtrees of parent and own. It skips controllers that are
 // unavailable, for example because v1 uses them, or not permitted.
-func (m *cgroupManager) enable(parent, own string, wanted ...string) {
+func (m *Manager) enable(parent, own string, wanted ...string) {
 	available, _ := os.ReadFile(filepath.Join(parent, "cgroup.controllers"))
 	before, _ := os.ReadFile(filepath.Join(own, "cgroup.subtree_control"))
 	names := slices.DeleteFunc(strings.Fields(string(available)), func(name string) bool { return !slices.Contains(wanted, name) })
@@ -212,7 +233,7 @@ func (m *cgroupManager) enable(parent, own string, wanted ...string) {
 }
 
 // moveProcessesToLeaf moves the processes of a delegated cgroup into its leaf.
-func (m *cgroupManager) moveProcessesToLeaf(dir string) error {
+func (m *Manager) moveProcessesToLeaf(dir string) error {
 	leaf := filepath.Join(dir, leafName)
 	for range 10 { // a process may fork while it is being moved
 		b, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
@@ -233,8 +254,18 @@ func (m *cgroupManager) moveProcessesToLeaf(dir string) error {
 	return nil
 }
 
-// controllers returns the sorted controllers that task cgroups have.
-func (m *cgroupManager) controllers() []string {
+// UnifiedParent returns the parent cgroup's directory in the unified hierarchy, or "".
+func (m *Manager) UnifiedParent() string { return m.unified }
+
+// IsOutsideUnit reports whether the parent cgroup is outside this process's systemd unit.
+func (m *Manager) IsOutsideUnit() bool { return m.outsideUnit }
+
+// LimitsWereReset reports whether Open newly enabled a controller, so that existing cgroups have
+// lost its limits.
+func (m *Manager) LimitsWereReset() bool { return m.limitsReset }
+
+// Controllers returns the sorted controllers that task cgroups have.
+func (m *Manager) Controllers() []string {
 	all := slices.Clone(m.enabled)
 	for _, h := range m.v1 {
 		for _, name := range h.controllers {
@@ -247,11 +278,11 @@ func (m *cgroupManager) controllers() []string {
 	return slices.Compact(all)
 }
 
-// close removes the parent cgroups, unless a task or the agent is still in them.
-func (m *cgroupManager) close() {
+// Close removes the parent cgroups, unless a task or the agent is still in them.
+func (m *Manager) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	_ = m.group(agentCgroup).remove(ctx) // the next supervisor's agent may be using it
+	_ = m.Group(AgentName).Remove(ctx) // the next supervisor's agent may be using it
 	if m.unified != "" {
 		unix.Rmdir(m.unified)
 	}
@@ -260,7 +291,7 @@ func (m *cgroupManager) close() {
 	}
 }
 
-func (m *cgroupManager) write(path, value string) error {
+func (m *Manager) write(path, value string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|m.createFlag, 0o644)
 	if err != nil {
 		return err
@@ -278,17 +309,20 @@ func ensureDir(path string) error {
 	return err
 }
 
-// cgroupGroup is one task's cgroup, in all hierarchies.
-type cgroupGroup struct {
-	manager *cgroupManager
+// Group is one task's cgroup, in all hierarchies.
+type Group struct {
+	manager *Manager
 	name    string
 }
 
-func (m *cgroupManager) group(name string) *cgroupGroup { return &cgroupGroup{manager: m, name: name} }
+// Group returns the cgroup with this name, without creating it.
+func (m *Manager) Group(name string) *Group {
+	return &Group{manager: m, name: name}
+}
 
-// withUnifiedParent returns the manager for a task that was started under another unified parent.
+// WithUnifiedParent returns the manager for a task that was started under another unified parent.
 // That happens when a supervisor is first run by hand and later as a service.
-func (m *cgroupManager) withUnifiedParent(unified string) *cgroupManager {
+func (m *Manager) WithUnifiedParent(unified string) *Manager {
 	if unified == m.unified {
 		return m
 	}
@@ -297,8 +331,8 @@ func (m *cgroupManager) withUnifiedParent(unified string) *cgroupManager {
 	return &moved
 }
 
-// unifiedDir returns the cgroup's directory in the unified hierarchy, or "".
-func (g *cgroupGroup) unifiedDir() string {
+// UnifiedDir returns the cgroup's directory in the unified hierarchy, or "".
+func (g *Group) UnifiedDir() string {
 	if g.manager.unified == "" {
 		return ""
 	}
@@ -306,7 +340,7 @@ func (g *cgroupGroup) unifiedDir() string {
 }
 
 // v1Dir returns the cgroup's directory in a controller's v1 hierarchy, or "".
-func (g *cgroupGroup) v1Dir(controller string) string {
+func (g *Group) v1Dir(controller string) string {
 	for _, h := range g.manager.v1 {
 		if h.hasController(controller) {
 			return filepath.Join(h.parent, g.name)
@@ -315,11 +349,11 @@ func (g *cgroupGroup) v1Dir(controller string) string {
 	return ""
 }
 
-// create creates the cgroup and sets its limits. It fails if a limit cannot be set, because a task
+// Create creates the cgroup and sets its limits. It fails if a limit cannot be set, because a task
 // must not run without its limits.
-func (g *cgroupGroup) create(s Spec) error {
+func (g *Group) Create(s Limits) error {
 	if g.manager.unified != "" {
-		if err := ensureDir(g.unifiedDir()); err != nil {
+		if err := ensureDir(g.UnifiedDir()); err != nil {
 			return fmt.Errorf("create cgroup: %w", err)
 		}
 	}
@@ -336,8 +370,8 @@ func (g *cgroupGroup) create(s Spec) error {
 	return nil
 }
 
-// reapplyLimits sets as many limits of an existing cgroup as possible.
-func (g *cgroupGroup) reapplyLimits(s Spec) (err error) {
+// ReapplyLimits sets as many limits of an existing cgroup as possible.
+func (g *Group) ReapplyLimits(s Limits) (err error) {
 	for _, l := range g.limitFiles(s) {
 		err = errors.Join(err, g.writeLimit(l))
 	}
@@ -349,7 +383,7 @@ type limitFile struct {
 	optional    bool // not every kernel has it
 }
 
-func (g *cgroupGroup) writeLimit(l limitFile) error {
+func (g *Group) writeLimit(l limitFile) error {
 	err := g.manager.write(l.path, l.value)
 	if l.optional && errors.Is(err, fs.ErrNotExist) { // for example, without swap accounting
 		return nil
@@ -359,7 +393,7 @@ func (g *cgroupGroup) writeLimit(l limitFile) error {
 
 // limitFiles returns the control files to write for a task's limits. Limits of unavailable
 // controllers are skipped.
-func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
+func (g *Group) limitFiles(s Limits) []limitFile {
 	var all []limitFile
 	add := func(dir, file string, value string) {
 		all = append(all, limitFile{path: filepath.Join(dir, file), value: value})
@@ -379,10 +413,10 @@ func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 		}
 	} else if g.manager.hasController("cpu") {
 		if s.CPUShares > 0 {
-			add(g.unifiedDir(), "cpu.weight", number(1+(shares-2)*9999/262_142))
+			add(g.UnifiedDir(), "cpu.weight", number(1+(shares-2)*9999/262_142))
 		}
 		if s.CPUHardLimit > 0 {
-			add(g.unifiedDir(), "cpu.max", number(quota)+" "+number(period))
+			add(g.UnifiedDir(), "cpu.max", number(quota)+" "+number(period))
 		}
 	}
 	if s.MemoryLimit > 0 { // no swap: a task over its limit is killed instead of slowing down the host
@@ -391,8 +425,8 @@ func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 			add(dir, "memory.memsw.limit_in_bytes", number(s.MemoryLimit)) // memory plus swap
 			all[len(all)-1].optional = true
 		} else if g.manager.hasController("memory") {
-			add(g.unifiedDir(), "memory.max", number(s.MemoryLimit))
-			add(g.unifiedDir(), "memory.swap.max", "0")
+			add(g.UnifiedDir(), "memory.max", number(s.MemoryLimit))
+			add(g.UnifiedDir(), "memory.swap.max", "0")
 			all[len(all)-1].optional = true
 		}
 	}
@@ -401,7 +435,7 @@ func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 			add(dir, "memory.soft_limit_in_bytes", number(s.MemoryLow))
 			all[len(all)-1].optional = true
 		} else if g.manager.hasController("memory") {
-			add(g.unifiedDir(), "memory.low", number(s.MemoryLow)) // effective only up to the ancestors' memory.low, which defaults to 0
+			add(g.UnifiedDir(), "memory.low", number(s.MemoryLow)) // effective only up to the ancestors' memory.low, which defaults to 0
 			all[len(all)-1].optional = true
 		}
 	}
@@ -409,32 +443,19 @@ func (g *cgroupGroup) limitFiles(s Spec) []limitFile {
 		if dir := g.v1Dir("pids"); dir != "" {
 			add(dir, "pids.max", number(s.PidsLimit))
 		} else if g.manager.hasController("pids") {
-			add(g.unifiedDir(), "pids.max", number(s.PidsLimit))
+			add(g.UnifiedDir(), "pids.max", number(s.PidsLimit))
 		}
 	}
 	return all
 }
 
-func (m *cgroupManager) hasController(controller string) bool {
+func (m *Manager) hasController(controller string) bool {
 	return slices.Contains(m.enabled, controller)
 }
 
-// prepareSpawn creates the cgroup with its limits, and makes b fork into it. The caller closes the
-// descriptor, which may be -1, after the fork.
-func (g *cgroupGroup) prepareSpawn(s Spec, b *spawnAttr) (int, error) {
-	if err := g.create(s); err != nil {
-		return -1, err
-	}
-	fd, err := g.setCloneTarget(b.attr.Sys)
-	if err == nil {
-		b.beforeFork, b.afterFork = g.enterThread, g.leaveThread
-	}
-	return fd, err
-}
-
-// enterThread moves the calling thread into the v1 cgroups, so that its children start there.
+// EnterThread moves the calling thread into the v1 cgroups, so that its children start there.
 // Moving a single thread is cheap, because it does not stop the others.
-func (g *cgroupGroup) enterThread() error {
+func (g *Group) EnterThread() error {
 	for _, h := range g.manager.v1 {
 		if err := g.manager.write(filepath.Join(h.parent, g.name, "tasks"), "0"); err != nil {
 			return fmt.Errorf("enter cgroup: %w", err)
@@ -443,20 +464,20 @@ func (g *cgroupGroup) enterThread() error {
 	return nil
 }
 
-// leaveThread moves the calling thread back to the supervisor's cgroups.
-func (g *cgroupGroup) leaveThread() {
+// LeaveThread moves the calling thread back to the supervisor's cgroups.
+func (g *Group) LeaveThread() {
 	for _, h := range g.manager.v1 {
 		g.manager.write(filepath.Join(h.home, "tasks"), "0")
 	}
 }
 
-// setCloneTarget makes attr fork into the v2 cgroup. The caller closes the descriptor after the
+// SetCloneTarget makes attr fork into the v2 cgroup. The caller closes the descriptor after the
 // fork. It is -1 without a unified hierarchy.
-func (g *cgroupGroup) setCloneTarget(attr *syscall.SysProcAttr) (int, error) {
+func (g *Group) SetCloneTarget(attr *syscall.SysProcAttr) (int, error) {
 	if g.manager.unified == "" {
 		return -1, nil
 	}
-	fd, err := unix.Open(g.unifiedDir(), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(g.UnifiedDir(), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, fmt.Errorf("open cgroup: %w", err)
 	}
@@ -512,9 +533,9 @@ func dedupeMounts(mounts []cgroupMount) []cgroupMount {
 	return kept
 }
 
-// ownCgroups parses /proc/PID/cgroup into paths by controller list. The unified hierarchy has the
+// ReadMembership parses /proc/PID/cgroup into paths by controller list. The unified hierarchy has the
 // key "".
-func ownCgroups(path string) (map[string]string, error) {
+func ReadMembership(path string) (map[string]string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("find own cgroups: %w", err)
@@ -535,4 +556,23 @@ func ownPath(own map[string]string, options []string) (string, bool) {
 		}
 	}
 	return "", false
+}
+
+// ContainerMounts returns the cgroup's directories and their mount points in a container.
+func (g *Group) ContainerMounts() []container.Mount {
+	if len(g.manager.v1) == 0 {
+		return []container.Mount{{Source: g.UnifiedDir()}}
+	}
+	var all []container.Mount
+	for _, h := range g.manager.v1 {
+		for _, name := range h.controllers { // also includes other mount options
+			if isUsedV1Controller(name) {
+				all = append(all, container.Mount{Source: filepath.Join(h.parent, g.name), Target: name})
+			}
+		}
+	}
+	if g.manager.cpuset != "" {
+		all = append(all, container.Mount{Source: g.manager.cpuset, Target: "cpuset"})
+	}
+	return all
 }

@@ -1,0 +1,51 @@
+// This file applies resource limits and device permissions to tasks, with cgroups.
+
+package supervise
+
+import (
+	"fmt"
+
+	"github.com/cluster/cluster/agent/supervise/internal/cgroup"
+	"github.com/cluster/cluster/driver/container"
+)
+
+// cgroupLimits returns the task's resource limits.
+func (s Spec) cgroupLimits() cgroup.Limits {
+	return cgroup.Limits{CPUShares: s.CPUShares, CPUHardLimit: s.CPUHardLimit, MemoryLimit: s.MemoryLimit, MemoryLow: s.MemoryLow, PidsLimit: s.PidsLimit}
+}
+
+// inCgroup creates the cgroup with its limits, and makes the process fork into it. The caller
+// closes the descriptor, which may be -1, after the fork.
+func (a *spawnAttr) inCgroup(g *cgroup.Group, limits cgroup.Limits) (int, error) {
+	if err := g.Create(limits); err != nil {
+		return -1, err
+	}
+	fd, err := g.SetCloneTarget(a.attr.Sys)
+	if err == nil {
+		a.beforeFork, a.afterFork = g.EnterThread, g.LeaveThread
+	}
+	return fd, err
+}
+
+// restrictDevices enforces a container's device permissions, regardless of who owns the device
+// files. The filter lasts as long as the cgroup, and also applies to its children.
+func restrictDevices(g *cgroup.Group, box *container.Box) error {
+	if box == nil {
+		return nil
+	}
+	var rules []cgroup.DeviceRule
+	for _, d := range box.Devices {
+		more, err := cgroup.DeviceRules(d)
+		if err != nil {
+			return err
+		}
+		rules = append(rules, more...)
+	}
+	if len(rules) == 0 {
+		return nil
+	}
+	if err := g.DenyDevices(rules); err != nil {
+		return &unrunnableError{fmt.Errorf(`restrict the container's device access: %w: set cgroup_permissions = "rwm" to allow full access`, err)}
+	}
+	return nil
+}
