@@ -50,7 +50,7 @@ func (s *supervisor) startAgent() error {
 		return fmt.Errorf("create connection: %w", err)
 	}
 	defer unix.Close(pair[1])
-	x, err := newSession(s, pair[0], nil)
+	sess, err := newSession(s, pair[0], nil)
 	if err != nil {
 		return err
 	}
@@ -82,11 +82,11 @@ func (s *supervisor) startAgent() error {
 		defer unix.Close(fd)
 	}
 	if err := s.reaper.spawn(b); err != nil {
-		x.conn.Close()
+		sess.conn.Close()
 		return fmt.Errorf("run %q: %w", s.config.Agent[0], err)
 	}
-	s.agent.session, s.agent.started = x, time.Now()
-	x.start(nil)
+	s.agent.session, s.agent.started = sess, time.Now()
+	sess.start(nil)
 	s.log.Info("agent started", "pid", s.agent.pid)
 	return nil
 }

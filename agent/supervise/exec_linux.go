@@ -34,7 +34,7 @@ type execProc struct {
 
 // startExec starts a command in a running task for the session's agent. Its exit is sent once all
 // its processes are gone.
-func (s *supervisor) startExec(x *session, q request) error {
+func (s *supervisor) startExec(sess *session, q request) error {
 	if q.Spec == nil { // see session.serve
 		return errors.New("the supervisor was upgraded in the meantime: run the command again")
 	}
@@ -56,9 +56,9 @@ func (s *supervisor) startExec(x *session, q request) error {
 	}
 	// Until the fork, nothing may kill the task's cgroups, because in v1 the forking thread is in
 	// them. A task that exits in the meantime then also kills the command.
-	of := s.processTree(t)
-	of.forkMu.Lock()
-	defer of.forkMu.Unlock()
+	tree := s.processTree(t)
+	tree.forkMu.Lock()
+	defer tree.forkMu.Unlock()
 	s.mu.Lock()
 	ended := t.rec.Exit != nil
 	pid, view := t.rec.PID, t.rec.Spec.view()
@@ -82,7 +82,7 @@ func (s *supervisor) startExec(x *session, q request) error {
 	if err != nil {
 		return &TaskError{"exec in", spec.ID, err}
 	}
-	e := &execProc{tree: processTree{id: spec.ID, marker: fmt.Sprintf("%s=%s#%d", execEnv, spec.ID, number), forkMu: of.forkMu}}
+	e := &execProc{tree: processTree{id: spec.ID, marker: fmt.Sprintf("%s=%s#%d", execEnv, spec.ID, number), forkMu: tree.forkMu}}
 	b := spawnAttr{
 		path:        path,
 		argv:        append([]string{spec.Command}, spec.Args...),
@@ -93,7 +93,7 @@ func (s *supervisor) startExec(x *session, q request) error {
 			st, _ := readStat(pid)
 			e.tree.pid, e.tree.start = pid, st.start
 		},
-		onExit: func(exit Exit) { s.goTracked(func() { s.onExecExit(x, q.ExecID, e, exit) }) },
+		onExit: func(exit Exit) { s.goTracked(func() { s.onExecExit(sess, q.ExecID, e, exit) }) },
 	}
 	switch {
 	case view.Box != nil:
@@ -102,20 +102,20 @@ func (s *supervisor) startExec(x *session, q request) error {
 	case !view.IsZero():
 		b.setUpNamespaces = func(*spawnAttr) error { return container.Join(pid, needsNoNewPrivs(cred)) }
 	}
-	if of.cgroup != nil {
-		e.cgroup = of.cgroup.Subgroup(execCgroupPrefix + strconv.FormatUint(number, 10))
+	if tree.cgroup != nil {
+		e.cgroup = tree.cgroup.Subgroup(execCgroupPrefix + strconv.FormatUint(number, 10))
 		e.tree.cgroup = e.cgroup
 		fd, err := b.inCgroup(e.cgroup, cgroup.Limits{})
 		if err != nil {
 			return &TaskError{"exec in", spec.ID, err}
 		}
 		defer unix.Close(fd)
-		b.beforeFork = func() error { return errors.Join(of.cgroup.EnterThread(), e.cgroup.EnterThread()) }
-		b.afterFork = of.cgroup.LeaveThread
+		b.beforeFork = func() error { return errors.Join(tree.cgroup.EnterThread(), e.cgroup.EnterThread()) }
+		b.afterFork = tree.cgroup.LeaveThread
 	}
 	s.mu.Lock()
-	gone := x.closed
-	x.execs[q.ExecID] = e
+	gone := sess.closed
+	sess.execs[q.ExecID] = e
 	s.mu.Unlock()
 	if gone {
 		s.removeExecCgroup(e)
@@ -123,7 +123,7 @@ func (s *supervisor) startExec(x *session, q request) error {
 	}
 	if err := s.reaper.spawn(b); err != nil {
 		s.mu.Lock()
-		delete(x.execs, q.ExecID)
+		delete(sess.execs, q.ExecID)
 		s.mu.Unlock()
 		s.removeExecCgroup(e)
 		return &TaskError{"exec in", spec.ID, newExecCheck(spec, cred).explainFailure(path, err)}
@@ -161,7 +161,7 @@ func openExecFiles(paths [3]string, terminal bool, cred *syscall.Credential) ([]
 }
 
 // onExecExit kills the command's remaining processes and reports the exit to the agent.
-func (s *supervisor) onExecExit(x *session, id uint64, e *execProc, exit Exit) {
+func (s *supervisor) onExecExit(sess *session, id uint64, e *execProc, exit Exit) {
 	for s.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 		err := e.tree.kill(ctx)
@@ -174,9 +174,9 @@ func (s *supervisor) onExecExit(x *session, id uint64, e *execProc, exit Exit) {
 	}
 	s.removeExecCgroup(e)
 	s.mu.Lock()
-	delete(x.execs, id)
+	delete(sess.execs, id)
 	s.mu.Unlock()
-	x.send(reply{ExecID: id, Exit: &exit})
+	sess.send(reply{ExecID: id, Exit: &exit})
 }
 
 func (s *supervisor) removeExecCgroup(e *execProc) {
@@ -192,12 +192,12 @@ func (s *supervisor) removeExecCgroup(e *execProc) {
 
 // cancelExec kills a command of the session's agent. For a command that has exited or was lost in a
 // re-exec, it sends an exit again, because the agent is waiting for one.
-func (s *supervisor) cancelExec(x *session, id uint64) error {
+func (s *supervisor) cancelExec(sess *session, id uint64) error {
 	s.mu.Lock()
-	e := x.execs[id]
+	e := sess.execs[id]
 	s.mu.Unlock()
 	if e == nil {
-		x.send(reply{ExecID: id, Exit: &Exit{Unknown: true}})
+		sess.send(reply{ExecID: id, Exit: &Exit{Unknown: true}})
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
@@ -206,16 +206,16 @@ func (s *supervisor) cancelExec(x *session, id uint64) error {
 }
 
 // cancelAllExecs kills all commands of an agent that has disconnected.
-func (s *supervisor) cancelAllExecs(x *session) {
+func (s *supervisor) cancelAllExecs(sess *session) {
 	s.mu.Lock()
-	x.closed = true
+	sess.closed = true
 	var all []uint64
-	for id := range x.execs {
+	for id := range sess.execs {
 		all = append(all, id)
 	}
 	s.mu.Unlock()
 	for _, id := range all {
-		if err := s.cancelExec(x, id); err != nil {
+		if err := s.cancelExec(sess, id); err != nil {
 			s.log.Warn("exec command is still running after its agent exited", "err", err)
 		}
 	}
@@ -225,17 +225,17 @@ func (s *supervisor) cancelAllExecs(x *session) {
 // caller waits for them. Without cgroups they cannot be told from the task's processes, and end
 // with the task.
 func (s *supervisor) killStaleExecs(t *task) {
-	of := s.processTree(t)
-	if of.cgroup == nil {
+	tree := s.processTree(t)
+	if tree.cgroup == nil {
 		return
 	}
-	dirs, _ := filepath.Glob(filepath.Join(of.cgroup.ProcsDir(), execCgroupPrefix+"*"))
+	dirs, _ := filepath.Glob(filepath.Join(tree.cgroup.ProcsDir(), execCgroupPrefix+"*"))
 	for _, dir := range dirs {
-		e := execProc{cgroup: of.cgroup.Subgroup(filepath.Base(dir))}
-		e.tree = processTree{id: of.id, cgroup: e.cgroup}
+		e := execProc{cgroup: tree.cgroup.Subgroup(filepath.Base(dir))}
+		e.tree = processTree{id: tree.id, cgroup: e.cgroup}
 		ctx, cancel := context.WithTimeout(s.ctx, killTimeout)
 		if err := e.tree.kill(ctx); err != nil {
-			s.log.Warn("cannot stop an exec command that a previous agent started", "task", of.id, "err", err)
+			s.log.Warn("cannot stop an exec command that a previous agent started", "task", tree.id, "err", err)
 		}
 		cancel()
 		s.removeExecCgroup(&e)

@@ -113,15 +113,15 @@ func TestReexecBeforeExecStarts(t *testing.T) {
 	}
 	open := func(fd int) *session {
 		s := &supervisor{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-		x, err := newSession(s, fd, nil)
+		sess, err := newSession(s, fd, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() {
-			x.conn.Close()
+			sess.conn.Close()
 			s.group.Wait()
 		})
-		return x
+		return sess
 	}
 	old, next, agent := open(pair[0]), open(replay), open(pair[1])
 	old.s.reexecMu.Lock()

@@ -1,3 +1,5 @@
+// This file contains the code of the descriptor holder process.
+
 package supervise
 
 import (

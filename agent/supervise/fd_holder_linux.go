@@ -1,3 +1,6 @@
+// This file manages the descriptor holder, which keeps task pipes open when the supervisor is
+// killed.
+
 package supervise
 
 import (

@@ -1,3 +1,5 @@
+// This file implements the client side of fencing (stop_on_client_after).
+
 package supervise
 
 import (

@@ -1,3 +1,5 @@
+// This file passes listening sockets from one agent process to the next.
+
 package supervise
 
 import (

@@ -119,10 +119,10 @@ func interruptedExit() Exit {
 
 // findMainProcess returns a pidfd of the tree's main process, which the previous supervisor forked,
 // or -1 if the holder has none.
-func (r recoveredFDs) findMainProcess(of processTree) int {
+func (r recoveredFDs) findMainProcess(tree processTree) int {
 	for inode := range r.pidfds {
 		fd := r.takePidfd(inode)
-		if fd >= 0 && of.owns(fd) {
+		if fd >= 0 && tree.owns(fd) {
 			return fd
 		}
 		if fd >= 0 {

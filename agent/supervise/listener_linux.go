@@ -44,11 +44,11 @@ func (s *supervisor) listen() error {
 				s.sleep(time.Second)
 				continue
 			}
-			x := &session{s: s, conn: conn, in: frameReader{from: conn}, pending: map[uint64][]byte{}, execs: map[uint64]*execProc{}}
-			x.start(nil)
+			sess := &session{s: s, conn: conn, in: frameReader{from: conn}, pending: map[uint64][]byte{}, execs: map[uint64]*execProc{}}
+			sess.start(nil)
 			s.goTracked(func() { // close the connection when the supervisor exits
 				select {
-				case <-x.idle:
+				case <-sess.idle:
 				case <-s.ctx.Done():
 					conn.Close()
 				}

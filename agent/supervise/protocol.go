@@ -110,8 +110,8 @@ func toWireError(err error) *wireError {
 		return nil
 	}
 	w := &wireError{Code: codeOf(err), Text: err.Error()}
-	if of, ok := err.(*TaskError); ok {
-		w.Of = &taskErrorParts{of.Verb, of.ID, of.Err.Error()}
+	if taskErr, ok := err.(*TaskError); ok {
+		w.Of = &taskErrorParts{taskErr.Verb, taskErr.ID, taskErr.Err.Error()}
 	}
 	return w
 }

@@ -1,3 +1,5 @@
+// This file keeps the tasks' own /etc/hosts and /etc/resolv.conf mounted.
+
 package supervise
 
 import (

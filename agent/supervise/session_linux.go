@@ -59,14 +59,14 @@ func newSession(s *supervisor, fd int, rest []byte) (*session, error) {
 }
 
 // start starts serving. replay holds the unanswered requests from before a re-exec.
-func (x *session) start(replay [][]byte) {
-	x.idle = make(chan struct{})
-	x.s.goTracked(func() { x.serve(replay) })
+func (sess *session) start(replay [][]byte) {
+	sess.idle = make(chan struct{})
+	sess.s.goTracked(func() { sess.serve(replay) })
 }
 
 // serve reads and handles requests until the connection closes or suspend is called.
-func (x *session) serve(replay [][]byte) {
-	defer close(x.idle)
+func (sess *session) serve(replay [][]byte) {
+	defer close(sess.idle)
 	slots := make(chan struct{}, maxConcurrentRequests)
 	handle := func(body []byte) error {
 		var q request
@@ -76,28 +76,28 @@ func (x *session) serve(replay [][]byte) {
 		if q.Verb == verbExec { // never replay an exec command: without its spec, the replay fails
 			body, _ = json.Marshal(request{ID: q.ID, Verb: q.Verb})
 		}
-		x.writeMu.Lock()
-		x.pending[q.ID] = body
-		x.writeMu.Unlock()
+		sess.writeMu.Lock()
+		sess.pending[q.ID] = body
+		sess.writeMu.Unlock()
 		slots <- struct{}{}
-		x.s.goTracked(func() {
-			r := x.handle(q)
+		sess.s.goTracked(func() {
+			r := sess.handle(q)
 			r.ID = q.ID
 			<-slots
-			x.send(r)
+			sess.send(r)
 			if q.Verb == verbHello {
-				x.s.attach(x)
+				sess.s.attach(sess)
 			}
 		})
 		return nil
 	}
 	for _, body := range replay {
 		if err := handle(body); err != nil {
-			x.s.log.Error("lost a request that was received before the supervisor's upgrade", "err", err)
+			sess.s.log.Error("lost a request that was received before the supervisor's upgrade", "err", err)
 		}
 	}
 	for {
-		body, err := x.in.next()
+		body, err := sess.in.next()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return // suspended
 		}
@@ -105,17 +105,17 @@ func (x *session) serve(replay [][]byte) {
 			err = handle(body)
 		}
 		if err != nil {
-			x.s.log.Debug("connection to agent closed", "err", err)
-			x.conn.Close()
-			x.s.cancelAllExecs(x)
+			sess.s.log.Debug("connection to agent closed", "err", err)
+			sess.conn.Close()
+			sess.s.cancelAllExecs(sess)
 			return
 		}
 	}
 }
 
-func (x *session) handle(q request) (r reply) {
+func (sess *session) handle(q request) (r reply) {
 	var err error
-	switch s := x.s; q.Verb {
+	switch s := sess.s; q.Verb {
 	case verbHello:
 		r.Hello = &hello{Dir: s.config.Dir, PID: os.Getpid(), Mode: s.mode, Mounts: true, Networks: true, Boxes: true, Guards: true, Holds: !s.config.Standing}
 	case verbReady:
@@ -143,9 +143,9 @@ func (x *session) handle(q request) (r reply) {
 		st, err = s.stats(q.Task)
 		r.Stats = &st
 	case verbExec:
-		err = s.startExec(x, q)
+		err = s.startExec(sess, q)
 	case verbCancelExec:
-		err = s.cancelExec(x, q.ExecID)
+		err = s.cancelExec(sess, q.ExecID)
 	case verbFence:
 		if q.Guard == nil {
 			err = errors.New("fence allocations: the request has no allocations")
@@ -167,40 +167,40 @@ func (x *session) handle(q request) (r reply) {
 
 // send writes one message. An agent that does not read in time is disconnected, which makes it
 // exit.
-func (x *session) send(r reply) {
+func (sess *session) send(r reply) {
 	frame, err := encodeFrame(r)
 	if err != nil {
-		x.s.log.Error("respond to agent", "err", err)
-		x.conn.Close()
+		sess.s.log.Error("respond to agent", "err", err)
+		sess.conn.Close()
 		return
 	}
-	x.writeMu.Lock()
-	defer x.writeMu.Unlock()
-	x.conn.SetWriteDeadline(time.Now().Add(sendTimeout))
-	if _, err := x.conn.Write(frame); err != nil {
-		x.conn.Close()
+	sess.writeMu.Lock()
+	defer sess.writeMu.Unlock()
+	sess.conn.SetWriteDeadline(time.Now().Add(sendTimeout))
+	if _, err := sess.conn.Write(frame); err != nil {
+		sess.conn.Close()
 	}
 	if r.ID != 0 {
-		delete(x.pending, r.ID)
+		delete(sess.pending, r.ID)
 	}
 }
 
 // suspend stops reading, possibly in the middle of a frame. Reading continues with resume or after
 // a re-exec.
-func (x *session) suspend() {
-	x.conn.SetReadDeadline(time.Unix(1, 0))
-	<-x.idle
+func (sess *session) suspend() {
+	sess.conn.SetReadDeadline(time.Unix(1, 0))
+	<-sess.idle
 }
 
-func (x *session) resume() {
-	x.conn.SetReadDeadline(time.Time{})
-	x.start(nil)
+func (sess *session) resume() {
+	sess.conn.SetReadDeadline(time.Time{})
+	sess.start(nil)
 }
 
 // attach makes the session the receiver of exits, and sends those that have not been forgotten.
-func (s *supervisor) attach(x *session) {
+func (s *supervisor) attach(sess *session) {
 	s.mu.Lock()
-	s.session = x
+	s.session = sess
 	var ended []Status
 	for _, t := range s.tasks {
 		if t.rec.Final {
@@ -209,7 +209,7 @@ func (s *supervisor) attach(x *session) {
 	}
 	s.mu.Unlock()
 	for i := range ended {
-		x.send(reply{Status: &ended[i]})
+		sess.send(reply{Status: &ended[i]})
 	}
 }
 

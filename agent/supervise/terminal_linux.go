@@ -1,3 +1,5 @@
+// This file creates pseudo-terminals for containers and exec commands.
+
 package supervise
 
 import (

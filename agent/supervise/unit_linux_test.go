@@ -77,9 +77,9 @@ func TestWireErrorRoundTrip(t *testing.T) {
 	if err := json.Unmarshal(b, got); err != nil {
 		t.Fatal(err)
 	}
-	of, ok := errors.AsType[*TaskError](got.toError())
-	if !ok || of.Error() != got.Text || of.Err.Error() != "its program: the command cannot be executed" || !errors.Is(of, ErrUnrunnable) || got.Text != `start task "x/web/1": its program: the command cannot be executed` {
-		t.Errorf("it arrived as %#v", of)
+	tree, ok := errors.AsType[*TaskError](got.toError())
+	if !ok || tree.Error() != got.Text || tree.Err.Error() != "its program: the command cannot be executed" || !errors.Is(tree, ErrUnrunnable) || got.Text != `start task "x/web/1": its program: the command cannot be executed` {
+		t.Errorf("it arrived as %#v", tree)
 	}
 }
 

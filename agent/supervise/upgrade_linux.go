@@ -184,22 +184,22 @@ func (s *supervisor) upgrade(check error) {
 		return
 	}
 	s.log.Info("upgrading", "executable", s.config.Executable)
-	x := s.agent.session
-	if x != nil {
-		x.suspend()
+	sess := s.agent.session
+	if sess != nil {
+		sess.suspend()
 	}
 	s.reexecMu.Lock()
 	resume := s.pump.Pause()
-	if x != nil {
-		x.writeMu.Lock()
+	if sess != nil {
+		sess.writeMu.Lock()
 	}
 	err := s.fence.save()
 	if err == nil {
 		err = s.reexec(s.collectReexecState())
 	}
-	if x != nil {
-		x.writeMu.Unlock()
-		x.resume()
+	if sess != nil {
+		sess.writeMu.Unlock()
+		sess.resume()
 	}
 	resume()
 	s.reexecMu.Unlock()
@@ -314,15 +314,15 @@ func (s *supervisor) adoptAgent(b *reexecState) error {
 	if b.Agent.PID == 0 {
 		return nil
 	}
-	x, err := newSession(s, b.Agent.Socket, b.Agent.Rest)
+	sess, err := newSession(s, b.Agent.Socket, b.Agent.Rest)
 	if err != nil {
 		return err
 	}
 	s.agent.pid, s.agent.pidfd = b.Agent.PID, b.Agent.PIDFD
-	s.agent.session, s.agent.started = x, b.Agent.Started
+	s.agent.session, s.agent.started = sess, b.Agent.Started
 	s.reaper.adopt(b.Agent.PID, func(e Exit) { s.agentExits <- e })
-	x.start(b.Agent.Pending)
-	s.attach(x) // exits that were in flight may have been lost
+	sess.start(b.Agent.Pending)
+	s.attach(sess) // exits that were in flight may have been lost
 	if err := s.holdSockets(holdRequest{b.Agent.PID, b.Held}); err != nil {
 		s.log.Debug("the next agent will reopen its sockets", "err", err)
 	}

@@ -1,3 +1,5 @@
+// This file resolves a task's user and command, and creates its output pipes.
+
 package supervise
 
 import (

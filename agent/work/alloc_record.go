@@ -235,8 +235,8 @@ func (r allocRecord) withSetupBlocked(reason string, now int64) allocRecord {
 	details := cluster.EventDetails{Message: reason}
 	return r.editTasks(func(_ int, t *taskRecord) {
 		n := len(t.Events)
-		reported := n > 0 && t.Events[n-1].Details != nil && *t.Events[n-1].Details == details
-		if t.State == cluster.TaskPending && !reported {
+		isRepeat := n > 0 && t.Events[n-1].Details != nil && *t.Events[n-1].Details == details
+		if t.State == cluster.TaskPending && !isRepeat {
 			t.addEvent(now, cluster.EventSetupFailure, &details)
 		}
 	})

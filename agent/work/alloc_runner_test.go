@@ -309,8 +309,8 @@ func TestUserRestartIsImmediateAndNotCounted(t *testing.T) {
 			t.Errorf("web: %s", eventTypes(web))
 		}
 		n.stop()
-		retry := w.start(0) // the next agent does not repeat the restart
-		defer retry.stop()
+		next := w.start(0) // the next agent does not repeat the restart
+		defer next.stop()
 		sleep(time.Second)
 		if web := taskState(t, w.alloc(a.ID), "web"); web.Restarts != 3 || len(w.started()) != 8 {
 			t.Errorf("restarts %d, starts %v", web.Restarts, w.started())

@@ -96,14 +96,14 @@ func TestStickyDiskIsReused(t *testing.T) {
 func TestDiskMigratesFromOtherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
-		exists := t.TempDir()
-		writeTestFile(t, exists+"/alloc/data/db", strings.Repeat("data", 10000))
-		writeTestFile(t, exists+"/web/local/state", "state")
-		if err := os.Symlink("/etc", exists+"/web/local/etc"); err != nil {
+		source := t.TempDir()
+		writeTestFile(t, source+"/alloc/data/db", strings.Repeat("data", 10000))
+		writeTestFile(t, source+"/web/local/state", "state")
+		if err := os.Symlink("/etc", source+"/web/local/etc"); err != nil {
 			t.Fatal(err)
 		}
 		var whole bytes.Buffer
-		if err := allocfs.Pack(&whole, exists, []string{"alloc/data", "web/local"}); err != nil {
+		if err := allocfs.Pack(&whole, source, []string{"alloc/data", "web/local"}); err != nil {
 			t.Fatal(err)
 		}
 		req := 0
@@ -176,11 +176,11 @@ func TestEmptyDiskIsReported(t *testing.T) {
 			next := w.putAlloc(stickyReplacement(2, before, c.migrate, "web"), nil)
 			sleep(time.Minute)
 			got := w.alloc(next.ID)
-			lastMessage := false
+			reported := false
 			for _, e := range taskState(t, got, "web").Events {
-				lastMessage = lastMessage || e.Details != nil && e.Details.Message == c.want
+				reported = reported || e.Details != nil && e.Details.Message == c.want
 			}
-			if got.ClientStatus != cluster.ClientRunning || !lastMessage {
+			if got.ClientStatus != cluster.ClientRunning || !reported {
 				t.Errorf("it is %v: %+v; want %s", got.ClientStatus, taskState(t, got, "web").Events, c.want)
 			}
 		})

@@ -36,7 +36,7 @@ func (s *taskSetup) verbatim(given cluster.Given) map[string][]int {
 	return offsets
 }
 
-// withMarkedMeta returns the allocation with the metadata marked that its job was dispatched with.
+// withMarkedMeta returns the allocation with its dispatch metadata marked as data.
 func withMarkedMeta(a *cluster.Allocation) *cluster.Allocation {
 	if !a.Job.Dispatched || a.Job.ParameterizedJob == nil {
 		return a

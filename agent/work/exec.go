@@ -105,10 +105,10 @@ func (r *allocRunner) cachedValues(ctx context.Context, rec *allocRecord, i int)
 	if !spec.Informed() {
 		return cluster.Given{}
 	}
-	reader := r.node.deps.Subscribe(r.id, spec.Name)
-	defer reader.Close()
-	reader.Seed(cachedLookups(r.node.allocDir(r.id), spec.Name))
-	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).render(ctx, reader.Snapshot())
+	sub := r.node.deps.Subscribe(r.id, spec.Name)
+	defer sub.Close()
+	sub.Seed(cachedLookups(r.node.allocDir(r.id), spec.Name))
+	k, err := r.node.newRenderer(rec.Alloc, spec, r.driver(spec)).render(ctx, sub.Snapshot())
 	if err != nil || len(k.missing) > 0 {
 		r.log.Debug("exec command runs without part of the task's environment", "task", spec.Name, "err", err)
 	}

@@ -252,10 +252,10 @@ func readJSON(r *http.Request, into any) error {
 func (n *Node) fileTree(run *allocRunner) allocfs.Tree { return allocfs.Tree(n.allocDir(run.id)) }
 
 // requestPath returns the path parameter, which is required if the default otherwise is "".
-func (n *Node) requestPath(run *allocRunner, q url.Values, otherwise string) (string, error) {
+func (n *Node) requestPath(run *allocRunner, q url.Values, fallback string) (string, error) {
 	name := q.Get("path")
 	if name == "" {
-		name = otherwise
+		name = fallback
 	}
 	if name == "" {
 		return "", cluster.Errorf(cluster.CodeInvalid, "parameter path is required")

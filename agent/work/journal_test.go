@@ -130,8 +130,8 @@ func TestFullDiskBlocksStarts(t *testing.T) {
 		if len(w.started()) != 0 || eventTypes(web) != "Received, Setup Failure" || web.Failed {
 			t.Fatalf("starts %v, %s", w.started(), eventTypes(web))
 		}
-		if lastMessage := web.Events[1].DisplayMessage(); lastMessage != impediment+": the task starts once the journal is writable" {
-			t.Errorf("the task's diary says %q", lastMessage)
+		if message := web.Events[1].DisplayMessage(); message != impediment+": the task starts once the journal is writable" {
+			t.Errorf("the task's diary says %q", message)
 		}
 		if all := w.registrations(); all[len(all)-1].Impediment != impediment {
 			t.Errorf("the node says %q", all[len(all)-1].Impediment)

@@ -326,7 +326,7 @@ func validateNetworkNames(hostname string, dns *cluster.DNSConfig, scope cluster
 
 // renderResolvConf returns the content of resolv.conf from the job's dns block. If that names no
 // server, the node's resolvers are used.
-func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, otherwise func() []netip.Addr) string {
+func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, fallback func() []netip.Addr) string {
 	var text strings.Builder
 	if dns == nil {
 		dns = new(cluster.DNSConfig)
@@ -334,8 +334,8 @@ func renderResolvConf(dns *cluster.DNSConfig, scope cluster.Scope, otherwise fun
 	for _, server := range dns.Servers {
 		fmt.Fprintf(&text, "nameserver %s\n", scope.Interpolate(server))
 	}
-	if len(dns.Servers) == 0 && otherwise != nil {
-		for _, server := range otherwise() {
+	if len(dns.Servers) == 0 && fallback != nil {
+		for _, server := range fallback() {
 			fmt.Fprintf(&text, "nameserver %s\n", server)
 		}
 	}

@@ -1,3 +1,5 @@
+// This file computes the shutdown delay between deregistering a task's services and stopping it.
+
 package work
 
 import (

@@ -99,7 +99,7 @@ func TestTaskWaitsForReferencedItem(t *testing.T) {
 			task.Secrets = []cluster.Secret{{Name: "db", Provider: "nomad", Path: "shop/db"}}
 			task.Env = map[string]string{"PASSWORD": "${secret.db.password}"}
 		}, "web"), nil)
-		lastMessage := func(want string) {
+		wantLastMessage := func(want string) {
 			t.Helper()
 			events := w.alloc(a.ID).TaskStates[0].Events
 			if last := events[len(events)-1].Details.Message; !strings.Contains(last, want) {
@@ -110,7 +110,7 @@ func TestTaskWaitsForReferencedItem(t *testing.T) {
 		if len(w.started()) != 0 {
 			t.Errorf("%v began without its password", w.started())
 		}
-		lastMessage(`variable "shop/db" has no item "password": cluster var put -merge shop/db password=VALUE`)
+		wantLastMessage(`variable "shop/db" has no item "password": cluster var put -merge shop/db password=VALUE`)
 		w.store(variableLookup("shop/db", map[string]string{"user": "ann", "password": "x"}))
 		sleep(time.Second)
 		if len(w.started()) != 1 {
@@ -121,7 +121,7 @@ func TestTaskWaitsForReferencedItem(t *testing.T) {
 		if len(w.started()) != 1 {
 			t.Errorf("after the password was taken away there are %v", w.started())
 		}
-		lastMessage("the task keeps its current files")
+		wantLastMessage("the task keeps its current files")
 		w.finish(n, a)
 	})
 }
@@ -288,14 +288,14 @@ func TestFailedTemplateWriteIsRetried(t *testing.T) {
 		}
 		w.store(variableLookup("tls", map[string]string{"cert": "new"}))
 		sleep(time.Minute)
-		lastMessage := 0
+		matches := 0
 		for _, e := range w.alloc(a.ID).TaskStates[0].Events {
 			if strings.Contains(e.DisplayMessage(), "keeps its current files: write template local/tls/cert: ") {
-				lastMessage++
+				matches++
 			}
 		}
-		if lastMessage != 1 || len(w.sentSignals()) != 0 {
-			t.Errorf("while it cannot be written its task is told of it by %v, and the diary %d times", w.sentSignals(), lastMessage)
+		if matches != 1 || len(w.sentSignals()) != 0 {
+			t.Errorf("while it cannot be written its task is told of it by %v, and the diary %d times", w.sentSignals(), matches)
 		}
 		if err := errors.Join(os.Remove(dir), os.Rename(dir+".away", dir)); err != nil {
 			t.Fatal(err)

@@ -26,9 +26,9 @@ func (n *Node) newRenderer(a *cluster.Allocation, spec *cluster.Task, d driver.D
 // renderAndWrite renders and writes the task's secrets and tokens and, if templates is set, its
 // templates. It waits for missing data, and reports that through notice.
 func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *cluster.Task, d driver.Driver, templates bool, notice func(string)) (renderResult, error) {
-	reader := n.deps.Subscribe(a.ID, spec.Name)
-	defer reader.Close()
-	reader.Seed(cachedLookups(n.allocDir(a.ID), spec.Name))
+	sub := n.deps.Subscribe(a.ID, spec.Name)
+	defer sub.Close()
+	sub.Seed(cachedLookups(n.allocDir(a.ID), spec.Name))
 	s := n.newRenderer(a, spec, d)
 	s.skipTemplates = !templates
 	waited := false
@@ -36,14 +36,14 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 	offline := false // no server answered within serverWait
 	defer n.offline.clear(a.ID, spec.Name)
 	for {
-		updates := reader.Updates()
-		k, err := s.render(ctx, reader.Snapshot())
+		updates := sub.Updates()
+		k, err := s.render(ctx, sub.Snapshot())
 		if err != nil {
 			return k, err
 		}
-		reader.SetLookups(k.lookups)
+		sub.SetLookups(k.lookups)
 		if len(k.missing) == 0 {
-			if offline && !reader.IsCurrent() {
+			if offline && !sub.IsCurrent() {
 				n.log.Info("no server is reachable; starting the task with cached template values", "alloc", a.ID.String(), "job", a.JobID(), "task", spec.Name)
 			}
 			if err := k.write(s.dirs, func(*renderedFile) bool { return true }); err != nil {
@@ -60,7 +60,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 			}
 			return k, nil
 		}
-		if refused := reader.RefusalReason(); refused != "" {
+		if refused := sub.RefusalReason(); refused != "" {
 			return k, fmt.Errorf("render the task's files: the servers refused: %s", refused)
 		}
 		switch {
@@ -80,7 +80,7 @@ func (n *Node) renderAndWrite(ctx context.Context, a *cluster.Allocation, spec *
 		case <-updates:
 		case <-serverDeadline:
 			offline = true
-			reader.Seed(offlineLookups(s.dirs, spec.Name))
+			sub.Seed(offlineLookups(s.dirs, spec.Name))
 		case <-ctx.Done():
 			return k, context.Cause(ctx)
 		}
@@ -135,32 +135,32 @@ type templateWatcher struct {
 // watchTemplates rewrites the task's files when their data changes, and applies change_mode. It
 // returns the reason when the task must restart, or "" when ctx is done. given is what the task
 // started with, or nil if a previous agent started it.
-func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int, given *renderResult) (restart string) {
+func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int, current *renderResult) (restart string) {
 	name := rec.Tasks[i].Name
-	reader := r.node.deps.Subscribe(r.id, name)
-	defer reader.Close()
-	if given == nil {
-		reader.Seed(cachedLookups(r.node.allocDir(r.id), name))
+	sub := r.node.deps.Subscribe(r.id, name)
+	defer sub.Close()
+	if current == nil {
+		sub.Seed(cachedLookups(r.node.allocDir(r.id), name))
 	}
 	s := r.node.newRenderer(rec.Alloc, rec.spec(i), r.driver(rec.spec(i)))
-	if given != nil {
-		r.runChangeScripts(ctx, rec, i, given, firstRenderScripts(given))
+	if current != nil {
+		r.runChangeScripts(ctx, rec, i, current, firstRenderScripts(current))
 	}
 	lastMessage := ""
 	for ctx.Err() == nil {
-		updates := reader.Updates()
-		next, err := s.render(ctx, reader.Snapshot())
-		reader.SetLookups(next.lookups)
-		reason := rejectReason(given, &next, err)
+		updates := sub.Updates()
+		next, err := s.render(ctx, sub.Snapshot())
+		sub.SetLookups(next.lookups)
+		reason := rejectReason(current, &next, err)
 		complete := reason == "" && !next.pending
 		var retry <-chan time.Time
-		var fresh []*renderedFile
-		if complete && given != nil && len(given.changedFiles(&next)) > 0 {
-			if next, complete = awaitQuiescence(ctx, s, reader, given, next); !complete {
+		var changedFiles []*renderedFile
+		if complete && current != nil && len(current.changedFiles(&next)) > 0 {
+			if next, complete = awaitQuiescence(ctx, s, sub, current, next); !complete {
 				continue
 			}
-			fresh = given.changedFiles(&next)
-			if err := next.write(s.dirs, func(f *renderedFile) bool { return slices.Contains(fresh, f) }); err != nil { // the disk may have space again soon
+			changedFiles = current.changedFiles(&next)
+			if err := next.write(s.dirs, func(f *renderedFile) bool { return slices.Contains(changedFiles, f) }); err != nil { // the disk may have space again soon
 				reason, complete, retry = err.Error(), false, time.After(10*time.Second)
 			}
 		}
@@ -170,14 +170,14 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 		}
 		lastMessage = reason
 		if complete {
-			given = &next
-			mustRestart := len(fresh) > 0 && r.applyChangeMode(ctx, rec, i, given, fresh)
+			current = &next
+			mustRestart := len(changedFiles) > 0 && r.applyChangeMode(ctx, rec, i, current, changedFiles)
 			if r.loopCtx.Err() != nil { // the next agent detects the change from the cache, and applies it
 				return ""
 			}
-			kept := given
+			kept := current
 			if mustRestart || ctx.Err() != nil { // the restart may come long after the change: use the newest data if it is complete
-				if later, err := s.render(r.loopCtx, reader.Snapshot()); rejectReason(given, &later, err) == "" {
+				if later, err := s.render(r.loopCtx, sub.Snapshot()); rejectReason(current, &later, err) == "" {
 					kept = &later
 				}
 			}
@@ -185,7 +185,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 				r.log.Debug("cannot cache the task's template values", "task", name, "err", err)
 			}
 			if mustRestart { // always use the restart slot, because other allocations wait for it
-				return describeChanges(fresh)
+				return describeChanges(changedFiles)
 			}
 		}
 		var due <-chan time.Time
@@ -195,7 +195,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 		select {
 		case <-updates:
 		case <-due:
-			reader.Refresh()
+			sub.Refresh()
 		case <-retry:
 		case <-ctx.Done():
 		}
@@ -205,7 +205,7 @@ func (r *allocRunner) watchTemplates(ctx context.Context, rec allocRecord, i int
 
 // rejectReason returns why a running task keeps its current files: rendering failed, or the new
 // result lacks data that the current one has. It returns "" if there is no objection.
-func rejectReason(given, next *renderResult, err error) string {
+func rejectReason(current, next *renderResult, err error) string {
 	switch {
 	case err != nil:
 		return err.Error()
@@ -213,10 +213,10 @@ func rejectReason(given, next *renderResult, err error) string {
 		return ""
 	case len(next.missing) > 0:
 		return strings.Join(next.missing, "; ")
-	case given == nil:
+	case current == nil:
 		return ""
 	}
-	if lost := given.newGaps(next); len(lost) > 0 {
+	if lost := current.newGaps(next); len(lost) > 0 {
 		return strings.Join(lost, ", ") + " any more; to continue without it, replace the allocation with `cluster alloc stop`"
 	}
 	return ""
@@ -224,24 +224,24 @@ func rejectReason(given, next *renderResult, err error) string {
 
 // awaitQuiescence implements the templates' wait block: it waits until the data has stopped
 // changing, and returns the newest result. It reports false if that is incomplete or ctx is done.
-func awaitQuiescence(ctx context.Context, s *renderer, reader *depwatch.Subscription, given *renderResult, next renderResult) (renderResult, bool) {
+func awaitQuiescence(ctx context.Context, s *renderer, sub *depwatch.Subscription, current *renderResult, next renderResult) (renderResult, bool) {
 	var minWait, maxWait time.Duration
-	for _, f := range given.changedFiles(&next) {
+	for _, f := range current.changedFiles(&next) {
 		if w := f.onChange.wait; w != nil {
 			minWait, maxWait = max(minWait, w.Min), max(maxWait, w.Max)
 		}
 	}
 	until := time.Now().Add(maxWait)
 	for minWait > 0 {
-		updates := reader.Updates()
+		updates := sub.Updates()
 		pause := time.NewTimer(min(minWait, max(time.Until(until), 0)))
 		select {
 		case <-pause.C:
 			minWait = 0
 		case <-updates:
 			pause.Stop()
-			later, err := s.render(ctx, reader.Snapshot())
-			if later.pending || rejectReason(given, &later, err) != "" {
+			later, err := s.render(ctx, sub.Snapshot())
+			if later.pending || rejectReason(current, &later, err) != "" {
 				return next, false
 			}
 			next = later

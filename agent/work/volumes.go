@@ -158,8 +158,8 @@ func (r allocRecord) withWaitingEvent(what string, now int64) allocRecord {
 	details := cluster.EventDetails{Message: what}
 	return r.editTasks(func(_ int, t *taskRecord) {
 		n := len(t.Events)
-		reported := n > 0 && t.Events[n-1].Details != nil && *t.Events[n-1].Details == details
-		if t.State == cluster.TaskPending && !reported {
+		isRepeat := n > 0 && t.Events[n-1].Details != nil && *t.Events[n-1].Details == details
+		if t.State == cluster.TaskPending && !isRepeat {
 			t.addEvent(now, cluster.EventDriver, &details)
 		}
 	})

@@ -172,10 +172,10 @@ type frozenTask struct{ Driver, ID string }
 // freeze freezes the tasks that use the volume, and keeps others from starting with it. The caller
 // must call thaw, even after an error.
 func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func() error, err error) {
-	nothing := func() error { return nil }
+	noop := func() error { return nil }
 	release, err := m.store.Hold(v.ID, "it is being copied")
 	if err != nil {
-		return nothing, err
+		return noop, err
 	}
 	var all []frozenTask
 	for _, r := range m.volumeUsers(v) {
@@ -187,7 +187,7 @@ func (m *volumeManager) freeze(ctx context.Context, v cluster.Volume) (thaw func
 				all = append(all, frozenTask{rec.spec(i).Driver, taskID(r.id, t.Name, t.Attempt)})
 			case t.Stage == stageStarting && !t.PrepareOnly: // it may already have the volume, and could write at any moment
 				release()
-				return nothing, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: try again once it is running", v.Name, t.Name, r.id.Short())
+				return noop, cluster.Errorf(cluster.CodeUnavailable, "copy volume %q: task %q of allocation %s is starting: try again once it is running", v.Name, t.Name, r.id.Short())
 			}
 		}
 	}

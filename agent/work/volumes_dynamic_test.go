@@ -51,8 +51,8 @@ func TestDynamicVolumeLifecycle(t *testing.T) {
 		id := cluster.ID{7}
 		path := "/v1/client/volume/" + id.String()
 		made := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"})
-		if retry := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"}); retry.HostPath != made.HostPath {
-			t.Errorf("made again: %+v", retry)
+		if repeated := n.makeVolume(cluster.Volume{ID: id, Namespace: "default", Name: "data"}); repeated.HostPath != made.HostPath {
+			t.Errorf("made again: %+v", repeated)
 		}
 		n.makeVolume(cluster.Volume{ID: cluster.ID{8}, Namespace: "other", Name: "data"})
 		own := w.putAlloc(testAlloc(1, "service", dataJob, "a"), func(*cluster.Allocation) {})

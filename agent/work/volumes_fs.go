@@ -1,3 +1,5 @@
+// This file handles file API requests for paths inside a volume mount.
+
 package work
 
 import (

@@ -14,8 +14,8 @@ import (
 func TestVolumePathErrorNamesLocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
-		exists := t.TempDir()
-		n := w.start(0, func(c *Config) { c.Volumes = []cluster.HostVolume{{Name: "data", Path: exists}} })
+		dir := t.TempDir()
+		n := w.start(0, func(c *Config) { c.Volumes = []cluster.HostVolume{{Name: "data", Path: dir}} })
 		defer n.stop()
 		a := testAlloc(1, "service", dataJob, "web")
 		w.putAlloc(a, func(*cluster.Allocation) {})
@@ -23,7 +23,7 @@ func TestVolumePathErrorNamesLocation(t *testing.T) {
 		for path, code := range map[string]int{"web/local": 200, "web/local/data": 400, "/web/local/data/log": 400, "web/local/database": 404} {
 			resp := httptest.NewRecorder()
 			n.node.Handler().ServeHTTP(resp, httptest.NewRequest("GET", "/v1/client/fs/ls/"+a.ID.String()+"?path="+path, nil))
-			if resp.Code != code || code == 400 && !strings.Contains(resp.Body.String(), `the files of volume "v" are in `+exists+" on the node, and visible inside the task: run `cluster alloc exec -task web 01000000 ls local/data`") {
+			if resp.Code != code || code == 400 && !strings.Contains(resp.Body.String(), `the files of volume "v" are in `+dir+" on the node, and visible inside the task: run `cluster alloc exec -task web 01000000 ls local/data`") {
 				t.Errorf("%s: %d %s", path, resp.Code, resp.Body)
 			}
 		}

@@ -1,3 +1,5 @@
+// This file reports the node's dynamic volumes to the servers.
+
 package work
 
 import (

@@ -135,11 +135,11 @@ func (m *volumeManager) migrationLoop(ctx context.Context) {
 // finishOutgoing removes the local copy of a volume that has moved, or takes the volume back if the
 // move was canceled.
 func (m *volumeManager) finishOutgoing(ctx context.Context, v cluster.Volume) {
-	now, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
-	if err != nil || now == nil || now.Move != nil { // keep the data of an unknown volume: it may be the only copy
+	current, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
+	if err != nil || current == nil || current.Move != nil { // keep the data of an unknown volume: it may be the only copy
 		return
 	}
-	if now.NodeID == m.self().ID {
+	if current.NodeID == m.self().ID {
 		if err = m.store.TakeBack(v.ID); err == nil {
 			m.log.Info("volume move was canceled; the volume stays on this node", "volume", v.Name)
 		}
@@ -156,29 +156,29 @@ func (m *volumeManager) finishOutgoing(ctx context.Context, v cluster.Volume) {
 // migrateIncoming makes one attempt to receive a volume, and records a failure in its progress. It
 // reports whether the migration is finished.
 func (m *volumeManager) migrateIncoming(ctx context.Context, v cluster.Volume) bool {
-	now, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
-	for streams := 1; err == nil && now != nil && now.Move != nil && now.Move.To == m.self().ID && now.NodeID != m.self().ID; streams++ {
+	current, err := m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeLook)
+	for passes := 1; err == nil && current != nil && current.Move != nil && current.Move.To == m.self().ID && current.NodeID != m.self().ID; passes++ {
 		start := time.Now()
 		if err = m.receivePass(ctx, v, false); err != nil {
 			break
 		}
-		if time.Since(start) < cutoverThreshold || streams == maxLivePasses {
-			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
+		if time.Since(start) < cutoverThreshold || passes == maxLivePasses {
+			current, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
 		}
 	}
-	for err == nil && now != nil && now.Move != nil && now.Move.To == m.self().ID {
+	for err == nil && current != nil && current.Move != nil && current.Move.To == m.self().ID {
 		if err = m.receivePass(ctx, v, true); err == nil {
-			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeHave)
+			current, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeHave)
 		} else if cluster.CodeOf(err) == cluster.CodeConflict { // tasks are still using it
 			m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing = err.Error() })
 			if !timeutil.Sleep(ctx, cutoverRetryDelay) {
 				return false
 			}
-			now, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
+			current, err = m.migrator.MoveVolume(ctx, m.self().ID, v, cluster.VolumeTake)
 		}
 	}
 	switch {
-	case err == nil && (now == nil || now.NodeID != m.self().ID):
+	case err == nil && (current == nil || current.NodeID != m.self().ID):
 		err = m.store.GiveUp(v.ID) // the move was canceled
 	case err == nil:
 		if err = m.store.Arrived(v.ID); err == nil {
@@ -211,8 +211,8 @@ func (m *volumeManager) receivePass(ctx context.Context, v cluster.Volume, last 
 		doing = "copying the remaining changes"
 	}
 	m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Doing, p.Fault = doing, "" })
-	_, err = m.store.Receive(ctx, v.ID, countingReader{from, func(some int) {
-		m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Bytes += int64(some) })
+	_, err = m.store.Receive(ctx, v.ID, countingReader{from, func(n int) {
+		m.migrations.updateProgress(v.ID, func(p *cluster.VolumeProgress) { p.Bytes += int64(n) })
 	}})
 	return err
 }

@@ -17,8 +17,8 @@ import (
 // one is missing.
 func TestHostVolumesAreReported(t *testing.T) {
 	w := newTestEnv(t)
-	exists := t.TempDir()
-	volumes := []cluster.HostVolume{{Name: "data", Path: exists}, {Name: "media", Path: exists, ReadOnly: true}}
+	dir := t.TempDir()
+	volumes := []cluster.HostVolume{{Name: "data", Path: dir}, {Name: "media", Path: dir, ReadOnly: true}}
 	config := Config{Dir: w.dir + "/client", AllocDir: w.dir + "/alloc", NodeID: cluster.ID{9}, Control: &testAgent{testEnv: w}, Volumes: volumes}
 	n, err := Open(config)
 	if err != nil {
@@ -28,11 +28,11 @@ func TestHostVolumesAreReported(t *testing.T) {
 	if len(reported) != 2 || reported["data"] != volumes[0] || reported["media"] != volumes[1] {
 		t.Errorf("the node tells %v", reported)
 	}
-	config.Volumes = append(config.Volumes, cluster.HostVolume{Name: "disk", Path: filepath.Join(exists, "unmounted")})
+	config.Volumes = append(config.Volumes, cluster.HostVolume{Name: "disk", Path: filepath.Join(dir, "unmounted")})
 	if _, err = Open(config); err == nil || !strings.Contains(err.Error(), `open host volume "disk": `) || !strings.Contains(err.Error(), "does not exist on this host") {
 		t.Errorf("without the folder: %v", err)
 	}
-	if entries, err := os.ReadDir(exists); err != nil || len(entries) > 0 {
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
 		t.Errorf("it was made: %v %v", entries, err)
 	}
 }
@@ -52,8 +52,8 @@ func TestSingleWriterAccessIsExclusive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
 		w.scripts["a"] = func(int) taskScript { return taskScript{ignoresSignals: true} }
-		exists := t.TempDir()
-		n := w.start(0, func(c *Config) { c.Volumes = []cluster.HostVolume{{Name: "data", Path: exists}} })
+		dir := t.TempDir()
+		n := w.start(0, func(c *Config) { c.Volumes = []cluster.HostVolume{{Name: "data", Path: dir}} })
 		defer n.stop()
 		var all []*cluster.Allocation
 		for number := range byte(3) {

@@ -199,10 +199,10 @@ func readDirNames(dir *os.Root) ([]string, error) {
 	return file.Readdirnames(-1)
 }
 
-func fileEntry(s resolvedPath) cluster.FileEntry {
-	name := path.Base("/" + s.path)
-	return cluster.FileEntry{Name: name, IsDir: s.info.IsDir(), Size: s.info.Size(), FileMode: s.info.Mode().String(),
-		ModTime: s.info.ModTime(), ContentType: s.contentType()}
+func fileEntry(p resolvedPath) cluster.FileEntry {
+	name := path.Base("/" + p.path)
+	return cluster.FileEntry{Name: name, IsDir: p.info.IsDir(), Size: p.info.Size(), FileMode: p.info.Mode().String(),
+		ModTime: p.info.ModTime(), ContentType: p.contentType()}
 }
 
 // contentType guesses the MIME type of a regular file. It returns "" for other files.

@@ -1,3 +1,6 @@
+// This file resolves job file paths, and reads and writes files without following symlinks out of a
+// directory.
+
 package allocfs
 
 import (
@@ -18,9 +21,9 @@ import (
 // path that starts with one of the task's directories, as the task sees them, maps to that
 // directory. Any other, with or without a leading slash, is relative to the task directory. It is
 // an error to leave the allocation directory.
-func ResolveTaskPath(task, jobPath string, seen cluster.TaskDirs) (string, error) {
+func ResolveTaskPath(task, jobPath string, taskDirs cluster.TaskDirs) (string, error) {
 	for _, dir := range []struct{ seen, place string }{
-		{seen.Alloc, "alloc"}, {seen.Local, task + "/local"}, {seen.Secrets, task + "/secrets"},
+		{taskDirs.Alloc, "alloc"}, {taskDirs.Local, task + "/local"}, {taskDirs.Secrets, task + "/secrets"},
 	} {
 		if remainder, ok := strings.CutPrefix(jobPath, dir.seen+"/"); ok && dir.seen != "" {
 			return cleanInside(dir.place+"/"+remainder, jobPath)

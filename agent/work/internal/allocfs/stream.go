@@ -75,24 +75,24 @@ func newFrameWriter(w http.ResponseWriter, plain bool) *frameWriter {
 	return s
 }
 
-func (s *frameWriter) send(p streamChunk, data []byte) error {
-	if s.plain {
-		_, err := s.w.Write(data)
+func (fw *frameWriter) send(p streamChunk, data []byte) error {
+	if fw.plain {
+		_, err := fw.w.Write(data)
 		return err
 	}
 	f := cluster.FileFrame{Offset: p.offset, Data: data, FileEvent: p.event, Time: p.modTime}
-	if p.file != s.file || p.event != "" {
-		f.File, s.file = p.file, p.file
+	if p.file != fw.file || p.event != "" {
+		f.File, fw.file = p.file, p.file
 	}
-	return s.write(f)
+	return fw.write(f)
 }
 
-func (s *frameWriter) write(f cluster.FileFrame) error {
+func (fw *frameWriter) write(f cluster.FileFrame) error {
 	text, err := json.Marshal(f)
 	if err != nil {
 		return err
 	}
-	_, err = s.w.Write(text)
+	_, err = fw.w.Write(text)
 	return err
 }
 

@@ -15,7 +15,7 @@ func BytesUsedOn(ctx context.Context, path string, dirs []string) (bytes int64) 
 	if err != nil {
 		return 0
 	}
-	seen := map[uint64]bool{}
+	taskDirs := map[uint64]bool{}
 	for _, dir := range dirs {
 		filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
 			if err != nil {
@@ -30,11 +30,11 @@ func BytesUsedOn(ctx context.Context, path string, dirs []string) (bytes int64) 
 			if !here && entry.IsDir() {
 				return fs.SkipDir
 			}
-			if here && !seen[file.Ino] {
+			if here && !taskDirs[file.Ino] {
 				bytes += file.Blocks * 512
 			}
 			if file.Nlink > 1 && !entry.IsDir() {
-				seen[file.Ino] = true
+				taskDirs[file.Ino] = true
 			}
 			return ctx.Err()
 		})

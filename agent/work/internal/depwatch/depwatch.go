@@ -65,13 +65,13 @@ func (w *Watcher) Subscribe(alloc cluster.ID, task string) *Subscription {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	key := alloc.String() + "/" + task
-	r := w.subs[key]
-	if r == nil {
-		r = &Subscription{watcher: w, alloc: alloc, task: task, known: map[cluster.Lookup]*cluster.Found{}, updated: make(chan struct{})}
-		w.subs[key] = r
+	sub := w.subs[key]
+	if sub == nil {
+		sub = &Subscription{watcher: w, alloc: alloc, task: task, known: map[cluster.Lookup]*cluster.Found{}, updated: make(chan struct{})}
+		w.subs[key] = sub
 	}
-	r.refs++
-	return r
+	sub.refs++
+	return sub
 }
 
 // Close releases one reference to the subscription.
@@ -164,7 +164,7 @@ func (w *Watcher) Run(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil {
 		callCtx, cancel := context.WithCancel(ctx)
-		readers, serials, tasks := w.buildQuery(cancel)
+		subs, generations, tasks := w.buildQuery(cancel)
 		if len(tasks) == 0 {
 			cancel()
 			select {
@@ -183,7 +183,7 @@ func (w *Watcher) Run(ctx context.Context) {
 		case err == nil:
 			failures = 0
 			epoch, index = resp.Epoch, resp.Index
-			w.applyResults(readers, serials, tasks, resp)
+			w.applyResults(subs, generations, tasks, resp)
 		case interrupted:
 		default:
 			failures++
@@ -194,7 +194,7 @@ func (w *Watcher) Run(ctx context.Context) {
 }
 
 // buildQuery returns the next query. interrupt is called when it becomes outdated.
-func (w *Watcher) buildQuery(interrupt func()) (readers []*Subscription, serials []int, tasks []cluster.TaskLookups) {
+func (w *Watcher) buildQuery(interrupt func()) (subs []*Subscription, generations []int, tasks []cluster.TaskLookups) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
@@ -202,47 +202,47 @@ func (w *Watcher) buildQuery(interrupt func()) (readers []*Subscription, serials
 	default:
 	}
 	w.cancelQuery = interrupt
-	for _, r := range w.subs {
-		if len(r.wanted) > 0 {
-			readers = append(readers, r)
+	for _, sub := range w.subs {
+		if len(sub.wanted) > 0 {
+			subs = append(subs, sub)
 		}
 	}
-	slices.SortFunc(readers, func(a, b *Subscription) int {
+	slices.SortFunc(subs, func(a, b *Subscription) int {
 		if order := a.alloc.Compare(b.alloc); order != 0 {
 			return order
 		}
 		return strings.Compare(a.task, b.task)
 	})
-	for _, r := range readers {
-		serials = append(serials, r.generation)
-		tasks = append(tasks, cluster.TaskLookups{Alloc: r.alloc, Task: r.task, Since: r.since, Lookups: r.wanted})
+	for _, sub := range subs {
+		generations = append(generations, sub.generation)
+		tasks = append(tasks, cluster.TaskLookups{Alloc: sub.alloc, Task: sub.task, Since: sub.since, Lookups: sub.wanted})
 	}
-	return readers, serials, tasks
+	return subs, generations, tasks
 }
 
 // applyResults stores a response and notifies the subscriptions whose results changed.
-func (w *Watcher) applyResults(readers []*Subscription, serials []int, queries []cluster.TaskLookups, resp Results) {
+func (w *Watcher) applyResults(subs []*Subscription, generations []int, queries []cluster.TaskLookups, resp Results) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for i, r := range readers {
+	for i, sub := range subs {
 		found := resp.Tasks[i]
-		changed := r.refusal != found.Refused
-		r.refusal = found.Refused
+		changed := sub.refusal != found.Refused
+		sub.refusal = found.Refused
 		for k, one := range found.Found {
 			if one == nil || k >= len(queries[i].Lookups) {
 				continue
 			}
 			q := queries[i].Lookups[k]
-			if !reflect.DeepEqual(r.known[q], one) {
-				r.known[q], changed = one, true
+			if !reflect.DeepEqual(sub.known[q], one) {
+				sub.known[q], changed = one, true
 			}
 		}
-		if r.generation == serials[i] {
-			r.since = max(resp.Index, 1)
+		if sub.generation == generations[i] {
+			sub.since = max(resp.Index, 1)
 		}
 		if changed {
-			close(r.updated)
-			r.updated = make(chan struct{})
+			close(sub.updated)
+			sub.updated = make(chan struct{})
 		}
 	}
 }

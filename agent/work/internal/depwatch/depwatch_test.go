@@ -25,11 +25,11 @@ func TestRefreshDoesNotCancelPendingQuery(t *testing.T) {
 		}, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		go d.Run(ctx)
-		r := d.Subscribe(cluster.ID{1}, "web")
-		r.SetLookups([]cluster.Lookup{{Kind: cluster.LookupIdentity}})
+		sub := d.Subscribe(cluster.ID{1}, "web")
+		sub.SetLookups([]cluster.Lookup{{Kind: cluster.LookupIdentity}})
 		for range 60 { // as watchTemplates does while a token is overdue
 			sleep(time.Second)
-			r.Refresh()
+			sub.Refresh()
 		}
 		if firstRound == 0 {
 			t.Errorf("no question was answered in a minute")
@@ -62,14 +62,14 @@ func TestUnwantedLookupsAreDropped(t *testing.T) {
 		}, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		go d.Run(ctx)
-		r := d.Subscribe(cluster.ID{1}, "web")
+		sub := d.Subscribe(cluster.ID{1}, "web")
 		a, b := cluster.Lookup{Kind: cluster.LookupVariable, Name: "a"}, cluster.Lookup{Kind: cluster.LookupVariable, Name: "b"}
-		r.SetLookups([]cluster.Lookup{a})
+		sub.SetLookups([]cluster.Lookup{a})
 		synctest.Wait()
-		r.SetLookups([]cluster.Lookup{b})
+		sub.SetLookups([]cluster.Lookup{b})
 		synctest.Wait()
 		value = "new"
-		if found, known := r.Snapshot()[a]; known {
+		if found, known := sub.Snapshot()[a]; known {
 			t.Errorf("what is wanted no more is known as %q", found.Refused)
 		}
 		cancel()

@@ -19,9 +19,9 @@ import (
 // FindDevices returns the host's GPUs and USB devices, sorted by full name. root is "/" except in
 // tests.
 func FindDevices(root string) []cluster.Device {
-	m := hostFS{root}
+	fsys := hostFS{root}
 	found := map[string]*cluster.Device{}
-	for _, one := range slices.Concat(m.findGPUs(), m.findUSBDevices()) {
+	for _, one := range slices.Concat(fsys.findGPUs(), fsys.findUSBDevices()) {
 		d := &one
 		if known := found[d.FullName()]; known != nil {
 			known.Instances = append(known.Instances, d.Instances...)
@@ -172,10 +172,10 @@ func (h hostFS) newDevice(vendor, kind, name, id, at string, paths []string, att
 // numaNodes returns the cores of each NUMA node in the format of cluster.AttributeBoards, or "" if
 // the host has only one.
 func numaNodes(root string) string {
-	m := hostFS{root}
+	fsys := hostFS{root}
 	var lists []string
 	for i := range 1024 {
-		list := m.readText(m.path("sys/devices/system/node/node"+strconv.Itoa(i)), "cpulist")
+		list := fsys.readText(fsys.path("sys/devices/system/node/node"+strconv.Itoa(i)), "cpulist")
 		if list == "" {
 			break
 		}

@@ -90,19 +90,19 @@ func Host(c Config, id cluster.ID) *cluster.Node {
 	hostID, _ := host.HostID()
 	set("unique.host_id", hostID)
 
-	has := &n.NodeResources
-	has.MinDynamicPort, has.MaxDynamicPort = c.MinDynamicPort, c.MaxDynamicPort
-	has.Cpu = fingerprintCPU(c, set)
-	has.Memory.MemoryMB = fingerprintMemory(c, set)
-	has.Disk.DiskMB = fingerprintStorage(c, set)
-	has.NodeNetworks = fingerprintNetworks(c, interfaceAddrs(), set)
+	resources := &n.NodeResources
+	resources.MinDynamicPort, resources.MaxDynamicPort = c.MinDynamicPort, c.MaxDynamicPort
+	resources.Cpu = fingerprintCPU(c, set)
+	resources.Memory.MemoryMB = fingerprintMemory(c, set)
+	resources.Disk.DiskMB = fingerprintStorage(c, set)
+	resources.NodeNetworks = fingerprintNetworks(c, interfaceAddrs(), set)
 	n.ReservedResources = cluster.NodeReserved{
-		Cpu: reservedCPU(c, has.Cpu), Memory: cluster.NodeMemory{MemoryMB: c.Reserved.MemoryMB},
+		Cpu: reservedCPU(c, resources.Cpu), Memory: cluster.NodeMemory{MemoryMB: c.Reserved.MemoryMB},
 		Disk: cluster.NodeDisk{DiskMB: c.Reserved.DiskMB}, Networks: cluster.NodeReservedPorts{ReservedHostPorts: c.ReservedPorts},
 	}
-	kept := n.ReservedResources.Cpu
-	set("cpu.usablecompute", strconv.Itoa(max(has.Cpu.CpuShares-kept.CpuShares, 0)))
-	set("cpu.reservablecores", strconv.Itoa(len(has.Cpu.ReservableCpuCores)-len(kept.ReservableCpuCores)))
+	reserved := n.ReservedResources.Cpu
+	set("cpu.usablecompute", strconv.Itoa(max(resources.Cpu.CpuShares-reserved.CpuShares, 0)))
+	set("cpu.reservablecores", strconv.Itoa(len(resources.Cpu.ReservableCpuCores)-len(reserved.ReservableCpuCores)))
 	maps.Copy(n.Attributes, c.Attributes)
 	for _, volume := range c.Volumes {
 		volume.Tell(n.Attributes)
@@ -168,14 +168,14 @@ func fingerprintCPU(c Config, set func(key, value string)) cluster.NodeCPU {
 
 // reservedCPU returns the CPU withheld from the scheduler: the configured MHz or the share of the
 // reserved cores that exist, whichever is greater.
-func reservedCPU(c Config, has cluster.NodeCPU) cluster.NodeCPU {
-	var kept []int
-	for _, core := range has.ReservableCpuCores {
+func reservedCPU(c Config, total cluster.NodeCPU) cluster.NodeCPU {
+	var reserved []int
+	for _, core := range total.ReservableCpuCores {
 		if slices.Contains(c.ReservedCores, core) {
-			kept = append(kept, core)
+			reserved = append(reserved, core)
 		}
 	}
-	return cluster.NodeCPU{CpuShares: max(c.Reserved.CPU, len(kept)*has.CpuShares/max(has.TotalCpuCores, 1)), ReservableCpuCores: kept}
+	return cluster.NodeCPU{CpuShares: max(c.Reserved.CPU, len(reserved)*total.CpuShares/max(total.TotalCpuCores, 1)), ReservableCpuCores: reserved}
 }
 
 // sequentialCores returns the IDs 0 to NumCPU-1.
@@ -215,13 +215,13 @@ func fingerprintStorage(c Config, set func(key, value string)) int {
 
 // fingerprintNetworks returns the default network for published ports, followed by the host
 // networks. A configured address is used even if no interface has it.
-func fingerprintNetworks(c Config, has []interfaceAddr, set func(key, value string)) []cluster.NodeNetwork {
+func fingerprintNetworks(c Config, addrs []interfaceAddr, set func(key, value string)) []cluster.NodeNetwork {
 	address := c.Address
 	if address == "" {
 		address = RouteAddress()
 	}
 	set("unique.network.ip-address", address)
-	set(cluster.AttributeWidest, mostPublicAddr(has))
+	set(cluster.AttributeWidest, mostPublicAddr(addrs))
 	if c.Routes != nil {
 		set(cluster.AttributeRoutes, cluster.TellRoutes(c.Routes()))
 	}
@@ -229,13 +229,13 @@ func fingerprintNetworks(c Config, has []interfaceAddr, set func(key, value stri
 	if ip := net.ParseIP(address); ip != nil && ip.To4() == nil {
 		family = "ipv6"
 	}
-	at := slices.IndexFunc(has, func(l interfaceAddr) bool { return l.address.String() == address })
+	at := slices.IndexFunc(addrs, func(addr interfaceAddr) bool { return addr.address.String() == address })
 	device := ""
 	if at >= 0 {
-		device = has[at].device
+		device = addrs[at].device
 	}
 	own := cluster.NodeNetwork{Mode: "host", Device: device, Addresses: []cluster.NodeAddress{{Family: family, Alias: cluster.DefaultHostNetwork, Address: address}}}
-	return append([]cluster.NodeNetwork{own}, hostNetworks(c.HostNetworks, has)...)
+	return append([]cluster.NodeNetwork{own}, hostNetworks(c.HostNetworks, addrs)...)
 }
 
 // RouteAddress returns the source address of the host's default route, or 127.0.0.1 if there is

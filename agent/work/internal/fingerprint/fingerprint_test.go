@@ -9,7 +9,7 @@ import (
 
 // Reserving a core also reserves its MHz. Cores that the host does not have are ignored.
 func TestReservedCores(t *testing.T) {
-	has := cluster.NodeCPU{CpuShares: 4000, TotalCpuCores: 4, ReservableCpuCores: []int{0, 1, 2, 3}}
+	addrs := cluster.NodeCPU{CpuShares: 4000, TotalCpuCores: 4, ReservableCpuCores: []int{0, 1, 2, 3}}
 	for _, c := range []struct {
 		cpu   int
 		cores []int
@@ -19,11 +19,11 @@ func TestReservedCores(t *testing.T) {
 		{500, []int{0, 3, 9}, cluster.NodeCPU{CpuShares: 2000, ReservableCpuCores: []int{0, 3}}},
 		{3000, []int{0}, cluster.NodeCPU{CpuShares: 3000, ReservableCpuCores: []int{0}}},
 	} {
-		got := reservedCPU(Config{Reserved: cluster.Capacity{CPU: c.cpu}, ReservedCores: c.cores}, has)
+		got := reservedCPU(Config{Reserved: cluster.Capacity{CPU: c.cpu}, ReservedCores: c.cores}, addrs)
 		if !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%d MHz and cores %v: kept are %+v, want %+v", c.cpu, c.cores, got, c.want)
 		}
-		n := cluster.Node{NodeResources: cluster.NodeResources{Cpu: has}, ReservedResources: cluster.NodeReserved{Cpu: got}}
+		n := cluster.Node{NodeResources: cluster.NodeResources{Cpu: addrs}, ReservedResources: cluster.NodeReserved{Cpu: got}}
 		if free := n.FreeCores(nil); len(free) != 4-len(got.ReservableCpuCores) {
 			t.Errorf("cores %v: tasks may be bound to %v", c.cores, free)
 		}

@@ -23,8 +23,8 @@ func interfaceAddrs() []interfaceAddr {
 	var all []interfaceAddr
 	interfaces, _ := net.Interfaces()
 	for _, one := range interfaces {
-		has, _ := one.Addrs()
-		for _, a := range has {
+		addrs, _ := one.Addrs()
+		for _, a := range addrs {
 			prefix, ok := a.(*net.IPNet)
 			if !ok || one.Flags&net.FlagUp == 0 {
 				continue
@@ -38,10 +38,10 @@ func interfaceAddrs() []interfaceAddr {
 }
 
 // mostPublicAddr returns the first address with the widest reachability, or "" if there is none.
-func mostPublicAddr(has []interfaceAddr) string {
+func mostPublicAddr(addrs []interfaceAddr) string {
 	best, reach := "", cluster.Reach("")
-	for _, l := range has {
-		if text := l.address.String(); reach.Wider(cluster.ReachOf(text)) != reach {
+	for _, addr := range addrs {
+		if text := addr.address.String(); reach.Wider(cluster.ReachOf(text)) != reach {
 			best, reach = text, cluster.ReachOf(text)
 		}
 	}
@@ -50,37 +50,37 @@ func mostPublicAddr(has []interfaceAddr) string {
 
 // hostNetworks resolves the configured host networks to addresses. It omits networks in which the
 // host currently has no address.
-func hostNetworks(configured []cluster.HostNetwork, has []interfaceAddr) []cluster.NodeNetwork {
-	has = slices.Clone(has)
-	slices.SortStableFunc(has, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
+func hostNetworks(configured []cluster.HostNetwork, addrs []interfaceAddr) []cluster.NodeNetwork {
+	addrs = slices.Clone(addrs)
+	slices.SortStableFunc(addrs, func(a, b interfaceAddr) int { return cmp.Compare(a.address.BitLen(), b.address.BitLen()) })
 	var all []cluster.NodeNetwork
 	for _, network := range configured {
 		within, err := netip.ParsePrefix(network.CIDR)
-		at := slices.IndexFunc(has, func(l interfaceAddr) bool {
-			return (network.Interface == "" || l.device == network.Interface) && (network.CIDR == "" || err == nil && within.Contains(l.address))
+		at := slices.IndexFunc(addrs, func(addr interfaceAddr) bool {
+			return (network.Interface == "" || addr.device == network.Interface) && (network.CIDR == "" || err == nil && within.Contains(addr.address))
 		})
 		if at < 0 {
 			continue
 		}
 		family := "ipv4"
-		if has[at].address.Is6() {
+		if addrs[at].address.Is6() {
 			family = "ipv6"
 		}
-		all = append(all, cluster.NodeNetwork{Mode: "host", Device: has[at].device, Addresses: []cluster.NodeAddress{{Family: family, Alias: network.Name,
-			Address: has[at].address.String(), ReservedPorts: network.ReservedPorts, CIDR: network.CIDR}}})
+		all = append(all, cluster.NodeNetwork{Mode: "host", Device: addrs[at].device, Addresses: []cluster.NodeAddress{{Family: family, Alias: network.Name,
+			Address: addrs[at].address.String(), ReservedPorts: network.ReservedPorts, CIDR: network.CIDR}}})
 	}
 	return all
 }
 
 // WarnMissingHostNetworks logs the configured host networks in which the host has no address.
 func WarnMissingHostNetworks(log *slog.Logger, configured []cluster.HostNetwork) {
-	has := interfaceAddrs()
-	names := make([]string, len(has))
-	for i, l := range has {
-		names[i] = l.device + " " + l.address.String()
+	addrs := interfaceAddrs()
+	names := make([]string, len(addrs))
+	for i, addr := range addrs {
+		names[i] = addr.device + " " + addr.address.String()
 	}
 	for _, network := range configured {
-		if len(hostNetworks([]cluster.HostNetwork{network}, has)) == 0 {
+		if len(hostNetworks([]cluster.HostNetwork{network}, addrs)) == 0 {
 			log.Warn("this host has no address in a host network; jobs that use the network are placed on other nodes until it has one", "option", "client.host_network."+network.Name,
 				"why", "the host's addresses are "+strings.Join(names, ", "))
 		}

@@ -8,9 +8,9 @@ import (
 )
 
 func TestHostNetworksGetAddresses(t *testing.T) {
-	has := []interfaceAddr{{"lo", netip.MustParseAddr("127.0.0.1")}, {"eth1", netip.MustParseAddr("fd00::1")}, {"eth1", netip.MustParseAddr("192.168.1.4")},
+	addrs := []interfaceAddr{{"lo", netip.MustParseAddr("127.0.0.1")}, {"eth1", netip.MustParseAddr("fd00::1")}, {"eth1", netip.MustParseAddr("192.168.1.4")},
 		{"eth1", netip.MustParseAddr("10.9.0.1")}, {"eth2", netip.MustParseAddr("fd01::1")}}
-	if state := mostPublicAddr(has); state != "fd00::1" {
+	if state := mostPublicAddr(addrs); state != "fd00::1" {
 		t.Errorf("most can reach %s", state)
 	}
 	for _, row := range []struct{ device, cidr, want string }{
@@ -23,7 +23,7 @@ func TestHostNetworksGetAddresses(t *testing.T) {
 		{"eth3", "", ""},
 	} {
 		state := ""
-		for _, n := range hostNetworks([]cluster.HostNetwork{{Name: "x", Interface: row.device, CIDR: row.cidr, ReservedPorts: "22"}}, has) {
+		for _, n := range hostNetworks([]cluster.HostNetwork{{Name: "x", Interface: row.device, CIDR: row.cidr, ReservedPorts: "22"}}, addrs) {
 			state = n.Addresses[0].Address
 			if n.Addresses[0].Alias != "x" || n.Addresses[0].ReservedPorts != "22" {
 				t.Errorf("%+v", n)

@@ -1,3 +1,5 @@
+// This file implements gRPC health checks.
+
 package probe
 
 import (
