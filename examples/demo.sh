@@ -14,7 +14,7 @@ nodes="one two three"
 
 say() { printf '\n\033[1m== %s\033[0m\n' "$*"; }
 run() { printf '$ %s\n' "$*"; "$@"; }
-# follow runs a job until it is healthy, and shows how its deployment comes along.
+# follow runs a job until it is healthy, and prints its deployment's progress.
 follow() { printf '$ cluster job run %s | grep Deployment\n' "$*"; "$root/bin/cluster" job run "$@" | grep Deployment; }
 cluster() { printf '$ cluster %s\n' "$*"; "$root/bin/cluster" "$@"; }
 
@@ -28,16 +28,16 @@ until_true() {
 	done
 }
 
-# ours [NODE] prints the processes of the demo, or of one of its nodes: all have its directory in their environment, but for those that encrypt
-# between machines, which are called with it.
-ours() {
+# demo_pids [NODE] prints the process IDs of the demo, or of one node. They have the demo directory
+# in their environment, except for WireGuard processes, which have it in their arguments.
+demo_pids() {
 	{ grep -lsaz "=$dir/${1:-}" /proc/[0-9]*/environ; grep -lsaz "^$dir/${1:-}.*[t]unnel$" /proc/[0-9]*/cmdline; } | cut -d/ -f3 | sort -u || :
 }
 
-# clear ends what is left of the demo, and removes its directory and the control groups of what was killed.
+# clear kills the demo's processes, and removes their cgroups and the demo directory.
 clear() {
 	local left node sum
-	while left=$(ours) && [ -n "$left" ]; do
+	while left=$(demo_pids) && [ -n "$left" ]; do
 		# shellcheck disable=SC2086
 		kill -9 $left 2>/dev/null || :
 		sleep 0.05
@@ -46,14 +46,15 @@ clear() {
 		sum=$(printf %s "$dir/$node/supervisor" | sha256sum)
 		find /sys/fs/cgroup -depth -type d -path "*/cluster-${sum:0:12}*" -exec rmdir {} + 2>/dev/null || :
 	done
-	awk -v dir="$dir/" 'index($2, dir) == 1 {print $2}' /proc/mounts | while read -r at; do umount -l "$at"; done # secrets of tasks that were killed
+	awk -v dir="$dir/" 'index($2, dir) == 1 {print $2}' /proc/mounts | while read -r at; do umount -l "$at"; done # secrets directories of killed tasks
 	rm -rf "$dir"
 }
 
-# What follows is for the two machines, east and west. Each is a process that holds a network and mounts of its own, which go with it.
+# The following functions simulate two hosts, east and west. Each is a process that keeps a network
+# namespace and a mount namespace alive.
 
-# unable says why this machine cannot have others inside, nothing if it can.
-unable() {
+# netns_problem prints why network namespaces cannot be created, or nothing.
+netns_problem() {
 	local program
 	[ "$(id -u)" = 0 ] || { echo "root is required"; return; }
 	for program in unshare nsenter ip; do
@@ -63,7 +64,7 @@ unable() {
 	[ -e /dev/net/tun ] || echo "/dev/net/tun does not exist"
 }
 
-# machine NAME makes one, and leaves its process in the variable of that name.
+# machine NAME creates a host, and stores its process ID in the variable NAME.
 machine() {
 	CLUSTER_DEMO=$dir/$1/ unshare --net --mount --propagation private sleep 1000 &
 	eval "$1=$!"
@@ -71,16 +72,16 @@ machine() {
 	until_true "host $1 exists" sh -c "[ \$(readlink /proc/$!/ns/net) != \$(readlink /proc/self/ns/net) ] && [ \$(cat /proc/$!/comm) = sleep ]"
 }
 
-# at NAME COMMAND… runs it on the machine.
+# at NAME COMMAND… runs the command on that host.
 at() { local holder=$1; shift; nsenter --net --mount --target "${!holder}" "$@"; }
 
-# plug NAME ADDRESS gives the machine its end of the cable.
+# plug NAME ADDRESS configures the host's end of the veth pair.
 plug() { at "$1" sh -ec "ip link set lo up; ip address add $2/24 dev lan0; ip link set lan0 up; ip route add default dev lan0"; }
 
-# between shows a task that calls a service on another machine by its name.
+# between shows a task that calls a service on another host by name.
 between() {
 	local node why
-	why=$(unable)
+	why=$(netns_problem)
 	if [ -n "$why" ]; then
 		echo "Skipped, because network namespaces cannot be created: $why."
 		echo "On real hosts, run examples/between.hcl with agents that run as root."
@@ -108,11 +109,11 @@ between() {
 	"$root/bin/cluster" alloc logs -job between reader | grep hello | head -n 1
 	cluster doctor network
 	# shellcheck disable=SC2046
-	kill -9 $(ours east/) $(ours west/) 2>/dev/null || :
+	kill -9 $(demo_pids east/) $(demo_pids west/) 2>/dev/null || :
 }
 
-# contain shows a container, where the nodes can run one.
-contain() {
+# show_container runs a container, if the nodes can.
+show_container() {
 	local why
 	why=$("$root/bin/cluster" node status -json one | sed -n '/"docker": {/,/"HealthDescription"/s/.*"HealthDescription": "\(.*\)",$/\1/p')
 	case $why in
@@ -133,7 +134,7 @@ if [ "${1:-}" = stop ]; then
 fi
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/demo-XXXXXX")
-# finish STATUS clears and ends. A signal may come while it begins for another reason: then it begins anew.
+# finish STATUS cleans up and exits. A signal that arrives before the first line restarts it.
 finish() {
 	trap '' INT TERM HUP
 	if [ "$1" != 0 ] && [ "$1" != 130 ]; then
@@ -149,7 +150,7 @@ trap 'finish $?' EXIT
 trap 'finish 130' INT TERM HUP
 touch "$dir/demo"
 
-# Ports that nobody has, and an address per node, so that a cluster that runs here is not disturbed.
+# Use free ports and one loopback address per node, so that a cluster on this host is not disturbed.
 port=$(cat /proc/net/{tcp,udp}{,6} 2>/dev/null | awk -v seed=$RANDOM '
 	$1 ~ /:$/ {split($2, at, ":"); used[at[2]] = 1}
 	END {for (try = 0; try < 440; try++) {
@@ -176,14 +177,14 @@ agent() {
 		  serf = $((port + 2))
 		  dns  = $((port + 3))
 		}
-		client { # all tasks are on one machine here: the nodes share its ports
+		client { # the nodes share one host, so they split its ports
 		  min_dynamic_port = $(first "$node")
 		  max_dynamic_port = $(($(first "$node") + 14))
 		}
 		plugin "raw_exec" {
 		  config { enabled = true }
 		}
-		plugin "docker" { # no container of the demo needs an engine, nor disturbs one
+		plugin "docker" { # leave an installed Docker engine alone
 		  config { engine = "built-in" }
 		}
 	END
@@ -196,7 +197,7 @@ ready() { # COUNT
 	until_true "$1 nodes are ready" sh -c "[ \$('$root/bin/cluster' node status | grep -c ' ready') = $1 ]"
 }
 
-# names prints what each living node answers for the service's name.
+# names prints each live node's DNS answer for the service.
 names() {
 	local node
 	for node in $living; do
@@ -205,8 +206,8 @@ names() {
 	done
 }
 
-# agreed COUNT reports whether all living nodes answer with so many endpoints, the same ones.
-agreed() {
+# dns_agrees COUNT reports whether all live nodes return the same COUNT endpoints.
+dns_agrees() {
 	local node answer first=
 	for node in $living; do
 		answer=$("$root/bin/hello" -dns "$(address "$node"):$((port + 3))" -resolve hello.cluster.internal) || return 1
@@ -214,8 +215,8 @@ agreed() {
 	done
 }
 
-# gone NODE reports whether no living node answers with an endpoint there.
-gone() {
+# dns_excludes NODE reports whether no live node returns an endpoint on NODE.
+dns_excludes() {
 	local node answer
 	for node in $living; do
 		answer=$("$root/bin/hello" -dns "$(address "$node"):$((port + 3))" -resolve hello.cluster.internal) || return 1
@@ -223,14 +224,14 @@ gone() {
 	done
 }
 
-# fetch NODE [SERVICE] asks for a page by name, as that node's DNS knows it.
+# fetch NODE [SERVICE] requests a page by name, through that node's DNS server.
 fetch() {
 	local url=http://${2:-hello}.cluster.internal/
 	printf '%s via DNS on %s: ' "$url" "$1"
 	"$root/bin/hello" -dns "$(address "$1"):$((port + 3))" -get "$url"
 }
 
-tasks() { ours "$1/alloc" | sort | paste -sd' '; }
+tasks() { demo_pids "$1/alloc" | sort | paste -sd' '; }
 
 # clock prints the seconds since $begun.
 clock() { awk -v a="$begun" -v b="$EPOCHREALTIME" 'BEGIN {printf "%.1f s", b - a}'; }
@@ -253,7 +254,7 @@ follow examples/hello.hcl
 cluster service info hello
 
 say "Resolve the service through each node's DNS server"
-until_true "all DNS servers agree" agreed 3
+until_true "all DNS servers agree" dns_agrees 3
 names
 for node in $living; do fetch $node; done
 
@@ -263,7 +264,7 @@ agent=$(sed -n 's/.*msg="agent started" pid=//p' "$dir/two.log" | tail -n 1)
 run kill -9 "$agent"
 until_true "the agent has restarted" sh -c "[ \$(grep -c 'agent started' '$dir/two.log') = 2 ]"
 ready 3
-until_true "all DNS servers agree" agreed 3
+until_true "all DNS servers agree" dns_agrees 3
 [ "$before" = "$(tasks two)" ] || { echo "tasks were: $before, are: $(tasks two)"; exit 1; }
 echo "the task still has the same process ID: $before"
 
@@ -272,11 +273,11 @@ living="two three"
 export CLUSTER_ADDR=http://$(address two):$port
 begun=$EPOCHREALTIME
 # shellcheck disable=SC2046
-run kill -9 $(ours one)
-until_true "its endpoint is gone" gone one
+run kill -9 $(demo_pids one)
+until_true "its endpoint is gone" dns_excludes one
 echo "after $(clock) its endpoint is gone from DNS:"
 names
-until_true "there is a replacement" agreed 3
+until_true "there is a replacement" dns_agrees 3
 echo "after $(clock) its allocation runs on another node:"
 names
 for node in $living; do fetch $node; done
@@ -293,12 +294,12 @@ cluster server members
 
 say "Run a rolling update; DNS follows it"
 follow -var release=2 examples/hello.hcl
-until_true "all DNS servers agree" agreed 3
+until_true "all DNS servers agree" dns_agrees 3
 names
 fetch one
 
 say "Run a container from a local image, without Docker or a registry"
-contain
+show_container
 
 say "Call a service on another host by name, over the encrypted overlay network"
 between

@@ -1,5 +1,5 @@
-// Command platforms says whether the command line compiles for other platforms. It reads and checks all sources for each, and makes nothing of
-// them: a whole build of each takes minutes.
+// Command platforms checks that the CLI compiles for other platforms. It only type-checks the
+// sources, because a full build takes minutes per platform.
 package main
 
 import (
