@@ -1,3 +1,5 @@
+// This file enforces the architecture: import rules, pure packages, goroutine ownership and layout.
+
 package cluster_test
 
 import (
@@ -19,9 +21,9 @@ import (
 
 const module = "github.com/cluster/cluster"
 
-// mayImport says which packages of the project a folder may import besides the nouns, which are in cluster. "*" is all of them.
-// A folder that is not listed may import none.
-var mayImport = map[string][]string{
+// allowedImports lists the packages of this module that each package may import, besides the domain
+// types in cluster. "*" allows all. An unlisted package may import none.
+var allowedImports = map[string][]string{
 	"agent":              {"*"},
 	"agent/certificate":  {"cluster/route"},
 	"agent/config":       {"jobspec", "driver", "driver/docker", "driver/jail", "driver/rawexec"},
@@ -66,18 +68,18 @@ var mayImport = map[string][]string{
 	"e2e/fleet":          {"server/api", "e2e/lan"},
 	"e2e/load":           {"e2e/fleet"},
 
-	// What tests alone use.
+	// Test support.
 	"e2e/emulated":                {"e2e/internal/testreport"},
 	"e2e/internal/cmd/testreport": {"e2e/internal/testreport"},
 	"agent/bucket/buckettest":     {"agent/bucket"},
 
-	// What writes pages of the manual.
+	// Generators of reference pages.
 	"jobspec/reference":      {"jobspec/reference/manual"},
 	"agent/config/reference": {"agent/config", "driver/docker", "driver/jail", "driver/rawexec", "jobspec/reference/manual"},
 }
 
-// mayUse says which folders may import a library. "" is the root, whose tests these are.
-var mayUse = map[string][]string{
+// libraryUsers lists the packages that may import each third-party library. "" is the root package.
+var libraryUsers = map[string][]string{
 	"github.com/BurntSushi/toml":           {"jobspec/template"},
 	"github.com/Masterminds/sprig/v3":      {"jobspec/template"},
 	"go.yaml.in/yaml/v2":                   {"jobspec/template"},
@@ -87,7 +89,7 @@ var mayUse = map[string][]string{
 	"github.com/google/nftables":           {"agent/network"},
 	"github.com/hashicorp/cronexpr":        {"cluster"},
 	"github.com/hashicorp/go-bexpr":        {"server/acl", "server/web"},
-	"github.com/armon/go-metrics":          {"server"}, // its tests: the hook that Raft offers
+	"github.com/armon/go-metrics":          {"server"}, // tests only: Raft's metrics hook
 	"github.com/hashicorp/go-envparse":     {"agent/work"},
 	"github.com/hashicorp/go-hclog":        {"server"},
 	"github.com/hashicorp/go-sockaddr":     {"agent/config", "jobspec/template"},
@@ -131,25 +133,27 @@ var mayUse = map[string][]string{
 	"golang.org/x/text":                    {"jobspec"},
 	"pgregory.net/rapid":                   {"cluster", "scheduler", "scheduler/scaling", "server/state", "jobspec", "agent/gossip", "cmd/internal/dotenv"},
 
-	// Tests only: Compose's parser as the reference for env files, and the logger that it warns through.
+	// Tests only: Compose's parser as the reference for env files, and the logger that it warns
+	// through.
 	"github.com/compose-spec/compose-go/v2": {"cmd/internal/dotenv"},
 	"github.com/sirupsen/logrus":            {"cmd/internal/dotenv"},
 
-	// Which system calls containers have, as every engine has it.
+	// The default seccomp profile of container engines.
 	"github.com/moby/profiles":               {"driver/container"},
 	"github.com/opencontainers/runtime-spec": {"driver/container"},
 
-	// Images: how registries want to be signed in to, and, in tests, a registry; layers as overlay wants them, hostile ones refused.
+	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
 	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/twins"}, // the last two in tests only
 	"github.com/moby/go-archive":             {"driver/image"},
 	"github.com/moby/docker-image-spec":      {"driver/image"},
 	"github.com/opencontainers/go-digest":    {"agent", "driver/docker", "driver/image"},
 }
 
-// pure lists the folders that decide: no clock and no dice in them.
-var pure = []string{"cluster", "jobspec", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
+// purePackages hold decision logic. They use no clock, randomness or logger.
+var purePackages = []string{"cluster", "jobspec", "scheduler", "scheduler/scaling", "server/state", "server/acl", "agent/history", "jobspec/template", "cluster/figure", "cluster/route"}
 
-// logKeys are the names of facts in the log: first those of everything, then those that a few messages need.
+// logKeys are the allowed keys of structured log fields: the common ones first, then those of a few
+// messages.
 var logKeys = []string{
 	"node", "namespace", "job", "group", "alloc", "eval", "index", "epoch", "err",
 	"task", "deployment", "status", "why", "code", "signal", "unknown", "pid", "mode", "delay", "grace", "until", "for",
@@ -157,29 +161,29 @@ var logKeys = []string{
 	"slot", "peer", "name", "protocol", "method", "path", "objects", "stale", "dropped", "stack",
 }
 
-// longGoroutines are the functions that start a goroutine which somebody else waits for, or which ends with the process.
-// Every other go statement stands where its end is awaited.
-var longGoroutines = map[string]string{
-	"agent/supervise.newChildren": "the thread that forks ends with the process",
-	"agent/supervise.newClient":   "both end with the connection; Done tells",
-	"agent/supervise.open":        "close waits for the mover",
-	"server.newPrompt":            "Close waits for it",
-	"server/state.decodeAhead":    "the loader waits for each frame",
+// unwaitedGoroutines lists the functions that start a goroutine which another function waits for,
+// or which exits with the process.
+var unwaitedGoroutines = map[string]string{
+	"agent/supervise.newReaper":         "the forking thread exits with the process",
+	"agent/supervise.newClient":         "both exit when the connection closes, which Done reports",
+	"agent/supervise.newSupervisor":     "close waits for the log pump",
+	"server/internal/rafttransport.New": "Close waits for it",
+	"server/state.decodeAhead":          "the loader waits for each frame",
 }
 
-// source is one parsed Go file of the module.
-type source struct {
-	folder string // "" is the root
-	path   string
-	file   *ast.File
+// sourceFile is one parsed Go file of the module.
+type sourceFile struct {
+	dir  string // "" is the module root
+	path string
+	file *ast.File
 }
 
-func (s source) isTest() bool { return strings.HasSuffix(s.path, "_test.go") }
+func (s sourceFile) isTest() bool { return strings.HasSuffix(s.path, "_test.go") }
 
 var fset = token.NewFileSet()
 
 // sources returns every Go file of the module, parsed once for all tests.
-func sources(t *testing.T) []source {
+func sources(t *testing.T) []sourceFile {
 	t.Helper()
 	all, err := parsedSources()
 	if err != nil {
@@ -191,8 +195,8 @@ func sources(t *testing.T) []source {
 var parsedSources = sync.OnceValues(parseSources)
 
 // parseSources leaves out directories with their own go.mod, which are other modules.
-func parseSources() ([]source, error) {
-	var all []source
+func parseSources() ([]sourceFile, error) {
+	var all []sourceFile
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -213,17 +217,17 @@ func parseSources() ([]source, error) {
 		if err != nil {
 			return err
 		}
-		folder := filepath.ToSlash(filepath.Dir(path))
-		if folder == "." {
-			folder = ""
+		dir := filepath.ToSlash(filepath.Dir(path))
+		if dir == "." {
+			dir = ""
 		}
-		all = append(all, source{folder, filepath.ToSlash(path), file})
+		all = append(all, sourceFile{dir, filepath.ToSlash(path), file})
 		return nil
 	})
 	return all, err
 }
 
-func imports(s source) []string {
+func imports(s sourceFile) []string {
 	var paths []string
 	for _, spec := range s.file.Imports {
 		path, _ := strconv.Unquote(spec.Path.Value)
@@ -232,10 +236,10 @@ func imports(s source) []string {
 	return paths
 }
 
-// owner returns the package whose import rules apply to dir. A package under P/internal is a part
-// of P, unless mayImport mentions it.
+// owner returns the package whose import rules apply to dir. A package under P/internal is part of
+// P, unless allowedImports mentions it.
 func owner(dir string) string {
-	for importer, allowed := range mayImport {
+	for importer, allowed := range allowedImports {
 		if importer == dir || slices.Contains(allowed, dir) {
 			return dir
 		}
@@ -244,26 +248,26 @@ func owner(dir string) string {
 	return parent
 }
 
-func TestFoldersImportOnlyWhatTheyMay(t *testing.T) {
+func TestPackageImportsAreAllowed(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, path := range imports(s) {
-			inner, ours := strings.CutPrefix(path, module+"/")
-			if !ours || inner == "cluster" || inner == s.folder || owner(inner) == owner(s.folder) {
+			inner, inModule := strings.CutPrefix(path, module+"/")
+			if !inModule || inner == "cluster" || inner == s.dir || owner(inner) == owner(s.dir) {
 				continue
 			}
-			allowed := mayImport[owner(s.folder)]
-			if s.isTest() && inner == "driver/drivertest" && strings.HasPrefix(s.folder, "driver/") {
+			allowed := allowedImports[owner(s.dir)]
+			if s.isTest() && inner == "driver/drivertest" && strings.HasPrefix(s.dir, "driver/") {
 				continue
 			}
 			if !slices.Contains(allowed, inner) && !slices.Contains(allowed, "*") {
-				t.Errorf("%s imports %s: %q may import %v", s.path, path, s.folder, allowed)
+				t.Errorf("%s imports %s: %q may import %v", s.path, path, s.dir, allowed)
 			}
 		}
 	}
 }
 
-// TestServerDoesNotImportAgent holds whatever mayImport lists: the agent wires up the server, never
-// the reverse.
+// TestServerDoesNotImportAgent applies regardless of allowedImports: the agent wires up the server,
+// never the reverse.
 func TestServerDoesNotImportAgent(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, path := range imports(s) {
@@ -274,18 +278,19 @@ func TestServerDoesNotImportAgent(t *testing.T) {
 	}
 }
 
-// TestTheRootIsForOtherPrograms: it has the names that were released at its path, and gets no others. Here everybody imports the nouns themselves.
-func TestTheRootIsForOtherPrograms(t *testing.T) {
+// TestRootPackageOnlyForwardsReleasedNames checks that the root package keeps exactly its released
+// names, and that code in this module imports the domain types directly.
+func TestRootPackageOnlyForwardsReleasedNames(t *testing.T) {
 	var types, constants, functions int
 	for _, s := range sources(t) {
 		if slices.Contains(imports(s), module) {
-			t.Errorf("%s imports the root: import %s/cluster", s.path, module)
+			t.Errorf("%s imports the root package: import %s/cluster", s.path, module)
 		}
-		if s.folder != "" || s.isTest() {
+		if s.dir != "" || s.isTest() {
 			continue
 		}
 		if s.path != "cluster.go" {
-			t.Errorf("%s is in the root: nouns belong to cluster/", s.path)
+			t.Errorf("%s is in the root package: domain types belong in cluster/", s.path)
 		}
 		for _, d := range s.file.Decls {
 			switch d := d.(type) {
@@ -302,7 +307,7 @@ func TestTheRootIsForOtherPrograms(t *testing.T) {
 		}
 	}
 	if types != 173 || constants != 158 || functions != 31 {
-		t.Errorf("cluster.go has %d types, %d constants and %d functions: it is to keep the 173, 158 and 31 that were released", types, constants, functions)
+		t.Errorf("cluster.go has %d types, %d constants and %d functions: it must keep the 173, 158 and 31 that were released", types, constants, functions)
 	}
 }
 
@@ -315,17 +320,17 @@ func TestLibrariesHaveKnownUsers(t *testing.T) {
 			library := libraryOf(path)
 			if library == "" {
 				t.Errorf("%s imports %s: the library is not listed", s.path, path)
-			} else if !slices.Contains(mayUse[library], s.folder) && !slices.Contains(mayUse[library], owner(s.folder)) {
-				t.Errorf("%s imports %s: only %q may", s.path, path, mayUse[library])
+			} else if !slices.Contains(libraryUsers[library], s.dir) && !slices.Contains(libraryUsers[library], owner(s.dir)) {
+				t.Errorf("%s imports %s: only %q may", s.path, path, libraryUsers[library])
 			}
 		}
 	}
 }
 
-// libraryOf is the listed library that the package belongs to, "" if there is none.
+// libraryOf returns the listed library that contains the package, or "".
 func libraryOf(path string) string {
 	best := ""
-	for library := range mayUse {
+	for library := range libraryUsers {
 		if (path == library || strings.HasPrefix(path, library+"/")) && len(library) > len(best) {
 			best = library
 		}
@@ -333,55 +338,56 @@ func libraryOf(path string) string {
 	return best
 }
 
-// sealers are the packages that encrypt what is kept. A backup must open on new machines, so each says how a backup opens what it seals: all that
-// has its key from pki.Authority.SealSecret or Derive does, as a backup has the authority's key.
-var sealers = map[string]string{
-	"server/pki":    "by the authority's key, which is in each backup",
-	"server/vars":   "by data keys that the authority's key seals",
-	"server/backup": "it is the backup",
+// encryptingPackages lists the packages that encrypt stored data, each with the reason why a
+// restore on new hosts can decrypt it. That holds for every key from pki.Authority.SealSecret or
+// Derive, because a backup contains the CA key.
+var encryptingPackages = map[string]string{
+	"server/pki":    "uses the CA key, which every backup contains",
+	"server/vars":   "uses data keys that are encrypted with the CA key",
+	"server/backup": "encrypts the backup itself",
 }
 
-func TestABackupOpensAllThatIsSealed(t *testing.T) {
+func TestEncryptedDataIsRestorableFromBackup(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, path := range imports(s) {
 			if path != "crypto/cipher" && path != "crypto/aes" && !strings.HasPrefix(path, "golang.org/x/crypto/chacha") && !strings.HasPrefix(path, "golang.org/x/crypto/nacl") {
 				continue
 			}
-			if !s.isTest() && sealers[s.folder] == "" {
-				t.Errorf("%s encrypts: seal by Server.SealSecret, or say in sealers how a backup that is restored on new machines opens it", s.path)
+			if !s.isTest() && encryptingPackages[s.dir] == "" {
+				t.Errorf("%s encrypts data: use Server.SealSecret, or state in encryptingPackages how a restore on new hosts decrypts it", s.path)
 			}
 		}
 	}
 }
 
-func TestEveryPackageSaysWhatItIs(t *testing.T) {
+func TestPackagesHaveDocComments(t *testing.T) {
 	documented := map[string]bool{}
 	for _, s := range sources(t) {
 		if !s.isTest() {
-			documented[s.folder] = documented[s.folder] || s.file.Doc != nil
+			documented[s.dir] = documented[s.dir] || s.file.Doc != nil
 		}
 	}
-	for folder, ok := range documented {
+	for dir, ok := range documented {
 		if !ok {
-			t.Errorf("package %q has no doc comment", folder)
+			t.Errorf("package %q has no doc comment", dir)
 		}
 	}
 }
 
-func TestDecidingCodeHasNoClockAndNoDice(t *testing.T) {
+func TestPurePackagesUseNoClockOrRandomness(t *testing.T) {
 	clock := []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick"}
 	for _, s := range sources(t) {
-		if s.isTest() || !slices.Contains(pure, owner(s.folder)) {
+		if s.isTest() || !slices.Contains(purePackages, owner(s.dir)) {
 			continue
 		}
 		for _, path := range imports(s) {
 			if path == "math/rand" || path == "math/rand/v2" || path == "crypto/rand" || path == "log" || path == "log/slog" {
-				t.Errorf("%s imports %s: deciding code has neither dice nor logger", s.path, path)
+				t.Errorf("%s imports %s: pure packages use neither randomness nor a logger", s.path, path)
 			}
 		}
-		calls(s, func(pkg, name string, at token.Pos) {
+		walkPackageCalls(s, func(pkg, name string, at token.Pos) {
 			if pkg == "time" && slices.Contains(clock, name) {
-				t.Errorf("%s calls time.%s: time is an input here", fset.Position(at), name)
+				t.Errorf("%s calls time.%s: pure packages take the time as an argument", fset.Position(at), name)
 			}
 		})
 	}
@@ -389,25 +395,26 @@ func TestDecidingCodeHasNoClockAndNoDice(t *testing.T) {
 
 func TestTestsDoNotSleep(t *testing.T) {
 	for _, s := range sources(t) {
-		if !s.isTest() || usesBubble(s) {
+		if !s.isTest() || usesSynctest(s) {
 			continue
 		}
-		calls(s, func(pkg, name string, at token.Pos) {
+		walkPackageCalls(s, func(pkg, name string, at token.Pos) {
 			if pkg == "time" && name == "Sleep" {
-				t.Errorf("%s: wait for what should happen, not for time", fset.Position(at))
+				t.Errorf("%s: wait for a condition instead of sleeping", fset.Position(at))
 			}
 		})
 	}
 }
 
-// usesBubble reports whether the file's tests run in fake time, where sleeping is free.
-func usesBubble(s source) bool { return slices.Contains(imports(s), "testing/synctest") }
+// usesSynctest reports whether the file's tests run in fake time, where sleeping is free.
+func usesSynctest(s sourceFile) bool { return slices.Contains(imports(s), "testing/synctest") }
 
-// TestGoroutinesBelongToWhoWaits: outside tests a go statement stands in a function that also receives from a channel or
-// waits for a group, or that is listed; others start their work with a group's Go.
-func TestGoroutinesBelongToWhoWaits(t *testing.T) {
+// TestGoroutinesAreWaitedFor checks that, outside tests, a function with a go statement also
+// receives from a channel or waits for a group, or is listed in unwaitedGoroutines. Other functions
+// use a group's Go method.
+func TestGoroutinesAreWaitedFor(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.isTest() || strings.HasPrefix(s.folder, "driver/drivertest") {
+		if s.isTest() || strings.HasPrefix(s.dir, "driver/drivertest") {
 			continue
 		}
 		for _, d := range s.file.Decls {
@@ -426,23 +433,23 @@ func TestGoroutinesBelongToWhoWaits(t *testing.T) {
 				return true
 			})
 			for _, at := range started {
-				if _, listed := longGoroutines[s.folder+"."+nameOf(d)]; !waits && !listed {
-					t.Errorf("%s: nobody waits for this goroutine", fset.Position(at))
+				if _, listed := unwaitedGoroutines[s.dir+"."+funcName(d)]; !waits && !listed {
+					t.Errorf("%s: nothing waits for this goroutine", fset.Position(at))
 				}
 			}
 		}
 	}
 }
 
-// nameOf is the name of a function, "" of any other declaration.
-func nameOf(d ast.Decl) string {
+// funcName returns the name of a function declaration, or "" for other declarations.
+func funcName(d ast.Decl) string {
 	if f, ok := d.(*ast.FuncDecl); ok {
 		return f.Name.Name
 	}
 	return ""
 }
 
-func TestWhatIsExportedSaysWhatItIs(t *testing.T) {
+func TestExportedNamesHaveDocComments(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.isTest() || s.file.Name.Name == "main" {
 			continue
@@ -450,12 +457,12 @@ func TestWhatIsExportedSaysWhatItIs(t *testing.T) {
 		for _, d := range s.file.Decls {
 			switch d := d.(type) {
 			case *ast.FuncDecl:
-				if d.Name.IsExported() && exportedReceiver(d) && d.Doc == nil {
+				if d.Name.IsExported() && needsDocComment(d) && d.Doc == nil {
 					t.Errorf("%s: %s has no comment", fset.Position(d.Pos()), d.Name.Name)
 				}
 			case *ast.GenDecl:
 				for _, spec := range d.Specs {
-					if name := undocumented(d, spec); name != "" {
+					if name := undocumentedName(d, spec); name != "" {
 						t.Errorf("%s: %s has no comment", fset.Position(spec.Pos()), name)
 					}
 				}
@@ -464,15 +471,15 @@ func TestWhatIsExportedSaysWhatItIs(t *testing.T) {
 	}
 }
 
-// exportedReceiver reports whether the function is none of an unexported type's methods. Such methods exist for the
-// interfaces that they fulfil, which say what they do.
-func exportedReceiver(d *ast.FuncDecl) bool {
+// needsDocComment reports whether d is a function or a method of an exported type. Exported methods
+// of unexported types implement interfaces, which document them.
+func needsDocComment(d *ast.FuncDecl) bool {
 	if d.Recv == nil {
 		return true
 	}
 	switch d.Name.Name {
 	case "String", "Error":
-		return false // their contract is the language's
+		return false // documented by fmt.Stringer and error
 	}
 	kind := d.Recv.List[0].Type
 	if star, ok := kind.(*ast.StarExpr); ok {
@@ -482,8 +489,8 @@ func exportedReceiver(d *ast.FuncDecl) bool {
 	return ok && name.IsExported()
 }
 
-// undocumented is the exported name of a declaration without a comment of its own or of its block, "" if there is none.
-func undocumented(d *ast.GenDecl, spec ast.Spec) string {
+// undocumentedName returns the exported name in spec if neither it nor its block has a comment, or "".
+func undocumentedName(d *ast.GenDecl, spec ast.Spec) string {
 	switch spec := spec.(type) {
 	case *ast.TypeSpec:
 		if spec.Name.IsExported() && spec.Doc == nil && d.Doc == nil {
@@ -499,9 +506,9 @@ func undocumented(d *ast.GenDecl, spec ast.Spec) string {
 	return ""
 }
 
-func TestFactsInTheLogHaveKnownNames(t *testing.T) {
+func TestLogKeysAreListed(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.isTest() || strings.HasPrefix(s.folder, "examples/") {
+		if s.isTest() || strings.HasPrefix(s.dir, "examples/") {
 			continue
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
@@ -519,13 +526,13 @@ func TestFactsInTheLogHaveKnownNames(t *testing.T) {
 	}
 }
 
-// loggedKeys are the constant keys of a call of a logger.
+// loggedKeys returns the constant field keys of a logger call.
 func loggedKeys(call *ast.CallExpr) []string {
 	sel, ok := call.Fun.(*ast.SelectorExpr)
 	if !ok {
 		return nil
 	}
-	first := 1 // the message comes before
+	first := 1 // the first argument is the message
 	switch sel.Sel.Name {
 	case "With":
 		first = 0
@@ -543,8 +550,8 @@ func loggedKeys(call *ast.CallExpr) []string {
 	return keys
 }
 
-// calls reports every call of the form pkg.name(…).
-func calls(s source, report func(pkg, name string, at token.Pos)) {
+// walkPackageCalls calls report for every call of the form pkg.name(…).
+func walkPackageCalls(s sourceFile, report func(pkg, name string, at token.Pos)) {
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		if call, ok := n.(*ast.CallExpr); ok {
 			if sel, ok := call.Fun.(*ast.SelectorExpr); ok {
@@ -557,8 +564,9 @@ func calls(s source, report func(pkg, name string, at token.Pos)) {
 	})
 }
 
-// TestTheExampleOfADriverBuilds: examples/script is a module of its own, which has to know the versions of all that this one needs.
-func TestTheExampleOfADriverBuilds(t *testing.T) {
+// TestExampleDriverModuleIsTidy checks that examples/script, a separate module, lists the versions
+// of all the dependencies that it inherits from this one.
+func TestExampleDriverModuleIsTidy(t *testing.T) {
 	list := exec.Command("go", "list", "-mod=readonly", "-deps", "-test", ".")
 	list.Dir = "examples/script"
 	if out, err := list.CombinedOutput(); err != nil {
@@ -566,7 +574,7 @@ func TestTheExampleOfADriverBuilds(t *testing.T) {
 	}
 }
 
-func TestTopLevelIsAsAgreed(t *testing.T) {
+func TestTopLevelLayout(t *testing.T) {
 	allowed := []string{"cluster", "agent", "server", "jobspec", "scheduler", "driver", "cmd", "e2e", "docs", "examples", "bin", "dist", ".ci", ".git", ".github"}
 	entries, err := os.ReadDir(".")
 	if err != nil {
@@ -574,24 +582,25 @@ func TestTopLevelIsAsAgreed(t *testing.T) {
 	}
 	for _, entry := range entries {
 		if entry.IsDir() && !slices.Contains(allowed, entry.Name()) {
-			t.Errorf("folder %s does not belong to the top level", entry.Name())
+			t.Errorf("directory %s does not belong at the top level", entry.Name())
 		}
 	}
 	forbidden := []string{"util", "utils", "helper", "helpers", "common", "internal", "pkg", "shared", "lib"}
 	for _, s := range sources(t) {
-		if slices.Contains(forbidden, filepath.Base(s.folder)) {
-			t.Errorf("%s: a folder of that name says nothing", s.path)
+		if slices.Contains(forbidden, filepath.Base(s.dir)) {
+			t.Errorf("%s: name the directory after its contents", s.path)
 		}
 	}
 }
 
-// TestTheModuleCanBePacked: Go's module format forbids some names, such as nul.hcl, and then nobody can install the program or import the module.
-func TestTheModuleCanBePacked(t *testing.T) {
+// TestModuleZipIsValid checks the file names against Go's module format. A forbidden name, such as
+// nul.hcl, would break go install and every import of the module.
+func TestModuleZipIsValid(t *testing.T) {
 	files, err := zip.CheckDir(".")
 	if err != nil {
 		t.Errorf("pack the module as the module proxy does: %v", err)
 	}
 	if len(files.Valid) == 0 {
-		t.Error("no file of the module was looked at")
+		t.Error("no file of the module was checked")
 	}
 }

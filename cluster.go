@@ -1,5 +1,6 @@
-// Package cluster has the names that released versions offered to other programs at this path, and nothing else: each is that of package
-// [github.com/cluster/cluster/cluster], where the nouns of a cluster are, the new ones too. Nothing is added here and nothing taken away.
+// Package cluster keeps the import path of release 0.1.0 working. Every name here forwards to the
+// same name in [github.com/cluster/cluster/cluster], which defines the domain types. New code should
+// import that package: names are neither added to this one nor removed.
 package cluster
 
 //go:generate go run ./jobspec/reference
@@ -11,441 +12,441 @@ import (
 	"iter"
 	"reflect"
 
-	nouns "github.com/cluster/cluster/cluster"
+	domain "github.com/cluster/cluster/cluster"
 )
 
-// The types.
+// Aliases of the released types.
 type (
-	Action                 = nouns.Action
-	Affinity               = nouns.Affinity
-	AllocMetric            = nouns.AllocMetric
-	AllocResourceUsage     = nouns.AllocResourceUsage
-	AllocRestartRequest    = nouns.AllocRestartRequest
-	AllocSignalRequest     = nouns.AllocSignalRequest
-	AllocUpdate            = nouns.AllocUpdate
-	AllocatedPort          = nouns.AllocatedPort
-	AllocatedResources     = nouns.AllocatedResources
-	AllocatedShared        = nouns.AllocatedShared
-	AllocatedTask          = nouns.AllocatedTask
-	Allocation             = nouns.Allocation
-	AllocationHealth       = nouns.AllocationHealth
-	AllocationRare         = nouns.AllocationRare
-	AllocationStub         = nouns.AllocationStub
-	Artifact               = nouns.Artifact
-	CNIConfig              = nouns.CNIConfig
-	CPUStats               = nouns.CPUStats
-	CSIPluginConfig        = nouns.CSIPluginConfig
-	Capacity               = nouns.Capacity
-	Catalog                = nouns.Catalog
-	CatalogEndpoint        = nouns.CatalogEndpoint
-	ChangeScript           = nouns.ChangeScript
-	Check                  = nouns.Check
-	CheckRestart           = nouns.CheckRestart
-	CheckStatus            = nouns.CheckStatus
-	ChildrenSummary        = nouns.ChildrenSummary
-	ClientStatus           = nouns.ClientStatus
-	Code                   = nouns.Code
-	Connect                = nouns.Connect
-	ConnectGateway         = nouns.ConnectGateway
-	Constraint             = nouns.Constraint
-	Consul                 = nouns.Consul
-	DNSConfig              = nouns.DNSConfig
-	Deployment             = nouns.Deployment
-	DeploymentGroup        = nouns.DeploymentGroup
-	DesiredStatus          = nouns.DesiredStatus
-	DesiredUpdates         = nouns.DesiredUpdates
-	DisconnectStrategy     = nouns.DisconnectStrategy
-	Dispatch               = nouns.Dispatch
-	DispatchPayload        = nouns.DispatchPayload
-	DrainSpec              = nouns.DrainSpec
-	DrainStrategy          = nouns.DrainStrategy
-	DriverState            = nouns.DriverState
-	Endpoint               = nouns.Endpoint
-	EphemeralDisk          = nouns.EphemeralDisk
-	Error                  = nouns.Error
-	Evaluation             = nouns.Evaluation
-	EventDetails           = nouns.EventDetails
-	EventType              = nouns.EventType
-	ExposeConfig           = nouns.ExposeConfig
-	ExposePath             = nouns.ExposePath
-	Field                  = nouns.Field
-	FieldDiff              = nouns.FieldDiff
-	FileEntry              = nouns.FileEntry
-	FileFrame              = nouns.FileFrame
-	GatewayBindAddress     = nouns.GatewayBindAddress
-	GatewayProxy           = nouns.GatewayProxy
-	GatewaySDS             = nouns.GatewaySDS
-	GatewayTLS             = nouns.GatewayTLS
-	GroupSummary           = nouns.GroupSummary
-	HTTPHeaderModifiers    = nouns.HTTPHeaderModifiers
-	HealthStatus           = nouns.HealthStatus
-	HostCPU                = nouns.HostCPU
-	HostDisk               = nouns.HostDisk
-	HostMemory             = nouns.HostMemory
-	HostStats              = nouns.HostStats
-	ID                     = nouns.ID
-	IndexResponse          = nouns.IndexResponse
-	IngressGateway         = nouns.IngressGateway
-	IngressListener        = nouns.IngressListener
-	IngressService         = nouns.IngressService
-	Job                    = nouns.Job
-	JobDiff                = nouns.JobDiff
-	JobKey                 = nouns.JobKey
-	JobSummary             = nouns.JobSummary
-	JobUI                  = nouns.JobUI
-	JobUILink              = nouns.JobUILink
-	JobVersionTag          = nouns.JobVersionTag
-	Keyring                = nouns.Keyring
-	LastDrain              = nouns.LastDrain
-	Later                  = nouns.Later
-	Launches               = nouns.Launches
-	Lifecycle              = nouns.Lifecycle
-	LinkedService          = nouns.LinkedService
-	LogConfig              = nouns.LogConfig
-	Member                 = nouns.Member
-	MemberState            = nouns.MemberState
-	MemoryStats            = nouns.MemoryStats
-	MeshConfig             = nouns.MeshConfig
-	MeshGateway            = nouns.MeshGateway
-	MigrateStrategy        = nouns.MigrateStrategy
-	MountOptions           = nouns.MountOptions
-	Multiregion            = nouns.Multiregion
-	MultiregionRegion      = nouns.MultiregionRegion
-	MultiregionStrategy    = nouns.MultiregionStrategy
-	NUMA                   = nouns.NUMA
-	Namespace              = nouns.Namespace
-	Network                = nouns.Network
-	Node                   = nouns.Node
-	NodeAddress            = nouns.NodeAddress
-	NodeCPU                = nouns.NodeCPU
-	NodeDisk               = nouns.NodeDisk
-	NodeEvent              = nouns.NodeEvent
-	NodeMemory             = nouns.NodeMemory
-	NodeNetwork            = nouns.NodeNetwork
-	NodeReserved           = nouns.NodeReserved
-	NodeReservedPorts      = nouns.NodeReservedPorts
-	NodeResources          = nouns.NodeResources
-	ObjectDiff             = nouns.ObjectDiff
-	ParameterizedJobConfig = nouns.ParameterizedJobConfig
-	Path                   = nouns.Path
-	PeriodicConfig         = nouns.PeriodicConfig
-	Placement              = nouns.Placement
-	Plan                   = nouns.Plan
-	Port                   = nouns.Port
-	PortRange              = nouns.PortRange
-	PortSet                = nouns.PortSet
-	Problem                = nouns.Problem
-	Problems               = nouns.Problems
-	Record                 = nouns.Record
-	RecordParts            = nouns.RecordParts
-	RequestedDevice        = nouns.RequestedDevice
-	RescheduleEvent        = nouns.RescheduleEvent
-	ReschedulePolicy       = nouns.ReschedulePolicy
-	RescheduleTracker      = nouns.RescheduleTracker
-	ResourceUsage          = nouns.ResourceUsage
-	Resources              = nouns.Resources
-	RestartPolicy          = nouns.RestartPolicy
-	Review                 = nouns.Review
-	ScalingEvent           = nouns.ScalingEvent
-	ScalingPolicy          = nouns.ScalingPolicy
-	Schedule               = nouns.Schedule
-	Scope                  = nouns.Scope
-	Secret                 = nouns.Secret
-	Service                = nouns.Service
-	ServiceName            = nouns.ServiceName
-	ServiceRegistration    = nouns.ServiceRegistration
-	ServiceWeights         = nouns.ServiceWeights
-	SidecarProxy           = nouns.SidecarProxy
-	SidecarService         = nouns.SidecarService
-	SidecarTask            = nouns.SidecarTask
-	SlotRange              = nouns.SlotRange
-	Spread                 = nouns.Spread
-	SpreadTarget           = nouns.SpreadTarget
-	Stop                   = nouns.Stop
-	Task                   = nouns.Task
-	TaskDiff               = nouns.TaskDiff
-	TaskDirs               = nouns.TaskDirs
-	TaskEvent              = nouns.TaskEvent
-	TaskEventView          = nouns.TaskEventView
-	TaskGroup              = nouns.TaskGroup
-	TaskGroupDiff          = nouns.TaskGroupDiff
-	TaskPhase              = nouns.TaskPhase
-	TaskResourceUsage      = nouns.TaskResourceUsage
-	TaskScalingPolicy      = nouns.TaskScalingPolicy
-	TaskSchedule           = nouns.TaskSchedule
-	TaskScheduleCron       = nouns.TaskScheduleCron
-	TaskState              = nouns.TaskState
-	TaskStateView          = nouns.TaskStateView
-	Template               = nouns.Template
-	TerminatingGateway     = nouns.TerminatingGateway
-	TransparentProxy       = nouns.TransparentProxy
-	Turn                   = nouns.Turn
-	Update                 = nouns.Update
-	UpdateStrategy         = nouns.UpdateStrategy
-	Upstream               = nouns.Upstream
-	Vault                  = nouns.Vault
-	VolumeMount            = nouns.VolumeMount
-	VolumeRequest          = nouns.VolumeRequest
-	Wait                   = nouns.Wait
-	WaitConfig             = nouns.WaitConfig
-	WorkloadIdentity       = nouns.WorkloadIdentity
+	Action                 = domain.Action
+	Affinity               = domain.Affinity
+	AllocMetric            = domain.AllocMetric
+	AllocResourceUsage     = domain.AllocResourceUsage
+	AllocRestartRequest    = domain.AllocRestartRequest
+	AllocSignalRequest     = domain.AllocSignalRequest
+	AllocUpdate            = domain.AllocUpdate
+	AllocatedPort          = domain.AllocatedPort
+	AllocatedResources     = domain.AllocatedResources
+	AllocatedShared        = domain.AllocatedShared
+	AllocatedTask          = domain.AllocatedTask
+	Allocation             = domain.Allocation
+	AllocationHealth       = domain.AllocationHealth
+	AllocationRare         = domain.AllocationRare
+	AllocationStub         = domain.AllocationStub
+	Artifact               = domain.Artifact
+	CNIConfig              = domain.CNIConfig
+	CPUStats               = domain.CPUStats
+	CSIPluginConfig        = domain.CSIPluginConfig
+	Capacity               = domain.Capacity
+	Catalog                = domain.Catalog
+	CatalogEndpoint        = domain.CatalogEndpoint
+	ChangeScript           = domain.ChangeScript
+	Check                  = domain.Check
+	CheckRestart           = domain.CheckRestart
+	CheckStatus            = domain.CheckStatus
+	ChildrenSummary        = domain.ChildrenSummary
+	ClientStatus           = domain.ClientStatus
+	Code                   = domain.Code
+	Connect                = domain.Connect
+	ConnectGateway         = domain.ConnectGateway
+	Constraint             = domain.Constraint
+	Consul                 = domain.Consul
+	DNSConfig              = domain.DNSConfig
+	Deployment             = domain.Deployment
+	DeploymentGroup        = domain.DeploymentGroup
+	DesiredStatus          = domain.DesiredStatus
+	DesiredUpdates         = domain.DesiredUpdates
+	DisconnectStrategy     = domain.DisconnectStrategy
+	Dispatch               = domain.Dispatch
+	DispatchPayload        = domain.DispatchPayload
+	DrainSpec              = domain.DrainSpec
+	DrainStrategy          = domain.DrainStrategy
+	DriverState            = domain.DriverState
+	Endpoint               = domain.Endpoint
+	EphemeralDisk          = domain.EphemeralDisk
+	Error                  = domain.Error
+	Evaluation             = domain.Evaluation
+	EventDetails           = domain.EventDetails
+	EventType              = domain.EventType
+	ExposeConfig           = domain.ExposeConfig
+	ExposePath             = domain.ExposePath
+	Field                  = domain.Field
+	FieldDiff              = domain.FieldDiff
+	FileEntry              = domain.FileEntry
+	FileFrame              = domain.FileFrame
+	GatewayBindAddress     = domain.GatewayBindAddress
+	GatewayProxy           = domain.GatewayProxy
+	GatewaySDS             = domain.GatewaySDS
+	GatewayTLS             = domain.GatewayTLS
+	GroupSummary           = domain.GroupSummary
+	HTTPHeaderModifiers    = domain.HTTPHeaderModifiers
+	HealthStatus           = domain.HealthStatus
+	HostCPU                = domain.HostCPU
+	HostDisk               = domain.HostDisk
+	HostMemory             = domain.HostMemory
+	HostStats              = domain.HostStats
+	ID                     = domain.ID
+	IndexResponse          = domain.IndexResponse
+	IngressGateway         = domain.IngressGateway
+	IngressListener        = domain.IngressListener
+	IngressService         = domain.IngressService
+	Job                    = domain.Job
+	JobDiff                = domain.JobDiff
+	JobKey                 = domain.JobKey
+	JobSummary             = domain.JobSummary
+	JobUI                  = domain.JobUI
+	JobUILink              = domain.JobUILink
+	JobVersionTag          = domain.JobVersionTag
+	Keyring                = domain.Keyring
+	LastDrain              = domain.LastDrain
+	Later                  = domain.Later
+	Launches               = domain.Launches
+	Lifecycle              = domain.Lifecycle
+	LinkedService          = domain.LinkedService
+	LogConfig              = domain.LogConfig
+	Member                 = domain.Member
+	MemberState            = domain.MemberState
+	MemoryStats            = domain.MemoryStats
+	MeshConfig             = domain.MeshConfig
+	MeshGateway            = domain.MeshGateway
+	MigrateStrategy        = domain.MigrateStrategy
+	MountOptions           = domain.MountOptions
+	Multiregion            = domain.Multiregion
+	MultiregionRegion      = domain.MultiregionRegion
+	MultiregionStrategy    = domain.MultiregionStrategy
+	NUMA                   = domain.NUMA
+	Namespace              = domain.Namespace
+	Network                = domain.Network
+	Node                   = domain.Node
+	NodeAddress            = domain.NodeAddress
+	NodeCPU                = domain.NodeCPU
+	NodeDisk               = domain.NodeDisk
+	NodeEvent              = domain.NodeEvent
+	NodeMemory             = domain.NodeMemory
+	NodeNetwork            = domain.NodeNetwork
+	NodeReserved           = domain.NodeReserved
+	NodeReservedPorts      = domain.NodeReservedPorts
+	NodeResources          = domain.NodeResources
+	ObjectDiff             = domain.ObjectDiff
+	ParameterizedJobConfig = domain.ParameterizedJobConfig
+	Path                   = domain.Path
+	PeriodicConfig         = domain.PeriodicConfig
+	Placement              = domain.Placement
+	Plan                   = domain.Plan
+	Port                   = domain.Port
+	PortRange              = domain.PortRange
+	PortSet                = domain.PortSet
+	Problem                = domain.Problem
+	Problems               = domain.Problems
+	Record                 = domain.Record
+	RecordParts            = domain.RecordParts
+	RequestedDevice        = domain.RequestedDevice
+	RescheduleEvent        = domain.RescheduleEvent
+	ReschedulePolicy       = domain.ReschedulePolicy
+	RescheduleTracker      = domain.RescheduleTracker
+	ResourceUsage          = domain.ResourceUsage
+	Resources              = domain.Resources
+	RestartPolicy          = domain.RestartPolicy
+	Review                 = domain.Review
+	ScalingEvent           = domain.ScalingEvent
+	ScalingPolicy          = domain.ScalingPolicy
+	Schedule               = domain.Schedule
+	Scope                  = domain.Scope
+	Secret                 = domain.Secret
+	Service                = domain.Service
+	ServiceName            = domain.ServiceName
+	ServiceRegistration    = domain.ServiceRegistration
+	ServiceWeights         = domain.ServiceWeights
+	SidecarProxy           = domain.SidecarProxy
+	SidecarService         = domain.SidecarService
+	SidecarTask            = domain.SidecarTask
+	SlotRange              = domain.SlotRange
+	Spread                 = domain.Spread
+	SpreadTarget           = domain.SpreadTarget
+	Stop                   = domain.Stop
+	Task                   = domain.Task
+	TaskDiff               = domain.TaskDiff
+	TaskDirs               = domain.TaskDirs
+	TaskEvent              = domain.TaskEvent
+	TaskEventView          = domain.TaskEventView
+	TaskGroup              = domain.TaskGroup
+	TaskGroupDiff          = domain.TaskGroupDiff
+	TaskPhase              = domain.TaskPhase
+	TaskResourceUsage      = domain.TaskResourceUsage
+	TaskScalingPolicy      = domain.TaskScalingPolicy
+	TaskSchedule           = domain.TaskSchedule
+	TaskScheduleCron       = domain.TaskScheduleCron
+	TaskState              = domain.TaskState
+	TaskStateView          = domain.TaskStateView
+	Template               = domain.Template
+	TerminatingGateway     = domain.TerminatingGateway
+	TransparentProxy       = domain.TransparentProxy
+	Turn                   = domain.Turn
+	Update                 = domain.Update
+	UpdateStrategy         = domain.UpdateStrategy
+	Upstream               = domain.Upstream
+	Vault                  = domain.Vault
+	VolumeMount            = domain.VolumeMount
+	VolumeRequest          = domain.VolumeRequest
+	Wait                   = domain.Wait
+	WaitConfig             = domain.WaitConfig
+	WorkloadIdentity       = domain.WorkloadIdentity
 )
 
-// The constants.
+// The released constants.
 const (
-	AllNamespaces             = nouns.AllNamespaces
-	AllNodePool               = nouns.AllNodePool
-	CheckFailure              = nouns.CheckFailure
-	CheckGRPC                 = nouns.CheckGRPC
-	CheckHTTP                 = nouns.CheckHTTP
-	CheckPending              = nouns.CheckPending
-	CheckScript               = nouns.CheckScript
-	CheckSuccess              = nouns.CheckSuccess
-	CheckTCP                  = nouns.CheckTCP
-	ClientComplete            = nouns.ClientComplete
-	ClientFailed              = nouns.ClientFailed
-	ClientLost                = nouns.ClientLost
-	ClientPending             = nouns.ClientPending
-	ClientRunning             = nouns.ClientRunning
-	ClientUnknown             = nouns.ClientUnknown
-	ClockSlack                = nouns.ClockSlack
-	CodeConflict              = nouns.CodeConflict
-	CodeForbidden             = nouns.CodeForbidden
-	CodeInternal              = nouns.CodeInternal
-	CodeInvalid               = nouns.CodeInvalid
-	CodeMethod                = nouns.CodeMethod
-	CodeNotFound              = nouns.CodeNotFound
-	CodeRejected              = nouns.CodeRejected
-	CodeTooLarge              = nouns.CodeTooLarge
-	CodeUnavailable           = nouns.CodeUnavailable
-	DefaultDatacenter         = nouns.DefaultDatacenter
-	DefaultIdentity           = nouns.DefaultIdentity
-	DefaultNamespace          = nouns.DefaultNamespace
-	DefaultNodePool           = nouns.DefaultNodePool
-	DeploymentCancelled       = nouns.DeploymentCancelled
-	DeploymentFailed          = nouns.DeploymentFailed
-	DeploymentRunning         = nouns.DeploymentRunning
-	DeploymentSuccessful      = nouns.DeploymentSuccessful
-	DesiredEvict              = nouns.DesiredEvict
-	DesiredRun                = nouns.DesiredRun
-	DesiredStop               = nouns.DesiredStop
-	DiffAdded                 = nouns.DiffAdded
-	DiffDeleted               = nouns.DiffDeleted
-	DiffEdited                = nouns.DiffEdited
-	DiffNone                  = nouns.DiffNone
-	DrainStatusCanceled       = nouns.DrainStatusCanceled
-	DrainStatusComplete       = nouns.DrainStatusComplete
-	DrainStatusDraining       = nouns.DrainStatusDraining
-	EvalBlocked               = nouns.EvalBlocked
-	EvalCanceled              = nouns.EvalCanceled
-	EvalComplete              = nouns.EvalComplete
-	EvalFailed                = nouns.EvalFailed
-	EvalPending               = nouns.EvalPending
-	EventDriver               = nouns.EventDriver
-	EventDriverFailure        = nouns.EventDriverFailure
-	EventFailedRestoring      = nouns.EventFailedRestoring
-	EventFailedValidation     = nouns.EventFailedValidation
-	EventHookMessage          = nouns.EventHookMessage
-	EventKilled               = nouns.EventKilled
-	EventKilling              = nouns.EventKilling
-	EventNotRestarting        = nouns.EventNotRestarting
-	EventReceived             = nouns.EventReceived
-	EventReconnected          = nouns.EventReconnected
-	EventRestartSignaled      = nouns.EventRestartSignaled
-	EventRestarting           = nouns.EventRestarting
-	EventSetupFailure         = nouns.EventSetupFailure
-	EventSiblingFailed        = nouns.EventSiblingFailed
-	EventSignaling            = nouns.EventSignaling
-	EventStarted              = nouns.EventStarted
-	EventTaskSetup            = nouns.EventTaskSetup
-	EventTerminated           = nouns.EventTerminated
-	EventUnknown              = nouns.EventUnknown
-	EventWaitingShutdownDelay = nouns.EventWaitingShutdownDelay
-	FieldAttribute            = nouns.FieldAttribute
-	FieldBlock                = nouns.FieldBlock
-	FieldBody                 = nouns.FieldBody
-	FieldLabel                = nouns.FieldLabel
-	FileDeleted               = nouns.FileDeleted
-	FileTruncated             = nouns.FileTruncated
-	ForcesCreate              = nouns.ForcesCreate
-	ForcesDestroy             = nouns.ForcesDestroy
-	ForcesDestructiveUpdate   = nouns.ForcesDestructiveUpdate
-	ForcesInPlaceUpdate       = nouns.ForcesInPlaceUpdate
-	GlobalRegion              = nouns.GlobalRegion
-	HeaderError               = nouns.HeaderError
-	HeaderRequestID           = nouns.HeaderRequestID
-	HealthCheckChecks         = nouns.HealthCheckChecks
-	HealthCheckManual         = nouns.HealthCheckManual
-	HealthCheckTaskStates     = nouns.HealthCheckTaskStates
-	HealthHealthy             = nouns.HealthHealthy
-	HealthUnhealthy           = nouns.HealthUnhealthy
-	HealthUnknown             = nouns.HealthUnknown
-	HookPoststart             = nouns.HookPoststart
-	HookPoststop              = nouns.HookPoststop
-	HookPrestart              = nouns.HookPrestart
-	JobStatusDead             = nouns.JobStatusDead
-	JobStatusPending          = nouns.JobStatusPending
-	JobStatusRunning          = nouns.JobStatusRunning
-	JobTypeBatch              = nouns.JobTypeBatch
-	JobTypeService            = nouns.JobTypeService
-	JobTypeSysBatch           = nouns.JobTypeSysBatch
-	JobTypeSystem             = nouns.JobTypeSystem
-	KeptScalingEvents         = nouns.KeptScalingEvents
-	KeyringKeySize            = nouns.KeyringKeySize
-	MaxFrameData              = nouns.MaxFrameData
-	MaxJobCount               = nouns.MaxJobCount
-	MaxJobSize                = nouns.MaxJobSize
-	MaxNameLength             = nouns.MaxNameLength
-	MaxPayload                = nouns.MaxPayload
-	MaxPort                   = nouns.MaxPort
-	MaxRecordPart             = nouns.MaxRecordPart
-	MaxTaskEvents             = nouns.MaxTaskEvents
-	MemberAlive               = nouns.MemberAlive
-	MemberDead                = nouns.MemberDead
-	MemberLeft                = nouns.MemberLeft
-	NodeEligible              = nouns.NodeEligible
-	NodeIneligible            = nouns.NodeIneligible
-	NodeStatusDisconnected    = nouns.NodeStatusDisconnected
-	NodeStatusDown            = nouns.NodeStatusDown
-	NodeStatusInitializing    = nouns.NodeStatusInitializing
-	NodeStatusReady           = nouns.NodeStatusReady
-	OnUpdateIgnore            = nouns.OnUpdateIgnore
-	OnUpdateIgnoreWarnings    = nouns.OnUpdateIgnoreWarnings
-	OnUpdateRequireHealthy    = nouns.OnUpdateRequireHealthy
-	OperandDistinctHosts      = nouns.OperandDistinctHosts
-	OperandDistinctProperty   = nouns.OperandDistinctProperty
-	OperandEqual              = nouns.OperandEqual
-	OperandIsNotSet           = nouns.OperandIsNotSet
-	OperandIsSet              = nouns.OperandIsSet
-	OperandNotEqual           = nouns.OperandNotEqual
-	OperandRegexp             = nouns.OperandRegexp
-	OperandSemver             = nouns.OperandSemver
-	OperandSetContains        = nouns.OperandSetContains
-	OperandSetContainsAll     = nouns.OperandSetContainsAll
-	OperandSetContainsAny     = nouns.OperandSetContainsAny
-	OperandVersion            = nouns.OperandVersion
-	PayloadForbidden          = nouns.PayloadForbidden
-	PayloadOptional           = nouns.PayloadOptional
-	PayloadRequired           = nouns.PayloadRequired
-	ProviderConsul            = nouns.ProviderConsul
-	ProviderNomad             = nouns.ProviderNomad
-	ReconcileBestScore        = nouns.ReconcileBestScore
-	ReconcileKeepOriginal     = nouns.ReconcileKeepOriginal
-	ReconcileKeepReplacement  = nouns.ReconcileKeepReplacement
-	ReconcileLongestRunning   = nouns.ReconcileLongestRunning
-	RestartModeDelay          = nouns.RestartModeDelay
-	RestartModeFail           = nouns.RestartModeFail
-	Signals                   = nouns.Signals
-	TaskDead                  = nouns.TaskDead
-	TaskPending               = nouns.TaskPending
-	TaskRunning               = nouns.TaskRunning
-	TriggerAllocFailure       = nouns.TriggerAllocFailure
-	TriggerAllocStop          = nouns.TriggerAllocStop
-	TriggerDeploymentWatcher  = nouns.TriggerDeploymentWatcher
-	TriggerJobDeregister      = nouns.TriggerJobDeregister
-	TriggerJobRegister        = nouns.TriggerJobRegister
-	TriggerJobScaling         = nouns.TriggerJobScaling
-	TriggerMaxDisconnect      = nouns.TriggerMaxDisconnect
-	TriggerNodeDrain          = nouns.TriggerNodeDrain
-	TriggerNodeUpdate         = nouns.TriggerNodeUpdate
-	TriggerPeriodicJob        = nouns.TriggerPeriodicJob
-	TriggerQueuedAllocs       = nouns.TriggerQueuedAllocs
-	TriggerReconnect          = nouns.TriggerReconnect
+	AllNamespaces             = domain.AllNamespaces
+	AllNodePool               = domain.AllNodePool
+	CheckFailure              = domain.CheckFailure
+	CheckGRPC                 = domain.CheckGRPC
+	CheckHTTP                 = domain.CheckHTTP
+	CheckPending              = domain.CheckPending
+	CheckScript               = domain.CheckScript
+	CheckSuccess              = domain.CheckSuccess
+	CheckTCP                  = domain.CheckTCP
+	ClientComplete            = domain.ClientComplete
+	ClientFailed              = domain.ClientFailed
+	ClientLost                = domain.ClientLost
+	ClientPending             = domain.ClientPending
+	ClientRunning             = domain.ClientRunning
+	ClientUnknown             = domain.ClientUnknown
+	ClockSlack                = domain.ClockSlack
+	CodeConflict              = domain.CodeConflict
+	CodeForbidden             = domain.CodeForbidden
+	CodeInternal              = domain.CodeInternal
+	CodeInvalid               = domain.CodeInvalid
+	CodeMethod                = domain.CodeMethod
+	CodeNotFound              = domain.CodeNotFound
+	CodeRejected              = domain.CodeRejected
+	CodeTooLarge              = domain.CodeTooLarge
+	CodeUnavailable           = domain.CodeUnavailable
+	DefaultDatacenter         = domain.DefaultDatacenter
+	DefaultIdentity           = domain.DefaultIdentity
+	DefaultNamespace          = domain.DefaultNamespace
+	DefaultNodePool           = domain.DefaultNodePool
+	DeploymentCancelled       = domain.DeploymentCancelled
+	DeploymentFailed          = domain.DeploymentFailed
+	DeploymentRunning         = domain.DeploymentRunning
+	DeploymentSuccessful      = domain.DeploymentSuccessful
+	DesiredEvict              = domain.DesiredEvict
+	DesiredRun                = domain.DesiredRun
+	DesiredStop               = domain.DesiredStop
+	DiffAdded                 = domain.DiffAdded
+	DiffDeleted               = domain.DiffDeleted
+	DiffEdited                = domain.DiffEdited
+	DiffNone                  = domain.DiffNone
+	DrainStatusCanceled       = domain.DrainStatusCanceled
+	DrainStatusComplete       = domain.DrainStatusComplete
+	DrainStatusDraining       = domain.DrainStatusDraining
+	EvalBlocked               = domain.EvalBlocked
+	EvalCanceled              = domain.EvalCanceled
+	EvalComplete              = domain.EvalComplete
+	EvalFailed                = domain.EvalFailed
+	EvalPending               = domain.EvalPending
+	EventDriver               = domain.EventDriver
+	EventDriverFailure        = domain.EventDriverFailure
+	EventFailedRestoring      = domain.EventFailedRestoring
+	EventFailedValidation     = domain.EventFailedValidation
+	EventHookMessage          = domain.EventHookMessage
+	EventKilled               = domain.EventKilled
+	EventKilling              = domain.EventKilling
+	EventNotRestarting        = domain.EventNotRestarting
+	EventReceived             = domain.EventReceived
+	EventReconnected          = domain.EventReconnected
+	EventRestartSignaled      = domain.EventRestartSignaled
+	EventRestarting           = domain.EventRestarting
+	EventSetupFailure         = domain.EventSetupFailure
+	EventSiblingFailed        = domain.EventSiblingFailed
+	EventSignaling            = domain.EventSignaling
+	EventStarted              = domain.EventStarted
+	EventTaskSetup            = domain.EventTaskSetup
+	EventTerminated           = domain.EventTerminated
+	EventUnknown              = domain.EventUnknown
+	EventWaitingShutdownDelay = domain.EventWaitingShutdownDelay
+	FieldAttribute            = domain.FieldAttribute
+	FieldBlock                = domain.FieldBlock
+	FieldBody                 = domain.FieldBody
+	FieldLabel                = domain.FieldLabel
+	FileDeleted               = domain.FileDeleted
+	FileTruncated             = domain.FileTruncated
+	ForcesCreate              = domain.ForcesCreate
+	ForcesDestroy             = domain.ForcesDestroy
+	ForcesDestructiveUpdate   = domain.ForcesDestructiveUpdate
+	ForcesInPlaceUpdate       = domain.ForcesInPlaceUpdate
+	GlobalRegion              = domain.GlobalRegion
+	HeaderError               = domain.HeaderError
+	HeaderRequestID           = domain.HeaderRequestID
+	HealthCheckChecks         = domain.HealthCheckChecks
+	HealthCheckManual         = domain.HealthCheckManual
+	HealthCheckTaskStates     = domain.HealthCheckTaskStates
+	HealthHealthy             = domain.HealthHealthy
+	HealthUnhealthy           = domain.HealthUnhealthy
+	HealthUnknown             = domain.HealthUnknown
+	HookPoststart             = domain.HookPoststart
+	HookPoststop              = domain.HookPoststop
+	HookPrestart              = domain.HookPrestart
+	JobStatusDead             = domain.JobStatusDead
+	JobStatusPending          = domain.JobStatusPending
+	JobStatusRunning          = domain.JobStatusRunning
+	JobTypeBatch              = domain.JobTypeBatch
+	JobTypeService            = domain.JobTypeService
+	JobTypeSysBatch           = domain.JobTypeSysBatch
+	JobTypeSystem             = domain.JobTypeSystem
+	KeptScalingEvents         = domain.KeptScalingEvents
+	KeyringKeySize            = domain.KeyringKeySize
+	MaxFrameData              = domain.MaxFrameData
+	MaxJobCount               = domain.MaxJobCount
+	MaxJobSize                = domain.MaxJobSize
+	MaxNameLength             = domain.MaxNameLength
+	MaxPayload                = domain.MaxPayload
+	MaxPort                   = domain.MaxPort
+	MaxRecordPart             = domain.MaxRecordPart
+	MaxTaskEvents             = domain.MaxTaskEvents
+	MemberAlive               = domain.MemberAlive
+	MemberDead                = domain.MemberDead
+	MemberLeft                = domain.MemberLeft
+	NodeEligible              = domain.NodeEligible
+	NodeIneligible            = domain.NodeIneligible
+	NodeStatusDisconnected    = domain.NodeStatusDisconnected
+	NodeStatusDown            = domain.NodeStatusDown
+	NodeStatusInitializing    = domain.NodeStatusInitializing
+	NodeStatusReady           = domain.NodeStatusReady
+	OnUpdateIgnore            = domain.OnUpdateIgnore
+	OnUpdateIgnoreWarnings    = domain.OnUpdateIgnoreWarnings
+	OnUpdateRequireHealthy    = domain.OnUpdateRequireHealthy
+	OperandDistinctHosts      = domain.OperandDistinctHosts
+	OperandDistinctProperty   = domain.OperandDistinctProperty
+	OperandEqual              = domain.OperandEqual
+	OperandIsNotSet           = domain.OperandIsNotSet
+	OperandIsSet              = domain.OperandIsSet
+	OperandNotEqual           = domain.OperandNotEqual
+	OperandRegexp             = domain.OperandRegexp
+	OperandSemver             = domain.OperandSemver
+	OperandSetContains        = domain.OperandSetContains
+	OperandSetContainsAll     = domain.OperandSetContainsAll
+	OperandSetContainsAny     = domain.OperandSetContainsAny
+	OperandVersion            = domain.OperandVersion
+	PayloadForbidden          = domain.PayloadForbidden
+	PayloadOptional           = domain.PayloadOptional
+	PayloadRequired           = domain.PayloadRequired
+	ProviderConsul            = domain.ProviderConsul
+	ProviderNomad             = domain.ProviderNomad
+	ReconcileBestScore        = domain.ReconcileBestScore
+	ReconcileKeepOriginal     = domain.ReconcileKeepOriginal
+	ReconcileKeepReplacement  = domain.ReconcileKeepReplacement
+	ReconcileLongestRunning   = domain.ReconcileLongestRunning
+	RestartModeDelay          = domain.RestartModeDelay
+	RestartModeFail           = domain.RestartModeFail
+	Signals                   = domain.Signals
+	TaskDead                  = domain.TaskDead
+	TaskPending               = domain.TaskPending
+	TaskRunning               = domain.TaskRunning
+	TriggerAllocFailure       = domain.TriggerAllocFailure
+	TriggerAllocStop          = domain.TriggerAllocStop
+	TriggerDeploymentWatcher  = domain.TriggerDeploymentWatcher
+	TriggerJobDeregister      = domain.TriggerJobDeregister
+	TriggerJobRegister        = domain.TriggerJobRegister
+	TriggerJobScaling         = domain.TriggerJobScaling
+	TriggerMaxDisconnect      = domain.TriggerMaxDisconnect
+	TriggerNodeDrain          = domain.TriggerNodeDrain
+	TriggerNodeUpdate         = domain.TriggerNodeUpdate
+	TriggerPeriodicJob        = domain.TriggerPeriodicJob
+	TriggerQueuedAllocs       = domain.TriggerQueuedAllocs
+	TriggerReconnect          = domain.TriggerReconnect
 )
 
-// AbsentStatus is nouns.AbsentStatus.
-func AbsentStatus(allocs iter.Seq[*Allocation]) string { return nouns.AbsentStatus(allocs) }
+// AbsentStatus calls [domain.AbsentStatus].
+func AbsentStatus(allocs iter.Seq[*Allocation]) string { return domain.AbsentStatus(allocs) }
 
-// AllocationName is nouns.AllocationName.
+// AllocationName calls [domain.AllocationName].
 func AllocationName(job, group string, index int) string {
-	return nouns.AllocationName(job, group, index)
+	return domain.AllocationName(job, group, index)
 }
 
-// CheckJobSize is nouns.CheckJobSize.
-func CheckJobSize(what string, size int) error { return nouns.CheckJobSize(what, size) }
+// CheckJobSize calls [domain.CheckJobSize].
+func CheckJobSize(what string, size int) error { return domain.CheckJobSize(what, size) }
 
-// CodeOf is nouns.CodeOf.
-func CodeOf(err error) Code { return nouns.CodeOf(err) }
+// CodeOf calls [domain.CodeOf].
+func CodeOf(err error) Code { return domain.CodeOf(err) }
 
-// DecodeDraft is nouns.DecodeDraft.
-func DecodeDraft(raw []byte) (*Job, error) { return nouns.DecodeDraft(raw) }
+// DecodeDraft calls [domain.DecodeDraft].
+func DecodeDraft(raw []byte) (*Job, error) { return domain.DecodeDraft(raw) }
 
-// DecodeJob is nouns.DecodeJob.
-func DecodeJob(raw []byte) (*Job, error) { return nouns.DecodeJob(raw) }
+// DecodeJob calls [domain.DecodeJob].
+func DecodeJob(raw []byte) (*Job, error) { return domain.DecodeJob(raw) }
 
-// DecodeRecord is nouns.DecodeRecord.
-func DecodeRecord(node ID, parts [][]byte) (Record, error) { return nouns.DecodeRecord(node, parts) }
+// DecodeRecord calls [domain.DecodeRecord].
+func DecodeRecord(node ID, parts [][]byte) (Record, error) { return domain.DecodeRecord(node, parts) }
 
-// DefaultCheck is nouns.DefaultCheck.
-func DefaultCheck(s *Service) Check { return nouns.DefaultCheck(s) }
+// DefaultCheck calls [domain.DefaultCheck].
+func DefaultCheck(s *Service) Check { return domain.DefaultCheck(s) }
 
-// DefaultDisconnect is nouns.DefaultDisconnect.
-func DefaultDisconnect() DisconnectStrategy { return nouns.DefaultDisconnect() }
+// DefaultDisconnect calls [domain.DefaultDisconnect].
+func DefaultDisconnect() DisconnectStrategy { return domain.DefaultDisconnect() }
 
-// DefaultGroup is nouns.DefaultGroup.
-func DefaultGroup(j *Job) TaskGroup { return nouns.DefaultGroup(j) }
+// DefaultGroup calls [domain.DefaultGroup].
+func DefaultGroup(j *Job) TaskGroup { return domain.DefaultGroup(j) }
 
-// DefaultJob is nouns.DefaultJob.
-func DefaultJob(jobType string) Job { return nouns.DefaultJob(jobType) }
+// DefaultJob calls [domain.DefaultJob].
+func DefaultJob(jobType string) Job { return domain.DefaultJob(jobType) }
 
-// DefaultService is nouns.DefaultService.
-func DefaultService() Service { return nouns.DefaultService() }
+// DefaultService calls [domain.DefaultService].
+func DefaultService() Service { return domain.DefaultService() }
 
-// DefaultTask is nouns.DefaultTask.
-func DefaultTask(g *TaskGroup) Task { return nouns.DefaultTask(g) }
+// DefaultTask calls [domain.DefaultTask].
+func DefaultTask(g *TaskGroup) Task { return domain.DefaultTask(g) }
 
-// DefaultUpdate is nouns.DefaultUpdate.
-func DefaultUpdate() UpdateStrategy { return nouns.DefaultUpdate() }
+// DefaultUpdate calls [domain.DefaultUpdate].
+func DefaultUpdate() UpdateStrategy { return domain.DefaultUpdate() }
 
-// Diff is nouns.Diff.
-func Diff(old, new *Job, contextual bool) *JobDiff { return nouns.Diff(old, new, contextual) }
+// Diff calls [domain.Diff].
+func Diff(old, new *Job, contextual bool) *JobDiff { return domain.Diff(old, new, contextual) }
 
-// Endpoints is nouns.Endpoints.
+// Endpoints calls [domain.Endpoints].
 func Endpoints(a *Allocation, n *Node, passing uint64) []Endpoint {
-	return nouns.Endpoints(a, n, passing)
+	return domain.Endpoints(a, n, passing)
 }
 
-// EpochNumber is nouns.EpochNumber.
-func EpochNumber(epoch uint64) uint64 { return nouns.EpochNumber(epoch) }
+// EpochNumber calls [domain.EpochNumber].
+func EpochNumber(epoch uint64) uint64 { return domain.EpochNumber(epoch) }
 
-// Errorf is nouns.Errorf.
-func Errorf(code Code, format string, args ...any) error { return nouns.Errorf(code, format, args...) }
+// Errorf calls [domain.Errorf].
+func Errorf(code Code, format string, args ...any) error { return domain.Errorf(code, format, args...) }
 
-// Fields is nouns.Fields.
-func Fields(noun reflect.Type) []Field { return nouns.Fields(noun) }
+// Fields calls [domain.Fields].
+func Fields(noun reflect.Type) []Field { return domain.Fields(noun) }
 
-// IDFrom is nouns.IDFrom.
-func IDFrom(seed [16]byte, index uint32) ID { return nouns.IDFrom(seed, index) }
+// IDFrom calls [domain.IDFrom].
+func IDFrom(seed [16]byte, index uint32) ID { return domain.IDFrom(seed, index) }
 
-// KeyName is nouns.KeyName.
-func KeyName(key []byte) string { return nouns.KeyName(key) }
+// KeyName calls [domain.KeyName].
+func KeyName(key []byte) string { return domain.KeyName(key) }
 
-// Label is nouns.Label.
-func Label(noun reflect.Type) *Field { return nouns.Label(noun) }
+// Label calls [domain.Label].
+func Label(noun reflect.Type) *Field { return domain.Label(noun) }
 
-// Laters is nouns.Laters.
-func Laters() []Later { return nouns.Laters() }
+// Laters calls [domain.Laters].
+func Laters() []Later { return domain.Laters() }
 
-// Nearest is nouns.Nearest.
-func Nearest(name string, known []string) string { return nouns.Nearest(name, known) }
+// Nearest calls [domain.Nearest].
+func Nearest(name string, known []string) string { return domain.Nearest(name, known) }
 
-// NewCatalog is nouns.NewCatalog.
-func NewCatalog(members []Member) *Catalog { return nouns.NewCatalog(members) }
+// NewCatalog calls [domain.NewCatalog].
+func NewCatalog(members []Member) *Catalog { return domain.NewCatalog(members) }
 
-// NextEpoch is nouns.NextEpoch.
-func NextEpoch(newest uint64, drawn uint32) uint64 { return nouns.NextEpoch(newest, drawn) }
+// NextEpoch calls [domain.NextEpoch].
+func NextEpoch(newest uint64, drawn uint32) uint64 { return domain.NextEpoch(newest, drawn) }
 
-// ParseEventType is nouns.ParseEventType.
-func ParseEventType(name string) EventType { return nouns.ParseEventType(name) }
+// ParseEventType calls [domain.ParseEventType].
+func ParseEventType(name string) EventType { return domain.ParseEventType(name) }
 
-// ParseID is nouns.ParseID.
-func ParseID(text string) (ID, error) { return nouns.ParseID(text) }
+// ParseID calls [domain.ParseID].
+func ParseID(text string) (ID, error) { return domain.ParseID(text) }
 
-// ParsePorts is nouns.ParsePorts.
-func ParsePorts(text string) (PortSet, error) { return nouns.ParsePorts(text) }
+// ParsePorts calls [domain.ParsePorts].
+func ParsePorts(text string) (PortSet, error) { return domain.ParsePorts(text) }
 
-// Registrations is nouns.Registrations.
-func Registrations(a *Allocation, n *Node) []ServiceRegistration { return nouns.Registrations(a, n) }
+// Registrations calls [domain.Registrations].
+func Registrations(a *Allocation, n *Node) []ServiceRegistration { return domain.Registrations(a, n) }
 
-// Unread is nouns.Unread.
-func Unread(raw []byte) Problems { return nouns.Unread(raw) }
+// Unread calls [domain.Unread].
+func Unread(raw []byte) Problems { return domain.Unread(raw) }
