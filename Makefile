@@ -54,14 +54,14 @@ emulated: ## task isolation tests on an emulated Debian kernel; slow without FLA
 	go test -count=1 -timeout 4h -v ./e2e/emulated -all $(FLAGS)
 
 picture: build bin/hello ## regenerates docs/guides/web-ui.png; needs chromium
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -v ./e2e -run '^TestInterface$$' -browser.run '^TestPages$$'
+	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -v ./e2e -run '^TestWebUI$$' -browser.run '^TestPages$$'
 	cp bin/pictures/interface.png docs/guides/web-ui.png
 
 churn: build bin/hello ## checks the event stream while servers are killed, for SECONDS
-	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -timeout 0 -v ./e2e -run '^TestEventsOverLostServers$$' -events.time $(SECONDS)s
+	CLUSTER_BIN=$(CURDIR)/bin/cluster HELLO_BIN=$(CURDIR)/bin/hello go test -count=1 -timeout 0 -v ./e2e -run '^TestEventStreamSurvivesServerLoss$$' -events.time $(SECONDS)s
 
 chaos: build ## runs a database through random failures for SECONDS, and prints how to repeat the run
-	CLUSTER_BIN=$(CURDIR)/bin/cluster go test -count=1 -timeout 0 -v ./e2e -run '^TestDataStays$$' -data.time $(SECONDS)s $(FLAGS)
+	CLUSTER_BIN=$(CURDIR)/bin/cluster go test -count=1 -timeout 0 -v ./e2e -run '^TestVolumeDataSurvivesFailures$$' -data.time $(SECONDS)s $(FLAGS)
 
 # The modules with third-party programs take minutes to compile: `make test-all` checks them.
 MODULES ?= . .ci/platforms examples/script e2e/nomadapi e2e/browser

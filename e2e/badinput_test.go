@@ -27,8 +27,8 @@ const trueJob = `job "a" {
 }
 `
 
-// badCommandLines are typed at an agent that works.
-var badCommandLines = []mishap{
+// badCommandLineCases are typed at an agent that works.
+var badCommandLineCases = []errorCase{
 	{"unknown command", "jbo", "", "", 1, "unknown command \"jbo\" for `cluster`: did you mean `cluster job`? See `cluster -h`"},
 	{"unknown verb", "job rnu", "", "", 1, "unknown command \"rnu\" for `cluster job`: did you mean `cluster job run`? See `cluster job -h`"},
 	{"unknown flag", "job run -vra x", "", "", 1, "unknown flag -vra for `cluster job run`: did you mean -var? See `cluster job run -h`"},
@@ -47,8 +47,8 @@ var badCommandLines = []mishap{
 	{"stale check index", "job run -check-index 7 in", trueJob, "", 1, "Enforcing job modify index 7: job does not exist; run `cluster job plan in` to compare with the current job"},
 }
 
-// badJobFiles are run as jobs.
-var badJobFiles = []mishap{
+// badJobFileCases are run as jobs.
+var badJobFileCases = []errorCase{
 	{"unknown attribute", "job run in", strings.Replace(trueJob, "driver", "comand = \"x\"\n      driver", 1), "", 1,
 		"in:4,7-13: Unsupported argument; An argument named \"comand\" is not expected here.\n     4 |       comand = \"x\""},
 	{"wrong type", "job run in", strings.Replace(trueJob, "task", "count = \"many\"\n    task", 1), "", 1,
@@ -97,11 +97,11 @@ var badJobFiles = []mishap{
 	{"validate says the same", "job validate in", trueJob + "}", "", 1, "in:9,1-2: Closing brace without a block; There is an extra closing brace here or earlier.\n     9 | }"},
 }
 
-// foreignProgram is the head of a program for s390x.
-var foreignProgram = "\x7fELF\x02\x02\x01" + strings.Repeat("\x00", 9) + "\x00\x02\x00\x16\x00\x00\x00\x01" + strings.Repeat("\x00", 40)
+// s390xHeader is the head of a program for s390x.
+var s390xHeader = "\x7fELF\x02\x02\x01" + strings.Repeat("\x00", 9) + "\x00\x02\x00\x16\x00\x00\x00\x01" + strings.Repeat("\x00", 40)
 
-// badTasks end with status 2 and this line among what is printed.
-var badTasks = []struct{ name, config, more, says string }{
+// badTaskCases end with status 2 and this line among what is printed.
+var badTaskCases = []struct{ name, config, more, want string }{
 	{"command that is not there", `command = "/no/such"`, "", `Driver Failure: config of task "t": option "command" is "/no/such": no such file`},
 	{"command that is not in PATH", `command = "nosuchprogram"`, "", `Driver Failure: config of task "t": option "command" is "nosuchprogram": not found in the task's local directory or in PATH (<any>)`},
 	{"command that is not executable", `command = "/etc/passwd"`, "", `Driver Failure: config of task "t": option "command" is "/etc/passwd": /etc/passwd is not executable`},
@@ -117,26 +117,26 @@ var badTasks = []struct{ name, config, more, says string }{
 // TestBadInput gives a working agent what it cannot use. Each row is a mistake of people, with all that they read.
 func TestBadInput(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	w.begin(t)
-	for _, rows := range [][]mishap{badCommandLines, badJobFiles} {
+	w := tempEnv(t)
+	w.startAgent(t)
+	for _, rows := range [][]errorCase{badCommandLineCases, badJobFileCases} {
 		for _, m := range rows {
-			t.Run(m.name, func(t *testing.T) { w.try(t, m) })
+			t.Run(m.name, func(t *testing.T) { w.runErrorCase(t, m) })
 		}
 	}
-	w.alive(t)
-	if out, _, _ := w.feed("", "job", "status"); strings.Contains(out, "service") {
+	w.checkAgentAlive(t)
+	if out, _, _ := w.runWithStdin("", "job", "status"); strings.Contains(out, "service") {
 		t.Errorf("something was accepted:\n%s", out)
 	}
 }
 
-// TestBadTasks runs jobs that cannot work, all at once.
-func TestBadTasks(t *testing.T) {
+// TestTaskStartErrors runs jobs that cannot work, all at once.
+func TestTaskStartErrors(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	w.begin(t)
-	for name, text := range map[string]string{"script": "#!/no/such/interpreter\n", "noprogram": "\x00\x01\x02", "foreign": foreignProgram} {
-		w.write(t, name, text)
+	w := tempEnv(t)
+	w.startAgent(t)
+	for name, text := range map[string]string{"script": "#!/no/such/interpreter\n", "noprogram": "\x00\x01\x02", "foreign": s390xHeader} {
+		w.writeFile(t, name, text)
 		if err := os.Chmod(filepath.Join(w.dir, name), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -145,34 +145,34 @@ func TestBadTasks(t *testing.T) {
 		out, stderr string
 		status      int
 	}
-	endings := make([]ending, len(badTasks))
+	endings := make([]ending, len(badTaskCases))
 	var running sync.WaitGroup // not parallel tests, which would wait for others to end
-	for i, row := range badTasks {
+	for i, row := range badTaskCases {
 		text := strings.ReplaceAll(jobFile("batch", row.config, row.more), "<dir>", w.dir)
 		text = strings.Replace(text, `job "a"`, fmt.Sprintf(`job "task-%d"`, i), 1)
 		text = strings.Replace(text, "    restart", "    reschedule {\n attempts = 0\n unlimited = false\n}\n    restart", 1)
 		running.Go(func() {
 			e := &endings[i]
-			e.out, e.stderr, e.status = w.feed(text, "job", "run", "-")
+			e.out, e.stderr, e.status = w.runWithStdin(text, "job", "run", "-")
 		})
 	}
 	running.Wait()
-	for i, row := range badTasks {
+	for i, row := range badTaskCases {
 		t.Run(row.name, func(t *testing.T) {
 			e, found := endings[i], false
 			for line := range strings.Lines(e.out) {
-				found = found || w.matches(strings.TrimSpace(line), "<any>"+row.says)
+				found = found || w.matches(strings.TrimSpace(line), "<any>"+row.want)
 			}
 			if e.status != 2 || !found {
-				t.Errorf("it ends with status %d and says\n%s%s\nwant\n%s", e.status, e.out, e.stderr, row.says)
+				t.Errorf("it ends with status %d and says\n%s%s\nwant\n%s", e.status, e.out, e.stderr, row.want)
 			}
 		})
 	}
-	w.alive(t)
+	w.checkAgentAlive(t)
 }
 
-// badStarts are agents that must not start. "ok" is a configuration that would work.
-var badStarts = []mishap{
+// badStartCases are agents that must not start. "ok" is a configuration that would work.
+var badStartCases = []errorCase{
 	{"no cluster yet", "agent -data-dir new -config ok", "", "", 1, "open data directory <dir>/new: this node does not belong to a cluster yet: start the first node with -bootstrap, and other nodes with -join and a join token (cluster join-token)"},
 	{"unknown flag", "agent -data-dri x", "", "", 1, "unknown flag -data-dri for `cluster agent`: did you mean -data-dir? See `cluster agent -h`"},
 	{"argument", "agent -dev x", "", "", 1, "too many arguments for `cluster agent`, starting at \"x\": usage is `cluster agent`"},
@@ -203,54 +203,54 @@ var badStarts = []mishap{
 	{"data directory that nobody can make", "agent -bootstrap -config ok -data-dir /proc/x", "", "", 1, "create data directory: mkdir /proc/x: no such file or directory: choose another with -data-dir"},
 }
 
-// TestBadStarts starts agents that cannot work. What they say is their last word: status 1, no stack, nothing left.
-func TestBadStarts(t *testing.T) {
+// TestAgentStartErrors starts agents that cannot work. What they say is their last word: status 1, no stack, nothing left.
+func TestAgentStartErrors(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	w.write(t, "ok", agentConfig)
+	w := tempEnv(t)
+	w.writeFile(t, "ok", agentConfig)
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer taken.Close()
 	port := strconv.Itoa(taken.Addr().(*net.TCPAddr).Port)
-	for _, m := range badStarts {
+	for _, m := range badStartCases {
 		t.Run(m.name, func(t *testing.T) {
 			m.file = strings.Replace(m.file, "<port>", port, 1)
-			w.try(t, m)
+			w.runErrorCase(t, m)
 		})
 	}
 }
 
-// damages are done to the data directory of an agent that was in use.
-var damages = []struct {
+// corruptionCases are done to the data directory of an agent that was in use.
+var corruptionCases = []struct {
 	name, file string
 	damage     func(text []byte) []byte // nil removes the file
-	says       string
+	want       string
 }{
-	{"newer format", "format", overwritten("99\n"), "open data directory <dir>/one: it has format 99 and this binary supports format <n>: use the newer version that wrote it"},
-	{"format damaged", "format", overwritten("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: restore the file, or choose another directory with -data-dir`},
-	{"node ID damaged", "node-id", overwritten("garbage"), "read node ID: <dir>/one/node-id is corrupt: restore it, or remove the directory to start as a new node"},
-	{"log overwritten", "server/raft.db", overwritten("garbage"), "open log <dir>/one/server/raft.db: it has no valid header: restore it from a copy, or move the data directory away to start over"},
+	{"newer format", "format", replaceWith("99\n"), "open data directory <dir>/one: it has format 99 and this binary supports format <n>: use the newer version that wrote it"},
+	{"format damaged", "format", replaceWith("garbage"), `open data directory: <dir>/one/format contains "garbage", which is not a format version: restore the file, or choose another directory with -data-dir`},
+	{"node ID damaged", "node-id", replaceWith("garbage"), "read node ID: <dir>/one/node-id is corrupt: restore it, or remove the directory to start as a new node"},
+	{"log overwritten", "server/raft.db", replaceWith("garbage"), "open log <dir>/one/server/raft.db: it has no valid header: restore it from a copy, or move the data directory away to start over"},
 	{"log cut short", "server/raft.db", func(text []byte) []byte { return text[:30000] },
 		"open log <dir>/one/server/raft.db: the file is truncated: it has 30000 of at least <n> bytes: restore it from a copy, or move the data directory away to start over"},
-	{"log empty", "server/raft.db", overwritten(""), "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
+	{"log empty", "server/raft.db", replaceWith(""), "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
 	{"log missing", "server/raft.db", nil, "open log <dir>/one/server/raft.db: it is missing or empty, although this node was in a cluster: restore it from a copy, or move the data directory away to start over"},
 	{"log zeroed in the middle", "server/raft.db", func(text []byte) []byte { clear(text[2*os.Getpagesize():]); return text },
 		"open log <dir>/one/server/raft.db: page <n> is corrupt: restore it from a copy, or move the data directory away to start over"},
-	{"certificate damaged", "identity/node.crt", overwritten("garbage"), "read node certificate in <dir>/one/identity: <any>: restore the file from a copy, or move the data directory away to start over"},
-	{"key damaged", "identity/node.key", overwritten("garbage"), "read node certificate in <dir>/one/identity: <any>: restore the file from a copy, or move the data directory away to start over"},
-	{"authority damaged", "identity/ca.crt", overwritten("garbage"), "read CA certificate <dir>/one/identity/ca.crt: <any>: restore the file from a copy, or move the data directory away to start over"},
+	{"certificate damaged", "identity/node.crt", replaceWith("garbage"), "read node certificate in <dir>/one/identity: <any>: restore the file from a copy, or move the data directory away to start over"},
+	{"key damaged", "identity/node.key", replaceWith("garbage"), "read node certificate in <dir>/one/identity: <any>: restore the file from a copy, or move the data directory away to start over"},
+	{"authority damaged", "identity/ca.crt", replaceWith("garbage"), "read CA certificate <dir>/one/identity/ca.crt: <any>: restore the file from a copy, or move the data directory away to start over"},
 }
 
-func overwritten(text string) func([]byte) []byte { return func([]byte) []byte { return []byte(text) } }
+func replaceWith(text string) func([]byte) []byte { return func([]byte) []byte { return []byte(text) } }
 
-// TestDamage damages one file after the other. The agent says which and what to do, whether or not it was told to begin
+// TestCorruptDataDir damages one file after the other. The agent says which and what to do, whether or not it was told to begin
 // a cluster; with the file restored everything is there again.
-func TestDamage(t *testing.T) {
+func TestCorruptDataDir(t *testing.T) {
 	endToEnd(t)
-	w := damaged(t)
-	for _, row := range damages {
+	w := usedDataDir(t)
+	for _, row := range corruptionCases {
 		t.Run(row.name, func(t *testing.T) {
 			file := filepath.Join(w.dir, "one", row.file)
 			whole, err := os.ReadFile(file)
@@ -266,44 +266,44 @@ func TestDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, flags := range []string{"-bootstrap ", ""} {
-				w.try(t, mishap{args: "agent " + flags + "-data-dir one -config .one.hcl", status: 1, says: row.says})
+				w.runErrorCase(t, errorCase{args: "agent " + flags + "-data-dir one -config .one.hcl", status: 1, wantStderr: row.want})
 			}
 			if err := os.WriteFile(file, whole, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		})
 	}
-	w.begin(t)
-	if out, stderr, _ := w.feed("", "job", "status", "a"); !strings.Contains(out, "complete") && !strings.Contains(out, "dead") {
+	w.startAgent(t)
+	if out, stderr, _ := w.runWithStdin("", "job", "status", "a"); !strings.Contains(out, "complete") && !strings.Contains(out, "dead") {
 		t.Errorf("the job is lost:\n%s%s", out, stderr)
 	}
-	w.try(t, mishap{args: "agent -bootstrap -data-dir one -config .one.hcl", status: 1,
-		says: "start supervisor: another agent (PID <n>) is using <dir>/one: stop it, or choose another data directory"})
+	w.runErrorCase(t, errorCase{args: "agent -bootstrap -data-dir one -config .one.hcl", status: 1,
+		wantStderr: "start supervisor: another agent (PID <n>) is using <dir>/one: stop it, or choose another data directory"})
 }
 
-// TestUnwritable puts the data directory where nothing can be written.
-func TestUnwritable(t *testing.T) {
+// TestUnwritableDataDir puts the data directory where nothing can be written.
+func TestUnwritableDataDir(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	w.write(t, "ok", agentConfig)
-	full := w.mount(t, "full", "size=16k")
-	if _, err := fill(full); err != nil {
+	w := tempEnv(t)
+	w.writeFile(t, "ok", agentConfig)
+	full := w.mountTmpfs(t, "full", "size=16k")
+	if _, err := fillDisk(full); err != nil {
 		t.Fatal(err)
 	}
-	w.try(t, mishap{args: "agent -bootstrap -data-dir full/x -config ok", status: 1,
-		says: "write data directory: <any>no space left on device: make it writable and free up disk space, or choose another with -data-dir"})
-	readOnly := w.mount(t, "ro", "size=16k")
+	w.runErrorCase(t, errorCase{args: "agent -bootstrap -data-dir full/x -config ok", status: 1,
+		wantStderr: "write data directory: <any>no space left on device: make it writable and free up disk space, or choose another with -data-dir"})
+	readOnly := w.mountTmpfs(t, "ro", "size=16k")
 	if err := syscall.Mount("", readOnly, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
-	w.try(t, mishap{args: "agent -bootstrap -data-dir ro/x -config ok", status: 1,
-		says: "create data directory: mkdir <dir>/ro/x: read-only file system: choose another with -data-dir"})
-	w.try(t, mishap{args: "agent -bootstrap -data-dir ro -config ok", status: 1,
-		says: "open data directory: chmod <dir>/ro: read-only file system: choose another with -data-dir"})
+	w.runErrorCase(t, errorCase{args: "agent -bootstrap -data-dir ro/x -config ok", status: 1,
+		wantStderr: "create data directory: mkdir <dir>/ro/x: read-only file system: choose another with -data-dir"})
+	w.runErrorCase(t, errorCase{args: "agent -bootstrap -data-dir ro -config ok", status: 1,
+		wantStderr: "open data directory: chmod <dir>/ro: read-only file system: choose another with -data-dir"})
 }
 
-// fill takes all the space that there is, and returns the file that has it.
-func fill(dir string) (string, error) {
+// fillDisk takes all the space that there is, and returns the file that has it.
+func fillDisk(dir string) (string, error) {
 	file, err := os.Create(filepath.Join(dir, "fill"))
 	if err != nil {
 		return "", err
@@ -321,18 +321,18 @@ func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 // everything goes on when there is space.
 func TestFullDisk(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	disk := w.mount(t, "one", "size=8m")
-	w.write(t, "one.hcl", "client {\n  disk_total_mb = 2000\n}\n")
-	w.begin(t)
+	w := tempEnv(t)
+	disk := w.mountTmpfs(t, "one", "size=8m")
+	w.writeFile(t, "one.hcl", "client {\n  disk_total_mb = 2000\n}\n")
+	w.startAgent(t)
 	count := strings.Replace(jobFile("service", `command = "/bin/sh"
         args    = ["-c", "i=0; while :; do echo $i; i=$((i+1)); done"]`, "      logs {\n        max_files     = 2\n        max_file_size = 1\n      }\n"),
 		`job "a"`, `job "count"`, 1)
 	count = strings.Replace(count, "while :; do echo $i;", "while :; do echo $i; sleep 0.002;", 1)
-	if out, stderr, status := w.feed(count, "job", "run", "-"); status != 0 {
+	if out, stderr, status := w.runWithStdin(count, "job", "run", "-"); status != 0 {
 		t.Fatal(out, stderr)
 	}
-	filler, err := fill(disk)
+	filler, err := fillDisk(disk)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -342,12 +342,12 @@ func TestFullDisk(t *testing.T) {
 	err = w.wait("a refusal", func() bool { // the log's file has some room of its own
 		name := fmt.Sprintf("more-%d", len(accepted))
 		text := strings.Replace(jobFile("batch", `command = "/bin/true"`, "      meta {\n        x = \""+strings.Repeat("x", 200_000)+"\"\n      }\n"), `job "a"`, `job "`+name+`"`, 1)
-		_, stderr, status := w.feed(text, "job", "run", "-detach", "-")
+		_, stderr, status := w.runWithStdin(text, "job", "run", "-detach", "-")
 		if status == 0 {
 			accepted = append(accepted, name)
 			return false
 		}
-		if !w.matches(strings.TrimSpace(spoken(stderr)), refused) && !strings.Contains(stderr, "No cluster leader") {
+		if !w.matches(strings.TrimSpace(errorText(stderr)), refused) && !strings.Contains(stderr, "No cluster leader") {
 			t.Errorf("it says %s", stderr)
 		}
 		return strings.Contains(stderr, "no space left")
@@ -359,21 +359,21 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range accepted {
-		err := w.wait(name+" to be there", func() bool { _, _, status := w.feed("", "job", "status", name); return status == 0 })
+		err := w.wait(name+" to be there", func() bool { _, _, status := w.runWithStdin("", "job", "status", name); return status == 0 })
 		if err != nil {
 			t.Error(err)
 		}
 	}
 	err = w.wait("another job", func() bool {
-		_, _, status := w.feed(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-")
+		_, _, status := w.runWithStdin(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-")
 		return status == 0
 	})
 	if err != nil {
 		t.Error(err)
 	}
-	out, stderr, _ := w.feed("", "alloc", "logs", "-job", "count", "-tail", "1000")
+	out, stderr, _ := w.runWithStdin("", "alloc", "logs", "-job", "count", "-tail", "1000")
 	whole := out[:strings.LastIndexByte(out, '\n')+1] // a full disk may have taken half of a line: the rest comes when its turn has
-	if err := sequence(whole); err != nil {
+	if err := checkSequence(whole); err != nil {
 		t.Errorf("the task's output: %v %s", err, stderr)
 	}
 }
@@ -381,19 +381,19 @@ func TestFullDisk(t *testing.T) {
 // TestBadRequests sends the API what no client of ours would.
 func TestBadRequests(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	w.begin(t)
-	base, err := w.address("one")
+	w := tempEnv(t)
+	w.startAgent(t)
+	base, err := w.httpAddress("one")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, stderr, status := w.feed(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-"); status != 0 {
+	if _, stderr, status := w.runWithStdin(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-"); status != 0 {
 		t.Fatal(stderr)
 	}
 	for _, row := range []struct {
 		method, path, header, body string
 		status                     int
-		says                       string
+		want                       string
 	}{
 		{"PUT", "/v1/jobs", "", "garbage", 400, "read job: invalid character 'g' looking for beginning of value"},
 		{"PUT", "/v1/jobs", "", "", 400, "Request body is empty"},
@@ -421,7 +421,7 @@ func TestBadRequests(t *testing.T) {
 		{"GET", "/v1/jobs", "Origin: http://evil.example", "", 403, `origin "http://evil.example" is not allowed: cross-origin requests may not use this API`},
 		{"PUT", "/v1/jobs", "Origin: null", "{}", 403, `origin "null" is not allowed: cross-origin requests may not use this API`},
 	} {
-		t.Run(row.method+" "+clip(row.path+" "+row.header+" "+row.body, 60), func(t *testing.T) {
+		t.Run(row.method+" "+truncate(row.path+" "+row.header+" "+row.body, 60), func(t *testing.T) {
 			request, err := http.NewRequestWithContext(t.Context(), row.method, base+row.path, strings.NewReader(row.body))
 			if err != nil {
 				t.Fatal(err)
@@ -431,35 +431,35 @@ func TestBadRequests(t *testing.T) {
 			} else if ok {
 				request.Header.Set(name, value)
 			}
-			answer, err := http.DefaultClient.Do(request)
+			response, err := http.DefaultClient.Do(request)
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer answer.Body.Close()
-			text, err := io.ReadAll(answer.Body)
+			defer response.Body.Close()
+			text, err := io.ReadAll(response.Body)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if answer.StatusCode != row.status || !w.matches(strings.TrimSpace(string(text)), row.says) {
-				t.Errorf("the answer is %d %s\nwant %d %s", answer.StatusCode, text, row.status, row.says)
+			if response.StatusCode != row.status || !w.matches(strings.TrimSpace(string(text)), row.want) {
+				t.Errorf("the answer is %d %s\nwant %d %s", response.StatusCode, text, row.status, row.want)
 			}
 		})
 	}
-	w.alive(t)
+	w.checkAgentAlive(t)
 }
 
-func clip(text string, most int) string { return text[:min(len(text), most)] }
+func truncate(text string, limit int) string { return text[:min(len(text), limit)] }
 
 // TestGarbageOnPorts sends to every port what no protocol of ours is. The agent goes on, and answers at once.
 func TestGarbageOnPorts(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	w.begin(t)
-	base, err := w.address("one")
+	w := tempEnv(t)
+	w.startAgent(t)
+	base, err := w.httpAddress("one")
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, stderr, _ := w.feed("", "server", "members", "-json")
+	out, stderr, _ := w.runWithStdin("", "server", "members", "-json")
 	var list struct{ Members []struct{ Port int } }
 	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Members) != 1 {
 		t.Fatalf("%v: %s%s", err, out, stderr)
@@ -471,7 +471,7 @@ func TestGarbageOnPorts(t *testing.T) {
 		{"tcp", strings.TrimPrefix(base, "http://")}, {"unix", w.socket("one")}, {"tcp", fmt.Sprintf("127.0.0.1:%d", list.Members[0].Port)},
 	} {
 		http := port.network == "unix" || port.address == strings.TrimPrefix(base, "http://")
-		for _, row := range []struct{ name, text, says string }{
+		for _, row := range []struct{ name, text, want string }{
 			{"noise", string(noise) + "\r\n\r\n", "HTTP/1.1 400 Bad Request<any>"},
 			{"half of a TLS handshake", "\x16\x03\x01\x00\xc8\x01\x00\x00\xc4\x03\x03 half", ""},
 			{"huge header", beginning + "X: " + strings.Repeat("a", 2<<20) + "\r\n\r\n", "HTTP/1.1 431 Request Header Fields Too Large<any>"},
@@ -484,19 +484,19 @@ func TestGarbageOnPorts(t *testing.T) {
 		} {
 			t.Run(port.network+" "+row.name, func(t *testing.T) {
 				within := time.Second // for what gets no answer
-				if http && row.says != "" {
-					within = patience
+				if http && row.want != "" {
+					within = waitTimeout
 				}
-				answer, err := exchange(port.network, port.address, row.text, within)
+				response, err := sendRaw(port.network, port.address, row.text, within)
 				if err != nil {
 					t.Fatal(err)
 				}
 				// A connection that is reset while it is still written to loses the answer.
-				if http && row.name != "huge header" && !w.matches(answer, row.says) {
-					t.Errorf("the answer is %q", answer)
+				if http && row.name != "huge header" && !w.matches(response, row.want) {
+					t.Errorf("the answer is %q", response)
 				}
-				if !http && strings.HasPrefix(answer, "HTTP") {
-					t.Errorf("the port for nodes answers %q without a certificate", answer)
+				if !http && strings.HasPrefix(response, "HTTP") {
+					t.Errorf("the port for nodes answers %q without a certificate", response)
 				}
 			})
 		}
@@ -509,12 +509,12 @@ func TestGarbageOnPorts(t *testing.T) {
 			slow = append(slow, conn)
 			_, _ = io.WriteString(conn, "GET / HT") // it may be refused
 		}
-		w.alive(t)
+		w.checkAgentAlive(t)
 		for _, conn := range slow {
 			conn.Close()
 		}
 	}
-	w.alive(t)
+	w.checkAgentAlive(t)
 }
 
 // dockerJob needs an engine.
@@ -531,16 +531,16 @@ const dockerJob = `job "web" {
 }
 `
 
-// TestBadEngines gives the node engines that hang, speak nonsense or are not there. The agent starts, runs other work,
+// TestBrokenDockerEngine gives the node engines that hang, speak nonsense or are not there. The agent starts, runs other work,
 // and says of the engine what is wrong.
-func TestBadEngines(t *testing.T) {
+func TestBrokenDockerEngine(t *testing.T) {
 	endToEnd(t)
 	released := make(chan struct{})
 	t.Cleanup(func() { close(released) }) // when the parallel tests have ended
 	for _, row := range []struct {
 		name   string
 		answer http.HandlerFunc // nil: there is no engine
-		says   string
+		want   string
 	}{
 		{"hangs", func(_ http.ResponseWriter, r *http.Request) {
 			select {
@@ -555,36 +555,36 @@ func TestBadEngines(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			w := scratch(t)
-			e := &engine{path: filepath.Join(w.dir, "docker.sock")}
+			w := tempEnv(t)
+			e := &fakeEngine{path: filepath.Join(w.dir, "docker.sock")}
 			if row.answer != nil {
-				e = newEngine(t, w, row.answer)
+				e = newFakeEngine(t, w, row.answer)
 			}
-			w.write(t, "one.hcl", e.use())
-			w.begin(t)
-			if _, stderr, status := w.feed(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-"); status != 0 {
+			w.writeFile(t, "one.hcl", e.agentConfig())
+			w.startAgent(t)
+			if _, stderr, status := w.runWithStdin(jobFile("batch", `command = "/bin/true"`, ""), "job", "run", "-"); status != 0 {
 				t.Errorf("other work does not run: %s", stderr)
 			}
-			out, stderr, status := w.feed(dockerJob, "job", "run", "-")
+			out, stderr, status := w.runWithStdin(dockerJob, "job", "run", "-")
 			if status != 2 || !strings.Contains(out, `Constraint "missing drivers": 1 node excluded by filter`) {
 				t.Errorf("it ends with status %d and says\n%s%s", status, out, stderr)
 			}
-			said := ""
+			output := ""
 			err := w.wait("a word about the engine", func() bool {
-				nodes, _, _ := w.feed("", "operator", "api", "/v1/nodes")
+				nodes, _, _ := w.runWithStdin("", "operator", "api", "/v1/nodes")
 				var list []struct {
 					Drivers map[string]struct{ HealthDescription string }
 				}
 				if json.Unmarshal([]byte(nodes), &list) != nil || len(list) != 1 {
 					return false
 				}
-				said = list[0].Drivers["docker"].HealthDescription
-				return said != "" && w.matches(said, row.says)
+				output = list[0].Drivers["docker"].HealthDescription
+				return output != "" && w.matches(output, row.want)
 			})
 			if err != nil {
-				t.Errorf("%v; the node says %q", err, said)
+				t.Errorf("%v; the node says %q", err, output)
 			}
-			w.alive(t)
+			w.checkAgentAlive(t)
 		})
 	}
 }
@@ -592,8 +592,8 @@ func TestBadEngines(t *testing.T) {
 // TestMissingImage runs an image that no registry has, on an engine that vanishes after that.
 func TestMissingImage(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
-	e := newEngine(t, w, func(w http.ResponseWriter, r *http.Request) {
+	w := tempEnv(t)
+	e := newFakeEngine(t, w, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Api-Version", "1.44")
 		w.Header().Set("Content-Type", "application/json")
 		switch path := r.URL.Path; {
@@ -611,21 +611,21 @@ func TestMissingImage(t *testing.T) {
 			fmt.Fprint(w, "{}")
 		}
 	})
-	w.write(t, "one.hcl", e.use())
-	w.begin(t)
+	w.writeFile(t, "one.hcl", e.agentConfig())
+	w.startAgent(t)
 	says := `Driver Failure: start task "t": pull image "nope.example/nope:1": registry nope.example has no such image or tag for this platform: correct option "image" or push it: Error response from daemon: manifest for nope.example/nope:1 not found<any>`
-	out, stderr, status := w.feed(strings.Replace(dockerJob, "    task", "    reschedule {\n      attempts  = 0\n      unlimited = false\n    }\n    restart {\n      attempts = 0\n      mode     = \"fail\"\n    }\n    task", 1), "job", "run", "-")
+	out, stderr, status := w.runWithStdin(strings.Replace(dockerJob, "    task", "    reschedule {\n      attempts  = 0\n      unlimited = false\n    }\n    restart {\n      attempts = 0\n      mode     = \"fail\"\n    }\n    task", 1), "job", "run", "-")
 	if status != 2 || !w.matches(out, "<any>"+says) {
 		t.Errorf("it ends with status %d and says\n%s%s\nwant\n%s", status, out, stderr, says)
 	}
 	e.server.Close()
 	os.Remove(e.path)
 	away := func() bool {
-		out, _, _ := w.feed("", "operator", "api", "/v1/nodes")
+		out, _, _ := w.runWithStdin("", "operator", "api", "/v1/nodes")
 		return strings.Contains(out, "the Docker Engine is unavailable: not found at unix://"+e.path)
 	}
 	if err := w.wait("the node to say that its engine is away", away); err != nil { // it checks every 30 s
 		t.Error(err)
 	}
-	w.alive(t)
+	w.checkAgentAlive(t)
 }

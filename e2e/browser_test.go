@@ -14,13 +14,13 @@ import (
 
 var browserRun = flag.String("browser.run", ".", "run only the browser tests that match this pattern")
 
-// TestInterface has the module browser look at the web interface of three nodes with a real browser.
-func TestInterface(t *testing.T) {
+// TestWebUI has the module browser look at the web interface of three nodes with a real browser.
+func TestWebUI(t *testing.T) {
 	endToEnd(t)
 	if _, err := exec.LookPath("chromium"); err != nil {
 		t.Skip("optional: the web UI tests require chromium; on Debian, run `apt-get install chromium`")
 	}
-	w := scratch(t)
+	w := tempEnv(t)
 	for i, name := range []string{"attic", "cellar", "study"} {
 		flags := []string{"-name", name}
 		if i > 0 {
@@ -44,15 +44,15 @@ func TestInterface(t *testing.T) {
 		if err := w.launch(name, flags...); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.ready(); err != nil {
+		if err := w.awaitReady(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	address, err := w.address("attic")
+	address, err := w.httpAddress("attic")
 	if err != nil {
 		t.Fatal(err)
 	}
-	encrypted, err := w.address("study")
+	encrypted, err := w.httpAddress("study")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,9 +65,9 @@ func TestInterface(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	axe := checker(t, w.dir)
+	axe := fetchAxeCore(t, w.dir)
 	test := exec.Command("go", "test", "-count=1", "-v", "-timeout", "20m", "-run", *browserRun, ".")
-	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+programs.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
+	test.Dir, test.Env = "browser", append(os.Environ(), "CLUSTER_UI="+address, "CLUSTER_UI_HTTPS="+strings.Replace(encrypted, "http:", "https:", 1), "CLUSTER_PROVIDER="+provider.URL, "CLUSTER_ADDR=unix://"+w.socket("attic"), "CLUSTER_BIN="+w.cluster, "HELLO_BIN="+binaries.hello, "CLUSTER_PICTURES="+pictures, "CLUSTER_AXE="+axe)
 	out, err := test.CombinedOutput()
 	t.Logf("%s", out)
 	t.Logf("screenshots are in %s", pictures)
@@ -76,8 +76,8 @@ func TestInterface(t *testing.T) {
 	}
 }
 
-// checker fetches the program that tells what keeps people from using a page, "" if this machine cannot.
-func checker(t *testing.T, dir string) string {
+// fetchAxeCore fetches the program that tells what keeps people from using a page, "" if this machine cannot.
+func fetchAxeCore(t *testing.T, dir string) string {
 	t.Helper()
 	fetch := exec.Command("sh", "-c", "npm pack --silent axe-core@4.14.1 && tar -xzf axe-core-*.tgz package/axe.min.js")
 	fetch.Dir = dir

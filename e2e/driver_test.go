@@ -21,14 +21,14 @@ func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 	if out, err := build.CombinedOutput(); err != nil {
 		ts.Fatalf("build %s: %v\n%s", exampleDriver, err, out)
 	}
-	worldOf(ts).cluster = own
-	folder, err := filepath.Abs(exampleDriver)
+	testEnvOf(ts).cluster = own
+	dir, err := filepath.Abs(exampleDriver)
 	ts.Check(err)
-	ts.Setenv("EXAMPLE", folder)
+	ts.Setenv("EXAMPLE", dir)
 }
 
-// TestTheExampleOfADriverPassesTheSuite runs the tests that the example shows.
-func TestTheExampleOfADriverPassesTheSuite(t *testing.T) {
+// TestExampleDriverPassesConformanceSuite runs the tests that the example shows.
+func TestExampleDriverPassesConformanceSuite(t *testing.T) {
 	endToEnd(t)
 	test := exec.CommandContext(t.Context(), "go", "test", "-count=1", "./...")
 	test.Dir = exampleDriver

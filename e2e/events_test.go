@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-var eventsTime = flag.Duration("events.time", 25*time.Second, "how long TestEventsOverLostServers goes on")
+var eventsTime = flag.Duration("events.time", 25*time.Second, "how long TestEventStreamSurvivesServerLoss goes on")
 
-// TestEventsOverLostServers has the ecosystem's own client read events of three servers, of which one after the other is killed.
-func TestEventsOverLostServers(t *testing.T) {
+// TestEventStreamSurvivesServerLoss has the ecosystem's own client read events of three servers, of which one after the other is killed.
+func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
+	w := tempEnv(t)
 	servers := []string{"one", "two", "three"}
 	var addresses []string
 	for i, name := range servers {
@@ -30,7 +30,7 @@ func TestEventsOverLostServers(t *testing.T) {
 		if err := w.launch(name, flags...); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.ready(); err != nil {
+		if err := w.awaitReady(); err != nil {
 			t.Fatal(err)
 		}
 		addresses = append(addresses, "unix://"+w.socket(name))
@@ -48,13 +48,13 @@ func TestEventsOverLostServers(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the reader: %v\n%s", err, out)
 	}
-	test := exec.Command(program, "-test.v", "-test.run", "^TestEventsOverLostServers$")
+	test := exec.Command(program, "-test.v", "-test.run", "^TestEventStreamSurvivesServerLoss$")
 	test.Dir, test.Env = "nomadapi", append(os.Environ(), "CLUSTER_ADDRS="+strings.Join(addresses, " "), "CLUSTER_CHURN="+eventsTime.String())
 	done := make(chan error, 1)
-	var said []byte
+	var output []byte
 	go func() {
 		out, err := test.CombinedOutput()
-		said = out
+		output = out
 		done <- err
 	}()
 	next := time.NewTicker(6 * time.Second)
@@ -62,7 +62,7 @@ func TestEventsOverLostServers(t *testing.T) {
 	for kills := 0; ; kills++ {
 		select {
 		case err := <-done:
-			t.Logf("%s", said)
+			t.Logf("%s", output)
 			if err != nil {
 				t.Error(err)
 			}

@@ -35,7 +35,7 @@ func browseFrom(ctx context.Context, n *fleet.Node, page, address string) (strin
 		}
 		address = found[0].String()
 	}
-	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{RootCAs: trusted(ctx, n)},
+	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{RootCAs: trustedRoots(ctx, n)},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // an address that nobody has may have somebody soon
 			defer cancel()
@@ -45,17 +45,17 @@ func browseFrom(ctx context.Context, n *fleet.Node, page, address string) (strin
 	if err != nil {
 		return "", err
 	}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	return fmt.Sprintf("%s %s %s\n%s", answer.Proto, answer.Status, answer.Header.Get("Location"), text), err
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	return fmt.Sprintf("%s %s %s\n%s", response.Proto, response.Status, response.Header.Get("Location"), text), err
 }
 
-// trusted are the authorities of a browser on the machine: the cluster's for names inside.
-func trusted(ctx context.Context, n *fleet.Node) *x509.CertPool {
+// trustedRoots are the authorities of a browser on the machine: the cluster's for names inside.
+func trustedRoots(ctx context.Context, n *fleet.Node) *x509.CertPool {
 	roots := x509.NewCertPool()
 	if authority, err := n.API().CertificateAuthority(ctx, api.Query{Stale: true}); err == nil {
 		roots.AppendCertsFromPEM([]byte(authority.Certificate))

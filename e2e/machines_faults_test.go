@@ -23,13 +23,13 @@ import (
 var (
 	linearSeed = flag.Uint64("linear.seed", 0, "of the faults of TestJobsAreLinearizable; 0: a new one")
 	linearTime = flag.Duration("linear.time", 40*time.Second, "how long TestJobsAreLinearizable does harm")
-	twiceRuns  = flag.Int("twice.runs", 10, "how often TestNothingRunsTwice cuts a machine off")
+	twiceRuns  = flag.Int("twice.runs", 10, "how often TestFencingPreventsOverlap cuts a machine off")
 )
 
-// gather starts a cluster of the roles, first of all the one of that name.
-func gather(t *testing.T, first string, roles map[string]fleet.Role) *fleet.Fleet {
+// startCluster starts a cluster of the roles, first of all the one of that name.
+func startCluster(t *testing.T, first string, roles map[string]fleet.Role) *fleet.Fleet {
 	t.Helper()
-	f := fleet.New(t, fleet.Config{Program: programs.cluster})
+	f := fleet.New(t, fleet.Config{Program: binaries.cluster})
 	for name := range roles {
 		if _, err := f.Node(name); err != nil {
 			t.Fatal(err)
@@ -47,7 +47,7 @@ func gather(t *testing.T, first string, roles map[string]fleet.Role) *fleet.Flee
 			servers++
 		}
 	}
-	err := fleet.Wait(t.Context(), patience, "votes for all servers", func(ctx context.Context) error { // before that, one that is lost may be one too many
+	err := fleet.Wait(t.Context(), waitTimeout, "votes for all servers", func(ctx context.Context) error { // before that, one that is lost may be one too many
 		seats, err := f.Nodes()[0].API().RaftConfiguration(ctx, api.Query{})
 		if err == nil && len(slices.DeleteFunc(seats.Servers, func(s api.RaftServer) bool { return !s.Voter })) < servers-(servers+1)%2 {
 			err = errors.New("some have none")
@@ -74,34 +74,34 @@ var faults = []struct {
 	name     string
 	do, undo func(f *fleet.Fleet, n, other *fleet.Node) error
 }{
-	{"cut off", quiet(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.CutOff() }), healed},
-	{"heard by nobody", quiet(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Out(func(c *lan.Condition) { c.Cut = true }) }), healed},
-	{"hears nobody", quiet(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.In(func(c *lan.Condition) { c.Cut = true }) }), healed},
-	{"cut from one", quiet(func(f *fleet.Fleet, n, other *fleet.Node) {
+	{"cut off", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.CutOff() }), healNetwork},
+	{"heard by nobody", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Out(func(c *lan.Condition) { c.Cut = true }) }), healNetwork},
+	{"hears nobody", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.In(func(c *lan.Condition) { c.Cut = true }) }), healNetwork},
+	{"cut from one", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
 		f.LAN.Set(n.Machine, other.Machine, lan.Condition{Cut: true})
 		f.LAN.Set(other.Machine, n.Machine, lan.Condition{Cut: true})
-	}), healed},
-	{"not heard by one", quiet(func(f *fleet.Fleet, n, other *fleet.Node) {
+	}), healNetwork},
+	{"not heard by one", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
 		f.LAN.Set(n.Machine, other.Machine, lan.Condition{Cut: true})
-	}), healed},
-	{"losses", quiet(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Lose(0.3) }), healed},
-	{"far away", quiet(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Delay(200 * time.Millisecond) }), healed},
-	{"agent killed", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Crash("agent") }, revived},
-	{"supervisor and agent killed", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Crash("both") }, again},
-	{"off", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Off() }, again},
-	{"suspended", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Suspend() }, quiet(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Resume() })},
+	}), healNetwork},
+	{"losses", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Lose(0.3) }), healNetwork},
+	{"far away", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Delay(200 * time.Millisecond) }), healNetwork},
+	{"agent killed", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Crash("agent") }, restartIfStopped},
+	{"supervisor and agent killed", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Crash("both") }, restartNode},
+	{"off", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Off() }, restartNode},
+	{"suspended", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Suspend() }, infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Resume() })},
 }
 
-func quiet(do func(f *fleet.Fleet, n, other *fleet.Node)) func(f *fleet.Fleet, n, other *fleet.Node) error {
+func infallible(do func(f *fleet.Fleet, n, other *fleet.Node)) func(f *fleet.Fleet, n, other *fleet.Node) error {
 	return func(f *fleet.Fleet, n, other *fleet.Node) error { do(f, n, other); return nil }
 }
 
-func healed(f *fleet.Fleet, _, _ *fleet.Node) error { f.LAN.Heal(); return nil }
+func healNetwork(f *fleet.Fleet, _, _ *fleet.Node) error { f.LAN.Heal(); return nil }
 
-func again(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Start("") }
+func restartNode(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Start("") }
 
-// revived is again where the supervisor has ended too, as it does whose first agent is killed before it is ready.
-func revived(f *fleet.Fleet, n, _ *fleet.Node) error {
+// restartIfStopped is again where the supervisor has ended too, as it does whose first agent is killed before it is ready.
+func restartIfStopped(f *fleet.Fleet, n, _ *fleet.Node) error {
 	f.LAN.Heal()
 	if n.Running() {
 		return nil
@@ -117,24 +117,24 @@ func TestJobsAreLinearizable(t *testing.T) {
 		seed = rand.Uint64()
 	}
 	t.Logf("go test ./e2e -run ^TestJobsAreLinearizable$ -linear.seed %d -linear.time %v", seed, *linearTime)
-	dice := rand.New(rand.NewPCG(seed, 1))
-	f := gather(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
+	rng := rand.New(rand.NewPCG(seed, 1))
+	f := startCluster(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
 	h := newHistory(f.Nodes(), seed)
 	stop := h.record(t.Context(), 8)
 	defer stop()
-	for begun := time.Now(); time.Since(begun) < *linearTime; {
+	for start := time.Now(); time.Since(start) < *linearTime; {
 		nodes := f.Nodes()
-		dice.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-		fault := faults[dice.IntN(len(faults))]
-		t.Logf("%v: %s, %s", time.Since(begun).Round(time.Millisecond), nodes[0].Name, fault.name)
+		rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+		fault := faults[rng.IntN(len(faults))]
+		t.Logf("%v: %s, %s", time.Since(start).Round(time.Millisecond), nodes[0].Name, fault.name)
 		if err := fault.do(f, nodes[0], nodes[1]); err != nil {
 			t.Errorf("%s: %v", fault.name, err)
 		}
-		<-time.After(time.Duration(500+dice.IntN(5000)) * time.Millisecond)
+		<-time.After(time.Duration(500+rng.IntN(5000)) * time.Millisecond)
 		if err := fault.undo(f, nodes[0], nodes[1]); err != nil {
 			t.Errorf("after %s: %v", fault.name, err)
 		}
-		<-time.After(time.Duration(dice.IntN(3000)) * time.Millisecond)
+		<-time.After(time.Duration(rng.IntN(3000)) * time.Millisecond)
 	}
 	f.LAN.Heal()
 	if err := allReady(t.Context(), f); err != nil {
@@ -144,11 +144,11 @@ func TestJobsAreLinearizable(t *testing.T) {
 	h.check(t)
 }
 
-// TestNothingRunsTwice kills an agent and cuts its machine off at once, again and again, while it runs work that must not
+// TestFencingPreventsOverlap kills an agent and cuts its machine off at once, again and again, while it runs work that must not
 // run twice: what was there has written its last before the replacement writes its first.
-func TestNothingRunsTwice(t *testing.T) {
+func TestFencingPreventsOverlap(t *testing.T) {
 	endToEnd(t)
-	f := gather(t, "s", map[string]fleet.Role{"s": fleet.Server, "a": fleet.Client, "b": fleet.Client})
+	f := startCluster(t, "s", map[string]fleet.Role{"s": fleet.Server, "a": fleet.Client, "b": fleet.Client})
 	dir := t.TempDir()
 	ctx := t.Context()
 	job, err := filepath.Abs("testdata/machines/fenced.hcl")
@@ -160,7 +160,7 @@ func TestNothingRunsTwice(t *testing.T) {
 	}
 	for range *twiceRuns {
 		var n *fleet.Node
-		err := fleet.Wait(ctx, patience, "the instance", func(ctx context.Context) error {
+		err := fleet.Wait(ctx, waitTimeout, "the instance", func(ctx context.Context) error {
 			placed, err := f.Placed(ctx, "fenced")
 			if n = f.Named(placed["fenced.fenced[0]"]); n == nil && err == nil {
 				err = errors.New("there is none")
@@ -170,13 +170,13 @@ func TestNothingRunsTwice(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		before := files(t, dir)
+		before := listFiles(t, dir)
 		if err := n.Crash("agent"); err != nil {
 			t.Error(err)
 		}
 		n.CutOff()
 		err = fleet.Wait(ctx, time.Minute, "a replacement", func(context.Context) error {
-			if now := files(t, dir); len(now) == len(before) {
+			if now := listFiles(t, dir); len(now) == len(before) {
 				return errors.New("no new file")
 			}
 			return nil
@@ -190,7 +190,7 @@ func TestNothingRunsTwice(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(t, spans(t, dir))
+	check(t, checkNoOverlap(t, dir))
 }
 
 func check(t *testing.T, err error) {
@@ -200,22 +200,22 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func files(t *testing.T, dir string) []string {
+func listFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	all, err := filepath.Glob(filepath.Join(dir, "*"))
 	check(t, err)
 	return all
 }
 
-// spans wants no two files whose times overlap.
-func spans(t *testing.T, dir string) error {
+// checkNoOverlap wants no two files whose times overlap.
+func checkNoOverlap(t *testing.T, dir string) error {
 	t.Helper()
 	type span struct {
 		file        string
 		first, last time.Time
 	}
 	var all []span
-	for _, file := range files(t, dir) {
+	for _, file := range listFiles(t, dir) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return err
@@ -245,24 +245,24 @@ func spans(t *testing.T, dir string) error {
 	return nil
 }
 
-// TestASuspendedLeaderAnswersNothingOld asks a leader while its machine sleeps, and others have gone on. What the others have written is
+// TestSuspendedLeaderServesNoStaleReads asks a leader while its machine sleeps, and others have gone on. What the others have written is
 // what it answers when it wakes up, though it finds their old consent in its sockets.
-func TestASuspendedLeaderAnswersNothingOld(t *testing.T) {
+func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 	endToEnd(t)
-	f := gather(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
+	f := startCluster(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
 	ctx := t.Context()
 	for value := 2; value < 12; value += 2 {
-		asleep, err := f.AwaitLeader(ctx)
+		suspended, err := f.AwaitLeader(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
-		written(t, asleep, value)
-		if err := asleep.Suspend(); err != nil {
+		mustWriteJob(t, suspended, value)
+		if err := suspended.Suspend(); err != nil {
 			t.Fatal(err)
 		}
 		nodes := f.Nodes()
-		awake := nodes[slices.IndexFunc(nodes, func(n *fleet.Node) bool { return n != asleep })]
-		written(t, awake, value+1)
+		awake := nodes[slices.IndexFunc(nodes, func(n *fleet.Node) bool { return n != suspended })]
+		mustWriteJob(t, awake, value+1)
 		fresh := fmt.Sprintf("new-%d", value) // which it has not heard of
 		if _, err := perform(ctx, awake.API(), jobInput{verb: writeJob, job: fresh, value: 1}); err != nil {
 			t.Fatal(err)
@@ -270,13 +270,13 @@ func TestASuspendedLeaderAnswersNothingOld(t *testing.T) {
 		ask := func(in jobInput) (jobOutput, error) {
 			ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 			defer cancel()
-			return perform(ctx, asleep.API(), in)
+			return perform(ctx, suspended.API(), in)
 		}
 		var asking sync.WaitGroup
 		for range 8 {
 			asking.Go(func() {
 				if out, err := ask(jobInput{verb: readJob, job: "asleep"}); err == nil && out.value != value+1 {
-					t.Errorf("%s woke up and says %d, which was %d before it was asked", asleep.Name, out.value, value+1)
+					t.Errorf("%s woke up and says %d, which was %d before it was asked", suspended.Name, out.value, value+1)
 				}
 			})
 		}
@@ -285,11 +285,11 @@ func TestASuspendedLeaderAnswersNothingOld(t *testing.T) {
 				return // nothing was promised
 			}
 			if out, err := ask(jobInput{verb: readJob, job: fresh}); err == nil && !out.stopped {
-				t.Errorf("%s woke up, said that %s is stopped, and it is not", asleep.Name, fresh)
+				t.Errorf("%s woke up, said that %s is stopped, and it is not", suspended.Name, fresh)
 			}
 		})
 		<-time.After(200 * time.Millisecond) // in which the questions reach its sockets
-		asleep.Resume()
+		suspended.Resume()
 		asking.Wait()
 		if err := allReady(ctx, f); err != nil {
 			t.Fatal(err)
@@ -297,10 +297,10 @@ func TestASuspendedLeaderAnswersNothingOld(t *testing.T) {
 	}
 }
 
-// written writes the value to the job through the node, as soon as that works.
-func written(t *testing.T, n *fleet.Node, value int) {
+// mustWriteJob writes the value to the job through the node, as soon as that works.
+func mustWriteJob(t *testing.T, n *fleet.Node, value int) {
 	t.Helper()
-	err := fleet.Wait(t.Context(), patience, "a leader that writes", func(ctx context.Context) error {
+	err := fleet.Wait(t.Context(), waitTimeout, "a leader that writes", func(ctx context.Context) error {
 		_, err := perform(ctx, n.API(), jobInput{verb: writeJob, job: "asleep", value: value})
 		return err
 	})

@@ -79,16 +79,16 @@ func TestMachines(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("there are no scripts: %v", err)
 	}
-	runMachines(t, slices.DeleteFunc(files, func(file string) bool { return file == killedAgents }))
+	runMachines(t, slices.DeleteFunc(files, func(file string) bool { return file == agentCrashScript }))
 }
 
-// killedAgents is a script in which an agent that takes long to start is one that is lost.
-const killedAgents = "testdata/machines/agents.txt"
+// agentCrashScript is a script in which an agent that takes long to start is one that is lost.
+const agentCrashScript = "testdata/machines/agents.txt"
 
-// TestMachinesAlone runs a script with no other test beside it.
-func TestMachinesAlone(t *testing.T) {
+// TestMachinesSerial runs a script with no other test beside it.
+func TestMachinesSerial(t *testing.T) {
 	skipIfShort(t)
-	runMachines(t, []string{killedAgents})
+	runMachines(t, []string{agentCrashScript})
 }
 
 func runMachines(t *testing.T, files []string) {
@@ -102,11 +102,11 @@ func runMachines(t *testing.T, files []string) {
 	})
 }
 
-// builtin are the commands that testscript brings along, as far as these scripts need them.
-var builtin = []string{"cd", "cmp", "cp", "env", "exec", "exists", "grep", "mkdir", "mv", "rm", "skip", "stderr", "stdout", "stop"}
+// builtinCommands are the commands that testscript brings along, as far as these scripts need them.
+var builtinCommands = []string{"cd", "cmp", "cp", "env", "exec", "exists", "grep", "mkdir", "mv", "rm", "skip", "stderr", "stdout", "stop"}
 
-// TestScriptsKnowTheirCommands reads also the scripts that cannot run on this machine.
-func TestScriptsKnowTheirCommands(t *testing.T) {
+// TestScriptsUseKnownCommands reads also the scripts that cannot run on this machine.
+func TestScriptsUseKnownCommands(t *testing.T) {
 	files, err := filepath.Glob("testdata/machines/*.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -123,15 +123,15 @@ func TestScriptsKnowTheirCommands(t *testing.T) {
 			}
 			line, _, _ = strings.Cut(line, "#")
 			words := slices.DeleteFunc(strings.Fields(line), func(w string) bool { return w == "!" || w[0] == '[' })
-			if len(words) > 0 && known[words[0]] == nil && !slices.Contains(builtin, words[0]) {
+			if len(words) > 0 && known[words[0]] == nil && !slices.Contains(builtinCommands, words[0]) {
 				t.Errorf("%s: there is no command %q", file, words[0])
 			}
 		}
 	}
 }
 
-// released is the commit of the version that a cluster may be upgraded from.
-const released = "8048afd"
+// firstReleaseCommit is the commit of the version that a cluster may be upgraded from.
+const firstReleaseCommit = "8048afd"
 
 func machineCondition(name string) (bool, error) {
 	var missing error
@@ -141,7 +141,7 @@ func machineCondition(name string) (bool, error) {
 	case "docker":
 		missing = fleet.MissingEngine()
 	case "history":
-		missing = exec.Command("git", "cat-file", "-e", released).Run()
+		missing = exec.Command("git", "cat-file", "-e", firstReleaseCommit).Run()
 	case "dnsmasq":
 		_, missing = exec.LookPath("dnsmasq")
 	default:
@@ -150,30 +150,30 @@ func machineCondition(name string) (bool, error) {
 	return os.Getenv("CLUSTER_FORBID_SKIP") != "" || missing == nil, nil
 }
 
-// site is what a script of several machines has: the machines, and what runs in the background.
-type site struct {
+// multiHostEnv is what a script of several machines has: the machines, and what runs in the background.
+type multiHostEnv struct {
 	*fleet.Fleet
-	ts      *testscript.TestScript
-	t       fleetT
-	dir     string
-	program string // the program under test
-	begun   bool   // a first agent has been started
-	behind  map[string]*background
-	crowds  map[string]*crowd
+	ts           *testscript.TestScript
+	t            fleetT
+	dir          string
+	program      string // the program under test
+	bootstrapped bool   // a first agent has been started
+	backgrounds  map[string]*backgroundCmd
+	loads        map[string]*browserLoad
 }
 
-type siteKey struct{}
+type multiHostKey struct{}
 
-func siteOf(ts *testscript.TestScript) *site {
-	s := ts.Value(siteKey{}).(*site)
+func multiHostOf(ts *testscript.TestScript) *multiHostEnv {
+	s := ts.Value(multiHostKey{}).(*multiHostEnv)
 	s.ts = ts
 	return s
 }
 
 func setupMachines(env *testscript.Env) error {
-	s := &site{dir: env.WorkDir, t: fleetT{env}, behind: map[string]*background{}, crowds: map[string]*crowd{}}
+	s := &multiHostEnv{dir: env.WorkDir, t: fleetT{env}, backgrounds: map[string]*backgroundCmd{}, loads: map[string]*browserLoad{}}
 	s.program = filepath.Join(env.WorkDir, "cluster") // a copy, so that scripts can replace it
-	if out, err := copyFile(programs.cluster, s.program); err != nil {
+	if out, err := copyFile(binaries.cluster, s.program); err != nil {
 		return fmt.Errorf("copy program: %w: %s", err, out)
 	}
 	jobs, err := filepath.Glob("testdata/machines/*.hcl")
@@ -189,9 +189,9 @@ func setupMachines(env *testscript.Env) error {
 			return err
 		}
 	}
-	env.Values[siteKey{}] = s
+	env.Values[multiHostKey{}] = s
 	// what scripts share with those of one machine looks for its world; this one starts nothing
-	env.Values[worldKey{}] = newWorld(env.WorkDir)
+	env.Values[testEnvKey{}] = newTestEnv(env.WorkDir)
 	examples, err := filepath.Abs("../examples")
 	if err != nil {
 		return err
@@ -202,17 +202,17 @@ func setupMachines(env *testscript.Env) error {
 	}
 	env.Setenv("EXAMPLES", examples)
 	env.Setenv("LOAD", self)
-	env.Setenv("HELLO", programs.hello)
-	env.Setenv("CLUSTER", programs.cluster)
+	env.Setenv("HELLO", binaries.hello)
+	env.Setenv("CLUSTER", binaries.cluster)
 	env.Setenv("CUT", machinesCut.String())
 	env.Setenv("PATH", os.Getenv("PATH"))
 	env.Setenv("HOME", env.WorkDir)
 	env.Defer(func() { // after the machines are gone
-		for _, c := range s.crowds {
-			c.dismiss()
+		for _, c := range s.loads {
+			c.stop()
 			c.browsers.Wait()
 		}
-		for name, b := range s.behind {
+		for name, b := range s.backgrounds {
 			<-b.done
 			if s.t.Failed() {
 				env.T().Log(name, "ended with", b.err, "and said:", b.cmd.Stderr)
@@ -238,37 +238,37 @@ func (t fleetT) Failed() bool {
 }
 
 // node is the machine of that name.
-func (s *site) node(name string) *fleet.Node {
-	if s.Fleet == nil {
-		s.ts.Fatalf("there are no machines")
+func (e *multiHostEnv) node(name string) *fleet.Node {
+	if e.Fleet == nil {
+		e.ts.Fatalf("there are no machines")
 	}
-	n := s.Named(name)
+	n := e.Named(name)
 	if n == nil {
-		s.ts.Fatalf("there is no machine %s", name)
+		e.ts.Fatalf("there is no machine %s", name)
 	}
 	return n
 }
 
-// each does something to every machine that is named, at once.
-func (s *site) each(names []string, do func(*fleet.Node) error) {
+// forEachNode does something to every machine that is named, at once.
+func (e *multiHostEnv) forEachNode(names []string, do func(*fleet.Node) error) {
 	failed := make(chan error, len(names))
 	for _, name := range names {
-		n := s.node(name)
+		n := e.node(name)
 		go func() { failed <- do(n) }()
 	}
 	var errs []error
 	for range names {
 		errs = append(errs, <-failed)
 	}
-	s.ts.Check(errors.Join(errs...))
+	e.ts.Check(errors.Join(errs...))
 }
 
 // probe runs a probe and returns what it prints.
-func (s *site) probe(ctx context.Context, args []string) (stdout, stderr string, err error) {
+func (e *multiHostEnv) probe(ctx context.Context, args []string) (stdout, stderr string, err error) {
 	if len(args) < 3 || !slices.Contains([]string{"on", "dig", "browse"}, args[0]) {
-		s.ts.Fatalf("usage: on NODE PROGRAM ARG…, dig NODE NAME [TYPE] or browse NODE URL [ADDRESS]")
+		e.ts.Fatalf("usage: on NODE PROGRAM ARG…, dig NODE NAME [TYPE] or browse NODE URL [ADDRESS]")
 	}
-	n := s.node(args[1])
+	n := e.node(args[1])
 	if args[0] == "browse" {
 		stdout, err = browseFrom(ctx, n, args[2], strings.Join(args[3:], ""))
 		if err != nil {
@@ -277,30 +277,30 @@ func (s *site) probe(ctx context.Context, args []string) (stdout, stderr string,
 		return stdout, stderr, err
 	}
 	if args[0] == "on" {
-		return n.Run(ctx, s.commandOn(ctx, args[1:]))
+		return n.Run(ctx, e.commandOn(ctx, args[1:]))
 	}
 	kind := "A"
 	if len(args) > 3 {
 		kind = args[3]
 	}
-	answer, err := n.Ask(ctx, "udp", args[2], kind)
+	response, err := n.Ask(ctx, "udp", args[2], kind)
 	if err != nil {
 		return "", err.Error(), err
 	}
-	return answer.String(), "", nil
+	return response.String(), "", nil
 }
 
 // commandOn is the program that NODE PROGRAM ARG… names, not yet started.
-func (s *site) commandOn(ctx context.Context, args []string) *exec.Cmd {
-	n := s.node(args[0])
+func (e *multiHostEnv) commandOn(ctx context.Context, args []string) *exec.Cmd {
+	n := e.node(args[0])
 	if args[1] == "cluster" {
 		return n.Program(ctx, args[2:]...)
 	}
 	return n.Any(ctx, args[1], args[2:]...)
 }
 
-// show gives what was printed to the script, for stdout and stderr to match.
-func (s *site) show(stdout, stderr string) {
-	fmt.Fprint(s.ts.Stdout(), stdout)
-	fmt.Fprint(s.ts.Stderr(), stderr)
+// printOutput gives what was printed to the script, for stdout and stderr to match.
+func (e *multiHostEnv) printOutput(stdout, stderr string) {
+	fmt.Fprint(e.ts.Stdout(), stdout)
+	fmt.Fprint(e.ts.Stderr(), stderr)
 }

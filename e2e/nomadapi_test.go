@@ -6,35 +6,35 @@ import (
 	"testing"
 )
 
-// TestOfficialClient runs the tests of the module nomadapi, which has the ecosystem's own client, against an agent.
-func TestOfficialClient(t *testing.T) {
+// TestNomadGoClient runs the tests of the module nomadapi, which has the ecosystem's own client, against an agent.
+func TestNomadGoClient(t *testing.T) {
 	endToEnd(t)
-	testModule(t, "nomadapi", "-skip", "^TestEventsOverLostServers$") // which our test of that name runs
+	testModule(t, "nomadapi", "-skip", "^TestEventStreamSurvivesServerLoss$") // which our test of that name runs
 }
 
-// TestProgramsOfOthers runs the tests of the module discovery, which has Traefik's provider and Prometheus' discovery,
+// TestThirdPartyDiscovery runs the tests of the module discovery, which has Traefik's provider and Prometheus' discovery,
 // against an agent.
-func TestProgramsOfOthers(t *testing.T) {
+func TestThirdPartyDiscovery(t *testing.T) {
 	endToEnd(t)
 	buildsThirdParty(t)
 	testModule(t, "discovery")
 }
 
 // testModule runs the tests of a module in this folder. CLUSTER_ADDR tells them where an agent is, HELLO the program for its tasks. The flags are those of go test.
-func testModule(t *testing.T, folder string, flags ...string) {
-	w := scratch(t)
+func testModule(t *testing.T, dir string, flags ...string) {
+	w := tempEnv(t)
 	if err := w.launch("one"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.ready(); err != nil {
+	if err := w.awaitReady(); err != nil {
 		t.Fatal(err)
 	}
-	address, err := w.address("one")
+	address, err := w.httpAddress("one")
 	if err != nil {
 		t.Fatal(err)
 	}
 	test := exec.Command("go", append([]string{"test", "-count=1", "-v", "."}, flags...)...)
-	test.Dir, test.Env = folder, append(os.Environ(), "CLUSTER_ADDR="+address, "HELLO="+programs.hello)
+	test.Dir, test.Env = dir, append(os.Environ(), "CLUSTER_ADDR="+address, "HELLO="+binaries.hello)
 	out, err := test.CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {

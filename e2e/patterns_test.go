@@ -13,13 +13,13 @@ import (
 // promises. They have the commands of TestScripts, and all the same agent, which offers the volumes below.
 func TestPatterns(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
+	w := tempEnv(t)
 	var config strings.Builder
 	config.WriteString("client {\n")
 	for _, volume := range []string{"world", "shard[0]", "shard[1]"} {
-		folder := filepath.Join(w.dir, volume)
-		fmt.Fprintf(&config, "  host_volume %q {\n    path = %q\n  }\n", volume, folder)
-		if err := os.Mkdir(folder, 0o755); err != nil {
+		dir := filepath.Join(w.dir, volume)
+		fmt.Fprintf(&config, "  host_volume %q {\n    path = %q\n  }\n", volume, dir)
+		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -30,5 +30,5 @@ func TestPatterns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	together(t, w, "testdata/patterns")
+	runScriptsOnOneAgent(t, w, "testdata/patterns")
 }

@@ -13,9 +13,9 @@ import (
 type process struct {
 	pid, parent int
 	state       string
-	line        string // its command line, arguments between spaces
+	cmdline     string // its command line, arguments between spaces
 	task        string // the task that it belongs to, "" if none
-	script      string // the world that it belongs to, "" if none
+	envDir      string // the world that it belongs to, "" if none
 	agent       bool   // it has a connection to a supervisor, unlike a check before an upgrade, whose command line is the same
 }
 
@@ -35,7 +35,7 @@ func processes() []process {
 			continue
 		}
 		line, _ := os.ReadFile(filepath.Join(entry, "cmdline"))
-		p := process{state: fields[0], line: strings.TrimSpace(strings.ReplaceAll(string(line), "\x00", " "))}
+		p := process{state: fields[0], cmdline: strings.TrimSpace(strings.ReplaceAll(string(line), "\x00", " "))}
 		p.pid, _ = strconv.Atoi(filepath.Base(entry))
 		p.parent, _ = strconv.Atoi(fields[1])
 		environ, _ := os.ReadFile(filepath.Join(entry, "environ"))
@@ -44,12 +44,12 @@ func processes() []process {
 				p.task = value
 			}
 			if value, ok := strings.CutPrefix(variable, markerEnv+"="); ok {
-				p.script = value
+				p.envDir = value
 			}
 			p.agent = p.agent || strings.HasPrefix(variable, "CLUSTER_SUPERVISOR_FD=")
 		}
-		if _, dir, ok := strings.Cut(p.line, " ingress-process "); ok && p.script == "" { // supervisors give it no environment
-			p.script = filepath.Dir(filepath.Dir(dir))
+		if _, dir, ok := strings.Cut(p.cmdline, " ingress-process "); ok && p.envDir == "" { // supervisors give it no environment
+			p.envDir = filepath.Dir(filepath.Dir(dir))
 		}
 		all = append(all, p)
 	}

@@ -53,9 +53,9 @@ job "hosts" {
 func TestTenThousandRoutes(t *testing.T) {
 	endToEnd(t)
 	const jobs = 10
-	w := scratch(t)
+	w := tempEnv(t)
 	plain := freePort(t)
-	for name, text := range map[string]string{"one.hcl": fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n}\n", plain, freePort(t)), "hosts.hcl": fmt.Sprintf(hostsJob, programs.hello)} {
+	for name, text := range map[string]string{"one.hcl": fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n}\n", plain, freePort(t)), "hosts.hcl": fmt.Sprintf(hostsJob, binaries.hello)} {
 		if err := os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -63,7 +63,7 @@ func TestTenThousandRoutes(t *testing.T) {
 	if err := w.launch("one"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.ready(); err != nil {
+	if err := w.awaitReady(); err != nil {
 		t.Fatal(err)
 	}
 	submit := func(name string, services int) time.Time {
@@ -81,16 +81,16 @@ func TestTenThousandRoutes(t *testing.T) {
 			t.Fatal(err)
 		}
 		request.Host = host
-		answer, err := client.Do(request)
+		response, err := client.Do(request)
 		if err != nil {
 			last = err.Error()
 			return false
 		}
-		defer answer.Body.Close()
-		said, err := io.ReadAll(answer.Body)
-		last = fmt.Sprintf("%s: %s, %v", answer.Status, said, err)
+		defer response.Body.Close()
+		output, err := io.ReadAll(response.Body)
+		last = fmt.Sprintf("%s: %s, %v", response.Status, output, err)
 		job, _, _ := strings.Cut(host, "-")
-		return err == nil && answer.StatusCode == http.StatusOK && strings.HasSuffix(string(said), "version "+job+"\n")
+		return err == nil && response.StatusCode == http.StatusOK && strings.HasSuffix(string(output), "version "+job+"\n")
 	}
 	live := func(host string) {
 		t.Helper()
@@ -102,63 +102,63 @@ func TestTenThousandRoutes(t *testing.T) {
 			t.Fatalf("%v; the last answer was %.1000s\n%s\n%s\n%s", err, last, status, state, own)
 		}
 	}
-	begun := submit("alone", 1)
+	start := submit("alone", 1)
 	live("alone-0-19.example.org")
-	t.Logf("the only job is served %v after it was submitted", time.Since(begun))
-	begun = time.Now()
+	t.Logf("the only job is served %v after it was submitted", time.Since(start))
+	start = time.Now()
 	for i := range jobs {
 		submit(fmt.Sprint("job", i), 50)
 	}
 	for _, host := range []string{"job0-0-0.example.org", "job5-25-10.example.org", "job9-49-19.example.org"} {
 		live(host)
 	}
-	t.Logf("10,000 routes are served %v after the first was submitted", time.Since(begun))
+	t.Logf("10,000 routes are served %v after the first was submitted", time.Since(start))
 	for i := range jobs { // what the others still cost is not the late one's
 		live(fmt.Sprintf("job%d-49-19.example.org", i))
 	}
-	serving, agent := ingressOf(t, w), w.agentOf(w.agents["one"].Process.Pid)
-	used := func() time.Duration { return usedBy(t, serving) + usedBy(t, agent) }
-	if cost, err := calm(w, time.Second, 200*time.Millisecond, used); err != nil {
+	serving, agent := ingressPID(t, w), w.agentPID(w.agents["one"].Process.Pid)
+	used := func() time.Duration { return cpuTime(t, serving) + cpuTime(t, agent) }
+	if cost, err := awaitIdleCPU(w, time.Second, 200*time.Millisecond, used); err != nil {
 		t.Errorf("%v: agent and ingress take %v in 1 s when nobody asks", err, cost)
 	}
-	const dear = 2 * time.Second
-	cheapest := time.Hour // other work of the machine makes the same dearer
-	for i := 0; i < 3 && cheapest > dear; i++ {
+	const slow = 2 * time.Second
+	fastest := time.Hour // other work of the machine makes the same dearer
+	for i := 0; i < 3 && fastest > slow; i++ {
 		name, before := fmt.Sprint("late", i), used()
-		begun = submit(name, 1)
+		start = submit(name, 1)
 		live(name + "-0-19.example.org")
-		took, cost := time.Since(begun), used()-before
+		took, cost := time.Since(start), used()-before
 		t.Logf("another one is served after %v, which took %v of processor time", took, cost)
-		cheapest = min(cheapest, cost)
+		fastest = min(fastest, cost)
 	}
-	if cheapest > dear {
-		t.Errorf("one more route takes %v of processor time", cheapest)
+	if fastest > slow {
+		t.Errorf("one more route takes %v of processor time", fastest)
 	}
 
-	cost, err := calm(w, 3*time.Second, 30*time.Millisecond, func() time.Duration { return usedBy(t, serving) }) // a hundredth
+	cost, err := awaitIdleCPU(w, 3*time.Second, 30*time.Millisecond, func() time.Duration { return cpuTime(t, serving) }) // a hundredth
 	if err != nil {
 		t.Errorf("%v: what serves takes %v in 3 s when nobody asks", err, cost)
 	}
-	size := residentOf(t, serving) >> 20
+	size := residentBytes(t, serving) >> 20
 	t.Logf("at rest it takes %v of processor time in 3 s, and has %d MB", cost, size)
 	if size > 300 {
 		t.Errorf("what serves has %d MB", size)
 	}
 }
 
-// calm waits until something takes less than so much of the processor in a time, and returns what it took in the last.
-func calm(w *world, length, most time.Duration, used func() time.Duration) (cost time.Duration, err error) {
+// awaitIdleCPU waits until something takes less than so much of the processor in a time, and returns what it took in the last.
+func awaitIdleCPU(w *testEnv, length, limit time.Duration, used func() time.Duration) (cost time.Duration, err error) {
 	err = w.wait("calm", func() bool {
 		before := used()
 		<-time.After(length)
 		cost = used() - before
-		return cost < most
+		return cost < limit
 	})
 	return cost, err
 }
 
-// ingressOf is the process that serves people outside.
-func ingressOf(t *testing.T, w *world) int {
+// ingressPID is the process that serves people outside.
+func ingressPID(t *testing.T, w *testEnv) int {
 	t.Helper()
 	out, errs, err := w.run("ingress", "status", "-json")
 	if err != nil {
@@ -171,8 +171,8 @@ func ingressOf(t *testing.T, w *world) int {
 	return nodes[0].State.PID
 }
 
-// usedBy is the processor time that a process has taken.
-func usedBy(t *testing.T, pid int) (used time.Duration) {
+// cpuTime is the processor time that a process has taken.
+func cpuTime(t *testing.T, pid int) (used time.Duration) {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -189,8 +189,8 @@ func usedBy(t *testing.T, pid int) (used time.Duration) {
 	return used
 }
 
-// residentOf is the memory that a process has.
-func residentOf(t *testing.T, pid int) int {
+// residentBytes is the memory that a process has.
+func residentBytes(t *testing.T, pid int) int {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
 	if err != nil {

@@ -20,11 +20,11 @@ import (
 	"github.com/cluster/cluster/e2e/load"
 )
 
-// programs are the binaries under test, built once unless the environment names them, and a folder for others.
-var programs struct{ cluster, hello, dir string }
+// binaries are the binaries under test, built once unless the environment names them, and a folder for others.
+var binaries struct{ cluster, hello, dir string }
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "load" { // a task of TestUsersNoticeNothing
+	if len(os.Args) > 1 && os.Args[1] == "load" { // a task of TestRequestsSurviveClusterOperations
 		os.Exit(load.Main(os.Args[2:]))
 	}
 	os.Exit(run(m))
@@ -37,10 +37,10 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	programs.dir = dir
-	programs.cluster, err = program("CLUSTER_BIN", "./cmd/cluster", filepath.Join(dir, "cluster"))
+	binaries.dir = dir
+	binaries.cluster, err = findOrBuild("CLUSTER_BIN", "./cmd/cluster", filepath.Join(dir, "cluster"))
 	if err == nil {
-		programs.hello, err = program("HELLO_BIN", "./examples/hello", filepath.Join(dir, "hello"))
+		binaries.hello, err = findOrBuild("HELLO_BIN", "./examples/hello", filepath.Join(dir, "hello"))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -49,8 +49,8 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// program is the path in the environment variable, or the package built into path.
-func program(variable, pkg, path string) (string, error) {
+// findOrBuild is the path in the environment variable, or the package built into path.
+func findOrBuild(variable, pkg, path string) (string, error) {
 	if given := os.Getenv(variable); given != "" {
 		return given, nil
 	}
@@ -108,9 +108,9 @@ func TestUnprivileged(t *testing.T) {
 			if err := setup(env); err != nil {
 				return err
 			}
-			w := env.Values[worldKey{}].(*world)
-			env.Setenv("HELLO", filepath.Join(w.dir, filepath.Base(programs.hello)))
-			return w.drop(programs.hello)
+			w := env.Values[testEnvKey{}].(*testEnv)
+			env.Setenv("HELLO", filepath.Join(w.dir, filepath.Base(binaries.hello)))
+			return w.dropPrivileges(binaries.hello)
 		},
 	})
 }
@@ -129,16 +129,16 @@ func condition(name string) (bool, error) {
 // bootEnv stands for the machine's start in place of the kernel's word, so that a script can show what a reboot does.
 const bootEnv = "CLUSTER_BOOT_ID"
 
-type worldKey struct{}
+type testEnvKey struct{}
 
-func worldOf(ts *testscript.TestScript) *world { return ts.Value(worldKey{}).(*world) }
+func testEnvOf(ts *testscript.TestScript) *testEnv { return ts.Value(testEnvKey{}).(*testEnv) }
 
 func setup(env *testscript.Env) error {
-	w := newWorld(env.WorkDir)
-	env.Values[worldKey{}] = w
+	w := newTestEnv(env.WorkDir)
+	env.Values[testEnvKey{}] = w
 	env.Setenv(markerEnv, env.WorkDir)
-	env.Setenv("HELLO", programs.hello)
-	env.Setenv("CLUSTER", programs.cluster)
+	env.Setenv("HELLO", binaries.hello)
+	env.Setenv("CLUSTER", binaries.cluster)
 	for _, variable := range []string{"PATH", "DOCKER_HOST"} {
 		env.Setenv(variable, os.Getenv(variable))
 	}
@@ -147,7 +147,7 @@ func setup(env *testscript.Env) error {
 	env.Defer(func() {
 		w.close()
 		if t, ok := env.T().(interface{ Failed() bool }); ok && t.Failed() {
-			env.T().Log(w.said())
+			env.T().Log(w.logTails())
 		}
 	})
 	return nil
@@ -155,11 +155,11 @@ func setup(env *testscript.Env) error {
 
 func commands() map[string]func(*testscript.TestScript, bool, []string) {
 	return map[string]func(*testscript.TestScript, bool, []string){
-		"agent": cmdAgent, "crash": cmdCrash, "halt": cmdHalt, "end": cmdEnd,
-		"cluster": cmdCluster, "exits": cmdExits, "eventually": cmdEventually, "behind": cmdBehind, "join": cmdJoin,
+		"agent": cmdAgent, "crash": cmdCrash, "halt": cmdHalt, "end": cmdTerminate,
+		"cluster": cmdCluster, "exits": cmdExits, "eventually": cmdEventually, "behind": cmdBackground, "join": cmdAwait,
 		"set": cmdSet, "tasks": cmdTasks, "pids": cmdPids, "lines": cmdLines, "sequence": cmdSequence, "serve": cmdServe,
 		"image": cmdImage,
-		"build": cmdBuild, "program": cmdProgram, "example": cmdExample, "hangup": cmdHangup, "logged": cmdLogged,
+		"build": cmdBuild, "program": cmdProgram, "example": cmdExample, "hangup": cmdSighup, "logged": cmdLogged,
 	}
 }
 
@@ -172,21 +172,21 @@ func usage(ts *testscript.TestScript, right bool, text string) {
 
 func cmdAgent(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, len(args) > 0, "agent NAME [flag…]")
-	w, name := worldOf(ts), args[0]
+	w, name := testEnvOf(ts), args[0]
 	if boot := ts.Getenv(bootEnv); boot != "" {
 		w.env = append(w.env, bootEnv+"="+boot)
 	}
 	ts.Check(w.launch(name, args[1:]...))
 	if neg {
 		err := w.agents[name].Wait()
-		text, _ := os.ReadFile(w.log(name))
+		text, _ := os.ReadFile(w.logPath(name))
 		fmt.Fprintf(ts.Stderr(), "%s", text)
 		if err == nil {
 			ts.Fatalf("agent %s ended with status 0", name)
 		}
 		return
 	}
-	ts.Check(w.ready())
+	ts.Check(w.awaitReady())
 	ts.Setenv("CLUSTER_ADDR", "unix://"+w.socket(name))
 }
 
@@ -199,7 +199,7 @@ func cmdServe(ts *testscript.TestScript, neg bool, args []string) {
 
 func cmdCrash(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 2, "crash NAME agent|supervisor|both")
-	w, err := worldOf(ts), error(nil)
+	w, err := testEnvOf(ts), error(nil)
 	late := w.wait("an agent to kill", func() bool { // one that was killed just now has a successor soon
 		err = w.crash(args[0], args[1])
 		return !errors.Is(err, errNoAgent)
@@ -209,17 +209,17 @@ func cmdCrash(ts *testscript.TestScript, neg bool, args []string) {
 
 func cmdHalt(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 0, "halt")
-	worldOf(ts).halt()
+	testEnvOf(ts).killAll()
 }
 
-func cmdEnd(ts *testscript.TestScript, neg bool, args []string) {
+func cmdTerminate(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "end NAME")
-	ts.Check(worldOf(ts).end(args[0]))
+	ts.Check(testEnvOf(ts).terminate(args[0]))
 }
 
 // execute runs a command line and gives its output to the script.
 func execute(ts *testscript.TestScript, args []string) error {
-	stdout, stderr, err := worldOf(ts).run(args...)
+	stdout, stderr, err := testEnvOf(ts).run(args...)
 	fmt.Fprint(ts.Stdout(), stdout)
 	fmt.Fprint(ts.Stderr(), stderr)
 	return err
@@ -227,9 +227,9 @@ func execute(ts *testscript.TestScript, args []string) error {
 
 func cmdCluster(ts *testscript.TestScript, neg bool, args []string) {
 	err := execute(ts, args)
-	exit, said := errors.AsType[*exec.ExitError](err)
+	exit, output := errors.AsType[*exec.ExitError](err)
 	switch {
-	case err != nil && !said, said && !exit.Exited(), said && !neg:
+	case err != nil && !output, output && !exit.Exited(), output && !neg:
 		ts.Fatalf("cluster %s: %v", strings.Join(args, " "), err)
 	case err == nil && neg:
 		ts.Fatalf("cluster %s succeeded", strings.Join(args, " "))
@@ -259,8 +259,8 @@ func cmdEventually(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	var stdout, stderr string
 	what := fmt.Sprintf("cluster %s to say %q", strings.Join(args[2:], " "), args[0])
-	err = worldOf(ts).wait(what, func() bool {
-		stdout, stderr, _ = worldOf(ts).run(args[2:]...) // what it prints says all
+	err = testEnvOf(ts).wait(what, func() bool {
+		stdout, stderr, _ = testEnvOf(ts).run(args[2:]...) // what it prints says all
 		return pattern.MatchString(stdout + stderr)
 	})
 	fmt.Fprint(ts.Stdout(), stdout)
@@ -268,14 +268,14 @@ func cmdEventually(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 }
 
-func cmdBehind(ts *testscript.TestScript, neg bool, args []string) {
+func cmdBackground(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) > 2 && args[1] == "cluster", "behind NAME cluster ARG…")
-	ts.Check(worldOf(ts).follow(args[0], args[2:]...))
+	ts.Check(testEnvOf(ts).startBackground(args[0], args[2:]...))
 }
 
-func cmdJoin(ts *testscript.TestScript, neg bool, args []string) {
+func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "join NAME")
-	ts.Check(worldOf(ts).join(args[0]))
+	ts.Check(testEnvOf(ts).awaitBackground(args[0]))
 }
 
 func cmdSet(ts *testscript.TestScript, neg bool, args []string) {
@@ -295,8 +295,8 @@ func cmdTasks(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	text := strings.Join(args[:len(args)-1], "")
 	var have []process
-	err = worldOf(ts).wait(fmt.Sprintf("%d processes of tasks %s", want, text), func() bool {
-		have = worldOf(ts).tasks(text)
+	err = testEnvOf(ts).wait(fmt.Sprintf("%d processes of tasks %s", want, text), func() bool {
+		have = testEnvOf(ts).tasks(text)
 		return len(have) == want
 	})
 	if err != nil {
@@ -307,9 +307,9 @@ func cmdTasks(ts *testscript.TestScript, neg bool, args []string) {
 func cmdPids(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && (len(args) == 1 || len(args) == 2), "pids FILE [TEXT]")
 	var lines []string
-	all := worldOf(ts).tasks(strings.Join(args[1:], ""))
+	all := testEnvOf(ts).tasks(strings.Join(args[1:], ""))
 	for _, p := range all {
-		if !slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.line == p.line }) { // else a shell is about to start something in it
+		if !slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.cmdline == p.cmdline }) { // else a shell is about to start something in it
 			lines = append(lines, strconv.Itoa(p.pid)+"\n")
 		}
 	}
@@ -322,7 +322,7 @@ func cmdLines(ts *testscript.TestScript, neg bool, args []string) {
 	want, err := strconv.Atoi(args[1])
 	ts.Check(err)
 	have := 0
-	err = worldOf(ts).wait(fmt.Sprintf("%d lines in %s", want, args[0]), func() bool {
+	err = testEnvOf(ts).wait(fmt.Sprintf("%d lines in %s", want, args[0]), func() bool {
 		text, _ := os.ReadFile(ts.MkAbs(args[0]))
 		have = bytes.Count(text, []byte("\n"))
 		return have >= want
@@ -334,11 +334,11 @@ func cmdLines(ts *testscript.TestScript, neg bool, args []string) {
 
 func cmdSequence(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "sequence FILE")
-	ts.Check(sequence(ts.ReadFile(args[0])))
+	ts.Check(checkSequence(ts.ReadFile(args[0])))
 }
 
 func cmdImage(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) <= 1, "image [INSTRUCTION]")
-	ts.Check(worldOf(ts).makeImage(programs.hello, args...))
-	ts.Setenv("IMAGE", worldOf(ts).image)
+	ts.Check(testEnvOf(ts).makeImage(binaries.hello, args...))
+	ts.Setenv("IMAGE", testEnvOf(ts).image)
 }

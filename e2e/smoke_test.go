@@ -15,7 +15,7 @@ import (
 // leader with its tasks. It needs no privileges, and is the end-to-end test of `make test`.
 func TestSmoke(t *testing.T) {
 	t.Parallel()
-	w := scratch(t)
+	w := tempEnv(t)
 	run := func(args ...string) string {
 		t.Helper()
 		stdout, stderr, err := w.run(args...)
@@ -28,13 +28,13 @@ func TestSmoke(t *testing.T) {
 	for i, name := range []string{"one", "two", "three"} {
 		port := freePort(t)
 		dnsServers[name] = fmt.Sprintf("127.0.0.1:%d", port)
-		w.write(t, name+".hcl", fmt.Sprintf("ports {\n  dns = %d\n}\n", port))
+		w.writeFile(t, name+".hcl", fmt.Sprintf("ports {\n  dns = %d\n}\n", port))
 		flags := []string{"-name", name}
 		if i > 0 {
 			flags = append(flags, "-join", strings.TrimSpace(run("join-token", "server")))
 		}
 		check(t, w.launch(name, flags...))
-		check(t, w.ready())
+		check(t, w.awaitReady())
 	}
 	check(t, w.wait("three voters", func() bool {
 		return strings.Count(run("operator", "raft", "list-peers"), "true") == 3
@@ -42,7 +42,7 @@ func TestSmoke(t *testing.T) {
 
 	job, err := filepath.Abs("testdata/machines/web.hcl")
 	check(t, err)
-	run("job", "run", "-var", "program="+programs.hello, job)
+	run("job", "run", "-var", "program="+binaries.hello, job)
 	for _, server := range dnsServers {
 		awaitEndpoints(t, w, server, 3)
 	}
@@ -51,7 +51,7 @@ func TestSmoke(t *testing.T) {
 		cwd, _ := os.Readlink(fmt.Sprintf("/proc/%d/cwd", p.pid))
 		return strings.HasPrefix(cwd, filepath.Join(w.dir, "one")+"/")
 	}
-	if tasks := w.tasks(programs.hello); !slices.ContainsFunc(tasks, onFirstNode) {
+	if tasks := w.tasks(binaries.hello); !slices.ContainsFunc(tasks, onFirstNode) {
 		t.Fatalf("no task runs on the first node: %+v", tasks)
 	}
 	check(t, w.crash("one", "both"))
@@ -69,18 +69,18 @@ func TestSmoke(t *testing.T) {
 
 // awaitEndpoints waits until the DNS server lists that many endpoints of the service "web" and all
 // of them serve its page.
-func awaitEndpoints(t *testing.T, w *world, dnsServer string, want int) {
+func awaitEndpoints(t *testing.T, w *testEnv, dnsServer string, want int) {
 	t.Helper()
-	var answer []byte
+	var response []byte
 	err := w.wait(fmt.Sprintf("%d working endpoints at %s", want, dnsServer), func() bool {
 		var err error
-		answer, err = exec.Command(programs.hello, "-dns", dnsServer, "-resolve", "web.cluster.internal").CombinedOutput()
-		endpoints := strings.Fields(string(answer))
+		response, err = exec.Command(binaries.hello, "-dns", dnsServer, "-resolve", "web.cluster.internal").CombinedOutput()
+		endpoints := strings.Fields(string(response))
 		return err == nil && len(endpoints) == want && !slices.ContainsFunc(endpoints, func(address string) bool {
-			return exec.Command(programs.hello, "-get", "http://"+address+"/").Run() != nil
+			return exec.Command(binaries.hello, "-get", "http://"+address+"/").Run() != nil
 		})
 	})
 	if err != nil {
-		t.Fatalf("%v; the last answer was:\n%s", err, answer)
+		t.Fatalf("%v; the last answer was:\n%s", err, response)
 	}
 }

@@ -13,16 +13,16 @@ var rewrite = flag.Bool("rewrite", false, "write what the jobs of TestTemplates 
 // commands of TestScripts, and all the same agent: what a script stores and runs has names of its own.
 func TestTemplates(t *testing.T) {
 	endToEnd(t)
-	together(t, scratch(t), "testdata/templates")
+	runScriptsOnOneAgent(t, tempEnv(t), "testdata/templates")
 }
 
-// together runs a folder's scripts, which all talk to one agent that the world has.
-func together(t *testing.T, w *world, dir string) {
+// runScriptsOnOneAgent runs a folder's scripts, which all talk to one agent that the world has.
+func runScriptsOnOneAgent(t *testing.T, w *testEnv, dir string) {
 	t.Helper()
 	if err := w.launch("one"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.ready(); err != nil {
+	if err := w.awaitReady(); err != nil {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
@@ -31,7 +31,7 @@ func together(t *testing.T, w *world, dir string) {
 			err := setup(env)
 			address := "unix://" + w.socket("one")
 			env.Setenv("CLUSTER_ADDR", address)
-			own := env.Values[worldKey{}].(*world)
+			own := env.Values[testEnvKey{}].(*testEnv)
 			own.env = append(own.env, "CLUSTER_ADDR="+address)
 			return err
 		},

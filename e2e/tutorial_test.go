@@ -193,9 +193,9 @@ func bootTutorialHosts(t *testing.T) tutorialFleet {
 			_ = cmd.Wait()
 		}
 	})
-	f := fleet.New(t, fleet.Config{Dir: dir, Program: programs.cluster, Env: []string{
+	f := fleet.New(t, fleet.Config{Dir: dir, Program: binaries.cluster, Env: []string{
 		"HOSTS=" + dir, "STUBS=" + stubs, "EXAMPLES=" + filepath.Join(source, "examples"),
-		"CLUSTER=" + programs.cluster, "GOARCH=" + runtime.GOARCH,
+		"CLUSTER=" + binaries.cluster, "GOARCH=" + runtime.GOARCH,
 	}})
 	addresses := "127.0.0.1 localhost\n"
 	for _, name := range tutorialHosts {

@@ -42,7 +42,7 @@ func cmdBuild(ts *testscript.TestScript, neg bool, args []string) {
 
 // buildVersion builds the program into a folder of its own.
 func buildVersion(version, commit string) (string, error) {
-	dir, err := os.MkdirTemp(programs.dir, "version")
+	dir, err := os.MkdirTemp(binaries.dir, "version")
 	if err != nil {
 		return "", err
 	}
@@ -69,7 +69,7 @@ func buildVersion(version, commit string) (string, error) {
 // cmdProgram makes a file the program of agents and command lines from now on.
 func cmdProgram(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "program FILE")
-	w := worldOf(ts)
+	w := testEnvOf(ts)
 	own := ts.MkAbs(args[0])
 	if out, err := exec.Command("cp", w.cluster, own).CombinedOutput(); err != nil {
 		ts.Fatalf("copy program: %v: %s", err, out)
@@ -77,10 +77,10 @@ func cmdProgram(ts *testscript.TestScript, neg bool, args []string) {
 	w.cluster = own
 }
 
-// cmdHangup asks a supervisor for an upgrade.
-func cmdHangup(ts *testscript.TestScript, neg bool, args []string) {
+// cmdSighup asks a supervisor for an upgrade.
+func cmdSighup(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "hangup NAME")
-	supervisor := worldOf(ts).agents[args[0]]
+	supervisor := testEnvOf(ts).agents[args[0]]
 	if supervisor == nil {
 		ts.Fatalf("there is no agent %s", args[0])
 	}
@@ -92,9 +92,9 @@ func cmdLogged(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 2, "logged NAME REGEXP")
 	pattern, err := regexp.Compile("(?m)" + args[1])
 	ts.Check(err)
-	w := worldOf(ts)
+	w := testEnvOf(ts)
 	ts.Check(w.wait(fmt.Sprintf("%q in the log of %s", args[1], args[0]), func() bool {
-		text, _ := os.ReadFile(w.log(args[0]))
+		text, _ := os.ReadFile(w.logPath(args[0]))
 		return pattern.Match(text)
 	}))
 }

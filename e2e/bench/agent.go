@@ -30,10 +30,10 @@ plugin "raw_exec" {
 `
 
 const (
-	// patience bounds every wait.
-	patience = 30 * time.Second
-	// pause is between two looks at something awaited.
-	pause = 500 * time.Microsecond
+	// waitTimeout bounds every wait.
+	waitTimeout = 30 * time.Second
+	// pollInterval is between two looks at something awaited.
+	pollInterval = 500 * time.Microsecond
 )
 
 // agent is a running supervisor with its agent, and a way to talk to them.
@@ -44,8 +44,8 @@ type agent struct {
 	api     *api.Client
 }
 
-// measured is a program under measurement, on the CPUs that BENCH_CPU lists as taskset does, or on all.
-func measured(ctx context.Context, path string, args ...string) *exec.Cmd {
+// measuredCommand is a program under measurement, on the CPUs that BENCH_CPU lists as taskset does, or on all.
+func measuredCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
 	if cpus := os.Getenv("BENCH_CPU"); cpus != "" {
 		path, args = "taskset", append([]string{"-c", cpus, path}, args...)
 	}
@@ -62,16 +62,16 @@ func (b *bench) launch(ctx context.Context, args ...string) (*agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &agent{log: log, cmd: measured(ctx, b.program, append([]string{"agent", "-config", config}, args...)...)}
+	a := &agent{log: log, cmd: measuredCommand(ctx, b.program, append([]string{"agent", "-config", config}, args...)...)}
 	a.cmd.Stderr = log
-	said, err := a.cmd.StdoutPipe()
+	output, err := a.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
 	if err := a.cmd.Start(); err != nil {
 		return nil, err
 	}
-	for lines := bufio.NewScanner(said); lines.Scan(); {
+	for lines := bufio.NewScanner(output); lines.Scan(); {
 		if _, address, ok := strings.Cut(lines.Text(), "API on http"); ok {
 			a.address = "http" + address
 			a.api, err = api.New(api.Config{Address: a.address})
@@ -86,7 +86,7 @@ func (b *bench) launch(ctx context.Context, args ...string) (*agent, error) {
 // stop asks the agent to end, tasks included if it has -dev, and waits for it. One that does not end says where it stands.
 func (a *agent) stop() {
 	_ = a.cmd.Process.Signal(syscall.SIGTERM)
-	watchdog := time.AfterFunc(patience, func() { _ = a.cmd.Process.Signal(syscall.SIGQUIT) })
+	watchdog := time.AfterFunc(waitTimeout, func() { _ = a.cmd.Process.Signal(syscall.SIGQUIT) })
 	defer watchdog.Stop()
 	_ = a.cmd.Wait()
 	a.log.Close()
@@ -94,7 +94,7 @@ func (a *agent) stop() {
 
 // until calls try until it succeeds.
 func until(ctx context.Context, what string, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
 		err := try(ctx)
@@ -104,14 +104,14 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 		if ctx.Err() != nil {
 			return fmt.Errorf("gave up waiting until %s: %w", what, err)
 		}
-		wait(pause)
+		wait(pollInterval)
 	}
 }
 
 var errNotYet = errors.New("not yet")
 
-// ready waits until the agent's node takes work.
-func (a *agent) ready(ctx context.Context) error {
+// awaitReady waits until the agent's node takes work.
+func (a *agent) awaitReady(ctx context.Context) error {
 	return until(ctx, "the node is ready", func(ctx context.Context) error {
 		nodes, _, err := a.api.Nodes(ctx, api.Query{})
 		if err == nil && (len(nodes) != 1 || nodes[0].Status != cluster.NodeStatusReady) {
@@ -146,8 +146,8 @@ func (a *agent) register(ctx context.Context, id, kind string, count int, task m
 	return err
 }
 
-// running waits until so many instances of a job run.
-func (a *agent) running(ctx context.Context, id string, count int) error {
+// awaitRunning waits until so many instances of a job run.
+func (a *agent) awaitRunning(ctx context.Context, id string, count int) error {
 	return until(ctx, fmt.Sprintf("%d instances of %s run", count, id), func(ctx context.Context) error {
 		allocs, _, err := a.api.JobAllocations(ctx, id, false, api.Query{})
 		if err != nil {
@@ -160,7 +160,7 @@ func (a *agent) running(ctx context.Context, id string, count int) error {
 			}
 		}
 		if n != count {
-			wait(time.Duration(len(allocs)) * pause) // a list of 200 is not free: leave the agent some time
+			wait(time.Duration(len(allocs)) * pollInterval) // a list of 200 is not free: leave the agent some time
 			return fmt.Errorf("%d of %d run: %w", n, count, errNotYet)
 		}
 		return nil

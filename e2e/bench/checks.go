@@ -25,22 +25,22 @@ func (b *bench) checks(ctx context.Context) error {
 		_ = healthy.Serve(listener)
 	}()
 	defer func() { healthy.Close(); <-done }()
-	a, err := b.onDisk(ctx, "checks")
+	a, err := b.startOnDisk(ctx, "checks")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	for _, kind := range []string{"", "tcp", "http"} {
-		if err := b.checked(ctx, a, kind, port); err != nil {
+		if err := b.measureChecks(ctx, a, kind, port); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checked measures the tasks with checks of one type, "" for none.
-func (b *bench) checked(ctx context.Context, a *agent, kind, port string) (err error) {
+// measureChecks measures the tasks with checks of one type, "" for none.
+func (b *bench) measureChecks(ctx context.Context, a *agent, kind, port string) (err error) {
 	id := "checked-" + kind
 	one := task("/bin/sleep", "1000000")
 	if kind != "" {
@@ -50,16 +50,16 @@ func (b *bench) checked(ctx context.Context, a *agent, kind, port string) (err e
 	if err := a.register(ctx, id, "service", idleTasks, one); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, a.clear(ctx, id)) }()
-	if err := a.running(ctx, id, idleTasks); err != nil {
+	defer func() { err = errors.Join(err, a.purge(ctx, id)) }()
+	if err := a.awaitRunning(ctx, id, idleTasks); err != nil {
 		return err
 	}
 	wait(3 * b.settle)
-	ours, err := processes(a.cmd.Process.Pid)
+	procs, err := findProcesses(a.cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	from, to, err := ours.during(b.idle)
+	from, to, err := procs.usageOver(b.idle)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (b *bench) containers(ctx context.Context) (err error) {
 		return err
 	}
 	defer a.stop()
-	if err := a.ready(ctx); err != nil {
+	if err := a.awaitReady(ctx); err != nil {
 		return err
 	}
 	box := func(args ...string) map[string]any {
@@ -59,22 +59,22 @@ func (b *bench) containers(ctx context.Context) (err error) {
 		if err := a.register(ctx, id, "batch", 1, box("stamp", "/out/"+id)); err != nil {
 			return err
 		}
-		at, err := stampIn(ctx, filepath.Join(b.dir, id))
+		at, err := awaitStamp(ctx, filepath.Join(b.dir, id))
 		if err != nil {
 			return err
 		}
 		if i > 0 { // the first one has its image pulled
 			all = append(all, at.Sub(begin))
 		}
-		if err := a.ended(ctx, id); err != nil {
+		if err := a.awaitDead(ctx, id); err != nil {
 			return err
 		}
 		if _, err := a.api.DeregisterJob(ctx, id, true, api.Query{}); err != nil {
 			return err
 		}
 	}
-	fmt.Printf("containers: from submitting a job to a time that its container writes: %s\n", spread(all))
-	return b.many(ctx, a, box("rest"))
+	fmt.Printf("containers: from submitting a job to a time that its container writes: %s\n", summarize(all))
+	return b.measureIdleTasks(ctx, a, box("rest"))
 }
 
 // serveImage is a registry that has nothing but bench:1, an image of this program.

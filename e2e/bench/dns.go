@@ -16,11 +16,11 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// nameServer is a server of names under measurement.
-type nameServer struct {
+// dnsServer is a server of names under measurement.
+type dnsServer struct {
 	what      string
 	address   string
-	processes ownProcesses // their CPU counts
+	processes processGroup // their CPU counts
 }
 
 const (
@@ -33,15 +33,15 @@ const (
 // dnsName is the n-th name that each server knows.
 func dnsName(n int) string { return fmt.Sprintf("service%d.cluster.internal", n) }
 
-// names compares the servers of names: how many answers each gives in a second, and how soon, at half of what the
+// dns compares the servers of names: how many answers each gives in a second, and how soon, at half of what the
 // slowest can do. dnsmasq and unbound are started where they are installed. Rounds take turns, so that what else the machine
 // does strikes all alike. On a machine of few CPUs the generator takes time from whom it measures: BENCH_CPU=1 keeps the servers
 // on that CPU, and "taskset -c 0" in front of this program the generator off it.
 //
 // For all three servers, about 90 % of the CPU is the kernel's socket handling.
-func (b *bench) names(ctx context.Context) error {
-	var servers []*nameServer
-	for _, start := range []func(context.Context, string) (*nameServer, func(), error){b.startNames, startDnsmasq, startUnbound(1), startUnbound(2)} {
+func (b *bench) dns(ctx context.Context) error {
+	var servers []*dnsServer
+	for _, start := range []func(context.Context, string) (*dnsServer, func(), error){b.startClusterDNS, startDnsmasq, startUnbound(1), startUnbound(2)} {
 		s, stop, err := start(ctx, b.dir)
 		if errors.Is(err, exec.ErrNotFound) {
 			fmt.Printf("dns: left out: %v\n", err)
@@ -57,7 +57,7 @@ func (b *bench) names(ctx context.Context) error {
 	for n := range dnsNames {
 		all = append(all, dnsName(n))
 	}
-	most := map[*nameServer]float64{}
+	highest := map[*dnsServer]float64{}
 	for range dnsRounds {
 		for _, s := range servers {
 			load := &dnsLoad{address: s.address, names: all, sockets: 4, window: 32, length: 2 * time.Second}
@@ -65,11 +65,11 @@ func (b *bench) names(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			most[s] = max(most[s], r.perSecond())
-			fmt.Printf("dns: %s: %.0f answers/s, %.0f for each second of its CPU; of %d questions %d answered, %d wrong\n", s.what, r.perSecond(), float64(r.answered)/cpu.Seconds(), r.asked, r.answered, r.wrong)
+			highest[s] = max(highest[s], r.perSecond())
+			fmt.Printf("dns: %s: %.0f answers/s, %.0f for each second of its CPU; of %d questions %d answered, %d wrong\n", s.what, r.perSecond(), float64(r.answered)/cpu.Seconds(), r.sent, r.answered, r.wrong)
 		}
 	}
-	slowest := slices.Min(slices.Collect(maps.Values(most)))
+	slowest := slices.Min(slices.Collect(maps.Values(highest)))
 	for range dnsRounds {
 		for _, s := range servers {
 			load := &dnsLoad{address: s.address, names: all, sockets: 4, rate: int(slowest / 2), length: 2 * time.Second}
@@ -77,15 +77,15 @@ func (b *bench) names(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			fmt.Printf("dns: %s at half of what the slowest can do, %.0f/s: median %v, p99 %v, p99.9 %v; %d of %d answered\n", s.what, r.perSecond(), r.at(0.5), r.at(0.99), r.at(0.999), r.answered, r.asked)
+			fmt.Printf("dns: %s at half of what the slowest can do, %.0f/s: median %v, p99 %v, p99.9 %v; %d of %d answered\n", s.what, r.perSecond(), r.quantile(0.5), r.quantile(0.99), r.quantile(0.999), r.answered, r.sent)
 		}
 	}
 	return nil
 }
 
 // measure also says how much CPU the server has used.
-func (s *nameServer) measure(ctx context.Context, load *dnsLoad) (*dnsResult, time.Duration, error) {
-	before, err := s.processes.use()
+func (s *dnsServer) measure(ctx context.Context, load *dnsLoad) (*dnsResult, time.Duration, error) {
+	before, err := s.processes.usage()
 	if err != nil {
 		return nil, 0, err
 	}
@@ -93,12 +93,12 @@ func (s *nameServer) measure(ctx context.Context, load *dnsLoad) (*dnsResult, ti
 	if err != nil {
 		return nil, 0, fmt.Errorf("%s: %w", s.what, err)
 	}
-	after, err := s.processes.use()
+	after, err := s.processes.usage()
 	return r, max(after.ticks-before.ticks, 10*time.Millisecond), err
 }
 
-// startNames starts an agent of the program under test with services of these names, all at addresses of their own.
-func (b *bench) startNames(ctx context.Context, dir string) (s *nameServer, stop func(), err error) {
+// startClusterDNS starts an agent of the program under test with services of these names, all at addresses of their own.
+func (b *bench) startClusterDNS(ctx context.Context, dir string) (s *dnsServer, stop func(), err error) {
 	address, port, err := freePort()
 	if err != nil {
 		return nil, nil, err
@@ -111,15 +111,15 @@ func (b *bench) startNames(ctx context.Context, dir string) (s *nameServer, stop
 	if err != nil {
 		return nil, nil, err
 	}
-	if err = a.ready(ctx); err == nil {
-		err = a.serve(ctx)
+	if err = a.awaitReady(ctx); err == nil {
+		err = a.registerServices(ctx)
 	}
 	if err == nil {
-		s = &nameServer{what: "cluster", address: address}
-		s.processes, err = processes(a.cmd.Process.Pid)
+		s = &dnsServer{what: "cluster", address: address}
+		s.processes, err = findProcesses(a.cmd.Process.Pid)
 	}
 	if err == nil {
-		err = s.complete(ctx)
+		err = s.awaitRecords(ctx)
 	}
 	if err != nil {
 		a.stop()
@@ -128,8 +128,8 @@ func (b *bench) startNames(ctx context.Context, dir string) (s *nameServer, stop
 	return s, a.stop, nil
 }
 
-// serve registers jobs that have the services: one per instance, as each gives an address of its own.
-func (a *agent) serve(ctx context.Context) error {
+// registerServices registers jobs that have the services: one per instance, as each gives an address of its own.
+func (a *agent) registerServices(ctx context.Context) error {
 	for i := range dnsInstances {
 		var groups []any
 		for g := range dnsNames / dnsGroup {
@@ -149,8 +149,8 @@ func (a *agent) serve(ctx context.Context) error {
 	return nil
 }
 
-// complete waits until all names have all addresses.
-func (s *nameServer) complete(ctx context.Context) error {
+// awaitRecords waits until all names have all addresses.
+func (s *dnsServer) awaitRecords(ctx context.Context) error {
 	resolver := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, network, s.address)
 	}}
@@ -170,7 +170,7 @@ func (s *nameServer) complete(ctx context.Context) error {
 }
 
 // startDnsmasq starts it as Debian does, with the names as additional hosts.
-func startDnsmasq(ctx context.Context, dir string) (*nameServer, func(), error) {
+func startDnsmasq(ctx context.Context, dir string) (*dnsServer, func(), error) {
 	hosts := filepath.Join(dir, "hosts")
 	var text strings.Builder
 	for n := range dnsNames {
@@ -181,7 +181,7 @@ func startDnsmasq(ctx context.Context, dir string) (*nameServer, func(), error) 
 	if err := os.WriteFile(hosts, []byte(text.String()), 0o644); err != nil {
 		return nil, nil, err
 	}
-	return startNameServer(ctx, "dnsmasq", func(port string) []string {
+	return startDNSServer(ctx, "dnsmasq", func(port string) []string {
 		return []string{"--keep-in-foreground", "--port=" + port, "--no-resolv", "--no-hosts", "--addn-hosts=" + hosts, "--listen-address=127.0.0.1",
 			"--bind-interfaces", "--conf-file=/dev/null", "--pid-file", "--user=" + user(), "--local-ttl=1"}
 	})
@@ -195,10 +195,10 @@ func user() string {
 }
 
 // startUnbound starts it with so many threads; Debian's has one.
-func startUnbound(threads int) func(context.Context, string) (*nameServer, func(), error) {
-	return func(ctx context.Context, dir string) (*nameServer, func(), error) {
+func startUnbound(threads int) func(context.Context, string) (*dnsServer, func(), error) {
+	return func(ctx context.Context, dir string) (*dnsServer, func(), error) {
 		config := filepath.Join(dir, fmt.Sprintf("unbound%d.conf", threads))
-		s, stop, err := startNameServer(ctx, "unbound", func(port string) []string {
+		s, stop, err := startDNSServer(ctx, "unbound", func(port string) []string {
 			var text strings.Builder
 			fmt.Fprintf(&text, "server:\n interface: 127.0.0.1\n port: %s\n num-threads: %d\n chroot: \"\"\n username: \"\"\n pidfile: \"\"\n use-syslog: no\n do-daemonize: no\n module-config: \"iterator\"\n directory: %q\n so-reuseport: yes\n", port, threads, dir)
 			text.WriteString(" local-zone: \"cluster.internal.\" static\n")
@@ -232,8 +232,8 @@ func freePort() (address, port string, err error) {
 	return address, port, err
 }
 
-// startNameServer starts a program on a free port and waits until it answers.
-func startNameServer(ctx context.Context, program string, args func(port string) []string) (*nameServer, func(), error) {
+// startDNSServer starts a program on a free port and waits until it answers.
+func startDNSServer(ctx context.Context, program string, args func(port string) []string) (*dnsServer, func(), error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
 		if path, err = exec.LookPath("/usr/sbin/" + program); err != nil {
@@ -244,13 +244,13 @@ func startNameServer(ctx context.Context, program string, args func(port string)
 	if err != nil {
 		return nil, nil, err
 	}
-	command := measured(ctx, path, args(port)...)
+	command := measuredCommand(ctx, path, args(port)...)
 	command.Stderr = os.Stderr
 	if err := command.Start(); err != nil {
 		return nil, nil, err
 	}
 	stop := func() { command.Process.Kill(); command.Wait() }
-	s := &nameServer{program, address, ownProcesses{ownProcess(command.Process.Pid)}}
+	s := &dnsServer{program, address, processGroup{process(command.Process.Pid)}}
 	err = until(ctx, program+" answers", func(ctx context.Context) error {
 		r, err := (&dnsLoad{address: address, names: []string{dnsName(0)}, sockets: 1, window: 1, length: 20 * time.Millisecond}).run(ctx)
 		if err == nil && r.answered == 0 {

@@ -25,15 +25,15 @@ type dnsLoad struct {
 
 // dnsResult is what came of it.
 type dnsResult struct {
-	asked, answered, wrong int
-	length                 time.Duration
-	latency                []time.Duration
+	sent, answered, wrong int
+	length                time.Duration
+	latency               []time.Duration
 }
 
 func (r *dnsResult) perSecond() float64 { return float64(r.answered) / r.length.Seconds() }
 
-// lost is the time after which a question counts as lost.
-const lost = time.Second
+// queryTimeout is the time after which a question counts as lost.
+const queryTimeout = time.Second
 
 // run asks until the time is over. Sockets are read and written in batches: the generator shares the machine with what
 // it measures, and is to need little of it.
@@ -53,15 +53,15 @@ func (l *dnsLoad) run(ctx context.Context) (*dnsResult, error) {
 		if errs[i] != nil {
 			return nil, errs[i]
 		}
-		sum.asked, sum.answered, sum.wrong = sum.asked+r.asked, sum.answered+r.answered, sum.wrong+r.wrong
+		sum.sent, sum.answered, sum.wrong = sum.sent+r.sent, sum.answered+r.answered, sum.wrong+r.wrong
 		sum.latency = append(sum.latency, r.latency...)
 	}
 	slices.Sort(sum.latency)
 	return sum, nil
 }
 
-// at is a quantile of the latency.
-func (r *dnsResult) at(q float64) time.Duration {
+// quantile is a quantile of the latency.
+func (r *dnsResult) quantile(q float64) time.Duration {
 	if len(r.latency) == 0 {
 		return 0
 	}
@@ -73,13 +73,13 @@ type dnsSocket struct {
 	load    *dnsLoad
 	conn    *ipv4.PacketConn
 	packets [][]byte
-	sent    [batchOfQuestions * 64]time.Time // zero when nothing is under way
+	sent    [queryBatch * 64]time.Time // zero when nothing is under way
 	next    int
 	out, in []ipv4.Message
 	result  dnsResult
 }
 
-const batchOfQuestions = 32
+const queryBatch = 32
 
 func (l *dnsLoad) socket(ctx context.Context, number int) (*dnsResult, error) {
 	udp, err := net.Dial("udp4", l.address)
@@ -89,9 +89,9 @@ func (l *dnsLoad) socket(ctx context.Context, number int) (*dnsResult, error) {
 	defer udp.Close()
 	s := &dnsSocket{load: l, conn: ipv4.NewPacketConn(udp.(net.PacketConn)), next: number}
 	for _, name := range l.names {
-		s.packets = append(s.packets, questionFor(name))
+		s.packets = append(s.packets, queryPacket(name))
 	}
-	for range batchOfQuestions {
+	for range queryBatch {
 		s.out = append(s.out, ipv4.Message{Buffers: [][]byte{make([]byte, 0, 512)}})
 		s.in = append(s.in, ipv4.Message{Buffers: [][]byte{make([]byte, 2048)}})
 	}
@@ -101,8 +101,8 @@ func (l *dnsLoad) socket(ctx context.Context, number int) (*dnsResult, error) {
 	return &s.result, s.flood(ctx)
 }
 
-// questionFor is a packet that asks for the addresses of a name.
-func questionFor(name string) []byte {
+// queryPacket is a packet that asks for the addresses of a name.
+func queryPacket(name string) []byte {
 	packet := []byte{0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0}
 	for label := range strings.SplitSeq(name, ".") {
 		packet = append(append(packet, byte(len(label))), label...)
@@ -112,18 +112,18 @@ func questionFor(name string) []byte {
 
 // flood keeps a window of questions under way.
 func (s *dnsSocket) flood(ctx context.Context) error {
-	if err := s.ask(s.load.window); err != nil {
+	if err := s.send(s.load.window); err != nil {
 		return err
 	}
 	for ctx.Err() == nil {
-		n, err := s.hear(lost)
+		n, err := s.receive(queryTimeout)
 		if err != nil {
 			return err
 		}
 		if n == 0 { // all are lost
 			n = s.load.window
 		}
-		if err := s.ask(n); err != nil {
+		if err := s.send(n); err != nil {
 			return err
 		}
 	}
@@ -136,33 +136,33 @@ func (s *dnsSocket) pace(ctx context.Context) error {
 	due := time.Now()
 	for ctx.Err() == nil {
 		n := 0
-		for now := time.Now(); !due.After(now) && n < batchOfQuestions; due = due.Add(every) {
+		for now := time.Now(); !due.After(now) && n < queryBatch; due = due.Add(every) {
 			n++
 		}
-		if err := s.ask(n); err != nil {
+		if err := s.send(n); err != nil {
 			return err
 		}
-		if _, err := s.hear(max(time.Until(due), 0)); err != nil {
+		if _, err := s.receive(max(time.Until(due), 0)); err != nil {
 			return err
 		}
 	}
-	_, err := s.hear(100 * time.Millisecond)
+	_, err := s.receive(100 * time.Millisecond)
 	return err
 }
 
-// ask sends n questions.
-func (s *dnsSocket) ask(n int) error {
+// send sends n questions.
+func (s *dnsSocket) send(n int) error {
 	for n > 0 {
-		batch := s.out[:min(n, batchOfQuestions)]
+		batch := s.out[:min(n, queryBatch)]
 		now := time.Now()
 		for i := range batch {
-			place := s.result.asked % len(s.sent)
+			place := s.result.sent % len(s.sent)
 			s.sent[place] = now
 			packet := append(batch[i].Buffers[0][:0], s.packets[s.next%len(s.packets)]...)
 			binary.BigEndian.PutUint16(packet, uint16(place))
 			batch[i].Buffers[0] = packet
 			s.next++
-			s.result.asked++
+			s.result.sent++
 		}
 		for from := 0; from < len(batch); {
 			sent, err := s.conn.WriteBatch(batch[from:], 0)
@@ -176,8 +176,8 @@ func (s *dnsSocket) ask(n int) error {
 	return nil
 }
 
-// hear takes the answers that come within a time; it returns with the first.
-func (s *dnsSocket) hear(within time.Duration) (int, error) {
+// receive takes the answers that come within a time; it returns with the first.
+func (s *dnsSocket) receive(within time.Duration) (int, error) {
 	if err := s.conn.SetReadDeadline(time.Now().Add(max(within, 10*time.Microsecond))); err != nil {
 		return 0, err
 	}

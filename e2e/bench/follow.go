@@ -22,7 +22,7 @@ const (
 //
 // CPU limits the rate: the CLI and the agent each use half of what the writing tasks leave.
 func (b *bench) follow(ctx context.Context) (err error) {
-	a, err := b.onDisk(ctx, "follow")
+	a, err := b.startOnDisk(ctx, "follow")
 	if err != nil {
 		return err
 	}
@@ -36,13 +36,13 @@ func (b *bench) follow(ctx context.Context) (err error) {
 	if err := a.register(ctx, "writers", "service", writers, one); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, a.clear(ctx, "writers")) }()
-	if err := a.running(ctx, "writers", writers); err != nil {
+	defer func() { err = errors.Join(err, a.purge(ctx, "writers")) }()
+	if err := a.awaitRunning(ctx, "writers", writers); err != nil {
 		return err
 	}
 	following, stop := context.WithCancel(ctx)
 	defer stop()
-	cmd := measured(following, b.program, "job", "logs", "-address", a.address, "-f", "writers")
+	cmd := measuredCommand(following, b.program, "job", "logs", "-address", a.address, "-f", "writers")
 	output, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
@@ -51,28 +51,28 @@ func (b *bench) follow(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { stop(); _ = cmd.Wait() }()
-	lines := &counted{last: map[string]int{}}
+	lines := &lineCounter{last: map[string]int{}}
 	from := bufio.NewReaderSize(output, 1<<20)
 	if err := lines.read(from, time.Now().Add(b.settle)); err != nil { // what was there before, and some more
 		return err
 	}
-	before, begun := lines.number, time.Now()
-	if err := lines.read(from, begun.Add(b.idle/3)); err != nil {
+	before, start := lines.number, time.Now()
+	if err := lines.read(from, start.Add(b.idle/3)); err != nil {
 		return err
 	}
-	rate := float64(lines.number-before) * lineSize / 1e6 / time.Since(begun).Seconds()
+	rate := float64(lines.number-before) * lineSize / 1e6 / time.Since(start).Seconds()
 	fmt.Printf("follow: output of %d instances on one node, in lines of %d bytes: %.0f MB/s of the %d offered; %d of %d lines missing\n",
 		len(lines.last), lineSize, rate, writers*perSecond*lineSize/1_000_000, lines.missing, lines.number)
 	return nil
 }
 
-// counted are numbered lines of several writers, each behind its label.
-type counted struct {
+// lineCounter are numbered lines of several writers, each behind its label.
+type lineCounter struct {
 	last            map[string]int // the newest number, by label
 	number, missing int
 }
 
-func (c *counted) read(from *bufio.Reader, until time.Time) error {
+func (c *lineCounter) read(from *bufio.Reader, until time.Time) error {
 	for c.number%1000 != 0 || time.Now().Before(until) {
 		line, err := from.ReadSlice('\n')
 		if err != nil {

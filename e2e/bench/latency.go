@@ -21,7 +21,7 @@ import (
 // after the fork. This stage grows most on a busy host. In a burst of 200 starts, over 60 % of the
 // CPU can be ext4's search for a free inode, because it avoids recently deleted ones.
 func (b *bench) latency(ctx context.Context) error {
-	a, err := b.onDisk(ctx, "latency")
+	a, err := b.startOnDisk(ctx, "latency")
 	if err != nil {
 		return err
 	}
@@ -34,17 +34,17 @@ func (b *bench) latency(ctx context.Context) error {
 	var stages [len(stageNames)][]time.Duration
 	for i := range b.jobs {
 		id, file := "job-"+strconv.Itoa(i), filepath.Join(b.dir, "stamp-"+strconv.Itoa(i))
-		asked := time.Now()
+		submitted := time.Now()
 		if err := a.submit(ctx, id, "batch", 1, self, "stamp", file); err != nil {
 			return err
 		}
 		ok := time.Now()
-		at, err := stampIn(ctx, file)
+		at, err := awaitStamp(ctx, file)
 		if err != nil {
 			return err
 		}
-		answered, stamped = append(answered, ok.Sub(asked)), append(stamped, at.Sub(ok))
-		if err := a.ended(ctx, id); err != nil {
+		answered, stamped = append(answered, ok.Sub(submitted)), append(stamped, at.Sub(ok))
+		if err := a.awaitDead(ctx, id); err != nil {
 			return err
 		}
 		took, err := a.stagesOf(ctx, id, at)
@@ -58,10 +58,10 @@ func (b *bench) latency(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("latency: answer to a registration to a time written by its task: %s\n", spread(stamped))
-	fmt.Printf("  the answer itself: %s\n", spread(answered))
+	fmt.Printf("latency: answer to a registration to a time written by its task: %s\n", summarize(stamped))
+	fmt.Printf("  the answer itself: %s\n", summarize(answered))
 	for i, name := range stageNames {
-		fmt.Printf("  %s: %s\n", name, spread(stages[i]))
+		fmt.Printf("  %s: %s\n", name, summarize(stages[i]))
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func stamp(file string) {
 	}
 }
 
-func stampIn(ctx context.Context, file string) (at time.Time, err error) {
+func awaitStamp(ctx context.Context, file string) (at time.Time, err error) {
 	err = until(ctx, "the task has written "+file, func(context.Context) error {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -125,10 +125,10 @@ func stampIn(ctx context.Context, file string) (at time.Time, err error) {
 	return at, err
 }
 
-// ended waits until a batch job is over, so that the next one has the machine to itself.
-func (a *agent) ended(ctx context.Context, id string) error {
+// awaitDead waits until a batch job is over, so that the next one has the machine to itself.
+func (a *agent) awaitDead(ctx context.Context, id string) error {
 	return until(ctx, id+" is dead", func(ctx context.Context) error {
-		wait(10 * pause)
+		wait(10 * pollInterval)
 		job, _, err := a.api.Job(ctx, id, api.Query{})
 		if err == nil && job.Status != cluster.JobStatusDead {
 			err = errNotYet

@@ -35,15 +35,15 @@ var rows = []struct {
 	{"size", (*bench).size},
 	{"start", (*bench).start},
 	{"latency", (*bench).latency},
-	{"supplies", (*bench).supplies},
+	{"supplies", (*bench).templateLatency},
 	{"tasks", (*bench).tasks},
 	{"containers", (*bench).containers},
 	{"checks", (*bench).checks},
 	{"follow", (*bench).follow},
 	{"idle", (*bench).idleNode},
 	{"pages", (*bench).pages},
-	{"dns", (*bench).names},
-	{"beside", (*bench).beside},
+	{"dns", (*bench).dns},
+	{"beside", (*bench).compareWithNomad},
 	{"move", (*bench).move},
 }
 
@@ -65,7 +65,7 @@ func main() {
 // perform measures rows or, as a part of one that it started itself, does that part's work.
 func perform(args []string) error {
 	if len(args) == 1 && args[0] == "line" {
-		return line()
+		return measureLink()
 	}
 	if len(args) == 1 && args[0] == "write" {
 		return write(os.Stdout)
@@ -93,11 +93,11 @@ func run(names []string) error {
 		if len(names) > 0 && !slices.Contains(names, row.name) {
 			continue
 		}
-		before := load()
+		before := loadAverage()
 		if err := row.run(b, context.Background()); err != nil {
 			return fmt.Errorf("measure %s: %w", row.name, err)
 		}
-		fmt.Printf("  (load average %s before, %s after)\n", before, load())
+		fmt.Printf("  (load average %s before, %s after)\n", before, loadAverage())
 	}
 	return nil
 }
@@ -142,8 +142,8 @@ func number(name string, n *int) (err error) {
 	return nil
 }
 
-// load is the machine's load average over one minute, without which no figure means anything.
-func load() string {
+// loadAverage is the machine's load average over one minute, without which no figure means anything.
+func loadAverage() string {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
 		return "?"
@@ -152,8 +152,8 @@ func load() string {
 	return first
 }
 
-// spread says how durations are spread.
-func spread(all []time.Duration) string {
+// summarize says how durations are spread.
+func summarize(all []time.Duration) string {
 	all = slices.Sorted(slices.Values(all))
 	at := func(q float64) time.Duration {
 		return all[int(q*float64(len(all)-1)+0.5)].Round(10 * time.Microsecond)

@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// moved is how much the volume has, in files of a quarter.
-	moved = 1 << 30
-	// lineRate is what the line between the nodes is limited to.
-	lineRate = "1gbit"
+	// volumeSize is how much the volume has, in files of a quarter.
+	volumeSize = 1 << 30
+	// linkRate is what the line between the nodes is limited to.
+	linkRate = "1gbit"
 )
 
 // move takes a volume from one node to another and back, in a network of their own whose line tc limits. It needs root, ip and tc.
@@ -43,20 +43,20 @@ func (b *bench) move(ctx context.Context) error {
 		return fmt.Errorf("make a network: %w: %s", err, out)
 	}
 	defer func() { _ = exec.Command("ip", "netns", "del", ns).Run() }()
-	for _, line := range []string{"ip link set lo up", "tc qdisc add dev lo root tbf rate " + lineRate + " burst 1mb latency 50ms"} {
+	for _, line := range []string{"ip link set lo up", "tc qdisc add dev lo root tbf rate " + linkRate + " burst 1mb latency 50ms"} {
 		if out, err := inside(strings.Fields(line)...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", line, err, out)
 		}
 	}
-	said, err := inside("/proc/"+strconv.Itoa(os.Getpid())+"/exe", "line").Output()
+	output, err := inside("/proc/"+strconv.Itoa(os.Getpid())+"/exe", "line").Output()
 	if err != nil {
 		return fmt.Errorf("measure the line: %w", err)
 	}
-	carries, err := strconv.ParseFloat(strings.TrimSpace(string(said)), 64)
+	linkSpeed, err := strconv.ParseFloat(strings.TrimSpace(string(output)), 64)
 	if err != nil {
 		return err
 	}
-	first, end, err := b.member(inside, "one", "-bootstrap")
+	first, end, err := b.startMember(inside, "one", "-bootstrap")
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (b *bench) move(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("make a token: %w", err)
 	}
-	_, end, err = b.member(inside, "two", "-join", strings.TrimSpace(string(token)))
+	_, end, err = b.startMember(inside, "two", "-join", strings.TrimSpace(string(token)))
 	if err != nil {
 		return err
 	}
@@ -91,12 +91,12 @@ func (b *bench) move(ctx context.Context) error {
 		return err
 	}
 	for i := range 4 {
-		if err := fill(filepath.Join(made.Volume.HostPath, strconv.Itoa(i)), moved/4); err != nil {
+		if err := writeRandomFile(filepath.Join(made.Volume.HostPath, strconv.Itoa(i)), volumeSize/4); err != nil {
 			return err
 		}
 	}
 	for _, to := range []string{"two", "one"} {
-		began := time.Now()
+		start := time.Now()
 		if _, err := first.MoveVolume(ctx, made.Volume.ID, nodes[to]); err != nil {
 			return err
 		}
@@ -108,22 +108,22 @@ func (b *bench) move(ctx context.Context) error {
 			if v.Move == nil {
 				break
 			}
-			wait(100 * pause)
+			wait(100 * pollInterval)
 		}
-		speed := moved / time.Since(began).Seconds() / 1e6
-		fmt.Printf("move     1 GiB to another node: %.0f MB/s, %.0f %% of the %.0f that the line carries\n", speed, 100*speed/carries, carries)
+		speed := volumeSize / time.Since(start).Seconds() / 1e6
+		fmt.Printf("move     1 GiB to another node: %.0f MB/s, %.0f %% of the %.0f that the line carries\n", speed, 100*speed/linkSpeed, linkSpeed)
 	}
 	return nil
 }
 
-// member starts an agent in the network and returns when it says where its API is.
-func (b *bench) member(inside func(...string) *exec.Cmd, name string, args ...string) (*api.Client, func(), error) {
+// startMember starts an agent in the network and returns when it says where its API is.
+func (b *bench) startMember(inside func(...string) *exec.Cmd, name string, args ...string) (*api.Client, func(), error) {
 	config := filepath.Join(b.dir, name+".hcl")
 	if err := os.WriteFile(config, []byte(fmt.Sprintf("name = %q\n", name)+agentConfig), 0o644); err != nil {
 		return nil, nil, err
 	}
 	cmd := inside(append([]string{b.program, "agent", "-config", config, "-data-dir", filepath.Join(b.dir, name)}, args...)...)
-	said, err := cmd.StdoutPipe()
+	output, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
@@ -134,7 +134,7 @@ func (b *bench) member(inside func(...string) *exec.Cmd, name string, args ...st
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		_ = cmd.Wait()
 	}
-	for lines := bufio.NewScanner(said); lines.Scan(); {
+	for lines := bufio.NewScanner(output); lines.Scan(); {
 		if _, address, ok := strings.Cut(lines.Text(), "API on unix://"); ok {
 			client, err := api.New(api.Config{Address: "unix://" + address})
 			return client, end, err
@@ -144,8 +144,8 @@ func (b *bench) member(inside func(...string) *exec.Cmd, name string, args ...st
 	return nil, nil, fmt.Errorf("agent %s did not say where its API is", name)
 }
 
-// fill writes a file that cannot be compressed, to the disk.
-func fill(name string, size int64) error {
+// writeRandomFile writes a file that cannot be compressed, to the disk.
+func writeRandomFile(name string, size int64) error {
 	f, err := os.Create(name)
 	if err != nil {
 		return err
@@ -154,14 +154,14 @@ func fill(name string, size int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// line prints how many MB a second a connection over loopback carries.
-func line() error {
+// measureLink prints how many MB a second a connection over loopback carries.
+func measureLink() error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
 	defer listener.Close()
-	const size = moved / 4
+	const size = volumeSize / 4
 	sent := make(chan error, 1)
 	go func() {
 		conn, err := net.Dial("tcp", listener.Addr().String())
@@ -180,8 +180,8 @@ func line() error {
 	if err != nil {
 		return err
 	}
-	began := time.Now()
+	start := time.Now()
 	n, err := io.Copy(io.Discard, conn)
-	fmt.Printf("%.1f\n", float64(n)/time.Since(began).Seconds()/1e6)
+	fmt.Printf("%.1f\n", float64(n)/time.Since(start).Seconds()/1e6)
 	return errors.Join(err, <-sent)
 }

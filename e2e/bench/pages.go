@@ -29,12 +29,12 @@ const (
 type openPage struct {
 	address string // of the page
 	client  *http.Client
-	signed  *http.Cookie // by which the agent knows who looks
-	hears   *bufio.Reader
+	cookie  *http.Cookie // by which the agent knows who looks
+	events  *bufio.Reader
 	close   func() error
 }
 
-var pageSays = regexp.MustCompile(`data-changes="([^"]*)" data-index="([^"]*)"`)
+var pageAttrsPattern = regexp.MustCompile(`data-changes="([^"]*)" data-index="([^"]*)"`)
 
 // signIn is the cookie of somebody who has signed in with a token of his own.
 func (a *agent) signIn(ctx context.Context) (*http.Cookie, error) {
@@ -49,38 +49,38 @@ func (a *agent) signIn(ctx context.Context) (*http.Cookie, error) {
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	request.Header.Set("Sec-Fetch-Site", "same-origin")
 	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	answer.Body.Close()
-	if cookies := answer.Cookies(); len(cookies) == 1 {
+	response.Body.Close()
+	if cookies := response.Cookies(); len(cookies) == 1 {
 		return cookies[0], nil
 	}
-	return nil, fmt.Errorf("sign in: %s", answer.Status)
+	return nil, fmt.Errorf("sign in: %s", response.Status)
 }
 
 // open asks for a page and what it says it is about.
-func (a *agent) open(ctx context.Context, path string, signed *http.Cookie) (*openPage, error) {
-	p := &openPage{address: a.address + path, client: &http.Client{Transport: &http.Transport{}}, signed: signed}
+func (a *agent) open(ctx context.Context, path string, cookie *http.Cookie) (*openPage, error) {
+	p := &openPage{address: a.address + path, client: &http.Client{Transport: &http.Transport{}}, cookie: cookie}
 	text, err := p.read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	said := pageSays.FindStringSubmatch(text)
-	if said == nil {
+	output := pageAttrsPattern.FindStringSubmatch(text)
+	if output == nil {
 		return nil, fmt.Errorf("%s does not say where it hears of changes", path)
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.address+html.UnescapeString(said[1])+"&index="+said[2], nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.address+html.UnescapeString(output[1])+"&index="+output[2], nil)
 	if err != nil {
 		return nil, err
 	}
-	request.AddCookie(signed)
-	answer, err := p.client.Do(request)
+	request.AddCookie(cookie)
+	response, err := p.client.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	p.hears, p.close = bufio.NewReader(answer.Body), answer.Body.Close
+	p.events, p.close = bufio.NewReader(response.Body), response.Body.Close
 	return p, nil
 }
 
@@ -90,18 +90,18 @@ func (p *openPage) read(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	request.AddCookie(p.signed)
-	if p.hears != nil {
+	request.AddCookie(p.cookie)
+	if p.events != nil {
 		request.Header.Set("Sec-Fetch-Dest", "empty") // as the script of a page that is open
 	}
-	answer, err := p.client.Do(request)
+	response, err := p.client.Do(request)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s: %s", p.address, answer.Status)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s", p.address, response.Status)
 	}
 	return string(text), err
 }
@@ -109,7 +109,7 @@ func (p *openPage) read(ctx context.Context) (string, error) {
 // await does what the page's script does, until the page shows something.
 func (p *openPage) await(ctx context.Context, shown string) error {
 	for {
-		line, err := p.hears.ReadString('\n')
+		line, err := p.events.ReadString('\n')
 		if err != nil {
 			return err
 		}
@@ -128,40 +128,40 @@ func (p *openPage) await(ctx context.Context, shown string) error {
 // which takes about three times as long until the last is updated. PSS also grows by about 20 MB of
 // the binary's own pages, which the kernel can reclaim.
 func (b *bench) pages(ctx context.Context) (err error) {
-	a, err := b.onDisk(ctx, "pages")
+	a, err := b.startOnDisk(ctx, "pages")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
-	signed, err := a.signIn(ctx)
+	cookie, err := a.signIn(ctx)
 	if err != nil {
 		return err
 	}
-	ours, before, err := b.settled(a)
+	procs, before, err := b.settledUsage(a)
 	if err != nil {
 		return err
 	}
 	fmt.Println("pages: before any is open")
-	ours.describe()
+	procs.describe()
 	all := make([]*openPage, openPages)
 	for i := range all {
-		if all[i], err = a.open(ctx, "/ui/", signed); err != nil {
+		if all[i], err = a.open(ctx, "/ui/", cookie); err != nil {
 			return err
 		}
 		defer all[i].close()
 	}
-	opened, err := ours.use()
+	opened, err := procs.usage()
 	if err != nil {
 		return err
 	}
 	wait(b.settle)
-	from, to, err := ours.during(b.idle)
+	from, to, err := procs.usageOver(b.idle)
 	if err != nil {
 		return err
 	}
 	fmt.Printf("pages: %d open pages add %.1f MB: %.1f MB before, %.1f MB when all were open, %.1f MB %v later\n",
-		openPages, mega(to.pss-before.pss), mega(before.pss), mega(opened.pss), mega(to.pss), b.settle+b.idle)
-	ours.describe()
+		openPages, megabytes(to.pss-before.pss), megabytes(before.pss), megabytes(opened.pss), megabytes(to.pss), b.settle+b.idle)
+	procs.describe()
 	fmt.Printf("  while nothing happens: %s\n", to.since(from))
 
 	one, every := make([]time.Duration, changes), make([]time.Duration, changes)
@@ -170,12 +170,12 @@ func (b *bench) pages(ctx context.Context) (err error) {
 		if err := a.submit(ctx, id, "batch", 1, "/bin/true"); err != nil {
 			return err
 		}
-		begun, first := time.Now(), sync.Once{}
+		start, first := time.Now(), sync.Once{}
 		failed := make(chan error, len(all))
 		for _, p := range all {
 			go func() {
 				err := p.await(ctx, id)
-				first.Do(func() { one[i] = time.Since(begun) })
+				first.Do(func() { one[i] = time.Since(start) })
 				failed <- err
 			}()
 		}
@@ -185,14 +185,14 @@ func (b *bench) pages(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		every[i] = time.Since(begun)
+		every[i] = time.Since(start)
 		wait(b.settle / 10)
 	}
-	after, err := ours.use()
+	after, err := procs.usage()
 	if err != nil {
 		return err
 	}
-	fmt.Printf("  from the answer to a change until the first page shows it: %s\n  until all do: %s\n", spread(one), spread(every))
-	fmt.Printf("  after %d changes: %.1f MB\n", changes, mega(after.pss))
+	fmt.Printf("  from the answer to a change until the first page shows it: %s\n  until all do: %s\n", summarize(one), summarize(every))
+	fmt.Printf("  after %d changes: %.1f MB\n", changes, megabytes(after.pss))
 	return nil
 }

@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// ownProcess is one of the processes of the program under test, by its PID.
-type ownProcess int
+// process is one of the processes of the program under test, by its PID.
+type process int
 
-// ownProcesses are the supervisor and whatever it started that is the same program: tasks are not ours.
-type ownProcesses []ownProcess
+// processGroup are the supervisor and whatever it started that is the same program: tasks are not ours.
+type processGroup []process
 
-// processes finds them.
-func processes(supervisor int) (ownProcesses, error) {
+// findProcesses finds them.
+func findProcesses(supervisor int) (processGroup, error) {
 	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", supervisor))
 	if err != nil {
 		return nil, err
 	}
-	ours := ownProcesses{ownProcess(supervisor)}
-	for i := 0; i < len(ours); i++ {
-		lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", ours[i]))
+	procs := processGroup{process(supervisor)}
+	for i := 0; i < len(procs); i++ {
+		lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", procs[i]))
 		if err != nil {
 			return nil, err
 		}
@@ -32,16 +32,16 @@ func processes(supervisor int) (ownProcesses, error) {
 			for _, child := range strings.Fields(string(text)) {
 				pid, _ := strconv.Atoi(child)
 				if exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid)); err == nil && exe == program {
-					ours = append(ours, ownProcess(pid))
+					procs = append(procs, process(pid))
 				}
 			}
 		}
 	}
-	return ours, nil
+	return procs, nil
 }
 
 // field is the number after a name in a file of the process.
-func (p ownProcess) field(file, name string) (int64, error) {
+func (p process) field(file, name string) (int64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p, file))
 	if err != nil {
 		return 0, err
@@ -54,31 +54,31 @@ func (p ownProcess) field(file, name string) (int64, error) {
 	return 0, fmt.Errorf("/proc/%d/%s has no %s", p, file, name)
 }
 
-func (p ownProcess) describe() string {
+func (p process) describe() string {
 	pss, _ := p.field("smaps_rollup", "Pss:")
 	own, _ := p.field("smaps_rollup", "Pss_Anon:")
 	threads, _ := p.field("status", "Threads:")
-	return fmt.Sprintf("process %d: %.1f MB PSS, of that %.1f MB not from a file; %d threads", p, mega(pss<<10), mega(own<<10), threads)
+	return fmt.Sprintf("process %d: %.1f MB PSS, of that %.1f MB not from a file; %d threads", p, megabytes(pss<<10), megabytes(own<<10), threads)
 }
 
-func (o ownProcesses) describe() {
+func (o processGroup) describe() {
 	for _, p := range o {
 		fmt.Printf("  %s\n", p.describe())
 	}
 }
 
-// use is what processes occupy, and what they have consumed since they began.
-type use struct {
+// usage is what processes occupy, and what they have consumed since they began.
+type usage struct {
 	at      time.Time
 	pss     int64         // bytes of memory at that moment; what several processes map counts once in all
 	ticks   time.Duration // CPU as /proc/PID/stat has it, in hundredths of a second
 	cpu     time.Duration // CPU of the threads that live, to the nanosecond
-	wakings int64         // voluntary context switches of the threads that live
+	wakeups int64         // voluntary context switches of the threads that live
 	disk    int64         // bytes written towards a disk
 	written int64         // bytes given to write, to pipes and sockets too
 }
 
-func (o ownProcesses) use() (u use, err error) {
+func (o processGroup) usage() (u usage, err error) {
 	u.at = time.Now()
 	for _, p := range o {
 		if err := p.addTo(&u); err != nil {
@@ -88,7 +88,7 @@ func (o ownProcesses) use() (u use, err error) {
 	return u, nil
 }
 
-func (p ownProcess) addTo(u *use) error {
+func (p process) addTo(u *usage) error {
 	pss, err := p.field("smaps_rollup", "Pss:")
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (p ownProcess) addTo(u *use) error {
 		if err != nil {
 			continue // it ended
 		}
-		u.wakings += switches
+		u.wakeups += switches
 		times, _ := os.ReadFile(thread + "/schedstat")
 		if words := strings.Fields(string(times)); len(words) > 0 {
 			n, _ := strconv.ParseInt(words[0], 10, 64)
@@ -134,9 +134,9 @@ func (p ownProcess) addTo(u *use) error {
 }
 
 // since says what was consumed between two readings.
-func (u use) since(from use) string {
+func (u usage) since(from usage) string {
 	took := u.at.Sub(from.at)
 	share := func(d time.Duration) float64 { return 100 * d.Seconds() / took.Seconds() }
 	return fmt.Sprintf("in %v: %.3f %% of a core (%.3f %% by thread times), %.1f wakings/s, %d bytes written to disk, %d to files, pipes and sockets",
-		took.Round(time.Second), share(u.ticks-from.ticks), share(u.cpu-from.cpu), float64(u.wakings-from.wakings)/took.Seconds(), u.disk-from.disk, u.written-from.written)
+		took.Round(time.Second), share(u.ticks-from.ticks), share(u.cpu-from.cpu), float64(u.wakeups-from.wakeups)/took.Seconds(), u.disk-from.disk, u.written-from.written)
 }

@@ -16,14 +16,14 @@ import (
 // configuration and opened its ports, 11 % creates keys and certificates, and 38 % is Raft's
 // election, barrier and first entries, with about 20 fdatasync calls.
 func (b *bench) start(ctx context.Context) error {
-	var said, accepted []time.Duration
+	var output, accepted []time.Duration
 	for range b.runs {
 		begin := time.Now()
 		a, err := b.launch(ctx, "-dev")
 		if err != nil {
 			return err
 		}
-		said = append(said, time.Since(begin))
+		output = append(output, time.Since(begin))
 		err = until(ctx, "a job is accepted", func(ctx context.Context) error {
 			return a.submit(ctx, "first", "batch", 1, "/bin/true")
 		})
@@ -33,38 +33,38 @@ func (b *bench) start(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("start: exec of agent -dev to the first accepted job: %s\n", spread(accepted))
-	fmt.Printf("  of that, until the ports are open: %s\n", spread(said))
+	fmt.Printf("start: exec of agent -dev to the first accepted job: %s\n", summarize(accepted))
+	fmt.Printf("  of that, until the ports are open: %s\n", summarize(output))
 	return nil
 }
 
-// onDisk starts a node on the disk as a person would, and waits until it takes work.
-func (b *bench) onDisk(ctx context.Context, name string) (*agent, error) {
+// startOnDisk starts a node on the disk as a person would, and waits until it takes work.
+func (b *bench) startOnDisk(ctx context.Context, name string) (*agent, error) {
 	a, err := b.launch(ctx, "-bootstrap", "-data-dir", filepath.Join(b.dir, name))
 	if err != nil {
 		return nil, err
 	}
-	if err := a.ready(ctx); err != nil {
+	if err := a.awaitReady(ctx); err != nil {
 		a.stop()
 		return nil, err
 	}
 	return a, nil
 }
 
-// settled is what the agent's processes use once it has come to rest.
-func (b *bench) settled(a *agent) (ours ownProcesses, at use, err error) {
+// settledUsage is what the agent's processes use once it has come to rest.
+func (b *bench) settledUsage(a *agent) (procs processGroup, at usage, err error) {
 	wait(b.settle)
-	if ours, err = processes(a.cmd.Process.Pid); err == nil {
-		at, err = ours.use()
+	if procs, err = findProcesses(a.cmd.Process.Pid); err == nil {
+		at, err = procs.usage()
 	}
-	return ours, at, err
+	return procs, at, err
 }
 
-// during is what the processes use at the beginning and at the end of a rest.
-func (o ownProcesses) during(rest time.Duration) (from, to use, err error) {
-	if from, err = o.use(); err == nil {
+// usageOver is what the processes use at the beginning and at the end of a rest.
+func (o processGroup) usageOver(rest time.Duration) (from, to usage, err error) {
+	if from, err = o.usage(); err == nil {
 		wait(rest)
-		to, err = o.use()
+		to, err = o.usage()
 	}
 	return from, to, err
 }
@@ -74,49 +74,49 @@ const idleTasks = 200
 
 // tasks measures what many tasks that do nothing add to our own processes.
 func (b *bench) tasks(ctx context.Context) error {
-	a, err := b.onDisk(ctx, "tasks")
+	a, err := b.startOnDisk(ctx, "tasks")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
-	return b.many(ctx, a, task("/bin/sleep", "1000000"))
+	return b.measureIdleTasks(ctx, a, task("/bin/sleep", "1000000"))
 }
 
-// many measures what our processes occupy with many instances of a task that does nothing.
-func (b *bench) many(ctx context.Context, a *agent, idle map[string]any) (err error) {
-	ours, before, err := b.settled(a)
+// measureIdleTasks measures what our processes occupy with many instances of a task that does nothing.
+func (b *bench) measureIdleTasks(ctx context.Context, a *agent, idle map[string]any) (err error) {
+	procs, before, err := b.settledUsage(a)
 	if err != nil {
 		return err
 	}
 	if err := a.register(ctx, "many", "service", idleTasks, idle); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, a.clear(ctx, "many")) }()
-	if err := a.running(ctx, "many", idleTasks); err != nil {
+	defer func() { err = errors.Join(err, a.purge(ctx, "many")) }()
+	if err := a.awaitRunning(ctx, "many", idleTasks); err != nil {
 		return err
 	}
-	begun, err := ours.use()
+	start, err := procs.usage()
 	if err != nil {
 		return err
 	}
 	wait(3 * b.settle)
-	from, to, err := ours.during(b.settle)
+	from, to, err := procs.usageOver(b.settle)
 	if err != nil {
 		return err
 	}
 	fmt.Printf("tasks: %d idle tasks add %.1f MB to our processes: %.1f MB before, %.1f MB when all ran, %.1f MB %v later\n",
-		idleTasks, mega(from.pss-before.pss), mega(before.pss), mega(begun.pss), mega(from.pss), 3*b.settle)
-	fmt.Printf("  to start them took %v and %v of CPU\n", begun.at.Sub(before.at).Round(time.Millisecond), begun.ticks-before.ticks)
+		idleTasks, megabytes(from.pss-before.pss), megabytes(before.pss), megabytes(start.pss), megabytes(from.pss), 3*b.settle)
+	fmt.Printf("  to start them took %v and %v of CPU\n", start.at.Sub(before.at).Round(time.Millisecond), start.ticks-before.ticks)
 	fmt.Printf("  with them: %s\n", to.since(from))
 	return nil
 }
 
-// clear stops and forgets a job and waits until nothing of it runs: only tasks of -dev end with their agent.
-func (a *agent) clear(ctx context.Context, id string) error {
+// purge stops and forgets a job and waits until nothing of it runs: only tasks of -dev end with their agent.
+func (a *agent) purge(ctx context.Context, id string) error {
 	if _, err := a.api.DeregisterJob(ctx, id, true, api.Query{}); err != nil {
 		return err
 	}
-	return a.running(ctx, id, 0)
+	return a.awaitRunning(ctx, id, 0)
 }
 
 // idleNode watches a node on the disk that has nothing to do.
@@ -127,23 +127,23 @@ func (a *agent) clear(ctx context.Context, id string) error {
 // PSS halves pages that another agent maps. Ten seconds after its start, a process releases unused
 // pages of the binary and later maps some again.
 func (b *bench) idleNode(ctx context.Context) error {
-	a, err := b.onDisk(ctx, "idle")
+	a, err := b.startOnDisk(ctx, "idle")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
-	ours, from, err := b.settled(a)
+	procs, from, err := b.settledUsage(a)
 	if err != nil {
 		return err
 	}
 	wait(b.idle)
-	to, err := ours.use()
+	to, err := procs.usage()
 	if err != nil {
 		return err
 	}
-	fmt.Printf("idle: %.1f MB PSS at first, %.1f MB in the end; %s\n", mega(from.pss), mega(to.pss), to.since(from))
-	ours.describe()
+	fmt.Printf("idle: %.1f MB PSS at first, %.1f MB in the end; %s\n", megabytes(from.pss), megabytes(to.pss), to.since(from))
+	procs.describe()
 	return nil
 }
 
-func mega(bytes int64) float64 { return float64(bytes) / (1 << 20) }
+func megabytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }

@@ -21,7 +21,7 @@ func (b *bench) size(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("size: %.1f MB\n", mega(file.Size()))
+	fmt.Printf("size: %.1f MB\n", megabytes(file.Size()))
 	whole := filepath.Join(b.dir, "symbols")
 	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-tags", "urfave_cli_no_docs", "-o", whole, "./cmd/cluster")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -58,11 +58,11 @@ func sizes(program string, modules []string) error {
 	}
 	slices.SortFunc(names, func(a, b string) int { return int(sums[b] - sums[a]) })
 	for _, name := range names[:min(16, len(names))] {
-		fmt.Printf("  %7.2f MB  %s\n", mega(sums[name]), name)
+		fmt.Printf("  %7.2f MB  %s\n", megabytes(sums[name]), name)
 	}
 	for _, s := range f.Sections {
 		if s.Flags&elf.SHF_ALLOC != 0 && s.Type != elf.SHT_NOBITS && s.Size > 1<<20 {
-			fmt.Printf("  %7.2f MB  section %s\n", mega(int64(s.Size)), s.Name)
+			fmt.Printf("  %7.2f MB  section %s\n", megabytes(int64(s.Size)), s.Name)
 		}
 	}
 	return nil

@@ -21,11 +21,11 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// patience bounds every wait. Nothing that works takes nearly as long.
-const patience = 30 * time.Second
+// waitTimeout bounds every wait. Nothing that works takes nearly as long.
+const waitTimeout = 30 * time.Second
 
-// at is where an agent answers browsers, and pictures where these go.
-var at, pictures = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_PICTURES")
+// uiURL is where an agent answers browsers, and pictures where these go.
+var uiURL, screenshotDir = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_PICTURES")
 
 // browser is the one that all tests have in common.
 var browser context.Context
@@ -33,7 +33,7 @@ var browser context.Context
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
-	if at == "" {
+	if uiURL == "" {
 		return m.Run()
 	}
 	home, err := os.MkdirTemp("", "browser")
@@ -42,7 +42,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(home)
-	owner, err := dress(home)
+	owner, err := prepareHome(home)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
@@ -69,8 +69,8 @@ const fonts = `<?xml version="1.0"?><!DOCTYPE fontconfig SYSTEM "fonts.dtd">
 <fontconfig><match><test name="family"><string>sans-serif</string></test><edit name="family" mode="prepend" binding="strong"><string>Inter</string></edit></match>
 <match><test name="family"><string>system-ui</string></test><edit name="family" mode="prepend" binding="strong"><string>Inter</string></edit></match></fontconfig>`
 
-// dress prepares the browser's home, and says whose it is: root may do everything without signing in, so his browser is somebody else's.
-func dress(home string) (*syscall.Credential, error) {
+// prepareHome prepares the browser's home, and says whose it is: root may do everything without signing in, so his browser is somebody else's.
+func prepareHome(home string) (*syscall.Credential, error) {
 	dir := filepath.Join(home, "fontconfig")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err
@@ -94,29 +94,29 @@ type tab struct {
 	width int64
 
 	mu     sync.Mutex
-	faults []string // what the browser complained of
+	errors []string // what the browser complained of
 }
 
-const phone, desk = 390, 1440
+const phone, desktop = 390, 1440
 
 // open opens a tab of that width, which shares nothing with others. The test fails if the browser complains of a page until its end: of a script that failed, or
 // of one that is not ours.
 func open(t *testing.T, width int64) *tab {
 	t.Helper()
-	if at == "" {
-		t.Skip("CLUSTER_UI does not say where an agent answers: run TestInterface of e2e, which starts some")
+	if uiURL == "" {
+		t.Skip("CLUSTER_UI does not say where an agent answers: run TestWebUI of e2e, which starts some")
 	}
 	p := &tab{t: t, width: width}
-	ctx, end := chromedp.NewContext(browser, chromedp.WithNewBrowserContext(), chromedp.WithListener(p.hear))
+	ctx, end := chromedp.NewContext(browser, chromedp.WithNewBrowserContext(), chromedp.WithListener(p.recordError))
 	p.ctx = ctx
 	t.Cleanup(end)
 	t.Cleanup(func() {
 		if t.Failed() {
-			p.picture("failed")
+			p.screenshot("failed")
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		for _, fault := range p.faults {
+		for _, fault := range p.errors {
 			t.Errorf("the browser complains: %s", fault)
 		}
 	})
@@ -128,11 +128,11 @@ func open(t *testing.T, width int64) *tab {
 		height, options = 844, append(options, chromedp.EmulateMobile, chromedp.EmulateTouch, chromedp.EmulatePortrait)
 	}
 	p.do(chromedp.EmulateViewport(width, height, options...))
-	p.colours("light")
+	p.setColorScheme("light")
 	return p
 }
 
-func (p *tab) hear(event any) {
+func (p *tab) recordError(event any) {
 	fault := ""
 	switch event := event.(type) {
 	case *runtime.EventExceptionThrown:
@@ -149,14 +149,14 @@ func (p *tab) hear(event any) {
 	}
 	if fault != "" {
 		p.mu.Lock()
-		p.faults = append(p.faults, fault)
+		p.errors = append(p.errors, fault)
 		p.mu.Unlock()
 	}
 }
 
 // try has the browser do something, and gives up on what takes too long.
 func try[T any](p *tab, action chromedp.Action[T]) (T, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
 	defer cancel()
 	return chromedp.Run(ctx, action)
 }
@@ -166,7 +166,7 @@ func get[T any](p *tab, action chromedp.Action[T]) T {
 	p.t.Helper()
 	value, err := try(p, action)
 	if err != nil {
-		p.t.Fatalf("%v\n%s", err, p.said())
+		p.t.Fatalf("%v\n%s", err, p.describe())
 	}
 	return value
 }
@@ -185,21 +185,21 @@ func (p *tab) load(address string) {
 			return
 		}
 		if !strings.Contains(err.Error(), "ERR_NETWORK_CHANGED") {
-			p.t.Fatalf("%v\n%s", err, p.said())
+			p.t.Fatalf("%v\n%s", err, p.describe())
 		}
 	}
 	p.t.Fatalf("the machine's network changes again and again while %s is loaded", address)
 }
 
-// said is what the page shows, for people who look for what went wrong.
-func (p *tab) said() string {
+// describe is what the page shows, for people who look for what went wrong.
+func (p *tab) describe() string {
 	where, _ := try(p, chromedp.Location())
 	text, _ := try(p, chromedp.Evaluate[string](`document.body.innerText`))
 	return "the page " + where + " says:\n" + text
 }
 
-// colours has pages be light or dark.
-func (p *tab) colours(scheme string) {
+// setColorScheme has pages be light or dark.
+func (p *tab) setColorScheme(scheme string) {
 	p.t.Helper()
 	features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"}}
 	p.do(call(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features}))
@@ -208,7 +208,7 @@ func (p *tab) colours(scheme string) {
 // visit goes to a page of the interface.
 func (p *tab) visit(path string) {
 	p.t.Helper()
-	p.load(at + path)
+	p.load(uiURL + path)
 }
 
 // until waits until an expression is true, on whichever page the tab is by then.
@@ -216,12 +216,12 @@ func (p *tab) until(what, expression string) {
 	p.t.Helper()
 	pause := time.NewTicker(40 * time.Millisecond)
 	defer pause.Stop()
-	for begun := time.Now(); ; <-pause.C {
+	for start := time.Now(); ; <-pause.C {
 		if is, err := try(p, chromedp.Evaluate[bool]("!!("+expression+")")); err == nil && is {
 			return
 		}
-		if time.Since(begun) > patience {
-			p.t.Fatalf("gave up waiting for %s\n%s", what, p.said())
+		if time.Since(start) > waitTimeout {
+			p.t.Fatalf("gave up waiting for %s\n%s", what, p.describe())
 		}
 	}
 }
@@ -241,13 +241,13 @@ func (p *tab) press(text string) {
 // pressIn is press for what is there several times.
 func (p *tab) pressIn(id, text string) {
 	p.t.Helper()
-	p.do(chromedp.Click(fmt.Sprintf(`//*[@id=%q]//*[self::a or self::button or self::summary][normalize-space()=%s]`, id, quoted(text)), chromedp.NodeVisible))
+	p.do(chromedp.Click(fmt.Sprintf(`//*[@id=%q]//*[self::a or self::button or self::summary][normalize-space()=%s]`, id, xpathString(text)), chromedp.NodeVisible))
 }
 
 // fill writes into the field of that label, in place of what is there.
 func (p *tab) fill(label, text string) {
 	p.t.Helper()
-	field := fmt.Sprintf(`//*[@id=//label[normalize-space()=%[1]s]/@for or @aria-label=%[1]s]`, quoted(label))
+	field := fmt.Sprintf(`//*[@id=//label[normalize-space()=%[1]s]/@for or @aria-label=%[1]s]`, xpathString(label))
 	p.do(chromedp.Focus(field, chromedp.NodeVisible), chromedp.Evaluate[chromedp.Void](`document.activeElement.select()`), call(input.InsertText, input.InsertTextParams{Text: text}))
 }
 
@@ -259,31 +259,31 @@ func call[P any](command cdp.Command[P, cdp.Empty], params P) chromedp.Action[ch
 	}
 }
 
-// ask is a command of the browser's protocol that has an answer.
-func ask[P, R any](command cdp.Command[P, R], params P) chromedp.Action[R] {
+// query is a command of the browser's protocol that has an answer.
+func query[P, R any](command cdp.Command[P, R], params P) chromedp.Action[R] {
 	return func(ctx context.Context, t *chromedp.Target) (R, error) { return cdp.Call(ctx, t, command, params) }
 }
 
-// quoted is a text in XPath, which knows no escapes.
-func quoted(text string) string {
+// xpathString is a text in XPath, which knows no escapes.
+func xpathString(text string) string {
 	return `concat("", "` + strings.ReplaceAll(text, `"`, `", '"', "`) + `")`
 }
 
-// picture saves the whole page as people see it.
-func (p *tab) picture(name string) {
+// screenshot saves the whole page as people see it.
+func (p *tab) screenshot(name string) {
 	p.t.Helper()
 	const top = 6000 // pages end somewhere
-	text, err := try(p, shot(top))
+	text, err := try(p, capture(top))
 	if err == nil {
-		err = os.WriteFile(filepath.Join(pictures, fmt.Sprintf("%s-%d.png", name, p.width)), text, 0o644)
+		err = os.WriteFile(filepath.Join(screenshotDir, fmt.Sprintf("%s-%d.png", name, p.width)), text, 0o644)
 	}
 	if err != nil {
 		p.t.Errorf("save picture %s: %v", name, err)
 	}
 }
 
-// shot is a picture of the page from its top, so much of it at most.
-func shot(most float64) chromedp.Action[[]byte] {
+// capture is a picture of the page from its top, so much of it at most.
+func capture(most float64) chromedp.Action[[]byte] {
 	return func(ctx context.Context, t *chromedp.Target) ([]byte, error) {
 		size, err := cdp.Call(ctx, t, page.GetLayoutMetrics, cdp.Empty{})
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 // has the confirm button, saves a screenshot, and closes it.
 func (p *tab) dialog(name, label, confirm string) {
 	p.t.Helper()
-	p.do(chromedp.Click(fmt.Sprintf(`(//main//summary[normalize-space()=%s])[1]`, quoted(label)), chromedp.NodeVisible))
+	p.do(chromedp.Click(fmt.Sprintf(`(//main//summary[normalize-space()=%s])[1]`, xpathString(label)), chromedp.NodeVisible))
 	const form = `document.querySelector("details.act[open] > form")`
 	p.until("the button "+confirm, fmt.Sprintf(`%s?.querySelector("button").textContent.startsWith(%q)`, form, confirm))
 	if !get(p, chromedp.Evaluate[bool](`(box => box.left >= 0 && box.right <= innerWidth)(`+form+`.getBoundingClientRect())`)) {
@@ -23,14 +23,14 @@ func (p *tab) dialog(name, label, confirm string) {
 	if get(p, chromedp.Evaluate[bool](form+`.scrollWidth > `+form+`.clientWidth`)) {
 		p.t.Errorf("the text of the dialog %s is cut off", name)
 	}
-	p.picture("dialog-" + name)
+	p.screenshot("dialog-" + name)
 	p.do(chromedp.KeyEvent("\u001b"))
 	p.until("the dialog to close", "!"+form)
 }
 
 // TestDialogs opens the confirmation dialogs, and visits the pages that only an action leads to.
 func TestDialogs(t *testing.T) {
-	for _, width := range []int64{phone, desk} {
+	for _, width := range []int64{phone, desktop} {
 		t.Run(fmt.Sprint(width), func(t *testing.T) { // not in parallel: each drains a node
 			p := open(t, width)
 			signIn(p)
@@ -47,7 +47,7 @@ func TestDialogs(t *testing.T) {
 			p.press("Restart…")
 			p.press("Restart " + name)
 			p.see("All allocations restarted")
-			p.picture("job-restart")
+			p.screenshot("job-restart")
 
 			var allocs []struct{ ID, NodeID string }
 			if err := json.Unmarshal([]byte(cluster(t, "job", "allocs", "-json", name)), &allocs); err != nil {
@@ -93,7 +93,7 @@ func TestDialogs(t *testing.T) {
 			p.dialog("node-ineligible", "Mark ineligible…", "Mark ")
 			p.press("Drain…")
 			p.see("Planned migrations")
-			p.picture("drain-blocked")
+			p.screenshot("drain-blocked")
 			t.Cleanup(func() { cluster(t, "node", "drain", "-disable", "-yes", node) })
 			p.do(chromedp.Click("#drain", chromedp.NodeVisible))
 			p.see("cannot be placed on another node")

@@ -60,7 +60,7 @@ const serviceJob = `job %q {
 }
 `
 
-const nightJob = `job "backup" {
+const periodicJob = `job "backup" {
   type = "batch"
   periodic {
     crons = ["0 3 * * *"]
@@ -81,42 +81,42 @@ func service(t *testing.T, name, description string, count, memory int, args, mo
 	submit(t, name, fmt.Sprintf(serviceJob, name, description, more, count, os.Getenv("HELLO_BIN"), args, memory))
 }
 
-// home has the cluster do what one at home does.
-func home(t *testing.T) {
+// runHomelabJobs has the cluster do what one at home does.
+func runHomelabJobs(t *testing.T) {
 	t.Helper()
 	service(t, "photos", "Shared photo library.", 2, 1200, `["-version", "4"]`, "")
 	service(t, "wiki", "Team wiki.", 1, 500, `[]`, "")
 	service(t, "music", "", 3, 300, `[]`, "")
-	submit(t, "backup", nightJob)
+	submit(t, "backup", periodicJob)
 }
 
-// portrait makes the picture for people who do not know the interface yet: `make picture` puts it into the manual.
-func (p *tab) portrait() {
+// manualScreenshot makes the picture for people who do not know the interface yet: `make picture` puts it into the manual.
+func (p *tab) manualScreenshot() {
 	p.t.Helper()
 	p.visit("/ui/")
-	for begun := time.Now(); !get(p, chromedp.Evaluate[bool](`["6 allocations running", "Cluster is healthy"].every(text => document.body.innerText.includes(text))`)); p.visit("/ui/") {
-		if time.Since(begun) > patience { // that a server has answered late is no event, after which the page would be made anew
-			p.t.Fatalf("the cluster does not get well\n%s", p.said())
+	for start := time.Now(); !get(p, chromedp.Evaluate[bool](`["6 allocations running", "Cluster is healthy"].every(text => document.body.innerText.includes(text))`)); p.visit("/ui/") {
+		if time.Since(start) > waitTimeout { // that a server has answered late is no event, after which the page would be made anew
+			p.t.Fatalf("the cluster does not get well\n%s", p.describe())
 		}
 		<-time.After(200 * time.Millisecond)
 	}
 	p.do(chromedp.EmulateViewport(1200, 760))
-	text := get(p, shot(760))
-	if err := os.WriteFile(filepath.Join(pictures, "interface.png"), text, 0o644); err != nil {
+	text := get(p, capture(760))
+	if err := os.WriteFile(filepath.Join(screenshotDir, "interface.png"), text, 0o644); err != nil {
 		p.t.Error(err)
 	}
 }
 
 // TestPages looks at every page on a phone and at a desk, in light and in dark.
 func TestPages(t *testing.T) {
-	if at == "" {
+	if uiURL == "" {
 		t.Skip("CLUSTER_UI does not say where an agent answers")
 	}
-	home(t)
+	runHomelabJobs(t)
 	cluster(t, "var", "put", "-force", "nomad/jobs/photos", "user=photos", "password=correct horse battery staple")
-	p := open(t, desk)
+	p := open(t, desktop)
 	signIn(p)
-	p.portrait()
+	p.manualScreenshot()
 
 	service(t, "mail", "Outgoing mail relay.", 1, 100, `["-unhealthy", "-fail-after", "1s"]`, "")
 	service(t, "render", "Nightly video transcoding.", 1, 100, `[]`, "constraint {\n    attribute = \"${attr.cpu.arch}\"\n    value     = \"sparc\"\n  }")
@@ -174,7 +174,7 @@ func TestPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("looks", func(t *testing.T) {
-		for _, width := range []int64{phone, desk} {
+		for _, width := range []int64{phone, desktop} {
 			t.Run(fmt.Sprint(width), func(t *testing.T) {
 				t.Parallel()
 				p := open(t, width)
@@ -185,30 +185,30 @@ func TestPages(t *testing.T) {
 					if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
 						t.Errorf("%s is %d pixels wider than the window", page.name, wide)
 					}
-					if width == desk && page.name != "terminal" { // where the key belongs to the shell
-						p.tabs(page.name)
-						p.heard(page.name)
+					if width == desktop && page.name != "terminal" { // where the key belongs to the shell
+						p.checkKeyboard(page.name)
+						p.checkScreenReader(page.name)
 					}
 					for colours, rules := range map[string]string{"light": "", "dark": `runOnly: ["color-contrast"], `} {
-						p.colours(colours)
-						if len(axe) > 0 && (width == desk || rules == "") { // colours are the same at every width
-							p.accessible(page.name+" in "+colours, string(axe), rules)
+						p.setColorScheme(colours)
+						if len(axe) > 0 && (width == desktop || rules == "") { // colours are the same at every width
+							p.checkAxe(page.name+" in "+colours, string(axe), rules)
 						}
-						p.picture(page.name + "-" + colours)
+						p.screenshot(page.name + "-" + colours)
 					}
-					p.colours("light")
+					p.setColorScheme("light")
 				}
 				p.visit("/ui/")
 				p.do(chromedp.Focus("#search"), call(input.InsertText, input.InsertTextParams{Text: "photos"}))
 				p.until("what was found", `document.querySelectorAll("#found a").length > 3`)
-				p.picture("searching")
+				p.screenshot("searching")
 			})
 		}
 	})
 }
 
-// accessible reports what keeps people from using the page.
-func (p *tab) accessible(name, axe, rules string) {
+// checkAxe reports what keeps people from using the page.
+func (p *tab) checkAxe(name, axe, rules string) {
 	p.t.Helper()
 	type violation struct {
 		ID, Impact, Help string
@@ -235,8 +235,8 @@ func (p *tab) accessible(name, axe, rules string) {
 	}
 }
 
-// tabs goes through the page by the key Tab alone, and reports what cannot be reached or does not show that it was.
-func (p *tab) tabs(name string) {
+// checkKeyboard goes through the page by the key Tab alone, and reports what cannot be reached or does not show that it was.
+func (p *tab) checkKeyboard(name string) {
 	p.t.Helper()
 	// Before and behind the page stands something of ours: a browser without a window has nothing there.
 	const begin = `(() => {

@@ -15,9 +15,9 @@ import (
 // provider is an identity provider that asks people whether they are ada.
 var provider = os.Getenv("CLUSTER_PROVIDER")
 
-// TestPeopleSignInWithTheirProvider as often as they change their minds, and come to the page that they wanted to see.
-func TestPeopleSignInWithTheirProvider(t *testing.T) {
-	p := open(t, desk)
+// TestOIDCSignIn as often as they change their minds, and come to the page that they wanted to see.
+func TestOIDCSignIn(t *testing.T) {
+	p := open(t, desktop)
 	config, err := json.Marshal(map[string]any{"OIDCDiscoveryURL": provider, "OIDCClientID": "cluster", "OIDCClientSecret": "the client's secret",
 		"AllowedRedirectURIs": []string{"http://localhost:4646/ui/settings/tokens"}, "ClaimMappings": map[string]string{"sub": "who"}})
 	if err != nil {
@@ -27,7 +27,7 @@ func TestPeopleSignInWithTheirProvider(t *testing.T) {
 	t.Cleanup(func() { cluster(t, "acl", "auth-method", "delete", "household") })
 	cluster(t, "acl", "binding-rule", "create", "-auth-method", "household", "-selector", `value.who == "ada"`, "-bind-type", "management")
 
-	here := strings.Replace(at, "127.0.0.1", "localhost", 1) // for browsers another site than the provider
+	here := strings.Replace(uiURL, "127.0.0.1", "localhost", 1) // for browsers another site than the provider
 	const wanted = "/ui/jobs?find=nothing"
 	p.load(here + wanted)
 	p.press("Sign in with household")
@@ -57,9 +57,9 @@ func TestPeopleSignInWithTheirProvider(t *testing.T) {
 	p.see(ended)
 }
 
-// TestOtherMachinesHaveHTTPS where a browser keeps the token to itself, and other sites press no button.
-func TestOtherMachinesHaveHTTPS(t *testing.T) {
-	p := open(t, desk)
+// TestRemoteBrowserUsesHTTPS where a browser keeps the token to itself, and other sites press no button.
+func TestRemoteBrowserUsesHTTPS(t *testing.T) {
+	p := open(t, desktop)
 	p.do(call(security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})) // as people do who do not know the authority
 	there := os.Getenv("CLUSTER_UI_HTTPS")
 	token := strings.TrimSpace(cluster(t, "acl", "token", "create", "-type", "management", "-name", "guest", "-t", "{{.SecretID}}"))
@@ -70,7 +70,7 @@ func TestOtherMachinesHaveHTTPS(t *testing.T) {
 	p.until("the page that was asked for", fmt.Sprintf("location.href === %q", there+"/ui/jobs"))
 	p.until("changes to come", `document.getElementById("live").dataset.state === "on"`)
 
-	cookies := get(p, ask(network.GetCookies, network.GetCookiesParams{URLs: []string{there + "/ui/"}})).Cookies
+	cookies := get(p, query(network.GetCookies, network.GetCookiesParams{URLs: []string{there + "/ui/"}})).Cookies
 	if len(cookies) != 1 || cookies[0].Value != token || !cookies[0].Secure || !cookies[0].HTTPOnly || cookies[0].SameSite != network.CookieSameSiteStrict || !cookies[0].Session {
 		t.Errorf("the browser keeps %+v", cookies)
 	}

@@ -9,21 +9,21 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// slow is a line as in a train: 400 kbit/s, and 400 ms from a question to its answer.
-var slow = network.Conditions{Latency: 400, DownloadThroughput: 50_000, UploadThroughput: 50_000}
+// slowNetwork is a line as in a train: 400 kbit/s, and 400 ms from a question to its answer.
+var slowNetwork = network.Conditions{Latency: 400, DownloadThroughput: 50_000, UploadThroughput: 50_000}
 
-// TestPagesAreThereSoon over a slow line, when somebody comes for the first time and when he comes again.
-func TestPagesAreThereSoon(t *testing.T) {
+// TestPageLoadOnSlowNetwork over a slow line, when somebody comes for the first time and when he comes again.
+func TestPageLoadOnSlowNetwork(t *testing.T) {
 	p := open(t, phone)
 	signIn(p)
 	p.do(call(network.ClearBrowserCache, cdp.Empty{}))
-	get(p, ask(network.EmulateNetworkConditionsByRule, network.EmulateNetworkConditionsByRuleParams{MatchedNetworkConditions: []*network.Conditions{&slow}}))
+	get(p, query(network.EmulateNetworkConditionsByRule, network.EmulateNetworkConditionsByRuleParams{MatchedNetworkConditions: []*network.Conditions{&slowNetwork}}))
 	for _, path := range []string{"/ui/", "/ui/", "/ui/jobs", "/ui/jobs"} {
-		begun := time.Now()
+		start := time.Now()
 		p.visit(path)
 		const painted = `performance.getEntriesByName("first-contentful-paint")[0]?.startTime`
 		p.until("the first text", painted)
-		t.Logf("%s is there after %.0f ms, whole after %d ms; answered after %.0f ms", path, get(p, chromedp.Evaluate[float64](painted)), time.Since(begun).Milliseconds(),
+		t.Logf("%s is there after %.0f ms, whole after %d ms; answered after %.0f ms", path, get(p, chromedp.Evaluate[float64](painted)), time.Since(start).Milliseconds(),
 			get(p, chromedp.Evaluate[float64](`performance.getEntriesByType("navigation")[0].responseEnd`)))
 		if waits := get(p, chromedp.Evaluate[int](`performance.getEntriesByType("resource").filter(one => one.renderBlockingStatus === "blocking").length`)); waits > 0 {
 			t.Errorf("%s: nothing is shown before %d other answers have come", path, waits)

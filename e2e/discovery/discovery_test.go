@@ -24,33 +24,33 @@ import (
 	"go.yaml.in/yaml/v2"
 )
 
-// patience is how long anything here may take.
-const patience = time.Minute
+// waitTimeout is how long anything here may take.
+const waitTimeout = time.Minute
 
-// view is what a program knows of the service shop: where its instances are, and a word from its tags. It is zero when the
+// serviceView is what a program knows of the service shop: where its instances are, and a word from its tags. It is zero when the
 // program does not know the service.
-type view struct {
-	word   string
-	places []string // sorted
+type serviceView struct {
+	rule      string
+	addresses []string // sorted
 }
 
-// finder is a program that runs until the test ends, and says each time what it knows now.
-type finder struct {
+// consumer is a program that runs until the test ends, and says each time what it knows now.
+type consumer struct {
 	name string
-	seen chan view
+	seen chan serviceView
 }
 
-// tell hands a view on unless the test has ended.
-func (f finder) tell(ctx context.Context, v view) {
-	slices.Sort(v.places)
+// publish hands a view on unless the test has ended.
+func (c consumer) publish(ctx context.Context, v serviceView) {
+	slices.Sort(v.addresses)
 	select {
-	case f.seen <- v:
+	case c.seen <- v:
 	case <-ctx.Done():
 	}
 }
 
-// example is the block of YAML in the manual that has this line.
-func example(t *testing.T, line string) string {
+// manualExample is the block of YAML in the manual that has this line.
+func manualExample(t *testing.T, line string) string {
 	t.Helper()
 	manual, err := os.ReadFile("../../docs/guides/external-proxies.md")
 	if err != nil {
@@ -67,20 +67,20 @@ func example(t *testing.T, line string) string {
 }
 
 // traefik is Traefik's provider with the settings of the manual, changed by set.
-func traefik(t *testing.T, name, address string, set func(*nomad.Configuration)) finder {
+func traefik(t *testing.T, name, address string, set func(*nomad.Configuration)) consumer {
 	t.Helper()
 	var settings struct {
 		Providers struct{ Nomad *nomad.ProviderBuilder }
 	}
 	settings.Providers.Nomad = &nomad.ProviderBuilder{}
 	settings.Providers.Nomad.SetDefaults()
-	if err := file.DecodeContent(example(t, "providers:"), ".yaml", &settings); err != nil {
+	if err := file.DecodeContent(manualExample(t, "providers:"), ".yaml", &settings); err != nil {
 		t.Fatal(err)
 	}
 	builder := settings.Providers.Nomad
 	builder.Endpoint.Address, builder.Endpoint.Token = address, os.Getenv("CLUSTER_TOKEN")
 	set(&builder.Configuration)
-	f := finder{name, make(chan view)}
+	f := consumer{name, make(chan serviceView)}
 	messages := make(chan dynamic.Message)
 	pool := safe.NewPool(t.Context())
 	t.Cleanup(pool.Stop)
@@ -96,7 +96,7 @@ func traefik(t *testing.T, name, address string, set func(*nomad.Configuration))
 		for {
 			select {
 			case message := <-messages:
-				f.tell(ctx, routed(message.Configuration.HTTP))
+				f.publish(ctx, traefikView(message.Configuration.HTTP))
 			case <-ctx.Done():
 				return
 			}
@@ -105,28 +105,28 @@ func traefik(t *testing.T, name, address string, set func(*nomad.Configuration))
 	return f
 }
 
-// routed is what Traefik would do with requests for the service shop.
-func routed(config *dynamic.HTTPConfiguration) (v view) {
+// traefikView is what Traefik would do with requests for the service shop.
+func traefikView(config *dynamic.HTTPConfiguration) (v serviceView) {
 	if router := config.Routers["shop"]; router != nil {
-		v.word = router.Rule
+		v.rule = router.Rule
 	}
 	if service := config.Services["shop"]; service != nil {
 		for _, server := range service.LoadBalancer.Servers {
-			v.places = append(v.places, server.URL)
+			v.addresses = append(v.addresses, server.URL)
 		}
 	}
 	return v
 }
 
-// scraped is Prometheus' discovery with the settings of the manual, but asking more often.
-func scraped(t *testing.T, address string) finder {
+// prometheusSD is Prometheus' discovery with the settings of the manual, but asking more often.
+func prometheusSD(t *testing.T, address string) consumer {
 	t.Helper()
 	var settings struct {
 		ScrapeConfigs []struct {
 			Discoveries []sd.SDConfig `yaml:"nomad_sd_configs"`
 		} `yaml:"scrape_configs"`
 	}
-	if err := yaml.Unmarshal([]byte(example(t, "nomad_sd_configs:")), &settings); err != nil {
+	if err := yaml.Unmarshal([]byte(manualExample(t, "nomad_sd_configs:")), &settings); err != nil {
 		t.Fatal(err)
 	}
 	config := settings.ScrapeConfigs[0].Discoveries[0]
@@ -140,7 +140,7 @@ func scraped(t *testing.T, address string) finder {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := finder{"Prometheus", make(chan view)}
+	f := consumer{"Prometheus", make(chan serviceView)}
 	groups := make(chan []*targetgroup.Group)
 	pool := safe.NewPool(t.Context())
 	t.Cleanup(pool.Stop)
@@ -149,7 +149,7 @@ func scraped(t *testing.T, address string) finder {
 		for {
 			select {
 			case found := <-groups:
-				f.tell(ctx, targets(found))
+				f.publish(ctx, prometheusView(found))
 			case <-ctx.Done():
 				return
 			}
@@ -158,8 +158,8 @@ func scraped(t *testing.T, address string) finder {
 	return f
 }
 
-// targets is what Prometheus would scrape of the service shop.
-func targets(groups []*targetgroup.Group) (v view) {
+// prometheusView is what Prometheus would scrape of the service shop.
+func prometheusView(groups []*targetgroup.Group) (v serviceView) {
 	for _, group := range groups {
 		for _, target := range group.Targets {
 			if target["__meta_nomad_service"] != "shop" {
@@ -167,19 +167,19 @@ func targets(groups []*targetgroup.Group) (v view) {
 			}
 			for _, tag := range strings.Split(string(target["__meta_nomad_tags"]), ",") {
 				if _, rule, ok := strings.Cut(tag, ".rule="); ok {
-					v.word = rule
+					v.rule = rule
 				}
 			}
 			if target["__meta_nomad_namespace"] == "default" && target["__meta_nomad_node_id"] != "" && target["__meta_nomad_dc"] != "" {
-				v.places = append(v.places, "http://"+string(target["__address__"]))
+				v.addresses = append(v.addresses, "http://"+string(target["__address__"]))
 			}
 		}
 	}
 	return v
 }
 
-// shop is a job with instances that answer requests, and a service beside it that is nobody's business.
-func shop(program, rule string, count int) *api.Job {
+// shopJob is a job with instances that answer requests, and a service beside it that is nobody's business.
+func shopJob(program, rule string, count int) *api.Job {
 	task := api.NewTask("shop", "raw_exec").SetConfig("command", program)
 	group := api.NewTaskGroup("shop", count).AddTask(task)
 	group.Networks = []*api.NetworkResource{{DynamicPorts: []api.Port{{Label: "http"}}}}
@@ -195,18 +195,18 @@ func shop(program, rule string, count int) *api.Job {
 func TestServicesAreFound(t *testing.T) {
 	address, hello := os.Getenv("CLUSTER_ADDR"), os.Getenv("HELLO")
 	if address == "" || hello == "" {
-		t.Skip("optional: CLUSTER_ADDR and HELLO are not set; go test ./e2e -run TestProgramsOfOthers starts an agent and sets them")
+		t.Skip("optional: CLUSTER_ADDR and HELLO are not set; go test ./e2e -run TestThirdPartyDiscovery starts an agent and sets them")
 	}
 	client, err := api.NewClient(&api.Config{Address: address, SecretID: os.Getenv("CLUSTER_TOKEN")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	finders := []finder{
+	consumers := []consumer{
 		traefik(t, "Traefik by events", address, func(*nomad.Configuration) {}),
-		traefik(t, "Traefik by asking", address, asking),
-		traefik(t, "Traefik with empty services", address, func(c *nomad.Configuration) { asking(c); c.AllowEmptyServices = true }),
-		scraped(t, address),
+		traefik(t, "Traefik by asking", address, usePolling),
+		traefik(t, "Traefik with empty services", address, func(c *nomad.Configuration) { usePolling(c); c.AllowEmptyServices = true }),
+		prometheusSD(t, address),
 	}
 	t.Cleanup(func() { _, _, _ = client.Jobs().Deregister("shop", true, nil) })
 	for _, step := range []struct {
@@ -215,68 +215,68 @@ func TestServicesAreFound(t *testing.T) {
 	}{{"Host(`shop.example.org`)", 1}, {"Host(`shop.example.org`)", 3}, {"Host(`market.example.org`)", 2}, {}} {
 		changed := time.Now()
 		if step.count > 0 {
-			_, _, err = client.Jobs().Register(shop(hello, step.rule, step.count), nil)
+			_, _, err = client.Jobs().Register(shopJob(hello, step.rule, step.count), nil)
 		} else {
 			_, _, err = client.Jobs().Deregister("shop", true, nil)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, f := range finders {
+		for _, f := range consumers {
 			places := f.await(t, step.rule, step.count)
 			t.Logf("%s knows %d instances for %q after %s", f.name, step.count, step.rule, time.Since(changed).Round(time.Millisecond))
-			for _, place := range places {
-				answers(t, place)
+			for _, address := range places {
+				awaitResponse(t, address)
 			}
 		}
 	}
 }
 
-// asking has Traefik ask every now and then, which it does unless told otherwise.
-func asking(c *nomad.Configuration) {
+// usePolling has Traefik ask every now and then, which it does unless told otherwise.
+func usePolling(c *nomad.Configuration) {
 	c.Watch, c.ThrottleDuration, c.RefreshInterval = false, 0, ptypes.Duration(200*time.Millisecond)
 }
 
 // await waits until the program knows the service so, and returns where its instances are.
-func (f finder) await(t *testing.T, word string, count int) []string {
+func (c consumer) await(t *testing.T, rule string, count int) []string {
 	t.Helper()
-	late := time.After(patience)
-	var last view
+	timeout := time.After(waitTimeout)
+	var last serviceView
 	for {
 		select {
-		case last = <-f.seen:
-			if last.word == word && len(last.places) == count {
-				return last.places
+		case last = <-c.seen:
+			if last.rule == rule && len(last.addresses) == count {
+				return last.addresses
 			}
-		case <-late:
-			t.Fatalf("%s knows %+v, not %d instances for %q", f.name, last, count, word)
+		case <-timeout:
+			t.Fatalf("%s knows %+v, not %d instances for %q", c.name, last, count, rule)
 		}
 	}
 }
 
-// answers waits until an instance says which it is: it has only begun.
-func answers(t *testing.T, place string) {
+// awaitResponse waits until an instance says which it is: it has only begun.
+func awaitResponse(t *testing.T, address string) {
 	t.Helper()
-	late := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
-		said, err := ask(place)
-		if err == nil && strings.Contains(said, "allocation") {
+		body, err := httpGet(address)
+		if err == nil && strings.Contains(body, "allocation") {
 			return
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
-		case <-late:
-			t.Fatalf("%s says %q (%v)", place, said, err)
+		case <-timeout:
+			t.Fatalf("%s says %q (%v)", address, body, err)
 		}
 	}
 }
 
-func ask(place string) (string, error) {
-	answer, err := http.Get(place)
+func httpGet(address string) (string, error) {
+	response, err := http.Get(address)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	said, err := io.ReadAll(answer.Body)
-	return string(said), err
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	return string(body), err
 }

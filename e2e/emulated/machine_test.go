@@ -35,8 +35,8 @@ type kernel struct {
 
 const emulator = "qemu-system-x86_64"
 
-// needs are what must be installed, as Debian names it.
-const needs = "apt-get install qemu-system-x86 e2fsprogs linux-image-cloud-amd64"
+// installHint are what must be installed, as Debian names it.
+const installHint = "apt-get install qemu-system-x86 e2fsprogs linux-image-cloud-amd64"
 
 // findKernel takes the newest kernel below the folder in CLUSTER_KERNEL, which has what dpkg-deb -x made of Debian's package, or that of the machine itself.
 func findKernel(t *testing.T) kernel {
@@ -46,7 +46,7 @@ func findKernel(t *testing.T) kernel {
 	}
 	for _, program := range []string{emulator, "mkfs.ext4"} {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("there is no %s: %s", program, needs)
+			t.Skipf("there is no %s: %s", program, installHint)
 		}
 	}
 	root := os.Getenv("CLUSTER_KERNEL")
@@ -58,7 +58,7 @@ func findKernel(t *testing.T) kernel {
 			return kernel{image, modules}
 		}
 	}
-	t.Skipf("there is no kernel in %s/boot: %s; or unpack that package with dpkg-deb -x, and have CLUSTER_KERNEL name the folder", root, needs)
+	t.Skipf("there is no kernel in %s/boot: %s; or unpack that package with dpkg-deb -x, and have CLUSTER_KERNEL name the folder", root, installHint)
 	return kernel{}
 }
 
@@ -67,8 +67,8 @@ var modules = strings.Fields(`virtio_ring virtio virtio_pci_legacy_dev virtio_pc
 	veth llc stp bridge nfnetlink nf_tables nf_defrag_ipv4 nf_defrag_ipv6 nf_conntrack nf_nat nft_chain_nat nft_nat nft_ct nft_masq nft_fib nft_fib_ipv4 nft_fib_ipv6 nft_fib_inet
 	inet_diag tcp_diag nf_reject_ipv4 nf_reject_ipv6 nft_reject nft_reject_inet nft_numgen`)
 
-// firstFiles writes what the kernel has before there is a disk, as an archive that it reads: the first process, what this is to run, and modules.
-func (k kernel) firstFiles(t *testing.T, init string, s step, to string) {
+// writeInitramfs writes what the kernel has before there is a disk, as an archive that it reads: the first process, what this is to run, and modules.
+func (k kernel) writeInitramfs(t *testing.T, init string, s step, to string) {
 	t.Helper()
 	found := map[string]string{}
 	err := filepath.WalkDir(k.modules, func(path string, entry fs.DirEntry, err error) error {
@@ -113,22 +113,22 @@ func (k kernel) firstFiles(t *testing.T, init string, s step, to string) {
 	}
 }
 
-// bring puts programs of this machine into the folder, with the libraries that they need.
-func bring(t *testing.T, folder string, programs ...string) {
+// copyWithLibraries puts programs of this machine into the folder, with the libraries that they need.
+func copyWithLibraries(t *testing.T, dir string, programs ...string) {
 	t.Helper()
 	for _, name := range programs {
 		path, err := exec.LookPath(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		copyFile(t, path, filepath.Join(folder, "bin", name), 0o755)
+		copyFile(t, path, filepath.Join(dir, "bin", name), 0o755)
 		libraries, err := exec.Command("ldd", path).Output()
 		if err != nil {
 			continue // a static program
 		}
 		for _, word := range strings.Fields(string(libraries)) {
 			if strings.HasPrefix(word, "/") {
-				copyFile(t, word, filepath.Join(folder, word), 0o755)
+				copyFile(t, word, filepath.Join(dir, word), 0o755)
 			}
 		}
 	}
@@ -156,10 +156,10 @@ type machine struct {
 }
 
 // newMachine has the folder as its disk.
-func newMachine(t *testing.T, k kernel, init, folder string) machine {
+func newMachine(t *testing.T, k kernel, init, dir string) machine {
 	t.Helper()
 	disk := filepath.Join(t.TempDir(), "disk")
-	if out, err := exec.Command("mkfs.ext4", "-q", "-E", "root_owner=0:0", "-d", folder, disk, "2G").CombinedOutput(); err != nil {
+	if out, err := exec.Command("mkfs.ext4", "-q", "-E", "root_owner=0:0", "-d", dir, disk, "2G").CombinedOutput(); err != nil {
 		t.Fatalf("make a disk: %v\n%s", err, out)
 	}
 	return machine{k, init, disk}
@@ -169,8 +169,8 @@ func newMachine(t *testing.T, k kernel, init, folder string) machine {
 func (m machine) run(t *testing.T, s step, limit time.Duration, live io.Writer) string {
 	t.Helper()
 	dir := t.TempDir()
-	first, said := filepath.Join(dir, "first"), filepath.Join(dir, "kernel")
-	m.kernel.firstFiles(t, m.init, s, first)
+	first, console := filepath.Join(dir, "first"), filepath.Join(dir, "kernel")
+	m.kernel.writeInitramfs(t, m.init, s, first)
 	// A processor that is emulated counts at a pace that the kernel measures wrongly on a busy machine: minutes would be hours.
 	accelerator, clock := "tcg,thread=multi", "tsc=unstable"
 	if *kvm {
@@ -180,7 +180,7 @@ func (m machine) run(t *testing.T, s step, limit time.Duration, live io.Writer) 
 	defer cancel()
 	cmd := exec.CommandContext(ctx, emulator,
 		"-accel", accelerator, "-smp", "2", "-m", "1536", "-nic", "none", "-display", "none", "-monitor", "none", "-no-reboot",
-		"-serial", "file:"+said, "-serial", "stdio", "-drive", "file="+m.disk+",format=raw,if=virtio,cache=unsafe,snapshot=on",
+		"-serial", "file:"+console, "-serial", "stdio", "-drive", "file="+m.disk+",format=raw,if=virtio,cache=unsafe,snapshot=on",
 		"-kernel", m.kernel.image, "-initrd", first, "-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check rcupdate.rcu_expedited=1 "+clock)
 	cmd.Env = append(os.Environ(), "TMPDIR="+dir) // for what the machine writes on its disk
 	var out bytes.Buffer
@@ -189,7 +189,7 @@ func (m machine) run(t *testing.T, s step, limit time.Duration, live io.Writer) 
 	err := cmd.Run()
 	wrote := strings.ReplaceAll(out.String(), "\r\n", "\n")
 	if err != nil || !strings.HasSuffix(wrote, "s\n") {
-		log, _ := os.ReadFile(said)
+		log, _ := os.ReadFile(console)
 		t.Errorf("the machine ended with %v after at most %v; its kernel said:\n%s", err, limit, log[max(0, len(log)-8000):])
 	}
 	return wrote

@@ -24,8 +24,8 @@ var (
 
 const module = "github.com/cluster/cluster/"
 
-// built are the programs that the machine has in /programs. Tests build some of them for themselves: see goProgram.
-var built = map[string][]string{
+// guestPrograms are the programs that the machine has in /programs. Tests build some of them for themselves: see goStub.
+var guestPrograms = map[string][]string{
 	"agent":                   {"test", "-c"},
 	"agent/supervise":         {"test", "-c"},
 	"agent/tunnel":            {"test", "-c"},
@@ -37,16 +37,16 @@ var built = map[string][]string{
 	"e2e/emulated/init":       {"build"},
 }
 
-// few are those that the short suite needs.
-var few = []string{"agent", "driver/drivertest/probe", "e2e/emulated/init"}
+// shortSuitePrograms are those that the short suite needs.
+var shortSuitePrograms = []string{"agent", "driver/drivertest/probe", "e2e/emulated/init"}
 
-// goProgram is what the machine has for the `go build -o FILE PACKAGE` of tests.
-const goProgram = `#!/bin/sh
+// goStub is what the machine has for the `go build -o FILE PACKAGE` of tests.
+const goStub = `#!/bin/sh
 exec cp "/programs/${4##*/}" "$3"
 `
 
-// container starts a node, has it run a container, and asks that from within for its page.
-const container = `#!/bin/sh
+// containerScript starts a node, has it run a container, and asks that from within for its page.
+const containerScript = `#!/bin/sh
 export PATH=$PATH:/programs
 cluster agent -dev &
 until cluster node status; do sleep 1; done
@@ -54,38 +54,38 @@ cluster job run -var program=/programs/hello /container.hcl && address=$(cluster
 	cluster alloc exec -job -task hello container /hello -get "http://$address/"
 `
 
-// disk makes the folder that the machine has as its disk: the programs, and what tests expect of a machine.
-func disk(t *testing.T) string {
+// buildDiskDir makes the folder that the machine has as its disk: the programs, and what tests expect of a machine.
+func buildDiskDir(t *testing.T) string {
 	t.Helper()
-	folder := t.TempDir()
-	for path, args := range built {
-		if !*all && !slices.Contains(few, path) {
+	dir := t.TempDir()
+	for path, args := range guestPrograms {
+		if !*all && !slices.Contains(shortSuitePrograms, path) {
 			continue
 		}
 		name := filepath.Base(path)
 		if args[0] == "test" {
 			name += ".test"
 		}
-		build := exec.Command("go", append(args, "-ldflags", "-s -w", "-o", filepath.Join(folder, "programs", name), module+path)...)
+		build := exec.Command("go", append(args, "-ldflags", "-s -w", "-o", filepath.Join(dir, "programs", name), module+path)...)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("build %s: %v\n%s", path, err, out)
 		}
 	}
-	bring(t, folder, strings.Fields(`sh awk cat cp cut dd env grep head id kill ln ls mkdir mount mv readlink rm sed setsid sha256sum sleep sort tail tar timeout touch tr true umount uname unshare`)...)
+	copyWithLibraries(t, dir, strings.Fields(`sh awk cat cp cut dd env grep head id kill ln ls mkdir mount mv readlink rm sed setsid sha256sum sleep sort tail tar timeout touch tr true umount uname unshare`)...)
 	if *all {
-		bring(t, folder, "ip", "nsenter") // of which machines within it are made
+		copyWithLibraries(t, dir, "ip", "nsenter") // of which machines within it are made
 	}
 	example, err := os.ReadFile("../../examples/container.hcl")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, content := range map[string]string{
-		"bin/go": goProgram, "container.sh": container, "container.hcl": string(example),
+		"bin/go": goStub, "container.sh": containerScript, "container.hcl": string(example),
 		"etc/passwd": "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n", "etc/group": "root:x:0:\nnogroup:x:65534:\n",
 		"etc/hosts": "127.0.0.1 localhost\n", "etc/resolv.conf": "",
 	} {
-		path := filepath.Join(folder, name)
+		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -97,88 +97,88 @@ func disk(t *testing.T) string {
 			t.Fatal(err)
 		}
 	}
-	if err := os.MkdirAll(filepath.Join(folder, "usr"), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, "usr"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	return folder
+	return dir
 }
 
-// unit is the group of a unit of systemd.
-const unit = "system.slice/cluster.service"
+// unitCgroup is the group of a unit of systemd.
+const unitCgroup = "system.slice/cluster.service"
 
-// lacking are tests of what this machine cannot have. Whatever else is skipped in it fails, unless that is optional.
-const lacking = "^TestFreezerKillsABomb$" // of the old hierarchies
+// unsupportedTests are tests of what this machine cannot have. Whatever else is skipped in it fails, unless that is optional.
+const unsupportedTests = "^TestFreezerKillsABomb$" // of the old hierarchies
 
-// tests is a step that runs those tests of a package whose names match.
-func tests(name, program, names string) step {
+// testStep is a step that runs those tests of a package whose names match.
+func testStep(name, program, names string) step {
 	return step{
-		Name: name, Group: unit, Env: []string{"CLUSTER_TEST_PATIENCE=5m"},
-		Command: []string{"/programs/" + program + ".test", "-test.v", "-test.run", names, "-test.timeout", limit.String(), "-test.skip", lacking},
+		Name: name, Group: unitCgroup, Env: []string{"CLUSTER_TEST_PATIENCE=5m"},
+		Command: []string{"/programs/" + program + ".test", "-test.v", "-test.run", names, "-test.timeout", stepTimeout.String(), "-test.skip", unsupportedTests},
 	}
 }
 
-// grouped is the step without what is done where there may be no groups, which is the same everywhere.
-func grouped(s step) step {
-	s.Command = append(slices.Clone(s.Command), "-test.skip", lacking+"|/process group")
+// cgroupsOnly is the step without what is done where there may be no groups, which is the same everywhere.
+func cgroupsOnly(s step) step {
+	s.Command = append(slices.Clone(s.Command), "-test.skip", unsupportedTests+"|/process group")
 	return s
 }
 
-// contained is the step as it is in a container: the group that it is in is the top of all that it sees. That is no top to the kernel, which wants no processes
+// inContainer is the step as it is in a container: the group that it is in is the top of all that it sees. That is no top to the kernel, which wants no processes
 // beside groups there.
-func contained(s step) step {
+func inContainer(s step) step {
 	const within = `umount /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec "$@"`
 	s.Name, s.Group = s.Name+" in a container", "containers/one"
 	s.Command = append([]string{"/bin/unshare", "--cgroup", "--mount", "/bin/sh", "-c", within, "sh"}, s.Command...)
 	return s
 }
 
-// encrypting is the step on a kernel that has WireGuard, for which no process may stand in.
-func encrypting(s step) step {
+// withWireGuard is the step on a kernel that has WireGuard, for which no process may stand in.
+func withWireGuard(s step) step {
 	s.Env = append(slices.Clone(s.Env), "CLUSTER_TEST_KERNEL_ENCRYPTS=1")
 	s.modules = strings.Fields(`tun udp_tunnel ip6_udp_tunnel libchacha chacha-x86_64 poly1305-x86_64 libchacha20poly1305 libcurve25519-generic curve25519-x86_64 wireguard`)
 	return s
 }
 
-// limit is how long a step may take. Tests that are not over by then say where they are.
-const limit = 40 * time.Minute
+// stepTimeout is how long a step may take. Tests that are not over by then say where they are.
+const stepTimeout = 40 * time.Minute
 
 // short runs by itself; -all has long.
 var (
-	short = []step{tests("some containers", "agent", "^TestContainersWithoutAnEngine$/^(ExitCodes|Freeze|Exec|Stats)$")}
-	long  = []step{
-		contained(grouped(tests("supervisor", "supervise", "^Test(Exits|KillLeaves.*|Descendants.*|ForkBomb|AgentHas.*|Limits|Containers.*|SupervisorCrash|UpgradeUnderChurn|Standing.*|Processes.*)$"))),
-		tests("supervisor", "supervise", "."),
-		tests("exec", "agent", "^TestJails$"),
-		tests("raw_exec", "agent", "^TestRawExec"),
-		tests("containers", "agent", "^TestContainersWithoutAnEngine$"),
-		contained(tests("limits", "agent", "^TestRawExecHardLimits$")),
-		{Name: "a node", Group: unit, Command: []string{"/bin/timeout", "15m", "/bin/sh", "/container.sh"}},
-		tests("boxes", "container", "."),
-		encrypting(tests("tunnel", "tunnel", "^Test(AllocationsOfDifferentMachines.*|NothingReadable.*|TheTunnelSurvives.*|AnotherPort|ANarrowPath.*|APathThatChanges|AClockThatIsSetBack|ANetworkOfTheMachine.*)$")),
+	shortSuite = []step{testStep("some containers", "agent", "^TestContainersWithoutAnEngine$/^(ExitCodes|Freeze|Exec|Stats)$")}
+	fullSuite  = []step{
+		inContainer(cgroupsOnly(testStep("supervisor", "supervise", "^Test(Exits|KillLeaves.*|Descendants.*|ForkBomb|AgentHas.*|Limits|Containers.*|SupervisorCrash|UpgradeUnderChurn|Standing.*|Processes.*)$"))),
+		testStep("supervisor", "supervise", "."),
+		testStep("exec", "agent", "^TestJails$"),
+		testStep("raw_exec", "agent", "^TestRawExec"),
+		testStep("containers", "agent", "^TestContainersWithoutAnEngine$"),
+		inContainer(testStep("limits", "agent", "^TestRawExecHardLimits$")),
+		{Name: "a node", Group: unitCgroup, Command: []string{"/bin/timeout", "15m", "/bin/sh", "/container.sh"}},
+		testStep("boxes", "container", "."),
+		withWireGuard(testStep("tunnel", "tunnel", "^Test(AllocationsOfDifferentMachines.*|NothingReadable.*|TheTunnelSurvives.*|AnotherPort|ANarrowPath.*|APathThatChanges|AClockThatIsSetBack|ANetworkOfTheMachine.*)$")),
 	}
 )
 
-// TestUnifiedControlGroups runs tests of what the kernel does for tasks where it has the unified hierarchy alone, in the group of a unit of systemd and in a
+// TestCgroupV2 runs tests of what the kernel does for tasks where it has the unified hierarchy alone, in the group of a unit of systemd and in a
 // container. Each step has a machine of its own.
-func TestUnifiedControlGroups(t *testing.T) {
+func TestCgroupV2(t *testing.T) {
 	if !*all && os.Getenv("CLUSTER_TEST_ALL") == "" {
 		t.Skip("test-all: boots an emulated kernel")
 	}
 	k := findKernel(t)
-	steps := short
+	steps := shortSuite
 	if *all {
-		steps = long
+		steps = fullSuite
 	}
-	folder := disk(t)
-	m := newMachine(t, k, filepath.Join(folder, "programs/init"), folder)
+	dir := buildDiskDir(t)
+	m := newMachine(t, k, filepath.Join(dir, "programs/init"), dir)
 	for _, s := range steps {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			live := io.Discard
 			if *all { // who asks for that wants to see that it goes on
-				live = &lines{name: s.Name}
+				live = &prefixWriter{name: s.Name}
 			}
-			out := m.run(t, s, limit+5*time.Minute, live)
+			out := m.run(t, s, stepTimeout+5*time.Minute, live)
 			if !strings.Contains(out, "\nok  \t"+s.Name+"\t") {
 				t.Errorf("the step failed; its output ends with:\n%s", out[max(0, len(out)-8000):])
 			}
@@ -207,13 +207,13 @@ func checkTests(t *testing.T, name, output string) {
 	}
 }
 
-// lines writes whole lines to the terminal, with a name before each.
-type lines struct {
+// prefixWriter writes whole lines to the terminal, with a name before each.
+type prefixWriter struct {
 	name string
 	rest []byte
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *prefixWriter) Write(p []byte) (int, error) {
 	l.rest = append(l.rest, p...)
 	for {
 		line, rest, whole := bytes.Cut(l.rest, []byte("\n"))

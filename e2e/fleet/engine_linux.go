@@ -22,7 +22,7 @@ func (n *Node) Engine(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(pidfile), os.RemoveAll(runtime)); err != nil { // as a machine's start does with /run
 		return err
 	}
-	if err := share(n.Dir); err != nil { // the engine is to see what the agent mounts
+	if err := shareMounts(n.Dir); err != nil { // the engine is to see what the agent mounts
 		return err
 	}
 	log, err := os.OpenFile(filepath.Join(n.Dir, "docker.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -33,7 +33,7 @@ func (n *Node) Engine(ctx context.Context) error {
 	args := []string{"--mount", "--propagation", "slave", "--", "dockerd",
 		"--data-root", filepath.Join(n.Dir, "docker"), "--exec-root", runtime,
 		"--pidfile", pidfile, "--host", "unix://" + socket,
-		"--cgroup-parent", n.containerGroup(), "--userland-proxy=false", "--insecure-registry", n.Address().String() + "/16"}
+		"--cgroup-parent", n.containerCgroup(), "--userland-proxy=false", "--insecure-registry", n.Address().String() + "/16"}
 	if n.Address().Is6() { // else containers have IPv4 alone
 		args = append(args, "--ipv6", "--fixed-cidr-v6", "fd78::/64", "--experimental", "--ip6tables")
 	}
@@ -44,7 +44,7 @@ func (n *Node) Engine(ctx context.Context) error {
 	}
 	end := make(chan struct{})
 	n.mu.Lock()
-	n.ends[cmd.Process.Pid], n.docker = end, "unix://"+socket
+	n.exited[cmd.Process.Pid], n.docker = end, "unix://"+socket
 	n.mu.Unlock()
 	n.watched.Go(func() {
 		defer close(end)
@@ -55,16 +55,16 @@ func (n *Node) Engine(ctx context.Context) error {
 	})
 }
 
-// containerGroup is the control group of the engine's containers.
-func (n *Node) containerGroup() string {
+// containerCgroup is the control group of the engine's containers.
+func (n *Node) containerCgroup() string {
 	sum := sha256.Sum256([]byte(n.Dir))
 	return "/cluster-e2e-" + hex.EncodeToString(sum[:6])
 }
 
-// removeContainerGroups removes what a killed engine has left of its containers' control groups.
-func (n *Node) removeContainerGroups() {
+// removeContainerCgroups removes what a killed engine has left of its containers' control groups.
+func (n *Node) removeContainerCgroups() {
 	for _, top := range []string{"/sys/fs/cgroup/*", "/sys/fs/cgroup"} {
-		groups, _ := filepath.Glob(top + n.containerGroup())
+		groups, _ := filepath.Glob(top + n.containerCgroup())
 		for _, group := range groups {
 			_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error {
 				if err == nil && entry.IsDir() && path != group {

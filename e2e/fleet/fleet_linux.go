@@ -107,7 +107,7 @@ func (f *Fleet) Node(name string) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{Machine: m, Dir: dir, fleet: f, ends: map[int]chan struct{}{}}
+	n := &Node{Machine: m, Dir: dir, fleet: f, exited: map[int]chan struct{}{}}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.nodes[name] = n
@@ -164,7 +164,7 @@ func (f *Fleet) Begin(ctx context.Context, roles map[string]Role, first string) 
 // Leader is the node that says of itself that it leads.
 func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	for _, n := range f.Nodes() {
-		if n.leads(ctx) {
+		if n.isLeader(ctx) {
 			return n, nil
 		}
 	}
@@ -180,18 +180,18 @@ func (f *Fleet) AwaitLeader(ctx context.Context) (leader *Node, err error) {
 	return leader, err
 }
 
-// leads reports whether the node says that it is the leader.
-func (n *Node) leads(ctx context.Context) bool {
+// isLeader reports whether the node says that it is the leader.
+func (n *Node) isLeader(ctx context.Context) bool {
 	if !n.Running() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	said, err := n.API().Leader(ctx)
+	output, err := n.API().Leader(ctx)
 	if err != nil {
 		return false
 	}
-	leader, err := netip.ParseAddrPort(said)
+	leader, err := netip.ParseAddrPort(output)
 	return err == nil && slices.Contains(n.Addresses(), leader.Addr())
 }
 
@@ -206,12 +206,12 @@ func (f *Fleet) Said(lines int) string {
 	return out.String()
 }
 
-// errOver is what no waiting changes.
-var errOver = errors.New("it does not run")
+// errNotRunning is what no waiting changes.
+var errNotRunning = errors.New("it does not run")
 
 // Wait tries, quickly at first, until done succeeds or the patience has gone; then it fails with the last error.
-func Wait(ctx context.Context, patience time.Duration, what string, done func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func Wait(ctx context.Context, timeout time.Duration, what string, done func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	pause := 10 * time.Millisecond
 	for {
@@ -219,7 +219,7 @@ func Wait(ctx context.Context, patience time.Duration, what string, done func(co
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, errOver) {
+		if errors.Is(err, errNotRunning) {
 			return fmt.Errorf("wait for %s: %w", what, err)
 		}
 		select {

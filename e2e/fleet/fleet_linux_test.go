@@ -62,8 +62,8 @@ job "sleep" {
 }
 `
 
-// TestLifeOfANode starts an agent on a machine and does everything to it that a node offers.
-func TestLifeOfANode(t *testing.T) {
+// TestNodeLifecycle starts an agent on a machine and does everything to it that a node offers.
+func TestNodeLifecycle(t *testing.T) {
 	f := New(t, Config{Program: program(t)})
 	ctx := t.Context()
 	n, err := f.Node("a")
@@ -122,9 +122,9 @@ func TestLifeOfANode(t *testing.T) {
 	}))
 }
 
-// TestOnlyAgentsAreTakenForAgents looks all the time during upgrades, before each of which the supervisor has another child that is called "agent" check
+// TestIsAgentIgnoresUpgradeCheck looks all the time during upgrades, before each of which the supervisor has another child that is called "agent" check
 // the configuration.
-func TestOnlyAgentsAreTakenForAgents(t *testing.T) {
+func TestIsAgentIgnoresUpgradeCheck(t *testing.T) {
 	f := New(t, Config{Program: program(t)})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -156,7 +156,7 @@ func TestOnlyAgentsAreTakenForAgents(t *testing.T) {
 	}
 }
 
-func TestWaitSaysWhy(t *testing.T) {
+func TestWaitReturnsLastError(t *testing.T) {
 	never := errors.New("it is not there")
 	err := Wait(t.Context(), 30*time.Millisecond, "it", func(context.Context) error { return never })
 	if !errors.Is(err, never) {

@@ -11,14 +11,14 @@ import (
 )
 
 // Somebody asks the running nodes one after the other until one answers, waiting a second for each.
-func (f *Fleet) Somebody(ctx context.Context, ask func(context.Context, *api.Client) error) error {
+func (f *Fleet) Somebody(ctx context.Context, request func(context.Context, *api.Client) error) error {
 	err := errors.New("no agent runs")
 	for _, n := range f.Nodes() {
 		if !n.Running() {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
-		err = ask(ctx, n.API())
+		err = request(ctx, n.API())
 		cancel()
 		if err == nil || cluster.CodeOf(err) == cluster.CodeNotFound {
 			return err
@@ -53,8 +53,8 @@ func Placed(ctx context.Context, client *api.Client, job string, q api.Query) (m
 }
 
 // AwaitPlaced waits until so many instances of a job run.
-func (f *Fleet) AwaitPlaced(ctx context.Context, job string, count int, patience time.Duration) error {
-	return Wait(ctx, patience, fmt.Sprintf("%d instances of %s", count, job), func(ctx context.Context) error {
+func (f *Fleet) AwaitPlaced(ctx context.Context, job string, count int, timeout time.Duration) error {
+	return Wait(ctx, timeout, fmt.Sprintf("%d instances of %s", count, job), func(ctx context.Context) error {
 		placed, err := f.Placed(ctx, job)
 		if err == nil && len(placed) != count {
 			err = fmt.Errorf("there are %v", placed)

@@ -13,7 +13,7 @@ import (
 func (n *Node) WithoutNftables() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.old = true
+	n.noNftables = true
 }
 
 // startWithoutNftables starts the command under a filter that answers as such a kernel does when somebody asks for a socket to its rules for

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// share has what is mounted below a directory from now on be there for all who came from this mount namespace. On machines that systemd starts all of the
+// shareMounts has what is mounted below a directory from now on be there for all who came from this mount namespace. On machines that systemd starts all of the
 // root is so, on others nothing.
-func share(dir string) error {
+func shareMounts(dir string) error {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return err

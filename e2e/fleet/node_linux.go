@@ -22,18 +22,18 @@ import (
 )
 
 const (
-	// longest bounds every command line. One that hangs is asked for its stacks.
-	longest = 5 * time.Minute
-	// patience bounds the waits that have no other bound.
-	patience = 90 * time.Second
+	// commandTimeout bounds every command line. One that hangs is asked for its stacks.
+	commandTimeout = 5 * time.Minute
+	// waitTimeout bounds the waits that have no other bound.
+	waitTimeout = 90 * time.Second
 )
 
 // bootEnv stands for the machine's start in place of the kernel's word.
 const bootEnv = "CLUSTER_BOOT_ID"
 
-// config is every agent's. The API is plain HTTP, so it is offered to the machine itself only. The disk is that of all
+// baseConfig is every agent's. The API is plain HTTP, so it is offered to the machine itself only. The disk is that of all
 // machines, and may be as full as it likes.
-const config = `addresses {
+const baseConfig = `addresses {
   http = "127.0.0.1"
 }
 client {
@@ -54,11 +54,11 @@ type Node struct {
 	fleet      *Fleet
 	mu         sync.Mutex
 	supervisor *exec.Cmd
-	ends       map[int]chan struct{} // by ID of a supervisor, closed when it has ended and err holds how
+	exited     map[int]chan struct{} // by ID of a supervisor, closed when it has ended and err holds how
 	err        error
-	offs       int            // how often the machine was turned off
+	bootCount  int            // how often the machine was turned off
 	watched    sync.WaitGroup // for the ends
-	old        bool           // its kernel has no nftables
+	noNftables bool           // its kernel has no nftables
 	docker     string         // where the machine's own engine listens, "" while it has none
 	client     *api.Client
 }
@@ -90,7 +90,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 		role = n.Role
 	}
 	file := filepath.Join(n.Dir, "base.hcl")
-	if err := os.WriteFile(file, []byte(config), 0o644); err != nil {
+	if err := os.WriteFile(file, []byte(baseConfig), 0o644); err != nil {
 		return err
 	}
 	argv := []string{"agent", "-data-dir", n.Data(), "-bind", n.Address().String(), "-name", n.Name, "-config", file}
@@ -114,22 +114,22 @@ func (n *Node) start(role Role, env, flags []string) error {
 	cmd.Env = append(cmd.Env, env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	start := cmd.Start
-	if n.old {
+	if n.noNftables {
 		start = func() error { return startWithoutNftables(cmd) }
 	}
 	if err := start(); err != nil {
 		return fmt.Errorf("start agent on %s: %w", n.Name, err)
 	}
-	n.begun(cmd, role)
+	n.watchSupervisor(cmd, role)
 	return nil
 }
 
-// begun takes a supervisor's process over; somebody waits for its end until it comes.
-func (n *Node) begun(cmd *exec.Cmd, role Role) {
+// watchSupervisor takes a supervisor's process over; somebody waits for its end until it comes.
+func (n *Node) watchSupervisor(cmd *exec.Cmd, role Role) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	end := make(chan struct{})
-	n.supervisor, n.Role, n.ends[cmd.Process.Pid] = cmd, role, end
+	n.supervisor, n.Role, n.exited[cmd.Process.Pid] = cmd, role, end
 	n.watched.Go(func() {
 		defer close(end)
 		err := cmd.Wait()
@@ -155,7 +155,7 @@ func (n *Node) Any(ctx context.Context, program string, args ...string) *exec.Cm
 		engine = "unix://" + filepath.Join(n.Dir, "no-engine.sock") // never use the test host's engine
 	}
 	cmd.Env = append(slices.Clone(n.fleet.config.Env), "PATH="+os.Getenv("PATH"), "HOME="+n.Dir, "NO_COLOR=1",
-		"CLUSTER_ADDR=unix://"+n.socket(), "DOCKER_HOST="+engine, fmt.Sprintf("%s=%s-%d", bootEnv, n.Name, n.offs))
+		"CLUSTER_ADDR=unix://"+n.socket(), "DOCKER_HOST="+engine, fmt.Sprintf("%s=%s-%d", bootEnv, n.Name, n.bootCount))
 	return cmd
 }
 
@@ -163,7 +163,7 @@ func (n *Node) socket() string { return filepath.Join(n.Data(), "api.sock") }
 
 // Run runs a command that Program or Any made. err is an *exec.ExitError when it ended with another status than 0.
 func (n *Node) Run(ctx context.Context, cmd *exec.Cmd) (stdout, stderr string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, longest)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &errs, 5*time.Second
@@ -209,9 +209,9 @@ func (n *Node) Token(ctx context.Context, role Role) (token string, err error) {
 	if role == Both {
 		kind = string(Server)
 	}
-	err = Wait(ctx, patience, "a token of "+n.Name, func(ctx context.Context) error {
-		said, err := n.CLI(ctx, "join-token", kind)
-		token = strings.TrimSpace(said)
+	err = Wait(ctx, waitTimeout, "a token of "+n.Name, func(ctx context.Context) error {
+		output, err := n.CLI(ctx, "join-token", kind)
+		token = strings.TrimSpace(output)
 		if err == nil && token == "" {
 			err = errors.New("it is empty")
 		}
@@ -235,19 +235,19 @@ func (n *Node) current() (pid int, end <-chan struct{}, ok bool) {
 	}
 	pid = n.supervisor.Process.Pid
 	select {
-	case <-n.ends[pid]:
+	case <-n.exited[pid]:
 		return 0, nil, false
 	default:
-		return pid, n.ends[pid], true
+		return pid, n.exited[pid], true
 	}
 }
 
 // Ready waits until the agent reports that its node is ready and has fingerprinted the docker and
 // raw_exec drivers. For a server-only node it waits until there is a leader.
 func (n *Node) Ready(ctx context.Context) error {
-	return Wait(ctx, patience, "agent of "+n.Name, func(ctx context.Context) error {
+	return Wait(ctx, waitTimeout, "agent of "+n.Name, func(ctx context.Context) error {
 		if !n.Running() {
-			return errOver
+			return errNotRunning
 		}
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
@@ -284,8 +284,8 @@ func Fingerprinted(drivers map[string]cluster.DriverState, names ...string) erro
 	return nil
 }
 
-// crashPatience is how long an agent that is to be killed may take to be there.
-const crashPatience = 10 * time.Second
+// crashTimeout is how long an agent that is to be killed may take to be there.
+const crashTimeout = 10 * time.Second
 
 // Crash kills the agent, the supervisor or both. What runs goes on.
 func (n *Node) Crash(what string) error {
@@ -295,7 +295,7 @@ func (n *Node) Crash(what string) error {
 	}
 	agent := n.agent(supervisor)
 	for since := time.Now(); agent == 0 && what != "supervisor"; agent = n.agent(supervisor) { // it begins
-		if time.Since(since) > crashPatience {
+		if time.Since(since) > crashTimeout {
 			return fmt.Errorf("crash agent of %s: there is none at the moment", n.Name)
 		}
 		<-time.After(10 * time.Millisecond)
@@ -395,14 +395,14 @@ func (n *Node) reap() {
 	}
 	n.watched.Wait()
 	RemoveGroups(filepath.Join(n.Data(), "supervisor"))
-	n.removeContainerGroups()
+	n.removeContainerCgroups()
 }
 
 // Off turns the machine off; see lan.Machine.Kill. Start turns it on again.
 func (n *Node) Off() error {
 	err := n.Kill()
 	n.mu.Lock()
-	n.offs++
+	n.bootCount++
 	n.mu.Unlock()
 	n.reap()
 	return err

@@ -16,8 +16,8 @@ type Condition struct {
 	Largest int           // bytes of a UDP packet or fragment: larger ones are lost, and nobody is told; 0: no limit
 }
 
-// worse is the condition of a way whose parts have the conditions a and b.
-func worse(a, b Condition) Condition {
+// combine is the condition of a way whose parts have the conditions a and b.
+func combine(a, b Condition) Condition {
 	largest := cmp.Or(min(a.Largest, b.Largest), a.Largest, b.Largest)
 	return Condition{
 		Largest: largest, Cut: a.Cut || b.Cut, Loss: max(a.Loss, b.Loss), Delay: max(a.Delay, b.Delay),
@@ -26,7 +26,7 @@ func worse(a, b Condition) Condition {
 }
 
 // passes reports whether a packet of that size gets through, with luck from 0 to 1 as its chance.
-func (c Condition) passes(p packet, size int, luck float64) bool {
+func (c Condition) passes(p packet, size int, random float64) bool {
 	switch {
 	case c.Cut, p.hasPorts && slices.Contains(c.Blocked, p.to), p.hasPorts && p.protocol == protocolUDP && slices.Contains(c.Packets, p.to):
 		return false
@@ -35,22 +35,22 @@ func (c Condition) passes(p packet, size int, luck float64) bool {
 	case p.neighbour:
 		return true
 	}
-	return luck >= c.Loss
+	return random >= c.Loss
 }
 
 // conditions are all that hold on a LAN. A value is replaced, never modified.
 type conditions struct {
 	out, in map[*Machine]Condition
-	between map[way]Condition
+	between map[link]Condition
 }
 
-// way leads from one machine to another.
-type way struct{ from, to *Machine }
+// link leads from one machine to another.
+type link struct{ from, to *Machine }
 
 // of is the condition of a way.
-func (c *conditions) of(w way) Condition {
+func (c *conditions) of(w link) Condition {
 	if len(c.out)+len(c.in)+len(c.between) == 0 {
 		return Condition{}
 	}
-	return worse(worse(c.out[w.from], c.in[w.to]), c.between[w])
+	return combine(combine(c.out[w.from], c.in[w.to]), c.between[w])
 }

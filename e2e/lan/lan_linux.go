@@ -36,7 +36,7 @@ type LAN struct {
 	networks []netip.Prefix
 	seed     uint64
 	dir      string // where the namespaces can be entered
-	post     *post
+	delays   *delayQueue
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 
@@ -100,11 +100,11 @@ func Missing() error {
 		return err // names the file
 	}
 	file.Close()
-	return apart(func() error { return unix.Unshare(unix.CLONE_NEWNET) })
+	return onLockedThread(func() error { return unix.Unshare(unix.CLONE_NEWNET) })
 }
 
-// base is the directory of all LANs.
-const base = "/run/cluster-lan"
+// baseDir is the directory of all LANs.
+const baseDir = "/run/cluster-lan"
 
 // opened counts the LANs of this process.
 var opened atomic.Int64
@@ -114,22 +114,22 @@ func Open(c Config) (*LAN, error) {
 	if len(c.Networks) == 0 {
 		c.Networks = []netip.Prefix{IPv4, IPv6}
 	}
-	if _, err := home(); err != nil {
+	if _, err := hostNamespace(); err != nil {
 		return nil, fmt.Errorf("open LAN: %w", err)
 	}
-	if err := sweep(); err != nil {
+	if err := removeAbandoned(); err != nil {
 		return nil, fmt.Errorf("remove what is left of earlier LANs: %w", err)
 	}
-	l := &LAN{networks: c.Networks, seed: c.Seed, post: newPost()}
+	l := &LAN{networks: c.Networks, seed: c.Seed, delays: newDelayQueue()}
 	l.conditions.Store(&conditions{})
 	l.machines.Store(&[]*Machine{})
-	l.dir = filepath.Join(base, fmt.Sprintf("%s-%d", owner(os.Getpid()), opened.Add(1)))
+	l.dir = filepath.Join(baseDir, fmt.Sprintf("%s-%d", processKey(os.Getpid()), opened.Add(1)))
 	if err := os.MkdirAll(l.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("open LAN: %w", err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	l.stop = stop
-	l.running.Go(func() { l.post.run(ctx) })
+	l.running.Go(func() { l.delays.run(ctx) })
 	return l, nil
 }
 
@@ -147,8 +147,8 @@ func (l *LAN) Close() error {
 // all are the machines, on or off.
 func (l *LAN) all() []*Machine { return *l.machines.Load() }
 
-// number draws a number that no machine has had, and the addresses for it.
-func (l *LAN) number() (int, []netip.Prefix, error) {
+// allocateAddresses draws a number that no machine has had, and the addresses for it.
+func (l *LAN) allocateAddresses() (int, []netip.Prefix, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.numbered++
@@ -168,7 +168,7 @@ func (l *LAN) number() (int, []netip.Prefix, error) {
 
 // Set gives what goes from one machine to another a condition, besides those of the two machines.
 func (l *LAN) Set(from, to *Machine, c Condition) {
-	l.change(func(all *conditions) { all.between[way{from, to}] = c })
+	l.change(func(all *conditions) { all.between[link{from, to}] = c })
 }
 
 // Heal takes all conditions away.
@@ -179,7 +179,7 @@ func (l *LAN) change(f func(*conditions)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	old := l.conditions.Load()
-	c := &conditions{out: map[*Machine]Condition{}, in: map[*Machine]Condition{}, between: map[way]Condition{}}
+	c := &conditions{out: map[*Machine]Condition{}, in: map[*Machine]Condition{}, between: map[link]Condition{}}
 	maps.Copy(c.out, old.out)
 	maps.Copy(c.in, old.in)
 	maps.Copy(c.between, old.between)
@@ -187,8 +187,8 @@ func (l *LAN) change(f func(*conditions)) {
 	l.conditions.Store(c)
 }
 
-// owner is the name of a process that no later process has: its ID and its start. "" if it is gone.
-func owner(pid int) string {
+// processKey is the name of a process that no later process has: its ID and its start. "" if it is gone.
+func processKey(pid int) string {
 	fields := stat(pid)
 	if len(fields) < 20 || fields[0] == "Z" {
 		return ""
@@ -196,9 +196,9 @@ func owner(pid int) string {
 	return fmt.Sprintf("%d-%s", pid, fields[19])
 }
 
-// sweep removes the LANs of processes that are gone, with all that still runs there.
-func sweep() error {
-	entries, err := os.ReadDir(base)
+// removeAbandoned removes the LANs of processes that are gone, with all that still runs there.
+func removeAbandoned() error {
+	entries, err := os.ReadDir(baseDir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -206,16 +206,16 @@ func sweep() error {
 	for _, entry := range entries {
 		first, _, _ := strings.Cut(entry.Name(), "-")
 		pid, err := strconv.Atoi(first)
-		if alive := owner(pid); err != nil || alive != "" && strings.HasPrefix(entry.Name(), alive+"-") {
+		if alive := processKey(pid); err != nil || alive != "" && strings.HasPrefix(entry.Name(), alive+"-") {
 			continue
 		}
-		dir := filepath.Join(base, entry.Name())
+		dir := filepath.Join(baseDir, entry.Name())
 		left, err := os.ReadDir(dir)
 		if err != nil {
 			continue // another process sweeps as well
 		}
 		for _, file := range left {
-			errs = append(errs, discard(filepath.Join(dir, file.Name())))
+			errs = append(errs, removeNamespace(filepath.Join(dir, file.Name())))
 		}
 		if err := os.Remove(dir); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)

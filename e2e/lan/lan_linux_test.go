@@ -64,8 +64,8 @@ func echo(t *testing.T, m *Machine) {
 	}
 }
 
-// answered sends so many datagrams one after the other and counts the answers that come in time.
-func answered(t *testing.T, m *Machine, to string, count int, patience time.Duration) int {
+// countReplies sends so many datagrams one after the other and counts the answers that come in time.
+func countReplies(t *testing.T, m *Machine, to string, count int, timeout time.Duration) int {
 	t.Helper()
 	conn, err := m.DialContext(t.Context(), "udp", to)
 	check(t, err)
@@ -76,7 +76,7 @@ func answered(t *testing.T, m *Machine, to string, count int, patience time.Dura
 		if _, err := fmt.Fprint(conn, i); err != nil {
 			continue // what came back of an earlier one, such as no route
 		}
-		check(t, conn.SetReadDeadline(time.Now().Add(patience)))
+		check(t, conn.SetReadDeadline(time.Now().Add(timeout)))
 		for {
 			n, err := conn.Read(buffer)
 			if err != nil {
@@ -98,7 +98,7 @@ func TestMachinesReachEachOther(t *testing.T) {
 	echo(t, a)
 	echo(t, b)
 	for _, address := range b.Addresses() {
-		if n := answered(t, a, at(address, 7), 3, soon); n != 3 {
+		if n := countReplies(t, a, at(address, 7), 3, soon); n != 3 {
 			t.Errorf("%s answers %d of 3", address, n)
 		}
 		listener, err := b.Listen(t.Context(), "tcp", at(address, 80))
@@ -109,7 +109,7 @@ func TestMachinesReachEachOther(t *testing.T) {
 		conn.Close()
 	}
 	for _, own := range a.Addresses() {
-		if n := answered(t, a, at(own, 7), 1, soon); n != 1 {
+		if n := countReplies(t, a, at(own, 7), 1, soon); n != 1 {
 			t.Errorf("a does not reach itself at %s", own)
 		}
 	}
@@ -122,7 +122,7 @@ func TestMachinesReachEachOther(t *testing.T) {
 func TestOnlyIPv6(t *testing.T) {
 	_, a, b := pair(t, Config{Networks: []netip.Prefix{IPv6}})
 	echo(t, b)
-	if n := answered(t, a, at(b.Address(), 7), 1, soon); n != 1 || !b.Address().Is6() {
+	if n := countReplies(t, a, at(b.Address(), 7), 1, soon); n != 1 || !b.Address().Is6() {
 		t.Errorf("%s does not answer", b.Address())
 	}
 	out, err := a.Command(t.Context(), "ip", "-4", "addr", "show", "dev", device).CombinedOutput()
@@ -131,11 +131,11 @@ func TestOnlyIPv6(t *testing.T) {
 	}
 }
 
-func TestLANsAreApart(t *testing.T) {
+func TestLANsAreIsolated(t *testing.T) {
 	_, a, _ := pair(t, Config{})
 	_, _, b := pair(t, Config{})
 	echo(t, b)
-	if n := answered(t, a, at(b.Address(), 7), 1, never); n != 0 {
+	if n := countReplies(t, a, at(b.Address(), 7), 1, never); n != 0 {
 		t.Error("a machine of another LAN answers")
 	}
 }
@@ -145,7 +145,9 @@ func TestCutAndHeal(t *testing.T) {
 	c := machine(t, l, "c")
 	echo(t, b)
 	echo(t, c)
-	asked := func(to *Machine, patience time.Duration) int { return answered(t, a, at(to.Address(), 7), 1, patience) }
+	asked := func(to *Machine, timeout time.Duration) int {
+		return countReplies(t, a, at(to.Address(), 7), 1, timeout)
+	}
 	if asked(b, soon) != 1 {
 		t.Fatal("b does not answer")
 	}
@@ -160,11 +162,11 @@ func TestCutAndHeal(t *testing.T) {
 		if asked(b, never) != 0 {
 			t.Errorf("%s: b answers", name)
 		}
-		patience, want := soon, 1
+		timeout, want := soon, 1
 		if name == "cable of a" {
-			patience, want = never, 0
+			timeout, want = never, 0
 		}
-		if n := asked(c, patience); n != want {
+		if n := asked(c, timeout); n != want {
 			t.Errorf("%s: %d answers of c", name, n)
 		}
 		l.Heal()
@@ -177,24 +179,24 @@ func TestCutAndHeal(t *testing.T) {
 // TestHalfOpen: what a sends reaches b, and b's answers do not reach a.
 func TestHalfOpen(t *testing.T) {
 	l, a, b := pair(t, Config{})
-	heard, err := b.ListenPacket(t.Context(), "udp", at(b.Address(), 7))
+	listener, err := b.ListenPacket(t.Context(), "udp", at(b.Address(), 7))
 	check(t, err)
-	defer heard.Close()
-	answered(t, a, at(b.Address(), 7), 1, never) // so that they have found one another
+	defer listener.Close()
+	countReplies(t, a, at(b.Address(), 7), 1, never) // so that they have found one another
 	buffer := make([]byte, 10)
-	_, _, err = heard.ReadFrom(buffer)
+	_, _, err = listener.ReadFrom(buffer)
 	check(t, err)
 	l.Set(b, a, Condition{Cut: true})
-	if answered(t, a, at(b.Address(), 7), 1, never) != 0 {
+	if countReplies(t, a, at(b.Address(), 7), 1, never) != 0 {
 		t.Error("a hears b")
 	}
-	check(t, heard.SetReadDeadline(time.Now().Add(soon)))
-	if _, _, err := heard.ReadFrom(buffer); err != nil {
+	check(t, listener.SetReadDeadline(time.Now().Add(soon)))
+	if _, _, err := listener.ReadFrom(buffer); err != nil {
 		t.Error("b does not hear a:", err)
 	}
 }
 
-func TestLossIsAsGiven(t *testing.T) {
+func TestPacketLossRate(t *testing.T) {
 	l, a, b := pair(t, Config{Seed: 1})
 	silent, err := b.ListenPacket(t.Context(), "udp", at(b.Address(), 7))
 	check(t, err)
@@ -233,17 +235,17 @@ func eventually(done func() bool) error {
 func TestDelayKeepsOrder(t *testing.T) {
 	_, a, b := pair(t, Config{})
 	echo(t, b)
-	answered(t, a, at(b.Address(), 7), 1, soon)
+	countReplies(t, a, at(b.Address(), 7), 1, soon)
 	b.Delay(50 * time.Millisecond)
 	conn, err := a.DialContext(t.Context(), "udp", at(b.Address(), 7))
 	check(t, err)
 	defer conn.Close()
-	begun := time.Now()
+	start := time.Now()
 	for i := range 50 {
 		_, err := conn.Write([]byte{byte(i)})
 		check(t, err)
 	}
-	check(t, conn.SetReadDeadline(begun.Add(soon)))
+	check(t, conn.SetReadDeadline(start.Add(soon)))
 	buffer := make([]byte, 10)
 	for i := range 50 {
 		_, err := conn.Read(buffer)
@@ -251,7 +253,7 @@ func TestDelayKeepsOrder(t *testing.T) {
 		if int(buffer[0]) != i {
 			t.Fatalf("%d comes in place of %d", buffer[0], i)
 		}
-		if took := time.Since(begun); i == 0 && took < 100*time.Millisecond {
+		if took := time.Since(start); i == 0 && took < 100*time.Millisecond {
 			t.Errorf("there and back took %v", took)
 		}
 	}
@@ -263,7 +265,7 @@ func TestBlockedPorts(t *testing.T) {
 	echo(t, b)
 	b.Block(7, 80)
 	for _, address := range b.Addresses() {
-		if answered(t, a, at(address, 7), 1, never) != 0 {
+		if countReplies(t, a, at(address, 7), 1, never) != 0 {
 			t.Errorf("blocked port 7 of %s answers", address)
 		}
 	}
@@ -275,11 +277,11 @@ func TestBlockedPorts(t *testing.T) {
 	if _, err := a.DialContext(ctx, "tcp", at(b.Address(), 80)); err == nil {
 		t.Error("blocked port 80 answers")
 	}
-	if answered(t, b, at(a.Address(), 7), 1, soon) != 1 {
+	if countReplies(t, b, at(a.Address(), 7), 1, soon) != 1 {
 		t.Error("port 7 of a does not answer")
 	}
 	b.Heal()
-	if answered(t, a, at(b.Address(), 7), 1, soon) != 1 {
+	if countReplies(t, a, at(b.Address(), 7), 1, soon) != 1 {
 		t.Error("healed, and port 7 of b does not answer")
 	}
 }
@@ -302,17 +304,17 @@ func TestRate(t *testing.T) {
 	conn, err := listener.Accept()
 	check(t, err)
 	defer conn.Close()
-	begun := time.Now()
+	start := time.Now()
 	n, err := io.Copy(io.Discard, conn)
 	check(t, err)
 	check(t, <-failed)
 	if n != size {
 		t.Errorf("%d of %d bytes arrived", n, size)
 	}
-	t.Logf("%.0f Mbit/s", float64(n)*8/1e6/time.Since(begun).Seconds())
+	t.Logf("%.0f Mbit/s", float64(n)*8/1e6/time.Since(start).Seconds())
 }
 
-func TestKillLeavesNobodyAndSaysNothing(t *testing.T) {
+func TestKillEndsProcessesWithoutSendingFIN(t *testing.T) {
 	_, a, b := pair(t, Config{})
 	listener, err := a.Listen(t.Context(), "tcp", at(a.Address(), 80))
 	check(t, err)
@@ -353,12 +355,12 @@ func TestKillLeavesNobodyAndSaysNothing(t *testing.T) {
 		t.Errorf("a knows its old connections: %v", err)
 	}
 	echo(t, a)
-	if answered(t, b, at(a.Address(), 7), 1, soon) != 1 {
+	if countReplies(t, b, at(a.Address(), 7), 1, soon) != 1 {
 		t.Error("a does not answer after its start")
 	}
 }
 
-func TestSuspendedMachinesStandStill(t *testing.T) {
+func TestSuspendStopsProcesses(t *testing.T) {
 	_, a, _ := pair(t, Config{})
 	cmd := a.Command(t.Context(), "sh", "-c", "while :; do echo; done")
 	out, err := cmd.StdoutPipe()
@@ -383,10 +385,10 @@ func TestAddressesChange(t *testing.T) {
 	check(t, b.Readdress())
 	echo(t, b)
 	for i, address := range b.Addresses() {
-		if address == before[i] || answered(t, a, at(address, 7), 1, soon) != 1 {
+		if address == before[i] || countReplies(t, a, at(address, 7), 1, soon) != 1 {
 			t.Errorf("%s does not answer", address)
 		}
-		if answered(t, a, at(before[i], 7), 1, never) != 0 {
+		if countReplies(t, a, at(before[i], 7), 1, never) != 0 {
 			t.Errorf("%s answers still", before[i])
 		}
 	}
@@ -397,8 +399,8 @@ func TestAddressesChange(t *testing.T) {
 	}
 }
 
-// TestNothingIsLeft leaves a LAN as a process does that is killed, and opens another.
-func TestNothingIsLeft(t *testing.T) {
+// TestOpenRemovesAbandonedLANs leaves a LAN as a process does that is killed, and opens another.
+func TestOpenRemovesAbandonedLANs(t *testing.T) {
 	if os.Getenv("LAN_TEST_DIE") != "" {
 		l, err := Open(Config{})
 		check(t, err)
@@ -436,7 +438,7 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 }
 
-func TestDialWantsAddresses(t *testing.T) {
+func TestDialRequiresIPAddress(t *testing.T) {
 	_, a, _ := pair(t, Config{})
 	if _, err := a.DialContext(t.Context(), "tcp", "localhost:80"); err == nil {
 		t.Error("it looks up names, on whatever machine that is")

@@ -34,7 +34,7 @@ type Machine struct {
 	tap    atomic.Pointer[os.File] // nil while the machine is off
 
 	mu     sync.Mutex // one change at a time
-	own    []netip.Prefix
+	addrs  []netip.Prefix
 	served chan struct{} // closed when the switch has left the newest tap
 
 	router  *Router        // nil: none stands between the machine and the LAN
@@ -43,11 +43,11 @@ type Machine struct {
 
 // Machine makes a machine and turns it on. Names are file names, and each machine has another.
 func (l *LAN) Machine(name string) (*Machine, error) {
-	number, own, err := l.number()
+	number, own, err := l.allocateAddresses()
 	if err != nil {
 		return nil, fmt.Errorf("make machine %s: %w", name, err)
 	}
-	m := &Machine{Name: name, lan: l, number: number, mac: hardware(number), path: filepath.Join(l.dir, name), own: own}
+	m := &Machine{Name: name, lan: l, number: number, mac: macAddress(number), path: filepath.Join(l.dir, name), addrs: own}
 	if err := m.Boot(); err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (m *Machine) Boot() error {
 		return nil
 	}
 	var tap *os.File
-	err := found(m.path, func() (err error) {
+	err := createNamespace(m.path, func() (err error) {
 		quiet := "/proc/sys/net/ipv6/conf/default/accept_dad" // an address is usable at once
 		_ = os.WriteFile(quiet, []byte("0"), 0o644)           // a kernel may have no IPv6
 		tap, err = openTAP()
@@ -76,7 +76,7 @@ func (m *Machine) Boot() error {
 		err = m.configureLocked()
 	}
 	if err == nil && m.router != nil {
-		err = m.hideLocked()
+		err = m.addRouterLocked()
 	}
 	if err != nil {
 		if tap != nil {
@@ -98,7 +98,7 @@ func (m *Machine) Boot() error {
 func (m *Machine) configureLocked() error {
 	lines := []string{
 		"link set lo up",
-		fmt.Sprintf("link set %s address %s mtu %d txqueuelen %d", device, net.HardwareAddr(m.mac[:]), mtu, queued),
+		fmt.Sprintf("link set %s address %s mtu %d txqueuelen %d", device, net.HardwareAddr(m.mac[:]), mtu, txQueueLength),
 		"link set " + device + " up",
 	}
 	return m.ip(append(lines, m.addressesLocked()...))
@@ -107,7 +107,7 @@ func (m *Machine) configureLocked() error {
 // addressesLocked are the commands that give the interface its addresses. The rest of the world is where no one answers.
 func (m *Machine) addressesLocked() []string {
 	var lines []string
-	for _, own := range m.own {
+	for _, own := range m.addrs {
 		duplicates := ""
 		if own.Addr().Is6() {
 			duplicates = " nodad"
@@ -116,7 +116,7 @@ func (m *Machine) addressesLocked() []string {
 	}
 	for _, family := range []string{"0.0.0.0/0", "::/0"} {
 		is4 := family == "0.0.0.0/0"
-		if slices.ContainsFunc(m.own, func(p netip.Prefix) bool { return p.Addr().Is4() == is4 }) {
+		if slices.ContainsFunc(m.addrs, func(p netip.Prefix) bool { return p.Addr().Is4() == is4 }) {
 			lines = append(lines, fmt.Sprintf("route replace %s dev %s", family, device))
 		}
 	}
@@ -140,7 +140,7 @@ func (m *Machine) Addresses() []netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var all []netip.Addr
-	for _, own := range m.own {
+	for _, own := range m.addrs {
 		all = append(all, own.Addr())
 	}
 	return all
@@ -151,7 +151,7 @@ func (m *Machine) Address() netip.Addr { return m.Addresses()[0] }
 
 // Readdress gives the machine addresses that none has had. One that is off has them at its next start.
 func (m *Machine) Readdress() error {
-	_, own, err := m.lan.number()
+	_, own, err := m.lan.allocateAddresses()
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (m *Machine) Readdress() error {
 // Inherit gives the machine the addresses of another, which gets some that none has had.
 func (m *Machine) Inherit(other *Machine) error {
 	other.mu.Lock()
-	own := other.own
+	own := other.addrs
 	other.mu.Unlock()
 	if err := other.Readdress(); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (m *Machine) Inherit(other *Machine) error {
 func (m *Machine) Move(addresses ...netip.Prefix) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.own = addresses
+	m.addrs = addresses
 	if !m.On() {
 		return nil
 	}
@@ -187,7 +187,7 @@ func (m *Machine) Command(ctx context.Context, program string, args ...string) *
 
 // Do runs f on a thread that is on the machine: sockets that f makes belong to it for good. Goroutines that f starts do
 // not.
-func (m *Machine) Do(f func() error) error { return within(m.path, f) }
+func (m *Machine) Do(f func() error) error { return inNamespace(m.path, f) }
 
 // DialContext connects from the machine to an IP address with port; it resolves no names.
 func (m *Machine) DialContext(ctx context.Context, network, address string) (conn net.Conn, err error) {
@@ -223,7 +223,7 @@ func (m *Machine) ListenPacket(ctx context.Context, network, address string) (co
 // Processes are the IDs of all that runs on the machine, and of its descendants.
 func (m *Machine) Processes() []int {
 	if inode, mounted := namespaceOn(m.path); mounted {
-		return inhabitants(inode)
+		return namespacePIDs(inode)
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func (m *Machine) Kill() error {
 // of them stand still. What goes on is CLOCK_BOOTTIME, as for a machine that was suspended.
 func (m *Machine) Suspend() error {
 	m.CutOff()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(killTimeout); ; {
 		moving := slices.DeleteFunc(m.Processes(), func(pid int) bool {
 			fields := stat(pid)
 			return len(fields) == 0 || fields[0] == "T"

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// home is the namespace of this process. It is opened before any thread of this process leaves it.
-var home = sync.OnceValues(func() (*os.File, error) { return os.Open("/proc/self/ns/net") })
+// hostNamespace is the namespace of this process. It is opened before any thread of this process leaves it.
+var hostNamespace = sync.OnceValues(func() (*os.File, error) { return os.Open("/proc/self/ns/net") })
 
-// apart runs f on a thread of its own, which comes home afterwards. f may change the thread's network namespace.
-func apart(f func() error) error {
-	back, err := home()
+// onLockedThread runs f on a thread of its own, which comes home afterwards. f may change the thread's network namespace.
+func onLockedThread(f func() error) error {
+	back, err := hostNamespace()
 	if err != nil {
 		return err
 	}
@@ -38,14 +38,14 @@ func apart(f func() error) error {
 	return <-done
 }
 
-// within runs f on a thread in the namespace that is mounted on path.
-func within(path string, f func() error) error {
+// inNamespace runs f on a thread in the namespace that is mounted on path.
+func inNamespace(path string, f func() error) error {
 	there, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer there.Close()
-	return apart(func() error {
+	return onLockedThread(func() error {
 		if err := unix.Setns(int(there.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("enter network namespace: %w", err)
 		}
@@ -53,14 +53,14 @@ func within(path string, f func() error) error {
 	})
 }
 
-// found makes a namespace, mounts it on path and runs f in it.
-func found(path string, f func() error) error {
+// createNamespace makes a namespace, mounts it on path and runs f in it.
+func createNamespace(path string, f func() error) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o444)
 	if err != nil {
 		return err
 	}
 	file.Close()
-	err = apart(func() error {
+	err = onLockedThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("make network namespace: %w", err)
 		}
@@ -70,13 +70,13 @@ func found(path string, f func() error) error {
 		return f()
 	})
 	if err != nil {
-		err = errors.Join(err, discard(path))
+		err = errors.Join(err, removeNamespace(path))
 	}
 	return err
 }
 
-// discard kills all that runs in the namespace on path, and removes it.
-func discard(path string) error {
+// removeNamespace kills all that runs in the namespace on path, and removes it.
+func removeNamespace(path string) error {
 	if inode, mounted := namespaceOn(path); mounted {
 		if err := killAll(inode); err != nil {
 			return err
@@ -108,9 +108,9 @@ func stat(pid int) []string {
 	return strings.Fields(rest)
 }
 
-// inhabitants are the living processes in a namespace, and their descendants wherever they are (containers have namespaces
+// namespacePIDs are the living processes in a namespace, and their descendants wherever they are (containers have namespaces
 // of their own), but not this process.
-func inhabitants(inode uint64) []int {
+func namespacePIDs(inode uint64) []int {
 	want := fmt.Sprintf("net:[%d]", inode)
 	entries, _ := filepath.Glob("/proc/[0-9]*")
 	children := map[int][]int{}
@@ -138,14 +138,14 @@ func inhabitants(inode uint64) []int {
 	return found
 }
 
-// patience bounds the wait for processes that were killed.
-const patience = 10 * time.Second
+// killTimeout bounds the wait for processes that were killed.
+const killTimeout = 10 * time.Second
 
 // killAll kills all inhabitants of a namespace, and returns when there are none. (One whose parent does not wait for it
 // remains as a zombie.)
 func killAll(inode uint64) error {
-	for deadline := time.Now().Add(patience); ; {
-		left := inhabitants(inode)
+	for deadline := time.Now().Add(killTimeout); ; {
+		left := namespacePIDs(inode)
 		if len(left) == 0 {
 			return nil
 		}

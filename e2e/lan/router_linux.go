@@ -17,8 +17,8 @@ type Router struct {
 
 // The network behind each router. All have the same one, as many homes do.
 var (
-	inside     = netip.MustParsePrefix("192.168.1.2/24")
-	routerHere = netip.MustParsePrefix("192.168.1.1/24")
+	natHostAddr   = netip.MustParsePrefix("192.168.1.2/24")
+	natRouterAddr = netip.MustParsePrefix("192.168.1.1/24")
 )
 
 // Hide puts the machine behind a router of its own, which has the machine's place at the LAN, its address there and its conditions. Nothing must run on the machine yet.
@@ -28,9 +28,9 @@ func (m *Machine) Hide(r Router) error {
 	if m.router != nil || !m.On() {
 		return fmt.Errorf("put host %s behind NAT: it is off, or already behind NAT", m.Name)
 	}
-	m.router, m.outside = &r, m.own
-	m.own = []netip.Prefix{inside}
-	if err := m.hideLocked(); err != nil {
+	m.router, m.outside = &r, m.addrs
+	m.addrs = []netip.Prefix{natHostAddr}
+	if err := m.addRouterLocked(); err != nil {
 		return fmt.Errorf("put host %s behind NAT: %w", m.Name, err)
 	}
 	return nil
@@ -39,9 +39,9 @@ func (m *Machine) Hide(r Router) error {
 // routerPath is where the router's namespace is mounted.
 func (m *Machine) routerPath() string { return m.path + "-router" }
 
-// hideLocked gives the machine's interface to a new router, and the machine one that leads there.
-func (m *Machine) hideLocked() error {
-	err := found(m.routerPath(), func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) })
+// addRouterLocked gives the machine's interface to a new router, and the machine one that leads there.
+func (m *Machine) addRouterLocked() error {
+	err := createNamespace(m.routerPath(), func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) })
 	if err != nil {
 		return err
 	}
@@ -49,8 +49,8 @@ func (m *Machine) hideLocked() error {
 		fmt.Sprintf("link set %s netns %s", device, m.routerPath()),
 		fmt.Sprintf("link add %s type veth peer name inside netns %s", device, m.routerPath()),
 		"link set " + device + " up",
-		fmt.Sprintf("addr add %s dev %s", inside, device),
-		fmt.Sprintf("route add default via %s", routerHere.Addr()),
+		fmt.Sprintf("addr add %s dev %s", natHostAddr, device),
+		fmt.Sprintf("route add default via %s", natRouterAddr.Addr()),
 	})
 	if err != nil {
 		return err
@@ -59,8 +59,8 @@ func (m *Machine) hideLocked() error {
 	if m.router.Symmetric {
 		kind = "masquerade fully-random"
 	}
-	router := &Machine{Name: m.Name, path: m.routerPath(), own: m.outside}
-	lines := append([]string{"link set lo up", "link set " + device + " up", "link set inside up", fmt.Sprintf("addr add %s dev inside", routerHere)}, router.addressesLocked()...)
+	router := &Machine{Name: m.Name, path: m.routerPath(), addrs: m.outside}
+	lines := append([]string{"link set lo up", "link set " + device + " up", "link set inside up", fmt.Sprintf("addr add %s dev inside", natRouterAddr)}, router.addressesLocked()...)
 	if err := router.ip(lines); err != nil {
 		return err
 	}
@@ -79,9 +79,9 @@ func (m *Machine) hideLocked() error {
 
 // discardLocked removes the machine's namespaces, with all that runs there.
 func (m *Machine) discardLocked() error {
-	err := discard(m.path)
+	err := removeNamespace(m.path)
 	if m.router != nil {
-		err = errors.Join(err, discard(m.routerPath()))
+		err = errors.Join(err, removeNamespace(m.routerPath()))
 	}
 	return err
 }

@@ -16,10 +16,10 @@ import (
 
 const (
 	mtu = 1500
-	// queued bounds the frames that a machine has sent and the switch has not read.
-	queued = 10000
-	// delayed bounds the frames that are on their way.
-	delayed = 100000
+	// txQueueLength bounds the frames that a machine has sent and the switch has not read.
+	txQueueLength = 10000
+	// maxDelayedFrames bounds the frames that are on their way.
+	maxDelayedFrames = 100000
 )
 
 // openTAP makes the interface eth0 in the network namespace of the calling thread.
@@ -41,8 +41,8 @@ func openTAP() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }
 
-// hardware is the Ethernet address of the machine with a number.
-func hardware(number int) [6]byte {
+// macAddress is the Ethernet address of the machine with a number.
+func macAddress(number int) [6]byte {
 	a := [6]byte{0x02, 0xc1}
 	binary.BigEndian.PutUint32(a[2:], uint32(number))
 	return a
@@ -50,7 +50,7 @@ func hardware(number int) [6]byte {
 
 // serve passes on what a machine sends, until its interface is gone.
 func (l *LAN) serve(m *Machine, tap *os.File) {
-	dice := map[*Machine]*rand.Rand{}
+	rng := map[*Machine]*rand.Rand{}
 	frame := make([]byte, mtu+headerLength+4)
 	for {
 		n, err := tap.Read(frame)
@@ -67,16 +67,16 @@ func (l *LAN) serve(m *Machine, tap *os.File) {
 			if to == m || !all && to.mac != [6]byte(frame[:6]) {
 				continue
 			}
-			if dice[to] == nil {
-				dice[to] = rand.New(rand.NewPCG(l.seed, uint64(m.number)<<32|uint64(to.number)))
+			if rng[to] == nil {
+				rng[to] = rand.New(rand.NewPCG(l.seed, uint64(m.number)<<32|uint64(to.number)))
 			}
-			condition := l.conditions.Load().of(way{m, to})
-			if !condition.passes(p, n-headerLength, dice[to].Float64()) {
+			condition := l.conditions.Load().of(link{m, to})
+			if !condition.passes(p, n-headerLength, rng[to].Float64()) {
 				m.meter.lost(n)
 				continue
 			}
 			if condition.Delay > 0 && !p.neighbour {
-				l.post.send(letter{due: time.Now().Add(condition.Delay), to: to, p: p, frame: append([]byte(nil), frame[:n]...)})
+				l.delays.send(delayedFrame{due: time.Now().Add(condition.Delay), to: to, p: p, frame: append([]byte(nil), frame[:n]...)})
 				continue
 			}
 			to.receive(p, frame[:n])
@@ -93,77 +93,77 @@ func (m *Machine) receive(p packet, frame []byte) {
 	}
 }
 
-// letter is a frame that takes its time.
-type letter struct {
+// delayedFrame is a frame that takes its time.
+type delayedFrame struct {
 	due   time.Time
-	turn  uint64 // among those that are due at once
+	seq   uint64 // among those that are due at once
 	to    *Machine
 	p     packet
 	frame []byte
 }
 
-// letters is a heap, the first one due on top.
-type letters []letter
+// frameHeap is a heap, the first one due on top.
+type frameHeap []delayedFrame
 
-func (l letters) Len() int { return len(l) }
-func (l letters) Less(i, j int) bool {
+func (l frameHeap) Len() int { return len(l) }
+func (l frameHeap) Less(i, j int) bool {
 	if l[i].due.Equal(l[j].due) {
-		return l[i].turn < l[j].turn
+		return l[i].seq < l[j].seq
 	}
 	return l[i].due.Before(l[j].due)
 }
-func (l letters) Swap(i, j int) { l[i], l[j] = l[j], l[i] }
-func (l *letters) Push(x any)   { *l = append(*l, x.(letter)) }
-func (l *letters) Pop() any {
+func (l frameHeap) Swap(i, j int) { l[i], l[j] = l[j], l[i] }
+func (l *frameHeap) Push(x any)   { *l = append(*l, x.(delayedFrame)) }
+func (l *frameHeap) Pop() any {
 	last := (*l)[len(*l)-1]
 	*l = (*l)[:len(*l)-1]
 	return last
 }
 
-// post keeps frames until they are due.
-type post struct {
+// delayQueue keeps frames until they are due.
+type delayQueue struct {
 	wake    chan struct{} // a first letter has come; holds one
 	mu      sync.Mutex
-	letters letters
-	turns   uint64
+	frames  frameHeap
+	lastSeq uint64
 }
 
-func newPost() *post { return &post{wake: make(chan struct{}, 1)} }
+func newDelayQueue() *delayQueue { return &delayQueue{wake: make(chan struct{}, 1)} }
 
-func (p *post) send(l letter) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.letters) == delayed {
+func (q *delayQueue) send(l delayedFrame) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.frames) == maxDelayedFrames {
 		return
 	}
-	p.turns++
-	l.turn = p.turns
-	heap.Push(&p.letters, l)
-	if p.letters[0].turn == l.turn {
+	q.lastSeq++
+	l.seq = q.lastSeq
+	heap.Push(&q.frames, l)
+	if q.frames[0].seq == l.seq {
 		select {
-		case p.wake <- struct{}{}:
+		case q.wake <- struct{}{}:
 		default:
 		}
 	}
 }
 
 // due takes out the next letter that is due, or says how long to wait for it; for none, an hour.
-func (p *post) due(now time.Time) (l letter, ok bool, wait time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.letters) == 0 {
-		return letter{}, false, time.Hour
+func (q *delayQueue) due(now time.Time) (l delayedFrame, ok bool, wait time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.frames) == 0 {
+		return delayedFrame{}, false, time.Hour
 	}
-	if wait := p.letters[0].due.Sub(now); wait > 0 {
-		return letter{}, false, wait
+	if wait := q.frames[0].due.Sub(now); wait > 0 {
+		return delayedFrame{}, false, wait
 	}
-	return heap.Pop(&p.letters).(letter), true, 0
+	return heap.Pop(&q.frames).(delayedFrame), true, 0
 }
 
 // run delivers letters until ctx ends.
-func (p *post) run(ctx context.Context) {
+func (q *delayQueue) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		l, ok, wait := p.due(time.Now())
+		l, ok, wait := q.due(time.Now())
 		if ok {
 			l.to.receive(l.p, l.frame)
 			continue
@@ -172,7 +172,7 @@ func (p *post) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
-		case <-p.wake:
+		case <-q.wake:
 		}
 		timer.Stop()
 	}

@@ -18,7 +18,7 @@ func Main(args []string) int {
 	if len(args) == 2 && args[0] == "serve" {
 		err = serve(ctx, args[1])
 	} else {
-		a := asking{}
+		a := generator{}
 		flags := flag.NewFlagSet("ask", flag.ExitOnError)
 		flags.StringVar(&a.name, "name", "", "the service's name")
 		flags.StringVar(&a.file, "report", "", "the file for the report")

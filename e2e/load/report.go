@@ -18,19 +18,19 @@ type Report struct {
 	Sent     int
 	Answered int
 	Failures []Failure
-	Waits    [len(limits) + 1]int // answers by how long they took: up to the limit of that index, and above all
-	Longest  time.Duration        // that an answer took
-	Slow     []time.Time          // when requests left that took longer than slow
-	Late     time.Duration        // by which a request left after its time at most: the generator was not given enough of the machine
+	Waits    [len(latencyBuckets) + 1]int // answers by how long they took: up to the limit of that index, and above all
+	Longest  time.Duration                // that an answer took
+	Slow     []time.Time                  // when requests left that took longer than slow
+	Late     time.Duration                // by which a request left after its time at most: the generator was not given enough of the machine
 	Download Download
 }
 
-// limits divide answers by how long they took.
-var limits = [...]time.Duration{time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond,
+// latencyBuckets divide answers by how long they took.
+var latencyBuckets = [...]time.Duration{time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond,
 	300 * time.Millisecond, time.Second, 3 * time.Second}
 
-// slow is less than a connection takes that has to be tried a second time.
-const slow = 900 * time.Millisecond
+// slowThreshold is less than a connection takes that has to be tried a second time.
+const slowThreshold = 900 * time.Millisecond
 
 // Failure is a request that was not answered.
 type Failure struct {
@@ -89,8 +89,8 @@ func Read(file string) (r Report, err error) {
 func (r *Report) Below(part float64) (limit time.Duration, ok bool) {
 	sum := 0
 	for i, n := range r.Waits {
-		if sum += n; float64(sum) >= part*float64(r.Answered) && i < len(limits) {
-			return limits[i], true
+		if sum += n; float64(sum) >= part*float64(r.Answered) && i < len(latencyBuckets) {
+			return latencyBuckets[i], true
 		}
 	}
 	return 0, false

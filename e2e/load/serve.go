@@ -32,17 +32,17 @@ func serve(ctx context.Context, port string) error {
 }
 
 const (
-	piece = 16 << 10              // bytes of a download at once
-	beat  = 10 * time.Millisecond // between two of them
+	chunkSize     = 16 << 10              // bytes of a download at once
+	chunkInterval = 10 * time.Millisecond // between two of them
 )
 
 // download answers for as long as it is asked, 1.6 MB a second.
 func download(w http.ResponseWriter, r *http.Request, self string) {
 	w.Header().Set(fromHeader, self[:len(self)-1])
 	out := http.NewResponseController(w)
-	tick := time.NewTicker(beat)
+	tick := time.NewTicker(chunkInterval)
 	defer tick.Stop()
-	text := make([]byte, piece)
+	text := make([]byte, chunkSize)
 	for {
 		if _, err := w.Write(text); err != nil {
 			return

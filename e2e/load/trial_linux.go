@@ -139,8 +139,8 @@ job "web" {
 }
 `
 
-// askJob has the service's users.
-const askJob = `job "users" {
+// generatorJob has the service's users.
+const generatorJob = `job "users" {
   group "users" {
     update {
       min_healthy_time = "0s"
@@ -177,7 +177,7 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 	}
 	report, web, users := filepath.Join(dir, "report.json"), filepath.Join(dir, "web.hcl"), filepath.Join(dir, "users.hcl")
 	err := errors.Join(os.WriteFile(web, fmt.Appendf(nil, trialJob, t.Self[0], arguments), 0o644),
-		os.WriteFile(users, fmt.Appendf(nil, askJob, t.Self[0], arguments, t.Rate, t.Timeout, report), 0o644))
+		os.WriteFile(users, fmt.Appendf(nil, generatorJob, t.Self[0], arguments, t.Rate, t.Timeout, report), 0o644))
 	if err != nil {
 		return nil, err
 	}
@@ -220,10 +220,10 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 			return nil
 		}),
 		named("more instances", run("job", "scale", "web", "pages", "5")), named("fewer instances", run("job", "scale", "web", "pages", "3")),
-		named("new agents", func() error { return renew(ctx, f) }), named("killed leader", func() error { return killLeader(ctx, f) }))
+		named("new agents", func() error { return upgradeAgents(ctx, f) }), named("killed leader", func() error { return killLeader(ctx, f) }))
 	steps = append(steps,
 		func() error { phase("loss of power"); result.Lost = time.Now(); return c.Off() },
-		func() error { return replaced(ctx, f) },
+		func() error { return awaitRescheduled(ctx, f) },
 		func() error { phase("the end"); return nil },
 		run("job", "stop", "users"),
 		func() error {
@@ -243,15 +243,15 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 	if result.Report, err = Read(report); err != nil {
 		return nil, err
 	}
-	if begun := result.Phases[0].Begun; result.Begun.After(begun) {
-		return nil, fmt.Errorf("the load generator restarted %v after the start, so its earlier results are lost", result.Begun.Sub(begun))
+	if start := result.Phases[0].Begun; result.Begun.After(start) {
+		return nil, fmt.Errorf("the load generator restarted %v after the start, so its earlier results are lost", result.Begun.Sub(start))
 	}
-	result.judge()
+	result.assignPhases()
 	return result, nil
 }
 
-// renew has the agents replaced by new ones, one after the other, as an upgrade does.
-func renew(ctx context.Context, f *fleet.Fleet) error {
+// upgradeAgents has the agents replaced by new ones, one after the other, as an upgrade does.
+func upgradeAgents(ctx context.Context, f *fleet.Fleet) error {
 	for _, n := range f.Nodes() {
 		before := n.Agent()
 		if err := n.Signal(syscall.SIGHUP); err != nil {
@@ -287,8 +287,8 @@ func killLeader(ctx context.Context, f *fleet.Fleet) error {
 	return leader.Ready(ctx)
 }
 
-// replaced waits until all instances run on machines that are on.
-func replaced(ctx context.Context, f *fleet.Fleet) error {
+// awaitRescheduled waits until all instances run on machines that are on.
+func awaitRescheduled(ctx context.Context, f *fleet.Fleet) error {
 	return fleet.Wait(ctx, time.Minute, "other instances", func(ctx context.Context) error {
 		placed, err := f.Placed(ctx, "web")
 		for _, node := range placed {
@@ -303,15 +303,15 @@ func replaced(ctx context.Context, f *fleet.Fleet) error {
 	})
 }
 
-// tardy is how late the generator may notice that it has a connection, on a machine with other work.
-const tardy = time.Second
+// connectSlack is how late the generator may notice that it has a connection, on a machine with other work.
+const connectSlack = time.Second
 
-// judge finds out in which phase requests failed.
-func (r *Result) judge() {
+// assignPhases finds out in which phase requests failed.
+func (r *Result) assignPhases() {
 	r.Phases = append([]Phase{{Name: "before", Begun: r.Begun}}, r.Phases...)
 	for _, f := range r.Failures {
 		p := r.phase(f.Sent)
-		if !f.Connected.IsZero() && f.Connected.Before(r.Lost.Add(tardy)) && f.Sent.Add(f.After).After(r.Lost) {
+		if !f.Connected.IsZero() && f.Connected.Before(r.Lost.Add(connectSlack)) && f.Sent.Add(f.After).After(r.Lost) {
 			p.Own++
 		} else {
 			p.Failed = append(p.Failed, f)
@@ -346,7 +346,7 @@ func (r *Result) String() string {
 		if i+1 < len(r.Phases) {
 			until = r.Phases[i+1].Begun
 		}
-		fmt.Fprintf(&out, "%s (%.1f s): %d failed, %d more of the killed machine's own, %d answered after more than %v\n%s", p.Name, until.Sub(p.Begun).Seconds(), len(p.Failed), p.Own, p.Slow, slow, Reasons(p.Failed))
+		fmt.Fprintf(&out, "%s (%.1f s): %d failed, %d more of the killed machine's own, %d answered after more than %v\n%s", p.Name, until.Sub(p.Begun).Seconds(), len(p.Failed), p.Own, p.Slow, slowThreshold, Reasons(p.Failed))
 		for _, f := range p.Failed[:min(5, len(p.Failed))] {
 			fmt.Fprintf(&out, "        sent after %v, took %v, connected %v\n", f.Sent.Sub(p.Begun).Round(time.Millisecond), f.After.Round(time.Millisecond), !f.Connected.IsZero())
 		}

@@ -11,27 +11,27 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// as is the official client with a token.
-func as(t *testing.T, token *api.ACLToken) *api.Client {
+// clientWithToken is the official client with a token.
+func clientWithToken(t *testing.T, token *api.ACLToken) *api.Client {
 	t.Helper()
 	client := connect(t)
 	client.SetSecretID(token.SecretID)
 	return client
 }
 
-// refused fails the test unless the error has the status and the words.
-func refused(t *testing.T, what string, err error, status int, words string) {
+// wantError fails the test unless the error has the status and the words.
+func wantError(t *testing.T, what string, err error, status int, words string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), fmt.Sprint(status)) || !strings.Contains(err.Error(), words) {
 		t.Errorf("%s: %v, want %d %q", what, err, status, words)
 	}
 }
 
-// own is a name that no other run uses.
-func own(name string) string { return fmt.Sprintf("%s-%d", name, os.Getpid()) }
+// uniqueName is a name that no other run uses.
+func uniqueName(name string) string { return fmt.Sprintf("%s-%d", name, os.Getpid()) }
 
-// policy writes a policy for the time of the test.
-func policy(t *testing.T, client *api.Client, name, rules string) {
+// createPolicy writes a policy for the time of the test.
+func createPolicy(t *testing.T, client *api.Client, name, rules string) {
 	t.Helper()
 	if _, err := client.ACLPolicies().Upsert(&api.ACLPolicy{Name: name, Description: "of a test", Rules: rules}, nil); err != nil {
 		t.Fatalf("write policy: %v", err)
@@ -39,16 +39,16 @@ func policy(t *testing.T, client *api.Client, name, rules string) {
 	t.Cleanup(func() { client.ACLPolicies().Delete(name, nil) })
 }
 
-// token makes a token for the time of the test.
-func token(t *testing.T, client *api.Client, wanted *api.ACLToken) *api.ACLToken {
+// createToken makes a token for the time of the test.
+func createToken(t *testing.T, client *api.Client, wanted *api.ACLToken) *api.ACLToken {
 	t.Helper()
-	made, meta, err := client.ACLTokens().Create(wanted, nil)
-	whole(t, "token", made, err)
-	if meta.LastIndex == 0 || made.AccessorID == "" || made.SecretID == "" || made.CreateTime.IsZero() || made.CreateIndex == 0 || made.ModifyIndex == 0 {
-		t.Errorf("the token is %+v at %d", made, meta.LastIndex)
+	created, meta, err := client.ACLTokens().Create(wanted, nil)
+	wantComplete(t, "token", created, err)
+	if meta.LastIndex == 0 || created.AccessorID == "" || created.SecretID == "" || created.CreateTime.IsZero() || created.CreateIndex == 0 || created.ModifyIndex == 0 {
+		t.Errorf("the token is %+v at %d", created, meta.LastIndex)
 	}
-	t.Cleanup(func() { client.ACLTokens().Delete(made.AccessorID, nil) })
-	return made
+	t.Cleanup(func() { client.ACLTokens().Delete(created.AccessorID, nil) })
+	return created
 }
 
 func TestBootstrapHappensOnce(t *testing.T) {
@@ -56,21 +56,21 @@ func TestBootstrapHappensOnce(t *testing.T) {
 	first, _, err := tokens.Bootstrap(nil)
 	switch {
 	case err != nil: // by a run before
-		refused(t, "bootstrap", err, 400, "ACL bootstrap already done (reset index: ")
+		wantError(t, "bootstrap", err, 400, "ACL bootstrap already done (reset index: ")
 	case first.Type != "management" || !first.Global || first.SecretID == "" || first.ExpirationTime != nil:
 		t.Errorf("the first token is %+v", first)
 	default:
 		t.Cleanup(func() { tokens.Delete(first.AccessorID, nil) })
-		if list, _, err := as(t, first).ACLTokens().List(nil); err != nil || len(list) == 0 {
+		if list, _, err := clientWithToken(t, first).ACLTokens().List(nil); err != nil || len(list) == 0 {
 			t.Errorf("by the first token: %d, %v", len(list), err)
 		}
 	}
 	_, _, err = tokens.BootstrapOpts("8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b", nil)
-	refused(t, "bootstrap again", err, 400, "ACL bootstrap already done (reset index: ")
+	wantError(t, "bootstrap again", err, 400, "ACL bootstrap already done (reset index: ")
 }
 
 func TestPolicies(t *testing.T) {
-	client, name := connect(t), own("policy")
+	client, name := connect(t), uniqueName("policy")
 	policies := client.ACLPolicies()
 	written := &api.ACLPolicy{Name: name, Description: "sees the shop", Rules: `namespace "shop" { policy = "read" }`,
 		JobACL: &api.JobACL{Namespace: "shop", JobID: "web", Group: "app", Task: "main"}}
@@ -78,7 +78,7 @@ func TestPolicies(t *testing.T) {
 		t.Fatalf("write: %+v, %v", meta, err)
 	}
 	read, meta, err := policies.Info(name, nil)
-	whole(t, "policy", read, err)
+	wantComplete(t, "policy", read, err)
 	if read.Rules != written.Rules || read.Description != written.Description || *read.JobACL != *written.JobACL || read.CreateIndex == 0 || meta.LastIndex == 0 {
 		t.Errorf("it is %+v at %d", read, meta.LastIndex)
 	}
@@ -91,31 +91,31 @@ func TestPolicies(t *testing.T) {
 		t.Errorf("written again it is %+v, %v", again, err)
 	}
 	list, _, err := policies.List(&api.QueryOptions{Prefix: name})
-	whole(t, "policies", list, err)
+	wantComplete(t, "policies", list, err)
 	if len(list) != 1 || list[0].Name != name || list[0].Description != written.Description {
 		t.Errorf("the list is %+v", list)
 	}
 	_, err = policies.Upsert(&api.ACLPolicy{Name: name, Rules: `namespace "shop" { policy = "own" }`}, nil)
-	refused(t, "write nonsense", err, 400, "failed to parse rules")
+	wantError(t, "write nonsense", err, 400, "failed to parse rules")
 	if _, err := policies.Delete(name, nil); err != nil {
 		t.Errorf("delete: %v", err)
 	}
 	_, _, err = policies.Info(name, nil)
-	refused(t, "read what was deleted", err, 404, "ACL policy not found")
+	wantError(t, "read what was deleted", err, 404, "ACL policy not found")
 }
 
 func TestRoles(t *testing.T) {
-	client, name := connect(t), own("role")
-	policy(t, client, name, `node { policy = "read" }`)
+	client, name := connect(t), uniqueName("role")
+	createPolicy(t, client, name, `node { policy = "read" }`)
 	roles := client.ACLRoles()
-	_, _, err := roles.Create(&api.ACLRole{Name: name, Policies: []*api.ACLRolePolicyLink{{Name: own("nothing")}}}, nil)
-	refused(t, "a role with a policy that is not there", err, 400, "cannot find policy")
+	_, _, err := roles.Create(&api.ACLRole{Name: name, Policies: []*api.ACLRolePolicyLink{{Name: uniqueName("nothing")}}}, nil)
+	wantError(t, "a role with a policy that is not there", err, 400, "cannot find policy")
 	role, _, err := roles.Create(&api.ACLRole{Name: name, Description: "sees nodes", Policies: []*api.ACLRolePolicyLink{{Name: name}}}, nil)
-	whole(t, "role", role, err)
+	wantComplete(t, "role", role, err)
 	if role.ID == "" || role.Name != name || role.Policies[0].Name != name || role.CreateIndex == 0 {
 		t.Errorf("it is %+v", role)
 	}
-	eve := as(t, token(t, client, &api.ACLToken{Type: "client", Roles: []*api.ACLTokenRoleLink{{Name: name}}}))
+	eve := clientWithToken(t, createToken(t, client, &api.ACLToken{Type: "client", Roles: []*api.ACLTokenRoleLink{{Name: name}}}))
 	if _, _, err := eve.Nodes().List(nil); err != nil {
 		t.Errorf("who has the role: %v", err)
 	}
@@ -143,54 +143,54 @@ func TestRoles(t *testing.T) {
 		t.Errorf("delete: %v", err)
 	}
 	_, _, err = eve.Nodes().List(nil)
-	refused(t, "without the role", err, 403, `lacks the capability "node:read"`)
+	wantError(t, "without the role", err, 403, `lacks the capability "node:read"`)
 }
 
 func TestTokens(t *testing.T) {
-	client, name := connect(t), own("token")
-	policy(t, client, name, `namespace "default" { policy = "read" }`)
+	client, name := connect(t), uniqueName("token")
+	createPolicy(t, client, name, `namespace "default" { policy = "read" }`)
 	tokens := client.ACLTokens()
-	made := token(t, client, &api.ACLToken{Name: name, Type: "client", Policies: []string{name}, ExpirationTTL: time.Hour})
-	if made.ExpirationTTL != time.Hour || made.ExpirationTime == nil || !made.ExpirationTime.Equal(made.CreateTime.Add(time.Hour)) {
-		t.Errorf("it ends after %v, at %v", made.ExpirationTTL, made.ExpirationTime)
+	created := createToken(t, client, &api.ACLToken{Name: name, Type: "client", Policies: []string{name}, ExpirationTTL: time.Hour})
+	if created.ExpirationTTL != time.Hour || created.ExpirationTime == nil || !created.ExpirationTime.Equal(created.CreateTime.Add(time.Hour)) {
+		t.Errorf("it ends after %v, at %v", created.ExpirationTTL, created.ExpirationTime)
 	}
-	read, _, err := tokens.Info(made.AccessorID, nil)
-	whole(t, "token", read, err)
-	if read.SecretID != made.SecretID || read.Name != name || !slices.Equal(read.Policies, []string{name}) {
+	read, _, err := tokens.Info(created.AccessorID, nil)
+	wantComplete(t, "token", read, err)
+	if read.SecretID != created.SecretID || read.Name != name || !slices.Equal(read.Policies, []string{name}) {
 		t.Errorf("it is %+v", read)
 	}
-	eve := as(t, made)
-	if self, _, err := eve.ACLTokens().Self(nil); err != nil || self.AccessorID != made.AccessorID || self.SecretID != made.SecretID {
+	eve := clientWithToken(t, created)
+	if self, _, err := eve.ACLTokens().Self(nil); err != nil || self.AccessorID != created.AccessorID || self.SecretID != created.SecretID {
 		t.Errorf("she is %+v, %v", self, err)
 	}
 	if _, _, err := eve.Jobs().List(nil); err != nil {
 		t.Errorf("she lists jobs: %v", err)
 	}
-	_, _, err = eve.Jobs().Register(counter(name), nil)
-	refused(t, "she registers a job", err, 403, `lacks the capability "submit-job"`)
+	_, _, err = eve.Jobs().Register(counterJob(name), nil)
+	wantError(t, "she registers a job", err, 403, `lacks the capability "submit-job"`)
 	_, _, err = eve.ACLTokens().List(nil)
-	refused(t, "she lists tokens", err, 403, `Permission denied`)
+	wantError(t, "she lists tokens", err, 403, `Permission denied`)
 
 	read.Name, read.Type, read.Policies = name+"-2", "management", nil
 	changed, _, err := tokens.Update(read, nil)
-	if err != nil || changed.Name != read.Name || changed.SecretID != made.SecretID || changed.ModifyIndex <= made.ModifyIndex {
+	if err != nil || changed.Name != read.Name || changed.SecretID != created.SecretID || changed.ModifyIndex <= created.ModifyIndex {
 		t.Errorf("written as it was read, with changes, it is %+v, %v", changed, err)
 	}
 	if _, _, err := eve.ACLTokens().List(nil); err != nil {
 		t.Errorf("she lists tokens now: %v", err)
 	}
-	followTokens(t, client, made)
+	checkTokenListing(t, client, created)
 	_, _, err = eve.Jobs().List(nil)
-	refused(t, "after her token was deleted", err, 403, "ACL token not found")
-	_, _, err = tokens.Info(made.AccessorID, nil)
-	refused(t, "read what was deleted", err, 404, "ACL token not found")
+	wantError(t, "after her token was deleted", err, 403, "ACL token not found")
+	_, _, err = tokens.Info(created.AccessorID, nil)
+	wantError(t, "read what was deleted", err, 404, "ACL token not found")
 }
 
-// followTokens lists tokens by pages and by what they are, and deletes this one while somebody waits for a change.
-func followTokens(t *testing.T, client *api.Client, one *api.ACLToken) {
+// checkTokenListing lists tokens by pages and by what they are, and deletes this one while somebody waits for a change.
+func checkTokenListing(t *testing.T, client *api.Client, one *api.ACLToken) {
 	t.Helper()
 	tokens := client.ACLTokens()
-	other := token(t, client, &api.ACLToken{Type: "management"})
+	other := createToken(t, client, &api.ACLToken{Type: "management"})
 	var seen []string
 	query := &api.QueryOptions{PerPage: 1}
 	for {
@@ -208,7 +208,7 @@ func followTokens(t *testing.T, client *api.Client, one *api.ACLToken) {
 	}
 	filter := &api.QueryOptions{Filter: fmt.Sprintf("AccessorID == %q", one.AccessorID)}
 	list, meta, err := tokens.List(filter)
-	whole(t, "tokens", list, err)
+	wantComplete(t, "tokens", list, err)
 	if len(list) != 1 {
 		t.Errorf("by its accessor ID there are %+v", list)
 	}
@@ -218,7 +218,7 @@ func followTokens(t *testing.T, client *api.Client, one *api.ACLToken) {
 		deleted <- err
 	}()
 	filter.WaitTime = 10 * time.Second
-	for begin := time.Now(); len(list) == 1 && time.Since(begin) < patience; {
+	for begin := time.Now(); len(list) == 1 && time.Since(begin) < waitTimeout; {
 		filter.WaitIndex = meta.LastIndex
 		if list, meta, err = tokens.List(filter); err != nil {
 			t.Fatalf("wait for a change: %v", err)
@@ -229,46 +229,46 @@ func followTokens(t *testing.T, client *api.Client, one *api.ACLToken) {
 	}
 }
 
-func TestATokenEndsByItself(t *testing.T) {
+func TestTokenExpires(t *testing.T) {
 	client := connect(t)
 	_, _, err := client.ACLTokens().Create(&api.ACLToken{Type: "management", ExpirationTime: new(time.Now().Add(-time.Hour))}, nil)
-	refused(t, "a token that has ended", err, 400, "is in the past")
-	made := token(t, client, &api.ACLToken{Type: "management", ExpirationTTL: 2 * time.Second})
-	short := as(t, made)
+	wantError(t, "a token that has ended", err, 400, "is in the past")
+	created := createToken(t, client, &api.ACLToken{Type: "management", ExpirationTTL: 2 * time.Second})
+	short := clientWithToken(t, created)
 	if _, _, err := short.Jobs().List(nil); err != nil {
 		t.Errorf("before its end: %v", err)
 	}
-	<-time.After(time.Until(*made.ExpirationTime))
+	<-time.After(time.Until(*created.ExpirationTime))
 	_, _, err = short.Jobs().List(nil)
-	refused(t, "after its end", err, 403, "ACL token not found")
+	wantError(t, "after its end", err, 403, "ACL token not found")
 }
 
-func TestATokenFromElsewhereIsUploaded(t *testing.T) {
-	client, name := connect(t), own("upload")
-	policy(t, client, name, `node { policy = "read" }`)
+func TestTokenUpload(t *testing.T) {
+	client, name := connect(t), uniqueName("upload")
+	createPolicy(t, client, name, `node { policy = "read" }`)
 	id := func(kind int) string { return fmt.Sprintf("%08x-0000-4000-8000-%012x", kind, os.Getpid()) }
-	made, _, err := client.ACLTokens().Upload(&api.ACLToken{AccessorID: id(1), SecretID: id(2), Type: "client", Policies: []string{name}}, nil)
-	if err != nil || made.AccessorID != id(1) || made.SecretID != id(2) {
-		t.Fatalf("it is %+v, %v", made, err)
+	created, _, err := client.ACLTokens().Upload(&api.ACLToken{AccessorID: id(1), SecretID: id(2), Type: "client", Policies: []string{name}}, nil)
+	if err != nil || created.AccessorID != id(1) || created.SecretID != id(2) {
+		t.Fatalf("it is %+v, %v", created, err)
 	}
-	t.Cleanup(func() { client.ACLTokens().Delete(made.AccessorID, nil) })
-	if _, _, err := as(t, made).Nodes().List(nil); err != nil {
+	t.Cleanup(func() { client.ACLTokens().Delete(created.AccessorID, nil) })
+	if _, _, err := clientWithToken(t, created).Nodes().List(nil); err != nil {
 		t.Errorf("by its secret: %v", err)
 	}
 }
 
-func TestAOneTimeTokenWorksOnce(t *testing.T) {
+func TestOneTimeTokenWorksOnce(t *testing.T) {
 	client := connect(t)
-	made := token(t, client, &api.ACLToken{Type: "management"})
-	once, _, err := as(t, made).ACLTokens().UpsertOneTimeToken(nil)
-	whole(t, "one-time token", once, err)
-	if left := time.Until(once.ExpiresAt); once.AccessorID != made.AccessorID || left < 9*time.Minute || left > 11*time.Minute {
+	created := createToken(t, client, &api.ACLToken{Type: "management"})
+	once, _, err := clientWithToken(t, created).ACLTokens().UpsertOneTimeToken(nil)
+	wantComplete(t, "one-time token", once, err)
+	if left := time.Until(once.ExpiresAt); once.AccessorID != created.AccessorID || left < 9*time.Minute || left > 11*time.Minute {
 		t.Errorf("it is %+v", once)
 	}
 	traded, _, err := client.ACLTokens().ExchangeOneTimeToken(once.OneTimeSecretID, nil)
-	if err != nil || traded.SecretID != made.SecretID {
+	if err != nil || traded.SecretID != created.SecretID {
 		t.Errorf("it stands for %+v, %v", traded, err)
 	}
 	_, _, err = client.ACLTokens().ExchangeOneTimeToken(once.OneTimeSecretID, nil)
-	refused(t, "use it again", err, 403, "Permission denied")
+	wantError(t, "use it again", err, 403, "Permission denied")
 }

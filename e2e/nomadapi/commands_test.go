@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// optional are the pointers that the ecosystem's command line asks about before it follows them, by type and field. It follows all others
+// optionalFields are the pointers that the ecosystem's command line asks about before it follows them, by type and field. It follows all others
 // as they come.
-var optional = strings.Fields(`
+var optionalFields = strings.Fields(`
 	AllocDeploymentStatus.Healthy AllocNetworkStatus.DNS Allocation.DeploymentStatus Allocation.RescheduleTracker AllocationListStub.DeploymentStatus
 	AllocationListStub.RescheduleTracker AllocationListStub.AllocatedResources
 	DesiredTransition.Migrate DesiredTransition.Reschedule DesiredTransition.ForceReschedule DesiredTransition.NoShutdownDelay
@@ -26,25 +26,25 @@ var optional = strings.Fields(`
 	ACLToken.ExpirationTime ACLTokenListStub.ExpirationTime ACLPolicy.JobACL
 `)
 
-// nils are the places in a value at which a pointer that nobody asks about leads nowhere. Jobs are another matter: most of what they have is
+// nilPaths are the places in a value at which a pointer that nobody asks about leads nowhere. Jobs are another matter: most of what they have is
 // optional.
-func nils(at string, value reflect.Value) []string {
+func nilPaths(at string, value reflect.Value) []string {
 	switch value.Kind() {
 	case reflect.Pointer:
 		if value.IsNil() {
 			return []string{at}
 		}
-		return nils(at, value.Elem())
+		return nilPaths(at, value.Elem())
 	case reflect.Slice:
 		var all []string
 		for i := range value.Len() {
-			all = append(all, nils(fmt.Sprintf("%s[%d]", at, i), value.Index(i))...)
+			all = append(all, nilPaths(fmt.Sprintf("%s[%d]", at, i), value.Index(i))...)
 		}
 		return all
 	case reflect.Map:
 		var all []string
 		for _, key := range value.MapKeys() {
-			all = append(all, nils(fmt.Sprintf("%s[%v]", at, key), value.MapIndex(key))...)
+			all = append(all, nilPaths(fmt.Sprintf("%s[%v]", at, key), value.MapIndex(key))...)
 		}
 		return all
 	case reflect.Struct:
@@ -52,33 +52,33 @@ func nils(at string, value reflect.Value) []string {
 		for i := range value.NumField() {
 			field := value.Type().Field(i)
 			name := value.Type().Name() + "." + field.Name
-			if !field.IsExported() || field.Type == reflect.TypeFor[*api.Job]() || slices.Contains(optional, name) && value.Field(i).IsNil() {
+			if !field.IsExported() || field.Type == reflect.TypeFor[*api.Job]() || slices.Contains(optionalFields, name) && value.Field(i).IsNil() {
 				continue
 			}
-			all = append(all, nils(at+"."+field.Name, value.Field(i))...)
+			all = append(all, nilPaths(at+"."+field.Name, value.Field(i))...)
 		}
 		return all
 	}
 	return nil
 }
 
-// whole fails the test where the answer has a nil that the command line follows.
-func whole(t *testing.T, what string, answer any, err error) {
+// wantComplete fails the test where the answer has a nil that the command line follows.
+func wantComplete(t *testing.T, what string, answer any, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
-	for _, at := range nils(what, reflect.ValueOf(answer)) {
+	for _, at := range nilPaths(what, reflect.ValueOf(answer)) {
 		t.Errorf("%s is nil", at)
 	}
 }
 
-// TestTheCommandLineFindsWhatItReads asks what `node status -verbose ID`, `node status -self`, `node status -stats` and `alloc status -verbose` of the
+// TestNomadCLIFieldsArePresent asks what `node status -verbose ID`, `node status -self`, `node status -stats` and `alloc status -verbose` of the
 // ecosystem's command line ask, and makes their lines of the answers.
-func TestTheCommandLineFindsWhatItReads(t *testing.T) {
+func TestNomadCLIFieldsArePresent(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("commands/%d", os.Getpid())
-	job := counter(id)
+	job := counterJob(id)
 	task := job.TaskGroups[0].Tasks[0]
 	task.Resources = &api.Resources{CPU: new(70), MemoryMB: new(40)}
 	job.TaskGroups[0].Networks[0].ReservedPorts = []api.Port{{Label: "fixed", Value: 20999, To: 80}}
@@ -88,7 +88,7 @@ func TestTheCommandLineFindsWhatItReads(t *testing.T) {
 	t.Cleanup(func() { client.Jobs().Deregister(id, true, nil) })
 	alloc := waitRunning(t, client, id)
 
-	whole(t, "allocation", alloc, nil)
+	wantComplete(t, "allocation", alloc, nil)
 	total, own := alloc.Resources, alloc.TaskResources["main"]
 	if *total.CPU != 70 || *total.MemoryMB != 40 || *total.DiskMB != 300 || own == nil || *own.CPU != 70 || *own.MemoryMB != 40 {
 		t.Errorf("resources are %+v, those of the task %+v", total, own)
@@ -110,20 +110,20 @@ func TestTheCommandLineFindsWhatItReads(t *testing.T) {
 		t.Errorf("rescheduled %d of %d times", attempts, total)
 	}
 	usage, err := client.Allocations().Stats(alloc, nil)
-	whole(t, "use of the allocation", usage, err)
+	wantComplete(t, "use of the allocation", usage, err)
 	checks, err := client.Allocations().Checks(alloc.ID, nil)
-	whole(t, "checks", checks, err)
+	wantComplete(t, "checks", checks, err)
 
 	listed, _, err := client.Jobs().Allocations(id, true, nil)
-	whole(t, "allocations of the job", listed, err)
+	wantComplete(t, "allocations of the job", listed, err)
 	evals, _, err := client.Jobs().Evaluations(id, nil)
-	whole(t, "evaluations", evals, err)
+	wantComplete(t, "evaluations", evals, err)
 	deployments, _, err := client.Jobs().Deployments(id, true, nil)
-	whole(t, "deployments", deployments, err)
+	wantComplete(t, "deployments", deployments, err)
 	summary, _, err := client.Jobs().Summary(id, nil)
-	whole(t, "summary", summary, err)
+	wantComplete(t, "summary", summary, err)
 	plan, _, err := client.Jobs().Plan(job, true, nil)
-	whole(t, "plan", plan, err)
+	wantComplete(t, "plan", plan, err)
 
 	self, err := client.Agent().Self()
 	if err != nil || self.Stats["client"]["node_id"] != alloc.NodeID {
@@ -133,13 +133,13 @@ func TestTheCommandLineFindsWhatItReads(t *testing.T) {
 		t.Errorf("the command line shows no links to the web interface: %+v", self.Config["UI"])
 	}
 	node, _, err := client.Nodes().Info(alloc.NodeID, nil)
-	whole(t, "node", node, err)
+	wantComplete(t, "node", node, err)
 	stubs, _, err := client.Nodes().List(nil)
-	whole(t, "nodes", stubs, err)
+	wantComplete(t, "nodes", stubs, err)
 	stats, err := client.Nodes().Stats(node.ID, nil)
-	whole(t, "use of the node", stats, err)
+	wantComplete(t, "use of the node", stats, err)
 	allocs, _, err := client.Nodes().Allocations(node.ID, nil)
-	whole(t, "allocations of the node", allocs, err)
+	wantComplete(t, "allocations of the node", allocs, err)
 	used := 0
 	for _, a := range allocs {
 		if a.ClientStatus == api.AllocClientStatusRunning {
@@ -156,7 +156,7 @@ func TestTheCommandLineFindsWhatItReads(t *testing.T) {
 	}
 }
 
-func TestAJobIsParsedAsItIsWrittenOrWhole(t *testing.T) {
+func TestParseJobWithAndWithoutCanonicalize(t *testing.T) {
 	jobs := connect(t).Jobs()
 	written, err := jobs.ParseHCL(`job "example" {}`, false)
 	if err != nil || *written.Name != "example" || *written.ID != "example" || written.Namespace != nil || written.Priority != nil {
@@ -168,7 +168,7 @@ func TestAJobIsParsedAsItIsWrittenOrWhole(t *testing.T) {
 	}
 }
 
-func TestRulesOfANamespaceHoldOrAreRefused(t *testing.T) {
+func TestNamespaceRulesAreEnforcedOrRejected(t *testing.T) {
 	client, name := connect(t), fmt.Sprintf("rules-%d", os.Getpid())
 	namespaces := client.Namespaces()
 	vault := &api.NamespaceVaultConfiguration{Allowed: []string{"shop"}}
@@ -179,7 +179,7 @@ func TestRulesOfANamespaceHoldOrAreRefused(t *testing.T) {
 	if _, err := namespaces.Register(&api.Namespace{Name: name, Capabilities: rules}, nil); err != nil {
 		t.Errorf("with a driver that is forbidden: %v", err)
 	}
-	if _, _, err := client.Jobs().Register(counter(name), &api.WriteOptions{Namespace: name}); err == nil || !strings.Contains(err.Error(), "raw_exec") {
+	if _, _, err := client.Jobs().Register(counterJob(name), &api.WriteOptions{Namespace: name}); err == nil || !strings.Contains(err.Error(), "raw_exec") {
 		t.Errorf("a job with that driver: %v", err)
 	}
 	read, _, err := namespaces.Info(name, nil)

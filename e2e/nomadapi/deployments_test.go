@@ -15,7 +15,7 @@ func awaitCanary(t *testing.T, client *api.Client, id string, version uint64) *a
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
 	var last *api.Deployment
-	for begin := time.Now(); time.Since(begin) < patience; {
+	for begin := time.Now(); time.Since(begin) < waitTimeout; {
 		d, meta, err := client.Jobs().LatestDeployment(id, query)
 		if err != nil {
 			t.Fatalf("read newest deployment: %v", err)
@@ -29,14 +29,14 @@ func awaitCanary(t *testing.T, client *api.Client, id string, version uint64) *a
 	return nil
 }
 
-// TestDeploymentsAreSteered promotes a version, pauses the next one and fails it.
-func TestDeploymentsAreSteered(t *testing.T) {
+// TestDeploymentPromotePauseFail promotes a version, pauses the next one and fails it.
+func TestDeploymentPromotePauseFail(t *testing.T) {
 	client := connect(t)
 	jobs, deployments := client.Jobs(), client.Deployments()
 	id := fmt.Sprintf("steered/%d", os.Getpid())
 	register := func(release string) {
 		t.Helper()
-		job := counter(id)
+		job := counterJob(id)
 		job.TaskGroups[0].Tasks[0].Env = map[string]string{"RELEASE": release}
 		job.TaskGroups[0].Update.Canary, job.TaskGroups[0].Update.AutoRevert = new(1), new(true)
 		if _, _, err := jobs.Register(job, nil); err != nil {

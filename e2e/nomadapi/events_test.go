@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// rest waits a moment, for something that is being started again or is to come. It reports false once ctx has ended.
-func rest(ctx context.Context) bool {
+// pauseBriefly waits a moment, for something that is being started again or is to come. It reports false once ctx has ended.
+func pauseBriefly(ctx context.Context) bool {
 	select {
 	case <-time.After(50 * time.Millisecond):
 		return true
@@ -29,7 +29,7 @@ func rest(ctx context.Context) bool {
 // awaitEvent reads the stream until an event fits.
 func awaitEvent(t *testing.T, stream <-chan *api.Events, what string, fits func(*api.Event) bool) {
 	t.Helper()
-	late := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for {
 		select {
 		case events, ok := <-stream:
@@ -41,21 +41,21 @@ func awaitEvent(t *testing.T, stream <-chan *api.Events, what string, fits func(
 					return
 				}
 			}
-		case <-late:
+		case <-timeout:
 			t.Fatalf("wait for %s: no such event", what)
 		}
 	}
 }
 
-// TestEventsOfAJob follows a job by events alone, and reads each kind of payload as the client does.
-func TestEventsOfAJob(t *testing.T) {
+// TestJobEvents follows a job by events alone, and reads each kind of payload as the client does.
+func TestJobEvents(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("events-%d", os.Getpid())
 	stream, err := client.EventStream().Stream(t.Context(), map[api.Topic][]string{api.TopicAll: {id}, api.TopicNode: {"*"}}, 0, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := client.Jobs().Register(counter(id), nil); err != nil {
+	if _, _, err := client.Jobs().Register(counterJob(id), nil); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Jobs().Deregister(id, true, nil) })
@@ -133,7 +133,7 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 	if err != nil {
 		t.Fatalf("watch: %v", err)
 	}
-	job := counter("shop")
+	job := counterJob("shop")
 	job.Namespace = &namespace
 	hidden := *job.TaskGroups[0].Services[0]
 	hidden.Name = "hidden"
@@ -180,38 +180,38 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 	}
 }
 
-// told is an event as all servers must tell it.
-type told struct {
+// eventRecord is an event as all servers must tell it.
+type eventRecord struct {
 	index     uint64
 	topic     api.Topic
 	kind, key string
-	as        string // what became of the thing, of those that the test compares with the state
+	state     string // what became of the thing, of those that the test compares with the state
 }
 
-func tell(e *api.Event) told {
-	one := told{index: e.Index, topic: e.Topic, kind: e.Type, key: e.Key}
+func recordEvent(e *api.Event) eventRecord {
+	one := eventRecord{index: e.Index, topic: e.Topic, kind: e.Type, key: e.Key}
 	if alloc, err := e.Allocation(); err == nil && alloc != nil {
-		one.as = allocationAs(alloc.ClientStatus, alloc.DesiredStatus, alloc.ModifyIndex)
+		one.state = allocationState(alloc.ClientStatus, alloc.DesiredStatus, alloc.ModifyIndex)
 	}
 	if job, err := e.Job(); err == nil && job != nil && job.JobModifyIndex != nil && job.Stop != nil {
-		one.as = jobAs(*job.Stop, *job.JobModifyIndex)
+		one.state = jobState(*job.Stop, *job.JobModifyIndex)
 	}
 	return one
 }
 
-func allocationAs(client, desired string, index uint64) string {
+func allocationState(client, desired string, index uint64) string {
 	return fmt.Sprintf("%s, to %s, changed at %d", client, desired, index)
 }
 
-func jobAs(stopped bool, index uint64) string {
+func jobState(stopped bool, index uint64) string {
 	return fmt.Sprintf("stopped: %t, changed at %d", stopped, index)
 }
 
-// errMissing says that a server does not remember what was asked for.
-var errMissing = errors.New("the server does not remember what happened")
+// errEventsExpired says that a server does not remember what was asked for.
+var errEventsExpired = errors.New("the server does not remember what happened")
 
-// read gives each batch of events from an index on, until done says so. It returns the next index.
-func read(ctx context.Context, client *api.Client, next uint64, done func(*api.Events) bool) (uint64, error) {
+// readEvents gives each batch of events from an index on, until done says so. It returns the next index.
+func readEvents(ctx context.Context, client *api.Client, next uint64, done func(*api.Events) bool) (uint64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := client.EventStream().Stream(ctx, nil, next, &api.QueryOptions{Namespace: "*"})
@@ -223,7 +223,7 @@ func read(ctx context.Context, client *api.Client, next uint64, done func(*api.E
 			return next, events.Err
 		}
 		if slices.ContainsFunc(events.Events, func(e api.Event) bool { return e.Type == "EventsMissing" }) {
-			return next, errMissing
+			return next, errEventsExpired
 		}
 		if len(events.Events) == 0 {
 			continue
@@ -239,57 +239,57 @@ func read(ctx context.Context, client *api.Client, next uint64, done func(*api.E
 	return next, io.ErrUnexpectedEOF
 }
 
-// follower reads all events, from the next server whenever one is lost.
-type follower struct {
+// eventReader reads all events, from the next server whenever one is lost.
+type eventReader struct {
 	mu     sync.Mutex
-	all    []told
+	all    []eventRecord
 	next   uint64
 	breaks int
 }
 
-func (f *follower) run(ctx context.Context, clients []*api.Client) error {
+func (r *eventReader) run(ctx context.Context, clients []*api.Client) error {
 	next, missing := uint64(1), 0
 	for i := 0; ; i++ {
 		last := next
 		var err error
-		next, err = read(ctx, clients[i%len(clients)], next, func(events *api.Events) bool {
-			f.mu.Lock()
-			defer f.mu.Unlock()
+		next, err = readEvents(ctx, clients[i%len(clients)], next, func(events *api.Events) bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
 			for e := range events.Events {
-				f.all = append(f.all, tell(&events.Events[e]))
+				r.all = append(r.all, recordEvent(&events.Events[e]))
 			}
-			f.next = events.Index + 1
+			r.next = events.Index + 1
 			return false
 		})
 		if missing++; next != last {
 			missing = 0
 		}
-		if errors.Is(err, errMissing) && missing > 100 {
+		if errors.Is(err, errEventsExpired) && missing > 100 {
 			return err
 		}
-		f.mu.Lock()
-		f.breaks++
-		f.mu.Unlock()
-		if !rest(ctx) {
+		r.mu.Lock()
+		r.breaks++
+		r.mu.Unlock()
+		if !pauseBriefly(ctx) {
 			return nil
 		}
 	}
 }
 
 // between is what was read of these indexes, the last one included, once that is there.
-func (f *follower) between(t *testing.T, first, last uint64) []told {
+func (r *eventReader) between(t *testing.T, first, last uint64) []eventRecord {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for {
-		f.mu.Lock()
-		all, next := f.all, f.next
-		f.mu.Unlock()
+		r.mu.Lock()
+		all, next := r.all, r.next
+		r.mu.Unlock()
 		if next > last {
 			from := sort.Search(len(all), func(i int) bool { return all[i].index >= first })
 			return all[from:sort.Search(len(all), func(i int) bool { return all[i].index > last })]
 		}
-		if !rest(ctx) {
+		if !pauseBriefly(ctx) {
 			t.Fatalf("change %d is not told of, the last one that was is %d", last, next-1)
 		}
 	}
@@ -297,8 +297,8 @@ func (f *follower) between(t *testing.T, first, last uint64) []told {
 
 // churn changes jobs until it is to end: some that only have versions, and one whose instances come and go.
 func churn(ctx context.Context, clients []*api.Client, registered map[uint64]bool) {
-	for round := 0; rest(ctx); round++ {
-		job := counter(fmt.Sprint("churn-", round%7))
+	for round := 0; pauseBriefly(ctx); round++ {
+		job := counterJob(fmt.Sprint("churn-", round%7))
 		job.TaskGroups[0].Count, job.Meta = new(0), map[string]string{"round": fmt.Sprint(round)}
 		if round%7 == 0 {
 			job.TaskGroups[0].Count = new(round / 7 % 3)
@@ -309,9 +309,9 @@ func churn(ctx context.Context, clients []*api.Client, registered map[uint64]boo
 	}
 }
 
-// TestEventsOverLostServers changes jobs while somebody else kills one server after the other. A reader who goes on at the next server with the next index gets every
+// TestEventStreamSurvivesServerLoss changes jobs while somebody else kills one server after the other. A reader who goes on at the next server with the next index gets every
 // event once: all servers tell the same, and what he has heard last of each thing is what it is.
-func TestEventsOverLostServers(t *testing.T) {
+func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	addresses := strings.Fields(os.Getenv("CLUSTER_ADDRS"))
 	if len(addresses) < 3 {
 		t.Skip("optional: CLUSTER_ADDRS does not name three servers, with spaces between them")
@@ -334,7 +334,7 @@ func TestEventsOverLostServers(t *testing.T) {
 	reading, leave := context.WithCancel(t.Context())
 	defer leave()
 	defer stop()
-	var live follower
+	var live eventReader
 	ended, changed := make(chan error, 1), make(chan struct{})
 	go func() { ended <- live.run(reading, clients) }()
 	go func() { churn(changing, clients, registered); close(changed) }()
@@ -353,12 +353,12 @@ func TestEventsOverLostServers(t *testing.T) {
 		to := register(t, clients, "mark")
 		got := live.between(t, from, to)
 		for i, client := range clients {
-			var again []told
-			for asked := time.Now(); time.Since(asked) < patience; { // it may have been killed just now
+			var again []eventRecord
+			for asked := time.Now(); time.Since(asked) < waitTimeout; { // it may have been killed just now
 				again = again[:0]
-				_, err := read(t.Context(), client, from, func(events *api.Events) bool {
+				_, err := readEvents(t.Context(), client, from, func(events *api.Events) bool {
 					for e := range events.Events {
-						again = append(again, tell(&events.Events[e]))
+						again = append(again, recordEvent(&events.Events[e]))
 					}
 					return events.Index >= to
 				})
@@ -368,10 +368,10 @@ func TestEventsOverLostServers(t *testing.T) {
 					}
 					break
 				}
-				if errors.Is(err, errMissing) { // it began later, and says so
+				if errors.Is(err, errEventsExpired) { // it began later, and says so
 					break
 				}
-				rest(t.Context())
+				pauseBriefly(t.Context())
 			}
 		}
 		from = to + 1
@@ -399,11 +399,11 @@ func TestEventsOverLostServers(t *testing.T) {
 // register changes a job that runs nothing, and returns the index of that.
 func register(t *testing.T, clients []*api.Client, id string) uint64 {
 	t.Helper()
-	job := counter(id)
+	job := counterJob(id)
 	job.TaskGroups[0].Count, job.Meta = new(0), map[string]string{"at": time.Now().String()}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	for i := 0; rest(ctx); i++ {
+	for i := 0; pauseBriefly(ctx); i++ {
 		if response, _, err := clients[i%len(clients)].Jobs().Register(job, nil); err == nil {
 			return response.JobModifyIndex
 		}
@@ -413,13 +413,13 @@ func register(t *testing.T, clients []*api.Client, id string) uint64 {
 }
 
 // compareWithState looks whether things are what the reader has heard last of them, once nothing changes them any more.
-func compareWithState(t *testing.T, clients []*api.Client, live *follower) {
+func compareWithState(t *testing.T, clients []*api.Client, live *eventReader) {
 	t.Helper()
 	wrong := []string{"nobody was asked"}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for i := 0; len(wrong) > 0; i++ {
-		if !rest(ctx) {
+		if !pauseBriefly(ctx) {
 			t.Fatalf("%d things are not what was told, such as %s", len(wrong), wrong[0])
 		}
 		q := &api.QueryOptions{Namespace: "*"}
@@ -434,8 +434,8 @@ func compareWithState(t *testing.T, clients []*api.Client, live *follower) {
 		heard := map[string]string{}
 		live.mu.Lock()
 		for _, e := range live.all {
-			if e.as != "" {
-				heard[string(e.topic)+e.key] = e.as
+			if e.state != "" {
+				heard[string(e.topic)+e.key] = e.state
 			}
 		}
 		live.mu.Unlock()
@@ -446,10 +446,10 @@ func compareWithState(t *testing.T, clients []*api.Client, live *follower) {
 			}
 		}
 		for _, a := range allocs {
-			check(api.TopicAllocation, a.ID, allocationAs(a.ClientStatus, a.DesiredStatus, a.ModifyIndex))
+			check(api.TopicAllocation, a.ID, allocationState(a.ClientStatus, a.DesiredStatus, a.ModifyIndex))
 		}
 		for _, j := range jobs {
-			check(api.TopicJob, j.ID, jobAs(j.Stop, j.JobModifyIndex))
+			check(api.TopicJob, j.ID, jobState(j.Stop, j.JobModifyIndex))
 		}
 		if len(allocs) == 0 || len(jobs) == 0 {
 			wrong = []string{"there is nothing"}

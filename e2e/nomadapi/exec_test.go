@@ -14,11 +14,11 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// TestCommandsRunInTasks with and without a terminal, and by the name that the job gives them.
-func TestCommandsRunInTasks(t *testing.T) {
+// TestAllocExec with and without a terminal, and by the name that the job gives them.
+func TestAllocExec(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("nomadapi-exec/%d", os.Getpid())
-	job := counter(id)
+	job := counterJob(id)
 	task := job.TaskGroups[0].Tasks[0]
 	task.Env = map[string]string{"GREETING": "hello"}
 	task.Actions = []*api.Action{{Name: "greet", Command: "/bin/sh", Args: []string{"-c", "echo $GREETING; exit 4"}}}
@@ -27,7 +27,7 @@ func TestCommandsRunInTasks(t *testing.T) {
 	}
 	t.Cleanup(func() { client.Jobs().Deregister(id, true, nil) })
 	alloc := waitRunning(t, client, id)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 
 	var out, errs bytes.Buffer
@@ -64,20 +64,20 @@ func TestCommandsRunInTasks(t *testing.T) {
 	}
 }
 
-// TestAPageRunsACommand as one in a browser does: it can send no header, and says its token in the first message.
-func TestAPageRunsACommand(t *testing.T) {
+// TestExecWithTokenInWebSocket as one in a browser does: it can send no header, and says its token in the first message.
+func TestExecWithTokenInWebSocket(t *testing.T) {
 	client, id := connect(t), fmt.Sprintf("nomadapi-page/%d", os.Getpid())
-	if _, _, err := client.Jobs().Register(counter(id), nil); err != nil {
+	if _, _, err := client.Jobs().Register(counterJob(id), nil); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Jobs().Deregister(id, true, nil) })
 	alloc := waitRunning(t, client, id)
-	name := own("exec")
-	policy(t, client, name, `namespace "default" { capabilities = ["alloc-exec", "read-job"] }`)
-	able := token(t, client, &api.ACLToken{Type: "client", Policies: []string{name}})
-	blind := own("blind")
-	policy(t, client, blind, `namespace "default" { capabilities = ["read-job"] }`)
-	unable := token(t, client, &api.ACLToken{Type: "client", Policies: []string{blind}})
+	name := uniqueName("exec")
+	createPolicy(t, client, name, `namespace "default" { capabilities = ["alloc-exec", "read-job"] }`)
+	able := createToken(t, client, &api.ACLToken{Type: "client", Policies: []string{name}})
+	blind := uniqueName("blind")
+	createPolicy(t, client, blind, `namespace "default" { capabilities = ["read-job"] }`)
+	unable := createToken(t, client, &api.ACLToken{Type: "client", Policies: []string{blind}})
 
 	open := func(secret string) *websocket.Conn {
 		t.Helper()

@@ -12,19 +12,19 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// keeper is a job whose task keeps a file and writes down which signals it gets.
-func keeper(id string) *api.Job {
-	job := counter(id)
+// signalJob is a job whose task keeps a file and writes down which signals it gets.
+func signalJob(id string) *api.Job {
+	job := counterJob(id)
 	script := `trap 'echo HUP' HUP; trap 'echo USR1' USR1; mkdir -p local/dir; printf 0123456789 >local/dir/digits; echo ready; while :; do sleep 0.05; done`
 	job.TaskGroups[0].Tasks[0].SetConfig("args", []string{"-c", script})
 	return job
 }
 
-// hear reads a stream of frames until the text has come, and returns all.
-func hear(t *testing.T, what, until string, frames <-chan *api.StreamFrame, errs <-chan error) string {
+// readFrames reads a stream of frames until the text has come, and returns all.
+func readFrames(t *testing.T, what, until string, frames <-chan *api.StreamFrame, errs <-chan error) string {
 	t.Helper()
 	var text strings.Builder
-	late := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for !strings.Contains(text.String(), until) {
 		select {
 		case frame, ok := <-frames:
@@ -34,18 +34,18 @@ func hear(t *testing.T, what, until string, frames <-chan *api.StreamFrame, errs
 			text.Write(frame.Data)
 		case err := <-errs:
 			t.Fatalf("%s: %v after %q", what, err, &text)
-		case <-late:
+		case <-timeout:
 			t.Fatalf("%s: only %q came", what, &text)
 		}
 	}
 	return text.String()
 }
 
-// TestFilesAndSignalsOfATask as `alloc fs`, `alloc logs` and `alloc signal` of the ecosystem's command line ask for them.
-func TestFilesAndSignalsOfATask(t *testing.T) {
+// TestAllocFilesAndSignals as `alloc fs`, `alloc logs` and `alloc signal` of the ecosystem's command line ask for them.
+func TestAllocFilesAndSignals(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("nomadapi-files/%d", os.Getpid())
-	if _, _, err := client.Jobs().Register(keeper(id), nil); err != nil {
+	if _, _, err := client.Jobs().Register(signalJob(id), nil); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Jobs().Deregister(id, true, nil) })
@@ -53,17 +53,17 @@ func TestFilesAndSignalsOfATask(t *testing.T) {
 	files, done := client.AllocFS(), t.Context().Done()
 
 	logs, errs := files.Logs(alloc, true, "main", "stdout", "start", 0, done, nil)
-	hear(t, "logs", "ready\n", logs, errs)
+	readFrames(t, "logs", "ready\n", logs, errs)
 	for _, signal := range []string{"SIGHUP", "SIGUSR1"} {
 		if err := client.Allocations().Signal(alloc, nil, "main", signal); err != nil {
 			t.Errorf("send %s: %v", signal, err)
 		}
-		hear(t, "after "+signal, signal[3:]+"\n", logs, errs)
+		readFrames(t, "after "+signal, signal[3:]+"\n", logs, errs)
 	}
 	if err := client.Allocations().Signal(alloc, nil, "", "SIGHUP"); err != nil {
 		t.Errorf("signal all tasks: %v", err)
 	}
-	hear(t, "after a signal to all", "HUP\n", logs, errs)
+	readFrames(t, "after a signal to all", "HUP\n", logs, errs)
 	if err := client.Allocations().Signal(alloc, nil, "main", "SIGNONE"); err == nil || !strings.Contains(err.Error(), "SIGNONE") {
 		t.Errorf("a signal that is none: %v", err)
 	}
@@ -99,7 +99,7 @@ func TestFilesAndSignalsOfATask(t *testing.T) {
 		from.Close()
 	}
 	frames, errs := files.Stream(alloc, name, api.OriginEnd, 4, done, nil)
-	if text := hear(t, "stream", "9", frames, errs); text != "6789" {
+	if text := readFrames(t, "stream", "9", frames, errs); text != "6789" {
 		t.Errorf("the last four bytes are %q", text)
 	}
 	if _, _, err := files.Stat(alloc, "../../etc/passwd", nil); err == nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// once is a batch job whose one task ends at once.
-func once(id string) *api.Job {
+// batchJob is a batch job whose one task ends at once.
+func batchJob(id string) *api.Job {
 	job := api.NewBatchJob(id, id, "global", 50)
 	job.AddDatacenter("*")
 	task := api.NewTask("main", "raw_exec").SetConfig("command", "/bin/true")
@@ -22,7 +22,7 @@ func once(id string) *api.Job {
 func waitDead(t *testing.T, client *api.Client, id string) *api.Job {
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
-	for begin := time.Now(); time.Since(begin) < patience; {
+	for begin := time.Now(); time.Since(begin) < waitTimeout; {
 		job, meta, err := client.Jobs().Info(id, query)
 		if err != nil {
 			t.Fatalf("read job: %v", err)
@@ -36,10 +36,10 @@ func waitDead(t *testing.T, client *api.Client, id string) *api.Job {
 	return nil
 }
 
-func TestAParameterizedJobIsDispatched(t *testing.T) {
+func TestDispatchParameterizedJob(t *testing.T) {
 	client := connect(t)
 	jobs, id := client.Jobs(), fmt.Sprintf("nomadapi/dispatch-%d", os.Getpid())
-	job := once(id)
+	job := batchJob(id)
 	job.ParameterizedJob = &api.ParameterizedJobConfig{Payload: "optional", MetaRequired: []string{"input"}, MetaOptional: []string{"size"}}
 	registered, _, err := jobs.Register(job, nil)
 	if err != nil || registered.EvalID != "" || registered.JobModifyIndex == 0 {
@@ -79,10 +79,10 @@ func TestAParameterizedJobIsDispatched(t *testing.T) {
 	}
 }
 
-func TestAPeriodicJobIsForcedAndLaunchedByTheClock(t *testing.T) {
+func TestPeriodicJobForcedAndScheduled(t *testing.T) {
 	client := connect(t)
 	jobs, id := client.Jobs(), fmt.Sprintf("nomadapi/periodic-%d", os.Getpid())
-	job := once(id)
+	job := batchJob(id)
 	job.AddPeriodicConfig(&api.PeriodicConfig{Enabled: new(true), Specs: []string{"*/2 * * * * * *"}, SpecType: new("cron"), TimeZone: new("Europe/Berlin")})
 	registered, _, err := jobs.Register(job, nil)
 	if err != nil || registered.EvalID != "" {
@@ -101,7 +101,7 @@ func TestAPeriodicJobIsForcedAndLaunchedByTheClock(t *testing.T) {
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
 	for begin := time.Now(); ; {
 		summary, meta, err := jobs.Summary(id, query)
-		if err != nil || summary.Children == nil || time.Since(begin) > patience {
+		if err != nil || summary.Children == nil || time.Since(begin) > waitTimeout {
 			t.Fatalf("summary: %+v, %v", summary, err)
 		}
 		if summary.Children.Dead >= 3 {

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// TestMetaOfANode as `node meta apply` and `node meta read` of the ecosystem's command line ask for it.
-func TestMetaOfANode(t *testing.T) {
-	client, key := connect(t), own("rack")
+// TestNodeMeta as `node meta apply` and `node meta read` of the ecosystem's command line ask for it.
+func TestNodeMeta(t *testing.T) {
+	client, key := connect(t), uniqueName("rack")
 	nodes, _, err := client.Nodes().List(nil)
 	if err != nil || len(nodes) == 0 {
 		t.Fatalf("there are %d nodes, %v", len(nodes), err)

@@ -14,7 +14,7 @@ import (
 // unique is a name that no other run has.
 func unique(name string) string { return fmt.Sprintf("%s-%d", name, os.Getpid()) }
 
-func TestNamespacesHold(t *testing.T) {
+func TestNamespaces(t *testing.T) {
 	client := connect(t)
 	namespaces, name, quota := client.Namespaces(), unique("space"), unique("quota")
 	if _, err := client.Quotas().Register(&api.QuotaSpec{Name: quota, Description: "small",
@@ -43,7 +43,7 @@ func TestNamespacesHold(t *testing.T) {
 		t.Errorf("list by prefix: %+v, %v", list, err)
 	}
 
-	job := counter(unique("held"))
+	job := counterJob(unique("held"))
 	job.Namespace = &name
 	job.TaskGroups[0].Tasks[0].Resources = &api.Resources{CPU: new(100)}
 	write := &api.WriteOptions{Namespace: name}
@@ -61,7 +61,7 @@ func TestNamespacesHold(t *testing.T) {
 			j.TaskGroups[0].Tasks[0].Resources = &api.Resources{CPU: new(400)}
 		},
 	} {
-		other := counter(*job.ID)
+		other := counterJob(*job.ID)
 		other.Namespace = &name
 		change(other)
 		if _, _, err := client.Jobs().Register(other, write); err == nil || !strings.Contains(err.Error(), want) {
@@ -119,7 +119,7 @@ func TestNodePools(t *testing.T) {
 		t.Errorf("nodes of an empty pool: %v, %v", nodes, err)
 	}
 
-	job := counter(unique("pooled"))
+	job := counterJob(unique("pooled"))
 	job.NodePool = &name
 	answer, _, err := client.Jobs().Register(job, nil)
 	if err != nil || !strings.Contains(answer.Warnings, "has no nodes") {

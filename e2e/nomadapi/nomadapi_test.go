@@ -28,8 +28,8 @@ func connect(t *testing.T) *api.Client {
 	return client
 }
 
-// counter is a job whose one task writes numbered lines for ever. Its service has the name of the job's group.
-func counter(id string) *api.Job {
+// counterJob is a job whose one task writes numbered lines for ever. Its service has the name of the job's group.
+func counterJob(id string) *api.Job {
 	script := `i=0; while :; do i=$((i+1)); echo "line $i"; sleep 0.1; done`
 	task := api.NewTask("main", "raw_exec").SetConfig("command", "/bin/sh").SetConfig("args", []string{"-c", script})
 	job := api.NewServiceJob(id, id, "global", 50)
@@ -46,13 +46,13 @@ func serviceOf(job string) string {
 	return strings.ReplaceAll(job, "/", "-")
 }
 
-// patience is how long anything here may take.
-const patience = time.Minute
+// waitTimeout is how long anything here may take.
+const waitTimeout = time.Minute
 
-func TestAJobsLife(t *testing.T) {
+func TestJobLifecycle(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("nomadapi/%d", os.Getpid()) // a slash in the ID is an old trap
-	job := counter(id)
+	job := counterJob(id)
 	jobs := client.Jobs()
 
 	validation, _, err := jobs.Validate(job, nil)
@@ -72,7 +72,7 @@ func TestAJobsLife(t *testing.T) {
 	alloc := waitRunning(t, client, id)
 	planChange(t, client, id, registered.JobModifyIndex)
 	readJob(t, client, id, registered)
-	readAround(t, client, alloc)
+	readClusterObjects(t, client, alloc)
 	readService(t, client, alloc)
 	followDeployment(t, client, id, alloc)
 	readFiles(t, client, alloc)
@@ -116,11 +116,11 @@ func planNew(t *testing.T, client *api.Client, job *api.Job) {
 // planChange asks what changes of the job would lead to that runs.
 func planChange(t *testing.T, client *api.Client, id string, index uint64) {
 	t.Helper()
-	same, _, err := client.Jobs().Plan(counter(id), true, nil)
+	same, _, err := client.Jobs().Plan(counterJob(id), true, nil)
 	if err != nil || same.Diff.Type != "None" || same.JobModifyIndex != index || *same.Annotations.DesiredTGUpdates["app"] != (api.DesiredUpdates{Ignore: 1}) {
 		t.Errorf("plan the same: %+v, %v", same, err)
 	}
-	changed := counter(id)
+	changed := counterJob(id)
 	changed.TaskGroups[0].Count = new(2)
 	changed.TaskGroups[0].Tasks[0].Env = map[string]string{"NEW": "1"}
 	plan, _, err := client.Jobs().Plan(changed, true, nil)
@@ -148,7 +148,7 @@ func planChange(t *testing.T, client *api.Client, id string, index uint64) {
 func waitRunning(t *testing.T, client *api.Client, id string) *api.Allocation {
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
-	for begin := time.Now(); time.Since(begin) < patience; {
+	for begin := time.Now(); time.Since(begin) < waitTimeout; {
 		stubs, meta, err := client.Jobs().Allocations(id, false, query)
 		if err != nil {
 			t.Fatalf("list allocations: %v", err)
@@ -175,7 +175,7 @@ func waitRunning(t *testing.T, client *api.Client, id string) *api.Allocation {
 func waitStopped(t *testing.T, client *api.Client, id string) {
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
-	for begin := time.Now(); time.Since(begin) < patience; {
+	for begin := time.Now(); time.Since(begin) < waitTimeout; {
 		alloc, meta, err := client.Allocations().Info(id, query)
 		if err != nil {
 			t.Fatalf("read allocation: %v", err)
@@ -225,8 +225,8 @@ func readJob(t *testing.T, client *api.Client, id string, registered *api.JobReg
 	}
 }
 
-// readAround reads what is there besides jobs.
-func readAround(t *testing.T, client *api.Client, alloc *api.Allocation) {
+// readClusterObjects reads what is there besides jobs.
+func readClusterObjects(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	t.Helper()
 	if *alloc.Job.ID != alloc.JobID || alloc.TaskStates["main"] == nil || alloc.TaskStates["main"].StartedAt.IsZero() {
 		t.Errorf("allocation is %+v", alloc)
@@ -306,7 +306,7 @@ func followDeployment(t *testing.T, client *api.Client, id string, alloc *api.Al
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
 	var last *api.Deployment
 	for begin := time.Now(); last == nil || last.Status != api.DeploymentStatusSuccessful; {
-		if time.Since(begin) > patience {
+		if time.Since(begin) > waitTimeout {
 			t.Fatalf("the deployment does not succeed: %+v", last)
 		}
 		deployment, meta, err := deployments.Info(alloc.DeploymentID, query)
@@ -361,7 +361,7 @@ func readFiles(t *testing.T, client *api.Client, alloc *api.Allocation) {
 // followLogs reads the task's output from its beginning until some lines have come in order.
 func followLogs(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	frames, errs := client.AllocFS().Logs(alloc, true, "main", "stdout", "start", 0, ctx.Done(), nil)
 	var text strings.Builder
@@ -386,7 +386,7 @@ func followLogs(t *testing.T, client *api.Client, alloc *api.Allocation) {
 // drainNode empties the allocation's node, follows that to its end, and opens the node again: another allocation runs then.
 func drainNode(t *testing.T, client *api.Client, alloc *api.Allocation) *api.Allocation {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	nodes := client.Nodes()
 	begun, err := nodes.UpdateDrainOpts(alloc.NodeID, &api.DrainOptions{DrainSpec: &api.DrainSpec{Deadline: time.Second}, Meta: map[string]string{"message": "disk"}}, nil)

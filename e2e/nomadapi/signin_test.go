@@ -86,35 +86,35 @@ func (p *provider) publicKey(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: text}))
 }
 
-// method writes an auth method for the time of the test.
-func method(t *testing.T, client *api.Client, m *api.ACLAuthMethod) {
+// createAuthMethod writes an auth method for the time of the test.
+func createAuthMethod(t *testing.T, client *api.Client, m *api.ACLAuthMethod) {
 	t.Helper()
-	made, _, err := client.ACLAuthMethods().Create(m, nil)
+	created, _, err := client.ACLAuthMethods().Create(m, nil)
 	if err != nil {
 		t.Fatalf("write auth method: %v", err)
 	}
-	if made.Name != m.Name || made.MaxTokenTTL != m.MaxTokenTTL || made.CreateIndex == 0 || made.CreateTime.IsZero() {
-		t.Errorf("the method is %+v", made)
+	if created.Name != m.Name || created.MaxTokenTTL != m.MaxTokenTTL || created.CreateIndex == 0 || created.CreateTime.IsZero() {
+		t.Errorf("the method is %+v", created)
 	}
 	t.Cleanup(func() { client.ACLAuthMethods().Delete(m.Name, nil) })
 }
 
-// bind writes a binding rule for the time of the test.
-func bind(t *testing.T, client *api.Client, rule *api.ACLBindingRule) *api.ACLBindingRule {
+// createBindingRule writes a binding rule for the time of the test.
+func createBindingRule(t *testing.T, client *api.Client, rule *api.ACLBindingRule) *api.ACLBindingRule {
 	t.Helper()
-	made, _, err := client.ACLBindingRules().Create(rule, nil)
-	whole(t, "binding rule", made, err)
-	if made.ID == "" || made.AuthMethod != rule.AuthMethod || made.CreateIndex == 0 {
-		t.Errorf("the rule is %+v", made)
+	created, _, err := client.ACLBindingRules().Create(rule, nil)
+	wantComplete(t, "binding rule", created, err)
+	if created.ID == "" || created.AuthMethod != rule.AuthMethod || created.CreateIndex == 0 {
+		t.Errorf("the rule is %+v", created)
 	}
-	t.Cleanup(func() { client.ACLBindingRules().Delete(made.ID, nil) })
-	return made
+	t.Cleanup(func() { client.ACLBindingRules().Delete(created.ID, nil) })
+	return created
 }
 
 func TestAuthMethodsAndBindingRules(t *testing.T) {
 	client, from := connect(t), newProvider(t)
-	methods, rules, name := client.ACLAuthMethods(), client.ACLBindingRules(), own("methods")
-	method(t, client, &api.ACLAuthMethod{Name: name, Type: api.ACLAuthMethodTypeOIDC, TokenLocality: api.ACLAuthMethodTokenLocalityLocal, MaxTokenTTL: time.Hour,
+	methods, rules, name := client.ACLAuthMethods(), client.ACLBindingRules(), uniqueName("methods")
+	createAuthMethod(t, client, &api.ACLAuthMethod{Name: name, Type: api.ACLAuthMethodTypeOIDC, TokenLocality: api.ACLAuthMethodTokenLocalityLocal, MaxTokenTTL: time.Hour,
 		Config: &api.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL, OIDCClientID: "cluster", OIDCClientSecret: "hidden", AllowedRedirectURIs: []string{"http://localhost:4649/oidc/callback"},
 			ExpirationLeeway: time.Minute, ClaimMappings: map[string]string{"sub": "user"}}})
 	read, _, err := methods.Get(name, nil)
@@ -133,7 +133,7 @@ func TestAuthMethodsAndBindingRules(t *testing.T) {
 		t.Errorf("list: %+v, %v", list, err)
 	}
 
-	rule := bind(t, client, &api.ACLBindingRule{AuthMethod: name, BindType: api.ACLBindingRuleBindTypeManagement, Selector: `value.user == "root"`})
+	rule := createBindingRule(t, client, &api.ACLBindingRule{AuthMethod: name, BindType: api.ACLBindingRuleBindTypeManagement, Selector: `value.user == "root"`})
 	rule.Description = "of a test"
 	if changed, _, err := rules.Update(rule, nil); err != nil || changed.Description != "of a test" || changed.Selector != rule.Selector {
 		t.Errorf("update: %+v, %v", changed, err)
@@ -149,42 +149,42 @@ func TestAuthMethodsAndBindingRules(t *testing.T) {
 		t.Error(err)
 	}
 	_, _, err = rules.Get(rule.ID, nil)
-	refused(t, "a rule that is gone", err, 404, "not found")
+	wantError(t, "a rule that is gone", err, 404, "not found")
 	if _, err := methods.Delete(name, nil); err != nil {
 		t.Error(err)
 	}
 	_, _, err = methods.Get(name, nil)
-	refused(t, "a method that is gone", err, 404, "not found")
+	wantError(t, "a method that is gone", err, 404, "not found")
 }
 
-func TestAPipelineSignsIn(t *testing.T) {
-	client, from, name := connect(t), newProvider(t), own("ci")
-	policy(t, client, own("deploy"), `namespace "default" { policy = "read" }`)
-	method(t, client, &api.ACLAuthMethod{Name: name, Type: api.ACLAuthMethodTypeJWT, TokenLocality: api.ACLAuthMethodTokenLocalityLocal, MaxTokenTTL: 15 * time.Minute,
+func TestJWTLogin(t *testing.T) {
+	client, from, name := connect(t), newProvider(t), uniqueName("ci")
+	createPolicy(t, client, uniqueName("deploy"), `namespace "default" { policy = "read" }`)
+	createAuthMethod(t, client, &api.ACLAuthMethod{Name: name, Type: api.ACLAuthMethodTypeJWT, TokenLocality: api.ACLAuthMethodTokenLocalityLocal, MaxTokenTTL: 15 * time.Minute,
 		Config: &api.ACLAuthMethodConfig{JWTValidationPubKeys: []string{from.publicKey(t)}, BoundIssuer: []string{from.URL}, BoundAudiences: []string{"cluster"},
 			ClaimMappings: map[string]string{"project": "project"}}})
-	bind(t, client, &api.ACLBindingRule{AuthMethod: name, Selector: `value.project == "shop"`, BindType: api.ACLBindingRuleBindTypePolicy, BindName: own("deploy")})
+	createBindingRule(t, client, &api.ACLBindingRule{AuthMethod: name, Selector: `value.project == "shop"`, BindType: api.ACLBindingRuleBindTypePolicy, BindName: uniqueName("deploy")})
 
 	token, _, err := client.ACLAuth().Login(&api.ACLLoginRequest{AuthMethodName: name, LoginToken: from.sign(map[string]any{"project": "shop"})}, nil)
-	whole(t, "token", token, err)
+	wantComplete(t, "token", token, err)
 	t.Cleanup(func() { client.ACLTokens().Delete(token.AccessorID, nil) })
-	if token.SecretID == "" || !slices.Equal(token.Policies, []string{own("deploy")}) || token.ExpirationTime == nil || token.Name != "JWT-"+name {
+	if token.SecretID == "" || !slices.Equal(token.Policies, []string{uniqueName("deploy")}) || token.ExpirationTime == nil || token.Name != "JWT-"+name {
 		t.Errorf("the token is %+v", token)
 	}
-	if _, _, err := as(t, token).Jobs().List(nil); err != nil {
+	if _, _, err := clientWithToken(t, token).Jobs().List(nil); err != nil {
 		t.Errorf("by that token: %v", err)
 	}
 	_, _, err = client.ACLAuth().Login(&api.ACLLoginRequest{AuthMethodName: name, LoginToken: from.sign(map[string]any{"project": "other"})}, nil)
-	refused(t, "another project", err, 403, "no role or policy bindings matched")
+	wantError(t, "another project", err, 403, "no role or policy bindings matched")
 }
 
-func TestAPersonSignsIn(t *testing.T) {
-	client, from, name := connect(t), newProvider(t), own("sso")
+func TestOIDCLogin(t *testing.T) {
+	client, from, name := connect(t), newProvider(t), uniqueName("sso")
 	back := "http://localhost:4649/oidc/callback"
-	method(t, client, &api.ACLAuthMethod{Name: name, Type: api.ACLAuthMethodTypeOIDC, TokenLocality: api.ACLAuthMethodTokenLocalityGlobal, MaxTokenTTL: time.Hour,
+	createAuthMethod(t, client, &api.ACLAuthMethod{Name: name, Type: api.ACLAuthMethodTypeOIDC, TokenLocality: api.ACLAuthMethodTokenLocalityGlobal, MaxTokenTTL: time.Hour,
 		Config: &api.ACLAuthMethodConfig{OIDCDiscoveryURL: from.URL, OIDCClientID: "cluster", OIDCClientSecret: "hidden", AllowedRedirectURIs: []string{back},
 			ClaimMappings: map[string]string{"sub": "user"}}})
-	bind(t, client, &api.ACLBindingRule{AuthMethod: name, BindType: api.ACLBindingRuleBindTypeManagement, Selector: `value.user == "ada"`})
+	createBindingRule(t, client, &api.ACLBindingRule{AuthMethod: name, BindType: api.ACLBindingRuleBindTypeManagement, Selector: `value.user == "ada"`})
 
 	from.nonce = "drawn at random"
 	asked, _, err := client.ACLAuth().GetAuthURL(&api.ACLOIDCAuthURLRequest{AuthMethodName: name, RedirectURI: back, ClientNonce: from.nonce}, nil)
@@ -197,11 +197,11 @@ func TestAPersonSignsIn(t *testing.T) {
 	}
 	done := &api.ACLOIDCCompleteAuthRequest{AuthMethodName: name, ClientNonce: from.nonce, State: at.Query().Get("state"), Code: "ada", RedirectURI: back}
 	token, _, err := client.ACLAuth().CompleteAuth(done, nil)
-	whole(t, "token", token, err)
+	wantComplete(t, "token", token, err)
 	t.Cleanup(func() { client.ACLTokens().Delete(token.AccessorID, nil) })
 	if token.Type != "management" || !token.Global || token.ExpirationTime == nil {
 		t.Errorf("the token is %+v", token)
 	}
 	_, _, err = client.ACLAuth().CompleteAuth(done, nil)
-	refused(t, "the same again", err, 403, "already completed")
+	wantError(t, "the same again", err, 403, "already completed")
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // The cluster goes back to a backup that the client saved, which checks its digest.
-func TestASnapshotIsSavedAndRestored(t *testing.T) {
+func TestSnapshotSaveAndRestore(t *testing.T) {
 	client := connect(t)
 	name := fmt.Sprintf("nomadapi-%d", os.Getpid())
 	namespaces := client.Namespaces()

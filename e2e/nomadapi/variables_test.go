@@ -9,7 +9,7 @@ import (
 )
 
 func TestVariables(t *testing.T) {
-	client, path := connect(t), own("shop")+"/db"
+	client, path := connect(t), uniqueName("shop")+"/db"
 	vars := client.Variables()
 	t.Cleanup(func() { vars.Delete(path, nil) })
 	if v, _, err := vars.Peek(path, nil); v != nil || err != nil {
@@ -36,7 +36,7 @@ func TestVariables(t *testing.T) {
 	if read, meta, err := vars.Read("/"+path+"/", nil); err != nil || read.Items["password"] != "two" || meta.LastIndex != second.ModifyIndex {
 		t.Errorf("read: %+v, %v", read, err)
 	}
-	list, _, err := vars.PrefixList(own("shop"), nil)
+	list, _, err := vars.PrefixList(uniqueName("shop"), nil)
 	if err != nil || len(list) != 1 || list[0].Path != path || list[0].ModifyIndex != second.ModifyIndex || list[0].CreateTime == 0 {
 		t.Errorf("list: %+v, %v", list, err)
 	}
@@ -48,8 +48,8 @@ func TestVariables(t *testing.T) {
 	}
 }
 
-func TestLocksOfVariables(t *testing.T) {
-	client, path := connect(t), own("lock")
+func TestVariableLocks(t *testing.T) {
+	client, path := connect(t), uniqueName("lock")
 	t.Cleanup(func() { client.Variables().Delete(path, nil) })
 	one, err := client.Locks(api.WriteOptions{}, api.Variable{Path: path, Lock: &api.VariableLock{TTL: "10s", LockDelay: "1s"}})
 	if err != nil {
@@ -83,8 +83,8 @@ func TestLocksOfVariables(t *testing.T) {
 	}
 }
 
-func TestKeysOfVariables(t *testing.T) {
-	client, path := connect(t), own("sealed")
+func TestVariableKeyring(t *testing.T) {
+	client, path := connect(t), uniqueName("sealed")
 	t.Cleanup(func() { client.Variables().Delete(path, nil) })
 	if _, _, err := client.Variables().Create(&api.Variable{Path: path, Items: api.VariableItems{"a": "b"}}, nil); err != nil {
 		t.Fatal(err)

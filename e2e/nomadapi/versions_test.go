@@ -15,7 +15,7 @@ func awaitDeployment(t *testing.T, client *api.Client, id string, version uint64
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
 	var last *api.Deployment
-	for begin := time.Now(); time.Since(begin) < patience; {
+	for begin := time.Now(); time.Since(begin) < waitTimeout; {
 		deployment, meta, err := client.Jobs().LatestDeployment(id, query)
 		if err != nil {
 			t.Fatalf("read newest deployment: %v", err)
@@ -28,12 +28,12 @@ func awaitDeployment(t *testing.T, client *api.Client, id string, version uint64
 	t.Fatalf("no deployment of version %d succeeds: %+v", version, last)
 }
 
-// TestAJobsVersions scales a job, reverts it, names its versions and reads what they were made from.
-func TestAJobsVersions(t *testing.T) {
+// TestJobVersions scales a job, reverts it, names its versions and reads what they were made from.
+func TestJobVersions(t *testing.T) {
 	client := connect(t)
 	jobs := client.Jobs()
 	id := fmt.Sprintf("versions/%d", os.Getpid())
-	job := counter(id)
+	job := counterJob(id)
 	job.TaskGroups[0].Scaling = &api.ScalingPolicy{Min: new(int64(1)), Max: new(int64(3)), Enabled: new(true)}
 	options := &api.RegisterOptions{Submission: &api.JobSubmission{Source: "job \"" + id + "\" {}", Format: "hcl2",
 		VariableFlags: map[string]string{"word": "a b&c"}, Variables: "count = 1\n"}}

@@ -10,12 +10,12 @@ import (
 func TestHostVolumes(t *testing.T) {
 	client := connect(t)
 	volumes, jobs := client.HostVolumes(), client.Jobs()
-	name := own("data")
+	name := uniqueName("data")
 	wanted := &api.HostVolume{Name: name, PluginID: "mkdir", NodePool: "default", RequestedCapacityMinBytes: 1 << 20, Parameters: map[string]string{"mode": "0750"},
 		Constraints:           []*api.Constraint{{LTarget: "${attr.kernel.name}", RTarget: "linux", Operand: "="}},
 		RequestedCapabilities: []*api.HostVolumeCapability{{AttachmentMode: "file-system", AccessMode: "single-node-writer"}}}
 	created, meta, err := volumes.Create(&api.HostVolumeCreateRequest{Volume: wanted}, nil)
-	whole(t, "create", created, err)
+	wantComplete(t, "create", created, err)
 	made := created.Volume
 	t.Cleanup(func() { volumes.Delete(&api.HostVolumeDeleteRequest{ID: made.ID}, nil) })
 	if made.State != api.HostVolumeStateReady || made.NodeID == "" || made.HostPath == "" || made.Namespace != "default" || made.CreateIndex == 0 || meta.LastIndex == 0 {
@@ -25,8 +25,8 @@ func TestHostVolumes(t *testing.T) {
 		t.Errorf("create once more: %+v, %v", again, err)
 	}
 
-	folder, _, err := volumes.Register(&api.HostVolumeRegisterRequest{Volume: &api.HostVolume{Name: own("media"), NodeID: made.NodeID, HostPath: t.TempDir()}}, nil)
-	whole(t, "register", folder, err)
+	folder, _, err := volumes.Register(&api.HostVolumeRegisterRequest{Volume: &api.HostVolume{Name: uniqueName("media"), NodeID: made.NodeID, HostPath: t.TempDir()}}, nil)
+	wantComplete(t, "register", folder, err)
 	list, _, err := volumes.List(&api.HostVolumeListRequest{NodeID: made.NodeID}, &api.QueryOptions{Prefix: folder.Volume.ID[:8]})
 	if err != nil || len(list) != 1 || list[0].ID != folder.Volume.ID || list[0].State != api.HostVolumeStateReady {
 		t.Errorf("list: %+v, %v", list, err)
@@ -35,9 +35,9 @@ func TestHostVolumes(t *testing.T) {
 		t.Errorf("delete what was registered: %v", err)
 	}
 	_, _, err = volumes.Get(folder.Volume.ID, nil)
-	refused(t, "read what was deleted", err, 404, "not found")
+	wantError(t, "read what was deleted", err, 404, "not found")
 
-	job := counter(own("volumes"))
+	job := counterJob(uniqueName("volumes"))
 	job.TaskGroups[0].Volumes = map[string]*api.VolumeRequest{"data": {Name: "data", Type: "host", Source: name, Sticky: true}}
 	job.TaskGroups[0].Tasks[0].VolumeMounts = []*api.VolumeMount{{Volume: new("data"), Destination: new("${NOMAD_TASK_DIR}/data")}}
 	if _, _, err := jobs.Register(job, nil); err != nil {
@@ -46,7 +46,7 @@ func TestHostVolumes(t *testing.T) {
 	t.Cleanup(func() { jobs.Deregister(*job.ID, true, nil) })
 	alloc := waitRunning(t, client, *job.ID)
 	read, _, err := volumes.Get(made.ID, nil)
-	whole(t, "read", read, err)
+	wantComplete(t, "read", read, err)
 	if len(read.Allocations) != 1 || read.Allocations[0].ID != alloc.ID {
 		t.Errorf("who has it: %+v", read.Allocations)
 	}
@@ -56,7 +56,7 @@ func TestHostVolumes(t *testing.T) {
 		t.Fatalf("claims: %+v, %v", bound, err)
 	}
 	_, _, err = volumes.Delete(&api.HostVolumeDeleteRequest{ID: made.ID}, nil)
-	refused(t, "delete what is in use", err, 500, "stop the job first")
+	wantError(t, "delete what is in use", err, 500, "stop the job first")
 	if _, err := claims.Delete(bound[0].ID, nil); err != nil {
 		t.Errorf("delete claim: %v", err)
 	}

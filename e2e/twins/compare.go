@@ -10,38 +10,38 @@ import (
 	"testing"
 )
 
-func (one trial) compare(t *testing.T, engine, own outcome) {
-	wanted := cmp.Or(one.ends, "exit 0")
+func (c testCase) compare(t *testing.T, engine, builtin outcome) {
+	wanted := cmp.Or(c.wantEnd, "exit 0")
 	if starved := "exit 137 out of memory"; wanted == starved && engine.ended == "exit 137" {
 		t.Log("the engine did not notice that memory ran out") // which it hears of apart from the end, or not at all
 		engine.ended = starved
 	}
-	one.check(t, "engine", engine, wanted)
-	one.check(t, "built-in", own, cmp.Or(one.alone, wanted))
-	theirs, ours := facts(engine), facts(own)
-	for _, name := range slices.Sorted(maps.Keys(union(theirs, ours))) {
-		if theirs[name] != ours[name] && !on(one.apart, name) && !on(apart, name) {
-			t.Errorf("%s\n\tengine:   %.400s\n\tbuilt-in: %.400s", name, cmp.Or(theirs[name], "-"), cmp.Or(ours[name], "-"))
+	c.check(t, "engine", engine, wanted)
+	c.check(t, "built-in", builtin, cmp.Or(c.wantEndBuiltin, wanted))
+	engineFacts, builtinFacts := facts(engine), facts(builtin)
+	for _, name := range slices.Sorted(maps.Keys(union(engineFacts, builtinFacts))) {
+		if engineFacts[name] != builtinFacts[name] && !matchesAny(c.allowedDiffs, name) && !matchesAny(commonDiffs, name) {
+			t.Errorf("%s\n\tengine:   %.400s\n\tbuilt-in: %.400s", name, cmp.Or(engineFacts[name], "-"), cmp.Or(builtinFacts[name], "-"))
 		}
 	}
 }
 
-func (one trial) check(t *testing.T, who string, o outcome, ends string) {
+func (c testCase) check(t *testing.T, runtimeName string, o outcome, ends string) {
 	if o.ended != ends {
-		t.Errorf("%s: it ended with %q, not %q: %s %.2000s", who, o.ended, ends, o.why, o.stderr)
+		t.Errorf("%s: it ended with %q, not %q: %s %.2000s", runtimeName, o.ended, ends, o.startError, o.stderr)
 	}
-	if (o.why == "") != (ends != notStarted) {
-		t.Errorf("%s: its owner is told %q", who, o.why)
+	if (o.startError == "") != (ends != notStarted) {
+		t.Errorf("%s: its owner is told %q", runtimeName, o.startError)
 	}
-	for _, text := range one.says {
+	for _, text := range c.wantOutput {
 		if !strings.Contains(o.stdout, text) {
-			t.Errorf("%s: it did not write %q, but %.3000s", who, text, o.stdout)
+			t.Errorf("%s: it did not write %q, but %.3000s", runtimeName, text, o.stdout)
 		}
 	}
 }
 
-// on reports whether a name is on a list.
-func on(list map[string]string, name string) bool {
+// matchesAny reports whether a name is on a list.
+func matchesAny(list map[string]string, name string) bool {
 	for pattern := range list {
 		if is, err := path.Match(pattern, name); is && err == nil {
 			return true

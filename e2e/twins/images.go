@@ -46,70 +46,70 @@ func file(name, content string) entry {
 func program(name, content string) entry {
 	return entry{tar.Header{Name: name, Mode: 0o755, Typeflag: tar.TypeReg}, content}
 }
-func folder(name string) entry {
+func directory(name string) entry {
 	return entry{tar.Header{Name: name + "/", Mode: 0o755, Typeflag: tar.TypeDir}, ""}
 }
 func link(name, to string) entry {
 	return entry{tar.Header{Name: name, Mode: 0o777, Linkname: to, Typeflag: tar.TypeSymlink}, ""}
 }
-func second(name, of string) entry {
+func hardLink(name, of string) entry {
 	return entry{tar.Header{Name: name, Mode: 0o644, Linkname: of, Typeflag: tar.TypeLink}, ""}
 }
 
-func (e entry) of(uid, gid int) entry { e.Uid, e.Gid = uid, gid; return e }
-func (e entry) with(mode int64) entry { e.Mode = mode; return e }
-func (e entry) at(second int64) entry { e.ModTime = time.Unix(second, 0); return e }
-func (e entry) has(name, v string) entry {
+func (e entry) ownedBy(uid, gid int) entry    { e.Uid, e.Gid = uid, gid; return e }
+func (e entry) withMode(mode int64) entry     { e.Mode = mode; return e }
+func (e entry) modifiedAt(second int64) entry { e.ModTime = time.Unix(second, 0); return e }
+func (e entry) withXattr(name, v string) entry {
 	e.PAXRecords = map[string]string{"SCHILY.xattr." + name: v}
 	return e
 }
 
 // images are by their names. seen is the probe, and shell a program that is many.
-func images(seen, shell string) map[string]image {
-	probe := layer{program("probe", seen)}
-	sh := layer{folder("bin"), program("bin/busybox", shell), folder("tmp").with(0o1777), folder("root").with(0o700), folder("var"), folder("var/tmp").with(0o1777)}
+func images(probeBinary, shell string) map[string]image {
+	probe := layer{program("probe", probeBinary)}
+	sh := layer{directory("bin"), program("bin/busybox", shell), directory("tmp").withMode(0o1777), directory("root").withMode(0o700), directory("var"), directory("var/tmp").withMode(0o1777)}
 	for _, applet := range strings.Fields("sh cat echo ls sleep id env pwd kill true false mkdir touch chmod stat head printf test hostname") {
 		sh = append(sh, link("bin/"+applet, "busybox"))
 	}
-	people := layer{folder("etc"), folder("home"), folder("home/app").of(1000, 1001), folder("tmp").with(0o1777),
+	users := layer{directory("etc"), directory("home"), directory("home/app").ownedBy(1000, 1001), directory("tmp").withMode(0o1777),
 		file("etc/passwd", "root:x:0:0:root:/root:/bin/sh\ndaemon:x:1:1::/:/bin/false\napp:x:1000:1001:An App:/home/app:/bin/sh\n2000:x:3000:3001::/numbered:/bin/sh\n"),
 		file("etc/group", "root:x:0:\ndaemon:x:1:\nstaff:x:50:root,app\napp:x:1001:\naudio:x:29:app,other\n")}
 	see := []string{"/probe"}
 	capability := "\x01\x00\x00\x02\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" // cap_net_bind_service=ep
 	return map[string]image{
 		"bare":      {[]layer{probe}, v1.Config{Entrypoint: see}},
-		"plain":     {[]layer{sh, people, probe}, v1.Config{Entrypoint: see, Env: []string{"PATH=/usr/bin:/bin:/"}}},
-		"shell":     {[]layer{sh, people, probe}, v1.Config{Cmd: []string{"/bin/sh", "-c", `echo "args: $0 $*"; exec /probe see`}, Env: []string{"PATH=/bin"}, WorkingDir: "/home/app"}},
-		"named":     {[]layer{people, probe}, v1.Config{Entrypoint: see, User: "app", WorkingDir: "/home/app"}},
-		"numbered":  {[]layer{people, probe}, v1.Config{Entrypoint: see, User: "1000"}},
-		"nobody":    {[]layer{people, probe}, v1.Config{Entrypoint: see, User: "4321"}},
-		"grouped":   {[]layer{people, probe}, v1.Config{Entrypoint: see, User: "app:staff"}},
+		"plain":     {[]layer{sh, users, probe}, v1.Config{Entrypoint: see, Env: []string{"PATH=/usr/bin:/bin:/"}}},
+		"shell":     {[]layer{sh, users, probe}, v1.Config{Cmd: []string{"/bin/sh", "-c", `echo "args: $0 $*"; exec /probe see`}, Env: []string{"PATH=/bin"}, WorkingDir: "/home/app"}},
+		"named":     {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "app", WorkingDir: "/home/app"}},
+		"numbered":  {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "1000"}},
+		"nobody":    {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "4321"}},
+		"grouped":   {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "app:staff"}},
 		"pair":      {[]layer{probe}, v1.Config{Entrypoint: see, User: "1234:5678"}},
-		"strange":   {[]layer{people, probe}, v1.Config{Entrypoint: see, User: "2000"}}, // a name of digits
-		"stranger":  {[]layer{people, probe}, v1.Config{Entrypoint: see, User: "somebody"}},
-		"elsewhere": {[]layer{people, probe}, v1.Config{Entrypoint: []string{"../../probe"}, Cmd: []string{"see"}, User: "app", WorkingDir: "/srv/not-there"}},
+		"strange":   {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "2000"}}, // a name of digits
+		"stranger":  {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "somebody"}},
+		"elsewhere": {[]layer{users, probe}, v1.Config{Entrypoint: []string{"../../probe"}, Cmd: []string{"see"}, User: "app", WorkingDir: "/srv/not-there"}},
 		"words": {[]layer{probe}, v1.Config{Entrypoint: see, Env: []string{`QUOTES="a b" 'c'`, "EQUALS=a=b==c", "EMPTY=", "TWICE=first", "SPACES=  x  ", "LINES=a\nb", "UNICODE=grüß dich",
 			"HOME=/from/the/image", "TERM=dumb", "DOLLAR=$PATH ${X}", "lower.case-name=1"}}},
 		"stops":           {[]layer{probe}, v1.Config{Entrypoint: []string{"/probe", "serve"}, StopSignal: "SIGQUIT"}},
 		"stops-by-number": {[]layer{probe}, v1.Config{Entrypoint: []string{"/probe", "serve"}, StopSignal: "2"}},
-		"keeps": {[]layer{people, probe, {folder("data").of(1000, 50).with(0o750).at(1e9), file("data/kept", "of the image").of(1000, 50).with(0o600).at(1e9), folder("data/inner").with(0o2775).at(1e9), link("data/way", "/data/kept"),
-			folder("empty").of(1000, 50).with(0o700)}}, v1.Config{Entrypoint: see, User: "app", Volumes: map[string]struct{}{"/data": {}, "/empty": {}, "/made/for/it": {}}}},
+		"keeps": {[]layer{users, probe, {directory("data").ownedBy(1000, 50).withMode(0o750).modifiedAt(1e9), file("data/kept", "of the image").ownedBy(1000, 50).withMode(0o600).modifiedAt(1e9), directory("data/inner").withMode(0o2775).modifiedAt(1e9), link("data/way", "/data/kept"),
+			directory("empty").ownedBy(1000, 50).withMode(0o700)}}, v1.Config{Entrypoint: see, User: "app", Volumes: map[string]struct{}{"/data": {}, "/empty": {}, "/made/for/it": {}}}},
 		"files": {[]layer{probe,
-			{folder("f").at(1e9), folder("f/opaque").at(1e9), file("f/opaque/old", "old"), folder("f/gone"), file("f/gone/file", "x"), file("f/removed", "x"), file("f/changed", "one").at(1e9), file("f/folder-later", "x"), folder("f/file-later"), file("f/file-later/x", "x"),
-				file("f/hard", "hard").at(1e9), second("f/harder", "f/hard"), program("f/setuid", "s").with(0o4755).at(1e9), program("f/setgid", "s").with(0o2755).of(0, 50).at(1e9), program("f/able", "c").has("security.capability", capability).at(1e9),
-				file("f/noted", "n").has("user.note", "text").at(1e9), folder("f/sticky").with(0o1777).at(1e9), file("f/closed", "").with(0).at(1e9), file("f/owned", "o").of(123456, 654321).at(1e9), file("f/grüße und leer", "u").at(1e9),
-				file("f/"+strings.Repeat("long/", 30)+"file", "l").at(1e9), link("f/dangling", "nowhere").at(1e9), link("f/absolute", "/f/hard").at(1e9),
+			{directory("f").modifiedAt(1e9), directory("f/opaque").modifiedAt(1e9), file("f/opaque/old", "old"), directory("f/gone"), file("f/gone/file", "x"), file("f/removed", "x"), file("f/changed", "one").modifiedAt(1e9), file("f/folder-later", "x"), directory("f/file-later"), file("f/file-later/x", "x"),
+				file("f/hard", "hard").modifiedAt(1e9), hardLink("f/harder", "f/hard"), program("f/setuid", "s").withMode(0o4755).modifiedAt(1e9), program("f/setgid", "s").withMode(0o2755).ownedBy(0, 50).modifiedAt(1e9), program("f/able", "c").withXattr("security.capability", capability).modifiedAt(1e9),
+				file("f/noted", "n").withXattr("user.note", "text").modifiedAt(1e9), directory("f/sticky").withMode(0o1777).modifiedAt(1e9), file("f/closed", "").withMode(0).modifiedAt(1e9), file("f/owned", "o").ownedBy(123456, 654321).modifiedAt(1e9), file("f/grüße und leer", "u").modifiedAt(1e9),
+				file("f/"+strings.Repeat("long/", 30)+"file", "l").modifiedAt(1e9), link("f/dangling", "nowhere").modifiedAt(1e9), link("f/absolute", "/f/hard").modifiedAt(1e9),
 				{tar.Header{Name: "f/pipe", Mode: 0o640, Typeflag: tar.TypeFifo, ModTime: time.Unix(1e9, 0)}, ""}},
-			{folder("f").at(1e9), file("f/opaque/.wh..wh..opq", ""), file("f/opaque/new", "new").at(1e9), file("f/.wh.gone", ""), file("f/.wh.removed", ""), file("f/changed", "two").at(1e9), file("f/.wh.folder-later", ""), folder("f/folder-later").at(1e9), file("f/.wh.file-later", ""), file("f/file-later", "y").at(1e9)},
-			{folder("f").at(1e9), folder("f/gone").at(1e9), file("f/gone/again", "a").at(1e9), folder("f/opaque").at(1e9)},
+			{directory("f").modifiedAt(1e9), file("f/opaque/.wh..wh..opq", ""), file("f/opaque/new", "new").modifiedAt(1e9), file("f/.wh.gone", ""), file("f/.wh.removed", ""), file("f/changed", "two").modifiedAt(1e9), file("f/.wh.folder-later", ""), directory("f/folder-later").modifiedAt(1e9), file("f/.wh.file-later", ""), file("f/file-later", "y").modifiedAt(1e9)},
+			{directory("f").modifiedAt(1e9), directory("f/gone").modifiedAt(1e9), file("f/gone/again", "a").modifiedAt(1e9), directory("f/opaque").modifiedAt(1e9)},
 		}, v1.Config{Entrypoint: []string{"/probe", "list", "/f"}}},
-		"links": {[]layer{{folder("etc"), folder("usr/bin"), link("bin", "usr/bin"), program("usr/bin/probe", seen), link("etc/resolv.conf", "../run/resolv.conf"), link("etc/hostname", "/run/hostname"), folder("run"), link("var", "usr"), link("tmp", "/run")}},
+		"links": {[]layer{{directory("etc"), directory("usr/bin"), link("bin", "usr/bin"), program("usr/bin/probe", probeBinary), link("etc/resolv.conf", "../run/resolv.conf"), link("etc/hostname", "/run/hostname"), directory("run"), link("var", "usr"), link("tmp", "/run")}},
 			v1.Config{Entrypoint: []string{"probe"}, Env: []string{"PATH=/bin"}}},
 		"labelled": {[]layer{probe}, v1.Config{Entrypoint: []string{"/probe", "serve"}, Labels: map[string]string{"a": "b"}, ExposedPorts: map[string]struct{}{"80/tcp": {}, "53/udp": {}},
 			Healthcheck: &v1.HealthConfig{Test: []string{"CMD", "/probe", "exit", "0"}, Interval: time.Second}}},
-		"old": {[]layer{{folder(".").with(0o700).at(1e9), program("./probe", seen), folder("./proc").with(0o555), folder("./sys").with(0o555), folder("./dev"), file("./dev/null", "no device"), file("./dev/own", "x"), file("./.dockerenv", "")}},
+		"old": {[]layer{{directory(".").withMode(0o700).modifiedAt(1e9), program("./probe", probeBinary), directory("./proc").withMode(0o555), directory("./sys").withMode(0o555), directory("./dev"), file("./dev/null", "no device"), file("./dev/own", "x"), file("./.dockerenv", "")}},
 			v1.Config{Entrypoint: []string{"./probe"}}},
-		"broken": {[]layer{sh, probe, {file("plain-text", "echo hello\n"), program("no-first-line", "echo hello from a script\n"), program("lost", "#!/no/such/interpreter\n"), program("script", "#!/bin/sh -e\necho \"$0 $*\"\nfalse\necho never\n"), folder("a-folder"), program("closed", "#!/bin/sh\n").with(0o700)}},
+		"broken": {[]layer{sh, probe, {file("plain-text", "echo hello\n"), program("no-first-line", "echo hello from a script\n"), program("lost", "#!/no/such/interpreter\n"), program("script", "#!/bin/sh -e\necho \"$0 $*\"\nfalse\necho never\n"), directory("a-folder"), program("closed", "#!/bin/sh\n").withMode(0o700)}},
 			v1.Config{Env: []string{"PATH=/bin:/"}}},
 	}
 }
@@ -183,7 +183,7 @@ func programs(t testing.TB) (probe, shell string) {
 		t.Fatalf("build the probe: %v\n%s", err, out)
 	}
 	busybox, err := exec.LookPath("busybox")
-	if err != nil || dynamic(busybox) {
+	if err != nil || isDynamicallyLinked(busybox) {
 		t.Skip("optional: this machine has no busybox without libraries, which is the images' shell; on Debian `apt-get install busybox-static` brings it")
 	}
 	var texts [2]string
@@ -197,8 +197,8 @@ func programs(t testing.TB) (probe, shell string) {
 	return texts[0], texts[1]
 }
 
-// dynamic reports whether a program needs libraries.
-func dynamic(path string) bool {
+// isDynamicallyLinked reports whether a program needs libraries.
+func isDynamicallyLinked(path string) bool {
 	file, err := elf.Open(path)
 	if err != nil {
 		return false

@@ -25,15 +25,15 @@ type Agent struct {
 // outcome is what came of a trial.
 type outcome struct {
 	ended          string // "exit 0", "not started"
-	why            string // what its owner is told, if it did not start
+	startError     string // what its owner is told, if it did not start
 	stdout, stderr string
 }
 
-// atOnce is how many trials run on an agent at a time.
-const atOnce = 6
+// maxParallel is how many trials run on an agent at a time.
+const maxParallel = 6
 
 // jobFile is a job of the trial's, with an image from the registry.
-func (one trial) jobFile(registry string) string {
+func (c testCase) jobFile(registry string) string {
 	return fmt.Sprintf(`
 job %q {
   type = "batch"
@@ -60,11 +60,11 @@ job %q {
     }
   }
 }
-`, one.name, one.group, registry+"/"+one.image+":1", one.config, one.task)
+`, c.name, c.group, registry+"/"+c.image+":1", c.config, c.task)
 }
 
 // run has the agent run the trial's job, stops it if it serves, and returns what came of it.
-func (a Agent) run(ctx context.Context, registry string, one trial) (o outcome, err error) {
+func (a Agent) run(ctx context.Context, registry string, one testCase) (o outcome, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("run %s: %w", one.name, err)
@@ -98,11 +98,11 @@ func (a Agent) run(ctx context.Context, registry string, one trial) (o outcome, 
 	if err != nil {
 		return o, err
 	}
-	o.ended, o.why = ending(alloc.TaskStates["it"])
+	o.ended, o.startError = describeEnd(alloc.TaskStates["it"])
 	if o.stdout, err = a.output(ctx, alloc.ID, "stdout"); err == nil {
 		o.stderr, err = a.output(ctx, alloc.ID, "stderr")
 	}
-	o.stdout, o.stderr, o.why = a.plain(alloc.ID, o.stdout), a.plain(alloc.ID, o.stderr), a.plain(alloc.ID, o.why)
+	o.stdout, o.stderr, o.startError = a.normalize(alloc.ID, o.stdout), a.normalize(alloc.ID, o.stderr), a.normalize(alloc.ID, o.startError)
 	return o, err
 }
 
@@ -137,22 +137,22 @@ func (a Agent) output(ctx context.Context, id cluster.ID, kind string) (string, 
 	return string(text), err
 }
 
-// ending says how a task ended, by what its owner can read of it.
-func ending(state cluster.TaskStateView) (ended, why string) {
+// describeEnd says how a task ended, by what its owner can read of it.
+func describeEnd(state cluster.TaskStateView) (ended, why string) {
 	ended = notStarted
-	var told, asked time.Time
+	var terminated, killRequested time.Time
 	timeout := time.Duration(0)
 	for _, event := range state.Events {
 		switch event.Type {
 		case cluster.EventDriverFailure.String(), cluster.EventSetupFailure.String():
 			why = event.DisplayMessage
 		case cluster.EventKilling.String():
-			asked = time.Unix(0, event.Time)
+			killRequested = time.Unix(0, event.Time)
 			if event.Facts != nil {
 				timeout = event.Facts.Timeout
 			}
 		case cluster.EventTerminated.String():
-			told = time.Unix(0, event.Time)
+			terminated = time.Unix(0, event.Time)
 			f := event.Facts
 			if f == nil {
 				f = new(cluster.EventDetails)
@@ -166,38 +166,38 @@ func ending(state cluster.TaskStateView) (ended, why string) {
 			}
 		}
 	}
-	if !asked.IsZero() && timeout > 0 && told.Sub(asked) >= timeout {
+	if !killRequested.IsZero() && timeout > 0 && terminated.Sub(killRequested) >= timeout {
 		ended += " after the timeout"
 	}
 	return ended, why
 }
 
-// ownName is that of a container which nobody gave one: an engine's, or ours.
-var ownName = regexp.MustCompile(`(?m)^host name\t"([0-9a-f]{8,12})"$`)
+// generatedHostname is that of a container which nobody gave one: an engine's, or ours.
+var generatedHostname = regexp.MustCompile(`(?m)^host name\t"([0-9a-f]{8,12})"$`)
 
-// plain is a text without what names the instance or its node.
-func (a Agent) plain(id cluster.ID, text string) string {
+// normalize is a text without what names the instance or its node.
+func (a Agent) normalize(id cluster.ID, text string) string {
 	text = strings.NewReplacer(a.Dir, "<node>", id.String(), "<instance>", id.Short(), "<short>").Replace(text)
-	if found := ownName.FindStringSubmatch(text); found != nil {
+	if found := generatedHostname.FindStringSubmatch(text); found != nil {
 		text = strings.ReplaceAll(text, found[1], "<short>")
 	}
 	return text
 }
 
 // Test runs the table on both and compares.
-func Test(t *testing.T, engine, own Agent) {
+func Test(t *testing.T, engine, builtin Agent) {
 	registry := publish(t, images(programs(t)))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	both := [2]Agent{engine, own}
+	both := [2]Agent{engine, builtin}
 	var outcomes [2][]outcome
 	var agents errgroup.Group
 	for i, agent := range both {
-		outcomes[i] = make([]outcome, len(trials))
+		outcomes[i] = make([]outcome, len(testCases))
 		agents.Go(func() error {
 			var running errgroup.Group
-			running.SetLimit(atOnce)
-			for j, one := range trials {
+			running.SetLimit(maxParallel)
+			for j, one := range testCases {
 				running.Go(func() (err error) {
 					outcomes[i][j], err = agent.run(ctx, registry, one)
 					return err
@@ -212,7 +212,7 @@ func Test(t *testing.T, engine, own Agent) {
 	if err := agents.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	for j, one := range trials {
+	for j, one := range testCases {
 		t.Run(one.name, func(t *testing.T) { one.compare(t, outcomes[0][j], outcomes[1][j]) })
 	}
 }

@@ -105,7 +105,7 @@ func (b *bench) measure(ctx context.Context, chosen string) (err error) {
 		defer os.RemoveAll(b.dir)
 	}
 	fmt.Printf("machine: %d CPUs, Linux %s; network: 1500 byte frames, no loss or delay but where said; %d runs each, %v of rest between them\n",
-		runtime.NumCPU(), release(), b.runs, b.settle)
+		runtime.NumCPU(), kernelRelease(), b.runs, b.settle)
 	wanted := strings.FieldsFunc(chosen, func(r rune) bool { return r == ',' || r == ' ' })
 	for _, name := range wanted {
 		if !strings.Contains(","+names()+",", ","+name+",") {
@@ -118,30 +118,30 @@ func (b *bench) measure(ctx context.Context, chosen string) (err error) {
 			continue
 		}
 		fmt.Printf("%s: %s\n", row.name, row.what)
-		before := average()
+		before := loadAverage()
 		if err := row.run(b, ctx); err != nil { // the others are still worth knowing
 			errs = append(errs, fmt.Errorf("%s was not measured", row.name))
 			fmt.Printf("  not measured: %v\n", err)
 		}
-		fmt.Printf("  (load average %s before, %s after)\n", before, average())
+		fmt.Printf("  (load average %s before, %s after)\n", before, loadAverage())
 	}
 	return errors.Join(errs...)
 }
 
-func release() string {
+func kernelRelease() string {
 	text, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	return strings.TrimSpace(string(text))
 }
 
-// average is the machine's load average over one minute, without which no figure means anything.
-func average() string {
+// loadAverage is the machine's load average over one minute, without which no figure means anything.
+func loadAverage() string {
 	text, _ := os.ReadFile("/proc/loadavg")
 	first, _, _ := strings.Cut(string(text), " ")
 	return first
 }
 
-// spread says how durations are spread.
-func spread(all []time.Duration) string {
+// summarize says how durations are spread.
+func summarize(all []time.Duration) string {
 	if len(all) == 0 {
 		return "none"
 	}
@@ -156,9 +156,9 @@ func spread(all []time.Duration) string {
 type topology map[string]fleet.Role
 
 var (
-	apart = topology{"s1": fleet.Server, "s2": fleet.Server, "s3": fleet.Server, "c1": fleet.Client, "c2": fleet.Client, "c3": fleet.Client}
-	three = topology{"n1": fleet.Both, "n2": fleet.Both, "n3": fleet.Both}
-	five  = topology{"n1": fleet.Both, "n2": fleet.Both, "n3": fleet.Both, "n4": fleet.Client, "n5": fleet.Client}
+	separateRoles = topology{"s1": fleet.Server, "s2": fleet.Server, "s3": fleet.Server, "c1": fleet.Client, "c2": fleet.Client, "c3": fleet.Client}
+	threeNodes    = topology{"n1": fleet.Both, "n2": fleet.Both, "n3": fleet.Both}
+	fiveNodes     = topology{"n1": fleet.Both, "n2": fleet.Both, "n3": fleet.Both, "n4": fleet.Client, "n5": fleet.Client}
 )
 
 // first is the node that begins the cluster.
@@ -199,10 +199,10 @@ func (b *bench) open(ctx context.Context, t topology) (*fleet.Fleet, error) {
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(err, b.explain(f), f.Close())
+		return nil, errors.Join(err, b.logsAsError(f), f.Close())
 	}
 	return f, nil
 }
 
-// explain is the end of all logs as an error.
-func (b *bench) explain(f *fleet.Fleet) error { return errors.New(f.Said(10)) }
+// logsAsError is the end of all logs as an error.
+func (b *bench) logsAsError(f *fleet.Fleet) error { return errors.New(f.Said(10)) }

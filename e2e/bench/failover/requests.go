@@ -26,7 +26,7 @@ func (b *bench) requests(ctx context.Context) (err error) {
 	trial := load.Trial{Self: []string{self, "load"}, Rate: b.rate, Updates: b.runs, Timeout: 10 * time.Second, Say: func(string, ...any) {}}
 	result, err := trial.Run(ctx, f, b.dir)
 	if err != nil {
-		return errors.Join(err, b.explain(f))
+		return errors.Join(err, b.logsAsError(f))
 	}
 	fmt.Printf("  %s", result)
 	return nil

@@ -39,12 +39,12 @@ const readerJob = `job "reader" {
 
 // templates measures from a variable's storing to the last of three files that are made of it, on three nodes.
 func (b *bench) templates(ctx context.Context) (err error) {
-	f, err := b.open(ctx, three)
+	f, err := b.open(ctx, threeNodes)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	client := f.Named(three.first()).API()
+	client := f.Named(threeNodes.first()).API()
 	put := func(value string) error {
 		_, err := client.Put(ctx, "/v1/var/bench/value", api.Query{}, map[string]any{"Path": "bench/value", "Items": map[string]string{"value": value}}, nil)
 		return err
@@ -56,12 +56,12 @@ func (b *bench) templates(ctx context.Context) (err error) {
 	if err := os.WriteFile(job, []byte(readerJob), 0o644); err != nil {
 		return err
 	}
-	if _, err := f.Named(three.first()).CLI(ctx, "job", "run", job); err != nil {
+	if _, err := f.Named(threeNodes.first()).CLI(ctx, "job", "run", job); err != nil {
 		return err
 	}
 	var files []string
 	for _, n := range f.Nodes() {
-		found, err := valuesOf(n)
+		found, err := renderedFile(n)
 		if err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (b *bench) templates(ctx context.Context) (err error) {
 	var first, last, stored []time.Duration
 	for i := range 5 * b.runs {
 		value := strconv.Itoa(i + 1)
-		asked := time.Now()
+		submitted := time.Now()
 		if err := put(value); err != nil {
 			return err
 		}
@@ -96,7 +96,7 @@ func (b *bench) templates(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		stored = append(stored, answered.Sub(asked))
+		stored = append(stored, answered.Sub(submitted))
 		first = append(first, slices.MinFunc(seen, time.Time.Compare).Sub(answered))
 		last = append(last, slices.MaxFunc(seen, time.Time.Compare).Sub(answered))
 		select { // so that the next change finds everybody waiting
@@ -105,14 +105,14 @@ func (b *bench) templates(ctx context.Context) (err error) {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	fmt.Printf("  answer to the variable's storing: %s\n", spread(stored))
-	fmt.Printf("  from there to the first file: %s\n", spread(first))
-	fmt.Printf("  from there to the last of three: %s\n", spread(last))
+	fmt.Printf("  answer to the variable's storing: %s\n", summarize(stored))
+	fmt.Printf("  from there to the first file: %s\n", summarize(first))
+	fmt.Printf("  from there to the last of three: %s\n", summarize(last))
 	return nil
 }
 
-// valuesOf is where the node's instance has its file.
-func valuesOf(n *fleet.Node) (string, error) {
+// renderedFile is where the node's instance has its file.
+func renderedFile(n *fleet.Node) (string, error) {
 	found, err := filepath.Glob(filepath.Join(n.Data(), "*", "*", "reader", "local", "value"))
 	if err != nil || len(found) != 1 {
 		return "", errors.Join(err, fmt.Errorf("%s has %d files of the job", n.Name, len(found)))

@@ -13,8 +13,8 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// apartJob has an instance on each node, with a network of its own.
-const apartJob = `job "apart" {
+// bridgeJob has an instance on each node, with a network of its own.
+const bridgeJob = `job "apart" {
   group "apart" {
     count = 3
     constraint {
@@ -39,23 +39,23 @@ const apartJob = `job "apart" {
 
 // tunnels measures what the processes cost that encrypt between nodes, while nothing passes.
 func (b *bench) tunnels(ctx context.Context) (err error) {
-	f, err := b.open(ctx, three)
+	f, err := b.open(ctx, threeNodes)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	job := filepath.Join(b.dir, "apart.hcl")
-	if err := os.WriteFile(job, []byte(apartJob), 0o644); err != nil {
+	if err := os.WriteFile(job, []byte(bridgeJob), 0o644); err != nil {
 		return err
 	}
-	if _, err := f.Named(three.first()).CLI(ctx, "job", "run", job); err != nil {
+	if _, err := f.Named(threeNodes.first()).CLI(ctx, "job", "run", job); err != nil {
 		return err
 	}
 	select { // until what a start brings is over
 	case <-ctx.Done():
 	case <-time.After(15 * time.Second):
 	}
-	before, begun := map[string]time.Duration{}, time.Now()
+	before, start := map[string]time.Duration{}, time.Now()
 	for _, n := range f.Nodes() {
 		before[n.Name] = cpu(n.TaskIDs("cluster tunnel"))
 	}
@@ -65,13 +65,13 @@ func (b *bench) tunnels(ctx context.Context) (err error) {
 	}
 	for _, n := range f.Nodes() {
 		pids := n.TaskIDs("cluster tunnel")
-		fmt.Printf("  %s: %.1f MB of its own, %.2f %% of a core\n", n.Name, float64(own(pids))/1024, 100*(cpu(pids)-before[n.Name]).Seconds()/time.Since(begun).Seconds())
+		fmt.Printf("  %s: %.1f MB of its own, %.2f %% of a core\n", n.Name, float64(privateKB(pids))/1024, 100*(cpu(pids)-before[n.Name]).Seconds()/time.Since(start).Seconds())
 	}
 	return nil
 }
 
-// own is the memory, in kB, that is there for these processes alone.
-func own(pids []int) (total int) {
+// privateKB is the memory, in kB, that is there for these processes alone.
+func privateKB(pids []int) (total int) {
 	for _, pid := range pids {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 		for line := range strings.Lines(string(text)) {
@@ -84,8 +84,8 @@ func own(pids []int) (total int) {
 	return total
 }
 
-// used is the CPU that all processes on a machine have consumed.
-func used(n *fleet.Node) time.Duration { return cpu(n.Processes()) }
+// hostCPU is the CPU that all processes on a machine have consumed.
+func hostCPU(n *fleet.Node) time.Duration { return cpu(n.Processes()) }
 
 // cpu is what these processes have consumed, in hundredths of a second.
 func cpu(pids []int) (total time.Duration) {

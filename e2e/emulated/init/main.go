@@ -42,10 +42,10 @@ func run() error {
 	if err := json.Unmarshal(text, &s); err != nil {
 		return err
 	}
-	if err := load("/modules"); err != nil {
+	if err := loadModules("/modules"); err != nil {
 		return err
 	}
-	if err := settle(); err != nil {
+	if err := mountRoot(); err != nil {
 		return err
 	}
 	// What the kernel says goes to the first serial port.
@@ -54,7 +54,7 @@ func run() error {
 		return err
 	}
 	defer out.Close()
-	began := time.Now()
+	start := time.Now()
 	code, err := s.run(out)
 	result := "ok  "
 	if err != nil {
@@ -63,13 +63,13 @@ func run() error {
 	if err != nil || code != 0 {
 		result = "FAIL"
 	}
-	fmt.Fprintf(out, "%s\t%s\t%.1fs\n", result, s.Name, time.Since(began).Seconds())
+	fmt.Fprintf(out, "%s\t%s\t%.1fs\n", result, s.Name, time.Since(start).Seconds())
 	return nil
 }
 
-// load gives the kernel its modules, whose names say their order.
-func load(folder string) error {
-	files, err := filepath.Glob(folder + "/*")
+// loadModules gives the kernel its modules, whose names say their order.
+func loadModules(dir string) error {
+	files, err := filepath.Glob(dir + "/*")
 	if err != nil {
 		return err
 	}
@@ -91,8 +91,8 @@ func load(folder string) error {
 	return nil
 }
 
-// settle makes the disk the root, with what is mounted there on every machine.
-func settle() error {
+// mountRoot makes the disk the root, with what is mounted there on every machine.
+func mountRoot() error {
 	const disk = "/disk"
 	err := errors.Join(os.MkdirAll("/dev", 0o755), os.MkdirAll(disk, 0o755))
 	if mounted := unix.Mount("devtmpfs", "/dev", "devtmpfs", 0, ""); mounted != unix.EBUSY { // the kernel may have done it
@@ -150,10 +150,10 @@ func settle() error {
 	if err := errors.Join(os.MkdirAll("/tmp", 0o777), os.Chmod("/tmp", 0o1777), unix.Sethostname([]byte("emulated"))); err != nil {
 		return err
 	}
-	return loopback()
+	return enableLoopback()
 }
 
-func loopback() error {
+func enableLoopback() error {
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -170,7 +170,7 @@ func loopback() error {
 // run starts the step's program and waits for it. Whatever else ends meanwhile is reaped, as a machine's first process does it.
 func (s step) run(out *os.File) (int, error) {
 	group := filepath.Join("/sys/fs/cgroup", s.Group)
-	if err := hand(s.Group); err != nil {
+	if err := delegateCgroup(s.Group); err != nil {
 		return 0, err
 	}
 	fd, err := unix.Open(group, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -200,8 +200,8 @@ func (s step) run(out *os.File) (int, error) {
 	}
 }
 
-// hand makes the group, and hands all controllers down to it, as systemd does for units that have Delegate=yes, and says so.
-func hand(group string) error {
+// delegateCgroup makes the group, and hands all controllers down to it, as systemd does for units that have Delegate=yes, and says so.
+func delegateCgroup(group string) error {
 	at := "/sys/fs/cgroup"
 	for _, name := range strings.FieldsFunc(group, func(r rune) bool { return r == '/' }) {
 		controllers, err := os.ReadFile(at + "/cgroup.controllers")

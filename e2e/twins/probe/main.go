@@ -40,8 +40,8 @@ func main() {
 	case "see":
 		see()
 	case "list":
-		for _, place := range args {
-			list(place)
+		for _, path := range args {
+			list(path)
 		}
 	case "try":
 		try()
@@ -91,60 +91,60 @@ func check(err error) {
 	}
 }
 
-// tell writes one line of what it sees.
-func tell(name string, value any) { fmt.Printf("%s\t%q\n", name, fmt.Sprint(value)) }
+// report writes one line of what it sees.
+func report(name string, value any) { fmt.Printf("%s\t%q\n", name, fmt.Sprint(value)) }
 
 func see() {
 	dir, err := os.Getwd()
-	tell("dir", fmt.Sprint(dir, " ", err))
-	tell("args", strings.Join(os.Args, " "))
-	tell("pid", fmt.Sprint(os.Getpid(), " of ", os.Getppid()))
+	report("dir", fmt.Sprint(dir, " ", err))
+	report("args", strings.Join(os.Args, " "))
+	report("pid", fmt.Sprint(os.Getpid(), " of ", os.Getppid()))
 	group, _ := syscall.Getpgid(0)
-	tell("process group", group)
+	report("process group", group)
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
-		tell("env "+name, value)
+		report("env "+name, value)
 	}
 	host, _ := os.Hostname()
-	tell("host name", host)
-	names(host)
+	report("host name", host)
+	reportHosts(host)
 	for _, file := range []string{"/etc/hostname", "/etc/resolv.conf", "/proc/self/cgroup", "/proc/self/oom_score_adj", "/proc/self/setgroups", "/proc/self/uid_map",
 		"/proc/sys/net/core/somaxconn", "/proc/sys/net/ipv4/ip_unprivileged_port_start", "/proc/sys/net/ipv4/ping_group_range", "/proc/sys/kernel/shmmax", "/proc/sys/kernel/domainname"} {
 		text, err := os.ReadFile(file)
 		lines := slices.Sorted(strings.Lines(string(text))) // whose order means nothing
-		tell("file "+file, strings.Join(lines, "")+why(err))
+		report("file "+file, strings.Join(lines, "")+errorText(err))
 	}
 	status, err := os.ReadFile("/proc/self/status")
 	check(err)
 	for line := range strings.Lines(string(status)) {
 		name, value, _ := strings.Cut(line, ":")
 		if slices.Contains([]string{"Umask", "Uid", "Gid", "Groups", "NStgid", "NoNewPrivs", "Seccomp", "Cpus_allowed_list", "SigBlk", "THP_enabled"}, name) || strings.HasPrefix(name, "Cap") {
-			tell("status "+name, strings.Join(strings.Fields(value), " "))
+			report("status "+name, strings.Join(strings.Fields(value), " "))
 		}
 	}
 	limits, err := os.ReadFile("/proc/self/limits")
 	check(err)
 	for line := range strings.Lines(string(limits)) {
 		if len(line) > 26 {
-			tell("limit "+strings.TrimSpace(line[:26]), strings.Join(strings.Fields(line[26:]), " "))
+			report("limit "+strings.TrimSpace(line[:26]), strings.Join(strings.Fields(line[26:]), " "))
 		}
 	}
-	files()
-	mounts()
-	groups()
+	reportOpenFiles()
+	reportMounts()
+	reportCgroupLimits()
 	list("/dev")
 	entries, err := os.ReadDir("/")
 	check(err)
 	for _, entry := range entries {
-		tell("root /"+entry.Name(), about("/"+entry.Name()))
+		report("root /"+entry.Name(), describeFile("/"+entry.Name()))
 	}
-	tell("root /", about("/"))
+	report("root /", describeFile("/"))
 }
 
-// names are those of /etc/hosts. Of its own the container need not have the same address in each network, but one that others reach.
-func names(host string) {
+// reportHosts are those of /etc/hosts. Of its own the container need not have the same address in each network, but one that others reach.
+func reportHosts(host string) {
 	text, err := os.ReadFile("/etc/hosts")
-	tell("names", why(err))
+	report("names", errorText(err))
 	all := map[string][]string{}
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
@@ -159,12 +159,12 @@ func names(host string) {
 		}
 	}
 	for name, addresses := range all {
-		tell("name "+name, addresses)
+		report("name "+name, addresses)
 	}
 }
 
-// files are those that are open from the start.
-func files() {
+// reportOpenFiles are those that are open from the start.
+func reportOpenFiles() {
 	for number := range 30 {
 		var st syscall.Stat_t
 		if syscall.Fstat(number, &st) != nil {
@@ -175,19 +175,19 @@ func files() {
 			continue
 		}
 		kind := map[uint32]string{syscall.S_IFIFO: "pipe", syscall.S_IFCHR: to}[st.Mode&syscall.S_IFMT]
-		tell(fmt.Sprint("open ", number), fmt.Sprintf("%s of %d, mode %o", cmp.Or(kind, to), st.Uid, st.Mode&0o7777))
+		report(fmt.Sprint("open ", number), fmt.Sprintf("%s of %d, mode %o", cmp.Or(kind, to), st.Uid, st.Mode&0o7777))
 	}
 	for _, name := range []string{"/dev/stdout", "/dev/stderr"} { // as many images have their logs lead there
 		file, err := os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0)
-		tell("open again "+name, why(err))
+		report("open again "+name, errorText(err))
 		if err == nil {
 			file.Close()
 		}
 	}
 }
 
-// mounts are those that a program has to do with: what may be done there, and how large they are.
-func mounts() {
+// reportMounts are those that a program has to do with: what may be done there, and how large they are.
+func reportMounts() {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	check(err)
 	for line := range strings.Lines(string(text)) {
@@ -205,19 +205,19 @@ func mounts() {
 			name, _, _ := strings.Cut(option, "=")
 			return !slices.Contains([]string{"ro", "nosuid", "noexec", "size", "mode", "gid", "ptmxmode"}, name)
 		})
-		tell("mount "+fields[4], kind[0]+" "+strings.Join(options, ","))
+		report("mount "+fields[4], kind[0]+" "+strings.Join(options, ","))
 	}
 }
 
-// groups are the limits that programs look up to choose how much memory and how many threads to use.
-func groups() {
-	for _, place := range []string{"memory/memory.limit_in_bytes", "memory/memory.soft_limit_in_bytes", "memory/memory.memsw.limit_in_bytes", "cpu/cpu.shares", "cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us", "pids/pids.max", "cpuset/cpuset.cpus",
+// reportCgroupLimits are the limits that programs look up to choose how much memory and how many threads to use.
+func reportCgroupLimits() {
+	for _, path := range []string{"memory/memory.limit_in_bytes", "memory/memory.soft_limit_in_bytes", "memory/memory.memsw.limit_in_bytes", "cpu/cpu.shares", "cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us", "pids/pids.max", "cpuset/cpuset.cpus",
 		"memory.max", "memory.low", "memory.swap.max", "cpu.weight", "cpu.max", "pids.max", "cpuset.cpus.effective"} {
-		text, err := os.ReadFile("/sys/fs/cgroup/" + place)
-		if n, _ := strconv.Atoi(strings.TrimSpace(string(text))); strings.HasSuffix(place, "pids.max") && n > 1000 {
+		text, err := os.ReadFile("/sys/fs/cgroup/" + path)
+		if n, _ := strconv.Atoi(strings.TrimSpace(string(text))); strings.HasSuffix(path, "pids.max") && n > 1000 {
 			text = []byte("max") // a part of the machine's, which no program counts on
 		}
-		tell("group "+place, strings.TrimSpace(string(text))+why(err))
+		report("group "+path, strings.TrimSpace(string(text))+errorText(err))
 	}
 	entries, _ := os.ReadDir("/sys/fs/cgroup")
 	var names []string
@@ -226,10 +226,10 @@ func groups() {
 			names = append(names, entry.Name())
 		}
 	}
-	tell("groups", names)
+	report("groups", names)
 }
 
-func why(err error) string {
+func errorText(err error) string {
 	var number syscall.Errno
 	switch {
 	case err == nil:
@@ -240,11 +240,11 @@ func why(err error) string {
 	return "<" + err.Error() + ">"
 }
 
-// about is a file in a line.
-func about(name string) string {
+// describeFile is a file in a line.
+func describeFile(name string) string {
 	var st syscall.Stat_t
 	if err := syscall.Lstat(name, &st); err != nil {
-		return why(err)
+		return errorText(err)
 	}
 	text := fmt.Sprintf("%06o of %d:%d", st.Mode, st.Uid, st.Gid)
 	switch st.Mode & syscall.S_IFMT {
@@ -257,29 +257,29 @@ func about(name string) string {
 	return text
 }
 
-func list(place string) {
-	err := filepath.WalkDir(place, func(name string, entry fs.DirEntry, err error) error {
+func list(path string) {
+	err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
-			tell("list "+name, why(err))
+			report("list "+name, errorText(err))
 			return nil
 		}
-		text := about(name)
+		text := describeFile(name)
 		var st syscall.Stat_t
 		check(syscall.Lstat(name, &st))
 		if entry.Type().IsRegular() {
 			content, err := os.ReadFile(name)
-			text += fmt.Sprintf(" at %d, links %d, %d bytes %q%s", st.Mtim.Sec, st.Nlink, len(content), content[:min(len(content), 60)], why(err))
+			text += fmt.Sprintf(" at %d, links %d, %d bytes %q%s", st.Mtim.Sec, st.Nlink, len(content), content[:min(len(content), 60)], errorText(err))
 		}
 		names := make([]byte, 4096)
 		if n, err := syscall.Listxattr(name, names); err == nil && entry.Type()&fs.ModeSymlink == 0 {
 			for _, attribute := range bytes.FieldsFunc(names[:n], func(r rune) bool { return r == 0 }) {
 				value := make([]byte, 4096)
 				n, err := syscall.Getxattr(name, string(attribute), value)
-				text += fmt.Sprintf(" %s=%x%s", attribute, value[:max(n, 0)], why(err))
+				text += fmt.Sprintf(" %s=%x%s", attribute, value[:max(n, 0)], errorText(err))
 			}
 		}
-		tell("list "+name, text)
-		if place == "/dev" && entry.IsDir() && (name == "/dev/pts" || name == "/dev/shm" || name == "/dev/mqueue") {
+		report("list "+name, text)
+		if path == "/dev" && entry.IsDir() && (name == "/dev/pts" || name == "/dev/shm" || name == "/dev/mqueue") {
 			return fs.SkipDir
 		}
 		return nil
@@ -345,7 +345,7 @@ func try() {
 		{"be less nice to others", func() error { return syscall.Setpriority(syscall.PRIO_PROCESS, 0, -5) }},
 		{"become another", func() error { return syscall.Setresuid(-1, 5, -1) }},
 	} {
-		tell("try to "+one.name, why(one.do()))
+		report("try to "+one.name, errorText(one.do()))
 	}
 }
 

@@ -56,11 +56,11 @@ func (n *Node) AskAt(ctx context.Context, server netip.AddrPort, q question) (An
 func answerOf(reply *dns.Msg) Answer {
 	a := Answer{Code: dns.RcodeToString[reply.Rcode]}
 	for _, record := range reply.Answer {
-		a.Records = append(a.Records, data(record))
+		a.Records = append(a.Records, recordData(record))
 	}
 	for _, record := range reply.Extra {
 		if record.Header().Rrtype != dns.TypeOPT {
-			a.Glue = append(a.Glue, record.Header().Name+" "+data(record))
+			a.Glue = append(a.Glue, record.Header().Name+" "+recordData(record))
 		}
 	}
 	slices.Sort(a.Records)
@@ -68,8 +68,8 @@ func answerOf(reply *dns.Msg) Answer {
 	return a
 }
 
-// data is what stands behind a record's header.
-func data(record dns.RR) string {
+// recordData is what stands behind a record's header.
+func recordData(record dns.RR) string {
 	if srv, ok := record.(*dns.SRV); ok {
 		return fmt.Sprintf("%d %s", srv.Port, srv.Target)
 	}

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// patience bounds every wait.
-	patience = 2 * time.Minute
-	// pause is between two looks at something awaited.
-	pause = 5 * time.Millisecond
+	// waitTimeout bounds every wait.
+	waitTimeout = 2 * time.Minute
+	// pollInterval is between two looks at something awaited.
+	pollInterval = 5 * time.Millisecond
 	// service is the name of the job that is moved, and of its service.
 	service = "web"
 )
@@ -66,12 +66,12 @@ func (b *bench) serve(ctx context.Context, f *fleet.Fleet, first string, count i
 	if _, err := f.Named(first).CLI(ctx, "job", "run", file); err != nil {
 		return err
 	}
-	return f.AwaitPlaced(ctx, service, count, patience)
+	return f.AwaitPlaced(ctx, service, count, waitTimeout)
 }
 
 // until tries every few milliseconds.
 func until(ctx context.Context, what string, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
 		err := try(ctx)
@@ -81,19 +81,19 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("gave up waiting until %s: %w", what, err)
-		case <-time.After(pause):
+		case <-time.After(pollInterval):
 		}
 	}
 }
 
-// servers are those that run, but for one.
-func servers(f *fleet.Fleet, but *fleet.Node) []*fleet.Node {
+// serversExcept are those that run, but for one.
+func serversExcept(f *fleet.Fleet, but *fleet.Node) []*fleet.Node {
 	return slices.DeleteFunc(f.Nodes(), func(n *fleet.Node) bool { return n == but || n.Role == fleet.Client || !n.Running() })
 }
 
-// writes waits until a write is accepted by one of the nodes.
-func writes(ctx context.Context, nodes []*fleet.Node) (time.Time, error) {
-	ctx, done := context.WithTimeout(ctx, patience)
+// awaitWrite waits until a write is accepted by one of the nodes.
+func awaitWrite(ctx context.Context, nodes []*fleet.Node) (time.Time, error) {
+	ctx, done := context.WithTimeout(ctx, waitTimeout)
 	defer done()
 	accepted := make(chan time.Time, len(nodes))
 	var trying sync.WaitGroup
@@ -128,8 +128,8 @@ func write(ctx context.Context, client *api.Client, i int) error {
 	return err
 }
 
-// elsewhere waits until one of the nodes says that all instances run, none of them on the victim.
-func elsewhere(ctx context.Context, observers []*fleet.Node, victim string, count int) (time.Time, error) {
+// awaitRescheduled waits until one of the nodes says that all instances run, none of them on the victim.
+func awaitRescheduled(ctx context.Context, observers []*fleet.Node, victim string, count int) (time.Time, error) {
 	err := until(ctx, "the work of "+victim+" runs elsewhere", func(ctx context.Context) error {
 		var err error
 		for _, n := range observers {
@@ -137,7 +137,7 @@ func elsewhere(ctx context.Context, observers []*fleet.Node, victim string, coun
 			if placed, err = fleet.Placed(ctx, n.API(), service, api.Query{Stale: true}); err != nil {
 				continue
 			}
-			if err = moved(placed, victim, count); err == nil {
+			if err = checkRescheduled(placed, victim, count); err == nil {
 				return nil
 			}
 		}
@@ -146,7 +146,7 @@ func elsewhere(ctx context.Context, observers []*fleet.Node, victim string, coun
 	return time.Now(), err
 }
 
-func moved(placed map[string]string, victim string, count int) error {
+func checkRescheduled(placed map[string]string, victim string, count int) error {
 	for _, node := range placed {
 		if node == victim {
 			return fmt.Errorf("there are %v", placed)
@@ -158,8 +158,8 @@ func moved(placed map[string]string, victim string, count int) error {
 	return nil
 }
 
-// nameless waits until no other node answers with an address of the victim.
-func nameless(ctx context.Context, f *fleet.Fleet, victim *fleet.Node) (time.Time, error) {
+// awaitDNSRemoval waits until no other node answers with an address of the victim.
+func awaitDNSRemoval(ctx context.Context, f *fleet.Fleet, victim *fleet.Node) (time.Time, error) {
 	gone := victim.Addresses()
 	var asking sync.WaitGroup
 	var mu sync.Mutex
@@ -191,8 +191,8 @@ func nameless(ctx context.Context, f *fleet.Fleet, victim *fleet.Node) (time.Tim
 	return last, errors.Join(errs...)
 }
 
-// whole waits until everybody is ready, so many instances run and have their names, and lets that be for a while.
-func (b *bench) whole(ctx context.Context, f *fleet.Fleet, count int) error {
+// awaitHealthy waits until everybody is ready, so many instances run and have their names, and lets that be for a while.
+func (b *bench) awaitHealthy(ctx context.Context, f *fleet.Fleet, count int) error {
 	f.LAN.Heal()
 	for _, n := range f.Nodes() {
 		if !n.Running() {
@@ -206,14 +206,14 @@ func (b *bench) whole(ctx context.Context, f *fleet.Fleet, count int) error {
 			return err
 		}
 	}
-	if err := f.AwaitPlaced(ctx, service, count, patience); err != nil {
+	if err := f.AwaitPlaced(ctx, service, count, waitTimeout); err != nil {
 		return err
 	}
 	select {
 	case <-ctx.Done():
 	case <-time.After(b.settle):
 	}
-	return f.AwaitPlaced(ctx, service, count, patience)
+	return f.AwaitPlaced(ctx, service, count, waitTimeout)
 }
 
 // repeat opens a fleet with a service of so many instances, and measures runs times with everything whole before.
@@ -227,8 +227,8 @@ func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fle
 		return err
 	}
 	for range b.runs {
-		if err := b.whole(ctx, f, count); err != nil {
-			return errors.Join(err, b.explain(f))
+		if err := b.awaitHealthy(ctx, f, count); err != nil {
+			return errors.Join(err, b.logsAsError(f))
 		}
 		var leader *fleet.Node
 		err := until(ctx, "there is a leader", func(ctx context.Context) (err error) {
@@ -239,7 +239,7 @@ func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fle
 			err = run(f, leader)
 		}
 		if err != nil {
-			return errors.Join(err, b.explain(f))
+			return errors.Join(err, b.logsAsError(f))
 		}
 	}
 	return nil
@@ -247,21 +247,21 @@ func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fle
 
 func (b *bench) leaderKilled(ctx context.Context) error {
 	var took []time.Duration
-	err := b.repeat(ctx, apart, 3, func(f *fleet.Fleet, leader *fleet.Node) error {
+	err := b.repeat(ctx, separateRoles, 3, func(f *fleet.Fleet, leader *fleet.Node) error {
 		at := time.Now()
 		if err := leader.Crash("both"); err != nil {
 			return err
 		}
-		accepted, err := writes(ctx, servers(f, leader))
+		accepted, err := awaitWrite(ctx, serversExcept(f, leader))
 		took = append(took, accepted.Sub(at))
 		return err
 	})
-	fmt.Println("  killed to written:", spread(took))
+	fmt.Println("  killed to written:", summarize(took))
 	return err
 }
 
-// victim is a node with an instance, not the one that is given, if there is another.
-func victim(ctx context.Context, f *fleet.Fleet, not *fleet.Node) (*fleet.Node, error) {
+// chooseVictim is a node with an instance, not the one that is given, if there is another.
+func chooseVictim(ctx context.Context, f *fleet.Fleet, not *fleet.Node) (*fleet.Node, error) {
 	placed, err := f.Placed(ctx, service)
 	if err != nil {
 		return nil, err
@@ -281,8 +281,8 @@ func cut(ctx context.Context, f *fleet.Fleet, n *fleet.Node, count int) (work, n
 	var waiting sync.WaitGroup
 	var unnamed time.Time
 	var nameErr error
-	waiting.Go(func() { unnamed, nameErr = nameless(ctx, f, n) })
-	running, err := elsewhere(ctx, servers(f, n), n.Name, count)
+	waiting.Go(func() { unnamed, nameErr = awaitDNSRemoval(ctx, f, n) })
+	running, err := awaitRescheduled(ctx, serversExcept(f, n), n.Name, count)
 	waiting.Wait()
 	return running.Sub(at), unnamed.Sub(at), errors.Join(err, nameErr)
 }
@@ -299,18 +299,18 @@ func (b *bench) cuts(ctx context.Context, t topology, choose func(f *fleet.Fleet
 		work, names = append(work, w), append(names, u)
 		return err
 	})
-	fmt.Println("  cut to running elsewhere:", spread(work))
-	fmt.Println("  cut to gone from the DNS of all others:", spread(names))
+	fmt.Println("  cut to running elsewhere:", summarize(work))
+	fmt.Println("  cut to gone from the DNS of all others:", summarize(names))
 	return err
 }
 
 func (b *bench) clientCut(ctx context.Context) error {
-	return b.cuts(ctx, apart, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) { return victim(ctx, f, leader) })
+	return b.cuts(ctx, separateRoles, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) { return chooseVictim(ctx, f, leader) })
 }
 
 func (b *bench) clientCutAfterLeader(ctx context.Context) error {
-	return b.cuts(ctx, apart, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) {
-		n, err := victim(ctx, f, leader)
+	return b.cuts(ctx, separateRoles, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) {
+		n, err := chooseVictim(ctx, f, leader)
 		if err != nil {
 			return nil, err
 		}
@@ -321,9 +321,9 @@ func (b *bench) clientCutAfterLeader(ctx context.Context) error {
 }
 
 func (b *bench) leaderCut(ctx context.Context) error {
-	return b.cuts(ctx, three, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) {
+	return b.cuts(ctx, threeNodes, func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error) {
 		placed, err := f.Placed(ctx, service)
-		if err == nil && moved(placed, leader.Name, 3) == nil {
+		if err == nil && checkRescheduled(placed, leader.Name, 3) == nil {
 			err = fmt.Errorf("the leader %s has no work to lose: %v", leader.Name, placed)
 		}
 		return leader, err
@@ -333,12 +333,12 @@ func (b *bench) leaderCut(ctx context.Context) error {
 func (b *bench) start(ctx context.Context) error {
 	var took []time.Duration
 	for range b.runs {
-		f, err := b.machines(apart)
+		f, err := b.machines(separateRoles)
 		if err != nil {
 			return err
 		}
 		at := time.Now()
-		err = f.Begin(ctx, apart, apart.first())
+		err = f.Begin(ctx, separateRoles, separateRoles.first())
 		for _, n := range f.Nodes() {
 			if err == nil {
 				err = n.Ready(ctx)
@@ -346,12 +346,12 @@ func (b *bench) start(ctx context.Context) error {
 		}
 		took = append(took, time.Since(at))
 		if err != nil {
-			err = errors.Join(err, b.explain(f))
+			err = errors.Join(err, b.logsAsError(f))
 		}
 		if err := errors.Join(err, f.Close()); err != nil {
 			return err
 		}
 	}
-	fmt.Println("  first process started to all six ready, tokens made on the way:", spread(took))
+	fmt.Println("  first process started to all six ready, tokens made on the way:", summarize(took))
 	return nil
 }

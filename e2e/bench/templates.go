@@ -11,9 +11,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// supplies compares tasks that are given a file and two secrets with others, in turn.
-func (b *bench) supplies(ctx context.Context) error {
-	a, err := b.onDisk(ctx, "supplies")
+// templateLatency compares tasks that are given a file and two secrets with others, in turn.
+func (b *bench) templateLatency(ctx context.Context) error {
+	a, err := b.startOnDisk(ctx, "supplies")
 	if err != nil {
 		return err
 	}
@@ -42,20 +42,20 @@ func (b *bench) supplies(ctx context.Context) error {
 			return err
 		}
 		ok := time.Now()
-		at, err := stampIn(ctx, file)
+		at, err := awaitStamp(ctx, file)
 		if err != nil {
 			return err
 		}
 		*took = append(*took, at.Sub(ok))
-		if err := a.ended(ctx, id); err != nil {
+		if err := a.awaitDead(ctx, id); err != nil {
 			return err
 		}
 		if _, err := a.api.DeregisterJob(ctx, id, true, api.Query{}); err != nil {
 			return err
 		}
 	}
-	fmt.Printf("supplies: answer to a registration to a time written by its task: %s\n", spread(plain))
-	fmt.Printf("  the same of tasks with a template and two secrets: %s\n", spread(supplied))
+	fmt.Printf("supplies: answer to a registration to a time written by its task: %s\n", summarize(plain))
+	fmt.Printf("  the same of tasks with a template and two secrets: %s\n", summarize(supplied))
 	return nil
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// TestModelOfJobs gives the model short histories of one job.
-func TestModelOfJobs(t *testing.T) {
+// TestLinearizabilityModel gives the model short histories of one job.
+func TestLinearizabilityModel(t *testing.T) {
 	type op struct {
 		from, to int64
 		in       jobInput
@@ -59,10 +59,10 @@ func TestModelOfJobs(t *testing.T) {
 	}
 }
 
-// TestJobsAreLinearizableAlone crashes the agent of a machine that is alone while clients read and write.
-func TestJobsAreLinearizableAlone(t *testing.T) {
+// TestJobsAreLinearizableOnOneNode crashes the agent of a machine that is alone while clients read and write.
+func TestJobsAreLinearizableOnOneNode(t *testing.T) {
 	endToEnd(t)
-	f := fleet.New(t, fleet.Config{Program: programs.cluster})
+	f := fleet.New(t, fleet.Config{Program: binaries.cluster})
 	n, err := f.Node("a")
 	if err == nil {
 		err = n.Start(fleet.Both, "-bootstrap")
@@ -87,7 +87,7 @@ func TestJobsAreLinearizableAlone(t *testing.T) {
 	}
 	stop()
 	h.check(t)
-	if h.known < 100 {
-		t.Errorf("only %d requests were answered", h.known)
+	if h.answered < 100 {
+		t.Errorf("only %d requests were answered", h.answered)
 	}
 }

@@ -22,36 +22,36 @@ import (
 )
 
 const (
-	// patience bounds every wait. Nothing that works takes nearly as long.
-	patience = 90 * time.Second
-	// longest bounds every command line. One that hangs is asked for its stacks.
-	longest = 5 * time.Minute
+	// waitTimeout bounds every wait. Nothing that works takes nearly as long.
+	waitTimeout = 90 * time.Second
+	// commandTimeout bounds every command line. One that hangs is asked for its stacks.
+	commandTimeout = 5 * time.Minute
 	// markerEnv is in the environment of everything that a world starts, tasks included (who get no CLUSTER_… variable), with the world's directory as its value.
 	markerEnv = "E2E_WORLD"
 )
 
-// world is one script's or test's own: a directory, agents on folders of it, and what they run.
-type world struct {
-	dir       string
-	cluster   string                 // the program
-	env       []string               // of all that it starts
-	user      *syscall.Credential    // of all that it starts, nil for the test's own
-	agents    map[string]*exec.Cmd   // by name, the supervisors
-	newest    string                 // name of the agent that commands talk to
-	ports     map[string]*portRange  // that an agent gives to tasks, by name
-	followers map[string]*background // by name
-	image     string                 // of containers, "" while there is none
+// testEnv is one script's or test's own: a directory, agents on folders of it, and what they run.
+type testEnv struct {
+	dir          string
+	cluster      string                    // the program
+	env          []string                  // of all that it starts
+	user         *syscall.Credential       // of all that it starts, nil for the test's own
+	agents       map[string]*exec.Cmd      // by name, the supervisors
+	currentAgent string                    // name of the agent that commands talk to
+	ports        map[string]*portRange     // that an agent gives to tasks, by name
+	backgrounds  map[string]*backgroundCmd // by name
+	image        string                    // of containers, "" while there is none
 }
 
-// background is a command line that goes on while others run.
-type background struct {
+// backgroundCmd is a command line that goes on while others run.
+type backgroundCmd struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed after cmd.Wait
 	err  error         // of cmd.Wait, when done is closed
 }
 
-func newWorld(dir string) *world {
-	w := &world{dir: dir, cluster: programs.cluster, agents: map[string]*exec.Cmd{}, ports: map[string]*portRange{}, followers: map[string]*background{}}
+func newTestEnv(dir string) *testEnv {
+	w := &testEnv{dir: dir, cluster: binaries.cluster, agents: map[string]*exec.Cmd{}, ports: map[string]*portRange{}, backgrounds: map[string]*backgroundCmd{}}
 	for _, variable := range os.Environ() {
 		if !strings.HasPrefix(variable, "CLUSTER_") {
 			w.env = append(w.env, variable)
@@ -61,101 +61,101 @@ func newWorld(dir string) *world {
 	return w
 }
 
-// scratch is a world of a test that is no script.
-func scratch(t *testing.T) *world {
+// tempEnv is a world of a test that is no script.
+func tempEnv(t *testing.T) *testEnv {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "e2e") // short: a socket's path may have 107 bytes
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(dir)
+	w := newTestEnv(dir)
 	t.Cleanup(func() {
 		w.close()
 		if t.Failed() {
-			t.Log(w.said())
+			t.Log(w.logTails())
 		}
 		os.RemoveAll(dir)
 	})
 	return w
 }
 
-// drop makes everything from now on run as a user without any rights, with copies of the program and of others that such
+// dropPrivileges makes everything from now on run as a user without any rights, with copies of the program and of others that such
 // a user can reach.
-func (w *world) drop(others ...string) error {
+func (e *testEnv) dropPrivileges(others ...string) error {
 	const nobody = 65534
 	// cp, as a file that this process has open for writing could not be executed while it starts something else
-	copied := exec.Command("cp", append(append([]string{w.cluster}, others...), w.dir)...)
+	copied := exec.Command("cp", append(append([]string{e.cluster}, others...), e.dir)...)
 	if out, err := copied.CombinedOutput(); err != nil {
 		return fmt.Errorf("copy programs: %w: %s", err, out)
 	}
-	if err := os.Chmod(filepath.Dir(w.dir), 0o711); err != nil {
+	if err := os.Chmod(filepath.Dir(e.dir), 0o711); err != nil {
 		return err
 	}
-	w.cluster, w.user = filepath.Join(w.dir, filepath.Base(w.cluster)), &syscall.Credential{Uid: nobody, Gid: nobody}
-	return filepath.Walk(w.dir, func(path string, _ os.FileInfo, err error) error {
+	e.cluster, e.user = filepath.Join(e.dir, filepath.Base(e.cluster)), &syscall.Credential{Uid: nobody, Gid: nobody}
+	return filepath.Walk(e.dir, func(path string, _ os.FileInfo, err error) error {
 		return errors.Join(err, os.Lchown(path, nobody, nobody))
 	})
 }
 
 // socket is where the API of an agent answers.
-func (w *world) socket(name string) string { return filepath.Join(w.dir, name, "api.sock") }
+func (e *testEnv) socket(name string) string { return filepath.Join(e.dir, name, "api.sock") }
 
 // command is a command line of the program, not yet started.
-func (w *world) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, w.cluster, args...)
-	cmd.Dir, cmd.Env = w.dir, slices.Clone(w.env)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: w.user}
+func (e *testEnv) command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, e.cluster, args...)
+	cmd.Dir, cmd.Env = e.dir, slices.Clone(e.env)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: e.user}
 	return cmd
 }
 
 // run runs a command line of the program. err is an *exec.ExitError when it ended with another status than 0.
-func (w *world) run(args ...string) (stdout, stderr string, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), longest)
+func (e *testEnv) run(args ...string) (stdout, stderr string, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	cmd := w.command(ctx, args...)
+	cmd := e.command(ctx, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // so that it says where it hangs
 	cmd.WaitDelay = 5 * time.Second
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	if ctx.Err() != nil {
-		err = fmt.Errorf("did not end within %s", longest)
+		err = fmt.Errorf("did not end within %s", commandTimeout)
 	}
 	return out.String(), errs.String(), err
 }
 
-// follow starts a command line whose standard output goes to the file NAME.out.
-func (w *world) follow(name string, args ...string) error {
-	out, err := os.Create(filepath.Join(w.dir, name+".out"))
+// startBackground starts a command line whose standard output goes to the file NAME.out.
+func (e *testEnv) startBackground(name string, args ...string) error {
+	out, err := os.Create(filepath.Join(e.dir, name+".out"))
 	if err != nil {
 		return err
 	}
 	defer out.Close()
-	cmd := w.command(context.Background(), args...)
+	cmd := e.command(context.Background(), args...)
 	cmd.Stdout, cmd.Stderr = out, &bytes.Buffer{}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	b := &background{cmd: cmd, done: make(chan struct{})}
-	w.followers[name] = b
+	b := &backgroundCmd{cmd: cmd, done: make(chan struct{})}
+	e.backgrounds[name] = b
 	go func() { b.err = cmd.Wait(); close(b.done) }()
 	return nil
 }
 
-// join waits for the end of what follow started, which must be 0.
-func (w *world) join(name string) error {
-	b := w.followers[name]
+// awaitBackground waits for the end of what follow started, which must be 0.
+func (e *testEnv) awaitBackground(name string) error {
+	b := e.backgrounds[name]
 	if b == nil {
 		return fmt.Errorf("nothing named %s was started", name)
 	}
-	return b.finish(name)
+	return b.await(name)
 }
 
-// finish waits for its end, which must be 0.
-func (b *background) finish(name string) error {
+// await waits for its end, which must be 0.
+func (b *backgroundCmd) await(name string) error {
 	select {
 	case <-b.done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		_ = b.cmd.Process.Signal(syscall.SIGQUIT)
 		<-b.done
 		return fmt.Errorf("%s did not end; it says:\n%s", name, b.cmd.Stderr)
@@ -166,8 +166,8 @@ func (b *background) finish(name string) error {
 	return nil
 }
 
-// portsEach is how many ports an agent has for its tasks: it does not know what tasks of other worlds have.
-const portsEach = 200
+// portsPerAgent is how many ports an agent has for its tasks: it does not know what tasks of other worlds have.
+const portsPerAgent = 200
 
 // agentConfig lets the machine choose ports, so that worlds live side by side, and has its disk as full as it likes.
 const agentConfig = `bind_addr = "127.0.0.1"
@@ -188,51 +188,51 @@ plugin "raw_exec" {
 
 // launch starts an agent on the directory NAME, with NAME.hcl as configuration if there is such a file. Its output goes
 // to NAME.log. Commands talk to it from now on.
-func (w *world) launch(name string, flags ...string) error {
-	config := filepath.Join(w.dir, "."+name+".hcl")
-	if w.ports[name] == nil {
-		ports, err := takePorts(20000, 32000, portsEach)
+func (e *testEnv) launch(name string, flags ...string) error {
+	config := filepath.Join(e.dir, "."+name+".hcl")
+	if e.ports[name] == nil {
+		ports, err := reservePorts(20000, 32000, portsPerAgent)
 		if err != nil {
 			return err
 		}
-		w.ports[name] = ports
+		e.ports[name] = ports
 	}
-	own := fmt.Sprintf("client {\n  min_dynamic_port = %d\n  max_dynamic_port = %d\n}\n", w.ports[name].first, w.ports[name].last)
+	own := fmt.Sprintf("client {\n  min_dynamic_port = %d\n  max_dynamic_port = %d\n}\n", e.ports[name].first, e.ports[name].last)
 	if err := os.WriteFile(config, []byte(agentConfig+own), 0o644); err != nil {
 		return err
 	}
-	argv := []string{"agent", "-data-dir", filepath.Join(w.dir, name), "-config", config}
+	argv := []string{"agent", "-data-dir", filepath.Join(e.dir, name), "-config", config}
 	if !slices.Contains(flags, "-join") {
 		argv = append(argv, "-bootstrap")
 	}
-	if own := filepath.Join(w.dir, name+".hcl"); exists(own) {
+	if own := filepath.Join(e.dir, name+".hcl"); exists(own) {
 		argv = append(argv, "-config", own)
 	}
-	log, err := os.OpenFile(w.log(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(e.logPath(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	cmd := w.command(context.Background(), append(argv, flags...)...)
-	if umask, err := os.ReadFile(filepath.Join(w.dir, name+".umask")); err == nil {
+	cmd := e.command(context.Background(), append(argv, flags...)...)
+	if umask, err := os.ReadFile(filepath.Join(e.dir, name+".umask")); err == nil {
 		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-c", `umask $0; exec "$@"`, string(umask), cmd.Path}, cmd.Args[1:]...)
 	}
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	w.agents[name], w.newest = cmd, name
-	w.env = append(w.env, "CLUSTER_ADDR=unix://"+w.socket(name))
+	e.agents[name], e.currentAgent = cmd, name
+	e.env = append(e.env, "CLUSTER_ADDR=unix://"+e.socket(name))
 	return nil
 }
 
-// ready waits until the newest agent's node is ready and has fingerprinted the drivers that the
+// awaitReady waits until the newest agent's node is ready and has fingerprinted the drivers that the
 // tests use. An agent whose supervisor was killed can respond for a moment; it does not count.
-func (w *world) ready() error {
-	said := ""
-	err := w.wait("a ready node", func() bool {
-		out, errs, err := w.run("node", "status", "-self", "-json")
-		said = out + errs
+func (e *testEnv) awaitReady() error {
+	output := ""
+	err := e.wait("a ready node", func() bool {
+		out, errs, err := e.run("node", "status", "-self", "-json")
+		output = out + errs
 		var node struct {
 			Status  string
 			Drivers map[string]cluster.DriverState
@@ -241,25 +241,25 @@ func (w *world) ready() error {
 			return false
 		}
 		return fleet.Fingerprinted(node.Drivers, "docker", "raw_exec", "exec", "qemu", "wait") == nil &&
-			w.agentOf(w.agents[w.newest].Process.Pid) != 0
+			e.agentPID(e.agents[e.currentAgent].Process.Pid) != 0
 	})
 	if err != nil {
-		return fmt.Errorf("%w: %s", err, said)
+		return fmt.Errorf("%w: %s", err, output)
 	}
 	return nil
 }
 
-func (w *world) log(name string) string { return filepath.Join(w.dir, name+".log") }
+func (e *testEnv) logPath(name string) string { return filepath.Join(e.dir, name+".log") }
 
-var httpAddress = regexp.MustCompile(`API on (http://\S+)`)
+var httpAddressPattern = regexp.MustCompile(`API on (http://\S+)`)
 
-// address is where an agent answers over TCP.
-func (w *world) address(name string) (string, error) {
-	text, err := os.ReadFile(w.log(name))
+// httpAddress is where an agent answers over TCP.
+func (e *testEnv) httpAddress(name string) (string, error) {
+	text, err := os.ReadFile(e.logPath(name))
 	if err != nil {
 		return "", err
 	}
-	all := httpAddress.FindAllStringSubmatch(string(text), -1)
+	all := httpAddressPattern.FindAllStringSubmatch(string(text), -1)
 	if len(all) == 0 {
 		return "", fmt.Errorf("agent %s does not say where its API is", name)
 	}
@@ -270,12 +270,12 @@ func (w *world) address(name string) (string, error) {
 var errNoAgent = errors.New("there is no such process")
 
 // crash kills the agent, the supervisor or both.
-func (w *world) crash(name, what string) error {
-	supervisor := w.agents[name]
+func (e *testEnv) crash(name, what string) error {
+	supervisor := e.agents[name]
 	if supervisor == nil {
 		return fmt.Errorf("there is no agent %s", name)
 	}
-	agent := w.agentOf(supervisor.Process.Pid)
+	agent := e.agentPID(supervisor.Process.Pid)
 	if what != "supervisor" && agent == 0 {
 		return fmt.Errorf("kill agent of %s: %w", name, errNoAgent)
 	}
@@ -292,11 +292,11 @@ func (w *world) crash(name, what string) error {
 	return errors.Join(errs...)
 }
 
-// agentOf is the agent process of a supervisor, 0 if there is none. Beside a supervisor that is a service of its own, the
+// agentPID is the agent process of a supervisor, 0 if there is none. Beside a supervisor that is a service of its own, the
 // process that was started is the agent.
-func (w *world) agentOf(supervisor int) int {
+func (e *testEnv) agentPID(supervisor int) int {
 	for _, p := range processes() {
-		if p.script == w.dir && strings.HasPrefix(p.line, w.cluster+" agent -supervisor") {
+		if p.envDir == e.dir && strings.HasPrefix(p.cmdline, e.cluster+" agent -supervisor") {
 			return supervisor
 		}
 		if p.parent == supervisor && p.agent {
@@ -306,31 +306,31 @@ func (w *world) agentOf(supervisor int) int {
 	return 0
 }
 
-// end asks an agent to end, and waits until it has, with status 0.
-func (w *world) end(name string) error {
-	cmd := w.agents[name]
+// terminate asks an agent to end, and waits until it has, with status 0.
+func (e *testEnv) terminate(name string) error {
+	cmd := e.agents[name]
 	if cmd == nil {
 		return fmt.Errorf("there is no agent %s", name)
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
-	watchdog := time.AfterFunc(patience, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
+	watchdog := time.AfterFunc(waitTimeout, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) })
 	defer watchdog.Stop()
 	return cmd.Wait()
 }
 
 // tasks are the living processes of the world's tasks whose command line has the text.
-func (w *world) tasks(text string) []process {
+func (e *testEnv) tasks(text string) []process {
 	return slices.DeleteFunc(processes(), func(p process) bool {
-		return p.script != w.dir || p.task == "" || p.state == "Z" || !strings.Contains(p.line, text)
+		return p.envDir != e.dir || p.task == "" || p.state == "Z" || !strings.Contains(p.cmdline, text)
 	})
 }
 
 // wait polls, quickly at first, until done.
-func (w *world) wait(what string, done func() bool) error {
+func (e *testEnv) wait(what string, done func() bool) error {
 	pause := 20 * time.Millisecond
-	for deadline := time.Now().Add(patience); !done(); {
+	for deadline := time.Now().Add(waitTimeout); !done(); {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("gave up waiting for %s", what)
 		}
@@ -341,9 +341,9 @@ func (w *world) wait(what string, done func() bool) error {
 }
 
 // kill ends all that has the world's mark and is chosen.
-func (w *world) kill(chosen func(process) bool) {
+func (e *testEnv) kill(chosen func(process) bool) {
 	for range 1000 { // what is killed may just have started something
-		left := slices.DeleteFunc(processes(), func(p process) bool { return p.script != w.dir || p.state == "Z" || !chosen(p) })
+		left := slices.DeleteFunc(processes(), func(p process) bool { return p.envDir != e.dir || p.state == "Z" || !chosen(p) })
 		if len(left) == 0 {
 			return
 		}
@@ -353,58 +353,58 @@ func (w *world) kill(chosen func(process) bool) {
 	}
 }
 
-// halt kills everything, as a machine does that loses its power.
-func (w *world) halt() {
-	w.kill(func(process) bool { return true })
-	for name, cmd := range w.agents {
+// killAll kills everything, as a machine does that loses its power.
+func (e *testEnv) killAll() {
+	e.kill(func(process) bool { return true })
+	for name, cmd := range e.agents {
 		_ = cmd.Wait() // reaps it, if nobody has
-		delete(w.agents, name)
+		delete(e.agents, name)
 	}
 }
 
 // close ends everything that the world has started.
-func (w *world) close() {
-	w.halt()
-	for _, b := range w.followers {
+func (e *testEnv) close() {
+	e.killAll()
+	for _, b := range e.backgrounds {
 		<-b.done
 	}
-	w.sweep()
-	if w.image != "" {
+	e.removeLeftovers()
+	if e.image != "" {
 		script := `docker rm -f $(docker ps -aq --filter ancestor="$0"); docker rmi -f "$0"`
-		_ = exec.Command("sh", "-c", script, w.image).Run() // there may be no container left
+		_ = exec.Command("sh", "-c", script, e.image).Run() // there may be no container left
 	}
-	for _, ports := range w.ports {
-		ports.giveBack()
+	for _, ports := range e.ports {
+		ports.release()
 	}
 }
 
-// sweep removes the cgroups and mounts that supervisors and agents who were killed could not.
-func (w *world) sweep() {
-	fleet.Unmount(w.dir)
-	dirs, _ := filepath.Glob(filepath.Join(w.dir, "*", "supervisor"))
+// removeLeftovers removes the cgroups and mounts that supervisors and agents who were killed could not.
+func (e *testEnv) removeLeftovers() {
+	fleet.Unmount(e.dir)
+	dirs, _ := filepath.Glob(filepath.Join(e.dir, "*", "supervisor"))
 	for _, dir := range dirs {
 		fleet.RemoveGroups(dir)
 	}
 }
 
 // makeImage makes an image of a shell, cat and a program from what the machine has, so that nothing need be downloaded.
-func (w *world) makeImage(program string, instructions ...string) error {
+func (e *testEnv) makeImage(program string, instructions ...string) error {
 	// The scripts of one test share the folder above theirs, and each removes its own image. Of "latest" a registry is asked.
-	test, own := filepath.Base(filepath.Dir(w.dir)), filepath.Base(w.dir)
-	w.image = "cluster.test/" + strings.ToLower(test+"/"+own) + ":1"
+	test, own := filepath.Base(filepath.Dir(e.dir)), filepath.Base(e.dir)
+	e.image = "cluster.test/" + strings.ToLower(test+"/"+own) + ":1"
 	script := `tar -ch $(ldd /bin/sh /bin/cat | grep -o '/[^ :]*' | sort -u) "$0" 2>/dev/null | docker import --change "$2" - "$1"`
 	change := strings.Join(append(instructions, "LABEL made-by=e2e"), "\n")
-	if out, err := exec.Command("sh", "-c", script, program, w.image, change).CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-c", script, program, e.image, change).CombinedOutput(); err != nil {
 		return fmt.Errorf("make image: %w: %s", err, out)
 	}
 	return nil
 }
 
-// said is the end of what each agent logged.
-func (w *world) said() string {
+// logTails is the end of what each agent logged.
+func (e *testEnv) logTails() string {
 	const lines = 60
 	var out strings.Builder
-	logs, _ := filepath.Glob(filepath.Join(w.dir, "*.log"))
+	logs, _ := filepath.Glob(filepath.Join(e.dir, "*.log"))
 	for _, log := range logs {
 		text, _ := os.ReadFile(log)
 		all := strings.SplitAfter(string(text), "\n")
@@ -418,20 +418,20 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// sequence checks that lines of numbers count up by one.
-func sequence(text string) error {
-	next, begun := 0, false
+// checkSequence checks that lines of numbers count up by one.
+func checkSequence(text string) error {
+	next, start := 0, false
 	for line := range strings.Lines(text) {
 		n, err := strconv.Atoi(strings.TrimSpace(line))
 		if err != nil {
 			return fmt.Errorf("after %d comes %q, which is no number", next-1, line)
 		}
-		if begun && n != next {
+		if start && n != next {
 			return fmt.Errorf("after %d comes %d", next-1, n)
 		}
-		next, begun = n+1, true
+		next, start = n+1, true
 	}
-	if !begun {
+	if !start {
 		return errors.New("no lines")
 	}
 	return nil

@@ -53,9 +53,9 @@ func (p *tab) settle() {
 	p.until("the page to rest", `document.querySelector(".verdict.well") && !document.getElementById("rollout") && !document.querySelector(".said")`)
 }
 
-// TestWork does with the interface what people do with it: run a job, look at it, change it, go back.
-func TestWork(t *testing.T) {
-	for _, width := range []int64{phone, desk} {
+// TestJobWorkflow does with the interface what people do with it: run a job, look at it, change it, go back.
+func TestJobWorkflow(t *testing.T) {
+	for _, width := range []int64{phone, desktop} {
 		t.Run(fmt.Sprint(width), func(t *testing.T) {
 			t.Parallel()
 			p := open(t, width)
@@ -67,7 +67,7 @@ func TestWork(t *testing.T) {
 			p.fill("Job file", text)
 			p.press("Plan")
 			p.see("Plan: create " + name)
-			p.picture("run-new")
+			p.screenshot("run-new")
 			t.Cleanup(func() { remove(t, name) })
 			p.press("Run " + name)
 			p.see("web 3 of 3")
@@ -77,14 +77,14 @@ func TestWork(t *testing.T) {
 			p.fill("Job file", strings.Replace(text, `"1"`, `"2"`, 1))
 			p.press("Plan")
 			p.see("Plan: update " + name)
-			p.picture("run-change")
+			p.screenshot("run-change")
 			p.press("Run " + name)
 			p.see("Deploying version 1")
-			p.picture("rollout")
+			p.screenshot("rollout")
 			p.settle()
 
 			p.press("Scale…")
-			p.picture("scale")
+			p.screenshot("scale")
 			p.fill("Count for group web", "4")
 			p.press("Scale web")
 			p.see("web 4 of 4")
@@ -93,28 +93,28 @@ func TestWork(t *testing.T) {
 			p.press(name + ".web[3]")
 			p.press("stderr")
 			p.see("hello 2 listens on")
-			p.picture("logs")
+			p.screenshot("logs")
 			p.press("Open terminal")
 			p.see("Connected")
 			p.do(call(input.InsertText, input.InsertTextParams{Text: "echo $((6*7)) $NOMAD_JOB_NAME"}), chromedp.KeyEvent("\r"))
 			p.see("42 " + name)
-			p.picture("terminal")
+			p.screenshot("terminal")
 			p.press(name + ".web[3]")
 			p.press(name)
 
 			p.pressIn("v0", "Revert…")
-			p.picture("revert")
+			p.screenshot("revert")
 			p.press("Revert to version 0")
 			p.see("Reverting to the earlier version.")
 			p.until("the end of going back", `document.querySelector(".verdict.well")`)
-			p.picture("reverted")
+			p.screenshot("reverted")
 		})
 	}
 }
 
-// TestQuestionsStayWhatTheyAre: who is about to restart a job is not asked, in the same place, whether to remove it, as somebody else has stopped it meanwhile.
-func TestQuestionsStayWhatTheyAre(t *testing.T) {
-	p := open(t, desk)
+// TestOpenDialogDoesNotChangeAction: who is about to restart a job is not asked, in the same place, whether to remove it, as somebody else has stopped it meanwhile.
+func TestOpenDialogDoesNotChangeAction(t *testing.T) {
+	p := open(t, desktop)
 	signIn(p)
 	service(t, "quiz", "", 1, 100, `[]`, "")
 	p.visit("/ui/jobs/quiz")
@@ -124,13 +124,13 @@ func TestQuestionsStayWhatTheyAre(t *testing.T) {
 	cluster(t, "job", "stop", "-detach", "quiz")
 	p.until("the question whether to remove it", `[...document.querySelectorAll("summary")].some(s => s.textContent === "Purge…")`)
 	if get(p, chromedp.Evaluate[bool](`!!document.querySelector("details.act[open]")`)) {
-		t.Errorf("nobody has asked that, and it is open:\n%s", p.said())
+		t.Errorf("nobody has asked that, and it is open:\n%s", p.describe())
 	}
 }
 
-// TestHalfAnAnswerStays: what somebody is typing outlives what happens to the job meanwhile, and Escape ends the question.
-func TestHalfAnAnswerStays(t *testing.T) {
-	p := open(t, desk)
+// TestDialogInputSurvivesRefresh: what somebody is typing outlives what happens to the job meanwhile, and Escape ends the question.
+func TestDialogInputSurvivesRefresh(t *testing.T) {
+	p := open(t, desktop)
 	signIn(p)
 	service(t, "draft", "", 1, 100, `[]`, "")
 	p.visit("/ui/jobs/draft")
@@ -141,14 +141,14 @@ func TestHalfAnAnswerStays(t *testing.T) {
 	cluster(t, "job", "scale", "-detach", "draft", "2") // while the second begins, the page has more parts
 	p.until("the next version in the place of the first", `document.querySelector("#v1") && document.querySelector(".verdict.well")`)
 	if !get(p, chromedp.Evaluate[bool](number+`?.value === "7" && document.activeElement === `+number)) {
-		t.Errorf("the number is gone, or the cursor:\n%s", p.said())
+		t.Errorf("the number is gone, or the cursor:\n%s", p.describe())
 	}
 	p.do(chromedp.KeyEvent("\u001b"))
 	p.until("the end of the question", `!document.querySelector("details.act[open]")`)
 }
 
-// lateJob has a task that begins only when a file is there.
-const lateJob = `job "late" {
+// delayedJob has a task that begins only when a file is there.
+const delayedJob = `job "late" {
   group "late" {
     task "first" {
       driver = "raw_exec"
@@ -171,12 +171,12 @@ const lateJob = `job "late" {
 }
 `
 
-// TestALogBeginsByItself on a page that was opened before its task.
-func TestALogBeginsByItself(t *testing.T) {
-	p := open(t, desk)
+// TestLogViewStartsWithTask on a page that was opened before its task.
+func TestLogViewStartsWithTask(t *testing.T) {
+	p := open(t, desktop)
 	signIn(p)
 	begin := filepath.Join(t.TempDir(), "go")
-	submit(t, "late", fmt.Sprintf(lateJob, begin))
+	submit(t, "late", fmt.Sprintf(delayedJob, begin))
 	p.visit("/ui/jobs/late")
 	p.press("late.late[0]")
 	p.press("second: stdout")

@@ -19,8 +19,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// asking is how a generator asks.
-type asking struct {
+// generator is how a generator asks.
+type generator struct {
 	name    string // of the service
 	rate    int    // requests a second
 	timeout time.Duration
@@ -33,36 +33,36 @@ const clients = 16
 
 // client is somebody who asks. He speaks plainly, as a thousand requests a second are to leave room on the machine for those who answer.
 type client struct {
-	kind    string
-	asking  *asking
-	resolve func(context.Context) (netip.Addr, error)
-	keeps   bool
-	mu      sync.Mutex
-	idle    []*line // connections that are kept
+	kind      string
+	gen       *generator
+	resolve   func(context.Context) (netip.Addr, error)
+	keepAlive bool
+	mu        sync.Mutex
+	idle      []*httpConn // connections that are kept
 }
 
-// line is a connection on which requests are sent, one after the other.
-type line struct {
+// httpConn is a connection on which requests are sent, one after the other.
+type httpConn struct {
 	net.Conn
 	from  *bufio.Reader
 	since time.Time
 }
 
 // run asks until ctx ends, and for as long as answers are missing then.
-func (a asking) run(ctx context.Context) error {
+func (g generator) run(ctx context.Context) error {
 	var all []*client
 	for range clients {
-		all = append(all, &client{kind: "asks for the name each time", asking: &a, resolve: a.resolve},
-			&client{kind: "remembers the address", asking: &a, resolve: (&memory{name: a.name}).resolve},
-			&client{kind: "keeps its connection", asking: &a, resolve: a.resolve, keeps: true})
+		all = append(all, &client{kind: "asks for the name each time", gen: &g, resolve: g.resolve},
+			&client{kind: "remembers the address", gen: &g, resolve: (&dnsCache{name: g.name}).resolve},
+			&client{kind: "keeps its connection", gen: &g, resolve: g.resolve, keepAlive: true})
 	}
 	rec := &recorder{report: Report{Begun: time.Now()}}
-	url := "http://" + a.name + "/"
+	url := "http://" + g.name + "/"
 	var open sync.WaitGroup
-	open.Go(func() { a.download(ctx, rec, url+"download") })
+	open.Go(func() { g.download(ctx, rec, url+"download") })
 	written := time.Now()
 	for i := 0; ; i++ {
-		due := rec.report.Begun.Add(time.Duration(i) * time.Second / time.Duration(a.rate))
+		due := rec.report.Begun.Add(time.Duration(i) * time.Second / time.Duration(g.rate))
 		if wait := time.Until(due); wait > 0 {
 			select {
 			case <-time.After(wait):
@@ -73,45 +73,45 @@ func (a asking) run(ctx context.Context) error {
 			break
 		}
 		late := time.Since(due)
-		open.Go(func() { all[i%len(all)].ask(rec, late) })
+		open.Go(func() { all[i%len(all)].request(rec, late) })
 		if time.Since(written) > time.Second/2 {
 			written = time.Now()
-			open.Go(func() { _ = rec.write(a.file) }) // the last one counts
+			open.Go(func() { _ = rec.write(g.file) }) // the last one counts
 		}
 	}
 	open.Wait()
-	return rec.write(a.file)
+	return rec.write(g.file)
 }
 
 // resolve asks as the system does.
-func (a asking) resolve(ctx context.Context) (netip.Addr, error) {
-	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip4", a.name)
+func (g generator) resolve(ctx context.Context) (netip.Addr, error) {
+	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip4", g.name)
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	return all[0].Unmap(), nil
 }
 
-// ask sends one request and notes what became of it.
-func (c *client) ask(rec *recorder, late time.Duration) {
-	begun := time.Now()
+// request sends one request and notes what became of it.
+func (c *client) request(rec *recorder, late time.Duration) {
+	start := time.Now()
 	rec.change(func(r *Report) { r.Sent++; r.Late = max(r.Late, late) })
-	connected, err := c.exchange(begun.Add(c.asking.timeout))
-	took := time.Since(begun)
+	connected, err := c.exchange(start.Add(c.gen.timeout))
+	took := time.Since(start)
 	rec.change(func(r *Report) {
 		if err != nil {
-			r.Failures = append(r.Failures, Failure{Client: c.kind, Sent: begun, After: took, Connected: connected, Reason: reason(err)})
+			r.Failures = append(r.Failures, Failure{Client: c.kind, Sent: start, After: took, Connected: connected, Reason: reason(err)})
 			return
 		}
 		r.Answered++
 		r.Longest = max(r.Longest, took)
 		i := 0
-		for i < len(limits) && took > limits[i] {
+		for i < len(latencyBuckets) && took > latencyBuckets[i] {
 			i++
 		}
 		r.Waits[i]++
-		if took > slow {
-			r.Slow = append(r.Slow, begun)
+		if took > slowThreshold {
+			r.Slow = append(r.Slow, start)
 		}
 	})
 }
@@ -120,7 +120,7 @@ func (c *client) ask(rec *recorder, late time.Duration) {
 // reads may be repeated, and every client does that.
 func (c *client) exchange(until time.Time) (connected time.Time, err error) {
 	for {
-		l := c.kept()
+		l := c.takeIdle()
 		again := l != nil
 		if l == nil {
 			if l, err = c.dial(until); err != nil {
@@ -128,8 +128,8 @@ func (c *client) exchange(until time.Time) (connected time.Time, err error) {
 			}
 		}
 		_ = l.SetDeadline(until)
-		err = l.fetch(c.asking.name, c.keeps)
-		if err == nil && c.keeps {
+		err = l.fetch(c.gen.name, c.keepAlive)
+		if err == nil && c.keepAlive {
 			c.mu.Lock()
 			c.idle = append(c.idle, l)
 			c.mu.Unlock()
@@ -142,7 +142,7 @@ func (c *client) exchange(until time.Time) (connected time.Time, err error) {
 	}
 }
 
-func (c *client) kept() *line {
+func (c *client) takeIdle() *httpConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.idle) == 0 {
@@ -153,7 +153,7 @@ func (c *client) kept() *line {
 	return l
 }
 
-func (c *client) dial(until time.Time) (*line, error) {
+func (c *client) dial(until time.Time) (*httpConn, error) {
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	defer cancel()
 	at, err := c.resolve(ctx)
@@ -164,16 +164,16 @@ func (c *client) dial(until time.Time) (*line, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !c.keeps {
+	if !c.keepAlive {
 		_ = conn.(*net.TCPConn).SetLinger(0) // so many short connections would use up all ports
 	}
-	return &line{conn, bufio.NewReaderSize(conn, 512), time.Now()}, nil
+	return &httpConn{conn, bufio.NewReaderSize(conn, 512), time.Now()}, nil
 }
 
 // errClosed says that the other side closed the connection before it answered anything.
 var errClosed = errors.New("closed without an answer")
 
-func (l *line) fetch(host string, keep bool) error {
+func (l *httpConn) fetch(host string, keep bool) error {
 	header := "\r\n\r\n"
 	if !keep {
 		header = "\r\nConnection: close\r\n\r\n"
@@ -187,16 +187,16 @@ func (l *line) fetch(host string, keep bool) error {
 		}
 		return fmt.Errorf("%w: %w", errClosed, err)
 	}
-	answer, err := http.ReadResponse(l.from, nil)
+	response, err := http.ReadResponse(l.from, nil)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if _, err := io.Copy(io.Discard, answer.Body); err != nil {
+	defer response.Body.Close()
+	if _, err := io.Copy(io.Discard, response.Body); err != nil {
 		return fmt.Errorf("in the middle of the answer: %w", err)
 	}
-	if answer.StatusCode != http.StatusOK {
-		return errors.New(answer.Status)
+	if response.StatusCode != http.StatusOK {
+		return errors.New(response.Status)
 	}
 	return nil
 }
@@ -216,7 +216,7 @@ func reason(err error) string {
 }
 
 // download keeps one open until ctx ends.
-func (a asking) download(ctx context.Context, rec *recorder, url string) {
+func (g generator) download(ctx context.Context, rec *recorder, url string) {
 	fail := func(err error) {
 		if ctx.Err() == nil {
 			rec.change(func(r *Report) { r.Download.Failed = fmt.Sprintf("%s: %v", time.Now().Format(time.TimeOnly), err) })
@@ -228,34 +228,34 @@ func (a asking) download(ctx context.Context, rec *recorder, url string) {
 			fail(err)
 			return
 		}
-		answer, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
+		response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(request)
 		if err != nil {
 			fail(err)
 			return
 		}
-		from := answer.Header.Get(fromHeader)
-		if !strings.Contains(from, " of "+a.steady+" ") { // an instance that will be replaced: once more
-			answer.Body.Close()
+		from := response.Header.Get(fromHeader)
+		if !strings.Contains(from, " of "+g.steady+" ") { // an instance that will be replaced: once more
+			response.Body.Close()
 			continue
 		}
 		rec.change(func(r *Report) { r.Download.From = from })
-		buffer, last := make([]byte, piece), time.Now()
+		buffer, last := make([]byte, chunkSize), time.Now()
 		for {
-			n, err := answer.Body.Read(buffer)
+			n, err := response.Body.Read(buffer)
 			pause := time.Since(last)
 			last = last.Add(pause)
 			rec.change(func(r *Report) { r.Download.Bytes += int64(n); r.Download.Pause = max(r.Download.Pause, pause) })
 			if err != nil {
 				fail(err)
-				answer.Body.Close()
+				response.Body.Close()
 				return
 			}
 		}
 	}
 }
 
-// memory is a client's own cache of one name.
-type memory struct {
+// dnsCache is a client's own cache of one name.
+type dnsCache struct {
 	name  string
 	mu    sync.Mutex
 	at    netip.Addr
@@ -263,7 +263,7 @@ type memory struct {
 }
 
 // resolve asks again when the answer's time is over.
-func (m *memory) resolve(ctx context.Context) (netip.Addr, error) {
+func (m *dnsCache) resolve(ctx context.Context) (netip.Addr, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Now().Before(m.until) {

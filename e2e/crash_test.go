@@ -23,11 +23,11 @@ import (
 )
 
 var (
-	killSeed  = flag.Uint64("kill.seed", 0, "of the moments and deeds of TestKill; 0: a new one")
-	killTimes = flag.Int("kill.times", 30, "how many moments TestKill has")
+	killSeed  = flag.Uint64("kill.seed", 0, "of the moments and deeds of TestRandomCrashes; 0: a new one")
+	killTimes = flag.Int("kill.times", 30, "how many moments TestRandomCrashes has")
 )
 
-// killJob is the job file of TestKill. The first line of a script tells whose process it is.
+// killJob is the job file of TestRandomCrashes. The first line of a script tells whose process it is.
 const killJob = `
 variable "name" {}
 variable "release" {}
@@ -81,52 +81,52 @@ const (
 	counterScript = `n=1; stop=; trap 'stop=1' INT TERM
 until [ $stop ]; do echo $n; n=$((n+1)); case $n in *5|*0) sleep 0.05;; esac; done
 echo $((n-1)) >$NOMAD_ALLOC_DIR/last`
-	failerScript = `echo >>$NOMAD_ALLOC_DIR/starts; sleep 0.7; exit 3`
-	enderScript  = `sleep %.2f; exit $((NOMAD_ALLOC_INDEX * 3))`
+	failScript = `echo >>$NOMAD_ALLOC_DIR/starts; sleep 0.7; exit 3`
+	exitScript = `sleep %.2f; exit $((NOMAD_ALLOC_INDEX * 3))`
 )
 
-// churn is a world in which much happens, and what it should come to.
-type churn struct {
-	*world
-	t                *testing.T
-	dice             *rand.Rand
-	wanted           map[string]int    // processes by "job release"
-	kept             map[string]string // the release by job of those that are changed
-	kills            []time.Time       // of the supervisor
-	remembers        bool              // the kernel knows how everything ended: nothing may be said to be unknown
-	releases, enders int
+// crashTest is a world in which much happens, and what it should come to.
+type crashTest struct {
+	*testEnv
+	t                  *testing.T
+	rng                *rand.Rand
+	wanted             map[string]int    // processes by "job release"
+	releaseOf          map[string]string // the release by job of those that are changed
+	kills              []time.Time       // of the supervisor
+	exitsKnown         bool              // the kernel knows how everything ended: nothing may be said to be unknown
+	releases, exitJobs int
 }
 
-// TestKill kills the agent, its supervisor or both at random moments while jobs come, change, end by themselves and are
+// TestRandomCrashes kills the agent, its supervisor or both at random moments while jobs come, change, end by themselves and are
 // stopped. Afterwards exactly what is wanted runs, exit codes and restart counts are right, and no line of a log is lost.
-func TestKill(t *testing.T) {
+func TestRandomCrashes(t *testing.T) {
 	endToEnd(t)
 	seed := *killSeed
 	if seed == 0 {
 		seed = rand.Uint64()
 	}
-	t.Logf("go test ./e2e -run TestKill -kill.seed %d -kill.times %d", seed, *killTimes)
-	c := &churn{world: scratch(t), t: t, dice: rand.New(rand.NewPCG(seed, 0)), wanted: map[string]int{}, kept: map[string]string{},
-		remembers: remembers()}
-	if !c.remembers {
+	t.Logf("go test ./e2e -run TestRandomCrashes -kill.seed %d -kill.times %d", seed, *killTimes)
+	c := &crashTest{testEnv: tempEnv(t), t: t, rng: rand.New(rand.NewPCG(seed, 0)), wanted: map[string]int{}, releaseOf: map[string]string{},
+		exitsKnown: kernelKeepsExitStatus()}
+	if !c.exitsKnown {
 		t.Log("an exit may be unknown: that needs Linux 6.15, root and the unified hierarchy of control groups")
 	}
-	c.begin()
+	c.setUp()
 	for i := range *killTimes {
-		c.change(i)
-		<-time.After(time.Duration(c.dice.IntN(800)) * time.Millisecond)
-		c.strike()
+		c.changeJobs(i)
+		<-time.After(time.Duration(c.rng.IntN(800)) * time.Millisecond)
+		c.crashRandomly()
 	}
-	c.order("node", "status")
-	c.check(c.ready())
+	c.mustRun("node", "status")
+	c.check(c.awaitReady())
 	c.checkProcesses()
-	c.checkEnders()
-	c.checkFailer()
-	c.checkCounters()
+	c.checkExitCodes()
+	c.checkRestartCount()
+	c.checkLogs()
 }
 
-// remembers reports whether this kernel tells a stranger how a process of a control group ended, even after it was reaped.
-func remembers() bool {
+// kernelKeepsExitStatus reports whether this kernel tells a stranger how a process of a control group ended, even after it was reaped.
+func kernelKeepsExitStatus() bool {
 	groups, _ := os.ReadFile("/proc/self/cgroup")
 	if os.Geteuid() != 0 || !strings.Contains("\n"+string(groups), "\n0::") {
 		return false
@@ -143,14 +143,14 @@ func remembers() bool {
 	return errno == 0 && info.Mask&unix.PIDFD_INFO_EXIT != 0
 }
 
-func (c *churn) check(err error) {
+func (c *crashTest) check(err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *churn) begin() {
+func (c *crashTest) setUp() {
 	service, batch := fmt.Sprintf(killJob, "update {\n min_healthy_time = \"0s\"\n max_parallel = 5\n }"), fmt.Sprintf(killJob, "")
 	for file, text := range map[string]string{
 		"service.hcl": service, "batch.hcl": batch, "one.hcl": "client {\n  gc_max_allocs = 5000\n}\n",
@@ -158,29 +158,29 @@ func (c *churn) begin() {
 		c.check(os.WriteFile(filepath.Join(c.dir, file), []byte(text), 0o600))
 	}
 	c.check(c.launch("one"))
-	c.check(c.ready())
-	c.count("steady", 1)
+	c.check(c.awaitReady())
+	c.runCounter("steady", 1)
 	for i := range 3 {
-		c.count(fmt.Sprint("counter-", i), 2)
+		c.runCounter(fmt.Sprint("counter-", i), 2)
 	}
-	c.order("job", "run", "-detach", "-var", "name=failer", "-var", "release=1", "-var", "script="+failerScript,
+	c.mustRun("job", "run", "-detach", "-var", "name=failer", "-var", "release=1", "-var", "script="+failScript,
 		"-var", "attempts=100000", "service.hcl")
 	c.wanted["failer 1"] = 1
 	c.check(c.wait("the first line of the steady job", func() bool {
 		out, _, _ := c.run("alloc", "logs", "-job", "steady")
 		return out != ""
 	}))
-	c.check(c.follow("steady", "alloc", "logs", "-f", "-job", "steady"))
+	c.check(c.startBackground("steady", "alloc", "logs", "-f", "-job", "steady"))
 }
 
-// order repeats a command until it is obeyed: the agent is away now and then. A supervisor ends whose first agent is killed before it is ready: it is
+// mustRun repeats a command until it is obeyed: the agent is away now and then. A supervisor ends whose first agent is killed before it is ready: it is
 // started again, as systemd would.
-func (c *churn) order(args ...string) {
+func (c *crashTest) mustRun(args ...string) {
 	c.t.Helper()
-	said := ""
+	output := ""
 	err := c.wait("the agent", func() bool {
 		out, errs, err := c.run(args...)
-		said = out + errs
+		output = out + errs
 		supervisor := c.agents["one"]
 		if err != nil && slices.ContainsFunc(processes(), func(p process) bool { return p.pid == supervisor.Process.Pid && p.state == "Z" }) {
 			_ = supervisor.Wait() // says that it has failed
@@ -190,42 +190,42 @@ func (c *churn) order(args ...string) {
 		return err == nil
 	})
 	if err != nil {
-		c.t.Fatalf("%s: %v; it says %s", strings.Join(args[:2], " "), err, said)
+		c.t.Fatalf("%s: %v; it says %s", strings.Join(args[:2], " "), err, output)
 	}
 }
 
-// count makes a counter job, or replaces it by another release.
-func (c *churn) count(job string, count int) {
-	release := c.kept[job]
-	if release == "" || c.dice.IntN(2) == 0 { // else only the count changes
+// runCounter makes a counter job, or replaces it by another release.
+func (c *crashTest) runCounter(job string, count int) {
+	release := c.releaseOf[job]
+	if release == "" || c.rng.IntN(2) == 0 { // else only the count changes
 		c.releases++
 		release = strconv.Itoa(c.releases)
 	}
-	c.order("job", "run", "-detach", "-var", "name="+job, "-var", "release="+release, "-var", "script="+counterScript,
+	c.mustRun("job", "run", "-detach", "-var", "name="+job, "-var", "release="+release, "-var", "script="+counterScript,
 		"-var", "count="+strconv.Itoa(count), "-var", "attempts=100", "service.hcl")
-	delete(c.wanted, job+" "+c.kept[job])
-	c.wanted[job+" "+release], c.kept[job] = count, release
+	delete(c.wanted, job+" "+c.releaseOf[job])
+	c.wanted[job+" "+release], c.releaseOf[job] = count, release
 }
 
-// change does something to the jobs.
-func (c *churn) change(i int) {
+// changeJobs does something to the jobs.
+func (c *crashTest) changeJobs(i int) {
 	name := fmt.Sprint("ender-", i)
-	c.order("job", "run", "-detach", "-var", "name="+name, "-var", "release=1", "-var", "type=batch", "-var", "count=3",
-		"-var", "script="+fmt.Sprintf(enderScript, c.dice.Float64()*0.8), "batch.hcl")
-	c.enders++
-	job := fmt.Sprint("counter-", c.dice.IntN(3))
-	switch c.dice.IntN(4) {
+	c.mustRun("job", "run", "-detach", "-var", "name="+name, "-var", "release=1", "-var", "type=batch", "-var", "count=3",
+		"-var", "script="+fmt.Sprintf(exitScript, c.rng.Float64()*0.8), "batch.hcl")
+	c.exitJobs++
+	job := fmt.Sprint("counter-", c.rng.IntN(3))
+	switch c.rng.IntN(4) {
 	case 0:
-		c.order("job", "stop", "-detach", job)
-		c.wanted[job+" "+c.kept[job]] = 0
+		c.mustRun("job", "stop", "-detach", job)
+		c.wanted[job+" "+c.releaseOf[job]] = 0
 	case 1, 2:
-		c.count(job, 1+c.dice.IntN(3))
+		c.runCounter(job, 1+c.rng.IntN(3))
 	}
 }
 
-// strike kills, and starts again what nobody else does.
-func (c *churn) strike() {
-	what := []string{"agent", "supervisor", "both"}[c.dice.IntN(3)]
+// crashRandomly kills, and starts again what nobody else does.
+func (c *crashTest) crashRandomly() {
+	what := []string{"agent", "supervisor", "both"}[c.rng.IntN(3)]
 	err := c.crash("one", what)
 	if errors.Is(err, errNoAgent) && what == "both" {
 		what, err = "supervisor", c.crash("one", "supervisor")
@@ -238,10 +238,10 @@ func (c *churn) strike() {
 		return
 	}
 	c.kills = append(c.kills, time.Now())
-	<-time.After(time.Duration(c.dice.IntN(400)) * time.Millisecond)
+	<-time.After(time.Duration(c.rng.IntN(400)) * time.Millisecond)
 	c.check(c.launch("one"))
-	if c.dice.IntN(2) == 0 {
-		c.check(c.ready())
+	if c.rng.IntN(2) == 0 {
+		c.check(c.awaitReady())
 	}
 }
 
@@ -260,7 +260,7 @@ type allocation struct {
 	}
 }
 
-func (c *churn) allocations(job string) []allocation {
+func (c *crashTest) allocations(job string) []allocation {
 	c.t.Helper()
 	out, errs, err := c.run("operator", "api", "/v1/job/"+job+"/allocations?all=true")
 	if err != nil {
@@ -271,10 +271,10 @@ func (c *churn) allocations(job string) []allocation {
 	return list
 }
 
-var ofJob = regexp.MustCompile(`# job (\S+ \S+)`)
+var jobLinePattern = regexp.MustCompile(`# job (\S+ \S+)`)
 
 // checkProcesses waits until the wanted processes are there and no others: but for a failer between two attempts.
-func (c *churn) checkProcesses() {
+func (c *crashTest) checkProcesses() {
 	c.t.Helper()
 	maps.DeleteFunc(c.wanted, func(_ string, n int) bool { return n == 0 })
 	var have map[string]int
@@ -282,41 +282,41 @@ func (c *churn) checkProcesses() {
 	err := c.wait("the wanted processes", func() bool {
 		have, strays = map[string]int{}, nil
 		supervisor := c.agents["one"].Process.Pid
-		ours := map[int]bool{supervisor: true, c.agentOf(supervisor): true, c.followers["steady"].cmd.Process.Pid: true}
+		ours := map[int]bool{supervisor: true, c.agentPID(supervisor): true, c.backgrounds["steady"].cmd.Process.Pid: true}
 		all := processes()
 		for _, p := range all {
-			if job := ofJob.FindStringSubmatch(p.line); job != nil && p.task != "" && p.script == c.dir && p.state != "Z" {
+			if job := jobLinePattern.FindStringSubmatch(p.cmdline); job != nil && p.task != "" && p.envDir == c.dir && p.state != "Z" {
 				have[job[1]]++
 				ours[p.pid] = true
 			}
 		}
 		for _, p := range all {
-			if p.script == c.dir && !ours[p.pid] && !ours[p.parent] || p.state == "Z" && ours[p.parent] {
+			if p.envDir == c.dir && !ours[p.pid] && !ours[p.parent] || p.state == "Z" && ours[p.parent] {
 				strays = append(strays, p)
 			}
 		}
 		return maps.Equal(have, c.wanted) && len(strays) == 0
 	})
 	if err != nil {
-		for job := range c.kept {
+		for job := range c.releaseOf {
 			c.t.Logf("%s: %+v", job, c.allocations(job))
 		}
 		c.t.Fatalf("%v: want %v, have %v and besides %+v", err, c.wanted, have, strays)
 	}
 }
 
-// struck reports whether the supervisor was killed in a task's life, or so shortly before or after that it may matter.
-func (c *churn) struck(from, to time.Time) bool {
+// supervisorKilledNear reports whether the supervisor was killed in a task's life, or so shortly before or after that it may matter.
+func (c *crashTest) supervisorKilledNear(from, to time.Time) bool {
 	return slices.ContainsFunc(c.kills, func(at time.Time) bool {
 		return at.After(from.Add(-2*time.Second)) && at.Before(to.Add(2*time.Second))
 	})
 }
 
-// checkEnders wants every exit code as it was, or, if the supervisor was killed meanwhile and the kernel forgets, said to be
+// checkExitCodes wants every exit code as it was, or, if the supervisor was killed meanwhile and the kernel forgets, said to be
 // unknown.
-func (c *churn) checkEnders() {
+func (c *crashTest) checkExitCodes() {
 	exact, unknown := 0, 0
-	for i := range c.enders {
+	for i := range c.exitJobs {
 		name := fmt.Sprint("ender-", i)
 		var list []allocation
 		c.check(c.wait("the end of "+name, func() bool {
@@ -326,7 +326,7 @@ func (c *churn) checkEnders() {
 			})
 		}))
 		for _, a := range list {
-			lost, err := c.checkEnder(a)
+			lost, err := c.checkExitCode(a)
 			if err != nil {
 				c.t.Errorf("%s: %v: %+v", a.Name, err, a)
 			}
@@ -340,8 +340,8 @@ func (c *churn) checkEnders() {
 	c.t.Logf("%d exit codes known, %d unknown, %d kills of a supervisor", exact, unknown, len(c.kills))
 }
 
-// checkEnder reports whether the end of one instance is said to be unknown.
-func (c *churn) checkEnder(a allocation) (lost bool, err error) {
+// checkExitCode reports whether the end of one instance is said to be unknown.
+func (c *crashTest) checkExitCode(a allocation) (lost bool, err error) {
 	index, err := strconv.Atoi(strings.Trim(a.Name[strings.Index(a.Name, "["):], "[]"))
 	if err != nil {
 		return false, err
@@ -363,7 +363,7 @@ func (c *churn) checkEnder(a allocation) (lost bool, err error) {
 		return lost, fmt.Errorf("it ended %d times", len(codes))
 	case a.ClientStatus != status:
 		return lost, fmt.Errorf("it should be %s", status)
-	case lost && (c.remembers || !c.struck(task.StartedAt, task.FinishedAt)):
+	case lost && (c.exitsKnown || !c.supervisorKilledNear(task.StartedAt, task.FinishedAt)):
 		return lost, errors.New("its exit code is unknown, though somebody was there all the time")
 	case !lost && codes[0] != strconv.Itoa(index*3):
 		return lost, fmt.Errorf("it should have ended with %d", index*3)
@@ -371,10 +371,10 @@ func (c *churn) checkEnder(a allocation) (lost bool, err error) {
 	return lost, nil
 }
 
-// checkFailer wants as many restarts as there were further starts; the stop may come between a restart and the first line
+// checkRestartCount wants as many restarts as there were further starts; the stop may come between a restart and the first line
 // of what it starts. Where the kernel forgets, so may a kill of the supervisor.
-func (c *churn) checkFailer() {
-	c.order("job", "stop", "failer")
+func (c *crashTest) checkRestartCount() {
+	c.mustRun("job", "stop", "failer")
 	list := c.allocations("failer")
 	if len(list) != 1 {
 		c.t.Fatalf("the failer has %d allocations: %+v", len(list), list)
@@ -382,26 +382,26 @@ func (c *churn) checkFailer() {
 	text, err := os.ReadFile(filepath.Join(c.dir, "one", "alloc", list[0].ID, "alloc", "starts"))
 	c.check(err)
 	starts, restarts := strings.Count(string(text), "\n"), list[0].TaskStates["app"].Restarts
-	most := starts
-	if !c.remembers {
-		most += len(c.kills)
+	limit := starts
+	if !c.exitsKnown {
+		limit += len(c.kills)
 	}
-	if restarts+1 < starts || restarts > most || restarts == 0 {
+	if restarts+1 < starts || restarts > limit || restarts == 0 {
 		c.t.Errorf("the failer was started %d times and has %d restarts", starts, restarts)
 	}
 	c.t.Logf("the failer was started %d times and has %d restarts", starts, restarts)
 }
 
-// checkCounters wants every line of every log, once, also of what ended while neither agent nor supervisor lived.
-func (c *churn) checkCounters() {
+// checkLogs wants every line of every log, once, also of what ended while neither agent nor supervisor lived.
+func (c *crashTest) checkLogs() {
 	lines := 0
-	for job := range c.kept {
-		c.order("job", "stop", job)
+	for job := range c.releaseOf {
+		c.mustRun("job", "stop", job)
 		for _, a := range c.allocations(job) {
 			task := a.TaskStates["app"]
 			interrupted := 0 // starts, by the end of the supervisor, of which the kernel does not tell how far they came
 			for _, e := range task.Events {
-				if !c.remembers && e.Type == "Terminated" && strings.Contains(e.DisplayMessage, "start was interrupted") {
+				if !c.exitsKnown && e.Type == "Terminated" && strings.Contains(e.DisplayMessage, "start was interrupted") {
 					interrupted++
 				}
 			}
@@ -419,7 +419,7 @@ func (c *churn) checkCounters() {
 			lines += n
 		}
 	}
-	c.check(c.join("steady"))
+	c.check(c.awaitBackground("steady"))
 	followed, err := os.ReadFile(filepath.Join(c.dir, "steady.out"))
 	c.check(err)
 	out, _, err := c.run("alloc", "logs", c.allocations("steady")[0].ID)
@@ -431,7 +431,7 @@ func (c *churn) checkCounters() {
 }
 
 // countLines counts the lines of a log, which must be the numbers from 1 to last. Where last is empty, there may be none.
-func (c *churn) countLines(id, last string) (int, error) {
+func (c *crashTest) countLines(id, last string) (int, error) {
 	out, errs, err := c.run("alloc", "logs", id)
 	switch {
 	case last == "" && out == "":
@@ -439,7 +439,7 @@ func (c *churn) countLines(id, last string) (int, error) {
 	case err != nil:
 		return 0, fmt.Errorf("%w: %s", err, errs)
 	}
-	if err := sequence(out); err != nil {
+	if err := checkSequence(out); err != nil {
 		return 0, err
 	}
 	if !strings.HasPrefix(out, "1\n") || !strings.HasSuffix("\n"+out, "\n"+last) {

@@ -16,11 +16,11 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// wild is text that would do something if a page took it for more: markup, quotes, a template, and a mark after which all is written from right to left.
-const wild = `<img src=x onerror=alert(1)>"'{{.}}` + "\u202e&amp;"
+// hostileText is text that would do something if a page took it for more: markup, quotes, a template, and a mark after which all is written from right to left.
+const hostileText = `<img src=x onerror=alert(1)>"'{{.}}` + "\u202e&amp;"
 
-// wildJob has it in every place of a job where people may write what they like. Its task writes it, too, and names a file so.
-const wildJob = `job %[2]s {
+// hostileJob has it in every place of a job where people may write what they like. Its task writes it, too, and names a file so.
+const hostileJob = `job %[2]s {
   meta = {
     %[1]s = %[1]s
   }
@@ -70,13 +70,13 @@ const wildJob = `job %[2]s {
 }
 `
 
-// TestTextStaysText looks at pages that are full of such text. That nothing ran, the browser says: see open.
-func TestTextStaysText(t *testing.T) {
+// TestJobTextIsEscaped looks at pages that are full of such text. That nothing ran, the browser says: see open.
+func TestJobTextIsEscaped(t *testing.T) {
 	p := open(t, phone)
-	inFile := `"` + strings.NewReplacer(`"`, `\"`, "\u202e", `\u202e`).Replace(wild) + `"`
-	id := strings.ReplaceAll(wild, " ", "/") // it may have no spaces
-	submit(t, id, fmt.Sprintf(wildJob, inFile, strings.ReplaceAll(inFile, " ", "/")))
-	cluster(t, "var", "put", "-force", "wild/text", wild+"="+wild)
+	inFile := `"` + strings.NewReplacer(`"`, `\"`, "\u202e", `\u202e`).Replace(hostileText) + `"`
+	id := strings.ReplaceAll(hostileText, " ", "/") // it may have no spaces
+	submit(t, id, fmt.Sprintf(hostileJob, inFile, strings.ReplaceAll(inFile, " ", "/")))
+	cluster(t, "var", "put", "-force", "wild/text", hostileText+"="+hostileText)
 	signIn(p)
 
 	var instances []struct{ ID string }
@@ -88,7 +88,7 @@ func TestTextStaysText(t *testing.T) {
 	p.visit("/ui/jobs")
 	p.press(strings.ReplaceAll(id, "\u202e", ""))
 	p.see("running")
-	job := strings.TrimPrefix(get(p, chromedp.Location()), at)
+	job := strings.TrimPrefix(get(p, chromedp.Location()), uiURL)
 	instance := "/ui/allocations/" + instances[0].ID
 	for name, path := range map[string]string{
 		"cluster": "/ui/", "jobs": "/ui/jobs", "job": job, "edit": "/ui/jobs/run?from=" + url.QueryEscape(id+"@default"), "instance": instance, "files": instance + "/files?path=alloc",
@@ -98,12 +98,12 @@ func TestTextStaysText(t *testing.T) {
 		if name == "variable" {
 			p.press("Show")
 		}
-		p.holdsText(name, name != "variables") // the path of a variable cannot be like that
+		p.checkEscaped(name, name != "variables") // the path of a variable cannot be like that
 	}
 }
 
-// holdsText reports what the page takes for more than text. wild says whether such text is to be on it.
-func (p *tab) holdsText(name string, wild bool) {
+// checkEscaped reports what the page takes for more than text. wild says whether such text is to be on it.
+func (p *tab) checkEscaped(name string, wild bool) {
 	p.t.Helper()
 	if wild {
 		p.until("the text", `[document.body.innerText, ...[...document.querySelectorAll("textarea")].map(field => field.value)].join().includes("onerror=alert(1)>")`)
@@ -118,23 +118,23 @@ func (p *tab) holdsText(name string, wild bool) {
 	if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
 		p.t.Errorf("%s is %d pixels wider than the window", name, wide)
 	}
-	p.picture("wild-" + name)
+	p.screenshot("wild-" + name)
 }
 
-// TestWhatOperatorsWriteStaysText: about tokens, policies, roles, ways to sign in and machines.
-func TestWhatOperatorsWriteStaysText(t *testing.T) {
+// TestOperatorTextIsEscaped: about tokens, policies, roles, ways to sign in and machines.
+func TestOperatorTextIsEscaped(t *testing.T) {
 	p := open(t, phone)
 	signIn(p)
 	made := func(args ...string) string { return strings.TrimSpace(cluster(t, append(args, "-t", "{{.ID}}")...)) }
-	token := strings.TrimSpace(cluster(t, "acl", "token", "create", "-type", "management", "-name", wild, "-t", "{{.AccessorID}}"))
+	token := strings.TrimSpace(cluster(t, "acl", "token", "create", "-type", "management", "-name", hostileText, "-t", "{{.AccessorID}}"))
 	t.Cleanup(func() { cluster(t, "acl", "token", "delete", token) })
 	rules := filepath.Join(t.TempDir(), "rules.hcl")
-	if err := os.WriteFile(rules, []byte("# "+wild+"\nnode { policy = \"read\" }\n"), 0o644); err != nil {
+	if err := os.WriteFile(rules, []byte("# "+hostileText+"\nnode { policy = \"read\" }\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	cluster(t, "acl", "policy", "apply", "-description", wild, "wild", rules)
+	cluster(t, "acl", "policy", "apply", "-description", hostileText, "wild", rules)
 	t.Cleanup(func() { cluster(t, "acl", "policy", "delete", "wild") })
-	role := made("acl", "role", "create", "-name", "wild", "-description", wild, "-policy", "wild")
+	role := made("acl", "role", "create", "-name", "wild", "-description", hostileText, "-policy", "wild")
 	t.Cleanup(func() { cluster(t, "acl", "role", "delete", role) })
 	public, _, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -148,27 +148,27 @@ func TestWhatOperatorsWriteStaysText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster(t, "acl", "auth-method", "create", "-name", "wild", "-type", "JWT", "-max-token-ttl", "1h", "-token-name-format", wild, "-config", string(config))
+	cluster(t, "acl", "auth-method", "create", "-name", "wild", "-type", "JWT", "-max-token-ttl", "1h", "-token-name-format", hostileText, "-config", string(config))
 	t.Cleanup(func() { cluster(t, "acl", "auth-method", "delete", "wild") })
-	made("acl", "binding-rule", "create", "-auth-method", "wild", "-description", wild, "-selector", "value.who == `"+wild+"`", "-bind-type", "policy", "-bind-name", "wild")
+	made("acl", "binding-rule", "create", "-auth-method", "wild", "-description", hostileText, "-selector", "value.who == `"+hostileText+"`", "-bind-type", "policy", "-bind-name", "wild")
 
 	var nodes []struct{ ID, Name string }
 	if err := json.Unmarshal([]byte(cluster(t, "node", "status", "-json")), &nodes); err != nil {
 		t.Fatal(err)
 	}
 	node := nodes[0].ID
-	cluster(t, "node", "drain", "-enable", "-detach", "-yes", "-ignore-system", "-m", wild, node)
+	cluster(t, "node", "drain", "-enable", "-detach", "-yes", "-ignore-system", "-m", hostileText, node)
 	t.Cleanup(func() { cluster(t, "node", "drain", "-disable", "-yes", node) })
 
 	for name, path := range map[string]string{"access": "/ui/access", "policy": "/ui/access/policies/wild", "machine": "/ui/clients/" + node} {
 		p.visit(path)
-		p.holdsText(name, true)
+		p.checkEscaped(name, true)
 	}
 	p.visit("/ui/access?find=" + url.QueryEscape("onerror=alert"))
-	p.holdsText("access-found", true)
+	p.checkEscaped("access-found", true)
 
 	// As one types, too.
-	p.do(chromedp.Focus("#search"), call(input.InsertText, input.InsertTextParams{Text: wild}))
+	p.do(chromedp.Focus("#search"), call(input.InsertText, input.InsertTextParams{Text: hostileText}))
 	p.until("an answer", `!document.getElementById("found").hidden`)
-	p.holdsText("searching", false)
+	p.checkEscaped("searching", false)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestTwins has the same images and jobs behave alike under a Docker engine and without one.
-func TestTwins(t *testing.T) {
+// TestRuntimeParity has the same images and jobs behave alike under a Docker engine and without one.
+func TestRuntimeParity(t *testing.T) {
 	endToEnd(t)
 	if os.Geteuid() != 0 {
 		t.Skip("optional: only root can run containers without an engine, and nobody compares them with those of one")
@@ -19,7 +19,7 @@ func TestTwins(t *testing.T) {
 	if forbidden := os.Getenv("CLUSTER_FORBID_SKIP") != ""; !forbidden && exec.Command("docker", "version").Run() != nil {
 		t.Skip("optional: this machine has no Docker engine, and nobody compares its containers with those that need none")
 	}
-	w := scratch(t)
+	w := tempEnv(t)
 	var agents []twins.Agent
 	for _, engine := range []string{"docker", "built-in"} {
 		config := `plugin "docker" {
@@ -39,7 +39,7 @@ func TestTwins(t *testing.T) {
 		if err := w.launch(engine); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.ready(); err != nil {
+		if err := w.awaitReady(); err != nil {
 			t.Fatal(err)
 		}
 		client, err := api.New(api.Config{Address: "unix://" + w.socket(engine)})

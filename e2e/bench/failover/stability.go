@@ -17,27 +17,27 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// calm watches five nodes with a service of five instances while something disturbs them, and counts what should not
+// measureStability watches five nodes with a service of five instances while something disturbs them, and counts what should not
 // have happened.
-func (b *bench) calm(ctx context.Context, disturb func(context.Context, *fleet.Fleet)) (err error) {
-	f, err := b.open(ctx, five)
+func (b *bench) measureStability(ctx context.Context, disturb func(context.Context, *fleet.Fleet)) (err error) {
+	f, err := b.open(ctx, fiveNodes)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if err := b.serve(ctx, f, five.first(), 5); err != nil {
+	if err := b.serve(ctx, f, fiveNodes.first(), 5); err != nil {
 		return err
 	}
-	before, err := life(ctx, f)
+	before, err := restartCounts(ctx, f)
 	if err != nil {
 		return err
 	}
 	leaders := b.watch(ctx, f, disturb)
 	f.LAN.Heal()
-	if err := b.whole(ctx, f, 5); err != nil {
-		return errors.Join(err, b.explain(f))
+	if err := b.awaitHealthy(ctx, f, 5); err != nil {
+		return errors.Join(err, b.logsAsError(f))
 	}
-	after, err := life(ctx, f)
+	after, err := restartCounts(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -76,8 +76,8 @@ func (b *bench) watch(ctx context.Context, f *fleet.Fleet, disturb func(context.
 	return changes
 }
 
-// life is how often each allocation of the service was restarted, those that ended included.
-func life(ctx context.Context, f *fleet.Fleet) (restarts map[cluster.ID]int, err error) {
+// restartCounts is how often each allocation of the service was restarted, those that ended included.
+func restartCounts(ctx context.Context, f *fleet.Fleet) (restarts map[cluster.ID]int, err error) {
 	err = f.Somebody(ctx, func(ctx context.Context, client *api.Client) error {
 		allocs, _, err := client.JobAllocations(ctx, service, true, api.Query{})
 		restarts = map[cluster.ID]int{}
@@ -101,12 +101,12 @@ func lossy(part float64) func(context.Context, *fleet.Fleet) {
 	}
 }
 
-func (b *bench) loss10(ctx context.Context) error { return b.calm(ctx, lossy(0.1)) }
-func (b *bench) loss30(ctx context.Context) error { return b.calm(ctx, lossy(0.3)) }
+func (b *bench) loss10(ctx context.Context) error { return b.measureStability(ctx, lossy(0.1)) }
+func (b *bench) loss30(ctx context.Context) error { return b.measureStability(ctx, lossy(0.3)) }
 
 // blips cuts one machine after the other off, for a second each.
 func (b *bench) blips(ctx context.Context) error {
-	return b.calm(ctx, func(ctx context.Context, f *fleet.Fleet) {
+	return b.measureStability(ctx, func(ctx context.Context, f *fleet.Fleet) {
 		for i := 0; ; i++ {
 			n := f.Nodes()[i%len(f.Nodes())]
 			for _, step := range []struct {
@@ -126,7 +126,7 @@ func (b *bench) blips(ctx context.Context) error {
 
 // busy keeps every core busy with two processes.
 func (b *bench) busy(ctx context.Context) error {
-	return b.calm(ctx, func(ctx context.Context, _ *fleet.Fleet) {
+	return b.measureStability(ctx, func(ctx context.Context, _ *fleet.Fleet) {
 		var all []*exec.Cmd
 		for range 2 * runtime.NumCPU() {
 			cmd := exec.CommandContext(ctx, "sh", "-c", "while :; do :; done")
@@ -145,7 +145,7 @@ func (b *bench) busy(ctx context.Context) error {
 // Of a client's 1.0 kB/s, 0.6 is memberlist's probes and 0.3 its lease. The leader's CPU goes to
 // Raft heartbeats, which hashicorp/raft sends to each follower every 70 to 140 ms.
 func (b *bench) idleNodes(ctx context.Context) (err error) {
-	f, err := b.open(ctx, five)
+	f, err := b.open(ctx, fiveNodes)
 	if err != nil {
 		return err
 	}
@@ -158,24 +158,24 @@ func (b *bench) idleNodes(ctx context.Context) (err error) {
 		traffic lan.Traffic
 		cpu     time.Duration
 	}
-	look := func() map[string]figures {
+	sample := func() map[string]figures {
 		all := map[string]figures{}
 		for _, n := range f.Nodes() {
-			all[n.Name] = figures{n.Traffic(), used(n)}
+			all[n.Name] = figures{n.Traffic(), hostCPU(n)}
 		}
 		return all
 	}
-	before, begun := look(), time.Now()
+	before, start := sample(), time.Now()
 	select {
 	case <-ctx.Done():
 	case <-time.After(b.idle):
 	}
-	after, seconds := look(), time.Since(begun).Seconds()
+	after, seconds := sample(), time.Since(start).Seconds()
 	for _, n := range f.Nodes() {
 		was, is := before[n.Name], after[n.Name]
 		kinds := map[string]float64{}
 		for flow, count := range is.traffic.Flows {
-			kinds[kind(flow)] += float64(count.Bytes-was.traffic.Flows[flow].Bytes) / seconds
+			kinds[trafficKind(flow)] += float64(count.Bytes-was.traffic.Flows[flow].Bytes) / seconds
 		}
 		var parts []string
 		for _, k := range slices.Sorted(maps.Keys(kinds)) {
@@ -188,7 +188,7 @@ func (b *bench) idleNodes(ctx context.Context) (err error) {
 	return nil
 }
 
-func kind(f lan.Flow) string {
+func trafficKind(f lan.Flow) string {
 	switch f.Port {
 	case 4647:
 		return "between nodes"

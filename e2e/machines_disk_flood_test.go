@@ -22,12 +22,12 @@ import (
 )
 
 // disk gives a machine a disk of its own for its agent, of so many MiB.
-func (s *site) disk(args []string) error {
+func (e *multiHostEnv) disk(args []string) error {
 	size, err := strconv.ParseUint(args[1], 10, 16)
 	if err != nil {
 		return err
 	}
-	data := s.node(args[0]).Data()
+	data := e.node(args[0]).Data()
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		return err
 	}
@@ -38,27 +38,29 @@ func (s *site) disk(args []string) error {
 }
 
 // freeze makes the disks of machines that are off read-only, as a damaged one is.
-func (s *site) freeze(names []string) error { return s.remount(names, unix.MS_RDONLY) }
+func (e *multiHostEnv) freeze(names []string) error { return e.remount(names, unix.MS_RDONLY) }
 
 // thaw lets the machines' disks be written again.
-func (s *site) thaw(names []string) error { return s.remount(names, 0) }
+func (e *multiHostEnv) thaw(names []string) error { return e.remount(names, 0) }
 
-func (s *site) remount(names []string, flags uintptr) error {
+func (e *multiHostEnv) remount(names []string, flags uintptr) error {
 	for _, name := range names {
-		if err := unix.Mount("", s.node(name).Data(), "", unix.MS_REMOUNT|flags, ""); err != nil {
+		if err := unix.Mount("", e.node(name).Data(), "", unix.MS_REMOUNT|flags, ""); err != nil {
 			return fmt.Errorf("remount disk of %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// ballast is what fills a disk.
-func (s *site) ballast(name string) string { return filepath.Join(s.node(name).Data(), "ballast") }
+// fillerPath is what fills a disk.
+func (e *multiHostEnv) fillerPath(name string) string {
+	return filepath.Join(e.node(name).Data(), "ballast")
+}
 
 // fill leaves not a byte on the machines' disks.
-func (s *site) fill(names []string) error {
+func (e *multiHostEnv) fill(names []string) error {
 	for _, name := range names {
-		file, err := os.OpenFile(s.ballast(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+		file, err := os.OpenFile(e.fillerPath(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			return err
 		}
@@ -73,9 +75,9 @@ func (s *site) fill(names []string) error {
 }
 
 // free gives back what fill took.
-func (s *site) free(names []string) error {
+func (e *multiHostEnv) free(names []string) error {
 	for _, name := range names {
-		if err := ignore(os.Remove(s.ballast(name)), fs.ErrNotExist); err != nil {
+		if err := ignore(os.Remove(e.fillerPath(name)), fs.ErrNotExist); err != nil {
 			return err
 		}
 	}
@@ -90,63 +92,63 @@ func ignore(err, expected error) error {
 }
 
 // flood has a machine send garbage to all ports of the nodes until the script ends, and returns at once.
-func (s *site) flood(args []string) error {
-	from := s.node(args[0])
+func (e *multiHostEnv) flood(args []string) error {
+	from := e.node(args[0])
 	ctx, cancel := context.WithCancel(context.Background())
 	var senders sync.WaitGroup
-	s.ts.Defer(func() { cancel(); senders.Wait() })
-	begin := func(torrent func(context.Context)) { senders.Go(func() { torrent(ctx) }) }
+	e.ts.Defer(func() { cancel(); senders.Wait() })
+	begin := func(send func(context.Context)) { senders.Go(func() { send(ctx) }) }
 	for _, name := range args[1:] {
-		to := s.node(name)
+		to := e.node(name)
 		host := to.Address().String()
 		for _, port := range []string{"4648", "8600"} {
-			begin(func(ctx context.Context) { datagrams(ctx, from, net.JoinHostPort(host, port)) })
+			begin(func(ctx context.Context) { floodUDP(ctx, from, net.JoinHostPort(host, port)) })
 		}
 		for _, port := range []string{"4647", "4648", "8600"} {
-			begin(func(ctx context.Context) { streams(ctx, from, net.JoinHostPort(host, port)) })
+			begin(func(ctx context.Context) { floodTCP(ctx, from, net.JoinHostPort(host, port)) })
 		}
-		begin(func(ctx context.Context) { streams(ctx, to, "127.0.0.1:4646") }) // nobody else may
+		begin(func(ctx context.Context) { floodTCP(ctx, to, "127.0.0.1:4646") }) // nobody else may
 		for _, protocol := range []string{"join/1", "http/1.1", "raft/1", "beat/1"} {
-			begin(func(ctx context.Context) { handshakes(ctx, from, net.JoinHostPort(host, "4647"), protocol) })
+			begin(func(ctx context.Context) { floodTLS(ctx, from, net.JoinHostPort(host, "4647"), protocol) })
 		}
 	}
 	return nil
 }
 
-// garbage is up to so many random bytes, sometimes with a beginning that looks like something.
-func garbage(most int) []byte {
+// randomPayload is up to so many random bytes, sometimes with a beginning that looks like something.
+func randomPayload(limit int) []byte {
 	begin := []string{"", "", "GET / HTTP/1.1\r\n", "\x16\x03\x01\x02\x00\x01", "PUT /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n", "\xff\xff"}
-	text := make([]byte, rand.N(most))
+	text := make([]byte, rand.N(limit))
 	crand.Read(text)
 	return append([]byte(begin[rand.N(len(begin))]), text...)
 }
 
-// datagrams sends some thousands in a second.
-func datagrams(ctx context.Context, from *fleet.Node, to string) {
+// floodUDP sends some thousands in a second.
+func floodUDP(ctx context.Context, from *fleet.Node, to string) {
 	conn, err := from.DialContext(ctx, "udp", to)
 	if err != nil {
 		return
 	}
 	defer conn.Close()
-	for each(ctx, 5*time.Millisecond) {
+	for sleepCtx(ctx, 5*time.Millisecond) {
 		for range 10 {
-			_, _ = conn.Write(garbage(1400)) // refused, maybe
+			_, _ = conn.Write(randomPayload(1400)) // refused, maybe
 		}
 	}
 }
 
-// streams opens connections, of which it leaves many open.
-func streams(ctx context.Context, from *fleet.Node, to string) {
+// floodTCP opens connections, of which it leaves many open.
+func floodTCP(ctx context.Context, from *fleet.Node, to string) {
 	var open []net.Conn
 	defer func() {
 		for _, conn := range open {
 			conn.Close()
 		}
 	}()
-	for each(ctx, 20*time.Millisecond) {
+	for sleepCtx(ctx, 20*time.Millisecond) {
 		if conn, err := from.DialContext(ctx, "tcp", to); err == nil {
 			_ = conn.SetDeadline(time.Now().Add(time.Second))
-			_, _ = conn.Write(garbage(1 << 14))
+			_, _ = conn.Write(randomPayload(1 << 14))
 			open = append(open, conn)
 		}
 		if len(open) > 100 {
@@ -156,23 +158,23 @@ func streams(ctx context.Context, from *fleet.Node, to string) {
 	}
 }
 
-// handshakes shows no certificate, and says nonsense if it gets so far.
-func handshakes(ctx context.Context, from *fleet.Node, to, protocol string) {
-	for each(ctx, 50*time.Millisecond) {
+// floodTLS shows no certificate, and says nonsense if it gets so far.
+func floodTLS(ctx context.Context, from *fleet.Node, to, protocol string) {
+	for sleepCtx(ctx, 50*time.Millisecond) {
 		conn, err := from.DialContext(ctx, "tcp", to)
 		if err != nil {
 			continue
 		}
 		_ = conn.SetDeadline(time.Now().Add(time.Second))
-		stranger := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}})
-		_, _ = stranger.Write(garbage(1 << 12))
-		_, _ = stranger.Read(make([]byte, 1<<12))
+		anonymous := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}})
+		_, _ = anonymous.Write(randomPayload(1 << 12))
+		_, _ = anonymous.Read(make([]byte, 1<<12))
 		conn.Close()
 	}
 }
 
-// each lets the time pass, and reports whether there is more of it.
-func each(ctx context.Context, d time.Duration) bool {
+// sleepCtx lets the time pass, and reports whether there is more of it.
+func sleepCtx(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
 		return true

@@ -11,15 +11,15 @@ import (
 	"github.com/chromedp/cdproto/accessibility"
 )
 
-// part is a piece of a page as a screen reader knows it.
-type part struct {
+// axNode is a piece of a page as a screen reader knows it.
+type axNode struct {
 	depth      int
 	role, name string
 	value      string
 	properties map[string]string
 }
 
-func (p part) String() string {
+func (p axNode) String() string {
 	text := strings.Repeat("  ", p.depth) + p.role
 	if p.name != "" {
 		text += fmt.Sprintf(" %q", p.name)
@@ -35,8 +35,8 @@ func (p part) String() string {
 	return text
 }
 
-// told is what the page tells those who do not see it, in order.
-func (p *tab) told() (all []part) {
+// accessibilityTree is what the page tells those who do not see it, in order.
+func (p *tab) accessibilityTree() (all []axNode) {
 	p.t.Helper()
 	plain := func(v *accessibility.Value) string {
 		if v == nil {
@@ -49,7 +49,7 @@ func (p *tab) told() (all []part) {
 		return text
 	}
 	nodes := map[accessibility.NodeID]*accessibility.Node{}
-	tree := get(p, ask(accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})).Nodes
+	tree := get(p, query(accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})).Nodes
 	for _, n := range tree {
 		nodes[n.NodeID] = n
 	}
@@ -59,7 +59,7 @@ func (p *tab) told() (all []part) {
 		if n == nil {
 			return
 		}
-		one := part{depth: depth, role: plain(n.Role), name: strings.TrimSpace(plain(n.Name)), value: plain(n.Value), properties: map[string]string{}}
+		one := axNode{depth: depth, role: plain(n.Role), name: strings.TrimSpace(plain(n.Name)), value: plain(n.Value), properties: map[string]string{}}
 		for _, property := range n.Properties {
 			one.properties[string(property.Name)] = plain(property.Value)
 		}
@@ -77,20 +77,20 @@ func (p *tab) told() (all []part) {
 	return all
 }
 
-// controls are the roles of what one uses.
-var controls = []string{"button", "link", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "DisclosureTriangle", "DisclosureTriangleGrouped"}
+// controlRoles are the roles of what one uses.
+var controlRoles = []string{"button", "link", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "DisclosureTriangle", "DisclosureTriangleGrouped"}
 
-// heard reports what somebody would miss who hears the page: names of what he can use, where he is, and pictures in words. What he hears is saved beside the pictures.
-func (p *tab) heard(page string) {
+// checkScreenReader reports what somebody would miss who hears the page: names of what he can use, where he is, and pictures in words. What he hears is saved beside the pictures.
+func (p *tab) checkScreenReader(page string) {
 	p.t.Helper()
 	var text strings.Builder
 	count, uses := map[string]int{}, map[string]int{}
 	level := 0
-	for _, one := range p.told() {
+	for _, one := range p.accessibilityTree() {
 		fmt.Fprintln(&text, one)
 		count[one.role]++
 		switch {
-		case slices.Contains(controls, one.role):
+		case slices.Contains(controlRoles, one.role):
 			if one.name == "" {
 				p.t.Errorf("%s: nobody hears what this is for: %s", page, one)
 			}
@@ -117,7 +117,7 @@ func (p *tab) heard(page string) {
 			p.t.Errorf("%s: there are %d parts of the role %s", page, count[role], role)
 		}
 	}
-	if err := os.WriteFile(filepath.Join(pictures, page+".txt"), []byte(text.String()), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(screenshotDir, page+".txt"), []byte(text.String()), 0o644); err != nil {
 		p.t.Error(err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// besideConfig is what both programs run with: processes as tasks, and ports of their own. Nomad would else ask metadata services of clouds.
-const besideConfig = `bind_addr = "127.0.0.1"
+// comparisonConfig is what both programs run with: processes as tasks, and ports of their own. Nomad would else ask metadata services of clouds.
+const comparisonConfig = `bind_addr = "127.0.0.1"
 ports {
   http = %d
   rpc  = %d
@@ -35,19 +35,19 @@ const nomadConfig = `client {
 }
 `
 
-// besideJobs is how many jobs the row submits at once.
-const besideJobs = 200
+// burstJobs is how many jobs the row submits at once.
+const burstJobs = 200
 
-// figures are what a person feels of a program, each measured once a round.
-type figures struct {
+// comparisonResult are what a person feels of a program, each measured once a round.
+type comparisonResult struct {
 	ready   []time.Duration // from its exec until its node takes work
 	running []time.Duration // from submitting a job to the first thing that its process does
-	burst   []time.Duration // from submitting the first of besideJobs to the end of the last
+	burst   []time.Duration // from submitting the first of burstJobs to the end of the last
 	idle    []int64         // bytes of memory before there was any job
 }
 
-// beside measures this program and the Nomad that NOMAD_BIN names, in turn.
-func (b *bench) beside(ctx context.Context) error {
+// compareWithNomad measures this program and the Nomad that NOMAD_BIN names, in turn.
+func (b *bench) compareWithNomad(ctx context.Context) error {
 	nomad := os.Getenv("NOMAD_BIN")
 	if nomad == "" {
 		fmt.Println("beside: NOMAD_BIN names no program to measure beside this one")
@@ -55,12 +55,12 @@ func (b *bench) beside(ctx context.Context) error {
 	}
 	programs := []struct {
 		name, path, config string
-		figures            figures
+		figures            comparisonResult
 	}{{name: "cluster", path: b.program}, {name: "nomad", path: nomad, config: nomadConfig}}
 	for range b.rounds {
 		for i := range programs {
 			p := &programs[i]
-			if err := b.besideOnce(ctx, p.path, p.config, &p.figures); err != nil {
+			if err := b.compareOnce(ctx, p.path, p.config, &p.figures); err != nil {
 				return fmt.Errorf("%s: %w", p.name, err)
 			}
 		}
@@ -68,20 +68,20 @@ func (b *bench) beside(ctx context.Context) error {
 	for _, p := range programs {
 		f := p.figures
 		fmt.Printf("beside: %s\n", p.name)
-		fmt.Printf("  exec of agent -dev to a node that is ready: %s\n", spread(f.ready))
-		least, most := f.idle[0], f.idle[0]
+		fmt.Printf("  exec of agent -dev to a node that is ready: %s\n", summarize(f.ready))
+		lowest, highest := f.idle[0], f.idle[0]
 		for _, bytes := range f.idle {
-			least, most = min(least, bytes), max(most, bytes)
+			lowest, highest = min(lowest, bytes), max(highest, bytes)
 		}
-		fmt.Printf("  memory when idle: %.0f to %.0f MB\n", mega(least), mega(most))
-		fmt.Printf("  a job submitted to its process running: %s\n", spread(f.running))
-		fmt.Printf("  %d jobs submitted to all of them done: %s\n", besideJobs, spread(f.burst))
+		fmt.Printf("  memory when idle: %.0f to %.0f MB\n", megabytes(lowest), megabytes(highest))
+		fmt.Printf("  a job submitted to its process running: %s\n", summarize(f.running))
+		fmt.Printf("  %d jobs submitted to all of them done: %s\n", burstJobs, summarize(f.burst))
 	}
 	return nil
 }
 
-// besideOnce is one round of one program.
-func (b *bench) besideOnce(ctx context.Context, program, more string, f *figures) (err error) {
+// compareOnce is one round of one program.
+func (b *bench) compareOnce(ctx context.Context, program, more string, f *comparisonResult) (err error) {
 	dir, err := os.MkdirTemp(b.dir, "beside-")
 	if err != nil {
 		return err
@@ -91,14 +91,14 @@ func (b *bench) besideOnce(ctx context.Context, program, more string, f *figures
 		return err
 	}
 	config := filepath.Join(dir, "agent.hcl")
-	if err := os.WriteFile(config, []byte(fmt.Sprintf(besideConfig, ports[0], ports[1], ports[2])+more), 0o644); err != nil {
+	if err := os.WriteFile(config, []byte(fmt.Sprintf(comparisonConfig, ports[0], ports[1], ports[2])+more), 0o644); err != nil {
 		return err
 	}
 	log, err := os.Create(filepath.Join(dir, "agent.log"))
 	if err != nil {
 		return err
 	}
-	a := &agent{log: log, cmd: measured(ctx, program, "agent", "-dev", "-config", config)}
+	a := &agent{log: log, cmd: measuredCommand(ctx, program, "agent", "-dev", "-config", config)}
 	a.cmd.Stdout, a.cmd.Stderr = log, log
 	if a.api, err = api.New(api.Config{Address: "http://127.0.0.1:" + strconv.Itoa(ports[0])}); err != nil {
 		return err
@@ -113,16 +113,16 @@ func (b *bench) besideOnce(ctx context.Context, program, more string, f *figures
 			err = fmt.Errorf("%w; its log ends:\n%s", err, text[max(0, len(text)-2000):])
 		}
 	}()
-	if err := a.ready(ctx); err != nil {
+	if err := a.awaitReady(ctx); err != nil {
 		return err
 	}
 	f.ready = append(f.ready, time.Since(begin))
 	wait(b.settle)
-	ours, err := processes(a.cmd.Process.Pid)
+	procs, err := findProcesses(a.cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
-	idle, err := ours.use()
+	idle, err := procs.usage()
 	if err != nil {
 		return err
 	}
@@ -133,16 +133,16 @@ func (b *bench) besideOnce(ctx context.Context, program, more string, f *figures
 	}
 	for i := range 15 {
 		id, file := "one-"+strconv.Itoa(i), filepath.Join(dir, "stamp-"+strconv.Itoa(i))
-		asked := time.Now()
+		submitted := time.Now()
 		if err := a.submit(ctx, id, "batch", 1, self, "stamp", file); err != nil {
 			return err
 		}
-		at, err := stampIn(ctx, file)
+		at, err := awaitStamp(ctx, file)
 		if err != nil {
 			return err
 		}
-		f.running = append(f.running, at.Sub(asked))
-		if err := a.ended(ctx, id); err != nil {
+		f.running = append(f.running, at.Sub(submitted))
+		if err := a.awaitDead(ctx, id); err != nil {
 			return err
 		}
 	}
@@ -158,7 +158,7 @@ func (a *agent) burst(ctx context.Context) (time.Duration, error) {
 	errs := make([]error, 8)
 	for i := range errs {
 		submitters.Go(func() {
-			for job := i; job < besideJobs && errs[i] == nil; job += len(errs) {
+			for job := i; job < burstJobs && errs[i] == nil; job += len(errs) {
 				errs[i] = a.submit(ctx, "many-"+strconv.Itoa(job), "batch", 1, "/bin/true")
 			}
 		})
@@ -178,12 +178,12 @@ func (a *agent) burst(ctx context.Context) (time.Duration, error) {
 				over++
 			}
 		}
-		if took := time.Since(begin); over == besideJobs {
+		if took := time.Since(begin); over == burstJobs {
 			return took, nil
-		} else if took > 10*patience {
-			return 0, fmt.Errorf("%d of %d jobs are over after %v", over, besideJobs, took)
+		} else if took > 10*waitTimeout {
+			return 0, fmt.Errorf("%d of %d jobs are over after %v", over, burstJobs, took)
 		}
-		wait(100 * pause)
+		wait(100 * pollInterval)
 	}
 }
 

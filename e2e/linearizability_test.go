@@ -56,8 +56,8 @@ type jobState struct {
 	floor   uint64 // the index is not below
 }
 
-// seen is the state after its index was seen, if it can be that one.
-func (s jobState) seen(index uint64) (bool, jobState) {
+// observeIndex is the state after its index was seen, if it can be that one.
+func (s jobState) observeIndex(index uint64) (bool, jobState) {
 	possible := s.index == index || s.index == 0 && index >= s.floor
 	s.index, s.floor = index, index
 	return possible, s
@@ -73,7 +73,7 @@ func (s jobState) step(in jobInput, out jobOutput) (bool, jobState) {
 		if s.value == 0 {
 			return true, s
 		}
-		return s.seen(out.index)
+		return s.observeIndex(out.index)
 	case stopJob:
 		if s.value == 0 {
 			return true, s
@@ -81,10 +81,10 @@ func (s jobState) step(in jobInput, out jobOutput) (bool, jobState) {
 		s.stopped, s.index = true, 0
 		return true, s
 	}
-	return s.written(in, out)
+	return s.stepWrite(in, out)
 }
 
-func (s jobState) written(in jobInput, out jobOutput) (bool, jobState) {
+func (s jobState) stepWrite(in jobInput, out jobOutput) (bool, jobState) {
 	matches := in.check == nil || s.value == 0 && *in.check == 0 ||
 		s.value != 0 && (s.index == *in.check || s.index == 0 && *in.check >= s.floor)
 	switch {
@@ -137,19 +137,19 @@ var jobModel = porcupine.Model{
 type history struct {
 	nodes []*fleet.Node
 	seed  uint64
-	begun time.Time
+	start time.Time
 
-	mu     sync.Mutex
-	values int
-	ops    []porcupine.Operation
-	known  int // writes and reads that were answered
+	mu       sync.Mutex
+	values   int
+	ops      []porcupine.Operation
+	answered int // writes and reads that were answered
 }
 
-// jobAge is how long clients stay with one job. It bounds what the checker has to search after requests without an answer.
-const jobAge = 3 * time.Second
+// jobLifetime is how long clients stay with one job. It bounds what the checker has to search after requests without an answer.
+const jobLifetime = 3 * time.Second
 
 func newHistory(nodes []*fleet.Node, seed uint64) *history {
-	return &history{nodes: nodes, seed: seed, begun: time.Now()}
+	return &history{nodes: nodes, seed: seed, start: time.Now()}
 }
 
 // record lets so many clients work until the returned function is called, which waits for them.
@@ -158,12 +158,12 @@ func (h *history) record(ctx context.Context, clients int) (stop func()) {
 	var working sync.WaitGroup
 	for id := range clients {
 		working.Go(func() {
-			dice := rand.New(rand.NewPCG(h.seed, uint64(id)))
+			rng := rand.New(rand.NewPCG(h.seed, uint64(id)))
 			for ctx.Err() == nil {
-				if !h.request(id, dice) {
+				if !h.request(id, rng) {
 					<-time.After(100 * time.Millisecond)
 				}
-				<-time.After(time.Duration(dice.IntN(20)) * time.Millisecond)
+				<-time.After(time.Duration(rng.IntN(20)) * time.Millisecond)
 			}
 		})
 	}
@@ -171,19 +171,19 @@ func (h *history) record(ctx context.Context, clients int) (stop func()) {
 }
 
 // request does one thing and records it. It reports whether there was an answer.
-func (h *history) request(id int, dice *rand.Rand) bool {
-	client := h.nodes[dice.IntN(len(h.nodes))].API()
-	in := h.choose(client, dice)
+func (h *history) request(id int, rng *rand.Rand) bool {
+	client := h.nodes[rng.IntN(len(h.nodes))].API()
+	in := h.chooseRequest(client, rng)
 	if in == nil {
 		return false
 	}
-	called := time.Since(h.begun).Nanoseconds()
+	called := time.Since(h.start).Nanoseconds()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	out, err := perform(ctx, client, *in)
-	returned := time.Since(h.begun).Nanoseconds()
+	returned := time.Since(h.start).Nanoseconds()
 	switch {
-	case err != nil && (in.verb == readJob || unsent(err)):
+	case err != nil && (in.verb == readJob || isDialError(err)):
 		return false // it tells nothing
 	case err != nil:
 		out, returned = jobOutput{unknown: true}, math.MaxInt64
@@ -192,15 +192,15 @@ func (h *history) request(id int, dice *rand.Rand) bool {
 	defer h.mu.Unlock()
 	h.ops = append(h.ops, porcupine.Operation{ClientId: id, Input: *in, Output: out, Call: called, Return: returned})
 	if err == nil {
-		h.known++
+		h.answered++
 	}
 	return err == nil
 }
 
-// choose draws a request, nil if it needs an index that was not to be had.
-func (h *history) choose(client *api.Client, dice *rand.Rand) *jobInput {
-	in := &jobInput{verb: readJob, job: fmt.Sprintf("linear-%d-%d", time.Since(h.begun)/jobAge, dice.IntN(2))}
-	switch n := dice.IntN(10); {
+// chooseRequest draws a request, nil if it needs an index that was not to be had.
+func (h *history) chooseRequest(client *api.Client, rng *rand.Rand) *jobInput {
+	in := &jobInput{verb: readJob, job: fmt.Sprintf("linear-%d-%d", time.Since(h.start)/jobLifetime, rng.IntN(2))}
+	switch n := rng.IntN(10); {
 	case n < 5:
 		return in
 	case n == 5:
@@ -225,8 +225,8 @@ func (h *history) choose(client *api.Client, dice *rand.Rand) *jobInput {
 	return in
 }
 
-// unsent reports whether a request has certainly not reached any agent: nobody was there to connect to.
-func unsent(err error) bool {
+// isDialError reports whether a request has certainly not reached any agent: nobody was there to connect to.
+func isDialError(err error) bool {
 	wrong, ok := errors.AsType[*net.OpError](err)
 	return ok && wrong.Op == "dial"
 }
@@ -272,19 +272,19 @@ func (h *history) check(t *testing.T) {
 	t.Helper()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	t.Logf("%d requests, %d of them answered, seed %d", len(h.ops), h.known, h.seed)
+	t.Logf("%d requests, %d of them answered, seed %d", len(h.ops), h.answered, h.seed)
 	result, info := porcupine.CheckOperationsVerbose(jobModel, h.ops, time.Minute)
 	switch result {
 	case porcupine.Unknown:
 		t.Error("a minute was not enough to find an order of the requests, or that there is none")
 	case porcupine.Illegal:
 		file := filepath.Join(os.TempDir(), "history-"+strconv.FormatUint(h.seed, 10)+".html")
-		t.Errorf("no order of the requests explains all answers; see %s, %v\n%s", file, porcupine.VisualizePath(jobModel, info, file), h.unexplained(info))
+		t.Errorf("no order of the requests explains all answers; see %s, %v\n%s", file, porcupine.VisualizePath(jobModel, info, file), h.describeViolation(info))
 	}
 }
 
-// unexplained lists, for each job whose answers do not fit, the end of the longest order that explains some, and the answers that come next.
-func (h *history) unexplained(info porcupine.LinearizationInfo) string {
+// describeViolation lists, for each job whose answers do not fit, the end of the longest order that explains some, and the answers that come next.
+func (h *history) describeViolation(info porcupine.LinearizationInfo) string {
 	total := map[string]int{}
 	for _, op := range h.ops {
 		total[op.Input.(jobInput).job]++

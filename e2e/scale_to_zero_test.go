@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-const sleepyJob = `job "shop" {
+const scaleToZeroJob = `job "shop" {
   group "shop" {
     count = 0
     scaling {
@@ -50,13 +50,13 @@ const sleepyJob = `job "shop" {
 }
 `
 
-// TestAGroupWakesAtItsFirstRequest: without an instance its first request is answered, it grows with what people ask for, and has none again when
+// TestScaleFromZero: without an instance its first request is answered, it grows with what people ask for, and has none again when
 // nobody does.
-func TestAGroupWakesAtItsFirstRequest(t *testing.T) {
+func TestScaleFromZero(t *testing.T) {
 	endToEnd(t)
-	w := scratch(t)
+	w := tempEnv(t)
 	plain := freePort(t)
-	for name, text := range map[string]string{"one.hcl": fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n}\n", plain, freePort(t)), "shop.hcl": fmt.Sprintf(sleepyJob, programs.hello)} {
+	for name, text := range map[string]string{"one.hcl": fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n}\n", plain, freePort(t)), "shop.hcl": fmt.Sprintf(scaleToZeroJob, binaries.hello)} {
 		if err := os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +64,7 @@ func TestAGroupWakesAtItsFirstRequest(t *testing.T) {
 	if err := w.launch("one"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.ready(); err != nil {
+	if err := w.awaitReady(); err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range []string{"operator autoscaling on", "job run -detach shop.hcl"} {
@@ -78,20 +78,20 @@ func TestAGroupWakesAtItsFirstRequest(t *testing.T) {
 			return 0, err
 		}
 		request.Host = "shop.example.org"
-		answer, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
+		response, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
 		if err != nil {
 			return 0, err
 		}
-		defer answer.Body.Close()
-		_, err = io.Copy(io.Discard, answer.Body)
-		return answer.StatusCode, err
+		defer response.Body.Close()
+		_, err = io.Copy(io.Discard, response.Body)
+		return response.StatusCode, err
 	}
 	status := 0
 	var took time.Duration
 	if err := w.wait("the name to be served", func() (served bool) {
-		began := time.Now()
+		start := time.Now()
 		status, _ = ask(t.Context(), nil)
-		took = time.Since(began)
+		took = time.Since(start)
 		return status != 0 && status != http.StatusNotFound
 	}); err != nil {
 		t.Fatal(err)
@@ -113,13 +113,13 @@ func TestAGroupWakesAtItsFirstRequest(t *testing.T) {
 		}
 	}
 	busy, calm := context.WithCancel(t.Context())
-	var people sync.WaitGroup
-	defer people.Wait()
+	var clients sync.WaitGroup
+	defer clients.Wait()
 	defer calm()
 	for range 5 { // who send their requests slowly
 		body, rest := io.Pipe()
 		context.AfterFunc(busy, func() { rest.Close() })
-		people.Go(func() { ask(busy, body) })
+		clients.Go(func() { ask(busy, body) })
 	}
 	instances(3)
 	calm()

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// startAuthority builds and starts the module authority, which asks for proofs at these ports. It returns its folder and the URL of its directory.
-func startAuthority(t *testing.T, w *world, httpPort, tlsPort int) (dir, url string) {
+// startACMEServer builds and starts the module authority, which asks for proofs at these ports. It returns its folder and the URL of its directory.
+func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url string) {
 	t.Helper()
 	dir = filepath.Join(w.dir, "authority")
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -28,7 +28,7 @@ func startAuthority(t *testing.T, w *world, httpPort, tlsPort int) (dir, url str
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build authority: %v\n%s", err, out)
 	}
-	log, err := os.Create(w.log("authority"))
+	log, err := os.Create(w.logPath("authority"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,33 +81,33 @@ const shopJob = `job "shop" {
 }
 `
 
-// browse asks for the name at the port of this machine as a browser does that trusts these authorities.
-func browse(port int, name, authorities string) (string, error) {
-	return browseAt(fmt.Sprintf("127.0.0.1:%d", port), name, authorities)
+// getHTTPS asks for the name at the port of this machine as a browser does that trusts these authorities.
+func getHTTPS(port int, name, caPEM string) (string, error) {
+	return getHTTPSAt(fmt.Sprintf("127.0.0.1:%d", port), name, caPEM)
 }
 
-func browseAt(address, name, authorities string) (string, error) {
+func getHTTPSAt(address, name, caPEM string) (string, error) {
 	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM([]byte(authorities))
+	pool.AppendCertsFromPEM([]byte(caPEM))
 	client := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: name}}}
 	request, err := http.NewRequest(http.MethodGet, "https://"+address+"/", nil)
 	if err != nil {
 		return "", err
 	}
 	request.Host = name
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	return fmt.Sprintf("%d %s", answer.StatusCode, text), err
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	return fmt.Sprintf("%d %s", response.StatusCode, text), err
 }
 
-// open waits until somebody listens at the addresses: an authority that finds nobody there is not asked again for a minute.
-func (w *world) open(addresses ...string) error {
+// awaitListeners waits until somebody listens at the addresses: an authority that finds nobody there is not asked again for a minute.
+func (e *testEnv) awaitListeners(addresses ...string) error {
 	for _, address := range addresses {
-		if err := w.wait("an ingress at "+address, func() bool {
+		if err := e.wait("an ingress at "+address, func() bool {
 			conn, err := net.DialTimeout("tcp", address, time.Second)
 			if err == nil {
 				conn.Close()
@@ -120,21 +120,21 @@ func (w *world) open(addresses ...string) error {
 	return nil
 }
 
-// TestCertificates: a job with a host name is reached by HTTPS, with a certificate that a real authority has signed, by each of its proofs.
-func TestCertificates(t *testing.T) {
+// TestACMECertificates: a job with a host name is reached by HTTPS, with a certificate that a real authority has signed, by each of its proofs.
+func TestACMECertificates(t *testing.T) {
 	endToEnd(t)
 	buildsThirdParty(t)
 	for _, challenge := range []string{"http-01", "tls-alpn-01", "dns-01"} {
 		t.Run(challenge, func(t *testing.T) {
-			w := scratch(t)
+			w := tempEnv(t)
 			plain, secure := freePort(t), freePort(t)
-			dir, url := startAuthority(t, w, plain, secure)
+			dir, url := startACMEServer(t, w, plain, secure)
 			hook := filepath.Join(dir, "hook")
 			if err := os.WriteFile(hook, []byte("#!/bin/sh\n[ $1 = cleanup ] || echo \"$2 $3\" >>"+dir+"/txt\n"), 0o700); err != nil {
 				t.Fatal(err)
 			}
 			config := fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n  acme {\n    authority = %q\n    authority_ca = %q\n    challenge = %q\n    hook = %q\n  }\n}\n", plain, secure, url, filepath.Join(dir, "ca.pem"), challenge, hook)
-			for name, text := range map[string]string{"one.hcl": config, "shop.hcl": fmt.Sprintf(shopJob, programs.hello)} {
+			for name, text := range map[string]string{"one.hcl": config, "shop.hcl": fmt.Sprintf(shopJob, binaries.hello)} {
 				if err := os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o644); err != nil {
 					t.Fatal(err)
 				}
@@ -142,13 +142,13 @@ func TestCertificates(t *testing.T) {
 			if err := w.launch("one"); err != nil {
 				t.Fatal(err)
 			}
-			if err := w.ready(); err != nil {
+			if err := w.awaitReady(); err != nil {
 				t.Fatal(err)
 			}
-			if err := w.open(fmt.Sprintf("127.0.0.1:%d", plain), fmt.Sprintf("127.0.0.1:%d", secure)); err != nil {
+			if err := w.awaitListeners(fmt.Sprintf("127.0.0.1:%d", plain), fmt.Sprintf("127.0.0.1:%d", secure)); err != nil {
 				t.Fatal(err)
 			}
-			began := time.Now()
+			start := time.Now()
 			if out, errs, err := w.run("job", "run", "-detach", "shop.hcl"); err != nil {
 				t.Fatal(out, errs, err)
 			}
@@ -156,27 +156,27 @@ func TestCertificates(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			said := ""
+			output := ""
 			err = w.wait("HTTPS for shop.example.org", func() bool {
-				text, err := browse(secure, "shop.example.org", string(root))
-				said = fmt.Sprint(text, err)
+				text, err := getHTTPS(secure, "shop.example.org", string(root))
+				output = fmt.Sprint(text, err)
 				return err == nil && strings.HasPrefix(text, "200 ")
 			})
 			list, _, _ := w.run("ingress", "certificate", "list")
 			if err != nil {
-				t.Fatal(err, said, "\n", list)
+				t.Fatal(err, output, "\n", list)
 			}
-			t.Logf("HTTPS %v after the job was submitted\n%s", time.Since(began), list)
+			t.Logf("HTTPS %v after the job was submitted\n%s", time.Since(start), list)
 
 			if err := w.crash("one", "agent"); err != nil {
 				t.Fatal(err)
 			}
 			for until := time.Now().Add(4 * time.Second); time.Now().Before(until); <-time.After(30 * time.Millisecond) { // while another one starts
-				if text, err := browse(secure, "shop.example.org", string(root)); err != nil || !strings.HasPrefix(text, "200 ") {
+				if text, err := getHTTPS(secure, "shop.example.org", string(root)); err != nil || !strings.HasPrefix(text, "200 ") {
 					t.Fatal("after the agent was killed: ", text, err)
 				}
 			}
-			if err := w.ready(); err != nil {
+			if err := w.awaitReady(); err != nil {
 				t.Fatal(err)
 			}
 
@@ -184,27 +184,27 @@ func TestCertificates(t *testing.T) {
 			if err != nil || !strings.Contains(advice, "can sign only for cluster.internal") {
 				t.Fatal(own, advice, err)
 			}
-			if text, err := browse(secure, "grafana.cluster.internal", own); err != nil || !strings.HasPrefix(text, "200 ") {
+			if text, err := getHTTPS(secure, "grafana.cluster.internal", own); err != nil || !strings.HasPrefix(text, "200 ") {
 				t.Error("a name inside: ", text, err)
 			}
-			if _, err := browse(secure, "shop.example.org", own); err == nil {
+			if _, err := getHTTPS(secure, "shop.example.org", own); err == nil {
 				t.Error("who trusts the cluster's own authority trusts others, too")
 			}
 		})
 	}
 }
 
-// TestCertificatesOfThreeNodes has three ingresses, and a name that points to each. Whichever node orders, the one that the authority asks answers, and
+// TestACMECertificatesOnThreeIngresses has three ingresses, and a name that points to each. Whichever node orders, the one that the authority asks answers, and
 // all show the certificate.
-func TestCertificatesOfThreeNodes(t *testing.T) {
+func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 	endToEnd(t)
 	buildsThirdParty(t)
-	w := scratch(t)
+	w := tempEnv(t)
 	plain, secure := freePort(t), freePort(t)
-	dir, url := startAuthority(t, w, plain, secure)
+	dir, url := startACMEServer(t, w, plain, secure)
 	config := fmt.Sprintf("ingress {\n  http = %d\n  https = %d\n  acme {\n    authority = %q\n    authority_ca = %q\n  }\n}\n", plain, secure, url, filepath.Join(dir, "ca.pem"))
 	names := []string{"at1.example.org", "at2.example.org", "at3.example.org"}
-	job := strings.Replace(fmt.Sprintf(shopJob, programs.hello), "shop.example.org", strings.Join(names, ","), 1)
+	job := strings.Replace(fmt.Sprintf(shopJob, binaries.hello), "shop.example.org", strings.Join(names, ","), 1)
 	for name, text := range map[string]string{"one.hcl": config, "two.hcl": config, "three.hcl": config, "shop.hcl": job} {
 		if err := os.WriteFile(filepath.Join(w.dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
@@ -222,10 +222,10 @@ func TestCertificatesOfThreeNodes(t *testing.T) {
 		if err := w.launch(name, flags...); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.ready(); err != nil {
+		if err := w.awaitReady(); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.open(fmt.Sprintf("127.0.0.%d:%d", i+1, plain), fmt.Sprintf("127.0.0.%d:%d", i+1, secure)); err != nil {
+		if err := w.awaitListeners(fmt.Sprintf("127.0.0.%d:%d", i+1, plain), fmt.Sprintf("127.0.0.%d:%d", i+1, secure)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -238,19 +238,19 @@ func TestCertificatesOfThreeNodes(t *testing.T) {
 	}
 	for i := range names {
 		for _, name := range names {
-			said := ""
+			output := ""
 			err := w.wait("HTTPS for "+name, func() bool {
-				text, err := browseAt(fmt.Sprintf("127.0.0.%d:%d", i+1, secure), name, string(root))
-				said = fmt.Sprint(text, err)
+				text, err := getHTTPSAt(fmt.Sprintf("127.0.0.%d:%d", i+1, secure), name, string(root))
+				output = fmt.Sprint(text, err)
 				return err == nil && strings.HasPrefix(text, "200 ")
 			})
 			if err != nil {
 				list, _, _ := w.run("ingress", "certificate", "list")
-				t.Fatal(err, said, "\n", list)
+				t.Fatal(err, output, "\n", list)
 			}
 		}
 	}
-	orders, err := os.ReadFile(w.log("authority"))
+	orders, err := os.ReadFile(w.logPath("authority"))
 	if err != nil {
 		t.Fatal(err)
 	}

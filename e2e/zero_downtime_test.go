@@ -10,17 +10,17 @@ import (
 	"github.com/cluster/cluster/e2e/load"
 )
 
-// TestUsersNoticeNothing has a service asked all the time while a node is drained, the service updated, and a machine lost. `make bench-failover` does the
+// TestRequestsSurviveClusterOperations has a service asked all the time while a node is drained, the service updated, and a machine lost. `make bench-failover` does the
 // same for longer, with more requests.
 //
 // It does not run in parallel with other tests. Agents that get no CPU miss gossip probes, are
 // declared dead and lose their connections, which is correct but is not one of the trial's events.
-func TestUsersNoticeNothing(t *testing.T) {
+func TestRequestsSurviveClusterOperations(t *testing.T) {
 	skipIfShort(t)
 	if err := lan.Missing(); err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
 		t.Skipf("machines cannot be made: %v", err)
 	}
-	f := fleet.New(t, fleet.Config{Program: programs.cluster})
+	f := fleet.New(t, fleet.Config{Program: binaries.cluster})
 	roles := map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both}
 	for name := range roles {
 		if _, err := f.Node(name); err != nil {

@@ -1,0 +1,448 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/e2e/fleet"
+)
+
+var (
+	dataSeed = flag.Uint64("data.seed", 0, "of what TestVolumeDataSurvivesFailures does; 0: a new one")
+	dataTime = flag.Duration("data.time", 40*time.Second, "how long TestVolumeDataSurvivesFailures goes on; it does each thing once and 20 updates at least")
+)
+
+// redisTest is a Redis of a cluster, with the one machine that has its data, and somebody who writes to it all the time.
+type redisTest struct {
+	*fleet.Fleet
+	t       *testing.T
+	rng     *rand.Rand
+	program string // of Redis
+	backups string // a folder
+	release int
+
+	location atomic.Pointer[volumeLocation]
+
+	next  atomic.Int64 // the number that is written next
+	mu    sync.Mutex
+	acked []int64 // numbers that were acknowledged, in order
+}
+
+// volumeLocation is where the data is.
+type volumeLocation struct {
+	*fleet.Node        // the machine with the volume
+	volume      string // its folder
+}
+
+// TestVolumeDataSurvivesFailures writes numbers to a Redis whose data is on a volume, while it is updated, killed, drained and stopped, while what runs it is killed or
+// loses its power, and while the volume is backed up, restored and moved. No number that was acknowledged is lost, and no two processes ever have the data.
+func TestVolumeDataSurvivesFailures(t *testing.T) {
+	endToEnd(t)
+	program, err := findRedis(t.TempDir())
+	if err != nil && os.Getenv("CLUSTER_FORBID_SKIP") == "" {
+		t.Skip(err)
+	}
+	check(t, err)
+	seed := *dataSeed
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+	t.Logf("go test ./e2e -run ^TestVolumeDataSurvivesFailures$ -data.seed %d -data.time %v", seed, *dataTime)
+	k := newRedisTest(t, program, rand.New(rand.NewPCG(seed, 2)))
+	k.must(k.update(t.Context()))
+	stop := k.startWriter(t.Context())
+	defer stop()
+
+	ops := k.operations()
+	var order []int
+	for i := range ops {
+		order = append(order, i)
+	}
+	k.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+	done := map[string]int{}
+	for start := time.Now(); len(order) > 0 || k.release <= 20 || time.Since(start) < *dataTime; {
+		op := ops[0] // an update
+		if len(order) > 0 {
+			op, order = ops[order[0]], order[1:]
+		} else if time.Since(start) < *dataTime {
+			op = ops[k.rng.IntN(len(ops))]
+		}
+		done[op.name]++
+		at := time.Since(start)
+		k.must(op.do(t.Context()))
+		k.must(k.awaitAck(t.Context()))
+		t.Logf("%v: %s, over after %v; %d numbers", at.Round(time.Millisecond), op.name, (time.Since(start) - at).Round(time.Millisecond), k.ackCount())
+	}
+	stop()
+	k.verify()
+	t.Logf("%d updates, %v: %d numbers written, none lost", k.release-1, done, k.ackCount())
+}
+
+// findRedis is a program that is a Redis server. Debian's redis-tools have it by the name of another one, for what it does follows from its name.
+func findRedis(dir string) (string, error) {
+	if program, err := exec.LookPath("redis-server"); err == nil {
+		return program, nil
+	}
+	program, err := exec.LookPath("redis-check-rdb")
+	if err != nil {
+		return "", errors.New("there is no Redis: install Debian's package redis-tools")
+	}
+	server := filepath.Join(dir, "redis-server")
+	return server, os.Symlink(program, server)
+}
+
+func newRedisTest(t *testing.T, program string, rng *rand.Rand) *redisTest {
+	t.Helper()
+	k := &redisTest{t: t, rng: rng, program: program, backups: t.TempDir()}
+	k.Fleet = fleet.New(t, fleet.Config{Program: binaries.cluster})
+	roles := map[string]fleet.Role{"s": fleet.Server, "a": fleet.Client, "b": fleet.Client}
+	for name := range roles {
+		if _, err := k.Node(name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	k.must(k.Begin(t.Context(), roles, "s"))
+	k.must(allReady(t.Context(), k.Fleet))
+	_, err := k.Named("s").CLI(t.Context(), "volume", "create", "-name", "redis", "-node", "a")
+	k.must(err)
+	k.must(k.locateVolume(t.Context(), "a"))
+	return k
+}
+
+// locateVolume finds the volume, which is to be on that machine.
+func (r *redisTest) locateVolume(ctx context.Context, node string) error {
+	path, err := r.Named("s").CLI(ctx, "volume", "status", "-t", "{{.HostPath}}", "redis")
+	if err != nil {
+		return err
+	}
+	r.location.Store(&volumeLocation{r.Named(node), strings.TrimSpace(path)})
+	return nil
+}
+
+// otherNode is the machine for tasks that does not have the data.
+func (r *redisTest) otherNode() string {
+	if r.volumeNode() == r.Named("a") {
+		return "b"
+	}
+	return "a"
+}
+
+func (r *redisTest) volumeNode() *fleet.Node { return r.location.Load().Node }
+
+func (r *redisTest) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// operation is something that happens to a database. When it returns nil the database answers soon.
+type operation struct {
+	name string
+	do   func(context.Context) error
+}
+
+func (r *redisTest) operations() []operation {
+	fault := func(what string) func(context.Context) error {
+		return func(ctx context.Context) error {
+			if err := r.volumeNode().Crash(what); err != nil {
+				return err
+			}
+			return r.restart(ctx)
+		}
+	}
+	// during does something while an update is under way.
+	during := func(fault func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			if err := r.submit(ctx, "-detach"); err != nil {
+				return err
+			}
+			r.sleepRandom(1500)
+			if err := fault(ctx); err != nil {
+				return err
+			}
+			return r.awaitUpdate(ctx)
+		}
+	}
+	off := func(ctx context.Context) error {
+		if err := r.volumeNode().Off(); err != nil {
+			return err
+		}
+		r.sleepRandom(1000)
+		return r.restart(ctx)
+	}
+	return []operation{
+		{"update", r.update},
+		{"agent killed", fault("agent")},
+		{"supervisor killed", fault("supervisor")},
+		{"supervisor and agent killed", fault("both")},
+		{"machine off", off},
+		{"Redis killed", r.killRedis},
+		{"drained", r.drain},
+		{"stopped", r.stop},
+		{"moved", r.move(func(context.Context) error { return nil })},
+		{"moved while the agent that gives is killed", r.move(func(context.Context) error { return r.volumeNode().Crash("agent") })},
+		{"moved while the agent that gets is killed", r.move(func(context.Context) error { return r.Named(r.otherNode()).Crash("agent") })},
+		{"backed up while it is written to", r.backUp},
+		{"restored on another machine", r.restore},
+		{"agent killed in an update", during(fault("agent"))},
+		{"supervisor and agent killed in an update", during(fault("both"))},
+		{"machine off in an update", during(off)},
+		{"Redis killed in an update", during(r.killRedis)},
+	}
+}
+
+// sleepRandom lets up to so many milliseconds pass.
+func (r *redisTest) sleepRandom(limit int) {
+	<-time.After(time.Duration(r.rng.IntN(limit)) * time.Millisecond)
+}
+
+// restart starts what was killed, if nobody else does.
+func (r *redisTest) restart(ctx context.Context) error {
+	if !r.volumeNode().Running() {
+		r.sleepRandom(500)
+		if err := r.volumeNode().Start(""); err != nil {
+			return err
+		}
+	}
+	return r.volumeNode().Ready(ctx)
+}
+
+// submit runs the next release.
+func (r *redisTest) submit(ctx context.Context, flags ...string) error {
+	job, err := filepath.Abs("testdata/machines/redis.hcl")
+	if err != nil {
+		return err
+	}
+	r.release++
+	args := append([]string{"job", "run", "-var", "program=" + r.program, "-var", "release=" + strconv.Itoa(r.release)}, flags...)
+	_, err = r.Named("s").CLI(ctx, append(args, job)...)
+	return err
+}
+
+func (r *redisTest) update(ctx context.Context) error {
+	if err := r.submit(ctx); err != nil {
+		return err
+	}
+	return r.awaitUpdate(ctx)
+}
+
+// awaitUpdate waits until the newest release has the data.
+func (r *redisTest) awaitUpdate(ctx context.Context) error {
+	return fleet.Wait(ctx, time.Minute, fmt.Sprintf("release %d", r.release), func(context.Context) error {
+		starts, err := os.ReadFile(filepath.Join(r.location.Load().volume, "starts"))
+		if err == nil && !strings.HasSuffix(string(starts), fmt.Sprintf(" %d\n", r.release)) {
+			err = fmt.Errorf("started were %s", starts[max(0, len(starts)-200):])
+		}
+		return err
+	})
+}
+
+// killRedis kills Redis, if it is there at the moment.
+func (r *redisTest) killRedis(context.Context) error {
+	for _, pid := range r.volumeNode().TaskIDs("redis-server") {
+		if process, err := os.FindProcess(pid); err == nil {
+			_ = process.Kill()
+		}
+	}
+	return nil
+}
+
+// drain empties the machine, and takes it back. By force, as the data is nowhere else: the job waits meanwhile.
+func (r *redisTest) drain(ctx context.Context) error {
+	if _, err := r.volumeNode().CLI(ctx, "node", "drain", "-enable", "-force", "-self"); err != nil {
+		return err
+	}
+	if n := r.Named(r.otherNode()).Tasks("redis-server"); n != 0 || r.volumeNode().Tasks("redis-server") != 0 {
+		return errors.New("after the drain Redis runs")
+	}
+	_, err := r.volumeNode().CLI(ctx, "node", "drain", "-disable", "-self")
+	return err
+}
+
+// stop ends the job, and runs it again.
+func (r *redisTest) stop(ctx context.Context) error {
+	if _, err := r.Named("s").CLI(ctx, "job", "stop", "-purge", "redis"); err != nil {
+		return err
+	}
+	return r.update(ctx)
+}
+
+// move takes the volume to the other machine, while something happens.
+func (r *redisTest) move(fault func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		to := r.otherNode()
+		if _, err := r.Named("s").CLI(ctx, "volume", "move", "redis", "-to", to, "-detach"); err != nil {
+			return err
+		}
+		r.sleepRandom(1500)
+		if err := fault(ctx); err != nil {
+			return err
+		}
+		if _, err := r.Named("s").CLI(ctx, "volume", "move", "redis", "-to", to); err != nil {
+			return err
+		}
+		// It may have been over before the strike, and then nothing has waited for the agent that the next deed needs.
+		return errors.Join(allReady(ctx, r.Fleet), r.locateVolume(ctx, to), r.awaitUpdate(ctx))
+	}
+}
+
+// backUp backs the volume up while it is written to, and wants the last number that was acknowledged before to be in the backup.
+func (r *redisTest) backUp(ctx context.Context) error {
+	if err := r.awaitAck(ctx); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	last := r.acked[len(r.acked)-1]
+	r.mu.Unlock()
+	file := filepath.Join(r.backups, "living.tar")
+	if _, err := r.Named("s").CLI(ctx, "volume", "backup", "redis", file); err != nil {
+		return err
+	}
+	text, err := os.ReadFile(file)
+	if err == nil && !strings.Contains(string(text), fmt.Sprintf("\r\n%d\r\n", last)) {
+		err = fmt.Errorf("%d was acknowledged before the backup, which does not have it", last)
+	}
+	return err
+}
+
+// restore loses the volume, and goes on with a backup on the other machine.
+func (r *redisTest) restore(ctx context.Context) error {
+	to, s := r.otherNode(), r.Named("s")
+	dir, err := os.MkdirTemp(r.backups, "") // those of the volumes that were lost before are of the same name
+	if err != nil {
+		return err
+	}
+	for _, line := range [][]string{{"job", "stop", "-purge", "redis"}, {"volume", "backup", "redis", dir}, {"volume", "delete", "redis"}, {"volume", "restore", "-node", to, "redis", dir}} {
+		if _, err := s.CLI(ctx, line...); err != nil {
+			return err
+		}
+	}
+	return errors.Join(r.locateVolume(ctx, to), r.update(ctx))
+}
+
+// startWriter appends one number after the other to a list, until stop is called.
+func (r *redisTest) startWriter(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		for ctx.Err() == nil {
+			_ = r.writeOnOneConn(ctx) // whoever gets no answer writes the number again
+			sleepCtx(ctx, 20*time.Millisecond)
+		}
+	})
+	return func() { cancel(); writing.Wait() }
+}
+
+// writeOnOneConn writes by one connection, as long as it is answered.
+func (r *redisTest) writeOnOneConn(ctx context.Context) error {
+	conn, err := r.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	responses := bufio.NewReader(conn)
+	for ctx.Err() == nil {
+		n := r.next.Load()
+		_ = conn.SetDeadline(time.Now().Add(2 * time.Second))
+		response, err := redisCommand(conn, responses, "RPUSH numbers "+strconv.FormatInt(n, 10))
+		if err != nil {
+			return err
+		}
+		if !strings.HasPrefix(response, ":") {
+			return errors.New(response) // it is still loading
+		}
+		r.mu.Lock()
+		r.acked = append(r.acked, n)
+		r.mu.Unlock()
+		r.next.Add(1)
+		sleepCtx(ctx, time.Millisecond)
+	}
+	return nil
+}
+
+func (r *redisTest) dial(ctx context.Context) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return r.Named("s").DialContext(ctx, "tcp", net.JoinHostPort(r.volumeNode().Address().String(), "6379"))
+}
+
+// redisCommand sends Redis a command, and returns the first line of its answer.
+func redisCommand(conn net.Conn, responses *bufio.Reader, command string) (string, error) {
+	if _, err := fmt.Fprintf(conn, "%s\r\n", command); err != nil {
+		return "", err
+	}
+	line, err := responses.ReadString('\n')
+	return strings.TrimSpace(line), err
+}
+
+func (r *redisTest) ackCount() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.acked)
+}
+
+// awaitAck waits until another number is acknowledged, and wants nobody to have found the data taken.
+func (r *redisTest) awaitAck(ctx context.Context) error {
+	before := r.ackCount()
+	err := fleet.Wait(ctx, time.Minute, "an answer of Redis", func(context.Context) error {
+		if r.ackCount() == before {
+			return errors.New("there is none")
+		}
+		return nil
+	})
+	if err != nil {
+		allocs, _ := r.Named("s").CLI(ctx, "job", "allocs", "redis") // which say more, if they are there
+		status, _ := r.Named("s").CLI(ctx, "volume", "status", "redis")
+		err = fmt.Errorf("%w\n%s\n%s", err, allocs, status)
+	}
+	if text, _ := os.ReadFile(filepath.Join(r.location.Load().volume, "intruders")); len(text) > 0 {
+		err = errors.Join(err, fmt.Errorf("somebody else had the data when these began: %s", text))
+	}
+	return err
+}
+
+// verify wants every number that was acknowledged, in order. One whose acknowledgement was lost may be there twice.
+func (r *redisTest) verify() {
+	conn, err := r.dial(r.t.Context())
+	r.must(err)
+	defer conn.Close()
+	responses := bufio.NewReader(conn)
+	header, err := redisCommand(conn, responses, "LRANGE numbers 0 -1")
+	r.must(err)
+	length, err := strconv.Atoi(strings.TrimPrefix(header, "*"))
+	r.must(err)
+	wanted := int64(0)
+	for range length {
+		_, err := responses.ReadString('\n') // its length
+		r.must(err)
+		line, err := responses.ReadString('\n')
+		r.must(err)
+		n, err := strconv.ParseInt(strings.TrimSpace(line), 10, 64)
+		r.must(err)
+		switch n {
+		case wanted:
+			wanted++
+		case wanted - 1: // written again
+		default:
+			r.t.Fatalf("after %d comes %d: numbers are lost", wanted-1, n)
+		}
+	}
+	if wanted < int64(r.ackCount()) {
+		r.t.Fatalf("there are %d numbers, and %d were acknowledged", wanted, r.ackCount())
+	}
+}
