@@ -1,4 +1,4 @@
-# Instances with networks of their own, each on another machine. -var program=$HELLO
+# Allocations in bridge mode, one per node. -var program=$HELLO
 variable "program" {}
 job "app" {
   group "app" {

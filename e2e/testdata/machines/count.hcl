@@ -1,4 +1,4 @@
-# Counts: one line after the other, from 1.
+# Prints numbered lines, starting at 1.
 job "count" {
   group "count" {
     update {

@@ -1,7 +1,7 @@
-# Writes the time into a file of its own, again and again. -var dir=DIR
+# Keeps writing the time to a file per allocation. -var dir=DIR
 variable "dir" {}
 
-# The node stops it when it has heard of no server for so long.
+# The node stops the task after this long without contact to a server.
 variable "alone" {
   default = "3s"
 }

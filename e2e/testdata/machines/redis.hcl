@@ -1,5 +1,6 @@
-# A Redis that answers a write when the disk has it. Each start leaves its name in the volume, and takes a lock that lives as long as the
-# process: whoever finds it taken writes that down. -var program=REDIS-SERVER
+# A Redis that syncs each write before it replies. Each start records its release in the volume and
+# holds a lock until it exits. A start that finds the lock taken records that. -var
+# program=REDIS-SERVER
 variable "program" {}
 variable "release" {
   default = "1"

@@ -1,4 +1,4 @@
-# Instances that read a password, and tell its sum alone. Each writes a line whenever it starts.
+# Allocations that read a password and print only its checksum, one line per start.
 job "shop" {
   group "shop" {
     count = 3
