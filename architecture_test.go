@@ -61,9 +61,9 @@ var allowedImports = map[string][]string{
 	"server/planner":     {"scheduler", "scheduler/scaling", "server/state"},
 	"server/ui":          {"cluster/route", "jobspec", "server/api", "server/link"},
 	"server/web":         {"jobspec/template", "cluster/figure", "cluster/route", "server", "server/acl", "server/backup", "server/signin", "server/signin/signintest", "scheduler", "jobspec", "server/api", "server/state", "server/pki", "server/link", "server/vars"},
-	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/twins"},
+	"e2e":                {"server/api", "server/backup", "server/signin/signintest", "jobspec", "e2e/lan", "e2e/fleet", "e2e/load", "e2e/parity"},
 	"e2e/bench":          {"server/api"},
-	"e2e/twins":          {"server/api"},
+	"e2e/parity":         {"server/api"},
 	"e2e/bench/failover": {"server/api", "e2e/lan", "e2e/fleet", "e2e/load"},
 	"e2e/fleet":          {"server/api", "e2e/lan"},
 	"e2e/load":           {"e2e/fleet"},
@@ -127,7 +127,7 @@ var libraryUsers = map[string][]string{
 	"golang.org/x/mod":                     {""},
 	"golang.org/x/oauth2":                  {"server/signin"},
 	"golang.org/x/net":                     {"driver/docker", "agent", "agent/dns", "agent/ingress", "agent/network", "agent/tunnel", "e2e/bench"},
-	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/twins"},
+	"golang.org/x/sync":                    {"agent", "agent/work", "agent/gossip", "agent/dns", "server", "server/link", "server/planner", "cmd", "scheduler", "driver/docker", "driver/image", "driver/rawexec", "e2e/parity"},
 	"golang.org/x/sys":                     {"agent", "agent/floating", "agent/ingress", "agent/tunnel", "agent/artifact", "agent/network", "agent/volume", "agent/work", "agent/dns", "e2e", "e2e/emulated/init", "e2e/fleet", "e2e/lan", "agent/supervise", "driver", "driver/container", "driver/container/inmate", "driver/docker", "driver/image", "driver/rawexec", "driver/drivertest", "driver/drivertest/probe", "server/link"},
 	"golang.org/x/term":                    {"cmd"},
 	"golang.org/x/text":                    {"jobspec"},
@@ -143,7 +143,7 @@ var libraryUsers = map[string][]string{
 	"github.com/opencontainers/runtime-spec": {"driver/container"},
 
 	// Images: registry authentication, a registry for tests, and safe layer extraction for overlayfs.
-	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/twins"}, // the last two in tests only
+	"github.com/google/go-containerregistry": {"driver/image", "driver/builtin", "e2e/parity"}, // the last two in tests only
 	"github.com/moby/go-archive":             {"driver/image"},
 	"github.com/moby/docker-image-spec":      {"driver/image"},
 	"github.com/opencontainers/go-digest":    {"agent", "driver/docker", "driver/image"},

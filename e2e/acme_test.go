@@ -18,17 +18,17 @@ import (
 // startACMEServer builds and starts the module authority, which asks for proofs at these ports. It returns its folder and the URL of its directory.
 func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url string) {
 	t.Helper()
-	dir = filepath.Join(w.dir, "authority")
+	dir = filepath.Join(w.dir, "acmeserver")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	program := filepath.Join(dir, "authority")
+	program := filepath.Join(dir, "acmeserver")
 	build := exec.Command("go", "build", "-o", program, ".")
-	build.Dir = "authority"
+	build.Dir = "acmeserver"
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build authority: %v\n%s", err, out)
 	}
-	log, err := os.Create(w.logPath("authority"))
+	log, err := os.Create(w.logPath("acmeserver"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,7 +250,7 @@ func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 			}
 		}
 	}
-	orders, err := os.ReadFile(w.logPath("authority"))
+	orders, err := os.ReadFile(w.logPath("acmeserver"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -383,7 +383,7 @@ func (e *testEnv) removeLeftovers() {
 	fleet.Unmount(e.dir)
 	dirs, _ := filepath.Glob(filepath.Join(e.dir, "*", "supervisor"))
 	for _, dir := range dirs {
-		fleet.RemoveGroups(dir)
+		fleet.RemoveCgroups(dir)
 	}
 }
 

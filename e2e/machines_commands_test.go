@@ -27,18 +27,51 @@ var machineActions = map[string]struct {
 	least int // arguments
 	do    func(*multiHostEnv, []string) error
 }{
-	"machines": {1, (*multiHostEnv).machines}, "start": {2, (*multiHostEnv).start}, "join": {3, (*multiHostEnv).join}, "again": {1, (*multiHostEnv).restart},
-	"ready": {1, (*multiHostEnv).ready}, "off": {1, (*multiHostEnv).powerOff}, "crash": {2, (*multiHostEnv).crash}, "end": {1, (*multiHostEnv).terminate},
-	"suspend": {1, (*multiHostEnv).suspend}, "resume": {1, (*multiHostEnv).resume}, "readdress": {1, (*multiHostEnv).readdress}, "inherit": {2, (*multiHostEnv).inherit},
-	"cut": {1, (*multiHostEnv).cut}, "loss": {1, (*multiHostEnv).loss}, "delay": {1, (*multiHostEnv).delay}, "narrow": {1, (*multiHostEnv).mtu}, "block": {2, (*multiHostEnv).block},
-	"heal": {0, (*multiHostEnv).heal}, "pause": {1, (*multiHostEnv).pause},
-	"eventually": {4, (*multiHostEnv).eventually}, "holds": {5, (*multiHostEnv).holds}, "runs": {2, (*multiHostEnv).runs}, "where": {2, (*multiHostEnv).where},
-	"leader": {1, (*multiHostEnv).leader}, "other": {1, (*multiHostEnv).other}, "leads": {0, (*multiHostEnv).leads},
-	"tasks": {3, (*multiHostEnv).tasks}, "slay": {2, (*multiHostEnv).killTask}, "behind": {4, (*multiHostEnv).background}, "finish": {1, (*multiHostEnv).await},
-	"hangup": {1, (*multiHostEnv).sighup}, "engine": {1, (*multiHostEnv).engine}, "old": {1, (*multiHostEnv).noNftables}, "image": {1, (*multiHostEnv).image}, "token": {3, (*multiHostEnv).token},
-	"upstream": {3, (*multiHostEnv).upstream}, "disk": {2, (*multiHostEnv).disk}, "fill": {1, (*multiHostEnv).fill}, "free": {1, (*multiHostEnv).free},
-	"freeze": {1, (*multiHostEnv).freeze}, "thaw": {1, (*multiHostEnv).thaw},
-	"flood": {2, (*multiHostEnv).flood}, "router": {1, (*multiHostEnv).nat}, "crowd": {4, (*multiHostEnv).startLoad}, "disperse": {1, (*multiHostEnv).stopLoad},
+	"machines":   {1, (*multiHostEnv).machines},
+	"start":      {2, (*multiHostEnv).start},
+	"join":       {3, (*multiHostEnv).join},
+	"restart":    {1, (*multiHostEnv).restart},
+	"ready":      {1, (*multiHostEnv).ready},
+	"poweroff":   {1, (*multiHostEnv).powerOff},
+	"crash":      {2, (*multiHostEnv).crash},
+	"terminate":  {1, (*multiHostEnv).terminate},
+	"suspend":    {1, (*multiHostEnv).suspend},
+	"resume":     {1, (*multiHostEnv).resume},
+	"readdress":  {1, (*multiHostEnv).readdress},
+	"inherit":    {2, (*multiHostEnv).inherit},
+	"cut":        {1, (*multiHostEnv).cut},
+	"loss":       {1, (*multiHostEnv).loss},
+	"delay":      {1, (*multiHostEnv).delay},
+	"mtu":        {1, (*multiHostEnv).mtu},
+	"block":      {2, (*multiHostEnv).block},
+	"heal":       {0, (*multiHostEnv).heal},
+	"pause":      {1, (*multiHostEnv).pause},
+	"eventually": {4, (*multiHostEnv).eventually},
+	"holds":      {5, (*multiHostEnv).holds},
+	"runs":       {2, (*multiHostEnv).runs},
+	"where":      {2, (*multiHostEnv).where},
+	"leader":     {1, (*multiHostEnv).leader},
+	"other":      {1, (*multiHostEnv).other},
+	"leads":      {0, (*multiHostEnv).leads},
+	"tasks":      {3, (*multiHostEnv).tasks},
+	"killtask":   {2, (*multiHostEnv).killTask},
+	"background": {4, (*multiHostEnv).background},
+	"await":      {1, (*multiHostEnv).await},
+	"sighup":     {1, (*multiHostEnv).sighup},
+	"engine":     {1, (*multiHostEnv).engine},
+	"nonftables": {1, (*multiHostEnv).noNftables},
+	"image":      {1, (*multiHostEnv).image},
+	"token":      {3, (*multiHostEnv).token},
+	"upstream":   {3, (*multiHostEnv).upstream},
+	"disk":       {2, (*multiHostEnv).disk},
+	"fill":       {1, (*multiHostEnv).fill},
+	"free":       {1, (*multiHostEnv).free},
+	"freeze":     {1, (*multiHostEnv).freeze},
+	"thaw":       {1, (*multiHostEnv).thaw},
+	"flood":      {2, (*multiHostEnv).flood},
+	"nat":        {1, (*multiHostEnv).nat},
+	"startload":  {4, (*multiHostEnv).startLoad},
+	"stopload":   {1, (*multiHostEnv).stopLoad},
 }
 
 func machineCommands() map[string]func(*testscript.TestScript, bool, []string) {
@@ -153,7 +186,7 @@ func (e *multiHostEnv) ready(args []string) error {
 }
 
 func (e *multiHostEnv) powerOff(args []string) error {
-	e.forEachNode(args, (*fleet.Node).Off)
+	e.forEachNode(args, (*fleet.Node).PowerOff)
 	return nil
 }
 
@@ -162,7 +195,7 @@ func (e *multiHostEnv) crash(args []string) error { return e.node(args[0]).Crash
 func (e *multiHostEnv) terminate(args []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	e.forEachNode(args, func(n *fleet.Node) error { return n.End(ctx) })
+	e.forEachNode(args, func(n *fleet.Node) error { return n.Terminate(ctx) })
 	return nil
 }
 
@@ -218,7 +251,7 @@ func (e *multiHostEnv) nodesOrAll(names []string) []*fleet.Node {
 func (e *multiHostEnv) loss(args []string) error {
 	part, err := strconv.ParseFloat(args[0], 64)
 	for _, n := range e.nodesOrAll(args[1:]) {
-		n.Lose(part)
+		n.SetLoss(part)
 	}
 	return err
 }
@@ -234,7 +267,7 @@ func (e *multiHostEnv) delay(args []string) error {
 func (e *multiHostEnv) mtu(args []string) error {
 	largest, err := strconv.Atoi(args[0])
 	for _, n := range e.nodesOrAll(args[1:]) {
-		n.Narrow(largest)
+		n.LimitMTU(largest)
 	}
 	return err
 }
@@ -242,7 +275,7 @@ func (e *multiHostEnv) mtu(args []string) error {
 func (e *multiHostEnv) nat(args []string) error {
 	rest := slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "-symmetric" })
 	for _, name := range rest {
-		if err := e.node(name).Hide(lan.Router{Symmetric: len(rest) < len(args)}); err != nil {
+		if err := e.node(name).PutBehindNAT(lan.Router{Symmetric: len(rest) < len(args)}); err != nil {
 			return err
 		}
 	}
@@ -428,7 +461,7 @@ func (e *multiHostEnv) background(args []string) error {
 	}
 	defer out.Close()
 	if args[1] != "on" {
-		return errors.New("usage: behind NAME on NODE PROGRAM ARG…")
+		return errors.New("usage: background NAME on NODE PROGRAM ARG…")
 	}
 	cmd := e.commandOn(context.Background(), args[2:])
 	cmd.Stdout, cmd.Stderr = out, &bytes.Buffer{}

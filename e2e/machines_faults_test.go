@@ -35,7 +35,7 @@ func startCluster(t *testing.T, first string, roles map[string]fleet.Role) *flee
 			t.Fatal(err)
 		}
 	}
-	if err := f.Begin(t.Context(), roles, first); err != nil {
+	if err := f.Bootstrap(t.Context(), roles, first); err != nil {
 		t.Fatal(err)
 	}
 	if err := allReady(t.Context(), f); err != nil {
@@ -84,11 +84,11 @@ var faults = []struct {
 	{"not heard by one", infallible(func(f *fleet.Fleet, n, other *fleet.Node) {
 		f.LAN.Set(n.Machine, other.Machine, lan.Condition{Cut: true})
 	}), healNetwork},
-	{"losses", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Lose(0.3) }), healNetwork},
+	{"losses", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.SetLoss(0.3) }), healNetwork},
 	{"far away", infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Delay(200 * time.Millisecond) }), healNetwork},
 	{"agent killed", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Crash("agent") }, restartIfStopped},
 	{"supervisor and agent killed", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Crash("both") }, restartNode},
-	{"off", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Off() }, restartNode},
+	{"off", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.PowerOff() }, restartNode},
 	{"suspended", func(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Suspend() }, infallible(func(_ *fleet.Fleet, n, _ *fleet.Node) { n.Resume() })},
 }
 

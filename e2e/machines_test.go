@@ -19,7 +19,7 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long the script cut leaves a cut alone")
+var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partition.txt keeps its partition")
 
 // TestMachines runs testdata/machines/*.txt, each on several machines (network namespaces on a network of their own, see
 // e2e/lan) with a real agent on each. NODE is a machine's name. A PROBE is one of
@@ -83,7 +83,7 @@ func TestMachines(t *testing.T) {
 }
 
 // agentCrashScript is a script in which an agent that takes long to start is one that is lost.
-const agentCrashScript = "testdata/machines/agents.txt"
+const agentCrashScript = "testdata/machines/agent_crashes.txt"
 
 // TestMachinesSerial runs a script with no other test beside it.
 func TestMachinesSerial(t *testing.T) {
@@ -283,7 +283,7 @@ func (e *multiHostEnv) probe(ctx context.Context, args []string) (stdout, stderr
 	if len(args) > 3 {
 		kind = args[3]
 	}
-	response, err := n.Ask(ctx, "udp", args[2], kind)
+	response, err := n.Query(ctx, "udp", args[2], kind)
 	if err != nil {
 		return "", err.Error(), err
 	}

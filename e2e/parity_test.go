@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/cluster/cluster/e2e/twins"
+	"github.com/cluster/cluster/e2e/parity"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -20,7 +20,7 @@ func TestRuntimeParity(t *testing.T) {
 		t.Skip("optional: this machine has no Docker engine, and nobody compares its containers with those that need none")
 	}
 	w := tempEnv(t)
-	var agents []twins.Agent
+	var agents []parity.Agent
 	for _, engine := range []string{"docker", "built-in"} {
 		config := `plugin "docker" {
   config {
@@ -47,7 +47,7 @@ func TestRuntimeParity(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(client.Close)
-		agents = append(agents, twins.Agent{Client: client, Dir: filepath.Join(w.dir, engine)})
+		agents = append(agents, parity.Agent{Client: client, Dir: filepath.Join(w.dir, engine)})
 	}
-	twins.Test(t, agents[0], agents[1])
+	parity.Test(t, agents[0], agents[1])
 }

@@ -100,10 +100,10 @@ func TestScripts(t *testing.T) {
 func TestUnprivileged(t *testing.T) {
 	endToEnd(t)
 	if os.Geteuid() != 0 {
-		t.Skip("only root can become another user; for this one TestScripts/first shows the same")
+		t.Skip("only root can become another user; for this one TestScripts/first_job shows the same")
 	}
 	testscript.Run(t, testscript.Params{
-		Files: []string{"testdata/first.txt"}, RequireExplicitExec: true, Condition: condition, Cmds: commands(),
+		Files: []string{"testdata/first_job.txt"}, RequireExplicitExec: true, Condition: condition, Cmds: commands(),
 		Setup: func(env *testscript.Env) error {
 			if err := setup(env); err != nil {
 				return err
@@ -155,11 +155,11 @@ func setup(env *testscript.Env) error {
 
 func commands() map[string]func(*testscript.TestScript, bool, []string) {
 	return map[string]func(*testscript.TestScript, bool, []string){
-		"agent": cmdAgent, "crash": cmdCrash, "halt": cmdHalt, "end": cmdTerminate,
-		"cluster": cmdCluster, "exits": cmdExits, "eventually": cmdEventually, "behind": cmdBackground, "join": cmdAwait,
+		"agent": cmdAgent, "crash": cmdCrash, "halt": cmdHalt, "terminate": cmdTerminate,
+		"cluster": cmdCluster, "exits": cmdExits, "eventually": cmdEventually, "background": cmdBackground, "await": cmdAwait,
 		"set": cmdSet, "tasks": cmdTasks, "pids": cmdPids, "lines": cmdLines, "sequence": cmdSequence, "serve": cmdServe,
 		"image": cmdImage,
-		"build": cmdBuild, "program": cmdProgram, "example": cmdExample, "hangup": cmdSighup, "logged": cmdLogged,
+		"build": cmdBuild, "program": cmdProgram, "example": cmdExample, "sighup": cmdSighup, "logged": cmdLogged,
 	}
 }
 
@@ -213,7 +213,7 @@ func cmdHalt(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func cmdTerminate(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && len(args) == 1, "end NAME")
+	usage(ts, !neg && len(args) == 1, "terminate NAME")
 	ts.Check(testEnvOf(ts).terminate(args[0]))
 }
 
@@ -269,12 +269,12 @@ func cmdEventually(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func cmdBackground(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && len(args) > 2 && args[1] == "cluster", "behind NAME cluster ARG…")
+	usage(ts, !neg && len(args) > 2 && args[1] == "cluster", "background NAME cluster ARG…")
 	ts.Check(testEnvOf(ts).startBackground(args[0], args[2:]...))
 }
 
 func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && len(args) == 1, "join NAME")
+	usage(ts, !neg && len(args) == 1, "await NAME")
 	ts.Check(testEnvOf(ts).awaitBackground(args[0]))
 }
 

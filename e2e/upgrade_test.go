@@ -79,7 +79,7 @@ func cmdProgram(ts *testscript.TestScript, neg bool, args []string) {
 
 // cmdSighup asks a supervisor for an upgrade.
 func cmdSighup(ts *testscript.TestScript, neg bool, args []string) {
-	usage(ts, !neg && len(args) == 1, "hangup NAME")
+	usage(ts, !neg && len(args) == 1, "sighup NAME")
 	supervisor := testEnvOf(ts).agents[args[0]]
 	if supervisor == nil {
 		ts.Fatalf("there is no agent %s", args[0])

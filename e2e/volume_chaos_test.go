@@ -115,7 +115,7 @@ func newRedisTest(t *testing.T, program string, rng *rand.Rand) *redisTest {
 			t.Fatal(err)
 		}
 	}
-	k.must(k.Begin(t.Context(), roles, "s"))
+	k.must(k.Bootstrap(t.Context(), roles, "s"))
 	k.must(allReady(t.Context(), k.Fleet))
 	_, err := k.Named("s").CLI(t.Context(), "volume", "create", "-name", "redis", "-node", "a")
 	k.must(err)
@@ -179,7 +179,7 @@ func (r *redisTest) operations() []operation {
 		}
 	}
 	off := func(ctx context.Context) error {
-		if err := r.volumeNode().Off(); err != nil {
+		if err := r.volumeNode().PowerOff(); err != nil {
 			return err
 		}
 		r.sleepRandom(1000)

@@ -27,7 +27,7 @@ func TestRequestsSurviveClusterOperations(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := f.Begin(t.Context(), roles, "a"); err != nil {
+	if err := f.Bootstrap(t.Context(), roles, "a"); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range f.Nodes() {

@@ -69,7 +69,7 @@ func TestANarrowPathIsNoBlackHole(t *testing.T) {
 				a.run(names.Replace("ip route add $b via $r"))
 				b.run(names.Replace("ip route add $a via $r"))
 			}
-			b.Narrow(c.silent)
+			b.LimitMTU(c.silent)
 			for i, n := range w.nodes {
 				if c.v6 {
 					n.at = netip.AddrFrom16([16]byte{0xfd, 0x02, 15: byte(i + 1)})

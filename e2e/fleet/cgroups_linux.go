@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// RemoveGroups removes the control groups that a supervisor of this directory could not remove, as it was killed. Those
+// RemoveCgroups removes the control groups that a supervisor of this directory could not remove, as it was killed. Those
 // with processes stay.
-func RemoveGroups(dir string) {
+func RemoveCgroups(dir string) {
 	sum := sha256.Sum256([]byte(dir))
 	name := "cluster-" + hex.EncodeToString(sum[:6])
 	for _, pattern := range []string{"/sys/fs/cgroup/*/" + name, "/sys/fs/cgroup/" + name} {

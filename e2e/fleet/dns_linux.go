@@ -26,15 +26,15 @@ func (a Answer) String() string {
 }
 
 // Ask asks the DNS of this machine's agent from the machine itself. kind is A, AAAA, SRV, PTR, …; network udp or tcp.
-func (n *Node) Ask(ctx context.Context, network, name, kind string) (Answer, error) {
-	return n.AskAt(ctx, netip.AddrPortFrom(n.Address(), DNSPort), question{network, name, kind})
+func (n *Node) Query(ctx context.Context, network, name, kind string) (Answer, error) {
+	return n.QueryAt(ctx, netip.AddrPortFrom(n.Address(), DNSPort), question{network, name, kind})
 }
 
 // question is what to ask, and how.
 type question struct{ network, name, kind string }
 
-// AskAt asks any DNS from this machine.
-func (n *Node) AskAt(ctx context.Context, server netip.AddrPort, q question) (Answer, error) {
+// QueryAt asks any DNS from this machine.
+func (n *Node) QueryAt(ctx context.Context, server netip.AddrPort, q question) (Answer, error) {
 	kind, known := dns.StringToType[strings.ToUpper(q.kind)]
 	if !known {
 		return Answer{}, fmt.Errorf("ask for %s: there is no type %s", q.name, q.kind)
@@ -105,7 +105,7 @@ func (n *Node) Upstream(ctx context.Context, name string, address netip.Addr) er
 func (n *Node) Resolve(ctx context.Context, name string) ([]netip.Addr, error) {
 	var all []netip.Addr
 	for _, kind := range []string{"A", "AAAA"} {
-		answer, err := n.Ask(ctx, "udp", name, kind)
+		answer, err := n.Query(ctx, "udp", name, kind)
 		if err != nil {
 			return nil, err
 		}

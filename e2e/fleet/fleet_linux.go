@@ -59,7 +59,7 @@ func New(t T, c Config) *Fleet {
 	t.Cleanup(func() { // after the LAN has killed everything
 		f.reap()
 		if t.Failed() {
-			t.Log(f.Said(60))
+			t.Log(f.LogTails(60))
 		}
 	})
 	f.LAN = lan.New(t, c.LAN)
@@ -129,7 +129,7 @@ func (f *Fleet) Nodes() []*Node {
 }
 
 // Begin starts a cluster: the first node bootstraps, and the others join it by token, all of them at once.
-func (f *Fleet) Begin(ctx context.Context, roles map[string]Role, first string) error {
+func (f *Fleet) Bootstrap(ctx context.Context, roles map[string]Role, first string) error {
 	begin := f.Named(first)
 	if err := begin.Start(roles[first], "-bootstrap"); err != nil {
 		return err
@@ -195,8 +195,8 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	return err == nil && slices.Contains(n.Addresses(), leader.Addr())
 }
 
-// Said is the end of what each agent has logged.
-func (f *Fleet) Said(lines int) string {
+// LogTails is the end of what each agent has logged.
+func (f *Fleet) LogTails(lines int) string {
 	var out strings.Builder
 	for _, n := range f.Nodes() {
 		text, _ := os.ReadFile(n.Log())

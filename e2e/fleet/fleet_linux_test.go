@@ -94,11 +94,11 @@ func TestNodeLifecycle(t *testing.T) {
 	}
 	check(t, n.Start(""))
 	check(t, n.Ready(ctx))
-	check(t, n.End(ctx))
+	check(t, n.Terminate(ctx))
 	check(t, n.Start(""))
 	check(t, n.Ready(ctx))
 
-	check(t, n.Off())
+	check(t, n.PowerOff())
 	if n.Running() || n.On() {
 		t.Error("the machine is off and the agent runs")
 	}
@@ -115,7 +115,7 @@ func TestNodeLifecycle(t *testing.T) {
 		t.Errorf("HTTP says %q, %v", text, err)
 	}
 	check(t, Wait(ctx, time.Minute, "the job's end", func(ctx context.Context) error {
-		return f.Somebody(ctx, func(ctx context.Context, client *api.Client) error {
+		return f.TryNodes(ctx, func(ctx context.Context, client *api.Client) error {
 			_, err := client.DeregisterJob(ctx, "sleep", true, api.Query{})
 			return err
 		})

@@ -11,7 +11,7 @@ import (
 )
 
 // Somebody asks the running nodes one after the other until one answers, waiting a second for each.
-func (f *Fleet) Somebody(ctx context.Context, request func(context.Context, *api.Client) error) error {
+func (f *Fleet) TryNodes(ctx context.Context, request func(context.Context, *api.Client) error) error {
 	err := errors.New("no agent runs")
 	for _, n := range f.Nodes() {
 		if !n.Running() {
@@ -30,7 +30,7 @@ func (f *Fleet) Somebody(ctx context.Context, request func(context.Context, *api
 // Placed are the names of the nodes on which the job's instances run and should, by allocation name.
 func (f *Fleet) Placed(ctx context.Context, job string) (map[string]string, error) {
 	var placed map[string]string
-	err := f.Somebody(ctx, func(ctx context.Context, client *api.Client) (err error) {
+	err := f.TryNodes(ctx, func(ctx context.Context, client *api.Client) (err error) {
 		placed, err = Placed(ctx, client, job, api.Query{})
 		return err
 	})

@@ -369,7 +369,7 @@ func (n *Node) Signal(signal syscall.Signal) error {
 }
 
 // End asks the agent to end, and waits until it has, with status 0.
-func (n *Node) End(ctx context.Context) error {
+func (n *Node) Terminate(ctx context.Context) error {
 	pid, end, ok := n.current()
 	if !ok {
 		return fmt.Errorf("end agent of %s: it does not run", n.Name)
@@ -394,12 +394,12 @@ func (n *Node) reap() {
 		return
 	}
 	n.watched.Wait()
-	RemoveGroups(filepath.Join(n.Data(), "supervisor"))
+	RemoveCgroups(filepath.Join(n.Data(), "supervisor"))
 	n.removeContainerCgroups()
 }
 
 // Off turns the machine off; see lan.Machine.Kill. Start turns it on again.
-func (n *Node) Off() error {
+func (n *Node) PowerOff() error {
 	err := n.Kill()
 	n.mu.Lock()
 	n.bootCount++

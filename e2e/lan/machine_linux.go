@@ -308,7 +308,7 @@ func (m *Machine) CutOff() {
 }
 
 // Lose lets this part of all packets to and from the machine be lost.
-func (m *Machine) Lose(part float64) {
+func (m *Machine) SetLoss(part float64) {
 	set := func(c *Condition) { c.Loss = part }
 	m.Out(set)
 	m.In(set)
@@ -322,7 +322,7 @@ func (m *Machine) Delay(d time.Duration) {
 }
 
 // Narrow lets UDP packets to and from the machine be lost that have more bytes, as on a line whose routers tell TCP alone what fits.
-func (m *Machine) Narrow(largest int) {
+func (m *Machine) LimitMTU(largest int) {
 	set := func(c *Condition) { c.Largest = largest }
 	m.Out(set)
 	m.In(set)

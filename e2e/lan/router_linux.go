@@ -22,7 +22,7 @@ var (
 )
 
 // Hide puts the machine behind a router of its own, which has the machine's place at the LAN, its address there and its conditions. Nothing must run on the machine yet.
-func (m *Machine) Hide(r Router) error {
+func (m *Machine) PutBehindNAT(r Router) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.router != nil || !m.On() {

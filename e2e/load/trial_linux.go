@@ -222,7 +222,7 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 		named("more instances", run("job", "scale", "web", "pages", "5")), named("fewer instances", run("job", "scale", "web", "pages", "3")),
 		named("new agents", func() error { return upgradeAgents(ctx, f) }), named("killed leader", func() error { return killLeader(ctx, f) }))
 	steps = append(steps,
-		func() error { phase("loss of power"); result.Lost = time.Now(); return c.Off() },
+		func() error { phase("loss of power"); result.Lost = time.Now(); return c.PowerOff() },
 		func() error { return awaitRescheduled(ctx, f) },
 		func() error { phase("the end"); return nil },
 		run("job", "stop", "users"),

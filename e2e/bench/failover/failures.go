@@ -338,7 +338,7 @@ func (b *bench) start(ctx context.Context) error {
 			return err
 		}
 		at := time.Now()
-		err = f.Begin(ctx, separateRoles, separateRoles.first())
+		err = f.Bootstrap(ctx, separateRoles, separateRoles.first())
 		for _, n := range f.Nodes() {
 			if err == nil {
 				err = n.Ready(ctx)

@@ -192,7 +192,7 @@ func (b *bench) open(ctx context.Context, t topology) (*fleet.Fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = f.Begin(ctx, t, t.first())
+	err = f.Bootstrap(ctx, t, t.first())
 	for _, n := range f.Nodes() {
 		if err == nil {
 			err = n.Ready(ctx)
@@ -205,4 +205,4 @@ func (b *bench) open(ctx context.Context, t topology) (*fleet.Fleet, error) {
 }
 
 // logsAsError is the end of all logs as an error.
-func (b *bench) logsAsError(f *fleet.Fleet) error { return errors.New(f.Said(10)) }
+func (b *bench) logsAsError(f *fleet.Fleet) error { return errors.New(f.LogTails(10)) }

@@ -78,7 +78,7 @@ func (b *bench) watch(ctx context.Context, f *fleet.Fleet, disturb func(context.
 
 // restartCounts is how often each allocation of the service was restarted, those that ended included.
 func restartCounts(ctx context.Context, f *fleet.Fleet) (restarts map[cluster.ID]int, err error) {
-	err = f.Somebody(ctx, func(ctx context.Context, client *api.Client) error {
+	err = f.TryNodes(ctx, func(ctx context.Context, client *api.Client) error {
 		allocs, _, err := client.JobAllocations(ctx, service, true, api.Query{})
 		restarts = map[cluster.ID]int{}
 		for _, a := range allocs {
@@ -95,7 +95,7 @@ func restartCounts(ctx context.Context, f *fleet.Fleet) (restarts map[cluster.ID
 func lossy(part float64) func(context.Context, *fleet.Fleet) {
 	return func(ctx context.Context, f *fleet.Fleet) {
 		for _, n := range f.Nodes() {
-			n.Lose(part)
+			n.SetLoss(part)
 		}
 		<-ctx.Done()
 	}

@@ -1,0 +1,74 @@
+package parity
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func (c testCase) compare(t *testing.T, engine, builtin outcome) {
+	wanted := cmp.Or(c.wantEnd, "exit 0")
+	if starved := "exit 137 out of memory"; wanted == starved && engine.ended == "exit 137" {
+		t.Log("the engine did not notice that memory ran out") // which it hears of apart from the end, or not at all
+		engine.ended = starved
+	}
+	c.check(t, "engine", engine, wanted)
+	c.check(t, "built-in", builtin, cmp.Or(c.wantEndBuiltin, wanted))
+	engineFacts, builtinFacts := facts(engine), facts(builtin)
+	for _, name := range slices.Sorted(maps.Keys(union(engineFacts, builtinFacts))) {
+		if engineFacts[name] != builtinFacts[name] && !matchesAny(c.allowedDiffs, name) && !matchesAny(commonDiffs, name) {
+			t.Errorf("%s\n\tengine:   %.400s\n\tbuilt-in: %.400s", name, cmp.Or(engineFacts[name], "-"), cmp.Or(builtinFacts[name], "-"))
+		}
+	}
+}
+
+func (c testCase) check(t *testing.T, runtimeName string, o outcome, ends string) {
+	if o.ended != ends {
+		t.Errorf("%s: it ended with %q, not %q: %s %.2000s", runtimeName, o.ended, ends, o.startError, o.stderr)
+	}
+	if (o.startError == "") != (ends != notStarted) {
+		t.Errorf("%s: its owner is told %q", runtimeName, o.startError)
+	}
+	for _, text := range c.wantOutput {
+		if !strings.Contains(o.stdout, text) {
+			t.Errorf("%s: it did not write %q, but %.3000s", runtimeName, text, o.stdout)
+		}
+	}
+}
+
+// matchesAny reports whether a name is on a list.
+func matchesAny(list map[string]string, name string) bool {
+	for pattern := range list {
+		if is, err := path.Match(pattern, name); is && err == nil {
+			return true
+		}
+	}
+	return false
+}
+
+func union(a, b map[string]string) map[string]string {
+	both := maps.Clone(a)
+	maps.Copy(both, b)
+	return both
+}
+
+// facts are what can be compared one by one: lines with a name by their names, others by their numbers.
+func facts(o outcome) map[string]string {
+	all := map[string]string{}
+	for kind, text := range map[string]string{"stdout": o.stdout, "stderr": o.stderr} {
+		n := 0
+		for line := range strings.Lines(text) {
+			if name, value, named := strings.Cut(line, "\t"); named && strings.HasPrefix(value, `"`) {
+				all[name] = strings.TrimSpace(value)
+				continue
+			}
+			n++
+			all[fmt.Sprintf("%s %d", kind, n)] = fmt.Sprintf("%q", line)
+		}
+	}
+	return all
+}

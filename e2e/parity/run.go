@@ -1,0 +1,218 @@
+package parity
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Agent is one of the two. Its directory is nothing that its tasks may be told apart by.
+type Agent struct {
+	Client *api.Client
+	Dir    string
+}
+
+// outcome is what came of a trial.
+type outcome struct {
+	ended          string // "exit 0", "not started"
+	startError     string // what its owner is told, if it did not start
+	stdout, stderr string
+}
+
+// maxParallel is how many trials run on an agent at a time.
+const maxParallel = 6
+
+// jobFile is a job of the trial's, with an image from the registry.
+func (c testCase) jobFile(registry string) string {
+	return fmt.Sprintf(`
+job %q {
+  type = "batch"
+  group "only" {
+    restart {
+      attempts = 0
+      mode     = "fail"
+    }
+    reschedule {
+      attempts = 0
+    }
+    %s
+    task "it" {
+      driver = "docker"
+      config {
+        image = %q
+        %s
+      }
+      resources {
+        cpu    = 20
+        memory = 32
+      }
+      %s
+    }
+  }
+}
+`, c.name, c.group, registry+"/"+c.image+":1", c.config, c.task)
+}
+
+// run has the agent run the trial's job, stops it if it serves, and returns what came of it.
+func (a Agent) run(ctx context.Context, registry string, one testCase) (o outcome, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("run %s: %w", one.name, err)
+		}
+	}()
+	job, err := a.Client.ParseJob(ctx, api.JobParseRequest{JobHCL: one.jobFile(registry), Canonicalize: true})
+	if err == nil {
+		_, err = a.Client.RegisterJob(ctx, job, api.RegisterOptions{})
+	}
+	if err != nil {
+		return o, err
+	}
+	over := func(alloc api.AllocListStub) (bool, error) {
+		return alloc.TaskStates["it"].State == cluster.TaskDead, nil
+	}
+	if one.serves {
+		if _, err := a.wait(ctx, one.name, func(alloc api.AllocListStub) (bool, error) {
+			if is, _ := over(alloc); is {
+				return true, nil
+			}
+			text, err := a.output(ctx, alloc.ID, "stdout")
+			return strings.Contains(text, "ready\n"), err
+		}); err != nil {
+			return o, err
+		}
+		if _, err := a.Client.DeregisterJob(ctx, one.name, false, api.Query{}); err != nil {
+			return o, err
+		}
+	}
+	alloc, err := a.wait(ctx, one.name, over)
+	if err != nil {
+		return o, err
+	}
+	o.ended, o.startError = describeEnd(alloc.TaskStates["it"])
+	if o.stdout, err = a.output(ctx, alloc.ID, "stdout"); err == nil {
+		o.stderr, err = a.output(ctx, alloc.ID, "stderr")
+	}
+	o.stdout, o.stderr, o.startError = a.normalize(alloc.ID, o.stdout), a.normalize(alloc.ID, o.stderr), a.normalize(alloc.ID, o.startError)
+	return o, err
+}
+
+// wait waits until the job has an allocation that is done.
+func (a Agent) wait(ctx context.Context, job string, done func(api.AllocListStub) (bool, error)) (alloc api.AllocListStub, err error) {
+	query := api.Query{Wait: time.Second / 2}
+	for {
+		all, meta, err := a.Client.JobAllocations(ctx, job, true, query)
+		if err != nil {
+			return alloc, err
+		}
+		if len(all) > 0 {
+			alloc = all[0]
+			if is, err := done(alloc); is || err != nil {
+				return alloc, err
+			}
+		}
+		query.Index = meta.Index
+	}
+}
+
+func (a Agent) output(ctx context.Context, id cluster.ID, kind string) (string, error) {
+	frames, err := a.Client.Logs(ctx, id, api.LogOptions{Task: "it", Type: kind}, api.Query{})
+	if cluster.CodeOf(err) == cluster.CodeNotFound { // it never started
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	defer frames.Close()
+	text, err := io.ReadAll(frames)
+	return string(text), err
+}
+
+// describeEnd says how a task ended, by what its owner can read of it.
+func describeEnd(state cluster.TaskStateView) (ended, why string) {
+	ended = notStarted
+	var terminated, killRequested time.Time
+	timeout := time.Duration(0)
+	for _, event := range state.Events {
+		switch event.Type {
+		case cluster.EventDriverFailure.String(), cluster.EventSetupFailure.String():
+			why = event.DisplayMessage
+		case cluster.EventKilling.String():
+			killRequested = time.Unix(0, event.Time)
+			if event.Facts != nil {
+				timeout = event.Facts.Timeout
+			}
+		case cluster.EventTerminated.String():
+			terminated = time.Unix(0, event.Time)
+			f := event.Facts
+			if f == nil {
+				f = new(cluster.EventDetails)
+			}
+			ended = fmt.Sprintf("exit %d", f.ExitCode)
+			if f.Signal != 0 {
+				ended += fmt.Sprintf(" signal %d", f.Signal)
+			}
+			if f.OOMKilled {
+				ended += " out of memory"
+			}
+		}
+	}
+	if !killRequested.IsZero() && timeout > 0 && terminated.Sub(killRequested) >= timeout {
+		ended += " after the timeout"
+	}
+	return ended, why
+}
+
+// generatedHostname is that of a container which nobody gave one: an engine's, or ours.
+var generatedHostname = regexp.MustCompile(`(?m)^host name\t"([0-9a-f]{8,12})"$`)
+
+// normalize is a text without what names the instance or its node.
+func (a Agent) normalize(id cluster.ID, text string) string {
+	text = strings.NewReplacer(a.Dir, "<node>", id.String(), "<instance>", id.Short(), "<short>").Replace(text)
+	if found := generatedHostname.FindStringSubmatch(text); found != nil {
+		text = strings.ReplaceAll(text, found[1], "<short>")
+	}
+	return text
+}
+
+// Test runs the table on both and compares.
+func Test(t *testing.T, engine, builtin Agent) {
+	registry := publish(t, images(programs(t)))
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	both := [2]Agent{engine, builtin}
+	var outcomes [2][]outcome
+	var agents errgroup.Group
+	for i, agent := range both {
+		outcomes[i] = make([]outcome, len(testCases))
+		agents.Go(func() error {
+			var running errgroup.Group
+			running.SetLimit(maxParallel)
+			for j, one := range testCases {
+				running.Go(func() (err error) {
+					outcomes[i][j], err = agent.run(ctx, registry, one)
+					return err
+				})
+			}
+			return running.Wait()
+		})
+	}
+	t.Cleanup(func() { // an engine keeps images, and nobody pulls these again
+		_ = exec.Command("sh", "-c", `docker rmi -f $(docker images -q --filter reference="$0/*")`, registry).Run() // there may be none
+	})
+	if err := agents.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	for j, one := range testCases {
+		t.Run(one.name, func(t *testing.T) { one.compare(t, outcomes[0][j], outcomes[1][j]) })
+	}
+}
