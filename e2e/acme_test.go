@@ -15,7 +15,8 @@ import (
 	"time"
 )
 
-// startACMEServer builds and starts the module authority, which asks for proofs at these ports. It returns its folder and the URL of its directory.
+// startACMEServer builds and starts e2e/acmeserver, which validates challenges at the given ports.
+// It returns the server's directory and its ACME directory URL.
 func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url string) {
 	t.Helper()
 	dir = filepath.Join(w.dir, "acmeserver")
@@ -35,7 +36,7 @@ func startACMEServer(t *testing.T, w *testEnv, httpPort, tlsPort int) (dir, url 
 	defer log.Close()
 	run := exec.Command(program, "-dir", dir, "-http", fmt.Sprint(httpPort), "-tls", fmt.Sprint(tlsPort))
 	run.Stdout, run.Stderr = log, log
-	input, err := run.StdinPipe() // with whose end it ends
+	input, err := run.StdinPipe() // the server exits when this closes
 	if err == nil {
 		err = run.Start()
 	}
@@ -81,7 +82,7 @@ const shopJob = `job "shop" {
 }
 `
 
-// getHTTPS asks for the name at the port of this machine as a browser does that trusts these authorities.
+// getHTTPS requests the host name at a loopback port, trusting only the given CA certificates.
 func getHTTPS(port int, name, caPEM string) (string, error) {
 	return getHTTPSAt(fmt.Sprintf("127.0.0.1:%d", port), name, caPEM)
 }
@@ -104,7 +105,8 @@ func getHTTPSAt(address, name, caPEM string) (string, error) {
 	return fmt.Sprintf("%d %s", response.StatusCode, text), err
 }
 
-// awaitListeners waits until somebody listens at the addresses: an authority that finds nobody there is not asked again for a minute.
+// awaitListeners waits until the addresses accept connections. A failed ACME validation would not
+// be retried for a minute.
 func (e *testEnv) awaitListeners(addresses ...string) error {
 	for _, address := range addresses {
 		if err := e.wait("an ingress at "+address, func() bool {
@@ -120,7 +122,8 @@ func (e *testEnv) awaitListeners(addresses ...string) error {
 	return nil
 }
 
-// TestACMECertificates: a job with a host name is reached by HTTPS, with a certificate that a real authority has signed, by each of its proofs.
+// TestACMECertificates checks that a job with a host name is served over HTTPS with a certificate
+// from a real ACME server, for each challenge type.
 func TestACMECertificates(t *testing.T) {
 	endToEnd(t)
 	buildsThirdParty(t)
@@ -194,8 +197,8 @@ func TestACMECertificates(t *testing.T) {
 	}
 }
 
-// TestACMECertificatesOnThreeIngresses has three ingresses, and a name that points to each. Whichever node orders, the one that the authority asks answers, and
-// all show the certificate.
+// TestACMECertificatesOnThreeIngresses points one name at each of three ingresses. Whichever node
+// places the order, the one that is validated answers the challenge, and all serve the certificate.
 func TestACMECertificatesOnThreeIngresses(t *testing.T) {
 	endToEnd(t)
 	buildsThirdParty(t)

@@ -17,26 +17,27 @@ import (
 	"time"
 )
 
-// errorCase is a row of TestBadInput: a command line that cannot succeed, and all that it may say. Arguments are split at
-// spaces. In texts, <dir> is the world's directory, <n> a number, <id> an ID or its beginning, <any> anything.
+// errorCase is a command line that must fail, with its complete error output. Arguments are split
+// at spaces. In the texts, <dir> is the test's directory, <n> a number, <id> an ID or ID prefix,
+// and <any> any text.
 type errorCase struct {
 	name       string
 	args       string
-	file       string // text of the file "in", "" for none
+	file       string // contents of the file "in", or "" for none
 	stdin      string
 	status     int
-	wantStderr string // standard error without its "Error: "; where it ends with a line break, what follows does not matter
+	wantStderr string // without "Error: "; a trailing newline matches any further output
 }
 
 var placeholders = strings.NewReplacer("<n>", "[0-9]+", "<id>", "[0-9a-f-]+", "<any>", "(?s:.*)")
 
-// matches reports whether a text is what was wanted.
+// matches reports whether text matches want, which can contain errorCase's placeholders.
 func (e *testEnv) matches(text, want string) bool {
 	want = regexp.QuoteMeta(strings.ReplaceAll(want, "<dir>", e.dir))
 	return regexp.MustCompile("^" + placeholders.Replace(want) + "$").MatchString(text)
 }
 
-// runWithStdin runs a command line with that standard input.
+// runWithStdin runs a CLI command with the given standard input.
 func (e *testEnv) runWithStdin(stdin string, args ...string) (stdout, stderr string, status int) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
@@ -51,7 +52,7 @@ func (e *testEnv) runWithStdin(stdin string, args ...string) (stdout, stderr str
 	return out.String(), errs.String(), status
 }
 
-// runErrorCase runs a row.
+// runErrorCase runs the case and checks its exit status and output.
 func (e *testEnv) runErrorCase(t *testing.T, m errorCase) {
 	t.Helper()
 	if m.file != "" {
@@ -69,7 +70,7 @@ func (e *testEnv) runErrorCase(t *testing.T, m errorCase) {
 	}
 }
 
-// errorText is what an error output says to people: without the log, and without the word that begins every error.
+// errorText returns stderr without log lines and without the "Error: " prefix.
 func errorText(stderr string) string {
 	var out strings.Builder
 	for line := range strings.Lines(stderr) {
@@ -80,7 +81,7 @@ func errorText(stderr string) string {
 	return out.String()
 }
 
-// hello starts an agent that the rest of the test may talk to.
+// startAgent starts the agent "one" and waits until it is ready.
 func (e *testEnv) startAgent(t *testing.T, flags ...string) {
 	t.Helper()
 	if err := e.launch("one", flags...); err != nil {
@@ -91,7 +92,7 @@ func (e *testEnv) startAgent(t *testing.T, flags ...string) {
 	}
 }
 
-// checkAgentAlive fails the test if the agent has crashed or does not answer.
+// checkAgentAlive fails the test if the agent has crashed or does not respond.
 func (e *testEnv) checkAgentAlive(t *testing.T) {
 	t.Helper()
 	if out, stderr, status := e.runWithStdin("", "node", "status"); status != 0 || !strings.Contains(out, "ready") {
@@ -106,7 +107,7 @@ func (e *testEnv) checkAgentAlive(t *testing.T) {
 	}
 }
 
-// mountTmpfs puts a small file system at a directory of the world. Root alone can.
+// mountTmpfs mounts a tmpfs in the test's directory. It skips the test unless run as root.
 func (e *testEnv) mountTmpfs(t *testing.T, name, options string) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -123,7 +124,7 @@ func (e *testEnv) mountTmpfs(t *testing.T, name, options string) string {
 		t.Skipf("this machine lets nobody mount: %v", err)
 	}
 	t.Cleanup(func() {
-		e.killAll() // nobody may use it
+		e.killAll() // no process may still use the mount
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
 			t.Error(err)
 		}
@@ -131,7 +132,8 @@ func (e *testEnv) mountTmpfs(t *testing.T, name, options string) string {
 	return dir
 }
 
-// usedDataDir is a world with the data directory "one" of an agent that has run a job and ended.
+// usedDataDir returns an environment whose data directory "one" belongs to an agent that has run a
+// job and exited.
 func usedDataDir(t *testing.T) *testEnv {
 	t.Helper()
 	w := tempEnv(t)
@@ -154,7 +156,7 @@ func (e *testEnv) writeFile(t *testing.T, name, text string) {
 	}
 }
 
-// jobFile is a job "a" of one raw_exec task that is not started again.
+// jobFile returns a job "a" with one raw_exec task that is never restarted.
 func jobFile(kind, config, more string) string {
 	return `job "a" {
   type = "` + kind + `"
@@ -175,13 +177,13 @@ func jobFile(kind, config, more string) string {
 `
 }
 
-// fakeEngine is a Docker engine on a socket that answers as it is told to.
+// fakeEngine is a fake Docker engine on a Unix socket.
 type fakeEngine struct {
 	path   string
 	server *http.Server
 }
 
-// newFakeEngine answers every request by answer.
+// newFakeEngine serves every request with the given handler.
 func newFakeEngine(t *testing.T, w *testEnv, response http.HandlerFunc) *fakeEngine {
 	t.Helper()
 	e := &fakeEngine{path: filepath.Join(w.dir, "docker.sock")}
@@ -191,12 +193,12 @@ func newFakeEngine(t *testing.T, w *testEnv, response http.HandlerFunc) *fakeEng
 	}
 	e.server = &http.Server{Handler: response}
 	done := make(chan struct{})
-	go func() { defer close(done); _ = e.server.Serve(listener) }() // it says that it was closed
+	go func() { defer close(done); _ = e.server.Serve(listener) }() // returns http.ErrServerClosed
 	t.Cleanup(func() { e.server.Close(); <-done })
 	return e
 }
 
-// agentConfig is the configuration of a node whose engine this is.
+// agentConfig returns the agent configuration that selects this engine.
 func (e *fakeEngine) agentConfig() string {
 	return `plugin "docker" {
   config {
@@ -206,7 +208,7 @@ func (e *fakeEngine) agentConfig() string {
 `
 }
 
-// sendRaw sends bytes to a port and returns the beginning of the answer.
+// sendRaw sends bytes to a port and returns the start of the response.
 func sendRaw(network, address, text string, within time.Duration) (string, error) {
 	conn, err := net.DialTimeout(network, address, 5*time.Second)
 	if err != nil {
@@ -216,8 +218,8 @@ func sendRaw(network, address, text string, within time.Duration) (string, error
 	if err := conn.SetDeadline(time.Now().Add(within)); err != nil {
 		return "", err
 	}
-	_, _ = io.WriteString(conn, text) // the other side may refuse to read all of it
+	_, _ = io.WriteString(conn, text) // the peer need not read all of it
 	response := make([]byte, 100)
-	n, _ := io.ReadAtLeast(conn, response, len(response)) // nor need it answer
+	n, _ := io.ReadAtLeast(conn, response, len(response)) // nor does it have to respond
 	return string(response[:n]), nil
 }

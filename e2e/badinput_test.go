@@ -27,7 +27,7 @@ const trueJob = `job "a" {
 }
 `
 
-// badCommandLineCases are typed at an agent that works.
+// badCommandLineCases run against a working agent.
 var badCommandLineCases = []errorCase{
 	{"unknown command", "jbo", "", "", 1, "unknown command \"jbo\" for `cluster`: did you mean `cluster job`? See `cluster -h`"},
 	{"unknown verb", "job rnu", "", "", 1, "unknown command \"rnu\" for `cluster job`: did you mean `cluster job run`? See `cluster job -h`"},
@@ -47,7 +47,7 @@ var badCommandLineCases = []errorCase{
 	{"stale check index", "job run -check-index 7 in", trueJob, "", 1, "Enforcing job modify index 7: job does not exist; run `cluster job plan in` to compare with the current job"},
 }
 
-// badJobFileCases are run as jobs.
+// badJobFileCases are submitted as jobs.
 var badJobFileCases = []errorCase{
 	{"unknown attribute", "job run in", strings.Replace(trueJob, "driver", "comand = \"x\"\n      driver", 1), "", 1,
 		"in:4,7-13: Unsupported argument; An argument named \"comand\" is not expected here.\n     4 |       comand = \"x\""},
@@ -97,10 +97,10 @@ var badJobFileCases = []errorCase{
 	{"validate says the same", "job validate in", trueJob + "}", "", 1, "in:9,1-2: Closing brace without a block; There is an extra closing brace here or earlier.\n     9 | }"},
 }
 
-// s390xHeader is the head of a program for s390x.
+// s390xHeader is the ELF header of an s390x binary.
 var s390xHeader = "\x7fELF\x02\x02\x01" + strings.Repeat("\x00", 9) + "\x00\x02\x00\x16\x00\x00\x00\x01" + strings.Repeat("\x00", 40)
 
-// badTaskCases end with status 2 and this line among what is printed.
+// badTaskCases must exit with status 2 and print the wanted line.
 var badTaskCases = []struct{ name, config, more, want string }{
 	{"command that is not there", `command = "/no/such"`, "", `Driver Failure: config of task "t": option "command" is "/no/such": no such file`},
 	{"command that is not in PATH", `command = "nosuchprogram"`, "", `Driver Failure: config of task "t": option "command" is "nosuchprogram": not found in the task's local directory or in PATH (<any>)`},
@@ -114,7 +114,7 @@ var badTaskCases = []struct{ name, config, more, want string }{
 	{"command that fails", "command = \"/bin/sh\"\n args = [\"-c\", \"exit 7\"]", "", `Terminated: Exit Code: 7`},
 }
 
-// TestBadInput gives a working agent what it cannot use. Each row is a mistake of people, with all that they read.
+// TestBadInput checks the complete error output for common user mistakes.
 func TestBadInput(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -146,7 +146,7 @@ func TestTaskStartErrors(t *testing.T) {
 		status      int
 	}
 	endings := make([]ending, len(badTaskCases))
-	var running sync.WaitGroup // not parallel tests, which would wait for others to end
+	var running sync.WaitGroup // not parallel subtests, which would wait for a free slot
 	for i, row := range badTaskCases {
 		text := strings.ReplaceAll(jobFile("batch", row.config, row.more), "<dir>", w.dir)
 		text = strings.Replace(text, `job "a"`, fmt.Sprintf(`job "task-%d"`, i), 1)
@@ -171,7 +171,7 @@ func TestTaskStartErrors(t *testing.T) {
 	w.checkAgentAlive(t)
 }
 
-// badStartCases are agents that must not start. "ok" is a configuration that would work.
+// badStartCases are agents that must not start. The file "ok" is a valid configuration.
 var badStartCases = []errorCase{
 	{"no cluster yet", "agent -data-dir new -config ok", "", "", 1, "open data directory <dir>/new: this node does not belong to a cluster yet: start the first node with -bootstrap, and other nodes with -join and a join token (cluster join-token)"},
 	{"unknown flag", "agent -data-dri x", "", "", 1, "unknown flag -data-dri for `cluster agent`: did you mean -data-dir? See `cluster agent -h`"},
@@ -203,7 +203,8 @@ var badStartCases = []errorCase{
 	{"data directory that nobody can make", "agent -bootstrap -config ok -data-dir /proc/x", "", "", 1, "create data directory: mkdir /proc/x: no such file or directory: choose another with -data-dir"},
 }
 
-// TestAgentStartErrors starts agents that cannot work. What they say is their last word: status 1, no stack, nothing left.
+// TestAgentStartErrors checks that an agent that cannot start prints an error and exits with status
+// 1, without a stack trace or leftovers.
 func TestAgentStartErrors(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -222,7 +223,7 @@ func TestAgentStartErrors(t *testing.T) {
 	}
 }
 
-// corruptionCases are done to the data directory of an agent that was in use.
+// corruptionCases are applied to the data directory of an agent that has run.
 var corruptionCases = []struct {
 	name, file string
 	damage     func(text []byte) []byte // nil removes the file
@@ -245,8 +246,8 @@ var corruptionCases = []struct {
 
 func replaceWith(text string) func([]byte) []byte { return func([]byte) []byte { return []byte(text) } }
 
-// TestCorruptDataDir damages one file after the other. The agent says which and what to do, whether or not it was told to begin
-// a cluster; with the file restored everything is there again.
+// TestCorruptDataDir corrupts one file at a time. The agent names the file and the remedy, with or
+// without -bootstrap. Restoring the file restores all state.
 func TestCorruptDataDir(t *testing.T) {
 	endToEnd(t)
 	w := usedDataDir(t)
@@ -281,7 +282,7 @@ func TestCorruptDataDir(t *testing.T) {
 		wantStderr: "start supervisor: another agent (PID <n>) is using <dir>/one: stop it, or choose another data directory"})
 }
 
-// TestUnwritableDataDir puts the data directory where nothing can be written.
+// TestUnwritableDataDir puts the data directory on a full disk and on a read-only one.
 func TestUnwritableDataDir(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -302,14 +303,14 @@ func TestUnwritableDataDir(t *testing.T) {
 		wantStderr: "open data directory: chmod <dir>/ro: read-only file system: choose another with -data-dir"})
 }
 
-// fillDisk takes all the space that there is, and returns the file that has it.
+// fillDisk uses up all free space in dir and returns the file that holds it.
 func fillDisk(dir string) (string, error) {
 	file, err := os.Create(filepath.Join(dir, "fill"))
 	if err != nil {
 		return "", err
 	}
 	defer file.Close()
-	_, _ = io.CopyN(file, zeros{}, 1<<30) // it fails when all is taken
+	_, _ = io.CopyN(file, zeros{}, 1<<30) // fails once the disk is full
 	return file.Name(), nil
 }
 
@@ -317,8 +318,8 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// TestFullDisk takes the data directory's space away while a task writes: the task waits, what was accepted stays, and
-// everything goes on when there is space.
+// TestFullDisk fills the data directory's disk while a task writes logs. The task blocks, accepted
+// writes are kept, and everything resumes once there is space.
 func TestFullDisk(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -336,10 +337,10 @@ func TestFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The first write that fails may be this one, or one of the cluster's own, after which nobody leads.
+	// The first write to fail can be this one, or an internal one after which there is no leader.
 	refused := "<any>: <any>no space left on device: free some disk space and try again; committed data is safe"
 	accepted := []string{"count"}
-	err = w.wait("a refusal", func() bool { // the log's file has some room of its own
+	err = w.wait("a refusal", func() bool { // the Raft log file has some preallocated space
 		name := fmt.Sprintf("more-%d", len(accepted))
 		text := strings.Replace(jobFile("batch", `command = "/bin/true"`, "      meta {\n        x = \""+strings.Repeat("x", 200_000)+"\"\n      }\n"), `job "a"`, `job "`+name+`"`, 1)
 		_, stderr, status := w.runWithStdin(text, "job", "run", "-detach", "-")
@@ -372,13 +373,13 @@ func TestFullDisk(t *testing.T) {
 		t.Error(err)
 	}
 	out, stderr, _ := w.runWithStdin("", "alloc", "logs", "-job", "count", "-tail", "1000")
-	whole := out[:strings.LastIndexByte(out, '\n')+1] // a full disk may have taken half of a line: the rest comes when its turn has
+	whole := out[:strings.LastIndexByte(out, '\n')+1] // a full disk can cut a line in half; the rest is written later
 	if err := checkSequence(whole); err != nil {
 		t.Errorf("the task's output: %v %s", err, stderr)
 	}
 }
 
-// TestBadRequests sends the API what no client of ours would.
+// TestBadRequests sends malformed requests to the API.
 func TestBadRequests(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -450,7 +451,7 @@ func TestBadRequests(t *testing.T) {
 
 func truncate(text string, limit int) string { return text[:min(len(text), limit)] }
 
-// TestGarbageOnPorts sends to every port what no protocol of ours is. The agent goes on, and answers at once.
+// TestGarbageOnPorts sends invalid data to every port. The agent must survive and stay responsive.
 func TestGarbageOnPorts(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -483,7 +484,7 @@ func TestGarbageOnPorts(t *testing.T) {
 			{"a header that never ends", beginning + "X: ", ""},
 		} {
 			t.Run(port.network+" "+row.name, func(t *testing.T) {
-				within := time.Second // for what gets no answer
+				within := time.Second // for input that gets no response
 				if http && row.want != "" {
 					within = waitTimeout
 				}
@@ -491,7 +492,7 @@ func TestGarbageOnPorts(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				// A connection that is reset while it is still written to loses the answer.
+				// A connection that is reset during a write loses the response.
 				if http && row.name != "huge header" && !w.matches(response, row.want) {
 					t.Errorf("the answer is %q", response)
 				}
@@ -500,14 +501,14 @@ func TestGarbageOnPorts(t *testing.T) {
 				}
 			})
 		}
-		var slow []net.Conn // many that begin and never end
+		var slow []net.Conn // many requests that never finish
 		for range 200 {
 			conn, err := net.DialTimeout(port.network, port.address, 5*time.Second)
 			if err != nil {
 				t.Fatal(err)
 			}
 			slow = append(slow, conn)
-			_, _ = io.WriteString(conn, "GET / HT") // it may be refused
+			_, _ = io.WriteString(conn, "GET / HT") // the agent may refuse it
 		}
 		w.checkAgentAlive(t)
 		for _, conn := range slow {
@@ -517,7 +518,7 @@ func TestGarbageOnPorts(t *testing.T) {
 	w.checkAgentAlive(t)
 }
 
-// dockerJob needs an engine.
+// dockerJob needs a Docker engine.
 const dockerJob = `job "web" {
   type = "batch"
   group "g" {
@@ -531,12 +532,12 @@ const dockerJob = `job "web" {
 }
 `
 
-// TestBrokenDockerEngine gives the node engines that hang, speak nonsense or are not there. The agent starts, runs other work,
-// and says of the engine what is wrong.
+// TestBrokenDockerEngine uses engines that hang, return garbage or do not exist. The agent starts,
+// runs other tasks, and reports what is wrong with the engine.
 func TestBrokenDockerEngine(t *testing.T) {
 	endToEnd(t)
 	released := make(chan struct{})
-	t.Cleanup(func() { close(released) }) // when the parallel tests have ended
+	t.Cleanup(func() { close(released) }) // runs after the parallel subtests
 	for _, row := range []struct {
 		name   string
 		answer http.HandlerFunc // nil: there is no engine
@@ -589,7 +590,7 @@ func TestBrokenDockerEngine(t *testing.T) {
 	}
 }
 
-// TestMissingImage runs an image that no registry has, on an engine that vanishes after that.
+// TestMissingImage runs an image that no registry has, on an engine that then disappears.
 func TestMissingImage(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -624,7 +625,7 @@ func TestMissingImage(t *testing.T) {
 		out, _, _ := w.runWithStdin("", "operator", "api", "/v1/nodes")
 		return strings.Contains(out, "the Docker Engine is unavailable: not found at unix://"+e.path)
 	}
-	if err := w.wait("the node to say that its engine is away", away); err != nil { // it checks every 30 s
+	if err := w.wait("the node to say that its engine is away", away); err != nil { // the driver checks every 30 s
 		t.Error(err)
 	}
 	w.checkAgentAlive(t)

@@ -14,7 +14,7 @@ import (
 
 var browserRun = flag.String("browser.run", ".", "run only the browser tests that match this pattern")
 
-// TestWebUI has the module browser look at the web interface of three nodes with a real browser.
+// TestWebUI starts three nodes and runs the tests of the browser module against their web UI.
 func TestWebUI(t *testing.T) {
 	endToEnd(t)
 	if _, err := exec.LookPath("chromium"); err != nil {
@@ -32,11 +32,11 @@ func TestWebUI(t *testing.T) {
 		}
 		config := ""
 		if name == "attic" {
-			// People outside come in there, by certificates of the cluster's own authority.
+			// This node runs an ingress, with certificates from the cluster's CA.
 			config += fmt.Sprintf("ingress {\n  http    = %d\n  https   = %d\n  domains = [\"home.arpa\"]\n}\n", freePort(t), freePort(t))
 		}
 		if name == "study" {
-			config += "addresses {\n  http = \"127.0.0.2\"\n}\ntls {\n  http = true\n}\n" // as it answers other machines
+			config += "addresses {\n  http = \"127.0.0.2\"\n}\ntls {\n  http = true\n}\n" // as for remote clients
 		}
 		if err := os.WriteFile(filepath.Join(w.dir, name+".hcl"), []byte(config), 0o644); err != nil {
 			t.Fatal(err)
@@ -76,7 +76,8 @@ func TestWebUI(t *testing.T) {
 	}
 }
 
-// fetchAxeCore fetches the program that tells what keeps people from using a page, "" if this machine cannot.
+// fetchAxeCore downloads the axe-core accessibility checker and returns its path, or "" if that
+// fails.
 func fetchAxeCore(t *testing.T, dir string) string {
 	t.Helper()
 	fetch := exec.Command("sh", "-c", "npm pack --silent axe-core@4.14.1 && tar -xzf axe-core-*.tgz package/axe.min.js")

@@ -23,11 +23,12 @@ import (
 )
 
 var (
-	killSeed  = flag.Uint64("kill.seed", 0, "of the moments and deeds of TestRandomCrashes; 0: a new one")
-	killTimes = flag.Int("kill.times", 30, "how many moments TestRandomCrashes has")
+	killSeed  = flag.Uint64("kill.seed", 0, "random seed of TestRandomCrashes; 0 picks one")
+	killTimes = flag.Int("kill.times", 30, "number of crashes in TestRandomCrashes")
 )
 
-// killJob is the job file of TestRandomCrashes. The first line of a script tells whose process it is.
+// killJob is the job file of TestRandomCrashes. The first line of each script identifies its
+// processes.
 const killJob = `
 variable "name" {}
 variable "release" {}
@@ -75,8 +76,9 @@ job "kill" {
 }
 `
 
-// The scripts of the jobs. Of a counter the number of the last line is in a file when it was asked to end; a failer leaves
-// a line for each of its starts; an ender's exit code follows from its index.
+// The tasks' scripts. counterScript prints numbers, and writes the last one to a file when it is
+// stopped. failScript appends a line for each start. exitScript derives its exit code from the
+// allocation index.
 const (
 	counterScript = `n=1; stop=; trap 'stop=1' INT TERM
 until [ $stop ]; do echo $n; n=$((n+1)); case $n in *5|*0) sleep 0.05;; esac; done
@@ -85,20 +87,21 @@ echo $((n-1)) >$NOMAD_ALLOC_DIR/last`
 	exitScript = `sleep %.2f; exit $((NOMAD_ALLOC_INDEX * 3))`
 )
 
-// crashTest is a world in which much happens, and what it should come to.
+// crashTest is the state of TestRandomCrashes, including the expected outcome.
 type crashTest struct {
 	*testEnv
 	t                  *testing.T
 	rng                *rand.Rand
-	wanted             map[string]int    // processes by "job release"
-	releaseOf          map[string]string // the release by job of those that are changed
-	kills              []time.Time       // of the supervisor
-	exitsKnown         bool              // the kernel knows how everything ended: nothing may be said to be unknown
+	wanted             map[string]int    // number of processes by "job release"
+	releaseOf          map[string]string // current release of each counter job
+	kills              []time.Time       // when the supervisor was killed
+	exitsKnown         bool              // the kernel keeps exit statuses, so none may be reported as unknown
 	releases, exitJobs int
 }
 
-// TestRandomCrashes kills the agent, its supervisor or both at random moments while jobs come, change, end by themselves and are
-// stopped. Afterwards exactly what is wanted runs, exit codes and restart counts are right, and no line of a log is lost.
+// TestRandomCrashes kills the agent, the supervisor or both at random moments while jobs are
+// submitted, updated and stopped, and tasks exit. Afterwards exactly the wanted processes run, exit
+// codes and restart counts are correct, and no log line is lost.
 func TestRandomCrashes(t *testing.T) {
 	endToEnd(t)
 	seed := *killSeed
@@ -109,7 +112,7 @@ func TestRandomCrashes(t *testing.T) {
 	c := &crashTest{testEnv: tempEnv(t), t: t, rng: rand.New(rand.NewPCG(seed, 0)), wanted: map[string]int{}, releaseOf: map[string]string{},
 		exitsKnown: kernelKeepsExitStatus()}
 	if !c.exitsKnown {
-		t.Log("an exit may be unknown: that needs Linux 6.15, root and the unified hierarchy of control groups")
+		t.Log("an exit may be unknown: that needs Linux 6.15, root and the unified cgroup hierarchy")
 	}
 	c.setUp()
 	for i := range *killTimes {
@@ -125,7 +128,8 @@ func TestRandomCrashes(t *testing.T) {
 	c.checkLogs()
 }
 
-// kernelKeepsExitStatus reports whether this kernel tells a stranger how a process of a control group ended, even after it was reaped.
+// kernelKeepsExitStatus reports whether the kernel gives a non-parent the exit status of a process
+// in a cgroup, even after it was reaped.
 func kernelKeepsExitStatus() bool {
 	groups, _ := os.ReadFile("/proc/self/cgroup")
 	if os.Geteuid() != 0 || !strings.Contains("\n"+string(groups), "\n0::") {
@@ -173,8 +177,8 @@ func (c *crashTest) setUp() {
 	c.check(c.startBackground("steady", "alloc", "logs", "-f", "-job", "steady"))
 }
 
-// mustRun repeats a command until it is obeyed: the agent is away now and then. A supervisor ends whose first agent is killed before it is ready: it is
-// started again, as systemd would.
+// mustRun retries a command until it succeeds, because the agent is sometimes down. A supervisor
+// exits if its first agent is killed before it is ready; mustRun restarts it, as systemd would.
 func (c *crashTest) mustRun(args ...string) {
 	c.t.Helper()
 	output := ""
@@ -183,7 +187,7 @@ func (c *crashTest) mustRun(args ...string) {
 		output = out + errs
 		supervisor := c.agents["one"]
 		if err != nil && slices.ContainsFunc(processes(), func(p process) bool { return p.pid == supervisor.Process.Pid && p.state == "Z" }) {
-			_ = supervisor.Wait() // says that it has failed
+			_ = supervisor.Wait() // reports the failure
 			c.kills = append(c.kills, time.Now())
 			c.check(c.launch("one"))
 		}
@@ -194,10 +198,10 @@ func (c *crashTest) mustRun(args ...string) {
 	}
 }
 
-// runCounter makes a counter job, or replaces it by another release.
+// runCounter submits a counter job, or updates it.
 func (c *crashTest) runCounter(job string, count int) {
 	release := c.releaseOf[job]
-	if release == "" || c.rng.IntN(2) == 0 { // else only the count changes
+	if release == "" || c.rng.IntN(2) == 0 { // otherwise only the count changes
 		c.releases++
 		release = strconv.Itoa(c.releases)
 	}
@@ -207,7 +211,7 @@ func (c *crashTest) runCounter(job string, count int) {
 	c.wanted[job+" "+release], c.releaseOf[job] = count, release
 }
 
-// changeJobs does something to the jobs.
+// changeJobs makes a random change to the jobs.
 func (c *crashTest) changeJobs(i int) {
 	name := fmt.Sprint("ender-", i)
 	c.mustRun("job", "run", "-detach", "-var", "name="+name, "-var", "release=1", "-var", "type=batch", "-var", "count=3",
@@ -223,7 +227,7 @@ func (c *crashTest) changeJobs(i int) {
 	}
 }
 
-// crashRandomly kills, and starts again what nobody else does.
+// crashRandomly kills the agent, the supervisor or both, and restarts the supervisor if needed.
 func (c *crashTest) crashRandomly() {
 	what := []string{"agent", "supervisor", "both"}[c.rng.IntN(3)]
 	err := c.crash("one", what)
@@ -231,7 +235,7 @@ func (c *crashTest) crashRandomly() {
 		what, err = "supervisor", c.crash("one", "supervisor")
 	}
 	if errors.Is(err, errNoAgent) {
-		err = nil // it is about to be started
+		err = nil // it is about to restart
 	}
 	c.check(err)
 	if what == "agent" {
@@ -245,7 +249,7 @@ func (c *crashTest) crashRandomly() {
 	}
 }
 
-// allocation is what the API tells of one.
+// allocation is the part of the API's allocation that the test reads.
 type allocation struct {
 	ID, Name, ClientStatus, DesiredStatus string
 	TaskStates                            map[string]struct {
@@ -273,7 +277,8 @@ func (c *crashTest) allocations(job string) []allocation {
 
 var jobLinePattern = regexp.MustCompile(`# job (\S+ \S+)`)
 
-// checkProcesses waits until the wanted processes are there and no others: but for a failer between two attempts.
+// checkProcesses waits until exactly the wanted processes run, except that the failing task may be
+// between attempts.
 func (c *crashTest) checkProcesses() {
 	c.t.Helper()
 	maps.DeleteFunc(c.wanted, func(_ string, n int) bool { return n == 0 })
@@ -305,15 +310,16 @@ func (c *crashTest) checkProcesses() {
 	}
 }
 
-// supervisorKilledNear reports whether the supervisor was killed in a task's life, or so shortly before or after that it may matter.
+// supervisorKilledNear reports whether the supervisor was killed between from and to, or within 2 s
+// of that period.
 func (c *crashTest) supervisorKilledNear(from, to time.Time) bool {
 	return slices.ContainsFunc(c.kills, func(at time.Time) bool {
 		return at.After(from.Add(-2*time.Second)) && at.Before(to.Add(2*time.Second))
 	})
 }
 
-// checkExitCodes wants every exit code as it was, or, if the supervisor was killed meanwhile and the kernel forgets, said to be
-// unknown.
+// checkExitCodes checks that every exit code is exact. It may be unknown only if the supervisor was
+// killed meanwhile and the kernel does not keep exit statuses.
 func (c *crashTest) checkExitCodes() {
 	exact, unknown := 0, 0
 	for i := range c.exitJobs {
@@ -340,7 +346,7 @@ func (c *crashTest) checkExitCodes() {
 	c.t.Logf("%d exit codes known, %d unknown, %d kills of a supervisor", exact, unknown, len(c.kills))
 }
 
-// checkExitCode reports whether the end of one instance is said to be unknown.
+// checkExitCode checks one allocation's exit code, and reports whether it is unknown.
 func (c *crashTest) checkExitCode(a allocation) (lost bool, err error) {
 	index, err := strconv.Atoi(strings.Trim(a.Name[strings.Index(a.Name, "["):], "[]"))
 	if err != nil {
@@ -371,8 +377,9 @@ func (c *crashTest) checkExitCode(a allocation) (lost bool, err error) {
 	return lost, nil
 }
 
-// checkRestartCount wants as many restarts as there were further starts; the stop may come between a restart and the first line
-// of what it starts. Where the kernel forgets, so may a kill of the supervisor.
+// checkRestartCount checks that the restart count equals the number of starts after the first. The
+// job can be stopped between a restart and the task's first line. If the kernel does not keep exit
+// statuses, the supervisor can be killed there too.
 func (c *crashTest) checkRestartCount() {
 	c.mustRun("job", "stop", "failer")
 	list := c.allocations("failer")
@@ -392,14 +399,15 @@ func (c *crashTest) checkRestartCount() {
 	c.t.Logf("the failer was started %d times and has %d restarts", starts, restarts)
 }
 
-// checkLogs wants every line of every log, once, also of what ended while neither agent nor supervisor lived.
+// checkLogs checks that every log has every line once, also for tasks that exited while the agent
+// and the supervisor were down.
 func (c *crashTest) checkLogs() {
 	lines := 0
 	for job := range c.releaseOf {
 		c.mustRun("job", "stop", job)
 		for _, a := range c.allocations(job) {
 			task := a.TaskStates["app"]
-			interrupted := 0 // starts, by the end of the supervisor, of which the kernel does not tell how far they came
+			interrupted := 0 // starts that a supervisor crash interrupted at an unknown point
 			for _, e := range task.Events {
 				if !c.exitsKnown && e.Type == "Terminated" && strings.Contains(e.DisplayMessage, "start was interrupted") {
 					interrupted++
@@ -410,7 +418,7 @@ func (c *crashTest) checkLogs() {
 			}
 			last, err := os.ReadFile(filepath.Join(c.dir, "one", "alloc", a.ID, "alloc", "last"))
 			if err != nil {
-				last = nil // asked to end before its first line, or even before it was started
+				last = nil // stopped before its first line, or before it started
 			}
 			n, err := c.countLines(a.ID, string(last))
 			if err != nil {
@@ -430,7 +438,8 @@ func (c *crashTest) checkLogs() {
 	c.t.Logf("%d lines of counters", lines)
 }
 
-// countLines counts the lines of a log, which must be the numbers from 1 to last. Where last is empty, there may be none.
+// countLines counts the lines of a log, which must be the numbers from 1 to last. If last is empty,
+// the log may be empty.
 func (c *crashTest) countLines(id, last string) (int, error) {
 	out, errs, err := c.run("alloc", "logs", id)
 	switch {

@@ -1,4 +1,5 @@
-// Package e2e tries the real program on the real machine: scripts in testdata start agents, run job files, kill what
-// can be killed, and look at what is left. scripts_test.go says which commands the scripts have. The scripts in
-// testdata/machines are about several machines, which are network namespaces: machines_test.go has their commands.
+// Package e2e holds the end-to-end tests, which run the real binary. Scripts in testdata start
+// agents on one host, run jobs, kill processes and check the result; TestScripts documents their
+// commands. Scripts in testdata/machines use several hosts made of network namespaces; TestMachines
+// documents theirs.
 package e2e

@@ -9,10 +9,11 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// exampleDriver is a module of its own, as those of other people are.
+// exampleDriver is a separate module, like a third-party driver.
 const exampleDriver = "../examples/script"
 
-// cmdExample makes the example of a program with a driver of its own the program of agents and command lines from now on.
+// cmdExample builds the example with a custom driver, and uses that binary for all later agents and
+// commands.
 func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "example FILE")
 	own := ts.MkAbs(args[0])
@@ -27,7 +28,7 @@ func cmdExample(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv("EXAMPLE", dir)
 }
 
-// TestExampleDriverPassesConformanceSuite runs the tests that the example shows.
+// TestExampleDriverPassesConformanceSuite runs the example's own tests.
 func TestExampleDriverPassesConformanceSuite(t *testing.T) {
 	endToEnd(t)
 	test := exec.CommandContext(t.Context(), "go", "test", "-count=1", "./...")

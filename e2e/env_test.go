@@ -22,32 +22,34 @@ import (
 )
 
 const (
-	// waitTimeout bounds every wait. Nothing that works takes nearly as long.
+	// waitTimeout limits every wait. Nothing that works takes nearly as long.
 	waitTimeout = 90 * time.Second
-	// commandTimeout bounds every command line. One that hangs is asked for its stacks.
+	// commandTimeout limits every CLI command. One that hangs gets SIGQUIT, to print its stacks.
 	commandTimeout = 5 * time.Minute
-	// markerEnv is in the environment of everything that a world starts, tasks included (who get no CLUSTER_… variable), with the world's directory as its value.
+	// markerEnv marks every process that a testEnv starts, with its directory as the value. Tasks
+	// inherit it, which they would not if it started with CLUSTER_.
 	markerEnv = "E2E_WORLD"
 )
 
-// testEnv is one script's or test's own: a directory, agents on folders of it, and what they run.
+// testEnv is the environment of one single-host script or test: a directory, agents with data
+// directories in it, and their tasks.
 type testEnv struct {
 	dir          string
-	cluster      string                    // the program
-	env          []string                  // of all that it starts
-	user         *syscall.Credential       // of all that it starts, nil for the test's own
-	agents       map[string]*exec.Cmd      // by name, the supervisors
-	currentAgent string                    // name of the agent that commands talk to
-	ports        map[string]*portRange     // that an agent gives to tasks, by name
+	cluster      string                    // the binary
+	env          []string                  // for all processes that it starts
+	user         *syscall.Credential       // for all processes that it starts; nil for the test's user
+	agents       map[string]*exec.Cmd      // supervisors by agent name
+	currentAgent string                    // the agent that commands use
+	ports        map[string]*portRange     // dynamic port range by agent name
 	backgrounds  map[string]*backgroundCmd // by name
-	image        string                    // of containers, "" while there is none
+	image        string                    // container image, or "" before makeImage
 }
 
-// backgroundCmd is a command line that goes on while others run.
+// backgroundCmd is a command that runs while the script continues.
 type backgroundCmd struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed after cmd.Wait
-	err  error         // of cmd.Wait, when done is closed
+	err  error         // result of cmd.Wait; valid once done is closed
 }
 
 func newTestEnv(dir string) *testEnv {
@@ -61,10 +63,10 @@ func newTestEnv(dir string) *testEnv {
 	return w
 }
 
-// tempEnv is a world of a test that is no script.
+// tempEnv returns an environment for a test that is not a script.
 func tempEnv(t *testing.T) *testEnv {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "e2e") // short: a socket's path may have 107 bytes
+	dir, err := os.MkdirTemp("", "e2e") // short, because a socket path is limited to 107 bytes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,11 +81,12 @@ func tempEnv(t *testing.T) *testEnv {
 	return w
 }
 
-// dropPrivileges makes everything from now on run as a user without any rights, with copies of the program and of others that such
-// a user can reach.
+// dropPrivileges runs all later processes as the user nobody. It copies the binary and the other
+// given files to where that user can read them.
 func (e *testEnv) dropPrivileges(others ...string) error {
 	const nobody = 65534
-	// cp, as a file that this process has open for writing could not be executed while it starts something else
+	// Use cp: if this process had the file open for writing during a fork, executing it could fail
+	// with ETXTBSY.
 	copied := exec.Command("cp", append(append([]string{e.cluster}, others...), e.dir)...)
 	if out, err := copied.CombinedOutput(); err != nil {
 		return fmt.Errorf("copy programs: %w: %s", err, out)
@@ -97,10 +100,10 @@ func (e *testEnv) dropPrivileges(others ...string) error {
 	})
 }
 
-// socket is where the API of an agent answers.
+// socket returns the path of an agent's API socket.
 func (e *testEnv) socket(name string) string { return filepath.Join(e.dir, name, "api.sock") }
 
-// command is a command line of the program, not yet started.
+// command returns an unstarted CLI command.
 func (e *testEnv) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, e.cluster, args...)
 	cmd.Dir, cmd.Env = e.dir, slices.Clone(e.env)
@@ -108,12 +111,12 @@ func (e *testEnv) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// run runs a command line of the program. err is an *exec.ExitError when it ended with another status than 0.
+// run runs a CLI command. A non-zero exit status is returned as an *exec.ExitError.
 func (e *testEnv) run(args ...string) (stdout, stderr string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := e.command(ctx, args...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // so that it says where it hangs
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints the stacks
 	cmd.WaitDelay = 5 * time.Second
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
@@ -124,7 +127,7 @@ func (e *testEnv) run(args ...string) (stdout, stderr string, err error) {
 	return out.String(), errs.String(), err
 }
 
-// startBackground starts a command line whose standard output goes to the file NAME.out.
+// startBackground starts a CLI command with its standard output in the file NAME.out.
 func (e *testEnv) startBackground(name string, args ...string) error {
 	out, err := os.Create(filepath.Join(e.dir, name+".out"))
 	if err != nil {
@@ -142,7 +145,7 @@ func (e *testEnv) startBackground(name string, args ...string) error {
 	return nil
 }
 
-// awaitBackground waits for the end of what follow started, which must be 0.
+// awaitBackground waits for a command from startBackground, which must succeed.
 func (e *testEnv) awaitBackground(name string) error {
 	b := e.backgrounds[name]
 	if b == nil {
@@ -151,7 +154,7 @@ func (e *testEnv) awaitBackground(name string) error {
 	return b.await(name)
 }
 
-// await waits for its end, which must be 0.
+// await waits for the command, which must succeed.
 func (b *backgroundCmd) await(name string) error {
 	select {
 	case <-b.done:
@@ -166,10 +169,12 @@ func (b *backgroundCmd) await(name string) error {
 	return nil
 }
 
-// portsPerAgent is how many ports an agent has for its tasks: it does not know what tasks of other worlds have.
+// portsPerAgent is the size of each agent's dynamic port range. The ranges are disjoint, because an
+// agent does not know the tasks of other tests.
 const portsPerAgent = 200
 
-// agentConfig lets the machine choose ports, so that worlds live side by side, and has its disk as full as it likes.
+// agentConfig lets the kernel choose ports, so that tests can run in parallel, and ignores how full
+// the disk is.
 const agentConfig = `bind_addr = "127.0.0.1"
 ports {
   http = 0
@@ -186,8 +191,8 @@ plugin "raw_exec" {
 }
 `
 
-// launch starts an agent on the directory NAME, with NAME.hcl as configuration if there is such a file. Its output goes
-// to NAME.log. Commands talk to it from now on.
+// launch starts an agent on the data directory NAME, with NAME.hcl as its configuration if that
+// exists and its output in NAME.log. Later commands use this agent.
 func (e *testEnv) launch(name string, flags ...string) error {
 	config := filepath.Join(e.dir, "."+name+".hcl")
 	if e.ports[name] == nil {
@@ -226,8 +231,8 @@ func (e *testEnv) launch(name string, flags ...string) error {
 	return nil
 }
 
-// awaitReady waits until the newest agent's node is ready and has fingerprinted the drivers that the
-// tests use. An agent whose supervisor was killed can respond for a moment; it does not count.
+// awaitReady waits until the current agent's node is ready and has fingerprinted the drivers that
+// the tests use. An agent whose supervisor was killed can respond for a moment; it does not count.
 func (e *testEnv) awaitReady() error {
 	output := ""
 	err := e.wait("a ready node", func() bool {
@@ -253,7 +258,7 @@ func (e *testEnv) logPath(name string) string { return filepath.Join(e.dir, name
 
 var httpAddressPattern = regexp.MustCompile(`API on (http://\S+)`)
 
-// httpAddress is where an agent answers over TCP.
+// httpAddress returns an agent's HTTP address, from its log.
 func (e *testEnv) httpAddress(name string) (string, error) {
 	text, err := os.ReadFile(e.logPath(name))
 	if err != nil {
@@ -263,10 +268,10 @@ func (e *testEnv) httpAddress(name string) (string, error) {
 	if len(all) == 0 {
 		return "", fmt.Errorf("agent %s does not say where its API is", name)
 	}
-	return all[len(all)-1][1], nil // the newest start's
+	return all[len(all)-1][1], nil // from the latest start
 }
 
-// errNoAgent says that a supervisor has no agent at the moment.
+// errNoAgent means that a supervisor currently has no agent process.
 var errNoAgent = errors.New("there is no such process")
 
 // crash kills the agent, the supervisor or both.
@@ -287,13 +292,13 @@ func (e *testEnv) crash(name, what string) error {
 		errs = append(errs, syscall.Kill(agent, syscall.SIGKILL))
 	}
 	if what != "agent" {
-		_ = supervisor.Wait() // says that it was killed
+		_ = supervisor.Wait() // reports the kill
 	}
 	return errors.Join(errs...)
 }
 
-// agentPID is the agent process of a supervisor, 0 if there is none. Beside a supervisor that is a service of its own, the
-// process that was started is the agent.
+// agentPID returns the ID of a supervisor's agent process, or 0. If the supervisor is a separate
+// service, the started process is itself the agent.
 func (e *testEnv) agentPID(supervisor int) int {
 	for _, p := range processes() {
 		if p.envDir == e.dir && strings.HasPrefix(p.cmdline, e.cluster+" agent -supervisor") {
@@ -306,7 +311,7 @@ func (e *testEnv) agentPID(supervisor int) int {
 	return 0
 }
 
-// terminate asks an agent to end, and waits until it has, with status 0.
+// terminate sends SIGTERM to an agent and waits for it to exit with status 0.
 func (e *testEnv) terminate(name string) error {
 	cmd := e.agents[name]
 	if cmd == nil {
@@ -320,14 +325,14 @@ func (e *testEnv) terminate(name string) error {
 	return cmd.Wait()
 }
 
-// tasks are the living processes of the world's tasks whose command line has the text.
+// tasks returns the live task processes whose command line contains text.
 func (e *testEnv) tasks(text string) []process {
 	return slices.DeleteFunc(processes(), func(p process) bool {
 		return p.envDir != e.dir || p.task == "" || p.state == "Z" || !strings.Contains(p.cmdline, text)
 	})
 }
 
-// wait polls, quickly at first, until done.
+// wait polls with backoff until done returns true.
 func (e *testEnv) wait(what string, done func() bool) error {
 	pause := 20 * time.Millisecond
 	for deadline := time.Now().Add(waitTimeout); !done(); {
@@ -340,29 +345,29 @@ func (e *testEnv) wait(what string, done func() bool) error {
 	return nil
 }
 
-// kill ends all that has the world's mark and is chosen.
+// kill kills the environment's processes that chosen selects.
 func (e *testEnv) kill(chosen func(process) bool) {
-	for range 1000 { // what is killed may just have started something
+	for range 1000 { // a killed process may just have forked
 		left := slices.DeleteFunc(processes(), func(p process) bool { return p.envDir != e.dir || p.state == "Z" || !chosen(p) })
 		if len(left) == 0 {
 			return
 		}
 		for _, p := range left {
-			_ = syscall.Kill(p.pid, syscall.SIGKILL) // it may have ended meanwhile
+			_ = syscall.Kill(p.pid, syscall.SIGKILL) // it may have exited meanwhile
 		}
 	}
 }
 
-// killAll kills everything, as a machine does that loses its power.
+// killAll kills all processes, like a power loss.
 func (e *testEnv) killAll() {
 	e.kill(func(process) bool { return true })
 	for name, cmd := range e.agents {
-		_ = cmd.Wait() // reaps it, if nobody has
+		_ = cmd.Wait() // reaps it if necessary
 		delete(e.agents, name)
 	}
 }
 
-// close ends everything that the world has started.
+// close stops and removes everything that the environment has started.
 func (e *testEnv) close() {
 	e.killAll()
 	for _, b := range e.backgrounds {
@@ -378,7 +383,7 @@ func (e *testEnv) close() {
 	}
 }
 
-// removeLeftovers removes the cgroups and mounts that supervisors and agents who were killed could not.
+// removeLeftovers removes the cgroups and mounts of killed supervisors and agents.
 func (e *testEnv) removeLeftovers() {
 	fleet.Unmount(e.dir)
 	dirs, _ := filepath.Glob(filepath.Join(e.dir, "*", "supervisor"))
@@ -387,9 +392,11 @@ func (e *testEnv) removeLeftovers() {
 	}
 }
 
-// makeImage makes an image of a shell, cat and a program from what the machine has, so that nothing need be downloaded.
+// makeImage builds an image from the host's shell and cat and the given binary, so that nothing is
+// downloaded.
 func (e *testEnv) makeImage(program string, instructions ...string) error {
-	// The scripts of one test share the folder above theirs, and each removes its own image. Of "latest" a registry is asked.
+	// A test's scripts share their parent directory, and each removes its own image. The tag
+	// "latest" would contact a registry.
 	test, own := filepath.Base(filepath.Dir(e.dir)), filepath.Base(e.dir)
 	e.image = "cluster.test/" + strings.ToLower(test+"/"+own) + ":1"
 	script := `tar -ch $(ldd /bin/sh /bin/cat | grep -o '/[^ :]*' | sort -u) "$0" 2>/dev/null | docker import --change "$2" - "$1"`
@@ -400,7 +407,7 @@ func (e *testEnv) makeImage(program string, instructions ...string) error {
 	return nil
 }
 
-// logTails is the end of what each agent logged.
+// logTails returns the last lines of each agent's log.
 func (e *testEnv) logTails() string {
 	const lines = 60
 	var out strings.Builder
@@ -418,7 +425,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// checkSequence checks that lines of numbers count up by one.
+// checkSequence checks that the lines are consecutive numbers.
 func checkSequence(text string) error {
 	next, start := 0, false
 	for line := range strings.Lines(text) {

@@ -12,7 +12,8 @@ import (
 
 var eventsTime = flag.Duration("events.time", 25*time.Second, "how long TestEventStreamSurvivesServerLoss goes on")
 
-// TestEventStreamSurvivesServerLoss has the ecosystem's own client read events of three servers, of which one after the other is killed.
+// TestEventStreamSurvivesServerLoss reads the event stream with Nomad's Go client while three
+// servers are killed in turn.
 func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -43,7 +44,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 		t.Fatalf("%v: %s%s", err, out, errs)
 	}
 	program := filepath.Join(w.dir, "events.test")
-	build := exec.Command("go", "test", "-c", "-o", program, ".") // before any server is lost: nobody reads meanwhile
+	build := exec.Command("go", "test", "-c", "-o", program, ".") // build before any server is killed, because nothing reads meanwhile
 	build.Dir = "nomadapi"
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the reader: %v\n%s", err, out)
@@ -70,7 +71,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 		case <-next.C:
 			if kills < 4 || kills%8 == 0 {
 				if err := w.crash(servers[kills%len(servers)], "agent"); err != nil {
-					t.Log(err) // it is being started
+					t.Log(err) // it is restarting
 				}
 			}
 		}

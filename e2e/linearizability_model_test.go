@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// TestLinearizabilityModel gives the model short histories of one job.
+// TestLinearizabilityModel checks the model against short histories of one job.
 func TestLinearizabilityModel(t *testing.T) {
 	type op struct {
 		from, to int64
@@ -59,7 +59,8 @@ func TestLinearizabilityModel(t *testing.T) {
 	}
 }
 
-// TestJobsAreLinearizableOnOneNode crashes the agent of a machine that is alone while clients read and write.
+// TestJobsAreLinearizableOnOneNode crashes the agent of a single-node cluster while clients read
+// and write.
 func TestJobsAreLinearizableOnOneNode(t *testing.T) {
 	endToEnd(t)
 	f := fleet.New(t, fleet.Config{Program: binaries.cluster})

@@ -24,46 +24,47 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// What clients do to a job.
+// The operations that clients perform on a job.
 const (
 	readJob  = "read"
 	writeJob = "write"
 	stopJob  = "stop"
 )
 
-// jobInput is a request. Every write has a value of its own.
+// jobInput is a request. Every write has a unique value.
 type jobInput struct {
 	verb  string
 	job   string
 	value int
-	check *uint64 // of writes, nil: whatever index the job has
+	check *uint64 // check index of a write, or nil for an unconditional one
 }
 
-// jobOutput is what was answered.
+// jobOutput is a response.
 type jobOutput struct {
-	unknown bool // of writes and stops: nobody knows whether it was done
-	refused bool // of writes with a check: the job has another index
-	value   int  // of reads, 0: there is no such job
-	stopped bool // of reads
+	unknown bool // a write or stop may or may not have been applied
+	refused bool // the check index of a write did not match
+	value   int  // result of a read; 0 if the job does not exist
+	stopped bool // result of a read
 	index   uint64
 }
 
-// jobState is a job as the model knows it. The index of a write without an answer is found out by the next read.
+// jobState is the model's state of a job. After a write without a response, the next read reveals
+// the index.
 type jobState struct {
-	value   int // 0: there is no such job
+	value   int // 0 if the job does not exist
 	stopped bool
-	index   uint64 // 0: not known
-	floor   uint64 // the index is not below
+	index   uint64 // 0 if unknown
+	floor   uint64 // lower bound of the index
 }
 
-// observeIndex is the state after its index was seen, if it can be that one.
+// observeIndex reports whether the job can have that index, and returns the state with it.
 func (s jobState) observeIndex(index uint64) (bool, jobState) {
 	possible := s.index == index || s.index == 0 && index >= s.floor
 	s.index, s.floor = index, index
 	return possible, s
 }
 
-// step is the model: one job, on which one request is done after the other.
+// step is the sequential specification of one job.
 func (s jobState) step(in jobInput, out jobOutput) (bool, jobState) {
 	switch in.verb {
 	case readJob:
@@ -100,7 +101,7 @@ func (s jobState) stepWrite(in jobInput, out jobOutput) (bool, jobState) {
 	return true, jobState{value: in.value, index: out.index, floor: out.index}
 }
 
-// jobModel checks each job by itself.
+// jobModel checks each job independently.
 var jobModel = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		byJob := map[string][]porcupine.Operation{}
@@ -127,13 +128,13 @@ var jobModel = porcupine.Model{
 	DescribeState: func(state any) string { return fmt.Sprintf("%+v", state) },
 }
 
-// history records what clients did to jobs and what they were answered, through any of the nodes.
+// history records clients' requests and responses, through any of the nodes.
 //
 //	h := newHistory(nodes, seed)
-//	stop := h.record(ctx, 6)      // clients at work
+//	stop := h.record(ctx, 6) // start six clients
 //	… faults …
 //	stop()
-//	h.check(t)                    // afterwards, with the cluster whole again or not
+//	h.check(t) // the cluster need not have recovered
 type history struct {
 	nodes []*fleet.Node
 	seed  uint64
@@ -142,17 +143,18 @@ type history struct {
 	mu       sync.Mutex
 	values   int
 	ops      []porcupine.Operation
-	answered int // writes and reads that were answered
+	answered int // requests that got a response
 }
 
-// jobLifetime is how long clients stay with one job. It bounds what the checker has to search after requests without an answer.
+// jobLifetime is how long clients use one job. It limits the checker's search after requests
+// without a response.
 const jobLifetime = 3 * time.Second
 
 func newHistory(nodes []*fleet.Node, seed uint64) *history {
 	return &history{nodes: nodes, seed: seed, start: time.Now()}
 }
 
-// record lets so many clients work until the returned function is called, which waits for them.
+// record runs the given number of clients. The returned function stops them and waits for them.
 func (h *history) record(ctx context.Context, clients int) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var working sync.WaitGroup
@@ -170,7 +172,7 @@ func (h *history) record(ctx context.Context, clients int) (stop func()) {
 	return func() { cancel(); working.Wait() }
 }
 
-// request does one thing and records it. It reports whether there was an answer.
+// request performs and records one request. It reports whether there was a response.
 func (h *history) request(id int, rng *rand.Rand) bool {
 	client := h.nodes[rng.IntN(len(h.nodes))].API()
 	in := h.chooseRequest(client, rng)
@@ -184,7 +186,7 @@ func (h *history) request(id int, rng *rand.Rand) bool {
 	returned := time.Since(h.start).Nanoseconds()
 	switch {
 	case err != nil && (in.verb == readJob || isDialError(err)):
-		return false // it tells nothing
+		return false // no effect and no information
 	case err != nil:
 		out, returned = jobOutput{unknown: true}, math.MaxInt64
 	}
@@ -197,7 +199,8 @@ func (h *history) request(id int, rng *rand.Rand) bool {
 	return err == nil
 }
 
-// chooseRequest draws a request, nil if it needs an index that was not to be had.
+// chooseRequest picks a random request. It returns nil if the request needs an index that could not
+// be read.
 func (h *history) chooseRequest(client *api.Client, rng *rand.Rand) *jobInput {
 	in := &jobInput{verb: readJob, job: fmt.Sprintf("linear-%d-%d", time.Since(h.start)/jobLifetime, rng.IntN(2))}
 	switch n := rng.IntN(10); {
@@ -206,7 +209,7 @@ func (h *history) chooseRequest(client *api.Client, rng *rand.Rand) *jobInput {
 	case n == 5:
 		in.verb = stopJob
 		return in
-	case n < 8: // with the index that is read first, of the past even
+	case n < 8: // a conditional write, with an index from a possibly stale read
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		index := uint64(0)
@@ -225,13 +228,13 @@ func (h *history) chooseRequest(client *api.Client, rng *rand.Rand) *jobInput {
 	return in
 }
 
-// isDialError reports whether a request has certainly not reached any agent: nobody was there to connect to.
+// isDialError reports whether the request failed to connect, and so cannot have reached an agent.
 func isDialError(err error) bool {
 	wrong, ok := errors.AsType[*net.OpError](err)
 	return ok && wrong.Op == "dial"
 }
 
-// perform does a request. Its error means that nobody knows what came of it.
+// perform sends a request. An error means that its outcome is unknown.
 func perform(ctx context.Context, client *api.Client, in jobInput) (jobOutput, error) {
 	switch in.verb {
 	case readJob:
@@ -267,7 +270,7 @@ func perform(ctx context.Context, client *api.Client, in jobInput) (jobOutput, e
 	return jobOutput{index: out.JobModifyIndex}, err
 }
 
-// check fails unless some order of the requests explains every answer. What does not fit is drawn into a file.
+// check fails the test unless the history is linearizable. A violation is visualized in a file.
 func (h *history) check(t *testing.T) {
 	t.Helper()
 	h.mu.Lock()
@@ -283,7 +286,8 @@ func (h *history) check(t *testing.T) {
 	}
 }
 
-// describeViolation lists, for each job whose answers do not fit, the end of the longest order that explains some, and the answers that come next.
+// describeViolation lists, for each job that is not linearizable, the end of the longest valid
+// order and the responses that follow it.
 func (h *history) describeViolation(info porcupine.LinearizationInfo) string {
 	total := map[string]int{}
 	for _, op := range h.ops {

@@ -15,7 +15,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// browseFrom asks for the page as a browser on the machine does that trusts the cluster's authority for names inside.
+// browseFrom requests a page from the node, like a browser that trusts the cluster's CA for
+// internal names.
 func browseFrom(ctx context.Context, n *fleet.Node, page, address string) (string, error) {
 	to, err := url.Parse(page)
 	if err != nil {
@@ -37,7 +38,7 @@ func browseFrom(ctx context.Context, n *fleet.Node, page, address string) (strin
 	}
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{RootCAs: trustedRoots(ctx, n)},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // an address that nobody has may have somebody soon
+			ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // an unassigned address may be assigned soon
 			defer cancel()
 			return n.DialContext(ctx, network, net.JoinHostPort(address, port))
 		}}, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -54,7 +55,7 @@ func browseFrom(ctx context.Context, n *fleet.Node, page, address string) (strin
 	return fmt.Sprintf("%s %s %s\n%s", response.Proto, response.Status, response.Header.Get("Location"), text), err
 }
 
-// trustedRoots are the authorities of a browser on the machine: the cluster's for names inside.
+// trustedRoots returns a pool with the cluster's CA for internal names.
 func trustedRoots(ctx context.Context, n *fleet.Node) *x509.CertPool {
 	roots := x509.NewCertPool()
 	if authority, err := n.API().CertificateAuthority(ctx, api.Query{Stale: true}); err == nil {

@@ -22,9 +22,9 @@ import (
 	"github.com/cluster/cluster/server/backup"
 )
 
-// machineActions are the commands of scripts of several machines, but for those that know what ! before them means.
+// machineActions are the commands of multi-host scripts that do not support negation with "!".
 var machineActions = map[string]struct {
-	least int // arguments
+	least int // minimum number of arguments
 	do    func(*multiHostEnv, []string) error
 }{
 	"machines":   {1, (*multiHostEnv).machines},
@@ -89,7 +89,7 @@ func machineCommands() map[string]func(*testscript.TestScript, bool, []string) {
 	}
 	for name, verb := range machineActions {
 		all[name] = func(ts *testscript.TestScript, neg bool, args []string) {
-			usage(ts, !neg && len(args) >= verb.least, name+" as the comment of TestMachines has it")
+			usage(ts, !neg && len(args) >= verb.least, name+": see the comment of TestMachines")
 			ts.Check(verb.do(multiHostOf(ts), args))
 		}
 	}
@@ -107,7 +107,7 @@ func cmdUnseal(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[2]), contents.State, 0o600))
 }
 
-// cmdProbe is a probe as a command by itself.
+// cmdProbe runs a probe as a command.
 func cmdProbe(ts *testscript.TestScript, neg bool, args []string) {
 	s := multiHostOf(ts)
 	stdout, stderr, err := s.probe(context.Background(), args)
@@ -122,7 +122,8 @@ func cmdProbe(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 func copyFile(from, to string) ([]byte, error) {
-	// cp, as a file that this process has open for writing could not be executed while it starts something else
+	// Use cp: if this process had the file open for writing during a fork, executing it could fail
+	// with ETXTBSY.
 	return exec.Command("cp", from, to).CombinedOutput()
 }
 
@@ -236,7 +237,7 @@ func (e *multiHostEnv) cut(args []string) error {
 	return nil
 }
 
-// nodesOrAll are the machines of those names, all if there are none.
+// nodesOrAll returns the named nodes, or all if names is empty.
 func (e *multiHostEnv) nodesOrAll(names []string) []*fleet.Node {
 	if len(names) == 0 {
 		return e.Nodes()
@@ -325,7 +326,7 @@ func (e *multiHostEnv) eventually(args []string) error {
 	}
 	var stdout, stderr string
 	err = fleet.Wait(context.Background(), limit, strings.Join(args, " "), func(ctx context.Context) error {
-		stdout, stderr, _ = e.probe(ctx, args[1:]) // what it prints says all
+		stdout, stderr, _ = e.probe(ctx, args[1:]) // only the output matters
 		if !pattern.MatchString(stdout + stderr) {
 			return errors.New("no match")
 		}
@@ -392,7 +393,7 @@ func (e *multiHostEnv) where(args []string) error {
 	return nil
 }
 
-// awaitLeader waits until a machine leads that is none of those.
+// awaitLeader waits for a leader that is not one of the named nodes.
 func (e *multiHostEnv) awaitLeader(not []string) (leader *fleet.Node, err error) {
 	err = fleet.Wait(context.Background(), waitTimeout, "a leader", func(ctx context.Context) (err error) {
 		leader, err = e.Leader(ctx)
@@ -492,12 +493,12 @@ func (e *multiHostEnv) engine(args []string) error {
 }
 
 func (e *multiHostEnv) image(args []string) error {
-	const name = "cluster.test/machines:1" // with a tag nobody looks for a newer one
+	const name = "cluster.test/machines:1" // with a tag other than latest, no registry is contacted
 	e.ts.Setenv("IMAGE", name)
 	return e.node(args[0]).Image(context.Background(), name, binaries.hello)
 }
 
-// upstream has every agent that starts later ask the machine's resolver.
+// upstream starts a DNS server on a host, and makes it the resolver of all agents that start later.
 func (e *multiHostEnv) upstream(args []string) error {
 	ctx, stop := context.WithCancel(context.Background())
 	e.ts.Defer(stop)

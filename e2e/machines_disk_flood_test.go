@@ -21,7 +21,7 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// disk gives a machine a disk of its own for its agent, of so many MiB.
+// disk mounts a tmpfs of the given size in MiB as a node's data directory.
 func (e *multiHostEnv) disk(args []string) error {
 	size, err := strconv.ParseUint(args[1], 10, 16)
 	if err != nil {
@@ -37,10 +37,10 @@ func (e *multiHostEnv) disk(args []string) error {
 	return nil
 }
 
-// freeze makes the disks of machines that are off read-only, as a damaged one is.
+// freeze makes the disks of powered-off hosts read-only, as after a disk error.
 func (e *multiHostEnv) freeze(names []string) error { return e.remount(names, unix.MS_RDONLY) }
 
-// thaw lets the machines' disks be written again.
+// thaw makes the disks writable again.
 func (e *multiHostEnv) thaw(names []string) error { return e.remount(names, 0) }
 
 func (e *multiHostEnv) remount(names []string, flags uintptr) error {
@@ -52,12 +52,12 @@ func (e *multiHostEnv) remount(names []string, flags uintptr) error {
 	return nil
 }
 
-// fillerPath is what fills a disk.
+// fillerPath returns the file that fills a node's disk.
 func (e *multiHostEnv) fillerPath(name string) string {
 	return filepath.Join(e.node(name).Data(), "ballast")
 }
 
-// fill leaves not a byte on the machines' disks.
+// fill fills the nodes' disks completely.
 func (e *multiHostEnv) fill(names []string) error {
 	for _, name := range names {
 		file, err := os.OpenFile(e.fillerPath(name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -74,7 +74,7 @@ func (e *multiHostEnv) fill(names []string) error {
 	return nil
 }
 
-// free gives back what fill took.
+// free undoes fill.
 func (e *multiHostEnv) free(names []string) error {
 	for _, name := range names {
 		if err := ignore(os.Remove(e.fillerPath(name)), fs.ErrNotExist); err != nil {
@@ -91,7 +91,8 @@ func ignore(err, expected error) error {
 	return err
 }
 
-// flood has a machine send garbage to all ports of the nodes until the script ends, and returns at once.
+// flood makes a host send garbage to all ports of the nodes until the script ends. It returns at
+// once.
 func (e *multiHostEnv) flood(args []string) error {
 	from := e.node(args[0])
 	ctx, cancel := context.WithCancel(context.Background())
@@ -107,7 +108,7 @@ func (e *multiHostEnv) flood(args []string) error {
 		for _, port := range []string{"4647", "4648", "8600"} {
 			begin(func(ctx context.Context) { floodTCP(ctx, from, net.JoinHostPort(host, port)) })
 		}
-		begin(func(ctx context.Context) { floodTCP(ctx, to, "127.0.0.1:4646") }) // nobody else may
+		begin(func(ctx context.Context) { floodTCP(ctx, to, "127.0.0.1:4646") }) // reachable only from the node itself
 		for _, protocol := range []string{"join/1", "http/1.1", "raft/1", "beat/1"} {
 			begin(func(ctx context.Context) { floodTLS(ctx, from, net.JoinHostPort(host, "4647"), protocol) })
 		}
@@ -115,7 +116,7 @@ func (e *multiHostEnv) flood(args []string) error {
 	return nil
 }
 
-// randomPayload is up to so many random bytes, sometimes with a beginning that looks like something.
+// randomPayload returns up to limit random bytes, sometimes after a plausible protocol prefix.
 func randomPayload(limit int) []byte {
 	begin := []string{"", "", "GET / HTTP/1.1\r\n", "\x16\x03\x01\x02\x00\x01", "PUT /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n", "\xff\xff"}
 	text := make([]byte, rand.N(limit))
@@ -123,7 +124,7 @@ func randomPayload(limit int) []byte {
 	return append([]byte(begin[rand.N(len(begin))]), text...)
 }
 
-// floodUDP sends some thousands in a second.
+// floodUDP sends about 2,000 datagrams per second.
 func floodUDP(ctx context.Context, from *fleet.Node, to string) {
 	conn, err := from.DialContext(ctx, "udp", to)
 	if err != nil {
@@ -132,12 +133,12 @@ func floodUDP(ctx context.Context, from *fleet.Node, to string) {
 	defer conn.Close()
 	for sleepCtx(ctx, 5*time.Millisecond) {
 		for range 10 {
-			_, _ = conn.Write(randomPayload(1400)) // refused, maybe
+			_, _ = conn.Write(randomPayload(1400)) // may be refused
 		}
 	}
 }
 
-// floodTCP opens connections, of which it leaves many open.
+// floodTCP opens connections and leaves many of them open.
 func floodTCP(ctx context.Context, from *fleet.Node, to string) {
 	var open []net.Conn
 	defer func() {
@@ -158,7 +159,7 @@ func floodTCP(ctx context.Context, from *fleet.Node, to string) {
 	}
 }
 
-// floodTLS shows no certificate, and says nonsense if it gets so far.
+// floodTLS starts handshakes without a client certificate, and sends garbage if one succeeds.
 func floodTLS(ctx context.Context, from *fleet.Node, to, protocol string) {
 	for sleepCtx(ctx, 50*time.Millisecond) {
 		conn, err := from.DialContext(ctx, "tcp", to)
@@ -173,7 +174,7 @@ func floodTLS(ctx context.Context, from *fleet.Node, to, protocol string) {
 	}
 }
 
-// sleepCtx lets the time pass, and reports whether there is more of it.
+// sleepCtx waits for d. It returns false if ctx is cancelled first.
 func sleepCtx(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -21,12 +21,12 @@ import (
 )
 
 var (
-	linearSeed = flag.Uint64("linear.seed", 0, "of the faults of TestJobsAreLinearizable; 0: a new one")
-	linearTime = flag.Duration("linear.time", 40*time.Second, "how long TestJobsAreLinearizable does harm")
-	twiceRuns  = flag.Int("twice.runs", 10, "how often TestFencingPreventsOverlap cuts a machine off")
+	linearSeed = flag.Uint64("linear.seed", 0, "random seed of TestJobsAreLinearizable; 0 picks one")
+	linearTime = flag.Duration("linear.time", 40*time.Second, "how long TestJobsAreLinearizable injects faults")
+	twiceRuns  = flag.Int("twice.runs", 10, "how often TestFencingPreventsOverlap partitions a host")
 )
 
-// startCluster starts a cluster of the roles, first of all the one of that name.
+// startCluster starts a cluster with the given roles, bootstrapped by the node named first.
 func startCluster(t *testing.T, first string, roles map[string]fleet.Role) *fleet.Fleet {
 	t.Helper()
 	f := fleet.New(t, fleet.Config{Program: binaries.cluster})
@@ -47,7 +47,7 @@ func startCluster(t *testing.T, first string, roles map[string]fleet.Role) *flee
 			servers++
 		}
 	}
-	err := fleet.Wait(t.Context(), waitTimeout, "votes for all servers", func(ctx context.Context) error { // before that, one that is lost may be one too many
+	err := fleet.Wait(t.Context(), waitTimeout, "votes for all servers", func(ctx context.Context) error { // until then, losing one server can lose the quorum
 		seats, err := f.Nodes()[0].API().RaftConfiguration(ctx, api.Query{})
 		if err == nil && len(slices.DeleteFunc(seats.Servers, func(s api.RaftServer) bool { return !s.Voter })) < servers-(servers+1)%2 {
 			err = errors.New("some have none")
@@ -69,7 +69,7 @@ func allReady(ctx context.Context, f *fleet.Fleet) error {
 	return nil
 }
 
-// faults are what can be done to a machine among others. Each lasts until undo.
+// faults are the failures that can be injected into a node. Each lasts until undo is called.
 var faults = []struct {
 	name     string
 	do, undo func(f *fleet.Fleet, n, other *fleet.Node) error
@@ -100,7 +100,8 @@ func healNetwork(f *fleet.Fleet, _, _ *fleet.Node) error { f.LAN.Heal(); return 
 
 func restartNode(_ *fleet.Fleet, n, _ *fleet.Node) error { return n.Start("") }
 
-// restartIfStopped is again where the supervisor has ended too, as it does whose first agent is killed before it is ready.
+// restartIfStopped restarts the node if its supervisor has exited too, which happens when the first
+// agent is killed before it is ready.
 func restartIfStopped(f *fleet.Fleet, n, _ *fleet.Node) error {
 	f.LAN.Heal()
 	if n.Running() {
@@ -109,7 +110,8 @@ func restartIfStopped(f *fleet.Fleet, n, _ *fleet.Node) error {
 	return n.Start("")
 }
 
-// TestJobsAreLinearizable does one harm after another to three servers while clients of all of them read and write.
+// TestJobsAreLinearizable injects one fault after another into three servers while clients read and
+// write through all of them.
 func TestJobsAreLinearizable(t *testing.T) {
 	endToEnd(t)
 	seed := *linearSeed
@@ -144,8 +146,8 @@ func TestJobsAreLinearizable(t *testing.T) {
 	h.check(t)
 }
 
-// TestFencingPreventsOverlap kills an agent and cuts its machine off at once, again and again, while it runs work that must not
-// run twice: what was there has written its last before the replacement writes its first.
+// TestFencingPreventsOverlap repeatedly kills an agent and partitions its host while it runs a
+// fenced task. The old task's last write must precede the replacement's first.
 func TestFencingPreventsOverlap(t *testing.T) {
 	endToEnd(t)
 	f := startCluster(t, "s", map[string]fleet.Role{"s": fleet.Server, "a": fleet.Client, "b": fleet.Client})
@@ -184,7 +186,7 @@ func TestFencingPreventsOverlap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(time.Second) // in which the old one could write still
+		<-time.After(time.Second) // time for the old task to write, if it still could
 		n.Heal()
 		if err := allReady(ctx, f); err != nil {
 			t.Fatal(err)
@@ -207,7 +209,7 @@ func listFiles(t *testing.T, dir string) []string {
 	return all
 }
 
-// checkNoOverlap wants no two files whose times overlap.
+// checkNoOverlap returns an error if the time spans of two files overlap.
 func checkNoOverlap(t *testing.T, dir string) error {
 	t.Helper()
 	type span struct {
@@ -245,8 +247,9 @@ func checkNoOverlap(t *testing.T, dir string) error {
 	return nil
 }
 
-// TestSuspendedLeaderServesNoStaleReads asks a leader while its machine sleeps, and others have gone on. What the others have written is
-// what it answers when it wakes up, though it finds their old consent in its sockets.
+// TestSuspendedLeaderServesNoStaleReads queries a suspended leader after the other servers have
+// moved on. When it resumes it must return their writes, although it finds their old Raft
+// acknowledgements in its socket buffers.
 func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 	endToEnd(t)
 	f := startCluster(t, "a", map[string]fleet.Role{"a": fleet.Both, "b": fleet.Both, "c": fleet.Both})
@@ -263,7 +266,7 @@ func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 		nodes := f.Nodes()
 		awake := nodes[slices.IndexFunc(nodes, func(n *fleet.Node) bool { return n != suspended })]
 		mustWriteJob(t, awake, value+1)
-		fresh := fmt.Sprintf("new-%d", value) // which it has not heard of
+		fresh := fmt.Sprintf("new-%d", value) // a job that the suspended leader does not know
 		if _, err := perform(ctx, awake.API(), jobInput{verb: writeJob, job: fresh, value: 1}); err != nil {
 			t.Fatal(err)
 		}
@@ -282,13 +285,13 @@ func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 		}
 		asking.Go(func() {
 			if _, err := ask(jobInput{verb: stopJob, job: fresh}); err != nil {
-				return // nothing was promised
+				return // an error promises nothing
 			}
 			if out, err := ask(jobInput{verb: readJob, job: fresh}); err == nil && !out.stopped {
 				t.Errorf("%s woke up, said that %s is stopped, and it is not", suspended.Name, fresh)
 			}
 		})
-		<-time.After(200 * time.Millisecond) // in which the questions reach its sockets
+		<-time.After(200 * time.Millisecond) // let the requests reach its sockets
 		suspended.Resume()
 		asking.Wait()
 		if err := allReady(ctx, f); err != nil {
@@ -297,7 +300,7 @@ func TestSuspendedLeaderServesNoStaleReads(t *testing.T) {
 	}
 }
 
-// mustWriteJob writes the value to the job through the node, as soon as that works.
+// mustWriteJob writes the value to the job through the node, retrying until that succeeds.
 func mustWriteJob(t *testing.T, n *fleet.Node, value int) {
 	t.Helper()
 	err := fleet.Wait(t.Context(), waitTimeout, "a leader that writes", func(ctx context.Context) error {

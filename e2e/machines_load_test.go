@@ -16,27 +16,28 @@ import (
 )
 
 const (
-	// loadInterval is between two requests of a browser, so that those who answer have room on this machine.
+	// loadInterval is the pause between a client's requests, which leaves CPU for the servers.
 	loadInterval = 200 * time.Millisecond
-	// loadTimeout is how long a browser waits for an answer, or for the next piece of a download.
+	// loadTimeout is how long a client waits for a response, or for the next chunk of a download.
 	loadTimeout = 15 * time.Second
 )
 
-// browserLoad is many browsers that ask the same site until they are dismissed.
+// browserLoad is a group of browser-like clients that request one site until stopped.
 type browserLoad struct {
 	stopped  context.Context
 	stop     context.CancelFunc
 	browsers sync.WaitGroup
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	requests   int
-	read       int64 // bytes of downloads
+	read       int64 // bytes downloaded
 	maxLatency time.Duration
 	failed     []string
 }
 
-// startBrowserLoad has browsers on the machine ask for pages of the site by HTTPS at each of the nodes: by HTTP/1.1 and by HTTP/2, some on a connection that they keep and some
-// on a new one each time, and one of each protocol downloads something without an end.
+// startBrowserLoad requests the site over HTTPS from n, through each of the nodes. Its clients use
+// HTTP/1.1 and HTTP/2, with and without keep-alive. One client per protocol runs an endless
+// download.
 func startBrowserLoad(ctx context.Context, n *fleet.Node, site string, nodes []*fleet.Node) *browserLoad {
 	const perKind = 3
 	c := new(browserLoad)
@@ -66,7 +67,7 @@ func startBrowserLoad(ctx context.Context, n *fleet.Node, site string, nodes []*
 	return c
 }
 
-// browse asks for the page again and again.
+// browse requests the page repeatedly.
 func (l *browserLoad) browse(browser *http.Client, client, page string) {
 	defer browser.CloseIdleConnections()
 	for l.stopped.Err() == nil {
@@ -80,7 +81,7 @@ func (l *browserLoad) browse(browser *http.Client, client, page string) {
 	}
 }
 
-// fetch reads a page whole, also when the crowd is dismissed meanwhile.
+// fetch reads a whole page, even if the load is stopped meanwhile.
 func (l *browserLoad) fetch(browser *http.Client, page string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), loadTimeout)
 	defer cancel()
@@ -93,7 +94,7 @@ func (l *browserLoad) fetch(browser *http.Client, page string) error {
 	return err
 }
 
-// download reads one answer until the crowd is dismissed.
+// download reads one response until the load is stopped.
 func (l *browserLoad) download(browser *http.Client, client, page string) {
 	start := time.Now()
 	ctx, cancel := context.WithCancel(l.stopped)
@@ -118,7 +119,7 @@ func (l *browserLoad) download(browser *http.Client, client, page string) {
 	}
 }
 
-// get has an answer with status 200.
+// get returns the response, or an error unless its status is 200.
 func get(ctx context.Context, browser *http.Client, page string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, page, nil)
 	if err != nil {
@@ -143,7 +144,7 @@ func (l *browserLoad) record(client string, start time.Time, err error) {
 	}
 }
 
-// startLoad begins one.
+// startLoad implements the command startload.
 func (e *multiHostEnv) startLoad(args []string) error {
 	var nodes []*fleet.Node
 	for _, name := range args[3:] {
@@ -154,7 +155,7 @@ func (e *multiHostEnv) startLoad(args []string) error {
 	return nil
 }
 
-// stopLoad ends a crowd, of which nobody may have had to complain.
+// stopLoad stops a load, and fails if any request failed.
 func (e *multiHostEnv) stopLoad(args []string) error {
 	c := e.loads[args[0]]
 	if c == nil {

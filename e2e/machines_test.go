@@ -21,58 +21,69 @@ import (
 
 var machinesCut = flag.Duration("machines.cut", 50*time.Second, "how long partition.txt keeps its partition")
 
-// TestMachines runs testdata/machines/*.txt, each on several machines (network namespaces on a network of their own, see
-// e2e/lan) with a real agent on each. NODE is a machine's name. A PROBE is one of
+// TestMachines runs testdata/machines/*.txt. Each script has several hosts (network namespaces on a
+// private network, see e2e/lan), each with a real agent. NODE is a host's name. A PROBE is one of:
 //
-//	on NODE cluster ARG…          the command line on the machine, talking to the machine's agent
-//	on NODE PROGRAM ARG…          any program on the machine
-//	dig NODE NAME [TYPE]          what the machine's agent answers by DNS: the code, then a line per record (TYPE: A)
-//	browse NODE URL [ADDRESS]     what a browser there is answered, which trusts the cluster's authority for names inside: the status and the page. The name
-//	                              in the URL is asked for at the machine's agent, unless the address is given
+//	on NODE cluster ARG…        runs the CLI on the host, against its agent
+//	on NODE PROGRAM ARG…        runs any program on the host
+//	dig NODE NAME [TYPE]        queries the agent's DNS (default type A); prints the
+//	                            response code, then one line per record
+//	browse NODE URL [ADDRESS]   prints the status and the page, trusting the cluster's CA;
+//	                            resolves the name through the agent unless ADDRESS is given
 //
-// and is a command by itself, which must succeed, or fail with ! before it. Besides what testscript knows there are
+// A probe is also a command. It must succeed, or fail if it is preceded by "!". These commands are
+// available besides testscript's own:
 //
-//	machines [-6] NODE…           makes the machines, -6: without IPv4. First of all
-//	router [-symmetric] NODE…     puts each machine behind a router of its own, which gives what it sends the router's address
-//	start NODE node|server|client [flag…]   starts an agent; the first one bootstraps the cluster, or with -alone another
-//	join NODE node|server|client VIA        starts an agent with a token made on the machine VIA
-//	again NODE… [-- flag…]        starts agents, and machines that are off, as they were before
-//	ready NODE…                   waits until the agents are
-//	off NODE…                     the machines lose their power
-//	crash NODE agent|supervisor|both        kills with SIGKILL
-//	end NODE…                     sends SIGTERM to the supervisors, all at once, and waits for their ends
-//	suspend NODE, resume NODE     as a virtual machine
-//	readdress NODE…               gives the machines, on or off, other addresses
-//	inherit A B                   gives A the addresses of B, and B others
-//	cut NODE…                     cuts the machines off from everybody
-//	cut A from B, cut A to B      cuts the way between two machines, or only what A sends to B
-//	loss PART [NODE…], delay TIME [NODE…], narrow BYTES [NODE…], block NODE PORT[/udp]…   conditions of machines' traffic, see e2e/lan
-//	heal [NODE…]                  takes the machines' conditions away, or all
-//	pause TIME                    lets time pass
-//	eventually [TIME] REGEXP PROBE          repeats until the output, errors too, matches; TIME replaces the default timeout
-//	holds TIME REGEXP PROBE       repeats for this long, and every output must match
-//	runs JOB N [not NODE…]        waits until so many instances run, none of them on those machines
-//	where VARIABLE JOB[I]         the machine on which the instance runs, JOB's only group having its name
-//	leader VARIABLE, other VARIABLE NODE…   the machine that leads; the first running one that is none of these
-//	leads [not NODE…]             waits until a machine leads, none of these
-//	tasks NODE TEXT N, slay NODE TEXT       waits for so many processes with TEXT in their command line; kills them
-//	behind NAME PROBE, finish NAME          runs a probe (not dig) in the background, its output in NAME.out; waits for its end
-//	engine NODE, image NODE       starts a Docker engine on the machine; makes $IMAGE in it, see TestScripts
-//	old NODE                      gives the machine a kernel without nftables, for agents that start later
-//	upstream NODE NAME OTHER      answers names outside the cluster there, for agents that start later: NAME is OTHER's address
-//	token VARIABLE NODE server|client       makes a token to join with
-//	disk NODE SIZE                gives the machine's agent, before its start, a disk of its own, of so many MiB
-//	fill NODE…, free NODE…        fills those disks to the last byte; gives it back
-//	freeze NODE…, thaw NODE…      makes those disks read-only while the machines are off; lets them be written again
-//	flood A NODE…                 A sends garbage to all ports of the nodes' agents, until the script ends
-//	crowd NAME A URL NODE…        many browsers on A ask those nodes for the page, and for the endless one at URL + "download", until
-//	disperse NAME                 ends it, and fails if anything that somebody asked for did not come
-//	hangup NODE                   sends SIGHUP to the supervisor: an upgrade to the program that is there now
-//	unseal BACKUP PASSPHRASE FILE writes the state that is in a backup into a file; the passphrase is in a file, too
-//	set, lines, sequence, build   as in TestScripts
+//	machines [-6] NODE…         creates the hosts, with -6 without IPv4; must come first
+//	nat [-symmetric] NODE…      puts each host behind its own NAT router
+//	start NODE ROLE [FLAG…]     starts an agent as node, server or client; the first one
+//	                            bootstraps the cluster, and -alone bootstraps another
+//	join NODE ROLE VIA          starts an agent with a join token from the host VIA
+//	restart NODE… [-- FLAG…]    starts agents again, and powers on their hosts
+//	ready NODE…                 waits until the agents are ready
+//	poweroff NODE…              simulates a power loss
+//	crash NODE WHAT             sends SIGKILL to the agent, the supervisor or both
+//	terminate NODE…             sends SIGTERM to the supervisors and waits for them
+//	sighup NODE                 upgrades the node to the binary that is now on disk
+//	suspend NODE, resume NODE   pauses and resumes a host like a virtual machine
+//	readdress NODE…             gives the hosts new addresses, whether on or off
+//	inherit A B                 gives A the addresses of B, and B new ones
+//	cut NODE…                   partitions the hosts from all others
+//	cut A from B, cut A to B    cuts the link between two hosts, or only one direction
+//	loss FRACTION [NODE…]       drops packets at random
+//	delay TIME [NODE…]          delays packets
+//	mtu BYTES [NODE…]           silently drops larger UDP packets
+//	block NODE PORT[/udp]…      drops packets to these ports
+//	heal [NODE…]                removes the hosts' network conditions, or all
+//	pause TIME                  waits
+//	eventually [TIME] RE PROBE  retries until stdout or stderr matches, for at most TIME
+//	holds TIME RE PROBE         repeats the probe for TIME; every output must match
+//	runs JOB N [not NODE…]      waits until N allocations run, none on those nodes
+//	where VAR JOB[I]            sets VAR to the allocation's node; the group is named JOB
+//	leader VAR                  sets VAR to the leader
+//	other VAR NODE…             sets VAR to the first running node that is not listed
+//	leads [not NODE…]           waits for a leader that is not listed
+//	tasks NODE TEXT N           waits for N processes with TEXT in their command line
+//	killtask NODE TEXT          kills those processes
+//	background NAME PROBE       starts an "on" probe, with its output in NAME.out
+//	await NAME                  waits for that probe to exit
+//	engine NODE, image NODE     starts a Docker engine on the host; creates $IMAGE in it
+//	nonftables NODE             hides nftables from agents that start later
+//	upstream NODE NAME OTHER    runs a resolver for agents that start later, in which
+//	                            NAME has the address of the host OTHER
+//	token VAR NODE ROLE         sets VAR to a new join token
+//	disk NODE MIB               gives the agent its own small disk, before it starts
+//	fill NODE…, free NODE…      fills those disks; frees the space again
+//	freeze NODE…, thaw NODE…    makes them read-only while the host is off; undoes that
+//	flood A NODE…               A sends garbage to the nodes' ports until the script ends
+//	startload NAME A URL NODE…  clients on A request URL and URL + "download" from the nodes
+//	stopload NAME               stops them, and fails if any request failed
+//	unseal BACKUP PASSFILE FILE decrypts the state in a backup into FILE
+//	set, lines, sequence, build as in TestScripts
 //
-// The program of all machines is the file cluster in the script's directory. The files testdata/machines/*.hcl are in
-// the script's directory, $EXAMPLES is the folder of that name, $HELLO the program of examples/hello; "$LOAD load serve PORT" has endless pages, too.
+// All hosts run the file "cluster" in the script's directory, which also has copies of
+// testdata/machines/*.hcl. $EXAMPLES is the examples directory, $HELLO is the examples/hello
+// binary, and "$LOAD load serve PORT" is a web server with an endless download.
 func TestMachines(t *testing.T) {
 	endToEnd(t)
 	files, err := filepath.Glob("testdata/machines/*.txt")
@@ -82,10 +93,10 @@ func TestMachines(t *testing.T) {
 	runMachines(t, slices.DeleteFunc(files, func(file string) bool { return file == agentCrashScript }))
 }
 
-// agentCrashScript is a script in which an agent that takes long to start is one that is lost.
+// agentCrashScript needs an idle host: in it, an agent that restarts slowly would be marked down.
 const agentCrashScript = "testdata/machines/agent_crashes.txt"
 
-// TestMachinesSerial runs a script with no other test beside it.
+// TestMachinesSerial runs a script that must not run in parallel with other tests.
 func TestMachinesSerial(t *testing.T) {
 	skipIfShort(t)
 	runMachines(t, []string{agentCrashScript})
@@ -102,10 +113,10 @@ func runMachines(t *testing.T, files []string) {
 	})
 }
 
-// builtinCommands are the commands that testscript brings along, as far as these scripts need them.
+// builtinCommands are the testscript commands that these scripts use.
 var builtinCommands = []string{"cd", "cmp", "cp", "env", "exec", "exists", "grep", "mkdir", "mv", "rm", "skip", "stderr", "stdout", "stop"}
 
-// TestScriptsUseKnownCommands reads also the scripts that cannot run on this machine.
+// TestScriptsUseKnownCommands also checks the scripts that cannot run on this host.
 func TestScriptsUseKnownCommands(t *testing.T) {
 	files, err := filepath.Glob("testdata/machines/*.txt")
 	if err != nil {
@@ -119,7 +130,7 @@ func TestScriptsUseKnownCommands(t *testing.T) {
 		}
 		for line := range strings.Lines(string(text)) {
 			if strings.HasPrefix(line, "-- ") {
-				break // the script's files begin
+				break // the embedded files start here
 			}
 			line, _, _ = strings.Cut(line, "#")
 			words := slices.DeleteFunc(strings.Fields(line), func(w string) bool { return w == "!" || w[0] == '[' })
@@ -130,7 +141,7 @@ func TestScriptsUseKnownCommands(t *testing.T) {
 	}
 }
 
-// firstReleaseCommit is the commit of the version that a cluster may be upgraded from.
+// firstReleaseCommit is the commit of version 0.1.0.
 const firstReleaseCommit = "8048afd"
 
 func machineCondition(name string) (bool, error) {
@@ -150,13 +161,13 @@ func machineCondition(name string) (bool, error) {
 	return os.Getenv("CLUSTER_FORBID_SKIP") != "" || missing == nil, nil
 }
 
-// multiHostEnv is what a script of several machines has: the machines, and what runs in the background.
+// multiHostEnv is the state of a multi-host script: its hosts and background commands.
 type multiHostEnv struct {
 	*fleet.Fleet
 	ts           *testscript.TestScript
 	t            fleetT
 	dir          string
-	program      string // the program under test
+	program      string // the binary under test
 	bootstrapped bool   // a first agent has been started
 	backgrounds  map[string]*backgroundCmd
 	loads        map[string]*browserLoad
@@ -190,7 +201,7 @@ func setupMachines(env *testscript.Env) error {
 		}
 	}
 	env.Values[multiHostKey{}] = s
-	// what scripts share with those of one machine looks for its world; this one starts nothing
+	// The commands shared with single-host scripts need a testEnv. This one starts nothing.
 	env.Values[testEnvKey{}] = newTestEnv(env.WorkDir)
 	examples, err := filepath.Abs("../examples")
 	if err != nil {
@@ -207,7 +218,7 @@ func setupMachines(env *testscript.Env) error {
 	env.Setenv("CUT", machinesCut.String())
 	env.Setenv("PATH", os.Getenv("PATH"))
 	env.Setenv("HOME", env.WorkDir)
-	env.Defer(func() { // after the machines are gone
+	env.Defer(func() { // runs after the hosts are gone
 		for _, c := range s.loads {
 			c.stop()
 			c.browsers.Wait()
@@ -223,7 +234,7 @@ func setupMachines(env *testscript.Env) error {
 	return nil
 }
 
-// fleetT is the script's test as a fleet knows one.
+// fleetT adapts a script's test to fleet.T.
 type fleetT struct{ env *testscript.Env }
 
 func (t fleetT) Helper()                           {}
@@ -237,7 +248,7 @@ func (t fleetT) Failed() bool {
 	return ok && failed.Failed()
 }
 
-// node is the machine of that name.
+// node returns the named node, or fails the script.
 func (e *multiHostEnv) node(name string) *fleet.Node {
 	if e.Fleet == nil {
 		e.ts.Fatalf("there are no machines")
@@ -249,7 +260,7 @@ func (e *multiHostEnv) node(name string) *fleet.Node {
 	return n
 }
 
-// forEachNode does something to every machine that is named, at once.
+// forEachNode calls do for all named nodes concurrently.
 func (e *multiHostEnv) forEachNode(names []string, do func(*fleet.Node) error) {
 	failed := make(chan error, len(names))
 	for _, name := range names {
@@ -263,7 +274,7 @@ func (e *multiHostEnv) forEachNode(names []string, do func(*fleet.Node) error) {
 	e.ts.Check(errors.Join(errs...))
 }
 
-// probe runs a probe and returns what it prints.
+// probe runs a probe and returns its output.
 func (e *multiHostEnv) probe(ctx context.Context, args []string) (stdout, stderr string, err error) {
 	if len(args) < 3 || !slices.Contains([]string{"on", "dig", "browse"}, args[0]) {
 		e.ts.Fatalf("usage: on NODE PROGRAM ARG…, dig NODE NAME [TYPE] or browse NODE URL [ADDRESS]")
@@ -290,7 +301,7 @@ func (e *multiHostEnv) probe(ctx context.Context, args []string) (stdout, stderr
 	return response.String(), "", nil
 }
 
-// commandOn is the program that NODE PROGRAM ARG… names, not yet started.
+// commandOn returns the unstarted command for the arguments NODE PROGRAM ARG….
 func (e *multiHostEnv) commandOn(ctx context.Context, args []string) *exec.Cmd {
 	n := e.node(args[0])
 	if args[1] == "cluster" {
@@ -299,7 +310,7 @@ func (e *multiHostEnv) commandOn(ctx context.Context, args []string) *exec.Cmd {
 	return n.Any(ctx, args[1], args[2:]...)
 }
 
-// printOutput gives what was printed to the script, for stdout and stderr to match.
+// printOutput passes output to the script, for its stdout and stderr commands.
 func (e *multiHostEnv) printOutput(stdout, stderr string) {
 	fmt.Fprint(e.ts.Stdout(), stdout)
 	fmt.Fprint(e.ts.Stderr(), stderr)

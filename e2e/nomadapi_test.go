@@ -6,21 +6,23 @@ import (
 	"testing"
 )
 
-// TestNomadGoClient runs the tests of the module nomadapi, which has the ecosystem's own client, against an agent.
+// TestNomadGoClient runs the tests of the nomadapi module, which uses Nomad's Go client, against an
+// agent.
 func TestNomadGoClient(t *testing.T) {
 	endToEnd(t)
-	testModule(t, "nomadapi", "-skip", "^TestEventStreamSurvivesServerLoss$") // which our test of that name runs
+	testModule(t, "nomadapi", "-skip", "^TestEventStreamSurvivesServerLoss$") // run by this package's test of that name
 }
 
-// TestThirdPartyDiscovery runs the tests of the module discovery, which has Traefik's provider and Prometheus' discovery,
-// against an agent.
+// TestThirdPartyDiscovery runs the tests of the discovery module, which uses Traefik's provider and
+// Prometheus' service discovery, against an agent.
 func TestThirdPartyDiscovery(t *testing.T) {
 	endToEnd(t)
 	buildsThirdParty(t)
 	testModule(t, "discovery")
 }
 
-// testModule runs the tests of a module in this folder. CLUSTER_ADDR tells them where an agent is, HELLO the program for its tasks. The flags are those of go test.
+// testModule runs the tests of a module in this directory, with extra flags for go test. It sets
+// CLUSTER_ADDR to an agent's address and HELLO to the binary for tasks.
 func testModule(t *testing.T, dir string, flags ...string) {
 	w := tempEnv(t)
 	if err := w.launch("one"); err != nil {

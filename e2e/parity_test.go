@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestRuntimeParity has the same images and jobs behave alike under a Docker engine and without one.
+// TestRuntimeParity checks that the same images and jobs behave alike with a Docker engine and with
+// the built-in runtime.
 func TestRuntimeParity(t *testing.T) {
 	endToEnd(t)
 	if os.Geteuid() != 0 {

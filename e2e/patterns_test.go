@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestPatterns runs testdata/patterns/*.txt: jobs as people write them for data that stays and for tasks that live with others, each on what it
-// promises. They have the commands of TestScripts, and all the same agent, which offers the volumes below.
+// TestPatterns runs testdata/patterns/*.txt: typical jobs for persistent data and task lifecycles.
+// The scripts have the commands of TestScripts, and share one agent with the host volumes below.
 func TestPatterns(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)

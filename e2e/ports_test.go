@@ -7,18 +7,19 @@ import (
 	"testing"
 )
 
-// portRange is a row of ports that is one test's. A listener on the port before them tells that to all others, also to those of another run on this machine.
+// portRange is a range of ports that is reserved for one test. A listener on the port before the
+// range acts as a lock, also against other test runs on this host.
 type portRange struct {
 	lock        net.Listener
 	first, last int
 }
 
-// reservePorts takes so many ports in a row between two others, the first that nobody has.
+// reservePorts reserves the first free range of count ports between from and until.
 func reservePorts(from, until, count int) (*portRange, error) {
 	for port := from; port+count < until; port += count + 1 {
 		claim, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err != nil {
-			continue // somebody else's
+			continue // reserved by another test
 		}
 		look, err := net.Listen("tcp", fmt.Sprintf(":%d", port+1))
 		if err == nil {
@@ -29,10 +30,11 @@ func reservePorts(from, until, count int) (*portRange, error) {
 	return nil, errors.New("no ports are left: too many agents live at once")
 }
 
-// release lets others have them.
+// release frees the range.
 func (p *portRange) release() { p.lock.Close() }
 
-// freePort is a port that is the test's until it ends, and that neither the kernel nor an agent gives away.
+// freePort reserves a port until the test ends. Neither the kernel nor an agent assigns ports in
+// its range.
 func freePort(t *testing.T) int {
 	t.Helper()
 	one, err := reservePorts(10000, 20000, 1)
@@ -43,7 +45,6 @@ func freePort(t *testing.T) int {
 	return one.first
 }
 
-// Who has ports has them alone, until they are given back.
 func TestPortReservationsAreExclusive(t *testing.T) {
 	a, b := freePort(t), freePort(t)
 	if a == b {

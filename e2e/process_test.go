@@ -13,14 +13,14 @@ import (
 type process struct {
 	pid, parent int
 	state       string
-	cmdline     string // its command line, arguments between spaces
-	task        string // the task that it belongs to, "" if none
-	envDir      string // the world that it belongs to, "" if none
-	agent       bool   // it has a connection to a supervisor, unlike a check before an upgrade, whose command line is the same
+	cmdline     string // arguments, separated by spaces
+	task        string // the task that it belongs to, or ""
+	envDir      string // the directory of the testEnv that it belongs to, or ""
+	agent       bool   // connected to a supervisor, unlike the pre-upgrade check with the same command line
 }
 
-// processes are all processes of the machine, ascending by ID. Of those that may not be read, and of zombies, only the
-// first three fields are known.
+// processes returns all processes of the host, sorted by ID. For zombies and unreadable processes,
+// only the first three fields are set.
 func processes() []process {
 	var all []process
 	entries, _ := filepath.Glob("/proc/[0-9]*")
@@ -48,7 +48,7 @@ func processes() []process {
 			}
 			p.agent = p.agent || strings.HasPrefix(variable, "CLUSTER_SUPERVISOR_FD=")
 		}
-		if _, dir, ok := strings.Cut(p.cmdline, " ingress-process "); ok && p.envDir == "" { // supervisors give it no environment
+		if _, dir, ok := strings.Cut(p.cmdline, " ingress-process "); ok && p.envDir == "" { // the supervisor gives it no environment
 			p.envDir = filepath.Dir(filepath.Dir(dir))
 		}
 		all = append(all, p)

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// hostsJob has services with twenty rules each, all of one instance. Its name comes first in those of the hosts.
+// hostsJob has one allocation and many services with twenty rules each. Each host name starts with
+// the job's name.
 const hostsJob = `variable "name" {}
 variable "services" {
   default = 50
@@ -48,8 +49,8 @@ job "hosts" {
 }
 `
 
-// TestTenThousandRoutes has an ingress serve 10,000 rules of 500 services: the first, a middle one and the last are answered, another one comes soon,
-// and what serves them stays small and calm.
+// TestTenThousandRoutes gives an ingress 10,000 rules of 500 services. The first, middle and last
+// routes work, a new one appears quickly, and the proxy's memory and idle CPU stay low.
 func TestTenThousandRoutes(t *testing.T) {
 	endToEnd(t)
 	const jobs = 10
@@ -113,7 +114,7 @@ func TestTenThousandRoutes(t *testing.T) {
 		live(host)
 	}
 	t.Logf("10,000 routes are served %v after the first was submitted", time.Since(start))
-	for i := range jobs { // what the others still cost is not the late one's
+	for i := range jobs { // keep the earlier jobs' cost out of the next measurement
 		live(fmt.Sprintf("job%d-49-19.example.org", i))
 	}
 	serving, agent := ingressPID(t, w), w.agentPID(w.agents["one"].Process.Pid)
@@ -122,7 +123,7 @@ func TestTenThousandRoutes(t *testing.T) {
 		t.Errorf("%v: agent and ingress take %v in 1 s when nobody asks", err, cost)
 	}
 	const slow = 2 * time.Second
-	fastest := time.Hour // other work of the machine makes the same dearer
+	fastest := time.Hour // other load on the host only adds time
 	for i := 0; i < 3 && fastest > slow; i++ {
 		name, before := fmt.Sprint("late", i), used()
 		start = submit(name, 1)
@@ -135,7 +136,7 @@ func TestTenThousandRoutes(t *testing.T) {
 		t.Errorf("one more route takes %v of processor time", fastest)
 	}
 
-	cost, err := awaitIdleCPU(w, 3*time.Second, 30*time.Millisecond, func() time.Duration { return cpuTime(t, serving) }) // a hundredth
+	cost, err := awaitIdleCPU(w, 3*time.Second, 30*time.Millisecond, func() time.Duration { return cpuTime(t, serving) }) // 1 % of a core
 	if err != nil {
 		t.Errorf("%v: what serves takes %v in 3 s when nobody asks", err, cost)
 	}
@@ -146,7 +147,8 @@ func TestTenThousandRoutes(t *testing.T) {
 	}
 }
 
-// awaitIdleCPU waits until something takes less than so much of the processor in a time, and returns what it took in the last.
+// awaitIdleCPU waits until used grows by less than limit within one period, and returns its growth
+// in the last period.
 func awaitIdleCPU(w *testEnv, length, limit time.Duration, used func() time.Duration) (cost time.Duration, err error) {
 	err = w.wait("calm", func() bool {
 		before := used()
@@ -157,7 +159,7 @@ func awaitIdleCPU(w *testEnv, length, limit time.Duration, used func() time.Dura
 	return cost, err
 }
 
-// ingressPID is the process that serves people outside.
+// ingressPID returns the process ID of the ingress proxy.
 func ingressPID(t *testing.T, w *testEnv) int {
 	t.Helper()
 	out, errs, err := w.run("ingress", "status", "-json")
@@ -171,15 +173,15 @@ func ingressPID(t *testing.T, w *testEnv) int {
 	return nodes[0].State.PID
 }
 
-// cpuTime is the processor time that a process has taken.
+// cpuTime returns the CPU time that a process has used.
 func cpuTime(t *testing.T, pid int) (used time.Duration) {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		t.Fatal(err)
 	}
-	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:])) // the name may hold anything
-	for _, field := range fields[11:13] {                                               // by itself, by the kernel for it
+	fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:])) // the process name can contain anything
+	for _, field := range fields[11:13] {                                               // utime and stime
 		ticks, err := strconv.Atoi(field)
 		if err != nil {
 			t.Fatal(err)
@@ -189,7 +191,7 @@ func cpuTime(t *testing.T, pid int) (used time.Duration) {
 	return used
 }
 
-// residentBytes is the memory that a process has.
+// residentBytes returns the resident memory of a process.
 func residentBytes(t *testing.T, pid int) int {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))

@@ -50,8 +50,8 @@ const scaleToZeroJob = `job "shop" {
 }
 `
 
-// TestScaleFromZero: without an instance its first request is answered, it grows with what people ask for, and has none again when
-// nobody does.
+// TestScaleFromZero checks that a group without allocations serves its first request, scales up
+// with the load, and scales to zero when idle.
 func TestScaleFromZero(t *testing.T) {
 	endToEnd(t)
 	w := tempEnv(t)
@@ -116,7 +116,7 @@ func TestScaleFromZero(t *testing.T) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer calm()
-	for range 5 { // who send their requests slowly
+	for range 5 { // slow clients keep their requests open
 		body, rest := io.Pipe()
 		context.AfterFunc(busy, func() { rest.Close() })
 		clients.Go(func() { ask(busy, body) })

@@ -20,7 +20,8 @@ import (
 	"github.com/cluster/cluster/e2e/load"
 )
 
-// binaries are the binaries under test, built once unless the environment names them, and a folder for others.
+// binaries holds the binaries under test, and a directory for further ones. They are built once,
+// unless the environment names them.
 var binaries struct{ cluster, hello, dir string }
 
 func TestMain(m *testing.M) {
@@ -49,7 +50,8 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// findOrBuild is the path in the environment variable, or the package built into path.
+// findOrBuild returns the path in the environment variable if it is set. Otherwise it builds pkg
+// into path.
 func findOrBuild(variable, pkg, path string) (string, error) {
 	if given := os.Getenv(variable); given != "" {
 		return given, nil
@@ -62,33 +64,33 @@ func findOrBuild(variable, pkg, path string) (string, error) {
 	return path, nil
 }
 
-// TestScripts runs testdata/*.txt. Besides what testscript knows, a script has these commands. They bound every wait,
-// and a script that fails shows the end of what its agents logged.
+// TestScripts runs testdata/*.txt. Every wait has a timeout, and a failed script prints the tail of
+// its agents' logs. These commands are available besides testscript's own:
 //
-//	agent NAME [flag…]            starts an agent on the directory NAME (again), with NAME.hcl as its configuration if the
-//	                              script has that file, and waits until its node is ready; later commands talk to it.
-//	                              The file NAME.umask sets its umask
-//	crash NAME agent|supervisor|both    kills with SIGKILL
-//	halt                          kills everything with SIGKILL, tasks included
-//	end NAME                      sends SIGTERM to the supervisor and waits for its end, with status 0
-//	cluster ARG…                  runs the command line, which must end with status 0; with ! before it, with another
-//	exits N cluster ARG…          … with status N
-//	eventually REGEXP cluster …   repeats a command until what it prints matches
-//	behind NAME cluster ARG…      runs a command in the background, its output in the file NAME.out
-//	join NAME                     waits for the end of that command, with status 0
-//	set NAME REGEXP               $NAME is from now on what the first group matches in the last standard output
-//	tasks [TEXT] N                waits until N processes of tasks (whose command line has TEXT) run
-//	pids FILE [TEXT]              writes the process IDs of those tasks to a file, sorted as comm wants them
-//	lines FILE N                  waits until the file has at least N lines
-//	image [INSTRUCTION]           makes a container image with /bin/sh, /bin/cat and $HELLO in it, and names it $IMAGE; the instruction is
-//	                              one of a Dockerfile
-//	build FILE VERSION            builds the program as that version
-//	program FILE                  copies the program to a file, which is the program from now on
-//	example FILE                  builds examples/script, $EXAMPLE, as the program from now on: it has a driver of its own
-//	hangup NAME                   sends SIGHUP to the supervisor: an upgrade to the program that is there now
-//	logged NAME REGEXP            waits until the agent's log has a match
-//	serve NAME FOLDER             serves the folder's files on loopback until the script has ended; $NAME is where
-//	sequence FILE                 the file's lines count up by one from the first, none lost, none twice
+//	agent NAME [FLAG…]        starts an agent on the data directory NAME and waits until it
+//	                          is ready; later commands use it. The optional files NAME.hcl
+//	                          and NAME.umask set its configuration and umask
+//	crash NAME WHAT           sends SIGKILL to the agent, the supervisor or both
+//	halt                      sends SIGKILL to all processes, including tasks
+//	terminate NAME            sends SIGTERM to the supervisor, which must exit with 0
+//	sighup NAME               upgrades the node to the binary that is now on disk
+//	cluster ARG…              runs the CLI, which must succeed, or fail after "!"
+//	exits N cluster ARG…      runs the CLI, which must exit with status N
+//	eventually RE cluster …   retries a command until its output matches
+//	background NAME cluster … starts a command, with its output in NAME.out
+//	await NAME                waits for that command, which must succeed
+//	set NAME RE               sets $NAME to the first group's match in the last stdout
+//	tasks [TEXT] N            waits for N task processes with TEXT in their command line
+//	pids FILE [TEXT]          writes their process IDs to a file, sorted for comm
+//	lines FILE N              waits until the file has at least N lines
+//	sequence FILE             checks that the file's lines are consecutive numbers
+//	image [INSTRUCTION]       creates the image $IMAGE with /bin/sh, /bin/cat and $HELLO,
+//	                          and an optional Dockerfile instruction
+//	build FILE VERSION [REV]  builds the binary as that version, optionally from a commit
+//	program FILE              copies the binary to FILE and uses that from now on
+//	example FILE              builds examples/script ($EXAMPLE) and uses it from now on
+//	logged NAME RE            waits until the agent's log matches
+//	serve NAME DIR            serves a directory on loopback, with its URL in $NAME
 func TestScripts(t *testing.T) {
 	endToEnd(t)
 	testscript.Run(t, testscript.Params{
@@ -96,7 +98,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// TestUnprivileged runs a script as a user who has no rights at all.
+// TestUnprivileged runs a script as the user nobody.
 func TestUnprivileged(t *testing.T) {
 	endToEnd(t)
 	if os.Geteuid() != 0 {
@@ -115,7 +117,8 @@ func TestUnprivileged(t *testing.T) {
 	})
 }
 
-// condition answers [docker] and [mounts] in scripts. Where skipping is forbidden the first holds, and a script that finds no engine fails.
+// condition evaluates [docker] and [mounts] in scripts. If skipping is forbidden, [docker] is
+// always true, so a missing engine fails the script.
 func condition(name string) (bool, error) {
 	if name == "mounts" {
 		return exec.Command("unshare", "-m", "true").Run() == nil, nil
@@ -126,7 +129,7 @@ func condition(name string) (bool, error) {
 	return os.Getenv("CLUSTER_FORBID_SKIP") != "" || exec.Command("docker", "version").Run() == nil, nil
 }
 
-// bootEnv stands for the machine's start in place of the kernel's word, so that a script can show what a reboot does.
+// bootEnv overrides the kernel's boot ID, so that a script can simulate a reboot.
 const bootEnv = "CLUSTER_BOOT_ID"
 
 type testEnvKey struct{}
@@ -163,7 +166,8 @@ func commands() map[string]func(*testscript.TestScript, bool, []string) {
 	}
 }
 
-// usage fails unless the arguments are right. No command but cluster and agent knows what ! before it means.
+// usage fails the script unless the arguments are valid. Only the commands cluster and agent
+// support negation with "!".
 func usage(ts *testscript.TestScript, right bool, text string) {
 	if !right {
 		ts.Fatalf("usage: %s", text)
@@ -200,7 +204,7 @@ func cmdServe(ts *testscript.TestScript, neg bool, args []string) {
 func cmdCrash(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 2, "crash NAME agent|supervisor|both")
 	w, err := testEnvOf(ts), error(nil)
-	late := w.wait("an agent to kill", func() bool { // one that was killed just now has a successor soon
+	late := w.wait("an agent to kill", func() bool { // an agent that was just killed is restarted soon
 		err = w.crash(args[0], args[1])
 		return !errors.Is(err, errNoAgent)
 	})
@@ -217,7 +221,7 @@ func cmdTerminate(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(testEnvOf(ts).terminate(args[0]))
 }
 
-// execute runs a command line and gives its output to the script.
+// execute runs a CLI command and passes its output to the script.
 func execute(ts *testscript.TestScript, args []string) error {
 	stdout, stderr, err := testEnvOf(ts).run(args...)
 	fmt.Fprint(ts.Stdout(), stdout)
@@ -260,7 +264,7 @@ func cmdEventually(ts *testscript.TestScript, neg bool, args []string) {
 	var stdout, stderr string
 	what := fmt.Sprintf("cluster %s to say %q", strings.Join(args[2:], " "), args[0])
 	err = testEnvOf(ts).wait(what, func() bool {
-		stdout, stderr, _ = testEnvOf(ts).run(args[2:]...) // what it prints says all
+		stdout, stderr, _ = testEnvOf(ts).run(args[2:]...) // only the output matters
 		return pattern.MatchString(stdout + stderr)
 	})
 	fmt.Fprint(ts.Stdout(), stdout)
@@ -309,7 +313,7 @@ func cmdPids(ts *testscript.TestScript, neg bool, args []string) {
 	var lines []string
 	all := testEnvOf(ts).tasks(strings.Join(args[1:], ""))
 	for _, p := range all {
-		if !slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.cmdline == p.cmdline }) { // else a shell is about to start something in it
+		if !slices.ContainsFunc(all, func(other process) bool { return other.pid == p.parent && other.cmdline == p.cmdline }) { // otherwise it is a shell's child between fork and exec
 			lines = append(lines, strconv.Itoa(p.pid)+"\n")
 		}
 	}

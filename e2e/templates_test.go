@@ -9,14 +9,15 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what the jobs of TestTemplates print into their scripts; read the difference before committing it")
 
-// TestTemplates runs testdata/templates/*.txt: jobs whose tasks get their files as people write that, and print them. They have the
-// commands of TestScripts, and all the same agent: what a script stores and runs has names of its own.
+// TestTemplates runs testdata/templates/*.txt: jobs with typical templates, whose tasks print the
+// rendered files. The scripts have the commands of TestScripts and share one agent, so each uses
+// its own job and variable names.
 func TestTemplates(t *testing.T) {
 	endToEnd(t)
 	runScriptsOnOneAgent(t, tempEnv(t), "testdata/templates")
 }
 
-// runScriptsOnOneAgent runs a folder's scripts, which all talk to one agent that the world has.
+// runScriptsOnOneAgent runs the scripts in dir against one shared agent.
 func runScriptsOnOneAgent(t *testing.T, w *testEnv, dir string) {
 	t.Helper()
 	if err := w.launch("one"); err != nil {

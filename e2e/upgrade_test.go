@@ -13,13 +13,13 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// builds are the programs that scripts have asked for, each built once: to link one takes a processor for seconds.
+// builds caches the binaries that scripts request, because linking one takes seconds of CPU.
 var builds struct {
 	mu     sync.Mutex
 	byName map[string]func() (path string, err error) // by version and commit
 }
 
-// cmdBuild gives a script the program as another version, or as it was at a commit.
+// cmdBuild builds the binary with another version number, optionally from an older commit.
 func cmdBuild(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && (len(args) == 2 || len(args) == 3), "build FILE VERSION [COMMIT]")
 	version, commit := args[1], strings.Join(args[2:], "")
@@ -40,7 +40,7 @@ func cmdBuild(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// buildVersion builds the program into a folder of its own.
+// buildVersion builds the binary into a new directory.
 func buildVersion(version, commit string) (string, error) {
 	dir, err := os.MkdirTemp(binaries.dir, "version")
 	if err != nil {
@@ -55,7 +55,7 @@ func buildVersion(version, commit string) (string, error) {
 			return "", err
 		}
 		unpack := exec.Command("sh", "-c", `git archive --format=tar "$1" | tar x -C "$2"`, "sh", commit, build.Dir)
-		unpack.Dir = ".." // of the whole tree
+		unpack.Dir = ".." // archive the whole tree
 		if out, err := unpack.CombinedOutput(); err != nil || !exists(filepath.Join(build.Dir, "go.mod")) {
 			return "", fmt.Errorf("unpack the source of %s: %v\n%s", commit, err, out)
 		}
@@ -66,7 +66,7 @@ func buildVersion(version, commit string) (string, error) {
 	return path, nil
 }
 
-// cmdProgram makes a file the program of agents and command lines from now on.
+// cmdProgram copies the binary to a file, and uses that for all later agents and commands.
 func cmdProgram(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "program FILE")
 	w := testEnvOf(ts)
@@ -77,7 +77,7 @@ func cmdProgram(ts *testscript.TestScript, neg bool, args []string) {
 	w.cluster = own
 }
 
-// cmdSighup asks a supervisor for an upgrade.
+// cmdSighup tells a supervisor to upgrade.
 func cmdSighup(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 1, "sighup NAME")
 	supervisor := testEnvOf(ts).agents[args[0]]
@@ -87,7 +87,7 @@ func cmdSighup(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(supervisor.Process.Signal(syscall.SIGHUP))
 }
 
-// cmdLogged waits until an agent has said something.
+// cmdLogged waits until an agent's log matches a pattern.
 func cmdLogged(ts *testscript.TestScript, neg bool, args []string) {
 	usage(ts, !neg && len(args) == 2, "logged NAME REGEXP")
 	pattern, err := regexp.Compile("(?m)" + args[1])

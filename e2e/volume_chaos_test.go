@@ -22,34 +22,36 @@ import (
 )
 
 var (
-	dataSeed = flag.Uint64("data.seed", 0, "of what TestVolumeDataSurvivesFailures does; 0: a new one")
-	dataTime = flag.Duration("data.time", 40*time.Second, "how long TestVolumeDataSurvivesFailures goes on; it does each thing once and 20 updates at least")
+	dataSeed = flag.Uint64("data.seed", 0, "random seed of TestVolumeDataSurvivesFailures; 0 picks one")
+	dataTime = flag.Duration("data.time", 40*time.Second, "how long TestVolumeDataSurvivesFailures runs; it performs at least every operation once and 20 updates")
 )
 
-// redisTest is a Redis of a cluster, with the one machine that has its data, and somebody who writes to it all the time.
+// redisTest is a cluster that runs Redis on a volume, with a client that writes to it continuously.
 type redisTest struct {
 	*fleet.Fleet
 	t       *testing.T
 	rng     *rand.Rand
-	program string // of Redis
-	backups string // a folder
+	program string // path of redis-server
+	backups string // directory for backups
 	release int
 
 	location atomic.Pointer[volumeLocation]
 
-	next  atomic.Int64 // the number that is written next
+	next  atomic.Int64 // the next number to write
 	mu    sync.Mutex
-	acked []int64 // numbers that were acknowledged, in order
+	acked []int64 // acknowledged numbers, in order
 }
 
-// volumeLocation is where the data is.
+// volumeLocation is where the volume currently is.
 type volumeLocation struct {
-	*fleet.Node        // the machine with the volume
-	volume      string // its folder
+	*fleet.Node        // the node that has the volume
+	volume      string // its host path
 }
 
-// TestVolumeDataSurvivesFailures writes numbers to a Redis whose data is on a volume, while it is updated, killed, drained and stopped, while what runs it is killed or
-// loses its power, and while the volume is backed up, restored and moved. No number that was acknowledged is lost, and no two processes ever have the data.
+// TestVolumeDataSurvivesFailures writes numbers to a Redis whose data is on a volume. Meanwhile
+// Redis is updated, killed, drained and stopped, its agent and host fail, and the volume is backed
+// up, restored and moved. No acknowledged write may be lost, and two processes must never use the
+// data at once.
 func TestVolumeDataSurvivesFailures(t *testing.T) {
 	endToEnd(t)
 	program, err := findRedis(t.TempDir())
@@ -92,7 +94,8 @@ func TestVolumeDataSurvivesFailures(t *testing.T) {
 	t.Logf("%d updates, %v: %d numbers written, none lost", k.release-1, done, k.ackCount())
 }
 
-// findRedis is a program that is a Redis server. Debian's redis-tools have it by the name of another one, for what it does follows from its name.
+// findRedis returns the path of a Redis server. Debian's redis-tools has the same binary as
+// redis-check-rdb; it selects its behaviour by its name.
 func findRedis(dir string) (string, error) {
 	if program, err := exec.LookPath("redis-server"); err == nil {
 		return program, nil
@@ -123,7 +126,7 @@ func newRedisTest(t *testing.T, program string, rng *rand.Rand) *redisTest {
 	return k
 }
 
-// locateVolume finds the volume, which is to be on that machine.
+// locateVolume records the host path of the volume, which must be on the named node.
 func (r *redisTest) locateVolume(ctx context.Context, node string) error {
 	path, err := r.Named("s").CLI(ctx, "volume", "status", "-t", "{{.HostPath}}", "redis")
 	if err != nil {
@@ -133,7 +136,7 @@ func (r *redisTest) locateVolume(ctx context.Context, node string) error {
 	return nil
 }
 
-// otherNode is the machine for tasks that does not have the data.
+// otherNode returns the client node that does not have the volume.
 func (r *redisTest) otherNode() string {
 	if r.volumeNode() == r.Named("a") {
 		return "b"
@@ -150,7 +153,8 @@ func (r *redisTest) must(err error) {
 	}
 }
 
-// operation is something that happens to a database. When it returns nil the database answers soon.
+// operation is something that happens to the database. After it returns nil, the database must
+// respond again soon.
 type operation struct {
 	name string
 	do   func(context.Context) error
@@ -165,7 +169,7 @@ func (r *redisTest) operations() []operation {
 			return r.restart(ctx)
 		}
 	}
-	// during does something while an update is under way.
+	// during injects a fault during an update.
 	during := func(fault func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			if err := r.submit(ctx, "-detach"); err != nil {
@@ -206,12 +210,12 @@ func (r *redisTest) operations() []operation {
 	}
 }
 
-// sleepRandom lets up to so many milliseconds pass.
+// sleepRandom waits for a random time of up to limit milliseconds.
 func (r *redisTest) sleepRandom(limit int) {
 	<-time.After(time.Duration(r.rng.IntN(limit)) * time.Millisecond)
 }
 
-// restart starts what was killed, if nobody else does.
+// restart starts the agent again, unless its supervisor does.
 func (r *redisTest) restart(ctx context.Context) error {
 	if !r.volumeNode().Running() {
 		r.sleepRandom(500)
@@ -222,7 +226,7 @@ func (r *redisTest) restart(ctx context.Context) error {
 	return r.volumeNode().Ready(ctx)
 }
 
-// submit runs the next release.
+// submit submits the next release.
 func (r *redisTest) submit(ctx context.Context, flags ...string) error {
 	job, err := filepath.Abs("testdata/machines/redis.hcl")
 	if err != nil {
@@ -241,7 +245,7 @@ func (r *redisTest) update(ctx context.Context) error {
 	return r.awaitUpdate(ctx)
 }
 
-// awaitUpdate waits until the newest release has the data.
+// awaitUpdate waits until the latest release has started on the volume.
 func (r *redisTest) awaitUpdate(ctx context.Context) error {
 	return fleet.Wait(ctx, time.Minute, fmt.Sprintf("release %d", r.release), func(context.Context) error {
 		starts, err := os.ReadFile(filepath.Join(r.location.Load().volume, "starts"))
@@ -252,7 +256,7 @@ func (r *redisTest) awaitUpdate(ctx context.Context) error {
 	})
 }
 
-// killRedis kills Redis, if it is there at the moment.
+// killRedis kills Redis if it is running.
 func (r *redisTest) killRedis(context.Context) error {
 	for _, pid := range r.volumeNode().TaskIDs("redis-server") {
 		if process, err := os.FindProcess(pid); err == nil {
@@ -262,7 +266,8 @@ func (r *redisTest) killRedis(context.Context) error {
 	return nil
 }
 
-// drain empties the machine, and takes it back. By force, as the data is nowhere else: the job waits meanwhile.
+// drain drains the volume's node and makes it eligible again. The drain is forced, because the
+// volume cannot move; the job is blocked meanwhile.
 func (r *redisTest) drain(ctx context.Context) error {
 	if _, err := r.volumeNode().CLI(ctx, "node", "drain", "-enable", "-force", "-self"); err != nil {
 		return err
@@ -274,7 +279,7 @@ func (r *redisTest) drain(ctx context.Context) error {
 	return err
 }
 
-// stop ends the job, and runs it again.
+// stop purges the job and runs it again.
 func (r *redisTest) stop(ctx context.Context) error {
 	if _, err := r.Named("s").CLI(ctx, "job", "stop", "-purge", "redis"); err != nil {
 		return err
@@ -282,7 +287,7 @@ func (r *redisTest) stop(ctx context.Context) error {
 	return r.update(ctx)
 }
 
-// move takes the volume to the other machine, while something happens.
+// move returns an operation that moves the volume to the other node and injects a fault meanwhile.
 func (r *redisTest) move(fault func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		to := r.otherNode()
@@ -296,12 +301,14 @@ func (r *redisTest) move(fault func(context.Context) error) func(context.Context
 		if _, err := r.Named("s").CLI(ctx, "volume", "move", "redis", "-to", to); err != nil {
 			return err
 		}
-		// It may have been over before the strike, and then nothing has waited for the agent that the next deed needs.
+		// If the move finished before the fault, nothing has yet waited for the agent that the next
+		// operation needs.
 		return errors.Join(allReady(ctx, r.Fleet), r.locateVolume(ctx, to), r.awaitUpdate(ctx))
 	}
 }
 
-// backUp backs the volume up while it is written to, and wants the last number that was acknowledged before to be in the backup.
+// backUp backs up the volume during writes, and checks that the backup has the last number that was
+// acknowledged before it.
 func (r *redisTest) backUp(ctx context.Context) error {
 	if err := r.awaitAck(ctx); err != nil {
 		return err
@@ -320,10 +327,10 @@ func (r *redisTest) backUp(ctx context.Context) error {
 	return err
 }
 
-// restore loses the volume, and goes on with a backup on the other machine.
+// restore discards the volume and restores a backup on the other node.
 func (r *redisTest) restore(ctx context.Context) error {
 	to, s := r.otherNode(), r.Named("s")
-	dir, err := os.MkdirTemp(r.backups, "") // those of the volumes that were lost before are of the same name
+	dir, err := os.MkdirTemp(r.backups, "") // backups of earlier volumes have the same name
 	if err != nil {
 		return err
 	}
@@ -335,20 +342,20 @@ func (r *redisTest) restore(ctx context.Context) error {
 	return errors.Join(r.locateVolume(ctx, to), r.update(ctx))
 }
 
-// startWriter appends one number after the other to a list, until stop is called.
+// startWriter appends consecutive numbers to a list until stop is called.
 func (r *redisTest) startWriter(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var writing sync.WaitGroup
 	writing.Go(func() {
 		for ctx.Err() == nil {
-			_ = r.writeOnOneConn(ctx) // whoever gets no answer writes the number again
+			_ = r.writeOnOneConn(ctx) // an unacknowledged number is written again
 			sleepCtx(ctx, 20*time.Millisecond)
 		}
 	})
 	return func() { cancel(); writing.Wait() }
 }
 
-// writeOnOneConn writes by one connection, as long as it is answered.
+// writeOnOneConn writes over one connection until a request fails.
 func (r *redisTest) writeOnOneConn(ctx context.Context) error {
 	conn, err := r.dial(ctx)
 	if err != nil {
@@ -364,7 +371,7 @@ func (r *redisTest) writeOnOneConn(ctx context.Context) error {
 			return err
 		}
 		if !strings.HasPrefix(response, ":") {
-			return errors.New(response) // it is still loading
+			return errors.New(response) // Redis is still loading
 		}
 		r.mu.Lock()
 		r.acked = append(r.acked, n)
@@ -381,7 +388,7 @@ func (r *redisTest) dial(ctx context.Context) (net.Conn, error) {
 	return r.Named("s").DialContext(ctx, "tcp", net.JoinHostPort(r.volumeNode().Address().String(), "6379"))
 }
 
-// redisCommand sends Redis a command, and returns the first line of its answer.
+// redisCommand sends a command and returns the first line of the reply.
 func redisCommand(conn net.Conn, responses *bufio.Reader, command string) (string, error) {
 	if _, err := fmt.Fprintf(conn, "%s\r\n", command); err != nil {
 		return "", err
@@ -396,7 +403,7 @@ func (r *redisTest) ackCount() int {
 	return len(r.acked)
 }
 
-// awaitAck waits until another number is acknowledged, and wants nobody to have found the data taken.
+// awaitAck waits for the next acknowledged write, and checks that no process found the data locked.
 func (r *redisTest) awaitAck(ctx context.Context) error {
 	before := r.ackCount()
 	err := fleet.Wait(ctx, time.Minute, "an answer of Redis", func(context.Context) error {
@@ -406,7 +413,7 @@ func (r *redisTest) awaitAck(ctx context.Context) error {
 		return nil
 	})
 	if err != nil {
-		allocs, _ := r.Named("s").CLI(ctx, "job", "allocs", "redis") // which say more, if they are there
+		allocs, _ := r.Named("s").CLI(ctx, "job", "allocs", "redis") // for the error message, if available
 		status, _ := r.Named("s").CLI(ctx, "volume", "status", "redis")
 		err = fmt.Errorf("%w\n%s\n%s", err, allocs, status)
 	}
@@ -416,7 +423,8 @@ func (r *redisTest) awaitAck(ctx context.Context) error {
 	return err
 }
 
-// verify wants every number that was acknowledged, in order. One whose acknowledgement was lost may be there twice.
+// verify checks that the list has every acknowledged number, in order. A number whose
+// acknowledgement was lost may appear twice.
 func (r *redisTest) verify() {
 	conn, err := r.dial(r.t.Context())
 	r.must(err)
@@ -437,7 +445,7 @@ func (r *redisTest) verify() {
 		switch n {
 		case wanted:
 			wanted++
-		case wanted - 1: // written again
+		case wanted - 1: // a retried write
 		default:
 			r.t.Fatalf("after %d comes %d: numbers are lost", wanted-1, n)
 		}

@@ -10,8 +10,9 @@ import (
 	"github.com/cluster/cluster/e2e/load"
 )
 
-// TestRequestsSurviveClusterOperations has a service asked all the time while a node is drained, the service updated, and a machine lost. `make bench-failover` does the
-// same for longer, with more requests.
+// TestRequestsSurviveClusterOperations sends requests to a service while a node is drained, the
+// service is updated, and a host is lost. `make bench-failover` does the same for longer, with more
+// requests.
 //
 // It does not run in parallel with other tests. Agents that get no CPU miss gossip probes, are
 // declared dead and lose their connections, which is correct but is not one of the trial's events.
@@ -46,7 +47,7 @@ func TestRequestsSurviveClusterOperations(t *testing.T) {
 	}
 	t.Log(result)
 	allowed := 0
-	if result.Late > time.Second/4 { // the machine has not even let the requests leave in time, and services end before they have answered
+	if result.Late > time.Second/4 { // the host was too busy to send requests on time, so tasks can stop before they respond
 		allowed = result.Sent / 100
 	}
 	if result.Failed() > allowed || result.Download.Failed != "" {

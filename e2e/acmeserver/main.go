@@ -1,10 +1,16 @@
-// Command authority is an ACME authority for tests, on loopback: pebble, the test authority of Let's Encrypt, with name servers of its own that have
-// all names point to 127.0.0.1, but at2.example.org to 127.0.0.2, and so on to 9. It asks nobody else.
+// Command acmeserver is an ACME server for tests, on loopback. It runs Pebble, Let's Encrypt's test
+// CA, with a private DNS server that resolves every name to 127.0.0.1, except atN.example.org to
+// 127.0.0.N for N up to 9. It contacts no other host.
 //
-//	authority -dir DIR -http PORT -tls PORT
+//	acmeserver -dir DIR -http PORT -tls PORT
 //
-// It asks for proofs at these ports. DIR gets ca.pem (by which its HTTPS is judged), root.pem (by which what it signs is) and, once it answers, directory
-// (its URL). Text records are the lines of DIR/txt, each a name and its text. It ends with its input.
+// It validates challenges at the given ports, and exits when its standard input closes. DIR has
+// these files:
+//
+//	ca.pem      verifies the server's own HTTPS
+//	root.pem    verifies the certificates that it issues
+//	directory   the ACME directory URL, written once the server is listening
+//	txt         input: TXT records, one name and value per line
 package main
 
 import (
@@ -87,7 +93,7 @@ func run(dir string, httpPort, tlsPort int) error {
 	return http.Serve(listener, front.Handler())
 }
 
-// answer has all names point here, and reads text records from the file.
+// answer resolves all names to loopback, and reads TXT records from the file.
 func answer(file string, w dns.ResponseWriter, question *dns.Msg) {
 	reply := new(dns.Msg)
 	reply.SetReply(question)
@@ -101,7 +107,7 @@ func answer(file string, w dns.ResponseWriter, question *dns.Msg) {
 		}
 		reply.Answer = []dns.RR{&dns.A{Hdr: head, A: at}}
 	case dns.TypeTXT:
-		text, _ := os.ReadFile(file) // there may be none yet
+		text, _ := os.ReadFile(file) // it may not exist yet
 		for line := range bytes.Lines(text) {
 			name, value, _ := strings.Cut(strings.TrimSpace(string(line)), " ")
 			if strings.EqualFold(name, q.Name) {
@@ -112,7 +118,7 @@ func answer(file string, w dns.ResponseWriter, question *dns.Msg) {
 	w.WriteMsg(reply)
 }
 
-// certificate is that of the authority's own HTTPS.
+// certificate creates the certificate for the server's own HTTPS.
 func certificate() (tls.Certificate, []byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

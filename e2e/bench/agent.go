@@ -16,7 +16,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// agentConfig lets the machine choose ports and allows programs of the machine as tasks.
+// agentConfig lets the kernel choose ports, and enables raw_exec.
 const agentConfig = `bind_addr = "127.0.0.1"
 ports {
   http = 0
@@ -30,21 +30,22 @@ plugin "raw_exec" {
 `
 
 const (
-	// waitTimeout bounds every wait.
+	// waitTimeout limits every wait.
 	waitTimeout = 30 * time.Second
-	// pollInterval is between two looks at something awaited.
+	// pollInterval is the time between two checks of a condition.
 	pollInterval = 500 * time.Microsecond
 )
 
-// agent is a running supervisor with its agent, and a way to talk to them.
+// agent is a running supervisor and agent, with an API client.
 type agent struct {
 	cmd     *exec.Cmd
 	log     *os.File
-	address string // of its API
+	address string // API address
 	api     *api.Client
 }
 
-// measuredCommand is a program under measurement, on the CPUs that BENCH_CPU lists as taskset does, or on all.
+// measuredCommand returns a command that is pinned to the CPUs in BENCH_CPU (taskset syntax), if
+// that is set.
 func measuredCommand(ctx context.Context, path string, args ...string) *exec.Cmd {
 	if cpus := os.Getenv("BENCH_CPU"); cpus != "" {
 		path, args = "taskset", append([]string{"-c", cpus, path}, args...)
@@ -52,7 +53,8 @@ func measuredCommand(ctx context.Context, path string, args ...string) *exec.Cmd
 	return exec.CommandContext(ctx, path, args...)
 }
 
-// launch starts an agent, whose flags may change the configuration above, and returns when it says where its API is; that is before it can take work.
+// launch starts an agent, whose flags can override agentConfig. It returns when the agent prints
+// its API address, which is before the node is ready.
 func (b *bench) launch(ctx context.Context, args ...string) (*agent, error) {
 	config := filepath.Join(b.dir, "agent.hcl")
 	if err := os.WriteFile(config, []byte(agentConfig), 0o644); err != nil {
@@ -83,7 +85,8 @@ func (b *bench) launch(ctx context.Context, args ...string) (*agent, error) {
 	return nil, fmt.Errorf("the agent did not say where its API is; its log:\n%s", text)
 }
 
-// stop asks the agent to end, tasks included if it has -dev, and waits for it. One that does not end says where it stands.
+// stop sends SIGTERM and waits for the agent. With -dev, its tasks stop too. An agent that hangs
+// prints its stacks.
 func (a *agent) stop() {
 	_ = a.cmd.Process.Signal(syscall.SIGTERM)
 	watchdog := time.AfterFunc(waitTimeout, func() { _ = a.cmd.Process.Signal(syscall.SIGQUIT) })
@@ -110,7 +113,7 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 
 var errNotYet = errors.New("not yet")
 
-// awaitReady waits until the agent's node takes work.
+// awaitReady waits until the agent's node is ready.
 func (a *agent) awaitReady(ctx context.Context) error {
 	return until(ctx, "the node is ready", func(ctx context.Context) error {
 		nodes, _, err := a.api.Nodes(ctx, api.Query{})
@@ -121,7 +124,7 @@ func (a *agent) awaitReady(ctx context.Context) error {
 	})
 }
 
-// task is a small one that runs a program of the machine.
+// task returns a minimal raw_exec task.
 func task(command string, args ...string) map[string]any {
 	return map[string]any{
 		"Name": "task", "Driver": "raw_exec",
@@ -131,12 +134,12 @@ func task(command string, args ...string) map[string]any {
 	}
 }
 
-// submit registers a job of one raw_exec task per instance.
+// submit registers a job with one raw_exec task per allocation.
 func (a *agent) submit(ctx context.Context, id, kind string, count int, command string, args ...string) error {
 	return a.register(ctx, id, kind, count, task(command, args...))
 }
 
-// register registers a job of one task per instance.
+// register registers a job with one task per allocation.
 func (a *agent) register(ctx context.Context, id, kind string, count int, task map[string]any) error {
 	logs := task["LogConfig"].(map[string]any)
 	job := map[string]any{"ID": id, "Type": kind, "TaskGroups": []any{map[string]any{
@@ -146,7 +149,7 @@ func (a *agent) register(ctx context.Context, id, kind string, count int, task m
 	return err
 }
 
-// awaitRunning waits until so many instances of a job run.
+// awaitRunning waits until count allocations of the job are running.
 func (a *agent) awaitRunning(ctx context.Context, id string, count int) error {
 	return until(ctx, fmt.Sprintf("%d instances of %s run", count, id), func(ctx context.Context) error {
 		allocs, _, err := a.api.JobAllocations(ctx, id, false, api.Query{})
@@ -160,7 +163,7 @@ func (a *agent) awaitRunning(ctx context.Context, id string, count int) error {
 			}
 		}
 		if n != count {
-			wait(time.Duration(len(allocs)) * pollInterval) // a list of 200 is not free: leave the agent some time
+			wait(time.Duration(len(allocs)) * pollInterval) // listing 200 allocations costs the agent CPU
 			return fmt.Errorf("%d of %d run: %w", n, count, errNotYet)
 		}
 		return nil

@@ -8,7 +8,8 @@ import (
 	"net/http"
 )
 
-// checks measures what it costs to ask many tasks every second how they are. All are asked at a port of this program.
+// checks measures the cost of health-checking many tasks every second. All checks connect to a port
+// of this process.
 //
 // Each check opens a new connection, because a task that cannot accept one is not healthy. Opening
 // and closing connections takes 61 % of the CPU for tcp checks and 44 % for http checks, whose
@@ -39,7 +40,7 @@ func (b *bench) checks(ctx context.Context) error {
 	return nil
 }
 
-// measureChecks measures the tasks with checks of one type, "" for none.
+// measureChecks measures tasks with checks of one type, or without checks if kind is "".
 func (b *bench) measureChecks(ctx context.Context, a *agent, kind, port string) (err error) {
 	id := "checked-" + kind
 	one := task("/bin/sleep", "1000000")

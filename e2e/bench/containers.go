@@ -21,7 +21,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// containers measures how soon a container writes, once its image is here, and what many add to our own processes. Nothing but the agent runs them.
+// containers measures the built-in runtime: the start latency of a container whose image is
+// present, and the agent's overhead for many containers.
 //
 // The 200 starts take 4.6 s of CPU in our processes: most for the containers, then networks, then
 // journals. On a busy host they take three to four times as long, because the kernel shares the
@@ -63,7 +64,7 @@ func (b *bench) containers(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		if i > 0 { // the first one has its image pulled
+		if i > 0 { // the first start includes the pull
 			all = append(all, at.Sub(begin))
 		}
 		if err := a.awaitDead(ctx, id); err != nil {
@@ -77,7 +78,7 @@ func (b *bench) containers(ctx context.Context) (err error) {
 	return b.measureIdleTasks(ctx, a, box("rest"))
 }
 
-// serveImage is a registry that has nothing but bench:1, an image of this program.
+// serveImage starts a registry whose only image, bench:1, contains this program.
 func serveImage() (*httptest.Server, error) {
 	self, err := os.Executable()
 	if err != nil {

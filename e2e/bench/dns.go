@@ -16,27 +16,27 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// dnsServer is a server of names under measurement.
+// dnsServer is a DNS server under measurement.
 type dnsServer struct {
 	what      string
 	address   string
-	processes processGroup // their CPU counts
+	processes processGroup // for measuring its CPU
 }
 
 const (
 	dnsNames     = 100
 	dnsInstances = 3
-	dnsGroup     = 50 // services of a group
+	dnsGroup     = 50 // services per task group
 	dnsRounds    = 5
 )
 
-// dnsName is the n-th name that each server knows.
+// dnsName returns the nth name that every server knows.
 func dnsName(n int) string { return fmt.Sprintf("service%d.cluster.internal", n) }
 
-// dns compares the servers of names: how many answers each gives in a second, and how soon, at half of what the
-// slowest can do. dnsmasq and unbound are started where they are installed. Rounds take turns, so that what else the machine
-// does strikes all alike. On a machine of few CPUs the generator takes time from whom it measures: BENCH_CPU=1 keeps the servers
-// on that CPU, and "taskset -c 0" in front of this program the generator off it.
+// dns compares DNS servers: their maximum throughput, and their latency at half of the slowest
+// one's throughput. dnsmasq and unbound are included if installed. The servers alternate in each
+// round, so that background load affects all alike. With few CPUs the load generator competes with
+// the server: pin the servers with BENCH_CPU=1, and this program with "taskset -c 0".
 //
 // For all three servers, about 90 % of the CPU is the kernel's socket handling.
 func (b *bench) dns(ctx context.Context) error {
@@ -83,7 +83,7 @@ func (b *bench) dns(ctx context.Context) error {
 	return nil
 }
 
-// measure also says how much CPU the server has used.
+// measure runs the load, and also returns the CPU time that the server used.
 func (s *dnsServer) measure(ctx context.Context, load *dnsLoad) (*dnsResult, time.Duration, error) {
 	before, err := s.processes.usage()
 	if err != nil {
@@ -97,7 +97,7 @@ func (s *dnsServer) measure(ctx context.Context, load *dnsLoad) (*dnsResult, tim
 	return r, max(after.ticks-before.ticks, 10*time.Millisecond), err
 }
 
-// startClusterDNS starts an agent of the program under test with services of these names, all at addresses of their own.
+// startClusterDNS starts an agent with a service for each name.
 func (b *bench) startClusterDNS(ctx context.Context, dir string) (s *dnsServer, stop func(), err error) {
 	address, port, err := freePort()
 	if err != nil {
@@ -128,7 +128,8 @@ func (b *bench) startClusterDNS(ctx context.Context, dir string) (s *dnsServer, 
 	return s, a.stop, nil
 }
 
-// registerServices registers jobs that have the services: one per instance, as each gives an address of its own.
+// registerServices registers the services. It uses one job per service instance, because each sets
+// a different address.
 func (a *agent) registerServices(ctx context.Context) error {
 	for i := range dnsInstances {
 		var groups []any
@@ -149,7 +150,7 @@ func (a *agent) registerServices(ctx context.Context) error {
 	return nil
 }
 
-// awaitRecords waits until all names have all addresses.
+// awaitRecords waits until every name has all its addresses.
 func (s *dnsServer) awaitRecords(ctx context.Context) error {
 	resolver := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, network, s.address)
@@ -169,7 +170,7 @@ func (s *dnsServer) awaitRecords(ctx context.Context) error {
 	return nil
 }
 
-// startDnsmasq starts it as Debian does, with the names as additional hosts.
+// startDnsmasq starts dnsmasq with Debian's defaults, and the names in an additional hosts file.
 func startDnsmasq(ctx context.Context, dir string) (*dnsServer, func(), error) {
 	hosts := filepath.Join(dir, "hosts")
 	var text strings.Builder
@@ -194,7 +195,7 @@ func user() string {
 	return os.Getenv("USER")
 }
 
-// startUnbound starts it with so many threads; Debian's has one.
+// startUnbound starts unbound with the given number of threads. Debian's default is one.
 func startUnbound(threads int) func(context.Context, string) (*dnsServer, func(), error) {
 	return func(ctx context.Context, dir string) (*dnsServer, func(), error) {
 		config := filepath.Join(dir, fmt.Sprintf("unbound%d.conf", threads))
@@ -209,7 +210,7 @@ func startUnbound(threads int) func(context.Context, string) (*dnsServer, func()
 			}
 			text.WriteString("remote-control:\n control-enable: no\n")
 			if err := os.WriteFile(config, []byte(text.String()), 0o644); err != nil {
-				return []string{"-h"} // it ends, which is told
+				return []string{"-h"} // unbound then exits, which is reported
 			}
 			return []string{"-d", "-c", config}
 		})
@@ -220,7 +221,7 @@ func startUnbound(threads int) func(context.Context, string) (*dnsServer, func()
 	}
 }
 
-// freePort is an address on loopback, with its port, that nobody hears on at the moment.
+// freePort returns a loopback address whose UDP port is currently unused.
 func freePort() (address, port string, err error) {
 	free, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -232,7 +233,7 @@ func freePort() (address, port string, err error) {
 	return address, port, err
 }
 
-// startDNSServer starts a program on a free port and waits until it answers.
+// startDNSServer starts a program on a free port and waits until it responds.
 func startDNSServer(ctx context.Context, program string, args func(port string) []string) (*dnsServer, func(), error) {
 	path, err := exec.LookPath(program)
 	if err != nil {

@@ -13,17 +13,17 @@ import (
 	"golang.org/x/net/ipv4"
 )
 
-// dnsLoad is a load of questions for addresses on one server.
+// dnsLoad generates A queries for one server.
 type dnsLoad struct {
 	address string
 	names   []string
 	sockets int
-	window  int           // questions under way on each socket, 0 if rate decides
-	rate    int           // questions each second on all sockets, 0 for as many as are answered
-	length  time.Duration // of the load
+	window  int           // outstanding queries per socket; 0 if rate is set
+	rate    int           // queries per second over all sockets; 0 for as fast as possible
+	length  time.Duration // duration of the load
 }
 
-// dnsResult is what came of it.
+// dnsResult is the result of a dnsLoad.
 type dnsResult struct {
 	sent, answered, wrong int
 	length                time.Duration
@@ -32,11 +32,11 @@ type dnsResult struct {
 
 func (r *dnsResult) perSecond() float64 { return float64(r.answered) / r.length.Seconds() }
 
-// queryTimeout is the time after which a question counts as lost.
+// queryTimeout is the time after which a query counts as lost.
 const queryTimeout = time.Second
 
-// run asks until the time is over. Sockets are read and written in batches: the generator shares the machine with what
-// it measures, and is to need little of it.
+// run sends queries until the time is over. It reads and writes in batches, to leave most of the
+// CPU to the server.
 func (l *dnsLoad) run(ctx context.Context) (*dnsResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.length)
 	defer cancel()
@@ -60,7 +60,7 @@ func (l *dnsLoad) run(ctx context.Context) (*dnsResult, error) {
 	return sum, nil
 }
 
-// quantile is a quantile of the latency.
+// quantile returns the latency at the quantile q.
 func (r *dnsResult) quantile(q float64) time.Duration {
 	if len(r.latency) == 0 {
 		return 0
@@ -68,12 +68,12 @@ func (r *dnsResult) quantile(q float64) time.Duration {
 	return r.latency[int(q*float64(len(r.latency)-1))]
 }
 
-// dnsSocket is one socket and the questions under way on it; a question's ID is its place.
+// dnsSocket is one socket and its outstanding queries. A query's ID is its index in sent.
 type dnsSocket struct {
 	load    *dnsLoad
 	conn    *ipv4.PacketConn
 	packets [][]byte
-	sent    [queryBatch * 64]time.Time // zero when nothing is under way
+	sent    [queryBatch * 64]time.Time // zero if no query is outstanding
 	next    int
 	out, in []ipv4.Message
 	result  dnsResult
@@ -101,7 +101,7 @@ func (l *dnsLoad) socket(ctx context.Context, number int) (*dnsResult, error) {
 	return &s.result, s.flood(ctx)
 }
 
-// queryPacket is a packet that asks for the addresses of a name.
+// queryPacket returns an A query for the name.
 func queryPacket(name string) []byte {
 	packet := []byte{0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0}
 	for label := range strings.SplitSeq(name, ".") {
@@ -110,7 +110,7 @@ func queryPacket(name string) []byte {
 	return append(packet, 0, 0, 1, 0, 1)
 }
 
-// flood keeps a window of questions under way.
+// flood keeps a window of queries outstanding.
 func (s *dnsSocket) flood(ctx context.Context) error {
 	if err := s.send(s.load.window); err != nil {
 		return err
@@ -120,7 +120,7 @@ func (s *dnsSocket) flood(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if n == 0 { // all are lost
+		if n == 0 { // all were lost
 			n = s.load.window
 		}
 		if err := s.send(n); err != nil {
@@ -130,7 +130,7 @@ func (s *dnsSocket) flood(ctx context.Context) error {
 	return nil
 }
 
-// pace asks at an even rate, whatever comes back.
+// pace sends at a constant rate, regardless of responses.
 func (s *dnsSocket) pace(ctx context.Context) error {
 	every := time.Second * time.Duration(s.load.sockets) / time.Duration(s.load.rate)
 	due := time.Now()
@@ -150,7 +150,7 @@ func (s *dnsSocket) pace(ctx context.Context) error {
 	return err
 }
 
-// send sends n questions.
+// send sends n queries.
 func (s *dnsSocket) send(n int) error {
 	for n > 0 {
 		batch := s.out[:min(n, queryBatch)]
@@ -176,7 +176,7 @@ func (s *dnsSocket) send(n int) error {
 	return nil
 }
 
-// receive takes the answers that come within a time; it returns with the first.
+// receive reads one batch of responses, waiting at most the given time.
 func (s *dnsSocket) receive(within time.Duration) (int, error) {
 	if err := s.conn.SetReadDeadline(time.Now().Add(max(within, 10*time.Microsecond))); err != nil {
 		return 0, err

@@ -15,10 +15,11 @@ import (
 const (
 	writers   = 50
 	lineSize  = 100
-	perSecond = 26_000 // lines that each writer offers
+	perSecond = 26_000 // lines that each task tries to write
 )
 
-// follow measures how much of `cluster job logs -f` arrives where many instances write as fast as they may, and that no line is missing.
+// follow measures the throughput of `cluster job logs -f` with many busy allocations, and counts
+// missing lines.
 //
 // CPU limits the rate: the CLI and the agent each use half of what the writing tasks leave.
 func (b *bench) follow(ctx context.Context) (err error) {
@@ -53,7 +54,7 @@ func (b *bench) follow(ctx context.Context) (err error) {
 	defer func() { stop(); _ = cmd.Wait() }()
 	lines := &lineCounter{last: map[string]int{}}
 	from := bufio.NewReaderSize(output, 1<<20)
-	if err := lines.read(from, time.Now().Add(b.settle)); err != nil { // what was there before, and some more
+	if err := lines.read(from, time.Now().Add(b.settle)); err != nil { // skip the backlog
 		return err
 	}
 	before, start := lines.number, time.Now()
@@ -66,9 +67,9 @@ func (b *bench) follow(ctx context.Context) (err error) {
 	return nil
 }
 
-// lineCounter are numbered lines of several writers, each behind its label.
+// lineCounter counts the numbered lines of several writers, each prefixed with its label.
 type lineCounter struct {
-	last            map[string]int // the newest number, by label
+	last            map[string]int // the latest number, by label
 	number, missing int
 }
 
@@ -92,7 +93,7 @@ func (c *lineCounter) read(from *bufio.Reader, until time.Time) error {
 	return nil
 }
 
-// write is the task: it numbers lines, in ten portions a second.
+// write is the task. It prints numbered lines in ten batches per second.
 func write(to io.Writer) error {
 	text := make([]byte, 0, perSecond/10*lineSize)
 	beat := time.NewTicker(time.Second / 10)

@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// latency measures from the answer to a registration to a time written by the task it started.
+// latency measures the time from the response to a job registration until its task runs.
 //
 // After two Raft entries and the node's blocking query, most of the time goes to the file system:
 // 10 directories, 2 journals, 2 pipes, 2 log files and 6 cgroups, then the fork. Journals sync only
@@ -66,7 +66,8 @@ func (b *bench) latency(ctx context.Context) error {
 	return nil
 }
 
-// stageNames are the stages between a registration and the time that its task writes. The first overlaps the answer.
+// stageNames are the stages between a registration and the task's start. The first overlaps the
+// response.
 var stageNames = [...]string{
 	"registered to planned",
 	"planned to known to the node (commit, wake)",
@@ -74,7 +75,7 @@ var stageNames = [...]string{
 	"started to the time written (exec, the program's own start)",
 }
 
-// stagesOf reads from the diary of a job's only allocation how long each stage took.
+// stagesOf derives each stage's duration from the task events of the job's only allocation.
 func (a *agent) stagesOf(ctx context.Context, id string, written time.Time) (took [len(stageNames)]time.Duration, err error) {
 	stubs, _, err := a.api.JobAllocations(ctx, id, true, api.Query{})
 	if err != nil {
@@ -102,7 +103,7 @@ func (a *agent) stagesOf(ctx context.Context, id string, written time.Time) (too
 	return took, nil
 }
 
-// stamp is the task: it writes the time and ends. The file appears whole.
+// stamp is the task. It atomically writes the current time to a file, and exits.
 func stamp(file string) {
 	now := strconv.FormatInt(time.Now().UnixNano(), 10)
 	err := os.WriteFile(file+".part", []byte(now), 0o644)
@@ -125,7 +126,7 @@ func awaitStamp(ctx context.Context, file string) (at time.Time, err error) {
 	return at, err
 }
 
-// awaitDead waits until a batch job is over, so that the next one has the machine to itself.
+// awaitDead waits until a batch job is complete, so that the next one has the host to itself.
 func (a *agent) awaitDead(ctx context.Context, id string) error {
 	return until(ctx, id+" is dead", func(ctx context.Context) error {
 		wait(10 * pollInterval)

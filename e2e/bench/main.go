@@ -1,6 +1,6 @@
-// Command bench measures the built program from outside: how soon it takes work, what it costs idle and with many
-// tasks, how soon a task runs, what its binary is made of. It prints figures and judges none; `make bench` runs it and
-// docs/reference/benchmarks.md keeps what it found.
+// Command bench runs black-box benchmarks of the binary: startup time, idle cost, overhead per
+// task, task start latency and binary size. It prints results without judging them. `make bench`
+// runs it, and docs/reference/benchmarks.md has the results.
 package main
 
 import (
@@ -16,15 +16,15 @@ import (
 	"time"
 )
 
-// bench is one run: the program under test, and a directory for its data.
+// bench holds the settings of one run.
 type bench struct {
-	program string // absolute path of the program under test
+	program string // absolute path of the binary under test
 	dir     string
-	idle    time.Duration // how long the idle node is watched
-	settle  time.Duration // how long a node is left alone before it counts as idle
-	runs    int           // of measurements that start an agent
-	jobs    int           // of measurements that start a job
-	rounds  int           // of measurements beside another program
+	idle    time.Duration // duration of the idle measurement
+	settle  time.Duration // how long a node settles before it counts as idle
+	runs    int           // repetitions of measurements that start an agent
+	jobs    int           // repetitions of measurements that start a job
+	rounds  int           // repetitions of comparisons with another program
 }
 
 // rows are the measurements by name, in the order in which they run.
@@ -52,7 +52,7 @@ func main() {
 		stamp(os.Args[2])
 		return
 	}
-	if len(os.Args) == 2 && os.Args[1] == "rest" { // a task that does nothing
+	if len(os.Args) == 2 && os.Args[1] == "rest" { // an idle task
 		wait(1000 * time.Hour)
 		return
 	}
@@ -62,7 +62,7 @@ func main() {
 	}
 }
 
-// perform measures rows or, as a part of one that it started itself, does that part's work.
+// perform runs the named rows, or acts as a helper process that a row has started.
 func perform(args []string) error {
 	if len(args) == 1 && args[0] == "line" {
 		return measureLink()
@@ -84,7 +84,7 @@ func run(names []string) error {
 		return err
 	}
 	defer os.RemoveAll(b.dir)
-	// A copy of our own: pages of the program that another agent maps too would count by half.
+	// Use a private copy: PSS halves the pages of a binary that another agent also maps.
 	b.program = filepath.Join(b.dir, "cluster")
 	if err := install(env("CLUSTER_BIN", "bin/cluster"), b.program); err != nil {
 		return err
@@ -102,7 +102,8 @@ func run(names []string) error {
 	return nil
 }
 
-// install copies a program piece by piece, as cp and downloads do: of what was written at once the kernel maps all when a part is used.
+// install copies a binary in small writes, like cp or a download. After one large write, the kernel
+// would map the whole file on first use.
 func install(from, to string) error {
 	source, err := os.Open(from)
 	if err != nil {
@@ -142,7 +143,7 @@ func number(name string, n *int) (err error) {
 	return nil
 }
 
-// loadAverage is the machine's load average over one minute, without which no figure means anything.
+// loadAverage returns the one-minute load average, which is needed to interpret any result.
 func loadAverage() string {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
@@ -152,7 +153,7 @@ func loadAverage() string {
 	return first
 }
 
-// summarize says how durations are spread.
+// summarize formats the median, 95th percentile and range of the durations.
 func summarize(all []time.Duration) string {
 	all = slices.Sorted(slices.Values(all))
 	at := func(q float64) time.Duration {
@@ -161,5 +162,5 @@ func summarize(all []time.Duration) string {
 	return fmt.Sprintf("median %v, p95 %v, least %v, most %v of %d", at(0.5), at(0.95), at(0), at(1), len(all))
 }
 
-// wait does nothing for d.
+// wait sleeps for d.
 func wait(d time.Duration) { <-time.After(d) }

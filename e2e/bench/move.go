@@ -21,13 +21,14 @@ import (
 )
 
 const (
-	// volumeSize is how much the volume has, in files of a quarter.
+	// volumeSize is the size of the volume, which has four equal files.
 	volumeSize = 1 << 30
-	// linkRate is what the line between the nodes is limited to.
+	// linkRate is the bandwidth limit between the nodes.
 	linkRate = "1gbit"
 )
 
-// move takes a volume from one node to another and back, in a network of their own whose line tc limits. It needs root, ip and tc.
+// move measures moving a volume to another node and back, in a network namespace whose bandwidth tc
+// limits. It needs root, ip and tc.
 func (b *bench) move(ctx context.Context) error {
 	for _, tool := range []string{"ip", "tc"} {
 		if _, err := exec.LookPath(tool); err != nil || os.Geteuid() != 0 {
@@ -116,7 +117,7 @@ func (b *bench) move(ctx context.Context) error {
 	return nil
 }
 
-// startMember starts an agent in the network and returns when it says where its API is.
+// startMember starts an agent in the namespace, and returns when it has printed its API address.
 func (b *bench) startMember(inside func(...string) *exec.Cmd, name string, args ...string) (*api.Client, func(), error) {
 	config := filepath.Join(b.dir, name+".hcl")
 	if err := os.WriteFile(config, []byte(fmt.Sprintf("name = %q\n", name)+agentConfig), 0o644); err != nil {
@@ -144,7 +145,7 @@ func (b *bench) startMember(inside func(...string) *exec.Cmd, name string, args 
 	return nil, nil, fmt.Errorf("agent %s did not say where its API is", name)
 }
 
-// writeRandomFile writes a file that cannot be compressed, to the disk.
+// writeRandomFile writes and syncs an incompressible file.
 func writeRandomFile(name string, size int64) error {
 	f, err := os.Create(name)
 	if err != nil {
@@ -154,7 +155,7 @@ func writeRandomFile(name string, size int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// measureLink prints how many MB a second a connection over loopback carries.
+// measureLink prints the throughput of a loopback connection in MB/s.
 func measureLink() error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// comparisonConfig is what both programs run with: processes as tasks, and ports of their own. Nomad would else ask metadata services of clouds.
+// comparisonConfig is the configuration of both programs: raw_exec and private ports. nomadConfig
+// also keeps Nomad from querying cloud metadata services.
 const comparisonConfig = `bind_addr = "127.0.0.1"
 ports {
   http = %d
@@ -35,18 +36,18 @@ const nomadConfig = `client {
 }
 `
 
-// burstJobs is how many jobs the row submits at once.
+// burstJobs is the number of jobs in a burst.
 const burstJobs = 200
 
-// comparisonResult are what a person feels of a program, each measured once a round.
+// comparisonResult holds one program's measurements, one per round.
 type comparisonResult struct {
-	ready   []time.Duration // from its exec until its node takes work
-	running []time.Duration // from submitting a job to the first thing that its process does
-	burst   []time.Duration // from submitting the first of burstJobs to the end of the last
-	idle    []int64         // bytes of memory before there was any job
+	ready   []time.Duration // from exec until the node is ready
+	running []time.Duration // from submitting a job until its process runs
+	burst   []time.Duration // from submitting the first of burstJobs until the last is complete
+	idle    []int64         // bytes of memory before the first job
 }
 
-// compareWithNomad measures this program and the Nomad that NOMAD_BIN names, in turn.
+// compareWithNomad alternately measures this binary and the Nomad binary in NOMAD_BIN.
 func (b *bench) compareWithNomad(ctx context.Context) error {
 	nomad := os.Getenv("NOMAD_BIN")
 	if nomad == "" {
@@ -80,7 +81,7 @@ func (b *bench) compareWithNomad(ctx context.Context) error {
 	return nil
 }
 
-// compareOnce is one round of one program.
+// compareOnce measures one round of one program.
 func (b *bench) compareOnce(ctx context.Context, program, more string, f *comparisonResult) (err error) {
 	dir, err := os.MkdirTemp(b.dir, "beside-")
 	if err != nil {
@@ -151,7 +152,7 @@ func (b *bench) compareOnce(ctx context.Context, program, more string, f *compar
 	return err
 }
 
-// burst submits many jobs, eight at a time, and waits for the end of all.
+// burst submits burstJobs jobs, eight at a time, and waits until all are complete.
 func (a *agent) burst(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
 	var submitters sync.WaitGroup
@@ -187,7 +188,7 @@ func (a *agent) burst(ctx context.Context) (time.Duration, error) {
 	}
 }
 
-// freePorts are ports of loopback that nobody has.
+// freePorts returns n unused loopback ports.
 func freePorts(n int) (ports []int, err error) {
 	for range n {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")

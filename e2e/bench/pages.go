@@ -19,24 +19,25 @@ import (
 )
 
 const (
-	// openPages is how many pages the row of that name opens.
+	// openPages is the number of web UI pages that the row "pages" opens.
 	openPages = 100
-	// changes is how many times something happens that all of them show.
+	// changes is the number of updates that all pages must show.
 	changes = 10
 )
 
-// openPage is a page as a browser has it open: a connection that hears of changes, and one that asked for the page last.
+// openPage simulates an open browser tab: one connection for server-sent events, and one to fetch
+// the page.
 type openPage struct {
-	address string // of the page
+	address string // URL of the page
 	client  *http.Client
-	cookie  *http.Cookie // by which the agent knows who looks
+	cookie  *http.Cookie // the session
 	events  *bufio.Reader
 	close   func() error
 }
 
 var pageAttrsPattern = regexp.MustCompile(`data-changes="([^"]*)" data-index="([^"]*)"`)
 
-// signIn is the cookie of somebody who has signed in with a token of his own.
+// signIn signs in with a new management token and returns the session cookie.
 func (a *agent) signIn(ctx context.Context) (*http.Cookie, error) {
 	var token cluster.ACLToken
 	if _, err := a.api.Put(ctx, api.ACLTokenCreate.Path, api.Query{}, cluster.ACLToken{Name: "somebody", Type: cluster.ACLTokenManagement}, &token); err != nil {
@@ -60,7 +61,7 @@ func (a *agent) signIn(ctx context.Context) (*http.Cookie, error) {
 	return nil, fmt.Errorf("sign in: %s", response.Status)
 }
 
-// open asks for a page and what it says it is about.
+// open fetches a page and subscribes to its events.
 func (a *agent) open(ctx context.Context, path string, cookie *http.Cookie) (*openPage, error) {
 	p := &openPage{address: a.address + path, client: &http.Client{Transport: &http.Transport{}}, cookie: cookie}
 	text, err := p.read(ctx)
@@ -84,7 +85,7 @@ func (a *agent) open(ctx context.Context, path string, cookie *http.Cookie) (*op
 	return p, nil
 }
 
-// read is the page as it is now.
+// read fetches the page.
 func (p *openPage) read(ctx context.Context) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.address, nil)
 	if err != nil {
@@ -92,7 +93,7 @@ func (p *openPage) read(ctx context.Context) (string, error) {
 	}
 	request.AddCookie(p.cookie)
 	if p.events != nil {
-		request.Header.Set("Sec-Fetch-Dest", "empty") // as the script of a page that is open
+		request.Header.Set("Sec-Fetch-Dest", "empty") // like the page's script
 	}
 	response, err := p.client.Do(request)
 	if err != nil {
@@ -106,7 +107,7 @@ func (p *openPage) read(ctx context.Context) (string, error) {
 	return string(text), err
 }
 
-// await does what the page's script does, until the page shows something.
+// await refetches the page on each event, like the page's script, until it contains the text.
 func (p *openPage) await(ctx context.Context, shown string) error {
 	for {
 		line, err := p.events.ReadString('\n')
@@ -122,7 +123,7 @@ func (p *openPage) await(ctx context.Context, shown string) error {
 	}
 }
 
-// pages measures what pages cost that somebody has open, and how soon they show what has happened.
+// pages measures the cost of open web UI pages, and how quickly they show a change.
 //
 // Pages that use the same token share one rendering. Those of local users are rendered separately,
 // which takes about three times as long until the last is updated. PSS also grows by about 20 MB of

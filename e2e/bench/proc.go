@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// process is one of the processes of the program under test, by its PID.
+// process is the ID of a process of the binary under test.
 type process int
 
-// processGroup are the supervisor and whatever it started that is the same program: tasks are not ours.
+// processGroup is the supervisor and its descendants that run the same binary. It excludes tasks.
 type processGroup []process
 
-// findProcesses finds them.
+// findProcesses returns the supervisor's processGroup.
 func findProcesses(supervisor int) (processGroup, error) {
 	program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", supervisor))
 	if err != nil {
@@ -40,7 +40,7 @@ func findProcesses(supervisor int) (processGroup, error) {
 	return procs, nil
 }
 
-// field is the number after a name in a file of the process.
+// field returns the number that follows name in one of the process's /proc files.
 func (p process) field(file, name string) (int64, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p, file))
 	if err != nil {
@@ -67,15 +67,15 @@ func (o processGroup) describe() {
 	}
 }
 
-// usage is what processes occupy, and what they have consumed since they began.
+// usage is the current memory of processes, and their cumulative use of other resources.
 type usage struct {
 	at      time.Time
-	pss     int64         // bytes of memory at that moment; what several processes map counts once in all
-	ticks   time.Duration // CPU as /proc/PID/stat has it, in hundredths of a second
-	cpu     time.Duration // CPU of the threads that live, to the nanosecond
-	wakeups int64         // voluntary context switches of the threads that live
-	disk    int64         // bytes written towards a disk
-	written int64         // bytes given to write, to pipes and sockets too
+	pss     int64         // bytes of memory; shared pages count once in total
+	ticks   time.Duration // CPU time from /proc/PID/stat, with 10 ms resolution
+	cpu     time.Duration // CPU time of the live threads, with nanosecond resolution
+	wakeups int64         // voluntary context switches of the live threads
+	disk    int64         // bytes written to storage
+	written int64         // bytes passed to write, including pipes and sockets
 }
 
 func (o processGroup) usage() (u usage, err error) {
@@ -98,7 +98,7 @@ func (p process) addTo(u *usage) error {
 	if err != nil {
 		return err
 	}
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])) // the name may hold anything
+	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])) // the process name can contain anything
 	for _, field := range fields[11:13] {                                               // utime, stime
 		ticks, err := strconv.ParseInt(field, 10, 64)
 		if err != nil {
@@ -121,7 +121,7 @@ func (p process) addTo(u *usage) error {
 		id := strings.TrimPrefix(thread, fmt.Sprintf("/proc/%d/", p))
 		switches, err := p.field(id+"/status", "voluntary_ctxt_switches:")
 		if err != nil {
-			continue // it ended
+			continue // the thread has exited
 		}
 		u.wakeups += switches
 		times, _ := os.ReadFile(thread + "/schedstat")
@@ -133,7 +133,7 @@ func (p process) addTo(u *usage) error {
 	return nil
 }
 
-// since says what was consumed between two readings.
+// since formats the usage between two readings.
 func (u usage) since(from usage) string {
 	took := u.at.Sub(from.at)
 	share := func(d time.Duration) float64 { return 100 * d.Seconds() / took.Seconds() }

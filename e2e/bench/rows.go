@@ -38,7 +38,7 @@ func (b *bench) start(ctx context.Context) error {
 	return nil
 }
 
-// startOnDisk starts a node on the disk as a person would, and waits until it takes work.
+// startOnDisk starts a node with a persistent data directory, and waits until it is ready.
 func (b *bench) startOnDisk(ctx context.Context, name string) (*agent, error) {
 	a, err := b.launch(ctx, "-bootstrap", "-data-dir", filepath.Join(b.dir, name))
 	if err != nil {
@@ -51,7 +51,7 @@ func (b *bench) startOnDisk(ctx context.Context, name string) (*agent, error) {
 	return a, nil
 }
 
-// settledUsage is what the agent's processes use once it has come to rest.
+// settledUsage returns the agent's processes and their usage after the settling time.
 func (b *bench) settledUsage(a *agent) (procs processGroup, at usage, err error) {
 	wait(b.settle)
 	if procs, err = findProcesses(a.cmd.Process.Pid); err == nil {
@@ -60,7 +60,7 @@ func (b *bench) settledUsage(a *agent) (procs processGroup, at usage, err error)
 	return procs, at, err
 }
 
-// usageOver is what the processes use at the beginning and at the end of a rest.
+// usageOver returns the usage at the start and at the end of a period.
 func (o processGroup) usageOver(rest time.Duration) (from, to usage, err error) {
 	if from, err = o.usage(); err == nil {
 		wait(rest)
@@ -69,10 +69,10 @@ func (o processGroup) usageOver(rest time.Duration) (from, to usage, err error) 
 	return from, to, err
 }
 
-// idleTasks is how many tasks the row of that name starts.
+// idleTasks is the number of tasks that the row "tasks" starts.
 const idleTasks = 200
 
-// tasks measures what many tasks that do nothing add to our own processes.
+// tasks measures the agent's overhead for many idle tasks.
 func (b *bench) tasks(ctx context.Context) error {
 	a, err := b.startOnDisk(ctx, "tasks")
 	if err != nil {
@@ -82,7 +82,7 @@ func (b *bench) tasks(ctx context.Context) error {
 	return b.measureIdleTasks(ctx, a, task("/bin/sleep", "1000000"))
 }
 
-// measureIdleTasks measures what our processes occupy with many instances of a task that does nothing.
+// measureIdleTasks measures the agent's overhead for many allocations of the given idle task.
 func (b *bench) measureIdleTasks(ctx context.Context, a *agent, idle map[string]any) (err error) {
 	procs, before, err := b.settledUsage(a)
 	if err != nil {
@@ -111,7 +111,8 @@ func (b *bench) measureIdleTasks(ctx context.Context, a *agent, idle map[string]
 	return nil
 }
 
-// purge stops and forgets a job and waits until nothing of it runs: only tasks of -dev end with their agent.
+// purge purges a job and waits until its tasks have stopped. Only with -dev do tasks stop with the
+// agent.
 func (a *agent) purge(ctx context.Context, id string) error {
 	if _, err := a.api.DeregisterJob(ctx, id, true, api.Query{}); err != nil {
 		return err
@@ -119,7 +120,7 @@ func (a *agent) purge(ctx context.Context, id string) error {
 	return a.awaitRunning(ctx, id, 0)
 }
 
-// idleNode watches a node on the disk that has nothing to do.
+// idleNode measures an idle node with a persistent data directory.
 //
 // More than half of the idle CPU is memberlist's gossip timer, which ticks ten times a second even
 // without peers. Five ticks would cost less, but ten keep every node alive at 30 % packet loss, and

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// size prints how large the binary is, and which modules its code and data come from.
+// size prints the size of the binary, and which modules its code and data come from.
 //
 // About half is code, a third the runtime's function table, and the rest types and strings. This
 // project's packages are about a third of the total, and instantiations of generic sorting 2 MB.
@@ -35,7 +35,8 @@ func (b *bench) size(ctx context.Context) error {
 	return sizes(whole, strings.Fields(string(modules)))
 }
 
-// sizes prints the sums of the symbols of each module, and the sections, which hold also what has no symbol.
+// sizes prints the total symbol size per module, and the section sizes, which include data without
+// symbols.
 func sizes(program string, modules []string) error {
 	f, err := elf.Open(program)
 	if err != nil {
@@ -68,7 +69,7 @@ func sizes(program string, modules []string) error {
 	return nil
 }
 
-// moduleOf is the module that a symbol belongs to: the longest module path that the symbol begins with.
+// moduleOf returns the module of a symbol: the longest module path that is a prefix of its name.
 func moduleOf(symbol string, modules []string) string {
 	symbol = strings.TrimPrefix(strings.TrimPrefix(symbol, "type:.eq."), "go:itab.*")
 	best := "standard library, runtime and type descriptions"

@@ -11,7 +11,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// templateLatency compares tasks that are given a file and two secrets with others, in turn.
+// templateLatency compares the start latency of tasks with and without a template and two secrets.
 func (b *bench) templateLatency(ctx context.Context) error {
 	a, err := b.startOnDisk(ctx, "supplies")
 	if err != nil {

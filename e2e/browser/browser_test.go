@@ -21,13 +21,13 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// waitTimeout bounds every wait. Nothing that works takes nearly as long.
+// waitTimeout limits every wait. Nothing that works takes nearly as long.
 const waitTimeout = 30 * time.Second
 
-// uiURL is where an agent answers browsers, and pictures where these go.
+// uiURL is the address of an agent's web UI, and screenshotDir is where screenshots are saved.
 var uiURL, screenshotDir = os.Getenv("CLUSTER_UI"), os.Getenv("CLUSTER_PICTURES")
 
-// browser is the one that all tests have in common.
+// browser is shared by all tests.
 var browser context.Context
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
@@ -48,7 +48,7 @@ func run(m *testing.M) int {
 		return 1
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium"), chromedp.UserDataDir(filepath.Join(home, "profile")),
-		chromedp.Env("HOME="+home, "XDG_CONFIG_HOME="+home, "XDG_CACHE_HOME="+home, "XDG_RUNTIME_DIR="+home), chromedp.NoSandbox, // it sees our own pages alone
+		chromedp.Env("HOME="+home, "XDG_CONFIG_HOME="+home, "XDG_CACHE_HOME="+home, "XDG_RUNTIME_DIR="+home), chromedp.NoSandbox, // it loads only the test's own pages
 		chromedp.ModifyCmdFunc(func(cmd *exec.Cmd) {
 			cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Credential: owner}
 		}))
@@ -64,12 +64,13 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// fonts has the browser write as those of most people do, where the machine has such a font.
+// fonts selects a font like those of common desktops, if the host has it.
 const fonts = `<?xml version="1.0"?><!DOCTYPE fontconfig SYSTEM "fonts.dtd">
 <fontconfig><match><test name="family"><string>sans-serif</string></test><edit name="family" mode="prepend" binding="strong"><string>Inter</string></edit></match>
 <match><test name="family"><string>system-ui</string></test><edit name="family" mode="prepend" binding="strong"><string>Inter</string></edit></match></fontconfig>`
 
-// prepareHome prepares the browser's home, and says whose it is: root may do everything without signing in, so his browser is somebody else's.
+// prepareHome prepares the browser's home directory and returns the user to run it as. Root is
+// trusted without signing in, so root runs the browser as another user.
 func prepareHome(home string) (*syscall.Credential, error) {
 	dir := filepath.Join(home, "fontconfig")
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -87,20 +88,20 @@ func prepareHome(home string) (*syscall.Credential, error) {
 	})
 }
 
-// tab is a page that is open.
+// tab is an open browser tab.
 type tab struct {
 	t     *testing.T
 	ctx   context.Context
 	width int64
 
 	mu     sync.Mutex
-	errors []string // what the browser complained of
+	errors []string // errors that the browser reported
 }
 
 const phone, desktop = 390, 1440
 
-// open opens a tab of that width, which shares nothing with others. The test fails if the browser complains of a page until its end: of a script that failed, or
-// of one that is not ours.
+// open opens an isolated tab of the given width. The test fails if the browser reports a script
+// error or a Content Security Policy violation in it.
 func open(t *testing.T, width int64) *tab {
 	t.Helper()
 	if uiURL == "" {
@@ -120,7 +121,7 @@ func open(t *testing.T, width int64) *tab {
 			t.Errorf("the browser complains: %s", fault)
 		}
 	})
-	if err := chromedp.Do(ctx); err != nil { // with whose context the tab would end
+	if err := chromedp.Do(ctx); err != nil { // the tab lives as long as this first call's context
 		t.Fatal("open a tab: ", err)
 	}
 	height, options := int64(900), []chromedp.EmulateViewportOption{}
@@ -141,7 +142,7 @@ func (p *tab) recordError(event any) {
 			fault += ": " + event.ExceptionDetails.Exception.Description
 		}
 	case *log.EventEntryAdded:
-		if event.Entry.Level == log.EntryLevelError && event.Entry.Source != log.EntrySourceNetwork { // answers of pages that are to refuse
+		if event.Entry.Level == log.EntryLevelError && event.Entry.Source != log.EntrySourceNetwork { // some pages are meant to return errors
 			fault = event.Entry.Text
 		}
 	case *page.EventJavascriptDialogOpening:
@@ -154,14 +155,14 @@ func (p *tab) recordError(event any) {
 	}
 }
 
-// try has the browser do something, and gives up on what takes too long.
+// try runs a browser action with a timeout.
 func try[T any](p *tab, action chromedp.Action[T]) (T, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
 	defer cancel()
 	return chromedp.Run(ctx, action)
 }
 
-// get is try for what must go well.
+// get is like try, but fails the test on an error.
 func get[T any](p *tab, action chromedp.Action[T]) T {
 	p.t.Helper()
 	value, err := try(p, action)
@@ -176,7 +177,8 @@ func (p *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	get(p, chromedp.Steps(steps...))
 }
 
-// load opens an address. Chromium gives up when another test makes or removes an interface of the machine meanwhile.
+// load navigates to an address. It retries, because Chromium aborts when another test adds or
+// removes a network interface.
 func (p *tab) load(address string) {
 	p.t.Helper()
 	for range 10 {
@@ -191,27 +193,27 @@ func (p *tab) load(address string) {
 	p.t.Fatalf("the machine's network changes again and again while %s is loaded", address)
 }
 
-// describe is what the page shows, for people who look for what went wrong.
+// describe returns the page's address and text, for failure messages.
 func (p *tab) describe() string {
 	where, _ := try(p, chromedp.Location())
 	text, _ := try(p, chromedp.Evaluate[string](`document.body.innerText`))
 	return "the page " + where + " says:\n" + text
 }
 
-// setColorScheme has pages be light or dark.
+// setColorScheme selects light or dark mode.
 func (p *tab) setColorScheme(scheme string) {
 	p.t.Helper()
 	features := []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"}}
 	p.do(call(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: features}))
 }
 
-// visit goes to a page of the interface.
+// visit opens a page of the web UI.
 func (p *tab) visit(path string) {
 	p.t.Helper()
 	p.load(uiURL + path)
 }
 
-// until waits until an expression is true, on whichever page the tab is by then.
+// until waits until a JavaScript expression is true, even across navigations.
 func (p *tab) until(what, expression string) {
 	p.t.Helper()
 	pause := time.NewTicker(40 * time.Millisecond)
@@ -232,26 +234,27 @@ func (p *tab) see(text string) {
 	p.until(fmt.Sprintf("%q", text), fmt.Sprintf("document.body.innerText.includes(%q)", text))
 }
 
-// press clicks on what says so, as a mouse does: what lies above it would get the click.
+// press clicks the element with that text like a mouse, so an element that covers it would get the
+// click.
 func (p *tab) press(text string) {
 	p.t.Helper()
 	p.pressIn("main", text)
 }
 
-// pressIn is press for what is there several times.
+// pressIn is like press, within the element with the given ID.
 func (p *tab) pressIn(id, text string) {
 	p.t.Helper()
 	p.do(chromedp.Click(fmt.Sprintf(`//*[@id=%q]//*[self::a or self::button or self::summary][normalize-space()=%s]`, id, xpathString(text)), chromedp.NodeVisible))
 }
 
-// fill writes into the field of that label, in place of what is there.
+// fill replaces the contents of the field with that label.
 func (p *tab) fill(label, text string) {
 	p.t.Helper()
 	field := fmt.Sprintf(`//*[@id=//label[normalize-space()=%[1]s]/@for or @aria-label=%[1]s]`, xpathString(label))
 	p.do(chromedp.Focus(field, chromedp.NodeVisible), chromedp.Evaluate[chromedp.Void](`document.activeElement.select()`), call(input.InsertText, input.InsertTextParams{Text: text}))
 }
 
-// call is a command of the browser's protocol as one step.
+// call turns a DevTools command into an action.
 func call[P any](command cdp.Command[P, cdp.Empty], params P) chromedp.Action[chromedp.Void] {
 	return func(ctx context.Context, t *chromedp.Target) (chromedp.Void, error) {
 		_, err := cdp.Call(ctx, t, command, params)
@@ -259,20 +262,20 @@ func call[P any](command cdp.Command[P, cdp.Empty], params P) chromedp.Action[ch
 	}
 }
 
-// query is a command of the browser's protocol that has an answer.
+// query turns a DevTools command with a result into an action.
 func query[P, R any](command cdp.Command[P, R], params P) chromedp.Action[R] {
 	return func(ctx context.Context, t *chromedp.Target) (R, error) { return cdp.Call(ctx, t, command, params) }
 }
 
-// xpathString is a text in XPath, which knows no escapes.
+// xpathString returns text as an XPath expression. XPath literals have no escapes.
 func xpathString(text string) string {
 	return `concat("", "` + strings.ReplaceAll(text, `"`, `", '"', "`) + `")`
 }
 
-// screenshot saves the whole page as people see it.
+// screenshot saves a screenshot of the whole page.
 func (p *tab) screenshot(name string) {
 	p.t.Helper()
-	const top = 6000 // pages end somewhere
+	const top = 6000 // maximum height in pixels
 	text, err := try(p, capture(top))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(screenshotDir, fmt.Sprintf("%s-%d.png", name, p.width)), text, 0o644)
@@ -282,7 +285,7 @@ func (p *tab) screenshot(name string) {
 	}
 }
 
-// capture is a picture of the page from its top, so much of it at most.
+// capture takes a screenshot from the top of the page, up to the given height.
 func capture(most float64) chromedp.Action[[]byte] {
 	return func(ctx context.Context, t *chromedp.Target) ([]byte, error) {
 		size, err := cdp.Call(ctx, t, page.GetLayoutMetrics, cdp.Empty{})

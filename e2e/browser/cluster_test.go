@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// cluster runs a command line against the same agents, as somebody who may do everything.
+// cluster runs a CLI command against the same agents, with management rights.
 func cluster(t *testing.T, args ...string) string {
 	t.Helper()
 	var errs strings.Builder
@@ -21,7 +21,7 @@ func cluster(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// submit runs a job from its text. It is gone when the test ends.
+// submit runs a job from its source, and purges it when the test ends.
 func submit(t *testing.T, name, text string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "job.hcl")
@@ -37,7 +37,7 @@ func remove(t *testing.T, job string) {
 	cluster(t, "job", "stop", "-purge", "-detach", job)
 }
 
-// signIn lets the tab in with a token that may do everything.
+// signIn signs the tab in with a management token.
 func signIn(p *tab) {
 	p.t.Helper()
 	token := cluster(p.t, "acl", "token", "create", "-type", "management", "-name", "admin", "-t", "{{.SecretID}}")

@@ -1,4 +1,4 @@
-// Package browser looks at the web interface with a real browser, as people do, on a phone and at a desk, in light and in dark. It is a module of its own, so
-// that the product does not depend on what drives the browser. The test TestWebUI of e2e starts agents for it; what it saw is saved as
-// pictures that people can look at.
+// Package browser tests the web UI in Chromium, at phone and desktop widths, in light and dark
+// mode, and saves screenshots. It is a separate module, so that the product does not depend on the
+// browser driver. TestWebUI in e2e starts its agents.
 package browser

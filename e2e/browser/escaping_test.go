@@ -16,10 +16,12 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// hostileText is text that would do something if a page took it for more: markup, quotes, a template, and a mark after which all is written from right to left.
+// hostileText would have an effect if a page did not escape it. It has markup, quotes, a template
+// action and a right-to-left override.
 const hostileText = `<img src=x onerror=alert(1)>"'{{.}}` + "\u202e&amp;"
 
-// hostileJob has it in every place of a job where people may write what they like. Its task writes it, too, and names a file so.
+// hostileJob has that text in every free-form field. Its task also prints it and uses it as a file
+// name.
 const hostileJob = `job %[2]s {
   meta = {
     %[1]s = %[1]s
@@ -70,11 +72,11 @@ const hostileJob = `job %[2]s {
 }
 `
 
-// TestJobTextIsEscaped looks at pages that are full of such text. That nothing ran, the browser says: see open.
+// TestJobTextIsEscaped visits the pages of such a job. open fails the test if a script runs.
 func TestJobTextIsEscaped(t *testing.T) {
 	p := open(t, phone)
 	inFile := `"` + strings.NewReplacer(`"`, `\"`, "\u202e", `\u202e`).Replace(hostileText) + `"`
-	id := strings.ReplaceAll(hostileText, " ", "/") // it may have no spaces
+	id := strings.ReplaceAll(hostileText, " ", "/") // an ID cannot contain spaces
 	submit(t, id, fmt.Sprintf(hostileJob, inFile, strings.ReplaceAll(inFile, " ", "/")))
 	cluster(t, "var", "put", "-force", "wild/text", hostileText+"="+hostileText)
 	signIn(p)
@@ -98,11 +100,12 @@ func TestJobTextIsEscaped(t *testing.T) {
 		if name == "variable" {
 			p.press("Show")
 		}
-		p.checkEscaped(name, name != "variables") // the path of a variable cannot be like that
+		p.checkEscaped(name, name != "variables") // a variable's path cannot contain such text
 	}
 }
 
-// checkEscaped reports what the page takes for more than text. wild says whether such text is to be on it.
+// checkEscaped reports hostile text that the page interpreted. wild says whether the page must show
+// the text.
 func (p *tab) checkEscaped(name string, wild bool) {
 	p.t.Helper()
 	if wild {
@@ -111,7 +114,7 @@ func (p *tab) checkEscaped(name string, wild bool) {
 	if made := get(p, chromedp.Evaluate[int](`document.querySelectorAll("img, main script, a[href^=javascript], [onerror]").length`)); made > 0 {
 		p.t.Errorf("%s: text has become markup", name)
 	}
-	// What a pointer or a screen reader is told beside the text, and the page's title.
+	// Check tooltips, screen reader labels and the page title.
 	if turned := get(p, chromedp.Evaluate[string](`[document.title, document.body.innerText, ...[...document.querySelectorAll("[title], [aria-label]")].map(one => one.title + one.ariaLabel)].find(text => /\p{Bidi_Control}/u.test(text)) ?? ""`)); turned != "" {
 		p.t.Errorf("%s: text is turned around: %q", name, turned)
 	}
@@ -121,7 +124,7 @@ func (p *tab) checkEscaped(name string, wild bool) {
 	p.screenshot("wild-" + name)
 }
 
-// TestOperatorTextIsEscaped: about tokens, policies, roles, ways to sign in and machines.
+// TestOperatorTextIsEscaped covers tokens, policies, roles, auth methods and nodes.
 func TestOperatorTextIsEscaped(t *testing.T) {
 	p := open(t, phone)
 	signIn(p)
@@ -167,7 +170,7 @@ func TestOperatorTextIsEscaped(t *testing.T) {
 	p.visit("/ui/access?find=" + url.QueryEscape("onerror=alert"))
 	p.checkEscaped("access-found", true)
 
-	// As one types, too.
+	// The search suggestions escape it too.
 	p.do(chromedp.Focus("#search"), call(input.InsertText, input.InsertTextParams{Text: hostileText}))
 	p.until("an answer", `!document.getElementById("found").hidden`)
 	p.checkEscaped("searching", false)

@@ -14,7 +14,8 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// serviceJob is a job like many: its name, what it is for, how many instances, further arguments, further blocks of the job.
+// serviceJob is a typical job. Its parameters are the name, description, extra job blocks, count,
+// command, arguments and memory.
 const serviceJob = `job %q {
   ui {
     description = %q
@@ -81,7 +82,7 @@ func service(t *testing.T, name, description string, count, memory int, args, mo
 	submit(t, name, fmt.Sprintf(serviceJob, name, description, more, count, os.Getenv("HELLO_BIN"), args, memory))
 }
 
-// runHomelabJobs has the cluster do what one at home does.
+// runHomelabJobs runs the jobs of a typical homelab.
 func runHomelabJobs(t *testing.T) {
 	t.Helper()
 	service(t, "photos", "Shared photo library.", 2, 1200, `["-version", "4"]`, "")
@@ -90,12 +91,12 @@ func runHomelabJobs(t *testing.T) {
 	submit(t, "backup", periodicJob)
 }
 
-// manualScreenshot makes the picture for people who do not know the interface yet: `make picture` puts it into the manual.
+// manualScreenshot takes the screenshot that `make picture` puts into the manual.
 func (p *tab) manualScreenshot() {
 	p.t.Helper()
 	p.visit("/ui/")
 	for start := time.Now(); !get(p, chromedp.Evaluate[bool](`["6 allocations running", "Cluster is healthy"].every(text => document.body.innerText.includes(text))`)); p.visit("/ui/") {
-		if time.Since(start) > waitTimeout { // that a server has answered late is no event, after which the page would be made anew
+		if time.Since(start) > waitTimeout { // a late server response is not an event, so the page would not refresh
 			p.t.Fatalf("the cluster does not get well\n%s", p.describe())
 		}
 		<-time.After(200 * time.Millisecond)
@@ -107,7 +108,7 @@ func (p *tab) manualScreenshot() {
 	}
 }
 
-// TestPages looks at every page on a phone and at a desk, in light and in dark.
+// TestPages checks every page at phone and desktop width, in light and dark mode.
 func TestPages(t *testing.T) {
 	if uiURL == "" {
 		t.Skip("CLUSTER_UI does not say where an agent answers")
@@ -185,7 +186,7 @@ func TestPages(t *testing.T) {
 					if wide := get(p, chromedp.Evaluate[int](`document.documentElement.scrollWidth - document.documentElement.clientWidth`)); wide > 0 {
 						t.Errorf("%s is %d pixels wider than the window", page.name, wide)
 					}
-					if width == desktop && page.name != "terminal" { // where the key belongs to the shell
+					if width == desktop && page.name != "terminal" { // there the Tab key belongs to the shell
 						p.checkKeyboard(page.name)
 						p.checkScreenReader(page.name)
 					}
@@ -207,7 +208,7 @@ func TestPages(t *testing.T) {
 	})
 }
 
-// checkAxe reports what keeps people from using the page.
+// checkAxe reports the accessibility violations that axe-core finds.
 func (p *tab) checkAxe(name, axe, rules string) {
 	p.t.Helper()
 	type violation struct {
@@ -235,10 +236,12 @@ func (p *tab) checkAxe(name, axe, rules string) {
 	}
 }
 
-// checkKeyboard goes through the page by the key Tab alone, and reports what cannot be reached or does not show that it was.
+// checkKeyboard navigates the page with the Tab key, and reports elements that are unreachable or
+// have no visible focus.
 func (p *tab) checkKeyboard(name string) {
 	p.t.Helper()
-	// Before and behind the page stands something of ours: a browser without a window has nothing there.
+	// Add sentinels before and after the page, because a headless browser has no toolbar to take
+	// the focus.
 	const begin = `(() => {
 		const ends = ["begin", "end"].map(text => Object.assign(document.createElement("button"), {textContent: text}));
 		document.body.prepend(ends[0]);

@@ -11,7 +11,7 @@ import (
 	"github.com/chromedp/cdproto/accessibility"
 )
 
-// axNode is a piece of a page as a screen reader knows it.
+// axNode is a node of the accessibility tree, as a screen reader presents it.
 type axNode struct {
 	depth      int
 	role, name string
@@ -35,7 +35,7 @@ func (p axNode) String() string {
 	return text
 }
 
-// accessibilityTree is what the page tells those who do not see it, in order.
+// accessibilityTree returns the page's accessibility tree in reading order.
 func (p *tab) accessibilityTree() (all []axNode) {
 	p.t.Helper()
 	plain := func(v *accessibility.Value) string {
@@ -77,10 +77,11 @@ func (p *tab) accessibilityTree() (all []axNode) {
 	return all
 }
 
-// controlRoles are the roles of what one uses.
+// controlRoles are the roles of interactive elements.
 var controlRoles = []string{"button", "link", "textbox", "searchbox", "combobox", "checkbox", "radio", "spinbutton", "DisclosureTriangle", "DisclosureTriangleGrouped"}
 
-// checkScreenReader reports what somebody would miss who hears the page: names of what he can use, where he is, and pictures in words. What he hears is saved beside the pictures.
+// checkScreenReader reports what a screen reader user would miss: names of controls, landmarks and
+// headings, and text for images. It saves the tree next to the screenshots.
 func (p *tab) checkScreenReader(page string) {
 	p.t.Helper()
 	var text strings.Builder
@@ -94,7 +95,7 @@ func (p *tab) checkScreenReader(page string) {
 			if one.name == "" {
 				p.t.Errorf("%s: nobody hears what this is for: %s", page, one)
 			}
-			if one.role != "link" { // of which several may lead to the same page
+			if one.role != "link" { // several links may lead to the same page
 				uses[one.name]++
 			}
 		case one.role == "heading":

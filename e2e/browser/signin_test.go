@@ -12,10 +12,11 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// provider is an identity provider that asks people whether they are ada.
+// provider is the URL of an identity provider that asks the user to confirm being "ada".
 var provider = os.Getenv("CLUSTER_PROVIDER")
 
-// TestOIDCSignIn as often as they change their minds, and come to the page that they wanted to see.
+// TestOIDCSignIn signs in through the provider, also after cancelling, and checks that the user
+// arrives at the requested page.
 func TestOIDCSignIn(t *testing.T) {
 	p := open(t, desktop)
 	config, err := json.Marshal(map[string]any{"OIDCDiscoveryURL": provider, "OIDCClientID": "cluster", "OIDCClientSecret": "the client's secret",
@@ -27,7 +28,7 @@ func TestOIDCSignIn(t *testing.T) {
 	t.Cleanup(func() { cluster(t, "acl", "auth-method", "delete", "household") })
 	cluster(t, "acl", "binding-rule", "create", "-auth-method", "household", "-selector", `value.who == "ada"`, "-bind-type", "management")
 
-	here := strings.Replace(uiURL, "127.0.0.1", "localhost", 1) // for browsers another site than the provider
+	here := strings.Replace(uiURL, "127.0.0.1", "localhost", 1) // browsers treat this as a different site from the provider
 	const wanted = "/ui/jobs?find=nothing"
 	p.load(here + wanted)
 	p.press("Sign in with household")
@@ -48,7 +49,7 @@ func TestOIDCSignIn(t *testing.T) {
 	token := cluster(t, "acl", "token", "list", "-t", `{{range .}}{{if eq .Name "ada at home"}}{{.AccessorID}}{{end}}{{end}}`)
 	cluster(t, "acl", "token", "delete", strings.TrimSpace(token))
 	const ended = "Your token has expired or was revoked"
-	p.see(ended) // on the page that is open
+	p.see(ended) // without a reload
 	p.until("nobody to be signed in", `!document.body.innerText.includes("ada at home")`)
 
 	cluster(t, "acl", "auth-method", "update", "-max-token-ttl", "5s", "household")
@@ -57,10 +58,11 @@ func TestOIDCSignIn(t *testing.T) {
 	p.see(ended)
 }
 
-// TestRemoteBrowserUsesHTTPS where a browser keeps the token to itself, and other sites press no button.
+// TestRemoteBrowserUsesHTTPS checks that over HTTPS the session cookie is protected, and cross-site
+// forms are refused.
 func TestRemoteBrowserUsesHTTPS(t *testing.T) {
 	p := open(t, desktop)
-	p.do(call(security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})) // as people do who do not know the authority
+	p.do(call(security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})) // like a user who has not installed the CA
 	there := os.Getenv("CLUSTER_UI_HTTPS")
 	token := strings.TrimSpace(cluster(t, "acl", "token", "create", "-type", "management", "-name", "guest", "-t", "{{.SecretID}}"))
 	p.load(there + "/ui/jobs")
@@ -75,7 +77,7 @@ func TestRemoteBrowserUsesHTTPS(t *testing.T) {
 		t.Errorf("the browser keeps %+v", cookies)
 	}
 
-	p.load(provider + "/keys") // another site, with a form of its own
+	p.load(provider + "/keys") // another site, which submits its own form
 	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(`{
 		const form = document.createElement("form");
 		form.method = "post";

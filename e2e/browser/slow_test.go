@@ -9,10 +9,10 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// slowNetwork is a line as in a train: 400 kbit/s, and 400 ms from a question to its answer.
+// slowNetwork is a poor mobile connection: 400 kbit/s with a 400 ms round trip.
 var slowNetwork = network.Conditions{Latency: 400, DownloadThroughput: 50_000, UploadThroughput: 50_000}
 
-// TestPageLoadOnSlowNetwork over a slow line, when somebody comes for the first time and when he comes again.
+// TestPageLoadOnSlowNetwork loads pages with a cold and a warm cache.
 func TestPageLoadOnSlowNetwork(t *testing.T) {
 	p := open(t, phone)
 	signIn(p)

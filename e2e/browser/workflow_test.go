@@ -11,7 +11,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// webJob is what people paste.
+// webJob is pasted into the job editor.
 const webJob = `job "%s" {
   ui {
     description = "Storefront."
@@ -47,13 +47,14 @@ const webJob = `job "%s" {
 }
 `
 
-// settle waits until a job is well and its page says nothing that goes away by itself: a click would land where the button was.
+// settle waits until the job is healthy and its page has no transient messages, which would move
+// buttons during a click.
 func (p *tab) settle() {
 	p.t.Helper()
 	p.until("the page to rest", `document.querySelector(".verdict.well") && !document.getElementById("rollout") && !document.querySelector(".said")`)
 }
 
-// TestJobWorkflow does with the interface what people do with it: run a job, look at it, change it, go back.
+// TestJobWorkflow runs, inspects, edits and reverts a job in the web UI.
 func TestJobWorkflow(t *testing.T) {
 	for _, width := range []int64{phone, desktop} {
 		t.Run(fmt.Sprint(width), func(t *testing.T) {
@@ -112,7 +113,8 @@ func TestJobWorkflow(t *testing.T) {
 	}
 }
 
-// TestOpenDialogDoesNotChangeAction: who is about to restart a job is not asked, in the same place, whether to remove it, as somebody else has stopped it meanwhile.
+// TestOpenDialogDoesNotChangeAction checks that an open restart dialog does not turn into a purge
+// dialog when another user stops the job.
 func TestOpenDialogDoesNotChangeAction(t *testing.T) {
 	p := open(t, desktop)
 	signIn(p)
@@ -128,7 +130,8 @@ func TestOpenDialogDoesNotChangeAction(t *testing.T) {
 	}
 }
 
-// TestDialogInputSurvivesRefresh: what somebody is typing outlives what happens to the job meanwhile, and Escape ends the question.
+// TestDialogInputSurvivesRefresh checks that a half-filled dialog survives changes to the job, and
+// that Escape closes it.
 func TestDialogInputSurvivesRefresh(t *testing.T) {
 	p := open(t, desktop)
 	signIn(p)
@@ -138,7 +141,7 @@ func TestDialogInputSurvivesRefresh(t *testing.T) {
 	const number = `document.querySelector("details.act[open] input[name=count]")`
 	p.press("Scale…")
 	p.do(chromedp.Evaluate[chromedp.Void](number+`.focus()`), chromedp.Evaluate[chromedp.Void](number+`.select()`), call(input.InsertText, input.InsertTextParams{Text: "7"}))
-	cluster(t, "job", "scale", "-detach", "draft", "2") // while the second begins, the page has more parts
+	cluster(t, "job", "scale", "-detach", "draft", "2") // the page gains sections while the second allocation starts
 	p.until("the next version in the place of the first", `document.querySelector("#v1") && document.querySelector(".verdict.well")`)
 	if !get(p, chromedp.Evaluate[bool](number+`?.value === "7" && document.activeElement === `+number)) {
 		t.Errorf("the number is gone, or the cursor:\n%s", p.describe())
@@ -147,7 +150,7 @@ func TestDialogInputSurvivesRefresh(t *testing.T) {
 	p.until("the end of the question", `!document.querySelector("details.act[open]")`)
 }
 
-// delayedJob has a task that begins only when a file is there.
+// delayedJob has a task that starts only once a file exists.
 const delayedJob = `job "late" {
   group "late" {
     task "first" {
@@ -171,7 +174,7 @@ const delayedJob = `job "late" {
 }
 `
 
-// TestLogViewStartsWithTask on a page that was opened before its task.
+// TestLogViewStartsWithTask opens the log page before the task has started.
 func TestLogViewStartsWithTask(t *testing.T) {
 	p := open(t, desktop)
 	signIn(p)

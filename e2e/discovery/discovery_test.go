@@ -24,23 +24,23 @@ import (
 	"go.yaml.in/yaml/v2"
 )
 
-// waitTimeout is how long anything here may take.
+// waitTimeout limits every wait.
 const waitTimeout = time.Minute
 
-// serviceView is what a program knows of the service shop: where its instances are, and a word from its tags. It is zero when the
-// program does not know the service.
+// serviceView is what a consumer knows about the service "shop": a value from its tags, and its
+// addresses. It is zero if the consumer does not know the service.
 type serviceView struct {
 	rule      string
 	addresses []string // sorted
 }
 
-// consumer is a program that runs until the test ends, and says each time what it knows now.
+// consumer is a discovery client that runs until the test ends, and reports each new view.
 type consumer struct {
 	name string
 	seen chan serviceView
 }
 
-// publish hands a view on unless the test has ended.
+// publish reports a view, unless the test has ended.
 func (c consumer) publish(ctx context.Context, v serviceView) {
 	slices.Sort(v.addresses)
 	select {
@@ -49,7 +49,7 @@ func (c consumer) publish(ctx context.Context, v serviceView) {
 	}
 }
 
-// manualExample is the block of YAML in the manual that has this line.
+// manualExample returns the manual's YAML block that contains line.
 func manualExample(t *testing.T, line string) string {
 	t.Helper()
 	manual, err := os.ReadFile("../../docs/guides/external-proxies.md")
@@ -66,7 +66,7 @@ func manualExample(t *testing.T, line string) string {
 	return ""
 }
 
-// traefik is Traefik's provider with the settings of the manual, changed by set.
+// traefik starts Traefik's provider with the manual's settings, modified by set.
 func traefik(t *testing.T, name, address string, set func(*nomad.Configuration)) consumer {
 	t.Helper()
 	var settings struct {
@@ -105,7 +105,7 @@ func traefik(t *testing.T, name, address string, set func(*nomad.Configuration))
 	return f
 }
 
-// traefikView is what Traefik would do with requests for the service shop.
+// traefikView extracts the service "shop" from Traefik's configuration.
 func traefikView(config *dynamic.HTTPConfiguration) (v serviceView) {
 	if router := config.Routers["shop"]; router != nil {
 		v.rule = router.Rule
@@ -118,7 +118,8 @@ func traefikView(config *dynamic.HTTPConfiguration) (v serviceView) {
 	return v
 }
 
-// prometheusSD is Prometheus' discovery with the settings of the manual, but asking more often.
+// prometheusSD starts Prometheus' discovery with the manual's settings and a shorter refresh
+// interval.
 func prometheusSD(t *testing.T, address string) consumer {
 	t.Helper()
 	var settings struct {
@@ -158,7 +159,7 @@ func prometheusSD(t *testing.T, address string) consumer {
 	return f
 }
 
-// prometheusView is what Prometheus would scrape of the service shop.
+// prometheusView extracts the service "shop" from Prometheus' targets.
 func prometheusView(groups []*targetgroup.Group) (v serviceView) {
 	for _, group := range groups {
 		for _, target := range group.Targets {
@@ -178,7 +179,7 @@ func prometheusView(groups []*targetgroup.Group) (v serviceView) {
 	return v
 }
 
-// shopJob is a job with instances that answer requests, and a service beside it that is nobody's business.
+// shopJob returns a job with the service "shop", and a second service that must not be discovered.
 func shopJob(program, rule string, count int) *api.Job {
 	task := api.NewTask("shop", "raw_exec").SetConfig("command", program)
 	group := api.NewTaskGroup("shop", count).AddTask(task)
@@ -191,7 +192,8 @@ func shopJob(program, rule string, count int) *api.Job {
 	return api.NewServiceJob("shop", "shop", "global", 50).AddDatacenter("*").AddTaskGroup(group)
 }
 
-// TestServicesAreFound changes a job, and each program must come to know each state of it, with addresses that answer.
+// TestServicesAreFound changes a job, and checks that each consumer sees each state, with working
+// addresses.
 func TestServicesAreFound(t *testing.T) {
 	address, hello := os.Getenv("CLUSTER_ADDR"), os.Getenv("HELLO")
 	if address == "" || hello == "" {
@@ -232,12 +234,12 @@ func TestServicesAreFound(t *testing.T) {
 	}
 }
 
-// usePolling has Traefik ask every now and then, which it does unless told otherwise.
+// usePolling makes Traefik poll, which is its default.
 func usePolling(c *nomad.Configuration) {
 	c.Watch, c.ThrottleDuration, c.RefreshInterval = false, 0, ptypes.Duration(200*time.Millisecond)
 }
 
-// await waits until the program knows the service so, and returns where its instances are.
+// await waits until the consumer sees the rule and count instances, and returns their addresses.
 func (c consumer) await(t *testing.T, rule string, count int) []string {
 	t.Helper()
 	timeout := time.After(waitTimeout)
@@ -254,7 +256,7 @@ func (c consumer) await(t *testing.T, rule string, count int) []string {
 	}
 }
 
-// awaitResponse waits until an instance says which it is: it has only begun.
+// awaitResponse waits until a newly started instance responds.
 func awaitResponse(t *testing.T, address string) {
 	t.Helper()
 	timeout := time.After(waitTimeout)

@@ -1,4 +1,4 @@
-// Package discovery has programs of others find the cluster's services: Traefik's provider and Prometheus' discovery, each
-// as its project publishes it and set up as docs/guides/external-proxies.md says. It is a module of its own, so that the product
-// depends on neither.
+// Package discovery tests service discovery with Traefik's Nomad provider and Prometheus' Nomad
+// discovery, unmodified and configured as in docs/guides/external-proxies.md. It is a separate
+// module, so that the product depends on neither.
 package discovery

@@ -17,28 +17,29 @@ import (
 	"time"
 )
 
-// step is a program that the emulated machine runs, as init has it.
+// step is a command that the guest runs. init has the same type.
 type step struct {
 	Name    string
 	Command []string
 	Env     []string
-	Group   string // the control group that it is in, as a unit of systemd is
+	Group   string // its cgroup, like that of a systemd unit
 
-	modules []string // that its kernel has beside those of all
+	modules []string // extra kernel modules
 }
 
-// kernel is one that is installed, or unpacked elsewhere.
+// kernel is an installed or unpacked Debian kernel.
 type kernel struct {
 	image   string
-	modules string // the folder of them all
+	modules string // the modules directory
 }
 
 const emulator = "qemu-system-x86_64"
 
-// installHint are what must be installed, as Debian names it.
+// installHint installs the required Debian packages.
 const installHint = "apt-get install qemu-system-x86 e2fsprogs linux-image-cloud-amd64"
 
-// findKernel takes the newest kernel below the folder in CLUSTER_KERNEL, which has what dpkg-deb -x made of Debian's package, or that of the machine itself.
+// findKernel returns the newest kernel under CLUSTER_KERNEL, a package that was unpacked with
+// dpkg-deb -x, or else the newest installed one.
 func findKernel(t *testing.T) kernel {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
@@ -62,12 +63,12 @@ func findKernel(t *testing.T) kernel {
 	return kernel{}
 }
 
-// modules are those that are loaded, in this order. What a kernel has no file of is part of it.
+// modules are loaded in this order. A module without a file is assumed to be built in.
 var modules = strings.Fields(`virtio_ring virtio virtio_pci_legacy_dev virtio_pci_modern_dev virtio_pci virtio_blk crc16 crc32c_generic libcrc32c mbcache jbd2 ext4 overlay loop
 	veth llc stp bridge nfnetlink nf_tables nf_defrag_ipv4 nf_defrag_ipv6 nf_conntrack nf_nat nft_chain_nat nft_nat nft_ct nft_masq nft_fib nft_fib_ipv4 nft_fib_ipv6 nft_fib_inet
 	inet_diag tcp_diag nf_reject_ipv4 nf_reject_ipv6 nft_reject nft_reject_inet nft_numgen`)
 
-// writeInitramfs writes what the kernel has before there is a disk, as an archive that it reads: the first process, what this is to run, and modules.
+// writeInitramfs writes an initramfs with init, the step and the kernel modules.
 func (k kernel) writeInitramfs(t *testing.T, init string, s step, to string) {
 	t.Helper()
 	found := map[string]string{}
@@ -113,7 +114,7 @@ func (k kernel) writeInitramfs(t *testing.T, init string, s step, to string) {
 	}
 }
 
-// copyWithLibraries puts programs of this machine into the folder, with the libraries that they need.
+// copyWithLibraries copies the host's programs and their shared libraries into dir.
 func copyWithLibraries(t *testing.T, dir string, programs ...string) {
 	t.Helper()
 	for _, name := range programs {
@@ -124,7 +125,7 @@ func copyWithLibraries(t *testing.T, dir string, programs ...string) {
 		copyFile(t, path, filepath.Join(dir, "bin", name), 0o755)
 		libraries, err := exec.Command("ldd", path).Output()
 		if err != nil {
-			continue // a static program
+			continue // statically linked
 		}
 		for _, word := range strings.Fields(string(libraries)) {
 			if strings.HasPrefix(word, "/") {
@@ -148,14 +149,14 @@ func copyFile(t *testing.T, from, to string, mode fs.FileMode) {
 	}
 }
 
-// machine is what machines are started with.
+// machine holds what is needed to boot a guest.
 type machine struct {
 	kernel kernel
-	init   string // the path of the first process
-	disk   string // an image, which none of them changes
+	init   string // path of the init binary
+	disk   string // disk image, which guests do not modify
 }
 
-// newMachine has the folder as its disk.
+// newMachine creates a disk image from a directory.
 func newMachine(t *testing.T, k kernel, init, dir string) machine {
 	t.Helper()
 	disk := filepath.Join(t.TempDir(), "disk")
@@ -165,13 +166,13 @@ func newMachine(t *testing.T, k kernel, init, dir string) machine {
 	return machine{k, init, disk}
 }
 
-// run starts one for the step, and returns what this wrote. What it writes goes to live, too.
+// run boots a guest for the step and returns its output, which it also copies to live.
 func (m machine) run(t *testing.T, s step, limit time.Duration, live io.Writer) string {
 	t.Helper()
 	dir := t.TempDir()
 	first, console := filepath.Join(dir, "first"), filepath.Join(dir, "kernel")
 	m.kernel.writeInitramfs(t, m.init, s, first)
-	// A processor that is emulated counts at a pace that the kernel measures wrongly on a busy machine: minutes would be hours.
+	// On a busy host the guest miscalibrates an emulated TSC, and minutes would become hours.
 	accelerator, clock := "tcg,thread=multi", "tsc=unstable"
 	if *kvm {
 		accelerator, clock = "kvm", ""
@@ -182,10 +183,10 @@ func (m machine) run(t *testing.T, s step, limit time.Duration, live io.Writer) 
 		"-accel", accelerator, "-smp", "2", "-m", "1536", "-nic", "none", "-display", "none", "-monitor", "none", "-no-reboot",
 		"-serial", "file:"+console, "-serial", "stdio", "-drive", "file="+m.disk+",format=raw,if=virtio,cache=unsafe,snapshot=on",
 		"-kernel", m.kernel.image, "-initrd", first, "-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check rcupdate.rcu_expedited=1 "+clock)
-	cmd.Env = append(os.Environ(), "TMPDIR="+dir) // for what the machine writes on its disk
+	cmd.Env = append(os.Environ(), "TMPDIR="+dir) // for the disk's temporary overlay
 	var out bytes.Buffer
 	cmd.Stdout = io.MultiWriter(&out, live)
-	cmd.Stderr = cmd.Stdout // the same one: then they do not write at once
+	cmd.Stderr = cmd.Stdout // the same writer, so that writes are serialized
 	err := cmd.Run()
 	wrote := strings.ReplaceAll(out.String(), "\r\n", "\n")
 	if err != nil || !strings.HasSuffix(wrote, "s\n") {

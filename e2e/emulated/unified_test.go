@@ -17,14 +17,16 @@ import (
 )
 
 var (
-	all = flag.Bool("all", false, "run whole suites, which takes long without the processor's help")
-	// Nobody guesses this: in a machine that is virtual itself /dev/kvm may open, and start no kernel.
-	kvm = flag.Bool("kvm", false, "have the processor help, by /dev/kvm")
+	all = flag.Bool("all", false, "run whole suites, which is slow without -kvm")
+	// Not detected automatically: with nested virtualization, /dev/kvm can open and still fail to
+	// boot a kernel.
+	kvm = flag.Bool("kvm", false, "use hardware acceleration")
 )
 
 const module = "github.com/cluster/cluster/"
 
-// guestPrograms are the programs that the machine has in /programs. Tests build some of them for themselves: see goStub.
+// guestPrograms are built into the guest's /programs. Tests build some of them themselves: see
+// goStub.
 var guestPrograms = map[string][]string{
 	"agent":                   {"test", "-c"},
 	"agent/supervise":         {"test", "-c"},
@@ -40,12 +42,12 @@ var guestPrograms = map[string][]string{
 // shortSuitePrograms are those that the short suite needs.
 var shortSuitePrograms = []string{"agent", "driver/drivertest/probe", "e2e/emulated/init"}
 
-// goStub is what the machine has for the `go build -o FILE PACKAGE` of tests.
+// goStub stands in for `go build -o FILE PACKAGE` in the guest.
 const goStub = `#!/bin/sh
 exec cp "/programs/${4##*/}" "$3"
 `
 
-// containerScript starts a node, has it run a container, and asks that from within for its page.
+// containerScript starts a node, runs a container, and requests its page from inside it.
 const containerScript = `#!/bin/sh
 export PATH=$PATH:/programs
 cluster agent -dev &
@@ -54,7 +56,8 @@ cluster job run -var program=/programs/hello /container.hcl && address=$(cluster
 	cluster alloc exec -job -task hello container /hello -get "http://$address/"
 `
 
-// buildDiskDir makes the folder that the machine has as its disk: the programs, and what tests expect of a machine.
+// buildDiskDir creates the contents of the guest's disk: the programs, and the files that tests
+// expect on a host.
 func buildDiskDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -74,7 +77,7 @@ func buildDiskDir(t *testing.T) string {
 	}
 	copyWithLibraries(t, dir, strings.Fields(`sh awk cat cp cut dd env grep head id kill ln ls mkdir mount mv readlink rm sed setsid sha256sum sleep sort tail tar timeout touch tr true umount uname unshare`)...)
 	if *all {
-		copyWithLibraries(t, dir, "ip", "nsenter") // of which machines within it are made
+		copyWithLibraries(t, dir, "ip", "nsenter") // for creating nested hosts
 	}
 	example, err := os.ReadFile("../../examples/container.hcl")
 	if err != nil {
@@ -103,13 +106,14 @@ func buildDiskDir(t *testing.T) string {
 	return dir
 }
 
-// unitCgroup is the group of a unit of systemd.
+// unitCgroup is the cgroup of a systemd unit.
 const unitCgroup = "system.slice/cluster.service"
 
-// unsupportedTests are tests of what this machine cannot have. Whatever else is skipped in it fails, unless that is optional.
-const unsupportedTests = "^TestFreezerKillsABomb$" // of the old hierarchies
+// unsupportedTests cannot run in the guest. Any other skip is a failure, unless it is marked
+// optional.
+const unsupportedTests = "^TestFreezerKillsABomb$" // needs cgroup v1
 
-// testStep is a step that runs those tests of a package whose names match.
+// testStep returns a step that runs the matching tests of a package.
 func testStep(name, program, names string) step {
 	return step{
 		Name: name, Group: unitCgroup, Env: []string{"CLUSTER_TEST_PATIENCE=5m"},
@@ -117,14 +121,15 @@ func testStep(name, program, names string) step {
 	}
 }
 
-// cgroupsOnly is the step without what is done where there may be no groups, which is the same everywhere.
+// cgroupsOnly skips the step's subtests for process groups, which do not depend on the kernel's
+// cgroup version.
 func cgroupsOnly(s step) step {
 	s.Command = append(slices.Clone(s.Command), "-test.skip", unsupportedTests+"|/process group")
 	return s
 }
 
-// inContainer is the step as it is in a container: the group that it is in is the top of all that it sees. That is no top to the kernel, which wants no processes
-// beside groups there.
+// inContainer runs the step in a cgroup namespace. Its cgroup then looks like the root, but the
+// kernel's "no internal processes" rule still applies to it.
 func inContainer(s step) step {
 	const within = `umount /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec "$@"`
 	s.Name, s.Group = s.Name+" in a container", "containers/one"
@@ -132,17 +137,17 @@ func inContainer(s step) step {
 	return s
 }
 
-// withWireGuard is the step on a kernel that has WireGuard, for which no process may stand in.
+// withWireGuard loads the WireGuard module, and forbids the userspace fallback.
 func withWireGuard(s step) step {
 	s.Env = append(slices.Clone(s.Env), "CLUSTER_TEST_KERNEL_ENCRYPTS=1")
 	s.modules = strings.Fields(`tun udp_tunnel ip6_udp_tunnel libchacha chacha-x86_64 poly1305-x86_64 libchacha20poly1305 libcurve25519-generic curve25519-x86_64 wireguard`)
 	return s
 }
 
-// stepTimeout is how long a step may take. Tests that are not over by then say where they are.
+// stepTimeout limits each step. Tests that exceed it print their stacks.
 const stepTimeout = 40 * time.Minute
 
-// short runs by itself; -all has long.
+// shortSuite is the default; -all selects fullSuite.
 var (
 	shortSuite = []step{testStep("some containers", "agent", "^TestContainersWithoutAnEngine$/^(ExitCodes|Freeze|Exec|Stats)$")}
 	fullSuite  = []step{
@@ -158,8 +163,8 @@ var (
 	}
 )
 
-// TestCgroupV2 runs tests of what the kernel does for tasks where it has the unified hierarchy alone, in the group of a unit of systemd and in a
-// container. Each step has a machine of its own.
+// TestCgroupV2 runs the task isolation tests on a kernel with only cgroup v2, both in a systemd
+// unit's cgroup and in a container. Each step boots its own guest.
 func TestCgroupV2(t *testing.T) {
 	if !*all && os.Getenv("CLUSTER_TEST_ALL") == "" {
 		t.Skip("test-all: boots an emulated kernel")
@@ -175,7 +180,7 @@ func TestCgroupV2(t *testing.T) {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			live := io.Discard
-			if *all { // who asks for that wants to see that it goes on
+			if *all { // show progress during the long suite
 				live = &prefixWriter{name: s.Name}
 			}
 			out := m.run(t, s, stepTimeout+5*time.Minute, live)
@@ -207,7 +212,7 @@ func checkTests(t *testing.T, name, output string) {
 	}
 }
 
-// prefixWriter writes whole lines to the terminal, with a name before each.
+// prefixWriter prints whole lines, each prefixed with a name.
 type prefixWriter struct {
 	name string
 	rest []byte

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// RemoveCgroups removes the control groups that a supervisor of this directory could not remove, as it was killed. Those
-// with processes stay.
+// RemoveCgroups removes the empty cgroups that a killed supervisor with this directory has left
+// behind.
 func RemoveCgroups(dir string) {
 	sum := sha256.Sum256([]byte(dir))
 	name := "cluster-" + hex.EncodeToString(sum[:6])

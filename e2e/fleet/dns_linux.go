@@ -10,30 +10,31 @@ import (
 	"github.com/miekg/dns"
 )
 
-// DNSPort is where every agent answers questions for names.
+// DNSPort is every agent's DNS port.
 const DNSPort = 8600
 
-// Answer is what a node's DNS says to a question.
+// Answer is a DNS response.
 type Answer struct {
 	Code    string   // NOERROR, NXDOMAIN, …
-	Records []string // the data of the answers, sorted; of SRV "port target", with the addresses of Additional
+	Records []string // data of the answer records, sorted; "port target" for SRV
 	Glue    []string // "name address" of the additional records, sorted
 }
 
-// String has the code in the first line and one record in each other.
+// String returns the response code, followed by one record per line.
 func (a Answer) String() string {
 	return strings.Join(append([]string{a.Code}, append(a.Records, a.Glue...)...), "\n") + "\n"
 }
 
-// Ask asks the DNS of this machine's agent from the machine itself. kind is A, AAAA, SRV, PTR, …; network udp or tcp.
+// Query queries this host's agent from the host itself. kind is a record type such as A or SRV, and
+// network is udp or tcp.
 func (n *Node) Query(ctx context.Context, network, name, kind string) (Answer, error) {
 	return n.QueryAt(ctx, netip.AddrPortFrom(n.Address(), DNSPort), question{network, name, kind})
 }
 
-// question is what to ask, and how.
+// question is a DNS query and its transport.
 type question struct{ network, name, kind string }
 
-// QueryAt asks any DNS from this machine.
+// QueryAt queries any DNS server from this host.
 func (n *Node) QueryAt(ctx context.Context, server netip.AddrPort, q question) (Answer, error) {
 	kind, known := dns.StringToType[strings.ToUpper(q.kind)]
 	if !known {
@@ -68,7 +69,7 @@ func answerOf(reply *dns.Msg) Answer {
 	return a
 }
 
-// recordData is what stands behind a record's header.
+// recordData returns a record's text without its header.
 func recordData(record dns.RR) string {
 	if srv, ok := record.(*dns.SRV); ok {
 		return fmt.Sprintf("%d %s", srv.Port, srv.Target)
@@ -76,8 +77,8 @@ func recordData(record dns.RR) string {
 	return strings.TrimPrefix(record.String(), record.Header().String())
 }
 
-// Upstream answers questions for names outside the cluster on port 53 of this machine, in this process: the one name has the
-// one address, and others do not exist. It ends with the context.
+// Upstream runs an in-process DNS server on this host's port 53 until ctx is cancelled. It resolves
+// name to address, and no other name.
 func (n *Node) Upstream(ctx context.Context, name string, address netip.Addr) error {
 	conn, err := n.ListenPacket(ctx, "udp", netip.AddrPortFrom(n.Address(), 53).String())
 	if err != nil {
@@ -94,14 +95,14 @@ func (n *Node) Upstream(ctx context.Context, name string, address netip.Addr) er
 		case header.Rrtype == dns.TypeAAAA && address.Is6():
 			reply.Answer = []dns.RR{&dns.AAAA{Hdr: header, AAAA: address.AsSlice()}}
 		}
-		_ = w.WriteMsg(reply) // who gets no answer asks again
+		_ = w.WriteMsg(reply) // the client retries
 	})}
-	n.watched.Go(func() { _ = server.ActivateAndServe() }) // it ends with its socket
+	n.watched.Go(func() { _ = server.ActivateAndServe() }) // returns when the socket closes
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return nil
 }
 
-// Addresses asks for the IPv4 and IPv6 addresses of a name.
+// Resolve returns the IPv4 and IPv6 addresses of a name.
 func (n *Node) Resolve(ctx context.Context, name string) ([]netip.Addr, error) {
 	var all []netip.Addr
 	for _, kind := range []string{"A", "AAAA"} {

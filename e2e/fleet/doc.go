@@ -1,6 +1,6 @@
-// Package fleet runs the real program on several machines of a lan.LAN: an agent on each, all in one cluster, and what a
-// test or a measurement asks and does to them.
+// Package fleet runs a cluster of real agents on the hosts of a lan.LAN, for tests and benchmarks.
 //
-// Every machine has a directory of its own, whose folder data is the agent's. Its API for people answers on the machine's
-// loopback address and on a unix socket, which reaches across machines and so is there even when the network is cut.
+// Each host has its own directory, with the agent's data directory in "data". The agent's API
+// listens on the host's loopback address and on a Unix socket, which stays reachable during a
+// partition.
 package fleet

@@ -15,14 +15,14 @@ import (
 	"time"
 )
 
-// Engine starts a Docker engine that belongs to this machine, with its network; commands and agents that start later use
-// it. It dies with the machine, containers included. Their mounts are in a mount namespace of the engine's own.
+// Engine starts a Docker engine in this host's network namespace, which later commands and agents
+// use. It stops with the host, containers included. It has its own mount namespace.
 func (n *Node) Engine(ctx context.Context) error {
 	socket, pidfile, runtime := filepath.Join(n.Dir, "docker.sock"), filepath.Join(n.Dir, "docker.pid"), filepath.Join(n.Dir, "engine")
-	if err := errors.Join(os.RemoveAll(pidfile), os.RemoveAll(runtime)); err != nil { // as a machine's start does with /run
+	if err := errors.Join(os.RemoveAll(pidfile), os.RemoveAll(runtime)); err != nil { // as a reboot clears /run
 		return err
 	}
-	if err := shareMounts(n.Dir); err != nil { // the engine is to see what the agent mounts
+	if err := shareMounts(n.Dir); err != nil { // the engine must see the agent's mounts
 		return err
 	}
 	log, err := os.OpenFile(filepath.Join(n.Dir, "docker.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -34,7 +34,7 @@ func (n *Node) Engine(ctx context.Context) error {
 		"--data-root", filepath.Join(n.Dir, "docker"), "--exec-root", runtime,
 		"--pidfile", pidfile, "--host", "unix://" + socket,
 		"--cgroup-parent", n.containerCgroup(), "--userland-proxy=false", "--insecure-registry", n.Address().String() + "/16"}
-	if n.Address().Is6() { // else containers have IPv4 alone
+	if n.Address().Is6() { // otherwise containers have only IPv4
 		args = append(args, "--ipv6", "--fixed-cidr-v6", "fd78::/64", "--experimental", "--ip6tables")
 	}
 	cmd := n.Command(context.Background(), "unshare", args...)
@@ -48,27 +48,27 @@ func (n *Node) Engine(ctx context.Context) error {
 	n.mu.Unlock()
 	n.watched.Go(func() {
 		defer close(end)
-		_ = cmd.Wait() // its log says why
+		_ = cmd.Wait() // its log has the reason
 	})
 	return Wait(ctx, time.Minute, "Docker engine of "+n.Name, func(ctx context.Context) error {
 		return n.Any(ctx, "docker", "version").Run()
 	})
 }
 
-// containerCgroup is the control group of the engine's containers.
+// containerCgroup returns the parent cgroup of the engine's containers.
 func (n *Node) containerCgroup() string {
 	sum := sha256.Sum256([]byte(n.Dir))
 	return "/cluster-e2e-" + hex.EncodeToString(sum[:6])
 }
 
-// removeContainerCgroups removes what a killed engine has left of its containers' control groups.
+// removeContainerCgroups removes the cgroups that a killed engine has left behind.
 func (n *Node) removeContainerCgroups() {
 	for _, top := range []string{"/sys/fs/cgroup/*", "/sys/fs/cgroup"} {
 		groups, _ := filepath.Glob(top + n.containerCgroup())
 		for _, group := range groups {
 			_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error {
 				if err == nil && entry.IsDir() && path != group {
-					_ = syscall.Rmdir(path) // containers have no groups below their own
+					_ = syscall.Rmdir(path) // containers have no child cgroups
 				}
 				return nil
 			})
@@ -77,7 +77,8 @@ func (n *Node) removeContainerCgroups() {
 	}
 }
 
-// Image makes an image with a shell, cat, sleep and the programs from what the machine has, so that nothing need be downloaded.
+// Image builds an image from the host's shell, cat and sleep and the given programs, so that
+// nothing is downloaded.
 func (n *Node) Image(ctx context.Context, name string, programs ...string) error {
 	script := `tar -ch $(ldd /bin/sh /bin/cat /bin/sleep | grep -o '/[^ :]*' | sort -u) "$@" 2>/dev/null | docker import - "$0"`
 	cmd := n.Any(ctx, "sh", slices.Concat([]string{"-c", script, name}, programs)...)
@@ -87,7 +88,7 @@ func (n *Node) Image(ctx context.Context, name string, programs ...string) error
 	return nil
 }
 
-// MissingEngine says why no Docker engine can be started, nil if one can.
+// MissingEngine returns why a Docker engine cannot be started, or nil.
 func MissingEngine() error {
 	for _, program := range []string{"dockerd", "docker", "containerd", "iptables"} {
 		if _, err := exec.LookPath(program); err != nil {

@@ -16,25 +16,25 @@ import (
 	"github.com/cluster/cluster/e2e/lan"
 )
 
-// Role is what an agent is in its cluster.
+// Role is an agent's role in the cluster.
 type Role string
 
 // The roles of agents.
 const (
-	Both   Role = "node" // a server that runs work as well
+	Both   Role = "node" // server and client
 	Server Role = "server"
 	Client Role = "client"
 )
 
-// Config says what a fleet is made of.
+// Config configures a Fleet.
 type Config struct {
-	Dir     string   // of the machines' directories; short, as a socket's path may have 107 bytes
-	Program string   // the program under test, an absolute path
-	Env     []string // of all that is started, besides PATH
+	Dir     string   // parent of the hosts' directories; short, as a socket path is limited to 107 bytes
+	Program string   // absolute path of the binary under test
+	Env     []string // environment of all processes, besides PATH
 	LAN     lan.Config
 }
 
-// Fleet is several machines with one agent each, not all of which need be started.
+// Fleet is a set of hosts with at most one agent each.
 type Fleet struct {
 	LAN *lan.LAN
 
@@ -43,8 +43,8 @@ type Fleet struct {
 	nodes  map[string]*Node
 }
 
-// New opens a fleet for a test and closes it at its end, which shows the end of every log if the test has failed. Without
-// a directory in the configuration it makes one.
+// New opens a fleet and closes it when the test ends. If the test failed, it prints the tail of
+// every log. An empty Config.Dir selects a temporary directory.
 func New(t T, c Config) *Fleet {
 	t.Helper()
 	if c.Dir == "" {
@@ -56,7 +56,7 @@ func New(t T, c Config) *Fleet {
 		c.Dir = dir
 	}
 	f := &Fleet{config: c, nodes: map[string]*Node{}}
-	t.Cleanup(func() { // after the LAN has killed everything
+	t.Cleanup(func() { // runs after the LAN has killed all processes
 		f.reap()
 		if t.Failed() {
 			t.Log(f.LogTails(60))
@@ -66,7 +66,7 @@ func New(t T, c Config) *Fleet {
 	return f
 }
 
-// T is a test, as far as a fleet needs one.
+// T is the part of testing.T that a Fleet uses.
 type T interface {
 	lan.T
 	Failed() bool
@@ -82,7 +82,7 @@ func Open(c Config) (*Fleet, error) {
 	return &Fleet{LAN: l, config: c, nodes: map[string]*Node{}}, nil
 }
 
-// Close kills everything and removes the machines; their directories stay.
+// Close kills all processes and removes the hosts. Their directories remain.
 func (f *Fleet) Close() error {
 	err := f.LAN.Close()
 	f.reap()
@@ -90,14 +90,14 @@ func (f *Fleet) Close() error {
 	return err
 }
 
-// reap ends what killed agents have left: zombies and empty control groups.
+// reap removes the zombies and empty cgroups of killed agents.
 func (f *Fleet) reap() {
 	for _, n := range f.Nodes() {
 		n.reap()
 	}
 }
 
-// Node makes a machine on which an agent can be started.
+// Node creates a host on which an agent can be started.
 func (f *Fleet) Node(name string) (*Node, error) {
 	dir := filepath.Join(f.config.Dir, name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -114,21 +114,22 @@ func (f *Fleet) Node(name string) (*Node, error) {
 	return n, nil
 }
 
-// Named is the node of that name, nil if there is none.
+// Named returns the node with that name, or nil.
 func (f *Fleet) Named(name string) *Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.nodes[name]
 }
 
-// Nodes are all, by name.
+// Nodes returns all nodes, sorted by name.
 func (f *Fleet) Nodes() []*Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.SortedFunc(maps.Values(f.nodes), func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Begin starts a cluster: the first node bootstraps, and the others join it by token, all of them at once.
+// Bootstrap starts a cluster: the first node bootstraps it, and the others join concurrently with
+// tokens.
 func (f *Fleet) Bootstrap(ctx context.Context, roles map[string]Role, first string) error {
 	begin := f.Named(first)
 	if err := begin.Start(roles[first], "-bootstrap"); err != nil {
@@ -161,7 +162,7 @@ func (f *Fleet) Bootstrap(ctx context.Context, roles map[string]Role, first stri
 	return errors.Join(errs...)
 }
 
-// Leader is the node that says of itself that it leads.
+// Leader returns the node that reports itself as the leader.
 func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	for _, n := range f.Nodes() {
 		if n.isLeader(ctx) {
@@ -171,7 +172,7 @@ func (f *Fleet) Leader(ctx context.Context) (*Node, error) {
 	return nil, errors.New("no node leads")
 }
 
-// AwaitLeader waits until there is one.
+// AwaitLeader waits until there is a leader.
 func (f *Fleet) AwaitLeader(ctx context.Context) (leader *Node, err error) {
 	err = Wait(ctx, time.Minute, "a leader", func(ctx context.Context) (err error) {
 		leader, err = f.Leader(ctx)
@@ -180,7 +181,7 @@ func (f *Fleet) AwaitLeader(ctx context.Context) (leader *Node, err error) {
 	return leader, err
 }
 
-// isLeader reports whether the node says that it is the leader.
+// isLeader reports whether the node considers itself the leader.
 func (n *Node) isLeader(ctx context.Context) bool {
 	if !n.Running() {
 		return false
@@ -195,7 +196,7 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	return err == nil && slices.Contains(n.Addresses(), leader.Addr())
 }
 
-// LogTails is the end of what each agent has logged.
+// LogTails returns the last lines of each agent's log.
 func (f *Fleet) LogTails(lines int) string {
 	var out strings.Builder
 	for _, n := range f.Nodes() {
@@ -206,10 +207,10 @@ func (f *Fleet) LogTails(lines int) string {
 	return out.String()
 }
 
-// errNotRunning is what no waiting changes.
+// errNotRunning makes Wait return at once, because waiting cannot help.
 var errNotRunning = errors.New("it does not run")
 
-// Wait tries, quickly at first, until done succeeds or the patience has gone; then it fails with the last error.
+// Wait polls done with backoff until it succeeds. After the timeout it returns the last error.
 func Wait(ctx context.Context, timeout time.Duration, what string, done func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// program builds the program under test, unless the environment names it.
+// program builds the binary under test, unless the environment names it.
 func program(t *testing.T) string {
 	t.Helper()
 	if testing.Short() {
@@ -62,7 +62,7 @@ job "sleep" {
 }
 `
 
-// TestNodeLifecycle starts an agent on a machine and does everything to it that a node offers.
+// TestNodeLifecycle exercises the methods of Node on a real agent.
 func TestNodeLifecycle(t *testing.T) {
 	f := New(t, Config{Program: program(t)})
 	ctx := t.Context()
@@ -122,8 +122,8 @@ func TestNodeLifecycle(t *testing.T) {
 	}))
 }
 
-// TestIsAgentIgnoresUpgradeCheck looks all the time during upgrades, before each of which the supervisor has another child that is called "agent" check
-// the configuration.
+// TestIsAgentIgnoresUpgradeCheck polls during upgrades. Before each one, the supervisor runs
+// another child named "agent" to check the configuration.
 func TestIsAgentIgnoresUpgradeCheck(t *testing.T) {
 	f := New(t, Config{Program: program(t)})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -139,7 +139,7 @@ func TestIsAgentIgnoresUpgradeCheck(t *testing.T) {
 		check(t, n.Signal(syscall.SIGHUP))
 		for now := before; now == before || now == 0; now = n.Agent() {
 			check(t, ctx.Err())
-			for _, pid := range n.Processes() { // each: which comes first depends on where the IDs wrap
+			for _, pid := range n.Processes() { // check all, because PIDs wrap and their order varies
 				if isAgent(pid, supervisor) {
 					taken[pid] = true
 				}

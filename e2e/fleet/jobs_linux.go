@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Somebody asks the running nodes one after the other until one answers, waiting a second for each.
+// TryNodes sends a request to each running node until one responds, with a timeout of one second
+// each.
 func (f *Fleet) TryNodes(ctx context.Context, request func(context.Context, *api.Client) error) error {
 	err := errors.New("no agent runs")
 	for _, n := range f.Nodes() {
@@ -27,7 +28,7 @@ func (f *Fleet) TryNodes(ctx context.Context, request func(context.Context, *api
 	return err
 }
 
-// Placed are the names of the nodes on which the job's instances run and should, by allocation name.
+// Placed maps the names of the job's running, desired allocations to their nodes' names.
 func (f *Fleet) Placed(ctx context.Context, job string) (map[string]string, error) {
 	var placed map[string]string
 	err := f.TryNodes(ctx, func(ctx context.Context, client *api.Client) (err error) {
@@ -37,7 +38,7 @@ func (f *Fleet) Placed(ctx context.Context, job string) (map[string]string, erro
 	return placed, err
 }
 
-// Placed is Fleet.Placed as one agent says it.
+// Placed is like Fleet.Placed, but queries one agent.
 func Placed(ctx context.Context, client *api.Client, job string, q api.Query) (map[string]string, error) {
 	allocs, _, err := client.JobAllocations(ctx, job, false, q)
 	if err != nil {
@@ -52,7 +53,7 @@ func Placed(ctx context.Context, client *api.Client, job string, q api.Query) (m
 	return placed, nil
 }
 
-// AwaitPlaced waits until so many instances of a job run.
+// AwaitPlaced waits until count allocations of the job are running.
 func (f *Fleet) AwaitPlaced(ctx context.Context, job string, count int, timeout time.Duration) error {
 	return Wait(ctx, timeout, fmt.Sprintf("%d instances of %s", count, job), func(ctx context.Context) error {
 		placed, err := f.Placed(ctx, job)

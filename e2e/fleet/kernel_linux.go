@@ -9,19 +9,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WithoutNftables gives the machine a kernel that has no nftables, for agents that start later and all that they start.
+// WithoutNftables simulates a kernel without nftables, for agents that start later and their
+// children.
 func (n *Node) WithoutNftables() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.noNftables = true
 }
 
-// startWithoutNftables starts the command under a filter that answers as such a kernel does when somebody asks for a socket to its rules for
-// packets. The filter is that of one thread, which ends, and of the processes that it began.
+// startWithoutNftables starts the command under a seccomp filter that refuses netfilter sockets.
+// The filter applies to one short-lived thread and the processes that it starts.
 func startWithoutNftables(cmd *exec.Cmd) error {
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: nobody else gets the thread
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := refuseNetfilter()
 		if err == nil {
 			err = cmd.Start()
@@ -31,9 +32,9 @@ func startWithoutNftables(cmd *exec.Cmd) error {
 	return <-result
 }
 
-// refuseNetfilter has the kernel refuse socket(AF_NETLINK, …, NETLINK_NETFILTER) to this thread.
+// refuseNetfilter makes socket(AF_NETLINK, …, NETLINK_NETFILTER) fail on this thread.
 func refuseNetfilter() error {
-	const number, family, protocol = 0, 16, 32 // where they are in struct seccomp_data; the lower halves of arguments
+	const number, family, protocol = 0, 16, 32 // offsets in struct seccomp_data; low halves of the arguments
 	load := func(at uint32) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: at}
 	}

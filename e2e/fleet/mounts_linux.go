@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// shareMounts has what is mounted below a directory from now on be there for all who came from this mount namespace. On machines that systemd starts all of the
-// root is so, on others nothing.
+// shareMounts makes later mounts under dir propagate to child mount namespaces. systemd makes the
+// whole root shared, but other hosts share nothing.
 func shareMounts(dir string) error {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -29,12 +29,13 @@ func shareMounts(dir string) error {
 	return nil
 }
 
-// Unmount takes away what killed agents have left mounted below a directory, such as the secrets of their tasks.
+// Unmount removes the mounts that killed agents have left under dir, such as their tasks' secrets
+// directories.
 func Unmount(dir string) {
 	text, _ := os.ReadFile("/proc/self/mountinfo")
-	for _, line := range slices.Backward(strings.Split(string(text), "\n")) { // the innermost first
+	for _, line := range slices.Backward(strings.Split(string(text), "\n")) { // innermost first
 		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(fields[4], dir+"/") {
-			_ = syscall.Unmount(fields[4], syscall.MNT_DETACH) // whoever still has it open keeps it until he ends
+			_ = syscall.Unmount(fields[4], syscall.MNT_DETACH) // open files keep it alive until they are closed
 		}
 	}
 }

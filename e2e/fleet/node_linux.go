@@ -22,17 +22,17 @@ import (
 )
 
 const (
-	// commandTimeout bounds every command line. One that hangs is asked for its stacks.
+	// commandTimeout limits every CLI command. One that hangs gets SIGQUIT, to print its stacks.
 	commandTimeout = 5 * time.Minute
-	// waitTimeout bounds the waits that have no other bound.
+	// waitTimeout limits the waits that have no other timeout.
 	waitTimeout = 90 * time.Second
 )
 
-// bootEnv stands for the machine's start in place of the kernel's word.
+// bootEnv overrides the kernel's boot ID.
 const bootEnv = "CLUSTER_BOOT_ID"
 
-// baseConfig is every agent's. The API is plain HTTP, so it is offered to the machine itself only. The disk is that of all
-// machines, and may be as full as it likes.
+// baseConfig is every agent's configuration. The API uses plain HTTP, so it listens only on
+// loopback. All hosts share one disk, whose usage is ignored.
 const baseConfig = `addresses {
   http = "127.0.0.1"
 }
@@ -45,36 +45,36 @@ plugin "raw_exec" {
 }
 `
 
-// Node is a machine with an agent, or with what is needed to start one.
+// Node is a host that can run an agent.
 type Node struct {
 	*lan.Machine
-	Dir  string // the machine's directory
-	Role Role   // of the newest start
+	Dir  string // the host's directory
+	Role Role   // role of the latest start
 
 	fleet      *Fleet
 	mu         sync.Mutex
 	supervisor *exec.Cmd
-	exited     map[int]chan struct{} // by ID of a supervisor, closed when it has ended and err holds how
+	exited     map[int]chan struct{} // by supervisor PID; closed once it has exited and err is set
 	err        error
-	bootCount  int            // how often the machine was turned off
-	watched    sync.WaitGroup // for the ends
-	noNftables bool           // its kernel has no nftables
-	docker     string         // where the machine's own engine listens, "" while it has none
+	bootCount  int            // how often the host was powered off
+	watched    sync.WaitGroup // goroutines that wait for processes
+	noNftables bool           // simulate a kernel without nftables
+	docker     string         // address of the host's Docker engine, or ""
 	client     *api.Client
 }
 
-// Data is the agent's data directory.
+// Data returns the agent's data directory.
 func (n *Node) Data() string { return filepath.Join(n.Dir, "data") }
 
-// Log is the file with all that the agents of this machine have said.
+// Log returns the path of the log that all of this host's agents append to.
 func (n *Node) Log() string { return filepath.Join(n.Dir, "log") }
 
-// Start starts an agent, and the machine if it is off. It waits for nothing. Without a role it is as it was before.
-// A file agent.hcl in the machine's directory is part of its configuration; a file resolv.conf is what the agent, but nobody
-// else, sees as /etc/resolv.conf.
+// Start starts an agent without waiting for it, and powers on the host if needed. An empty role
+// keeps the previous one. If the host's directory has agent.hcl, it is added to the configuration.
+// If it has resolv.conf, only the agent sees that as /etc/resolv.conf.
 func (n *Node) Start(role Role, flags ...string) error { return n.start(role, nil, flags) }
 
-// Join starts an agent with a token, which reaches it through its environment.
+// Join starts an agent with a join token in its environment.
 func (n *Node) Join(role Role, token string) error {
 	return n.start(role, []string{"CLUSTER_JOIN=" + token}, nil)
 }
@@ -98,7 +98,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 		argv = append(argv, "-config", own)
 	}
 	if role == Server {
-		argv = append(argv, "-no-client") // that it is no server says a client's token
+		argv = append(argv, "-no-client") // a client's role comes from its token
 	}
 	log, err := os.OpenFile(n.Log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -124,7 +124,7 @@ func (n *Node) start(role Role, env, flags []string) error {
 	return nil
 }
 
-// watchSupervisor takes a supervisor's process over; somebody waits for its end until it comes.
+// watchSupervisor records a started supervisor, and waits for its exit in the background.
 func (n *Node) watchSupervisor(cmd *exec.Cmd, role Role) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -139,12 +139,12 @@ func (n *Node) watchSupervisor(cmd *exec.Cmd, role Role) {
 	})
 }
 
-// Program is a command line of the program under test on this machine, which talks to this machine's agent.
+// Program returns a CLI command that runs on this host, against its agent.
 func (n *Node) Program(ctx context.Context, args ...string) *exec.Cmd {
 	return n.Any(ctx, n.fleet.config.Program, args...)
 }
 
-// Any is a command of any program on this machine, in the environment of the fleet.
+// Any returns a command that runs any program on this host, in the fleet's environment.
 func (n *Node) Any(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := n.Command(ctx, program, args...)
 	cmd.Dir = n.fleet.config.Dir
@@ -161,7 +161,7 @@ func (n *Node) Any(ctx context.Context, program string, args ...string) *exec.Cm
 
 func (n *Node) socket() string { return filepath.Join(n.Data(), "api.sock") }
 
-// Run runs a command that Program or Any made. err is an *exec.ExitError when it ended with another status than 0.
+// Run runs a command from Program or Any. A non-zero exit status is returned as an *exec.ExitError.
 func (n *Node) Run(ctx context.Context, cmd *exec.Cmd) (stdout, stderr string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -170,7 +170,7 @@ func (n *Node) Run(ctx context.Context, cmd *exec.Cmd) (stdout, stderr string, e
 	if err := cmd.Start(); err != nil {
 		return "", "", err
 	}
-	watchdog := context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) }) // so that it says where it hangs
+	watchdog := context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGQUIT) }) // prints the stacks
 	defer watchdog()
 	err = cmd.Wait()
 	if ctx.Err() != nil {
@@ -179,7 +179,7 @@ func (n *Node) Run(ctx context.Context, cmd *exec.Cmd) (stdout, stderr string, e
 	return out.String(), errs.String(), err
 }
 
-// CLI runs the command line and returns its standard output; what went wrong is in the error.
+// CLI runs a CLI command and returns its standard output. The error includes its standard error.
 func (n *Node) CLI(ctx context.Context, args ...string) (string, error) {
 	stdout, stderr, err := n.Run(ctx, n.Program(ctx, args...))
 	if err != nil {
@@ -188,7 +188,7 @@ func (n *Node) CLI(ctx context.Context, args ...string) (string, error) {
 	return stdout, nil
 }
 
-// API talks to the machine's agent, whatever the network does.
+// API returns a client for the host's agent, which works even during a partition.
 func (n *Node) API() *api.Client {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -198,12 +198,12 @@ func (n *Node) API() *api.Client {
 	return n.client
 }
 
-// HTTP is a client whose connections begin on this machine. Addresses must be IP addresses.
+// HTTP returns a client that connects from this host. It accepts only IP addresses.
 func (n *Node) HTTP() *http.Client {
 	return &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: n.DialContext, DisableKeepAlives: true}}
 }
 
-// Token makes a token to join with; it waits until the agent can.
+// Token creates a join token, retrying until the agent can.
 func (n *Node) Token(ctx context.Context, role Role) (token string, err error) {
 	kind := string(role)
 	if role == Both {
@@ -226,7 +226,7 @@ func (n *Node) Running() bool {
 	return ok
 }
 
-// current is the supervisor that runs, and what is closed at its end.
+// current returns the running supervisor's PID, and a channel that is closed when it exits.
 func (n *Node) current() (pid int, end <-chan struct{}, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -284,17 +284,17 @@ func Fingerprinted(drivers map[string]cluster.DriverState, names ...string) erro
 	return nil
 }
 
-// crashTimeout is how long an agent that is to be killed may take to be there.
+// crashTimeout is how long Crash waits for an agent process to exist.
 const crashTimeout = 10 * time.Second
 
-// Crash kills the agent, the supervisor or both. What runs goes on.
+// Crash kills the agent, the supervisor or both. Tasks keep running.
 func (n *Node) Crash(what string) error {
 	supervisor, end, ok := n.current()
 	if !ok {
 		return fmt.Errorf("crash %s of %s: it does not run", what, n.Name)
 	}
 	agent := n.agent(supervisor)
-	for since := time.Now(); agent == 0 && what != "supervisor"; agent = n.agent(supervisor) { // it begins
+	for since := time.Now(); agent == 0 && what != "supervisor"; agent = n.agent(supervisor) { // it is starting
 		if time.Since(since) > crashTimeout {
 			return fmt.Errorf("crash agent of %s: there is none at the moment", n.Name)
 		}
@@ -314,7 +314,7 @@ func (n *Node) Crash(what string) error {
 	return fmt.Errorf("crash %q: want agent, supervisor or both", what)
 }
 
-// Agent is the process of the agent, 0 if there is none at the moment.
+// Agent returns the agent's PID, or 0 if there is currently none.
 func (n *Node) Agent() int {
 	supervisor, _, ok := n.current()
 	if !ok {
@@ -323,7 +323,7 @@ func (n *Node) Agent() int {
 	return n.agent(supervisor)
 }
 
-// agent is the agent process of a supervisor, 0 if there is none.
+// agent returns the PID of a supervisor's agent, or 0.
 func (n *Node) agent(supervisor int) int {
 	for _, pid := range n.Processes() {
 		if isAgent(pid, supervisor) {
@@ -333,8 +333,8 @@ func (n *Node) agent(supervisor int) int {
 	return 0
 }
 
-// isAgent knows the agent by its connection to the supervisor. The command line does not tell: the check before an upgrade has the same, and so has
-// every child between fork and exec.
+// isAgent recognizes the agent by its connection to the supervisor. The command line is ambiguous:
+// the pre-upgrade check has the same one, and so has every child between fork and exec.
 func isAgent(pid, supervisor int) bool {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, rest, _ := strings.Cut(string(stat), ") ")
@@ -351,12 +351,12 @@ func commandLine(pid int) string {
 	return strings.TrimSpace(strings.ReplaceAll(string(line), "\x00", " "))
 }
 
-// TaskIDs are the machine's processes whose command line has the text.
+// TaskIDs returns the host's processes whose command line contains text.
 func (n *Node) TaskIDs(text string) []int {
 	return slices.DeleteFunc(n.Processes(), func(pid int) bool { return !strings.Contains(commandLine(pid), text) })
 }
 
-// Tasks counts them.
+// Tasks returns the number of TaskIDs.
 func (n *Node) Tasks(text string) int { return len(n.TaskIDs(text)) }
 
 // Signal sends a signal to the supervisor.
@@ -368,7 +368,7 @@ func (n *Node) Signal(signal syscall.Signal) error {
 	return syscall.Kill(supervisor, signal)
 }
 
-// End asks the agent to end, and waits until it has, with status 0.
+// Terminate sends SIGTERM to the supervisor, and waits for it to exit with status 0.
 func (n *Node) Terminate(ctx context.Context) error {
 	pid, end, ok := n.current()
 	if !ok {
@@ -388,7 +388,7 @@ func (n *Node) Terminate(ctx context.Context) error {
 	return n.err
 }
 
-// reap waits for the supervisors that were killed, and removes the control groups that they could not.
+// reap waits for killed supervisors and removes their cgroups, once the host is off.
 func (n *Node) reap() {
 	if n.On() {
 		return
@@ -398,7 +398,7 @@ func (n *Node) reap() {
 	n.removeContainerCgroups()
 }
 
-// Off turns the machine off; see lan.Machine.Kill. Start turns it on again.
+// PowerOff powers the host off; see lan.Machine.Kill. Start powers it on again.
 func (n *Node) PowerOff() error {
 	err := n.Kill()
 	n.mu.Lock()
@@ -408,7 +408,7 @@ func (n *Node) PowerOff() error {
 	return err
 }
 
-// Get answers what a URL with an IP address says to this machine.
+// Get requests a URL with an IP address from this host, and returns the body.
 func (n *Node) Get(ctx context.Context, url string) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

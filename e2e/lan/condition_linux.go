@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// Condition is what happens to packets on their way. The zero value lets all of them pass at once.
+// Condition describes the faults of a link. The zero value delivers every packet immediately.
 type Condition struct {
-	Cut     bool          // nothing passes
-	Loss    float64       // this part of all packets is lost, by chance
-	Delay   time.Duration // for each packet
-	Blocked []uint16      // TCP and UDP ports that packets to them do not reach
-	Packets []uint16      // such ports of UDP alone
-	Largest int           // bytes of a UDP packet or fragment: larger ones are lost, and nobody is told; 0: no limit
+	Cut     bool          // drop all packets
+	Loss    float64       // fraction of packets that is dropped at random
+	Delay   time.Duration // added to each packet
+	Blocked []uint16      // TCP and UDP destination ports that are dropped
+	Packets []uint16      // UDP destination ports that are dropped
+	Largest int           // larger UDP packets and fragments are dropped silently; 0 means no limit
 }
 
-// combine is the condition of a way whose parts have the conditions a and b.
+// combine returns the condition of a path through two links.
 func combine(a, b Condition) Condition {
 	largest := cmp.Or(min(a.Largest, b.Largest), a.Largest, b.Largest)
 	return Condition{
@@ -25,7 +25,7 @@ func combine(a, b Condition) Condition {
 	}
 }
 
-// passes reports whether a packet of that size gets through, with luck from 0 to 1 as its chance.
+// passes reports whether a packet of that size is delivered. random is in [0, 1).
 func (c Condition) passes(p packet, size int, random float64) bool {
 	switch {
 	case c.Cut, p.hasPorts && slices.Contains(c.Blocked, p.to), p.hasPorts && p.protocol == protocolUDP && slices.Contains(c.Packets, p.to):
@@ -38,16 +38,16 @@ func (c Condition) passes(p packet, size int, random float64) bool {
 	return random >= c.Loss
 }
 
-// conditions are all that hold on a LAN. A value is replaced, never modified.
+// conditions holds all conditions of a LAN. It is immutable.
 type conditions struct {
 	out, in map[*Machine]Condition
 	between map[link]Condition
 }
 
-// link leads from one machine to another.
+// link is the direction from one host to another.
 type link struct{ from, to *Machine }
 
-// of is the condition of a way.
+// of returns the combined condition of a link.
 func (c *conditions) of(w link) Condition {
 	if len(c.out)+len(c.in)+len(c.between) == 0 {
 		return Condition{}

@@ -1,17 +1,17 @@
-// Package lan makes machines out of network namespaces, on a local network that loses, delays, cuts and blocks as it is
-// told: between the machines' interfaces stands a switch in this process, as not every kernel has netem. The interfaces
-// are TAP devices and not veth with packet sockets: frames come whole, with checksums, and the devices vanish with the
-// process.
+// Package lan simulates a network of hosts for tests, with packet loss, delay, partitions and
+// blocked ports. Each host is a network namespace, connected to a switch in this process, because
+// not every kernel has netem. The interfaces are TAP devices instead of veth pairs with packet
+// sockets: frames arrive whole and with checksums, and the devices disappear with the process.
 //
-// A LAN's conditions hold per direction: for what leaves a machine, for what reaches it, and for the way from one machine
-// to another. A packet meets all three; of two losses or delays the greater counts. Finding neighbours (ARP, IPv6
-// neighbour discovery) is neither lost nor delayed, only cut: losing a question that is asked once a minute would hide
-// what a test is about.
+// Conditions apply per direction: to a host's outbound traffic, to its inbound traffic, and to the
+// link from one host to another. A packet is subject to all three, and the greatest loss and delay
+// apply. ARP and IPv6 neighbour discovery can be cut, but are never lost or delayed: losing such a
+// rare request would hide what a test is about.
 //
-// A machine that is turned off says no farewell: its interface is taken first, then all that runs there is killed, and
-// then the namespace is replaced, so that the kernel's connections are forgotten too. To kill the processes alone would
-// send every peer a FIN.
+// A host that is powered off sends nothing more. Its interface is removed first, then its processes
+// are killed, and then its namespace is replaced, so that the kernel forgets its connections.
+// Killing only the processes would send every peer a FIN.
 //
-// Namespaces can be entered under /run/cluster-lan while the LAN is open. What a process that was killed has left there,
-// namespaces and all that runs in them, the next Open removes.
+// The namespaces can be entered under /run/cluster-lan while the LAN is open. Open removes the
+// namespaces and processes that a killed test has left there.
 package lan

@@ -2,7 +2,7 @@ package lan
 
 import "encoding/binary"
 
-// packet is what the switch wants to know of an Ethernet frame.
+// packet is the part of an Ethernet frame that the switch needs.
 type packet struct {
 	neighbour bool // ARP or IPv6 neighbour discovery
 	protocol  uint8
@@ -11,7 +11,7 @@ type packet struct {
 }
 
 const (
-	headerLength = 14 // of Ethernet
+	headerLength = 14 // Ethernet header
 	typeIPv4     = 0x0800
 	typeIPv6     = 0x86dd
 	typeARP      = 0x0806
@@ -22,7 +22,7 @@ const (
 	protocolICMPv6   = 58
 )
 
-// parse reads an Ethernet frame. What it cannot read it leaves zero.
+// parse parses an Ethernet frame. Fields that it cannot parse are zero.
 func parse(frame []byte) packet {
 	if len(frame) < headerLength {
 		return packet{}

@@ -19,23 +19,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// IPv4 and IPv6 are the networks of a LAN that is not told others.
+// IPv4 and IPv6 are the default networks of a LAN.
 var (
 	IPv4 = netip.MustParsePrefix("10.77.0.0/24")
 	IPv6 = netip.MustParsePrefix("fd77::/64")
 )
 
-// Config says what a LAN is like.
+// Config configures a LAN.
 type Config struct {
-	Networks []netip.Prefix // every machine has an address in each; none: IPv4 and IPv6
-	Seed     uint64         // of the losses
+	Networks []netip.Prefix // every host has an address in each; default: IPv4 and IPv6
+	Seed     uint64         // for packet loss
 }
 
-// LAN is a switch and the machines at it. Its methods may be called concurrently.
+// LAN is a switch and its hosts. It is safe for concurrent use.
 type LAN struct {
 	networks []netip.Prefix
 	seed     uint64
-	dir      string // where the namespaces can be entered
+	dir      string // where the namespaces are mounted
 	delays   *delayQueue
 	stop     context.CancelFunc
 	running  sync.WaitGroup
@@ -43,11 +43,11 @@ type LAN struct {
 	conditions atomic.Pointer[conditions]
 	machines   atomic.Pointer[[]*Machine]
 
-	mu       sync.Mutex // for changes of the two above
-	numbered int        // the machines and addresses that there have been
+	mu       sync.Mutex // serializes updates of conditions and machines
+	numbered int        // host numbers assigned so far
 }
 
-// T is a test, as far as a LAN needs one.
+// T is the part of testing.T that a LAN uses.
 type T interface {
 	Helper()
 	Skipf(format string, args ...any)
@@ -56,8 +56,8 @@ type T interface {
 	Cleanup(func())
 }
 
-// New opens a LAN for a test and closes it at the test's end. Where machines cannot be made the test is skipped, as it is
-// with -short.
+// New opens a LAN and closes it when the test ends. It skips the test with -short, or if hosts
+// cannot be created.
 func New(t T, c Config) *LAN {
 	t.Helper()
 	if testing.Testing() && testing.Short() {
@@ -78,7 +78,7 @@ func New(t T, c Config) *LAN {
 	return l
 }
 
-// Missing says what this machine lacks to make others, nil if nothing.
+// Missing returns why hosts cannot be created here, or nil.
 func Missing() error {
 	if os.Geteuid() != 0 {
 		return errors.New("only root may make network namespaces")
@@ -97,19 +97,19 @@ func Missing() error {
 	}
 	file, err := os.OpenFile(tun, os.O_RDWR, 0)
 	if err != nil {
-		return err // names the file
+		return err // includes the file name
 	}
 	file.Close()
 	return onLockedThread(func() error { return unix.Unshare(unix.CLONE_NEWNET) })
 }
 
-// baseDir is the directory of all LANs.
+// baseDir holds the directories of all LANs.
 const baseDir = "/run/cluster-lan"
 
 // opened counts the LANs of this process.
 var opened atomic.Int64
 
-// Open makes a LAN without machines.
+// Open creates a LAN without hosts.
 func Open(c Config) (*LAN, error) {
 	if len(c.Networks) == 0 {
 		c.Networks = []netip.Prefix{IPv4, IPv6}
@@ -133,7 +133,7 @@ func Open(c Config) (*LAN, error) {
 	return l, nil
 }
 
-// Close kills everything that runs on the machines and removes them.
+// Close kills the hosts' processes and removes the hosts.
 func (l *LAN) Close() error {
 	var errs []error
 	for _, m := range l.all() {
@@ -144,10 +144,10 @@ func (l *LAN) Close() error {
 	return errors.Join(append(errs, os.Remove(l.dir))...)
 }
 
-// all are the machines, on or off.
+// all returns the hosts, on or off.
 func (l *LAN) all() []*Machine { return *l.machines.Load() }
 
-// allocateAddresses draws a number that no machine has had, and the addresses for it.
+// allocateAddresses returns an unused host number and its addresses.
 func (l *LAN) allocateAddresses() (int, []netip.Prefix, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,15 +166,15 @@ func (l *LAN) allocateAddresses() (int, []netip.Prefix, error) {
 	return l.numbered, own, nil
 }
 
-// Set gives what goes from one machine to another a condition, besides those of the two machines.
+// Set sets the condition of the link from one host to another. The hosts' own conditions apply too.
 func (l *LAN) Set(from, to *Machine, c Condition) {
 	l.change(func(all *conditions) { all.between[link{from, to}] = c })
 }
 
-// Heal takes all conditions away.
+// Heal removes all conditions.
 func (l *LAN) Heal() { l.conditions.Store(&conditions{}) }
 
-// change replaces the conditions by a changed copy.
+// change replaces the conditions with a modified copy.
 func (l *LAN) change(f func(*conditions)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +187,7 @@ func (l *LAN) change(f func(*conditions)) {
 	l.conditions.Store(c)
 }
 
-// processKey is the name of a process that no later process has: its ID and its start. "" if it is gone.
+// processKey identifies a process by its PID and start time. It returns "" if the process is gone.
 func processKey(pid int) string {
 	fields := stat(pid)
 	if len(fields) < 20 || fields[0] == "Z" {
@@ -196,7 +196,7 @@ func processKey(pid int) string {
 	return fmt.Sprintf("%d-%s", pid, fields[19])
 }
 
-// removeAbandoned removes the LANs of processes that are gone, with all that still runs there.
+// removeAbandoned removes the LANs of exited processes, and kills what still runs in them.
 func removeAbandoned() error {
 	entries, err := os.ReadDir(baseDir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -212,7 +212,7 @@ func removeAbandoned() error {
 		dir := filepath.Join(baseDir, entry.Name())
 		left, err := os.ReadDir(dir)
 		if err != nil {
-			continue // another process sweeps as well
+			continue // another process is removing it
 		}
 		for _, file := range left {
 			errs = append(errs, removeNamespace(filepath.Join(dir, file.Name())))

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// pair is a LAN with the machines a and b.
+// pair returns a LAN with the hosts a and b.
 func pair(t *testing.T, c Config) (l *LAN, a, b *Machine) {
 	t.Helper()
 	l = New(t, c)
@@ -39,10 +39,11 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// at is an address of a machine with a port.
+// at formats an address and a port.
 func at(address netip.Addr, port uint16) string { return netip.AddrPortFrom(address, port).String() }
 
-// echo answers UDP datagrams on port 7 of every address of the machine until the test's end or the machine's.
+// echo runs a UDP echo server on port 7 of each of the host's addresses, until the test ends or the
+// host is killed.
 func echo(t *testing.T, m *Machine) {
 	t.Helper()
 	for _, address := range m.Addresses() {
@@ -64,7 +65,7 @@ func echo(t *testing.T, m *Machine) {
 	}
 }
 
-// countReplies sends so many datagrams one after the other and counts the answers that come in time.
+// countReplies sends count datagrams one at a time, and counts the replies that arrive in time.
 func countReplies(t *testing.T, m *Machine, to string, count int, timeout time.Duration) int {
 	t.Helper()
 	conn, err := m.DialContext(t.Context(), "udp", to)
@@ -74,7 +75,7 @@ func countReplies(t *testing.T, m *Machine, to string, count int, timeout time.D
 	got := 0
 	for i := range count {
 		if _, err := fmt.Fprint(conn, i); err != nil {
-			continue // what came back of an earlier one, such as no route
+			continue // the error of an earlier datagram, such as no route
 		}
 		check(t, conn.SetReadDeadline(time.Now().Add(timeout)))
 		for {
@@ -176,13 +177,13 @@ func TestCutAndHeal(t *testing.T) {
 	}
 }
 
-// TestHalfOpen: what a sends reaches b, and b's answers do not reach a.
+// TestHalfOpen checks a one-way partition: a reaches b, but b's replies do not reach a.
 func TestHalfOpen(t *testing.T) {
 	l, a, b := pair(t, Config{})
 	listener, err := b.ListenPacket(t.Context(), "udp", at(b.Address(), 7))
 	check(t, err)
 	defer listener.Close()
-	countReplies(t, a, at(b.Address(), 7), 1, never) // so that they have found one another
+	countReplies(t, a, at(b.Address(), 7), 1, never) // complete neighbour discovery
 	buffer := make([]byte, 10)
 	_, _, err = listener.ReadFrom(buffer)
 	check(t, err)
@@ -324,7 +325,7 @@ func TestKillEndsProcessesWithoutSendingFIN(t *testing.T) {
 	defer conn.Close()
 	accepted, err := listener.Accept()
 	check(t, err)
-	// a process, one of another session and one in a namespace of its own
+	// Start one plain process, one in another session and one in another namespace.
 	cmd := a.Command(t.Context(), "sh", "-c", "sleep 4811 & setsid sleep 4812 & unshare --net sleep 4813 & echo on; wait")
 	out, err := cmd.StdoutPipe()
 	check(t, err)
@@ -334,13 +335,13 @@ func TestKillEndsProcessesWithoutSendingFIN(t *testing.T) {
 	check(t, eventually(func() bool { return len(a.Processes()) == 4 }))
 	pids := a.Processes()
 	check(t, a.Kill())
-	_ = cmd.Wait()             // says that it was killed
-	for _, pid := range pids { // one that is ending has left its network already, and is not yet a zombie
+	_ = cmd.Wait()             // reports the kill
+	for _, pid := range pids { // an exiting process leaves its namespace before it becomes a zombie
 		if err := eventually(func() bool { fields := stat(pid); return len(fields) == 0 || fields[0] == "Z" }); err != nil {
 			t.Errorf("process %d lives: %v", pid, err)
 		}
 	}
-	accepted.Close() // a farewell into the void
+	accepted.Close() // its FIN must not arrive
 	check(t, conn.SetReadDeadline(time.Now().Add(never)))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("b hears of the death: %v", err)
@@ -376,7 +377,7 @@ func TestSuspendStopsProcesses(t *testing.T) {
 	_, err = io.ReadFull(out, make([]byte, 100000))
 	check(t, err)
 	check(t, a.Kill())
-	_ = cmd.Wait() // says that it was killed
+	_ = cmd.Wait() // reports the kill
 }
 
 func TestAddressesChange(t *testing.T) {
@@ -399,7 +400,7 @@ func TestAddressesChange(t *testing.T) {
 	}
 }
 
-// TestOpenRemovesAbandonedLANs leaves a LAN as a process does that is killed, and opens another.
+// TestOpenRemovesAbandonedLANs leaves a LAN behind like a killed process, and opens another.
 func TestOpenRemovesAbandonedLANs(t *testing.T) {
 	if os.Getenv("LAN_TEST_DIE") != "" {
 		l, err := Open(Config{})
@@ -411,7 +412,7 @@ func TestOpenRemovesAbandonedLANs(t *testing.T) {
 		fmt.Printf("left %s %d\n", l.dir, cmd.Process.Pid)
 		os.Exit(0)
 	}
-	New(t, Config{}) // or skip
+	New(t, Config{}) // skips the test if necessary
 	self, err := os.Executable()
 	check(t, err)
 	cmd := exec.CommandContext(t.Context(), self, "-test.run", "^"+t.Name()+"$")

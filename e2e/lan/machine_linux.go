@@ -17,31 +17,31 @@ import (
 	"time"
 )
 
-// device is the name of every machine's interface.
+// device is the name of every host's interface.
 const device = "eth0"
 
-// Machine is a network namespace with one interface at the LAN, and all that runs there. It shares everything else with
-// the machine underneath. Its methods may be called concurrently.
+// Machine is a simulated host: a network namespace with one interface on the LAN, and the processes
+// in it. It shares everything else with the real host. It is safe for concurrent use.
 type Machine struct {
-	// Name is what the machine was called when it was made.
+	// Name is the name that the host was created with.
 	Name string
 
 	lan    *LAN
 	number int
 	mac    [6]byte
-	path   string // of the namespace
+	path   string // mount point of the namespace
 	meter  meter
-	tap    atomic.Pointer[os.File] // nil while the machine is off
+	tap    atomic.Pointer[os.File] // nil while the host is off
 
-	mu     sync.Mutex // one change at a time
+	mu     sync.Mutex // serializes changes
 	addrs  []netip.Prefix
-	served chan struct{} // closed when the switch has left the newest tap
+	served chan struct{} // closed when the switch stops reading the current tap
 
-	router  *Router        // nil: none stands between the machine and the LAN
-	outside []netip.Prefix // the router's addresses at the LAN
+	router  *Router        // nil unless the host is behind NAT
+	outside []netip.Prefix // the router's addresses on the LAN
 }
 
-// Machine makes a machine and turns it on. Names are file names, and each machine has another.
+// Machine creates a host and powers it on. The name must be unique and valid as a file name.
 func (l *LAN) Machine(name string) (*Machine, error) {
 	number, own, err := l.allocateAddresses()
 	if err != nil {
@@ -58,7 +58,7 @@ func (l *LAN) Machine(name string) (*Machine, error) {
 	return m, nil
 }
 
-// Boot turns a machine on again after Kill. Nothing runs on it. A machine that is on stays as it is.
+// Boot powers a host on after Kill, without any processes. It does nothing if the host is on.
 func (m *Machine) Boot() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -67,8 +67,8 @@ func (m *Machine) Boot() error {
 	}
 	var tap *os.File
 	err := createNamespace(m.path, func() (err error) {
-		quiet := "/proc/sys/net/ipv6/conf/default/accept_dad" // an address is usable at once
-		_ = os.WriteFile(quiet, []byte("0"), 0o644)           // a kernel may have no IPv6
+		quiet := "/proc/sys/net/ipv6/conf/default/accept_dad" // make addresses usable at once
+		_ = os.WriteFile(quiet, []byte("0"), 0o644)           // the kernel may lack IPv6
 		tap, err = openTAP()
 		return err
 	})
@@ -104,7 +104,8 @@ func (m *Machine) configureLocked() error {
 	return m.ip(append(lines, m.addressesLocked()...))
 }
 
-// addressesLocked are the commands that give the interface its addresses. The rest of the world is where no one answers.
+// addressesLocked returns the ip commands that assign the addresses. The default routes lead to no
+// gateway.
 func (m *Machine) addressesLocked() []string {
 	var lines []string
 	for _, own := range m.addrs {
@@ -132,10 +133,10 @@ func (m *Machine) ip(lines []string) error {
 	return nil
 }
 
-// On reports whether the machine is on.
+// On reports whether the host is on.
 func (m *Machine) On() bool { return m.tap.Load() != nil }
 
-// Addresses are the machine's own, in the order of the LAN's networks.
+// Addresses returns the host's addresses, in the order of the LAN's networks.
 func (m *Machine) Addresses() []netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,10 +147,10 @@ func (m *Machine) Addresses() []netip.Addr {
 	return all
 }
 
-// Address is the first of the machine's addresses.
+// Address returns the host's first address.
 func (m *Machine) Address() netip.Addr { return m.Addresses()[0] }
 
-// Readdress gives the machine addresses that none has had. One that is off has them at its next start.
+// Readdress gives the host unused addresses. If it is off, it gets them when it boots.
 func (m *Machine) Readdress() error {
 	_, own, err := m.lan.allocateAddresses()
 	if err != nil {
@@ -158,7 +159,7 @@ func (m *Machine) Readdress() error {
 	return m.Move(own...)
 }
 
-// Inherit gives the machine the addresses of another, which gets some that none has had.
+// Inherit gives the host the addresses of another, which gets unused ones.
 func (m *Machine) Inherit(other *Machine) error {
 	other.mu.Lock()
 	own := other.addrs
@@ -169,7 +170,8 @@ func (m *Machine) Inherit(other *Machine) error {
 	return m.Move(own...)
 }
 
-// Move gives the machine other addresses, those of another machine even. Open connections of the old ones hang.
+// Move replaces the host's addresses, possibly with another host's. Connections on the old
+// addresses hang.
 func (m *Machine) Move(addresses ...netip.Prefix) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,21 +182,21 @@ func (m *Machine) Move(addresses ...netip.Prefix) error {
 	return m.ip(append([]string{"addr flush dev " + device + " scope global"}, m.addressesLocked()...))
 }
 
-// Command is a command that will run on the machine, as root. Its process is the program itself.
+// Command returns a command that runs on the host as root. Its PID is that of the program itself.
 func (m *Machine) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + m.path, "--", program}, args...)...)
 }
 
-// Do runs f on a thread that is on the machine: sockets that f makes belong to it for good. Goroutines that f starts do
-// not.
+// Do runs f on a thread in the host's namespace. Sockets that f creates stay in that namespace.
+// Goroutines that f starts are not in it.
 func (m *Machine) Do(f func() error) error { return inNamespace(m.path, f) }
 
-// DialContext connects from the machine to an IP address with port; it resolves no names.
+// DialContext connects from the host to an IP address and port. It does not resolve names.
 func (m *Machine) DialContext(ctx context.Context, network, address string) (conn net.Conn, err error) {
 	if _, err := netip.ParseAddrPort(address); err != nil {
 		return nil, fmt.Errorf("dial from machine %s: %w", m.Name, err)
 	}
-	dialer := net.Dialer{FallbackDelay: -1} // so that the socket is made on this thread
+	dialer := net.Dialer{FallbackDelay: -1} // so that the socket is created on this thread
 	err = m.Do(func() error {
 		conn, err = dialer.DialContext(ctx, network, address)
 		return err
@@ -202,7 +204,7 @@ func (m *Machine) DialContext(ctx context.Context, network, address string) (con
 	return conn, err
 }
 
-// Listen listens on the machine.
+// Listen listens on the host.
 func (m *Machine) Listen(ctx context.Context, network, address string) (listener net.Listener, err error) {
 	err = m.Do(func() error {
 		listener, err = (&net.ListenConfig{}).Listen(ctx, network, address)
@@ -211,7 +213,7 @@ func (m *Machine) Listen(ctx context.Context, network, address string) (listener
 	return listener, err
 }
 
-// ListenPacket listens on the machine for datagrams.
+// ListenPacket listens for datagrams on the host.
 func (m *Machine) ListenPacket(ctx context.Context, network, address string) (conn net.PacketConn, err error) {
 	err = m.Do(func() error {
 		conn, err = (&net.ListenConfig{}).ListenPacket(ctx, network, address)
@@ -220,7 +222,7 @@ func (m *Machine) ListenPacket(ctx context.Context, network, address string) (co
 	return conn, err
 }
 
-// Processes are the IDs of all that runs on the machine, and of its descendants.
+// Processes returns the IDs of the host's processes and their descendants.
 func (m *Machine) Processes() []int {
 	if inode, mounted := namespaceOn(m.path); mounted {
 		return namespacePIDs(inode)
@@ -228,8 +230,8 @@ func (m *Machine) Processes() []int {
 	return nil
 }
 
-// Kill turns the machine off, as when it loses its power: nothing that it sends leaves it any more, no farewell either,
-// everything on it is killed, and what the kernel knew of connections is forgotten. Files stay.
+// Kill simulates a power loss. The host sends no more packets, not even a FIN, its processes are
+// killed, and its connection state is lost. Files remain.
 func (m *Machine) Kill() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -245,8 +247,8 @@ func (m *Machine) Kill() error {
 	return nil
 }
 
-// Suspend stops every process of the machine and its traffic, as when a virtual machine is paused. It returns when all
-// of them stand still. What goes on is CLOCK_BOOTTIME, as for a machine that was suspended.
+// Suspend stops the host's processes and traffic, like pausing a virtual machine. It returns when
+// all processes have stopped. CLOCK_BOOTTIME keeps running, as on a suspended host.
 func (m *Machine) Suspend() error {
 	m.CutOff()
 	for deadline := time.Now().Add(killTimeout); ; {
@@ -267,7 +269,7 @@ func (m *Machine) Suspend() error {
 	}
 }
 
-// Resume lets a suspended machine go on, connected.
+// Resume reconnects a suspended host and continues its processes.
 func (m *Machine) Resume() {
 	m.Heal()
 	for _, pid := range m.Processes() {
@@ -275,10 +277,10 @@ func (m *Machine) Resume() {
 	}
 }
 
-// Traffic is what has passed the machine's interface since it was made.
+// Traffic returns the host's traffic counters since its creation.
 func (m *Machine) Traffic() Traffic { return m.meter.read() }
 
-// Out changes the condition of what leaves the machine.
+// Out changes the condition of the host's outbound traffic.
 func (m *Machine) Out(change func(*Condition)) {
 	m.lan.change(func(all *conditions) {
 		c := all.out[m]
@@ -287,7 +289,7 @@ func (m *Machine) Out(change func(*Condition)) {
 	})
 }
 
-// In changes the condition of what reaches the machine.
+// In changes the condition of the host's inbound traffic.
 func (m *Machine) In(change func(*Condition)) {
 	m.lan.change(func(all *conditions) {
 		c := all.in[m]
@@ -296,7 +298,7 @@ func (m *Machine) In(change func(*Condition)) {
 	})
 }
 
-// CutOff cuts the machine's cable, which the machine does not notice.
+// CutOff drops all of the host's traffic, while its link stays up.
 func (m *Machine) CutOff() {
 	m.lan.change(func(all *conditions) {
 		for _, side := range []map[*Machine]Condition{all.out, all.in} {
@@ -307,38 +309,39 @@ func (m *Machine) CutOff() {
 	})
 }
 
-// Lose lets this part of all packets to and from the machine be lost.
+// SetLoss drops this fraction of the packets to and from the host.
 func (m *Machine) SetLoss(part float64) {
 	set := func(c *Condition) { c.Loss = part }
 	m.Out(set)
 	m.In(set)
 }
 
-// Delay lets every packet to and from the machine take this long.
+// Delay delays every packet to and from the host.
 func (m *Machine) Delay(d time.Duration) {
 	set := func(c *Condition) { c.Delay = d }
 	m.Out(set)
 	m.In(set)
 }
 
-// Narrow lets UDP packets to and from the machine be lost that have more bytes, as on a line whose routers tell TCP alone what fits.
+// LimitMTU silently drops larger UDP packets to and from the host, like a path whose routers only
+// clamp the TCP MSS.
 func (m *Machine) LimitMTU(largest int) {
 	set := func(c *Condition) { c.Largest = largest }
 	m.Out(set)
 	m.In(set)
 }
 
-// Block drops what is sent to these TCP and UDP ports of the machine, besides others that are blocked.
+// Block adds TCP and UDP ports to the host's blocked ports.
 func (m *Machine) Block(ports ...uint16) {
 	m.In(func(c *Condition) { c.Blocked = slices.Concat(c.Blocked, ports) })
 }
 
-// BlockPackets drops what is sent to these UDP ports of the machine, besides others that are blocked.
+// BlockPackets adds UDP ports to the host's blocked ports.
 func (m *Machine) BlockPackets(ports ...uint16) {
 	m.In(func(c *Condition) { c.Packets = slices.Concat(c.Packets, ports) })
 }
 
-// Heal takes the machine's own conditions away. Those that LAN.Set gave remain.
+// Heal removes the host's own conditions. Those from LAN.Set remain.
 func (m *Machine) Heal() {
 	m.lan.change(func(all *conditions) { delete(all.out, m); delete(all.in, m) })
 }

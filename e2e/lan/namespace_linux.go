@@ -15,10 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hostNamespace is the namespace of this process. It is opened before any thread of this process leaves it.
+// hostNamespace is this process's network namespace. It is opened before any thread leaves it.
 var hostNamespace = sync.OnceValues(func() (*os.File, error) { return os.Open("/proc/self/ns/net") })
 
-// onLockedThread runs f on a thread of its own, which comes home afterwards. f may change the thread's network namespace.
+// onLockedThread runs f on a dedicated thread. f may change the thread's network namespace, which
+// is restored afterwards.
 func onLockedThread(f func() error) error {
 	back, err := hostNamespace()
 	if err != nil {
@@ -30,7 +31,7 @@ func onLockedThread(f func() error) error {
 		err := f()
 		if back := unix.Setns(int(back.Fd()), unix.CLONE_NEWNET); back != nil {
 			done <- errors.Join(err, fmt.Errorf("leave network namespace: %w", back))
-			return // still locked, so the thread ends
+			return // still locked, so the thread exits
 		}
 		runtime.UnlockOSThread()
 		done <- err
@@ -38,7 +39,7 @@ func onLockedThread(f func() error) error {
 	return <-done
 }
 
-// inNamespace runs f on a thread in the namespace that is mounted on path.
+// inNamespace runs f on a thread in the namespace that is mounted at path.
 func inNamespace(path string, f func() error) error {
 	there, err := os.Open(path)
 	if err != nil {
@@ -53,7 +54,7 @@ func inNamespace(path string, f func() error) error {
 	})
 }
 
-// createNamespace makes a namespace, mounts it on path and runs f in it.
+// createNamespace creates a network namespace, mounts it at path, and runs f in it.
 func createNamespace(path string, f func() error) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o444)
 	if err != nil {
@@ -75,13 +76,13 @@ func createNamespace(path string, f func() error) error {
 	return err
 }
 
-// removeNamespace kills all that runs in the namespace on path, and removes it.
+// removeNamespace kills the processes in the namespace at path, and removes it.
 func removeNamespace(path string) error {
 	if inode, mounted := namespaceOn(path); mounted {
 		if err := killAll(inode); err != nil {
 			return err
 		}
-		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // somebody else has
+		if err := unix.Unmount(path, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // already unmounted
 			return fmt.Errorf("unmount %s: %w", path, err)
 		}
 	}
@@ -91,7 +92,7 @@ func removeNamespace(path string) error {
 	return nil
 }
 
-// namespaceOn is the namespace that is mounted on path, if one is.
+// namespaceOn returns the inode of the namespace that is mounted at path, if any.
 func namespaceOn(path string) (inode uint64, mounted bool) {
 	var fs unix.Statfs_t
 	var file unix.Stat_t
@@ -101,15 +102,15 @@ func namespaceOn(path string) (inode uint64, mounted bool) {
 	return file.Ino, true
 }
 
-// stat are the fields of /proc/PID/stat from the state on, nil if the process is gone.
+// stat returns the fields of /proc/PID/stat from the state on, or nil if the process is gone.
 func stat(pid int) []string {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, rest, _ := strings.Cut(string(text), ") ")
 	return strings.Fields(rest)
 }
 
-// namespacePIDs are the living processes in a namespace, and their descendants wherever they are (containers have namespaces
-// of their own), but not this process.
+// namespacePIDs returns the live processes in a namespace, except this one. It includes their
+// descendants in other namespaces, such as containers.
 func namespacePIDs(inode uint64) []int {
 	want := fmt.Sprintf("net:[%d]", inode)
 	entries, _ := filepath.Glob("/proc/[0-9]*")
@@ -138,11 +139,11 @@ func namespacePIDs(inode uint64) []int {
 	return found
 }
 
-// killTimeout bounds the wait for processes that were killed.
+// killTimeout limits the wait for killed processes.
 const killTimeout = 10 * time.Second
 
-// killAll kills all inhabitants of a namespace, and returns when there are none. (One whose parent does not wait for it
-// remains as a zombie.)
+// killAll kills all processes in a namespace and waits until they are gone. Unreaped zombies can
+// remain.
 func killAll(inode uint64) error {
 	for deadline := time.Now().Add(killTimeout); ; {
 		left := namespacePIDs(inode)
@@ -153,7 +154,7 @@ func killAll(inode uint64) error {
 			return fmt.Errorf("kill all of a machine: processes %v do not end", left)
 		}
 		for _, pid := range left {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended meanwhile
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited meanwhile
 		}
 		<-time.After(2 * time.Millisecond)
 	}

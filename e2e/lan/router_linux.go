@@ -9,19 +9,21 @@ import (
 	"strings"
 )
 
-// Router stands between a machine and the LAN, and gives what the machine sends its own address. Nothing gets in that the machine did not ask for.
+// Router is a NAT router between a host and the LAN. It drops unsolicited inbound packets.
 type Router struct {
-	// Symmetric has it take another port for each address that the machine sends to, as some do; else it keeps the machine's where it can.
+	// Symmetric selects symmetric NAT, with a different source port per destination. Otherwise the
+	// router preserves ports where it can.
 	Symmetric bool
 }
 
-// The network behind each router. All have the same one, as many homes do.
+// The network behind each router. All routers use the same one, as in many homes.
 var (
 	natHostAddr   = netip.MustParsePrefix("192.168.1.2/24")
 	natRouterAddr = netip.MustParsePrefix("192.168.1.1/24")
 )
 
-// Hide puts the machine behind a router of its own, which has the machine's place at the LAN, its address there and its conditions. Nothing must run on the machine yet.
+// PutBehindNAT puts the host behind its own router, which takes over its place on the LAN, its
+// address and its conditions. No process may be running on the host yet.
 func (m *Machine) PutBehindNAT(r Router) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -36,10 +38,10 @@ func (m *Machine) PutBehindNAT(r Router) error {
 	return nil
 }
 
-// routerPath is where the router's namespace is mounted.
+// routerPath returns where the router's namespace is mounted.
 func (m *Machine) routerPath() string { return m.path + "-router" }
 
-// addRouterLocked gives the machine's interface to a new router, and the machine one that leads there.
+// addRouterLocked moves the host's interface to a new router, and connects the host to that.
 func (m *Machine) addRouterLocked() error {
 	err := createNamespace(m.routerPath(), func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644) })
 	if err != nil {
@@ -77,7 +79,7 @@ func (m *Machine) addRouterLocked() error {
 	return nil
 }
 
-// discardLocked removes the machine's namespaces, with all that runs there.
+// discardLocked removes the host's namespaces and kills their processes.
 func (m *Machine) discardLocked() error {
 	err := removeNamespace(m.path)
 	if m.router != nil {

@@ -16,13 +16,13 @@ import (
 
 const (
 	mtu = 1500
-	// txQueueLength bounds the frames that a machine has sent and the switch has not read.
+	// txQueueLength limits the frames that a host has sent and the switch has not read.
 	txQueueLength = 10000
-	// maxDelayedFrames bounds the frames that are on their way.
+	// maxDelayedFrames limits the frames in the delay queue.
 	maxDelayedFrames = 100000
 )
 
-// openTAP makes the interface eth0 in the network namespace of the calling thread.
+// openTAP creates the interface eth0 in the calling thread's network namespace.
 func openTAP() (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -41,14 +41,14 @@ func openTAP() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }
 
-// macAddress is the Ethernet address of the machine with a number.
+// macAddress returns the Ethernet address for a host number.
 func macAddress(number int) [6]byte {
 	a := [6]byte{0x02, 0xc1}
 	binary.BigEndian.PutUint32(a[2:], uint32(number))
 	return a
 }
 
-// serve passes on what a machine sends, until its interface is gone.
+// serve forwards a host's frames until its interface is closed.
 func (l *LAN) serve(m *Machine, tap *os.File) {
 	rng := map[*Machine]*rand.Rand{}
 	frame := make([]byte, mtu+headerLength+4)
@@ -84,7 +84,7 @@ func (l *LAN) serve(m *Machine, tap *os.File) {
 	}
 }
 
-// receive gives a frame to the machine, if it is on.
+// receive delivers a frame to the host, if it is on.
 func (m *Machine) receive(p packet, frame []byte) {
 	if tap := m.tap.Load(); tap != nil {
 		if _, err := tap.Write(frame); err == nil {
@@ -93,16 +93,16 @@ func (m *Machine) receive(p packet, frame []byte) {
 	}
 }
 
-// delayedFrame is a frame that takes its time.
+// delayedFrame is a frame in the delay queue.
 type delayedFrame struct {
 	due   time.Time
-	seq   uint64 // among those that are due at once
+	seq   uint64 // orders frames with the same due time
 	to    *Machine
 	p     packet
 	frame []byte
 }
 
-// frameHeap is a heap, the first one due on top.
+// frameHeap is a min-heap by due time.
 type frameHeap []delayedFrame
 
 func (l frameHeap) Len() int { return len(l) }
@@ -120,9 +120,9 @@ func (l *frameHeap) Pop() any {
 	return last
 }
 
-// delayQueue keeps frames until they are due.
+// delayQueue holds frames until they are due.
 type delayQueue struct {
-	wake    chan struct{} // a first letter has come; holds one
+	wake    chan struct{} // signals a new earliest frame; capacity 1
 	mu      sync.Mutex
 	frames  frameHeap
 	lastSeq uint64
@@ -147,7 +147,8 @@ func (q *delayQueue) send(l delayedFrame) {
 	}
 }
 
-// due takes out the next letter that is due, or says how long to wait for it; for none, an hour.
+// due pops the next frame if it is due. Otherwise it returns how long to wait, an hour if the queue
+// is empty.
 func (q *delayQueue) due(now time.Time) (l delayedFrame, ok bool, wait time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -160,7 +161,7 @@ func (q *delayQueue) due(now time.Time) (l delayedFrame, ok bool, wait time.Dura
 	return heap.Pop(&q.frames).(delayedFrame), true, 0
 }
 
-// run delivers letters until ctx ends.
+// run delivers frames until ctx is cancelled.
 func (q *delayQueue) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		l, ok, wait := q.due(time.Now())

@@ -5,26 +5,26 @@ import (
 	"sync"
 )
 
-// Count counts frames, and their bytes with Ethernet's 14 byte header.
+// Count counts frames, and their bytes including the 14-byte Ethernet header.
 type Count struct{ Frames, Bytes uint64 }
 
 func (c *Count) add(bytes int) { c.Frames++; c.Bytes += uint64(bytes) }
 
-// Flow is a kind of traffic: the protocol's number in IP (6 TCP, 17 UDP), and the lower one of the two ports, which is the
-// service's where clients have ephemeral ones. Both are 0 for what is neither TCP nor UDP.
+// Flow classifies traffic by IP protocol (6 for TCP, 17 for UDP) and by the lower of its two ports,
+// which is usually the server's. Both are 0 for other protocols.
 type Flow struct {
 	Protocol uint8
 	Port     uint16
 }
 
-// Traffic is what has passed a machine's interface.
+// Traffic holds the counters of a host's interface.
 type Traffic struct {
-	Sent, Received Count          // Sent also counts what was lost on the way
-	Lost           Count          // of what was sent to other machines of the LAN: lost, cut off or blocked
+	Sent, Received Count          // Sent includes frames that were dropped later
+	Lost           Count          // frames to other hosts that were lost, cut off or blocked
 	Flows          map[Flow]Count // sent and received together
 }
 
-// meter counts the traffic of a machine.
+// meter counts a host's traffic.
 type meter struct {
 	mu sync.Mutex
 	t  Traffic

@@ -1,10 +1,11 @@
-// Package load asks a service as its users do, and counts what goes wrong while the cluster changes it.
+// Package load is a load generator that counts failed requests while the cluster changes a service.
 //
-// The generator (Main with "ask") runs as a task in a network of its own and calls the service by its name. Requests leave by schedule, whether or not
-// earlier ones were answered, so that a pause of the service is counted with all that fell into it. A third of the clients ask for the name each time,
-// a third remember the answer for its TTL, and a third keep their connections. Beside them a download stays open from the first request to the last.
+// The generator (Main with "ask") runs as a bridge-mode task and calls the service by name. It is
+// open-loop: requests are sent on schedule whether or not earlier ones have completed, so an outage
+// counts with every request in it. A third of the clients resolve the name each time, a third cache
+// it for its TTL, and a third use keep-alive. One download stays open throughout.
 //
-// The service (Main with "serve") ends as a careful one does: it finishes what it is answering.
+// The service (Main with "serve") shuts down gracefully.
 //
-// Trial has both run on the machines of a fleet, and does to them what operators and fate do.
+// Trial runs both on a fleet, and subjects them to operations and failures.
 package load

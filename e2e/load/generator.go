@@ -19,36 +19,36 @@ import (
 	"github.com/miekg/dns"
 )
 
-// generator is how a generator asks.
+// generator is the configuration of the load generator.
 type generator struct {
-	name    string // of the service
-	rate    int    // requests a second
+	name    string // DNS name of the service
+	rate    int    // requests per second
 	timeout time.Duration
-	file    string // of the report
-	steady  string // the group whose instances the download may come from
+	file    string // where to write the report
+	steady  string // the task group that must serve the download
 }
 
-// clients is how many there are of each kind.
+// clients is the number of clients of each kind.
 const clients = 16
 
-// client is somebody who asks. He speaks plainly, as a thousand requests a second are to leave room on the machine for those who answer.
+// client is a minimal HTTP client, so that 1,000 requests per second leave CPU for the servers.
 type client struct {
 	kind      string
 	gen       *generator
 	resolve   func(context.Context) (netip.Addr, error)
 	keepAlive bool
 	mu        sync.Mutex
-	idle      []*httpConn // connections that are kept
+	idle      []*httpConn // keep-alive connections
 }
 
-// httpConn is a connection on which requests are sent, one after the other.
+// httpConn is an HTTP/1.1 connection.
 type httpConn struct {
 	net.Conn
 	from  *bufio.Reader
 	since time.Time
 }
 
-// run asks until ctx ends, and for as long as answers are missing then.
+// run sends requests until ctx is cancelled, and then waits for the outstanding ones.
 func (g generator) run(ctx context.Context) error {
 	var all []*client
 	for range clients {
@@ -76,14 +76,14 @@ func (g generator) run(ctx context.Context) error {
 		open.Go(func() { all[i%len(all)].request(rec, late) })
 		if time.Since(written) > time.Second/2 {
 			written = time.Now()
-			open.Go(func() { _ = rec.write(g.file) }) // the last one counts
+			open.Go(func() { _ = rec.write(g.file) }) // only the final write matters
 		}
 	}
 	open.Wait()
 	return rec.write(g.file)
 }
 
-// resolve asks as the system does.
+// resolve uses the system's resolver.
 func (g generator) resolve(ctx context.Context) (netip.Addr, error) {
 	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip4", g.name)
 	if err != nil {
@@ -92,7 +92,7 @@ func (g generator) resolve(ctx context.Context) (netip.Addr, error) {
 	return all[0].Unmap(), nil
 }
 
-// request sends one request and notes what became of it.
+// request sends one request and records its outcome.
 func (c *client) request(rec *recorder, late time.Duration) {
 	start := time.Now()
 	rec.change(func(r *Report) { r.Sent++; r.Late = max(r.Late, late) })
@@ -116,8 +116,8 @@ func (c *client) request(rec *recorder, late time.Duration) {
 	})
 }
 
-// exchange sends a request and reads the answer. One that a kept connection does not take, as the other side has just closed it, is sent on another: what
-// reads may be repeated, and every client does that.
+// exchange sends a request and reads the response. If the server has just closed a keep-alive
+// connection, it retries on another, as every HTTP client does for idempotent requests.
 func (c *client) exchange(until time.Time) (connected time.Time, err error) {
 	for {
 		l := c.takeIdle()
@@ -165,12 +165,12 @@ func (c *client) dial(until time.Time) (*httpConn, error) {
 		return nil, err
 	}
 	if !c.keepAlive {
-		_ = conn.(*net.TCPConn).SetLinger(0) // so many short connections would use up all ports
+		_ = conn.(*net.TCPConn).SetLinger(0) // TIME_WAIT would exhaust the ports
 	}
 	return &httpConn{conn, bufio.NewReaderSize(conn, 512), time.Now()}, nil
 }
 
-// errClosed says that the other side closed the connection before it answered anything.
+// errClosed means that the server closed the connection before it responded.
 var errClosed = errors.New("closed without an answer")
 
 func (l *httpConn) fetch(host string, keep bool) error {
@@ -201,7 +201,7 @@ func (l *httpConn) fetch(host string, keep bool) error {
 	return nil
 }
 
-// reason is an error without what differs between two of its kind.
+// reason returns the error's cause without addresses, so that equal causes can be counted.
 func reason(err error) string {
 	for _, known := range []syscall.Errno{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EADDRNOTAVAIL, syscall.EPIPE} {
 		if errors.Is(err, known) {
@@ -215,7 +215,7 @@ func reason(err error) string {
 	return text[strings.LastIndex(text, ": ")+1:]
 }
 
-// download keeps one open until ctx ends.
+// download keeps one download open until ctx is cancelled.
 func (g generator) download(ctx context.Context, rec *recorder, url string) {
 	fail := func(err error) {
 		if ctx.Err() == nil {
@@ -234,7 +234,7 @@ func (g generator) download(ctx context.Context, rec *recorder, url string) {
 			return
 		}
 		from := response.Header.Get(fromHeader)
-		if !strings.Contains(from, " of "+g.steady+" ") { // an instance that will be replaced: once more
+		if !strings.Contains(from, " of "+g.steady+" ") { // this allocation will be replaced, so retry
 			response.Body.Close()
 			continue
 		}
@@ -254,7 +254,7 @@ func (g generator) download(ctx context.Context, rec *recorder, url string) {
 	}
 }
 
-// dnsCache is a client's own cache of one name.
+// dnsCache is a client's cache for one name.
 type dnsCache struct {
 	name  string
 	mu    sync.Mutex
@@ -262,7 +262,7 @@ type dnsCache struct {
 	until time.Time
 }
 
-// resolve asks again when the answer's time is over.
+// resolve returns the cached address, and queries again when its TTL has expired.
 func (m *dnsCache) resolve(ctx context.Context) (netip.Addr, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -273,7 +273,7 @@ func (m *dnsCache) resolve(ctx context.Context) (netip.Addr, error) {
 	if err != nil {
 		return m.at, err
 	}
-	servers := slices.Repeat(system.Servers, system.Attempts) // a question may be lost with the agent that has read it
+	servers := slices.Repeat(system.Servers, system.Attempts) // a query can be lost with the agent that has read it
 	for _, server := range servers {
 		var reply *dns.Msg
 		if reply, err = dns.ExchangeContext(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(m.name), dns.TypeA), net.JoinHostPort(server, system.Port)); err != nil {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// Main is what a program does that is started as one of the two: "serve PORT" or "ask -name NAME -report FILE". It returns the status to end with.
+// Main runs the service ("serve PORT") or the generator ("ask -name NAME -report FILE"), and
+// returns the exit status.
 func Main(args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -11,45 +11,45 @@ import (
 	"time"
 )
 
-// Report is what became of the requests that have left.
+// Report holds the outcomes of the requests sent so far.
 type Report struct {
 	Begun    time.Time
 	Until    time.Time // when it was written
 	Sent     int
 	Answered int
 	Failures []Failure
-	Waits    [len(latencyBuckets) + 1]int // answers by how long they took: up to the limit of that index, and above all
-	Longest  time.Duration                // that an answer took
-	Slow     []time.Time                  // when requests left that took longer than slow
-	Late     time.Duration                // by which a request left after its time at most: the generator was not given enough of the machine
+	Waits    [len(latencyBuckets) + 1]int // latency histogram over latencyBuckets, plus an overflow bucket
+	Longest  time.Duration                // highest latency
+	Slow     []time.Time                  // send times of requests that took longer than slowThreshold
+	Late     time.Duration                // highest delay in sending a request, caused by lack of CPU
 	Download Download
 }
 
-// latencyBuckets divide answers by how long they took.
+// latencyBuckets are the upper bounds of the latency histogram.
 var latencyBuckets = [...]time.Duration{time.Millisecond, 3 * time.Millisecond, 10 * time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond,
 	300 * time.Millisecond, time.Second, 3 * time.Second}
 
-// slowThreshold is less than a connection takes that has to be tried a second time.
+// slowThreshold is just below the time that a connection takes if its SYN is retransmitted.
 const slowThreshold = 900 * time.Millisecond
 
-// Failure is a request that was not answered.
+// Failure is a failed request.
 type Failure struct {
-	Client    string    // what kind of client asked
-	Sent      time.Time // when the request left
+	Client    string    // kind of client
+	Sent      time.Time // when the request was sent
 	After     time.Duration
-	Connected time.Time // when the connection was made on which it was sent; zero: there was none
+	Connected time.Time // when its connection was established; zero if it never was
 	Reason    string
 }
 
-// Download is the one that stays open.
+// Download is the state of the long-running download.
 type Download struct {
-	From   string // which instance it comes from
+	From   string // the allocation that serves it
 	Bytes  int64
-	Pause  time.Duration // the longest in which nothing came
-	Failed string        // why it ended before its time, "" if it did not
+	Pause  time.Duration // longest gap without data
+	Failed string        // why it ended early, or ""
 }
 
-// recorder keeps a report that is being made.
+// recorder guards a report in progress.
 type recorder struct {
 	mu     sync.Mutex
 	report Report
@@ -61,7 +61,7 @@ func (r *recorder) change(f func(*Report)) {
 	f(&r.report)
 }
 
-// write puts the report into the file, whole or not at all.
+// write atomically writes the report to a file.
 func (r *recorder) write(file string) error {
 	r.mu.Lock()
 	r.report.Until = time.Now()
@@ -85,7 +85,8 @@ func Read(file string) (r Report, err error) {
 	return r, err
 }
 
-// Below is the time within which so much of the answers came, from 0 to 1; not ok: it is above all limits.
+// Below returns the latency bucket that contains the quantile part. ok is false for the overflow
+// bucket.
 func (r *Report) Below(part float64) (limit time.Duration, ok bool) {
 	sum := 0
 	for i, n := range r.Waits {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// serve answers on the port until ctx ends, and then finishes what it is answering.
+// serve serves HTTP on the port until ctx is cancelled, and then shuts down gracefully.
 func serve(ctx context.Context, port string) error {
 	listener, err := net.Listen("tcp", ":"+port)
 	if err != nil {
@@ -32,11 +32,11 @@ func serve(ctx context.Context, port string) error {
 }
 
 const (
-	chunkSize     = 16 << 10              // bytes of a download at once
-	chunkInterval = 10 * time.Millisecond // between two of them
+	chunkSize     = 16 << 10              // bytes per chunk of a download
+	chunkInterval = 10 * time.Millisecond // time between chunks
 )
 
-// download answers for as long as it is asked, 1.6 MB a second.
+// download streams 1.6 MB per second until the client disconnects.
 func download(w http.ResponseWriter, r *http.Request, self string) {
 	w.Header().Set(fromHeader, self[:len(self)-1])
 	out := http.NewResponseController(w)
@@ -58,5 +58,5 @@ func download(w http.ResponseWriter, r *http.Request, self string) {
 	}
 }
 
-// fromHeader says which instance answers a download.
+// fromHeader names the allocation that serves a download.
 const fromHeader = "From-Instance"

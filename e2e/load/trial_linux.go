@@ -14,32 +14,33 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// Trial is what a service has to bear while it is asked.
+// Trial runs a series of operations and failures on a service under load.
 type Trial struct {
-	Self    []string // the command line that becomes Main
-	Rate    int      // requests a second
+	Self    []string // the command line that runs Main
+	Rate    int      // requests per second
 	Updates int
-	Timeout time.Duration        // of requests
-	Say     func(string, ...any) // what is done, as it is done
+	Timeout time.Duration        // per request
+	Say     func(string, ...any) // reports each phase as it starts
 }
 
-// Result is what its users saw.
+// Result is what the clients observed.
 type Result struct {
 	Report
 	Phases []Phase
-	Lost   time.Time // when the killed machine's last packet had left
+	Lost   time.Time // when the host was powered off
 }
 
-// Phase is one thing that was done, until the next.
+// Phase is the time from one operation to the next.
 type Phase struct {
 	Name   string
 	Begun  time.Time
-	Failed []Failure // requests that left in it
-	Own    int       // more of them that were sent to the killed machine on connections which it had
-	Slow   int       // answers that took longer than it takes to try a connection once more
+	Failed []Failure // failed requests that were sent in this phase
+	Own    int       // further failures, on connections to the powered-off host
+	Slow   int       // responses that took longer than slowThreshold
 }
 
-// Failed counts those that no killed machine took along.
+// Failed returns the number of failed requests, except those on connections to the powered-off
+// host.
 func (r *Result) Failed() (n int) {
 	for _, p := range r.Phases {
 		n += len(p.Failed)
@@ -47,7 +48,7 @@ func (r *Result) Failed() (n int) {
 	return n
 }
 
-// trialJob has the service: three instances that are replaced, and one that stays where it is.
+// trialJob is the service: three allocations that are replaced, and one that stays.
 const trialJob = `variable "release" {}
 variable "canary" {
   default = 0
@@ -139,7 +140,7 @@ job "web" {
 }
 `
 
-// generatorJob has the service's users.
+// generatorJob runs the load generator.
 const generatorJob = `job "users" {
   group "users" {
     update {
@@ -168,8 +169,9 @@ const generatorJob = `job "users" {
 }
 `
 
-// Run asks on the first machine of three, a, b and c, whose agents run. It drains the third, updates the service, which brings instances back there, tries a
-// good and a bad version, scales up and down, replaces the program of all agents, kills the leader's, and has the third machine lose its power.
+// Run runs the trial on a started fleet of the nodes a, b and c, with the generator on a. It drains
+// c, updates the service (which places allocations on c again), deploys a good and a bad version,
+// scales up and down, upgrades all agents, kills the leader's agent, and powers off c.
 func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, error) {
 	arguments := ""
 	for _, a := range t.Self[1:] {
@@ -250,7 +252,7 @@ func (t Trial) Run(ctx context.Context, f *fleet.Fleet, dir string) (*Result, er
 	return result, nil
 }
 
-// upgradeAgents has the agents replaced by new ones, one after the other, as an upgrade does.
+// upgradeAgents replaces the agents one at a time, as an upgrade does.
 func upgradeAgents(ctx context.Context, f *fleet.Fleet) error {
 	for _, n := range f.Nodes() {
 		before := n.Agent()
@@ -287,7 +289,7 @@ func killLeader(ctx context.Context, f *fleet.Fleet) error {
 	return leader.Ready(ctx)
 }
 
-// awaitRescheduled waits until all instances run on machines that are on.
+// awaitRescheduled waits until all allocations run on hosts that are on.
 func awaitRescheduled(ctx context.Context, f *fleet.Fleet) error {
 	return fleet.Wait(ctx, time.Minute, "other instances", func(ctx context.Context) error {
 		placed, err := f.Placed(ctx, "web")
@@ -303,10 +305,10 @@ func awaitRescheduled(ctx context.Context, f *fleet.Fleet) error {
 	})
 }
 
-// connectSlack is how late the generator may notice that it has a connection, on a machine with other work.
+// connectSlack is how late the generator can notice an established connection on a busy host.
 const connectSlack = time.Second
 
-// assignPhases finds out in which phase requests failed.
+// assignPhases assigns each failed or slow request to its phase.
 func (r *Result) assignPhases() {
 	r.Phases = append([]Phase{{Name: "before", Begun: r.Begun}}, r.Phases...)
 	for _, f := range r.Failures {
@@ -330,7 +332,7 @@ func (r *Result) phase(at time.Time) *Phase {
 	return &r.Phases[i]
 }
 
-// String says it in words.
+// String returns a summary with one line per phase.
 func (r *Result) String() string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%d requests in %v, %d answered, %d failed", r.Sent, r.Until.Sub(r.Begun).Round(time.Second), r.Answered, r.Failed())

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// clientWithToken is the official client with a token.
+// clientWithToken returns a client that uses the token.
 func clientWithToken(t *testing.T, token *api.ACLToken) *api.Client {
 	t.Helper()
 	client := connect(t)
@@ -19,7 +19,7 @@ func clientWithToken(t *testing.T, token *api.ACLToken) *api.Client {
 	return client
 }
 
-// wantError fails the test unless the error has the status and the words.
+// wantError fails the test unless the error contains the status code and the text.
 func wantError(t *testing.T, what string, err error, status int, words string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), fmt.Sprint(status)) || !strings.Contains(err.Error(), words) {
@@ -27,10 +27,10 @@ func wantError(t *testing.T, what string, err error, status int, words string) {
 	}
 }
 
-// uniqueName is a name that no other run uses.
+// uniqueName returns a name that no other run uses.
 func uniqueName(name string) string { return fmt.Sprintf("%s-%d", name, os.Getpid()) }
 
-// createPolicy writes a policy for the time of the test.
+// createPolicy creates a policy, and deletes it when the test ends.
 func createPolicy(t *testing.T, client *api.Client, name, rules string) {
 	t.Helper()
 	if _, err := client.ACLPolicies().Upsert(&api.ACLPolicy{Name: name, Description: "of a test", Rules: rules}, nil); err != nil {
@@ -39,7 +39,7 @@ func createPolicy(t *testing.T, client *api.Client, name, rules string) {
 	t.Cleanup(func() { client.ACLPolicies().Delete(name, nil) })
 }
 
-// createToken makes a token for the time of the test.
+// createToken creates a token, and deletes it when the test ends.
 func createToken(t *testing.T, client *api.Client, wanted *api.ACLToken) *api.ACLToken {
 	t.Helper()
 	created, meta, err := client.ACLTokens().Create(wanted, nil)
@@ -55,7 +55,7 @@ func TestBootstrapHappensOnce(t *testing.T) {
 	tokens := connect(t).ACLTokens()
 	first, _, err := tokens.Bootstrap(nil)
 	switch {
-	case err != nil: // by a run before
+	case err != nil: // bootstrapped by an earlier run
 		wantError(t, "bootstrap", err, 400, "ACL bootstrap already done (reset index: ")
 	case first.Type != "management" || !first.Global || first.SecretID == "" || first.ExpirationTime != nil:
 		t.Errorf("the first token is %+v", first)
@@ -186,7 +186,8 @@ func TestTokens(t *testing.T) {
 	wantError(t, "read what was deleted", err, 404, "ACL token not found")
 }
 
-// checkTokenListing lists tokens by pages and by what they are, and deletes this one while somebody waits for a change.
+// checkTokenListing lists tokens with pagination and filters, and deletes the given token during a
+// blocking query.
 func checkTokenListing(t *testing.T, client *api.Client, one *api.ACLToken) {
 	t.Helper()
 	tokens := client.ACLTokens()

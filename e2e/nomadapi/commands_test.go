@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// optionalFields are the pointers that the ecosystem's command line asks about before it follows them, by type and field. It follows all others
-// as they come.
+// optionalFields are the pointer fields that Nomad's CLI checks for nil. It dereferences all others
+// unconditionally.
 var optionalFields = strings.Fields(`
 	AllocDeploymentStatus.Healthy AllocNetworkStatus.DNS Allocation.DeploymentStatus Allocation.RescheduleTracker AllocationListStub.DeploymentStatus
 	AllocationListStub.RescheduleTracker AllocationListStub.AllocatedResources
@@ -26,8 +26,8 @@ var optionalFields = strings.Fields(`
 	ACLToken.ExpirationTime ACLTokenListStub.ExpirationTime ACLPolicy.JobACL
 `)
 
-// nilPaths are the places in a value at which a pointer that nobody asks about leads nowhere. Jobs are another matter: most of what they have is
-// optional.
+// nilPaths returns the paths of the nil pointers in value that are not in optionalFields. It skips
+// jobs, most of whose fields are optional.
 func nilPaths(at string, value reflect.Value) []string {
 	switch value.Kind() {
 	case reflect.Pointer:
@@ -62,7 +62,7 @@ func nilPaths(at string, value reflect.Value) []string {
 	return nil
 }
 
-// wantComplete fails the test where the answer has a nil that the command line follows.
+// wantComplete fails the test if the response has a nil pointer that Nomad's CLI would dereference.
 func wantComplete(t *testing.T, what string, answer any, err error) {
 	t.Helper()
 	if err != nil {
@@ -73,8 +73,9 @@ func wantComplete(t *testing.T, what string, answer any, err error) {
 	}
 }
 
-// TestNomadCLIFieldsArePresent asks what `node status -verbose ID`, `node status -self`, `node status -stats` and `alloc status -verbose` of the
-// ecosystem's command line ask, and makes their lines of the answers.
+// TestNomadCLIFieldsArePresent makes the requests of Nomad's `node status -verbose ID`, `node
+// status -self`, `node status -stats` and `alloc status -verbose`, and formats the responses as
+// they do.
 func TestNomadCLIFieldsArePresent(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("commands/%d", os.Getpid())

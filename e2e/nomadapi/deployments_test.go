@@ -29,7 +29,7 @@ func awaitCanary(t *testing.T, client *api.Client, id string, version uint64) *a
 	return nil
 }
 
-// TestDeploymentPromotePauseFail promotes a version, pauses the next one and fails it.
+// TestDeploymentPromotePauseFail promotes one version, then pauses and fails the next.
 func TestDeploymentPromotePauseFail(t *testing.T) {
 	client := connect(t)
 	jobs, deployments := client.Jobs(), client.Deployments()

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// pauseBriefly waits a moment, for something that is being started again or is to come. It reports false once ctx has ended.
+// pauseBriefly waits between two attempts. It returns false once ctx is cancelled.
 func pauseBriefly(ctx context.Context) bool {
 	select {
 	case <-time.After(50 * time.Millisecond):
@@ -26,7 +26,7 @@ func pauseBriefly(ctx context.Context) bool {
 	}
 }
 
-// awaitEvent reads the stream until an event fits.
+// awaitEvent reads the stream until an event matches.
 func awaitEvent(t *testing.T, stream <-chan *api.Events, what string, fits func(*api.Event) bool) {
 	t.Helper()
 	timeout := time.After(waitTimeout)
@@ -47,7 +47,7 @@ func awaitEvent(t *testing.T, stream <-chan *api.Events, what string, fits func(
 	}
 }
 
-// TestJobEvents follows a job by events alone, and reads each kind of payload as the client does.
+// TestJobEvents follows a job through its events, and decodes each kind of payload with the client.
 func TestJobEvents(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("events-%d", os.Getpid())
@@ -104,8 +104,8 @@ func TestJobEvents(t *testing.T) {
 	}
 }
 
-// TestTraefikAndPrometheusFindServices makes the requests of Traefik's provider, with exposedByDefault = false, stale = true, and watch, and those
-// of Prometheus' discovery, which asks for the same without a filter.
+// TestTraefikAndPrometheusFindServices makes the requests of Traefik's provider (exposedByDefault =
+// false, stale = true, watch) and of Prometheus' discovery, which are the same without a filter.
 func TestTraefikAndPrometheusFindServices(t *testing.T) {
 	plain := connect(t)
 	namespace := fmt.Sprintf("ways-%d", os.Getpid())
@@ -169,7 +169,7 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 			t.Errorf("exposed are %v", found)
 		}
 	}
-	// allowEmptyServices = true: it reads the jobs, too.
+	// With allowEmptyServices = true, Traefik reads the jobs too.
 	if jobs, _, err := client.Jobs().List(&api.QueryOptions{AllowStale: true}); err != nil || len(jobs) != 1 {
 		t.Errorf("list jobs: %+v, %v", jobs, err)
 	} else if job, _, err := client.Jobs().Info(jobs[0].ID, nil); err != nil || job.TaskGroups[0].Services[0].Tags[0] != "traefik.enable=true" {
@@ -180,12 +180,12 @@ func TestTraefikAndPrometheusFindServices(t *testing.T) {
 	}
 }
 
-// eventRecord is an event as all servers must tell it.
+// eventRecord is the part of an event that must be the same on all servers.
 type eventRecord struct {
 	index     uint64
 	topic     api.Topic
 	kind, key string
-	state     string // what became of the thing, of those that the test compares with the state
+	state     string // the object's new state, for the kinds that the test compares
 }
 
 func recordEvent(e *api.Event) eventRecord {
@@ -207,10 +207,11 @@ func jobState(stopped bool, index uint64) string {
 	return fmt.Sprintf("stopped: %t, changed at %d", stopped, index)
 }
 
-// errEventsExpired says that a server does not remember what was asked for.
+// errEventsExpired means that a server no longer has the requested events.
 var errEventsExpired = errors.New("the server does not remember what happened")
 
-// readEvents gives each batch of events from an index on, until done says so. It returns the next index.
+// readEvents passes each batch of events from an index on to done, until that returns true. It
+// returns the next index.
 func readEvents(ctx context.Context, client *api.Client, next uint64, done func(*api.Events) bool) (uint64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -239,7 +240,7 @@ func readEvents(ctx context.Context, client *api.Client, next uint64, done func(
 	return next, io.ErrUnexpectedEOF
 }
 
-// eventReader reads all events, from the next server whenever one is lost.
+// eventReader reads all events, and fails over to the next server when one is lost.
 type eventReader struct {
 	mu     sync.Mutex
 	all    []eventRecord
@@ -276,7 +277,7 @@ func (r *eventReader) run(ctx context.Context, clients []*api.Client) error {
 	}
 }
 
-// between is what was read of these indexes, the last one included, once that is there.
+// between waits for the events up to last, and returns those from first to last inclusive.
 func (r *eventReader) between(t *testing.T, first, last uint64) []eventRecord {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
@@ -295,7 +296,8 @@ func (r *eventReader) between(t *testing.T, first, last uint64) []eventRecord {
 	}
 }
 
-// churn changes jobs until it is to end: some that only have versions, and one whose instances come and go.
+// churn changes jobs until ctx is cancelled. Most only get new versions; one starts and stops
+// allocations.
 func churn(ctx context.Context, clients []*api.Client, registered map[uint64]bool) {
 	for round := 0; pauseBriefly(ctx); round++ {
 		job := counterJob(fmt.Sprint("churn-", round%7))
@@ -303,14 +305,15 @@ func churn(ctx context.Context, clients []*api.Client, registered map[uint64]boo
 		if round%7 == 0 {
 			job.TaskGroups[0].Count = new(round / 7 % 3)
 		}
-		if response, _, err := clients[round%len(clients)].Jobs().Register(job, nil); err == nil { // else that server is lost, and another is asked
+		if response, _, err := clients[round%len(clients)].Jobs().Register(job, nil); err == nil { // otherwise that server is down, and the next round uses another
 			registered[response.JobModifyIndex] = true
 		}
 	}
 }
 
-// TestEventStreamSurvivesServerLoss changes jobs while somebody else kills one server after the other. A reader who goes on at the next server with the next index gets every
-// event once: all servers tell the same, and what he has heard last of each thing is what it is.
+// TestEventStreamSurvivesServerLoss changes jobs while the caller kills one server after another. A
+// reader that resumes at the next index on the next server gets every event once. All servers
+// return the same events, and each object's last event matches its state.
 func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	addresses := strings.Fields(os.Getenv("CLUSTER_ADDRS"))
 	if len(addresses) < 3 {
@@ -344,7 +347,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 		select {
 		case err := <-ended:
 			t.Fatal(err)
-		case <-time.After(min(15*time.Second, long-time.Since(begin))): // servers remember so many changes, and no more
+		case <-time.After(min(15*time.Second, long-time.Since(begin))): // servers keep a limited number of events
 		}
 		if over = time.Since(begin) >= long; over {
 			stop()
@@ -354,7 +357,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 		got := live.between(t, from, to)
 		for i, client := range clients {
 			var again []eventRecord
-			for asked := time.Now(); time.Since(asked) < waitTimeout; { // it may have been killed just now
+			for asked := time.Now(); time.Since(asked) < waitTimeout; { // it may just have been killed
 				again = again[:0]
 				_, err := readEvents(t.Context(), client, from, func(events *api.Events) bool {
 					for e := range events.Events {
@@ -368,7 +371,7 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 					}
 					break
 				}
-				if errors.Is(err, errEventsExpired) { // it began later, and says so
+				if errors.Is(err, errEventsExpired) { // it started later, and reports that
 					break
 				}
 				pauseBriefly(t.Context())
@@ -391,12 +394,12 @@ func TestEventStreamSurvivesServerLoss(t *testing.T) {
 	if len(registered) > 0 {
 		t.Errorf("%d registrations were not told of", len(registered))
 	}
-	if compared < 3 || live.breaks < 2 { // the last one is the end
+	if compared < 3 || live.breaks < 2 { // the last break is the end of the test
 		t.Errorf("%d comparisons, %d changes of the server", compared, live.breaks)
 	}
 }
 
-// register changes a job that runs nothing, and returns the index of that.
+// register updates a job without allocations, and returns the write's index.
 func register(t *testing.T, clients []*api.Client, id string) uint64 {
 	t.Helper()
 	job := counterJob(id)
@@ -412,7 +415,8 @@ func register(t *testing.T, clients []*api.Client, id string) uint64 {
 	return 0
 }
 
-// compareWithState looks whether things are what the reader has heard last of them, once nothing changes them any more.
+// compareWithState checks that, once the cluster is quiet, each object matches the reader's last
+// event for it.
 func compareWithState(t *testing.T, clients []*api.Client, live *eventReader) {
 	t.Helper()
 	wrong := []string{"nobody was asked"}

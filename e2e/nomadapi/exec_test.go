@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// TestAllocExec with and without a terminal, and by the name that the job gives them.
+// TestAllocExec runs commands with and without a terminal, and as a job action.
 func TestAllocExec(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("nomadapi-exec/%d", os.Getpid())
@@ -42,7 +42,7 @@ func TestAllocExec(t *testing.T) {
 	sizes <- api.TerminalSize{Height: 33, Width: 10_000}
 	typing, keys := io.Pipe()
 	defer keys.Close()
-	const size = `until [ "$(stty size)" = "33 10000" ]; do sleep 0.05; done; stty size` // which comes after the command's beginning
+	const size = `until [ "$(stty size)" = "33 10000" ]; do sleep 0.05; done; stty size` // the size arrives after the command has started
 	status, err = client.Allocations().Exec(ctx, alloc, "main", true, []string{"/bin/sh", "-c", size}, typing, &out, &errs, sizes, nil)
 	if err != nil || status != 0 || strings.TrimSpace(out.String()) != "33 10000" {
 		t.Errorf("a terminal: %d, %v, %q", status, err, &out)
@@ -64,7 +64,8 @@ func TestAllocExec(t *testing.T) {
 	}
 }
 
-// TestExecWithTokenInWebSocket as one in a browser does: it can send no header, and says its token in the first message.
+// TestExecWithTokenInWebSocket acts like a browser, which cannot set headers and sends its token in
+// the first message.
 func TestExecWithTokenInWebSocket(t *testing.T) {
 	client, id := connect(t), fmt.Sprintf("nomadapi-page/%d", os.Getpid())
 	if _, _, err := client.Jobs().Register(counterJob(id), nil); err != nil {

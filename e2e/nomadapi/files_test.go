@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// signalJob is a job whose task keeps a file and writes down which signals it gets.
+// signalJob returns a job whose task writes a file and prints the signals that it receives.
 func signalJob(id string) *api.Job {
 	job := counterJob(id)
 	script := `trap 'echo HUP' HUP; trap 'echo USR1' USR1; mkdir -p local/dir; printf 0123456789 >local/dir/digits; echo ready; while :; do sleep 0.05; done`
@@ -20,7 +20,7 @@ func signalJob(id string) *api.Job {
 	return job
 }
 
-// readFrames reads a stream of frames until the text has come, and returns all.
+// readFrames reads stream frames until they contain the text, and returns all their data.
 func readFrames(t *testing.T, what, until string, frames <-chan *api.StreamFrame, errs <-chan error) string {
 	t.Helper()
 	var text strings.Builder
@@ -41,7 +41,8 @@ func readFrames(t *testing.T, what, until string, frames <-chan *api.StreamFrame
 	return text.String()
 }
 
-// TestAllocFilesAndSignals as `alloc fs`, `alloc logs` and `alloc signal` of the ecosystem's command line ask for them.
+// TestAllocFilesAndSignals makes the requests of Nomad's `alloc fs`, `alloc logs` and `alloc
+// signal`.
 func TestAllocFilesAndSignals(t *testing.T) {
 	client := connect(t)
 	id := fmt.Sprintf("nomadapi-files/%d", os.Getpid())

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// batchJob is a batch job whose one task ends at once.
+// batchJob returns a batch job whose task exits at once.
 func batchJob(id string) *api.Job {
 	job := api.NewBatchJob(id, id, "global", 50)
 	job.AddDatacenter("*")
@@ -18,7 +18,7 @@ func batchJob(id string) *api.Job {
 	return job.AddTaskGroup(api.NewTaskGroup("app", 1).AddTask(task))
 }
 
-// waitDead waits until the job is done, and reads it.
+// waitDead waits until the job is dead, and returns it.
 func waitDead(t *testing.T, client *api.Client, id string) *api.Job {
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// TestNodeMeta as `node meta apply` and `node meta read` of the ecosystem's command line ask for it.
+// TestNodeMeta makes the requests of Nomad's `node meta apply` and `node meta read`.
 func TestNodeMeta(t *testing.T) {
 	client, key := connect(t), uniqueName("rack")
 	nodes, _, err := client.Nodes().List(nil)

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// unique is a name that no other run has.
+// unique returns a name that no other run uses.
 func unique(name string) string { return fmt.Sprintf("%s-%d", name, os.Getpid()) }
 
 func TestNamespaces(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// connect is the official client of the cluster that CLUSTER_ADDR names, with the token in CLUSTER_TOKEN if there is one.
+// connect returns Nomad's client for CLUSTER_ADDR, with the token in CLUSTER_TOKEN if that is set.
 func connect(t *testing.T) *api.Client {
 	t.Helper()
 	address := os.Getenv("CLUSTER_ADDR")
@@ -28,7 +28,8 @@ func connect(t *testing.T) *api.Client {
 	return client
 }
 
-// counterJob is a job whose one task writes numbered lines for ever. Its service has the name of the job's group.
+// counterJob returns a job whose task prints numbered lines forever. It has one service: see
+// serviceOf.
 func counterJob(id string) *api.Job {
 	script := `i=0; while :; do i=$((i+1)); echo "line $i"; sleep 0.1; done`
 	task := api.NewTask("main", "raw_exec").SetConfig("command", "/bin/sh").SetConfig("args", []string{"-c", script})
@@ -41,17 +42,17 @@ func counterJob(id string) *api.Job {
 	return job.AddTaskGroup(group)
 }
 
-// serviceOf is the name of the job's service.
+// serviceOf returns the name of the job's service.
 func serviceOf(job string) string {
 	return strings.ReplaceAll(job, "/", "-")
 }
 
-// waitTimeout is how long anything here may take.
+// waitTimeout limits every wait.
 const waitTimeout = time.Minute
 
 func TestJobLifecycle(t *testing.T) {
 	client := connect(t)
-	id := fmt.Sprintf("nomadapi/%d", os.Getpid()) // a slash in the ID is an old trap
+	id := fmt.Sprintf("nomadapi/%d", os.Getpid()) // a slash in the ID needs escaping in paths
 	job := counterJob(id)
 	jobs := client.Jobs()
 
@@ -92,7 +93,7 @@ func TestJobLifecycle(t *testing.T) {
 	}
 }
 
-// planNew asks what the job would lead to that is not there yet.
+// planNew plans a job that does not exist yet.
 func planNew(t *testing.T, client *api.Client, job *api.Job) {
 	t.Helper()
 	plan, _, err := client.Jobs().Plan(job, true, nil)
@@ -113,7 +114,7 @@ func planNew(t *testing.T, client *api.Client, job *api.Job) {
 	}
 }
 
-// planChange asks what changes of the job would lead to that runs.
+// planChange plans changes to a running job.
 func planChange(t *testing.T, client *api.Client, id string, index uint64) {
 	t.Helper()
 	same, _, err := client.Jobs().Plan(counterJob(id), true, nil)
@@ -144,7 +145,7 @@ func planChange(t *testing.T, client *api.Client, id string, index uint64) {
 	}
 }
 
-// waitRunning follows the job's allocations by blocking reads until one runs.
+// waitRunning waits with blocking queries until one of the job's allocations runs.
 func waitRunning(t *testing.T, client *api.Client, id string) *api.Allocation {
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
@@ -188,7 +189,7 @@ func waitStopped(t *testing.T, client *api.Client, id string) {
 	t.Fatal("the allocation does not stop")
 }
 
-// readJob reads what hangs on the job.
+// readJob reads the job and its related objects.
 func readJob(t *testing.T, client *api.Client, id string, registered *api.JobRegisterResponse) {
 	t.Helper()
 	jobs := client.Jobs()
@@ -225,7 +226,7 @@ func readJob(t *testing.T, client *api.Client, id string, registered *api.JobReg
 	}
 }
 
-// readClusterObjects reads what is there besides jobs.
+// readClusterObjects reads the objects other than jobs.
 func readClusterObjects(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	t.Helper()
 	if *alloc.Job.ID != alloc.JobID || alloc.TaskStates["main"] == nil || alloc.TaskStates["main"].StartedAt.IsZero() {
@@ -299,7 +300,8 @@ func readService(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	}
 }
 
-// followDeployment follows the job's deployment by blocking reads until it has succeeded, and reads what hangs on it.
+// followDeployment waits with blocking queries until the job's deployment has succeeded, and reads
+// its related objects.
 func followDeployment(t *testing.T, client *api.Client, id string, alloc *api.Allocation) {
 	t.Helper()
 	deployments := client.Deployments()
@@ -336,7 +338,7 @@ func followDeployment(t *testing.T, client *api.Client, id string, alloc *api.Al
 	}
 }
 
-// readFiles looks into the allocation's directory, and at what the allocation uses.
+// readFiles reads the allocation's files and resource usage.
 func readFiles(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	t.Helper()
 	files, _, err := client.AllocFS().List(alloc, "alloc/logs", nil)
@@ -358,7 +360,7 @@ func readFiles(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	}
 }
 
-// followLogs reads the task's output from its beginning until some lines have come in order.
+// followLogs streams the task's log from the start, until several lines have arrived in order.
 func followLogs(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
@@ -383,7 +385,8 @@ func followLogs(t *testing.T, client *api.Client, alloc *api.Allocation) {
 	}
 }
 
-// drainNode empties the allocation's node, follows that to its end, and opens the node again: another allocation runs then.
+// drainNode drains the allocation's node, waits for the drain, makes the node eligible again, and
+// returns the replacement allocation.
 func drainNode(t *testing.T, client *api.Client, alloc *api.Allocation) *api.Allocation {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)

@@ -21,11 +21,11 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// provider is an identity provider that believes everybody who comes with the code "ada".
+// provider is an identity provider that accepts the authorization code "ada".
 type provider struct {
 	*httptest.Server
 	key   *rsa.PrivateKey
-	nonce string // of who signs in
+	nonce string // of the current login
 }
 
 func newProvider(t *testing.T) *provider {
@@ -59,7 +59,7 @@ func newProvider(t *testing.T) *provider {
 	return p
 }
 
-// sign makes a token for the cluster that lives for an hour.
+// sign returns a JWT for the audience "cluster" that is valid for an hour.
 func (p *provider) sign(claims map[string]any) string {
 	claims["iss"], claims["aud"], claims["exp"] = p.URL, "cluster", time.Now().Add(time.Hour).Unix()
 	claims["iat"] = time.Now().Unix()
@@ -86,7 +86,7 @@ func (p *provider) publicKey(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: text}))
 }
 
-// createAuthMethod writes an auth method for the time of the test.
+// createAuthMethod creates an auth method, and deletes it when the test ends.
 func createAuthMethod(t *testing.T, client *api.Client, m *api.ACLAuthMethod) {
 	t.Helper()
 	created, _, err := client.ACLAuthMethods().Create(m, nil)
@@ -99,7 +99,7 @@ func createAuthMethod(t *testing.T, client *api.Client, m *api.ACLAuthMethod) {
 	t.Cleanup(func() { client.ACLAuthMethods().Delete(m.Name, nil) })
 }
 
-// createBindingRule writes a binding rule for the time of the test.
+// createBindingRule creates a binding rule, and deletes it when the test ends.
 func createBindingRule(t *testing.T, client *api.Client, rule *api.ACLBindingRule) *api.ACLBindingRule {
 	t.Helper()
 	created, _, err := client.ACLBindingRules().Create(rule, nil)

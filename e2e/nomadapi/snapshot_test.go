@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// The cluster goes back to a backup that the client saved, which checks its digest.
+// The client verifies the snapshot's digest when it saves it.
 func TestSnapshotSaveAndRestore(t *testing.T) {
 	client := connect(t)
 	name := fmt.Sprintf("nomadapi-%d", os.Getpid())

@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// awaitDeployment follows the newest deployment of a version of the job by blocking reads until it has succeeded.
+// awaitDeployment waits with blocking queries until the latest deployment of a job version has
+// succeeded.
 func awaitDeployment(t *testing.T, client *api.Client, id string, version uint64) {
 	t.Helper()
 	query := &api.QueryOptions{WaitTime: 10 * time.Second}
@@ -28,7 +29,7 @@ func awaitDeployment(t *testing.T, client *api.Client, id string, version uint64
 	t.Fatalf("no deployment of version %d succeeds: %+v", version, last)
 }
 
-// TestJobVersions scales a job, reverts it, names its versions and reads what they were made from.
+// TestJobVersions scales a job, reverts it, tags its versions and reads their submitted sources.
 func TestJobVersions(t *testing.T) {
 	client := connect(t)
 	jobs := client.Jobs()

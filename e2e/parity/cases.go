@@ -1,35 +1,36 @@
 package parity
 
-// testCase is one row of the table: a task, and what comes of it.
+// testCase is a task and its expected outcome.
 type testCase struct {
 	name           string
 	image          string
-	config         string            // of the task's config block, beside the image
-	task           string            // of its task block
-	group          string            // of its group block
-	wantEnd        string            // how it ends, as outcome.ended says it; "" is "exit 0"
-	wantEndBuiltin string            // … without an engine, where that is not the same, on purpose: see apart
-	serves         bool              // it runs until it is stopped
-	wantOutput     []string          // what its output has, by both
-	allowedDiffs   map[string]string // what differs on purpose, by the name of the line, in which "*" is anything but "/", and why
+	config         string   // added to the config block
+	task           string   // added to the task block
+	group          string   // added to the group block
+	wantEnd        string   // in the format of outcome.ended; "" means "exit 0"
+	wantEndBuiltin string   // overrides wantEnd for the built-in runtime, for intended differences
+	serves         bool     // the task runs until it is stopped
+	wantOutput     []string // texts that stdout must contain under both runtimes
+	// reasons for intended differences, by path.Match pattern of the line's name
+	allowedDiffs map[string]string
 }
 
-// notStarted is how a trial ends that never begins.
+// notStarted is the outcome of a task that fails to start.
 const notStarted = "not started"
 
-// commonDiffs is what differs in every trial, and why.
+// commonDiffs are the intended differences in every case, with their reasons.
 var commonDiffs = map[string]string{
-	"env CLUSTER_TASK_ID":    "it names the instance: by it the agent knows its processes",
+	"env CLUSTER_TASK_ID":    "the agent identifies a task's processes by this variable",
 	"file /proc/self/cgroup": "the built-in runtime shows only the container's own cgroups; with Docker it depends on the kernel",
-	"mount /etc/hostname":    "it is a file of the container's",
-	"groups":                 "those in which programs look for limits are there",
-	"root /.dockerenv":       "it is there for those who look for it; what may be done with it means nothing",
+	"mount /etc/hostname":    "the built-in runtime writes it into the container's root",
+	"groups":                 "only the cgroup files that programs read for their limits exist",
+	"root /.dockerenv":       "it exists for programs that detect containers; its mode is irrelevant",
 }
 
 const longKillTimeout = `kill_timeout = "20s"`
 
 var testCases = []testCase{
-	// Images of all kinds, as they are.
+	// Images of all kinds, without overrides.
 	{name: "bare", image: "bare"},
 	{name: "plain", image: "plain"},
 	{name: "shell", image: "shell", wantOutput: []string{`args: /bin/sh `}},
@@ -44,11 +45,11 @@ var testCases = []testCase{
 	{name: "words", image: "words", wantOutput: []string{`env EQUALS` + "\t" + `"a=b==c"`}},
 	{name: "files", image: "files"},
 	{name: "keeps", image: "keeps", config: `args = ["list", "/data", "/empty", "/made"]`},
-	{name: "links", image: "links", allowedDiffs: map[string]string{"mount /*/resolv.conf": "what is mounted at a link is listed where the link leads"}},
+	{name: "links", image: "links", allowedDiffs: map[string]string{"mount /*/resolv.conf": "a mount on a symlink is listed at the link's target"}},
 	{name: "old", image: "old"},
 	{name: "labelled", image: "labelled", serves: true, wantEnd: "exit 7"},
 
-	// What the task says over its image.
+	// Task options that override the image.
 	{name: "args", image: "shell", config: `args = ["/bin/echo", "a b", "", "$HOME", "$${HOME}", "*"]`, wantOutput: []string{"a b  $HOME ${HOME} *\n"}},
 	{name: "command", image: "shell", config: "command = \"/bin/sh\"\nargs = [\"-c\", \"echo $0 $1; pwd\", \"x\", \"y\"]", wantOutput: []string{"x y\n/home/app\n"}},
 	{name: "command-after-entrypoint", image: "plain", config: "command = \"exit\"\nargs = [\"42\"]", wantEnd: "exit 42"},
@@ -60,15 +61,15 @@ var testCases = []testCase{
 	{name: "work-dir", image: "named", config: `work_dir = "/made/here"`, wantOutput: []string{"dir\t\"/made/here"}},
 	{name: "env", image: "words", task: "env {\n  TWICE = \"third\"\n  EMPTY_TOO = \"\"\n  PATH = \"/mine\"\n  QUOTES = \"\\\"\"\n}", wantOutput: []string{"env TWICE\t\"third\"", "env PATH\t\"/mine\""}},
 
-	// How tasks end.
+	// Exits and start failures.
 	{name: "ends-with-0", image: "plain", config: `args = ["exit", "0"]`},
 	{name: "ends-with-255", image: "plain", config: `args = ["exit", "255"]`, wantEnd: "exit 255"},
 	{name: "not-executable", image: "broken", config: `command = "/plain-text"`, wantEnd: notStarted},
 	{name: "not-there", image: "broken", config: `command = "/none"`, wantEnd: notStarted},
 	{name: "not-in-path", image: "broken", config: `command = "none"`, wantEnd: notStarted},
 	{name: "a-folder", image: "broken", config: `command = "/a-folder"`, wantEnd: notStarted},
-	{name: "no-first-line", image: "broken", config: `command = "/no-first-line"`, wantEnd: "exit 1", wantEndBuiltin: notStarted, allowedDiffs: map[string]string{"stderr 1": "what cannot run is refused with what to do, in place of a failure of the task"}},
-	{name: "lost-interpreter", image: "broken", config: `command = "/lost"`, wantEnd: "exit 1", wantEndBuiltin: notStarted, allowedDiffs: map[string]string{"stderr 1": "what cannot run is refused with what to do, in place of a failure of the task"}},
+	{name: "no-first-line", image: "broken", config: `command = "/no-first-line"`, wantEnd: "exit 1", wantEndBuiltin: notStarted, allowedDiffs: map[string]string{"stderr 1": "the built-in runtime refuses to start it, with a remedy"}},
+	{name: "lost-interpreter", image: "broken", config: `command = "/lost"`, wantEnd: "exit 1", wantEndBuiltin: notStarted, allowedDiffs: map[string]string{"stderr 1": "the built-in runtime refuses to start it, with a remedy"}},
 	{name: "not-its-users", image: "broken", config: `command = "/closed"`, task: `user = "5"`, wantEnd: notStarted},
 	{name: "script", image: "broken", config: "command = \"script\"\nargs = [\"a b\", \"c\"]", wantEnd: "exit 1", wantOutput: []string{"/script a b c\n"}},
 	{name: "shell-126", image: "shell", config: `args = ["/bin/sh", "-c", "/etc/passwd"]`, wantEnd: "exit 126"},
@@ -77,7 +78,7 @@ var testCases = []testCase{
 	{name: "killed-below-init", image: "plain", config: "args = [\"kill\", \"9\"]\ninit = true", wantEnd: "exit 137"},
 	{name: "out-of-memory", image: "plain", config: `args = ["eat"]`, wantEnd: "exit 137 out of memory"},
 
-	// How tasks are stopped.
+	// Stopping tasks.
 	{name: "stopped", image: "plain", config: `args = ["serve"]`, serves: true, wantEnd: "exit 7", task: longKillTimeout, wantOutput: []string{"got terminated"}},
 	{name: "stopped-as-its-image-says", image: "stops", serves: true, wantEnd: "exit 7", task: longKillTimeout, wantOutput: []string{"got quit"}},
 	{name: "stopped-by-number", image: "stops-by-number", serves: true, wantEnd: "exit 7", task: longKillTimeout, wantOutput: []string{"got interrupt"}},
@@ -89,11 +90,11 @@ var testCases = []testCase{
 	{name: "parent", image: "plain", config: `args = ["parent"]`, serves: true, wantEnd: "exit 7", task: longKillTimeout, wantOutput: []string{"first process: true", "a zombie"}},
 	{name: "parent-below-init", image: "plain", config: "args = [\"parent\"]\ninit = true", serves: true, wantEnd: "exit 7", task: longKillTimeout, wantOutput: []string{"first process: false", "gone"}},
 
-	// What tasks write.
-	{name: "says", image: "plain", config: `args = ["say"]`, wantEnd: "exit 3", allowedDiffs: map[string]string{"stdout 303": "an engine's log has text alone, ours all bytes"}},
+	// Output.
+	{name: "says", image: "plain", config: `args = ["say"]`, wantEnd: "exit 3", allowedDiffs: map[string]string{"stdout 303": "an engine's log keeps only text; the built-in runtime keeps all bytes"}},
 
-	// What tasks may do.
-	{name: "tries", image: "plain", config: `args = ["try"]`, allowedDiffs: map[string]string{"try to write to it": "files of devices that a container makes are none: it has those that it is given"}},
+	// Privileges.
+	{name: "tries", image: "plain", config: `args = ["try"]`, allowedDiffs: map[string]string{"try to write to it": "device files that a container creates do not work"}},
 	{name: "tries-as-somebody", image: "named", config: `args = ["try"]`},
 	{name: "read-only", image: "plain", config: "args = [\"try\"]\nreadonly_rootfs = true"},
 	{name: "read-only-with-volumes", image: "keeps", config: "args = [\"list\", \"/data\", \"/empty\", \"/made\"]\nreadonly_rootfs = true"},
@@ -101,7 +102,7 @@ var testCases = []testCase{
 	{name: "no-capabilities", image: "named", config: "cap_drop = [\"all\"]\nsecurity_opt = [\"no-new-privileges\"]"},
 	{name: "unconfined", image: "plain", config: `security_opt = ["seccomp=unconfined"]`},
 
-	// What tasks are given.
+	// Limits, mounts, devices and networks.
 	{name: "limits", image: "plain", config: "pids_limit = 50\nshm_size = 1000000\noom_score_adj = 300\nulimit {\n  nofile = \"1000:2000\"\n  core = \"0\"\n  nproc = \"4000\"\n}\ncpu_hard_limit = true\nmemory_hard_limit = 64"},
 	{name: "sysctl", image: "plain", config: "sysctl = {\n  \"net.core.somaxconn\" = \"99\"\n  \"kernel.shmmax\" = \"12345678\"\n  \"net.ipv4.ip_unprivileged_port_start\" = \"1000\"\n}"},
 	{name: "volume-with-content", image: "keeps", config: "args = [\"list\", \"/data\"]\nmount {\n  type = \"volume\"\n  target = \"/data\"\n}", wantOutput: []string{"list /data\t\"040750 of 1000:50\""}},

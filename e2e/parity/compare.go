@@ -13,7 +13,7 @@ import (
 func (c testCase) compare(t *testing.T, engine, builtin outcome) {
 	wanted := cmp.Or(c.wantEnd, "exit 0")
 	if starved := "exit 137 out of memory"; wanted == starved && engine.ended == "exit 137" {
-		t.Log("the engine did not notice that memory ran out") // which it hears of apart from the end, or not at all
+		t.Log("the engine did not notice that memory ran out") // the engine's OOM event is separate from the exit, and can be missed
 		engine.ended = starved
 	}
 	c.check(t, "engine", engine, wanted)
@@ -40,7 +40,7 @@ func (c testCase) check(t *testing.T, runtimeName string, o outcome, ends string
 	}
 }
 
-// matchesAny reports whether a name is on a list.
+// matchesAny reports whether name matches one of the map's patterns.
 func matchesAny(list map[string]string, name string) bool {
 	for pattern := range list {
 		if is, err := path.Match(pattern, name); is && err == nil {
@@ -56,7 +56,7 @@ func union(a, b map[string]string) map[string]string {
 	return both
 }
 
-// facts are what can be compared one by one: lines with a name by their names, others by their numbers.
+// facts splits the output into comparable lines: named lines by name, others by number.
 func facts(o outcome) map[string]string {
 	all := map[string]string{}
 	for kind, text := range map[string]string{"stdout": o.stdout, "stderr": o.stderr} {

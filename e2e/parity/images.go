@@ -26,15 +26,15 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// image is one that the test makes.
+// image describes a test image.
 type image struct {
-	layers []layer // the lowest first
+	layers []layer // lowest first
 	config v1.Config
 }
 
 type layer []entry
 
-// entry is a file of a layer. Its zero Header.Mode is 0755, and its type is that of its fields.
+// entry is a file in a layer.
 type entry struct {
 	tar.Header
 	content string
@@ -64,7 +64,7 @@ func (e entry) withXattr(name, v string) entry {
 	return e
 }
 
-// images are by their names. seen is the probe, and shell a program that is many.
+// images returns the test images by name, given the contents of the probe and of BusyBox.
 func images(probeBinary, shell string) map[string]image {
 	probe := layer{program("probe", probeBinary)}
 	sh := layer{directory("bin"), program("bin/busybox", shell), directory("tmp").withMode(0o1777), directory("root").withMode(0o700), directory("var"), directory("var/tmp").withMode(0o1777)}
@@ -85,7 +85,7 @@ func images(probeBinary, shell string) map[string]image {
 		"nobody":    {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "4321"}},
 		"grouped":   {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "app:staff"}},
 		"pair":      {[]layer{probe}, v1.Config{Entrypoint: see, User: "1234:5678"}},
-		"strange":   {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "2000"}}, // a name of digits
+		"strange":   {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "2000"}}, // a user name that consists of digits
 		"stranger":  {[]layer{users, probe}, v1.Config{Entrypoint: see, User: "somebody"}},
 		"elsewhere": {[]layer{users, probe}, v1.Config{Entrypoint: []string{"../../probe"}, Cmd: []string{"see"}, User: "app", WorkingDir: "/srv/not-there"}},
 		"words": {[]layer{probe}, v1.Config{Entrypoint: see, Env: []string{`QUOTES="a b" 'c'`, "EQUALS=a=b==c", "EMPTY=", "TWICE=first", "SPACES=  x  ", "LINES=a\nb", "UNICODE=grüß dich",
@@ -114,7 +114,7 @@ func images(probeBinary, shell string) map[string]image {
 	}
 }
 
-// publish puts all images into a registry on loopback and returns its address.
+// publish pushes all images to a registry on loopback, and returns its address.
 func publish(t testing.TB, all map[string]image) string {
 	t.Helper()
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
@@ -173,7 +173,7 @@ func (l layer) pack() (v1.Layer, error) {
 	return tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil })
 }
 
-// programs are the two that the images have.
+// programs returns the contents of the two binaries in the images.
 func programs(t testing.TB) (probe, shell string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "probe")
@@ -197,7 +197,6 @@ func programs(t testing.TB) (probe, shell string) {
 	return texts[0], texts[1]
 }
 
-// isDynamicallyLinked reports whether a program needs libraries.
 func isDynamicallyLinked(path string) bool {
 	file, err := elf.Open(path)
 	if err != nil {

@@ -16,23 +16,23 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// Agent is one of the two. Its directory is nothing that its tasks may be told apart by.
+// Agent is one of the two agents. Dir is removed from its tasks' output before the comparison.
 type Agent struct {
 	Client *api.Client
 	Dir    string
 }
 
-// outcome is what came of a trial.
+// outcome is the result of a test case on one agent.
 type outcome struct {
-	ended          string // "exit 0", "not started"
-	startError     string // what its owner is told, if it did not start
+	ended          string // such as "exit 0" or "not started"
+	startError     string // the event's message, if the task did not start
 	stdout, stderr string
 }
 
-// maxParallel is how many trials run on an agent at a time.
+// maxParallel is how many cases run on an agent at once.
 const maxParallel = 6
 
-// jobFile is a job of the trial's, with an image from the registry.
+// jobFile returns the case's job, with an image from the registry.
 func (c testCase) jobFile(registry string) string {
 	return fmt.Sprintf(`
 job %q {
@@ -63,7 +63,7 @@ job %q {
 `, c.name, c.group, registry+"/"+c.image+":1", c.config, c.task)
 }
 
-// run has the agent run the trial's job, stops it if it serves, and returns what came of it.
+// run runs the case's job on the agent, stops it if it is a server, and returns its outcome.
 func (a Agent) run(ctx context.Context, registry string, one testCase) (o outcome, err error) {
 	defer func() {
 		if err != nil {
@@ -106,7 +106,7 @@ func (a Agent) run(ctx context.Context, registry string, one testCase) (o outcom
 	return o, err
 }
 
-// wait waits until the job has an allocation that is done.
+// wait waits until done accepts the job's allocation.
 func (a Agent) wait(ctx context.Context, job string, done func(api.AllocListStub) (bool, error)) (alloc api.AllocListStub, err error) {
 	query := api.Query{Wait: time.Second / 2}
 	for {
@@ -137,7 +137,7 @@ func (a Agent) output(ctx context.Context, id cluster.ID, kind string) (string, 
 	return string(text), err
 }
 
-// describeEnd says how a task ended, by what its owner can read of it.
+// describeEnd derives how a task ended from its events.
 func describeEnd(state cluster.TaskStateView) (ended, why string) {
 	ended = notStarted
 	var terminated, killRequested time.Time
@@ -172,10 +172,10 @@ func describeEnd(state cluster.TaskStateView) (ended, why string) {
 	return ended, why
 }
 
-// generatedHostname is that of a container which nobody gave one: an engine's, or ours.
+// generatedHostname matches the default host name that either runtime gives a container.
 var generatedHostname = regexp.MustCompile(`(?m)^host name\t"([0-9a-f]{8,12})"$`)
 
-// normalize is a text without what names the instance or its node.
+// normalize replaces the allocation ID, host name and node directory in text with placeholders.
 func (a Agent) normalize(id cluster.ID, text string) string {
 	text = strings.NewReplacer(a.Dir, "<node>", id.String(), "<instance>", id.Short(), "<short>").Replace(text)
 	if found := generatedHostname.FindStringSubmatch(text); found != nil {
@@ -184,7 +184,7 @@ func (a Agent) normalize(id cluster.ID, text string) string {
 	return text
 }
 
-// Test runs the table on both and compares.
+// Test runs all cases on both agents and compares the outcomes.
 func Test(t *testing.T, engine, builtin Agent) {
 	registry := publish(t, images(programs(t)))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -206,7 +206,7 @@ func Test(t *testing.T, engine, builtin Agent) {
 			return running.Wait()
 		})
 	}
-	t.Cleanup(func() { // an engine keeps images, and nobody pulls these again
+	t.Cleanup(func() { // the engine would keep the images forever
 		_ = exec.Command("sh", "-c", `docker rmi -f $(docker images -q --filter reference="$0/*")`, registry).Run() // there may be none
 	})
 	if err := agents.Wait(); err != nil {

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// waitTimeout bounds every wait.
+	// waitTimeout limits every wait.
 	waitTimeout = 2 * time.Minute
-	// pollInterval is between two looks at something awaited.
+	// pollInterval is the time between two checks of a condition.
 	pollInterval = 5 * time.Millisecond
-	// service is the name of the job that is moved, and of its service.
+	// service is the name of the job that is rescheduled, and of its service.
 	service = "web"
 )
 
@@ -57,7 +57,7 @@ const serviceJob = `job "web" {
 }
 `
 
-// serve runs so many instances of the service.
+// serve runs the service with count allocations.
 func (b *bench) serve(ctx context.Context, f *fleet.Fleet, first string, count int) error {
 	file := filepath.Join(b.dir, "web.hcl")
 	if err := os.WriteFile(file, fmt.Appendf(nil, serviceJob, count, b.hello), 0o644); err != nil {
@@ -69,7 +69,7 @@ func (b *bench) serve(ctx context.Context, f *fleet.Fleet, first string, count i
 	return f.AwaitPlaced(ctx, service, count, waitTimeout)
 }
 
-// until tries every few milliseconds.
+// until polls try until it succeeds.
 func until(ctx context.Context, what string, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -86,12 +86,12 @@ func until(ctx context.Context, what string, try func(context.Context) error) er
 	}
 }
 
-// serversExcept are those that run, but for one.
+// serversExcept returns the running servers other than but.
 func serversExcept(f *fleet.Fleet, but *fleet.Node) []*fleet.Node {
 	return slices.DeleteFunc(f.Nodes(), func(n *fleet.Node) bool { return n == but || n.Role == fleet.Client || !n.Running() })
 }
 
-// awaitWrite waits until a write is accepted by one of the nodes.
+// awaitWrite waits until one of the nodes accepts a write.
 func awaitWrite(ctx context.Context, nodes []*fleet.Node) (time.Time, error) {
 	ctx, done := context.WithTimeout(ctx, waitTimeout)
 	defer done()
@@ -99,7 +99,7 @@ func awaitWrite(ctx context.Context, nodes []*fleet.Node) (time.Time, error) {
 	var trying sync.WaitGroup
 	for i, n := range nodes {
 		trying.Go(func() {
-			_ = until(ctx, "a write is accepted", func(ctx context.Context) error { // the others may be first
+			_ = until(ctx, "a write is accepted", func(ctx context.Context) error { // another node may succeed first
 				ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 				defer cancel()
 				if err := write(ctx, n.API(), i); err != nil {
@@ -128,7 +128,8 @@ func write(ctx context.Context, client *api.Client, i int) error {
 	return err
 }
 
-// awaitRescheduled waits until one of the nodes says that all instances run, none of them on the victim.
+// awaitRescheduled waits until an observer reports that all allocations run, none of them on the
+// victim.
 func awaitRescheduled(ctx context.Context, observers []*fleet.Node, victim string, count int) (time.Time, error) {
 	err := until(ctx, "the work of "+victim+" runs elsewhere", func(ctx context.Context) error {
 		var err error
@@ -158,7 +159,7 @@ func checkRescheduled(placed map[string]string, victim string, count int) error 
 	return nil
 }
 
-// awaitDNSRemoval waits until no other node answers with an address of the victim.
+// awaitDNSRemoval waits until no other node's DNS returns an address of the victim.
 func awaitDNSRemoval(ctx context.Context, f *fleet.Fleet, victim *fleet.Node) (time.Time, error) {
 	gone := victim.Addresses()
 	var asking sync.WaitGroup
@@ -191,7 +192,8 @@ func awaitDNSRemoval(ctx context.Context, f *fleet.Fleet, victim *fleet.Node) (t
 	return last, errors.Join(errs...)
 }
 
-// awaitHealthy waits until everybody is ready, so many instances run and have their names, and lets that be for a while.
+// awaitHealthy heals the fleet, waits until all nodes are ready and count allocations run, and lets
+// the cluster settle.
 func (b *bench) awaitHealthy(ctx context.Context, f *fleet.Fleet, count int) error {
 	f.LAN.Heal()
 	for _, n := range f.Nodes() {
@@ -216,7 +218,8 @@ func (b *bench) awaitHealthy(ctx context.Context, f *fleet.Fleet, count int) err
 	return f.AwaitPlaced(ctx, service, count, waitTimeout)
 }
 
-// repeat opens a fleet with a service of so many instances, and measures runs times with everything whole before.
+// repeat starts a fleet with a service of count allocations, and calls run b.runs times, each time
+// on a healthy cluster.
 func (b *bench) repeat(ctx context.Context, t topology, count int, run func(*fleet.Fleet, *fleet.Node) error) (err error) {
 	f, err := b.open(ctx, t)
 	if err != nil {
@@ -260,7 +263,7 @@ func (b *bench) leaderKilled(ctx context.Context) error {
 	return err
 }
 
-// chooseVictim is a node with an instance, not the one that is given, if there is another.
+// chooseVictim returns a node with an allocation, other than not.
 func chooseVictim(ctx context.Context, f *fleet.Fleet, not *fleet.Node) (*fleet.Node, error) {
 	placed, err := f.Placed(ctx, service)
 	if err != nil {
@@ -274,7 +277,8 @@ func chooseVictim(ctx context.Context, f *fleet.Fleet, not *fleet.Node) (*fleet.
 	return nil, fmt.Errorf("no node has an instance: %v", placed)
 }
 
-// cut cuts a machine off and waits for its work, and for its names to be gone.
+// cut partitions a host, and measures the time until its allocations are rescheduled and its DNS
+// records removed.
 func cut(ctx context.Context, f *fleet.Fleet, n *fleet.Node, count int) (work, name time.Duration, err error) {
 	at := time.Now()
 	n.CutOff()
@@ -287,7 +291,7 @@ func cut(ctx context.Context, f *fleet.Fleet, n *fleet.Node, count int) (work, n
 	return running.Sub(at), unnamed.Sub(at), errors.Join(err, nameErr)
 }
 
-// cuts measures cuts of the machine that is chosen each time.
+// cuts repeatedly measures a partition of the host that choose returns.
 func (b *bench) cuts(ctx context.Context, t topology, choose func(f *fleet.Fleet, leader *fleet.Node) (*fleet.Node, error)) error {
 	var work, names []time.Duration
 	err := b.repeat(ctx, t, 3, func(f *fleet.Fleet, leader *fleet.Node) error {

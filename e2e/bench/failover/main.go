@@ -1,6 +1,7 @@
-// Command failover measures, with the built program on machines made of network namespaces, how long it takes until work,
-// writes and names are there again after a loss, and how little happens when nothing is lost. It prints figures and judges
-// none; `make bench-failover` runs it and docs/reference/benchmarks.md keeps what it found. It needs root.
+// Command failover measures how quickly allocations, writes and DNS recover after a failure, and
+// how stable a cluster is under disturbances. It runs the real binary on hosts made of network
+// namespaces, and needs root. It prints results without judging them. `make bench-failover` runs
+// it, and docs/reference/benchmarks.md has the results.
 package main
 
 import (
@@ -22,17 +23,17 @@ import (
 	"github.com/cluster/cluster/e2e/load"
 )
 
-// bench is one run: the program under test, and how long and how often to look.
+// bench holds the settings of one run.
 type bench struct {
 	program, hello string // absolute paths
 	dir            string
 	runs           int
-	rate           int           // requests a second
-	settle         time.Duration // between runs, with everything whole
-	window         time.Duration // how long the calm is watched
-	idle           time.Duration // how long the idle nodes are watched
+	rate           int           // requests per second
+	settle         time.Duration // healthy time between runs
+	window         time.Duration // duration of each stability measurement
+	idle           time.Duration // duration of the idle measurement
 	keep           bool
-	fleets         int // made so far
+	fleets         int // number created so far
 }
 
 // rows are the measurements by name, in the order in which they run.
@@ -119,7 +120,7 @@ func (b *bench) measure(ctx context.Context, chosen string) (err error) {
 		}
 		fmt.Printf("%s: %s\n", row.name, row.what)
 		before := loadAverage()
-		if err := row.run(b, ctx); err != nil { // the others are still worth knowing
+		if err := row.run(b, ctx); err != nil { // the other rows still run
 			errs = append(errs, fmt.Errorf("%s was not measured", row.name))
 			fmt.Printf("  not measured: %v\n", err)
 		}
@@ -133,14 +134,14 @@ func kernelRelease() string {
 	return strings.TrimSpace(string(text))
 }
 
-// loadAverage is the machine's load average over one minute, without which no figure means anything.
+// loadAverage returns the one-minute load average, which is needed to interpret any result.
 func loadAverage() string {
 	text, _ := os.ReadFile("/proc/loadavg")
 	first, _, _ := strings.Cut(string(text), " ")
 	return first
 }
 
-// summarize says how durations are spread.
+// summarize formats the median, 95th percentile and range of the durations.
 func summarize(all []time.Duration) string {
 	if len(all) == 0 {
 		return "none"
@@ -152,7 +153,7 @@ func summarize(all []time.Duration) string {
 	return fmt.Sprintf("median %v, p95 %v, least %v, most %v of %d", at(0.5), at(0.95), at(0), at(1), len(all))
 }
 
-// topology is which nodes a fleet has.
+// topology maps a fleet's node names to their roles.
 type topology map[string]fleet.Role
 
 var (
@@ -161,7 +162,7 @@ var (
 	fiveNodes     = topology{"n1": fleet.Both, "n2": fleet.Both, "n3": fleet.Both, "n4": fleet.Client, "n5": fleet.Client}
 )
 
-// first is the node that begins the cluster.
+// first returns the node that bootstraps the cluster.
 func (t topology) first() string {
 	for _, name := range []string{"s1", "n1", "a"} {
 		if _, ok := t[name]; ok {
@@ -171,7 +172,7 @@ func (t topology) first() string {
 	return ""
 }
 
-// machines makes a fleet whose agents are not started.
+// machines creates a fleet without starting its agents.
 func (b *bench) machines(t topology) (*fleet.Fleet, error) {
 	b.fleets++
 	f, err := fleet.Open(fleet.Config{Dir: filepath.Join(b.dir, fmt.Sprint(b.fleets)), Program: b.program})
@@ -186,7 +187,7 @@ func (b *bench) machines(t topology) (*fleet.Fleet, error) {
 	return f, nil
 }
 
-// open makes a fleet, all of it ready.
+// open creates a fleet and waits until all its nodes are ready.
 func (b *bench) open(ctx context.Context, t topology) (*fleet.Fleet, error) {
 	f, err := b.machines(t)
 	if err != nil {
@@ -204,5 +205,5 @@ func (b *bench) open(ctx context.Context, t topology) (*fleet.Fleet, error) {
 	return f, nil
 }
 
-// logsAsError is the end of all logs as an error.
+// logsAsError returns the tails of all logs as an error.
 func (b *bench) logsAsError(f *fleet.Fleet) error { return errors.New(f.LogTails(10)) }

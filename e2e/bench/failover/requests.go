@@ -10,7 +10,8 @@ import (
 	"github.com/cluster/cluster/e2e/load"
 )
 
-// requests has a service asked 1,000 times a second while it is updated, and machines are drained and lost.
+// requests sends 1,000 requests per second to a service while it is updated, and nodes are drained
+// and lost.
 //
 // The slow requests are DNS queries that wait for a restarting agent.
 func (b *bench) requests(ctx context.Context) (err error) {

@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// measureStability watches five nodes with a service of five instances while something disturbs them, and counts what should not
-// have happened.
+// measureStability runs a service of five allocations on five nodes under a disturbance, and counts
+// needless reschedules, restarts and leader changes.
 func (b *bench) measureStability(ctx context.Context, disturb func(context.Context, *fleet.Fleet)) (err error) {
 	f, err := b.open(ctx, fiveNodes)
 	if err != nil {
@@ -53,7 +53,7 @@ func (b *bench) measureStability(ctx context.Context, disturb func(context.Conte
 	return nil
 }
 
-// watch lets the window pass, and counts changes of the leader.
+// watch disturbs the fleet for the measurement window, and counts leader changes.
 func (b *bench) watch(ctx context.Context, f *fleet.Fleet, disturb func(context.Context, *fleet.Fleet)) (changes int) {
 	ctx, cancel := context.WithTimeout(ctx, b.window)
 	defer cancel()
@@ -76,7 +76,8 @@ func (b *bench) watch(ctx context.Context, f *fleet.Fleet, disturb func(context.
 	return changes
 }
 
-// restartCounts is how often each allocation of the service was restarted, those that ended included.
+// restartCounts returns the restart count of each allocation of the service, including terminal
+// ones.
 func restartCounts(ctx context.Context, f *fleet.Fleet) (restarts map[cluster.ID]int, err error) {
 	err = f.TryNodes(ctx, func(ctx context.Context, client *api.Client) error {
 		allocs, _, err := client.JobAllocations(ctx, service, true, api.Query{})
@@ -104,7 +105,7 @@ func lossy(part float64) func(context.Context, *fleet.Fleet) {
 func (b *bench) loss10(ctx context.Context) error { return b.measureStability(ctx, lossy(0.1)) }
 func (b *bench) loss30(ctx context.Context) error { return b.measureStability(ctx, lossy(0.3)) }
 
-// blips cuts one machine after the other off, for a second each.
+// blips partitions each host in turn for one second.
 func (b *bench) blips(ctx context.Context) error {
 	return b.measureStability(ctx, func(ctx context.Context, f *fleet.Fleet) {
 		for i := 0; ; i++ {
@@ -140,7 +141,7 @@ func (b *bench) busy(ctx context.Context) error {
 	})
 }
 
-// idleNodes measures what five nodes cost that have nothing to do.
+// idleNodes measures the traffic and CPU of five idle nodes.
 //
 // Of a client's 1.0 kB/s, 0.6 is memberlist's probes and 0.3 its lease. The leader's CPU goes to
 // Raft heartbeats, which hashicorp/raft sends to each follower every 70 to 140 ms.
@@ -150,7 +151,7 @@ func (b *bench) idleNodes(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	select { // until what a start brings is over
+	select { // let the startup activity end
 	case <-ctx.Done():
 	case <-time.After(15 * time.Second):
 	}

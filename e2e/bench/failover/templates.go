@@ -14,7 +14,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// readerJob has one instance on each node, which reads a variable.
+// readerJob has one allocation per node, whose template reads a variable.
 const readerJob = `job "reader" {
   group "reader" {
     count = 3
@@ -37,7 +37,7 @@ const readerJob = `job "reader" {
 }
 `
 
-// templates measures from a variable's storing to the last of three files that are made of it, on three nodes.
+// templates measures the time from writing a variable until three nodes have rendered it.
 func (b *bench) templates(ctx context.Context) (err error) {
 	f, err := b.open(ctx, threeNodes)
 	if err != nil {
@@ -99,7 +99,7 @@ func (b *bench) templates(ctx context.Context) (err error) {
 		stored = append(stored, answered.Sub(submitted))
 		first = append(first, slices.MinFunc(seen, time.Time.Compare).Sub(answered))
 		last = append(last, slices.MaxFunc(seen, time.Time.Compare).Sub(answered))
-		select { // so that the next change finds everybody waiting
+		select { // so that all watchers are blocked before the next change
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(20 * time.Millisecond):
@@ -111,7 +111,7 @@ func (b *bench) templates(ctx context.Context) (err error) {
 	return nil
 }
 
-// renderedFile is where the node's instance has its file.
+// renderedFile returns the path of the rendered template on the node.
 func renderedFile(n *fleet.Node) (string, error) {
 	found, err := filepath.Glob(filepath.Join(n.Data(), "*", "*", "reader", "local", "value"))
 	if err != nil || len(found) != 1 {

@@ -13,7 +13,7 @@ import (
 	"github.com/cluster/cluster/e2e/fleet"
 )
 
-// bridgeJob has an instance on each node, with a network of its own.
+// bridgeJob has one bridge-mode allocation per node.
 const bridgeJob = `job "apart" {
   group "apart" {
     count = 3
@@ -37,7 +37,7 @@ const bridgeJob = `job "apart" {
 }
 `
 
-// tunnels measures what the processes cost that encrypt between nodes, while nothing passes.
+// tunnels measures the memory and CPU of idle WireGuard processes.
 func (b *bench) tunnels(ctx context.Context) (err error) {
 	f, err := b.open(ctx, threeNodes)
 	if err != nil {
@@ -51,7 +51,7 @@ func (b *bench) tunnels(ctx context.Context) (err error) {
 	if _, err := f.Named(threeNodes.first()).CLI(ctx, "job", "run", job); err != nil {
 		return err
 	}
-	select { // until what a start brings is over
+	select { // let the startup activity end
 	case <-ctx.Done():
 	case <-time.After(15 * time.Second):
 	}
@@ -70,7 +70,7 @@ func (b *bench) tunnels(ctx context.Context) (err error) {
 	return nil
 }
 
-// privateKB is the memory, in kB, that is there for these processes alone.
+// privateKB returns the private memory of the processes in kB.
 func privateKB(pids []int) (total int) {
 	for _, pid := range pids {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
@@ -84,10 +84,10 @@ func privateKB(pids []int) (total int) {
 	return total
 }
 
-// hostCPU is the CPU that all processes on a machine have consumed.
+// hostCPU returns the CPU time of all processes on a host.
 func hostCPU(n *fleet.Node) time.Duration { return cpu(n.Processes()) }
 
-// cpu is what these processes have consumed, in hundredths of a second.
+// cpu returns the CPU time of the processes, with 10 ms resolution.
 func cpu(pids []int) (total time.Duration) {
 	for _, pid := range pids {
 		text, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Command init is the first process of an emulated machine. It makes of a kernel and a disk what programs expect of a machine, runs what /step.json says, which
-// is beside it, and switches the machine off.
+// Command init is the first process of the emulated guest. It loads modules, mounts the file
+// systems, runs the command in /step.json, and powers off.
 package main
 
 import (
@@ -16,12 +16,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// step is a program that ends, as the test package has it too. Its output is what `go test -v` prints of a package: a last line says how it ended.
+// step is the command to run; package emulated has the same type. Its output ends with a result
+// line in the format of `go test -v`.
 type step struct {
 	Name    string
 	Command []string
 	Env     []string
-	Group   string // the control group that it is in, as a unit of systemd is
+	Group   string // its cgroup, like that of a systemd unit
 }
 
 func main() {
@@ -48,7 +49,7 @@ func run() error {
 	if err := mountRoot(); err != nil {
 		return err
 	}
-	// What the kernel says goes to the first serial port.
+	// The first serial port is for kernel messages.
 	out, err := os.OpenFile("/dev/ttyS1", os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -67,7 +68,7 @@ func run() error {
 	return nil
 }
 
-// loadModules gives the kernel its modules, whose names say their order.
+// loadModules loads the kernel modules in the order of their file names.
 func loadModules(dir string) error {
 	files, err := filepath.Glob(dir + "/*")
 	if err != nil {
@@ -91,14 +92,14 @@ func loadModules(dir string) error {
 	return nil
 }
 
-// mountRoot makes the disk the root, with what is mounted there on every machine.
+// mountRoot makes the disk the root, and mounts the usual file systems.
 func mountRoot() error {
 	const disk = "/disk"
 	err := errors.Join(os.MkdirAll("/dev", 0o755), os.MkdirAll(disk, 0o755))
-	if mounted := unix.Mount("devtmpfs", "/dev", "devtmpfs", 0, ""); mounted != unix.EBUSY { // the kernel may have done it
+	if mounted := unix.Mount("devtmpfs", "/dev", "devtmpfs", 0, ""); mounted != unix.EBUSY { // the kernel may have mounted it
 		err = errors.Join(err, mounted)
 	}
-	for try := 0; err == nil && try < 1000; try++ { // until the kernel has found it
+	for try := 0; err == nil && try < 1000; try++ { // until the kernel has found the disk
 		if _, missing := os.Stat("/dev/vda"); missing == nil {
 			break
 		}
@@ -144,7 +145,7 @@ func mountRoot() error {
 			return err
 		}
 	}
-	if err := unix.Mount("", "/", "", unix.MS_SHARED|unix.MS_REC, ""); err != nil { // as systemd has it
+	if err := unix.Mount("", "/", "", unix.MS_SHARED|unix.MS_REC, ""); err != nil { // like systemd
 		return err
 	}
 	if err := errors.Join(os.MkdirAll("/tmp", 0o777), os.Chmod("/tmp", 0o1777), unix.Sethostname([]byte("emulated"))); err != nil {
@@ -167,7 +168,7 @@ func enableLoopback() error {
 	return unix.IoctlIfreq(socket, unix.SIOCSIFFLAGS, request)
 }
 
-// run starts the step's program and waits for it. Whatever else ends meanwhile is reaped, as a machine's first process does it.
+// run runs the step's command and waits for it. As PID 1, it also reaps orphans meanwhile.
 func (s step) run(out *os.File) (int, error) {
 	group := filepath.Join("/sys/fs/cgroup", s.Group)
 	if err := delegateCgroup(s.Group); err != nil {
@@ -200,7 +201,8 @@ func (s step) run(out *os.File) (int, error) {
 	}
 }
 
-// delegateCgroup makes the group, and hands all controllers down to it, as systemd does for units that have Delegate=yes, and says so.
+// delegateCgroup creates the cgroup and delegates all controllers to it, as systemd does for a unit
+// with Delegate=yes.
 func delegateCgroup(group string) error {
 	at := "/sys/fs/cgroup"
 	for _, name := range strings.FieldsFunc(group, func(r rune) bool { return r == '/' }) {

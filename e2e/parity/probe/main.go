@@ -1,14 +1,18 @@
 //go:build linux
 
-// Command probe is what the images of twins run: it tells what a container sees, or does one thing that a test can see from outside.
+// Command probe runs in the parity test's images. It reports what a container sees, or does
+// something that a test can observe.
 //
-//	see                 who it is, what it may do and what is around it, a line each: a name, a tab, a value
-//	list PATH…          all files there: kind, mode, owner, size or target, links, attributes and content
-//	try                 what comes of things that programs do
-//	say                 long lines, bytes that are no text, both outputs in turns, and something in the last moment
-//	exit CODE           ends so; "kill SIGNAL" by a signal to itself, "eat" by using more memory than it has
-//	serve [SIGNAL…]     writes "ready", names each signal that it gets, and ends with 7 after a SIGTERM, SIGINT or SIGQUIT; the named are ignored
-//	parent              has a grandchild whose parent ends, writes whose it is then and whether somebody reaped it, then serves
+//	see              prints identity, privileges and environment, as "name TAB value" lines
+//	list PATH…       prints each file's type, mode, owner, size or target, links, xattrs and data
+//	try              prints the results of various privileged operations
+//	say              prints long lines, binary data, and an unterminated last line
+//	exit CODE        exits with the code
+//	kill SIGNAL      sends itself the signal
+//	eat              allocates memory until it is killed
+//	serve [SIGNAL…]  prints "ready" and each signal; exits with 7 on SIGTERM, SIGINT or
+//	                 SIGQUIT, unless that is listed
+//	parent           orphans a grandchild, prints whether it was reaped, then serves
 package main
 
 import (
@@ -55,7 +59,7 @@ func main() {
 		number, err := strconv.Atoi(args[0])
 		check(err)
 		check(syscall.Kill(os.Getpid(), syscall.Signal(number)))
-		select {} // a first process that has no handler outlives it
+		select {} // PID 1 survives a signal that it has no handler for
 	case "eat":
 		var held [][]byte
 		for {
@@ -70,7 +74,7 @@ func main() {
 		serve(args)
 	case "parent":
 		parent()
-	case "orphan": // the middle one of parent's
+	case "orphan": // the intermediate process of "parent"
 		child := exec.Command("/proc/self/exe", "last")
 		child.Stdout = os.Stdout
 		check(child.Start())
@@ -91,7 +95,7 @@ func check(err error) {
 	}
 }
 
-// report writes one line of what it sees.
+// report prints one observation.
 func report(name string, value any) { fmt.Printf("%s\t%q\n", name, fmt.Sprint(value)) }
 
 func see() {
@@ -111,7 +115,7 @@ func see() {
 	for _, file := range []string{"/etc/hostname", "/etc/resolv.conf", "/proc/self/cgroup", "/proc/self/oom_score_adj", "/proc/self/setgroups", "/proc/self/uid_map",
 		"/proc/sys/net/core/somaxconn", "/proc/sys/net/ipv4/ip_unprivileged_port_start", "/proc/sys/net/ipv4/ping_group_range", "/proc/sys/kernel/shmmax", "/proc/sys/kernel/domainname"} {
 		text, err := os.ReadFile(file)
-		lines := slices.Sorted(strings.Lines(string(text))) // whose order means nothing
+		lines := slices.Sorted(strings.Lines(string(text))) // their order is irrelevant
 		report("file "+file, strings.Join(lines, "")+errorText(err))
 	}
 	status, err := os.ReadFile("/proc/self/status")
@@ -141,7 +145,8 @@ func see() {
 	report("root /", describeFile("/"))
 }
 
-// reportHosts are those of /etc/hosts. Of its own the container need not have the same address in each network, but one that others reach.
+// reportHosts reports /etc/hosts. The container's own address differs between networks, so it
+// reports only whether that is a loopback address.
 func reportHosts(host string) {
 	text, err := os.ReadFile("/etc/hosts")
 	report("names", errorText(err))
@@ -163,7 +168,7 @@ func reportHosts(host string) {
 	}
 }
 
-// reportOpenFiles are those that are open from the start.
+// reportOpenFiles reports the inherited file descriptors.
 func reportOpenFiles() {
 	for number := range 30 {
 		var st syscall.Stat_t
@@ -171,13 +176,13 @@ func reportOpenFiles() {
 			continue
 		}
 		to, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", number))
-		if number > 2 && (strings.HasPrefix(to, "/sys/") || strings.HasPrefix(to, "anon_inode:[event")) { // the language's runtime has them
+		if number > 2 && (strings.HasPrefix(to, "/sys/") || strings.HasPrefix(to, "anon_inode:[event")) { // opened by the Go runtime
 			continue
 		}
 		kind := map[uint32]string{syscall.S_IFIFO: "pipe", syscall.S_IFCHR: to}[st.Mode&syscall.S_IFMT]
 		report(fmt.Sprint("open ", number), fmt.Sprintf("%s of %d, mode %o", cmp.Or(kind, to), st.Uid, st.Mode&0o7777))
 	}
-	for _, name := range []string{"/dev/stdout", "/dev/stderr"} { // as many images have their logs lead there
+	for _, name := range []string{"/dev/stdout", "/dev/stderr"} { // many images link their log files to these
 		file, err := os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0)
 		report("open again "+name, errorText(err))
 		if err == nil {
@@ -186,7 +191,7 @@ func reportOpenFiles() {
 	}
 }
 
-// reportMounts are those that a program has to do with: what may be done there, and how large they are.
+// reportMounts reports the options and sizes of the mounts that matter to programs.
 func reportMounts() {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	check(err)
@@ -209,13 +214,13 @@ func reportMounts() {
 	}
 }
 
-// reportCgroupLimits are the limits that programs look up to choose how much memory and how many threads to use.
+// reportCgroupLimits reports the limits that programs read to size their heaps and thread pools.
 func reportCgroupLimits() {
 	for _, path := range []string{"memory/memory.limit_in_bytes", "memory/memory.soft_limit_in_bytes", "memory/memory.memsw.limit_in_bytes", "cpu/cpu.shares", "cpu/cpu.cfs_quota_us", "cpu/cpu.cfs_period_us", "pids/pids.max", "cpuset/cpuset.cpus",
 		"memory.max", "memory.low", "memory.swap.max", "cpu.weight", "cpu.max", "pids.max", "cpuset.cpus.effective"} {
 		text, err := os.ReadFile("/sys/fs/cgroup/" + path)
 		if n, _ := strconv.Atoi(strings.TrimSpace(string(text))); strings.HasSuffix(path, "pids.max") && n > 1000 {
-			text = []byte("max") // a part of the machine's, which no program counts on
+			text = []byte("max") // a share of the host's limit, which no program relies on
 		}
 		report("group "+path, strings.TrimSpace(string(text))+errorText(err))
 	}
@@ -240,7 +245,7 @@ func errorText(err error) string {
 	return "<" + err.Error() + ">"
 }
 
-// describeFile is a file in a line.
+// describeFile returns a one-line description of a file.
 func describeFile(name string) string {
 	var st syscall.Stat_t
 	if err := syscall.Lstat(name, &st); err != nil {
@@ -388,7 +393,7 @@ func parent() {
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	check(err)
 	fmt.Println("first process:", os.Getpid() == 1)
-	// It ends as soon as the first process is its parent. Whoever reaps it makes it vanish.
+	// The orphan exits once PID 1 is its parent, and disappears when it is reaped.
 	state := ""
 	for range 1000 {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
