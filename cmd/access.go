@@ -6,12 +6,12 @@ import (
 )
 
 // access is the command about who may do what.
-func (p *program) access() *cli.Command {
-	return noun("access", "manage who can use the cluster, and view the audit log", p.accessAdd(), p.accessList(), p.accessShow(), p.accessRemove(), p.accessPipeline(), p.accessClose(), p.accessOpen(), p.accessLog())
+func (app *application) access() *cli.Command {
+	return parentCommand("access", "manage who can use the cluster, and view the audit log", app.accessAdd(), app.accessList(), app.accessShow(), app.accessRemove(), app.accessPipeline(), app.accessClose(), app.accessOpen(), app.accessLog())
 }
 
-func (p *program) accessClose() *cli.Command {
-	return p.command(verb{
+func (app *application) accessClose() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "close", short: "require authentication for the API",
 		long: "Every request then needs an ACL token, unless it comes from a local administrator: root, the\n" +
 			"agent's user, or a member of the group \"cluster\". Root inside a task or container does not\n" +
@@ -20,26 +20,26 @@ func (p *program) accessClose() *cli.Command {
 			"New clusters require authentication. Clusters created with version 0.1.0 do not until you\n" +
 			"run this command.",
 		example: "cluster access close",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			return c.setAccess(true, "Authentication is required: root and the group \"cluster\" have full access on servers; all other users need a token")
 		},
 	})
 }
 
-func (p *program) accessOpen() *cli.Command {
-	return p.command(verb{
+func (app *application) accessOpen() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "open", short: "allow nearly full access without a token on the cluster's nodes",
 		long: "Every user and task on a host that runs an agent gets the same access as in version 0.1.0.\n" +
 			"That includes running jobs, and therefore root access to all nodes. Existing tokens keep\n" +
 			"working.",
 		example: "cluster access open",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			return c.setAccess(false, "Authentication is not required: every user and task on a node has nearly full access")
 		},
 	})
 }
 
-func (c *call) setAccess(closed bool, done string) error {
+func (c *cmdContext) setAccess(closed bool, done string) error {
 	client, err := c.client()
 	if err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) accessLog() *cli.Command {
-	return p.command(verb{
+func (app *application) accessLog() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "log", short: "show the audit log",
 		long: "The cluster keeps the last 4096 changes and who made them. Request contents, such as job files\n" +
 			"and secrets, are not recorded. With -f, new entries are printed until you press Ctrl-C.\n\n" +
@@ -22,7 +22,7 @@ func (p *program) accessLog() *cli.Command {
 			&cli.BoolFlag{Name: "f", Usage: "follow new entries"},
 			&cli.IntFlag{Name: "n", Usage: "show only the last `N` entries"},
 			&cli.StringFlag{Name: "filter", Usage: "show only entries that match the filter `EXPRESSION`"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -36,18 +36,18 @@ func (p *program) accessLog() *cli.Command {
 				notes = notes[max(0, len(notes)-n):]
 			}
 			if !c.Bool("f") {
-				if c.asObject() {
-					return c.object(notes)
+				if c.wantsStructured() {
+					return c.printStructured(notes)
 				}
 				if len(notes) == 0 {
 					c.out.line("No audit log entries")
 					return nil
 				}
-				c.out.changes(notes, c.Bool("verbose"))
+				c.out.auditLog(notes, c.Bool("verbose"))
 				return nil
 			}
 			for {
-				if err := c.followChanges(notes); err != nil {
+				if err := c.printAuditLines(notes); err != nil {
 					return err
 				}
 				q.Index = meta.Index
@@ -55,12 +55,12 @@ func (p *program) accessLog() *cli.Command {
 				switch {
 				case c.ctx().Err() != nil:
 					return nil
-				case err != nil && !passing(err):
+				case err != nil && !isTransient(err):
 					return err
 				case err != nil: // the agent starts anew, or another leader is on its way
 					notes = nil
 					select {
-					case <-time.After(lastPause):
+					case <-time.After(maxBackoff):
 					case <-c.ctx().Done():
 					}
 				default:
@@ -71,11 +71,11 @@ func (p *program) accessLog() *cli.Command {
 	})
 }
 
-// followChanges shows changes one after the other, as JSON one a line.
-func (c *call) followChanges(notes []cluster.AccessNote) error {
+// printAuditLines shows changes one after the other, as JSON one a line.
+func (c *cmdContext) printAuditLines(notes []cluster.AccessNote) error {
 	for _, n := range notes {
 		if !c.Bool("json") {
-			c.out.line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), oneLine(sentence(n, c.Bool("verbose"))))
+			c.out.line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), oneLine(formatAuditEntry(n, c.Bool("verbose"))))
 			continue
 		}
 		text, err := json.Marshal(n)
@@ -87,23 +87,23 @@ func (c *call) followChanges(notes []cluster.AccessNote) error {
 	return nil
 }
 
-func (o *output) changes(notes []cluster.AccessNote, verbose bool) {
+func (o *output) auditLog(notes []cluster.AccessNote, verbose bool) {
 	rows := [][]string{{"Time", "Change"}}
 	for _, n := range notes {
-		rows = append(rows, []string{time.Unix(0, n.Time).UTC().Format(time.RFC3339), sentence(n, verbose)})
+		rows = append(rows, []string{time.Unix(0, n.Time).UTC().Format(time.RFC3339), formatAuditEntry(n, verbose)})
 	}
 	o.table(rows)
 }
 
-// sentence says a change in words: who, what, from where, and why it was refused.
-func sentence(n cluster.AccessNote, verbose bool) string {
+// formatAuditEntry says a change in words: who, what, from where, and why it was refused.
+func formatAuditEntry(n cluster.AccessNote, verbose bool) string {
 	action, object := displayAction(n.Action, n.Object)
 	text := n.Who + ": " + action
 	if object != "" {
 		at := strings.LastIndex(object, " (") // of "deputy (ID)"
 		name, whole := object[:max(0, at)], strings.TrimSuffix(strings.TrimPrefix(object[max(0, at):], " ("), ")")
 		if id, err := cluster.ParseID(whole); err == nil {
-			object = short(id, verbose)
+			object = formatID(id, verbose)
 			if name != "" {
 				object = name + " (" + object + ")"
 			}
@@ -116,7 +116,7 @@ func sentence(n cluster.AccessNote, verbose bool) string {
 	if n.Through != "" {
 		through := n.Through
 		if id, err := cluster.ParseID(through); err == nil {
-			through = "node " + short(id, verbose)
+			through = "node " + formatID(id, verbose)
 		}
 		text += ", from " + through
 	}

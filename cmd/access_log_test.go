@@ -6,8 +6,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestSentence says changes in words.
-func TestSentence(t *testing.T) {
+// TestFormatAuditEntry says changes in words.
+func TestFormatAuditEntry(t *testing.T) {
 	const id = "8d3c1f7a-0000-4000-8000-000000000001"
 	for _, test := range []struct {
 		note    cluster.AccessNote
@@ -20,7 +20,7 @@ func TestSentence(t *testing.T) {
 		{cluster.AccessNote{Who: `token "deputy"`, Action: "stop job", Object: "web", Namespace: "shop", Through: "192.0.2.7", Result: "it is not there"}, false,
 			`token "deputy": stop job web in namespace shop, from 192.0.2.7: rejected: it is not there`},
 	} {
-		if got := sentence(test.note, test.verbose); got != test.want {
+		if got := formatAuditEntry(test.note, test.verbose); got != test.want {
 			t.Errorf("got %s\nwant %s", got, test.want)
 		}
 	}

@@ -16,20 +16,20 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// forge is where pipelines run, each job with a token that says of which project it is.
-type forge struct {
-	method string // what its auth method is called
-	site   string // where people see its projects
-	issuer string
-	claims map[string]string // to value.project and value.ref, and value.kind where a ref says not itself what it is
-	branch string            // the selector of a branch
-	public bool              // its runners are somewhere in the internet
-	file   string            // the pipeline's
-	steps  func(pipeline) string
+// ciProvider is where pipelines run, each job with a token that says of which project it is.
+type ciProvider struct {
+	authMethod     string // what its auth method is called
+	site           string // where people see its projects
+	issuer         string
+	claims         map[string]string // to value.project and value.ref, and value.kind where a ref says not itself what it is
+	branchSelector string            // the selector of a branch
+	hostedRunners  bool              // its runners are somewhere in the internet
+	file           string            // the pipeline's
+	renderFile     func(pipelineParams) string
 }
 
-// pipeline is what stands in the pipeline's file.
-type pipeline struct {
+// pipelineParams is what stands in the pipeline's file.
+type pipelineParams struct {
 	branch     string // "": any
 	login, run string // commands
 }
@@ -37,12 +37,12 @@ type pipeline struct {
 // pipelineAudience is whom the tokens of jobs are for.
 const pipelineAudience = "cluster"
 
-// installing is the command that brings the program into a job that has Go.
-const installing = "go install github.com/cluster/cluster/cmd/cluster@latest"
+// installCommand is the command that brings the program into a job that has Go.
+const installCommand = "go install github.com/cluster/cluster/cmd/cluster@latest"
 
-var github = forge{method: "github", public: true, site: "https://github.com", issuer: "https://token.actions.githubusercontent.com",
-	claims: map[string]string{"repository": "project", "ref": "ref"}, branch: "value.ref == %q", file: ".github/workflows/deploy.yml",
-	steps: func(p pipeline) string {
+var githubProvider = ciProvider{authMethod: "github", hostedRunners: true, site: "https://github.com", issuer: "https://token.actions.githubusercontent.com",
+	claims: map[string]string{"repository": "project", "ref": "ref"}, branchSelector: "value.ref == %q", file: ".github/workflows/deploy.yml",
+	renderFile: func(p pipelineParams) string {
 		on := "on: push"
 		if p.branch != "" {
 			on = fmt.Sprintf("on:\n  push:\n    branches: [%q]", p.branch)
@@ -60,14 +60,14 @@ jobs:
           %s
           export PATH="$PATH:$(go env GOPATH)/bin"
           %s
-          %s`, on, installing, p.login, p.run)
+          %s`, on, installCommand, p.login, p.run)
 	}}
 
-// gitlab is the one at that address.
-func gitlab(site string) forge {
-	return forge{method: "gitlab", site: site, issuer: site, claims: map[string]string{"project_path": "project", "ref": "ref", "ref_type": "kind"},
-		branch: "value.kind == \"branch\" and value.ref == %q", file: ".gitlab-ci.yml",
-		steps: func(p pipeline) string {
+// gitlabProvider is the one at that address.
+func gitlabProvider(site string) ciProvider {
+	return ciProvider{authMethod: "gitlab", site: site, issuer: site, claims: map[string]string{"project_path": "project", "ref": "ref", "ref_type": "kind"},
+		branchSelector: "value.kind == \"branch\" and value.ref == %q", file: ".gitlab-ci.yml",
+		renderFile: func(p pipelineParams) string {
 			rules := ""
 			if p.branch != "" {
 				rules = fmt.Sprintf("\n  rules:\n    - if: $CI_COMMIT_BRANCH == %q", p.branch)
@@ -80,34 +80,34 @@ func gitlab(site string) forge {
   script:
     - %s
     - %s
-    - %s`, rules, pipelineAudience, installing, p.login, p.run)
+    - %s`, rules, pipelineAudience, installCommand, p.login, p.run)
 		}}
 }
 
-// forgeAt is the one that the user means.
-func forgeAt(text string) (forge, error) {
+// parseCIProvider is the one that the user means.
+func parseCIProvider(text string) (ciProvider, error) {
 	switch text {
-	case "github", github.site:
-		return github, nil
+	case "github", githubProvider.site:
+		return githubProvider, nil
 	case "gitlab", "https://gitlab.com":
-		f := gitlab("https://gitlab.com")
-		f.public = true
+		f := gitlabProvider("https://gitlab.com")
+		f.hostedRunners = true
 		return f, nil
 	}
 	at, err := url.Parse(text)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" {
-		return forge{}, cluster.Errorf(cluster.CodeInvalid, "read flag -at: expected github, gitlab or the URL of a self-managed GitLab, such as https://gitlab.example")
+		return ciProvider{}, cluster.Errorf(cluster.CodeInvalid, "read flag -at: expected github, gitlab or the URL of a self-managed GitLab, such as https://gitlab.example")
 	}
-	f := gitlab(strings.TrimSuffix(text, "/"))
-	f.method = strings.NewReplacer(".", "-", ":", "-").Replace(at.Host)
+	f := gitlabProvider(strings.TrimSuffix(text, "/"))
+	f.authMethod = strings.NewReplacer(".", "-", ":", "-").Replace(at.Host)
 	return f, nil
 }
 
-// aProject is owner/name; GitLab's groups may have groups.
-var aProject = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+$`)
+// projectPathPattern is owner/name; GitLab's groups may have groups.
+var projectPathPattern = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)+$`)
 
-// project is the one that the flags mean, and where it is. It may be given by its address, as browsers and git have it.
-func (c *call) project() (string, forge, error) {
+// projectFromFlags is the one that the flags mean, and where it is. It may be given by its address, as browsers and git have it.
+func (c *cmdContext) projectFromFlags() (string, ciProvider, error) {
 	text, site := c.String("project"), c.String("at")
 	if rest, ok := strings.CutPrefix(text, "git@"); ok { // git@github.com:acme/shop.git
 		text = "https://" + strings.Replace(rest, ":", "/", 1)
@@ -119,19 +119,19 @@ func (c *call) project() (string, forge, error) {
 			site = at.Scheme + "://" + at.Host
 		}
 	}
-	f, err := forgeAt(site)
+	f, err := parseCIProvider(site)
 	if err != nil {
 		return "", f, err
 	}
-	if elsewhere := path != text && !strings.HasPrefix(text, f.site+"/"); elsewhere || !aProject.MatchString(path) || f.method == github.method && strings.Count(path, "/") > 1 {
-		return "", f, cluster.Errorf(cluster.CodeInvalid, "read flag -project %q: expected the owner and name of a project on %s, such as acme/shop", clip(c.String("project")), f.site)
+	if elsewhere := path != text && !strings.HasPrefix(text, f.site+"/"); elsewhere || !projectPathPattern.MatchString(path) || f.authMethod == githubProvider.authMethod && strings.Count(path, "/") > 1 {
+		return "", f, cluster.Errorf(cluster.CodeInvalid, "read flag -project %q: expected the owner and name of a project on %s, such as acme/shop", truncateInput(c.String("project")), f.site)
 	}
 	return path, f, nil
 }
 
-func (p *program) accessPipeline() *cli.Command {
-	return p.command(verb{
-		name: "pipeline", short: "let a CI pipeline deploy without a stored secret", args: "NAME", min: 1, max: 1,
+func (app *application) accessPipeline() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "pipeline", short: "let a CI pipeline deploy without a stored secret", args: "NAME", minArgs: 1, maxArgs: 1,
 		long: "GitHub and GitLab issue each CI job an ID token that identifies its project and branch. The\n" +
 			"cluster exchanges it for an ACL token that is valid for one hour and has the permissions of -may\n" +
 			"(see `cluster access add -h`). For longer deployments, raise the limit with\n" +
@@ -145,15 +145,15 @@ func (p *program) accessPipeline() *cli.Command {
 			&cli.StringFlag{Name: "branch", Usage: "allow only CI jobs of `BRANCH` (default: all branches and tags)"},
 			&cli.StringFlag{Name: "at", Value: "github", Usage: "CI `PROVIDER`: github, gitlab or the URL of a self-managed GitLab (default: github)"},
 			&cli.StringFlag{Name: "may", Usage: "comma-separated `PERMISSIONS`, such as \"deploy web\""}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			if c.String("project") == "" || c.String("may") == "" {
-				return cluster.Errorf(cluster.CodeInvalid, "add pipeline %q: -project and -may are required, such as -project acme/shop -may \"deploy web\"", clip(c.Args().First()))
+				return cluster.Errorf(cluster.CodeInvalid, "add pipeline %q: -project and -may are required, such as -project acme/shop -may \"deploy web\"", truncateInput(c.Args().First()))
 			}
-			g, err := c.grant()
+			g, err := c.grantFromFlags()
 			if err != nil {
 				return err
 			}
-			project, at, err := c.project()
+			project, at, err := c.projectFromFlags()
 			if err != nil {
 				return err
 			}
@@ -161,19 +161,19 @@ func (p *program) accessPipeline() *cli.Command {
 			if err != nil {
 				return err
 			}
-			login, err := c.prepare(client, g)
+			login, err := c.prepareGrant(client, g)
 			if err != nil {
 				return err
 			}
-			if c.isFirst(client) {
+			if c.hasNoTokens(client) {
 				c.warnOfFirstToken(client, "the first login creates the cluster's first token. Registered jobs keep access to their variables; later jobs")
 			}
-			rule := &cluster.ACLBindingRule{Description: g.name, AuthMethod: at.method, Selector: at.selector(project, c.String("branch")), BindType: cluster.ACLBindManagement}
+			rule := &cluster.ACLBindingRule{Description: g.name, AuthMethod: at.authMethod, Selector: at.selector(project, c.String("branch")), BindType: cluster.ACLBindManagement}
 			if g.rules != "" {
 				rule.BindType, rule.BindName = cluster.ACLBindPolicy, g.name
 			}
-			err = c.give(client, g, func() error {
-				if err := c.believe(client, at); err != nil {
+			err = c.applyGrant(client, g, func() error {
+				if err := c.ensureAuthMethod(client, at); err != nil {
 					return err
 				}
 				_, err := client.WriteBindingRule(c.ctx(), rule)
@@ -186,13 +186,13 @@ func (p *program) accessPipeline() *cli.Command {
 			if branch := c.String("branch"); branch != "" {
 				of += ", branch " + branch + ","
 			}
-			if at.public && !slices.ContainsFunc(login.Addresses, mayBePublic) {
+			if at.hostedRunners && !slices.ContainsFunc(login.Addresses, mayBePublic) {
 				c.out.warn("the servers have private addresses (%s), which the hosted runners of %s cannot reach: use self-hosted runners, or set `advertise { http = \"ADDRESS\" }` "+
 					"to a public address in the configuration of the servers and add the pipeline again", strings.Join(login.Addresses, ", "), at.site)
 			}
-			fmt.Fprintf(c.out.errors, "CI jobs of %s now have access. To revoke it: cluster access remove %s\nBelow is a complete %s. It contains no secrets.\n\n",
-				printable(of), shellQuoted(g.name), at.file)
-			c.out.line("%s", at.steps(pipeline{branch: c.String("branch"), login: fmt.Sprintf("cluster login -method %s %s", at.method, login.Text()), run: g.command()}))
+			fmt.Fprintf(c.out.errOut, "CI jobs of %s now have access. To revoke it: cluster access remove %s\nBelow is a complete %s. It contains no secrets.\n\n",
+				printable(of), shellQuote(g.name), at.file)
+			c.out.line("%s", at.renderFile(pipelineParams{branch: c.String("branch"), login: fmt.Sprintf("cluster login -method %s %s", at.authMethod, login.Text()), run: g.deployCommand()}))
 			return nil
 		},
 	})
@@ -205,16 +205,16 @@ func mayBePublic(address string) bool {
 	return err != nil || !ip.IsPrivate() && !ip.IsLoopback() && !ip.IsLinkLocalUnicast()
 }
 
-// command is what a pipeline runs that may do what the grant says: the first thing of it.
-func (g grant) command() string {
-	first, _, _ := strings.Cut(g.words, ",")
+// deployCommand is what a pipeline runs that may do what the grant says: the first thing of it.
+func (g grant) deployCommand() string {
+	first, _, _ := strings.Cut(g.permissions, ",")
 	verb, job, _ := strings.Cut(strings.TrimSpace(first), " ")
 	if job == "" || strings.Contains(job, "*") {
 		job = "web"
 	}
 	at := ""
 	if g.namespace != cluster.DefaultNamespace {
-		at = "-namespace " + shellQuoted(g.namespace) + " "
+		at = "-namespace " + shellQuote(g.namespace) + " "
 	}
 	switch verb {
 	case "restart":
@@ -226,24 +226,24 @@ func (g grant) command() string {
 }
 
 // selector is true of the jobs of the project and the branch; "" is any.
-func (f forge) selector(project, branch string) string {
+func (f ciProvider) selector(project, branch string) string {
 	text := fmt.Sprintf("value.project == %q", project)
 	if branch == "" {
 		return text
 	}
-	if f.method == github.method {
+	if f.authMethod == githubProvider.authMethod {
 		branch = "refs/heads/" + branch
 	}
-	return text + " and " + fmt.Sprintf(f.branch, branch)
+	return text + " and " + fmt.Sprintf(f.branchSelector, branch)
 }
 
-// believe has the cluster believe the forge, if it does not yet.
-func (c *call) believe(client *api.Client, f forge) error {
-	known, _, err := client.AuthMethod(c.ctx(), f.method, api.Query{})
+// ensureAuthMethod has the cluster believe the forge, if it does not yet.
+func (c *cmdContext) ensureAuthMethod(client *api.Client, f ciProvider) error {
+	known, _, err := client.AuthMethod(c.ctx(), f.authMethod, api.Query{})
 	if err == nil {
 		for claim, name := range f.claims {
 			if known.Config.OIDCDiscoveryURL != f.issuer || known.Config.ClaimMappings[claim] != name {
-				return cluster.Errorf(cluster.CodeConflict, "trust issuer %s: auth method %q already exists with different settings: see `cluster acl auth-method info %s`", f.issuer, f.method, f.method)
+				return cluster.Errorf(cluster.CodeConflict, "trust issuer %s: auth method %q already exists with different settings: see `cluster acl auth-method info %s`", f.issuer, f.authMethod, f.authMethod)
 			}
 		}
 		return nil
@@ -251,22 +251,22 @@ func (c *call) believe(client *api.Client, f forge) error {
 	if cluster.CodeOf(err) != cluster.CodeNotFound {
 		return err
 	}
-	_, err = client.WriteAuthMethod(c.ctx(), &cluster.ACLAuthMethod{Name: f.method, Type: cluster.ACLMethodJWT, MaxTokenTTL: pipelineLife, TokenNameFormat: pipelineTokens,
+	_, err = client.WriteAuthMethod(c.ctx(), &cluster.ACLAuthMethod{Name: f.authMethod, Type: cluster.ACLMethodJWT, MaxTokenTTL: pipelineTokenTTL, TokenNameFormat: pipelineTokenNameFormat,
 		Config: &cluster.ACLAuthMethodConfig{OIDCDiscoveryURL: f.issuer, BoundAudiences: []string{pipelineAudience}, ClaimMappings: f.claims}})
 	return err
 }
 
 // What the tokens of jobs are called, and how long they live.
 const (
-	pipelineTokens = "${value.project} at ${auth_method_name}"
-	pipelineLife   = cluster.Lifetime(time.Hour) // a rolling update of many instances takes its time, and is followed to the end
+	pipelineTokenNameFormat = "${value.project} at ${auth_method_name}"
+	pipelineTokenTTL        = cluster.Lifetime(time.Hour) // a rolling update of many instances takes its time, and is followed to the end
 )
 
-// disbelieve forgets an auth method that no rule is for any more, if believe has made it.
-func (c *call) disbelieve(client *api.Client, method string) error {
+// deleteGeneratedAuthMethod forgets an auth method that no rule is for any more, if believe has made it.
+func (c *cmdContext) deleteGeneratedAuthMethod(client *api.Client, method string) error {
 	m, _, err := client.AuthMethod(c.ctx(), method, api.Query{})
-	if err != nil || m.TokenNameFormat != pipelineTokens {
-		return ignoreMissing(err)
+	if err != nil || m.TokenNameFormat != pipelineTokenNameFormat {
+		return ignoreNotFound(err)
 	}
-	return ignoreMissing(client.DeleteAuthMethod(c.ctx(), method))
+	return ignoreNotFound(client.DeleteAuthMethod(c.ctx(), method))
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) aclBootstrap() *cli.Command {
-	return p.command(verb{
-		name: "bootstrap", short: "create the initial management token", args: "[FILE|-]", max: 1,
+func (app *application) aclBootstrap() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "bootstrap", short: "create the initial management token", args: "[FILE|-]", maxArgs: 1,
 		long: "A management token has full access from wherever the API is reachable. To choose its secret,\n" +
 			"pass a UUID in a file or on standard input. Root on a server needs no token, and can create more\n" +
 			"with `cluster acl token create -type management`.\n\n" +
@@ -21,7 +21,7 @@ func (p *program) aclBootstrap() *cli.Command {
 			"to server/acl-bootstrap-reset in the leader's data directory.",
 		example: "cluster acl bootstrap\ncluster acl bootstrap - < secret",
 		flags:   []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			secret := ""
 			if name := c.Args().First(); name != "" {
 				text, err := readText(c, name)
@@ -34,7 +34,7 @@ func (p *program) aclBootstrap() *cli.Command {
 			if err != nil {
 				return err
 			}
-			first := c.isFirst(client)
+			first := c.hasNoTokens(client)
 			token, err := client.BootstrapAccess(c.ctx(), secret)
 			if secret == "" && cluster.CodeOf(err) == cluster.CodeInvalid { // it is done already
 				return fmt.Errorf("%w: to create another token, run `cluster acl token create -type management` as root on a server", err)
@@ -52,7 +52,7 @@ func (p *program) aclBootstrap() *cli.Command {
 }
 
 // readText reads a file, or standard input for "-", however another system saved it.
-func readText(c *call, name string) (string, error) {
+func readText(c *cmdContext, name string) (string, error) {
 	raw, shown, err := readFile(c, name)
 	if err != nil {
 		return "", err
@@ -64,9 +64,9 @@ func readText(c *call, name string) (string, error) {
 	return string(text), nil
 }
 
-func (p *program) policyApply() *cli.Command {
-	return p.command(verb{
-		name: "apply", short: "create or replace an ACL policy", args: "NAME FILE|-", min: 2, max: 2,
+func (app *application) policyApply() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "apply", short: "create or replace an ACL policy", args: "NAME FILE|-", minArgs: 2, maxArgs: 2,
 		long: "The file contains the rules in HCL or JSON. Changes apply to every holder of the policy from the\n" +
 			"next request. The policy \"anonymous\" applies to local users without a token.\n" +
 			"`cluster access show NAME` prints more examples of rules like this one:\n\n" +
@@ -77,7 +77,7 @@ func (p *program) policyApply() *cli.Command {
 			&cli.StringFlag{Name: "job", Usage: "bind the policy to the tasks of job `ID`"},
 			&cli.StringFlag{Name: "group", Usage: "with -job: bind it only to `GROUP`"},
 			&cli.StringFlag{Name: "task", Usage: "with -group: bind it only to `TASK`"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			rules, err := readText(c, c.Args().Get(1))
 			if err != nil {
 				return fmt.Errorf("read rules: %w", err)
@@ -102,42 +102,42 @@ func (p *program) policyApply() *cli.Command {
 	})
 }
 
-func (p *program) policyList() *cli.Command {
-	return p.command(verb{
+func (app *application) policyList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list ACL policies (only your own, without permission to list all)", example: "cluster acl policy list",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
 		run:   listPolicies(api.ACLPoliciesList.Path),
 	})
 }
 
-func (p *program) policySelf() *cli.Command {
-	return p.command(verb{
+func (app *application) policySelf() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "self", short: "list your own ACL policies", example: "cluster acl policy self",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
 		run:   listPolicies(api.ACLPolicySelf.Path),
 	})
 }
 
-func listPolicies(path string) func(*call) error {
+func listPolicies(path string) func(*cmdContext) error {
 	read := func(client *api.Client, ctx context.Context, q api.Query) (list []*cluster.ACLPolicy, meta api.Meta, err error) {
 		meta, err = client.Get(ctx, path, q, &list)
 		return list, meta, err
 	}
-	return listed(path, "No policies found", read, []string{"Name", "Description"}, func(p *cluster.ACLPolicy) []string { return []string{p.Name, p.Description} })
+	return listAction(path, "No policies found", read, []string{"Name", "Description"}, func(p *cluster.ACLPolicy) []string { return []string{p.Name, p.Description} })
 }
 
-func (p *program) policyInfo() *cli.Command {
-	return p.command(verb{
-		name: "info", short: "show an ACL policy and its rules", args: "NAME", min: 1, max: 1, example: "cluster acl policy info reader",
+func (app *application) policyInfo() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "info", short: "show an ACL policy and its rules", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster acl policy info reader",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			name := c.Args().First()
-			if c.asObject() {
-				return c.printObject(client, api.ACLPolicyRead.URL(name), api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.ACLPolicyRead.URL(name), api.Query{})
 			}
 			policy, _, err := client.Policy(c.ctx(), name, api.Query{})
 			if err != nil {
@@ -155,9 +155,9 @@ func (p *program) policyInfo() *cli.Command {
 	})
 }
 
-func (p *program) policyDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete an ACL policy, revoking its permissions from all holders", args: "NAME", min: 1, max: 1, example: "cluster acl policy delete reader",
-		run: deleted((*api.Client).DeletePolicy, "Successfully deleted %s policy!"),
+func (app *application) policyDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete an ACL policy, revoking its permissions from all holders", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster acl policy delete reader",
+		run: deleteAction((*api.Client).DeletePolicy, "Successfully deleted %s policy!"),
 	})
 }

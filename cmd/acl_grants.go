@@ -8,15 +8,15 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// isFirst reports whether the cluster has no token yet, as far as the caller may know.
-func (c *call) isFirst(client *api.Client) bool {
-	all, err := c.people(client)
+// hasNoTokens reports whether the cluster has no token yet, as far as the caller may know.
+func (c *cmdContext) hasNoTokens(client *api.Client) bool {
+	all, err := c.listGrantees(client)
 	return err == nil && len(all) == 0
 }
 
 // reportGrants says on standard error what the cluster's first token changed for tasks. first is
-// the result of isFirst before the token was created.
-func (c *call) reportGrants(client *api.Client, token *cluster.ACLToken, first bool) {
+// the result of hasNoTokens before the token was created.
+func (c *cmdContext) reportGrants(client *api.Client, token *cluster.ACLToken, first bool) {
 	grants := token.VariableGrants
 	if grants == nil {
 		if first { // the leader runs a release that grants nothing
@@ -26,16 +26,16 @@ func (c *call) reportGrants(client *api.Client, token *cluster.ACLToken, first b
 	}
 	c.warnOfFirstToken(client, "this is the cluster's first token. Registered jobs keep access to their variables; later jobs")
 	for _, g := range grants.Granted {
-		fmt.Fprintf(c.out.errors, "Granted %s read access to %s (policy %s)\n", jobIn(g.Namespace, g.JobID), strings.Join(g.Paths, ", "), g.Policy)
+		fmt.Fprintf(c.out.errOut, "Granted %s read access to %s (policy %s)\n", describeJob(g.Namespace, g.JobID), strings.Join(g.Paths, ", "), g.Policy)
 	}
 	for _, u := range grants.Undetermined {
 		c.out.warn("cannot determine all variables that %s reads (%s). Its tasks may not start again until you bind a policy to it: `%s`",
-			jobIn(u.Namespace, u.JobID), strings.Join(u.Reasons, "; "), bindCommand(u.Namespace, u.JobID))
+			describeJob(u.Namespace, u.JobID), strings.Join(u.Reasons, "; "), bindCommand(u.Namespace, u.JobID))
 	}
 }
 
 // warnOfFirstToken says which tasks need a policy now, if the cluster has a variable that needs one.
-func (c *call) warnOfFirstToken(client *api.Client, subject string) {
+func (c *cmdContext) warnOfFirstToken(client *api.Client, subject string) {
 	known, _, _ := client.Variables(c.ctx(), api.Query{Namespace: "*"}) // the token exists, so an error must not hide it
 	for _, v := range known {
 		if !strings.HasPrefix(v.Path+"/", "nomad/jobs/") {
@@ -48,7 +48,7 @@ func (c *call) warnOfFirstToken(client *api.Client, subject string) {
 
 // warnRebound warns if writing a policy took it from the tasks that it was bound to. before is nil
 // for a new policy.
-func (c *call) warnRebound(before, after *cluster.ACLPolicy) {
+func (c *cmdContext) warnRebound(before, after *cluster.ACLPolicy) {
 	if before == nil || before.JobACL == nil {
 		return
 	}
@@ -57,7 +57,7 @@ func (c *call) warnRebound(before, after *cluster.ACLPolicy) {
 		(now.Group == "" || now.Group == old.Group) && (now.Task == "" || now.Task == old.Task) {
 		return
 	}
-	holder := jobIn(old.Namespace, old.JobID)
+	holder := describeJob(old.Namespace, old.JobID)
 	if old.JobID == "" {
 		holder = fmt.Sprintf("all jobs of namespace %q", old.Namespace)
 	}
@@ -71,7 +71,7 @@ func (c *call) warnRebound(before, after *cluster.ACLPolicy) {
 		"To keep them, apply the rules under another name: `%s`", after.Name, holder, bindCommand(old.Namespace, old.JobID))
 }
 
-func jobIn(namespace, job string) string {
+func describeJob(namespace, job string) string {
 	if namespace == cluster.DefaultNamespace {
 		return fmt.Sprintf("job %q", job)
 	}
@@ -81,10 +81,10 @@ func jobIn(namespace, job string) string {
 func bindCommand(namespace, job string) string {
 	command := "cluster acl policy apply"
 	if namespace != cluster.DefaultNamespace {
-		command += " -namespace " + shellQuoted(namespace)
+		command += " -namespace " + shellQuote(namespace)
 	}
 	if job == "" {
 		job = "JOB"
 	}
-	return command + " -job " + shellQuoted(job) + " NAME FILE"
+	return command + " -job " + shellQuote(job) + " NAME FILE"
 }

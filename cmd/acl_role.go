@@ -9,18 +9,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (c *call) showRole(r *cluster.ACLRole, err error) error {
+func (c *cmdContext) showRole(r *cluster.ACLRole, err error) error {
 	if err != nil {
 		return err
 	}
-	if c.asObject() {
-		return c.object(r)
+	if c.wantsStructured() {
+		return c.printStructured(r)
 	}
-	c.out.pairs([]pair{{"ID", r.ID}, {"Name", r.Name}, {"Description", r.Description}, {"Policies", policiesOf(r)}})
+	c.out.pairs([]pair{{"ID", r.ID}, {"Name", r.Name}, {"Description", r.Description}, {"Policies", joinPolicyNames(r)}})
 	return nil
 }
 
-func policiesOf(r *cluster.ACLRole) string {
+func joinPolicyNames(r *cluster.ACLRole) string {
 	var names []string
 	for _, link := range r.Policies {
 		names = append(names, link.Name)
@@ -28,17 +28,17 @@ func policiesOf(r *cluster.ACLRole) string {
 	return strings.Join(names, ",")
 }
 
-// role finds a role by its name, or the beginning of its ID.
-func (c *call) role(client *api.Client, typed string) (*cluster.ACLRole, error) {
+// findRole finds a role by its name, or the beginning of its ID.
+func (c *cmdContext) findRole(client *api.Client, input string) (*cluster.ACLRole, error) {
 	list, _, err := client.Roles(c.ctx(), api.Query{})
 	if err != nil {
 		return nil, err
 	}
-	found, names := make([]match, len(list)), make([]string, len(list))
+	found, names := make([]prefixMatch, len(list)), make([]string, len(list))
 	for i, r := range list {
-		found[i], names[i] = match{r.ID, []string{r.ID, r.Name}}, r.Name
+		found[i], names[i] = prefixMatch{r.ID, []string{r.ID, r.Name}}, r.Name
 	}
-	id, err := c.out.chooseNamed("role", typed, []string{"ID", "Name"}, found, names)
+	id, err := c.out.matchNameOrPrefix("role", input, []string{"ID", "Name"}, found, names)
 	if err != nil {
 		return nil, err
 	}
@@ -53,22 +53,22 @@ func roleFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "policy", KeepSpace: true, Usage: "add `POLICY` to the role (repeatable)"}}
 }
 
-func (p *program) roleCreate() *cli.Command {
-	return p.command(verb{
+func (app *application) roleCreate() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "create", short: "create an ACL role, a named set of policies",
 		example: "cluster acl role create -name support -policy reader -policy restarter", flags: roleFlags(),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			return c.showRole(client.WriteRole(c.ctx(), c.changeRole(&cluster.ACLRole{})))
+			return c.showRole(client.WriteRole(c.ctx(), c.applyRoleFlags(&cluster.ACLRole{})))
 		},
 	})
 }
 
-// changeRole gives the role what the flags say. Policies are added.
-func (c *call) changeRole(r *cluster.ACLRole) *cluster.ACLRole {
+// applyRoleFlags gives the role what the flags say. Policies are added.
+func (c *cmdContext) applyRoleFlags(r *cluster.ACLRole) *cluster.ACLRole {
 	if c.IsSet("name") {
 		r.Name = c.String("name")
 	}
@@ -83,63 +83,63 @@ func (c *call) changeRole(r *cluster.ACLRole) *cluster.ACLRole {
 	return r
 }
 
-func (p *program) roleList() *cli.Command {
-	return p.command(verb{
+func (app *application) roleList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list ACL roles (only your own, without permission to list all)", example: "cluster acl role list",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: listed(api.ACLRolesList.Path, "No roles found", (*api.Client).Roles, []string{"ID", "Name", "Description", "Policies"}, func(r *cluster.ACLRole) []string {
-			return []string{r.ID, r.Name, r.Description, policiesOf(r)}
+		run: listAction(api.ACLRolesList.Path, "No roles found", (*api.Client).Roles, []string{"ID", "Name", "Description", "Policies"}, func(r *cluster.ACLRole) []string {
+			return []string{r.ID, r.Name, r.Description, joinPolicyNames(r)}
 		}),
 	})
 }
 
-func (p *program) roleInfo() *cli.Command {
-	return p.command(verb{
-		name: "info", short: "show an ACL role", args: "NAME|ID", min: 1, max: 1, example: "cluster acl role info support",
+func (app *application) roleInfo() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "info", short: "show an ACL role", args: "NAME|ID", minArgs: 1, maxArgs: 1, example: "cluster acl role info support",
 		flags: []cli.Flag{jsonFlag(), templateFlag(), &cli.BoolFlag{Name: "by-name", Usage: "look up the role by name (accepted for compatibility; names always work)"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			return c.showRole(c.role(client, c.Args().First()))
+			return c.showRole(c.findRole(client, c.Args().First()))
 		},
 	})
 }
 
-func (p *program) roleUpdate() *cli.Command {
-	return p.command(verb{
-		name: "update", short: "update an ACL role for all tokens that have it", args: "NAME|ID", min: 1, max: 1,
+func (app *application) roleUpdate() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "update", short: "update an ACL role for all tokens that have it", args: "NAME|ID", minArgs: 1, maxArgs: 1,
 		long: "Without -no-merge, policies are added to the existing ones and settings that you omit are\n" +
 			"unchanged.",
 		example: "cluster acl role update -policy deployer support\ncluster acl role update -no-merge -name support -policy reader support",
 		flags:   append(roleFlags(), &cli.BoolFlag{Name: "no-merge", Usage: "replace the whole role, keeping only its ID"}),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			r, err := c.role(client, c.Args().First())
+			r, err := c.findRole(client, c.Args().First())
 			if err != nil {
 				return err
 			}
 			if c.Bool("no-merge") {
 				r = &cluster.ACLRole{ID: r.ID}
 			}
-			return c.showRole(client.WriteRole(c.ctx(), c.changeRole(r)))
+			return c.showRole(client.WriteRole(c.ctx(), c.applyRoleFlags(r)))
 		},
 	})
 }
 
-func (p *program) roleDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete an ACL role, revoking its permissions from all tokens", args: "NAME|ID", min: 1, max: 1, example: "cluster acl role delete support",
-		run: func(c *call) error {
+func (app *application) roleDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete an ACL role, revoking its permissions from all tokens", args: "NAME|ID", minArgs: 1, maxArgs: 1, example: "cluster acl role delete support",
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			r, err := c.role(client, c.Args().First())
+			r, err := c.findRole(client, c.Args().First())
 			if err != nil {
 				return err
 			}

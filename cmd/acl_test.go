@@ -10,16 +10,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// shelf is a kind of things that the world keeps as they are written.
-type shelf[T any] struct {
-	list []*T
-	id   func(*T) string
-	made func(*T) // gives a new one what it lacks
+// fakeStore is a kind of things that the world keeps as they are written.
+type fakeStore[T any] struct {
+	list       []*T
+	id         func(*T) string
+	initialize func(*T) // gives a new one what it lacks
 }
 
-func (s *shelf[T]) all(string, url.Values, []byte) (any, error) { return s.list, nil }
+func (s *fakeStore[T]) all(string, url.Values, []byte) (any, error) { return s.list, nil }
 
-func (s *shelf[T]) read(id string, _ url.Values, _ []byte) (any, error) {
+func (s *fakeStore[T]) read(id string, _ url.Values, _ []byte) (any, error) {
 	for _, one := range s.list {
 		if s.id(one) == id {
 			return one, nil
@@ -28,20 +28,20 @@ func (s *shelf[T]) read(id string, _ url.Values, _ []byte) (any, error) {
 	return nil, cluster.Errorf(cluster.CodeNotFound, "%s not found", id)
 }
 
-func (s *shelf[T]) write(id string, _ url.Values, body []byte) (any, error) {
+func (s *fakeStore[T]) write(id string, _ url.Values, body []byte) (any, error) {
 	one := new(T)
 	if err := json.Unmarshal(body, one); err != nil {
 		return nil, err
 	}
 	if id == "" {
-		s.made(one)
+		s.initialize(one)
 	}
 	s.drop(s.id(one), nil, nil)
 	s.list = append(s.list, one)
 	return one, nil
 }
 
-func (s *shelf[T]) drop(id string, _ url.Values, _ []byte) (any, error) {
+func (s *fakeStore[T]) drop(id string, _ url.Values, _ []byte) (any, error) {
 	s.list = slices.DeleteFunc(s.list, func(one *T) bool { return s.id(one) == id })
 	return nil, nil
 }
@@ -56,14 +56,14 @@ func orSelf(read, own func(string, url.Values, []byte) (any, error)) func(string
 	}
 }
 
-func (w *world) accessRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
-	policies := shelf[cluster.ACLPolicy]{id: func(p *cluster.ACLPolicy) string { return p.Name }}
-	roles := shelf[cluster.ACLRole]{id: func(r *cluster.ACLRole) string { return r.ID }, made: func(r *cluster.ACLRole) { r.ID = w.id(0x90).String() }}
-	tokens := shelf[cluster.ACLToken]{id: func(t *cluster.ACLToken) string { return t.AccessorID }}
-	tokens.made = func(t *cluster.ACLToken) {
-		t.AccessorID, t.SecretID, t.CreateTime = w.id(0xa0).String(), w.id(0xb0).String(), worldTime
+func (f *fakeCluster) accessRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+	policies := fakeStore[cluster.ACLPolicy]{id: func(p *cluster.ACLPolicy) string { return p.Name }}
+	roles := fakeStore[cluster.ACLRole]{id: func(r *cluster.ACLRole) string { return r.ID }, initialize: func(r *cluster.ACLRole) { r.ID = f.id(0x90).String() }}
+	tokens := fakeStore[cluster.ACLToken]{id: func(t *cluster.ACLToken) string { return t.AccessorID }}
+	tokens.initialize = func(t *cluster.ACLToken) {
+		t.AccessorID, t.SecretID, t.CreateTime = f.id(0xa0).String(), f.id(0xb0).String(), fakeNow
 		if t.ExpirationTTL > 0 {
-			t.ExpirationTime = new(worldTime.Add(time.Duration(t.ExpirationTTL).Truncate(time.Second))) // so 1ns has ended
+			t.ExpirationTime = new(fakeNow.Add(time.Duration(t.ExpirationTTL).Truncate(time.Second))) // so 1ns has ended
 		}
 		for i, link := range t.Roles {
 			for _, role := range roles.list {

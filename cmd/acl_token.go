@@ -11,23 +11,23 @@ import (
 )
 
 // showToken prints a token, its secret too: it was asked for.
-func (c *call) showToken(t *cluster.ACLToken, err error) error {
+func (c *cmdContext) showToken(t *cluster.ACLToken, err error) error {
 	if err != nil {
 		return err
 	}
-	if c.asObject() {
-		return c.object(t)
+	if c.wantsStructured() {
+		return c.printStructured(t)
 	}
 	ends := ""
 	if t.ExpirationTime != nil {
-		ends = c.out.moment(t.ExpirationTime.UnixNano())
+		ends = c.out.timestamp(t.ExpirationTime.UnixNano())
 	}
 	c.out.pairs([]pair{{"Accessor ID", t.AccessorID}, {"Secret ID", t.SecretID}, {"Name", t.Name}, {"Type", t.Type}, {"Global", strconv.FormatBool(t.Global)},
-		{"Create Time", c.out.moment(t.CreateTime.UnixNano())}, {"Expiry Time", ends}, {"Policies", strings.Join(t.Policies, ",")}, {"Roles", rolesOf(t)}})
+		{"Create Time", c.out.timestamp(t.CreateTime.UnixNano())}, {"Expiry Time", ends}, {"Policies", strings.Join(t.Policies, ",")}, {"Roles", joinRoleNames(t)}})
 	return nil
 }
 
-func rolesOf(t *cluster.ACLToken) string {
+func joinRoleNames(t *cluster.ACLToken) string {
 	var names []string
 	for _, link := range t.Roles {
 		names = append(names, link.Name)
@@ -46,8 +46,8 @@ func tokenFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "global", Usage: "mark the token as global (no effect: there is only one region)"}}
 }
 
-// links are the roles that the flags name.
-func (c *call) links() []cluster.ACLRoleLink {
+// roleLinksFromFlags are the roles that the flags name.
+func (c *cmdContext) roleLinksFromFlags() []cluster.ACLRoleLink {
 	var links []cluster.ACLRoleLink
 	for _, id := range c.StringSlice("role-id") {
 		links = append(links, cluster.ACLRoleLink{ID: id})
@@ -58,41 +58,41 @@ func (c *call) links() []cluster.ACLRoleLink {
 	return links
 }
 
-func (p *program) tokenCreate() *cli.Command {
-	return p.command(verb{
+func (app *application) tokenCreate() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "create", short: "create an ACL token", args: "",
 		long:    "Pass the token's Secret ID to other commands with -token or CLUSTER_TOKEN.",
 		example: "cluster acl token create -name deputy -policy reader -ttl 8h\ncluster acl token create -type management -t '{{.SecretID}}'",
 		flags:   append(tokenFlags(), ttlFlag("ttl", "expire after `DURATION`, such as 8h or 90d (default: never)")),
-		run: func(c *call) error {
-			if c.String("type") != cluster.ACLTokenManagement && len(c.StringSlice("policy"))+len(c.links()) == 0 {
+		run: func(c *cmdContext) error {
+			if c.String("type") != cluster.ACLTokenManagement && len(c.StringSlice("policy"))+len(c.roleLinksFromFlags()) == 0 {
 				return cluster.Errorf(cluster.CodeInvalid, "create token: specify -policy NAME, -role-name NAME or -type management, or use `cluster access add` to create a policy and a token together")
 			}
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			token := &cluster.ACLToken{Name: c.String("name"), Type: cluster.ACLTokenClient, Policies: c.StringSlice("policy"), Roles: c.links(),
+			token := &cluster.ACLToken{Name: c.String("name"), Type: cluster.ACLTokenClient, Policies: c.StringSlice("policy"), Roles: c.roleLinksFromFlags(),
 				Global: c.Bool("global"), ExpirationTTL: cluster.Lifetime(c.ttl("ttl"))}
 			if kind := c.String("type"); kind != "" {
 				token.Type = kind
 			}
-			first := c.isFirst(client)
-			made, err := client.CreateToken(c.ctx(), token)
+			first := c.hasNoTokens(client)
+			created, err := client.CreateToken(c.ctx(), token)
 			if err == nil {
-				c.warnMissing(client, made.Policies)
+				c.warnMissingPolicies(client, created.Policies)
 			}
-			if err := c.showToken(made, err); err != nil {
+			if err := c.showToken(created, err); err != nil {
 				return err
 			}
-			c.reportGrants(client, made, first)
+			c.reportGrants(client, created, first)
 			return nil
 		},
 	})
 }
 
-// warnMissing tells of policies that are not there yet: they give nothing until they are.
-func (c *call) warnMissing(client *api.Client, policies []string) {
+// warnMissingPolicies tells of policies that are not there yet: they give nothing until they are.
+func (c *cmdContext) warnMissingPolicies(client *api.Client, policies []string) {
 	if len(policies) == 0 {
 		return
 	}
@@ -102,32 +102,32 @@ func (c *call) warnMissing(client *api.Client, policies []string) {
 	}
 	for _, name := range policies {
 		if !slices.ContainsFunc(list, func(p *cluster.ACLPolicy) bool { return p.Name == name }) {
-			c.out.warn("policy %q does not exist and grants nothing until you create it with `cluster acl policy apply`", clip(name))
+			c.out.warn("policy %q does not exist and grants nothing until you create it with `cluster acl policy apply`", truncateInput(name))
 		}
 	}
 }
 
-func (p *program) tokenList() *cli.Command {
-	return p.command(verb{
+func (app *application) tokenList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list ACL tokens, without their secrets", example: "cluster acl token list", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: listed(api.ACLTokensList.Path, "No tokens found", (*api.Client).Tokens, []string{"Name", "Type", "Policies", "Roles", "Accessor ID", "Expired"}, func(t *cluster.ACLToken) []string {
-			ended := t.ExpirationTime != nil && !p.now().Before(*t.ExpirationTime)
-			return []string{t.Name, t.Type, strings.Join(t.Policies, ","), rolesOf(t), t.AccessorID, strconv.FormatBool(ended)}
+		run: listAction(api.ACLTokensList.Path, "No tokens found", (*api.Client).Tokens, []string{"Name", "Type", "Policies", "Roles", "Accessor ID", "Expired"}, func(t *cluster.ACLToken) []string {
+			ended := t.ExpirationTime != nil && !app.now().Before(*t.ExpirationTime)
+			return []string{t.Name, t.Type, strings.Join(t.Policies, ","), joinRoleNames(t), t.AccessorID, strconv.FormatBool(ended)}
 		}),
 	})
 }
 
-// token finds a token by the beginning of its accessor ID, or by its name, and reads it with its secret.
-func (c *call) token(client *api.Client, typed string) (*cluster.ACLToken, []*cluster.ACLToken, error) {
+// findToken finds a token by the beginning of its accessor ID, or by its name, and reads it with its secret.
+func (c *cmdContext) findToken(client *api.Client, input string) (*cluster.ACLToken, []*cluster.ACLToken, error) {
 	list, _, err := client.Tokens(c.ctx(), api.Query{})
 	if err != nil {
 		return nil, nil, err
 	}
-	found, names := make([]match, len(list)), make([]string, len(list))
+	found, names := make([]prefixMatch, len(list)), make([]string, len(list))
 	for i, t := range list {
-		found[i], names[i] = match{t.AccessorID, []string{t.AccessorID, t.Name, t.Type}}, t.Name
+		found[i], names[i] = prefixMatch{t.AccessorID, []string{t.AccessorID, t.Name, t.Type}}, t.Name
 	}
-	accessor, err := c.out.chooseNamed("token", typed, []string{"Accessor ID", "Name", "Type"}, found, names)
+	accessor, err := c.out.matchNameOrPrefix("token", input, []string{"Accessor ID", "Name", "Type"}, found, names)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -135,25 +135,25 @@ func (c *call) token(client *api.Client, typed string) (*cluster.ACLToken, []*cl
 	return t, list, err
 }
 
-func (p *program) tokenInfo() *cli.Command {
-	return p.command(verb{
-		name: "info", short: "show an ACL token, including its secret", args: "ACCESSOR", min: 1, max: 1, example: "cluster acl token info 8d3c1f7a\ncluster acl token info deputy",
+func (app *application) tokenInfo() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "info", short: "show an ACL token, including its secret", args: "ACCESSOR", minArgs: 1, maxArgs: 1, example: "cluster acl token info 8d3c1f7a\ncluster acl token info deputy",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			t, _, err := c.token(client, c.Args().First())
+			t, _, err := c.findToken(client, c.Args().First())
 			return c.showToken(t, err)
 		},
 	})
 }
 
-func (p *program) tokenSelf() *cli.Command {
-	return p.command(verb{
+func (app *application) tokenSelf() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "self", short: "show the ACL token in use", example: "cluster acl token self", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -164,18 +164,18 @@ func (p *program) tokenSelf() *cli.Command {
 	})
 }
 
-func (p *program) tokenUpdate() *cli.Command {
-	return p.command(verb{
-		name: "update", short: "update the name and permissions of an ACL token", args: "ACCESSOR", min: 1, max: 1,
+func (app *application) tokenUpdate() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "update", short: "update the name and permissions of an ACL token", args: "ACCESSOR", minArgs: 1, maxArgs: 1,
 		long: "The policies and roles that you specify replace the existing ones. Settings that you omit, the\n" +
 			"secret and the expiry time are unchanged.",
 		example: "cluster acl token update -policy reader -policy deployer 8d3c1f7a", flags: tokenFlags(),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			t, _, err := c.token(client, c.Args().First())
+			t, _, err := c.findToken(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -187,9 +187,9 @@ func (p *program) tokenUpdate() *cli.Command {
 			}
 			if policies := c.StringSlice("policy"); len(policies) > 0 {
 				t.Policies = policies
-				c.warnMissing(client, policies)
+				c.warnMissingPolicies(client, policies)
 			}
-			if links := c.links(); len(links) > 0 {
+			if links := c.roleLinksFromFlags(); len(links) > 0 {
 				t.Roles = links
 			}
 			return c.showToken(client.WriteToken(c.ctx(), t))
@@ -197,15 +197,15 @@ func (p *program) tokenUpdate() *cli.Command {
 	})
 }
 
-func (p *program) tokenDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete an ACL token, revoking it immediately", args: "ACCESSOR", min: 1, max: 1, example: "cluster acl token delete 8d3c1f7a",
-		run: func(c *call) error {
+func (app *application) tokenDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete an ACL token, revoking it immediately", args: "ACCESSOR", minArgs: 1, maxArgs: 1, example: "cluster acl token delete 8d3c1f7a",
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			t, all, err := c.token(client, c.Args().First())
+			t, all, err := c.findToken(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -214,7 +214,7 @@ func (p *program) tokenDelete() *cli.Command {
 			}
 			c.out.line("Token %s successfully deleted", t.AccessorID)
 			left := slices.ContainsFunc(all, func(other *cluster.ACLToken) bool {
-				return other.Type == cluster.ACLTokenManagement && other.AccessorID != t.AccessorID && (other.ExpirationTime == nil || other.ExpirationTime.After(c.program.now()))
+				return other.Type == cluster.ACLTokenManagement && other.AccessorID != t.AccessorID && (other.ExpirationTime == nil || other.ExpirationTime.After(c.app.now()))
 			})
 			if t.Type == cluster.ACLTokenManagement && !left {
 				c.out.line("That was the last management token. Root and the group \"cluster\" still have full access on servers and can create another")

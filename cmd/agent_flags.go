@@ -78,7 +78,7 @@ func applyFlags(c *config.Agent, flags *cli.Context) error {
 	for _, text := range flags.StringSlice("meta") {
 		key, value, found := strings.Cut(text, "=")
 		if !found || strings.TrimSpace(key) == "" {
-			return fmt.Errorf("read flag -meta %q: expected KEY=VALUE", clip(text))
+			return fmt.Errorf("read flag -meta %q: expected KEY=VALUE", truncateInput(text))
 		}
 		meta[strings.TrimSpace(key)] = value
 	}
@@ -111,13 +111,13 @@ func joinFlag() cli.Flag {
 }
 
 // joinSource is what the command line or the environment says.
-func (c *call) joinSource(settings *config.Agent) (agent.JoinSource, error) {
-	source := agent.JoinSource{Spec: strings.TrimSpace(c.String("join")), Stdin: c.program.stdin}
+func (c *cmdContext) joinSource(settings *config.Agent) (agent.JoinSource, error) {
+	source := agent.JoinSource{Spec: strings.TrimSpace(c.String("join")), Stdin: c.app.stdin}
 	if source.Spec == "" {
 		if c.IsSet("join") {
 			return source, cluster.Errorf(cluster.CodeInvalid, "read flag -join: the value is empty: expected TOKEN, @FILE or -")
 		}
-		source.Spec = strings.TrimSpace(c.program.getenv(agent.EnvJoin))
+		source.Spec = strings.TrimSpace(c.app.getenv(agent.EnvJoin))
 	}
 	if source.Spec != "" && settings.Dev {
 		return source, cluster.Errorf(cluster.CodeInvalid, "read flag -join: cannot be combined with -dev, which runs a standalone cluster")

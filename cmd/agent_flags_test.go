@@ -31,14 +31,14 @@ func TestAgentFlags(t *testing.T) {
 		var got agent.Start
 		s.agent = func(_ context.Context, a agent.Start) error { got = a; return nil }
 		out, status := s.run(append([]string{"agent"}, args...)...)
-		if status == exitDone && !slices.Equal(got.Args, append([]string{"agent"}, args...)) {
+		if status == exitOK && !slices.Equal(got.Args, append([]string{"agent"}, args...)) {
 			t.Errorf("started again with %v", got.Args)
 		}
 		return got.Config, out, status
 	}
 	c, out, status := start("-bootstrap", "-config", dir, "-data-dir", "relative", "-bind", "127.0.0.1", "-advertise", "10.0.0.9", "-name", "n",
 		"-node-class", "c", "-meta", "b=2=3", "-meta=a=0", "-no-client", "-log-level", "WARN", "-log-json")
-	if status != exitDone {
+	if status != exitOK {
 		t.Fatal(out)
 	}
 	absolute, _ := filepath.Abs("relative")
@@ -69,12 +69,12 @@ func TestAgentFlags(t *testing.T) {
 	if out, status := s.run("agent", "-dev"); status != 3 || out != "" {
 		t.Errorf("status %d\n%s", status, out)
 	}
-	if out, status := s.run("config", "validate", dir); status != exitDone || out != "Configuration is valid\n" {
+	if out, status := s.run("config", "validate", dir); status != exitOK || out != "Configuration is valid\n" {
 		t.Errorf("status %d\n%s", status, out)
 	}
 }
 
-func TestJoinTokensComeFromWhereverTheyAre(t *testing.T) {
+func TestJoinTokenSources(t *testing.T) {
 	for _, test := range []struct {
 		args []string
 		env  string
@@ -92,9 +92,9 @@ func TestJoinTokensComeFromWhereverTheyAre(t *testing.T) {
 		var got agent.Start
 		s.agent = func(_ context.Context, start agent.Start) error { got = start; return nil }
 		out, status := s.run(append([]string{"agent", "-data-dir", t.TempDir()}, test.args...)...)
-		typed, err := io.ReadAll(got.Join.Stdin)
-		if status != exitDone || err != nil || got.Join.Spec != test.want || string(typed) != "typed" {
-			t.Errorf("%q with %q: %q, %q, %v, status %d:\n%s", test.args, test.env, got.Join.Spec, typed, err, status, out)
+		input, err := io.ReadAll(got.Join.Stdin)
+		if status != exitOK || err != nil || got.Join.Spec != test.want || string(input) != "typed" {
+			t.Errorf("%q with %q: %q, %q, %v, status %d:\n%s", test.args, test.env, got.Join.Spec, input, err, status, out)
 		}
 	}
 	for _, args := range [][]string{{"-dev", "-join", "x"}, {"-bootstrap", "-join", "x"}, {"-join", ""}} {

@@ -15,17 +15,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) allocStatus(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "show an allocation's status, tasks and events", args: "ID", min: 1, max: 1,
-		example: "cluster alloc status 8d3c1f7a\ncluster alloc status -job web", flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag(), ofJobFlag(),
+func (app *application) allocStatus(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "show an allocation's status, tasks and events", args: "ID", minArgs: 1, maxArgs: 1,
+		example: "cluster alloc status 8d3c1f7a\ncluster alloc status -job web", flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag(), byJobFlag(),
 			&cli.BoolFlag{Name: "short", Usage: "show only the summary and task states"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			id, err := c.allocOrJob(client, c.Args().First(), "")
+			id, err := c.resolveAllocOrJob(client, c.Args().First(), "")
 			if err != nil {
 				return err
 			}
@@ -34,10 +34,10 @@ func (p *program) allocStatus(name string) *cli.Command {
 	})
 }
 
-func showAllocation(c *call, client *api.Client, id cluster.ID) error {
-	q := api.Query{Namespace: c.lookup()}
-	if c.asObject() {
-		return c.printObject(client, api.AllocRead.URL(id.String()), q)
+func showAllocation(c *cmdContext, client *api.Client, id cluster.ID) error {
+	q := api.Query{Namespace: c.lookupNamespace()}
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.AllocRead.URL(id.String()), q)
 	}
 	a, _, err := client.Allocation(c.ctx(), id, q)
 	if err != nil {
@@ -45,11 +45,11 @@ func showAllocation(c *call, client *api.Client, id cluster.ID) error {
 	}
 	var checks map[string]cluster.CheckStatus
 	if a.ClientStatus == cluster.ClientRunning {
-		ctx, cancel := context.WithTimeout(c.ctx(), checkPatience)
+		ctx, cancel := context.WithTimeout(c.ctx(), checkQueryTimeout)
 		checks, _ = client.AllocationChecks(ctx, id, api.Query{Namespace: a.Namespace()}) // the node may be away, or know no checks
 		cancel()
 	}
-	c.out.allocationHeader(a, beside(a.ClientStatus.String(), outcome(api.StubOf(a), sick(checks))), c.Bool("verbose"))
+	c.out.allocationHeader(a, withDetail(a.ClientStatus.String(), allocStatusDetail(api.StubOf(a), hasFailingCheck(checks))), c.Bool("verbose"))
 	if len(a.Ports) > 0 && !c.Bool("short") {
 		c.out.heading("Allocation Addresses")
 		rows := [][]string{{"Label", "Address", "To"}}
@@ -62,7 +62,7 @@ func showAllocation(c *call, client *api.Client, id cluster.ID) error {
 		}
 		c.out.table(rows)
 	}
-	group, used := a.Group(), c.usage(client, a)
+	group, used := a.Group(), c.taskUsage(client, a)
 	for i := range a.TaskStates {
 		t := &a.TaskStates[i]
 		if c.Bool("short") {
@@ -97,28 +97,28 @@ func (o *output) allocationHeader(a *cluster.Allocation, status string, verbose 
 		health = "unhealthy"
 	}
 	list := []pair{
-		{"ID", short(a.ID, verbose)}, {"Eval ID", short(a.EvalID, verbose)}, {"Name", a.Name()},
-		{"Node ID", short(a.NodeID, verbose)}, {"Node Name", a.NodeName}, {"Job ID", a.JobID()},
+		{"ID", formatID(a.ID, verbose)}, {"Eval ID", formatID(a.EvalID, verbose)}, {"Name", a.Name()},
+		{"Node ID", formatID(a.NodeID, verbose)}, {"Node Name", a.NodeName}, {"Job ID", a.JobID()},
 		{"Job Version", strconv.FormatUint(a.Job.Version, 10)}, {"Client Status", status},
 		{"Client Description", rare.ClientDescription}, {"Desired Status", a.DesiredStatus.String()},
 		{"Desired Description", rare.DesiredDescription}, {"Created", o.ago(a.CreateTime)}, {"Modified", o.ago(a.ModifyTime)},
 	}
 	if !a.DeploymentID.IsZero() {
-		list = append(list, pair{"Deployment ID", short(a.DeploymentID, verbose)}, pair{"Deployment Health", health})
+		list = append(list, pair{"Deployment ID", formatID(a.DeploymentID, verbose)}, pair{"Deployment Health", health})
 	}
 	for _, line := range []struct {
 		key string
 		id  cluster.ID
 	}{{"Replacement Alloc ID", rare.NextAllocation}, {"Previous Alloc ID", rare.PreviousAllocation}, {"Follow-up Eval ID", rare.FollowupEvalID}} {
 		if !line.id.IsZero() {
-			list = append(list, pair{line.key, short(line.id, verbose)})
+			list = append(list, pair{line.key, formatID(line.id, verbose)})
 		}
 	}
 	o.pairs(list)
 }
 
-// usage is what the allocation's tasks use now, by their names: none where nothing runs, or its node does not say in time.
-func (c *call) usage(client *api.Client, a *cluster.Allocation) map[string]cluster.TaskResourceUsage {
+// taskUsage is what the allocation's tasks use now, by their names: none where nothing runs, or its node does not say in time.
+func (c *cmdContext) taskUsage(client *api.Client, a *cluster.Allocation) map[string]cluster.TaskResourceUsage {
 	if a.ClientStatus != cluster.ClientRunning || c.Bool("short") {
 		return nil
 	}
@@ -135,17 +135,17 @@ func (c *call) usage(client *api.Client, a *cluster.Allocation) map[string]clust
 func (o *output) task(t *cluster.TaskState, task *cluster.Task, used cluster.TaskResourceUsage) {
 	o.heading(taskTitle(t))
 	if task != nil {
-		cpu, memory := strconv.Itoa(task.Resources.CPU)+" MHz", megabytes(task.Resources.MemoryMB)
+		cpu, memory := strconv.Itoa(task.Resources.CPU)+" MHz", formatMegabytes(task.Resources.MemoryMB)
 		if used.Timestamp != 0 { // against what is set aside
 			cpu = fmt.Sprintf("%.0f/%s", used.ResourceUsage.CpuStats.TotalTicks, cpu)
-			memory = megabytes(int(used.ResourceUsage.MemoryStats.RSS>>20)) + "/" + memory
+			memory = formatMegabytes(int(used.ResourceUsage.MemoryStats.RSS>>20)) + "/" + memory
 		}
 		o.table([][]string{{"Driver", "CPU", "Memory"}, {task.Driver, cpu, memory}})
 		o.line("")
 	}
 	o.pairs([]pair{
-		{"Started At", o.moment(t.StartedAt)}, {"Finished At", o.moment(t.FinishedAt)},
-		{"Total Restarts", strconv.Itoa(int(t.Restarts))}, {"Last Restart", o.moment(t.LastRestart)},
+		{"Started At", o.timestamp(t.StartedAt)}, {"Finished At", o.timestamp(t.FinishedAt)},
+		{"Total Restarts", strconv.Itoa(int(t.Restarts))}, {"Last Restart", o.timestamp(t.LastRestart)},
 	})
 	o.line("\n%s", o.bold("Recent Events"))
 	rows := [][]string{{"Time", "Type", "Description"}}
@@ -163,11 +163,11 @@ func (o *output) checks(checks map[string]cluster.CheckStatus) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(checks)) {
 		check := checks[id]
-		answer := firstLine(check.Output)
+		resp := firstLine(check.Output)
 		if check.Status == cluster.CheckFailure {
-			answer = checkAnswer(check)
+			resp = checkOutput(check)
 		}
-		row := []string{check.Service, check.Task, check.Check, check.Mode, check.Status, answer}
+		row := []string{check.Service, check.Task, check.Check, check.Mode, check.Status, resp}
 		if noted {
 			row = append(row, firstLine(check.Notes))
 		}
@@ -184,45 +184,45 @@ func firstLine(text string) string {
 	return line
 }
 
-func (p *program) allocStop() *cli.Command {
-	return p.command(verb{
-		name: "stop", short: "stop an allocation and schedule a replacement", args: "ID", min: 1, max: 1,
+func (app *application) allocStop() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "stop", short: "stop an allocation and schedule a replacement", args: "ID", minArgs: 1, maxArgs: 1,
 		example: "cluster alloc stop 8d3c1f7a",
 		flags:   []cli.Flag{detachFlag(), verboseFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			a, err := c.allocation(client, c.Args().First())
+			a, err := c.findAllocation(client, c.Args().First())
 			if err != nil {
 				return err
 			}
-			answer, err := client.StopAllocation(c.ctx(), a.ID, api.Query{Namespace: a.Namespace()})
+			resp, err := client.StopAllocation(c.ctx(), a.ID, api.Query{Namespace: a.Namespace()})
 			if err != nil {
 				return err
 			}
 			if c.Bool("detach") {
-				c.out.line("Evaluation ID: %s", answer.EvalID)
+				c.out.line("Evaluation ID: %s", resp.EvalID)
 				return nil
 			}
-			return c.follow(client, following{job: a.Job, eval: answer.EvalID, alloc: a.ID, goal: replaced, whole: c.Bool("verbose")})
+			return c.monitorJob(client, monitorTarget{job: a.Job, eval: resp.EvalID, alloc: a.ID, until: untilReplaced, fullIDs: c.Bool("verbose")})
 		},
 	})
 }
 
-func (p *program) allocRestart() *cli.Command {
-	return p.command(verb{
-		name: "restart", short: "restart an allocation's tasks in place", args: "ID [TASK]", min: 1, max: 2,
+func (app *application) allocRestart() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "restart", short: "restart an allocation's tasks in place", args: "ID [TASK]", minArgs: 1, maxArgs: 2,
 		example: "cluster alloc restart 8d3c1f7a\ncluster alloc restart 8d3c1f7a web",
 		flags: []cli.Flag{&cli.BoolFlag{Name: "all-tasks", Usage: "also restart tasks that have exited"},
 			&cli.StringFlag{Name: "task", Usage: "restart only `TASK`"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			a, err := c.allocation(client, c.Args().First())
+			a, err := c.findAllocation(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -231,7 +231,7 @@ func (p *program) allocRestart() *cli.Command {
 				task = c.Args().Get(1)
 			}
 			if task != "" && (a.Group() == nil || a.Group().Task(task) == nil) {
-				return unknownTask(a, task)
+				return unknownTaskError(a, task)
 			}
 			if task != "" && c.Bool("all-tasks") {
 				return fmt.Errorf("restart allocation %s: -all-tasks cannot be combined with task %q", a.ID.Short(), task)
@@ -242,9 +242,9 @@ func (p *program) allocRestart() *cli.Command {
 	})
 }
 
-// unknownTask says which tasks there are.
-func unknownTask(a *cluster.Allocation, task string) error {
-	return cluster.Errorf(cluster.CodeNotFound, "find task %q of allocation %s: not found; available tasks: %s", clip(task), a.ID.Short(), strings.Join(taskNames(a), ", "))
+// unknownTaskError says which tasks there are.
+func unknownTaskError(a *cluster.Allocation, task string) error {
+	return cluster.Errorf(cluster.CodeNotFound, "find task %q of allocation %s: not found; available tasks: %s", truncateInput(task), a.ID.Short(), strings.Join(taskNames(a), ", "))
 }
 
 func taskNames(a *cluster.Allocation) []string {

@@ -17,8 +17,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// sittingFlags say how somebody sits before a command in a task.
-func sittingFlags() []cli.Flag {
+// execFlags say how somebody sits before a command in a task.
+func execFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "i", Usage: "pass standard input to the command (default: true)", Value: true},
 		&cli.BoolFlag{Name: "t", Usage: "allocate a pseudo-terminal (default: true when run in a terminal)"},
@@ -27,9 +27,9 @@ func sittingFlags() []cli.Flag {
 	}
 }
 
-func (p *program) allocExec(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "run a command in a running task", args: "ID " + behindCommand, min: 2, max: -1,
+func (app *application) allocExec(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "run a command in a running task", args: "ID " + trailingCommandArgs, minArgs: 2, maxArgs: -1,
 		long: "The command runs as the task's user, in the task's directory and container, with its environment\n" +
 			"and resource limits. The exit status is that of the command. If you disconnect or the connection\n" +
 			"breaks, the command and all its child processes are killed. In a terminal, type ~. at the start\n" +
@@ -37,25 +37,25 @@ func (p *program) allocExec(name string) *cli.Command {
 		example: "cluster alloc exec 8d3c1f7a sh\ncluster alloc exec -task db 8d3c1f7a pg_dump shop >shop.sql\ncluster alloc exec -job web ls -l local",
 		flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "task", Usage: "run in task `NAME`, if the allocation has several"},
-			ofJobFlag(),
-		}, sittingFlags()...),
-		run: func(c *call) error {
+			byJobFlag(),
+		}, execFlags()...),
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			id, err := c.allocOrJob(client, c.Args().First(), c.String("task"))
+			id, err := c.resolveAllocOrJob(client, c.Args().First(), c.String("task"))
 			if err != nil {
 				return err
 			}
-			return c.sit(client, api.Exec{Alloc: id, Task: c.String("task"), Command: c.Args().Tail()}, api.Query{})
+			return c.execInteractive(client, api.Exec{Alloc: id, Task: c.String("task"), Command: c.Args().Tail()}, api.Query{})
 		},
 	})
 }
 
-func (p *program) jobAction() *cli.Command {
-	return p.command(verb{
-		name: "action", short: "run or list a job's actions", args: "[NAME]", max: 1,
+func (app *application) jobAction() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "action", short: "run or list a job's actions", args: "[NAME]", maxArgs: 1,
 		long: "An action is a named command, defined in a task as action \"NAME\" { command = … }. It runs in the\n" +
 			"same way as `cluster alloc exec`. Without NAME, the job's actions are listed.",
 		example: "cluster job action -job web\ncluster job action -job web flush-cache",
@@ -64,8 +64,8 @@ func (p *program) jobAction() *cli.Command {
 			&cli.StringFlag{Name: "alloc", Usage: "run in allocation `ID` (default: any running allocation)"},
 			&cli.StringFlag{Name: "group", Usage: "run in group `NAME`, if several define the action"},
 			&cli.StringFlag{Name: "task", Usage: "run in task `NAME`, if several define the action"},
-		}, sittingFlags()...),
-		run: func(c *call) error {
+		}, execFlags()...),
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -73,7 +73,7 @@ func (p *program) jobAction() *cli.Command {
 			if c.String("job") == "" {
 				return errors.New("run `cluster job action`: -job ID is required")
 			}
-			key, err := c.jobKey(client, c.String("job"))
+			key, err := c.resolveJob(client, c.String("job"))
 			if err != nil {
 				return err
 			}
@@ -82,20 +82,20 @@ func (p *program) jobAction() *cli.Command {
 				return listActions(c, client, key)
 			}
 			e := api.Exec{Job: key.ID, Action: c.Args().First(), Task: c.String("task")}
-			if typed := c.String("alloc"); typed != "" {
-				if e.Alloc, err = c.allocID(client, typed); err != nil {
+			if input := c.String("alloc"); input != "" {
+				if e.Alloc, err = c.resolveAllocID(client, input); err != nil {
 					return err
 				}
 			}
 			if group := c.String("group"); group != "" {
 				q.Params = map[string][]string{"group": {group}}
 			}
-			return c.sit(client, e, q)
+			return c.execInteractive(client, e, q)
 		},
 	})
 }
 
-func listActions(c *call, client *api.Client, key cluster.JobKey) error {
+func listActions(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 	all, err := client.Actions(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil {
 		return err
@@ -112,46 +112,46 @@ func listActions(c *call, client *api.Client, key cluster.JobKey) error {
 	return nil
 }
 
-// errLeft is why a command ends whose user left it.
-var errLeft = errors.New("disconnected: the command was terminated")
+// errDisconnected is why a command ends whose user left it.
+var errDisconnected = errors.New("disconnected: the command was terminated")
 
-// sit runs the command with the user before it, and ends with its status.
-func (c *call) sit(client *api.Client, e api.Exec, q api.Query) error {
-	ctx, leave := context.WithCancelCause(c.ctx())
-	defer leave(nil)
-	e.Stdout, e.Stderr = c.program.stdout, c.program.stderr
+// execInteractive runs the command with the user before it, and ends with its status.
+func (c *cmdContext) execInteractive(client *api.Client, e api.Exec, q api.Query) error {
+	ctx, cancel := context.WithCancelCause(c.ctx())
+	defer cancel(nil)
+	e.Stdout, e.Stderr = c.app.stdout, c.app.stderr
 	if c.Bool("i") || c.Bool("it") {
-		e.Stdin = c.program.stdin
+		e.Stdin = c.app.stdin
 	}
-	keyboard, typed := terminalFile(c.program.stdin)
-	_, read := terminalFile(c.program.stdout)
-	size, seen := c.program.terminal()
-	if c.Bool("t") || c.Bool("it") || !c.IsSet("t") && typed && read && e.Stdin != nil {
+	stdin, stdinIsTerminal := terminalFile(c.app.stdin)
+	_, stdoutIsTerminal := terminalFile(c.app.stdout)
+	size, hasSize := c.app.terminal()
+	if c.Bool("t") || c.Bool("it") || !c.IsSet("t") && stdinIsTerminal && stdoutIsTerminal && e.Stdin != nil {
 		sizes := make(chan cluster.TerminalSize, 1)
 		e.Terminal = sizes
-		if seen {
+		if hasSize {
 			sizes <- cluster.TerminalSize{Height: size.height, Width: size.width}
-			var looking sync.WaitGroup
-			looking.Go(func() { c.program.tellSizes(ctx, size, sizes) })
-			defer looking.Wait()
-			defer leave(nil)
+			var wg sync.WaitGroup
+			wg.Go(func() { c.app.watchTerminalSize(ctx, size, sizes) })
+			defer wg.Wait()
+			defer cancel(nil)
 		}
-		if typed && e.Stdin != nil {
-			escape, err := escapeOf(c.String("e"))
+		if stdinIsTerminal && e.Stdin != nil {
+			escape, err := parseEscapeChar(c.String("e"))
 			if err != nil {
 				return err
 			}
-			before, err := term.MakeRaw(int(keyboard.Fd()))
+			before, err := term.MakeRaw(int(stdin.Fd()))
 			if err != nil {
 				return fmt.Errorf("set up terminal: %w", err)
 			}
-			defer term.Restore(int(keyboard.Fd()), before)
-			e.Stdin = &typist{from: keyboard, escape: escape, leave: func() { leave(errLeft) }, begins: true}
+			defer term.Restore(int(stdin.Fd()), before)
+			e.Stdin = &escapeReader{from: stdin, escape: escape, disconnect: func() { cancel(errDisconnected) }, atLineStart: true}
 		}
 	}
 	status, err := client.Exec(ctx, e, q)
-	if errors.Is(err, errLeft) {
-		fmt.Fprint(c.program.stderr, "\r\n")
+	if errors.Is(err, errDisconnected) {
+		fmt.Fprint(c.app.stderr, "\r\n")
 		return &agent.ExitStatus{Status: exitInterrupted, Cause: err}
 	}
 	if err != nil || status == 0 {
@@ -166,10 +166,10 @@ func terminalFile(stream any) (*os.File, bool) {
 	return f, ok && term.IsTerminal(int(f.Fd()))
 }
 
-// tellSizes says how large the terminal has become, until ctx ends.
-func (p *program) tellSizes(ctx context.Context, last terminalSize, sizes chan<- cluster.TerminalSize) {
-	const look = 200 * time.Millisecond
-	ticker := time.NewTicker(look)
+// watchTerminalSize says how large the terminal has become, until ctx ends.
+func (app *application) watchTerminalSize(ctx context.Context, last terminalSize, sizes chan<- cluster.TerminalSize) {
+	const pollInterval = 200 * time.Millisecond
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -177,7 +177,7 @@ func (p *program) tellSizes(ctx context.Context, last terminalSize, sizes chan<-
 		case <-ctx.Done():
 			return
 		}
-		now, ok := p.terminal()
+		now, ok := app.terminal()
 		if !ok || now == last {
 			continue
 		}
@@ -190,47 +190,47 @@ func (p *program) tellSizes(ctx context.Context, last terminalSize, sizes chan<-
 	}
 }
 
-func escapeOf(text string) (byte, error) {
+func parseEscapeChar(text string) (byte, error) {
 	switch {
 	case text == "none" || text == "":
 		return 0, nil
 	case len(text) == 1:
 		return text[0], nil
 	}
-	return 0, fmt.Errorf("read flag -e %q: expected a single character or none", clip(text))
+	return 0, fmt.Errorf("read flag -e %q: expected a single character or none", truncateInput(text))
 }
 
-// typist passes on what is typed, but for the way out: the escape character and a dot at the beginning of a line. Typed twice the character is
+// escapeReader passes on what is typed, but for the way out: the escape character and a dot at the beginning of a line. Typed twice the character is
 // itself.
-type typist struct {
-	from   io.Reader
-	escape byte // 0: there is no way out
-	leave  func()
-	begins bool // a line
-	held   bool // the escape character was typed there, and is not passed on yet
+type escapeReader struct {
+	from          io.Reader
+	escape        byte // 0: there is no way out
+	disconnect    func()
+	atLineStart   bool // a line
+	pendingEscape bool // the escape character was typed there, and is not passed on yet
 }
 
 // Read reads what is typed.
-func (t *typist) Read(p []byte) (int, error) {
-	if t.escape == 0 {
-		return t.from.Read(p)
+func (r *escapeReader) Read(p []byte) (int, error) {
+	if r.escape == 0 {
+		return r.from.Read(p)
 	}
 	for len(p) > 1 {
-		typed := make([]byte, len(p)-1) // one may be held from before
-		n, err := t.from.Read(typed)
+		buf := make([]byte, len(p)-1) // one may be held from before
+		n, err := r.from.Read(buf)
 		out := p[:0]
-		for _, key := range typed[:n] {
+		for _, key := range buf[:n] {
 			switch {
-			case t.held && key == '.':
-				t.leave()
+			case r.pendingEscape && key == '.':
+				r.disconnect()
 				return len(out), io.EOF
-			case t.held && key != t.escape:
-				out = append(out, t.escape)
-			case !t.held && t.begins && key == t.escape:
-				t.held = true
+			case r.pendingEscape && key != r.escape:
+				out = append(out, r.escape)
+			case !r.pendingEscape && r.atLineStart && key == r.escape:
+				r.pendingEscape = true
 				continue
 			}
-			t.held, t.begins = false, key == '\r' || key == '\n'
+			r.pendingEscape, r.atLineStart = false, key == '\r' || key == '\n'
 			out = append(out, key)
 		}
 		if len(out) > 0 || err != nil {

@@ -7,8 +7,8 @@ import (
 	"testing/iotest"
 )
 
-// TestTheWayOutOfATerminal is ~. at the beginning of a line, however it is typed.
-func TestTheWayOutOfATerminal(t *testing.T) {
+// TestEscapeSequenceDisconnects is ~. at the beginning of a line, however it is typed.
+func TestEscapeSequenceDisconnects(t *testing.T) {
 	for _, c := range []struct {
 		typed, passed string
 		left          bool
@@ -24,7 +24,7 @@ func TestTheWayOutOfATerminal(t *testing.T) {
 	} {
 		for name, from := range map[string]io.Reader{"at once": strings.NewReader(c.typed), "key by key": iotest.OneByteReader(strings.NewReader(c.typed))} {
 			left := false
-			got, err := io.ReadAll(&typist{from: from, escape: '~', leave: func() { left = true }, begins: true})
+			got, err := io.ReadAll(&escapeReader{from: from, escape: '~', disconnect: func() { left = true }, atLineStart: true})
 			if err != nil || string(got) != c.passed || left != c.left {
 				t.Errorf("%q %s: passed %q, left %v, %v", c.typed, name, got, left, err)
 			}

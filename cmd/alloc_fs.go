@@ -15,12 +15,12 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// fileVerbs may stand before the ID: they say what the flags do.
-var fileVerbs = []string{"ls", "cat", "stat", "tail"}
+// fsOperations may stand before the ID: they say what the flags do.
+var fsOperations = []string{"ls", "cat", "stat", "tail"}
 
-func (p *program) allocFS() *cli.Command {
-	return p.command(verb{
-		name: "fs", short: "list and read an allocation's files", args: "[ls|cat|stat|tail] ID [PATH]", min: 1, max: 3,
+func (app *application) allocFS() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "fs", short: "list and read an allocation's files", args: "[ls|cat|stat|tail] ID [PATH]", minArgs: 1, maxArgs: 3,
 		long: "Lists a directory or prints a file. Paths are relative to the allocation directory: alloc/ is\n" +
 			"shared by all tasks, and TASK/local/ belongs to one task. Files remain after the tasks exit,\n" +
 			"until the node garbage collects the allocation to free space.",
@@ -29,17 +29,17 @@ func (p *program) allocFS() *cli.Command {
 			&cli.BoolFlag{Name: "stat", Usage: "show information about the file or directory instead of its content"},
 			&cli.BoolFlag{Name: "H", Usage: "print sizes in bytes"},
 			&cli.BoolFlag{Name: "f", Usage: "follow the file as it grows"},
-			&cli.GenericFlag{Name: "tail", Value: &count{otherwise: tailLines}, Usage: "start with the last `N` lines (10 if N is omitted)"},
-			&cli.GenericFlag{Name: "n", Value: &count{otherwise: tailLines}, Usage: "same as -tail `N`"},
+			&cli.GenericFlag{Name: "tail", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "start with the last `N` lines (10 if N is omitted)"},
+			&cli.GenericFlag{Name: "n", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "same as -tail `N`"},
 			&cli.StringFlag{Name: "c", Usage: "start with the last `N` bytes"},
-			ofJobFlag()},
+			byJobFlag()},
 		run: showFiles,
 	})
 }
 
-func showFiles(c *call) error {
+func showFiles(c *cmdContext) error {
 	args, how := c.Args().Slice(), ""
-	if slices.Contains(fileVerbs, args[0]) && len(args) > 1 {
+	if slices.Contains(fsOperations, args[0]) && len(args) > 1 {
 		how, args = args[0], args[1:]
 	}
 	if len(args) > 2 {
@@ -49,7 +49,7 @@ func showFiles(c *call) error {
 	if err != nil {
 		return err
 	}
-	id, err := c.allocOrJob(client, args[0], "")
+	id, err := c.resolveAllocOrJob(client, args[0], "")
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func showFiles(c *call) error {
 	if len(args) == 2 {
 		at = args[1]
 	}
-	q := api.Query{Namespace: c.lookup()}
+	q := api.Query{Namespace: c.lookupNamespace()}
 	about, err := client.StatFile(c.ctx(), id, at, q)
 	if err != nil {
 		return err
@@ -67,13 +67,13 @@ func showFiles(c *call) error {
 		return err
 	}
 	if how == "tail" && lines < 0 && last < 0 {
-		lines = tailLines
+		lines = defaultTailLines
 	}
 	switch {
 	case how == "stat" || c.Bool("stat"):
 		return c.showEntries([]cluster.FileEntry{*about})
 	case about.IsDir && (how == "cat" || how == "tail" || c.Bool("f")):
-		return cluster.Errorf(cluster.CodeInvalid, "read file %q: is a directory: list it with `cluster alloc fs ls %s %s`", clip(at), id.Short(), shellQuoted(at))
+		return cluster.Errorf(cluster.CodeInvalid, "read file %q: is a directory: list it with `cluster alloc fs ls %s %s`", truncateInput(at), id.Short(), shellQuote(at))
 	case about.IsDir:
 		list, err := client.ListFiles(c.ctx(), id, at, q)
 		if err != nil {
@@ -83,16 +83,16 @@ func showFiles(c *call) error {
 	case how == "ls":
 		return c.showEntries([]cluster.FileEntry{*about})
 	}
-	return (&fileReader{client, id, at, q, c.program.stdout}).run(c.ctx(), lines, last, c.Bool("f"))
+	return (&fileReader{client, id, at, q, c.app.stdout}).run(c.ctx(), lines, last, c.Bool("f"))
 }
 
-func (c *call) showEntries(list []cluster.FileEntry) error {
+func (c *cmdContext) showEntries(list []cluster.FileEntry) error {
 	if c.Bool("json") {
 		return c.out.json(list)
 	}
 	rows := [][]string{{"Mode", "Size", "Modified Time", "Name"}}
 	for _, f := range list {
-		size := bytesOf(f.Size)
+		size := formatBytes(f.Size)
 		if c.Bool("H") {
 			size = strconv.FormatInt(f.Size, 10)
 		}
@@ -106,8 +106,8 @@ func (c *call) showEntries(list []cluster.FileEntry) error {
 	return nil
 }
 
-// bytesOf is a size for people.
-func bytesOf(n int64) string {
+// formatBytes is a size for people.
+func formatBytes(n int64) string {
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	value, unit := float64(n), 0
 	for ; value >= 1024 && unit < len(units)-1; unit++ {
@@ -125,7 +125,7 @@ type fileReader struct {
 	alloc  cluster.ID
 	path   string
 	query  api.Query
-	to     io.Writer
+	out    io.Writer
 }
 
 // run prints all of the file, or its last lines or bytes where they are not negative, and with follow what comes.
@@ -136,40 +136,40 @@ func (r *fileReader) run(ctx context.Context, lines int, last int64, follow bool
 			return err
 		}
 		defer body.Close()
-		_, err = io.Copy(r.to, body)
+		_, err = io.Copy(r.out, body)
 		return err
 	}
 	end := int64(0)
 	switch {
 	case lines >= 0:
 		var text []byte
-		for size := int64(tailChunk); ; size *= 4 {
+		for size := int64(initialTailBytes); ; size *= 4 {
 			var read bytes.Buffer
 			var err error
 			if end, err = r.copy(ctx, "end", size, false, &read); err != nil {
 				return err
 			}
 			found := false
-			if text, found = lastLines(read.Bytes(), lines); found || int64(read.Len()) < size || size >= tailLimit {
+			if text, found = lastLines(read.Bytes(), lines); found || int64(read.Len()) < size || size >= maxTailBytes {
 				break
 			}
 		}
 		if lines == 0 {
 			text = nil
 		}
-		if _, err := r.to.Write(text); err != nil {
+		if _, err := r.out.Write(text); err != nil {
 			return err
 		}
 	case last >= 0:
 		var err error
-		if end, err = r.copy(ctx, "end", last, false, r.to); err != nil {
+		if end, err = r.copy(ctx, "end", last, false, r.out); err != nil {
 			return err
 		}
 	}
 	if !follow {
 		return nil
 	}
-	_, err := r.copy(ctx, "start", end, true, r.to)
+	_, err := r.copy(ctx, "start", end, true, r.out)
 	if ctx.Err() != nil {
 		return nil // the user has seen enough
 	}
@@ -192,7 +192,7 @@ func (r *fileReader) copy(ctx context.Context, origin string, offset int64, foll
 			return end, err
 		}
 		if f.FileEvent == cluster.FileDeleted {
-			return end, cluster.Errorf(cluster.CodeNotFound, "follow file %q: the file was deleted", clip(r.path))
+			return end, cluster.Errorf(cluster.CodeNotFound, "follow file %q: the file was deleted", truncateInput(r.path))
 		}
 		if len(f.Data) > 0 {
 			end = f.Offset

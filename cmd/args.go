@@ -17,13 +17,13 @@ type commandLine struct {
 	help bool           // -h was among the flags, or no command that does something was named
 }
 
-// arrange finds the command in args and moves its flags before its arguments. Flags may stand anywhere, with one dash
+// parseCommandLine finds the command in args and moves its flags before its arguments. Flags may stand anywhere, with one dash
 // or two, and before the command's name too where all commands have them; "--" ends them, "-" is an argument.
 // Its errors name what was probably meant.
-func arrange(commands []*cli.Command, args []string) (commandLine, error) {
+func parseCommandLine(commands []*cli.Command, args []string) (commandLine, error) {
 	var line commandLine
 	var flags, arguments []string
-	verbs := commands // what the next word may name; nil once a command is complete
+	subcommands := commands // what the next word may name; nil once a command is complete
 	for i := 0; i < len(args); i++ {
 		word := args[i]
 		switch {
@@ -31,33 +31,33 @@ func arrange(commands []*cli.Command, args []string) (commandLine, error) {
 			arguments = append(arguments, args[i+1:]...)
 			i = len(args)
 		case len(word) > 1 && word[0] == '-':
-			if isHelp(word) {
+			if isHelpFlag(word) {
 				line.help = true
 				continue
 			}
-			parsed, took, err := line.flag(commands, args[i:])
+			parsed, took, err := line.parseFlag(commands, args[i:])
 			if err != nil {
 				return line, err
 			}
 			flags, i = append(flags, parsed), i+took
-		case verbs != nil && len(line.path) == 0 && word == "help":
+		case subcommands != nil && len(line.path) == 0 && word == "help":
 			line.help = true
-		case verbs != nil:
-			command := find(verbs, word)
+		case subcommands != nil:
+			command := findCommand(subcommands, word)
 			if command == nil {
-				return line, unknownCommand(line.name(), verbs, word)
+				return line, unknownCommandError(line.name(), subcommands, word)
 			}
 			line.path = append(line.path, command)
-			verbs = command.Subcommands
+			subcommands = command.Subcommands
 		default:
 			arguments = append(arguments, word)
-			if last := line.path[len(line.path)-1]; strings.HasSuffix(last.ArgsUsage, behindCommand) && len(arguments) > 1 && !strings.Contains(word, "=") {
+			if last := line.path[len(line.path)-1]; strings.HasSuffix(last.ArgsUsage, trailingCommandArgs) && len(arguments) > 1 && !strings.Contains(word, "=") {
 				arguments = append(arguments, args[i+1:]...)
 				i = len(args)
 			}
 		}
 	}
-	if verbs != nil {
+	if subcommands != nil {
 		line.help = true
 		return line, nil
 	}
@@ -68,7 +68,7 @@ func arrange(commands []*cli.Command, args []string) (commandLine, error) {
 	return line, line.checkFlags(flags)
 }
 
-func isHelp(word string) bool {
+func isHelpFlag(word string) bool {
 	return slices.Contains([]string{"-h", "-help", "--h", "--help"}, word)
 }
 
@@ -81,8 +81,8 @@ func (l commandLine) name() string {
 	return name
 }
 
-// otherNames are what else the command may be called, each as name has it.
-func (l commandLine) otherNames() (names []string) {
+// aliases are what else the command may be called, each as name has it.
+func (l commandLine) aliases() (names []string) {
 	if len(l.path) == 0 {
 		return nil
 	}
@@ -93,22 +93,22 @@ func (l commandLine) otherNames() (names []string) {
 	return names
 }
 
-// flag reads the flag that args begin with, and reports in took how many further words belong to it.
+// parseFlag reads the flag that args begin with, and reports in took how many further words belong to it.
 // The result is one word, "-name" or "-name=value".
-func (l commandLine) flag(commands []*cli.Command, args []string) (word string, took int, err error) {
+func (l commandLine) parseFlag(commands []*cli.Command, args []string) (word string, took int, err error) {
 	name, value, hasValue := strings.Cut(strings.TrimPrefix(args[0][1:], "-"), "=")
-	known := l.flags(commands)
+	known := l.allowedFlags(commands)
 	f := findFlag(known, name)
 	if f == nil {
-		return "", 0, unknownFlag(l.name(), known, name)
+		return "", 0, unknownFlagError(l.name(), known, name)
 	}
 	switch {
-	case hasValue && optionalNumber(f) && !isCount(value):
-		return "", 0, fmt.Errorf("read flag -%s of `%s`: %q is not a number of lines", name, l.name(), clip(value))
+	case hasValue && takesOptionalCount(f) && !isLineCount(value):
+		return "", 0, fmt.Errorf("read flag -%s of `%s`: %q is not a number of lines", name, l.name(), truncateInput(value))
 	case hasValue:
 		return "-" + name + "=" + value, 0, nil
-	case optionalNumber(f):
-		if len(args) > 1 && isCount(args[1]) {
+	case takesOptionalCount(f):
+		if len(args) > 1 && isLineCount(args[1]) {
 			return "-" + name + "=" + args[1], 1, nil
 		}
 		return "-" + name, 0, nil
@@ -118,14 +118,14 @@ func (l commandLine) flag(commands []*cli.Command, args []string) (word string, 
 		return "", 0, fmt.Errorf("read flag -%s of `%s`: a value is required: -%s=VALUE", name, l.name(), name)
 	}
 	if name == "job" && len(args[1]) > 1 && args[1][0] == '-' && len(l.path) > 0 && l.path[len(l.path)-1].Name == "logs" {
-		return "-" + name + "=" + jobFollows, 0, nil
+		return "-" + name + "=" + jobInFirstArg, 0, nil
 	}
 	return "-" + name + "=" + args[1], 1, nil
 }
 
-// jobFollows is the value of -job, of the commands that print what a task wrote, where another flag stands behind it: as with Nomad's, the job's ID is
+// jobInFirstArg is the value of -job, of the commands that print what a task wrote, where another flag stands behind it: as with Nomad's, the job's ID is
 // the first argument then.
-const jobFollows = "-"
+const jobInFirstArg = "-"
 
 // checkFlags refuses flags that stood before the command's name and that the command does not have.
 func (l commandLine) checkFlags(flags []string) error {
@@ -136,14 +136,14 @@ func (l commandLine) checkFlags(flags []string) error {
 	for _, word := range flags {
 		name, _, _ := strings.Cut(word[1:], "=")
 		if findFlag(known, name) == nil {
-			return unknownFlag(l.name(), known, name)
+			return unknownFlagError(l.name(), known, name)
 		}
 	}
 	return nil
 }
 
-// flags lists what may stand here: the flags of the command, those of all commands before one is named.
-func (l commandLine) flags(commands []*cli.Command) []cli.Flag {
+// allowedFlags lists what may stand here: the flags of the command, those of all commands before one is named.
+func (l commandLine) allowedFlags(commands []*cli.Command) []cli.Flag {
 	if len(l.path) > 0 {
 		if last := l.path[len(l.path)-1]; len(last.Subcommands) == 0 {
 			return last.Flags
@@ -160,7 +160,7 @@ func (l commandLine) flags(commands []*cli.Command) []cli.Flag {
 	return all
 }
 
-func find(commands []*cli.Command, name string) *cli.Command {
+func findCommand(commands []*cli.Command, name string) *cli.Command {
 	for _, c := range commands {
 		if c.HasName(name) {
 			return c
@@ -183,16 +183,16 @@ func takesValue(f cli.Flag) bool {
 	return ok && documented.TakesValue()
 }
 
-// count is the value of a flag such as -tail: given without a number it means a default.
-type count struct {
-	given     bool
-	otherwise int
-	n         int
+// lineCountValue is the value of a flag such as -tail: given without a number it means a default.
+type lineCountValue struct {
+	isSet        bool
+	defaultCount int
+	n            int
 }
 
 // Set reads a number, or "true", which the flag library says for a flag without a value.
-func (c *count) Set(text string) error {
-	c.given, c.n = true, c.otherwise
+func (c *lineCountValue) Set(text string) error {
+	c.isSet, c.n = true, c.defaultCount
 	if text == "true" {
 		return nil
 	}
@@ -205,30 +205,30 @@ func (c *count) Set(text string) error {
 }
 
 // String is the number, "" while the flag was not given.
-func (c *count) String() string {
-	if c == nil || !c.given {
+func (c *lineCountValue) String() string {
+	if c == nil || !c.isSet {
 		return ""
 	}
 	return strconv.Itoa(c.n)
 }
 
 // Get is the number as String has it.
-func (c *count) Get() any { return c.String() }
+func (c *lineCountValue) Get() any { return c.String() }
 
 // IsBoolFlag tells the flag library that the value may be left out.
-func (c *count) IsBoolFlag() bool { return true }
+func (c *lineCountValue) IsBoolFlag() bool { return true }
 
-func optionalNumber(f cli.Flag) bool {
+func takesOptionalCount(f cli.Flag) bool {
 	generic, ok := f.(*cli.GenericFlag)
 	if !ok {
 		return false
 	}
-	_, ok = generic.Value.(*count)
+	_, ok = generic.Value.(*lineCountValue)
 	return ok
 }
 
-// isCount tells a number of lines from an ID that happens to be made of digits: IDs are shown with eight characters.
-func isCount(word string) bool {
+// isLineCount tells a number of lines from an ID that happens to be made of digits: IDs are shown with eight characters.
+func isLineCount(word string) bool {
 	if len(word) >= 8 {
 		return false
 	}
@@ -261,7 +261,7 @@ var equivalents = map[string]string{
 	"allocs": "job allocs JOB", "alloc list": "job allocs JOB", "alloc ls": "job allocs JOB",
 }
 
-func unknownCommand(parent string, commands []*cli.Command, word string) error {
+func unknownCommandError(parent string, commands []*cli.Command, word string) error {
 	if equivalent := equivalents[strings.TrimPrefix(parent+" "+word, "cluster ")]; equivalent != "" {
 		return fmt.Errorf("unknown command %q for `%s`: use `cluster %s` instead", word, parent, equivalent)
 	}
@@ -271,34 +271,34 @@ func unknownCommand(parent string, commands []*cli.Command, word string) error {
 			names = append(names, c.Names()...)
 		}
 	}
-	if meant := closest(word, names); meant != "" {
-		return fmt.Errorf("unknown command %q for `%s`: did you mean `%[2]s %[3]s`? See `%[2]s -h`", clip(word), parent, meant)
+	if suggestion := closestMatch(word, names); suggestion != "" {
+		return fmt.Errorf("unknown command %q for `%s`: did you mean `%[2]s %[3]s`? See `%[2]s -h`", truncateInput(word), parent, suggestion)
 	}
-	return fmt.Errorf("unknown command %q for `%s`: see `%[2]s -h`", clip(word), parent)
+	return fmt.Errorf("unknown command %q for `%s`: see `%[2]s -h`", truncateInput(word), parent)
 }
 
-func unknownFlag(command string, flags []cli.Flag, name string) error {
+func unknownFlagError(command string, flags []cli.Flag, name string) error {
 	var names []string
 	for _, f := range flags {
 		names = append(names, f.Names()...)
 	}
-	if meant := closest(name, names); meant != "" {
-		return fmt.Errorf("unknown flag -%s for `%s`: did you mean -%s? See `%s -h`", clip(name), command, meant, command)
+	if suggestion := closestMatch(name, names); suggestion != "" {
+		return fmt.Errorf("unknown flag -%s for `%s`: did you mean -%s? See `%s -h`", truncateInput(name), command, suggestion, command)
 	}
-	return fmt.Errorf("unknown flag -%s for `%s`: see `%s -h`", clip(name), command, command)
+	return fmt.Errorf("unknown flag -%s for `%s`: see `%s -h`", truncateInput(name), command, command)
 }
 
-// clip bounds what a message repeats of the user's input.
-func clip(text string) string {
+// truncateInput bounds what a message repeats of the user's input.
+func truncateInput(text string) string {
 	if runes := []rune(text); len(runes) > 40 {
 		return string(runes[:40]) + "…"
 	}
 	return text
 }
 
-// closest is the candidate that word was probably meant to be, "" if none is near. Ties go to one as long as the word, since letters
+// closestMatch is the candidate that word was probably meant to be, "" if none is near. Ties go to one as long as the word, since letters
 // change places more often than they come and go, and then to the first in order.
-func closest(word string, candidates []string) string {
+func closestMatch(word string, candidates []string) string {
 	if len(word) > 40 {
 		return ""
 	}
@@ -307,7 +307,7 @@ func closest(word string, candidates []string) string {
 		d := 2 * levenshtein.Distance(word, c, nil)
 		if len(c) != len(word) {
 			d++
-		} else if d == 4 && sameLetters(word, c) { // two that changed places are one mistake
+		} else if d == 4 && isAnagram(word, c) { // two that changed places are one mistake
 			d = 2
 		}
 		if d <= limit {
@@ -317,7 +317,7 @@ func closest(word string, candidates []string) string {
 	return best
 }
 
-func sameLetters(a, b string) bool {
+func isAnagram(a, b string) bool {
 	one, other := []byte(a), []byte(b)
 	slices.Sort(one)
 	slices.Sort(other)

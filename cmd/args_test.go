@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/agent"
 )
 
-func TestArrange(t *testing.T) {
+func TestParseCommandLine(t *testing.T) {
 	for _, c := range []struct {
 		name, line, want string
 	}{
@@ -37,7 +37,7 @@ func TestArrange(t *testing.T) {
 		{"a word that is a command elsewhere", "job status help", "job status -- help"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			line, err := arrange(newSession(t).program(io.Discard, io.Discard).commands(nil), strings.Fields(c.line))
+			line, err := parseCommandLine(newSession(t).app(io.Discard, io.Discard).commands(nil), strings.Fields(c.line))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -48,35 +48,35 @@ func TestArrange(t *testing.T) {
 	}
 }
 
-// leaves are all commands that do something, with the words that name them.
-func leaves(commands []*cli.Command, path []string, visit func(path []string, c *cli.Command)) {
+// walkLeafCommands are all commands that do something, with the words that name them.
+func walkLeafCommands(commands []*cli.Command, path []string, visit func(path []string, c *cli.Command)) {
 	for _, c := range commands {
 		here := append(slices.Clone(path), c.Name)
 		if len(c.Subcommands) == 0 {
 			visit(here, c)
 		}
-		leaves(c.Subcommands, here, visit)
+		walkLeafCommands(c.Subcommands, here, visit)
 	}
 }
 
 // TestFlagOrder gives every flag of every command once before and once after the arguments: both must mean the same.
 func TestFlagOrder(t *testing.T) {
-	commands := newSession(t).program(io.Discard, io.Discard).commands(nil)
-	leaves(commands, nil, func(path []string, c *cli.Command) {
-		if strings.HasSuffix(c.ArgsUsage, behindCommand) {
+	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
+	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
+		if strings.HasSuffix(c.ArgsUsage, trailingCommandArgs) {
 			return // flags behind its arguments are another program's
 		}
 		for _, f := range c.Flags {
 			for _, name := range f.Names() {
 				flag := []string{"-" + name}
-				if optionalNumber(f) {
+				if takesOptionalCount(f) {
 					flag = []string{"-" + name, "7"}
 				} else if takesValue(f) {
 					flag = []string{"-" + name, "value"}
 				}
-				before, err1 := arrange(commands, slices.Concat(path, flag, []string{"one", "two"}))
-				after, err2 := arrange(commands, slices.Concat(path, []string{"one", "two"}, flag))
-				double, err3 := arrange(commands, slices.Concat(path, []string{"one", "-" + flag[0]}, flag[1:], []string{"two"}))
+				before, err1 := parseCommandLine(commands, slices.Concat(path, flag, []string{"one", "two"}))
+				after, err2 := parseCommandLine(commands, slices.Concat(path, []string{"one", "two"}, flag))
+				double, err3 := parseCommandLine(commands, slices.Concat(path, []string{"one", "-" + flag[0]}, flag[1:], []string{"two"}))
 				if err1 != nil || err2 != nil || err3 != nil {
 					t.Errorf("%v %v: %v %v %v", path, flag, err1, err2, err3)
 				}
@@ -91,11 +91,11 @@ func TestFlagOrder(t *testing.T) {
 // TestHelp asks every command for help: each has an example, and every example is a command line that can be read.
 func TestHelp(t *testing.T) {
 	s := newSession(t)
-	commands := s.program(io.Discard, io.Discard).commands(nil)
-	leaves(commands, nil, func(path []string, c *cli.Command) {
+	commands := s.app(io.Discard, io.Discard).commands(nil)
+	walkLeafCommands(commands, nil, func(path []string, c *cli.Command) {
 		for _, flag := range []string{"-h", "--help"} {
 			words := []string{"some", "argument", flag}
-			if strings.HasSuffix(c.ArgsUsage, behindCommand) {
+			if strings.HasSuffix(c.ArgsUsage, trailingCommandArgs) {
 				words = words[2:]
 			}
 			out, status := s.run(append(slices.Clone(path), words...)...)
@@ -110,12 +110,12 @@ func TestHelp(t *testing.T) {
 			examples, _, _ = strings.Cut(examples, "\n\n")
 			for example := range strings.SplitSeq(examples, "\n") {
 				example = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(example), "source <("), ")")
-				words := fields(example)
+				words := splitScriptLine(example)
 				if words[0] != "cluster" {
 					t.Errorf("%v: %q is no cluster command", path, example)
 					continue
 				}
-				if line, err := arrange(commands, words[1:]); err != nil || line.help || !slices.Contains(c.Names(), line.path[len(line.path)-1].Name) && !c.Hidden {
+				if line, err := parseCommandLine(commands, words[1:]); err != nil || line.help || !slices.Contains(c.Names(), line.path[len(line.path)-1].Name) && !c.Hidden {
 					t.Errorf("%v: example %q cannot be read as this command: %v", path, example, err)
 				}
 			}
@@ -128,11 +128,11 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestEveryCommandAnswers runs every command with too many arguments, none of which may end the test's process.
-func TestEveryCommandAnswers(t *testing.T) {
+// TestEveryCommandRejectsExtraArguments runs every command with too many arguments, none of which may end the test's process.
+func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 	s := newSession(t)
 	s.agent = func(context.Context, agent.Start) error { return nil }
-	leaves(s.program(io.Discard, io.Discard).commands(nil), nil, func(path []string, c *cli.Command) {
+	walkLeafCommands(s.app(io.Discard, io.Discard).commands(nil), nil, func(path []string, c *cli.Command) {
 		if strings.HasSuffix(c.ArgsUsage, "…") { // which takes any number
 			return
 		}
@@ -146,11 +146,11 @@ func TestEveryCommandAnswers(t *testing.T) {
 	})
 }
 
-func TestClosest(t *testing.T) {
+func TestClosestMatch(t *testing.T) {
 	words := []string{"start", "status", "stop", "run", "inspect", "eval", "agent", "node", "server", "job", "alloc", "deployment", "fmt"}
-	for typed, want := range map[string]string{"stauts": "status", "stp": "stop", "rn": "run", "xyz": "", "": "", "inspct": "inspect", strings.Repeat("s", 1000): "", "rnu": "run", "var": "", "acl": "", "volume": "", "fs": "", "monitor": ""} {
-		if got := closest(typed, words); got != want {
-			t.Errorf("closest(%q) is %q, want %q", typed, got, want)
+	for input, want := range map[string]string{"stauts": "status", "stp": "stop", "rn": "run", "xyz": "", "": "", "inspct": "inspect", strings.Repeat("s", 1000): "", "rnu": "run", "var": "", "acl": "", "volume": "", "fs": "", "monitor": ""} {
+		if got := closestMatch(input, words); got != want {
+			t.Errorf("closest(%q) is %q, want %q", input, got, want)
 		}
 	}
 }

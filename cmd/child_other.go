@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-func together(*exec.Cmd, bool) {}
+func bindToParent(*exec.Cmd, bool) {}
 
-func signalAll(command *exec.Cmd, signal syscall.Signal) {
+func signalProcessGroup(command *exec.Cmd, signal syscall.Signal) {
 	if command.Process.Signal(signal) != nil { // this system may know no other way
 		_ = command.Process.Kill()
 	}

@@ -10,69 +10,69 @@ import (
 )
 
 // commands is the tree of commands; args is the command line, which an agent passes on.
-func (p *program) commands(args []string) []*cli.Command {
+func (app *application) commands(args []string) []*cli.Command {
 	return append([]*cli.Command{
-		p.agentCommand(args),
-		noun("job", "run, inspect, update and stop jobs",
-			p.jobRun("run"), p.jobPlan("plan"), p.jobStatus("status"), p.jobWhy(), p.jobStop("stop"), p.jobStart(), p.jobInspect("inspect"), p.jobValidate("validate"), p.jobInit("init"),
-			p.jobHistory(), p.jobRevert(), p.jobPromote(), noun("tag", "manage job version tags", p.jobTagApply(), p.jobTagUnset()),
-			p.jobScale(), p.jobScalingEvents(), p.jobAllocs(), p.jobDeployments(), p.jobEval(), p.jobRestart(), p.jobRebalance(), p.jobLogs(),
-			p.jobAction(), p.jobDispatch(), noun("periodic", "manage periodic (cron) jobs", p.jobForce())),
-		noun("alloc", "inspect allocations, read their logs and run commands in them",
-			p.allocStatus("status"), p.allocLogs("logs"), p.allocExec("exec"), p.allocFS(), p.allocSignal(), p.allocChecks(), p.allocStop(), p.allocRestart()),
-		noun("node", "inspect, drain and manage nodes", p.nodeStatus("status"), p.nodeDrain("drain"), p.nodeEligibility(), p.nodePool(),
-			noun("meta", "manage node metadata", p.nodeMetaRead(), p.nodeMetaApply())),
-		p.events(),
-		p.monitor(),
-		p.top(),
-		p.wait(),
-		p.variable(),
-		noun("volume", "manage persistent volumes", p.volumeCreate(), p.volumeList(), p.volumeStatus(), p.volumeDelete(), p.volumeBackup(), p.volumeRestore(), p.volumeMove(), p.volumeAdopt(), p.volumeRegister(), p.volumeInit(),
-			noun("claim", "manage the claims that bind allocations to volumes", p.claimList(), p.claimDelete())),
-		noun("image", "push and manage container images without a registry", p.imagePush(), p.imageSave(), p.imageList(), p.imageRemove()),
-		noun("service", "inspect services and manage network policy", p.serviceList(), p.serviceInfo(), p.serviceAllow(), p.serviceDeny(),
-			noun("rule", "list and delete network policy rules", p.serviceRuleList(), p.serviceRuleDelete())),
-		noun("ingress", "inspect ingress routes and TLS certificates", p.ingressStatus(), p.ingressCertificate()),
-		noun("eval", "inspect evaluations and placement failures", p.evalList(), p.evalStatus("status")),
-		noun("deployment", "monitor and control deployments (rolling updates and canaries)", p.deploymentList(), p.deploymentStatus(),
-			p.deploymentPromote(), p.deploymentFail(), p.deploymentPause(), p.deploymentResume(), p.deploymentHealth(), p.deploymentUnblock()),
-		noun("namespace", "manage namespaces and their limits", p.namespaceApply(), p.namespaceList(), p.namespaceStatus(), p.namespaceInspect(), p.namespaceDelete()),
-		noun("quota", "manage resource quotas shared by namespaces", p.quotaApply(), p.quotaList(), p.quotaStatus(), p.quotaInspect(), p.quotaDelete(), p.quotaInit()),
-		noun("server", "inspect servers", p.serverMembers("members")),
-		noun("acl", "manage ACL tokens, policies, roles and auth methods", p.aclBootstrap(),
-			noun("policy", "manage ACL policies", p.policyApply(), p.policyList(), p.policyInfo(), p.policyDelete(), p.policySelf()),
-			noun("token", "manage ACL tokens", p.tokenCreate(), p.tokenList(), p.tokenInfo(), p.tokenSelf(), p.tokenUpdate(), p.tokenDelete()),
-			noun("role", "manage ACL roles", p.roleCreate(), p.roleList(), p.roleInfo(), p.roleUpdate(), p.roleDelete()),
-			noun("auth-method", "manage auth methods for identity providers (OIDC and JWT)", p.methodCreate(), p.methodList(), p.methodInfo(), p.methodUpdate(), p.methodDelete()),
-			noun("binding-rule", "manage binding rules, which grant permissions at login", p.ruleCreate(), p.ruleList(), p.ruleInfo(), p.ruleUpdate(), p.ruleDelete())),
-		p.access(),
-		noun("operator", "manage snapshots, Raft, keys and cluster-wide settings", p.operatorAPI(),
-			noun("snapshot", "back up and restore the cluster state", p.snapshotSave(), p.snapshotRestore(), p.snapshotInspect()),
-			noun("autoscaling", "configure autoscaling", p.autoscalingOn(), p.autoscalingOff(), p.autoscalingStatus(), p.autoscalingSet()),
-			noun("scheduler", "configure the scheduler", p.schedulerRead(), p.schedulerWrite()),
-			noun("network", "configure the address range of bridge networks", p.networkStatus(), p.networkSet()),
-			noun("raft", "inspect and manage Raft peers", p.raftPeers(), p.raftRemove(), p.raftTransfer()),
-			noun("member", "list and remove cluster members", p.memberList(), p.memberRemove()),
-			noun("gossip", "manage the gossip protocol", noun("keyring", "list and rotate gossip encryption keys", p.keyringList(), p.keyringRotate())), p.rootKeyring()),
-		p.format(),
-		p.joinToken(),
-		p.loginCommand(),
-		p.logout(),
-		noun("config", "validate agent configuration", p.configValidate()),
-		p.status(),
-		p.ui(),
-		noun("doctor", "diagnose problems", p.doctorNetwork()),
-		p.leave(),
-		p.recover(),
-		p.upgrade(),
-		p.watchUpgrades(),
-		p.tunnelProcess(),
-		p.ingressProcess(),
-		p.gatewayProcess(),
-		p.version(),
-		p.completion(),
-		p.complete(),
-	}, p.shortForms()...)
+		app.agentCommand(args),
+		parentCommand("job", "run, inspect, update and stop jobs",
+			app.jobRun("run"), app.jobPlan("plan"), app.jobStatus("status"), app.jobWhy(), app.jobStop("stop"), app.jobStart(), app.jobInspect("inspect"), app.jobValidate("validate"), app.jobInit("init"),
+			app.jobHistory(), app.jobRevert(), app.jobPromote(), parentCommand("tag", "manage job version tags", app.jobTagApply(), app.jobTagUnset()),
+			app.jobScale(), app.jobScalingEvents(), app.jobAllocs(), app.jobDeployments(), app.jobEval(), app.jobRestart(), app.jobRebalance(), app.jobLogs(),
+			app.jobAction(), app.jobDispatch(), parentCommand("periodic", "manage periodic (cron) jobs", app.jobForce())),
+		parentCommand("alloc", "inspect allocations, read their logs and run commands in them",
+			app.allocStatus("status"), app.allocLogs("logs"), app.allocExec("exec"), app.allocFS(), app.allocSignal(), app.allocChecks(), app.allocStop(), app.allocRestart()),
+		parentCommand("node", "inspect, drain and manage nodes", app.nodeStatus("status"), app.nodeDrain("drain"), app.nodeEligibility(), app.nodePool(),
+			parentCommand("meta", "manage node metadata", app.nodeMetaRead(), app.nodeMetaApply())),
+		app.events(),
+		app.monitorCommand(),
+		app.top(),
+		app.waitCommand(),
+		app.varCommand(),
+		parentCommand("volume", "manage persistent volumes", app.volumeCreate(), app.volumeList(), app.volumeStatus(), app.volumeDelete(), app.volumeBackup(), app.volumeRestore(), app.volumeMove(), app.volumeAdopt(), app.volumeRegister(), app.volumeInit(),
+			parentCommand("claim", "manage the claims that bind allocations to volumes", app.claimList(), app.claimDelete())),
+		parentCommand("image", "push and manage container images without a registry", app.imagePush(), app.imageSave(), app.imageList(), app.imageRemove()),
+		parentCommand("service", "inspect services and manage network policy", app.serviceList(), app.serviceInfo(), app.serviceAllow(), app.serviceDeny(),
+			parentCommand("rule", "list and delete network policy rules", app.serviceRuleList(), app.serviceRuleDelete())),
+		parentCommand("ingress", "inspect ingress routes and TLS certificates", app.ingressStatus(), app.ingressCertificate()),
+		parentCommand("eval", "inspect evaluations and placement failures", app.evalList(), app.evalStatus("status")),
+		parentCommand("deployment", "monitor and control deployments (rolling updates and canaries)", app.deploymentList(), app.deploymentStatus(),
+			app.deploymentPromote(), app.deploymentFail(), app.deploymentPause(), app.deploymentResume(), app.deploymentHealth(), app.deploymentUnblock()),
+		parentCommand("namespace", "manage namespaces and their limits", app.namespaceApply(), app.namespaceList(), app.namespaceStatus(), app.namespaceInspect(), app.namespaceDelete()),
+		parentCommand("quota", "manage resource quotas shared by namespaces", app.quotaApply(), app.quotaList(), app.quotaStatus(), app.quotaInspect(), app.quotaDelete(), app.quotaInit()),
+		parentCommand("server", "inspect servers", app.serverMembers("members")),
+		parentCommand("acl", "manage ACL tokens, policies, roles and auth methods", app.aclBootstrap(),
+			parentCommand("policy", "manage ACL policies", app.policyApply(), app.policyList(), app.policyInfo(), app.policyDelete(), app.policySelf()),
+			parentCommand("token", "manage ACL tokens", app.tokenCreate(), app.tokenList(), app.tokenInfo(), app.tokenSelf(), app.tokenUpdate(), app.tokenDelete()),
+			parentCommand("role", "manage ACL roles", app.roleCreate(), app.roleList(), app.roleInfo(), app.roleUpdate(), app.roleDelete()),
+			parentCommand("auth-method", "manage auth methods for identity providers (OIDC and JWT)", app.methodCreate(), app.methodList(), app.methodInfo(), app.methodUpdate(), app.methodDelete()),
+			parentCommand("binding-rule", "manage binding rules, which grant permissions at login", app.ruleCreate(), app.ruleList(), app.ruleInfo(), app.ruleUpdate(), app.ruleDelete())),
+		app.access(),
+		parentCommand("operator", "manage snapshots, Raft, keys and cluster-wide settings", app.operatorAPI(),
+			parentCommand("snapshot", "back up and restore the cluster state", app.snapshotSave(), app.snapshotRestore(), app.snapshotInspect()),
+			parentCommand("autoscaling", "configure autoscaling", app.autoscalingOn(), app.autoscalingOff(), app.autoscalingStatus(), app.autoscalingSet()),
+			parentCommand("scheduler", "configure the scheduler", app.schedulerGetConfig(), app.schedulerSetConfig()),
+			parentCommand("network", "configure the address range of bridge networks", app.networkStatus(), app.networkSet()),
+			parentCommand("raft", "inspect and manage Raft peers", app.raftPeers(), app.raftRemove(), app.raftTransfer()),
+			parentCommand("member", "list and remove cluster members", app.memberList(), app.memberRemove()),
+			parentCommand("gossip", "manage the gossip protocol", parentCommand("keyring", "list and rotate gossip encryption keys", app.keyringList(), app.keyringRotate())), app.rootKeyring()),
+		app.fmtCommand(),
+		app.joinToken(),
+		app.loginCommand(),
+		app.logout(),
+		parentCommand("config", "validate agent configuration", app.configValidate()),
+		app.status(),
+		app.ui(),
+		parentCommand("doctor", "diagnose problems", app.doctorNetwork()),
+		app.leave(),
+		app.recoverCommand(),
+		app.upgrade(),
+		app.upgradeWatch(),
+		app.tunnelProcess(),
+		app.ingressProcess(),
+		app.gatewayProcess(),
+		app.version(),
+		app.completion(),
+		app.complete(),
+	}, app.shortcutCommands()...)
 }
 
 // commandGroup is a list of commands under one heading of the help.
@@ -96,16 +96,16 @@ var commandGroups = []commandGroup{
 func (g commandGroup) pick(commands []*cli.Command) []*cli.Command {
 	var picked []*cli.Command
 	for _, name := range g.names {
-		picked = append(picked, find(commands, name))
+		picked = append(picked, findCommand(commands, name))
 	}
 	return picked
 }
 
-// shortForms are the names that existing users type for frequent commands; help does not list them.
-func (p *program) shortForms() []*cli.Command {
+// shortcutCommands are the names that existing users type for frequent commands; help does not list them.
+func (app *application) shortcutCommands() []*cli.Command {
 	list := []*cli.Command{
-		p.jobRun("run"), p.jobPlan("plan"), p.jobStop("stop"), p.jobInspect("inspect"), p.jobValidate("validate"), p.jobInit("init"), p.allocLogs("logs"), p.allocExec("exec"),
-		p.allocStatus("alloc-status"), p.nodeStatus("node-status"), p.nodeDrain("node-drain"), p.evalStatus("eval-status"), p.serverMembers("server-members"),
+		app.jobRun("run"), app.jobPlan("plan"), app.jobStop("stop"), app.jobInspect("inspect"), app.jobValidate("validate"), app.jobInit("init"), app.allocLogs("logs"), app.allocExec("exec"),
+		app.allocStatus("alloc-status"), app.nodeStatus("node-status"), app.nodeDrain("node-drain"), app.evalStatus("eval-status"), app.serverMembers("server-members"),
 	}
 	for _, c := range list {
 		c.Hidden = true
@@ -113,9 +113,9 @@ func (p *program) shortForms() []*cli.Command {
 	return list
 }
 
-func (p *program) agentCommand(args []string) *cli.Command {
-	return p.command(verb{
-		name: "agent", short: "run an agent in the foreground", local: true,
+func (app *application) agentCommand(args []string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "agent", short: "run an agent in the foreground", noAgent: true,
 		long: "Every setting has a default. Configuration files (-config) override the defaults, and flags\n" +
 			"override the files.\n\n" +
 			"Interrupting the agent leaves its tasks running, and the next agent reattaches to them. With\n" +
@@ -127,10 +127,10 @@ func (p *program) agentCommand(args []string) *cli.Command {
 			"cluster agent -check -config /etc/cluster.d\n" +
 			"cluster agent -join - < token\ncluster agent -join @/etc/cluster/token",
 		flags: agentFlags(),
-		run: func(c *call) error {
-			settings, warnings, err := parseAgentFlags(c.Context, p.build.Drivers)
-			start := agent.Start{Config: settings, Version: p.build.Version, Warnings: warnings, Args: args, Check: c.Bool("check"), Supervisor: c.Bool("supervisor"),
-				Stdout: p.stdout, Stderr: p.stderr}
+		run: func(c *cmdContext) error {
+			settings, warnings, err := parseAgentFlags(c.Context, app.build.Drivers)
+			start := agent.Start{Config: settings, Version: app.build.Version, Warnings: warnings, Args: args, Check: c.Bool("check"), Supervisor: c.Bool("supervisor"),
+				Stdout: app.stdout, Stderr: app.stderr}
 			if err == nil {
 				start.Join, err = c.joinSource(&settings)
 			}
@@ -143,18 +143,18 @@ func (p *program) agentCommand(args []string) *cli.Command {
 				}
 				return err
 			}
-			return p.agent(context.WithoutCancel(c.ctx()), start)
+			return app.runAgent(context.WithoutCancel(c.ctx()), start)
 		},
 	})
 }
 
-func (p *program) configValidate() *cli.Command {
-	return p.command(verb{
-		name: "validate", short: "validate agent configuration files", args: "FILE|DIR…", min: 1, max: -1, local: true,
+func (app *application) configValidate() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "validate", short: "validate agent configuration files", args: "FILE|DIR…", minArgs: 1, maxArgs: -1, noAgent: true,
 		example: "cluster config validate /etc/cluster.d",
-		run: func(c *call) error {
-			settings := config.Default(false, p.getenv)
-			settings.Drivers = p.build.Drivers
+		run: func(c *cmdContext) error {
+			settings := config.Default(false, app.getenv)
+			settings.Drivers = app.build.Drivers
 			warnings, err := settings.Load(c.Args().Slice())
 			for _, w := range warnings {
 				c.out.warn("%s", w)

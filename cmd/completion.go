@@ -36,28 +36,28 @@ complete -c cluster -a '(__cluster_complete)'
 `,
 }
 
-func (p *program) completion() *cli.Command {
-	return p.command(verb{
+func (app *application) completion() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "completion", short: "print a shell completion script for commands, flags and IDs", args: "bash|zsh|fish",
-		min: 1, max: 1, local: true,
+		minArgs: 1, maxArgs: 1, noAgent: true,
 		long:    "Load the script from ~/.bashrc, ~/.zshrc (after compinit) or ~/.config/fish/config.fish.",
 		example: "source <(cluster completion bash)\ncluster completion fish",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			script, ok := completionScripts[c.Args().First()]
 			if !ok {
-				return fmt.Errorf("unsupported shell %q: expected bash, zsh or fish", clip(c.Args().First()))
+				return fmt.Errorf("unsupported shell %q: expected bash, zsh or fish", truncateInput(c.Args().First()))
 			}
-			fmt.Fprint(p.stdout, script)
+			fmt.Fprint(app.stdout, script)
 			return nil
 		},
 	})
 }
 
-func (p *program) complete() *cli.Command {
-	return p.command(verb{
-		name: "__complete", short: "print completions for the last word", args: "WORD…", max: -1, hidden: true,
+func (app *application) complete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "__complete", short: "print completions for the last word", args: "WORD…", maxArgs: -1, hidden: true,
 		example: "cluster __complete -- job st",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			for _, word := range c.completions(c.Args().Slice()) {
 				c.out.line("%s", word)
 			}
@@ -66,31 +66,31 @@ func (p *program) complete() *cli.Command {
 	})
 }
 
-// completionTime bounds how long a shell waits for IDs.
-const completionTime = time.Second
+// completionTimeout bounds how long a shell waits for IDs.
+const completionTimeout = time.Second
 
 // completions are the words that the last of words may become, in order.
-func (c *call) completions(words []string) []string {
+func (c *cmdContext) completions(words []string) []string {
 	if len(words) == 0 {
 		words = []string{""}
 	}
-	typed, last := words[:len(words)-1], words[len(words)-1]
-	commands := c.program.commands(nil)
+	previous, last := words[:len(words)-1], words[len(words)-1]
+	commands := c.app.commands(nil)
 	var path []*cli.Command
 	arguments := 0
-	for i := 0; i < len(typed); i++ {
-		word := typed[i]
+	for i := 0; i < len(previous); i++ {
+		word := previous[i]
 		switch {
 		case strings.HasPrefix(word, "-"):
-			f := findFlag(commandLine{path: path}.flags(c.program.commands(nil)), strings.TrimLeft(word, "-"))
-			if f != nil && takesValue(f) && !optionalNumber(f) {
-				if i == len(typed)-1 {
-					return beginning(c.things(valued(f), last), last) // of nothing, and then it is a file, which the shell knows
+			f := findFlag(commandLine{path: path}.allowedFlags(c.app.commands(nil)), strings.TrimLeft(word, "-"))
+			if f != nil && takesValue(f) && !takesOptionalCount(f) {
+				if i == len(previous)-1 {
+					return filterByPrefix(c.completeResources(flagResourceKind(f), last), last) // of nothing, and then it is a file, which the shell knows
 				}
 				i++
 			}
 		case commands != nil:
-			command := find(commands, word)
+			command := findCommand(commands, word)
 			if command == nil {
 				return nil
 			}
@@ -102,46 +102,46 @@ func (c *call) completions(words []string) []string {
 	var list []string
 	switch {
 	case strings.HasPrefix(last, "-"):
-		for _, f := range (commandLine{path: path}).flags(commands) {
+		for _, f := range (commandLine{path: path}).allowedFlags(commands) {
 			list = append(list, "-"+f.Names()[0])
 		}
 	case commands != nil:
 		for _, command := range commands {
 			if !command.Hidden {
-				list = append(list, named(command, last))
+				list = append(list, matchingAlias(command, last))
 			}
 		}
-	case len(path) > 0 && namesThing(path[len(path)-1], arguments):
+	case len(path) > 0 && takesResourceName(path[len(path)-1], arguments):
 		noun := path[0].Name
 		if noun == "acl" || len(path) > 2 && path[1].Name == "claim" {
 			noun += " " + path[1].Name
 		}
-		list = c.things(noun, last)
+		list = c.completeResources(noun, last)
 	}
-	return beginning(list, last)
+	return filterByPrefix(list, last)
 }
 
-// named is the name of a command by which somebody goes on who has typed its beginning: another than the first one only when that is none of it.
-func named(command *cli.Command, typed string) string {
+// matchingAlias is the name of a command by which somebody goes on who has typed its beginning: another than the first one only when that is none of it.
+func matchingAlias(command *cli.Command, input string) string {
 	for _, name := range command.Names() {
-		if strings.HasPrefix(name, typed) {
+		if strings.HasPrefix(name, input) {
 			return name
 		}
 	}
 	return command.Name
 }
 
-// beginning are those of the words that begin with what was typed, in order.
-func beginning(list []string, typed string) []string {
-	list = slices.DeleteFunc(list, func(word string) bool { return !strings.HasPrefix(word, typed) })
+// filterByPrefix are those of the words that begin with what was typed, in order.
+func filterByPrefix(list []string, input string) []string {
+	list = slices.DeleteFunc(list, func(word string) bool { return !strings.HasPrefix(word, input) })
 	slices.Sort(list)
 	return slices.Compact(list)
 }
 
-// valued is the noun of what the flag's value names, "" if that is nothing that the servers know.
-func valued(f cli.Flag) string {
-	described, able := f.(cli.DocGenerationFlag)
-	if !able {
+// flagResourceKind is the noun of what the flag's value names, "" if that is nothing that the servers know.
+func flagResourceKind(f cli.Flag) string {
+	described, ok := f.(cli.DocGenerationFlag)
+	if !ok {
 		return ""
 	}
 	for _, noun := range []string{"node", "job", "namespace"} {
@@ -152,30 +152,30 @@ func valued(f cli.Flag) string {
 	return ""
 }
 
-// namesThing reports whether the next argument of a command names a thing of its noun. Files are the shell's to complete.
-func namesThing(command *cli.Command, arguments int) bool {
+// takesResourceName reports whether the next argument of a command names a thing of its noun. Files are the shell's to complete.
+func takesResourceName(command *cli.Command, arguments int) bool {
 	first, _, _ := strings.Cut(strings.TrimLeft(command.ArgsUsage, "["), " ")
-	return !strings.HasPrefix(first, "FILE") && !makes(command) && (arguments == 0 || strings.Contains(first, "…") || arguments == 1 && strings.HasSuffix(command.ArgsUsage, " DESTINATION"))
+	return !strings.HasPrefix(first, "FILE") && !createsName(command) && (arguments == 0 || strings.Contains(first, "…") || arguments == 1 && strings.HasSuffix(command.ArgsUsage, " DESTINATION"))
 }
 
-// makes reports whether the command is one that gives a name, so that no other's is of use.
-func makes(command *cli.Command) bool {
+// createsName reports whether the command is one that gives a name, so that no other's is of use.
+func createsName(command *cli.Command) bool {
 	return slices.Contains([]string{"add", "pipeline"}, command.Name)
 }
 
-// things are the IDs or names that begin with prefix and that a command of the noun takes. Without an agent there are none.
-func (c *call) things(noun, prefix string) []string {
+// completeResources are the IDs or names that begin with prefix and that a command of the noun takes. Without an agent there are none.
+func (c *cmdContext) completeResources(kind, prefix string) []string {
 	client, err := c.client()
 	if err != nil {
 		return nil
 	}
-	ctx, stop := context.WithTimeout(c.ctx(), completionTime)
+	ctx, stop := context.WithTimeout(c.ctx(), completionTimeout)
 	defer stop()
 	var list []string
-	q := api.Query{Namespace: c.lookup()}
-	switch noun {
+	q := api.Query{Namespace: c.lookupNamespace()}
+	switch kind {
 	case "wait":
-		list = c.awaitable(prefix)
+		list = c.completeWaitTargets(prefix)
 	case "job", "stop", "inspect":
 		jobs, _, _ := client.Jobs(ctx, api.Query{Prefix: prefix})
 		for _, j := range jobs {
@@ -222,8 +222,8 @@ func (c *call) things(noun, prefix string) []string {
 			list = append(list, claim.ID.Short())
 		}
 	case "access":
-		people, _ := c.people(client)
-		for _, p := range people {
+		grantees, _ := c.listGrantees(client)
+		for _, p := range grantees {
 			list = append(list, p.Name)
 		}
 	case "acl policy":

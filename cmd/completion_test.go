@@ -11,8 +11,8 @@ import (
 func TestCompletion(t *testing.T) {
 	s := newSession(t)
 	s.run("run", "-detach", "testdata/jobs/web.hcl")
-	s.world.do("settle")
-	s.world.do("https 192.0.2.7:4646")
+	s.fake.apply("settle")
+	s.fake.apply("https 192.0.2.7:4646")
 	s.run("access", "add", "deputy", "-may", "read")
 	s.run("access", "pipeline", "deploy-web", "-project", "acme/shop", "-may", "deploy web")
 	for line, want := range map[string]string{
@@ -59,14 +59,14 @@ func TestCompletion(t *testing.T) {
 		"image rm":                "rm",
 	} {
 		out, status := s.run(append([]string{"__complete", "--"}, strings.Split(line, " ")...)...)
-		if got := strings.Join(strings.Fields(out), " "); status != exitDone || got != want {
+		if got := strings.Join(strings.Fields(out), " "); status != exitOK || got != want {
 			t.Errorf("%q completes to %q, want %q (status %d)", line, got, want, status)
 		}
 	}
 	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer broken.Close()
 	s.env["CLUSTER_ADDR"] = broken.URL
-	if out, status := s.run("__complete", "--", "job", "status", ""); status != exitDone || out != "" {
+	if out, status := s.run("__complete", "--", "job", "status", ""); status != exitOK || out != "" {
 		t.Errorf("without an agent: status %d, %q", status, out)
 	}
 }
@@ -76,7 +76,7 @@ func TestCompletionScripts(t *testing.T) {
 	s := newSession(t)
 	for shell, check := range map[string]string{"bash": "-n", "zsh": "-n", "fish": "--no-execute"} {
 		script, status := s.run("completion", shell)
-		if status != exitDone {
+		if status != exitOK {
 			t.Errorf("%s: status %d", shell, status)
 		}
 		if _, err := exec.LookPath(shell); err != nil {

@@ -12,18 +12,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) deploymentList() *cli.Command {
-	return p.command(verb{
+func (app *application) deploymentList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list deployments", example: "cluster deployment list",
 		flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			q := api.Query{Reverse: true}
-			if c.asObject() {
-				return c.printObject(client, api.DeploysList.Path, q)
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.DeploysList.Path, q)
 			}
 			list, _, err := client.Deployments(c.ctx(), q)
 			if err != nil {
@@ -35,43 +35,43 @@ func (p *program) deploymentList() *cli.Command {
 	})
 }
 
-func (p *program) deploymentStatus() *cli.Command {
-	return p.command(verb{
-		name: "status", short: "show the status of a deployment", args: steeredArgs, min: 1, max: 1,
+func (app *application) deploymentStatus() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "status", short: "show the status of a deployment", args: deploymentArgs, minArgs: 1, maxArgs: 1,
 		long: "Given a job, shows its latest deployment. -monitor follows the deployment until it finishes,\n" +
 			"even while it waits for promotion.\n\n" +
 			"Exit status with -monitor: 0 successful, 1 error, 2 failed or cancelled.",
 		example: "cluster deployment status 9b8c7d6e\ncluster deployment status -monitor web",
 		flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag(), &cli.BoolFlag{Name: "monitor", Usage: "monitor the deployment until it finishes, showing what each allocation is waiting for"},
 			&cli.StringFlag{Name: "wait", Usage: "accepted for compatibility; changes are shown immediately", Hidden: true}},
-		run: func(c *call) error {
-			if c.Bool("monitor") && c.asObject() {
+		run: func(c *cmdContext) error {
+			if c.Bool("monitor") && c.wantsStructured() {
 				return errors.New("show deployment: -monitor cannot be combined with -json or -t")
 			}
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			d, err := c.deploymentNamed(client)
+			d, err := c.findDeployment(client)
 			if err != nil {
 				return err
 			}
 			if !c.Bool("monitor") {
 				return showDeployment(c, client, d.ID)
 			}
-			job, err := c.jobOf(client, d)
+			job, err := c.deploymentJob(client, d)
 			if err != nil {
 				return err
 			}
-			return c.follow(client, following{job: job, goal: placed, whole: c.Bool("verbose"), patient: true})
+			return c.monitorJob(client, monitorTarget{job: job, until: untilPlaced, fullIDs: c.Bool("verbose"), waitForPromotion: true})
 		},
 	})
 }
 
-func showDeployment(c *call, client *api.Client, id cluster.ID) error {
-	q := api.Query{Namespace: c.lookup()}
-	if c.asObject() {
-		return c.printObject(client, api.DeployRead.URL(id.String()), q)
+func showDeployment(c *cmdContext, client *api.Client, id cluster.ID) error {
+	q := api.Query{Namespace: c.lookupNamespace()}
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.DeployRead.URL(id.String()), q)
 	}
 	d, _, err := client.Deployment(c.ctx(), id, q)
 	if err != nil {
@@ -82,14 +82,14 @@ func showDeployment(c *call, client *api.Client, id cluster.ID) error {
 }
 
 // deployment prints a deployment; whole adds which job it is of.
-func (o *output) deployment(d *cluster.Deployment, verbose, whole bool) {
-	list := []pair{{"ID", short(d.ID, verbose)}}
-	if whole {
+func (o *output) deployment(d *cluster.Deployment, verbose, showJob bool) {
+	list := []pair{{"ID", formatID(d.ID, verbose)}}
+	if showJob {
 		list = append(list, pair{"Job ID", d.JobID}, pair{"Job Version", strconv.FormatUint(d.JobVersion, 10)})
 	}
 	o.pairs(append(list, pair{"Status", d.Status}, pair{"Description", d.StatusDescription}))
 	o.heading("Deployed")
-	o.table(o.deployed(d))
+	o.table(o.deploymentRows(d))
 	switch {
 	case d.Status == cluster.DeploymentPaused:
 		o.line("\nTo continue, run `cluster deployment resume %s`", d.ID.Short())
@@ -98,11 +98,11 @@ func (o *output) deployment(d *cluster.Deployment, verbose, whole bool) {
 	}
 }
 
-// deployed is a table of how far each group is. What is about canaries is there if some group has them.
-func (o *output) deployed(d *cluster.Deployment) [][]string {
-	tries := slices.ContainsFunc(slices.Collect(maps.Values(d.TaskGroups)), func(g cluster.DeploymentGroup) bool { return g.DesiredCanaries > 0 })
+// deploymentRows is a table of how far each group is. What is about canaries is there if some group has them.
+func (o *output) deploymentRows(d *cluster.Deployment) [][]string {
+	hasCanaries := slices.ContainsFunc(slices.Collect(maps.Values(d.TaskGroups)), func(g cluster.DeploymentGroup) bool { return g.DesiredCanaries > 0 })
 	rows := [][]string{{"Task Group", "Desired", "Placed", "Healthy", "Unhealthy", "Progress Deadline"}}
-	if tries {
+	if hasCanaries {
 		rows[0] = slices.Insert(rows[0], 1, "Promoted", "Canaries")
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.TaskGroups)) {
@@ -114,9 +114,9 @@ func (o *output) deployed(d *cluster.Deployment) [][]string {
 		row := []string{name, strconv.Itoa(g.DesiredTotal), strconv.Itoa(g.PlacedAllocs),
 			strconv.Itoa(g.HealthyAllocs), strconv.Itoa(g.UnhealthyAllocs), deadline}
 		switch {
-		case tries && g.DesiredCanaries > 0:
+		case hasCanaries && g.DesiredCanaries > 0:
 			row = slices.Insert(row, 1, strconv.FormatBool(g.Promoted), strconv.Itoa(g.DesiredCanaries))
-		case tries:
+		case hasCanaries:
 			row = slices.Insert(row, 1, "N/A", "0")
 		}
 		rows = append(rows, row)

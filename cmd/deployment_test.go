@@ -13,41 +13,41 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// steeringRoutes are for deployments that people steer: promoting one replaces the rest at once, failing one brings the first version back.
-func (w *world) steeringRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+// deploymentRoutes are for deployments that people steer: promoting one replaces the rest at once, failing one brings the first version back.
+func (f *fakeCluster) deploymentRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	steer := func(do func(d *cluster.Deployment, body []byte) (api.DeploymentUpdateResponse, error)) func(string, url.Values, []byte) (any, error) {
 		return func(id string, _ url.Values, body []byte) (any, error) {
-			d, err := w.deploymentBy(id)
+			d, err := f.deploymentBy(id)
 			if err != nil {
 				return nil, err
 			}
 			if !d.Active() {
 				return nil, cluster.Errorf(cluster.CodeRejected, "it is %s", d.Status)
 			}
-			w.index++
+			f.index++
 			return do(d, body)
 		}
 	}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.DeployPromote: steer(func(d *cluster.Deployment, _ []byte) (api.DeploymentUpdateResponse, error) {
 			for name := range d.TaskGroups {
-				tally(d, name, func(g *cluster.DeploymentGroup) { g.Promoted = true })
+				updateGroup(d, name, func(g *cluster.DeploymentGroup) { g.Promoted = true })
 			}
-			job := w.newest(cluster.JobKey{Namespace: d.Namespace, ID: d.JobID})
-			e := w.evaluate(job, cluster.TriggerDeploymentWatcher)
-			w.steps = append(w.steps, w.bring(job, e, d)...)
+			job := f.newest(cluster.JobKey{Namespace: d.Namespace, ID: d.JobID})
+			e := f.evaluate(job, cluster.TriggerDeploymentWatcher)
+			f.steps = append(f.steps, f.rolloutSteps(job, e, d)...)
 			return api.DeploymentUpdateResponse{EvalID: e.ID}, nil
 		}),
 		api.DeployFail: steer(func(d *cluster.Deployment, _ []byte) (api.DeploymentUpdateResponse, error) {
-			w.conclude(d, cluster.DeploymentFailed, "Deployment marked as failed"+cluster.RollingBack+"0")
-			w.steps = append(w.steps, func() {
+			f.finishDeployment(d, cluster.DeploymentFailed, "Deployment marked as failed"+cluster.RollingBack+"0")
+			f.steps = append(f.steps, func() {
 				key := cluster.JobKey{Namespace: d.Namespace, ID: d.JobID}
-				job := *w.jobs[key][0]
-				job.Version, job.JobModifyIndex = uint64(len(w.jobs[key])), w.index
-				w.jobs[key] = append(w.jobs[key], &job)
-				e := w.evaluate(&job, cluster.TriggerDeploymentWatcher)
-				e.JobModifyIndex = w.index
-				w.steps = append(w.steps, w.bring(&job, e, nil)...)
+				job := *f.jobs[key][0]
+				job.Version, job.JobModifyIndex = uint64(len(f.jobs[key])), f.index
+				f.jobs[key] = append(f.jobs[key], &job)
+				e := f.evaluate(&job, cluster.TriggerDeploymentWatcher)
+				e.JobModifyIndex = f.index
+				f.steps = append(f.steps, f.rolloutSteps(&job, e, nil)...)
 			})
 			return api.DeploymentUpdateResponse{RevertedJobVersion: new(uint64(0))}, nil
 		}),
@@ -58,17 +58,17 @@ func (w *world) steeringRoutes() map[api.Route]func(string, url.Values, []byte) 
 			if req.Pause {
 				d.Status = cluster.DeploymentPaused
 			}
-			return api.DeploymentUpdateResponse{DeploymentModifyIndex: w.index}, err
+			return api.DeploymentUpdateResponse{DeploymentModifyIndex: f.index}, err
 		}),
 		api.DeployHealth: steer(func(d *cluster.Deployment, body []byte) (api.DeploymentUpdateResponse, error) {
 			var req api.DeploymentHealthRequest
 			err := json.Unmarshal(body, &req)
-			w.judge(d, req.HealthyAllocationIDs)
-			w.conclude(d, cluster.DeploymentSuccessful, "Deployment completed successfully")
-			return api.DeploymentUpdateResponse{DeploymentModifyIndex: w.index}, err
+			f.markHealthy(d, req.HealthyAllocationIDs)
+			f.finishDeployment(d, cluster.DeploymentSuccessful, "Deployment completed successfully")
+			return api.DeploymentUpdateResponse{DeploymentModifyIndex: f.index}, err
 		}),
 		api.DeployAllocsList: func(id string, _ url.Values, _ []byte) (any, error) {
-			return w.stubs(func(a *cluster.Allocation) bool { return a.DeploymentID.String() == id }), nil
+			return f.stubs(func(a *cluster.Allocation) bool { return a.DeploymentID.String() == id }), nil
 		},
 		api.DeployUnblock: steer(func(*cluster.Deployment, []byte) (api.DeploymentUpdateResponse, error) {
 			return api.DeploymentUpdateResponse{}, cluster.Errorf(cluster.CodeRejected, "there is one region")
@@ -76,27 +76,27 @@ func (w *world) steeringRoutes() map[api.Route]func(string, url.Values, []byte) 
 	}
 }
 
-func (w *world) judge(d *cluster.Deployment, healthy []cluster.ID) {
-	for i, a := range w.allocs {
+func (f *fakeCluster) markHealthy(d *cluster.Deployment, healthy []cluster.ID) {
+	for i, a := range f.allocs {
 		if slices.Contains(healthy, a.ID) {
 			next := *a
-			next.Health, next.HealthTime = cluster.HealthHealthy, worldTime.UnixNano()
-			w.allocs[i] = &next
-			tally(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
+			next.Health, next.HealthTime = cluster.HealthHealthy, fakeNow.UnixNano()
+			f.allocs[i] = &next
+			updateGroup(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
 		}
 	}
 }
 
-// try is how a version with canaries begins: they run and are healthy, and the old instances stay.
-func (w *world) try(job *cluster.Job, e *cluster.Evaluation) []func() {
+// canarySteps is how a version with canaries begins: they run and are healthy, and the old instances stay.
+func (f *fakeCluster) canarySteps(job *cluster.Job, e *cluster.Evaluation) []func() {
 	var canary *cluster.Allocation
 	change := func(edit func(*cluster.Allocation)) func() {
 		return func() {
 			next := *canary
 			edit(&next)
-			for i := range w.allocs {
-				if w.allocs[i] == canary {
-					w.allocs[i] = &next
+			for i := range f.allocs {
+				if f.allocs[i] == canary {
+					f.allocs[i] = &next
 				}
 			}
 			canary = &next
@@ -106,46 +106,46 @@ func (w *world) try(job *cluster.Job, e *cluster.Evaluation) []func() {
 	return []func(){
 		func() {
 			e.Status = cluster.EvalComplete
-			d = w.deploy(job)
+			d = f.deploy(job)
 			group := &job.TaskGroups[0]
-			tally(d, group.Name, func(g *cluster.DeploymentGroup) { g.DesiredCanaries, g.PlacedAllocs = 1, 1 })
-			canary = &cluster.Allocation{ID: w.id(0x80), EvalID: e.ID, Job: job, NodeID: w.nodes[0].ID, NodeName: w.nodes[0].Name, TaskGroup: group.Name, Role: cluster.RoleCanary,
-				DeploymentID: d.ID, CreateIndex: w.index, ModifyIndex: w.index, CreateTime: worldTime.Add(-30 * time.Second).UnixNano(), ModifyTime: worldTime.UnixNano()}
-			w.allocs = append(w.allocs, canary)
+			updateGroup(d, group.Name, func(g *cluster.DeploymentGroup) { g.DesiredCanaries, g.PlacedAllocs = 1, 1 })
+			canary = &cluster.Allocation{ID: f.id(0x80), EvalID: e.ID, Job: job, NodeID: f.nodes[0].ID, NodeName: f.nodes[0].Name, TaskGroup: group.Name, Role: cluster.RoleCanary,
+				DeploymentID: d.ID, CreateIndex: f.index, ModifyIndex: f.index, CreateTime: fakeNow.Add(-30 * time.Second).UnixNano(), ModifyTime: fakeNow.UnixNano()}
+			f.allocs = append(f.allocs, canary)
 		},
-		change(w.run),
+		change(f.startAlloc),
 		change(func(a *cluster.Allocation) {
-			a.Health, a.HealthTime = cluster.HealthHealthy, worldTime.UnixNano()
-			tally(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
+			a.Health, a.HealthTime = cluster.HealthHealthy, fakeNow.UnixNano()
+			updateGroup(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
 		}),
 	}
 }
 
-// bring puts the job's version in the place of all that runs, healthy at once.
-func (w *world) bring(job *cluster.Job, e *cluster.Evaluation, d *cluster.Deployment) []func() {
+// rolloutSteps puts the job's version in the place of all that runs, healthy at once.
+func (f *fakeCluster) rolloutSteps(job *cluster.Job, e *cluster.Evaluation, d *cluster.Deployment) []func() {
 	return []func(){func() {
 		e.Status = cluster.EvalComplete
 		if d == nil {
-			d = w.deploy(job)
+			d = f.deploy(job)
 		}
-		for _, a := range w.place(job, e, d) {
-			w.run(a)
-			a.Health, a.HealthTime = cluster.HealthHealthy, worldTime.UnixNano()
-			tally(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
+		for _, a := range f.placeAllocs(job, e, d) {
+			f.startAlloc(a)
+			a.Health, a.HealthTime = cluster.HealthHealthy, fakeNow.UnixNano()
+			updateGroup(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
 		}
-		w.conclude(d, cluster.DeploymentSuccessful, "Deployment completed successfully")
+		f.finishDeployment(d, cluster.DeploymentSuccessful, "Deployment completed successfully")
 	}}
 }
 
 // The live view says what each instance waits for, and what to do about canaries.
 func TestLiveViewOfCanaries(t *testing.T) {
 	s := newSession(t)
-	if out, status := s.run("run", "testdata/jobs/tried.hcl"); status != exitDone {
+	if out, status := s.run("run", "testdata/jobs/tried.hcl"); status != exitOK {
 		t.Fatal(out)
 	}
 	s.size = terminalSize{width: 130, height: 30}
-	var shot screen
-	if status := s.program(&shot, io.Discard).Run(t.Context(), []string{"run", "-var", "release=2", "testdata/jobs/tried.hcl"}); status != exitDone {
+	var shot fakeTerminal
+	if status := s.app(&shot, io.Discard).Run(t.Context(), []string{"run", "-var", "release=2", "testdata/jobs/tried.hcl"}); status != exitOK {
 		t.Fatalf("status %d\n%s", status, &shot)
 	}
 	for _, want := range []string{
@@ -160,7 +160,7 @@ func TestLiveViewOfCanaries(t *testing.T) {
 	}
 }
 
-func TestWhatAnInstanceWaitsFor(t *testing.T) {
+func TestAllocWaitReason(t *testing.T) {
 	job := &cluster.Job{ID: "j", Version: 1, TaskGroups: []cluster.TaskGroup{{Name: "g", Count: 2}}}
 	event := func(kinds ...cluster.EventType) func(*api.AllocListStub) {
 		return func(a *api.AllocListStub) {
@@ -185,25 +185,25 @@ func TestWhatAnInstanceWaitsFor(t *testing.T) {
 		alloc      api.AllocListStub
 		failing    bool
 	}{
-		{"nobody has heard of it", "node", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientPending, now), false},
-		{"its image is fetched", "image", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventDriver)), false},
-		{"it is about to start", "start", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientPending, now, event(cluster.EventReceived)), false},
-		{"the older one has its place", "earlier updates", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventReady)), false},
-		{"it has just started", "health", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientRunning, now), false},
-		{"a check fails", "check", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientRunning, now), true},
-		{"it is there", "", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientRunning, now, found(true, false)), false},
-		{"an old one", "earlier updates", "running", cluster.DeploymentGroup{}, stub("g", cluster.ClientRunning), false},
-		{"an old one while all rests", "resume", "paused", cluster.DeploymentGroup{}, stub("g", cluster.ClientRunning), false},
-		{"an old one beside a canary", "promotion", "running", tries, stub("g", cluster.ClientRunning), false},
-		{"a canary", "promotion", "running", tries, stub("g", cluster.ClientRunning, now, found(true, true)), false},
-		{"a canary that is not healthy", "health", "running", tries, stub("g", cluster.ClientRunning, now, found(false, true)), false},
-		{"after the end", "", "failed", cluster.DeploymentGroup{}, stub("g", cluster.ClientRunning), false},
+		{"nobody has heard of it", "node", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now), false},
+		{"its image is fetched", "image", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventDriver)), false},
+		{"it is about to start", "start", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived)), false},
+		{"the older one has its place", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventReady)), false},
+		{"it has just started", "health", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), false},
+		{"a check fails", "check", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), true},
+		{"it is there", "", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now, found(true, false)), false},
+		{"an old one", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
+		{"an old one while all rests", "resume", "paused", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
+		{"an old one beside a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning), false},
+		{"a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning, now, found(true, true)), false},
+		{"a canary that is not healthy", "health", "running", tries, allocStub("g", cluster.ClientRunning, now, found(false, true)), false},
+		{"after the end", "", "failed", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
 	} {
-		s := scene{following: following{job: job}, deployment: &cluster.Deployment{Status: c.status, TaskGroups: map[string]cluster.DeploymentGroup{"g": c.group}}}
+		s := monitorState{monitorTarget: monitorTarget{job: job}, deployment: &cluster.Deployment{Status: c.status, TaskGroups: map[string]cluster.DeploymentGroup{"g": c.group}}}
 		if c.failing {
-			s.failing = map[cluster.ID][]string{c.alloc.ID: {"no"}}
+			s.failingChecks = map[cluster.ID][]string{c.alloc.ID: {"no"}}
 		}
-		if got := s.waitsFor(c.alloc); got != c.want {
+		if got := s.waitReason(c.alloc); got != c.want {
 			t.Errorf("%s: it waits for %q, want %q", c.name, got, c.want)
 		}
 	}

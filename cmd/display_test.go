@@ -10,7 +10,7 @@ import (
 func TestStoredValuesAreRewordedForDisplay(t *testing.T) {
 	eval := scheduler.Step(&cluster.Deployment{}, &cluster.Job{}, [16]byte{})
 	audited := func(action, object string) string {
-		return sentence(cluster.AccessNote{Who: "user root", Action: action, Object: object}, false)
+		return formatAuditEntry(cluster.AccessNote{Who: "user root", Action: action, Object: object}, false)
 	}
 	for _, c := range [][2]string{
 		{displayEvalDescription(eval.StatusDescription), "triggered by a manual change to the deployment"},

@@ -74,7 +74,7 @@ func checkLink(t *testing.T, from, target string, all map[string]string) {
 // TestLinks checks the file and the heading of every link between pages. It does not follow
 // external links, which would need the network.
 func TestLinks(t *testing.T) {
-	all, count := pages(t), 0
+	all, count := docPages(t), 0
 	for page, text := range all {
 		for _, target := range localLinks(page, text) {
 			checkLink(t, page, target, all)
@@ -88,7 +88,7 @@ func TestLinks(t *testing.T) {
 
 // TestLinksFromCode checks the pages that messages, comments and scripts refer to.
 func TestLinksFromCode(t *testing.T) {
-	all, count := pages(t), 0
+	all, count := docPages(t), 0
 	err := fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -96,7 +96,7 @@ func TestLinksFromCode(t *testing.T) {
 		case name == ".git" && entry.IsDir():
 			return fs.SkipDir
 		case entry.Type().IsRegular() && slices.Contains([]string{".go", ".html", ".hcl", ".sh", ".txt"}, path.Ext(name)):
-			for _, target := range manualPath.FindAllString(read(t, name), -1) {
+			for _, target := range manualPath.FindAllString(readRepoFile(t, name), -1) {
 				checkLink(t, name, target, all)
 				count++
 			}
@@ -110,7 +110,7 @@ func TestLinksFromCode(t *testing.T) {
 
 func TestIndexListsEveryPage(t *testing.T) {
 	const index = "docs/README.md"
-	all := pages(t)
+	all := docPages(t)
 	listed := localLinks(index, all[index])
 	for page := range all {
 		if strings.HasPrefix(page, "docs/") && page != index && !slices.Contains(listed, page) {
@@ -122,7 +122,7 @@ func TestIndexListsEveryPage(t *testing.T) {
 // TestSearchTerms checks that common search terms lead to the right page: the term is in that
 // page's row of the index, and on the page itself.
 func TestSearchTerms(t *testing.T) {
-	rows := strings.Split(strings.ToLower(read(t, "docs/README.md")), "\n")
+	rows := strings.Split(strings.ToLower(readRepoFile(t, "docs/README.md")), "\n")
 	for page, terms := range map[string][]string{
 		"getting-started/install.md":        {"uninstall"},
 		"guides/access-control.md":          {"acl", "audit log"},
@@ -140,12 +140,14 @@ func TestSearchTerms(t *testing.T) {
 		"operations/nodes.md":               {"garbage collection"},
 		"operations/troubleshooting.md":     {"troubleshooting"},
 	} {
-		text := strings.ToLower(read(t, "docs/"+page))
+		text := strings.ToLower(readRepoFile(t, "docs/"+page))
 		for _, term := range terms {
 			if !strings.Contains(text, term) {
 				t.Errorf("%s does not mention %q", page, term)
 			}
-			if !slices.ContainsFunc(rows, func(row string) bool { return strings.Contains(row, "("+page+")") && strings.Contains(row, term) }) {
+			if !slices.ContainsFunc(rows, func(row string) bool {
+				return strings.Contains(row, "("+page+")") && strings.Contains(row, term)
+			}) {
 				t.Errorf("the index does not mention %q in the row of %s", term, page)
 			}
 		}

@@ -20,22 +20,22 @@ import (
 
 const root = ".."
 
-// fenced is a block of code in a page.
-type fenced struct {
+// codeBlock is a block of code in a page.
+type codeBlock struct {
 	at       string // page:line of its first line
 	language string
 	text     string
 }
 
-// fences are the blocks of a page that name their language.
-func fences(page, text string) []fenced {
-	var all []fenced
-	var open *fenced
+// codeBlocks are the blocks of a page that name their language.
+func codeBlocks(page, text string) []codeBlock {
+	var all []codeBlock
+	var open *codeBlock
 	for i, line := range strings.Split(text, "\n") {
 		language, fence := strings.CutPrefix(strings.TrimSpace(line), "```")
 		switch {
 		case fence && open == nil:
-			open = &fenced{at: fmt.Sprintf("%s:%d", page, i+2), language: language}
+			open = &codeBlock{at: fmt.Sprintf("%s:%d", page, i+2), language: language}
 		case fence:
 			all, open = append(all, *open), nil
 		case open != nil:
@@ -45,8 +45,8 @@ func fences(page, text string) []fenced {
 	return all
 }
 
-// pages are the texts for people, by their path from the root.
-func pages(t *testing.T) map[string]string {
+// docPages are the texts for people, by their path from the root.
+func docPages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "examples/*.md"} {
@@ -56,13 +56,13 @@ func pages(t *testing.T) map[string]string {
 		}
 		for _, file := range files {
 			name, _ := filepath.Rel(root, file)
-			all[name] = read(t, name)
+			all[name] = readRepoFile(t, name)
 		}
 	}
 	return all
 }
 
-func read(t *testing.T, name string) string {
+func readRepoFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, name))
 	if err != nil {
@@ -75,9 +75,9 @@ func read(t *testing.T, name string) string {
 // without warnings, command lines are ones, and targets of make exist.
 func TestDocs(t *testing.T) {
 	count := map[string]int{}
-	exampleDriver := read(t, "examples/script/main.go") + read(t, "examples/script/main_test.go")
-	for page, text := range pages(t) {
-		for _, block := range fences(page, text) {
+	exampleDriver := readRepoFile(t, "examples/script/main.go") + readRepoFile(t, "examples/script/main_test.go")
+	for page, text := range docPages(t) {
+		for _, block := range codeBlocks(page, text) {
 			count[block.language]++
 			switch block.language {
 			case "hcl":
@@ -102,11 +102,11 @@ func TestDocs(t *testing.T) {
 		name, _ := filepath.Rel(root, file)
 		switch filepath.Ext(name) {
 		case ".hcl":
-			text := read(t, name)
+			text := readRepoFile(t, name)
 			checkHCL(t, name, text)
-			checkShell(t, name, commented(text))
+			checkShell(t, name, commandsInComments(text))
 		case ".service":
-			_, start, _ := strings.Cut(read(t, name), "ExecStart=/usr/local/bin/")
+			_, start, _ := strings.Cut(readRepoFile(t, name), "ExecStart=/usr/local/bin/")
 			checkShell(t, name, start[:strings.Index(start, "\n")+1])
 		}
 	}
@@ -114,9 +114,9 @@ func TestDocs(t *testing.T) {
 
 // TestConfigExample holds the manual's configuration against the file that it says it is.
 func TestConfigExample(t *testing.T) {
-	file := read(t, "examples/cluster.hcl")
+	file := readRepoFile(t, "examples/cluster.hcl")
 	_, file, _ = strings.Cut(file, "\n\n") // its first comment
-	if !strings.Contains(read(t, "docs/reference/agent-configuration.md"), file) {
+	if !strings.Contains(readRepoFile(t, "docs/reference/agent-configuration.md"), file) {
 		t.Error("docs/reference/agent-configuration.md and examples/cluster.hcl differ")
 	}
 }
@@ -126,7 +126,7 @@ func TestComposePage(t *testing.T) {
 	const page = "docs/getting-started/coming-from-compose.md"
 	var services []string
 	var job string
-	for _, block := range fences(page, read(t, page)) {
+	for _, block := range codeBlocks(page, readRepoFile(t, page)) {
 		switch {
 		case block.language == "yaml":
 			text, _, _ := strings.Cut(block.text, "\nvolumes:")
@@ -143,7 +143,7 @@ func TestComposePage(t *testing.T) {
 	}
 	t.Setenv("CLUSTER_VAR_db_password", "secret")
 	s := newSession(t)
-	for _, node := range s.world.nodes {
+	for _, node := range s.fake.nodes {
 		node.Drivers["docker"] = cluster.DriverState{Detected: true, Healthy: true}
 		node.Attributes["driver.docker."+cluster.AttributeVolumes] = "1"
 		cluster.HostVolume{Name: "shop-db", Path: "/srv/db"}.Tell(node.Attributes)
@@ -151,14 +151,14 @@ func TestComposePage(t *testing.T) {
 	if out, status := s.run("job", "validate", file); status != 0 || out != "Job validation successful\n" {
 		t.Errorf("validate ends with %d:\n%s", status, out)
 	}
-	if out, status := s.run("job", "plan", file); status != exitDisturbs || !strings.Contains(out, "- All tasks successfully allocated.\n") || strings.Contains(out, "arning") {
+	if out, status := s.run("job", "plan", file); status != exitPlanChanges || !strings.Contains(out, "- All tasks successfully allocated.\n") || strings.Contains(out, "arning") {
 		t.Errorf("plan ends with %d:\n%s", status, out)
 	}
 	if out, status := s.run("job", "run", "-detach", file); status != 0 {
 		t.Fatalf("run ends with %d:\n%s", status, out)
 	}
 	var groups []string
-	for _, versions := range s.world.jobs {
+	for _, versions := range s.fake.jobs {
 		for _, group := range versions[0].TaskGroups {
 			groups = append(groups, group.Name)
 		}
@@ -168,8 +168,8 @@ func TestComposePage(t *testing.T) {
 	}
 }
 
-// commented are the command lines in a file's comments.
-func commented(text string) string {
+// commandsInComments are the command lines in a file's comments.
+func commandsInComments(text string) string {
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		if line, ok := strings.CutPrefix(line, "#"); ok && strings.HasPrefix(line, "\t") {
@@ -214,8 +214,8 @@ func checkHCL(t *testing.T, at, text string) {
 // checkShell holds each command of a script against what there is.
 func checkShell(t *testing.T, at, text string) {
 	t.Helper()
-	p := &program{stdin: strings.NewReader(""), stdout: io.Discard, stderr: io.Discard, getenv: func(string) string { return "" }, now: time.Now}
-	makefile := read(t, "Makefile")
+	p := &application{stdin: strings.NewReader(""), stdout: io.Discard, stderr: io.Discard, getenv: func(string) string { return "" }, now: time.Now}
+	makefile := readRepoFile(t, "Makefile")
 	for line := range strings.Lines(text) {
 		words := slices.DeleteFunc(shellWords(line), func(w string) bool { return w == "$CLUSTER_FLAGS" }) // of the unit
 		for len(words) > 0 && strings.Contains(words[0], "=") {                                            // variables of the command
@@ -229,8 +229,8 @@ func checkShell(t *testing.T, at, text string) {
 		}
 		switch words[0] {
 		case "cluster":
-			app := p.app(words[1:])
-			parsed, err := arrange(app.Commands, words[1:])
+			app := p.cliApp(words[1:])
+			parsed, err := parseCommandLine(app.Commands, words[1:])
 			if err != nil {
 				t.Errorf("%s: %s: %v", at, strings.TrimSpace(line), err)
 			} else if parsed.help && !slices.Contains(words, "-h") {
@@ -256,13 +256,13 @@ func shellWords(line string) []string {
 	var words []string
 	var word strings.Builder
 	var quote rune
-	begun := false
+	started := false
 	end := func() {
-		if begun {
+		if started {
 			words = append(words, word.String())
 		}
 		word.Reset()
-		begun = false
+		started = false
 	}
 	for _, r := range line {
 		switch {
@@ -271,15 +271,15 @@ func shellWords(line string) []string {
 		case quote != 0:
 			word.WriteRune(r)
 		case r == '\'' || r == '"':
-			quote, begun = r, true
-		case r == '#' && !begun, r == '|', r == ';', r == '>', r == '&':
+			quote, started = r, true
+		case r == '#' && !started, r == '|', r == ';', r == '>', r == '&':
 			end()
 			return words
 		case r == ' ' || r == '\t' || r == '\n':
 			end()
 		default:
 			word.WriteRune(r)
-			begun = true
+			started = true
 		}
 	}
 	end()

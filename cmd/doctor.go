@@ -14,44 +14,44 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) doctorNetwork() *cli.Command {
-	return p.command(verb{
-		name: "network", short: "test bridge network connectivity and explain failures", args: "[NODE]…", max: -1,
+func (app *application) doctorNetwork() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "network", short: "test bridge network connectivity and explain failures", args: "[NODE]…", maxArgs: -1,
 		long: "Each node, or each NODE given, creates temporary bridge network endpoints (as for\n" +
 			"`mode = \"bridge\"`) and tests the paths to local allocations, ports, services, DNS and every\n" +
 			"other node. A node without bridge allocations is not changed and only reports what it supports.\n\n" +
 			"Exit status: 1 if a required check fails.",
 		example: "cluster doctor network\ncluster doctor network -verbose n1", flags: []cli.Flag{jsonFlag(), templateFlag(), &cli.BoolFlag{Name: "verbose", Usage: "also print the checks that pass"}},
-		run: (*call).tryNetworks,
+		run: (*cmdContext).checkNetworks,
 	})
 }
 
-// doctorsAtOnce is how many nodes try at a time.
-const doctorsAtOnce = 16
+// maxConcurrentNodeRequests is how many nodes try at a time.
+const maxConcurrentNodeRequests = 16
 
-func (c *call) tryNetworks() error {
+func (c *cmdContext) checkNetworks() error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
-	nodes, err := c.patients(client)
+	nodes, err := c.nodesToCheck(client)
 	if err != nil {
 		return err
 	}
 	reports := make([]api.NetworkReport, len(nodes))
 	var group errgroup.Group
-	group.SetLimit(doctorsAtOnce)
+	group.SetLimit(maxConcurrentNodeRequests)
 	for i, n := range nodes {
 		group.Go(func() error {
-			reports[i] = c.tryNetwork(client, n)
+			reports[i] = c.checkNetwork(client, n)
 			return nil
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	if c.asObject() {
-		err = c.object(reports)
+	if c.wantsStructured() {
+		err = c.printStructured(reports)
 	} else {
 		for _, r := range reports {
 			c.showNetwork(r, c.Bool("verbose") || len(reports) == 1)
@@ -63,21 +63,21 @@ func (c *call) tryNetworks() error {
 	return err
 }
 
-// patients are the nodes that were named, else all that are not down.
-func (c *call) patients(client *api.Client) ([]api.NodeListStub, error) {
+// nodesToCheck are the nodes that were named, else all that are not down.
+func (c *cmdContext) nodesToCheck(client *api.Client) ([]api.NodeListStub, error) {
 	all, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil {
 		return nil, err
 	}
 	var chosen []api.NodeListStub
-	for _, typed := range c.Args().Slice() {
-		id, err := c.nodeID(client, typed)
+	for _, input := range c.Args().Slice() {
+		id, err := c.resolveNodeID(client, input)
 		if err != nil {
 			return nil, err
 		}
 		i := slices.IndexFunc(all, func(n api.NodeListStub) bool { return n.ID == id })
 		if i < 0 {
-			return nil, cluster.Errorf(cluster.CodeNotFound, "find node %q: no node has that ID", clip(typed))
+			return nil, cluster.Errorf(cluster.CodeNotFound, "find node %q: no node has that ID", truncateInput(input))
 		}
 		chosen = append(chosen, all[i])
 	}
@@ -98,13 +98,13 @@ func (c *call) patients(client *api.Client) ([]api.NodeListStub, error) {
 	return chosen, nil
 }
 
-// tryNetwork has a node try. That it does not answer is a step that fails.
-func (c *call) tryNetwork(client *api.Client, n api.NodeListStub) api.NetworkReport {
+// checkNetwork has a node try. That it does not answer is a step that fails.
+func (c *cmdContext) checkNetwork(client *api.Client, n api.NodeListStub) api.NetworkReport {
 	report, err := client.TryNetwork(c.ctx(), n.ID)
 	if err == nil {
 		return *report
 	}
-	step := api.NetworkStep{Name: "agent", Result: api.StepFails, Found: c.explain(err).Error(), Advice: "check that the node's agent is running"}
+	step := api.NetworkStep{Name: "agent", Result: api.StepFails, Found: c.explainError(err).Error(), Advice: "check that the node's agent is running"}
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		step = api.NetworkStep{Name: "agent", Result: api.StepUntried, Found: "this agent version does not support bridge networks", Advice: "cluster upgrade"}
 	}
@@ -112,7 +112,7 @@ func (c *call) tryNetwork(client *api.Client, n api.NodeListStub) api.NetworkRep
 }
 
 // showNetwork says how a node's networks are: the steps that fail, with whole the others too.
-func (c *call) showNetwork(r api.NetworkReport, whole bool) {
+func (c *cmdContext) showNetwork(r api.NetworkReport, showAll bool) {
 	failed, works := 0, 0
 	for _, s := range r.Steps {
 		switch s.Result {
@@ -139,12 +139,12 @@ func (c *call) showNetwork(r api.NetworkReport, whole bool) {
 	}
 	name := cmp.Or(r.NodeName, r.NodeID.Short())
 	c.out.line("%s: %s", c.out.bold(printable(name)), sum)
-	widest := 0
+	width := 0
 	for _, s := range r.Steps {
-		widest = max(widest, len([]rune(displayStep(s.Name))))
+		width = max(width, len([]rune(displayStep(s.Name))))
 	}
 	for _, s := range r.Steps {
-		if !whole && s.Result != api.StepFails && !s.Note && works > 0 {
+		if !showAll && s.Result != api.StepFails && !s.Note && works > 0 {
 			continue
 		}
 		result := pad(s.Result, len(api.StepUntried))
@@ -154,9 +154,9 @@ func (c *call) showNetwork(r api.NetworkReport, whole bool) {
 		case api.StepFails:
 			result = c.out.paint("31", result)
 		}
-		c.out.line("  %s  %s  %s", result, pad(oneLine(displayStep(s.Name)), widest), oneLine(s.Found))
+		c.out.line("  %s  %s  %s", result, pad(oneLine(displayStep(s.Name)), width), oneLine(s.Found))
 		if s.Advice != "" {
-			c.out.line("  %s  Fix: %s", strings.Repeat(" ", len(api.StepUntried)+2+widest), printable(s.Advice))
+			c.out.line("  %s  Fix: %s", strings.Repeat(" ", len(api.StepUntried)+2+width), printable(s.Advice))
 		}
 	}
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) evalList() *cli.Command {
-	return p.command(verb{
+func (app *application) evalList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list evaluations", example: "cluster eval list\ncluster eval list -job web -status blocked",
 		flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag(),
 			&cli.StringFlag{Name: "job", Usage: "show only evaluations of job `ID`"},
 			&cli.StringFlag{Name: "status", Usage: "show only evaluations with `STATUS`"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -28,8 +28,8 @@ func (p *program) evalList() *cli.Command {
 					q.Params.Set(name, v)
 				}
 			}
-			if c.asObject() {
-				return c.printObject(client, api.EvalsList.Path, q)
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.EvalsList.Path, q)
 			}
 			list, _, err := client.Evaluations(c.ctx(), q)
 			if err != nil {
@@ -55,22 +55,22 @@ func (o *output) evaluations(list []*cluster.Evaluation, verbose bool) {
 		if e.Status == cluster.EvalBlocked {
 			failures = "N/A - In Progress"
 		}
-		rows = append(rows, []string{short(e.ID, verbose), strconv.Itoa(e.Priority), e.TriggeredBy, e.JobID, e.Namespace,
-			short(e.NodeID, verbose), e.Status, failures})
+		rows = append(rows, []string{formatID(e.ID, verbose), strconv.Itoa(e.Priority), e.TriggeredBy, e.JobID, e.Namespace,
+			formatID(e.NodeID, verbose), e.Status, failures})
 	}
 	o.table(rows)
 }
 
-func (p *program) evalStatus(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "show an evaluation and its placement failures", args: "ID", min: 1, max: 1,
+func (app *application) evalStatus(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "show an evaluation and its placement failures", args: "ID", minArgs: 1, maxArgs: 1,
 		example: "cluster eval status 5e1d2c3b", flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			id, err := c.evalID(client, c.Args().First())
+			id, err := c.resolveEvalID(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -79,10 +79,10 @@ func (p *program) evalStatus(name string) *cli.Command {
 	})
 }
 
-func showEvaluation(c *call, client *api.Client, id cluster.ID) error {
-	q := api.Query{Namespace: c.lookup()}
-	if c.asObject() {
-		return c.printObject(client, api.EvalRead.URL(id.String()), q)
+func showEvaluation(c *cmdContext, client *api.Client, id cluster.ID) error {
+	q := api.Query{Namespace: c.lookupNamespace()}
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.EvalRead.URL(id.String()), q)
 	}
 	e, _, err := client.Evaluation(c.ctx(), id, q)
 	if err != nil {
@@ -90,12 +90,12 @@ func showEvaluation(c *call, client *api.Client, id cluster.ID) error {
 	}
 	verbose := c.Bool("verbose")
 	c.out.pairs([]pair{
-		{"ID", short(e.ID, verbose)}, {"Create Time", c.out.moment(e.CreateTime)}, {"Modify Time", c.out.moment(e.ModifyTime)},
+		{"ID", formatID(e.ID, verbose)}, {"Create Time", c.out.timestamp(e.CreateTime)}, {"Modify Time", c.out.timestamp(e.ModifyTime)},
 		{"Status", e.Status}, {"Status Description", displayEvalDescription(e.StatusDescription)}, {"Type", e.Type}, {"TriggeredBy", e.TriggeredBy},
 		{"Job ID", e.JobID}, {"Namespace", e.Namespace}, {"Priority", strconv.Itoa(e.Priority)},
 		{"Placement Failures", strconv.FormatBool(len(e.FailedTGAllocs) > 0)},
-		{"Previous Eval", short(e.PreviousEval, verbose)}, {"Next Eval", short(e.NextEval, verbose)},
-		{"Blocked Eval", short(e.BlockedEval, verbose)},
+		{"Previous Eval", formatID(e.PreviousEval, verbose)}, {"Next Eval", formatID(e.NextEval, verbose)},
+		{"Blocked Eval", formatID(e.BlockedEval, verbose)},
 	})
 	if len(e.FailedTGAllocs) > 0 {
 		c.out.heading("Failed Placements")

@@ -14,12 +14,12 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// streamPatience is how long who follows something tries to go on after the agent was lost.
-const streamPatience = time.Minute
+// streamReconnectTimeout is how long who follows something tries to go on after the agent was lost.
+const streamReconnectTimeout = time.Minute
 
-func (p *program) events() *cli.Command {
-	return p.command(verb{
-		name: "events", short: "show or stream cluster events", args: "[job JOB]", max: 2,
+func (app *application) events() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "events", short: "show or stream cluster events", args: "[job JOB]", maxArgs: 2,
 		long: "Servers keep the last few thousand events in memory and lose them on restart. With -f, the\n" +
 			"command streams new events until interrupted, and reconnects if the agent is briefly\n" +
 			"unavailable.",
@@ -35,12 +35,12 @@ func (p *program) events() *cli.Command {
 	})
 }
 
-func showEvents(c *call) error {
+func showEvents(c *cmdContext) error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
-	q := api.EventsQuery{Topics: c.StringSlice("topic"), Namespace: c.lookup(), End: !c.Bool("f"), Since: c.Duration("since")}
+	q := api.EventsQuery{Topics: c.StringSlice("topic"), Namespace: c.lookupNamespace(), End: !c.Bool("f"), Since: c.Duration("since")}
 	if q.Since < 0 {
 		return fmt.Errorf("read flag -since %s: expected a positive duration, such as 10m", q.Since)
 	}
@@ -61,7 +61,7 @@ func showEvents(c *call) error {
 		if len(q.Topics) > 0 {
 			return errors.New("show events: -job cannot be combined with -topic: use -topic Allocation:JOB")
 		}
-		key, err := c.jobKey(client, job)
+		key, err := c.resolveJob(client, job)
 		if err != nil {
 			return err
 		}
@@ -79,15 +79,15 @@ func showEvents(c *call) error {
 		}
 		for i := range e.Events {
 			if text := t.Tell(&e.Events[i]).Text; text != "" {
-				c.out.line("%s  %s", c.out.when(e.Time), c.out.status(oneLine(text)))
+				c.out.line("%s  %s", c.out.eventTime(e.Time), c.out.status(oneLine(text)))
 			}
 		}
 		return nil
 	})
 }
 
-// when is a time of today, and of other days with its date.
-func (o *output) when(at time.Time) string {
+// eventTime is a time of today, and of other days with its date.
+func (o *output) eventTime(at time.Time) string {
 	now := o.now()
 	if at.IsZero() {
 		at = now
@@ -100,34 +100,34 @@ func (o *output) when(at time.Time) string {
 
 // followEvents calls tell with what the servers say, in its order and each once, until their end, an error, or the end of ctx, which is none. Where the stream
 // breaks it goes on after the last event.
-func followEvents(ctx context.Context, client *api.Client, q api.EventsQuery, tell func(*api.Events) error) error {
-	return steadily(ctx, func() (bool, error) {
-		heard, err := readEvents(ctx, client, &q, tell)
+func followEvents(ctx context.Context, client *api.Client, q api.EventsQuery, handle func(*api.Events) error) error {
+	return streamWithRetry(ctx, func() (bool, error) {
+		started, err := readEvents(ctx, client, &q, handle)
 		if q.End && errors.Is(err, io.EOF) {
 			err = nil
 		}
-		return heard, err
+		return started, err
 	})
 }
 
-// steadily reads a stream until it has its end, nil, or an error, or ctx ends, which is none. Where it breaks off (io.EOF), or nobody answers, it reads the next
-// one, unless none has begun yet or that takes longer than streamPatience. read reports whether its stream began.
-func steadily(ctx context.Context, read func() (began bool, err error)) error {
+// streamWithRetry reads a stream until it has its end, nil, or an error, or ctx ends, which is none. Where it breaks off (io.EOF), or nobody answers, it reads the next
+// one, unless none has begun yet or that takes longer than streamReconnectTimeout. read reports whether its stream began.
+func streamWithRetry(ctx context.Context, read func() (started bool, err error)) error {
 	var lost time.Time
-	for ever := false; ; {
-		began, err := read()
+	for everStarted := false; ; {
+		started, err := read()
 		if ctx.Err() != nil {
 			return nil // the user has seen enough
 		}
-		if began {
-			ever, lost = true, time.Time{}
+		if started {
+			everStarted, lost = true, time.Time{}
 		}
 		switch {
-		case err == nil || !ever || !errors.Is(err, io.EOF) && cluster.CodeOf(err) != cluster.CodeUnavailable:
+		case err == nil || !everStarted || !errors.Is(err, io.EOF) && cluster.CodeOf(err) != cluster.CodeUnavailable:
 			return err
 		case lost.IsZero():
 			lost = time.Now()
-		case time.Since(lost) > streamPatience:
+		case time.Since(lost) > streamReconnectTimeout:
 			return err
 		}
 		select {
@@ -139,7 +139,7 @@ func steadily(ctx context.Context, read func() (began bool, err error)) error {
 }
 
 // readEvents reads one stream to its end, and notes in q where the next one begins. It reports whether the stream began.
-func readEvents(ctx context.Context, client *api.Client, q *api.EventsQuery, tell func(*api.Events) error) (heard bool, err error) {
+func readEvents(ctx context.Context, client *api.Client, q *api.EventsQuery, handle func(*api.Events) error) (started bool, err error) {
 	stream, err := client.EventStream(ctx, *q)
 	if err != nil {
 		return false, err
@@ -151,7 +151,7 @@ func readEvents(ctx context.Context, client *api.Client, q *api.EventsQuery, tel
 			return true, err
 		}
 		q.Index, q.Since = events.Index+1, 0
-		if err := tell(events); err != nil {
+		if err := handle(events); err != nil {
 			return true, err
 		}
 	}

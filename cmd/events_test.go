@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestEventsGoOn breaks each stream after two lines: the command asks for what comes after them.
-func TestEventsGoOn(t *testing.T) {
+// TestEventsResumeAfterDisconnect breaks each stream after two lines: the command asks for what comes after them.
+func TestEventsResumeAfterDisconnect(t *testing.T) {
 	asked := []string{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked = append(asked, r.URL.Query().Get("index")+r.URL.Query().Get("since"))
@@ -20,7 +20,7 @@ func TestEventsGoOn(t *testing.T) {
 			return
 		}
 		for i := range 2 {
-			fmt.Fprintf(w, "{}\n{\"Index\":%d,\"Time\":%q,\"Events\":[{\"Topic\":\"NodePool\",\"Type\":\"NodePoolUpserted\",\"Key\":\"p%d\",\"Payload\":{}}]}\n", 10*len(asked)+i, worldTime.Format(time.RFC3339), 10*len(asked)+i)
+			fmt.Fprintf(w, "{}\n{\"Index\":%d,\"Time\":%q,\"Events\":[{\"Topic\":\"NodePool\",\"Type\":\"NodePoolUpserted\",\"Key\":\"p%d\",\"Payload\":{}}]}\n", 10*len(asked)+i, fakeNow.Format(time.RFC3339), 10*len(asked)+i)
 		}
 		fmt.Fprint(w, `{"Index":`)
 		w.(http.Flusher).Flush()
@@ -40,8 +40,8 @@ func TestEventsGoOn(t *testing.T) {
 	}
 }
 
-// TestMonitorGoesOn ends the agent that is listened to, as a reload of its configuration does: the log of the next one is shown.
-func TestMonitorGoesOn(t *testing.T) {
+// TestMonitorReconnectsAfterAgentRestart ends the agent that is listened to, as a reload of its configuration does: the log of the next one is shown.
+func TestMonitorReconnectsAfterAgentRestart(t *testing.T) {
 	var agents atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		agent := agents.Add(1)
@@ -61,9 +61,9 @@ func TestMonitorGoesOn(t *testing.T) {
 	defer server.Close()
 	s := newSession(t)
 	s.env["CLUSTER_ADDR"] = server.URL
-	const away = "Warning: the agent stopped or is restarting: until it is reachable again, its messages appear only in the host's log\n"
+	const warning = "Warning: the agent stopped or is restarting: until it is reachable again, its messages appear only in the host's log\n"
 	got, status := s.run("monitor")
-	if want := "msg=\"from agent 1\"\n" + away + "msg=\"from agent 3\"\n" + away + "Error: Permission denied\n"; got != want || status != 1 {
+	if want := "msg=\"from agent 1\"\n" + warning + "msg=\"from agent 3\"\n" + warning + "Error: Permission denied\n"; got != want || status != 1 {
 		t.Errorf("%d\n%s", status, got)
 	}
 }

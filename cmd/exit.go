@@ -2,15 +2,15 @@ package cmd
 
 // The statuses that a command ends with.
 const (
-	exitDone        = 0
+	exitOK          = 0
 	exitError       = 1   // the command line, the input, the agent or the network
-	exitUnplaced    = 2   // the job was accepted, but could not be placed or failed
-	exitUnseen      = 3   // the change was accepted and goes on, but who asked for it may not follow it, or not any more
+	exitFailed      = 2   // the job was accepted, but could not be placed or failed
+	exitUnmonitored = 3   // the change was accepted and goes on, but who asked for it may not follow it, or not any more
 	exitInterrupted = 130 // the user stopped following; what was asked for goes on
 )
 
 // The statuses of `job plan`: 0 and 1 are answers.
 const (
-	exitDisturbs  = 1   // the job would begin or end instances
-	exitPlanError = 255 // there is no answer
+	exitPlanChanges = 1   // the job would begin or end instances
+	exitPlanError   = 255 // there is no answer
 )

@@ -15,9 +15,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) format() *cli.Command {
-	return p.command(verb{
-		name: "fmt", short: "format HCL files", args: "[FILE|DIR|-]…", max: -1, local: true,
+func (app *application) fmtCommand() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "fmt", short: "format HCL files", args: "[FILE|DIR|-]…", maxArgs: -1, noAgent: true,
 		long: "Rewrites files in place and prints the names of those that changed. In a directory (by default\n" +
 			"the current one), it formats the .hcl and .nomad files. With -, it reads standard input and\n" +
 			"writes to standard output.\n\n" +
@@ -32,7 +32,7 @@ func (p *program) format() *cli.Command {
 	})
 }
 
-func formatFiles(c *call) error {
+func formatFiles(c *cmdContext) error {
 	names := c.Args().Slice()
 	if len(names) == 0 {
 		names = []string{"."}
@@ -51,7 +51,7 @@ func formatFiles(c *call) error {
 	for _, path := range files {
 		differs, err := c.formatFile(path)
 		if err != nil {
-			c.out.fail(err)
+			c.out.printError(err)
 			failed++
 		} else if differs {
 			changed++
@@ -64,7 +64,7 @@ func formatFiles(c *call) error {
 }
 
 // formatInput formats standard input to standard output, or, with -check, only compares.
-func (c *call) formatInput() error {
+func (c *cmdContext) formatInput() error {
 	text, shown, err := readFile(c, "-")
 	if err != nil {
 		return fmt.Errorf("read standard input: %w", err)
@@ -84,7 +84,7 @@ func (c *call) formatInput() error {
 }
 
 // formatFile formats one file and reports whether that changes it.
-func (c *call) formatFile(path string) (differs bool, err error) {
+func (c *cmdContext) formatFile(path string) (differs bool, err error) {
 	text, _, err := readFile(c, path)
 	if err != nil {
 		return false, fmt.Errorf("format file: %w", err)

@@ -9,7 +9,7 @@ import (
 )
 
 // A disk that is full costs nobody a file, and what is there stays the same file for those who have another name for it.
-func TestFormattingOnAFullDisk(t *testing.T) {
+func TestFmtKeepsFileWhenDiskIsFull(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("needs root")
@@ -36,7 +36,7 @@ func TestFormattingOnAFullDisk(t *testing.T) {
 	if err := os.WriteFile(path, []byte("a=1\nb   =     2\n"), 0o640); err != nil {
 		t.Fatal(err)
 	}
-	if out, status := s.run("fmt", path); status != exitDone {
+	if out, status := s.run("fmt", path); status != exitOK {
 		t.Errorf("status %d, %s", status, out)
 	}
 	if text, err := os.ReadFile(other); err != nil || string(text) != "a = 1\nb = 2\n" {

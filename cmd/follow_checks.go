@@ -13,77 +13,77 @@ import (
 )
 
 const (
-	// checkPause is between two looks at checks that fail: their answers are news that the state does not have.
-	checkPause = 2 * time.Second
-	// checkGrace is how long after its start a task may answer no check without anybody hearing of it.
-	checkGrace = 3 * time.Second
-	// mostAsked is how many allocations are asked for their checks at a look. What is wrong with one is mostly wrong with all.
-	mostAsked = 3
+	// checkPollInterval is between two looks at checks that fail: their answers are news that the state does not have.
+	checkPollInterval = 2 * time.Second
+	// checkGracePeriod is how long after its start a task may answer no check without anybody hearing of it.
+	checkGracePeriod = 3 * time.Second
+	// maxCheckQueries is how many allocations are asked for their checks at a look. What is wrong with one is mostly wrong with all.
+	maxCheckQueries = 3
 )
 
 // awaitsHealth reports whether the allocation runs and its health, which the change waits for, is still to come or is bad.
-func (s *scene) awaitsHealth(a api.AllocListStub) bool {
-	return s.goal == placed && s.deployment != nil && a.JobVersion == s.job.Version && a.ClientStatus == cluster.ClientRunning &&
+func (s *monitorState) awaitsHealth(a api.AllocListStub) bool {
+	return s.until == untilPlaced && s.deployment != nil && a.JobVersion == s.job.Version && a.ClientStatus == cluster.ClientRunning &&
 		a.DesiredStatus == cluster.DesiredRun && (a.DeploymentStatus == nil || a.DeploymentStatus.Healthy == nil || !*a.DeploymentStatus.Healthy)
 }
 
-// askChecks asks the nodes what is wrong with what is not healthy. What a node does not say is not known: the change is followed all the same.
-func (s *scene) askChecks(ctx context.Context, client *api.Client) {
+// fetchChecks asks the nodes what is wrong with what is not healthy. What a node does not say is not known: the change is followed all the same.
+func (s *monitorState) fetchChecks(ctx context.Context, client *api.Client) {
 	asked := 0
 	for _, a := range slices.Backward(s.allocs) {
-		if asked == mostAsked || ctx.Err() != nil {
+		if asked == maxCheckQueries || ctx.Err() != nil {
 			return
 		}
 		if !s.awaitsHealth(a) {
 			continue
 		}
 		asked++
-		asking, stop := context.WithTimeout(ctx, checkPause)
-		checks, err := client.AllocationChecks(asking, a.ID, api.Query{Namespace: a.Namespace})
+		wg, stop := context.WithTimeout(ctx, checkPollInterval)
+		checks, err := client.AllocationChecks(wg, a.ID, api.Query{Namespace: a.Namespace})
 		stop()
 		if err != nil {
 			continue
 		}
-		if s.failing == nil {
-			s.failing = map[cluster.ID][]string{}
+		if s.failingChecks == nil {
+			s.failingChecks = map[cluster.ID][]string{}
 		}
-		if texts := failingChecks(a, checks); len(texts) > 0 {
-			s.failing[a.ID] = texts
+		if texts := describeFailures(a, checks); len(texts) > 0 {
+			s.failingChecks[a.ID] = texts
 		}
 	}
 }
 
-// recall takes over from the scene before what failed at those that are not asked any more, and never became healthy: it is why they go.
-func (s *scene) recall(before *scene) {
+// carryOverChecks takes over from the scene before what failed at those that are not asked any more, and never became healthy: it is why they go.
+func (s *monitorState) carryOverChecks(before *monitorState) {
 	if before == nil {
 		return
 	}
 	for _, a := range s.allocs {
 		healthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && *a.DeploymentStatus.Healthy
-		if texts := before.failing[a.ID]; len(texts) > 0 && !healthy && !s.awaitsHealth(a) {
-			if s.failing == nil {
-				s.failing = map[cluster.ID][]string{}
+		if texts := before.failingChecks[a.ID]; len(texts) > 0 && !healthy && !s.awaitsHealth(a) {
+			if s.failingChecks == nil {
+				s.failingChecks = map[cluster.ID][]string{}
 			}
-			s.failing[a.ID] = texts
+			s.failingChecks[a.ID] = texts
 		}
 	}
 }
 
-// failingChecks says which checks of the allocation fail, or warn, and what each was answered. Those of a task that has only just started may.
-func failingChecks(a api.AllocListStub, checks map[string]cluster.CheckStatus) []string {
-	var began time.Time
+// describeFailures says which checks of the allocation fail, or warn, and what each was answered. Those of a task that has only just started may.
+func describeFailures(a api.AllocListStub, checks map[string]cluster.CheckStatus) []string {
+	var startedAt time.Time
 	for _, t := range a.TaskStates {
 		for _, at := range []time.Time{t.StartedAt, t.LastRestart} {
-			if at.After(began) {
-				began = at
+			if at.After(startedAt) {
+				startedAt = at
 			}
 		}
 	}
 	var texts []string
 	for _, c := range checks {
 		verb := map[string]string{cluster.CheckFailure: "is failing", cluster.CheckWarning: "reports a warning"}[c.Status]
-		if verb != "" && !recovers(c) && time.Unix(c.Timestamp, 0).Sub(began) >= checkGrace {
-			texts = append(texts, fmt.Sprintf("%s %s: %s", checkTitle(c), verb, checkAnswer(c)))
+		if verb != "" && !isRecovering(c) && time.Unix(c.Timestamp, 0).Sub(startedAt) >= checkGracePeriod {
+			texts = append(texts, fmt.Sprintf("%s %s: %s", checkTitle(c), verb, checkOutput(c)))
 		}
 	}
 	slices.Sort(texts)
@@ -101,14 +101,14 @@ func checkTitle(c cluster.CheckStatus) string {
 	return fmt.Sprintf("check %q of service %q", c.Check, c.Service)
 }
 
-// recovers reports whether a check that fails was answered well the last time: it passes after some more such answers.
-func recovers(c cluster.CheckStatus) bool {
+// isRecovering reports whether a check that fails was answered well the last time: it passes after some more such answers.
+func isRecovering(c cluster.CheckStatus) bool {
 	return c.Status == cluster.CheckFailure && (c.StatusCode > 0 && c.StatusCode < 400 ||
 		slices.Contains([]string{"nomad: tcp ok", "nomad: grpc ok", "nomad: script ok"}, c.Output))
 }
 
-// checkAnswer is what a check that fails was answered, in a line.
-func checkAnswer(c cluster.CheckStatus) string {
+// checkOutput is what a check that fails was answered, in a line.
+func checkOutput(c cluster.CheckStatus) string {
 	text := firstLine(strings.TrimPrefix(c.Output, "nomad: "))
 	if c.StatusCode == 0 {
 		return orNone(text)
@@ -121,17 +121,17 @@ func checkAnswer(c cluster.CheckStatus) string {
 }
 
 // checkChanges are the lines for what has begun to fail, or fails in another way, since the scene before.
-func (s *scene) checkChanges(before *scene) []string {
+func (s *monitorState) checkChanges(before *monitorState) []string {
 	var lines []string
 	for _, a := range s.allocs {
-		for _, text := range s.failing[a.ID] {
-			if before == nil || !slices.Contains(before.failing[a.ID], text) {
-				lines = append(lines, fmt.Sprintf("Allocation %q: %s", s.name(a.ID), text))
+		for _, text := range s.failingChecks[a.ID] {
+			if before == nil || !slices.Contains(before.failingChecks[a.ID], text) {
+				lines = append(lines, fmt.Sprintf("Allocation %q: %s", s.formatID(a.ID), text))
 			}
 		}
 	}
 	return lines
 }
 
-// sick reports whether somebody's checks are to be looked at again although nothing changes in the state.
-func (s *scene) sick() bool { return slices.ContainsFunc(s.allocs, s.awaitsHealth) }
+// needsCheckPolling reports whether somebody's checks are to be looked at again although nothing changes in the state.
+func (s *monitorState) needsCheckPolling() bool { return slices.ContainsFunc(s.allocs, s.awaitsHealth) }

@@ -6,8 +6,8 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// TestChecksHaveTitles: people are told of checks by the names that they have written, and of others by what is checked.
-func TestChecksHaveTitles(t *testing.T) {
+// TestCheckTitle: people are told of checks by the names that they have written, and of others by what is checked.
+func TestCheckTitle(t *testing.T) {
 	for _, c := range []struct {
 		check cluster.CheckStatus
 		want  string

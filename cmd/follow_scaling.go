@@ -16,13 +16,13 @@ func rollsOut(d *cluster.Deployment, job *cluster.Job) bool {
 }
 
 // carriedOver reports whether scaling has moved the followed deployment to a later version.
-func (s *scene) carriedOver() bool {
+func (s *monitorState) carriedOver() bool {
 	return s.deployment != nil && s.deployment.JobVersion > s.job.Version
 }
 
 // scalesOnly reports whether the followed change is a scaling that leaves a failed, paused or
 // unpromoted deployment as it is.
-func (s *scene) scalesOnly() bool {
+func (s *monitorState) scalesOnly() bool {
 	d, e := s.deployment, s.evaluation()
 	return d != nil && e != nil && e.TriggeredBy == cluster.TriggerJobScaling && !s.inherited &&
 		d.JobSpecModifyIndex < s.job.JobModifyIndex &&
@@ -31,7 +31,7 @@ func (s *scene) scalesOnly() bool {
 
 // startedVersions lists the job versions that a followed scaling has started, each on a new line.
 // It is empty for other changes.
-func (s *scene) startedVersions() (text string) {
+func (s *monitorState) startedVersions() (text string) {
 	if e := s.evaluation(); e == nil || e.TriggeredBy != cluster.TriggerJobScaling || s.inherited {
 		return ""
 	}
@@ -42,7 +42,7 @@ func (s *scene) startedVersions() (text string) {
 		}
 	}
 	for _, version := range slices.Sorted(maps.Keys(started)) {
-		text += fmt.Sprintf("\nStarted %s of version %d", counted(started[version], "allocation"), version)
+		text += fmt.Sprintf("\nStarted %s of version %d", plural(started[version], "allocation"), version)
 		switch {
 		case version < s.job.Version:
 			text += ", which served before the deployment"
@@ -55,14 +55,14 @@ func (s *scene) startedVersions() (text string) {
 	return text
 }
 
-// scaledVerdict judges such a scaling by the allocations of all versions.
-func (s *scene) scaledVerdict() verdict {
+// scaledResult judges such a scaling by the allocations of all versions.
+func (s *monitorState) scaledResult() monitorResult {
 	running := 0
 	for _, a := range s.allocs {
 		switch {
 		case a.DesiredStatus != cluster.DesiredRun:
 		case a.ClientStatus == cluster.ClientPending:
-			return verdict{}
+			return monitorResult{}
 		case a.ClientStatus == cluster.ClientRunning:
 			running++
 		}
@@ -74,14 +74,14 @@ func (s *scene) scaledVerdict() verdict {
 	case cluster.DeploymentFailed:
 		state = "has failed and is not retried"
 	}
-	v := verdict{over: true, text: fmt.Sprintf("Job %q is scaled (running allocations: %d). Deployment %q %s",
-		s.job.ID, running, s.name(s.deployment.ID), state)}
+	v := monitorResult{done: true, text: fmt.Sprintf("Job %q is scaled (running allocations: %d). Deployment %q %s",
+		s.job.ID, running, s.formatID(s.deployment.ID), state)}
 	wanted := 0
 	for i := range s.job.TaskGroups {
 		wanted += s.job.TaskGroups[i].Count
 	}
 	if running < wanted && !s.job.OnEveryNode() {
-		v.doubtful, v.status = true, exitUnplaced
+		v.provisional, v.status = true, exitFailed
 		v.text += fmt.Sprintf("\nThe job needs %d: see `cluster job why %s`", wanted, s.job.ID)
 	}
 	return v

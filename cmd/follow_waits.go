@@ -10,8 +10,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// waitsFor says in a word or two what keeps an instance from having its place in the rollout, "" if nothing does: it is healthy, or on its way out.
-func (s *scene) waitsFor(a api.AllocListStub) string {
+// waitReason says in a word or two what keeps an instance from having its place in the rollout, "" if nothing does: it is healthy, or on its way out.
+func (s *monitorState) waitReason(a api.AllocListStub) string {
 	if s.deployment == nil || !s.deployment.Active() || a.DesiredStatus != cluster.DesiredRun || a.ClientStatus.Terminal() {
 		return ""
 	}
@@ -26,27 +26,27 @@ func (s *scene) waitsFor(a api.AllocListStub) string {
 		return "earlier updates"
 	case healthy:
 		return ""
-	case a.ClientStatus == cluster.ClientRunning && len(s.failing[a.ID]) > 0:
+	case a.ClientStatus == cluster.ClientRunning && len(s.failingChecks[a.ID]) > 0:
 		return "check"
-	case a.ClientStatus == cluster.ClientRunning && s.judged(a.TaskGroup):
+	case a.ClientStatus == cluster.ClientRunning && s.usesManualHealth(a.TaskGroup):
 		return "manual health"
 	case a.ClientStatus == cluster.ClientRunning:
 		return "health"
-	case a.ClientStatus == cluster.ClientPending && s.ready(a):
+	case a.ClientStatus == cluster.ClientPending && s.isReadyToStart(a):
 		return "earlier updates"
 	}
-	return s.preparation(a)
+	return s.startupPhase(a)
 }
 
-// judged reports whether people say which instances of the group are healthy.
-func (s *scene) judged(group string) bool {
+// usesManualHealth reports whether people say which instances of the group are healthy.
+func (s *monitorState) usesManualHealth(group string) bool {
 	g := s.job.Group(group)
 	return g != nil && g.JudgedByHand()
 }
 
-// judgement says how to say it, "" if nothing waits for that.
-func (s *scene) judgement() string {
-	if !slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return s.waitsFor(a) == "manual health" }) {
+// manualHealthHint says how to say it, "" if nothing waits for that.
+func (s *monitorState) manualHealthHint() string {
+	if !slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return s.waitReason(a) == "manual health" }) {
 		return ""
 	}
 	return fmt.Sprintf("Waiting for you to mark the running allocations as healthy: `cluster deployment health %s`", s.deployment.ID.Short())
@@ -56,8 +56,8 @@ func isCanary(a api.AllocListStub) bool {
 	return a.DeploymentStatus != nil && a.DeploymentStatus.Canary
 }
 
-// ready reports whether the allocation has all that it needs to start, and has started nothing: an older one has its place.
-func (s *scene) ready(a api.AllocListStub) bool {
+// isReadyToStart reports whether the allocation has all that it needs to start, and has started nothing: an older one has its place.
+func (s *monitorState) isReadyToStart(a api.AllocListStub) bool {
 	for _, t := range a.TaskStates {
 		if !t.StartedAt.IsZero() || !slices.ContainsFunc(t.Events, func(e cluster.TaskEventView) bool { return cluster.ParseEventType(e.Type) == cluster.EventReady }) {
 			return false
@@ -66,8 +66,8 @@ func (s *scene) ready(a api.AllocListStub) bool {
 	return len(a.TaskStates) > 0
 }
 
-// preparation is what a pending allocation's node does for it.
-func (s *scene) preparation(a api.AllocListStub) string {
+// startupPhase is what a pending allocation's node does for it.
+func (s *monitorState) startupPhase(a api.AllocListStub) string {
 	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
 		if events := a.TaskStates[name].Events; len(events) > 0 && cluster.ParseEventType(events[len(events)-1].Type) == cluster.EventDriver {
 			return "image"
@@ -79,18 +79,18 @@ func (s *scene) preparation(a api.AllocListStub) string {
 	return "start"
 }
 
-// tried reports whether the rollout has come as far as it comes before somebody promotes it: the canaries of each group that needs it are healthy, and
+// needsPromotion reports whether the rollout has come as far as it comes before somebody promotes it: the canaries of each group that needs it are healthy, and
 // the others are done.
-func (s *scene) tried() bool {
+func (s *monitorState) needsPromotion() bool {
 	d := s.deployment
 	if d.Status != cluster.DeploymentRunning || !d.AwaitsPromotion() {
 		return false
 	}
-	byItself := true
+	automatic := true
 	for name, g := range d.TaskGroups {
-		byItself = byItself && (g.AutoPromote || !g.AwaitsPromotion())
+		automatic = automatic && (g.AutoPromote || !g.AwaitsPromotion())
 		healthy := 0
-		for _, a := range s.current() {
+		for _, a := range s.currentAllocs() {
 			if a.TaskGroup == name && a.DesiredStatus == cluster.DesiredRun && a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && *a.DeploymentStatus.Healthy {
 				healthy++
 			}
@@ -103,11 +103,11 @@ func (s *scene) tried() bool {
 			return false
 		}
 	}
-	return !byItself // the canaries of all groups are promoted together
+	return !automatic // the canaries of all groups are promoted together
 }
 
-// promotion says what to do with a rollout whose canaries wait for somebody's word.
-func (s *scene) promotion() string {
+// promotionHint says what to do with a rollout whose canaries wait for somebody's word.
+func (s *monitorState) promotionHint() string {
 	d, canaries := s.deployment, 0
 	for _, g := range d.TaskGroups {
 		if g.AwaitsPromotion() {
@@ -119,19 +119,19 @@ func (s *scene) promotion() string {
 		are = "canary is"
 	}
 	return fmt.Sprintf("Deployment %q requires promotion: %d %s healthy alongside the old allocations\n"+
-		"`cluster deployment promote %[4]s` rolls out version %d; `cluster deployment fail %[4]s` aborts the deployment", s.name(d.ID), canaries, are, d.ID.Short(), s.job.Version)
+		"`cluster deployment promote %[4]s` rolls out version %d; `cluster deployment fail %[4]s` aborts the deployment", s.formatID(d.ID), canaries, are, d.ID.Short(), s.job.Version)
 }
 
-// rescaled is what to follow instead of a version whose deployment was overtaken by a scaling, which changed counts alone; nil if that is not so.
-func (s *scene) rescaled(ctx context.Context, client *api.Client) *following {
-	if s.goal != placed || s.deployment == nil || s.deployment.Status != cluster.DeploymentCancelled && !s.carriedOver() {
+// targetAfterScaling is what to follow instead of a version whose deployment was overtaken by a scaling, which changed counts alone; nil if that is not so.
+func (s *monitorState) targetAfterScaling(ctx context.Context, client *api.Client) *monitorTarget {
+	if s.until != untilPlaced || s.deployment == nil || s.deployment.Status != cluster.DeploymentCancelled && !s.carriedOver() {
 		return nil
 	}
 	job, _, err := client.Job(ctx, s.job.ID, api.Query{Namespace: s.job.Namespace})
 	if err != nil || job.Version <= s.job.Version || job.CreateIndex != s.job.CreateIndex {
 		return nil
 	}
-	next, scalings := s.following, uint64(0)
+	next, scalings := s.monitorTarget, uint64(0)
 	next.inherited = !s.scalesOnly()
 	for _, e := range s.evals {
 		if e.TriggeredBy != cluster.TriggerJobScaling || e.JobModifyIndex <= s.job.JobModifyIndex {

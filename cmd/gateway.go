@@ -13,18 +13,18 @@ import (
 )
 
 // gatewayProcess is the task of a gateway that a job's service is.
-func (p *program) gatewayProcess() *cli.Command {
-	return p.command(verb{
-		name: "gateway", short: "run the proxy of a job's gateway (started by the cluster)", args: "SERVICE=ADDRESS…", max: -1, local: true, hidden: true,
+func (app *application) gatewayProcess() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "gateway", short: "run the proxy of a job's gateway (started by the cluster)", args: "SERVICE=ADDRESS…", maxArgs: -1, noAgent: true, hidden: true,
 		long:    `The listeners are read from $GATEWAY_LISTENERS, such as {"Listeners":[{"Port":8080,"Protocol":"tcp","Services":[{"Name":"web"}]}]}.`,
 		example: "cluster gateway web=127.0.0.1:8081",
 		run:     serveGateway,
 	})
 }
 
-func serveGateway(c *call) error {
+func serveGateway(c *cmdContext) error {
 	g := gateway.Config{Services: map[string]string{}, Log: slog.New(slog.NewTextHandler(c.App.ErrWriter, nil))}
-	listeners, services := c.program.getenv(cluster.GatewayListeners), c.Args().Slice()
+	listeners, services := c.app.getenv(cluster.GatewayListeners), c.Args().Slice()
 	if listeners == "" && len(services) > 0 { // a job of before has them there
 		listeners, services = services[0], services[1:]
 	}

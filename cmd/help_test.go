@@ -9,11 +9,11 @@ import (
 
 func TestEveryCommandIsInOneGroup(t *testing.T) {
 	s := newSession(t)
-	commands := s.program(io.Discard, io.Discard).commands(nil)
+	commands := s.app(io.Discard, io.Discard).commands(nil)
 	groups := map[string]int{}
 	for _, group := range commandGroups {
 		for _, name := range group.names {
-			if c := find(commands, name); c == nil || c.Hidden {
+			if c := findCommand(commands, name); c == nil || c.Hidden {
 				t.Fatalf("group %q lists %q, which is not a visible command", group.title, name)
 			}
 			groups[name]++
@@ -33,9 +33,9 @@ func TestEveryCommandIsInOneGroup(t *testing.T) {
 	}
 }
 
-func TestUnknownCommandsSuggestTheEquivalent(t *testing.T) {
+func TestUnknownCommandSuggestsEquivalent(t *testing.T) {
 	s := newSession(t)
-	for typed, want := range map[string]string{
+	for input, want := range map[string]string{
 		"rollback web":          "job revert JOB VERSION",
 		"job rollback web 3":    "job revert JOB VERSION",
 		"secret":                "var",
@@ -49,9 +49,9 @@ func TestUnknownCommandsSuggestTheEquivalent(t *testing.T) {
 		"job rm -f web":         "job stop -purge JOB",
 		"-namespace a job rm b": "job stop -purge JOB",
 	} {
-		out, status := s.run(strings.Fields(typed)...)
+		out, status := s.run(strings.Fields(input)...)
 		if status != exitError || !strings.HasSuffix(out, "use `cluster "+want+"` instead\n") {
-			t.Errorf("cluster %s: status %d, want %d and a hint at `cluster %s`:\n%s", typed, status, exitError, want, out)
+			t.Errorf("cluster %s: status %d, want %d and a hint at `cluster %s`:\n%s", input, status, exitError, want, out)
 		}
 	}
 	if out, _ := s.run("volume", "rollback"); strings.Contains(out, "job revert") {
@@ -61,13 +61,13 @@ func TestUnknownCommandsSuggestTheEquivalent(t *testing.T) {
 
 // TestEquivalentsAreCurrent checks that each suggestion is reachable and is a valid command line.
 func TestEquivalentsAreCurrent(t *testing.T) {
-	commands := newSession(t).program(io.Discard, io.Discard).commands(nil)
-	for typed, equivalent := range equivalents {
-		if _, err := arrange(commands, strings.Fields(typed)); err == nil || !strings.Contains(err.Error(), "`cluster "+equivalent+"`") {
-			t.Errorf("`cluster %s` does not suggest `cluster %s`: %v", typed, equivalent, err)
+	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
+	for input, equivalent := range equivalents {
+		if _, err := parseCommandLine(commands, strings.Fields(input)); err == nil || !strings.Contains(err.Error(), "`cluster "+equivalent+"`") {
+			t.Errorf("`cluster %s` does not suggest `cluster %s`: %v", input, equivalent, err)
 		}
-		if _, err := arrange(commands, strings.Fields(equivalent)); err != nil {
-			t.Errorf("`cluster %s` suggests `cluster %s`: %v", typed, equivalent, err)
+		if _, err := parseCommandLine(commands, strings.Fields(equivalent)); err != nil {
+			t.Errorf("`cluster %s` suggests `cluster %s`: %v", input, equivalent, err)
 		}
 	}
 }

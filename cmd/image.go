@@ -19,9 +19,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) imagePush() *cli.Command {
-	return p.command(verb{
-		name: "push", short: "push an image to the cluster, without a registry", args: "IMAGE", min: 1, max: 1,
+func (app *application) imagePush() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "push", short: "push an image to the cluster, without a registry", args: "IMAGE", minArgs: 1, maxArgs: 1,
 		long: "Jobs in the namespace refer to the image by name: image = \"app:1\". The image is read from the\n" +
 			"local Docker Engine, or from a `docker save` archive. Only missing layers are uploaded, and an\n" +
 			"interrupted push resumes when you run it again. Two nodes store the image, and other nodes pull\n" +
@@ -35,17 +35,17 @@ func (p *program) imagePush() *cli.Command {
 			&cli.StringFlag{Name: "arch", Usage: "select architecture `ARCH`, such as arm64, from a multi-platform archive"},
 			&cli.BoolFlag{Name: "detach", Usage: "do not wait for replication to a second node"},
 			jsonFlag(), templateFlag()},
-		run: (*call).pushImage,
+		run: (*cmdContext).pushImage,
 	})
 }
 
-// pushedImage is what -json says of a push.
-type pushedImage struct {
+// imagePushOutput is what -json says of a push.
+type imagePushOutput struct {
 	cluster.PushedImage
 	Size, Sent int64 // bytes, unpacked
 }
 
-func (c *call) pushImage() error {
+func (c *cmdContext) pushImage() error {
 	ref, err := image.Parse(c.Args().First())
 	if err != nil {
 		return fmt.Errorf("push image: %w", err)
@@ -63,18 +63,18 @@ func (c *call) pushImage() error {
 		return err
 	}
 	defer source.Close()
-	push := pushing{call: c, client: client, namespace: namespace, source: source, gauge: c.newGauge("sent")}
+	push := imagePusher{cmdContext: c, client: client, namespace: namespace, source: source, progress: c.newProgressBar("sent")}
 	source.Image.Name = ref.String()
 	stored, err := push.run()
-	push.gauge.end()
+	push.progress.clear()
 	if err != nil {
 		return err
 	}
 	if !c.Bool("detach") {
-		stored = push.awaitCopies(stored)
+		stored = push.waitForReplicas(stored)
 	}
-	if c.asObject() {
-		return c.object(pushedImage{*stored, stored.Size(), push.sent})
+	if c.wantsStructured() {
+		return c.printStructured(imagePushOutput{*stored, stored.Size(), push.sent})
 	}
 	name, err := c.nodeNames(client)
 	if err != nil {
@@ -86,9 +86,9 @@ func (c *call) pushImage() error {
 			kept = append(kept, name(h.NodeID))
 		}
 	}
-	c.out.line("Pushed %s to namespace %q: %s in %s, %s uploaded", c.Args().First(), namespace, bytesOf(stored.Size()), counted(len(stored.Parts)-1, "layer"), bytesOf(push.sent))
+	c.out.line("Pushed %s to namespace %q: %s in %s, %s uploaded", c.Args().First(), namespace, formatBytes(stored.Size()), plural(len(stored.Parts)-1, "layer"), formatBytes(push.sent))
 	c.out.line("Stored on %s; use it in jobs with image = %q", strings.Join(kept, " and "), c.Args().First())
-	for _, job := range push.older {
+	for _, job := range push.outdatedJobs {
 		c.out.line("Job %s still runs the previous image: run `%s` to update it", job, c.jobCommand("restart", cluster.JobKey{Namespace: namespace, ID: job}))
 	}
 	if len(kept) < cluster.ImageCopies && !c.Bool("detach") {
@@ -98,7 +98,7 @@ func (c *call) pushImage() error {
 }
 
 // imageSource opens the image that is to be pushed.
-func (c *call) imageSource(name string) (*image.Source, error) {
+func (c *cmdContext) imageSource(name string) (*image.Source, error) {
 	file := c.String("file")
 	if file != "" && file != "-" {
 		source, err := image.OpenSource(file, name, c.String("arch"))
@@ -114,7 +114,7 @@ func (c *call) imageSource(name string) (*image.Source, error) {
 	defer os.Remove(spool.Name()) // what is open stays readable
 	defer spool.Close()
 	if file == "-" {
-		if _, err := io.Copy(spool, c.input()); err != nil {
+		if _, err := io.Copy(spool, c.stdin()); err != nil {
 			return nil, fmt.Errorf("read image from standard input: %w", err)
 		}
 	} else if err := docker.Save(c.ctx(), c.Args().First(), spool); err != nil {
@@ -127,50 +127,50 @@ func (c *call) imageSource(name string) (*image.Source, error) {
 	return source, nil
 }
 
-// pushing is an image on its way to the cluster.
-type pushing struct {
-	*call
-	client    *api.Client
-	namespace string
-	source    *image.Source
-	gauge     *gauge
-	sent      int64
-	older     []string // jobs that go on with what the name meant before
+// imagePusher is an image on its way to the cluster.
+type imagePusher struct {
+	*cmdContext
+	client       *api.Client
+	namespace    string
+	source       *image.Source
+	progress     *progressBar
+	sent         int64
+	outdatedJobs []string // jobs that go on with what the name meant before
 }
 
 // run sends what is missing until the cluster keeps the image.
-func (p *pushing) run() (*cluster.PushedImage, error) {
-	say := api.ImagePushRequest{Image: p.source.Image}
+func (p *imagePusher) run() (*cluster.PushedImage, error) {
+	req := api.ImagePushRequest{Image: p.source.Image}
 	const rounds = 5 // nodes may come and go meanwhile
 	for round := range rounds {
-		ask := func() (*api.ImagePushResponse, error) { return p.client.PushImage(p.ctx(), p.namespace, say) }
-		answer, err := ask()
+		send := func() (*api.ImagePushResponse, error) { return p.client.PushImage(p.ctx(), p.namespace, req) }
+		resp, err := send()
 		if round > 0 && err != nil { // before, nobody may be there at all
-			answer, err = retried(p.ctx(), ask)
+			resp, err = retryUnavailable(p.ctx(), send)
 		}
-		if err != nil || answer.Image != nil {
-			p.older = answer.Older
-			return answer.Image, err
+		if err != nil || resp.Image != nil {
+			p.outdatedJobs = resp.Older
+			return resp.Image, err
 		}
-		say.NodeID = answer.NodeID
+		req.NodeID = resp.NodeID
 		for i, part := range p.source.Image.Parts {
-			if i >= len(answer.Have) || answer.Have[i] >= part.Size {
+			if i >= len(resp.Have) || resp.Have[i] >= part.Size {
 				continue
 			}
-			err := p.send(answer.NodeID, i, answer.Have[i])
+			err := p.uploadPart(resp.NodeID, i, resp.Have[i])
 			if cluster.CodeOf(err) == cluster.CodeInvalid { // the same again would be refused again
-				return nil, fmt.Errorf("send image to node %s: %w", answer.NodeName, err)
+				return nil, fmt.Errorf("send image to node %s: %w", resp.NodeName, err)
 			}
 			if err != nil {
-				return nil, fmt.Errorf("send image to node %s: %w: run the command again to resume", answer.NodeName, err)
+				return nil, fmt.Errorf("send image to node %s: %w: run the command again to resume", resp.NodeName, err)
 			}
 		}
 	}
 	return nil, errors.New("push image: the receiving nodes failed repeatedly: check `cluster node status`")
 }
 
-// send sends the rest of a part.
-func (p *pushing) send(node cluster.ID, i int, from int64) error {
+// uploadPart sends the rest of a part.
+func (p *imagePusher) uploadPart(node cluster.ID, i int, from int64) error {
 	part := p.source.Image.Parts[i]
 	content, err := p.source.Open(i)
 	if err != nil {
@@ -180,26 +180,26 @@ func (p *pushing) send(node cluster.ID, i int, from int64) error {
 	if _, err := io.CopyN(io.Discard, content, from); err != nil {
 		return err
 	}
-	packer, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
 	}
-	defer packer.Close()
-	plain, packed := make([]byte, min(api.MaxImagePiece, part.Size)), []byte(nil)
+	defer encoder.Close()
+	plain, compressed := make([]byte, min(api.MaxImagePiece, part.Size)), []byte(nil)
 	for from < part.Size {
 		n, err := io.ReadFull(content, plain[:min(int64(len(plain)), part.Size-from)])
 		if err != nil {
 			return fmt.Errorf("read layer %d: %w", i, err)
 		}
-		packed = packer.EncodeAll(plain[:n], packed[:0])
-		have, err := retried(p.ctx(), func() (int64, error) {
-			return p.client.PushImagePart(p.ctx(), p.namespace, node, part, from, bytes.NewReader(packed))
+		compressed = encoder.EncodeAll(plain[:n], compressed[:0])
+		have, err := retryUnavailable(p.ctx(), func() (int64, error) {
+			return p.client.PushImagePart(p.ctx(), p.namespace, node, part, from, bytes.NewReader(compressed))
 		})
 		if err != nil {
 			return err
 		}
 		from, p.sent = from+int64(n), p.sent+int64(n)
-		p.gauge.show(p.sent, "")
+		p.progress.update(p.sent, "")
 		if have < from {
 			return fmt.Errorf("the node lost the partial upload of layer %d", i)
 		}
@@ -207,14 +207,14 @@ func (p *pushing) send(node cluster.ID, i int, from int64) error {
 	return nil
 }
 
-// awaitCopies waits for a while until a second node has the image, if one is to: it is the image as it is kept then.
-func (p *pushing) awaitCopies(stored *cluster.PushedImage) *cluster.PushedImage {
+// waitForReplicas waits for a while until a second node has the image, if one is to: it is the image as it is kept then.
+func (p *imagePusher) waitForReplicas(stored *cluster.PushedImage) *cluster.PushedImage {
 	const (
-		soon  = 5 * time.Second // by then the servers have said who
-		least = time.Minute     // for the copy, and as long again for each GB
+		assignTimeout = 5 * time.Second // by then the servers have said who
+		baseTimeout   = time.Minute     // for the copy, and as long again for each GB
 	)
-	patience := least * time.Duration(1+stored.Size()>>30)
-	began := time.Now()
+	timeout := baseTimeout * time.Duration(1+stored.Size()>>30)
+	start := time.Now()
 	var index uint64
 	for p.ctx().Err() == nil {
 		whole := 0
@@ -223,7 +223,7 @@ func (p *pushing) awaitCopies(stored *cluster.PushedImage) *cluster.PushedImage 
 				whole++
 			}
 		}
-		if whole >= cluster.ImageCopies || whole == len(stored.Holders) && time.Since(began) > soon || time.Since(began) > patience {
+		if whole >= cluster.ImageCopies || whole == len(stored.Holders) && time.Since(start) > assignTimeout || time.Since(start) > timeout {
 			return stored
 		}
 		list, meta, err := p.client.Images(p.ctx(), api.Query{Namespace: p.namespace, Index: index, Wait: time.Second})
@@ -240,17 +240,17 @@ func (p *pushing) awaitCopies(stored *cluster.PushedImage) *cluster.PushedImage 
 	return stored
 }
 
-func (p *program) imageList() *cli.Command {
-	return p.command(verb{
+func (app *application) imageList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list pushed images and the nodes that store them", example: "cluster image list\ncluster image list -namespace '*'",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.ImagesList.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.ImagesList.Path, api.Query{})
 			}
 			list, _, err := client.ImageList(c.ctx(), api.Query{})
 			if err != nil {
@@ -266,7 +266,7 @@ func (p *program) imageList() *cli.Command {
 			}
 			rows := [][]string{{"Image", "Namespace", "Architecture", "Size", "Pushed", "Nodes"}}
 			for _, one := range list {
-				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, bytesOf(one.Size()), c.out.ago(one.PushTime), holdersText(&one, name)})
+				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, formatBytes(one.Size()), c.out.ago(one.PushTime), formatHolders(&one, name)})
 			}
 			c.out.table(rows)
 			if slices.ContainsFunc(list, func(one api.ImageListStub) bool { return !one.Available() }) {
@@ -277,8 +277,8 @@ func (p *program) imageList() *cli.Command {
 	})
 }
 
-// holdersText lists the nodes that keep the image, and says if none of them can provide it.
-func holdersText(img *api.ImageListStub, name func(cluster.ID) string) string {
+// formatHolders lists the nodes that keep the image, and says if none of them can provide it.
+func formatHolders(img *api.ImageListStub, name func(cluster.ID) string) string {
 	var kept []string
 	for _, h := range img.Holders {
 		switch {
@@ -299,27 +299,27 @@ func holdersText(img *api.ImageListStub, name func(cluster.ID) string) string {
 	return strings.Join(kept, ", ")
 }
 
-func (p *program) imageRemove() *cli.Command {
-	return p.command(verb{
-		name: "remove", short: "remove pushed images", args: "IMAGE…", min: 1, max: -1,
+func (app *application) imageRemove() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "remove", short: "remove pushed images", args: "IMAGE…", minArgs: 1, maxArgs: -1,
 		long: "Running tasks are not affected. Tasks that start later would pull the image from its registry,\n" +
 			"so removing an image that a job uses requires -force.",
 		example: "cluster image remove app:1\ncluster image remove -namespace shop web:1 web:2",
 		flags:   []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the image even if a job uses it"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			for _, typed := range c.Args().Slice() {
-				ref, err := image.Parse(typed)
+			for _, input := range c.Args().Slice() {
+				ref, err := image.Parse(input)
 				if err != nil {
 					return fmt.Errorf("remove image: %w", err)
 				}
 				if err := client.DeleteImage(c.ctx(), c.namespace(cluster.DefaultNamespace), ref.String(), c.Bool("force")); err != nil {
 					return err
 				}
-				c.out.line("Removed %s", typed)
+				c.out.line("Removed %s", input)
 			}
 			return nil
 		},

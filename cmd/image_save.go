@@ -18,9 +18,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) imageSave() *cli.Command {
-	return p.command(verb{
-		name: "save", short: "export a pushed image as a tar archive", args: "IMAGE [FILE]", min: 1, max: 2,
+func (app *application) imageSave() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "save", short: "export a pushed image as a tar archive", args: "IMAGE [FILE]", minArgs: 1, maxArgs: 2,
 		long: "`docker load` and `cluster image push -file` read the archive. Without a file, or with -, it is\n" +
 			"written to standard output. An existing file is replaced only by a complete archive.\n" +
 			"The archive holds one image and is not compressed.\n" +
@@ -29,17 +29,17 @@ func (p *program) imageSave() *cli.Command {
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "output", Aliases: []string{"o", "file"}, Usage: "write the archive to `FILE`, like the second argument"},
 			jsonFlag(), templateFlag()},
-		run: (*call).saveImage,
+		run: (*cmdContext).saveImage,
 	})
 }
 
-// savedImage is the -json output of image save.
-type savedImage struct {
+// imageSaveOutput is the -json output of image save.
+type imageSaveOutput struct {
 	cluster.PushedImage
 	File string
 }
 
-func (c *call) saveImage() error {
+func (c *cmdContext) saveImage() error {
 	file, err := c.imageOutput()
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (c *call) saveImage() error {
 	if err != nil {
 		return err
 	}
-	progress := c.newGauge("received")
+	progress := c.newProgressBar("received")
 	var sources []image.PartSource
 	for _, holder := range img.Holders {
 		if !holder.Whole || slices.Contains(img.DownHolders, holder.NodeID) {
@@ -83,26 +83,26 @@ func (c *call) saveImage() error {
 	}
 	write := func(to io.Writer) error { return image.Save(to, &img.PushedImage, sources) }
 	if file == "-" {
-		err = write(c.program.stdout)
+		err = write(c.app.stdout)
 	} else {
 		err = replaceFile(file, write)
 	}
-	progress.end()
+	progress.clear()
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound:
 		return fmt.Errorf("save image %q: %w; if the servers or those nodes run an older version, upgrade them first", img.ShortName(), err)
 	case err != nil:
 		return fmt.Errorf("save image %q: %w", img.ShortName(), err)
-	case c.asObject():
-		return c.object(savedImage{img.PushedImage, file})
+	case c.wantsStructured():
+		return c.printStructured(imageSaveOutput{img.PushedImage, file})
 	case file != "-":
-		c.out.line("Saved %s to %s: %s in %s", img.ShortName(), file, bytesOf(img.Size()), counted(len(img.Parts)-1, "layer"))
+		c.out.line("Saved %s to %s: %s in %s", img.ShortName(), file, formatBytes(img.Size()), plural(len(img.Parts)-1, "layer"))
 	}
 	return nil
 }
 
 // imageOutput returns the file to write the archive to, "-" for standard output.
-func (c *call) imageOutput() (string, error) {
+func (c *cmdContext) imageOutput() (string, error) {
 	file, flag := c.Args().Get(1), c.String("output")
 	if file != "" && flag != "" {
 		return "", errors.New("save image: specify the file either as an argument or with -output")
@@ -110,10 +110,10 @@ func (c *call) imageOutput() (string, error) {
 	if file += flag; file != "" && file != "-" {
 		return file, checkArchiveName(file, flag == "")
 	}
-	if c.asObject() {
+	if c.wantsStructured() {
 		return "", errors.New("save image: the archive and -json cannot both go to standard output: specify a file")
 	}
-	if f, ok := c.program.stdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	if f, ok := c.app.stdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		return "", errors.New("save image: standard output is a terminal: specify a file or use a pipe")
 	}
 	return "-", nil
@@ -141,7 +141,7 @@ func checkArchiveName(file string, argument bool) error {
 }
 
 // findImage returns the pushed image that the first argument names.
-func (c *call) findImage(client *api.Client) (*api.ImageListStub, error) {
+func (c *cmdContext) findImage(client *api.Client) (*api.ImageListStub, error) {
 	ref, err := image.Parse(c.Args().First())
 	if err != nil {
 		return nil, fmt.Errorf("save image: %w", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestImageListSaysWhenNoLiveNodeHasAnImage(t *testing.T) {
+func TestImageListReportsUnavailableImage(t *testing.T) {
 	a, b := cluster.ID{'a'}, cluster.ID{'b'}
 	for want, c := range map[string]struct {
 		holders []cluster.ImageHolder
@@ -23,13 +23,13 @@ func TestImageListSaysWhenNoLiveNodeHasAnImage(t *testing.T) {
 		"no live node: push it again":         {},
 	} {
 		img := api.ImageListStub{PushedImage: cluster.PushedImage{Holders: c.holders}, DownHolders: c.down}
-		if got := holdersText(&img, func(id cluster.ID) string { return string(id[:1]) }); got != want {
+		if got := formatHolders(&img, func(id cluster.ID) string { return string(id[:1]) }); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-func TestSaveChecksTheFileName(t *testing.T) {
+func TestImageSaveChecksFileName(t *testing.T) {
 	for file, want := range map[string]string{
 		"num:1": "looks like an image", "localhost:5000/team/num:1.2": "looks like an image",
 		"num@sha256:0a1b": "looks like an image", "app.tar.gz": "not compressed", "app.TZST": "not compressed",
@@ -44,7 +44,7 @@ func TestSaveChecksTheFileName(t *testing.T) {
 	}
 }
 
-func TestFailedSaveKeepsTheOldFile(t *testing.T) {
+func TestFailedImageSaveKeepsOldFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "app.tar")
 	for _, c := range []struct {

@@ -14,14 +14,14 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) ingressStatus() *cli.Command {
-	return p.command(verb{
-		name: "status", short: "show ingress routes and configuration problems", args: "[SERVICE]…", max: -1,
+func (app *application) ingressStatus() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "status", short: "show ingress routes and configuration problems", args: "[SERVICE]…", maxArgs: -1,
 		long: "Request and error counts are totals over all ingress nodes since each one started. An error is a\n" +
 			"request that no backend answered. Invalid or ineffective tags are listed below the tables, with\n" +
 			"a suggested fix.",
 		example: "cluster ingress status\ncluster ingress status shop -verbose\ncluster ingress status -json", flags: []cli.Flag{jsonFlag(), templateFlag(), &cli.BoolFlag{Name: "verbose", Usage: "also list the backends and their request counts"}},
-		run: (*call).showIngress,
+		run: (*cmdContext).showIngress,
 	})
 }
 
@@ -33,7 +33,7 @@ type ingressNode struct {
 	State    route.IngressState `json:",omitzero"`
 }
 
-func (c *call) showIngress() error {
+func (c *cmdContext) showIngress() error {
 	client, err := c.client()
 	if err != nil {
 		return err
@@ -44,12 +44,12 @@ func (c *call) showIngress() error {
 	}
 	all := make([]ingressNode, len(nodes))
 	var group errgroup.Group
-	group.SetLimit(doctorsAtOnce)
+	group.SetLimit(maxConcurrentNodeRequests)
 	for i, n := range nodes {
 		all[i] = ingressNode{NodeID: n.ID, NodeName: n.Name}
 		group.Go(func() error {
 			if err := client.Ingress(c.ctx(), n.ID, &all[i].State); err != nil {
-				all[i].Error = c.explain(err).Error()
+				all[i].Error = c.explainError(err).Error()
 			}
 			return nil
 		})
@@ -60,21 +60,21 @@ func (c *call) showIngress() error {
 	slices.SortFunc(all, func(a, b ingressNode) int {
 		return cmp.Or(strings.Compare(a.NodeName, b.NodeName), a.NodeID.Compare(b.NodeID))
 	})
-	if c.asObject() {
-		return c.object(all)
+	if c.wantsStructured() {
+		return c.printStructured(all)
 	}
 	if len(all) == 0 {
 		c.out.line("Ingress is not enabled on any node.\n\nAdd an `ingress { }` block to the configuration of one or more nodes and reload their agents (`systemctl reload cluster`): see docs/guides/ingress.md")
 		return nil
 	}
 	if c.Args().Len() == 0 {
-		c.out.ingresses(all)
+		c.out.ingressNodes(all)
 	}
 	return c.showRoutes(all)
 }
 
-// ingresses lists the nodes and their ports.
-func (o *output) ingresses(all []ingressNode) {
+// ingressNodes lists the nodes and their ports.
+func (o *output) ingressNodes(all []ingressNode) {
 	rows := [][]string{{"Node", "Entry Point", "Address", "Connections", "Error"}}
 	for _, n := range all {
 		if n.Error != "" || len(n.State.Entries) == 0 {
@@ -88,24 +88,24 @@ func (o *output) ingresses(all []ingressNode) {
 }
 
 // showRoutes lists the routes of all nodes together, or those of the services that were named.
-func (c *call) showRoutes(all []ingressNode) error {
+func (c *cmdContext) showRoutes(all []ingressNode) error {
 	wanted := c.Args().Slice()
 	states := make([]route.IngressState, len(all))
 	for i := range all {
 		states[i] = all[i].State
 	}
 	routes, problems := route.MergeStates(states)
-	mine := func(o route.Origin) bool {
+	isSelected := func(o route.Origin) bool {
 		return len(wanted) == 0 || slices.ContainsFunc(wanted, func(w string) bool { return strings.EqualFold(w, o.From) || w == o.Job })
 	}
-	routes = slices.DeleteFunc(routes, func(r route.RouterState) bool { return !mine(r.Origin) })
-	problems = slices.DeleteFunc(problems, func(p route.Problem) bool { return !mine(p.Origin) })
+	routes = slices.DeleteFunc(routes, func(r route.RouterState) bool { return !isSelected(r.Origin) })
+	problems = slices.DeleteFunc(problems, func(p route.Problem) bool { return !isSelected(p.Origin) })
 	if len(wanted) > 0 && len(routes) == 0 && len(problems) == 0 {
-		return cluster.Errorf(cluster.CodeNotFound, "find service %q: it has no ingress route: add a tag such as ingress.host=shop.example.org", clip(wanted[0]))
+		return cluster.Errorf(cluster.CodeNotFound, "find service %q: it has no ingress route: add a tag such as ingress.host=shop.example.org", truncateInput(wanted[0]))
 	}
 	rows := [][]string{{"Rule", "Service", "Job", "Backends", "Requests", "Errors"}}
 	for _, r := range routes {
-		rows = append(rows, []string{printable(ruleAmong(routes, r)), r.From, r.Job, fmt.Sprint(len(r.Endpoints)), fmt.Sprint(r.Total), fmt.Sprint(r.Errors)})
+		rows = append(rows, []string{printable(routeLabel(routes, r)), r.From, r.Job, fmt.Sprint(len(r.Endpoints)), fmt.Sprint(r.Total), fmt.Sprint(r.Errors)})
 	}
 	if len(wanted) == 0 {
 		c.out.line("")
@@ -116,7 +116,7 @@ func (c *call) showRoutes(all []ingressNode) error {
 		c.out.table(rows)
 	}
 	if c.Bool("verbose") {
-		c.out.instancesOf(routes)
+		c.out.backends(routes)
 	}
 	for _, p := range problems {
 		c.out.line("\n%s: %s", c.out.bold(oneLine(p.Place)), oneLine(p.Text))
@@ -124,8 +124,8 @@ func (c *call) showRoutes(all []ingressNode) error {
 	return nil
 }
 
-// ruleAmong is the route's rule, with the router's name if another route has the same: they differ in entry points or in what they change.
-func ruleAmong(routes []route.RouterState, r route.RouterState) string {
+// routeLabel is the route's rule, with the router's name if another route has the same: they differ in entry points or in what they change.
+func routeLabel(routes []route.RouterState, r route.RouterState) string {
 	rule := cmp.Or(r.Rule, r.Protocol)
 	if slices.ContainsFunc(routes, func(other route.RouterState) bool {
 		return other.Name != r.Name && cmp.Or(other.Rule, other.Protocol) == rule
@@ -135,8 +135,8 @@ func ruleAmong(routes []route.RouterState, r route.RouterState) string {
 	return rule
 }
 
-// instancesOf lists what each instance was sent. That is counted for its service, by whichever rules it came.
-func (o *output) instancesOf(routes []route.RouterState) {
+// backends lists what each instance was sent. That is counted for its service, by whichever rules it came.
+func (o *output) backends(routes []route.RouterState) {
 	rows := [][]string{{"Service", "Backend", "Address", "Requests", "Errors", "Active", "Last Error"}}
 	routes = slices.SortedStableFunc(slices.Values(routes), func(a, b route.RouterState) int { return strings.Compare(a.Service, b.Service) })
 	for _, r := range slices.CompactFunc(routes, func(a, b route.RouterState) bool { return a.Service == b.Service }) {

@@ -14,23 +14,23 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) ingressCertificate() *cli.Command {
-	return noun("certificate", "manage the ingress's TLS certificates", p.certificateList(), p.certificateRenew(), p.certificateTrust())
+func (app *application) ingressCertificate() *cli.Command {
+	return parentCommand("certificate", "manage the ingress's TLS certificates", app.certificateList(), app.certificateRenew(), app.certificateTrust())
 }
 
-func (p *program) certificateList() *cli.Command {
-	return p.command(verb{
+func (app *application) certificateList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list TLS certificates with their expiry and problems",
 		long: "Names are the hostnames in service tags. The source is a file, ACME or the internal CA (in -json:\n" +
 			"given, ordered or inside). Problems and their fixes are listed below the table.",
 		example: "cluster ingress certificate list\ncluster ingress certificate list -json", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.CertificatesList.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.CertificatesList.Path, api.Query{})
 			}
 			all, _, err := client.Certificates(c.ctx(), api.Query{})
 			if err != nil {
@@ -76,7 +76,7 @@ func certificateRows(all []cluster.CertificateStatus, name func(cluster.ID) stri
 func (o *output) certificates(all []certificateRow) {
 	rows := [][]string{{"Names", "Source", "Expires", "Next Step", "Nodes"}}
 	for _, s := range all {
-		rows = append(rows, []string{strings.Join(s.Names, ", "), displayCertificateSource(s.Source), o.since(s.Ends), o.next(&s.CertificateStatus), printable(cmp.Or(strings.Join(s.nodes, ", "), "all"))})
+		rows = append(rows, []string{strings.Join(s.Names, ", "), displayCertificateSource(s.Source), o.since(s.Ends), o.certificateNextStep(&s.CertificateStatus), printable(cmp.Or(strings.Join(s.nodes, ", "), "all"))})
 	}
 	if !slices.ContainsFunc(all, func(s certificateRow) bool { return s.nodes != nil }) {
 		for i, row := range rows {
@@ -96,8 +96,8 @@ func (o *output) certificates(all []certificateRow) {
 	}
 }
 
-// next is what is done about a certificate, and when.
-func (o *output) next(s *cluster.CertificateStatus) string {
+// certificateNextStep is what is done about a certificate, and when.
+func (o *output) certificateNextStep(s *cluster.CertificateStatus) string {
 	switch {
 	case s.Next.IsZero() && s.Trouble != "" && (s.Source == "" || s.Node != ""):
 		return "action required"
@@ -113,17 +113,17 @@ func (o *output) next(s *cluster.CertificateStatus) string {
 	return "renew " + o.ago(s.Next.UnixNano())
 }
 
-// renewPatience is how long the command waits for a certificate. An authority may take its time.
-const renewPatience = 2 * time.Minute
+// renewTimeout is how long the command waits for a certificate. An authority may take its time.
+const renewTimeout = 2 * time.Minute
 
-func (p *program) certificateRenew() *cli.Command {
-	return p.command(verb{
-		name: "renew", short: "renew the certificate of a hostname now", args: "NAME", min: 1, max: 1,
+func (app *application) certificateRenew() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "renew", short: "renew the certificate of a hostname now", args: "NAME", minArgs: 1, maxArgs: 1,
 		long: "Certificates renew automatically. Renew one manually after you fix a problem that prevented\n" +
 			"issuance, or if its key may be compromised. A retry delay requested by the CA still applies, and\n" +
 			"each name is limited to 4 orders per hour.",
 		example: "cluster ingress certificate renew shop.example.org",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -132,15 +132,15 @@ func (p *program) certificateRenew() *cli.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(c.ctx(), renewPatience)
+			ctx, cancel := context.WithTimeout(c.ctx(), renewTimeout)
 			defer cancel()
-			return c.followCertificate(ctx, client, strings.ToLower(strings.TrimSuffix(c.Args().First(), ".")), index)
+			return c.waitForCertificate(ctx, client, strings.ToLower(strings.TrimSuffix(c.Args().First(), ".")), index)
 		},
 	})
 }
 
-// followCertificate waits for what becomes of a wish.
-func (c *call) followCertificate(ctx context.Context, client *api.Client, name string, index uint64) error {
+// waitForCertificate waits for what becomes of a wish.
+func (c *cmdContext) waitForCertificate(ctx context.Context, client *api.Client, name string, index uint64) error {
 	for {
 		all, meta, err := client.Certificates(ctx, api.Query{Index: index})
 		if ctx.Err() != nil && c.ctx().Err() == nil {
@@ -167,37 +167,37 @@ func (c *call) followCertificate(ctx context.Context, client *api.Client, name s
 	}
 }
 
-func (p *program) certificateTrust() *cli.Command {
-	return p.command(verb{
+func (app *application) certificateTrust() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "trust", short: "print the internal CA certificate and how to trust it",
 		long: "The cluster's internal CA issues certificates for cluster.internal and for the domains in the\n" +
 			"ingress configuration. It can sign only for those domains, so trusting it does not affect other\n" +
 			"sites. The certificate is written to standard output and the instructions to standard error.",
 		example: "cluster ingress certificate trust >cluster.crt", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.CertificateAuthority.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.CertificateAuthority.Path, api.Query{})
 			}
 			authority, err := client.CertificateAuthority(c.ctx(), api.Query{})
 			if err != nil {
 				return err
 			}
 			c.out.line("%s", strings.TrimSpace(authority.Certificate))
-			fmt.Fprintf(c.out.errors, trustAdvice, printable(strings.Join(authority.Domains, ", ")))
+			fmt.Fprintf(c.out.errOut, trustInstructions, printable(strings.Join(authority.Domains, ", ")))
 			if n := strings.Count(authority.Certificate, "-----BEGIN"); n > 1 {
-				fmt.Fprintf(c.out.errors, "\nThere are %d CA certificates because domains were added later: save each in its own file.\n", n)
+				fmt.Fprintf(c.out.errOut, "\nThere are %d CA certificates because domains were added later: save each in its own file.\n", n)
 			}
 			return nil
 		},
 	})
 }
 
-// trustAdvice says what to do with the certificate on the machines of people.
-const trustAdvice = `
+// trustInstructions says what to do with the certificate on the machines of people.
+const trustInstructions = `
 This CA can sign only for %s. Save it as cluster.crt (cluster ingress certificate trust >cluster.crt) and install it on each device:
 
   Debian, Ubuntu  sudo cp cluster.crt /usr/local/share/ca-certificates/ && sudo update-ca-certificates

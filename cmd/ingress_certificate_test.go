@@ -10,17 +10,17 @@ import (
 )
 
 // certificateRoutes tell of certificates of each kind.
-func (w *world) certificateRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+func (f *fakeCluster) certificateRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	day := 24 * time.Hour
-	at := func(d time.Duration) time.Time { return worldTime.Add(d) }
+	at := func(d time.Duration) time.Time { return fakeNow.Add(d) }
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.CertificatesList: func(string, url.Values, []byte) (any, error) {
 			return []cluster.CertificateStatus{
 				{Names: []string{"grafana.cluster.internal"}, Source: "inside", Begins: at(-day), Ends: at(29 * day), Next: at(19 * day)},
 				{Names: []string{"new.example.org"}, Source: "ordered", Trouble: "new.example.org does not resolve: create a DNS record that points it to an ingress node", Next: at(4 * time.Minute)},
 				{Names: []string{"nas.lan"}, Trouble: "no public authority signs this name: list its domain among the ingress's domains"},
-				{Names: []string{"shop.example.org", "www.shop.example.org"}, Source: "given", From: "/etc/ssl/shop.pem", Begins: at(-80 * day), Ends: at(-day), Trouble: "it ended", Node: w.nodes[0].ID.String()},
-				{Names: []string{"shop.example.org", "www.shop.example.org"}, Source: "given", From: "/etc/ssl/shop.pem", Begins: at(-80 * day), Ends: at(-day), Trouble: "it ended", Node: w.nodes[1].ID.String()},
+				{Names: []string{"shop.example.org", "www.shop.example.org"}, Source: "given", From: "/etc/ssl/shop.pem", Begins: at(-80 * day), Ends: at(-day), Trouble: "it ended", Node: f.nodes[0].ID.String()},
+				{Names: []string{"shop.example.org", "www.shop.example.org"}, Source: "given", From: "/etc/ssl/shop.pem", Begins: at(-80 * day), Ends: at(-day), Trouble: "it ended", Node: f.nodes[1].ID.String()},
 				{Names: []string{"shop.example.org", "www.shop.example.org"}, Source: "given", From: "/etc/ssl/shop.pem", Begins: at(-day), Ends: at(89 * day), Node: "40000009-cd00-4000-8000-000000000009"},
 				{Names: []string{"soon.example.org"}, Source: "ordered"},
 			}, nil
@@ -29,8 +29,8 @@ func (w *world) certificateRoutes() map[api.Route]func(string, url.Values, []byt
 			if !strings.HasSuffix(name, ".internal") && name != "new.example.org" {
 				return nil, cluster.Errorf(cluster.CodeNotFound, "renew certificate: there is none for %q", name)
 			}
-			w.seen, w.looking = w.index, false
-			w.steps = append(w.steps, func() {}) // it is there with the next change
+			f.seen, f.polling = f.index, false
+			f.steps = append(f.steps, func() {}) // it is there with the next change
 			return nil, nil
 		},
 		api.CertificateAuthority: func(string, url.Values, []byte) (any, error) {

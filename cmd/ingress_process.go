@@ -9,12 +9,12 @@ import (
 )
 
 // ingressProcess is what an agent starts to serve people outside.
-func (p *program) ingressProcess() *cli.Command {
-	return p.command(verb{
-		name: "ingress-process", short: "run the ingress proxy (started by the agent)", args: "DIR", min: 1, max: 1, local: true, hidden: true,
+func (app *application) ingressProcess() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "ingress-process", short: "run the ingress proxy (started by the agent)", args: "DIR", minArgs: 1, maxArgs: 1, noAgent: true, hidden: true,
 		example: "cluster ingress-process /var/lib/cluster/ingress",
-		run: func(c *call) error {
-			return ingress.Serve(c.ctx(), ingress.Config{Dir: c.Args().Get(0), Version: p.build.Version, Log: slog.New(slog.NewTextHandler(p.stderr, nil))})
+		run: func(c *cmdContext) error {
+			return ingress.Serve(c.ctx(), ingress.Config{Dir: c.Args().Get(0), Version: app.build.Version, Log: slog.New(slog.NewTextHandler(app.stderr, nil))})
 		},
 	})
 }

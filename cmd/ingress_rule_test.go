@@ -7,23 +7,23 @@ import (
 	"github.com/cluster/cluster/agent/ingress"
 )
 
-func TestRoutesWithOneRule(t *testing.T) {
+func TestRoutesWithSameRuleShowRouterName(t *testing.T) {
 	const shop, blog = "Host(`shop.example.org`)", "Host(`blog.example.org`)"
 	routes := []ingress.RouteState{{Name: "plain@shop", Rule: shop}, {Name: "secure@shop", Rule: shop}, {Name: "blog@blog", Rule: blog}}
 	for i, want := range []string{shop + " (plain@shop)", shop + " (secure@shop)", blog} {
-		if got := ruleAmong(routes, routes[i]); got != want {
+		if got := routeLabel(routes, routes[i]); got != want {
 			t.Errorf("the route %s is shown as %s, want %s", routes[i].Name, got, want)
 		}
 	}
 }
 
 // What an instance was sent is told once, not under each rule that leads to it.
-func TestInstancesBehindSeveralRules(t *testing.T) {
+func TestBackendsAreListedOncePerService(t *testing.T) {
 	sent := func(id string, total uint64) []ingress.EndpointState {
 		return []ingress.EndpointState{{ID: id, Address: "10.0.0.1:20000", Requests: ingress.Requests{Total: total}}}
 	}
 	var out strings.Builder
-	(&output{w: &out}).instancesOf([]ingress.RouteState{
+	(&output{w: &out}).backends([]ingress.RouteState{
 		{Name: "a@shop", Rule: "Host(`a`)", Service: "api@shop", Endpoints: sent("one", 7)},
 		{Name: "b@shop", Rule: "Host(`b`)", Service: "web@shop", Endpoints: sent("two", 2)},
 		{Name: "c@shop", Rule: "Host(`c`)", Service: "api@shop", Endpoints: sent("one", 7)},

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// TestWaitingForInputCanBeEnded: a command that reads what nobody writes ends when its user ends it.
-func TestWaitingForInputCanBeEnded(t *testing.T) {
+// TestStdinReadIsInterruptible: a command that reads what nobody writes ends when its user ends it.
+func TestStdinReadIsInterruptible(t *testing.T) {
 	for _, args := range [][]string{{"job", "run", "-"}, {"fmt", "-"}, {"var", "put", "x", "k=@-"}} {
 		s := newSession(t)
 		silent, writer := io.Pipe()
 		ctx, stop := context.WithCancel(t.Context())
-		p := s.program(io.Discard, io.Discard)
-		p.stdin = &told{silent, stop}
+		p := s.app(io.Discard, io.Discard)
+		p.stdin = &notifyingReader{silent, stop}
 		ended := make(chan int, 1)
 		go func() { ended <- p.Run(ctx, args) }()
 		select {
@@ -30,13 +30,13 @@ func TestWaitingForInputCanBeEnded(t *testing.T) {
 	}
 }
 
-// told is input that somebody hears of when it is read.
-type told struct {
+// notifyingReader is input that somebody hears of when it is read.
+type notifyingReader struct {
 	io.Reader
 	read func()
 }
 
-func (r *told) Read(p []byte) (int, error) {
+func (r *notifyingReader) Read(p []byte) (int, error) {
 	r.read()
 	return r.Reader.Read(p)
 }

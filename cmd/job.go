@@ -13,15 +13,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) jobStatus(name string) *cli.Command {
-	return p.command(verb{
-		name: name, also: listing(name), short: "list jobs, or show a job and its allocations", args: "[ID]", max: 1,
+func (app *application) jobStatus(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, aliases: listAliases(name), short: "list jobs, or show a job and its allocations", args: "[ID]", maxArgs: 1,
 		example: "cluster job status\ncluster job status web\ncluster job status -json web",
 		flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag(),
 			&cli.BoolFlag{Name: "short", Usage: "show only the summary"},
 			&cli.BoolFlag{Name: "evals", Usage: "also show evaluations"},
 			&cli.BoolFlag{Name: "all-allocs", Usage: "include allocations of an earlier job with the same ID"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -29,7 +29,7 @@ func (p *program) jobStatus(name string) *cli.Command {
 			if c.NArg() == 0 {
 				return listJobs(c, client)
 			}
-			key, err := c.jobKey(client, c.Args().First())
+			key, err := c.resolveJob(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -38,9 +38,9 @@ func (p *program) jobStatus(name string) *cli.Command {
 	})
 }
 
-func listJobs(c *call, client *api.Client) error {
-	if c.asObject() {
-		return c.printObject(client, api.JobsList.Path, api.Query{})
+func listJobs(c *cmdContext, client *api.Client) error {
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.JobsList.Path, api.Query{})
 	}
 	list, _, err := client.Jobs(c.ctx(), api.Query{})
 	if err != nil {
@@ -55,9 +55,9 @@ func listJobs(c *call, client *api.Client) error {
 	if several {
 		rows[0] = slices.Insert(rows[0], 1, "Namespace")
 	}
-	words := c.jobWords(client, list)
+	words := c.jobStatusLabels(client, list)
 	for i, j := range list {
-		row := []string{j.ID, kindOf(j), strconv.Itoa(j.Priority), words[i], c.out.moment(j.SubmitTime)}
+		row := []string{j.ID, jobTypeLabel(j), strconv.Itoa(j.Priority), words[i], c.out.timestamp(j.SubmitTime)}
 		if several {
 			row = slices.Insert(row, 1, j.Namespace)
 		}
@@ -67,21 +67,21 @@ func listJobs(c *call, client *api.Client) error {
 	return nil
 }
 
-func showJob(c *call, client *api.Client, key cluster.JobKey) error {
+func showJob(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 	q := api.Query{Namespace: key.Namespace}
-	if c.asObject() {
-		return c.printObject(client, api.JobRead.URL(key.ID), q.WithPorts())
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.JobRead.URL(key.ID), q.WithPorts())
 	}
 	job, _, err := client.Job(c.ctx(), key.ID, q)
 	if err != nil {
 		return err
 	}
-	c.out.jobHeader(job, c.jobWord(client, job))
+	c.out.jobHeader(job, c.jobStatusLabel(client, job))
 	if c.Bool("short") {
 		return nil
 	}
 	if job.IsTemplate() {
-		return showTemplate(c, client, job)
+		return showParentJob(c, client, job)
 	}
 	summary, _, err := client.JobSummary(c.ctx(), key.ID, q)
 	if err != nil {
@@ -124,34 +124,34 @@ func showJob(c *call, client *api.Client, key cluster.JobKey) error {
 		return err
 	}
 	c.out.heading("Allocations")
-	failing := c.failingChecks(client, job, allocs)
+	failing := c.fetchFailingChecks(client, job, allocs)
 	if len(allocs) == 0 {
 		c.out.line("No allocations placed")
 	} else {
 		c.out.allocations(allocs, failing, c.Bool("verbose"))
-		c.out.failing(allocs, failing, c.Bool("verbose"))
-		c.out.idle(allocs, c.Bool("verbose"))
+		c.out.failingChecks(allocs, failing, c.Bool("verbose"))
+		c.out.notStartedTasks(allocs, c.Bool("verbose"))
 	}
-	if !job.Stop && (blockedEvaluation(evals) != nil || len(failing) > 0 || slices.ContainsFunc(allocs, ails)) {
+	if !job.Stop && (blockedEvaluation(evals) != nil || len(failing) > 0 || slices.ContainsFunc(allocs, isUnhealthy)) {
 		c.out.line("\nFor the cause and a fix, run `%s`", c.jobCommand("why", key))
 	}
 	return nil
 }
 
-// ails reports whether an allocation is to run and does not, or has failed with nothing in its place.
-func ails(a api.AllocListStub) bool {
+// isUnhealthy reports whether an allocation is to run and does not, or has failed with nothing in its place.
+func isUnhealthy(a api.AllocListStub) bool {
 	switch {
 	case a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientLost || a.ClientStatus == cluster.ClientUnknown:
 		return a.NextAllocation.IsZero()
 	case a.DesiredStatus != cluster.DesiredRun || a.ClientStatus == cluster.ClientComplete:
 		return false
 	}
-	return hasTrouble(a) && outcome(a, false) != "" || a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
+	return hasFailedOrRestarted(a) && allocStatusDetail(a, false) != "" || a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
 }
 
 func (o *output) jobHeader(j *cluster.Job, status string) {
 	o.pairs([]pair{
-		{"ID", j.ID}, {"Name", j.Name}, {"Submit Date", o.moment(j.SubmitTime)}, {"Type", j.Type},
+		{"ID", j.ID}, {"Name", j.Name}, {"Submit Date", o.timestamp(j.SubmitTime)}, {"Type", j.Type},
 		{"Priority", strconv.Itoa(j.Priority)}, {"Datacenters", strings.Join(j.Datacenters, ",")}, {"Namespace", j.Namespace},
 		{"Node Pool", j.NodePool}, {"Version", strconv.FormatUint(j.Version, 10)}, {"Status", status},
 		{"Periodic", strconv.FormatBool(j.IsPeriodic())}, {"Parameterized", strconv.FormatBool(j.IsParameterized())},
@@ -176,8 +176,8 @@ func (o *output) allocations(list []api.AllocListStub, failing map[cluster.ID][]
 	rows := [][]string{{"ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"}}
 	slices.SortStableFunc(list, func(a, b api.AllocListStub) int { return int(b.CreateIndex) - int(a.CreateIndex) })
 	for _, a := range list {
-		rows = append(rows, []string{short(a.ID, verbose), short(a.NodeID, verbose), a.NodeName, a.TaskGroup,
-			strconv.FormatUint(a.JobVersion, 10), a.DesiredStatus.String(), beside(a.ClientStatus.String(), outcome(a, len(failing[a.ID]) > 0)),
+		rows = append(rows, []string{formatID(a.ID, verbose), formatID(a.NodeID, verbose), a.NodeName, a.TaskGroup,
+			strconv.FormatUint(a.JobVersion, 10), a.DesiredStatus.String(), withDetail(a.ClientStatus.String(), allocStatusDetail(a, len(failing[a.ID]) > 0)),
 			o.ago(a.CreateTime), o.ago(a.ModifyTime)})
 	}
 	o.table(rows)
@@ -193,9 +193,9 @@ func blockedEvaluation(evals []*cluster.Evaluation) *cluster.Evaluation {
 	return nil
 }
 
-func (p *program) jobInspect(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "print a job as JSON, or its submitted job file", args: "ID", min: 1, max: 1,
+func (app *application) jobInspect(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "print a job as JSON, or its submitted job file", args: "ID", minArgs: 1, maxArgs: 1,
 		example: "cluster job inspect web\ncluster job inspect -version 3 web\ncluster job inspect -hcl web",
 		flags: []cli.Flag{&cli.BoolFlag{Name: "json", Usage: "print JSON (the default)"},
 			&cli.StringFlag{Name: "t", Usage: "format the job with a Go `TEMPLATE`"},
@@ -206,12 +206,12 @@ func (p *program) jobInspect(name string) *cli.Command {
 	})
 }
 
-func inspectJob(c *call) error {
+func inspectJob(c *cmdContext) error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
-	key, err := c.jobKey(client, c.Args().First())
+	key, err := c.resolveJob(client, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func inspectJob(c *call) error {
 	case c.Bool("with-vars") && !c.Bool("hcl"):
 		return errors.New("inspect job: -with-vars requires -hcl")
 	case c.String("t") != "":
-		return c.object(job)
+		return c.printStructured(job)
 	case !c.Bool("hcl"):
 		return c.out.json(map[string]any{"Job": job})
 	}
@@ -244,10 +244,10 @@ func inspectJob(c *call) error {
 	return nil
 }
 
-func jobVersion(c *call, client *api.Client, key cluster.JobKey, text string) (*cluster.Job, error) {
+func jobVersion(c *cmdContext, client *api.Client, key cluster.JobKey, text string) (*cluster.Job, error) {
 	number, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return nil, fmt.Errorf("read flag -version %q: expected a number", clip(text))
+		return nil, fmt.Errorf("read flag -version %q: expected a number", truncateInput(text))
 	}
 	versions, _, err := client.JobVersions(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil {

@@ -13,52 +13,52 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// namedJob is the client of a command and the job that its first argument names.
-func (c *call) namedJob() (*api.Client, cluster.JobKey, error) {
+// jobFromArg is the client of a command and the job that its first argument names.
+func (c *cmdContext) jobFromArg() (*api.Client, cluster.JobKey, error) {
 	client, err := c.client()
 	if err != nil {
 		return nil, cluster.JobKey{}, err
 	}
-	key, err := c.jobKey(client, c.Args().First())
+	key, err := c.resolveJob(client, c.Args().First())
 	return client, key, err
 }
 
-// followJob follows a change of a job until the job runs as it should; with -detach it only names the evaluation.
-func (c *call) followJob(client *api.Client, key cluster.JobKey, eval cluster.ID) error {
+// monitorJobChange follows a change of a job until the job runs as it should; with -detach it only names the evaluation.
+func (c *cmdContext) monitorJobChange(client *api.Client, key cluster.JobKey, eval cluster.ID) error {
 	if eval.IsZero() {
 		c.out.line("Job %q updated; it only launches other jobs, so nothing is placed now", key.ID)
 		return nil
 	}
 	if c.Bool("detach") {
 		c.out.line("Evaluation ID: %s", eval)
-		c.sayUntouched(client, key, eval)
+		c.noteIfUnchanged(client, key, eval)
 		return nil
 	}
 	job, _, err := client.Job(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
-		return c.shutOut(following{job: &cluster.Job{ID: key.ID, Namespace: key.Namespace}, eval: eval}, err)
+		return c.reportMonitorDenied(monitorTarget{job: &cluster.Job{ID: key.ID, Namespace: key.Namespace}, eval: eval}, err)
 	}
 	if err != nil {
 		return err
 	}
-	f := following{job: job, eval: eval, goal: placed, whole: c.Bool("verbose")}
+	f := monitorTarget{job: job, eval: eval, until: untilPlaced, fullIDs: c.Bool("verbose")}
 	if job.Stop {
-		f.goal = stopped
+		f.until = untilStopped
 	}
-	return c.follow(client, f)
+	return c.monitorJob(client, f)
 }
 
-func (p *program) jobRevert() *cli.Command {
-	return p.command(verb{
-		name: "revert", short: "roll back a job to an earlier version", args: "ID VERSION|TAG", min: 2, max: 2,
+func (app *application) jobRevert() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "revert", short: "roll back a job to an earlier version", args: "ID VERSION|TAG", minArgs: 2, maxArgs: 2,
 		long: "The earlier version is submitted under a new version number and deployed like any other update.\n" +
 			"The command monitors the deployment.\n\n" +
 			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the deployment\n" +
 			"continues).",
 		example: "cluster job revert web 3\ncluster job revert web golden",
 		flags:   []cli.Flag{detachFlag(), verboseFlag()},
-		run: func(c *call) error {
-			client, key, err := c.namedJob()
+		run: func(c *cmdContext) error {
+			client, key, err := c.jobFromArg()
 			if err != nil {
 				return err
 			}
@@ -67,28 +67,28 @@ func (p *program) jobRevert() *cli.Command {
 			if err != nil {
 				return err
 			}
-			wanted, err := c.chooseVersion(key, versions, c.Args().Get(1))
+			wanted, err := c.resolveVersion(key, versions, c.Args().Get(1))
 			if err != nil {
 				return err
 			}
-			answer, err := client.RevertJob(c.ctx(), api.JobRevertRequest{JobID: key.ID, JobVersion: wanted.Version, EnforcePriorVersion: &versions[0].Version}, q)
+			resp, err := client.RevertJob(c.ctx(), api.JobRevertRequest{JobID: key.ID, JobVersion: wanted.Version, EnforcePriorVersion: &versions[0].Version}, q)
 			if err != nil {
 				return err
 			}
-			return c.followJob(client, key, answer.EvalID)
+			return c.monitorJobChange(client, key, resp.EvalID)
 		},
 	})
 }
 
-// chooseVersion finds the version that is named by its number or its tag. A number that is a tag, too, is the number.
-func (c *call) chooseVersion(key cluster.JobKey, versions []*cluster.Job, text string) (*cluster.Job, error) {
+// resolveVersion finds the version that is named by its number or its tag. A number that is a tag, too, is the number.
+func (c *cmdContext) resolveVersion(key cluster.JobKey, versions []*cluster.Job, text string) (*cluster.Job, error) {
 	if j := findVersion(versions, text); j != nil {
 		return j, nil
 	}
-	return nil, cluster.Errorf(cluster.CodeNotFound, "find version %q of job %q: not found: `%s` lists the versions and tags", clip(text), key.ID, c.jobCommand("history", key))
+	return nil, cluster.Errorf(cluster.CodeNotFound, "find version %q of job %q: not found: `%s` lists the versions and tags", truncateInput(text), key.ID, c.jobCommand("history", key))
 }
 
-// findVersion is the version that chooseVersion finds, nil if there is none.
+// findVersion is the version that resolveVersion finds, nil if there is none.
 func findVersion(versions []*cluster.Job, text string) *cluster.Job {
 	number, err := strconv.ParseUint(text, 10, 64)
 	for _, j := range versions {
@@ -104,9 +104,9 @@ func findVersion(versions []*cluster.Job, text string) *cluster.Job {
 	return nil
 }
 
-func (p *program) jobScale() *cli.Command {
-	return p.command(verb{
-		name: "scale", short: "change the count of a task group", args: "ID [GROUP] COUNT", min: 2, max: 3,
+func (app *application) jobScale() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "scale", short: "change the count of a task group", args: "ID [GROUP] COUNT", minArgs: 2, maxArgs: 3,
 		long: "GROUP is optional if the job has only one. The count must be within the limits of the group's\n" +
 			"scaling block. A deployment in progress continues with the new count. The command waits until\n" +
 			"the allocations are running.\n\n" +
@@ -120,8 +120,8 @@ func (p *program) jobScale() *cli.Command {
 	})
 }
 
-func scaleJob(c *call) error {
-	client, key, err := c.namedJob()
+func scaleJob(c *cmdContext) error {
+	client, key, err := c.jobFromArg()
 	if err != nil {
 		return err
 	}
@@ -141,11 +141,11 @@ func scaleJob(c *call) error {
 		return fmt.Errorf("scale job %q: the job has %d groups; specify one of: %s", key.ID, len(job.TaskGroups), strings.Join(groupNames(job), ", "))
 	}
 	if job.Group(group) == nil {
-		return fmt.Errorf("scale job %q: group %q not found; available groups: %s", key.ID, clip(group), strings.Join(groupNames(job), ", "))
+		return fmt.Errorf("scale job %q: group %q not found; available groups: %s", key.ID, truncateInput(group), strings.Join(groupNames(job), ", "))
 	}
 	count, err := strconv.ParseInt(words[len(words)-1], 10, 32)
 	if err != nil || count < 0 {
-		return fmt.Errorf("read count %q: expected a number of allocations, 0 or more", clip(words[len(words)-1]))
+		return fmt.Errorf("read count %q: expected a number of allocations, 0 or more", truncateInput(words[len(words)-1]))
 	}
 	req := api.JobScaleRequest{Count: &count, Target: map[string]string{"Group": group}, Message: c.String("message")}
 	if req.Message == "" {
@@ -160,11 +160,11 @@ func scaleJob(c *call) error {
 			return errors.New("read flag -check-index 0: expected the job's modify index, which is above 0: only an existing job can be scaled")
 		}
 	}
-	answer, err := client.ScaleJob(c.ctx(), key.ID, req, q)
+	resp, err := client.ScaleJob(c.ctx(), key.ID, req, q)
 	if err != nil {
-		return explainIndex(err, c.jobCommand("inspect", key))
+		return explainIndexMismatch(err, c.jobCommand("inspect", key))
 	}
-	return c.followJob(client, key, answer.EvalID)
+	return c.monitorJobChange(client, key, resp.EvalID)
 }
 
 func groupNames(job *cluster.Job) []string {
@@ -175,18 +175,18 @@ func groupNames(job *cluster.Job) []string {
 	return names
 }
 
-func (p *program) jobScalingEvents() *cli.Command {
-	return p.command(verb{
-		name: "scaling-events", short: "list a job's scaling events", args: "ID", min: 1, max: 1,
+func (app *application) jobScalingEvents() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "scaling-events", short: "list a job's scaling events", args: "ID", minArgs: 1, maxArgs: 1,
 		example: "cluster job scaling-events web", flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag()},
-		run: func(c *call) error {
-			client, key, err := c.namedJob()
+		run: func(c *cmdContext) error {
+			client, key, err := c.jobFromArg()
 			if err != nil {
 				return err
 			}
 			q := api.Query{Namespace: key.Namespace}
-			if c.asObject() {
-				return c.printObject(client, api.JobScaleState.URL(key.ID), q)
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.JobScaleState.URL(key.ID), q)
 			}
 			scaling, _, err := client.JobScaling(c.ctx(), key.ID, q)
 			if err != nil {
@@ -210,9 +210,9 @@ func (o *output) scalingEvents(s *api.JobScaling, verbose bool) {
 				count = strconv.FormatInt(*e.Count, 10)
 			}
 			if e.EvalID != nil {
-				eval = short(*e.EvalID, verbose)
+				eval = formatID(*e.EvalID, verbose)
 			}
-			rows = append(rows, []string{o.moment(e.Time), name, count, strconv.FormatInt(e.PreviousCount, 10),
+			rows = append(rows, []string{o.timestamp(e.Time), name, count, strconv.FormatInt(e.PreviousCount, 10),
 				strconv.FormatBool(e.Error), message, eval})
 		}
 	}
@@ -223,31 +223,31 @@ func (o *output) scalingEvents(s *api.JobScaling, verbose bool) {
 	o.table(rows)
 }
 
-func (p *program) jobEval() *cli.Command {
-	return p.command(verb{
-		name: "eval", short: "force a new evaluation of a job", args: "ID", min: 1, max: 1,
+func (app *application) jobEval() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "eval", short: "force a new evaluation of a job", args: "ID", minArgs: 1, maxArgs: 1,
 		long: "Jobs are evaluated automatically whenever something changes. With -force-reschedule, permanently\n" +
 			"failed allocations are replaced regardless of the job's reschedule policy.",
 		example: "cluster job eval web\ncluster job eval -force-reschedule web",
 		flags: []cli.Flag{detachFlag(), verboseFlag(),
 			&cli.BoolFlag{Name: "force-reschedule", Usage: "reschedule permanently failed allocations"}},
-		run: func(c *call) error {
-			client, key, err := c.namedJob()
+		run: func(c *cmdContext) error {
+			client, key, err := c.jobFromArg()
 			if err != nil {
 				return err
 			}
-			answer, err := client.EvaluateJob(c.ctx(), key.ID, c.Bool("force-reschedule"), api.Query{Namespace: key.Namespace})
+			resp, err := client.EvaluateJob(c.ctx(), key.ID, c.Bool("force-reschedule"), api.Query{Namespace: key.Namespace})
 			if err != nil {
 				return err
 			}
-			return c.followJob(client, key, answer.EvalID)
+			return c.monitorJobChange(client, key, resp.EvalID)
 		},
 	})
 }
 
-func (p *program) jobTagApply() *cli.Command {
-	return p.command(verb{
-		name: "apply", short: "tag a job version, which protects it from garbage collection", args: "ID", min: 1, max: 1,
+func (app *application) jobTagApply() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "apply", short: "tag a job version, which protects it from garbage collection", args: "ID", minArgs: 1, maxArgs: 1,
 		long: "A tag refers to one version of a job at a time. `cluster job revert` accepts a tag instead of a\n" +
 			"version number.",
 		example: "cluster job tag apply -name golden web\ncluster job tag apply -name golden -version 3 -description \"before the sale\" web",
@@ -255,8 +255,8 @@ func (p *program) jobTagApply() *cli.Command {
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the tag (required)"},
 			&cli.StringFlag{Name: "description", Usage: "description `TEXT` of the tag"},
 			&cli.StringFlag{Name: "version", Usage: "tag version `N` (default: the latest)"}},
-		run: func(c *call) error {
-			client, key, err := c.namedJob()
+		run: func(c *cmdContext) error {
+			client, key, err := c.jobFromArg()
 			if err != nil {
 				return err
 			}
@@ -267,7 +267,7 @@ func (p *program) jobTagApply() *cli.Command {
 			if text := c.String("version"); text != "" {
 				req.Latest = false
 				if req.Version, err = strconv.ParseUint(text, 10, 64); err != nil {
-					return fmt.Errorf("read flag -version %q: expected a number", clip(text))
+					return fmt.Errorf("read flag -version %q: expected a number", truncateInput(text))
 				}
 			}
 			if _, err := client.TagJob(c.ctx(), key.ID, c.String("name"), req, api.Query{Namespace: key.Namespace}); err != nil {
@@ -277,20 +277,20 @@ func (p *program) jobTagApply() *cli.Command {
 			if !req.Latest {
 				which = fmt.Sprintf("Version %d", req.Version)
 			}
-			c.out.line("%s of job %q is now tagged %q. To roll back to it, run `%s %s`", which, key.ID, c.String("name"), c.jobCommand("revert", key), shellQuoted(c.String("name")))
+			c.out.line("%s of job %q is now tagged %q. To roll back to it, run `%s %s`", which, key.ID, c.String("name"), c.jobCommand("revert", key), shellQuote(c.String("name")))
 			return nil
 		},
 	})
 }
 
-func (p *program) jobTagUnset() *cli.Command {
-	return p.command(verb{
-		name: "unset", short: "remove a tag from a job version", args: "ID", min: 1, max: 1,
+func (app *application) jobTagUnset() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "unset", short: "remove a tag from a job version", args: "ID", minArgs: 1, maxArgs: 1,
 		long:    "The version is then garbage collected once there are enough newer versions.",
 		example: "cluster job tag unset -name golden web",
 		flags:   []cli.Flag{&cli.StringFlag{Name: "name", Usage: "`NAME` of the tag (required)"}},
-		run: func(c *call) error {
-			client, key, err := c.namedJob()
+		run: func(c *cmdContext) error {
+			client, key, err := c.jobFromArg()
 			if err != nil {
 				return err
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func TestTheExamplesOfInitAreJobsThatRun(t *testing.T) {
+func TestInitExamplesAreValidJobs(t *testing.T) {
 	for name, text := range map[string]string{"example": exampleJob, "short": shortJob, "docker": dockerJob, "docker, short": withoutComments(dockerJob)} {
 		result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: name, Text: []byte(text)}})
 		if err != nil {
@@ -34,7 +34,7 @@ func TestTheExamplesOfInitAreJobsThatRun(t *testing.T) {
 func TestInitOverwritesNothing(t *testing.T) {
 	t.Chdir(t.TempDir())
 	s := newSession(t)
-	if out, status := s.run("job", "init"); status != exitDone || !strings.Contains(out, "cluster job run example.nomad.hcl") {
+	if out, status := s.run("job", "init"); status != exitOK || !strings.Contains(out, "cluster job run example.nomad.hcl") {
 		t.Fatalf("%d %s", status, out)
 	}
 	if text, err := os.ReadFile(exampleFile); err != nil || string(text) != exampleJob {
@@ -43,10 +43,10 @@ func TestInitOverwritesNothing(t *testing.T) {
 	if out, status := s.run("job", "init", "-short"); status != exitError || !strings.Contains(out, "example.nomad.hcl already exists") {
 		t.Errorf("once more: %d %s", status, out)
 	}
-	if out, status := s.run("init", "-short", "other.hcl"); status != exitDone {
+	if out, status := s.run("init", "-short", "other.hcl"); status != exitOK {
 		t.Errorf("under another name: %d %s", status, out)
 	}
-	if out, status := s.run("job", "init", "-docker", "-short", "web.hcl"); status != exitDone || strings.Contains(out, "raw_exec") {
+	if out, status := s.run("job", "init", "-docker", "-short", "web.hcl"); status != exitOK || strings.Contains(out, "raw_exec") {
 		t.Errorf("a container: %d %s", status, out)
 	}
 	if out, status := s.run("job", "init", "no/such/place.hcl"); status != exitError || !strings.Contains(out, "no such") {
@@ -55,8 +55,8 @@ func TestInitOverwritesNothing(t *testing.T) {
 }
 
 const (
-	crooked  = "job \"a\" {\n count=1\n}\n"
-	straight = "job \"a\" {\n  count = 1\n}\n"
+	unformattedHCL = "job \"a\" {\n count=1\n}\n"
+	formattedHCL   = "job \"a\" {\n  count = 1\n}\n"
 )
 
 func TestFmt(t *testing.T) {
@@ -84,21 +84,21 @@ func TestFmt(t *testing.T) {
 		{"a check without list", "fmt -check -list=false", "", 1, "", ""},
 		{"a check of what is straight", "fmt -check straight.hcl", "", 0, "", ""},
 		{"only a list", "fmt -write=false", "", 0, "crooked.hcl\n", ""},
-		{"only the text", "fmt -write=false -list=false crooked.hcl", "", 0, straight, ""},
-		{"standard input", "fmt -", crooked, 0, straight, ""},
-		{"a check of standard input", "fmt -check -", crooked, 1, "", ""},
-		{"a check of straight input", "fmt -check -", straight, 0, "", ""},
+		{"only the text", "fmt -write=false -list=false crooked.hcl", "", 0, formattedHCL, ""},
+		{"standard input", "fmt -", unformattedHCL, 0, formattedHCL, ""},
+		{"a check of standard input", "fmt -check -", unformattedHCL, 1, "", ""},
+		{"a check of straight input", "fmt -check -", formattedHCL, 0, "", ""},
 		{"input that is wrong", "fmt -", "job {", 1, "Error: <stdin>:1", ""},
 		{"a wrong file among others", "fmt wrong.txt crooked.hcl", "", 1, "crooked.hcl\nError: wrong.txt:1", "crooked.hcl"},
 		{"what is not there", "fmt none.hcl", "", 1, "Error: format files: stat none.hcl", ""},
 		{"input and files", "fmt - a.hcl", "", 1, "Error: format files: - cannot be combined with other files", ""},
 	} {
-		write("crooked.hcl", crooked)
-		write("straight.hcl", straight)
-		write("crooked.txt", crooked)
+		write("crooked.hcl", unformattedHCL)
+		write("straight.hcl", formattedHCL)
+		write("crooked.txt", unformattedHCL)
 		write("wrong.txt", "job {")
-		write("sub/deep.nomad", crooked)
-		write("sub/.hidden/x.hcl", crooked)
+		write("sub/deep.nomad", unformattedHCL)
+		write("sub/.hidden/x.hcl", unformattedHCL)
 		s := newSession(t)
 		s.stdin = c.stdin
 		out, status := s.run(strings.Fields(c.line)...)
@@ -107,7 +107,7 @@ func TestFmt(t *testing.T) {
 		}
 		for _, name := range []string{"crooked.hcl", "crooked.txt", "sub/deep.nomad", "sub/.hidden/x.hcl"} {
 			text, err := os.ReadFile(name)
-			if rewritten := string(text) == straight; err != nil || rewritten != slices.Contains(strings.Fields(c.rewritten), name) {
+			if rewritten := string(text) == formattedHCL; err != nil || rewritten != slices.Contains(strings.Fields(c.rewritten), name) {
 				t.Errorf("%s: %s has become %q, %v", c.name, name, text, err)
 			}
 		}
@@ -125,14 +125,14 @@ func TestBatchSizes(t *testing.T) {
 		{"1", 10, 1}, {"20", 10, 20}, {"25%", 10, 3}, {"1%", 10, 1}, {"100%", 7, 7}, {"50%", 1, 1},
 		{"0", 1, 0}, {"-1", 1, 0}, {"0%", 1, 0}, {"101%", 1, 0}, {"many", 1, 0}, {"", 1, 0}, {"%", 1, 0},
 	} {
-		size, err := batchSize(c.text)
+		size, err := parseBatchSize(c.text)
 		if (err != nil) != (c.want == 0) || err == nil && size(c.total) != c.want {
 			t.Errorf("%q of %d: %v", c.text, c.total, err)
 		}
 	}
 }
 
-func TestVersionsAreNamedByNumberOrTag(t *testing.T) {
+func TestFindVersionByNumberOrTag(t *testing.T) {
 	versions := []*cluster.Job{
 		{Version: 7},
 		{Version: 3, VersionTag: &cluster.JobVersionTag{Name: "golden"}},
@@ -151,7 +151,7 @@ func TestVersionsAreNamedByNumberOrTag(t *testing.T) {
 	}
 }
 
-func TestWhichInstancesAreRestarted(t *testing.T) {
+func TestRestartSelectsAllocations(t *testing.T) {
 	alloc := func(group string, created uint64, status cluster.ClientStatus, tasks map[string]cluster.TaskPhase) api.AllocListStub {
 		a := api.AllocListStub{AllocFields: api.AllocFields{TaskGroup: group, CreateIndex: created, ClientStatus: status, TaskStates: map[string]cluster.TaskStateView{}}}
 		for name, state := range tasks {
@@ -187,7 +187,7 @@ func TestWhichInstancesAreRestarted(t *testing.T) {
 	}
 }
 
-func TestQuestionsAreAnsweredByALine(t *testing.T) {
+func TestConfirmReadsOneLinePerPrompt(t *testing.T) {
 	for _, c := range []struct {
 		input string
 		want  []bool
@@ -200,25 +200,25 @@ func TestQuestionsAreAnsweredByALine(t *testing.T) {
 		s := newSession(t)
 		s.stdin = c.input
 		var out strings.Builder
-		p := s.program(&out, &out)
-		p.asked(t, c.want)
+		p := s.app(&out, &out)
+		p.checkConfirmations(t, c.want)
 	}
 }
 
-// asked puts as many questions as there are answers.
-func (p *program) asked(t *testing.T, want []bool) {
+// checkConfirmations puts as many questions as there are answers.
+func (app *application) checkConfirmations(t *testing.T, want []bool) {
 	t.Helper()
 	lines := cli.NewContext(nil, nil, nil)
 	lines.Context = t.Context()
-	c := &call{Context: lines, program: p, out: p.output(true)}
-	for i, answer := range want {
-		if got := c.askYes("Go on?"); got != answer {
+	c := &cmdContext{Context: lines, app: app, out: app.newOutput(true)}
+	for i, resp := range want {
+		if got := c.confirm("Go on?"); got != resp {
 			t.Errorf("answer %d is %v", i, got)
 		}
 	}
 }
 
-func TestValuesOfTheEnvironmentAreKeptWithTheText(t *testing.T) {
+func TestSubmissionRecordsEnvironmentVariables(t *testing.T) {
 	c := jobspec.Config{
 		File:          jobspec.File{Name: "f", Text: []byte("variable \"a\" {}\nvariable \"b\" {}\nvariable \"c\" {}\njob \"x\" {}")},
 		VariableFiles: []jobspec.File{{Name: "v", Text: []byte("b = 1")}},

@@ -5,7 +5,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-// checkConfigs are warnings about the options of drivers. Whether a job is refused for them is the servers' to say, who know of which versions the nodes are.
-func (p *program) checkConfigs(job *cluster.Job) cluster.Problems {
-	return agent.CheckTasks(job, p.build.Drivers).All()
+// checkDriverConfigs are warnings about the options of drivers. Whether a job is refused for them is the servers' to say, who know of which versions the nodes are.
+func (app *application) checkDriverConfigs(job *cluster.Job) cluster.Problems {
+	return agent.CheckTasks(job, app.build.Drivers).All()
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // What a message says to type must find the job, also where neither flag nor environment is as it was.
-func TestCommandsForAJobNameItsNamespace(t *testing.T) {
+func TestJobCommandIncludesNamespace(t *testing.T) {
 	for _, c := range []struct{ theirs, ours, namespace, id, want string }{
 		{"", "", "default", "web", "cluster job status web"},
 		{"", "", "team", "web", "cluster job status -namespace=team web"},
@@ -27,21 +27,21 @@ func TestCommandsForAJobNameItsNamespace(t *testing.T) {
 	} {
 		s := newSession(t)
 		s.env["NOMAD_NAMESPACE"], s.env["CLUSTER_NAMESPACE"] = c.theirs, c.ours
-		asked := &call{Context: cli.NewContext(nil, nil, nil), program: s.program(nil, nil)}
+		asked := &cmdContext{Context: cli.NewContext(nil, nil, nil), app: s.app(nil, nil)}
 		if got := asked.jobCommand("status", cluster.JobKey{Namespace: c.namespace, ID: c.id}); got != c.want {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}
 }
 
-// untilSaid ends a context when a text is written.
-type untilSaid struct {
+// cancelOnText ends a context when a text is written.
+type cancelOnText struct {
 	bytes.Buffer
 	text string
 	end  func()
 }
 
-func (u *untilSaid) Write(b []byte) (int, error) {
+func (u *cancelOnText) Write(b []byte) (int, error) {
 	n, err := u.Buffer.Write(b)
 	if strings.Contains(u.Buffer.String(), u.text) {
 		u.end()
@@ -49,27 +49,27 @@ func (u *untilSaid) Write(b []byte) (int, error) {
 	return n, err
 }
 
-func TestRestartingThatIsInterruptedSaysHowFarItCame(t *testing.T) {
+func TestInterruptedRestartReportsProgress(t *testing.T) {
 	s := newSession(t)
 	s.run("run", "-detach", "testdata/jobs/web.hcl")
-	s.world.do("settle")
+	s.fake.apply("settle")
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
-	out := &untilSaid{text: "Waiting 1h", end: end}
+	out := &cancelOnText{text: "Waiting 1h", end: end}
 	line := cli.NewContext(nil, nil, nil)
 	line.Context = ctx
-	c := &call{Context: line, program: s.program(out, out), out: s.program(out, out).output(true)}
-	client, err := api.New(api.Config{Address: s.world.server.URL})
+	c := &cmdContext{Context: line, app: s.app(out, out), out: s.app(out, out).newOutput(true)}
+	client, err := api.New(api.Config{Address: s.fake.server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var batches [][]api.AllocListStub
-	for _, a := range s.world.allocs {
+	for _, a := range s.fake.allocs {
 		stub := api.StubOf(a)
 		stub.TaskStates = nil // nothing to wait for
 		batches = append(batches, []api.AllocListStub{stub})
 	}
-	err = c.restartBatches(client, restarting{wait: time.Hour}, batches)
+	err = c.restartBatches(client, restartOptions{batchWait: time.Hour}, batches)
 	if exit, ok := errors.AsType[*agent.ExitStatus](err); !ok || exit.Status != exitInterrupted || !strings.Contains(out.String(), "Restart interrupted after batch 1 of 2; the remaining allocations were not restarted") {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) jobHistory() *cli.Command {
-	return p.command(verb{
-		name: "history", short: "list a job's versions", args: "ID", min: 1, max: 1,
+func (app *application) jobHistory() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "history", short: "list a job's versions", args: "ID", minArgs: 1, maxArgs: 1,
 		long: "The cluster keeps the latest versions (6, or job_tracked_versions in the server configuration),\n" +
 			"tagged versions, versions that an allocation runs or ran, and the latest stable version.",
 		example: "cluster job history web\ncluster job history -json web\ncluster job history -p web\ncluster job history -p -version 5 -diff-version 3 web\ncluster job history -version 3 -full web",
@@ -26,7 +26,7 @@ func (p *program) jobHistory() *cli.Command {
 	})
 }
 
-func showHistory(c *call) error {
+func showHistory(c *cmdContext) error {
 	against := c.String("diff-version") + c.String("diff-tag")
 	switch {
 	case c.String("diff-version") != "" && c.String("diff-tag") != "":
@@ -36,7 +36,7 @@ func showHistory(c *call) error {
 	case c.Bool("p") && c.Bool("full"):
 		return errors.New("list versions: -p cannot be combined with -full")
 	}
-	client, key, err := c.namedJob()
+	client, key, err := c.jobFromArg()
 	if err != nil {
 		return err
 	}
@@ -48,48 +48,48 @@ func showHistory(c *call) error {
 	}
 	var only, base *cluster.Job
 	if one != "" {
-		if only, err = c.chooseVersion(key, versions, one); err != nil {
+		if only, err = c.resolveVersion(key, versions, one); err != nil {
 			return err
 		}
 		versions = []*cluster.Job{only}
 	}
 	if c.Bool("p") {
 		if against != "" {
-			if base, err = c.version(client, key, against); err != nil {
+			if base, err = c.fetchVersion(client, key, against); err != nil {
 				return err
 			}
 		}
 		return c.showChanges(client, key, only, base)
 	}
 	switch {
-	case c.asObject() && only != nil:
-		return c.object(only)
-	case c.asObject(), c.Bool("full"):
-		return c.object(versions)
+	case c.wantsStructured() && only != nil:
+		return c.printStructured(only)
+	case c.wantsStructured(), c.Bool("full"):
+		return c.printStructured(versions)
 	}
 	c.out.versions(versions)
 	return nil
 }
 
-// version finds a version by its number or its tag.
-func (c *call) version(client *api.Client, key cluster.JobKey, text string) (*cluster.Job, error) {
+// fetchVersion finds a version by its number or its tag.
+func (c *cmdContext) fetchVersion(client *api.Client, key cluster.JobKey, text string) (*cluster.Job, error) {
 	versions, _, err := client.JobVersions(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil {
 		return nil, err
 	}
-	return c.chooseVersion(key, versions, text)
+	return c.resolveVersion(key, versions, text)
 }
 
 // showChanges shows what each version (or only the one) changed since the one before it or, if base is not nil, since that.
-func (c *call) showChanges(client *api.Client, key cluster.JobKey, only, base *cluster.Job) error {
+func (c *cmdContext) showChanges(client *api.Client, key cluster.JobKey, only, base *cluster.Job) error {
 	all, err := client.JobDiffs(c.ctx(), key.ID, base, api.Query{Namespace: key.Namespace})
 	if err != nil {
 		return err
 	}
-	if c.asObject() {
-		return c.object(changesOf(all, only))
+	if c.wantsStructured() {
+		return c.printStructured(filterVersion(all, only))
 	}
-	d := differences{output: c.out}
+	d := diffPrinter{output: c.out}
 	for i, version := range all.Versions {
 		if only != nil && version.Version != only.Version {
 			continue
@@ -111,8 +111,8 @@ func (c *call) showChanges(client *api.Client, key cluster.JobKey, only, base *c
 	return nil
 }
 
-// changesOf is what there is of the one version; of all, if it is nil.
-func changesOf(all api.JobVersions, only *cluster.Job) api.JobVersions {
+// filterVersion is what there is of the one version; of all, if it is nil.
+func filterVersion(all api.JobVersions, only *cluster.Job) api.JobVersions {
 	if only == nil {
 		return all
 	}
@@ -132,7 +132,7 @@ func (o *output) versions(versions []*cluster.Job) {
 		rows[0] = append(rows[0], "Tag", "Description")
 	}
 	for _, j := range versions {
-		row := []string{strconv.FormatUint(j.Version, 10), strconv.FormatBool(j.Stable), strconv.FormatBool(j.Stop), o.moment(j.SubmitTime)}
+		row := []string{strconv.FormatUint(j.Version, 10), strconv.FormatBool(j.Stable), strconv.FormatBool(j.Stop), o.timestamp(j.SubmitTime)}
 		if tag := j.VersionTag; tag != nil {
 			row = append(row, tag.Name, firstLine(tag.Description))
 		} else if tagged {

@@ -24,16 +24,16 @@ var (
 // exampleFile is what the file is called if nothing else is said.
 const exampleFile = "example.nomad.hcl"
 
-func (p *program) jobInit(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "create an example job file", args: "[FILE]", max: 1, local: true,
+func (app *application) jobInit(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "create an example job file", args: "[FILE]", maxArgs: 1, noAgent: true,
 		long: "Writes a commented, runnable job to FILE (default: " + exampleFile + "). The job needs a node\n" +
 			"with the raw_exec driver, such as `cluster agent -dev`. With -docker, it runs on any node that\n" +
 			"runs containers. An existing file is never overwritten.",
 		example: "cluster job init\ncluster job init -docker web.nomad.hcl\ncluster job init -short web.nomad.hcl",
 		flags: []cli.Flag{&cli.BoolFlag{Name: "docker", Usage: "write a job that runs a web server in a container"},
 			&cli.BoolFlag{Name: "short", Usage: "write a minimal job without comments"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			path := exampleFile
 			if c.NArg() == 1 {
 				path = c.Args().First()
@@ -47,7 +47,7 @@ func (p *program) jobInit(name string) *cli.Command {
 			case c.Bool("short"):
 				text = shortJob
 			}
-			err := writeNew(path, text)
+			err := writeNewFile(path, text)
 			if errors.Is(err, fs.ErrExist) {
 				return fmt.Errorf("write job file: %s already exists: specify another name, or move the file", path)
 			}
@@ -74,8 +74,8 @@ func withoutComments(text string) string {
 	return b.String()
 }
 
-// writeNew writes a file that is not there yet.
-func writeNew(path, text string) error {
+// writeNewFile writes a file that is not there yet.
+func writeNewFile(path, text string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
 		return err

@@ -18,9 +18,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) jobLogs() *cli.Command {
-	return p.command(verb{
-		name: "logs", short: "print the logs of all allocations of a job", args: "JOB [TASK]", min: 1, max: 2,
+func (app *application) jobLogs() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "logs", short: "print the logs of all allocations of a job", args: "JOB [TASK]", minArgs: 1, maxArgs: 2,
 		long: "Each line is prefixed with its allocation. With -f, lines from all nodes are merged in time\n" +
 			"order, new allocations are included, and the command exits when the job stops. Without -f, the\n" +
 			"running allocations are printed one after another, or the most recently stopped ones if none is\n" +
@@ -28,19 +28,19 @@ func (p *program) jobLogs() *cli.Command {
 		example: "cluster job logs -f web\ncluster job logs -tail 100 web server",
 		flags: []cli.Flag{
 			&cli.BoolFlag{Name: "f", Usage: "follow the logs"},
-			&cli.GenericFlag{Name: "tail", Value: &count{otherwise: tailLines}, Usage: "start with the last `N` lines of each log (10 if N is omitted)"},
-			&cli.GenericFlag{Name: "n", Value: &count{otherwise: tailLines}, Usage: "same as -tail `N`"},
+			&cli.GenericFlag{Name: "tail", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "start with the last `N` lines of each log (10 if N is omitted)"},
+			&cli.GenericFlag{Name: "n", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "same as -tail `N`"},
 			&cli.StringFlag{Name: "group", Usage: "show only allocations of group `NAME`"},
 			&cli.StringFlag{Name: "task", Usage: "show only task `NAME`"},
 			&cli.BoolFlag{Name: "stdout", Usage: "show only standard output"},
 			&cli.BoolFlag{Name: "stderr", Usage: "show only standard error"},
 		},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			key, err := c.jobKey(client, c.Args().First())
+			key, err := c.resolveJob(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -52,12 +52,12 @@ func (p *program) jobLogs() *cli.Command {
 			if c.NArg() == 2 {
 				task = c.Args().Get(1)
 			}
-			l := &jobLog{client: client, key: key, group: c.String("group"), task: task, tail: tail, out: c.out, notes: c.program.stderr}
+			l := &jobLogStreamer{client: client, key: key, group: c.String("group"), task: task, tail: tail, out: c.out, notes: c.app.stderr}
 			if !c.Bool("stderr") || c.Bool("stdout") {
-				l.streams = append(l.streams, logStream{"stdout", c.program.stdout})
+				l.streams = append(l.streams, logStream{"stdout", c.app.stdout})
 			}
 			if !c.Bool("stdout") || c.Bool("stderr") {
-				l.streams = append(l.streams, logStream{"stderr", c.program.stderr})
+				l.streams = append(l.streams, logStream{"stderr", c.app.stderr})
 			}
 			if !c.Bool("f") {
 				return l.print(c.ctx())
@@ -75,8 +75,8 @@ type logStream struct {
 	to   io.Writer
 }
 
-// jobLog is what the instances of a job write.
-type jobLog struct {
+// jobLogStreamer is what the instances of a job write.
+type jobLogStreamer struct {
 	client      *api.Client
 	key         cluster.JobKey
 	group, task string // "": all
@@ -85,11 +85,11 @@ type jobLog struct {
 	out         *output
 	notes       io.Writer
 
-	merge *merge // of what is followed; nil: each is written after the other
+	merger *logMerger // of what is followed; nil: each is written after the other
 }
 
-// wanted are the instances that are to be read: of those that run, or else of the newest of each place.
-func (l *jobLog) wanted(list []api.AllocListStub) []api.AllocListStub {
+// selectAllocs are the instances that are to be read: of those that run, or else of the newest of each place.
+func (l *jobLogStreamer) selectAllocs(list []api.AllocListStub) []api.AllocListStub {
 	list = slices.DeleteFunc(slices.Clone(list), func(a api.AllocListStub) bool {
 		_, has := a.TaskStates[l.task]
 		return l.group != "" && a.TaskGroup != l.group || l.task != "" && !has || len(a.TaskStates) == 0
@@ -104,12 +104,12 @@ func (l *jobLog) wanted(list []api.AllocListStub) []api.AllocListStub {
 		}
 	}
 	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return newest[a.Name].ID != a.ID && a.ClientStatus.Terminal() })
-	slices.SortFunc(list, func(a, b api.AllocListStub) int { return naturally(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b api.AllocListStub) int { return compareAllocNames(a.Name, b.Name) })
 	return list
 }
 
-// naturally compares the names of instances, such as web.web[10], by their numbers.
-func naturally(a, b string) int {
+// compareAllocNames compares the names of instances, such as web.web[10], by their numbers.
+func compareAllocNames(a, b string) int {
 	if order := len(a) - len(b); order != 0 && strings.HasPrefix(b, a[:strings.LastIndexByte(a, '[')+1]) {
 		return order
 	}
@@ -117,14 +117,14 @@ func naturally(a, b string) int {
 }
 
 // print writes what there is, one instance after the other.
-func (l *jobLog) print(ctx context.Context) error {
+func (l *jobLogStreamer) print(ctx context.Context) error {
 	list, _, err := l.client.JobAllocations(ctx, l.key.ID, false, api.Query{Namespace: l.key.Namespace})
 	if err != nil {
 		return err
 	}
-	found := l.wanted(list)
+	found := l.selectAllocs(list)
 	if len(found) == 0 {
-		return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.key.ID, l.which(), l.key.ID)
+		return cluster.Errorf(cluster.CodeNotFound, "read logs of job %q: no allocation%s has logs yet: see `cluster job status %s`", l.key.ID, l.describeFilter(), l.key.ID)
 	}
 	var silent []error // of instances that have nothing to read yet
 	for i, stub := range found {
@@ -141,23 +141,23 @@ func (l *jobLog) print(ctx context.Context) error {
 	return nil
 }
 
-func (l *jobLog) which() string {
+func (l *jobLogStreamer) describeFilter() string {
 	switch {
 	case l.task != "":
-		return " with task " + strconv.Quote(clip(l.task))
+		return " with task " + strconv.Quote(truncateInput(l.task))
 	case l.group != "":
-		return " of group " + strconv.Quote(clip(l.group))
+		return " of group " + strconv.Quote(truncateInput(l.group))
 	}
 	return ""
 }
 
 // follow writes what comes, of those too that begin meanwhile, until the job has ended and all was read.
-func (l *jobLog) follow(ctx context.Context) error {
-	l.merge = newMerge()
-	var writing sync.WaitGroup
-	defer writing.Wait()
-	defer l.merge.end()
-	writing.Go(l.merge.run)
+func (l *jobLogStreamer) follow(ctx context.Context) error {
+	l.merger = newLogMerger()
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer l.merger.close()
+	writer.Go(l.merger.run)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var readers sync.WaitGroup
@@ -165,21 +165,21 @@ func (l *jobLog) follow(ctx context.Context) error {
 	defer stop(nil)
 	seen := map[cluster.ID]bool{}
 	q := api.Query{Namespace: l.key.Namespace}
-	for pause := firstPause; ; {
+	for pause := minBackoff; ; {
 		list, meta, err := l.client.JobAllocations(ctx, l.key.ID, false, q)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if err != nil && (!passing(err) || len(seen) == 0) {
+		if err != nil && (!isTransient(err) || len(seen) == 0) {
 			return err
 		}
 		if err != nil {
-			wait(ctx, pause)
-			pause, q.Index = min(2*pause, lastPause), 0
+			sleep(ctx, pause)
+			pause, q.Index = min(2*pause, maxBackoff), 0
 			continue
 		}
-		pause, q.Index, q.Wait = firstPause, meta.Index, 2*time.Second
-		for _, stub := range l.wanted(list) {
+		pause, q.Index, q.Wait = minBackoff, meta.Index, 2*time.Second
+		for _, stub := range l.selectAllocs(list) {
 			if seen[stub.ID] {
 				continue
 			}
@@ -199,18 +199,18 @@ func (l *jobLog) follow(ctx context.Context) error {
 	}
 }
 
-func wait(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
 }
 
-// palette are the colours of the instances' names, one after the other.
-var palette = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
+// labelColors are the colours of the instances' names, one after the other.
+var labelColors = []string{"36", "33", "32", "35", "34", "96", "93", "92", "95", "94"}
 
 // read writes what the instance does, all its tasks and streams.
-func (l *jobLog) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
+func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, number int, follow bool) error {
 	a, _, err := l.client.Allocation(ctx, stub.ID, api.Query{Namespace: l.key.Namespace})
 	if err != nil {
 		return err
@@ -221,10 +221,10 @@ func (l *jobLog) read(ctx context.Context, stub api.AllocListStub, number int, f
 			tasks = append(tasks, name)
 		}
 	}
-	if began := slices.DeleteFunc(slices.Clone(tasks), func(name string) bool {
+	if started := slices.DeleteFunc(slices.Clone(tasks), func(name string) bool {
 		return !slices.ContainsFunc(a.TaskStates, func(t cluster.TaskState) bool { return t.Name == name && t.StartedAt != 0 })
-	}); !follow && len(began) > 0 { // what is poststop, say, has nothing to read yet
-		tasks = began
+	}); !follow && len(started) > 0 { // what is poststop, say, has nothing to read yet
+		tasks = started
 	}
 	var all sync.WaitGroup
 	errs := make([]error, len(tasks)*len(l.streams))
@@ -234,160 +234,160 @@ func (l *jobLog) read(ctx context.Context, stub api.AllocListStub, number int, f
 			label += " " + task
 		}
 		for k, stream := range l.streams {
-			to := &labelled{label: l.out.paint(palette[number%len(palette)], label) + " | "}
+			to := &prefixWriter{label: l.out.paint(labelColors[number%len(labelColors)], label) + " | "}
 			reader := &logReader{client: l.client, alloc: a, task: task, stream: stream.name, to: to, notes: l.notes, tail: l.tail, bytes: -1}
-			to.put = func(lines []byte) error {
+			to.emit = func(lines []byte) error {
 				_, err := stream.to.Write(lines)
 				return err
 			}
 			if follow {
 				last := int64(0)
-				to.put = func(lines []byte) error {
+				to.emit = func(lines []byte) error {
 					last = max(last, cmp.Or(reader.at, time.Now().UnixNano())) // a task's lines keep their order, whatever its clock does
-					return l.merge.add(passage{at: last, to: stream.to, lines: lines})
+					return l.merger.add(logChunk{at: last, to: stream.to, lines: lines})
 				}
 			}
 			if !follow {
 				errs[i*len(l.streams)+k] = errors.Join(reader.run(ctx, false), to.flush())
 				continue
 			}
-			all.Go(func() { errs[i*len(l.streams)+k] = errors.Join(reader.await(ctx), to.flush()) })
+			all.Go(func() { errs[i*len(l.streams)+k] = errors.Join(reader.followWhenStarted(ctx), to.flush()) })
 		}
 	}
 	all.Wait()
 	return errors.Join(errs...)
 }
 
-// await follows a task that may not have begun yet.
-func (l *logReader) await(ctx context.Context) error {
+// followWhenStarted follows a task that may not have begun yet.
+func (l *logReader) followWhenStarted(ctx context.Context) error {
 	for {
-		ended, err := l.ended(ctx)
-		if err != nil && !passing(err) {
+		ended, err := l.allocTerminal(ctx)
+		if err != nil && !isTransient(err) {
 			return err
 		}
 		err = l.run(ctx, true)
 		if cluster.CodeOf(err) != cluster.CodeNotFound || l.file != "" || ended || ctx.Err() != nil {
 			return err
 		}
-		wait(ctx, firstPause)
+		sleep(ctx, minBackoff)
 	}
 }
 
-// longestLine is how much of a line without an end is kept until it is written as one.
-const longestLine = 64 << 10
+// maxLineLength is how much of a line without an end is kept until it is written as one.
+const maxLineLength = 64 << 10
 
-// labelled puts whole lines, each behind a label.
-type labelled struct {
-	label string
-	put   func(lines []byte) error // keeps what it is given
-	rest  []byte                   // of a line whose end has not come
+// prefixWriter puts whole lines, each behind a label.
+type prefixWriter struct {
+	label   string
+	emit    func(lines []byte) error // keeps what it is given
+	partial []byte                   // of a line whose end has not come
 }
 
-func (l *labelled) Write(text []byte) (int, error) {
+func (w *prefixWriter) Write(text []byte) (int, error) {
 	end := bytes.LastIndexByte(text, '\n') + 1
 	if end == 0 {
-		if l.rest = append(l.rest, text...); len(l.rest) >= longestLine {
-			return len(text), l.flush()
+		if w.partial = append(w.partial, text...); len(w.partial) >= maxLineLength {
+			return len(text), w.flush()
 		}
 		return len(text), nil
 	}
-	err := l.lines(l.rest, text[:end])
-	l.rest = append(l.rest[:0], text[end:]...)
+	err := w.emitLines(w.partial, text[:end])
+	w.partial = append(w.partial[:0], text[end:]...)
 	return len(text), err
 }
 
 // flush writes what is left of a line.
-func (l *labelled) flush() error {
-	if len(l.rest) == 0 {
+func (w *prefixWriter) flush() error {
+	if len(w.partial) == 0 {
 		return nil
 	}
-	err := l.lines(l.rest, []byte{'\n'})
-	l.rest = l.rest[:0]
+	err := w.emitLines(w.partial, []byte{'\n'})
+	w.partial = w.partial[:0]
 	return err
 }
 
-// lines puts the lines in text, the first of which has begun before.
-func (l *labelled) lines(begun, text []byte) error {
-	out := make([]byte, 0, len(begun)+len(text)+bytes.Count(text, []byte{'\n'})*len(l.label))
-	out = append(append(out, l.label...), begun...)
+// emitLines puts the lines in text, the first of which has begun before.
+func (w *prefixWriter) emitLines(started, text []byte) error {
+	out := make([]byte, 0, len(started)+len(text)+bytes.Count(text, []byte{'\n'})*len(w.label))
+	out = append(append(out, w.label...), started...)
 	for first := true; len(text) > 0; first = false {
 		end := bytes.IndexByte(text, '\n') + 1
 		if !first {
-			out = append(out, l.label...)
+			out = append(out, w.label...)
 		}
 		out, text = append(out, text[:end]...), text[end:]
 	}
-	return l.put(out)
+	return w.emit(out)
 }
 
 const (
 	// mergeWindow is how long lines wait for earlier ones of others: nodes look for new ones up to 0.1 s after they were written.
 	mergeWindow = 150 * time.Millisecond
-	// mergePause is the least between two times that lines are written, if there is room for more.
-	mergePause = 10 * time.Millisecond
-	// mergeLimit is how many bytes wait at most. Then the oldest go at once.
-	mergeLimit = 16 << 20
+	// mergeMinInterval is the least between two times that lines are written, if there is room for more.
+	mergeMinInterval = 10 * time.Millisecond
+	// maxMergeBytes is how many bytes wait at most. Then the oldest go at once.
+	maxMergeBytes = 16 << 20
 )
 
-// passage is some lines of one task's output.
-type passage struct {
-	at    int64 // when the last was written, in ns
-	to    io.Writer
-	lines []byte
-	came  time.Time
+// logChunk is some lines of one task's output.
+type logChunk struct {
+	at       int64 // when the last was written, in ns
+	to       io.Writer
+	lines    []byte
+	received time.Time
 }
 
-// merge writes what comes of many in the order of time.
-type merge struct {
+// logMerger writes what comes of many in the order of time.
+type logMerger struct {
 	mu      sync.Mutex
 	changed *sync.Cond // what waits, or whether it ends
-	waiting []passage
+	waiting []logChunk
 	size    int
-	ending  bool
+	closed  bool
 	err     error // why nothing can be written any more
 	wake    chan struct{}
 }
 
-func newMerge() *merge {
-	m := &merge{wake: make(chan struct{}, 1)}
+func newLogMerger() *logMerger {
+	m := &logMerger{wake: make(chan struct{}, 1)}
 	m.changed = sync.NewCond(&m.mu)
 	return m
 }
 
 // add has the lines written in their turn. It waits while too much is on its way.
-func (m *merge) add(p passage) error {
+func (m *logMerger) add(p logChunk) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.size > mergeLimit && m.err == nil {
+	for m.size > maxMergeBytes && m.err == nil {
 		m.changed.Wait()
 	}
-	p.came = time.Now()
+	p.received = time.Now()
 	m.waiting, m.size = append(m.waiting, p), m.size+len(p.lines)
-	if len(m.waiting) == 1 || m.size > mergeLimit/2 {
-		m.stir()
+	if len(m.waiting) == 1 || m.size > maxMergeBytes/2 {
+		m.notify()
 	}
 	return m.err
 }
 
-func (m *merge) stir() {
+func (m *logMerger) notify() {
 	select {
 	case m.wake <- struct{}{}:
 	default:
 	}
 }
 
-// end has run write all that is left, and return. Nothing is added after it.
-func (m *merge) end() {
+// close has run write all that is left, and return. Nothing is added after it.
+func (m *logMerger) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.ending = true
-	m.stir()
+	m.closed = true
+	m.notify()
 }
 
 // run writes until end.
-func (m *merge) run() {
+func (m *logMerger) run() {
 	for {
-		due, next, over := m.due(time.Now())
+		due, next, over := m.takeDue(time.Now())
 		for _, p := range due {
 			if _, err := p.to.Write(p.lines); err != nil {
 				m.mu.Lock()
@@ -404,7 +404,7 @@ func (m *merge) run() {
 		}
 		var tick <-chan time.Time
 		if next > 0 {
-			tick = time.After(max(next, mergePause))
+			tick = time.After(max(next, mergeMinInterval))
 		}
 		select {
 		case <-m.wake:
@@ -413,15 +413,15 @@ func (m *merge) run() {
 	}
 }
 
-// due takes out what has waited long enough, with all that is earlier, and says when there will be more, 0 if nothing waits.
-func (m *merge) due(now time.Time) (due []passage, next time.Duration, over bool) {
+// takeDue takes out what has waited long enough, with all that is earlier, and says when there will be more, 0 if nothing waits.
+func (m *logMerger) takeDue(now time.Time) (due []logChunk, next time.Duration, over bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	slices.SortStableFunc(m.waiting, func(a, b passage) int { return cmp.Compare(a.at, b.at) })
+	slices.SortStableFunc(m.waiting, func(a, b logChunk) int { return cmp.Compare(a.at, b.at) })
 	until := 0
 	for i, p := range m.waiting {
-		waited := now.Sub(p.came)
-		if waited >= mergeWindow || m.size > mergeLimit/2 || m.ending {
+		waited := now.Sub(p.received)
+		if waited >= mergeWindow || m.size > maxMergeBytes/2 || m.closed {
 			until = i + 1
 		} else if left := mergeWindow - waited; next == 0 || left < next {
 			next = left
@@ -435,5 +435,5 @@ func (m *merge) due(now time.Time) (due []passage, next time.Duration, over bool
 	if len(due) > 0 {
 		m.changed.Broadcast()
 	}
-	return due, next, m.ending
+	return due, next, m.closed
 }

@@ -9,30 +9,30 @@ import (
 	"time"
 )
 
-// TestLinesOfManyComeInTheOrderOfTime though some nodes say later than others what their tasks wrote.
-func TestLinesOfManyComeInTheOrderOfTime(t *testing.T) {
+// TestLogMergerOrdersByTime though some nodes say later than others what their tasks wrote.
+func TestLogMergerOrdersByTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		m := newMerge()
+		m := newLogMerger()
 		var running sync.WaitGroup
 		running.Go(m.run)
-		say := func(at int64, line string) {
-			if err := m.add(passage{at: at, to: &out, lines: []byte(line + "\n")}); err != nil {
+		report := func(at int64, line string) {
+			if err := m.add(logChunk{at: at, to: &out, lines: []byte(line + "\n")}); err != nil {
 				t.Error(err)
 			}
 		}
-		say(20, "second")
-		say(30, "third")
+		report(20, "second")
+		report(30, "third")
 		time.Sleep(mergeWindow - time.Millisecond)
-		say(10, "first")
-		say(40, "fourth")
-		time.Sleep(2 * mergePause)
+		report(10, "first")
+		report(40, "fourth")
+		time.Sleep(2 * mergeMinInterval)
 		synctest.Wait()
 		if got := out.String(); got != "first\nsecond\nthird\n" {
 			t.Errorf("after the time that lines wait there is %q", got)
 		}
-		say(35, "late")
-		m.end()
+		report(35, "late")
+		m.close()
 		running.Wait()
 		if got := out.String(); !strings.HasSuffix(got, "third\nlate\nfourth\n") {
 			t.Errorf("at the end there is %q", got)
@@ -40,9 +40,9 @@ func TestLinesOfManyComeInTheOrderOfTime(t *testing.T) {
 	})
 }
 
-func TestLinesAreWholeBehindTheirLabel(t *testing.T) {
+func TestPrefixWriterEmitsWholeLines(t *testing.T) {
 	var out strings.Builder
-	l := &labelled{label: "a | ", put: func(lines []byte) error {
+	l := &prefixWriter{label: "a | ", emit: func(lines []byte) error {
 		out.Write(lines)
 		return nil
 	}}

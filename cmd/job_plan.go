@@ -15,9 +15,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) jobPlan(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "preview the changes that running a job would make", args: "FILE|URL|-", min: 1, max: 1,
+func (app *application) jobPlan(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "preview the changes that running a job would make", args: "FILE|URL|-", minArgs: 1, maxArgs: 1,
 		long: "Shows the diff against the registered job (+ added, - removed, +/- changed), the effect on each\n" +
 			"group's allocations, where they would be placed or why they cannot be, and which ports would\n" +
 			"open. Nothing is submitted.\n\n" +
@@ -28,12 +28,12 @@ func (p *program) jobPlan(name string) *cli.Command {
 			&cli.BoolFlag{Name: "diff", Value: true, Usage: "show the diff (default: true)"},
 			&cli.BoolFlag{Name: "verbose", Usage: "show all fields of added and removed blocks, and each allocation"},
 			&cli.BoolFlag{Name: "json-output", Usage: "print the plan as JSON"},
-			templateFlag(), policyFlag()),
+			templateFlag(), policyOverrideFlag()),
 		run: planJob,
 	})
 }
 
-func planJob(c *call) error {
+func planJob(c *cmdContext) error {
 	file, err := readJobFile(c, c.Args().First())
 	if err != nil {
 		return err
@@ -42,54 +42,54 @@ func planJob(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer, err := client.PlanJob(c.ctx(), file.job, true)
+	resp, err := client.PlanJob(c.ctx(), file.job, true)
 	if err != nil {
 		return err
 	}
-	if answer.Diff == nil {
+	if resp.Diff == nil {
 		return errors.New("plan job: the response contains no diff: check whether the agent runs a different version")
 	}
-	c.warnPolicies()
+	c.warnPolicyOverride()
 	if c.Bool("json-output") || c.String("t") != "" {
-		if err := c.object(answer); err != nil {
+		if err := c.printStructured(resp); err != nil {
 			return err
 		}
-		return planStatus(answer)
+		return planStatus(resp)
 	}
 	if c.Bool("diff") {
-		differences{c.out, c.Bool("verbose")}.job(answer.Diff)
+		diffPrinter{c.out, c.Bool("verbose")}.job(resp.Diff)
 		c.out.line("")
 	}
-	c.out.dryRun(file.job, answer)
-	c.out.planPlacements(answer, c.Bool("verbose"))
-	c.out.planPorts(answer.Ports)
+	c.out.dryRun(file.job, resp)
+	c.out.planPlacements(resp, c.Bool("verbose"))
+	c.out.planPorts(resp.Ports)
 	c.out.upstreams(file.job)
-	c.out.planVariables(answer.Variables)
-	c.out.warnJob(append(file.refused, file.with(answer.Warnings)...))
-	c.out.line("\n%s %d", c.out.bold("Job Modify Index:"), answer.JobModifyIndex)
-	if len(file.refused)+answer.Refused > 0 {
-		c.out.notRun(file, answer.Refused)
+	c.out.planVariables(resp.Variables)
+	c.out.warnJob(append(file.refused, file.mergeWarnings(resp.Warnings)...))
+	c.out.line("\n%s %d", c.out.bold("Job Modify Index:"), resp.JobModifyIndex)
+	if len(file.refused)+resp.Refused > 0 {
+		c.out.runRefusal(file, resp.Refused)
 	} else {
-		c.out.line("To submit the job only if it has not been modified since this plan:\n\n%s", submission(c, answer.JobModifyIndex))
+		c.out.line("To submit the job only if it has not been modified since this plan:\n\n%s", submitCommand(c, resp.JobModifyIndex))
 	}
-	return planStatus(answer)
+	return planStatus(resp)
 }
 
 // planStatus is what the command ends with: nil for status 0.
-func planStatus(answer *api.JobPlanResponse) error {
-	if answer.Diff.Type == cluster.DiffNone {
+func planStatus(resp *api.JobPlanResponse) error {
+	if resp.Diff.Type == cluster.DiffNone {
 		return nil
 	}
-	for _, u := range answer.Annotations.DesiredTGUpdates {
+	for _, u := range resp.Annotations.DesiredTGUpdates {
 		if u.Disturbs() {
-			return &agent.ExitStatus{Status: exitDisturbs}
+			return &agent.ExitStatus{Status: exitPlanChanges}
 		}
 	}
 	return nil
 }
 
-// submission is the command that submits what was planned.
-func submission(c *call, index uint64) string {
+// submitCommand is the command that submits what was planned.
+func submitCommand(c *cmdContext, index uint64) string {
 	words := []string{"cluster", "job", "run", "-check-index", strconv.FormatUint(index, 10)}
 	for _, name := range []string{"address", "namespace", "region"} {
 		if c.String(name) != "" {
@@ -109,49 +109,49 @@ func submission(c *call, index uint64) string {
 	}
 	words = append(words, c.Args().First())
 	for i := range words {
-		words[i] = shellQuoted(words[i])
+		words[i] = shellQuote(words[i])
 	}
 	return strings.Join(words, " ")
 }
 
-// shellQuoted is a word as a shell reads it back.
-func shellQuoted(word string) string { return cluster.ShellWord(word) }
+// shellQuote is a word as a shell reads it back.
+func shellQuote(word string) string { return cluster.ShellWord(word) }
 
 // dryRun says whether everything would have a place.
-func (o *output) dryRun(job *cluster.Job, answer *api.JobPlanResponse) {
+func (o *output) dryRun(job *cluster.Job, resp *api.JobPlanResponse) {
 	o.line("%s", o.bold("Scheduler dry-run:"))
-	nowhere := nowhere(job, answer.Annotations.DesiredTGUpdates)
+	unplaceable := groupsWithoutNodes(job, resp.Annotations.DesiredTGUpdates)
 	switch {
-	case len(answer.FailedTGAllocs) > 0:
+	case len(resp.FailedTGAllocs) > 0:
 		o.line("%s", o.paint("33", "- WARNING: Failed to place all allocations."))
-		for _, line := range placementFailures(&cluster.Evaluation{Namespace: job.Namespace, FailedTGAllocs: answer.FailedTGAllocs}) {
+		for _, line := range placementFailures(&cluster.Evaluation{Namespace: job.Namespace, FailedTGAllocs: resp.FailedTGAllocs}) {
 			o.line("  %s", line)
 		}
 		o.line("- The job would still be accepted: unplaced allocations wait until a node can run them.")
-	case len(nowhere) == 0:
+	case len(unplaceable) == 0:
 		o.line("%s", o.paint("32", "- All tasks successfully allocated."))
 	}
-	for _, group := range nowhere {
+	for _, group := range unplaceable {
 		o.line("%s", o.paint("33", fmt.Sprintf("- WARNING: No node meets the requirements of task group %q: it will not run until one does.", group)))
 	}
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
-		updates := answer.Annotations.DesiredTGUpdates[g.Name]
+		updates := resp.Annotations.DesiredTGUpdates[g.Name]
 		if updates.DestructiveUpdate > 0 && g.Update != nil && g.Update.MaxParallel > 0 {
-			o.line("- Task group %q: %s", g.Name, swaps(g, updates, answer.Placements))
+			o.line("- Task group %q: %s", g.Name, describeUpdate(g, updates, resp.Placements))
 		}
 	}
 	if job.IsTemplate() {
 		o.line("- This plan describes one launch. Submitting the job does not run anything by itself.")
 	}
-	if next := answer.NextPeriodicLaunch; !next.IsZero() {
+	if next := resp.NextPeriodicLaunch; !next.IsZero() {
 		o.line("- If submitted now, next periodic launch would be at %s (%s from now).",
-			next.In(o.now().Location()).Format(time.RFC3339), span(next.Sub(o.now())))
+			next.In(o.now().Location()).Format(time.RFC3339), formatDuration(next.Sub(o.now())))
 	}
 }
 
-// nowhere are the groups of a job that runs on every node which may run on none of them.
-func nowhere(job *cluster.Job, updates map[string]cluster.DesiredUpdates) (groups []string) {
+// groupsWithoutNodes are the groups of a job that runs on every node which may run on none of them.
+func groupsWithoutNodes(job *cluster.Job, updates map[string]cluster.DesiredUpdates) (groups []string) {
 	for i := range job.TaskGroups {
 		if g := &job.TaskGroups[i]; job.OnEveryNode() && !job.Stop && g.Count > 0 && updates[g.Name] == (cluster.DesiredUpdates{}) {
 			groups = append(groups, g.Name)
@@ -160,8 +160,8 @@ func nowhere(job *cluster.Job, updates map[string]cluster.DesiredUpdates) (group
 	return groups
 }
 
-// swaps says how the instances of a group are replaced: how many at a time, and which of the two goes first.
-func swaps(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placements []api.PlanPlacement) string {
+// describeUpdate says how the instances of a group are replaced: how many at a time, and which of the two goes first.
+func describeUpdate(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placements []api.PlanPlacement) string {
 	are := func(n uint64, one, more string) string {
 		if n == 1 {
 			return "1 " + one + " is"
@@ -174,13 +174,13 @@ func swaps(g *cluster.TaskGroup, updates cluster.DesiredUpdates, placements []ap
 		text += fmt.Sprintf(", %d at a time", g.Update.MaxParallel)
 	}
 	why := g.Overlap()
-	beside := slices.ContainsFunc(placements, func(p api.PlanPlacement) bool { return p.TaskGroup == g.Name && p.Beside })
+	colocated := slices.ContainsFunc(placements, func(p api.PlanPlacement) bool { return p.TaskGroup == g.Name && p.Beside })
 	switch {
 	case updates.Canary > 0 && g.Update.AutoPromote:
 		return fmt.Sprintf("%s, once %s healthy alongside the old allocations.", text, canaries)
 	case updates.Canary > 0:
 		return fmt.Sprintf("%s, once %s healthy alongside the old allocations and you promote the deployment.", text, canaries)
-	case beside:
+	case colocated:
 		return text + ". Each old allocation stops after its replacement is healthy."
 	case why == "":
 		return text + ". Each old allocation stops first, because there is no capacity for both."
@@ -216,8 +216,8 @@ func (o *output) planVariables(uses []api.VariableUse) {
 }
 
 // planPlacements says where instances would begin.
-func (o *output) planPlacements(answer *api.JobPlanResponse, verbose bool) {
-	if len(answer.Placements) == 0 {
+func (o *output) planPlacements(resp *api.JobPlanResponse, verbose bool) {
+	if len(resp.Placements) == 0 {
 		return
 	}
 	o.heading("Placements")
@@ -226,7 +226,7 @@ func (o *output) planPlacements(answer *api.JobPlanResponse, verbose bool) {
 		rows[0] = []string{"Name", "Node ID", "Node", "Replaces", "Version", "Score"}
 	}
 	at := map[[2]string]int{} // group and node → row
-	for _, p := range answer.Placements {
+	for _, p := range resp.Placements {
 		if verbose {
 			replaces := ""
 			if !p.Previous.IsZero() {
@@ -244,13 +244,13 @@ func (o *output) planPlacements(answer *api.JobPlanResponse, verbose bool) {
 		row[2] = strings.TrimSpace(row[2] + " " + p.Name[strings.LastIndex(p.Name, "["):])
 	}
 	o.table(rows)
-	if len(answer.Placements) == api.MaxPlacements {
+	if len(resp.Placements) == api.MaxPlacements {
 		o.line("Only the first %d placements are shown", api.MaxPlacements)
 	}
 }
 
-// shownAddresses is how many addresses of a port are listed.
-const shownAddresses = 3
+// maxShownAddresses is how many addresses of a port are listed.
+const maxShownAddresses = 3
 
 // planPorts says which ports of machines open, close and stay.
 func (o *output) planPorts(ports []api.PlanPort) {
@@ -264,7 +264,7 @@ func (o *output) planPorts(ports []api.PlanPort) {
 		rows = append(rows, append([]string{change}, portRow(p)...))
 	}
 	o.table(rows)
-	o.upTo(ports)
+	o.reachFootnote(ports)
 }
 
 // openPorts says which ports of machines lead to a job, and who can reach them.
@@ -278,11 +278,11 @@ func (o *output) openPorts(ports []api.PlanPort) {
 		rows = append(rows, portRow(p))
 	}
 	o.table(rows)
-	o.upTo(ports)
+	o.reachFootnote(ports)
 }
 
-// upTo explains the words of portRow.
-func (o *output) upTo(ports []api.PlanPort) {
+// reachFootnote explains the words of portRow.
+func (o *output) reachFootnote(ports []api.PlanPort) {
 	if slices.ContainsFunc(ports, func(p api.PlanPort) bool { return p.AtMost }) {
 		o.line("At most: the task chooses its listen address. On 127.0.0.1 it is reachable only from its own host")
 	}
@@ -307,8 +307,8 @@ func portRow(p api.PlanPort) []string {
 			}
 		}
 	}
-	if more := len(addresses) - shownAddresses; more > 0 {
-		addresses = append(addresses[:shownAddresses], fmt.Sprintf("and %d more", more))
+	if more := len(addresses) - maxShownAddresses; more > 0 {
+		addresses = append(addresses[:maxShownAddresses], fmt.Sprintf("and %d more", more))
 	}
 	who := displayReach(reach)
 	if p.AtMost {

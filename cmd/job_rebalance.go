@@ -13,9 +13,9 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) jobRebalance() *cli.Command {
-	return p.command(verb{
-		name: "rebalance", short: "spread allocations evenly after nodes join or return", args: "[ID]…", max: -1,
+func (app *application) jobRebalance() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "rebalance", short: "spread allocations evenly after nodes join or return", args: "[ID]…", maxArgs: -1,
 		long: "Without an ID, all service jobs of the namespace are rebalanced, one job at a time. As few\n" +
 			"allocations as possible are moved, at the rate that each group's migrate block allows. Where\n" +
 			"both can run at once, the replacement starts before the old allocation stops. Allocations with\n" +
@@ -25,18 +25,18 @@ func (p *program) jobRebalance() *cli.Command {
 		flags: []cli.Flag{&cli.BoolFlag{Name: "plan", Usage: "only show which allocations would move, and why"},
 			&cli.BoolFlag{Name: "detach", Usage: "return immediately, rebalancing all jobs at once"},
 			jsonFlag(), templateFlag(), verboseFlag()},
-		run: (*call).rebalance,
+		run: (*cmdContext).rebalance,
 	})
 }
 
-func (c *call) rebalance() error {
+func (c *cmdContext) rebalance() error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
 	q, names := api.Query{}, []string{}
-	for _, typed := range c.Args().Slice() {
-		key, err := c.jobKey(client, typed)
+	for _, input := range c.Args().Slice() {
+		key, err := c.resolveJob(client, input)
 		if err != nil {
 			return err
 		}
@@ -52,26 +52,26 @@ func (c *call) rebalance() error {
 	if err != nil {
 		return err
 	}
-	if c.asObject() {
+	if c.wantsStructured() {
 		if !c.Bool("plan") {
 			return fmt.Errorf("rebalance jobs: -json and -t require -plan")
 		}
-		return c.object(found)
+		return c.printStructured(found)
 	}
 	c.out.moves(found, len(names) > 0 || c.Bool("verbose"))
 	if c.Bool("plan") || len(found.Moves) == 0 {
 		return nil
 	}
 	c.out.line("")
-	ill := false
-	var begun []cluster.JobKey
+	unhealthy := false
+	var started []cluster.JobKey
 	for _, m := range found.Moves {
 		key := cluster.JobKey{Namespace: m.Namespace, ID: m.JobID}
-		if slices.Contains(begun, key) {
+		if slices.Contains(started, key) {
 			continue
 		}
-		begun = append(begun, key)
-		well, err := c.rebalanceJob(client, key)
+		started = append(started, key)
+		healthy, err := c.rebalanceJob(client, key)
 		if c.Context.Err() != nil {
 			c.out.line("Monitoring stopped; job %q continues to rebalance, and the remaining jobs are unchanged", key.ID)
 			return &agent.ExitStatus{Status: exitInterrupted}
@@ -79,27 +79,27 @@ func (c *call) rebalance() error {
 		if err != nil {
 			return err
 		}
-		ill = ill || !well
+		unhealthy = unhealthy || !healthy
 	}
-	if ill {
-		return &agent.ExitStatus{Status: exitUnplaced}
+	if unhealthy {
+		return &agent.ExitStatus{Status: exitFailed}
 	}
 	return nil
 }
 
 // rebalanceJob moves instances of a job, and says whether all of them were healthy where they went.
-func (c *call) rebalanceJob(client *api.Client, key cluster.JobKey) (well bool, err error) {
+func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healthy bool, err error) {
 	q := api.Query{Namespace: key.Namespace}
-	answer, err := client.RebalanceJob(c.ctx(), key.ID, q)
+	resp, err := client.RebalanceJob(c.ctx(), key.ID, q)
 	if err != nil {
 		return false, err
 	}
 	if c.Bool("detach") {
-		c.out.line("Job %q: rebalancing started with evaluation %q", key.ID, short(answer.EvalID, c.Bool("verbose")))
+		c.out.line("Job %q: rebalancing started with evaluation %q", key.ID, formatID(resp.EvalID, c.Bool("verbose")))
 		return true, nil
 	}
-	said := map[cluster.ID]string{}
-	var away time.Time // since when nobody answers
+	reported := map[cluster.ID]string{}
+	var unreachableSince time.Time // since when nobody answers
 	for read := q; ; {
 		evals, meta, err := client.JobEvaluations(c.ctx(), key.ID, read)
 		var allocs []api.AllocListStub
@@ -107,54 +107,54 @@ func (c *call) rebalanceJob(client *api.Client, key cluster.JobKey) (well bool, 
 			allocs, _, err = client.JobAllocations(c.ctx(), key.ID, false, q)
 		}
 		switch now := time.Now(); {
-		case err != nil && c.ctx().Err() == nil && passing(err) && (away.IsZero() || now.Sub(away) < patience):
-			if away.IsZero() {
-				away = now
-				c.out.line("%s: %v; retrying", c.out.clock(), c.explain(err))
+		case err != nil && c.ctx().Err() == nil && isTransient(err) && (unreachableSince.IsZero() || now.Sub(unreachableSince) < reconnectTimeout):
+			if unreachableSince.IsZero() {
+				unreachableSince = now
+				c.out.line("%s: %v; retrying", c.out.clock(), c.explainError(err))
 			}
-			wait(c.ctx(), lastPause)
+			sleep(c.ctx(), maxBackoff)
 			read = q
 			continue
 		case err != nil:
 			return false, fmt.Errorf("monitor job %q: %w; rebalancing continues", key.ID, err)
 		}
-		away = time.Time{}
-		well = c.tellMoves(allocs, answer.EvalCreateIndex, said)
+		unreachableSince = time.Time{}
+		healthy = c.reportMoves(allocs, resp.EvalCreateIndex, reported)
 		if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return e.TriggeredBy == cluster.TriggerRebalance && !e.Done() }) {
-			if !well {
+			if !healthy {
 				c.out.line("For details, run `%s`", c.jobCommand("why", key))
 			}
-			return well, nil
+			return healthy, nil
 		}
-		read.Index, read.Wait = meta.Index, watchLength
+		read.Index, read.Wait = meta.Index, blockingQueryWait
 	}
 }
 
-// tellMoves says what has become of instances that came since the index, and whether all of them are well so far. said is what was told before.
-func (c *call) tellMoves(allocs []api.AllocListStub, since uint64, said map[cluster.ID]string) bool {
+// reportMoves says what has become of instances that came since the index, and whether all of them are well so far. said is what was told before.
+func (c *cmdContext) reportMoves(allocs []api.AllocListStub, since uint64, reported map[cluster.ID]string) bool {
 	slices.SortStableFunc(allocs, func(a, b api.AllocListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
 	nodes := map[cluster.ID]string{}
 	for _, a := range allocs {
 		nodes[a.ID] = a.NodeName
 	}
-	well := true
+	healthy := true
 	for _, a := range allocs {
 		if a.CreateIndex <= since || a.PreviousAllocation.IsZero() {
 			continue
 		}
 		text := fmt.Sprintf("is starting on %s", a.NodeName)
-		switch health := healthOf(a); {
+		switch health := healthLabel(a); {
 		case health == "healthy":
 			text = fmt.Sprintf("is healthy on %s", a.NodeName)
 		case health == "unhealthy" || a.ClientStatus == cluster.ClientFailed:
-			text, well = fmt.Sprintf("is unhealthy on %s", a.NodeName), false
+			text, healthy = fmt.Sprintf("is unhealthy on %s", a.NodeName), false
 		}
-		if said[a.ID] != text {
-			said[a.ID] = text
+		if reported[a.ID] != text {
+			reported[a.ID] = text
 			c.out.line("%s: %s %s (moved from %s)", c.out.clock(), printable(a.Name), text, orNone(nodes[a.PreviousAllocation]))
 		}
 	}
-	return well
+	return healthy
 }
 
 // moves says what would be moved and, with all, what stays where it is.

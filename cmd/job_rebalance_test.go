@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestGroupsThatStayAreCounted(t *testing.T) {
+func TestRebalanceCountsUnmovedGroups(t *testing.T) {
 	for n, want := range map[int]string{1: "\n1 group is not moved: ", 2: "\n2 groups are not moved: "} {
 		var out strings.Builder
 		(&output{w: &out}).moves(&api.Rebalancing{Stays: make([]cluster.Stay, n)}, false)

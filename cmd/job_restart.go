@@ -16,9 +16,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) jobRestart() *cli.Command {
-	return p.command(verb{
-		name: "restart", short: "restart a job's allocations in batches", args: "ID", min: 1, max: 1,
+func (app *application) jobRestart() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "restart", short: "restart a job's allocations in batches", args: "ID", minArgs: 1, maxArgs: 1,
 		long: "Running allocations are restarted in place. With -reschedule, they are stopped and replaced,\n" +
 			"possibly on other nodes. Each batch starts when the previous one is running again.\n\n" +
 			"Exit status: 0 all allocations are running again, 1 otherwise, 130 interrupted (the remaining\n" +
@@ -38,48 +38,48 @@ func (p *program) jobRestart() *cli.Command {
 	})
 }
 
-// restarting is how instances are to be restarted.
-type restarting struct {
+// restartOptions is how instances are to be restarted.
+type restartOptions struct {
 	api.Restart
-	batch  func(total int) int // how many at a time
-	wait   time.Duration       // between batches
-	ask    bool                // … instead
-	onward bool                // after an error
-	whole  bool                // IDs are printed in full
+	batchSize       func(total int) int // how many at a time
+	batchWait       time.Duration       // between batches
+	prompt          bool                // … instead
+	continueOnError bool                // after an error
+	fullIDs         bool                // IDs are printed in full
 }
 
-// restarting is what the flags ask for.
-func (c *call) restarting() (r restarting, err error) {
-	r = restarting{Restart: api.Restart{Groups: c.StringSlice("group"), Tasks: c.StringSlice("task"), All: c.Bool("all-tasks"), Reschedule: c.Bool("reschedule")},
-		onward: c.Bool("yes"), whole: c.Bool("verbose")}
-	if r.batch, err = batchSize(c.String("batch-size")); err != nil {
+// restartOptionsFromFlags is what the flags ask for.
+func (c *cmdContext) restartOptionsFromFlags() (r restartOptions, err error) {
+	r = restartOptions{Restart: api.Restart{Groups: c.StringSlice("group"), Tasks: c.StringSlice("task"), All: c.Bool("all-tasks"), Reschedule: c.Bool("reschedule")},
+		continueOnError: c.Bool("yes"), fullIDs: c.Bool("verbose")}
+	if r.batchSize, err = parseBatchSize(c.String("batch-size")); err != nil {
 		return r, err
 	}
 	if text := c.String("batch-wait"); text == "ask" {
-		r.ask = !r.onward
-	} else if r.wait, err = time.ParseDuration(text); err != nil || r.wait < 0 {
-		return r, fmt.Errorf("read flag -batch-wait %q: expected a duration such as 30s, or ask", clip(text))
+		r.prompt = !r.continueOnError
+	} else if r.batchWait, err = time.ParseDuration(text); err != nil || r.batchWait < 0 {
+		return r, fmt.Errorf("read flag -batch-wait %q: expected a duration such as 30s, or ask", truncateInput(text))
 	}
-	_, terminal := c.program.terminal()
+	_, terminal := c.app.terminal()
 	switch {
 	case !slices.Contains([]string{"ask", "fail"}, c.String("on-error")):
-		return r, fmt.Errorf("read flag -on-error %q: expected ask or fail", clip(c.String("on-error")))
+		return r, fmt.Errorf("read flag -on-error %q: expected ask or fail", truncateInput(c.String("on-error")))
 	case r.Reschedule && (r.All || len(r.Tasks) > 0):
 		return r, errors.New("restart job: -reschedule replaces whole allocations and cannot be combined with -task or -all-tasks")
 	case r.All && len(r.Tasks) > 0:
 		return r, errors.New("restart job: -all-tasks cannot be combined with -task")
-	case r.ask && !terminal:
+	case r.prompt && !terminal:
 		return r, errors.New("restart job: cannot prompt without a terminal: use -batch-wait DURATION or -yes")
 	}
 	return r, nil
 }
 
-// batchSize reads "3" or "25%"; a percentage is rounded up.
-func batchSize(text string) (func(total int) int, error) {
+// parseBatchSize reads "3" or "25%"; a percentage is rounded up.
+func parseBatchSize(text string) (func(total int) int, error) {
 	digits, percent := strings.CutSuffix(text, "%")
 	n, err := strconv.Atoi(digits)
 	if err != nil || n < 1 || percent && n > 100 {
-		return nil, fmt.Errorf("read flag -batch-size %q: expected a number of allocations, or a percentage from 1%% to 100%%", clip(text))
+		return nil, fmt.Errorf("read flag -batch-size %q: expected a number of allocations, or a percentage from 1%% to 100%%", truncateInput(text))
 	}
 	return func(total int) int {
 		if percent {
@@ -89,12 +89,12 @@ func batchSize(text string) (func(total int) int, error) {
 	}, nil
 }
 
-func restartJob(c *call) error {
-	r, err := c.restarting()
+func restartJob(c *cmdContext) error {
+	r, err := c.restartOptionsFromFlags()
 	if err != nil {
 		return err
 	}
-	client, key, err := c.namedJob()
+	client, key, err := c.jobFromArg()
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func restartJob(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := r.check(job); err != nil {
+	if err := r.validate(job); err != nil {
 		return err
 	}
 	stubs, _, err := client.JobAllocations(c.ctx(), key.ID, false, q)
@@ -118,14 +118,14 @@ func restartJob(c *call) error {
 		}
 		return nil
 	}
-	return c.restartBatches(client, r, slices.Collect(slices.Chunk(list, r.batch(len(list)))))
+	return c.restartBatches(client, r, slices.Collect(slices.Chunk(list, r.batchSize(len(list)))))
 }
 
-// check refuses names of groups and tasks that the job does not have.
-func (r *restarting) check(job *cluster.Job) error {
+// validate refuses names of groups and tasks that the job does not have.
+func (r *restartOptions) validate(job *cluster.Job) error {
 	for _, name := range r.Groups {
 		if job.Group(name) == nil {
-			return fmt.Errorf("restart job %q: group %q not found; available groups: %s", job.ID, clip(name), strings.Join(groupNames(job), ", "))
+			return fmt.Errorf("restart job %q: group %q not found; available groups: %s", job.ID, truncateInput(name), strings.Join(groupNames(job), ", "))
 		}
 	}
 	for _, name := range r.Tasks {
@@ -133,14 +133,14 @@ func (r *restarting) check(job *cluster.Job) error {
 			return g.Task(name) != nil && (len(r.Groups) == 0 || slices.Contains(r.Groups, g.Name))
 		})
 		if !known {
-			return fmt.Errorf("restart job %q: task %q not found in any group", job.ID, clip(name))
+			return fmt.Errorf("restart job %q: task %q not found in any group", job.ID, truncateInput(name))
 		}
 	}
 	return nil
 }
 
 // restartBatches restarts one batch after the other.
-func (c *call) restartBatches(client *api.Client, r restarting, batches [][]api.AllocListStub) error {
+func (c *cmdContext) restartBatches(client *api.Client, r restartOptions, batches [][]api.AllocListStub) error {
 	status := c.jobCommand("status", cluster.JobKey{Namespace: batches[0][0].Namespace, ID: batches[0][0].JobID})
 	failed, back, total := 0, 0, 0
 	for _, batch := range batches {
@@ -150,21 +150,21 @@ func (c *call) restartBatches(client *api.Client, r restarting, batches [][]api.
 	if r.Reschedule {
 		again = "replaced"
 	}
-	returned := func(a api.AllocListStub) {
+	onRunning := func(a api.AllocListStub) {
 		back++
-		c.out.line("%s: Allocation %q %s (%d of %d)", c.out.clock(), short(a.ID, r.whole), again, back, total)
+		c.out.line("%s: Allocation %q %s (%d of %d)", c.out.clock(), formatID(a.ID, r.fullIDs), again, back, total)
 	}
 	for i, batch := range batches {
 		if i > 0 {
-			if err := c.betweenBatches(r); err != nil {
+			if err := c.waitBetweenBatches(r); err != nil {
 				if c.ctx().Err() != nil {
 					c.out.line("Restart interrupted after batch %d of %d; the remaining allocations were not restarted", i, len(batches))
 				}
 				return err
 			}
 		}
-		c.out.line("%s: Restarting batch %d of %d: %s", c.out.clock(), i+1, len(batches), r.names(batch))
-		problems := c.restartBatch(client, r, batch, returned)
+		c.out.line("%s: Restarting batch %d of %d: %s", c.out.clock(), i+1, len(batches), r.joinIDs(batch))
+		problems := c.restartBatch(client, r, batch, onRunning)
 		if c.ctx().Err() != nil {
 			c.out.line("Restart interrupted during batch %d of %d; later batches were not restarted", i+1, len(batches))
 			return &agent.ExitStatus{Status: exitInterrupted}
@@ -173,10 +173,10 @@ func (c *call) restartBatches(client *api.Client, r restarting, batches [][]api.
 			if cluster.CodeOf(err) == cluster.CodeForbidden {
 				return fmt.Errorf("restart job: %w", err) // the others would be refused as well
 			}
-			c.out.fail(err)
+			c.out.printError(err)
 		}
 		failed += len(problems)
-		if len(problems) > 0 && i < len(batches)-1 && !r.onward && !c.goOn() {
+		if len(problems) > 0 && i < len(batches)-1 && !r.continueOnError && !c.confirmContinue() {
 			return fmt.Errorf("restart job: stopped after batch %d of %d; the remaining allocations were not restarted: see `%s`", i+1, len(batches), status)
 		}
 	}
@@ -187,45 +187,45 @@ func (c *call) restartBatches(client *api.Client, r restarting, batches [][]api.
 	return nil
 }
 
-func (r *restarting) names(batch []api.AllocListStub) string {
+func (r *restartOptions) joinIDs(batch []api.AllocListStub) string {
 	var names []string
 	for _, a := range batch {
-		names = append(names, short(a.ID, r.whole))
+		names = append(names, formatID(a.ID, r.fullIDs))
 	}
 	return strings.Join(names, ", ")
 }
 
-// goOn asks whether to go on after an error; where nobody can be asked, or nobody is to be, the answer is no.
-func (c *call) goOn() bool {
-	_, terminal := c.program.terminal()
-	return terminal && c.String("on-error") == "ask" && c.askYes("Continue with the next batch?")
+// confirmContinue asks whether to go on after an error; where nobody can be asked, or nobody is to be, the answer is no.
+func (c *cmdContext) confirmContinue() bool {
+	_, terminal := c.app.terminal()
+	return terminal && c.String("on-error") == "ask" && c.confirm("Continue with the next batch?")
 }
 
-// betweenBatches waits or asks; an error ends the work.
-func (c *call) betweenBatches(r restarting) error {
-	if r.ask {
-		if !c.askYes("Continue with the next batch?") {
+// waitBetweenBatches waits or asks; an error ends the work.
+func (c *cmdContext) waitBetweenBatches(r restartOptions) error {
+	if r.prompt {
+		if !c.confirm("Continue with the next batch?") {
 			return errors.New("restart job: canceled; the remaining allocations were not restarted")
 		}
 		return nil
 	}
-	if r.wait > 0 {
-		c.out.line("%s: Waiting %s before the next batch", c.out.clock(), r.wait)
+	if r.batchWait > 0 {
+		c.out.line("%s: Waiting %s before the next batch", c.out.clock(), r.batchWait)
 	}
 	select {
-	case <-time.After(r.wait):
+	case <-time.After(r.batchWait):
 	case <-c.ctx().Done():
 		return &agent.ExitStatus{Status: exitInterrupted}
 	}
 	return nil
 }
 
-// askYes puts a question to the user until it is answered; the end of the input and an interruption are a no.
-func (c *call) askYes(question string) bool {
+// confirm puts a question to the user until it is answered; the end of the input and an interruption are a no.
+func (c *cmdContext) confirm(question string) bool {
 	for {
 		fmt.Fprintf(c.out.w, "%s [y/n] ", question)
 		lines := make(chan string, 1)
-		go func() { lines <- readLine(c.program.stdin) }() // a read cannot be interrupted: it ends with its line, or with the program
+		go func() { lines <- readLine(c.app.stdin) }() // a read cannot be interrupted: it ends with its line, or with the program
 		select {
 		case line := <-lines:
 			switch strings.ToLower(strings.TrimSpace(line)) {
@@ -259,20 +259,20 @@ func readLine(in io.Reader) string {
 
 // restartBatch restarts allocations at the same time and waits until they run again, each of which it tells, one at a time. It returns what
 // went wrong.
-func (c *call) restartBatch(client *api.Client, r restarting, batch []api.AllocListStub, returned func(api.AllocListStub)) []error {
+func (c *cmdContext) restartBatch(client *api.Client, r restartOptions, batch []api.AllocListStub, onRunning func(api.AllocListStub)) []error {
 	problems := make([]error, len(batch))
 	var group sync.WaitGroup
-	var telling sync.Mutex // guards what returned does
+	var callbackMu sync.Mutex // guards what returned does
 	for i, a := range batch {
 		group.Go(func() {
 			err := client.Restart(c.ctx(), r.Restart, a)
 			if err != nil {
-				problems[i] = fmt.Errorf("restart allocation %s: %w", short(a.ID, r.whole), err)
+				problems[i] = fmt.Errorf("restart allocation %s: %w", formatID(a.ID, r.fullIDs), err)
 				return
 			}
-			telling.Lock()
-			defer telling.Unlock()
-			returned(a)
+			callbackMu.Lock()
+			defer callbackMu.Unlock()
+			onRunning(a)
 		})
 	}
 	group.Wait()

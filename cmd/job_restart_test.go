@@ -9,13 +9,13 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// TestARefusedRestartEndsWithTheRefusal, and says it once.
-func TestARefusedRestartEndsWithTheRefusal(t *testing.T) {
+// TestRestartStopsOnPermissionDenied, and says it once.
+func TestRestartStopsOnPermissionDenied(t *testing.T) {
 	s := newSession(t)
-	if out, status := s.run("job", "run", "testdata/jobs/web.hcl"); status != exitDone {
+	if out, status := s.run("job", "run", "testdata/jobs/web.hcl"); status != exitOK {
 		t.Fatal(out)
 	}
-	s.world.handler[api.AllocRestart] = func(string, url.Values, []byte) (any, error) {
+	s.fake.handler[api.AllocRestart] = func(string, url.Values, []byte) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "Permission denied")
 	}
 	out, status := s.run("job", "restart", "-batch-size", "100%", "web")

@@ -34,9 +34,9 @@ func jobFileFlags() []cli.Flag {
 	}
 }
 
-func (p *program) jobRun(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "submit a job and monitor it until it is healthy, complete or failed", args: "FILE|URL|-", min: 1, max: 1,
+func (app *application) jobRun(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "submit a job and monitor it until it is healthy, complete or failed", args: "FILE|URL|-", minArgs: 1, maxArgs: 1,
 		long: "The command monitors a service job until its deployment succeeds, a batch job until it\n" +
 			"completes, and a system job until it runs on every eligible node.\n\n" +
 			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the job continues).",
@@ -47,13 +47,13 @@ func (p *program) jobRun(name string) *cli.Command {
 			&cli.BoolFlag{Name: "create-volumes", Usage: "create and report missing volumes; otherwise the job waits for them"},
 			&cli.BoolFlag{Name: "preserve-counts", Usage: "keep the counts of existing groups; =false also resets autoscaled counts"},
 			&cli.BoolFlag{Name: "preserve-resources", Usage: "keep the resources of existing tasks"},
-			policyFlag(),
+			policyOverrideFlag(),
 			&cli.StringFlag{Name: "eval-priority", Usage: "evaluation priority `N`, from 1 to 100 (default: the job's priority)"}),
 		run: runJob,
 	})
 }
 
-func runJob(c *call) error {
+func runJob(c *cmdContext) error {
 	file, err := readJobFile(c, c.Args().First())
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func runJob(c *call) error {
 		return cluster.Errorf(cluster.CodeRejected, "%s", strings.Join(file.refused, "\n"))
 	}
 	options := api.RegisterOptions{Submission: file.submission, PreserveCounts: c.Bool("preserve-counts"), ResetCounts: c.IsSet("preserve-counts") && !c.Bool("preserve-counts"), PreserveResources: c.Bool("preserve-resources")}
-	c.warnPolicies()
+	c.warnPolicyOverride()
 	if options.CheckIndex, err = c.checkIndex(); err != nil {
 		return err
 	}
@@ -85,41 +85,41 @@ func runJob(c *call) error {
 			}
 		}
 	}
-	answer, err := client.RegisterJob(c.ctx(), file.job, options)
+	resp, err := client.RegisterJob(c.ctx(), file.job, options)
 	if err != nil {
 		if cluster.CodeOf(err) == cluster.CodeRejected {
 			c.out.warnJob(file.warnings) // which have the lines of what it may be refused for
 			if _, _, missing := client.Namespace(c.ctx(), file.job.Namespace, api.Query{}); cluster.CodeOf(missing) == cluster.CodeNotFound {
-				return fmt.Errorf("%w: create it with `cluster namespace apply %s`", err, shellQuoted(file.job.Namespace))
+				return fmt.Errorf("%w: create it with `cluster namespace apply %s`", err, shellQuote(file.job.Namespace))
 			}
 		}
-		return explainIndex(err, "cluster job plan "+shellQuoted(c.Args().First()))
+		return explainIndexMismatch(err, "cluster job plan "+shellQuote(c.Args().First()))
 	}
-	c.out.warnJob(file.with(answer.Warnings))
+	c.out.warnJob(file.mergeWarnings(resp.Warnings))
 	if file.job.Stop {
 		c.out.warn("the job is stopped (its JSON has \"Stop\": true), so nothing runs: start it with `%s`", c.jobCommand("start", file.job.Key()))
 	}
 	if file.job.IsTemplate() {
-		c.registered(file.job)
+		c.printRegistered(file.job)
 		return nil
 	}
 	if c.Bool("detach") {
-		c.out.line("Job registration successful\nEvaluation ID: %s", answer.EvalID)
-		c.sayUntouched(client, file.job.Key(), answer.EvalID)
+		c.out.line("Job registration successful\nEvaluation ID: %s", resp.EvalID)
+		c.noteIfUnchanged(client, file.job.Key(), resp.EvalID)
 		return nil
 	}
 	job, _, err := client.Job(c.ctx(), file.job.ID, api.Query{Namespace: file.job.Namespace})
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeForbidden:
-		return c.shutOut(following{job: file.job, eval: answer.EvalID}, err)
+		return c.reportMonitorDenied(monitorTarget{job: file.job, eval: resp.EvalID}, err)
 	case err != nil:
 		return fmt.Errorf("monitor job %q: %w; the operation continues: see `%s`", file.job.ID, err, c.jobCommand("status", file.job.Key()))
 	}
-	goal := placed
+	goal := untilPlaced
 	if job.Stop {
-		goal = stopped
+		goal = untilStopped
 	}
-	if err := c.follow(client, following{job: job, eval: answer.EvalID, goal: goal, whole: c.Bool("verbose")}); err != nil {
+	if err := c.monitorJob(client, monitorTarget{job: job, eval: resp.EvalID, until: goal, fullIDs: c.Bool("verbose")}); err != nil {
 		return err
 	}
 	for _, text := range job.ScalingFaults() { // which was said above all that followed, and the job looks well
@@ -128,70 +128,70 @@ func runJob(c *call) error {
 	return nil
 }
 
-// sayUntouched says of a job that is not followed if the change starts nothing, since it has ended and is as it was. It is a hint, for who may see
+// noteIfUnchanged says of a job that is not followed if the change starts nothing, since it has ended and is as it was. It is a hint, for who may see
 // that.
-func (c *call) sayUntouched(client *api.Client, key cluster.JobKey, eval cluster.ID) {
+func (c *cmdContext) noteIfUnchanged(client *api.Client, key cluster.JobKey, eval cluster.ID) {
 	job, _, err := client.Job(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil || !job.RunsToEnd() || job.Stop || c.Bool("force-reschedule") {
 		return
 	}
-	s, err := look(c.ctx(), client, following{job: job, eval: eval})
-	if err == nil && s.untouched() {
+	s, err := fetchState(c.ctx(), client, monitorTarget{job: job, eval: eval})
+	if err == nil && s.isUnchanged() {
 		c.out.line("Nothing was started: job %q has already finished and is unchanged: %s", job.ID, c.restartHint(key))
 	}
 }
 
 // checkIndex is the index that a job must have to be changed, nil if the flag was not given. An empty one, as of a variable of a script that
 // is not set, is an error: it would protect from nothing.
-func (c *call) checkIndex() (*uint64, error) {
+func (c *cmdContext) checkIndex() (*uint64, error) {
 	if !c.IsSet("check-index") {
 		return nil, nil
 	}
 	index, err := strconv.ParseUint(c.String("check-index"), 10, 64)
 	if err != nil {
-		return nil, fmt.Errorf("read flag -check-index %q: expected a number, the job's modify index", clip(c.String("check-index")))
+		return nil, fmt.Errorf("read flag -check-index %q: expected a number, the job's modify index", truncateInput(c.String("check-index")))
 	}
 	return &index, nil
 }
 
-// explainIndex adds where to look at a job that has another index than it was to have.
-func explainIndex(err error, look string) error {
+// explainIndexMismatch adds where to look at a job that has another index than it was to have.
+func explainIndexMismatch(err error, command string) error {
 	if err != nil && strings.Contains(err.Error(), "Enforcing job modify index") {
-		return fmt.Errorf("%w; run `%s` to compare with the current job", err, look)
+		return fmt.Errorf("%w; run `%s` to compare with the current job", err, command)
 	}
 	return err
 }
 
 // evalPriority is the priority that a change is to be planned with, 0 for the job's.
-func (c *call) evalPriority() (int, error) {
+func (c *cmdContext) evalPriority() (int, error) {
 	text := c.String("eval-priority")
 	if text == "" {
 		return 0, nil
 	}
 	priority, err := strconv.Atoi(text)
 	if err != nil || priority < 1 || priority > 100 {
-		return 0, fmt.Errorf("read flag -eval-priority %q: expected a number from 1 to 100", clip(text))
+		return 0, fmt.Errorf("read flag -eval-priority %q: expected a number from 1 to 100", truncateInput(text))
 	}
 	return priority, nil
 }
 
-// policyFlag is known to scripts that were written for servers with policies.
-func policyFlag() cli.Flag {
+// policyOverrideFlag is known to scripts that were written for servers with policies.
+func policyOverrideFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "policy-override", Usage: "accepted for compatibility; Sentinel policies are not supported"}
 }
 
-// warnPolicies says that -policy-override, if it was given, changes nothing.
-func (c *call) warnPolicies() {
+// warnPolicyOverride says that -policy-override, if it was given, changes nothing.
+func (c *cmdContext) warnPolicyOverride() {
 	if c.Bool("policy-override") {
 		c.out.warn("-policy-override has no effect: Sentinel policies are not supported")
 	}
 }
 
-func (p *program) jobValidate(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "validate a job file locally and, if an agent is reachable, against the cluster", args: "FILE|URL|-", min: 1, max: 1,
+func (app *application) jobValidate(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "validate a job file locally and, if an agent is reachable, against the cluster", args: "FILE|URL|-", minArgs: 1, maxArgs: 1,
 		example: "cluster job validate web.hcl", flags: jobFileFlags(),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			file, err := readJobFile(c, c.Args().First())
 			if err != nil {
 				return err
@@ -200,36 +200,36 @@ func (p *program) jobValidate(name string) *cli.Command {
 			if err != nil {
 				return err
 			}
-			answer, err := client.ValidateJob(c.ctx(), file.job)
+			resp, err := client.ValidateJob(c.ctx(), file.job)
 			if err == nil {
-				c.out.warnJob(append(file.refused, file.with(answer.Warnings)...))
+				c.out.warnJob(append(file.refused, file.mergeWarnings(resp.Warnings)...))
 			} else {
 				c.out.warnJob(append(file.refused, file.warnings...))
 			}
-			if away, ok := errors.AsType[*unreachable](c.explain(err)); ok {
-				c.out.line("Job validation successful (local checks only: cannot reach an agent at %s)", away.address)
-				c.out.notRun(file, 0)
+			if unreachable, ok := errors.AsType[*unreachableError](c.explainError(err)); ok {
+				c.out.line("Job validation successful (local checks only: cannot reach an agent at %s)", unreachable.address)
+				c.out.runRefusal(file, 0)
 				return nil
 			}
 			if err != nil {
 				return err
 			}
-			if problems := answer.ValidationErrors; len(problems) > 0 || answer.Error != "" {
+			if problems := resp.ValidationErrors; len(problems) > 0 || resp.Error != "" {
 				if len(problems) == 0 { // the one text says the same as the list
-					problems = []string{answer.Error}
+					problems = []string{resp.Error}
 				}
 				return cluster.Errorf(cluster.CodeInvalid, "validate job %q: %s", file.job.ID, strings.TrimSpace(strings.Join(problems, "\n")))
 			}
 			c.out.line("Job validation successful")
-			c.out.notRun(file, answer.Refused)
+			c.out.runRefusal(file, resp.Refused)
 			return nil
 		},
 	})
 }
 
-// notRun says that a valid job is not run all the same. Its warnings, of which those that refuse it come first, were shown. A server refuses it
+// runRefusal says that a valid job is not run all the same. Its warnings, of which those that refuse it come first, were shown. A server refuses it
 // for so many.
-func (o *output) notRun(file jobFile, refused int) {
+func (o *output) runRefusal(file jobFile, refused int) {
 	switch n := len(file.refused); n {
 	case 0:
 	case 1:
@@ -244,41 +244,41 @@ func (o *output) notRun(file jobFile, refused int) {
 
 // jobFile is a job and the text that it was made from.
 type jobFile struct {
-	job        *cluster.Job
-	submission *api.JobSubmission
-	placed     bool                                // it names its namespace
-	refused    []string                            // what it asks for and must not run without, each with its place
-	warnings   []string                            // what else there is to say about it, each with its place
-	check      func(*cluster.Job) cluster.Problems // what this program's drivers make of its tasks
-	where      func(cluster.Path) string           // file and line of a place of the job, "" if it has none; nil: it is in JSON
+	job          *cluster.Job
+	submission   *api.JobSubmission
+	hasNamespace bool                                // it names its namespace
+	refused      []string                            // what it asks for and must not run without, each with its place
+	warnings     []string                            // what else there is to say about it, each with its place
+	check        func(*cluster.Job) cluster.Problems // what this program's drivers make of its tasks
+	locate       func(cluster.Path) string           // file and line of a place of the job, "" if it has none; nil: it is in JSON
 }
 
-// with is the file's warnings, and those of a server that the file does not have, with their lines in it.
-func (f jobFile) with(server string) []string {
+// mergeWarnings is the file's warnings, and those of a server that the file does not have, with their lines in it.
+func (f jobFile) mergeWarnings(server string) []string {
 	all := f.warnings
 	refused, _ := f.job.Missing()
 	here := strings.Split(slices.Concat(refused, cluster.Problems{{Text: cluster.RefusalNote}}, f.job.Warnings(), f.check(f.job)).Lines(), "\n")
 	for line := range strings.Lines(server) {
 		if line = strings.TrimRight(line, "\n"); line != "" && !slices.Contains(here, line) {
-			all = append(all, f.located(line))
+			all = append(all, f.withLocation(line))
 		}
 	}
 	return all
 }
 
-// located is a server's warning behind the file and line that it is about.
-func (f jobFile) located(warning string) string {
-	if f.where == nil {
+// withLocation is a server's warning behind the file and line that it is about.
+func (f jobFile) withLocation(warning string) string {
+	if f.locate == nil {
 		return warning
 	}
-	if where := f.where(cluster.PathOf(warning)); where != "" {
+	if where := f.locate(cluster.PathOf(warning)); where != "" {
 		return where + ": " + warning
 	}
 	return warning
 }
 
 // checkInputs refuses flags that say of a job file what would not come about.
-func checkInputs(c *call, name string) error {
+func checkInputs(c *cmdContext, name string) error {
 	files := append(c.StringSlice("var-file"), name)
 	if c.Bool("json") && len(files)+len(c.StringSlice("var")) > 1 {
 		return errors.New("read job file: API JSON has no variables: -json cannot be combined with -var or -var-file")
@@ -291,7 +291,7 @@ func checkInputs(c *call, name string) error {
 
 // readJobFile reads a job file as the flags of jobFileFlags say. The job is in the namespace that was chosen, unless
 // its file names another than the default. A file that names that one has it unless a flag says otherwise.
-func readJobFile(c *call, name string) (jobFile, error) {
+func readJobFile(c *cmdContext, name string) (jobFile, error) {
 	if err := checkInputs(c, name); err != nil {
 		return jobFile{}, err
 	}
@@ -299,7 +299,7 @@ func readJobFile(c *call, name string) (jobFile, error) {
 	if err != nil {
 		return jobFile{}, fmt.Errorf("read job file: %w", err)
 	}
-	file := jobFile{check: c.program.checkConfigs}
+	file := jobFile{check: c.app.checkDriverConfigs}
 	if c.Bool("json") {
 		err = file.readJSON(shown, text)
 	} else {
@@ -311,7 +311,7 @@ func readJobFile(c *call, name string) (jobFile, error) {
 	job := file.job
 	if job.Namespace == cluster.DefaultNamespace {
 		job.Namespace = cmp.Or(c.String("namespace"), job.Namespace)
-		if !file.placed {
+		if !file.hasNamespace {
 			job.Namespace = c.namespace(job.Namespace)
 		}
 	}
@@ -322,43 +322,43 @@ func readJobFile(c *call, name string) (jobFile, error) {
 }
 
 // readSource reads a job file: a file, standard input, or what is at an address of http or https.
-func readSource(c *call, name string) (text []byte, shown string, err error) {
-	if isAddress(name) {
-		text, err := fetch(c.ctx(), name)
-		return text, withoutPassword(name), err
+func readSource(c *cmdContext, name string) (text []byte, shown string, err error) {
+	if isURL(name) {
+		text, err := fetchURL(c.ctx(), name)
+		return text, redactURL(name), err
 	}
 	return readPrefix(c, name, cluster.MaxJobSize+1) // the parser reports the limit
 }
 
-func isAddress(name string) bool {
+func isURL(name string) bool {
 	return strings.HasPrefix(name, "https://") || strings.HasPrefix(name, "http://")
 }
 
-// withoutPassword is an address as messages may show it.
-func withoutPassword(address string) string {
+// redactURL is an address as messages may show it.
+func redactURL(address string) string {
 	if u, err := url.Parse(address); err == nil {
 		return u.Redacted()
 	}
 	return "the URL"
 }
 
-// fetch reads what is at an address of the web.
-func fetch(ctx context.Context, address string) ([]byte, error) {
+// fetchURL reads what is at an address of the web.
+func fetchURL(ctx context.Context, address string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := http.DefaultClient.Do(req)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("fetch %s: unexpected response %q", clip(withoutPassword(address)), answer.Status)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("fetch %s: unexpected response %q", truncateInput(redactURL(address)), resp.Status)
 	}
-	return io.ReadAll(io.LimitReader(answer.Body, cluster.MaxJobSize+1))
+	return io.ReadAll(io.LimitReader(resp.Body, cluster.MaxJobSize+1))
 }
 
 // readJSON reads a job, or an object that holds one as the API's do.
@@ -377,7 +377,7 @@ func (f *jobFile) readJSON(name string, text []byte) error {
 	}
 	var written struct{ Namespace string }
 	_ = json.Unmarshal(text, &written) // what follows says what is wrong with it
-	f.placed = written.Namespace != ""
+	f.hasNamespace = written.Namespace != ""
 	job, err := cluster.DecodeDraft(text)
 	if err != nil {
 		if jobspec.Kind(text) == jobspec.KindJob && !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
@@ -387,12 +387,12 @@ func (f *jobFile) readJSON(name string, text []byte) error {
 	}
 	f.job = job
 	refused, _ := job.Missing()
-	f.refused, f.warnings = texts(refused), texts(slices.Concat(job.Warnings(), cluster.Unread(text), f.check(job)))
+	f.refused, f.warnings = toStrings(refused), toStrings(slices.Concat(job.Warnings(), cluster.Unread(text), f.check(job)))
 	return job.Validate().Err()
 }
 
-// texts are things to say as a person reads them.
-func texts[T fmt.Stringer](list []T) []string {
+// toStrings are things to say as a person reads them.
+func toStrings[T fmt.Stringer](list []T) []string {
 	all := make([]string, len(list))
 	for i, one := range list {
 		all[i] = one.String()
@@ -400,9 +400,9 @@ func texts[T fmt.Stringer](list []T) []string {
 	return all
 }
 
-func (f *jobFile) readHCL(c *call, name string, text []byte) error {
+func (f *jobFile) readHCL(c *cmdContext, name string, text []byte) error {
 	dir := "."
-	if name != "<stdin>" && !isAddress(name) {
+	if name != "<stdin>" && !isURL(name) {
 		dir = filepath.Dir(name)
 	}
 	config := jobspec.Config{
@@ -417,7 +417,7 @@ func (f *jobFile) readHCL(c *call, name string, text []byte) error {
 	for _, v := range c.StringSlice("var") {
 		key, value, found := strings.Cut(v, "=")
 		if !found || key == "" {
-			return fmt.Errorf("read flag -var %q: expected NAME=VALUE", clip(v))
+			return fmt.Errorf("read flag -var %q: expected NAME=VALUE", truncateInput(v))
 		}
 		config.Variables[key] = value
 	}
@@ -440,7 +440,7 @@ func (f *jobFile) readHCL(c *call, name string, text []byte) error {
 	if len(config.VariableFiles) > 0 {
 		f.submission.Variables = jobspec.Values(config.VariableFiles)
 	}
-	f.placed, f.where = result.Placed, result.Where
-	f.job, f.refused, f.warnings = result.Job, texts(result.Refused), texts(result.Warnings)
+	f.hasNamespace, f.locate = result.Placed, result.Where
+	f.job, f.refused, f.warnings = result.Job, toStrings(result.Refused), toStrings(result.Warnings)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestJobFilesAreReadFromTheWeb(t *testing.T) {
+func TestJobFileFromURL(t *testing.T) {
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/wrong.hcl" {
 			w.Write([]byte("job {"))
@@ -23,7 +23,7 @@ func TestJobFilesAreReadFromTheWeb(t *testing.T) {
 	}))
 	t.Cleanup(web.Close)
 	s := newSession(t)
-	if out, status := s.run("job", "run", "-output", web.URL+"/example.hcl"); status != exitDone || !strings.Contains(out, `"ID": "example"`) {
+	if out, status := s.run("job", "run", "-output", web.URL+"/example.hcl"); status != exitOK || !strings.Contains(out, `"ID": "example"`) {
 		t.Errorf("status %d, %s", status, out)
 	}
 	secret := strings.Replace(web.URL, "http://", "http://me:hush@", 1)
@@ -38,7 +38,7 @@ func TestJobFilesAreReadFromTheWeb(t *testing.T) {
 }
 
 // A job as JSON is sent on as it was understood: what was not has to be told here.
-func TestWhatIsNotReadOfJSONIsTold(t *testing.T) {
+func TestUnknownJSONKeysProduceWarning(t *testing.T) {
 	s := newSession(t)
 	file := filepath.Join(t.TempDir(), "web.json")
 	job := `{"Job": {"ID": "web", "TaskGroups": [{"Name": "app", "Tasks": [{"Name": "main", "Driver": "raw_exec", "Resources": {"Memory": 512}}]}]}}`

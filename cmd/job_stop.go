@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) jobStop(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "stop jobs and wait for their allocations to exit", args: "ID…", min: 1, max: -1,
+func (app *application) jobStop(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "stop jobs and wait for their allocations to exit", args: "ID…", minArgs: 1, maxArgs: -1,
 		long: "An ID prefix requires confirmation. Without a terminal, use the full ID or -yes. Interrupting\n" +
 			"the command only stops the monitoring; the job still stops. `cluster job start` starts a stopped\n" +
 			"job again.",
@@ -32,64 +32,64 @@ func detachFlag() cli.Flag {
 }
 
 // stopJobs stops the jobs that are named, all or, if one cannot be found, none.
-func stopJobs(c *call) error {
-	q, err := c.stopping()
+func stopJobs(c *cmdContext) error {
+	q, err := c.stopQuery()
 	if err != nil {
 		return err
 	}
-	client, jobs, err := c.namedJobs()
+	client, jobs, err := c.jobsFromArgs()
 	if err != nil {
 		return err
 	}
-	for i, typed := range c.Args().Slice() {
-		if err := c.confirmStop(typed, jobs[i].ID); err != nil {
+	for i, input := range c.Args().Slice() {
+		if err := c.confirmStop(input, jobs[i].ID); err != nil {
 			return err
 		}
 	}
 	evals := make([]cluster.ID, len(jobs))
 	for i, job := range jobs {
 		q.Namespace = job.Namespace
-		answer, err := client.DeregisterJob(c.ctx(), job.ID, c.Bool("purge"), q)
+		resp, err := client.DeregisterJob(c.ctx(), job.ID, c.Bool("purge"), q)
 		if err != nil {
 			return fmt.Errorf("stop job %q: %w", job.ID, err)
 		}
-		evals[i] = answer.EvalID
+		evals[i] = resp.EvalID
 	}
-	return c.followEach(jobs, func(i int) error {
+	return c.monitorEach(jobs, func(i int) error {
 		job := *jobs[i]
 		switch {
 		case job.IsTemplate():
-			stoppedTemplate(c, client, &job)
+			reportParentStopped(c, client, &job)
 			return nil
 		case c.Bool("detach"):
 			c.out.line("Evaluation ID: %s", evals[i])
 			return nil
 		}
 		job.Stop = true
-		return c.follow(client, following{job: &job, eval: evals[i], goal: stopped, whole: c.Bool("verbose")})
+		return c.monitorJob(client, monitorTarget{job: &job, eval: evals[i], until: untilStopped, fullIDs: c.Bool("verbose")})
 	})
 }
 
 // confirmStop makes sure that the job is meant which was found. The beginning of an ID may be that of another job than the one that somebody
 // has in mind: of one that is there in place of it.
-func (c *call) confirmStop(typed, id string) error {
-	if id == typed || c.Bool("yes") {
+func (c *cmdContext) confirmStop(input, id string) error {
+	if id == input || c.Bool("yes") {
 		return nil
 	}
 	if c.Bool("purge") {
-		return fmt.Errorf("purge job %q: this would permanently delete job %q: use the full ID or -yes", clip(typed), id)
+		return fmt.Errorf("purge job %q: this would permanently delete job %q: use the full ID or -yes", truncateInput(input), id)
 	}
-	if _, terminal := c.program.terminal(); !terminal {
-		return fmt.Errorf("stop job %q: this would stop job %q: use the full ID or -yes", clip(typed), id)
+	if _, terminal := c.app.terminal(); !terminal {
+		return fmt.Errorf("stop job %q: this would stop job %q: use the full ID or -yes", truncateInput(input), id)
 	}
-	if !c.askYes(fmt.Sprintf("Stop job %q?", id)) {
+	if !c.confirm(fmt.Sprintf("Stop job %q?", id)) {
 		return errors.New("stop job: canceled; nothing was stopped")
 	}
 	return nil
 }
 
-// stopping is what the flags say of how jobs are stopped.
-func (c *call) stopping() (api.Query, error) {
+// stopQuery is what the flags say of how jobs are stopped.
+func (c *cmdContext) stopQuery() (api.Query, error) {
 	q := api.Query{Params: map[string][]string{}}
 	priority, err := c.evalPriority()
 	if err != nil {
@@ -104,15 +104,15 @@ func (c *call) stopping() (api.Query, error) {
 	return q, nil
 }
 
-// namedJobs are the jobs that the arguments name.
-func (c *call) namedJobs() (*api.Client, []*cluster.Job, error) {
+// jobsFromArgs are the jobs that the arguments name.
+func (c *cmdContext) jobsFromArgs() (*api.Client, []*cluster.Job, error) {
 	client, err := c.client()
 	if err != nil {
 		return nil, nil, err
 	}
 	var jobs []*cluster.Job
-	for _, typed := range c.Args().Slice() {
-		key, err := c.jobKey(client, typed)
+	for _, input := range c.Args().Slice() {
+		key, err := c.resolveJob(client, input)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -125,8 +125,8 @@ func (c *call) namedJobs() (*api.Client, []*cluster.Job, error) {
 	return client, jobs, nil
 }
 
-// followEach follows one job after the other. It ends with the first one's failure that failed, after the last; the user ends it at once.
-func (c *call) followEach(jobs []*cluster.Job, follow func(int) error) error {
+// monitorEach follows one job after the other. It ends with the first one's failure that failed, after the last; the user ends it at once.
+func (c *cmdContext) monitorEach(jobs []*cluster.Job, follow func(int) error) error {
 	var failed error
 	for i, job := range jobs {
 		if len(jobs) > 1 {
@@ -137,7 +137,7 @@ func (c *call) followEach(jobs []*cluster.Job, follow func(int) error) error {
 			return err
 		}
 		if exit, ok := errors.AsType[*agent.ExitStatus](err); err != nil && i < len(jobs)-1 && (!ok || exit.Cause != nil) {
-			c.out.fail(err)
+			c.out.printError(err)
 		}
 		if failed == nil {
 			failed = err
@@ -146,9 +146,9 @@ func (c *call) followEach(jobs []*cluster.Job, follow func(int) error) error {
 	return failed
 }
 
-func (p *program) jobStart() *cli.Command {
-	return p.command(verb{
-		name: "start", short: "start stopped or finished jobs again", args: "ID…", min: 1, max: -1,
+func (app *application) jobStart() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "start", short: "start stopped or finished jobs again", args: "ID…", minArgs: 1, maxArgs: -1,
 		long: "The jobs start with their last specification, and the command monitors them until they are\n" +
 			"running. A purged job no longer exists: submit its file with `cluster job run`.\n\n" +
 			"Exit status: 0 success, 1 error, 2 not placed or failed, 130 interrupted (the jobs continue).",
@@ -159,19 +159,19 @@ func (p *program) jobStart() *cli.Command {
 }
 
 // startJobs registers stopped jobs again, all or, if one is not stopped, none.
-func startJobs(c *call) error {
-	client, jobs, err := c.namedJobs()
+func startJobs(c *cmdContext) error {
+	client, jobs, err := c.jobsFromArgs()
 	if err != nil {
 		return err
 	}
 	for _, job := range jobs {
-		if err := c.mayStart(job); err != nil {
+		if err := c.checkStartable(job); err != nil {
 			return err
 		}
 	}
 	evals := make([]cluster.ID, len(jobs))
 	for i, job := range jobs {
-		if job, err = endedAnew(c, client, job); err != nil {
+		if job, err = ensureStopped(c, client, job); err != nil {
 			return err
 		}
 		q := api.Query{Namespace: job.Namespace}
@@ -181,25 +181,25 @@ func startJobs(c *call) error {
 		}
 		next := *job
 		next.Stop = false
-		answer, err := client.RegisterJob(c.ctx(), &next, api.RegisterOptions{Submission: source, CheckIndex: &job.JobModifyIndex})
+		resp, err := client.RegisterJob(c.ctx(), &next, api.RegisterOptions{Submission: source, CheckIndex: &job.JobModifyIndex})
 		if err != nil {
 			return fmt.Errorf("start job %q: %w", job.ID, err)
 		}
-		evals[i] = answer.EvalID
+		evals[i] = resp.EvalID
 	}
-	return c.followEach(jobs, func(i int) error {
+	return c.monitorEach(jobs, func(i int) error {
 		if jobs[i].IsTemplate() {
 			next := *jobs[i]
 			next.Stop = false
-			c.registered(&next)
+			c.printRegistered(&next)
 			return nil
 		}
-		return c.followJob(client, jobs[i].Key(), evals[i])
+		return c.monitorJobChange(client, jobs[i].Key(), evals[i])
 	})
 }
 
-// mayStart refuses a job that runs, or that others are launched from.
-func (c *call) mayStart(job *cluster.Job) error {
+// checkStartable refuses a job that runs, or that others are launched from.
+func (c *cmdContext) checkStartable(job *cluster.Job) error {
 	switch key := job.Key(); {
 	case job.Stop:
 		return nil
@@ -213,8 +213,8 @@ func (c *call) mayStart(job *cluster.Job) error {
 	return nil
 }
 
-// endedAnew is the job, stopped if it ended by itself: what begins after a stop is another version, of which nothing has run yet.
-func endedAnew(c *call, client *api.Client, job *cluster.Job) (*cluster.Job, error) {
+// ensureStopped is the job, stopped if it ended by itself: what begins after a stop is another version, of which nothing has run yet.
+func ensureStopped(c *cmdContext, client *api.Client, job *cluster.Job) (*cluster.Job, error) {
 	if job.Stop {
 		return job, nil
 	}

@@ -17,7 +17,7 @@ func usedVariables(c jobspec.Config) map[string]string {
 	for _, prefix := range []string{"NOMAD_VAR_", "CLUSTER_VAR_"} {
 		for _, entry := range c.Environ {
 			name, value, _ := strings.Cut(entry, "=")
-			if name, ours := strings.CutPrefix(name, prefix); ours && slices.Contains(declared, name) {
+			if name, ok := strings.CutPrefix(name, prefix); ok && slices.Contains(declared, name) {
 				used[name] = value
 			}
 		}
@@ -37,6 +37,6 @@ func (o *output) variables(s *api.JobSubmission) {
 		o.line("# %s", printable(strings.TrimRight(line, "\r\n")))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
-		o.line("# -var %s", oneLine(shellQuoted(name+"="+s.VariableFlags[name])))
+		o.line("# -var %s", oneLine(shellQuote(name+"="+s.VariableFlags[name])))
 	}
 }

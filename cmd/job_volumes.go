@@ -13,83 +13,83 @@ import (
 
 // createVolumes makes the volumes of the job that are nowhere, on nodes that may run it, and those of one instance on one node. It lists them first: a
 // name that is none of them is a mistake that people see there.
-func (c *call) createVolumes(client *api.Client, job *cluster.Job) error {
-	there, err := c.volumesOf(client, job)
+func (c *cmdContext) createVolumes(client *api.Client, job *cluster.Job) error {
+	existing, err := c.locateVolumes(client, job)
 	if err != nil {
 		return err
 	}
-	missing := there.missing(job)
+	missing := existing.missing(job)
 	if len(missing) > 0 && job.OnEveryNode() {
-		return fmt.Errorf("create volume %q: a %s job needs a separate volume on every node: create them with `cluster volume create -name %s -node NODE`", missing[0].volume.Name, job.Type, shellQuoted(missing[0].volume.Name))
+		return fmt.Errorf("create volume %q: a %s job needs a separate volume on every node: create them with `cluster volume create -name %s -node NODE`", missing[0].volume.Name, job.Type, shellQuote(missing[0].volume.Name))
 	}
 	for _, m := range missing {
 		c.out.line("Creating volume %q for group %q: no node has it yet", m.volume.Name, m.group)
 	}
 	for _, m := range missing {
-		m.volume.NodeID = there.home(m.beside)
-		answer, err := client.CreateVolume(c.ctx(), m.volume)
+		m.volume.NodeID = existing.pickNode(m.colocated)
+		resp, err := client.CreateVolume(c.ctx(), m.volume)
 		if err != nil {
 			return err
 		}
-		c.told(answer.Warnings)
-		c.out.line("Created volume %q on node %s", m.volume.Name, c.nodeName(client, answer.Volume.NodeID))
-		there.nodes[m.volume.Name] = []cluster.ID{answer.Volume.NodeID}
-		there.made[answer.Volume.NodeID]++
+		c.printWarnings(resp.Warnings)
+		c.out.line("Created volume %q on node %s", m.volume.Name, c.nodeName(client, resp.Volume.NodeID))
+		existing.nodes[m.volume.Name] = []cluster.ID{resp.Volume.NodeID}
+		existing.created[resp.Volume.NodeID]++
 	}
 	return nil
 }
 
-// whereabouts are the nodes on which volumes are, by their names.
-type whereabouts struct {
-	nodes map[string][]cluster.ID
-	half  map[string]bool    // not ready on any of them yet
-	made  map[cluster.ID]int // how many were made now
+// volumeLocations are the nodes on which volumes are, by their names.
+type volumeLocations struct {
+	nodes      map[string][]cluster.ID
+	incomplete map[string]bool    // not ready on any of them yet
+	created    map[cluster.ID]int // how many were made now
 }
 
 // missingVolume is one that an instance needs, beside others.
 type missingVolume struct {
-	group  string
-	volume *cluster.Volume
-	beside []string
+	group     string
+	volume    *cluster.Volume
+	colocated []string
 }
 
-// volumesOf finds the volumes that the job could use.
-func (c *call) volumesOf(client *api.Client, job *cluster.Job) (whereabouts, error) {
-	there := whereabouts{map[string][]cluster.ID{}, map[string]bool{}, map[cluster.ID]int{}}
+// locateVolumes finds the volumes that the job could use.
+func (c *cmdContext) locateVolumes(client *api.Client, job *cluster.Job) (volumeLocations, error) {
+	existing := volumeLocations{map[string][]cluster.ID{}, map[string]bool{}, map[cluster.ID]int{}}
 	nodes, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // who may not see nodes has to do with what the cluster made
-		return there, err
+		return existing, err
 	}
-	made, _, err := client.Volumes(c.ctx(), api.Query{Namespace: job.Namespace})
+	created, _, err := client.Volumes(c.ctx(), api.Query{Namespace: job.Namespace})
 	if err != nil {
-		return there, err
+		return existing, err
 	}
-	for _, v := range made {
-		there.half[v.Name] = v.State != cluster.VolumeReady && !v.NodeLost && (there.half[v.Name] || len(there.nodes[v.Name]) == 0)
-		there.nodes[v.Name] = append(there.nodes[v.Name], v.NodeID)
+	for _, v := range created {
+		existing.incomplete[v.Name] = v.State != cluster.VolumeReady && !v.NodeLost && (existing.incomplete[v.Name] || len(existing.nodes[v.Name]) == 0)
+		existing.nodes[v.Name] = append(existing.nodes[v.Name], v.NodeID)
 	}
 	for _, n := range nodes {
 		for name := range n.Volumes {
-			there.nodes[name], there.half[name] = append(there.nodes[name], n.ID), false
+			existing.nodes[name], existing.incomplete[name] = append(existing.nodes[name], n.ID), false
 		}
 	}
-	return there, nil
+	return existing, nil
 }
 
 // missing are the volumes of the job that no node has, ready to be used.
-func (w *whereabouts) missing(job *cluster.Job) (all []missingVolume) {
+func (l *volumeLocations) missing(job *cluster.Job) (all []missingVolume) {
 	known := map[string]bool{}
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		for index := range max(1, g.Count) {
-			var beside []string
+			var colocated []string
 			for _, request := range g.Volumes {
-				beside = append(beside, request.Of(index))
+				colocated = append(colocated, request.Of(index))
 			}
 			for _, name := range slices.Sorted(maps.Keys(g.Volumes)) {
 				source := g.Volumes[name].Of(index)
-				if !known[source] && (len(w.nodes[source]) == 0 || w.half[source]) {
-					all = append(all, missingVolume{g.Name, volumeFor(job, g, g.Volumes[name], source), beside})
+				if !known[source] && (len(l.nodes[source]) == 0 || l.incomplete[source]) {
+					all = append(all, missingVolume{g.Name, volumeFor(job, g, g.Volumes[name], source), colocated})
 				}
 				known[source] = true
 			}
@@ -98,11 +98,11 @@ func (w *whereabouts) missing(job *cluster.Job) (all []missingVolume) {
 	return all
 }
 
-// home is a node that has all those of the volumes that are anywhere, zero if any node will do. Of several it is one on which little was made now.
-func (w *whereabouts) home(volumes []string) cluster.ID {
+// pickNode is a node that has all those of the volumes that are anywhere, zero if any node will do. Of several it is one on which little was made now.
+func (l *volumeLocations) pickNode(volumes []string) cluster.ID {
 	var common []cluster.ID
 	for _, name := range volumes {
-		nodes := w.nodes[name]
+		nodes := l.nodes[name]
 		if common == nil {
 			common = slices.Clone(nodes)
 		} else if len(nodes) > 0 {
@@ -112,7 +112,7 @@ func (w *whereabouts) home(volumes []string) cluster.ID {
 	if len(common) == 0 {
 		return cluster.ID{}
 	}
-	return slices.MinFunc(common, func(a, b cluster.ID) int { return w.made[a] - w.made[b] })
+	return slices.MinFunc(common, func(a, b cluster.ID) int { return l.created[a] - l.created[b] })
 }
 
 // volumeFor is a volume that the group can use where it may run.
@@ -126,8 +126,8 @@ func volumeFor(job *cluster.Job, g *cluster.TaskGroup, request *cluster.VolumeRe
 		all = append(all, g.Tasks[i].Constraints...)
 		all = append(all, cluster.Constraint{LTarget: fmt.Sprintf("${attr.driver.%s.%s}", g.Tasks[i].Driver, cluster.AttributeVolumes), Operand: cluster.OperandIsSet})
 	}
-	if centers := patterns(job.Datacenters); centers != "" {
-		all = append(all, cluster.Constraint{LTarget: "${node.datacenter}", Operand: "regexp", RTarget: centers})
+	if pattern := datacenterRegexp(job.Datacenters); pattern != "" {
+		all = append(all, cluster.Constraint{LTarget: "${node.datacenter}", Operand: "regexp", RTarget: pattern})
 	}
 	for _, constraint := range all {
 		distinct := constraint.Operand == cluster.OperandDistinctHosts || constraint.Operand == cluster.OperandDistinctProperty
@@ -138,8 +138,8 @@ func volumeFor(job *cluster.Job, g *cluster.TaskGroup, request *cluster.VolumeRe
 	return v
 }
 
-// patterns is an expression for the datacenters that a job may run in, "" if it may run in all.
-func patterns(datacenters []string) string {
+// datacenterRegexp is an expression for the datacenters that a job may run in, "" if it may run in all.
+func datacenterRegexp(datacenters []string) string {
 	var all []string
 	for _, dc := range datacenters {
 		if dc == "*" {

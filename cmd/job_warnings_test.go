@@ -8,7 +8,7 @@ import (
 )
 
 // What only a server finds, such as a wrong rule, is told with the line that it is about.
-func TestWarningsOfServersHaveLines(t *testing.T) {
+func TestServerWarningsIncludeLineNumbers(t *testing.T) {
 	result, err := jobspec.Parse(jobspec.Config{File: jobspec.File{Name: "shop.hcl", Text: []byte(`job "shop" {
   group "a: b" {
     service {
@@ -33,7 +33,7 @@ func TestWarningsOfServersHaveLines(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := jobFile{job: result.Job, where: result.Where, check: func(*cluster.Job) cluster.Problems { return nil }}
+	f := jobFile{job: result.Job, locate: result.Where, check: func(*cluster.Job) cluster.Problems { return nil }}
 	for warning, where := range map[string]string{
 		`group "a: b" > service[0] > tags[1]: traefik.http.routers.shop.rule: the route is not served`: "shop.hcl:8,9-48: ",
 		`group "a: b" > service[0] > tags: names no host`:                                              "shop.hcl:6,7-11: ",
@@ -41,7 +41,7 @@ func TestWarningsOfServersHaveLines(t *testing.T) {
 		`group "a: b" > count: it is a default`:                                                        "shop.hcl:2,3-15: ",
 		`of the whole job: it has no place`:                                                            "",
 	} {
-		if got := f.with(warning); len(got) != 1 || got[0] != where+warning {
+		if got := f.mergeWarnings(warning); len(got) != 1 || got[0] != where+warning {
 			t.Errorf("%s is told as %q", warning, got)
 		}
 	}

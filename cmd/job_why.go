@@ -13,20 +13,20 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) jobWhy() *cli.Command {
-	return p.command(verb{
-		name: "why", short: "diagnose a job: its health, the cause of a problem and how to fix it", args: "ID", min: 1, max: 1,
+func (app *application) jobWhy() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "why", short: "diagnose a job: its health, the cause of a problem and how to fix it", args: "ID", minArgs: 1, maxArgs: 1,
 		long: "The first line summarizes the job's health. ID can also be an allocation ID or a service name.\n" +
 			"-json adds a code for each cause; docs/operations/troubleshooting.md lists the codes.\n\n" +
 			"Exit status: 0 healthy or deploying, 1 error, 2 unhealthy.",
 		example: "cluster job why web\ncluster job why -json web",
 		flags:   []cli.Flag{jsonFlag(), templateFlag(), verboseFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			key, err := c.whoseJob(client, c.Args().First())
+			key, err := c.resolveOwningJob(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -37,54 +37,54 @@ func (p *program) jobWhy() *cli.Command {
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				if err := c.object(d); err != nil {
+			if c.wantsStructured() {
+				if err := c.printStructured(d); err != nil {
 					return err
 				}
 			} else {
 				c.out.diagnosis(d, c.Bool("verbose"))
 			}
 			if d.Condition == cluster.ConditionIll {
-				return &agent.ExitStatus{Status: exitUnplaced}
+				return &agent.ExitStatus{Status: exitFailed}
 			}
 			return nil
 		},
 	})
 }
 
-// sayWhy tells why the job is as it is after a change of it that went wrong, as `job why` does. It reports false where the servers do not say, or
+// printDiagnosis tells why the job is as it is after a change of it that went wrong, as `job why` does. It reports false where the servers do not say, or
 // speak of something newer.
-func (c *call) sayWhy(ctx context.Context, client *api.Client, s *scene) bool {
+func (c *cmdContext) printDiagnosis(ctx context.Context, client *api.Client, s *monitorState) bool {
 	d, err := c.diagnose(ctx, client, s.job.Key())
 	if err != nil || d.Condition != cluster.ConditionIll || d.Version != s.job.Version {
 		return false
 	}
 	c.out.line("")
-	c.out.diagnosis(d, s.whole)
+	c.out.diagnosis(d, s.fullIDs)
 	return true
 }
 
-// whoseJob finds the job that somebody means by its ID, by that of an instance, or by the name of a service.
-func (c *call) whoseJob(client *api.Client, typed string) (cluster.JobKey, error) {
-	key, err := c.jobKey(client, typed)
+// resolveOwningJob finds the job that somebody means by its ID, by that of an instance, or by the name of a service.
+func (c *cmdContext) resolveOwningJob(client *api.Client, input string) (cluster.JobKey, error) {
+	key, err := c.resolveJob(client, input)
 	if cluster.CodeOf(err) != cluster.CodeNotFound {
 		return key, err
 	}
-	if len(typed) >= 4 && strings.Trim(strings.ToLower(typed), "0123456789abcdef-") == "" {
-		allocs, _, _ := client.Allocations(c.ctx(), api.Query{Prefix: idPrefix(strings.ToLower(typed)), Namespace: c.lookup()})
-		allocs = slices.DeleteFunc(allocs, func(a api.AllocListStub) bool { return !strings.HasPrefix(a.ID.String(), strings.ToLower(typed)) })
+	if len(input) >= 4 && strings.Trim(strings.ToLower(input), "0123456789abcdef-") == "" {
+		allocs, _, _ := client.Allocations(c.ctx(), api.Query{Prefix: idPrefix(strings.ToLower(input)), Namespace: c.lookupNamespace()})
+		allocs = slices.DeleteFunc(allocs, func(a api.AllocListStub) bool { return !strings.HasPrefix(a.ID.String(), strings.ToLower(input)) })
 		if len(allocs) == 1 {
 			return cluster.JobKey{Namespace: allocs[0].Namespace, ID: allocs[0].JobID}, nil
 		}
 	}
-	if instances, _, failed := client.ServiceInstances(c.ctx(), typed, api.Query{}); failed == nil && len(instances) > 0 {
+	if instances, _, failed := client.ServiceInstances(c.ctx(), input, api.Query{}); failed == nil && len(instances) > 0 {
 		return cluster.JobKey{Namespace: instances[0].Namespace, ID: instances[0].JobID}, nil
 	}
 	return key, err
 }
 
 // diagnose asks the servers how the job is, and nodes for what only they know of it.
-func (c *call) diagnose(ctx context.Context, client *api.Client, key cluster.JobKey) (*cluster.Diagnosis, error) {
+func (c *cmdContext) diagnose(ctx context.Context, client *api.Client, key cluster.JobKey) (*cluster.Diagnosis, error) {
 	d, _, err := client.JobWhy(ctx, key.ID, api.Query{Namespace: key.Namespace})
 	if err != nil {
 		return nil, err
@@ -92,11 +92,11 @@ func (c *call) diagnose(ctx context.Context, client *api.Client, key cluster.Job
 	logged := false
 	for i := range d.Causes {
 		cause := &d.Causes[i]
-		if i >= mostAsked || cause.AllocID.IsZero() {
+		if i >= maxCheckQueries || cause.AllocID.IsZero() {
 			continue
 		}
 		if cause.Code == cluster.CauseCheckFailing {
-			cause.Checks = c.badAnswers(ctx, client, key, cause.AllocID)
+			cause.Checks = c.describeFailingChecks(ctx, client, key, cause.AllocID)
 			if slices.ContainsFunc(cause.Checks, func(text string) bool { return strings.Contains(text, "connection refused") }) {
 				listens := cluster.Remedy{Text: "nothing is listening on that port: make the task listen on the port in its NOMAD_PORT_<label> environment variable and, in a container, not only on 127.0.0.1"}
 				cause.Remedies = append([]cluster.Remedy{listens}, cause.Remedies...)
@@ -105,30 +105,30 @@ func (c *call) diagnose(ctx context.Context, client *api.Client, key cluster.Job
 		if !cause.Logged {
 			continue
 		}
-		lines, stream, err := c.lastLines(ctx, client, key, cause)
+		lines, stream, err := c.causeLogLines(ctx, client, key, cause)
 		switch {
 		case cluster.CodeOf(err) == cluster.CodeNotFound:
-			withoutLog(cause)
+			markLogUnavailable(cause)
 			continue
 		case !logged:
 			cause.Log, logged = lines, len(lines) > 0
 		}
 		if stream == "stdout" {
-			toStdout(cause)
+			pointRemediesToStdout(cause)
 		}
 	}
 	return d, nil
 }
 
-// withoutLog takes back that the cause's log says more: its node has removed it with the instance.
-func withoutLog(cause *cluster.Cause) {
+// markLogUnavailable takes back that the cause's log says more: its node has removed it with the instance.
+func markLogUnavailable(cause *cluster.Cause) {
 	cause.Logged = false
 	cause.Remedies = slices.DeleteFunc(slices.Clone(cause.Remedies), func(r cluster.Remedy) bool { return strings.HasPrefix(r.Command, "cluster alloc logs ") })
 	cause.Details = append(slices.Clip(cause.Details), "its logs were garbage collected: nodes keep a limited number of stopped allocations (`gc_max_allocs`)")
 }
 
-// toStdout has the cause name the only stream that its task wrote to.
-func toStdout(cause *cluster.Cause) {
+// pointRemediesToStdout has the cause name the only stream that its task wrote to.
+func pointRemediesToStdout(cause *cluster.Cause) {
 	cause.Remedies = slices.Clone(cause.Remedies)
 	for i, r := range cause.Remedies {
 		if rest, found := strings.CutPrefix(r.Command, "cluster alloc logs -stderr "); found {
@@ -137,9 +137,9 @@ func toStdout(cause *cluster.Cause) {
 	}
 }
 
-// badAnswers says what is wrong by the checks of an instance, as its node knows it.
-func (c *call) badAnswers(ctx context.Context, client *api.Client, key cluster.JobKey, alloc cluster.ID) (texts []string) {
-	ctx, stop := context.WithTimeout(ctx, checkPause)
+// describeFailingChecks says what is wrong by the checks of an instance, as its node knows it.
+func (c *cmdContext) describeFailingChecks(ctx context.Context, client *api.Client, key cluster.JobKey, alloc cluster.ID) (texts []string) {
+	ctx, stop := context.WithTimeout(ctx, checkPollInterval)
 	defer stop()
 	checks, err := client.AllocationChecks(ctx, alloc, api.Query{Namespace: key.Namespace})
 	if err != nil {
@@ -147,16 +147,16 @@ func (c *call) badAnswers(ctx context.Context, client *api.Client, key cluster.J
 	}
 	for _, check := range checks {
 		if check.Status != cluster.CheckSuccess && check.Timestamp != 0 {
-			texts = append(texts, checkTitle(check)+": "+checkAnswer(check))
+			texts = append(texts, checkTitle(check)+": "+checkOutput(check))
 		}
 	}
 	slices.Sort(texts)
 	return texts
 }
 
-// lastLines are the end of what the cause's task wrote, and where to: to stderr or, if that is empty, to stdout. Where the cause names no task, it is that of the
-// instance's only one. Errors are those of lastWords.
-func (c *call) lastLines(ctx context.Context, client *api.Client, key cluster.JobKey, cause *cluster.Cause) (lines []string, stream string, err error) {
+// causeLogLines are the end of what the cause's task wrote, and where to: to stderr or, if that is empty, to stdout. Where the cause names no task, it is that of the
+// instance's only one. Errors are those of tailTaskLog.
+func (c *cmdContext) causeLogLines(ctx context.Context, client *api.Client, key cluster.JobKey, cause *cluster.Cause) (lines []string, stream string, err error) {
 	if cause.Task == "" {
 		job, _, err := client.Job(ctx, key.ID, api.Query{Namespace: key.Namespace})
 		if err != nil || job.Group(cause.TaskGroup) == nil || len(job.Group(cause.TaskGroup).Tasks) != 1 {
@@ -167,9 +167,9 @@ func (c *call) lastLines(ctx context.Context, client *api.Client, key cluster.Jo
 	var alloc api.AllocListStub
 	alloc.ID, alloc.Namespace = cause.AllocID, key.Namespace
 	for _, stream := range []string{"stderr", "stdout"} {
-		text, err := c.lastWords(ctx, client, alloc, cause.Task, stream)
+		text, err := c.tailTaskLog(ctx, client, alloc, cause.Task, stream)
 		if text != "" {
-			return folded(strings.Split(text, "\n")), stream, nil
+			return collapseRepeats(strings.Split(text, "\n")), stream, nil
 		}
 		if err != nil {
 			return nil, "", err
@@ -178,8 +178,8 @@ func (c *call) lastLines(ctx context.Context, client *api.Client, key cluster.Jo
 	return nil, "", nil
 }
 
-// folded has lines that are repeated once, with their number.
-func folded(lines []string) (list []string) {
+// collapseRepeats has lines that are repeated once, with their number.
+func collapseRepeats(lines []string) (list []string) {
 	for i := 0; i < len(lines); {
 		same := i + 1
 		for same < len(lines) && lines[same] == lines[i] {
@@ -194,19 +194,19 @@ func folded(lines []string) (list []string) {
 	return list
 }
 
-// mostCauses is of how many causes there is more than a line.
-const mostCauses = 3
+// maxShownCauses is of how many causes there is more than a line.
+const maxShownCauses = 3
 
 // diagnosis says how a job is: the answer first, then what it comes from and what to do.
 func (o *output) diagnosis(d *cluster.Diagnosis, verbose bool) {
 	since := ""
 	if d.Since != 0 && len(d.Causes) == 0 {
-		since = ", since " + o.moment(d.Since)
+		since = ", since " + o.timestamp(d.Since)
 	}
 	color := map[cluster.Condition]string{cluster.ConditionWell: "32", cluster.ConditionChanging: "33", cluster.ConditionIll: "31"}[d.Condition]
 	o.line("%s%s", o.paint(color, printable(d.Text)), since)
 	for i := range d.Causes {
-		if i == mostCauses {
+		if i == maxShownCauses {
 			o.line("\nand %d more: use -json to see all causes", len(d.Causes)-i)
 			break
 		}
@@ -216,19 +216,19 @@ func (o *output) diagnosis(d *cluster.Diagnosis, verbose bool) {
 		o.line("")
 	}
 	for _, note := range d.Notes {
-		o.line("%s", printable(capital(note)))
+		o.line("%s", printable(capitalize(note)))
 	}
 }
 
-func (o *output) cause(cause *cluster.Cause, further, verbose bool) {
+func (o *output) cause(cause *cluster.Cause, additional, verbose bool) {
 	title := "Cause"
-	if further {
+	if additional {
 		title = "Additional cause"
 	}
 	o.heading(title + " (" + string(cause.Code) + ")")
-	o.line("%s", printable(capital(cause.Text)))
+	o.line("%s", printable(capitalize(cause.Text)))
 	for _, text := range slices.Concat(cause.Checks, cause.Details) {
-		o.line("%s", printable(capital(text)))
+		o.line("%s", printable(capitalize(text)))
 	}
 	var about []string
 	if cause.Instances > 1 {
@@ -239,13 +239,13 @@ func (o *output) cause(cause *cluster.Cause, further, verbose bool) {
 		if cause.Instances > 1 {
 			label = "including"
 		}
-		about = append(about, fmt.Sprintf("%s %s on node %s", label, short(cause.AllocID, verbose), cause.NodeName))
+		about = append(about, fmt.Sprintf("%s %s on node %s", label, formatID(cause.AllocID, verbose), cause.NodeName))
 	}
 	if cause.Since != 0 {
-		about = append(about, "since "+o.moment(cause.Since))
+		about = append(about, "since "+o.timestamp(cause.Since))
 	}
 	if len(about) > 0 {
-		o.line("%s", o.faint(capital(strings.Join(about, ", "))))
+		o.line("%s", o.faint(capitalize(strings.Join(about, ", "))))
 	}
 	if len(cause.Log) > 0 {
 		o.heading(fmt.Sprintf("Last log lines of task %q", cause.Task))
@@ -257,15 +257,15 @@ func (o *output) cause(cause *cluster.Cause, further, verbose bool) {
 	o.heading("Next steps")
 	for _, r := range cause.Remedies {
 		if r.Command == "" {
-			o.line("- %s", printable(capital(r.Text)))
+			o.line("- %s", printable(capitalize(r.Text)))
 			continue
 		}
 		o.line("- `%s` %s", printable(r.Command), printable(r.Text))
 	}
 }
 
-// capital is the text as the beginning of a sentence.
-func capital(text string) string {
+// capitalize is the text as the beginning of a sentence.
+func capitalize(text string) string {
 	if text == "" {
 		return ""
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) leave() *cli.Command {
-	return p.command(verb{
-		name: "leave", here: true, short: "permanently remove this node from the cluster",
+func (app *application) leave() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "leave", localAgent: true, short: "permanently remove this node from the cluster",
 		long: "The node is drained first, as with `cluster node drain`. A server also transfers leadership and\n" +
 			"leaves the Raft configuration. The agent and its supervisor then exit. To return, the node must\n" +
 			"join again with a join token. For temporary maintenance, stop the agent instead.",
@@ -19,7 +19,7 @@ func (p *program) leave() *cli.Command {
 			&cli.DurationFlag{Name: "deadline", Value: time.Hour, Usage: "stop the remaining allocations after `DURATION` (default: 1h)"},
 			&cli.BoolFlag{Name: "no-drain", Usage: "stop all allocations immediately instead of draining"},
 			&cli.BoolFlag{Name: "force", Usage: "leave even as the last server, or if no other server acknowledges it; stops the node's allocations"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -29,7 +29,7 @@ func (p *program) leave() *cli.Command {
 				return err
 			}
 			if !force && !c.Bool("no-drain") {
-				if err := c.drainOwn(client); err != nil {
+				if err := c.drainSelf(client); err != nil {
 					return err
 				}
 			}
@@ -42,9 +42,9 @@ func (p *program) leave() *cli.Command {
 	})
 }
 
-// drainOwn moves everything off the node of the agent asked, if it runs one, and waits for the end of that.
-func (c *call) drainOwn(client *api.Client) error {
-	id, err := ownNode(c, client)
+// drainSelf moves everything off the node of the agent asked, if it runs one, and waits for the end of that.
+func (c *cmdContext) drainSelf(client *api.Client) error {
+	id, err := selfNodeID(c, client)
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		return nil
 	}
@@ -55,5 +55,5 @@ func (c *call) drainOwn(client *api.Client) error {
 	if _, err := client.DrainNode(c.ctx(), id, api.NodeDrainRequest{DrainSpec: spec, Meta: map[string]string{"message": "node is leaving the cluster"}}); err != nil {
 		return err
 	}
-	return c.followDrain(client, id)
+	return c.monitorDrain(client, id)
 }

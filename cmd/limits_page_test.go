@@ -51,7 +51,7 @@ func TestLimitsPage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if read(t, limitsPage) != want.String() {
+	if readRepoFile(t, limitsPage) != want.String() {
 		t.Errorf("%s is stale: run `go generate` in the repository root (edit cmd/%s, not the page)", limitsPage, limitsSource)
 	}
 }
@@ -170,8 +170,8 @@ func (s sourceConstants) eval(dir string, file *ast.File, expr ast.Expr) constan
 			return constant.MakeInt64(int64(unit))
 		}
 		for _, spec := range file.Imports {
-			other, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "github.com/cluster/cluster/")
-			if ours && filepath.Base(other) == pkg {
+			other, ok := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), "github.com/cluster/cluster/")
+			if ok && filepath.Base(other) == pkg {
 				return s.lookup(other, e.Sel.Name)
 			}
 		}

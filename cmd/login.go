@@ -18,9 +18,9 @@ import (
 )
 
 // loginFile is where the user's login is kept, "" if the environment names no home.
-func (p *program) loginFile() string {
-	dir := p.getenv("XDG_CONFIG_HOME")
-	if home := p.getenv("HOME"); !filepath.IsAbs(dir) && home != "" {
+func (app *application) loginFile() string {
+	dir := app.getenv("XDG_CONFIG_HOME")
+	if home := app.getenv("HOME"); !filepath.IsAbs(dir) && home != "" {
 		dir = filepath.Join(home, ".config")
 	}
 	if !filepath.IsAbs(dir) {
@@ -29,10 +29,10 @@ func (p *program) loginFile() string {
 	return filepath.Join(dir, "cluster", "login")
 }
 
-// login is the user's, nil if he has none or chose an agent for this command.
-func (c *call) login() (*link.Login, error) {
-	file := c.program.loginFile()
-	if file == "" || c.here || c.Bool("self") || c.setting("address", "ADDR", "") != "" {
+// savedLogin is the user's, nil if he has none or chose an agent for this command.
+func (c *cmdContext) savedLogin() (*link.Login, error) {
+	file := c.app.loginFile()
+	if file == "" || c.localAgent || c.Bool("self") || c.setting("address", "ADDR", "") != "" {
 		return nil, nil
 	}
 	text, err := os.ReadFile(file)
@@ -46,12 +46,12 @@ func (c *call) login() (*link.Login, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; run `cluster logout` to remove the saved login (%s)", err, file)
 	}
-	login, err = c.showing(login)
+	login, err = c.withClientCert(login)
 	return &login, err
 }
 
-// showing is the login with the certificate that flags or the environment choose, if they do.
-func (c *call) showing(login link.Login) (_ link.Login, err error) {
+// withClientCert is the login with the certificate that flags or the environment choose, if they do.
+func (c *cmdContext) withClientCert(login link.Login) (_ link.Login, err error) {
 	certificate, key := c.setting("client-cert", "CLIENT_CERT", ""), c.setting("client-key", "CLIENT_KEY", "")
 	if certificate == "" {
 		return login, nil
@@ -62,64 +62,64 @@ func (c *call) showing(login link.Login) (_ link.Login, err error) {
 	return login, err
 }
 
-func (p *program) loginCommand() *cli.Command {
-	return p.command(verb{
-		name: "login", short: "log in to a cluster with a login token or an identity provider", args: "[STRING|-]", max: 1,
+func (app *application) loginCommand() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "login", short: "log in to a cluster with a login token or an identity provider", args: "[STRING|-]", maxArgs: 1,
 		long: "`cluster access add` prints a login token (STRING). It contains the servers' addresses, the data\n" +
 			"to verify their identity, and an ACL token, so treat it like a password. With -, it is read from\n" +
 			"standard input, which hides it from other users of this host.\n\n" +
 			"The login is saved in ~/.config/cluster/login, readable only by you. All commands then use that\n" +
 			"cluster until `cluster logout`, unless -address or CLUSTER_ADDR is set. If the servers require a\n" +
-			"client certificate, pass -client-cert and -client-key; they are saved with the login.\n\n" + aboutSigningIn,
+			"client certificate, pass -client-cert and -client-key; they are saved with the login.\n\n" + providerLoginHelp,
 		example: "cluster login - < string\ncluster login -method sso\ncluster login -method ci -login-token @token",
 		flags:   signInFlags(),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			text := c.Args().First()
 			if text == "" {
-				return c.signInHere()
+				return c.signInToCurrentCluster()
 			}
 			if text == "-" {
 				var err error
-				if text, err = c.pasted(); err != nil {
+				if text, err = c.readLoginToken(); err != nil {
 					return fmt.Errorf("read login: %w", err)
 				}
 			}
 			login, err := link.ParseLogin(text)
 			if err == nil {
-				login, err = c.showing(login)
+				login, err = c.withClientCert(login)
 			}
 			if err != nil {
 				return err
 			}
-			return c.enter(login)
+			return c.completeLogin(login)
 		},
 	})
 }
 
-// pasted is the string from standard input: of a terminal a line that it does not show, else all there is.
-func (c *call) pasted() (string, error) {
-	if !c.asks() {
+// readLoginToken is the string from standard input: of a terminal a line that it does not show, else all there is.
+func (c *cmdContext) readLoginToken() (string, error) {
+	if !c.stdinIsTerminal() {
 		return readText(c, "-")
 	}
-	return c.hidden("Paste the login token and press Enter (input is hidden): ")
+	return c.promptSecret("Paste the login token and press Enter (input is hidden): ")
 }
 
-// asks reports whether standard input is a terminal, at which somebody can be asked.
-func (c *call) asks() bool {
-	f, ok := c.program.stdin.(*os.File)
+// stdinIsTerminal reports whether standard input is a terminal, at which somebody can be asked.
+func (c *cmdContext) stdinIsTerminal() bool {
+	f, ok := c.app.stdin.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// hidden is the line that somebody types, which the terminal does not show.
-func (c *call) hidden(prompt string) (string, error) {
-	fmt.Fprint(c.program.stderr, prompt)
-	text, err := c.typed(c.program.stdin.(*os.File))
-	fmt.Fprintln(c.program.stderr)
+// promptSecret is the line that somebody types, which the terminal does not show.
+func (c *cmdContext) promptSecret(prompt string) (string, error) {
+	fmt.Fprint(c.app.stderr, prompt)
+	text, err := c.readPassword(c.app.stdin.(*os.File))
+	fmt.Fprintln(c.app.stderr)
 	return string(text), err
 }
 
-// enter logs the user in: with the token of the login, or, if it has none, by signing in.
-func (c *call) enter(login link.Login) error {
+// completeLogin logs the user in: with the token of the login, or, if it has none, by signing in.
+func (c *cmdContext) completeLogin(login link.Login) error {
 	client, err := api.New(api.Config{Address: "https://" + login.Addresses[0], Token: login.Secret, HTTP: &http.Client{Transport: login.Transport()}})
 	if err != nil {
 		return err
@@ -140,28 +140,28 @@ func (c *call) enter(login link.Login) error {
 	if err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
-	if err := c.program.keep(login); err != nil {
+	if err := c.app.saveLogin(login); err != nil {
 		return fmt.Errorf("save login: %w", err)
 	}
-	if c.asObject() {
-		return c.object(token)
+	if c.wantsStructured() {
+		return c.printStructured(token)
 	}
-	c.out.line("Logged in to %s as %s", strings.Join(login.Addresses, ", "), tokenTitle(token))
+	c.out.line("Logged in to %s as %s", strings.Join(login.Addresses, ", "), tokenLabel(token))
 	if login.Namespace != "" {
 		c.out.line("The default namespace is %s; override it with -namespace or CLUSTER_NAMESPACE", printable(login.Namespace))
 	}
 	if token.ExpirationTime != nil {
-		c.out.line("The login expires %s", c.out.moment(token.ExpirationTime.UnixNano()))
+		c.out.line("The login expires %s", c.out.timestamp(token.ExpirationTime.UnixNano()))
 	}
-	if other := cmp.Or(c.program.getenv("CLUSTER_ADDR"), c.program.getenv("NOMAD_ADDR")); other != "" {
+	if other := cmp.Or(c.app.getenv("CLUSTER_ADDR"), c.app.getenv("NOMAD_ADDR")); other != "" {
 		c.out.warn("commands still use the agent at %s, which is set in the environment: unset CLUSTER_ADDR and NOMAD_ADDR", other)
 	}
 	return nil
 }
 
-// keep has all commands of the user use the login.
-func (p *program) keep(login link.Login) error {
-	file := p.loginFile()
+// saveLogin has all commands of the user use the login.
+func (app *application) saveLogin(login link.Login) error {
+	file := app.loginFile()
 	if file == "" {
 		return errors.New("no home directory: set HOME or XDG_CONFIG_HOME")
 	}
@@ -171,17 +171,17 @@ func (p *program) keep(login link.Login) error {
 	return link.WriteFile(file, []byte(login.Kept()))
 }
 
-// tokenTitle is what people call a token.
-func tokenTitle(t *cluster.ACLToken) string { return cmp.Or(t.Name, t.AccessorID) }
+// tokenLabel is what people call a token.
+func tokenLabel(t *cluster.ACLToken) string { return cmp.Or(t.Name, t.AccessorID) }
 
-func (p *program) logout() *cli.Command {
-	return p.command(verb{
-		name: "logout", short: "remove the saved login", local: true,
+func (app *application) logout() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "logout", short: "remove the saved login", noAgent: true,
 		long: "The token itself stays valid until an administrator revokes it with\n" +
 			"`cluster access remove NAME`.",
 		example: "cluster logout",
-		run: func(c *call) error {
-			err := os.Remove(p.loginFile())
+		run: func(c *cmdContext) error {
+			err := os.Remove(app.loginFile())
 			if errors.Is(err, fs.ErrNotExist) {
 				c.out.line("Not logged in")
 				return nil

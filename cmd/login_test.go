@@ -20,10 +20,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// TestHTTPSAsOtherToolsHaveIt: the settings of the ecosystem decide whose certificate is believed.
-func TestHTTPSAsOtherToolsHaveIt(t *testing.T) {
+// TestNomadTLSSettings: the settings of the ecosystem decide whose certificate is believed.
+func TestNomadTLSSettings(t *testing.T) {
 	s := newSession(t)
-	secure := httptest.NewTLSServer(s.world)
+	secure := httptest.NewTLSServer(s.fake)
 	defer secure.Close()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "ca.pem")
@@ -57,21 +57,21 @@ func TestHTTPSAsOtherToolsHaveIt(t *testing.T) {
 	}
 }
 
-// TestWhatHelpsIsNamed where a certificate is of an authority that nobody here knows, and where a token counts no more.
-func TestWhatHelpsIsNamed(t *testing.T) {
+// TestCertificateAndTokenErrorsIncludeHints where a certificate is of an authority that nobody here knows, and where a token counts no more.
+func TestCertificateAndTokenErrorsIncludeHints(t *testing.T) {
 	s := newSession(t)
-	secure := httptest.NewTLSServer(s.world)
+	secure := httptest.NewTLSServer(s.fake)
 	defer secure.Close()
 	refuse := func(string, url.Values, []byte) (any, error) {
 		return nil, cluster.Errorf(cluster.CodeForbidden, "ACL token not found")
 	}
-	s.world.handler[api.NodesList], s.world.handler[api.ACLTokenRead] = refuse, refuse
+	s.fake.handler[api.NodesList], s.fake.handler[api.ACLTokenRead] = refuse, refuse
 	for _, test := range []struct{ address, name, want string }{
 		{secure.URL, "", "`cluster login -`"},
 		{secure.URL, "", "-ca-cert FILE"},
-		{s.world.server.URL, "CLUSTER_TOKEN", "ACL token not found. The token comes from CLUSTER_TOKEN: run `unset CLUSTER_TOKEN`"},
-		{s.world.server.URL, "NOMAD_TOKEN", "`unset NOMAD_TOKEN`"},
-		{s.world.server.URL, "", "The token comes from -token"},
+		{s.fake.server.URL, "CLUSTER_TOKEN", "ACL token not found. The token comes from CLUSTER_TOKEN: run `unset CLUSTER_TOKEN`"},
+		{s.fake.server.URL, "NOMAD_TOKEN", "`unset NOMAD_TOKEN`"},
+		{s.fake.server.URL, "", "The token comes from -token"},
 	} {
 		s.env = map[string]string{"CLUSTER_ADDR": test.address, test.name: "secret"}
 		args := []string{"node", "status"}
@@ -82,17 +82,17 @@ func TestWhatHelpsIsNamed(t *testing.T) {
 			t.Errorf("%v: %s", test, text)
 		}
 	}
-	s.world.handler[api.ACLTokenRead] = func(string, url.Values, []byte) (any, error) { return cluster.ACLToken{}, nil }
-	s.env = map[string]string{"CLUSTER_ADDR": s.world.server.URL, "CLUSTER_TOKEN": "secret"}
+	s.fake.handler[api.ACLTokenRead] = func(string, url.Values, []byte) (any, error) { return cluster.ACLToken{}, nil }
+	s.env = map[string]string{"CLUSTER_ADDR": s.fake.server.URL, "CLUSTER_TOKEN": "secret"}
 	if text, _ := s.run("node", "status"); strings.Contains(text, "unset") {
 		t.Errorf("a token that is refused something counts all the same: %s", text)
 	}
 }
 
-// TestWhoShowsNoCertificateIsToldHow, where the cluster wants one.
-func TestWhoShowsNoCertificateIsToldHow(t *testing.T) {
+// TestMissingClientCertificateHint, where the cluster wants one.
+func TestMissingClientCertificateHint(t *testing.T) {
 	s := newSession(t)
-	secure := httptest.NewUnstartedServer(s.world)
+	secure := httptest.NewUnstartedServer(s.fake)
 	secure.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
 	secure.StartTLS()
@@ -103,8 +103,8 @@ func TestWhoShowsNoCertificateIsToldHow(t *testing.T) {
 	}
 }
 
-// TestALoginIsForWhoChoseNoAgent is about the file; what is in it works in e2e.
-func TestALoginIsForWhoChoseNoAgent(t *testing.T) {
+// TestSavedLoginAppliesWithoutAddress is about the file; what is in it works in e2e.
+func TestSavedLoginAppliesWithoutAddress(t *testing.T) {
 	s := newSession(t)
 	home, agent := t.TempDir(), s.env["CLUSTER_ADDR"]
 	file := filepath.Join(home, ".config", "cluster", "login")
@@ -140,18 +140,18 @@ func TestALoginIsForWhoChoseNoAgent(t *testing.T) {
 	expect("Not logged in", "logout")
 }
 
-// TestALoginChoosesItsNamespace, unless something else does.
-func TestALoginChoosesItsNamespace(t *testing.T) {
+// TestSavedLoginSetsDefaultNamespace, unless something else does.
+func TestSavedLoginSetsDefaultNamespace(t *testing.T) {
 	s := newSession(t)
-	s.world.do("https 192.0.2.7:4646")
+	s.fake.apply("https 192.0.2.7:4646")
 	s.env["HOME"] = t.TempDir()
 	var out strings.Builder
-	p := s.program(&out, io.Discard)
+	p := s.app(&out, io.Discard)
 	s.run("namespace", "apply", "shop")
 	p.Run(t.Context(), strings.Fields("access add deputy -may read -namespace shop"))
 	login, err := link.ParseLogin(out.String())
 	if err == nil {
-		err = p.keep(login)
+		err = p.saveLogin(login)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -169,7 +169,7 @@ func TestALoginChoosesItsNamespace(t *testing.T) {
 		maps.Copy(s.env, test.env)
 		flags := flag.NewFlagSet("", flag.ContinueOnError)
 		flags.String("namespace", test.flag, "")
-		c := &call{Context: cli.NewContext(nil, flags, nil), program: p}
+		c := &cmdContext{Context: cli.NewContext(nil, flags, nil), app: p}
 		if got := c.namespace(cluster.DefaultNamespace); got != test.want {
 			t.Errorf("%+v: it is %q", test, got)
 		}

@@ -30,29 +30,29 @@ func Main(b Build) {
 	if about, ok := debug.ReadBuildInfo(); ok && b.Version == "" {
 		b.Version = versionIn(about)
 	}
-	b.Version = cmp.Or(b.Version, unreleased)
+	b.Version = cmp.Or(b.Version, devVersion)
 	if err := driver.CheckPlugins(b.Drivers); err != nil {
 		fmt.Fprintln(os.Stderr, "Error:", err)
 		os.Exit(exitError)
 	}
-	p := &program{
+	p := &application{
 		build: b,
 		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr,
 		getenv:   os.Getenv,
 		now:      time.Now,
-		terminal: terminalOf(os.Stdout),
-		agent:    agent.Run,
+		terminal: terminalSizeFunc(os.Stdout),
+		runAgent: agent.Run,
 	}
-	began := time.Now()
+	start := time.Now()
 	status := p.Run(context.Background(), os.Args[1:])
-	if status != exitDone && status != agent.CheckStatus && len(os.Args) > 1 && os.Args[1] == "agent" {
-		agent.RestFailed(time.Since(began))
+	if status != exitOK && status != agent.CheckStatus && len(os.Args) > 1 && os.Args[1] == "agent" {
+		agent.RestFailed(time.Since(start))
 	}
 	os.Exit(status)
 }
 
-// terminalOf asks whether f is a terminal and how large.
-func terminalOf(f *os.File) func() (terminalSize, bool) {
+// terminalSizeFunc asks whether f is a terminal and how large.
+func terminalSizeFunc(f *os.File) func() (terminalSize, bool) {
 	return func() (terminalSize, bool) {
 		width, height, err := term.GetSize(int(f.Fd()))
 		return terminalSize{width, height}, err == nil && width > 0 && height > 0

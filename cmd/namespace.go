@@ -12,22 +12,22 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) namespaceApply() *cli.Command {
-	return p.command(verb{
-		name: "apply", short: "create or update a namespace and its limits", args: "NAME|FILE|-", min: 1, max: 1,
+func (app *application) namespaceApply() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "apply", short: "create or update a namespace and its limits", args: "NAME|FILE|-", minArgs: 1, maxArgs: 1,
 		long: "With a NAME, only the settings given as flags change. With a file, in HCL or API JSON, the whole\n" +
 			"namespace is replaced.\n\n" +
 			"Limits apply to the resources that jobs request. Jobs that exceed a new limit keep running but\n" +
 			"cannot grow. 0 removes a limit, and an empty list allows everything.",
 		example: "cluster namespace apply -cpu 4000 -memory 8192 -instances 50 shop\ncluster namespace apply -drivers docker -pools default,gpu shop\ncluster namespace apply shop.hcl",
-		flags: append(amountFlags("the namespace's jobs"),
+		flags: append(limitFlags("the namespace's jobs"),
 			&cli.StringFlag{Name: "description", Usage: "description `TEXT` of the namespace"},
 			&cli.StringFlag{Name: "quota", Usage: "attach the shared quota `NAME` (see cluster quota apply)"},
 			&cli.StringFlag{Name: "drivers", Usage: "comma-separated list of allowed task `DRIVERS`"},
 			&cli.StringFlag{Name: "network-modes", Usage: "allowed network `MODES`, such as bridge"},
 			&cli.StringFlag{Name: "pools", Usage: "allowed node `POOLS`; the first is the default"},
 			asJSONFlag()),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -40,8 +40,8 @@ func (p *program) namespaceApply() *cli.Command {
 	})
 }
 
-func (c *call) applyNamespaceFile(client *api.Client, file string) error {
-	if err := c.withoutFlags("set it in the file", "cpu", "memory", "disk", "instances", "description", "quota", "drivers", "network-modes", "pools"); err != nil {
+func (c *cmdContext) applyNamespaceFile(client *api.Client, file string) error {
+	if err := c.rejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "description", "quota", "drivers", "network-modes", "pools"); err != nil {
 		return err
 	}
 	spec, name, err := c.readSpec(file, reflect.TypeFor[cluster.Namespace](), new(namespaceJSON), "namespace")
@@ -52,13 +52,13 @@ func (c *call) applyNamespaceFile(client *api.Client, file string) error {
 	if err != nil {
 		return err
 	}
-	c.told(warnings)
+	c.printWarnings(warnings)
 	c.out.line("Successfully applied namespace %q!", name)
 	return nil
 }
 
 // applyNamespace changes what flags say. A limit is that of a quota of the namespace's own name.
-func (c *call) applyNamespace(client *api.Client, name string) error {
+func (c *cmdContext) applyNamespace(client *api.Client, name string) error {
 	ns, _, err := client.Namespace(c.ctx(), name, api.Query{})
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		ns, err = &cluster.Namespace{Name: name}, nil
@@ -72,7 +72,7 @@ func (c *call) applyNamespace(client *api.Client, name string) error {
 	if c.IsSet("quota") {
 		ns.Quota = c.String("quota")
 	}
-	if c.amounts() {
+	if c.hasLimitFlags() {
 		if ns.Quota != "" && ns.Quota != name {
 			return fmt.Errorf("set limits of namespace %q: it uses quota %q, which may be shared: change that quota with `cluster quota apply`, or give the namespace its own with -quota %[1]s", name, ns.Quota)
 		}
@@ -85,14 +85,14 @@ func (c *call) applyNamespace(client *api.Client, name string) error {
 		ns.Capabilities = new(cluster.NamespaceCapabilities)
 	}
 	if c.IsSet("drivers") {
-		ns.Capabilities.EnabledTaskDrivers, ns.Capabilities.DisabledTaskDrivers = words(c.String("drivers")), nil
+		ns.Capabilities.EnabledTaskDrivers, ns.Capabilities.DisabledTaskDrivers = splitList(c.String("drivers")), nil
 	}
 	if c.IsSet("network-modes") {
-		ns.Capabilities.EnabledNetworkModes, ns.Capabilities.DisabledNetworkModes = words(c.String("network-modes")), nil
+		ns.Capabilities.EnabledNetworkModes, ns.Capabilities.DisabledNetworkModes = splitList(c.String("network-modes")), nil
 	}
 	if c.IsSet("pools") {
 		ns.NodePoolConfiguration = nil
-		if pools := words(c.String("pools")); len(pools) > 0 {
+		if pools := splitList(c.String("pools")); len(pools) > 0 {
 			ns.NodePoolConfiguration = &cluster.NamespaceNodePools{Default: pools[0], Allowed: pools}
 		}
 	}
@@ -100,13 +100,13 @@ func (c *call) applyNamespace(client *api.Client, name string) error {
 	if err != nil {
 		return err
 	}
-	c.told(warnings)
+	c.printWarnings(warnings)
 	c.out.line("Successfully applied namespace %q!", name)
 	return nil
 }
 
-// withoutFlags refuses flags that mean nothing here.
-func (c *call) withoutFlags(instead string, names ...string) error {
+// rejectFlags refuses flags that mean nothing here.
+func (c *cmdContext) rejectFlags(instead string, names ...string) error {
 	for _, name := range names {
 		if c.IsSet(name) {
 			return fmt.Errorf("read flag -%s: cannot be combined with a file: %s", name, instead)
@@ -115,37 +115,37 @@ func (c *call) withoutFlags(instead string, names ...string) error {
 	return nil
 }
 
-// words are those between commas.
-func words(list string) []string {
+// splitList are those between commas.
+func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-func (p *program) namespaceList() *cli.Command {
-	return p.command(verb{
+func (app *application) namespaceList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list namespaces", example: "cluster namespace list", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: listed(api.NamespacesList.Path, "No namespaces found", (*api.Client).Namespaces, []string{"Name", "Description"}, func(n cluster.Namespace) []string {
+		run: listAction(api.NamespacesList.Path, "No namespaces found", (*api.Client).Namespaces, []string{"Name", "Description"}, func(n cluster.Namespace) []string {
 			return []string{n.Name, n.Description}
 		}),
 	})
 }
 
-func (p *program) namespaceInspect() *cli.Command {
-	return p.command(verb{
-		name: "inspect", short: "print a namespace as JSON", args: "NAME", min: 1, max: 1, example: "cluster namespace inspect shop", flags: []cli.Flag{templateFlag()},
-		run: func(c *call) error {
+func (app *application) namespaceInspect() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "inspect", short: "print a namespace as JSON", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster namespace inspect shop", flags: []cli.Flag{templateFlag()},
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			return c.printObject(client, api.NamespaceRead.URL(c.Args().First()), api.Query{})
+			return c.printAPIObject(client, api.NamespaceRead.URL(c.Args().First()), api.Query{})
 		},
 	})
 }
 
-func (p *program) namespaceDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete a namespace whose jobs have all stopped", args: "NAME", min: 1, max: 1, example: "cluster namespace delete shop",
-		run: func(c *call) error {
+func (app *application) namespaceDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete a namespace whose jobs have all stopped", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster namespace delete shop",
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -170,26 +170,26 @@ func (p *program) namespaceDelete() *cli.Command {
 	})
 }
 
-func (p *program) namespaceStatus() *cli.Command {
-	return p.command(verb{
-		name: "status", short: "show a namespace's restrictions, limits and usage", args: "NAME", min: 1, max: 1,
+func (app *application) namespaceStatus() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "status", short: "show a namespace's restrictions, limits and usage", args: "NAME", minArgs: 1, maxArgs: 1,
 		example: "cluster namespace status shop", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			name := c.Args().First()
-			if c.asObject() {
-				return c.printObject(client, api.NamespaceUse.URL(name), api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NamespaceUse.URL(name), api.Query{})
 			}
 			n, _, err := client.NamespaceUsage(c.ctx(), name, api.Query{})
 			if err != nil {
 				return err
 			}
-			c.out.pairs(append([]pair{{"Name", n.Name}, {"Description", n.Description}, {"Quota", n.Quota}}, allowed(n)...))
+			c.out.pairs(append([]pair{{"Name", n.Name}, {"Description", n.Description}, {"Quota", n.Quota}}, namespaceRestrictions(n)...))
 			c.out.heading("Resources")
-			c.out.table(shares(n))
+			c.out.table(usageRows(n))
 			if len(n.Broken) > 0 {
 				c.out.heading("Violations")
 				for _, text := range n.Broken {
@@ -201,8 +201,8 @@ func (p *program) namespaceStatus() *cli.Command {
 	})
 }
 
-// allowed are the rules of a namespace about what its jobs use.
-func allowed(n *api.NamespaceUsage) []pair {
+// namespaceRestrictions are the rules of a namespace about what its jobs use.
+func namespaceRestrictions(n *api.NamespaceUsage) []pair {
 	var all []pair
 	add := func(key string, enabled, disabled []string) {
 		if len(enabled) > 0 {
@@ -230,8 +230,8 @@ func allowed(n *api.NamespaceUsage) []pair {
 	return all
 }
 
-// shares is the table of what a namespace uses. Where others share its quota there is a column for all together.
-func shares(n *api.NamespaceUsage) [][]string {
+// usageRows is the table of what a namespace uses. Where others share its quota there is a column for all together.
+func usageRows(n *api.NamespaceUsage) [][]string {
 	shared := false
 	for _, s := range n.Resources {
 		shared = shared || s.Total != s.Used

@@ -10,16 +10,16 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) networkStatus() *cli.Command {
-	return p.command(verb{
+func (app *application) networkStatus() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "status", short: "show the bridge network address range and each node's subnet", example: "cluster operator network status", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.NetworkRead.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NetworkRead.Path, api.Query{})
 			}
 			view, err := client.Network(c.ctx())
 			if err != nil {
@@ -36,7 +36,7 @@ func (p *program) networkStatus() *cli.Command {
 				if name == "" {
 					name = "(removed)"
 				}
-				rows = append(rows, []string{n.NodeID.Short(), name, prefixText(n.IPv4), prefixText(n.IPv6)})
+				rows = append(rows, []string{n.NodeID.Short(), name, formatPrefix(n.IPv4), formatPrefix(n.IPv6)})
 			}
 			if len(rows) > 1 {
 				c.out.line("")
@@ -47,22 +47,22 @@ func (p *program) networkStatus() *cli.Command {
 	})
 }
 
-func prefixText(p netip.Prefix) string {
+func formatPrefix(p netip.Prefix) string {
 	if !p.IsValid() {
 		return "-"
 	}
 	return p.String()
 }
 
-func (p *program) networkSet() *cli.Command {
-	return p.command(verb{
-		name: "set", short: "set the bridge network address range", args: "PREFIX...", min: 1, max: 2,
+func (app *application) networkSet() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "set", short: "set the bridge network address range", args: "PREFIX...", minArgs: 1, maxArgs: 2,
 		long: "Allocations with `mode = \"bridge\"` get addresses that are reachable across the cluster. By\n" +
 			"default, the cluster picks a private range that no node has a route to. The range cannot change\n" +
 			"while such a job is running, so set it first.\n\n" +
 			"Specify an IPv4 prefix, an IPv6 prefix or both. An address family that you omit is disabled.",
 		example: "cluster operator network set 10.200.0.0/16\ncluster operator network set 10.200.0.0/16 fd12:3456:789a::/48",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			to, err := parseRange(c.Args().Slice())
 			if err != nil {
 				return err

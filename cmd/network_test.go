@@ -10,15 +10,15 @@ import (
 )
 
 // networkRoutes are those of the addresses of allocations. Once there is a range, the first node has a part of it, and one that is gone.
-func (w *world) networkRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+func (f *fakeCluster) networkRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	view := api.NetworkView{Nodes: []api.NodePart{}}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.ServiceInstancesRead: func(name string, _ url.Values, _ []byte) (any, error) {
 			all := []cluster.Offering{}
-			for _, a := range w.allocs {
+			for _, a := range f.allocs {
 				passing := *a
 				passing.Passing = 1
-				all = append(all, passing.Offerings(w.nodes[0], name)...)
+				all = append(all, passing.Offerings(f.nodes[0], name)...)
 			}
 			if name == "ill" {
 				one := cluster.Offering{Namespace: "default", ServiceName: "ill", JobID: "ill", AllocID: cluster.ID{1, 2, 3, 4}, NodeName: "n2"}
@@ -31,20 +31,20 @@ func (w *world) networkRoutes() map[api.Route]func(string, url.Values, []byte) (
 		},
 		api.AllocNodeChecks: func(alloc string, _ url.Values, _ []byte) (any, error) {
 			if id, _ := cluster.ParseID(alloc); id != (cluster.ID{1, 2, 3, 4}) {
-				return w.checks(), nil
+				return f.checks(), nil
 			}
-			return map[string]cluster.CheckStatus{"c": {Check: "ready", Service: "ill", Status: cluster.CheckFailure, StatusCode: 503, Output: "the database is away", Timestamp: worldTime.Unix()}}, nil
+			return map[string]cluster.CheckStatus{"c": {Check: "ready", Service: "ill", Status: cluster.CheckFailure, StatusCode: 503, Output: "the database is away", Timestamp: fakeNow.Unix()}}, nil
 		},
 		api.ServiceWithinRead: func(name string, _ url.Values, _ []byte) (any, error) {
 			return api.ServiceWithin{Address: netip.MustParseAddr("169.254.70.1"), Ports: []uint16{80, 8080}}, nil
 		},
 		api.NetworkTry: func(_ string, q url.Values, _ []byte) (any, error) {
 			works := api.NetworkStep{Name: "neighbours", Result: api.StepWorks, Found: "allocations can reach each other"}
-			if q.Get("node_id") == w.nodes[0].ID.String() {
-				return api.NetworkReport{NodeID: w.nodes[0].ID, NodeName: "n1", Works: true, Steps: []api.NetworkStep{works,
+			if q.Get("node_id") == f.nodes[0].ID.String() {
+				return api.NetworkReport{NodeID: f.nodes[0].ID, NodeName: "n1", Works: true, Steps: []api.NetworkStep{works,
 					{Name: "names", Result: api.StepFails, Found: "another program has port 53", Advice: "have it leave out 169.254.1.1"}}}, nil
 			}
-			return api.NetworkReport{NodeID: w.nodes[1].ID, NodeName: "n2", Wanted: true, Steps: []api.NetworkStep{works,
+			return api.NetworkReport{NodeID: f.nodes[1].ID, NodeName: "n2", Wanted: true, Steps: []api.NetworkStep{works,
 				{Name: "other machines", Result: api.StepUntried, Found: "there is no other"},
 				{Name: "node n1", Result: api.StepFails, Found: "no response from 192.0.2.7:4649", Advice: "let UDP port 4649 through"}}}, nil
 		},
@@ -54,7 +54,7 @@ func (w *world) networkRoutes() map[api.Route]func(string, url.Values, []byte) (
 				return nil, err
 			}
 			part := cluster.AddressRange{IPv4: netip.PrefixFrom(view.IPv4.Addr(), 24)}
-			view.Nodes = []api.NodePart{{NodeID: w.nodes[0].ID, NodeName: w.nodes[0].Name, AddressRange: part}, {NodeID: cluster.ID{1, 2, 3, 4}, AddressRange: part}}
+			view.Nodes = []api.NodePart{{NodeID: f.nodes[0].ID, NodeName: f.nodes[0].Name, AddressRange: part}, {NodeID: cluster.ID{1, 2, 3, 4}, AddressRange: part}}
 			return nil, nil
 		},
 	}

@@ -14,21 +14,21 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) nodeStatus(name string) *cli.Command {
-	return p.command(verb{
-		name: name, also: listing(name), short: "list nodes, or show a node and its allocations", args: "[ID|NAME]", max: 1,
+func (app *application) nodeStatus(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, aliases: listAliases(name), short: "list nodes, or show a node and its allocations", args: "[ID|NAME]", maxArgs: 1,
 		example: "cluster node status\ncluster node status -self\ncluster node status 4d2ba53b",
 		flags: []cli.Flag{jsonFlag(), templateFlag(), verboseFlag(),
 			selfFlag(),
 			&cli.BoolFlag{Name: "quiet", Usage: "print only node IDs"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			switch {
 			case c.Bool("self"):
-				id, err := ownNode(c, client)
+				id, err := selfNodeID(c, client)
 				if err != nil {
 					return err
 				}
@@ -36,7 +36,7 @@ func (p *program) nodeStatus(name string) *cli.Command {
 			case c.NArg() == 0:
 				return listNodes(c, client)
 			}
-			id, err := c.nodeID(client, c.Args().First())
+			id, err := c.resolveNodeID(client, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -45,8 +45,8 @@ func (p *program) nodeStatus(name string) *cli.Command {
 	})
 }
 
-// ownNode is the node that the agent which answers runs.
-func ownNode(c *call, client *api.Client) (cluster.ID, error) {
+// selfNodeID is the node that the agent which answers runs.
+func selfNodeID(c *cmdContext, client *api.Client) (cluster.ID, error) {
 	self, err := client.AgentSelf(c.ctx())
 	if err != nil {
 		return cluster.ID{}, err
@@ -58,9 +58,9 @@ func ownNode(c *call, client *api.Client) (cluster.ID, error) {
 	return id, nil
 }
 
-func listNodes(c *call, client *api.Client) error {
-	if c.asObject() {
-		return c.printObject(client, api.NodesList.Path, api.Query{})
+func listNodes(c *cmdContext, client *api.Client) error {
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.NodesList.Path, api.Query{})
 	}
 	list, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil {
@@ -82,7 +82,7 @@ func listNodes(c *call, client *api.Client) error {
 		rows[0] = append(rows[0], "Address", "Version")
 	}
 	for _, n := range list {
-		row := []string{short(n.ID, verbose), n.NodePool, n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain),
+		row := []string{formatID(n.ID, verbose), n.NodePool, n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain),
 			n.SchedulingEligibility, n.Status}
 		if verbose {
 			row = append(row, n.Address, n.Version)
@@ -90,18 +90,18 @@ func listNodes(c *call, client *api.Client) error {
 		rows = append(rows, row)
 	}
 	c.out.table(rows)
-	remarks := agent.ListNamesakes(list)
+	footnotes := agent.ListNamesakes(list)
 	for _, n := range list {
 		if n.Impediment != "" {
-			remarks = append(remarks, fmt.Sprintf("Node %s (%s) accepts no new allocations: %s", n.Name, short(n.ID, verbose), n.Impediment))
+			footnotes = append(footnotes, fmt.Sprintf("Node %s (%s) accepts no new allocations: %s", n.Name, formatID(n.ID, verbose), n.Impediment))
 		}
 	}
-	c.out.remarks(remarks)
+	c.out.footnotes(footnotes)
 	return nil
 }
 
-// remarks prints lines below a table, if there are any.
-func (o *output) remarks(lines []string) {
+// footnotes prints lines below a table, if there are any.
+func (o *output) footnotes(lines []string) {
 	if len(lines) > 0 {
 		o.line("")
 	}
@@ -110,9 +110,9 @@ func (o *output) remarks(lines []string) {
 	}
 }
 
-func showNode(c *call, client *api.Client, id cluster.ID) error {
-	if c.asObject() {
-		return c.printObject(client, api.NodeRead.URL(id.String()), api.Query{})
+func showNode(c *cmdContext, client *api.Client, id cluster.ID) error {
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.NodeRead.URL(id.String()), api.Query{})
 	}
 	n, _, err := client.Node(c.ctx(), id, api.Query{})
 	if err != nil {
@@ -128,12 +128,12 @@ func showNode(c *call, client *api.Client, id cluster.ID) error {
 		return err
 	}
 	list = slices.DeleteFunc(list, func(other api.NodeListStub) bool { return !strings.EqualFold(other.Name, n.Name) })
-	c.out.remarks(agent.ListNamesakes(list))
+	c.out.footnotes(agent.ListNamesakes(list))
 	return nil
 }
 
-// allocated is what the allocations take of their node. One that waits for the end of another has room in common with it.
-func allocated(allocs []*cluster.Allocation) (used cluster.Capacity) {
+// allocatedCapacity is what the allocations take of their node. One that waits for the end of another has room in common with it.
+func allocatedCapacity(allocs []*cluster.Allocation) (used cluster.Capacity) {
 	known := make(map[cluster.ID]*cluster.Allocation, len(allocs))
 	for _, a := range allocs {
 		known[a.ID] = a
@@ -146,8 +146,8 @@ func allocated(allocs []*cluster.Allocation) (used cluster.Capacity) {
 	return used
 }
 
-// held are the cores and devices that the allocations have.
-func held(allocs []*cluster.Allocation) (units cluster.Units) {
+// heldUnits are the cores and devices that the allocations have.
+func heldUnits(allocs []*cluster.Allocation) (units cluster.Units) {
 	for _, a := range allocs {
 		if a.Occupies() {
 			units = units.Plus(a.Units())
@@ -158,7 +158,7 @@ func held(allocs []*cluster.Allocation) (units cluster.Units) {
 
 func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose bool) {
 	header := []pair{
-		{"ID", short(n.ID, verbose)}, {"Name", n.Name}, {"Node Pool", n.NodePool}, {"Class", n.NodeClass}, {"DC", n.Datacenter},
+		{"ID", formatID(n.ID, verbose)}, {"Name", n.Name}, {"Node Pool", n.NodePool}, {"Class", n.NodeClass}, {"DC", n.Datacenter},
 		{"Address", n.Address()}, {"Drain", strconv.FormatBool(n.DrainStrategy != nil)}, {"Eligibility", n.SchedulingEligibility}, {"Status", n.Status},
 		{"Drivers", strings.Join(usableDrivers(n), ",")},
 	}
@@ -168,7 +168,7 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 	if last := n.LastDrain; last != nil {
 		text := last.Status + ", " + o.ago(last.UpdatedAt.UnixNano())
 		if n.DrainStrategy != nil {
-			text = last.Status + drainEnd(n.DrainStrategy, o.now().Location())
+			text = last.Status + formatDrainDeadline(n.DrainStrategy, o.now().Location())
 		}
 		for _, key := range slices.Sorted(maps.Keys(last.Meta)) {
 			text += fmt.Sprintf(", %s: %s", key, last.Meta[key])
@@ -176,13 +176,13 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 		header = append(header, pair{"Last Drain", text})
 	}
 	o.pairs(header)
-	used, has := allocated(allocs), n.Schedulable()
-	used.CPU += held(allocs).Cores() * n.CoreMHz()
+	used, has := allocatedCapacity(allocs), n.Schedulable()
+	used.CPU += heldUnits(allocs).Cores() * n.CoreMHz()
 	o.heading("Allocated Resources")
 	o.table([][]string{{"CPU", "Memory", "Disk"}, {
 		strconv.Itoa(used.CPU) + "/" + strconv.Itoa(has.CPU) + " MHz",
-		megabytes(used.MemoryMB) + "/" + megabytes(has.MemoryMB),
-		megabytes(used.DiskMB) + "/" + megabytes(has.DiskMB),
+		formatMegabytes(used.MemoryMB) + "/" + formatMegabytes(has.MemoryMB),
+		formatMegabytes(used.DiskMB) + "/" + formatMegabytes(has.DiskMB),
 	}})
 	o.devices(n, allocs)
 	if len(n.Events) > 0 {
@@ -191,7 +191,7 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 		for _, e := range slices.Backward(n.Events) {
 			when := e.Timestamp
 			if t, err := time.Parse(time.RFC3339, e.Timestamp); err == nil {
-				when = o.moment(t.UnixNano())
+				when = o.timestamp(t.UnixNano())
 			}
 			rows = append(rows, []string{when, e.Subsystem, e.Message})
 		}

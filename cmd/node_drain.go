@@ -21,25 +21,25 @@ func selfFlag() cli.Flag {
 }
 
 // targetNode is the node that the command is about.
-func (c *call) targetNode(client *api.Client) (cluster.ID, error) {
+func (c *cmdContext) targetNode(client *api.Client) (cluster.ID, error) {
 	switch {
 	case c.Bool("self") == (c.NArg() == 1):
 		return cluster.ID{}, errors.New("find node: specify a node ID or name, or -self")
 	case c.Bool("self"):
-		return ownNode(c, client)
+		return selfNodeID(c, client)
 	}
-	return c.nodeID(client, c.Args().First())
+	return c.resolveNodeID(client, c.Args().First())
 }
 
-func (p *program) nodeEligibility() *cli.Command {
-	return p.command(verb{
-		name: "eligibility", short: "mark a node as eligible or ineligible for scheduling", args: "[ID|NAME]", max: 1,
+func (app *application) nodeEligibility() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "eligibility", short: "mark a node as eligible or ineligible for scheduling", args: "[ID|NAME]", maxArgs: 1,
 		long:    "Running allocations are not affected. To migrate them too, use `cluster node drain`.",
 		example: "cluster node eligibility -disable 4d2ba53b\ncluster node eligibility -enable -self",
 		flags: []cli.Flag{selfFlag(),
 			&cli.BoolFlag{Name: "enable", Usage: "mark the node as eligible for new allocations"},
 			&cli.BoolFlag{Name: "disable", Usage: "mark the node as ineligible for new allocations (cordon)"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			if c.Bool("enable") == c.Bool("disable") {
 				return errors.New("set eligibility: specify either -enable or -disable")
 			}
@@ -64,9 +64,9 @@ func (p *program) nodeEligibility() *cli.Command {
 	})
 }
 
-func (p *program) nodeDrain(name string) *cli.Command {
-	return p.command(verb{
-		name: name, short: "migrate all allocations off a node and mark it ineligible", args: "[ID|NAME]", max: 1,
+func (app *application) nodeDrain(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "migrate all allocations off a node and mark it ineligible", args: "[ID|NAME]", maxArgs: 1,
 		long: "Service allocations migrate according to their migrate blocks, each once a replacement can be\n" +
 			"placed. Batch jobs may finish in place, and system jobs stop last. Allocations that remain at\n" +
 			"the deadline are stopped.\n\n" +
@@ -86,7 +86,7 @@ func (p *program) nodeDrain(name string) *cli.Command {
 			&cli.StringFlag{Name: "m", Usage: "record the message `TEXT` with the drain"},
 			&cli.StringSliceFlag{Name: "meta", KeepSpace: true, Usage: "record `KEY=VALUE` with the drain (repeatable)"},
 			&cli.BoolFlag{Name: "yes", Usage: "accepted for compatibility; the command never prompts"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			req, err := c.drainRequest()
 			if err != nil {
 				return err
@@ -115,13 +115,13 @@ func (p *program) nodeDrain(name string) *cli.Command {
 			if c.Bool("disable") || c.Bool("detach") {
 				return nil
 			}
-			return c.followDrain(client, id)
+			return c.monitorDrain(client, id)
 		},
 	})
 }
 
 // drainRequest is what the flags ask for.
-func (c *call) drainRequest() (api.NodeDrainRequest, error) {
+func (c *cmdContext) drainRequest() (api.NodeDrainRequest, error) {
 	req := api.NodeDrainRequest{MarkEligible: c.Bool("disable") && !c.Bool("keep-ineligible")}
 	given := func(names ...string) (set []string) {
 		for _, name := range names {
@@ -167,7 +167,7 @@ func (c *call) drainRequest() (api.NodeDrainRequest, error) {
 	for _, text := range c.StringSlice("meta") {
 		key, value, found := strings.Cut(text, "=")
 		if !found || key == "" {
-			return req, fmt.Errorf("read flag -meta %q: expected KEY=VALUE", clip(text))
+			return req, fmt.Errorf("read flag -meta %q: expected KEY=VALUE", truncateInput(text))
 		}
 		if req.Meta == nil {
 			req.Meta = map[string]string{}
@@ -177,18 +177,18 @@ func (c *call) drainRequest() (api.NodeDrainRequest, error) {
 	return req, nil
 }
 
-// blocked reads the evaluations of all jobs that wait for room.
-func blocked(ctx context.Context, client *api.Client, q api.Query) ([]*cluster.Evaluation, api.Meta, error) {
+// listBlockedEvals reads the evaluations of all jobs that wait for room.
+func listBlockedEvals(ctx context.Context, client *api.Client, q api.Query) ([]*cluster.Evaluation, api.Meta, error) {
 	q.Namespace, q.Filter = cluster.AllNamespaces, `Status == "blocked"`
 	return client.Evaluations(ctx, q)
 }
 
-// followDrain shows how a drain goes until it is over.
-func (c *call) followDrain(client *api.Client, id cluster.ID) error {
+// monitorDrain shows how a drain goes until it is over.
+func (c *cmdContext) monitorDrain(client *api.Client, id cluster.ID) error {
 	ctx, stop := context.WithCancel(c.ctx())
 	wake := make(chan struct{}, 1)
 	var watchers sync.WaitGroup
-	for _, read := range []reader{
+	for _, read := range []blockingQuery{
 		func(ctx context.Context, q api.Query) (api.Meta, error) {
 			_, meta, err := client.Node(ctx, id, q)
 			return meta, err
@@ -201,16 +201,16 @@ func (c *call) followDrain(client *api.Client, id cluster.ID) error {
 			select { // any evaluation ends this read, and a large cluster has many
 			case <-ctx.Done():
 				return api.Meta{}, ctx.Err()
-			case <-time.After(breath):
+			case <-time.After(debounceInterval):
 			}
-			_, meta, err := blocked(ctx, client, q)
+			_, meta, err := listBlockedEvals(ctx, client, q)
 			return meta, err
 		},
 	} {
-		watchers.Go(func() { watch(ctx, wake, read) })
+		watchers.Go(func() { watchQuery(ctx, wake, read) })
 	}
-	view := &drainView{id: id, zone: c.out.now().Location(), known: map[cluster.ID]string{}, waits: map[cluster.JobKey]string{}}
-	err := c.attendDrain(ctx, client, view, wake)
+	view := &drainMonitor{id: id, zone: c.out.now().Location(), allocMessages: map[cluster.ID]string{}, blockedMessages: map[cluster.JobKey]string{}}
+	err := c.monitorDrainLoop(ctx, client, view, wake)
 	stop()
 	watchers.Wait()
 	if c.Context.Err() != nil {
@@ -220,75 +220,75 @@ func (c *call) followDrain(client *api.Client, id cluster.ID) error {
 	return err
 }
 
-// attendDrain looks whenever it is woken and returns when the drain is over.
-func (c *call) attendDrain(ctx context.Context, client *api.Client, v *drainView, wake <-chan struct{}) error {
-	show := &show{out: c.out}
-	var away time.Time // since when the agent is
+// monitorDrainLoop looks whenever it is woken and returns when the drain is over.
+func (c *cmdContext) monitorDrainLoop(ctx context.Context, client *api.Client, v *drainMonitor, wake <-chan struct{}) error {
+	show := &progressView{out: c.out}
+	var unreachableSince time.Time // since when the agent is
 	for {
-		err := v.look(ctx, client)
+		err := v.refresh(ctx, client)
 		switch {
 		case err != nil && ctx.Err() != nil:
 			return ctx.Err()
-		case err != nil && !passing(err):
+		case err != nil && !isTransient(err):
 			return err
-		case err != nil && away.IsZero():
-			away = time.Now()
-			show.note(fmt.Sprintf("%v; retrying", c.explain(err)))
-		case err != nil && time.Since(away) > patience:
+		case err != nil && unreachableSince.IsZero():
+			unreachableSince = time.Now()
+			show.note(fmt.Sprintf("%v; retrying", c.explainError(err)))
+		case err != nil && time.Since(unreachableSince) > reconnectTimeout:
 			return fmt.Errorf("monitor drain of node %s: %w; the drain continues", v.id.Short(), err)
 		case err == nil:
-			away = time.Time{}
-			for _, text := range v.news() {
+			unreachableSince = time.Time{}
+			for _, text := range v.newMessages() {
 				show.note(text)
 			}
 			if v.node.DrainStrategy == nil {
-				lines, err := v.outcome()
+				lines, err := v.result()
 				for _, text := range lines {
 					show.note(text)
 				}
 				return err
 			}
 		}
-		if err := show.wait(ctx, wake, lastPause, err != nil); err != nil {
+		if err := show.wait(ctx, wake, maxBackoff, err != nil); err != nil {
 			return err
 		}
 	}
 }
 
-// drainView is a node that is being drained, as it was seen last, and what has been said of it.
-type drainView struct {
-	id      cluster.ID
-	zone    *time.Location
-	node    *cluster.Node
-	allocs  []*cluster.Allocation
-	blocked []*cluster.Evaluation // of all jobs
-	begun   bool                  // the first news have been told
-	known   map[cluster.ID]string // the last news of each allocation that was there
-	waits   map[cluster.JobKey]string
+// drainMonitor is a node that is being drained, as it was seen last, and what has been said of it.
+type drainMonitor struct {
+	id              cluster.ID
+	zone            *time.Location
+	node            *cluster.Node
+	allocs          []*cluster.Allocation
+	blocked         []*cluster.Evaluation // of all jobs
+	started         bool                  // the first news have been told
+	allocMessages   map[cluster.ID]string // the last news of each allocation that was there
+	blockedMessages map[cluster.JobKey]string
 }
 
-// look reads the node first: what it says to be over can then be seen to be over.
-func (v *drainView) look(ctx context.Context, client *api.Client) error {
+// refresh reads the node first: what it says to be over can then be seen to be over.
+func (m *drainMonitor) refresh(ctx context.Context, client *api.Client) error {
 	var err error
-	if v.node, _, err = client.Node(ctx, v.id, api.Query{}); err != nil {
+	if m.node, _, err = client.Node(ctx, m.id, api.Query{}); err != nil {
 		return err
 	}
-	if v.blocked, _, err = blocked(ctx, client, api.Query{}); err != nil {
+	if m.blocked, _, err = listBlockedEvals(ctx, client, api.Query{}); err != nil {
 		return err
 	}
-	if v.allocs, _, err = client.NodeAllocations(ctx, v.id, api.Query{}); err != nil {
+	if m.allocs, _, err = client.NodeAllocations(ctx, m.id, api.Query{}); err != nil {
 		return err
 	}
-	slices.SortStableFunc(v.allocs, func(a, b *cluster.Allocation) int { return int(a.CreateIndex) - int(b.CreateIndex) })
+	slices.SortStableFunc(m.allocs, func(a, b *cluster.Allocation) int { return int(a.CreateIndex) - int(b.CreateIndex) })
 	return nil
 }
 
-// news are the lines about what has changed since they were asked for last.
-func (v *drainView) news() []string {
+// newMessages are the lines about what has changed since they were asked for last.
+func (m *drainMonitor) newMessages() []string {
 	var lines []string
 	remaining, jobs := 0, map[cluster.JobKey]bool{}
-	for _, a := range v.allocs {
-		last, seen := v.known[a.ID]
+	for _, a := range m.allocs {
+		last, seen := m.allocMessages[a.ID]
 		text := ""
 		switch {
 		case !a.Occupies():
@@ -307,28 +307,28 @@ func (v *drainView) news() []string {
 		if text != "" && text != last {
 			lines = append(lines, text)
 		}
-		v.known[a.ID] = text
+		m.allocMessages[a.ID] = text
 	}
-	if !v.begun && v.node.DrainStrategy != nil {
-		lines = append([]string{fmt.Sprintf("Node %q is draining%s; allocations remaining: %d", v.id.Short(), drainEnd(v.node.DrainStrategy, v.zone), remaining)}, lines...)
+	if !m.started && m.node.DrainStrategy != nil {
+		lines = append([]string{fmt.Sprintf("Node %q is draining%s; allocations remaining: %d", m.id.Short(), formatDrainDeadline(m.node.DrainStrategy, m.zone), remaining)}, lines...)
 	}
-	v.begun = true
-	for _, e := range v.blocked {
+	m.started = true
+	for _, e := range m.blocked {
 		key := cluster.JobKey{Namespace: e.Namespace, ID: e.JobID}
 		text := fmt.Sprintf("Job %q is waiting for capacity", e.JobID)
 		for _, group := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
 			text += fmt.Sprintf("; group %q: %s", group, strings.Join(e.FailedTGAllocs[group].Reasons(e.Namespace), ", "))
 		}
-		if e.Status == cluster.EvalBlocked && jobs[key] && v.waits[key] != text {
-			v.waits[key] = text
+		if e.Status == cluster.EvalBlocked && jobs[key] && m.blockedMessages[key] != text {
+			m.blockedMessages[key] = text
 			lines = append(lines, text)
 		}
 	}
 	return lines
 }
 
-// drainEnd says when a drain becomes a matter of force.
-func drainEnd(d *cluster.DrainStrategy, zone *time.Location) string {
+// formatDrainDeadline says when a drain becomes a matter of force.
+func formatDrainDeadline(d *cluster.DrainStrategy, zone *time.Location) string {
 	switch {
 	case d.Deadline < 0:
 		return " immediately"
@@ -338,20 +338,20 @@ func drainEnd(d *cluster.DrainStrategy, zone *time.Location) string {
 	return " until " + d.ForceDeadline.In(zone).Format(time.DateTime)
 }
 
-// outcome is how the drain came to its end: an error unless it is complete.
-func (v *drainView) outcome() ([]string, error) {
-	if last := v.node.LastDrain; last == nil || last.Status != cluster.DrainStatusComplete {
-		return nil, fmt.Errorf("monitor drain of node %s: the node is not draining: the drain was canceled or never started", v.id.Short())
+// result is how the drain came to its end: an error unless it is complete.
+func (m *drainMonitor) result() ([]string, error) {
+	if last := m.node.LastDrain; last == nil || last.Status != cluster.DrainStatusComplete {
+		return nil, fmt.Errorf("monitor drain of node %s: the node is not draining: the drain was canceled or never started", m.id.Short())
 	}
 	stay := 0
-	for _, a := range v.allocs {
+	for _, a := range m.allocs {
 		if a.Occupies() {
 			stay++
 		}
 	}
-	end := fmt.Sprintf("All allocations on node %q have stopped", v.id.Short())
+	end := fmt.Sprintf("All allocations on node %q have stopped", m.id.Short())
 	if stay > 0 {
-		end = fmt.Sprintf("All allocations on node %q have stopped, except those of system jobs (%d)", v.id.Short(), stay)
+		end = fmt.Sprintf("All allocations on node %q have stopped, except those of system jobs (%d)", m.id.Short(), stay)
 	}
-	return []string{fmt.Sprintf("Node %q drain complete", v.id.Short()), end}, nil
+	return []string{fmt.Sprintf("Node %q drain complete", m.id.Short()), end}, nil
 }

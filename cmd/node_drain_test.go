@@ -19,25 +19,25 @@ import (
 )
 
 // changeNode replaces a node by a changed copy.
-func (w *world) changeNode(id string, change func(*cluster.Node) error) (any, error) {
-	i := slices.IndexFunc(w.nodes, func(n *cluster.Node) bool { return n.ID.String() == id })
+func (f *fakeCluster) changeNode(id string, change func(*cluster.Node) error) (any, error) {
+	i := slices.IndexFunc(f.nodes, func(n *cluster.Node) bool { return n.ID.String() == id })
 	if i < 0 {
 		return nil, cluster.Errorf(cluster.CodeNotFound, "node not found")
 	}
-	next := *w.nodes[i]
+	next := *f.nodes[i]
 	if err := change(&next); err != nil {
 		return nil, err
 	}
-	w.nodes[i] = &next
-	return api.NodeUpdateResponse{NodeModifyIndex: w.index}, nil
+	f.nodes[i] = &next
+	return api.NodeUpdateResponse{NodeModifyIndex: f.index}, nil
 }
 
-func (w *world) setEligibility(id string, body []byte) (any, error) {
+func (f *fakeCluster) setEligibility(id string, body []byte) (any, error) {
 	var req api.NodeEligibilityRequest
 	if err := json.Unmarshal(body, &req); err != nil {
 		return nil, err
 	}
-	return w.changeNode(id, func(n *cluster.Node) error {
+	return f.changeNode(id, func(n *cluster.Node) error {
 		if n.DrainStrategy != nil && req.Eligibility == cluster.NodeEligible {
 			return cluster.Errorf(cluster.CodeRejected, "make node %s eligible: it is being drained", n.ID)
 		}
@@ -47,115 +47,115 @@ func (w *world) setEligibility(id string, body []byte) (any, error) {
 }
 
 // drain moves one allocation after the other to the other node, unless the drain has no deadline: then nothing happens.
-func (w *world) drain(id string, body []byte) (any, error) {
+func (f *fakeCluster) drain(id string, body []byte) (any, error) {
 	var req api.NodeDrainRequest
 	if err := json.Unmarshal(body, &req); err != nil {
 		return nil, err
 	}
-	w.index++
-	last := &cluster.LastDrain{StartedAt: worldTime, UpdatedAt: worldTime, Status: cluster.DrainStatusDraining, Meta: req.Meta}
-	answer, err := w.changeNode(id, func(n *cluster.Node) error {
+	f.index++
+	last := &cluster.LastDrain{StartedAt: fakeNow, UpdatedAt: fakeNow, Status: cluster.DrainStatusDraining, Meta: req.Meta}
+	resp, err := f.changeNode(id, func(n *cluster.Node) error {
 		if n.DrainStrategy = nil; req.DrainSpec == nil {
 			last.Status = cluster.DrainStatusCanceled
 			if n.SchedulingEligibility = cluster.NodeIneligible; req.MarkEligible {
 				n.SchedulingEligibility = cluster.NodeEligible
 			}
 		} else {
-			n.DrainStrategy = &cluster.DrainStrategy{DrainSpec: *req.DrainSpec, StartedAt: worldTime, ForceDeadline: worldTime.Add(req.DrainSpec.Deadline)}
+			n.DrainStrategy = &cluster.DrainStrategy{DrainSpec: *req.DrainSpec, StartedAt: fakeNow, ForceDeadline: fakeNow.Add(req.DrainSpec.Deadline)}
 			n.SchedulingEligibility = cluster.NodeIneligible
 		}
 		n.LastDrain = last
 		return nil
 	})
 	if req.DrainSpec == nil || req.DrainSpec.Deadline == 0 || err != nil {
-		return answer, err
+		return resp, err
 	}
-	for i, a := range w.allocs {
+	for i, a := range f.allocs {
 		if a.NodeID.String() != id || a.Terminal() {
 			continue
 		}
-		w.steps = append(w.steps, func() {
+		f.steps = append(f.steps, func() {
 			next := *a
-			next.ID, next.NodeID, next.NodeName = w.id(0x80), w.nodes[1].ID, w.nodes[1].Name
-			w.allocs = append(w.allocs, &next)
-			w.allocs[i] = a.WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = next.ID })
-			w.allocs[i].DesiredStatus = cluster.DesiredStop
-		}, func() { w.allocs[i] = w.halt(w.allocs[i], "node n1 is being drained") })
+			next.ID, next.NodeID, next.NodeName = f.id(0x80), f.nodes[1].ID, f.nodes[1].Name
+			f.allocs = append(f.allocs, &next)
+			f.allocs[i] = a.WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = next.ID })
+			f.allocs[i].DesiredStatus = cluster.DesiredStop
+		}, func() { f.allocs[i] = f.stoppedCopy(f.allocs[i], "node n1 is being drained") })
 	}
-	w.steps = append(w.steps, func() {
-		_, err := w.changeNode(id, func(n *cluster.Node) error {
+	f.steps = append(f.steps, func() {
+		_, err := f.changeNode(id, func(n *cluster.Node) error {
 			ended := *last
 			ended.Status = cluster.DrainStatusComplete
 			n.DrainStrategy, n.LastDrain = nil, &ended
 			return nil
 		})
 		if err != nil {
-			w.t.Error(err)
+			f.t.Error(err)
 		}
 	})
-	return answer, nil
+	return resp, nil
 }
 
 // What a drain waits for is said, once.
-func TestNewsOfADrain(t *testing.T) {
+func TestDrainMessagesAreReportedOnce(t *testing.T) {
 	job := &cluster.Job{ID: "web", Namespace: "default", TaskGroups: []cluster.TaskGroup{{Name: "app"}}}
 	a := &cluster.Allocation{ID: cluster.ID{0xaa}, Job: job, TaskGroup: "app", ClientStatus: cluster.ClientRunning}
 	blocked := &cluster.Evaluation{Status: cluster.EvalBlocked, Namespace: "default", JobID: "web", FailedTGAllocs: map[string]cluster.AllocMetric{"app": {NodesEvaluated: 1, NodesExhausted: 1}}}
-	v := &drainView{id: cluster.ID{1}, zone: time.UTC, known: map[cluster.ID]string{}, waits: map[cluster.JobKey]string{},
+	v := &drainMonitor{id: cluster.ID{1}, zone: time.UTC, allocMessages: map[cluster.ID]string{}, blockedMessages: map[cluster.JobKey]string{},
 		node:   &cluster.Node{DrainStrategy: &cluster.DrainStrategy{DrainSpec: cluster.DrainSpec{Deadline: -1}}},
 		allocs: []*cluster.Allocation{a}, blocked: []*cluster.Evaluation{blocked, {Namespace: "default", JobID: "other"}}}
 	want := []string{`Node "01000000" is draining immediately; allocations remaining: 1`,
 		`Job "web" is waiting for capacity; group "app": Resources exhausted on 1 node`}
-	if got := v.news(); !slices.Equal(got, want) {
+	if got := v.newMessages(); !slices.Equal(got, want) {
 		t.Errorf("at first %q", got)
 	}
-	if got := v.news(); len(got) != 0 {
+	if got := v.newMessages(); len(got) != 0 {
 		t.Errorf("twice %q", got)
 	}
 	v.node = &cluster.Node{LastDrain: &cluster.LastDrain{Status: cluster.DrainStatusComplete}}
-	if lines, err := v.outcome(); err != nil || !strings.Contains(lines[1], "except those of system jobs (1)") {
+	if lines, err := v.result(); err != nil || !strings.Contains(lines[1], "except those of system jobs (1)") {
 		t.Errorf("in the end %q, %v", lines, err)
 	}
 }
 
-// handled is a way to a server without a network, so that one may wait for it in a bubble.
-type handled func(http.ResponseWriter, *http.Request)
+// handlerTransport is a way to a server without a network, so that one may wait for it in a bubble.
+type handlerTransport func(http.ResponseWriter, *http.Request)
 
-func (h handled) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer := httptest.NewRecorder()
-	h(answer, r)
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp := httptest.NewRecorder()
+	h(resp, r)
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
-	return answer.Result(), nil
+	return resp.Result(), nil
 }
 
 // That a job finds no room may come out long after the drain has begun, and changes nothing on the node.
-func TestADrainTellsLaterWhatItWaitsFor(t *testing.T) {
+func TestDrainReportsLateBlockedEvaluation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		job := &cluster.Job{ID: "web", Namespace: "default", TaskGroups: []cluster.TaskGroup{{Name: "app"}}}
 		node := &cluster.Node{ID: cluster.ID{1}, DrainStrategy: &cluster.DrainStrategy{}}
-		begun := time.Now()
-		client, err := api.New(api.Config{HTTP: &http.Client{Transport: handled(func(reply http.ResponseWriter, r *http.Request) {
-			answer, change := any(node), 2*time.Minute // when it becomes newer than index 5
+		started := time.Now()
+		client, err := api.New(api.Config{HTTP: &http.Client{Transport: handlerTransport(func(reply http.ResponseWriter, r *http.Request) {
+			resp, change := any(node), 2*time.Minute // when it becomes newer than index 5
 			switch {
 			case strings.HasSuffix(r.URL.Path, "/allocations"):
-				answer = []*cluster.Allocation{{ID: cluster.ID{2}, Job: job, TaskGroup: "app", ClientStatus: cluster.ClientRunning}}
+				resp = []*cluster.Allocation{{ID: cluster.ID{2}, Job: job, TaskGroup: "app", ClientStatus: cluster.ClientRunning}}
 			case strings.HasSuffix(r.URL.Path, "/evaluations"):
-				answer, change = []*cluster.Evaluation{}, 30*time.Second
+				resp, change = []*cluster.Evaluation{}, 30*time.Second
 			}
 			if r.URL.Query().Get("index") == "5" {
 				select {
 				case <-r.Context().Done():
-				case <-time.After(change - time.Since(begun)):
+				case <-time.After(change - time.Since(started)):
 				}
 			}
 			index := "5"
-			if time.Since(begun) >= change {
-				index, answer = "6", []*cluster.Evaluation{{Status: cluster.EvalBlocked, Namespace: "default", JobID: "web"}}
+			if time.Since(started) >= change {
+				index, resp = "6", []*cluster.Evaluation{{Status: cluster.EvalBlocked, Namespace: "default", JobID: "web"}}
 			}
 			reply.Header().Set(api.HeaderIndex, index)
-			_ = json.NewEncoder(reply).Encode(answer)
+			_ = json.NewEncoder(reply).Encode(resp)
 		})}})
 		if err != nil {
 			t.Fatal(err)
@@ -164,9 +164,9 @@ func TestADrainTellsLaterWhatItWaitsFor(t *testing.T) {
 		defer cancel()
 		s := &session{}
 		var out bytes.Buffer
-		p := s.program(&out, &out)
-		c := &call{Context: cli.NewContext(nil, nil, &cli.Context{Context: ctx}), program: p, out: p.output(true)}
-		_ = c.followDrain(client, node.ID) // goes on until the time is over
+		p := s.app(&out, &out)
+		c := &cmdContext{Context: cli.NewContext(nil, nil, &cli.Context{Context: ctx}), app: p, out: p.newOutput(true)}
+		_ = c.monitorDrain(client, node.ID) // goes on until the time is over
 		if !strings.Contains(out.String(), `Job "web" is waiting for capacity`) {
 			t.Errorf("it says %s", &out)
 		}
@@ -174,7 +174,7 @@ func TestADrainTellsLaterWhatItWaitsFor(t *testing.T) {
 }
 
 // Who stops following leaves the drain alone.
-func TestFollowingADrainIsInterrupted(t *testing.T) {
+func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	s := newSession(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	s.context = ctx
@@ -186,29 +186,29 @@ func TestFollowingADrainIsInterrupted(t *testing.T) {
 		}
 		done <- out
 	}()
-	s.world.mu.Lock()
-	for s.world.nodes[0].DrainStrategy == nil || s.world.looking || s.world.seen < s.world.index {
-		s.world.changed.Wait()
+	s.fake.mu.Lock()
+	for s.fake.nodes[0].DrainStrategy == nil || s.fake.polling || s.fake.seen < s.fake.index {
+		s.fake.changed.Wait()
 	}
-	s.world.mu.Unlock()
+	s.fake.mu.Unlock()
 	cancel()
 	if out := <-done; !strings.Contains(out, "Monitoring stopped; the drain continues") {
 		t.Errorf("it says %s", out)
 	}
-	if s.world.nodes[0].DrainStrategy == nil {
+	if s.fake.nodes[0].DrainStrategy == nil {
 		t.Error("the drain has ended")
 	}
 }
 
 // What stands by on a node and what it is to replace there have their room in common.
-func TestAllocatedCountsSharedRoomOnce(t *testing.T) {
+func TestAllocatedCountsSharedCapacityOnce(t *testing.T) {
 	job := func(memory int) *cluster.Job {
 		return &cluster.Job{ID: "web", TaskGroups: []cluster.TaskGroup{{Name: "g", Tasks: []cluster.Task{{Resources: cluster.Resources{MemoryMB: memory}}}}}}
 	}
 	old := &cluster.Allocation{ID: cluster.ID{1}, Job: job(600), TaskGroup: "g", ClientStatus: cluster.ClientRunning}
 	next := &cluster.Allocation{ID: cluster.ID{2}, Job: job(700), TaskGroup: "g", Rare: &cluster.AllocationRare{PreviousAllocation: old.ID}}
 	ended := &cluster.Allocation{ID: cluster.ID{3}, Job: job(50), TaskGroup: "g", ClientStatus: cluster.ClientComplete}
-	if got := allocated([]*cluster.Allocation{next, old, ended}).MemoryMB; got != 700 {
+	if got := allocatedCapacity([]*cluster.Allocation{next, old, ended}).MemoryMB; got != 700 {
 		t.Errorf("%d MB are allocated, want 700", got)
 	}
 }

@@ -19,18 +19,18 @@ func nodeIDFlag() cli.Flag {
 }
 
 // metaNode is the node whose meta the command is about.
-func (c *call) metaNode(client *api.Client, typed string) (cluster.ID, error) {
-	if typed == "" {
-		return ownNode(c, client)
+func (c *cmdContext) metaNode(client *api.Client, input string) (cluster.ID, error) {
+	if input == "" {
+		return selfNodeID(c, client)
 	}
-	return c.nodeID(client, typed)
+	return c.resolveNodeID(client, input)
 }
 
-func (p *program) nodeMetaRead() *cli.Command {
-	return p.command(verb{
-		name: "read", short: "show a node's metadata", args: "[ID|NAME]", max: 1,
+func (app *application) nodeMetaRead() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "read", short: "show a node's metadata", args: "[ID|NAME]", maxArgs: 1,
 		example: "cluster node meta read\ncluster node meta read -json box-2", flags: []cli.Flag{nodeIDFlag(), jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -39,8 +39,8 @@ func (p *program) nodeMetaRead() *cli.Command {
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.NodeMetaRead.Path+"?node_id="+id.String(), api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NodeMetaRead.Path+"?node_id="+id.String(), api.Query{})
 			}
 			meta, err := client.NodeMeta(c.ctx(), id)
 			if err != nil {
@@ -52,21 +52,21 @@ func (p *program) nodeMetaRead() *cli.Command {
 	})
 }
 
-func (p *program) nodeMetaApply() *cli.Command {
-	return p.command(verb{
-		name: "apply", short: "set or unset a node's metadata without a restart", args: "[KEY=VALUE]…", max: -1,
+func (app *application) nodeMetaApply() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "apply", short: "set or unset a node's metadata without a restart", args: "[KEY=VALUE]…", maxArgs: -1,
 		long: "Constraints and templates refer to metadata as ${meta.KEY}. These values override the client {\n" +
 			"meta } block of the node's configuration and persist across restarts. They affect new placements\n" +
 			"only, not running allocations.",
 		example: "cluster node meta apply -node-id box-2 rack=7 disk=ssd\ncluster node meta apply -unset rack,disk",
 		flags: []cli.Flag{nodeIDFlag(),
 			&cli.StringFlag{Name: "unset", Usage: "remove the comma-separated `KEYS`"}, jsonFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			change := map[string]*string{}
 			for _, word := range c.Args().Slice() {
 				key, value, given := strings.Cut(word, "=")
 				if !given || key == "" {
-					return fmt.Errorf("read %q: expected KEY=VALUE; select the node with -node-id", clip(word))
+					return fmt.Errorf("read %q: expected KEY=VALUE; select the node with -node-id", truncateInput(word))
 				}
 				change[key] = &value
 			}

@@ -17,8 +17,8 @@ import (
 //go:embed templates/pool.hcl
 var examplePool string
 
-func (p *program) nodePool() *cli.Command {
-	return noun("pool", "manage node pools", p.nodePoolList(), p.nodePoolInfo(), p.nodePoolApply(), p.nodePoolDelete(), p.nodePoolInit(), p.nodePoolJobs(), p.nodePoolNodes())
+func (app *application) nodePool() *cli.Command {
+	return parentCommand("pool", "manage node pools", app.nodePoolList(), app.nodePoolInfo(), app.nodePoolApply(), app.nodePoolDelete(), app.nodePoolInit(), app.nodePoolJobs(), app.nodePoolNodes())
 }
 
 // listFlags are those of commands that list what the API pages and filters.
@@ -27,29 +27,29 @@ func listFlags() []cli.Flag {
 		&cli.IntFlag{Name: "per-page", Usage: "show at most `N` results per page"}, &cli.StringFlag{Name: "page-token", Usage: "start at the page `TOKEN` printed with the previous page"}}
 }
 
-func (c *call) listing() api.Query {
+func (c *cmdContext) listQuery() api.Query {
 	return api.Query{Filter: c.String("filter"), PerPage: c.Int("per-page"), NextToken: c.String("page-token")}
 }
 
-// more says how to go on after a page.
-func (c *call) more(meta api.Meta) {
+// printNextPage says how to go on after a page.
+func (c *cmdContext) printNextPage(meta api.Meta) {
 	if meta.NextToken != "" {
 		c.out.line("\nResults have been paginated. To get the next page run the command again with -page-token %s", meta.NextToken)
 	}
 }
 
-func (p *program) nodePoolList() *cli.Command {
-	return p.command(verb{
+func (app *application) nodePoolList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list node pools", example: "cluster node pool list", flags: listFlags(),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.NodePoolsList.Path, c.listing())
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NodePoolsList.Path, c.listQuery())
 			}
-			list, meta, err := client.NodePools(c.ctx(), c.listing())
+			list, meta, err := client.NodePools(c.ctx(), c.listQuery())
 			if err != nil {
 				return err
 			}
@@ -58,23 +58,23 @@ func (p *program) nodePoolList() *cli.Command {
 				rows = append(rows, []string{pool.Name, pool.Description})
 			}
 			c.out.table(rows)
-			c.more(meta)
+			c.printNextPage(meta)
 			return nil
 		},
 	})
 }
 
-func (p *program) nodePoolInfo() *cli.Command {
-	return p.command(verb{
-		name: "info", short: "show a node pool", args: "NAME", min: 1, max: 1, example: "cluster node pool info gpu", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+func (app *application) nodePoolInfo() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "info", short: "show a node pool", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster node pool info gpu", flags: []cli.Flag{jsonFlag(), templateFlag()},
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			name := c.Args().First()
-			if c.asObject() {
-				return c.printObject(client, api.NodePoolRead.URL(name), api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NodePoolRead.URL(name), api.Query{})
 			}
 			pool, _, err := client.NodePool(c.ctx(), name, api.Query{})
 			if err != nil {
@@ -96,12 +96,12 @@ func (p *program) nodePoolInfo() *cli.Command {
 	})
 }
 
-func (p *program) nodePoolApply() *cli.Command {
-	return p.command(verb{
-		name: "apply", short: "create or update a node pool", args: "FILE|-", min: 1, max: 1,
+func (app *application) nodePoolApply() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "apply", short: "create or update a node pool", args: "FILE|-", minArgs: 1, maxArgs: 1,
 		long:    "The file is HCL or API JSON. A node joins a pool through node_pool in its agent configuration.",
 		example: "cluster node pool apply pool.nomad.hcl", flags: []cli.Flag{asJSONFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -119,33 +119,33 @@ func (p *program) nodePoolApply() *cli.Command {
 	})
 }
 
-func (p *program) nodePoolDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete a node pool that has no nodes or jobs", args: "NAME", min: 1, max: 1, example: "cluster node pool delete gpu",
-		run: deleted((*api.Client).DeleteNodePool, "Successfully deleted node pool %q!"),
+func (app *application) nodePoolDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete a node pool that has no nodes or jobs", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster node pool delete gpu",
+		run: deleteAction((*api.Client).DeleteNodePool, "Successfully deleted node pool %q!"),
 	})
 }
 
-func (p *program) nodePoolInit() *cli.Command {
-	return p.command(verb{
-		name: "init", short: "create an example node pool file", args: "[FILE]", max: 1, local: true, example: "cluster node pool init",
-		run: func(c *call) error {
+func (app *application) nodePoolInit() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "init", short: "create an example node pool file", args: "[FILE]", maxArgs: 1, noAgent: true, example: "cluster node pool init",
+		run: func(c *cmdContext) error {
 			return c.writeExample("node pool", "pool.nomad.hcl", examplePool, "node pool apply")
 		},
 	})
 }
 
-func (p *program) nodePoolJobs() *cli.Command {
-	return p.command(verb{
-		name: "jobs", short: "list the jobs in a node pool", args: "NAME", min: 1, max: 1, example: "cluster node pool jobs gpu", flags: listFlags(),
-		run: func(c *call) error {
+func (app *application) nodePoolJobs() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "jobs", short: "list the jobs in a node pool", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster node pool jobs gpu", flags: listFlags(),
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			name, q := c.Args().First(), c.listing()
-			if c.asObject() {
-				return c.printObject(client, api.NodePoolJobs.URL(name), q)
+			name, q := c.Args().First(), c.listQuery()
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NodePoolJobs.URL(name), q)
 			}
 			list, meta, err := client.NodePoolJobs(c.ctx(), name, q)
 			if err != nil {
@@ -157,26 +157,26 @@ func (p *program) nodePoolJobs() *cli.Command {
 			}
 			rows := [][]string{{"ID", "Type", "Priority", "Status", "Submit Date"}}
 			for _, j := range list {
-				rows = append(rows, []string{j.ID, j.Type, strconv.Itoa(j.Priority), j.Status, c.out.moment(j.SubmitTime)})
+				rows = append(rows, []string{j.ID, j.Type, strconv.Itoa(j.Priority), j.Status, c.out.timestamp(j.SubmitTime)})
 			}
 			c.out.table(rows)
-			c.more(meta)
+			c.printNextPage(meta)
 			return nil
 		},
 	})
 }
 
-func (p *program) nodePoolNodes() *cli.Command {
-	return p.command(verb{
-		name: "nodes", short: "list the nodes in a node pool", args: "NAME", min: 1, max: 1, example: "cluster node pool nodes gpu", flags: append(listFlags(), verboseFlag()),
-		run: func(c *call) error {
+func (app *application) nodePoolNodes() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "nodes", short: "list the nodes in a node pool", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster node pool nodes gpu", flags: append(listFlags(), verboseFlag()),
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			name, q := c.Args().First(), c.listing()
-			if c.asObject() {
-				return c.printObject(client, api.NodePoolNodes.URL(name), q)
+			name, q := c.Args().First(), c.listQuery()
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.NodePoolNodes.URL(name), q)
 			}
 			list, meta, err := client.NodePoolNodes(c.ctx(), name, q)
 			if err != nil {
@@ -188,10 +188,10 @@ func (p *program) nodePoolNodes() *cli.Command {
 			}
 			rows := [][]string{strings.Split("ID|DC|Name|Class|Drain|Eligibility|Status", "|")}
 			for _, n := range list {
-				rows = append(rows, []string{short(n.ID, c.Bool("verbose")), n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain), n.SchedulingEligibility, n.Status})
+				rows = append(rows, []string{formatID(n.ID, c.Bool("verbose")), n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain), n.SchedulingEligibility, n.Status})
 			}
 			c.out.table(rows)
-			c.more(meta)
+			c.printNextPage(meta)
 			return nil
 		},
 	})

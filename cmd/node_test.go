@@ -8,7 +8,7 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestDriversSayWhatTheyLack(t *testing.T) {
+func TestUsableDriversIncludeHealthDescription(t *testing.T) {
 	node := &cluster.Node{Drivers: map[string]cluster.DriverState{
 		"docker":   {Detected: true, Healthy: true, HealthDescription: "Healthy, but no names"},
 		"raw_exec": {Detected: true, Healthy: true, HealthDescription: "Healthy"},
@@ -21,16 +21,16 @@ func TestDriversSayWhatTheyLack(t *testing.T) {
 	}
 }
 
-func TestNodesOfOneNameAreShown(t *testing.T) {
+func TestNodeStatusReportsDuplicateNames(t *testing.T) {
 	s := newSession(t)
-	s.world.nodes = append(s.world.nodes, s.world.node("n1", ""))
+	s.fake.nodes = append(s.fake.nodes, s.fake.node("n1", ""))
 	const want = "2 nodes have the same name n1: 400001cd (192.0.2.7), 400003cd (192.0.2.7)."
 	for _, args := range [][]string{{"node", "status"}, {"node", "status", "400003"}} {
-		if out, status := s.run(args...); status != exitDone || !strings.Contains(out, "\n\n"+want) {
+		if out, status := s.run(args...); status != exitOK || !strings.Contains(out, "\n\n"+want) {
 			t.Errorf("%q ends with %d:\n%s", args, status, out)
 		}
 	}
-	if out, status := s.run("node", "status", "400002"); status != exitDone || strings.Contains(out, "same name") {
+	if out, status := s.run("node", "status", "400002"); status != exitOK || strings.Contains(out, "same name") {
 		t.Errorf("of a node with a name of its own is said:\n%s", out)
 	}
 	if out, status := s.run("node", "drain", "-enable", "-yes", "n1"); status != exitError || !strings.Contains(out, `find node "n1": the name has 2 matches; use an ID instead`) {

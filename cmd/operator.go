@@ -13,23 +13,23 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) operatorAPI() *cli.Command {
-	return p.command(verb{
-		name: "api", short: "send a request to the HTTP API and print the raw response", args: "PATH [BODY-FILE|-]", min: 1, max: 2,
+func (app *application) operatorAPI() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "api", short: "send a request to the HTTP API and print the raw response", args: "PATH [BODY-FILE|-]", minArgs: 1, maxArgs: 2,
 		example: "cluster operator api /v1/jobs\ncluster operator api -X PUT /v1/jobs job.json",
 		flags:   []cli.Flag{&cli.StringFlag{Name: "X", Usage: "HTTP `METHOD`: GET, PUT or DELETE (default: GET, or PUT with a body)"}},
 		run:     callAPI,
 	})
 }
 
-func callAPI(c *call) error {
+func callAPI(c *cmdContext) error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
 	target, err := url.Parse(c.Args().First())
 	if err != nil || target.IsAbs() {
-		return fmt.Errorf("read path %q: expected a path such as /v1/jobs?prefix=web", clip(c.Args().First()))
+		return fmt.Errorf("read path %q: expected a path such as /v1/jobs?prefix=web", truncateInput(c.Args().First()))
 	}
 	path := "/" + strings.TrimPrefix(target.EscapedPath(), "/")
 	if !strings.HasPrefix(path, "/v1/") && !strings.HasPrefix(path, "/.well-known/") {
@@ -40,7 +40,7 @@ func callAPI(c *call) error {
 	if err != nil {
 		return err
 	}
-	var answer json.RawMessage
+	var resp json.RawMessage
 	switch method {
 	case http.MethodGet:
 		stream, err := client.Stream(c.ctx(), path, q)
@@ -48,27 +48,27 @@ func callAPI(c *call) error {
 			return err
 		}
 		defer stream.Close()
-		_, err = io.Copy(c.program.stdout, stream)
+		_, err = io.Copy(c.app.stdout, stream)
 		return err
 	case http.MethodPut, http.MethodPost:
 		var in any
 		if body != nil {
 			in = body
 		}
-		_, err = client.Put(c.ctx(), path, q, in, &answer)
+		_, err = client.Put(c.ctx(), path, q, in, &resp)
 	case http.MethodDelete:
-		_, err = client.Delete(c.ctx(), path, q, &answer)
+		_, err = client.Delete(c.ctx(), path, q, &resp)
 	default:
-		return fmt.Errorf("read flag -X %q: expected GET, PUT or DELETE", clip(method))
+		return fmt.Errorf("read flag -X %q: expected GET, PUT or DELETE", truncateInput(method))
 	}
 	if err != nil {
 		return err
 	}
-	return c.out.json(answer)
+	return c.out.json(resp)
 }
 
 // requestBody is the method that was asked for or follows from there being a body, and the body, nil for none.
-func requestBody(c *call) (string, io.Reader, error) {
+func requestBody(c *cmdContext) (string, io.Reader, error) {
 	method := strings.ToUpper(c.String("X"))
 	if c.NArg() < 2 {
 		if method == "" {
@@ -80,7 +80,7 @@ func requestBody(c *call) (string, io.Reader, error) {
 		method = http.MethodPut
 	}
 	if c.Args().Get(1) == "-" {
-		return method, c.input(), nil
+		return method, c.stdin(), nil
 	}
 	text, err := os.ReadFile(c.Args().Get(1))
 	if err != nil {

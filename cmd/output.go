@@ -17,17 +17,17 @@ import (
 
 // output is where all that people read is formatted: tables, pairs, times, colours. It is not safe for concurrent use.
 type output struct {
-	w       io.Writer
-	errors  io.Writer
-	now     func() time.Time
-	colours bool
-	shown   bool // w is a terminal
+	w          io.Writer
+	errOut     io.Writer
+	now        func() time.Time
+	color      bool
+	isTerminal bool // w is a terminal
 }
 
-func (p *program) output(plain bool) *output {
-	o := &output{w: p.stdout, errors: p.stderr, now: p.now}
-	_, o.shown = p.terminal()
-	o.colours = o.shown && !plain && p.getenv("NO_COLOR") == "" && p.getenv("NOMAD_CLI_NO_COLOR") == "" && p.getenv("TERM") != "dumb"
+func (app *application) newOutput(plain bool) *output {
+	o := &output{w: app.stdout, errOut: app.stderr, now: app.now}
+	_, o.isTerminal = app.terminal()
+	o.color = o.isTerminal && !plain && app.getenv("NO_COLOR") == "" && app.getenv("NOMAD_CLI_NO_COLOR") == "" && app.getenv("TERM") != "dumb"
 	return o
 }
 
@@ -39,7 +39,7 @@ const none = "<none>"
 func (o *output) line(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	var b strings.Builder
-	for o.colours {
+	for o.color {
 		color := ownColor.FindStringIndex(text)
 		if color == nil {
 			break
@@ -55,7 +55,7 @@ var ownColor = regexp.MustCompile(`\x1b\[([012]|[39][1-6])m`)
 
 // text prints a text that came from elsewhere: as it is for programs, and harmless to a terminal.
 func (o *output) text(text string) {
-	if o.shown {
+	if o.isTerminal {
 		text = printable(text)
 	}
 	fmt.Fprintln(o.w, text)
@@ -64,14 +64,14 @@ func (o *output) text(text string) {
 // heading prints the title of a section, an empty line before it.
 func (o *output) heading(title string) { fmt.Fprintf(o.w, "\n%s\n", o.bold(oneLine(title))) }
 
-// fail prints why the command did not do what it was asked.
-func (o *output) fail(err error) {
-	fmt.Fprintf(o.errors, "Error: %s\n", printable(err.Error()))
+// printError prints why the command did not do what it was asked.
+func (o *output) printError(err error) {
+	fmt.Fprintf(o.errOut, "Error: %s\n", printable(err.Error()))
 }
 
 // warn prints a line that is no part of the answer.
 func (o *output) warn(format string, args ...any) {
-	fmt.Fprintf(o.errors, "Warning: %s\n", printable(fmt.Sprintf(format, args...)))
+	fmt.Fprintf(o.errOut, "Warning: %s\n", printable(fmt.Sprintf(format, args...)))
 }
 
 // json prints an object of the API as it came.
@@ -87,24 +87,24 @@ type pair struct{ key, value string }
 
 // pairs prints "Key = value" lines with the signs below one another.
 func (o *output) pairs(list []pair) {
-	widest := 0
+	width := 0
 	for _, p := range list {
-		widest = max(widest, utf8.RuneCountInString(oneLine(p.key)))
+		width = max(width, utf8.RuneCountInString(oneLine(p.key)))
 	}
 	for _, p := range list {
-		fmt.Fprintf(o.w, "%s = %s\n", o.bold(pad(oneLine(p.key), widest)), o.status(oneLine(orNone(p.value))))
+		fmt.Fprintf(o.w, "%s = %s\n", o.bold(pad(oneLine(p.key), width)), o.status(oneLine(orNone(p.value))))
 	}
 }
 
 // table prints rows with aligned columns, two spaces apart, the first row being the titles.
 func (o *output) table(rows [][]string) {
-	for _, line := range o.rows(rows) {
+	for _, line := range o.tableLines(rows) {
 		fmt.Fprintln(o.w, line)
 	}
 }
 
-// rows are the lines of a table.
-func (o *output) rows(rows [][]string) []string {
+// tableLines are the lines of a table.
+func (o *output) tableLines(rows [][]string) []string {
 	var widths []int
 	for _, row := range rows {
 		for i, cell := range row {
@@ -138,7 +138,7 @@ func (o *output) rows(rows [][]string) []string {
 // warnJob prints what there is to say about a job where it does not get into what a program reads.
 func (o *output) warnJob(list []string) {
 	if len(list) > 0 {
-		fmt.Fprintln(o.errors, printable("Job Warnings:\n"+strings.Join(list, "\n")))
+		fmt.Fprintln(o.errOut, printable("Job Warnings:\n"+strings.Join(list, "\n")))
 	}
 }
 
@@ -170,7 +170,7 @@ func pad(text string, width int) string {
 }
 
 func (o *output) paint(code, text string) string {
-	if !o.colours || text == "" {
+	if !o.color || text == "" {
 		return text
 	}
 	return "\x1b[" + code + "m" + text + "\x1b[0m"
@@ -197,16 +197,16 @@ func (o *output) status(text string) string {
 	return text
 }
 
-// short is an ID as lists show it, or the whole of it.
-func short(id cluster.ID, whole bool) string {
-	if whole {
+// formatID is an ID as lists show it, or the whole of it.
+func formatID(id cluster.ID, full bool) string {
+	if full {
 		return id.String()
 	}
 	return id.Short()
 }
 
-// moment is a time in unix nanoseconds for people: the local date and how long ago it was.
-func (o *output) moment(ns int64) string {
+// timestamp is a time in unix nanoseconds for people: the local date and how long ago it was.
+func (o *output) timestamp(ns int64) string {
 	if ns == 0 {
 		return none
 	}
@@ -221,13 +221,13 @@ func (o *output) ago(ns int64) string {
 	}
 	d := o.now().Sub(time.Unix(0, ns))
 	if d < 0 {
-		return "in " + span(-d)
+		return "in " + formatDuration(-d)
 	}
-	return span(d) + " ago"
+	return formatDuration(d) + " ago"
 }
 
-// span is a duration in its two largest units.
-func span(d time.Duration) string {
+// formatDuration is a duration in its two largest units.
+func formatDuration(d time.Duration) string {
 	units := []struct {
 		name string
 		size time.Duration
@@ -251,8 +251,8 @@ func span(d time.Duration) string {
 // clock is the prefix of a line in a plain log.
 func (o *output) clock() string { return o.now().Format(time.RFC3339) }
 
-// megabytes is an amount of memory or disk.
-func megabytes(n int) string {
+// formatMegabytes is an amount of memory or disk.
+func formatMegabytes(n int) string {
 	if n >= 10*1024 {
 		return fmt.Sprintf("%.1f GiB", float64(n)/1024)
 	}
@@ -272,16 +272,16 @@ func (o *output) help(app *cli.App, l commandLine) {
 		}
 	}
 	o.line("%s\n\nUsage: %s %s", strings.ToUpper(usage[:1])+usage[1:]+".", l.name(), arguments)
-	for _, other := range l.otherNames() {
+	for _, other := range l.aliases() {
 		o.line("Also:  %s", other)
 	}
 	if description != "" {
 		o.line("\n%s", description)
 	}
 	if len(l.path) == 0 {
-		widest := keyWidth(commandList(commands))
+		width := keyWidth(commandList(commands))
 		for _, group := range commandGroups {
-			o.columns(group.title, commandList(group.pick(commands)), widest)
+			o.columns(group.title, commandList(group.pick(commands)), width)
 		}
 	} else {
 		o.columns("Commands", commandList(commands), 0)
@@ -290,7 +290,7 @@ func (o *output) help(app *cli.App, l commandLine) {
 		o.line("\nRun `%s COMMAND -h` for more information on a command.", l.name())
 	}
 	o.columns("Flags", flagList(flags, ""), 0)
-	o.columns("General flags", flagList(flags, generalFlags), 0)
+	o.columns("General flags", flagList(flags, generalFlagsCategory), 0)
 }
 
 // commandList returns the names and summaries of the visible commands.
@@ -345,9 +345,9 @@ func (o *output) columns(title string, list []pair, minWidth int) {
 }
 
 func keyWidth(list []pair) int {
-	widest := 0
+	width := 0
 	for _, p := range list {
-		widest = max(widest, len(p.key))
+		width = max(width, len(p.key))
 	}
-	return widest
+	return width
 }

@@ -8,7 +8,7 @@ import (
 func TestUserTextCannotForgeRows(t *testing.T) {
 	const text, shown = "a\nb\tc\r\x1b[2Jd\u2028e", `a\nb\tc[2Jd\u2028e`
 	var out strings.Builder
-	o := &output{w: &out, errors: &out}
+	o := &output{w: &out, errOut: &out}
 	o.table([][]string{{"Name", "N"}, {text, "1"}})
 	o.pairs([]pair{{text, text}, {"K", "v"}})
 	o.heading(text)
@@ -24,7 +24,7 @@ func TestUserTextCannotForgeRows(t *testing.T) {
 
 func TestLinesKeepOnlyTheirOwnColors(t *testing.T) {
 	var out strings.Builder
-	o := &output{w: &out, colours: true}
+	o := &output{w: &out, color: true}
 	o.line("%s %s", o.bold("a"), "\x1b[8mb")
 	if want := "\x1b[1ma\x1b[0m [8mb\n"; out.String() != want {
 		t.Errorf("got %q, want %q", &out, want)

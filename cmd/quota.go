@@ -15,40 +15,40 @@ import (
 //go:embed templates/quota.hcl
 var exampleQuota string
 
-// amountFlags are the limits of a quota.
-func amountFlags(of string) []cli.Flag {
+// limitFlags are the limits of a quota.
+func limitFlags(of string) []cli.Flag {
 	return []cli.Flag{
-		&cli.GenericFlag{Name: "cpu", Value: &amount{unit: " of MHz"}, Usage: "limit the total CPU of " + of + " to `MHZ`"},
-		&cli.GenericFlag{Name: "memory", Value: &amount{unit: " of MB"}, Usage: "limit their total memory to `MB`"},
-		&cli.GenericFlag{Name: "disk", Value: &amount{unit: " of MB"}, Usage: "limit their total disk space to `MB`"},
-		&cli.GenericFlag{Name: "instances", Value: &amount{}, Usage: "limit their number of allocations to `N`"},
+		&cli.GenericFlag{Name: "cpu", Value: &limitValue{unit: " of MHz"}, Usage: "limit the total CPU of " + of + " to `MHZ`"},
+		&cli.GenericFlag{Name: "memory", Value: &limitValue{unit: " of MB"}, Usage: "limit their total memory to `MB`"},
+		&cli.GenericFlag{Name: "disk", Value: &limitValue{unit: " of MB"}, Usage: "limit their total disk space to `MB`"},
+		&cli.GenericFlag{Name: "instances", Value: &limitValue{}, Usage: "limit their number of allocations to `N`"},
 	}
 }
 
-// amount is the value of a flag that wants a number, and says of what.
-type amount struct {
+// limitValue is the value of a flag that wants a number, and says of what.
+type limitValue struct {
 	unit   string // behind "a number"
 	number int
 }
 
 // Set reads a number without its unit.
-func (a *amount) Set(text string) (err error) {
-	if a.number, err = strconv.Atoi(text); err != nil {
-		return fmt.Errorf("expected a plain number%s, such as 4000", a.unit)
+func (v *limitValue) Set(text string) (err error) {
+	if v.number, err = strconv.Atoi(text); err != nil {
+		return fmt.Errorf("expected a plain number%s, such as 4000", v.unit)
 	}
 	return nil
 }
 
 // String is the number.
-func (a *amount) String() string { return strconv.Itoa(a.number) }
+func (v *limitValue) String() string { return strconv.Itoa(v.number) }
 
-// amounts reports whether a limit was written.
-func (c *call) amounts() bool {
+// hasLimitFlags reports whether a limit was written.
+func (c *cmdContext) hasLimitFlags() bool {
 	return c.IsSet("cpu") || c.IsSet("memory") || c.IsSet("disk") || c.IsSet("instances")
 }
 
 // applyQuota changes the limits that flags say of the quota of that name, which is made if there is none.
-func (c *call) applyQuota(client *api.Client, name, description string) (warnings string, err error) {
+func (c *cmdContext) applyQuota(client *api.Client, name, description string) (warnings string, err error) {
 	quota, _, err := client.Quota(c.ctx(), name, api.Query{})
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		quota, err = &cluster.QuotaSpec{Name: name, Description: description}, nil
@@ -72,23 +72,23 @@ func (c *call) applyQuota(client *api.Client, name, description string) (warning
 	return client.PutQuota(c.ctx(), name, quota)
 }
 
-func (p *program) quotaApply() *cli.Command {
-	return p.command(verb{
-		name: "apply", short: "create or update a quota", args: "NAME|FILE|-", min: 1, max: 1,
+func (app *application) quotaApply() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "apply", short: "create or update a quota", args: "NAME|FILE|-", minArgs: 1, maxArgs: 1,
 		long: "A quota limits the total resources requested by the jobs of all namespaces that use it. With a\n" +
 			"NAME, only the settings given as flags change. With a file, in HCL or API JSON, the whole quota\n" +
 			"is replaced. 0 means unlimited, and a negative limit allows nothing.",
 		example: "cluster quota apply -memory 65536 -instances 200 teams\ncluster quota apply teams.hcl",
-		flags: append(amountFlags("the quota's jobs"), &cli.StringFlag{Name: "description", Usage: "description `TEXT` of a new quota"},
+		flags: append(limitFlags("the quota's jobs"), &cli.StringFlag{Name: "description", Usage: "description `TEXT` of a new quota"},
 			asJSONFlag()),
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			name, warnings := c.Args().First(), ""
 			if isFile(name) {
-				if err := c.withoutFlags("set it in the file", "cpu", "memory", "disk", "instances", "description"); err != nil {
+				if err := c.rejectFlags("set it in the file", "cpu", "memory", "disk", "instances", "description"); err != nil {
 					return err
 				}
 				var spec any
@@ -101,26 +101,26 @@ func (p *program) quotaApply() *cli.Command {
 			if err != nil {
 				return err
 			}
-			c.told(warnings)
+			c.printWarnings(warnings)
 			c.out.line("Successfully applied quota specification %q!", name)
 			return nil
 		},
 	})
 }
 
-func (p *program) quotaList() *cli.Command {
-	return p.command(verb{
+func (app *application) quotaList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list quotas", example: "cluster quota list", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: listed(api.QuotasList.Path, "No quotas found", (*api.Client).Quotas, []string{"Name", "Description"}, func(q cluster.QuotaSpec) []string {
+		run: listAction(api.QuotasList.Path, "No quotas found", (*api.Client).Quotas, []string{"Name", "Description"}, func(q cluster.QuotaSpec) []string {
 			return []string{q.Name, q.Description}
 		}),
 	})
 }
 
-func (p *program) quotaInspect() *cli.Command {
-	return p.command(verb{
-		name: "inspect", short: "print a quota and its usage as JSON", args: "NAME", min: 1, max: 1, example: "cluster quota inspect teams", flags: []cli.Flag{templateFlag()},
-		run: func(c *call) error {
+func (app *application) quotaInspect() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "inspect", short: "print a quota and its usage as JSON", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster quota inspect teams", flags: []cli.Flag{templateFlag()},
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -133,7 +133,7 @@ func (p *program) quotaInspect() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return c.object(struct {
+			return c.printStructured(struct {
 				Spec  *cluster.QuotaSpec
 				Usage *api.QuotaUsage
 			}{spec, usage})
@@ -141,17 +141,17 @@ func (p *program) quotaInspect() *cli.Command {
 	})
 }
 
-func (p *program) quotaStatus() *cli.Command {
-	return p.command(verb{
-		name: "status", short: "show a quota's limits and usage", args: "NAME", min: 1, max: 1, example: "cluster quota status teams", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+func (app *application) quotaStatus() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "status", short: "show a quota's limits and usage", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster quota status teams", flags: []cli.Flag{jsonFlag(), templateFlag()},
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
 			name := c.Args().First()
-			if c.asObject() {
-				return c.printObject(client, api.QuotaRead.URL(name), api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.QuotaRead.URL(name), api.Query{})
 			}
 			spec, _, err := client.Quota(c.ctx(), name, api.Query{})
 			if err != nil {
@@ -184,16 +184,16 @@ func (p *program) quotaStatus() *cli.Command {
 	})
 }
 
-func (p *program) quotaDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete a quota that no namespace uses", args: "NAME", min: 1, max: 1, example: "cluster quota delete teams",
-		run: deleted((*api.Client).DeleteQuota, "Successfully deleted quota %q!"),
+func (app *application) quotaDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete a quota that no namespace uses", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster quota delete teams",
+		run: deleteAction((*api.Client).DeleteQuota, "Successfully deleted quota %q!"),
 	})
 }
 
-func (p *program) quotaInit() *cli.Command {
-	return p.command(verb{
-		name: "init", short: "create an example quota file", args: "[FILE]", max: 1, local: true, example: "cluster quota init\ncluster quota init teams.hcl",
-		run: func(c *call) error { return c.writeExample("quota", "spec.hcl", exampleQuota, "quota apply") },
+func (app *application) quotaInit() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "init", short: "create an example quota file", args: "[FILE]", maxArgs: 1, noAgent: true, example: "cluster quota init\ncluster quota init teams.hcl",
+		run: func(c *cmdContext) error { return c.writeExample("quota", "spec.hcl", exampleQuota, "quota apply") },
 	})
 }

@@ -16,9 +16,9 @@ import (
 // recoverTimeout is how long the server whose copy was chosen may take to lead.
 const recoverTimeout = time.Minute
 
-func (p *program) recover() *cli.Command {
-	return p.command(verb{
-		name: "recover", here: true, short: "recover from a permanent loss of quorum",
+func (app *application) recoverCommand() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "recover", localAgent: true, short: "recover from a permanent loss of quorum",
 		long: "Lists the copy of the cluster state on every reachable server. With -yes, the server with the\n" +
 			"newest copy becomes the only voter and starts a new epoch. Servers that return later set their\n" +
 			"old state aside and rejoin as followers, even if their addresses changed.\n\n" +
@@ -28,7 +28,7 @@ func (p *program) recover() *cli.Command {
 		flags: []cli.Flag{
 			&cli.BoolFlag{Name: "yes", Usage: "perform the recovery; otherwise only show what would happen"},
 			&cli.BoolFlag{Name: "older", Usage: "recover from this agent's copy even if another server has a newer one"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -37,7 +37,7 @@ func (p *program) recover() *cli.Command {
 			if err != nil {
 				return err
 			}
-			chosen, err := c.chooseCopy(view)
+			chosen, err := c.selectRecoverySource(view)
 			if err != nil {
 				return err
 			}
@@ -45,17 +45,17 @@ func (p *program) recover() *cli.Command {
 				c.out.line("\nNothing was changed. To recover from this copy, run `cluster recover -yes`")
 				return &agent.ExitStatus{Status: exitError}
 			}
-			begun, err := client.Recover(c.ctx(), api.RecoverRequest{Server: chosen.ID, Older: c.Bool("older")})
+			started, err := client.Recover(c.ctx(), api.RecoverRequest{Server: chosen.ID, Older: c.Bool("older")})
 			if err != nil {
 				return err
 			}
-			return c.followRecovery(client, begun)
+			return c.waitForRecovery(client, started)
 		},
 	})
 }
 
-// chooseCopy shows the copies and says from which one the cluster would be re-formed.
-func (c *call) chooseCopy(view *api.ClusterView) (*api.ServerView, error) {
+// selectRecoverySource shows the copies and says from which one the cluster would be re-formed.
+func (c *cmdContext) selectRecoverySource(view *api.ClusterView) (*api.ServerView, error) {
 	c.out.table(c.out.copyRows(view))
 	if !view.Leader.IsZero() {
 		return nil, fmt.Errorf("recover: server %s is the leader: the cluster has quorum and needs no recovery", view.Leader.Short())
@@ -100,18 +100,18 @@ func (o *output) since(at time.Time) string {
 	return o.ago(at.UnixNano())
 }
 
-// followRecovery waits until the server whose copy was chosen leads.
-func (c *call) followRecovery(client *api.Client, begun *api.RecoverResponse) error {
-	c.out.line("Recovering the cluster as epoch %d", begun.Epoch)
-	if err := c.untilLed(client, func(view *api.ClusterView) bool { return view.Leader == begun.Server && view.Epoch >= begun.Epoch }); err != nil {
-		return fmt.Errorf("recover: server %s: %w", begun.Server, err)
+// waitForRecovery waits until the server whose copy was chosen leads.
+func (c *cmdContext) waitForRecovery(client *api.Client, started *api.RecoverResponse) error {
+	c.out.line("Recovering the cluster as epoch %d", started.Epoch)
+	if err := c.waitForLeader(client, func(view *api.ClusterView) bool { return view.Leader == started.Server && view.Epoch >= started.Epoch }); err != nil {
+		return fmt.Errorf("recover: server %s: %w", started.Server, err)
 	}
-	c.out.line("Server %s is the leader. Returning servers rejoin automatically; remove permanently lost ones with `cluster operator member remove`", begun.Server.Short())
+	c.out.line("Server %s is the leader. Returning servers rejoin automatically; remove permanently lost ones with `cluster operator member remove`", started.Server.Short())
 	return nil
 }
 
-// untilLed waits until the cluster is led as is wanted.
-func (c *call) untilLed(client *api.Client, wanted func(*api.ClusterView) bool) error {
+// waitForLeader waits until the cluster is led as is wanted.
+func (c *cmdContext) waitForLeader(client *api.Client, wanted func(*api.ClusterView) bool) error {
 	ctx, cancel := context.WithTimeout(c.ctx(), recoverTimeout)
 	defer cancel()
 	for ctx.Err() == nil {

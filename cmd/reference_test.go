@@ -23,7 +23,7 @@ const (
 // TestEveryCommandIsListed checks that the CLI reference is current and has a section for every
 // visible command. With -rewrite, which `go generate` passes, it writes the page first.
 func TestEveryCommandIsListed(t *testing.T) {
-	commands := newSession(t).program(io.Discard, io.Discard).commands(nil)
+	commands := newSession(t).app(io.Discard, io.Discard).commands(nil)
 	source, err := template.ParseFiles(referenceSource)
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestEveryCommandIsListed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	have := read(t, referencePage)
+	have := readRepoFile(t, referencePage)
 	if have != want.String() {
 		t.Fatalf("%s is stale: run `go generate` in the repository root (edit the help or cmd/%s, not the page)", referencePage, referenceSource)
 	}
@@ -82,7 +82,7 @@ func (r cliReference) Index() string {
 // GeneralFlags lists the shared flags, including the TLS flags that the help omits.
 func (cliReference) GeneralFlags() string {
 	var rows []pair
-	for _, f := range append(targetFlags(), noColorFlag()) {
+	for _, f := range append(connectionFlags(), noColorFlag()) {
 		rows = append(rows, describeFlag(f.(cli.DocGenerationFlag)))
 	}
 	var b strings.Builder
@@ -92,13 +92,13 @@ func (cliReference) GeneralFlags() string {
 
 // Equivalents lists the commands of other tools for which the CLI suggests its own.
 func (cliReference) Equivalents() string {
-	typed := map[string][]string{}
+	byEquivalent := map[string][]string{}
 	for _, other := range slices.Sorted(maps.Keys(equivalents)) {
-		typed[equivalents[other]] = append(typed[equivalents[other]], "`"+other+"`")
+		byEquivalent[equivalents[other]] = append(byEquivalent[equivalents[other]], "`"+other+"`")
 	}
 	var rows []pair
-	for _, ours := range slices.Sorted(maps.Keys(typed)) {
-		rows = append(rows, pair{strings.Join(typed[ours], ", "), "`cluster " + ours + "`"})
+	for _, ok := range slices.Sorted(maps.Keys(byEquivalent)) {
+		rows = append(rows, pair{strings.Join(byEquivalent[ok], ", "), "`cluster " + ok + "`"})
 	}
 	var b strings.Builder
 	writeTable(&b, pair{"Instead of", "Use"}, rows)
@@ -115,13 +115,13 @@ func (r cliReference) Commands() string {
 }
 
 func writeCommand(b *strings.Builder, line commandLine, c *cli.Command) {
-	fmt.Fprintf(b, "%s %s\n\n%s.\n\n", strings.Repeat("#", 1+len(line.path)), line.name(), escapeMarkdown(capital(c.Usage)))
+	fmt.Fprintf(b, "%s %s\n\n%s.\n\n", strings.Repeat("#", 1+len(line.path)), line.name(), escapeMarkdown(capitalize(c.Usage)))
 	if len(c.Subcommands) > 0 {
 		writeCommandTable(b, "Command", line.path, c.Subcommands)
 		return
 	}
 	fmt.Fprintf(b, "```text\n%s\n```\n\n", strings.TrimSpace(line.name()+" [FLAGS] "+c.ArgsUsage))
-	if aliases := line.otherNames(); len(aliases) > 0 {
+	if aliases := line.aliases(); len(aliases) > 0 {
 		fmt.Fprintf(b, "Aliases: `%s`\n\n", strings.Join(aliases, "`, `"))
 	}
 	text, examples := describeCommand(c.Description)
@@ -157,7 +157,7 @@ func writeCommandTable(b *strings.Builder, title string, parents, commands []*cl
 		if !c.Hidden {
 			name := commandLine{path: append(slices.Clone(parents), c)}.name()
 			link := fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-"))
-			rows = append(rows, pair{link, escapeMarkdown(capital(c.Usage))})
+			rows = append(rows, pair{link, escapeMarkdown(capitalize(c.Usage))})
 		}
 	}
 	writeTable(b, pair{title, "Description"}, rows)

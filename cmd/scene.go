@@ -11,54 +11,54 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// goal is what somebody who follows a job waits for.
-type goal uint8
+// waitCondition is what somebody who follows a job waits for.
+type waitCondition uint8
 
 const (
-	placed   goal = iota // the job runs as it should: healthy, complete or running, as its type has it
-	stopped              // every allocation of the job has ended
-	replaced             // one allocation has ended and its job has been planned anew
+	untilPlaced   waitCondition = iota // the job runs as it should: healthy, complete or running, as its type has it
+	untilStopped                       // every allocation of the job has ended
+	untilReplaced                      // one allocation has ended and its job has been planned anew
 )
 
-// following is a change of a job that somebody waits for.
-type following struct {
-	job   *cluster.Job
-	eval  cluster.ID // the evaluation of the change; zero if there was none
-	alloc cluster.ID // with goal replaced
-	goal  goal
-	whole bool   // IDs are printed in full
-	again string // the command that runs the job again once it has ended
-	// patient is who waits for the deployment's end, also while that waits for a promotion.
-	patient bool
+// monitorTarget is a change of a job that somebody waits for.
+type monitorTarget struct {
+	job            *cluster.Job
+	eval           cluster.ID // the evaluation of the change; zero if there was none
+	alloc          cluster.ID // with goal replaced
+	until          waitCondition
+	fullIDs        bool   // IDs are printed in full
+	restartCommand string // the command that runs the job again once it has ended
+	// waitForPromotion is who waits for the deployment's end, also while that waits for a promotion.
+	waitForPromotion bool
 	// inherited is set when eval belongs to a scaling that happened while a rollout was followed.
 	inherited bool
 }
 
-// name is an ID as the follower wants to see it.
-func (f *following) name(id cluster.ID) string { return short(id, f.whole) }
+// formatID is an ID as the follower wants to see it.
+func (t *monitorTarget) formatID(id cluster.ID) string { return formatID(id, t.fullIDs) }
 
-// scene is all that is known of the change at one moment. It is read in the order of its fields, so that what an
+// monitorState is all that is known of the change at one moment. It is read in the order of its fields, so that what an
 // evaluation did is seen by all that come after it.
-type scene struct {
-	following
-	evals      []*cluster.Evaluation
-	deployment *cluster.Deployment     // of this version of the job, nil if it has none
-	allocs     []api.AllocListStub     // of the job, oldest first
-	failing    map[cluster.ID][]string // checks of allocations that wait for their health, and what each was answered
+type monitorState struct {
+	monitorTarget
+	evals         []*cluster.Evaluation
+	deployment    *cluster.Deployment     // of this version of the job, nil if it has none
+	allocs        []api.AllocListStub     // of the job, oldest first
+	failingChecks map[cluster.ID][]string // checks of allocations that wait for their health, and what each was answered
 }
 
-// verdict is how a change came out.
-type verdict struct {
-	over     bool
-	doubtful bool // it holds only if nothing changes for a moment: what ended may be about to be replaced
-	status   int  // what the program ends with
-	text     string
+// monitorResult is how a change came out.
+type monitorResult struct {
+	done        bool
+	provisional bool // it holds only if nothing changes for a moment: what ended may be about to be replaced
+	status      int  // what the program ends with
+	text        string
 }
 
 // evaluation is that of the change, nil if it is not known.
-func (s *scene) evaluation() *cluster.Evaluation { return s.find(s.eval) }
+func (s *monitorState) evaluation() *cluster.Evaluation { return s.findEval(s.eval) }
 
-func (s *scene) find(id cluster.ID) *cluster.Evaluation {
+func (s *monitorState) findEval(id cluster.ID) *cluster.Evaluation {
 	for _, e := range s.evals {
 		if e.ID == id {
 			return e
@@ -67,15 +67,15 @@ func (s *scene) find(id cluster.ID) *cluster.Evaluation {
 	return nil
 }
 
-// planned is the last word of the planning that the change began: its evaluation or, where what that could not place
+// latestAttempt is the last word of the planning that the change began: its evaluation or, where what that could not place
 // has been tried again since, the one that did, be it the next step of a rollout. nil if it is not known.
-func (s *scene) planned() *cluster.Evaluation {
+func (s *monitorState) latestAttempt() *cluster.Evaluation {
 	e := s.evaluation()
 	for range s.evals {
 		if e == nil || len(e.FailedTGAllocs) == 0 {
 			break
 		}
-		next := s.find(e.BlockedEval)
+		next := s.findEval(e.BlockedEval)
 		if next == nil || next.Status == cluster.EvalBlocked {
 			break
 		}
@@ -88,7 +88,7 @@ func (s *scene) planned() *cluster.Evaluation {
 }
 
 // successor is the evaluation that took over from the one that it cancelled, in the same entry of the log; that one itself if it is not known.
-func (s *scene) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
+func (s *monitorState) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
 	for _, e := range s.evals {
 		if e.ModifyIndex == cancelled.ModifyIndex && e.Status != cluster.EvalCanceled {
 			return e
@@ -97,107 +97,107 @@ func (s *scene) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
 	return cancelled
 }
 
-// swapping reports whether an instance that runs is about to leave its room to one of this version, which is smaller, say.
-func (s *scene) swapping() bool {
+// isSwapping reports whether an instance that runs is about to leave its room to one of this version, which is smaller, say.
+func (s *monitorState) isSwapping() bool {
 	return slices.ContainsFunc(s.allocs, func(next api.AllocListStub) bool {
 		return next.JobVersion == s.job.Version && next.DesiredStatus == cluster.DesiredRun && next.ClientStatus == cluster.ClientPending &&
 			slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return a.ID == next.PreviousAllocation && !a.ClientStatus.Terminal() })
 	})
 }
 
-// verdict decides whether what is awaited has come, or cannot come any more.
-func (s *scene) verdict() verdict {
-	switch s.goal {
-	case stopped:
+// result decides whether what is awaited has come, or cannot come any more.
+func (s *monitorState) result() monitorResult {
+	switch s.until {
+	case untilStopped:
 		if e := s.evaluation(); e != nil && e.Status == cluster.EvalPending {
-			return verdict{}
+			return monitorResult{}
 		}
 		for _, a := range s.allocs {
 			if !a.ClientStatus.Terminal() {
-				return verdict{}
+				return monitorResult{}
 			}
 		}
-		return verdict{over: true, text: fmt.Sprintf("Job %q has stopped", s.job.ID)}
-	case replaced:
-		return s.replacedVerdict()
+		return monitorResult{done: true, text: fmt.Sprintf("Job %q has stopped", s.job.ID)}
+	case untilReplaced:
+		return s.replacedResult()
 	}
-	e := s.planned()
+	e := s.latestAttempt()
 	switch {
-	case s.forgotten():
-		return verdict{over: true, doubtful: true, status: exitError,
+	case s.isPurged():
+		return monitorResult{done: true, provisional: true, status: exitError,
 			text: fmt.Sprintf("Job %q no longer exists: it was purged, or this address now belongs to another cluster", s.job.ID)}
 	case e == nil && !s.eval.IsZero(), e != nil && e.Status == cluster.EvalPending:
-		return verdict{}
+		return monitorResult{}
 	case e != nil && e.Status == cluster.EvalFailed:
-		return verdict{over: true, status: exitUnplaced, text: fmt.Sprintf("Evaluation %q failed: %s", s.name(e.ID), e.StatusDescription)}
-	case e != nil && len(e.FailedTGAllocs) > 0 && s.swapping():
-		return verdict{}
+		return monitorResult{done: true, status: exitFailed, text: fmt.Sprintf("Evaluation %q failed: %s", s.formatID(e.ID), e.StatusDescription)}
+	case e != nil && len(e.FailedTGAllocs) > 0 && s.isSwapping():
+		return monitorResult{}
 	case e != nil && len(e.FailedTGAllocs) > 0:
 		// room may be about to appear: a node that registers, a port that its last holder gives up
-		return verdict{over: true, doubtful: true, status: exitUnplaced, text: s.unplaced(e)}
+		return monitorResult{done: true, provisional: true, status: exitFailed, text: s.unplacedText(e)}
 	}
 	if s.scalesOnly() {
-		return s.scaledVerdict()
+		return s.scaledResult()
 	}
 	if s.deployment != nil {
-		return s.deployed()
+		return s.deploymentResult()
 	}
-	return s.counted()
+	return s.allocResult()
 }
 
-// forgotten reports whether the cluster has nothing of a change that it planned.
-func (s *scene) forgotten() bool {
+// isPurged reports whether the cluster has nothing of a change that it planned.
+func (s *monitorState) isPurged() bool {
 	return !s.eval.IsZero() && len(s.evals) == 0 && s.deployment == nil && len(s.allocs) == 0
 }
 
-// unplaced says what waits and that it goes on waiting.
-func (s *scene) unplaced(e *cluster.Evaluation) string {
+// unplacedText says what waits and that it goes on waiting.
+func (s *monitorState) unplacedText(e *cluster.Evaluation) string {
 	text := strings.Join(placementFailures(e), "\n")
 	if e.BlockedEval.IsZero() {
 		return fmt.Sprintf("Job %q could not be fully placed\n%s", s.job.ID, text)
 	}
-	return fmt.Sprintf("Job %q could not be fully placed\n%s\nEvaluation %q waiting for additional capacity to place remainder", s.job.ID, text, s.name(e.BlockedEval))
+	return fmt.Sprintf("Job %q could not be fully placed\n%s\nEvaluation %q waiting for additional capacity to place remainder", s.job.ID, text, s.formatID(e.BlockedEval))
 }
 
-func (s *scene) replacedVerdict() verdict {
-	e := s.planned()
+func (s *monitorState) replacedResult() monitorResult {
+	e := s.latestAttempt()
 	for _, a := range s.allocs {
 		switch {
 		case a.ID != s.alloc:
 		case !a.ClientStatus.Terminal(), e == nil && !s.eval.IsZero(), e != nil && e.Status == cluster.EvalPending:
-			return verdict{}
+			return monitorResult{}
 		case e != nil && len(e.FailedTGAllocs) > 0:
-			return verdict{over: true, doubtful: true, status: exitUnplaced, text: s.unplaced(e)}
+			return monitorResult{done: true, provisional: true, status: exitFailed, text: s.unplacedText(e)}
 		case !a.NextAllocation.IsZero():
-			return verdict{over: true, text: fmt.Sprintf("Allocation %q has stopped and is replaced by %q", s.name(a.ID), s.name(a.NextAllocation))}
+			return monitorResult{done: true, text: fmt.Sprintf("Allocation %q has stopped and is replaced by %q", s.formatID(a.ID), s.formatID(a.NextAllocation))}
 		}
 	}
-	return verdict{over: true, text: fmt.Sprintf("Allocation %q has stopped", s.name(s.alloc))}
+	return monitorResult{done: true, text: fmt.Sprintf("Allocation %q has stopped", s.formatID(s.alloc))}
 }
 
-// deployed judges by the deployment.
-func (s *scene) deployed() verdict {
+// deploymentResult judges by the deployment.
+func (s *monitorState) deploymentResult() monitorResult {
 	d := s.deployment
 	switch d.Status {
 	case cluster.DeploymentSuccessful:
-		return verdict{over: true, text: fmt.Sprintf("Deployment %q successful", s.name(d.ID))}
+		return monitorResult{done: true, text: fmt.Sprintf("Deployment %q successful", s.formatID(d.ID))}
 	case cluster.DeploymentFailed, cluster.DeploymentCancelled:
-		return verdict{over: true, status: exitUnplaced, text: fmt.Sprintf("Deployment %q %s: %s", s.name(d.ID), d.Status, orNone(d.StatusDescription))}
+		return monitorResult{done: true, status: exitFailed, text: fmt.Sprintf("Deployment %q %s: %s", s.formatID(d.ID), d.Status, orNone(d.StatusDescription))}
 	}
-	if s.tried() && !s.patient {
-		return verdict{over: true, text: s.promotion()}
+	if s.needsPromotion() && !s.waitForPromotion {
+		return monitorResult{done: true, text: s.promotionHint()}
 	}
-	return verdict{}
+	return monitorResult{}
 }
 
-// counted judges a job without deployment by its allocations: complete for batch, running for the others.
-func (s *scene) counted() verdict {
+// allocResult judges a job without deployment by its allocations: complete for batch, running for the others.
+func (s *monitorState) allocResult() monitorResult {
 	wanted, word := cluster.ClientRunning, "running"
 	if s.job.RunsToEnd() {
 		wanted, word = cluster.ClientComplete, "complete"
 	}
 	good, failed, ended := map[string]int{}, 0, true
-	allocs := s.current()
+	allocs := s.currentAllocs()
 	for _, a := range allocs {
 		switch {
 		case a.ClientStatus == wanted:
@@ -212,41 +212,41 @@ func (s *scene) counted() verdict {
 		g := &s.job.TaskGroups[i]
 		want := g.Count
 		if s.job.OnEveryNode() {
-			want = s.placedOf(g.Name)
+			want = s.placedCount(g.Name)
 		}
 		total += want
 		missing = missing || good[g.Name] < want
 	}
-	if s.untouched() && !s.planning() && (!missing || failed > 0) {
-		v := verdict{over: true, text: fmt.Sprintf("Nothing was started: job %q has already completed and is unchanged: `%s` runs it again", s.job.ID, s.again)}
+	if s.isUnchanged() && !s.hasOpenEvals() && (!missing || failed > 0) {
+		v := monitorResult{done: true, text: fmt.Sprintf("Nothing was started: job %q has already completed and is unchanged: `%s` runs it again", s.job.ID, s.restartCommand)}
 		if missing {
-			v.status, v.text = exitUnplaced, fmt.Sprintf("Nothing was started: job %q has already failed and is unchanged: `%s` runs it again", s.job.ID, s.again)
+			v.status, v.text = exitFailed, fmt.Sprintf("Nothing was started: job %q has already failed and is unchanged: `%s` runs it again", s.job.ID, s.restartCommand)
 		}
 		return v
 	}
 	if !missing {
 		// a system job's allocations are counted, not wanted in advance: more may be about to come
-		doubtful := s.job.OnEveryNode() && total == 0
-		return verdict{over: true, doubtful: doubtful, text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.job.ID, total, total, word)}
+		provisional := s.job.OnEveryNode() && total == 0
+		return monitorResult{done: true, provisional: provisional, text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.job.ID, total, total, word)}
 	}
-	if ended && failed > 0 && !s.planning() {
-		return verdict{over: true, doubtful: true, status: exitUnplaced,
+	if ended && failed > 0 && !s.hasOpenEvals() {
+		return monitorResult{done: true, provisional: true, status: exitFailed,
 			text: fmt.Sprintf("Job %q failed: %d of %d allocations failed", s.job.ID, failed, total)}
 	}
-	return verdict{}
+	return monitorResult{}
 }
 
-// untouched reports whether everything of a job that ends by itself had ended before the change, which started nothing.
-func (s *scene) untouched() bool {
-	e, allocs := s.evaluation(), s.current()
+// isUnchanged reports whether everything of a job that ends by itself had ended before the change, which started nothing.
+func (s *monitorState) isUnchanged() bool {
+	e, allocs := s.evaluation(), s.currentAllocs()
 	return s.job.RunsToEnd() && e != nil && len(allocs) > 0 &&
 		!slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
 			return !a.ClientStatus.Terminal() || !a.FollowupEvalID.IsZero() || a.ModifyIndex >= e.CreateIndex
 		})
 }
 
-// current are the allocations of this version of the job that nothing has replaced.
-func (s *scene) current() []api.AllocListStub {
+// currentAllocs are the allocations of this version of the job that nothing has replaced.
+func (s *monitorState) currentAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range s.allocs {
 		if a.JobVersion == s.job.Version && a.NextAllocation.IsZero() {
@@ -256,8 +256,8 @@ func (s *scene) current() []api.AllocListStub {
 	return list
 }
 
-// remains says how much of an older version still runs, "" if nothing does.
-func (s *scene) remains(version uint64) string {
+// stillRunningText says how much of an older version still runs, "" if nothing does.
+func (s *monitorState) stillRunningText(version uint64) string {
 	n := 0
 	for _, a := range s.allocs {
 		if a.JobVersion == version && a.DesiredStatus == cluster.DesiredRun && a.ClientStatus == cluster.ClientRunning {
@@ -273,9 +273,9 @@ func (s *scene) remains(version uint64) string {
 	return fmt.Sprintf(", and %d of its allocations are still running", n)
 }
 
-func (s *scene) placedOf(group string) int {
+func (s *monitorState) placedCount(group string) int {
 	n := 0
-	for _, a := range s.current() {
+	for _, a := range s.currentAllocs() {
 		if a.TaskGroup == group && a.DesiredStatus == cluster.DesiredRun {
 			n++
 		}
@@ -283,25 +283,25 @@ func (s *scene) placedOf(group string) int {
 	return n
 }
 
-// planning reports whether some evaluation may still place something.
-func (s *scene) planning() bool {
+// hasOpenEvals reports whether some evaluation may still place something.
+func (s *monitorState) hasOpenEvals() bool {
 	return slices.ContainsFunc(s.evals, func(e *cluster.Evaluation) bool { return !e.Done() })
 }
 
-// troubled are allocations that explain a failure, the newest first: failed, or unhealthy in the deployment.
-func (s *scene) troubled() []api.AllocListStub {
+// failedAllocs are allocations that explain a failure, the newest first: failed, or unhealthy in the deployment.
+func (s *monitorState) failedAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range slices.Backward(s.allocs) {
-		sick := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
-		if a.JobVersion == s.job.Version && (a.ClientStatus == cluster.ClientFailed || sick || hasTrouble(a) || len(s.failing[a.ID]) > 0) {
+		unhealthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
+		if a.JobVersion == s.job.Version && (a.ClientStatus == cluster.ClientFailed || unhealthy || hasFailedOrRestarted(a) || len(s.failingChecks[a.ID]) > 0) {
 			list = append(list, a)
 		}
 	}
 	return list
 }
 
-// hasTrouble reports whether a task of the allocation failed or was started again.
-func hasTrouble(a api.AllocListStub) bool {
+// hasFailedOrRestarted reports whether a task of the allocation failed or was started again.
+func hasFailedOrRestarted(a api.AllocListStub) bool {
 	for _, t := range a.TaskStates {
 		if t.Failed || t.Restarts > 0 {
 			return true
@@ -311,9 +311,9 @@ func hasTrouble(a api.AllocListStub) bool {
 }
 
 // changes are the lines of a plain log for what is new in s. before is nil at the start.
-func (s *scene) changes(before *scene) []string {
+func (s *monitorState) changes(before *monitorState) []string {
 	var lines []string
-	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	report := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	var old *cluster.Evaluation
 	known, oldDeployment := map[cluster.ID]api.AllocListStub{}, (*cluster.Deployment)(nil)
 	if before != nil {
@@ -322,11 +322,11 @@ func (s *scene) changes(before *scene) []string {
 			known[a.ID] = a
 		}
 	} else if !s.eval.IsZero() {
-		say("Monitoring evaluation %q", s.name(s.eval))
+		report("Monitoring evaluation %q", s.formatID(s.eval))
 	}
 	e := s.evaluation()
 	if e != nil && old == nil {
-		say("Evaluation triggered by job %q", e.JobID)
+		report("Evaluation triggered by job %q", e.JobID)
 	}
 	lines = append(lines, s.allocChanges(known, before == nil)...)
 	lines = append(lines, s.checkChanges(before)...)
@@ -336,49 +336,49 @@ func (s *scene) changes(before *scene) []string {
 			was = old.Status
 		}
 		if was != e.Status {
-			say("Evaluation status changed: %q -> %q", was, e.Status)
-			say("Evaluation %q finished with status %q", s.name(e.ID), e.Status)
+			report("Evaluation status changed: %q -> %q", was, e.Status)
+			report("Evaluation %q finished with status %q", s.formatID(e.ID), e.Status)
 		}
 	}
-	if s.goal != placed {
+	if s.until != untilPlaced {
 		return lines
 	}
 	lines = append(lines, s.deploymentChanges(oldDeployment)...)
-	if text := s.judgement(); text != "" && (before == nil || before.judgement() == "") {
+	if text := s.manualHealthHint(); text != "" && (before == nil || before.manualHealthHint() == "") {
 		lines = append(lines, text)
 	}
-	if s.patient && s.tried() && (before == nil || before.deployment == nil || !before.tried()) {
-		lines = append(lines, strings.Split(s.promotion(), "\n")...)
+	if s.waitForPromotion && s.needsPromotion() && (before == nil || before.deployment == nil || !before.needsPromotion()) {
+		lines = append(lines, strings.Split(s.promotionHint(), "\n")...)
 	}
 	return lines
 }
 
-func (s *scene) allocChanges(known map[cluster.ID]api.AllocListStub, first bool) []string {
+func (s *monitorState) allocChanges(known map[cluster.ID]api.AllocListStub, first bool) []string {
 	var lines []string
-	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
+	report := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	for _, a := range s.allocs {
 		was, seen := known[a.ID]
 		if !seen {
 			if first && a.EvalID != s.eval {
 				continue // it was there before
 			}
-			say("Allocation %q created: node %q, group %q", s.name(a.ID), s.name(a.NodeID), a.TaskGroup)
+			report("Allocation %q created: node %q, group %q", s.formatID(a.ID), s.formatID(a.NodeID), a.TaskGroup)
 		} else if was.JobVersion != a.JobVersion {
-			say("Allocation %q modified: node %q, group %q", s.name(a.ID), s.name(a.NodeID), a.TaskGroup)
+			report("Allocation %q modified: node %q, group %q", s.formatID(a.ID), s.formatID(a.NodeID), a.TaskGroup)
 		}
 		if was.ClientStatus != a.ClientStatus && seen || !seen && a.ClientStatus != cluster.ClientPending {
-			say("Allocation %q status changed: %q -> %q%s", s.name(a.ID), was.ClientStatus, a.ClientStatus, inBrackets(a.ClientDescription))
+			report("Allocation %q status changed: %q -> %q%s", s.formatID(a.ID), was.ClientStatus, a.ClientStatus, parenthesize(a.ClientDescription))
 		}
 		for _, task := range slices.Sorted(maps.Keys(a.TaskStates)) {
 			for _, e := range newEvents(was.TaskStates[task].Events, a.TaskStates[task].Events) {
-				say("Allocation %q task %q: %s: %s", s.name(a.ID), task, e.Type, e.DisplayMessage)
+				report("Allocation %q task %q: %s: %s", s.formatID(a.ID), task, e.Type, e.DisplayMessage)
 			}
 		}
 	}
 	return lines
 }
 
-func inBrackets(text string) string {
+func parenthesize(text string) string {
 	if text == "" {
 		return ""
 	}
@@ -411,18 +411,18 @@ func newEvents(old, now []cluster.TaskEventView) []cluster.TaskEventView {
 	return list
 }
 
-func (s *scene) deploymentChanges(old *cluster.Deployment) []string {
+func (s *monitorState) deploymentChanges(old *cluster.Deployment) []string {
 	d := s.deployment
 	if d == nil {
 		return nil
 	}
 	var lines []string
 	if old == nil || old.ID != d.ID {
-		lines = append(lines, fmt.Sprintf("Monitoring deployment %q", s.name(d.ID)))
+		lines = append(lines, fmt.Sprintf("Monitoring deployment %q", s.formatID(d.ID)))
 		old = &cluster.Deployment{Status: cluster.DeploymentRunning}
 	}
 	if d.Active() && d.Status != old.Status {
-		lines = append(lines, fmt.Sprintf("Deployment %q status changed: %q -> %q", s.name(d.ID), old.Status, d.Status))
+		lines = append(lines, fmt.Sprintf("Deployment %q status changed: %q -> %q", s.formatID(d.ID), old.Status, d.Status))
 	}
 	if d.Status == cluster.DeploymentPaused && d.Status != old.Status {
 		lines = append(lines, fmt.Sprintf("To continue, run `cluster deployment resume %s`", d.ID.Short()))
@@ -431,29 +431,29 @@ func (s *scene) deploymentChanges(old *cluster.Deployment) []string {
 		g, was := d.TaskGroups[name], old.TaskGroups[name]
 		if g.PlacedAllocs != was.PlacedAllocs || g.HealthyAllocs != was.HealthyAllocs || g.UnhealthyAllocs != was.UnhealthyAllocs {
 			lines = append(lines, fmt.Sprintf("Deployment %q group %q: %d desired, %d placed, %d healthy, %d unhealthy",
-				s.name(d.ID), name, g.DesiredTotal, g.PlacedAllocs, g.HealthyAllocs, g.UnhealthyAllocs))
+				s.formatID(d.ID), name, g.DesiredTotal, g.PlacedAllocs, g.HealthyAllocs, g.UnhealthyAllocs))
 		}
 	}
 	return lines
 }
 
-// picture is the scene for a terminal: at most height lines, those that matter least left out.
-func (o *output) picture(s *scene, height int) []string {
+// liveViewLines is the scene for a terminal: at most height lines, those that matter least left out.
+func (o *output) liveViewLines(s *monitorState, height int) []string {
 	lines := []string{o.bold(fmt.Sprintf("Job %q, version %d", s.job.ID, s.job.Version))}
 	if e := s.evaluation(); e != nil {
-		lines = append(lines, fmt.Sprintf("Evaluation %s  %s", s.name(e.ID), o.status(e.Status)))
+		lines = append(lines, fmt.Sprintf("Evaluation %s  %s", s.formatID(e.ID), o.status(e.Status)))
 	}
-	if d := s.deployment; d != nil && s.goal == placed {
-		lines = append(lines, fmt.Sprintf("Deployment %s  %s  %s", s.name(d.ID), o.status(d.Status), printable(d.StatusDescription)), "")
-		lines = append(lines, o.rows(o.deployed(d))...)
-		if s.tried() {
-			lines = append(append(lines, ""), strings.Split(s.promotion(), "\n")...)
+	if d := s.deployment; d != nil && s.until == untilPlaced {
+		lines = append(lines, fmt.Sprintf("Deployment %s  %s  %s", s.formatID(d.ID), o.status(d.Status), printable(d.StatusDescription)), "")
+		lines = append(lines, o.tableLines(o.deploymentRows(d))...)
+		if s.needsPromotion() {
+			lines = append(append(lines, ""), strings.Split(s.promotionHint(), "\n")...)
 		}
-		if text := s.judgement(); text != "" {
+		if text := s.manualHealthHint(); text != "" {
 			lines = append(lines, "", text)
 		}
 	}
-	if blocked := blockedEvaluation(s.evals); blocked != nil && s.goal == placed {
+	if blocked := blockedEvaluation(s.evals); blocked != nil && s.until == untilPlaced {
 		lines = append(lines, "")
 		lines = append(lines, placementFailures(blocked)...)
 	}
@@ -461,8 +461,8 @@ func (o *output) picture(s *scene, height int) []string {
 		lines = append(append(lines, ""), failing...)
 	}
 	rows := [][]string{{"Allocation", "Node", "Group", "Version", "Status", "Health", "Last Event"}}
-	shown := s.shown()
-	waiting := slices.ContainsFunc(shown, func(a api.AllocListStub) bool { return s.waitsFor(a) != "" })
+	shown := s.displayAllocs()
+	waiting := slices.ContainsFunc(shown, func(a api.AllocListStub) bool { return s.waitReason(a) != "" })
 	if waiting {
 		rows[0] = slices.Insert(rows[0], 6, "Waiting For")
 	}
@@ -471,14 +471,14 @@ func (o *output) picture(s *scene, height int) []string {
 		if i == room {
 			break
 		}
-		row := []string{s.name(a.ID), a.NodeName, a.TaskGroup, fmt.Sprint(a.JobVersion), beside(a.ClientStatus.String(), outcome(a, false)), healthOf(a), o.lastEvent(a)}
+		row := []string{s.formatID(a.ID), a.NodeName, a.TaskGroup, fmt.Sprint(a.JobVersion), withDetail(a.ClientStatus.String(), allocStatusDetail(a, false)), healthLabel(a), o.lastEvent(a)}
 		if waiting {
-			row = slices.Insert(row, 6, cmp.Or(s.waitsFor(a), "-"))
+			row = slices.Insert(row, 6, cmp.Or(s.waitReason(a), "-"))
 		}
 		rows = append(rows, row)
 	}
 	if len(shown) > 0 {
-		lines = append(append(lines, ""), o.rows(rows)...)
+		lines = append(append(lines, ""), o.tableLines(rows)...)
 	}
 	if len(shown) > room {
 		lines = append(lines, o.faint(fmt.Sprintf("and %d more", len(shown)-room)))
@@ -486,8 +486,8 @@ func (o *output) picture(s *scene, height int) []string {
 	return lines[:min(len(lines), height)]
 }
 
-// shown are the allocations worth looking at: those that are not at rest first, then those of this version, the newest first.
-func (s *scene) shown() []api.AllocListStub {
+// displayAllocs are the allocations worth looking at: those that are not at rest first, then those of this version, the newest first.
+func (s *monitorState) displayAllocs() []api.AllocListStub {
 	var list []api.AllocListStub
 	for _, a := range s.allocs {
 		if a.JobVersion == s.job.Version || !a.ClientStatus.Terminal() {
@@ -496,7 +496,7 @@ func (s *scene) shown() []api.AllocListStub {
 	}
 	rank := func(a api.AllocListStub) int {
 		switch {
-		case a.ClientStatus == cluster.ClientPending, hasTrouble(a) && !a.ClientStatus.Terminal():
+		case a.ClientStatus == cluster.ClientPending, hasFailedOrRestarted(a) && !a.ClientStatus.Terminal():
 			return 0
 		case !a.ClientStatus.Terminal():
 			return 1
@@ -512,7 +512,7 @@ func (s *scene) shown() []api.AllocListStub {
 	return list
 }
 
-func healthOf(a api.AllocListStub) string {
+func healthLabel(a api.AllocListStub) string {
 	switch d := a.DeploymentStatus; {
 	case d == nil || d.Healthy == nil:
 		return "-"

@@ -11,16 +11,16 @@ import (
 
 var errSchedulerChanged = errors.New("update scheduler configuration: it was modified after that index: see `cluster operator scheduler get-config`")
 
-func (p *program) schedulerRead() *cli.Command {
-	return p.command(verb{
+func (app *application) schedulerGetConfig() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "get-config", short: "show the scheduler configuration", example: "cluster operator scheduler get-config", flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.SchedulerRead.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.SchedulerRead.Path, api.Query{})
 			}
 			settings, err := client.SchedulerSettings(c.ctx())
 			if err != nil {
@@ -33,8 +33,8 @@ func (p *program) schedulerRead() *cli.Command {
 	})
 }
 
-func (p *program) schedulerWrite() *cli.Command {
-	return p.command(verb{
+func (app *application) schedulerSetConfig() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "set-config", short: "update the scheduler configuration",
 		long: "Settings that you omit are unchanged. Changes apply only to new placements. A node pool can\n" +
 			"override them with a scheduler_config block.",
@@ -48,7 +48,7 @@ func (p *program) schedulerWrite() *cli.Command {
 			&cli.BoolFlag{Name: "reject-job-registration", Hidden: true}, &cli.BoolFlag{Name: "pause-eval-broker", Hidden: true},
 			&cli.IntFlag{Name: "node-limit-for-feasibility-checks", Hidden: true},
 		},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err

@@ -9,17 +9,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) serviceList() *cli.Command {
-	return p.command(verb{
+func (app *application) serviceList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list registered services", example: "cluster service list",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.ServicesList.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.ServicesList.Path, api.Query{})
 			}
 			lists, _, err := client.Services(c.ctx(), api.Query{})
 			if err != nil {
@@ -32,7 +32,7 @@ func (p *program) serviceList() *cli.Command {
 			}
 			for _, l := range lists {
 				for _, s := range l.Services {
-					row := []string{s.ServiceName, tags(s.Tags)}
+					row := []string{s.ServiceName, formatTags(s.Tags)}
 					if several {
 						row = slices.Insert(row, 1, l.Namespace)
 					}
@@ -49,4 +49,4 @@ func (p *program) serviceList() *cli.Command {
 	})
 }
 
-func tags(list []string) string { return "[" + strings.Join(list, ",") + "]" }
+func formatTags(list []string) string { return "[" + strings.Join(list, ",") + "]" }

@@ -15,33 +15,33 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) serviceInfo() *cli.Command {
-	return p.command(verb{
-		name: "info", short: "show a service's endpoints, and why allocations are excluded", args: "NAME", min: 1, max: 1,
+func (app *application) serviceInfo() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "info", short: "show a service's endpoints, and why allocations are excluded", args: "NAME", minArgs: 1, maxArgs: 1,
 		long: "-json prints the endpoints in the format that service discovery clients read. With -instances,\n" +
 			"it prints all allocations of the service and why some receive no traffic.",
 		example: "cluster service info web\ncluster service info -instances -json web",
 		flags:   []cli.Flag{&cli.BoolFlag{Name: "instances", Usage: "with -json or -t: print all allocations and why some receive no traffic"}, jsonFlag(), templateFlag(), verboseFlag()},
-		run:     (*call).showService,
+		run:     (*cmdContext).showService,
 	})
 }
 
-func (c *call) showService() error {
+func (c *cmdContext) showService() error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
 	name := c.Args().First()
-	if c.asObject() && !c.Bool("instances") {
-		return c.printObject(client, api.ServiceRead.URL(name), api.Query{})
+	if c.wantsStructured() && !c.Bool("instances") {
+		return c.printAPIObject(client, api.ServiceRead.URL(name), api.Query{})
 	}
 	instances, _, err := client.ServiceInstances(c.ctx(), name, api.Query{})
-	if c.asObject() {
+	if c.wantsStructured() {
 		if err != nil {
 			return err
 		}
-		c.askChecks(client, instances)
-		return c.object(instances)
+		c.addCheckDetails(client, instances)
+		return c.printStructured(instances)
 	}
 	known := err == nil // else the servers are of an older version
 	list, _, err := client.Service(c.ctx(), name, api.Query{})
@@ -53,17 +53,17 @@ func (c *call) showService() error {
 	}
 	absent := slices.DeleteFunc(slices.Clone(instances), func(i cluster.Offering) bool { return i.Behind })
 	if known {
-		c.showWithin(client, instances, len(instances)-len(absent))
+		c.showVirtualIP(client, instances, len(instances)-len(absent))
 	}
 	if len(list)+len(instances) > 0 {
 		c.showDenied(client, name)
 	}
 	if len(absent) > 0 {
-		c.askChecks(client, absent)
+		c.addCheckDetails(client, absent)
 		c.out.heading("Not Receiving Traffic")
 		rows := [][]string{{"Alloc ID", "Job ID", "Node Name", "Reason"}}
 		for _, i := range absent {
-			rows = append(rows, []string{short(i.AllocID, c.Bool("verbose")), i.JobID, i.NodeName, i.Why})
+			rows = append(rows, []string{formatID(i.AllocID, c.Bool("verbose")), i.JobID, i.NodeName, i.Why})
 		}
 		c.out.table(rows)
 	}
@@ -71,24 +71,24 @@ func (c *call) showService() error {
 	case len(list) > 0:
 		return nil
 	case len(absent) > 0:
-		return cluster.Errorf(cluster.CodeNotFound, "find service %q: no endpoints, for the reasons above", clip(name))
+		return cluster.Errorf(cluster.CodeNotFound, "find service %q: no endpoints, for the reasons above", truncateInput(name))
 	}
-	advice := "`cluster service list` lists the services"
-	if near := c.nearestService(client, name); near != "" {
-		advice = fmt.Sprintf("did you mean %q?", near)
+	hint := "`cluster service list` lists the services"
+	if suggestion := c.nearestService(client, name); suggestion != "" {
+		hint = fmt.Sprintf("did you mean %q?", suggestion)
 	}
-	return cluster.Errorf(cluster.CodeNotFound, "find service %q: no endpoints: %s", clip(name), advice)
+	return cluster.Errorf(cluster.CodeNotFound, "find service %q: no endpoints: %s", truncateInput(name), hint)
 }
 
 // nearestService is the service whose name is nearly that, "" if there is none.
-func (c *call) nearestService(client *api.Client, name string) string {
-	spaces, _, err := client.Services(c.ctx(), api.Query{})
+func (c *cmdContext) nearestService(client *api.Client, name string) string {
+	namespaces, _, err := client.Services(c.ctx(), api.Query{})
 	if err != nil {
 		return ""
 	}
 	var names []string
-	for _, space := range spaces {
-		for _, s := range space.Services {
+	for _, namespace := range namespaces {
+		for _, s := range namespace.Services {
 			names = append(names, s.ServiceName)
 		}
 	}
@@ -96,7 +96,7 @@ func (c *call) nearestService(client *api.Client, name string) string {
 }
 
 // showDenied lists the rules by which calls of the service are refused.
-func (c *call) showDenied(client *api.Client, name string) {
+func (c *cmdContext) showDenied(client *api.Client, name string) {
 	rules, _, err := client.ServiceRules(c.ctx(), api.Query{})
 	if err != nil { // the servers are of an older version, or the caller may not read them
 		return
@@ -110,31 +110,31 @@ func (c *call) showDenied(client *api.Client, name string) {
 }
 
 // endpointRows are a table of where the service answers. What is known of its instances says which have no check.
-func (c *call) endpointRows(list []cluster.ServiceRegistration, instances []cluster.Offering) [][]string {
-	unchecked, ailing := map[cluster.ID]bool{}, map[cluster.ID]bool{}
+func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances []cluster.Offering) [][]string {
+	unchecked, unhealthy := map[cluster.ID]bool{}, map[cluster.ID]bool{}
 	for _, i := range instances {
-		unchecked[i.AllocID], ailing[i.AllocID] = i.Unchecked, i.Ailing
+		unchecked[i.AllocID], unhealthy[i.AllocID] = i.Unchecked, i.Ailing
 	}
 	rows := [][]string{{"Job ID", "Address", "Tags", "Node ID", "Alloc ID", "Checks"}}
 	for _, s := range list {
 		checks := "not passing"
 		switch {
-		case s.Passing && ailing[s.AllocID]:
+		case s.Passing && unhealthy[s.AllocID]:
 			checks = "HEALTHCHECK failing"
 		case s.Passing && unchecked[s.AllocID]:
 			checks = "no check"
 		case s.Passing:
 			checks = "passing"
 		}
-		rows = append(rows, []string{s.JobID, net.JoinHostPort(s.Address, strconv.Itoa(s.Port)), tags(s.Tags),
-			short(s.NodeID, c.Bool("verbose")), short(s.AllocID, c.Bool("verbose")), checks})
+		rows = append(rows, []string{s.JobID, net.JoinHostPort(s.Address, strconv.Itoa(s.Port)), formatTags(s.Tags),
+			formatID(s.NodeID, c.Bool("verbose")), formatID(s.AllocID, c.Bool("verbose")), checks})
 	}
 	return rows
 }
 
-// showWithin says where instances with networks of their own find the service, if there are some. Nodes need not agree on its address, and nearly always do:
+// showVirtualIP says where instances with networks of their own find the service, if there are some. Nodes need not agree on its address, and nearly always do:
 // one of them is asked.
-func (c *call) showWithin(client *api.Client, instances []cluster.Offering, behind int) {
+func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.Offering, behind int) {
 	network, err := client.Network(c.ctx())
 	if err != nil || len(instances) == 0 {
 		return
@@ -161,10 +161,10 @@ func (c *call) showWithin(client *api.Client, instances []cluster.Offering, behi
 	}
 }
 
-// askChecks adds what checks answered that do not pass, as their nodes know it.
-func (c *call) askChecks(client *api.Client, instances []cluster.Offering) {
+// addCheckDetails adds what checks answered that do not pass, as their nodes know it.
+func (c *cmdContext) addCheckDetails(client *api.Client, instances []cluster.Offering) {
 	var group errgroup.Group
-	group.SetLimit(doctorsAtOnce)
+	group.SetLimit(maxConcurrentNodeRequests)
 	for i := range instances {
 		one := &instances[i]
 		if one.Reason != cluster.AbsentCheck {
@@ -173,7 +173,7 @@ func (c *call) askChecks(client *api.Client, instances []cluster.Offering) {
 		group.Go(func() error {
 			checks, err := client.AllocationChecks(c.ctx(), one.AllocID, api.Query{Namespace: one.Namespace})
 			if err == nil {
-				one.Why = cmp.Or(unpassed(checks, one.ServiceName), one.Why)
+				one.Why = cmp.Or(describeUnpassedChecks(checks, one.ServiceName), one.Why)
 			}
 			return nil // what is known without it is shown
 		})
@@ -181,8 +181,8 @@ func (c *call) askChecks(client *api.Client, instances []cluster.Offering) {
 	_ = group.Wait()
 }
 
-// unpassed says which checks of the service do not pass, and what they were answered.
-func unpassed(checks map[string]cluster.CheckStatus, service string) string {
+// describeUnpassedChecks says which checks of the service do not pass, and what they were answered.
+func describeUnpassedChecks(checks map[string]cluster.CheckStatus, service string) string {
 	var all []string
 	for _, check := range checks {
 		switch {
@@ -190,7 +190,7 @@ func unpassed(checks map[string]cluster.CheckStatus, service string) string {
 		case check.Timestamp == 0:
 			all = append(all, fmt.Sprintf("check %q has no result yet", check.Check))
 		default:
-			all = append(all, fmt.Sprintf("check %q is failing: %s", check.Check, checkAnswer(check)))
+			all = append(all, fmt.Sprintf("check %q is failing: %s", check.Check, checkOutput(check)))
 		}
 	}
 	slices.Sort(all)

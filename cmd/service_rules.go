@@ -10,34 +10,34 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-const aboutServiceRules = "SOURCE and DESTINATION are service names, or '*' (quoted) for all services. -namespace selects\n" +
+const serviceRulesHelp = "SOURCE and DESTINATION are service names, or '*' (quoted) for all services. -namespace selects\n" +
 	"the destination's namespace; write a source in another namespace as NAMESPACE/NAME.\n\n" +
 	"Connections are allowed unless a rule denies them. The most specific rule wins: one that names\n" +
 	"both services, then the destination only, then the source only, then neither.\n\n"
 
-func (p *program) serviceAllow() *cli.Command {
-	return p.command(verb{
-		name: "allow", short: "allow connections from one service to another", args: "SOURCE DESTINATION", min: 2, max: -1,
-		long: aboutServiceRules + "Use this command to make exceptions to a `cluster service deny` rule with '*'.",
+func (app *application) serviceAllow() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "allow", short: "allow connections from one service to another", args: "SOURCE DESTINATION", minArgs: 2, maxArgs: -1,
+		long: serviceRulesHelp + "Use this command to make exceptions to a `cluster service deny` rule with '*'.",
 		example: "cluster service allow web api\ncluster service allow shop/web api\n" +
 			"cluster service allow monitor '*'",
-		run: func(c *call) error { return c.writeServiceRule(cluster.CallsAllowed) },
+		run: func(c *cmdContext) error { return c.writeServiceRule(cluster.CallsAllowed) },
 	})
 }
 
-func (p *program) serviceDeny() *cli.Command {
-	return p.command(verb{
-		name: "deny", short: "deny connections from one service to another", args: "SOURCE DESTINATION", min: 2, max: -1,
-		long: aboutServiceRules + "A denial takes effect immediately, including for open connections. Rules apply only to\n" +
+func (app *application) serviceDeny() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "deny", short: "deny connections from one service to another", args: "SOURCE DESTINATION", minArgs: 2, maxArgs: -1,
+		long: serviceRulesHelp + "A denial takes effect immediately, including for open connections. Rules apply only to\n" +
 			"allocations with `mode = \"bridge\"`, because connections from the host network cannot be\n" +
 			"attributed to a service.",
 		example: "cluster service deny web db\ncluster service deny '*' db",
-		run:     func(c *call) error { return c.writeServiceRule(cluster.CallsDenied) },
+		run:     func(c *cmdContext) error { return c.writeServiceRule(cluster.CallsDenied) },
 	})
 }
 
 // serviceRule is the rule that the arguments name.
-func (c *call) serviceRule(action string) (cluster.ServiceRule, error) {
+func (c *cmdContext) serviceRule(action string) (cluster.ServiceRule, error) {
 	if c.NArg() != 2 {
 		return cluster.ServiceRule{}, fmt.Errorf("read arguments: too many (%d): expected SOURCE and DESTINATION; quote '*' so that the shell does not expand it", c.NArg())
 	}
@@ -51,7 +51,7 @@ func (c *call) serviceRule(action string) (cluster.ServiceRule, error) {
 	return rule, nil
 }
 
-func (c *call) writeServiceRule(action string) error {
+func (c *cmdContext) writeServiceRule(action string) error {
 	rule, err := c.serviceRule(action)
 	if err == nil {
 		err = rule.Check()
@@ -67,7 +67,7 @@ func (c *call) writeServiceRule(action string) error {
 	if err != nil {
 		return err
 	}
-	c.told(warnings)
+	c.printWarnings(warnings)
 	source, destination := c.Args().Get(0), rule.Destination
 	switch may := action == cluster.CallsAllowed; {
 	case source == cluster.AnyService && may:
@@ -86,17 +86,17 @@ func (c *call) writeServiceRule(action string) error {
 	return nil
 }
 
-func (p *program) serviceRuleList() *cli.Command {
-	return p.command(verb{
+func (app *application) serviceRuleList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list network policy rules", example: "cluster service rule list\ncluster service rule list -namespace '*'",
 		flags: []cli.Flag{jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			if c.asObject() {
-				return c.printObject(client, api.ServiceRulesList.Path, api.Query{})
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.ServiceRulesList.Path, api.Query{})
 			}
 			rules, _, err := client.ServiceRules(c.ctx(), api.Query{})
 			if err != nil {
@@ -113,7 +113,7 @@ func (p *program) serviceRuleList() *cli.Command {
 }
 
 // ruleRows are a table of rules, with namespaces where there are several.
-func (c *call) ruleRows(rules []cluster.ServiceRule) [][]string {
+func (c *cmdContext) ruleRows(rules []cluster.ServiceRule) [][]string {
 	several := c.namespace("") == cluster.AllNamespaces
 	rows := [][]string{{"Source", "Destination", "Action"}}
 	for _, r := range rules {
@@ -129,11 +129,11 @@ func (c *call) ruleRows(rules []cluster.ServiceRule) [][]string {
 	return rows
 }
 
-func (p *program) serviceRuleDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete a network policy rule", args: "SOURCE DESTINATION", min: 2, max: -1,
+func (app *application) serviceRuleDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete a network policy rule", args: "SOURCE DESTINATION", minArgs: 2, maxArgs: -1,
 		example: "cluster service rule delete web db\ncluster service rule delete '*' db",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			rule, err := c.serviceRule("")
 			if err != nil {
 				return err

@@ -9,7 +9,7 @@ import (
 )
 
 // serviceRuleRoutes keep rules about who may call whom, and warn of those that are about everybody.
-func (w *world) serviceRuleRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+func (f *fakeCluster) serviceRuleRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	rules := []cluster.ServiceRule{}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.ServiceRulesList: func(string, url.Values, []byte) (any, error) { return rules, nil },

@@ -27,9 +27,9 @@ func passphraseFlag() cli.Flag {
 	return &cli.StringFlag{Name: "passphrase-file", Usage: "read the passphrase from the first line of `FILE`; - is standard input (" + envPassphrase + ")"}
 }
 
-func (p *program) snapshotSave() *cli.Command {
-	return p.command(verb{
-		name: "save", short: "save a snapshot of the cluster state to a file", args: "[FILE]", max: 1,
+func (app *application) snapshotSave() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "save", short: "save a snapshot of the cluster state to a file", args: "[FILE]", maxArgs: 1,
 		long: "The snapshot contains all server state: jobs, variables, tokens and the key of the cluster's CA.\n" +
 			"It is encrypted, and the passphrase is all that is needed to decrypt it on any host, so store\n" +
 			"the two separately. In a terminal, the command prompts for the passphrase. The file appears only\n" +
@@ -40,7 +40,7 @@ func (p *program) snapshotSave() *cli.Command {
 		flags: []cli.Flag{passphraseFlag(),
 			&cli.BoolFlag{Name: "no-passphrase", Usage: "save without a passphrase; only this cluster's servers can decrypt it, so it is useless if they are lost"},
 			&cli.BoolFlag{Name: "stale", Usage: "allow a stale snapshot from any server, which works without a leader"}, jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -58,7 +58,7 @@ func (p *program) snapshotSave() *cli.Command {
 			defer file.Close()
 			name := c.Args().First()
 			if name == "" {
-				name = "cluster-state-" + c.program.now().UTC().Format("20060102-150405") + ".snap"
+				name = "cluster-state-" + c.app.now().UTC().Format("20060102-150405") + ".snap"
 			}
 			about, err := backup.SaveStream(name, file, passphrase)
 			if err != nil {
@@ -69,10 +69,10 @@ func (p *program) snapshotSave() *cli.Command {
 					c.out.warn("the snapshot was saved but could not be recorded, so `cluster status` does not show it: %v", err)
 				}
 			}
-			if c.asObject() {
-				return c.object(about)
+			if c.wantsStructured() {
+				return c.printStructured(about)
 			}
-			c.out.line("Saved and verified %s: %s", name, contentsOf(about))
+			c.out.line("Saved and verified %s: %s", name, summarizeSnapshot(about))
 			if passphrase == "" {
 				c.out.warn("only this cluster's servers can decrypt the snapshot")
 			}
@@ -81,15 +81,15 @@ func (p *program) snapshotSave() *cli.Command {
 	})
 }
 
-func (p *program) snapshotInspect() *cli.Command {
-	return p.command(verb{
-		name: "inspect", short: "verify a snapshot and show its metadata", args: "FILE", min: 1, max: 1, local: true,
+func (app *application) snapshotInspect() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "inspect", short: "verify a snapshot and show its metadata", args: "FILE", minArgs: 1, maxArgs: 1, noAgent: true,
 		long: "Reads the whole file and reports any corruption. Given a passphrase, it also checks that the\n" +
 			"passphrase decrypts the snapshot.",
 		example: "cluster operator snapshot inspect cluster.snap\n" +
 			"cluster operator snapshot inspect -passphrase-file /root/backup-passphrase cluster.snap",
 		flags: []cli.Flag{passphraseFlag(), jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			file, archive, err := readBackup(c.Args().First())
 			if err != nil {
 				return err
@@ -99,27 +99,27 @@ func (p *program) snapshotInspect() *cli.Command {
 			if archive.Lock == nil {
 				opens = "only by its own cluster's servers: it was saved without a passphrase"
 			}
-			passphrase, err := c.passphraseOf(archive)
+			passphrase, err := c.verifiedPassphrase(archive)
 			if err != nil {
 				return err
 			}
 			if passphrase != "" {
 				opens = "yes, with this passphrase"
 			}
-			if c.asObject() {
-				return c.object(archive.About)
+			if c.wantsStructured() {
+				return c.printStructured(archive.About)
 			}
-			c.out.pairs([]pair{{"Created", c.out.moment(archive.At.UnixNano())}, {"Cluster", archive.Cluster.String()}, {"Version", archive.Version},
+			c.out.pairs([]pair{{"Created", c.out.timestamp(archive.At.UnixNano())}, {"Cluster", archive.Cluster.String()}, {"Version", archive.Version},
 				{"Epoch", strconv.FormatUint(cluster.EpochNumber(archive.Epoch), 10)}, {"Index", strconv.FormatUint(archive.Index, 10)},
-				{"Contents", contentsOf(&archive.About)}, {"Corrupted", "no"}, {"Decryptable", opens}})
+				{"Contents", summarizeSnapshot(&archive.About)}, {"Corrupted", "no"}, {"Decryptable", opens}})
 			return nil
 		},
 	})
 }
 
-func (p *program) snapshotRestore() *cli.Command {
-	return p.command(verb{
-		name: "restore", short: "restore the cluster state from a snapshot", args: "FILE", min: 1, max: 1,
+func (app *application) snapshotRestore() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "restore", short: "restore the cluster state from a snapshot", args: "FILE", minArgs: 1, maxArgs: 1,
 		long: "Jobs, variables, tokens and all other state return to the time of the snapshot. Workloads that\n" +
 			"ran then and still run are not interrupted, those started since are stopped, and those stopped\n" +
 			"since are started again. Cluster membership does not change.\n\n" +
@@ -131,7 +131,7 @@ func (p *program) snapshotRestore() *cli.Command {
 		example: "cluster operator snapshot restore cluster.snap\ncluster operator snapshot restore -yes -passphrase-file /root/backup-passphrase cluster.snap",
 		flags: []cli.Flag{passphraseFlag(), &cli.BoolFlag{Name: "yes", Usage: "do not prompt for confirmation"},
 			&cli.BoolFlag{Name: "only-key", Usage: "restore only the key of the cluster's CA"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -145,7 +145,7 @@ func (p *program) snapshotRestore() *cli.Command {
 			if file.Reader().Size() > api.MaxBackup {
 				return cluster.Errorf(cluster.CodeTooLarge, "restore snapshot: %s exceeds the limit of %d MB; nothing was changed", name, api.MaxBackup>>20)
 			}
-			passphrase, err := c.passphraseOf(archive)
+			passphrase, err := c.verifiedPassphrase(archive)
 			if err != nil {
 				return err
 			}
@@ -166,26 +166,26 @@ func (p *program) snapshotRestore() *cli.Command {
 			if err := client.UploadSnapshot(c.ctx(), api.SnapshotRestore, file.Reader(), passphrase); err != nil {
 				return err
 			}
-			if !isOf(view, archive) {
-				if err := c.followTakeOver(client, archive); err != nil {
+			if !isSameCluster(view, archive) {
+				if err := c.waitForTakeover(client, archive); err != nil {
 					return err
 				}
 			}
-			c.out.line("Restored the cluster state of %s", c.out.moment(archive.At.UnixNano()))
+			c.out.line("Restored the cluster state of %s", c.out.timestamp(archive.At.UnixNano()))
 			return nil
 		},
 	})
 }
 
-// isOf reports whether the backup is of the cluster that the agent belongs to.
-func isOf(view *api.ClusterView, archive *backup.Archive) bool {
+// isSameCluster reports whether the backup is of the cluster that the agent belongs to.
+func isSameCluster(view *api.ClusterView, archive *backup.Archive) bool {
 	return bytes.Equal(view.Authority, archive.Recognised())
 }
 
-// followTakeOver waits until the server that was asked leads the backup's cluster.
-func (c *call) followTakeOver(client *api.Client, archive *backup.Archive) error {
+// waitForTakeover waits until the server that was asked leads the backup's cluster.
+func (c *cmdContext) waitForTakeover(client *api.Client, archive *backup.Archive) error {
 	c.out.line("This server is replacing the servers of cluster %s", archive.Cluster)
-	if err := c.untilLed(client, func(view *api.ClusterView) bool { return isOf(view, archive) && view.Leader == view.Node }); err != nil {
+	if err := c.waitForLeader(client, func(view *api.ClusterView) bool { return isSameCluster(view, archive) && view.Leader == view.Node }); err != nil {
 		return fmt.Errorf("restore snapshot: wait for this server: %w", err)
 	}
 	c.out.line("This server is the leader. Running nodes reconnect automatically, unless the gossip key was rotated after the snapshot. To add servers, use `cluster join-token server`")
@@ -193,17 +193,17 @@ func (c *call) followTakeOver(client *api.Client, archive *backup.Archive) error
 }
 
 // confirmRestore makes sure that the cluster is meant: its user writes how its ID begins.
-func (c *call) confirmRestore(a *backup.About) error {
+func (c *cmdContext) confirmRestore(a *backup.About) error {
 	if c.Bool("yes") {
 		return nil
 	}
-	c.out.line("%s was saved at %s from cluster %s: %s.", c.Args().First(), c.out.moment(a.At.UnixNano()), a.Cluster, contentsOf(a))
+	c.out.line("%s was saved at %s from cluster %s: %s.", c.Args().First(), c.out.timestamp(a.At.UnixNano()), a.Cluster, summarizeSnapshot(a))
 	c.out.line("All changes since then will be lost. Save a snapshot first if you may need to undo the restore.")
-	if _, terminal := c.program.terminal(); !terminal {
+	if _, terminal := c.app.terminal(); !terminal {
 		return errors.New("restore snapshot: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm")
 	}
 	fmt.Fprintf(c.out.w, "To restore, type the cluster ID prefix (%s): ", a.Cluster.Short())
-	if strings.TrimSpace(readLine(c.input())) != a.Cluster.Short() {
+	if strings.TrimSpace(readLine(c.stdin())) != a.Cluster.Short() {
 		return errors.New("restore snapshot: the ID does not match; nothing was changed")
 	}
 	return nil
@@ -223,11 +223,11 @@ func readBackup(name string) (*backup.Source, *backup.Archive, error) {
 	return file, archive, nil
 }
 
-func contentsOf(a *backup.About) string {
-	return fmt.Sprintf("%s, %s, %s", counted(a.Jobs, "job"), counted(a.Variables, "variable"), counted(a.Nodes, "node"))
+func summarizeSnapshot(a *backup.About) string {
+	return fmt.Sprintf("%s, %s, %s", plural(a.Jobs, "job"), plural(a.Variables, "variable"), plural(a.Nodes, "node"))
 }
 
-func counted(n int, noun string) string {
+func plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
@@ -235,16 +235,16 @@ func counted(n int, noun string) string {
 }
 
 // newPassphrase is what a backup is to be sealed with: on a terminal it is asked for twice.
-func (c *call) newPassphrase() (string, error) {
+func (c *cmdContext) newPassphrase() (string, error) {
 	passphrase, err := c.passphrase()
 	if passphrase != "" || err != nil {
 		return passphrase, err
 	}
-	passphrase, err = c.askPassphrase("Snapshot passphrase (input is hidden): ")
+	passphrase, err = c.promptPassphrase("Snapshot passphrase (input is hidden): ")
 	if err != nil {
 		return "", err
 	}
-	again, err := c.askPassphrase("Repeat the passphrase: ")
+	again, err := c.promptPassphrase("Repeat the passphrase: ")
 	if err == nil && again != passphrase {
 		err = errors.New("read passphrase: the passphrases do not match; nothing was written")
 	}
@@ -252,12 +252,12 @@ func (c *call) newPassphrase() (string, error) {
 }
 
 // passphrase is the one that the command line or the environment says, "" if they say none.
-func (c *call) passphrase() (string, error) {
+func (c *cmdContext) passphrase() (string, error) {
 	name := c.String("passphrase-file")
 	if name == "" {
-		return c.program.getenv(envPassphrase), nil
+		return c.app.getenv(envPassphrase), nil
 	}
-	from := c.input()
+	from := c.stdin()
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
@@ -277,8 +277,8 @@ func (c *call) passphrase() (string, error) {
 	return passphrase, nil
 }
 
-// passphraseOf is passphrase, which was found to open the backup. For one that was saved without it is "": the environment may have that of others.
-func (c *call) passphraseOf(archive *backup.Archive) (string, error) {
+// verifiedPassphrase is passphrase, which was found to open the backup. For one that was saved without it is "": the environment may have that of others.
+func (c *cmdContext) verifiedPassphrase(archive *backup.Archive) (string, error) {
 	if archive.Lock == nil {
 		return "", nil
 	}
@@ -289,15 +289,15 @@ func (c *call) passphraseOf(archive *backup.Archive) (string, error) {
 	return passphrase, err
 }
 
-// askPassphrase asks for it on the terminal.
-func (c *call) askPassphrase(question string) (string, error) {
-	f, ok := c.program.stdin.(*os.File)
+// promptPassphrase asks for it on the terminal.
+func (c *cmdContext) promptPassphrase(question string) (string, error) {
+	f, ok := c.app.stdin.(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
 		return "", cluster.Errorf(cluster.CodeInvalid, "read passphrase: a passphrase is required: use -passphrase-file FILE or set %s", envPassphrase)
 	}
-	fmt.Fprint(c.program.stderr, question)
-	text, err := c.typed(f)
-	fmt.Fprintln(c.program.stderr)
+	fmt.Fprint(c.app.stderr, question)
+	text, err := c.readPassword(f)
+	fmt.Fprintln(c.app.stderr)
 	if err == nil && len(text) == 0 {
 		err = errors.New("the input is empty")
 	}

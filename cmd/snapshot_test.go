@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestInspectTriesAPassphraseWhereThereIsOne: the environment may have that of other backups. Of those in testdata one was saved with "correct horse".
-func TestInspectTriesAPassphraseWhereThereIsOne(t *testing.T) {
+// TestSnapshotInspectVerifiesPassphrase: the environment may have that of other backups. Of those in testdata one was saved with "correct horse".
+func TestSnapshotInspectVerifiesPassphrase(t *testing.T) {
 	for _, c := range []struct {
 		file, given, want string
 		status            int

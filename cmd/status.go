@@ -11,12 +11,12 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) status() *cli.Command {
-	return p.command(verb{
-		name: "status", short: "show the status of the cluster, or of any object by ID", args: "[ID]", max: 1,
+func (app *application) status() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "status", short: "show the status of the cluster, or of any object by ID", args: "[ID]", maxArgs: 1,
 		example: "cluster status\ncluster status web\ncluster status 8d3c1f7a",
 		flags:   []cli.Flag{jsonFlag(), templateFlag(), verboseFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -24,16 +24,16 @@ func (p *program) status() *cli.Command {
 			if c.NArg() == 0 {
 				return showCluster(c, client)
 			}
-			return showAnything(c, client, c.Args().First())
+			return showByID(c, client, c.Args().First())
 		},
 	})
 }
 
-func showCluster(c *call, client *api.Client) error {
-	if c.asObject() {
-		return c.printObject(client, api.AgentSelf.Path, api.Query{})
+func showCluster(c *cmdContext, client *api.Client) error {
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.AgentSelf.Path, api.Query{})
 	}
-	ctx, asked := c.ctx(), c.asked(client)
+	ctx, asked := c.ctx(), c.identityPairs(client)
 	view, err := client.ClusterView(ctx)
 	if cluster.CodeOf(err) == cluster.CodeForbidden && len(asked) > 1 { // whose token is for some jobs alone sees these
 		c.out.pairs(asked)
@@ -62,15 +62,15 @@ func showCluster(c *call, client *api.Client) error {
 	if kept, err := client.KeptBackup(ctx); err == nil && kept.Needed { // older servers do not know the question
 		c.out.line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
 	}
-	c.tellBackups(client)
+	c.printVolumeProblems(client)
 	c.out.heading("Nodes")
 	c.out.line("%d of %d ready", ready, len(list))
 	c.out.heading("Jobs")
 	return listJobs(c, client)
 }
 
-// asked says which agent answers, and as whom the caller asks if he shows a token.
-func (c *call) asked(client *api.Client) []pair {
+// identityPairs says which agent answers, and as whom the caller asks if he shows a token.
+func (c *cmdContext) identityPairs(client *api.Client) []pair {
 	list := []pair{{"Agent", c.address()}}
 	if !client.ShowsToken() {
 		return list
@@ -79,12 +79,12 @@ func (c *call) asked(client *api.Client) []pair {
 	if err != nil {
 		return list // what follows says what is wrong
 	}
-	return append(list, pair{"Identity", tokenTitle(token)})
+	return append(list, pair{"Identity", tokenLabel(token)})
 }
 
 // showServers says how the servers are, behind who was asked, and what to do if none leads. It reports whether one does.
-func (c *call) showServers(asked []pair, view *api.ClusterView) bool {
-	leader, answering, known := "", 0, 0
+func (c *cmdContext) showServers(asked []pair, view *api.ClusterView) bool {
+	leader, reachable, known := "", 0, 0
 	rows := [][]string{{"Name", "Address", "Status", "Role", "Epoch"}}
 	voters := view.Voters()
 	for i := range view.Servers {
@@ -95,7 +95,7 @@ func (c *call) showServers(asked []pair, view *api.ClusterView) bool {
 		known++
 		role, epoch := "unreachable", ""
 		if s.Copy != nil {
-			answering++
+			reachable++
 			role, epoch = "follower", strconv.FormatUint(s.Copy.Epoch, 10)
 			if !voters[s.ID] {
 				role = "non-voter"
@@ -109,7 +109,7 @@ func (c *call) showServers(asked []pair, view *api.ClusterView) bool {
 	lines, healthy := view.Diagnose()
 	lines = append(lines, view.Oddities()...)
 	c.out.pairs(append(asked, pair{"Leader", leader},
-		pair{"Servers", fmt.Sprintf("%d of %d reachable", answering, known)},
+		pair{"Servers", fmt.Sprintf("%d of %d reachable", reachable, known)},
 		pair{"Gossip", fmt.Sprintf("%d of %d nodes alive", view.NodesAlive, view.Nodes)}))
 	c.out.heading("Servers")
 	c.out.table(rows)
@@ -122,16 +122,16 @@ func (c *call) showServers(asked []pair, view *api.ClusterView) bool {
 	return healthy
 }
 
-// showAnything shows the job, allocation, node, evaluation, deployment or volume that text names or begins.
-func showAnything(c *call, client *api.Client, text string) error {
-	key, known, err := c.jobNamed(client, text) // first, as servers name few of many jobs whose names begin alike
+// showByID shows the job, allocation, node, evaluation, deployment or volume that text names or begins.
+func showByID(c *cmdContext, client *api.Client, text string) error {
+	key, known, err := c.findJobExact(client, text) // first, as servers name few of many jobs whose names begin alike
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
 		return err
 	}
 	if known {
 		return showJob(c, client, key)
 	}
-	found, err := client.Search(c.ctx(), api.SearchRequest{Prefix: idPrefix(text)}, api.Query{Namespace: c.lookup()})
+	found, err := client.Search(c.ctx(), api.SearchRequest{Prefix: idPrefix(text)}, api.Query{Namespace: c.lookupNamespace()})
 	if err != nil {
 		return err
 	}
@@ -140,20 +140,20 @@ func showAnything(c *call, client *api.Client, text string) error {
 		show          func(text string) error
 	}{
 		{"jobs", "job", func(text string) error {
-			key, known, err := c.jobNamed(client, text)
+			key, known, err := c.findJobExact(client, text)
 			if err != nil {
 				return err
 			}
 			if !known {
-				return cluster.Errorf(cluster.CodeNotFound, "find job %q: the job was just deleted", clip(text))
+				return cluster.Errorf(cluster.CodeNotFound, "find job %q: the job was just deleted", truncateInput(text))
 			}
 			return showJob(c, client, key)
 		}},
-		{"allocs", "allocation", showBy(c, client, c.allocID, showAllocation)},
-		{"nodes", "node", showBy(c, client, c.nodeID, showNode)},
-		{"evals", "evaluation", showBy(c, client, c.evalID, showEvaluation)},
-		{"deployment", "deployment", showBy(c, client, c.deploymentID, showDeployment)},
-		{"host_volumes", "volume", showBy(c, client, c.volumeID, (*call).volumeByID)},
+		{"allocs", "allocation", showBy(c, client, c.resolveAllocID, showAllocation)},
+		{"nodes", "node", showBy(c, client, c.resolveNodeID, showNode)},
+		{"evals", "evaluation", showBy(c, client, c.resolveEvalID, showEvaluation)},
+		{"deployment", "deployment", showBy(c, client, c.resolveDeploymentID, showDeployment)},
+		{"host_volumes", "volume", showBy(c, client, c.resolveVolumeID, (*cmdContext).showVolumeByID)},
 	}
 	var nouns, ids []string
 	var show func(string) error
@@ -169,7 +169,7 @@ func showAnything(c *call, client *api.Client, text string) error {
 	}
 	switch len(ids) {
 	case 0:
-		return cluster.Errorf(cluster.CodeNotFound, "find %q: no job, allocation, node, evaluation, deployment or volume matches that ID or prefix", clip(text))
+		return cluster.Errorf(cluster.CodeNotFound, "find %q: no job, allocation, node, evaluation, deployment or volume matches that ID or prefix", truncateInput(text))
 	case 1:
 		return show(ids[0])
 	}
@@ -177,11 +177,11 @@ func showAnything(c *call, client *api.Client, text string) error {
 	for i := range ids[:min(len(ids), maxMatches)] {
 		rows = append(rows, []string{nouns[i], ids[i]})
 	}
-	return fmt.Errorf("find %q: the prefix has %d matches; use a longer one:\n%s", clip(text), len(ids), strings.Join(c.out.rows(rows), "\n"))
+	return fmt.Errorf("find %q: the prefix has %d matches; use a longer one:\n%s", truncateInput(text), len(ids), strings.Join(c.out.tableLines(rows), "\n"))
 }
 
-func showBy(c *call, client *api.Client, find func(*api.Client, string) (cluster.ID, error),
-	show func(*call, *api.Client, cluster.ID) error) func(string) error {
+func showBy(c *cmdContext, client *api.Client, find func(*api.Client, string) (cluster.ID, error),
+	show func(*cmdContext, *api.Client, cluster.ID) error) func(string) error {
 	return func(text string) error {
 		id, err := find(client, text)
 		if err != nil {

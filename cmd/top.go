@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	topFirst    = time.Second     // from the first look to the second: use of anything follows from two
-	topPause    = 2 * time.Second // between all others
-	topPatience = 3 * time.Second // for a node
-	topAtOnce   = 32              // questions
+	topInitialDelay = time.Second     // from the first look to the second: use of anything follows from two
+	topInterval     = 2 * time.Second // between all others
+	topNodeTimeout  = 3 * time.Second // for a node
+	topConcurrency  = 32              // questions
 )
 
-// taskUse is what one task uses, as -json prints it.
-type taskUse struct {
+// taskUsage is what one task uses, as -json prints it.
+type taskUsage struct {
 	Namespace  string
 	JobID      string
 	Allocation cluster.ID
@@ -39,15 +39,17 @@ type taskUse struct {
 }
 
 // topOrders are what -sort sorts by, the most first; names go up.
-var topOrders = map[string]func(a, b taskUse) int{
-	"cpu":     func(a, b taskUse) int { return cmp.Compare(b.CPU, a.CPU) },
-	"memory":  func(a, b taskUse) int { return cmp.Compare(b.Memory, a.Memory) },
-	"disk":    func(a, b taskUse) int { return cmp.Compare(sum(b.Read, b.Written), sum(a.Read, a.Written)) },
-	"network": func(a, b taskUse) int { return cmp.Compare(sum(b.Received, b.Sent), sum(a.Received, a.Sent)) },
-	"name":    func(a, b taskUse) int { return naturally(a.Name, b.Name) },
+var topOrders = map[string]func(a, b taskUsage) int{
+	"cpu":    func(a, b taskUsage) int { return cmp.Compare(b.CPU, a.CPU) },
+	"memory": func(a, b taskUsage) int { return cmp.Compare(b.Memory, a.Memory) },
+	"disk":   func(a, b taskUsage) int { return cmp.Compare(sumRates(b.Read, b.Written), sumRates(a.Read, a.Written)) },
+	"network": func(a, b taskUsage) int {
+		return cmp.Compare(sumRates(b.Received, b.Sent), sumRates(a.Received, a.Sent))
+	},
+	"name": func(a, b taskUsage) int { return compareAllocNames(a.Name, b.Name) },
 }
 
-func sum(list ...*float64) (all float64) {
+func sumRates(list ...*float64) (all float64) {
 	for _, one := range list {
 		if one != nil {
 			all += *one
@@ -56,9 +58,9 @@ func sum(list ...*float64) (all float64) {
 	return all
 }
 
-func (p *program) top() *cli.Command {
-	return p.command(verb{
-		name: "top", short: "show the CPU, memory, disk and network usage of tasks", args: "[JOB]", max: 1,
+func (app *application) top() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "top", short: "show the CPU, memory, disk and network usage of tasks", args: "[JOB]", maxArgs: 1,
 		long: "Covers all nodes. In a terminal, the table refreshes until interrupted; otherwise it is printed\n" +
 			"once. CPU is in percent of one core. Tasks on the host network have no network metrics.",
 		example: "cluster top\ncluster top -sort memory web\ncluster top -json",
@@ -67,34 +69,34 @@ func (p *program) top() *cli.Command {
 			&cli.BoolFlag{Name: "once", Usage: "print the table once, even in a terminal"},
 			&cli.BoolFlag{Name: "json", Usage: "print the usage once as JSON"},
 		},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			order, ok := topOrders[c.String("sort")]
 			if !ok {
-				return fmt.Errorf("read flag -sort %q: expected cpu, memory, disk, network or name", clip(c.String("sort")))
+				return fmt.Errorf("read flag -sort %q: expected cpu, memory, disk, network or name", truncateInput(c.String("sort")))
 			}
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			w := &usageWatch{client: client, namespace: c.namespace(""), order: order}
+			w := &usageSampler{client: client, namespace: c.namespace(""), order: order}
 			if c.NArg() == 1 {
-				key, err := c.jobKey(client, c.Args().First())
+				key, err := c.resolveJob(client, c.Args().First())
 				if err != nil {
 					return err
 				}
 				w.job, w.namespace = key.ID, key.Namespace
 			}
-			if _, err := w.look(c.ctx()); err != nil {
+			if _, err := w.sample(c.ctx()); err != nil {
 				return err
 			}
-			show := c.newShow()
-			for pause := topFirst; ; pause = topPause {
-				wait(c.ctx(), pause)
-				used, err := w.look(c.ctx())
+			show := c.newProgressView()
+			for pause := topInitialDelay; ; pause = topInterval {
+				sleep(c.ctx(), pause)
+				used, err := w.sample(c.ctx())
 				switch {
 				case c.Context.Err() != nil && show.height > 0:
 					return nil // the user has seen enough
-				case err != nil && (show.height == 0 || !passing(err)):
+				case err != nil && (show.height == 0 || !isTransient(err)):
 					return err
 				case err != nil:
 					continue
@@ -120,71 +122,71 @@ func (p *program) top() *cli.Command {
 	})
 }
 
-// usageWatch measures tasks again and again.
-type usageWatch struct {
+// usageSampler measures tasks again and again.
+type usageSampler struct {
 	client         *api.Client
 	namespace, job string // "": all that are in the namespace
-	order          func(a, b taskUse) int
-	before         map[string]cluster.TaskResourceUsage // by allocation and task
-	silent         map[string]bool                      // nodes that did not answer the last time
+	order          func(a, b taskUsage) int
+	previous       map[string]cluster.TaskResourceUsage // by allocation and task
+	unresponsive   map[string]bool                      // nodes that did not answer the last time
 }
 
-// look measures all tasks that run.
-func (w *usageWatch) look(ctx context.Context) ([]taskUse, error) {
-	q := api.Query{Namespace: w.namespace}
-	list, _, err := w.client.Allocations(ctx, q)
-	if w.job != "" {
-		list, _, err = w.client.JobAllocations(ctx, w.job, false, q)
+// sample measures all tasks that run.
+func (s *usageSampler) sample(ctx context.Context) ([]taskUsage, error) {
+	q := api.Query{Namespace: s.namespace}
+	list, _, err := s.client.Allocations(ctx, q)
+	if s.job != "" {
+		list, _, err = s.client.JobAllocations(ctx, s.job, false, q)
 	}
 	if err != nil {
 		return nil, err
 	}
 	list = slices.DeleteFunc(list, func(a api.AllocListStub) bool { return a.ClientStatus != cluster.ClientRunning })
-	all, now := []taskUse{}, map[string]cluster.TaskResourceUsage{}
-	w.silent = map[string]bool{}
+	all, now := []taskUsage{}, map[string]cluster.TaskResourceUsage{}
+	s.unresponsive = map[string]bool{}
 	var mu sync.Mutex
-	var asking sync.WaitGroup
-	room := make(chan struct{}, topAtOnce)
+	var wg sync.WaitGroup
+	room := make(chan struct{}, topConcurrency)
 	for _, a := range list {
 		room <- struct{}{}
-		asking.Go(func() {
+		wg.Go(func() {
 			defer func() { <-room }()
-			ctx, cancel := context.WithTimeout(ctx, topPatience)
+			ctx, cancel := context.WithTimeout(ctx, topNodeTimeout)
 			defer cancel()
-			used, err := w.client.AllocationStats(ctx, a.ID, api.Query{Namespace: a.Namespace})
+			used, err := s.client.AllocationStats(ctx, a.ID, api.Query{Namespace: a.Namespace})
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
 				if cluster.CodeOf(err) != cluster.CodeNotFound { // it has just ended
-					w.silent[a.NodeName] = true
+					s.unresponsive[a.NodeName] = true
 				}
 				return
 			}
 			for task, u := range used.Tasks {
 				id := a.ID.String() + " " + task
 				now[id] = u
-				one := taskUse{Namespace: a.Namespace, JobID: a.JobID, Allocation: a.ID, Name: a.Name, Task: task, Node: a.NodeName,
+				one := taskUsage{Namespace: a.Namespace, JobID: a.JobID, Allocation: a.ID, Name: a.Name, Task: task, Node: a.NodeName,
 					CPU: u.ResourceUsage.CpuStats.Percent, Memory: u.ResourceUsage.MemoryStats.RSS}
-				before, known := w.before[id]
+				before, known := s.previous[id]
 				took := time.Duration(u.Timestamp - before.Timestamp).Seconds()
 				if known && took > 0 {
-					one.Read, one.Written = flow(before.ResourceUsage.Disk, u.ResourceUsage.Disk, took)
-					one.Received, one.Sent = flow(before.ResourceUsage.Network, u.ResourceUsage.Network, took)
+					one.Read, one.Written = trafficRates(before.ResourceUsage.Disk, u.ResourceUsage.Disk, took)
+					one.Received, one.Sent = trafficRates(before.ResourceUsage.Network, u.ResourceUsage.Network, took)
 				}
 				all = append(all, one)
 			}
 		})
 	}
-	asking.Wait()
-	w.before = now
-	slices.SortFunc(all, func(a, b taskUse) int {
-		return cmp.Or(w.order(a, b), naturally(a.Name, b.Name), cmp.Compare(a.Task, b.Task), a.Allocation.Compare(b.Allocation))
+	wg.Wait()
+	s.previous = now
+	slices.SortFunc(all, func(a, b taskUsage) int {
+		return cmp.Or(s.order(a, b), compareAllocNames(a.Name, b.Name), cmp.Compare(a.Task, b.Task), a.Allocation.Compare(b.Allocation))
 	})
 	return all, ctx.Err()
 }
 
-// flow is how many bytes came in and went out in a second; nil where nobody knows.
-func flow(before, now *cluster.Traffic, seconds float64) (in, out *float64) {
+// trafficRates is how many bytes came in and went out in a second; nil where nobody knows.
+func trafficRates(before, now *cluster.Traffic, seconds float64) (in, out *float64) {
 	if before == nil || now == nil {
 		return nil, nil
 	}
@@ -195,30 +197,30 @@ func flow(before, now *cluster.Traffic, seconds float64) (in, out *float64) {
 }
 
 // lines are a summary and a table.
-func (w *usageWatch) lines(o *output, used []taskUse) []string {
+func (s *usageSampler) lines(o *output, used []taskUsage) []string {
 	cpu, memory, nodes := 0.0, uint64(0), map[string]bool{}
 	rows := [][]string{{"Allocation", "Task", "Node", "CPU", "Memory", "Read", "Written", "Received", "Sent"}}
 	for _, u := range used {
 		cpu, memory, nodes[u.Node] = cpu+u.CPU, memory+u.Memory, true
-		rows = append(rows, []string{u.Name, u.Task, u.Node, fmt.Sprintf("%.1f %%", u.CPU), megabytes(int(u.Memory >> 20)),
-			speed(u.Read), speed(u.Written), speed(u.Received), speed(u.Sent)})
+		rows = append(rows, []string{u.Name, u.Task, u.Node, fmt.Sprintf("%.1f %%", u.CPU), formatMegabytes(int(u.Memory >> 20)),
+			formatRate(u.Read), formatRate(u.Written), formatRate(u.Received), formatRate(u.Sent)})
 	}
-	summary := fmt.Sprintf("%s on %s, using %.1f cores and %s", counted(len(used), "task"), counted(len(nodes), "node"), cpu/100, megabytes(int(memory>>20)))
+	summary := fmt.Sprintf("%s on %s, using %.1f cores and %s", plural(len(used), "task"), plural(len(nodes), "node"), cpu/100, formatMegabytes(int(memory>>20)))
 	if len(used) == 0 {
 		summary = "No running tasks"
 	}
 	lines := []string{summary}
-	for _, node := range slices.Sorted(maps.Keys(w.silent)) {
+	for _, node := range slices.Sorted(maps.Keys(s.unresponsive)) {
 		lines = append(lines, o.paint("33", fmt.Sprintf("Node %q did not report resource usage", node)))
 	}
 	if len(used) == 0 {
 		return lines
 	}
-	return append(append(lines, ""), o.rows(rows)...)
+	return append(append(lines, ""), o.tableLines(rows)...)
 }
 
-// speed is an amount of bytes in a second.
-func speed(bytes *float64) string {
+// formatRate is an amount of bytes in a second.
+func formatRate(bytes *float64) string {
 	if bytes == nil {
 		return "-"
 	}

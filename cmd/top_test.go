@@ -8,14 +8,14 @@ import (
 	"github.com/cluster/cluster/cluster"
 )
 
-func TestWhatTasksUseIsReadable(t *testing.T) {
-	read, written := flow(&cluster.Traffic{In: 100, Out: 9000}, &cluster.Traffic{In: 3100, Out: 4000}, 2) // a process that wrote has ended
-	used := []taskUse{
+func TestTopFormatsUsage(t *testing.T) {
+	read, written := trafficRates(&cluster.Traffic{In: 100, Out: 9000}, &cluster.Traffic{In: 3100, Out: 4000}, 2) // a process that wrote has ended
+	used := []taskUsage{
 		{Name: "web.app[10]", Task: "server", Node: "a", CPU: 12.34, Memory: 300 << 20, Read: read, Written: written},
 		{Name: "web.app[9]", Task: "server", Node: "b", CPU: 150, Memory: 12 << 30, Received: new(2.5e6), Sent: new(0.0)},
 	}
 	slices.SortFunc(used, topOrders["cpu"])
-	w := usageWatch{silent: map[string]bool{"c": true}}
+	w := usageSampler{unresponsive: map[string]bool{"c": true}}
 	want := `2 tasks on 2 nodes, using 1.6 cores and 12.3 GiB
 Node "c" did not report resource usage
 

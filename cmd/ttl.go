@@ -11,15 +11,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// ttl is the value of a flag that says how long something is valid: a duration as Go writes it, before which days and weeks may stand.
-type ttl time.Duration
+// ttlValue is the value of a flag that says how long something is valid: a duration as Go writes it, before which days and weeks may stand.
+type ttlValue time.Duration
 
 var longUnits = regexp.MustCompile(`^(\d+)([wd])`)
 
 var errTTL = errors.New("expected a duration with a unit, such as 12h, 90d or 2w")
 
 // Set reads "90d", "2w", "1d12h" or "15m".
-func (t *ttl) Set(text string) error {
+func (t *ttlValue) Set(text string) error {
 	rest, all := strings.TrimSpace(text), time.Duration(0)
 	for rest != "" {
 		found := longUnits.FindStringSubmatch(rest)
@@ -43,12 +43,12 @@ func (t *ttl) Set(text string) error {
 		}
 		all += d
 	}
-	*t = ttl(all)
+	*t = ttlValue(all)
 	return nil
 }
 
 // String is the duration, "" for none.
-func (t *ttl) String() string {
+func (t *ttlValue) String() string {
 	if t == nil || *t == 0 {
 		return ""
 	}
@@ -56,12 +56,12 @@ func (t *ttl) String() string {
 }
 
 func ttlFlag(name, usage string) cli.Flag {
-	return &cli.GenericFlag{Name: name, Usage: usage, Value: new(ttl)}
+	return &cli.GenericFlag{Name: name, Usage: usage, Value: new(ttlValue)}
 }
 
 // ttl is what a flag of ttlFlag says, 0 if it is not given.
-func (c *call) ttl(name string) time.Duration {
-	if t, ok := c.Generic(name).(*ttl); ok {
+func (c *cmdContext) ttl(name string) time.Duration {
+	if t, ok := c.Generic(name).(*ttlValue); ok {
 		return time.Duration(*t)
 	}
 	return 0

@@ -8,7 +8,7 @@ import (
 )
 
 // A whole name comes before the beginning of an ID.
-func TestWhichPageIsOpened(t *testing.T) {
+func TestUIResolvesPage(t *testing.T) {
 	const c, box = "11111111-1111-1111-1111-111111111111", "22222222-2222-2222-2222-222222222222"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -23,9 +23,9 @@ func TestWhichPageIsOpened(t *testing.T) {
 	defer server.Close()
 	s := newSession(t)
 	s.env["CLUSTER_ADDR"] = server.URL
-	for typed, want := range map[string]string{"c": "/ui/clients/" + c, "box-2": "/ui/clients/" + box, "ct": "/ui/jobs/ctr@default", "ctr": "/ui/jobs/ctr@default"} {
-		if got, status := s.run("ui", "-no-open", typed); got != server.URL+want+"\n" || status != 0 {
-			t.Errorf("%s: %d %s", typed, status, got)
+	for input, want := range map[string]string{"c": "/ui/clients/" + c, "box-2": "/ui/clients/" + box, "ct": "/ui/jobs/ctr@default", "ctr": "/ui/jobs/ctr@default"} {
+		if got, status := s.run("ui", "-no-open", input); got != server.URL+want+"\n" || status != 0 {
+			t.Errorf("%s: %d %s", input, status, got)
 		}
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func (p *program) upgrade() *cli.Command {
-	return p.command(verb{
-		name: "upgrade", short: "perform a rolling upgrade of all nodes", args: "FILE|DIR", min: 1, max: 1,
+func (app *application) upgrade() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "upgrade", short: "perform a rolling upgrade of all nodes", args: "FILE|DIR", minArgs: 1, maxArgs: 1,
 		long: "Each agent is replaced in place while its tasks keep running. The next node is upgraded once the\n" +
 			"previous one is healthy. A node that fails to start rolls back to its previous version, and the\n" +
 			"upgrade stops. Nodes that already run the new version are skipped, so you can rerun an\n" +
@@ -30,7 +30,7 @@ func (p *program) upgrade() *cli.Command {
 				Usage: "roll back a node that is not healthy after `DURATION` (default: 1m)"},
 			&cli.BoolFlag{Name: "force", Usage: "upgrade even while a server is down"},
 			jsonFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -40,8 +40,8 @@ func (p *program) upgrade() *cli.Command {
 	})
 }
 
-// upgraded is what became of a node, as -json shows it.
-type upgraded struct {
+// upgradeResult is what became of a node, as -json shows it.
+type upgradeResult struct {
 	ID   cluster.ID
 	Name string
 	From string
@@ -49,20 +49,20 @@ type upgraded struct {
 	Took time.Duration
 }
 
-func (c *call) upgradeAll(client *api.Client) error {
-	builds, err := findBuilds(c.Args().First())
+func (c *cmdContext) upgradeAll(client *api.Client) error {
+	builds, err := findBinaries(c.Args().First())
 	if err != nil {
 		return err
 	}
-	nodes, err := c.toUpgrade(client)
+	nodes, err := c.upgradeTargets(client)
 	if err != nil {
 		return err
 	}
-	todo, err := assign(nodes, builds)
+	todo, err := assignBinaries(nodes, builds)
 	if err != nil {
 		return fmt.Errorf("upgrade: nothing was changed: %w", err)
 	}
-	done := []upgraded{}
+	done := []upgradeResult{}
 	for i := range todo {
 		one, err := c.upgradeNode(client, &todo[i])
 		if err != nil {
@@ -78,8 +78,8 @@ func (c *call) upgradeAll(client *api.Client) error {
 		done = append(done, one)
 	}
 	switch {
-	case c.asObject():
-		return c.object(done)
+	case c.wantsStructured():
+		return c.printStructured(done)
 	case len(todo) == 0:
 		c.out.line("All %d nodes already run this version", len(nodes))
 	default:
@@ -88,8 +88,8 @@ func (c *call) upgradeAll(client *api.Client) error {
 	return nil
 }
 
-// toUpgrade are the nodes that are meant, with what they run.
-func (c *call) toUpgrade(client *api.Client) ([]upgradee, error) {
+// upgradeTargets are the nodes that are meant, with what they run.
+func (c *cmdContext) upgradeTargets(client *api.Client) ([]upgradeTarget, error) {
 	view, err := client.ClusterView(c.ctx())
 	if err != nil {
 		return nil, err
@@ -98,9 +98,9 @@ func (c *call) toUpgrade(client *api.Client) ([]upgradee, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes, lost := upgradees(view, list)
+	nodes, lost := orderTargets(view, list)
 	if wanted := c.StringSlice("node"); len(wanted) > 0 {
-		if nodes, err = pick(nodes, wanted); err != nil {
+		if nodes, err = filterTargets(nodes, wanted); err != nil {
 			return nil, err
 		}
 	} else if len(lost) > 0 {
@@ -113,15 +113,15 @@ func (c *call) toUpgrade(client *api.Client) ([]upgradee, error) {
 		}
 	}
 	for i := range nodes {
-		if nodes[i].program, err = client.Program(c.ctx(), nodes[i].ID); err != nil {
+		if nodes[i].app, err = client.Program(c.ctx(), nodes[i].ID); err != nil {
 			return nil, fmt.Errorf("upgrade: query the version of node %s: %w (versions without this command must be upgraded manually once)", nodes[i].Name, err)
 		}
 	}
 	return nodes, nil
 }
 
-// pick are the nodes that were named, in their order.
-func pick(nodes []upgradee, wanted []string) (picked []upgradee, err error) {
+// filterTargets are the nodes that were named, in their order.
+func filterTargets(nodes []upgradeTarget, wanted []string) (picked []upgradeTarget, err error) {
 	used := map[string]bool{}
 	for _, n := range nodes {
 		for _, w := range wanted {
@@ -135,69 +135,69 @@ func pick(nodes []upgradee, wanted []string) (picked []upgradee, err error) {
 	}
 	for _, w := range wanted {
 		if !used[w] {
-			return nil, cluster.Errorf(cluster.CodeNotFound, "upgrade: no live node matches the name or ID prefix %q: see `cluster node status`", clip(w))
+			return nil, cluster.Errorf(cluster.CodeNotFound, "upgrade: no live node matches the name or ID prefix %q: see `cluster node status`", truncateInput(w))
 		}
 	}
 	return picked, nil
 }
 
 // upgradeNode returns when the node is in health with its new program.
-func (c *call) upgradeNode(client *api.Client, n *upgradee) (upgraded, error) {
-	say := func(format string, args ...any) {
-		if !c.asObject() {
+func (c *cmdContext) upgradeNode(client *api.Client, n *upgradeTarget) (upgradeResult, error) {
+	report := func(format string, args ...any) {
+		if !c.wantsStructured() {
 			c.out.line("%s (%s): "+format, append([]any{n.Name, n.role()}, args...)...)
 		}
 	}
 	program, err := os.ReadFile(n.build.path)
 	if err != nil {
-		return upgraded{}, fmt.Errorf("read binary: %w", err)
+		return upgradeResult{}, fmt.Errorf("read binary: %w", err)
 	}
-	began := c.program.now()
-	say("sending %d MB", len(program)>>20)
-	patience := c.Duration("patience")
-	if err := n.deliver(c.ctx(), client, program, patience); err != nil {
-		return upgraded{}, fmt.Errorf("upgrade node %s: %w", n.Name, err)
+	start := c.app.now()
+	report("sending %d MB", len(program)>>20)
+	timeout := c.Duration("patience")
+	if err := n.uploadAndInstall(c.ctx(), client, program, timeout); err != nil {
+		return upgradeResult{}, fmt.Errorf("upgrade node %s: %w", n.Name, err)
 	}
-	now, err := c.awaitUpgrade(client, n, patience)
+	now, err := c.awaitUpgrade(client, n, timeout)
 	if err != nil {
-		return upgraded{}, err
+		return upgradeResult{}, err
 	}
-	took := c.program.now().Sub(began)
-	say("upgraded to %s from %s, healthy after %s", now.To, now.From, took.Round(100*time.Millisecond))
-	return upgraded{ID: n.ID, Name: n.Name, From: now.From, To: now.To, Took: took}, nil
+	took := c.app.now().Sub(start)
+	report("upgraded to %s from %s, healthy after %s", now.To, now.From, took.Round(100*time.Millisecond))
+	return upgradeResult{ID: n.ID, Name: n.Name, From: now.From, To: now.To, Took: took}, nil
 }
 
-// deliver sends the program and has the node install it. It goes on where it was if the node is lost for a moment, as it may be for the
+// uploadAndInstall sends the program and has the node install it. It goes on where it was if the node is lost for a moment, as it may be for the
 // very load on its line.
-func (n *upgradee) deliver(ctx context.Context, client *api.Client, program []byte, patience time.Duration) (err error) {
+func (n *upgradeTarget) uploadAndInstall(ctx context.Context, client *api.Client, program []byte, timeout time.Duration) (err error) {
 	for sent := 0; sent < len(program); {
-		if sent, err = retried(ctx, func() (int, error) { return client.SendProgram(ctx, n.ID, program, sent) }); err != nil {
+		if sent, err = retryUnavailable(ctx, func() (int, error) { return client.SendProgram(ctx, n.ID, program, sent) }); err != nil {
 			return err
 		}
 	}
-	return n.install(ctx, client, patience)
+	return n.install(ctx, client, timeout)
 }
 
 // install gives the order until it is known to have come. After one without an answer it asks the node before it gives the next, and once more if
 // that is refused: the first may have come in between.
-func (n *upgradee) install(ctx context.Context, client *api.Client, patience time.Duration) error {
-	order := api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: patience}
-	err := client.InstallProgram(ctx, n.ID, order)
+func (n *upgradeTarget) install(ctx context.Context, client *api.Client, timeout time.Duration) error {
+	req := api.ProgramInstallRequest{SHA256: n.build.sha256, Patience: timeout}
+	err := client.InstallProgram(ctx, n.ID, req)
 	if cluster.CodeOf(err) != cluster.CodeUnavailable {
 		return err
 	}
-	_, err = retried(ctx, func() (bool, error) {
-		if tries, err := n.tries(ctx, client); tries || err != nil {
+	_, err = retryUnavailable(ctx, func() (bool, error) {
+		if tries, err := n.hasSwitched(ctx, client); tries || err != nil {
 			return tries, err
 		}
-		refusal := client.InstallProgram(ctx, n.ID, order)
-		if refusal == nil {
+		rejection := client.InstallProgram(ctx, n.ID, req)
+		if rejection == nil {
 			return true, nil
 		}
-		if tries, err := n.tries(ctx, client); tries || err != nil {
+		if tries, err := n.hasSwitched(ctx, client); tries || err != nil {
 			return tries, err
 		}
-		return false, refusal
+		return false, rejection
 	})
 	if cluster.CodeOf(err) == cluster.CodeUnavailable {
 		return fmt.Errorf("%w; the node may already run the new version: check `cluster status` and run this command again", err)
@@ -205,23 +205,23 @@ func (n *upgradee) install(ctx context.Context, client *api.Client, patience tim
 	return err
 }
 
-// tries reports whether the node has changed to its new program since this upgrade began.
-func (n *upgradee) tries(ctx context.Context, client *api.Client) (bool, error) {
+// hasSwitched reports whether the node has changed to its new program since this upgrade began.
+func (n *upgradeTarget) hasSwitched(ctx context.Context, client *api.Client) (bool, error) {
 	now, err := client.Program(ctx, n.ID)
 	if err != nil || now.Last == nil {
 		return false, err
 	}
-	before := n.program.Last
+	before := n.app.Last
 	return now.Last.SHA256 == n.build.sha256 && (before == nil || !before.At.Equal(now.Last.At)), nil
 }
 
 // awaitUpgrade waits for the node's own word, and for a server also until it has what the others have: else the next one could cost
 // the cluster its majority.
-func (c *call) awaitUpgrade(client *api.Client, n *upgradee, patience time.Duration) (*api.ProgramChange, error) {
-	until := c.program.now().Add(patience + 30*time.Second)
+func (c *cmdContext) awaitUpgrade(client *api.Client, n *upgradeTarget, timeout time.Duration) (*api.ProgramChange, error) {
+	until := c.app.now().Add(timeout + 30*time.Second)
 	last := errors.New("it has not reported its status yet")
 	goal := uint64(0)
-	for c.program.now().Before(until) {
+	for c.app.now().Before(until) {
 		select {
 		case <-c.ctx().Done():
 			return nil, c.ctx().Err()
@@ -250,7 +250,7 @@ func (c *call) awaitUpgrade(client *api.Client, n *upgradee, patience time.Durat
 		if goal == 0 {
 			goal = newestIndex(view)
 		}
-		if caughtUp(view, n.ID, goal) {
+		if hasCaughtUp(view, n.ID, goal) {
 			return now, nil
 		}
 		last = errors.New("it has not caught up with the other servers")
@@ -258,12 +258,12 @@ func (c *call) awaitUpgrade(client *api.Client, n *upgradee, patience time.Durat
 	return nil, fmt.Errorf("upgrade node %s: %w: check its log and `cluster status`, then run this command again", n.Name, last)
 }
 
-// watchUpgrades is the process that looks from outside whether a node comes up with its new program. Nodes start it themselves.
-func (p *program) watchUpgrades() *cli.Command {
-	return p.command(verb{
-		name: "upgrade-watch", short: "roll back an upgrade that fails to start (started by the agent)", args: "FILE", min: 1, max: 1, local: true, hidden: true,
+// upgradeWatch is the process that looks from outside whether a node comes up with its new program. Nodes start it themselves.
+func (app *application) upgradeWatch() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "upgrade-watch", short: "roll back an upgrade that fails to start (started by the agent)", args: "FILE", minArgs: 1, maxArgs: 1, noAgent: true, hidden: true,
 		example: "cluster upgrade-watch /var/lib/cluster/upgrade.json",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			return agent.WatchUpgrade(c.ctx(), c.Args().First(), func(format string, args ...any) { c.out.line(format, args...) })
 		},
 	})

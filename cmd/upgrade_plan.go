@@ -19,50 +19,50 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// build is a program for one kind of machine.
-type build struct {
+// binaryFile is a program for one kind of machine.
+type binaryFile struct {
 	path   string
 	os     string
 	arch   string // as Go calls it
 	sha256 string
 }
 
-// isProgram reports whether a file that Go built is this program, or one of another module that can be: the node that gets it asks.
-func isProgram(about *debug.BuildInfo) bool {
-	if about.Main.Path == module {
-		return about.Path == module+"/cmd/cluster"
+// isClusterBinary reports whether a file that Go built is this program, or one of another module that can be: the node that gets it asks.
+func isClusterBinary(about *debug.BuildInfo) bool {
+	if about.Main.Path == modulePath {
+		return about.Path == modulePath+"/cmd/cluster"
 	}
-	return slices.ContainsFunc(about.Deps, func(m *debug.Module) bool { return m.Path == module })
+	return slices.ContainsFunc(about.Deps, func(m *debug.Module) bool { return m.Path == modulePath })
 }
 
-// findBuilds are the programs that path is, or that lie in the folder path. What a file SHA256SUMS beside them says of them must be true.
-func findBuilds(path string) ([]build, error) {
+// findBinaries are the programs that path is, or that lie in the folder path. What a file SHA256SUMS beside them says of them must be true.
+func findBinaries(path string) ([]binaryFile, error) {
 	about, err := os.Stat(path)
 	if err != nil {
 		return nil, fmt.Errorf("read binary: %w", err)
 	}
 	if !about.IsDir() {
-		b, err := readBuild(path)
-		return []build{b}, err
+		b, err := inspectBinary(path)
+		return []binaryFile{b}, err
 	}
 	entries, err := os.ReadDir(path)
 	if err != nil {
 		return nil, fmt.Errorf("read binary: %w", err)
 	}
-	sums, err := readSums(filepath.Join(path, "SHA256SUMS"))
+	sums, err := readChecksums(filepath.Join(path, "SHA256SUMS"))
 	if err != nil {
 		return nil, err
 	}
-	var all []build
+	var all []binaryFile
 	for _, e := range entries {
-		b, err := readBuild(filepath.Join(path, e.Name()))
+		b, err := inspectBinary(filepath.Join(path, e.Name()))
 		if err != nil {
 			continue // packages and checksums lie there too
 		}
 		if want, ok := sums[e.Name()]; ok && want != b.sha256 {
 			return nil, fmt.Errorf("read binary %s: the checksum does not match SHA256SUMS: copy the file again", b.path)
 		}
-		if i := slices.IndexFunc(all, func(o build) bool { return o.os == b.os && o.arch == b.arch }); i >= 0 {
+		if i := slices.IndexFunc(all, func(o binaryFile) bool { return o.os == b.os && o.arch == b.arch }); i >= 0 {
 			return nil, fmt.Errorf("read binaries: %s and %s are both for %s/%s: specify one file", all[i].path, b.path, b.os, b.arch)
 		}
 		all = append(all, b)
@@ -73,35 +73,35 @@ func findBuilds(path string) ([]build, error) {
 	return all, nil
 }
 
-// maxProgram is how long a program may be. What else lies in a folder may be any disk's image.
-const maxProgram = 1 << 30
+// maxBinarySize is how long a program may be. What else lies in a folder may be any disk's image.
+const maxBinarySize = 1 << 30
 
-// readProgram reads a file if it begins as programs do.
-func readProgram(path string) ([]byte, error) {
+// readExecutable reads a file if it begins as programs do.
+func readExecutable(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	start := make([]byte, programStart)
-	if n, err := io.ReadFull(f, start); err != nil || !beginsProgram(start[:n]) {
+	start := make([]byte, magicLength)
+	if n, err := io.ReadFull(f, start); err != nil || !hasExecutableMagic(start[:n]) {
 		return nil, nil
 	}
-	rest, err := io.ReadAll(io.LimitReader(f, maxProgram))
+	rest, err := io.ReadAll(io.LimitReader(f, maxBinarySize))
 	return append(start, rest...), err
 }
 
-// readBuild says for which machine a program is.
-func readBuild(path string) (build, error) {
-	text, err := readProgram(path)
+// inspectBinary says for which machine a program is.
+func inspectBinary(path string) (binaryFile, error) {
+	text, err := readExecutable(path)
 	if err != nil {
-		return build{}, fmt.Errorf("read binary: %w", err)
+		return binaryFile{}, fmt.Errorf("read binary: %w", err)
 	}
-	about, err := aboutProgram(text)
-	if err != nil || !isProgram(about) {
-		return build{}, cluster.Errorf(cluster.CodeInvalid, "read binary %s: not a cluster binary: build one with `make build` or `make release`", path)
+	about, err := readBuildInfo(text)
+	if err != nil || !isClusterBinary(about) {
+		return binaryFile{}, cluster.Errorf(cluster.CodeInvalid, "read binary %s: not a cluster binary: build one with `make build` or `make release`", path)
 	}
-	b := build{path: path}
+	b := binaryFile{path: path}
 	for _, s := range about.Settings {
 		switch s.Key {
 		case "GOOS":
@@ -115,8 +115,8 @@ func readBuild(path string) (build, error) {
 	return b, nil
 }
 
-// readSums reads what sha256sum writes; a file that is not there says nothing.
-func readSums(path string) (map[string]string, error) {
+// readChecksums reads what sha256sum writes; a file that is not there says nothing.
+func readChecksums(path string) (map[string]string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -135,18 +135,18 @@ func readSums(path string) (map[string]string, error) {
 	return sums, lines.Err()
 }
 
-// upgradee is a node that gets another program.
-type upgradee struct {
-	ID      cluster.ID
-	Name    string
-	Server  bool
-	Leader  bool
-	program *api.Program
-	build   build
+// upgradeTarget is a node that gets another program.
+type upgradeTarget struct {
+	ID     cluster.ID
+	Name   string
+	Server bool
+	Leader bool
+	app    *api.Program
+	build  binaryFile
 }
 
 // role is what the node is, for people.
-func (u *upgradee) role() string {
+func (u *upgradeTarget) role() string {
 	switch {
 	case u.Leader:
 		return "leader"
@@ -156,15 +156,15 @@ func (u *upgradee) role() string {
 	return "client"
 }
 
-// upgradees are the nodes that live, in the order in which they are upgraded, and the names of those that do not. Servers come first, since
+// orderTargets are the nodes that live, in the order in which they are upgraded, and the names of those that do not. Servers come first, since
 // older clients understand newer servers, and of them the leader last, so that leadership changes once.
-func upgradees(view *api.ClusterView, nodes []api.NodeListStub) (alive []upgradee, lost []string) {
+func orderTargets(view *api.ClusterView, nodes []api.NodeListStub) (alive []upgradeTarget, lost []string) {
 	known := map[cluster.ID]bool{}
 	for _, s := range view.Servers {
 		known[s.ID] = true
 		switch s.Status {
 		case "alive":
-			alive = append(alive, upgradee{ID: s.ID, Name: s.Name, Server: true, Leader: s.ID == view.Leader})
+			alive = append(alive, upgradeTarget{ID: s.ID, Name: s.Name, Server: true, Leader: s.ID == view.Leader})
 		case "left":
 		default:
 			lost = append(lost, cmp.Or(s.Name, s.ID.Short()))
@@ -174,30 +174,30 @@ func upgradees(view *api.ClusterView, nodes []api.NodeListStub) (alive []upgrade
 		switch {
 		case known[n.ID]:
 		case n.Status == cluster.NodeStatusReady:
-			alive = append(alive, upgradee{ID: n.ID, Name: n.Name})
+			alive = append(alive, upgradeTarget{ID: n.ID, Name: n.Name})
 		default:
 			lost = append(lost, cmp.Or(n.Name, n.ID.Short()))
 		}
 	}
 	rank := map[string]int{"server": 0, "leader": 1, "client": 2}
-	slices.SortStableFunc(alive, func(a, b upgradee) int {
+	slices.SortStableFunc(alive, func(a, b upgradeTarget) int {
 		return cmp.Or(cmp.Compare(rank[a.role()], rank[b.role()]), cmp.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
 	slices.Sort(lost)
 	return alive, lost
 }
 
-// assign gives each node its program, and leaves out those that run it. What stands in the way of any is said before one is touched.
-func assign(nodes []upgradee, builds []build) (todo []upgradee, err error) {
+// assignBinaries gives each node its program, and leaves out those that run it. What stands in the way of any is said before one is touched.
+func assignBinaries(nodes []upgradeTarget, builds []binaryFile) (todo []upgradeTarget, err error) {
 	var problems []error
 	for _, n := range nodes {
-		i := slices.IndexFunc(builds, func(b build) bool { return b.os == n.program.OS && b.arch == n.program.Arch })
+		i := slices.IndexFunc(builds, func(b binaryFile) bool { return b.os == n.app.OS && b.arch == n.app.Arch })
 		switch {
 		case i < 0:
-			problems = append(problems, fmt.Errorf("node %s needs a binary for %s/%s: build all architectures with `make release` and specify their directory", n.Name, n.program.OS, n.program.Arch))
-		case n.program.SHA256 == builds[i].sha256:
-		case n.program.Refusal != "":
-			problems = append(problems, fmt.Errorf("node %s cannot be upgraded remotely: %s", n.Name, n.program.Refusal))
+			problems = append(problems, fmt.Errorf("node %s needs a binary for %s/%s: build all architectures with `make release` and specify their directory", n.Name, n.app.OS, n.app.Arch))
+		case n.app.SHA256 == builds[i].sha256:
+		case n.app.Refusal != "":
+			problems = append(problems, fmt.Errorf("node %s cannot be upgraded remotely: %s", n.Name, n.app.Refusal))
 		default:
 			n.build = builds[i]
 			todo = append(todo, n)
@@ -206,8 +206,8 @@ func assign(nodes []upgradee, builds []build) (todo []upgradee, err error) {
 	return todo, errors.Join(problems...)
 }
 
-// caughtUp reports whether the server's copy of the state reaches index, and somebody leads.
-func caughtUp(view *api.ClusterView, id cluster.ID, index uint64) bool {
+// hasCaughtUp reports whether the server's copy of the state reaches index, and somebody leads.
+func hasCaughtUp(view *api.ClusterView, id cluster.ID, index uint64) bool {
 	i := slices.IndexFunc(view.Servers, func(s api.ServerView) bool { return s.ID == id })
 	return !view.Leader.IsZero() && i >= 0 && view.Servers[i].Copy != nil && view.Servers[i].Copy.LastIndex >= index
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func TestNodesAreUpgradedServersFirstAndTheLeaderLast(t *testing.T) {
+func TestUpgradeOrdersServersFirstLeaderLast(t *testing.T) {
 	id := func(n byte) cluster.ID { return cluster.ID{15: n} }
 	view := &api.ClusterView{Leader: id(1), Servers: []api.ServerView{
 		{ID: id(1), Name: "a", Status: "alive"}, {ID: id(2), Name: "b", Status: "alive"},
@@ -30,7 +30,7 @@ func TestNodesAreUpgradedServersFirstAndTheLeaderLast(t *testing.T) {
 	nodes := []api.NodeListStub{
 		{ID: id(1), Name: "a", Status: cluster.NodeStatusReady}, {ID: id(6), Name: "f", Status: cluster.NodeStatusReady},
 		{ID: id(5), Name: "e", Status: cluster.NodeStatusReady}, {ID: id(7), Name: "g", Status: cluster.NodeStatusDown}}
-	alive, lost := upgradees(view, nodes)
+	alive, lost := orderTargets(view, nodes)
 	var order []string
 	for _, n := range alive {
 		order = append(order, n.Name+" "+n.role())
@@ -43,10 +43,10 @@ func TestNodesAreUpgradedServersFirstAndTheLeaderLast(t *testing.T) {
 	}
 }
 
-func TestNothingIsTouchedUnlessAllNodesCanBeUpgraded(t *testing.T) {
+func TestUpgradeChecksAllNodesFirst(t *testing.T) {
 	pi, pc, current := &api.Program{OS: "linux", Arch: "arm64", SHA256: "old"}, &api.Program{OS: "linux", Arch: "amd64", SHA256: "old"}, &api.Program{OS: "linux", Arch: "amd64", SHA256: "new"}
 	readOnly := &api.Program{OS: "linux", Arch: "amd64", SHA256: "old", Refusal: "its disk is read-only"}
-	builds := []build{{os: "linux", arch: "amd64", sha256: "new"}}
+	builds := []binaryFile{{os: "linux", arch: "amd64", sha256: "new"}}
 	for _, c := range []struct {
 		name     string
 		programs []*api.Program
@@ -57,31 +57,31 @@ func TestNothingIsTouchedUnlessAllNodesCanBeUpgraded(t *testing.T) {
 		{"another kind of machine", []*api.Program{pc, pi}, 1, "needs a binary for linux/arm64"},
 		{"a node that cannot", []*api.Program{readOnly, pc}, 1, "its disk is read-only"},
 	} {
-		var nodes []upgradee
+		var nodes []upgradeTarget
 		for _, p := range c.programs {
-			nodes = append(nodes, upgradee{Name: "n", program: p})
+			nodes = append(nodes, upgradeTarget{Name: "n", app: p})
 		}
-		todo, err := assign(nodes, builds)
+		todo, err := assignBinaries(nodes, builds)
 		if len(todo) != c.todo || (err == nil) != (c.problem == "") || err != nil && !strings.Contains(err.Error(), c.problem) {
 			t.Errorf("%s: %d nodes, %v", c.name, len(todo), err)
 		}
 	}
 }
 
-// shakyNode takes a program as a node does, but for one request, which is lost on its way there or back.
-type shakyNode struct {
+// flakyNode takes a program as a node does, but for one request, which is lost on its way there or back.
+type flakyNode struct {
 	lost int  // counts from 1
 	back bool // it is the answer that is lost
 	late bool // it is an order, which comes just before the next
 
 	mu       sync.Mutex
 	requests int
-	program  []byte
+	app      []byte
 	last     *api.ProgramChange
 	installs int
 }
 
-func (n *shakyNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (n *flakyNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.requests++
@@ -100,25 +100,25 @@ func (n *shakyNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "the node was lost while it was asked", http.StatusServiceUnavailable)
 }
 
-func (n *shakyNode) do(r *http.Request) any {
+func (n *flakyNode) do(r *http.Request) any {
 	switch {
 	case r.Method == http.MethodGet:
 		return api.Program{Last: n.last}
 	case r.URL.Path == api.ProgramInstall.Path:
 		n.installs++
-		n.last = &api.ProgramChange{SHA256: "new", At: worldTime, State: api.ProgramTried}
+		n.last = &api.ProgramChange{SHA256: "new", At: fakeNow, State: api.ProgramTried}
 		return nil
 	}
 	offset, _ := strconv.Atoi(r.URL.Query().Get("offset"))
 	part, _ := io.ReadAll(r.Body)
-	n.program = append(n.program[:offset], part...)
-	return api.ProgramPart{Size: int64(len(n.program))}
+	n.app = append(n.app[:offset], part...)
+	return api.ProgramPart{Size: int64(len(n.app))}
 }
 
-func TestAProgramComesWholeAndIsInstalledOnceThoughSomethingIsLost(t *testing.T) {
+func TestUpgradeInstallsOnceDespiteLostRequests(t *testing.T) {
 	program := bytes.Repeat([]byte("seven b"), api.MaxBody/3) // three parts
-	failed := &api.ProgramChange{SHA256: "new", At: worldTime.Add(-time.Hour), State: api.ProgramBack}
-	for name, node := range map[string]*shakyNode{
+	failed := &api.ProgramChange{SHA256: "new", At: fakeNow.Add(-time.Hour), State: api.ProgramBack}
+	for name, node := range map[string]*flakyNode{
 		"a part":                              {lost: 2},
 		"the answer to a part":                {lost: 2, back: true},
 		"the order":                           {lost: 4},
@@ -128,33 +128,33 @@ func TestAProgramComesWholeAndIsInstalledOnceThoughSomethingIsLost(t *testing.T)
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n := upgradee{program: &api.Program{Last: node.last}, build: build{sha256: "new"}}
+			n := upgradeTarget{app: &api.Program{Last: node.last}, build: binaryFile{sha256: "new"}}
 			server := httptest.NewServer(node)
 			client, err := api.New(api.Config{Address: server.URL})
 			if err == nil {
-				err = n.deliver(t.Context(), client, program, time.Minute)
+				err = n.uploadAndInstall(t.Context(), client, program, time.Minute)
 			}
 			server.Close()
-			if err != nil || !bytes.Equal(node.program, program) || node.installs != 1 {
-				t.Errorf("%d of %d bytes came and were installed %d times: %v", len(node.program), len(program), node.installs, err)
+			if err != nil || !bytes.Equal(node.app, program) || node.installs != 1 {
+				t.Errorf("%d of %d bytes came and were installed %d times: %v", len(node.app), len(program), node.installs, err)
 			}
 		})
 	}
 }
 
-func TestAServerHasCaughtUpWhenItHasWhatTheOthersHave(t *testing.T) {
+func TestHasCaughtUp(t *testing.T) {
 	id := cluster.ID{15: 1}
 	view := &api.ClusterView{Leader: id, Servers: []api.ServerView{{ID: id, Copy: &api.Copy{LastIndex: 7}}, {ID: cluster.ID{15: 2}}}}
-	if newestIndex(view) != 7 || !caughtUp(view, id, 7) || caughtUp(view, id, 8) || caughtUp(view, cluster.ID{15: 2}, 7) {
+	if newestIndex(view) != 7 || !hasCaughtUp(view, id, 7) || hasCaughtUp(view, id, 8) || hasCaughtUp(view, cluster.ID{15: 2}, 7) {
 		t.Error("judged wrongly")
 	}
 	view.Leader = cluster.ID{}
-	if caughtUp(view, id, 7) {
+	if hasCaughtUp(view, id, 7) {
 		t.Error("nobody leads, and the next server would be taken away")
 	}
 }
 
-func TestWhatAProgramIsFor(t *testing.T) {
+func TestReadBuildInfo(t *testing.T) {
 	own, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -172,32 +172,32 @@ func TestWhatAProgramIsFor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		have, err := aboutProgram(text)
+		have, err := readBuildInfo(text)
 		if err != nil {
 			t.Fatal(path, err)
 		}
 		if have.Path != want.Path || !reflect.DeepEqual(have.Main, want.Main) || !reflect.DeepEqual(have.Deps, want.Deps) || !reflect.DeepEqual(have.Settings, want.Settings) {
 			t.Errorf("%s is %+v, not %+v", path, have, want)
 		}
-		if about, err := aboutProgram(append([]byte("an archive"), text...)); err == nil {
+		if about, err := readBuildInfo(append([]byte("an archive"), text...)); err == nil {
 			t.Errorf("a file that has %s in it is taken for %s", path, about.Path)
 		}
 		for _, part := range [][]byte{nil, text[:100], []byte("MZ"), append([]byte("\x7fELF............"), "\xff Go buildinf:\x08\x02................\xff\xff"...)} {
-			if _, err := aboutProgram(part); err == nil {
+			if _, err := readBuildInfo(part); err == nil {
 				t.Errorf("%.60q is taken for a program", part)
 			}
 		}
 	}
 }
 
-// TestFoldersOfProgramsMayHaveAnythingBeside: what begins as no program is not read, however long it is.
-func TestFoldersOfProgramsMayHaveAnythingBeside(t *testing.T) {
+// TestFindBinariesSkipsNonExecutables: what begins as no program is not read, however long it is.
+func TestFindBinariesSkipsNonExecutables(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk.img")
 	if err := errors.Join(os.WriteFile(disk, nil, 0o600), os.Truncate(disk, 1<<40)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := findBuilds(dir); err == nil || !strings.Contains(err.Error(), "contains no cluster binary") {
+	if _, err := findBinaries(dir); err == nil || !strings.Contains(err.Error(), "contains no cluster binary") {
 		t.Error(err)
 	}
 }

@@ -25,10 +25,10 @@ func parseEnv(text string) (items map[string]string, warnings []string, err erro
 		}
 		if !e.Quoted && strings.HasPrefix(e.Value, "-----BEGIN ") && !strings.Contains(e.Value, "-----END ") {
 			// The lines that follow would become keys, which are printed.
-			return nil, nil, fmt.Errorf("line %d: %s starts a PEM block without quotes: put the whole value in double quotes", e.Line, clip(e.Key))
+			return nil, nil, fmt.Errorf("line %d: %s starts a PEM block without quotes: put the whole value in double quotes", e.Line, truncateInput(e.Key))
 		}
 		warn := func(what string) {
-			warnings = append(warnings, fmt.Sprintf("line %d: %s %s", e.Line, clip(e.Key), what))
+			warnings = append(warnings, fmt.Sprintf("line %d: %s %s", e.Line, truncateInput(e.Key), what))
 		}
 		if e.Colon && !warnedOfYAML {
 			warnedOfYAML = true

@@ -23,22 +23,22 @@ const maxImportFile = 16 << 20
 
 var iniSection = regexp.MustCompile(`^\[[\pL_][^]\n]*\]`)
 
-// found is what a file of another program has for variables.
-type found struct {
+// importSet is what a file of another program has for variables.
+type importSet struct {
 	variables []*cluster.Variable
 	notes     []string // what becomes of things otherwise than somebody may think
-	faults    []string // what cannot be stored, and why
+	problems  []string // what cannot be stored, and why
 }
 
-// parseForeign reads what `vault kv get -format=json` or `consul kv export` printed, or an env file of Compose. Of the first and the last it does
+// parseImportFile reads what `vault kv get -format=json` or `consul kv export` printed, or an env file of Compose. Of the first and the last it does
 // not stand there where they are kept: at the path. Neither errors nor notes show values.
-func parseForeign(file []byte, path string) (found, error) {
+func parseImportFile(file []byte, path string) (importSet, error) {
 	text := bytes.TrimSpace(file)
 	switch {
 	case len(text) == 0:
-		return found{}, errors.New("the file is empty")
+		return importSet{}, errors.New("the file is empty")
 	case iniSection.Match(text):
-		return found{}, errors.New("it starts with an INI section, which is not supported: convert the file to KEY=VALUE lines")
+		return importSet{}, errors.New("it starts with an INI section, which is not supported: convert the file to KEY=VALUE lines")
 	case text[0] == '[':
 		return parseConsul(text, path)
 	}
@@ -46,42 +46,42 @@ func parseForeign(file []byte, path string) (found, error) {
 	if text[0] == '{' {
 		secret, err := parseVault(text)
 		if err != nil {
-			return found{}, err
+			return importSet{}, err
 		}
 		for _, key := range slices.Sorted(maps.Keys(secret)) {
 			if err := checkJSONItem(key, secret[key]); err != nil {
-				return found{}, err
+				return importSet{}, err
 			}
 			value, plain := itemText(secret[key])
 			if items[key] = value; !plain {
-				notes = append(notes, fmt.Sprintf("%q is not a string, so it is stored as JSON", clip(key)))
+				notes = append(notes, fmt.Sprintf("%q is not a string, so it is stored as JSON", truncateInput(key)))
 			}
 		}
 	} else {
 		var err error
 		if items, notes, err = parseEnv(string(file)); err != nil {
-			return found{}, err
+			return importSet{}, err
 		}
 	}
 	if path == "" {
-		return found{}, errors.New("the file does not specify a variable path: add PATH after the file name; for a Vault secret at secret/db, use secret/db")
+		return importSet{}, errors.New("the file does not specify a variable path: add PATH after the file name; for a Vault secret at secret/db, use secret/db")
 	}
 	if len(items) == 0 {
-		return found{}, errors.New("the file contains no items")
+		return importSet{}, errors.New("the file contains no items")
 	}
-	f := found{notes: notes}
+	f := importSet{notes: notes}
 	f.add(&cluster.Variable{Path: path, Items: items})
 	return f, nil
 }
 
 // add takes the variable, or says why it cannot be stored.
-func (f *found) add(v *cluster.Variable) {
+func (f *importSet) add(v *cluster.Variable) {
 	err := cluster.CheckVariablePath(v.Path)
 	if err == nil {
 		err = v.CheckItems()
 	}
 	if err != nil {
-		f.faults = append(f.faults, err.Error())
+		f.problems = append(f.problems, err.Error())
 		return
 	}
 	f.variables = append(f.variables, v)
@@ -115,7 +115,7 @@ func checkJSONItem(key string, raw json.RawMessage) error {
 			break
 		}
 		if match[2] >= 0 {
-			return fmt.Errorf("the item %q has an unpaired UTF-16 surrogate, which is not text: store it as base64", clip(key))
+			return fmt.Errorf("the item %q has an unpaired UTF-16 surrogate, which is not text: store it as base64", truncateInput(key))
 		}
 		rest = rest[match[1]:]
 	}
@@ -124,19 +124,19 @@ func checkJSONItem(key string, raw json.RawMessage) error {
 
 // parseVault finds the items in what Vault answers: those of its second kind of store lie deeper.
 func parseVault(text []byte) (map[string]json.RawMessage, error) {
-	var answer struct{ Data map[string]json.RawMessage }
-	if err := json.Unmarshal(text, &answer); err != nil {
-		return nil, notForeign(err)
+	var resp struct{ Data map[string]json.RawMessage }
+	if err := json.Unmarshal(text, &resp); err != nil {
+		return nil, redactJSONError(err)
 	}
-	if answer.Data == nil {
+	if resp.Data == nil {
 		return nil, errors.New("not output of `vault kv get -format=json`: the data field is missing")
 	}
-	if answer.Data["data"] == nil || answer.Data["metadata"] == nil {
-		return answer.Data, nil
+	if resp.Data["data"] == nil || resp.Data["metadata"] == nil {
+		return resp.Data, nil
 	}
 	var secret map[string]json.RawMessage
-	if err := json.Unmarshal(answer.Data["data"], &secret); err != nil {
-		return nil, notForeign(err)
+	if err := json.Unmarshal(resp.Data["data"], &secret); err != nil {
+		return nil, redactJSONError(err)
 	}
 	if secret == nil {
 		return nil, errors.New("the latest version of the secret was deleted: export an older one with -version")
@@ -144,8 +144,8 @@ func parseVault(text []byte) (map[string]json.RawMessage, error) {
 	return secret, nil
 }
 
-// notForeign is an error of the JSON without a part of it.
-func notForeign(err error) error {
+// redactJSONError is an error of the JSON without a part of it.
+func redactJSONError(err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("invalid JSON at byte %d", syntax.Offset)
 	}
@@ -154,63 +154,63 @@ func notForeign(err error) error {
 
 // parseConsul puts the keys of a folder into one variable, as `key "A/B/C"` of a template reads the item C of the variable A/B. Those of a folder
 // that is too large for that get a variable each, as do keys in no folder: the template reads its item "value" then.
-func parseConsul(text []byte, path string) (found, error) {
+func parseConsul(text []byte, path string) (importSet, error) {
 	if path != "" {
-		return found{}, errors.New("the keys of a Consul export determine the paths: omit PATH")
+		return importSet{}, errors.New("the keys of a Consul export determine the paths: omit PATH")
 	}
 	var pairs []struct {
 		Key   *string
 		Value string
 	}
 	if err := json.Unmarshal(text, &pairs); err != nil {
-		return found{}, notForeign(err)
+		return importSet{}, redactJSONError(err)
 	}
-	f := found{}
-	folders := map[string]*cluster.Variable{}
+	f := importSet{}
+	dirs := map[string]*cluster.Variable{}
 	for _, pair := range pairs {
 		if pair.Key == nil {
-			return found{}, errors.New("not output of `consul kv export`: an entry has no key")
+			return importSet{}, errors.New("not output of `consul kv export`: an entry has no key")
 		}
 		key := *pair.Key
 		value, err := base64.StdEncoding.DecodeString(pair.Value)
 		slash := strings.LastIndex(key, "/")
 		switch {
 		case err != nil:
-			return found{}, fmt.Errorf("the value of %q is not base64, which `consul kv export` uses", clip(key))
+			return importSet{}, fmt.Errorf("the value of %q is not base64, which `consul kv export` uses", truncateInput(key))
 		case slash == len(key)-1 && len(value) == 0:
-			f.notes = append(f.notes, fmt.Sprintf("skipping %q: empty directories are not supported", clip(key)))
+			f.notes = append(f.notes, fmt.Sprintf("skipping %q: empty directories are not supported", truncateInput(key)))
 			continue
 		case slash == len(key)-1:
-			f.faults = append(f.faults, fmt.Sprintf("%q is a directory with a value: move the value to its own key", clip(key)))
+			f.problems = append(f.problems, fmt.Sprintf("%q is a directory with a value: move the value to its own key", truncateInput(key)))
 			continue
 		case !utf8.Valid(value):
-			f.faults = append(f.faults, fmt.Sprintf("%q is not valid UTF-8: store it as base64", clip(key)))
+			f.problems = append(f.problems, fmt.Sprintf("%q is not valid UTF-8: store it as base64", truncateInput(key)))
 			continue
 		}
-		folder, item := key, "value"
+		dir, item := key, "value"
 		if slash >= 0 {
-			folder, item = key[:slash], key[slash+1:]
+			dir, item = key[:slash], key[slash+1:]
 		}
-		at := cluster.VariablePath(folder)
-		if folders[at] == nil {
-			folders[at] = &cluster.Variable{Path: at, Items: map[string]string{}}
+		at := cluster.VariablePath(dir)
+		if dirs[at] == nil {
+			dirs[at] = &cluster.Variable{Path: at, Items: map[string]string{}}
 		}
-		if _, twice := folders[at].Items[item]; twice {
-			f.faults = append(f.faults, fmt.Sprintf("%q maps to item %q of variable %q, which conflicts with another key", clip(key), clip(item), at))
+		if _, twice := dirs[at].Items[item]; twice {
+			f.problems = append(f.problems, fmt.Sprintf("%q maps to item %q of variable %q, which conflicts with another key", truncateInput(key), truncateInput(item), at))
 			continue
 		}
-		folders[at].Items[item] = string(value)
+		dirs[at].Items[item] = string(value)
 	}
-	for _, at := range slices.Sorted(maps.Keys(folders)) {
-		v := folders[at]
+	for _, at := range slices.Sorted(maps.Keys(dirs)) {
+		v := dirs[at]
 		if v.CheckItems() == nil || len(v.Items) == 1 {
 			f.add(v)
 			continue
 		}
 		for _, item := range slices.Sorted(maps.Keys(v.Items)) {
 			own := cluster.VariablePath(cluster.VariableText(at) + "/" + item)
-			if folders[own] != nil {
-				f.faults = append(f.faults, fmt.Sprintf("%q is too large for one variable, and %q is already a directory", at, own))
+			if dirs[own] != nil {
+				f.problems = append(f.problems, fmt.Sprintf("%q is too large for one variable, and %q is already a directory", at, own))
 				continue
 			}
 			f.add(&cluster.Variable{Path: own, Items: map[string]string{"value": v.Items[item]}})
@@ -219,9 +219,9 @@ func parseConsul(text []byte, path string) (found, error) {
 	return f, nil
 }
 
-func (p *program) varImport() *cli.Command {
-	return p.command(verb{
-		name: "import", short: "import variables from Vault, Consul or a Compose env file", args: "FILE|- [PATH]", min: 1, max: 2,
+func (app *application) varImport() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "import", short: "import variables from Vault, Consul or a Compose env file", args: "FILE|- [PATH]", minArgs: 1, maxArgs: 2,
 		long: "Reads the output of `vault kv get -format=json` or `consul kv export`, or a file of KEY=value\n" +
 			"lines. Templates written for Vault and Consul can read the imported variables. The command first\n" +
 			"prints where each item goes. If any item cannot be stored, nothing is imported.",
@@ -231,7 +231,7 @@ func (p *program) varImport() *cli.Command {
 			&cli.BoolFlag{Name: "merge", Usage: "keep existing items that are not in the file"},
 			&cli.BoolFlag{Name: "force", Usage: "overwrite existing variables that have different items"},
 			&cli.BoolFlag{Name: "skip", Usage: "skip items that cannot be stored"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			raw, shown, err := readFileUpTo(c, c.Args().First(), maxImportFile)
 			if err != nil {
 				return fmt.Errorf("import variables: %w", err)
@@ -240,7 +240,7 @@ func (p *program) varImport() *cli.Command {
 			if err != nil {
 				return fmt.Errorf("import %s: %w", shown, err)
 			}
-			f, err := parseForeign(text, strings.Trim(c.Args().Get(1), "/"))
+			f, err := parseImportFile(text, strings.Trim(c.Args().Get(1), "/"))
 			if err != nil {
 				return fmt.Errorf("import %s: %w", shown, err)
 			}
@@ -250,7 +250,7 @@ func (p *program) varImport() *cli.Command {
 }
 
 // importVariables says what becomes of the variables, and stores them unless that would lose something.
-func (c *call) importVariables(f found) error {
+func (c *cmdContext) importVariables(f importSet) error {
 	client, err := c.client()
 	if err != nil {
 		return err
@@ -268,7 +268,7 @@ func (c *call) importVariables(f found) error {
 		default:
 			v.ModifyIndex = before.ModifyIndex
 			if c.Bool("merge") {
-				v.Items = merged(before.Items, v.Items)
+				v.Items = mergeItems(before.Items, v.Items)
 			}
 			state = "replaced"
 			if same[v] = maps.Equal(v.Items, before.Items); same[v] {
@@ -285,14 +285,14 @@ func (c *call) importVariables(f found) error {
 	for _, note := range f.notes {
 		c.out.warn("%s", printable(note))
 	}
-	for _, fault := range f.faults {
+	for _, fault := range f.problems {
 		c.out.warn("cannot be stored: %s", printable(fault))
 	}
 	switch {
-	case len(f.faults) > 0 && !c.Bool("skip"):
-		return fmt.Errorf("import variables: %d cannot be stored, so nothing was imported: fix the file, or use -skip", len(f.faults))
+	case len(f.problems) > 0 && !c.Bool("skip"):
+		return fmt.Errorf("import variables: %d cannot be stored, so nothing was imported: fix the file, or use -skip", len(f.problems))
 	case len(lost) > 0:
-		return fmt.Errorf("import variables: different items already exist at %s, so nothing was imported: use -merge to keep their other items, or -force to replace them", clip(strings.Join(lost, ", ")))
+		return fmt.Errorf("import variables: different items already exist at %s, so nothing was imported: use -merge to keep their other items, or -force to replace them", truncateInput(strings.Join(lost, ", ")))
 	case c.Bool("dry-run"):
 		return nil
 	}
@@ -310,8 +310,8 @@ func (c *call) importVariables(f found) error {
 	return nil
 }
 
-// merged are the items of before with the others over them.
-func merged(before, over map[string]string) map[string]string {
+// mergeItems are the items of before with the others over them.
+func mergeItems(before, over map[string]string) map[string]string {
 	all := maps.Clone(before)
 	if all == nil {
 		all = map[string]string{}

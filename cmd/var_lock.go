@@ -17,12 +17,12 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// behindCommand is how the arguments of a command end whose last ones are another command line: flags behind that are not ours.
-const behindCommand = "COMMAND…"
+// trailingCommandArgs is how the arguments of a command end whose last ones are another command line: flags behind that are not ours.
+const trailingCommandArgs = "COMMAND…"
 
-func (p *program) varLock() *cli.Command {
-	return p.command(verb{
-		name: "lock", short: "run a command while holding a lock on a variable", args: "PATH [KEY=VALUE]… " + behindCommand, min: 2, max: -1,
+func (app *application) varLock() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "lock", short: "run a command while holding a lock on a variable", args: "PATH [KEY=VALUE]… " + trailingCommandArgs, minArgs: 2, maxArgs: -1,
 		long: "Waits for the lock, creating the variable if necessary, and releases it when the command exits.\n" +
 			"The exit status is that of the command. If the lock cannot be renewed in time, the command is\n" +
 			"terminated before another holder can acquire it. A command given as one argument runs in a\n" +
@@ -35,7 +35,7 @@ func (p *program) varLock() *cli.Command {
 			&cli.IntFlag{Name: "max-retry", Usage: "try `N` times while no server is reachable (default: 5)", Value: 5},
 			&cli.BoolFlag{Name: "shell", Usage: "run the command in a shell, even if it has several arguments"},
 			&cli.BoolFlag{Name: "verbose", Usage: "print a message while waiting for the lock"}},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			v, command, err := c.lockArguments()
 			if err != nil {
 				return err
@@ -44,17 +44,17 @@ func (p *program) varLock() *cli.Command {
 			if err != nil {
 				return err
 			}
-			held, err := c.hold(client, v)
+			held, err := c.acquireLock(client, v)
 			if err != nil {
 				return err
 			}
-			return c.whileHeld(client, held, command)
+			return c.runWithLock(client, held, command)
 		},
 	})
 }
 
 // lockArguments are the variable to hold, and the command.
-func (c *call) lockArguments() (*cluster.Variable, *exec.Cmd, error) {
+func (c *cmdContext) lockArguments() (*cluster.Variable, *exec.Cmd, error) {
 	v := &cluster.Variable{Path: strings.Trim(c.Args().First(), "/"), Lock: &cluster.VariableLock{TTL: c.Duration("ttl").String(), LockDelay: c.Duration("delay").String()}}
 	if err := cluster.CheckVariablePath(v.Path); err != nil {
 		return nil, nil, fmt.Errorf("lock variable: %w", err)
@@ -62,7 +62,7 @@ func (c *call) lockArguments() (*cluster.Variable, *exec.Cmd, error) {
 	if _, _, err := v.Lock.Times(); err != nil {
 		return nil, nil, err
 	}
-	args, in := c.Args().Slice()[1:], &itemSource{call: c}
+	args, in := c.Args().Slice()[1:], &itemSource{cmdContext: c}
 	for len(args) > 0 && strings.Contains(args[0], "=") && !strings.ContainsAny(args[0], " \t\n") {
 		key, value, err := in.item(args[0])
 		if err != nil {
@@ -80,17 +80,17 @@ func (c *call) lockArguments() (*cluster.Variable, *exec.Cmd, error) {
 		args = []string{"/bin/sh", "-c", strings.Join(args, " ")}
 	}
 	command := exec.Command(args[0], args[1:]...)
-	command.Stdin, command.Stdout, command.Stderr = c.program.stdin, c.program.stdout, c.program.stderr
+	command.Stdin, command.Stdout, command.Stderr = c.app.stdin, c.app.stdout, c.app.stderr
 	return v, command, v.CheckItems()
 }
 
-// lockPause is between two attempts while nobody answers, or while the variable may not be read.
-const lockPause = time.Second
+// lockRetryInterval is between two attempts while nobody answers, or while the variable may not be read.
+const lockRetryInterval = time.Second
 
-// hold waits until the variable is ours.
-func (c *call) hold(client *api.Client, v *cluster.Variable) (*cluster.Variable, error) {
+// acquireLock waits until the variable is ours.
+func (c *cmdContext) acquireLock(client *api.Client, v *cluster.Variable) (*cluster.Variable, error) {
 	seen := uint64(0) // the index of what was read last: the variable's own stays when it is sealed anew
-	for unanswered := 0; ; {
+	for failures := 0; ; {
 		held, err := client.LockVariable(c.ctx(), v)
 		if err == nil {
 			return held, nil
@@ -100,9 +100,9 @@ func (c *call) hold(client *api.Client, v *cluster.Variable) (*cluster.Variable,
 		case taken && c.Bool("early-return"):
 			return nil, fmt.Errorf("lock variable: %w", conflict)
 		case taken:
-			unanswered = 0
+			failures = 0
 			if c.Bool("verbose") {
-				fmt.Fprintf(c.out.errors, "Waiting for the lock on %s\n", v.Path)
+				fmt.Fprintf(c.out.errOut, "Waiting for the lock on %s\n", v.Path)
 			}
 			_, meta, err := client.Variable(c.ctx(), v.Path, api.Query{Index: max(seen, conflict.Variable.ModifyIndex)}) // until it changes
 			if err == nil || cluster.CodeOf(err) == cluster.CodeNotFound {
@@ -112,20 +112,20 @@ func (c *call) hold(client *api.Client, v *cluster.Variable) (*cluster.Variable,
 		case cluster.CodeOf(err) != cluster.CodeUnavailable:
 			return nil, err
 		default:
-			if unanswered++; unanswered >= c.Int("max-retry") {
+			if failures++; failures >= c.Int("max-retry") {
 				return nil, err
 			}
 		}
 		select {
-		case <-time.After(lockPause):
+		case <-time.After(lockRetryInterval):
 		case <-c.ctx().Done():
 			return nil, c.ctx().Err()
 		}
 	}
 }
 
-// whileHeld runs the command, renews the lock meanwhile and lets go of it in the end.
-func (c *call) whileHeld(client *api.Client, held *cluster.Variable, command *exec.Cmd) error {
+// runWithLock runs the command, renews the lock meanwhile and lets go of it in the end.
+func (c *cmdContext) runWithLock(client *api.Client, held *cluster.Variable, command *exec.Cmd) error {
 	after := context.WithoutCancel(c.ctx())
 	release := func() {
 		ctx, cancel := context.WithTimeout(after, c.Duration("ttl"))
@@ -136,7 +136,7 @@ func (c *call) whileHeld(client *api.Client, held *cluster.Variable, command *ex
 	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	together(command, c.asks())
+	bindToParent(command, c.stdinIsTerminal())
 	if err := command.Start(); err != nil {
 		release()
 		return fmt.Errorf("run command: %w", err)
@@ -151,10 +151,10 @@ func (c *call) whileHeld(client *api.Client, held *cluster.Variable, command *ex
 		select {
 		case err := <-done:
 			release()
-			return endOf(err)
+			return childExitStatus(err)
 		case <-interrupted:
 			interrupted = nil
-			signalAll(command, syscall.SIGTERM)
+			signalProcessGroup(command, syscall.SIGTERM)
 		case asked := <-ticker.C:
 			ctx, cancel := context.WithTimeout(after, interval)
 			err := client.RenewVariableLock(ctx, held)
@@ -164,26 +164,26 @@ func (c *call) whileHeld(client *api.Client, held *cluster.Variable, command *ex
 				renewed = asked
 			}
 			if lost || time.Since(renewed) >= 4*interval {
-				c.end(command, done)
+				c.terminateChild(command, done)
 				return fmt.Errorf("renew lock on variable %q: the lock was not renewed in time, so the command was terminated: %w", held.Path, err)
 			}
 		}
 	}
 }
 
-// end has the command end within the delay in which nobody else holds the variable.
-func (c *call) end(command *exec.Cmd, done <-chan error) {
-	signalAll(command, syscall.SIGTERM)
+// terminateChild has the command end within the delay in which nobody else holds the variable.
+func (c *cmdContext) terminateChild(command *exec.Cmd, done <-chan error) {
+	signalProcessGroup(command, syscall.SIGTERM)
 	select {
 	case <-done:
 	case <-time.After(c.Duration("delay") / 2):
-		signalAll(command, syscall.SIGKILL)
+		signalProcessGroup(command, syscall.SIGKILL)
 		<-done
 	}
 }
 
-// endOf is how this command ends when the other one has ended so.
-func endOf(err error) error {
+// childExitStatus is how this command ends when the other one has ended so.
+func childExitStatus(err error) error {
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	if !ended {
 		return err

@@ -19,24 +19,24 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-func (p *program) varPut() *cli.Command {
-	return p.command(verb{
-		name: "put", short: "create or update a variable", args: "PATH|FILE|- [KEY=VALUE]…", min: 1, max: -1,
+func (app *application) varPut() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "put", short: "create or update a variable", args: "PATH|FILE|- [KEY=VALUE]…", minArgs: 1, maxArgs: -1,
 		long: "KEY=@FILE reads the value from a file, and KEY=@- from standard input, which hides it from other\n" +
 			"users of this host. In a terminal, KEY=@- prompts without echo. The trailing newline of a\n" +
 			"single-line value is removed.\n\n" +
 			"Changing an existing variable requires -merge, -force or -check-index. A job's tasks may read\n" +
 			"nomad/jobs/JOB; other paths require an ACL policy.",
 		example: "cluster var put shop/db user=app password=@- < secret\ncluster var put -merge shop/db password=@-\ncluster var put nomad/jobs/shop tls.pem=@site.pem\ncluster var put db.hcl",
-		flags: append(variableFormats("none, table, hcl or json (default: none)"),
+		flags: append(variableFormatFlags("none, table, hcl or json (default: none)"),
 			checkIndexFlag("replace the variable"),
 			&cli.BoolFlag{Name: "merge", Usage: "keep existing items that are not specified"},
 			&cli.BoolFlag{Name: "force", Usage: "replace an existing variable"},
 			&cli.BoolFlag{Name: "raw", Usage: "with KEY=@FILE, also keep a byte-order mark and the line ending of a single line"},
 			&cli.StringFlag{Name: "in", Usage: "input `FORMAT`: hcl or json (default: detected from the content)"},
 			&cli.BoolFlag{Name: "verbose", Usage: "accepted for compatibility", Hidden: true}),
-		run: func(c *call) error {
-			format, err := c.format("none", "table", "hcl", "json")
+		run: func(c *cmdContext) error {
+			format, err := c.outputFormat("none", "table", "hcl", "json")
 			if err != nil {
 				return err
 			}
@@ -68,17 +68,17 @@ func (p *program) varPut() *cli.Command {
 }
 
 // variableToPut is what the arguments say: a path or a file that has one, then items, which may begin with a file of them.
-func (c *call) variableToPut() (*cluster.Variable, error) {
+func (c *cmdContext) variableToPut() (*cluster.Variable, error) {
 	args := c.Args().Slice()
 	v := new(cluster.Variable)
 	path := ""
 	if strings.Contains(args[0], "=") {
-		return nil, fmt.Errorf("put variable: the first argument must be the path: `cluster var put PATH %s=…`", clip(args[0][:strings.Index(args[0], "=")]))
+		return nil, fmt.Errorf("put variable: the first argument must be the path: `cluster var put PATH %s=…`", truncateInput(args[0][:strings.Index(args[0], "=")]))
 	}
 	if !isVariableFile(args[0]) {
 		path, args = strings.Trim(args[0], "/"), args[1:]
 	}
-	in := &itemSource{call: c}
+	in := &itemSource{cmdContext: c}
 	if len(args) > 0 && isVariableFile(args[0]) {
 		var err error
 		if v, err = in.file(args[0]); err != nil {
@@ -98,7 +98,7 @@ func (c *call) variableToPut() (*cluster.Variable, error) {
 			return nil, err
 		}
 		if !utf8.ValidString(key) || !utf8.ValidString(value) {
-			return nil, fmt.Errorf("read item %q: it is not valid UTF-8: store binary data as base64", clip(key))
+			return nil, fmt.Errorf("read item %q: it is not valid UTF-8: store binary data as base64", truncateInput(key))
 		}
 		if v.Items == nil {
 			v.Items = map[string]string{}
@@ -121,18 +121,18 @@ func isVariableFile(arg string) bool {
 
 // itemSource reads values where the arguments say that they are. Standard input has one of them.
 type itemSource struct {
-	*call
-	used string // what has read standard input, "" if nothing has
+	*cmdContext
+	stdinUser string // what has read standard input, "" if nothing has
 }
 
-func (s *itemSource) claim(what, name string) error {
+func (s *itemSource) claimStdin(what, name string) error {
 	if name != "-" {
 		return nil
 	}
-	if s.used != "" {
-		return fmt.Errorf("read %s: standard input is already used for %s: read one of them from a file", what, s.used)
+	if s.stdinUser != "" {
+		return fmt.Errorf("read %s: standard input is already used for %s: read one of them from a file", what, s.stdinUser)
 	}
-	s.used = what
+	s.stdinUser = what
 	return nil
 }
 
@@ -140,7 +140,7 @@ func (s *itemSource) claim(what, name string) error {
 func (s *itemSource) item(arg string) (key, value string, err error) {
 	key, value, ok := strings.Cut(arg, "=")
 	if !ok || key == "" {
-		return "", "", fmt.Errorf("read item %q: expected KEY=VALUE", clip(key))
+		return "", "", fmt.Errorf("read item %q: expected KEY=VALUE", truncateInput(key))
 	}
 	switch {
 	case value == "-":
@@ -155,23 +155,23 @@ func (s *itemSource) item(arg string) (key, value string, err error) {
 
 // value reads the value of an item from a file, as text however another system saved it, or from standard input.
 func (s *itemSource) value(key, name string) (string, error) {
-	what := fmt.Sprintf("item %q", clip(key))
-	if err := s.claim(what, name); err != nil {
+	what := fmt.Sprintf("item %q", truncateInput(key))
+	if err := s.claimStdin(what, name); err != nil {
 		return "", err
 	}
-	if name == "-" && s.asks() {
-		value, err := s.hidden(fmt.Sprintf("Enter the value of %s (input is hidden): ", printable(clip(key))))
+	if name == "-" && s.stdinIsTerminal() {
+		value, err := s.promptSecret(fmt.Sprintf("Enter the value of %s (input is hidden): ", printable(truncateInput(key))))
 		if err == nil && value == "" {
 			err = errors.New("the input is empty")
 		}
 		return value, err
 	}
-	raw, shown, err := readFile(s.call, name)
+	raw, shown, err := readFile(s.cmdContext, name)
 	if err != nil {
 		return "", fmt.Errorf("read %s: %w", what, err)
 	}
 	if len(raw) == 0 {
-		return "", fmt.Errorf("read %s: %s is empty: use %s= for an empty value", what, shown, clip(key))
+		return "", fmt.Errorf("read %s: %s is empty: use %s= for an empty value", what, shown, truncateInput(key))
 	}
 	if s.Bool("raw") {
 		return string(raw), nil
@@ -196,16 +196,16 @@ func (s *itemSource) value(key, name string) (string, error) {
 // file reads a description of a variable.
 func (s *itemSource) file(arg string) (*cluster.Variable, error) {
 	name := strings.TrimPrefix(arg, "@")
-	if err := s.claim("variable", name); err != nil {
+	if err := s.claimStdin("variable", name); err != nil {
 		return nil, err
 	}
-	raw, shown, err := readFile(s.call, name)
+	raw, shown, err := readFile(s.cmdContext, name)
 	if errors.Is(err, fs.ErrNotExist) && name == arg {
-		advice := ""
+		hint := ""
 		if strings.HasPrefix(name, "nomad/jobs/") {
-			advice = fmt.Sprintf(": the job's tasks read %s", clip(cluster.VariablePath(name)))
+			hint = fmt.Sprintf(": the job's tasks read %s", truncateInput(cluster.VariablePath(name)))
 		}
-		return nil, fmt.Errorf("put variable: file %s does not exist, and a variable path may contain only letters, digits and -_~/%s", clip(name), advice)
+		return nil, fmt.Errorf("put variable: file %s does not exist, and a variable path may contain only letters, digits and -_~/%s", truncateInput(name), hint)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read variable: %w", err)
@@ -229,7 +229,7 @@ func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 	spec := json.RawMessage(text)
 	switch {
 	case format != "" && format != "json" && format != "hcl":
-		return nil, fmt.Errorf("unknown format %q: expected hcl or json", clip(format))
+		return nil, fmt.Errorf("unknown format %q: expected hcl or json", truncateInput(format))
 	case format == "hcl" || format == "" && !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		if spec, err = jobspec.Object(jobspec.File{Name: name, Text: text}, reflect.TypeFor[cluster.Variable](), "variable"); err != nil {
 			return nil, err
@@ -259,7 +259,7 @@ func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 		}
 		item, plain := itemText(value)
 		if !plain {
-			return nil, fmt.Errorf("item %q is not a string: put it in quotes", clip(key))
+			return nil, fmt.Errorf("item %q is not a string: put it in quotes", truncateInput(key))
 		}
 		v.Items[key] = item
 	}
@@ -267,8 +267,8 @@ func parseVariable(raw []byte, name, format string) (*cluster.Variable, error) {
 }
 
 // putVariable stores the variable as the flags say. One that is there already is replaced only if they do.
-func (c *call) putVariable(client *api.Client, v *cluster.Variable) (*cluster.Variable, error) {
-	check := c.wantedIndex()
+func (c *cmdContext) putVariable(client *api.Client, v *cluster.Variable) (*cluster.Variable, error) {
+	check := c.checkIndexValue()
 	switch {
 	case c.Bool("merge"):
 		return c.mergeVariable(client, v)
@@ -285,12 +285,12 @@ func (c *call) putVariable(client *api.Client, v *cluster.Variable) (*cluster.Va
 	return stored, nil
 }
 
-// mergeTries is how many others may change a variable in between: each time one of them was faster.
-const mergeTries = 100
+// maxMergeAttempts is how many others may change a variable in between: each time one of them was faster.
+const maxMergeAttempts = 100
 
 // mergeVariable changes some items. Whoever changes others at the same time loses nothing.
-func (c *call) mergeVariable(client *api.Client, v *cluster.Variable) (stored *cluster.Variable, err error) {
-	for range mergeTries {
+func (c *cmdContext) mergeVariable(client *api.Client, v *cluster.Variable) (stored *cluster.Variable, err error) {
+	for range maxMergeAttempts {
 		before, _, err := client.Variable(c.ctx(), v.Path, api.Query{Namespace: v.Namespace})
 		if cluster.CodeOf(err) == cluster.CodeNotFound {
 			before, err = new(cluster.Variable), nil
@@ -299,7 +299,7 @@ func (c *call) mergeVariable(client *api.Client, v *cluster.Variable) (stored *c
 			return nil, err
 		}
 		whole := *v
-		whole.Items = merged(before.Items, v.Items)
+		whole.Items = mergeItems(before.Items, v.Items)
 		stored, err = client.PutVariable(c.ctx(), &whole, &before.ModifyIndex)
 		if conflict, ok := errors.AsType[*api.VariableConflict](err); !ok || conflict.Variable.Lock != nil {
 			if err != nil {
@@ -312,7 +312,7 @@ func (c *call) mergeVariable(client *api.Client, v *cluster.Variable) (stored *c
 }
 
 // explainConflict says what there is, and how to go on.
-func (c *call) explainConflict(v *cluster.Variable, conflict *api.VariableConflict, check *uint64) error {
+func (c *cmdContext) explainConflict(v *cluster.Variable, conflict *api.VariableConflict, check *uint64) error {
 	now := conflict.Variable
 	if now.Lock != nil || now.ModifyIndex == 0 {
 		return fmt.Errorf("put variable: %w", conflict)
@@ -325,15 +325,15 @@ func (c *call) explainConflict(v *cluster.Variable, conflict *api.VariableConfli
 		has = " with " + itemNames(now.Items)
 	}
 	lost := slices.DeleteFunc(slices.Sorted(maps.Keys(now.Items)), func(key string) bool { _, stays := v.Items[key]; return stays })
-	advice := "use -merge to keep its other items, -force to replace it"
+	hint := "use -merge to keep its other items, -force to replace it"
 	if len(lost) == 0 && len(now.Items) > 0 {
-		advice = "use -force to replace it"
+		hint = "use -force to replace it"
 	}
-	return fmt.Errorf("put variable %q: already exists%s, modified %s: %s, or -check-index %d to replace it only if it is unchanged", v.Path, has, c.out.ago(now.ModifyTime), advice, now.ModifyIndex)
+	return fmt.Errorf("put variable %q: already exists%s, modified %s: %s, or -check-index %d to replace it only if it is unchanged", v.Path, has, c.out.ago(now.ModifyTime), hint, now.ModifyIndex)
 }
 
-// keptByHCL reports whether the variable's text is the same after HCL has read it, which composes characters: e and an accent become é.
-func keptByHCL(v *cluster.Variable) bool {
+// survivesHCL reports whether the variable's text is the same after HCL has read it, which composes characters: e and an accent become é.
+func survivesHCL(v *cluster.Variable) bool {
 	read, err := parseVariable([]byte(variableHCL(v)), "variable", "hcl")
 	return err == nil && maps.Equal(read.Items, v.Items)
 }
@@ -342,15 +342,15 @@ func keptByHCL(v *cluster.Variable) bool {
 func variableHCL(v *cluster.Variable) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "namespace    = %s\npath         = %s\ncreate_index = %d\nmodify_index = %d\ncreate_time  = %d\nmodify_time  = %d\n\nitems = {\n",
-		quotedHCL(v.Namespace), quotedHCL(v.Path), v.CreateIndex, v.ModifyIndex, v.CreateTime, v.ModifyTime)
+		quoteHCL(v.Namespace), quoteHCL(v.Path), v.CreateIndex, v.ModifyIndex, v.CreateTime, v.ModifyTime)
 	for _, key := range slices.Sorted(maps.Keys(v.Items)) {
-		fmt.Fprintf(&b, "  %s = %s\n", quotedHCL(key), quotedHCL(v.Items[key]))
+		fmt.Fprintf(&b, "  %s = %s\n", quoteHCL(key), quoteHCL(v.Items[key]))
 	}
 	return b.String() + "}\n"
 }
 
-// quotedHCL is a text between quotes as HCL reads it.
-func quotedHCL(text string) string {
+// quoteHCL is a text between quotes as HCL reads it.
+func quoteHCL(text string) string {
 	var b strings.Builder
 	b.WriteByte('"')
 	for i, r := range text {

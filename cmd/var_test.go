@@ -17,7 +17,7 @@ import (
 )
 
 // variableRoutes answer as a server does, for what one person asks.
-func (w *world) variableRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+func (f *fakeCluster) variableRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
 	stored := map[string]*cluster.Variable{}
 	conflict := func(path string) error {
 		now := cluster.Variable{Namespace: "default", Path: path}
@@ -34,12 +34,12 @@ func (w *world) variableRoutes() map[api.Route]func(string, url.Values, []byte) 
 		}
 		return q.Has("cas") && q.Get("cas") != strconv.FormatUint(index, 10)
 	}
-	keys := []api.RootKey{{KeyID: "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b", Algorithm: "aes256-gcm", State: "active", Variables: 3, CreateTime: worldTime.Add(-time.Hour).UnixNano()}}
+	keys := []api.RootKey{{KeyID: "8d3c1f7a-52be-4e0f-9a55-0c1d2e3f4a5b", Algorithm: "aes256-gcm", State: "active", Variables: 3, CreateTime: fakeNow.Add(-time.Hour).UnixNano()}}
 	return map[api.Route]func(string, url.Values, []byte) (any, error){
 		api.RootKeysList: func(string, url.Values, []byte) (any, error) { return keys, nil },
 		api.RootKeyRotate: func(string, url.Values, []byte) (any, error) {
 			keys[0].State = "rekeying"
-			keys = append([]api.RootKey{{KeyID: w.id(0xc0).String(), Algorithm: "aes256-gcm", State: "active", CreateTime: worldTime.UnixNano()}}, keys...)
+			keys = append([]api.RootKey{{KeyID: f.id(0xc0).String(), Algorithm: "aes256-gcm", State: "active", CreateTime: fakeNow.UnixNano()}}, keys...)
 			return api.RootKeyResponse{Key: &keys[0]}, nil
 		},
 		api.VariablesList: func(_ string, q url.Values, _ []byte) (any, error) {
@@ -63,7 +63,7 @@ func (w *world) variableRoutes() map[api.Route]func(string, url.Values, []byte) 
 			if err := json.Unmarshal(body, v); err != nil {
 				return nil, err
 			}
-			w.index++
+			f.index++
 			switch {
 			case q.Has("lock-release"):
 				before.Lock = nil
@@ -79,8 +79,8 @@ func (w *world) variableRoutes() map[api.Route]func(string, url.Values, []byte) 
 			case differs(path, q):
 				return nil, conflict(path)
 			}
-			v.Namespace, v.Path, v.CreateIndex, v.ModifyIndex = "default", path, w.index, w.index
-			v.CreateTime, v.ModifyTime = worldTime.Add(-time.Hour).UnixNano(), worldTime.Add(-time.Hour).UnixNano()
+			v.Namespace, v.Path, v.CreateIndex, v.ModifyIndex = "default", path, f.index, f.index
+			v.CreateTime, v.ModifyTime = fakeNow.Add(-time.Hour).UnixNano(), fakeNow.Add(-time.Hour).UnixNano()
 			if before != nil {
 				v.CreateIndex = before.CreateIndex
 			}
@@ -97,8 +97,8 @@ func (w *world) variableRoutes() map[api.Route]func(string, url.Values, []byte) 
 	}
 }
 
-// TestForeignFiles reads what other programs print.
-func TestForeignFiles(t *testing.T) {
+// TestParseImportFile reads what other programs print.
+func TestParseImportFile(t *testing.T) {
 	large := strings.Repeat("eHh4", 15<<10) // 45 KB
 	for _, c := range []struct{ name, text, path, want string }{
 		{"Vault's second store", `{"request_id": "1", "data": {"data": {"password": "a b", "port": 5432, "none": null}, "metadata": {"version": 3}}}`, "secret/db", `secret/db none="" password="a b" port="5432"`},
@@ -135,7 +135,7 @@ func TestForeignFiles(t *testing.T) {
 		{"comments alone", "# a", "x", "error: the file contains no items"},
 		{"no path", "A=1", "a.b", `fault: invalid path "a.b": a variable path must be 1 to 128 letters, digits and the characters -_~/`},
 	} {
-		f, err := parseForeign([]byte(c.text), c.path)
+		f, err := parseImportFile([]byte(c.text), c.path)
 		var parts []string
 		for _, v := range f.variables {
 			text := v.Path
@@ -152,7 +152,7 @@ func TestForeignFiles(t *testing.T) {
 		for _, note := range f.notes {
 			got += " note: " + note
 		}
-		for _, fault := range f.faults {
+		for _, fault := range f.problems {
 			got += "fault: " + fault
 		}
 		if err != nil {
@@ -164,8 +164,8 @@ func TestForeignFiles(t *testing.T) {
 	}
 }
 
-// TestVariablesOfOtherSystems: a file means the same however it was saved.
-func TestVariablesOfOtherSystems(t *testing.T) {
+// TestVariableFilesAcceptForeignEncodings: a file means the same however it was saved.
+func TestVariableFilesAcceptForeignEncodings(t *testing.T) {
 	files := map[string]string{
 		"spec.hcl":  "path = \"a\"\nitems {\n  key = \"café\"\n  n = 5\n}\n",
 		"spec.json": "{\"Path\": \"a\",\n \"Items\": {\"key\": \"café\", \"n\": 5}}\n",
@@ -250,7 +250,7 @@ func FuzzVariableFile(f *testing.F) {
 		}
 		v := &cluster.Variable{Namespace: "default", Path: "a/b", ModifyIndex: 7, Items: map[string]string{key: value}}
 		text, format := variableHCL(v), "hcl"
-		if !keptByHCL(v) && strings.ContainsFunc(key+value, func(r rune) bool { return r >= 0x300 }) { // as HCL composes characters
+		if !survivesHCL(v) && strings.ContainsFunc(key+value, func(r rune) bool { return r >= 0x300 }) { // as HCL composes characters
 			whole, err := json.Marshal(v)
 			if err != nil {
 				t.Fatal(err)
@@ -270,11 +270,11 @@ func FuzzForeignFile(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		found, err := parseForeign([]byte(text), "")
+		found, err := parseImportFile([]byte(text), "")
 		if err != nil {
-			found, err = parseForeign([]byte(text), "a/b")
+			found, err = parseImportFile([]byte(text), "a/b")
 		}
-		if err == nil && len(found.variables)+len(found.notes)+len(found.faults) == 0 && strings.Trim(text, " \t\r\n[]") != "" {
+		if err == nil && len(found.variables)+len(found.notes)+len(found.problems) == 0 && strings.Trim(text, " \t\r\n[]") != "" {
 			t.Errorf("%q: nothing is said of it", text)
 		}
 		for _, v := range found.variables {
@@ -285,12 +285,12 @@ func FuzzForeignFile(f *testing.F) {
 	})
 }
 
-// TestACommandWithoutItsLockEnds: when the lock cannot be renewed, the command does not go on.
-func TestACommandWithoutItsLockEnds(t *testing.T) {
+// TestLostLockTerminatesCommand: when the lock cannot be renewed, the command does not go on.
+func TestLostLockTerminatesCommand(t *testing.T) {
 	t.Parallel()
 	s := newSession(t)
-	write := s.world.handler[api.VariableWrite]
-	s.world.handler[api.VariableWrite] = func(path string, q url.Values, body []byte) (any, error) {
+	write := s.fake.handler[api.VariableWrite]
+	s.fake.handler[api.VariableWrite] = func(path string, q url.Values, body []byte) (any, error) {
 		if q.Has("lock-renew") {
 			return nil, cluster.Errorf(cluster.CodeConflict, `{"Path": %q, "Lock": {"ID": ""}}`, path)
 		}
@@ -303,11 +303,11 @@ func TestACommandWithoutItsLockEnds(t *testing.T) {
 	}
 }
 
-// TestWhoWaitsForALockAsksWhenItChanges, also where the variable was sealed anew since people changed it: its own index is older then.
-func TestWhoWaitsForALockAsksWhenItChanges(t *testing.T) {
+// TestLockWaiterRetriesOnlyOnChange, also where the variable was sealed anew since people changed it: its own index is older then.
+func TestLockWaiterRetriesOnlyOnChange(t *testing.T) {
 	t.Parallel()
 	s := newSession(t)
-	w := s.world
+	w := s.fake
 	w.index, w.seen = 100, 100
 	held, asked := true, 0
 	w.steps = append(w.steps, func() { held = false })

@@ -14,11 +14,11 @@ import (
 // .ci/version reads this line.
 const nextRelease = "0.3.0"
 
-// unreleased is the version of a development build whose commit is unknown.
-const unreleased = nextRelease + "-dev"
+// devVersion is the version of a development build whose commit is unknown.
+const devVersion = nextRelease + "-dev"
 
-// module is the path of this module.
-const module = "github.com/cluster/cluster"
+// modulePath is the path of this module.
+const modulePath = "github.com/cluster/cluster"
 
 // pseudoVersion matches the version that Go gives an untagged commit. Its groups are the lowest
 // release that can follow the commit, the abbreviated commit, and the mark of uncommitted changes.
@@ -28,7 +28,7 @@ const pseudoVersion = `^v(\d+\.\d+\.\d+)-(?:.*\.)?\d{14}-([0-9a-f]{7})[0-9a-f]{5
 // that embeds it. A tagged commit has its tag. Any other is a prerelease, as in .ci/version.
 func versionIn(about *debug.BuildInfo) string {
 	for _, m := range append([]*debug.Module{&about.Main}, about.Deps...) {
-		if m.Path != module || m.Replace != nil {
+		if m.Path != modulePath || m.Replace != nil {
 			continue
 		}
 		if parts := regexp.MustCompile(pseudoVersion).FindStringSubmatch(m.Version); parts != nil {
@@ -38,10 +38,10 @@ func versionIn(about *debug.BuildInfo) string {
 			return tag
 		}
 	}
-	if commit, dirty := commitIn(about); about.Main.Path == module && len(commit) >= 7 {
+	if commit, dirty := commitIn(about); about.Main.Path == modulePath && len(commit) >= 7 {
 		return developmentVersion(nextRelease, commit[:7], dirty)
 	}
-	return unreleased
+	return devVersion
 }
 
 func developmentVersion(release, commit string, dirty bool) string {
@@ -66,17 +66,17 @@ func laterRelease(a, b string) string {
 
 // version prints the version. Nodes of every release parse the first line and the Drivers line
 // before they install a binary.
-func (p *program) version() *cli.Command {
-	return p.command(verb{
-		name: "version", short: "print the version of this program", example: "cluster version", local: true,
-		run: func(c *call) error {
-			c.out.line("Cluster v%s", p.build.Version)
+func (app *application) version() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "version", short: "print the version of this program", example: "cluster version", noAgent: true,
+		run: func(c *cmdContext) error {
+			c.out.line("Cluster v%s", app.build.Version)
 			if revision := revision(); revision != "" {
 				c.out.line("Revision %s", revision)
 			}
-			if len(p.build.Drivers) > 0 { // a node asks before it changes its program for another
+			if len(app.build.Drivers) > 0 { // a node asks before it changes its program for another
 				names := "Drivers"
-				for _, d := range p.build.Drivers {
+				for _, d := range app.build.Drivers {
 					names += " " + d.Name
 				}
 				c.out.line("%s", names)

@@ -10,33 +10,33 @@ import (
 	"testing"
 )
 
-func TestAProgramKnowsItsVersion(t *testing.T) {
-	if !strings.HasPrefix(read(t, "go.mod"), "module "+module+"\n") {
-		t.Errorf("go.mod is not that of %s", module)
+func TestVersionFromBuildInfo(t *testing.T) {
+	if !strings.HasPrefix(readRepoFile(t, "go.mod"), "module "+modulePath+"\n") {
+		t.Errorf("go.mod is not that of %s", modulePath)
 	}
 	other := debug.Module{Path: "example.com/other", Version: "v9.9.9"}
 	commit := []debug.BuildSetting{{Key: "vcs.revision", Value: "abc1234def56"}, {Key: "vcs.modified", Value: "false"}}
 	built := func(version string) debug.BuildInfo {
-		return debug.BuildInfo{Main: debug.Module{Path: module, Version: version}}
+		return debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: version}}
 	}
 	for _, c := range []struct {
 		name  string
 		built debug.BuildInfo
 		want  string
 	}{
-		{"installed", debug.BuildInfo{Main: debug.Module{Path: module, Version: "v1.4.0"}, Deps: []*debug.Module{&other}}, "1.4.0"},
-		{"built in its repository", debug.BuildInfo{Main: debug.Module{Path: module, Version: "(devel)"}}, unreleased},
+		{"installed", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "v1.4.0"}, Deps: []*debug.Module{&other}}, "1.4.0"},
+		{"built in its repository", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "(devel)"}}, devVersion},
 		{"tagged, with changes", built("v1.4.0+dirty"), "1.4.0+dirty"},
 		{"a tagged prerelease", built("v1.4.0-rc.1"), "1.4.0-rc.1"},
-		{"a commit without any tag", built("v0.0.0-20261226120000-abc1234def56"), unreleased + "+abc1234"},
-		{"a commit with changes", built("v0.0.0-20261226120000-abc1234def56+dirty"), unreleased + "+abc1234.dirty"},
-		{"a commit after an earlier release", built("v0.2.1-0.20261226120000-abc1234def56"), unreleased + "+abc1234"},
+		{"a commit without any tag", built("v0.0.0-20261226120000-abc1234def56"), devVersion + "+abc1234"},
+		{"a commit with changes", built("v0.0.0-20261226120000-abc1234def56+dirty"), devVersion + "+abc1234.dirty"},
+		{"a commit after an earlier release", built("v0.2.1-0.20261226120000-abc1234def56"), devVersion + "+abc1234"},
 		{"a commit after a later release", built("v10.2.4-0.20261226120000-abc1234def56"), "10.2.4-dev+abc1234"},
-		{"only the commit is known", debug.BuildInfo{Main: debug.Module{Path: module, Version: "(devel)"}, Settings: commit}, unreleased + "+abc1234"},
-		{"the commit is another module's", debug.BuildInfo{Main: other, Settings: commit}, unreleased},
-		{"nothing is known", debug.BuildInfo{}, unreleased},
-		{"part of another program", debug.BuildInfo{Main: other, Deps: []*debug.Module{&other, {Path: module, Version: "v1.5.0"}}}, "1.5.0"},
-		{"part of another program, from a working tree", debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: module, Version: "v0.0.0", Replace: &debug.Module{Path: ".."}}}}, unreleased},
+		{"only the commit is known", debug.BuildInfo{Main: debug.Module{Path: modulePath, Version: "(devel)"}, Settings: commit}, devVersion + "+abc1234"},
+		{"the commit is another module's", debug.BuildInfo{Main: other, Settings: commit}, devVersion},
+		{"nothing is known", debug.BuildInfo{}, devVersion},
+		{"part of another program", debug.BuildInfo{Main: other, Deps: []*debug.Module{&other, {Path: modulePath, Version: "v1.5.0"}}}, "1.5.0"},
+		{"part of another program, from a working tree", debug.BuildInfo{Main: other, Deps: []*debug.Module{{Path: modulePath, Version: "v0.0.0", Replace: &debug.Module{Path: ".."}}}}, devVersion},
 	} {
 		if have := versionIn(&c.built); have != c.want {
 			t.Errorf("%s: %q instead of %q", c.name, have, c.want)
@@ -55,7 +55,7 @@ func TestVersionScript(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, []byte(read(t, name)), 0o644); err != nil {
+		if err := os.WriteFile(path, []byte(readRepoFile(t, name)), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -72,14 +72,14 @@ func TestVersionScript(t *testing.T) {
 	}
 	const commit = "git add .; git -c user.name=test -c user.email=test@example.com commit -qm test"
 	for _, step := range []struct{ change, given, want string }{
-		{"", "", unreleased},
-		{"git init -q; " + commit, "", unreleased + "+COMMIT"},
+		{"", "", devVersion},
+		{"git init -q; " + commit, "", devVersion + "+COMMIT"},
 		{"", "v1.2.3", "1.2.3"},
 		{"", "1.2.3-rc.1+b5", "1.2.3-rc.1+b5"},
-		{"", "nightly", unreleased + "+nightly"},
+		{"", "nightly", devVersion + "+nightly"},
 		{"git tag v0.2.0", "", "0.2.0"},
 		{"echo >>cmd/version.go", "", "0.2.0+dirty"},
-		{commit, "", unreleased + "+COMMIT"},
+		{commit, "", devVersion + "+COMMIT"},
 		{"git tag v10.2.3", "", "10.2.3"},
 		{"echo >>cmd/version.go; " + commit, "", "10.2.4-dev+COMMIT"},
 		{"echo >>cmd/version.go", "", "10.2.4-dev+COMMIT.dirty"},

@@ -20,22 +20,22 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// volumeKindFlag is known to scripts that were written for clusters with plugins.
-func volumeKindFlag() cli.Flag {
+// volumeTypeFlag is known to scripts that were written for clusters with plugins.
+func volumeTypeFlag() cli.Flag {
 	return &cli.StringFlag{Name: "type", Usage: "volume `TYPE`; only host is supported, not CSI", Hidden: true}
 }
 
-// checkKind refuses volumes of plugins.
-func (c *call) checkKind(kind string) error {
+// checkVolumeType refuses volumes of plugins.
+func (c *cmdContext) checkVolumeType(kind string) error {
 	if kind == "" || kind == "host" {
 		return nil
 	}
-	return fmt.Errorf("read volume: type %q is not supported: use type = \"host\" for a directory on a node", clip(kind))
+	return fmt.Errorf("read volume: type %q is not supported: use type = \"host\" for a directory on a node", truncateInput(kind))
 }
 
-func (p *program) volumeCreate() *cli.Command {
-	return p.command(verb{
-		name: "create", short: "create a persistent volume on a node", args: "[FILE|-]", max: 1,
+func (app *application) volumeCreate() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "create", short: "create a persistent volume on a node", args: "[FILE|-]", maxArgs: 1,
 		long: "A volume is a directory on a node. Jobs refer to it by name:\n\n" +
 			"  volume \"data\" { type = \"host\", source = \"data\" }\n\n" +
 			"Without -node, it is created on the node with the most free space. An existing volume with that\n" +
@@ -51,8 +51,8 @@ func (p *program) volumeCreate() *cli.Command {
 			&cli.StringFlag{Name: "owner", Usage: "numeric owner `UID` or UID:GID (default: the agent's user)"},
 			&cli.StringSliceFlag{Name: "access", Usage: "allowed access `MODE`: single-node-writer, single-node-multi-writer or single-node-reader-only (repeatable; default: any)"},
 			&cli.StringFlag{Name: "id", Usage: "recover volume `ID`, which exists on a node but not in the cluster state"},
-			jsonFlag(), templateFlag(), volumeKindFlag(), policyFlag(), &cli.BoolFlag{Name: "detach", Usage: "accepted for compatibility", Hidden: true}},
-		run: func(c *call) error { return c.makeVolume((*api.Client).CreateVolume, "Created") },
+			jsonFlag(), templateFlag(), volumeTypeFlag(), policyOverrideFlag(), &cli.BoolFlag{Name: "detach", Usage: "accepted for compatibility", Hidden: true}},
+		run: func(c *cmdContext) error { return c.submitVolume((*api.Client).CreateVolume, "Created") },
 	})
 }
 
@@ -61,17 +61,17 @@ func (p *program) volumeCreate() *cli.Command {
 //go:embed templates/volume.hcl
 var exampleVolume string
 
-func (p *program) volumeInit() *cli.Command {
-	return p.command(verb{
-		name: "init", short: "create an example volume file", args: "[FILE]", max: 1, local: true,
+func (app *application) volumeInit() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "init", short: "create an example volume file", args: "[FILE]", maxArgs: 1, noAgent: true,
 		long:    "Writes a commented example to FILE (default: volume.hcl). An existing file is never overwritten.",
-		example: "cluster volume init\ncluster volume init postgres.hcl", flags: []cli.Flag{volumeKindFlag()},
-		run: func(c *call) error {
-			if err := c.checkKind(c.String("type")); err != nil {
+		example: "cluster volume init\ncluster volume init postgres.hcl", flags: []cli.Flag{volumeTypeFlag()},
+		run: func(c *cmdContext) error {
+			if err := c.checkVolumeType(c.String("type")); err != nil {
 				return err
 			}
 			path := cmp.Or(c.Args().First(), "volume.hcl")
-			err := writeNew(path, exampleVolume)
+			err := writeNewFile(path, exampleVolume)
 			if errors.Is(err, fs.ErrExist) {
 				return fmt.Errorf("write volume file: %s already exists: specify another name, or move the file", path)
 			}
@@ -84,45 +84,45 @@ func (p *program) volumeInit() *cli.Command {
 	})
 }
 
-func (p *program) volumeRegister() *cli.Command {
-	return p.command(verb{
-		name: "register", short: "register an existing directory on a node as a volume", args: "[FILE|-]", max: 1,
+func (app *application) volumeRegister() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "register", short: "register an existing directory on a node as a volume", args: "[FILE|-]", maxArgs: 1,
 		long:    "The directory's content is not changed, even when the volume is deleted.",
 		example: "cluster volume register -name media -node nas -path /srv/media\ncluster volume register volume.hcl",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "volume `NAME`"},
 			&cli.StringFlag{Name: "node", Usage: "`NODE` that has the directory, a name or ID prefix"},
 			&cli.StringFlag{Name: "path", Usage: "absolute `PATH` of the directory"},
-			jsonFlag(), templateFlag(), volumeKindFlag(), policyFlag()},
-		run: func(c *call) error {
+			jsonFlag(), templateFlag(), volumeTypeFlag(), policyOverrideFlag()},
+		run: func(c *cmdContext) error {
 			if c.NArg() == 0 && (c.String("node") == "" || c.String("path") == "") {
 				return errors.New("register volume: specify the node and the directory, as in -node NODE -path /srv/media")
 			}
-			return c.makeVolume((*api.Client).RegisterVolume, "Registered")
+			return c.submitVolume((*api.Client).RegisterVolume, "Registered")
 		},
 	})
 }
 
-// makeVolume asks for the volume that flags or a file describe.
-func (c *call) makeVolume(ask func(*api.Client, context.Context, *cluster.Volume) (*api.VolumeResponse, error), done string) error {
+// submitVolume asks for the volume that flags or a file describe.
+func (c *cmdContext) submitVolume(submit func(*api.Client, context.Context, *cluster.Volume) (*api.VolumeResponse, error), done string) error {
 	client, err := c.client()
 	if err != nil {
 		return err
 	}
-	v, err := c.wantedVolume(client)
+	v, err := c.volumeFromArgs(client)
 	if err != nil {
 		return err
 	}
-	c.warnPolicies()
-	answer, err := ask(client, c.ctx(), v)
+	c.warnPolicyOverride()
+	resp, err := submit(client, c.ctx(), v)
 	if err != nil {
 		return err
 	}
-	c.told(answer.Warnings)
-	if c.asObject() {
-		return c.object(answer.Volume)
+	c.printWarnings(resp.Warnings)
+	if c.wantsStructured() {
+		return c.printStructured(resp.Volume)
 	}
-	c.out.line("%s volume %q with ID %s: %s on node %s", done, answer.Volume.Name, answer.Volume.ID, answer.Volume.HostPath, c.nodeName(client, answer.Volume.NodeID))
+	c.out.line("%s volume %q with ID %s: %s on node %s", done, resp.Volume.Name, resp.Volume.ID, resp.Volume.HostPath, c.nodeName(client, resp.Volume.NodeID))
 	return nil
 }
 
@@ -148,9 +148,9 @@ type volumeCapability struct {
 	AccessMode     string `hcl:"access_mode"`
 }
 
-// wantedVolume is the volume that the file describes, or the flags.
-func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
-	if err := c.checkKind(c.String("type")); err != nil {
+// volumeFromArgs is the volume that the file describes, or the flags.
+func (c *cmdContext) volumeFromArgs(client *api.Client) (*cluster.Volume, error) {
+	if err := c.checkVolumeType(c.String("type")); err != nil {
 		return nil, err
 	}
 	var wanted struct {
@@ -160,11 +160,11 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 	}
 	node := c.String("node")
 	if c.NArg() == 1 {
-		if err := c.withoutFlags("set it in the file", "name", "node", "pool", "capacity", "mode", "owner", "access", "id", "path"); err != nil {
+		if err := c.rejectFlags("set it in the file", "name", "node", "pool", "capacity", "mode", "owner", "access", "id", "path"); err != nil {
 			return nil, err
 		}
 		if !isFile(c.Args().First()) {
-			return nil, fmt.Errorf("create volume: file %s does not exist: for a volume with that name, use -name %[1]s", clip(c.Args().First()))
+			return nil, fmt.Errorf("create volume: file %s does not exist: for a volume with that name, use -name %[1]s", truncateInput(c.Args().First()))
 		}
 		spec, err := readVolumeFile(c, c.Args().First())
 		if err != nil {
@@ -173,10 +173,10 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 		if err := decodeStrictly(spec, &wanted); err != nil {
 			return nil, fmt.Errorf("read volume from %s: %w", c.Args().First(), err)
 		}
-	} else if err := c.volumeFlags(&wanted.Volume, &wanted.CapacityMin); err != nil {
+	} else if err := c.applyVolumeFlags(&wanted.Volume, &wanted.CapacityMin); err != nil {
 		return nil, err
 	}
-	if err := c.checkKind(wanted.Type); err != nil {
+	if err := c.checkVolumeType(wanted.Type); err != nil {
 		return nil, err
 	}
 	v := &wanted.Volume
@@ -188,12 +188,12 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 			continue
 		}
 		var err error
-		if *bytes, err = readSize(*text); err != nil {
+		if *bytes, err = parseSize(*text); err != nil {
 			return nil, fmt.Errorf("create volume %q: %w", v.Name, err)
 		}
 	}
 	if node != "" {
-		id, err := c.nodeID(client, node)
+		id, err := c.resolveNodeID(client, node)
 		if err != nil {
 			return nil, err
 		}
@@ -204,7 +204,7 @@ func (c *call) wantedVolume(client *api.Client) (*cluster.Volume, error) {
 }
 
 // readVolumeFile reads a volume into the API's JSON.
-func readVolumeFile(c *call, name string) (json.RawMessage, error) {
+func readVolumeFile(c *cmdContext, name string) (json.RawMessage, error) {
 	text, shown, err := readFile(c, name)
 	if err != nil {
 		return nil, fmt.Errorf("read volume: %w", err)
@@ -223,8 +223,8 @@ func readVolumeFile(c *call, name string) (json.RawMessage, error) {
 	return text, err
 }
 
-// volumeFlags has the volume be what the flags say.
-func (c *call) volumeFlags(v *cluster.Volume, capacity *string) error {
+// applyVolumeFlags has the volume be what the flags say.
+func (c *cmdContext) applyVolumeFlags(v *cluster.Volume, capacity *string) error {
 	v.Name, v.NodePool, v.HostPath, *capacity = c.String("name"), c.String("pool"), c.String("path"), c.String("capacity")
 	if v.Name == "" {
 		return errors.New("create volume: specify -name or a volume file")
@@ -253,8 +253,8 @@ func (c *call) volumeFlags(v *cluster.Volume, capacity *string) error {
 	return nil
 }
 
-// readSize reads an amount of bytes: 10GB are 10 times 1000³, 10GiB 10 times 1024³.
-func readSize(text string) (int64, error) {
+// parseSize reads an amount of bytes: 10GB are 10 times 1000³, 10GiB 10 times 1024³.
+func parseSize(text string) (int64, error) {
 	text = strings.ToUpper(strings.TrimSpace(text))
 	digits := strings.TrimRight(text, " BKMGTPI")
 	unit := strings.TrimSuffix(strings.TrimSpace(text[len(digits):]), "B")
@@ -268,30 +268,30 @@ func readSize(text string) (int64, error) {
 	}
 	n, err := strconv.ParseFloat(digits, 64)
 	if err != nil || strings.Trim(digits, "0123456789.") != "" || len(unit) > 1 || base == 1024 && unit == "" || n*factor >= 1<<62 {
-		return 0, fmt.Errorf("read size %q: expected a number and a unit, such as 10GB or 512MiB", clip(text))
+		return 0, fmt.Errorf("read size %q: expected a number and a unit, such as 10GB or 512MiB", truncateInput(text))
 	}
 	return int64(n * factor), nil
 }
 
 // nodeName is what people call a node, or the beginning of its ID.
-func (c *call) nodeName(client *api.Client, id cluster.ID) string {
+func (c *cmdContext) nodeName(client *api.Client, id cluster.ID) string {
 	if n, _, err := client.Node(c.ctx(), id, api.Query{}); err == nil && n.Name != "" {
 		return n.Name
 	}
 	return id.Short()
 }
 
-func (p *program) volumeList() *cli.Command {
-	return p.command(verb{
+func (app *application) volumeList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list created and registered volumes", example: "cluster volume list\ncluster volume list -namespace '*'",
 		long: "Host volumes from a node's agent configuration are not listed: see\n" +
 			"`cluster node status -verbose NODE`.",
-		flags: []cli.Flag{verboseFlag(), jsonFlag(), templateFlag(), volumeKindFlag()}, run: (*call).listVolumes,
+		flags: []cli.Flag{verboseFlag(), jsonFlag(), templateFlag(), volumeTypeFlag()}, run: (*cmdContext).listVolumes,
 	})
 }
 
-func (c *call) listVolumes() error {
-	if err := c.checkKind(c.String("type")); err != nil {
+func (c *cmdContext) listVolumes() error {
+	if err := c.checkVolumeType(c.String("type")); err != nil {
 		return err
 	}
 	client, err := c.client()
@@ -302,8 +302,8 @@ func (c *call) listVolumes() error {
 	if err != nil {
 		return err
 	}
-	if c.asObject() && len(copies) == 0 {
-		return c.printObject(client, api.VolumesList.Path, api.Query{Params: url.Values{"type": {"host"}}})
+	if c.wantsStructured() && len(copies) == 0 {
+		return c.printAPIObject(client, api.VolumesList.Path, api.Query{Params: url.Values{"type": {"host"}}})
 	}
 	list, _, err := client.Volumes(c.ctx(), api.Query{})
 	if err != nil {
@@ -312,8 +312,8 @@ func (c *call) listVolumes() error {
 	for _, old := range copies {
 		list = append(list, oldCopyStub(old))
 	}
-	if c.asObject() {
-		return c.object(list)
+	if c.wantsStructured() {
+		return c.printStructured(list)
 	}
 	if len(list) == 0 {
 		c.out.line("No volumes found")
@@ -329,7 +329,7 @@ func (c *call) listVolumes() error {
 		if c.Bool("verbose") {
 			id = v.ID.String()
 		}
-		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), string(v.State), c.backupWord(v.Backup)})
+		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), string(v.State), c.backupLabel(v.Backup)})
 	}
 	c.out.table(rows)
 	if len(copies) > 0 {
@@ -339,7 +339,7 @@ func (c *call) listVolumes() error {
 }
 
 // nodeNames is what people call nodes, or the beginning of their IDs where the caller may not see them.
-func (c *call) nodeNames(client *api.Client) (func(cluster.ID) string, error) {
+func (c *cmdContext) nodeNames(client *api.Client) (func(cluster.ID) string, error) {
 	nodes, _, err := client.Nodes(c.ctx(), api.Query{})
 	if err != nil && cluster.CodeOf(err) != cluster.CodeForbidden {
 		return nil, err
@@ -351,28 +351,28 @@ func (c *call) nodeNames(client *api.Client) (func(cluster.ID) string, error) {
 	return func(id cluster.ID) string { return cmp.Or(names[id], id.Short()) }, nil
 }
 
-// volumeID finds a volume by its name in the namespace, or by the beginning of its ID.
-func (c *call) volumeID(client *api.Client, typed string) (cluster.ID, error) {
-	if id, err := cluster.ParseID(strings.ToLower(typed)); err == nil && !id.IsZero() {
+// resolveVolumeID finds a volume by its name in the namespace, or by the beginning of its ID.
+func (c *cmdContext) resolveVolumeID(client *api.Client, input string) (cluster.ID, error) {
+	if id, err := cluster.ParseID(strings.ToLower(input)); err == nil && !id.IsZero() {
 		return id, nil
 	}
-	list, _, err := client.Volumes(c.ctx(), api.Query{Namespace: c.lookup()})
+	list, _, err := client.Volumes(c.ctx(), api.Query{Namespace: c.lookupNamespace()})
 	if err != nil {
 		return cluster.ID{}, err
 	}
-	found, names, elsewhere := make([]match, len(list)), make([]string, len(list)), ""
+	found, names, elsewhere := make([]prefixMatch, len(list)), make([]string, len(list)), ""
 	namespace := c.namespace(cluster.DefaultNamespace)
 	for i, v := range list {
-		found[i] = match{v.ID.String(), []string{v.ID.String(), v.Name, v.Namespace, v.NodeID.Short(), string(v.State)}}
+		found[i] = prefixMatch{v.ID.String(), []string{v.ID.String(), v.Name, v.Namespace, v.NodeID.Short(), string(v.State)}}
 		if v.Namespace == namespace || namespace == cluster.AllNamespaces {
 			names[i] = v.Name
-		} else if v.Name == typed {
+		} else if v.Name == input {
 			elsewhere = v.Namespace
 		}
 	}
-	text, err := c.out.chooseNamed("volume", typed, []string{"ID", "Name", "Namespace", "Node ID", "State"}, found, names)
+	text, err := c.out.matchNameOrPrefix("volume", input, []string{"ID", "Name", "Namespace", "Node ID", "State"}, found, names)
 	if cluster.CodeOf(err) == cluster.CodeNotFound && elsewhere != "" {
-		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "find volume %q: not found in namespace %q, but it exists in %q: use -namespace %[3]s", clip(typed), namespace, elsewhere)
+		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "find volume %q: not found in namespace %q, but it exists in %q: use -namespace %[3]s", truncateInput(input), namespace, elsewhere)
 	}
 	if cluster.CodeOf(err) == cluster.CodeNotFound {
 		err = cluster.Errorf(cluster.CodeNotFound, "%w. Volumes named only in a task's config block belong to their node and are not listed", err)
@@ -383,33 +383,33 @@ func (c *call) volumeID(client *api.Client, typed string) (cluster.ID, error) {
 	return cluster.ParseID(text)
 }
 
-func (p *program) volumeStatus() *cli.Command {
-	return p.command(verb{
-		name: "status", short: "list volumes, or show a volume and its allocations", args: "[VOLUME]", max: 1,
-		example: "cluster volume status postgres\ncluster volume status 8d3c1f7a", flags: []cli.Flag{verboseFlag(), oldCopyNodeFlag(), jsonFlag(), templateFlag(), volumeKindFlag()},
-		run: func(c *call) error {
+func (app *application) volumeStatus() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "status", short: "list volumes, or show a volume and its allocations", args: "[VOLUME]", maxArgs: 1,
+		example: "cluster volume status postgres\ncluster volume status 8d3c1f7a", flags: []cli.Flag{verboseFlag(), oldCopyNodeFlag(), jsonFlag(), templateFlag(), volumeTypeFlag()},
+		run: func(c *cmdContext) error {
 			if c.NArg() == 0 {
 				return c.listVolumes()
 			}
-			if err := c.checkKind(c.String("type")); err != nil {
+			if err := c.checkVolumeType(c.String("type")); err != nil {
 				return err
 			}
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			id, err := c.volumeID(client, c.Args().First())
+			id, err := c.resolveVolumeID(client, c.Args().First())
 			if err == nil {
-				err = c.volumeByID(client, id)
+				err = c.showVolumeByID(client, id)
 			}
 			return c.orOldCopy(client, c.Args().First(), err, func(old cluster.VolumeCopy) error { return c.showOldCopy(client, old) })
 		},
 	})
 }
 
-func (c *call) volumeByID(client *api.Client, id cluster.ID) error {
-	if c.asObject() {
-		return c.printObject(client, api.VolumeRead.URL(id.String()), api.Query{})
+func (c *cmdContext) showVolumeByID(client *api.Client, id cluster.ID) error {
+	if c.wantsStructured() {
+		return c.printAPIObject(client, api.VolumeRead.URL(id.String()), api.Query{})
 	}
 	v, _, err := client.Volume(c.ctx(), id, api.Query{})
 	if err == nil {
@@ -418,15 +418,15 @@ func (c *call) volumeByID(client *api.Client, id cluster.ID) error {
 	return err
 }
 
-func (c *call) showVolume(client *api.Client, v *api.VolumeView) {
+func (c *cmdContext) showVolume(client *api.Client, v *api.VolumeView) {
 	var modes []string
 	for _, capability := range v.RequestedCapabilities {
 		modes = append(modes, capability.AccessMode)
 	}
 	list := []pair{{"ID", v.ID.String()}, {"Name", v.Name}, {"Namespace", v.Namespace}, {"State", string(v.State)}, {"Node", c.nodeName(client, v.NodeID)},
-		{"Path", v.HostPath}, {"Created", c.out.moment(v.CreateTime)}}
+		{"Path", v.HostPath}, {"Created", c.out.timestamp(v.CreateTime)}}
 	if v.RequestedCapacityMinBytes > 0 {
-		list = append(list, pair{"Capacity", "at least " + bytesOf(v.RequestedCapacityMinBytes)})
+		list = append(list, pair{"Capacity", "at least " + formatBytes(v.RequestedCapacityMinBytes)})
 	}
 	if len(modes) > 0 {
 		list = append(list, pair{"Access", strings.Join(modes, ", ")})
@@ -450,25 +450,25 @@ func (c *call) showVolume(client *api.Client, v *api.VolumeView) {
 	c.out.allocations(v.Allocations, nil, c.Bool("verbose"))
 }
 
-func (p *program) volumeDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "delete a volume and its data", args: "VOLUME", min: 1, max: 1,
+func (app *application) volumeDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "delete a volume and its data", args: "VOLUME", minArgs: 1, maxArgs: 1,
 		long: "A volume cannot be deleted while an allocation uses it. The directory of a registered volume is\n" +
 			"kept. To delete an old copy, specify its ID, with or without -force.",
 		example: "cluster volume delete old-data\ncluster volume delete -force 8d3c1f7a",
-		flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the volume from the cluster even if its node is unreachable; the data stays on the node"}, volumeKindFlag(), oldCopyNodeFlag(),
+		flags: []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "remove the volume from the cluster even if its node is unreachable; the data stays on the node"}, volumeTypeFlag(), oldCopyNodeFlag(),
 			&cli.StringFlag{Name: "secret", Usage: "accepted for compatibility", Hidden: true}},
-		run: func(c *call) error {
-			if err := c.checkKind(c.String("type")); err != nil {
+		run: func(c *cmdContext) error {
+			if err := c.checkVolumeType(c.String("type")); err != nil {
 				return err
 			}
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			id, err := c.volumeID(client, c.Args().First())
+			id, err := c.resolveVolumeID(client, c.Args().First())
 			if c.IsSet("node") { // this must never delete a volume
-				err = cluster.Errorf(cluster.CodeNotFound, "find old copy %q: node %s has none with that ID", clip(c.Args().First()), clip(c.String("node")))
+				err = cluster.Errorf(cluster.CodeNotFound, "find old copy %q: node %s has none with that ID", truncateInput(c.Args().First()), truncateInput(c.String("node")))
 			}
 			if err == nil {
 				err = client.DeleteVolume(c.ctx(), id, c.Bool("force"))
@@ -482,15 +482,15 @@ func (p *program) volumeDelete() *cli.Command {
 	})
 }
 
-func (p *program) claimList() *cli.Command {
-	return p.command(verb{
+func (app *application) claimList() *cli.Command {
+	return app.newCommand(commandSpec{
 		name: "list", short: "list volume claims", example: "cluster volume claim list\ncluster volume claim list -job db",
 		flags: []cli.Flag{
 			&cli.StringFlag{Name: "job", Usage: "show only claims of `JOB`"},
 			&cli.StringFlag{Name: "group", Usage: "show only claims of `GROUP`"},
 			&cli.StringFlag{Name: "volume-name", Usage: "show only claims on volumes named `NAME`"},
 			verboseFlag(), jsonFlag(), templateFlag()},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
@@ -501,8 +501,8 @@ func (p *program) claimList() *cli.Command {
 					q.Params.Set(parameter, c.String(flag))
 				}
 			}
-			if c.asObject() {
-				return c.printObject(client, api.VolumeClaimsList.Path, q)
+			if c.wantsStructured() {
+				return c.printAPIObject(client, api.VolumeClaimsList.Path, q)
 			}
 			list, _, err := client.VolumeClaims(c.ctx(), q)
 			if err != nil {
@@ -520,18 +520,18 @@ func (p *program) claimList() *cli.Command {
 			if err != nil {
 				return err
 			}
-			volumes, _, err := client.Volumes(c.ctx(), api.Query{Namespace: c.lookup()})
+			volumes, _, err := client.Volumes(c.ctx(), api.Query{Namespace: c.lookupNamespace()})
 			if err != nil {
 				return err
 			}
-			homes := map[cluster.ID]cluster.ID{}
+			volumeNodes := map[cluster.ID]cluster.ID{}
 			for _, v := range volumes {
-				homes[v.ID] = v.NodeID
+				volumeNodes[v.ID] = v.NodeID
 			}
 			rows := [][]string{{"ID", "Alloc Name", "Volume", "Volume ID", "Node", "Alloc ID"}}
 			for _, claim := range list {
 				rows = append(rows, []string{short(claim.ID), cluster.AllocationName(claim.JobID, claim.TaskGroupName, int(claim.Index)), claim.VolumeName,
-					short(claim.VolumeID), nodeName(cmp.Or(claim.NodeID, homes[claim.VolumeID])), short(claim.AllocID)})
+					short(claim.VolumeID), nodeName(cmp.Or(claim.NodeID, volumeNodes[claim.VolumeID])), short(claim.AllocID)})
 			}
 			c.out.table(rows)
 			return nil
@@ -539,23 +539,23 @@ func (p *program) claimList() *cli.Command {
 	})
 }
 
-func (p *program) claimDelete() *cli.Command {
-	return p.command(verb{
-		name: "delete", short: "release a claim, so that a replacement allocation can use another volume", args: "CLAIM", min: 1, max: 1,
+func (app *application) claimDelete() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "delete", short: "release a claim, so that a replacement allocation can use another volume", args: "CLAIM", minArgs: 1, maxArgs: 1,
 		long: "An allocation with a sticky or single-writer volume waits indefinitely for the node that has its\n" +
 			"data. Without the claim, it can start on any volume with the same name, which may be empty. The\n" +
 			"existing data stays on the old volume.",
 		example: "cluster volume claim delete 8d3c1f7a",
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			id, err := c.chooseID("claim", c.Args().First(), []string{"ID", "Job ID", "Task Group", "Volume"}, func(prefix string) ([]match, error) {
-				list, _, err := client.VolumeClaims(c.ctx(), api.Query{Prefix: prefix, Namespace: c.lookup()})
-				found := make([]match, len(list))
+			id, err := c.resolveID("claim", c.Args().First(), []string{"ID", "Job ID", "Task Group", "Volume"}, func(prefix string) ([]prefixMatch, error) {
+				list, _, err := client.VolumeClaims(c.ctx(), api.Query{Prefix: prefix, Namespace: c.lookupNamespace()})
+				found := make([]prefixMatch, len(list))
 				for i, claim := range list {
-					found[i] = match{claim.ID.String(), []string{claim.ID.String(), claim.JobID, claim.TaskGroupName, claim.VolumeName}}
+					found[i] = prefixMatch{claim.ID.String(), []string{claim.ID.String(), claim.JobID, claim.TaskGroupName, claim.VolumeName}}
 				}
 				return found, err
 			})

@@ -14,8 +14,8 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// cellar has the world's volumes have content, and go to other nodes.
-type cellar struct {
+// volumeFixture has the world's volumes have content, and go to other nodes.
+type volumeFixture struct {
 	t       *testing.T
 	session *session
 	content map[string][]byte // streams, by the volume's ID
@@ -24,14 +24,14 @@ type cellar struct {
 	cut     bool // streams break off
 }
 
-func newCellar(t *testing.T) *cellar {
+func newVolumeFixture(t *testing.T) *volumeFixture {
 	s := newSession(t)
-	c := &cellar{t: t, session: s, content: map[string][]byte{}, moving: map[string]int{}}
-	s.world.server.Config.Handler = c
+	c := &volumeFixture{t: t, session: s, content: map[string][]byte{}, moving: map[string]int{}}
+	s.fake.server.Config.Handler = c
 	return c
 }
 
-func (c *cellar) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *volumeFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if id, is := api.VolumeDataRead.Match(r.URL.Path); is {
 		if r.Method == http.MethodGet {
 			if c.cut {
@@ -64,10 +64,10 @@ func (c *cellar) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("{}"))
 		return
 	}
-	c.session.world.ServeHTTP(w, r)
+	c.session.fake.ServeHTTP(w, r)
 }
 
-func (c *cellar) want(status int, words string, args ...string) {
+func (c *volumeFixture) want(status int, words string, args ...string) {
 	c.t.Helper()
 	if out, got := c.session.run(args...); got != status || !strings.Contains(out, words) {
 		c.t.Errorf("cluster %s ended with status %d, want %d and %q:\n%s", strings.Join(args, " "), got, status, words, out)
@@ -75,7 +75,7 @@ func (c *cellar) want(status int, words string, args ...string) {
 }
 
 func TestVolumesAreBackedUpAndRestored(t *testing.T) {
-	c, dir, data := newCellar(t), t.TempDir(), t.TempDir()
+	c, dir, data := newVolumeFixture(t), t.TempDir(), t.TempDir()
 	store := buckettest.New(t)
 	for _, name := range []string{"AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION"} {
 		c.session.env[name] = store.Setting(name)
@@ -87,15 +87,15 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	if _, err := volume.Write(t.Context(), &stream, data); err != nil {
 		t.Fatal(err)
 	}
-	c.want(exitDone, "Created volume", "volume", "create", "-name", "db")
+	c.want(exitOK, "Created volume", "volume", "create", "-name", "db")
 	id, _ := c.session.run("volume", "status", "-t", "{{.ID}}", "db")
 	id = strings.TrimSpace(id)
 	c.content[id] = stream.Bytes()
 
 	name := "db-" + id[:8] + "-20260301-120000.tar.zst"
-	c.want(exitDone, "Saved and verified "+dir+"/"+name+": ", "volume", "backup", "db", dir)
-	c.want(exitDone, `"Place": "`+dir+`/x.tar"`, "volume", "backup", "-json", "db", dir+"/x.tar")
-	c.want(exitDone, "Saved and verified s3://shop/nightly/"+name, "volume", "backup", "db", "s3://shop/nightly/")
+	c.want(exitOK, "Saved and verified "+dir+"/"+name+": ", "volume", "backup", "db", dir)
+	c.want(exitOK, `"Place": "`+dir+`/x.tar"`, "volume", "backup", "-json", "db", dir+"/x.tar")
+	c.want(exitOK, "Saved and verified s3://shop/nightly/"+name, "volume", "backup", "db", "s3://shop/nightly/")
 	if c.notes != 3 {
 		t.Errorf("%d backups were noted", c.notes)
 	}
@@ -123,11 +123,11 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	}
 
 	c.want(exitError, "it is not empty", "volume", "restore", "db", dir)
-	c.want(exitDone, `Restored volume "db" on node n1 from `+dir+"/"+name, "volume", "restore", "-replace", "db", dir)
+	c.want(exitOK, `Restored volume "db" on node n1 from `+dir+"/"+name, "volume", "restore", "-replace", "db", dir)
 	c.want(exitError, "it is on node n1: move it", "volume", "restore", "-replace", "-node", "n2", "db", dir)
-	c.want(exitDone, "Deleted volume db", "volume", "delete", "db")
-	c.want(exitDone, `Restored volume "db" on node n2 from s3://shop/nightly/`+name, "volume", "restore", "-node", "n2", "db", "s3://shop/nightly")
-	c.want(exitDone, `Restored volume "copy" on node`, "volume", "restore", "copy", dir+"/x.tar")
+	c.want(exitOK, "Deleted volume db", "volume", "delete", "db")
+	c.want(exitOK, `Restored volume "db" on node n2 from s3://shop/nightly/`+name, "volume", "restore", "-node", "n2", "db", "s3://shop/nightly")
+	c.want(exitOK, `Restored volume "copy" on node`, "volume", "restore", "copy", dir+"/x.tar")
 	id, _ = c.session.run("volume", "status", "-t", "{{.ID}}", "copy")
 	c.want(exitError, "no match for that name", "volume", "delete", id[:2]) // a name that is gone may begin another's ID
 	c.want(exitError, `no backup of volume "other" found`, "volume", "restore", "other", dir)
@@ -136,9 +136,9 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.want(exitError, "it is truncated", "volume", "restore", "other", dir+"/cut.tar")
-	packed, err := os.ReadFile(dir + "/" + name)
+	compressed, err := os.ReadFile(dir + "/" + name)
 	if err == nil {
-		err = os.WriteFile(dir+"/cut.tar.zst", packed[:len(packed)-20], 0o600)
+		err = os.WriteFile(dir+"/cut.tar.zst", compressed[:len(compressed)-20], 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)

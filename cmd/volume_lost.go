@@ -12,16 +12,16 @@ import (
 )
 
 // lostVolumeCommand is the command line that restores a lost volume from the backup on another node.
-func lostVolumeCommand(v *cluster.Volume, typed, backup string) string {
+func lostVolumeCommand(v *cluster.Volume, input, backup string) string {
 	line := "cluster volume restore -lost "
 	if v.Namespace != cluster.DefaultNamespace {
-		line += "-namespace=" + shellQuoted(v.Namespace) + " "
+		line += "-namespace=" + shellQuote(v.Namespace) + " "
 	}
-	return line + shellQuoted(typed) + " " + shellQuoted(backup)
+	return line + shellQuote(input) + " " + shellQuote(backup)
 }
 
 // showLostVolume explains the state of a volume whose node is lost, and how to restore it.
-func (c *call) showLostVolume(client *api.Client, v *cluster.Volume) {
+func (c *cmdContext) showLostVolume(client *api.Client, v *cluster.Volume) {
 	backup, age := "BACKUP", "No backup is recorded"
 	if v.Backup != nil && v.Backup.At > 0 {
 		backup, age = v.Backup.Place, "The newest backup was made "+c.out.ago(v.Backup.At)
@@ -32,26 +32,26 @@ func (c *call) showLostVolume(client *api.Client, v *cluster.Volume) {
 }
 
 // restoreTarget is the volume that `volume restore` writes to, or nil if it has to be created.
-func (c *call) restoreTarget(client *api.Client) (*api.VolumeView, error) {
-	typed, lost := c.Args().First(), c.Bool("lost")
+func (c *cmdContext) restoreTarget(client *api.Client) (*api.VolumeView, error) {
+	input, lost := c.Args().First(), c.Bool("lost")
 	if lost && c.Bool("replace") {
 		return nil, errors.New("restore volume: -lost cannot be combined with -replace: -lost never overwrites the data of a node that has returned")
 	}
 	var v *api.VolumeView
-	id, err := c.volumeID(client, typed)
+	id, err := c.resolveVolumeID(client, input)
 	if err == nil {
 		v, _, err = client.Volume(c.ctx(), id, api.Query{})
 	}
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound && lost:
-		return nil, fmt.Errorf("restore volume %q: there is no such volume to abandon: run the command with the volume's name and without -lost", clip(typed))
+		return nil, fmt.Errorf("restore volume %q: there is no such volume to abandon: run the command with the volume's name and without -lost", truncateInput(input))
 	case cluster.CodeOf(err) == cluster.CodeNotFound:
 		return nil, nil
 	case err != nil:
 		return nil, err
 	case v.NodeLost && !lost:
 		return nil, fmt.Errorf("restore volume %q: its node %s is down or was removed: wait for the node, or abandon its data with `%s`",
-			v.Name, c.nodeName(client, v.Holder()), lostVolumeCommand(v.Volume, typed, c.Args().Get(1)))
+			v.Name, c.nodeName(client, v.Holder()), lostVolumeCommand(v.Volume, input, c.Args().Get(1)))
 	case !v.NodeLost && lost && !createdForRestore(v.Volume): // otherwise this may repeat an interrupted restore
 		return nil, fmt.Errorf("restore volume %q: the volume is not lost, so nothing was changed: its node %s is up, or the leader is too old for -lost",
 			v.Name, c.nodeName(client, v.Holder()))
@@ -65,10 +65,10 @@ func createdForRestore(v *cluster.Volume) bool { return v.Parameters["content"] 
 // replaceLostVolume asks for confirmation, verifies the backup, and then has the servers replace the
 // volume with one that waits for the backup. The node may only be partitioned, so a backup that
 // cannot be read must not cost its data. It consumes from, and returns a new reader of the backup.
-func (c *call) replaceLostVolume(client *api.Client, v *cluster.Volume, from io.Reader, backup string) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
+func (c *cmdContext) replaceLostVolume(client *api.Client, v *cluster.Volume, from io.Reader, backup string) (_ *cluster.Volume, reopened io.ReadCloser, err error) {
 	var node cluster.ID
-	if typed := c.String("node"); typed != "" {
-		if node, err = c.nodeID(client, typed); err != nil {
+	if input := c.String("node"); input != "" {
+		if node, err = c.resolveNodeID(client, input); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -83,24 +83,24 @@ func (c *call) replaceLostVolume(client *api.Client, v *cluster.Volume, from io.
 	if err != nil {
 		return nil, nil, fmt.Errorf("restore volume %q: nothing was changed: %s: %w", v.Name, backup, err)
 	}
-	answer, err := client.ReplaceVolume(c.ctx(), v.ID, node)
+	resp, err := client.ReplaceVolume(c.ctx(), v.ID, node)
 	if err != nil {
 		if reopened != nil {
 			reopened.Close()
 		}
 		return nil, nil, err
 	}
-	c.told(answer.Warnings)
+	c.printWarnings(resp.Warnings)
 	if reopened == nil {
 		if reopened, _, err = c.openBackup(v.Name, v); err != nil {
-			return nil, nil, fmt.Errorf("%w; %s", err, restoreAgain(answer.Volume))
+			return nil, nil, fmt.Errorf("%w; %s", err, retryRestoreHint(resp.Volume))
 		}
 	}
-	return answer.Volume, reopened, nil
+	return resp.Volume, reopened, nil
 }
 
 // verifyBackupFile opens the backup again, because a download may time out during the confirmation.
-func (c *call) verifyBackupFile(v *cluster.Volume) error {
+func (c *cmdContext) verifyBackupFile(v *cluster.Volume) error {
 	from, _, err := c.openBackup(v.Name, v)
 	if err != nil {
 		return err
@@ -110,10 +110,10 @@ func (c *call) verifyBackupFile(v *cluster.Volume) error {
 }
 
 // verifyBackup reads a backup to its end.
-func (c *call) verifyBackup(from io.Reader) (err error) {
-	gauge := c.newGauge("verified")
-	defer gauge.end()
-	if _, err = volume.Verify(c.ctx(), gauge.reader(from)); err == nil {
+func (c *cmdContext) verifyBackup(from io.Reader) (err error) {
+	progress := c.newProgressBar("verified")
+	defer progress.clear()
+	if _, err = volume.Verify(c.ctx(), progress.reader(from)); err == nil {
 		_, err = io.Copy(io.Discard, from) // the compressed file's checksum comes last
 	}
 	return err
@@ -133,7 +133,7 @@ func oldAgentWarning(node *cluster.Node, v *cluster.Volume) string {
 	return ""
 }
 
-func (c *call) confirmLostVolume(client *api.Client, v *cluster.Volume, backup string) error {
+func (c *cmdContext) confirmLostVolume(client *api.Client, v *cluster.Volume, backup string) error {
 	holder, _, err := client.Node(c.ctx(), v.Holder(), api.Query{})
 	if err != nil { // the node was removed, or the token cannot read nodes
 		holder = nil
@@ -152,10 +152,10 @@ func (c *call) confirmLostVolume(client *api.Client, v *cluster.Volume, backup s
 	node := c.nodeName(client, v.Holder())
 	c.out.warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost.%s",
 		node, v.Name, printable(backup), onReturn)
-	if _, terminal := c.program.terminal(); !terminal || c.Args().Get(1) == "-" {
+	if _, terminal := c.app.terminal(); !terminal || c.Args().Get(1) == "-" {
 		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
 	}
-	if !c.askYes(fmt.Sprintf("Abandon volume %q on node %s and restore it on another node?", v.Name, node)) {
+	if !c.confirm(fmt.Sprintf("Abandon volume %q on node %s and restore it on another node?", v.Name, node)) {
 		return fmt.Errorf("restore volume %q: canceled, nothing was changed", v.Name)
 	}
 	return nil

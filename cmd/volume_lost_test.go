@@ -16,8 +16,8 @@ import (
 )
 
 // newLostVolume is a cluster with the volume "db" on node n1, and a good and a truncated backup.
-func newLostVolume(t *testing.T) (c *cellar, v *cluster.Volume, good, truncated string) {
-	c, dir := newCellar(t), t.TempDir()
+func newLostVolume(t *testing.T) (c *volumeFixture, v *cluster.Volume, good, truncated string) {
+	c, dir := newVolumeFixture(t), t.TempDir()
 	var stream bytes.Buffer
 	if _, err := volume.Write(t.Context(), &stream, t.TempDir()); err != nil {
 		t.Fatal(err)
@@ -28,21 +28,21 @@ func newLostVolume(t *testing.T) (c *cellar, v *cluster.Volume, good, truncated 
 			t.Fatal(err)
 		}
 	}
-	c.want(exitDone, "Created volume", "volume", "create", "-name", "db", "-node", "n1")
-	return c, c.session.world.volumes[0], good, truncated
+	c.want(exitOK, "Created volume", "volume", "create", "-name", "db", "-node", "n1")
+	return c, c.session.fake.volumes[0], good, truncated
 }
 
-func TestRestoringALostVolumeNeedsConfirmationAndAGoodBackup(t *testing.T) {
+func TestLostVolumeRestoreNeedsConfirmationAndValidBackup(t *testing.T) {
 	c, v, good, truncated := newLostVolume(t)
-	w, lost, replaced := c.session.world, false, 0
+	w, lost, replaced := c.session.fake, false, 0
 	w.handler[api.VolumeRead] = func(string, url.Values, []byte) (any, error) { return api.VolumeView{Volume: v, NodeLost: lost}, nil }
 	w.handler[api.VolumeReplace] = func(string, url.Values, []byte) (any, error) {
 		replaced++
-		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2}, Name: "db", NodeID: w.nodesID(1)}}, nil
+		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2}, Name: "db", NodeID: w.nodeID(1)}}, nil
 	}
 	c.want(exitError, "the volume is not lost", "volume", "restore", "-lost", "-yes", "db", good)
 	lost = true
-	c.want(exitDone, "cluster volume restore -lost db BACKUP", "volume", "status", "db")
+	c.want(exitOK, "cluster volume restore -lost db BACKUP", "volume", "status", "db")
 	c.want(exitError, "`cluster volume restore -lost db "+good+"`", "volume", "restore", "db", good)
 	c.want(exitError, "add -yes to confirm", "volume", "restore", "-lost", "db", good)
 	c.want(exitError, "cannot be combined", "volume", "restore", "-lost", "-replace", "db", good)
@@ -54,16 +54,16 @@ func TestRestoringALostVolumeNeedsConfirmationAndAGoodBackup(t *testing.T) {
 		t.Fatal("the volume was given up")
 	}
 	c.session.stdin = "y\n"
-	c.want(exitDone, `Restored volume "db" on node n2 from`, "volume", "restore", "-lost", "db", good)
+	c.want(exitOK, `Restored volume "db" on node n2 from`, "volume", "restore", "-lost", "db", good)
 }
 
 // loseNode reports the volume as lost, and counts how often it is given up.
-func (c *cellar) loseNode(v *cluster.Volume) (replaced *int) {
-	w, replaced := c.session.world, new(int)
+func (c *volumeFixture) loseNode(v *cluster.Volume) (replaced *int) {
+	w, replaced := c.session.fake, new(int)
 	w.handler[api.VolumeRead] = func(string, url.Values, []byte) (any, error) { return api.VolumeView{Volume: v, NodeLost: true}, nil }
 	w.handler[api.VolumeReplace] = func(string, url.Values, []byte) (any, error) {
 		*replaced++
-		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2, byte(*replaced)}, Name: "db", NodeID: w.nodesID(1)}}, nil
+		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2, byte(*replaced)}, Name: "db", NodeID: w.nodeID(1)}}, nil
 	}
 	return replaced
 }
@@ -80,7 +80,7 @@ func TestRestoreFromStandardInput(t *testing.T) {
 	}
 	compressed := string(encoder.EncodeAll(plain, nil))
 	c.session.stdin = compressed
-	c.want(exitDone, "from standard input: ", "volume", "restore", "db", "-")
+	c.want(exitOK, "from standard input: ", "volume", "restore", "db", "-")
 
 	replaced, tmp := c.loseNode(v), t.TempDir()
 	restore := []string{"volume", "restore", "-lost", "-yes", "db", "-"}
@@ -100,61 +100,61 @@ func TestRestoreFromStandardInput(t *testing.T) {
 		t.Fatal("the volume was given up")
 	}
 	for _, c.session.stdin = range []string{compressed, string(plain)} {
-		c.want(exitDone, "on node n2 from standard input", restore...)
+		c.want(exitOK, "on node n2 from standard input", restore...)
 	}
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
 		t.Errorf("temporary files: %v, %v", left, err)
 	}
 }
 
-func TestRestoringALostVolumeWarnsOfAnOldAgent(t *testing.T) {
+func TestLostVolumeRestoreWarnsOfOldAgent(t *testing.T) {
 	c, v, good, _ := newLostVolume(t)
 	c.loseNode(v)
 	const warning = "node n1 runs an older version"
-	c.want(exitDone, warning, "volume", "restore", "-lost", "-yes", "db", good)
+	c.want(exitOK, warning, "volume", "restore", "-lost", "-yes", "db", good)
 	c.session.size, c.session.stdin = terminalSize{80, 24}, "n\n"
 	out, _ := c.session.run("volume", "restore", "-lost", "db", good)
 	if before, _, asked := strings.Cut(out, "Abandon volume"); !asked || !strings.Contains(before, warning) {
 		t.Errorf("no warning before the question:\n%s", out)
 	}
-	node := c.session.world.nodes[0]
+	node := c.session.fake.nodes[0]
 	*node = *node.WithVolumeCopies([]cluster.Volume{*v})
 	if out, _ := c.session.run("volume", "restore", "-lost", "db", good); strings.Contains(out, "older version") {
 		t.Errorf("warning for a current agent:\n%s", out)
 	}
 }
 
-func TestARestoreFinishesAPendingVolume(t *testing.T) {
+func TestRestoreFinishesPendingVolume(t *testing.T) {
 	c, v, good, _ := newLostVolume(t)
 	v.State, v.Parameters = cluster.VolumePending, map[string]string{"content": "backup"}
-	c.session.world.handler[api.VolumeCreate] = func(string, url.Values, []byte) (any, error) {
+	c.session.fake.handler[api.VolumeCreate] = func(string, url.Values, []byte) (any, error) {
 		v.State = cluster.VolumeReady
 		return api.VolumeResponse{Volume: v}, nil
 	}
-	c.want(exitDone, "Restored volume", "volume", "restore", "db", good)
+	c.want(exitOK, "Restored volume", "volume", "restore", "db", good)
 	if v.State != cluster.VolumeReady {
 		t.Errorf("the volume is %s", v.State)
 	}
 }
 
 func TestOldCopiesAreAddressedByID(t *testing.T) {
-	c := newCellar(t)
-	w, deleted := c.session.world, 0
-	old := cluster.VolumeCopy{ID: cluster.ID{0xab, 0xcd}, Namespace: "default", Name: "db", NodeID: w.nodesID(0), HostPath: "/volumes/old"}
+	c := newVolumeFixture(t)
+	w, deleted := c.session.fake, 0
+	old := cluster.VolumeCopy{ID: cluster.ID{0xab, 0xcd}, Namespace: "default", Name: "db", NodeID: w.nodeID(0), HostPath: "/volumes/old"}
 	w.handler[api.VolumeCopiesList] = func(string, url.Values, []byte) (any, error) { return []cluster.VolumeCopy{old}, nil }
 	w.handler[api.VolumeCopyDelete] = func(string, url.Values, []byte) (any, error) { deleted++; return nil, nil }
 	w.handler[api.VolumeCopyAdopt] = func(_ string, q url.Values, _ []byte) (any, error) {
 		return api.VolumeResponse{Volume: &cluster.Volume{Name: q.Get("name")}}, nil
 	}
-	c.want(exitDone, "abcd0000  db    default    n1    old-copy", "volume", "list")
-	c.want(exitDone, `"State": "old-copy"`, "volume", "list", "-json")
-	c.want(exitDone, "/volumes/old", "volume", "status", "abcd")
-	c.want(exitDone, `as volume "salvage"`, "volume", "adopt", "-name", "salvage", "abcd")
+	c.want(exitOK, "abcd0000  db    default    n1    old-copy", "volume", "list")
+	c.want(exitOK, `"State": "old-copy"`, "volume", "list", "-json")
+	c.want(exitOK, "/volumes/old", "volume", "status", "abcd")
+	c.want(exitOK, `as volume "salvage"`, "volume", "adopt", "-name", "salvage", "abcd")
 	c.want(exitError, "no live node has one", "volume", "adopt", "db")
 	c.want(exitError, "no match for that name", "volume", "delete", "-force", "db")
 	c.want(exitError, "has none with that ID", "volume", "delete", "-node", "n2", "abcd")
-	c.want(exitDone, "Deleted the old copy", "volume", "delete", "-node", "n1", "abcd")
-	c.want(exitDone, "Deleted the old copy", "volume", "delete", "-force", old.ID.String())
+	c.want(exitOK, "Deleted the old copy", "volume", "delete", "-node", "n1", "abcd")
+	c.want(exitOK, "Deleted the old copy", "volume", "delete", "-force", old.ID.String())
 	if deleted != 2 {
 		t.Errorf("%d deletions, want 2", deleted)
 	}

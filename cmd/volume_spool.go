@@ -21,17 +21,17 @@ func isStream(arg string) bool {
 
 // spoolBackup verifies a backup while it copies it to a compressed temporary file, and returns a
 // reader of that copy. Closing the reader deletes the file.
-func (c *call) spoolBackup(from io.Reader) (io.ReadCloser, error) {
+func (c *cmdContext) spoolBackup(from io.Reader) (io.ReadCloser, error) {
 	const name = "spool.tar.zst"
 	spoolError := func(err error) error {
 		return fmt.Errorf("copy it to a temporary file: %w: set TMPDIR to a directory with enough free space, or restore from a file", err)
 	}
-	dir, err := os.MkdirTemp(c.program.getenv("TMPDIR"), "cluster-restore-")
+	dir, err := os.MkdirTemp(c.app.getenv("TMPDIR"), "cluster-restore-")
 	if err != nil {
 		return nil, spoolError(err)
 	}
 	defer os.RemoveAll(dir) // on Unix the open file stays readable, and a killed restore leaves nothing
-	spool, err := archive.Open(dir, c.program.getenv)
+	spool, err := archive.Open(dir, c.app.getenv)
 	if err != nil {
 		return nil, err
 	}

@@ -15,16 +15,16 @@ import (
 )
 
 // volumeRoutes keep volumes as a server does whose nodes do at once what they are told.
-func (w *world) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
-	claims := []cluster.VolumeClaim{{ID: cluster.ID{0xc1}, Namespace: "default", JobID: "db", TaskGroupName: "db", VolumeName: "data", NodeID: w.nodesID(1)}}
+func (f *fakeCluster) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+	claims := []cluster.VolumeClaim{{ID: cluster.ID{0xc1}, Namespace: "default", JobID: "db", TaskGroupName: "db", VolumeName: "data", NodeID: f.nodeID(1)}}
 	put := func(_ string, q url.Values, body []byte) (any, error) {
 		var req api.VolumeRequest
 		if err := json.Unmarshal(body, &req); err != nil {
 			return nil, err
 		}
 		v := req.Volume
-		v.Namespace = w.key("", q).Namespace
-		for _, old := range w.volumes {
+		v.Namespace = f.key("", q).Namespace
+		for _, old := range f.volumes {
 			if old.Name == v.Name && (v.NodeID.IsZero() || v.NodeID == old.NodeID) {
 				return api.VolumeResponse{Volume: old}, nil
 			}
@@ -35,19 +35,19 @@ func (w *world) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (a
 		if err := v.Validate(); err != nil {
 			return nil, err
 		}
-		home, err := scheduler.Home(v, w.nodes, w.volumes)
+		home, err := scheduler.Home(v, f.nodes, f.volumes)
 		if err != nil {
 			return nil, err
 		}
-		v.ID, v.NodeID, v.State, v.CreateTime = w.id(0x70), home.ID, cluster.VolumeReady, worldTime.UnixNano()
+		v.ID, v.NodeID, v.State, v.CreateTime = f.id(0x70), home.ID, cluster.VolumeReady, fakeNow.UnixNano()
 		if v.HostPath == "" {
 			v.HostPath = "/volumes/" + v.Name
 		}
-		w.volumes = append(w.volumes, v)
+		f.volumes = append(f.volumes, v)
 		return api.VolumeResponse{Volume: v}, nil
 	}
 	at := func(id string) int {
-		for i, v := range w.volumes {
+		for i, v := range f.volumes {
 			if v.ID.String() == id {
 				return i
 			}
@@ -58,14 +58,14 @@ func (w *world) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (a
 		api.VolumeCreate: put, api.VolumeRegister: put,
 		api.VolumesList: func(string, url.Values, []byte) (any, error) {
 			list := []api.VolumeStub{}
-			for _, v := range w.volumes {
+			for _, v := range f.volumes {
 				list = append(list, api.VolumeStub{ID: v.ID, Name: v.Name, Namespace: v.Namespace, NodeID: v.NodeID, State: v.State})
 			}
 			return list, nil
 		},
 		api.VolumeRead: func(id string, _ url.Values, _ []byte) (any, error) {
 			if i := at(id); i >= 0 {
-				return api.VolumeView{Volume: w.volumes[i]}, nil
+				return api.VolumeView{Volume: f.volumes[i]}, nil
 			}
 			return nil, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 		},
@@ -74,7 +74,7 @@ func (w *world) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (a
 			if i < 0 {
 				return nil, cluster.Errorf(cluster.CodeNotFound, "volume not found")
 			}
-			w.volumes = append(w.volumes[:i:i], w.volumes[i+1:]...)
+			f.volumes = append(f.volumes[:i:i], f.volumes[i+1:]...)
 			return nil, nil
 		},
 		api.VolumeClaimsList: func(string, url.Values, []byte) (any, error) { return claims, nil },
@@ -85,12 +85,12 @@ func (w *world) volumeRoutes() map[api.Route]func(string, url.Values, []byte) (a
 	}
 }
 
-func (w *world) nodesID(i int) cluster.ID { return w.nodes[i].ID }
+func (f *fakeCluster) nodeID(i int) cluster.ID { return f.nodes[i].ID }
 
-func TestSizes(t *testing.T) {
+func TestParseSize(t *testing.T) {
 	for text, want := range map[string]int64{"10GB": 1e10, "10g": 1e10, "1.5 GiB": 3 << 29, "512MiB": 512 << 20, "100": 100, "7B": 7, "2T": 2e12,
 		"": -1, "GB": -1, "-1GB": -1, "1XB": -1, "1IB": -1, "1GBB": -1, "9999999P": -1, "1 2": -1} {
-		got, err := readSize(text)
+		got, err := parseSize(text)
 		if err != nil {
 			got = -1
 		}
@@ -100,7 +100,7 @@ func TestSizes(t *testing.T) {
 	}
 }
 
-func TestTheExampleOfAVolumeIsOne(t *testing.T) {
+func TestExampleVolumeIsValid(t *testing.T) {
 	text, err := jobspec.Object(jobspec.File{Name: "volume.hcl", Text: []byte(exampleVolume)}, reflect.TypeFor[volumeFile](), "volume")
 	if err != nil || !strings.Contains(string(text), `"Name":"data"`) {
 		t.Errorf("%s, %v", text, err)
@@ -112,7 +112,7 @@ func FuzzSize(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if n, err := readSize(text); n < 0 || err != nil && n != 0 {
+		if n, err := parseSize(text); n < 0 || err != nil && n != 0 {
 			t.Errorf("%q is %d, %v", text, n, err)
 		}
 	})

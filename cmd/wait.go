@@ -16,47 +16,47 @@ import (
 	"github.com/cluster/cluster/server/api"
 )
 
-// awaited is something that somebody waits for. Its exported fields are what -json prints.
-type awaited struct {
+// waitTarget is something that somebody waits for. Its exported fields are what -json prints.
+type waitTarget struct {
 	Kind   string // service, job, node or var
 	Name   string
 	Ready  bool
 	Status string // in words
-	// hopeless says that it will not be ready unless somebody does something about it.
-	hopeless bool
-	// again is how long it takes until a look may find more though nothing changes: 0 if none does.
-	again   time.Duration
-	doubt   time.Time // since when doubted stands
-	doubted string    // a verdict that may be about to change
-	reads   []reader  // that together see every change that matters
-	look    func(ctx context.Context, a *awaited) error
+	// failed says that it will not be ready unless somebody does something about it.
+	failed bool
+	// recheckAfter is how long it takes until a look may find more though nothing changes: 0 if none does.
+	recheckAfter     time.Duration
+	provisionalSince time.Time       // since when doubted stands
+	provisionalText  string          // a verdict that may be about to change
+	queries          []blockingQuery // that together see every change that matters
+	check            func(ctx context.Context, a *waitTarget) error
 }
 
-func (a *awaited) called() string { return a.Kind + "/" + a.Name }
+func (a *waitTarget) label() string { return a.Kind + "/" + a.Name }
 
-// is says how it stands.
-func (a *awaited) is(ready bool, format string, args ...any) error {
-	a.Ready, a.hopeless, a.Status = ready, false, fmt.Sprintf(format, args...)
+// setStatus says how it stands.
+func (a *waitTarget) setStatus(ready bool, format string, args ...any) error {
+	a.Ready, a.failed, a.Status = ready, false, fmt.Sprintf(format, args...)
 	return nil
 }
 
-// settled reports whether a verdict stands: one in doubt, which what ended a moment ago may overturn, does after a while without another.
-func (a *awaited) settled(v verdict, now time.Time) bool {
-	a.again = 0
-	if !v.over || !v.doubtful {
-		a.doubted = ""
+// isSettled reports whether a verdict stands: one in doubt, which what ended a moment ago may overturn, does after a while without another.
+func (a *waitTarget) isSettled(v monitorResult, now time.Time) bool {
+	a.recheckAfter = 0
+	if !v.done || !v.provisional {
+		a.provisionalText = ""
 		return true
 	}
-	if a.doubted != v.text {
-		a.doubt, a.doubted = now, v.text
+	if a.provisionalText != v.text {
+		a.provisionalSince, a.provisionalText = now, v.text
 	}
-	a.again = max(0, settleTime-now.Sub(a.doubt))
-	return a.again == 0
+	a.recheckAfter = max(0, settleDelay-now.Sub(a.provisionalSince))
+	return a.recheckAfter == 0
 }
 
-func (p *program) wait() *cli.Command {
-	return p.command(verb{
-		name: "wait", short: "wait until services, jobs, nodes or variables are ready", args: "KIND/NAME…", min: 1, max: -1,
+func (app *application) waitCommand() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "wait", short: "wait until services, jobs, nodes or variables are ready", args: "KIND/NAME…", minArgs: 1, maxArgs: -1,
 		long: "  service/NAME  an allocation is running and passes its health checks\n" +
 			"  job/NAME      all allocations are running and healthy, or a batch job is complete\n" +
 			"  node/NAME     the node is ready\n" +
@@ -69,14 +69,14 @@ func (p *program) wait() *cli.Command {
 			&cli.DurationFlag{Name: "timeout", Usage: "give up after `DURATION`, such as 5m (default: wait indefinitely)"},
 			&cli.BoolFlag{Name: "json", Usage: "print only the final result, as JSON"},
 		},
-		run: func(c *call) error {
+		run: func(c *cmdContext) error {
 			client, err := c.client()
 			if err != nil {
 				return err
 			}
-			var all []*awaited
+			var all []*waitTarget
 			for _, word := range c.Args().Slice() {
-				a, err := c.awaited(client, word)
+				a, err := c.parseWaitTarget(client, word)
 				if err != nil {
 					return err
 				}
@@ -92,11 +92,11 @@ func (p *program) wait() *cli.Command {
 			defer watchers.Wait()
 			defer stop()
 			for _, a := range all {
-				for _, read := range a.reads {
-					watchers.Go(func() { watch(ctx, wake, read) })
+				for _, read := range a.queries {
+					watchers.Go(func() { watchQuery(ctx, wake, read) })
 				}
 			}
-			err = c.attendAll(ctx, all, wake)
+			err = c.waitForAll(ctx, all, wake)
 			if c.Bool("json") && c.Context.Err() == nil {
 				return cmp.Or(c.out.json(all), err)
 			}
@@ -105,113 +105,113 @@ func (p *program) wait() *cli.Command {
 	})
 }
 
-// attendAll returns when all are ready, or one cannot be.
-func (c *call) attendAll(ctx context.Context, all []*awaited, wake <-chan struct{}) error {
-	say := func(format string, args ...any) {
+// waitForAll returns when all are ready, or one cannot be.
+func (c *cmdContext) waitForAll(ctx context.Context, all []*waitTarget, wake <-chan struct{}) error {
+	report := func(format string, args ...any) {
 		if !c.Bool("json") {
 			c.out.line("%s: %s", c.out.clock(), printable(fmt.Sprintf(format, args...)))
 		}
 	}
-	away := false
+	wasUnreachable := false
 	for {
 		ready, lost, again := 0, error(nil), time.Duration(0)
 		for _, a := range all {
 			before := a.Status
-			err := a.look(ctx, a)
+			err := a.check(ctx, a)
 			switch {
 			case ctx.Err() != nil:
-				return c.late(all, say)
-			case err != nil && !passing(err):
-				return fmt.Errorf("wait for %s: %w", a.called(), err)
+				return c.reportWaitTimeout(all, report)
+			case err != nil && !isTransient(err):
+				return fmt.Errorf("wait for %s: %w", a.label(), err)
 			case err != nil:
 				a.Ready, lost = false, err
 				continue
 			case a.Status != before:
-				say("%s: %s", a.called(), a.Status)
+				report("%s: %s", a.label(), a.Status)
 			}
-			if a.hopeless {
-				return &agent.ExitStatus{Status: exitUnplaced}
+			if a.failed {
+				return &agent.ExitStatus{Status: exitFailed}
 			}
 			if a.Ready {
 				ready++
 			}
-			if a.again > 0 && (again == 0 || a.again < again) {
-				again = a.again
+			if a.recheckAfter > 0 && (again == 0 || a.recheckAfter < again) {
+				again = a.recheckAfter
 			}
 		}
 		if ready == len(all) {
 			return nil
 		}
-		if lost != nil && !away {
-			say("%v; retrying", c.explain(lost))
+		if lost != nil && !wasUnreachable {
+			report("%v; retrying", c.explainError(lost))
 		}
-		away = lost != nil
+		wasUnreachable = lost != nil
 		var settling <-chan time.Time
 		if again > 0 {
 			settling = time.After(again)
 		}
 		select {
 		case <-ctx.Done():
-			return c.late(all, say)
+			return c.reportWaitTimeout(all, report)
 		case <-settling:
 		case <-wake:
-			wait(ctx, breath) // changes come in bursts
+			sleep(ctx, debounceInterval) // changes come in bursts
 		}
 	}
 }
 
-// late is how it ends when the time is over.
-func (c *call) late(all []*awaited, say func(string, ...any)) error {
+// reportWaitTimeout is how it ends when the time is over.
+func (c *cmdContext) reportWaitTimeout(all []*waitTarget, report func(string, ...any)) error {
 	if c.Context.Err() != nil { // the user did not wait
 		return c.Context.Err()
 	}
 	var missing []string
 	for _, a := range all {
 		if !a.Ready {
-			missing = append(missing, a.called())
+			missing = append(missing, a.label())
 		}
 	}
-	say("Timed out after %v; not ready: %s", c.Duration("timeout"), strings.Join(missing, ", "))
-	return &agent.ExitStatus{Status: exitUnplaced}
+	report("Timed out after %v; not ready: %s", c.Duration("timeout"), strings.Join(missing, ", "))
+	return &agent.ExitStatus{Status: exitFailed}
 }
 
-// awaited reads what somebody wants to wait for.
-func (c *call) awaited(client *api.Client, word string) (*awaited, error) {
+// parseWaitTarget reads what somebody wants to wait for.
+func (c *cmdContext) parseWaitTarget(client *api.Client, word string) (*waitTarget, error) {
 	kind, name, _ := strings.Cut(word, "/")
-	a := &awaited{Kind: kind, Name: name}
+	a := &waitTarget{Kind: kind, Name: name}
 	if name == "" {
-		return nil, fmt.Errorf("wait for %q: specify the kind: service/%[2]s, job/%[2]s, node/%[2]s or var/%[2]s", clip(word), cmp.Or(clip(kind), "NAME"))
+		return nil, fmt.Errorf("wait for %q: specify the kind: service/%[2]s, job/%[2]s, node/%[2]s or var/%[2]s", truncateInput(word), cmp.Or(truncateInput(kind), "NAME"))
 	}
 	q := api.Query{Namespace: c.namespace("")}
 	in := func(with api.Query) api.Query { with.Namespace = q.Namespace; return with }
 	switch kind {
 	case "service":
-		a.look = func(ctx context.Context, a *awaited) error { return lookForService(ctx, client, a, q) }
-		a.reads = []reader{func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.check = func(ctx context.Context, a *waitTarget) error { return checkServiceReady(ctx, client, a, q) }
+		a.queries = []blockingQuery{func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Service(ctx, name, in(with))
 			return meta, err
 		}}
 	case "job":
-		a.look = func(ctx context.Context, a *awaited) error { return lookForJob(ctx, client, a, q) }
-		a.reads = append(watches(client, following{job: &cluster.Job{ID: name, Namespace: q.Namespace}}), func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.check = func(ctx context.Context, a *waitTarget) error { return checkJobReady(ctx, client, a, q) }
+		a.queries = append(jobQueries(client, monitorTarget{job: &cluster.Job{ID: name, Namespace: q.Namespace}}), func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Job(ctx, name, in(with))
 			return meta, err
 		})
 	case "node":
-		a.look = func(ctx context.Context, a *awaited) error { return lookForNode(ctx, client, a) }
-		a.reads = []reader{func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.check = func(ctx context.Context, a *waitTarget) error { return checkNodeReady(ctx, client, a) }
+		a.queries = []blockingQuery{func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Nodes(ctx, with)
 			return meta, err
 		}}
 	case "var":
-		a.look = func(ctx context.Context, a *awaited) error {
+		a.check = func(ctx context.Context, a *waitTarget) error {
 			_, _, err := client.Variable(ctx, name, q)
 			if cluster.CodeOf(err) == cluster.CodeNotFound {
-				return a.is(false, "does not exist yet")
+				return a.setStatus(false, "does not exist yet")
 			}
-			return errors.Join(err, a.is(err == nil, "exists"))
+			return errors.Join(err, a.setStatus(err == nil, "exists"))
 		}
-		a.reads = []reader{func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.queries = []blockingQuery{func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Variable(ctx, name, in(with))
 			if cluster.CodeOf(err) == cluster.CodeNotFound {
 				err = nil
@@ -219,12 +219,12 @@ func (c *call) awaited(client *api.Client, word string) (*awaited, error) {
 			return meta, err
 		}}
 	default:
-		return nil, fmt.Errorf("wait for %q: expected service/NAME, job/NAME, node/NAME or var/PATH", clip(word))
+		return nil, fmt.Errorf("wait for %q: expected service/NAME, job/NAME, node/NAME or var/PATH", truncateInput(word))
 	}
 	return a, nil
 }
 
-func lookForService(ctx context.Context, client *api.Client, a *awaited, q api.Query) error {
+func checkServiceReady(ctx context.Context, client *api.Client, a *waitTarget, q api.Query) error {
 	list, _, err := client.Service(ctx, a.Name, q)
 	if err != nil {
 		return err
@@ -236,16 +236,16 @@ func lookForService(ctx context.Context, client *api.Client, a *awaited, q api.Q
 		}
 	}
 	if len(list) == 0 {
-		if near := nearService(ctx, client, a.Name, q); near != "" {
-			return a.is(false, "no running allocations; did you mean service %q?", near)
+		if suggestion := suggestService(ctx, client, a.Name, q); suggestion != "" {
+			return a.setStatus(false, "no running allocations; did you mean service %q?", suggestion)
 		}
-		return a.is(false, "no running allocations")
+		return a.setStatus(false, "no running allocations")
 	}
-	return a.is(passing > 0, "%d of %d allocations pass their health checks", passing, len(list))
+	return a.setStatus(passing > 0, "%d of %d allocations pass their health checks", passing, len(list))
 }
 
-// nearService is the service that there is and whose name is nearly the same, "" if there is none.
-func nearService(ctx context.Context, client *api.Client, name string, q api.Query) string {
+// suggestService is the service that there is and whose name is nearly the same, "" if there is none.
+func suggestService(ctx context.Context, client *api.Client, name string, q api.Query) string {
 	lists, _, err := client.Services(ctx, q)
 	if err != nil {
 		return "" // it is a hint
@@ -256,74 +256,74 @@ func nearService(ctx context.Context, client *api.Client, name string, q api.Que
 			names = append(names, s.ServiceName)
 		}
 	}
-	return closest(name, names)
+	return closestMatch(name, names)
 }
 
-func lookForJob(ctx context.Context, client *api.Client, a *awaited, q api.Query) error {
+func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api.Query) error {
 	job, _, err := client.Job(ctx, a.Name, q)
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound:
-		a.settled(verdict{}, time.Now())
-		return a.is(false, "does not exist yet")
+		a.isSettled(monitorResult{}, time.Now())
+		return a.setStatus(false, "does not exist yet")
 	case err != nil:
 		return err
 	case job.Stop:
-		a.settled(verdict{}, time.Now())
-		return a.is(false, "stopped")
+		a.isSettled(monitorResult{}, time.Now())
+		return a.setStatus(false, "stopped")
 	case job.IsTemplate():
-		return fmt.Errorf("the job only launches other jobs: wait for one of those instead: `cluster job status %s` lists them", shellQuoted(job.ID))
+		return fmt.Errorf("the job only launches other jobs: wait for one of those instead: `cluster job status %s` lists them", shellQuote(job.ID))
 	}
-	s, err := look(ctx, client, following{job: job})
+	s, err := fetchState(ctx, client, monitorTarget{job: job})
 	if err != nil {
 		return err
 	}
-	v := s.verdict()
-	if s.deployment != nil && v.over && v.status == exitDone { // it was well then, and may not be now
-		v = s.counted()
+	v := s.result()
+	if s.deployment != nil && v.done && v.status == exitOK { // it was well then, and may not be now
+		v = s.allocResult()
 	}
 	switch {
-	case !a.settled(v, time.Now()):
+	case !a.isSettled(v, time.Now()):
 		a.Ready = false
 		return nil
-	case v.over && v.status != exitDone:
-		a.Ready, a.hopeless, a.Status = false, true, v.text
+	case v.done && v.status != exitOK:
+		a.Ready, a.failed, a.Status = false, true, v.text
 		return nil
-	case v.over:
-		return a.is(true, "%s", map[bool]string{true: "complete", false: "all allocations are running"}[job.RunsToEnd()])
+	case v.done:
+		return a.setStatus(true, "%s", map[bool]string{true: "complete", false: "all allocations are running"}[job.RunsToEnd()])
 	case s.deployment != nil && s.deployment.Active():
 		healthy, desired := 0, 0
 		for _, g := range s.deployment.TaskGroups {
 			healthy, desired = healthy+g.HealthyAllocs, desired+g.DesiredTotal
 		}
-		return a.is(false, "%d of %d allocations are healthy", healthy, desired)
+		return a.setStatus(false, "%d of %d allocations are healthy", healthy, desired)
 	case job.RunsToEnd():
-		return a.is(false, "not complete yet")
+		return a.setStatus(false, "not complete yet")
 	}
-	return a.is(false, "not all allocations are running")
+	return a.setStatus(false, "not all allocations are running")
 }
 
-func lookForNode(ctx context.Context, client *api.Client, a *awaited) error {
+func checkNodeReady(ctx context.Context, client *api.Client, a *waitTarget) error {
 	list, _, err := client.Nodes(ctx, api.Query{})
 	if err != nil {
 		return err
 	}
 	for _, n := range list {
 		if n.Name == a.Name || n.ID.String() == a.Name || n.ID.Short() == a.Name {
-			return a.is(n.Status == cluster.NodeStatusReady, "status is %s", n.Status)
+			return a.setStatus(n.Status == cluster.NodeStatusReady, "status is %s", n.Status)
 		}
 	}
-	return a.is(false, "does not exist yet")
+	return a.setStatus(false, "does not exist yet")
 }
 
-// awaitable are the words for what there is to wait for, for shells.
-func (c *call) awaitable(prefix string) (list []string) {
+// completeWaitTargets are the words for what there is to wait for, for shells.
+func (c *cmdContext) completeWaitTargets(prefix string) (list []string) {
 	for _, kind := range []string{"service", "job", "node"} {
 		name, chosen := strings.CutPrefix(prefix, kind+"/")
 		if !chosen {
 			list = append(list, kind+"/")
 			continue
 		}
-		for _, found := range c.things(kind, name) {
+		for _, found := range c.completeResources(kind, name) {
 			list = append(list, kind+"/"+found)
 		}
 	}

@@ -5,28 +5,28 @@ import (
 	"time"
 )
 
-// TestDoubtedVerdictsSettle: what may be about to change is taken for true only once it has stood for a while.
-func TestDoubtedVerdictsSettle(t *testing.T) {
-	a, begin := &awaited{}, time.Unix(1000, 0)
-	doubtful, other := verdict{over: true, doubtful: true, text: "failed"}, verdict{over: true, doubtful: true, text: "no room"}
+// TestProvisionalResultsSettle: what may be about to change is taken for true only once it has stood for a while.
+func TestProvisionalResultsSettle(t *testing.T) {
+	a, begin := &waitTarget{}, time.Unix(1000, 0)
+	provisional, other := monitorResult{done: true, provisional: true, text: "failed"}, monitorResult{done: true, provisional: true, text: "no room"}
 	for _, c := range []struct {
-		v       verdict
+		v       monitorResult
 		after   time.Duration
 		settled bool
 		again   time.Duration
 	}{
-		{verdict{}, 0, true, 0},
-		{doubtful, 0, false, settleTime},
-		{doubtful, time.Second, false, settleTime - time.Second},
-		{other, time.Second, false, settleTime}, // another one begins anew
-		{verdict{}, 2 * time.Second, true, 0},
-		{other, 3 * time.Second, false, settleTime}, // and so does one that comes back
-		{other, 3*time.Second + settleTime, true, 0},
+		{monitorResult{}, 0, true, 0},
+		{provisional, 0, false, settleDelay},
+		{provisional, time.Second, false, settleDelay - time.Second},
+		{other, time.Second, false, settleDelay}, // another one begins anew
+		{monitorResult{}, 2 * time.Second, true, 0},
+		{other, 3 * time.Second, false, settleDelay}, // and so does one that comes back
+		{other, 3*time.Second + settleDelay, true, 0},
 		{other, time.Minute, true, 0},
-		{verdict{over: true, text: "no room"}, time.Minute, true, 0},
+		{monitorResult{done: true, text: "no room"}, time.Minute, true, 0},
 	} {
-		if settled := a.settled(c.v, begin.Add(c.after)); settled != c.settled || a.again != c.again {
-			t.Errorf("%+v after %v: settled %v, look again in %v; want %v, %v", c.v, c.after, settled, a.again, c.settled, c.again)
+		if settled := a.isSettled(c.v, begin.Add(c.after)); settled != c.settled || a.recheckAfter != c.again {
+			t.Errorf("%+v after %v: settled %v, look again in %v; want %v, %v", c.v, c.after, settled, a.recheckAfter, c.settled, c.again)
 		}
 	}
 }

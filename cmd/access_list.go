@@ -1,0 +1,350 @@
+package cmd
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/acl"
+	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+)
+
+// grantee is who has a token, or gets one by signing in: a pipeline, for one. One of Token and Rule is nil, both of who shows no token.
+type grantee struct {
+	Name     string
+	May      string                  // in the words of who added him, or else of the policies
+	Token    *cluster.ACLToken       `json:",omitempty"` // without its secret
+	Rule     *cluster.ACLBindingRule `json:",omitempty"`
+	Policies []*cluster.ACLPolicy
+}
+
+// id is that of the token or the rule.
+func (p *grantee) id() string {
+	if p.Rule != nil {
+		return p.Rule.ID
+	}
+	return p.Token.AccessorID
+}
+
+// policyNames are the names of those that he has.
+func (p *grantee) policyNames() []string {
+	switch {
+	case p.Rule == nil:
+		return p.Token.Policies
+	case p.Rule.BindType == cluster.ACLBindPolicy:
+		return []string{p.Rule.BindName}
+	}
+	return nil
+}
+
+// describePermissions is what he may, known being all policies.
+func (p *grantee) describePermissions(known []*cluster.ACLPolicy) string {
+	if p.Rule != nil && p.Rule.BindType == cluster.ACLBindManagement || p.Token != nil && p.Token.Type == cluster.ACLTokenManagement {
+		return "everything"
+	}
+	var all []string
+	for _, name := range p.policyNames() {
+		words := "policy " + name
+		for _, policy := range known {
+			if policy.Name == name && policy.Description != "" {
+				words = policy.Description
+			}
+		}
+		all = append(all, words)
+	}
+	if p.Rule != nil && p.Rule.BindType == cluster.ACLBindRole {
+		all = append(all, "role "+p.Rule.BindName)
+	}
+	if p.Token != nil {
+		for _, role := range p.Token.Roles {
+			all = append(all, "role "+cmp.Or(role.Name, role.ID))
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+// appliesTo is for whom a rule is.
+func (p *grantee) appliesTo() string {
+	if p.Rule == nil {
+		return ""
+	}
+	return "anyone who logs in with " + p.Rule.AuthMethod + strings.TrimSuffix(", if "+p.Rule.Selector, ", if ")
+}
+
+// issuedTokenOf reports whether the other one has his token from signing in by the rule of this one, as a job of a pipeline does.
+func (p *grantee) issuedTokenOf(other grantee) bool {
+	if p.Rule == nil || other.Token == nil {
+		return false
+	}
+	project, ok := strings.CutSuffix(other.Token.Name, " at "+p.Rule.AuthMethod)
+	return ok && other.Token.ExpirationTime != nil && strings.Contains(p.Rule.Selector, strconv.Quote(project))
+}
+
+// listGrantees are those who have tokens, and then those who get them.
+func (c *cmdContext) listGrantees(client *api.Client) ([]grantee, error) {
+	tokens, _, err := client.Tokens(c.ctx(), api.Query{})
+	if err != nil {
+		return nil, err
+	}
+	policies, _, err := client.Policies(c.ctx(), api.Query{})
+	if err != nil {
+		return nil, err
+	}
+	rules, _, err := client.BindingRules(c.ctx(), api.Query{})
+	if err != nil {
+		return nil, err
+	}
+	all := make([]grantee, 0, len(tokens)+len(rules))
+	for _, t := range tokens {
+		bare := *t
+		bare.SecretID = ""
+		all = append(all, grantee{Name: tokenLabel(t), Token: &bare})
+	}
+	for _, stub := range rules {
+		rule, _, err := client.BindingRule(c.ctx(), stub.ID, api.Query{})
+		if cluster.CodeOf(err) == cluster.CodeNotFound {
+			continue // gone meanwhile
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, grantee{Name: cmp.Or(rule.Description, rule.ID), Rule: rule})
+	}
+	for i := range all {
+		p := &all[i]
+		p.May, p.Policies = p.describePermissions(policies), []*cluster.ACLPolicy{}
+		for _, policy := range policies {
+			if slices.Contains(p.policyNames(), policy.Name) {
+				p.Policies = append(p.Policies, policy)
+			}
+		}
+	}
+	return all, nil
+}
+
+func (app *application) accessList() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "list", short: "list users, pipelines and their permissions", example: "cluster access list\ncluster access list -t '{{range .}}{{.Name}}: {{.May}}{{\"\\n\"}}{{end}}'",
+		flags: []cli.Flag{jsonFlag(), templateFlag()},
+		run: func(c *cmdContext) error {
+			client, err := c.client()
+			if err != nil {
+				return err
+			}
+			all, err := c.listGrantees(client)
+			if err != nil {
+				return err
+			}
+			anonymous, err := c.anonymousGrantee(client)
+			if err != nil {
+				return err
+			}
+			all = append(all, anonymous...)
+			if c.wantsStructured() {
+				return c.printStructured(all)
+			}
+			have, get := [][]string{{"Name", "Permissions", "Expires"}}, [][]string{{"Name", "Permissions", "Applies To"}}
+			for _, one := range all {
+				if one.Rule != nil {
+					get = append(get, []string{one.Name, one.May, one.appliesTo()})
+				} else {
+					have = append(have, []string{one.Name, one.May, c.formatExpiry(one.Token)})
+				}
+			}
+			if len(have) > 1 {
+				c.out.table(have)
+			} else {
+				c.out.line("No tokens found")
+			}
+			if len(get) > 1 {
+				c.out.heading("Identity Provider Logins")
+				c.out.table(get)
+			}
+			return nil
+		},
+	})
+}
+
+// anonymousGrantee is who shows no token, if a policy says what he may; else there is none.
+func (c *cmdContext) anonymousGrantee(client *api.Client) ([]grantee, error) {
+	policy, _, err := client.Policy(c.ctx(), cluster.AnonymousPolicy, api.Query{})
+	if err != nil {
+		return nil, ignoreNotFound(err)
+	}
+	return []grantee{{Name: "anonymous (no token)", May: cmp.Or(policy.Description, "policy "+policy.Name), Policies: []*cluster.ACLPolicy{policy}}}, nil
+}
+
+// formatExpiry is when a token does, "" if it does not.
+func (c *cmdContext) formatExpiry(t *cluster.ACLToken) string {
+	if t == nil || t.ExpirationTime == nil {
+		return ""
+	}
+	return c.out.timestamp(t.ExpirationTime.UnixNano())
+}
+
+// findGrantee finds somebody by his name, or by the beginning of the ID of his token or rule.
+func (c *cmdContext) findGrantee(client *api.Client, input string) (one grantee, all []grantee, err error) {
+	if all, err = c.listGrantees(client); err != nil {
+		return grantee{}, nil, err
+	}
+	found, names := make([]prefixMatch, len(all)), make([]string, len(all))
+	for i, p := range all {
+		found[i], names[i] = prefixMatch{p.id(), []string{p.id(), p.Name, p.May}}, p.Name
+	}
+	id, err := c.out.matchNameOrPrefix("user", input, []string{"ID", "Name", "Permissions"}, found, names)
+	if err != nil {
+		return grantee{}, nil, err
+	}
+	i := slices.IndexFunc(all, func(p grantee) bool { return p.id() == id })
+	return all[i], all, nil
+}
+
+func (app *application) accessShow() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "show", short: "show a user's permissions and policy rules", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster access show deputy",
+		flags: []cli.Flag{jsonFlag(), templateFlag()},
+		run: func(c *cmdContext) error {
+			client, err := c.client()
+			if err != nil {
+				return err
+			}
+			one, _, err := c.findGrantee(client, c.Args().First())
+			if err != nil {
+				return err
+			}
+			for i, policy := range one.Policies {
+				if one.Policies[i], _, err = client.Policy(c.ctx(), policy.Name, api.Query{}); err != nil {
+					return err
+				}
+			}
+			if c.wantsStructured() {
+				return c.printStructured(one)
+			}
+			if one.Rule != nil {
+				c.out.pairs([]pair{{"Name", one.Name}, {"Permissions", one.May}, {"Applies To", one.appliesTo()},
+					{"Created", c.out.timestamp(one.Rule.CreateTime.UnixNano())}, {"Binding Rule", one.Rule.ID}})
+			} else {
+				c.out.pairs([]pair{{"Name", one.Token.Name}, {"Permissions", one.May}, {"Expires", c.formatExpiry(one.Token)},
+					{"Created", c.out.timestamp(one.Token.CreateTime.UnixNano())}, {"Accessor ID", one.Token.AccessorID}})
+			}
+			for _, policy := range one.Policies {
+				c.out.heading("Policy " + policy.Name)
+				c.out.line("%s", strings.TrimSpace(policy.Rules))
+			}
+			return nil
+		},
+	})
+}
+
+func (app *application) accessRemove() *cli.Command {
+	return app.newCommand(commandSpec{
+		name: "remove", short: "revoke a user's access immediately", args: "NAME", minArgs: 1, maxArgs: 1, example: "cluster access remove deputy",
+		run: func(c *cmdContext) error {
+			client, err := c.client()
+			if err != nil {
+				return err
+			}
+			one, all, err := c.findGrantee(client, c.Args().First())
+			if err != nil {
+				return err
+			}
+			if err := c.revokeAccess(client, one, all); err != nil {
+				return err
+			}
+			c.out.line("Revoked access for %s", one.Name)
+			return nil
+		},
+	})
+}
+
+// revokeAccess takes away what one of them all has, and what was made for him alone.
+func (c *cmdContext) revokeAccess(client *api.Client, one grantee, all []grantee) error {
+	if one.Rule == nil {
+		if err := client.DeleteToken(c.ctx(), one.Token.AccessorID); err != nil {
+			return err
+		}
+	} else if err := client.DeleteBindingRule(c.ctx(), one.Rule.ID); err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(slices.Clone(all), func(p grantee) bool { return p.id() == one.id() })
+	for _, other := range others {
+		if one.issuedTokenOf(other) && other.May == one.May {
+			if err := client.DeleteToken(c.ctx(), other.Token.AccessorID); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+				return err
+			}
+		}
+	}
+	others = slices.DeleteFunc(others, one.issuedTokenOf)
+	if slices.Equal(one.policyNames(), []string{one.Name}) {
+		if _, err := c.deleteGeneratedPolicy(client, one.Name, others); err != nil {
+			return err
+		}
+	}
+	if one.Rule == nil || slices.ContainsFunc(others, func(p grantee) bool { return p.Rule != nil && p.Rule.AuthMethod == one.Rule.AuthMethod }) {
+		return nil
+	}
+	return c.deleteGeneratedAuthMethod(client, one.Rule.AuthMethod)
+}
+
+// deleteGeneratedPolicy removes the policy of that name if give has written it and none of the others has it. It reports whether there is none any more.
+func (c *cmdContext) deleteGeneratedPolicy(client *api.Client, name string, others []grantee) (gone bool, err error) {
+	policy, _, err := client.Policy(c.ctx(), name, api.Query{})
+	if err != nil {
+		return cluster.CodeOf(err) == cluster.CodeNotFound, ignoreNotFound(err)
+	}
+	if slices.ContainsFunc(others, func(p grantee) bool { return slices.Contains(p.policyNames(), name) }) {
+		return false, nil
+	}
+	roles, _, err := client.Roles(c.ctx(), api.Query{})
+	if err != nil || slices.ContainsFunc(roles, func(r *cluster.ACLRole) bool { return slices.Contains(r.Policies, cluster.ACLPolicyLink{Name: name}) }) {
+		return false, err
+	}
+	at := max(0, strings.LastIndex(policy.Description, namespaceSeparator))
+	rules, _, err := acl.Rules(policy.Description[:at], strings.TrimPrefix(policy.Description[at:], namespaceSeparator))
+	if err != nil || rules != policy.Rules || policy.JobACL != nil {
+		return false, nil // somebody wrote or changed it
+	}
+	return true, ignoreNotFound(client.DeletePolicy(c.ctx(), name))
+}
+
+func ignoreNotFound(err error) error {
+	if cluster.CodeOf(err) == cluster.CodeNotFound {
+		return nil
+	}
+	return err
+}
+
+// freeGranteeName frees a name. Who has it is in the way, unless his token has ended; so is a policy of that name, unless it was written for somebody who is gone.
+func (c *cmdContext) freeGranteeName(client *api.Client, name string, all []grantee) error {
+	ended := func(p grantee) bool {
+		return p.Token != nil && p.Token.ExpirationTime != nil && !c.app.now().Before(*p.Token.ExpirationTime)
+	}
+	others := []grantee{}
+	for _, p := range all {
+		if p.Name == name && !ended(p) {
+			return cluster.Errorf(cluster.CodeConflict, "add access for %q: the name is already in use: choose another, or run `cluster access remove %s` first", name, shellQuote(name))
+		}
+		if p.Name != name {
+			others = append(others, p)
+		}
+	}
+	gone, err := c.deleteGeneratedPolicy(client, name, others)
+	if err == nil && !gone {
+		err = cluster.Errorf(cluster.CodeConflict, "add access for %q: a policy with that name already exists and may be in use: choose another name", name)
+	}
+	if err != nil {
+		return err
+	}
+	for _, p := range all {
+		if p.Name != name {
+			continue
+		}
+		if err := ignoreNotFound(client.DeleteToken(c.ctx(), p.Token.AccessorID)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

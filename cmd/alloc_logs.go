@@ -1,0 +1,476 @@
+package cmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
+)
+
+// defaultTailLines is how many lines -tail shows when it is not told.
+const defaultTailLines = 10
+
+func (app *application) allocLogs(name string) *cli.Command {
+	return app.newCommand(commandSpec{
+		name: name, short: "print a task's logs", args: "ID [TASK]", maxArgs: 2,
+		long: "Prints standard output by default. With only -f, it follows both streams and writes each to the\n" +
+			"matching local stream. If the agent is briefly unavailable, following resumes at the same\n" +
+			"position.",
+		example: "cluster alloc logs 8d3c1f7a\ncluster alloc logs -f -tail 20 8d3c1f7a web\ncluster alloc logs -stderr -job web",
+		flags: []cli.Flag{
+			&cli.BoolFlag{Name: "f", Usage: "follow the logs"},
+			&cli.GenericFlag{Name: "tail", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "start with the last `N` lines (10 if N is omitted)"},
+			&cli.GenericFlag{Name: "n", Value: &lineCountValue{defaultCount: defaultTailLines}, Usage: "same as -tail `N`"},
+			&cli.StringFlag{Name: "c", Usage: "start with the last `N` bytes"},
+			&cli.BoolFlag{Name: "stderr", Usage: "show standard error"},
+			&cli.BoolFlag{Name: "stdout", Usage: "show standard output"},
+			&cli.StringFlag{Name: "task", Usage: "show task `NAME`, if the allocation has several"},
+			&cli.StringFlag{Name: "job", Usage: "use a running allocation of job `ID`"},
+		},
+		run: printLogs,
+	})
+}
+
+func printLogs(c *cmdContext) error {
+	client, err := c.client()
+	if err != nil {
+		return err
+	}
+	a, task, err := resolveTask(c, client)
+	if err != nil {
+		return err
+	}
+	tail, bytes, err := logStart(c)
+	if err != nil {
+		return err
+	}
+	stdout, stderr := c.Bool("stdout"), c.Bool("stderr")
+	if !stdout && !stderr {
+		stdout, stderr = true, c.Bool("f")
+	}
+	group, ctx := errgroup.WithContext(c.ctx())
+	for _, stream := range []struct {
+		wanted bool
+		name   string
+		to     io.Writer
+	}{{stdout, "stdout", c.app.stdout}, {stderr, "stderr", c.app.stderr}} {
+		if stream.wanted {
+			l := &logReader{client: client, alloc: a, task: task, stream: stream.name, to: stream.to, notes: c.app.stderr, tail: tail, bytes: bytes}
+			group.Go(func() error { return l.run(ctx, c.Bool("f")) })
+		}
+	}
+	err = group.Wait()
+	if c.Bool("f") && c.Context.Err() != nil {
+		return nil // the user has seen enough
+	}
+	return err
+}
+
+// logStart is where to begin: at the last tail lines, at the last bytes, or (both negative) at the start.
+func logStart(c *cmdContext) (tail int, bytes int64, err error) {
+	tail, bytes = -1, -1
+	for _, name := range []string{"tail", "n"} {
+		if n, ok := c.Generic(name).(*lineCountValue); ok && n.isSet {
+			tail = n.n
+		}
+	}
+	if text := c.String("c"); text != "" {
+		bytes, err = strconv.ParseInt(text, 10, 64)
+		if err != nil || bytes < 0 {
+			return 0, 0, fmt.Errorf("read flag -c %q: expected a number of bytes", truncateInput(text))
+		}
+		tail = -1
+	}
+	return tail, bytes, nil
+}
+
+// mainTasks are those of an allocation's tasks that are no hooks: where there is one, it is meant by who names none.
+func mainTasks(a *cluster.Allocation) []string {
+	return slices.DeleteFunc(taskNames(a), func(name string) bool {
+		t := a.Group().Task(name)
+		return t == nil || t.Lifecycle != nil
+	})
+}
+
+// resolveTask finds the allocation and its task that the arguments name.
+func resolveTask(c *cmdContext, client *api.Client) (*cluster.Allocation, string, error) {
+	id, task, err := cluster.ID{}, c.Args().Get(1), error(nil)
+	job := c.String("job")
+	if job == jobInFirstArg {
+		job = c.Args().First()
+	} else if job != "" {
+		task = c.Args().First()
+	}
+	if name := c.String("task"); name != "" {
+		task = name
+	}
+	if job != "" {
+		id, err = runningAllocation(c, client, job, task)
+	} else if c.NArg() == 0 {
+		return nil, "", fmt.Errorf("read logs: specify an allocation ID or -job ID")
+	} else {
+		id, err = c.resolveAllocID(client, c.Args().First())
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	a, _, err := client.Allocation(c.ctx(), id, api.Query{Namespace: c.lookupNamespace()})
+	if err != nil {
+		return nil, "", err
+	}
+	names := taskNames(a)
+	if main := mainTasks(a); task == "" && len(main) == 1 {
+		return a, main[0], nil
+	}
+	switch {
+	case task == "":
+		return nil, "", fmt.Errorf("read logs of allocation %s: it has several tasks; specify one of: %s", a.ID.Short(), strings.Join(names, ", "))
+	case a.Group() == nil || a.Group().Task(task) == nil:
+		return nil, "", unknownTaskError(a, task)
+	}
+	return a, task, nil
+}
+
+// byJobFlag lets a job's ID stand for that of an allocation: see resolveAllocOrJob.
+func byJobFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "job", Usage: "treat ID as a job ID and use one of its running allocations"}
+}
+
+// resolveAllocOrJob finds the allocation whose ID begins as typed, or with byJobFlag one of the job.
+func (c *cmdContext) resolveAllocOrJob(client *api.Client, input, task string) (cluster.ID, error) {
+	if c.Bool("job") {
+		return runningAllocation(c, client, input, task)
+	}
+	return c.resolveAllocID(client, input)
+}
+
+// runningAllocation is the newest running allocation of a job, or the newest at all: one that has had the task, if any has.
+func runningAllocation(c *cmdContext, client *api.Client, input, task string) (cluster.ID, error) {
+	key, err := c.resolveJob(client, input)
+	if err != nil {
+		return cluster.ID{}, err
+	}
+	list, _, err := client.JobAllocations(c.ctx(), key.ID, false, api.Query{Namespace: key.Namespace})
+	if err != nil {
+		return cluster.ID{}, err
+	}
+	if len(list) == 0 {
+		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "find allocation of job %q: the job has no allocations: see `%s`", key.ID, c.jobCommand("status", key))
+	}
+	rank := func(a api.AllocListStub) (rank int) {
+		if _, has := a.TaskStates[task]; has {
+			rank = 2
+		}
+		if a.ClientStatus == cluster.ClientRunning {
+			rank++
+		}
+		return rank
+	}
+	var names []string
+	for _, a := range list {
+		names = slices.AppendSeq(names, maps.Keys(a.TaskStates))
+	}
+	if task != "" && len(names) > 0 && !slices.Contains(names, task) {
+		slices.Sort(names)
+		return cluster.ID{}, cluster.Errorf(cluster.CodeNotFound, "find task %q of job %q: not found; available tasks: %s", task, key.ID, strings.Join(slices.Compact(names), ", "))
+	}
+	best := slices.MaxFunc(list, func(a, b api.AllocListStub) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.CreateIndex, b.CreateIndex))
+	})
+	return best.ID, nil
+}
+
+// logReader copies one output of one task.
+type logReader struct {
+	client *api.Client
+	alloc  *cluster.Allocation
+	task   string
+	stream string // stdout or stderr
+	to     io.Writer
+	notes  io.Writer // where it is said that the agent is away
+	tail   int       // lines to begin with; negative: not asked for
+	bytes  int64     // bytes to begin with; negative: not asked for
+	// lostNodeTimeout is how long the node of an allocation that has ended may be away; 0 is the usual one.
+	lostNodeTimeout time.Duration
+
+	// Where reading is: the end of what was written, as the offset in one of the rotated files.
+	file   string // "" before the first byte
+	offset int64
+	at     int64 // when it was written, as the node says it, in ns
+}
+
+func (l *logReader) query() api.Query { return api.Query{Namespace: l.alloc.Namespace()} }
+
+// run writes what there is, and with follow what comes, until the task has ended or ctx does.
+func (l *logReader) run(ctx context.Context, follow bool) error {
+	start := api.LogOptions{Task: l.task, Type: l.stream, Follow: follow}
+	switch {
+	case l.tail >= 0:
+		err := l.copyTail(ctx)
+		for again := 0; again < 3 && err != nil && isTransient(err); again++ {
+			err = l.copyTail(ctx) // nothing of it was written
+		}
+		if err != nil || !follow {
+			return err
+		}
+		return l.follow(ctx)
+	case l.bytes >= 0:
+		start.Origin, start.Offset = "end", l.bytes
+	}
+	err := l.copy(ctx, start)
+	if !follow || ctx.Err() != nil || err != nil && l.file == "" && !isTransient(err) {
+		return err
+	}
+	return l.follow(ctx)
+}
+
+// initialTailBytes is how many bytes are read at first to find the last lines; maxTailBytes how many at most.
+const (
+	initialTailBytes = 64 << 10
+	maxTailBytes     = 64 << 20
+)
+
+// copyTail writes the last lines.
+func (l *logReader) copyTail(ctx context.Context) error {
+	if l.tail == 0 {
+		var nothing bytes.Buffer
+		return l.copyTo(ctx, api.LogOptions{Task: l.task, Type: l.stream, Origin: "end", Offset: 1}, &nothing)
+	}
+	for size := int64(initialTailBytes); ; size *= 4 {
+		var text bytes.Buffer
+		if err := l.copyTo(ctx, api.LogOptions{Task: l.task, Type: l.stream, Origin: "end", Offset: size}, &text); err != nil {
+			return err
+		}
+		cut, found := lastLines(text.Bytes(), l.tail)
+		if found || int64(text.Len()) < size || size >= maxTailBytes {
+			_, err := l.to.Write(cut)
+			return err
+		}
+	}
+}
+
+// lastLines is the end of text that holds its last n lines, and whether text holds more than these.
+func lastLines(text []byte, n int) ([]byte, bool) {
+	end := len(text)
+	if end > 0 && text[end-1] == '\n' {
+		end--
+	}
+	for range n {
+		i := bytes.LastIndexByte(text[:end], '\n')
+		if i < 0 {
+			return text, false
+		}
+		end = i
+	}
+	return text[end+1:], true
+}
+
+func (l *logReader) copy(ctx context.Context, o api.LogOptions) error { return l.copyTo(ctx, o, l.to) }
+
+// copyTo writes frames to w and remembers where they end.
+func (l *logReader) copyTo(ctx context.Context, o api.LogOptions, w io.Writer) error {
+	frames, err := l.client.Logs(ctx, l.alloc.ID, o, l.query())
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	return l.drain(frames, w)
+}
+
+func (l *logReader) drain(frames *api.Frames, w io.Writer) error {
+	for {
+		f, err := frames.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := l.writeFrame(f, w); err != nil {
+			return err
+		}
+	}
+}
+
+func (l *logReader) writeFrame(f cluster.FileFrame, w io.Writer) error {
+	if f.File != "" {
+		prefix := l.task + "." + l.stream + "."
+		last, known := logFileIndex(l.file, prefix)
+		if now, ok := logFileIndex(f.File, prefix); ok && known && now > last+1 {
+			l.warnRotated(now - last - 1)
+		}
+		l.file = f.File
+	}
+	if len(f.Data) == 0 {
+		return nil
+	}
+	l.offset, l.at = f.Offset, f.Time
+	_, err := w.Write(f.Data)
+	return err
+}
+
+// warnRotated says that the node has deleted some of the output before it was read here.
+func (l *logReader) warnRotated(files int) {
+	fmt.Fprintf(l.notes, "%s, task %q: log rotation removed %s of %s before they could be read: the task's `logs` block sets the retention\n",
+		l.alloc.Name(), l.task, plural(files, "file"), l.stream)
+}
+
+// The pauses between attempts to reach an agent that went away.
+const (
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 2 * time.Second
+)
+
+// follow goes on where reading ended, again and again, until the allocation has ended and everything was read.
+func (l *logReader) follow(ctx context.Context) error {
+	pause, warned := minBackoff, false
+	var lost time.Time // since when the allocation has ended and its node is away
+	for {
+		ended, err := l.allocTerminal(ctx)
+		if err == nil {
+			before := l.offset
+			err = l.resume(ctx, !ended)
+			if l.offset != before {
+				pause, warned = minBackoff, false
+			}
+			if ended && err == nil {
+				return nil
+			}
+		}
+		if cluster.CodeOf(err) == cluster.CodeNotFound || cluster.CodeOf(err) == cluster.CodeForbidden {
+			return err
+		}
+		if err != nil && ctx.Err() == nil && !warned && pause == maxBackoff {
+			fmt.Fprintf(l.notes, "%v; retrying\n", err)
+			warned = true
+		}
+		switch now := time.Now(); {
+		case !ended || err == nil:
+			lost = time.Time{}
+		case lost.IsZero():
+			lost = now
+		case now.Sub(lost) > cmp.Or(l.lostNodeTimeout, reconnectTimeout):
+			fmt.Fprintf(l.notes, "%s, task %q: the task has exited and its node is unreachable, so the remaining logs are unavailable\n", l.alloc.Name(), l.task)
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pause):
+		}
+		pause = min(2*pause, maxBackoff)
+	}
+}
+
+func (l *logReader) allocTerminal(ctx context.Context) (bool, error) {
+	a, _, err := l.client.Allocation(ctx, l.alloc.ID, l.query())
+	if err != nil {
+		return false, err
+	}
+	return a.ClientStatus.Terminal(), nil
+}
+
+// resume reads on from l.file at l.offset. The API counts offsets over all the rotated files that are left, which
+// change: so the sum is made from a list of them, and the first frame must be the expected one, or it is tried again.
+func (l *logReader) resume(ctx context.Context, follow bool) error {
+	files, err := l.client.ListFiles(ctx, l.alloc.ID, "/alloc/logs", l.query())
+	if err != nil {
+		return err
+	}
+	offset, gone := combinedOffset(files, l.task+"."+l.stream+".", l.file, l.offset)
+	if gone {
+		l.file, l.offset = "", 0
+	}
+	frames, err := l.client.Logs(ctx, l.alloc.ID, api.LogOptions{Task: l.task, Type: l.stream, Offset: offset, Follow: follow}, l.query())
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	first, err := frames.Next()
+	for err == nil && len(first.Data) == 0 && first.FileEvent == "" {
+		first, err = frames.Next()
+	}
+	switch {
+	case errors.Is(err, io.EOF):
+		return nil
+	case err != nil:
+		return err
+	}
+	if l.file != "" && first.File != "" && len(first.Data) > 0 {
+		if files, err = l.client.ListFiles(ctx, l.alloc.ID, "/alloc/logs", l.query()); err != nil {
+			return err
+		}
+		if !l.isContiguous(files, first) {
+			return cluster.Errorf(cluster.CodeUnavailable, "read logs: the log files were rotated while reading")
+		}
+	}
+	if err := l.writeFrame(first, l.to); err != nil {
+		return err
+	}
+	return l.drain(frames, l.to)
+}
+
+// isContiguous reports whether nothing lies between what was read before and the frame, of all that is in the files that are left.
+func (l *logReader) isContiguous(files []cluster.FileEntry, first cluster.FileFrame) bool {
+	begin := first.Offset - int64(len(first.Data))
+	if first.File == l.file {
+		return begin == l.offset
+	}
+	prefix := l.task + "." + l.stream + "."
+	last, lastOK := logFileIndex(l.file, prefix)
+	now, nowOK := logFileIndex(first.File, prefix)
+	if !lastOK || !nowOK || begin != 0 || now < last {
+		return false
+	}
+	return !slices.ContainsFunc(files, func(f cluster.FileEntry) bool {
+		n, ok := logFileIndex(f.Name, prefix)
+		return ok && (n == last && f.Size > l.offset || last < n && n < now && f.Size > 0)
+	})
+}
+
+// logFileIndex reads the N of a path that ends with prefix and N.
+func logFileIndex(file, prefix string) (int, bool) {
+	suffix, ok := strings.CutPrefix(path.Base(file), prefix)
+	n, err := strconv.Atoi(suffix)
+	return n, ok && err == nil
+}
+
+// combinedOffset is the offset, over all files named prefix and a number, of a place in one of them. gone reports that the
+// file has been rotated away: then the position is the start of the oldest that is left.
+func combinedOffset(files []cluster.FileEntry, prefix, file string, offset int64) (total int64, gone bool) {
+	if file == "" {
+		return 0, false
+	}
+	current, ok := logFileIndex(file, prefix)
+	if !ok {
+		return 0, true
+	}
+	found := false
+	for _, f := range files {
+		number, ok := logFileIndex(f.Name, prefix)
+		switch {
+		case !ok:
+		case number < current:
+			total += f.Size
+		case number == current:
+			found = true
+		}
+	}
+	if !found {
+		return 0, true
+	}
+	return total + offset, false
+}

@@ -1,0 +1,293 @@
+package cmd
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cluster"
+)
+
+// application is the whole command as a value: what it reads, where it writes, which clock it has. Tests run many at once.
+type application struct {
+	build  Build
+	stdin  io.Reader
+	stdout io.Writer
+	stderr io.Writer
+	getenv func(string) string
+	now    func() time.Time
+	// terminal is the size of the terminal that stdout is; not ok: it is none. It is asked again for every frame of a
+	// live view.
+	terminal func() (size terminalSize, ok bool)
+	// runAgent runs an agent until it ends. It owns the process's signals.
+	runAgent func(context.Context, agent.Start) error
+}
+
+// terminalSize counts characters.
+type terminalSize struct{ width, height int }
+
+// Run does what args (without the program's name) say and returns the exit status.
+func (app *application) Run(ctx context.Context, args []string) int {
+	out := app.newOutput(false)
+	if len(args) == 1 && slices.Contains([]string{"-v", "-version", "--version"}, args[0]) {
+		args = []string{"version"}
+	}
+	root := app.cliApp(args)
+	line, err := parseCommandLine(root.Commands, args)
+	if err != nil {
+		out.printError(err)
+		return line.errorStatus()
+	}
+	if line.help {
+		out.help(root, line)
+		return exitOK
+	}
+	err = root.RunContext(ctx, append([]string{"cluster"}, line.argv...))
+	if err == nil {
+		return exitOK
+	}
+	status := line.errorStatus()
+	if e, ok := errors.AsType[*agent.ExitStatus](err); ok {
+		status = e.Status
+		if e.Cause == nil {
+			return status
+		}
+	}
+	out.printError(err)
+	return status
+}
+
+// errorStatus is what the command ends with when it fails: `job plan` says something else by exitError.
+func (l commandLine) errorStatus() int {
+	if n := len(l.path); n > 0 && l.path[n-1].Name == "plan" {
+		return exitPlanError
+	}
+	return exitError
+}
+
+// cliApp is the command tree with everything of the library that decides in our place switched off.
+func (app *application) cliApp(args []string) *cli.App {
+	return &cli.App{
+		Name:                      "cluster",
+		Usage:                     "deploy and manage jobs on a cluster",
+		Description:               "To try it locally, start the agent in one terminal and run the other commands in a second:\n\n  cluster agent -dev\n  cluster job init\n  cluster job run example.nomad.hcl",
+		Commands:                  app.commands(args),
+		Reader:                    app.stdin,
+		Writer:                    app.stdout,
+		ErrWriter:                 app.stderr,
+		HideHelp:                  true,
+		HideVersion:               true,
+		DisableSliceFlagSeparator: true,
+		ExitErrHandler:            func(*cli.Context, error) {},
+	}
+}
+
+// commandSpec describes one command that does something.
+type commandSpec struct {
+	name             string
+	aliases          []string // other names, as people know them from elsewhere
+	short            string   // one line
+	long             string   // more of it, "" if short says it all
+	args             string   // "[ID]", as help shows it
+	minArgs, maxArgs int      // how many arguments; max < 0: any number
+	example          string   // lines; a line that starts with "cluster" is a command
+	flags            []cli.Flag
+	noAgent          bool // asks no agent: has no flags that choose one
+	localAgent       bool // is about the agent of this machine, whatever cluster the user is logged in to
+	hidden           bool
+	run              func(*cmdContext) error
+}
+
+// cmdContext is one command being run.
+type cmdContext struct {
+	*cli.Context
+	app        *application
+	out        *output
+	localAgent bool // see verb
+}
+
+// ctx ends when the user interrupts the command.
+func (c *cmdContext) ctx() context.Context { return c.Context.Context }
+
+// commonAliases are the names that people know from shells and from Docker for what many nouns have.
+var commonAliases = map[string]string{"list": "ls", "delete": "rm", "remove": "rm", "purge": "rm"}
+
+// listAliases are the other names of a status that lists what there is if no argument is given; as a command of its own it has none.
+func listAliases(name string) []string {
+	if name != "status" {
+		return nil
+	}
+	return []string{"list", "ls"}
+}
+
+// newCommand makes the library's command of the verb.
+func (app *application) newCommand(v commandSpec) *cli.Command {
+	flags := append([]cli.Flag{}, v.flags...)
+	if !v.noAgent {
+		flags = append(flags, connectionFlags()...)
+	}
+	flags = append(flags, noColorFlag())
+	description := v.long
+	if v.example != "" {
+		if description != "" {
+			description += "\n\n"
+		}
+		description += "Example:\n\n" + indent(v.example, "  ")
+	}
+	return &cli.Command{
+		Name: v.name, Aliases: append(strings.Fields(commonAliases[v.name]), v.aliases...), Usage: v.short, ArgsUsage: v.args, Description: description, Flags: flags,
+		Hidden: v.hidden, HideHelp: true, HideHelpCommand: true,
+		OnUsageError: func(c *cli.Context, err error, _ bool) error {
+			return fmt.Errorf("read command line: %w: see `%s -h`", err, commandName(c))
+		},
+		Action: func(c *cli.Context) error {
+			if err := v.checkArgs(c); err != nil {
+				return err
+			}
+			ctx, stop := c.Context, func() {}
+			if v.name != "agent" {
+				ctx, stop = signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+			}
+			defer stop()
+			c.Context = ctx
+			run := &cmdContext{Context: c, app: app, out: app.newOutput(c.Bool("no-color")), localAgent: v.localAgent}
+			err := run.explainError(v.run(run))
+			if _, decided := errors.AsType[*agent.ExitStatus](err); err != nil && !decided && ctx.Err() != nil {
+				return &agent.ExitStatus{Status: exitInterrupted} // whatever else it says, it is the user who ended it
+			}
+			return err
+		},
+	}
+}
+
+func (v commandSpec) checkArgs(c *cli.Context) error {
+	n := c.NArg()
+	if n >= v.minArgs && (v.maxArgs < 0 || n <= v.maxArgs) {
+		return nil
+	}
+	want := strings.TrimSpace(commandName(c) + " " + v.args)
+	if n < v.minArgs {
+		return fmt.Errorf("missing argument for `%s`: usage is `%s`", commandName(c), want)
+	}
+	return fmt.Errorf("too many arguments for `%s`, starting at %q: usage is `%s`", commandName(c), truncateInput(c.Args().Get(v.maxArgs)), want)
+}
+
+// commandName is what a user types to name the command that runs: "cluster job run".
+func commandName(c *cli.Context) string {
+	var names []string
+	for _, parent := range c.Lineage() {
+		if parent.Command != nil && parent.Command.Name != "" {
+			names = append([]string{parent.Command.Name}, names...)
+		}
+	}
+	if len(names) > 0 && names[0] == "cluster" {
+		names = names[1:]
+	}
+	return "cluster " + strings.Join(names, " ")
+}
+
+// parentCommand groups verbs.
+func parentCommand(name, short string, subcommands ...*cli.Command) *cli.Command {
+	return &cli.Command{Name: name, Usage: short, Subcommands: subcommands, HideHelp: true, HideHelpCommand: true}
+}
+
+// connectionFlags choose the agent that a command asks. They are the same for all commands.
+func connectionFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "address", Usage: "agent address: a `URL` or unix://PATH (CLUSTER_ADDR)", Category: generalFlagsCategory},
+		&cli.StringFlag{Name: "namespace", Usage: "target `NAMESPACE`; * lists all namespaces (CLUSTER_NAMESPACE)", Category: generalFlagsCategory},
+		&cli.StringFlag{Name: "region", Usage: "target `REGION`; only global is supported (CLUSTER_REGION)", Category: generalFlagsCategory},
+		&cli.StringFlag{Name: "token", Usage: "ACL token `SECRET` (CLUSTER_TOKEN)", Category: generalFlagsCategory},
+		&cli.StringFlag{Name: "ca-cert", Usage: "CA certificate `FILE` to verify the agent with (CLUSTER_CACERT)", Category: generalFlagsCategory},
+		// What follows is for those who come with habits of other tools; docs/reference/cli.md has it.
+		&cli.StringFlag{Name: "ca-path", Usage: "`DIR` of CA certificates to verify the agent with (CLUSTER_CAPATH)", Category: generalFlagsCategory, Hidden: true},
+		&cli.StringFlag{Name: "client-cert", Usage: "client certificate `FILE` for mutual TLS (CLUSTER_CLIENT_CERT)", Category: generalFlagsCategory, Hidden: true},
+		&cli.StringFlag{Name: "client-key", Usage: "private key `FILE` of the client certificate (CLUSTER_CLIENT_KEY)", Category: generalFlagsCategory, Hidden: true},
+		&cli.StringFlag{Name: "tls-server-name", Usage: "server `NAME` to expect in the agent's certificate (CLUSTER_TLS_SERVER_NAME)", Category: generalFlagsCategory, Hidden: true},
+		&cli.BoolFlag{Name: "tls-skip-verify", Aliases: []string{"insecure"}, Usage: "do not verify the agent's certificate (CLUSTER_SKIP_VERIFY)", Category: generalFlagsCategory, Hidden: true},
+	}
+}
+
+const generalFlagsCategory = "General"
+
+func noColorFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-color", Usage: "disable colored output (NO_COLOR)", Category: generalFlagsCategory}
+}
+
+func jsonFlag() cli.Flag { return &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"} }
+
+func verboseFlag() cli.Flag { return &cli.BoolFlag{Name: "verbose", Usage: "print full IDs"} }
+
+// setting is a general flag or, in its absence, the first environment variable that is set: ours, then the one that
+// the ecosystem's tools know.
+func (c *cmdContext) setting(flag, suffix, fallback string) string {
+	if v := c.String(flag); v != "" {
+		return v
+	}
+	for _, prefix := range []string{"CLUSTER_", "NOMAD_"} {
+		if v := c.app.getenv(prefix + suffix); v != "" {
+			return v
+		}
+	}
+	return fallback
+}
+
+// unreachableError is an agent that could not be talked to.
+type unreachableError struct {
+	address string
+	cause   error
+}
+
+func (e *unreachableError) Error() string {
+	why := ""
+	if !errors.Is(e.cause, syscall.ECONNREFUSED) && !errors.Is(e.cause, syscall.ENOENT) {
+		why = fmt.Sprintf(" (%v)", e.cause)
+	}
+	return fmt.Sprintf("cannot reach an agent at %s%s: start one with `cluster agent -dev`, or set CLUSTER_ADDR", e.address, why)
+}
+
+func (e *unreachableError) Unwrap() error { return e.cause }
+
+// errCertificateRequired is what a server says that wants a certificate of its callers, and gets none (RFC 8446).
+const errCertificateRequired = tls.AlertError(116)
+
+// explainError replaces what the network says by what to do about it, and says where a token is from that counts no more.
+func (c *cmdContext) explainError(err error) error {
+	if cluster.CodeOf(err) == cluster.CodeForbidden && c.isTokenUnknown() {
+		return fmt.Errorf("%w. %s", err, c.tokenSourceHint())
+	}
+	if failed, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Errorf("connect to agent at %s: %w: %s", c.address(), failed, c.certificateHint())
+	}
+	failed, ok := errors.AsType[*net.OpError](err)
+	switch {
+	case ok && failed.Op == "dial":
+		return &unreachableError{address: c.address(), cause: failed}
+	case ok && failed.Err.Error() == errCertificateRequired.Error():
+		return fmt.Errorf("%w: this cluster requires a client certificate: specify it with -client-cert and -client-key", errCertificateRequired)
+	}
+	return err
+}
+
+// indent puts prefix before every line that is not empty.
+func indent(text, prefix string) string {
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	for i, l := range lines {
+		if l != "" {
+			lines[i] = prefix + l
+		}
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,516 @@
+package cmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// fakeCluster is a cluster in memory that answers the API: jobs are registered, planned by the rules below, run and end, one
+// step at a time. A step is taken when somebody waits for a change and everything until now has been looked at, so that
+// a follower sees each.
+type fakeCluster struct {
+	t       testing.TB
+	server  *httptest.Server
+	handler map[api.Route]func(arg string, q url.Values, body []byte) (any, error)
+
+	mu              sync.Mutex
+	changed         *sync.Cond
+	index           uint64
+	seen            uint64 // the index at which a whole look ended
+	polling         bool
+	closed          bool
+	idCount         uint32 // IDs
+	logsCollected   bool   // nodes have removed what ended instances wrote
+	steps           []func()
+	nodes           []*cluster.Node
+	volumes         []*cluster.Volume
+	jobs            map[cluster.JobKey][]*cluster.Job // versions, oldest first
+	submissions     map[string]*api.JobSubmission
+	evals           []*cluster.Evaluation // oldest first
+	deployments     []*cluster.Deployment
+	allocs          []*cluster.Allocation
+	output          map[string]string // by "task.stream"
+	validationError string            // what validation says of every job
+	https           string            // where the server answers other machines
+	cutAfter        int               // log streams break after so many bytes, once
+}
+
+// fakeNow is when the world stands still.
+var fakeNow = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+
+func newFakeCluster(t testing.TB) *fakeCluster {
+	w := &fakeCluster{t: t, index: 10, jobs: map[cluster.JobKey][]*cluster.Job{}, submissions: map[string]*api.JobSubmission{},
+		output: map[string]string{}}
+	w.changed = sync.NewCond(&w.mu)
+	w.handler = w.routes()
+	maps.Copy(w.handler, w.accessRoutes())
+	maps.Copy(w.handler, w.signInRoutes())
+	maps.Copy(w.handler, w.deploymentRoutes())
+	maps.Copy(w.handler, w.variableRoutes())
+	w.nodes = []*cluster.Node{w.node("n1", ""), w.node("n2", "big")}
+	cluster.HostVolume{Name: "data", Path: "/srv/data"}.Tell(w.nodes[1].Attributes)
+	maps.Copy(w.handler, w.volumeRoutes())
+	maps.Copy(w.handler, w.networkRoutes())
+	maps.Copy(w.handler, w.serviceRuleRoutes())
+	maps.Copy(w.handler, w.certificateRoutes())
+	w.server = httptest.NewServer(w)
+	t.Cleanup(func() {
+		w.mu.Lock()
+		w.closed = true
+		w.changed.Broadcast()
+		w.mu.Unlock()
+		w.server.CloseClientConnections()
+		w.server.Close()
+	})
+	return w
+}
+
+func (f *fakeCluster) id(kind byte) cluster.ID {
+	f.idCount++
+	return cluster.ID{kind, byte(f.idCount >> 8), byte(f.idCount), 0xcd, 4: kind, 6: 0x40, 8: 0x80, 15: byte(f.idCount)}
+}
+
+func (f *fakeCluster) node(name, class string) *cluster.Node {
+	n := &cluster.Node{ID: f.id(0x40), Name: name, Datacenter: "dc1", NodePool: "default", NodeClass: class, HTTPAddr: "127.0.0.1:4646",
+		Status: cluster.NodeStatusReady, SchedulingEligibility: cluster.NodeEligible,
+		Attributes: map[string]string{"kernel.name": "linux", "driver.raw_exec.host_volumes": "1", cluster.AttributeMadeVolumes: "1"},
+		Drivers: map[string]cluster.DriverState{"raw_exec": {Detected: true, Healthy: true},
+			"docker": {Detected: true, HealthDescription: "engine does not answer"}},
+		Events: []cluster.NodeEvent{{Message: "Node registered", Subsystem: "Cluster", Timestamp: fakeNow.Add(-time.Hour).Format(time.RFC3339)}}}
+	n.NodeResources.Cpu.CpuShares, n.NodeResources.Memory.MemoryMB, n.NodeResources.Disk.DiskMB = 8000, 16000, 100000
+	n.NodeResources.NodeNetworks = []cluster.NodeNetwork{{Mode: "host", Addresses: []cluster.NodeAddress{{Family: "ipv4", Alias: "default", Address: "192.0.2.7"}}}}
+	return n
+}
+
+// ServeHTTP answers as a server does: routes, blocking, headers, errors as plain text.
+func (f *fakeCluster) ServeHTTP(reply http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	route, arg := f.match(r)
+	q := r.URL.Query()
+	if route == api.FSLogs {
+		f.logs(reply, arg, q)
+		return
+	}
+	handle := f.handler[route]
+	if handle == nil {
+		http.Error(reply, "unknown route "+r.URL.Path, http.StatusNotFound)
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if index, _ := strconv.ParseUint(q.Get("index"), 10, 64); index > 0 {
+		f.block(index)
+	} else {
+		f.trackPoll(route)
+	}
+	resp, err := handle(arg, q, body)
+	reply.Header().Set(api.HeaderIndex, strconv.FormatUint(f.index, 10))
+	if err != nil {
+		reply.Header().Set(cluster.HeaderError, string(cluster.CodeOf(err)))
+		http.Error(reply, err.Error(), cluster.CodeOf(err).Status())
+		return
+	}
+	_ = json.NewEncoder(reply).Encode(resp)
+}
+
+func (f *fakeCluster) match(r *http.Request) (api.Route, string) {
+	var best api.Route
+	var found string
+	for route := range f.handler {
+		if arg, ok := route.Match(r.URL.Path); ok && route.Method == r.Method && len(route.Path) > len(best.Path) {
+			best, found = route, arg
+		}
+	}
+	if arg, ok := api.FSLogs.Match(r.URL.Path); ok {
+		return api.FSLogs, arg
+	}
+	return best, found
+}
+
+// trackPoll keeps track of the follower's looks: evaluations first, allocations last.
+func (f *fakeCluster) trackPoll(route api.Route) {
+	switch route {
+	case api.JobEvalsList, api.NodeRead:
+		f.polling = true
+	case api.JobAllocsList, api.NodeAllocsList:
+		f.polling, f.seen = false, f.index
+		f.changed.Broadcast()
+	}
+}
+
+func (f *fakeCluster) block(index uint64) {
+	for f.index <= index && !f.closed {
+		if f.seen == f.index && !f.polling && len(f.steps) > 0 {
+			step := f.steps[0]
+			f.steps = f.steps[1:]
+			f.index++
+			step()
+			f.changed.Broadcast()
+			continue
+		}
+		f.changed.Wait()
+	}
+}
+
+func (f *fakeCluster) routes() map[api.Route]func(string, url.Values, []byte) (any, error) {
+	type args = url.Values
+	job := func(read func(key cluster.JobKey) (any, error)) func(string, args, []byte) (any, error) {
+		return func(id string, q args, _ []byte) (any, error) { return read(f.key(id, q)) }
+	}
+	return map[api.Route]func(string, args, []byte) (any, error){
+		api.JobsList:     func(_ string, q args, _ []byte) (any, error) { return f.jobList(q), nil },
+		api.JobsRegister: func(_ string, _ args, body []byte) (any, error) { return f.register(body) },
+		api.JobValidate:  func(string, args, []byte) (any, error) { return f.validation(), nil },
+		api.JobPlan:      func(_ string, _ args, body []byte) (any, error) { return f.planJob(body) },
+		api.JobRead: func(id string, q args, _ []byte) (any, error) {
+			job, err := f.job(f.key(id, q))
+			if err != nil || q.Get("ports") != "true" {
+				return job, err
+			}
+			return f.withPorts(job), nil
+		},
+		api.JobDeregister: func(id string, q args, _ []byte) (any, error) {
+			return f.deregister(f.key(id, q), q.Get("purge") == "true")
+		},
+		api.JobDispatch: func(id string, q args, body []byte) (any, error) {
+			return f.dispatch(f.key(id, q), q.Get("idempotency_token"), body)
+		},
+		api.JobPeriodicForce: job(f.force),
+		api.JobVersionsList:  job(func(key cluster.JobKey) (any, error) { return f.versions(key), nil }),
+		api.JobAllocsList: job(func(key cluster.JobKey) (any, error) {
+			return f.stubs(func(a *cluster.Allocation) bool { return a.Job.Key() == key }), nil
+		}),
+		api.JobEvalsList:     job(func(key cluster.JobKey) (any, error) { return f.evaluations(key.ID), nil }),
+		api.JobLatestDeploy:  job(func(key cluster.JobKey) (any, error) { return f.latest(key), nil }),
+		api.JobSummaryRead:   job(func(key cluster.JobKey) (any, error) { return f.summary(key), nil }),
+		api.JobWhyRead:       job(f.diagnose),
+		api.JobSubmissionGet: job(func(key cluster.JobKey) (any, error) { return f.submissions[key.ID], nil }),
+		api.AllocsList: func(_ string, q args, _ []byte) (any, error) {
+			return f.stubs(func(a *cluster.Allocation) bool { return strings.HasPrefix(a.ID.String(), q.Get("prefix")) }), nil
+		},
+		api.AllocRead:       func(id string, _ args, _ []byte) (any, error) { return f.alloc(id) },
+		api.AllocStop:       func(id string, _ args, _ []byte) (any, error) { return f.stopAlloc(id) },
+		api.AllocRestart:    func(id string, _ args, _ []byte) (any, error) { return cluster.IndexResponse{Index: f.index}, nil },
+		api.AllocNodeChecks: func(string, args, []byte) (any, error) { return f.checks(), nil },
+		api.FSList:          func(string, args, []byte) (any, error) { return f.files(), nil },
+		api.NodesList:       func(string, args, []byte) (any, error) { return f.nodeList(), nil },
+		api.NodeRead:        func(id string, _ args, _ []byte) (any, error) { return f.nodeBy(id) },
+		api.NodeEligibility: func(id string, _ args, body []byte) (any, error) { return f.setEligibility(id, body) },
+		api.NodeDrain:       func(id string, _ args, body []byte) (any, error) { return f.drain(id, body) },
+		api.NodeAllocsList: func(id string, _ args, _ []byte) (any, error) {
+			return slices.Collect(func(yield func(*cluster.Allocation) bool) {
+				for _, a := range f.allocs {
+					if a.NodeID.String() == id && !yield(a) {
+						return
+					}
+				}
+			}), nil
+		},
+		api.EvalsList: func(_ string, q args, _ []byte) (any, error) { return f.evaluations(q.Get("job")), nil },
+		api.EvalRead:  func(id string, _ args, _ []byte) (any, error) { return f.evaluation(id) },
+		api.EvalAllocsList: func(id string, _ args, _ []byte) (any, error) {
+			return f.stubs(func(a *cluster.Allocation) bool { return a.EvalID.String() == id }), nil
+		},
+		api.DeploysList:  func(string, args, []byte) (any, error) { return f.deployments, nil },
+		api.DeployRead:   func(id string, _ args, _ []byte) (any, error) { return f.deploymentBy(id) },
+		api.ServicesList: func(string, args, []byte) (any, error) { return f.services(), nil },
+		api.ServiceRead:  func(name string, _ args, _ []byte) (any, error) { return f.endpoints(name), nil },
+		api.SearchPrefix: func(_ string, _ args, body []byte) (any, error) { return f.search(body) },
+		api.StatusLeader: func(string, args, []byte) (any, error) { return "192.0.2.7:4647", nil },
+		api.AgentSelf: func(string, args, []byte) (any, error) {
+			return api.Agent{Stats: map[string]map[string]string{"client": {"node_id": f.nodes[0].ID.String()}}}, nil
+		},
+		api.AgentMembers: func(string, args, []byte) (any, error) { return f.members(), nil },
+		api.AgentCluster: func(string, args, []byte) (any, error) { return f.view(), nil },
+	}
+}
+
+func (f *fakeCluster) key(id string, q url.Values) cluster.JobKey {
+	namespace := q.Get("namespace")
+	if namespace == "" {
+		namespace = cluster.DefaultNamespace
+	}
+	return cluster.JobKey{Namespace: namespace, ID: id}
+}
+
+func (f *fakeCluster) keys() []cluster.JobKey {
+	var keys []cluster.JobKey
+	for key := range f.jobs {
+		keys = append(keys, key)
+	}
+	slices.SortFunc(keys, func(a, b cluster.JobKey) int {
+		return strings.Compare(a.Namespace+"\x00"+a.ID, b.Namespace+"\x00"+b.ID)
+	})
+	return keys
+}
+
+func (f *fakeCluster) newest(key cluster.JobKey) *cluster.Job { return f.jobs[key][len(f.jobs[key])-1] }
+
+func (f *fakeCluster) job(key cluster.JobKey) (*cluster.Job, error) {
+	if len(f.jobs[key]) == 0 {
+		return nil, cluster.Errorf(cluster.CodeNotFound, "job not found")
+	}
+	return f.newest(key), nil
+}
+
+// withPorts is the job with ports at one address.
+func (f *fakeCluster) withPorts(job *cluster.Job) api.JobWithPorts {
+	all := api.JobWithPorts{Job: job, Ports: []api.PlanPort{}}
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		for _, port := range g.AskedPorts() {
+			all.Ports = append(all.Ports, api.PlanPort{Type: cluster.DiffNone, TaskGroup: g.Name, Label: port.Label, Value: port.Value, To: port.To,
+				Services: []string{"web"}, Addresses: []string{"192.168.1.7"}, Reach: cluster.ReachLAN, AtMost: g.Listens()})
+		}
+	}
+	return all
+}
+
+func (f *fakeCluster) jobList(q url.Values) []api.JobListStub {
+	list := []api.JobListStub{}
+	for _, key := range f.keys() {
+		j := f.newest(key)
+		if strings.HasPrefix(j.ID, q.Get("prefix")) && (q.Get("namespace") == "*" || key.Namespace == f.key("", q).Namespace) {
+			list = append(list, api.JobListStub{ID: j.ID, ParentID: j.ParentID, Periodic: j.IsPeriodic(), ParameterizedJob: j.IsParameterized(), Name: j.Name, Namespace: j.Namespace, Type: j.Type, Priority: j.Priority,
+				Status: j.Status, Stop: j.Stop, SubmitTime: j.SubmitTime})
+		}
+	}
+	return list
+}
+
+func (f *fakeCluster) versions(key cluster.JobKey) api.JobVersions {
+	list := slices.Clone(f.jobs[key])
+	slices.Reverse(list)
+	return api.JobVersions{Versions: list}
+}
+
+func (f *fakeCluster) stubs(which func(*cluster.Allocation) bool) []api.AllocListStub {
+	list := []api.AllocListStub{}
+	for _, a := range f.allocs {
+		if which(a) {
+			list = append(list, api.StubOf(a))
+		}
+	}
+	return list
+}
+
+func (f *fakeCluster) evaluations(job string) []*cluster.Evaluation {
+	list := []*cluster.Evaluation{}
+	for _, e := range slices.Backward(f.evals) {
+		if job == "" || e.JobID == job {
+			list = append(list, e)
+		}
+	}
+	return list
+}
+
+func (f *fakeCluster) latest(key cluster.JobKey) *cluster.Deployment {
+	for _, d := range slices.Backward(f.deployments) {
+		if d.JobID == key.ID {
+			return d
+		}
+	}
+	return nil
+}
+
+func (f *fakeCluster) summary(key cluster.JobKey) *cluster.JobSummary {
+	s := &cluster.JobSummary{JobID: key.ID, Summary: map[string]cluster.GroupSummary{}}
+	if f.newest(key).IsPeriodic() {
+		s.Launches = &cluster.Launches{Last: fakeNow.Unix() - 60, Missed: 3, LastMissed: cluster.SlotRange{From: fakeNow.Unix() - 7200, To: fakeNow.Unix() - 3600},
+			Skipped: 1, LastSkipped: fakeNow.Unix() - 300}
+		s.HeldUp = `job "x" is too large for quota "one": it needs 1 more allocation`
+	}
+	for _, j := range f.keys() {
+		if launch := f.newest(j); launch.ParentID == key.ID {
+			s.Children.Add(launch.Status)
+		}
+	}
+	for i := range f.newest(key).TaskGroups {
+		s.Summary[f.newest(key).TaskGroups[i].Name] = cluster.GroupSummary{}
+	}
+	for _, a := range f.allocs {
+		if a.Job.Key() != key {
+			continue
+		}
+		g := s.Summary[a.TaskGroup]
+		switch a.ClientStatus {
+		case cluster.ClientPending:
+			g.Starting++
+		case cluster.ClientRunning:
+			g.Running++
+		case cluster.ClientComplete:
+			g.Complete++
+		case cluster.ClientFailed:
+			g.Failed++
+		}
+		s.Summary[a.TaskGroup] = g
+	}
+	return s
+}
+
+// diagnose diagnoses the job as servers do.
+func (f *fakeCluster) diagnose(key cluster.JobKey) (any, error) {
+	job, err := f.job(key)
+	if err != nil {
+		return nil, err
+	}
+	e := cluster.Evidence{Now: fakeNow, Job: job, Versions: f.versions(key).Versions, Evals: f.evaluations(key.ID), Nodes: f.nodes, Summary: f.summary(key)}
+	for _, d := range f.deployments {
+		if d.JobID == key.ID {
+			e.Deployments = append(e.Deployments, d)
+		}
+	}
+	for _, a := range f.allocs {
+		if a.Job.Key() == key {
+			passing := *a
+			passing.Passing = 1<<len(a.Group().AllServices()) - 1
+			e.Allocs = append(e.Allocs, &passing)
+		}
+	}
+	return e.Diagnose(), nil
+}
+
+func (f *fakeCluster) validation() *api.JobValidateResponse {
+	resp := &api.JobValidateResponse{DriverConfigValidated: true}
+	if f.validationError != "" {
+		resp.ValidationErrors, resp.Error = []string{f.validationError}, cluster.Problems{{Text: f.validationError}}.Error()
+	}
+	return resp
+}
+
+func (f *fakeCluster) alloc(id string) (*cluster.Allocation, error) {
+	for _, a := range f.allocs {
+		if a.ID.String() == id {
+			return a, nil
+		}
+	}
+	return nil, cluster.Errorf(cluster.CodeNotFound, "alloc not found")
+}
+
+func (f *fakeCluster) checks() map[string]cluster.CheckStatus {
+	return map[string]cluster.CheckStatus{"c1": {Check: "alive", Service: "web", Task: "", Mode: "healthiness", Status: cluster.CheckSuccess, Output: "200 OK\nmore"}}
+}
+
+func (f *fakeCluster) nodeList() []api.NodeListStub {
+	list := []api.NodeListStub{}
+	for _, n := range f.nodes {
+		list = append(list, api.NodeListStub{ID: n.ID, Name: n.Name, Address: "192.0.2.7", Datacenter: n.Datacenter, NodePool: n.NodePool, NodeClass: n.NodeClass,
+			Version: "0.1.0", Status: n.Status, SchedulingEligibility: n.SchedulingEligibility, Drain: n.DrainStrategy != nil,
+			Volumes: n.HostVolumes(), Impediment: n.Impediment})
+	}
+	return list
+}
+
+func (f *fakeCluster) nodeBy(id string) (*cluster.Node, error) {
+	for _, n := range f.nodes {
+		if n.ID.String() == id {
+			return n, nil
+		}
+	}
+	return nil, cluster.Errorf(cluster.CodeNotFound, "node not found")
+}
+
+func (f *fakeCluster) evaluation(id string) (*cluster.Evaluation, error) {
+	for _, e := range f.evals {
+		if e.ID.String() == id {
+			return e, nil
+		}
+	}
+	return nil, cluster.Errorf(cluster.CodeNotFound, "eval not found")
+}
+
+func (f *fakeCluster) deploymentBy(id string) (*cluster.Deployment, error) {
+	for _, d := range f.deployments {
+		if d.ID.String() == id {
+			return d, nil
+		}
+	}
+	return nil, cluster.Errorf(cluster.CodeNotFound, "deployment not found")
+}
+
+func (f *fakeCluster) endpoints(name string) []cluster.ServiceRegistration {
+	list := []cluster.ServiceRegistration{}
+	for _, a := range f.allocs {
+		if a.ClientStatus != cluster.ClientRunning {
+			continue
+		}
+		for _, s := range a.Group().AllServices() {
+			if s.Name == name {
+				list = append(list, cluster.ServiceRegistration{ServiceName: name, JobID: a.JobID(), Address: "192.0.2.7", Port: 20000 + int(a.Index),
+					Tags: s.Tags, NodeID: a.NodeID, AllocID: a.ID, Namespace: a.Namespace(), Passing: true})
+			}
+		}
+	}
+	return list
+}
+
+func (f *fakeCluster) services() []api.ServiceList {
+	l := api.ServiceList{Namespace: "default"}
+	seen := map[string]bool{}
+	for _, a := range f.allocs {
+		for _, s := range a.Group().AllServices() {
+			if !seen[s.Name] && a.ClientStatus == cluster.ClientRunning {
+				seen[s.Name] = true
+				l.Services = append(l.Services, api.ServiceStub{ServiceName: s.Name, Tags: s.Tags})
+			}
+		}
+	}
+	return []api.ServiceList{l}
+}
+
+func (f *fakeCluster) search(body []byte) (any, error) {
+	var req api.SearchRequest
+	if err := json.Unmarshal(body, &req); err != nil {
+		return nil, err
+	}
+	found := map[string][]string{}
+	add := func(context, id string) {
+		if strings.HasPrefix(id, req.Prefix) {
+			found[context] = append(found[context], id)
+		}
+	}
+	for _, key := range f.keys() {
+		add("jobs", key.ID)
+	}
+	for _, a := range f.allocs {
+		add("allocs", a.ID.String())
+	}
+	for _, n := range f.nodes {
+		add("nodes", n.ID.String())
+	}
+	for _, e := range f.evals {
+		add("evals", e.ID.String())
+	}
+	for _, d := range f.deployments {
+		add("deployment", d.ID.String())
+	}
+	return api.SearchResponse{Matches: found}, nil
+}
+
+func (f *fakeCluster) members() api.Members {
+	return api.Members{ServerName: "n1.global", Members: []api.Member{{Name: "n1.global", Addr: "192.0.2.7", Port: 4648, Status: "alive",
+		Tags: map[string]string{"id": serverOne.String(), "rpc_addr": "192.0.2.7", "port": "4647", "raft_vsn": "3", "build": "0.1.0", "dc": "dc1", "region": "global"}}}}
+}
+
+var serverOne = cluster.ID{0x70, 1, 2, 3, 4, 5, 0x46, 7, 0x88}
+
+func (f *fakeCluster) view() api.ClusterView {
+	return api.ClusterView{Authority: make([]byte, 32), Node: serverOne, Name: "n1", Server: true, Leader: serverOne, Nodes: 3, NodesAlive: 2, Servers: []api.ServerView{{
+		ID: serverOne, Name: "n1", Address: "192.0.2.7:4647", HTTPS: f.https, Status: "alive", Copy: &api.Copy{LastIndex: f.index, LastTerm: 2, Leader: serverOne, Voters: []cluster.ID{serverOne}}}}}
+}
+
+func (f *fakeCluster) String() string { return fmt.Sprintf("world at %d", f.index) }

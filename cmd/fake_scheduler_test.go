@@ -1,0 +1,412 @@
+package cmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/server/api"
+)
+
+// This file is how the world lives: what becomes of a job that is registered or stopped.
+
+func (f *fakeCluster) register(body []byte) (any, error) {
+	var req api.JobRegisterRequest
+	if err := json.Unmarshal(body, &req); err != nil {
+		return nil, err
+	}
+	job, err := cluster.DecodeJob(req.Job)
+	if err != nil {
+		return nil, err
+	}
+	key := job.Key()
+	old := f.jobs[key]
+	if req.EnforceIndex {
+		var have uint64
+		if len(old) > 0 {
+			have = f.newest(key).JobModifyIndex
+		}
+		if have != req.JobModifyIndex {
+			return nil, cluster.Errorf(cluster.CodeConflict, "Enforcing job modify index %d: job exists with conflicting job modify index: %d", req.JobModifyIndex, have)
+		}
+	}
+	f.index++
+	job.CreateIndex, job.Status = f.index, cluster.JobStatusRunning
+	if len(old) > 0 {
+		job.CreateIndex = old[0].CreateIndex
+	}
+	job.Version, job.JobModifyIndex, job.SubmitTime = uint64(len(old)), f.index, fakeNow.Add(-time.Minute).UnixNano()
+	f.jobs[key] = append(old, job)
+	f.submissions[job.ID] = req.Submission
+	if job.IsTemplate() {
+		return api.JobRegisterResponse{JobModifyIndex: f.index}, nil
+	}
+	e := f.evaluate(job, cluster.TriggerJobRegister)
+	f.steps = append(f.steps, f.plan(job, e)...)
+	resp := api.JobRegisterResponse{EvalID: e.ID, EvalCreateIndex: f.index, JobModifyIndex: f.index}
+	if job.Meta["warn"] != "" {
+		resp.Warnings = "1 warning:\n\n* " + job.Meta["warn"]
+	}
+	return resp, nil
+}
+
+func (f *fakeCluster) evaluate(job *cluster.Job, why string) *cluster.Evaluation {
+	e := &cluster.Evaluation{ID: f.id(0x50), Namespace: job.Namespace, JobID: job.ID, Type: job.Type, Priority: job.Priority,
+		TriggeredBy: why, Status: cluster.EvalPending, CreateTime: fakeNow.Add(-time.Minute).UnixNano(), ModifyTime: fakeNow.UnixNano(), CreateIndex: f.index}
+	f.evals = append(f.evals, e)
+	return e
+}
+
+// plan is the life of a job, step by step. A job whose meta says so fares badly.
+func (f *fakeCluster) plan(job *cluster.Job, e *cluster.Evaluation) []func() {
+	if job.Meta["fate"] == "no room" {
+		return []func(){func() { f.failPlacement(job, e) }}
+	}
+	if old := len(f.jobs[job.Key()]) > 1; old && job.Update.Canary > 0 {
+		return f.canarySteps(job, e)
+	}
+	var allocs []*cluster.Allocation
+	var d *cluster.Deployment
+	steps := []func(){func() {
+		e.Status = cluster.EvalComplete
+		if job.Type == cluster.JobTypeService && job.Update.MaxParallel > 0 {
+			d = f.deploy(job)
+		}
+		allocs = f.placeAllocs(job, e, d)
+	}}
+	each := func(change func(a *cluster.Allocation)) {
+		steps = append(steps, func() {
+			for i, a := range allocs {
+				next := *a
+				change(&next)
+				next.ModifyIndex, next.ModifyTime = f.index, fakeNow.Add(-3*time.Second).UnixNano()
+				for n := range f.allocs {
+					if f.allocs[n] == a {
+						f.allocs[n] = &next
+					}
+				}
+				allocs[i] = &next
+			}
+		})
+	}
+	switch fate := job.Meta["fate"]; {
+	case fate == "crash":
+		each(func(a *cluster.Allocation) { f.finishAlloc(a, cluster.ClientFailed, 7) })
+		if job.Type == cluster.JobTypeService {
+			steps = append(steps, func() { f.finishDeployment(d, cluster.DeploymentFailed, "Failed due to unhealthy allocations") })
+		}
+		return steps
+	case job.Type == cluster.JobTypeBatch:
+		each(f.startAlloc)
+		each(func(a *cluster.Allocation) { f.finishAlloc(a, cluster.ClientComplete, 0) })
+		return steps
+	}
+	each(f.startAlloc)
+	if job.Update.HealthCheck == cluster.HealthCheckManual {
+		return steps
+	}
+	if job.Type == cluster.JobTypeService && job.Update.MaxParallel > 0 {
+		each(func(a *cluster.Allocation) {
+			a.Health, a.HealthTime = cluster.HealthHealthy, fakeNow.UnixNano()
+			updateGroup(d, a.TaskGroup, func(g *cluster.DeploymentGroup) { g.HealthyAllocs++ })
+		})
+		steps = append(steps, func() {
+			f.finishDeployment(d, cluster.DeploymentSuccessful, "Deployment completed successfully")
+			job.Stable = true
+		})
+	}
+	return steps
+}
+
+// failPlacement plans nothing: one node lacks memory, the other the attribute.
+func (f *fakeCluster) failPlacement(job *cluster.Job, e *cluster.Evaluation) {
+	blocked := f.evaluate(job, cluster.TriggerQueuedAllocs)
+	blocked.Status = cluster.EvalBlocked
+	blocked.FailedTGAllocs = map[string]cluster.AllocMetric{job.TaskGroups[0].Name: {
+		NodesEvaluated: 2, NodesFiltered: 1, NodesExhausted: 1, CoalescedFailures: job.TaskGroups[0].Count - 1,
+		NodesAvailable: map[string]int{"dc1": 2}, ConstraintFiltered: map[string]int{"${attr.kernel.name} = plan9": 1},
+		ClassExhausted: map[string]int{"big": 1}, DimensionExhausted: map[string]int{"memory": 1}, Asked: cluster.Capacity{CPU: 100, MemoryMB: 4000}, Free: cluster.Capacity{MemoryMB: 812}}}
+	e.Status, e.FailedTGAllocs, e.BlockedEval = cluster.EvalComplete, blocked.FailedTGAllocs, blocked.ID
+}
+
+func (f *fakeCluster) deploy(job *cluster.Job) *cluster.Deployment {
+	d := &cluster.Deployment{ID: f.id(0x60), Namespace: job.Namespace, JobID: job.ID, JobVersion: job.Version, JobCreateIndex: job.CreateIndex,
+		Status: cluster.DeploymentRunning, StatusDescription: "Deployment is running", TaskGroups: map[string]cluster.DeploymentGroup{}}
+	for i := range job.TaskGroups {
+		d.TaskGroups[job.TaskGroups[i].Name] = cluster.DeploymentGroup{DesiredTotal: job.TaskGroups[i].Count, RequireProgressBy: fakeNow.Add(10 * time.Minute)}
+	}
+	f.deployments = append(f.deployments, d)
+	return d
+}
+
+func updateGroup(d *cluster.Deployment, group string, change func(*cluster.DeploymentGroup)) {
+	if d != nil {
+		g := d.TaskGroups[group]
+		change(&g)
+		d.TaskGroups[group] = g
+	}
+}
+
+func (f *fakeCluster) finishDeployment(d *cluster.Deployment, status, description string) {
+	d.Status, d.StatusDescription = status, description
+}
+
+// placeAllocs makes the allocations of a new version, on the nodes in turn, in the place of the old ones.
+func (f *fakeCluster) placeAllocs(job *cluster.Job, e *cluster.Evaluation, d *cluster.Deployment) []*cluster.Allocation {
+	var list []*cluster.Allocation
+	for i := range job.TaskGroups {
+		g := &job.TaskGroups[i]
+		for n := range g.Count {
+			node := f.nodes[n%len(f.nodes)]
+			a := &cluster.Allocation{ID: f.id(0x80), EvalID: e.ID, Job: job, NodeID: node.ID, NodeName: node.Name, TaskGroup: g.Name, Index: int32(n),
+				CreateIndex: f.index, ModifyIndex: f.index, CreateTime: fakeNow.Add(-30 * time.Second).UnixNano(), ModifyTime: fakeNow.Add(-30 * time.Second).UnixNano()}
+			for _, network := range g.Networks {
+				for p, port := range network.DynamicPorts {
+					a.Ports = append(a.Ports, cluster.AllocatedPort{Label: port.Label, HostIP: "192.0.2.7", Value: int32(20000 + n + 10*p)})
+				}
+			}
+			if d != nil {
+				a.DeploymentID = d.ID
+				updateGroup(d, g.Name, func(g *cluster.DeploymentGroup) { g.PlacedAllocs++ })
+			}
+			list = append(list, a)
+		}
+	}
+	for i, old := range f.allocs {
+		if old.Job.Key() == job.Key() && !old.Terminal() {
+			f.allocs[i] = f.stoppedCopy(old, "alloc is being updated due to job update")
+		}
+	}
+	f.allocs = append(f.allocs, list...)
+	return list
+}
+
+func (f *fakeCluster) startAlloc(a *cluster.Allocation) {
+	a.ClientStatus, a.TaskStates = cluster.ClientRunning, nil
+	for _, t := range a.Group().Tasks {
+		at := fakeNow.Add(-10 * time.Second).UnixNano()
+		a.TaskStates = append(a.TaskStates, cluster.TaskState{Name: t.Name, State: cluster.TaskRunning, StartedAt: at, Events: []cluster.TaskEvent{
+			{Type: cluster.EventReceived, Time: at - 3e9}, {Type: cluster.EventDriver, Time: at - 2e9, Details: &cluster.EventDetails{Message: "Downloading image"}},
+			{Type: cluster.EventStarted, Time: at}}})
+	}
+}
+
+func (f *fakeCluster) finishAlloc(a *cluster.Allocation, status cluster.ClientStatus, exit int) {
+	if len(a.TaskStates) == 0 {
+		f.startAlloc(a)
+	}
+	a.ClientStatus = status
+	next := *a
+	next.TaskStates = nil
+	for _, t := range a.TaskStates {
+		t.State, t.Failed, t.FinishedAt = cluster.TaskDead, exit != 0, fakeNow.Add(-5*time.Second).UnixNano()
+		t.Events = t.AddEvent(cluster.TaskEvent{Type: cluster.EventTerminated, Time: t.FinishedAt, Details: &cluster.EventDetails{ExitCode: exit}})
+		next.TaskStates = append(next.TaskStates, t)
+	}
+	if exit != 0 {
+		next = *next.WithDetails(func(r *cluster.AllocationRare) { r.ClientDescription = "Failed tasks" })
+	}
+	*a = next
+}
+
+// stoppedCopy is the allocation once it has stopped.
+func (f *fakeCluster) stoppedCopy(a *cluster.Allocation, why string) *cluster.Allocation {
+	next := a.WithDetails(func(r *cluster.AllocationRare) { r.DesiredDescription = why })
+	next.DesiredStatus, next.ClientStatus, next.ModifyIndex = cluster.DesiredStop, cluster.ClientComplete, f.index
+	return next
+}
+
+func (f *fakeCluster) deregister(key cluster.JobKey, purge bool) (any, error) {
+	if len(f.jobs[key]) == 0 {
+		return api.JobDeregisterResponse{}, nil
+	}
+	f.index++
+	job := f.newest(key)
+	if job.IsTemplate() {
+		job.Stop, job.Status = true, cluster.JobStatusDead
+		return api.JobDeregisterResponse{}, nil
+	}
+	e := f.evaluate(job, cluster.TriggerJobDeregister)
+	stop := func() {
+		e.Status = cluster.EvalComplete
+		for i, a := range f.allocs {
+			if a.Job.Key() == key && !a.ClientStatus.Terminal() {
+				f.allocs[i] = f.stoppedCopy(a, "alloc not needed as job is stopped")
+			}
+		}
+	}
+	stopped := *job
+	stopped.Stop, stopped.Status = true, cluster.JobStatusDead
+	f.jobs[key] = append(f.jobs[key], &stopped)
+	if purge {
+		delete(f.jobs, key)
+	}
+	f.steps = append(f.steps, stop)
+	return api.JobDeregisterResponse{EvalID: e.ID, EvalCreateIndex: f.index}, nil
+}
+
+func (f *fakeCluster) stopAlloc(id string) (any, error) {
+	a, err := f.alloc(id)
+	if err != nil {
+		return nil, err
+	}
+	f.index++
+	e := f.evaluate(a.Job, cluster.TriggerAllocStop)
+	f.steps = append(f.steps, func() {
+		e.Status = cluster.EvalComplete
+		next := *a
+		next.ID, next.EvalID, next.CreateIndex, next.ClientStatus, next.TaskStates = f.id(0x80), e.ID, f.index, cluster.ClientPending, nil
+		old := f.stoppedCopy(a, "alloc was stopped by user").WithDetails(func(r *cluster.AllocationRare) { r.NextAllocation = next.ID })
+		for i := range f.allocs {
+			if f.allocs[i].ID == a.ID {
+				f.allocs[i] = old
+			}
+		}
+		f.allocs = append(f.allocs, &next)
+	})
+	return api.AllocStopResponse{EvalID: e.ID}, nil
+}
+
+// logFileSize is how large a file of a task's output is before the next begins.
+const logFileSize = 64
+
+func (f *fakeCluster) files() []cluster.FileEntry {
+	var list []cluster.FileEntry
+	f.eachFile(func(name, text string) { list = append(list, cluster.FileEntry{Name: name, Size: int64(len(text))}) })
+	return list
+}
+
+func (f *fakeCluster) eachFile(visit func(name, text string)) {
+	for stream, text := range f.output {
+		for n := 0; ; n++ {
+			end := min(len(text), (n+1)*logFileSize)
+			visit(stream+"."+strconv.Itoa(n), text[n*logFileSize:end])
+			if end == len(text) {
+				break
+			}
+		}
+	}
+}
+
+// logs streams a task's output in small frames. With follow it waits at the end until the allocation has ended.
+func (f *fakeCluster) logs(reply http.ResponseWriter, id string, q url.Values) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if a, err := f.alloc(id); err == nil && a.ClientStatus.Terminal() && f.logsCollected {
+		http.Error(reply, fmt.Sprintf("Unknown allocation %q", id), http.StatusNotFound)
+		return
+	}
+	name := q.Get("task") + "." + q.Get("type")
+	text := f.output[name]
+	at, _ := strconv.Atoi(q.Get("offset"))
+	if q.Get("origin") == "end" {
+		at = max(0, len(text)-at)
+	}
+	encoder := json.NewEncoder(reply)
+	file := ""
+	for {
+		for text = f.output[name]; at < len(text); {
+			end := min(at+10, len(text), (at/logFileSize+1)*logFileSize)
+			frame := cluster.FileFrame{Data: []byte(text[at:end]), Offset: int64(end - at/logFileSize*logFileSize)}
+			if now := "alloc/logs/" + name + "." + strconv.Itoa(at/logFileSize); now != file {
+				file, frame.File = now, now
+			}
+			_ = encoder.Encode(frame)
+			at = end
+			if f.cutAfter > 0 && at >= f.cutAfter {
+				f.cutAfter = 0
+				reply.(http.Flusher).Flush()
+				panic(http.ErrAbortHandler)
+			}
+		}
+		reply.(http.Flusher).Flush()
+		a, err := f.alloc(id)
+		if q.Get("follow") != "true" || err != nil || a.ClientStatus.Terminal() || f.closed {
+			return
+		}
+		f.changed.Wait()
+	}
+}
+
+// apply changes the world from outside.
+func (f *fakeCluster) apply(what string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	verb, rest, _ := strings.Cut(what, " ")
+	switch verb {
+	case "settle": // everything that is planned happens
+		for len(f.steps) > 0 {
+			step := f.steps[0]
+			f.steps = f.steps[1:]
+			f.index++
+			step()
+		}
+	case "refuse":
+		f.validationError = rest
+	case "https": // the server answers other machines there
+		f.https = rest
+	case "impede": // the node of that name says why it takes no new work
+		name, why, _ := strings.Cut(rest, " ")
+		for i, n := range f.nodes {
+			if n.Name == name {
+				next := *n
+				next.Impediment = why
+				f.nodes[i] = &next
+			}
+		}
+	case "write":
+		stream, text, _ := strings.Cut(rest, " ")
+		f.output[stream] += strings.ReplaceAll(text, `\n`, "\n")
+	case "tidy": // nodes remove what ended instances wrote
+		f.logsCollected = true
+	case "cut":
+		f.cutAfter, _ = strconv.Atoi(rest)
+	default:
+		f.t.Errorf("the world does not know %q", what)
+	}
+	f.changed.Broadcast()
+}
+
+// dispatch launches a parameterized job.
+func (f *fakeCluster) dispatch(key cluster.JobKey, token string, body []byte) (any, error) {
+	var req api.JobDispatchRequest
+	if err := json.Unmarshal(body, &req); err != nil {
+		return nil, err
+	}
+	parent, err := f.job(key)
+	if err != nil {
+		return nil, err
+	}
+	launch, err := parent.DispatchLaunch(cluster.Dispatch{Payload: req.Payload, Meta: req.Meta, Prefix: req.IdPrefixTemplate, Token: token, Priority: req.Priority}, fakeNow, 0xabcd)
+	if err != nil {
+		return nil, err
+	}
+	if len(f.jobs[launch.Key()]) > 0 {
+		return api.JobDispatchResponse{DispatchedJobID: launch.ID}, nil
+	}
+	return api.JobDispatchResponse{DispatchedJobID: launch.ID, EvalID: f.launch(launch), EvalCreateIndex: f.index}, nil
+}
+
+// force launches a periodic job.
+func (f *fakeCluster) force(key cluster.JobKey) (any, error) {
+	parent, err := f.job(key)
+	if err != nil {
+		return nil, err
+	}
+	launch := parent.PeriodicLaunch(fakeNow.Unix() + 7)
+	return api.PeriodicForceResponse{EvalID: f.launch(launch), LaunchedJobID: launch.ID}, nil
+}
+
+func (f *fakeCluster) launch(job *cluster.Job) cluster.ID {
+	f.index++
+	job.CreateIndex, job.JobModifyIndex, job.Status, job.SubmitTime = f.index, f.index, cluster.JobStatusRunning, fakeNow.UnixNano()
+	f.jobs[job.Key()] = []*cluster.Job{job}
+	e := f.evaluate(job, cluster.TriggerPeriodicJob)
+	f.steps = append(f.steps, f.plan(job, e)...)
+	return e.ID
+}

@@ -1,0 +1,179 @@
+package cmd
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// diffPrinter prints what differs between two versions of a job.
+type diffPrinter struct {
+	*output
+	verbose bool // all fields of what is new or gone, too
+}
+
+// diffMarkers are those of the types of differences, with their colours.
+var diffMarkers = map[string]struct{ text, colour string }{
+	cluster.DiffNone: {"", ""}, cluster.DiffAdded: {"+", "32"}, cluster.DiffDeleted: {"-", "31"}, cluster.DiffEdited: {"+/-", "33"},
+}
+
+func (d diffPrinter) marker(kind string, width int) string {
+	m := diffMarkers[kind]
+	return d.paint(m.colour, m.text) + strings.Repeat(" ", max(0, width-len(m.text)))
+}
+
+// isExpanded reports whether all of a noun is shown: one that is new or gone is named, in its file it stands anyway.
+func (d diffPrinter) isExpanded(kind string) bool {
+	return kind == cluster.DiffEdited || d.verbose && kind != cluster.DiffNone
+}
+
+func (d diffPrinter) job(diff *cluster.JobDiff) {
+	d.title(0, diff.Type, "Job", diff.ID, nil)
+	if d.isExpanded(diff.Type) {
+		d.content(0, diff.Type, diff.Fields, diff.Objects)
+	}
+	for i := range diff.TaskGroups {
+		g := &diff.TaskGroups[i]
+		var updates []string
+		for _, what := range slices.Sorted(maps.Keys(g.Updates)) {
+			text := fmt.Sprintf("%d %s", g.Updates[what], what)
+			updates = append(updates, d.paint(updateColors[what], text))
+		}
+		d.title(0, g.Type, "Task Group", g.Name, updates)
+		if d.isExpanded(g.Type) {
+			d.content(1, g.Type, g.Fields, g.Objects)
+		}
+		for _, t := range g.Tasks {
+			d.title(1, t.Type, "Task", t.Name, t.Annotations)
+			if d.isExpanded(t.Type) {
+				d.content(2, t.Type, t.Fields, t.Objects)
+			}
+		}
+	}
+}
+
+var updateColors = map[string]string{"create": "32", "destroy": "31", "migrate": "33", "canary": "33", "in-place update": "36", "create/destroy update": "33"}
+
+// title prints the line that a noun begins with.
+func (d diffPrinter) title(depth int, kind, noun, name string, notes []string) {
+	text := fmt.Sprintf("%s%s %s: %q", indentation(depth), d.marker(kind, markerWidth(kind)), d.bold(noun), printable(name))
+	if len(notes) > 0 {
+		text += " (" + strings.Join(notes, ", ") + ")"
+	}
+	d.line("%s", text)
+}
+
+// markerWidth leaves room for a mark where there is none.
+func markerWidth(kind string) int {
+	if kind == cluster.DiffNone {
+		return len(diffMarkers[cluster.DiffEdited].text)
+	}
+	return len(diffMarkers[kind].text)
+}
+
+func indentation(depth int) string { return strings.Repeat("  ", depth) }
+
+// content prints the fields and objects of a noun of the given type, names and values below one another.
+func (d diffPrinter) content(depth int, kind string, fields []cluster.FieldDiff, objects []cluster.ObjectDiff) {
+	fields = d.visibleFields(fields)
+	marked, named := 0, 0
+	for _, f := range fields {
+		marked, named = max(marked, len(diffMarkers[f.Type].text)), max(named, len([]rune(oneLine(f.Name))))
+	}
+	for _, o := range objects {
+		marked = max(marked, len(diffMarkers[o.Type].text))
+	}
+	for _, f := range fields {
+		notes := ""
+		if len(f.Annotations) > 0 && kind == cluster.DiffEdited {
+			notes = " (" + strings.Join(f.Annotations, ", ") + ")"
+		}
+		head := indentation(depth) + d.marker(f.Type, marked) + " " + oneLine(f.Name) + ":"
+		if strings.Contains(f.Old+f.New, "\n") {
+			d.line("%s%s", head, notes)
+			d.textDiff(indentation(depth)+strings.Repeat(" ", marked+3), f.Old, f.New)
+			continue
+		}
+		d.line("%s%s %s%s", head, strings.Repeat(" ", named-len([]rune(oneLine(f.Name)))), formatFieldChange(f), notes)
+	}
+	for _, o := range objects {
+		notes := ""
+		if o.Type != cluster.DiffEdited && kind == cluster.DiffEdited && forcesReplacement(o) {
+			notes = " (" + cluster.ForcesDestructiveUpdate + ")"
+		}
+		d.line("%s%s %s {%s", indentation(depth), d.marker(o.Type, marked), d.bold(oneLine(o.Name)), notes)
+		d.content(depth+1, o.Type, o.Fields, o.Objects)
+		d.line("%s%s }", indentation(depth), strings.Repeat(" ", marked))
+	}
+}
+
+// visibleFields are the fields worth a line: without -verbose those that changed, and of others those that say something.
+func (d diffPrinter) visibleFields(fields []cluster.FieldDiff) []cluster.FieldDiff {
+	if d.verbose {
+		return fields
+	}
+	return slices.DeleteFunc(slices.Clone(fields), func(f cluster.FieldDiff) bool {
+		value := f.Old + f.New
+		if f.Type == cluster.DiffNone {
+			value = f.New
+		}
+		return f.Type != cluster.DiffEdited && (value == "0" || value == "false" || value == "0s")
+	})
+}
+
+// forcesReplacement reports whether something that is new or gone takes new instances.
+func forcesReplacement(o cluster.ObjectDiff) bool {
+	return slices.ContainsFunc(o.Fields, func(f cluster.FieldDiff) bool { return len(f.Annotations) > 0 }) ||
+		slices.ContainsFunc(o.Objects, forcesReplacement)
+}
+
+// formatFieldChange is a value, or what it was and what it is.
+func formatFieldChange(f cluster.FieldDiff) string {
+	was, is := strconv.Quote(printable(f.Old)), strconv.Quote(printable(f.New))
+	switch f.Type {
+	case cluster.DiffEdited:
+		return was + " => " + is
+	case cluster.DiffDeleted:
+		return was
+	}
+	return is
+}
+
+// textDiff prints the lines that differ between two texts, with one line around them.
+func (d diffPrinter) textDiff(indent, was, is string) {
+	before, after := splitLines(was), splitLines(is)
+	first := 0
+	for first < min(len(before), len(after)) && before[first] == after[first] {
+		first++
+	}
+	last := 0
+	for last < min(len(before), len(after))-first && before[len(before)-1-last] == after[len(after)-1-last] {
+		last++
+	}
+	print := func(mark, color string, list []string) {
+		for _, l := range list {
+			d.line("%s%s", indent, d.paint(color, mark+printable(l)))
+		}
+	}
+	if first > 1 {
+		print("  ", "", []string{"…"})
+	}
+	print("  ", "", before[max(0, first-1):first])
+	print("- ", "31", before[first:len(before)-last])
+	print("+ ", "32", after[first:len(after)-last])
+	print("  ", "", after[len(after)-last:min(len(after), len(after)-last+1)])
+	if last > 1 {
+		print("  ", "", []string{"…"})
+	}
+}
+
+func splitLines(text string) []string {
+	if text == "" {
+		return nil
+	}
+	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
+}

@@ -1,0 +1,21 @@
+package cmd
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/cluster/cluster/server/api"
+)
+
+// TestMemberRemoveFindsRegisteredNonMember: a node that has registered is found by the beginning of its ID, also where a backup does not know it as a member.
+func TestMemberRemoveFindsRegisteredNonMember(t *testing.T) {
+	s := newSession(t)
+	removed := ""
+	s.fake.handler[api.TrustedList] = func(string, url.Values, []byte) (any, error) { return []api.Trusted{}, nil }
+	s.fake.handler[api.TrustedRemove] = func(id string, _ url.Values, _ []byte) (any, error) { removed = id; return nil, nil }
+	id := s.fake.nodes[1].ID
+	if out, status := s.run("operator", "member", "remove", id.Short()); status != exitOK || removed != id.String() || !strings.Contains(out, "no longer trusted") {
+		t.Errorf("status %d, removed %q\n%s", status, removed, out)
+	}
+}

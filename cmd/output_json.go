@@ -1,0 +1,121 @@
+package cmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"text/template"
+
+	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+)
+
+// templateFlag goes with jsonFlag: the same object, put into words by the user.
+func templateFlag() cli.Flag {
+	return &cli.StringFlag{Name: "t", Usage: "format the output with a Go `TEMPLATE`"}
+}
+
+// wantsStructured reports whether the user wants the API's object and not a text about it.
+func (c *cmdContext) wantsStructured() bool { return c.Bool("json") || c.String("t") != "" }
+
+// printStructured prints an object of the API: as JSON, or by the user's template.
+func (c *cmdContext) printStructured(value any) error {
+	text := c.String("t")
+	if text == "" {
+		return c.out.json(value)
+	}
+	form, err := template.New("-t").Parse(text)
+	if err != nil {
+		return fmt.Errorf("read flag -t: %w", err)
+	}
+	tree, err := toJSONTree(value)
+	if err != nil {
+		return err
+	}
+	var b bytes.Buffer
+	if err := form.Execute(&b, tree); err != nil {
+		return fmt.Errorf("execute the template of -t: %w: use -json to see the available fields", err)
+	}
+	c.out.text(strings.TrimSuffix(b.String(), "\n"))
+	return nil
+}
+
+// toJSONTree is the value with the names that it has in JSON, and numbers that templates can compare.
+func toJSONTree(value any) (any, error) {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return nil, err
+	}
+	reader := json.NewDecoder(bytes.NewReader(text))
+	reader.UseNumber() // indexes need all their 64 bits
+	var tree any
+	if err := reader.Decode(&tree); err != nil {
+		return nil, err
+	}
+	return convertNumbers(tree), nil
+}
+
+func convertNumbers(tree any) any {
+	switch t := tree.(type) {
+	case json.Number:
+		if n, err := t.Int64(); err == nil {
+			return n
+		}
+		n, _ := t.Float64() // what JSON calls a number
+		return n
+	case []any:
+		for i := range t {
+			t[i] = convertNumbers(t[i])
+		}
+	case map[string]any:
+		for key := range t {
+			t[key] = convertNumbers(t[key])
+		}
+	}
+	return tree
+}
+
+// listAction is the run of a command that shows a list: as the API has it, or by a row for each. nothing is said of an empty one.
+func listAction[T any](path, emptyMessage string, read func(*api.Client, context.Context, api.Query) ([]T, api.Meta, error), head []string, row func(T) []string) func(*cmdContext) error {
+	return func(c *cmdContext) error {
+		client, err := c.client()
+		if err != nil {
+			return err
+		}
+		if c.wantsStructured() {
+			return c.printAPIObject(client, path, api.Query{})
+		}
+		list, _, err := read(client, c.ctx(), api.Query{})
+		if err != nil {
+			return err
+		}
+		if len(list) == 0 {
+			c.out.line("%s", emptyMessage)
+			return nil
+		}
+		rows := [][]string{head}
+		for _, one := range list {
+			rows = append(rows, row(one))
+		}
+		c.out.table(rows)
+		return nil
+	}
+}
+
+// deleteAction is the run of a command that deletes what its argument names; done says that it has, with a verb for the name.
+func deleteAction(remove func(*api.Client, context.Context, string) error, done string) func(*cmdContext) error {
+	return func(c *cmdContext) error {
+		client, err := c.client()
+		if err != nil {
+			return err
+		}
+		name := c.Args().First()
+		if err := remove(client, c.ctx(), name); err != nil {
+			return err
+		}
+		c.out.line(done, name)
+		return nil
+	}
+}

@@ -1,0 +1,28 @@
+package cmd
+
+import (
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// TestEmptyNameIsRejected: a script's variable that is empty does not mean the only thing that there is.
+func TestEmptyNameIsRejected(t *testing.T) {
+	o, found := new(output), []prefixMatch{{"web", []string{"web"}}}
+	if id, err := o.matchPrefix("job", "", []string{"ID"}, found); cluster.CodeOf(err) != cluster.CodeInvalid {
+		t.Errorf("a job: %q, %v", id, err)
+	}
+	if id, err := o.matchNameOrPrefix("node", "", []string{"ID"}, found, []string{"n1"}); cluster.CodeOf(err) != cluster.CodeInvalid {
+		t.Errorf("a node: %q, %v", id, err)
+	}
+}
+
+// TestUnnamedVolumeDoesNotMatch: a script's variable that is empty means no volume of another namespace, whose name is left out.
+func TestUnnamedVolumeDoesNotMatch(t *testing.T) {
+	found := []prefixMatch{{"8d3c1f7a", []string{"8d3c1f7a", "db"}}}
+	for _, input := range []string{"", "8d", "db"} {
+		if id, err := new(output).matchNameOrPrefix("volume", input, []string{"ID", "Name"}, found, []string{""}); cluster.CodeOf(err) != cluster.CodeNotFound {
+			t.Errorf("%q means %q, %v", input, id, err)
+		}
+	}
+}

@@ -1,0 +1,25 @@
+package cmd
+
+import (
+	"context"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// retryUnavailable does something again while the agent, or who is behind it, cannot be reached for a moment.
+func retryUnavailable[T any](ctx context.Context, do func() (T, error)) (T, error) {
+	const timeout, pause = 30 * time.Second, 500 * time.Millisecond
+	until := time.Now().Add(timeout)
+	for {
+		done, err := do()
+		if cluster.CodeOf(err) != cluster.CodeUnavailable || time.Now().After(until) {
+			return done, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return done, err
+		}
+	}
+}
