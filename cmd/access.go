@@ -47,6 +47,6 @@ func (c *cmdContext) setAccess(closed bool, done string) error {
 	if err := client.SetAccess(c.ctx(), api.Access{Closed: closed}); err != nil {
 		return err
 	}
-	c.out.line("%s", done)
+	c.out.Line("%s", done)
 	return nil
 }

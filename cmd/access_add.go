@@ -154,7 +154,7 @@ func (c *cmdContext) warnUnknownJobs(client *api.Client, g grant) error {
 		if hint != "" {
 			hint += fmt.Sprintf(" If so, run `cluster access remove %s` and add it again", shellQuote(g.name))
 		}
-		c.out.warn("job %q does not exist in namespace %q yet%s", name, g.namespace, hint)
+		c.out.Warn("job %q does not exist in namespace %q yet%s", name, g.namespace, hint)
 	}
 	return nil
 }
@@ -228,10 +228,10 @@ func (c *cmdContext) showLogin(g grant, created *cluster.ACLToken, login link.Lo
 	}
 	until := ""
 	if created.ExpirationTime != nil {
-		until = "; expires " + c.out.timestamp(created.ExpirationTime.UnixNano())
+		until = "; expires " + c.out.Timestamp(created.ExpirationTime.UnixNano())
 	}
-	fmt.Fprintf(c.out.errOut, "Login token for %s (permissions: %s%s). On the user's computer, run: cluster login -\n", g.name, g.description(), until)
+	fmt.Fprintf(c.out.ErrOut, "Login token for %s (permissions: %s%s). On the user's computer, run: cluster login -\n", g.name, g.description(), until)
 	c.printTokenAddresses(login.Addresses)
-	c.out.line("%s", login.Text())
+	c.out.Line("%s", login.Text())
 	return nil
 }

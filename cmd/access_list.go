@@ -155,13 +155,13 @@ func (app *application) accessList() *cli.Command {
 				}
 			}
 			if len(have) > 1 {
-				c.out.table(have)
+				c.out.Table(have)
 			} else {
-				c.out.line("No tokens found")
+				c.out.Line("No tokens found")
 			}
 			if len(get) > 1 {
-				c.out.heading("Identity Provider Logins")
-				c.out.table(get)
+				c.out.Heading("Identity Provider Logins")
+				c.out.Table(get)
 			}
 			return nil
 		},
@@ -182,7 +182,7 @@ func (c *cmdContext) formatExpiry(t *cluster.ACLToken) string {
 	if t == nil || t.ExpirationTime == nil {
 		return ""
 	}
-	return c.out.timestamp(t.ExpirationTime.UnixNano())
+	return c.out.Timestamp(t.ExpirationTime.UnixNano())
 }
 
 // findGrantee finds somebody by his name, or by the beginning of the ID of his token or rule.
@@ -225,14 +225,14 @@ func (app *application) accessShow() *cli.Command {
 			}
 			if one.Rule != nil {
 				c.out.pairs([]pair{{"Name", one.Name}, {"Permissions", one.May}, {"Applies To", one.appliesTo()},
-					{"Created", c.out.timestamp(one.Rule.CreateTime.UnixNano())}, {"Binding Rule", one.Rule.ID}})
+					{"Created", c.out.Timestamp(one.Rule.CreateTime.UnixNano())}, {"Binding Rule", one.Rule.ID}})
 			} else {
 				c.out.pairs([]pair{{"Name", one.Token.Name}, {"Permissions", one.May}, {"Expires", c.formatExpiry(one.Token)},
-					{"Created", c.out.timestamp(one.Token.CreateTime.UnixNano())}, {"Accessor ID", one.Token.AccessorID}})
+					{"Created", c.out.Timestamp(one.Token.CreateTime.UnixNano())}, {"Accessor ID", one.Token.AccessorID}})
 			}
 			for _, policy := range one.Policies {
-				c.out.heading("Policy " + policy.Name)
-				c.out.line("%s", strings.TrimSpace(policy.Rules))
+				c.out.Heading("Policy " + policy.Name)
+				c.out.Line("%s", strings.TrimSpace(policy.Rules))
 			}
 			return nil
 		},
@@ -254,7 +254,7 @@ func (app *application) accessRemove() *cli.Command {
 			if err := c.revokeAccess(client, one, all); err != nil {
 				return err
 			}
-			c.out.line("Revoked access for %s", one.Name)
+			c.out.Line("Revoked access for %s", one.Name)
 			return nil
 		},
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -40,7 +41,7 @@ func (app *application) accessLog() *cli.Command {
 					return c.printStructured(notes)
 				}
 				if len(notes) == 0 {
-					c.out.line("No audit log entries")
+					c.out.Line("No audit log entries")
 					return nil
 				}
 				c.out.auditLog(notes, c.Bool("verbose"))
@@ -75,14 +76,14 @@ func (app *application) accessLog() *cli.Command {
 func (c *cmdContext) printAuditLines(notes []cluster.AccessNote) error {
 	for _, n := range notes {
 		if !c.Bool("json") {
-			c.out.line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), oneLine(formatAuditEntry(n, c.Bool("verbose"))))
+			c.out.Line("%s  %s", time.Unix(0, n.Time).UTC().Format(time.RFC3339), termfmt.OneLine(formatAuditEntry(n, c.Bool("verbose"))))
 			continue
 		}
 		text, err := json.Marshal(n)
 		if err != nil {
 			return err
 		}
-		c.out.line("%s", text)
+		c.out.Line("%s", text)
 	}
 	return nil
 }
@@ -92,7 +93,7 @@ func (o *output) auditLog(notes []cluster.AccessNote, verbose bool) {
 	for _, n := range notes {
 		rows = append(rows, []string{time.Unix(0, n.Time).UTC().Format(time.RFC3339), formatAuditEntry(n, verbose)})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // formatAuditEntry says a change in words: who, what, from where, and why it was refused.
@@ -103,7 +104,7 @@ func formatAuditEntry(n cluster.AccessNote, verbose bool) string {
 		at := strings.LastIndex(object, " (") // of "deputy (ID)"
 		name, whole := object[:max(0, at)], strings.TrimSuffix(strings.TrimPrefix(object[max(0, at):], " ("), ")")
 		if id, err := cluster.ParseID(whole); err == nil {
-			object = formatID(id, verbose)
+			object = termfmt.ID(id, verbose)
 			if name != "" {
 				object = name + " (" + object + ")"
 			}
@@ -116,7 +117,7 @@ func formatAuditEntry(n cluster.AccessNote, verbose bool) string {
 	if n.Through != "" {
 		through := n.Through
 		if id, err := cluster.ParseID(through); err == nil {
-			through = "node " + formatID(id, verbose)
+			through = "node " + termfmt.ID(id, verbose)
 		}
 		text += ", from " + through
 	}

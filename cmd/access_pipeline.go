@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // ciProvider is where pipelines run, each job with a token that says of which project it is.
@@ -187,12 +187,12 @@ func (app *application) accessPipeline() *cli.Command {
 				of += ", branch " + branch + ","
 			}
 			if at.hostedRunners && !slices.ContainsFunc(login.Addresses, mayBePublic) {
-				c.out.warn("the servers have private addresses (%s), which the hosted runners of %s cannot reach: use self-hosted runners, or set `advertise { http = \"ADDRESS\" }` "+
+				c.out.Warn("the servers have private addresses (%s), which the hosted runners of %s cannot reach: use self-hosted runners, or set `advertise { http = \"ADDRESS\" }` "+
 					"to a public address in the configuration of the servers and add the pipeline again", strings.Join(login.Addresses, ", "), at.site)
 			}
-			fmt.Fprintf(c.out.errOut, "CI jobs of %s now have access. To revoke it: cluster access remove %s\nBelow is a complete %s. It contains no secrets.\n\n",
-				printable(of), shellQuote(g.name), at.file)
-			c.out.line("%s", at.renderFile(pipelineParams{branch: c.String("branch"), login: fmt.Sprintf("cluster login -method %s %s", at.authMethod, login.Text()), run: g.deployCommand()}))
+			fmt.Fprintf(c.out.ErrOut, "CI jobs of %s now have access. To revoke it: cluster access remove %s\nBelow is a complete %s. It contains no secrets.\n\n",
+				termfmt.Printable(of), shellQuote(g.name), at.file)
+			c.out.Line("%s", at.renderFile(pipelineParams{branch: c.String("branch"), login: fmt.Sprintf("cluster login -method %s %s", at.authMethod, login.Text()), run: g.deployCommand()}))
 			return nil
 		},
 	})

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -44,7 +45,7 @@ func (app *application) aclBootstrap() *cli.Command {
 			}
 			c.reportGrants(client, token, first)
 			if access, err := client.Access(c.ctx()); err == nil && !access.Closed {
-				c.out.warn("users on the cluster's nodes still have access without a token: run `cluster access close` to require authentication")
+				c.out.Warn("users on the cluster's nodes still have access without a token: run `cluster access close` to require authentication")
 			}
 			return nil
 		},
@@ -96,7 +97,7 @@ func (app *application) policyApply() *cli.Command {
 				return err
 			}
 			c.warnRebound(before, policy)
-			c.out.line("Successfully wrote %q ACL policy!", policy.Name)
+			c.out.Line("Successfully wrote %q ACL policy!", policy.Name)
 			return nil
 		},
 	})
@@ -148,8 +149,8 @@ func (app *application) policyInfo() *cli.Command {
 				pairs = append(pairs, pair{"Namespace", job.Namespace}, pair{"JobID", job.JobID}, pair{"Group", job.Group}, pair{"Task", job.Task})
 			}
 			c.out.pairs(pairs)
-			c.out.heading("Rules")
-			c.out.line("%s", strings.TrimSuffix(cmp.Or(policy.Rules, none), "\n"))
+			c.out.Heading("Rules")
+			c.out.Line("%s", strings.TrimSuffix(cmp.Or(policy.Rules, termfmt.None), "\n"))
 			return nil
 		},
 	})

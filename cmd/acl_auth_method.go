@@ -38,7 +38,7 @@ func (c *cmdContext) showMethod(m *cluster.ACLAuthMethod, err error) error {
 		}
 	}
 	slices.SortFunc(pairs, func(a, b pair) int { return strings.Compare(a.key, b.key) })
-	c.out.heading("Auth Method Config")
+	c.out.Heading("Auth Method Config")
 	c.out.pairs(pairs)
 	return nil
 }

@@ -15,7 +15,7 @@ func (c *cmdContext) showRule(r *cluster.ACLBindingRule, err error) error {
 		return c.printStructured(r)
 	}
 	c.out.pairs([]pair{{"ID", r.ID}, {"Description", r.Description}, {"Auth Method", r.AuthMethod}, {"Selector", r.Selector}, {"Bind Type", r.BindType},
-		{"Bind Name", r.BindName}, {"Create Time", c.out.timestamp(r.CreateTime.UnixNano())}, {"Modify Time", c.out.timestamp(r.ModifyTime.UnixNano())}})
+		{"Bind Name", r.BindName}, {"Create Time", c.out.Timestamp(r.CreateTime.UnixNano())}, {"Modify Time", c.out.Timestamp(r.ModifyTime.UnixNano())}})
 	return nil
 }
 
@@ -130,7 +130,7 @@ func (app *application) ruleDelete() *cli.Command {
 			if err := client.DeleteBindingRule(c.ctx(), r.ID); err != nil {
 				return err
 			}
-			c.out.line("ACL binding rule %s successfully deleted", r.ID)
+			c.out.Line("ACL binding rule %s successfully deleted", r.ID)
 			return nil
 		},
 	})

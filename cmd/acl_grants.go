@@ -26,10 +26,10 @@ func (c *cmdContext) reportGrants(client *api.Client, token *cluster.ACLToken, f
 	}
 	c.warnOfFirstToken(client, "this is the cluster's first token. Registered jobs keep access to their variables; later jobs")
 	for _, g := range grants.Granted {
-		fmt.Fprintf(c.out.errOut, "Granted %s read access to %s (policy %s)\n", describeJob(g.Namespace, g.JobID), strings.Join(g.Paths, ", "), g.Policy)
+		fmt.Fprintf(c.out.ErrOut, "Granted %s read access to %s (policy %s)\n", describeJob(g.Namespace, g.JobID), strings.Join(g.Paths, ", "), g.Policy)
 	}
 	for _, u := range grants.Undetermined {
-		c.out.warn("cannot determine all variables that %s reads (%s). Its tasks may not start again until you bind a policy to it: `%s`",
+		c.out.Warn("cannot determine all variables that %s reads (%s). Its tasks may not start again until you bind a policy to it: `%s`",
 			describeJob(u.Namespace, u.JobID), strings.Join(u.Reasons, "; "), bindCommand(u.Namespace, u.JobID))
 	}
 }
@@ -39,7 +39,7 @@ func (c *cmdContext) warnOfFirstToken(client *api.Client, subject string) {
 	known, _, _ := client.Variables(c.ctx(), api.Query{Namespace: "*"}) // the token exists, so an error must not hide it
 	for _, v := range known {
 		if !strings.HasPrefix(v.Path+"/", "nomad/jobs/") {
-			c.out.warn("%s need a policy for variables outside nomad/jobs/JOB, such as %q: `cluster job plan` lists them, "+
+			c.out.Warn("%s need a policy for variables outside nomad/jobs/JOB, such as %q: `cluster job plan` lists them, "+
 				"and `cluster acl policy apply -job JOB NAME FILE` grants them", subject, v.Path)
 			return
 		}
@@ -67,7 +67,7 @@ func (c *cmdContext) warnRebound(before, after *cluster.ACLPolicy) {
 	if old.Task != "" {
 		holder = fmt.Sprintf("task %q in %s", old.Task, holder)
 	}
-	c.out.warn("policy %q was bound to %s, and a policy has only one binding: those tasks lose its permissions. "+
+	c.out.Warn("policy %q was bound to %s, and a policy has only one binding: those tasks lose its permissions. "+
 		"To keep them, apply the rules under another name: `%s`", after.Name, holder, bindCommand(old.Namespace, old.JobID))
 }
 

@@ -146,7 +146,7 @@ func (app *application) roleDelete() *cli.Command {
 			if err := client.DeleteRole(c.ctx(), r.ID); err != nil {
 				return err
 			}
-			c.out.line("ACL role %s successfully deleted", r.Name)
+			c.out.Line("ACL role %s successfully deleted", r.Name)
 			return nil
 		},
 	})

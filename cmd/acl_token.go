@@ -20,10 +20,10 @@ func (c *cmdContext) showToken(t *cluster.ACLToken, err error) error {
 	}
 	ends := ""
 	if t.ExpirationTime != nil {
-		ends = c.out.timestamp(t.ExpirationTime.UnixNano())
+		ends = c.out.Timestamp(t.ExpirationTime.UnixNano())
 	}
 	c.out.pairs([]pair{{"Accessor ID", t.AccessorID}, {"Secret ID", t.SecretID}, {"Name", t.Name}, {"Type", t.Type}, {"Global", strconv.FormatBool(t.Global)},
-		{"Create Time", c.out.timestamp(t.CreateTime.UnixNano())}, {"Expiry Time", ends}, {"Policies", strings.Join(t.Policies, ",")}, {"Roles", joinRoleNames(t)}})
+		{"Create Time", c.out.Timestamp(t.CreateTime.UnixNano())}, {"Expiry Time", ends}, {"Policies", strings.Join(t.Policies, ",")}, {"Roles", joinRoleNames(t)}})
 	return nil
 }
 
@@ -102,7 +102,7 @@ func (c *cmdContext) warnMissingPolicies(client *api.Client, policies []string) 
 	}
 	for _, name := range policies {
 		if !slices.ContainsFunc(list, func(p *cluster.ACLPolicy) bool { return p.Name == name }) {
-			c.out.warn("policy %q does not exist and grants nothing until you create it with `cluster acl policy apply`", truncateInput(name))
+			c.out.Warn("policy %q does not exist and grants nothing until you create it with `cluster acl policy apply`", truncateInput(name))
 		}
 	}
 }
@@ -212,12 +212,12 @@ func (app *application) tokenDelete() *cli.Command {
 			if err := client.DeleteToken(c.ctx(), t.AccessorID); err != nil {
 				return err
 			}
-			c.out.line("Token %s successfully deleted", t.AccessorID)
+			c.out.Line("Token %s successfully deleted", t.AccessorID)
 			left := slices.ContainsFunc(all, func(other *cluster.ACLToken) bool {
 				return other.Type == cluster.ACLTokenManagement && other.AccessorID != t.AccessorID && (other.ExpirationTime == nil || other.ExpirationTime.After(c.app.now()))
 			})
 			if t.Type == cluster.ACLTokenManagement && !left {
-				c.out.line("That was the last management token. Root and the group \"cluster\" still have full access on servers and can create another")
+				c.out.Line("That was the last management token. Root and the group \"cluster\" still have full access on servers and can create another")
 			}
 			return nil
 		},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/agent/config"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 // A directory gives its files in order; flags stand over files.
@@ -31,14 +32,14 @@ func TestAgentFlags(t *testing.T) {
 		var got agent.Start
 		s.agent = func(_ context.Context, a agent.Start) error { got = a; return nil }
 		out, status := s.run(append([]string{"agent"}, args...)...)
-		if status == exitOK && !slices.Equal(got.Args, append([]string{"agent"}, args...)) {
+		if status == exitcode.OK && !slices.Equal(got.Args, append([]string{"agent"}, args...)) {
 			t.Errorf("started again with %v", got.Args)
 		}
 		return got.Config, out, status
 	}
 	c, out, status := start("-bootstrap", "-config", dir, "-data-dir", "relative", "-bind", "127.0.0.1", "-advertise", "10.0.0.9", "-name", "n",
 		"-node-class", "c", "-meta", "b=2=3", "-meta=a=0", "-no-client", "-log-level", "WARN", "-log-json")
-	if status != exitOK {
+	if status != exitcode.OK {
 		t.Fatal(out)
 	}
 	absolute, _ := filepath.Abs("relative")
@@ -57,19 +58,19 @@ func TestAgentFlags(t *testing.T) {
 		"-dev surplus":           "Error: too many arguments for `cluster agent`, starting at \"surplus\": usage is `cluster agent`\n",
 		"-address http://x -dev": "Error: unknown flag -address for `cluster agent`: see `cluster agent -h`\n",
 	} {
-		if _, out, status := start(strings.Fields(args)...); status != exitError || out != want {
+		if _, out, status := start(strings.Fields(args)...); status != exitcode.Error || out != want {
 			t.Errorf("agent %s: status %d\n%s", args, status, out)
 		}
 	}
 	s.agent = func(context.Context, agent.Start) error { return errors.New("run agent: no luck") }
-	if out, status := s.run("agent", "-dev"); status != exitError || out != "Error: run agent: no luck\n" {
+	if out, status := s.run("agent", "-dev"); status != exitcode.Error || out != "Error: run agent: no luck\n" {
 		t.Errorf("status %d\n%s", status, out)
 	}
 	s.agent = func(context.Context, agent.Start) error { return &agent.ExitStatus{Status: 3} }
 	if out, status := s.run("agent", "-dev"); status != 3 || out != "" {
 		t.Errorf("status %d\n%s", status, out)
 	}
-	if out, status := s.run("config", "validate", dir); status != exitOK || out != "Configuration is valid\n" {
+	if out, status := s.run("config", "validate", dir); status != exitcode.OK || out != "Configuration is valid\n" {
 		t.Errorf("status %d\n%s", status, out)
 	}
 }
@@ -93,13 +94,13 @@ func TestJoinTokenSources(t *testing.T) {
 		s.agent = func(_ context.Context, start agent.Start) error { got = start; return nil }
 		out, status := s.run(append([]string{"agent", "-data-dir", t.TempDir()}, test.args...)...)
 		input, err := io.ReadAll(got.Join.Stdin)
-		if status != exitOK || err != nil || got.Join.Spec != test.want || string(input) != "typed" {
+		if status != exitcode.OK || err != nil || got.Join.Spec != test.want || string(input) != "typed" {
 			t.Errorf("%q with %q: %q, %q, %v, status %d:\n%s", test.args, test.env, got.Join.Spec, input, err, status, out)
 		}
 	}
 	for _, args := range [][]string{{"-dev", "-join", "x"}, {"-bootstrap", "-join", "x"}, {"-join", ""}} {
 		s := newSession(t)
-		if out, status := s.run(append([]string{"agent", "-data-dir", t.TempDir()}, args...)...); status != exitError || !strings.Contains(out, "read flag -join") || strings.Contains(out, " x") {
+		if out, status := s.run(append([]string{"agent", "-data-dir", t.TempDir()}, args...)...); status != exitcode.Error || !strings.Contains(out, "read flag -join") || strings.Contains(out, " x") {
 			t.Errorf("%q: status %d, %s", args, status, out)
 		}
 	}

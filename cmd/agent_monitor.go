@@ -65,13 +65,13 @@ func (c *cmdContext) readLog(client *api.Client, q api.MonitorQuery) (started bo
 	for {
 		line, err := lines.ReadString('\n')
 		if line != "" {
-			c.out.text(strings.TrimSuffix(line, "\n"))
+			c.out.Text(strings.TrimSuffix(line, "\n"))
 		}
 		if err == nil {
 			continue
 		}
 		if c.ctx().Err() == nil {
-			c.out.warn("the agent stopped or is restarting: until it is reachable again, its messages appear only in the host's log")
+			c.out.Warn("the agent stopped or is restarting: until it is reachable again, its messages appear only in the host's log")
 		}
 		return true, fmt.Errorf("stream logs: the agent stopped: %w", io.EOF)
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -51,7 +53,7 @@ func showAllocation(c *cmdContext, client *api.Client, id cluster.ID) error {
 	}
 	c.out.allocationHeader(a, withDetail(a.ClientStatus.String(), allocStatusDetail(api.StubOf(a), hasFailingCheck(checks))), c.Bool("verbose"))
 	if len(a.Ports) > 0 && !c.Bool("short") {
-		c.out.heading("Allocation Addresses")
+		c.out.Heading("Allocation Addresses")
 		rows := [][]string{{"Label", "Address", "To"}}
 		for _, port := range a.Ports {
 			to := ""
@@ -60,13 +62,13 @@ func showAllocation(c *cmdContext, client *api.Client, id cluster.ID) error {
 			}
 			rows = append(rows, []string{port.Label, net.JoinHostPort(port.HostIP, strconv.Itoa(int(port.Value))), to})
 		}
-		c.out.table(rows)
+		c.out.Table(rows)
 	}
 	group, used := a.Group(), c.taskUsage(client, a)
 	for i := range a.TaskStates {
 		t := &a.TaskStates[i]
 		if c.Bool("short") {
-			c.out.heading(taskTitle(t))
+			c.out.Heading(taskTitle(t))
 			continue
 		}
 		var task *cluster.Task
@@ -76,13 +78,13 @@ func showAllocation(c *cmdContext, client *api.Client, id cluster.ID) error {
 		c.out.task(t, task, used[t.Name])
 	}
 	if len(a.TaskStates) == 0 {
-		c.out.heading("Tasks")
-		c.out.line("The node has not reported any tasks yet")
+		c.out.Heading("Tasks")
+		c.out.Line("The node has not reported any tasks yet")
 	}
 	if c.Bool("short") || len(checks) == 0 {
 		return nil
 	}
-	c.out.heading("Service Checks")
+	c.out.Heading("Service Checks")
 	c.out.checks(checks)
 	return nil
 }
@@ -97,21 +99,21 @@ func (o *output) allocationHeader(a *cluster.Allocation, status string, verbose 
 		health = "unhealthy"
 	}
 	list := []pair{
-		{"ID", formatID(a.ID, verbose)}, {"Eval ID", formatID(a.EvalID, verbose)}, {"Name", a.Name()},
-		{"Node ID", formatID(a.NodeID, verbose)}, {"Node Name", a.NodeName}, {"Job ID", a.JobID()},
+		{"ID", termfmt.ID(a.ID, verbose)}, {"Eval ID", termfmt.ID(a.EvalID, verbose)}, {"Name", a.Name()},
+		{"Node ID", termfmt.ID(a.NodeID, verbose)}, {"Node Name", a.NodeName}, {"Job ID", a.JobID()},
 		{"Job Version", strconv.FormatUint(a.Job.Version, 10)}, {"Client Status", status},
 		{"Client Description", rare.ClientDescription}, {"Desired Status", a.DesiredStatus.String()},
-		{"Desired Description", rare.DesiredDescription}, {"Created", o.ago(a.CreateTime)}, {"Modified", o.ago(a.ModifyTime)},
+		{"Desired Description", rare.DesiredDescription}, {"Created", o.Ago(a.CreateTime)}, {"Modified", o.Ago(a.ModifyTime)},
 	}
 	if !a.DeploymentID.IsZero() {
-		list = append(list, pair{"Deployment ID", formatID(a.DeploymentID, verbose)}, pair{"Deployment Health", health})
+		list = append(list, pair{"Deployment ID", termfmt.ID(a.DeploymentID, verbose)}, pair{"Deployment Health", health})
 	}
 	for _, line := range []struct {
 		key string
 		id  cluster.ID
 	}{{"Replacement Alloc ID", rare.NextAllocation}, {"Previous Alloc ID", rare.PreviousAllocation}, {"Follow-up Eval ID", rare.FollowupEvalID}} {
 		if !line.id.IsZero() {
-			list = append(list, pair{line.key, formatID(line.id, verbose)})
+			list = append(list, pair{line.key, termfmt.ID(line.id, verbose)})
 		}
 	}
 	o.pairs(list)
@@ -133,26 +135,26 @@ func (c *cmdContext) taskUsage(client *api.Client, a *cluster.Allocation) map[st
 
 // task prints a task's state and diary; task may be nil, and what it uses zero.
 func (o *output) task(t *cluster.TaskState, task *cluster.Task, used cluster.TaskResourceUsage) {
-	o.heading(taskTitle(t))
+	o.Heading(taskTitle(t))
 	if task != nil {
-		cpu, memory := strconv.Itoa(task.Resources.CPU)+" MHz", formatMegabytes(task.Resources.MemoryMB)
+		cpu, memory := strconv.Itoa(task.Resources.CPU)+" MHz", termfmt.Megabytes(task.Resources.MemoryMB)
 		if used.Timestamp != 0 { // against what is set aside
 			cpu = fmt.Sprintf("%.0f/%s", used.ResourceUsage.CpuStats.TotalTicks, cpu)
-			memory = formatMegabytes(int(used.ResourceUsage.MemoryStats.RSS>>20)) + "/" + memory
+			memory = termfmt.Megabytes(int(used.ResourceUsage.MemoryStats.RSS>>20)) + "/" + memory
 		}
-		o.table([][]string{{"Driver", "CPU", "Memory"}, {task.Driver, cpu, memory}})
-		o.line("")
+		o.Table([][]string{{"Driver", "CPU", "Memory"}, {task.Driver, cpu, memory}})
+		o.Line("")
 	}
 	o.pairs([]pair{
-		{"Started At", o.timestamp(t.StartedAt)}, {"Finished At", o.timestamp(t.FinishedAt)},
-		{"Total Restarts", strconv.Itoa(int(t.Restarts))}, {"Last Restart", o.timestamp(t.LastRestart)},
+		{"Started At", o.Timestamp(t.StartedAt)}, {"Finished At", o.Timestamp(t.FinishedAt)},
+		{"Total Restarts", strconv.Itoa(int(t.Restarts))}, {"Last Restart", o.Timestamp(t.LastRestart)},
 	})
-	o.line("\n%s", o.bold("Recent Events"))
+	o.Line("\n%s", o.Bold("Recent Events"))
 	rows := [][]string{{"Time", "Type", "Description"}}
 	for _, e := range slices.Backward(t.Events) {
-		rows = append(rows, []string{time.Unix(0, e.Time).In(o.now().Location()).Format(time.RFC3339), e.Type.String(), e.DisplayMessage()})
+		rows = append(rows, []string{time.Unix(0, e.Time).In(o.Now().Location()).Format(time.RFC3339), e.Type.String(), e.DisplayMessage()})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 func (o *output) checks(checks map[string]cluster.CheckStatus) {
@@ -163,25 +165,17 @@ func (o *output) checks(checks map[string]cluster.CheckStatus) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(checks)) {
 		check := checks[id]
-		resp := firstLine(check.Output)
+		resp := termfmt.FirstLine(check.Output)
 		if check.Status == cluster.CheckFailure {
-			resp = checkOutput(check)
+			resp = monitor.CheckOutput(check)
 		}
 		row := []string{check.Service, check.Task, check.Check, check.Mode, check.Status, resp}
 		if noted {
-			row = append(row, firstLine(check.Notes))
+			row = append(row, termfmt.FirstLine(check.Notes))
 		}
 		rows = append(rows, row)
 	}
-	o.table(rows)
-}
-
-func firstLine(text string) string {
-	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
-	if runes := []rune(line); len(runes) > 100 {
-		return string(runes[:100]) + "…"
-	}
-	return line
+	o.Table(rows)
 }
 
 func (app *application) allocStop() *cli.Command {
@@ -203,10 +197,10 @@ func (app *application) allocStop() *cli.Command {
 				return err
 			}
 			if c.Bool("detach") {
-				c.out.line("Evaluation ID: %s", resp.EvalID)
+				c.out.Line("Evaluation ID: %s", resp.EvalID)
 				return nil
 			}
-			return c.monitorJob(client, monitorTarget{job: a.Job, eval: resp.EvalID, alloc: a.ID, until: untilReplaced, fullIDs: c.Bool("verbose")})
+			return c.monitorJob(client, monitor.Target{Job: a.Job, EvalID: resp.EvalID, AllocID: a.ID, Until: monitor.UntilReplaced, FullIDs: c.Bool("verbose")})
 		},
 	})
 }

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
-
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
 )
 
 // execFlags say how somebody sits before a command in a task.
@@ -101,14 +101,14 @@ func listActions(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 		return err
 	}
 	if len(all) == 0 {
-		c.out.line("Job %q has no actions", key.ID)
+		c.out.Line("Job %q has no actions", key.ID)
 		return nil
 	}
 	rows := [][]string{{"Name", "Task Group", "Task", "Command"}}
 	for _, a := range all {
 		rows = append(rows, []string{a.Name, a.TaskGroupName, a.TaskName, a.Command})
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	return nil
 }
 
@@ -152,7 +152,7 @@ func (c *cmdContext) execInteractive(client *api.Client, e api.Exec, q api.Query
 	status, err := client.Exec(ctx, e, q)
 	if errors.Is(err, errDisconnected) {
 		fmt.Fprint(c.app.stderr, "\r\n")
-		return &agent.ExitStatus{Status: exitInterrupted, Cause: err}
+		return &agent.ExitStatus{Status: exitcode.Interrupted, Cause: err}
 	}
 	if err != nil || status == 0 {
 		return err

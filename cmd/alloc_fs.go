@@ -4,15 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strconv"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // fsOperations may stand before the ID: they say what the flags do.
@@ -88,11 +87,11 @@ func showFiles(c *cmdContext) error {
 
 func (c *cmdContext) showEntries(list []cluster.FileEntry) error {
 	if c.Bool("json") {
-		return c.out.json(list)
+		return c.out.JSON(list)
 	}
 	rows := [][]string{{"Mode", "Size", "Modified Time", "Name"}}
 	for _, f := range list {
-		size := formatBytes(f.Size)
+		size := termfmt.Bytes(f.Size)
 		if c.Bool("H") {
 			size = strconv.FormatInt(f.Size, 10)
 		}
@@ -102,21 +101,8 @@ func (c *cmdContext) showEntries(list []cluster.FileEntry) error {
 		}
 		rows = append(rows, []string{f.FileMode, size, f.ModTime.Local().Format("2006-01-02 15:04:05"), name})
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	return nil
-}
-
-// formatBytes is a size for people.
-func formatBytes(n int64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	value, unit := float64(n), 0
-	for ; value >= 1024 && unit < len(units)-1; unit++ {
-		value /= 1024
-	}
-	if unit == 0 {
-		return fmt.Sprintf("%d B", n)
-	}
-	return fmt.Sprintf("%.1f %s", value, units[unit])
 }
 
 // fileReader prints a file of an allocation.

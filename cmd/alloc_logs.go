@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
@@ -325,7 +326,7 @@ func (l *logReader) writeFrame(f cluster.FileFrame, w io.Writer) error {
 // warnRotated says that the node has deleted some of the output before it was read here.
 func (l *logReader) warnRotated(files int) {
 	fmt.Fprintf(l.notes, "%s, task %q: log rotation removed %s of %s before they could be read: the task's `logs` block sets the retention\n",
-		l.alloc.Name(), l.task, plural(files, "file"), l.stream)
+		l.alloc.Name(), l.task, termfmt.Plural(files, "file"), l.stream)
 }
 
 // The pauses between attempts to reach an agent that went away.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -126,7 +127,7 @@ func TestLogsFollowResumesAfterDisconnect(t *testing.T) {
 			stop()
 			got := out.text.String()
 			want := strings.Repeat("a line of text\n", start.want) + "more\nend\n"
-			if status != exitOK || got != want {
+			if status != exitcode.OK || got != want {
 				t.Errorf("%s %s: status %d, printed\n%s%swant\n%s", start.args, cut, status, got, waiting.text.String(), want)
 			}
 			s.fake.mu.Lock()

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) allocSignal() *cli.Command {
@@ -37,11 +37,11 @@ func (app *application) allocSignal() *cli.Command {
 			if err != nil {
 				return err
 			}
-			recipient := "the tasks of allocation " + formatID(a.ID, c.Bool("verbose"))
+			recipient := "the tasks of allocation " + termfmt.ID(a.ID, c.Bool("verbose"))
 			if task != "" {
-				recipient = "task \"" + task + "\" of allocation " + formatID(a.ID, c.Bool("verbose"))
+				recipient = "task \"" + task + "\" of allocation " + termfmt.ID(a.ID, c.Bool("verbose"))
 			}
-			c.out.line("Sent %s to %s", signal, recipient)
+			c.out.Line("Sent %s to %s", signal, recipient)
 			return nil
 		},
 	})
@@ -69,7 +69,7 @@ func (app *application) allocChecks() *cli.Command {
 				return err
 			}
 			if len(checks) == 0 {
-				c.out.line("Allocation %s has no health check results yet", formatID(id, c.Bool("verbose")))
+				c.out.Line("Allocation %s has no health check results yet", termfmt.ID(id, c.Bool("verbose")))
 				return nil
 			}
 			c.out.checks(checks)

@@ -14,10 +14,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/urfave/cli/v2"
 )
 
 // application is the whole command as a value: what it reads, where it writes, which clock it has. Tests run many at once.
@@ -47,16 +48,16 @@ func (app *application) Run(ctx context.Context, args []string) int {
 	root := app.cliApp(args)
 	line, err := parseCommandLine(root.Commands, args)
 	if err != nil {
-		out.printError(err)
+		out.PrintError(err)
 		return line.errorStatus()
 	}
 	if line.help {
 		out.help(root, line)
-		return exitOK
+		return exitcode.OK
 	}
 	err = root.RunContext(ctx, append([]string{"cluster"}, line.argv...))
 	if err == nil {
-		return exitOK
+		return exitcode.OK
 	}
 	status := line.errorStatus()
 	if e, ok := errors.AsType[*agent.ExitStatus](err); ok {
@@ -65,16 +66,16 @@ func (app *application) Run(ctx context.Context, args []string) int {
 			return status
 		}
 	}
-	out.printError(err)
+	out.PrintError(err)
 	return status
 }
 
-// errorStatus is what the command ends with when it fails: `job plan` says something else by exitError.
+// errorStatus is what the command ends with when it fails: `job plan` says something else by exitcode.Error.
 func (l commandLine) errorStatus() int {
 	if n := len(l.path); n > 0 && l.path[n-1].Name == "plan" {
-		return exitPlanError
+		return exitcode.PlanError
 	}
-	return exitError
+	return exitcode.Error
 }
 
 // cliApp is the command tree with everything of the library that decides in our place switched off.
@@ -144,7 +145,7 @@ func (app *application) newCommand(v commandSpec) *cli.Command {
 		if description != "" {
 			description += "\n\n"
 		}
-		description += "Example:\n\n" + indent(v.example, "  ")
+		description += "Example:\n\n" + termfmt.Indent(v.example, "  ")
 	}
 	return &cli.Command{
 		Name: v.name, Aliases: append(strings.Fields(commonAliases[v.name]), v.aliases...), Usage: v.short, ArgsUsage: v.args, Description: description, Flags: flags,
@@ -165,7 +166,7 @@ func (app *application) newCommand(v commandSpec) *cli.Command {
 			run := &cmdContext{Context: c, app: app, out: app.newOutput(c.Bool("no-color")), localAgent: v.localAgent}
 			err := run.explainError(v.run(run))
 			if _, decided := errors.AsType[*agent.ExitStatus](err); err != nil && !decided && ctx.Err() != nil {
-				return &agent.ExitStatus{Status: exitInterrupted} // whatever else it says, it is the user who ended it
+				return &agent.ExitStatus{Status: exitcode.Interrupted} // whatever else it says, it is the user who ended it
 			}
 			return err
 		},
@@ -279,15 +280,4 @@ func (c *cmdContext) explainError(err error) error {
 		return fmt.Errorf("%w: this cluster requires a client certificate: specify it with -client-cert and -client-key", errCertificateRequired)
 	}
 	return err
-}
-
-// indent puts prefix before every line that is not empty.
-func indent(text, prefix string) string {
-	lines := strings.Split(strings.TrimSpace(text), "\n")
-	for i, l := range lines {
-		if l != "" {
-			lines[i] = prefix + l
-		}
-	}
-	return strings.Join(lines, "\n")
 }

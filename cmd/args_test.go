@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/urfave/cli/v2"
 )
 
 func TestParseCommandLine(t *testing.T) {
@@ -136,9 +136,9 @@ func TestEveryCommandRejectsExtraArguments(t *testing.T) {
 		if strings.HasSuffix(c.ArgsUsage, "…") { // which takes any number
 			return
 		}
-		want := exitError
+		want := exitcode.Error
 		if c.Name == "plan" {
-			want = exitPlanError
+			want = exitcode.PlanError
 		}
 		if out, status := s.run(append(slices.Clone(path), "a", "b", "c", "d")...); status != want || !strings.Contains(out, "too many") {
 			t.Errorf("%v a b c d: status %d\n%s", path, status, out)

@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) autoscalingOn() *cli.Command {
@@ -102,7 +102,7 @@ func (c *cmdContext) updateAutoscaling(change func(*cluster.AutoscalingConfig) s
 	if err := client.PutAutoscaling(c.ctx(), config); err != nil {
 		return err
 	}
-	c.out.line("%s", done)
+	c.out.Line("%s", done)
 	return nil
 }
 
@@ -137,7 +137,7 @@ func (app *application) autoscalingStatus() *cli.Command {
 			if err != nil {
 				return err
 			}
-			c.out.line("")
+			c.out.Line("")
 			c.out.scalingEvaluations(evaluations)
 			return nil
 		},
@@ -146,7 +146,7 @@ func (app *application) autoscalingStatus() *cli.Command {
 
 func (o *output) scalingEvaluations(evaluations []cluster.ScalingLook) {
 	if len(evaluations) == 0 {
-		o.line("No scaling policy of a running group has been evaluated yet.")
+		o.Line("No scaling policy of a running group has been evaluated yet.")
 		return
 	}
 	rows := [][]string{{"Namespace", "Job ID", "Task Group", "Count", "Running", "Evaluated", "Metrics"}}
@@ -156,14 +156,14 @@ func (o *output) scalingEvaluations(evaluations []cluster.ScalingLook) {
 			metrics = append(metrics, fmt.Sprintf("%s %s", name, strconv.FormatFloat(l.Figures[name], 'g', 4, 64)))
 		}
 		if len(metrics) == 0 {
-			metrics = []string{none}
+			metrics = []string{termfmt.None}
 		}
-		rows = append(rows, []string{l.Namespace, l.JobID, l.TaskGroup, strconv.Itoa(l.Count), strconv.Itoa(l.Running), o.ago(l.Time), strings.Join(metrics, ", ")})
+		rows = append(rows, []string{l.Namespace, l.JobID, l.TaskGroup, strconv.Itoa(l.Count), strconv.Itoa(l.Running), o.Ago(l.Time), strings.Join(metrics, ", ")})
 	}
-	o.table(rows)
+	o.Table(rows)
 	for _, l := range evaluations {
 		if l.Trouble != "" {
-			o.line("\nJob %q, group %q: %s", l.JobID, l.TaskGroup, l.Trouble)
+			o.Line("\nJob %q, group %q: %s", l.JobID, l.TaskGroup, l.Trouble)
 		}
 	}
 }

@@ -136,7 +136,7 @@ func (app *application) agentCommand(args []string) *cli.Command {
 			}
 			if err != nil {
 				for _, w := range warnings {
-					c.out.warn("%s", w)
+					c.out.Warn("%s", w)
 				}
 				if start.Check {
 					return &agent.ExitStatus{Status: agent.CheckStatus, Cause: err}
@@ -157,7 +157,7 @@ func (app *application) configValidate() *cli.Command {
 			settings.Drivers = app.build.Drivers
 			warnings, err := settings.Load(c.Args().Slice())
 			for _, w := range warnings {
-				c.out.warn("%s", w)
+				c.out.Warn("%s", w)
 			}
 			if err == nil {
 				err = settings.Finish()
@@ -165,7 +165,7 @@ func (app *application) configValidate() *cli.Command {
 			if err != nil {
 				return err
 			}
-			c.out.line("Configuration is valid")
+			c.out.Line("Configuration is valid")
 			return nil
 		},
 	})

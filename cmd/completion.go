@@ -59,7 +59,7 @@ func (app *application) complete() *cli.Command {
 		example: "cluster __complete -- job st",
 		run: func(c *cmdContext) error {
 			for _, word := range c.completions(c.Args().Slice()) {
-				c.out.line("%s", word)
+				c.out.Line("%s", word)
 			}
 			return nil
 		},

@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestCompletion(t *testing.T) {
@@ -59,14 +61,14 @@ func TestCompletion(t *testing.T) {
 		"image rm":                "rm",
 	} {
 		out, status := s.run(append([]string{"__complete", "--"}, strings.Split(line, " ")...)...)
-		if got := strings.Join(strings.Fields(out), " "); status != exitOK || got != want {
+		if got := strings.Join(strings.Fields(out), " "); status != exitcode.OK || got != want {
 			t.Errorf("%q completes to %q, want %q (status %d)", line, got, want, status)
 		}
 	}
 	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer broken.Close()
 	s.env["CLUSTER_ADDR"] = broken.URL
-	if out, status := s.run("__complete", "--", "job", "status", ""); status != exitOK || out != "" {
+	if out, status := s.run("__complete", "--", "job", "status", ""); status != exitcode.OK || out != "" {
 		t.Errorf("without an agent: status %d, %q", status, out)
 	}
 }
@@ -76,7 +78,7 @@ func TestCompletionScripts(t *testing.T) {
 	s := newSession(t)
 	for shell, check := range map[string]string{"bash": "-n", "zsh": "-n", "fish": "--no-execute"} {
 		script, status := s.run("completion", shell)
-		if status != exitOK {
+		if status != exitcode.OK {
 			t.Errorf("%s: status %d", shell, status)
 		}
 		if _, err := exec.LookPath(shell); err != nil {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -63,7 +65,7 @@ func (app *application) deploymentStatus() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return c.monitorJob(client, monitorTarget{job: job, until: untilPlaced, fullIDs: c.Bool("verbose"), waitForPromotion: true})
+			return c.monitorJob(client, monitor.Target{Job: job, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose"), WaitForPromotion: true})
 		},
 	})
 }
@@ -83,18 +85,18 @@ func showDeployment(c *cmdContext, client *api.Client, id cluster.ID) error {
 
 // deployment prints a deployment; whole adds which job it is of.
 func (o *output) deployment(d *cluster.Deployment, verbose, showJob bool) {
-	list := []pair{{"ID", formatID(d.ID, verbose)}}
+	list := []pair{{"ID", termfmt.ID(d.ID, verbose)}}
 	if showJob {
 		list = append(list, pair{"Job ID", d.JobID}, pair{"Job Version", strconv.FormatUint(d.JobVersion, 10)})
 	}
 	o.pairs(append(list, pair{"Status", d.Status}, pair{"Description", d.StatusDescription}))
-	o.heading("Deployed")
-	o.table(o.deploymentRows(d))
+	o.Heading("Deployed")
+	o.Table(o.deploymentRows(d))
 	switch {
 	case d.Status == cluster.DeploymentPaused:
-		o.line("\nTo continue, run `cluster deployment resume %s`", d.ID.Short())
+		o.Line("\nTo continue, run `cluster deployment resume %s`", d.ID.Short())
 	case d.AwaitsPromotion() && slices.ContainsFunc(slices.Collect(maps.Values(d.TaskGroups)), func(g cluster.DeploymentGroup) bool { return g.AwaitsPromotion() && !g.AutoPromote }):
-		o.line("\nOnce the canaries are healthy, promote them with `cluster deployment promote %s`, or abort with `cluster deployment fail %[1]s`", d.ID.Short())
+		o.Line("\nOnce the canaries are healthy, promote them with `cluster deployment promote %s`, or abort with `cluster deployment fail %[1]s`", d.ID.Short())
 	}
 }
 
@@ -108,8 +110,8 @@ func (o *output) deploymentRows(d *cluster.Deployment) [][]string {
 	for _, name := range slices.Sorted(maps.Keys(d.TaskGroups)) {
 		g := d.TaskGroups[name]
 		deadline := "N/A"
-		if !g.RequireProgressBy.IsZero() && d.Status != cluster.DeploymentPaused && !(g.AwaitsPromotion() && g.RequireProgressBy.Before(o.now())) {
-			deadline = g.RequireProgressBy.In(o.now().Location()).Format(time.DateTime)
+		if !g.RequireProgressBy.IsZero() && d.Status != cluster.DeploymentPaused && !(g.AwaitsPromotion() && g.RequireProgressBy.Before(o.Now())) {
+			deadline = g.RequireProgressBy.In(o.Now().Location()).Format(time.DateTime)
 		}
 		row := []string{name, strconv.Itoa(g.DesiredTotal), strconv.Itoa(g.PlacedAllocs),
 			strconv.Itoa(g.HealthyAllocs), strconv.Itoa(g.UnhealthyAllocs), deadline}

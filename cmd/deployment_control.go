@@ -6,6 +6,9 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -95,9 +98,9 @@ func promote(c *cmdContext, client *api.Client, d *cluster.Deployment) error {
 	if err != nil || c.Bool("json") {
 		return c.printResponse(err, resp)
 	}
-	c.out.line("Deployment %q of job %q promoted: version %d replaces the old allocations", formatID(d.ID, c.Bool("verbose")), d.JobID, d.JobVersion)
+	c.out.Line("Deployment %q of job %q promoted: version %d replaces the old allocations", termfmt.ID(d.ID, c.Bool("verbose")), d.JobID, d.JobVersion)
 	if d.Status == cluster.DeploymentPaused {
-		c.out.line("The deployment is paused. To continue, run `%s`", c.deploymentCommand("resume", d))
+		c.out.Line("The deployment is paused. To continue, run `%s`", c.deploymentCommand("resume", d))
 		return nil
 	}
 	return c.monitorDeployment(client, d, resp.EvalID)
@@ -116,16 +119,16 @@ func (app *application) deploymentFail() *cli.Command {
 		if err != nil || c.Bool("json") {
 			return c.printResponse(err, resp)
 		}
-		c.out.line("Deployment %q of job %q marked as failed", formatID(d.ID, c.Bool("verbose")), d.JobID)
+		c.out.Line("Deployment %q of job %q marked as failed", termfmt.ID(d.ID, c.Bool("verbose")), d.JobID)
 		if back := resp.RevertedJobVersion; back != nil && c.Bool("detach") {
-			c.out.line("Rolling back to version %d automatically", *back)
+			c.out.Line("Rolling back to version %d automatically", *back)
 			return nil
 		}
 		job, err := c.deploymentJob(client, d)
 		if err != nil {
 			return err
 		}
-		s, err := fetchState(c.ctx(), client, monitorTarget{job: job, fullIDs: c.Bool("verbose")})
+		s, err := monitor.Fetch(c.ctx(), client, monitor.Target{Job: job, FullIDs: c.Bool("verbose")})
 		if err != nil {
 			return err
 		}
@@ -133,7 +136,7 @@ func (app *application) deploymentFail() *cli.Command {
 			c.suggestRollback(c.ctx(), client, s)
 			return nil
 		}
-		return c.monitorRollback(c.ctx(), client, s, exitOK)
+		return c.monitorRollback(c.ctx(), client, s, exitcode.OK)
 	})
 }
 
@@ -148,7 +151,7 @@ func (app *application) deploymentPause() *cli.Command {
 		if err != nil || c.Bool("json") {
 			return c.printResponse(err, resp)
 		}
-		c.out.line("Deployment %q of job %q paused. To continue, run `%s`", formatID(d.ID, c.Bool("verbose")), d.JobID, c.deploymentCommand("resume", d))
+		c.out.Line("Deployment %q of job %q paused. To continue, run `%s`", termfmt.ID(d.ID, c.Bool("verbose")), d.JobID, c.deploymentCommand("resume", d))
 		return nil
 	})
 }
@@ -163,7 +166,7 @@ func (app *application) deploymentResume() *cli.Command {
 		if err != nil || c.Bool("json") {
 			return c.printResponse(err, resp)
 		}
-		c.out.line("Deployment %q of job %q resumed", formatID(d.ID, c.Bool("verbose")), d.JobID)
+		c.out.Line("Deployment %q of job %q resumed", termfmt.ID(d.ID, c.Bool("verbose")), d.JobID)
 		return c.monitorDeployment(client, d, resp.EvalID)
 	})
 }
@@ -217,7 +220,7 @@ func (app *application) deploymentHealth() *cli.Command {
 		if err != nil || c.Bool("json") {
 			return c.printResponse(err, resp)
 		}
-		c.out.line("Deployment %q of job %q: marked %d healthy and %d unhealthy", formatID(d.ID, c.Bool("verbose")), d.JobID, len(byHealth["healthy"]), len(byHealth["unhealthy"]))
+		c.out.Line("Deployment %q of job %q: marked %d healthy and %d unhealthy", termfmt.ID(d.ID, c.Bool("verbose")), d.JobID, len(byHealth["healthy"]), len(byHealth["unhealthy"]))
 		return nil
 	})
 }
@@ -252,12 +255,12 @@ func (c *cmdContext) deploymentJob(client *api.Client, d *cluster.Deployment) (*
 // monitorDeployment follows a deployment to its end; with -detach it only names the evaluation.
 func (c *cmdContext) monitorDeployment(client *api.Client, d *cluster.Deployment, eval cluster.ID) error {
 	if c.Bool("detach") {
-		c.out.line("Evaluation ID: %s", eval)
+		c.out.Line("Evaluation ID: %s", eval)
 		return nil
 	}
 	job, err := c.deploymentJob(client, d)
 	if err != nil {
 		return err
 	}
-	return c.monitorJob(client, monitorTarget{job: job, eval: eval, until: untilPlaced, fullIDs: c.Bool("verbose")})
+	return c.monitorJob(client, monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -140,12 +141,12 @@ func (f *fakeCluster) rolloutSteps(job *cluster.Job, e *cluster.Evaluation, d *c
 // The live view says what each instance waits for, and what to do about canaries.
 func TestLiveViewOfCanaries(t *testing.T) {
 	s := newSession(t)
-	if out, status := s.run("run", "testdata/jobs/tried.hcl"); status != exitOK {
+	if out, status := s.run("run", "testdata/jobs/tried.hcl"); status != exitcode.OK {
 		t.Fatal(out)
 	}
 	s.size = terminalSize{width: 130, height: 30}
 	var shot fakeTerminal
-	if status := s.app(&shot, io.Discard).Run(t.Context(), []string{"run", "-var", "release=2", "testdata/jobs/tried.hcl"}); status != exitOK {
+	if status := s.app(&shot, io.Discard).Run(t.Context(), []string{"run", "-var", "release=2", "testdata/jobs/tried.hcl"}); status != exitcode.OK {
 		t.Fatalf("status %d\n%s", status, &shot)
 	}
 	for _, want := range []string{
@@ -156,55 +157,6 @@ func TestLiveViewOfCanaries(t *testing.T) {
 	} {
 		if !strings.Contains(shot.String(), want) {
 			t.Errorf("the screen lacks %q:\n%s", want, &shot)
-		}
-	}
-}
-
-func TestAllocWaitReason(t *testing.T) {
-	job := &cluster.Job{ID: "j", Version: 1, TaskGroups: []cluster.TaskGroup{{Name: "g", Count: 2}}}
-	event := func(kinds ...cluster.EventType) func(*api.AllocListStub) {
-		return func(a *api.AllocListStub) {
-			var events []cluster.TaskEventView
-			for _, k := range kinds {
-				events = append(events, cluster.TaskEventView{Type: k.String()})
-			}
-			a.TaskStates = map[string]cluster.TaskStateView{"t": {Events: events}}
-		}
-	}
-	now := func(a *api.AllocListStub) { a.JobVersion = 1 }
-	found := func(healthy, canary bool) func(*api.AllocListStub) {
-		return func(a *api.AllocListStub) {
-			a.DeploymentStatus = &cluster.AllocationHealth{Healthy: &healthy, Canary: canary}
-		}
-	}
-	tries := cluster.DeploymentGroup{DesiredCanaries: 1}
-	for _, c := range []struct {
-		name, want string
-		status     string
-		group      cluster.DeploymentGroup
-		alloc      api.AllocListStub
-		failing    bool
-	}{
-		{"nobody has heard of it", "node", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now), false},
-		{"its image is fetched", "image", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventDriver)), false},
-		{"it is about to start", "start", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived)), false},
-		{"the older one has its place", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientPending, now, event(cluster.EventReceived, cluster.EventReady)), false},
-		{"it has just started", "health", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), false},
-		{"a check fails", "check", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now), true},
-		{"it is there", "", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning, now, found(true, false)), false},
-		{"an old one", "earlier updates", "running", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
-		{"an old one while all rests", "resume", "paused", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
-		{"an old one beside a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning), false},
-		{"a canary", "promotion", "running", tries, allocStub("g", cluster.ClientRunning, now, found(true, true)), false},
-		{"a canary that is not healthy", "health", "running", tries, allocStub("g", cluster.ClientRunning, now, found(false, true)), false},
-		{"after the end", "", "failed", cluster.DeploymentGroup{}, allocStub("g", cluster.ClientRunning), false},
-	} {
-		s := monitorState{monitorTarget: monitorTarget{job: job}, deployment: &cluster.Deployment{Status: c.status, TaskGroups: map[string]cluster.DeploymentGroup{"g": c.group}}}
-		if c.failing {
-			s.failingChecks = map[cluster.ID][]string{c.alloc.ID: {"no"}}
-		}
-		if got := s.waitReason(c.alloc); got != c.want {
-			t.Errorf("%s: it waits for %q, want %q", c.name, got, c.want)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cluster/cluster/agent/config"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/driver"
 	"github.com/cluster/cluster/jobspec"
 )
@@ -151,7 +152,7 @@ func TestComposePage(t *testing.T) {
 	if out, status := s.run("job", "validate", file); status != 0 || out != "Job validation successful\n" {
 		t.Errorf("validate ends with %d:\n%s", status, out)
 	}
-	if out, status := s.run("job", "plan", file); status != exitPlanChanges || !strings.Contains(out, "- All tasks successfully allocated.\n") || strings.Contains(out, "arning") {
+	if out, status := s.run("job", "plan", file); status != exitcode.PlanChanges || !strings.Contains(out, "- All tasks successfully allocated.\n") || strings.Contains(out, "arning") {
 		t.Errorf("plan ends with %d:\n%s", status, out)
 	}
 	if out, status := s.run("job", "run", "-detach", file); status != 0 {

@@ -6,12 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
-
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
 )
 
 func (app *application) doctorNetwork() *cli.Command {
@@ -58,7 +59,7 @@ func (c *cmdContext) checkNetworks() error {
 		}
 	}
 	if err == nil && slices.ContainsFunc(reports, func(r api.NetworkReport) bool { return !r.Works }) {
-		return &agent.ExitStatus{Status: exitError}
+		return &agent.ExitStatus{Status: exitcode.Error}
 	}
 	return err
 }
@@ -86,7 +87,7 @@ func (c *cmdContext) nodesToCheck(client *api.Client) ([]api.NodeListStub, error
 	}
 	for _, n := range all {
 		if n.Status == cluster.NodeStatusDown {
-			c.out.warn("skipping node %s, which is down", n.Name)
+			c.out.Warn("skipping node %s, which is down", n.Name)
 		} else {
 			chosen = append(chosen, n)
 		}
@@ -138,7 +139,7 @@ func (c *cmdContext) showNetwork(r api.NetworkReport, showAll bool) {
 		sum = fmt.Sprintf("%d of %d checks failed:", failed, failed+works)
 	}
 	name := cmp.Or(r.NodeName, r.NodeID.Short())
-	c.out.line("%s: %s", c.out.bold(printable(name)), sum)
+	c.out.Line("%s: %s", c.out.Bold(termfmt.Printable(name)), sum)
 	width := 0
 	for _, s := range r.Steps {
 		width = max(width, len([]rune(displayStep(s.Name))))
@@ -147,16 +148,16 @@ func (c *cmdContext) showNetwork(r api.NetworkReport, showAll bool) {
 		if !showAll && s.Result != api.StepFails && !s.Note && works > 0 {
 			continue
 		}
-		result := pad(s.Result, len(api.StepUntried))
+		result := termfmt.Pad(s.Result, len(api.StepUntried))
 		switch s.Result {
 		case api.StepWorks:
-			result = c.out.paint("32", result)
+			result = c.out.Paint("32", result)
 		case api.StepFails:
-			result = c.out.paint("31", result)
+			result = c.out.Paint("31", result)
 		}
-		c.out.line("  %s  %s  %s", result, pad(oneLine(displayStep(s.Name)), width), oneLine(s.Found))
+		c.out.Line("  %s  %s  %s", result, termfmt.Pad(termfmt.OneLine(displayStep(s.Name)), width), termfmt.OneLine(s.Found))
 		if s.Advice != "" {
-			c.out.line("  %s  Fix: %s", strings.Repeat(" ", len(api.StepUntried)+2+width), printable(s.Advice))
+			c.out.Line("  %s  Fix: %s", strings.Repeat(" ", len(api.StepUntried)+2+width), termfmt.Printable(s.Advice))
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 // asPowerShell is a text as a redirect in PowerShell saves it.
@@ -52,10 +54,10 @@ func TestInputFilesAcceptForeignEncodings(t *testing.T) {
 		} {
 			out, status := s.run(c.args...)
 			if name == "ANSI" {
-				if status != exitError || !strings.Contains(out, "save it as UTF-8") || !strings.Contains(out, dir) {
+				if status != exitcode.Error || !strings.Contains(out, "save it as UTF-8") || !strings.Contains(out, dir) {
 					t.Errorf("%s, %v: status %d\n%s", name, c.args, status, out)
 				}
-			} else if status != exitOK || !strings.Contains(out, c.want) {
+			} else if status != exitcode.OK || !strings.Contains(out, c.want) {
 				t.Errorf("%s, %v: status %d\n%s", name, c.args, status, out)
 			}
 		}
@@ -71,7 +73,7 @@ func TestVariableValuesArePassedVerbatim(t *testing.T) {
 	}
 	const value, want = " a, \"b\" = c\t", `"x": "< a, \"b\" = c\t>"`
 	check := func(how string, out string, status int) {
-		if status != exitOK || !strings.Contains(strings.NewReplacer(`\u003c`, "<", `\u003e`, ">").Replace(out), want) {
+		if status != exitcode.OK || !strings.Contains(strings.NewReplacer(`\u003c`, "<", `\u003e`, ">").Replace(out), want) {
 			t.Errorf("%s: status %d\n%s", how, status, out)
 		}
 	}

@@ -1,12 +1,11 @@
 package cmd
 
 import (
-	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -36,7 +35,7 @@ func (app *application) evalList() *cli.Command {
 				return err
 			}
 			if len(list) == 0 {
-				c.out.line("No evaluations found")
+				c.out.Line("No evaluations found")
 				return nil
 			}
 			c.out.evaluations(list, c.Bool("verbose"))
@@ -55,10 +54,10 @@ func (o *output) evaluations(list []*cluster.Evaluation, verbose bool) {
 		if e.Status == cluster.EvalBlocked {
 			failures = "N/A - In Progress"
 		}
-		rows = append(rows, []string{formatID(e.ID, verbose), strconv.Itoa(e.Priority), e.TriggeredBy, e.JobID, e.Namespace,
-			formatID(e.NodeID, verbose), e.Status, failures})
+		rows = append(rows, []string{termfmt.ID(e.ID, verbose), strconv.Itoa(e.Priority), e.TriggeredBy, e.JobID, e.Namespace,
+			termfmt.ID(e.NodeID, verbose), e.Status, failures})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 func (app *application) evalStatus(name string) *cli.Command {
@@ -90,17 +89,17 @@ func showEvaluation(c *cmdContext, client *api.Client, id cluster.ID) error {
 	}
 	verbose := c.Bool("verbose")
 	c.out.pairs([]pair{
-		{"ID", formatID(e.ID, verbose)}, {"Create Time", c.out.timestamp(e.CreateTime)}, {"Modify Time", c.out.timestamp(e.ModifyTime)},
+		{"ID", termfmt.ID(e.ID, verbose)}, {"Create Time", c.out.Timestamp(e.CreateTime)}, {"Modify Time", c.out.Timestamp(e.ModifyTime)},
 		{"Status", e.Status}, {"Status Description", displayEvalDescription(e.StatusDescription)}, {"Type", e.Type}, {"TriggeredBy", e.TriggeredBy},
 		{"Job ID", e.JobID}, {"Namespace", e.Namespace}, {"Priority", strconv.Itoa(e.Priority)},
 		{"Placement Failures", strconv.FormatBool(len(e.FailedTGAllocs) > 0)},
-		{"Previous Eval", formatID(e.PreviousEval, verbose)}, {"Next Eval", formatID(e.NextEval, verbose)},
-		{"Blocked Eval", formatID(e.BlockedEval, verbose)},
+		{"Previous Eval", termfmt.ID(e.PreviousEval, verbose)}, {"Next Eval", termfmt.ID(e.NextEval, verbose)},
+		{"Blocked Eval", termfmt.ID(e.BlockedEval, verbose)},
 	})
 	if len(e.FailedTGAllocs) > 0 {
-		c.out.heading("Failed Placements")
-		for _, line := range placementFailures(e) {
-			c.out.line("%s", oneLine(line))
+		c.out.Heading("Failed Placements")
+		for _, line := range monitor.PlacementFailures(e) {
+			c.out.Line("%s", termfmt.OneLine(line))
 		}
 	}
 	allocs, _, err := client.EvaluationAllocations(c.ctx(), id, api.Query{Namespace: e.Namespace})
@@ -108,25 +107,8 @@ func showEvaluation(c *cmdContext, client *api.Client, id cluster.ID) error {
 		return err
 	}
 	if len(allocs) > 0 {
-		c.out.heading("Placed Allocations")
+		c.out.Heading("Placed Allocations")
 		c.out.allocations(allocs, nil, verbose)
 	}
 	return nil
-}
-
-// placementFailures says group by group what an evaluation could not place and how many nodes lacked what.
-func placementFailures(e *cluster.Evaluation) []string {
-	var lines []string
-	for _, group := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
-		m := e.FailedTGAllocs[group]
-		plural := "s"
-		if m.CoalescedFailures == 0 {
-			plural = ""
-		}
-		lines = append(lines, fmt.Sprintf("Task Group %q (failed to place %d allocation%s):", group, m.CoalescedFailures+1, plural))
-		for _, reason := range m.Reasons(e.Namespace) {
-			lines = append(lines, "  * "+reason)
-		}
-	}
-	return lines
 }

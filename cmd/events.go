@@ -8,10 +8,10 @@ import (
 	"io"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // streamReconnectTimeout is how long who follows something tries to go on after the agent was lost.
@@ -74,28 +74,16 @@ func showEvents(c *cmdContext) error {
 			if err != nil {
 				return err
 			}
-			c.out.line("%s", line)
+			c.out.Line("%s", line)
 			return nil
 		}
 		for i := range e.Events {
 			if text := t.Tell(&e.Events[i]).Text; text != "" {
-				c.out.line("%s  %s", c.out.eventTime(e.Time), c.out.status(oneLine(text)))
+				c.out.Line("%s  %s", c.out.EventTime(e.Time), c.out.Status(termfmt.OneLine(text)))
 			}
 		}
 		return nil
 	})
-}
-
-// eventTime is a time of today, and of other days with its date.
-func (o *output) eventTime(at time.Time) string {
-	now := o.now()
-	if at.IsZero() {
-		at = now
-	}
-	if at = at.In(now.Location()); at.YearDay() != now.YearDay() || at.Year() != now.Year() {
-		return at.Format(time.DateTime)
-	}
-	return at.Format(time.TimeOnly)
 }
 
 // followEvents calls tell with what the servers say, in its order and each once, until their end, an error, or the end of ctx, which is none. Where the stream

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/urfave/cli/v2"
 )
@@ -51,14 +52,14 @@ func formatFiles(c *cmdContext) error {
 	for _, path := range files {
 		differs, err := c.formatFile(path)
 		if err != nil {
-			c.out.printError(err)
+			c.out.PrintError(err)
 			failed++
 		} else if differs {
 			changed++
 		}
 	}
 	if failed > 0 || c.Bool("check") && changed > 0 {
-		return &agent.ExitStatus{Status: exitError}
+		return &agent.ExitStatus{Status: exitcode.Error}
 	}
 	return nil
 }
@@ -74,11 +75,11 @@ func (c *cmdContext) formatInput() error {
 		return err
 	}
 	if !c.Bool("check") {
-		_, err = c.out.w.Write(formatted)
+		_, err = c.out.Out.Write(formatted)
 		return err
 	}
 	if !bytes.Equal(text, formatted) {
-		return &agent.ExitStatus{Status: exitError}
+		return &agent.ExitStatus{Status: exitcode.Error}
 	}
 	return nil
 }
@@ -96,13 +97,13 @@ func (c *cmdContext) formatFile(path string) (differs bool, err error) {
 	differs = !bytes.Equal(text, formatted)
 	list, check := c.Bool("list"), c.Bool("check")
 	if differs && list {
-		c.out.line("%s", path)
+		c.out.Line("%s", path)
 	}
 	switch {
 	case check:
 	case !c.Bool("write"):
 		if !list {
-			_, err = c.out.w.Write(formatted)
+			_, err = c.out.Out.Write(formatted)
 		}
 	case differs:
 		err = rewriteFile(path, text, formatted)

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 // A disk that is full costs nobody a file, and what is there stays the same file for those who have another name for it.
@@ -27,7 +29,7 @@ func TestFmtKeepsFileWhenDiskIsFull(t *testing.T) {
 	if err := os.Link(path, other); err != nil {
 		t.Fatal(err)
 	}
-	if out, status := s.run("fmt", path); status != exitError || !strings.Contains(out, "no space left on device") {
+	if out, status := s.run("fmt", path); status != exitcode.Error || !strings.Contains(out, "no space left on device") {
 		t.Errorf("status %d, %s", status, out)
 	}
 	if text, err := os.ReadFile(path); err != nil || string(text) != full {
@@ -36,7 +38,7 @@ func TestFmtKeepsFileWhenDiskIsFull(t *testing.T) {
 	if err := os.WriteFile(path, []byte("a=1\nb   =     2\n"), 0o640); err != nil {
 		t.Fatal(err)
 	}
-	if out, status := s.run("fmt", path); status != exitOK {
+	if out, status := s.run("fmt", path); status != exitcode.OK {
 		t.Errorf("status %d, %s", status, out)
 	}
 	if text, err := os.ReadFile(other); err != nil || string(text) != "a = 1\nb = 2\n" {

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestEveryCommandIsInOneGroup(t *testing.T) {
@@ -50,8 +52,8 @@ func TestUnknownCommandSuggestsEquivalent(t *testing.T) {
 		"-namespace a job rm b": "job stop -purge JOB",
 	} {
 		out, status := s.run(strings.Fields(input)...)
-		if status != exitError || !strings.HasSuffix(out, "use `cluster "+want+"` instead\n") {
-			t.Errorf("cluster %s: status %d, want %d and a hint at `cluster %s`:\n%s", input, status, exitError, want, out)
+		if status != exitcode.Error || !strings.HasSuffix(out, "use `cluster "+want+"` instead\n") {
+			t.Errorf("cluster %s: status %d, want %d and a hint at `cluster %s`:\n%s", input, status, exitcode.Error, want, out)
 		}
 	}
 	if out, _ := s.run("volume", "rollback"); strings.Contains(out, "job revert") {

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/driver/docker"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/server/api"
+	"github.com/klauspost/compress/zstd"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) imagePush() *cli.Command {
@@ -86,13 +86,13 @@ func (c *cmdContext) pushImage() error {
 			kept = append(kept, name(h.NodeID))
 		}
 	}
-	c.out.line("Pushed %s to namespace %q: %s in %s, %s uploaded", c.Args().First(), namespace, formatBytes(stored.Size()), plural(len(stored.Parts)-1, "layer"), formatBytes(push.sent))
-	c.out.line("Stored on %s; use it in jobs with image = %q", strings.Join(kept, " and "), c.Args().First())
+	c.out.Line("Pushed %s to namespace %q: %s in %s, %s uploaded", c.Args().First(), namespace, termfmt.Bytes(stored.Size()), termfmt.Plural(len(stored.Parts)-1, "layer"), termfmt.Bytes(push.sent))
+	c.out.Line("Stored on %s; use it in jobs with image = %q", strings.Join(kept, " and "), c.Args().First())
 	for _, job := range push.outdatedJobs {
-		c.out.line("Job %s still runs the previous image: run `%s` to update it", job, c.jobCommand("restart", cluster.JobKey{Namespace: namespace, ID: job}))
+		c.out.Line("Job %s still runs the previous image: run `%s` to update it", job, c.jobCommand("restart", cluster.JobKey{Namespace: namespace, ID: job}))
 	}
 	if len(kept) < cluster.ImageCopies && !c.Bool("detach") {
-		c.out.warn("only one node stores the image, so it is lost if that node fails: it is replicated automatically once a second client is ready (see `cluster image list`)")
+		c.out.Warn("only one node stores the image, so it is lost if that node fails: it is replicated automatically once a second client is ready (see `cluster image list`)")
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (app *application) imageList() *cli.Command {
 				return err
 			}
 			if len(list) == 0 {
-				c.out.line("No images found: push one with `cluster image push app:1`")
+				c.out.Line("No images found: push one with `cluster image push app:1`")
 				return nil
 			}
 			name, err := c.nodeNames(client)
@@ -266,11 +266,11 @@ func (app *application) imageList() *cli.Command {
 			}
 			rows := [][]string{{"Image", "Namespace", "Architecture", "Size", "Pushed", "Nodes"}}
 			for _, one := range list {
-				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, formatBytes(one.Size()), c.out.ago(one.PushTime), formatHolders(&one, name)})
+				rows = append(rows, []string{one.ShortName(), one.Namespace, one.Architecture, termfmt.Bytes(one.Size()), c.out.Ago(one.PushTime), formatHolders(&one, name)})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			if slices.ContainsFunc(list, func(one api.ImageListStub) bool { return !one.Available() }) {
-				c.out.warn("an image that no live node has cannot be pulled, so its tasks may not start: start a node that stores it, or push it again with `cluster image push`")
+				c.out.Warn("an image that no live node has cannot be pulled, so its tasks may not start: start a node that stores it, or push it again with `cluster image push`")
 			}
 			return nil
 		},
@@ -319,7 +319,7 @@ func (app *application) imageRemove() *cli.Command {
 				if err := client.DeleteImage(c.ctx(), c.namespace(cluster.DefaultNamespace), ref.String(), c.Bool("force")); err != nil {
 					return err
 				}
-				c.out.line("Removed %s", input)
+				c.out.Line("Removed %s", input)
 			}
 			return nil
 		},

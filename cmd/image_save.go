@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/driver/image"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
 )
 
 func (app *application) imageSave() *cli.Command {
@@ -96,7 +96,7 @@ func (c *cmdContext) saveImage() error {
 	case c.wantsStructured():
 		return c.printStructured(imageSaveOutput{img.PushedImage, file})
 	case file != "-":
-		c.out.line("Saved %s to %s: %s in %s", img.ShortName(), file, formatBytes(img.Size()), plural(len(img.Parts)-1, "layer"))
+		c.out.Line("Saved %s to %s: %s in %s", img.ShortName(), file, termfmt.Bytes(img.Size()), termfmt.Plural(len(img.Parts)-1, "layer"))
 	}
 	return nil
 }

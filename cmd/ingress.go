@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
-
 	"github.com/cluster/cluster/cluster"
 	"github.com/cluster/cluster/cluster/route"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
 )
 
 func (app *application) ingressStatus() *cli.Command {
@@ -64,7 +64,7 @@ func (c *cmdContext) showIngress() error {
 		return c.printStructured(all)
 	}
 	if len(all) == 0 {
-		c.out.line("Ingress is not enabled on any node.\n\nAdd an `ingress { }` block to the configuration of one or more nodes and reload their agents (`systemctl reload cluster`): see docs/guides/ingress.md")
+		c.out.Line("Ingress is not enabled on any node.\n\nAdd an `ingress { }` block to the configuration of one or more nodes and reload their agents (`systemctl reload cluster`): see docs/guides/ingress.md")
 		return nil
 	}
 	if c.Args().Len() == 0 {
@@ -78,13 +78,13 @@ func (o *output) ingressNodes(all []ingressNode) {
 	rows := [][]string{{"Node", "Entry Point", "Address", "Connections", "Error"}}
 	for _, n := range all {
 		if n.Error != "" || len(n.State.Entries) == 0 {
-			rows = append(rows, []string{n.NodeName, none, none, none, printable(cmp.Or(n.Error, "no configuration received yet"))})
+			rows = append(rows, []string{n.NodeName, termfmt.None, termfmt.None, termfmt.None, termfmt.Printable(cmp.Or(n.Error, "no configuration received yet"))})
 		}
 		for _, e := range n.State.Entries {
-			rows = append(rows, []string{n.NodeName, e.Name, e.Address, fmt.Sprint(e.Open), printable(cmp.Or(e.Error, none))})
+			rows = append(rows, []string{n.NodeName, e.Name, e.Address, fmt.Sprint(e.Open), termfmt.Printable(cmp.Or(e.Error, termfmt.None))})
 		}
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // showRoutes lists the routes of all nodes together, or those of the services that were named.
@@ -105,21 +105,21 @@ func (c *cmdContext) showRoutes(all []ingressNode) error {
 	}
 	rows := [][]string{{"Rule", "Service", "Job", "Backends", "Requests", "Errors"}}
 	for _, r := range routes {
-		rows = append(rows, []string{printable(routeLabel(routes, r)), r.From, r.Job, fmt.Sprint(len(r.Endpoints)), fmt.Sprint(r.Total), fmt.Sprint(r.Errors)})
+		rows = append(rows, []string{termfmt.Printable(routeLabel(routes, r)), r.From, r.Job, fmt.Sprint(len(r.Endpoints)), fmt.Sprint(r.Total), fmt.Sprint(r.Errors)})
 	}
 	if len(wanted) == 0 {
-		c.out.line("")
+		c.out.Line("")
 	}
 	if len(routes) == 0 {
-		c.out.line("No routes: add a tag such as ingress.host=shop.example.org to a service")
+		c.out.Line("No routes: add a tag such as ingress.host=shop.example.org to a service")
 	} else {
-		c.out.table(rows)
+		c.out.Table(rows)
 	}
 	if c.Bool("verbose") {
 		c.out.backends(routes)
 	}
 	for _, p := range problems {
-		c.out.line("\n%s: %s", c.out.bold(oneLine(p.Place)), oneLine(p.Text))
+		c.out.Line("\n%s: %s", c.out.Bold(termfmt.OneLine(p.Place)), termfmt.OneLine(p.Text))
 	}
 	return nil
 }
@@ -141,11 +141,11 @@ func (o *output) backends(routes []route.RouterState) {
 	routes = slices.SortedStableFunc(slices.Values(routes), func(a, b route.RouterState) int { return strings.Compare(a.Service, b.Service) })
 	for _, r := range slices.CompactFunc(routes, func(a, b route.RouterState) bool { return a.Service == b.Service }) {
 		for _, e := range r.Endpoints {
-			rows = append(rows, []string{printable(r.Service), fmt.Sprintf("%.8s", e.ID), e.Address, fmt.Sprint(e.Total), fmt.Sprint(e.Errors), fmt.Sprint(e.Open), cmp.Or(printable(e.Trouble), "<none>")})
+			rows = append(rows, []string{termfmt.Printable(r.Service), fmt.Sprintf("%.8s", e.ID), e.Address, fmt.Sprint(e.Total), fmt.Sprint(e.Errors), fmt.Sprint(e.Open), cmp.Or(termfmt.Printable(e.Trouble), "<none>")})
 		}
 	}
 	if len(rows) > 1 {
-		o.line("")
-		o.table(rows)
+		o.Line("")
+		o.Table(rows)
 	}
 }

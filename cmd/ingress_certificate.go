@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) ingressCertificate() *cli.Command {
@@ -37,7 +37,7 @@ func (app *application) certificateList() *cli.Command {
 				return err
 			}
 			if len(all) == 0 {
-				c.out.line("No certificates: no service has a hostname, or no node has ingress { } in its configuration")
+				c.out.Line("No certificates: no service has a hostname, or no node has ingress { } in its configuration")
 				return nil
 			}
 			name, err := c.nodeNames(client)
@@ -76,14 +76,14 @@ func certificateRows(all []cluster.CertificateStatus, name func(cluster.ID) stri
 func (o *output) certificates(all []certificateRow) {
 	rows := [][]string{{"Names", "Source", "Expires", "Next Step", "Nodes"}}
 	for _, s := range all {
-		rows = append(rows, []string{strings.Join(s.Names, ", "), displayCertificateSource(s.Source), o.since(s.Ends), o.certificateNextStep(&s.CertificateStatus), printable(cmp.Or(strings.Join(s.nodes, ", "), "all"))})
+		rows = append(rows, []string{strings.Join(s.Names, ", "), displayCertificateSource(s.Source), o.Since(s.Ends), o.certificateNextStep(&s.CertificateStatus), termfmt.Printable(cmp.Or(strings.Join(s.nodes, ", "), "all"))})
 	}
 	if !slices.ContainsFunc(all, func(s certificateRow) bool { return s.nodes != nil }) {
 		for i, row := range rows {
 			rows[i] = row[:len(row)-1]
 		}
 	}
-	o.table(rows)
+	o.Table(rows)
 	for _, s := range all {
 		if s.Trouble == "" {
 			continue
@@ -92,7 +92,7 @@ func (o *output) certificates(all []certificateRow) {
 		if s.nodes != nil {
 			about = strings.TrimSpace(about+" "+s.From) + " on " + strings.Join(s.nodes, ", ")
 		}
-		o.line("\n%s: %s", o.bold(printable(strings.TrimSpace(about))), printable(s.Trouble))
+		o.Line("\n%s: %s", o.Bold(termfmt.Printable(strings.TrimSpace(about))), termfmt.Printable(s.Trouble))
 	}
 }
 
@@ -104,13 +104,13 @@ func (o *output) certificateNextStep(s *cluster.CertificateStatus) string {
 	case s.Next.IsZero() && s.Ends.IsZero() && s.Trouble == "":
 		return "ordering"
 	case s.Next.IsZero():
-		return none
-	case !s.Next.After(o.now()):
+		return termfmt.None
+	case !s.Next.After(o.Now()):
 		return "now"
 	case s.Ends.IsZero():
-		return "retry " + o.ago(s.Next.UnixNano())
+		return "retry " + o.Ago(s.Next.UnixNano())
 	}
-	return "renew " + o.ago(s.Next.UnixNano())
+	return "renew " + o.Ago(s.Next.UnixNano())
 }
 
 // renewTimeout is how long the command waits for a certificate. An authority may take its time.
@@ -144,7 +144,7 @@ func (c *cmdContext) waitForCertificate(ctx context.Context, client *api.Client,
 	for {
 		all, meta, err := client.Certificates(ctx, api.Query{Index: index})
 		if ctx.Err() != nil && c.ctx().Err() == nil {
-			c.out.line("The order for %s is still queued or in progress: check it with `cluster ingress certificate list`.", name)
+			c.out.Line("The order for %s is still queued or in progress: check it with `cluster ingress certificate list`.", name)
 			return nil
 		}
 		if err != nil {
@@ -161,7 +161,7 @@ func (c *cmdContext) waitForCertificate(ctx context.Context, client *api.Client,
 		case all[i].Trouble != "":
 			return fmt.Errorf("renew certificate: %s", all[i].Trouble)
 		default:
-			c.out.line("Renewed the certificate of %s. It expires %s.", name, c.out.ago(all[i].Ends.UnixNano()))
+			c.out.Line("Renewed the certificate of %s. It expires %s.", name, c.out.Ago(all[i].Ends.UnixNano()))
 			return nil
 		}
 	}
@@ -186,10 +186,10 @@ func (app *application) certificateTrust() *cli.Command {
 			if err != nil {
 				return err
 			}
-			c.out.line("%s", strings.TrimSpace(authority.Certificate))
-			fmt.Fprintf(c.out.errOut, trustInstructions, printable(strings.Join(authority.Domains, ", ")))
+			c.out.Line("%s", strings.TrimSpace(authority.Certificate))
+			fmt.Fprintf(c.out.ErrOut, trustInstructions, termfmt.Printable(strings.Join(authority.Domains, ", ")))
 			if n := strings.Count(authority.Certificate, "-----BEGIN"); n > 1 {
-				fmt.Fprintf(c.out.errOut, "\nThere are %d CA certificates because domains were added later: save each in its own file.\n", n)
+				fmt.Fprintf(c.out.ErrOut, "\nThere are %d CA certificates because domains were added later: save each in its own file.\n", n)
 			}
 			return nil
 		},

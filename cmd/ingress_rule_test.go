@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/agent/ingress"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 )
 
 func TestRoutesWithSameRuleShowRouterName(t *testing.T) {
@@ -23,7 +24,7 @@ func TestBackendsAreListedOncePerService(t *testing.T) {
 		return []ingress.EndpointState{{ID: id, Address: "10.0.0.1:20000", Requests: ingress.Requests{Total: total}}}
 	}
 	var out strings.Builder
-	(&output{w: &out}).backends([]ingress.RouteState{
+	(&output{termfmt.Printer{Out: &out}}).backends([]ingress.RouteState{
 		{Name: "a@shop", Rule: "Host(`a`)", Service: "api@shop", Endpoints: sent("one", 7)},
 		{Name: "b@shop", Rule: "Host(`b`)", Service: "web@shop", Endpoints: sent("two", 2)},
 		{Name: "c@shop", Rule: "Host(`c`)", Service: "api@shop", Endpoints: sent("one", 7)},

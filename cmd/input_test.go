@@ -5,6 +5,8 @@ import (
 	"io"
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 // TestStdinReadIsInterruptible: a command that reads what nobody writes ends when its user ends it.
@@ -19,7 +21,7 @@ func TestStdinReadIsInterruptible(t *testing.T) {
 		go func() { ended <- p.Run(ctx, args) }()
 		select {
 		case status := <-ended:
-			if status != exitInterrupted {
+			if status != exitcode.Interrupted {
 				t.Errorf("%v: status %d", args, status)
 			}
 		case <-time.After(time.Minute):

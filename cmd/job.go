@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -47,7 +49,7 @@ func listJobs(c *cmdContext, client *api.Client) error {
 		return err
 	}
 	if len(list) == 0 {
-		c.out.line("No running jobs")
+		c.out.Line("No running jobs")
 		return nil
 	}
 	several := c.namespace("") == cluster.AllNamespaces
@@ -57,13 +59,13 @@ func listJobs(c *cmdContext, client *api.Client) error {
 	}
 	words := c.jobStatusLabels(client, list)
 	for i, j := range list {
-		row := []string{j.ID, jobTypeLabel(j), strconv.Itoa(j.Priority), words[i], c.out.timestamp(j.SubmitTime)}
+		row := []string{j.ID, jobTypeLabel(j), strconv.Itoa(j.Priority), words[i], c.out.Timestamp(j.SubmitTime)}
 		if several {
 			row = slices.Insert(row, 1, j.Namespace)
 		}
 		rows = append(rows, row)
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	return nil
 }
 
@@ -87,20 +89,20 @@ func showJob(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 	if err != nil {
 		return err
 	}
-	c.out.heading("Summary")
+	c.out.Heading("Summary")
 	c.out.summary(summary)
 	evals, _, err := client.JobEvaluations(c.ctx(), key.ID, q)
 	if err != nil {
 		return err
 	}
 	if c.Bool("evals") {
-		c.out.heading("Evaluations")
+		c.out.Heading("Evaluations")
 		c.out.evaluations(evals, c.Bool("verbose"))
 	}
 	if blocked := blockedEvaluation(evals); blocked != nil && !job.Stop {
-		c.out.heading("Placement Failure")
-		for _, line := range placementFailures(blocked) {
-			c.out.line("%s", oneLine(line))
+		c.out.Heading("Placement Failure")
+		for _, line := range monitor.PlacementFailures(blocked) {
+			c.out.Line("%s", termfmt.OneLine(line))
 		}
 	}
 	deployment, _, err := client.JobDeployment(c.ctx(), key.ID, q)
@@ -108,7 +110,7 @@ func showJob(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 		return err
 	}
 	if deployment != nil {
-		c.out.heading("Latest Deployment")
+		c.out.Heading("Latest Deployment")
 		c.out.deployment(deployment, c.Bool("verbose"), false)
 	}
 	if slices.ContainsFunc(job.TaskGroups, func(g cluster.TaskGroup) bool { return len(g.Networks) > 0 }) {
@@ -123,17 +125,17 @@ func showJob(c *cmdContext, client *api.Client, key cluster.JobKey) error {
 	if err != nil {
 		return err
 	}
-	c.out.heading("Allocations")
+	c.out.Heading("Allocations")
 	failing := c.fetchFailingChecks(client, job, allocs)
 	if len(allocs) == 0 {
-		c.out.line("No allocations placed")
+		c.out.Line("No allocations placed")
 	} else {
 		c.out.allocations(allocs, failing, c.Bool("verbose"))
 		c.out.failingChecks(allocs, failing, c.Bool("verbose"))
 		c.out.notStartedTasks(allocs, c.Bool("verbose"))
 	}
 	if !job.Stop && (blockedEvaluation(evals) != nil || len(failing) > 0 || slices.ContainsFunc(allocs, isUnhealthy)) {
-		c.out.line("\nFor the cause and a fix, run `%s`", c.jobCommand("why", key))
+		c.out.Line("\nFor the cause and a fix, run `%s`", c.jobCommand("why", key))
 	}
 	return nil
 }
@@ -146,12 +148,12 @@ func isUnhealthy(a api.AllocListStub) bool {
 	case a.DesiredStatus != cluster.DesiredRun || a.ClientStatus == cluster.ClientComplete:
 		return false
 	}
-	return hasFailedOrRestarted(a) && allocStatusDetail(a, false) != "" || a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
+	return monitor.HasFailedOrRestarted(a) && allocStatusDetail(a, false) != "" || a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
 }
 
 func (o *output) jobHeader(j *cluster.Job, status string) {
 	o.pairs([]pair{
-		{"ID", j.ID}, {"Name", j.Name}, {"Submit Date", o.timestamp(j.SubmitTime)}, {"Type", j.Type},
+		{"ID", j.ID}, {"Name", j.Name}, {"Submit Date", o.Timestamp(j.SubmitTime)}, {"Type", j.Type},
 		{"Priority", strconv.Itoa(j.Priority)}, {"Datacenters", strings.Join(j.Datacenters, ",")}, {"Namespace", j.Namespace},
 		{"Node Pool", j.NodePool}, {"Version", strconv.FormatUint(j.Version, 10)}, {"Status", status},
 		{"Periodic", strconv.FormatBool(j.IsPeriodic())}, {"Parameterized", strconv.FormatBool(j.IsParameterized())},
@@ -168,7 +170,7 @@ func (o *output) summary(s *cluster.JobSummary) {
 		}
 		rows = append(rows, row)
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // allocations lists them, the newest first. failing are their checks that fail, nil if nobody asked.
@@ -176,11 +178,11 @@ func (o *output) allocations(list []api.AllocListStub, failing map[cluster.ID][]
 	rows := [][]string{{"ID", "Node ID", "Node Name", "Task Group", "Version", "Desired", "Status", "Created", "Modified"}}
 	slices.SortStableFunc(list, func(a, b api.AllocListStub) int { return int(b.CreateIndex) - int(a.CreateIndex) })
 	for _, a := range list {
-		rows = append(rows, []string{formatID(a.ID, verbose), formatID(a.NodeID, verbose), a.NodeName, a.TaskGroup,
+		rows = append(rows, []string{termfmt.ID(a.ID, verbose), termfmt.ID(a.NodeID, verbose), a.NodeName, a.TaskGroup,
 			strconv.FormatUint(a.JobVersion, 10), a.DesiredStatus.String(), withDetail(a.ClientStatus.String(), allocStatusDetail(a, len(failing[a.ID]) > 0)),
-			o.ago(a.CreateTime), o.ago(a.ModifyTime)})
+			o.Ago(a.CreateTime), o.Ago(a.ModifyTime)})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // blockedEvaluation is the evaluation that waits for room, nil if none does.
@@ -231,13 +233,13 @@ func inspectJob(c *cmdContext) error {
 	case c.String("t") != "":
 		return c.printStructured(job)
 	case !c.Bool("hcl"):
-		return c.out.json(map[string]any{"Job": job})
+		return c.out.JSON(map[string]any{"Job": job})
 	}
 	submission, _, err := client.JobSubmission(c.ctx(), key.ID, job.Version, q)
 	if err != nil {
 		return err
 	}
-	c.out.text(strings.TrimRight(submission.Source, "\n"))
+	c.out.Text(strings.TrimRight(submission.Source, "\n"))
 	if c.Bool("with-vars") {
 		c.out.variables(submission)
 	}

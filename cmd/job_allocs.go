@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -29,7 +30,7 @@ func (app *application) jobAllocs() *cli.Command {
 				return err
 			}
 			if len(allocs) == 0 {
-				c.out.line("No allocations placed")
+				c.out.Line("No allocations placed")
 				return nil
 			}
 			job, _, err := client.Job(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
@@ -70,7 +71,7 @@ func listJobDeployments(c *cmdContext) error {
 			return err
 		}
 		if deployment == nil {
-			c.out.line("No deployments found")
+			c.out.Line("No deployments found")
 			return nil
 		}
 		c.out.deployment(deployment, c.Bool("verbose"), true)
@@ -90,12 +91,12 @@ func listJobDeployments(c *cmdContext) error {
 
 func (o *output) deployments(list []*cluster.Deployment, verbose bool) {
 	if len(list) == 0 {
-		o.line("No deployments found")
+		o.Line("No deployments found")
 		return
 	}
 	rows := [][]string{{"ID", "Job ID", "Job Version", "Status", "Description"}}
 	for _, d := range list {
-		rows = append(rows, []string{formatID(d.ID, verbose), d.JobID, strconv.FormatUint(d.JobVersion, 10), d.Status, d.StatusDescription})
+		rows = append(rows, []string{termfmt.ID(d.ID, verbose), d.JobID, strconv.FormatUint(d.JobVersion, 10), d.Status, d.StatusDescription})
 	}
-	o.table(rows)
+	o.Table(rows)
 }

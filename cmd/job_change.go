@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -26,24 +28,24 @@ func (c *cmdContext) jobFromArg() (*api.Client, cluster.JobKey, error) {
 // monitorJobChange follows a change of a job until the job runs as it should; with -detach it only names the evaluation.
 func (c *cmdContext) monitorJobChange(client *api.Client, key cluster.JobKey, eval cluster.ID) error {
 	if eval.IsZero() {
-		c.out.line("Job %q updated; it only launches other jobs, so nothing is placed now", key.ID)
+		c.out.Line("Job %q updated; it only launches other jobs, so nothing is placed now", key.ID)
 		return nil
 	}
 	if c.Bool("detach") {
-		c.out.line("Evaluation ID: %s", eval)
+		c.out.Line("Evaluation ID: %s", eval)
 		c.noteIfUnchanged(client, key, eval)
 		return nil
 	}
 	job, _, err := client.Job(c.ctx(), key.ID, api.Query{Namespace: key.Namespace})
 	if cluster.CodeOf(err) == cluster.CodeForbidden {
-		return c.reportMonitorDenied(monitorTarget{job: &cluster.Job{ID: key.ID, Namespace: key.Namespace}, eval: eval}, err)
+		return c.reportMonitorDenied(monitor.Target{Job: &cluster.Job{ID: key.ID, Namespace: key.Namespace}, EvalID: eval}, err)
 	}
 	if err != nil {
 		return err
 	}
-	f := monitorTarget{job: job, eval: eval, until: untilPlaced, fullIDs: c.Bool("verbose")}
+	f := monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")}
 	if job.Stop {
-		f.until = untilStopped
+		f.Until = monitor.UntilStopped
 	}
 	return c.monitorJob(client, f)
 }
@@ -202,7 +204,7 @@ func (o *output) scalingEvents(s *api.JobScaling, verbose bool) {
 	rows := [][]string{{"Time", "Task Group", "Count", "Previous Count", "Error", "Message", "Eval ID"}}
 	for _, name := range slices.Sorted(maps.Keys(s.TaskGroups)) {
 		for _, e := range s.TaskGroups[name].Events {
-			count, eval, message := none, none, firstLine(e.Message)
+			count, eval, message := termfmt.None, termfmt.None, termfmt.FirstLine(e.Message)
 			if verbose {
 				message = strings.ReplaceAll(e.Message, "\n", " ")
 			}
@@ -210,17 +212,17 @@ func (o *output) scalingEvents(s *api.JobScaling, verbose bool) {
 				count = strconv.FormatInt(*e.Count, 10)
 			}
 			if e.EvalID != nil {
-				eval = formatID(*e.EvalID, verbose)
+				eval = termfmt.ID(*e.EvalID, verbose)
 			}
-			rows = append(rows, []string{o.timestamp(e.Time), name, count, strconv.FormatInt(e.PreviousCount, 10),
+			rows = append(rows, []string{o.Timestamp(e.Time), name, count, strconv.FormatInt(e.PreviousCount, 10),
 				strconv.FormatBool(e.Error), message, eval})
 		}
 	}
 	if len(rows) == 1 {
-		o.line("No scaling events for job %q", s.JobID)
+		o.Line("No scaling events for job %q", s.JobID)
 		return
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 func (app *application) jobEval() *cli.Command {
@@ -277,7 +279,7 @@ func (app *application) jobTagApply() *cli.Command {
 			if !req.Latest {
 				which = fmt.Sprintf("Version %d", req.Version)
 			}
-			c.out.line("%s of job %q is now tagged %q. To roll back to it, run `%s %s`", which, key.ID, c.String("name"), c.jobCommand("revert", key), shellQuote(c.String("name")))
+			c.out.Line("%s of job %q is now tagged %q. To roll back to it, run `%s %s`", which, key.ID, c.String("name"), c.jobCommand("revert", key), shellQuote(c.String("name")))
 			return nil
 		},
 	})
@@ -301,7 +303,7 @@ func (app *application) jobTagUnset() *cli.Command {
 			if err := client.UntagJob(c.ctx(), key.ID, name, api.Query{Namespace: key.Namespace}); err != nil {
 				return err
 			}
-			c.out.line("Job %q no longer has the tag %q", key.ID, name)
+			c.out.Line("Job %q no longer has the tag %q", key.ID, name)
 			return nil
 		},
 	})

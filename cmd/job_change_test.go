@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
@@ -34,22 +35,22 @@ func TestInitExamplesAreValidJobs(t *testing.T) {
 func TestInitOverwritesNothing(t *testing.T) {
 	t.Chdir(t.TempDir())
 	s := newSession(t)
-	if out, status := s.run("job", "init"); status != exitOK || !strings.Contains(out, "cluster job run example.nomad.hcl") {
+	if out, status := s.run("job", "init"); status != exitcode.OK || !strings.Contains(out, "cluster job run example.nomad.hcl") {
 		t.Fatalf("%d %s", status, out)
 	}
 	if text, err := os.ReadFile(exampleFile); err != nil || string(text) != exampleJob {
 		t.Errorf("the file has %d bytes, %v", len(text), err)
 	}
-	if out, status := s.run("job", "init", "-short"); status != exitError || !strings.Contains(out, "example.nomad.hcl already exists") {
+	if out, status := s.run("job", "init", "-short"); status != exitcode.Error || !strings.Contains(out, "example.nomad.hcl already exists") {
 		t.Errorf("once more: %d %s", status, out)
 	}
-	if out, status := s.run("init", "-short", "other.hcl"); status != exitOK {
+	if out, status := s.run("init", "-short", "other.hcl"); status != exitcode.OK {
 		t.Errorf("under another name: %d %s", status, out)
 	}
-	if out, status := s.run("job", "init", "-docker", "-short", "web.hcl"); status != exitOK || strings.Contains(out, "raw_exec") {
+	if out, status := s.run("job", "init", "-docker", "-short", "web.hcl"); status != exitcode.OK || strings.Contains(out, "raw_exec") {
 		t.Errorf("a container: %d %s", status, out)
 	}
-	if out, status := s.run("job", "init", "no/such/place.hcl"); status != exitError || !strings.Contains(out, "no such") {
+	if out, status := s.run("job", "init", "no/such/place.hcl"); status != exitcode.Error || !strings.Contains(out, "no such") {
 		t.Errorf("nowhere: %d %s", status, out)
 	}
 }

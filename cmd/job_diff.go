@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 )
 
 // diffPrinter prints what differs between two versions of a job.
@@ -23,7 +24,7 @@ var diffMarkers = map[string]struct{ text, colour string }{
 
 func (d diffPrinter) marker(kind string, width int) string {
 	m := diffMarkers[kind]
-	return d.paint(m.colour, m.text) + strings.Repeat(" ", max(0, width-len(m.text)))
+	return d.Paint(m.colour, m.text) + strings.Repeat(" ", max(0, width-len(m.text)))
 }
 
 // isExpanded reports whether all of a noun is shown: one that is new or gone is named, in its file it stands anyway.
@@ -41,7 +42,7 @@ func (d diffPrinter) job(diff *cluster.JobDiff) {
 		var updates []string
 		for _, what := range slices.Sorted(maps.Keys(g.Updates)) {
 			text := fmt.Sprintf("%d %s", g.Updates[what], what)
-			updates = append(updates, d.paint(updateColors[what], text))
+			updates = append(updates, d.Paint(updateColors[what], text))
 		}
 		d.title(0, g.Type, "Task Group", g.Name, updates)
 		if d.isExpanded(g.Type) {
@@ -60,11 +61,11 @@ var updateColors = map[string]string{"create": "32", "destroy": "31", "migrate":
 
 // title prints the line that a noun begins with.
 func (d diffPrinter) title(depth int, kind, noun, name string, notes []string) {
-	text := fmt.Sprintf("%s%s %s: %q", indentation(depth), d.marker(kind, markerWidth(kind)), d.bold(noun), printable(name))
+	text := fmt.Sprintf("%s%s %s: %q", indentation(depth), d.marker(kind, markerWidth(kind)), d.Bold(noun), termfmt.Printable(name))
 	if len(notes) > 0 {
 		text += " (" + strings.Join(notes, ", ") + ")"
 	}
-	d.line("%s", text)
+	d.Line("%s", text)
 }
 
 // markerWidth leaves room for a mark where there is none.
@@ -82,7 +83,7 @@ func (d diffPrinter) content(depth int, kind string, fields []cluster.FieldDiff,
 	fields = d.visibleFields(fields)
 	marked, named := 0, 0
 	for _, f := range fields {
-		marked, named = max(marked, len(diffMarkers[f.Type].text)), max(named, len([]rune(oneLine(f.Name))))
+		marked, named = max(marked, len(diffMarkers[f.Type].text)), max(named, len([]rune(termfmt.OneLine(f.Name))))
 	}
 	for _, o := range objects {
 		marked = max(marked, len(diffMarkers[o.Type].text))
@@ -92,22 +93,22 @@ func (d diffPrinter) content(depth int, kind string, fields []cluster.FieldDiff,
 		if len(f.Annotations) > 0 && kind == cluster.DiffEdited {
 			notes = " (" + strings.Join(f.Annotations, ", ") + ")"
 		}
-		head := indentation(depth) + d.marker(f.Type, marked) + " " + oneLine(f.Name) + ":"
+		head := indentation(depth) + d.marker(f.Type, marked) + " " + termfmt.OneLine(f.Name) + ":"
 		if strings.Contains(f.Old+f.New, "\n") {
-			d.line("%s%s", head, notes)
+			d.Line("%s%s", head, notes)
 			d.textDiff(indentation(depth)+strings.Repeat(" ", marked+3), f.Old, f.New)
 			continue
 		}
-		d.line("%s%s %s%s", head, strings.Repeat(" ", named-len([]rune(oneLine(f.Name)))), formatFieldChange(f), notes)
+		d.Line("%s%s %s%s", head, strings.Repeat(" ", named-len([]rune(termfmt.OneLine(f.Name)))), formatFieldChange(f), notes)
 	}
 	for _, o := range objects {
 		notes := ""
 		if o.Type != cluster.DiffEdited && kind == cluster.DiffEdited && forcesReplacement(o) {
 			notes = " (" + cluster.ForcesDestructiveUpdate + ")"
 		}
-		d.line("%s%s %s {%s", indentation(depth), d.marker(o.Type, marked), d.bold(oneLine(o.Name)), notes)
+		d.Line("%s%s %s {%s", indentation(depth), d.marker(o.Type, marked), d.Bold(termfmt.OneLine(o.Name)), notes)
 		d.content(depth+1, o.Type, o.Fields, o.Objects)
-		d.line("%s%s }", indentation(depth), strings.Repeat(" ", marked))
+		d.Line("%s%s }", indentation(depth), strings.Repeat(" ", marked))
 	}
 }
 
@@ -133,7 +134,7 @@ func forcesReplacement(o cluster.ObjectDiff) bool {
 
 // formatFieldChange is a value, or what it was and what it is.
 func formatFieldChange(f cluster.FieldDiff) string {
-	was, is := strconv.Quote(printable(f.Old)), strconv.Quote(printable(f.New))
+	was, is := strconv.Quote(termfmt.Printable(f.Old)), strconv.Quote(termfmt.Printable(f.New))
 	switch f.Type {
 	case cluster.DiffEdited:
 		return was + " => " + is
@@ -156,7 +157,7 @@ func (d diffPrinter) textDiff(indent, was, is string) {
 	}
 	print := func(mark, color string, list []string) {
 		for _, l := range list {
-			d.line("%s%s", indent, d.paint(color, mark+printable(l)))
+			d.Line("%s%s", indent, d.Paint(color, mark+termfmt.Printable(l)))
 		}
 	}
 	if first > 1 {

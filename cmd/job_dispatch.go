@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -92,20 +94,20 @@ func (c *cmdContext) monitorLaunch(client *api.Client, key cluster.JobKey, title
 		c.printNextLaunch(job)
 		return nil
 	}
-	c.out.line("")
-	return c.monitorJob(client, monitorTarget{job: job, eval: eval, until: untilPlaced, fullIDs: c.Bool("verbose")})
+	c.out.Line("")
+	return c.monitorJob(client, monitor.Target{Job: job, EvalID: eval, Until: monitor.UntilPlaced, FullIDs: c.Bool("verbose")})
 }
 
 // printRegistered tells of a job that runs nothing itself.
 func (c *cmdContext) printRegistered(job *cluster.Job) {
-	c.out.line("Job registration successful")
+	c.out.Line("Job registration successful")
 	c.printNextLaunch(job)
 }
 
 // printNextLaunch says when the clock launches the job, if it does.
 func (c *cmdContext) printNextLaunch(job *cluster.Job) {
 	if next, ok := c.out.nextLaunch(job); ok {
-		c.out.line("Approximate next launch time: %s", next)
+		c.out.Line("Approximate next launch time: %s", next)
 	}
 }
 
@@ -118,11 +120,11 @@ func (o *output) nextLaunch(job *cluster.Job) (text string, ok bool) {
 	if err != nil {
 		return "", false
 	}
-	next := slots.Next(o.now())
+	next := slots.Next(o.Now())
 	if next.IsZero() {
 		return "never", true
 	}
-	return next.In(o.now().Location()).Format(time.RFC3339) + " (" + o.ago(next.UnixNano()) + ")", true
+	return next.In(o.Now().Location()).Format(time.RFC3339) + " (" + o.Ago(next.UnixNano()) + ")", true
 }
 
 func (app *application) jobForce() *cli.Command {
@@ -160,16 +162,16 @@ func showParentJob(c *cmdContext, client *api.Client, job *cluster.Job) error {
 		return err
 	}
 	if p := job.ParameterizedJob; job.IsParameterized() {
-		c.out.heading("Parameterized Job")
+		c.out.Heading("Parameterized Job")
 		c.out.pairs([]pair{{"Payload", p.Payload}, {"Required Metadata", strings.Join(p.MetaRequired, ", ")}, {"Optional Metadata", strings.Join(p.MetaOptional, ", ")}})
 	}
 	if l := summary.Launches; l != nil {
-		c.out.heading("Periodic Job")
+		c.out.Heading("Periodic Job")
 		c.out.launches(job, l, summary.HeldUp)
 	}
-	c.out.heading("Children Job Summary")
+	c.out.Heading("Children Job Summary")
 	n := summary.Children
-	c.out.table([][]string{{"Pending", "Running", "Dead"}, {strconv.Itoa(n.Pending), strconv.Itoa(n.Running), strconv.Itoa(n.Dead)}})
+	c.out.Table([][]string{{"Pending", "Running", "Dead"}, {strconv.Itoa(n.Pending), strconv.Itoa(n.Running), strconv.Itoa(n.Dead)}})
 	q.Prefix = job.ID + "/"
 	list, _, err := client.Jobs(c.ctx(), q)
 	if err != nil {
@@ -181,20 +183,20 @@ func showParentJob(c *cmdContext, client *api.Client, job *cluster.Job) error {
 	if job.IsParameterized() {
 		title = "Dispatched Jobs"
 	}
-	c.out.heading(title)
+	c.out.Heading(title)
 	if len(list) == 0 {
-		c.out.line("No launches")
+		c.out.Line("No launches")
 		return nil
 	}
 	rows := [][]string{{"ID", "Status", "Submit Date"}}
 	shown := list[:min(len(list), maxListedLaunches)]
 	words := c.jobStatusLabels(client, shown)
 	for i, j := range shown {
-		rows = append(rows, []string{j.ID, words[i], c.out.timestamp(j.SubmitTime)})
+		rows = append(rows, []string{j.ID, words[i], c.out.Timestamp(j.SubmitTime)})
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	if more := len(list) - maxListedLaunches; more > 0 {
-		c.out.line("and %d older jobs: `cluster operator api '/v1/jobs?prefix=%s/'` lists all", more, job.ID)
+		c.out.Line("and %d older jobs: `cluster operator api '/v1/jobs?prefix=%s/'` lists all", more, job.ID)
 	}
 	return nil
 }
@@ -205,7 +207,7 @@ func (o *output) launches(job *cluster.Job, l *cluster.Launches, heldUp string) 
 		if at == 0 {
 			return ""
 		}
-		return o.timestamp(at * int64(time.Second))
+		return o.Timestamp(at * int64(time.Second))
 	}
 	next, ok := o.nextLaunch(job)
 	switch {
@@ -232,14 +234,14 @@ func (o *output) launches(job *cluster.Job, l *cluster.Launches, heldUp string) 
 
 // reportParentStopped says what goes on of a job that runs nothing itself.
 func reportParentStopped(c *cmdContext, client *api.Client, job *cluster.Job) {
-	c.out.line("Job %q has stopped", job.ID)
+	c.out.Line("Job %q has stopped", job.ID)
 	list, _, err := client.Jobs(c.ctx(), api.Query{Namespace: job.Namespace, Prefix: job.ID + "/"})
 	if err != nil {
 		return
 	}
 	list = slices.DeleteFunc(list, func(j api.JobListStub) bool { return j.ParentID != job.ID || j.Status == cluster.JobStatusDead })
 	if len(list) > 0 {
-		c.out.line("It still has %s running, such as %s: stop it with `%s`", plural(len(list), "child job"), list[0].ID, c.jobCommand("stop", cluster.JobKey{Namespace: job.Namespace, ID: list[0].ID}))
+		c.out.Line("It still has %s running, such as %s: stop it with `%s`", termfmt.Plural(len(list), "child job"), list[0].ID, c.jobCommand("stop", cluster.JobKey{Namespace: job.Namespace, ID: list[0].ID}))
 	}
 }
 

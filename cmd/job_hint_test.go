@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -70,7 +71,7 @@ func TestInterruptedRestartReportsProgress(t *testing.T) {
 		batches = append(batches, []api.AllocListStub{stub})
 	}
 	err = c.restartBatches(client, restartOptions{batchWait: time.Hour}, batches)
-	if exit, ok := errors.AsType[*agent.ExitStatus](err); !ok || exit.Status != exitInterrupted || !strings.Contains(out.String(), "Restart interrupted after batch 1 of 2; the remaining allocations were not restarted") {
+	if exit, ok := errors.AsType[*agent.ExitStatus](err); !ok || exit.Status != exitcode.Interrupted || !strings.Contains(out.String(), "Restart interrupted after batch 1 of 2; the remaining allocations were not restarted") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -97,15 +98,15 @@ func (c *cmdContext) showChanges(client *api.Client, key cluster.JobKey, only, b
 		c.out.versions([]*cluster.Job{version})
 		switch {
 		case base != nil && base.Version == version.Version:
-			c.out.line("\nBase version of the comparison\n")
+			c.out.Line("\nBase version of the comparison\n")
 		case i >= len(all.Diffs):
-			c.out.line("\nNo earlier version to compare with\n")
+			c.out.Line("\nNo earlier version to compare with\n")
 		case all.Diffs[i].Type == cluster.DiffNone:
-			c.out.line("\nNo changes\n")
+			c.out.Line("\nNo changes\n")
 		default:
-			c.out.line("")
+			c.out.Line("")
 			d.job(all.Diffs[i])
-			c.out.line("")
+			c.out.Line("")
 		}
 	}
 	return nil
@@ -132,13 +133,13 @@ func (o *output) versions(versions []*cluster.Job) {
 		rows[0] = append(rows[0], "Tag", "Description")
 	}
 	for _, j := range versions {
-		row := []string{strconv.FormatUint(j.Version, 10), strconv.FormatBool(j.Stable), strconv.FormatBool(j.Stop), o.timestamp(j.SubmitTime)}
+		row := []string{strconv.FormatUint(j.Version, 10), strconv.FormatBool(j.Stable), strconv.FormatBool(j.Stop), o.Timestamp(j.SubmitTime)}
 		if tag := j.VersionTag; tag != nil {
-			row = append(row, tag.Name, firstLine(tag.Description))
+			row = append(row, tag.Name, termfmt.FirstLine(tag.Description))
 		} else if tagged {
-			row = append(row, none, none)
+			row = append(row, termfmt.None, termfmt.None)
 		}
 		rows = append(rows, row)
 	}
-	o.table(rows)
+	o.Table(rows)
 }

@@ -54,9 +54,9 @@ func (app *application) jobInit(name string) *cli.Command {
 			if err != nil {
 				return fmt.Errorf("write job file: %w", err)
 			}
-			c.out.line("Example job file written to %s: run it with `cluster job run %[1]s`", path)
+			c.out.Line("Example job file written to %s: run it with `cluster job run %[1]s`", path)
 			if !c.Bool("docker") {
-				c.out.line("It requires a node with the raw_exec driver, such as `cluster agent -dev`. For a container job, use `cluster job init -docker`")
+				c.out.Line("It requires a node with the raw_exec driver, such as `cluster agent -dev`. For a container job, use `cluster job init -docker`")
 			}
 			return nil
 		},

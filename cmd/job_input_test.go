@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -18,15 +19,15 @@ func TestHistoryJSONListsVersions(t *testing.T) {
 	s.run("run", "-detach", "testdata/jobs/changed.hcl")
 	out, status := s.run("job", "history", "-json", "web")
 	var list []cluster.Job
-	if err := json.Unmarshal([]byte(out), &list); err != nil || status != exitOK || len(list) != 2 || list[0].Version != 1 {
+	if err := json.Unmarshal([]byte(out), &list); err != nil || status != exitcode.OK || len(list) != 2 || list[0].Version != 1 {
 		t.Errorf("all: status %d, %v, %.200s", status, err, out)
 	}
-	if out, status := s.run("job", "history", "-t", "{{range .}}{{.Version}} {{end}}", "web"); status != exitOK || out != "1 0 \n" {
+	if out, status := s.run("job", "history", "-t", "{{range .}}{{.Version}} {{end}}", "web"); status != exitcode.OK || out != "1 0 \n" {
 		t.Errorf("by a template: status %d, %q", status, out)
 	}
 	out, status = s.run("job", "history", "-json", "-version", "0", "web")
 	var one cluster.Job
-	if err := json.Unmarshal([]byte(out), &one); err != nil || status != exitOK || one.ID != "web" || one.Version != 0 {
+	if err := json.Unmarshal([]byte(out), &one); err != nil || status != exitcode.OK || one.ID != "web" || one.Version != 0 {
 		t.Errorf("one: status %d, %v, %.200s", status, err, out)
 	}
 }
@@ -57,7 +58,7 @@ func TestPayloadsAreNotFetched(t *testing.T) {
 	s.run("run", "testdata/jobs/encode.hcl")
 	for _, args := range [][]string{{web.URL + "/x"}, {"-payload", web.URL + "/x"}} {
 		out, status := s.run(append([]string{"job", "dispatch", "-detach", "-meta", "input=a", "encode"}, args...)...)
-		if status != exitError || asked.Load() > 0 || !strings.Contains(out, "no such file") {
+		if status != exitcode.Error || asked.Load() > 0 || !strings.Contains(out, "no such file") {
 			t.Errorf("%v: status %d, the address was asked %d times, %s", args, status, asked.Load(), out)
 		}
 	}
@@ -66,18 +67,18 @@ func TestPayloadsAreNotFetched(t *testing.T) {
 func TestValidateReportsEachProblemOnce(t *testing.T) {
 	s := newSession(t)
 	s.fake.validationError = "the group is too large"
-	if out, status := s.run("job", "validate", "testdata/jobs/web.hcl"); status != exitError || strings.Count(out, "too large") != 1 {
+	if out, status := s.run("job", "validate", "testdata/jobs/web.hcl"); status != exitcode.Error || strings.Count(out, "too large") != 1 {
 		t.Errorf("status %d, %s", status, out)
 	}
 }
 
 func TestVarFileSizeIsLimited(t *testing.T) {
 	s := newSession(t)
-	if out, status := s.run("job", "run", "-output", "-var-file", "/dev/zero", "testdata/jobs/web.hcl"); status != exitError || !strings.Contains(out, "exceeds the limit") {
+	if out, status := s.run("job", "run", "-output", "-var-file", "/dev/zero", "testdata/jobs/web.hcl"); status != exitcode.Error || !strings.Contains(out, "exceeds the limit") {
 		t.Errorf("status %d, %.300s", status, out)
 	}
 	s.stdin = "nothing = 1"
-	if out, status := s.run("job", "run", "-output", "-var-file", "-", "testdata/jobs/web.hcl"); status != exitError || !strings.Contains(out, "<stdin>:1") {
+	if out, status := s.run("job", "run", "-output", "-var-file", "-", "testdata/jobs/web.hcl"); status != exitcode.Error || !strings.Contains(out, "<stdin>:1") {
 		t.Errorf("of standard input: status %d, %.300s", status, out)
 	}
 }
@@ -90,11 +91,11 @@ func TestUntrustedTextIsSanitizedOnTerminal(t *testing.T) {
 	s.fake.submissions["web"] = &api.JobSubmission{Source: evil + "\n", Format: "hcl2"}
 	for size, want := range map[terminalSize]string{{}: evil + "\n", {80, 24}: "# ]0;owned2J\n\tjob\n"} {
 		s.size = size
-		if out, status := s.run("job", "inspect", "-hcl", "web"); status != exitOK || out != want {
+		if out, status := s.run("job", "inspect", "-hcl", "web"); status != exitcode.OK || out != want {
 			t.Errorf("terminal %v: status %d, %q", size, status, out)
 		}
 		s.fake.jobs[cluster.JobKey{Namespace: "default", ID: "web"}][0].Meta = map[string]string{"note": evil}
-		if out, status := s.run("job", "inspect", "-t", "{{.Meta.note}}", "web"); status != exitOK || out != want {
+		if out, status := s.run("job", "inspect", "-t", "{{.Meta.note}}", "web"); status != exitcode.OK || out != want {
 			t.Errorf("by a template, terminal %v: status %d, %q", size, status, out)
 		}
 	}

@@ -234,7 +234,7 @@ func (l *jobLogStreamer) read(ctx context.Context, stub api.AllocListStub, numbe
 			label += " " + task
 		}
 		for k, stream := range l.streams {
-			to := &prefixWriter{label: l.out.paint(labelColors[number%len(labelColors)], label) + " | "}
+			to := &prefixWriter{label: l.out.Paint(labelColors[number%len(labelColors)], label) + " | "}
 			reader := &logReader{client: l.client, alloc: a, task: task, stream: stream.name, to: to, notes: l.notes, tail: l.tail, bytes: -1}
 			to.emit = func(lines []byte) error {
 				_, err := stream.to.Write(lines)

@@ -11,6 +11,9 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -58,7 +61,7 @@ func planJob(c *cmdContext) error {
 	}
 	if c.Bool("diff") {
 		diffPrinter{c.out, c.Bool("verbose")}.job(resp.Diff)
-		c.out.line("")
+		c.out.Line("")
 	}
 	c.out.dryRun(file.job, resp)
 	c.out.planPlacements(resp, c.Bool("verbose"))
@@ -66,11 +69,11 @@ func planJob(c *cmdContext) error {
 	c.out.upstreams(file.job)
 	c.out.planVariables(resp.Variables)
 	c.out.warnJob(append(file.refused, file.mergeWarnings(resp.Warnings)...))
-	c.out.line("\n%s %d", c.out.bold("Job Modify Index:"), resp.JobModifyIndex)
+	c.out.Line("\n%s %d", c.out.Bold("Job Modify Index:"), resp.JobModifyIndex)
 	if len(file.refused)+resp.Refused > 0 {
 		c.out.runRefusal(file, resp.Refused)
 	} else {
-		c.out.line("To submit the job only if it has not been modified since this plan:\n\n%s", submitCommand(c, resp.JobModifyIndex))
+		c.out.Line("To submit the job only if it has not been modified since this plan:\n\n%s", submitCommand(c, resp.JobModifyIndex))
 	}
 	return planStatus(resp)
 }
@@ -82,7 +85,7 @@ func planStatus(resp *api.JobPlanResponse) error {
 	}
 	for _, u := range resp.Annotations.DesiredTGUpdates {
 		if u.Disturbs() {
-			return &agent.ExitStatus{Status: exitPlanChanges}
+			return &agent.ExitStatus{Status: exitcode.PlanChanges}
 		}
 	}
 	return nil
@@ -119,34 +122,34 @@ func shellQuote(word string) string { return cluster.ShellWord(word) }
 
 // dryRun says whether everything would have a place.
 func (o *output) dryRun(job *cluster.Job, resp *api.JobPlanResponse) {
-	o.line("%s", o.bold("Scheduler dry-run:"))
+	o.Line("%s", o.Bold("Scheduler dry-run:"))
 	unplaceable := groupsWithoutNodes(job, resp.Annotations.DesiredTGUpdates)
 	switch {
 	case len(resp.FailedTGAllocs) > 0:
-		o.line("%s", o.paint("33", "- WARNING: Failed to place all allocations."))
-		for _, line := range placementFailures(&cluster.Evaluation{Namespace: job.Namespace, FailedTGAllocs: resp.FailedTGAllocs}) {
-			o.line("  %s", line)
+		o.Line("%s", o.Paint("33", "- WARNING: Failed to place all allocations."))
+		for _, line := range monitor.PlacementFailures(&cluster.Evaluation{Namespace: job.Namespace, FailedTGAllocs: resp.FailedTGAllocs}) {
+			o.Line("  %s", line)
 		}
-		o.line("- The job would still be accepted: unplaced allocations wait until a node can run them.")
+		o.Line("- The job would still be accepted: unplaced allocations wait until a node can run them.")
 	case len(unplaceable) == 0:
-		o.line("%s", o.paint("32", "- All tasks successfully allocated."))
+		o.Line("%s", o.Paint("32", "- All tasks successfully allocated."))
 	}
 	for _, group := range unplaceable {
-		o.line("%s", o.paint("33", fmt.Sprintf("- WARNING: No node meets the requirements of task group %q: it will not run until one does.", group)))
+		o.Line("%s", o.Paint("33", fmt.Sprintf("- WARNING: No node meets the requirements of task group %q: it will not run until one does.", group)))
 	}
 	for i := range job.TaskGroups {
 		g := &job.TaskGroups[i]
 		updates := resp.Annotations.DesiredTGUpdates[g.Name]
 		if updates.DestructiveUpdate > 0 && g.Update != nil && g.Update.MaxParallel > 0 {
-			o.line("- Task group %q: %s", g.Name, describeUpdate(g, updates, resp.Placements))
+			o.Line("- Task group %q: %s", g.Name, describeUpdate(g, updates, resp.Placements))
 		}
 	}
 	if job.IsTemplate() {
-		o.line("- This plan describes one launch. Submitting the job does not run anything by itself.")
+		o.Line("- This plan describes one launch. Submitting the job does not run anything by itself.")
 	}
 	if next := resp.NextPeriodicLaunch; !next.IsZero() {
-		o.line("- If submitted now, next periodic launch would be at %s (%s from now).",
-			next.In(o.now().Location()).Format(time.RFC3339), formatDuration(next.Sub(o.now())))
+		o.Line("- If submitted now, next periodic launch would be at %s (%s from now).",
+			next.In(o.Now().Location()).Format(time.RFC3339), termfmt.Duration(next.Sub(o.Now())))
 	}
 }
 
@@ -193,8 +196,8 @@ func (o *output) planVariables(uses []api.VariableUse) {
 	if len(uses) == 0 {
 		return
 	}
-	o.line("")
-	o.line("%s", o.bold("Variables read by the job's tasks:"))
+	o.Line("")
+	o.Line("%s", o.Bold("Variables read by the job's tasks:"))
 	rows := [][]string{}
 	for _, use := range uses {
 		state := "there"
@@ -204,15 +207,15 @@ func (o *output) planVariables(uses []api.VariableUse) {
 		case use.Optional:
 			state = "optional"
 		case use.Refused && use.Missing:
-			state = o.paint("33", "missing, and the task has no access")
+			state = o.Paint("33", "missing, and the task has no access")
 		case use.Refused:
-			state = o.paint("33", "the task has no access")
+			state = o.Paint("33", "the task has no access")
 		case use.Missing:
-			state = o.paint("33", "missing")
+			state = o.Paint("33", "missing")
 		}
 		rows = append(rows, []string{"- " + use.Path, use.Group + "/" + use.Task, state})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // planPlacements says where instances would begin.
@@ -220,7 +223,7 @@ func (o *output) planPlacements(resp *api.JobPlanResponse, verbose bool) {
 	if len(resp.Placements) == 0 {
 		return
 	}
-	o.heading("Placements")
+	o.Heading("Placements")
 	rows := [][]string{{"Task Group", "Node", "Allocations"}}
 	if verbose {
 		rows[0] = []string{"Name", "Node ID", "Node", "Replaces", "Version", "Score"}
@@ -243,9 +246,9 @@ func (o *output) planPlacements(resp *api.JobPlanResponse, verbose bool) {
 		row := rows[at[key]]
 		row[2] = strings.TrimSpace(row[2] + " " + p.Name[strings.LastIndex(p.Name, "["):])
 	}
-	o.table(rows)
+	o.Table(rows)
 	if len(resp.Placements) == api.MaxPlacements {
-		o.line("Only the first %d placements are shown", api.MaxPlacements)
+		o.Line("Only the first %d placements are shown", api.MaxPlacements)
 	}
 }
 
@@ -257,13 +260,13 @@ func (o *output) planPorts(ports []api.PlanPort) {
 	if len(ports) == 0 {
 		return
 	}
-	o.heading("Host Ports")
+	o.Heading("Host Ports")
 	rows := [][]string{{"Change", "Task Group", "Port", "Number", "Services", "Addresses", "Reachable From"}}
 	for _, p := range ports {
 		change := map[string]string{cluster.DiffAdded: "opens", cluster.DiffDeleted: "closes", cluster.DiffEdited: "changes", cluster.DiffNone: "stays"}[p.Type]
 		rows = append(rows, append([]string{change}, portRow(p)...))
 	}
-	o.table(rows)
+	o.Table(rows)
 	o.reachFootnote(ports)
 }
 
@@ -272,19 +275,19 @@ func (o *output) openPorts(ports []api.PlanPort) {
 	if len(ports) == 0 {
 		return
 	}
-	o.heading("Ports")
+	o.Heading("Ports")
 	rows := [][]string{{"Task Group", "Port", "Number", "Services", "Addresses", "Reachable From"}}
 	for _, p := range ports {
 		rows = append(rows, portRow(p))
 	}
-	o.table(rows)
+	o.Table(rows)
 	o.reachFootnote(ports)
 }
 
 // reachFootnote explains the words of portRow.
 func (o *output) reachFootnote(ports []api.PlanPort) {
 	if slices.ContainsFunc(ports, func(p api.PlanPort) bool { return p.AtMost }) {
-		o.line("At most: the task chooses its listen address. On 127.0.0.1 it is reachable only from its own host")
+		o.Line("At most: the task chooses its listen address. On 127.0.0.1 it is reachable only from its own host")
 	}
 }
 

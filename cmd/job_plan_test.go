@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/scheduler"
 	"github.com/cluster/cluster/server/api"
 )
@@ -89,7 +91,7 @@ func TestDiffColors(t *testing.T) {
 			"      \x1b[1mTask\x1b[0m: \"x\" (forces create/destroy update)\n",
 	} {
 		var out bytes.Buffer
-		diffPrinter{&output{w: &out, color: terminal}, false}.job(diff)
+		diffPrinter{&output{termfmt.Printer{Out: &out, Color: terminal}}, false}.job(diff)
 		if out.String() != want {
 			t.Errorf("terminal %v:\n%q, want\n%q", terminal, out.String(), want)
 		}
@@ -104,7 +106,7 @@ func TestPlanSubmitCommandIsShellQuoted(t *testing.T) {
 	}
 	s := newSession(t)
 	out, status := s.run("plan", "-var", "count=3", "testdata/jobs/web.hcl")
-	if status != exitPlanChanges || !strings.Contains(out, "\ncluster job run -check-index 0 -var=count=3 testdata/jobs/web.hcl\n") {
+	if status != exitcode.PlanChanges || !strings.Contains(out, "\ncluster job run -check-index 0 -var=count=3 testdata/jobs/web.hcl\n") {
 		t.Errorf("status %d:\n%s", status, out)
 	}
 }

@@ -6,11 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) jobRebalance() *cli.Command {
@@ -62,7 +63,7 @@ func (c *cmdContext) rebalance() error {
 	if c.Bool("plan") || len(found.Moves) == 0 {
 		return nil
 	}
-	c.out.line("")
+	c.out.Line("")
 	unhealthy := false
 	var started []cluster.JobKey
 	for _, m := range found.Moves {
@@ -73,8 +74,8 @@ func (c *cmdContext) rebalance() error {
 		started = append(started, key)
 		healthy, err := c.rebalanceJob(client, key)
 		if c.Context.Err() != nil {
-			c.out.line("Monitoring stopped; job %q continues to rebalance, and the remaining jobs are unchanged", key.ID)
-			return &agent.ExitStatus{Status: exitInterrupted}
+			c.out.Line("Monitoring stopped; job %q continues to rebalance, and the remaining jobs are unchanged", key.ID)
+			return &agent.ExitStatus{Status: exitcode.Interrupted}
 		}
 		if err != nil {
 			return err
@@ -82,7 +83,7 @@ func (c *cmdContext) rebalance() error {
 		unhealthy = unhealthy || !healthy
 	}
 	if unhealthy {
-		return &agent.ExitStatus{Status: exitFailed}
+		return &agent.ExitStatus{Status: exitcode.Failed}
 	}
 	return nil
 }
@@ -95,7 +96,7 @@ func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healt
 		return false, err
 	}
 	if c.Bool("detach") {
-		c.out.line("Job %q: rebalancing started with evaluation %q", key.ID, formatID(resp.EvalID, c.Bool("verbose")))
+		c.out.Line("Job %q: rebalancing started with evaluation %q", key.ID, termfmt.ID(resp.EvalID, c.Bool("verbose")))
 		return true, nil
 	}
 	reported := map[cluster.ID]string{}
@@ -110,7 +111,7 @@ func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healt
 		case err != nil && c.ctx().Err() == nil && isTransient(err) && (unreachableSince.IsZero() || now.Sub(unreachableSince) < reconnectTimeout):
 			if unreachableSince.IsZero() {
 				unreachableSince = now
-				c.out.line("%s: %v; retrying", c.out.clock(), c.explainError(err))
+				c.out.Line("%s: %v; retrying", c.out.Clock(), c.explainError(err))
 			}
 			sleep(c.ctx(), maxBackoff)
 			read = q
@@ -122,7 +123,7 @@ func (c *cmdContext) rebalanceJob(client *api.Client, key cluster.JobKey) (healt
 		healthy = c.reportMoves(allocs, resp.EvalCreateIndex, reported)
 		if !slices.ContainsFunc(evals, func(e *cluster.Evaluation) bool { return e.TriggeredBy == cluster.TriggerRebalance && !e.Done() }) {
 			if !healthy {
-				c.out.line("For details, run `%s`", c.jobCommand("why", key))
+				c.out.Line("For details, run `%s`", c.jobCommand("why", key))
 			}
 			return healthy, nil
 		}
@@ -151,7 +152,7 @@ func (c *cmdContext) reportMoves(allocs []api.AllocListStub, since uint64, repor
 		}
 		if reported[a.ID] != text {
 			reported[a.ID] = text
-			c.out.line("%s: %s %s (moved from %s)", c.out.clock(), printable(a.Name), text, orNone(nodes[a.PreviousAllocation]))
+			c.out.Line("%s: %s %s (moved from %s)", c.out.Clock(), termfmt.Printable(a.Name), text, termfmt.OrNone(nodes[a.PreviousAllocation]))
 		}
 	}
 	return healthy
@@ -160,13 +161,13 @@ func (c *cmdContext) reportMoves(allocs []api.AllocListStub, since uint64, repor
 // moves says what would be moved and, with all, what stays where it is.
 func (o *output) moves(found *api.Rebalancing, all bool) {
 	if len(found.Moves) == 0 {
-		o.line("Nothing to move: allocations are spread as evenly as possible")
+		o.Line("Nothing to move: allocations are spread as evenly as possible")
 	} else {
 		rows := [][]string{{"Allocation", "From", "To", "Reason"}}
 		for _, m := range found.Moves {
 			rows = append(rows, []string{m.Name, m.From, m.To, m.Why})
 		}
-		o.table(rows)
+		o.Table(rows)
 	}
 	if len(found.Stays) == 0 {
 		return
@@ -176,13 +177,13 @@ func (o *output) moves(found *api.Rebalancing, all bool) {
 		if len(found.Stays) == 1 {
 			keep = "group is"
 		}
-		o.line("\n%d %s not moved: use -verbose for the reasons", len(found.Stays), keep)
+		o.Line("\n%d %s not moved: use -verbose for the reasons", len(found.Stays), keep)
 		return
 	}
-	o.heading("Not Moved")
+	o.Heading("Not Moved")
 	rows := [][]string{{"Job ID", "Task Group", "Reason"}}
 	for _, s := range found.Stays {
 		rows = append(rows, []string{s.JobID, s.TaskGroup, s.Why})
 	}
-	o.table(rows)
+	o.Table(rows)
 }

@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
 func TestRebalanceCountsUnmovedGroups(t *testing.T) {
 	for n, want := range map[int]string{1: "\n1 group is not moved: ", 2: "\n2 groups are not moved: "} {
 		var out strings.Builder
-		(&output{w: &out}).moves(&api.Rebalancing{Stays: make([]cluster.Stay, n)}, false)
+		(&output{termfmt.Printer{Out: &out}}).moves(&api.Rebalancing{Stays: make([]cluster.Stay, n)}, false)
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("of %d it says\n%s", n, &out)
 		}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -112,9 +114,9 @@ func restartJob(c *cmdContext) error {
 	}
 	list := r.Choose(stubs)
 	if len(list) == 0 {
-		c.out.line("Job %q has no running allocations to restart", key.ID)
+		c.out.Line("Job %q has no running allocations to restart", key.ID)
 		if job.Status == cluster.JobStatusDead && !job.IsTemplate() {
-			c.out.line("%s", c.restartHint(key))
+			c.out.Line("%s", c.restartHint(key))
 		}
 		return nil
 	}
@@ -152,28 +154,28 @@ func (c *cmdContext) restartBatches(client *api.Client, r restartOptions, batche
 	}
 	onRunning := func(a api.AllocListStub) {
 		back++
-		c.out.line("%s: Allocation %q %s (%d of %d)", c.out.clock(), formatID(a.ID, r.fullIDs), again, back, total)
+		c.out.Line("%s: Allocation %q %s (%d of %d)", c.out.Clock(), termfmt.ID(a.ID, r.fullIDs), again, back, total)
 	}
 	for i, batch := range batches {
 		if i > 0 {
 			if err := c.waitBetweenBatches(r); err != nil {
 				if c.ctx().Err() != nil {
-					c.out.line("Restart interrupted after batch %d of %d; the remaining allocations were not restarted", i, len(batches))
+					c.out.Line("Restart interrupted after batch %d of %d; the remaining allocations were not restarted", i, len(batches))
 				}
 				return err
 			}
 		}
-		c.out.line("%s: Restarting batch %d of %d: %s", c.out.clock(), i+1, len(batches), r.joinIDs(batch))
+		c.out.Line("%s: Restarting batch %d of %d: %s", c.out.Clock(), i+1, len(batches), r.joinIDs(batch))
 		problems := c.restartBatch(client, r, batch, onRunning)
 		if c.ctx().Err() != nil {
-			c.out.line("Restart interrupted during batch %d of %d; later batches were not restarted", i+1, len(batches))
-			return &agent.ExitStatus{Status: exitInterrupted}
+			c.out.Line("Restart interrupted during batch %d of %d; later batches were not restarted", i+1, len(batches))
+			return &agent.ExitStatus{Status: exitcode.Interrupted}
 		}
 		for _, err := range problems {
 			if cluster.CodeOf(err) == cluster.CodeForbidden {
 				return fmt.Errorf("restart job: %w", err) // the others would be refused as well
 			}
-			c.out.printError(err)
+			c.out.PrintError(err)
 		}
 		failed += len(problems)
 		if len(problems) > 0 && i < len(batches)-1 && !r.continueOnError && !c.confirmContinue() {
@@ -183,14 +185,14 @@ func (c *cmdContext) restartBatches(client *api.Client, r restartOptions, batche
 	if failed > 0 {
 		return fmt.Errorf("restart job: %d allocations failed to restart: see `%s`", failed, status)
 	}
-	c.out.line("%s: All allocations are running again", c.out.clock())
+	c.out.Line("%s: All allocations are running again", c.out.Clock())
 	return nil
 }
 
 func (r *restartOptions) joinIDs(batch []api.AllocListStub) string {
 	var names []string
 	for _, a := range batch {
-		names = append(names, formatID(a.ID, r.fullIDs))
+		names = append(names, termfmt.ID(a.ID, r.fullIDs))
 	}
 	return strings.Join(names, ", ")
 }
@@ -210,12 +212,12 @@ func (c *cmdContext) waitBetweenBatches(r restartOptions) error {
 		return nil
 	}
 	if r.batchWait > 0 {
-		c.out.line("%s: Waiting %s before the next batch", c.out.clock(), r.batchWait)
+		c.out.Line("%s: Waiting %s before the next batch", c.out.Clock(), r.batchWait)
 	}
 	select {
 	case <-time.After(r.batchWait):
 	case <-c.ctx().Done():
-		return &agent.ExitStatus{Status: exitInterrupted}
+		return &agent.ExitStatus{Status: exitcode.Interrupted}
 	}
 	return nil
 }
@@ -223,7 +225,7 @@ func (c *cmdContext) waitBetweenBatches(r restartOptions) error {
 // confirm puts a question to the user until it is answered; the end of the input and an interruption are a no.
 func (c *cmdContext) confirm(question string) bool {
 	for {
-		fmt.Fprintf(c.out.w, "%s [y/n] ", question)
+		fmt.Fprintf(c.out.Out, "%s [y/n] ", question)
 		lines := make(chan string, 1)
 		go func() { lines <- readLine(c.app.stdin) }() // a read cannot be interrupted: it ends with its line, or with the program
 		select {
@@ -238,7 +240,7 @@ func (c *cmdContext) confirm(question string) bool {
 				return false
 			}
 		case <-c.ctx().Done():
-			c.out.line("")
+			c.out.Line("")
 			return false
 		}
 	}
@@ -267,7 +269,7 @@ func (c *cmdContext) restartBatch(client *api.Client, r restartOptions, batch []
 		group.Go(func() {
 			err := client.Restart(c.ctx(), r.Restart, a)
 			if err != nil {
-				problems[i] = fmt.Errorf("restart allocation %s: %w", formatID(a.ID, r.fullIDs), err)
+				problems[i] = fmt.Errorf("restart allocation %s: %w", termfmt.ID(a.ID, r.fullIDs), err)
 				return
 			}
 			callbackMu.Lock()

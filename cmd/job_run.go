@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
@@ -60,7 +61,7 @@ func runJob(c *cmdContext) error {
 	}
 	if c.Bool("output") {
 		c.out.warnJob(append(file.refused, file.warnings...))
-		return c.out.json(map[string]any{"Job": file.job})
+		return c.out.JSON(map[string]any{"Job": file.job})
 	}
 	if len(file.refused) > 0 {
 		return cluster.Errorf(cluster.CodeRejected, "%s", strings.Join(file.refused, "\n"))
@@ -97,33 +98,33 @@ func runJob(c *cmdContext) error {
 	}
 	c.out.warnJob(file.mergeWarnings(resp.Warnings))
 	if file.job.Stop {
-		c.out.warn("the job is stopped (its JSON has \"Stop\": true), so nothing runs: start it with `%s`", c.jobCommand("start", file.job.Key()))
+		c.out.Warn("the job is stopped (its JSON has \"Stop\": true), so nothing runs: start it with `%s`", c.jobCommand("start", file.job.Key()))
 	}
 	if file.job.IsTemplate() {
 		c.printRegistered(file.job)
 		return nil
 	}
 	if c.Bool("detach") {
-		c.out.line("Job registration successful\nEvaluation ID: %s", resp.EvalID)
+		c.out.Line("Job registration successful\nEvaluation ID: %s", resp.EvalID)
 		c.noteIfUnchanged(client, file.job.Key(), resp.EvalID)
 		return nil
 	}
 	job, _, err := client.Job(c.ctx(), file.job.ID, api.Query{Namespace: file.job.Namespace})
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeForbidden:
-		return c.reportMonitorDenied(monitorTarget{job: file.job, eval: resp.EvalID}, err)
+		return c.reportMonitorDenied(monitor.Target{Job: file.job, EvalID: resp.EvalID}, err)
 	case err != nil:
 		return fmt.Errorf("monitor job %q: %w; the operation continues: see `%s`", file.job.ID, err, c.jobCommand("status", file.job.Key()))
 	}
-	goal := untilPlaced
+	goal := monitor.UntilPlaced
 	if job.Stop {
-		goal = untilStopped
+		goal = monitor.UntilStopped
 	}
-	if err := c.monitorJob(client, monitorTarget{job: job, eval: resp.EvalID, until: goal, fullIDs: c.Bool("verbose")}); err != nil {
+	if err := c.monitorJob(client, monitor.Target{Job: job, EvalID: resp.EvalID, Until: goal, FullIDs: c.Bool("verbose")}); err != nil {
 		return err
 	}
 	for _, text := range job.ScalingFaults() { // which was said above all that followed, and the job looks well
-		c.out.warn("%s", text)
+		c.out.Warn("%s", text)
 	}
 	return nil
 }
@@ -135,9 +136,9 @@ func (c *cmdContext) noteIfUnchanged(client *api.Client, key cluster.JobKey, eva
 	if err != nil || !job.RunsToEnd() || job.Stop || c.Bool("force-reschedule") {
 		return
 	}
-	s, err := fetchState(c.ctx(), client, monitorTarget{job: job, eval: eval})
-	if err == nil && s.isUnchanged() {
-		c.out.line("Nothing was started: job %q has already finished and is unchanged: %s", job.ID, c.restartHint(key))
+	s, err := monitor.Fetch(c.ctx(), client, monitor.Target{Job: job, EvalID: eval})
+	if err == nil && s.IsUnchanged() {
+		c.out.Line("Nothing was started: job %q has already finished and is unchanged: %s", job.ID, c.restartHint(key))
 	}
 }
 
@@ -183,7 +184,7 @@ func policyOverrideFlag() cli.Flag {
 // warnPolicyOverride says that -policy-override, if it was given, changes nothing.
 func (c *cmdContext) warnPolicyOverride() {
 	if c.Bool("policy-override") {
-		c.out.warn("-policy-override has no effect: Sentinel policies are not supported")
+		c.out.Warn("-policy-override has no effect: Sentinel policies are not supported")
 	}
 }
 
@@ -207,7 +208,7 @@ func (app *application) jobValidate(name string) *cli.Command {
 				c.out.warnJob(append(file.refused, file.warnings...))
 			}
 			if unreachable, ok := errors.AsType[*unreachableError](c.explainError(err)); ok {
-				c.out.line("Job validation successful (local checks only: cannot reach an agent at %s)", unreachable.address)
+				c.out.Line("Job validation successful (local checks only: cannot reach an agent at %s)", unreachable.address)
 				c.out.runRefusal(file, 0)
 				return nil
 			}
@@ -220,7 +221,7 @@ func (app *application) jobValidate(name string) *cli.Command {
 				}
 				return cluster.Errorf(cluster.CodeInvalid, "validate job %q: %s", file.job.ID, strings.TrimSpace(strings.Join(problems, "\n")))
 			}
-			c.out.line("Job validation successful")
+			c.out.Line("Job validation successful")
 			c.out.runRefusal(file, resp.Refused)
 			return nil
 		},
@@ -233,12 +234,12 @@ func (o *output) runRefusal(file jobFile, refused int) {
 	switch n := len(file.refused); n {
 	case 0:
 	case 1:
-		o.line("`cluster job run` refuses this job because of the first warning: the job must not run without that feature.")
+		o.Line("`cluster job run` refuses this job because of the first warning: the job must not run without that feature.")
 	default:
-		o.line("`cluster job run` refuses this job because of the first %d warnings: the job must not run without those features.", n)
+		o.Line("`cluster job run` refuses this job because of the first %d warnings: the job must not run without those features.", n)
 	}
 	if refused > len(file.refused) {
-		o.line("`cluster job run` refuses this job: the warnings that name a driver explain why it would not start a task.")
+		o.Line("`cluster job run` refuses this job: the warnings that name a driver explain why it would not start a task.")
 	}
 }
 

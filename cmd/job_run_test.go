@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestJobFileFromURL(t *testing.T) {
@@ -23,16 +25,16 @@ func TestJobFileFromURL(t *testing.T) {
 	}))
 	t.Cleanup(web.Close)
 	s := newSession(t)
-	if out, status := s.run("job", "run", "-output", web.URL+"/example.hcl"); status != exitOK || !strings.Contains(out, `"ID": "example"`) {
+	if out, status := s.run("job", "run", "-output", web.URL+"/example.hcl"); status != exitcode.OK || !strings.Contains(out, `"ID": "example"`) {
 		t.Errorf("status %d, %s", status, out)
 	}
 	secret := strings.Replace(web.URL, "http://", "http://me:hush@", 1)
 	for _, name := range []string{"/none.hcl", "/wrong.hcl"} {
-		if out, status := s.run("job", "run", "-output", secret+name); status != exitError || strings.Contains(out, "hush") || !strings.Contains(out, "http://me:xxxxx@") {
+		if out, status := s.run("job", "run", "-output", secret+name); status != exitcode.Error || strings.Contains(out, "hush") || !strings.Contains(out, "http://me:xxxxx@") {
 			t.Errorf("%s with a password: status %d, %s", name, status, out)
 		}
 	}
-	if out, status := s.run("job", "run", "-output", web.URL+"/none.hcl"); status != exitError || !strings.Contains(out, `unexpected response "404 Not Found"`) {
+	if out, status := s.run("job", "run", "-output", web.URL+"/none.hcl"); status != exitcode.Error || !strings.Contains(out, `unexpected response "404 Not Found"`) {
 		t.Errorf("status %d, %s", status, out)
 	}
 }

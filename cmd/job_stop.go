@@ -6,6 +6,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -62,11 +63,11 @@ func stopJobs(c *cmdContext) error {
 			reportParentStopped(c, client, &job)
 			return nil
 		case c.Bool("detach"):
-			c.out.line("Evaluation ID: %s", evals[i])
+			c.out.Line("Evaluation ID: %s", evals[i])
 			return nil
 		}
 		job.Stop = true
-		return c.monitorJob(client, monitorTarget{job: &job, eval: evals[i], until: untilStopped, fullIDs: c.Bool("verbose")})
+		return c.monitorJob(client, monitor.Target{Job: &job, EvalID: evals[i], Until: monitor.UntilStopped, FullIDs: c.Bool("verbose")})
 	})
 }
 
@@ -130,14 +131,14 @@ func (c *cmdContext) monitorEach(jobs []*cluster.Job, follow func(int) error) er
 	var failed error
 	for i, job := range jobs {
 		if len(jobs) > 1 {
-			c.out.heading(fmt.Sprintf("Job %q", job.ID))
+			c.out.Heading(fmt.Sprintf("Job %q", job.ID))
 		}
 		err := follow(i)
 		if c.ctx().Err() != nil {
 			return err
 		}
 		if exit, ok := errors.AsType[*agent.ExitStatus](err); err != nil && i < len(jobs)-1 && (!ok || exit.Cause != nil) {
-			c.out.printError(err)
+			c.out.PrintError(err)
 		}
 		if failed == nil {
 			failed = err

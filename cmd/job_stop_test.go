@@ -3,6 +3,8 @@ package cmd
 import (
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestStopByPrefixPrompts(t *testing.T) {
@@ -13,7 +15,7 @@ func TestStopByPrefixPrompts(t *testing.T) {
 	for _, c := range []struct {
 		answer, want string
 		status       int
-	}{{"n\n", "nothing was stopped", exitError}, {"", "nothing was stopped", exitError}, {"y\n", "Evaluation ID", exitOK}} {
+	}{{"n\n", "nothing was stopped", exitcode.Error}, {"", "nothing was stopped", exitcode.Error}, {"y\n", "Evaluation ID", exitcode.OK}} {
 		s.stdin = c.answer
 		if out, status := s.run("job", "stop", "-detach", "we"); status != c.status || !strings.Contains(out, `Stop job "web"? [y/n]`) || !strings.Contains(out, c.want) {
 			t.Errorf("%q: status %d, %s", c.answer, status, out)

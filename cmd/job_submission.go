@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
 )
@@ -34,9 +35,9 @@ func usedVariables(c jobspec.Config) map[string]string {
 // variables prints the values that a job's variables were given, as comments: those of files, and those that go before them.
 func (o *output) variables(s *api.JobSubmission) {
 	for line := range strings.Lines(s.Variables) {
-		o.line("# %s", printable(strings.TrimRight(line, "\r\n")))
+		o.Line("# %s", termfmt.Printable(strings.TrimRight(line, "\r\n")))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.VariableFlags)) {
-		o.line("# -var %s", oneLine(shellQuote(name+"="+s.VariableFlags[name])))
+		o.Line("# -var %s", termfmt.OneLine(shellQuote(name+"="+s.VariableFlags[name])))
 	}
 }

@@ -19,7 +19,7 @@ func (o *output) upstreams(job *cluster.Job) {
 		}
 	}
 	if len(rows) > 1 {
-		o.heading("Upstreams")
-		o.table(rows)
+		o.Heading("Upstreams")
+		o.Table(rows)
 	}
 }

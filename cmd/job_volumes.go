@@ -23,7 +23,7 @@ func (c *cmdContext) createVolumes(client *api.Client, job *cluster.Job) error {
 		return fmt.Errorf("create volume %q: a %s job needs a separate volume on every node: create them with `cluster volume create -name %s -node NODE`", missing[0].volume.Name, job.Type, shellQuote(missing[0].volume.Name))
 	}
 	for _, m := range missing {
-		c.out.line("Creating volume %q for group %q: no node has it yet", m.volume.Name, m.group)
+		c.out.Line("Creating volume %q for group %q: no node has it yet", m.volume.Name, m.group)
 	}
 	for _, m := range missing {
 		m.volume.NodeID = existing.pickNode(m.colocated)
@@ -32,7 +32,7 @@ func (c *cmdContext) createVolumes(client *api.Client, job *cluster.Job) error {
 			return err
 		}
 		c.printWarnings(resp.Warnings)
-		c.out.line("Created volume %q on node %s", m.volume.Name, c.nodeName(client, resp.Volume.NodeID))
+		c.out.Line("Created volume %q on node %s", m.volume.Name, c.nodeName(client, resp.Volume.NodeID))
 		existing.nodes[m.volume.Name] = []cluster.ID{resp.Volume.NodeID}
 		existing.created[resp.Volume.NodeID]++
 	}

@@ -6,11 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) jobWhy() *cli.Command {
@@ -45,7 +47,7 @@ func (app *application) jobWhy() *cli.Command {
 				c.out.diagnosis(d, c.Bool("verbose"))
 			}
 			if d.Condition == cluster.ConditionIll {
-				return &agent.ExitStatus{Status: exitFailed}
+				return &agent.ExitStatus{Status: exitcode.Failed}
 			}
 			return nil
 		},
@@ -54,13 +56,13 @@ func (app *application) jobWhy() *cli.Command {
 
 // printDiagnosis tells why the job is as it is after a change of it that went wrong, as `job why` does. It reports false where the servers do not say, or
 // speak of something newer.
-func (c *cmdContext) printDiagnosis(ctx context.Context, client *api.Client, s *monitorState) bool {
-	d, err := c.diagnose(ctx, client, s.job.Key())
-	if err != nil || d.Condition != cluster.ConditionIll || d.Version != s.job.Version {
+func (c *cmdContext) printDiagnosis(ctx context.Context, client *api.Client, s *monitor.State) bool {
+	d, err := c.diagnose(ctx, client, s.Job.Key())
+	if err != nil || d.Condition != cluster.ConditionIll || d.Version != s.Job.Version {
 		return false
 	}
-	c.out.line("")
-	c.out.diagnosis(d, s.fullIDs)
+	c.out.Line("")
+	c.out.diagnosis(d, s.FullIDs)
 	return true
 }
 
@@ -92,7 +94,7 @@ func (c *cmdContext) diagnose(ctx context.Context, client *api.Client, key clust
 	logged := false
 	for i := range d.Causes {
 		cause := &d.Causes[i]
-		if i >= maxCheckQueries || cause.AllocID.IsZero() {
+		if i >= monitor.MaxCheckQueries || cause.AllocID.IsZero() {
 			continue
 		}
 		if cause.Code == cluster.CauseCheckFailing {
@@ -139,7 +141,7 @@ func pointRemediesToStdout(cause *cluster.Cause) {
 
 // describeFailingChecks says what is wrong by the checks of an instance, as its node knows it.
 func (c *cmdContext) describeFailingChecks(ctx context.Context, client *api.Client, key cluster.JobKey, alloc cluster.ID) (texts []string) {
-	ctx, stop := context.WithTimeout(ctx, checkPollInterval)
+	ctx, stop := context.WithTimeout(ctx, monitor.CheckPollInterval)
 	defer stop()
 	checks, err := client.AllocationChecks(ctx, alloc, api.Query{Namespace: key.Namespace})
 	if err != nil {
@@ -147,7 +149,7 @@ func (c *cmdContext) describeFailingChecks(ctx context.Context, client *api.Clie
 	}
 	for _, check := range checks {
 		if check.Status != cluster.CheckSuccess && check.Timestamp != 0 {
-			texts = append(texts, checkTitle(check)+": "+checkOutput(check))
+			texts = append(texts, monitor.CheckTitle(check)+": "+monitor.CheckOutput(check))
 		}
 	}
 	slices.Sort(texts)
@@ -201,22 +203,22 @@ const maxShownCauses = 3
 func (o *output) diagnosis(d *cluster.Diagnosis, verbose bool) {
 	since := ""
 	if d.Since != 0 && len(d.Causes) == 0 {
-		since = ", since " + o.timestamp(d.Since)
+		since = ", since " + o.Timestamp(d.Since)
 	}
 	color := map[cluster.Condition]string{cluster.ConditionWell: "32", cluster.ConditionChanging: "33", cluster.ConditionIll: "31"}[d.Condition]
-	o.line("%s%s", o.paint(color, printable(d.Text)), since)
+	o.Line("%s%s", o.Paint(color, termfmt.Printable(d.Text)), since)
 	for i := range d.Causes {
 		if i == maxShownCauses {
-			o.line("\nand %d more: use -json to see all causes", len(d.Causes)-i)
+			o.Line("\nand %d more: use -json to see all causes", len(d.Causes)-i)
 			break
 		}
 		o.cause(&d.Causes[i], i > 0, verbose)
 	}
 	if len(d.Notes) > 0 {
-		o.line("")
+		o.Line("")
 	}
 	for _, note := range d.Notes {
-		o.line("%s", printable(capitalize(note)))
+		o.Line("%s", termfmt.Printable(termfmt.Capitalize(note)))
 	}
 }
 
@@ -225,10 +227,10 @@ func (o *output) cause(cause *cluster.Cause, additional, verbose bool) {
 	if additional {
 		title = "Additional cause"
 	}
-	o.heading(title + " (" + string(cause.Code) + ")")
-	o.line("%s", printable(capitalize(cause.Text)))
+	o.Heading(title + " (" + string(cause.Code) + ")")
+	o.Line("%s", termfmt.Printable(termfmt.Capitalize(cause.Text)))
 	for _, text := range slices.Concat(cause.Checks, cause.Details) {
-		o.line("%s", printable(capitalize(text)))
+		o.Line("%s", termfmt.Printable(termfmt.Capitalize(text)))
 	}
 	var about []string
 	if cause.Instances > 1 {
@@ -239,35 +241,27 @@ func (o *output) cause(cause *cluster.Cause, additional, verbose bool) {
 		if cause.Instances > 1 {
 			label = "including"
 		}
-		about = append(about, fmt.Sprintf("%s %s on node %s", label, formatID(cause.AllocID, verbose), cause.NodeName))
+		about = append(about, fmt.Sprintf("%s %s on node %s", label, termfmt.ID(cause.AllocID, verbose), cause.NodeName))
 	}
 	if cause.Since != 0 {
-		about = append(about, "since "+o.timestamp(cause.Since))
+		about = append(about, "since "+o.Timestamp(cause.Since))
 	}
 	if len(about) > 0 {
-		o.line("%s", o.faint(capitalize(strings.Join(about, ", "))))
+		o.Line("%s", o.Faint(termfmt.Capitalize(strings.Join(about, ", "))))
 	}
 	if len(cause.Log) > 0 {
-		o.heading(fmt.Sprintf("Last log lines of task %q", cause.Task))
-		o.line("%s", indent(printable(strings.Join(cause.Log, "\n")), "  "))
+		o.Heading(fmt.Sprintf("Last log lines of task %q", cause.Task))
+		o.Line("%s", termfmt.Indent(termfmt.Printable(strings.Join(cause.Log, "\n")), "  "))
 	}
 	if len(cause.Remedies) == 0 {
 		return
 	}
-	o.heading("Next steps")
+	o.Heading("Next steps")
 	for _, r := range cause.Remedies {
 		if r.Command == "" {
-			o.line("- %s", printable(capitalize(r.Text)))
+			o.Line("- %s", termfmt.Printable(termfmt.Capitalize(r.Text)))
 			continue
 		}
-		o.line("- `%s` %s", printable(r.Command), printable(r.Text))
+		o.Line("- `%s` %s", termfmt.Printable(r.Command), termfmt.Printable(r.Text))
 	}
-}
-
-// capitalize is the text as the beginning of a sentence.
-func capitalize(text string) string {
-	if text == "" {
-		return ""
-	}
-	return strings.ToUpper(text[:1]) + text[1:]
 }

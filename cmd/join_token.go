@@ -53,7 +53,7 @@ func (c *cmdContext) showJoinToken(created *api.JoinToken) error {
 		return c.printStructured(created)
 	}
 	if c.Bool("rotate") {
-		fmt.Fprintf(c.out.errOut, "Revoked %d earlier tokens\n", created.Rotated)
+		fmt.Fprintf(c.out.ErrOut, "Revoked %d earlier tokens\n", created.Rotated)
 	}
 	if created.Token == "" {
 		return nil
@@ -62,11 +62,11 @@ func (c *cmdContext) showJoinToken(created *api.JoinToken) error {
 	if created.Uses > 0 {
 		uses = strconv.Itoa(created.Uses) + " nodes"
 	}
-	fmt.Fprintf(c.out.errOut, "Join token for %s with role %s, valid until %s. On the new node, run: cluster agent -join -\n", uses, created.Role, c.out.timestamp(created.Expires.UnixNano()))
+	fmt.Fprintf(c.out.ErrOut, "Join token for %s with role %s, valid until %s. On the new node, run: cluster agent -join -\n", uses, created.Role, c.out.Timestamp(created.Expires.UnixNano()))
 	if token, err := link.ParseToken(created.Token); err == nil {
 		c.printTokenAddresses(token.Addresses)
 	}
-	c.out.line("%s", created.Token)
+	c.out.Line("%s", created.Token)
 	return nil
 }
 
@@ -78,11 +78,11 @@ func (c *cmdContext) printTokenAddresses(addresses []string) {
 		return err == nil && ip.IsLoopback()
 	}
 	if !slices.ContainsFunc(addresses, func(address string) bool { return !loopback(address) }) {
-		c.out.warn("the token points to %s, which other hosts cannot reach: restart this agent with -advertise set to a reachable address, then create a new token",
+		c.out.Warn("the token points to %s, which other hosts cannot reach: restart this agent with -advertise set to a reachable address, then create a new token",
 			strings.Join(addresses, ", "))
 		return
 	}
-	fmt.Fprintf(c.out.errOut, "The token points to %s\n", strings.Join(addresses, ", "))
+	fmt.Fprintf(c.out.ErrOut, "The token points to %s\n", strings.Join(addresses, ", "))
 }
 
 func (app *application) memberList() *cli.Command {
@@ -104,9 +104,9 @@ func (app *application) memberList() *cli.Command {
 			}
 			rows := [][]string{{"ID", "Name", "Role", "Joined", "Key"}}
 			for _, m := range list {
-				rows = append(rows, []string{m.ID.String(), m.Name, m.Role, c.out.timestamp(m.Joined.UnixNano()), m.Key[:min(len(m.Key), 16)]})
+				rows = append(rows, []string{m.ID.String(), m.Name, m.Role, c.out.Timestamp(m.Joined.UnixNano()), m.Key[:min(len(m.Key), 16)]})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			return nil
 		},
 	})
@@ -143,7 +143,7 @@ func (app *application) memberRemove() *cli.Command {
 			if err := client.RemoveTrusted(c.ctx(), id); err != nil {
 				return err
 			}
-			c.out.line("Removed node %s; its certificate is no longer trusted", id)
+			c.out.Line("Removed node %s; its certificate is no longer trusted", id)
 			return nil
 		},
 	})
@@ -201,12 +201,12 @@ func (c *cmdContext) showKeyring(view *api.KeyringView) error {
 		}
 		rows = append(rows, []string{name, use})
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	if view.Rotating {
-		c.out.line("\nA rotation is in progress; %d live nodes do not have version %d yet", len(view.Waiting), view.Version)
+		c.out.Line("\nA rotation is in progress; %d live nodes do not have version %d yet", len(view.Waiting), view.Version)
 	}
 	for _, id := range view.Waiting {
-		c.out.line("  %s", id)
+		c.out.Line("  %s", id)
 	}
 	return nil
 }

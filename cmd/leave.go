@@ -36,7 +36,7 @@ func (app *application) leave() *cli.Command {
 			if err := client.Leave(c.ctx(), api.LeaveRequest{Force: force}); err != nil {
 				return err
 			}
-			c.out.line("This node has left the cluster; its agent is shutting down")
+			c.out.Line("This node has left the cluster; its agent is shutting down")
 			return nil
 		},
 	})

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/urfave/cli/v2"
@@ -146,15 +147,15 @@ func (c *cmdContext) completeLogin(login link.Login) error {
 	if c.wantsStructured() {
 		return c.printStructured(token)
 	}
-	c.out.line("Logged in to %s as %s", strings.Join(login.Addresses, ", "), tokenLabel(token))
+	c.out.Line("Logged in to %s as %s", strings.Join(login.Addresses, ", "), tokenLabel(token))
 	if login.Namespace != "" {
-		c.out.line("The default namespace is %s; override it with -namespace or CLUSTER_NAMESPACE", printable(login.Namespace))
+		c.out.Line("The default namespace is %s; override it with -namespace or CLUSTER_NAMESPACE", termfmt.Printable(login.Namespace))
 	}
 	if token.ExpirationTime != nil {
-		c.out.line("The login expires %s", c.out.timestamp(token.ExpirationTime.UnixNano()))
+		c.out.Line("The login expires %s", c.out.Timestamp(token.ExpirationTime.UnixNano()))
 	}
 	if other := cmp.Or(c.app.getenv("CLUSTER_ADDR"), c.app.getenv("NOMAD_ADDR")); other != "" {
-		c.out.warn("commands still use the agent at %s, which is set in the environment: unset CLUSTER_ADDR and NOMAD_ADDR", other)
+		c.out.Warn("commands still use the agent at %s, which is set in the environment: unset CLUSTER_ADDR and NOMAD_ADDR", other)
 	}
 	return nil
 }
@@ -183,13 +184,13 @@ func (app *application) logout() *cli.Command {
 		run: func(c *cmdContext) error {
 			err := os.Remove(app.loginFile())
 			if errors.Is(err, fs.ErrNotExist) {
-				c.out.line("Not logged in")
+				c.out.Line("Not logged in")
 				return nil
 			}
 			if err != nil {
 				return fmt.Errorf("remove saved login: %w", err)
 			}
-			c.out.line("Logged out: commands use the local agent until the next `cluster login`")
+			c.out.Line("Logged out: commands use the local agent until the next `cluster login`")
 			return nil
 		},
 	})

@@ -50,7 +50,7 @@ func (c *cmdContext) signInToCurrentCluster() error {
 	}
 	token, err := c.signIn(client)
 	if err == nil && !c.wantsStructured() {
-		c.out.line("Successfully logged in: use the Secret ID with CLUSTER_TOKEN or -token\n")
+		c.out.Line("Successfully logged in: use the Secret ID with CLUSTER_TOKEN or -token\n")
 	}
 	return c.showToken(token, err)
 }
@@ -184,7 +184,7 @@ func (c *cmdContext) loginByBrowser(client *api.Client, method string) (*cluster
 	if err != nil {
 		return nil, fmt.Errorf("parse the provider's URL: %w", err)
 	}
-	fmt.Fprintf(c.out.errOut, "Open this URL in a browser to log in:\n\n%s\n\n", address)
+	fmt.Fprintf(c.out.ErrOut, "Open this URL in a browser to log in:\n\n%s\n\n", address)
 	back, err := c.waitForOIDCCallback(listener, address.Query().Get("state"))
 	if err != nil {
 		return nil, err

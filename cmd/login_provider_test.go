@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -112,11 +113,11 @@ func TestLoginRequestsGitHubIDToken(t *testing.T) {
 	s := newSession(t)
 	s.run("acl", "auth-method", "create", "-name", "github", "-type", "JWT")
 	s.env["ACTIONS_ID_TOKEN_REQUEST_URL"], s.env["ACTIONS_ID_TOKEN_REQUEST_TOKEN"] = actions.URL+"/?job=1", "secret"
-	if out, status := s.run("login", "-t", "{{.Name}}"); out != "github of the job, for cluster\n" || status != exitOK {
+	if out, status := s.run("login", "-t", "{{.Name}}"); out != "github of the job, for cluster\n" || status != exitcode.OK {
 		t.Errorf("%d %s", status, out)
 	}
 	s.env["ACTIONS_ID_TOKEN_REQUEST_TOKEN"] = "another"
-	if out, status := s.run("login"); status != exitError || !strings.Contains(out, "and no token") {
+	if out, status := s.run("login"); status != exitcode.Error || !strings.Contains(out, "and no token") {
 		t.Errorf("%d %s", status, out)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/link"
 	"github.com/urfave/cli/v2"
@@ -78,7 +79,7 @@ func TestCertificateAndTokenErrorsIncludeHints(t *testing.T) {
 		if test.name == "" {
 			args = append(args, "-token", "secret")
 		}
-		if text, status := s.run(args...); status != exitError || !strings.Contains(text, test.want) || strings.Contains(text, "secret") || strings.Contains(text, "is it running") {
+		if text, status := s.run(args...); status != exitcode.Error || !strings.Contains(text, test.want) || strings.Contains(text, "secret") || strings.Contains(text, "is it running") {
 			t.Errorf("%v: %s", test, text)
 		}
 	}
@@ -98,7 +99,7 @@ func TestMissingClientCertificateHint(t *testing.T) {
 	secure.StartTLS()
 	defer secure.Close()
 	s.env = map[string]string{"CLUSTER_ADDR": secure.URL}
-	if text, status := s.run("node", "status", "-insecure"); status != exitError || !strings.Contains(text, "-client-cert") {
+	if text, status := s.run("node", "status", "-insecure"); status != exitcode.Error || !strings.Contains(text, "-client-cert") {
 		t.Errorf("%d %s", status, text)
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"os"
 	"runtime/debug"
 	"time"
-	_ "time/tzdata" // schedules name time zones, and a machine need not have their list
-
-	"golang.org/x/term"
+	_ "time/tzdata"
 
 	"github.com/cluster/cluster/agent"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/driver"
+	"golang.org/x/term"
 )
 
 // Build is what a program is built with.
@@ -33,7 +33,7 @@ func Main(b Build) {
 	b.Version = cmp.Or(b.Version, devVersion)
 	if err := driver.CheckPlugins(b.Drivers); err != nil {
 		fmt.Fprintln(os.Stderr, "Error:", err)
-		os.Exit(exitError)
+		os.Exit(exitcode.Error)
 	}
 	p := &application{
 		build: b,
@@ -45,7 +45,7 @@ func Main(b Build) {
 	}
 	start := time.Now()
 	status := p.Run(context.Background(), os.Args[1:])
-	if status != exitOK && status != agent.CheckStatus && len(os.Args) > 1 && os.Args[1] == "agent" {
+	if status != exitcode.OK && status != agent.CheckStatus && len(os.Args) > 1 && os.Args[1] == "agent" {
 		agent.RestFailed(time.Since(start))
 	}
 	os.Exit(status)

@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) namespaceApply() *cli.Command {
@@ -53,7 +53,7 @@ func (c *cmdContext) applyNamespaceFile(client *api.Client, file string) error {
 		return err
 	}
 	c.printWarnings(warnings)
-	c.out.line("Successfully applied namespace %q!", name)
+	c.out.Line("Successfully applied namespace %q!", name)
 	return nil
 }
 
@@ -101,7 +101,7 @@ func (c *cmdContext) applyNamespace(client *api.Client, name string) error {
 		return err
 	}
 	c.printWarnings(warnings)
-	c.out.line("Successfully applied namespace %q!", name)
+	c.out.Line("Successfully applied namespace %q!", name)
 	return nil
 }
 
@@ -158,12 +158,12 @@ func (app *application) namespaceDelete() *cli.Command {
 			if err := client.DeleteNamespace(c.ctx(), name); err != nil {
 				return err
 			}
-			c.out.line("Successfully deleted namespace %q!", name)
+			c.out.Line("Successfully deleted namespace %q!", name)
 			if ns.Quota != name { // its own, made by `namespace apply`
 				return nil
 			}
 			if err := client.DeleteQuota(c.ctx(), name); err != nil && cluster.CodeOf(err) != cluster.CodeRejected { // as others have it too
-				c.out.warn("cannot delete the namespace's quota: %v", err)
+				c.out.Warn("cannot delete the namespace's quota: %v", err)
 			}
 			return nil
 		},
@@ -188,12 +188,12 @@ func (app *application) namespaceStatus() *cli.Command {
 				return err
 			}
 			c.out.pairs(append([]pair{{"Name", n.Name}, {"Description", n.Description}, {"Quota", n.Quota}}, namespaceRestrictions(n)...))
-			c.out.heading("Resources")
-			c.out.table(usageRows(n))
+			c.out.Heading("Resources")
+			c.out.Table(usageRows(n))
 			if len(n.Broken) > 0 {
-				c.out.heading("Violations")
+				c.out.Heading("Violations")
 				for _, text := range n.Broken {
-					c.out.line("%s", oneLine(text))
+					c.out.Line("%s", termfmt.OneLine(text))
 				}
 			}
 			return nil

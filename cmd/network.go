@@ -26,7 +26,7 @@ func (app *application) networkStatus() *cli.Command {
 				return err
 			}
 			if len(view.Prefixes()) == 0 {
-				c.out.line("No job has used a bridge network yet. The address range is chosen when the first one does, or with `cluster operator network set`.")
+				c.out.Line("No job has used a bridge network yet. The address range is chosen when the first one does, or with `cluster operator network set`.")
 				return nil
 			}
 			c.out.pairs([]pair{{"Address Range", view.AddressRange.String()}})
@@ -39,8 +39,8 @@ func (app *application) networkStatus() *cli.Command {
 				rows = append(rows, []string{n.NodeID.Short(), name, formatPrefix(n.IPv4), formatPrefix(n.IPv6)})
 			}
 			if len(rows) > 1 {
-				c.out.line("")
-				c.out.table(rows)
+				c.out.Line("")
+				c.out.Table(rows)
 			}
 			return nil
 		},
@@ -74,7 +74,7 @@ func (app *application) networkSet() *cli.Command {
 			if err := client.SetNetwork(c.ctx(), to); err != nil {
 				return err
 			}
-			c.out.line("Allocations get addresses from %s.", to)
+			c.out.Line("Allocations get addresses from %s.", to)
 			return nil
 		},
 	})

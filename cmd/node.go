@@ -10,6 +10,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -68,12 +69,12 @@ func listNodes(c *cmdContext, client *api.Client) error {
 	}
 	if c.Bool("quiet") {
 		for _, n := range list {
-			c.out.line("%s", n.ID)
+			c.out.Line("%s", n.ID)
 		}
 		return nil
 	}
 	if len(list) == 0 {
-		c.out.line("No nodes registered")
+		c.out.Line("No nodes registered")
 		return nil
 	}
 	verbose := c.Bool("verbose")
@@ -82,18 +83,18 @@ func listNodes(c *cmdContext, client *api.Client) error {
 		rows[0] = append(rows[0], "Address", "Version")
 	}
 	for _, n := range list {
-		row := []string{formatID(n.ID, verbose), n.NodePool, n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain),
+		row := []string{termfmt.ID(n.ID, verbose), n.NodePool, n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain),
 			n.SchedulingEligibility, n.Status}
 		if verbose {
 			row = append(row, n.Address, n.Version)
 		}
 		rows = append(rows, row)
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	footnotes := agent.ListNamesakes(list)
 	for _, n := range list {
 		if n.Impediment != "" {
-			footnotes = append(footnotes, fmt.Sprintf("Node %s (%s) accepts no new allocations: %s", n.Name, formatID(n.ID, verbose), n.Impediment))
+			footnotes = append(footnotes, fmt.Sprintf("Node %s (%s) accepts no new allocations: %s", n.Name, termfmt.ID(n.ID, verbose), n.Impediment))
 		}
 	}
 	c.out.footnotes(footnotes)
@@ -103,10 +104,10 @@ func listNodes(c *cmdContext, client *api.Client) error {
 // footnotes prints lines below a table, if there are any.
 func (o *output) footnotes(lines []string) {
 	if len(lines) > 0 {
-		o.line("")
+		o.Line("")
 	}
 	for _, text := range lines {
-		o.line("%s", text)
+		o.Line("%s", text)
 	}
 }
 
@@ -158,7 +159,7 @@ func heldUnits(allocs []*cluster.Allocation) (units cluster.Units) {
 
 func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose bool) {
 	header := []pair{
-		{"ID", formatID(n.ID, verbose)}, {"Name", n.Name}, {"Node Pool", n.NodePool}, {"Class", n.NodeClass}, {"DC", n.Datacenter},
+		{"ID", termfmt.ID(n.ID, verbose)}, {"Name", n.Name}, {"Node Pool", n.NodePool}, {"Class", n.NodeClass}, {"DC", n.Datacenter},
 		{"Address", n.Address()}, {"Drain", strconv.FormatBool(n.DrainStrategy != nil)}, {"Eligibility", n.SchedulingEligibility}, {"Status", n.Status},
 		{"Drivers", strings.Join(usableDrivers(n), ",")},
 	}
@@ -166,9 +167,9 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 		header = append(header, pair{"Unschedulable", n.Impediment})
 	}
 	if last := n.LastDrain; last != nil {
-		text := last.Status + ", " + o.ago(last.UpdatedAt.UnixNano())
+		text := last.Status + ", " + o.Ago(last.UpdatedAt.UnixNano())
 		if n.DrainStrategy != nil {
-			text = last.Status + formatDrainDeadline(n.DrainStrategy, o.now().Location())
+			text = last.Status + formatDrainDeadline(n.DrainStrategy, o.Now().Location())
 		}
 		for _, key := range slices.Sorted(maps.Keys(last.Meta)) {
 			text += fmt.Sprintf(", %s: %s", key, last.Meta[key])
@@ -178,38 +179,38 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 	o.pairs(header)
 	used, has := allocatedCapacity(allocs), n.Schedulable()
 	used.CPU += heldUnits(allocs).Cores() * n.CoreMHz()
-	o.heading("Allocated Resources")
-	o.table([][]string{{"CPU", "Memory", "Disk"}, {
+	o.Heading("Allocated Resources")
+	o.Table([][]string{{"CPU", "Memory", "Disk"}, {
 		strconv.Itoa(used.CPU) + "/" + strconv.Itoa(has.CPU) + " MHz",
-		formatMegabytes(used.MemoryMB) + "/" + formatMegabytes(has.MemoryMB),
-		formatMegabytes(used.DiskMB) + "/" + formatMegabytes(has.DiskMB),
+		termfmt.Megabytes(used.MemoryMB) + "/" + termfmt.Megabytes(has.MemoryMB),
+		termfmt.Megabytes(used.DiskMB) + "/" + termfmt.Megabytes(has.DiskMB),
 	}})
 	o.devices(n, allocs)
 	if len(n.Events) > 0 {
-		o.heading("Node Events")
+		o.Heading("Node Events")
 		rows := [][]string{{"Time", "Subsystem", "Message"}}
 		for _, e := range slices.Backward(n.Events) {
 			when := e.Timestamp
 			if t, err := time.Parse(time.RFC3339, e.Timestamp); err == nil {
-				when = o.timestamp(t.UnixNano())
+				when = o.Timestamp(t.UnixNano())
 			}
 			rows = append(rows, []string{when, e.Subsystem, e.Message})
 		}
-		o.table(rows)
+		o.Table(rows)
 	}
 	if verbose {
 		o.drivers(n)
 		o.volumes(n)
-		o.heading("Attributes")
+		o.Heading("Attributes")
 		var list []pair
 		for _, key := range slices.Sorted(maps.Keys(n.Attributes)) {
 			list = append(list, pair{key, n.Attributes[key]})
 		}
 		o.pairs(list)
 	}
-	o.heading("Allocations")
+	o.Heading("Allocations")
 	if len(allocs) == 0 {
-		o.line("No allocations placed")
+		o.Line("No allocations placed")
 		return
 	}
 	stubs := make([]api.AllocListStub, len(allocs))
@@ -221,13 +222,13 @@ func (o *output) node(n *cluster.Node, allocs []*cluster.Allocation, verbose boo
 
 // drivers prints what each driver says of itself, also those that are not there.
 func (o *output) drivers(n *cluster.Node) {
-	o.heading("Drivers")
+	o.Heading("Drivers")
 	rows := [][]string{{"Driver", "Detected", "Healthy", "Message"}}
 	for _, name := range slices.Sorted(maps.Keys(n.Drivers)) {
 		d := n.Drivers[name]
 		rows = append(rows, []string{name, strconv.FormatBool(d.Detected), strconv.FormatBool(d.Healthy), d.HealthDescription})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // devices prints what tasks may ask for by device blocks, if there is anything, and who has it.
@@ -246,8 +247,8 @@ func (o *output) devices(n *cluster.Node, allocs []*cluster.Allocation) {
 		}
 	}
 	if len(rows) > 1 {
-		o.heading("Devices")
-		o.table(rows)
+		o.Heading("Devices")
+		o.Table(rows)
 	}
 }
 
@@ -257,12 +258,12 @@ func (o *output) volumes(n *cluster.Node) {
 	if len(all) == 0 {
 		return
 	}
-	o.heading("Host Volumes")
+	o.Heading("Host Volumes")
 	rows := [][]string{{"Name", "Read Only", "Path"}}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		rows = append(rows, []string{name, strconv.FormatBool(all[name].ReadOnly), all[name].Path})
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // usableDrivers are the drivers that would take a task now; those that are there but not well, or lack something, say why.

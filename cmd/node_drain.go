@@ -12,6 +12,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -58,7 +59,7 @@ func (app *application) nodeEligibility() *cli.Command {
 			if c.Bool("enable") {
 				word = cluster.NodeEligible
 			}
-			c.out.line("Node %q is %s for scheduling", id.Short(), word)
+			c.out.Line("Node %q is %s for scheduling", id.Short(), word)
 			return nil
 		},
 	})
@@ -106,11 +107,11 @@ func (app *application) nodeDrain(name string) *cli.Command {
 			}
 			switch {
 			case c.Bool("disable") && req.MarkEligible:
-				c.out.line("Node %q drain disabled; the node is eligible for scheduling", id.Short())
+				c.out.Line("Node %q drain disabled; the node is eligible for scheduling", id.Short())
 			case c.Bool("disable"):
-				c.out.line("Node %q drain disabled; the node remains ineligible for scheduling", id.Short())
+				c.out.Line("Node %q drain disabled; the node remains ineligible for scheduling", id.Short())
 			case c.Bool("enable"):
-				c.out.line("Node %q drain strategy set", id.Short())
+				c.out.Line("Node %q drain strategy set", id.Short())
 			}
 			if c.Bool("disable") || c.Bool("detach") {
 				return nil
@@ -209,13 +210,13 @@ func (c *cmdContext) monitorDrain(client *api.Client, id cluster.ID) error {
 	} {
 		watchers.Go(func() { watchQuery(ctx, wake, read) })
 	}
-	view := &drainMonitor{id: id, zone: c.out.now().Location(), allocMessages: map[cluster.ID]string{}, blockedMessages: map[cluster.JobKey]string{}}
+	view := &drainMonitor{id: id, zone: c.out.Now().Location(), allocMessages: map[cluster.ID]string{}, blockedMessages: map[cluster.JobKey]string{}}
 	err := c.monitorDrainLoop(ctx, client, view, wake)
 	stop()
 	watchers.Wait()
 	if c.Context.Err() != nil {
-		c.out.line("Monitoring stopped; the drain continues: see `cluster node status %s`", id.Short())
-		return &agent.ExitStatus{Status: exitInterrupted}
+		c.out.Line("Monitoring stopped; the drain continues: see `cluster node status %s`", id.Short())
+		return &agent.ExitStatus{Status: exitcode.Interrupted}
 	}
 	return err
 }

@@ -12,10 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // changeNode replaces a node by a changed copy.
@@ -181,7 +181,7 @@ func TestDrainMonitorInterruptLeavesDrainRunning(t *testing.T) {
 	done := make(chan string)
 	go func() {
 		out, status := s.run("node", "drain", "-enable", "-no-deadline", "n1")
-		if status != exitInterrupted {
+		if status != exitcode.Interrupted {
 			t.Errorf("status %d", status)
 		}
 		done <- out

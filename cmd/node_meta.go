@@ -91,7 +91,7 @@ func (app *application) nodeMetaApply() *cli.Command {
 				return err
 			}
 			if c.Bool("json") {
-				return c.out.json(meta)
+				return c.out.JSON(meta)
 			}
 			c.out.meta(meta)
 			return nil
@@ -110,8 +110,8 @@ func (o *output) meta(m *cluster.NodeMeta) {
 		rows = append(rows, []string{key, m.Meta[key], from})
 	}
 	if len(rows) == 1 {
-		o.line("No metadata")
+		o.Line("No metadata")
 		return
 	}
-	o.table(rows)
+	o.Table(rows)
 }

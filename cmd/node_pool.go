@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 //go:embed templates/pool.hcl
@@ -34,7 +34,7 @@ func (c *cmdContext) listQuery() api.Query {
 // printNextPage says how to go on after a page.
 func (c *cmdContext) printNextPage(meta api.Meta) {
 	if meta.NextToken != "" {
-		c.out.line("\nResults have been paginated. To get the next page run the command again with -page-token %s", meta.NextToken)
+		c.out.Line("\nResults have been paginated. To get the next page run the command again with -page-token %s", meta.NextToken)
 	}
 }
 
@@ -57,7 +57,7 @@ func (app *application) nodePoolList() *cli.Command {
 			for _, pool := range list {
 				rows = append(rows, []string{pool.Name, pool.Description})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			c.printNextPage(meta)
 			return nil
 		},
@@ -81,13 +81,13 @@ func (app *application) nodePoolInfo() *cli.Command {
 				return err
 			}
 			c.out.pairs([]pair{{"Name", pool.Name}, {"Description", pool.Description}})
-			c.out.heading("Metadata")
+			c.out.Heading("Metadata")
 			var meta []pair
 			for _, key := range slices.Sorted(maps.Keys(pool.Meta)) {
 				meta = append(meta, pair{key, pool.Meta[key]})
 			}
 			if len(meta) == 0 {
-				c.out.line("No metadata")
+				c.out.Line("No metadata")
 				return nil
 			}
 			c.out.pairs(meta)
@@ -113,7 +113,7 @@ func (app *application) nodePoolApply() *cli.Command {
 			if err := client.PutNodePool(c.ctx(), name, spec); err != nil {
 				return err
 			}
-			c.out.line("Successfully applied node pool %q!", name)
+			c.out.Line("Successfully applied node pool %q!", name)
 			return nil
 		},
 	})
@@ -152,14 +152,14 @@ func (app *application) nodePoolJobs() *cli.Command {
 				return err
 			}
 			if len(list) == 0 {
-				c.out.line("No jobs")
+				c.out.Line("No jobs")
 				return nil
 			}
 			rows := [][]string{{"ID", "Type", "Priority", "Status", "Submit Date"}}
 			for _, j := range list {
-				rows = append(rows, []string{j.ID, j.Type, strconv.Itoa(j.Priority), j.Status, c.out.timestamp(j.SubmitTime)})
+				rows = append(rows, []string{j.ID, j.Type, strconv.Itoa(j.Priority), j.Status, c.out.Timestamp(j.SubmitTime)})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			c.printNextPage(meta)
 			return nil
 		},
@@ -183,14 +183,14 @@ func (app *application) nodePoolNodes() *cli.Command {
 				return err
 			}
 			if len(list) == 0 {
-				c.out.line("No nodes")
+				c.out.Line("No nodes")
 				return nil
 			}
 			rows := [][]string{strings.Split("ID|DC|Name|Class|Drain|Eligibility|Status", "|")}
 			for _, n := range list {
-				rows = append(rows, []string{formatID(n.ID, c.Bool("verbose")), n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain), n.SchedulingEligibility, n.Status})
+				rows = append(rows, []string{termfmt.ID(n.ID, c.Bool("verbose")), n.Datacenter, n.Name, n.NodeClass, strconv.FormatBool(n.Drain), n.SchedulingEligibility, n.Status})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			c.printNextPage(meta)
 			return nil
 		},

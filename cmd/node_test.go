@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestUsableDriversIncludeHealthDescription(t *testing.T) {
@@ -26,14 +27,14 @@ func TestNodeStatusReportsDuplicateNames(t *testing.T) {
 	s.fake.nodes = append(s.fake.nodes, s.fake.node("n1", ""))
 	const want = "2 nodes have the same name n1: 400001cd (192.0.2.7), 400003cd (192.0.2.7)."
 	for _, args := range [][]string{{"node", "status"}, {"node", "status", "400003"}} {
-		if out, status := s.run(args...); status != exitOK || !strings.Contains(out, "\n\n"+want) {
+		if out, status := s.run(args...); status != exitcode.OK || !strings.Contains(out, "\n\n"+want) {
 			t.Errorf("%q ends with %d:\n%s", args, status, out)
 		}
 	}
-	if out, status := s.run("node", "status", "400002"); status != exitOK || strings.Contains(out, "same name") {
+	if out, status := s.run("node", "status", "400002"); status != exitcode.OK || strings.Contains(out, "same name") {
 		t.Errorf("of a node with a name of its own is said:\n%s", out)
 	}
-	if out, status := s.run("node", "drain", "-enable", "-yes", "n1"); status != exitError || !strings.Contains(out, `find node "n1": the name has 2 matches; use an ID instead`) {
+	if out, status := s.run("node", "drain", "-enable", "-yes", "n1"); status != exitcode.Error || !strings.Contains(out, `find node "n1": the name has 2 matches; use an ID instead`) {
 		t.Errorf("a name of two nodes is taken for one of them, status %d:\n%s", status, out)
 	}
 }

@@ -64,7 +64,7 @@ func callAPI(c *cmdContext) error {
 	if err != nil {
 		return err
 	}
-	return c.out.json(resp)
+	return c.out.JSON(resp)
 }
 
 // requestBody is the method that was asked for or follows from there being a body, and the body, nil for none.

@@ -24,7 +24,7 @@ func (c *cmdContext) wantsStructured() bool { return c.Bool("json") || c.String(
 func (c *cmdContext) printStructured(value any) error {
 	text := c.String("t")
 	if text == "" {
-		return c.out.json(value)
+		return c.out.JSON(value)
 	}
 	form, err := template.New("-t").Parse(text)
 	if err != nil {
@@ -38,7 +38,7 @@ func (c *cmdContext) printStructured(value any) error {
 	if err := form.Execute(&b, tree); err != nil {
 		return fmt.Errorf("execute the template of -t: %w: use -json to see the available fields", err)
 	}
-	c.out.text(strings.TrimSuffix(b.String(), "\n"))
+	c.out.Text(strings.TrimSuffix(b.String(), "\n"))
 	return nil
 }
 
@@ -92,14 +92,14 @@ func listAction[T any](path, emptyMessage string, read func(*api.Client, context
 			return err
 		}
 		if len(list) == 0 {
-			c.out.line("%s", emptyMessage)
+			c.out.Line("%s", emptyMessage)
 			return nil
 		}
 		rows := [][]string{head}
 		for _, one := range list {
 			rows = append(rows, row(one))
 		}
-		c.out.table(rows)
+		c.out.Table(rows)
 		return nil
 	}
 }
@@ -115,7 +115,7 @@ func deleteAction(remove func(*api.Client, context.Context, string) error, done 
 		if err := remove(client, c.ctx(), name); err != nil {
 			return err
 		}
-		c.out.line(done, name)
+		c.out.Line(done, name)
 		return nil
 	}
 }

@@ -102,7 +102,7 @@ func (app *application) quotaApply() *cli.Command {
 				return err
 			}
 			c.printWarnings(warnings)
-			c.out.line("Successfully applied quota specification %q!", name)
+			c.out.Line("Successfully applied quota specification %q!", name)
 			return nil
 		},
 	})
@@ -169,7 +169,7 @@ func (app *application) quotaStatus() *cli.Command {
 			for _, limit := range usage.Used {
 				used = limit.RegionLimit.Claim()
 			}
-			c.out.heading("Quota Limits")
+			c.out.Heading("Quota Limits")
 			rows := [][]string{{"Region", "Resource", "Used", "Limit"}}
 			for _, a := range used.Against(spec) {
 				limit := "inf"
@@ -178,7 +178,7 @@ func (app *application) quotaStatus() *cli.Command {
 				}
 				rows = append(rows, []string{cluster.GlobalRegion, displayResource(a.Name), fmt.Sprint(a.Used), limit})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			return nil
 		},
 	})

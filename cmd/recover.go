@@ -9,6 +9,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -42,8 +43,8 @@ func (app *application) recoverCommand() *cli.Command {
 				return err
 			}
 			if !c.Bool("yes") {
-				c.out.line("\nNothing was changed. To recover from this copy, run `cluster recover -yes`")
-				return &agent.ExitStatus{Status: exitError}
+				c.out.Line("\nNothing was changed. To recover from this copy, run `cluster recover -yes`")
+				return &agent.ExitStatus{Status: exitcode.Error}
 			}
 			started, err := client.Recover(c.ctx(), api.RecoverRequest{Server: chosen.ID, Older: c.Bool("older")})
 			if err != nil {
@@ -56,7 +57,7 @@ func (app *application) recoverCommand() *cli.Command {
 
 // selectRecoverySource shows the copies and says from which one the cluster would be re-formed.
 func (c *cmdContext) selectRecoverySource(view *api.ClusterView) (*api.ServerView, error) {
-	c.out.table(c.out.copyRows(view))
+	c.out.Table(c.out.copyRows(view))
 	if !view.Leader.IsZero() {
 		return nil, fmt.Errorf("recover: server %s is the leader: the cluster has quorum and needs no recovery", view.Leader.Short())
 	}
@@ -69,10 +70,10 @@ func (c *cmdContext) selectRecoverySource(view *api.ClusterView) (*api.ServerVie
 	if chosen == nil || chosen.Copy.LastIndex == 0 {
 		return nil, errors.New("recover: no reachable server has a copy of the state: start a server's agent and run this command there")
 	}
-	c.out.line("\nSelected: %s, last index %d, written %s", chosen.Title(), chosen.Copy.LastIndex, c.out.since(chosen.Copy.LastAt))
+	c.out.Line("\nSelected: %s, last index %d, written %s", chosen.Title(), chosen.Copy.LastIndex, c.out.Since(chosen.Copy.LastAt))
 	for i := range view.Servers {
 		if s := &view.Servers[i]; s.Copy == nil && s.Status != "left" {
-			c.out.line("Unreachable: %s; changes that only it has will be lost, and it must not keep running separately", s.Title())
+			c.out.Line("Unreachable: %s; changes that only it has will be lost, and it must not keep running separately", s.Title())
 		}
 	}
 	return chosen, nil
@@ -85,28 +86,20 @@ func (o *output) copyRows(view *api.ClusterView) [][]string {
 		s := &view.Servers[i]
 		row := []string{s.Name, s.ID.Short(), s.Address, s.Status, "unreachable", "", "", "", ""}
 		if k := s.Copy; k != nil {
-			row = append(row[:4], strconv.FormatUint(k.Epoch, 10), strconv.FormatUint(k.LastTerm, 10), strconv.FormatUint(k.LastIndex, 10), o.since(k.LastAt), o.since(k.Heard))
+			row = append(row[:4], strconv.FormatUint(k.Epoch, 10), strconv.FormatUint(k.LastTerm, 10), strconv.FormatUint(k.LastIndex, 10), o.Since(k.LastAt), o.Since(k.Heard))
 		}
 		rows = append(rows, row)
 	}
 	return rows
 }
 
-// since is how long ago a moment was.
-func (o *output) since(at time.Time) string {
-	if at.IsZero() {
-		return none
-	}
-	return o.ago(at.UnixNano())
-}
-
 // waitForRecovery waits until the server whose copy was chosen leads.
 func (c *cmdContext) waitForRecovery(client *api.Client, started *api.RecoverResponse) error {
-	c.out.line("Recovering the cluster as epoch %d", started.Epoch)
+	c.out.Line("Recovering the cluster as epoch %d", started.Epoch)
 	if err := c.waitForLeader(client, func(view *api.ClusterView) bool { return view.Leader == started.Server && view.Epoch >= started.Epoch }); err != nil {
 		return fmt.Errorf("recover: server %s: %w", started.Server, err)
 	}
-	c.out.line("Server %s is the leader. Returning servers rejoin automatically; remove permanently lost ones with `cluster operator member remove`", started.Server.Short())
+	c.out.Line("Server %s is the leader. Returning servers rejoin automatically; remove permanently lost ones with `cluster operator member remove`", started.Server.Short())
 	return nil
 }
 

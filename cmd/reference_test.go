@@ -11,6 +11,7 @@ import (
 	"testing"
 	"text/template"
 
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/urfave/cli/v2"
 )
 
@@ -115,7 +116,7 @@ func (r cliReference) Commands() string {
 }
 
 func writeCommand(b *strings.Builder, line commandLine, c *cli.Command) {
-	fmt.Fprintf(b, "%s %s\n\n%s.\n\n", strings.Repeat("#", 1+len(line.path)), line.name(), escapeMarkdown(capitalize(c.Usage)))
+	fmt.Fprintf(b, "%s %s\n\n%s.\n\n", strings.Repeat("#", 1+len(line.path)), line.name(), escapeMarkdown(termfmt.Capitalize(c.Usage)))
 	if len(c.Subcommands) > 0 {
 		writeCommandTable(b, "Command", line.path, c.Subcommands)
 		return
@@ -157,7 +158,7 @@ func writeCommandTable(b *strings.Builder, title string, parents, commands []*cl
 		if !c.Hidden {
 			name := commandLine{path: append(slices.Clone(parents), c)}.name()
 			link := fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-"))
-			rows = append(rows, pair{link, escapeMarkdown(capitalize(c.Usage))})
+			rows = append(rows, pair{link, escapeMarkdown(termfmt.Capitalize(c.Usage))})
 		}
 	}
 	writeTable(b, pair{title, "Description"}, rows)

@@ -49,7 +49,7 @@ func (o *output) matchPrefix(noun, input string, titles []string, found []prefix
 	for _, m := range list[:min(len(list), maxMatches)] {
 		rows = append(rows, m.row)
 	}
-	lines := o.tableLines(rows)
+	lines := o.TableLines(rows)
 	if more := len(list) - maxMatches; more > 0 {
 		lines = append(lines, fmt.Sprintf("and %d more", more))
 	}
@@ -183,7 +183,7 @@ func (o *output) matchNameOrPrefix(noun, input string, titles []string, found []
 		return last, nil
 	case count > 1:
 		return "", fmt.Errorf("find %s %q: the name has %d matches; use an ID instead:\n%s", noun, truncateInput(input), count,
-			strings.Join(o.tableLines(named[:min(len(named), maxMatches+1)]), "\n"))
+			strings.Join(o.TableLines(named[:min(len(named), maxMatches+1)]), "\n"))
 	}
 	if noun == "node" || len(input) >= minIDPrefix {
 		id, err := o.matchPrefix(noun, strings.ToLower(input), titles, found)

@@ -22,7 +22,7 @@ func (app *application) rootKeyring() *cli.Command {
 			return c.printStructured(keys)
 		}
 		if len(keys) == 0 {
-			c.out.line("No keys found: a key is created with the first variable")
+			c.out.Line("No keys found: a key is created with the first variable")
 			return nil
 		}
 		rows := [][]string{{"Key", "State", "Variables", "Create Time"}}
@@ -31,9 +31,9 @@ func (app *application) rootKeyring() *cli.Command {
 			if !c.Bool("verbose") {
 				id = id[:min(len(id), 8)]
 			}
-			rows = append(rows, []string{id, key.State, strconv.Itoa(key.Variables), c.out.timestamp(key.CreateTime)})
+			rows = append(rows, []string{id, key.State, strconv.Itoa(key.Variables), c.out.Timestamp(key.CreateTime)})
 		}
-		c.out.table(rows)
+		c.out.Table(rows)
 		return nil
 	}
 	return parentCommand("root", "manage the root keys that encrypt variables", parentCommand("keyring", "list and rotate root encryption keys",

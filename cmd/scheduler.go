@@ -83,7 +83,7 @@ func (app *application) schedulerSetConfig() *cli.Command {
 			if !updated {
 				return errSchedulerChanged
 			}
-			c.out.line("Scheduler configuration updated!")
+			c.out.Line("Scheduler configuration updated!")
 			return nil
 		},
 	})

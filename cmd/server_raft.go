@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -33,7 +34,7 @@ func (app *application) serverMembers(name string) *cli.Command {
 			if err != nil {
 				return err
 			}
-			c.out.table(memberRows(members, view, c.Bool("verbose")))
+			c.out.Table(memberRows(members, view, c.Bool("verbose")))
 			c.out.footnotes(view.Oddities())
 			return nil
 		},
@@ -53,7 +54,7 @@ func memberRows(members *api.Members, view *api.ClusterView, verbose bool) [][]s
 		id := m.Tags["id"]
 		s := servers[id]
 		row := []string{m.Name, m.Addr, strconv.Itoa(int(m.Port)), cmp.Or(s.Status, m.Status), strconv.FormatBool(s.ID == view.Leader && !s.ID.IsZero()),
-			m.Tags["raft_vsn"], m.Tags["build"], m.Tags["dc"], m.Tags["region"], formatID(s.ID, verbose), "unknown", "unknown"}
+			m.Tags["raft_vsn"], m.Tags["build"], m.Tags["dc"], m.Tags["region"], termfmt.ID(s.ID, verbose), "unknown", "unknown"}
 		if voters != nil {
 			row[10] = strconv.FormatBool(voters[s.ID])
 		}
@@ -92,7 +93,7 @@ func (app *application) raftPeers() *cli.Command {
 				}
 				rows = append(rows, []string{s.Node, s.ID.String(), s.Address, state, strconv.FormatBool(s.Voter), s.RaftProtocol})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			return nil
 		},
 	})
@@ -117,7 +118,7 @@ func (app *application) raftRemove() *cli.Command {
 			if err := client.RemoveRaftPeer(c.ctx(), id); err != nil {
 				return err
 			}
-			c.out.line("Removed server %s from the Raft peers", id)
+			c.out.Line("Removed server %s from the Raft peers", id)
 			return nil
 		},
 	})
@@ -138,11 +139,11 @@ func (app *application) raftTransfer() *cli.Command {
 			case err != nil:
 				return err
 			case done.Noop:
-				c.out.line("Server %s is already the leader", done.From.ID)
+				c.out.Line("Server %s is already the leader", done.From.ID)
 			case done.To.ID == "":
-				c.out.line("Server %s transferred leadership", done.From.ID)
+				c.out.Line("Server %s transferred leadership", done.From.ID)
 			default:
-				c.out.line("Server %s transferred leadership to %s", done.From.ID, done.To.ID)
+				c.out.Line("Server %s transferred leadership to %s", done.From.ID, done.To.ID)
 			}
 			return nil
 		},

@@ -40,10 +40,10 @@ func (app *application) serviceList() *cli.Command {
 				}
 			}
 			if len(rows) == 1 {
-				c.out.line("No services found")
+				c.out.Line("No services found")
 				return nil
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			return nil
 		},
 	})

@@ -8,11 +8,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sync/errgroup"
-
-	"github.com/cluster/cluster/cluster"
-	"github.com/cluster/cluster/server/api"
 )
 
 func (app *application) serviceInfo() *cli.Command {
@@ -49,7 +50,7 @@ func (c *cmdContext) showService() error {
 		return err
 	}
 	if len(list) > 0 {
-		c.out.table(c.endpointRows(list, instances))
+		c.out.Table(c.endpointRows(list, instances))
 	}
 	absent := slices.DeleteFunc(slices.Clone(instances), func(i cluster.Offering) bool { return i.Behind })
 	if known {
@@ -60,12 +61,12 @@ func (c *cmdContext) showService() error {
 	}
 	if len(absent) > 0 {
 		c.addCheckDetails(client, absent)
-		c.out.heading("Not Receiving Traffic")
+		c.out.Heading("Not Receiving Traffic")
 		rows := [][]string{{"Alloc ID", "Job ID", "Node Name", "Reason"}}
 		for _, i := range absent {
-			rows = append(rows, []string{formatID(i.AllocID, c.Bool("verbose")), i.JobID, i.NodeName, i.Why})
+			rows = append(rows, []string{termfmt.ID(i.AllocID, c.Bool("verbose")), i.JobID, i.NodeName, i.Why})
 		}
-		c.out.table(rows)
+		c.out.Table(rows)
 	}
 	switch {
 	case len(list) > 0:
@@ -105,8 +106,8 @@ func (c *cmdContext) showDenied(client *api.Client, name string) {
 	if !slices.ContainsFunc(about, func(r cluster.ServiceRule) bool { return r.Action == cluster.CallsDenied }) {
 		return
 	}
-	c.out.heading("Network Policy")
-	c.out.table(c.ruleRows(about))
+	c.out.Heading("Network Policy")
+	c.out.Table(c.ruleRows(about))
 }
 
 // endpointRows are a table of where the service answers. What is known of its instances says which have no check.
@@ -127,7 +128,7 @@ func (c *cmdContext) endpointRows(list []cluster.ServiceRegistration, instances 
 			checks = "passing"
 		}
 		rows = append(rows, []string{s.JobID, net.JoinHostPort(s.Address, strconv.Itoa(s.Port)), formatTags(s.Tags),
-			formatID(s.NodeID, c.Bool("verbose")), formatID(s.AllocID, c.Bool("verbose")), checks})
+			termfmt.ID(s.NodeID, c.Bool("verbose")), termfmt.ID(s.AllocID, c.Bool("verbose")), checks})
 	}
 	return rows
 }
@@ -150,7 +151,7 @@ func (c *cmdContext) showVirtualIP(client *api.Client, instances []cluster.Offer
 			for i, p := range found.Ports {
 				ports[i] = strconv.Itoa(int(p))
 			}
-			c.out.line("")
+			c.out.Line("")
 			c.out.pairs([]pair{{"Virtual IP", fmt.Sprintf("%s, port %s (for bridge network allocations, as reported by node %s)", found.Address, strings.Join(ports, " and "), n.NodeName)},
 				{"Backends", fmt.Sprintf("%d of %d allocations", behind, len(instances))}})
 			return
@@ -190,7 +191,7 @@ func describeUnpassedChecks(checks map[string]cluster.CheckStatus, service strin
 		case check.Timestamp == 0:
 			all = append(all, fmt.Sprintf("check %q has no result yet", check.Check))
 		default:
-			all = append(all, fmt.Sprintf("check %q is failing: %s", check.Check, checkOutput(check)))
+			all = append(all, fmt.Sprintf("check %q is failing: %s", check.Check, monitor.CheckOutput(check)))
 		}
 	}
 	slices.Sort(all)

@@ -82,7 +82,7 @@ func (c *cmdContext) writeServiceRule(action string) error {
 	if destination == cluster.AnyService {
 		destination = "any other service"
 	}
-	c.out.line("%s%s.", source, destination)
+	c.out.Line("%s%s.", source, destination)
 	return nil
 }
 
@@ -103,10 +103,10 @@ func (app *application) serviceRuleList() *cli.Command {
 				return err
 			}
 			if len(rules) == 0 {
-				c.out.line("No rules: all connections between services are allowed")
+				c.out.Line("No rules: all connections between services are allowed")
 				return nil
 			}
-			c.out.table(c.ruleRows(rules))
+			c.out.Table(c.ruleRows(rules))
 			return nil
 		},
 	})
@@ -145,7 +145,7 @@ func (app *application) serviceRuleDelete() *cli.Command {
 			if err := client.DeleteServiceRule(c.ctx(), rule); err != nil {
 				return err
 			}
-			c.out.line("Rule deleted. Connections that match no other rule are allowed.")
+			c.out.Line("Rule deleted. Connections that match no other rule are allowed.")
 			return nil
 		},
 	})

@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 	"github.com/cluster/cluster/server/backup"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
 )
 
 // envPassphrase has the passphrase of backups where no flag names a file.
@@ -66,15 +66,15 @@ func (app *application) snapshotSave() *cli.Command {
 			}
 			if passphrase != "" && !c.Bool("stale") {
 				if err := client.NoteBackup(c.ctx(), api.KeptBackup{At: about.At, Index: about.Index}, false); err != nil {
-					c.out.warn("the snapshot was saved but could not be recorded, so `cluster status` does not show it: %v", err)
+					c.out.Warn("the snapshot was saved but could not be recorded, so `cluster status` does not show it: %v", err)
 				}
 			}
 			if c.wantsStructured() {
 				return c.printStructured(about)
 			}
-			c.out.line("Saved and verified %s: %s", name, summarizeSnapshot(about))
+			c.out.Line("Saved and verified %s: %s", name, summarizeSnapshot(about))
 			if passphrase == "" {
-				c.out.warn("only this cluster's servers can decrypt the snapshot")
+				c.out.Warn("only this cluster's servers can decrypt the snapshot")
 			}
 			return nil
 		},
@@ -109,7 +109,7 @@ func (app *application) snapshotInspect() *cli.Command {
 			if c.wantsStructured() {
 				return c.printStructured(archive.About)
 			}
-			c.out.pairs([]pair{{"Created", c.out.timestamp(archive.At.UnixNano())}, {"Cluster", archive.Cluster.String()}, {"Version", archive.Version},
+			c.out.pairs([]pair{{"Created", c.out.Timestamp(archive.At.UnixNano())}, {"Cluster", archive.Cluster.String()}, {"Version", archive.Version},
 				{"Epoch", strconv.FormatUint(cluster.EpochNumber(archive.Epoch), 10)}, {"Index", strconv.FormatUint(archive.Index, 10)},
 				{"Contents", summarizeSnapshot(&archive.About)}, {"Corrupted", "no"}, {"Decryptable", opens}})
 			return nil
@@ -153,7 +153,7 @@ func (app *application) snapshotRestore() *cli.Command {
 				if err := client.UploadSnapshot(c.ctx(), api.SnapshotKey, file.Reader(), passphrase); err != nil {
 					return err
 				}
-				c.out.line("Restored the cluster's CA key on the servers; nothing else was changed")
+				c.out.Line("Restored the cluster's CA key on the servers; nothing else was changed")
 				return nil
 			}
 			if err := c.confirmRestore(&archive.About); err != nil {
@@ -171,7 +171,7 @@ func (app *application) snapshotRestore() *cli.Command {
 					return err
 				}
 			}
-			c.out.line("Restored the cluster state of %s", c.out.timestamp(archive.At.UnixNano()))
+			c.out.Line("Restored the cluster state of %s", c.out.Timestamp(archive.At.UnixNano()))
 			return nil
 		},
 	})
@@ -184,11 +184,11 @@ func isSameCluster(view *api.ClusterView, archive *backup.Archive) bool {
 
 // waitForTakeover waits until the server that was asked leads the backup's cluster.
 func (c *cmdContext) waitForTakeover(client *api.Client, archive *backup.Archive) error {
-	c.out.line("This server is replacing the servers of cluster %s", archive.Cluster)
+	c.out.Line("This server is replacing the servers of cluster %s", archive.Cluster)
 	if err := c.waitForLeader(client, func(view *api.ClusterView) bool { return isSameCluster(view, archive) && view.Leader == view.Node }); err != nil {
 		return fmt.Errorf("restore snapshot: wait for this server: %w", err)
 	}
-	c.out.line("This server is the leader. Running nodes reconnect automatically, unless the gossip key was rotated after the snapshot. To add servers, use `cluster join-token server`")
+	c.out.Line("This server is the leader. Running nodes reconnect automatically, unless the gossip key was rotated after the snapshot. To add servers, use `cluster join-token server`")
 	return nil
 }
 
@@ -197,12 +197,12 @@ func (c *cmdContext) confirmRestore(a *backup.About) error {
 	if c.Bool("yes") {
 		return nil
 	}
-	c.out.line("%s was saved at %s from cluster %s: %s.", c.Args().First(), c.out.timestamp(a.At.UnixNano()), a.Cluster, summarizeSnapshot(a))
-	c.out.line("All changes since then will be lost. Save a snapshot first if you may need to undo the restore.")
+	c.out.Line("%s was saved at %s from cluster %s: %s.", c.Args().First(), c.out.Timestamp(a.At.UnixNano()), a.Cluster, summarizeSnapshot(a))
+	c.out.Line("All changes since then will be lost. Save a snapshot first if you may need to undo the restore.")
 	if _, terminal := c.app.terminal(); !terminal {
 		return errors.New("restore snapshot: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm")
 	}
-	fmt.Fprintf(c.out.w, "To restore, type the cluster ID prefix (%s): ", a.Cluster.Short())
+	fmt.Fprintf(c.out.Out, "To restore, type the cluster ID prefix (%s): ", a.Cluster.Short())
 	if strings.TrimSpace(readLine(c.stdin())) != a.Cluster.Short() {
 		return errors.New("restore snapshot: the ID does not match; nothing was changed")
 	}
@@ -224,14 +224,7 @@ func readBackup(name string) (*backup.Source, *backup.Archive, error) {
 }
 
 func summarizeSnapshot(a *backup.About) string {
-	return fmt.Sprintf("%s, %s, %s", plural(a.Jobs, "job"), plural(a.Variables, "variable"), plural(a.Nodes, "node"))
-}
-
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	return fmt.Sprintf("%s, %s, %s", termfmt.Plural(a.Jobs, "job"), termfmt.Plural(a.Variables, "variable"), termfmt.Plural(a.Nodes, "node"))
 }
 
 // newPassphrase is what a backup is to be sealed with: on a terminal it is asked for twice.

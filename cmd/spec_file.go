@@ -132,7 +132,7 @@ func withoutStatus(text json.RawMessage, block string) json.RawMessage {
 // printWarnings prints what an answer warns of, a line each.
 func (c *cmdContext) printWarnings(warnings string) {
 	for line := range strings.Lines(warnings) {
-		c.out.warn("%s", strings.TrimSuffix(line, "\n"))
+		c.out.Warn("%s", strings.TrimSuffix(line, "\n"))
 	}
 }
 
@@ -148,6 +148,6 @@ func (c *cmdContext) writeExample(what, name, text, use string) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", what, err)
 	}
-	c.out.line("Example %s written to %s: use it with `cluster %s %[2]s`", what, name, use)
+	c.out.Line("Example %s written to %s: use it with `cluster %s %[2]s`", what, name, use)
 	return nil
 }

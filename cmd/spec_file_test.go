@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 )
 
 func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {
@@ -26,7 +28,7 @@ func TestJSONFilesWithUnknownKeysAreRefused(t *testing.T) {
 		}
 		args := strings.Fields(c.command)
 		args[len(args)-1] = strings.Replace(args[len(args)-1], "FILE", file, 1)
-		if out, status := newSession(t).run(args...); status != exitError || !strings.Contains(out, c.want) {
+		if out, status := newSession(t).run(args...); status != exitcode.Error || !strings.Contains(out, c.want) {
 			t.Errorf("%s of %s: status %d: %s", c.command, c.file, status, out)
 		}
 	}
@@ -38,7 +40,7 @@ func TestAuthMethodsAcceptTheirJSONOutput(t *testing.T) {
 	run := func(command string) string {
 		t.Helper()
 		out, status := s.run(strings.Fields("acl auth-method " + command)...)
-		if status != exitOK {
+		if status != exitcode.OK {
 			t.Fatalf("%s: status %d: %s", command, status, out)
 		}
 		return out

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 	"github.com/urfave/cli/v2"
 )
@@ -37,14 +38,14 @@ func showCluster(c *cmdContext, client *api.Client) error {
 	view, err := client.ClusterView(ctx)
 	if cluster.CodeOf(err) == cluster.CodeForbidden && len(asked) > 1 { // whose token is for some jobs alone sees these
 		c.out.pairs(asked)
-		c.out.heading("Jobs")
+		c.out.Heading("Jobs")
 		return listJobs(c, client)
 	}
 	if err != nil {
 		return err
 	}
 	if !c.showServers(asked, view) {
-		return &agent.ExitStatus{Status: exitError}
+		return &agent.ExitStatus{Status: exitcode.Error}
 	}
 	list, _, err := client.Nodes(ctx, api.Query{})
 	if err != nil {
@@ -57,15 +58,15 @@ func showCluster(c *cmdContext, client *api.Client) error {
 		}
 	}
 	if access, err := client.Access(ctx); err == nil && !access.Closed { // servers of the first release do not know the question
-		c.out.line("\nAuthentication is not required: every user and task on a node has nearly full access. To require it, run `cluster access close`")
+		c.out.Line("\nAuthentication is not required: every user and task on a node has nearly full access. To require it, run `cluster access close`")
 	}
 	if kept, err := client.KeptBackup(ctx); err == nil && kept.Needed { // older servers do not know the question
-		c.out.line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
+		c.out.Line("\nNo backup of this cluster is recorded: create one with `cluster operator snapshot save FILE`")
 	}
 	c.printVolumeProblems(client)
-	c.out.heading("Nodes")
-	c.out.line("%d of %d ready", ready, len(list))
-	c.out.heading("Jobs")
+	c.out.Heading("Nodes")
+	c.out.Line("%d of %d ready", ready, len(list))
+	c.out.Heading("Jobs")
 	return listJobs(c, client)
 }
 
@@ -111,13 +112,13 @@ func (c *cmdContext) showServers(asked []pair, view *api.ClusterView) bool {
 	c.out.pairs(append(asked, pair{"Leader", leader},
 		pair{"Servers", fmt.Sprintf("%d of %d reachable", reachable, known)},
 		pair{"Gossip", fmt.Sprintf("%d of %d nodes alive", view.NodesAlive, view.Nodes)}))
-	c.out.heading("Servers")
-	c.out.table(rows)
+	c.out.Heading("Servers")
+	c.out.Table(rows)
 	if len(lines) > 0 {
-		c.out.line("")
+		c.out.Line("")
 	}
 	for _, text := range lines {
-		c.out.line("%s", text)
+		c.out.Line("%s", text)
 	}
 	return healthy
 }
@@ -177,7 +178,7 @@ func showByID(c *cmdContext, client *api.Client, text string) error {
 	for i := range ids[:min(len(ids), maxMatches)] {
 		rows = append(rows, []string{nouns[i], ids[i]})
 	}
-	return fmt.Errorf("find %q: the prefix has %d matches; use a longer one:\n%s", truncateInput(text), len(ids), strings.Join(c.out.tableLines(rows), "\n"))
+	return fmt.Errorf("find %q: the prefix has %d matches; use a longer one:\n%s", truncateInput(text), len(ids), strings.Join(c.out.TableLines(rows), "\n"))
 }
 
 func showBy(c *cmdContext, client *api.Client, find func(*api.Client, string) (cluster.ID, error),

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -209,14 +211,14 @@ func (o *output) failingChecks(allocs []api.AllocListStub, failing map[cluster.I
 	if len(failing) == 0 {
 		return
 	}
-	o.heading("Failing Checks")
+	o.Heading("Failing Checks")
 	rows := [][]string{{"Allocation", "Service", "Check", "Output"}}
 	for _, a := range allocs {
 		for _, check := range failing[a.ID] {
-			rows = append(rows, []string{formatID(a.ID, verbose), check.Service, check.Check, checkOutput(check)})
+			rows = append(rows, []string{termfmt.ID(a.ID, verbose), check.Service, check.Check, monitor.CheckOutput(check)})
 		}
 	}
-	o.table(rows)
+	o.Table(rows)
 }
 
 // notStartedReason is what keeps a task from running that has not begun: what it waits for, or why it could not; "" if it was running or nothing
@@ -246,13 +248,13 @@ func (o *output) notStartedTasks(allocs []api.AllocListStub, verbose bool) {
 			reason := notStartedReason(a.TaskStates[task])
 			if key := [3]string{a.TaskGroup, task, reason}; reason != "" && !known[key] {
 				known[key] = true
-				rows = append(rows, []string{formatID(a.ID, verbose), task, reason})
+				rows = append(rows, []string{termfmt.ID(a.ID, verbose), task, reason})
 			}
 		}
 	}
 	if len(rows) > 1 {
-		o.heading("Not Started")
-		o.table(rows)
+		o.Heading("Not Started")
+		o.Table(rows)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -93,15 +94,24 @@ func TestJobStatusDetail(t *testing.T) {
 }
 
 func TestStatusColorFollowsDetail(t *testing.T) {
-	o := &output{color: true}
+	o := &output{termfmt.Printer{Color: true}}
 	for text, code := range map[string]string{"dead (complete)": "32", "dead (failed)": "31", "dead (stopped)": "", "dead": "", "running (unhealthy)": "31",
 		"running": "32", "running (restarting)": "31", "web (failed)": ""} {
 		want := text
 		if code != "" {
 			want = "\x1b[" + code + "m" + text + "\x1b[0m"
 		}
-		if got := o.status(text); got != want {
+		if got := o.Status(text); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+}
+
+func allocStub(group string, status cluster.ClientStatus, change ...func(*api.AllocListStub)) api.AllocListStub {
+	var a api.AllocListStub
+	a.ID, a.TaskGroup, a.ClientStatus = cluster.ID{byte(len(group)), 1}, group, status
+	for _, f := range change {
+		f(&a)
+	}
+	return a
 }

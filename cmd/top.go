@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 const (
@@ -101,10 +101,10 @@ func (app *application) top() *cli.Command {
 				case err != nil:
 					continue
 				case c.Bool("json"):
-					return c.out.json(used)
+					return c.out.JSON(used)
 				case !show.live || c.Bool("once"):
 					for _, line := range w.lines(c.out, used) {
-						c.out.line("%s", line)
+						c.out.Line("%s", line)
 					}
 					return nil
 				}
@@ -114,7 +114,7 @@ func (app *application) top() *cli.Command {
 				}
 				lines := w.lines(c.out, used)
 				if room := max(size.height-1, 2); len(lines) > room {
-					lines = append(lines[:room-1], c.out.faint(fmt.Sprintf("… and %d more", len(lines)-room+1)))
+					lines = append(lines[:room-1], c.out.Faint(fmt.Sprintf("… and %d more", len(lines)-room+1)))
 				}
 				show.draw(lines, size)
 			}
@@ -202,34 +202,19 @@ func (s *usageSampler) lines(o *output, used []taskUsage) []string {
 	rows := [][]string{{"Allocation", "Task", "Node", "CPU", "Memory", "Read", "Written", "Received", "Sent"}}
 	for _, u := range used {
 		cpu, memory, nodes[u.Node] = cpu+u.CPU, memory+u.Memory, true
-		rows = append(rows, []string{u.Name, u.Task, u.Node, fmt.Sprintf("%.1f %%", u.CPU), formatMegabytes(int(u.Memory >> 20)),
-			formatRate(u.Read), formatRate(u.Written), formatRate(u.Received), formatRate(u.Sent)})
+		rows = append(rows, []string{u.Name, u.Task, u.Node, fmt.Sprintf("%.1f %%", u.CPU), termfmt.Megabytes(int(u.Memory >> 20)),
+			termfmt.Rate(u.Read), termfmt.Rate(u.Written), termfmt.Rate(u.Received), termfmt.Rate(u.Sent)})
 	}
-	summary := fmt.Sprintf("%s on %s, using %.1f cores and %s", plural(len(used), "task"), plural(len(nodes), "node"), cpu/100, formatMegabytes(int(memory>>20)))
+	summary := fmt.Sprintf("%s on %s, using %.1f cores and %s", termfmt.Plural(len(used), "task"), termfmt.Plural(len(nodes), "node"), cpu/100, termfmt.Megabytes(int(memory>>20)))
 	if len(used) == 0 {
 		summary = "No running tasks"
 	}
 	lines := []string{summary}
 	for _, node := range slices.Sorted(maps.Keys(s.unresponsive)) {
-		lines = append(lines, o.paint("33", fmt.Sprintf("Node %q did not report resource usage", node)))
+		lines = append(lines, o.Paint("33", fmt.Sprintf("Node %q did not report resource usage", node)))
 	}
 	if len(used) == 0 {
 		return lines
 	}
-	return append(append(lines, ""), o.tableLines(rows)...)
-}
-
-// formatRate is an amount of bytes in a second.
-func formatRate(bytes *float64) string {
-	if bytes == nil {
-		return "-"
-	}
-	n := *bytes
-	for _, unit := range []string{"B/s", "kB/s", "MB/s"} {
-		if n < 1000 {
-			return fmt.Sprintf("%.3g %s", n, unit)
-		}
-		n /= 1000
-	}
-	return fmt.Sprintf("%.3g GB/s", n)
+	return append(append(lines, ""), o.TableLines(rows)...)
 }

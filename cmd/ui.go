@@ -33,7 +33,7 @@ func (app *application) ui() *cli.Command {
 				}
 			}
 			address := pageURL(c.address(), path)
-			c.out.line("%s", address)
+			c.out.Line("%s", address)
 			if !c.Bool("no-open") && c.stdinIsTerminal() {
 				c.app.openBrowser(c.ctx(), address)
 			}

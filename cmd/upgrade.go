@@ -81,9 +81,9 @@ func (c *cmdContext) upgradeAll(client *api.Client) error {
 	case c.wantsStructured():
 		return c.printStructured(done)
 	case len(todo) == 0:
-		c.out.line("All %d nodes already run this version", len(nodes))
+		c.out.Line("All %d nodes already run this version", len(nodes))
 	default:
-		c.out.line("%d of %d nodes upgraded", len(done), len(nodes))
+		c.out.Line("%d of %d nodes upgraded", len(done), len(nodes))
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (c *cmdContext) upgradeTargets(client *api.Client) ([]upgradeTarget, error)
 			return nil, err
 		}
 	} else if len(lost) > 0 {
-		c.out.warn("skipping unreachable nodes: %s; run this command again when they are back", strings.Join(lost, ", "))
+		c.out.Warn("skipping unreachable nodes: %s; run this command again when they are back", strings.Join(lost, ", "))
 	}
 	for _, s := range view.Servers {
 		if s.Status != "alive" && s.Status != "left" && !c.Bool("force") {
@@ -145,7 +145,7 @@ func filterTargets(nodes []upgradeTarget, wanted []string) (picked []upgradeTarg
 func (c *cmdContext) upgradeNode(client *api.Client, n *upgradeTarget) (upgradeResult, error) {
 	report := func(format string, args ...any) {
 		if !c.wantsStructured() {
-			c.out.line("%s (%s): "+format, append([]any{n.Name, n.role()}, args...)...)
+			c.out.Line("%s (%s): "+format, append([]any{n.Name, n.role()}, args...)...)
 		}
 	}
 	program, err := os.ReadFile(n.build.path)
@@ -264,7 +264,7 @@ func (app *application) upgradeWatch() *cli.Command {
 		name: "upgrade-watch", short: "roll back an upgrade that fails to start (started by the agent)", args: "FILE", minArgs: 1, maxArgs: 1, noAgent: true, hidden: true,
 		example: "cluster upgrade-watch /var/lib/cluster/upgrade.json",
 		run: func(c *cmdContext) error {
-			return agent.WatchUpgrade(c.ctx(), c.Args().First(), func(format string, args ...any) { c.out.line(format, args...) })
+			return agent.WatchUpgrade(c.ctx(), c.Args().First(), func(format string, args ...any) { c.out.Line(format, args...) })
 		},
 	})
 }

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 //go:embed templates/variable.hcl
@@ -62,26 +62,26 @@ func (c *cmdContext) showVariable(v *cluster.Variable, format, fallback string) 
 		if !survivesHCL(v) {
 			return cluster.Errorf(cluster.CodeInvalid, "print variable %q: it contains characters that HCL would normalize to different ones: use -out json", truncateInput(v.Path))
 		}
-		c.out.text(strings.TrimSuffix(variableHCL(v), "\n"))
+		c.out.Text(strings.TrimSuffix(variableHCL(v), "\n"))
 		return nil
 	}
 	lock := ""
 	if v.Lock != nil {
 		lock = "held, TTL " + v.Lock.TTL
 	}
-	list := []pair{{"Namespace", v.Namespace}, {"Path", v.Path}, {"Create Time", c.out.timestamp(v.CreateTime)}}
+	list := []pair{{"Namespace", v.Namespace}, {"Path", v.Path}, {"Create Time", c.out.Timestamp(v.CreateTime)}}
 	if v.ModifyTime != v.CreateTime {
-		list = append(list, pair{"Modify Time", c.out.timestamp(v.ModifyTime)})
+		list = append(list, pair{"Modify Time", c.out.Timestamp(v.ModifyTime)})
 	}
 	list = append(list, pair{"Check Index", fmt.Sprint(v.ModifyIndex)})
 	if lock != "" {
 		list = append(list, pair{"Lock", lock})
 	}
 	c.out.pairs(list)
-	c.out.heading("Items")
+	c.out.Heading("Items")
 	var items []pair
 	for _, key := range slices.Sorted(maps.Keys(v.Items)) {
-		items = append(items, pair{printable(key), v.Items[key]})
+		items = append(items, pair{termfmt.Printable(key), v.Items[key]})
 	}
 	c.out.pairs(items)
 	return nil
@@ -113,7 +113,7 @@ func (app *application) varGet() *cli.Command {
 			if !ok {
 				return cluster.Errorf(cluster.CodeNotFound, "get variable %q: item %q not found; the variable has %s", v.Path, truncateInput(c.String("item")), itemNames(v.Items))
 			}
-			c.out.text(strings.TrimSuffix(value, "\n"))
+			c.out.Text(strings.TrimSuffix(value, "\n"))
 			return nil
 		},
 	})
@@ -160,25 +160,25 @@ func (app *application) varList() *cli.Command {
 				return err
 			}
 			if meta.NextToken != "" {
-				defer func() { c.out.warn("more results are available: add -page-token %s", shellQuote(meta.NextToken)) }()
+				defer func() { c.out.Warn("more results are available: add -page-token %s", shellQuote(meta.NextToken)) }()
 			}
 			switch {
 			case format == "json" || format == "go-template":
 				return c.printStructured(list)
 			case format == "terse":
 				for _, v := range list {
-					c.out.line("%s", v.Path)
+					c.out.Line("%s", v.Path)
 				}
 				return nil
 			case len(list) == 0:
-				c.out.line("No variables found")
+				c.out.Line("No variables found")
 				return nil
 			}
 			rows := [][]string{{"Namespace", "Path", "Last Updated"}}
 			for _, v := range list {
-				rows = append(rows, []string{v.Namespace, v.Path, c.out.timestamp(v.ModifyTime)})
+				rows = append(rows, []string{v.Namespace, v.Path, c.out.Timestamp(v.ModifyTime)})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			return nil
 		},
 	})
@@ -214,7 +214,7 @@ func (app *application) varPurge() *cli.Command {
 			if err := client.DeleteVariable(c.ctx(), "", path, c.checkIndexValue()); err != nil {
 				return fmt.Errorf("purge variable: %w", err)
 			}
-			c.out.line("Successfully purged variable %q!", path)
+			c.out.Line("Successfully purged variable %q!", path)
 			return nil
 		},
 	})
@@ -247,7 +247,7 @@ func (app *application) varInit() *cli.Command {
 			if err != nil {
 				return fmt.Errorf("write variable: %w", err)
 			}
-			c.out.line("Example variable written to %s: store it with `cluster var put %s`", name, shellQuote("@"+name))
+			c.out.Line("Example variable written to %s: store it with `cluster var put %s`", name, shellQuote("@"+name))
 			return nil
 		},
 	})

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // maxImportFile is the size limit of a file for `var import`, in bytes.
@@ -280,13 +280,13 @@ func (c *cmdContext) importVariables(f importSet) error {
 		rows = append(rows, []string{v.Path, itemNames(v.Items), state})
 	}
 	if len(f.variables) > 0 {
-		c.out.table(rows)
+		c.out.Table(rows)
 	}
 	for _, note := range f.notes {
-		c.out.warn("%s", printable(note))
+		c.out.Warn("%s", termfmt.Printable(note))
 	}
 	for _, fault := range f.problems {
-		c.out.warn("cannot be stored: %s", printable(fault))
+		c.out.Warn("cannot be stored: %s", termfmt.Printable(fault))
 	}
 	switch {
 	case len(f.problems) > 0 && !c.Bool("skip"):
@@ -306,7 +306,7 @@ func (c *cmdContext) importVariables(f importSet) error {
 		}
 		stored++
 	}
-	c.out.line("Stored %d of %d variables", stored, len(f.variables))
+	c.out.Line("Stored %d of %d variables", stored, len(f.variables))
 	return nil
 }
 

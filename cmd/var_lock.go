@@ -102,7 +102,7 @@ func (c *cmdContext) acquireLock(client *api.Client, v *cluster.Variable) (*clus
 		case taken:
 			failures = 0
 			if c.Bool("verbose") {
-				fmt.Fprintf(c.out.errOut, "Waiting for the lock on %s\n", v.Path)
+				fmt.Fprintf(c.out.ErrOut, "Waiting for the lock on %s\n", v.Path)
 			}
 			_, meta, err := client.Variable(c.ctx(), v.Path, api.Query{Index: max(seen, conflict.Variable.ModifyIndex)}) // until it changes
 			if err == nil || cluster.CodeOf(err) == cluster.CodeNotFound {
@@ -131,7 +131,7 @@ func (c *cmdContext) runWithLock(client *api.Client, held *cluster.Variable, com
 		ctx, cancel := context.WithTimeout(after, c.Duration("ttl"))
 		defer cancel()
 		if err := client.UnlockVariable(ctx, held); err != nil {
-			c.out.warn("release lock on variable %q: %v: it becomes available in %s", held.Path, err, c.Duration("ttl")+c.Duration("delay"))
+			c.out.Warn("release lock on variable %q: %v: it becomes available in %s", held.Path, err, c.Duration("ttl")+c.Duration("delay"))
 		}
 	}
 	runtime.LockOSThread()

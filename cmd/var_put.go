@@ -12,11 +12,11 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 func (app *application) varPut() *cli.Command {
@@ -60,7 +60,7 @@ func (app *application) varPut() *cli.Command {
 				did = "created"
 			}
 			if format == "" || format == "none" {
-				c.out.line("Successfully %s variable %q!", did, stored.Path)
+				c.out.Line("Successfully %s variable %q!", did, stored.Path)
 			}
 			return c.showVariable(stored, format, "none")
 		},
@@ -160,7 +160,7 @@ func (s *itemSource) value(key, name string) (string, error) {
 		return "", err
 	}
 	if name == "-" && s.stdinIsTerminal() {
-		value, err := s.promptSecret(fmt.Sprintf("Enter the value of %s (input is hidden): ", printable(truncateInput(key))))
+		value, err := s.promptSecret(fmt.Sprintf("Enter the value of %s (input is hidden): ", termfmt.Printable(truncateInput(key))))
 		if err == nil && value == "" {
 			err = errors.New("the input is empty")
 		}
@@ -185,10 +185,10 @@ func (s *itemSource) value(key, name string) (string, error) {
 		return strings.TrimSuffix(line, "\r"), nil
 	}
 	if !bytes.Equal(text, raw) {
-		s.out.warn("%s is stored as UTF-8 without the byte-order mark of %s", what, shown)
+		s.out.Warn("%s is stored as UTF-8 without the byte-order mark of %s", what, shown)
 	}
 	if strings.Contains(value, "\r") {
-		s.out.warn("%s is stored with the carriage returns of %s: convert the file first if tasks expect LF line endings", what, shown)
+		s.out.Warn("%s is stored with the carriage returns of %s: convert the file first if tasks expect LF line endings", what, shown)
 	}
 	return value, nil
 }
@@ -318,7 +318,7 @@ func (c *cmdContext) explainConflict(v *cluster.Variable, conflict *api.Variable
 		return fmt.Errorf("put variable: %w", conflict)
 	}
 	if check != nil && *check != 0 {
-		return fmt.Errorf("put variable %q: it was modified %s: its check index is %d, not %d: see `cluster var get %s`", v.Path, c.out.ago(now.ModifyTime), now.ModifyIndex, *check, v.Path)
+		return fmt.Errorf("put variable %q: it was modified %s: its check index is %d, not %d: see `cluster var get %s`", v.Path, c.out.Ago(now.ModifyTime), now.ModifyIndex, *check, v.Path)
 	}
 	has := ""
 	if len(now.Items) > 0 {
@@ -329,7 +329,7 @@ func (c *cmdContext) explainConflict(v *cluster.Variable, conflict *api.Variable
 	if len(lost) == 0 && len(now.Items) > 0 {
 		hint = "use -force to replace it"
 	}
-	return fmt.Errorf("put variable %q: already exists%s, modified %s: %s, or -check-index %d to replace it only if it is unchanged", v.Path, has, c.out.ago(now.ModifyTime), hint, now.ModifyIndex)
+	return fmt.Errorf("put variable %q: already exists%s, modified %s: %s, or -check-index %d to replace it only if it is unchanged", v.Path, has, c.out.Ago(now.ModifyTime), hint, now.ModifyIndex)
 }
 
 // survivesHCL reports whether the variable's text is the same after HCL has read it, which composes characters: e and an accent become é.

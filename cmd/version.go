@@ -70,16 +70,16 @@ func (app *application) version() *cli.Command {
 	return app.newCommand(commandSpec{
 		name: "version", short: "print the version of this program", example: "cluster version", noAgent: true,
 		run: func(c *cmdContext) error {
-			c.out.line("Cluster v%s", app.build.Version)
+			c.out.Line("Cluster v%s", app.build.Version)
 			if revision := revision(); revision != "" {
-				c.out.line("Revision %s", revision)
+				c.out.Line("Revision %s", revision)
 			}
 			if len(app.build.Drivers) > 0 { // a node asks before it changes its program for another
 				names := "Drivers"
 				for _, d := range app.build.Drivers {
 					names += " " + d.Name
 				}
-				c.out.line("%s", names)
+				c.out.Line("%s", names)
 			}
 			return nil
 		},

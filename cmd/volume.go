@@ -13,11 +13,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/jobspec"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // volumeTypeFlag is known to scripts that were written for clusters with plugins.
@@ -78,7 +78,7 @@ func (app *application) volumeInit() *cli.Command {
 			if err != nil {
 				return fmt.Errorf("write volume file: %w", err)
 			}
-			c.out.line("Example volume file written to %s: create the volume with `cluster volume create %[1]s`", path)
+			c.out.Line("Example volume file written to %s: create the volume with `cluster volume create %[1]s`", path)
 			return nil
 		},
 	})
@@ -122,7 +122,7 @@ func (c *cmdContext) submitVolume(submit func(*api.Client, context.Context, *clu
 	if c.wantsStructured() {
 		return c.printStructured(resp.Volume)
 	}
-	c.out.line("%s volume %q with ID %s: %s on node %s", done, resp.Volume.Name, resp.Volume.ID, resp.Volume.HostPath, c.nodeName(client, resp.Volume.NodeID))
+	c.out.Line("%s volume %q with ID %s: %s on node %s", done, resp.Volume.Name, resp.Volume.ID, resp.Volume.HostPath, c.nodeName(client, resp.Volume.NodeID))
 	return nil
 }
 
@@ -316,7 +316,7 @@ func (c *cmdContext) listVolumes() error {
 		return c.printStructured(list)
 	}
 	if len(list) == 0 {
-		c.out.line("No volumes found")
+		c.out.Line("No volumes found")
 		return nil
 	}
 	nodeName, err := c.nodeNames(client)
@@ -331,9 +331,9 @@ func (c *cmdContext) listVolumes() error {
 		}
 		rows = append(rows, []string{id, v.Name, v.Namespace, nodeName(v.NodeID), string(v.State), c.backupLabel(v.Backup)})
 	}
-	c.out.table(rows)
+	c.out.Table(rows)
 	if len(copies) > 0 {
-		c.out.line("\n%s", oldCopyAdvice("ID"))
+		c.out.Line("\n%s", oldCopyAdvice("ID"))
 	}
 	return nil
 }
@@ -424,9 +424,9 @@ func (c *cmdContext) showVolume(client *api.Client, v *api.VolumeView) {
 		modes = append(modes, capability.AccessMode)
 	}
 	list := []pair{{"ID", v.ID.String()}, {"Name", v.Name}, {"Namespace", v.Namespace}, {"State", string(v.State)}, {"Node", c.nodeName(client, v.NodeID)},
-		{"Path", v.HostPath}, {"Created", c.out.timestamp(v.CreateTime)}}
+		{"Path", v.HostPath}, {"Created", c.out.Timestamp(v.CreateTime)}}
 	if v.RequestedCapacityMinBytes > 0 {
-		list = append(list, pair{"Capacity", "at least " + formatBytes(v.RequestedCapacityMinBytes)})
+		list = append(list, pair{"Capacity", "at least " + termfmt.Bytes(v.RequestedCapacityMinBytes)})
 	}
 	if len(modes) > 0 {
 		list = append(list, pair{"Access", strings.Join(modes, ", ")})
@@ -436,15 +436,15 @@ func (c *cmdContext) showVolume(client *api.Client, v *api.VolumeView) {
 	case v.NodeLost:
 		c.showLostVolume(client, v.Volume)
 	case v.State == cluster.VolumePending && createdForRestore(v.Volume):
-		c.out.line("\nThe volume was being created for a restore: run `cluster volume restore` again.")
+		c.out.Line("\nThe volume was being created for a restore: run `cluster volume restore` again.")
 	case v.State == cluster.VolumePending:
-		c.out.line("\nThe node has not confirmed the volume yet: run `cluster volume create` with the same name to finish.")
+		c.out.Line("\nThe node has not confirmed the volume yet: run `cluster volume create` with the same name to finish.")
 	case v.State == cluster.VolumeUnavailable:
-		c.out.line("\nDeletion is incomplete: run `cluster volume delete %s` to finish.", v.ID.Short())
+		c.out.Line("\nDeletion is incomplete: run `cluster volume delete %s` to finish.", v.ID.Short())
 	}
-	c.out.heading("Allocations")
+	c.out.Heading("Allocations")
 	if len(v.Allocations) == 0 {
-		c.out.line("No allocations use it")
+		c.out.Line("No allocations use it")
 		return
 	}
 	c.out.allocations(v.Allocations, nil, c.Bool("verbose"))
@@ -476,7 +476,7 @@ func (app *application) volumeDelete() *cli.Command {
 			if err != nil {
 				return c.orOldCopy(client, c.Args().First(), err, func(old cluster.VolumeCopy) error { return c.deleteOldCopy(client, old) })
 			}
-			c.out.line("Deleted volume %s", c.Args().First())
+			c.out.Line("Deleted volume %s", c.Args().First())
 			return nil
 		},
 	})
@@ -509,7 +509,7 @@ func (app *application) claimList() *cli.Command {
 				return err
 			}
 			if len(list) == 0 {
-				c.out.line("No claims found")
+				c.out.Line("No claims found")
 				return nil
 			}
 			short := cluster.ID.Short
@@ -533,7 +533,7 @@ func (app *application) claimList() *cli.Command {
 				rows = append(rows, []string{short(claim.ID), cluster.AllocationName(claim.JobID, claim.TaskGroupName, int(claim.Index)), claim.VolumeName,
 					short(claim.VolumeID), nodeName(cmp.Or(claim.NodeID, volumeNodes[claim.VolumeID])), short(claim.AllocID)})
 			}
-			c.out.table(rows)
+			c.out.Table(rows)
 			return nil
 		},
 	})
@@ -565,7 +565,7 @@ func (app *application) claimDelete() *cli.Command {
 			if err := client.DeleteVolumeClaim(c.ctx(), id); err != nil {
 				return err
 			}
-			c.out.line("Deleted claim %s: the next allocation can use any volume with that name", id.Short())
+			c.out.Line("Deleted claim %s: the next allocation can use any volume with that name", id.Short())
 			return nil
 		},
 	})

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent/archive"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // bucketHelp says how buckets are reached.
@@ -65,12 +65,12 @@ func (app *application) volumeBackup() *cli.Command {
 			}
 			hostname, _ := os.Hostname()                                                                                                      // without it `job why` shows only the path
 			if err := client.NoteVolumeBackupOn(c.ctx(), v.ID, noted, hostname); err != nil && cluster.CodeOf(err) != cluster.CodeForbidden { // a read-only token cannot record it
-				c.out.warn("the backup was saved but could not be recorded, so `cluster volume status` does not show it: %v", err)
+				c.out.Warn("the backup was saved but could not be recorded, so `cluster volume status` does not show it: %v", err)
 			}
 			if c.wantsStructured() {
 				return c.printStructured(done)
 			}
-			c.out.line("Saved and verified %s: %s in %s", done.Place, formatBytes(sum.Bytes), plural(sum.Files-1, "file"))
+			c.out.Line("Saved and verified %s: %s in %s", done.Place, termfmt.Bytes(sum.Bytes), termfmt.Plural(sum.Files-1, "file"))
 			return nil
 		},
 	})
@@ -146,7 +146,7 @@ func (c *cmdContext) backupPairs(client *api.Client, v *cluster.Volume) (list []
 		}
 		if p, err := client.VolumeProgress(c.ctx(), v.ID); err != nil {
 			how = fmt.Sprintf("node %s is unreachable; retrying", c.nodeName(client, m.To))
-		} else if how += ", " + formatBytes(p.Bytes) + " so far"; p.Fault != "" {
+		} else if how += ", " + termfmt.Bytes(p.Bytes) + " so far"; p.Fault != "" {
 			how += "; retrying after error: " + p.Fault
 		}
 		list = append(list, pair{"Moving", fmt.Sprintf("from %s to %s: %s", c.nodeName(client, m.From), c.nodeName(client, m.To), how)})
@@ -156,10 +156,10 @@ func (c *cmdContext) backupPairs(client *api.Client, v *cluster.Volume) (list []
 		return append(list, pair{"Backup", ""})
 	}
 	if b.At > 0 {
-		list = append(list, pair{"Backup", c.out.timestamp(b.At) + ", " + formatBytes(b.Bytes) + " in " + b.Place})
+		list = append(list, pair{"Backup", c.out.Timestamp(b.At) + ", " + termfmt.Bytes(b.Bytes) + " in " + b.Place})
 	}
 	if b.Fault != "" {
-		list = append(list, pair{"Backup Failed", c.out.timestamp(b.Failed) + ": " + b.Fault})
+		list = append(list, pair{"Backup Failed", c.out.Timestamp(b.Failed) + ": " + b.Fault})
 	}
 	return list
 }
@@ -172,7 +172,7 @@ func (c *cmdContext) backupLabel(b *cluster.VolumeBackup) string {
 	case b.Fault != "":
 		return "failed"
 	}
-	return c.out.ago(b.At)
+	return c.out.Ago(b.At)
 }
 
 // printVolumeProblems says which volumes are unavailable or could not be backed up.
@@ -183,10 +183,10 @@ func (c *cmdContext) printVolumeProblems(client *api.Client) {
 	}
 	for _, v := range list {
 		if v.NodeLost {
-			c.out.line("\nVolume %q is unavailable because its node is down or was removed: `cluster volume status %s` shows how to restore it", v.Name, v.ID.Short())
+			c.out.Line("\nVolume %q is unavailable because its node is down or was removed: `cluster volume status %s` shows how to restore it", v.Name, v.ID.Short())
 		}
 		if v.Backup != nil && v.Backup.Fault != "" {
-			c.out.line("\nThe backup of volume %q failed: see `cluster volume status %s`", v.Name, v.ID.Short())
+			c.out.Line("\nThe backup of volume %q failed: see `cluster volume status %s`", v.Name, v.ID.Short())
 		}
 	}
 }
@@ -253,14 +253,14 @@ func (c *cmdContext) restoreVolume() error {
 	if err != nil {
 		// A volume that was created here is deleted again, unless a job already waits for it.
 		if target == nil && client.DeleteVolume(context.WithoutCancel(c.ctx()), v.ID, false) != nil || target != nil && target.NodeLost {
-			c.out.warn("%s", retryRestoreHint(v))
+			c.out.Warn("%s", retryRestoreHint(v))
 		}
 		return err
 	}
 	if c.wantsStructured() {
 		return c.printStructured(v)
 	}
-	c.out.line("Restored volume %q on node %s from %s: %s", v.Name, c.nodeName(client, v.NodeID), shown, formatBytes(progress.total))
+	c.out.Line("Restored volume %q on node %s from %s: %s", v.Name, c.nodeName(client, v.NodeID), shown, termfmt.Bytes(progress.total))
 	return nil
 }
 
@@ -396,9 +396,9 @@ func (app *application) volumeMove() *cli.Command {
 				return c.printStructured(v)
 			}
 			if v.Move != nil {
-				c.out.line("Volume %q is moving to node %s: `cluster volume status %[1]s` shows the progress", v.Name, c.nodeName(client, to))
+				c.out.Line("Volume %q is moving to node %s: `cluster volume status %[1]s` shows the progress", v.Name, c.nodeName(client, to))
 			} else {
-				c.out.line("Volume %q is on node %s", v.Name, c.nodeName(client, to))
+				c.out.Line("Volume %q is on node %s", v.Name, c.nodeName(client, to))
 			}
 			return nil
 		},
@@ -418,7 +418,7 @@ func (c *cmdContext) monitorMove(client *api.Client, v *cluster.Volume) (*cluste
 		switch {
 		case c.ctx().Err() != nil:
 			progress.clear()
-			c.out.warn("the move continues in the background; to cancel it, run `cluster volume move %s -to %s`", v.Name, c.nodeName(client, from))
+			c.out.Warn("the move continues in the background; to cancel it, run `cluster volume move %s -to %s`", v.Name, c.nodeName(client, from))
 			return nil, c.ctx().Err()
 		case err != nil:
 			return nil, err
@@ -434,7 +434,7 @@ func (c *cmdContext) monitorMove(client *api.Client, v *cluster.Volume) (*cluste
 		}
 		if problem != "" && problem != lastProblem {
 			progress.clear()
-			c.out.warn("%s: retrying; to cancel the move, run `cluster volume move %s -to %s`", problem, v.Name, c.nodeName(client, from))
+			c.out.Warn("%s: retrying; to cancel the move, run `cluster volume move %s -to %s`", problem, v.Name, c.nodeName(client, from))
 		}
 		lastProblem = problem
 		progress.update(p.Bytes, p.Doing)
@@ -442,67 +442,5 @@ func (c *cmdContext) monitorMove(client *api.Client, v *cluster.Volume) (*cluste
 		case <-time.After(movePollInterval):
 		case <-c.ctx().Done():
 		}
-	}
-}
-
-// progressBar shows on a terminal how much has passed. Elsewhere it only counts.
-type progressBar struct {
-	out     io.Writer // nil: nobody looks
-	label   string
-	start   time.Time
-	last    time.Time
-	total   int64
-	readErr error // of what was read
-	shown   bool
-}
-
-func (c *cmdContext) newProgressBar(what string) *progressBar {
-	g := &progressBar{label: what, start: time.Now()}
-	if _, terminal := c.app.terminal(); terminal && !c.wantsStructured() && c.Args().Get(1) != "-" {
-		g.out = c.app.stderr
-	}
-	return g
-}
-
-// reader counts what is read.
-func (b *progressBar) reader(from io.Reader) io.Reader { return &progressReader{from, b} }
-
-type progressReader struct {
-	io.Reader
-	bar *progressBar
-}
-
-func (r *progressReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	r.bar.update(r.bar.total+int64(n), "")
-	if err != nil && !errors.Is(err, io.EOF) {
-		r.bar.readErr = err
-	}
-	return n, err
-}
-
-// update writes the line anew, a few times a second.
-func (b *progressBar) update(sum int64, doing string) {
-	b.total = sum
-	now := time.Now()
-	if b.out == nil || now.Sub(b.last) < 200*time.Millisecond {
-		return
-	}
-	b.last, b.shown = now, true
-	line := fmt.Sprintf("%s %s", formatBytes(sum), b.label)
-	if taken := now.Sub(b.start).Seconds(); taken > 0.5 {
-		line += fmt.Sprintf(", %s/s", formatBytes(int64(float64(sum)/taken)))
-	}
-	if doing != "" {
-		line += ": " + printable(doing)
-	}
-	fmt.Fprintf(b.out, "\r\x1b[K%.150s", line)
-}
-
-// clear takes the line away.
-func (b *progressBar) clear() {
-	if b.shown {
-		fmt.Fprint(b.out, "\r\x1b[K")
-		b.shown = false
 	}
 }

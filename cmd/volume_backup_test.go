@@ -11,6 +11,7 @@ import (
 	"github.com/cluster/cluster/agent/bucket/buckettest"
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -87,15 +88,15 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	if _, err := volume.Write(t.Context(), &stream, data); err != nil {
 		t.Fatal(err)
 	}
-	c.want(exitOK, "Created volume", "volume", "create", "-name", "db")
+	c.want(exitcode.OK, "Created volume", "volume", "create", "-name", "db")
 	id, _ := c.session.run("volume", "status", "-t", "{{.ID}}", "db")
 	id = strings.TrimSpace(id)
 	c.content[id] = stream.Bytes()
 
 	name := "db-" + id[:8] + "-20260301-120000.tar.zst"
-	c.want(exitOK, "Saved and verified "+dir+"/"+name+": ", "volume", "backup", "db", dir)
-	c.want(exitOK, `"Place": "`+dir+`/x.tar"`, "volume", "backup", "-json", "db", dir+"/x.tar")
-	c.want(exitOK, "Saved and verified s3://shop/nightly/"+name, "volume", "backup", "db", "s3://shop/nightly/")
+	c.want(exitcode.OK, "Saved and verified "+dir+"/"+name+": ", "volume", "backup", "db", dir)
+	c.want(exitcode.OK, `"Place": "`+dir+`/x.tar"`, "volume", "backup", "-json", "db", dir+"/x.tar")
+	c.want(exitcode.OK, "Saved and verified s3://shop/nightly/"+name, "volume", "backup", "db", "s3://shop/nightly/")
 	if c.notes != 3 {
 		t.Errorf("%d backups were noted", c.notes)
 	}
@@ -103,39 +104,39 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 		t.Error("to standard output went something else")
 	}
 	c.cut = true
-	c.want(exitError, "node n1 aborted the transfer", "volume", "backup", "db", dir+"/half.tar")
+	c.want(exitcode.Error, "node n1 aborted the transfer", "volume", "backup", "db", dir+"/half.tar")
 	c.cut = false
 	if entries, _ := os.ReadDir(dir); len(entries) != 2 {
 		t.Errorf("there are %v", entries)
 	}
-	c.want(exitError, "directory /nowhere does not exist: create it, or mount its disk", "volume", "backup", "db", "/nowhere/x.tar")
+	c.want(exitcode.Error, "directory /nowhere does not exist: create it, or mount its disk", "volume", "backup", "db", "/nowhere/x.tar")
 
-	c.want(exitError, "directory "+dir+"/gone does not exist: create or mount it, or use a file name that ends in .tar or .tar.zst", "volume", "backup", "db", dir+"/gone")
+	c.want(exitcode.Error, "directory "+dir+"/gone does not exist: create or mount it, or use a file name that ends in .tar or .tar.zst", "volume", "backup", "db", dir+"/gone")
 	if _, err := os.Stat(dir + "/gone"); err == nil {
 		t.Error("a file stands where a folder was meant")
 	}
 	if err := os.WriteFile(dir+"/notes", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.want(exitError, dir+"/notes is not a backup name", "volume", "backup", "db", dir+"/notes")
+	c.want(exitcode.Error, dir+"/notes is not a backup name", "volume", "backup", "db", dir+"/notes")
 	if err := os.Remove(dir + "/notes"); err != nil {
 		t.Fatal(err)
 	}
 
-	c.want(exitError, "it is not empty", "volume", "restore", "db", dir)
-	c.want(exitOK, `Restored volume "db" on node n1 from `+dir+"/"+name, "volume", "restore", "-replace", "db", dir)
-	c.want(exitError, "it is on node n1: move it", "volume", "restore", "-replace", "-node", "n2", "db", dir)
-	c.want(exitOK, "Deleted volume db", "volume", "delete", "db")
-	c.want(exitOK, `Restored volume "db" on node n2 from s3://shop/nightly/`+name, "volume", "restore", "-node", "n2", "db", "s3://shop/nightly")
-	c.want(exitOK, `Restored volume "copy" on node`, "volume", "restore", "copy", dir+"/x.tar")
+	c.want(exitcode.Error, "it is not empty", "volume", "restore", "db", dir)
+	c.want(exitcode.OK, `Restored volume "db" on node n1 from `+dir+"/"+name, "volume", "restore", "-replace", "db", dir)
+	c.want(exitcode.Error, "it is on node n1: move it", "volume", "restore", "-replace", "-node", "n2", "db", dir)
+	c.want(exitcode.OK, "Deleted volume db", "volume", "delete", "db")
+	c.want(exitcode.OK, `Restored volume "db" on node n2 from s3://shop/nightly/`+name, "volume", "restore", "-node", "n2", "db", "s3://shop/nightly")
+	c.want(exitcode.OK, `Restored volume "copy" on node`, "volume", "restore", "copy", dir+"/x.tar")
 	id, _ = c.session.run("volume", "status", "-t", "{{.ID}}", "copy")
-	c.want(exitError, "no match for that name", "volume", "delete", id[:2]) // a name that is gone may begin another's ID
-	c.want(exitError, `no backup of volume "other" found`, "volume", "restore", "other", dir)
-	c.want(exitError, "y.tar: not found", "volume", "restore", "other", dir+"/y.tar")
+	c.want(exitcode.Error, "no match for that name", "volume", "delete", id[:2]) // a name that is gone may begin another's ID
+	c.want(exitcode.Error, `no backup of volume "other" found`, "volume", "restore", "other", dir)
+	c.want(exitcode.Error, "y.tar: not found", "volume", "restore", "other", dir+"/y.tar")
 	if err := os.WriteFile(dir+"/cut.tar", stream.Bytes()[:stream.Len()-700], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.want(exitError, "it is truncated", "volume", "restore", "other", dir+"/cut.tar")
+	c.want(exitcode.Error, "it is truncated", "volume", "restore", "other", dir+"/cut.tar")
 	compressed, err := os.ReadFile(dir + "/" + name)
 	if err == nil {
 		err = os.WriteFile(dir+"/cut.tar.zst", compressed[:len(compressed)-20], 0o600)
@@ -143,9 +144,9 @@ func TestVolumesAreBackedUpAndRestored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.want(exitError, "cut.tar.zst: read volume backup: it is truncated", "volume", "restore", "other", dir+"/cut.tar.zst")
+	c.want(exitcode.Error, "cut.tar.zst: read volume backup: it is truncated", "volume", "restore", "other", dir+"/cut.tar.zst")
 	if out, _ := c.session.run("volume", "list"); strings.Contains(out, "other") {
 		t.Errorf("a backup that could not be restored left a volume:\n%s", out)
 	}
-	c.want(exitError, "-to NODE is required", "volume", "move", "db")
+	c.want(exitcode.Error, "-to NODE is required", "volume", "move", "db")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
@@ -24,11 +25,11 @@ func lostVolumeCommand(v *cluster.Volume, input, backup string) string {
 func (c *cmdContext) showLostVolume(client *api.Client, v *cluster.Volume) {
 	backup, age := "BACKUP", "No backup is recorded"
 	if v.Backup != nil && v.Backup.At > 0 {
-		backup, age = v.Backup.Place, "The newest backup was made "+c.out.ago(v.Backup.At)
+		backup, age = v.Backup.Place, "The newest backup was made "+c.out.Ago(v.Backup.At)
 	}
-	c.out.line("\nIts node %s is down or was removed. No data is lost if the node returns.", c.nodeName(client, v.Holder()))
-	c.out.line("%s. To restore the volume on another node, and lose all writes since the backup:", age)
-	c.out.line("  %s", printable(lostVolumeCommand(v, v.Name, backup)))
+	c.out.Line("\nIts node %s is down or was removed. No data is lost if the node returns.", c.nodeName(client, v.Holder()))
+	c.out.Line("%s. To restore the volume on another node, and lose all writes since the backup:", age)
+	c.out.Line("  %s", termfmt.Printable(lostVolumeCommand(v, v.Name, backup)))
 }
 
 // restoreTarget is the volume that `volume restore` writes to, or nil if it has to be created.
@@ -140,18 +141,18 @@ func (c *cmdContext) confirmLostVolume(client *api.Client, v *cluster.Volume, ba
 	}
 	onReturn := " If the node returns, it stops those tasks and keeps its data as an old copy."
 	if warning := oldAgentWarning(holder, v); warning != "" {
-		c.out.warn("%s", warning)
+		c.out.Warn("%s", warning)
 		onReturn = ""
 	}
 	if c.Bool("yes") {
 		return nil
 	}
 	if v.Backup != nil && v.Backup.Place == backup {
-		backup += ", made " + c.out.ago(v.Backup.At)
+		backup += ", made " + c.out.Ago(v.Backup.At)
 	}
 	node := c.nodeName(client, v.Holder())
-	c.out.warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost.%s",
-		node, v.Name, printable(backup), onReturn)
+	c.out.Warn("node %s may only be partitioned, and its tasks may still write to volume %q. All writes since the backup (%s) are lost.%s",
+		node, v.Name, termfmt.Printable(backup), onReturn)
 	if _, terminal := c.app.terminal(); !terminal || c.Args().Get(1) == "-" {
 		return fmt.Errorf("restore volume %q: cannot ask for confirmation without a terminal, so nothing was changed: add -yes to confirm", v.Name)
 	}

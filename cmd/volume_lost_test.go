@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/cluster/cluster/agent/volume"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
 	"github.com/cluster/cluster/server/api"
+	"github.com/klauspost/compress/zstd"
 )
 
 // newLostVolume is a cluster with the volume "db" on node n1, and a good and a truncated backup.
@@ -28,7 +28,7 @@ func newLostVolume(t *testing.T) (c *volumeFixture, v *cluster.Volume, good, tru
 			t.Fatal(err)
 		}
 	}
-	c.want(exitOK, "Created volume", "volume", "create", "-name", "db", "-node", "n1")
+	c.want(exitcode.OK, "Created volume", "volume", "create", "-name", "db", "-node", "n1")
 	return c, c.session.fake.volumes[0], good, truncated
 }
 
@@ -40,21 +40,21 @@ func TestLostVolumeRestoreNeedsConfirmationAndValidBackup(t *testing.T) {
 		replaced++
 		return api.VolumeResponse{Volume: &cluster.Volume{ID: cluster.ID{2}, Name: "db", NodeID: w.nodeID(1)}}, nil
 	}
-	c.want(exitError, "the volume is not lost", "volume", "restore", "-lost", "-yes", "db", good)
+	c.want(exitcode.Error, "the volume is not lost", "volume", "restore", "-lost", "-yes", "db", good)
 	lost = true
-	c.want(exitOK, "cluster volume restore -lost db BACKUP", "volume", "status", "db")
-	c.want(exitError, "`cluster volume restore -lost db "+good+"`", "volume", "restore", "db", good)
-	c.want(exitError, "add -yes to confirm", "volume", "restore", "-lost", "db", good)
-	c.want(exitError, "cannot be combined", "volume", "restore", "-lost", "-replace", "db", good)
-	c.want(exitError, "no such volume to abandon", "volume", "restore", "-lost", "-yes", "typo", good)
-	c.want(exitError, "nothing was changed", "volume", "restore", "-lost", "-yes", "db", truncated)
+	c.want(exitcode.OK, "cluster volume restore -lost db BACKUP", "volume", "status", "db")
+	c.want(exitcode.Error, "`cluster volume restore -lost db "+good+"`", "volume", "restore", "db", good)
+	c.want(exitcode.Error, "add -yes to confirm", "volume", "restore", "-lost", "db", good)
+	c.want(exitcode.Error, "cannot be combined", "volume", "restore", "-lost", "-replace", "db", good)
+	c.want(exitcode.Error, "no such volume to abandon", "volume", "restore", "-lost", "-yes", "typo", good)
+	c.want(exitcode.Error, "nothing was changed", "volume", "restore", "-lost", "-yes", "db", truncated)
 	c.session.size, c.session.stdin = terminalSize{80, 24}, "n\n"
-	c.want(exitError, "canceled", "volume", "restore", "-lost", "db", good)
+	c.want(exitcode.Error, "canceled", "volume", "restore", "-lost", "db", good)
 	if replaced > 0 {
 		t.Fatal("the volume was given up")
 	}
 	c.session.stdin = "y\n"
-	c.want(exitOK, `Restored volume "db" on node n2 from`, "volume", "restore", "-lost", "db", good)
+	c.want(exitcode.OK, `Restored volume "db" on node n2 from`, "volume", "restore", "-lost", "db", good)
 }
 
 // loseNode reports the volume as lost, and counts how often it is given up.
@@ -80,12 +80,12 @@ func TestRestoreFromStandardInput(t *testing.T) {
 	}
 	compressed := string(encoder.EncodeAll(plain, nil))
 	c.session.stdin = compressed
-	c.want(exitOK, "from standard input: ", "volume", "restore", "db", "-")
+	c.want(exitcode.OK, "from standard input: ", "volume", "restore", "db", "-")
 
 	replaced, tmp := c.loseNode(v), t.TempDir()
 	restore := []string{"volume", "restore", "-lost", "-yes", "db", "-"}
 	c.session.env["TMPDIR"] = filepath.Join(tmp, "missing")
-	c.want(exitError, "set TMPDIR", restore...)
+	c.want(exitcode.Error, "set TMPDIR", restore...)
 	c.session.env["TMPDIR"] = tmp
 	for input, want := range map[string]string{
 		"":                             "not a volume backup",
@@ -94,13 +94,13 @@ func TestRestoreFromStandardInput(t *testing.T) {
 		compressed[:len(compressed)-2]: "truncated",
 	} {
 		c.session.stdin = input
-		c.want(exitError, want, restore...)
+		c.want(exitcode.Error, want, restore...)
 	}
 	if *replaced > 0 {
 		t.Fatal("the volume was given up")
 	}
 	for _, c.session.stdin = range []string{compressed, string(plain)} {
-		c.want(exitOK, "on node n2 from standard input", restore...)
+		c.want(exitcode.OK, "on node n2 from standard input", restore...)
 	}
 	if left, err := os.ReadDir(tmp); err != nil || len(left) > 0 {
 		t.Errorf("temporary files: %v, %v", left, err)
@@ -111,7 +111,7 @@ func TestLostVolumeRestoreWarnsOfOldAgent(t *testing.T) {
 	c, v, good, _ := newLostVolume(t)
 	c.loseNode(v)
 	const warning = "node n1 runs an older version"
-	c.want(exitOK, warning, "volume", "restore", "-lost", "-yes", "db", good)
+	c.want(exitcode.OK, warning, "volume", "restore", "-lost", "-yes", "db", good)
 	c.session.size, c.session.stdin = terminalSize{80, 24}, "n\n"
 	out, _ := c.session.run("volume", "restore", "-lost", "db", good)
 	if before, _, asked := strings.Cut(out, "Abandon volume"); !asked || !strings.Contains(before, warning) {
@@ -131,7 +131,7 @@ func TestRestoreFinishesPendingVolume(t *testing.T) {
 		v.State = cluster.VolumeReady
 		return api.VolumeResponse{Volume: v}, nil
 	}
-	c.want(exitOK, "Restored volume", "volume", "restore", "db", good)
+	c.want(exitcode.OK, "Restored volume", "volume", "restore", "db", good)
 	if v.State != cluster.VolumeReady {
 		t.Errorf("the volume is %s", v.State)
 	}
@@ -146,15 +146,15 @@ func TestOldCopiesAreAddressedByID(t *testing.T) {
 	w.handler[api.VolumeCopyAdopt] = func(_ string, q url.Values, _ []byte) (any, error) {
 		return api.VolumeResponse{Volume: &cluster.Volume{Name: q.Get("name")}}, nil
 	}
-	c.want(exitOK, "abcd0000  db    default    n1    old-copy", "volume", "list")
-	c.want(exitOK, `"State": "old-copy"`, "volume", "list", "-json")
-	c.want(exitOK, "/volumes/old", "volume", "status", "abcd")
-	c.want(exitOK, `as volume "salvage"`, "volume", "adopt", "-name", "salvage", "abcd")
-	c.want(exitError, "no live node has one", "volume", "adopt", "db")
-	c.want(exitError, "no match for that name", "volume", "delete", "-force", "db")
-	c.want(exitError, "has none with that ID", "volume", "delete", "-node", "n2", "abcd")
-	c.want(exitOK, "Deleted the old copy", "volume", "delete", "-node", "n1", "abcd")
-	c.want(exitOK, "Deleted the old copy", "volume", "delete", "-force", old.ID.String())
+	c.want(exitcode.OK, "abcd0000  db    default    n1    old-copy", "volume", "list")
+	c.want(exitcode.OK, `"State": "old-copy"`, "volume", "list", "-json")
+	c.want(exitcode.OK, "/volumes/old", "volume", "status", "abcd")
+	c.want(exitcode.OK, `as volume "salvage"`, "volume", "adopt", "-name", "salvage", "abcd")
+	c.want(exitcode.Error, "no live node has one", "volume", "adopt", "db")
+	c.want(exitcode.Error, "no match for that name", "volume", "delete", "-force", "db")
+	c.want(exitcode.Error, "has none with that ID", "volume", "delete", "-node", "n2", "abcd")
+	c.want(exitcode.OK, "Deleted the old copy", "volume", "delete", "-node", "n1", "abcd")
+	c.want(exitcode.OK, "Deleted the old copy", "volume", "delete", "-force", old.ID.String())
 	if deleted != 2 {
 		t.Errorf("%d deletions, want 2", deleted)
 	}

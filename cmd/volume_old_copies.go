@@ -83,7 +83,7 @@ func (c *cmdContext) showOldCopy(client *api.Client, old cluster.VolumeCopy) err
 	}
 	c.out.pairs([]pair{{"ID", old.ID.String()}, {"Name", old.Name}, {"Namespace", old.Namespace}, {"State", string(cluster.VolumeOldCopy)},
 		{"Node", c.nodeName(client, old.NodeID)}, {"Path", old.HostPath}})
-	c.out.line("\n%s", oldCopyAdvice(old.ID.Short()))
+	c.out.Line("\n%s", oldCopyAdvice(old.ID.Short()))
 	return nil
 }
 
@@ -91,7 +91,7 @@ func (c *cmdContext) deleteOldCopy(client *api.Client, old cluster.VolumeCopy) e
 	if err := client.DeleteVolumeCopy(c.ctx(), old); err != nil {
 		return err
 	}
-	c.out.line("Deleted the old copy of volume %q on node %s", old.Name, c.nodeName(client, old.NodeID))
+	c.out.Line("Deleted the old copy of volume %q on node %s", old.Name, c.nodeName(client, old.NodeID))
 	return nil
 }
 
@@ -121,7 +121,7 @@ func (app *application) volumeAdopt() *cli.Command {
 			if c.wantsStructured() {
 				return c.printStructured(resp.Volume)
 			}
-			c.out.line("Adopted the old copy on node %s as volume %q", c.nodeName(client, old.NodeID), resp.Volume.Name)
+			c.out.Line("Adopted the old copy on node %s as volume %q", c.nodeName(client, old.NodeID), resp.Volume.Name)
 			return nil
 		},
 	})

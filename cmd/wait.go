@@ -9,11 +9,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/cluster/cluster/agent"
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
+	"github.com/urfave/cli/v2"
 )
 
 // waitTarget is something that somebody waits for. Its exported fields are what -json prints.
@@ -41,14 +43,14 @@ func (a *waitTarget) setStatus(ready bool, format string, args ...any) error {
 }
 
 // isSettled reports whether a verdict stands: one in doubt, which what ended a moment ago may overturn, does after a while without another.
-func (a *waitTarget) isSettled(v monitorResult, now time.Time) bool {
+func (a *waitTarget) isSettled(v monitor.Result, now time.Time) bool {
 	a.recheckAfter = 0
-	if !v.done || !v.provisional {
+	if !v.Done || !v.Provisional {
 		a.provisionalText = ""
 		return true
 	}
-	if a.provisionalText != v.text {
-		a.provisionalSince, a.provisionalText = now, v.text
+	if a.provisionalText != v.Text {
+		a.provisionalSince, a.provisionalText = now, v.Text
 	}
 	a.recheckAfter = max(0, settleDelay-now.Sub(a.provisionalSince))
 	return a.recheckAfter == 0
@@ -98,7 +100,7 @@ func (app *application) waitCommand() *cli.Command {
 			}
 			err = c.waitForAll(ctx, all, wake)
 			if c.Bool("json") && c.Context.Err() == nil {
-				return cmp.Or(c.out.json(all), err)
+				return cmp.Or(c.out.JSON(all), err)
 			}
 			return err
 		},
@@ -109,7 +111,7 @@ func (app *application) waitCommand() *cli.Command {
 func (c *cmdContext) waitForAll(ctx context.Context, all []*waitTarget, wake <-chan struct{}) error {
 	report := func(format string, args ...any) {
 		if !c.Bool("json") {
-			c.out.line("%s: %s", c.out.clock(), printable(fmt.Sprintf(format, args...)))
+			c.out.Line("%s: %s", c.out.Clock(), termfmt.Printable(fmt.Sprintf(format, args...)))
 		}
 	}
 	wasUnreachable := false
@@ -130,7 +132,7 @@ func (c *cmdContext) waitForAll(ctx context.Context, all []*waitTarget, wake <-c
 				report("%s: %s", a.label(), a.Status)
 			}
 			if a.failed {
-				return &agent.ExitStatus{Status: exitFailed}
+				return &agent.ExitStatus{Status: exitcode.Failed}
 			}
 			if a.Ready {
 				ready++
@@ -172,7 +174,7 @@ func (c *cmdContext) reportWaitTimeout(all []*waitTarget, report func(string, ..
 		}
 	}
 	report("Timed out after %v; not ready: %s", c.Duration("timeout"), strings.Join(missing, ", "))
-	return &agent.ExitStatus{Status: exitFailed}
+	return &agent.ExitStatus{Status: exitcode.Failed}
 }
 
 // parseWaitTarget reads what somebody wants to wait for.
@@ -193,7 +195,7 @@ func (c *cmdContext) parseWaitTarget(client *api.Client, word string) (*waitTarg
 		}}
 	case "job":
 		a.check = func(ctx context.Context, a *waitTarget) error { return checkJobReady(ctx, client, a, q) }
-		a.queries = append(jobQueries(client, monitorTarget{job: &cluster.Job{ID: name, Namespace: q.Namespace}}), func(ctx context.Context, with api.Query) (api.Meta, error) {
+		a.queries = append(jobQueries(client, monitor.Target{Job: &cluster.Job{ID: name, Namespace: q.Namespace}}), func(ctx context.Context, with api.Query) (api.Meta, error) {
 			_, meta, err := client.Job(ctx, name, in(with))
 			return meta, err
 		})
@@ -263,36 +265,36 @@ func checkJobReady(ctx context.Context, client *api.Client, a *waitTarget, q api
 	job, _, err := client.Job(ctx, a.Name, q)
 	switch {
 	case cluster.CodeOf(err) == cluster.CodeNotFound:
-		a.isSettled(monitorResult{}, time.Now())
+		a.isSettled(monitor.Result{}, time.Now())
 		return a.setStatus(false, "does not exist yet")
 	case err != nil:
 		return err
 	case job.Stop:
-		a.isSettled(monitorResult{}, time.Now())
+		a.isSettled(monitor.Result{}, time.Now())
 		return a.setStatus(false, "stopped")
 	case job.IsTemplate():
 		return fmt.Errorf("the job only launches other jobs: wait for one of those instead: `cluster job status %s` lists them", shellQuote(job.ID))
 	}
-	s, err := fetchState(ctx, client, monitorTarget{job: job})
+	s, err := monitor.Fetch(ctx, client, monitor.Target{Job: job})
 	if err != nil {
 		return err
 	}
-	v := s.result()
-	if s.deployment != nil && v.done && v.status == exitOK { // it was well then, and may not be now
-		v = s.allocResult()
+	v := s.Result()
+	if s.Deployment != nil && v.Done && v.Status == exitcode.OK { // it was well then, and may not be now
+		v = s.AllocResult()
 	}
 	switch {
 	case !a.isSettled(v, time.Now()):
 		a.Ready = false
 		return nil
-	case v.done && v.status != exitOK:
-		a.Ready, a.failed, a.Status = false, true, v.text
+	case v.Done && v.Status != exitcode.OK:
+		a.Ready, a.failed, a.Status = false, true, v.Text
 		return nil
-	case v.done:
+	case v.Done:
 		return a.setStatus(true, "%s", map[bool]string{true: "complete", false: "all allocations are running"}[job.RunsToEnd()])
-	case s.deployment != nil && s.deployment.Active():
+	case s.Deployment != nil && s.Deployment.Active():
 		healthy, desired := 0, 0
-		for _, g := range s.deployment.TaskGroups {
+		for _, g := range s.Deployment.TaskGroups {
 			healthy, desired = healthy+g.HealthyAllocs, desired+g.DesiredTotal
 		}
 		return a.setStatus(false, "%d of %d allocations are healthy", healthy, desired)

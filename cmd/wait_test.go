@@ -3,27 +3,29 @@ package cmd
 import (
 	"testing"
 	"time"
+
+	"github.com/cluster/cluster/cmd/internal/monitor"
 )
 
 // TestProvisionalResultsSettle: what may be about to change is taken for true only once it has stood for a while.
 func TestProvisionalResultsSettle(t *testing.T) {
 	a, begin := &waitTarget{}, time.Unix(1000, 0)
-	provisional, other := monitorResult{done: true, provisional: true, text: "failed"}, monitorResult{done: true, provisional: true, text: "no room"}
+	provisional, other := monitor.Result{Done: true, Provisional: true, Text: "failed"}, monitor.Result{Done: true, Provisional: true, Text: "no room"}
 	for _, c := range []struct {
-		v       monitorResult
+		v       monitor.Result
 		after   time.Duration
 		settled bool
 		again   time.Duration
 	}{
-		{monitorResult{}, 0, true, 0},
+		{monitor.Result{}, 0, true, 0},
 		{provisional, 0, false, settleDelay},
 		{provisional, time.Second, false, settleDelay - time.Second},
 		{other, time.Second, false, settleDelay}, // another one begins anew
-		{monitorResult{}, 2 * time.Second, true, 0},
+		{monitor.Result{}, 2 * time.Second, true, 0},
 		{other, 3 * time.Second, false, settleDelay}, // and so does one that comes back
 		{other, 3*time.Second + settleDelay, true, 0},
 		{other, time.Minute, true, 0},
-		{monitorResult{done: true, text: "no room"}, time.Minute, true, 0},
+		{monitor.Result{Done: true, Text: "no room"}, time.Minute, true, 0},
 	} {
 		if settled := a.isSettled(c.v, begin.Add(c.after)); settled != c.settled || a.recheckAfter != c.again {
 			t.Errorf("%+v after %v: settled %v, look again in %v; want %v, %v", c.v, c.after, settled, a.recheckAfter, c.settled, c.again)

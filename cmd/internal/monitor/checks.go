@@ -1,4 +1,4 @@
-package cmd
+package monitor
 
 import (
 	"context"
@@ -9,62 +9,63 @@ import (
 	"time"
 
 	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
 	"github.com/cluster/cluster/server/api"
 )
 
 const (
-	// checkPollInterval is between two looks at checks that fail: their answers are news that the state does not have.
-	checkPollInterval = 2 * time.Second
+	// CheckPollInterval is between two looks at checks that fail: their answers are news that the state does not have.
+	CheckPollInterval = 2 * time.Second
 	// checkGracePeriod is how long after its start a task may answer no check without anybody hearing of it.
 	checkGracePeriod = 3 * time.Second
-	// maxCheckQueries is how many allocations are asked for their checks at a look. What is wrong with one is mostly wrong with all.
-	maxCheckQueries = 3
+	// MaxCheckQueries is how many allocations are asked for their checks at a look. What is wrong with one is mostly wrong with all.
+	MaxCheckQueries = 3
 )
 
 // awaitsHealth reports whether the allocation runs and its health, which the change waits for, is still to come or is bad.
-func (s *monitorState) awaitsHealth(a api.AllocListStub) bool {
-	return s.until == untilPlaced && s.deployment != nil && a.JobVersion == s.job.Version && a.ClientStatus == cluster.ClientRunning &&
+func (s *State) awaitsHealth(a api.AllocListStub) bool {
+	return s.Until == UntilPlaced && s.Deployment != nil && a.JobVersion == s.Job.Version && a.ClientStatus == cluster.ClientRunning &&
 		a.DesiredStatus == cluster.DesiredRun && (a.DeploymentStatus == nil || a.DeploymentStatus.Healthy == nil || !*a.DeploymentStatus.Healthy)
 }
 
 // fetchChecks asks the nodes what is wrong with what is not healthy. What a node does not say is not known: the change is followed all the same.
-func (s *monitorState) fetchChecks(ctx context.Context, client *api.Client) {
+func (s *State) fetchChecks(ctx context.Context, client *api.Client) {
 	asked := 0
 	for _, a := range slices.Backward(s.allocs) {
-		if asked == maxCheckQueries || ctx.Err() != nil {
+		if asked == MaxCheckQueries || ctx.Err() != nil {
 			return
 		}
 		if !s.awaitsHealth(a) {
 			continue
 		}
 		asked++
-		wg, stop := context.WithTimeout(ctx, checkPollInterval)
+		wg, stop := context.WithTimeout(ctx, CheckPollInterval)
 		checks, err := client.AllocationChecks(wg, a.ID, api.Query{Namespace: a.Namespace})
 		stop()
 		if err != nil {
 			continue
 		}
-		if s.failingChecks == nil {
-			s.failingChecks = map[cluster.ID][]string{}
+		if s.FailingChecks == nil {
+			s.FailingChecks = map[cluster.ID][]string{}
 		}
 		if texts := describeFailures(a, checks); len(texts) > 0 {
-			s.failingChecks[a.ID] = texts
+			s.FailingChecks[a.ID] = texts
 		}
 	}
 }
 
-// carryOverChecks takes over from the scene before what failed at those that are not asked any more, and never became healthy: it is why they go.
-func (s *monitorState) carryOverChecks(before *monitorState) {
+// CarryOverChecks takes over from the scene before what failed at those that are not asked any more, and never became healthy: it is why they go.
+func (s *State) CarryOverChecks(before *State) {
 	if before == nil {
 		return
 	}
 	for _, a := range s.allocs {
 		healthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && *a.DeploymentStatus.Healthy
-		if texts := before.failingChecks[a.ID]; len(texts) > 0 && !healthy && !s.awaitsHealth(a) {
-			if s.failingChecks == nil {
-				s.failingChecks = map[cluster.ID][]string{}
+		if texts := before.FailingChecks[a.ID]; len(texts) > 0 && !healthy && !s.awaitsHealth(a) {
+			if s.FailingChecks == nil {
+				s.FailingChecks = map[cluster.ID][]string{}
 			}
-			s.failingChecks[a.ID] = texts
+			s.FailingChecks[a.ID] = texts
 		}
 	}
 }
@@ -83,15 +84,15 @@ func describeFailures(a api.AllocListStub, checks map[string]cluster.CheckStatus
 	for _, c := range checks {
 		verb := map[string]string{cluster.CheckFailure: "is failing", cluster.CheckWarning: "reports a warning"}[c.Status]
 		if verb != "" && !isRecovering(c) && time.Unix(c.Timestamp, 0).Sub(startedAt) >= checkGracePeriod {
-			texts = append(texts, fmt.Sprintf("%s %s: %s", checkTitle(c), verb, checkOutput(c)))
+			texts = append(texts, fmt.Sprintf("%s %s: %s", CheckTitle(c), verb, CheckOutput(c)))
 		}
 	}
 	slices.Sort(texts)
 	return texts
 }
 
-// checkTitle says which check it is. One without a name of its own is called by its service.
-func checkTitle(c cluster.CheckStatus) string {
+// CheckTitle says which check it is. One without a name of its own is called by its service.
+func CheckTitle(c cluster.CheckStatus) string {
 	switch {
 	case c.Service == "":
 		return fmt.Sprintf("the image HEALTHCHECK of task %q", c.Task)
@@ -107,11 +108,11 @@ func isRecovering(c cluster.CheckStatus) bool {
 		slices.Contains([]string{"nomad: tcp ok", "nomad: grpc ok", "nomad: script ok"}, c.Output))
 }
 
-// checkOutput is what a check that fails was answered, in a line.
-func checkOutput(c cluster.CheckStatus) string {
-	text := firstLine(strings.TrimPrefix(c.Output, "nomad: "))
+// CheckOutput is what a check that fails was answered, in a line.
+func CheckOutput(c cluster.CheckStatus) string {
+	text := termfmt.FirstLine(strings.TrimPrefix(c.Output, "nomad: "))
 	if c.StatusCode == 0 {
-		return orNone(text)
+		return termfmt.OrNone(text)
 	}
 	status := strings.TrimSpace(fmt.Sprintf("%d %s", c.StatusCode, http.StatusText(c.StatusCode)))
 	if text == "" || text[0] == '<' { // a page says no more than its status
@@ -120,18 +121,18 @@ func checkOutput(c cluster.CheckStatus) string {
 	return fmt.Sprintf("HTTP %s: %s", status, text)
 }
 
-// checkChanges are the lines for what has begun to fail, or fails in another way, since the scene before.
-func (s *monitorState) checkChanges(before *monitorState) []string {
+// CheckChanges are the lines for what has begun to fail, or fails in another way, since the scene before.
+func (s *State) CheckChanges(before *State) []string {
 	var lines []string
 	for _, a := range s.allocs {
-		for _, text := range s.failingChecks[a.ID] {
-			if before == nil || !slices.Contains(before.failingChecks[a.ID], text) {
-				lines = append(lines, fmt.Sprintf("Allocation %q: %s", s.formatID(a.ID), text))
+		for _, text := range s.FailingChecks[a.ID] {
+			if before == nil || !slices.Contains(before.FailingChecks[a.ID], text) {
+				lines = append(lines, fmt.Sprintf("Allocation %q: %s", s.FormatID(a.ID), text))
 			}
 		}
 	}
 	return lines
 }
 
-// needsCheckPolling reports whether somebody's checks are to be looked at again although nothing changes in the state.
-func (s *monitorState) needsCheckPolling() bool { return slices.ContainsFunc(s.allocs, s.awaitsHealth) }
+// NeedsCheckPolling reports whether somebody's checks are to be looked at again although nothing changes in the state.
+func (s *State) NeedsCheckPolling() bool { return slices.ContainsFunc(s.allocs, s.awaitsHealth) }

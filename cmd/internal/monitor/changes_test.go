@@ -1,0 +1,31 @@
+package monitor
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/cluster/cluster/cluster"
+)
+
+// Every end of a task is told once, also one that bears an earlier time than what was seen before it.
+func TestNewEvents(t *testing.T) {
+	event := func(at int64, kind cluster.EventType) cluster.TaskEventView {
+		return cluster.TaskEventView{Time: at, Type: kind.String()}
+	}
+	received, started := event(1, cluster.EventReceived), event(9, cluster.EventStarted)
+	ended, again := event(7, cluster.EventTerminated), event(10, cluster.EventRestarting)
+	for _, c := range []struct {
+		name           string
+		old, now, want []cluster.TaskEventView
+	}{
+		{"the first look", nil, []cluster.TaskEventView{received, started, ended}, []cluster.TaskEventView{ended}},
+		{"it ended before its start was on record", []cluster.TaskEventView{received, started}, []cluster.TaskEventView{received, started, ended, again}, []cluster.TaskEventView{ended, again}},
+		{"nothing new", []cluster.TaskEventView{started, ended}, []cluster.TaskEventView{started, ended}, nil},
+		{"the last one known is forgotten", []cluster.TaskEventView{event(8, cluster.EventDriver)}, []cluster.TaskEventView{ended, again}, []cluster.TaskEventView{again}},
+	} {
+		got := newEvents(c.old, c.now)
+		if !slices.EqualFunc(got, c.want, func(a, b cluster.TaskEventView) bool { return a.Time == b.Time && a.Type == b.Type }) {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+		}
+	}
+}

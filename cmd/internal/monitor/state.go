@@ -1,0 +1,389 @@
+package monitor
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/exitcode"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/server/api"
+)
+
+// Condition is what somebody who follows a job waits for.
+type Condition uint8
+
+const (
+	UntilPlaced   Condition = iota // the job runs as it should: healthy, complete or running, as its type has it
+	UntilStopped                   // every allocation of the job has ended
+	UntilReplaced                  // one allocation has ended and its job has been planned anew
+)
+
+// Target is a change of a job that somebody waits for.
+type Target struct {
+	Job            *cluster.Job
+	EvalID         cluster.ID // the evaluation of the change; zero if there was none
+	AllocID        cluster.ID // with goal replaced
+	Until          Condition
+	FullIDs        bool   // IDs are printed in full
+	RestartCommand string // the command that runs the job again once it has ended
+	// WaitForPromotion is who waits for the deployment's end, also while that waits for a promotion.
+	WaitForPromotion bool
+	// inherited is set when eval belongs to a scaling that happened while a rollout was followed.
+	inherited bool
+}
+
+// FormatID is an ID as the follower wants to see it.
+func (t *Target) FormatID(id cluster.ID) string { return termfmt.ID(id, t.FullIDs) }
+
+// State is all that is known of the change at one moment. It is read in the order of its fields, so that what an
+// evaluation did is seen by all that come after it.
+type State struct {
+	Target
+	Evals         []*cluster.Evaluation
+	Deployment    *cluster.Deployment     // of this version of the job, nil if it has none
+	allocs        []api.AllocListStub     // of the job, oldest first
+	FailingChecks map[cluster.ID][]string // checks of allocations that wait for their health, and what each was answered
+}
+
+// Result is how a change came out.
+type Result struct {
+	Done        bool
+	Provisional bool // it holds only if nothing changes for a moment: what ended may be about to be replaced
+	Status      int  // what the program ends with
+	Text        string
+}
+
+// Evaluation is that of the change, nil if it is not known.
+func (s *State) Evaluation() *cluster.Evaluation { return s.findEval(s.EvalID) }
+
+func (s *State) findEval(id cluster.ID) *cluster.Evaluation {
+	for _, e := range s.Evals {
+		if e.ID == id {
+			return e
+		}
+	}
+	return nil
+}
+
+// latestAttempt is the last word of the planning that the change began: its evaluation or, where what that could not place
+// has been tried again since, the one that did, be it the next step of a rollout. nil if it is not known.
+func (s *State) latestAttempt() *cluster.Evaluation {
+	e := s.Evaluation()
+	for range s.Evals {
+		if e == nil || len(e.FailedTGAllocs) == 0 {
+			break
+		}
+		next := s.findEval(e.BlockedEval)
+		if next == nil || next.Status == cluster.EvalBlocked {
+			break
+		}
+		e = next
+		if e.Status == cluster.EvalCanceled {
+			e = s.successor(e)
+		}
+	}
+	return e
+}
+
+// successor is the evaluation that took over from the one that it cancelled, in the same entry of the log; that one itself if it is not known.
+func (s *State) successor(cancelled *cluster.Evaluation) *cluster.Evaluation {
+	for _, e := range s.Evals {
+		if e.ModifyIndex == cancelled.ModifyIndex && e.Status != cluster.EvalCanceled {
+			return e
+		}
+	}
+	return cancelled
+}
+
+// isSwapping reports whether an instance that runs is about to leave its room to one of this version, which is smaller, say.
+func (s *State) isSwapping() bool {
+	return slices.ContainsFunc(s.allocs, func(next api.AllocListStub) bool {
+		return next.JobVersion == s.Job.Version && next.DesiredStatus == cluster.DesiredRun && next.ClientStatus == cluster.ClientPending &&
+			slices.ContainsFunc(s.allocs, func(a api.AllocListStub) bool { return a.ID == next.PreviousAllocation && !a.ClientStatus.Terminal() })
+	})
+}
+
+// Result decides whether what is awaited has come, or cannot come any more.
+func (s *State) Result() Result {
+	switch s.Until {
+	case UntilStopped:
+		if e := s.Evaluation(); e != nil && e.Status == cluster.EvalPending {
+			return Result{}
+		}
+		for _, a := range s.allocs {
+			if !a.ClientStatus.Terminal() {
+				return Result{}
+			}
+		}
+		return Result{Done: true, Text: fmt.Sprintf("Job %q has stopped", s.Job.ID)}
+	case UntilReplaced:
+		return s.replacedResult()
+	}
+	e := s.latestAttempt()
+	switch {
+	case s.isPurged():
+		return Result{Done: true, Provisional: true, Status: exitcode.Error,
+			Text: fmt.Sprintf("Job %q no longer exists: it was purged, or this address now belongs to another cluster", s.Job.ID)}
+	case e == nil && !s.EvalID.IsZero(), e != nil && e.Status == cluster.EvalPending:
+		return Result{}
+	case e != nil && e.Status == cluster.EvalFailed:
+		return Result{Done: true, Status: exitcode.Failed, Text: fmt.Sprintf("Evaluation %q failed: %s", s.FormatID(e.ID), e.StatusDescription)}
+	case e != nil && len(e.FailedTGAllocs) > 0 && s.isSwapping():
+		return Result{}
+	case e != nil && len(e.FailedTGAllocs) > 0:
+		// room may be about to appear: a node that registers, a port that its last holder gives up
+		return Result{Done: true, Provisional: true, Status: exitcode.Failed, Text: s.unplacedText(e)}
+	}
+	if s.scalesOnly() {
+		return s.scaledResult()
+	}
+	if s.Deployment != nil {
+		return s.deploymentResult()
+	}
+	return s.AllocResult()
+}
+
+// isPurged reports whether the cluster has nothing of a change that it planned.
+func (s *State) isPurged() bool {
+	return !s.EvalID.IsZero() && len(s.Evals) == 0 && s.Deployment == nil && len(s.allocs) == 0
+}
+
+// unplacedText says what waits and that it goes on waiting.
+func (s *State) unplacedText(e *cluster.Evaluation) string {
+	text := strings.Join(PlacementFailures(e), "\n")
+	if e.BlockedEval.IsZero() {
+		return fmt.Sprintf("Job %q could not be fully placed\n%s", s.Job.ID, text)
+	}
+	return fmt.Sprintf("Job %q could not be fully placed\n%s\nEvaluation %q waiting for additional capacity to place remainder", s.Job.ID, text, s.FormatID(e.BlockedEval))
+}
+
+func (s *State) replacedResult() Result {
+	e := s.latestAttempt()
+	for _, a := range s.allocs {
+		switch {
+		case a.ID != s.AllocID:
+		case !a.ClientStatus.Terminal(), e == nil && !s.EvalID.IsZero(), e != nil && e.Status == cluster.EvalPending:
+			return Result{}
+		case e != nil && len(e.FailedTGAllocs) > 0:
+			return Result{Done: true, Provisional: true, Status: exitcode.Failed, Text: s.unplacedText(e)}
+		case !a.NextAllocation.IsZero():
+			return Result{Done: true, Text: fmt.Sprintf("Allocation %q has stopped and is replaced by %q", s.FormatID(a.ID), s.FormatID(a.NextAllocation))}
+		}
+	}
+	return Result{Done: true, Text: fmt.Sprintf("Allocation %q has stopped", s.FormatID(s.AllocID))}
+}
+
+// deploymentResult judges by the deployment.
+func (s *State) deploymentResult() Result {
+	d := s.Deployment
+	switch d.Status {
+	case cluster.DeploymentSuccessful:
+		return Result{Done: true, Text: fmt.Sprintf("Deployment %q successful", s.FormatID(d.ID))}
+	case cluster.DeploymentFailed, cluster.DeploymentCancelled:
+		return Result{Done: true, Status: exitcode.Failed, Text: fmt.Sprintf("Deployment %q %s: %s", s.FormatID(d.ID), d.Status, termfmt.OrNone(d.StatusDescription))}
+	}
+	if s.NeedsPromotion() && !s.WaitForPromotion {
+		return Result{Done: true, Text: s.PromotionHint()}
+	}
+	return Result{}
+}
+
+// AllocResult judges a job without deployment by its allocations: complete for batch, running for the others.
+func (s *State) AllocResult() Result {
+	wanted, word := cluster.ClientRunning, "running"
+	if s.Job.RunsToEnd() {
+		wanted, word = cluster.ClientComplete, "complete"
+	}
+	good, failed, ended := map[string]int{}, 0, true
+	allocs := s.currentAllocs()
+	for _, a := range allocs {
+		switch {
+		case a.ClientStatus == wanted:
+			good[a.TaskGroup]++
+		case a.ClientStatus == cluster.ClientFailed || a.ClientStatus == cluster.ClientLost:
+			failed++
+		}
+		ended = ended && a.ClientStatus.Terminal() && a.FollowupEvalID.IsZero()
+	}
+	missing, total := false, 0
+	for i := range s.Job.TaskGroups {
+		g := &s.Job.TaskGroups[i]
+		want := g.Count
+		if s.Job.OnEveryNode() {
+			want = s.placedCount(g.Name)
+		}
+		total += want
+		missing = missing || good[g.Name] < want
+	}
+	if s.IsUnchanged() && !s.hasOpenEvals() && (!missing || failed > 0) {
+		v := Result{Done: true, Text: fmt.Sprintf("Nothing was started: job %q has already completed and is unchanged: `%s` runs it again", s.Job.ID, s.RestartCommand)}
+		if missing {
+			v.Status, v.Text = exitcode.Failed, fmt.Sprintf("Nothing was started: job %q has already failed and is unchanged: `%s` runs it again", s.Job.ID, s.RestartCommand)
+		}
+		return v
+	}
+	if !missing {
+		// a system job's allocations are counted, not wanted in advance: more may be about to come
+		provisional := s.Job.OnEveryNode() && total == 0
+		return Result{Done: true, Provisional: provisional, Text: fmt.Sprintf("Job %q: %d of %d allocations %s", s.Job.ID, total, total, word)}
+	}
+	if ended && failed > 0 && !s.hasOpenEvals() {
+		return Result{Done: true, Provisional: true, Status: exitcode.Failed,
+			Text: fmt.Sprintf("Job %q failed: %d of %d allocations failed", s.Job.ID, failed, total)}
+	}
+	return Result{}
+}
+
+// IsUnchanged reports whether everything of a job that ends by itself had ended before the change, which started nothing.
+func (s *State) IsUnchanged() bool {
+	e, allocs := s.Evaluation(), s.currentAllocs()
+	return s.Job.RunsToEnd() && e != nil && len(allocs) > 0 &&
+		!slices.ContainsFunc(allocs, func(a api.AllocListStub) bool {
+			return !a.ClientStatus.Terminal() || !a.FollowupEvalID.IsZero() || a.ModifyIndex >= e.CreateIndex
+		})
+}
+
+// currentAllocs are the allocations of this version of the job that nothing has replaced.
+func (s *State) currentAllocs() []api.AllocListStub {
+	var list []api.AllocListStub
+	for _, a := range s.allocs {
+		if a.JobVersion == s.Job.Version && a.NextAllocation.IsZero() {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// StillRunningText says how much of an older version still runs, "" if nothing does.
+func (s *State) StillRunningText(version uint64) string {
+	n := 0
+	for _, a := range s.allocs {
+		if a.JobVersion == version && a.DesiredStatus == cluster.DesiredRun && a.ClientStatus == cluster.ClientRunning {
+			n++
+		}
+	}
+	switch n {
+	case 0:
+		return ""
+	case 1:
+		return ", and 1 of its allocations is still running"
+	}
+	return fmt.Sprintf(", and %d of its allocations are still running", n)
+}
+
+func (s *State) placedCount(group string) int {
+	n := 0
+	for _, a := range s.currentAllocs() {
+		if a.TaskGroup == group && a.DesiredStatus == cluster.DesiredRun {
+			n++
+		}
+	}
+	return n
+}
+
+// hasOpenEvals reports whether some evaluation may still place something.
+func (s *State) hasOpenEvals() bool {
+	return slices.ContainsFunc(s.Evals, func(e *cluster.Evaluation) bool { return !e.Done() })
+}
+
+// FailedAllocs are allocations that explain a failure, the newest first: failed, or unhealthy in the deployment.
+func (s *State) FailedAllocs() []api.AllocListStub {
+	var list []api.AllocListStub
+	for _, a := range slices.Backward(s.allocs) {
+		unhealthy := a.DeploymentStatus != nil && a.DeploymentStatus.Healthy != nil && !*a.DeploymentStatus.Healthy
+		if a.JobVersion == s.Job.Version && (a.ClientStatus == cluster.ClientFailed || unhealthy || HasFailedOrRestarted(a) || len(s.FailingChecks[a.ID]) > 0) {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// HasFailedOrRestarted reports whether a task of the allocation failed or was started again.
+func HasFailedOrRestarted(a api.AllocListStub) bool {
+	for _, t := range a.TaskStates {
+		if t.Failed || t.Restarts > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// DisplayAllocs are the allocations worth looking at: those that are not at rest first, then those of this version, the newest first.
+func (s *State) DisplayAllocs() []api.AllocListStub {
+	var list []api.AllocListStub
+	for _, a := range s.allocs {
+		if a.JobVersion == s.Job.Version || !a.ClientStatus.Terminal() {
+			list = append(list, a)
+		}
+	}
+	rank := func(a api.AllocListStub) int {
+		switch {
+		case a.ClientStatus == cluster.ClientPending, HasFailedOrRestarted(a) && !a.ClientStatus.Terminal():
+			return 0
+		case !a.ClientStatus.Terminal():
+			return 1
+		}
+		return 2
+	}
+	slices.SortStableFunc(list, func(a, b api.AllocListStub) int {
+		if d := rank(a) - rank(b); d != 0 {
+			return d
+		}
+		return int(b.CreateIndex) - int(a.CreateIndex)
+	})
+	return list
+}
+
+// Fetch reads the scene. A job that was forgotten has nothing left.
+func Fetch(ctx context.Context, client *api.Client, f Target) (*State, error) {
+	s := &State{Target: f}
+	q := api.Query{Namespace: f.Job.Namespace}
+	var err error
+	for _, read := range []func() error{
+		func() error { s.Evals, _, err = client.JobEvaluations(ctx, f.Job.ID, q); return err },
+		func() error { s.Deployment, _, err = client.JobDeployment(ctx, f.Job.ID, q); return err },
+		func() error { s.allocs, _, err = client.JobAllocations(ctx, f.Job.ID, false, q); return err },
+	} {
+		if err := read(); err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+			return nil, err
+		}
+	}
+	if d := s.Deployment; d != nil && (d.JobVersion != f.Job.Version || d.JobCreateIndex != f.Job.CreateIndex) {
+		s.Deployment = nil
+		if d.JobVersion > f.Job.Version && d.JobCreateIndex == f.Job.CreateIndex { // the job went on, maybe back to an older version
+			all, _, err := client.JobDeployments(ctx, f.Job.ID, q)
+			if err != nil && cluster.CodeOf(err) != cluster.CodeNotFound {
+				return nil, err
+			}
+			for _, d := range all {
+				if rollsOut(d, f.Job) && (s.Deployment == nil || d.CreateIndex > s.Deployment.CreateIndex) {
+					s.Deployment = d
+				}
+			}
+		}
+	}
+	slices.SortStableFunc(s.allocs, func(a, b api.AllocListStub) int { return int(a.CreateIndex) - int(b.CreateIndex) })
+	s.fetchChecks(ctx, client)
+	return s, nil
+}
+
+// PlacementFailures says group by group what an evaluation could not place and how many nodes lacked what.
+func PlacementFailures(e *cluster.Evaluation) []string {
+	var lines []string
+	for _, group := range slices.Sorted(maps.Keys(e.FailedTGAllocs)) {
+		m := e.FailedTGAllocs[group]
+		plural := "s"
+		if m.CoalescedFailures == 0 {
+			plural = ""
+		}
+		lines = append(lines, fmt.Sprintf("Task Group %q (failed to place %d allocation%s):", group, m.CoalescedFailures+1, plural))
+		for _, reason := range m.Reasons(e.Namespace) {
+			lines = append(lines, "  * "+reason)
+		}
+	}
+	return lines
+}

@@ -1,0 +1,84 @@
+package termfmt
+
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// None stands where there is nothing to show.
+const None = "<none>"
+
+func OrNone(text string) string {
+	if text == "" {
+		return None
+	}
+	return text
+}
+
+// Printable takes what could steer a terminal out of text that came from elsewhere; line ends stay.
+func Printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)) {
+			return -1
+		}
+		return r
+	}, text)
+}
+
+// OneLine is printable for a table cell, key or value: newlines and tabs are shown as escapes, so that
+// user text cannot forge a row or a column.
+func OneLine(text string) string { return separatorEscapes.Replace(Printable(text)) }
+
+var separatorEscapes = strings.NewReplacer("\n", `\n`, "\t", `\t`, "\u2028", `\u2028`, "\u2029", `\u2029`)
+
+func Pad(text string, width int) string {
+	return text + strings.Repeat(" ", max(0, width-utf8.RuneCountInString(text)))
+}
+
+// FitWidth cuts a line to what a terminal shows in one; colours end where they would have.
+func FitWidth(line string, width int) string {
+	var b strings.Builder
+	seen, escape := 0, false
+	for _, r := range line {
+		switch {
+		case r == '\x1b':
+			escape = true
+		case escape:
+			escape = r != 'm'
+		case seen >= width:
+			continue
+		default:
+			seen++
+		}
+		b.WriteRune(r)
+	}
+	return b.String()
+}
+
+func FirstLine(text string) string {
+	line, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	if runes := []rune(line); len(runes) > 100 {
+		return string(runes[:100]) + "…"
+	}
+	return line
+}
+
+// Indent puts prefix before every line that is not empty.
+func Indent(text, prefix string) string {
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	for i, l := range lines {
+		if l != "" {
+			lines[i] = prefix + l
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Capitalize is the text as the beginning of a sentence.
+func Capitalize(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}

@@ -1,0 +1,174 @@
+package cmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cluster/cluster/cluster"
+	"github.com/cluster/cluster/cmd/internal/monitor"
+	"github.com/cluster/cluster/cmd/internal/termfmt"
+	"github.com/cluster/cluster/server/api"
+)
+
+// progressView is the live view on a terminal, and a plain log elsewhere.
+type progressView struct {
+	out    *output
+	size   func() (terminalSize, bool)
+	live   bool
+	last   *monitor.State
+	height int // lines of the frame on the screen
+}
+
+func (c *cmdContext) newProgressView() *progressView {
+	_, live := c.app.terminal()
+	return &progressView{out: c.out, size: c.app.terminal, live: live && c.app.getenv("TERM") != "dumb"}
+}
+
+func (v *progressView) update(s *monitor.State) {
+	s.CarryOverChecks(v.last)
+	lines := s.Changes(v.last)
+	v.last = s
+	if v.live {
+		v.redraw()
+		return
+	}
+	for _, l := range lines {
+		v.out.Line("%s: %s", v.out.Clock(), termfmt.OneLine(l))
+	}
+}
+
+// note shows a line that is no part of the scene; the next frame begins below it.
+func (v *progressView) note(text string) {
+	v.height = 0
+	v.out.Line("%s: %s", v.out.Clock(), termfmt.Printable(text))
+}
+
+// redraw draws the last scene over the frame before. A terminal that went away gets the lines as they are.
+func (v *progressView) redraw() {
+	size, ok := v.size()
+	if !ok {
+		size = terminalSize{80, 24}
+	}
+	v.draw(v.out.liveViewLines(v.last, max(size.height-1, 1)), size)
+}
+
+// draw shows the lines in place of those that were drawn before.
+func (v *progressView) draw(lines []string, size terminalSize) {
+	var b strings.Builder
+	if v.height > 0 {
+		fmt.Fprintf(&b, "\x1b[%dA\r", min(v.height, max(size.height-1, 1)))
+	}
+	for _, l := range lines {
+		b.WriteString(termfmt.FitWidth(l, size.width) + "\x1b[K\n")
+	}
+	b.WriteString("\x1b[J")
+	v.height = len(lines)
+	fmt.Fprint(v.out.Out, b.String())
+}
+
+// wait returns when there is something to look at: a change, or, if again, the end of the time. Until then the live
+// view keeps its clock.
+func (v *progressView) wait(ctx context.Context, wake <-chan struct{}, length time.Duration, again bool) error {
+	select { // changes come in bursts
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(min(debounceInterval, max(length, 0))):
+	}
+	for {
+		var tick <-chan time.Time
+		if again || v.live {
+			tick = time.After(max(length, 0))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-wake:
+			return nil
+		case <-tick:
+			if again {
+				return nil
+			}
+			if v.last != nil {
+				v.redraw()
+			}
+		}
+	}
+}
+
+// liveViewLines is the scene for a terminal: at most height lines, those that matter least left out.
+func (o *output) liveViewLines(s *monitor.State, height int) []string {
+	lines := []string{o.Bold(fmt.Sprintf("Job %q, version %d", s.Job.ID, s.Job.Version))}
+	if e := s.Evaluation(); e != nil {
+		lines = append(lines, fmt.Sprintf("Evaluation %s  %s", s.FormatID(e.ID), o.Status(e.Status)))
+	}
+	if d := s.Deployment; d != nil && s.Until == monitor.UntilPlaced {
+		lines = append(lines, fmt.Sprintf("Deployment %s  %s  %s", s.FormatID(d.ID), o.Status(d.Status), termfmt.Printable(d.StatusDescription)), "")
+		lines = append(lines, o.TableLines(o.deploymentRows(d))...)
+		if s.NeedsPromotion() {
+			lines = append(append(lines, ""), strings.Split(s.PromotionHint(), "\n")...)
+		}
+		if text := s.ManualHealthHint(); text != "" {
+			lines = append(lines, "", text)
+		}
+	}
+	if blocked := blockedEvaluation(s.Evals); blocked != nil && s.Until == monitor.UntilPlaced {
+		lines = append(lines, "")
+		lines = append(lines, monitor.PlacementFailures(blocked)...)
+	}
+	if failing := s.CheckChanges(nil); len(failing) > 0 {
+		lines = append(append(lines, ""), failing...)
+	}
+	rows := [][]string{{"Allocation", "Node", "Group", "Version", "Status", "Health", "Last Event"}}
+	shown := s.DisplayAllocs()
+	waiting := slices.ContainsFunc(shown, func(a api.AllocListStub) bool { return s.WaitReason(a) != "" })
+	if waiting {
+		rows[0] = slices.Insert(rows[0], 6, "Waiting For")
+	}
+	room := max(height-len(lines)-4, 3)
+	for i, a := range shown {
+		if i == room {
+			break
+		}
+		row := []string{s.FormatID(a.ID), a.NodeName, a.TaskGroup, fmt.Sprint(a.JobVersion), withDetail(a.ClientStatus.String(), allocStatusDetail(a, false)), healthLabel(a), o.lastEvent(a)}
+		if waiting {
+			row = slices.Insert(row, 6, cmp.Or(s.WaitReason(a), "-"))
+		}
+		rows = append(rows, row)
+	}
+	if len(shown) > 0 {
+		lines = append(append(lines, ""), o.TableLines(rows)...)
+	}
+	if len(shown) > room {
+		lines = append(lines, o.Faint(fmt.Sprintf("and %d more", len(shown)-room)))
+	}
+	return lines[:min(len(lines), height)]
+}
+
+func healthLabel(a api.AllocListStub) string {
+	switch d := a.DeploymentStatus; {
+	case d == nil || d.Healthy == nil:
+		return "-"
+	case *d.Healthy:
+		return "healthy"
+	}
+	return "unhealthy"
+}
+
+// lastEvent is the newest thing that happened to any task of the allocation.
+func (o *output) lastEvent(a api.AllocListStub) string {
+	var newest cluster.TaskEventView
+	for _, name := range slices.Sorted(maps.Keys(a.TaskStates)) {
+		if events := a.TaskStates[name].Events; len(events) > 0 && events[len(events)-1].Time >= newest.Time {
+			newest = events[len(events)-1]
+		}
+	}
+	if newest.Type == "" {
+		return "-"
+	}
+	return newest.Type + ": " + termfmt.FirstLine(newest.DisplayMessage) + " (" + o.Ago(newest.Time) + ")"
+}
